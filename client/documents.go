@@ -123,6 +123,7 @@ type OpDocument struct {
 	ContentType    *string           `json:"content_type,omitempty"`
 	Meta           map[string]string `json:"meta,omitempty"`
 	TTL            *string           `json:"ttl,omitempty"` // In Go duration syntax, such as "1h30m".
+	ExpiresAt      *string           `json:"expires_at,omitempty"`
 	Context        *string           `json:"context,omitempty"`
 	IdempotencyKey *string           `json:"idempotency_key,omitempty"`
 	Replace        bool              `json:"replace,omitempty"`

@@ -91,7 +91,7 @@ type PatchOptions struct {
 	// apply to what a read quorum holds.
 	Context string
 	// TTL, if not zero, makes the map expire this long after the patch. Otherwise the bucket's
-	// default applies, and without a default the map keeps its expiry.
+	// default applies, and without a default the map keeps an expiry that a client has set.
 	TTL time.Duration
 	// IdempotencyKey identifies the patch. Patches with the same key count once within 30 minutes,
 	// and must be identical. If it is empty, the client generates a key for this call.

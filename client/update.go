@@ -38,17 +38,19 @@ type UpdateOptions struct {
 //
 // The new value keeps the content type, metadata and expiry time of the current value. Merged
 // siblings expire at the latest of their expiry times, unless the resolver sets [Sibling.Expires].
-// A value without an expiry time gets the bucket's default TTL, if there is one.
+// A value without an expiry time gets the bucket's default TTL, if there is one. An expiry that
+// came from the bucket's TTL is removed if the bucket no longer has a TTL.
 //
 // In a linearizable bucket, Update is a compare-and-swap. If the key has changed since the read,
 // Update starts over until ctx ends.
 //
 // In a map bucket, Update writes only what fn changed, so concurrent updates of different fields or
 // set members all apply. Of concurrent changes to one number or plain array, only one survives: two
-// updates that each add 1 may add 1 in total. Update starts over if a map with more than 256 fields
-// and array elements has changed, or if fn changes a counter that has had many increments since the
-// read. After a few such rounds, it fails with a [*Problem] of status 412 and writes nothing.
-// [Client.Patch] has neither limitation.
+// updates that each add 1 may add 1 in total. Update never shortens a renewal that it has not read.
+// It starts over if the map has expired, if a map with more than 256 fields and array elements has
+// changed, or if fn changes a counter that has had many increments since the read. After a few such
+// rounds, it fails with a [*Problem] of status 412 and writes nothing. [Client.Patch] has none of
+// these limitations.
 //
 // In other buckets, Update is not atomic. Two concurrent updates both succeed and create two
 // siblings, which the next read merges. The server may reject the write because the key has too
@@ -56,8 +58,9 @@ type UpdateOptions struct {
 // rejection has any effect, and Update starts over: with backoff until ctx ends in the first case,
 // and up to a few times in the second.
 //
-// In an "lww" or "redis" bucket, Update never uses a partial read (see [Value.Partial]), because
-// its write would overwrite newer data. If no node can reach R owners, it fails and writes nothing.
+// In an "lww", "redis" or "map" bucket, Update never uses a partial read (see [Value.Partial]),
+// because its write would overwrite data that the read missed. If no node can reach R owners, it
+// fails and writes nothing.
 func (c *Client) Update(
 	ctx context.Context, bucket, key string, fn func(current *Value) ([]byte, error),
 ) (*WriteResult, error) {
@@ -137,7 +140,7 @@ func (c *Client) readForUpdate(ctx context.Context, bucket, key string, o *Updat
 	} else if err == nil {
 		mode = v.partialMode
 	}
-	if mode != "lww" && mode != "redis" {
+	if mode != "lww" && mode != "redis" && mode != "map" {
 		return v, err
 	}
 

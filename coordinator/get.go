@@ -91,8 +91,8 @@ type get struct {
 	abortErr  error // set if the bucket was dropped or memory is exhausted
 	rows      admit.Hold
 	needed    int // the number of replicas that must respond
-	// mayBeFragment is the value of the same field in the result.
-	mayBeFragment bool
+	// marksFragments is true if the result must report [GetResult.mayBeFragment].
+	marksFragments bool
 	// via is the replica that stabilize has read in addition to the quorum, or zero.
 	via ring.NodeID
 	// hedgeAt is the earliest time at which an outstanding request counts as slow. It is zero if
@@ -156,6 +156,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		span:    trace.From(ctx),
 	}
 	defer g.rows.Release()
+	g.marksFragments = c.mayBePartial(&req) && !req.bestEffort
 
 	g.span.SetInt("partition", pl.Partition)
 	g.span.SetInt("r", needed)
@@ -238,7 +239,7 @@ func (g *get) result() GetResult {
 		Received: g.core.Received(),
 		Hinted:   g.core.FromHints(),
 
-		mayBeFragment: g.mayBeFragment,
+		mayBeFragment: g.mayBeFragment(),
 	}
 }
 

@@ -110,6 +110,7 @@ func init() {
 		40: datatype.ErrKeyReused,
 		41: datatype.ErrMapChanged,
 		42: datatype.ErrFolded,
+		60: datatype.ErrMapExpired,
 	})
 
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
@@ -253,10 +254,11 @@ func (q *ForwardRequest) write() Write {
 		w.Op = (*datatype.Edit)(q.Edit)
 	case q.Patch:
 		w.Op = &datatype.Patch{
-			Body:      q.Sibling.Value,
-			ExpiresMS: q.Sibling.ExpiresMS,
-			Typed:     q.Typed,
-			Minimal:   q.Minimal,
+			Body:            q.Sibling.Value,
+			ExpiresMS:       q.Sibling.ExpiresMS,
+			IsExpiryDefault: q.Sibling.IsExpiryDefault,
+			Typed:           q.Typed,
+			Minimal:         q.Minimal,
 		}
 	case q.Add:
 		w.Op = &datatype.Add{Delta: q.Delta, ExpiresMS: q.Sibling.ExpiresMS}

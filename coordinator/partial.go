@@ -31,6 +31,20 @@ func (c *Coordinator) mayBePartial(req *GetRequest) bool {
 	return len(req.Session) == 0 && req.WriteBack == nil && !req.forWatch
 }
 
+// mayBeFragment reports whether the responses so far may hold only the edits that were applied to
+// a map or counter during a fault. R such responses do not make a quorum, even if the owners are
+// not yet known to be down.
+func (g *get) mayBeFragment() bool {
+	if !g.marksFragments || g.core.FromHints() == 0 {
+		return false
+	}
+	if mode := g.c.properties(g.ref.Bucket).Mode; mode != datatype.Map && mode != datatype.Counter {
+		return false
+	}
+
+	return g.core.FromHints() == g.core.Received() || datatype.IsFragment(g.core.Merged())
+}
+
 // isDown reports whether a node is known to be down. A node that responds slowly or reports
 // overload is not down, and neither is a node that has just responded to a ping.
 func (c *Coordinator) isDown(id ring.NodeID) bool { return !c.isUsable(id) && !c.isHalfOpen(id) }
@@ -48,9 +62,6 @@ func (g *get) liveOwners(order []int) []int {
 func (g *get) readReachable(ctx context.Context, req *GetRequest, live []int) (GetResult, error) {
 	order := slices.Concat(live, g.addFallbacks())
 	g.core = quorum.NewGet(quorum.GetConfig{Owners: len(g.pl.Owners), Order: order, R: len(order)})
-
-	mode := g.c.properties(req.Bucket).Mode
-	g.mayBeFragment = len(live) == 0 && !req.bestEffort && (mode == datatype.Map || mode == datatype.Counter)
 
 	g.awaitReachable(ctx, len(live), req.bestEffort && len(live) == 0)
 	if g.abortErr != nil {
@@ -104,7 +115,7 @@ func (g *get) awaitReachable(ctx context.Context, numLive int, acceptsEmpty bool
 func (g *get) isSufficient(numLive int) bool {
 	res := g.result()
 	switch {
-	case !res.IsPartial():
+	case res.Received >= res.Required && (numLive > 0 || !res.mayBeFragment):
 		return true
 	case numLive > 0:
 		return res.Received-res.Hinted == numLive

@@ -115,6 +115,27 @@ func TestPartialReadWithoutOwnerNeverReportsAbsence(t *testing.T) {
 	})
 }
 
+// Hints can make up R responses before the owners are known to be down. A map that was read only
+// from hints is partial all the same ("Partial reads" in docs/reference/api.md).
+func TestFragmentOfAMapIsAlwaysPartial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 7, nil).withHints().inMode(mapping)
+		owners, others := c.owners("k"), c.others("k")
+		c.mustPut(owners[0], patchReq(`{"points":900}`))
+		synctest.Wait()
+
+		c.refuseOnly(owners...)
+		c.mustPut(others[0], patchReq(`{"visits":1}`))
+		synctest.Wait()
+
+		for _, at := range others {
+			if res, err := c.get(at, partialGet); err != nil || !res.IsPartial() {
+				t.Errorf("%s read %s and the error %v, want a partial result", at, shown(mapping.Mode, res.Object), err)
+			}
+		}
+	})
+}
+
 func TestReadWithoutQuorumOfOwnersMergesAllHints(t *testing.T) {
 	for _, numLive := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {

@@ -141,8 +141,8 @@ type GetResult struct {
 	// onWriteQuorum is true if the request set checkWriteQuorum and a write quorum of replicas, at
 	// the same consistency, has exactly Object on disk.
 	onWriteQuorum bool
-	// mayBeFragment is true if a map or counter was read without any owner. A fallback may hold
-	// only the edits that it has applied itself.
+	// mayBeFragment is true if a map or counter was read from hints, and from no owner that has a
+	// full copy. A fallback may hold only the edits that it has applied itself.
 	mayBeFragment bool
 	// sources lists the nodes whose responses make up Object. It is empty if they are not known.
 	sources []ring.NodeID

@@ -90,7 +90,7 @@ command with the same --idempotency-key for up to 30 minutes after the first att
 		"ttl",
 		0,
 		"expire the key after this time, for example 1h or 30d (default: "+
-			"the bucket's TTL, or else the key keeps its expiry time)",
+			"the bucket's TTL, or else the key keeps an expiry that a client has set)",
 	)
 
 	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",

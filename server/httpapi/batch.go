@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 
@@ -281,8 +280,8 @@ type batchOp struct {
 	problem *problem
 	request coordinator.BatchOp
 	result  coordinator.BatchResult
-	// basis is from the context token of the operation.
-	basis *object.Basis
+	// token is the content of the operation's context token.
+	token openedToken
 	// bytesIn is the size of the operation, and bytesOut is the size of the values in its result.
 	bytesIn, bytesOut int
 }
@@ -357,7 +356,7 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 	live := view.Live
 	b.s.metrics.observeSiblings(len(live))
 	seen := view.Context
-	a.Context = b.seal(o, seen, view.basis)
+	a.Context = b.seal(o, view.ContextWithDefaultExpiries(), view.basis)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
 	if res.IsPartial() {
 		a.PartialRead = b.q.record.Properties.Mode.String()
@@ -531,8 +530,8 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	}
 
 	sib := &object.Sibling{}
-	var ttl time.Duration
-	put.Context, put.Basis, put.Scope = c, o.basis, scopeOf(o.op, given)
+	var requested expiryRequest
+	put.Context, put.Basis, put.Scope = c, o.token.basis, scopeOf(o.op, given)
 	if doc.Replace {
 		put.Scope = datatype.SupersedeRead
 	}
@@ -546,9 +545,15 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	case o.op == opDelete:
 		sib.Tombstone = true
 	default:
-		if ttl, p = b.parseSibling(sib, doc); p != nil {
+		if p = b.parseSibling(sib, doc); p != nil {
 			return p
 		}
+
+		var expires expiry
+		if requested, expires, p = b.parseExpiry(o, doc); p != nil {
+			return p
+		}
+		sib.ExpiresMS, sib.IsExpiryDefault = expires.ms, expires.isDefault
 	}
 
 	if put.Scope == datatype.SupersedeRead && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
@@ -562,7 +567,7 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	}
 
 	put.Op = datatype.Store(*sib)
-	opID := operationID(idempotency, b.q.bucket, o.key, c, sib, ttl)
+	opID := operationID(idempotency, b.q.bucket, o.key, c, sib, requested.expiryID())
 	put.ID = conditionalOpID(put.If, b.q.writeID(idempotency, opID))
 	o.request.Put = put
 	return nil
@@ -583,7 +588,12 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 		return withField("op", p)
 	}
 
-	idempotency, ttl, expiresMS, p := b.parseEditOptions(doc)
+	idempotency, p := doc.idempotency()
+	if p != nil {
+		return p
+	}
+
+	requested, expires, p := b.parseExpiry(o, doc)
 	if p != nil {
 		return p
 	}
@@ -593,8 +603,8 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 		Key:         o.key,
 		Consistency: b.q.consistency(),
 		Mutation: datatype.Mutation{
-			Op:      &datatype.Add{Delta: *doc.Delta, ExpiresMS: expiresMS},
-			Attempt: datatype.Attempt{ID: b.q.addID(idempotency, o.key, *doc.Delta, ttl)},
+			Op:      &datatype.Add{Delta: *doc.Delta, ExpiresMS: expires.ms},
+			Attempt: datatype.Attempt{ID: b.q.addID(idempotency, o.key, *doc.Delta, requested.ttl)},
 		},
 	}
 
@@ -618,7 +628,12 @@ func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given 
 		return withField("patch", p)
 	}
 
-	idempotency, ttl, expiresMS, p := b.parseEditOptions(doc)
+	idempotency, p := doc.idempotency()
+	if p != nil {
+		return p
+	}
+
+	requested, expires, p := b.parseExpiry(o, doc)
 	if p != nil {
 		return p
 	}
@@ -629,37 +644,25 @@ func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given 
 		Consistency: b.q.consistency(),
 		Mutation: datatype.Mutation{
 			Op: &datatype.Patch{
-				Body:      doc.Patch,
-				ExpiresMS: expiresMS,
-				Typed:     b.q.params.typed,
-				Minimal:   b.minimal,
+				Body:            doc.Patch,
+				ExpiresMS:       expires.ms,
+				IsExpiryDefault: expires.isDefault,
+				Typed:           b.q.params.typed,
+				Minimal:         b.minimal,
 			},
 			Context: c,
 			Scope:   scopeOf(opPatch, given),
-			Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, ttl),
+			Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, requested.ttl),
 		},
 	}
 
 	return nil
 }
 
-// parseEditOptions parses the idempotency key and the TTL of an increment or a patch.
-func (b *batch) parseEditOptions(doc *opDocument) (idempotency string, ttl time.Duration, expiresMS int64, p *problem) {
-	if idempotency, p = doc.idempotency(); p != nil {
-		return "", 0, 0, p
-	}
-	if ttl, p = doc.ttl(); p != nil {
-		return "", 0, 0, p
-	}
-
-	expiresMS, p = b.expiresMS(ttl)
-	return idempotency, ttl, expiresMS, p
-}
-
-// parseSibling parses the value, content type, metadata and TTL of a put into sib.
-func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Duration, p *problem) {
+// parseSibling parses the value, content type and metadata of a put into sib.
+func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (p *problem) {
 	if sib.Value, p = doc.value(); p != nil {
-		return 0, p
+		return p
 	}
 
 	h := http.Header{}
@@ -672,60 +675,66 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 		if p == nil {
 			p = badOperation("The field content_type contains a control character.")
 		}
-		return 0, withField("content_type", p)
+		return withField("content_type", p)
 	}
 	if p = b.s.checkValueSize(b.q, sib); p != nil {
-		return 0, p
+		return p
 	}
 	if p = b.q.checkValue(sib.Value); p != nil {
-		return 0, withField("value", p)
+		return withField("value", p)
 	}
 
 	if sib.Meta, p = doc.metaFields(); p != nil {
-		return 0, withField("meta", p)
+		return withField("meta", p)
 	}
-	if ttl, p = doc.ttl(); p != nil {
-		return 0, p
-	}
-
-	sib.ExpiresMS, p = b.expiresMS(ttl)
-	sib.IsExpiryDefault = b.q.isExpiryDefault(ttl)
-	return ttl, p
+	return nil
 }
 
-// expiresMS calls [Server.expiresMS] for one operation. If the node cannot determine the current
-// time, only the first operation waits for it, and later ones fail immediately.
-func (b *batch) expiresMS(ttl time.Duration) (int64, *problem) {
-	if b.clockProblem != nil && cmp.Or(ttl, b.q.record.Properties.TTL) != 0 {
-		return 0, b.clockProblem
+// parseExpiry parses the fields ttl and expires_at, and calls [Server.expiryOf]. If the node cannot
+// determine the current time, only the first operation waits for it, and later ones fail at once.
+func (b *batch) parseExpiry(o *batchOp, doc *opDocument) (r expiryRequest, e expiry, p *problem) {
+	if r, p = doc.expiryRequest(); p != nil {
+		return r, e, p
+	}
+	if b.clockProblem != nil && r.expiresMS == 0 && cmp.Or(r.ttl, b.q.record.Properties.TTL) != 0 {
+		return r, e, b.clockProblem
 	}
 
-	ms, err := b.s.expiresMS(b.q.r.Context(), b.q, ttl)
+	e, err := b.s.expiryOf(b.q.r.Context(), b.q, r, o.token)
 	if err != nil {
 		b.clockProblem = b.s.problemOf(err, true, b.q.cluster)
-		return 0, b.clockProblem
+		return r, e, b.clockProblem
 	}
-	return ms, nil
+	return r, e, nil
 }
 
-func (d *opDocument) ttl() (time.Duration, *problem) {
+func (d *opDocument) expiryRequest() (expiryRequest, *problem) {
+	invalid := func(name, value string, err error) *problem {
+		return withField(name, badOperation(fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err)))
+	}
+
 	var ps params
-	if d.TTL == nil {
-		return 0, nil
+	if d.TTL != nil {
+		if err := setTTL(nil, &ps, *d.TTL); err != nil {
+			return expiryRequest{}, invalid("ttl", *d.TTL, err)
+		}
 	}
-	if err := setTTL(nil, &ps, *d.TTL); err != nil {
-		return 0, withField("ttl", badOperation(fmt.Sprintf("Invalid ttl=%q: %s.", truncate(*d.TTL), err)))
+	if d.ExpiresAt != nil {
+		if err := setExpiresAt(nil, &ps, *d.ExpiresAt); err != nil {
+			return expiryRequest{}, invalid("expires_at", *d.ExpiresAt, err)
+		}
 	}
-	return ps.ttl, nil
+
+	return ps.expiryRequest, nil
 }
 
-// openContext returns the context of doc, and sets o.basis.
+// openContext returns the context of doc, and sets o.token.
 func (b *batch) openContext(doc *opDocument, o *batchOp) (c version.Vector, given bool, p *problem) {
 	if doc.Context == nil || *doc.Context == "" || *doc.Context == emptyContext {
 		return nil, doc.Context != nil, nil
 	}
 
-	c, basis, err := b.q.openToken(o.op, o.key, *doc.Context)
+	opened, err := b.q.openToken(o.op, o.key, *doc.Context)
 	if errors.Is(err, replica.ErrGone) {
 		return nil, false, b.s.missedDropProblem(b.q, o.op)
 	}
@@ -737,8 +746,8 @@ func (b *batch) openContext(doc *opDocument, o *batchOp) (c version.Vector, give
 		}
 	}
 
-	o.basis = basis
-	return c, true, nil
+	o.token = opened
+	return opened.context, true, nil
 }
 
 // disallowedField returns the name of the first field that is set but does not apply to o, or "" if
@@ -754,6 +763,7 @@ func (d *opDocument) disallowedField(o op) string {
 		{"content_type", d.ContentType != nil, putOp},
 		{"meta", d.Meta != nil, putOp},
 		{"ttl", d.TTL != nil, ttlOps},
+		{"expires_at", d.ExpiresAt != nil, putOp},
 		{"delta", d.Delta != nil, addOp},
 		{"patch", d.Patch != nil, [numOps]bool{opPatch: true}},
 		{"context", d.Context != nil, contextOps},

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"time"
 
 	"starling/client"
 	"starling/coordinator"
@@ -209,7 +208,7 @@ func (s *Server) retryAfterDrop(q *keyRequest, err error) bool {
 	if !errors.Is(err, replica.ErrGone) || !s.resolveBucket(q) {
 		return false
 	}
-	q.context, q.basis, _ = q.openToken(q.op, q.key, q.token) // without a token, the context is nil
+	q.openedToken, _ = q.openToken(q.op, q.key, q.token) // without a token, the context is nil
 	return true
 }
 
@@ -280,21 +279,6 @@ func (b *bucketInfo) checkValue(value []byte) *problem {
 // those that the request does not specify.
 func (q *keyRequest) consistency() coordinator.Consistency {
 	return q.params.consistency.WithBucketDefaults(q.record.Properties)
-}
-
-// expiresMS returns the expiry time of a value written now, in Unix milliseconds, or 0 if the value
-// never expires. A ttl of 0 selects the bucket's default. It fails if the node cannot determine the
-// current time.
-func (s *Server) expiresMS(ctx context.Context, q *keyRequest, ttl time.Duration) (int64, error) {
-	if ttl == 0 {
-		ttl = q.record.Properties.TTL
-	}
-	if ttl == 0 {
-		return 0, nil
-	}
-
-	start, err := s.opts.TTLStart(ctx)
-	return start.Add(ttl).UnixMilli(), err
 }
 
 // valueLimit returns the maximum value size in bytes, which is the smaller of the node's limit and

@@ -11,7 +11,7 @@ import (
 	"starling/store/version"
 )
 
-// sealer is a pooled [version.Sealer], which encodes and authenticates context tokens. It records
+// sealer is a pooled [version.Sealer], which encrypts and authenticates context tokens. It records
 // the cluster secret that it was created with, because one process may run nodes of several
 // clusters.
 type sealer struct {
@@ -30,11 +30,20 @@ func takeSealer(secret []byte) *sealer {
 	return &sealer{version.NewSealer(secret), string(secret)}
 }
 
+// An openedToken is the content of a context token. Any field may be nil.
+type openedToken struct {
+	context version.Vector
+	basis   *object.Basis
+	// defaultExpiriesMS holds the expiry times that the client has read, and that came from the
+	// bucket's TTL.
+	defaultExpiriesMS []int64
+}
+
 // openToken verifies and decodes a context token for a key in the request's bucket. If the bucket
 // was dropped after the token was issued, it returns an empty context, because the versions that
 // the token refers to no longer exist. If the token is from an incarnation that this node has not
 // received yet, it returns [replica.ErrGone].
-func (q *keyRequest) openToken(o op, key, token string) (version.Vector, *object.Basis, error) {
+func (q *keyRequest) openToken(o op, key, token string) (opened openedToken, _ error) {
 	stored := q.bucket
 	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
 		stored, token = q.bucket+incarnationMark+strings.Replace(incarnation, "-", "!", 1), sealed
@@ -46,26 +55,28 @@ func (q *keyRequest) openToken(o op, key, token string) (version.Vector, *object
 	c, basis, err := s.Open(stored, key, token)
 	switch {
 	case err != nil:
-		return nil, nil, err
+		return opened, err
 	case stored == q.stored:
 	case stored == q.bucket && !o.isWrite() && q.cluster.Buckets.IsClosed(stored):
 		// If this node has missed the purge of the bucket's record, the name has started over and
 		// the token may be new. A write needs no context yet, because it waits for the purge.
 	case q.cluster.Buckets.IsAhead(stored):
-		return nil, nil, replica.ErrGone
+		return opened, replica.ErrGone
 	default:
-		return nil, nil, nil
+		return opened, nil
 	}
+
+	opened.context, opened.defaultExpiriesMS = datatype.CutDefaultExpiries(c)
 
 	// The bucket may have had another mode when the token was issued.
 	if !q.record.Properties.Mode.HasContextDigests() {
-		c = c.WithDigests(nil)
+		opened.context = c.WithDigests(nil)
 	}
-	if q.record.Properties.Mode != datatype.Siblings {
-		basis = nil
+	if q.record.Properties.Mode == datatype.Siblings {
+		opened.basis = object.DecodeBasis(basis)
 	}
 
-	return c, object.DecodeBasis(basis), nil
+	return opened, nil
 }
 
 // missedDropProblem rejects a request whose context proves that this node has missed a drop. A read

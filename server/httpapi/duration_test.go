@@ -27,8 +27,8 @@ func TestDurationsAcceptDays(t *testing.T) {
 	f.do("GET", testKey+"?timeout=3d", "").wantProblem(400, "bad-parameter", "from 1ms to 2d")
 
 	op := opDocument{TTL: new("7d")}
-	if ttl, p := op.ttl(); p != nil || ttl != 7*day {
-		t.Errorf("batch operation with ttl 7d: got %v, %v", ttl, p)
+	if r, p := op.expiryRequest(); p != nil || r.ttl != 7*day {
+		t.Errorf("batch operation with ttl 7d: got %v, %v", r.ttl, p)
 	}
 
 	if ttl, err := parseBucketTTL([]byte(`"90d"`)); err != nil || ttl != 90*day {

@@ -130,6 +130,14 @@ var errorTable = []errorMapping{
 		false,
 		false,
 	},
+	{
+		datatype.ErrMapExpired,
+		&kindMapChanged,
+		"The map has expired or has been purged since you read it, so a PUT with this context would store only the " +
+			"fields that you changed. Nothing was written. Read the key again.",
+		false,
+		false,
+	},
 	{coordinator.ErrDiskHangs, &kindNotReady, "The node's disk does not respond. Try another node.", false, false},
 	{
 		object.ErrLateAttempt,

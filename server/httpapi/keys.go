@@ -16,9 +16,7 @@ import (
 	"starling/server/auth"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
-	"starling/store/object"
 	"starling/store/replica"
-	"starling/store/version"
 )
 
 // keyRequest holds the state of a request that reads or writes keys.
@@ -32,10 +30,9 @@ type keyRequest struct {
 	cluster     state.Map // the cluster map at the time the bucket was resolved
 	bucketInfo
 	params params
-	// context is the causal context sent by the client. hasContext distinguishes an empty context
-	// from an absent one.
-	context    version.Vector
-	basis      *object.Basis
+	// openedToken holds the causal context sent by the client. hasContext distinguishes an empty
+	// context from an absent one.
+	openedToken
 	hasContext bool
 	// token is the context as the client sent it.
 	token string
@@ -275,7 +272,7 @@ func (s *Server) openContext(q *keyRequest) *problem {
 		return nil
 	}
 
-	c, basis, err := q.openToken(q.op, q.key, token)
+	opened, err := q.openToken(q.op, q.key, token)
 	if errors.Is(err, replica.ErrGone) {
 		return s.missedDropProblem(q, q.op)
 	}
@@ -287,7 +284,7 @@ func (s *Server) openContext(q *keyRequest) *problem {
 		}
 	}
 
-	q.context, q.basis = c, basis
+	q.openedToken = opened
 	q.token = token
 	q.hasContext = true
 	return nil

@@ -526,7 +526,7 @@ func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument,
 // keyDocument returns the JSON representation of a key with the context and the values of v.
 func (q *keyRequest) keyDocument(key string, v *view) (doc client.KeyDocument) {
 	doc.Key, doc.KeyBase64 = splitTextOrBase64(key)
-	doc.Context = q.sealToken(key, v.Context, v.basis)
+	doc.Context = q.sealToken(key, v.ContextWithDefaultExpiries(), v.basis)
 	if live := siblingDocs(v.Live); len(live) == 1 {
 		doc.SiblingDocument = &live[0]
 	} else {

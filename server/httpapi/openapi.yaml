@@ -647,7 +647,8 @@ paths:
         the returned map may be stale or partial.
 
         **Expiry.** If the request or the bucket has a `ttl`, the whole map expires after that
-        time. Otherwise a patch keeps the map's expiry.
+        time. Otherwise a patch keeps the map's expiry, unless that came from a TTL that the
+        bucket no longer has.
 
         **Limits.** A map has at most 10,000 fields and set members, 100,000 JSON values, 1 MiB of
         JSON (or the bucket's `max_value_bytes`), and 32 levels. A path has at most 1,024 bytes,
@@ -2868,8 +2869,10 @@ components:
       in: query
       description: |
         When the value expires, in place of `ttl`. To keep a value's expiry time when
-        you update it, send the `Starling-Expires-At` header of the read. A time in
-        the past is accepted, and the value is then absent at once.
+        you update it, send the `Starling-Expires-At` header and the context of the read.
+        If that time came from the bucket's TTL, and the bucket no longer has a TTL, the
+        value does not expire. A time in the past is accepted, and the value is then
+        absent at once. A map keeps a later renewal that the context does not cover.
       schema: {type: string, format: date-time}
       example: '2030-01-31T12:00:00Z'
     conflicts:
@@ -3033,7 +3036,7 @@ components:
       description: |
         Present only if fewer than R replicas responded to a sloppy read, because the other owners
         are down. The result may lack acknowledged writes. The value is the conflict mode of the
-        bucket. With `lww` or `redis`, do not write a value that is derived from the result, because
+        bucket. With `lww`, `redis` or `map`, do not put a value derived from the result, because
         it would overwrite newer data.
         It is also set if a map or counter was read only from hints.
       schema: {type: string}
@@ -4215,8 +4218,8 @@ components:
         `context-not-visible`: no reachable replica has all the writes covered by the read's
         context. `condition-failed`: the key in a linearizable bucket does not meet the
         request's condition, and no attempt with this `Idempotency-Key` was applied.
-        `map-changed`: a put cannot be merged into a large map that has changed since the read,
-        or a write cannot remove or set a counter, because the increments that its context covers
+        `map-changed`: the map of a put has expired since the read, or is large and has changed.
+        Or a write cannot remove or set a counter, because the increments that its context covers
         have been folded into one sum with later increments.
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
@@ -5658,9 +5661,9 @@ components:
       description: |
         Requires either `key` or `key_base64`. A put also requires either `value` or
         `value_base64`, and an add requires `delta`. The other fields correspond to the headers
-        and parameters of a single request. The value's fields and `replace` apply to puts,
-        `ttl` to puts and adds, `context` to everything except adds, and `idempotency_key` to
-        writes.
+        and parameters of a single request. The value's fields, `expires_at` and `replace` apply to
+        puts, `ttl` to puts, adds and patches, `context` to everything except adds, and
+        `idempotency_key` to writes.
       required: [op]
       additionalProperties: false
       properties:
@@ -5674,6 +5677,7 @@ components:
           type: object
           additionalProperties: {type: string}
         ttl: {$ref: '#/components/schemas/Duration'}
+        expires_at: {type: string, format: date-time}
         delta: {type: integer, format: int64, description: The amount to add to the counter.}
         patch: {description: 'For a patch: the body of a PATCH request, which is a merge patch or a list of operations.'}
         context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'Same as the X-Starling-Context header: a token, or `none` for an empty context.'}

@@ -24,10 +24,8 @@ const (
 type params struct {
 	consistency coordinator.Consistency
 	timeout     time.Duration
-	ttl         time.Duration // 0: never expires
 	wait        time.Duration // how long a read waits for a change; 0 if it does not wait
-	// expiresMS is the absolute alternative to ttl, in Unix milliseconds; 0 if it was not given.
-	expiresMS int64
+	expiryRequest
 	// previous is true if the client requested the concurrent values that last-write-wins
 	// resolution discarded, instead of the current value.
 	previous bool

@@ -56,13 +56,19 @@ func (s *Server) patch(q *keyRequest) *problem {
 			return coordinator.PutResult{}, replica.ErrGone
 		}
 
-		expiresMS, err := s.expiresMS(ctx, q, q.params.ttl)
+		expires, err := s.expiryOf(ctx, q, q.params.expiryRequest, q.openedToken)
 		if err != nil {
 			return coordinator.PutResult{}, err
 		}
 
 		m := datatype.Mutation{
-			Op:      &datatype.Patch{Body: body, ExpiresMS: expiresMS, Typed: typed, Minimal: minimal},
+			Op: &datatype.Patch{
+				Body:            body,
+				ExpiresMS:       expires.ms,
+				IsExpiryDefault: expires.isDefault,
+				Typed:           typed,
+				Minimal:         minimal,
+			},
 			Context: q.context,
 			Scope:   scopeOf(q.op, q.hasContext),
 			// The ID is computed for each attempt, because retryAfterDrop may change q.context. See

@@ -51,8 +51,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 		return s.bytesOverloaded(q)
 	}
 
-	seen := view.Context
-	token := q.sealToken(q.key, seen, view.basis)
+	token := q.sealToken(q.key, view.ContextWithDefaultExpiries(), view.basis)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 8))
 	set.add(h, hContext, token)
@@ -75,7 +74,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	}
 
 	if q.isLinearizable() {
-		if found := register.BallotsOf(seen).Accepted; !q.condition.Holds(found) {
+		if found := register.BallotsOf(view.Context).Accepted; !q.condition.Holds(found) {
 			return conditionFailed(&coordinator.ConditionError{Version: found, Fence: res.Fence})
 		}
 		setFence(h, res.Fence)
@@ -230,7 +229,8 @@ func etagOf(seen version.Vector, shown ...version.Dot) string {
 		return versionTag(register.Ballot(shown[0].Seq))
 	}
 
-	b := version.AppendVector(make([]byte, 0, 128), seen)
+	// The hash has no secret, so digests in it would let its holder test guesses of the value.
+	b := version.AppendVector(make([]byte, 0, 128), seen.WithDigests(nil))
 	for _, d := range shown {
 		b = version.AppendDot(b, d)
 	}

@@ -200,7 +200,7 @@ func (s *Server) compare(q *keyRequest, r *coordinator.WatchResult) (_ unchanged
 	}
 
 	if same {
-		u.token = q.sealToken(q.key, view.Context, view.basis)
+		u.token = q.sealToken(q.key, view.ContextWithDefaultExpiries(), view.basis)
 		u.replicas = replicaCounts(r.Received-r.Hinted, r.Hinted, r.Required)
 	}
 	return u, same

@@ -30,7 +30,7 @@ func (s *Server) write(q *keyRequest) *problem {
 		return p
 	}
 
-	sib := object.Sibling{Tombstone: q.op == opDelete, ExpiresMS: q.params.expiresMS}
+	sib := object.Sibling{Tombstone: q.op == opDelete}
 	if q.op == opPut {
 		if p := s.readSibling(q, &sib); p != nil {
 			return p
@@ -42,9 +42,7 @@ func (s *Server) write(q *keyRequest) *problem {
 		}
 	}
 
-	// At most one of ttl and expiresMS is set. Combine them into one value for the operation ID: a
-	// TTL is positive and an absolute expiry time is negative.
-	expiry := q.params.ttl - time.Duration(q.params.expiresMS)
+	expiry := q.params.expiryID()
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		// The ID depends on q.context, which retryAfterDrop may empty. It is computed for each
 		// attempt, so that it equals the ID of a retry that the client sends after the drop.
@@ -59,20 +57,13 @@ func (s *Server) write(q *keyRequest) *problem {
 	return nil
 }
 
-// isExpiryDefault reports whether a put with this ttl gets a default expiry that Redis commands
-// renew, like the expiry of a SET.
-func (q *keyRequest) isExpiryDefault(ttl time.Duration) bool {
-	p := q.record.Properties
-	return ttl == 0 && p.TTL != 0 && (p.Mode == datatype.Redis || p.Mode == datatype.Linearizable)
-}
-
 func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (coordinator.PutResult, error) {
-	if (q.op == opPut || q.op == opAdd) && sib.ExpiresMS == 0 {
-		var err error
-		if sib.ExpiresMS, err = s.expiresMS(ctx, q, q.params.ttl); err != nil {
+	if q.op != opDelete {
+		expires, err := s.expiryOf(ctx, q, q.params.expiryRequest, q.openedToken)
+		if err != nil {
 			return coordinator.PutResult{}, err
 		}
-		sib.IsExpiryDefault = q.isExpiryDefault(q.params.ttl)
+		sib.ExpiresMS, sib.IsExpiryDefault = expires.ms, expires.isDefault
 	}
 
 	condition := q.condition

@@ -84,7 +84,8 @@ func (k *expiringKey) write(r *replica) error {
 
 	u, err := k.mode.Type().Apply(m, Target{Object: r.object, Dot: r.mint(), NowMS: k.nowMS})
 	switch {
-	case errors.Is(err, ErrUnchanged) || errors.Is(err, crdt.ErrWrongKind) || errors.Is(err, crdt.ErrNotInteger):
+	case errors.Is(err, ErrUnchanged), errors.Is(err, ErrMapExpired),
+		errors.Is(err, crdt.ErrWrongKind), errors.Is(err, crdt.ErrNotInteger):
 		return nil
 	case err != nil:
 		return err

@@ -192,7 +192,7 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	value := own
 	for _, p := range s.visible() {
 		value = f.join(value, p.parsed)
-		sib.ExpiresMS = object.LaterExpiry(sib.ExpiresMS, p.ExpiresMS)
+		extendExpiry(&sib, &p.Sibling)
 	}
 
 	if value != own {

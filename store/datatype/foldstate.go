@@ -158,7 +158,7 @@ func (s *foldState) hiddenUntilMS() int64 {
 
 // withLifetime returns a context that does not remove the values that had expired at sinceMS.
 func withLifetime(context version.Vector, sinceMS int64) version.Vector {
-	return fingerprint(nil).addTo(context, timestampAt(sinceMS))
+	return reading{since: timestampAt(sinceMS)}.addTo(context)
 }
 
 // replace applies the context of m.
@@ -167,7 +167,7 @@ func (s *foldState) replace(m Mutation, nowMS int64) {
 		return
 	}
 
-	_, since := splitDigests(m.Context)
+	since := readingOf(m.Context).since
 	r := removal{context: m.Context.WithDigests(nil), sinceMS: since.ms(), untilMS: nowMS}
 	if !m.Deletes() {
 		r.untilMS++ // The put must overlap the values that it replaces.

@@ -39,6 +39,9 @@ type period struct {
 	// isDeleted is true if untilMS is the time at which the key was deleted. Until then, the period
 	// has renewed the concurrent writes that the delete has not seen.
 	isDeleted bool
+	// isDefault is true if untilMS came from the bucket's TTL. A patch without a TTL does not keep
+	// such an expiry, because the bucket no longer has a TTL that would renew the key.
+	isDefault bool
 }
 
 // A key that is deleted and recreated all the time must not gain a lifetime for each delete. Once
@@ -54,6 +57,29 @@ func comparePeriods(a, b period) int { return a.dot.Compare(b.dot) }
 // reaches reports whether p has not ended at t.
 func (p period) reaches(t timestamp) bool { return p.untilMS == 0 || p.untilMS > t.ms() }
 
+// outlasts reports whether p ends later than q.
+func (p period) outlasts(q period) bool { return object.LaterExpiry(p.untilMS, q.untilMS) != q.untilMS }
+
+// extend makes p end like q, if q ends later.
+func (p *period) extend(q period) {
+	if q.outlasts(*p) {
+		p.untilMS, p.isDeleted, p.isDefault = q.untilMS, q.isDeleted, q.isDefault
+	}
+}
+
+// isRenewal reports whether p has an expiry of its own, which may be never.
+func (p period) isRenewal() bool { return !p.isDeleted && (p.inheritsAt == 0 || p.untilMS != 0) }
+
+// periodOf returns the period from the given time until sib expires.
+func periodOf(sib *object.Sibling, from timestamp) period {
+	return period{dot: sib.Dot, from: from, untilMS: sib.ExpiresMS, isDefault: sib.IsExpiryDefault}
+}
+
+// copiedBy returns a period of the write w that ends like p.
+func (p period) copiedBy(w mapWrite) period {
+	return period{dot: w.dot, from: w.time, untilMS: p.untilMS, isDefault: p.isDefault}
+}
+
 func joinPeriods(a, b []period, seenA, seenB version.Vector) []period {
 	return crdt.JoinObserved(
 		crdt.Observed[period]{Entries: a, Seen: seenA},
@@ -67,7 +93,7 @@ func joinPeriods(a, b []period, seenA, seenB version.Vector) []period {
 			case x.inheritsAt != 0:
 				return y
 			case y.inheritsAt == 0:
-				x.untilMS = object.LaterExpiry(x.untilMS, y.untilMS)
+				x.extend(y)
 			}
 			return x
 		})
@@ -84,7 +110,7 @@ func lifetimes(periods []period) []period {
 	merged := sorted[:1]
 	for _, p := range sorted[1:] {
 		if last := &merged[len(merged)-1]; last.reaches(p.from) || last.from == p.from {
-			last.untilMS = object.LaterExpiry(last.untilMS, p.untilMS)
+			last.extend(p)
 		} else {
 			merged = append(merged, p)
 		}
@@ -103,8 +129,8 @@ func (s *mapState) inheritExpiry() {
 
 	var known []period
 	for _, p := range s.periods {
-		if !p.isDeleted && (!inherits(p) || p.untilMS != 0) {
-			known = append(known, period{from: max(p.from, p.inheritsAt), untilMS: p.untilMS})
+		if p.isRenewal() {
+			known = append(known, period{from: max(p.from, p.inheritsAt), untilMS: p.untilMS, isDefault: p.isDefault})
 		}
 	}
 
@@ -113,6 +139,8 @@ func (s *mapState) inheritExpiry() {
 			switch {
 			case !inherits(p) || life.from > p.inheritsAt || !life.reaches(p.from):
 			case life.from == p.inheritsAt && p.untilMS != 0: // This is the known part of p itself.
+			case life.isDefault: // The first patch has removed that expiry.
+				s.periods[i].inheritsAt = 0
 			case life.reaches(p.inheritsAt):
 				s.periods[i].untilMS, s.periods[i].inheritsAt = cmp.Or(p.untilMS, life.untilMS), 0
 			default: // The key expired between two patches, so the later patches start a new lifetime.
@@ -190,30 +218,47 @@ func (s *mapState) recordDeletedLife(dot version.Dot) {
 	s.periods = insertSorted(s.periods, deleted, comparePeriods)
 }
 
-// renew makes the current lifetime last until p.untilMS. If the key has expired or is absent, a new
-// lifetime starts at p.from.
-func (s *mapState) renew(p period) {
+// renew makes the current lifetime last until p.untilMS, or until the end of a longer renewal that
+// seen does not cover. If the key has expired or is absent, a new lifetime starts at p.from.
+func (s *mapState) renew(p period, seen version.Vector) {
+	unseen := s.unseenRenewals(p, seen)
 	if s.endLife() {
 		p.from = s.life.from
 	}
 
 	s.life = p
 	s.periods = insertSorted(s.periods, p, comparePeriods)
+
+	for _, q := range unseen {
+		s.life.extend(q)
+		s.periods = insertSorted(s.periods, q, comparePeriods)
+	}
 }
 
-// lifeFlag marks the digest in which a context records the start of the lifetime that its client
-// saw. The context covers the dots of older data too, but the client must not remove that data if a
-// renewal brings it back.
-const lifeFlag = 1 << 62
-
-// splitDigests returns the fingerprint and the start of the lifetime that a context carries. Both
-// may be zero.
-func splitDigests(context version.Vector) (base fingerprint, since timestamp) {
-	base = context.Digests()
-	if n := len(base); n > 0 && base[n-1] >= lifeFlag {
-		return base[:n-1], timestamp(base[n-1] - lifeFlag)
+// unseenRenewals returns the periods of the current lifetime that outlast p, and that seen does not
+// cover.
+func (s *mapState) unseenRenewals(p period, seen version.Vector) (unseen []period) {
+	for _, q := range s.periods {
+		if q.from >= s.life.from && q.isRenewal() && q.outlasts(p) && !seen.Covers(q.dot) {
+			unseen = append(unseen, q)
+		}
 	}
-	return base, 0
+	return unseen
+}
+
+// hasExpiredSince reports whether the key, which was alive at t, has expired at any time since. It
+// also returns true if the state no longer records how that lifetime ended, as after a purge.
+func (s *mapState) hasExpiredSince(t timestamp) bool {
+	for _, life := range slices.Backward(lifetimes(s.periods)) {
+		if life.from < s.life.from && !life.isDeleted {
+			return true
+		}
+		if life.from <= t {
+			return false
+		}
+	}
+
+	return true
 }
 
 // hasGarbage reports whether s holds data that only [DropGarbage] may remove.

@@ -11,8 +11,10 @@ import (
 // until applies a put or patch that sets the key's expiry.
 func (r *mapReplica) until(expiresMS int64, text string) *mapReplica {
 	r.t.Helper()
+	return r.apply(withExpiry(expiresMS, mutationOf(text)))
+}
 
-	m := mutationOf(text)
+func withExpiry(expiresMS int64, m Mutation) Mutation {
 	switch op := m.Op.(type) {
 	case *Put:
 		op.ExpiresMS = expiresMS
@@ -20,7 +22,15 @@ func (r *mapReplica) until(expiresMS int64, text string) *mapReplica {
 		op.ExpiresMS = expiresMS
 	}
 
-	return r.apply(m)
+	return m
+}
+
+func (r *mapReplica) wantExpiry(wantMS int64) *mapReplica {
+	r.t.Helper()
+	if live := r.read().Live; len(live) != 1 || live[0].ExpiresMS != wantMS {
+		r.t.Errorf("the map is %+v, want it to expire at %d", live, wantMS)
+	}
+	return r
 }
 
 func (r *mapReplica) at(nowMS int64) *mapReplica {
@@ -220,4 +230,91 @@ func TestFrequentDeletesDoNotGrowAMap(t *testing.T) {
 	if n := len(stateOf(r.object).periods); n > manyLifetimes {
 		t.Errorf("the map has %d periods", n)
 	}
+}
+
+// "A write replaces the periods that it has seen" (docs/design/maps.md), and no others.
+func TestWriteKeepsARenewalThatItHasNotSeen(t *testing.T) {
+	for _, renewal := range []string{`increment /tea 1`, `[]`} {
+		for _, write := range []string{`PUT {"milk":2}`, `set /milk 2`} {
+			r := newMapReplica(t).until(2000, `set /milk 1`)
+			stale := r.read().Context
+
+			r.until(9000, renewal).apply(withExpiry(2000, withContext(stale, write))).wantExpiry(9000)
+			r.apply(withExpiry(3000, withContext(r.read().Context, write))).wantExpiry(3000)
+		}
+	}
+}
+
+// The response to a put does not show the map, so its client has still not seen the renewal.
+func TestContextOfAPutDoesNotCoverAnUnseenRenewal(t *testing.T) {
+	r := newMapReplica(t).until(2000, `set /milk 1`)
+	context := r.read().Context
+	r.until(9000, `[]`)
+
+	for _, put := range []string{`PUT {"milk":2}`, `PUT {"milk":3}`, `PUT {}`} {
+		context = r.apply(withExpiry(2000, withContext(context, put))).wantExpiry(9000).result().Context
+	}
+
+	if periods := stateOf(r.want(`{}`).object).periods; len(periods) != 2 {
+		t.Errorf("the map has the periods %+v, want those of the renewal and the last put", periods)
+	}
+}
+
+// A put writes only what its client has changed ("Contexts" in docs/design/maps.md), so it would
+// store a fragment of an expired map.
+func TestPutFailsIfTheMapHasExpiredSinceTheRead(t *testing.T) {
+	for name, meanwhile := range map[string]func(*mapReplica){
+		"expired":               func(r *mapReplica) { r.at(3000) },
+		"shortened":             func(r *mapReplica) { r.until(1200, `[]`).at(1500) },
+		"expired and recreated": func(r *mapReplica) { r.at(3000).do(`set /c 1`) },
+		"expired and deleted":   func(r *mapReplica) { r.at(3000).do(`DELETE`) },
+		"purged":                func(r *mapReplica) { r.at(3000).object = object.Object{} },
+		"purged and recreated": func(r *mapReplica) {
+			r.at(3000).object = object.Object{}
+			r.do(`set /c 1`)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const put = `PUT {"a":1,"b":3}`
+			r := newMapReplica(t).until(2000, `PUT {"a":1,"b":2}`)
+			ofPut, ofGet := r.result().Context, r.read().Context
+			meanwhile(r)
+
+			wantErr(t, r.try(withContext(ofGet, put)), ErrMapExpired)
+			wantErr(t, r.try(withContext(ofPut, put)), ErrMapExpired)
+
+			r.fork(1).apply(withContext(ofGet, `set /b 3`))
+			r.apply(withContext(r.read().Context, put)).want(`{"a":1,"b":3}`)
+			r.apply(withContext(r.result().Context, `PUT {"a":1}`)).want(`{"a":1}`)
+		})
+	}
+}
+
+func TestPutSucceedsIfTheMapWasRenewedOrDeleted(t *testing.T) {
+	r := newMapReplica(t).until(2000, `PUT {"a":1,"b":2}`)
+	put := withContext(r.read().Context, `PUT {"a":1,"b":3}`)
+	renewed, deleted := r.fork(1).until(9000, `[]`), r.fork(2).do(`DELETE`)
+
+	renewed.at(3000).apply(put).want(`{"a":1,"b":3}`)
+	deleted.apply(put).want(`{"b":3}`)
+}
+
+// A patch has no expiry only if its bucket has no TTL; see "Expiring keys with a TTL" in
+// docs/how-to/buckets.md.
+func TestPatchRemovesAnExpiryFromTheBucketsTTL(t *testing.T) {
+	renewal := func(body string) Mutation {
+		return Mutation{Op: &Patch{Body: []byte(body), ExpiresMS: 2000, IsExpiryDefault: true}, Scope: SupersedeRead}
+	}
+
+	r := newMapReplica(t)
+	fallback := r.fork(1)
+	fallback.target.Reach = ReachedNoOwner
+
+	// A delete renews nothing, but must not forget where the expiry came from.
+	ordered := r.apply(renewal(`{"a":1}`)).read().Context
+	r.apply(renewal(`{"b":1}`)).apply(withContext(ordered, `DELETE`)).wantExpiry(2000)
+	r.fork(2).do(`set /c 1`).wantExpiry(0)
+
+	fallback.do(`set /c 1`).at(3000).do(`set /d 1`)
+	r.merge(fallback).wantExpiry(0).want(`{"b":1,"c":1,"d":1}`)
 }

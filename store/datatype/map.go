@@ -51,6 +51,9 @@ var (
 	// ErrMapChanged means that a put cannot be merged with the changes that others have made since
 	// its client's read, because the document has more than [MaxFingerprint] elements.
 	ErrMapChanged = errors.New("datatype: large map has changed since it was read")
+	// ErrMapExpired means that the map has expired since the client of a put read it. The put
+	// writes only what its client has changed, and would leave a fragment of the document.
+	ErrMapExpired = errors.New("datatype: map has expired since it was read")
 	// ErrFolded means that a write cannot remove or assign a counter, because the increments that
 	// its context covers have been summed up together with later increments.
 	ErrFolded = errors.New("datatype: counter has been incremented too often since it was read")
@@ -201,7 +204,7 @@ func (s *storedMap) newEditor(m Mutation, at Target, write mapWrite) *mapEditor 
 	editor := newMapEditor(&s.mapState, write, s.seen)
 	if m.Scope == SupersedeSeen {
 		editor.context = m.Context
-		_, editor.since = splitDigests(m.Context)
+		editor.since = readingOf(m.Context).since
 		return editor
 	}
 
@@ -212,15 +215,19 @@ func (s *storedMap) newEditor(m Mutation, at Target, write mapWrite) *mapEditor 
 	return editor
 }
 
-// edit applies the operation of m, and sets the expiry and metadata of s.
-func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
-	renewal := period{dot: at.Dot, from: editor.write.time, untilMS: m.Op.sibling().ExpiresMS}
+// renewalFor returns the period for which m keeps the key alive. It must be called before m is
+// applied.
+func (s *storedMap) renewalFor(m Mutation, w mapWrite) period {
+	requested := m.Op.sibling()
+	requested.Dot = w.dot
+	renewal := periodOf(&requested, w.time)
+
 	if _, isPatch := m.Op.(*Patch); renewal.untilMS == 0 && (isPatch || m.Deletes()) {
-		if s.exists() {
-			renewal.untilMS = s.life.untilMS
+		if s.exists() && (m.Deletes() || !s.life.isDefault) {
+			renewal = s.life.copiedBy(w)
 		}
 		if s.isPartial && (!s.exists() || s.life.inheritsAt != 0) {
-			renewal.inheritsAt = editor.write.time
+			renewal.inheritsAt = w.time
 		}
 	}
 
@@ -228,12 +235,21 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
 	if s.isPartial && s.life.inheritsAt != 0 && renewal.untilMS != 0 {
 		renewal.inheritsAt = s.life.inheritsAt
 		if s.life.untilMS == 0 {
-			renewal.inheritsAt = editor.write.time
+			renewal.inheritsAt = w.time
 		}
 	}
 
+	return renewal
+}
+
+// edit applies the operation of m, and sets the expiry and metadata of s.
+func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
+	renewal := s.renewalFor(m, editor.write)
+	renewed := editor.context
+
 	switch op := m.Op.(type) {
 	case *Add:
+		renewed = s.seen // An increment cannot have a context, and replaces the expiry that it finds.
 		err = editor.increment(editor.root(), op.Delta)
 	case *Delete:
 		editor.requireFound(at.Reach != ReachedNoOwner && s.exists())
@@ -251,7 +267,7 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
 
 	editor.finish(m.ID, at.Site)
 	if s.exists() {
-		s.renew(renewal)
+		s.renew(renewal, renewed)
 	}
 
 	if s.isCounter() {
@@ -267,6 +283,10 @@ func (s *storedMap) delete(editor *mapEditor) {
 }
 
 func (s *storedMap) put(editor *mapEditor, op *Put) error {
+	if readAt := readingOf(editor.context).clock; readAt != 0 && s.hasExpiredSince(readAt) {
+		return ErrMapExpired
+	}
+
 	doc, err := parseMapDocument(op.ContentType, op.Value)
 	if err == nil {
 		err = editor.findBase(doc)

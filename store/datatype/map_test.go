@@ -374,7 +374,7 @@ func TestLargeMapRejectsAPutThatCannotBeMerged(t *testing.T) {
 	doc := func(prefix string) string { return "{" + prefix + strings.Join(fields, ",") + "}" }
 	r := newMapReplica(t).do("PUT "+doc(""), `add-to-set /a 1; increment /b 1`)
 	context := r.read().Context
-	if n := len(context.Digests()); n != 1 {
+	if n := len(readingOf(context).base); n != 1 {
 		t.Fatalf("the context has %d digests", n)
 	}
 

@@ -6,7 +6,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"starling/store/datatype/jsontree"
-	"starling/store/version"
 )
 
 // A put carries a whole document, but should apply only what its client changed. Otherwise it would
@@ -83,22 +82,11 @@ func (f fingerprint) summary() (sum uint64) {
 	return sum%summaryFlag | summaryFlag
 }
 
+func (f fingerprint) isSummary() bool { return len(f) == 1 && f[0] >= summaryFlag }
+
 func (f fingerprint) sorted() fingerprint {
 	slices.Sort(f)
 	return slices.Compact(f)
-}
-
-// addTo returns a copy of context that carries f, and since unless it is zero. It is the inverse of
-// [splitDigests].
-func (f fingerprint) addTo(context version.Vector, since timestamp) version.Vector {
-	if len(f) > MaxFingerprint {
-		f = fingerprint{f.summary()}
-	}
-	if since > 0 {
-		f = append(slices.Clip(f), lifeFlag+uint64(since))
-	}
-
-	return context.WithDigests(f)
 }
 
 // fingerprint returns the fingerprint of the document whose root is f.
@@ -175,8 +163,8 @@ func (m *mapEditor) fingerprintOf(doc mapDocument) (f fingerprint) {
 // the client has changed nothing, or if no other write has changed or removed any value that the
 // client read. Otherwise findBase returns [ErrMapChanged].
 func (m *mapEditor) findBase(doc mapDocument) error {
-	digests, _ := splitDigests(m.context)
-	if len(digests) != 1 || digests[0] < summaryFlag {
+	digests := readingOf(m.context).base
+	if !digests.isSummary() {
 		m.base = digests
 		return nil
 	}

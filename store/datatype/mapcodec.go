@@ -42,8 +42,11 @@ const (
 	incrementLost
 )
 
-// deletedPeriod is encoded in place of [period.inheritsAt] if [period.isDeleted] is true.
-const deletedPeriod timestamp = -1
+// The flags of an encoded period.
+const (
+	periodDeleted = 1 << iota
+	periodDefault
+)
 
 func flagIf(condition bool, flag uint64) uint64 {
 	if condition {
@@ -58,7 +61,7 @@ func flagIf(condition bool, flag uint64) uint64 {
 //
 //	state      flags, seen, forgotten, notes, clock, metaTime, periods, root:field
 //	note       flags, dot, time, [tag, request], [site], [retracted], [written]
-//	period     dot, from, untilMS, inheritsAt
+//	period     dot, from, untilMS, inheritsAt, flags
 //	field      name, entries, shares, children
 //	children   twice the length, plus 1 for blocks; fields or blocks
 //	block      first, oldest, maxSize, needsUpkeep, children as a string
@@ -97,10 +100,8 @@ func (s *mapState) encode() []byte {
 		e.dot(p.dot)
 		e.time(p.from)
 		e.varint(p.untilMS)
-		if p.isDeleted {
-			p.inheritsAt = deletedPeriod
-		}
 		e.varint(int64(p.inheritsAt))
+		e.uvarint(flagIf(p.isDeleted, periodDeleted) | flagIf(p.isDefault, periodDefault))
 	}
 
 	e.field(&s.root, 0)
@@ -307,7 +308,7 @@ func (e *mapEncoder) tally(t *tally, seq uint64) {
 const (
 	minDotBytes       = 8 + 1
 	minNoteBytes      = 4
-	minPeriodBytes    = 5
+	minPeriodBytes    = 6
 	minFieldBytes     = 4
 	minEntryBytes     = 2
 	minShareBytes     = 8
@@ -337,10 +338,7 @@ func decodePackedMap(b []byte) (mapState, error) {
 
 	s.periods = make([]period, d.Length(minPeriodBytes))
 	for i := range s.periods {
-		s.periods[i] = period{dot: d.dot(), from: d.time(), untilMS: d.Varint(), inheritsAt: timestamp(d.Varint())}
-		if p := &s.periods[i]; p.inheritsAt == deletedPeriod {
-			p.inheritsAt, p.isDeleted = 0, true
-		}
+		s.periods[i] = d.period()
 		d.require(i == 0 || comparePeriods(s.periods[i-1], s.periods[i]) < 0, "periods out of order")
 	}
 
@@ -502,6 +500,14 @@ func (d *mapDecoder) note(n *note) {
 	if n.skips.any {
 		n.skips.written = readHashes(&d.Reader)
 	}
+}
+
+func (d *mapDecoder) period() period {
+	p := period{dot: d.dot(), from: d.time(), untilMS: d.Varint(), inheritsAt: timestamp(d.Varint())}
+
+	flags := d.Uvarint()
+	p.isDeleted, p.isDefault = flags&periodDeleted != 0, flags&periodDefault != 0
+	return p
 }
 
 func (d *mapDecoder) text() string {

@@ -36,7 +36,7 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 		c := mapCopier{write: editor.write, origin: r.Origin, overwrites: true}
 		c.copy(&s.root, &saved.root)
 
-		s.renew(period{dot: r.Dot, from: editor.write.time, untilMS: saved.life.untilMS})
+		s.renew(saved.life.copiedBy(editor.write), s.seen)
 		s.newest.Meta, s.metaTime = saved.newest.Meta, editor.write.time
 		s.newest.ModifiedMS = max(saved.newest.ModifiedMS, r.EarliestMS)
 	}
@@ -65,7 +65,7 @@ func (t mapType) Contribute(r Restoration) []object.Sibling {
 	s := storedMap{contentType: t.contentType, newest: saved.newest}
 	write := s.nextWrite(r.Origin.Dot, r.Origin.BeganMS)
 	s.seen, s.clock, s.metaTime = version.Vector{write.dot}, write.time, write.time
-	s.renew(period{dot: write.dot, from: write.time, untilMS: saved.life.untilMS})
+	s.renew(saved.life.copiedBy(write), s.seen)
 
 	c := mapCopier{write: write, origin: r.Origin}
 	c.copy(&s.root, &saved.root)

@@ -107,7 +107,7 @@ func (s *storedMap) include(sib *object.Sibling) bool {
 	m.types = doc.types
 	m.assign(m.root(), doc.value, false)
 	state.metaTime = m.write.time
-	state.periods = []period{{dot: sib.Dot, from: m.write.time, untilMS: sib.ExpiresMS}}
+	state.periods = []period{periodOf(sib, m.write.time)}
 
 	// The put has seen nothing, not even the earlier writes of its actor.
 	state.seen = nil
@@ -124,6 +124,10 @@ func readAnyState(o object.Object) (storedMap, bool) {
 	}
 	return readState(o, contentType, 0), true
 }
+
+// IsFragment reports whether o is a map or counter that was created without a majority of its
+// owners, and so may lack older data.
+func IsFragment(o object.Object) bool { return readHeaders(o).isPartial }
 
 // stateTypeOf returns the content type of the state in o. It returns false if o holds no state.
 func stateTypeOf(o object.Object) (string, bool) {
@@ -185,6 +189,12 @@ func (s *mapState) context(vector version.Vector) version.Vector {
 		}
 	}
 
+	for _, p := range s.periods {
+		if p.from >= s.life.from {
+			cover(p.dot)
+		}
+	}
+
 	s.root.walk(func(f *mapField) {
 		for i := range f.entries {
 			cover(f.entries[i].dot)
@@ -211,11 +221,11 @@ func (s *mapState) visibleSince() timestamp {
 // view returns the result of reading s, given the vector of its object. A counter is followed by
 // the values that do not fit. A map hides them, and never has more than one value.
 func (s *storedMap) view(vector version.Vector, typed bool) (v View) {
-	var base fingerprint
+	read := reading{since: s.visibleSince()}
 
 	if s.exists() {
 		visible := s.newest
-		visible.ExpiresMS = s.life.untilMS
+		visible.ExpiresMS, visible.IsExpiryDefault = s.life.untilMS, s.life.isDefault
 		if typed {
 			visible.ContentType, visible.Value = TypedMapType, s.root.appendTypedJSON(nil)
 		} else {
@@ -228,12 +238,12 @@ func (s *storedMap) view(vector version.Vector, typed bool) (v View) {
 	case s.isCounter():
 		v.Live = append(v.Live, distinct(s.others)...)
 	case len(v.Live) > 0:
-		base = s.root.fingerprint()
+		read.base, read.clock = s.root.fingerprint(), s.clock
 	case len(s.others) > 0:
 		v.Live = newestFirst(slices.Clone(s.others))[:1]
 	}
 
-	v.Context = base.addTo(s.context(vector), s.visibleSince())
+	v.Context = read.addTo(s.context(vector))
 	return v
 }
 
@@ -248,7 +258,7 @@ func (s *storedMap) result(m Mutation, vector, seen version.Vector, dot version.
 	switch op := m.Op.(type) {
 	case *Add:
 		n, _ := s.root.count().int64() // It was in range when it was written.
-		return Result{Context: fingerprint(nil).addTo(s.context(vector), s.visibleSince()), Count: n}
+		return Result{Context: reading{since: s.visibleSince()}.addTo(s.context(vector)), Count: n}
 
 	case *Patch:
 		if op.Minimal {
@@ -273,14 +283,15 @@ func (s *storedMap) result(m Mutation, vector, seen version.Vector, dot version.
 // document, so the client has not seen concurrent writes. The context must not cover their data, or
 // the client's next write would remove it.
 func (s *storedMap) writerContext(m Mutation, vector, seen version.Vector, dot version.Dot) version.Vector {
-	base, since := splitDigests(m.Context)
+	read := readingOf(m.Context)
+	op := opKeyOf(TagOf(m.ID), RequestOf(m.ID))
 
 	// The client's next put is based on the written document.
-	var written fingerprint
+	written := reading{since: read.since}
 	if put, ok := m.Op.(*Put); ok {
 		doc, _ := parseMapDocument(put.ContentType, put.Value) // Apply has validated it.
-		editor := mapEditor{state: &s.mapState, base: base}
-		written = editor.fingerprintOf(doc)
+		editor := mapEditor{state: &s.mapState, base: read.base}
+		written.base, written.clock = editor.fingerprintOf(doc), s.timeOfRun(op)
 	}
 
 	// A put without a context does not rewrite values that are already equal. They keep the dots of
@@ -288,11 +299,16 @@ func (s *storedMap) writerContext(m Mutation, vector, seen version.Vector, dot v
 	// them.
 	var kept fingerprint
 	if m.Scope != SupersedeSeen {
-		kept, since = written, s.visibleSince()
+		kept, written.since = written.base, s.visibleSince()
 	}
 
 	var unseen []version.Dot
-	op := opKeyOf(TagOf(m.ID), RequestOf(m.ID))
+	for _, p := range s.unseenRenewals(period{untilMS: m.Op.sibling().ExpiresMS}, seen) {
+		if isOwnRun := op != 0 && s.hasNote(p.dot, op); !isOwnRun {
+			unseen = append(unseen, p.dot)
+		}
+	}
+
 	s.root.walkPaths(0, func(p pathHash, f *mapField) {
 		if kept.describesCounter(p, f) {
 			return
@@ -322,5 +338,5 @@ func (s *storedMap) writerContext(m Mutation, vector, seen version.Vector, dot v
 		}
 	})
 
-	return written.addTo(s.context(vector).Without(unseen...), since)
+	return written.addTo(s.context(vector).Without(unseen...))
 }

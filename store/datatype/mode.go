@@ -123,5 +123,5 @@ func (m Mode) TypeFor(op Op) Type {
 func (m Mode) AllowsHedges() bool { return m == Siblings || m == LWW || m == Map || m == Counter }
 
 // HasContextDigests reports whether the contexts of mode m carry more than a version vector. See
-// [splitDigests].
+// [reading].
 func (m Mode) HasContextDigests() bool { return m == Map || m == Counter || m == Max || m == Min }

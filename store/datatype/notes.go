@@ -126,6 +126,14 @@ func (s *mapState) hasNote(dot version.Dot, op opKey) bool {
 	return found
 }
 
+// timeOfRun returns the time of a run of op or, if the log notes none, of the latest write.
+func (s *mapState) timeOfRun(op opKey) timestamp {
+	if i := slices.IndexFunc(s.log, func(n note) bool { return n.isRun() && n.op == op }); i >= 0 {
+		return s.log[i].time
+	}
+	return s.clock
+}
+
 // backlog returns the number of runs that the site has yet to settle.
 func (s *mapState) backlog(site Site) (runs int) {
 	for i := range s.log {

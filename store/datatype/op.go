@@ -62,8 +62,11 @@ type Patch struct {
 	// Body is a JSON Merge Patch (RFC 7396), or a JSON array of operations that are applied
 	// atomically. The OpenAPI document defines the operations.
 	Body []byte
-	// ExpiresMS is when the map expires, in Unix milliseconds. Zero keeps the current expiry.
+	// ExpiresMS is when the map expires, in Unix milliseconds. Zero keeps the current expiry,
+	// unless that came from the bucket's TTL.
 	ExpiresMS int64
+	// IsExpiryDefault is true if ExpiresMS comes from the bucket's TTL.
+	IsExpiryDefault bool
 	// Typed requests the typed form in [Result.Document].
 	Typed bool
 	// Minimal requests an empty [Result]. It has no context either, because a write with that
@@ -72,7 +75,7 @@ type Patch struct {
 }
 
 func (p *Patch) sibling() object.Sibling {
-	return object.Sibling{Value: p.Body, ExpiresMS: p.ExpiresMS}
+	return object.Sibling{Value: p.Body, ExpiresMS: p.ExpiresMS, IsExpiryDefault: p.IsExpiryDefault}
 }
 
 func (p *Put) sibling() object.Sibling {

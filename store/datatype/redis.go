@@ -81,9 +81,10 @@ func (redis) Read(o object.Object, nowMS int64) View {
 	// exported value can be imported again over HTTP.
 	const longestMS = 3649 * 24 * 60 * 60 * 1000
 	s := object.Sibling{
-		Dot:        o.Siblings[0].Dot,
-		ModifiedMS: v.ModifiedMS,
-		ExpiresMS:  min(v.ExpiresMS, nowMS+longestMS),
+		Dot:             o.Siblings[0].Dot,
+		ModifiedMS:      v.ModifiedMS,
+		ExpiresMS:       min(v.ExpiresMS, nowMS+longestMS),
+		IsExpiryDefault: v.IsExpiryDefault,
 	}
 	s.ContentType, s.Value = v.Document()
 	return View{Live: []object.Sibling{s}}

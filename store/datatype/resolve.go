@@ -68,7 +68,7 @@ func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) ver
 	}
 
 	// The client has not seen the lapsed values of a maximum or minimum.
-	_, since := splitDigests(c)
+	since := readingOf(c).since
 	if h := joinHistories(o); !h.isEmpty() {
 		since = max(since, timestampAt(writtenMS))
 	}
@@ -130,12 +130,19 @@ func byAge(s, t *object.Sibling) int {
 
 // newerSibling returns the newer of two siblings, with the later of their expiry times.
 func newerSibling(s, t object.Sibling) object.Sibling {
-	expiresMS := object.LaterExpiry(s.ExpiresMS, t.ExpiresMS)
 	if byAge(&t, &s) > 0 {
-		s = t
+		s, t = t, s
 	}
-	s.ExpiresMS = expiresMS
+
+	extendExpiry(&s, &t)
 	return s
+}
+
+// extendExpiry gives s the expiry of t, if that is later.
+func extendExpiry(s, t *object.Sibling) {
+	if object.LaterExpiry(s.ExpiresMS, t.ExpiresMS) != s.ExpiresMS {
+		s.ExpiresMS, s.IsExpiryDefault = t.ExpiresMS, t.IsExpiryDefault
+	}
 }
 
 // supersedingVector returns a vector that covers c and every sibling of o except those in kept.

@@ -78,8 +78,8 @@ type Sibling struct {
 	Attempt Attempt
 	// Tombstone marks a delete or, if ExpiresMS is set, an expired value whose content was dropped.
 	Tombstone bool
-	// IsExpiryDefault is true if a write of a Redis key took ExpiresMS from the bucket's default
-	// TTL. Redis commands treat such a key as having no expiry.
+	// IsExpiryDefault is true if ExpiresMS came from the bucket's TTL. Once the bucket has no TTL,
+	// an edit removes such an expiry. Redis commands treat the key as having no expiry.
 	IsExpiryDefault bool
 	// Rank orders the sibling after the values that its writer had seen. It is 0 if no put to the
 	// key may have had several attempts. Floor is the highest rank that this attempt at a blind

@@ -208,3 +208,97 @@ func TestUpdateKeepsTheExpiryTime(t *testing.T) {
 		}
 	})
 }
+
+// updateTo replaces the value of a key with [client.Client.Update].
+func updateTo(t *testing.T, cl *client.Client, bucket, key, value string) {
+	t.Helper()
+	_, err := cl.Update(t.Context(), bucket, key, func(*client.Value) ([]byte, error) { return []byte(value), nil })
+	noError(t, err)
+}
+
+// An edit removes an expiry that came from a TTL that the bucket no longer has, and keeps an expiry
+// that a client has chosen ("Expiring keys with a TTL" in docs/how-to/buckets.md).
+func TestEditsAfterTheBucketsTTLIsRemoved(t *testing.T) {
+	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
+		cl := c.dial(1)
+
+		for _, mode := range []string{"siblings", "lww", "max", "map", "redis", "linearizable"} {
+			c.declare(mode, `{"conflicts":"`+mode+`","ttl":"1h"}`)
+			bucket, value := "/v1/buckets/"+mode, `{"n":1}`
+			if mode == "max" {
+				value = "1"
+			}
+
+			edits := map[string]func(key string){
+				"update": func(key string) { updateTo(t, cl, mode, key, value) },
+				"batch": func(key string) {
+					const put = `{"operations":[{"op":"put","key":%q,"value":%q,"context":%q,"expires_at":%q}]}`
+					read := c.do(200, "GET", 1, bucket+"/keys/"+key, "").Header
+					seen, expires := read.Get("X-Starling-Context"), read.Get("Starling-Expires-At")
+
+					body := fmt.Sprintf(put, key, value, seen, expires)
+					wantIn(t, c.do(200, "POST", 1, bucket+"/batch", body), `"status":204`)
+				},
+			}
+			if mode == "map" {
+				edits["patch"] = func(key string) { c.do(200, "PATCH", 1, bucket+"/keys/"+key, value) }
+			}
+
+			wantExpiring := func(key string, want bool) {
+				at := c.do(200, "GET", 1, bucket+"/keys/"+key, "").Header.Get("Starling-Expires-At")
+				if (at != "") != want {
+					t.Errorf("%s/%s has the expiry time %q", mode, key, at)
+				}
+			}
+
+			for key, edit := range edits {
+				c.do(204, "PUT", 1, bucket+"/keys/chosen-"+key+"?ttl=1h", value)
+				c.do(204, "PUT", 1, bucket+"/keys/"+key, value)
+				edit(key)
+				wantExpiring(key, true)
+			}
+
+			c.do(200, "PATCH", 1, bucket+"?confirm="+mode, `{"ttl":null}`)
+
+			for key, edit := range edits {
+				edit(key)
+				wantExpiring(key, false)
+
+				edit("chosen-" + key)
+				wantExpiring("chosen-"+key, true)
+			}
+		}
+	})
+}
+
+// Update must neither undo a renewal nor store a fragment of an expired map ("Editing a profile" in
+// docs/how-to/maps.md).
+func TestUpdateOfAMapThatIsAboutToExpire(t *testing.T) {
+	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
+		c.declare("carts", `{"conflicts":"map","ttl":"30d"}`)
+
+		for key, want := range map[string]string{
+			"renewed": `{"milk":1,"note":"old cart","tea":1}`,
+			"expired": `{"note":"new cart"}`,
+		} {
+			path := "/v1/buckets/carts/keys/" + key
+			c.do(200, "PATCH", 1, path+"?ttl=1s", `{"milk":1}`)
+
+			nonOwner := c.others(c.owners(1, "carts", key))[0]
+			_, err := c.dial(nonOwner).Update(t.Context(), "carts", key, func(cart *client.Value) ([]byte, error) {
+				if cart == nil {
+					return []byte(`{"note":"new cart"}`), nil
+				}
+
+				if key == "renewed" {
+					c.do(200, "PATCH", 1, path, `{"tea":1}`)
+				}
+				time.Sleep(2 * time.Second) // of virtual time
+				return []byte(`{"milk":1,"note":"old cart"}`), nil
+			})
+
+			noError(t, err)
+			wantIn(t, c.do(200, "GET", 1, path, ""), want)
+		}
+	})
+}

@@ -147,12 +147,12 @@ class AsyncBucket:
         The value keeps its content type, metadata and, without `ttl`, its expiry time. In a linearizable
         bucket, this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In
         the default mode, concurrent updates become siblings, which the next read passes to the resolver.
-        In an lww or redis bucket, it raises UnavailableError rather than use a partial read.
+        In an lww, redis or map bucket, it raises UnavailableError rather than use a partial read.
         """
         call = Call(self._cluster)
         while True:
             state = await self._routes.read(call, key)
-            if state.partial_mode in ("lww", "redis"):
+            if state.partial_mode in ("lww", "redis", "map"):
                 # The write would overwrite the data that this read lacks. Another node may reach a quorum.
                 state = await self._routes.strict().read(call, key)
             if state.partial_mode:

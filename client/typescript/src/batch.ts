@@ -84,7 +84,8 @@ function encodeOperation(op: Command): string {
     meta: op.meta,
     delta: op.op === "add" ? checkDelta(op.delta) : undefined,
     patch: op.op === "patch" ? patchDocument(op.edits) : undefined,
-    ttl: formatDuration(op.expires ? Math.max(1, op.expires.getTime() - Date.now()) : op.ttlMs),
+    ttl: formatDuration(op.ttlMs),
+    expires_at: op.expires?.toISOString(),
     context: op.context,
     idempotency_key: op.op === "get" ? undefined : op.idempotencyKey || randomId(),
   });

@@ -145,8 +145,8 @@ export class Bucket {
    *
    * The value keeps its content type, metadata and, without `ttlMs`, its expiry time. In a linearizable bucket,
    * this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In the default
-   * mode, concurrent updates become siblings, which the next read passes to the resolver. In an lww or redis
-   * bucket, it fails with an UnavailableError rather than use a partial read.
+   * mode, concurrent updates become siblings, which the next read passes to the resolver. In an lww, redis
+   * or map bucket, it fails with an UnavailableError rather than use a partial read.
    *
    * Numbers that `json()` has rounded, such as 64-bit IDs, are written back with their original digits. If `change`
    * moves one of several numbers that round to the same value, the update fails with a RangeError.
@@ -159,7 +159,7 @@ export class Bucket {
     const call = new Call(this.#cluster, [signal]);
     for (;;) {
       let read = await this.#routes.run(call, { op: "get", key });
-      if (read.partialMode === "lww" || read.partialMode === "redis") {
+      if (["lww", "redis", "map"].includes(read.partialMode ?? "")) {
         // The write would overwrite the data that this read lacks. Another node may reach a quorum.
         read = await this.#routes.strict().run(call, { op: "get", key });
       }

@@ -447,6 +447,21 @@
   scripted: true
   steps: *partial-update
 
+- name: an update in a map bucket does not use a partial read, but a patch succeeds
+  mode: map
+  scripted: true
+  steps:
+    - {op: update, key: partial, value: '{"a":1}', faults: [partial, strict]}
+    - *refused-update
+    - {op: patch, key: partial, merge: {b: 1}, want: {value: '{"a":1,"b":1}'}}
+
+- name: an update starts over if its map has changed or expired
+  mode: map
+  scripted: true
+  steps:
+    - {op: update, key: restarted, value: '{"a":1}', faults: [pass, changed]}
+    - {op: get, key: restarted, want: {value: '{"a":1}'}}
+
 - name: a strict checkout can tell whether a 412 is final
   mode: map
   scripted: true

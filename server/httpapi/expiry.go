@@ -1,0 +1,49 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+)
+
+// An expiryRequest holds the parameters ttl and expires_at of a write. At most one is set.
+type expiryRequest struct {
+	ttl       time.Duration
+	expiresMS int64 // in Unix milliseconds
+}
+
+// expiryID combines both parameters for an operation ID. A TTL is positive, and a time is negative.
+func (r expiryRequest) expiryID() time.Duration { return r.ttl - time.Duration(r.expiresMS) }
+
+// An expiry is the time at which a written value expires.
+type expiry struct {
+	// ms is in Unix milliseconds, or 0 for never.
+	ms int64
+	// isDefault is true if the time came from the bucket's TTL.
+	isDefault bool
+}
+
+// expiryOf returns the expiry of a value that is written now with the context c. It fails if the
+// write has a TTL, and the node cannot determine the current time.
+func (s *Server) expiryOf(ctx context.Context, q *keyRequest, r expiryRequest, c openedToken) (expiry, error) {
+	bucketTTL := q.record.Properties.TTL
+
+	if r.expiresMS != 0 {
+		// A client that passes on the time that it has read has not chosen that time. Without the
+		// bucket's TTL, nothing would renew the key, and it would expire however busy it is.
+		isDefault := slices.Contains(c.defaultExpiriesMS, r.expiresMS)
+		if isDefault && bucketTTL == 0 {
+			return expiry{}, nil
+		}
+		return expiry{ms: r.expiresMS, isDefault: isDefault}, nil
+	}
+
+	ttl := cmp.Or(r.ttl, bucketTTL)
+	if ttl == 0 {
+		return expiry{}, nil
+	}
+
+	start, err := s.opts.TTLStart(ctx)
+	return expiry{ms: start.Add(ttl).UnixMilli(), isDefault: r.ttl == 0}, err
+}
