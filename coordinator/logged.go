@@ -21,6 +21,8 @@ import (
 type recordLookup struct {
 	tags    []datatype.Tag
 	records []datatype.Record
+	// ignoresNotes is true if the records must hold only the verdicts of ballots.
+	ignoresNotes bool
 }
 
 func (l *recordLookup) wantedTags() []datatype.Tag {
@@ -34,7 +36,9 @@ func (l *recordLookup) wantedTags() []datatype.Tag {
 // run.
 func (l *recordLookup) add(o object.Object, found []TaggedRecord) {
 	for i, tag := range l.wantedTags() {
-		l.records[i] = l.records[i].WithNotes(o, tag)
+		if !l.ignoresNotes {
+			l.records[i] = l.records[i].WithNotes(o, tag)
+		}
 
 		if k := slices.IndexFunc(found, func(r TaggedRecord) bool { return r.Tag == tag }); k >= 0 {
 			if r, err := datatype.DecodeRecord(found[k].Record); err == nil {
@@ -96,13 +100,52 @@ func (p *put) runLogged(ctx context.Context, t datatype.Type, plan datatype.Plan
 	})
 }
 
-// readLogged reads the key into p.prior, looks up the IDs of the given writes, and sets their
-// targets. The writes are either p itself, or the members of the group that p executes.
+// readLogged reads the key into p.prior, looks up the records that the given writes need, and sets
+// their targets. The writes are either p itself, or the members of the group that p executes.
+func (p *put) readLogged(ctx context.Context, plan datatype.Plan, writes ...*put) error {
+	if err := p.readWithIDs(ctx, plan, writes); err != nil {
+		return err
+	}
+	return p.lookUpVerdicts(ctx, plan, writes)
+}
+
+// lookUpVerdicts sets [datatype.Target.Verdicts]. It reads again only if the context of a write
+// covers a run that may have lost.
+func (p *put) lookUpVerdicts(ctx context.Context, plan datatype.Plan, writes []*put) error {
+	var contested []datatype.Tag
+	for _, w := range writes {
+		contested = append(contested, datatype.ContestedTags(p.prior.Object, w.req.Context, p.target.Site)...)
+	}
+	if len(contested) == 0 {
+		return nil
+	}
+
+	slices.Sort(contested)
+	verdicts := map[datatype.Tag]datatype.Record{}
+
+	for tags := range slices.Chunk(slices.Compact(contested), MaxSettleBatch) {
+		lookup := &recordLookup{tags: tags, records: make([]datatype.Record, len(tags)), ignoresNotes: true}
+		if err := p.readPrior(ctx, plan, lookup); err != nil {
+			return err
+		}
+
+		for i, tag := range tags {
+			verdicts[tag] = lookup.records[i]
+		}
+	}
+
+	for _, w := range writes {
+		w.target.Verdicts = verdicts
+	}
+	return nil
+}
+
+// readWithIDs reads the key, and looks up the IDs of the writes.
 //
 // A lookup at a majority finds an ID that was forgotten before the lookup began. If the read
 // returns a state that has forgotten further runs, the lookup may have raced with their ballot, and
 // is repeated.
-func (p *put) readLogged(ctx context.Context, plan datatype.Plan, writes ...*put) error {
+func (p *put) readWithIDs(ctx context.Context, plan datatype.Plan, writes []*put) error {
 	p.target = datatype.Target{Site: p.c.site(), Reach: datatype.ReachedNoOwner}
 	if !plan.Repeatable {
 		err := p.readPrior(ctx, plan, nil)

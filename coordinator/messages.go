@@ -142,14 +142,14 @@ func codeReadRequest(c *rpc.Codec, q *ReadRequest) {
 	c.Fixed(5, &q.KnownHash)
 	c.Flag(6, &q.Hints)
 	c.Flag(7, &q.Durable)
-	rpc.Packed(c, 8, &q.Tags, maxGroupWrites)
+	rpc.Packed(c, 8, &q.Tags, MaxSettleBatch)
 }
 
 func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Object(1, &a.Object)
 	c.Flag(2, &a.Unchanged)
 	c.Flag(3, &a.Unsynced)
-	rpc.List(c, 4, &a.Records, maxGroupWrites, codeTaggedRecord)
+	rpc.List(c, 4, &a.Records, MaxSettleBatch, codeTaggedRecord)
 }
 
 func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {

@@ -91,6 +91,7 @@ type metrics struct {
 	rerouted, hedges, hedgesDenied, abandoned      prometheus.Counter
 	hintsPlaced, hintsLost, fallbackPuts, extended prometheus.Counter
 	pauses, listRows, combined                     prometheus.Counter
+	settled, duplicates                            prometheus.Counter
 	repairsDone, repairsFailed, repairsDropped     prometheus.Counter
 }
 
@@ -143,6 +144,10 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 				"messages to replace them."),
 		combined: counter("starling_writes_combined_total",
 			"Edits that shared their read, commit and replication with other edits of the same key."),
+		settled: counter("starling_edits_settled_total",
+			"Edits of maps and counters that this node has settled, so that their keys no longer note their IDs."),
+		duplicates: counter("starling_edit_duplicates_removed_total",
+			"Duplicates of retried edits of maps and counters that this node has removed while settling."),
 		pauses: counter("starling_process_pauses_total",
 			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
 		listRows: counter("starling_list_rows_read_total",
@@ -181,7 +186,8 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 
 	collectors := []prometheus.Collector{
 		peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied, m.abandoned, m.hintsPlaced, m.hintsLost,
-		m.fallbackPuts, m.extended, m.pauses, m.listRows, m.combined, repairs, rounds, requests, durations,
+		m.fallbackPuts, m.extended, m.pauses, m.listRows, m.combined, m.settled, m.duplicates,
+		repairs, rounds, requests, durations,
 	}
 	for _, c := range collectors {
 		if err := reg.Register(c); err != nil {

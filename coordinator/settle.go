@@ -305,9 +305,11 @@ func (b *ballot) fold(ctx context.Context, proposed object.Object, decided map[d
 	p := b.c.newPut(b.ref, b.pl, req, ownerIndex(b.pl, b.c.self), false)
 	p.updated.Result = func() datatype.Result { return datatype.Result{} }
 
+	var folded datatype.Folded
 	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
-		if u, ok := datatype.Fold(object.Merge(o, proposed), decided, dot); ok {
-			return u.Supersedes, u.Sibling, nil
+		var ok bool
+		if folded, ok = datatype.Fold(object.Merge(o, proposed), decided, dot); ok {
+			return folded.Supersedes, folded.Sibling, nil
 		}
 		return nil, object.Sibling{}, datatype.ErrUnchanged
 	}
@@ -316,6 +318,11 @@ func (b *ballot) fold(ctx context.Context, proposed object.Object, decided map[d
 		w, err := b.c.replica.Update(b.ref, b.pl.Hash, object.OpID{}, update)
 		if errors.Is(err, datatype.ErrUnchanged) { // Another owner has folded these operations.
 			return b.c.replica.Merge(b.ref, b.pl.Hash, proposed)
+		}
+
+		if err == nil {
+			b.c.metrics.settled.Add(float64(folded.Winners))
+			b.c.metrics.duplicates.Add(float64(folded.Losers))
 		}
 		return w, err
 	})

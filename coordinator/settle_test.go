@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
 	"starling/internal/clustertest"
 	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
@@ -204,6 +206,40 @@ func TestLateDuplicateCorrectsItself(t *testing.T) {
 			c.untilCount("k", want)
 		})
 	}
+}
+
+// A delete that covers only a losing run must not report success and leave the winner
+// (docs/recipes/cart.md). Until the loser is folded, only the owners' records show that it has
+// lost.
+func TestDeleteOfALostRunFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(counting)
+		owners := c.owners("k")
+		add := addReq("k", 1000)
+		loser := addTo(t, object.Object{}, 1, []object.OpID{add.ID}, []int64{1000})
+
+		c.mustPut(owners[0], add)
+		want := 1000 + c.addUntilForgotten(owners[0])
+		c.everywhere("k", loser)
+
+		for _, when := range []string{"before", "after"} {
+			del := keyedDelete()
+			del.Scope, del.Context, del.Consistency.Strict = datatype.SupersedeSeen, loser.Vector, true
+			if _, err := c.put(owners[0], del); !errors.Is(err, datatype.ErrFolded) {
+				t.Fatalf("%s the fold: got %v, want %v", when, err, datatype.ErrFolded)
+			}
+			c.untilCount("k", want)
+		}
+
+		var settled, duplicates float64
+		for _, node := range c.nodes {
+			settled += testutil.ToFloat64(node.metrics.settled)
+			duplicates += testutil.ToFloat64(node.metrics.duplicates)
+		}
+		if settled != datatype.SettleAt/2 || duplicates == 0 {
+			t.Errorf("the metrics count %v settled edits and %v duplicates", settled, duplicates)
+		}
+	})
 }
 
 // An attempt at a delete stalls after it has read the key. Another owner acknowledges the retry,

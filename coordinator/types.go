@@ -253,7 +253,7 @@ type ReadRequest struct {
 	// Durable asks the replica to respond only once its object is on disk, and to fail if disk
 	// damage may have replaced the object with an older one.
 	Durable bool
-	// Tags asks the node for its idempotency records of up to maxGroupWrites tags.
+	// Tags asks the node for its idempotency records of up to MaxSettleBatch tags.
 	Tags []datatype.Tag
 }
 

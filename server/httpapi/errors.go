@@ -150,8 +150,8 @@ var errorTable = []errorMapping{
 	{
 		datatype.ErrFolded,
 		&kindMapChanged,
-		"The increments that you read can no longer be told from later ones, so this attempt changed nothing. " +
-			"Subtract the amounts that you read instead.",
+		"The edits that you read can no longer be told from other edits, so this attempt changed nothing. " +
+			"Subtract the amounts that you read from a counter. For other fields, read the key again.",
 		true,
 		false,
 	},

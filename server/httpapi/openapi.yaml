@@ -624,6 +624,7 @@ paths:
         **Removals.** Removing, deleting or setting a counter takes away only the increments that
         the write has seen. If those have since been folded into one sum with later increments,
         a write with a context gets 412 `map-changed`. Subtract the amount that was read instead.
+        A removal also gets 412 if it has seen only the discarded duplicate of a retried edit.
         A put, delete or removal without a context gets 503 `unreachable` if owners are down and
         it reaches no copy of the data that it must remove.
 
@@ -4220,7 +4221,8 @@ components:
         request's condition, and no attempt with this `Idempotency-Key` was applied.
         `map-changed`: the map of a put has expired since the read, or is large and has changed.
         Or a write cannot remove or set a counter, because the increments that its context covers
-        have been folded into one sum with later increments.
+        have been folded into one sum with later increments. Or the context of a removal may cover
+        only the discarded duplicate of a retried edit.
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}

@@ -76,7 +76,8 @@
 // to forget an operation's ID. docs/design/maps.md has the safety argument for these invariants:
 //
 //  1. A removal takes away the entries and increments that its writer has seen, and the other runs
-//     of the same operations (mapremove.go, tally.go).
+//     of the same operations (mapremove.go, tally.go). If settling has made that impossible, the
+//     removal fails (losers.go).
 //  2. While the log notes all runs of an operation, the operation counts once (notes.go).
 //  3. A run is folded into a sum only after a majority of the owners has recorded whether it
 //     counts. A later run of the same operation therefore loses when it is settled (settle.go).

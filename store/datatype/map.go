@@ -54,9 +54,10 @@ var (
 	// ErrMapExpired means that the map has expired since the client of a put read it. The put
 	// writes only what its client has changed, and would leave a fragment of the document.
 	ErrMapExpired = errors.New("datatype: map has expired since it was read")
-	// ErrFolded means that a write cannot remove or assign a counter, because the increments that
-	// its context covers have been summed up together with later increments.
-	ErrFolded = errors.New("datatype: counter has been incremented too often since it was read")
+	// ErrFolded means that a write cannot remove exactly the data that its client has read. Either
+	// the increments that its context covers have been summed up together with later increments, or
+	// the context may cover only a run that has lost in settling.
+	ErrFolded = errors.New("datatype: edits have been settled since they were read")
 	// ErrNoCopy means that a write without a context cannot remove data, because it has not found
 	// that data, and could not reach the owners that may have it.
 	ErrNoCopy = errors.New("datatype: no copy of the data to remove is reachable")
@@ -203,8 +204,9 @@ func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 func (s *storedMap) newEditor(m Mutation, at Target, write mapWrite) *mapEditor {
 	editor := newMapEditor(&s.mapState, write, s.seen)
 	if m.Scope == SupersedeSeen {
-		editor.context = m.Context
-		editor.since = readingOf(m.Context).since
+		read := readingOf(m.Context)
+		editor.context, editor.since, editor.shown = m.Context, read.since, read.base
+		editor.winners = unseenWinners(s.defeatsWith(at.Verdicts), m.Context)
 		return editor
 	}
 

@@ -163,14 +163,13 @@ func (m *mapEditor) fingerprintOf(doc mapDocument) (f fingerprint) {
 // the client has changed nothing, or if no other write has changed or removed any value that the
 // client read. Otherwise findBase returns [ErrMapChanged].
 func (m *mapEditor) findBase(doc mapDocument) error {
-	digests := readingOf(m.context).base
-	if !digests.isSummary() {
-		m.base = digests
+	if !m.shown.isSummary() {
+		m.base = m.shown
 		return nil
 	}
 
 	for _, candidate := range [...]fingerprint{m.observedPart(&m.state.root).fingerprint(), m.fingerprintOf(doc)} {
-		if candidate.summary() == digests[0] {
+		if candidate.summary() == m.shown[0] {
 			m.base = candidate
 			return nil
 		}

@@ -19,21 +19,28 @@ const (
 	noteKeyed = 1 << iota
 	noteReference
 	noteSkipped
-	noteNewSite // the site differs from the previous note's site
+	noteNewSite       // the site differs from the previous note's site
+	noteSameRetracted // the retractions are those of the previous note
 )
 
-// The flags of an encoded entry. The lower bits hold its kind.
+// The flags of an encoded entry. The lower bits hold its kind, and the common flags fit in a byte.
 const (
 	entrySameWrite = 8 << iota // the write is the same as in the previous entry
-	entryKeyed
+	entryKeyed                 // the write follows, and has an op
 	entryReplaces
-	entrySpelled // the text is not normalized
-	entryBackdated
 	entrySameText // the text is the same as in the previous entry
+	entrySpelled  // the text is not normalized
+	entryBackdated
 	entryAbsorbed
 	entryCancelled
 
-	entryKindMask = entrySameWrite - 1
+	entryKindMask  = entrySameWrite - 1
+	entryWriteMask = entrySameWrite | entryKeyed
+
+	// entryListedWrite means that an earlier entry of a set in the same block has the same write.
+	// The entry then has only the write's index among those writes. A set has a copy of a member
+	// for each unsettled addition, and such a copy takes two bytes.
+	entryListedWrite = entryWriteMask
 )
 
 // The flags of an encoded increment.
@@ -59,13 +66,14 @@ func flagIf(condition bool, flag uint64) uint64 {
 // Lists and strings are prefixed with their length, and flags determine which of the parts in
 // brackets are present:
 //
-//	state      flags, seen, forgotten, notes, clock, metaTime, periods, root:field
+//	state      flags, seen, forgotten, notes, clock, metaTime, periods, defeats, root:field
 //	note       flags, dot, time, [tag, request], [site], [retracted], [written]
 //	period     dot, from, untilMS, inheritsAt, flags
+//	defeat     firstLoser:dot, lastWinner:dot
 //	field      name, entries, shares, children
 //	children   twice the length, plus 1 for blocks; fields or blocks
 //	block      first, oldest, maxSize, needsUpkeep, children as a string
-//	entry      kind and flags, [dot, time, [op]], [replaced], [backdatedBy], [text]
+//	entry      kind and flags, [dot, time, [op]], [index], [replaced], [backdatedBy], [text]
 //	share      dot, created, changed, added:tally, removed:tally
 //	tally      foldedSeq, [foldedSum, foldedCount], increments
 //	increment  flags, seq, delta, [op]
@@ -104,6 +112,12 @@ func (s *mapState) encode() []byte {
 		e.uvarint(flagIf(p.isDeleted, periodDeleted) | flagIf(p.isDefault, periodDefault))
 	}
 
+	e.length(len(s.defeats))
+	for _, d := range s.defeats {
+		e.dot(d.firstLoser)
+		e.dot(d.lastWinner)
+	}
+
 	e.field(&s.root, 0)
 	return e.out
 }
@@ -124,7 +138,8 @@ type mapEncoder struct {
 	out        []byte
 	state      *mapState
 	previous   deltaBase
-	actorIndex int // of the previous dot
+	actorIndex int              // of the previous dot
+	listed     map[mapWrite]int // see entryListedWrite
 }
 
 func (e *mapEncoder) uvarint(n uint64) { e.out = binary.AppendUvarint(e.out, n) }
@@ -156,8 +171,12 @@ func (e *mapEncoder) notes(log []note) {
 	e.length(len(log))
 
 	for i := range log {
+		// A removal retracts the same members from each unsettled operation that has added them.
 		n := &log[i]
+		hasSameRetracted := i > 0 && len(n.retracted) > 0 && slices.Equal(n.retracted, log[i-1].retracted)
+
 		e.uvarint(flagIf(n.op != 0, noteKeyed) | flagIf(n.isReference, noteReference) |
+			flagIf(hasSameRetracted, noteSameRetracted) |
 			flagIf(n.skips.any, noteSkipped) | flagIf(n.site != e.previous.site, noteNewSite))
 		e.dot(n.dot)
 		e.time(n.time)
@@ -170,7 +189,7 @@ func (e *mapEncoder) notes(log []note) {
 			e.fixed(uint64(n.site))
 			e.previous.site = n.site
 		}
-		if n.isReference {
+		if n.isReference && !hasSameRetracted {
 			e.out = appendHashes(e.out, n.retracted)
 		}
 		if n.skips.any {
@@ -237,32 +256,58 @@ func (e *mapEncoder) blocks(f *mapField, pathBytes int) {
 
 // pack divides fields evenly among as few blocks as possible, and appends those to blocks.
 func (e *mapEncoder) pack(blocks []block, fields []*mapField, pathBytes int) []block {
-	start, previous := len(e.out), e.previous
+	start, previous, listed := len(e.out), e.previous, e.listed
 
 	for left := (len(fields) + MaxBlockFields - 1) / MaxBlockFields; left > 0; left-- {
 		part := fields[:len(fields)/left]
 		fields = fields[len(part):]
 
 		b := block{first: part[0].name, summary: e.state.summarize(part, pathBytes)}
-		e.previous = deltaBase{time: b.oldest}
+		e.previous, e.listed = deltaBase{time: b.oldest}, nil
 		e.fields(part, pathBytes)
 		b.encoded, e.out = string(e.out[start:]), e.out[:start]
 		blocks = append(blocks, b)
 	}
 
-	e.previous = previous
+	e.previous, e.listed = previous, listed
 	return blocks
 }
 
+// formOfWrite returns the flags that say how the write of x is encoded, and its index if it is
+// listed. It lists the write if necessary.
+func (e *mapEncoder) formOfWrite(x *mapEntry) (form uint64, index int) {
+	switch {
+	case x.mapWrite == e.previous.write:
+		return entrySameWrite, 0
+	case x.op == 0 || x.kind.fieldKind() != entrySet:
+		return flagIf(x.op != 0, entryKeyed), 0
+	}
+
+	if index, ok := e.listed[x.mapWrite]; ok {
+		return entryListedWrite, index
+	}
+
+	if e.listed == nil {
+		e.listed = map[mapWrite]int{}
+	}
+	e.listed[x.mapWrite] = len(e.listed)
+	return entryKeyed, 0
+}
+
 func (e *mapEncoder) entry(x *mapEntry, hasSameText bool) {
-	hasSameWrite := x.mapWrite == e.previous.write
-	e.uvarint(uint64(x.kind) | flagIf(hasSameWrite, entrySameWrite) | flagIf(x.op != 0, entryKeyed) |
+	form, index := e.formOfWrite(x)
+	e.previous.write = x.mapWrite
+
+	e.uvarint(uint64(x.kind) | form |
 		flagIf(x.replaced != 0, entryReplaces) | flagIf(x.spelling != "", entrySpelled) |
 		flagIf(x.backdatedBy != 0, entryBackdated) | flagIf(hasSameText, entrySameText) |
 		flagIf(x.hasAbsorbed, entryAbsorbed) | flagIf(x.isCancelled, entryCancelled))
 
-	if !hasSameWrite {
-		e.previous.write = x.mapWrite
+	switch form {
+	case entrySameWrite:
+	case entryListedWrite:
+		e.length(index)
+	default:
 		e.dot(x.dot)
 		e.time(x.time)
 		if x.op != 0 {
@@ -309,8 +354,9 @@ const (
 	minDotBytes       = 8 + 1
 	minNoteBytes      = 4
 	minPeriodBytes    = 6
+	minDefeatBytes    = 4
 	minFieldBytes     = 4
-	minEntryBytes     = 2
+	minEntryBytes     = 1
 	minShareBytes     = 8
 	minIncrementBytes = 3
 )
@@ -340,6 +386,11 @@ func decodePackedMap(b []byte) (mapState, error) {
 	for i := range s.periods {
 		s.periods[i] = d.period()
 		d.require(i == 0 || comparePeriods(s.periods[i-1], s.periods[i]) < 0, "periods out of order")
+	}
+
+	for i := range d.Length(minDefeatBytes) {
+		s.defeats = append(s.defeats, defeat{firstLoser: d.dot(), lastWinner: d.dot()})
+		d.require(i == 0 || compareDefeats(s.defeats[i-1], s.defeats[i]) < 0, "defeats out of order")
 	}
 
 	d.field(&s.root, 0)
@@ -437,6 +488,7 @@ type mapDecoder struct {
 	input     string // a copy of the whole input, of which all texts are substrings
 	seen      version.Vector
 	previous  deltaBase
+	listed    []mapWrite // see entryListedWrite
 	hasBlocks bool
 }
 
@@ -472,14 +524,14 @@ func (d *mapDecoder) header() mapState {
 	n := d.Length(minNoteBytes)
 	s.log = make([]note, n, n+1) // A write adds a note.
 	for i := range s.log {
-		d.note(&s.log[i])
+		d.note(&s.log[i], &s.log[max(0, i-1)])
 		d.require(i == 0 || compareWrites(&s.log[i-1].mapWrite, &s.log[i].mapWrite) < 0, "notes out of order")
 	}
 
 	return s
 }
 
-func (d *mapDecoder) note(n *note) {
+func (d *mapDecoder) note(n, previous *note) {
 	flags := d.Uvarint()
 	n.dot, n.time = d.dot(), d.time()
 	n.isReference, n.skips.any = flags&noteReference != 0, flags&noteSkipped != 0
@@ -494,9 +546,14 @@ func (d *mapDecoder) note(n *note) {
 	}
 	n.site = d.previous.site
 
-	if n.isReference {
+	switch {
+	case !n.isReference:
+	case flags&noteSameRetracted != 0:
+		n.retracted = previous.retracted
+	default:
 		n.retracted = readHashes(&d.Reader)
 	}
+
 	if n.skips.any {
 		n.skips.written = readHashes(&d.Reader)
 	}
@@ -597,15 +654,35 @@ func (d *mapDecoder) fields(f *mapField, n, depth int) {
 	}
 }
 
-func (d *mapDecoder) entry(e, previous *mapEntry) {
-	flags := d.Uvarint()
-	if flags&entrySameWrite == 0 {
-		d.previous.write = mapWrite{dot: d.dot(), time: d.time()}
-		if flags&entryKeyed != 0 {
-			d.previous.write.op = opKey(d.Fixed64())
+// write reads the write of an entry of the given kind. See [mapEncoder.formOfWrite].
+func (d *mapDecoder) write(form uint64, kind entryKind) (w mapWrite) {
+	switch form {
+	case entrySameWrite:
+		return d.previous.write
+	case entryListedWrite:
+		if i := d.Uvarint(); i < uint64(len(d.listed)) {
+			return d.listed[i]
+		}
+		d.Fail("unknown write")
+		return w
+	}
+
+	w = mapWrite{dot: d.dot(), time: d.time()}
+	if form == entryKeyed {
+		w.op = opKey(d.Fixed64())
+		if kind.fieldKind() == entrySet {
+			d.listed = append(d.listed, w)
 		}
 	}
-	e.kind, e.mapWrite = entryKind(flags&entryKindMask), d.previous.write
+	return w
+}
+
+func (d *mapDecoder) entry(e, previous *mapEntry) {
+	flags := d.Uvarint()
+	e.kind = entryKind(flags & entryKindMask)
+	e.mapWrite = d.write(flags&entryWriteMask, e.kind)
+	d.previous.write = e.mapWrite
+
 	e.hasAbsorbed = flags&entryAbsorbed != 0
 	e.isCancelled = flags&entryCancelled != 0
 

@@ -3,6 +3,7 @@ package datatype
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"starling/store/datatype/jsontree"
@@ -20,6 +21,10 @@ type mapEditor struct {
 	// created before since.
 	context version.Vector
 	since   timestamp
+	// shown describes the document that came with the client's context, and winners is the result
+	// of [unseenWinners] for that context.
+	shown   fingerprint
+	winners version.Vector
 	// read is the object that context was taken from, unless the client supplied the context.
 	// readState caches its decoded form.
 	read      object.Object
@@ -33,9 +38,10 @@ type mapEditor struct {
 	// are unchanged from that document. base is empty for other writes.
 	base fingerprint
 
-	// noted and skipping index the log. See [mapEditor.indexLog].
-	noted    map[opKey]*note
-	skipping []*note
+	// noted, numReferences and skipping index the log. See [mapEditor.indexLog].
+	noted         map[opKey]*note
+	numReferences map[opKey]int
+	skipping      []*note
 	// references holds the notes that the write adds for the operations whose data it has removed.
 	references          map[opKey]*note
 	indirectRetractions int
@@ -111,26 +117,32 @@ func (m *mapEditor) newEntry(c *mapCursor, kind entryKind, text jsonText) mapEnt
 	return mapEntry{mapWrite: m.write, kind: kind, jsonText: text, replaced: m.replaced[c.mapField]}
 }
 
-// add adds an entry, and marks the field's ancestors as objects. The markers have the dot of this
-// write, so that they survive a concurrent removal together with the entry.
-func (m *mapEditor) add(c *mapCursor, kind entryKind, text jsonText) {
-	c.entries = insertSorted(c.entries, m.newEntry(c, kind, text), compareEntries)
+// add adds an entry for each of the sorted texts, and marks the field's ancestors as objects. The
+// markers have the dot of this write, so that they survive a concurrent removal together with the
+// entry.
+func (m *mapEditor) add(c *mapCursor, kind entryKind, texts ...jsonText) {
+	added := make([]mapEntry, 0, 1) // A single entry stays on the stack.
+	for _, text := range texts {
+		added = append(added, m.newEntry(c, kind, text))
+	}
+
+	c.insertEntries(added)
 	m.mark(c.parent, entryObject)
 }
 
-// repeat adds a marker or member that the field may already have, and removes the equal entries
-// that the write has seen. The entries of unsettled operations stay, so that a removal retracts
-// them.
+// repeat adds markers or members that the field may already have, and removes the equal entries
+// that the write has seen. The texts must be sorted. The entries of unsettled operations stay, so
+// that a removal retracts them.
 //
 // The entry of a write with an ID is dropped if another run of the write is removed or wins. Such a
 // write therefore leaves all equal members in place, and one marker. [Fold] removes the surplus.
-func (m *mapEditor) repeat(c *mapCursor, kind entryKind, text jsonText) {
+func (m *mapEditor) repeat(c *mapCursor, kind entryKind, texts ...jsonText) {
 	mustKeep := m.write.op != 0
 
 	c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
-		isFoldedLater := m.write.op != 0 && (text.text != "" || e.dot.Actor == m.write.dot.Actor)
+		isFoldedLater := m.write.op != 0 && (e.text != "" || e.dot.Actor == m.write.dot.Actor)
 		switch {
-		case isFoldedLater || e.kind != kind || e.text != text.text || !m.hasObserved(&e):
+		case isFoldedLater || e.kind != kind || !containsText(texts, e.jsonText) || !m.hasObserved(&e):
 			return false
 		case e.op != 0 && m.state.hasNote(e.dot, e.op):
 			return false
@@ -141,7 +153,7 @@ func (m *mapEditor) repeat(c *mapCursor, kind entryKind, text jsonText) {
 		return true
 	})
 
-	m.add(c, kind, text)
+	m.add(c, kind, texts...)
 }
 
 // mark makes the field a set or an object. It does nothing if c is nil.
@@ -253,10 +265,7 @@ func (m *mapEditor) adoptArraysOfSet(c *mapCursor) {
 
 func (m *mapEditor) assignSet(c *mapCursor, members []jsonText, keepEqual bool) {
 	m.adoptArraysOfSet(c)
-	m.removeMembers(c, func(member jsonText) bool {
-		_, isWanted := slices.BinarySearchFunc(members, member, compareTexts)
-		return isWanted
-	})
+	m.removeMembers(c, func(member jsonText) bool { return containsText(members, member) })
 
 	keptType := entryNone
 	if keepEqual {
@@ -268,10 +277,7 @@ func (m *mapEditor) assignSet(c *mapCursor, members []jsonText, keepEqual bool) 
 
 	m.overwrite(c, keptType)
 	m.markAssigned(c, entrySet, len(members))
-	for _, member := range members {
-		c.entries = append(c.entries, m.newEntry(c, entryMember, member))
-	}
-	slices.SortFunc(c.entries, compareEntries)
+	m.add(c, entryMember, members...)
 }
 
 // withoutEqualMembers filters out the members that the client has read, or that are already stored.
@@ -326,7 +332,7 @@ func (m *mapEditor) applyPatch(p mapPatch) error {
 		m.mergePatch(m.root(), *p.merge)
 	}
 
-	for _, op := range p.ops {
+	for _, op := range groupSetOps(p.ops) {
 		if err := m.applyOp(op); err != nil {
 			return err
 		}
@@ -380,7 +386,7 @@ func (m *mapEditor) applyOp(op mapOp) error {
 	return nil
 }
 
-// changeSet adds or removes one member. It first converts a plain array to a set.
+// changeSet adds and removes members. It first converts a plain array to a set.
 func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
 	switch kind := c.kind(); {
 	case kind == entryPlain && c.newest().isArray():
@@ -392,14 +398,20 @@ func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
 	}
 
 	c.adoptArrays()
-	member := textOf(op.operand)
-	if op.verb == opAddToSet {
-		m.mark(c, entrySet)
-		m.repeat(c, entryMember, member)
-		return nil
+
+	for _, text := range op.members.expected {
+		m.requireFound(slices.ContainsFunc(c.copiesOf(entryMember, text), func(e mapEntry) bool {
+			return m.hasObserved(&e)
+		}))
+	}
+	if len(op.members.removed) > 0 {
+		m.removeMembers(c, op.members.keeps)
 	}
 
-	m.requireFound(m.removeMembers(c, func(other jsonText) bool { return other.text != member.text }))
+	if op.verb == opAddToSet {
+		m.mark(c, entrySet)
+		m.repeat(c, entryMember, slices.SortedFunc(maps.Values(op.members.added), compareTexts)...)
+	}
 	return nil
 }
 

@@ -2,6 +2,7 @@ package datatype
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"starling/store/datatype/jsontree"
@@ -130,6 +131,70 @@ type mapOp struct {
 	verb    string
 	path    []string // not empty
 	operand jsontree.Value
+	// members replaces the operand of a set operation; see [groupSetOps].
+	members *memberChanges
+}
+
+// overlaps reports whether the path of one operation is a prefix of the other's path.
+func (op *mapOp) overlaps(other *mapOp) bool {
+	n := min(len(op.path), len(other.path))
+	return slices.Equal(op.path[:n], other.path[:n])
+}
+
+// memberChanges is the net effect of several operations on one set, by the members' canonical
+// texts. The removals take effect before the additions.
+type memberChanges struct {
+	removed map[string]bool
+	added   map[string]jsonText
+	// expected lists the removed members that no earlier operation has added.
+	expected []string
+}
+
+func (c *memberChanges) keeps(member jsonText) bool { return !c.removed[member.text] }
+
+func (c *memberChanges) include(op mapOp) {
+	member := textOf(op.operand)
+	if op.verb == opAddToSet {
+		c.added[member.text] = member
+		return
+	}
+
+	if _, isAdded := c.added[member.text]; !isAdded && !c.removed[member.text] {
+		c.expected = append(c.expected, member.text)
+	}
+	c.removed[member.text] = true
+	delete(c.added, member.text)
+}
+
+// groupSetOps merges the operations on each set, unless an operation between them affects that set.
+// A patch then passes over a set once, instead of once for each member. The verb of a group is
+// opAddToSet if any of its operations has that verb.
+func groupSetOps(ops []mapOp) []mapOp {
+	grouped := make([]mapOp, 0, len(ops))
+
+	for _, op := range ops {
+		if op.verb != opAddToSet && op.verb != opRemoveFromSet {
+			grouped = append(grouped, op)
+			continue
+		}
+
+		i := len(grouped) - 1
+		for i >= 0 && !grouped[i].overlaps(&op) {
+			i--
+		}
+
+		if i < 0 || grouped[i].members == nil || len(grouped[i].path) != len(op.path) {
+			op.members = &memberChanges{removed: map[string]bool{}, added: map[string]jsonText{}}
+			i, grouped = len(grouped), append(grouped, op)
+		}
+
+		grouped[i].members.include(op)
+		if op.verb == opAddToSet {
+			grouped[i].verb = opAddToSet
+		}
+	}
+
+	return grouped
 }
 
 // A mapPatch is the parsed body of a [Patch]: either a merge patch or a list of operations.

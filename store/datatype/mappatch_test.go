@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -85,5 +86,44 @@ func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// "The operations of one request are applied in order" (docs/how-to/maps.md), although those on one
+// set are merged.
+func TestGroupedSetOperationsActInOrder(t *testing.T) {
+	forSeeds(t, *runsFlag*5, func(seed uint64) error {
+		random := rand.New(rand.NewPCG(seed, 0))
+		together := newMapReplica(t).call(`add-to-set /s 0; set /o/s [1]`)
+		apart := together.fork(1)
+
+		var ops []string
+		for range 12 {
+			path, member := []string{"/s", "/o/s", "/o"}[random.IntN(3)], random.IntN(3)
+			op := []string{
+				fmt.Sprint("add-to-set ", path, " ", member),
+				fmt.Sprint("remove-from-set ", path, " ", member),
+				"remove " + path,
+			}[random.IntN(9)/4]
+
+			if apart.try(mutationOf(op)) == nil {
+				ops = append(ops, op)
+			}
+		}
+
+		if got, want := together.call(strings.Join(ops, "; ")).typed(), apart.typed(); got != want {
+			return fmt.Errorf("%q give %s, want %s", ops, got, want)
+		}
+		return nil
+	})
+}
+
+func TestOperationsOnOneSetAreGrouped(t *testing.T) {
+	ops := strings.Repeat(`add-to-set /a 1; add-to-set /b 1; remove-from-set /a 2; `, 100) + `increment /n 1`
+	patch, err := parsePatch(mutationOf(ops).Op.(*Patch).Body)
+	must(err)
+
+	if n := len(groupSetOps(patch.ops)); n != 3 {
+		t.Errorf("the patch takes %d steps, want one for each field", n)
 	}
 }

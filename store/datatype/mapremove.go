@@ -2,13 +2,15 @@ package datatype
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 )
 
 // remove removes everything at or below the field that the write has seen.
 func (m *mapEditor) remove(c *mapCursor) {
-	taken, _ := m.takeEntries(c, func(*mapEntry) bool { return true })
+	all := func(*mapEntry) bool { return true }
+	taken := m.takeEntries(c, all)
+	m.checkEntriesLeft(c, all, len(taken) > 0)
+
 	for i := range taken {
 		m.retract(&taken[i], uint64(c.pathHash()))
 		m.recordReplaced(c, taken[i].time)
@@ -44,8 +46,7 @@ func (m *mapEditor) removeHidden(c *mapCursor, path []string, op mapOp) {
 		c.adoptArrays()
 	}
 
-	member := textOf(op.operand)
-	m.removeMembers(c, func(other jsonText) bool { return other.text != member.text })
+	m.removeMembers(c, op.members.keeps)
 }
 
 // replace is like overwrite for a new value that is not a set.
@@ -90,8 +91,8 @@ func (m *mapEditor) requireFound(found bool) {
 }
 
 // takeEntries removes the entries of the field that match and that the write has seen. It returns
-// the entries of other writes, and reports whether it removed anything.
-func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (taken []mapEntry, found bool) {
+// the entries of other writes.
+func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (taken []mapEntry) {
 	// A write that has seen one run of an operation also removes the other runs.
 	isSeen := map[opKey]bool{}
 	for i := range c.entries {
@@ -112,11 +113,10 @@ func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (tak
 		}
 
 		e.hasAbsorbed = e.hasAbsorbed && !m.hasObservedUpTo(e)
-		found = true
 		return true
 	})
 
-	return taken, found
+	return taken
 }
 
 // hasObservedUpTo reports whether the write has seen e and all earlier writes of its actor. The
@@ -132,27 +132,31 @@ func (m *mapEditor) hasObservedUpTo(e *mapEntry) bool {
 	return m.hasObserved(e)
 }
 
-// removeMembers removes the members that the write has seen, except for those that keep accepts. It
-// reports whether it removed any.
-func (m *mapEditor) removeMembers(c *mapCursor, keep func(jsonText) bool) bool {
-	taken, found := m.takeEntries(c, func(e *mapEntry) bool { return e.kind == entryMember && !keep(e.jsonText) })
+// removeMembers removes the members that the write has seen, except for those that keep accepts.
+func (m *mapEditor) removeMembers(c *mapCursor, keep func(jsonText) bool) {
+	matches := func(e *mapEntry) bool { return e.kind == entryMember && !keep(e.jsonText) }
+	taken := m.takeEntries(c, matches)
+	m.checkEntriesLeft(c, matches, len(taken) > 0)
+	if len(taken) == 0 {
+		return
+	}
 
+	path, overwritten := c.pathHash(), c.overwrittenEntries()
 	for i := range taken {
-		member := identity(c.pathHash(), &taken[i])
+		member := identity(path, &taken[i])
 		m.retract(&taken[i], member)
 
-		// An assignment of the set may have taken the member over from an earlier operation.
-		for _, e := range slices.Backward(c.entries) {
-			if e.kind != entryOverwritten {
-				break
-			}
-			if m.hasObserved(&e) {
+		// An assignment of the set may have taken the member over from an earlier operation. A
+		// write without an ID may then have taken it over again, so any member is suspect. But an
+		// operation that another site is slow to settle must not gain a reference for every member
+		// that passes through the set.
+		isAssigned := slices.ContainsFunc(overwritten, func(e mapEntry) bool { return e.dot == taken[i].dot })
+		for _, e := range slices.Backward(overwritten) {
+			if m.hasObserved(&e) && (isAssigned || m.numReferences[e.op] < SettleAt) {
 				m.retractIfRoom(e.op, member)
 			}
 		}
 	}
-
-	return found
 }
 
 // retract records that the write has removed e, which is part of the field or member with the given
@@ -191,7 +195,7 @@ func (m *mapEditor) retractIfRoom(op opKey, identity uint64) {
 // orders, and if each retracted the other, the field would be left without a value. Another run of
 // an overwritten operation is hidden anyway, because it is ordered like the earliest run.
 func (m *mapEditor) overwriteEntries(c *mapCursor, matches func(*mapEntry) bool) {
-	taken, _ := m.takeEntries(c, func(e *mapEntry) bool { return e.kind != entryOverwritten && matches(e) })
+	taken := m.takeEntries(c, func(e *mapEntry) bool { return e.kind != entryOverwritten && matches(e) })
 	slices.SortStableFunc(taken, func(a, b mapEntry) int { return cmp.Compare(a.time, b.time) })
 
 	for _, e := range taken {
@@ -230,14 +234,14 @@ func (m *mapEditor) removeIncrements(c *mapCursor) {
 		}
 
 		switch {
-		case !ok && c.parent == nil:
-			m.err = cmp.Or(m.err, ErrFolded)
 		case !ok:
-			m.err = cmp.Or(m.err, fmt.Errorf("%w, at %.80q", ErrFolded, c.pointer()))
+			m.failFolded(c)
 		case seen.lastSeq() > s.removed.lastSeq():
 			m.recordReplaced(c, s.changed)
 			m.removeTally(s, seen)
 		}
+
+		m.checkIncrementsLeft(c, s)
 	}
 }
 
@@ -295,16 +299,21 @@ func (m *mapEditor) refer(op opKey) *note {
 	return m.references[op]
 }
 
-// indexLog sets m.noted and m.skipping when it is first called. Most writes need neither.
+// indexLog builds the indexes of the log when it is first called. Most writes need none.
 func (m *mapEditor) indexLog() {
 	if m.noted != nil {
 		return
 	}
 
 	m.noted = make(map[opKey]*note, len(m.state.log))
+	m.numReferences = map[opKey]int{}
+
 	for i := range m.state.log {
 		n := &m.state.log[i]
 		m.noted[n.op] = n
+		if n.isReference {
+			m.numReferences[n.op]++
+		}
 		if n.skips.any && m.context.Covers(n.dot) {
 			m.skipping = append(m.skipping, n)
 		}

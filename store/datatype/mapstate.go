@@ -20,6 +20,7 @@ type mapState struct {
 	forgotten version.Vector
 	root      mapField
 	log       []note   // sorted by compareNotes
+	defeats   []defeat // sorted by compareDefeats
 	periods   []period // sorted by comparePeriods
 	// clock is the greatest timestamp of any write that the state has seen.
 	clock timestamp
@@ -234,6 +235,34 @@ func insertSorted[T any](list []T, x T, compare func(a, b T) int) []T {
 	return slices.Insert(list, i, x)
 }
 
+// insertEntries adds sorted entries to f in one pass, except for those that f already has.
+func (f *mapField) insertEntries(added []mapEntry) {
+	added = slices.DeleteFunc(added, func(e mapEntry) bool {
+		_, found := slices.BinarySearchFunc(f.entries, e, compareEntries)
+		return found
+	})
+
+	end := len(f.entries)
+	f.entries = append(f.entries, added...)
+
+	for n, e := range slices.Backward(added) {
+		i, _ := slices.BinarySearchFunc(f.entries[:end], e, compareEntries)
+		copy(f.entries[i+n+1:], f.entries[i:end])
+		f.entries[i+n], end = e, i
+	}
+}
+
+// copiesOf returns the part of f.entries that has the given kind and text.
+func (f *mapField) copiesOf(kind entryKind, text string) []mapEntry {
+	start, _ := slices.BinarySearchFunc(f.entries, mapEntry{kind: kind, jsonText: jsonText{text: text}}, compareEntries)
+
+	end := start
+	for end < len(f.entries) && f.entries[end].kind == kind && f.entries[end].text == text {
+		end++
+	}
+	return f.entries[start:end]
+}
+
 // joinMaps returns the least upper bound of a and b. The result shares nothing mutable with them.
 func joinMaps(a, b mapState) mapState {
 	return mapState{
@@ -241,6 +270,7 @@ func joinMaps(a, b mapState) mapState {
 		forgotten:    version.Merge(a.forgotten, b.forgotten),
 		root:         *joinFields(&a.root, &b.root, a.seen, b.seen),
 		log:          joinNotes(a.log, b.log, a.seen, b.seen),
+		defeats:      joinDefeats(a.defeats, b.defeats...),
 		periods:      joinPeriods(a.periods, b.periods, a.seen, b.seen),
 		clock:        max(a.clock, b.clock),
 		isPartial:    a.isPartial && b.isPartial,
@@ -343,12 +373,16 @@ func (f *mapField) resolveDuplicateArrays() {
 
 // isOverwritten reports whether a write has overwritten a run of the unsettled operation op in f.
 func (f *mapField) isOverwritten(op opKey) bool {
-	for i := len(f.entries) - 1; i >= 0 && f.entries[i].kind == entryOverwritten; i-- {
-		if f.entries[i].op == op {
-			return true
-		}
+	return slices.ContainsFunc(f.overwrittenEntries(), func(e mapEntry) bool { return e.op == op })
+}
+
+// overwrittenEntries returns the entries of kind entryOverwritten, which sort last.
+func (f *mapField) overwrittenEntries() []mapEntry {
+	i := len(f.entries)
+	for i > 0 && f.entries[i-1].kind == entryOverwritten {
+		i--
 	}
-	return false
+	return f.entries[i:]
 }
 
 func (e mapEntry) isArray() bool { return e.kind == entryPlain && strings.HasPrefix(e.text, "[") }
@@ -387,6 +421,11 @@ func membersOf(array jsontree.Value) []jsonText {
 }
 
 func compareTexts(a, b jsonText) int { return strings.Compare(a.text, b.text) }
+
+func containsText(sorted []jsonText, text jsonText) bool {
+	_, found := slices.BinarySearchFunc(sorted, text, compareTexts)
+	return found
+}
 
 func (f *mapField) isEmpty() bool {
 	return len(f.entries)+len(f.shares)+len(f.children)+len(f.packed) == 0

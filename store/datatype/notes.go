@@ -17,10 +17,10 @@ import (
 // operation count once for as long as the log notes it. settle.go removes notes from the log.
 
 const (
-	// SettleAt is the number of runs in a key's log at which the older half is settled. The newer
+	// SettleAt is the number of writes in a key's log at which the older half is settled. The newer
 	// half stays, so that duplicates and removals that are only slightly late are handled exactly.
 	SettleAt = 32
-	// MaxNotes is the number of unsettled runs at which a key rejects writes that have an ID. See
+	// MaxNotes is the number of unsettled writes at which a key rejects writes that have an ID. See
 	// [ErrBusy].
 	MaxNotes = 8192
 	// DedupWindowMS is the minimum time for which a retry is recognized, in milliseconds.
@@ -134,14 +134,17 @@ func (s *mapState) timeOfRun(op opKey) timestamp {
 	return s.clock
 }
 
-// backlog returns the number of runs that the site has yet to settle.
-func (s *mapState) backlog(site Site) (runs int) {
+// backlog returns the number of writes whose notes the site has yet to settle. Besides the site's
+// runs, these are the writes without an ID or from another site that refer to its operations.
+func (s *mapState) backlog(site Site) (writes int) {
+	var last version.Dot
 	for i := range s.log {
-		if s.log[i].isRun() && s.log[i].site == site {
-			runs++
+		if n := &s.log[i]; n.op != 0 && n.site == site && n.dot != last {
+			writes++
+			last = n.dot
 		}
 	}
-	return runs
+	return writes
 }
 
 // findRun returns the dot of a write in s that includes the operation id, according to the log and

@@ -15,7 +15,7 @@ import (
 // A Log is the part of a map's or counter's log that one site must settle.
 type Log struct {
 	notes []note
-	// Backlog is the number of runs in the log.
+	// Backlog is the number of writes that have notes in the log.
 	Backlog int
 }
 
@@ -45,18 +45,21 @@ func (l Log) TagsSince(checked version.Vector) (tags []Tag) {
 }
 
 // Oldest returns up to limit distinct tags, oldest first. Settling all such tags leaves at most
-// keep runs in the log.
+// keep writes in the log.
 func (l Log) Oldest(keep, limit int) (tags []Tag) {
-	isListed := map[Tag]bool{}
-	left := l.Backlog
+	notesLeft := map[version.Dot]int{}
+	for i := range l.notes {
+		notesLeft[l.notes[i].dot]++
+	}
 
+	isListed := map[Tag]bool{}
 	for _, n := range slices.SortedFunc(slices.Values(l.notes), compareRuns) {
-		if left <= keep || len(tags) == limit {
+		if len(notesLeft) <= keep || len(tags) == limit {
 			break
 		}
 
-		if n.isRun() {
-			left--
+		if notesLeft[n.dot]--; notesLeft[n.dot] == 0 {
+			delete(notesLeft, n.dot)
 		}
 		if !isListed[n.tag] {
 			isListed[n.tag] = true
@@ -161,11 +164,18 @@ func chooseWinner(runs []note, removed []exception) (v verdict) {
 	return v
 }
 
+// Folded is the result of [Fold].
+type Folded struct {
+	Update
+	// Winners and Losers are the numbers of forgotten runs that count and that were duplicates.
+	Winners, Losers int
+}
+
 // Fold returns an update with the given dot that cancels the losing runs of the decided operations,
 // and forgets their IDs. It renews nothing, and does not win over a concurrent removal. A majority
 // of the owners must have accepted the records, and o must include the object that they were
 // proposed for. Fold returns false if o notes none of the operations.
-func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, bool) {
+func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (folded Folded, ok bool) {
 	s, _ := readAnyState(o)
 	f := folder{verdicts: map[opKey]*verdict{}, losers: map[losingRun]bool{}, isNoted: map[opKey]bool{}}
 
@@ -180,19 +190,25 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, boo
 		if n.isRun() {
 			s.forgotten = s.forgotten.With(n.dot)
 		}
-		if n.isRun() && n.dot != v.winner && s.seen.Covers(v.winner) {
+
+		if s.hasLost(&n, v) {
 			f.losers[losingRun{n.op, n.time}] = !s.hasNote(v.winner, n.op)
+			folded.Losers++
+		} else if n.isRun() {
+			folded.Winners++
 		}
 	}
 	if len(f.verdicts) == 0 {
-		return Update{}, false
+		return folded, false
 	}
 
+	s.defeats = s.defeatsWith(decided)
 	s.log = slices.DeleteFunc(s.log, func(n note) bool { return f.verdicts[n.op] != nil })
 	f.dropLosers(0, &s.root, nil)
 	s.root.walkPaths(0, f.forget)
 
-	return s.rewrite(o, dot), true
+	folded.Update = s.rewrite(o, dot)
+	return folded, true
 }
 
 // A folder applies verdicts to the fields of a map.

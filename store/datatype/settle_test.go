@@ -400,3 +400,54 @@ func TestUnseenEmptyValueSurvivesARemoval(t *testing.T) {
 		a.do(`remove /o`).want(`{}`)
 	}
 }
+
+// setOps returns a patch that applies verb to the members of /s from 0 up to n.
+func setOps(verb string, n int) string {
+	ops := make([]string, n)
+	for i := range ops {
+		ops[i] = fmt.Sprintf(`%s /s "user-%06d"`, verb, i)
+	}
+	return strings.Join(ops, "; ")
+}
+
+// A repeated addition takes two bytes until it is settled ("Limits" in docs/design/maps.md).
+func TestCopiesOfMembersStaySmall(t *testing.T) {
+	const members = 500
+	r := newMapReplica(t).apply(keyed(0, setOps(opAddToSet, members)))
+	once := r.object.Size()
+
+	for run := 1; run < SettleAt; run++ {
+		r.apply(keyed(run, setOps(opAddToSet, members)))
+	}
+	if n, limit := r.object.Size(), once+SettleAt*(2*members+64); n > limit {
+		t.Errorf("with its copies, the set has %d bytes, want at most %d", n, limit)
+	}
+
+	if n := r.do(setOps(opRemoveFromSet, members)).want(`{"s":[]}`).object.Size(); n > once+2048 {
+		t.Errorf("with its retractions, the empty set has %d bytes, but the full set had %d", n, once)
+	}
+}
+
+// Only the site of an operation settles the references to it ("Links" in docs/design/maps.md).
+func TestReferencesFromAnotherSiteStayFew(t *testing.T) {
+	east := newMapReplica(t).call(`PUT {"s":[]}|PUT {"s":["a"]}`)
+	west := east.fork(1)
+	west.target.Site = 7
+
+	for i := range 10 * SettleAt {
+		west.do(fmt.Sprintf(`add-to-set /s %d; remove-from-set /s %d`, i+1, i))
+	}
+	if n := west.object.Size(); n > 2048 {
+		t.Errorf("while the link is down, a set of two members grows to %d bytes", n)
+	}
+
+	log := ReadLog(east.merge(west).object, east.target.Site)
+	if log.Backlog < SettleAt {
+		t.Fatalf("the first site has a backlog of %d, and so would not settle the key", log.Backlog)
+	}
+
+	settled := east.records.settle(east.object, east.mint(), log.Oldest(SettleAt/2, MaxNotes))
+	if n := len(stateOf(settled).log); n > SettleAt/2 {
+		t.Errorf("the settled key has %d notes", n)
+	}
+}

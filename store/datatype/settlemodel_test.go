@@ -20,10 +20,12 @@ type runSet uint64
 type mapCopy struct {
 	object         object.Object
 	known, removed runSet
+	// strict holds the runs that a strict removal has seen before any other removal of their call.
+	strict runSet
 }
 
 func (a mapCopy) merge(b mapCopy) mapCopy {
-	return mapCopy{object.Merge(a.object, b.object), a.known | b.known, a.removed | b.removed}
+	return mapCopy{object.Merge(a.object, b.object), a.known | b.known, a.removed | b.removed, a.strict | b.strict}
 }
 
 // A modelCall is an operation. Call i adds 16^i to a counter, adds i to a set, sets a field of its
@@ -103,6 +105,23 @@ func (m *settleModel) act(i int) string {
 		}
 		return fmt.Sprint("applies call ", call)
 
+	case n == 5 && m.rand.IntN(2) == 0:
+		*c = c.merge(m.history[j]).merge(m.accepted)
+		context := Read(Map, m.history[j].object, 0).Context
+		m.replicas[i].lookUpVerdicts(c.object, context)
+
+		if m.apply(i, withContext(context, `remove /o`)) {
+			for _, call := range m.calls {
+				if call.runs&c.removed == 0 {
+					c.strict |= call.runs & m.history[j].known
+				}
+			}
+
+			c.removed |= m.history[j].known
+			m.accepted = *c
+		}
+		return fmt.Sprint("strictly removes copy ", j)
+
 	case n == 5:
 		*c = c.merge(m.history[j])
 		if m.apply(i, withContext(m.history[j].object.Vector, `remove /o`)) {
@@ -147,7 +166,7 @@ func (m *settleModel) check(c mapCopy) error {
 		}
 
 		want := int64(flagIf(runs != 0 && runs&c.removed == 0, 1))
-		maySurvive := isContested && call.maySurvive && runs&^c.removed != 0
+		maySurvive := isContested && call.maySurvive && runs&^c.removed != 0 && runs&c.strict == 0
 		count := (doc.O.N+0x0888888888888888)>>(4*n)&15 - 8 // The offset keeps negative digits apart.
 		isMember := int64(flagIf(slices.Contains(doc.O.S, n), 1))
 

@@ -123,6 +123,11 @@ func (s *share) cancelled() *tally {
 	return &s.removed
 }
 
+// hasFoldedIncrements reports whether any increment in the sum of s still counts.
+func (s *share) hasFoldedIncrements() bool {
+	return s.added.foldedSeq > s.cancelled().lastSeq() && s.added.foldedCount > s.removed.foldedCount
+}
+
 // joinShares joins the shares of two versions of a field. Like entries, shares form an
 // observed-remove set.
 func joinShares(a, b []share, seenA, seenB version.Vector) []share {
@@ -205,10 +210,7 @@ func lastChange(shares []share) (changed timestamp, ok bool) {
 	counts := func(inc increment) bool { return !inc.isLost && !cancelled[inc.op] }
 	for i := range shares {
 		s := &shares[i]
-		end := s.cancelled().lastSeq()
-		hasFolded := s.added.foldedSeq > end && s.added.foldedCount > s.removed.foldedCount
-
-		if hasFolded || slices.ContainsFunc(s.added.after(end), counts) {
+		if s.hasFoldedIncrements() || slices.ContainsFunc(s.added.after(s.cancelled().lastSeq()), counts) {
 			changed, ok = max(changed, s.changed), true
 		}
 	}

@@ -151,6 +151,8 @@ type Target struct {
 	// Record is the merge of the records and notes of the mutation's ID at the nodes that were
 	// read.
 	Record Record
+	// Verdicts holds the records of the [ContestedTags] at the nodes that were read.
+	Verdicts map[Tag]Record
 	// Read, unless nil, is an earlier version of Object whose runs Record accounts for. If Object
 	// has forgotten a later run, that run may be of this write, and may have been acknowledged. A
 	// write without a context then replaces only the data in Read.

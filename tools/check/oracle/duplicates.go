@@ -38,11 +38,12 @@ func (c *Call) maxRuns(by time.Duration) (runs int) {
 }
 
 // mayBeSettled reports whether the key may have forgotten the ID of v by the given time. That takes
-// SettleAt runs at the site of v, of which half must be newer than the first run of v.
+// SettleAt runs, of which half must be newer than the first run of v. A run at the other site
+// counts only if it removes or overwrites data.
 func (k *mapKey) mayBeSettled(v *mapCall, by time.Duration) bool {
 	var all, notOlder int
 	for _, w := range k.writes {
-		if w.Site != v.Site {
+		if w.Site != v.Site && len(w.Map.Removes)+len(w.Map.Sets) == 0 {
 			continue
 		}
 
