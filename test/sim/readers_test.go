@@ -73,6 +73,11 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		buckets = append(buckets, scenario.Registers)
 	}
 
+	for i := range s.Shoppers {
+		modes[shopperBucket(i)] = "map"
+		buckets = append(buckets, shopperBucket(i))
+	}
+
 	for _, reader := range s.Readers {
 		if !slices.Contains(buckets, reader.Bucket) {
 			buckets = append(buckets, reader.Bucket)

@@ -42,6 +42,7 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 		client reset sloppy counters every 250ms
 		batch careful strict d every 250ms
 		pipelines 1
+		shoppers 3
 		registers 2
 		reader intermittent a from 1s
 		delimiter /
@@ -224,6 +225,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	}
 
 	finishBulkClients := r.startBulkClients(&all, end)
+	finishShoppers := r.startShoppers(&all, end)
 	r.startListers(&all, end)
 	r.startDeclarations(&all)
 	r.startFaults(&all)
@@ -238,6 +240,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	if isHealed {
 		registers.Finish(r.t.Context())
 		finishBulkClients()
+		finishShoppers()
 		for _, key := range r.ledger.Keys() {
 			if !r.readOwners(key) {
 				break

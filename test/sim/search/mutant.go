@@ -72,8 +72,9 @@ func (o overlay) injectMutants(root string) error {
 // adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of
 // the change feed. Readers repair the keys that they receive, and expiry excuses lost edits, so
 // both would hide other bugs. Batches and pipelines likewise remain only for mutants of the bulk
-// path, scripts for mutants of scripts, and operations for mutants of the operator's commands.
-// Delimiters remain only for their own mutants, because they leave fewer partitions in use.
+// path, scripts for mutants of scripts, shoppers for mutants of updates, and operations for mutants
+// of the operator's commands. Delimiters remain only for their own mutants, because they leave
+// fewer partitions in use.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	if !strings.HasPrefix(m.name, "delimiter-") {
 		s = s.WithoutDelimiter()
@@ -98,6 +99,9 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	}
 	if !strings.HasPrefix(m.name, "script-") {
 		s.Scripts = 0
+	}
+	if !strings.HasPrefix(m.name, "update-") {
+		s.Shoppers = 0
 	}
 
 	return s

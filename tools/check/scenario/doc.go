@@ -15,6 +15,7 @@
 //	batch own strict d every 250ms     # like a client, with six operations in each HTTP batch
 //	pipelines 2                        # clients that send pipelines to the Redis port
 //	scripts 3                          # clients that send Redis scripts and transactions
+//	shoppers 3                         # clients that call Update, and change their buckets' TTLs
 //	reader absent a from 2s            # habit, bucket, start; optionally since=now and prefix=k1
 //	delimiter /                        # the partition delimiter of the clients' buckets
 //	lister a every 250ms               # a client that reads ranges of a bucket

@@ -89,6 +89,7 @@ func generateSite(seed uint64) Scenario {
 	s.generateMoves(rng)
 	s.generateMerging(rng)
 	s.generateReadErrors(rng)
+	s.Shoppers = pick(rng, 0, 3)
 	return s
 }
 
@@ -344,6 +345,9 @@ func (s Scenario) simplifications() (list []Scenario) {
 	}
 	if s.Scripts > 0 {
 		with(func(c *Scenario) { c.Scripts = 0 })
+	}
+	if s.Shoppers > 0 {
+		with(func(c *Scenario) { c.Shoppers = 0 })
 	}
 	if s.Pipelines > 0 {
 		with(func(c *Scenario) { c.Pipelines = 0 })

@@ -33,7 +33,7 @@ func (s *Scenario) generateMapClients(rng *rand.Rand) {
 
 	// A write at level one can succeed on both sides of any partition, which creates siblings.
 	levels := []oracle.Level{oracle.Strict}
-	if slices.Contains(s.levels(), oracle.One) && rng.IntN(3) > 0 {
+	if s.Allows(oracle.One) && rng.IntN(3) > 0 {
 		levels = append(levels, oracle.One)
 	}
 
@@ -59,7 +59,7 @@ func (s *Scenario) generateMerging(rng *rand.Rand) {
 		s.Clients = append(s.Clients, Client{Reset, s.Clients[counting].Level, Counters, 250 * ms})
 	}
 
-	if slices.Contains(s.levels(), oracle.Sloppy) && rng.IntN(3) > 0 {
+	if s.Allows(oracle.Sloppy) && rng.IntN(3) > 0 {
 		for i, c := range s.Clients {
 			if c.Bucket == Maps && c.Level == oracle.Strict && rng.IntN(3) > 0 {
 				s.Clients[i].Level = oracle.Sloppy

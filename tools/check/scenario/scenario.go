@@ -43,6 +43,9 @@ type Scenario struct {
 	Pipelines int
 	// Scripts is the number of clients that send Redis scripts and transactions.
 	Scripts int
+	// Shoppers is the number of clients that update carts through the Go client, and change the
+	// TTLs of their buckets. The simulator in test/sim/cores does not run them.
+	Shoppers int
 	// Networks is the number of addresses of each machine, all of which its name resolves to. If it
 	// is 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores
 	// it.
@@ -169,6 +172,9 @@ func (s Scenario) levels() []oracle.Level {
 		return []oracle.Level{oracle.Strict, oracle.Sloppy, oracle.One}
 	}
 }
+
+// Allows reports whether writes at the given level must survive the scenario's faults.
+func (s Scenario) Allows(level oracle.Level) bool { return slices.Contains(s.levels(), level) }
 
 // Validate rejects a scenario that cannot be run, or that exceeds Starling's guarantees.
 func (s Scenario) Validate() error {
@@ -339,6 +345,9 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 	if s.Scripts > 0 {
 		fmt.Fprintln(b, "scripts", s.Scripts)
 	}
+	if s.Shoppers > 0 {
+		fmt.Fprintln(b, "shoppers", s.Shoppers)
+	}
 	if s.Registers > 0 {
 		fmt.Fprintln(b, "registers", s.Registers)
 	}
@@ -427,6 +436,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Pipelines = number(w[1])
 	case w[0] == "scripts" && n == 2:
 		s.Scripts = number(w[1])
+	case w[0] == "shoppers" && n == 2:
+		s.Shoppers = number(w[1])
 	case w[0] == "reader" && n >= 5 && w[3] == "from":
 		r := Reader{Habit: Habit(w[1]), Bucket: w[2], From: duration(w[4])}
 		err = errors.Join(err, r.parseOptions(w[5:]))
@@ -453,7 +464,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	default:
 		return errors.New(
 			`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", ` +
-				`"ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", ` +
+				`"scripts N", "shoppers N", "ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", ` +
 				`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 				`"delimiter TEXT", "lister BUCKET every TIME", "declare at TIME NODE write LEVEL at TIME NODE", ` +
 				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +

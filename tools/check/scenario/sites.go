@@ -76,8 +76,8 @@ func (s Scenario) LinkedBuckets() []string {
 func (s Scenario) validateLink() error {
 	l, second := s.Link, s.SecondSite()
 	for _, site := range []Scenario{s, second} {
-		if site.Networks+site.Registers+site.Pipelines+site.Scripts+len(site.Batches)+len(site.Declarations) > 0 ||
-			slices.Contains(site.Settings, hintsOnly) {
+		otherClients := site.Registers + site.Pipelines + site.Scripts + site.Shoppers + len(site.Batches)
+		if site.Networks+otherClients+len(site.Declarations) > 0 || slices.Contains(site.Settings, hintsOnly) {
 			return errors.New(
 				"linked sites need anti-entropy and fixed addresses, and may have only plain clients, listers and readers")
 		}
@@ -140,6 +140,7 @@ func GenerateSites(seed uint64) Scenario {
 				s.Batches = nil
 				s.Pipelines = 0
 				s.Scripts = 0
+				s.Shoppers = 0
 				s.MapTTL = 0
 				if rng.IntN(3) == 0 { // A purge needs all members of both sites, so many faults would prevent it.
 					s.Faults = slices.DeleteFunc(s.Faults, func(f Fault) bool {
