@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"time"
+	"unicode/utf8"
 )
 
 // BackupState indicates whether a backup can be restored.
@@ -109,6 +110,10 @@ type BackupRequest struct {
 	// Buckets lists the buckets to back up or restore. If it is empty, all buckets are included. An
 	// entry of the form NAME=NEW restores a bucket under a new name.
 	Buckets []string `json:"buckets,omitempty"`
+	// Prefix, unless nil, limits a restore to the keys that start with it. No other key is written
+	// or deleted, and a bucket that is in use keeps its properties. It must be 1 to [MaxKeyBytes]
+	// bytes of UTF-8, so that an unset variable cannot select all keys.
+	Prefix *string `json:"prefix,omitempty"`
 	// Full creates a backup that reuses no data from earlier backups.
 	Full bool `json:"full,omitempty"`
 	// By default, a restore writes the keys of which the cluster has no record. If the backup comes
@@ -168,7 +173,8 @@ type BackupJob struct {
 	FetchedBytes int64 `json:"fetched_bytes"`
 	SentBytes    int64 `json:"sent_bytes"`
 	// TotalKeys is the number of keys that the backup has in the buckets of a restore. When the job
-	// has ended, each of them is counted in Keys or in exactly one of the next six fields.
+	// has ended, each of them is counted in Keys or in exactly one of the next six fields. With a
+	// prefix, it counts the matching keys in the files that the job has read.
 	TotalKeys int64 `json:"total_keys,omitempty"`
 	// Merged counts the keys whose value was combined with the value in the backup.
 	Merged int64 `json:"merged,omitempty"`
@@ -180,8 +186,8 @@ type BackupJob struct {
 	LeftDeleted int64 `json:"left_deleted,omitempty"`
 	// Expired counts the keys that have no live value in the backup.
 	Expired int64 `json:"expired,omitempty"`
-	// Failed counts the keys that were in damaged files, that the job did not reach, or whose
-	// merged number would overflow 64 bits.
+	// Failed counts the keys that were in damaged files or failed buckets, that the job did not
+	// reach, or whose merged number would overflow 64 bits.
 	Failed int64 `json:"failed,omitempty"`
 	// Deleted counts the keys that a rewind deleted because the backup has no live value for them.
 	Deleted int64 `json:"deleted,omitempty"`
@@ -250,6 +256,10 @@ func (c *Client) ShowBackup(ctx context.Context, target, id string) (*Backup, er
 // StartBackupJob starts a job on one node and returns without waiting for it. If that node is
 // already running an identical verify, prune or restore job, the existing job is returned.
 func (c *Client) StartBackupJob(ctx context.Context, r BackupRequest) (*BackupJob, error) {
+	if r.Prefix != nil && !utf8.ValidString(*r.Prefix) { // JSON would turn it into another prefix.
+		return nil, fmt.Errorf("%w: the prefix %q must be valid UTF-8", ErrInvalid, *r.Prefix)
+	}
+
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, err

@@ -26,6 +26,8 @@ type Bucket struct {
 	// Declared reports whether the bucket was created explicitly. An undeclared bucket has the
 	// default properties.
 	Declared bool
+	// RefusesWrites reports that the bucket was declared and then dropped. See [Client.DropBucket].
+	RefusesWrites bool
 	// Incarnation increases each time the bucket is dropped, becomes linearizable or changes its
 	// partition delimiter.
 	Incarnation uint64
@@ -96,13 +98,14 @@ func (p *BucketProperties) check() error {
 
 // bucketDocument is the JSON representation of a bucket in the HTTP API.
 type bucketDocument struct {
-	Name        string             `json:"name"`
-	Declared    bool               `json:"declared"`
-	Incarnation uint64             `json:"incarnation"`
-	Properties  propertiesDocument `json:"properties"`
-	Pending     []string           `json:"pending,omitempty"`
-	Usage       *BucketUsage       `json:"usage,omitempty"`
-	PeerCluster string             `json:"peer_cluster,omitempty"`
+	Name          string             `json:"name"`
+	Declared      bool               `json:"declared"`
+	RefusesWrites bool               `json:"refuses_writes,omitempty"`
+	Incarnation   uint64             `json:"incarnation"`
+	Properties    propertiesDocument `json:"properties"`
+	Pending       []string           `json:"pending,omitempty"`
+	Usage         *BucketUsage       `json:"usage,omitempty"`
+	PeerCluster   string             `json:"peer_cluster,omitempty"`
 }
 
 // propertiesDocument is the JSON representation of BucketProperties. A null field selects the
@@ -131,12 +134,13 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 
 	d := &doc.Properties
 	*b = Bucket{
-		Name:        doc.Name,
-		Declared:    doc.Declared,
-		Incarnation: doc.Incarnation,
-		Pending:     doc.Pending,
-		Usage:       doc.Usage,
-		PeerCluster: doc.PeerCluster,
+		Name:          doc.Name,
+		Declared:      doc.Declared,
+		RefusesWrites: doc.RefusesWrites,
+		Incarnation:   doc.Incarnation,
+		Pending:       doc.Pending,
+		Usage:         doc.Usage,
+		PeerCluster:   doc.PeerCluster,
 		Properties: BucketProperties{
 			Conflicts:     d.Conflicts,
 			Consistency:   d.Consistency,
@@ -168,13 +172,14 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 // MarshalJSON encodes a bucket in its representation in the HTTP API.
 func (b Bucket) MarshalJSON() ([]byte, error) {
 	return json.Marshal(bucketDocument{
-		Name:        b.Name,
-		Declared:    b.Declared,
-		Incarnation: b.Incarnation,
-		Properties:  b.Properties.document(),
-		Pending:     b.Pending,
-		Usage:       b.Usage,
-		PeerCluster: b.PeerCluster,
+		Name:          b.Name,
+		Declared:      b.Declared,
+		RefusesWrites: b.RefusesWrites,
+		Incarnation:   b.Incarnation,
+		Properties:    b.Properties.document(),
+		Pending:       b.Pending,
+		Usage:         b.Usage,
+		PeerCluster:   b.PeerCluster,
 	})
 }
 
@@ -306,7 +311,8 @@ func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperti
 
 // UpdateBucket is like [Client.CreateBucket], but changes only the properties whose fields in p are
 // not zero. It resets the properties in reset to their defaults, whatever their value in p. Those
-// have their names in the HTTP API, such as "ttl" or "max_siblings".
+// have their names in the HTTP API, such as "ttl" or "max_siblings". Concurrent updates of
+// different properties all take effect.
 func (c *Client) UpdateBucket(ctx context.Context, name string, p BucketProperties, reset ...string) (*Bucket, error) {
 	if err := p.check(); err != nil {
 		return nil, err
@@ -340,6 +346,9 @@ func (c *Client) declareBucket(ctx context.Context, k *call, name string, proper
 // When it returns, the old data can no longer be read, except on members that are partitioned from
 // all others. The result names the members that have not confirmed the drop, for example because
 // they are down. They apply it when they return.
+//
+// If the bucket was declared, writes then fail with a [*Problem] of status 422 until it is declared
+// or restored. That lasts for at least a week, unless the cluster reaches its limit of buckets.
 //
 // Dropping an empty bucket is allowed. If the request is retried because a response was lost, the
 // retry also drops any data that was written after the first attempt.

@@ -94,6 +94,9 @@ func (b bucketChanges) tryChange(
 		if len(started) > 0 {
 			return current, err
 		}
+		if err == nil && b.racesWithDeclaration(current, next) {
+			return nil, errSuperseded
+		}
 		return next, err
 	})
 	if err == nil && len(started) > 0 {

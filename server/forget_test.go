@@ -258,9 +258,8 @@ func TestOverriddenDeclarationStaysPurged(t *testing.T) {
 	}
 }
 
-// The bucket gets a higher incarnation than the restore has computed from the registry.
-func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) {
-	t.Parallel()
+// launchWithBackups starts a node, and returns a function that runs a backup job on it.
+func launchWithBackups(t *testing.T) (*proc, func(kind client.JobKind, buckets ...string)) {
 	target := t.TempDir()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16", "STARLING_BACKUP_TARGETS="+target)
 	waittest.Eventually(t, "the node to be ready", p.ready)
@@ -269,9 +268,9 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer c.Close()
+	t.Cleanup(func() { c.Close() })
 
-	run := func(kind client.JobKind, buckets ...string) {
+	return p, func(kind client.JobKind, buckets ...string) {
 		t.Helper()
 		job, err := c.StartBackupJob(t.Context(), client.BackupRequest{Kind: kind, Target: target, Buckets: buckets})
 		if err == nil {
@@ -281,6 +280,33 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 			t.Fatalf("the job ended as %+v (error: %v)", job, err)
 		}
 	}
+}
+
+// A dropped bucket is another bucket, also once the record of the drop is gone and the name has
+// started over at incarnation 0.
+func TestRestoreMergesAfterAPurgedDrop(t *testing.T) {
+	t.Parallel()
+	p, run := launchWithBackups(t)
+
+	p.mustPut("/v1/buckets/hits", `{"conflicts":"counter"}`)
+	p.insist("POST", "/v1/buckets/hits/keys/k/add", `{"delta":1000}`)
+	run(client.JobCreate)
+
+	p.insist("DELETE", "/v1/buckets/hits?confirm=hits", "")
+	waittest.Eventually(t, "the record is purged", func() bool {
+		return p.forgetter.Round(t.Context(), 0) == nil && len(p.knownMap().Buckets.Buckets()) == 0
+	})
+
+	p.mustPut("/v1/buckets/hits", `{"conflicts":"counter"}`)
+	p.insist("POST", "/v1/buckets/hits/keys/k/add", `{"delta":1}`)
+	run(client.JobRestore, "hits")
+	p.eventuallyReads("/v1/buckets/hits/keys/k", 200, "1001")
+}
+
+// The bucket gets a higher incarnation than the restore has computed from the registry.
+func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) {
+	t.Parallel()
+	p, run := launchWithBackups(t)
 
 	p.mustPut("/v1/buckets/locks", `{"conflicts":"linearizable"}`)
 	p.mustPut("/v1/buckets/locks/keys/k", "saved")

@@ -38,6 +38,8 @@ import (
 //     member that has not seen the change could acknowledge a write with w=1 or a sloppy quorum,
 //     and the new incarnation would discard that write.
 //  4. All records of one incarnation agree on those two properties.
+//  5. A declaration that starts an incarnation includes every acknowledged change to the bucket's
+//     record. A member that has seen it prepared delays its own changes until it has ended.
 
 // errSuperseded is returned when a bucket change conflicts with a concurrent change to the same
 // bucket. The change may be retried.
@@ -121,15 +123,27 @@ func (b bucketChanges) checkDeclaration(ctx context.Context, m state.Map, r buck
 		return nil
 	}
 
-	// A concurrent drop or declaration may have prepared the same incarnation number.
+	// A concurrent drop or declaration may have prepared the same incarnation number. A declaration
+	// with a lower number goes first, because r would otherwise replace its properties.
 	isRival := func(o bucket.Record) bool {
-		return o.Name == r.Name && o.Incarnation == r.Incarnation && o.Properties.NeedsNewIncarnation(r.Properties)
+		isEarlier := isDeclaration(o) && old.Incarnation < o.Incarnation && o.Incarnation < r.Incarnation
+		collides := o.Incarnation == r.Incarnation && o.Properties.NeedsNewIncarnation(r.Properties)
+		return o.Name == r.Name && (isEarlier || collides)
 	}
 	if slices.ContainsFunc(m.Prepared(), isRival) {
 		return errSuperseded
 	}
 
 	return b.checkEmpty(ctx, old)
+}
+
+// racesWithDeclaration reports whether next changes a record that a prepared declaration is about
+// to replace. See invariant 5.
+func (b bucketChanges) racesWithDeclaration(current, next bucket.Registry) bool {
+	return slices.ContainsFunc(b.n.gossip.Load().Map().Prepared(), func(r bucket.Record) bool {
+		old := current.Find(r.Name)
+		return isDeclaration(r) && r.Incarnation > old.Incarnation && next.Find(r.Name) != old
+	})
 }
 
 // prepare is the first phase of the commit. It publishes the records in started in this node's

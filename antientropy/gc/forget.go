@@ -1,6 +1,7 @@
 package gc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,15 +21,20 @@ import (
 )
 
 const (
-	// recordRetention is how long the record of a dropped bucket is kept, in case the bucket is
-	// used again. The delay is skipped if the registry is more than half full.
+	// recordRetention is how long the record of a dropped, undeclared bucket is kept, in case the
+	// bucket is used again. The delay is skipped if the registry is more than half full.
 	recordRetention = 10 * time.Minute
+	// refusalRetention is how long a record that refuses writes is kept. The time starts over when
+	// the leader changes or restarts, so that no wall clock can shorten it.
+	refusalRetention = 7 * 24 * time.Hour
+	// evictionBatch limits how many such records one round purges early from a full registry.
+	evictionBatch = 64
 	// forgetInterval is the interval between checks for bucket records to purge.
 	forgetInterval = 30 * time.Second
 	// forgetPause is the minimum delay between rounds. A slow round is followed by a longer delay.
 	forgetPause = 200 * time.Millisecond
-	// eagerPurgeThreshold is the registry size above which the records of dropped buckets are
-	// purged without delay.
+	// eagerPurgeThreshold is the registry size above which the records of dropped, undeclared
+	// buckets are purged without delay.
 	eagerPurgeThreshold = bucket.MaxRecords / 2
 	// forgetTimeout is the timeout of a round. It is short because the buckets being purged reject
 	// writes until the round ends.
@@ -129,7 +135,7 @@ func (f *Forgetter) Run(ctx context.Context) error {
 		}
 
 		began := time.Now()
-		if err := f.Round(ctx, recordRetention); err != nil && ctx.Err() == nil {
+		if err := f.Round(ctx, refusalRetention); err != nil && ctx.Err() == nil {
 			f.opts.Logger.Debug("failed to purge the records of dropped buckets", "err", err)
 			if slices.ContainsFunc(f.registry(), f.isClosedBySelf) {
 				f.kick()
@@ -139,8 +145,9 @@ func (f *Forgetter) Run(ctx context.Context) error {
 	}
 }
 
-// Round purges the records of unused buckets that were dropped at least the given time ago. It does
-// nothing unless this node is the leader. The error says why the records cannot be purged yet.
+// Round purges the records of unused buckets that were dropped at least the given time ago, or
+// earlier if they accept writes or their slots are needed. It does nothing unless this node is the
+// leader. The error says why the records cannot be purged yet.
 func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -167,8 +174,9 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 		return err
 	}
 
-	due := f.dueBuckets(f.registry(), after)
-	if len(due) == 0 {
+	known := f.registry()
+	f.observe(known)
+	if len(f.dueBuckets(known, after, nil)) == 0 {
 		return nil
 	}
 
@@ -180,15 +188,19 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	for r := range f.seen {
 		if held[r.Name] { // The bucket is in use, or its keys have yet to be deleted.
 			f.seen[r] = time.Now()
-			delete(due, r.Name)
 		}
 	}
 
+	due := f.dueBuckets(known, after, held)
 	if len(due) == 0 {
 		return nil
 	}
 
-	err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Close(due, f.opts.Self) })
+	err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
+		// A bucket may have been declared and dropped again during the round.
+		maps.DeleteFunc(due, func(name string, _ bool) bool { return r.Find(name) != known.Find(name) })
+		return r.Close(due, f.opts.Self)
+	})
 	if err != nil {
 		return err
 	}
@@ -235,28 +247,42 @@ func (f *Forgetter) agreeOnWatermark(ctx context.Context) (uint64, error) {
 	return last, f.exchangeMaps(ctx)
 }
 
-// dueBuckets returns the dropped buckets whose records this node has seen unchanged for at least
-// the given duration. If the registry is more than half full, it ignores the duration.
-func (f *Forgetter) dueBuckets(g bucket.Registry, after time.Duration) map[string]bool {
+// observe brings f.seen up to date with g.
+func (f *Forgetter) observe(g bucket.Registry) {
 	seen := map[bucket.Record]time.Time{}
-	due := map[string]bool{}
 	for _, r := range g {
-		if !r.IsUnused() {
+		if r.IsUnused() {
+			seen[r] = cmp.Or(f.seen[r], time.Now())
+		}
+	}
+	f.seen = seen
+}
+
+// dueBuckets returns the buckets whose records [Forgetter.Round] should purge, except for those in
+// held. g must be the registry that was last observed.
+func (f *Forgetter) dueBuckets(g bucket.Registry, after time.Duration, held map[string]bool) map[string]bool {
+	due := map[string]bool{}
+	var waiting []bucket.Record
+	for _, r := range g {
+		if !r.IsUnused() || held[r.Name] {
 			continue
 		}
 
-		since, ok := f.seen[r]
-		if !ok {
-			since = time.Now()
+		age := time.Since(f.seen[r])
+		if age >= after || !r.RefusesWrites && (age >= recordRetention || len(g) > eagerPurgeThreshold) {
+			due[r.Name] = true
+		} else {
+			waiting = append(waiting, r)
 		}
+	}
 
-		seen[r] = since
-		if len(g) > eagerPurgeThreshold || time.Since(since) >= after {
+	if len(g)-len(due) >= bucket.MaxRecords { // The slots have run out, so the oldest drops go.
+		slices.SortFunc(waiting, func(a, b bucket.Record) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
+		for _, r := range waiting[:min((len(waiting)+1)/2, evictionBatch)] {
 			due[r.Name] = true
 		}
 	}
 
-	f.seen = seen
 	return due
 }
 

@@ -88,8 +88,13 @@ func newBucketDropCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drop BUCKET",
 		Short: "Delete a bucket and all its keys",
-		Long: `Permanently delete all keys and the properties of a bucket. The name can be reused
-immediately for a new, empty bucket. Disk space is freed in the background.
+		Long: `Permanently delete all keys and the properties of a bucket. Disk space is freed
+in the background.
+
+A bucket that was declared then refuses writes until "starling bucket create" or
+"starling restore", so that a running application cannot recreate it with the wrong
+properties. That lasts for at least a week, unless the cluster reaches its limit of
+buckets. The name of an undeclared bucket can be reused immediately.
 
 A majority of the owners of every partition must be reachable. The command lists
 any members that are down. They apply the drop when they return, so their old keys
@@ -200,13 +205,14 @@ func (a *app) listBuckets(ctx context.Context, count string) error {
 
 // bucketDoc is the JSON form of a bucket. Properties that have their default value are omitted.
 type bucketDoc struct {
-	Name        string              `json:"name"`
-	Declared    bool                `json:"declared"`
-	Incarnation uint64              `json:"incarnation"`
-	Properties  propertiesDoc       `json:"properties"`
-	Pending     []string            `json:"pending,omitempty"`
-	Usage       *client.BucketUsage `json:"usage,omitempty"`
-	PeerCluster string              `json:"peer_cluster,omitempty"`
+	Name          string              `json:"name"`
+	Declared      bool                `json:"declared"`
+	RefusesWrites bool                `json:"refuses_writes,omitempty"`
+	Incarnation   uint64              `json:"incarnation"`
+	Properties    propertiesDoc       `json:"properties"`
+	Pending       []string            `json:"pending,omitempty"`
+	Usage         *client.BucketUsage `json:"usage,omitempty"`
+	PeerCluster   string              `json:"peer_cluster,omitempty"`
 }
 
 type propertiesDoc struct {
@@ -226,12 +232,13 @@ type propertiesDoc struct {
 func newBucketDoc(b *client.Bucket) bucketDoc {
 	p := &b.Properties
 	d := bucketDoc{
-		Name:        b.Name,
-		Declared:    b.Declared,
-		Incarnation: b.Incarnation,
-		Pending:     b.Pending,
-		Usage:       b.Usage,
-		PeerCluster: b.PeerCluster,
+		Name:          b.Name,
+		Declared:      b.Declared,
+		RefusesWrites: b.RefusesWrites,
+		Incarnation:   b.Incarnation,
+		Pending:       b.Pending,
+		Usage:         b.Usage,
+		PeerCluster:   b.PeerCluster,
 		Properties: propertiesDoc{
 			Conflicts:          p.Conflicts,
 			Consistency:        p.Consistency,

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/store/bucket"
 	"starling/store/datatype"
 )
 
@@ -199,6 +200,9 @@ func (a *app) declareBucket(cmd *cobra.Command, name string, o *declareOptions) 
 	old, err := a.fetchBucket(ctx, name)
 	if err != nil {
 		return err
+	}
+	if o.isUpdate && old.RefusesWrites { // The properties that an update would keep are gone.
+		return usageError{bucket.DroppedError(name)}
 	}
 	if err := a.confirmFeedChange(ctx, old, o); err != nil {
 		return err

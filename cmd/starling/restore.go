@@ -29,6 +29,12 @@ merged with it, exactly once. A deleted key stays deleted only while its tombsto
 exists, so keys that were deleted since the backup can return. In a linked bucket,
 the restore's writes and deletes also reach the other site.
 
+--prefix limits the restore to the keys that start with it, such as those of one
+user. No other key is written or deleted, even with --rewind.
+
+A bucket that cannot be restored keeps its data. The command restores the other
+buckets, names the failed bucket with a remedy, and fails.
+
 --users adds the backup's users after its keys. Their tokens and passwords work
 again if the backup is encrypted. Users that exist, or were removed from this
 cluster, are left as they are.
@@ -37,6 +43,7 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 		Example: `  starling restore /mnt/backups --dry-run
   starling restore s3://acme/starling --users --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes
+  starling restore /mnt/backups --bucket orders --prefix ada/ --undelete
   starling restore /mnt/backups --bucket carts --at 2027-01-04T09:00:00Z --rewind`,
 		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -60,6 +67,18 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 		})
 
 	f.StringSliceVar(&r.Buckets, "bucket", nil, "restore only this `bucket`; use NAME=NEW to rename it; repeatable")
+	f.Func("prefix", "restore only the keys that start with this `text`", func(text string) error {
+		switch {
+		case text == "": // most likely an unset shell variable
+			return errors.New("must not be empty; omit the flag to restore all keys")
+		case r.Prefix != nil:
+			return errors.New("must be given only once; run one restore for each prefix")
+		}
+
+		r.Prefix = &text
+		return nil
+	})
+
 	f.BoolVar(&r.Undelete, "undelete", false, "also restore keys that were deleted")
 	f.BoolVar(&r.Overwrite, "overwrite", false, "also replace values that differ")
 	f.BoolVar(&r.Rewind, "rewind", false,
@@ -82,11 +101,16 @@ func restoredNames(r client.BackupRequest) (names []string) {
 
 // restoreWarning is printed before every restore, also if --yes skips the question.
 func restoreWarning(r client.BackupRequest) string {
-	if r.Undelete || r.Rewind {
-		return "Warning: keys that were deleted since the backup will return."
+	keys := "keys"
+	if r.Prefix != nil {
+		keys = fmt.Sprintf("keys with the prefix %q", *r.Prefix)
 	}
-	return "Warning: keys that were deleted since the backup will return, " +
-		"unless this cluster still has their tombstones."
+
+	warning := "Warning: " + keys + " that were deleted since the backup will return"
+	if r.Undelete || r.Rewind {
+		return warning + "."
+	}
+	return warning + ", unless this cluster still has their tombstones."
 }
 
 func restoreQuestion(r client.BackupRequest) string {
@@ -103,6 +127,9 @@ func restoreQuestion(r client.BackupRequest) string {
 
 	question := fmt.Sprintf("in %s, %s",
 		cmp.Or(strings.Join(r.Buckets, ", "), "all buckets of the backup"), words.List(effects))
+	if r.Prefix != nil {
+		question += fmt.Sprintf(", but only if they start with %q", *r.Prefix)
+	}
 	if r.Users {
 		question += "; missing users will be added"
 	}

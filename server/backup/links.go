@@ -19,28 +19,22 @@ type Links interface {
 	CatchUp(ctx context.Context, name string) error
 }
 
-// catchUpLinks waits for the other site of each linked bucket that can hold counters. A restore
+// catchUpLink waits for the other site if bucket b is linked and can hold counters. A restore
 // removes only the increments that it can read. If this site rewound a counter to 100 while an
 // earlier increment of 500 was still in transit, the merged count would be 600.
-func (r *restoreRun) catchUpLinks(ctx context.Context) error {
-	known := r.opts.Replica.Buckets()
-	names, _ := r.selectBuckets(known)
-	for _, name := range names {
-		_, to := parseRename(name)
-		if b := known.Find(to); b.Link.IsPaired() && hasCounters(b) && !r.request.DryRun {
-			if err := r.opts.Links.CatchUp(ctx, to); err != nil {
-				return fmt.Errorf(
-					"bucket %s can be restored only while its link works, because increments in transit "+
-						"would be added to the restored counts: %w; "+
-						"resume or repair the link, or restore under another name with --bucket %[1]s=NEW; "+
-						"remove the link only if the other site is permanently lost; "+
-						"nothing was changed",
-					to, err)
-			}
-		}
+func (r *restoreRun) catchUpLink(ctx context.Context, b bucket.Record) {
+	if !b.Link.IsPaired() || !hasCounters(b) || r.request.DryRun {
+		return
 	}
 
-	return nil
+	if err := r.opts.Links.CatchUp(ctx, b.Name); err != nil {
+		r.failBucket(bucketErrorf(b.Name,
+			"can be restored only while its link works, because increments in transit "+
+				"would be added to the restored counts: %w; "+
+				"resume or repair the link, or restore under another name with --bucket %s=NEW; "+
+				"remove the link only if the other site is permanently lost",
+			err, b.Name))
+	}
 }
 
 func hasCounters(b bucket.Record) bool {
@@ -55,7 +49,7 @@ func hasCounters(b bucket.Record) bool {
 func (r *restoreRun) markRestored(ctx context.Context) error {
 	var names []string
 	for _, d := range r.destinations {
-		if d.restorer.Origin.IsForeign() {
+		if d.restorer.Origin.IsForeign() && !r.hasFailed(d.Name) {
 			names = append(names, d.Name)
 		}
 	}

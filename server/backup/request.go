@@ -47,8 +47,10 @@ func validateRequest(r client.BackupRequest) error {
 		return invalid("target is required for prune and restore")
 	case r.Full && !create:
 		return invalid("full applies only to create")
-	case (r.Undelete || r.Overwrite || r.Rewind || r.Users || !r.At.IsZero()) && !restore:
-		return invalid("at, undelete, overwrite, rewind and users apply only to restore")
+	case (r.Undelete || r.Overwrite || r.Rewind || r.Users || r.Prefix != nil || !r.At.IsZero()) && !restore:
+		return invalid("at, prefix, undelete, overwrite, rewind and users apply only to restore")
+	case r.Prefix != nil && (*r.Prefix == "" || len(*r.Prefix) > client.MaxKeyBytes):
+		return invalid("prefix must have 1 to %d bytes; omit it to restore all keys", client.MaxKeyBytes)
 	case (r.Keep != 0 || r.KeepSeconds != 0 || r.Cluster != "") && !prune:
 		return invalid("keep, keep_seconds and cluster apply only to prune")
 	case r.DryRun && !prune && !restore:

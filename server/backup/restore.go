@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -14,7 +13,6 @@ import (
 	"starling/client"
 	"starling/ring"
 	"starling/server/backup/archive"
-	"starling/store/bucket"
 	"starling/store/datatype"
 )
 
@@ -30,7 +28,17 @@ type restoreRun struct {
 	used map[string]bool
 	// overflows counts the keys with the outcome overflowed.
 	overflows atomic.Int64
+
+	failedMu sync.Mutex
+	// failed holds the destinations that the restore skips, by name.
+	failed map[string]*bucketError
 }
+
+// replayWarning is noted by every restore that can undo writes. The keys keep the IDs of those
+// writes, because a late retry must not apply an undone write again.
+const replayWarning = "Warning: writes that this restore undoes keep their idempotency keys, so a replay with " +
+	"the same keys is acknowledged but ignored. Replay the events since the backup with new idempotency keys, " +
+	`for example by appending "-replay1" to each.`
 
 func (j *job) restore(ctx context.Context, id string) (err error) {
 	m, bad, err := j.readManifest(ctx, id)
@@ -39,9 +47,12 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	}
 
 	r := &restoreRun{
-		cluster:  newCluster(j),
-		manifest: m,
-		restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()},
+		cluster:      newCluster(j),
+		manifest:     m,
+		destinations: map[string]*destination{},
+		used:         map[string]bool{},
+		failed:       map[string]*bucketError{},
+		restorer:     datatype.Restorer{NowMS: j.opts.Now().UnixMilli()},
 	}
 	_, _ = rand.Read(r.restorer.Salt[:]) // crypto/rand.Read never fails.
 	if m.Cluster == j.opts.Cluster() {
@@ -50,23 +61,14 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	if err := r.checkUsers(ctx); err != nil {
 		return err
 	}
-	if err := r.findUsed(ctx); err != nil {
-		return err
-	}
-	if err := r.catchUpLinks(ctx); err != nil {
-		return err
+	if r.shouldOverwrite() {
+		r.addNote(replayWarning)
 	}
 
-	if err := r.advanceEpoch(); err != nil {
-		return err
-	}
-
-	known, err := j.changeBuckets(ctx, r.declare) // This also propagates the new epoch.
+	known, err := r.prepareBuckets(ctx)
 	if err != nil {
 		return err
 	}
-
-	r.refreshDestinations(known)
 	if err := r.markRestored(ctx); err != nil {
 		return err
 	}
@@ -77,7 +79,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 
 	// The users come last, so that the applications find their data when their tokens start to
 	// work. They are restored even if some keys are not.
-	defer func() { err = errors.Join(err, r.restoreUsers(ctx)) }()
+	defer func() { err = errors.Join(err, r.failedBucketsError(), r.restoreUsers(ctx)) }()
 	defer j.update(func(s *client.BackupJob) { s.Failed = s.Unrestored() })
 	defer r.noteMissed("Anti-entropy will bring them up to date.")
 
@@ -91,8 +93,15 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 
 	// Restore all readable parts, even if others are damaged.
 	bad, err = j.eachPart(ctx, parts, r.restorePart)
-	if err = cmp.Or(err, j.reportBadFiles(ctx, bad), r.overflowError()); err != nil || !j.request.Rewind {
+	if err = cmp.Or(err, j.reportBadFiles(ctx, bad), r.overflowError()); err != nil {
 		return err
+	}
+
+	if j.request.Prefix != nil && j.report().TotalKeys == 0 {
+		r.addNote("The backup has no key that starts with %q in the restored buckets.", *j.request.Prefix)
+	}
+	if !j.request.Rewind {
+		return nil
 	}
 	return r.deleteKeysNotInBackup(ctx)
 }
@@ -100,6 +109,10 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 // beginSummary sets the number of keys that the restore must account for. It includes the keys of
 // the buckets that are skipped because they were dropped.
 func (r *restoreRun) beginSummary() {
+	if r.request.Prefix != nil {
+		return // Only the indexes show which keys match; see scanIndex.
+	}
+
 	r.update(func(s *client.BackupJob) {
 		for _, b := range r.manifest.Buckets {
 			if r.destinations[r.manifest.Registry.Find(b.Name).StoredName()] != nil {
@@ -112,155 +125,9 @@ func (r *restoreRun) beginSummary() {
 	})
 }
 
-// parseRename parses a bucket argument of the form NAME=NEW or NAME. In the second case, to equals
-// from.
-func parseRename(s string) (from, to string) {
-	from, to, renamed := strings.Cut(s, "=")
-	if !renamed {
-		to = from
-	}
-	return from, to
-}
-
-// selectBuckets returns the buckets to restore, as NAME or NAME=NEW, and the buckets that are
-// skipped because they have been dropped.
-func (r *restoreRun) selectBuckets(known bucket.Registry) (names, dropped []string) {
-	if len(r.request.Buckets) > 0 {
-		return r.request.Buckets, nil
-	}
-
-	for _, b := range r.manifest.Buckets {
-		isDropped := known.IsDropped(r.manifest.Registry.Find(b.Name).StoredName())
-		// Incarnations from another cluster are not comparable.
-		if current := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() {
-			isDropped = current.Incarnation > 0 && !current.Declared
-		}
-
-		if isDropped && !r.shouldUndelete() {
-			dropped = append(dropped, b.Name)
-		} else {
-			names = append(names, b.Name)
-		}
-	}
-
-	return names, dropped
-}
-
-// findUsed fills r.used by checking for keys in the undeclared buckets whose properties the restore
-// would change.
-func (r *restoreRun) findUsed(ctx context.Context) error {
-	known, err := r.changeBuckets(ctx, keepRegistry)
-	if err != nil {
-		return err
-	}
-
-	r.used = map[string]bool{}
-	names, _ := r.selectBuckets(known)
-	for _, name := range names {
-		from, to := parseRename(name)
-		if r.manifest.Registry.Find(from).Properties == (bucket.Properties{}) || known.Find(to).Declared {
-			continue
-		}
-
-		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).StoredName())
-		cancel()
-		if err != nil {
-			return fmt.Errorf("check whether bucket %s is empty: %w", to, err)
-		}
-		r.used[to] = !empty
-	}
-
-	return nil
-}
-
-// declare chooses the destination of each bucket, and returns the registry updated with the
-// restored properties.
-func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err error) {
-	names, dropped := r.selectBuckets(known)
-	for _, name := range dropped {
-		r.addNote("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.",
-			name)
-	}
-
-	g = known
-	r.destinations = map[string]*destination{}
-	for _, name := range names {
-		from, to := parseRename(name)
-		saved, present := r.manifest.Registry.Find(from), g.Find(to)
-		want := clampQuorums(saved.Properties, r.opts.Replica.View().Ring().Config().Replicas)
-		isClamped := want != saved.Properties
-
-		// Declaring another delimiter would start a new, empty incarnation.
-		inUse := present.Declared || r.used[to]
-		if own := present.Properties.PartitionDelimiter; inUse && own != want.PartitionDelimiter {
-			r.addNote("Bucket %s keeps partition_delimiter=%q, although the backup has %q.",
-				to, own, want.PartitionDelimiter)
-			want.PartitionDelimiter = own
-		}
-
-		switch {
-		case inUse && present.Properties.Mode != want.Mode:
-			return nil, fmt.Errorf(
-				"bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; restore under another name, "+
-					"or drop it if you do not need its keys; "+
-					"nothing was changed",
-				to, present.Properties.Mode, from, want.Mode)
-		case present.Link.Exists() && r.newDestination(saved, present).restorer.Origin.IsForeign():
-			return nil, fmt.Errorf(
-				"bucket %s has a link or an open invitation for a link, so it accepts only its own backups; "+
-					"restore at the site that took the backup, or restore under another name; "+
-					"remove the link only if you no longer need it, because that cannot be undone; "+
-					"nothing was changed",
-				to)
-		case present.Properties == present.KeepingFeed(want) && (present.Declared || !saved.Declared):
-		case inUse && !r.request.Rewind:
-			r.addNote("Bucket %s keeps its current properties, which differ from those in the backup.", to)
-		default:
-			if isClamped {
-				r.addNote("The quorums of bucket %s were lowered to this cluster's replication factor.", to)
-			}
-			if g, err = g.With(g.Declare(to, want, r.opts.Replica.Self())); err != nil {
-				return nil, err
-			}
-		}
-
-		if saved.Link.Number != 0 && present.Link.Number == 0 {
-			r.addNote(
-				"Bucket %s was linked with another cluster. The link is not restored, "+
-					"and %s can only be linked with an empty bucket.",
-				from, to)
-		}
-		r.destinations[saved.StoredName()] = r.newDestination(saved, g.Find(to))
-	}
-
-	if r.request.DryRun {
-		return known, nil
-	}
-	return g, nil
-}
-
-// refreshDestinations replaces the records that declare has proposed with the committed records.
-// The commit may have given a new incarnation a higher number, which the restore would
-// otherwise mistake for a drop.
-func (r *restoreRun) refreshDestinations(committed bucket.Registry) {
-	if r.request.DryRun {
-		return // A dry run commits nothing.
-	}
-	for stored, d := range r.destinations {
-		name, _, _ := bucket.ParseStoredName(stored)
-		r.destinations[stored] = r.newDestination(r.manifest.Registry.Find(name), committed.Find(d.Name))
-	}
-}
-
-// clampQuorums returns p with its quorums lowered to at most the given number of replicas.
-func clampQuorums(p bucket.Properties, replicas int) bucket.Properties {
-	p.R = min(p.R, uint32(replicas))
-	p.W = min(p.W, uint32(replicas))
-	if slices.Index([]string{"one", "two", "three"}, p.Level) >= replicas {
-		p.Level = "all"
-	}
-	return p
+// matchesPrefix reports whether the restore may write or delete a key.
+func (r *restoreRun) matchesPrefix(key string) bool {
+	return r.request.Prefix == nil || strings.HasPrefix(key, *r.request.Prefix)
 }
 
 func (r *restoreRun) shouldUndelete() bool  { return r.request.Undelete || r.request.Rewind }
@@ -269,26 +136,45 @@ func (r *restoreRun) shouldOverwrite() bool { return r.request.Overwrite || r.re
 // storedName returns the current stored name of bucket b, or an error if b was dropped or no longer
 // accepts this backup. The stored name can also change without a drop, when the cluster purges the
 // record of an earlier drop. That happens only while the bucket is empty.
-func (r *restoreRun) storedName(b *destination) (string, error) {
+func (r *restoreRun) storedName(b *destination) (string, *bucketError) {
 	current := r.opts.Replica.Buckets().Find(b.Name)
 	if current.Incarnation > b.Incarnation || b.Declared && !current.Declared && !r.request.DryRun {
-		return "", fmt.Errorf("bucket %s was dropped during the restore", b.Name)
+		return "", bucketErrorf(b.Name, "was dropped during the restore; to bring it back, name it with --bucket")
 	}
 	if current.Link.Exists() && b.restorer.Origin.IsForeign() {
-		return "", fmt.Errorf(
-			"bucket %s was linked with another cluster during the restore, and now accepts only its own backups; "+
-				"restore under another name with --bucket NAME=NEW",
-			b.Name)
+		return "", bucketErrorf(b.Name,
+			"was linked with another cluster during the restore, and now accepts only its own backups; "+
+				"restore under another name with --bucket NAME=NEW")
 	}
 
 	return current.StoredName(), nil
 }
 
+// scanIndex reports whether a part has keys to restore. If the restore has a prefix, it also adds
+// the matching keys to the summary.
+func (r *restoreRun) scanIndex(ctx context.Context, p archive.Part) (isNeeded bool, _ error) {
+	items, err := r.archive.Index(ctx, p)
+
+	var keys int64
+	for i, it := range items {
+		if p.IsLive(i) && r.destinations[it.Bucket] != nil && r.matchesPrefix(it.Key) {
+			isNeeded = true
+			if !it.Deleted {
+				keys++
+			}
+		}
+	}
+
+	if r.request.Prefix != nil {
+		r.update(func(s *client.BackupJob) { s.TotalKeys += keys })
+	}
+	return isNeeded, err
+}
+
 func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
-	// Check the index first, to avoid downloading a part that has none of the selected buckets.
-	if len(r.destinations) < len(r.manifest.Buckets) {
-		items, err := r.archive.Index(ctx, p)
-		if !slices.ContainsFunc(items, func(it archive.Item) bool { return r.destinations[it.Bucket] != nil }) {
+	// Check the index first, to avoid downloading a part that has none of the selected keys.
+	if len(r.destinations) < len(r.manifest.Buckets) || r.request.Prefix != nil {
+		if isNeeded, err := r.scanIndex(ctx, p); !isNeeded {
 			return err
 		}
 	}
@@ -321,7 +207,8 @@ func (r *restoreRun) deleteKeysNotInBackup(ctx context.Context) error {
 	for saved, b := range r.destinations {
 		stored, err := r.storedName(b)
 		if err != nil {
-			return err
+			r.failBucket(err)
+			continue
 		}
 		byStored[stored], storedAs[saved] = b, stored
 	}
@@ -385,7 +272,7 @@ func (r *restoreRun) savedNames(
 		for i, it := range items {
 			stored, restored := storedAs[it.Bucket]
 			p := ring.Partition(stored, it.Key, r.partitions())
-			if restored && parts[n].IsLive(i) && first <= p && p < end {
+			if restored && r.matchesPrefix(it.Key) && parts[n].IsLive(i) && first <= p && p < end {
 				names = append(names, ring.Hash(stored, it.Key))
 			}
 		}

@@ -5,6 +5,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -125,7 +126,11 @@ func (r *restoreRun) resolve(k savedKey, stored object.Object) (outcome, object.
 	return result, next, err
 }
 
+// restoreKeys restores or deletes keys, except for those that lack the prefix or whose bucket has
+// failed. Every write of a restore passes through it. It modifies the slice.
 func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
+	keys = slices.DeleteFunc(keys, func(k savedKey) bool { return !r.matchesPrefix(k.key) || r.hasFailed(k.dest.Name) })
+
 	// A key that was written by a failed attempt appears as equal on the retry, so keep the highest
 	// outcome of all attempts.
 	outcomes := make([]outcome, len(keys))
@@ -135,6 +140,10 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 			n, cost, err = r.restoreBatch(ctx, v, keys[:min(len(keys), batchKeys)], outcomes)
 			return err
 		})
+		if failure, ok := errors.AsType[*bucketError](err); ok && ctx.Err() == nil {
+			r.failBucket(failure)
+			return r.restoreKeys(ctx, keys)
+		}
 		if err != nil {
 			return err
 		}
@@ -238,7 +247,8 @@ func (r *restoreRun) restoreBatch(
 
 		outcome, next, err := r.resolve(keys[i], stored)
 		if err != nil {
-			return 0, 0, err
+			return 0, 0, bucketErrorf(keys[i].dest.Name,
+				"cannot take the key %.200q: %w; restore under another name with --bucket NAME=NEW", keys[i].key, err)
 		}
 		outcomes[i] = max(outcomes[i], outcome)
 
@@ -258,7 +268,10 @@ func (r *restoreRun) restoreBatch(
 		i := registers[n]
 		outcome, err := r.restoreRegister(ctx, refs[i], keys[i], register.HasWrites(present.objects[i]))
 		outcomes[i] = max(outcomes[i], outcome)
-		return err
+		if err != nil {
+			return bucketErrorf(keys[i].dest.Name, "is incomplete: %w; %s", err, retryAdvice)
+		}
+		return nil
 	})
 
 	return len(present.objects), present.cost + cost, err

@@ -119,7 +119,7 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 		"kind": &q.Kind, "target": &q.Target, "backup": &q.Backup, "at": &q.At, "buckets": &q.Buckets, "full": &q.Full,
 		"undelete": &q.Undelete, "overwrite": &q.Overwrite, "rewind": &q.Rewind,
 		"keep": &keep, "keep_seconds": &keepSeconds, "dry_run": &q.DryRun,
-		"users": &q.Users, "cluster": &q.Cluster,
+		"users": &q.Users, "cluster": &q.Cluster, "prefix": &q.Prefix,
 	})
 	if p == nil {
 		p = s.authorizeJob(r, q)

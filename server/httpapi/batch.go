@@ -468,6 +468,9 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 	if p = b.s.checkRights(b.q, o.op, o.key); p != nil {
 		return p
 	}
+	if p = b.q.checkWritable(o.op); p != nil {
+		return p
+	}
 
 	c, given, p := b.openContext(&doc, o)
 	if p != nil {

@@ -44,10 +44,11 @@ type Buckets interface {
 func bucketDocument(r bucket.Record) client.Bucket {
 	p := r.Properties
 	b := client.Bucket{
-		Name:        r.Name,
-		Declared:    r.Declared,
-		Incarnation: r.Incarnation,
-		PeerCluster: link.PeerCluster(r),
+		Name:          r.Name,
+		Declared:      r.Declared,
+		RefusesWrites: r.RefusesWrites,
+		Incarnation:   r.Incarnation,
+		PeerCluster:   link.PeerCluster(r),
 		Properties: client.BucketProperties{
 			Conflicts:     p.Mode.String(),
 			Consistency:   client.Level(p.Level),
@@ -198,6 +199,21 @@ func (s *Server) resolveBucket(q *keyRequest) (changed bool) {
 	q.record = q.cluster.Buckets.Find(q.bucket)
 	q.stored = q.record.StoredName()
 	return q.stored != before
+}
+
+// checkWritable rejects the operation o if it is a write, and the bucket refuses writes after a
+// drop. It must precede the checks that depend on the bucket's mode, whose advice would mislead.
+func (b *bucketInfo) checkWritable(o op) *problem {
+	if err := b.record.CheckWritable(); err != nil && o.isWrite() {
+		return droppedProblem(err)
+	}
+	return nil
+}
+
+// droppedProblem converts [bucket.ErrDropped]. The status is not 409, after which clients repeat a
+// read-modify-write.
+func droppedProblem(err error) *problem {
+	return &problem{kind: &kindDropped, detail: "The " + err.Error() + ". Nothing was written."}
 }
 
 // retryAfterDrop reports whether a request that failed with err should be retried because its

@@ -112,7 +112,7 @@ func TestDeclareGetAndDropBucket(t *testing.T) {
 	f.do("PUT", "/v1/buckets/c?confirm=c", "").want(200).
 		wantBody(`{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}`)
 	f.do("DELETE", "/v1/buckets/b?confirm=b", "").want(204).wantBody("")
-	gone := `{"name":"b","declared":false,"incarnation":3,"properties":` + noProps + `}`
+	gone := `{"name":"b","declared":false,"refuses_writes":true,"incarnation":3,"properties":` + noProps + `}`
 	f.do("GET", "/v1/buckets", "").want(200).
 		wantBody(`{"buckets":[` + gone + `,{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}]}`)
 	f.do("HEAD", "/v1/buckets", "").want(200)
@@ -475,6 +475,7 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 				t.Errorf("the bucket's defaults were not applied: %+v", req)
 			}
 			b.drop("b")
+			f.do("PUT", "/v1/buckets/b?confirm=b", "").want(200)
 			return coordinator.PutResult{Acked: 1, Required: 1}, nil
 		default:
 			if req.Bucket == "b" {

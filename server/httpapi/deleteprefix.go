@@ -95,7 +95,7 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 	if !d.want.dryRun {
 		record := s.opts.Cluster.Map().Buckets.Find(d.bucket)
 		reason := "Deleting keys by prefix cannot be undone" + ifLinked(record, "also deletes them at")
-		if p = checkConfirm(d.r, d.bucket, reason); p != nil {
+		if p = cmp.Or(d.checkWritable(d.op), checkConfirm(d.r, d.bucket, reason)); p != nil {
 			return p
 		}
 	}

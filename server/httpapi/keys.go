@@ -158,6 +158,9 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	}
 
 	s.resolveBucket(q)
+	if p = q.checkWritable(q.op); p != nil {
+		return p
+	}
 	if p = rejectUnsupportedHeaders(q.r.Header, q.op); p != nil {
 		return p
 	}
@@ -323,6 +326,9 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 		w.res, w.err = work(ctx)
 		// Loop, because the bucket may be dropped or redeclared again during the retry.
 		for s.retryAfterDrop(q, w.err) {
+			if w.err = q.record.CheckWritable(); w.err != nil && q.op.isWrite() {
+				break
+			}
 			w.res, w.err = work(ctx)
 		}
 		w.panicked = false

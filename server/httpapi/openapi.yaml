@@ -288,13 +288,15 @@ paths:
       x-access: [admin]
       summary: Drop a bucket and all of its keys.
       description: |
-        Once the response is sent, the bucket is empty and has the default properties. It can be
-        used or declared again immediately. Its old keys are deleted in the background.
+        Once the response is sent, the bucket is empty and has the default properties. Its old keys
+        are deleted in the background. If it was declared, writes fail with 422 `bucket-dropped` until
+        it is declared or restored. That lasts for at least a week, unless the cluster reaches its
+        limit of buckets.
 
         204 means that every member has confirmed the drop. 200 lists the members that have not,
         because they are down or unreachable. They receive the drop when they return (before
         serving requests, if they can reach any other member) and do not bring old keys back. A
-        concurrent write goes either to the dropped bucket or to the new, empty one. Contexts
+        concurrent write either goes to the dropped bucket or counts as a later write. Contexts
         from before the drop cover nothing in the new bucket. A member that has not received the drop
         rejects contexts of the new bucket, with 412 for a read and 503 for a write.
 
@@ -420,6 +422,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
+        '422': {$ref: '#/components/responses/Unfit'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -4189,7 +4192,8 @@ components:
         `detail` explains why. This includes a put to a counter bucket and an increment in any
         other bucket. `counter-out-of-range`: the counter would exceed the range of a 64-bit
         integer. `idempotency-key-reused`: a different write of this map has been applied with
-        the same `Idempotency-Key`. Nothing was written.
+        the same `Idempotency-Key`. `bucket-dropped`: the bucket must be declared or restored first.
+        Nothing was written.
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}
@@ -4451,6 +4455,7 @@ components:
         backup: {type: string, description: 'The ID of the backup to restore (default: the latest), verify (default: all) or prune. For create, the ID of an interrupted backup, which must be in the target.'}
         at: {type: string, format: date-time, description: Restore the latest backup that had finished by this time.}
         buckets: {type: array, items: {type: string}, description: The buckets to back up or restore. `NAME=NEW` restores a bucket under another name.}
+        prefix: {type: string, minLength: 1, description: 'Restore only the keys that start with this text. No other key is written or deleted, and a bucket in use keeps its properties.'}
         full: {type: boolean, description: Create a backup that reuses no parts of earlier backups.}
         undelete: {type: boolean, description: Also restore keys that were deleted.}
         overwrite: {type: boolean, description: Also restore keys that now have different values.}
@@ -4578,7 +4583,7 @@ components:
             `keys`, `merged`, `equal`, `kept`, `left_deleted`, `expired` and `failed`.
         merged: {type: integer, description: Keys whose value was combined with the value in the backup.}
         expired: {type: integer, description: Keys that have no live value in the backup.}
-        failed: {type: integer, description: 'Keys that were in damaged files, that the job did not reach, or whose merged number would overflow 64 bits.'}
+        failed: {type: integer, description: 'Keys that were in damaged files or failed buckets, that the job did not reach, or whose merged number would overflow 64 bits.'}
         equal: {type: integer, description: 'Keys that already had the value in the backup, or had been merged with it before.'}
         kept: {type: integer, description: Keys that had a different value and were not overwritten.}
         left_deleted: {type: integer, description: Keys that stayed deleted.}
@@ -4660,6 +4665,7 @@ components:
       properties:
         name: {type: string}
         declared: {type: boolean, description: 'Whether the bucket has been declared. If not, it has the default properties.'}
+        refuses_writes: {type: boolean, description: 'True if the bucket was declared and then dropped, and must be declared or restored before it is written.'}
         incarnation: {type: integer, minimum: 0, description: 'Increases each time the bucket is dropped, becomes linearizable or changes its partition delimiter.'}
         peer_cluster: {type: string, description: 'The ID of the cluster that the bucket is linked with, if any. Writes and deletes also reach that cluster.'}
         properties: {$ref: '#/components/schemas/BucketProperties'}
@@ -5773,6 +5779,7 @@ components:
             - /problems/attempt-refused
             - /problems/hedge-refused
             - /problems/value-does-not-fit
+            - /problems/bucket-dropped
             - /problems/counter-out-of-range
             - /problems/map-changed
             - /problems/map-too-large

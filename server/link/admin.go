@@ -13,7 +13,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"time"
 
 	"starling/client"
 	"starling/gossip/state"
@@ -29,9 +28,6 @@ import (
 const (
 	// MaxLinks limits the links of a cluster.
 	MaxLinks = 32
-	// defaultRetention is the property changes of a bucket that had no change feed before it was
-	// linked.
-	defaultRetention = 24 * time.Hour
 	// invitationPrefix begins every invitation.
 	invitationPrefix = "starling-link-"
 	// relinkAdvice ends the error for two buckets that must not be joined. Only the operator knows
@@ -393,11 +389,7 @@ func (s *Service) change(
 			l.Revision = nextRevision(&old.Link, &l)
 		}
 
-		p := old.Properties
-		p.Changes = cmp.Or(p.Changes, defaultRetention)
-		r := g.Declare(name, p, s.opts.Replica.Self())
-		r.Link = l
-		return g.With(r)
+		return g.With(g.DeclareLink(name, l, s.opts.Replica.Self()))
 	})
 
 	r := known.Find(name)
@@ -456,6 +448,10 @@ func changedConcurrently(name string) error {
 
 // checkLinkable returns an error if no link may be added to the bucket r.
 func checkLinkable(g bucket.Registry, r bucket.Record) error {
+	if err := r.CheckWritable(); err != nil {
+		return fmt.Errorf("%w: %w", ErrConflict, err)
+	}
+
 	if r.Properties.Mode == datatype.Linearizable {
 		return fmt.Errorf(
 			"%w: bucket %s is linearizable and cannot be linked, because each of its writes would have to wait for "+

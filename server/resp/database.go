@@ -59,7 +59,11 @@ func (c *conn) commandDeadline() time.Time {
 // cannot use, or a partition delimiter. A command must call it before accessing any bucket.
 func (db *database) checkBucketModes(buckets ...string) error {
 	for _, name := range buckets {
-		switch p := db.registry.Find(name).Properties; {
+		r := db.registry.Find(name)
+		switch p := r.Properties; {
+		case r.RefusesWrites:
+			return reject("NODB %v and --conflicts linearizable or redis", r.CheckWritable()).
+				refusing(strings.ToUpper(db.c.cmd.name), "Restore the dropped bucket "+name+", or create it again.")
 		case p.PartitionDelimiter != "":
 			// SCAN returns whole partitions (see [cursor]), and one of them may hold all keys.
 			return reject(

@@ -90,6 +90,7 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 				},
 				{Name: "batch", Properties: bucket.Properties{Mode: datatype.Linearizable, MultiBatch: true}},
 				{Name: "cache", Properties: bucket.Properties{Mode: datatype.Redis, MultiBatch: true}},
+				{Name: "gone", Incarnation: 1, RefusesWrites: true},
 				{Name: "one", Properties: bucket.Properties{Mode: datatype.Redis, TTL: time.Minute, MaxValueBytes: 4}},
 				{Name: "orders", Properties: bucket.Properties{Mode: datatype.Redis, PartitionDelimiter: "/"}},
 				{Name: "zero", Properties: bucket.Properties{Mode: datatype.Redis}},

@@ -2,6 +2,8 @@ package bucket
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -46,6 +48,9 @@ const (
 	recordLink          = 19 // message
 	recordFeedRestart   = 20 // varint
 	recordDelimiter     = 21 // string
+	recordRefusesWrites = 22 // varint, 1
+	recordVersions      = 23 // packed varints: the change and the writer of each versioned property
+	recordFeedForced    = 24 // varint, 1
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -84,7 +89,34 @@ func (r Record) append(dst []byte) []byte {
 	dst = protofield.AppendText(dst, recordLink, string(r.Link.append(nil)))
 	dst = protofield.AppendNumber(dst, recordFeedRestart, r.FeedRestart)
 	dst = protofield.AppendText(dst, recordDelimiter, p.PartitionDelimiter)
+	dst = protofield.AppendNumber(dst, recordRefusesWrites, protowire.EncodeBool(r.RefusesWrites))
+	if r.versions != (propertyVersions{}) {
+		dst = protofield.AppendBytes(dst, recordVersions, r.versions.append(make([]byte, 0, 128)))
+	}
+	dst = protofield.AppendNumber(dst, recordFeedForced, protowire.EncodeBool(r.isFeedForced))
 	return append(dst, r.extra...)
+}
+
+func (vs *propertyVersions) append(dst []byte) []byte {
+	for _, v := range vs {
+		dst = binary.AppendUvarint(dst, v.change)
+		dst = binary.AppendUvarint(dst, uint64(v.writer))
+	}
+	return dst
+}
+
+func (vs *propertyVersions) decode(b []byte) error {
+	in := bytes.NewReader(b)
+	for i := range vs {
+		change, changeErr := binary.ReadUvarint(in)
+		writer, writerErr := binary.ReadUvarint(in)
+		if err := cmp.Or(changeErr, writerErr); err != nil {
+			return fmt.Errorf("version of property %d: %w", i, err)
+		}
+		vs[i] = propertyVersion{change, uint32(writer)}
+	}
+
+	return nil
 }
 
 // Decode is the inverse of [Registry.Append]. It returns an error wrapping [ErrMalformed] if b is
@@ -164,6 +196,12 @@ func (r *Record) decode(b []byte) (err error) {
 			p.MultiBatch = f.Value != 0
 		case recordDelimiter:
 			p.PartitionDelimiter = string(f.Bytes)
+		case recordRefusesWrites:
+			r.RefusesWrites = f.Value != 0
+		case recordVersions:
+			return r.versions.decode(f.Bytes)
+		case recordFeedForced:
+			r.isFeedForced = f.Value != 0
 		case recordLink:
 			return r.Link.decode(f.Bytes)
 		default:

@@ -36,14 +36,15 @@ var full = Record{
 		MaxValueBytes: 4096,
 		Sloppy:        SloppyFalse,
 	},
-	extra: "\xf2\x01\x03new", // field 30
+	versions: propertyVersions{3: {299, 7}},
+	extra:    "\xf2\x01\x03new", // field 30
 }
 
 func goldenRegistry() Registry {
 	return Registry{
 		Record{Name: "Z.z_-9"}.Declare(Properties{}, writer(1)),
 		full,
-		Record{Name: "gone"}.Drop(writer(2)),
+		Record{Name: "gone", Declared: true}.Drop(writer(2)),
 	}
 }
 

@@ -7,9 +7,8 @@
 // down, is recognized as belonging to a dropped incarnation.
 //
 // If a drop and a declaration are concurrent, the drop wins, because records are ordered by
-// incarnation first. Next they are ordered by the stage and revision of their [Link], so every
-// change to a link also wins over a concurrent declaration. Likewise, any other mode wins over the
-// default mode.
+// incarnation first. Within an incarnation, the greater record supplies the mode and the [Link].
+// Every other property has its own version, so concurrent changes to different properties all hold.
 //
 // # Requirements
 //
@@ -24,12 +23,12 @@
 //
 // # Invariants
 //
-//  1. Until a bucket is purged, its incarnation never decreases. More generally, the tuple of its
-//     incarnation, link stage, link revision, use of another mode than the default, and version
-//     never decreases in lexicographic order.
+//  1. Until a bucket is purged, its incarnation never decreases. Neither does the version of any
+//     property within an incarnation.
 //  2. [Merge] is idempotent, commutative and associative. For each name, it keeps the greater of
 //     two records under a total order, except for records that one side has purged. Within an
-//     incarnation, it also keeps the latest [Record.FeedRestart], whichever record holds it.
+//     incarnation, it also keeps the latest value of each property and of [Record.FeedRestart],
+//     whichever record holds it. The merged properties are always a valid combination.
 //  3. [StoredName] is injective, and [ParseStoredName] is its inverse.
 //  4. A record is removed only when no node holds or would accept data for the bucket, because old
 //     objects could otherwise reappear. A removed record never returns.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -19,6 +20,9 @@ const (
 	// MaxPeerURLBytes and MaxPeerCABytes are the maximum lengths of [Peer.URLs] and [Peer.CAs].
 	MaxPeerURLBytes, MaxPeerCABytes = 4 << 10, 16 << 10
 )
+
+// defaultLinkRetention is the property changes of a bucket that has a feed only for its link.
+const defaultLinkRetention = 24 * time.Hour
 
 // Link is one cluster's half of a link between two buckets in different clusters. The zero Link
 // means that the bucket's incarnation has never had one. It holds no secret. See
@@ -102,6 +106,19 @@ func (r *Record) validateLink() error {
 	}
 
 	return nil
+}
+
+// DeclareLink returns the record that results when writer sets the named bucket's link to l. It
+// declares the bucket and turns on its change feed if necessary.
+func (g Registry) DeclareLink(name string, l Link, writer [16]byte) Record {
+	old := g.Find(name)
+	p := old.Properties
+	p.Changes = cmp.Or(p.Changes, defaultLinkRetention)
+
+	r := g.Declare(name, p, writer)
+	r.Link = l
+	r.versions = old.versions // The default retention must not win over a concurrently chosen retention.
+	return r
 }
 
 // KeepingFeed returns p with the current retention of the change feed, if p would otherwise turn

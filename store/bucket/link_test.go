@@ -115,9 +115,19 @@ func TestMergeLawsWithFeedRestarts(t *testing.T) {
 			case action < 3:
 				g = g.RestartFeeds(self)
 			case action < 7:
-				g = Merge(g, Registry{g.Declare("b", Properties{Changes: time.Duration(r.IntN(3)) * time.Hour}, self)})
+				p := Properties{
+					Mode:    g.Find("b").Properties.Mode,
+					W:       uint32(r.IntN(3)),
+					Changes: time.Duration(r.IntN(3)) * time.Hour,
+				}
+				if !g.Find("b").Declared {
+					p.Mode = []datatype.Mode{datatype.Siblings, datatype.Redis, datatype.LWW}[r.IntN(3)]
+				}
+				p.MultiBatch = p.Mode == datatype.Redis && r.IntN(2) == 0
+				g = Merge(g, Registry{g.Declare("b", p, self)})
 			case action < 8:
-				g = withLink(t, g, Link{Number: g.Find("b").Link.Number + 1}, byte(i+1))
+				l := Link{Number: g.Find("b").Link.Number + 1, ID: uint64(r.IntN(2))}
+				g = Merge(g, Registry{g.DeclareLink("b", l, self)})
 			case action < 12:
 				g = Merge(g, pick())
 			default:
@@ -154,7 +164,8 @@ func TestMergeLawsWithFeedRestarts(t *testing.T) {
 func TestNewLinkDoesNotUndoAConcurrentMode(t *testing.T) {
 	declared := Registry{Registry{}.Declare("b", Properties{Mode: datatype.LWW}, [16]byte{1})}
 
-	if got := Merge(declared, withLink(t, nil, waitingLink, 9)); !slices.Equal(got, declared) {
+	got := Merge(declared, withLink(t, nil, waitingLink, 9)).Find("b")
+	if got.Properties.Mode != datatype.LWW || got.Link.Exists() {
 		t.Errorf("the merge gave %+v", got)
 	}
 }

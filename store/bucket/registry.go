@@ -40,18 +40,21 @@ type Record struct {
 	// Declared is true if the bucket's properties were set explicitly. Otherwise the bucket uses
 	// the defaults.
 	Declared bool
+	// RefusesWrites is true from the drop of a declared bucket until its next declaration. A
+	// running application would otherwise recreate the bucket with the default properties, and the
+	// bucket's backups would no longer fit it.
+	RefusesWrites bool
 	// Version increases with each change within an incarnation, to a value above the numbers of all
-	// earlier changes to any bucket. If two changes have the same Version, the one with the greater
-	// Writer wins.
+	// earlier changes to any bucket. Writer orders two changes that have the same Version.
 	Version    uint64
 	Writer     [16]byte
 	Properties Properties
 	// Feed identifies the bucket's change feed, and is 0 if it has none. It is the Version at which
 	// the feed last started. A cursor is valid only for the feed that issued it.
 	Feed uint64
-	// FeedRestart is the Version at which [Registry.RestartFeeds] last restarted this incarnation's
-	// feed. It is merged separately from the other fields, so that a concurrent change cannot bring
-	// back the old feed.
+	// FeedRestart is the Version at which this incarnation's feed last started, restarted or
+	// stopped. It is merged separately from the other fields, so that a concurrent change cannot
+	// bring back the old feed.
 	FeedRestart uint64
 	// ClosedBy is the ID of the member that is purging this dropped bucket's record, or zero if no
 	// purge is in progress. A closed bucket accepts no writes.
@@ -59,6 +62,10 @@ type Record struct {
 	// Link connects the incarnation with a bucket in another cluster.
 	Link Link
 
+	// versions lets a merge keep concurrent changes to different properties.
+	versions propertyVersions
+	// isFeedForced is true if the feed was turned off, but a merge has kept it for a link.
+	isFeedForced bool
 	// extra holds the encoding of unknown fields written by a newer release.
 	extra string
 }
@@ -89,6 +96,10 @@ func (r Record) Validate() error {
 		return fmt.Errorf("%w: bucket %s: record is neither declared nor dropped", ErrInvalid, r.Name)
 	case !r.Declared && r.Properties != Properties{}:
 		return fmt.Errorf("%w: bucket %s: record has properties but is not declared", ErrInvalid, r.Name)
+	case r.versions.lastChange() > MaxCount:
+		return fmt.Errorf("%w: bucket %s: the version of a property exceeds %d", ErrInvalid, r.Name, uint64(MaxCount))
+	case r.Declared && r.RefusesWrites:
+		return fmt.Errorf("%w: bucket %s: record is declared but refuses writes", ErrInvalid, r.Name)
 	case (r.Feed == 0) != (r.Properties.Changes == 0):
 		return fmt.Errorf(
 			"%w: bucket %s: record must have a feed ID if and only if it has the property changes",
@@ -116,16 +127,13 @@ func (r Record) compare(o Record) int {
 		return order
 	}
 
-	// A merge may raise Feed and FeedRestart, so they must not decide which record supplies the
-	// other fields.
-	feedOrder := cmp.Or(cmp.Compare(r.Feed, o.Feed), cmp.Compare(r.FeedRestart, o.FeedRestart))
-	r.Feed, r.FeedRestart = 0, 0
-	o.Feed, o.FeedRestart = 0, 0
-	return cmp.Or(bytes.Compare(r.append(nil), o.append(nil)), feedOrder)
+	// The fields that a merge changes must not decide which record supplies the other fields.
+	return cmp.Or(bytes.Compare(r.withoutMergedFields().append(nil), o.withoutMergedFields().append(nil)),
+		bytes.Compare(r.append(nil), o.append(nil)))
 }
 
-// compareVersions is like compare, but considers only the incarnation, the rank of the mode, the
-// link, the version and ClosedBy. It suffices to order successive changes by one writer.
+// compareVersions is like compare, but ignores the writer and the encoding. It suffices to order
+// successive changes by one writer.
 //
 // The link precedes the version, so that a concurrent declaration cannot undo a change to the link,
 // such as the renewal of a credential. The mode precedes both; see modeRank. A linked bucket keeps
@@ -133,6 +141,7 @@ func (r Record) compare(o Record) int {
 // reports the conflict.
 func (r Record) compareVersions(o Record) int {
 	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation),
+		compareBools(r.Declared, o.Declared), compareBools(r.RefusesWrites, o.RefusesWrites),
 		cmp.Compare(modeRank(r.Properties.Mode), modeRank(o.Properties.Mode)), r.Link.compare(&o.Link),
 		cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
 }
@@ -287,7 +296,7 @@ func CheckTransition(from, to Registry) error {
 	return nil
 }
 
-// Merge returns a registry with the newest record of each bucket, omitting records that either side
+// Merge returns a registry with the merged record of each bucket, omitting records that either side
 // has purged. It is idempotent, commutative and associative for the registries that can arise in a
 // cluster. The result may share memory with a and b, and is nil if both are empty.
 func Merge(a, b Registry) Registry {
@@ -340,16 +349,12 @@ func mergeRecords(a, b Record, purgedByA, purgedByB uint64) Record {
 		return b // The registry of b purged the bucket and then recreated it.
 	}
 
-	// A restart at or below the watermark is either part of a already, or belongs to a purged
+	// A record at or below the watermark is either part of a already, or belongs to a purged
 	// bucket.
-	if a.Incarnation == b.Incarnation && b.FeedRestart > max(a.FeedRestart, purgedByA) {
-		a.FeedRestart = b.FeedRestart
-		if a.Feed != 0 {
-			a.Feed = max(a.Feed, a.FeedRestart)
-		}
+	if a == b || a.Incarnation != b.Incarnation || !b.Declared || b.changeNumber() <= purgedByA {
+		return a
 	}
-
-	return a
+	return mergeProperties(a, b)
 }
 
 // Declare returns the record that results when writer sets the bucket's properties to p.
@@ -360,17 +365,22 @@ func (r Record) Declare(p Properties, writer [16]byte) Record {
 		Incarnation: r.Incarnation,
 		Era:         r.Era,
 		Declared:    true,
-		Version:     r.Version + 1,
+		Version:     max(r.Version, r.FeedRestart, r.versions.lastChange()) + 1,
 		Writer:      writer,
 		Properties:  p,
 		FeedRestart: r.FeedRestart,
 		Link:        r.Link,
+		versions:    r.versions,
 		extra:       r.extra,
 	}
+	next.versionChangedProperties(r.Properties)
+
 	switch {
+	case p.Changes == 0 && r.Feed == 0:
 	case p.Changes == 0:
+		next.FeedRestart = next.Version
 	case r.Feed == 0 || p.Mode != r.Properties.Mode: // Another mode can change the value of every key.
-		next.Feed = next.Version
+		next.Feed, next.FeedRestart = next.Version, next.Version
 	default:
 		next.Feed = r.Feed
 	}
@@ -381,7 +391,30 @@ func (r Record) Declare(p Properties, writer [16]byte) Record {
 // Drop returns the record that results when writer drops the bucket. It starts the next
 // incarnation, which is empty, has default properties and is not linked.
 func (r Record) Drop(writer [16]byte) Record {
-	return Record{Name: r.Name, Incarnation: r.Incarnation + 1, Version: 1, Writer: writer}
+	return Record{
+		Name:          r.Name,
+		Incarnation:   r.Incarnation + 1,
+		RefusesWrites: r.Declared || r.RefusesWrites,
+		Version:       1,
+		Writer:        writer,
+	}
+}
+
+// CheckWritable returns an error wrapping [ErrDropped] if the bucket [Record.RefusesWrites].
+func (r *Record) CheckWritable() error {
+	if !r.RefusesWrites {
+		return nil
+	}
+	return DroppedError(r.Name)
+}
+
+// ErrDropped means that a declared bucket was dropped, and has not been declared or restored since.
+var ErrDropped = errors.New("was dropped and refuses writes")
+
+// DroppedError returns an error that wraps [ErrDropped], and names the bucket and the remedies.
+func DroppedError(name string) error {
+	return fmt.Errorf(`bucket %s %w: restore it with "starling restore TARGET --bucket %[1]s", `+
+		`or declare it again with "starling bucket create %[1]s"`, name, ErrDropped)
 }
 
 // One member purges the record of a dropped bucket in two steps, with responses from all members.
@@ -426,7 +459,9 @@ func (g Registry) Buckets() Registry {
 
 // changeNumber returns the number of the latest change to r. Closing a bucket does not count as a
 // change.
-func (r *Record) changeNumber() uint64 { return max(r.Incarnation, r.Version, r.FeedRestart) }
+func (r *Record) changeNumber() uint64 {
+	return max(r.Incarnation, r.Version, r.FeedRestart, r.versions.lastChange())
+}
 
 // sameChange reports whether two records are equal apart from ClosedBy.
 func (r Record) sameChange(o Record) bool {
@@ -464,6 +499,11 @@ func (g Registry) Renumber(next Registry, used uint64) Registry {
 		if r.FeedRestart == r.Version {
 			r.FeedRestart = used + 1
 		}
+		for j := range r.versions {
+			if r.versions[j].change == r.Version {
+				r.versions[j].change = used + 1
+			}
+		}
 		r.Version = used + 1
 	}
 
@@ -476,7 +516,10 @@ func (g Registry) Renumber(next Registry, used uint64) Registry {
 func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
 	r := g.Find(name)
 	if r.Properties.NeedsNewIncarnation(p) {
+		// Two members can start the same incarnation, so only the changed properties get a version.
+		old := r
 		r = g.Drop(name, writer)
+		r.Properties, r.versions = old.Properties, old.versions
 	}
 	if !r.Declared {
 		r.Era = g.purgeWatermark()

@@ -28,6 +28,11 @@ func randomRecord(r *rand.Rand, name string) Record {
 	rec.Declared = rec.Incarnation == 0 || r.IntN(2) == 0
 	if rec.Declared {
 		rec.Properties = randomProperties(r)
+		for i := range rec.versions {
+			rec.versions[i] = propertyVersion{uint64(r.IntN(3)), uint32(r.IntN(2))}
+		}
+	} else {
+		rec.RefusesWrites = r.IntN(2) == 0
 	}
 
 	rec.extra = []string{"", "\xf2\x01\x03new"}[r.IntN(2)]
@@ -130,7 +135,11 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 
 // rankOf returns the numbers by which the model orders the records of a bucket.
 func rankOf(r Record) []uint64 {
-	return []uint64{r.Incarnation, uint64(modeRank(r.Properties.Mode)), r.Version, uint64(r.Writer[15])}
+	bit := map[bool]uint64{true: 1}
+	return []uint64{
+		r.Incarnation, bit[r.Declared], bit[r.RefusesWrites],
+		uint64(modeRank(r.Properties.Mode)), r.Version, uint64(r.Writer[15]),
+	}
 }
 
 // checkHeard compares a registry with the records that were merged into it.
@@ -144,6 +153,16 @@ func checkHeard(t *testing.T, g Registry, heard []Record) {
 			}
 			if slices.Compare(rankOf(rec), rankOf(want)) > 0 {
 				want = rec
+			}
+		}
+
+		for _, rec := range heard {
+			for i, p := range versionedProperties {
+				if rec.Name == name && rec.Incarnation == want.Incarnation &&
+					rec.versions[i].compare(want.versions[i]) > 0 {
+					p.assign(&want.Properties, &rec.Properties)
+					want.versions[i] = rec.versions[i]
+				}
 			}
 		}
 
@@ -331,8 +350,9 @@ func TestModeWinsOverAConcurrentDeclaration(t *testing.T) {
 	lww := base.Declare(Properties{Mode: datatype.LWW}, writer(1))
 	other := base.Declare(Properties{W: 1}, writer(2)).Declare(Properties{TTL: time.Hour}, writer(2))
 
-	if got := Merge(Registry{other}, Registry{lww}).Find("b"); got != lww {
-		t.Errorf("the merged record is %+v, want %+v", got, lww)
+	want := Properties{Mode: datatype.LWW, TTL: time.Hour}
+	if got := Merge(Registry{other}, Registry{lww}).Find("b").Properties; got != want {
+		t.Errorf("the merged properties are %+v, want %+v", got, want)
 	}
 }
 

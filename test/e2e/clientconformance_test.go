@@ -24,6 +24,7 @@ import (
 type conformanceCase struct {
 	Name, Mode string
 	Delimited  bool
+	Dropped    bool
 	Scripted   bool
 	Hedged     bool
 	Steps      []conformanceStep
@@ -66,6 +67,9 @@ func TestClientsConform(t *testing.T) {
 				if test.Delimited {
 					bucket += "-delimited"
 				}
+				if test.Dropped {
+					bucket += "-dropped"
+				}
 
 				if !created[bucket] {
 					created[bucket] = true
@@ -77,6 +81,9 @@ func TestClientsConform(t *testing.T) {
 						properties += `, "partition_delimiter": "/"`
 					}
 					c.do(http.StatusOK, "PUT", 1, "/v1/buckets/"+bucket, "{"+properties+"}")
+					if test.Dropped {
+						c.do(http.StatusNoContent, "DELETE", 1, "/v1/buckets/"+bucket+"?confirm="+bucket, "")
+					}
 				}
 
 				slots <- struct{}{}

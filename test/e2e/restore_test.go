@@ -94,23 +94,15 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 		fresh.job(client.JobRestore, intoFull)
 		fresh.wantContents("full", "hit:1000 reset:1000 untouched:1000")
 
-		// A dropped bucket is another bucket, also once the record of the drop is gone and the name
-		// has started over at incarnation 0.
-		for _, purged := range []bool{false, true} {
-			old.mustSucceed(old.DropBucket(ctx, "counter"))
-			wantSummary(t, old.job(client.JobRestore, all),
-				"0 restored, 0 merged, 2 equal, 0 kept, 3 left deleted, 1 expired, 0 failed")
+		// A dropped bucket is another bucket.
+		old.mustSucceed(old.DropBucket(ctx, "counter"))
+		wantSummary(t, old.job(client.JobRestore, all),
+			"0 restored, 0 merged, 2 equal, 0 kept, 3 left deleted, 1 expired, 0 failed")
 
-			waittest.Eventually(t, "the record of the drop is purged", func() bool {
-				b, err := old.ShowBucket(ctx, "counter")
-				return !purged || err == nil && b.Incarnation == 0
-			}, waittest.Within(time.Hour), waittest.Every(10*time.Second))
-
-			declare(old)
-			old.mustSucceed(old.Add(ctx, "counter", "hit", 1, nil))
-			old.job(client.JobRestore, client.BackupRequest{Buckets: []string{"counter"}})
-			old.wantContents("counter", "hit:1001 reset:1000 untouched:1000")
-		}
+		declare(old)
+		old.mustSucceed(old.Add(ctx, "counter", "hit", 1, nil))
+		old.job(client.JobRestore, client.BackupRequest{Buckets: []string{"counter"}})
+		old.wantContents("counter", "hit:1001 reset:1000 untouched:1000")
 
 		parts, _ := filepath.Glob(filepath.Join(dir, "parts", "*.part"))
 		old.mustSucceed(nil, os.Truncate(parts[0], 10))

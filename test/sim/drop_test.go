@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
@@ -62,6 +63,23 @@ func (c *Cluster) rejoin() {
 
 func (c *Cluster) drop(i int, bucket string) clients.Response {
 	return c.request(i, "DELETE", "/v1/buckets/"+bucket+"?confirm="+bucket, "")
+}
+
+// putAfterDrop makes a strict put. If a drop makes the bucket refuse it, putAfterDrop declares the
+// bucket and repeats the put.
+func (c *Cluster) putAfterDrop(i int, bucket, key string) clients.Response {
+	path := "/v1/buckets/" + bucket + "/keys/" + key + strict
+	if a := c.request(i, "PUT", path, "v"); a.Status != http.StatusUnprocessableEntity {
+		return a
+	}
+
+	c.declareDefaults(i, bucket)
+	return c.request(i, "PUT", path, "v")
+}
+
+func (c *Cluster) declareDefaults(i int, bucket string) {
+	c.t.Helper()
+	c.awaitStatus(200, i, "PUT", "/v1/buckets/"+bucket+"?confirm="+bucket, "{}")
 }
 
 // awaitStatus repeats a request until the response is not a 5xx, and checks its status.
@@ -147,7 +165,7 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 				c.Kill(1)
 			}
 
-			later := c.request(2, "PUT", keys+"later"+strict, "v")
+			later := c.putAfterDrop(2, bucket, "later")
 			if later.Status != 204 {
 				seen["suspended"]++
 				if outcome == "done" || !strings.Contains(string(later.Body), "suspended") {
@@ -157,6 +175,7 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 
 			if later.Status != 204 && seen["suspended"]%2 == 0 { // a second drop lifts the suspension
 				c.awaitStatus(200, 2, "DELETE", "/v1/buckets/"+bucket+"?confirm="+bucket, "")
+				c.putAfterDrop(2, bucket, "probe")
 				c.awaitStatus(204, 2, "PUT", keys+"later"+strict, "v")
 				outcome, later.Status = "done", 204
 			}
@@ -167,6 +186,7 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 			}
 
 			c.rejoin()
+			c.putAfterDrop(3, bucket, "probe")
 			c.awaitStatus(204, 3, "PUT", keys+"last"+strict, "v")
 			if later.Status == 204 {
 				c.awaitStatus(200, 1, "GET", keys+"later"+strict, "")
@@ -243,6 +263,57 @@ func TestWriteDuringModeChangeIsNotLost(t *testing.T) {
 
 		if len(seen) != 2 || seen[409] == 0 {
 			c.t.Errorf("the declarations got these statuses: %v, want some 200 and some 409", seen)
+		}
+	})
+}
+
+// Source: "Dropping a bucket" in docs/how-to/buckets.md.
+func TestDroppedBucketRefusesEveryWrite(t *testing.T) {
+	withCluster(t, 3, func(c *Cluster) {
+		const b = "/v1/buckets/b"
+		c.awaitStatus(200, 1, "PUT", b, `{"conflicts":"map"}`)
+		c.drop(1, "b")
+		c.drop(2, "b") // A repeated drop does not end the refusal, and neither does a restart.
+		c.Kill(3)
+		c.Start(3)
+		c.rejoin()
+
+		for _, r := range [][3]string{
+			{"PUT", "/keys/k", "v"},
+			{"DELETE", "/keys/k", ""},
+			{"PATCH", "/keys/k", `{"a":1}`},
+			{"POST", "/keys/k/add", `{"delta":1}`},
+			{"DELETE", "/keys?prefix=k&confirm=b", ""},
+			{"POST", "/batch", `{"operations":[{"op":"delete","key":"k"}]}`},
+		} {
+			body := string(c.request(3, r[0], b+r[1], r[2]).Body)
+			if !strings.Contains(body, "/problems/bucket-dropped") || !strings.Contains(body, "bucket create b") {
+				c.t.Errorf("%v: %s", r, body)
+			}
+		}
+
+		c.awaitStatus(404, 3, "GET", b+"/keys/k", "")
+		c.declareDefaults(1, "b")
+		c.awaitStatus(204, 3, "PUT", b+"/keys/k", "v")
+	})
+}
+
+// A write that waits for a drop must not continue in the next incarnation.
+func TestWriteDuringADropDoesNotRecreateTheBucket(t *testing.T) {
+	withCluster(t, 3, func(c *Cluster) {
+		for step := range 30 {
+			name := fmt.Sprint("b", step)
+			b := "/v1/buckets/" + name
+			c.declareDefaults(1, name)
+
+			var calls sync.WaitGroup
+			calls.Go(func() { c.drop(1, name) })
+			time.Sleep(time.Duration(step) * maxDelay / 4)
+			calls.Go(func() { c.request(2, "PUT", b+"/keys/k", "v") })
+			calls.Go(func() { c.request(3, "POST", b+"/batch", `{"operations":[{"op":"put","key":"k","value":"v"}]}`) })
+			calls.Wait()
+
+			c.awaitStatus(404, 1, "GET", b+"/keys/k?consistency=all", "")
 		}
 	})
 }

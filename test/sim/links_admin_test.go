@@ -75,6 +75,7 @@ func TestLinkIsRefused(t *testing.T) {
 
 		// The invitation cannot be used for a second link.
 		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		b.declareDefaults(1, "b")
 		wantError(t, accept("b", invitation), "already been used")
 	})
 }
@@ -167,6 +168,9 @@ func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 		wantError(t, tryLink(b, a, "b"), "must be empty")
 
 		drop()
+		wantError(t, tryLink(a, b, "b"), "starling bucket create b")
+		wantError(t, tryLink(b, a, "b"), "starling bucket create b")
+		b.declareDefaults(1, "b")
 		linkSites(a, b, "b")
 
 		// The bucket is no longer empty, but its link can be renewed.
@@ -251,6 +255,7 @@ func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
 
 			// Either bucket may be the empty one.
 			b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+			b.declareDefaults(1, "b")
 			linkSites(a, b, "b")
 			wantValues(want, a, b)
 

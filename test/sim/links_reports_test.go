@@ -111,6 +111,7 @@ func TestAdviceAfterAWithdrawnInvitationKeepsTheKeys(t *testing.T) {
 		wantError(t, tryLink(empty, full, "b"), "drop that empty bucket at the inviting site")
 
 		empty.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		empty.declareDefaults(1, "b")
 		linkSites(empty, full, "b")
 		wantValues(want, full, empty)
 

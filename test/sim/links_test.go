@@ -295,6 +295,7 @@ func TestDropEndsALink(t *testing.T) {
 		want := a.putKeys(10, "v")
 		linkSites(a, b, "b")
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		a.declareDefaults(1, "b")
 		b.awaitLink("b", client.LinkRejected)
 		b.deleteKey("key-0")
 		want["key-0"] = ""
@@ -334,6 +335,7 @@ func TestUnlinkedBucketsCannotBeLinkedAgain(t *testing.T) {
 		wantValues(map[string]string{"k": "v"}, b)
 
 		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		b.declareDefaults(1, "b")
 		linkSites(a, b, "b")
 		wantValues(map[string]string{"k": ""}, a, b)
 	})

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/client"
+	"starling/store/bucket"
 	"starling/tools/importer/source"
 )
 
@@ -224,6 +225,9 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 	b, err := c.Client.ShowBucket(ctx, want.Name)
 	if err != nil {
 		return nil, err
+	}
+	if b.RefusesWrites {
+		return nil, bucket.DroppedError(b.Name)
 	}
 	if !b.Declared && want.Mode != b.Properties.Conflicts {
 		if err := c.declare(ctx, b, want); err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/store/bucket"
 	"starling/tools/importer/source"
 )
 
@@ -36,17 +37,20 @@ type Replacer struct {
 // NewReplacer returns a Replacer for a bucket. Unless o asks for something else, it reads and
 // writes with strict quorums whatever the bucket's properties, so that it sees all its earlier
 // writes.
-func NewReplacer(ctx context.Context, c *client.Client, bucket string, o client.BatchOptions) (*Replacer, error) {
-	b, err := c.ShowBucket(ctx, bucket)
+func NewReplacer(ctx context.Context, c *client.Client, name string, o client.BatchOptions) (*Replacer, error) {
+	b, err := c.ShowBucket(ctx, name)
 	if err != nil {
 		return nil, err
+	}
+	if b.RefusesWrites {
+		return nil, bucket.DroppedError(name)
 	}
 
 	o.Consistency.Level = cmp.Or(o.Consistency.Level, client.Quorum)
 	o.Consistency.Strict = o.Consistency.Strict || !o.Consistency.Sloppy && o.Consistency.Level != client.Any
 	r := &Replacer{
 		client: c,
-		bucket: target{BucketReport{Name: bucket, Mode: b.Properties.Conflicts}, b.Properties},
+		bucket: target{BucketReport{Name: name, Mode: b.Properties.Conflicts}, b.Properties},
 		reads:  o,
 		writes: o,
 	}

@@ -4,6 +4,7 @@
 # A case runs on four networks: a clean one, and ones that lose responses, delay responses and repeat requests.
 # A case that is `scripted` injects its own faults, and runs only on the clean network. Cases with the same
 # `mode` share a bucket, so each uses its own keys. The bucket of a `delimited` case has the partition delimiter "/".
+# The bucket of a `dropped` case has been declared and dropped.
 #
 # A hedge would use up a fault of a script, so the clients of a scripted case do not hedge unless it is also
 # `hedged`. The calls of such a case time out before their first attempt does.
@@ -349,6 +350,19 @@
     - {op: changes, handle: expired, faults: [feed-expired], want: {error: cursor-expired}}
 
 # Errors
+
+- name: a write to a dropped bucket is not retried
+  mode: lww
+  dropped: true
+  scripted: true
+  steps:
+    # A retry would get the 403.
+    - {op: put, key: k, value: a, faults: [pass, forbid...], want: {error: other, status: 422, maybe_applied: false}}
+    - {op: update, key: k, value: a, faults: [pass, pass, forbid...], want: {error: other, status: 422}}
+    - op: batch
+      ops: [{op: put, key: k, value: a}, {op: get, key: k}]
+      faults: [pass, forbid...]
+      want: {results: [{error: other, status: 422}, {absent: true}]}
 
 - name: an error says whether the write may have been applied
   mode: lww

@@ -1,0 +1,174 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"starling/client"
+)
+
+func withOperator(t *testing.T, nodes int, test func(t *testing.T, c *cluster, o *operator), settings ...string) {
+	dir := t.TempDir()
+	simulate(t, nodes, backupSettings(dir, settings...), func(t *testing.T, c *cluster) {
+		test(t, c, newOperator(t, c.sim.Cluster, nodes, dir))
+	})
+}
+
+// Source: "Recovering deleted keys" in docs/how-to/backup.md, and cockroachdb/cockroach#57468.
+func TestRestoreOfAPrefixTouchesNoOtherKey(t *testing.T) {
+	withOperator(t, 1, func(t *testing.T, _ *cluster, o *operator) {
+		ctx := t.Context()
+		for _, mode := range []string{"siblings", "lww", "linearizable"} {
+			for i, tc := range []struct {
+				request client.BackupRequest
+				want    string
+			}{
+				{client.BackupRequest{}, "a/changed:new a/later:new"},
+				{client.BackupRequest{Rewind: true, DryRun: true}, "a/changed:new a/later:new"},
+				{client.BackupRequest{Undelete: true}, "a/changed:new a/deleted:old a/later:new"},
+				{client.BackupRequest{Overwrite: true}, "a/changed:old a/later:new"},
+				{client.BackupRequest{Rewind: true}, "a/changed:old a/deleted:old"},
+			} {
+				name := fmt.Sprint(mode, i)
+				o.mustSucceed(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: mode}))
+				for _, key := range []string{"a/changed", "a/deleted", "ab/changed", "ab/deleted"} {
+					o.put(name, key, "old", "")
+				}
+				o.job(client.JobCreate, client.BackupRequest{})
+
+				o.mustSucceed(o.UpdateBucket(ctx, name, client.BucketProperties{TTL: time.Hour}))
+				for _, user := range []string{"a/", "ab/"} {
+					o.put(name, user+"changed", "new", "")
+					o.put(name, user+"later", "new", "")
+					o.mustSucceed(o.Delete(ctx, name, user+"deleted", nil))
+				}
+
+				tc.request.Buckets, tc.request.Prefix = []string{name}, new("a/")
+				if job := o.job(client.JobRestore, tc.request); job.TotalKeys != 2 || job.Failed != 0 {
+					t.Errorf("%s: the summary is %+v", name, job)
+				}
+				o.wantContents(name, tc.want+" ab/changed:new ab/later:new")
+				if b, err := o.ShowBucket(ctx, name); err != nil || b.Properties.TTL != time.Hour {
+					t.Errorf("the bucket has become %+v, %v", b, err)
+				}
+			}
+		}
+
+		o.wantFailure(client.JobRestore, client.BackupRequest{Prefix: new("")}, "must have 1 to")
+		o.wantFailure(client.JobRestore, client.BackupRequest{Prefix: new("\xff")}, "UTF-8")
+		o.wantFailure(client.JobCreate, client.BackupRequest{Prefix: new("a")}, "only to restore")
+	})
+}
+
+// Source: "Dropping a bucket" in docs/how-to/buckets.md, and scylladb/scylla-manager#3677.
+func TestRestoreOfADroppedBucketWhileClientsWrite(t *testing.T) {
+	withOperator(t, 3, func(t *testing.T, _ *cluster, o *operator) {
+		ctx := t.Context()
+		o.mustSucceed(o.CreateBucket(ctx, "orders", client.BucketProperties{Conflicts: "lww", PartitionDelimiter: "/"}))
+		o.put("orders", "old", "v", "")
+		o.put("late", "old", "v", "")
+		o.job(client.JobCreate, client.BackupRequest{})
+		o.mustSucceed(o.CreateBucket(ctx, "late", client.BucketProperties{})) // The backup has it as undeclared.
+
+		for _, name := range []string{"orders", "late"} {
+			o.mustSucceed(o.DropBucket(ctx, name))
+
+			var shop sync.WaitGroup
+			shop.Go(func() {
+				for range 1000 {
+					if _, err := o.Put(ctx, name, "new", []byte("v"), nil); err == nil {
+						return
+					}
+					time.Sleep(time.Millisecond)
+				}
+			})
+
+			o.job(client.JobRestore, client.BackupRequest{Buckets: []string{name}})
+			shop.Wait()
+			o.wantContents(name, "new:v old:v")
+		}
+
+		if b, err := o.ShowBucket(ctx, "orders"); err != nil || b.Properties.PartitionDelimiter != "/" {
+			t.Errorf("the bucket has become %+v, %v", b, err)
+		}
+	})
+}
+
+// Source: "What to expect from a restore" in docs/how-to/backup.md.
+func TestFailedBucketsDoNotHoldUpARestore(t *testing.T) {
+	withOperator(t, 3, func(t *testing.T, c *cluster, o *operator) {
+		ctx := t.Context()
+		for name, mode := range map[string]string{"a": "lww", "b": "linearizable", "c": "lww"} {
+			o.mustSucceed(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: mode}))
+			o.put(name, "old", "v", "")
+		}
+		o.job(client.JobCreate, client.BackupRequest{})
+
+		o.put("used", "new", "v", "")
+		c.sim.Kill(3) // No bucket can become linearizable now.
+
+		r := client.BackupRequest{Buckets: []string{"a=used", "b=locks", "c=fine"}, Rewind: true}
+		job, err := o.try(client.JobRestore, r, func(client.BackupJob) {})
+		for _, want := range []string{"starling bucket create used --conflicts lww", "bucket locks could not"} {
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got the error %v, want %q", err, want)
+			}
+		}
+
+		wantSummary(t, job, "1 restored, 0 merged, 0 equal, 0 kept, 0 left deleted, 0 expired, 2 failed")
+		o.wantContents("used", "new:v")
+		o.wantContents("locks", "")
+		o.wantContents("fine", "old:v")
+
+		o.mustSucceed(o.UpdateBucket(ctx, "used", client.BucketProperties{Conflicts: "lww"}))
+		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"a=used"}})
+		o.wantContents("used", "new:v old:v")
+	})
+}
+
+func TestDropDuringARestoreFailsOnlyThatBucket(t *testing.T) {
+	withOperator(t, 1, func(t *testing.T, _ *cluster, o *operator) {
+		o.fill(300)
+		o.put("other", "old", "v", "")
+		o.job(client.JobCreate, client.BackupRequest{})
+		o.put("other", "new", "v", "")
+
+		drop := sync.OnceFunc(func() { o.mustSucceed(o.DropBucket(t.Context(), "bulk")) })
+		_, err := o.try(client.JobRestore, client.BackupRequest{Rewind: true}, func(client.BackupJob) { drop() })
+		if !strings.Contains(fmt.Sprint(err), "bucket bulk was dropped during the restore") {
+			t.Errorf("got the error %v", err)
+		}
+
+		o.wantContents("bulk", "")
+		o.wantContents("other", "old:v")
+	}, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB")
+}
+
+// Source: "Rolling a bucket back" in docs/how-to/backup.md.
+func TestRewindExplainsHowToReplay(t *testing.T) {
+	withOperator(t, 1, func(t *testing.T, _ *cluster, o *operator) {
+		add := func(delta int64, id string) {
+			o.mustSucceed(o.Add(t.Context(), "views", "home", delta, &client.AddOptions{IdempotencyKey: id}))
+		}
+
+		o.mustSucceed(o.CreateBucket(t.Context(), "views", client.BucketProperties{Conflicts: "counter"}))
+		add(100, "view-1")
+		o.job(client.JobCreate, client.BackupRequest{})
+		add(1, "view-2")
+
+		job := o.job(client.JobRestore, client.BackupRequest{Rewind: true})
+		if !strings.Contains(fmt.Sprint(job.Notes), `new idempotency keys, for example by appending "-replay1"`) {
+			t.Errorf("the notes are %q", job.Notes)
+		}
+
+		add(1, "view-2")
+		o.wantContents("views", "home:100")
+
+		add(1, "view-2-replay1")
+		add(1, "view-2-replay1")
+		o.wantContents("views", "home:101")
+	})
+}
