@@ -32,15 +32,20 @@ const (
 // pageCachedFS is a file system whose page cache can be bypassed. privateFS implements it on Linux.
 type pageCachedFS interface {
 	// openDirect opens a file for aligned reads that bypass the page cache, or returns nil if that
-	// is not supported. buf is an aligned buffer that it may overwrite.
-	openDirect(path string, buf []byte) readerAtCloser
+	// fails. buf is an aligned buffer that it may overwrite.
+	openDirect(path string, buf []byte) directReader
 	// evict drops a file from the page cache. It is best effort.
 	evict(path string)
 }
 
-type readerAtCloser interface {
+// A directReader reads a file from the disk.
+type directReader interface {
 	io.ReaderAt
 	io.Closer
+	// withEvicted returns a view of cached, which reads the same file through the page cache. If
+	// the reader has had to evict pages that differed from the disk, the view has their old
+	// contents.
+	withEvicted(cached io.ReaderAt) io.ReaderAt
 }
 
 // TableFile describes an sstable file. One file may back several virtual sstables.
@@ -80,9 +85,9 @@ func (s *Store) TableFiles() ([]TableFile, error) {
 }
 
 // VerifyTable checks every block of a table file against its checksum, and reports whether it found
-// damage. It bypasses the engine's cache and, where the file system supports direct I/O, the page
-// cache. When it returns, the damage has either been repaired from an intact copy in the page cache
-// or is listed by [Store.Damaged]. A file that is no longer in use is not damaged.
+// damage. It bypasses the engine's cache and, on Linux, the page cache. When it returns, the damage
+// has either been repaired from an intact copy in the page cache or is listed by [Store.Damaged].
+// A file that is no longer in use is not damaged.
 //
 // VerifyTable calls throttle with the size of each read, at most 256 KiB, and stops if that returns
 // an error. After any error the file has not been verified.
@@ -146,9 +151,10 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 		return false, false, err
 	}
 
+	var direct directReader
 	disk := newChunkReader(cached, throttle)
 	if fsys, ok := s.opts.FS.(pageCachedFS); ok {
-		if direct := fsys.openDirect(path, disk.buf); direct != nil {
+		if direct = fsys.openDirect(path, disk.buf); direct != nil {
 			defer func() { _ = direct.Close() }() // opened read-only
 			disk.file = direct
 		}
@@ -157,7 +163,8 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 	intact = true
 	for _, e := range extentsOf(layout, footer) {
 		err := e.verify(disk)
-		if pebble.IsCorruptionError(err) && disk.file != cached && s.restoreFromPageCache(path, cached, e) {
+		if pebble.IsCorruptionError(err) && direct != nil &&
+			s.restoreFromPageCache(path, direct.withEvicted(cached), e) {
 			disk.discard()
 			if err = e.verify(disk); err == nil {
 				restored = true

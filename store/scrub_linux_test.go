@@ -4,40 +4,67 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
-// The scrub bypasses the page cache wherever the file system allows it.
-func TestOpenDirectBypassesThePageCache(t *testing.T) {
+// The scrub reads the disk even where O_DIRECT has no effect (docs/design/failures.md).
+func TestScrubBypassesThePageCache(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "table")
-	want := bytes.Repeat([]byte("data"), directAlignment/4)
+	want := noise(1, 4<<20)
 	if err := os.WriteFile(path, want, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	buf := make([]byte, 2*directAlignment)
-	buf = buf[-uintptr(unsafe.Pointer(&buf[0]))%directAlignment:][:directAlignment]
-	f := privateFS{}.openDirect(path, buf)
-	if f == nil {
-		if fd, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECT, 0); err == nil {
-			defer unix.Close(fd)
-			if _, err := unix.Pread(fd, buf, 0); err == nil {
-				t.Error("the file system supports direct I/O, but the scrub does not use it")
+	plain, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer plain.Close()
+	if err := plain.Sync(); err != nil {
+		t.Fatal(err)
+	}
+
+	r := newChunkReader(plain, unthrottled)
+	countDiskBlocks := func() int64 {
+		var before, after unix.Rusage
+		var got bytes.Buffer
+		_ = unix.Getrusage(unix.RUSAGE_SELF, &before)
+		if err := r.copyTo(&got, 0, int64(len(want))); err != nil || !bytes.Equal(got.Bytes(), want) {
+			t.Fatalf("the contents of the file differ (error: %v)", err)
+		}
+
+		_ = unix.Getrusage(unix.RUSAGE_SELF, &after)
+		return int64(after.Inblock - before.Inblock)
+	}
+
+	// This read fills the page cache. Its count is 0 if the file system is in memory.
+	privateFS{}.evict(path)
+	uncached := min(countDiskBlocks(), int64(len(want)/512))
+
+	direct := privateFS{}.openDirect(path, r.buf)
+	defer direct.Close()
+
+	for i, f := range []directReader{direct, newDiskFile(plain)} {
+		r.file = f
+		if got := countDiskBlocks(); got < uncached {
+			t.Errorf("reader %d has read %d blocks from the disk, want %d", i, got, uncached)
+		}
+	}
+}
+
+func TestOverlay(t *testing.T) {
+	const want = "abCDef"
+	o := overlay{strings.NewReader("abcdef"), []byte("CD"), 2}
+
+	for start := range len(want) {
+		for end := start; end <= len(want); end++ {
+			got := make([]byte, end-start)
+			if _, err := o.ReadAt(got, int64(start)); err != nil || string(got) != want[start:end] {
+				t.Errorf("read %q, %v; want %q", got, err, want[start:end])
 			}
 		}
-		return
-	}
-	defer f.Close()
-
-	if flags, err := unix.FcntlInt(f.(*os.File).Fd(), unix.F_GETFL, 0); err != nil || flags&unix.O_DIRECT == 0 {
-		t.Errorf("the file has the flags %#x, want O_DIRECT; error %v", flags, err)
-	}
-
-	clear(buf)
-	if _, err := f.ReadAt(buf, 0); err != nil || !bytes.Equal(buf, want) {
-		t.Errorf("read %q, %v", buf[:8], err)
 	}
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"io"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -223,7 +224,7 @@ func (r *rottenFS) OpenReadWrite(path string, c vfs.DiskWriteCategory, _ ...vfs.
 	return rottenFile{f, r, path, false}, err
 }
 
-func (r *rottenFS) openDirect(path string, _ []byte) readerAtCloser {
+func (r *rottenFS) openDirect(path string, _ []byte) directReader {
 	f, err := r.FS.Open(path)
 	if err != nil {
 		return nil
@@ -232,6 +233,8 @@ func (r *rottenFS) openDirect(path string, _ []byte) readerAtCloser {
 }
 
 func (r *rottenFS) evict(string) {}
+
+func (rottenFile) withEvicted(cached io.ReaderAt) io.ReaderAt { return cached }
 
 func (f rottenFile) rotIn(p []byte, offset int64) *rot {
 	bad := f.fs.bad.Load()
