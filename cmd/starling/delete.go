@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 
@@ -14,7 +15,7 @@ import (
 func newDeleteCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.DeleteOptions
-	var asJSON bool
+	var asJSON, isBase64 bool
 	var bulk prefixFlags
 
 	cmd := &cobra.Command{
@@ -33,6 +34,9 @@ order. This requires the list and delete permissions on the whole prefix. If the
 command is interrupted, run it again to delete the remaining keys. Keys that are
 written while it runs may survive. To empty a whole bucket, use
 "starling bucket drop".
+
+Put -- before a key that starts with a dash. Use --base64 for a key that a command
+line cannot hold, such as one with a zero byte.
 
 If the bucket is linked, the keys are also deleted at the other site. Pausing the
 link only delays that.`,
@@ -57,7 +61,7 @@ link only delays that.`,
 		}
 
 		if cmd.Flags().Changed("prefix") {
-			if err := rejectFlags(cmd, "a single key", "context", "if-match", "idempotency-key"); err != nil {
+			if err := rejectFlags(cmd, "a single key", "context", "if-match", "idempotency-key", "base64"); err != nil {
 				return err
 			}
 			bulk.consistency = o.Consistency
@@ -75,6 +79,15 @@ link only delays that.`,
 				"--r and --pr apply only to a delete without --context, which reads the key first")
 		}
 
+		key := args[1]
+		if isBase64 {
+			decoded, err := base64.StdEncoding.DecodeString(key)
+			if err != nil {
+				return usagef("invalid KEY %q: with --base64, it must be standard base64 with padding", key)
+			}
+			key = string(decoded)
+		}
+
 		o.Timeout = a.timeout
 		c, err := a.dial(client.Options{})
 		if err != nil {
@@ -85,11 +98,11 @@ link only delays that.`,
 		ctx, cancel := a.withTimeout(cmd.Context())
 		defer cancel()
 
-		w, err := c.Delete(ctx, args[0], args[1], &o)
+		w, err := c.Delete(ctx, args[0], key, &o)
 		if err != nil {
 			return err
 		}
-		return a.printWritten("deleted", args[0], args[1], w, asJSON)
+		return a.printWritten("deleted", args[0], key, w, asJSON)
 	}
 
 	f := cmd.Flags()
@@ -99,6 +112,7 @@ link only delays that.`,
 	addIfMatchFlag(cmd, &o.IfMatch)
 	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
 		"unique ID of this delete, which makes retries safe (default random)")
+	f.BoolVar(&isBase64, "base64", false, "decode KEY from base64")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	f.StringVar(&bulk.prefix, "prefix", "", "delete all keys that start with this `text`")
 	f.StringVar(&bulk.after, "after", "", "with --prefix: start after this `key`, to resume an earlier run")

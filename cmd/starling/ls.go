@@ -133,8 +133,10 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 			flag = "--before"
 		}
 
-		err = fmt.Errorf("%w; %s listed, resume with %s %q",
-			err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"), flag, last)
+		err = fmt.Errorf("%w; %s listed", err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"))
+		if last == printable(last) { // The operator pastes another user's key into a shell.
+			err = fmt.Errorf("%w, resume with %s %s", err, flag, words.ShellQuote(last))
+		}
 	}
 	return err
 }

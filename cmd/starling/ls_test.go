@@ -134,12 +134,12 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 	}
 
 	got := c.run("ls", "carts", "-o", "json")
-	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after "alice"`) ||
+	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after alice`) ||
 		!json.Valid([]byte(got.out)) {
 		t.Errorf("%+v", got)
 	}
 
-	if got = c.run("ls", "carts", "--reverse"); !strings.Contains(got.err, `resume with --before "alice"`) {
+	if got = c.run("ls", "carts", "--reverse"); !strings.Contains(got.err, `resume with --before alice`) {
 		t.Errorf("%+v", got)
 	}
 }
