@@ -278,6 +278,8 @@ check.network: ## tcpdump sees no key or value of a secure cluster; needs root
 	$(E2ETEST) -tags network -run '^TestNothingCanBeReadOnTheNetwork$$' -v $(TESTFLAGS)
 check.power-loss: ## nodes on ext4, XFS and btrfs lose power and keep every write; needs Linux and root
 	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestPowerLoss$$' -v $(TESTFLAGS)
+check.file-systems: ## the fscrypt guide, scrubs without O_DIRECT, and a stop on a full btrfs; needs Linux and root
+	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestFileSystem' -v $(TESTFLAGS)
 check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of Redis 7.0
 	$(E2ETEST) -tags redis -run '^TestRedisSuite$$' -timeout 1h -v $(TESTFLAGS) \
 		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))

@@ -45,6 +45,11 @@ type Link struct {
 	Error  string    `json:"error,omitempty"`
 	// Inviting is true while this site has issued an invitation that has not been accepted.
 	Inviting bool `json:"inviting,omitempty"`
+	// InvitationExpired is true if that invitation can no longer be accepted.
+	InvitationExpired bool `json:"invitation_expired,omitempty"`
+	// NeedsRenewal is true if this site has security enabled, but the link was established without
+	// credentials. An admin should check the other site's identity, and renew or remove the link.
+	NeedsRenewal bool `json:"needs_renewal,omitempty"`
 	// PeerCluster is the ID of the other cluster, and PeerURLs are its addresses.
 	PeerCluster string   `json:"peer_cluster,omitempty"`
 	PeerURLs    []string `json:"peer_urls,omitempty"`
@@ -125,6 +130,8 @@ type LinkDifference struct {
 }
 
 const (
+	// InvitationLifetime is how long the result of [Client.InviteLink] can be accepted.
+	InvitationLifetime = 24 * time.Hour
 	// LinkTimeout is the longest that a node takes to add or change a link.
 	LinkTimeout = 30 * time.Second
 	// VerifyTimeout is the longest that a node takes for one call of [Client.VerifyLink].
@@ -142,6 +149,7 @@ func (c *Client) Links(ctx context.Context) ([]Link, error) {
 
 // InviteLink starts to link a bucket with another cluster, and returns the invitation to pass to
 // [Client.AcceptLink] there. It turns on the bucket's change feed. All members must be up.
+// Unless security is off, both calls need an admin's credentials.
 //
 // It fails with a [*Problem] of status 409 if the bucket is linearizable or already linked.
 func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions) (invitation string, err error) {

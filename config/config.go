@@ -60,6 +60,8 @@ type Config struct {
 	// CORSOrigins lists the origins whose pages may call the HTTP API, spelled as browsers send
 	// them.
 	CORSOrigins []string
+	// HostNames holds additional DNS names of the node. See [Config.AllowedHostNames].
+	HostNames []string
 	// Insecure allows the node to listen on non-loopback addresses when Security is lower than
 	// [certs.Require].
 	Insecure bool

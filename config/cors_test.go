@@ -30,3 +30,26 @@ func TestBadOriginsAreRejected(t *testing.T) {
 		}
 	}
 }
+
+// Host names are checked on loopback, or on request (docs/reference/configuration.md).
+func TestAllowedHostNames(t *testing.T) {
+	const exposed = "STARLING_HTTP=10.0.0.1:1 STARLING_RPC=10.0.0.1:2 STARLING_GOSSIP=10.0.0.1:3"
+	for settings, want := range map[string]string{
+		"":                                       "localhost 127.0.0.1",
+		"STARLING_ADVERTISE_HTTP=db.test:1":      "localhost db.test",
+		"STARLING_CERTS_DIR=certs":               "",
+		exposed:                                  "",
+		exposed + " STARLING_HOST_NAMES=DB.test": "localhost 10.0.0.1 db.test",
+	} {
+		c := mustLoad(t, nil, strings.Fields(settings)...)
+		if got := strings.Join(c.AllowedHostNames(), " "); got != want {
+			t.Errorf("%s: got %q, want %q", settings, got, want)
+		}
+	}
+
+	for name := range strings.FieldsSeq("*.test db.test:80 http://db.test") {
+		if _, err := Load(nil, []string{"STARLING_HOST_NAMES=" + name}); err == nil {
+			t.Errorf("%s is accepted", name)
+		}
+	}
+}

@@ -142,6 +142,9 @@ var fields = []field{
 	repeatable(bind("cors_origins", "", origins(), func(c *Config) *[]string { return &c.CORSOrigins },
 		"Origins whose web pages may call the HTTP API. Pages authenticate only with tokens, "+
 			"and have full access unless security is require. Use the same list on all nodes.")),
+	repeatable(bind("host_names", "", hostNames(), func(c *Config) *[]string { return &c.HostNames },
+		"DNS names that plain HTTP requests may use, besides advertise_http, IP addresses and names without a dot. "+
+			"Other names are rejected if this is set, or if the node listens only on loopback.")),
 	bind("insecure", "false", boolean(), func(c *Config) *bool { return &c.Insecure },
 		"Whether the node may listen on non-loopback addresses when security is not require. "+
 			"Anyone who can connect to it can then read and modify all data."),

@@ -35,13 +35,38 @@ func namePatterns() kind[[]string] {
 		label:   "pattern,…",
 		allowed: "names separated by commas, where * matches any characters except a dot, for example db-*.example.com",
 		format:  func(v []string) string { return strings.Join(v, ",") },
-		parse: func(s string) ([]string, bool) {
-			patterns := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
-			return append([]string(nil), patterns...), !slices.ContainsFunc(patterns, func(p string) bool {
-				return !namePattern.MatchString(p)
-			})
-		},
+		parse:   func(s string) ([]string, bool) { return parseNames(s, namePattern) },
 	}
+}
+
+var hostNamePattern = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
+
+func hostNames() kind[[]string] {
+	return kind[[]string]{
+		label:   "name,…",
+		allowed: "DNS names separated by commas, without ports or wildcards, for example db.example.com",
+		format:  func(v []string) string { return strings.Join(v, ",") },
+		parse:   func(s string) ([]string, bool) { return parseNames(strings.ToLower(s), hostNamePattern) },
+	}
+}
+
+// parseNames splits s at commas and spaces, and reports whether every name matches valid.
+func parseNames(s string, valid *regexp.Regexp) (names []string, ok bool) {
+	names = slices.Collect(strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' || r == ' ' }))
+	return names, !slices.ContainsFunc(names, func(name string) bool { return !valid.MatchString(name) })
+}
+
+// AllowedHostNames returns the DNS names that plain HTTP requests may use, in lower case, or nil if
+// names are not checked. A node that listens only on loopback checks them by default, because its
+// address is its only protection.
+func (c Config) AllowedHostNames() []string {
+	isExposed := slices.ContainsFunc(c.listeners(), func(l listener) bool { return !isLoopback(l.addr) })
+	if c.Security == certs.Require || isExposed && len(c.HostNames) == 0 {
+		return nil
+	}
+
+	advertised, _, _ := splitAddress(c.AdvertiseHTTP)
+	return append([]string{"localhost", strings.ToLower(strings.TrimSuffix(advertised, "."))}, c.HostNames...)
 }
 
 // deriveSecurity computes the defaults that depend on certs_dir and checks that the security

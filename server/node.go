@@ -422,6 +422,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		Links:          n.links,
 		Guard:          n.guard,
 		CORSOrigins:    n.cfg.CORSOrigins,
+		HostNames:      n.cfg.AllowedHostNames(),
 		Now:            n.clock.Now,
 		TTLStart:       n.clock.TTLStart,
 		Wall:           n.wallTime,
@@ -543,7 +544,8 @@ func (n *Node) close() error {
 }
 
 // Run serves requests until ctx is done or a component fails. It returns after all components have
-// stopped and the store is closed.
+// stopped and the store is closed. The exception is a shutdown that a full disk blocks. Run then
+// returns [store.ErrDiskFull] while components are still waiting, and the process must exit.
 func (n *Node) Run(ctx context.Context) error {
 	frontendCtx, stopFrontend := context.WithCancelCause(ctx)
 	backendCtx, stopBackend := context.WithCancel(context.WithoutCancel(ctx))
@@ -640,7 +642,11 @@ func (n *Node) Run(ctx context.Context) error {
 		start(frontendCtx, func(ctx context.Context) error { return n.leave(ctx, stopFrontend) })
 	}
 
-	parts.Wait()
+	if !n.awaitParts(ctx, &parts) {
+		stopFrontend(nil)
+		return errors.Join(errStopBlocked, n.store.Close())
+	}
+
 	err = errors.Join(departed, n.close())
 	if cause := context.Cause(frontendCtx); ctx.Err() == nil && cause != nil && !errors.Is(cause, errLeft) {
 		err = errors.Join(cause, err)
@@ -648,6 +654,43 @@ func (n *Node) Run(ctx context.Context) error {
 
 	stopFrontend(nil)
 	return err
+}
+
+// fullDiskPatience is how long a stopping node with a full disk waits for its components after the
+// time for client requests has ended.
+const fullDiskPatience = 5 * time.Second
+
+var errStopBlocked = fmt.Errorf(
+	"%w: unacknowledged writes were still waiting for space; free some space, and start the node again",
+	store.ErrDiskFull)
+
+// awaitParts waits for the node's components, and reports whether they have all stopped. Once ctx
+// is done, the wait is limited while the disk is full, because a write that waits for space cannot
+// be canceled.
+func (n *Node) awaitParts(ctx context.Context, parts *sync.WaitGroup) bool {
+	stopped := make(chan struct{})
+	go func() {
+		parts.Wait()
+		close(stopped)
+	}()
+
+	select {
+	case <-stopped:
+		return true
+	case <-ctx.Done():
+	}
+
+	for wait := n.cfg.DrainDelay + n.cfg.ShutdownGrace + fullDiskPatience; ; wait = time.Second {
+		select {
+		case <-stopped:
+			return true
+		case <-time.After(wait):
+		}
+
+		if n.store.IsFull() {
+			return false
+		}
+	}
 }
 
 // afterFirstView wraps run so that it starts only once the node has a view of the ring. A new node

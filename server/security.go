@@ -294,9 +294,21 @@ type recovery struct {
 }
 
 func (r recovery) apply(c *registry.Change) {
-	c.CreateUser(r.User)
-	c.Grant(r.User, client.Grant{Right: client.RightAdmin})
-	c.AddToken(r.User, registry.Credential{ID: r.ID, Hash: string(r.Hash), Expires: r.Expires}, "recovery")
+	c.RecoverAdmin(r.User, registry.Credential{ID: r.ID, Hash: string(r.Hash), Expires: r.Expires})
+}
+
+// isValid reports whether a node that started at the given time may apply r. removed is the time of
+// the user's last removal. A request is void once it has expired, or if the user was removed after
+// it was written. Otherwise a leftover file, for example from a backup, could restore revoked
+// access.
+func (r recovery) isValid(started, removed, now time.Time) bool {
+	written := r.Expires.Add(-recoveryLifetime)
+	if removed.After(now) {
+		// The removal was recorded by a wrong clock, so the two times cannot be compared. A file
+		// that was written while this node was running is not a leftover.
+		removed = started
+	}
+	return now.Before(r.Expires) && removed.Before(written)
 }
 
 // Recover asks the node that owns dataDir to make user an admin, and returns a token for that user.
@@ -367,12 +379,10 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 		return err
 	}
 
-	// Ignore the request if it has expired or the user was removed after it was written. Otherwise
-	// a leftover file, for example from a backup, could restore revoked access.
 	known := n.guard.Registry()
 	removed := known.Get(registry.Key{Kind: registry.User, Name: request.User}).RevokedAt()
 
-	isValid := time.Now().Before(request.Expires) && removed.Before(request.Expires.Add(-recoveryLifetime))
+	isValid := request.isValid(n.started, removed, time.Now())
 	if isValid && !known.Has(registry.Key{Kind: registry.Token, Name: request.ID}) {
 		if _, err := n.guard.Change(ctx, request.apply); err != nil {
 			return err

@@ -97,6 +97,9 @@ func (s *space) check() error {
 	return nil
 }
 
+// IsFull reports whether the store rejects new values for lack of disk space. It never blocks.
+func (s *Store) IsFull() bool { return s.space.full.Load() }
+
 // checkDelete returns ErrDiskFull if deletes are being rejected.
 func (s *space) checkDelete() error {
 	if s.exhausted.Load() {

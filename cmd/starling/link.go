@@ -60,7 +60,7 @@ func newLinkAddCommand(a *app) *cobra.Command {
 		Long: `Link a bucket with another cluster. Run the command once at each site.
 
 At the first site, it prints an invitation. The invitation contains a secret that
-links this bucket once, and is good for nothing else. At the second site, pass it with
+links this bucket once, and expires after 24 hours. At the second site, pass it with
 --invitation. The command then shows the progress until that site has copied the
 existing keys. The copy continues if you interrupt the command.
 
@@ -124,7 +124,7 @@ func (a *app) inviteLink(ctx context.Context, bucket string, o *client.InviteOpt
 	}
 
 	defer a.note(
-		"Keep the invitation secret. To complete the link, run this at the other site: "+
+		"Keep the invitation secret. To complete the link, run this at the other site within 24 hours: "+
 			"starling link add %s --invitation FILE",
 		bucket)
 
@@ -334,6 +334,8 @@ func linkStyle(l client.Link) style {
 // summarizeLink describes a link for "starling status".
 func summarizeLink(l client.Link) string {
 	switch {
+	case l.InvitationExpired:
+		return "the invitation has expired"
 	case l.State == client.LinkWaiting:
 		return "waiting for the other site to accept the invitation"
 	case l.State == client.LinkCopying:

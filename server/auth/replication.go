@@ -98,7 +98,7 @@ func (g *Guard) load() error {
 	}
 
 	g.syncedAt.Store(&asOf)
-	g.current.Store(registry.New().Merge(s.Records, time.Now()))
+	g.current.Store(registry.Load(s.Records, time.Now()))
 	for _, u := range s.Uses {
 		g.uses.add(u)
 	}

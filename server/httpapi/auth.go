@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -41,10 +43,12 @@ type accessRule struct {
 	// right is the permission that the route requires. If it is empty, any user is accepted, and
 	// the handler may do its own checks.
 	right client.Right
-	// needsCredentials is true if the route rejects anonymous requests at every security level.
-	// Otherwise, an anonymous client could make itself an admin while security is being enabled on
-	// a cluster.
+	// needsCredentials is true if the route rejects anonymous requests unless security is off.
+	// Otherwise, an anonymous client could give itself lasting access while security is being
+	// enabled on a cluster.
 	needsCredentials bool
+	// needsSecurity is true if the route does not work while security is off.
+	needsSecurity bool
 }
 
 var (
@@ -53,8 +57,9 @@ var (
 	forOperators           = accessRule{right: client.RightOperate}
 	forBackupUsers         = accessRule{right: client.RightBackup}
 	forAdmins              = accessRule{right: client.RightAdmin}
-	forAuthenticatedUsers  = accessRule{needsCredentials: true}
-	forAuthenticatedAdmins = accessRule{right: client.RightAdmin, needsCredentials: true}
+	forAuthenticatedUsers  = accessRule{needsCredentials: true, needsSecurity: true}
+	forAuthenticatedAdmins = accessRule{right: client.RightAdmin, needsCredentials: true, needsSecurity: true}
+	forLinkingAdmins       = accessRule{right: client.RightAdmin, needsCredentials: true}
 )
 
 // opRights lists the permissions that each operation requires on its key. An increment or a
@@ -109,9 +114,13 @@ func (s *Server) deny(c *auth.Caller, k *problemKind, reason, detail string) *pr
 	return p
 }
 
-// checkTransport applies the checks that all routes share, including public ones: the URL must not
-// contain credentials, and TLS must be used where it is required.
+// checkTransport applies the checks that all routes share, including public ones: the host name
+// must be allowed, the URL must not contain credentials, and TLS must be used where it is required.
 func (s *Server) checkTransport(r *http.Request, c *auth.Caller) *problem {
+	if p := s.checkHost(r, c); p != nil {
+		return p
+	}
+
 	level := s.opts.Guard.Certs().Level()
 	if level == certs.Off {
 		return nil
@@ -122,7 +131,10 @@ func (s *Server) checkTransport(r *http.Request, c *auth.Caller) *problem {
 			"Credentials are not accepted in a URL, because proxies and browsers log URLs. "+
 				"Revoke these credentials and send new ones in the Authorization header.")
 	}
-	if r.TLS == nil && (level == certs.Require || r.Header["Authorization"] != nil) {
+
+	// A link that was added without security uses plain HTTP until it is renewed.
+	hasUserCredentials := r.Header["Authorization"] != nil && !hasLinkCredential(r)
+	if r.TLS == nil && (level == certs.Require || hasUserCredentials) {
 		return s.deny(c, &kindTLSRequired, strings.TrimSpace("no TLS "+auth.FindToken(r.Header.Get("Authorization"))),
 			"This node requires https://. If the request included credentials, "+
 				"they were sent unencrypted and should be replaced.")
@@ -133,20 +145,35 @@ func (s *Server) checkTransport(r *http.Request, c *auth.Caller) *problem {
 
 // secretInURL reports whether u contains a token, user information, or a query parameter that other
 // services use for credentials. If it finds a token, it also returns the token's ID.
+//
+// It does not search keys. Any user can store a key that looks like a token, or that is one, and
+// other users must still be able to delete that key and to list the keys after it.
 func secretInURL(u *url.URL) (id string, found bool) {
-	for _, part := range [...]string{u.Path, u.RawQuery} {
-		if id := auth.FindToken(part); id != "" {
-			return id, true
-		}
+	if id := auth.FindToken(u.Path); id != "" && !pathWithKey.MatchString(u.Path) {
+		return id, true
 	}
 
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
-		if name, _, _ := strings.Cut(pair, "="); name == "access_token" || name == "token" || name == "password" {
-			return "", true
+		name, _, _ := strings.Cut(pair, "=")
+		if slices.Contains(paramsWithKey, name) && strings.HasPrefix(u.Path, "/v1/buckets/") {
+			continue
 		}
+
+		if id := auth.FindToken(pair); id != "" {
+			return id, true
+		}
+		found = found || name == "access_token" || name == "token" || name == "password"
 	}
-	return "", u.User != nil
+
+	return "", found || u.User != nil
 }
+
+var (
+	// pathWithKey matches the paths that end in a key. A token is too long to match as a bucket.
+	pathWithKey = regexp.MustCompile(`^/v1/(buckets/[^/]{1,64}/keys|(ring|explain)/[^/]{1,64})/`)
+	// paramsWithKey lists the query parameters that hold a key, or a cursor that encodes one.
+	paramsWithKey = []string{"prefix", "after", "before", "since"}
+)
 
 // identify authenticates the request and stores the caller's identity in c.
 func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller) *problem {
@@ -241,16 +268,16 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRu
 		return s.authorizeRelayed(c, user, rule)
 	case rule.public:
 		return s.checkTransport(r, c)
-	case rule.needsCredentials && guard.Certs() == nil:
-		return securityOff()
-	case guard.Certs() == nil:
-		return s.checkOrigin(r, c)
 	}
 
-	if p := s.identify(w, r, c); p != nil {
+	switch p := s.identify(w, r, c); {
+	case p != nil:
 		return p
-	}
-	if rule.needsCredentials && c.Method == "" {
+	case guard.Certs() == nil && rule.needsSecurity:
+		return securityOff()
+	case guard.Certs() == nil:
+		return nil
+	case rule.needsCredentials && c.Method == "":
 		return s.denyAnonymous(c)
 	}
 

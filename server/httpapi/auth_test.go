@@ -456,6 +456,57 @@ func TestMisplacedCredentialsAreRejected(t *testing.T) {
 	}
 }
 
+// A key is any 1 to 1,024 bytes (docs/reference/api.md), so it may even be a valid token.
+func TestKeysAreNotMistakenForCredentials(t *testing.T) {
+	store := &sortedKeys{listed: func() {}}
+	s := secure(t, certs.Require, func(o *Options) { o.Lists, o.Batches = store, store })
+	root := s.user("root", time.Hour, "admin")
+	key := strings.Fields(s.user("eve", time.Hour, "write b"))[2]
+
+	for _, request := range []string{
+		"GET /v1/buckets/b/keys/", "DELETE /v1/buckets/b/keys/eve%2F", "GET /v1/ring/b/", "GET /v1/explain/b/",
+		"GET /v1/buckets/b/keys?after=", "GET /v1/buckets/b/keys?before=", "GET /v1/buckets/b/changes?since=",
+		"DELETE /v1/buckets/b/keys?confirm=b&prefix=",
+	} {
+		method, target, _ := strings.Cut(request, " ")
+		if a := s.ask(method, target+key, "", root); a.status == 401 {
+			t.Errorf("%s: %s", request, a.body)
+		}
+		s.ask(method, target+key, "").want(401)
+	}
+
+	if lines := fmt.Sprint(s.audited()); strings.Contains(lines, key[30:]) {
+		t.Errorf("the audit log has the key: %s", lines)
+	}
+}
+
+// A node on loopback rejects unknown host names on every route (docs/how-to/security.md).
+func TestUnknownHostNamesAreRejected(t *testing.T) {
+	f := serve(t, func(o *Options) { o.HostNames = []string{"localhost", "db.example"} })
+	send := func(line, host string) *answer {
+		conn := f.dial()
+		defer conn.Close()
+
+		request := line + " HTTP/1.1\r\nHost: " + host + "\r\n\r\n"
+		fmt.Fprint(conn, request)
+		return f.receive(bufio.NewReader(conn), request)
+	}
+
+	for host := range strings.FieldsSeq("127.0.0.1:1 10.0.0.1 [::1]:1 [::ffff:10.0.0.1] localhost. n1 DB.example:1") {
+		send("GET /healthz", host).want(200)
+	}
+	for host := range strings.FieldsSeq("page.example:1 127.0.0.1.example localhost.example a.db.example example.") {
+		send("GET /healthz", host).wantProblem(403, "unknown-host", "host_names")
+	}
+
+	fill := strings.NewReplacer("{", "", "}", "")
+	for path, item := range openapi(t).Paths.Map() {
+		for method := range item.Operations() {
+			send(method+" "+fill.Replace(path), "page.example").want(403)
+		}
+	}
+}
+
 func TestAccessWhileEnablingSecurity(t *testing.T) {
 	s := secure(t, certs.Prefer)
 	const key = "/v1/buckets/b/keys/k"
@@ -466,6 +517,9 @@ func TestAccessWhileEnablingSecurity(t *testing.T) {
 	s.ask("GET", key, "", "Authorization: Bearer wrong").want(401)
 	s.ask("GET", key, "", "Authorization: Bearer").want(401)
 	s.do("GET", key, "", reader).wantProblem(403, "tls-required")
+	s.do("GET", key, "", "Authorization: Link 1.x").wantProblem(403, "tls-required")
+	s.do("POST", "/v1/links/b/invite", "").want(401)
+	s.ask("POST", "/v1/links/b/accept", "").want(401)
 
 	for path, item := range openapi(t).Paths.Map() {
 		for method, op := range item.Operations() {

@@ -1,8 +1,12 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
+	"net/netip"
+	"net/url"
 	"slices"
+	"strings"
 
 	"starling/server/auth"
 )
@@ -86,6 +90,32 @@ func (s *Server) checkOrigin(r *http.Request, c *auth.Caller) *problem {
 	}
 	return s.deny(c, &kindOrigin, "cross-origin request",
 		"The page's origin is not listed in this node's cors_origins setting. Nothing changed.")
+}
+
+// checkHost rejects a request for a host name that an attacker may control. The owner of a page can
+// point its name at this node (DNS rebinding), and the browser then treats the node as the page's
+// own origin. With TLS, the browser detects this itself, because the certificate lacks the name.
+func (s *Server) checkHost(r *http.Request, c *auth.Caller) *problem {
+	if len(s.opts.HostNames) == 0 || r.TLS != nil {
+		return nil
+	}
+
+	host := (&url.URL{Host: r.Host}).Hostname()
+	if !strings.Contains(host, ".") {
+		return nil
+	}
+	if _, err := netip.ParseAddr(host); err == nil {
+		return nil
+	}
+
+	name := strings.ToLower(strings.TrimSuffix(host, "."))
+	if slices.Contains(s.opts.HostNames, name) {
+		return nil
+	}
+	return s.deny(c, &kindHost, "unknown host name", fmt.Sprintf(
+		"This node does not require credentials, so it rejects requests for the unknown host name %q. "+
+			"Use an IP address or localhost, or allow the name in the node's host_names setting (--host-names).",
+		truncate(name)))
 }
 
 // isFromAllowedPage reports whether r comes from a page of another origin that is allowed. The

@@ -34,6 +34,7 @@ var linkErrors = []struct {
 
 const (
 	linkRoute = "/v1/links/{bucket}"
+	peerRoute = linkRoute + "/peer/{operation}"
 	// maxLinkFieldsBytes limits the body of a request that may contain an invitation.
 	maxLinkFieldsBytes = 64 << 10
 )
@@ -41,8 +42,8 @@ const (
 func (s *Server) linkRoutes() {
 	s.get("/v1/links", s.admin(forOperators, s.getLinks))
 	s.router.Post(linkRoute+"/invite",
-		s.admin(forAdmins, s.changeLink("/invite", "issued an invitation to link", s.inviteLink)))
-	s.router.Post(linkRoute+"/accept", s.admin(forAdmins, s.changeLink("/accept", "linked", s.acceptLink)))
+		s.admin(forLinkingAdmins, s.changeLink("/invite", "issued an invitation to link", s.inviteLink)))
+	s.router.Post(linkRoute+"/accept", s.admin(forLinkingAdmins, s.changeLink("/accept", "linked", s.acceptLink)))
 	s.router.Post(linkRoute+"/pause",
 		s.admin(forAdmins, s.changeLink("/pause", "paused the link of", s.pauseLink(true))))
 	s.router.Post(linkRoute+"/resume",
@@ -50,7 +51,7 @@ func (s *Server) linkRoutes() {
 	s.router.Post(linkRoute+"/verify", s.admin(forAdmins, s.verifyLink))
 	s.router.Delete(linkRoute,
 		s.admin(forAdmins, requireConfirm("bucket", s.changeLink("", "removed the link of", s.removeLink)), "confirm"))
-	s.router.Post(linkRoute+"/peer/{operation}", s.servePeer)
+	s.router.Post(peerRoute, s.servePeer)
 }
 
 // checkCanManageLinks returns a problem if this node cannot manage links now.
@@ -275,13 +276,18 @@ func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// hasLinkCredential reports whether r claims to be a request of the other site of a link.
+func hasLinkCredential(r *http.Request) bool {
+	return r.Pattern == peerRoute && strings.HasPrefix(r.Header.Get("Authorization"), "Link ")
+}
+
 func (s *Server) authenticatePeer(w http.ResponseWriter, r *http.Request, req link.Request) *problem {
 	if p := s.checkTransport(r, &adminRequestOf(r).Caller); p != nil {
 		return p
 	}
 
 	err := link.ErrRejected
-	if bucket.ValidName(req.Bucket) && strings.HasPrefix(req.Authorization, "Link ") {
+	if bucket.ValidName(req.Bucket) && hasLinkCredential(r) {
 		_, err = s.opts.Links.Authenticate(req)
 	}
 

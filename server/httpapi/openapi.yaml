@@ -2100,6 +2100,10 @@ paths:
         This declares the bucket and turns on its change feed if necessary. All members must be
         up. The request may be repeated until the invitation has been accepted. A bucket has at
         most one link, a cluster has at most 32, and linearizable buckets cannot be linked.
+
+        The request needs credentials unless security is off. The invitation expires 24 hours after
+        the last request. An invitation that was issued without credentials also ends at
+        `security: require`.
       requestBody:
         content:
           application/json:
@@ -2139,7 +2143,7 @@ paths:
         must be empty and must never have had one. If either was restored from the backup of another
         bucket, one of the two must be empty. Both sites then copy each other's keys in the
         background. All members must be up, unless the invitation renews a link. A failed request
-        may be repeated with the same invitation.
+        may be repeated with the same invitation. It needs credentials unless security is off.
       requestBody:
         required: true
         content:
@@ -4000,7 +4004,8 @@ components:
         `forbidden`: the caller's grants do not allow the request, whether or not the key
         exists. `tls-required`: the request used plain HTTP. `cross-origin`: a browser sent the
         request for a page whose origin is not in `cors_origins`, or a page of another origin
-        sent a password or tried to start a session. Nothing has changed.
+        sent a password or tried to start a session. `unknown-host`: the request's host name is not
+        in `host_names`. Nothing has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -4524,6 +4529,8 @@ components:
             site's credential, for example because it has removed the link or dropped the bucket.
         error: {type: string}
         inviting: {type: boolean, description: This site has issued an invitation that has not been accepted.}
+        invitation_expired: {type: boolean, description: That invitation can no longer be accepted.}
+        needs_renewal: {type: boolean, description: The link was established without credentials before this site enabled security.}
         peer_cluster: {type: string, description: The ID of the other cluster.}
         peer_urls: {type: array, items: {type: string}}
         pullers: {type: array, items: {type: string}, description: The member that pulls each shard of the keys.}
@@ -5757,6 +5764,7 @@ components:
             - /problems/method-not-allowed
             - /problems/not-acceptable
             - /problems/cross-origin
+            - /problems/unknown-host
             - /problems/unauthenticated
             - /problems/forbidden
             - /problems/tls-required

@@ -134,6 +134,7 @@ func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*problemKind{
 		&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
 		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable,
+		&kindHost,
 		&kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters, &kindStreams,
 		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited,
 		&kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable, &kindHedgeRefused,

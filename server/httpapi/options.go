@@ -171,6 +171,9 @@ type Options struct {
 	// CORSOrigins lists the origins whose pages may call the API, spelled exactly as in an Origin
 	// header.
 	CORSOrigins []string
+	// HostNames, unless empty, lists the host names that requests without TLS may use, in lower
+	// case. IP addresses and names without a dot are always allowed.
+	HostNames []string
 	// Tracer records request traces. If it is nil, tracing is disabled.
 	Tracer *trace.Tracer
 	// Profiles enables the profiling routes under /debug/pprof/.

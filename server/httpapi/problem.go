@@ -34,6 +34,7 @@ var (
 	kindMethod        = problemKind{405, "method-not-allowed", "Method not allowed", false}
 	kindAbsent        = problemKind{404, "key-not-found", "The key has no value", false}
 	kindNoNode        = problemKind{404, "no-such-node", "Node not found", false}
+	kindHost          = problemKind{403, "unknown-host", "The host name is not allowed", false}
 	kindOrigin        = problemKind{403, "cross-origin", "Cross-origin requests are not allowed", false}
 	kindNotAcceptable = problemKind{406, "not-acceptable", "No acceptable response format", false}
 	kindInternal      = problemKind{500, "internal", "Internal error", true}

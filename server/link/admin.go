@@ -52,7 +52,7 @@ func PeerCluster(r bucket.Record) string {
 //
 // Until the invitation is accepted, Invite may be repeated. After that it fails unless renew is
 // set. A renewal replaces this site's credential, which interrupts the link until the new
-// invitation is accepted.
+// invitation is accepted. The invitation expires [client.InvitationLifetime] after the last call.
 func (s *Service) Invite(ctx context.Context, name string, urls []string, renew bool) (string, error) {
 	urls, err := s.ownURLs(urls)
 	if err != nil {
@@ -60,12 +60,14 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 	}
 
 	fresh := newLink()
+	fresh.Invitation = bucket.Invitation{IssuedMS: s.opts.Now().UnixMilli(), IsAnonymous: s.hasAnonymousCallers()}
 	invite := func(g bucket.Registry, r bucket.Record) (bucket.Link, error) {
 		switch l := r.Link; {
 		case renew && !l.Exists():
 			return l, noLink(name)
 		case renew:
 			l.Nonce, l.IsInviting = fresh.Nonce, true
+			l.Invitation = fresh.Invitation
 			return l, nil
 		case l.IsPaired():
 			return l, fmt.Errorf(
@@ -73,6 +75,12 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 					"renew the link to replace its credentials or addresses",
 				ErrConflict, name, clusterName(l.Peer.Cluster))
 		case l.Exists():
+			// An expired secret must not become valid again, and an admin must not share a secret
+			// with an anonymous caller.
+			if s.hasExpiredInvitation(&l) || l.Invitation.IsAnonymous != fresh.Invitation.IsAnonymous {
+				l.Nonce = fresh.Nonce
+			}
+			l.Invitation = fresh.Invitation
 			return l, nil
 		}
 
@@ -119,6 +127,9 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 
 	if err != nil {
 		return client.Link{}, err
+	}
+	if r.Link.Peer != x.Offer.Peer {
+		r.Link.IsAnonymous = s.hasAnonymousCallers()
 	}
 	if r.Link, err = s.pair(r, x.Offer); err != nil {
 		return client.Link{}, err
@@ -198,7 +209,8 @@ func (s *Service) sendPair(
 	}
 	if errors.Is(err, ErrRejected) {
 		err = fmt.Errorf(
-			"%w: the other site no longer accepts this invitation, because its link was removed or renewed; "+
+			"%w: the other site no longer accepts this invitation, because it has expired, "+
+				"was issued before that site required credentials, or belongs to a link that was removed or renewed; "+
 				"request a new invitation",
 			ErrConflict)
 	}
@@ -215,7 +227,7 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 
 	decide := func(_ bucket.Registry, current bucket.Record) (bucket.Link, error) {
 		switch l := current.Link; {
-		case l.ID != r.Link.ID || l.Nonce != r.Link.Nonce:
+		case l.ID != r.Link.ID || l.Nonce != r.Link.Nonce || s.hasExpiredInvitation(&l):
 			return l, ErrRejected
 		case !l.IsInviting && l.Peer != req.Offer.Peer:
 			return l, fmt.Errorf(
@@ -227,6 +239,7 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 			return l, nil
 		}
 
+		current.Link.IsAnonymous = current.Link.Invitation.IsAnonymous
 		return s.pair(current, req.Offer)
 	}
 

@@ -6,7 +6,10 @@ import (
 	"encoding/base64"
 	"fmt"
 	"strings"
+	"time"
 
+	"starling/client"
+	"starling/internal/certs"
 	"starling/internal/rpc"
 	"starling/store/bucket"
 )
@@ -33,6 +36,18 @@ func formatAuthorization(linkID uint64, secret string) string {
 	return fmt.Sprintf("Link %016x.%s", linkID, secret)
 }
 
+// hasAnonymousCallers reports whether the callers of Invite and Accept lack credentials. The HTTP
+// API requires credentials for both at every level but "off".
+func (s *Service) hasAnonymousCallers() bool { return s.opts.Certs.Level() == certs.Off }
+
+// hasExpiredInvitation reports whether l has an open invitation that may no longer be accepted.
+func (s *Service) hasExpiredInvitation(l *bucket.Link) bool {
+	// The absolute value also ends an invitation that was issued while the clock was far ahead.
+	age := s.opts.Now().Sub(time.UnixMilli(l.Invitation.IssuedMS)).Abs()
+	return l.IsInviting &&
+		(age >= client.InvitationLifetime || l.Invitation.IsAnonymous && s.opts.Certs.Level() == certs.Require)
+}
+
 // Authenticate returns the record of the request's bucket, if the request has the credential that
 // its operation requires. Otherwise it returns [ErrRejected], whether or not the bucket has a link,
 // or [rpc.ErrNotReady] if this node cannot tell yet. It does not read the body.
@@ -44,6 +59,9 @@ func (s *Service) Authenticate(req Request) (bucket.Record, error) {
 	r := s.opts.Replica.Buckets().Find(req.Bucket)
 	want := r.Link.Peer.Verifier
 	if req.Operation == opPair {
+		if s.hasExpiredInvitation(&r.Link) {
+			return bucket.Record{}, ErrRejected
+		}
 		want = verifierOf(s.secret(purposeInvitation, &r.Link))
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -126,6 +127,7 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 			Replica:    local,
 			Cluster:    fixedCluster{m: state.Map{Settings: state.Settings{Secret: [32]byte{1}}}},
 			IsVerified: func() bool { return true },
+			Now:        func() time.Time { return time.UnixMilli(0) },
 		},
 	}
 
@@ -227,5 +229,18 @@ func TestRenewalWinsOverAcceptingTheRevokedInvitation(t *testing.T) {
 	if renewal <= acceptance || acceptance <= pause {
 		t.Errorf("got the revisions %d for a renewal, %d for an acceptance and %d for a pause, want a descending order",
 			renewal, acceptance, pause)
+	}
+}
+
+// An invitation can be accepted for 24 hours (docs/how-to/links.md).
+func TestInvitationExpires(t *testing.T) {
+	issued := time.Now()
+	l := bucket.Link{IsInviting: true, Invitation: bucket.Invitation{IssuedMS: issued.UnixMilli()}}
+
+	for hours, want := range map[time.Duration]bool{-25: true, -1: false, 23: false, 24: true} {
+		s := Service{opts: Options{Now: func() time.Time { return issued.Add(hours * time.Hour) }}}
+		if got := s.hasExpiredInvitation(&l); got != want {
+			t.Errorf("after %d hours, the invitation has expired: %v, want %v", hours, got, want)
+		}
 	}
 }

@@ -223,11 +223,13 @@ var statesBySeverity = []client.LinkState{
 func (s *Service) status(r bucket.Record) client.Link {
 	l := &r.Link
 	doc := client.Link{ID: l.Name(), Bucket: r.Name, State: client.LinkWaiting, Inviting: l.IsInviting}
+	doc.InvitationExpired = s.hasExpiredInvitation(l)
 	if !l.IsPaired() {
 		return doc
 	}
 
 	doc.State = client.LinkFollowing
+	doc.NeedsRenewal = l.IsAnonymous && !s.hasAnonymousCallers()
 	doc.PeerCluster = clusterName(l.Peer.Cluster)
 	doc.PeerURLs = strings.Fields(l.Peer.URLs)
 

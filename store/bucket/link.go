@@ -39,13 +39,26 @@ type Link struct {
 	Nonce [16]byte
 	// IsInviting is true while an invitation has been issued, but not accepted.
 	IsInviting bool
-	IsPaused   bool
+	// Invitation describes the last invitation that this cluster has issued.
+	Invitation Invitation
+	// IsAnonymous is true if a caller without credentials has chosen the peer, by issuing or
+	// accepting the invitation. A renewal changes it only when its invitation is accepted.
+	IsAnonymous bool
+	IsPaused    bool
 	// Shards is the number of parts into which the keys are divided for replication. It is 0 until
 	// the link is paired.
 	Shards uint8
 	// Peer is zero until another cluster has accepted the first invitation. While Shards is 0, it
 	// only reserves the link for that cluster.
 	Peer Peer
+}
+
+// Invitation holds the facts that determine how long an invitation to a [Link] is valid.
+type Invitation struct {
+	// IssuedMS is a time in Unix milliseconds.
+	IssuedMS int64
+	// IsAnonymous is true if a caller without credentials has received the invitation.
+	IsAnonymous bool
 }
 
 // Peer describes the other half of a [Link].
@@ -164,6 +177,10 @@ const (
 	linkPeerURLs     = 10 // string
 	linkPeerCAs      = 11 // bytes
 	linkRevision     = 12 // varint
+
+	linkAnonymous           = 13 // varint, 1
+	linkInvitationIssued    = 14 // varint
+	linkInvitationAnonymous = 15 // varint, 1
 )
 
 func (l *Link) append(dst []byte) []byte {
@@ -184,7 +201,10 @@ func (l *Link) append(dst []byte) []byte {
 		dst = protofield.AppendText(dst, linkPeerCAs, p.CAs)
 	}
 
-	return protofield.AppendNumber(dst, linkRevision, l.Revision)
+	dst = protofield.AppendNumber(dst, linkRevision, l.Revision)
+	dst = protofield.AppendNumber(dst, linkAnonymous, protowire.EncodeBool(l.IsAnonymous))
+	dst = protofield.AppendNumber(dst, linkInvitationIssued, uint64(l.Invitation.IssuedMS))
+	return protofield.AppendNumber(dst, linkInvitationAnonymous, protowire.EncodeBool(l.Invitation.IsAnonymous))
 }
 
 // decode ignores unknown fields. The caller rejects them, because they are not encoded again.
@@ -201,6 +221,12 @@ func (l *Link) decode(b []byte) error {
 			copy(l.Nonce[:], f.Bytes)
 		case linkInviting:
 			l.IsInviting = f.Value != 0
+		case linkAnonymous:
+			l.IsAnonymous = f.Value != 0
+		case linkInvitationIssued:
+			l.Invitation.IssuedMS = int64(f.Value)
+		case linkInvitationAnonymous:
+			l.Invitation.IsAnonymous = f.Value != 0
 		case linkPaused:
 			l.IsPaused = f.Value != 0
 		case linkShards:

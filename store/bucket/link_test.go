@@ -25,13 +25,15 @@ func withLink(t *testing.T, g Registry, l Link, writer byte) Registry {
 var (
 	waitingLink = Link{Number: 1, ID: 7, Nonce: [16]byte{1}, IsInviting: true}
 	pairedLink  = Link{
-		Number:     1,
-		ID:         7,
-		Revision:   2,
-		Nonce:      [16]byte{1},
-		IsInviting: true,
-		IsPaused:   true,
-		Shards:     3,
+		Number:      1,
+		ID:          7,
+		Revision:    2,
+		Nonce:       [16]byte{1},
+		IsInviting:  true,
+		Invitation:  Invitation{IssuedMS: 5, IsAnonymous: true},
+		IsAnonymous: true,
+		IsPaused:    true,
+		Shards:      3,
 		Peer: Peer{
 			Cluster:  [16]byte{2},
 			ID:       8,

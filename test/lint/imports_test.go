@@ -172,7 +172,8 @@ func TestForbiddenImportsAreReported(t *testing.T) {
 
 func TestTopLevel(t *testing.T) {
 	want := strings.Fields(
-		strings.Join(layers, " ") + " findings go.mod go.sum Makefile README.md LICENSE CHANGELOG.md CONTRIBUTING.md",
+		strings.Join(layers, " ") + " findings go.mod go.sum Makefile README.md LICENSE CHANGELOG.md CONTRIBUTING.md" +
+			" SECURITY.md",
 	)
 
 	generated := []string{"bin", "dist", "coverage.out", "starling-data"}

@@ -368,8 +368,8 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 	})
 }
 
-// The sites have different CAs, and know each other only from the invitation.
-func TestLinkBetweenSecureClusters(t *testing.T) {
+// withSecureSites runs a test on two sites of one node each, which have different CAs.
+func withSecureSites(t *testing.T, level certs.Level, test func(*testing.T, [2]*secureCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		var sites [2]*secureCluster
 		var beside *Cluster
@@ -385,40 +385,121 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 
 			c.ca.Make(certs.Client, client.FirstAdmin)
 			c.renew(1)
-			c.Add(c.settingsAt(1, certs.Require)...)
+			c.Add(c.settingsAt(1, level)...)
 			sites[i], beside = c, c.Cluster
 		}
 
+		test(t, sites)
+	})
+}
+
+// awaitReplication writes a key to the bucket b at each site, and waits until the other has it.
+func awaitReplication(t *testing.T, sites [2]*secureCluster) {
+	t.Helper()
+	for i, from := range sites {
+		key := fmt.Sprint(time.Now().UnixNano())
+		must(from.admin(1).Put(t.Context(), "b", key, []byte("v"), nil))
+
+		to := sites[1-i].admin(1)
+		from.await("the key to cross the link", func() error {
+			_, err := to.Get(t.Context(), "b", key, nil)
+			return err
+		})
+	}
+}
+
+// restartSites stops both sites for the given time, and starts them at a security level.
+func restartSites(sites [2]*secureCluster, downtime time.Duration, level certs.Level) {
+	for _, c := range sites {
+		c.Stop(1)
+	}
+
+	time.Sleep(downtime)
+	for _, c := range sites {
+		c.Start(1, c.settingsAt(1, level)...)
+	}
+}
+
+// While security is being enabled, links continue, and are reported until they have been renewed.
+// Anonymous invitations end in the last round (docs/how-to/security.md).
+func TestLinksWhileSecurityIsEnabled(t *testing.T) {
+	withSecureSites(t, certs.Off, func(t *testing.T, sites [2]*secureCluster) {
+		ctx := t.Context()
+		a, b := sites[0].client("", "", 1), sites[1].client("", "", 1)
+		must(b.AcceptLink(ctx, "b", must(a.InviteLink(ctx, "b", nil)), nil))
+
+		must(a.InviteLink(ctx, "unused", nil))
+		replaced := must(a.InviteLink(ctx, "replaced", nil))
+
+		restartSites(sites, 0, certs.Prefer)
+		awaitReplication(t, sites)
+		a, b = sites[0].admin(1), sites[1].admin(1)
+
+		authenticated := must(a.InviteLink(ctx, "replaced", nil))
+		_, err := b.AcceptLink(ctx, "replaced", replaced, nil)
+		wantError(t, err, "no longer accepts this invitation")
+
+		renewal := must(a.InviteLink(ctx, "b", &client.InviteOptions{Renew: true}))
+		if !must(a.Links(ctx))[0].NeedsRenewal || !must(b.Links(ctx))[0].NeedsRenewal {
+			t.Error("a site does not report the link, although the renewal has not been accepted")
+		}
+		must(b.AcceptLink(ctx, "b", renewal, nil))
+
+		restartSites(sites, 0, certs.Require)
+		awaitReplication(t, sites)
+		a, b = sites[0].admin(1), sites[1].admin(1)
+		must(b.AcceptLink(ctx, "replaced", authenticated, nil))
+
+		for _, l := range append(must(a.Links(ctx)), must(b.Links(ctx))...) {
+			if l.NeedsRenewal || l.InvitationExpired != (l.Bucket == "unused") {
+				t.Errorf("the link is reported as %+v", l)
+			}
+		}
+	})
+}
+
+// An invitation expires after 24 hours, and an established link does not (docs/how-to/links.md).
+func TestExpiredInvitationStaysInvalid(t *testing.T) {
+	withSecureSites(t, certs.Require, func(t *testing.T, sites [2]*secureCluster) {
+		ctx := t.Context()
+		a, b := sites[0].admin(1), sites[1].admin(1)
+		must(b.AcceptLink(ctx, "b", must(a.InviteLink(ctx, "b", nil)), nil))
+		expired := must(a.InviteLink(ctx, "late", nil))
+
+		restartSites(sites, client.InvitationLifetime, certs.Require)
+		awaitReplication(t, sites)
+		_, err := b.AcceptLink(ctx, "late", expired, nil)
+		wantError(t, err, "it has expired")
+
+		fresh := must(a.InviteLink(ctx, "late", nil))
+		_, err = b.AcceptLink(ctx, "late", expired, nil)
+		wantError(t, err, "it has expired")
+		must(b.AcceptLink(ctx, "late", fresh, nil))
+	})
+}
+
+// The sites have different CAs, and know each other only from the invitation.
+func TestLinkBetweenSecureClusters(t *testing.T) {
+	withSecureSites(t, certs.Require, func(t *testing.T, sites [2]*secureCluster) {
 		a := sites[0].admin(1)
 		b := sites[1].admin(1)
 		ctx := t.Context()
-		replicate := func(value string) {
-			t.Helper()
-			for _, pair := range [][2]*client.Client{{a, b}, {b, a}} {
-				key := fmt.Sprint(time.Now().UnixNano())
-				must(pair[0].Put(ctx, "b", key, []byte(value), nil))
-				beside.await("the key to cross the link", func() error {
-					_, err := pair[1].Get(ctx, "b", key, nil)
-					return err
-				})
-			}
-		}
 
 		_, err := a.InviteLink(ctx, "b", &client.InviteOptions{URLs: []string{"http://a.example"}})
 		wantError(t, err, "must use https://")
 		first := must(a.InviteLink(ctx, "b", nil))
 		must(b.AcceptLink(ctx, "b", first, nil))
-		replicate("first")
+		awaitReplication(t, sites)
 
 		second := must(a.InviteLink(ctx, "b", &client.InviteOptions{Renew: true}))
-		beside.await("the old credential to be rejected", func() error {
+		sites[0].await("the old credential to be rejected", func() error {
 			return errorUnless(must(a.Links(ctx))[0].State == client.LinkRejected)
 		})
 
 		_, err = b.AcceptLink(ctx, "b", first, nil)
 		wantError(t, err, "no longer accepts this invitation")
 		must(b.AcceptLink(ctx, "b", second, nil))
-		replicate("second")
+		awaitReplication(t, sites)
 
 		must(a.CreateUser(ctx, "ops"))
 		must(a.Grant(ctx, "ops", client.ParseGrant("operate")))

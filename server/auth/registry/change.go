@@ -39,8 +39,8 @@ func newChangeError(kind error, format string, args ...any) error {
 const (
 	maxGrants    = 256 // Every request scans the user's grants.
 	maxNoteBytes = 128
-	// maxSessions limits the sessions of one password or token, so that signing in cannot fill the
-	// registry.
+	// maxSessions limits the unexpired sessions of one password or token, so that signing in cannot
+	// fill the registry.
 	maxSessions = 256
 )
 
@@ -52,6 +52,8 @@ type Change struct {
 	now     time.Time
 	records []Record
 	err     error
+	// isRecovery exempts the change from the limits on records and grants.
+	isRecovery bool
 }
 
 // Change starts a change to r by the node with the given actor ID.
@@ -65,7 +67,12 @@ func (c *Change) Done() (*Registry, []Record, error) {
 		return nil, nil, c.err
 	}
 
-	after := c.before.Merge(c.records, c.now)
+	limit := maxUnreserved
+	if c.isRecovery {
+		limit = MaxMerged
+	}
+
+	after := c.before.merge(c.records, c.now, limit)
 	if c.before.hasAdmin() && !after.hasAdmin() {
 		return nil, nil, newChangeError(ErrConflict,
 			"this change would leave the cluster without an admin; grant admin to another user first")
@@ -73,20 +80,28 @@ func (c *Change) Done() (*Registry, []Record, error) {
 
 	for _, r := range c.records {
 		switch {
+		case c.isRecovery && after.Has(r.Key):
 		case r.Kind == Grant && r.IsSet() && len(after.Grants(r.Parent.Name)) > maxGrants:
 			return nil, nil, newChangeError(ErrConflict,
 				"a user can have at most %d grants; combine some by using a shorter prefix or a bucket pattern",
 				maxGrants)
 		case c.before.Has(r.Key):
-		case r.IsSet() && r.Kind != GossipKey && after.Len() > MaxRecords, !after.Has(r.Key):
+		case after.Len() > MaxRecords && !after.mayExceedLimit(r), !after.Has(r.Key):
 			return nil, nil, newChangeError(ErrConflict,
 				"the limit of %d users, grants, tokens and sessions has been reached; "+
-					"remove unneeded users, which also frees their grants, tokens and sessions",
+					"wait for tokens to expire, or remove unneeded users, which frees their grants, tokens and sessions",
 				MaxRecords)
 		}
 	}
 
 	return after, c.records, nil
+}
+
+// mayExceedLimit reports whether record may be added beyond MaxRecords, because an admin needs it
+// to operate the cluster.
+func (r *Registry) mayExceedLimit(record Record) bool {
+	return !record.IsSet() || record.Kind == GossipKey ||
+		record.Kind == Session && r.Grants(r.Owner(record)).Allows(client.RightAdmin, "", "")
 }
 
 func (r *Registry) hasAdmin() bool {
@@ -214,14 +229,25 @@ func (c *Change) AddToken(user string, token Credential, note string) {
 	c.set(r, token.Hash, note)
 }
 
+// RecoverAdmin makes user an admin with the given token, and creates the user if necessary. It
+// succeeds even if the registry is full, or if the user has the maximum number of grants.
+func (c *Change) RecoverAdmin(user string, token Credential) {
+	c.isRecovery = true
+	c.CreateUser(user)
+	c.Grant(user, client.Grant{Right: client.RightAdmin})
+	c.AddToken(user, token, "recovery")
+}
+
 // AddSession opens a session that ends no later than its password or token. parent is the record of
 // that password or token at the time it was verified.
 func (c *Change) AddSession(parent Record, session Credential) {
-	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool { return r.Parent != parent.Key })
+	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool {
+		return r.Parent != parent.Key || r.Expired(c.now)
+	})
 	if len(others) >= maxSessions {
 		c.reject(ErrConflict,
-			"user %s has reached the limit of %d sign-ins per week with this password or token; "+
-				"use a new password or token",
+			"user %s has reached the limit of %d sign-ins with this password or token; "+
+				"wait for its sessions to expire, or use a new password or token",
 			parent.Parent.Name, maxSessions)
 	}
 

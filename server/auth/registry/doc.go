@@ -17,6 +17,7 @@
 //     of clocks.
 //   - The children of a revoked record stay revoked if the record is set again.
 //   - A record is discarded only when no replica of it can still be valid: a week after it expires,
-//     or once its parent's generation has ended.
-//   - An existing record can always be revoked, even if the registry is full.
+//     or once its parent's generation has ended. A full registry discards expired records sooner,
+//     and revoked ones last.
+//   - A record can be revoked, and an admin can be recovered, even if the registry is full.
 package registry

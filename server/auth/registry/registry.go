@@ -115,11 +115,16 @@ func (r Record) hash() uint64 {
 // Limits of a registry.
 const (
 	// MaxRecords is the maximum number of records after a local change, including revoked records.
+	// Expired records are discarded to stay within it.
 	MaxRecords = 16384
 	// MaxMerged is the maximum number of records after a merge. It exceeds MaxRecords because
 	// partitioned nodes may each have added records.
 	MaxMerged = 2 * MaxRecords
-	// keepExpired is how long expired records are kept. It exceeds any plausible clock skew.
+	// maxUnreserved is the number of records from which the remaining capacity is reserved for
+	// revocations and for [Change.RecoverAdmin].
+	maxUnreserved = MaxMerged - MaxRecords/2
+	// keepExpired is how long expired records are kept while there is room for them. It exceeds any
+	// plausible clock skew.
 	keepExpired = 7 * 24 * time.Hour
 )
 
@@ -143,18 +148,24 @@ func New() *Registry {
 	return c.before.Merge(c.records, c.now)
 }
 
+// Load returns the registry whose records a node has saved.
+func Load(records []Record, now time.Time) *Registry { return New().merge(records, now, MaxMerged) }
+
 // Merge returns a registry that includes the given records and omits the records that are obsolete
 // at time now. If nothing changes, it returns r itself.
 func (r *Registry) Merge(records []Record, now time.Time) *Registry {
+	return r.merge(records, now, maxUnreserved)
+}
+
+// merge implements Merge. Once the registry has limit records, only revocations are added.
+func (r *Registry) merge(records []Record, now time.Time, limit int) *Registry {
 	next := &Registry{records: make(map[Key]entry, len(r.records)), grants: map[string][]client.Grant{}}
 	maps.Copy(next.records, r.records)
 	for _, record := range records {
 		if old, known := next.records[record.Key]; known {
 			record = old.merge(record)
-		} else if len(next.records) >= MaxMerged || record.IsSet() && len(next.records) >= MaxMerged-MaxRecords/2 {
-			// The remaining capacity is reserved for revocations. The next exchange offers the
-			// record again.
-			continue
+		} else if len(next.records) >= MaxMerged || record.IsSet() && len(next.records) >= limit {
+			continue // The next exchange offers the record again.
 		}
 		next.records[record.Key] = entry{record, record.hash()}
 	}
@@ -171,6 +182,7 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 	for _, key := range obsolete {
 		delete(next.records, key)
 	}
+	next.discardExcessExpired(now)
 
 	for _, e := range next.records {
 		next.digest += e.sum
@@ -191,6 +203,36 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 	}
 
 	return next
+}
+
+// discardExcessExpired discards expired records while the registry has more than MaxRecords. The
+// order depends only on the records, so that all nodes discard the same ones.
+func (r *Registry) discardExcessExpired(now time.Time) {
+	excess := len(r.records) - MaxRecords
+	if excess <= 0 {
+		return
+	}
+
+	// The rank is the expiry time plus the lifetime, so that many short-lived tokens do not
+	// displace the token of a service that is locked out. A revoked record has no SetMS, and
+	// therefore goes last. It is still needed if this node's clock is ahead.
+	type candidate struct {
+		Key
+		rank int64
+	}
+	var expired []candidate
+	for key, e := range r.records {
+		if e.Expired(now) {
+			expired = append(expired, candidate{key, e.ExpiresMS + (e.ExpiresMS - e.SetMS)})
+		}
+	}
+
+	slices.SortFunc(expired, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+	})
+	for _, c := range expired[:min(excess, len(expired))] {
+		delete(r.records, c.Key)
+	}
 }
 
 // isOrphaned reports whether a record belongs to a generation of its parent that has ended.

@@ -193,6 +193,90 @@ func TestFullRegistryAcceptsRevocations(t *testing.T) {
 	}
 }
 
+// fillWithTokens adds tokens that expire after a minute, until r has the given number of records.
+func fillWithTokens(r *Registry, size int) *Registry {
+	tokens := make([]Record, size-r.Len())
+	for i := range tokens {
+		tokens[i] = Record{
+			Key:       Key{Token, fmt.Sprint(i)},
+			Parent:    Key{User, client.FirstAdmin},
+			ExpiresMS: now.Add(time.Minute).UnixMilli(),
+			Value:     Value{SetMS: now.UnixMilli()},
+		}
+	}
+	return r.Merge(tokens, now)
+}
+
+// Tokens count towards the limit only until they expire (docs/how-to/security.md).
+func TestExpiredTokensMakeRoom(t *testing.T) {
+	revoked := Key{Token, "0"}
+	full := change(t, fillWithTokens(New(), MaxRecords), 1, func(c *Change) { c.RevokeCredential(revoked) })
+	add := func(c *Change) { c.AddToken(client.FirstAdmin, credential("new"), "") }
+	if _, err := try(full, 1, now, add); !errors.Is(err, ErrConflict) {
+		t.Errorf("adding a token while all others are valid returned %v", err)
+	}
+
+	later := now.Add(time.Minute)
+	next, err := try(full, 1, later, add)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if next.Len() != MaxRecords || !next.Has(revoked) {
+		t.Errorf("the registry has %d records, and has the revocation: %v", next.Len(), next.Has(revoked))
+	}
+
+	if next.Merge(full.Except(next.Hashes()), later) != next {
+		t.Error("another node brings the discarded token back")
+	}
+	if full.Merge(next.Except(full.Hashes()), later).Digest() != next.Digest() {
+		t.Error("another node discards a different token")
+	}
+}
+
+// Sessions count towards their limit only until they expire (docs/how-to/security.md).
+func TestExpiredSessionsMakeRoom(t *testing.T) {
+	r := change(t, New(), 1, func(c *Change) { c.SetPassword(client.FirstAdmin, "hash") })
+	password := r.Password(client.FirstAdmin)
+	r = change(t, r, 1, func(c *Change) {
+		for i := range maxSessions {
+			c.AddSession(password, credential(fmt.Sprint(i)))
+		}
+	})
+
+	signIn := func(c *Change) { c.AddSession(password, Credential{ID: "new", Expires: now.Add(2 * time.Hour)}) }
+	if _, err := try(r, 1, now, signIn); !errors.Is(err, ErrConflict) {
+		t.Errorf("a sign-in while all sessions are open returned %v", err)
+	}
+	if _, err := try(r, 1, now.Add(time.Hour), signIn); err != nil {
+		t.Error(err)
+	}
+}
+
+// No limit applies to the recovery of an admin (docs/how-to/security.md).
+func TestRecoveryIgnoresLimits(t *testing.T) {
+	base := change(t, New(), 1, func(c *Change) {
+		c.CreateUser("u")
+		for i := range maxGrants {
+			c.Grant("u", client.ParseGrant(fmt.Sprint("read b", i)))
+		}
+	})
+
+	for _, size := range []int{MaxRecords, maxUnreserved} {
+		r := change(t, fillWithTokens(base, size), 1, func(c *Change) { c.RecoverAdmin("u", credential("t")) })
+		token := r.Get(Key{Token, "t"})
+		if !r.InForce(token) || !r.Grants("u").Allows(client.RightAdmin, "", "") {
+			t.Errorf("with %d records, the admin was not recovered", size)
+		}
+		if Load(r.Except(nil), now).Digest() != r.Digest() {
+			t.Errorf("with %d records, a restart loses some", size)
+		}
+
+		if size == MaxRecords {
+			change(t, r, 1, func(c *Change) { c.AddSession(token, credential("s")) })
+		}
+	}
+}
+
 func TestRejectedChanges(t *testing.T) {
 	grant := func(text string) func(*Change) {
 		return func(c *Change) {

@@ -555,6 +555,14 @@ var situations = []struct {
 	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f", linkIn(client.LinkPeerPaused, 7200, 0)},
 	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f", linkIn(client.LinkCopying, 0, 0)},
 	{"an invitation is open", soon, "LinkWaiting 5e1f", linkIn(client.LinkWaiting, 0, 0)},
+	{"an invitation has expired", soon, "LinkNeedsRenewal 5e1f", func(w *world, n *machine) {
+		linkIn(client.LinkWaiting, 0, 0)(w, n)
+		w.links[0].InvitationExpired = true
+	}},
+	{"a link was added without credentials", soon, "LinkNeedsRenewal 5e1f", func(w *world, n *machine) {
+		linkIn(client.LinkFollowing, 0, 0)(w, n)
+		w.links[0].NeedsRenewal = true
+	}},
 	{"one site has a TTL", soon, "LinkPropertiesDiffer 5e1f", func(w *world, n *machine) {
 		linkIn(client.LinkFollowing, 0, 0)(w, n)
 		w.links[0].DifferingProperties = []client.LinkProperty{{Name: "ttl", Value: "5s", PeerValue: "unset"}}

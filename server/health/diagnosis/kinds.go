@@ -195,6 +195,7 @@ var (
 	linkCopying = &Kind{Name: "LinkCopying", Severity: client.Planned}
 	linkWaiting = &Kind{Name: "LinkWaiting", Severity: client.Note}
 
+	linkNeedsRenewal     = &Kind{Name: "LinkNeedsRenewal", Severity: client.Note}
 	linkPropertiesDiffer = &Kind{Name: "LinkPropertiesDiffer", Severity: client.Note}
 )
 

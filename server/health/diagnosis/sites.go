@@ -23,6 +23,7 @@ func (j *evaluation) checkSiteLinks() {
 
 	for _, l := range j.SiteLinks {
 		j.checkLinkProperties(l)
+		j.checkLinkRenewal(l)
 
 		lag := time.Duration(l.LagSeconds * float64(time.Second))
 		behind := fmt.Sprintf("%s and at least %s behind", words.Duration(lag), words.Count(l.LagKeys, "key"))
@@ -66,6 +67,9 @@ func (j *evaluation) checkSiteLinks() {
 					"Client requests take priority over the copy.").
 				withStep("No action is needed. To see the progress:", "starling link ls")
 		case client.LinkWaiting:
+			if l.InvitationExpired {
+				continue // checkLinkRenewal has reported the link.
+			}
 			j.addFinding(linkWaiting, l.ID, "The invitation for link %s has not been accepted.", l.ID).
 				withImpact("Nothing is replicated yet.").
 				withStep("Accept the invitation at the other site. To revoke it and issue another:",
@@ -80,6 +84,25 @@ func (j *evaluation) checkSiteLinks() {
 						"")
 			}
 		}
+	}
+}
+
+// checkLinkRenewal reports a link for which an admin must issue a new invitation.
+func (j *evaluation) checkLinkRenewal(l client.Link) {
+	const renew = "starling link add BUCKET --renew"
+
+	switch {
+	case l.NeedsRenewal:
+		j.addFinding(linkNeedsRenewal, l.ID, "Link %s was established without credentials.", l.ID).
+			withImpact("Any client could have added it, and the other site can read and write its bucket.",
+				"A link that uses plain HTTP is interrupted once security is set to require.").
+			withStep("Check the link's bucket and its other site:", "starling link ls").
+			withStep("If you trust that site, renew the link, and accept the invitation there:", renew).
+			withStep("Otherwise remove the link. This cannot be undone:", "starling link remove BUCKET")
+	case l.InvitationExpired:
+		j.addFinding(linkNeedsRenewal, l.ID, "The invitation for link %s has expired.", l.ID).
+			withImpact("This site receives no changes through the link.").
+			withStep("Issue a new invitation, and accept it at the other site:", renew)
 	}
 }
 
