@@ -125,6 +125,11 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 		if !include(o) {
 			continue
 		}
+		if o.request.Put != nil && b.q.record.RefusesWrites { // This is a retry after a drop.
+			o.problem = interruptedByDrop(b.q.record.CheckWritable())
+			continue
+		}
+
 		*o = batchOp{stored: b.q.stored, bytesIn: len(raw)}
 		o.problem = b.parse(o, raw)
 		if put := o.request.Put; put != nil {

@@ -201,19 +201,26 @@ func (s *Server) resolveBucket(q *keyRequest) (changed bool) {
 	return q.stored != before
 }
 
+// kindDropped does not have the status 409, after which clients repeat a read-modify-write.
+var kindDropped = problemKind{422, "bucket-dropped", "The bucket was dropped", false}
+
 // checkWritable rejects the operation o if it is a write, and the bucket refuses writes after a
 // drop. It must precede the checks that depend on the bucket's mode, whose advice would mislead.
 func (b *bucketInfo) checkWritable(o op) *problem {
 	if err := b.record.CheckWritable(); err != nil && o.isWrite() {
-		return droppedProblem(err)
+		return &problem{kind: &kindDropped, detail: "The " + err.Error() + ". Nothing was written."}
 	}
 	return nil
 }
 
-// droppedProblem converts [bucket.ErrDropped]. The status is not 409, after which clients repeat a
-// read-modify-write.
-func droppedProblem(err error) *problem {
-	return &problem{kind: &kindDropped, detail: "The " + err.Error() + ". Nothing was written."}
+// interruptedByDrop converts [bucket.ErrDropped] for a write that began before the drop. A reader,
+// a backup or a linked site may have received that write.
+func interruptedByDrop(err error) *problem {
+	return &problem{
+		kind:         &kindDropped,
+		detail:       "The " + err.Error() + ". The write may have been applied just before the drop.",
+		maybeApplied: new(true),
+	}
 }
 
 // retryAfterDrop reports whether a request that failed with err should be retried because its

@@ -36,7 +36,6 @@ var (
 	kindPrecondition = problemKind{409, "precondition", "The cluster does not allow this change now", true}
 	kindBatchFull    = problemKind{413, "batch-answer-too-large", "The batch response is too large", false}
 	kindInvalidValue = problemKind{422, "value-does-not-fit", "The value is not valid for the bucket's mode", false}
-	kindDropped      = problemKind{422, "bucket-dropped", "The bucket was dropped", false}
 	kindCounterRange = problemKind{422, "counter-out-of-range", "The counter would overflow", false}
 	kindMapChanged   = problemKind{412, "map-changed", "The map has changed since it was read", false}
 	kindMapFull      = problemKind{413, "map-too-large", "The map would be too large", false}
@@ -360,7 +359,7 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 	}
 
 	if errors.Is(err, bucket.ErrDropped) {
-		return droppedProblem(err)
+		return interruptedByDrop(err)
 	}
 
 	row := findErrorMapping(err)

@@ -4198,7 +4198,7 @@ components:
         other bucket. `counter-out-of-range`: the counter would exceed the range of a 64-bit
         integer. `idempotency-key-reused`: a different write of this map has been applied with
         the same `Idempotency-Key`. `bucket-dropped`: the bucket must be declared or restored first.
-        Nothing was written.
+        Nothing was written, unless `maybe_applied` says that the write overlapped the drop.
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}

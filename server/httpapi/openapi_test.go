@@ -137,7 +137,7 @@ func TestProblemsAreDocumented(t *testing.T) {
 		&kindHost,
 		&kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters, &kindStreams,
 		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited,
-		&kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable, &kindHedgeRefused,
+		&kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable, &kindHedgeRefused, &kindDropped,
 	}
 
 	for _, row := range errorTable {

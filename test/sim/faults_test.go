@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -468,4 +469,11 @@ func (r *run) dropScratch(i int) {
 		outcome = oracle.Rejected
 	}
 	r.Recorder.End(c, outcome)
+
+	// A bucket that was declared now refuses writes. Declare it again, so that the clients also
+	// write to its next incarnation.
+	path := "/v1/buckets/" + c.Bucket
+	if strings.Contains(string(r.request(i, "GET", path, "").Body), `"refuses_writes":true`) {
+		r.Notef("operator: declare %s; n%d: %v", c.Bucket, i, r.request(i, "PATCH", path+"?confirm="+c.Bucket, "{}"))
+	}
 }

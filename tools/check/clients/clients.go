@@ -243,6 +243,19 @@ func isSuccess(c *oracle.Call, a Response) bool {
 		c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound)
 }
 
+// isRefusedAfterDrop reports whether a refuses the write c because of a drop that the history has.
+func (l *Ledger) isRefusedAfterDrop(c *oracle.Call, a Response) bool {
+	if c.Kind == oracle.Get || !strings.Contains(string(a.Body), "/problems/bucket-dropped") {
+		return false
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.History.Calls, func(d *oracle.Call) bool {
+		return d.Kind == oracle.Drop && d.Bucket == c.Bucket
+	})
+}
+
 // try sends one request of c to a node, and reports an unexpected status as a violation.
 func (l *Ledger) try(ctx context.Context, c *oracle.Call, at int, send sender, r Request) (oracle.Try, Response) {
 	ctx, cancel := context.WithTimeout(ctx, scenario.RetryWindow)
@@ -254,7 +267,7 @@ func (l *Ledger) try(ctx context.Context, c *oracle.Call, at int, send sender, r
 	took := l.Recorder.Now() - began
 
 	isExpected := isSuccess(c, a) || a.isInDoubt() || slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status)
-	if !isExpected && (c.Bucket != scenario.Scratch || c.Context == 0) {
+	if !isExpected && !l.isRefusedAfterDrop(c, a) && (c.Bucket != scenario.Scratch || c.Context == 0) {
 		l.Recorder.Violatef(oracle.Failed, "n%d responded to #%d with status %d: %s", at, c.ID, a.Status, a.Body)
 	}
 
