@@ -46,6 +46,8 @@ type TopRow struct {
 	Requests uint64 `json:"requests"`
 	Writes   uint64 `json:"writes"`
 	Errors   uint64 `json:"errors"`
+	// Slow is the number of Requests that are still waiting for a slow client.
+	Slow uint64 `json:"slow"`
 	// BytesIn and BytesOut are the sizes of the requests and the responses, without headers.
 	BytesIn  uint64 `json:"bytes_in"`
 	BytesOut uint64 `json:"bytes_out"`

@@ -201,7 +201,7 @@ var fields = []field{
 		"Maximum number of open client connections per protocol. "+
 			"If the file descriptor limit requires a lower value, the node logs it at startup. "+
 			"At the limit, a new connection replaces the connection that has been idle longest, "+
-			"or is rejected with status 503 if none is idle. Up to three quarters of this number of requests may "+
+			"or is rejected with status 503 if none is idle or slow. Up to three quarters of this number of requests may "+
 			"wait for a key to change."),
 	bind("default_timeout", "5s", duration(time.Millisecond, time.Hour),
 		func(c *Config) *time.Duration { return &c.DefaultTimeout },

@@ -71,6 +71,7 @@ func (n *Node) assembleTop() error {
 		Peers:        n.transport,
 		OtherMembers: n.otherMembers,
 		IsDeclared:   func(name string) bool { return n.knownMap().Buckets.Find(name).Declared },
+		SlowRequests: n.admission.SlowRequests,
 	})
 
 	return n.registry.Register(n.top)

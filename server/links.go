@@ -45,6 +45,7 @@ func (n *Node) newLinks() *link.Service {
 		MaxFetches:     min(maxLinkFetches, cmp.Or(fetches, maxLinkFetches)),
 		Now:            n.clock.Now,
 		Logger:         n.log,
+		Admission:      n.admission,
 		MaxStreams:     min(maxLinkStreams, cmp.Or(streams, maxLinkStreams)),
 	})
 }

@@ -26,7 +26,7 @@ import (
 const (
 	topInterval = 2 * time.Second
 	// topFrameLines is the number of lines on a terminal that are not available for rows.
-	topFrameLines = 10
+	topFrameLines = 11
 	// topNameWidth is the most room that is made for names by omitting columns.
 	topNameWidth = 40
 	// topFrame clears the screen, and turns wrapping off so that a long key cannot scroll it.
@@ -48,8 +48,9 @@ func newTopCommand(a *app) *cobra.Command {
 
 Buckets and users are ordered by load, and keys by requests. Among many names the
 figures may be slightly too low, and only the keys that stand out are listed.
-A request, including a wait or a change feed, is counted when it ends. A request for
-a bucket or key on which its user has no rights counts only for that user.
+A request, including a wait or a change feed, is counted when it ends, and while it
+waits for a slow client. A request for a bucket or key on which its user has no
+rights counts only for that user.
 
 Only an admin sees the names of keys. A bucket on which you have no rights appears
 under an alias such as #1f0c9a2e, which an admin sees next to its name.
@@ -147,6 +148,9 @@ func renderTop(doc *client.Top, width int, useColor bool) []byte {
 	if len(doc.Missing) > 0 {
 		fmt.Fprintf(&out, "Requests to %s are not included: no response.\n", printable(words.List(doc.Missing)))
 	}
+	if doc.Total.Slow > 0 {
+		fmt.Fprintf(&out, "Slow clients hold %s%s.\n", words.Count(doc.Total.Slow, "request"), formatHolders(doc.Users))
+	}
 	if doc.Total.Requests == 0 {
 		return out.Bytes()
 	}
@@ -155,7 +159,7 @@ func renderTop(doc *client.Top, width int, useColor bool) []byte {
 	// lengths vary most.
 	t := &table{}
 	addTopSection(t, "BUCKET", doc.Buckets, formatTopBucket)
-	addTopSection(t, "USER", doc.Users, func(r client.TopRow) string { return cmp.Or(r.User, "(anonymous)") })
+	addTopSection(t, "USER", doc.Users, formatTopUser)
 	addTopSection(t, "KEY", doc.Keys, formatTopKey)
 	omitTopColumns(t, width)
 	_ = t.print(&out, useColor) // Writing to a buffer cannot fail.
@@ -223,6 +227,23 @@ func formatTopLatency(ms float64) string {
 		return fmt.Sprintf("%.1f ms", ms)
 	}
 	return fmt.Sprintf("%.0f ms", ms)
+}
+
+func formatTopUser(r client.TopRow) string { return cmp.Or(r.User, "(anonymous)") }
+
+// formatHolders names the users who have slow requests, as in ": 3 of ada and 1 of bob".
+func formatHolders(users []client.TopRow) string {
+	var holders []string
+	for _, r := range users {
+		if r.Slow > 0 {
+			holders = append(holders, fmt.Sprintf("%d of %s", r.Slow, formatTopUser(r)))
+		}
+	}
+
+	if len(holders) == 0 {
+		return ""
+	}
+	return ": " + printable(words.List(holders))
 }
 
 func formatTopBucket(r client.TopRow) string {

@@ -246,32 +246,6 @@ func TestRowSizeEstimateTracksObservedRows(t *testing.T) {
 	})
 }
 
-func TestSlowClientIsAbortedOnlyUnderContention(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *Controller) {
-		slow := mustAdmit(t, c, 8*mib)
-		slow.Transfer(func() { time.Sleep(time.Minute) }, func() {
-			t.Error("a client was cut off although no request was waiting")
-		})
-
-		var all sync.WaitGroup
-		all.Go(func() {
-			next := c.Ticket(Tenant{})
-			defer next.Release()
-			if next.Wait(t.Context(), write(mib), timeout) != nil {
-				t.Error("a request was rejected because of a slow client")
-			}
-		})
-
-		aborted := make(chan struct{})
-		slow.Transfer(func() { <-aborted }, func() { close(aborted) })
-		slow.Release()
-		all.Wait()
-		if got := c.Stats().WindowBytes; got != 8*mib {
-			t.Errorf("a slow client shrank the window to %d bytes", got)
-		}
-	})
-}
-
 func TestNilControllerTracksNoMemory(t *testing.T) {
 	var c *Controller
 	h := c.Hold()

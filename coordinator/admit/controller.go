@@ -69,10 +69,11 @@ type Controller struct {
 	leased            []*Ticket // the admitted requests that count as load
 	isPolling         bool      // a call to pollLeases is scheduled
 
-	window, held   int64 // bytes
-	shrunkAt       time.Time
-	windowTakenAt  time.Time // when a large request was last admitted
-	windowWantedAt time.Time // when a large request was last queued
+	window, held  int64 // bytes
+	shrunkAt      time.Time
+	windowTakenAt time.Time // when a large request was last admitted
+
+	clients clientSet
 }
 
 // New returns a Controller whose window starts at its maximum size.
@@ -80,6 +81,7 @@ func New(o Options) *Controller {
 	o.Requests, o.Queued = cmp.Or(o.Requests, 1024), cmp.Or(o.Queued, 1024)
 	o.Waits, o.Feeds = cmp.Or(o.Waits, 1024), cmp.Or(o.Feeds, 64)
 	o.Bytes = cmp.Or(o.Bytes, 256<<20)
+	overhead := min(max(o.Bytes/2, minOverheadBytes), maxOverheadBytes)
 
 	return &Controller{
 		Waits:         Pool{limit: o.Waits},
@@ -90,6 +92,12 @@ func New(o Options) *Controller {
 		window:        o.Bytes / 2,
 		limiter:       limiter{limit: restingLoad, checkCPU: o.IsCPUBusy},
 		windowTakenAt: time.Now(),
+		clients: clientSet{
+			origin: time.Now(),
+			// One change can end thousands of waits, whose responses then take a moment to send.
+			users:     overheadBudget{limit: overhead, grace: SlowTime},
+			strangers: overheadBudget{limit: overhead},
+		},
 	}
 }
 
@@ -135,14 +143,14 @@ func (c *Controller) SlotsUsed() float64 {
 }
 
 // IsLight reports whether t would have at most half of its share of the admitted and queued
-// requests if it sent one more. A tenant that is alone is never light.
-func (c *Controller) IsLight(t Tenant) bool {
+// requests if it sent one more. It is also light within its share of floor requests.
+func (c *Controller) IsLight(t Tenant, floor int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	bucket := c.requests.open(t.User, t.Bucket)
 	defer c.requests.close(bucket)
-	return bucket.isWithinShare(entries, 0, c.requests.root.used[entries]/2)
+	return bucket.isWithinShare(entries, 0, max(c.requests.root.used[entries]/2, int64(floor)))
 }
 
 // enter replaces the work of t, and admits, queues or rejects it.
@@ -160,6 +168,7 @@ func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err er
 	c.limiter.noteTenant(t.Tenant, c.isSaturated())
 	t.work, t.need = w, need
 	t.lane = c.requests.open(t.Tenant.User, t.Tenant.Bucket, laneOf(w.Kind, need))
+	c.reclaimFor(t)
 
 	isFirst := isGrowing || t.lane.queue.Len() == 0 || c.passesStall(t)
 	switch {
@@ -219,9 +228,6 @@ func (c *Controller) enqueue(t *Ticket, isGrowing bool) {
 
 	t.admitted = make(chan struct{})
 	t.lane.add(queued, 1)
-	if t.Bytes() > 0 {
-		c.windowWantedAt = time.Now()
-	}
 
 	if !c.isPolling {
 		c.isPolling = true
@@ -362,6 +368,7 @@ func (c *Controller) pollLeases() {
 
 	c.admitQueued()
 	c.admitShares(&c.requests.root) // Shares grow when other tenants leave.
+	c.reclaimForQueued(&c.requests.root)
 
 	if c.isPolling = c.requests.root.used[queued] > 0; c.isPolling {
 		time.AfterFunc(leasePoll, c.pollLeases)

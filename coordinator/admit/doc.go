@@ -15,7 +15,7 @@
 // against the window until the slowest replica has responded, so a slow replica throttles admission
 // before its queues overflow. Holds also have a hard limit, which protects the node when rows are
 // suddenly much larger than the estimate. [Buffers] limit the values that the front ends hold, and
-// a [Pool] limits waits and feeds.
+// a [Pool] limits waits and feeds. A [Client] tracks a request while it waits for its client.
 //
 // # Invariants
 //
@@ -27,6 +27,9 @@
 //  4. Free capacity goes to the user with the least load, and then to that user's bucket with the
 //     least load. The request is admitted regardless of its size.
 //  5. The controller has an account only for a tenant with a request in progress.
+//  6. A request is evicted only while it waits for its client, and only if a limit has been
+//     reached. Stalled requests cannot keep more than half of a user's share from other users, and
+//     slow ones no more than the share; see evict.go.
 //
 // The coordinator may use a nil *Controller, which tracks no memory.
 package admit

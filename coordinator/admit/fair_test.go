@@ -14,6 +14,7 @@ import (
 var (
 	noisy = Tenant{User: "alice", Bucket: "noisy"}
 	quiet = Tenant{User: "alice", Bucket: "quiet"}
+	bob   = Tenant{User: "bob", Bucket: "quiet"}
 )
 
 func wantIdle(t *testing.T, c *Controller) {
@@ -275,7 +276,11 @@ func TestSlowUploadsAreNotLoadUntilTheyEnd(t *testing.T) {
 
 			m.clients.Go(func() {
 				if tickets[i].Wait(t.Context(), write(mib), timeout) == nil {
-					tickets[i].Transfer(func() { time.Sleep(timeout) }, func() {})
+					client := m.c.Client(nil)
+					client.Ticket = &tickets[i]
+					client.Begin()
+					time.Sleep(timeout)
+					_ = client.End(mib)
 				}
 			})
 		}
@@ -314,10 +319,10 @@ func TestOtherTenantsGetTheReserveOfEachLimit(t *testing.T) {
 				}
 			}
 
-			if alone, other := fill(noisy), fill(quiet); alone != tt.alone || other != tt.other {
+			if alone, other := fill(noisy), fill(bob); alone != tt.alone || other != tt.other {
 				t.Errorf("%s: the tenants got %d and %d, want %d and %d", name, alone, other, tt.alone, tt.other)
 			}
-			if c.IsLight(noisy) || !c.IsLight(quiet) {
+			if c.IsLight(noisy, 0) || !c.IsLight(bob, 0) {
 				t.Errorf("%s: the wrong tenant counts as light", name)
 			}
 		})
@@ -342,7 +347,7 @@ func TestEachUserRunsOneCensus(t *testing.T) {
 
 func TestBuffersAreLimitedAndShared(t *testing.T) {
 	c := New(Options{Bytes: 8 * mib})
-	heavy, light := c.Buffers(noisy), c.Buffers(quiet)
+	heavy, light := c.Buffers(noisy), c.Buffers(bob)
 
 	if !heavy.Reserve(8*mib) || heavy.Reserve(1) || heavy.Overdraw(1) {
 		t.Error("a tenant that is alone must get exactly the limit")

@@ -110,7 +110,17 @@ func (l *ledger) fits(a *account, r resource, n, limit int64) bool {
 
 // fitsReserve reports whether a may take n more of a resource although that exceeds the limit.
 func (l *ledger) fitsReserve(a *account, r resource, n, limit int64) bool {
-	return l.root.used[r]+n <= limit+limit/reserveDivisor && a.isWithinShare(r, n, limit)
+	user := a
+	for user.parent != &l.root {
+		user = user.parent
+	}
+
+	// The further buckets and lanes of a user who has a full share leave half to the other users.
+	reserve := limit / reserveDivisor
+	if user.name != "" && !user.isWithinShare(r, n, limit) {
+		reserve -= reserve / 2
+	}
+	return l.root.used[r]+n <= limit+reserve && a.isWithinShare(r, n, limit)
 }
 
 // add adds n to a resource of a and its ancestors.

@@ -112,13 +112,6 @@ func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, elapsed tim
 	}
 }
 
-// isContended reports whether a request has recently had to wait for the window.
-func (c *Controller) isContended() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return time.Since(c.windowWantedAt) < c.opts.MaxWait
-}
-
 // A Hold tracks the memory used by the rows of one coordinator operation. It is safe for concurrent
 // use, and must not be copied after first use.
 type Hold struct {
@@ -194,6 +187,8 @@ type Buffers struct {
 	tenant  Tenant
 	account *account
 	bytes   int64
+	// forfeited is the number of bytes that an eviction has freed before their Release.
+	forfeited int64
 }
 
 // Buffers returns empty buffers. The caller must release all bytes that it reserves.
@@ -220,6 +215,7 @@ func (b *Buffers) ReserveSpare(n int64) bool {
 }
 
 // reserve reserves n bytes if fewer than threshold are in use, or if the tenant gets the reserve.
+// If it may use the reserve, it may also evict slow clients.
 func (b *Buffers) reserve(n, threshold int64, mayUseReserve bool) bool {
 	c := b.c
 	c.mu.Lock()
@@ -232,8 +228,18 @@ func (b *Buffers) reserve(n, threshold int64, mayUseReserve bool) bool {
 	// An overdraft can exhaust the reserve, but must not block the small values of other tenants.
 	a, limit := b.account, c.opts.Bytes
 	isSmall := b.bytes+n <= smallBytes && a.isWithinShare(bufferBytes, n, limit/reserveDivisor)
-	ok := c.buffers.root.used[bufferBytes] < threshold ||
-		mayUseReserve && (isSmall || c.buffers.fitsReserve(a, bufferBytes, n, limit))
+	fits := func() bool {
+		return c.buffers.root.used[bufferBytes] < threshold ||
+			mayUseReserve && (isSmall || c.buffers.fitsReserve(a, bufferBytes, n, limit))
+	}
+
+	ok := fits()
+	if !ok && mayUseReserve && threshold > 0 {
+		// Another goroutine may be waiting for the client of b, which must not be evicted here.
+		b.account = nil
+		ok = c.reclaim(claim{a, bufferBytes, n, limit}, fits)
+		b.account = a
+	}
 	if !ok {
 		n = 0
 	}
@@ -250,7 +256,12 @@ func (b *Buffers) Release(n int64) {
 
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
-	b.add(-n)
+
+	forfeited := min(n, b.forfeited)
+	b.forfeited -= forfeited
+	if n > forfeited {
+		b.add(forfeited - n)
+	}
 }
 
 func (b *Buffers) add(n int64) {

@@ -7,18 +7,6 @@ import (
 	"time"
 )
 
-const (
-	// While other requests are queued, a client must send its request and receive the response
-	// within transferGrace plus the time needed to transfer the data at minTransferRate.
-	transferGrace   = 2 * time.Second
-	minTransferRate = 4 << 20 // bytes per second
-	// contentionPoll is how often a transfer that has exceeded its time limit checks whether other
-	// requests are queued.
-	contentionPoll = 250 * time.Millisecond
-	// A bulk request that has spent slowTransfer on client I/O is not load during further I/O.
-	slowTransfer = 25 * time.Millisecond
-)
-
 // A Ticket is the admission of one request. It is not safe for concurrent use, and must not be
 // copied between Wait and Release.
 type Ticket struct {
@@ -149,60 +137,30 @@ func (t *Ticket) Release() {
 	c.admitQueued()
 }
 
-// Transfer calls io, which reads from or writes to the client. The time spent in io is excluded
-// from the latency that adjusts the limits. To keep a few slow clients from occupying the whole
-// window, Transfer calls abort if the request exceeds its I/O time limit while other requests are
-// queued. abort must cause io to return. It runs on another goroutine, and never after Transfer has
-// returned.
-func (t *Ticket) Transfer(io, abort func()) {
-	if t.need[load] >= bulkCost {
-		t.shortenLease()
-		defer t.restoreLease()
-	}
-	if t.lane != nil {
-		defer func(began time.Time) { t.transfers += time.Since(began) }(time.Now())
-	}
-	if t.Bytes() == 0 {
-		io()
+// beginTransfer lets the lease of a bulk request end early while it waits for its client. A few
+// slow uploads would otherwise make an idle node seem saturated.
+func (t *Ticket) beginTransfer() {
+	if t.need[load] < bulkCost {
 		return
 	}
 
-	allowed := transferGrace + time.Duration(float64(t.Bytes())/minTransferRate*float64(time.Second))
-	c := t.c
-	finished := make(chan struct{})
-	stopped := make(chan struct{})
-
-	overdue := time.AfterFunc(max(allowed-t.transfers, time.Millisecond), func() {
-		defer close(stopped)
-		for !c.isContended() {
-			select {
-			case <-finished:
-				return
-			case <-time.After(contentionPoll):
-			}
-		}
-		abort()
-	})
-
-	defer func() {
-		close(finished)
-		if !overdue.Stop() {
-			<-stopped
-		}
-	}()
-	io()
-}
-
-// shortenLease lets the lease end early during a transfer. A few slow uploads would otherwise make
-// an idle node seem saturated.
-func (t *Ticket) shortenLease() {
 	t.c.mu.Lock()
 	defer t.c.mu.Unlock()
+
 	t.lease.expires = time.Now().Add(slowTransfer - t.transfers)
+	if t.transfers >= slowTransfer {
+		t.c.endLease(t)
+	}
 }
 
-// restoreLease counts the request as load again, because its work follows the upload.
-func (t *Ticket) restoreLease() {
+// endTransfer excludes a transfer from the latency that adjusts the limits. It counts a bulk
+// request as load again, because its work follows the upload.
+func (t *Ticket) endTransfer(elapsed time.Duration) {
+	t.transfers += elapsed
+	if t.need[load] < bulkCost {
+		return
+	}
+
 	t.c.mu.Lock()
 	defer t.c.mu.Unlock()
 

@@ -20,12 +20,13 @@ func (s *Server) enter(q *keyRequest) *problem {
 	admission := s.opts.Admission
 	tenant := admit.Tenant{User: q.caller.User, Bucket: q.bucket}
 	q.ticket.Tenant, q.buffers = tenant, admission.Buffers(tenant)
+	q.client.Tenant, q.client.Ticket, q.client.Buffers = tenant, q.ticket, &q.buffers
 	q.isAuthorized = true
 	isWatch := q.params.wait > 0 || q.op == opChanges
 
 	// The queued requests of a flood can occupy all connections. Other tenants may then send one
 	// request over each of the spare ones. The rejection was counted with the connection.
-	if isOverLimit(q.r) && (isWatch || !admission.IsLight(tenant)) {
+	if isOverLimit(q.r) && (isWatch || !admission.IsLight(tenant, s.opts.MaxConnections/8)) {
 		return rejection(&kindOverloaded, q.op, fmt.Sprintf(
 			"This node has reached its limit of %d connections, and none of them is idle.", s.opts.MaxConnections))
 	}
@@ -44,6 +45,9 @@ func (s *Server) enterPools(q *keyRequest) *problem {
 	pools := []*admit.Pool{&s.opts.Admission.Feeds, &s.opts.Admission.Waits}
 	if q.op != opChanges {
 		pools = pools[1:]
+	}
+	for range headerBytes(q.r) / largeHeaderBytes { // The header stays in memory too.
+		pools = append(pools, &s.opts.Admission.Waits)
 	}
 
 	evicted, evict := context.WithCancel(context.Background())
@@ -169,28 +173,22 @@ func (s *Server) admissionProblem(op op, err error) *problem {
 	return rejection(&kindOverloaded, op, detail)
 }
 
-// receive reads a request's body. It disconnects a slow client if other requests are waiting.
+// receive reads a request's body.
 func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 	b.admitted = q.ticket.Bytes() >= int64(b.size)
 	defer func(began time.Time) { q.receiving += time.Since(began) }(time.Now())
-	q.ticket.Transfer(func() { body, err = b.read() }, func() {
-		// This fails only if the connection is already closed.
-		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now())
-	})
+	body, err = b.read()
 	q.bytesIn += len(body)
 	return body, err
 }
 
-// Write writes to the response. It disconnects a slow client if other requests are waiting.
+// Write writes to the response.
 func (q *keyRequest) Write(b []byte) (n int, err error) {
 	if q.op == opList {
 		defer func(began time.Time) { q.sending += time.Since(began) }(time.Now())
 	}
 
-	q.ticket.Transfer(func() { n, err = q.recorder.Write(b) }, func() {
-		// This fails only if the connection is already closed.
-		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now())
-	})
+	n, err = q.recorder.Write(b)
 	q.bytesOut += n
 	return n, err
 }
@@ -284,13 +282,16 @@ func rejectAdmin(w http.ResponseWriter, r *http.Request, p *problem) {
 // unread data resets it. The client could then lose the response, and a proxy could mark the node
 // as failed and stop sending traffic to it.
 func drain(w *recorder, r *http.Request) {
+	if w.isEvicted && r.ProtoMajor == 2 { // The body of the stream has been closed.
+		return
+	}
 	if w.status < http.StatusBadRequest || r.ContentLength == 0 {
 		return
 	}
 
 	rest := drainReader{
-		body:  r.Body,
-		conn:  http.NewResponseController(w.ResponseWriter),
+		body:  &w.body,
+		conn:  http.NewResponseController(w),
 		pause: drainPause,
 		until: time.Now().Add(drainTime),
 	}

@@ -1,10 +1,8 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -13,6 +11,7 @@ import (
 	"strings"
 
 	"starling/client"
+	"starling/coordinator/admit"
 	"starling/internal/certs"
 	"starling/server/auth"
 )
@@ -247,13 +246,18 @@ type adminRequest struct {
 	auth.Caller
 	// subject describes the request in the audit log.
 	subject string
+	client  *admit.Client
 }
 
 type adminRequestKey struct{}
 
-func withAdminRequest(r *http.Request) *http.Request {
+func withAdminRequest(w *recorder, r *http.Request) *http.Request {
 	v := &adminRequest{Caller: auth.Caller{From: r.RemoteAddr, Action: truncate(r.Method) + " " + r.Pattern}}
-	return r.WithContext(context.WithValue(r.Context(), adminRequestKey{}, v))
+	v.client = &w.client
+
+	r = r.WithContext(context.WithValue(r.Context(), adminRequestKey{}, v))
+	r.Body = &w.body
+	return r
 }
 
 func adminRequestOf(r *http.Request) *adminRequest {
@@ -283,12 +287,11 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRu
 
 	// Read the body before checking permissions. Otherwise a client could pass the check, delay the
 	// body, and complete the request after its permissions were revoked.
-	body, err := io.ReadAll(io.LimitReader(r.Body, maxFieldsBytes+1))
-	if err != nil {
-		return badBody("The request body was cut off or timed out.")
+	adminRequestOf(r).client.Tenant.User = c.User
+	if p := prefetchBody(r, maxFieldsBytes); p != nil {
+		return p
 	}
 
-	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
 	if rule.right == "" {
 		_, err := guard.Grants(c)
 		return authProblem(err)

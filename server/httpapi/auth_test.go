@@ -557,22 +557,17 @@ func TestIdleTLSConnectionsAreEvicted(t *testing.T) {
 	}
 }
 
-func TestStalledAnonymousClientsAreLimited(t *testing.T) {
+func TestStalledAnonymousClientLosesItsConnection(t *testing.T) {
 	s := secure(t, certs.Require, func(o *Options) { o.MaxConnections = 1 })
 	stranger := s.http.Transport.(*http.Transport).Clone()
 	stranger.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 10} // less than the document
 
-	get := func() error {
+	for range 2 { // The second response shows that the server has read the connection's settings.
 		resp, err := (&http.Client{Transport: stranger}).Get("https://" + s.addr + "/openapi.yaml")
-		if err == nil {
-			t.Cleanup(func() { resp.Body.Close() })
+		if err != nil {
+			t.Fatal(err)
 		}
-		return err
-	}
-
-	s.server.anonymousBytes.Add(maxAnonymousBytes - streamBytes*3/2)
-	if first, second := get(), get(); first != nil || second == nil {
-		t.Errorf("with room for one request: %v, then %v", first, second)
+		defer resp.Body.Close()
 	}
 
 	// The stranger's connection is evicted although it is busy.

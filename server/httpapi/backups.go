@@ -35,6 +35,10 @@ func (s *Server) backups(h adminHandler) adminHandler {
 		if s.opts.Cluster.View() == nil {
 			return s.notReady(opAdmin)
 		}
+		if p := prefetchBody(r, maxFieldsBytes); p != nil { // A slow body must not hold a slot.
+			return p
+		}
+
 		done, p := s.acquireFanOut()
 		if p != nil {
 			return p

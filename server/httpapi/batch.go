@@ -230,13 +230,13 @@ func (s *Server) batchTooLarge() *problem {
 // well.
 func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 	limit := s.maxBatchBytes()
-	b := bodyReader{from: q.r.Body, size: int(q.r.ContentLength), exact: q.r.ContentLength >= 0}
+	b := bodyReader{from: &q.body, size: int(q.r.ContentLength), exact: q.r.ContentLength >= 0}
 	if b.exact {
 		if !s.reserve(q, 2*q.r.ContentLength) {
 			return nil, s.bytesOverloaded(q)
 		}
 	} else {
-		b.from = http.MaxBytesReader(q.ResponseWriter, q.r.Body, limit)
+		b.from = http.MaxBytesReader(q.ResponseWriter, &q.body, limit)
 		b.size = int(limit)
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}

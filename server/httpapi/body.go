@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -74,6 +75,17 @@ func readObject(
 	return values, nil
 }
 
+// prefetchBody waits for a body of up to maxBytes, so that reading it later does not block.
+func prefetchBody(r *http.Request, maxBytes int64) *problem {
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxBytes+1))
+	if err != nil {
+		return badBody("The request body was cut off or timed out.")
+	}
+
+	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
+	return nil
+}
+
 // hasBody reports whether the request has a non-empty body. It may consume a byte, so it is only
 // for requests that must not have a body. Some clients and gateways use chunked encoding for every
 // request, even if the body is empty.
@@ -81,7 +93,7 @@ func (q *keyRequest) hasBody() bool {
 	if q.r.ContentLength >= 0 {
 		return q.r.ContentLength > 0
 	}
-	_, err := io.ReadFull(q.r.Body, make([]byte, 1))
+	_, err := io.ReadFull(&q.body, make([]byte, 1))
 	q.bodyRead = err == io.EOF
 	return !q.bodyRead
 }

@@ -138,8 +138,11 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 // precedence, because an EventSource reconnects to the URL with which it started.
 func (q *feedRequest) readCursor() *problem {
 	if q.r.Method == http.MethodPost {
+		r := *q.r
+		r.Body = &q.body
+
 		var since string
-		if _, p := readFieldsWithin(q.ResponseWriter, q.r, maxHeaderBytes, map[string]any{"since": &since}); p != nil {
+		if _, p := readFieldsWithin(q.ResponseWriter, &r, maxHeaderBytes, map[string]any{"since": &since}); p != nil {
 			return p
 		}
 		q.bodyRead = true

@@ -44,7 +44,8 @@
 //     returns. For a request that waits for a change, the deadline applies to its first read.
 //  6. Each request has exactly one response, which is written by its handler.
 //  7. The values of in-flight requests, including large responses, use at most max_inflight_bytes
-//     plus its reserve or the size of one response.
+//     plus its reserve or the size of one response. An evicted request stops counting at most
+//     resetTime before it ends.
 //  8. Metric label values come from fixed sets, never from a request.
 //  9. A membership change is submitted once, and only after it has been planned successfully. A
 //     change that has already been made is reported as successful and is not submitted again.

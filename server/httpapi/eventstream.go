@@ -40,7 +40,7 @@ func newEventWriter(q *keyRequest, sse bool) *eventWriter {
 	if sse {
 		contentType = "text/event-stream"
 	}
-	w := newStreamWriter(q, http.NewResponseController(q.ResponseWriter), contentType)
+	w := newStreamWriter(q, http.NewResponseController(q), contentType)
 	w.sse = sse
 	return w
 }

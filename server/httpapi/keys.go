@@ -89,6 +89,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		}
 		parent := traceParent(r)
 
+		s.start(&q.recorder, r)
 		defer s.finish(&q.recorder, r)
 		defer func() {
 			q.leave()
@@ -108,6 +109,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		q.caller = auth.Caller{From: r.RemoteAddr, Action: o.String()}
 		p := s.identify(w, r, &q.caller)
 		if p == nil {
+			q.client.Tenant.User = q.caller.User
 			p = s.beginSpan(q, parent)
 		}
 		if p == nil {
@@ -128,7 +130,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 			if p.audited {
 				s.limitAnonymous(&q.recorder, r)
 			}
-			q.reject(p)
+			q.reject(s.explainEviction(&q.recorder, o, p))
 		}
 	}
 }
@@ -356,6 +358,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	}(q.reserved, q.ticket)
 
 	q.reserved, q.ticket = 0, s.newTicket()
+	q.client.Ticket, q.client.Buffers = nil, nil
 	s.metrics.overdue.Inc()
 	write := q.op.isWrite()
 	return zero, &problem{

@@ -137,6 +137,9 @@ func (s *Server) changeLink(suffix, verb string, change linkChange) adminHandler
 		if p == nil {
 			p = s.checkCanManageLinks()
 		}
+		if p == nil { // A slow body must not hold a slot for a fan-out.
+			p = prefetchBody(r, maxLinkFieldsBytes)
+		}
 		if p != nil {
 			return p
 		}
@@ -247,6 +250,7 @@ func explainedLinkProblem(err error) *problem {
 // are rejected.
 func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 	rec := &recorder{ResponseWriter: w}
+	s.start(rec, r)
 	defer s.finish(rec, r)
 	defer func() {
 		if v := recover(); v != nil {
@@ -255,7 +259,7 @@ func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 	}()
 
 	s.maybeCloseConnection(w, r)
-	r = withAdminRequest(r)
+	r = withAdminRequest(rec, r)
 	req := link.Request{
 		Bucket:        pathParam(r, "bucket"),
 		Operation:     pathParam(r, "operation"),
@@ -268,7 +272,8 @@ func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 	if p != nil {
 		s.limitAnonymous(rec, r)
 	} else {
-		p = s.respondToPeer(rec, r, req)
+		rec.client.Tenant = req.Tenant()
+		p = s.explainEviction(rec, opAdmin, s.respondToPeer(rec, r, req))
 	}
 
 	if p != nil {
@@ -308,7 +313,7 @@ func (s *Server) respondToPeer(w *recorder, r *http.Request, req link.Request) *
 	stop := func() bool { return false }
 	err := s.opts.Links.Serve(ctx, req, func(b []byte) error {
 		if out == nil {
-			out = newStreamWriter(w, http.NewResponseController(w.ResponseWriter), defaultContentType)
+			out = newStreamWriter(w, http.NewResponseController(w), defaultContentType)
 			stop = context.AfterFunc(s.streams, out.shortenDeadline)
 		}
 		out.buf.Write(b)

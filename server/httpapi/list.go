@@ -280,7 +280,7 @@ func (s *Server) setListHeaders(q *keyRequest) {
 // streamKeys responds with one JSON line per key, fetching pages until it reaches the last key or
 // the limit. An error that occurs after the response has started is sent as the last line.
 func (s *Server) streamKeys(q *listing) *problem {
-	conn := http.NewResponseController(q.ResponseWriter)
+	conn := http.NewResponseController(q)
 	cursor, remaining := q.want.span.Cursor(), q.want.limit
 	started := false
 	for {

@@ -71,10 +71,11 @@ const (
 	limitBytes
 	limitConnections
 	limitWaiters
+	limitSlowClients
 	numLimits
 )
 
-var limitNames = [numLimits]string{"requests", "bytes", "connections", "waiters"}
+var limitNames = [numLimits]string{"requests", "bytes", "connections", "waiters", "slow_clients"}
 
 // metrics holds the Prometheus metrics of the HTTP API. Request counters are cached in handles,
 // because looking up a counter by its labels costs more than incrementing it.

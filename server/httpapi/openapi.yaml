@@ -5616,7 +5616,7 @@ components:
           description: The number of requests that a key's row may lack. Keys with fewer may be omitted.
     TopRow:
       type: object
-      required: [load_percent, requests, writes, errors, bytes_in, bytes_out, p50_ms, p99_ms]
+      required: [load_percent, requests, writes, errors, slow, bytes_in, bytes_out, p50_ms, p99_ms]
       additionalProperties: false
       properties:
         bucket: {type: string, description: 'The name, or the alias if the caller has no rights on the bucket.'}
@@ -5628,6 +5628,7 @@ components:
         requests: {type: integer, format: int64, description: Each batch operation and each key of a Redis command counts.}
         writes: {type: integer, format: int64}
         errors: {type: integer, format: int64, description: Server errors and rejections because of overload.}
+        slow: {type: integer, format: int64, description: The requests that are still waiting for a slow client.}
         bytes_in: {type: integer, format: int64}
         bytes_out: {type: integer, format: int64}
         p50_ms: {type: number}

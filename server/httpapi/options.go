@@ -303,7 +303,7 @@ func (o Options) withDefaults() (Options, error) {
 		o.Admission = admit.New(admit.Options{})
 	}
 	if o.Top == nil {
-		o.Top = top.New(top.Options{})
+		o.Top = top.New(top.Options{SlowRequests: o.Admission.SlowRequests})
 	}
 	if o.Now == nil {
 		o.Now = time.Now

@@ -16,7 +16,6 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"starling/client"
-	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/server/auth"
@@ -112,13 +111,6 @@ func (s *Server) relay(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-
-	// A slow client may hold the response for a long time.
-	buffers := s.opts.Admission.Buffers(admit.Tenant{User: v.User})
-	if !buffers.Overdraw(int64(len(a.Body))) {
-		return rejection(&kindOverloaded, opAdmin, "This node has no memory for the member's response.")
-	}
-	defer buffers.Release(int64(len(a.Body)))
 
 	h := w.Header()
 	h.Set("Content-Type", a.ContentType)

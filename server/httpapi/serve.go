@@ -1,9 +1,7 @@
 package httpapi
 
 import (
-	"container/list"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -11,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"starling/internal/certs"
 )
 
 // Connection limits. net/http itself responds with a plain-text 431 if a request's header exceeds
@@ -222,11 +218,12 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 
-		s, c := l.server, &servedConn{Conn: nc}
-		idle, ok := s.open.enter(c, s.opts.MaxConnections, time.Now())
-		if idle != nil {
+		s := l.server
+		c := &servedConn{Conn: nc, open: &s.open}
+		evicted, ok := s.open.enter(c, time.Now())
+		for _, old := range evicted {
 			s.metrics.idleClosed.Inc()
-			_ = idle.Close() // Close returns once the file descriptor has been released.
+			_ = old.Close() // Close returns once the file descriptor has been released.
 		}
 		if c.overLimit {
 			s.metrics.countRejection(limitConnections)
@@ -253,214 +250,4 @@ func (l *limitedListener) next() (net.Conn, error) {
 
 	c, l.backlog = l.backlog[0], l.backlog[1:]
 	return c, nil
-}
-
-const (
-	// maxOverLimit is the number of connections beyond MaxConnections that are accepted in order to
-	// send an error response. Further connections are closed immediately.
-	maxOverLimit = 128
-	// slowHeader is how long a request header may take to arrive before its connection is treated
-	// as idle. Well-behaved clients send the header all at once.
-	slowHeader = time.Second
-	// maxScanned is the maximum number of idle connections that are examined when looking for one
-	// to evict. If all of them have just received a request, the others probably have too.
-	maxScanned = 64
-)
-
-// servedConn is a connection accepted by [Server.Serve]. It tracks when data arrives, because
-// net/http considers a connection idle until it has read a complete request header.
-type servedConn struct {
-	net.Conn
-	// activity is incremented by every read that returns data, and whenever the connection becomes
-	// idle.
-	activity atomic.Uint64
-	// requestStart is the time, in Unix nanoseconds, at which the current request started to
-	// arrive, or 0 if there is no request. While serving a request, net/http reads one byte ahead
-	// to detect a disconnect. If that byte starts the next request, it is noticed only when more
-	// data arrives, which happens well within quietTime.
-	requestStart atomic.Int64
-	// overLimit is true if the connection exceeds MaxConnections. It is closed after its first
-	// response.
-	overLimit bool
-	// certificate is the client's certificate, if it presented one. handshakeTime is the time of
-	// the TLS handshake.
-	certificate   *certs.Peer
-	handshakeTime time.Time
-	// unauthenticated is true until a request on the connection has been authenticated. Until then,
-	// the connection can be evicted even while it is active.
-	unauthenticated atomic.Bool
-	active          bool
-	// multiplexed is true for HTTP/2, where incoming bytes do not necessarily belong to a request.
-	multiplexed bool
-	// counted is true once the connection is included in openConns.count.
-	counted bool
-
-	// idleElem is the connection's element in openConns.idle. It is nil while a request is being
-	// served.
-	idleElem *list.Element
-
-	// lastActivity is the value of activity that isQuiet last observed, and lastActivityTime is
-	// when it first observed that value.
-	lastActivity     uint64
-	lastActivityTime time.Time
-}
-
-// Read implements [net.Conn].
-func (c *servedConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if n > 0 {
-		if c.requestStart.Load() == 0 && !c.multiplexed {
-			c.requestStart.Store(time.Now().UnixNano())
-		}
-		c.activity.Add(1)
-	}
-	return n, err
-}
-
-// CloseWrite half-closes the connection. net/http calls it before closing a connection that may
-// have unread data.
-func (c *servedConn) CloseWrite() error {
-	if halfCloser, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return halfCloser.CloseWrite()
-	}
-	return errors.ErrUnsupported
-}
-
-// isQuiet reports whether the connection has been idle for at least quietTime. It detects activity
-// by comparing with the previous call, so it must be called periodically.
-func (c *servedConn) isQuiet(now time.Time) bool {
-	if activity := c.activity.Load(); activity != c.lastActivity || c.lastActivityTime.IsZero() {
-		c.lastActivity, c.lastActivityTime = activity, now
-		return false
-	}
-	return c.requestStart.Load() == 0 && now.Sub(c.lastActivityTime) >= quietTime && !hasInput(c.Conn)
-}
-
-// isEvictable reports whether an idle connection may be closed to make room for a new one. This is
-// the case if no request has started to arrive, or if its header is still incomplete after
-// slowHeader.
-func (c *servedConn) isEvictable(now time.Time) bool {
-	began := c.requestStart.Load()
-	if began == 0 {
-		return !hasInput(c.Conn)
-	}
-	return now.Sub(time.Unix(0, began)) >= slowHeader
-}
-
-// openConns tracks a server's open connections.
-type openConns struct {
-	count atomic.Int64 // modified only while holding mu
-
-	mu        sync.Mutex
-	overLimit int
-	// idle holds a *servedConn for each connection that is not serving a request, with the
-	// longest-idle connection first.
-	idle list.List
-}
-
-// enter decides whether the new connection c can be served. If limit connections are already open,
-// it returns the longest-idle connection, which the caller must close. If none is idle, it marks c
-// as over the limit. ok is false if there are also too many connections over the limit, in which
-// case the caller must close c.
-func (o *openConns) enter(c *servedConn, limit int, now time.Time) (idle *servedConn, ok bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-
-	if int(o.count.Load())-o.overLimit < limit {
-		return nil, true
-	}
-	if idle := o.longestIdle(now); idle != nil {
-		o.leaveIdle(idle)
-		return idle, true
-	}
-
-	c.overLimit = true
-	return nil, o.overLimit < maxOverLimit
-}
-
-func (o *openConns) longestIdle(now time.Time) *servedConn {
-	scanned := 0
-	for e := o.idle.Front(); e != nil && scanned < maxScanned; e = e.Next() {
-		c := e.Value.(*servedConn)
-		if c.overLimit {
-			continue // Closing this connection would not free a slot.
-		}
-		if c.isEvictable(now) {
-			return c
-		}
-		scanned++
-	}
-
-	return nil
-}
-
-func (o *openConns) leaveIdle(c *servedConn) {
-	if c.idleElem != nil {
-		o.idle.Remove(c.idleElem)
-		c.idleElem = nil
-	}
-}
-
-// trackState records a connection's state change. It is used as [http.Server.ConnState].
-func (o *openConns) trackState(nc net.Conn, state http.ConnState) {
-	c := unwrapConn(nc)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-
-	switch state {
-	case http.StateNew:
-		if c.counted {
-			return // tlsListener counted the connection before its handshake.
-		}
-		c.counted = true
-		o.count.Add(1)
-		if c.overLimit {
-			o.overLimit++
-		}
-		c.idleElem = o.idle.PushBack(c)
-	case http.StateActive:
-		c.active = true
-		if !c.unauthenticated.Load() {
-			o.leaveIdle(c)
-		}
-	case http.StateIdle:
-		c.active = false
-		o.leaveIdle(c)
-		c.requestStart.Store(0)
-		c.activity.Add(1)
-		c.idleElem = o.idle.PushBack(c)
-	case http.StateClosed, http.StateHijacked:
-		o.count.Add(-1)
-		if c.overLimit {
-			o.overLimit--
-		}
-		o.leaveIdle(c)
-	}
-}
-
-// closeQuiet closes the connections that have been idle for quietTime. It returns the number of
-// open connections, which still includes the ones that it has just closed.
-func (o *openConns) closeQuiet(now time.Time) int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-
-	for e := o.idle.Front(); e != nil; e = e.Next() {
-		if c := e.Value.(*servedConn); !c.active && c.isQuiet(now) {
-			_ = c.Close() // The goroutine that reads from c sees the error and cleans up.
-		}
-	}
-	return int(o.count.Load())
-}
-
-// connKey is the context key under which [Server.Serve] stores a request's *servedConn.
-type connKey struct{}
-
-func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, unwrapConn(c))
-}
-
-// isOverLimit reports whether a request came over a connection beyond MaxConnections.
-func isOverLimit(r *http.Request) bool {
-	c, ok := r.Context().Value(connKey{}).(*servedConn)
-	return ok && c.overLimit
 }

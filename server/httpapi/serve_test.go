@@ -118,8 +118,8 @@ func TestTooManyBusyConnections(t *testing.T) {
 	f.do("GET", testKey, "").want(404)
 }
 
-// A connection with an incomplete header is evicted once its slot is needed. Beyond the hard limit,
-// no connection is accepted.
+// A connection with an incomplete header is evicted once its slot is needed. At the hard limit, a
+// probe replaces the oldest connection that has sent no request.
 func TestIncompleteHeadersAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}, MaxConnections: 2})
@@ -156,7 +156,7 @@ func TestIncompleteHeadersAreEvicted(t *testing.T) {
 			keep(t, p)
 		}
 
-		keep(t, p).end()
+		keep(t, p).ask(probe, false)
 		stop()
 		if err := <-served; err != nil {
 			t.Error(err)

@@ -81,7 +81,6 @@ func (l *tlsListener) run() {
 
 		c := nc.(*servedConn)
 		c.unauthenticated.Store(true)
-		l.server.open.trackState(c, http.StateNew)
 
 		handshakes.Go(func() {
 			if conn, err := l.handshake(c); err != nil || !l.deliver(acceptResult{conn: conn}) {
@@ -131,12 +130,16 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 	c.certificate = guard.Certs().Peer(state)
 	c.handshakeTime = time.Now()
 	c.multiplexed = state.NegotiatedProtocol == "h2"
+	c.isEncrypted = true
+	c.headerBytes.Store(0)
 	c.requestStart.Store(0) // The handshake does not count as the start of a request.
 	if c.multiplexed {
 		return conn, c.SetDeadline(time.Time{})
 	}
 
-	return newHTTP1Conn(conn), c.SetDeadline(time.Time{})
+	http1 := newHTTP1Conn(conn)
+	http1.served = c
+	return http1, c.SetDeadline(time.Time{})
 }
 
 // watchAfter is how long a request over TLS runs before the server starts checking whether the
@@ -151,6 +154,7 @@ const watchAfter = 20 * time.Millisecond
 // delaying one-byte reads by watchAfter.
 type http1Conn struct {
 	*tls.Conn
+	served  *servedConn // nil unless the connection belongs to a server
 	pause   *time.Timer
 	expired chan struct{} // signaled when the read deadline is set to a time in the past
 }
@@ -171,7 +175,11 @@ func (c *http1Conn) Read(b []byte) (int, error) {
 		}
 	}
 
-	return c.Conn.Read(b)
+	n, err := c.Conn.Read(b)
+	if c.served != nil {
+		c.served.countHeader(b[:n])
+	}
+	return n, err
 }
 
 // SetReadDeadline implements [net.Conn].
@@ -198,61 +206,8 @@ func unwrapConn(conn net.Conn) *servedConn {
 	return conn.(*servedConn)
 }
 
-// Limits on the resources that unauthenticated clients can hold. With HTTP/2, a few bytes can
-// expand to a large header, which stays in memory until the client reads the response.
-const (
-	maxStreams = 128
-	// maxAnonymousBytes limits the total memory of all unauthenticated requests. Each request
-	// counts as the size of its header plus streamBytes.
-	maxAnonymousBytes = 32 << 20
-	streamBytes       = 32 << 10
-	anonymousTimeout  = 10 * time.Second
-)
-
-// limitAnonymous limits the time and memory used to respond to a request for a public route, or to
-// a request whose credentials were rejected. If maxAnonymousBytes is exceeded, it resets the
-// stream. [Server.finish] releases the memory.
-func (s *Server) limitAnonymous(w *recorder, r *http.Request) {
-	if s.opts.Guard.Certs() == nil {
-		return
-	}
-
-	// This fails only if the client has disconnected.
-	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(anonymousTimeout))
-	if r.ProtoMajor < 2 {
-		// HTTP/1 has one request per connection, so MaxConnections is a sufficient limit.
-		return
-	}
-
-	size := int64(streamBytes + len(r.RequestURI))
-	for name, values := range r.Header {
-		for _, value := range values {
-			size += int64(len(name) + len(value) + 32) // RFC 9113, section 6.5.2
-		}
-	}
-
-	if s.anonymousBytes.Add(size) > maxAnonymousBytes {
-		s.anonymousBytes.Add(-size)
-		w.status = http.StatusServiceUnavailable
-		w.aborted = true
-		panic(http.ErrAbortHandler)
-	}
-	w.held = size
-}
-
-// finish must be called at the end of every request. It drains the body of a rejected request and
-// releases the memory reserved by limitAnonymous.
-func (s *Server) finish(w *recorder, r *http.Request) {
-	if !w.aborted {
-		drain(w, r)
-	}
-	if w.held > 0 {
-		// Flush before releasing the reservation. Otherwise net/http could block on a slow client
-		// while holding memory that is no longer accounted for.
-		_ = http.NewResponseController(w.ResponseWriter).Flush()
-		s.anonymousBytes.Add(-w.held)
-	}
-}
+// maxStreams limits the concurrent requests of an HTTP/2 connection.
+const maxStreams = 128
 
 // certificateAge is the maximum lifetime of a connection that authenticates with a client
 // certificate. A client presents a renewed certificate only when it reconnects.
@@ -274,7 +229,8 @@ func (s *Server) recordAuthResult(w http.ResponseWriter, r *http.Request, by aut
 		s.open.mu.Lock()
 		defer s.open.mu.Unlock()
 		c.unauthenticated.Store(false)
-		if c.active {
+		s.open.leaveCostly(c)
+		if c.active.Load() {
 			s.open.leaveIdle(c)
 		}
 	}

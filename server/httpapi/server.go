@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"starling/coordinator/admit"
 	"starling/internal/memory"
 	"starling/internal/workers"
 	"starling/server/console"
@@ -31,9 +32,8 @@ type Server struct {
 	// fanOuts and explanations are semaphores; see maxFanOuts.
 	fanOuts, explanations chan struct{}
 	open                  openConns
-	anonymousBytes        atomic.Int64 // see limitAnonymous
-	stopping              atomic.Bool  // set once Serve's context is done
-	keepAlive             atomic.Bool  // omit "Connection: close" even though the node is stopping
+	stopping              atomic.Bool // set once Serve's context is done
+	keepAlive             atomic.Bool // omit "Connection: close" even though the node is stopping
 	// endWaits is closed when the server has closed its listener. It ends all waiting requests.
 	endWaits  chan struct{}
 	collector memory.IdleCollector // see manyWaiters
@@ -54,6 +54,7 @@ func New(o Options) (*Server, error) {
 		router:       chi.NewRouter(),
 		fanOuts:      make(chan struct{}, maxFanOuts),
 		explanations: make(chan struct{}, maxFanOuts),
+		open:         openConns{limit: o.MaxConnections, admission: o.Admission},
 		endWaits:     make(chan struct{}),
 	}
 	s.streams, s.endStreams = context.WithCancel(context.Background())
@@ -173,6 +174,7 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 	return func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		rec := &recorder{ResponseWriter: w}
+		s.start(rec, r)
 		defer s.finish(rec, r)
 		defer func() { s.metrics.observe(opAdmin, labelNone, rec.status, time.Since(start), traceParent(r)) }()
 		defer func() {
@@ -182,7 +184,7 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 		}()
 
 		s.maybeCloseConnection(w, r)
-		r = withAdminRequest(r)
+		r = withAdminRequest(rec, r)
 		p := s.authorize(w, r, rule)
 		if rule.public || p != nil {
 			s.limitAnonymous(rec, r)
@@ -191,12 +193,17 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 			p = check(r.URL.RawQuery)
 		}
 		if p == nil {
+			// The handler may hold a slot for a fan-out, so it must not wait for the client.
+			rec.isDeferring = !rule.public
 			p = h(rec, r)
 		}
+		p = s.explainEviction(rec, opAdmin, p)
 
 		if !rule.public {
 			s.audit(r, p)
 		}
+
+		rec.sendDeferred()
 		if p != nil {
 			rejectAdmin(rec, r, p)
 		}
@@ -210,17 +217,23 @@ func respondNoStore(w http.ResponseWriter, doc any) *problem {
 	return nil
 }
 
-// recorder is a ResponseWriter that records the response status.
+// recorder is a ResponseWriter that records the response status, and the time spent waiting for the
+// client; see slowclient.go.
 type recorder struct {
 	http.ResponseWriter
 	status int
-	// held is the number of bytes that [Server.limitAnonymous] reserved for this request. aborted
-	// is true if the reservation failed and the stream was reset.
-	held    int64
-	aborted bool
 	// clock, unless nil, supplies the Starling-Time header. It is read as late as possible, so that
 	// the client's lower bound on it is close.
 	clock func() time.Time
+
+	client    admit.Client
+	conn      *servedConn // nil unless the request came from [Server.Serve]
+	body      requestBody
+	phase     ioPhase
+	isEvicted bool // a read of the body has returned [admit.ErrEvicted]
+	// While isDeferring is true, Write appends to deferred.
+	isDeferring bool
+	deferred    []byte
 }
 
 func (w *recorder) WriteHeader(status int) {
@@ -230,7 +243,11 @@ func (w *recorder) WriteHeader(status int) {
 
 func (w *recorder) Write(b []byte) (int, error) {
 	w.begin(http.StatusOK)
-	return w.ResponseWriter.Write(b)
+	if w.isDeferring {
+		w.deferred = append(w.deferred, b...)
+		return len(b), nil
+	}
+	return w.send(b)
 }
 
 // begin records the start of the response, unless it has already started.
@@ -256,6 +273,8 @@ func (s *Server) handlePanic(w *recorder, r *http.Request, v any) {
 	if w.status != 0 {
 		panic(http.ErrAbortHandler)
 	}
+
+	w.isDeferring = false
 	internalProblem().write(w)
 }
 

@@ -28,6 +28,9 @@ func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
 	if q.op == opDeletePrefix {
 		key = "" // q.key holds the prefix.
 	}
+	if q.isEvicted { // The request held capacity that others needed.
+		elapsed += q.receiving
+	}
 
 	s.opts.Top.Record(top.Request{
 		Tenant:   tenant,
@@ -120,6 +123,7 @@ func topRow(s *top.Stats, totalLoad uint64) client.TopRow {
 		Requests:    s.Requests(),
 		Writes:      s.Counts[traffic.Writes],
 		Errors:      s.Counts[traffic.Failed],
+		Slow:        s.Slow,
 		BytesIn:     s.BytesIn,
 		BytesOut:    s.BytesOut,
 		P50MS:       float64(s.Quantile(0.5).Microseconds()) / 1000,

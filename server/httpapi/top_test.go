@@ -176,6 +176,7 @@ func TestSlowReaderOfAListingAddsNoLoad(t *testing.T) {
 		s := &Server{opts: Options{Top: top.New(top.Options{}), Admission: admit.New(admit.Options{})}}
 		q := &keyRequest{op: opList, bucket: "b", ticket: s.newTicket()}
 		q.ResponseWriter = sleepingWriter{httptest.NewRecorder()}
+		s.start(&q.recorder, httptest.NewRequest("GET", "/", nil))
 
 		fmt.Fprint(q, "a page")
 		s.recordUsage(q, time.Second+time.Millisecond)

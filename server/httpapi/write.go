@@ -139,13 +139,13 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 		return nil, tooLarge(limit)
 	}
 
-	b := bodyReader{from: r.Body, size: int(r.ContentLength), exact: r.ContentLength >= 0}
+	b := bodyReader{from: &q.body, size: int(r.ContentLength), exact: r.ContentLength >= 0}
 	if b.exact {
 		if !s.reserve(q, r.ContentLength) {
 			return nil, s.bytesOverloaded(q)
 		}
 	} else {
-		b.from = http.MaxBytesReader(q.ResponseWriter, r.Body, int64(limit))
+		b.from = http.MaxBytesReader(q.ResponseWriter, &q.body, int64(limit))
 		b.size = limit
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
@@ -449,7 +449,7 @@ func (q *keyRequest) scopeToCluster(idempotencyKey string) string {
 
 // readDelta reads the body of an increment.
 func (q *keyRequest) readDelta() (int64, *problem) {
-	body, err := io.ReadAll(http.MaxBytesReader(q.ResponseWriter, q.r.Body, maxAddBytes))
+	body, err := io.ReadAll(http.MaxBytesReader(q.ResponseWriter, &q.body, maxAddBytes))
 	var sizeErr *http.MaxBytesError
 	switch {
 	case errors.As(err, &sizeErr):

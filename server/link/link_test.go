@@ -8,11 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"starling/antientropy/gc"
 	"starling/antientropy/purge"
 	"starling/client"
+	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/internal/clustertest"
 	"starling/internal/rpc/rpctest"
@@ -176,7 +175,7 @@ func TestOtherProtocolVersionsAreRejected(t *testing.T) {
 	local.SetBuckets(bucket.Registry{{Name: "b", Link: paired}})
 	s := &Service{
 		opts:          Options{Replica: local, IsVerified: func() bool { return true }},
-		smallRequests: semaphore.NewWeighted(1),
+		smallRequests: admit.NewPool(1),
 	}
 
 	for body, want := range map[string]string{
@@ -198,20 +197,20 @@ func TestOtherProtocolVersionsAreRejected(t *testing.T) {
 }
 
 func TestSmallRequestsAreLimitedInSizeAndNumber(t *testing.T) {
-	s := &Service{streams: semaphore.NewWeighted(1), smallRequests: semaphore.NewWeighted(1)}
+	s := &Service{streams: admit.NewPool(1), smallRequests: admit.NewPool(1)}
 	for _, op := range []string{opPair, opChanges, opVerify, "unknown"} {
 		if _, err := s.reserveMemory(t.Context(), Request{
 			Operation: op,
 			BodyBytes: StreamBytes,
-		}); !errors.Is(err, ErrInvalid) {
+		}, nil); !errors.Is(err, ErrInvalid) {
 			t.Fatalf("%s: a large body gave the error %v", op, err)
 		}
 
-		release, err := s.reserveMemory(t.Context(), Request{Operation: op, BodyBytes: maxCursorBytes})
+		release, err := s.reserveMemory(t.Context(), Request{Operation: op, BodyBytes: maxCursorBytes}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.reserveMemory(t.Context(), Request{Operation: op}); err == nil {
+		if _, err := s.reserveMemory(t.Context(), Request{Operation: op}, nil); err == nil {
 			t.Fatalf("%s: a request beyond the limit was accepted", op)
 		}
 		release()

@@ -54,8 +54,11 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 		return ErrPaused
 	}
 
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
 	sendMessage := func(b []byte) error { return send(append(binary.AppendUvarint(nil, uint64(len(b))), b...)) }
-	release, err := s.reserveMemory(ctx, req)
+	release, err := s.reserveMemory(ctx, req, cancel)
 	if err != nil {
 		return err
 	}
@@ -101,40 +104,36 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 
 // reserveMemory checks the size of a request, and reserves the memory for reading and serving it.
 // Unless it returns an error, the caller must call release after the response.
-func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(), err error) {
-	pool := s.smallRequests
-	units := int64(1)
+// If a link with fewer requests takes the reservation, evict is called.
+func (s *Service) reserveMemory(ctx context.Context, req Request, evict func()) (release func(), err error) {
 	maxBytes := int64(maxSmallRequestBytes)
-	switch req.Operation {
-	case opChanges:
-		pool = s.streams
-	case opFetch:
-		pool, maxBytes = s.exports, maxRequestBytes
-	case opCheck, opFinish:
-		pool = s.requestBytes
-		units = req.BodyBytes
+	if req.Operation == opFetch || req.Operation == opCheck || req.Operation == opFinish {
 		maxBytes = maxRequestBytes
 	}
+	if req.BodyBytes < 0 || req.BodyBytes > maxBytes {
+		return nil, fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxBytes)
+	}
 
-	switch {
-	case req.BodyBytes < 0 || req.BodyBytes > maxBytes:
-		err = fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxBytes)
-	case pool == s.smallRequests:
-		if !pool.TryAcquire(units) {
-			err = fmt.Errorf(
-				"this node is already serving %d requests to pair or verify links; try again later",
-				maxSmallRequests)
+	switch req.Operation {
+	case opFetch:
+		return s.exports.acquire(ctx, req.Tenant(), 1)
+	case opCheck, opFinish:
+		return s.requestBytes.acquire(ctx, req.Tenant(), req.BodyBytes)
+	case opChanges: // Streams rarely end, so the other site should try another node instead of waiting.
+		if leave, ok := s.streams.Enter(req.Tenant(), evict); ok {
+			return leave, nil
 		}
-	case pool != s.streams:
-		err = pool.Acquire(ctx, units)
-	case !pool.TryAcquire(units): // Streams rarely end, so the other site should try another node instead of waiting.
-		err = fmt.Errorf(
+		return nil, fmt.Errorf(
 			"this node has reached its limit of %d change streams for links; "+
 				"raise its memory_limit, or renew the link with the URLs of more nodes of its site",
 			s.opts.MaxStreams)
 	}
 
-	return func() { pool.Release(units) }, err
+	if leave, ok := s.smallRequests.Enter(req.Tenant(), evict); ok {
+		return leave, nil
+	}
+	return nil, fmt.Errorf(
+		"this node is already serving %d requests to pair or verify links; try again later", maxSmallRequests)
 }
 
 // cutRequestPrefix returns the message in a request's body, or an error if the other site uses

@@ -17,6 +17,7 @@ import (
 
 	"starling/antientropy/gc"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/coordinator/feed"
 	"starling/gossip/state"
 	"starling/internal/certs"
@@ -89,6 +90,8 @@ type Options struct {
 	// MaxStreams limits the change streams that the node serves to other sites at a time. Each
 	// holds about [StreamBytes].
 	MaxStreams int
+	// Admission tracks the requests that wait for another site to send or receive data.
+	Admission *admit.Controller
 	// Now returns the cluster's agreed time.
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -124,15 +127,17 @@ type Service struct {
 	// imports and exports limit the fetches that this node sends and serves. They are separate,
 	// because two sites would otherwise wait for each other. requestBytes limits the size of the
 	// proposals that this node handles.
-	imports, exports, requestBytes *semaphore.Weighted
+	imports               *semaphore.Weighted
+	exports, requestBytes *sharedLimit
 	// versionReads limits the change streams and pullers that read whole objects to learn their
 	// versions. Its holders never wait for the other site. It allows at least two, so that a key
 	// whose reads time out does not hold up all links.
 	versionReads *semaphore.Weighted
 	// smallRequests is separate from streams, so that a node with no stream left can still renew a
 	// link.
-	streams, smallRequests, verifications *semaphore.Weighted
-	metrics                               metrics
+	streams, smallRequests *admit.Pool
+	verifications          *semaphore.Weighted
+	metrics                metrics
 }
 
 // New creates a Service, and loads the cursors that the node has saved.
@@ -150,13 +155,13 @@ func New(o Options) *Service {
 		opts:          o,
 		clients:       clientCache{proxy: o.Proxy},
 		imports:       semaphore.NewWeighted(int64(o.MaxFetches)),
-		exports:       semaphore.NewWeighted(int64(o.MaxFetches)),
-		requestBytes:  semaphore.NewWeighted(maxRequestBytes),
+		exports:       newSharedLimit(int64(o.MaxFetches), o.Admission),
+		requestBytes:  newSharedLimit(maxRequestBytes, o.Admission),
 		verifications: semaphore.NewWeighted(maxVerifySteps),
 		metrics:       newMetrics(),
 		versionReads:  semaphore.NewWeighted(int64(max(2, o.MaxFetches))),
-		streams:       semaphore.NewWeighted(int64(o.MaxStreams)),
-		smallRequests: semaphore.NewWeighted(maxSmallRequests),
+		streams:       admit.NewPool(o.MaxStreams),
+		smallRequests: admit.NewPool(maxSmallRequests),
 	}
 
 	s.opts.Dial = s.metrics.countBytes(o.Dial)

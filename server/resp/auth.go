@@ -82,7 +82,7 @@ func (c *conn) takePlace() error {
 	}
 
 	c.leavePlace()
-	vacate, ok := c.places.Enter(admit.Tenant{User: c.caller.User}, c.socket.stop)
+	vacate, ok := c.places.Enter(admit.Tenant{User: c.caller.User}, c.socket.evict)
 	if !ok {
 		c.metrics.rejectedConns.Inc()
 		c.closing = true

@@ -32,6 +32,8 @@ const (
 	// probeTime is a read timeout just long enough to read the data that the kernel has already
 	// received.
 	probeTime = 20 * time.Millisecond
+	// evictionGrace is how long a write may block on a connection that has lost its place.
+	evictionGrace = 100 * time.Millisecond
 	// noDatabase is the selected database after a rejected SELECT.
 	noDatabase = -1
 )
@@ -75,13 +77,16 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 		Server:  s,
 		ctx:     ctx,
 		id:      s.lastID.Add(1),
-		socket:  &socket{Conn: nc},
+		socket:  &socket{Conn: nc, raw: nc},
 		maxWave: firstMaxWave,
 		buffers: new(s.opts.Admission.Buffers(admit.Tenant{})),
 	}
 
 	c.disconnect = func() { _ = nc.Close() }
-	c.socket.abort = c.disconnect
+	c.socket.client = s.opts.Admission.Client(c.socket)
+	c.socket.client.Ticket, c.socket.client.Buffers = &c.socket.ticket, c.buffers
+	c.socket.isBlocked.Store(true) // The handshake does not use the socket's methods.
+	c.socket.commandAt.Store(int64(time.Since(s.started)))
 	c.in = reader{bufio.NewReaderSize(c.socket, bufferBytes), c.reserve}
 	c.unsent = bufio.NewWriterSize(c.socket, bufferBytes)
 	c.out = writer{replySink: c.unsent}
@@ -115,6 +120,7 @@ func (c *conn) serve(accepting context.Context) {
 		if current := c.tenant(""); current != tenant {
 			tenant = current
 			c.buffers.SetTenant(tenant)
+			c.socket.client.Tenant.User = tenant.User
 		}
 
 		if p := c.readPipeline(argBuf[:0]); p != nil {
@@ -147,6 +153,7 @@ func (c *conn) flushDue() bool {
 // awaitCommand waits for the first byte of the next command, and reports whether it arrived.
 func (c *conn) awaitCommand() bool {
 	c.socket.readDeadline = time.Time{}
+	c.socket.commandAt.Store(int64(time.Since(c.started)))
 	if c.tx != nil && c.tx.heldBytes > 0 { // An idle client must not keep a part of the node's budget.
 		c.socket.readDeadline = time.Now().Add(transferTimeout)
 	}
@@ -480,12 +487,16 @@ type socket struct {
 	net.Conn
 	flush                   func() error
 	readDeadline, lastWrite time.Time
-	written                 int         // The number of bytes sent so far.
-	idle, stopped           atomic.Bool // idle is set between commands.
-	// ticket belongs to the current command. It calls abort if the client is slow while other
-	// requests are waiting for admission.
-	ticket admit.Ticket
-	abort  func()
+	written                 int          // The number of bytes sent so far.
+	idle, stopped           atomic.Bool  // idle is set between commands.
+	ticket                  admit.Ticket // It belongs to the current command.
+	client                  admit.Client
+
+	raw net.Conn // The connection beneath TLS.
+	// isBlocked is set during I/O, and isEvicted once the connection has lost its place.
+	isBlocked, isEvicted atomic.Bool
+	// commandAt is the time from the start of the server to the end of the last command.
+	commandAt atomic.Int64
 }
 
 func (s *socket) Read(b []byte) (n int, err error) {
@@ -495,12 +506,17 @@ func (s *socket) Read(b []byte) (n int, err error) {
 	}
 
 	// Check this last, because SetReadDeadline above may have overwritten the deadline set by stop.
-	if s.stopped.Load() && s.idle.Load() {
+	if s.stopped.Load() && s.idle.Load() || s.isEvicted.Load() {
 		return 0, io.EOF
 	}
 
-	s.ticket.Transfer(func() { n, err = s.Conn.Read(b) }, s.abort)
-	return n, err
+	s.isBlocked.Store(true)
+	defer s.isBlocked.Store(false)
+
+	if s.readDeadline.IsZero() { // The client holds only its connection.
+		return s.Conn.Read(b)
+	}
+	return s.client.Transfer(s.Conn.Read, b)
 }
 
 func (s *socket) Write(b []byte) (n int, err error) {
@@ -508,9 +524,27 @@ func (s *socket) Write(b []byte) (n int, err error) {
 	if err := s.SetWriteDeadline(s.lastWrite.Add(transferTimeout)); err != nil {
 		return 0, err
 	}
-	s.ticket.Transfer(func() { n, err = s.Conn.Write(b) }, s.abort)
+	if s.isEvicted.Load() {
+		s.evict() // Restore its deadline.
+	}
+
+	s.isBlocked.Store(true)
+	defer s.isBlocked.Store(false)
+
+	n, err = s.client.Send(s.Conn.Write, b)
 	s.written += n
 	return n, err
+}
+
+// Interrupt implements [admit.Conn].
+func (s *socket) Interrupt(<-chan struct{}) { _ = s.raw.Close() }
+
+// evict ends the connection after the commands that have arrived. Unlike stop, it does not wait for
+// a slow client. The calls fail only if the connection is already closed.
+func (s *socket) evict() {
+	s.isEvicted.Store(true)
+	_ = s.raw.SetReadDeadline(time.Now())
+	_ = s.raw.SetWriteDeadline(time.Now().Add(evictionGrace))
 }
 
 // stop makes the connection report EOF once the current command has been read.

@@ -82,3 +82,55 @@ func TestAnotherUserConnectsAtTheConnectionLimit(t *testing.T) {
 		held[0].talk("GET k => v")
 	}, func(o *Options) { o.MaxConnections = connections })
 }
+
+// The source of the following tests is docs/design/admission.md, "Slow and idle clients".
+
+func TestIdleTransactionLosesItsMemory(t *testing.T) {
+	inWorld(t, withBudget(100_000), func(w *world) {
+		set := encode("SET", "k", strings.Repeat("x", 120_000))
+		idle, u := w.dial(), w.dial()
+		idle.talk("MULTI => +OK")
+		idle.send(set)
+		idle.expect("SET", "+QUEUED")
+		for range 5 {
+			time.Sleep(time.Second)
+			idle.talk("PING => +QUEUED")
+		}
+		synctest.Wait()
+
+		u.send(set)
+		u.expect("another client's SET", "+OK")
+		idle.expect("its eviction", "closed")
+	})
+}
+
+func TestIdleConnectionMakesRoomWithoutSecurity(t *testing.T) {
+	inWorld(t, func(o *Options) { o.MaxConnections = 2 }, func(w *world) {
+		busy, idle := w.dial(), w.dial()
+		idle.send("*2\r\n$3\r\nGET")
+		time.Sleep(idleTime)
+		busy.talk("PING => +PONG")
+		synctest.Wait()
+
+		w.dial().talk("PING => +PONG")
+		idle.expect("its eviction", "closed")
+		busy.talk("PING => +PONG")
+	})
+}
+
+func TestPartialCommandDoesNotKeepAnEvictedConnection(t *testing.T) {
+	const connections = 16
+	inSecured(t, certs.Require, func(s *secured) {
+		token := s.addUser("eve", "read zero")
+		for range connections {
+			u := s.dialTLS(s.ca.Client(""))
+			u.talk("AUTH " + token + " => +OK")
+			u.send("*2\r\n$3\r\nGET")
+		}
+
+		for _, name := range []string{"ada", "bob", "cyd"} {
+			synctest.Wait()
+			s.as(name, "write zero").talk("SET k v => +OK")
+		}
+	}, func(o *Options) { o.MaxConnections = connections })
+}

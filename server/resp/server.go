@@ -2,6 +2,7 @@ package resp
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -146,6 +147,10 @@ type Server struct {
 	places   *admit.Pool  // The connections of authenticated users.
 	open     atomic.Int64 // The number of open connections.
 	lastID   atomic.Int64 // The most recently assigned connection ID.
+	started  time.Time
+
+	mu    sync.Mutex
+	conns list.List // Each element is an open *conn.
 }
 
 // New creates a server and registers its metrics.
@@ -155,7 +160,7 @@ func New(o Options) (*Server, error) {
 		return nil, err
 	}
 
-	s := &Server{opts: o, places: admit.NewPool(o.MaxConnections)}
+	s := &Server{opts: o, places: admit.NewPool(o.MaxConnections), started: time.Now()}
 	for number, defaultBucket := range o.Databases {
 		s.layouts = append(s.layouts, newLayout(number, defaultBucket, o.Routes))
 	}
@@ -197,7 +202,10 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 			case s.admit(nc):
 				conns.Go(func() {
 					defer s.open.Add(-1)
-					newConn(running, s, nc).serve(accepting)
+
+					c := newConn(running, s, nc)
+					defer s.track(c)()
+					c.serve(accepting)
 				})
 			}
 		}
@@ -217,15 +225,53 @@ const connectionsPerSpare, maxSpareConnections = 16, 64
 
 const tooManyClientsText = "ERR max number of clients reached"
 
+// idleTime is how long a connection must have completed no command before evictIdle may close it.
+const idleTime = 2 * time.Second
+
+// track makes c known to evictIdle until untrack is called.
+func (s *Server) track(c *conn) (untrack func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	elem := s.conns.PushBack(c)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.conns.Remove(elem)
+	}
+}
+
+// evictIdle ends the connection that has waited longest for its client, and reports whether there
+// was one. It takes the place of shares where clients need not say who they are.
+func (s *Server) evictIdle() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	var oldest *socket
+	before := int64(time.Since(s.started) - idleTime)
+	for e := s.conns.Back(); e != nil; e = e.Prev() {
+		socket := e.Value.(*conn).socket
+		if at := socket.commandAt.Load(); at <= before && socket.isBlocked.Load() && !socket.isEvicted.Load() {
+			oldest, before = socket, at
+		}
+	}
+
+	if oldest != nil {
+		oldest.evict()
+	}
+	return oldest != nil
+}
+
 // admit counts a new connection and returns true. If the limit is reached, it closes the connection
 // with the standard Redis error that clients recognize.
 func (s *Server) admit(nc net.Conn) bool {
 	limit := s.opts.MaxConnections
-	if source := s.opts.Guard.Certs(); source != nil && source.Level() == certs.Require {
+	hasShares := s.opts.Guard.Certs().Level() == certs.Require
+	if hasShares {
 		limit += min(limit/connectionsPerSpare, maxSpareConnections)
 	}
 
-	if s.open.Load() < int64(limit) || s.unauth.evictBeyond(0) {
+	if s.open.Load() < int64(limit) || s.unauth.evictBeyond(0) || !hasShares && s.evictIdle() {
 		s.open.Add(1)
 		return true
 	}

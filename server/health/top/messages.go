@@ -39,6 +39,7 @@ func codeStats(c *rpc.Codec, s *Stats) {
 	rpc.Number(c, 2, &s.BytesIn, math.MaxUint64)
 	rpc.Number(c, 3, &s.BytesOut, math.MaxUint64)
 	rpc.Number(c, 4, &s.Load, math.MaxUint64)
+	rpc.Number(c, 5, &s.Slow, math.MaxUint64)
 
 	if c.Reading() && copy(s.Counts[:], counts) != len(s.Counts) {
 		c.FailMessage("%d counts, want %d", len(counts), len(s.Counts))

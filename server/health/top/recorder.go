@@ -25,6 +25,8 @@ type Options struct {
 	OtherMembers func() []ring.NodeID
 	// IsDeclared reports whether a bucket is declared. It must not block.
 	IsDeclared func(bucket string) bool
+	// SlowRequests is [admit.Controller.SlowRequests].
+	SlowRequests func() []admit.SlowRequest
 }
 
 // Recorder records the requests of one node's clients. Create it with [New]. It is safe for
@@ -54,6 +56,9 @@ func New(o Options) *Recorder {
 	}
 	if o.IsDeclared == nil {
 		o.IsDeclared = func(string) bool { return false }
+	}
+	if o.SlowRequests == nil {
+		o.SlowRequests = func() []admit.SlowRequest { return nil }
 	}
 
 	// Align the periods of all nodes. Unlike Truncate, Add keeps the monotonic clock reading.
@@ -171,7 +176,7 @@ func (r *Recorder) visitPeriods(n int64, visit func(*period)) {
 	}
 }
 
-// summarize returns the summary of this node.
+// summarize returns the summary of this node, including the requests that slow clients hold up.
 func (r *Recorder) summarize() (s Summary) {
 	tallies := [numRankings]*tally{newTally(), newTally(), newTally()}
 
@@ -184,6 +189,18 @@ func (r *Recorder) summarize() (s Summary) {
 			}
 		}
 	})
+
+	for _, slow := range r.opts.SlowRequests() {
+		q := Request{Write: slow.IsWrite, Duration: slow.Waited}
+		stats := Stats{Slow: 1}
+		stats.record(&q, traffic.Bucket(q.Duration), q.load())
+
+		s.Total.merge(&stats)
+		tallies[Users].add(&Row{Name: slow.User, Stats: stats})
+		if slow.Bucket != "" {
+			tallies[Buckets].add(&Row{Name: slow.Bucket, Stats: stats})
+		}
+	}
 
 	for ranking, t := range tallies {
 		s.Rankings[ranking] = t.rank(ranking)

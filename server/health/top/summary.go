@@ -20,6 +20,8 @@ type Stats struct {
 	BytesIn, BytesOut uint64
 	// Load is the sum of each request's cost multiplied by its duration in microseconds.
 	Load uint64
+	// Slow counts the requests that are still waiting for a slow client.
+	Slow uint64
 }
 
 func (s *Stats) merge(o *Stats) {
@@ -27,6 +29,7 @@ func (s *Stats) merge(o *Stats) {
 	s.BytesIn += o.BytesIn
 	s.BytesOut += o.BytesOut
 	s.Load += o.Load
+	s.Slow += o.Slow
 }
 
 // Row holds the statistics of a bucket, a user or a key. The name of a key is "BUCKET/KEY".

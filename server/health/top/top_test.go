@@ -209,7 +209,7 @@ func TestMetricsCoverALimitedNumberOfDeclaredBuckets(t *testing.T) {
 }
 
 func messages() []rpctest.Message {
-	stats := Stats{BytesIn: 1, BytesOut: 2, Load: 3}
+	stats := Stats{BytesIn: 1, BytesOut: 2, Load: 3, Slow: 4}
 	for i := range len(traffic.Counts{}) {
 		stats.Counts[i] = uint64(i + 1)
 	}
