@@ -307,7 +307,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := 169470f7c6ca519439ca72ca000058a8b6a6d84f
+PREVIOUS := a0f50bdbb3436fe1077cd017e334d5afe03515c5
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
