@@ -66,6 +66,26 @@ func (s *mapState) defeatsWith(records map[Tag]Record) []defeat {
 	return joinDefeats(s.defeats, found...)
 }
 
+// outlivedWinners returns a defeat with reversed roles for each member of a loser that stays
+// although its operation has been overwritten. After the fold, nothing else connects that member
+// with the context of a client that has read only the winner.
+func (f *folder) outlivedWinners(root *mapField) (found []defeat) {
+	if len(f.losers) == 0 {
+		return nil
+	}
+
+	root.walk(func(field *mapField) {
+		for i := range field.entries {
+			e := &field.entries[i]
+			_, hasLost := f.losers[losingRun{e.op, e.time}]
+			if v := f.verdicts[e.op]; hasLost && e.dot != v.winner && e.isMember() && field.isOverwritten(e.op) {
+				found = append(found, defeat{v.winner, e.dot})
+			}
+		}
+	})
+	return found
+}
+
 // ContestedTags returns the distinct tags of the site's noted runs in o that a client's context
 // covers, and that may have lost to a run that the context does not cover. Until such a verdict is
 // folded, only the owners' records show it; see [Target.Verdicts]. The result is usually empty.

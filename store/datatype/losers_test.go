@@ -106,3 +106,33 @@ func TestOnlyPossibleLosersAreContested(t *testing.T) {
 		t.Errorf("with one duplicate, the tags %x are contested", tags)
 	}
 }
+
+// A second assignment of a set takes its members over from the run that the client has read. The
+// other run must not keep them from being removed ("Late duplicates" in docs/how-to/maps.md).
+func TestRemovalFromAReassignedSetSucceedsOrFails(t *testing.T) {
+	for removal, want := range map[string]string{
+		`remove-from-set /s 1`: `{"s":[2]}`,
+		`set /s []`:            `{"s":[]}`,
+		`DELETE`:               ``,
+	} {
+		for read := range 2 {
+			for _, isSettled := range []bool{false, true} {
+				t.Run(fmt.Sprintf("%s, run %d, settled %t", removal, read, isSettled), func(t *testing.T) {
+					base := newMapReplica(t).do(`TYPED {"value":{"s":[]},"sets":["/s"]}`)
+					runs := []*mapReplica{base.fork(1).call(`set /s [1]`), base.fork(2).call(`set /s [1]`)}
+					context := runs[read].call(`set /s [1,2]`).read().Context
+
+					r := runs[0].merge(runs[1])
+					if isSettled {
+						r.settle()
+					}
+
+					if err := r.removeStrictly(withContext(context, removal)); !errors.Is(err, ErrFolded) {
+						must(err)
+						r.want(want).settle().want(want)
+					}
+				})
+			}
+		}
+	}
+}

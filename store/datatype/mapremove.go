@@ -157,6 +157,28 @@ func (m *mapEditor) removeMembers(c *mapCursor, keep func(jsonText) bool) {
 			}
 		}
 	}
+
+	m.removeOtherRuns(c, taken, overwritten)
+}
+
+// removeOtherRuns removes the copies of the taken members whose operation the write has seen as
+// overwritten. A retraction would remove them only in a join, which may not come before settling.
+func (m *mapEditor) removeOtherRuns(c *mapCursor, taken, overwritten []mapEntry) {
+	isSeen := map[opKey]bool{}
+	for i := range overwritten {
+		if e := &overwritten[i]; m.hasObserved(e) {
+			isSeen[e.op] = true
+		}
+	}
+	if len(isSeen) == 0 {
+		return
+	}
+
+	isTaken := map[string]bool{}
+	for i := range taken {
+		isTaken[taken[i].text] = true
+	}
+	c.removeEntries(func(e *mapEntry) bool { return e.kind == entryMember && isSeen[e.op] && isTaken[e.text] })
 }
 
 // retract records that the write has removed e, which is part of the field or member with the given

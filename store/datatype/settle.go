@@ -205,6 +205,7 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (folded Fold
 	s.defeats = s.defeatsWith(decided)
 	s.log = slices.DeleteFunc(s.log, func(n note) bool { return f.verdicts[n.op] != nil })
 	f.dropLosers(0, &s.root, nil)
+	s.defeats = joinDefeats(s.defeats, f.outlivedWinners(&s.root)...)
 	s.root.walkPaths(0, f.forget)
 
 	folded.Update = s.rewrite(o, dot)
