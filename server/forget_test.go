@@ -337,3 +337,40 @@ func TestBucketPurgeKeepsAConcurrentDeclaration(t *testing.T) {
 		t.Errorf("the declaration with version %d was mistaken for a purged record", declared.Version)
 	}
 }
+
+// Source: "Dropping a bucket" in docs/design/buckets.md.
+func TestOldestRefusalEndsOnlyWhenSlotsRunOut(t *testing.T) {
+	t.Parallel()
+	p := form(t, 1, "STARLING_PARTITIONS=16")[0]
+
+	wantPut := func(name string, want int) {
+		t.Helper()
+		if status, text := p.insist("PUT", "/v1/buckets/"+name+"/keys/k", "v"); status != want {
+			t.Fatalf("a put to %s got %d %s, want %d", name, status, text, want)
+		}
+	}
+
+	for _, name := range []string{"oldest", "older", "newer", "newest"} {
+		p.mustPut("/v1/buckets/"+name, `{"conflicts":"lww"}`)
+		p.insist("DELETE", "/v1/buckets/"+name+"?confirm="+name, "")
+	}
+
+	leaveOneSlot := func(g bucket.Registry) (bucket.Registry, error) {
+		var filler bucket.Registry
+		for i := range bucket.MaxRecords - 1 - len(g) {
+			filler = append(filler, g.Declare(fmt.Sprintf("b%04d", i), bucket.Properties{}, p.id))
+		}
+		return bucket.Merge(g, filler), nil
+	}
+	if _, _, err := (bucketChanges{p.Node}).ChangeBuckets(t.Context(), leaveOneSlot); err != nil {
+		t.Fatal(err)
+	}
+
+	waittest.Eventually(t, "a purge round", func() bool { return p.forgetter.Round(t.Context(), time.Hour) == nil })
+	wantPut("oldest", 422)
+
+	p.mustPut("/v1/buckets/last", `{"conflicts":"lww"}`)
+	p.mustPut("/v1/buckets/extra", `{"conflicts":"lww"}`)
+	wantPut("oldest", 204)
+	wantPut("newest", 422)
+}
