@@ -312,7 +312,8 @@ func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperti
 // UpdateBucket is like [Client.CreateBucket], but changes only the properties whose fields in p are
 // not zero. It resets the properties in reset to their defaults, whatever their value in p. Those
 // have their names in the HTTP API, such as "ttl" or "max_siblings". Concurrent updates of
-// different properties all take effect.
+// different properties all take effect. If the bucket [Bucket.RefusesWrites], the update must name
+// the conflict mode, or it fails with a [*Problem] of status 422.
 func (c *Client) UpdateBucket(ctx context.Context, name string, p BucketProperties, reset ...string) (*Bucket, error) {
 	if err := p.check(); err != nil {
 		return nil, err

@@ -201,9 +201,14 @@ func (a *app) declareBucket(cmd *cobra.Command, name string, o *declareOptions) 
 	if err != nil {
 		return err
 	}
-	if o.isUpdate && old.RefusesWrites { // The properties that an update would keep are gone.
-		return usageError{bucket.DroppedError(name)}
+
+	if old.RefusesWrites {
+		if o.isUpdate { // The properties that an update would keep are gone.
+			return usageError{bucket.DroppedError(name)}
+		}
+		o.properties.Conflicts = cmp.Or(o.properties.Conflicts, datatype.Siblings.String())
 	}
+
 	if err := a.confirmFeedChange(ctx, old, o); err != nil {
 		return err
 	}

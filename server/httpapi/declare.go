@@ -31,6 +31,10 @@ type declaration struct {
 // applyTo returns the properties that the bucket old has after the declaration.
 func (d *declaration) applyTo(old bucket.Record) (next bucket.Properties, _ *problem) {
 	if d.keepsOthers {
+		// The mode that a PATCH would keep is gone, and the default may not fit the backups.
+		if err := old.CheckWritable(); err != nil && d.values["conflicts"] == nil {
+			return next, &problem{kind: &kindDropped, detail: "The " + err.Error() + ". Nothing changed."}
+		}
 		next = old.Properties
 	}
 	if p := setProperties(&next, d.values, d.replicas); p != nil {

@@ -260,7 +260,8 @@ paths:
       summary: Change only the named properties of a bucket.
       description: |
         Like PUT, except that omitted properties keep their values. Null resets a property to its
-        default. A bucket that was not declared is declared afterwards.
+        default. A bucket that was not declared is declared afterwards. If it refuses writes after
+        a drop, the request must name `conflicts`.
       parameters:
         - name: confirm
           in: query
@@ -278,6 +279,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/ConflictsDiffer'}
+        '422': {$ref: '#/components/responses/Unfit'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}

@@ -283,6 +283,7 @@ func TestDroppedBucketRefusesEveryWrite(t *testing.T) {
 			{"DELETE", "/keys/k", ""},
 			{"PATCH", "/keys/k", `{"a":1}`},
 			{"POST", "/keys/k/add", `{"delta":1}`},
+			{"PATCH", "?confirm=b", `{"ttl":"1h"}`}, // It would declare the bucket with the wrong mode.
 			{"DELETE", "/keys?prefix=k&confirm=b", ""},
 			{"POST", "/batch", `{"operations":[{"op":"delete","key":"k"}]}`},
 		} {
@@ -315,5 +316,25 @@ func TestWriteDuringADropDoesNotRecreateTheBucket(t *testing.T) {
 
 			c.awaitStatus(404, 1, "GET", b+"/keys/k?consistency=all", "")
 		}
+	})
+}
+
+// The purge that frees the name of an undeclared bucket must not end a refusal ("Dropping a bucket"
+// in docs/design/buckets.md).
+func TestRefusalOutlastsThePurgeOfOtherDrops(t *testing.T) {
+	withCluster(t, 1, func(c *Cluster) {
+		c.declareDefaults(1, "declared")
+		for _, name := range []string{"declared", "plain"} {
+			c.awaitStatus(204, 1, "PUT", "/v1/buckets/"+name+"/keys/k", "v")
+			c.drop(1, name)
+		}
+
+		time.Sleep(time.Hour) // of virtual time
+
+		body := string(c.request(1, "GET", "/v1/buckets/plain", "").Body)
+		if !strings.Contains(body, `"incarnation":0`) {
+			c.t.Errorf("the drop of the undeclared bucket was not purged: %s", body)
+		}
+		c.awaitStatus(422, 1, "PUT", "/v1/buckets/declared/keys/k", "v")
 	})
 }
