@@ -119,19 +119,25 @@ func TestPartialReadWithoutOwnerNeverReportsAbsence(t *testing.T) {
 // from hints is partial all the same ("Partial reads" in docs/reference/api.md).
 func TestFragmentOfAMapIsAlwaysPartial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 7, nil).withHints().inMode(mapping)
+		c := newSloppyCluster(t, 5).inMode(mapping)
 		owners, others := c.owners("k"), c.others("k")
 		c.mustPut(owners[0], patchReq(`{"points":900}`))
 		synctest.Wait()
 
-		c.refuseOnly(owners...)
-		c.mustPut(others[0], patchReq(`{"visits":1}`))
-		synctest.Wait()
-
 		for _, at := range others {
-			if res, err := c.get(at, partialGet); err != nil || !res.IsPartial() {
-				t.Errorf("%s read %s and the error %v, want a partial result", at, shown(mapping.Mode, res.Object), err)
+			c.storeHint(at, 100, object.Sibling{Value: []byte(`{"visits":1}`)})
+		}
+
+		c.takeDown(owners[0])
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if slices.Contains(owners, call.To) {
+				return rpc.ErrOverloaded
 			}
+			return next(ctx, call)
+		})
+
+		if res, err := c.get(others[0], partialGet); err != nil || !res.IsPartial() {
+			t.Errorf("got %s and the error %v, want a partial result", shown(mapping.Mode, res.Object), err)
 		}
 	})
 }

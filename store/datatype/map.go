@@ -203,6 +203,8 @@ func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 // newEditor returns an editor that may remove what the client of m has seen.
 func (s *storedMap) newEditor(m Mutation, at Target, write mapWrite) *mapEditor {
 	editor := newMapEditor(&s.mapState, write, s.seen)
+	editor.site = at.Site
+
 	if m.Scope == SupersedeSeen {
 		read := readingOf(m.Context)
 		editor.context, editor.since, editor.shown = m.Context, read.since, read.base
@@ -267,7 +269,7 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
 		return err
 	}
 
-	editor.finish(m.ID, at.Site)
+	editor.finish(m.ID)
 	if s.exists() {
 		s.renew(renewal, renewed)
 	}

@@ -16,6 +16,7 @@ import (
 type mapEditor struct {
 	state *mapState
 	write mapWrite
+	site  Site
 
 	// The write has seen, and so may remove, only the data that context covers and that was not
 	// created before since.
@@ -38,10 +39,10 @@ type mapEditor struct {
 	// are unchanged from that document. base is empty for other writes.
 	base fingerprint
 
-	// noted, numReferences and skipping index the log. See [mapEditor.indexLog].
-	noted         map[opKey]*note
-	numReferences map[opKey]int
-	skipping      []*note
+	// noted, foreignNotes and skipping index the log. See [mapEditor.indexLog].
+	noted        map[opKey]*note
+	foreignNotes map[opKey]int
+	skipping     []*note
 	// references holds the notes that the write adds for the operations whose data it has removed.
 	references          map[opKey]*note
 	indirectRetractions int
@@ -503,7 +504,7 @@ func (m *mapEditor) checkCounts() error {
 
 // finish adds the write's notes to the log, and restores the invariants of the state. id is ignored
 // unless the write may have other runs.
-func (m *mapEditor) finish(id object.OpID, site Site) {
+func (m *mapEditor) finish(id object.OpID) {
 	s := m.state
 	if len(m.references) > 0 {
 		for _, n := range m.references {
@@ -520,7 +521,7 @@ func (m *mapEditor) finish(id object.OpID, site Site) {
 		s.resolveDuplicates()
 	}
 
-	run := note{mapWrite: m.write, site: site}
+	run := note{mapWrite: m.write, site: m.site}
 	switch {
 	case m.write.op != 0:
 		run.tag, run.request, run.skips = TagOf(id), RequestOf(id), m.skips

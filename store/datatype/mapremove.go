@@ -146,19 +146,16 @@ func (m *mapEditor) removeMembers(c *mapCursor, keep func(jsonText) bool) {
 		member := identity(path, &taken[i])
 		m.retract(&taken[i], member)
 
-		// An assignment of the set may have taken the member over from an earlier operation. A
-		// write without an ID may then have taken it over again, so any member is suspect. But an
-		// operation that another site is slow to settle must not gain a reference for every member
-		// that passes through the set.
-		isAssigned := slices.ContainsFunc(overwritten, func(e mapEntry) bool { return e.dot == taken[i].dot })
+		// An assignment of the set may have taken the member over from an earlier operation.
 		for _, e := range slices.Backward(overwritten) {
-			if m.hasObserved(&e) && (isAssigned || m.numReferences[e.op] < SettleAt) {
+			if m.hasObserved(&e) {
 				m.retractIfRoom(e.op, member)
 			}
 		}
 	}
 
 	m.removeOtherRuns(c, taken, overwritten)
+	m.retractOverwritten(c)
 }
 
 // removeOtherRuns removes the copies of the taken members whose operation the write has seen as
@@ -179,6 +176,21 @@ func (m *mapEditor) removeOtherRuns(c *mapCursor, taken, overwritten []mapEntry)
 		isTaken[taken[i].text] = true
 	}
 	c.removeEntries(func(e *mapEntry) bool { return e.kind == entryMember && isSeen[e.op] && isTaken[e.text] })
+}
+
+// retractOverwritten retracts the whole set at c from the overwritten operations that another site
+// is slow to settle. They would otherwise gain a reference for every member that passes through the
+// set.
+func (m *mapEditor) retractOverwritten(c *mapCursor) {
+	isDue := func(e *mapEntry) bool {
+		hasData := func(x mapEntry) bool { return x.op == e.op && x.kind != entryOverwritten }
+		return e.kind == entryOverwritten && m.foreignNotes[e.op] >= SettleAt &&
+			!slices.ContainsFunc(c.entries, hasData)
+	}
+
+	for _, e := range m.takeEntries(c, isDue) {
+		m.retract(&e, uint64(c.pathHash()))
+	}
 }
 
 // retract records that the write has removed e, which is part of the field or member with the given
@@ -328,13 +340,13 @@ func (m *mapEditor) indexLog() {
 	}
 
 	m.noted = make(map[opKey]*note, len(m.state.log))
-	m.numReferences = map[opKey]int{}
+	m.foreignNotes = map[opKey]int{}
 
 	for i := range m.state.log {
 		n := &m.state.log[i]
 		m.noted[n.op] = n
-		if n.isReference {
-			m.numReferences[n.op]++
+		if n.site != m.site {
+			m.foreignNotes[n.op]++
 		}
 		if n.skips.any && m.context.Covers(n.dot) {
 			m.skipping = append(m.skipping, n)

@@ -41,7 +41,7 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 		s.newest.ModifiedMS = max(saved.newest.ModifiedMS, r.EarliestMS)
 	}
 
-	editor.finish(object.OpID{}, 0)
+	editor.finish(object.OpID{})
 	return append([]object.Sibling{s.store(r.Dot)}, saved.visibleOthers()...)
 }
 
@@ -118,7 +118,7 @@ func (t mapType) reconcile(merged object.Object, dot version.Dot, nowMS int64) (
 		}
 	})
 
-	editor.finish(object.OpID{}, 0)
+	editor.finish(object.OpID{})
 	return s.store(dot), true
 }
 

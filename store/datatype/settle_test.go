@@ -451,3 +451,22 @@ func TestReferencesFromAnotherSiteStayFew(t *testing.T) {
 		t.Errorf("the settled key has %d notes", n)
 	}
 }
+
+// The other site assigns a set again and again. Its notes must stay few, and a duplicate of the
+// first site's addition must still not bring a removed member back.
+func TestAssignmentsAtAnotherSiteRetractADuplicate(t *testing.T) {
+	east := newMapReplica(t)
+	duplicate := east.fork(1).call(`add-to-set /s "a"`)
+	west := east.call(`add-to-set /s "a"`).fork(2)
+	west.target.Site = 7
+
+	for i := range 5 * SettleAt {
+		west.call(fmt.Sprintf(`set /s ["a",%d]`, i))
+		west.object = west.records.settle(west.object, west.mint(), ReadLog(west.object, 7).Oldest(2, MaxNotes))
+	}
+	if n := len(stateOf(west.object).log); n > 2*SettleAt {
+		t.Errorf("the key has %d notes", n)
+	}
+
+	west.call(`set /s [0]`).merge(duplicate).want(`{"s":[0]}`).settle().want(`{"s":[0]}`)
+}
