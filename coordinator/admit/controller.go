@@ -83,7 +83,7 @@ func New(o Options) *Controller {
 	o.Bytes = cmp.Or(o.Bytes, 256<<20)
 	overhead := min(max(o.Bytes/2, minOverheadBytes), maxOverheadBytes)
 
-	return &Controller{
+	c := &Controller{
 		Waits:         Pool{limit: o.Waits},
 		Feeds:         Pool{limit: o.Feeds},
 		opts:          o,
@@ -99,6 +99,9 @@ func New(o Options) *Controller {
 			strangers: overheadBudget{limit: overhead},
 		},
 	}
+
+	c.clients.users.lender = &c.Waits
+	return c
 }
 
 // MaxRequests returns [Options.Requests].
@@ -166,7 +169,7 @@ func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err er
 	}
 
 	c.limiter.noteTenant(t.Tenant, c.isSaturated())
-	t.work, t.need = w, need
+	t.work, t.need, t.isOnTrial = w, need, false
 	t.lane = c.requests.open(t.Tenant.User, t.Tenant.Bucket, laneOf(w.Kind, need))
 	c.reclaimFor(t)
 

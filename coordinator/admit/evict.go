@@ -36,7 +36,7 @@ func (c *Controller) reclaimFor(t *Ticket) {
 func (c *Controller) reclaimForQueued(a *account) {
 	for a.queue.Len() > 0 {
 		t := a.queue.Front().Value.(*Ticket)
-		if c.reclaimFor(t); !c.isAdmissible(t) {
+		if c.reclaimFor(t); !c.isAdmissible(t) && !c.startTrial(t) {
 			break
 		}
 		c.admit(t)
@@ -47,6 +47,39 @@ func (c *Controller) reclaimForQueued(a *account) {
 			c.reclaimForQueued(child)
 		}
 	}
+}
+
+// startTrial reports whether t may exceed the window because slow clients have filled it. Those
+// clients make progress and should finish, but t may be prompt, which only an attempt can show. If
+// t is slow too, it yields to the next request for its bucket. c.mu must be held.
+func (c *Controller) startTrial(t *Ticket) bool {
+	if c.hasMemoryFor(t) {
+		return false
+	}
+
+	s := &c.clients
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// The last quarter is left to light tenants.
+	hasRoom := func() bool { return c.windowUsed() < c.opts.Bytes-c.opts.Bytes/4 }
+	now, slowBytes := s.now(), int64(0)
+	for _, cl := range slices.Backward(s.waiting) {
+		switch holder := cl.holderOf(windowBytes); {
+		case holder == nil || cl.waitedAt(now) < SlowTime:
+		case holder == t.lane.parent && cl.Ticket.isOnTrial && !hasRoom():
+			cl.forfeit()
+			s.evict(cl)
+		default:
+			slowBytes += cl.Ticket.Bytes()
+		}
+	}
+
+	t.isOnTrial = hasRoom() && c.windowUsed()-slowBytes < c.window
+	if !c.isAdmissible(t) {
+		t.isOnTrial = false
+	}
+	return t.isOnTrial
 }
 
 // A claim is the need of a bucket's account for n more of a resource that has reached its limit.
@@ -62,6 +95,12 @@ func (cm claim) beats(cl *Client, now time.Duration) bool {
 	holder := cl.holderOf(r)
 	if holder == nil || cl.waitedAt(now) < slowTransfer {
 		return false
+	}
+
+	// A bucket's queued uploads would otherwise evict all of its admitted uploads whose bodies need
+	// a round trip of more than startTime to begin.
+	if r == windowBytes && holder == own {
+		return cl.lagAt(now) >= stallTime
 	}
 
 	isSameUser := holder.parent == own.parent
@@ -158,6 +197,8 @@ const (
 	minOverheadBytes, maxOverheadBytes = 4 << 20, 32 << 20
 	// slotBytes is the overhead that the memory limit already allows for an admitted request.
 	slotBytes = 64 << 10
+	// waitBytes is the overhead that the memory limit allows for a place in [Controller.Waits].
+	waitBytes = 40 << 10
 	// searchInterval limits the CPU time of searches for victims that may find none.
 	searchInterval = 25 * time.Millisecond
 	// ShedConnections evicts one in shedDivisor slow requests, so that it need not search again for
@@ -170,6 +211,9 @@ type overheadBudget struct {
 	limit, used int64 // used includes the clients within their grace
 	grace       time.Duration
 	isScheduled bool // a timer will call enforce
+	// Each free place of lender, unless it is nil, adds waitBytes to the limit. One change can end
+	// all waits, whose responses need no more memory than the waits did.
+	lender *Pool
 }
 
 func (s *clientSet) budgetOf(cl *Client) *overheadBudget {
@@ -186,17 +230,12 @@ func (s *clientSet) enforce(b *overheadBudget) {
 		return
 	}
 
-	ranked, total := s.rank(b.grace, func(cl *Client) int64 {
-		if s.budgetOf(cl) != b {
-			return 0
-		}
-		return cl.charge
-	})
-
-	// The last client stays, because a single response may be larger than the limit.
-	for ; total > b.limit-b.limit/reserveDivisor && len(ranked) > 1; ranked = ranked[1:] {
-		total -= ranked[0].charge
-		s.evict(ranked[0].Client)
+	limit := b.limit
+	if b.lender != nil {
+		limit += int64(b.lender.Limit()-b.lender.Len()) * waitBytes
+	}
+	if b.used > limit {
+		s.shrink(b, limit-limit/reserveDivisor)
 	}
 
 	if b.isScheduled = b.used > b.limit; b.isScheduled {
@@ -207,6 +246,22 @@ func (s *clientSet) enforce(b *overheadBudget) {
 			b.isScheduled = false
 			s.enforce(b)
 		})
+	}
+}
+
+// shrink evicts clients of b until those past their grace use at most target. s.mu must be held.
+func (s *clientSet) shrink(b *overheadBudget, target int64) {
+	ranked, total := s.rank(b.grace, func(cl *Client) int64 {
+		if s.budgetOf(cl) != b {
+			return 0
+		}
+		return cl.charge
+	})
+
+	// The last client stays, because a single response may be larger than the limit.
+	for ; total > target && len(ranked) > 1; ranked = ranked[1:] {
+		total -= ranked[0].charge
+		s.evict(ranked[0].Client)
 	}
 }
 

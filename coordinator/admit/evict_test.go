@@ -25,27 +25,31 @@ type uploads struct {
 
 const uploadBytes = 64 << 10
 
-// atEveryLimit runs a test for each resource, with room for 32 uploads.
+// uploadLimits has room for 32 uploads in each resource.
+var uploadLimits = map[string]Options{
+	"slots":   {Requests: 32},
+	"buffers": {Bytes: 32 * uploadBytes},
+	"window":  {Bytes: 64 * uploadBytes, MinWindowBytes: mib, MaxWait: time.Second, TargetLatency: time.Second},
+}
+
 func atEveryLimit(t *testing.T, test func(*testing.T, *uploads)) {
-	for name, o := range map[string]Options{
-		"slots":   {Requests: 32},
-		"buffers": {Bytes: 32 * uploadBytes},
-		"window":  {Bytes: 64 * uploadBytes, MinWindowBytes: mib, MaxWait: time.Second, TargetLatency: time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-
-				u := &uploads{c: New(o), ctx: ctx}
-				test(t, u)
-
-				cancel()
-				u.running.Wait()
-				wantIdle(t, u.c)
-			})
-		})
+	for name, o := range uploadLimits {
+		t.Run(name, func(t *testing.T) { withUploads(t, o, test) })
 	}
+}
+
+func withUploads(t *testing.T, o Options, test func(*testing.T, *uploads)) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		u := &uploads{c: New(o), ctx: ctx}
+		test(t, u)
+
+		cancel()
+		u.running.Wait()
+		wantIdle(t, u.c)
+	})
 }
 
 // start begins an upload at the given bytes per second. It returns nil if the upload is rejected.
@@ -147,7 +151,7 @@ func TestOverheadIsTakenFromTheHeaviestOwner(t *testing.T) {
 		func(cl *Client, name string) { cl.Tenant.User = name },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := New(Options{})
+			c := New(Options{Waits: 1})
 			clients := make([]Client, 100)
 			for i := range clients {
 				clients[i] = c.Client(interruptFunc(func() {}))
@@ -165,4 +169,61 @@ func TestOverheadIsTakenFromTheHeaviestOwner(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestResponsesMayUseTheMemoryOfFreeWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Options{Waits: 3000})
+		clients := make([]Client, c.Waits.Limit())
+		for i := range clients {
+			clients[i] = c.Client(interruptFunc(func() {}))
+			clients[i].Overhead = 33 << 10
+			clients[i].Begin()
+		}
+
+		time.Sleep(time.Second)
+		if n := len(c.SlowRequests()); n != len(clients) {
+			t.Errorf("only %d of %d responses remain", n, len(clients))
+		}
+
+		for range clients {
+			c.Waits.Enter(bob, nil)
+		}
+		time.Sleep(time.Second)
+		if n := len(c.SlowRequests()); n*33<<10 > maxOverheadBytes {
+			t.Errorf("%d responses remain although all waits are in use", n)
+		}
+	})
+}
+
+func TestSteadyUploadsLeaveMemoryForTheirOwnBucket(t *testing.T) {
+	withUploads(t, uploadLimits["window"], func(t *testing.T, u *uploads) {
+		for i := range 100 {
+			isEvicted := u.start(noisy, 2*minRate)
+			if isEvicted == nil {
+				t.Errorf("upload %d was rejected because of slow ones", i)
+				return
+			}
+
+			defer func() {
+				if i < 32 && isEvicted.Load() {
+					t.Errorf("upload %d was evicted from the window", i)
+				}
+			}()
+		}
+	})
+}
+
+// A body starts one round trip late after "Expect: 100-continue" (RFC 9110, section 10.1.1).
+func TestQueuedUploadsDoNotEvictDistantOnes(t *testing.T) {
+	withUploads(t, uploadLimits["window"], func(t *testing.T, u *uploads) {
+		first := u.start(noisy, 0)
+		for range 40 {
+			u.start(noisy, 0)
+		}
+
+		if first.Load() {
+			t.Error("an upload was evicted within two seconds")
+		}
+	})
 }

@@ -87,7 +87,7 @@ func (c *Controller) hasMemoryFor(t *Ticket) bool {
 	// Holds belong to no tenant, so a lane that is alone could otherwise ignore them.
 	isAlone := t.lane.used[entries] == c.requests.root.used[entries]
 	isLight := !isAlone && t.lane.isWithinShare(windowBytes, n, c.window/reserveDivisor)
-	return used < c.opts.Bytes && (isLight || c.passesStall(t))
+	return used < c.opts.Bytes && (isLight || t.isOnTrial || c.passesStall(t))
 }
 
 // passesStall reports whether t is a new read that may bypass the window, because stalled writes

@@ -26,6 +26,8 @@ type Ticket struct {
 	elem     *list.Element // in lane.queue, while the request is queued
 	admitted chan struct{} // closed when a queued request is admitted
 	lease    lease
+	// isOnTrial is true if [Controller.startTrial] has admitted the request.
+	isOnTrial bool
 }
 
 // Ticket returns an empty ticket for a new request. The caller must release it.

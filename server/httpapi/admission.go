@@ -86,6 +86,11 @@ func (s *Server) poolProblem(q *keyRequest, pool *admit.Pool) *problem {
 func (q *keyRequest) leave() {
 	q.buffers.Release(q.reserved)
 	q.ticket.Release()
+	q.leavePools()
+}
+
+// leavePools undoes [Server.enterPools]. It may be called more than once.
+func (q *keyRequest) leavePools() {
 	for _, cleanup := range q.cleanups {
 		cleanup()
 	}

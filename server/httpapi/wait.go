@@ -115,6 +115,7 @@ func (s *Server) wait(q *keyRequest) *problem {
 		case changed == nil:
 			return q.respondUnchanged(last, s.opts.Name)
 		case changed.Err == nil:
+			q.leavePools() // The response uses the memory of the free place.
 			return s.respondRead(q, &changed.GetResult)
 		case !s.retryAfterDrop(q, changed.Err):
 			return s.problemOf(changed.Err, false, q.cluster)
