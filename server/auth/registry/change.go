@@ -42,6 +42,9 @@ const (
 	// maxSessions limits the unexpired sessions of one password or token, so that signing in cannot
 	// fill the registry.
 	maxSessions = 256
+	// Many tokens could still fill it. Once the cluster has manySessions, a user who is not an
+	// admin is therefore limited to fewSessions.
+	manySessions, fewSessions = MaxRecords / 4, 4
 )
 
 // Change is a set of edits that one node applies atomically. If any edit fails, the whole change
@@ -241,14 +244,23 @@ func (c *Change) RecoverAdmin(user string, token Credential) {
 // AddSession opens a session that ends no later than its password or token. parent is the record of
 // that password or token at the time it was verified.
 func (c *Change) AddSession(parent Record, session Credential) {
-	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool {
-		return r.Parent != parent.Key || r.Expired(c.now)
-	})
+	user := parent.Parent.Name
+	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool { return r.Expired(c.now) })
+	isLimited := len(others) >= manySessions && !c.before.Grants(user).Allows(client.RightAdmin, "", "")
+
+	others = slices.DeleteFunc(others, func(r Record) bool { return c.before.Owner(r) != user })
+	if isLimited && len(others) >= fewSessions {
+		c.reject(ErrConflict,
+			"the cluster has reached %d sessions, which limits user %s to %d; wait for sessions to expire",
+			manySessions, user, fewSessions)
+	}
+
+	others = slices.DeleteFunc(others, func(r Record) bool { return r.Parent != parent.Key })
 	if len(others) >= maxSessions {
 		c.reject(ErrConflict,
 			"user %s has reached the limit of %d sign-ins with this password or token; "+
 				"wait for its sessions to expire, or use a new password or token",
-			parent.Parent.Name, maxSessions)
+			user, maxSessions)
 	}
 
 	r := c.attach(parent, Key{Session, session.ID})

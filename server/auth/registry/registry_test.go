@@ -252,6 +252,33 @@ func TestExpiredSessionsMakeRoom(t *testing.T) {
 	}
 }
 
+// A user with many tokens cannot fill the registry by signing in (docs/how-to/security.md).
+func TestSessionsLeaveRoomForOthers(t *testing.T) {
+	const tokens = MaxRecords / 4 / maxSessions
+	r := change(t, New(), 1, func(c *Change) {
+		c.CreateUser("eve")
+		c.CreateUser("bob")
+		c.AddToken("bob", credential("bob"), "")
+		for i := range tokens + 1 {
+			c.AddToken("eve", credential(fmt.Sprint(i)), "")
+		}
+	})
+	signIn := func(c *Change, token any, id int) {
+		c.AddSession(r.Get(Key{Token, fmt.Sprint(token)}), credential(fmt.Sprint(id)))
+	}
+
+	r = change(t, r, 1, func(c *Change) {
+		for i := range tokens * maxSessions {
+			signIn(c, i%tokens, i)
+		}
+	})
+
+	if _, err := try(r, 1, now, func(c *Change) { signIn(c, tokens, -1) }); !errors.Is(err, ErrConflict) {
+		t.Errorf("a further sign-in returned %v", err)
+	}
+	change(t, r, 1, func(c *Change) { signIn(c, "bob", -1) })
+}
+
 // No limit applies to the recovery of an admin (docs/how-to/security.md).
 func TestRecoveryIgnoresLimits(t *testing.T) {
 	base := change(t, New(), 1, func(c *Change) {
