@@ -48,7 +48,8 @@ type Link struct {
 	// InvitationExpired is true if that invitation can no longer be accepted.
 	InvitationExpired bool `json:"invitation_expired,omitempty"`
 	// NeedsRenewal is true if this site has security enabled, but the link was established without
-	// credentials. An admin should check the other site's identity, and renew or remove the link.
+	// credentials, or reaches the other site over plain HTTP. An admin should check that site's
+	// identity, and renew or remove the link.
 	NeedsRenewal bool `json:"needs_renewal,omitempty"`
 	// PeerCluster is the ID of the other cluster, and PeerURLs are its addresses.
 	PeerCluster string   `json:"peer_cluster,omitempty"`

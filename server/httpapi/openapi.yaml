@@ -4532,7 +4532,7 @@ components:
         error: {type: string}
         inviting: {type: boolean, description: This site has issued an invitation that has not been accepted.}
         invitation_expired: {type: boolean, description: That invitation can no longer be accepted.}
-        needs_renewal: {type: boolean, description: The link was established without credentials before this site enabled security.}
+        needs_renewal: {type: boolean, description: This site has enabled security but the link was established without credentials or uses plain HTTP.}
         peer_cluster: {type: string, description: The ID of the other cluster.}
         peer_urls: {type: array, items: {type: string}}
         pullers: {type: array, items: {type: string}, description: The member that pulls each shard of the keys.}

@@ -229,7 +229,7 @@ func (s *Service) status(r bucket.Record) client.Link {
 	}
 
 	doc.State = client.LinkFollowing
-	doc.NeedsRenewal = l.IsAnonymous && !s.hasAnonymousCallers()
+	doc.NeedsRenewal = (l.IsAnonymous || strings.Contains(l.Peer.URLs, "http://")) && !s.hasAnonymousCallers()
 	doc.PeerCluster = clusterName(l.Peer.Cluster)
 	doc.PeerURLs = strings.Fields(l.Peer.URLs)
 

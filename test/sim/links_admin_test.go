@@ -458,6 +458,22 @@ func TestLinksWhileSecurityIsEnabled(t *testing.T) {
 	})
 }
 
+// A link over plain HTTP is reported even if an admin has added it (docs/how-to/security.md).
+func TestPlainLinkNeedsRenewal(t *testing.T) {
+	withSecureSites(t, certs.Off, func(t *testing.T, sites [2]*secureCluster) {
+		ctx := t.Context()
+		sites[1].Stop(1)
+		sites[1].Start(1, sites[1].settingsAt(1, certs.Prefer)...)
+
+		a, b := sites[0].client("", "", 1), sites[1].admin(1)
+		must(b.AcceptLink(ctx, "b", must(a.InviteLink(ctx, "b", nil)), nil))
+
+		if l := must(b.Links(ctx))[0]; !l.NeedsRenewal {
+			t.Errorf("the link is reported as %+v", l)
+		}
+	})
+}
+
 // An invitation expires after 24 hours, and an established link does not (docs/how-to/links.md).
 func TestExpiredInvitationStaysInvalid(t *testing.T) {
 	withSecureSites(t, certs.Require, func(t *testing.T, sites [2]*secureCluster) {

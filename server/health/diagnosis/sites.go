@@ -93,8 +93,8 @@ func (j *evaluation) checkLinkRenewal(l client.Link) {
 
 	switch {
 	case l.NeedsRenewal:
-		j.addFinding(linkNeedsRenewal, l.ID, "Link %s was established without credentials.", l.ID).
-			withImpact("Any client could have added it, and the other site can read and write its bucket.",
+		j.addFinding(linkNeedsRenewal, l.ID, "Link %s was established without credentials or without TLS.", l.ID).
+			withImpact("Anyone could have added or intercepted it, and the other site can read and write its bucket.",
 				"A link that uses plain HTTP is interrupted once security is set to require.").
 			withStep("Check the link's bucket and its other site:", "starling link ls").
 			withStep("If you trust that site, renew the link, and accept the invitation there:", renew).
