@@ -22,12 +22,12 @@ func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 		})
 		o.Admission = queue
 	}, func(w *world) {
-		set := encode("SET", "k", strings.Repeat("x", 60_000))
+		set := encode("SET", "k", strings.Repeat("x", 80_000)) // It leaves no room beyond the window.
 		slow, u := w.dial(), w.dial()
 		slow.send(set[:1000])
 		u.talk("SET small v => +OK")
 		u.send(set)
-		if w.admitted().BufferBytes > 61_000 {
+		if w.admitted().BufferBytes > 81_000 {
 			t.Errorf("%d bytes are held, want only the slow client's", w.admitted().BufferBytes)
 		}
 		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has reached its memory limit…")
