@@ -237,13 +237,29 @@ func (m *mapEditor) overwriteEntries(c *mapCursor, matches func(*mapEntry) bool)
 			c.entries = insertSorted(c.entries, mapEntry{
 				mapWrite:  mapWrite{dot: m.write.dot, time: e.time, op: e.op},
 				kind:      entryOverwritten,
-				replaced:  max(e.replaced, m.replaced[c.mapField]),
+				replaced:  c.replacedThrough(&e, m.replaced[c.mapField]),
 				isExpired: e.isExpired,
 			}, compareEntries)
 		}
 
 		m.recordReplaced(c, e.time)
 	}
+}
+
+// replacedThrough returns [mapEntry.replaced] for the placeholder of e. If e loses in settling, the
+// write has still destroyed what e had replaced, and the older entries of f up to the time older.
+//
+// The later of those two times normally stands for both. But if it belongs to a run that loses too,
+// [folder.dropLosers] would skip it and overlook the other time. The result is then the time of e,
+// which makes e count as destroyed.
+func (f *mapField) replacedThrough(e *mapEntry, older timestamp) timestamp {
+	earlier, later := min(e.replaced, older), max(e.replaced, older)
+	skipsEarlier := func(x mapEntry) bool { return x.time == later && x.replaced != earlier }
+
+	if earlier != 0 && earlier != later && slices.ContainsFunc(f.overwrittenEntries(), skipsEarlier) {
+		return e.time
+	}
+	return later
 }
 
 func (m *mapEditor) recordReplaced(c *mapCursor, t timestamp) {

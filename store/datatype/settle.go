@@ -177,7 +177,7 @@ type Folded struct {
 // proposed for. Fold returns false if o notes none of the operations.
 func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (folded Folded, ok bool) {
 	s, _ := readAnyState(o)
-	f := folder{verdicts: map[opKey]*verdict{}, losers: map[losingRun]bool{}, isNoted: map[opKey]bool{}}
+	f := folder{verdicts: map[opKey]*verdict{}, losers: map[losingRun]loser{}, isNoted: map[opKey]bool{}}
 
 	for _, n := range s.log {
 		v := decided[n.tag].find(n.request)
@@ -192,7 +192,7 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (folded Fold
 		}
 
 		if s.hasLost(&n, v) {
-			f.losers[losingRun{n.op, n.time}] = !s.hasNote(v.winner, n.op)
+			f.losers[losingRun{n.op, n.time}] = loser{dot: n.dot, isLate: !s.hasNote(v.winner, n.op)}
 			folded.Losers++
 		} else if n.isRun() {
 			folded.Winners++
@@ -215,10 +215,7 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (folded Fold
 // A folder applies verdicts to the fields of a map.
 type folder struct {
 	verdicts map[opKey]*verdict
-	// losers holds the losing runs. The value is true if the run is late, which means that its
-	// winner has already been forgotten. The entries of the other losers may stay, because
-	// [mapState.resolveDuplicates] has made them behave like the winner's.
-	losers map[losingRun]bool
+	losers   map[losingRun]loser
 	// isNoted holds the operations that remain in the log.
 	isNoted map[opKey]bool
 }
@@ -228,14 +225,59 @@ type losingRun struct {
 	time timestamp
 }
 
+type loser struct {
+	dot version.Dot
+	// isLate is true if the run's winner has already been forgotten. The entries of the other
+	// losers may stay, because [mapState.resolveDuplicates] has made them behave like the winner's.
+	isLate bool
+}
+
 // isSurplus reports whether e, an entry of field, belongs to a loser that is late, or that is
 // hidden because its operation has been overwritten.
 func (f *folder) isSurplus(field *mapField, e *mapEntry) bool {
-	isLate, hasLost := f.losers[losingRun{e.op, e.time}]
+	run, hasLost := f.losers[losingRun{e.op, e.time}]
 	if !hasLost || e.dot == f.verdicts[e.op].winner {
 		return false
 	}
-	return isLate || e.kind != entryMember && field.isOverwritten(e.op) && e.dot != field.newest().dot
+	return run.isLate || e.kind != entryMember && field.isOverwritten(e.op) && e.dot != field.newest().dot
+}
+
+// A replacement says that a write has replaced the data of a field up to the given time.
+type replacement struct {
+	by   version.Dot
+	time timestamp
+}
+
+// A replacementChain maps each replacement of a surplus run to that run's dot, and to the latest
+// time that counts as replaced in its place.
+type replacementChain map[replacement]replacement
+
+func (f *folder) overwrittenLosers(field *mapField) replacementChain {
+	chain := replacementChain{}
+	for _, e := range field.overwrittenEntries() {
+		if f.isSurplus(field, &e) && e.time != f.verdicts[e.op].time && e.replaced < e.time {
+			chain[replacement{e.dot, e.time}] = replacement{f.losers[losingRun{e.op, e.time}].dot, e.replaced}
+		}
+	}
+	return chain
+}
+
+// destroyedBy returns the latest time of the data that the write of e has destroyed. Overwriting a
+// surplus run destroys only what that run had overwritten. The placeholders of unrelated writes say
+// nothing about this, because those writes may have overwritten less.
+func (c replacementChain) destroyedBy(e *mapEntry) timestamp {
+	for at := (replacement{e.dot, e.replaced}); ; {
+		next, ok := c[at]
+		if !ok {
+			return at.time
+		}
+
+		// The same write may have overwritten several surplus runs.
+		if _, ok := c[replacement{at.by, next.time}]; ok {
+			next.by = at.by
+		}
+		at = next
+	}
 }
 
 // dropLosers removes the surplus entries at and below field. If a run has overwritten something
@@ -246,26 +288,14 @@ func (f *folder) dropLosers(p pathHash, field *mapField, kept []version.Dot) {
 		return
 	}
 
-	// Overwriting another loser destroys only what that run had overwritten.
-	through := map[timestamp]timestamp{}
-	for _, e := range field.entries {
-		if e.kind == entryOverwritten && f.isSurplus(field, &e) &&
-			e.time != f.verdicts[e.op].time && e.replaced < e.time {
-			through[e.time] = max(through[e.time], e.replaced)
-		}
-	}
-
+	skipped := f.overwrittenLosers(field)
 	for i := range field.entries {
 		e := &field.entries[i]
 		if e.kind == entryOverwritten || !f.isSurplus(field, e) {
 			continue
 		}
 
-		replaced := e.replaced
-		for older, ok := through[replaced]; ok; older, ok = through[replaced] {
-			replaced = older
-		}
-
+		replaced := skipped.destroyedBy(e)
 		v := f.verdicts[e.op]
 		e.backdate(v.time)
 		if (replaced >= v.time || replaced != 0 && v.skips.mayInclude(p)) && !slices.Contains(kept, e.dot) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"reflect"
 	"strings"
 	"testing"
@@ -119,6 +120,18 @@ func TestOppositeOverwritesLeaveAValue(t *testing.T) {
 // winner's own value.
 func TestLateRunThatOverwroteTheWinnerStays(t *testing.T) {
 	newMapReplica(t).call(`set /x 1`).settle().call(`set /x 1`).settle().want(`{"x":1}`)
+}
+
+// "Overwrites leave a value" (docs/design/maps.md). The last run overwrites two concurrent losers,
+// of which one has overwritten the latest winner.
+func TestLateRunThatOverwroteTwoLosersStays(t *testing.T) {
+	r := newMapReplica(t)
+	other := r.fork(1)
+	r.call(`set /x 0|set /x 1|set /x 2`).settle()
+
+	other.call(`set /x 2`)
+	r.call(`set /x 0`).merge(other).call(`set /x 1`)
+	r.settle().want(`{"x":1}`)
 }
 
 // Each side removes another counter of one patch, so no single run was removed from both.
@@ -469,4 +482,41 @@ func TestAssignmentsAtAnotherSiteRetractADuplicate(t *testing.T) {
 	}
 
 	west.call(`set /s [0]`).merge(duplicate).want(`{"s":[0]}`).settle().want(`{"s":[0]}`)
+}
+
+// "Overwrites leave a value" (docs/design/maps.md), however often they are repeated and settled.
+func TestRepeatedOverwritesLeaveAValue(t *testing.T) {
+	// The seeds are fixed, because seed 30 is one of the few that need [replacement.by].
+	for seed := range *runsFlag * 5 {
+		if err := overwriteAtRandom(t, seed); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+func overwriteAtRandom(t *testing.T, seed uint64) error {
+	random, base := rand.New(rand.NewPCG(seed, 0)), newMapReplica(t)
+	m := settleModel{
+		replicas: []*mapReplica{base.fork(1), base.fork(2), base.fork(3)},
+		copies:   make([]mapCopy, 3),
+	}
+
+	for step := range 40 {
+		i, other := random.IntN(3), random.IntN(3)
+		switch n := random.IntN(10); {
+		case n < 5:
+			call := random.IntN(4)
+			m.apply(i, keyed(call, fmt.Sprint("set /x ", call)))
+		case n < 7:
+			m.settle(i, random.IntN(3))
+		default:
+			m.copies[i] = m.copies[i].merge(m.copies[other])
+		}
+
+		if o := m.copies[i].object; !o.Absent() && stateOf(o).root.child("x").kind() == entryNone {
+			return fmt.Errorf("after step %d, replica %d has no value", step, i)
+		}
+	}
+
+	return nil
 }
