@@ -294,7 +294,9 @@ func (a *app) printLinks(links ...client.Link) error {
 		if l.State == client.LinkCopying {
 			details.add(plain, "%s: %s", name, copyProgressLine(l))
 		}
-		if l.Inviting && l.State != client.LinkWaiting {
+		if l.InvitationExpired {
+			details.add(amber, "%s: %s", name, summarizeLink(l))
+		} else if l.Inviting && l.State != client.LinkWaiting {
 			details.add(amber, "%s: the other site has not accepted the renewal yet", name)
 		}
 		for _, p := range l.DifferingProperties {

@@ -639,6 +639,12 @@ func TestBackupSelectionForRestore(t *testing.T) {
 		}
 	}
 
+	all[2].Buckets = all[2].Buckets[:1] // Bucket b was dropped before the second backup.
+	_, err := selectForRestore(all, client.BackupRequest{Buckets: []string{"b"}})
+	if err == nil || !strings.Contains(err.Error(), "--backup first") {
+		t.Errorf("got %v, want an error that names the last backup of the dropped bucket", err)
+	}
+
 	for _, c := range []struct{ damage, want string }{{"second", "first"}, {"first", "second"}} {
 		all[indexOf(all, c.damage)].State = client.BackupDamaged
 		if got, err := selectForRestore(all, client.BackupRequest{}); err != nil || got.ID != c.want {

@@ -29,14 +29,30 @@ func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Bac
 	}
 
 	for _, name := range r.Buckets {
-		from, _ := parseRename(name)
-		if !slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == from }) {
-			return b, reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show",
-				b.ID, from)
+		if from, _ := parseRename(name); !hasBucket(b, from) {
+			return b, missingBucketError(all, b, from)
 		}
 	}
 
 	return b, nil
+}
+
+func hasBucket(b client.Backup, name string) bool {
+	return slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == name })
+}
+
+// missingBucketError reports that b lacks a bucket. A scheduled backup often follows the drop of a
+// bucket, so the error names the latest backup that has the bucket.
+func missingBucketError(all []client.Backup, b client.Backup, name string) error {
+	for _, other := range all {
+		if other.State == client.BackupComplete && other.Cluster == b.Cluster && hasBucket(other, name) {
+			return reject(ErrNotFound,
+				"backup %s has no bucket %s; choose the latest backup that does with --backup %s",
+				b.ID, name, other.ID)
+		}
+	}
+
+	return reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show", b.ID, name)
 }
 
 // matchingBackups returns the backups that finished by r.At and whose scope includes the requested
