@@ -77,13 +77,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 
 	ln = limited
 	if s.opts.Guard.Certs() != nil {
-		// A stream's write deadline takes effect by sending a frame, so only WriteByteTimeout ends
-		// a response to a client that has stopped reading from its connection.
-		srv.HTTP2 = &http.HTTP2Config{
-			MaxConcurrentStreams: maxStreams,
-			MaxReadFrameSize:     16 << 10,
-			WriteByteTimeout:     stallTimeout,
-		}
+		configureHTTP2(srv)
 
 		secure := newTLSListener(limited)
 		var accepting sync.WaitGroup

@@ -75,6 +75,9 @@ type servedConn struct {
 	// HTTP/2 requests in progress that may have valid credentials.
 	tail    *admit.Client
 	streams atomic.Int32
+	// tracker is nil for HTTP/1. hasUnhandled is the result of its latest check.
+	tracker      atomic.Pointer[streamTracker]
+	hasUnhandled atomic.Bool
 	// While isWatched is true, the timer watch is running; see watchStreams.
 	watch     *time.Timer
 	isWatched bool
@@ -122,7 +125,15 @@ func (c *servedConn) hasLargeHeader() bool {
 
 // hasUncountedMemory is the condition of [openConns.watchStreams].
 func (c *servedConn) hasUncountedMemory() bool {
-	return c.hasLargeHeader() || c.active.Load() && c.streams.Load() == 0
+	return c.hasLargeHeader() || c.hasUnhandled.Load() || c.active.Load() && c.streams.Load() == 0
+}
+
+// Close implements [net.Conn]. It also ends a read that the tracker has paused.
+func (c *servedConn) Close() error {
+	if t := c.tracker.Load(); t != nil {
+		t.close()
+	}
+	return c.Conn.Close()
 }
 
 // CloseWrite half-closes the connection. net/http calls it before closing a connection that may
@@ -167,7 +178,8 @@ type openConns struct {
 	// longest-idle connection first.
 	idle list.List
 	// costly holds the connections that may use more memory than the memory limit allows for each,
-	// oldest first. They are receiving a large header, or have only anonymous HTTP/2 streams.
+	// oldest first. They are receiving a large header, or have HTTP/2 streams that are unhandled or
+	// all anonymous.
 	costly list.List
 }
 
@@ -249,6 +261,21 @@ func (o *openConns) noteLargeHeader(c *servedConn) {
 	o.watchStreams(c)
 }
 
+// noteUnhandled records whether c has had unhandled streams for some time; see [streamTracker].
+func (o *openConns) noteUnhandled(c *servedConn, hasUnhandled bool) {
+	hadUnhandled := c.hasUnhandled.Swap(hasUnhandled)
+	if hasUnhandled {
+		o.enterCostly(c, c.hasUncountedMemory)
+	} else if hadUnhandled {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+
+		if !c.hasUncountedMemory() {
+			o.leaveCostly(c)
+		}
+	}
+}
+
 // enterCostly adds c to o.costly if isCostly, which is called with o.mu held, returns true. If the
 // list is full, it closes the oldest connection.
 func (o *openConns) enterCostly(c *servedConn, isCostly func() bool) {
@@ -270,8 +297,7 @@ func (o *openConns) enterCostly(c *servedConn, isCostly func() bool) {
 }
 
 // watchStreams makes an HTTP/2 connection costly if its large header stays unfinished, or if it
-// stays active without an authenticated request. net/http responds to malformed requests by itself,
-// so no handler can count the memory of those responses while the client does not read them.
+// stays active without an authenticated request.
 func (o *openConns) watchStreams(c *servedConn) {
 	switch {
 	case c.isWatched || !c.counted || !c.hasUncountedMemory():

@@ -206,9 +206,6 @@ func unwrapConn(conn net.Conn) *servedConn {
 	return conn.(*servedConn)
 }
 
-// maxStreams limits the concurrent requests of an HTTP/2 connection.
-const maxStreams = 128
-
 // certificateAge is the maximum lifetime of a connection that authenticates with a client
 // certificate. A client presents a renewed certificate only when it reconnects.
 const certificateAge = time.Minute

@@ -48,6 +48,7 @@ func (s *Server) start(w *recorder, r *http.Request) {
 	if w.conn != nil && w.conn.multiplexed {
 		w.client.Overhead += streamBytes
 		w.conn.streams.Add(1)
+		w.conn.tracker.Load().addHandled(1)
 
 		if w.body.unread = r.ContentLength; r.ContentLength < 0 {
 			w.body.unread = math.MaxInt64
@@ -107,6 +108,7 @@ func (s *Server) finish(w *recorder, r *http.Request) {
 	closed := w.ResponseWriter.(http.CloseNotifier).CloseNotify()
 	go func() {
 		<-closed
+		w.conn.tracker.Load().addHandled(-1)
 		_ = w.client.End(0) // The request has ended in any case.
 		if w.client.Stranger == "" {
 			s.open.endStream(w.conn)
