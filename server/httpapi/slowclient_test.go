@@ -89,7 +89,7 @@ func TestEvictedUploadMayBeRetried(t *testing.T) {
 }
 
 func TestUnfinishedLargeHeadersAreLimited(t *testing.T) {
-	header := "GET /healthz HTTP/1.1\r\nHost: x\r\n" + strings.Repeat("a:b\r\n", 500)
+	header := "GET /healthz HTTP/1.1\r\nHost: x\r\n" + strings.Repeat("a:b\r\n", 400)
 	small := func() Options { return Options{MaxConnections: 100} }
 	overPipes(t, small, func(t *testing.T, send func(string) io.Reader) {
 		oldest, start := send(header), time.Now()
