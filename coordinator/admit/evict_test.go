@@ -95,7 +95,7 @@ func TestSlowUsersDoNotLockOutAnother(t *testing.T) {
 					u.start(Tenant{User: fmt.Sprint(i / 50), Bucket: fmt.Sprint(i / 33)}, rate)
 				}
 
-				if u.start(bob, minRate) == nil || u.start(bob, minRate) == nil {
+				if first, second := u.start(bob, minRate), u.start(bob, minRate); first == nil || second == nil {
 					t.Errorf("%d users at %d bytes per second locked out another", users, rate)
 				}
 				if light.Load() {
