@@ -639,7 +639,8 @@ func TestBackupSelectionForRestore(t *testing.T) {
 		}
 	}
 
-	all[2].Buckets = all[2].Buckets[:1] // Bucket b was dropped before the second backup.
+	// Bucket b was dropped after the first backup.
+	all[1].Buckets, all[2].Buckets = all[1].Buckets[:1], all[2].Buckets[:1]
 	_, err := selectForRestore(all, client.BackupRequest{Buckets: []string{"b"}})
 	if err == nil || !strings.Contains(err.Error(), "--backup first") {
 		t.Errorf("got %v, want an error that names the last backup of the dropped bucket", err)

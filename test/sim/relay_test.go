@@ -39,7 +39,7 @@ func TestRelayedRequestsKeepTheCallersPermissions(t *testing.T) {
 				t.Errorf("%s does not list buckets by the caller's grants", name)
 			}
 
-			must(operator.Fetch(ctx, at, "/debug/pprof/heap?debug=1"))
+			must(operator.Fetch(ctx, at, "/debug/pprof/threadcreate?debug=1"))
 			_, err := app.Fetch(ctx, at, "/readyz")
 			wantStatus("a user who may not operate", 403, err)
 
