@@ -91,12 +91,31 @@ func (o Object) withSibling(v version.Vector, s Sibling, records []Replaced, sup
 	}
 
 	if len(p.Replaced) > len(o.Replaced) { // The list was clipped, so it has been copied.
+		protectFromTrimming(p.Replaced[len(o.Replaced):])
 		p.dropReplaced(false)
 	}
 
 	at, _ := p.find(s.Dot)
 	p.Siblings = slices.Insert(p.Siblings, at, s)
 	return p
+}
+
+// protectFromTrimming counts the records that one write has added as retries, if they would not all
+// fit as first attempts. A record that is trimmed at once never reaches another node, and would be
+// lost with this replica.
+func protectFromTrimming(added []Replaced) {
+	first := 0
+	for i := range added {
+		if !added[i].Retried {
+			first++
+		}
+	}
+
+	if first > maxReplacedFirst {
+		for i := range added {
+			added[i].Retried = true
+		}
+	}
 }
 
 // checkLimits returns an error if a put that changes o to p violates the limits.
@@ -262,7 +281,7 @@ type Replaced struct {
 	Op OpID
 	// ModifiedMS is the write time of the superseded value, in Unix milliseconds.
 	ModifiedMS int64
-	// Retried is true if the superseded attempt may have been a retry.
+	// Retried is true if the superseded attempt may have been a retry, or must be kept as long.
 	Retried bool
 	// Rank is the rank of a superseded attempt, or a lower bound on it.
 	Rank uint64

@@ -234,3 +234,31 @@ func TestAbsent(t *testing.T) {
 		t.Error("a tombstone is absent, or is read")
 	}
 }
+
+// "A write that replaces either one records the ID in the key, and a merge drops the other"
+// (docs/design/hedging.md). That must hold at a replica that has received only the delete.
+func TestDeleteOfManySiblingsRecordsThemAll(t *testing.T) {
+	write := func(o object.Object, seen version.Vector, s object.Sibling) object.Object {
+		o, err := o.Update(seen, s, object.Limits{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return o
+	}
+
+	var firsts, retries object.Object
+	for i := range uint64(5) {
+		s := object.Sibling{Op: object.OpID{1, byte(i)}, ModifiedMS: int64(i + 1)}
+
+		s.Dot, s.Attempt = version.Dot{Actor: 1, Seq: 2 * (i + 1)}, object.AttemptFirst
+		firsts = write(firsts, nil, s)
+
+		s.Dot.Actor, s.Attempt = 2, object.AttemptRetry
+		retries = write(retries, nil, s)
+	}
+
+	deleted := write(firsts, firsts.Vector, object.Sibling{Dot: version.Dot{Actor: 1, Seq: 100}, Tombstone: true})
+	if live := object.Merge(deleted, retries).Live(0); len(live) > 0 {
+		t.Errorf("%d deleted values have returned", len(live))
+	}
+}
