@@ -133,7 +133,7 @@ func (c *Controller) reclaim(cm claim, isEnough func() bool) bool {
 		return false
 	}
 
-	// Stalled clients go first, and among them those of the heaviest user and bucket.
+	// Stalled clients go first, starting with the heaviest user and bucket.
 	order := func(a, b *Client) int {
 		if isStalled := a.isStalled(now); isStalled != b.isStalled(now) {
 			if isStalled {

@@ -256,14 +256,14 @@ func TestContextOfAPutDoesNotCoverAnUnseenRenewal(t *testing.T) {
 	}
 
 	if periods := stateOf(r.want(`{}`).object).periods; len(periods) != 2 {
-		t.Errorf("the map has the periods %+v, want those of the renewal and the last put", periods)
+		t.Errorf("the map has the periods %+v, want one for the renewal and one for the last put", periods)
 	}
 }
 
 // A put writes only what its client has changed ("Contexts" in docs/design/maps.md), so it would
 // store a fragment of an expired map.
 func TestPutFailsIfTheMapHasExpiredSinceTheRead(t *testing.T) {
-	for name, meanwhile := range map[string]func(*mapReplica){
+	for name, afterRead := range map[string]func(*mapReplica){
 		"expired":               func(r *mapReplica) { r.at(3000) },
 		"shortened":             func(r *mapReplica) { r.until(1200, `[]`).at(1500) },
 		"expired and recreated": func(r *mapReplica) { r.at(3000).do(`set /c 1`) },
@@ -278,7 +278,7 @@ func TestPutFailsIfTheMapHasExpiredSinceTheRead(t *testing.T) {
 			const put = `PUT {"a":1,"b":3}`
 			r := newMapReplica(t).until(2000, `PUT {"a":1,"b":2}`)
 			ofPut, ofGet := r.result().Context, r.read().Context
-			meanwhile(r)
+			afterRead(r)
 
 			wantErr(t, r.try(withContext(ofGet, put)), ErrMapExpired)
 			wantErr(t, r.try(withContext(ofPut, put)), ErrMapExpired)

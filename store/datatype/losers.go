@@ -49,7 +49,7 @@ func (s *mapState) hasLost(n *note, v *verdict) bool {
 	return v != nil && n.isRun() && n.dot != v.winner && s.seen.Covers(v.winner)
 }
 
-// defeatsWith returns the defeats of s, together with those of the noted runs that have lost
+// defeatsWith returns the defeats of s, and adds a defeat for each noted run that has lost
 // according to records.
 func (s *mapState) defeatsWith(records map[Tag]Record) []defeat {
 	if len(records) == 0 {
