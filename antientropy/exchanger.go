@@ -259,7 +259,7 @@ func (x *Exchanger) HandleReport(context.Context) (Report, error) {
 		r.Bootstrapping = len(v.PendingFor(x.opts.Replica.Self()))
 	}
 
-	for _, t := range x.opts.Replica.HintTotals() {
+	for _, t := range x.opts.Replica.Hints().Totals() {
 		r.Hints += t.Hints
 	}
 

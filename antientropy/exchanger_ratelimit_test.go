@@ -376,7 +376,7 @@ func TestReport(t *testing.T) {
 		}
 
 		for k := range 8 {
-			_, err := n.store.MergeHint(c.IDs[1], c.ref(fmt.Sprint("key-", k)),
+			_, err := n.store.Hints().Merge(c.IDs[1], c.ref(fmt.Sprint("key-", k)),
 				storetest.Written(t, storetest.Value(1, 1)))
 			if err != nil {
 				t.Fatal(err)

@@ -104,7 +104,7 @@ func (p *Reclaimer) Remaining() int {
 		}
 
 		held, err := p.opts.Replica.HasPartition(uint32(part))
-		if held || err != nil || p.opts.Replica.CheckDroppable(uint32(part)) != nil {
+		if held || err != nil || p.opts.Replica.LostKeys().CheckDroppable(uint32(part)) != nil {
 			n++
 		}
 	}
@@ -121,7 +121,7 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 	}
 
 	// Rereading may restore rows of a partition that is empty at present.
-	mayGainRows := p.opts.Replica.HasRereadableKeys()
+	mayGainRows := p.opts.Replica.LostKeys().HasRereadable()
 
 	l := newReclaimRound(p)
 	unreadable := 0
@@ -258,7 +258,7 @@ func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	if v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
 		return false, nil
 	}
-	if err := p.opts.Replica.CheckDroppable(uint32(partition)); err != nil {
+	if err := p.opts.Replica.LostKeys().CheckDroppable(uint32(partition)); err != nil {
 		return false, err
 	}
 	return p.opts.Replica.HasPartition(uint32(partition))

@@ -179,7 +179,7 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 		// If an owner is down, it is unknown which of the copied versions it lacks.
 		owners := c.f.opts.Replica.View().Placement(int(p.Partition)).Owners
 		if p.complete() && len(p.confirmed) < len(owners) {
-			if err := c.f.opts.Replica.JournalPartition(p.Partition); err != nil {
+			if err := c.f.opts.Replica.Journals().AddPartition(p.Partition); err != nil {
 				c.abandon(p, err)
 			}
 		}

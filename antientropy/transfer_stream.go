@@ -236,7 +236,7 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 
 	for ; at.passes < salts; at.passes++ {
 		err := s.walkAfter(ctx, p.PartitionVersion, at.after, func(ctx context.Context, plan *keyPlan) error {
-			if err := c.f.opts.Replica.JournalKeys(slices.Concat(plan.push, plan.concurrent)); err != nil {
+			if err := c.f.opts.Replica.Journals().AddKeys(slices.Concat(plan.push, plan.concurrent)); err != nil {
 				return err
 			}
 			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.concurrent...)); err != nil {

@@ -71,7 +71,7 @@ type BucketCount struct {
 	// Keys is the number of keys that are neither deleted nor expired.
 	Keys int64
 	// Bytes is the size of all rows that belong to the bucket: the complete objects, live or not,
-	// the rows derived from them, the operation records and the journal.
+	// the rows derived from them, the idempotency records and the journal.
 	Bytes int64
 	// LiveBytes is the size of the keys and values that reads return, siblings included.
 	LiveBytes int64
@@ -245,7 +245,7 @@ func (s *Census) handleCount(ctx context.Context, req countRequest) (CensusPage,
 		return CensusPage{}, err
 	}
 
-	hints := s.store.HintTotals() // Read these first, because hints may be delivered during the count.
+	hints := s.store.Hints().Totals() // Read these first, because hints may be delivered during the count.
 	page, err := s.countLocal(ctx, req)
 	for _, h := range hints {
 		page.lagging = append(page.lagging, h.Target)

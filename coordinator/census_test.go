@@ -75,12 +75,12 @@ func TestCensusCountsHiddenData(t *testing.T) {
 	_, expiredErr := s.store.Merge(object.Ref{Bucket: "expired", Key: "k"}, expired)
 	_, deletedErr := s.store.Merge(object.Ref{Bucket: "deleted", Key: long}, deleted)
 
-	_, recordErr := s.store.UpdateOperations(object.Ref{Bucket: "records", Key: long}, []uint64{1},
+	_, recordErr := s.store.Records().Update(object.Ref{Bucket: "records", Key: long}, []uint64{1},
 		func(int, []byte) []byte { return []byte{1} })
 
 	journals := map[string]store.JournalConfig{"journal": {ID: 1, Retention: time.Hour}}
-	s.store.SetJournals(journals, func(string) bool { return false })
-	journalErr := s.store.JournalKeys([]object.Ref{{Bucket: "journal", Key: long}})
+	s.store.Journals().Configure(journals, func(string) bool { return false })
+	journalErr := s.store.Journals().AddKeys([]object.Ref{{Bucket: "journal", Key: long}})
 
 	if err := errors.Join(expiredErr, deletedErr, recordErr, journalErr); err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ type sample struct {
 	stored     string // the bucket's stored name
 	rows       int    // including deleted rows
 	partitions int    // number of partitions that the sample covers
-	// records counts the operation records and the journal. It covers all requested partitions,
+	// records counts the idempotency records and the journal. It covers all requested partitions,
 	// because one busy key can cause most of the records.
 	records BucketCount
 }
@@ -181,15 +181,15 @@ func (l *localCount) addRow(b *sample, e object.Entry, mode datatype.Mode, nowMS
 	}
 }
 
-// countOperations counts the operation records in a partition.
+// countOperations counts the idempotency records in a partition.
 func (l *localCount) countOperations(ctx context.Context, partition uint32) error {
-	for stored, err := range l.store.OperationBuckets(partition) {
+	for stored, err := range l.store.Records().Buckets(partition) {
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
 
 		if b := l.sampleOf(stored); b != nil {
-			size, estimated, err := l.store.OperationBytes(ctx, partition, stored, l.req.Exact)
+			size, estimated, err := l.store.Records().Bytes(ctx, partition, stored, l.req.Exact)
 			if err != nil {
 				return err
 			}
@@ -211,7 +211,7 @@ func (l *localCount) countJournals() {
 		}
 	}
 
-	for stored, size := range l.store.JournalBytes() {
+	for stored, size := range l.store.Journals().Bytes() {
 		if b := l.sampleOf(stored); b != nil {
 			b.records.Bytes += scaleCount(size, max(1, owned), len(l.req.Partitions))
 		}

@@ -181,7 +181,7 @@ func (c *cluster) failWrites(id ring.NodeID, err error, spare bool) {
 	if spare {
 		err = nil
 	}
-	c.stores[id].Fail(err, store.CallWriteOperations)
+	c.stores[id].Fail(err, store.CallWriteRecords)
 }
 
 type netMembers struct {

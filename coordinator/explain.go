@@ -100,7 +100,7 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 
 	reply := InspectReply{Object: describeObject(ref, o)}
 	if c.opts.Hints {
-		hints, err := c.replica.HintsForKey(ref)
+		hints, err := c.replica.Hints().ForKey(ref)
 		if err != nil {
 			return InspectReply{}, err
 		}
@@ -141,7 +141,7 @@ func describeObject(ref object.Ref, o object.Object) ObjectInfo {
 // HandleStatus returns this node's status.
 func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
 	s := NodeStatus{Draining: c.draining.Load()}
-	for _, t := range c.replica.HintTotals() {
+	for _, t := range c.replica.Hints().Totals() {
 		s.Hints += t.Hints
 		s.HintBytes += t.Bytes
 	}

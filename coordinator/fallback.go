@@ -252,7 +252,7 @@ func (c *Coordinator) readHints(ref object.Ref) (o object.Object, err error) {
 		return o, nil
 	}
 
-	hints, err := c.replica.HintsForKey(ref)
+	hints, err := c.replica.Hints().ForKey(ref)
 	for _, h := range hints {
 		o = object.Merge(o, h.Object)
 	}

@@ -125,7 +125,7 @@ func TestLeavingNodeServesReadsFromHints(t *testing.T) {
 		c := newLeavingCluster(t, 6, leaver)
 		key := c.firstFallback(leaver)
 		pl := c.placement(key)
-		if _, err := c.stores[leaver].MergeHint(pl.Owners[0], refOf(key), objectOf("v")); err != nil {
+		if _, err := c.stores[leaver].Hints().Merge(pl.Owners[0], refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
 
@@ -220,7 +220,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 		holders = append(holders, owners[1], owners[2])
 		for i, holder := range holders[:len(holders)-1] {
 			value := fmt.Sprint("v", i)
-			if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf(value)); err != nil {
+			if _, err := c.stores[leaver].Hints().Merge(target, refOf(key), objectOf(value)); err != nil {
 				t.Fatal(err)
 			}
 			if err := c.moveAll(leaver); err != nil {
@@ -239,7 +239,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			c.stores[holder].Fail(store.ErrHintsFull, store.CallWriteHint) // The next holder must take the hint.
 		}
 
-		if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf("v")); err != nil {
+		if _, err := c.stores[leaver].Hints().Merge(target, refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.moveAll(leaver); !errors.Is(err, store.ErrHintsFull) || c.hintsAt(leaver) != 1 {
@@ -288,7 +288,7 @@ func TestMovedHintStaysOnAQuorumOfDisks(t *testing.T) {
 
 		for i, holder := range []ring.NodeID{leaver, first} {
 			c.setFault(pl.Owners[i], refused)
-			if _, err := c.stores[holder].MergeHint(pl.Owners[i], refOf("k"), objectOf("v")); err != nil {
+			if _, err := c.stores[holder].Hints().Merge(pl.Owners[i], refOf("k"), objectOf("v")); err != nil {
 				t.Fatal(err)
 			}
 		}

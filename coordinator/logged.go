@@ -52,7 +52,7 @@ func (l *recordLookup) add(o object.Object, found []TaggedRecord) {
 // key was read, because an ID moves from the key's log to the record.
 func (c *Coordinator) readRecords(ref object.Ref, tags []datatype.Tag) (found []TaggedRecord, _ error) {
 	for _, tag := range tags {
-		switch encoded, err := c.replica.Operation(ref, uint64(tag)); {
+		switch encoded, err := c.replica.Records().Get(ref, uint64(tag)); {
 		case err != nil:
 			return nil, err
 		case len(encoded) > 0:
@@ -66,7 +66,7 @@ func (c *Coordinator) readRecords(ref object.Ref, tags []datatype.Tag) (found []
 // reading the store's identity can wait for a sync.
 func (c *Coordinator) site() datatype.Site {
 	if c.siteID.Load() == 0 {
-		cluster := c.replica.Identity().Cluster
+		cluster := c.replica.Meta().Identity().Cluster
 		c.siteID.Store(binary.BigEndian.Uint64(cluster[:]))
 	}
 	return datatype.Site(c.siteID.Load())

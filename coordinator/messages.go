@@ -121,8 +121,8 @@ func init() {
 // Limits for decoding messages. They are looser than the limits on client requests.
 const (
 	maxTextBytes = 64 << 10
-	// maxRecordBytes limits the size of an operation record.
-	maxRecordBytes = store.MaxOperationBytes
+	// maxRecordBytes limits the size of an idempotency record.
+	maxRecordBytes = datatype.MaxRecordBytes
 	// maxBatch limits the entries of a received message. It is several times maxMessageEntries.
 	maxBatch = 1024
 	// maxCauses limits the causes encoded for a QuorumError. Further causes are omitted.
@@ -500,10 +500,10 @@ func codeOperationsRequest(c *rpc.Codec, q *OperationsRequest) {
 	c.Flag(3, &q.AllowsGaps)
 }
 
-func codeOperation(c *rpc.Codec, x *object.Operation) {
+func codeOperation(c *rpc.Codec, x *object.Record) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Tag)
-	c.Bytes(5, &x.Record, maxRecordBytes)
+	c.Bytes(5, &x.Value, maxRecordBytes)
 }
 
 func codeOperationsPage(c *rpc.Codec, a *OperationsPage) {

@@ -64,7 +64,7 @@ var (
 		Unsynced:  true,
 		Records:   []TaggedRecord{{7, []byte("r")}},
 	}
-	testOperation = object.Operation{Ref: testRef, Tag: 0x0102030405060708, Record: []byte("known")}
+	testOperation = object.Record{Ref: testRef, Tag: 0x0102030405060708, Value: []byte("known")}
 )
 
 func testContext() version.Vector {
@@ -364,13 +364,13 @@ func messages() []rpctest.Message {
 			operationsMethod.Request),
 		rpctest.Of(
 			"operations-page",
-			OperationsPage{Operations: []object.Operation{testOperation, testOperation}, Done: 1},
+			OperationsPage{Operations: []object.Record{testOperation, testOperation}, Done: 1},
 			operationsMethod.Reply,
 		),
 		rpctest.Of("operations-push",
 			operationsPush{
 				Partition: ring.PartitionVersion{Partition: 1023, PlacementHash: 1},
-				Page:      OperationsPage{Operations: []object.Operation{testOperation}, Done: 1},
+				Page:      OperationsPage{Operations: []object.Record{testOperation}, Done: 1},
 			},
 			pushOperationsMethod.Request),
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),

@@ -28,7 +28,7 @@ const pageTimeout = 10 * time.Second
 // partitions. If After is not zero, the first partition resumes after that record.
 type OperationsRequest struct {
 	Partitions []ring.PartitionVersion
-	After      object.Operation // Record is not set
+	After      object.Record // Record is not set
 	// AllowsGaps asks for the remaining records even if the owner has set others aside.
 	AllowsGaps bool
 }
@@ -36,7 +36,7 @@ type OperationsRequest struct {
 // OperationsPage is the response to an [OperationsRequest].
 type OperationsPage struct {
 	// Operations holds up to MaxOperations records, in the order of the requested partitions.
-	Operations []object.Operation
+	Operations []object.Record
 	// Done is the number of leading partitions that this page completes.
 	Done uint32
 }
@@ -58,7 +58,7 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 		if page = next; int(page.Done) == i {
 			break // The page is full.
 		}
-		req.After = object.Operation{}
+		req.After = object.Record{}
 	}
 
 	return page.OperationsPage, ctx.Err()
@@ -77,7 +77,7 @@ func (c *Coordinator) extendPage(page sizedPage, p ring.PartitionVersion, req Op
 		if req.AllowsGaps {
 			return nil
 		}
-		return c.replica.CheckOperations(p.Partition)
+		return c.replica.Records().CheckComplete(p.Partition)
 	}
 
 	pl, err := c.replica.Placement(p.Partition)
@@ -91,7 +91,7 @@ func (c *Coordinator) extendPage(page sizedPage, p ring.PartitionVersion, req Op
 		return page, err
 	}
 
-	for op, err := range c.replica.ScanOperations(p.Partition, req.After) {
+	for op, err := range c.replica.Records().Scan(p.Partition, req.After) {
 		if err != nil {
 			return page, err
 		}
@@ -100,7 +100,7 @@ func (c *Coordinator) extendPage(page sizedPage, p ring.PartitionVersion, req Op
 		}
 
 		page.Operations = append(page.Operations, op)
-		page.bytes += len(op.Record)
+		page.bytes += len(op.Value)
 	}
 
 	page.Done++
@@ -138,7 +138,7 @@ func (c *Coordinator) ImportOperations(
 		n := len(page.Operations)
 		if n > 0 && len(req.Partitions) > 0 && page.Operations[n-1].Ref.Partition == req.Partitions[0].Partition {
 			req.After = page.Operations[n-1]
-			req.After.Record = nil
+			req.After.Value = nil
 		}
 	}
 
@@ -187,8 +187,8 @@ func (c *Coordinator) handlePushOperations(_ context.Context, push operationsPus
 // returns [replica.ErrStaleRing] if the two nodes have different placement hashes for it.
 func (c *Coordinator) ReadOperations(
 	ctx context.Context, from ring.NodeID, partition uint32,
-) (ops []object.Operation, err error) {
-	var after object.Operation
+) (ops []object.Record, err error) {
+	var after object.Record
 	for {
 		pv := ring.PartitionVersion{Partition: partition, PlacementHash: c.replica.PlacementHash(partition)}
 		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{
@@ -203,7 +203,7 @@ func (c *Coordinator) ReadOperations(
 		}
 
 		after = ops[len(ops)-1]
-		after.Record = nil
+		after.Value = nil
 	}
 }
 
@@ -220,7 +220,7 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 			partitions = partitions[1:]
 		}
 
-		remote, err := datatype.DecodeRecord(op.Record)
+		remote, err := datatype.DecodeRecord(op.Value)
 		if len(partitions) == 0 {
 			err = fmt.Errorf("partition %d was not requested", op.Ref.Partition)
 		}
@@ -229,7 +229,7 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 		}
 
 		err = c.replica.WithPlacement(op.Ref, partitions[0].PlacementHash, func() error {
-			wait, err := c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
+			wait, err := c.replica.Records().Update(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
 				local, err := datatype.DecodeRecord(record)
 				if err != nil || len(record) > 0 && local.Includes(remote) {
 					return nil

@@ -65,7 +65,7 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 func (c *cluster) forgetOperations(id ring.NodeID, key string) {
 	c.t.Helper()
 	all := func(object.Ref, uint64, []byte) bool { return true }
-	err := c.stores[id].PruneOperations(refOf(key).Partition, all, func() error { return nil })
+	err := c.stores[id].Records().Prune(refOf(key).Partition, all, func() error { return nil })
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestOperationsArePaginated(t *testing.T) {
 		tags[i] = uint64(i + 1)
 	}
 
-	if _, err := c.stores[from].UpdateOperations(refOf("k"), tags, func(int, []byte) []byte {
+	if _, err := c.stores[from].Records().Update(refOf("k"), tags, func(int, []byte) []byte {
 		return datatype.Record{}.Append(nil)
 	}); err != nil {
 		t.Fatal(err)
@@ -95,15 +95,15 @@ func TestOperationsArePaginated(t *testing.T) {
 
 	pl := c.placement("k")
 	learned, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
-	records := len(c.stores[c.IDs[0]].Operations(refOf("k").Partition))
+	records := len(c.stores[c.IDs[0]].RecordsIn(refOf("k").Partition))
 	if err != nil || len(learned) != 1 || records != MaxOperations+10 {
 		t.Errorf("learned %v, %d records, %v", learned, records, err)
 	}
 
 	for _, bad := range []OperationsPage{
 		{}, {Done: 2},
-		{Done: 1, Operations: []object.Operation{{Ref: refOf("another"), Record: datatype.Record{}.Append(nil)}}},
-		{Done: 1, Operations: []object.Operation{{Ref: refOf("k"), Record: []byte{2}}}},
+		{Done: 1, Operations: []object.Record{{Ref: refOf("another"), Value: datatype.Record{}.Append(nil)}}},
+		{Done: 1, Operations: []object.Record{{Ref: refOf("k"), Value: []byte{2}}}},
 	} {
 		node.opts.Peers = &pages{bad}
 		_, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
@@ -121,13 +121,13 @@ func TestRecordsThatAreSetAsideDelayTheirPartition(t *testing.T) {
 		node, from := c.nodes[c.IDs[0]], c.IDs[1]
 		hidden, intact := c.placement("k").PartitionVersion(), c.placement("another").PartitionVersion()
 
-		if _, err := c.stores[from].UpdateOperations(refOf("k"), []uint64{1}, func(int, []byte) []byte {
+		if _, err := c.stores[from].Records().Update(refOf("k"), []uint64{1}, func(int, []byte) []byte {
 			return datatype.Record{}.Append(nil)
 		}); err != nil {
 			t.Fatal(err)
 		}
 
-		c.stores[from].Before(store.CallCheckOperations, func(ref object.Ref) error {
+		c.stores[from].Before(store.CallCheckRecords, func(ref object.Ref) error {
 			if ref.Partition == hidden.Partition {
 				return store.ErrCorrupt
 			}

@@ -280,7 +280,7 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node",
 			replica.ErrStaleRing, req.Ref.Bucket)
 	}
-	if c.replica.IsLost(req.Ref) {
+	if c.replica.LostKeys().Has(req.Ref) {
 		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
 

@@ -117,7 +117,7 @@ func (c *Coordinator) recordVote(req *SettleRequest, reply *SettleReply) (wait f
 
 	reply.Promised = req.Ballot
 	vote := datatype.Record{ChangedMS: c.nowMS(), Ballot: req.Ballot}
-	wait, err = c.replica.UpdateOperations(req.Ref, tags, func(i int, encoded []byte) []byte {
+	wait, err = c.replica.Records().Update(req.Ref, tags, func(i int, encoded []byte) []byte {
 		stored := decode(encoded)
 		if stored.Ballot.Compare(reply.Promised) > 0 {
 			reply.Promised = stored.Ballot

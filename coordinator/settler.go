@@ -218,7 +218,7 @@ func (s *settler) scan(ctx context.Context, partition uint32) error {
 // nextKeyWithRecords returns the partition's first key after the given one that has a record, or
 // the zero Ref.
 func (s *settler) nextKeyWithRecords(partition uint32, after object.Ref) (object.Ref, error) {
-	for op, err := range s.c.replica.ScanOperations(partition, object.Operation{Ref: after, Tag: math.MaxUint64}) {
+	for op, err := range s.c.replica.Records().Scan(partition, object.Record{Ref: after, Tag: math.MaxUint64}) {
 		return op.Ref, err
 	}
 	return object.Ref{}, nil

@@ -169,7 +169,7 @@ const stablePatience = time.Second
 // delivered. It then returns [store.ErrCorrupt] until an operator accepts the loss, which restarts
 // the feed. If the disk hangs, waitStable returns [ErrDiskHangs] or the error of ctx.
 func (c *Coordinator) waitStable(ctx context.Context, ref object.Ref) error {
-	if c.replica.IsLost(ref) {
+	if c.replica.LostKeys().Has(ref) {
 		return fmt.Errorf("%w: this replica may have lost the key's latest write", store.ErrCorrupt)
 	}
 

@@ -43,7 +43,7 @@ func (n *Node) newBackups() *backup.Service {
 		Registers:      registers{n},
 		Links:          backupLinks{n},
 		Users:          users,
-		Cluster:        func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
+		Cluster:        func() string { return fmt.Sprintf("%x", n.store.Meta().Identity().Cluster) },
 		PeerName:       n.peerName,
 		Now:            n.clock.Now,
 		AwaitTime:      n.clock.Await,

@@ -46,7 +46,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	nodes[1].shut()
 	waittest.Eventually(t, "a hint", func() bool {
 		code, _ := n.request("PUT", "/v1/buckets/b/keys/k?consistency=any", "v")
-		return code == 204 && len(n.store.HintTotals()) > 0
+		return code == 204 && len(n.store.Hints().Totals()) > 0
 	})
 
 	n.request("GET", "/v1/health", "") // produces a finding

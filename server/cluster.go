@@ -170,7 +170,7 @@ func (n *Node) selfRecord() state.Member {
 		Name:     n.cfg.Name,
 		Zone:     n.cfg.Zone,
 		Weight:   n.cfg.Weight,
-		Boot:     n.store.Identity().Boot,
+		Boot:     n.store.Meta().Identity().Boot,
 		Features: state.Supported(),
 		HTTP:     withPort(n.cfg.AdvertiseHTTP, n.HTTPAddr()),
 		RPC:      withPort(n.cfg.AdvertiseRPC, n.RPCAddr()),
@@ -213,11 +213,11 @@ func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, er
 		return saved, err
 	case len(n.cfg.Join) > 0:
 		return n.join(ctx, self)
-	case n.store.Identity().Cluster != [16]byte{}:
+	case n.store.Meta().Identity().Cluster != [16]byte{}:
 		return state.Map{}, fmt.Errorf(
 			"%s belongs to cluster %x but has no cluster map: "+
 				"start the node with --join and the address of a member of that cluster",
-			n.cfg.DataDir, n.store.Identity().Cluster)
+			n.cfg.DataDir, n.store.Meta().Identity().Cluster)
 	default:
 		return n.createStandalone(ctx, self)
 	}
@@ -231,7 +231,7 @@ func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
 		Name:     n.cfg.Name,
 		RPC:      self.RPC,
 		Replace:  n.cfg.Replace,
-		Cluster:  n.store.Identity().Cluster,
+		Cluster:  n.store.Meta().Identity().Cluster,
 		Lookup:   n.machine.Lookup,
 		Identify: n.maps.Identify,
 		OnWait:   n.setWaitReason,
@@ -473,12 +473,12 @@ func (n *Node) adopt(m state.Map) error {
 	if err := n.saveMap(m); err != nil {
 		return err
 	}
-	if n.store.Identity().Cluster == [16]byte{} {
-		if err := n.store.SetCluster(m.Settings.Cluster); err != nil {
+	if n.store.Meta().Identity().Cluster == [16]byte{} {
+		if err := n.store.Meta().SetCluster(m.Settings.Cluster); err != nil {
 			return err
 		}
 	}
-	if have := n.store.Identity().Cluster; have != m.Settings.Cluster {
+	if have := n.store.Meta().Identity().Cluster; have != m.Settings.Cluster {
 		return fmt.Errorf(
 			"%s belongs to cluster %x, but its cluster map belongs to cluster %x: "+
 				"restore the directory, or move it aside and start with an empty one",
@@ -489,7 +489,7 @@ func (n *Node) adopt(m state.Map) error {
 }
 
 func (n *Node) loadMap() (state.Map, error) {
-	b, err := n.store.LoadMeta(mapRecord)
+	b, err := n.store.Meta().Load(mapRecord)
 	if err != nil || b == nil {
 		return state.Map{}, err
 	}
@@ -501,7 +501,7 @@ func (n *Node) loadMap() (state.Map, error) {
 	return m, nil
 }
 
-func (n *Node) saveMap(m state.Map) error { return n.store.SaveMeta(mapRecord, m.Append(nil)) }
+func (n *Node) saveMap(m state.Map) error { return n.store.Meta().Save(mapRecord, m.Append(nil)) }
 
 // apply puts the current cluster map into effect. When it returns, the coordinator routes by a map
 // at least as new as the map at the time of the call.

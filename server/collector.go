@@ -28,7 +28,7 @@ const (
 func (n *Node) assembleCollector() (err error) {
 	n.purges, err = gc.NewPurgeServer(gc.PurgeServerOptions{
 		Replica:      n.local,
-		Boot:         n.store.Identity().Boot,
+		Boot:         n.store.Meta().Identity().Boot,
 		Epoch:        epoch{n},
 		BumpInterval: n.cfg.AntientropyInterval / bumpsPerInterval,
 		MinAge:       n.cfg.TombstonesMinAge,

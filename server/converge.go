@@ -49,7 +49,7 @@ func (m members) Boot(id ring.NodeID) uint64 {
 
 // hintCount returns the number of hints stored on this node.
 func (n *Node) hintCount() (count int64) {
-	for _, t := range n.store.HintTotals() {
+	for _, t := range n.store.Hints().Totals() {
 		count += t.Hints
 	}
 	return count

@@ -151,7 +151,7 @@ func (n *Node) abandonCluster(call rpc.MisdirectedCall) {
 
 	n.log.Error("no longer serving the cluster that this node created; its data remains in the data directory",
 		"why", n.misdirectedError(call))
-	if err := n.store.SaveMeta(abandonedRecord, []byte{1}); err != nil {
+	if err := n.store.Meta().Save(abandonedRecord, []byte{1}); err != nil {
 		n.log.Error("failed to record that the cluster was abandoned", "err", err)
 	}
 }
@@ -214,7 +214,9 @@ func (n *Node) exchangeAsNewcomer(_ context.Context, remote state.Map) (state.Ma
 }
 
 // isNew reports whether this node has never belonged to a cluster and is not replacing a member.
-func (n *Node) isNew() bool { return n.store.Identity().Cluster == [16]byte{} && n.cfg.Replace == "" }
+func (n *Node) isNew() bool {
+	return n.store.Meta().Identity().Cluster == [16]byte{} && n.cfg.Replace == ""
+}
 
 // checkQuiet returns nil once the node has run for period without receiving a misdirected call.
 func (n *Node) checkQuiet(period time.Duration) error {
@@ -231,14 +233,14 @@ func (n *Node) checkQuiet(period time.Duration) error {
 // resumeAbandoned checks whether a previous run abandoned this node's cluster. If so, it blocks
 // until no other cluster is calling this address, and then clears the abandoned marker.
 func (n *Node) resumeAbandoned(ctx context.Context) error {
-	record, err := n.store.LoadMeta(abandonedRecord)
+	record, err := n.store.Meta().Load(abandonedRecord)
 	if err != nil || len(record) == 0 {
 		return err
 	}
 	if err := n.awaitQuiet(ctx, n.quietTime); err != nil {
 		return err
 	}
-	return n.store.SaveMeta(abandonedRecord, nil)
+	return n.store.Meta().Save(abandonedRecord, nil)
 }
 
 // awaitQuiet blocks until checkQuiet succeeds or ctx is done.

@@ -393,7 +393,7 @@ func TestNodeWithDamagedRecordsStartsAndHeals(t *testing.T) {
 	ref := object.Ref{Partition: uint32(ring.Partition("b", "k", 16)), Bucket: "b", Key: "k"}
 	waittest.Eventually(t, "the key to be recovered", func() bool {
 		o, err := p.store.Get(ref)
-		return err == nil && len(o.Siblings) == 1 && len(p.store.Damaged()) == 0
+		return err == nil && len(o.Siblings) == 1 && len(p.store.Repairer().Damaged()) == 0
 	})
 
 	if p.id != old.id {
@@ -429,7 +429,8 @@ func TestMemberRecoversLostTable(t *testing.T) {
 				if err == nil && o.Absent() {
 					t.Fatal("the key is reported as absent")
 				}
-				return err == nil && p.metric("starling_store_damage_healed_total") > 0 && len(p.store.Damaged()) == 0
+				return err == nil && p.metric("starling_store_damage_healed_total") > 0 &&
+					len(p.store.Repairer().Damaged()) == 0
 			})
 
 			if lost := p.healer.LostKeys().Partitions(); len(lost) > 0 {

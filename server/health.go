@@ -26,7 +26,7 @@ var perNodeSettings = []string{
 
 // assembleObserver creates the component that evaluates the cluster's health.
 func (n *Node) assembleObserver() error {
-	identity := n.store.Identity()
+	identity := n.store.Meta().Identity()
 	base := diagnosis.Sample{
 		Boot:           identity.Boot,
 		Crashed:        n.hasCrashed(),
@@ -118,7 +118,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.Hints = st.Hints
 
 	s.HintBytes = st.HintBytes
-	for _, t := range n.store.HintTotals() {
+	for _, t := range n.store.Hints().Totals() {
 		limit := n.cfg.HintsMaxTargetBytes
 		if float64(t.Bytes)*float64(s.HintLimitBytes) > float64(s.HintBytes)*float64(limit) {
 			s.HintBytes, s.HintLimitBytes = t.Bytes, limit

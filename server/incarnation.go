@@ -300,7 +300,7 @@ var hintedBucketsMethod = rpc.NewMethod(85, "hinted_buckets", rpc.Bulk, rpc.None
 	rpc.Message(func(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }))
 
 func (n *Node) hintedBuckets(ctx context.Context, _ struct{}) ([]string, error) {
-	stored, err := n.store.HintedBuckets()
+	stored, err := n.store.Hints().Buckets()
 	if err != nil {
 		return nil, err
 	}

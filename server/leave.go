@@ -60,7 +60,7 @@ func (n *Node) leaveBlocker() string {
 		return words.Count(votes, "partition") + " until others hold " +
 			words.ChooseForm(votes, "it", "them") + pausedNote
 	}
-	if n.store.HasSetAsideHints() {
+	if n.store.LostKeys().HasSetAsideHints() {
 		return "any hints that its disk cannot read, until the disk is fixed or their loss is accepted"
 	}
 	if rows := n.reclaimer.Remaining(); rows > 0 {
@@ -80,7 +80,7 @@ func (n *Node) leaveBlocker() string {
 // "" if there are none.
 func (n *Node) describeDownTargets() string {
 	var names []string
-	for _, t := range n.store.HintTotals() {
+	for _, t := range n.store.Hints().Totals() {
 		if t.Hints > 0 && !n.coord.Usable(t.Target) {
 			names = append(names, n.peerName(t.Target))
 		}

@@ -60,7 +60,7 @@ func testLossAtTwoOwners(t *testing.T, patterns []string) {
 
 	for _, n := range nodes {
 		waittest.Eventually(t, "all three nodes to be intact owners", func() bool {
-			return n.ready() && len(n.store.Damaged()) == 0 && len(n.local.View().Placement(0).Owners) == 3
+			return n.ready() && len(n.store.Repairer().Damaged()) == 0 && len(n.local.View().Placement(0).Owners) == 3
 		})
 	}
 

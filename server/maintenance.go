@@ -16,7 +16,7 @@ func (n *Node) assembleMaintenance() (err error) {
 		Damage:            n.damage,
 		HasJoined:         n.participating.Load,
 		NextEpoch:         n.nextEpoch,
-		ReadOperations:    n.coord.ReadOperations,
+		ReadRecords:       n.coord.ReadOperations,
 		PeerName:          n.peerName,
 		Logger:            n.log,
 		HasLostMemberData: n.hasLostMemberData,

@@ -201,7 +201,7 @@ func (n *Node) open() error {
 		return err // fail before any component reads data that this build does not support
 	}
 
-	identity := n.store.Identity()
+	identity := n.store.Meta().Identity()
 	n.id = ring.NodeID(identity.ID)
 	if identity.Created {
 		n.log.Info("data directory created", "dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot)
@@ -285,7 +285,7 @@ func (n *Node) assemble() (err error) {
 	}
 
 	n.drainer, err = hint.New(hint.Options{
-		Store:          n.store,
+		Store:          n.store.Hints(),
 		Deliverer:      n.coord,
 		Mover:          n.coord,
 		Pressure:       n.pressure,
@@ -305,7 +305,8 @@ func (n *Node) assemble() (err error) {
 	n.links = n.newLinks()
 
 	n.scrubber, err = heal.NewScrubber(heal.ScrubberOptions{
-		Store:      n.store,
+		Store:      n.store.Repairer(),
+		Meta:       n.store.Meta(),
 		Interval:   n.cfg.ScrubInterval,
 		Now:        n.clock.Now,
 		AwaitClock: n.clock.Await,
@@ -366,7 +367,7 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 
 // hasCrashed reports whether the node has run before, and did not shut down cleanly.
 func (n *Node) hasCrashed() bool {
-	identity := n.local.Identity()
+	identity := n.local.Meta().Identity()
 	return !identity.Clean && !identity.Created
 }
 
@@ -444,7 +445,7 @@ func (n *Node) pressure() float64 { return n.congestion.Pressure(n.admission.Slo
 func (n *Node) ID() ring.NodeID { return n.id }
 
 // Boot returns how many times the data directory has been opened, including this time.
-func (n *Node) Boot() uint64 { return n.store.Identity().Boot }
+func (n *Node) Boot() uint64 { return n.store.Meta().Identity().Boot }
 
 // Exchanger returns the node's anti-entropy exchanger. Benchmarks use it to pause anti-entropy.
 func (n *Node) Exchanger() *antientropy.Exchanger { return n.exchanger }

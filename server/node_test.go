@@ -343,7 +343,7 @@ func (p *proc) knownBy(other *proc) {
 	p.t.Helper()
 	waittest.Eventually(p.t, p.cfg.Name+" ready, and "+other.cfg.Name+" aware of this start", func() bool {
 		m, _ := other.gossip.Load().Map().Member(p.id)
-		return p.ready() && m.Boot == p.store.Identity().Boot && m.State == state.Active
+		return p.ready() && m.Boot == p.store.Meta().Identity().Boot && m.State == state.Active
 	})
 }
 

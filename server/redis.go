@@ -24,7 +24,7 @@ func (n *Node) assembleRedis(connections int) (err error) {
 		Admission:      n.admission,
 		Top:            n.top,
 		Guard:          n.guard,
-		Records:        n.store,
+		Records:        n.store.Meta(),
 		Peers:          n.transport,
 		OtherMembers:   n.otherMembers,
 		Databases:      n.cfg.RedisDatabases,

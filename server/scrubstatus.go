@@ -44,7 +44,7 @@ func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, 
 		Age:          scrub.Age,
 	}
 
-	status.Repairing = len(n.store.Damaged()) > 0
+	status.Repairing = len(n.store.Repairer().Damaged()) > 0
 	status.KeysLost = len(n.healer.LostKeys().Partitions()) > 0
 	return status, nil
 }

@@ -82,7 +82,7 @@ func (n *Node) loadCerts() (err error) {
 
 // assembleGuard creates the component that authenticates and authorizes requests.
 func (n *Node) assembleGuard() error {
-	saved, err := n.store.LoadMeta(accessRecord)
+	saved, err := n.store.Meta().Load(accessRecord)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (n *Node) assembleGuard() error {
 		Alive:   cluster{n}.Alive,
 		Changed: n.applyRegistry,
 		Saved:   saved,
-		Save:    func(b []byte) error { return n.store.SaveMeta(accessRecord, b) },
+		Save:    func(b []byte) error { return n.store.Meta().Save(accessRecord, b) },
 		Audit:   n.audit,
 		Logger:  n.log,
 		Metrics: n.registry,

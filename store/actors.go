@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"starling/store/version"
 )
@@ -33,9 +34,9 @@ type partitionActor struct {
 // gets a separate one. An actor is replaced whenever the store may have lost one of that actor's
 // writes.
 type actors struct {
-	rand       io.Reader
-	reserve    func(next uint64) // durably reserves all sequence numbers below next
-	onNewActor func()            // called for each new actor
+	rand    io.Reader
+	reserve func(next uint64)
+	created atomic.Uint64
 
 	mu          sync.Mutex
 	byPartition map[uint32]partitionActor
@@ -46,6 +47,29 @@ type actors struct {
 	next        uint64 // the next sequence number to assign
 	limit       uint64 // the first sequence number that is not reserved
 }
+
+// newActors returns a set without actors, which reads their IDs from rand. reserve must durably
+// reserve all sequence numbers below next.
+func newActors(rand io.Reader, reserve func(next uint64)) *actors {
+	return &actors{
+		rand:        rand,
+		reserve:     reserve,
+		byPartition: make(map[uint32]partitionActor),
+		hintDots:    make(map[uint64]version.Dot),
+		purgedDots:  make(map[uint64]version.Dot),
+		seed:        maphash.MakeSeed(),
+	}
+}
+
+// startAt sets the first sequence number of this boot. Before any dot is assigned, the caller must
+// durably reserve all numbers below limit.
+func (a *actors) startAt(next uint64) (limit uint64) {
+	a.next, a.limit = next, next+sequenceBlock
+	return a.limit
+}
+
+// createdCount returns the number of actors that have been created in this boot.
+func (a *actors) createdCount() uint64 { return a.created.Load() }
 
 // nextDot returns a new dot for a data row of the partition. storedVector is the version vector of
 // the stored object, and remoteVector is the causal context that the writer sent. The caller may
@@ -210,7 +234,7 @@ func (a *actors) newActor(vectors ...version.Vector) (version.Actor, error) {
 		actor := version.Actor(binary.BigEndian.Uint64(b[:]))
 		known := slices.ContainsFunc(vectors, func(v version.Vector) bool { return v.Max(actor) > 0 })
 		if actor != 0 && !known {
-			a.onNewActor()
+			a.created.Add(1)
 			return actor, nil
 		}
 	}

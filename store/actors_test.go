@@ -137,7 +137,7 @@ func TestActorsAfterCrash(t *testing.T) {
 	mustClose(t, s)
 
 	s = openFor(t, o)
-	if s.Identity().Clean {
+	if s.meta.Identity().Clean {
 		t.Fatal("a crash looks like a clean stop")
 	}
 
@@ -170,7 +170,7 @@ func TestRestoredCopy(t *testing.T) {
 
 	// The copy first serves without identity confirmation. Then it restarts and is confirmed.
 	s = open(backup)
-	if got := s.Identity(); !got.Clean || got.Boot != 2 {
+	if got := s.meta.Identity(); !got.Clean || got.Boot != 2 {
 		t.Fatalf("the copy is %+v", got)
 	}
 
@@ -193,7 +193,7 @@ func TestRestoredCopy(t *testing.T) {
 	o := small(fs)
 	o.Dir, o.Rand = "checkpoint", rand
 	c := mustOpen(t, o)
-	if a, b := c.Identity(), s.Identity(); a.ID != b.ID || a.Clean {
+	if a, b := c.meta.Identity(), s.meta.Identity(); a.ID != b.ID || a.Clean {
 		t.Errorf("the checkpoint is %+v of %+v", a, b)
 	}
 
@@ -310,7 +310,7 @@ func TestLostWriteBeforeIdentityConfirmation(t *testing.T) {
 // has.
 func TestActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 0, 15: 9, 23: 10})
-	a := actors{rand: source, onNewActor: func() {}, byPartition: map[uint32]partitionActor{}, next: 1, limit: 2}
+	a := actors{rand: source, byPartition: map[uint32]partitionActor{}, next: 1, limit: 2}
 	d, err := a.nextDot(nil, 1, version.Vector{{Actor: 9, Seq: 3}}, nil, 0)
 	if err != nil || d.Actor != 10 {
 		t.Errorf("minted %v, %v, want actor 10", d, err)

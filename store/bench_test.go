@@ -145,7 +145,8 @@ func BenchmarkGet(b *testing.B) {
 		b.Run(fmt.Sprintf("absent=%v", absent), func(b *testing.B) {
 			s := benchStore(b, Options{Durability: None, CacheBytes: 16 << 20})
 			fill(b, s, keys)
-			if err := errors.Join(s.db.Flush(), s.db.Compact(b.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
+			if err := errors.Join(s.engine.db.Flush(),
+				s.engine.db.Compact(b.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
 				b.Fatal(err)
 			}
 
@@ -209,13 +210,13 @@ func BenchmarkHinted(b *testing.B) {
 		b.Run(fmt.Sprintf("targets=%d", targets), func(b *testing.B) {
 			s := benchStore(b, Options{HintsMaxBytes: 1 << 30, HintsMaxTargetBytes: 1 << 30})
 			for i := range targets * 1000 {
-				if _, err := s.MergeHint([16]byte{byte(i%targets + 1)}, benchRef(i), foreign(7, 1, "v")); err != nil {
+				if _, err := s.hints.Merge([16]byte{byte(i%targets + 1)}, benchRef(i), foreign(7, 1, "v")); err != nil {
 					b.Fatal(err)
 				}
 			}
 
 			share(b, 2, func(rng *rand.Rand) error {
-				_, err := s.HintsForKey(benchRef(benchKeys + rng.IntN(benchKeys)))
+				_, err := s.hints.ForKey(benchRef(benchKeys + rng.IntN(benchKeys)))
 				return err
 			})
 		})
@@ -230,7 +231,7 @@ func BenchmarkMergeHint(b *testing.B) {
 	share(b, 8, func(rng *rand.Rand) error {
 		d := version.Dot{Actor: 7, Seq: seq.Add(1)}
 		o := object.Object{Vector: version.Vector{d}, Siblings: []object.Sibling{{Dot: d, Value: value}}}
-		w, err := s.MergeHint([16]byte{1}, benchRef(rng.IntN(benchKeys)), o)
+		w, err := s.hints.Merge([16]byte{1}, benchRef(rng.IntN(benchKeys)), o)
 		if err != nil {
 			return err
 		}
@@ -259,8 +260,8 @@ func BenchmarkTombstoneSpace(b *testing.B) {
 		}
 	}
 
-	if err := s.db.Compact(b.Context(), []byte{0}, []byte{0xff}, true); err != nil {
+	if err := s.engine.db.Compact(b.Context(), []byte{0}, []byte{0xff}, true); err != nil {
 		b.Fatal(err)
 	}
-	b.ReportMetric(float64(s.db.Metrics().Total().TablesSize)/float64(b.N), "disk-B/tombstone")
+	b.ReportMetric(float64(s.engine.db.Metrics().Total().TablesSize)/float64(b.N), "disk-B/tombstone")
 }

@@ -45,12 +45,12 @@ func TestScanSkipsTheBlocksOfOtherPartitions(t *testing.T) {
 		mustPut(t, s, testRef(partition, "large"), nil, string(noise))
 	}
 
-	if err := s.db.Flush(); err != nil {
+	if err := s.engine.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
 
 	for partition, want := range map[uint32]bool{1: true, 2: false, 3: true} {
-		it, err := s.db.NewIter(rangeOptions(partitionRange(kindData, partition)))
+		it, err := s.engine.db.NewIter(rangeOptions(partitionRange(kindData, partition)))
 		if err != nil {
 			t.Fatal(err)
 		}

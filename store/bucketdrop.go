@@ -48,32 +48,12 @@ func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys in
 			return err
 		}
 		if last == nil {
-			return s.dropOperations(partition, bucket)
+			return s.records.dropBucket(partition, bucket)
 		}
 
 		// Resume after the last key, because iterating over the deleted keys would be slow.
 		start = append(last, 0)
 	}
-}
-
-// dropOperations deletes the operation records of all keys of a bucket in a partition.
-func (s *Store) dropOperations(partition uint32, bucket string) error {
-	if !s.gate.enter() {
-		return ErrClosed
-	}
-	defer s.gate.leave()
-
-	name := append(appendPrefix(nil, kindOperation, partition), bucket...)
-	start := append(slices.Clip(name), 0)
-	end := append(slices.Clip(name), 1)
-	if first, err := s.readFirstKeys(start, end); err != nil || len(first) == 0 {
-		return s.partitionError("reading the bucket's operation records", partition, err)
-	}
-
-	b := s.db.NewBatch()
-	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
-	s.removals.commit(func() { s.applyNoSync(b) })
-	return nil
 }
 
 // bucketRange returns the key range of a bucket's data rows in a partition.
@@ -93,29 +73,29 @@ func checkBucketName(bucket string) error {
 // dropBatch deletes one batch of data rows from the start of [start, end). last is the last key
 // that it examined, or nil if the range is empty.
 func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, last []byte, err error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return 0, nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	if err := s.admitDelete(); err != nil {
+	if err := s.engine.admitDelete(); err != nil {
 		return 0, nil, err
 	}
 
-	keys, err := s.readFirstKeys(start, end)
+	keys, err := s.engine.readFirstKeys(start, end)
 	if err != nil {
-		return 0, nil, s.partitionError("reading the bucket's keys", partition, err)
+		return 0, nil, s.losses.partitionError("reading the bucket's keys", partition, err)
 	}
 	if len(keys) == 0 {
 		return 0, nil, nil
 	}
-	defer s.lockStripes(keys)()
+	defer s.stripes.lockKeys(keys)()
 
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	change, size, seen, err := s.deleteRows(b, keys)
 	if err != nil {
 		_ = b.Close() // only releases memory
-		return 0, nil, s.reportIfCorrupt(partition, err)
+		return 0, nil, s.losses.reportIfCorrupt(partition, err)
 	}
 
 	dropped = int(-int64(change.Keys))
@@ -126,7 +106,7 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 
 	p := s.states.get(partition)
 	p.begin()
-	s.removals.commit(func() { s.applyNoSync(b) })
+	s.engine.removals.commit(func() { s.engine.applyNoSync(b) })
 	p.end(change, 0)
 
 	for _, key := range keys[:seen] {
@@ -140,8 +120,8 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 }
 
 // readFirstKeys returns the first keys in [start, end), up to dropRows of them.
-func (s *Store) readFirstKeys(start, end []byte) (keys [][]byte, err error) {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+func (e *engine) readFirstKeys(start, end []byte) (keys [][]byte, err error) {
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
 		return nil, err
 	}
@@ -152,32 +132,11 @@ func (s *Store) readFirstKeys(start, end []byte) (keys [][]byte, err error) {
 	return keys, wrap("reading keys", it.Close())
 }
 
-// lockStripes locks the stripes of the given data keys and returns a function that unlocks them. It
-// locks in ascending order, to avoid deadlock (invariant 17).
-func (s *Store) lockStripes(keys [][]byte) (unlock func()) {
-	held := make([]uint64, len(keys))
-	for i, k := range keys {
-		held[i] = nameHash(k) % stripeCount
-	}
-
-	slices.Sort(held)
-	held = slices.Compact(held)
-	for _, n := range held {
-		s.stripes[n].lockRows()
-	}
-
-	return func() {
-		for _, n := range held {
-			s.stripes[n].unlockRows()
-		}
-	}
-}
-
 // deleteRows adds deletions for a prefix of keys to the batch: as many rows as fit in dropBytes,
 // and at least one. It returns the change to the Merkle root, the total size of the deleted values
 // and the number of keys processed. The caller must hold the locks of all the keys.
 func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, size, seen int, err error) {
-	it, err := s.db.NewIter(&pebble.IterOptions{
+	it, err := s.engine.db.NewIter(&pebble.IterOptions{
 		LowerBound: keys[0],
 		UpperBound: append(slices.Clip(keys[len(keys)-1]), 0),
 	})
@@ -227,7 +186,7 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 	}
 
 	r := row{ref: ref, key: key, hash: nameHash(key), old: loadedObject{Object: o, size: len(value)}}
-	if r.unlisted, err = s.isUnlisted(&r); err != nil {
+	if r.unlisted, err = s.promises.isUnlisted(&r); err != nil {
 		return change, err
 	}
 
@@ -241,38 +200,38 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 // uses a snapshot from the start of the iteration and reads one row per bucket. Iteration stops at
 // the first error, which is [ErrInvalid], [ErrCorrupt] or [ErrClosed].
 func (s *Store) Buckets(partition uint32) iter.Seq2[string, error] {
-	return s.bucketsOfKind(kindData, partition)
+	return s.engine.bucketsOfKind(kindData, partition)
 }
 
 // bucketsOfKind implements Buckets for rows whose keys begin with a partition and a bucket.
-func (s *Store) bucketsOfKind(kind byte, partition uint32) iter.Seq2[string, error] {
+func (e *engine) bucketsOfKind(kind byte, partition uint32) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		if err := s.eachBucket(kind, partition, func(name string) bool { return yield(name, nil) }); err != nil {
+		if err := e.eachBucket(kind, partition, func(name string) bool { return yield(name, nil) }); err != nil {
 			yield("", err)
 		}
 	}
 }
 
-func (s *Store) eachBucket(kind byte, partition uint32, visit func(name string) bool) error {
+func (e *engine) eachBucket(kind byte, partition uint32, visit func(name string) bool) error {
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
 	}
-	if !s.gate.enter() {
+	if !e.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer e.gate.leave()
 
 	start, end := partitionRange(kind, partition)
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
-		return s.partitionError("listing buckets", partition, err)
+		return e.losses.partitionError("listing buckets", partition, err)
 	}
 
 	for ok := it.First(); ok; {
 		ref, err := parseName(it.Key(), partitionBytes)
 		if err != nil {
 			_ = it.Close() // return the earlier error instead
-			return s.reportIfCorrupt(partition, err)
+			return e.losses.reportIfCorrupt(partition, err)
 		}
 		if !visit(ref.Bucket) {
 			break
@@ -281,60 +240,60 @@ func (s *Store) eachBucket(kind byte, partition uint32, visit func(name string) 
 		ok = it.SeekGE(prefixEnd(appendName(slices.Clip(start), ref.Bucket, "")))
 	}
 
-	return s.partitionError("listing buckets", partition, it.Close())
+	return e.losses.partitionError("listing buckets", partition, it.Close())
 }
 
-// BucketNames returns the names of all buckets for which the store holds keys, operation records or
-// hints. It returns [ErrCorrupt] while a read error hides some of those names.
+// BucketNames returns the names of all buckets for which the store holds keys, idempotency records
+// or hints. It returns [ErrCorrupt] while a read error hides some of those names.
 func (s *Store) BucketNames() (map[string]bool, error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	// The offset of the bucket name in a key depends on the kind of row.
 	nameOffsets := map[byte]int{
-		kindData:      partitionBytes,
-		kindOperation: partitionBytes,
-		kindHint:      partitionBytes + targetBytes,
+		kindData:   partitionBytes,
+		kindRecord: partitionBytes,
+		kindHint:   partitionBytes + targetBytes,
 	}
 
 	// Rows may be restored or set aside during the listing, so check before and after it.
 	names := map[string]bool{}
-	if err := s.addRereadableBuckets(names); err != nil {
+	if err := s.lost.addRereadableBuckets(names); err != nil {
 		return nil, err
 	}
 
 	for kind, at := range nameOffsets {
-		if err := s.bucketNames(names, kind, at); err != nil {
+		if err := s.engine.bucketNames(names, kind, at); err != nil {
 			return nil, wrap("listing buckets", err)
 		}
 	}
 
-	return names, s.addRereadableBuckets(names)
+	return names, s.lost.addRereadableBuckets(names)
 }
 
-// HintedBuckets returns the stored names of all buckets that have hints in this store, or keys that
-// [Store.RereadLostKeys] might restore. A listing shows neither. It returns [ErrCorrupt] while a
+// Buckets returns the stored names of all buckets that have hints in this store, or keys that
+// [Repairer.RereadLostKeys] might restore. A listing shows neither. It returns [ErrCorrupt] while a
 // read error hides some of those names.
-func (s *Store) HintedBuckets() (map[string]bool, error) {
-	if !s.gate.enter() {
+func (h *Hints) Buckets() (map[string]bool, error) {
+	if !h.engine.gate.enter() {
 		return nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer h.engine.gate.leave()
 
 	names := map[string]bool{}
-	if err := s.addRereadableBuckets(names); err != nil {
+	if err := h.store.lost.addRereadableBuckets(names); err != nil {
 		return nil, err
 	}
 
-	return names, wrap("listing buckets with hints", s.bucketNames(names, kindHint, partitionBytes+targetBytes))
+	return names, wrap("listing buckets with hints", h.engine.bucketNames(names, kindHint, partitionBytes+targetBytes))
 }
 
 // bucketNames adds the buckets that have rows of the given kind to names. offset is the position of
 // the bucket name in the keys of that kind. It reads one row per bucket and partition.
-func (s *Store) bucketNames(names map[string]bool, kind byte, offset int) error {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
+func (e *engine) bucketNames(names map[string]bool, kind byte, offset int) error {
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
 	if err != nil {
 		return err
 	}

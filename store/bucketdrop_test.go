@@ -115,7 +115,7 @@ func TestDropBucket(t *testing.T) {
 		if got := buckets(t, s, 2); !slices.Equal(got, names) {
 			t.Errorf("seed %d: another partition has the buckets %q, want %q", seed, got, names)
 		}
-		if hints, err := s.HintsForKey(hinted.ref); err != nil || len(hints) != 1 {
+		if hints, err := s.hints.ForKey(hinted.ref); err != nil || len(hints) != 1 {
 			t.Errorf("seed %d: hints %v, %v", seed, hints, err)
 		}
 
@@ -286,7 +286,7 @@ func TestDropBucketErrors(t *testing.T) {
 	}
 }
 
-// A bucket is listed until its keys, operation records and hints are all deleted.
+// A bucket is listed until its keys, idempotency records and hints are all deleted.
 func TestBucketNames(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	want := func(names ...string) {

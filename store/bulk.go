@@ -29,7 +29,7 @@ type Write struct {
 	// If Update is nil, the write is equivalent to calling [Store.MergeOver] with Object and Base.
 	Object, Base object.Object
 	// Transferred is true if Object belongs to a partition that is moving to this store. The merge
-	// then adds no journal entry, because the key has not changed. See [Store.JournalKeys].
+	// then adds no journal entry, because the key has not changed. See [Journals.AddKeys].
 	Transferred bool
 
 	// Result and Err are set by Apply to what the equivalent call would have returned.
@@ -45,7 +45,7 @@ func (s *Store) Apply(writes []*Write) {
 	pending := make([]groupWrite, 0, len(writes))
 	for _, w := range writes {
 		w.Result = object.WriteResult{}
-		w.Err = s.intercept(CallWrite, w.Ref)
+		w.Err = s.engine.intercept(CallWrite, w.Ref)
 		if w.Err != nil {
 			continue
 		}
@@ -59,14 +59,14 @@ func (s *Store) Apply(writes []*Write) {
 		pending = append(pending, groupWrite{w, r})
 	}
 
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		for _, w := range pending {
 			w.Err = ErrClosed
 			w.row.free()
 		}
 		return
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	for len(pending) > 0 {
 		group := nextGroup(pending)
@@ -114,7 +114,7 @@ func (s *Store) needsPrefetch(w *groupWrite) bool {
 	if base.Absent() {
 		return true
 	}
-	if s.checkRef(w.Ref) != nil {
+	if s.engine.checkRef(w.Ref) != nil {
 		return false
 	}
 
@@ -186,10 +186,10 @@ func (s *Store) lockGroup(group []*groupWrite) (unlock func()) {
 // optimization. It stops at the first row that is unreadable or too large for the cache, and
 // reports no errors.
 func (s *Store) Prefetch(refs []object.Ref) {
-	if len(refs) < 2 || !s.gate.enter() {
+	if len(refs) < 2 || !s.engine.gate.enter() {
 		return
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	misses := s.uncachedRows(refs)
 	if len(misses) < 2 {
@@ -197,11 +197,11 @@ func (s *Store) Prefetch(refs []object.Ref) {
 	}
 
 	slices.SortFunc(misses, func(a, b uncachedRow) int { return bytes.Compare(a.key, b.key) })
-	s.loads.acquire()
-	defer s.loads.release()
+	s.engine.loads.acquire()
+	defer s.engine.loads.release()
 
 	// The iterator reads a snapshot, so it must be created after the generations have been read.
-	it, err := s.newPointIter()
+	it, err := s.engine.newPointIter()
 	if err != nil {
 		return
 	}
@@ -249,7 +249,7 @@ func (s *Store) isUncached(ref object.Ref, key []byte) (generation, bool) {
 	hash := nameHash(key)
 	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
 	return gen, value == nil && !gen.isChanging() && !s.filter.excludes(hash) &&
-		s.checkRef(ref) == nil && s.damageScans.check(ref, false) == nil
+		s.engine.checkRef(ref) == nil && s.repairer.scans.check(ref, false) == nil
 }
 
 // NeedsPrefetch reports whether [Store.Prefetch] would read the key. It never reads from disk.

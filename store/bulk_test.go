@@ -157,7 +157,7 @@ func TestWritesOfAGroupAreIndependent(t *testing.T) {
 	}
 	wantValues(t, mustGet(t, openFor(t, small(crash(fs, 0, 1))), synced.Ref), "1")
 
-	s.space.recordFull(ErrDiskFull)
+	s.engine.space.recordFull(ErrDiskFull)
 	put := &Write{Ref: testRef(0, "put"), Update: addOne}
 	del := &Write{Ref: synced.Ref, Update: constantUpdate(synced.Result.Object.Vector, object.Sibling{Tombstone: true})}
 	s.Apply([]*Write{put, del})

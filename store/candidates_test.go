@@ -244,7 +244,7 @@ func TestDamagedPurgeRows(t *testing.T) {
 	mustDelete(t, s, testRef(1, "k"), 1)
 	set := func(key []byte) {
 		t.Helper()
-		if err := s.db.Set(key, []byte("short"), nil); err != nil {
+		if err := s.engine.db.Set(key, []byte("short"), nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -289,12 +289,12 @@ func TestLostCandidates(t *testing.T) {
 			}
 
 			mustDelete(t, s, testRef(3, "k"), dueMS)
-			b := s.db.NewBatch()
+			b := s.engine.db.NewBatch()
 			for _, k := range []string{"d", "f", "gz"} { // each ends a block
 				_ = b.Set([]byte(k), make([]byte, 30_000), nil)
 			}
 
-			s.saveRows(b)
+			s.engine.saveRows(b)
 			mustClose(t, s)
 			fs = copyFS(fs)
 			hit := false

@@ -173,7 +173,7 @@ func (m *costModel) ref(i int) object.Ref {
 
 // write performs as many puts as there are keys. choose returns the key of each.
 func (m *costModel) write(choose func(i int) int) {
-	defer m.s.pacer.suspend()()
+	defer m.s.engine.pacer.suspend()()
 	for i := range m.keys {
 		sib := object.Sibling{
 			Value:       noise(m.rand.Uint64(), *costValueBytes),
@@ -202,14 +202,14 @@ func (m *costModel) write(choose func(i int) int) {
 
 func (m *costModel) awaitCompactions() {
 	waittest.Eventually(m.t, "flushes and compactions to finish", func() bool {
-		e := m.s.db.Metrics()
+		e := m.s.engine.db.Metrics()
 		return e.Flush.NumInProgress+e.Compact.NumInProgress == 0
 	})
 }
 
 // tableSizes returns the total size of the sstables, and of their indexes and filters.
 func (m *costModel) tableSizes() (total, index uint64) {
-	levels, err := m.s.db.SSTables(pebble.WithProperties())
+	levels, err := m.s.engine.db.SSTables(pebble.WithProperties())
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -213,10 +213,10 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 	if rng.IntN(2) == 0 {
 		name.target = testTarget(1 + rng.IntN(crashTargets))
 		put = func(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
-			return s.PutHint(name.target, ref, c, sib)
+			return s.hints.Put(name.target, ref, c, sib)
 		}
 		merge = func(ref object.Ref, o object.Object) (object.WriteResult, error) {
-			return s.MergeHint(name.target, ref, o)
+			return s.hints.Merge(name.target, ref, o)
 		}
 		read = func(ref object.Ref) (object.Object, error) { return hintOf(t, s, name), nil }
 	}
@@ -234,7 +234,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 	switch n := rng.IntN(8); {
 	case n < 2 && name.target != [16]byte{}:
 		h.deliver(name, old)
-		if _, err := s.DropHint(name.target, ref, old.Hash(ref.Bucket, ref.Key)); err != nil {
+		if _, err := s.hints.Drop(name.target, ref, old.Hash(ref.Bucket, ref.Key)); err != nil {
 			t.Error(err)
 		}
 		return
@@ -386,7 +386,7 @@ func TestCrashes(t *testing.T) {
 			o.Limits.Siblings = -1
 			o.Durability = [...]Durability{Sync, Sync, Interval, None}[seed%4]
 			s := mustOpen(t, o)
-			if got := s.Identity().Boot; got != boot+1 {
+			if got := s.meta.Identity().Boot; got != boot+1 {
 				t.Errorf("boot %d, want %d", got, boot+1)
 			}
 			if rng.IntN(2) == 0 {
@@ -452,14 +452,14 @@ func TestCrashAtEveryWrite(t *testing.T) {
 		s := mustOpen(t, o)
 
 		mu.Lock()
-		boot = s.Identity().Boot
+		boot = s.meta.Identity().Boot
 		mu.Unlock()
 
 		for i := range 8 {
 			h.step(t, s, rng, testRef(uint32(i%2), key(i%3)))
 		}
 
-		if err := s.SaveMeta("m", []byte("saved")); err != nil {
+		if err := s.meta.Save("m", []byte("saved")); err != nil {
 			t.Fatal(err)
 		}
 		mustClose(t, s)
@@ -473,7 +473,7 @@ func TestCrashAtEveryWrite(t *testing.T) {
 		if err != nil {
 			t.Fatalf("moment %d, before %s: %v", i, m.what, err)
 		}
-		if id := s.Identity(); id.Boot <= m.boot {
+		if id := s.meta.Identity(); id.Boot <= m.boot {
 			t.Errorf("boot %d after boot %d was served", id.Boot, m.boot)
 		}
 		h.check(t, s, m.past)

@@ -98,31 +98,31 @@ func CompareRefs(a, b object.Ref) int {
 // can list itself, plus the keys in others. complete reports whether the store could list all its
 // keys. If not, the caller should call ScanDamage again with the keys that other replicas hold.
 // Each unreadable key is tried only once, because Pebble takes up to 100 ms to fail a read.
-func (s *Store) ScanDamage(
+func (rp *Repairer) ScanDamage(
 	ctx context.Context, partition uint32, others []object.Ref,
 ) (unreadable []object.Ref, complete bool, err error) {
-	if !s.gate.enter() {
+	if !rp.engine.gate.enter() {
 		return nil, false, ErrClosed
 	}
-	defer s.gate.leave()
+	defer rp.engine.gate.leave()
 
 	listed := false
-	if !s.damageScans.with(partition, func(scan *damageScan) { listed = scan.listed }) {
-		unlock := s.lockAll()
-		s.damageScans.set(partition, &damageScan{keys: make(map[object.Ref]bool)})
+	if !rp.scans.with(partition, func(scan *damageScan) { listed = scan.listed }) {
+		unlock := rp.store.stripes.lockAll()
+		rp.scans.set(partition, &damageScan{keys: make(map[object.Ref]bool)})
 		unlock()
 	}
 
 	if !listed {
 		var localRefs []object.Ref
-		localRefs, complete, err = s.ListKeysAfter(ctx, object.Ref{Partition: partition}, math.MaxInt)
+		localRefs, complete, err = rp.ListKeysAfter(ctx, object.Ref{Partition: partition}, math.MaxInt)
 		if err != nil {
 			return nil, false, err
 		}
 		others = slices.Concat(localRefs, others)
 
 		// A write that stored nothing may have added a key that no replica lists.
-		s.damageScans.with(partition, func(scan *damageScan) {
+		rp.scans.with(partition, func(scan *damageScan) {
 			others = slices.AppendSeq(others, maps.Keys(scan.keys))
 		})
 
@@ -131,12 +131,12 @@ func (s *Store) ScanDamage(
 	}
 
 	for _, ref := range others {
-		if err := errors.Join(ctx.Err(), s.probe(partition, ref)); err != nil {
+		if err := errors.Join(ctx.Err(), rp.probe(partition, ref)); err != nil {
 			return nil, false, err
 		}
 	}
 
-	found := s.damageScans.with(partition, func(scan *damageScan) {
+	found := rp.scans.with(partition, func(scan *damageScan) {
 		if !listed {
 			scan.listed, scan.complete = true, complete
 		}
@@ -156,47 +156,38 @@ func (s *Store) ScanDamage(
 }
 
 // probe adds a key to the scan of its partition, and records whether it is readable.
-func (s *Store) probe(partition uint32, ref object.Ref) error {
-	hash := nameHash(appendDataKey(nil, ref))
-	if ref.Partition != partition || s.checkRef(ref) != nil {
+func (rp *Repairer) probe(partition uint32, ref object.Ref) error {
+	if ref.Partition != partition || rp.engine.checkRef(ref) != nil {
 		return nil // the store cannot contain this key
 	}
 
-	stripe := &s.stripes[hash%stripeCount]
+	stripe := rp.store.stripes.forKey(ref)
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
 
-	_, err := s.readForRepair(ref)
+	_, err := rp.readForRepair(ref)
 	return ignoreCorrupt(err)
 }
 
 // readForRepair reads a key of a scanned partition, and records in the scan whether it is
 // readable. The caller must hold the key's lock.
-func (s *Store) readForRepair(ref object.Ref) (object.Object, error) {
-	if err := s.damageScans.check(ref, true); err != nil {
+func (rp *Repairer) readForRepair(ref object.Ref) (object.Object, error) {
+	if err := rp.scans.check(ref, true); err != nil {
 		return object.Object{}, err
 	}
 
-	o, err := s.readNewest(ref)
+	o, err := rp.engine.readNewest(ref)
 	if errors.Is(err, ErrCorrupt) {
-		s.damageScans.with(ref.Partition, func(scan *damageScan) { scan.keys[ref] = true })
+		rp.scans.with(ref.Partition, func(scan *damageScan) { scan.keys[ref] = true })
 	}
 	return o, err
 }
 
 // readNewest reads an object from the newest level that has its key. Unlike load, it succeeds if
 // only an older version of the key is damaged.
-func (s *Store) readNewest(ref object.Ref) (object.Object, error) {
-	value, closer, err := s.db.Get(appendDataKey(nil, ref))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return object.Object{}, nil
-	}
-	if err != nil {
-		return object.Object{}, wrap("reading an object", err)
-	}
-
-	value = bytes.Clone(value)
-	if err := closer.Close(); err != nil {
+func (e *engine) readNewest(ref object.Ref) (object.Object, error) {
+	value, err := e.get(appendDataKey(nil, ref))
+	if err != nil || value == nil {
 		return object.Object{}, wrap("reading an object", err)
 	}
 	return decode(value)
@@ -204,28 +195,27 @@ func (s *Store) readNewest(ref object.Ref) (object.Object, error) {
 
 // Salvage reads a key on behalf of a replica that is being repaired, and returns once the object is
 // durable in this store. In a damaged partition, it can read some keys for which [Store.Get] fails.
-// It returns [ErrCorrupt] if the key is unreadable or [Store.IsLost] returns true for it.
-func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
-	if !s.gate.enter() {
+// It returns [ErrCorrupt] if the key is unreadable or [LostKeys.Has] returns true for it.
+func (rp *Repairer) Salvage(ref object.Ref) (object.Object, error) {
+	if !rp.engine.gate.enter() {
 		return object.Object{}, ErrClosed
 	}
-	defer s.gate.leave()
+	defer rp.engine.gate.leave()
 
-	hash := nameHash(appendDataKey(nil, ref))
-	if err := errors.Join(s.checkRef(ref), s.damageScans.check(ref, false)); err != nil {
+	if err := errors.Join(rp.engine.checkRef(ref), rp.scans.check(ref, false)); err != nil {
 		return object.Object{}, err
 	}
 
-	stripe := &s.stripes[hash%stripeCount]
+	stripe := rp.store.stripes.forKey(ref)
 	stripe.mu.Lock()
-	o, err := s.readNewest(ref)
-	wait := s.waitFor(stripe.last)
+	o, err := rp.engine.readNewest(ref)
+	wait := rp.engine.waitFor(stripe.last)
 	stripe.mu.Unlock()
 
 	if err != nil {
-		return o, s.reportIfCorrupt(ref.Partition, err)
+		return o, rp.losses.reportIfCorrupt(ref.Partition, err)
 	}
-	if s.lostKeys.Load().covers(ref, o.Absent()) {
+	if rp.lost.all.Load().covers(ref, o.Absent()) {
 		return object.Object{}, errLostKey
 	}
 	return o, wait()
@@ -235,28 +225,28 @@ func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
 // order of their index rows. It starts after that key, or at the beginning if its bucket is empty.
 // It works on a damaged partition, and may then include keys that are gone. complete is false if
 // damage hides some keys. Its memory use depends on limit, not on the size of the partition.
-func (s *Store) ListKeysAfter(
+func (rp *Repairer) ListKeysAfter(
 	ctx context.Context, after object.Ref, limit int,
 ) (refs []object.Ref, complete bool, err error) {
 	partition := after.Partition
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, false, err
 	}
-	if !s.gate.enter() {
+	if !rp.engine.gate.enter() {
 		return nil, false, ErrClosed
 	}
-	defer s.gate.leave()
+	defer rp.engine.gate.leave()
 
 	page := keyPage{rows: partitionRows(kindIndex, partition), limit: limit}
 	if after.Bucket != "" {
 		page.rows.start = append(indexKeyOf(after), 0)
 	}
 
-	if complete, err = s.fillPage(ctx, partition, &page); err != nil {
+	if complete, err = rp.fillPage(ctx, partition, &page); err != nil {
 		return nil, false, err
 	}
 
-	lost, unnamed := s.LostKeys()
+	lost, unnamed := rp.lost.List()
 	for _, ref := range lost {
 		page.add(indexKeyOf(ref))
 	}
@@ -270,9 +260,9 @@ func (s *Store) ListKeysAfter(
 }
 
 // fillPage adds the keys of a partition to page, and reports whether they were all readable.
-func (s *Store) fillPage(ctx context.Context, partition uint32, page *keyPage) (complete bool, err error) {
-	if !s.losses.insideGap(page.rows.start, page.rows.end) {
-		err := s.visitRange(page.rows.start, page.rows.end, func(key, _ []byte) error {
+func (rp *Repairer) fillPage(ctx context.Context, partition uint32, page *keyPage) (complete bool, err error) {
+	if !rp.losses.insideGap(page.rows.start, page.rows.end) {
+		err := rp.engine.visitRange(page.rows.start, page.rows.end, func(key, _ []byte) error {
 			if page.add(key); len(page.keys) == page.limit {
 				return errStop
 			}
@@ -283,13 +273,13 @@ func (s *Store) fillPage(ctx context.Context, partition uint32, page *keyPage) (
 		}
 	}
 
-	complete, err = s.visitTables(ctx, page.rows, neverFailing(func(key, _ []byte) { page.add(key) }))
+	complete, err = rp.engine.visitTables(ctx, page.rows, neverFailing(func(key, _ []byte) { page.add(key) }))
 	if complete || err != nil {
 		return complete, err
 	}
 
 	// Every key has an index row and a data row, so either kind gives a complete list.
-	return s.visitReadable(ctx, partitionRows(kindData, partition), neverFailing(func(key, _ []byte) {
+	return rp.engine.visitReadable(ctx, partitionRows(kindData, partition), neverFailing(func(key, _ []byte) {
 		if ref, err := parseDataKey(key); err == nil {
 			page.add(indexKeyOf(ref))
 		}
@@ -329,24 +319,24 @@ func (p *keyPage) truncate() {
 // visitReadable visits the readable keys in a range, and reports whether the whole range was
 // readable. If the range is damaged, keys may be visited out of order, more than once and without
 // their values, and deleted keys may be included. Newer sstables are visited before older ones.
-func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
-	if !s.losses.insideGap(g.start, g.end) {
-		if err := s.visitRange(g.start, g.end, visit); !errors.Is(err, ErrCorrupt) {
+func (e *engine) visitReadable(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
+	if !e.losses.insideGap(g.start, g.end) {
+		if err := e.visitRange(g.start, g.end, visit); !errors.Is(err, ErrCorrupt) {
 			return err == nil, err
 		}
 	}
 
-	return s.visitTables(ctx, g, visit)
+	return e.visitTables(ctx, g, visit)
 }
 
 // visitTables implements visitReadable for a damaged range. It reads each sstable separately,
 // because a Pebble iterator stops at the first damaged sstable.
-func (s *Store) visitTables(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
-	if err := s.flushWithTimeout(ctx); err != nil {
+func (e *engine) visitTables(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
+	if err := e.flushWithTimeout(ctx); err != nil {
 		return false, err
 	}
 
-	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
+	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
 	if err != nil {
 		return false, wrap("listing tables", err)
 	}
@@ -355,7 +345,7 @@ func (s *Store) visitTables(ctx context.Context, g gap, visit func(key, _ []byte
 	slices.Reverse(levels[0]) // Pebble lists the oldest sstable of level 0 first.
 	for _, t := range slices.Concat(levels...) {
 		start, end := intersect(g, gap{t.Smallest.UserKey, append(bytes.Clone(t.Largest.UserKey), 0)})
-		err := s.visitTable(s.tablePath(t), gap{start, end}, visit)
+		err := e.visitTable(e.tablePath(t), gap{start, end}, visit)
 		complete = complete && err == nil
 		if ignoreCorrupt(err) != nil {
 			return false, err
@@ -367,8 +357,8 @@ func (s *Store) visitTables(ctx context.Context, g gap, visit func(key, _ []byte
 
 // visitTable visits the keys of an sstable within the range g. If the range has damaged blocks, it
 // visits the keys before the first and after the last of them, and returns ErrCorrupt.
-func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) error {
-	r, err := s.openTable(path)
+func (e *engine) visitTable(path string, g gap, visit func(key, _ []byte) error) error {
+	r, err := e.openTable(path)
 	if err != nil {
 		return wrap("opening "+path, err)
 	}
@@ -398,22 +388,4 @@ func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) 
 	}
 
 	return wrap("reading "+path, damage)
-}
-
-// flushWithTimeout flushes the memtables, waiting at most diskFullTimeout.
-func (s *Store) flushWithTimeout(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, diskFullTimeout)
-	defer cancel()
-	return s.flushUntil(ctx)
-}
-
-// HasLostOperations reports whether damage may hide operation records of a partition.
-func (s *Store) HasLostOperations(partition uint32) bool {
-	s.losses.mu.Lock()
-	defer s.losses.mu.Unlock()
-	return slices.ContainsFunc(s.losses.list, func(n loss) bool { return n.covers(kindOperation, partition) })
-}
-
-func (n loss) covers(kind byte, partition uint32) bool {
-	return slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kind, partition) })
 }

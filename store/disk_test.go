@@ -90,13 +90,13 @@ func TestLogErrorIsFatal(t *testing.T) {
 }
 
 func TestFatalDoesNotReturn(t *testing.T) {
-	s := &Store{log: Options{}.mustDefaults(t).Logger, opts: Options{OnFatal: func(error) {}}}
+	e := &engine{log: Options{}.mustDefaults(t).Logger, opts: &Options{OnFatal: func(error) {}}}
 	defer func() {
 		if recover() == nil {
 			t.Error("fatal returned to a caller that must not continue")
 		}
 	}()
-	s.fatal(errors.New("x"))
+	e.fatal(errors.New("x"))
 }
 
 func (o Options) mustDefaults(t *testing.T) Options {
@@ -229,7 +229,7 @@ func TestOneIOErrorIsNotDamage(t *testing.T) {
 		}
 	}
 
-	if on.Load() || len(s.Damaged()) > 0 {
-		t.Errorf("a read has failed: %v; damaged partitions: %v", !on.Load(), s.Damaged())
+	if on.Load() || len(s.repairer.Damaged()) > 0 {
+		t.Errorf("a read has failed: %v; damaged partitions: %v", !on.Load(), s.repairer.Damaged())
 	}
 }

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -90,7 +89,7 @@ type retryingFS struct {
 }
 
 // readFS returns the file system through which the store reads its files.
-func (s *Store) readFS() vfs.FS { return retryingFS{s.opts.FS, &s.diskErrors} }
+func (d *dataDir) readFS() vfs.FS { return retryingFS{d.fs, &d.errs} }
 
 // Open implements vfs.FS.
 func (r retryingFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
@@ -184,45 +183,7 @@ func (r zeroingReader) ReadAt(p []byte, offset int64) (int, error) {
 	return len(p), nil
 }
 
-// recordFlush counts failed flushes. Pebble retries a flush forever, and neither its Open nor a
-// stalled commit can be interrupted, so recordFlush terminates the process if one of them is
-// waiting. No write is lost, because the logs are kept until a flush succeeds.
-func (s *Store) recordFlush(err error) {
-	if !isSystemError(err) { // Pebble also reports an error for a flush that had no output.
-		s.diskErrors.flushes.Store(0)
-		return
-	}
-
-	if s.serving.Load() && isDiskFull(err) {
-		return // the store waits for space
-	}
-
-	s.diskErrors.record(err)
-	isAwaited := !s.serving.Load() || s.counts.isStalled()
-	if s.diskErrors.flushes.Add(1) >= maxFlushFailures && isAwaited {
-		s.fatal(fmt.Errorf("store: writing a table: %w", err))
-	}
-}
-
-// flushBeforeClose flushes the memtables, unless the disk becomes full or flushes keep failing.
-func (s *Store) flushBeforeClose() error {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	defer s.tasks.Wait()
-	defer cancel(nil)
-
-	s.tasks.Go(func() {
-		for polls := 1; sleep(ctx, flushRetryDelay); polls++ {
-			if s.diskErrors.flushes.Load() >= maxFlushFailures {
-				cancel(errors.Join(errors.New("tables cannot be written"), s.diskErrors.recent()))
-			} else if s.space.check() != nil && polls >= maxFlushFailures {
-				cancel(ErrDiskFull)
-			}
-		}
-	})
-
-	err := s.flushUntil(ctx)
-	if errors.Is(err, context.Canceled) {
-		return context.Cause(ctx)
-	}
-	return err
+// isDiskFull reports whether err means that the disk is full or a quota is exceeded.
+func isDiskFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

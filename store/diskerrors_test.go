@@ -192,14 +192,14 @@ func testReread(t *testing.T, bad []byte) {
 	_, err := s.Get(ref)
 	wantError(t, err, ErrCorrupt)
 	time.Sleep(2 * readErrorGrace)
-	for _, group := range s.Damaged() {
+	for _, group := range s.repairer.Damaged() {
 		mustSucceed(t, repair(t, s, group, noCopy, nil))
 	}
 
 	mustClose(t, s)
 	s = mustOpen(t, healOptions(fs))
-	wantError(t, s.RereadLostKeys(t.Context(), isDropped), syscall.EIO)
-	if !s.IsLost(ref) {
+	wantError(t, s.repairer.RereadLostKeys(t.Context(), isDropped), syscall.EIO)
+	if !s.lost.Has(ref) {
 		t.Fatalf("the key is not reported as lost while %s is unreadable", table)
 	}
 
@@ -212,10 +212,10 @@ func testReread(t *testing.T, bad []byte) {
 	}
 
 	fs.bad.Store(nil)
-	mustSucceed(t, s.RereadLostKeys(t.Context(), isDropped))
+	mustSucceed(t, s.repairer.RereadLostKeys(t.Context(), isDropped))
 	wantValues(t, mustGet(t, s, ref), string(sectorValue(2)))
 
-	named, unnamed := s.LostKeys()
+	named, unnamed := s.lost.List()
 	if n := len(checkPartition(t, s, 1)); n != sectorKeys || len(named)+len(unnamed) > 0 {
 		t.Errorf("%d keys are left; %v and %v are lost", n, named, unnamed)
 	}
@@ -250,12 +250,12 @@ func TestOpenWaitsBeforeItDiscardsUnreadableHints(t *testing.T) {
 func TestRepairRescansAfterItFindsMoreDamage(t *testing.T) {
 	s := openFor(t, small(damagedStore(t, 0.005)))
 	scrubAll(t, s)
-	unreadable, _, err := s.ScanDamage(t.Context(), 0, nil)
+	unreadable, _, err := s.repairer.ScanDamage(t.Context(), 0, nil)
 	if err != nil || len(unreadable) < 2 {
 		t.Fatal(unreadable, err)
 	}
 
-	s.damageScans.with(0, func(scan *damageScan) {
+	s.repairer.scans.with(0, func(scan *damageScan) {
 		for _, ref := range unreadable {
 			scan.keys[ref] = false
 		}
@@ -489,7 +489,7 @@ func useStore(o Options, phase *atomic.Value, acknowledged *atomic.Int64) (errs 
 		select {
 		case errs = <-served:
 		case <-time.After(time.Second):
-			isFull = s.space.check() != nil
+			isFull = s.engine.space.check() != nil
 		}
 	}
 
@@ -514,7 +514,7 @@ func serveRequests(s *Store, acknowledged *atomic.Int64) []error {
 	}
 
 	_, getErr := s.Get(testRef(1, key(0)))
-	return []error{err, getErr, s.SaveMeta("map", []byte("peers"))}
+	return []error{err, getErr, s.meta.Save("map", []byte("peers"))}
 }
 
 func checkKeysSurvive(fs vfs.FS, keys int) error {

@@ -8,7 +8,7 @@
 //   - Opening and closing: store.go, options.go, gate.go, private.go, private_linux.go,
 //     pebbleerrors.go.
 //   - The on-disk layout: keys.go, meta.go.
-//   - Reads and writes: read.go, write.go, bulk.go, partition.go, actors.go, operations.go,
+//   - Reads and writes: read.go, write.go, bulk.go, partition.go, actors.go, records.go,
 //     promises.go, onchange.go.
 //   - Caches and filters: rowcache.go, keyfilter.go, blockfilter.go.
 //   - Hashes of objects: hashes.go, hashcache.go.
@@ -29,7 +29,7 @@
 //     machine crash once its Wait has returned nil. This also applies to hints and to writes that
 //     changed nothing. For registers, and for buckets with a journal, it applies under every
 //     durability setting.
-//   - A hint is kept until DropHint deletes it, and DropHint does not delete a hint that has
+//   - A hint is kept until Hints.Drop deletes it, and Hints.Drop does not delete a hint that has
 //     changed since its delivery. Hints never exceed their size limits: a hint that does not fit is
 //     rejected.
 //   - No dot is assigned twice, even across crashes, restores and copies of the directory. A new
@@ -39,7 +39,7 @@
 //     the put is kept and the purge reports that it did not delete the key.
 //   - An unreadable row is reported as an error, never as an absent key.
 //   - A lasting read error is handled like a checksum mismatch. Rows that no replica can replace
-//     stay on disk, and [Store.RereadLostKeys] restores them if the error passes.
+//     stay on disk, and [Repairer.RereadLostKeys] restores them if the error passes.
 //   - Open detects a log or manifest that is missing, replaced, damaged, or shorter than its
 //     recorded position, before anything is deleted. It restores a manifest from its mirror, and
 //     reports a bad log through [Store.LogLoss]. A crash or a power failure is never mistaken for
@@ -61,11 +61,11 @@
 //   - [Store.Persist] is called before other replicas purge a tombstone.
 //   - [Store.ConfirmIdentity] is called once a peer has confirmed that it has seen no later boot of
 //     this store.
-//   - The partitions listed by [Store.Damaged] are passed to [Store.ScanDamage] and then to
-//     [Store.Repair], along with their unreadable keys fetched from other replicas.
-//   - DropHint is called with the hash of an object that is durable at its destination. A crash can
-//     undo an unsynced hint deletion, so a caller that relies on the absence of hints, such as the
-//     tombstone purge, must sync a later write first.
+//   - The partitions listed by [Repairer.Damaged] are passed to [Repairer.ScanDamage] and then to
+//     [Repairer.Repair], along with their unreadable keys fetched from other replicas.
+//   - Hints.Drop is called with the hash of an object that is durable at its destination. A crash
+//     can undo an unsynced hint deletion, so a caller that relies on the absence of hints, such as
+//     the tombstone purge, must sync a later write first.
 //   - Purge and Prune are called only after the caller has established two facts that the store
 //     cannot check. First, no copy of the object in any row, hint or in-flight message contains a
 //     write that the object does not mark as superseded. Second, everything deleted with the row is
@@ -106,8 +106,8 @@
 //  6. The clean-shutdown marker and the saved actors are removed in the same durable step that
 //     increments the boot counter, before any request is served.
 //  7. Each hint row has its own actor, which is not used for any other row. The actor is reused
-//     only within the same boot, and only while the row contains its last dot. DropHint retires it
-//     under the key's lock. The reason is that a vector entry covers all of an actor's earlier
+//     only within the same boot, and only while the row contains its last dot. Hints.Drop retires
+//     it under the key's lock. The reason is that a vector entry covers all of an actor's earlier
 //     writes to the key. After a hint is delivered and deleted, only the owner has its siblings. A
 //     new hint under the same actor would cover those siblings without containing them, and its
 //     delivery would destroy them.
@@ -134,8 +134,8 @@
 //     computed from the leaves at a moment when no batch is in flight, and later deltas are added
 //     to it. The root in memory therefore reflects all completed batches, which include all writes
 //     that have returned.
-//  13. Hint writes are counted per partition in the same way, so a hint is counted before DropHint
-//     can delete it.
+//  13. Hint writes are counted per partition in the same way, so a hint is counted before
+//     Hints.Drop can delete it.
 //  14. A stripe's row cache either returns the same result as Pebble or misses. It misses from the
 //     start of a commit that changes data rows until it has received the result, and it accepts a
 //     row from a reader only if no commit overlapped the read. The same applies to tags: each tag

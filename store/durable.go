@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"sync/atomic"
@@ -18,41 +19,41 @@ func noWait() error { return nil }
 // apply commits a batch to the log and the memtable, and takes ownership of the batch. It returns
 // the batch's Pebble sequence number, or 0 if the caller does not need it, and a function that
 // waits for the configured durability.
-func (s *Store) apply(b *pebble.Batch) (seq uint64, wait func() error) {
-	if s.opts.Durability != Sync {
-		_ = s.applyNoSync(b)
+func (e *engine) apply(b *pebble.Batch) (seq uint64, wait func() error) {
+	if e.opts.Durability != Sync {
+		_ = e.applyNoSync(b)
 		return 0, noWait
 	}
-	return s.applySynced(b)
+	return e.applySynced(b)
 }
 
 // applySynced is like apply, but the returned function always waits for a sync, regardless of
 // [Options].Durability.
-func (s *Store) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
-	seq = s.applyNoSync(b)
+func (e *engine) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
+	seq = e.applyNoSync(b)
 	if seq == 0 {
 		// Pebble clears a batch that is too large for a memtable, so its sequence number is not
 		// available. Sync here instead. The caller holds the key's lock, so later operations on the
 		// key find the write already durable.
-		s.syncLog()
+		e.syncLog()
 	}
-	return seq, s.waitFor(seq)
+	return seq, e.waitFor(seq)
 }
 
 // applyNoSync commits a batch without syncing it, and returns its Pebble sequence number. The batch
 // becomes durable with the next sync. applyNoSync takes ownership of the batch.
-func (s *Store) applyNoSync(b *pebble.Batch) (seq uint64) {
-	defer s.exitOnPanic()
-	s.space.recordWrite(b.Len())
-	s.pacer.wrote(b.Len())
+func (e *engine) applyNoSync(b *pebble.Batch) (seq uint64) {
+	defer e.exitOnPanic()
+	e.space.recordWrite(b.Len())
+	e.pacer.wrote(b.Len())
 
-	s.commits.begin()
-	s.must(s.db.Apply(b, pebble.NoSync))
-	s.commits.end()
+	e.commits.begin()
+	e.must(e.db.Apply(b, pebble.NoSync))
+	e.commits.end()
 
-	s.unsynced.Store(true)
+	e.unsynced.Store(true)
 	seq = uint64(b.SeqNum())
-	s.releaseBatch(b)
+	e.releaseBatch(b)
 	return seq
 }
 
@@ -62,22 +63,22 @@ func (s *Store) applyNoSync(b *pebble.Batch) (seq uint64) {
 const minLargeBatchBytes, maxLargeBatchBytes = 512 << 10, 4 << 20
 
 // newBatch returns an empty batch for objects of the given total size.
-func (s *Store) newBatch(objectBytes int) *pebble.Batch {
+func (e *engine) newBatch(objectBytes int) *pebble.Batch {
 	if objectBytes <= minLargeBatchBytes {
-		return s.db.NewBatch()
+		return e.db.NewBatch()
 	}
-	if b, _ := s.largeBatches.Get().(*pebble.Batch); b != nil {
+	if b, _ := e.largeBatches.Get().(*pebble.Batch); b != nil {
 		return b
 	}
-	return s.db.NewBatch(pebble.WithMaxRetainedSizeBytes(maxLargeBatchBytes))
+	return e.db.NewBatch(pebble.WithMaxRetainedSizeBytes(maxLargeBatchBytes))
 }
 
 // releaseBatch makes the memory of a committed batch available for reuse.
-func (s *Store) releaseBatch(b *pebble.Batch) {
+func (e *engine) releaseBatch(b *pebble.Batch) {
 	if b.Len() > minLargeBatchBytes {
 		b.Reset()
 		if cap(b.Repr()) > minLargeBatchBytes {
-			s.largeBatches.Put(b)
+			e.largeBatches.Put(b)
 			return
 		}
 	}
@@ -87,14 +88,14 @@ func (s *Store) releaseBatch(b *pebble.Batch) {
 // waitFor returns a function that waits until the commit with sequence number seq is durable. A
 // write that changed nothing must wait for the last commit to its stripe, because the key's current
 // object may come from a commit that has not been synced yet.
-func (s *Store) waitFor(seq uint64) func() error {
-	if s.opts.TestHook != nil {
-		return s.interceptedWait(seq)
+func (e *engine) waitFor(seq uint64) func() error {
+	if e.opts.TestHook != nil {
+		return e.interceptedWait(seq)
 	}
-	if s.syncer.isSynced(seq) {
+	if e.syncer.isSynced(seq) {
 		return noWait
 	}
-	return func() error { return s.syncer.wait(seq) }
+	return func() error { return e.syncer.wait(seq) }
 }
 
 // IsDurable reports whether the object that an earlier read returned for a key is as durable as an
@@ -110,33 +111,33 @@ func (s *Store) IsDurable(ref object.Ref) bool {
 		return false
 	}
 	defer stripe.mu.Unlock()
-	return s.syncer.isSynced(stripe.last)
+	return s.engine.syncer.isSynced(stripe.last)
 }
 
 // Sync waits until all earlier writes are on disk, regardless of [Options].Durability. The only
 // possible error is [ErrClosed].
 func (s *Store) Sync() error {
-	if err := s.intercept(CallSync, object.Ref{}); err != nil {
+	if err := s.engine.intercept(CallSync, object.Ref{}); err != nil {
 		return err
 	}
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	s.syncLog()
+	s.engine.syncLog()
 	return nil
 }
 
 // syncLog syncs the write-ahead log and returns the highest sequence number that the sync covers.
-func (s *Store) syncLog() (seq uint64) {
-	defer s.exitOnPanic()
-	b := s.db.NewBatch()
+func (e *engine) syncLog() (seq uint64) {
+	defer e.exitOnPanic()
+	b := e.db.NewBatch()
 	_ = b.LogData(nil, nil) // never fails
 
-	s.syncs.begin()
-	s.must(s.db.Apply(b, pebble.Sync))
-	s.syncs.end()
+	e.syncs.begin()
+	e.must(e.db.Apply(b, pebble.Sync))
+	e.syncs.end()
 
 	seq = uint64(b.SeqNum()) - 1 // an empty batch gets the sequence number of the next batch
 	_ = b.Close()                // only releases memory
@@ -160,44 +161,46 @@ func (p *progress) pending() uint64 {
 // PendingWrites returns the serial numbers of the commit and of the sync that the store is waiting
 // for, or 0 if there is none. A number that does not change shows that the disk hangs.
 // PendingWrites never blocks.
-func (s *Store) PendingWrites() (commit, sync uint64) { return s.commits.pending(), s.syncs.pending() }
+func (s *Store) PendingWrites() (commit, sync uint64) {
+	return s.engine.commits.pending(), s.engine.syncs.pending()
+}
 
 // checkStalled returns ErrDiskFull if a commit would block in Pebble because the memtables are full
 // and the disk has no space to flush them.
-func (s *Store) checkStalled() error {
-	if s.counts.isStalled() {
-		return s.space.check()
+func (e *engine) checkStalled() error {
+	if e.counts.isStalled() {
+		return e.space.check()
 	}
 	return nil
 }
 
 // checkReserve returns ErrDiskFull if there is not even enough space for a delete. A delete must be
 // written to the log and to an sstable before it frees any space.
-func (s *Store) checkReserve() error {
-	if err := s.space.checkDelete(); err != nil {
+func (e *engine) checkReserve() error {
+	if err := e.space.checkDelete(); err != nil {
 		return err
 	}
-	return s.checkStalled()
+	return e.checkStalled()
 }
 
 // admitDelete is like checkReserve, but also waits until level 0 has room.
-func (s *Store) admitDelete() error {
-	if err := s.checkReserve(); err != nil {
+func (e *engine) admitDelete() error {
+	if err := e.checkReserve(); err != nil {
 		return err
 	}
-	return s.awaitLevel0()
+	return e.awaitLevel0()
 }
 
 // admit returns ErrDiskFull if there is not enough space to replace old with next. A write that
 // adds no value, such as a delete, may use the reserve. Every write waits for room in level 0.
-func (s *Store) admit(old, next object.Object) error {
+func (e *engine) admit(old, next object.Object) error {
 	if addsValue(old, next) {
-		if err := s.space.check(); err != nil {
+		if err := e.space.check(); err != nil {
 			return err
 		}
-		return s.awaitLevel0()
+		return e.awaitLevel0()
 	}
-	return s.admitDelete()
+	return e.admitDelete()
 }
 
 // addsValue reports whether next contains a value that old does not.
@@ -218,15 +221,15 @@ func addsValue(old, next object.Object) bool {
 
 // saveRows commits a batch and syncs it, regardless of [Options].Durability. It is used for the
 // store's own bookkeeping, and takes ownership of the batch.
-func (s *Store) saveRows(b *pebble.Batch) {
-	defer s.exitOnPanic()
-	s.must(s.db.Apply(b, pebble.Sync))
+func (e *engine) saveRows(b *pebble.Batch) {
+	defer e.exitOnPanic()
+	e.must(e.db.Apply(b, pebble.Sync))
 	_ = b.Close() // only releases memory
 }
 
 // syncLoop periodically syncs the log until ctx is done. It implements [Interval] durability.
-func (s *Store) syncLoop(ctx context.Context) {
-	tick := time.NewTicker(s.opts.SyncEvery)
+func (e *engine) syncLoop(ctx context.Context) {
+	tick := time.NewTicker(e.opts.SyncEvery)
 	defer tick.Stop()
 
 	for {
@@ -235,35 +238,105 @@ func (s *Store) syncLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if s.unsynced.Swap(false) {
-			s.syncLog()
+		if e.unsynced.Swap(false) {
+			e.syncLog()
 		}
 	}
 }
 
 // must terminates the process if writing or syncing the log failed. Retrying is unsafe, because a
 // later successful sync does not prove that the earlier data reached the disk.
-func (s *Store) must(err error) {
+func (e *engine) must(err error) {
 	if err != nil {
-		s.fatal(fmt.Errorf("store: writing the log: %w", err))
+		e.fatal(fmt.Errorf("store: writing the log: %w", err))
 	}
 }
 
 // exitOnPanic terminates the process if Pebble has panicked, which it does when it cannot write the
 // log. Pebble still holds its locks after the panic, so a server that recovered would deadlock.
 // exitOnPanic must be deferred.
-func (s *Store) exitOnPanic() {
+func (e *engine) exitOnPanic() {
 	if r := recover(); r != nil {
-		s.fatal(fmt.Errorf("store: pebble panicked: %v", r))
+		e.fatal(fmt.Errorf("store: pebble panicked: %v", r))
 	}
 }
 
 // fatal logs err and calls [Options].OnFatal, or exits if that is nil. It does not return.
-func (s *Store) fatal(err error) {
-	s.log.Error("fatal storage error", "err", err)
-	if s.opts.OnFatal == nil {
+func (e *engine) fatal(err error) {
+	e.log.Error("fatal storage error", "err", err)
+	if e.opts.OnFatal == nil {
 		os.Exit(1)
 	}
-	s.opts.OnFatal(err)
+	e.opts.OnFatal(err)
 	panic(fmt.Errorf("store: OnFatal returned after %w", err))
 }
+
+// recordFlush counts failed flushes. Pebble retries a flush forever, and neither its Open nor a
+// stalled commit can be interrupted, so recordFlush terminates the process if one of them is
+// waiting. No write is lost, because the logs are kept until a flush succeeds.
+func (e *engine) recordFlush(err error) {
+	if !isSystemError(err) { // Pebble also reports an error for a flush that had no output.
+		e.dir.errs.flushes.Store(0)
+		return
+	}
+
+	if e.serving.Load() && isDiskFull(err) {
+		return // the store waits for space
+	}
+
+	e.dir.errs.record(err)
+	isAwaited := !e.serving.Load() || e.counts.isStalled()
+	if e.dir.errs.flushes.Add(1) >= maxFlushFailures && isAwaited {
+		e.fatal(fmt.Errorf("store: writing a table: %w", err))
+	}
+}
+
+// flushBeforeClose flushes the memtables, unless the disk becomes full or flushes keep failing.
+func (e *engine) flushBeforeClose() error {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	defer e.tasks.Wait()
+	defer cancel(nil)
+
+	e.tasks.Go(func() {
+		for polls := 1; sleep(ctx, flushRetryDelay); polls++ {
+			if e.dir.errs.flushes.Load() >= maxFlushFailures {
+				cancel(errors.Join(errors.New("tables cannot be written"), e.dir.errs.recent()))
+			} else if e.space.check() != nil && polls >= maxFlushFailures {
+				cancel(ErrDiskFull)
+			}
+		}
+	})
+
+	err := e.flushUntil(ctx)
+	if errors.Is(err, context.Canceled) {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// flushUntil flushes the memtables and waits until the flush completes or ctx is done. On a full
+// disk, the flush may never complete.
+func (e *engine) flushUntil(ctx context.Context) error {
+	defer e.exitOnPanic()
+	done, err := e.db.AsyncFlush()
+	if err != nil {
+		return wrap("flushing", err)
+	}
+
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// flushWithTimeout flushes the memtables, waiting at most diskFullTimeout.
+func (e *engine) flushWithTimeout(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, diskFullTimeout)
+	defer cancel()
+	return e.flushUntil(ctx)
+}
+
+// IsFull reports whether the store rejects new values for lack of disk space. It never blocks.
+func (s *Store) IsFull() bool { return s.engine.space.full.Load() }

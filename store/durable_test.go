@@ -194,10 +194,10 @@ func TestWritersShareASync(t *testing.T) {
 func TestSyncDoesNotCoverLaterCommits(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "first"), nil, "v")
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	_ = b.Set(metaKey(scopeUser, "x"), nil, nil)
-	if seq := s.applyNoSync(b); s.syncer.isSynced(seq) || !s.syncer.isSynced(seq-1) {
-		t.Errorf("the horizon is at %d, and the next commit %d", s.syncer.durableSeqNum.Load(), seq)
+	if seq := s.engine.applyNoSync(b); s.engine.syncer.isSynced(seq) || !s.engine.syncer.isSynced(seq-1) {
+		t.Errorf("the horizon is at %d, and the next commit %d", s.engine.syncer.durableSeqNum.Load(), seq)
 	}
 }
 

@@ -91,17 +91,17 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error 
 // readExpiryKeys returns the keys of up to limit expiry rows, beginning at start, whose times are
 // before beforeMS.
 func (s *Store) readExpiryKeys(start []byte, beforeMS int64, limit int) (keys [][]byte, err error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	end := appendExpiryKey(nil, max(beforeMS, 0), nil)
 	if bytes.Compare(start, end) >= 0 {
 		return nil, nil
 	}
 
-	it, err := s.db.NewIter(rangeOptions(start, end))
+	it, err := s.engine.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return nil, wrap("reading the expiry index", err)
 	}
@@ -123,23 +123,23 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 	defer s.release(r)
 
 	if r.old.DropAtMS() != int64(binary.BigEndian.Uint64(expiryKey[1:])) {
-		if err := s.admitDelete(); err != nil {
+		if err := s.engine.admitDelete(); err != nil {
 			return err
 		}
-		b := s.db.NewBatch()
+		b := s.engine.db.NewBatch()
 		_ = b.Delete(expiryKey, nil) // can fail only for an indexed batch
-		s.applyNoSync(b)
+		s.engine.applyNoSync(b)
 		return nil
 	}
 
 	next := r.old.DropExpired(beforeMS)
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	if err := s.prepare(b, r, next); err != nil {
 		_ = b.Close() // only releases memory
 		return err
 	}
 
-	s.endCommit(r, s.applyNoSync(b), r.staged.change)
+	s.endCommit(r, s.engine.applyNoSync(b), r.staged.change)
 	s.garbage.add(r.garbageOf(), int64(r.old.size-r.staged.size))
 	return nil
 }

@@ -170,12 +170,12 @@ func TestExpiryRows(t *testing.T) {
 		case 0, 1, 2:
 			_, err = s.Put(ref, seen, sib)
 		case 3:
-			_, err = s.PutHint(target, ref, nil, sib)
+			_, err = s.hints.Put(target, ref, nil, sib)
 		case 4:
-			_, err = s.DropHint(target, ref, hintOf(t, s, hintName{target, ref}).Hash(ref.Bucket, ref.Key))
+			_, err = s.hints.Drop(target, ref, hintOf(t, s, hintName{target, ref}).Hash(ref.Bucket, ref.Key))
 		case 5:
 			if o := mustGet(t, s, ref); !o.Absent() {
-				_, err = s.MergeHint(target, ref, o)
+				_, err = s.hints.Merge(target, ref, o)
 			}
 		case 6:
 			dropped += mustDropExpired(t, s, nowMS)

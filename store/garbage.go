@@ -26,10 +26,14 @@ func (r *row) garbageOf() uint32 {
 	return r.ref.Partition
 }
 
-// garbage counts the bytes deleted from each partition since its sstables were last compacted. The
-// counts are saved by Close, and whenever they have changed by enough to justify a compaction. They
-// only schedule compactions, so a repair does not restore their record.
+// garbage counts the bytes deleted from each partition since its sstables were last compacted, and
+// reclaims their space (see reclaim.go). The counts are saved by Close, and whenever they have
+// changed by enough to justify a compaction. They only schedule compactions, so a repair does not
+// restore their record.
 type garbage struct {
+	engine *engine
+	meta   *Meta
+
 	saveDue chan struct{}
 	// saving is a lock that keeps an older record from overwriting a newer one. It is held during
 	// a sync, where waiting for a mutex would stop virtual time.
@@ -41,8 +45,10 @@ type garbage struct {
 	unsaved int64            // bytes added or forgotten since the last save
 }
 
-func newGarbage() *garbage {
+func newGarbage(e *engine, meta *Meta) *garbage {
 	return &garbage{
+		engine:  e,
+		meta:    meta,
 		saveDue: make(chan struct{}, 1),
 		saving:  make(chan struct{}, 1),
 		bytes:   make(map[uint32]int64),
@@ -136,9 +142,9 @@ func (g *garbage) encodeIfChanged() []byte {
 	return record
 }
 
-// loadGarbage reads the counts that an earlier boot has saved.
-func (s *Store) loadGarbage() error {
-	record, err := s.meta(scopeStore, metaGarbage)
+// load reads the counts that an earlier boot has saved.
+func (g *garbage) load() error {
+	record, err := g.meta.read(metaGarbage)
 	if err != nil || record == nil {
 		return err
 	}
@@ -154,39 +160,39 @@ func (s *Store) loadGarbage() error {
 		return fmt.Errorf("decoding record %s: %w", metaGarbage, err)
 	}
 
-	s.garbage.bytes = counts
+	g.bytes = counts
 	return nil
 }
 
-// saveGarbageLoop saves the counts whenever a save is due, until ctx is done.
-func (s *Store) saveGarbageLoop(ctx context.Context) {
+// saveLoop saves the counts whenever a save is due, until ctx is done.
+func (g *garbage) saveLoop(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.garbage.saveDue:
+		case <-g.saveDue:
 		}
 
-		if s.gate.enter() {
-			s.saveGarbageAndLeave()
+		if g.engine.gate.enter() {
+			g.saveAndLeave()
 		}
 	}
 }
 
-// saveGarbageAndLeave durably saves the counts, and leaves the gate, which the caller must have
+// saveAndLeave durably saves the counts, and leaves the gate, which the caller must have
 // entered. Like a delete, it may use the reserve of a full disk.
-func (s *Store) saveGarbageAndLeave() {
-	defer s.gate.leave()
-	if s.checkReserve() != nil {
+func (g *garbage) saveAndLeave() {
+	defer g.engine.gate.leave()
+	if g.engine.checkReserve() != nil {
 		return
 	}
 
-	s.garbage.saving <- struct{}{}
-	defer func() { <-s.garbage.saving }()
+	g.saving <- struct{}{}
+	defer func() { <-g.saving }()
 
-	if record := s.garbage.encodeIfChanged(); record != nil {
-		b := s.db.NewBatch()
+	if record := g.encodeIfChanged(); record != nil {
+		b := g.engine.db.NewBatch()
 		setMeta(b, metaGarbage, record)
-		s.saveRows(b)
+		g.engine.saveRows(b)
 	}
 }

@@ -36,7 +36,7 @@ func TestBlockedWriteDoesNotBlockFileRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var full atomic.Bool
 		s := openFor(t, small(failing(vfs.NewMem(), &full, syscall.ENOSPC, onLogWrite)))
-		f, err := s.files.Create("obsolete.sst", vfs.WriteCategoryUnspecified)
+		f, err := s.engine.files.Create("obsolete.sst", vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestBlockedWriteDoesNotBlockFileRemoval(t *testing.T) {
 		put := startPut(s)
 		time.Sleep(diskFullBackoff + diskFullBackoff/2) // the first try has failed
 		removed := make(chan error, 1)
-		go func() { removed <- s.files.Remove("obsolete.sst") }()
+		go func() { removed <- s.engine.files.Remove("obsolete.sst") }()
 		synctest.Wait()
 		if len(put) != 0 || len(removed) != 1 {
 			t.Errorf("%d puts and %d removals have ended, want 0 and 1", len(put), len(removed))

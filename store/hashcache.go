@@ -127,25 +127,15 @@ func (c *hashCache) clear() {
 	}
 }
 
-// reserveForHashes implements hashCache.reserve by shrinking the block cache.
-func (s *Store) reserveForHashes(bytes int) (release func()) {
-	unreserve := s.blocks.Reserve(bytes)
-	s.counts.hashCacheBytes.Add(int64(bytes))
-	return func() {
-		unreserve()
-		s.counts.hashCacheBytes.Add(-int64(bytes))
-	}
-}
-
 // HasCachedHash reports whether the hash cache shows that the key's object has the given
 // [object.Object.Hash]. A false result is inconclusive. It never reads from disk.
 func (s *Store) HasCachedHash(ref object.Ref, hash uint64) bool {
-	if ref.Partition >= MaxPartitions || !s.gate.enter() {
+	if ref.Partition >= MaxPartitions || !s.engine.gate.enter() {
 		return false
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	s.pacer.markUsed()
+	s.engine.pacer.markUsed()
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)
 

@@ -108,13 +108,13 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 
 	_, err = s.MergeOver(ref, foreign(7, 2, "next"), o.WithoutValues())
 	wantError(t, err, ErrCorrupt)
-	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage is found", func() bool { return len(s.repairer.Damaged()) > 0 })
 	if s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key)) {
 		t.Error("the hash of a lost row is still cached")
 	}
 
 	waittest.Eventually(t, "the hash cache to work again after the repair", func() bool {
-		for _, partitions := range s.Damaged() {
+		for _, partitions := range s.repairer.Damaged() {
 			if err := repair(t, s, partitions, noCopy, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -128,7 +128,7 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 func rowsOf(t *testing.T, s *Store) map[string]string {
 	t.Helper()
 	rows := map[string]string{}
-	if err := s.visitRange([]byte{0}, []byte{kindMeta}, func(key, value []byte) error {
+	if err := s.engine.visitRange([]byte{0}, []byte{kindMeta}, func(key, value []byte) error {
 		rows[string(key)] = string(value)
 		return nil
 	}); err != nil {

@@ -71,17 +71,17 @@ func (s *Store) KeyHashes(
 		return nil
 	})
 
-	return read, s.partitionError("listing hashes", partition, err)
+	return read, s.losses.partitionError("listing hashes", partition, err)
 }
 
 // withIterator calls read with an iterator over a snapshot of all rows.
 func (s *Store) withIterator(read func(*pebble.Iterator) error) error {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	it, err := s.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly})
+	it, err := s.engine.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly})
 	if err != nil {
 		return err
 	}
@@ -133,10 +133,10 @@ func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
 
 		*read += r.old.size
 		if hash := r.old.Hash(d.Ref.Bucket, d.Ref.Key); hash != 0 { // 0 means that the key was just purged
-			if hash != d.Hash && s.space.check() == nil {
-				b := s.db.NewBatch()
+			if hash != d.Hash && s.engine.space.check() == nil {
+				b := s.engine.db.NewBatch()
 				setIndex(b, r, hash)
-				s.applyNoSync(b)
+				s.engine.applyNoSync(b)
 			}
 			found = append(found, KeyHash{Ref: d.Ref, Hash: hash})
 		}
@@ -158,7 +158,7 @@ func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 				key = appendDataKey(key[:0], refs[i])
 				o, err := seekObject(it, key)
 				if err != nil {
-					return s.partitionError("reading objects", refs[i].Partition, err)
+					return s.losses.partitionError("reading objects", refs[i].Partition, err)
 				}
 				wanted = yield(o, nil)
 			}
@@ -206,7 +206,7 @@ func (s *Store) VisitLeaves(partition uint32, bucket string, from, to uint16, vi
 	if errors.Is(err, errStop) {
 		return nil
 	}
-	return s.partitionError("sampling objects", partition, err)
+	return s.losses.partitionError("sampling objects", partition, err)
 }
 
 func seekObject(it *pebble.Iterator, key []byte) (object.Object, error) {

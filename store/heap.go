@@ -4,10 +4,10 @@ package store
 // counts only memory without pointers, which the garbage collector does not scan. It returns 0 if
 // the store is closed, and can block while the disk hangs.
 func (s *Store) HeapCacheBytes() int64 {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return 0
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	total := s.counts.hashCacheBytes.Load() + s.filter.sizeBytes() + s.recent.sizeBytes()
 	for i := range s.stripes {
@@ -16,7 +16,7 @@ func (s *Store) HeapCacheBytes() int64 {
 
 	if isEngineOnHeap {
 		// The zombies include the flushed memtable that Pebble keeps for reuse.
-		m := s.db.Metrics()
+		m := s.engine.db.Metrics()
 		total += int64(m.MemTable.Size+m.MemTable.ZombieSize) + m.BlockCache.Size
 	}
 	return total

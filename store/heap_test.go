@@ -33,11 +33,11 @@ func TestHeapCacheBytesMatchesTheHeap(t *testing.T) {
 
 		// If several memtables wait for a flush, Pebble keeps references to them after it has
 		// freed them, and its metrics omit them.
-		waittest.Eventually(t, "the flush ends", func() bool { return s.db.Metrics().Flush.NumInProgress == 0 })
+		waittest.Eventually(t, "the flush ends", func() bool { return s.engine.db.Metrics().Flush.NumInProgress == 0 })
 	}
 
 	// Fill the block cache.
-	it, err := s.db.NewIter(nil)
+	it, err := s.engine.db.NewIter(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

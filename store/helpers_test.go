@@ -236,7 +236,7 @@ func rowCount(t testing.TB, s *Store, kind byte, partition uint32) int {
 	t.Helper()
 	n := 0
 	start, end := partitionRange(kind, partition)
-	s.scan(partition, start, end, func(_, _ []byte) error { n++; return nil }, func(err error) { t.Fatal(err) })
+	s.engine.scan(partition, start, end, func(_, _ []byte) error { n++; return nil }, func(err error) { t.Fatal(err) })
 	return n
 }
 
@@ -309,7 +309,7 @@ func key(i int) string { return fmt.Sprintf("key-%04d", i) }
 func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, error] {
 	start, end := leafRange(partition, leaf, object.Ref{})
 	return func(yield func(object.Ref, error) bool) {
-		s.scan(partition, start, end, func(key, _ []byte) error {
+		s.engine.scan(partition, start, end, func(key, _ []byte) error {
 			ref, err := parseIndexKey(key)
 			if err != nil {
 				return err
@@ -327,17 +327,17 @@ func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, er
 // same ID and appears to have shut down uncleanly, so it uses new actors. There must be no
 // concurrent writes, or the copied log may have a hole.
 func (s *Store) Checkpoint(dir string) error {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	if err := s.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
+	if err := s.engine.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
 		return wrap("writing a checkpoint", err)
 	}
 
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
+	s.meta.mu.Lock()
+	defer s.meta.mu.Unlock()
 
 	save := func(name string, value []byte) error {
 		var f slotFile
@@ -349,7 +349,7 @@ func (s *Store) Checkpoint(dir string) error {
 	}
 
 	positionsErr := save(positionsName, positionSet{}.encode())
-	recordsErr := save(recordsName, s.encodeRecords())
+	recordsErr := save(recordsName, s.meta.encodeRecords())
 	return wrap("writing a checkpoint", errors.Join(positionsErr, recordsErr))
 }
 
@@ -359,4 +359,4 @@ func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (objec
 }
 
 // flush flushes the memtables to sstables.
-func (s *Store) flush() error { return s.db.Flush() }
+func (s *Store) flush() error { return s.engine.db.Flush() }

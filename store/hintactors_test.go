@@ -19,7 +19,7 @@ func TestHintActorAfterDelivery(t *testing.T) {
 		t.Run(fmt.Sprintf("merged back %v", late), func(t *testing.T) {
 			holder := openFor(t, hinting(vfs.NewMem()))
 			owner := openFor(t, small(vfs.NewMem()))
-			name := hintName{owner.Identity().ID, testRef(1, "k")}
+			name := hintName{owner.meta.Identity().ID, testRef(1, "k")}
 			deliver := func() {
 				t.Helper()
 				o := hintOf(t, holder, name)
@@ -92,7 +92,7 @@ func TestHintActors(t *testing.T) {
 	mustMergeHint(t, s, name, foreign(7, 1, "other"))
 	mustMergeHint(t, s, name, hintOf(t, s, name))
 	goesOn("another's object", put(name, nil))
-	if dropped, err := s.DropHint(name.target, ref, 1); dropped || err != nil {
+	if dropped, err := s.hints.Drop(name.target, ref, 1); dropped || err != nil {
 		t.Fatal(dropped, err)
 	}
 
@@ -129,13 +129,12 @@ func TestHintActors(t *testing.T) {
 // The test writes more hints than the store can remember actors for.
 func TestHintActorsAreBounded(t *testing.T) {
 	a := actors{
-		rand:       newRand(1),
-		onNewActor: func() {},
-		reserve:    func(uint64) {},
-		next:       1,
-		limit:      1 << 40,
-		hintDots:   make(map[uint64]version.Dot),
-		seed:       maphash.MakeSeed(),
+		rand:     newRand(1),
+		reserve:  func(uint64) {},
+		next:     1,
+		limit:    1 << 40,
+		hintDots: make(map[uint64]version.Dot),
+		seed:     maphash.MakeSeed(),
 	}
 
 	mint := func(n int, held version.Vector) version.Dot {
@@ -180,13 +179,12 @@ func TestHintActorsAreBounded(t *testing.T) {
 // dot that it has issued.
 func TestHintIDsThatCollide(t *testing.T) {
 	a := actors{
-		rand:       newRand(2),
-		onNewActor: func() {},
-		reserve:    func(uint64) {},
-		next:       1,
-		limit:      1 << 40,
-		hintDots:   make(map[uint64]version.Dot),
-		seed:       maphash.MakeSeed(),
+		rand:     newRand(2),
+		reserve:  func(uint64) {},
+		next:     1,
+		limit:    1 << 40,
+		hintDots: make(map[uint64]version.Dot),
+		seed:     maphash.MakeSeed(),
 	}
 
 	row := []byte("both")
@@ -220,7 +218,6 @@ func TestHintActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 9, 15: 5, 23: 10})
 	a := actors{
 		rand:        source,
-		onNewActor:  func() {},
 		byPartition: map[uint32]partitionActor{1: {actor: 5}},
 		next:        1,
 		limit:       2,

@@ -30,7 +30,7 @@ type hintName struct {
 
 func mustPutHint(t testing.TB, s *Store, name hintName, c version.Vector, sib object.Sibling) object.WriteResult {
 	t.Helper()
-	w, err := s.PutHint(name.target, name.ref, c, sib)
+	w, err := s.hints.Put(name.target, name.ref, c, sib)
 	if err == nil {
 		err = w.Wait()
 	}
@@ -43,7 +43,7 @@ func mustPutHint(t testing.TB, s *Store, name hintName, c version.Vector, sib ob
 
 func mustMergeHint(t testing.TB, s *Store, name hintName, o object.Object) object.WriteResult {
 	t.Helper()
-	w, err := s.MergeHint(name.target, name.ref, o)
+	w, err := s.hints.Merge(name.target, name.ref, o)
 	if err == nil {
 		err = w.Wait()
 	}
@@ -56,7 +56,7 @@ func mustMergeHint(t testing.TB, s *Store, name hintName, o object.Object) objec
 
 func mustDropHint(t testing.TB, s *Store, name hintName, o object.Object) {
 	t.Helper()
-	dropped, err := s.DropHint(name.target, name.ref, o.Hash(name.ref.Bucket, name.ref.Key))
+	dropped, err := s.hints.Drop(name.target, name.ref, o.Hash(name.ref.Bucket, name.ref.Key))
 	if err != nil || !dropped {
 		t.Fatalf("dropped %v: %v", dropped, err)
 	}
@@ -65,7 +65,7 @@ func mustDropHint(t testing.TB, s *Store, name hintName, o object.Object) {
 // hintOf returns a hint's object, or the zero object if the hint does not exist.
 func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 	t.Helper()
-	hints, err := s.HintsForKey(name.ref)
+	hints, err := s.hints.ForKey(name.ref)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 }
 
 // checkHints scans all hint rows, and compares them with the totals in memory and on disk
-// (invariant 8) and with the results of Hints and HintsForKey. It returns the hints.
+// (invariant 8) and with the results of Hints.Scan and Hints.ForKey. It returns the hints.
 func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	t.Helper()
 	hints := make(map[hintName]object.Object)
@@ -113,7 +113,7 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	})
 
 	last := [16]byte{}
-	for _, total := range s.HintTotals() {
+	for _, total := range s.hints.Totals() {
 		if string(total.Target[:]) <= string(last[:]) {
 			t.Errorf("target %x follows %x", total.Target, last)
 		}
@@ -130,7 +130,7 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 		}
 
 		all = all.plus(want)
-		for h, err := range s.Hints(target, object.Ref{}) {
+		for h, err := range s.hints.Scan(target, object.Ref{}) {
 			o, ok := hints[hintName{target, h.Ref}]
 			if err != nil || h.Target != target || !ok || !o.Equal(h.Object) ||
 				!hintOf(t, s, hintName{target, h.Ref}).Equal(o) {
@@ -151,7 +151,7 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 // visitKind visits all rows of a kind.
 func visitKind(t testing.TB, s *Store, kind byte, visit func(key, value []byte)) {
 	t.Helper()
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
+	it, err := s.engine.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error { visit(key, value); return nil })
 	}

@@ -15,41 +15,41 @@ import (
 // delivering the hint again could resurrect a key whose tombstone has been purged. After a read
 // error, it sets such hints aside instead; see setaside.go.
 
-// maxFailedHintReads limits the failed reads in one call of salvageHints, because Pebble takes up
+// maxFailedHintReads limits the failed reads in one call of Hints.salvage, because Pebble takes up
 // to 100 ms to fail a read, and writes are blocked in the meantime.
 const maxFailedHintReads = 100
 
 // allHints is the key range of all hints.
 var allHints = gap{[]byte{kindHint}, []byte{kindHint + 1}}
 
-// hasDamagedHintTotals reports whether the hint totals must be recomputed. If hints are
+// hasDamagedTotals reports whether the hint totals must be recomputed. If hints are
 // unreadable too, it gives read errors readErrorGrace to pass.
-func (s *Store) hasDamagedHintTotals() bool {
-	failedReads := s.diskErrors.reads.Load()
-	if !s.isDamaged(kindTotals) {
+func (h *Hints) hasDamagedTotals() bool {
+	failedReads := h.engine.dir.errs.reads.Load()
+	if !h.engine.isDamaged(kindTotals) {
 		return false
 	}
-	if !s.isDamaged(kindHint) || s.diskErrors.reads.Load() == failedReads {
+	if !h.engine.isDamaged(kindHint) || h.engine.dir.errs.reads.Load() == failedReads {
 		return true
 	}
 
-	s.log.Error("failed to read the hints; will retry", "err", s.diskErrors.recent())
+	h.engine.log.Error("failed to read the hints; will retry", "err", h.engine.dir.errs.recent())
 	time.Sleep(readErrorGrace)
-	return s.isDamaged(kindTotals)
+	return h.engine.isDamaged(kindTotals)
 }
 
-// restoreHintTotals recomputes damaged hint totals by counting the hints. It removes the hints that
+// restoreTotals recomputes damaged hint totals by counting the hints. It removes the hints that
 // it cannot read, because a hint that is missing from the totals could resurrect a purged key.
-func (s *Store) restoreHintTotals(b *pebble.Batch) error {
+func (h *Hints) restoreTotals(b *pebble.Batch) error {
 	totals := map[[targetBytes]byte]hintTotals{}
 	count := func(key, value []byte) {
 		target := [targetBytes]byte(key[1:])
 		totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
 	}
 
-	damage, err := visitAroundDamage(s.db, allHints, neverFailing(count))
-	if err == nil && damage != nil && s.diskErrors.reads.Load() > 0 {
-		err = s.setAside(b, []gap{*damage})
+	damage, err := visitAroundDamage(h.engine.db, allHints, neverFailing(count))
+	if err == nil && damage != nil && h.engine.dir.errs.reads.Load() > 0 {
+		err = h.store.lost.setAside(b, []gap{*damage})
 	}
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 	// The batch is not indexed, so its operations cannot fail.
 	if damage != nil {
 		_ = b.DeleteRange(damage.start, damage.end, nil)
-		err := s.salvageHints(context.Background(), *damage, func(key, value []byte) {
+		err := h.salvage(context.Background(), *damage, func(key, value []byte) {
 			count(key, value)
 			_ = b.Set(key, value, nil)
 		})
@@ -70,16 +70,16 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 	_ = b.DeleteRange([]byte{kindTotals}, []byte{kindTotals + 1}, nil)
 	for target, t := range totals {
 		_ = b.Set(totalsKey(target), totalsValue(t), nil)
-		s.hints.add(target, t)
+		h.add(target, t)
 	}
 
-	s.log.Error("hint totals were damaged and have been recomputed", "hints_unreadable", damage != nil)
+	h.engine.log.Error("hint totals were damaged and have been recomputed", "hints_unreadable", damage != nil)
 	return nil
 }
 
-// readHintsInGaps returns the hints in the gaps whose newest version is readable, in no particular
+// readInGaps returns the hints in the gaps whose newest version is readable, in no particular
 // order, and the ranges that may hold other hints.
-func (s *Store) readHintsInGaps(ctx context.Context, n loss) (hints []keyValue, damaged []gap, err error) {
+func (h *Hints) readInGaps(ctx context.Context, n loss) (hints []keyValue, damaged []gap, err error) {
 	add := func(key, value []byte) { hints = append(hints, keyValue{bytes.Clone(key), bytes.Clone(value)}) }
 	for _, g := range n.gaps {
 		start, end := intersect(g, allHints)
@@ -87,10 +87,10 @@ func (s *Store) readHintsInGaps(ctx context.Context, n loss) (hints []keyValue, 
 			continue
 		}
 
-		damage, err := visitAroundDamage(s.db, gap{start, end}, neverFailing(add))
+		damage, err := visitAroundDamage(h.engine.db, gap{start, end}, neverFailing(add))
 		if err == nil && damage != nil {
 			damaged = append(damaged, *damage)
-			err = s.salvageHints(ctx, *damage, add)
+			err = h.salvage(ctx, *damage, add)
 		}
 		if err != nil {
 			return nil, nil, err
@@ -174,21 +174,21 @@ func visitAroundDamage(db *pebble.DB, g gap, visit func(key, value []byte) error
 	return &g, failure()
 }
 
-// salvageHints visits the hints in a damaged range whose newest version is readable. An iterator
+// salvage visits the hints in a damaged range whose newest version is readable. An iterator
 // cannot find them, because it reads all levels at once. Pebble's Get stops at the newest level
 // that has the key.
-func (s *Store) salvageHints(ctx context.Context, damage gap, visit func(key, value []byte)) error {
+func (h *Hints) salvage(ctx context.Context, damage gap, visit func(key, value []byte)) error {
 	seen := make(map[string]bool)
 	failures := 0
 
 	// Newer sstables come first, so the limit on failures affects only hints beneath the damage.
-	_, err := s.visitReadable(ctx, damage, func(key, _ []byte) error {
+	_, err := h.engine.visitReadable(ctx, damage, func(key, _ []byte) error {
 		if seen[string(key)] || failures == maxFailedHintReads {
 			return nil
 		}
 
 		seen[string(key)] = true
-		value, closer, err := s.db.Get(key)
+		value, closer, err := h.engine.db.Get(key)
 		switch {
 		case err == nil:
 			visit(key, value)
@@ -206,14 +206,14 @@ func (s *Store) salvageHints(ctx context.Context, damage gap, visit func(key, va
 	return err
 }
 
-// recountHints recomputes the hint totals of the targets whose hints overlap the gaps, and adds the
+// recount recomputes the hint totals of the targets whose hints overlap the gaps, and adds the
 // corrections to the batch. surviving holds the hints that are still readable within the gaps. It
-// returns the corrections, which the caller must apply to s.hints if it commits the batch.
-func (s *Store) recountHints(
+// returns the corrections, which the caller must pass to add if it commits the batch.
+func (h *Hints) recount(
 	b *pebble.Batch, gaps []gap, surviving []keyValue,
 ) (map[[targetBytes]byte]hintTotals, error) {
 	changes := map[[targetBytes]byte]hintTotals{}
-	for _, target := range s.hints.targets() {
+	for _, target := range h.targets() {
 		all := hintsFor(target)
 		var recounted hintTotals
 		count := func(key, value []byte) error {
@@ -227,7 +227,7 @@ func (s *Store) recountHints(
 			if bytes.Compare(start, end) >= 0 {
 				continue
 			}
-			if err := s.visitRange(from, start, count); err != nil {
+			if err := h.engine.visitRange(from, start, count); err != nil {
 				return nil, err
 			}
 			from, isDamaged = end, true
@@ -236,17 +236,17 @@ func (s *Store) recountHints(
 		if !isDamaged {
 			continue
 		}
-		if err := s.visitRange(from, all.end, count); err != nil {
+		if err := h.engine.visitRange(from, all.end, count); err != nil {
 			return nil, err
 		}
 
-		for _, h := range surviving {
-			if bytes.HasPrefix(h.key, all.start[:1+targetBytes]) {
-				_ = count(h.key, h.value) // never fails
+		for _, hint := range surviving {
+			if bytes.HasPrefix(hint.key, all.start[:1+targetBytes]) {
+				_ = count(hint.key, hint.value) // never fails
 			}
 		}
 
-		before := s.hints.forTarget(target)
+		before := h.forTarget(target)
 		change := hintTotals{hints: recounted.hints - before.hints, bytes: recounted.bytes - before.bytes}
 		countHints(b, target, change)
 		changes[target] = change

@@ -17,67 +17,96 @@ import (
 	"starling/store/version"
 )
 
-// PutHint assigns a new dot to a sibling, which supersedes the siblings that the given context
+// Hints holds the writes that a store keeps for other nodes. It is safe for concurrent use.
+//
+// Hints tracks the totals for each target in memory and enforces the size limits. It mirrors the
+// kindTotals rows: every batch that changes a hint row updates both.
+type Hints struct {
+	store          *Store // hints take the same write path as objects
+	engine         *engine
+	max, maxTarget int64 // bytes
+
+	stored, rejected, deleted atomic.Uint64 // hints since the store was opened
+
+	mu       sync.Mutex
+	all      hintTotals
+	byTarget map[[targetBytes]byte]hintTotals // only targets that have hints, so the size limits bound the map
+	sorted   atomic.Pointer[[][targetBytes]byte]
+}
+
+func newHints(s *Store) *Hints {
+	h := &Hints{
+		store:     s,
+		engine:    s.engine,
+		max:       s.opts.HintsMaxBytes,
+		maxTarget: s.opts.HintsMaxTargetBytes,
+		byTarget:  make(map[[targetBytes]byte]hintTotals),
+	}
+	h.sort()
+	return h
+}
+
+// Put assigns a new dot to a sibling, which supersedes the siblings that the given context
 // covers. Unlike [Store.Update], it writes to the hint for target, the ID of the node that should
 // have received the write. A coordinator uses it when it cannot reach any replica of the key. The
 // dot comes from an actor that is used only for this hint. A retried put gets the same dot as long
 // as the hint still records the operation.
 //
-// PutHint returns the same errors as Update, or [ErrHintsFull] if the hint would exceed a size
+// Put returns the same errors as [Store.Update], or [ErrHintsFull] if the hint would exceed a size
 // limit. On error, nothing has been written.
-func (s *Store) PutHint(
+func (h *Hints) Put(
 	target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling,
 ) (object.WriteResult, error) {
-	return s.UpdateHint(target, ref, sib.Op, constantUpdate(c, sib))
+	return h.Update(target, ref, sib.Op, constantUpdate(c, sib))
 }
 
-// UpdateHint is like [Store.PutHint], but computes the write from the hint, as [Store.Update] does
+// Update is like [Hints.Put], but computes the write from the hint, as [Store.Update] does
 // from a replica.
-func (s *Store) UpdateHint(
+func (h *Hints) Update(
 	target [16]byte, ref object.Ref, op object.OpID, fn UpdateFunc,
 ) (object.WriteResult, error) {
-	if err := s.intercept(CallWriteHint, ref); err != nil {
+	if err := h.engine.intercept(CallWriteHint, ref); err != nil {
 		return object.WriteResult{}, err
 	}
 
-	r, err := s.lockHint(target, ref)
+	r, err := h.store.lockHint(target, ref)
 	if err != nil {
 		return object.WriteResult{}, err
 	}
-	defer s.release(r)
-	return s.update(r, op, fn)
+	defer h.store.release(r)
+	return h.store.update(r, op, fn)
 }
 
-// MergeHint is like [Store.Merge], but writes to the hint for target, the ID of the node that
+// Merge is like [Store.Merge], but writes to the hint for target, the ID of the node that
 // should have received the object. Repeated writes to a key are merged, so there is at most one
 // hint per key and target.
 //
-// MergeHint returns the same errors as Merge, or [ErrHintsFull] if the hint would exceed a size
+// Merge returns the same errors as [Store.Merge], or [ErrHintsFull] if the hint would exceed a size
 // limit. On error, nothing has been written.
-func (s *Store) MergeHint(target [16]byte, ref object.Ref, o object.Object) (object.WriteResult, error) {
-	if err := s.intercept(CallWriteHint, ref); err != nil {
+func (h *Hints) Merge(target [16]byte, ref object.Ref, o object.Object) (object.WriteResult, error) {
+	if err := h.engine.intercept(CallWriteHint, ref); err != nil {
 		return object.WriteResult{}, err
 	}
 
-	r, err := s.lockHint(target, ref)
+	r, err := h.store.lockHint(target, ref)
 	if err != nil {
 		return object.WriteResult{}, err
 	}
-	defer s.release(r)
-	return s.merge(r, o)
+	defer h.store.release(r)
+	return h.store.merge(r, o)
 }
 
-// HintsForKey returns all hints for a key, sorted by target. An unreadable hint is never skipped:
+// ForKey returns all hints for a key, sorted by target. An unreadable hint is never skipped:
 // it causes an error such as [ErrCorrupt]. The call is very cheap if the store has no hints.
-func (s *Store) HintsForKey(ref object.Ref) ([]object.Hint, error) {
-	targets := s.hints.targets()
+func (h *Hints) ForKey(ref object.Ref) ([]object.Hint, error) {
+	targets := h.targets()
 	if len(targets) == 0 {
 		return nil, nil
 	}
-	if !s.gate.enter() {
+	if !h.engine.gate.enter() {
 		return nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer h.engine.gate.leave()
 
 	r := rowPool.Get().(*row)
 	defer r.free()
@@ -85,11 +114,11 @@ func (s *Store) HintsForKey(ref object.Ref) ([]object.Hint, error) {
 	var hints []object.Hint
 	for _, target := range targets {
 		r.key = appendHintKey(r.key[:0], target, ref)
-		if err := s.checkRef(ref); err != nil {
+		if err := h.engine.checkRef(ref); err != nil {
 			return nil, err
 		}
 
-		o, found, err := s.read(r.key)
+		o, found, err := h.engine.read(r.key)
 		if err != nil {
 			return nil, err
 		}
@@ -101,19 +130,19 @@ func (s *Store) HintsForKey(ref object.Ref) ([]object.Hint, error) {
 	return hints, nil
 }
 
-// HasHintsIn reports whether the store has any hint, for any target, in a partition. The call is
+// HasPartition reports whether the store has any hint, for any target, in a partition. The call is
 // very cheap if the store has no hints.
-func (s *Store) HasHintsIn(partition uint32) (bool, error) {
+func (h *Hints) HasPartition(partition uint32) (bool, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
 	}
-	if !s.gate.enter() {
+	if !h.engine.gate.enter() {
 		return false, ErrClosed
 	}
-	defer s.gate.leave()
+	defer h.engine.gate.leave()
 
-	for _, target := range s.hints.targets() {
-		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, partition),
+	for _, target := range h.targets() {
+		it, err := h.engine.db.NewIter(rangeOptions(appendHintPrefix(nil, target, partition),
 			appendHintPrefix(nil, target, partition+1)))
 		if err != nil {
 			return false, wrap("reading hints", err)
@@ -127,17 +156,17 @@ func (s *Store) HasHintsIn(partition uint32) (bool, error) {
 	return false, nil
 }
 
-// HintedPartitions returns the partitions in which the store has a hint for any target, in
-// ascending order. It reads each block at most once. Calling [Store.HasHintsIn] for every partition
-// would instead load the same large values again and again.
-func (s *Store) HintedPartitions() (partitions []uint32, err error) {
-	if !s.gate.enter() {
+// Partitions returns the partitions in which the store has a hint for any target, in
+// ascending order. It reads each block at most once. Calling [Hints.HasPartition] for every
+// partition would instead load the same large values again and again.
+func (h *Hints) Partitions() (partitions []uint32, err error) {
+	if !h.engine.gate.enter() {
 		return nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer h.engine.gate.leave()
 
-	for _, target := range s.hints.targets() {
-		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, 0),
+	for _, target := range h.targets() {
+		it, err := h.engine.db.NewIter(rangeOptions(appendHintPrefix(nil, target, 0),
 			appendHintPrefix(nil, target, MaxPartitions)))
 		if err != nil {
 			return nil, wrap("reading hints", err)
@@ -159,66 +188,66 @@ func (s *Store) HintedPartitions() (partitions []uint32, err error) {
 	return slices.Compact(partitions), nil
 }
 
-// DropHint deletes the key's hint for target if its [object.Object.Hash] still equals hash, and
+// Drop deletes the key's hint for target if its [object.Object.Hash] still equals hash, and
 // reports whether it did. It does nothing if the hint is missing or has changed. The target does
 // not have to be a cluster member.
 //
 // The deletion becomes durable with the next synced write. If the node crashes before then, the
-// hint reappears and is delivered again. An unreadable hint is kept, and DropHint returns
-// [ErrCorrupt]. Like [Store.Purge], DropHint works on a full disk.
-func (s *Store) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, error) {
-	if err := s.admitDelete(); err != nil {
+// hint reappears and is delivered again. An unreadable hint is kept, and Drop returns
+// [ErrCorrupt]. Like [Store.Purge], Drop works on a full disk.
+func (h *Hints) Drop(target [16]byte, ref object.Ref, hash uint64) (bool, error) {
+	if err := h.engine.admitDelete(); err != nil {
 		return false, err
 	}
 
-	r, err := s.lockHint(target, ref)
+	r, err := h.store.lockHint(target, ref)
 	if err != nil {
 		return false, err
 	}
-	defer s.release(r)
+	defer h.store.release(r)
 
 	if r.old.size == 0 || r.old.Hash(ref.Bucket, ref.Key) != hash {
 		return false, nil
 	}
 
 	freed := hintTotals{hints: -1, bytes: -int64(len(r.key) + r.old.size)}
-	b := s.db.NewBatch()
+	b := h.engine.db.NewBatch()
 	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
 	countHints(b, target, freed)
 	updateExpiry(b, r, object.Object{})
-	s.actors.dropHint(r.key)
-	s.removals.commit(func() { s.applyNoSync(b) })
-	s.hints.add(target, freed) // release the space only after the commit
-	s.garbage.add(hintGarbage, int64(r.old.size))
-	s.counts.hintsDeleted.Add(1)
+	h.store.actors.dropHint(r.key)
+	h.engine.removals.commit(func() { h.engine.applyNoSync(b) })
+	h.add(target, freed) // release the space only after the commit
+	h.store.garbage.add(hintGarbage, int64(r.old.size))
+	h.deleted.Add(1)
 	return true, nil
 }
 
-// HintWrites returns the number of writes that have changed a hint in the partition since the store
-// was opened. A write is counted before it returns and before DropHint can delete the hint.
+// Writes returns the number of writes that have changed a hint in the partition since the store
+// was opened. A write is counted before it returns and before Drop can delete the hint.
 //
-// Callers can use it to prove that a key had no hint during an interval. Call HintWrites and then
-// [Store.HintsForKey] at the start, and HintsForKey and then HintWrites at the end. If neither
+// Callers can use it to prove that a key had no hint during an interval. Call Writes and then
+// [Hints.ForKey] at the start, and ForKey and then Writes at the end. If neither
 // lookup finds a hint and the two counts are equal, the key had no hint in between.
-func (s *Store) HintWrites(partition uint32) uint64 {
+func (h *Hints) Writes(partition uint32) uint64 {
 	if partition >= MaxPartitions {
 		return 0
 	}
-	p := s.states.get(partition)
+	p := h.store.states.get(partition)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.hintWrites
 }
 
-// countHint reserves space for changing the value of hint row r to size bytes, and adds the update
+// count reserves space for changing the value of hint row r to size bytes, and adds the update
 // of the target's totals to the batch.
-func (s *Store) countHint(b *pebble.Batch, r *row, size int) error {
+func (h *Hints) count(b *pebble.Batch, r *row, size int) error {
 	d := hintTotals{bytes: int64(size - r.old.size)}
 	if r.old.size == 0 {
 		d = hintTotals{hints: 1, bytes: int64(len(r.key) + size)}
 	}
-	if err := s.hints.reserve(r.target, d); err != nil {
-		s.counts.hintsRejected.Add(1)
+	if err := h.reserve(r.target, d); err != nil {
+		h.rejected.Add(1)
 		return fmt.Errorf("%w: cannot add %d bytes for node %x", err, d.bytes, r.target)
 	}
 
@@ -226,12 +255,12 @@ func (s *Store) countHint(b *pebble.Batch, r *row, size int) error {
 	return nil
 }
 
-// hintPageBytes is the amount of hint data that Hints reads at a time. A single hint may exceed it.
+// hintPageBytes is the amount of hint data that Scan reads at a time. A single hint may exceed it.
 const hintPageBytes = 1 << 20
 
-// Hints iterates over the hints for target that sort after the given Ref, ordered by partition,
+// Scan iterates over the hints for target that sort after the given Ref, ordered by partition,
 // bucket and key. The Ref does not have to exist. A Ref with no bucket sorts before its partition's
-// first hint, so the zero Ref starts at the beginning. Hints reads about 1 MiB ahead and holds no
+// first hint, so the zero Ref starts at the beginning. Scan reads about 1 MiB ahead and holds no
 // locks or iterators while the loop body runs, so the body may be slow. Concurrent writes may or
 // may not be included.
 //
@@ -241,7 +270,7 @@ const hintPageBytes = 1 << 20
 // damaged block, the first hint after that block, and all hints between two damaged blocks of one
 // partition. An error ends the iteration only if the store is closed or Pebble cannot create an
 // iterator.
-func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error] {
+func (h *Hints) Scan(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error] {
 	return func(yield func(object.Hint, error) bool) {
 		cursor := object.Hint{Target: target, Ref: after}
 		var damage error // reported once the next readable position is known
@@ -249,10 +278,10 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 		end := appendHintPrefix(nil, target, MaxPartitions)
 
 		for bytes.Compare(start, end) < 0 {
-			p := s.hintPage(start, end)
-			for _, h := range p.hints {
-				cursor.Ref = h.Ref
-				if !yield(h.Hint, h.err) || damage != nil && !yield(cursor, damage) {
+			p := h.readPage(start, end)
+			for _, hint := range p.hints {
+				cursor.Ref = hint.Ref
+				if !yield(hint.Hint, hint.err) || damage != nil && !yield(cursor, damage) {
 					return
 				}
 				damage = nil
@@ -275,7 +304,7 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 	}
 }
 
-// hintPage is one batch of results for Hints.
+// hintPage is one batch of results for Scan.
 type hintPage struct {
 	hints  []readHint
 	next   []byte // the key at which the next page starts
@@ -289,16 +318,16 @@ type readHint struct {
 	err error
 }
 
-// hintPage reads one page of a target's hints, beginning at start. end must sort after all of the
+// readPage reads one page of a target's hints, beginning at start. end must sort after all of the
 // target's hints.
-func (s *Store) hintPage(start, end []byte) (p hintPage) {
+func (h *Hints) readPage(start, end []byte) (p hintPage) {
 	p.next = end
-	if !s.gate.enter() {
+	if !h.engine.gate.enter() {
 		return hintPage{end: ErrClosed}
 	}
-	defer s.gate.leave()
+	defer h.engine.gate.leave()
 
-	it, err := s.db.NewIter(rangeOptions(start, end))
+	it, err := h.engine.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return hintPage{end: wrap("reading hints", err)}
 	}
@@ -375,30 +404,9 @@ func (t hintTotals) plus(d hintTotals) hintTotals {
 	return hintTotals{t.hints + d.hints, t.bytes + d.bytes}
 }
 
-// hints tracks the totals for each target in memory and enforces the size limits. It mirrors the
-// kindTotals rows: every batch that changes a hint row updates both.
-type hints struct {
-	max, maxTarget int64 // bytes
-
-	mu       sync.Mutex
-	all      hintTotals
-	byTarget map[[targetBytes]byte]hintTotals // only targets that have hints, so the size limits bound the map
-	sorted   atomic.Pointer[[][targetBytes]byte]
-}
-
-func newHints(o Options) *hints {
-	h := &hints{
-		max:       o.HintsMaxBytes,
-		maxTarget: o.HintsMaxTargetBytes,
-		byTarget:  make(map[[targetBytes]byte]hintTotals),
-	}
-	h.sort()
-	return h
-}
-
 // reserve adds d to the target's totals before the change is committed. It returns [ErrHintsFull]
 // if that would exceed a size limit.
-func (h *hints) reserve(target [targetBytes]byte, d hintTotals) error {
+func (h *Hints) reserve(target [targetBytes]byte, d hintTotals) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if d.bytes > 0 && (h.all.bytes+d.bytes > h.max || h.byTarget[target].bytes+d.bytes > h.maxTarget) {
@@ -409,14 +417,14 @@ func (h *hints) reserve(target [targetBytes]byte, d hintTotals) error {
 }
 
 // add adds d to the target's totals without checking the size limits.
-func (h *hints) add(target [targetBytes]byte, d hintTotals) {
+func (h *Hints) add(target [targetBytes]byte, d hintTotals) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.addLocked(target, d)
 }
 
 // addLocked is like add, but the caller must hold h.mu.
-func (h *hints) addLocked(target [targetBytes]byte, d hintTotals) {
+func (h *Hints) addLocked(target [targetBytes]byte, d hintTotals) {
 	before := len(h.byTarget)
 	h.all = h.all.plus(d)
 	if t := h.byTarget[target].plus(d); t.hints == 0 {
@@ -431,7 +439,7 @@ func (h *hints) addLocked(target [targetBytes]byte, d hintTotals) {
 }
 
 // sort rebuilds the sorted list of targets. The caller must hold h.mu.
-func (h *hints) sort() {
+func (h *Hints) sort() {
 	list := slices.SortedFunc(maps.Keys(h.byTarget), func(a, b [targetBytes]byte) int {
 		return bytes.Compare(a[:], b[:])
 	})
@@ -440,24 +448,24 @@ func (h *hints) sort() {
 
 // targets returns the sorted targets that have hints, without locking. A target is listed before
 // its first hint becomes visible, and until its last hint is deleted.
-func (h *hints) targets() [][targetBytes]byte { return *h.sorted.Load() }
+func (h *Hints) targets() [][targetBytes]byte { return *h.sorted.Load() }
 
 // total returns the totals over all targets.
-func (h *hints) total() hintTotals {
+func (h *Hints) total() hintTotals {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.all
 }
 
 // forTarget returns the totals for one target.
-func (h *hints) forTarget(target [targetBytes]byte) hintTotals {
+func (h *Hints) forTarget(target [targetBytes]byte) hintTotals {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.byTarget[target]
 }
 
 // rows returns the kindTotals rows for all targets, in key order.
-func (h *hints) rows() (rows []keyValue) {
+func (h *Hints) rows() (rows []keyValue) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, target := range h.targets() {
@@ -466,10 +474,9 @@ func (h *hints) rows() (rows []keyValue) {
 	return rows
 }
 
-// HintTotals returns the number and size of the hints for each target that has any, sorted by
+// Totals returns the number and size of the hints for each target that has any, sorted by
 // target. The totals are exact and include hint writes that are in progress.
-func (s *Store) HintTotals() []object.HintTotals {
-	h := s.hints
+func (h *Hints) Totals() []object.HintTotals {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
@@ -492,21 +499,21 @@ func totalsValue(t hintTotals) []byte {
 	return appendLeaf(nil, merkle.Node{Sum: uint64(t.bytes), Keys: uint64(t.hints)})
 }
 
-// loadHints reads the totals of all targets without reading the hints. It adds deletions of zero
+// load reads the totals of all targets without reading the hints. It adds deletions of zero
 // totals to the batch, which is safe only if there are no concurrent hint writes.
-func (s *Store) loadHints(b *pebble.Batch) error {
-	if s.hasDamagedHintTotals() {
-		return s.restoreHintTotals(b)
+func (h *Hints) load(b *pebble.Batch) error {
+	if h.hasDamagedTotals() {
+		return h.restoreTotals(b)
 	}
 
-	it, err := s.db.NewIter(rangeOptions([]byte{kindTotals}, []byte{kindTotals + 1}))
+	it, err := h.engine.db.NewIter(rangeOptions([]byte{kindTotals}, []byte{kindTotals + 1}))
 	if err == nil {
-		err = visitAll(it, func(key, value []byte) error { return s.loadTotals(b, key, value) })
+		err = visitAll(it, func(key, value []byte) error { return h.loadTotals(b, key, value) })
 	}
 	return wrap("reading hint totals", err)
 }
 
-func (s *Store) loadTotals(b *pebble.Batch, key, value []byte) error {
+func (h *Hints) loadTotals(b *pebble.Batch, key, value []byte) error {
 	sum, err := decodeLeaf(value)
 	if err != nil {
 		return err
@@ -521,6 +528,6 @@ func (s *Store) loadTotals(b *pebble.Batch, key, value []byte) error {
 		return nil
 	}
 
-	s.hints.add([targetBytes]byte(key[1:]), t)
+	h.add([targetBytes]byte(key[1:]), t)
 	return nil
 }

@@ -23,7 +23,7 @@ func TestHints(t *testing.T) {
 	s := mustOpen(t, hinting(fs))
 	ref := testRef(1, "k")
 	one, two := hintName{testTarget(1), ref}, hintName{testTarget(2), ref}
-	if hints, err := s.HintsForKey(ref); err != nil || len(hints) != 0 || len(s.HintTotals()) != 0 {
+	if hints, err := s.hints.ForKey(ref); err != nil || len(hints) != 0 || len(s.hints.Totals()) != 0 {
 		t.Fatalf("a new store has hints: %v, %v", hints, err)
 	}
 
@@ -47,7 +47,7 @@ func TestHints(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	hints, err := s.HintsForKey(ref)
+	hints, err := s.hints.ForKey(ref)
 	if err != nil || len(hints) != 2 || hints[0].Target != one.target ||
 		hints[1].Target != two.target || hints[0].Ref != ref {
 		t.Fatalf("hinted are %+v, %v", hints, err)
@@ -72,7 +72,7 @@ func TestHints(t *testing.T) {
 
 	// A hint is dropped only if it matches the delivered object, and only once.
 	for _, hash := range []uint64{0, w.Object.Hash("b", "k")} {
-		if dropped, err := s.DropHint(one.target, ref, hash); dropped || err != nil {
+		if dropped, err := s.hints.Drop(one.target, ref, hash); dropped || err != nil {
 			t.Errorf("a hint that changed was dropped: %v, %v", dropped, err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestHints(t *testing.T) {
 	}
 
 	mustDropHint(t, s, one, more.Object)
-	if dropped, err := s.DropHint(one.target, ref, more.Object.Hash("b", "k")); dropped || err != nil {
+	if dropped, err := s.hints.Drop(one.target, ref, more.Object.Hash("b", "k")); dropped || err != nil {
 		t.Errorf("a hint was dropped twice: %v, %v", dropped, err)
 	}
 
@@ -136,18 +136,18 @@ func TestHintErrors(t *testing.T) {
 		{[16]byte{}, ref}, {name.target, testRef(ref.Partition^1, "k")},
 		{name.target, object.Ref{Partition: ref.Partition, Bucket: "b"}},
 	} {
-		_, err1 := s.PutHint(bad.target, bad.ref, nil, object.Sibling{})
-		_, err2 := s.MergeHint(bad.target, bad.ref, foreign(1, 1, "v"))
-		_, err3 := s.DropHint(bad.target, bad.ref, 1)
+		_, err1 := s.hints.Put(bad.target, bad.ref, nil, object.Sibling{})
+		_, err2 := s.hints.Merge(bad.target, bad.ref, foreign(1, 1, "v"))
+		_, err3 := s.hints.Drop(bad.target, bad.ref, 1)
 		for _, err := range []error{err1, err2, err3} {
 			wantError(t, err, ErrInvalid)
 		}
 	}
 
-	_, err := s.HintsForKey(testRef(ref.Partition^1, "k"))
+	_, err := s.hints.ForKey(testRef(ref.Partition^1, "k"))
 	wantError(t, err, ErrInvalid)
 	mustPutHint(t, s, name, nil, object.Sibling{})
-	_, err = s.PutHint(name.target, ref, nil, object.Sibling{})
+	_, err = s.hints.Put(name.target, ref, nil, object.Sibling{})
 	wantError(t, err, object.ErrTooManySiblings)
 
 	mustMergeHint(t, s, name, foreign(1, 1, "v")) // A merge never rejects a write that another replica accepted.
@@ -170,17 +170,17 @@ func TestHintErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, err1 := s.PutHint(name.target, ref, nil, object.Sibling{})
-	_, err2 := s.MergeHint(name.target, ref, object.Object{})
-	_, err3 := s.DropHint(name.target, ref, 1)
-	_, err4 := s.HintsForKey(ref)
+	_, err1 := s.hints.Put(name.target, ref, nil, object.Sibling{})
+	_, err2 := s.hints.Merge(name.target, ref, object.Object{})
+	_, err3 := s.hints.Drop(name.target, ref, 1)
+	_, err4 := s.hints.ForKey(ref)
 
 	for _, err := range []error{err1, err2, err3, err4} {
 		wantError(t, err, ErrClosed)
 	}
 
 	n := 0
-	for _, err := range s.Hints(name.target, object.Ref{}) {
+	for _, err := range s.hints.Scan(name.target, object.Ref{}) {
 		wantError(t, err, ErrClosed)
 		n++
 	}
@@ -202,13 +202,13 @@ func TestHintBounds(t *testing.T) {
 	s := openFor(t, o)
 	full := func(target, i, bytes int) {
 		t.Helper()
-		before := s.HintTotals()
-		_, err1 := s.MergeHint(testTarget(target), ref(i), foreign(8, 1, strings.Repeat("v", bytes)))
-		_, err2 := s.PutHint(testTarget(target), ref(i), nil, object.Sibling{Value: make([]byte, bytes)})
+		before := s.hints.Totals()
+		_, err1 := s.hints.Merge(testTarget(target), ref(i), foreign(8, 1, strings.Repeat("v", bytes)))
+		_, err2 := s.hints.Put(testTarget(target), ref(i), nil, object.Sibling{Value: make([]byte, bytes)})
 		wantError(t, err1, ErrHintsFull)
 		wantError(t, err2, ErrHintsFull)
-		if !slices.Equal(s.HintTotals(), before) {
-			t.Errorf("totals are %v, before the refusal %v", s.HintTotals(), before)
+		if !slices.Equal(s.hints.Totals(), before) {
+			t.Errorf("totals are %v, before the refusal %v", s.hints.Totals(), before)
 		}
 	}
 
@@ -248,8 +248,8 @@ func TestHintBounds(t *testing.T) {
 	if n := len(checkHints(t, s)); n != 5 {
 		t.Errorf("%d hints, want 5", n)
 	}
-	if s.counts.hintsRejected.Load() != 14 || s.counts.hintsDeleted.Load() != 1 {
-		t.Errorf("%d refused and %d deleted are counted", s.counts.hintsRejected.Load(), s.counts.hintsDeleted.Load())
+	if s.hints.rejected.Load() != 14 || s.hints.deleted.Load() != 1 {
+		t.Errorf("%d refused and %d deleted are counted", s.hints.rejected.Load(), s.hints.deleted.Load())
 	}
 
 	// A limit of zero rejects new hints, but the store keeps its existing hints.
@@ -271,7 +271,7 @@ func TestOpenWithHintsOverLimit(t *testing.T) {
 	s = openFor(t, small(fs))
 	checkHints(t, s)
 
-	_, err := s.MergeHint(name.target, name.ref, foreign(7, 1, ""))
+	_, err := s.hints.Merge(name.target, name.ref, foreign(7, 1, ""))
 	wantError(t, err, ErrHintsFull)
 	w = mustPutHint(t, s, name, w.Object.Vector, object.Sibling{Value: make([]byte, 500)})
 	mustDropHint(t, s, name, w.Object)
@@ -298,13 +298,14 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 				var err error
 				switch rng.IntN(3) {
 				case 0:
-					_, err = s.MergeHint(name.target, name.ref,
+					_, err = s.hints.Merge(name.target, name.ref,
 						foreign(version.Actor(100+g), uint64(i+1), strings.Repeat("v", rng.IntN(1000))))
 				case 1:
-					_, err = s.PutHint(name.target, name.ref, nil, object.Sibling{Value: make([]byte, rng.IntN(1000))})
+					_, err = s.hints.Put(name.target, name.ref, nil,
+						object.Sibling{Value: make([]byte, rng.IntN(1000))})
 				default:
 					o := hintOf(t, s, name)
-					_, err = s.DropHint(name.target, name.ref, o.Hash(name.ref.Bucket, name.ref.Key))
+					_, err = s.hints.Drop(name.target, name.ref, o.Hash(name.ref.Bucket, name.ref.Key))
 				}
 
 				if err != nil && !errors.Is(err, ErrHintsFull) {
@@ -316,7 +317,7 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 
 	for left.Load() > 0 {
 		all := int64(0)
-		for _, total := range s.HintTotals() {
+		for _, total := range s.hints.Totals() {
 			all += total.Bytes
 			if total.Hints <= 0 || total.Bytes <= 0 || total.Bytes > o.HintsMaxTargetBytes {
 				t.Errorf("target has %+v", total)
@@ -329,7 +330,7 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 	}
 
 	wg.Wait()
-	if s.counts.hintsRejected.Load() == 0 || s.counts.hintsDeleted.Load() == 0 {
+	if s.hints.rejected.Load() == 0 || s.hints.deleted.Load() == 0 {
 		t.Error("nothing was refused, or nothing was dropped")
 	}
 	checkHints(t, s)
@@ -356,7 +357,7 @@ func TestHintModel(t *testing.T) {
 			switch n := rng.IntN(12); {
 			case n < 4:
 				c := randomContext(rng, old)
-				w, err := s.PutHint(name.target, name.ref, c, object.Sibling{Value: []byte(value)})
+				w, err := s.hints.Put(name.target, name.ref, c, object.Sibling{Value: []byte(value)})
 				if errors.Is(err, ErrHintsFull) {
 					refused++
 					break
@@ -374,7 +375,7 @@ func TestHintModel(t *testing.T) {
 				model[name] = want
 			case n < 8:
 				sent := foreign(version.Actor(rng.IntN(4)+1), uint64(step+1), value)
-				w, err := s.MergeHint(name.target, name.ref, sent)
+				w, err := s.hints.Merge(name.target, name.ref, sent)
 				if errors.Is(err, ErrHintsFull) {
 					refused++
 					break
@@ -393,7 +394,7 @@ func TestHintModel(t *testing.T) {
 					hash ^= 1
 				}
 
-				dropped, err := s.DropHint(name.target, name.ref, hash)
+				dropped, err := s.hints.Drop(name.target, name.ref, hash)
 				if err != nil || dropped != (!stale && !old.Absent()) {
 					t.Fatalf("dropped %v, %v", dropped, err)
 				}
@@ -405,7 +406,7 @@ func TestHintModel(t *testing.T) {
 				s = mustOpen(t, o)
 			case n == 11 && rng.IntN(4) == 0:
 				// Sync everything, so that the crash loses nothing.
-				if err := s.SaveMeta("sync", nil); err != nil {
+				if err := s.meta.Save("sync", nil); err != nil {
 					t.Fatal(err)
 				}
 				after := crash(o.FS.(*vfs.MemFS), 0, seed)
@@ -449,13 +450,13 @@ func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 	name := hintName{testTarget(1), testRef(1, "k")}
 	again := map[string]func(s *Store, first object.WriteResult) (object.WriteResult, error){
 		"retry": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
-			return s.PutHint(name.target, name.ref, nil, object.Sibling{Op: op(1), Value: []byte("v")})
+			return s.hints.Put(name.target, name.ref, nil, object.Sibling{Op: op(1), Value: []byte("v")})
 		},
 		"merge": func(s *Store, first object.WriteResult) (object.WriteResult, error) {
-			return s.MergeHint(name.target, name.ref, first.Object)
+			return s.hints.Merge(name.target, name.ref, first.Object)
 		},
 		"less": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
-			return s.MergeHint(name.target, name.ref, object.Object{})
+			return s.hints.Merge(name.target, name.ref, object.Object{})
 		},
 	}
 
@@ -464,7 +465,7 @@ func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 			h := newHeldSyncs()
 			s := openFor(t, hinting(h.fs()))
 			h.hold(true)
-			first, err := s.PutHint(name.target, name.ref, nil, object.Sibling{Op: op(1), Value: []byte("v")})
+			first, err := s.hints.Put(name.target, name.ref, nil, object.Sibling{Op: op(1), Value: []byte("v")})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -511,10 +512,10 @@ func TestHintsOnFullDisk(t *testing.T) {
 		name := hintName{testTarget(1), testRef(1, "k")}
 		first := mustPutHint(t, s, name, nil, object.Sibling{Op: op(1)})
 		free(floor / 2)
-		_, err := s.PutHint(name.target, name.ref, nil, object.Sibling{})
+		_, err := s.hints.Put(name.target, name.ref, nil, object.Sibling{})
 		wantError(t, err, ErrDiskFull)
 
-		_, err = s.MergeHint(name.target, name.ref, foreign(7, 1, "v"))
+		_, err = s.hints.Merge(name.target, name.ref, foreign(7, 1, "v"))
 		wantError(t, err, ErrDiskFull)
 		checkHints(t, s)
 

@@ -20,7 +20,7 @@ type place struct {
 func hintsFrom(t testing.TB, s *Store, target [16]byte, after object.Ref) []place {
 	t.Helper()
 	var out []place
-	for h, err := range s.Hints(target, after) {
+	for h, err := range s.hints.Scan(target, after) {
 		if err != nil {
 			wantError(t, err, ErrCorrupt)
 		}
@@ -83,7 +83,7 @@ func TestHintOrder(t *testing.T) {
 	}
 
 	n := 0
-	for range s.Hints(testTarget(2), object.Ref{}) {
+	for range s.hints.Scan(testTarget(2), object.Ref{}) {
 		n++
 		if n == 3 {
 			break
@@ -112,7 +112,7 @@ func TestHintPages(t *testing.T) {
 	}
 
 	var came []object.Hint
-	for h, err := range s.Hints(testTarget(1), object.Ref{}) {
+	for h, err := range s.hints.Scan(testTarget(1), object.Ref{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +134,7 @@ func TestHintPages(t *testing.T) {
 
 	i := 0
 	var last error
-	for _, err := range s.Hints(testTarget(1), object.Ref{}) {
+	for _, err := range s.hints.Scan(testTarget(1), object.Ref{}) {
 		i++
 		if i == 1 {
 			mustClose(t, s)
@@ -160,9 +160,9 @@ func TestUndecodableHint(t *testing.T) {
 	}
 
 	bad := hintName{testTarget(1), want[2].ref}
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	_ = b.Set(appendHintKey(nil, bad.target, bad.ref), []byte("nonsense"), nil)
-	s.saveRows(b)
+	s.engine.saveRows(b)
 	if got := hintsFrom(t, s, bad.target, object.Ref{}); !slices.Equal(got, want) {
 		t.Errorf("hints are %v, want %v", got, want)
 	}
@@ -170,7 +170,7 @@ func TestUndecodableHint(t *testing.T) {
 		t.Errorf("the scan after the damaged hint returned %v", got)
 	}
 	wantCorruptHint(t, s, bad)
-	if _, err := s.HintsForKey(want[1].ref); err != nil {
+	if _, err := s.hints.ForKey(want[1].ref); err != nil {
 		t.Errorf("a hint beside the bad one: %v", err)
 	}
 }
@@ -178,18 +178,18 @@ func TestUndecodableHint(t *testing.T) {
 // wantCorruptHint checks that every operation on a hint fails.
 func wantCorruptHint(t *testing.T, s *Store, name hintName) {
 	t.Helper()
-	before := s.HintTotals()
-	_, err1 := s.HintsForKey(name.ref)
-	_, err2 := s.MergeHint(name.target, name.ref, foreign(8, 1, "over"))
-	_, err3 := s.PutHint(name.target, name.ref, object.Object{}.Vector, object.Sibling{})
-	dropped, err4 := s.DropHint(name.target, name.ref, 0)
+	before := s.hints.Totals()
+	_, err1 := s.hints.ForKey(name.ref)
+	_, err2 := s.hints.Merge(name.target, name.ref, foreign(8, 1, "over"))
+	_, err3 := s.hints.Put(name.target, name.ref, object.Object{}.Vector, object.Sibling{})
+	dropped, err4 := s.hints.Drop(name.target, name.ref, 0)
 
 	for _, err := range []error{err1, err2, err3, err4} {
 		wantError(t, err, ErrCorrupt)
 	}
 
-	if dropped || !slices.Equal(s.HintTotals(), before) {
-		t.Errorf("dropped %v, totals are %v, before %v", dropped, s.HintTotals(), before)
+	if dropped || !slices.Equal(s.hints.Totals(), before) {
+		t.Errorf("dropped %v, totals are %v, before %v", dropped, s.hints.Totals(), before)
 	}
 }
 
@@ -201,9 +201,9 @@ func TestUnparsableHint(t *testing.T) {
 		mustMergeHint(t, s, hintName{target, testRef(p, "k")}, foreign(7, 1, "v"))
 	}
 
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	_ = b.Set(append(appendHintPrefix(nil, target, 2), "no bucket"...), encode(foreign(7, 1, "v")), nil)
-	s.saveRows(b)
+	s.engine.saveRows(b)
 	got := hintsFrom(t, s, target, object.Ref{})
 	if len(got) != 3 || got[0].failed || !got[1].failed || got[2] != (place{ref: testRef(3, "k")}) {
 		t.Errorf("hints are %v", got)
@@ -248,7 +248,7 @@ func TestDamagedHints(t *testing.T) {
 			s := openFor(t, o)
 			lost := make(map[object.Ref]bool)
 			for _, ref := range all {
-				if _, _, err := s.read(appendHintKey(nil, target, ref)); err != nil {
+				if _, _, err := s.engine.read(appendHintKey(nil, target, ref)); err != nil {
 					wantError(t, err, ErrCorrupt)
 					lost[ref] = true
 				}
@@ -265,7 +265,7 @@ func TestDamagedHints(t *testing.T) {
 			var again []place
 			for after := (object.Ref{}); ; {
 				failed := false
-				for h, err := range s.Hints(target, after) {
+				for h, err := range s.hints.Scan(target, after) {
 					again = append(again, place{h.Ref, err != nil})
 					after = h.Ref
 					if err != nil {

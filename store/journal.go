@@ -54,7 +54,7 @@ type JournalEntry struct {
 	// time. ExpiredMS is not 0 if the change is that a value expired at that time.
 	TimeMS, ExpiredMS int64
 
-	// uptime is the value of Store.uptime when the entry was written.
+	// uptime is the value of Journals.uptime when the entry was written.
 	uptime uint64 `rpc:"-"`
 }
 
@@ -64,10 +64,10 @@ type journal struct {
 	// id and mode are from the JournalConfig. id is 0 if the journal has been stopped.
 	id   uint64
 	mode datatype.Mode
-	// scan is the progress of Store.scanForTimers. It is guarded by journalSet.mu.
+	// scan is the progress of Journals.scanForTimers. It is guarded by Journals.mu.
 	scan timerScan
 
-	// mu guards the fields below. Changing state also requires journalSet.mu, so either lock is
+	// mu guards the fields below. Changing state also requires Journals.mu, so either lock is
 	// enough to read it.
 	mu    sync.Mutex
 	state journalState
@@ -149,8 +149,8 @@ func decodeEntry(key, value []byte) (e JournalEntry, err error) {
 
 // addEntry adds e to the batch, and returns the offset at which it starts. The caller must commit
 // the batch and then pass the offset to j.publish. Until then, readers see no later entry either.
-func (s *Store) addEntry(b *pebble.Batch, j *journal, e JournalEntry) (start uint64) {
-	e.TimeMS, e.uptime = s.nowMS(), s.uptime()
+func (set *Journals) addEntry(b *pebble.Batch, j *journal, e JournalEntry) (start uint64) {
+	e.TimeMS, e.uptime = set.clock.nowMS(), set.uptime()
 	var buf [8 + 3*binary.MaxVarintLen64]byte
 	header := e.appendHeader(buf[:0])
 	keyBytes := len(j.bucket) + 2 + positionBytes
@@ -159,7 +159,7 @@ func (s *Store) addEntry(b *pebble.Batch, j *journal, e JournalEntry) (start uin
 	j.mu.Lock()
 	start = j.end
 	j.end += uint64(keyBytes + valueBytes)
-	e.End = Position{s.journals.boot, j.end}
+	e.End = Position{set.boot, j.end}
 	j.inFlight = append(j.inFlight, start)
 	j.mu.Unlock()
 
@@ -214,33 +214,33 @@ func (j *journal) wakeReaders() {
 	}
 }
 
-// journalChange adds the timers and the journal entry for a row's new object to the batch. If it
+// addChange adds the timers and the journal entry for a row's new object to the batch. If it
 // returns true, the caller must publish the entry after the commit.
-func (s *Store) journalChange(b *pebble.Batch, r *row, next object.Object) (start uint64, added bool) {
+func (set *Journals) addChange(b *pebble.Batch, r *row, next object.Object) (start uint64, added bool) {
 	if r.journal == nil || isPromiseOnly(r.old.Object, next) {
 		return 0, false
 	}
 
-	s.updateTimers(b, r, next)
+	set.updateTimers(b, r, next)
 	if r.skipEntry {
 		return 0, false
 	}
-	return s.addEntry(b, r.journal, JournalEntry{Key: r.ref.Key, Hash: next.Hash(r.ref.Bucket, r.ref.Key)}), true
+	return set.addEntry(b, r.journal, JournalEntry{Key: r.ref.Key, Hash: next.Hash(r.ref.Bucket, r.ref.Key)}), true
 }
 
 // journalBatch collects entries that do not accompany a write of their key.
 type journalBatch struct {
-	s       *Store
+	set     *Journals
 	batch   *pebble.Batch
 	pending map[*journal][]uint64
 }
 
-func (s *Store) newJournalBatch(b *pebble.Batch) *journalBatch {
-	return &journalBatch{s: s, batch: b, pending: map[*journal][]uint64{}}
+func (set *Journals) newBatch(b *pebble.Batch) *journalBatch {
+	return &journalBatch{set: set, batch: b, pending: map[*journal][]uint64{}}
 }
 
 func (b *journalBatch) add(j *journal, e JournalEntry) {
-	b.pending[j] = append(b.pending[j], b.s.addEntry(b.batch, j, e))
+	b.pending[j] = append(b.pending[j], b.set.addEntry(b.batch, j, e))
 }
 
 // publish must be called once the batch has been committed.
@@ -256,32 +256,32 @@ func (b *journalBatch) commit() {
 		_ = b.batch.Close() // only releases memory
 		return
 	}
-	b.s.applyNoSync(b.batch)
+	b.set.engine.applyNoSync(b.batch)
 	b.publish()
 }
 
-// JournalKeys adds a journal entry for each of the keys whose bucket has a journal, although the
+// AddKeys adds a journal entry for each of the keys whose bucket has a journal, although the
 // keys have not changed. The entries are durable after the next sync. It can fail with
 // [ErrDiskFull] or [ErrClosed].
-func (s *Store) JournalKeys(refs []object.Ref) error {
-	if len(refs) == 0 || !s.HasJournals() {
+func (set *Journals) AddKeys(refs []object.Ref) error {
+	if len(refs) == 0 || !set.hasActive() {
 		return nil
 	}
-	if !s.gate.enter() {
+	if !set.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer set.engine.gate.leave()
 
-	if err := s.admitDelete(); err != nil {
+	if err := set.engine.admitDelete(); err != nil {
 		return err
 	}
 
-	s.journals.mu.Lock()
-	defer s.journals.mu.Unlock()
+	set.mu.Lock()
+	defer set.mu.Unlock()
 
-	b := s.newJournalBatch(s.db.NewBatch())
+	b := set.newBatch(set.engine.db.NewBatch())
 	for _, ref := range refs {
-		if j := s.journalOf(ref.Bucket); j != nil {
+		if j := set.find(ref.Bucket); j != nil {
 			b.add(j, JournalEntry{Key: ref.Key})
 		}
 	}
@@ -290,22 +290,22 @@ func (s *Store) JournalKeys(refs []object.Ref) error {
 	return nil
 }
 
-// JournalPartition calls [Store.JournalKeys] for all keys of a partition. It can also fail with
+// AddPartition calls [Journals.AddKeys] for all keys of a partition. It can also fail with
 // [ErrCorrupt].
-func (s *Store) JournalPartition(partition uint32) (err error) {
-	for _, j := range s.activeJournals() {
+func (set *Journals) AddPartition(partition uint32) (err error) {
+	for _, j := range set.listActive() {
 		var refs []object.Ref
 		start, end := bucketRange(partition, j.bucket)
-		s.scan(partition, start, end, func(key, _ []byte) error {
+		set.engine.scan(partition, start, end, func(key, _ []byte) error {
 			ref, err := parseDataKey(key)
 			refs = append(refs, ref)
 			if err == nil && len(refs) == journalBatchRows {
-				refs, err = nil, s.JournalKeys(refs)
+				refs, err = nil, set.AddKeys(refs)
 			}
 			return err
 		}, func(scanErr error) { err = scanErr })
 
-		if err = cmp.Or(err, s.JournalKeys(refs)); err != nil {
+		if err = cmp.Or(err, set.AddKeys(refs)); err != nil {
 			return err
 		}
 	}
@@ -313,7 +313,7 @@ func (s *Store) JournalPartition(partition uint32) (err error) {
 	return nil
 }
 
-// Limits of one call of [Store.ReadJournal].
+// Limits of one call of [Journals.Read].
 const (
 	// MaxJournalPage is the maximum number of entries in a page.
 	MaxJournalPage = 512
@@ -344,22 +344,22 @@ type JournalPage struct {
 	Entries []JournalEntry
 	Next    Position
 	// Tail is the end of the journal. It follows every entry whose write had returned before the
-	// last call of [Store.WaitForJournal].
+	// last call of [Journals.Wait].
 	Tail Position
 	// HasGap is true if entries that the query selects may have been deleted.
 	HasGap bool
 	// LogLossBoot is the last boot that began without a complete write-ahead log, or 0. The entries
 	// of earlier boots may be incomplete, along with their rows.
 	LogLossBoot uint64
-	// Confirmed is true if [Store.ConfirmJournal] has been called.
+	// Confirmed is true if [Journals.Confirm] has been called.
 	Confirmed bool
 }
 
-// WaitForJournal waits until the entries of all writes to a bucket that have returned are readable.
-// That takes time only if an earlier entry is still being committed. WaitForJournal fails only if
+// Wait waits until the entries of all writes to a bucket that have returned are readable.
+// That takes time only if an earlier entry is still being committed. Wait fails only if
 // ctx is done.
-func (s *Store) WaitForJournal(ctx context.Context, bucket string) error {
-	j := s.journalOf(bucket)
+func (set *Journals) Wait(ctx context.Context, bucket string) error {
+	j := set.find(bucket)
 	if j == nil {
 		return nil
 	}
@@ -378,16 +378,16 @@ func (s *Store) WaitForJournal(ctx context.Context, bucket string) error {
 	return nil
 }
 
-// ReadJournal returns a page of a journal, and a channel that is closed when the journal has grown
-// beyond the page's Tail or has been stopped. A reader never delays writes. ReadJournal can fail
+// Read returns a page of a journal, and a channel that is closed when the journal has grown
+// beyond the page's Tail or has been stopped. A reader never delays writes. Read can fail
 // with [ErrNoJournal], [ErrCorrupt] or [ErrClosed].
-func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan struct{}, err error) {
-	if !s.gate.enter() {
+func (set *Journals) Read(q JournalQuery) (page JournalPage, grown <-chan struct{}, err error) {
+	if !set.engine.gate.enter() {
 		return page, nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer set.engine.gate.leave()
 
-	j := s.journalOf(q.Bucket)
+	j := set.find(q.Bucket)
 	if j == nil || j.id != q.ID {
 		return page, nil, fmt.Errorf("%w: journal %d of bucket %q", ErrNoJournal, q.ID, q.Bucket)
 	}
@@ -396,13 +396,13 @@ func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan stru
 
 	j.mu.Lock()
 	page.HasGap = hasGap() // restoreJournal may close the gap after the entries have been read
-	page.Tail = Position{s.journals.boot, j.readableEnd()}
+	page.Tail = Position{set.boot, j.readableEnd()}
 	grown = j.whenGrown()
 	j.mu.Unlock()
 
 	page.Next = q.After
 	if q.Limit > 0 && q.After.Compare(page.Tail) < 0 {
-		err = s.readEntries(j, q, &page)
+		err = set.readEntries(j, q, &page)
 	}
 
 	// Read the trim position again. It is advanced before entries are deleted, so it covers any
@@ -412,14 +412,14 @@ func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan stru
 
 	page.HasGap = page.HasGap || hasGap()
 	page.Confirmed = j.state.Confirmed
-	page.LogLossBoot = s.journals.logLossBoot
+	page.LogLossBoot = set.logLossBoot
 	return page, grown, err
 }
 
 // readEntries sets the Entries and Next of a page whose Tail is set.
-func (s *Store) readEntries(j *journal, q JournalQuery, page *JournalPage) error {
+func (set *Journals) readEntries(j *journal, q JournalQuery, page *JournalPage) error {
 	examined, keyBytes := 0, 0
-	err := s.visitRange(j.keyAfter(q.After), j.keyAfter(page.Tail), func(key, value []byte) error {
+	err := set.engine.visitRange(j.keyAfter(q.After), j.keyAfter(page.Tail), func(key, value []byte) error {
 		e, err := decodeEntry(key, value)
 		if err != nil {
 			return err
@@ -427,7 +427,7 @@ func (s *Store) readEntries(j *journal, q JournalQuery, page *JournalPage) error
 
 		// If the clock has gone back since the timer fired, rewindTimers has set the timer again. A
 		// reader must not stop at this entry until the value really expires.
-		if firedMS := s.journals.firedMS.Load(); firedMS > 0 && e.ExpiredMS > firedMS {
+		if firedMS := set.firedMS.Load(); firedMS > 0 && e.ExpiredMS > firedMS {
 			e.ExpiredMS = 0
 		}
 		if strings.HasPrefix(e.Key, q.Prefix) && (e.TimeMS == 0 || e.TimeMS >= q.NotBeforeMS) {
@@ -461,5 +461,5 @@ func ignoreStop(err error) error {
 // to buckets with a journal, whose writes are synced under every durability setting. It returns
 // immediately in the common case. The only possible error is [ErrClosed].
 func (s *Store) WaitDurable(ref object.Ref) error {
-	return s.waitFor(s.stripes[nameHash(appendDataKey(nil, ref))%stripeCount].lastCommit())()
+	return s.engine.waitFor(s.stripes.forKey(ref).lastCommit())()
 }

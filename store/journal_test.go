@@ -24,7 +24,7 @@ func setJournal(s *Store, id uint64, retention time.Duration) {
 	if id != 0 {
 		configs["b"] = JournalConfig{ID: id, Retention: retention}
 	}
-	s.SetJournals(configs, func(string) bool { return false })
+	s.journals.Configure(configs, func(string) bool { return false })
 }
 
 // readJournal reads journal 1 of the test bucket from a position to its end. It returns the keys of
@@ -33,7 +33,7 @@ func readJournal(t *testing.T, s *Store, after Position) (keys []string, page Jo
 	t.Helper()
 	for hasGap := false; ; after = page.Next {
 		var err error
-		page, _, err = s.ReadJournal(JournalQuery{Bucket: "b", ID: 1, After: after, Limit: MaxJournalPage})
+		page, _, err = s.journals.Read(JournalQuery{Bucket: "b", ID: 1, After: after, Limit: MaxJournalPage})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -99,13 +99,13 @@ func TestJournalRecordsOnlyChanges(t *testing.T) {
 	end := wantJournal(t, s, Position{}, "put", "merged")
 
 	if err := errors.Join(
-		s.JournalKeys([]object.Ref{testRef(0, "named"), {Bucket: "other", Key: "k"}}), s.JournalPartition(2),
+		s.journals.AddKeys([]object.Ref{testRef(0, "named"), {Bucket: "other", Key: "k"}}), s.journals.AddPartition(2),
 	); err != nil {
 		t.Fatal(err)
 	}
 	wantJournal(t, s, end, "named", "moved")
 
-	page, _, err := s.ReadJournal(JournalQuery{Bucket: "b", ID: 1, Prefix: "m", Limit: 1})
+	page, _, err := s.journals.Read(JournalQuery{Bucket: "b", ID: 1, Prefix: "m", Limit: 1})
 	if err != nil || len(page.Entries) != 1 ||
 		page.Entries[0].Hash != foreign(1, 1, "v").Hash("b", "merged") || page.Next != end {
 		t.Errorf("the first entry with the prefix is %+v, %v", page, err)
@@ -115,11 +115,11 @@ func TestJournalRecordsOnlyChanges(t *testing.T) {
 func TestJournalHidesEntriesAfterAnUncommittedOne(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	setJournal(s, 1, time.Hour)
-	slow := s.newJournalBatch(s.db.NewBatch())
-	slow.add(s.journalOf("b"), JournalEntry{Key: "first"})
+	slow := s.journals.newBatch(s.engine.db.NewBatch())
+	slow.add(s.journals.find("b"), JournalEntry{Key: "first"})
 	mustPut(t, s, testRef(0, "second"), nil, "v")
 	end := wantJournal(t, s, Position{})
-	_, grown, _ := s.ReadJournal(JournalQuery{Bucket: "b", ID: 1})
+	_, grown, _ := s.journals.Read(JournalQuery{Bucket: "b", ID: 1})
 	slow.commit()
 	<-grown
 	wantJournal(t, s, end, "first", "second")
@@ -184,7 +184,7 @@ func TestJournalAgesOnlyWhileTheStoreIsOpen(t *testing.T) {
 		wantJournal(t, s, end) // A reader that has read everything never falls behind.
 
 		q := JournalQuery{Bucket: "b", ID: 1, NotBeforeMS: time.Now().Add(-time.Minute).UnixMilli()}
-		if page, _, err := s.ReadJournal(q); err != nil || page.HasGap {
+		if page, _, err := s.journals.Read(q); err != nil || page.HasGap {
 			t.Errorf("a reader that starts after the deleted entries got %+v, %v", page, err)
 		}
 	})
@@ -203,7 +203,7 @@ func TestJournalIsLimitedInSize(t *testing.T) {
 
 		advanceTime(2 * journalInterval)
 		keys, page := readJournal(t, s, Position{})
-		size := s.journalOf("b").size()
+		size := s.journals.find("b").size()
 		if size > 4096 || size < 3072 || !page.HasGap || keys[len(keys)-1] != key(199) {
 			t.Errorf("the journal has %d bytes in %d entries (gap: %v)", size, len(keys), page.HasGap)
 		}
@@ -218,12 +218,12 @@ func TestRestartedJournalReportsAGap(t *testing.T) {
 	setJournal(s, 1, 2*time.Hour)
 	wantJournal(t, s, Position{}, "k")
 
-	_, grown, _ := s.ReadJournal(JournalQuery{Bucket: "b", ID: 1})
+	_, grown, _ := s.journals.Read(JournalQuery{Bucket: "b", ID: 1})
 	setJournal(s, 0, 0)
 	<-grown
-	_, _, err := s.ReadJournal(JournalQuery{Bucket: "b", ID: 1})
+	_, _, err := s.journals.Read(JournalQuery{Bucket: "b", ID: 1})
 	wantError(t, err, ErrNoJournal)
-	if err := s.visitRange([]byte{kindJournal}, []byte{kindTimer + 1}, func(key, _ []byte) error {
+	if err := s.engine.visitRange([]byte{kindJournal}, []byte{kindTimer + 1}, func(key, _ []byte) error {
 		return fmt.Errorf("row %q remains", key)
 	}); err != nil {
 		t.Error(err)
@@ -242,14 +242,14 @@ func TestJournalReportsLogLoss(t *testing.T) {
 	waittest.Eventually(t, "the log's position to be on disk", func() bool {
 		lost = crash(fs, 0, 1)
 		saved, _, _ := readSlots(lost, testDir, positionsName)
-		return slices.Equal(saved, s.positions.encode())
+		return slices.Equal(saved, s.dir.positions.encode())
 	})
 
 	removeFiles(t, lost, ".log")
 	for range 2 { // The loss is still reported after it has been acknowledged.
 		s := mustOpen(t, small(lost))
 		if _, page := readJournal(t, s, Position{}); page.LogLossBoot != 2 {
-			t.Errorf("boot %d reports a loss in boot %d, want 2", s.Identity().Boot, page.LogLossBoot)
+			t.Errorf("boot %d reports a loss in boot %d, want 2", s.meta.Identity().Boot, page.LogLossBoot)
 		}
 		if err := s.AcknowledgeLogLoss(); err != nil {
 			t.Error(err)
@@ -306,7 +306,7 @@ func TestTimersWaitUntilTheTimeIsKnown(t *testing.T) {
 		}
 
 		s := openFor(t, o)
-		s.SetJournals(
+		s.journals.Configure(
 			map[string]JournalConfig{"b": {ID: 1, Mode: datatype.Redis, Retention: time.Hour}},
 			func(string) bool { return false },
 		)
@@ -314,7 +314,7 @@ func TestTimersWaitUntilTheTimeIsKnown(t *testing.T) {
 		mustMerge(t, s, testRef(0, "k"), expiringAfter(1, time.Second))
 		advanceTime(50 * time.Second)
 		end := wantJournal(t, s, Position{}, "k")
-		if s.TimersFiredThrough(time.Now().Add(-time.Minute / 2).UnixMilli()) {
+		if s.journals.TimersFiredThrough(time.Now().Add(-time.Minute / 2).UnixMilli()) {
 			t.Error("timers are reported as fired")
 		}
 
@@ -373,21 +373,21 @@ func TestRepairKeepsTheTailOfADamagedJournal(t *testing.T) {
 		refs = append(refs, testRef(0, fmt.Sprintf("%x", noise(uint64(i), 16))))
 	}
 
-	if err := errors.Join(s.JournalKeys(refs), s.flush()); err != nil {
+	if err := errors.Join(s.journals.AddKeys(refs), s.flush()); err != nil {
 		t.Fatal(err)
 	}
 
 	table := slices.Max(filesWith(t, fs, ".sst"))
 	damage(t, fs, table, size(t, fs, table)/2)
-	end := Position{s.Identity().Boot, s.journalOf("b").size()}
+	end := Position{s.meta.Identity().Boot, s.journals.find("b").size()}
 	mustPut(t, s, testRef(0, "last"), nil, "v")
 
-	err := s.visitRange([]byte{kindJournal}, []byte{kindJournal + 1}, func(_, _ []byte) error { return nil })
+	err := s.engine.visitRange([]byte{kindJournal}, []byte{kindJournal + 1}, func(_, _ []byte) error { return nil })
 	if !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("reading the journal: got %v, want corruption", err)
 	}
-	waittest.Eventually(t, "the damage to be found", func() bool { return len(s.Damaged()) > 0 })
-	if err := repair(t, s, s.Damaged()[0], noCopy, nil); err != nil {
+	waittest.Eventually(t, "the damage to be found", func() bool { return len(s.repairer.Damaged()) > 0 })
+	if err := repair(t, s, s.repairer.Damaged()[0], noCopy, nil); err != nil {
 		t.Fatal(err)
 	}
 	wantGap(t, s, Position{})
@@ -418,7 +418,7 @@ func TestJournalDatesItsGapOnceTheTimeIsKnown(t *testing.T) {
 
 		q := JournalQuery{Bucket: "b", ID: 1, NotBeforeMS: time.Now().UnixMilli()}
 		s = openFor(t, o)
-		if page, _, err := s.ReadJournal(q); err != nil || page.HasGap {
+		if page, _, err := s.journals.Read(q); err != nil || page.HasGap {
 			t.Errorf("after the journal was replaced: got %+v, %v", page, err)
 		}
 
@@ -430,7 +430,7 @@ func TestJournalDatesItsGapOnceTheTimeIsKnown(t *testing.T) {
 		advanceTime(20 * time.Second)
 		isTimeKnown.Store(true)
 		advanceTime(2 * time.Second)
-		if page, _, err := s.ReadJournal(q); err != nil || page.HasGap || s.journalOf("b").size() > 0 {
+		if page, _, err := s.journals.Read(q); err != nil || page.HasGap || s.journals.find("b").size() > 0 {
 			t.Errorf("after an entry has aged: got %+v, %v", page, err)
 		}
 	})
@@ -442,19 +442,19 @@ func TestWaitForJournalWaitsOnlyForHiddenEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFor(t, small(vfs.NewMem()))
 		setJournal(s, 1, time.Hour)
-		slow := s.newJournalBatch(s.db.NewBatch())
-		slow.add(s.journalOf("b"), JournalEntry{Key: "first"})
+		slow := s.journals.newBatch(s.engine.db.NewBatch())
+		slow.add(s.journals.find("b"), JournalEntry{Key: "first"})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 
-		if err := s.WaitForJournal(ctx, "b"); err != nil {
+		if err := s.journals.Wait(ctx, "b"); err != nil {
 			t.Fatal(err)
 		}
 
 		mustPut(t, s, testRef(0, "second"), nil, "v")
-		wantError(t, s.WaitForJournal(ctx, "b"), context.DeadlineExceeded)
+		wantError(t, s.journals.Wait(ctx, "b"), context.DeadlineExceeded)
 		time.AfterFunc(time.Second, slow.commit)
-		if err := s.WaitForJournal(t.Context(), "b"); err != nil {
+		if err := s.journals.Wait(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
 		wantJournal(t, s, Position{}, "first", "second")

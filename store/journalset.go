@@ -50,7 +50,7 @@ type journalState struct {
 	// TrimmedMS, in Unix milliseconds.
 	Trimmed   Position
 	TrimmedMS int64
-	// Confirmed is set by [Store.ConfirmJournal].
+	// Confirmed is set by [Journals.Confirm].
 	Confirmed bool
 	// NeedsTimers is true until the bucket has been scanned for values that expire after
 	// TimersAfterMS, and that may have no timer.
@@ -64,13 +64,19 @@ type savedJournals struct {
 	Journals            map[string]journalState
 }
 
-// journalSet holds the journals of a store.
-type journalSet struct {
+// Journals holds the journals of a store and their timers. It is safe for concurrent use.
+type Journals struct {
+	engine  *engine
+	stripes *stripes
+	meta    *Meta
+	lost    *LostKeys
+	clock   *clock
+
 	// These fields do not change after Open.
 	boot, logLossBoot uint64
 	opened            time.Time
 	uptimeAtOpen      uint64
-	kick              chan struct{} // wakes up maintainJournals
+	kick              chan struct{} // wakes up Journals.maintain
 
 	// active holds the journals that have not been stopped, by bucket. The map is never modified.
 	active atomic.Pointer[map[string]*journal]
@@ -81,7 +87,7 @@ type journalSet struct {
 	hasEarlyTimers atomic.Bool
 
 	// mu serializes all changes to journals other than the writes of keys. It is acquired before
-	// the stripe locks and metaMu.
+	// the stripe locks and Meta.mu.
 	mu sync.Mutex
 	// all holds the journals by bucket. It includes the stopped ones, so that a new journal of the
 	// same bucket can report a gap to the readers of the old one.
@@ -89,17 +95,17 @@ type journalSet struct {
 	savedUptime uint64
 }
 
-// journalOf returns the journal of a bucket, or nil if it has none.
-func (s *Store) journalOf(bucket string) *journal {
-	if active := s.journals.active.Load(); active != nil {
+// find returns the journal of a bucket, or nil if it has none.
+func (set *Journals) find(bucket string) *journal {
+	if active := set.active.Load(); active != nil {
 		return (*active)[bucket]
 	}
 	return nil
 }
 
-// activeJournals returns the journals that have not been stopped, sorted by bucket.
-func (s *Store) activeJournals() (journals []*journal) {
-	if active := s.journals.active.Load(); active != nil {
+// listActive returns the journals that have not been stopped, sorted by bucket.
+func (set *Journals) listActive() (journals []*journal) {
+	if active := set.active.Load(); active != nil {
 		for _, bucket := range slices.Sorted(maps.Keys(*active)) {
 			journals = append(journals, (*active)[bucket])
 		}
@@ -107,24 +113,23 @@ func (s *Store) activeJournals() (journals []*journal) {
 	return journals
 }
 
-// HasJournals reports whether any bucket has a journal.
-func (s *Store) HasJournals() bool { return s.journals.active.Load() != nil }
+// hasActive reports whether any bucket has a journal.
+func (set *Journals) hasActive() bool { return set.active.Load() != nil }
 
 // uptime returns the number of seconds for which the store has been open, summed over its boots. It
 // may leave out up to maxTrimDelay of each boot, and the time in which there was no journal.
-func (s *Store) uptime() uint64 {
-	return s.journals.uptimeAtOpen + uint64(time.Since(s.journals.opened)/time.Second)
+func (set *Journals) uptime() uint64 {
+	return set.uptimeAtOpen + uint64(time.Since(set.opened)/time.Second)
 }
 
-// loadJournals restores the journals when the store is opened.
-func (s *Store) loadJournals() error {
-	set := &s.journals
-	set.boot = s.identity.Boot
+// load restores the journals when the store is opened.
+func (set *Journals) load() error {
+	set.boot = set.meta.identity.Boot
 	set.opened = time.Now()
 	set.kick = make(chan struct{}, 1)
 	set.all = map[string]*journal{}
 
-	record := s.records[journalsRecord]
+	record := set.meta.records[journalsRecord]
 	if record == nil {
 		return nil
 	}
@@ -138,7 +143,7 @@ func (s *Store) loadJournals() error {
 	set.savedUptime = saved.Uptime
 	set.logLossBoot = saved.LogLossBoot
 
-	hasLostLog := s.LogLoss() != ""
+	hasLostLog := set.engine.dir.lostWrites() != ""
 	for bucket, state := range saved.Journals {
 		j := &journal{
 			bucket: bucket,
@@ -150,7 +155,7 @@ func (s *Store) loadJournals() error {
 
 		// An unreadable row only makes the journal appear smaller and younger. The new boot orders
 		// the next entries after it in any case.
-		if last, _ := s.readLastEntries(j, 1); len(last) > 0 {
+		if last, _ := set.readLastEntries(j, 1); len(last) > 0 {
 			if e, err := decodeEntry(last[0].key, last[0].value); err == nil {
 				j.end = max(j.end, e.End.Offset)
 				set.uptimeAtOpen = max(set.uptimeAtOpen, e.uptime)
@@ -168,15 +173,15 @@ func (s *Store) loadJournals() error {
 	set.updateActive()
 	if hasLostLog {
 		set.logLossBoot = set.boot
-		s.saveJournals(s.db.NewBatch())
+		set.save(set.engine.db.NewBatch())
 	}
 	return nil
 }
 
 // readLastEntries returns up to limit rows from the end of a journal, newest first. It stops at the
 // first row that it cannot read. complete is true if the journal has no other rows.
-func (s *Store) readLastEntries(j *journal, limit int) (rows []keyValue, complete bool) {
-	it, err := s.db.NewIter(&pebble.IterOptions{
+func (set *Journals) readLastEntries(j *journal, limit int) (rows []keyValue, complete bool) {
+	it, err := set.engine.db.NewIter(&pebble.IterOptions{
 		LowerBound: j.keyAfter(j.state.Trimmed),
 		UpperBound: j.rows(kindJournal).end,
 	})
@@ -191,7 +196,7 @@ func (s *Store) readLastEntries(j *journal, limit int) (rows []keyValue, complet
 }
 
 // updateActive derives set.active from set.all. The caller must hold set.mu.
-func (set *journalSet) updateActive() {
+func (set *Journals) updateActive() {
 	active := maps.Clone(set.all)
 	maps.DeleteFunc(active, func(_ string, j *journal) bool { return j.id == 0 })
 	if len(active) == 0 {
@@ -206,18 +211,17 @@ func (set *journalSet) updateActive() {
 	}
 }
 
-// saveJournals adds the state of all journals to the batch, and commits it durably. The caller must
-// hold journalSet.mu.
-func (s *Store) saveJournals(b *pebble.Batch) {
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
-	s.saveJournalsLocked(b)
+// save adds the state of all journals to the batch, and commits it durably. The caller must
+// hold Journals.mu.
+func (set *Journals) save(b *pebble.Batch) {
+	set.meta.mu.Lock()
+	defer set.meta.mu.Unlock()
+	set.saveLocked(b)
 }
 
-// saveJournalsLocked is like saveJournals, for a caller that also holds metaMu.
-func (s *Store) saveJournalsLocked(b *pebble.Batch) {
-	set := &s.journals
-	set.savedUptime = s.uptime()
+// saveLocked is like save, for a caller that also holds Meta.mu.
+func (set *Journals) saveLocked(b *pebble.Batch) {
+	set.savedUptime = set.uptime()
 	saved := savedJournals{
 		Uptime:      set.savedUptime,
 		LogLossBoot: set.logLossBoot,
@@ -229,40 +233,39 @@ func (s *Store) saveJournalsLocked(b *pebble.Batch) {
 
 	record, _ := json.Marshal(saved)                           // cannot fail for these types
 	_ = b.Set(metaKey(scopeUser, journalsRecord), record, nil) // can fail only for an indexed batch
-	s.saveRows(b)
-	s.records[journalsRecord] = record
-	if err := s.copyRecords(); err != nil {
+	set.engine.saveRows(b)
+	set.meta.records[journalsRecord] = record
+	if err := set.meta.copyRecords(); err != nil {
 		// The copy is used only after the write-ahead log is lost, and that loss is reported to
 		// readers.
-		s.log.Warn("failed to copy the state of the journals", "err", err)
+		set.engine.log.Warn("failed to copy the state of the journals", "err", err)
 	}
 }
 
-// updateState changes the saved state of a journal in memory. The caller must hold journalSet.mu.
+// updateState changes the saved state of a journal in memory. The caller must hold Journals.mu.
 func (j *journal) updateState(change func(*journalState)) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	change(&j.state)
 }
 
-// SetJournals starts and stops journals, so that exactly the buckets in configs have one. Buckets
+// Configure starts and stops journals, so that exactly the buckets in configs have one. Buckets
 // are identified by their stored names. Stopping a journal deletes its entries. The change is
-// durable, and applies to all writes that begin after SetJournals returns. No write may be in
+// durable, and applies to all writes that begin after Configure returns. No write may be in
 // progress.
 //
 // isDropped reports whether a bucket will never be used again, so that the store can forget that it
 // once had a journal.
-func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(bucket string) bool) {
-	if !s.gate.enter() {
+func (set *Journals) Configure(configs map[string]JournalConfig, isDropped func(bucket string) bool) {
+	if !set.engine.gate.enter() {
 		return
 	}
-	defer s.gate.leave()
+	defer set.engine.gate.leave()
 
-	set := &s.journals
 	set.mu.Lock()
 	defer set.mu.Unlock()
 
-	b := s.db.NewBatch()
+	b := set.engine.db.NewBatch()
 	changed := false
 	var replaced []*journal
 	for _, bucket := range slices.Concat(slices.Sorted(maps.Keys(set.all)), slices.Sorted(maps.Keys(configs))) {
@@ -273,10 +276,10 @@ func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(buc
 		case old != nil && old.id == config.ID && old.mode == config.Mode && config.ID != 0:
 			old.updateState(func(state *journalState) { state.Retention = config.Retention })
 		case old == nil:
-			set.all[bucket] = s.newJournal(bucket, config)
+			set.all[bucket] = set.newJournal(bucket, config)
 		default:
 			replaced = append(replaced, old)
-			set.all[bucket] = s.replaceJournal(b, old, config)
+			set.all[bucket] = set.replaceJournal(b, old, config)
 			if isDropped(bucket) {
 				delete(set.all, bucket)
 			}
@@ -289,7 +292,7 @@ func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(buc
 		return
 	}
 
-	s.saveJournals(b)
+	set.save(b)
 	set.updateActive()
 	for _, j := range replaced {
 		j.mu.Lock()
@@ -298,22 +301,22 @@ func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(buc
 	}
 }
 
-func (s *Store) newJournal(bucket string, config JournalConfig) *journal {
+func (set *Journals) newJournal(bucket string, config JournalConfig) *journal {
 	j := &journal{bucket: bucket, id: config.ID, mode: config.Mode, state: journalState{JournalConfig: config}}
-	j.requestTimerScan(max(0, s.nowMS()-timerMargin.Milliseconds()))
+	j.requestTimerScan(max(0, set.clock.nowMS()-timerMargin.Milliseconds()))
 	return j
 }
 
 // replaceJournal returns the successor of the journal old, and adds the deletion of the old rows to
 // the batch. Every position in the old journal is before the Trimmed position of the new one.
-func (s *Store) replaceJournal(b *pebble.Batch, old *journal, config JournalConfig) *journal {
-	j := s.newJournal(old.bucket, config)
+func (set *Journals) replaceJournal(b *pebble.Batch, old *journal, config JournalConfig) *journal {
+	j := set.newJournal(old.bucket, config)
 	old.mu.Lock()
 	defer old.mu.Unlock()
 
 	j.end = old.end + 1
-	j.state.Trimmed = Position{s.journals.boot, j.end}
-	j.state.TrimmedMS = s.latestTimeOf(s.uptime())
+	j.state.Trimmed = Position{set.boot, j.end}
+	j.state.TrimmedMS = set.latestTimeOf(set.uptime())
 	for _, rows := range []gap{old.rows(kindJournal), old.rows(kindTimer)} {
 		_ = b.DeleteRange(rows.start, rows.end, nil) // can fail only for an indexed batch
 	}
@@ -326,59 +329,59 @@ func (s *Store) replaceJournal(b *pebble.Batch, old *journal, config JournalConf
 
 // latestTimeOf returns the latest time, in Unix milliseconds, at which the store's uptime can have
 // had the given value.
-func (s *Store) latestTimeOf(uptime uint64) int64 {
-	nowMS := s.nowMS()
+func (set *Journals) latestTimeOf(uptime uint64) int64 {
+	nowMS := set.clock.nowMS()
 	if nowMS == 0 {
 		return math.MaxInt64
 	}
-	return nowMS - max(0, int64(s.uptime()-uptime)-1)*1000
+	return nowMS - max(0, int64(set.uptime()-uptime)-1)*1000
 }
 
-// ConfirmJournal durably sets [JournalPage.Confirmed] for the journal with the given ID, if it
+// Confirm durably sets [JournalPage.Confirmed] for the journal with the given ID, if it
 // exists. The store only saves the flag. Package feed uses it to record that all members keep the
 // journal. It can fail with [ErrDiskFull] or [ErrClosed].
-func (s *Store) ConfirmJournal(bucket string, id uint64) error {
-	return s.withJournalsLocked(func() error {
-		if j := s.journalOf(bucket); j != nil && j.id == id && !j.state.Confirmed {
+func (set *Journals) Confirm(bucket string, id uint64) error {
+	return set.withLock(func() error {
+		if j := set.find(bucket); j != nil && j.id == id && !j.state.Confirmed {
 			j.updateState(func(state *journalState) { state.Confirmed = true })
-			s.saveJournals(s.db.NewBatch())
+			set.save(set.engine.db.NewBatch())
 		}
 		return nil
 	})
 }
 
-// withJournalsLocked calls fn while holding journalSet.mu, provided that the store is open and has
+// withLock calls fn while holding Journals.mu, provided that the store is open and has
 // room for small writes.
-func (s *Store) withJournalsLocked(fn func() error) error {
-	if !s.gate.enter() {
+func (set *Journals) withLock(fn func() error) error {
+	if !set.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer set.engine.gate.leave()
 
-	if err := s.checkReserve(); err != nil {
+	if err := set.engine.checkReserve(); err != nil {
 		return err
 	}
 
-	s.journals.mu.Lock()
-	defer s.journals.mu.Unlock()
+	set.mu.Lock()
+	defer set.mu.Unlock()
 	return fn()
 }
 
-// maintainJournals trims the journals and fires their timers until ctx is done.
-func (s *Store) maintainJournals(ctx context.Context) {
+// maintain trims the journals and fires their timers until ctx is done.
+func (set *Journals) maintain(ctx context.Context) {
 	var lastErr string
 	for ctx.Err() == nil {
-		if !s.HasJournals() {
+		if !set.hasActive() {
 			select {
 			case <-ctx.Done():
-			case <-s.journals.kick:
+			case <-set.kick:
 			}
 			continue
 		}
 
-		fireErr := s.fireTimers(ctx)
-		trimErr := s.trimJournals(ctx)
-		scanErr := s.scanForTimers(ctx)
+		fireErr := set.fireTimers(ctx)
+		trimErr := set.trimAll(ctx)
+		scanErr := set.scanForTimers(ctx)
 
 		err := errors.Join(fireErr, trimErr, scanErr)
 		switch {
@@ -386,7 +389,7 @@ func (s *Store) maintainJournals(ctx context.Context) {
 			lastErr = ""
 		case err.Error() != lastErr && ctx.Err() == nil && !errors.Is(err, ErrClosed):
 			lastErr = err.Error()
-			s.log.Warn("failed to maintain the journals of change feeds; will retry", "err", err)
+			set.engine.log.Warn("failed to maintain the journals of change feeds; will retry", "err", err)
 		}
 		sleep(ctx, journalInterval)
 	}
@@ -399,18 +402,18 @@ func (j *journal) size() uint64 {
 	return j.end - min(j.end, j.state.Trimmed.Offset)
 }
 
-// trimJournals deletes the entries that exceed the retention time or the size limit of their
+// trimAll deletes the entries that exceed the retention time or the size limit of their
 // journal.
-func (s *Store) trimJournals(ctx context.Context) (err error) {
-	if !s.gate.enter() {
+func (set *Journals) trimAll(ctx context.Context) (err error) {
+	if !set.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer set.engine.gate.leave()
 
 	lastEntries := map[*journal]JournalEntry{}
 	hasEntries := false
-	for _, j := range s.activeJournals() {
-		last, findErr := s.findTrimPoint(ctx, j)
+	for _, j := range set.listActive() {
+		last, findErr := set.findTrimPoint(ctx, j)
 		err = errors.Join(err, findErr)
 		if last.End != (Position{}) {
 			lastEntries[j] = last
@@ -418,32 +421,32 @@ func (s *Store) trimJournals(ctx context.Context) (err error) {
 		hasEntries = hasEntries || j.size() > 0
 	}
 
-	return errors.Join(err, s.withJournalsLocked(func() error {
+	return errors.Join(err, set.withLock(func() error {
 		// The uptime must be saved periodically, or the entries of an idle store that restarts
 		// often would never age.
-		isUptimeDue := hasEntries && s.uptime() >= s.journals.savedUptime+uint64(maxTrimDelay/time.Second)
-		if changed := s.limitTrimTimes(); !changed && !isUptimeDue && len(lastEntries) == 0 {
+		isUptimeDue := hasEntries && set.uptime() >= set.savedUptime+uint64(maxTrimDelay/time.Second)
+		if changed := set.limitTrimTimes(); !changed && !isUptimeDue && len(lastEntries) == 0 {
 			return nil
 		}
 
-		b := s.db.NewBatch()
-		for _, j := range s.activeJournals() {
+		b := set.engine.db.NewBatch()
+		for _, j := range set.listActive() {
 			if last, ok := lastEntries[j]; ok {
-				s.trim(b, j, last.End, last.uptime)
+				set.trim(b, j, last.End, last.uptime)
 			}
 		}
 
-		s.saveJournals(b)
+		set.save(b)
 		return nil
 	}))
 }
 
 // limitTrimTimes lowers every TrimmedMS that is in the future, and reports whether there was one.
 // Such a journal was trimmed while the time was unknown, and would report a gap to every query with
-// a NotBeforeMS. The caller must hold journalSet.mu, and must save the journals.
-func (s *Store) limitTrimTimes() (changed bool) {
-	nowMS := s.nowMS()
-	for _, j := range s.activeJournals() {
+// a NotBeforeMS. The caller must hold Journals.mu, and must save the journals.
+func (set *Journals) limitTrimTimes() (changed bool) {
+	nowMS := set.clock.nowMS()
+	for _, j := range set.listActive() {
 		if nowMS > 0 && j.state.TrimmedMS > nowMS {
 			j.updateState(func(state *journalState) { state.TrimmedMS = nowMS })
 			changed = true
@@ -453,11 +456,11 @@ func (s *Store) limitTrimTimes() (changed bool) {
 }
 
 // trim adds the deletion of a journal's entries up to the position p to the batch. None of them may
-// have been written after the given uptime. The caller must hold journalSet.mu, and must pass the
-// batch to saveJournals.
-func (s *Store) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
+// have been written after the given uptime. The caller must hold Journals.mu, and must pass the
+// batch to save.
+func (set *Journals) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
 	if p.Compare(j.state.Trimmed) > 0 {
-		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = p, s.latestTimeOf(uptime) })
+		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = p, set.latestTimeOf(uptime) })
 		_ = b.DeleteRange(j.rows(kindJournal).start, j.keyAfter(p), nil) // can fail only for an indexed batch
 	}
 }
@@ -465,24 +468,24 @@ func (s *Store) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
 // findTrimPoint returns the last entry of a journal that should be deleted now, or the zero entry.
 // It returns the zero entry until a limit has been exceeded by enough to make a range deletion
 // worthwhile.
-func (s *Store) findTrimPoint(ctx context.Context, j *journal) (last JournalEntry, err error) {
+func (set *Journals) findTrimPoint(ctx context.Context, j *journal) (last JournalEntry, err error) {
 	j.mu.Lock()
-	state, tail := j.state, Position{s.journals.boot, j.readableEnd()}
+	state, tail := j.state, Position{set.boot, j.readableEnd()}
 	j.mu.Unlock()
 
-	now := s.uptime()
-	maxBytes := uint64(s.opts.JournalMaxBytes)
+	now := set.uptime()
+	maxBytes := uint64(set.engine.opts.JournalMaxBytes)
 
 	// Old entries are kept while the time is unknown, as it is just after a start. Trimming them
 	// now could not record an accurate TrimmedMS, so a reader that began while this node was down
 	// would see a gap after its NotBeforeMS.
-	isTimeKnown := s.nowMS() > 0
+	isTimeKnown := set.clock.nowMS() > 0
 	isOlder := func(e JournalEntry, age time.Duration) bool {
 		return isTimeKnown && now > e.uptime+uint64(age/time.Second)
 	}
 
 	isTooLarge := j.size() > maxBytes
-	err = s.visitRange(j.keyAfter(state.Trimmed), j.keyAfter(tail), func(key, value []byte) error {
+	err = set.engine.visitRange(j.keyAfter(state.Trimmed), j.keyAfter(tail), func(key, value []byte) error {
 		e, err := decodeEntry(key, value)
 		switch {
 		case err != nil || ctx.Err() != nil:
@@ -500,33 +503,33 @@ func (s *Store) findTrimPoint(ctx context.Context, j *journal) (last JournalEntr
 	return last, ignoreStop(err)
 }
 
-// salvageJournals prepares the journals for the excision of gaps by [Store.Repair], and returns the
+// salvage prepares the journals for the excision of gaps by [Repairer.Repair], and returns the
 // rows that must be written back. Each damaged journal keeps its newest readable entries, so that
 // readers near its tail can continue, and is trimmed before them. After a read error, the trimmed
 // entries are set aside. Lost timers are recreated in the background. The caller must hold
-// journalSet.mu, all stripe locks and metaMu.
-func (s *Store) salvageJournals(n loss) (rows []keyValue, err error) {
+// Journals.mu, all stripe locks and Meta.mu.
+func (set *Journals) salvage(n loss) (rows []keyValue, err error) {
 	isDamaged := func(rows gap) bool { return slices.ContainsFunc(n.gaps, rows.overlaps) }
 
 	var setAside []gap
 	trims := map[*journal]Position{}
 	changed := false
-	for _, j := range s.activeJournals() {
+	for _, j := range set.listActive() {
 		if isDamaged(j.rows(kindTimer)) {
-			j.requestTimerScan(s.journals.firedAllMS.Load())
+			j.requestTimerScan(set.firedAllMS.Load())
 			changed = true
 		}
 		if !isDamaged(j.rows(kindJournal)) {
 			continue
 		}
 
-		kept, complete := s.readLastEntries(j, maxSalvagedEntries)
+		kept, complete := set.readLastEntries(j, maxSalvagedEntries)
 		rows = append(rows, kept...)
 		if complete {
 			continue
 		}
 
-		trimmed := Position{s.journals.boot, j.end}
+		trimmed := Position{set.boot, j.end}
 		if len(kept) > 0 {
 			oldest := kept[len(kept)-1]
 			if e, err := decodeEntry(oldest.key, oldest.value); err == nil {
@@ -545,17 +548,17 @@ func (s *Store) salvageJournals(n loss) (rows []keyValue, err error) {
 		return rows, nil
 	}
 
-	b := s.db.NewBatch()
-	if err := s.setAside(b, setAside); err != nil {
+	b := set.engine.db.NewBatch()
+	if err := set.lost.setAside(b, setAside); err != nil {
 		return nil, errors.Join(err, b.Close())
 	}
 
 	for j, trimmed := range trims {
 		j.updateState(func(state *journalState) {
-			state.Trimmed, state.TrimmedMS = trimmed, s.latestTimeOf(s.uptime())
+			state.Trimmed, state.TrimmedMS = trimmed, set.latestTimeOf(set.uptime())
 		})
 	}
 
-	s.saveJournalsLocked(b)
+	set.saveLocked(b)
 	return rows, nil
 }

@@ -108,7 +108,7 @@ func (s *Store) buildFilter(ctx context.Context) error {
 	s.filter.current.Store(k)
 
 	keys, maxKeys := 0, len(k.words)*keysPerWord
-	err := s.visitRange([]byte{kindIndex}, []byte{kindIndex + 1}, func(key, _ []byte) error {
+	err := s.engine.visitRange([]byte{kindIndex}, []byte{kindIndex + 1}, func(key, _ []byte) error {
 		if len(key) < leafBytes {
 			return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, key)
 		}

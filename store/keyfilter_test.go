@@ -67,7 +67,7 @@ func TestKeyFilterLosesNoKeyWrittenDuringABuild(t *testing.T) {
 func TestUnfinishedKeyFilterExcludesNothing(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, key(0)), nil, "v")
-	if err := s.db.Set([]byte{kindIndex}, nil, nil); err != nil {
+	if err := s.engine.db.Set([]byte{kindIndex}, nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	wantError(t, s.buildFilter(t.Context()), ErrCorrupt)

@@ -23,12 +23,12 @@ import (
 //	'j' bucket 00 boot offset            a journal entry; see journal.go
 //	'k' bucket 00 time key               empty; a value of the key expires then, see timers.go
 //	'm' partition leaf                   sum of object hashes, number of keys
-//	'o' partition bucket 00 key 0001 tag the record of an operation on the key, which is escaped
+//	'o' partition bucket 00 key 0001 tag an idempotency record of the key, which is escaped
 //	'p' slot                             the key of a 'd' row that may lack its 'g' row
 //	'r' period hash                      the record of a replaced put, see replaced.go
 //	't' target                           size and number of the target's 'h' rows
 //	'x' 's' name                         the store's own records, see meta.go
-//	'x' 'u' name                         records written by SaveMeta
+//	'x' 'u' name                         records written by Meta.Save
 //
 // All integers are big-endian. A partition takes 4 bytes and a leaf takes 2, so the rows of one
 // kind and partition are contiguous and sorted by bucket, then key. Bucket names never contain a
@@ -48,7 +48,7 @@ const (
 	kindJournal   byte = 'j'
 	kindTimer     byte = 'k'
 	kindLeaf      byte = 'm'
-	kindOperation byte = 'o'
+	kindRecord    byte = 'o'
 	kindPromise   byte = 'p'
 	kindReplaced  byte = 'r'
 	kindTotals    byte = 't'
@@ -61,7 +61,7 @@ const (
 // partitionKinds lists the row kinds that belong to a partition. Hints are excluded because they
 // belong to other nodes. Expiry rows are excluded because they are ordered by time. The expiry rows
 // of a dropped partition are deleted when they become due.
-var partitionKinds = [...]byte{kindCounts, kindData, kindCandidate, kindIndex, kindLeaf, kindOperation}
+var partitionKinds = [...]byte{kindCounts, kindData, kindCandidate, kindIndex, kindLeaf, kindRecord}
 
 const (
 	partitionBytes = 1 + 4              // kind, partition
@@ -104,15 +104,15 @@ func appendHintKey(dst []byte, target [targetBytes]byte, ref object.Ref) []byte 
 	return appendName(appendHintPrefix(dst, target, ref.Partition), ref.Bucket, ref.Key)
 }
 
-// The key's name in an operation row is escaped and terminated, so that the records of one key are
-// adjacent even if its name is a prefix of another. Both markers preserve the order of names.
+// The key's name in the row of a record is escaped and terminated, so that the records of one key
+// are adjacent even if its name is a prefix of another. Both markers preserve the order of names.
 const (
 	escapedNUL = "\x00\xff"
 	nameEnd    = "\x00\x01"
 )
 
-func appendOperationKey(dst []byte, ref object.Ref, tag uint64) []byte {
-	dst = appendPrefix(dst, kindOperation, ref.Partition)
+func appendRecordKey(dst []byte, ref object.Ref, tag uint64) []byte {
+	dst = appendPrefix(dst, kindRecord, ref.Partition)
 	dst = appendName(dst, ref.Bucket, strings.ReplaceAll(ref.Key, "\x00", escapedNUL))
 	return binary.BigEndian.AppendUint64(append(dst, nameEnd...), tag)
 }
@@ -180,10 +180,10 @@ func parseIndexKey(k []byte) (object.Ref, error) {
 	return parseName(k, leafBytes)
 }
 
-// parseOperationKey is the inverse of appendOperationKey.
-func parseOperationKey(k []byte) (ref object.Ref, tag uint64, err error) {
-	if len(k) < partitionBytes+len(nameEnd)+tagBytes || k[0] != kindOperation {
-		return ref, 0, fmt.Errorf("%w: malformed operation key %x", ErrCorrupt, k)
+// parseRecordKey is the inverse of appendRecordKey.
+func parseRecordKey(k []byte) (ref object.Ref, tag uint64, err error) {
+	if len(k) < partitionBytes+len(nameEnd)+tagBytes || k[0] != kindRecord {
+		return ref, 0, fmt.Errorf("%w: malformed record key %x", ErrCorrupt, k)
 	}
 
 	ref, err = parseName(k[:len(k)-len(nameEnd)-tagBytes], partitionBytes)

@@ -39,7 +39,7 @@ func TestGoldenKeys(t *testing.T) {
 		fmt.Fprintf(&b, "due    %s\n", goldenCandidate(t, k))
 		fmt.Fprintf(&b, "expiry %x\n", appendExpiryKey(nil, 0x0102030405060708, k))
 		fmt.Fprintf(&b, "counts %x\n", appendPrefix(nil, kindCounts, ref.Partition))
-		fmt.Fprintf(&b, "op     %x\n", appendOperationKey(nil, ref, 0x0102030405060708))
+		fmt.Fprintf(&b, "op     %x\n", appendRecordKey(nil, ref, 0x0102030405060708))
 	}
 
 	fmt.Fprintf(&b, "totals %x\n", totalsKey(goldenTarget))
@@ -97,8 +97,8 @@ func TestKeysRoundTrip(t *testing.T) {
 		}
 
 		tag := rng.Uint64()
-		if got, op, err := parseOperationKey(appendOperationKey(nil, ref, tag)); err != nil || got != ref || op != tag {
-			t.Fatalf("operation key of %+v: %+v, %x, %v", ref, got, op, err)
+		if got, op, err := parseRecordKey(appendRecordKey(nil, ref, tag)); err != nil || got != ref || op != tag {
+			t.Fatalf("record key of %+v: %+v, %x, %v", ref, got, op, err)
 		}
 
 		got, err := parseIndexKey(appendIndexKey(nil, ref.Partition, 7, ref.Bucket, ref.Key))
@@ -215,18 +215,18 @@ func TestLeafMerger(t *testing.T) {
 }
 
 // A scan that skips to the end of one key's records must not skip the records of a longer key.
-func TestOperationKeysSortByKeyAndThenByTag(t *testing.T) {
+func TestRecordKeysSortByKeyAndThenByTag(t *testing.T) {
 	var previous []byte
 	for _, key := range []string{"k", "k\x00", "k\x00\x01", "k\x00\xff", "k\x01", "k1", "k10"} {
 		for _, tag := range []uint64{0, 1<<64 - 1} {
 			ref := object.Ref{Partition: 1, Bucket: "b", Key: key}
-			row := appendOperationKey(nil, ref, tag)
+			row := appendRecordKey(nil, ref, tag)
 			if string(row) <= string(previous) {
 				t.Errorf("%q does not sort after %q", row, previous)
 			}
 			previous = row
 
-			if gotRef, gotTag, err := parseOperationKey(row); gotRef != ref || gotTag != tag || err != nil {
+			if gotRef, gotTag, err := parseRecordKey(row); gotRef != ref || gotTag != tag || err != nil {
 				t.Errorf("%q is parsed as %v, %d, %v", row, gotRef, gotTag, err)
 			}
 		}

@@ -35,23 +35,23 @@ func (l *level0) notify() {
 
 // awaitLevel0 waits until level 0 has room. It returns an error as soon as the wait might not end,
 // because the caller may hold locks that a repair needs.
-func (s *Store) awaitLevel0() error {
-	if !s.level0.isFull.Load() {
+func (e *engine) awaitLevel0() error {
+	if !e.level0.isFull.Load() {
 		return nil
 	}
 
-	s.commits.begin() // PendingWrites reports a stalled write
-	defer s.commits.end()
+	e.commits.begin() // PendingWrites reports a stalled write
+	defer e.commits.end()
 
-	for s.level0.isFull.Load() {
-		if err := s.space.check(); err != nil {
+	for e.level0.isFull.Load() {
+		if err := e.space.check(); err != nil {
 			return err
 		}
 
 		switch {
-		case s.gate.isClosed():
+		case e.gate.isClosed():
 			return ErrClosed
-		case s.losses.any.Load() || s.level0.isFailing.Load():
+		case e.losses.any.Load() || e.level0.isFailing.Load():
 			return ErrStalled
 		}
 		time.Sleep(stallPollInterval)
@@ -61,7 +61,7 @@ func (s *Store) awaitLevel0() error {
 }
 
 // watchLevel0 begins and ends write stalls as the depth of level 0 changes, until ctx is done.
-func (s *Store) watchLevel0(ctx context.Context) {
+func (e *engine) watchLevel0(ctx context.Context) {
 	poll := time.NewTicker(compactionPollInterval)
 	defer poll.Stop()
 
@@ -69,8 +69,8 @@ func (s *Store) watchLevel0(ctx context.Context) {
 	isCompacting := false
 
 	for {
-		key := s.findFullKey()
-		s.setLevel0Full(key != nil)
+		key := e.findFullKey()
+		e.setLevel0Full(key != nil)
 
 		var tick <-chan time.Time
 		if key != nil {
@@ -80,14 +80,14 @@ func (s *Store) watchLevel0(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.level0.changed:
+		case <-e.level0.changed:
 		case err := <-compacted:
 			isCompacting = false
-			s.level0.isFailing.Store(err != nil)
+			e.level0.isFailing.Store(err != nil)
 		case <-tick:
-			if !isCompacting && !s.losses.any.Load() && s.db.Metrics().Compact.NumInProgress == 0 {
+			if !isCompacting && !e.losses.any.Load() && e.db.Metrics().Compact.NumInProgress == 0 {
 				isCompacting = true
-				s.writers.Go(func() { compacted <- s.compactLevel0(ctx, key) })
+				e.writers.Go(func() { compacted <- e.compactLevel0(ctx, key) })
 			}
 		}
 	}
@@ -95,32 +95,32 @@ func (s *Store) watchLevel0(ctx context.Context) {
 
 // compactLevel0 compacts the sstables that span key. After a failed compaction, Pebble excludes the
 // inputs' key ranges from automatic compactions for up to five minutes, even if they are repaired.
-func (s *Store) compactLevel0(ctx context.Context, key []byte) error {
-	defer s.exitOnPanic()
-	return s.db.Compact(ctx, key, append(bytes.Clone(key), 0), false)
+func (e *engine) compactLevel0(ctx context.Context, key []byte) error {
+	defer e.exitOnPanic()
+	return e.db.Compact(ctx, key, append(bytes.Clone(key), 0), false)
 }
 
 // setLevel0Full begins or ends a write stall.
-func (s *Store) setLevel0Full(isFull bool) {
-	wasFull := s.level0.isFull.Swap(isFull)
+func (e *engine) setLevel0Full(isFull bool) {
+	wasFull := e.level0.isFull.Swap(isFull)
 	switch {
 	case isFull && !wasFull:
-		s.level0.isFailing.Store(false)
-		s.onStallBegin("level 0 is full")
+		e.level0.isFailing.Store(false)
+		e.onStallBegin("level 0 is full")
 	case wasFull && !isFull:
-		s.counts.onStallEnd()
+		e.counts.onStallEnd()
 	}
 }
 
 // findFullKey returns a key that at least MaxSublevels sstables of level 0 span, or nil if there is
 // no such key. The number of sublevels is only an upper bound for that depth.
-func (s *Store) findFullKey() []byte {
-	limit := s.opts.MaxSublevels
-	if int(s.db.Metrics().Levels[0].Sublevels) < limit {
+func (e *engine) findFullKey() []byte {
+	limit := e.opts.MaxSublevels
+	if int(e.db.Metrics().Levels[0].Sublevels) < limit {
 		return nil
 	}
 
-	levels, err := s.db.SSTables()
+	levels, err := e.db.SSTables()
 	if err != nil {
 		return nil // SSTables fails only if an option makes it read the files
 	}

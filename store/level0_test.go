@@ -33,7 +33,7 @@ func addSublevel(t *testing.T, s *Store, i int) {
 // written.
 func fillLevel0(t *testing.T, s *Store) (keys int) {
 	t.Helper()
-	for ; s.db.Metrics().Levels[0].Sublevels < testSublevels; keys++ {
+	for ; s.engine.db.Metrics().Levels[0].Sublevels < testSublevels; keys++ {
 		if keys == 100 {
 			t.Fatal("level 0 does not fill up")
 		}
@@ -85,7 +85,7 @@ func testDamageWithFullLevel0(t *testing.T, isCompacted, restarts bool) {
 
 	err := s.flush()
 	if err == nil && isCompacted {
-		err = s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+		err = s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -109,12 +109,13 @@ func testDamageWithFullLevel0(t *testing.T, isCompacted, restarts bool) {
 
 	// Level 0 must not keep growing, but the healer must be able to save a new epoch.
 	rejected := mergeNewKey(s)
-	if err := s.SaveMeta("map", []byte("epoch")); err != nil {
+	if err := s.meta.Save("map", []byte("epoch")); err != nil {
 		t.Fatal(err)
 	}
 
 	source := func(object.Ref) RecoveredObject { return RecoveredObject{Object: original, Confirmed: true} }
-	if err := wantReturn(t, "Repair", func() error { return repair(t, s, s.Damaged()[0], source, nil) }); err != nil {
+	group := s.repairer.Damaged()[0]
+	if err := wantReturn(t, "Repair", func() error { return repair(t, s, group, source, nil) }); err != nil {
 		t.Fatal(err)
 	}
 	defer mustClose(t, s)
@@ -139,7 +140,9 @@ func TestStalledWrite(t *testing.T) {
 	}{
 		"resumes after a compaction": {func(*Store) {}, nil},
 		"does not block Close":       {func(s *Store) { _ = s.Close() }, ErrClosed},
-		"fails when damage is found": {func(s *Store) { s.recordLoss(loss{partitions: []uint32{1}}) }, ErrStalled},
+		"fails when damage is found": {
+			func(s *Store) { s.losses.recordLoss(loss{partitions: []uint32{1}}) }, ErrStalled,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

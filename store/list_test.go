@@ -143,7 +143,7 @@ func BenchmarkListSeek(b *testing.B) {
 		}
 	}
 
-	if err := s.db.Flush(); err != nil {
+	if err := s.engine.db.Flush(); err != nil {
 		b.Fatal(err)
 	}
 

@@ -35,16 +35,16 @@ type durableWriter interface {
 }
 
 // newUringWriter returns an io_uring writer for a log file on the operating system's file system.
-func (s *Store) newUringWriter(name string, f vfs.File) (durableWriter, error) {
+func (e *engine) newUringWriter(name string, f vfs.File) (durableWriter, error) {
 	w, err := uring.NewWriter(f.Fd(), func(elapsed time.Duration) {
-		s.onSlowDisk(vfs.DiskSlowInfo{Path: name, OpType: vfs.OpTypeSyncData, Duration: elapsed})
+		e.onSlowDisk(vfs.DiskSlowInfo{Path: name, OpType: vfs.OpTypeSyncData, Duration: elapsed})
 	})
 	if err != nil {
-		s.log.Debug("io_uring is unavailable; using regular writes for the write-ahead log", "why", err)
+		e.log.Debug("io_uring is unavailable; using regular writes for the write-ahead log", "why", err)
 		return nil, err
 	}
 	if err := w.BypassCache(name); err != nil {
-		s.log.Debug("direct I/O is unavailable; using the page cache for the write-ahead log", "why", err)
+		e.log.Debug("direct I/O is unavailable; using the page cache for the write-ahead log", "why", err)
 	}
 
 	return w, nil

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sort"
 	"sync"
@@ -39,6 +40,9 @@ type loss struct {
 
 // losses tracks the damage that has not been repaired yet.
 type losses struct {
+	log    *slog.Logger
+	actors *actors
+
 	mu       sync.Mutex
 	list     []loss
 	suspects []string // sstables queued for inspection
@@ -50,8 +54,8 @@ type losses struct {
 	any          atomic.Bool // true if list or suspects is not empty
 }
 
-func newLosses() *losses {
-	return &losses{inspectAfter: make(map[string]time.Time), work: make(chan struct{}, 1)}
+func newLosses(log *slog.Logger, a *actors) *losses {
+	return &losses{log: log, actors: a, inspectAfter: make(map[string]time.Time), work: make(chan struct{}, 1)}
 }
 
 // updateAndUnlock recomputes l.any after a change to list or suspects, and releases l.mu.
@@ -68,6 +72,17 @@ func (l *losses) has(partition uint32) bool {
 		_, found := slices.BinarySearch(n.partitions, partition)
 		return found
 	})
+}
+
+// covers reports whether a gap contains the rows of the given kind and partition.
+func (l *losses) covers(kind byte, partition uint32) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.list, func(n loss) bool { return n.covers(kind, partition) })
+}
+
+func (n loss) covers(kind byte, partition uint32) bool {
+	return slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kind, partition) })
 }
 
 // insideGap reports whether [start, end) lies strictly inside a gap, in which case nothing in the
@@ -211,13 +226,13 @@ func (l *losses) find(partitions []uint32) (loss, bool) {
 	return l.list[i], true
 }
 
-// Damaged returns the partitions that have lost rows, in groups that [Store.Repair] must repair
+// Damaged returns the partitions that have lost rows, in groups that [Repairer.Repair] must repair
 // together. A group is empty if the lost rows can all be recomputed locally.
-func (s *Store) Damaged() [][]uint32 {
-	s.losses.mu.Lock()
-	defer s.losses.mu.Unlock()
-	groups := make([][]uint32, len(s.losses.list))
-	for i, n := range s.losses.list {
+func (rp *Repairer) Damaged() [][]uint32 {
+	rp.losses.mu.Lock()
+	defer rp.losses.mu.Unlock()
+	groups := make([][]uint32, len(rp.losses.list))
+	for i, n := range rp.losses.list {
 		groups[i] = slices.Clone(n.partitions)
 	}
 	return groups
@@ -225,80 +240,80 @@ func (s *Store) Damaged() [][]uint32 {
 
 // partitionError wraps an error from Pebble. If the error indicates corruption, the partition is
 // scheduled for repair.
-func (s *Store) partitionError(action string, partition uint32, err error) error {
-	return s.reportIfCorrupt(partition, wrap(action, err))
+func (l *losses) partitionError(action string, partition uint32, err error) error {
+	return l.reportIfCorrupt(partition, wrap(action, err))
 }
 
 // reportIfCorrupt schedules the partition for repair if err indicates corruption. It returns err
 // unchanged, and accepts nil.
-func (s *Store) reportIfCorrupt(partition uint32, err error) error {
+func (l *losses) reportIfCorrupt(partition uint32, err error) error {
 	if errors.Is(err, errSetAside) {
 		return err // the repair has already run
 	}
 
 	// Pebble reports a damaged sstable through its event listener, and the inspection then finds
 	// all affected partitions. Only rows that fail to decode need to be reported here.
-	if !errors.Is(err, ErrCorrupt) || pebble.ExtractDataCorruptionInfo(err) != nil || s.losses.has(partition) {
+	if !errors.Is(err, ErrCorrupt) || pebble.ExtractDataCorruptionInfo(err) != nil || l.has(partition) {
 		return err
 	}
 
-	s.log.Error("partition has corrupt rows and needs repair", "partition", partition, "err", err)
-	s.recordLoss(loss{partitions: []uint32{partition}})
+	l.log.Error("partition has corrupt rows and needs repair", "partition", partition, "err", err)
+	l.recordLoss(loss{partitions: []uint32{partition}})
 	return err
 }
 
 // recordLoss schedules the partitions of a loss for repair. It also retires their actors, because
 // some of those actors' writes may be lost.
-func (s *Store) recordLoss(n loss) {
+func (l *losses) recordLoss(n loss) {
 	for _, p := range n.partitions {
-		if !s.losses.has(p) {
-			s.actors.drop(p)
+		if !l.has(p) {
+			l.actors.drop(p)
 		}
 	}
-	s.losses.add(n)
+	l.add(n)
 }
 
 // watchLosses inspects suspect sstables and calls OnDamage for new losses, until ctx is done.
-func (s *Store) watchLosses(ctx context.Context) {
+func (rp *Repairer) watchLosses(ctx context.Context) {
 	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.losses.work:
+		case <-rp.losses.work:
 		case <-retry:
 		}
 
-		err := s.inspectQueued(ctx)
-		if err != nil && retry == nil && !s.gate.isClosed() {
-			s.log.Error("failed to inspect a damaged sstable; will retry", "err", err)
+		err := rp.inspectQueued(ctx)
+		if err != nil && retry == nil && !rp.engine.gate.isClosed() {
+			rp.log.Error("failed to inspect a damaged sstable; will retry", "err", err)
 		}
 
 		retry = nil
 		if err != nil {
 			retry = time.After(inspectRetryDelay)
 		}
-		if s.losses.takeUnreported() {
-			s.opts.OnDamage()
+		if rp.losses.takeUnreported() {
+			rp.engine.opts.OnDamage()
 		}
 	}
 }
 
 // inspectQueued inspects sstables until only those remain queued whose inspection has failed. It
 // returns the last error.
-func (s *Store) inspectQueued(ctx context.Context) (lastErr error) {
+func (rp *Repairer) inspectQueued(ctx context.Context) (lastErr error) {
 	for failed := 0; ctx.Err() == nil; {
-		tables := s.losses.queued()
+		tables := rp.losses.queued()
 		if failed >= len(tables) {
 			break
 		}
 
-		if _, err := s.inspectTable(tables[failed]); err != nil {
-			s.diskErrors.record(err)
+		if _, err := rp.inspectTable(tables[failed]); err != nil {
+			rp.dir.errs.record(err)
 			lastErr = err
 			failed++
 		} else {
-			s.losses.finishInspection(tables[failed])
+			rp.losses.finishInspection(tables[failed])
 		}
 	}
 
@@ -307,48 +322,48 @@ func (s *Store) inspectQueued(ctx context.Context) (lastErr error) {
 
 // lastingGapsOf is like gapsOf, but gives read errors readErrorGrace to pass. It also reports
 // whether such errors have occurred.
-func (s *Store) lastingGapsOf(table string) (gaps []gap, hasReadErrors bool, err error) {
-	failedReads := s.diskErrors.reads.Load()
-	gaps, err = s.gapsOf(table)
-	if len(gaps) == 0 || s.diskErrors.reads.Load() == failedReads {
+func (e *engine) lastingGapsOf(table string) (gaps []gap, hasReadErrors bool, err error) {
+	failedReads := e.dir.errs.reads.Load()
+	gaps, err = e.gapsOf(table)
+	if len(gaps) == 0 || e.dir.errs.reads.Load() == failedReads {
 		return gaps, false, err
 	}
 
-	s.log.Error("failed to read an sstable; will retry", "table", table, "err", s.diskErrors.recent())
+	e.log.Error("failed to read an sstable; will retry", "table", table, "err", e.dir.errs.recent())
 	for range readErrorGrace / readRetryDelay {
-		if s.gate.isClosed() {
+		if e.gate.isClosed() {
 			return nil, true, ErrClosed
 		}
 		time.Sleep(readRetryDelay)
 	}
 
-	gaps, err = s.gapsOf(table)
+	gaps, err = e.gapsOf(table)
 	return gaps, true, err
 }
 
 // inspectTable determines which key ranges of an sstable are unreadable and records them as a loss.
 // It reports whether it found any.
-func (s *Store) inspectTable(table string) (lost bool, err error) {
-	gaps, hasReadErrors, err := s.lastingGapsOf(table)
+func (rp *Repairer) inspectTable(table string) (lost bool, err error) {
+	gaps, hasReadErrors, err := rp.engine.lastingGapsOf(table)
 	var partitions []uint32
 	if err == nil && len(gaps) > 0 {
-		partitions, err = s.affectedPartitions(gaps)
+		partitions, err = rp.affectedPartitions(gaps)
 	}
 	if err != nil {
 		return false, err
 	}
 	if len(gaps) == 0 {
-		s.losses.allowReinspection(table, time.Now().Add(reinspectDelay))
+		rp.losses.allowReinspection(table, time.Now().Add(reinspectDelay))
 		return false, nil
 	}
 
 	n := loss{partitions: partitions, tables: []string{table}, gaps: gaps, hasReadErrors: hasReadErrors}
 	if hasReadErrors {
-		s.counts.corruptions.Add(1)
+		rp.engine.counts.corruptions.Add(1)
 	}
 
-	s.log.Error("found a damaged sstable", "table", table, "partitions", len(n.partitions), "gaps", len(gaps))
-	s.recordLoss(n)
+	rp.log.Error("found a damaged sstable", "table", table, "partitions", len(n.partitions), "gaps", len(gaps))
+	rp.losses.recordLoss(n)
 	return true, nil
 }
 
@@ -467,7 +482,7 @@ func (g gap) covers(kind byte, partition uint32) bool {
 // hasLostRows reports whether a non-empty partition may have lost rows in the gaps that cannot be
 // recomputed. Count rows are ignored, because they can be recomputed. A gap in the purge candidate
 // rows matters only if the partition may have candidates.
-func (s *Store) hasLostRows(partition uint32, gaps []gap) bool {
+func (rp *Repairer) hasLostRows(partition uint32, gaps []gap) bool {
 	for _, kind := range partitionKinds {
 		if kind == kindCounts || !slices.ContainsFunc(gaps, func(g gap) bool { return g.covers(kind, partition) }) {
 			continue
@@ -475,7 +490,7 @@ func (s *Store) hasLostRows(partition uint32, gaps []gap) bool {
 		if kind != kindCandidate {
 			return true
 		}
-		if c, err := s.countsOf(partition); err != nil || c.candidates > 0 {
+		if c, err := rp.store.countsOf(partition); err != nil || c.candidates > 0 {
 			return true
 		}
 	}
@@ -484,19 +499,19 @@ func (s *Store) hasLostRows(partition uint32, gaps []gap) bool {
 }
 
 // affectedPartitions returns the partitions that may have lost rows in the gaps.
-func (s *Store) affectedPartitions(gaps []gap) ([]uint32, error) {
-	held, err := s.heldPartitions()
+func (rp *Repairer) affectedPartitions(gaps []gap) ([]uint32, error) {
+	held, err := rp.engine.heldPartitions()
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(held, func(p uint32) bool { return !s.hasLostRows(p, gaps) }), nil
+	return slices.DeleteFunc(held, func(p uint32) bool { return !rp.hasLostRows(p, gaps) }), nil
 }
 
 // newlyAffectedPartitions returns the partitions that are not part of n, but have received rows in
 // its gaps since n was recorded. The caller must hold all stripe locks.
-func (s *Store) newlyAffectedPartitions(n loss) (partitions []uint32) {
-	for p := range s.states.changed() {
-		if _, known := slices.BinarySearch(n.partitions, p); !known && s.hasLostRows(p, n.gaps) {
+func (rp *Repairer) newlyAffectedPartitions(n loss) (partitions []uint32) {
+	for p := range rp.store.states.changed() {
+		if _, known := slices.BinarySearch(n.partitions, p); !known && rp.hasLostRows(p, n.gaps) {
 			partitions = append(partitions, p)
 		}
 	}
@@ -505,8 +520,8 @@ func (s *Store) newlyAffectedPartitions(n loss) (partitions []uint32) {
 
 // heldPartitions returns the partitions that have keys. It also includes a partition if its leaves,
 // index rows and data rows are all unreadable, because it may have keys.
-func (s *Store) heldPartitions() (held []uint32, err error) {
-	it, err := s.db.NewIter(nil)
+func (e *engine) heldPartitions() (held []uint32, err error) {
+	it, err := e.db.NewIter(nil)
 	if err != nil {
 		return nil, wrap("listing partitions", err)
 	}
@@ -553,8 +568,8 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 }
 
 // openTable opens an sstable directly, bypassing Pebble's caches.
-func (s *Store) openTable(path string) (*sstable.Reader, error) {
-	f, err := s.readFS().Open(path)
+func (e *engine) openTable(path string) (*sstable.Reader, error) {
+	f, err := e.dir.readFS().Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -565,7 +580,7 @@ func (s *Store) openTable(path string) (*sstable.Reader, error) {
 		return nil, err
 	}
 
-	r, err := sstable.NewReader(context.Background(), readable, s.tables)
+	r, err := sstable.NewReader(context.Background(), readable, e.tables)
 	if err != nil {
 		_ = readable.Close() // return the earlier error instead
 	}
@@ -574,17 +589,17 @@ func (s *Store) openTable(path string) (*sstable.Reader, error) {
 
 // gapsOf reads a damaged sstable and returns its unreadable ranges. It considers only the parts
 // that are still in use, because Pebble may have replaced all or part of the file.
-func (s *Store) gapsOf(path string) (gaps []gap, err error) {
-	levels, err := s.db.SSTables()
+func (e *engine) gapsOf(path string) (gaps []gap, err error) {
+	levels, err := e.db.SSTables()
 	if err != nil {
 		return nil, wrap("listing tables", err)
 	}
 
 	for _, t := range slices.Concat(levels...) {
-		if s.tablePath(t) != path {
+		if e.tablePath(t) != path {
 			continue
 		}
-		in, err := s.gapsWithin(path, t.Smallest.UserKey, t.Largest.UserKey)
+		in, err := e.gapsWithin(path, t.Smallest.UserKey, t.Largest.UserKey)
 		if err != nil {
 			return nil, err
 		}
@@ -595,17 +610,19 @@ func (s *Store) gapsOf(path string) (gaps []gap, err error) {
 }
 
 // tablePath returns the path of the file that backs an sstable, which may be virtual.
-func (s *Store) tablePath(t pebble.SSTableInfo) string {
-	return s.tableFilePath(uint64(t.BackingSSTNum))
+func (e *engine) tablePath(t pebble.SSTableInfo) string {
+	return e.tableFilePath(uint64(t.BackingSSTNum))
 }
 
-func (s *Store) tableFilePath(number uint64) string { return s.path(fmt.Sprintf("%06d.sst", number)) }
+func (e *engine) tableFilePath(number uint64) string {
+	return e.dir.path(fmt.Sprintf("%06d.sst", number))
+}
 
 // gapsWithin returns the unreadable ranges of an sstable file between the keys first and last,
 // inclusive.
-func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err error) {
+func (e *engine) gapsWithin(path string, first, last []byte) (gaps []gap, err error) {
 	all := []gap{{segmentOf(first), segmentEnd(segmentOf(last))}}
-	r, err := s.openTable(path)
+	r, err := e.openTable(path)
 	if pebble.IsCorruptionError(err) {
 		return all, nil
 	}

@@ -51,7 +51,7 @@ func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 }
 
 // lostPartitions returns the partitions that a store reports as damaged.
-func lostPartitions(s *Store) []uint32 { return slices.Concat(s.Damaged()...) }
+func lostPartitions(s *Store) []uint32 { return slices.Concat(s.repairer.Damaged()...) }
 
 // repair repairs a group, taking the objects of its unreadable keys from source.
 func repair(
@@ -64,9 +64,9 @@ func repair(
 			break
 		}
 
-		unreadable, complete, err := s.ScanDamage(t.Context(), p, nil)
+		unreadable, complete, err := s.repairer.ScanDamage(t.Context(), p, nil)
 		if err == nil && !complete && names != nil {
-			unreadable, _, err = s.ScanDamage(t.Context(), p, names(p))
+			unreadable, _, err = s.repairer.ScanDamage(t.Context(), p, names(p))
 		}
 		if err != nil {
 			return err
@@ -82,7 +82,7 @@ func repair(
 		}
 	}
 
-	return s.Repair(t.Context(), group, recoveries)
+	return s.repairer.Repair(t.Context(), group, recoveries)
 }
 
 func noCopy(object.Ref) RecoveredObject { return RecoveredObject{} }
@@ -90,9 +90,9 @@ func noCopy(object.Ref) RecoveredObject { return RecoveredObject{} }
 // healAll repairs damaged groups until the store reports no more, and checks their partitions.
 func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) RecoveredObject) {
 	t.Helper()
-	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage is found", func() bool { return len(s.repairer.Damaged()) > 0 })
 	var repaired []uint32
-	for groups := s.Damaged(); len(groups) > 0; groups = s.Damaged() {
+	for groups := s.repairer.Damaged(); len(groups) > 0; groups = s.repairer.Damaged() {
 		for _, group := range groups {
 			if err := repair(t, s, group, source, nil); err != nil {
 				t.Fatal(err)
@@ -179,7 +179,7 @@ func TestDamagedTable(t *testing.T) {
 
 	// Without another replica, the damaged keys are reported as lost and all other keys remain.
 	healAll(t, s, []uint32{0}, noCopy)
-	named, unnamed := s.LostKeys()
+	named, unnamed := s.lost.List()
 	n := len(checkPartition(t, s, 0))
 	if len(named) == 0 || len(named) > lost[0] || n != lossKeys-len(named) || unnamed != nil {
 		t.Fatalf("%d keys are left; %v and unnamed keys of %v are lost", n, named, unnamed)
@@ -192,11 +192,11 @@ func TestDamagedTable(t *testing.T) {
 	}
 	wantValues(t, mustPut(t, restarted, named[0], nil, "again").Object, "again")
 	wantValues(t, mustGet(t, restarted, named[0]), "again")
-	if err := s.AcceptLostKeys(); err != nil || !mustGet(t, s, named[0]).Absent() {
+	if err := s.lost.Accept(); err != nil || !mustGet(t, s, named[0]).Absent() {
 		t.Errorf("a key whose loss was accepted is not absent: %v", err)
 	}
-	if len(told) > 0 || len(s.Damaged()) > 0 {
-		t.Errorf("the same damage was reported %d more times, as %v", len(told), s.Damaged())
+	if len(told) > 0 || len(s.repairer.Damaged()) > 0 {
+		t.Errorf("the same damage was reported %d more times, as %v", len(told), s.repairer.Damaged())
 	}
 }
 
@@ -222,7 +222,7 @@ func TestUnconfirmedCopies(t *testing.T) {
 		return RecoveredObject{Object: mustGet(t, intact, ref)}
 	})
 
-	if named, _ := s.LostKeys(); !slices.Equal(named, []object.Ref{stale}) || !s.IsLost(stale) {
+	if named, _ := s.lost.List(); !slices.Equal(named, []object.Ref{stale}) || !s.lost.Has(stale) {
 		t.Errorf("%v are lost, want %v", named, stale)
 	}
 	if n := len(checkPartition(t, s, 0)); n != lossKeys {
@@ -278,7 +278,7 @@ func TestActorAfterLoss(t *testing.T) {
 	if lost := readAll(t, s); lost[0] == 0 || len(lost) != 1 {
 		t.Fatalf("lost %v", lost)
 	}
-	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage is found", func() bool { return len(s.repairer.Damaged()) > 0 })
 	if actor(5) != kept(5) {
 		t.Error("an intact partition changed its actor")
 	}
@@ -297,12 +297,12 @@ func TestActorAfterLoss(t *testing.T) {
 // The row's value is not a valid object encoding.
 func TestUndecodableRow(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	_ = b.Set(appendDataKey(nil, testRef(2, "k")), []byte("nonsense"), nil)
 	_ = b.Set(appendLeafKey(nil, 3, 7), []byte("nonsense"), nil)
 	_ = b.Set(appendLeafKey(nil, 4, merkle.Leaves), appendLeaf(nil, merkle.Node{}), nil)
 	_ = b.Set(append(appendIndexPrefix(nil, 5, 7), "no bucket"...), nil, nil)
-	s.saveRows(b)
+	s.engine.saveRows(b)
 
 	_, err := s.Get(testRef(2, "k"))
 	wantError(t, err, ErrCorrupt)
@@ -325,9 +325,9 @@ func TestUndecodableRow(t *testing.T) {
 	}
 
 	healAll(t, s, []uint32{3, 4, 5}, noCopy)
-	b = s.db.NewBatch()
+	b = s.engine.db.NewBatch()
 	_ = b.Set(appendDataKey(nil, testRef(2, "k")), []byte("nonsense"), nil)
-	s.saveRows(b)
+	s.engine.saveRows(b)
 
 	_, err = s.Get(testRef(2, "k"))
 	wantError(t, err, ErrCorrupt)
@@ -372,12 +372,12 @@ func TestDamagedSpan(t *testing.T) {
 func TestLostKeyListOverflow(t *testing.T) {
 	fs := damagedStore(t, 0.005)
 	s := mustOpen(t, small(fs))
-	full := (*lostKeys)(nil).clone()
-	for i := 0; full.add(testRef(9, strings.Repeat("k", 500)+key(i)), true); i++ {
+	full := (*lostList)(nil).clone()
+	for i := 0; full.add(testRef(9, strings.Repeat("k", 500)+key(i)), object.Object{}); i++ {
 		continue
 	}
 
-	if err := s.saveLostKeys(lostKeysRecord, full.encode()); err != nil {
+	if err := s.lost.save(lostKeysRecord, full.encode()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -386,7 +386,7 @@ func TestLostKeyListOverflow(t *testing.T) {
 	mustClose(t, s)
 
 	s = openFor(t, small(fs))
-	if named, unnamed := s.LostKeys(); len(named) != len(full.named) || !slices.Contains(unnamed, 0) {
+	if named, unnamed := s.lost.List(); len(named) != len(full.named) || !slices.Contains(unnamed, 0) {
 		t.Errorf("%d keys and the partitions %v are lost", len(named), unnamed)
 	}
 
@@ -395,13 +395,13 @@ func TestLostKeyListOverflow(t *testing.T) {
 		t.Errorf("%d keys were unreadable, and %d are left", unreadable, left)
 	}
 
-	kept := s.path(numberedName(beforeRepairPrefix, 1))
+	kept := s.dir.path(numberedName(beforeRepairPrefix, 1))
 	names, _ := fs.List(kept)
 	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
 		t.Errorf("%s holds %v", kept, names)
 	}
 
-	if err := s.AcceptLostKeys(); err != nil {
+	if err := s.lost.Accept(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := fs.Stat(kept); err == nil {

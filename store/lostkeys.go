@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
@@ -19,11 +20,11 @@ import (
 
 const (
 	// lostKeysRecord is the name under which the lost keys are stored among the records of
-	// SaveMeta. Rereadable keys have records of their own; see reread.go.
+	// Meta.Save. Rereadable keys have records of their own; see reread.go.
 	lostKeysRecord = "store/lost-keys"
 	// maxLostKeysBytes limits the size of the list of lost keys, which is kept in memory and
-	// rewritten by every SaveMeta. It fits about 70,000 short keys. Further keys are only logged,
-	// and their partitions are added to lostKeys.unnamed.
+	// rewritten by every Meta.Save. It fits about 70,000 short keys. Further keys are only logged,
+	// and their partitions are added to lostList.unnamed.
 	maxLostKeysBytes = 2 << 20
 	// beforeRepairPrefix is the name prefix of directories that hold sstables saved before a
 	// repair.
@@ -34,9 +35,9 @@ const (
 
 var errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy", ErrCorrupt)
 
-// lostKeys lists the keys that repairs could not recover. It is immutable. A nil *lostKeys is an
+// lostList lists the keys that repairs could not recover. It is immutable. A nil *lostList is an
 // empty list.
-type lostKeys struct {
+type lostList struct {
 	named map[object.Ref]bool
 	// unnamed holds the partitions that may have lost keys whose names are unknown.
 	unnamed map[uint32]bool
@@ -49,14 +50,14 @@ type lostKeys struct {
 	sorted func() []object.Ref
 }
 
-func newLostKeys() *lostKeys { return (*lostKeys)(nil).clone() }
+func newLostList() *lostList { return (*lostList)(nil).clone() }
 
-func (l *lostKeys) isEmpty() bool {
+func (l *lostList) isEmpty() bool {
 	return l == nil || len(l.named)+len(l.unnamed)+len(l.setAside) == 0
 }
 
 // partitions returns the partitions that have lost keys, in ascending order.
-func (l *lostKeys) partitions() []uint32 {
+func (l *lostList) partitions() []uint32 {
 	if l == nil {
 		return nil
 	}
@@ -69,13 +70,13 @@ func (l *lostKeys) partitions() []uint32 {
 }
 
 // covers reports whether a key may have been lost. absent must be true if the key has no row.
-func (l *lostKeys) covers(ref object.Ref, absent bool) bool {
+func (l *lostList) covers(ref object.Ref, absent bool) bool {
 	return l != nil && (l.named[ref] || absent && l.unnamed[ref.Partition])
 }
 
 // clone returns a copy that the caller may change until it calls list or encode.
-func (l *lostKeys) clone() *lostKeys {
-	c := &lostKeys{named: make(map[object.Ref]bool), unnamed: make(map[uint32]bool)}
+func (l *lostList) clone() *lostList {
+	c := &lostList{named: make(map[object.Ref]bool), unnamed: make(map[uint32]bool)}
 	c.sorted = sync.OnceValue(func() []object.Ref {
 		return slices.SortedFunc(maps.Keys(c.named), func(a, b object.Ref) int {
 			return cmp.Or(CompareRefs(a, b), cmp.Compare(a.Partition, b.Partition))
@@ -91,24 +92,28 @@ func (l *lostKeys) clone() *lostKeys {
 	return c
 }
 
-// add records a lost key, and reports whether its name was stored. If the list is full, add records
-// only the partition of an absent key. The name of a key that still has a row is always stored,
-// because a partition entry applies only to absent keys.
-func (l *lostKeys) add(ref object.Ref, absent bool) (named bool) {
-	switch {
-	case l.named[ref]:
-	case absent && l.bytes >= maxLostKeysBytes:
+// add records a lost key whose remaining object is o, and reports whether its name was stored. If
+// the list is full, add records only the partition of an absent key. The name of a key that still
+// has a row is always stored, because a partition entry applies only to absent keys.
+func (l *lostList) add(ref object.Ref, o object.Object) (named bool) {
+	if !l.named[ref] && o.Absent() && l.bytes >= maxLostKeysBytes {
 		l.unnamed[ref.Partition] = true
 		return false
-	default:
-		l.named[ref] = true
-		l.bytes += 1 + len(appendDataKey(nil, ref))
 	}
 
+	l.addName(ref)
 	return true
 }
 
-func (l *lostKeys) list() (named []object.Ref, unnamed []uint32) {
+// addName stores the name of a lost key, even if the list is full.
+func (l *lostList) addName(ref object.Ref) {
+	if !l.named[ref] {
+		l.named[ref] = true
+		l.bytes += 1 + len(appendDataKey(nil, ref))
+	}
+}
+
+func (l *lostList) list() (named []object.Ref, unnamed []uint32) {
 	if l == nil {
 		return nil, nil
 	}
@@ -117,7 +122,7 @@ func (l *lostKeys) list() (named []object.Ref, unnamed []uint32) {
 
 // encode serializes the list as length-prefixed data keys. Each partition in l.unnamed is encoded
 // as a data key with an empty name, and each range as rangeMark and its two bounds.
-func (l *lostKeys) encode() (b []byte) {
+func (l *lostList) encode() (b []byte) {
 	if l == nil {
 		return nil
 	}
@@ -140,12 +145,12 @@ func (l *lostKeys) encode() (b []byte) {
 	return b
 }
 
-func decodeLostKeys(b []byte) (*lostKeys, error) {
+func decodeLostList(b []byte) (*lostList, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
 
-	l := newLostKeys()
+	l := newLostList()
 	for b = bytes.Clone(b); len(b) > 0; {
 		var key []byte
 		b, key, _ = batchrepr.DecodeStr(b)
@@ -170,17 +175,32 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 		if err != nil {
 			return nil, fmt.Errorf("decoding the list of lost keys: %w", err)
 		}
-		l.add(ref, false)
+		l.addName(ref)
 	}
 
 	return l, nil
 }
 
-// publishLostKeys computes the lists of lost and of rereadable keys from their records. The caller
-// must hold metaMu, unless the store is being opened.
-func (s *Store) publishLostKeys() error {
+// LostKeys durably lists the keys that repairs could not recover, and the rows that they set aside
+// after read errors. It also keeps the files that may still hold that data. Its queries take no
+// lock, and are safe for concurrent use.
+type LostKeys struct {
+	engine *engine
+	dir    *dataDir
+	meta   *Meta
+	get    func(object.Ref) (object.Object, error) // Store.Get
+
+	// The lists are derived from records of meta, and are replaced under meta.mu.
+	all           atomic.Pointer[lostList]
+	rereadable    atomic.Pointer[lostList] // see reread.go
+	inCheckpoints atomic.Pointer[lostList] // rereadable, without the files of unreadable.go
+}
+
+// publish computes the lists of lost and of rereadable keys from their records. The caller
+// must hold Meta.mu, unless the store is being opened.
+func (lk *LostKeys) publish() error {
 	var files, checkpoints []byte
-	for name, record := range s.records {
+	for name, record := range lk.meta.records {
 		if strings.HasPrefix(name, rereadRecordPrefix+unreadablePrefix) {
 			files = append(files, record...)
 		} else if strings.HasPrefix(name, rereadRecordPrefix) {
@@ -188,63 +208,63 @@ func (s *Store) publishLostKeys() error {
 		}
 	}
 
-	inCheckpoints, err1 := decodeLostKeys(checkpoints)
-	rereadable, err2 := decodeLostKeys(slices.Concat(files, checkpoints))
-	lost, err3 := decodeLostKeys(slices.Concat(files, checkpoints, s.records[lostKeysRecord]))
+	inCheckpoints, err1 := decodeLostList(checkpoints)
+	rereadable, err2 := decodeLostList(slices.Concat(files, checkpoints))
+	lost, err3 := decodeLostList(slices.Concat(files, checkpoints, lk.meta.records[lostKeysRecord]))
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 
-	s.inCheckpoints.Store(inCheckpoints)
-	s.rereadable.Store(rereadable)
-	s.lostKeys.Store(lost)
+	lk.inCheckpoints.Store(inCheckpoints)
+	lk.rereadable.Store(rereadable)
+	lk.all.Store(lost)
 	return nil
 }
 
-// lostKeyRecords returns the records that list lost keys, by name.
-func (s *Store) lostKeyRecords() map[string][]byte {
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
+// records returns the records that list lost keys, by name.
+func (lk *LostKeys) records() map[string][]byte {
+	lk.meta.mu.Lock()
+	defer lk.meta.mu.Unlock()
 
-	records := maps.Clone(s.records)
+	records := maps.Clone(lk.meta.records)
 	maps.DeleteFunc(records, func(name string, record []byte) bool {
 		return len(record) == 0 || !strings.HasPrefix(name, lostKeysRecord)
 	})
 	return records
 }
 
-// saveLostKeys durably replaces a record that lists lost keys.
-func (s *Store) saveLostKeys(name string, encoded []byte) error {
-	err := s.SaveMeta(name, encoded) // may change the record even if it fails
+// save durably replaces a record that lists lost keys.
+func (lk *LostKeys) save(name string, encoded []byte) error {
+	err := lk.meta.Save(name, encoded) // may change the record even if it fails
 
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
-	return errors.Join(err, s.publishLostKeys())
+	lk.meta.mu.Lock()
+	defer lk.meta.mu.Unlock()
+	return errors.Join(err, lk.publish())
 }
 
-// LostKeys returns the keys that [Store.Repair] could not recover, which were lost or may have
+// List returns the keys that [Repairer.Repair] could not recover, which were lost or may have
 // reverted to an older version. It also returns the partitions that may have lost keys whose names
-// are unknown. Until [Store.AcceptLostKeys] is called, [Store.Get] returns [ErrCorrupt] for any
+// are unknown. Until [LostKeys.Accept] is called, [Store.Get] returns [ErrCorrupt] for any
 // such key that has no row. A merge creates the row again. So does a put, unless
-// [Store.RereadLostKeys] might still recover the key.
-func (s *Store) LostKeys() (named []object.Ref, unnamed []uint32) { return s.lostKeys.Load().list() }
+// [Repairer.RereadLostKeys] might still recover the key.
+func (lk *LostKeys) List() (named []object.Ref, unnamed []uint32) { return lk.all.Load().list() }
 
-// AddLostKeys durably adds entries to [Store.LostKeys]. It is used when this store has copied a
-// partition from a replica that had lost keys. It must not run concurrently with [Store.Repair] or
-// [Store.AcceptLostKeys].
-func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
-	lost, err := decodeLostKeys(s.lostKeyRecords()[lostKeysRecord])
+// Add durably adds entries to [LostKeys.List]. It is used when this store has copied a
+// partition from a replica that had lost keys. It must not run concurrently with [Repairer.Repair]
+// or [LostKeys.Accept].
+func (lk *LostKeys) Add(named []object.Ref, unnamed []uint32) error {
+	lost, err := decodeLostList(lk.records()[lostKeysRecord])
 	if err != nil {
 		return err
 	}
 
 	lost = lost.clone()
 	for _, ref := range named {
-		o, err := s.Get(ref)
+		o, err := lk.get(ref)
 		if ignoreCorrupt(err) != nil {
 			return err
 		}
-		lost.add(ref, o.Absent())
+		lost.add(ref, o)
 	}
 
 	for _, p := range unnamed {
@@ -255,17 +275,17 @@ func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
 	if len(encoded) == 0 {
 		return nil
 	}
-	return s.saveLostKeys(lostKeysRecord, encoded)
+	return lk.save(lostKeysRecord, encoded)
 }
 
-// IsLost reports whether [Store.LostKeys] covers a key, even if the key has been written since. The
+// Has reports whether [LostKeys.List] covers a key, even if the key has been written since. The
 // replica may have lost a Paxos promise for such a key, so it must not vote on it.
-func (s *Store) IsLost(ref object.Ref) bool {
-	l := s.lostKeys.Load()
+func (lk *LostKeys) Has(ref object.Ref) bool {
+	l := lk.all.Load()
 	if l == nil || l.named[ref] || !l.unnamed[ref.Partition] {
 		return l.covers(ref, false)
 	}
-	_, err := s.Get(ref)
+	_, err := lk.get(ref)
 	return err != nil
 }
 
@@ -285,81 +305,81 @@ func (r *rebuild) preserveTables() error {
 		ranges = append(ranges, partitionRows(kindData, p))
 	}
 
-	dir, err := s.createCheckpoint(ranges)
-	if r.loss.hasReadErrors || s.diskErrors.reads.Load() > 0 {
+	dir, err := s.lost.createCheckpoint(ranges)
+	if r.loss.hasReadErrors || s.dir.errs.reads.Load() > 0 {
 		r.record = rereadRecordPrefix + dir
 	}
 	return err
 }
 
 // createCheckpoint saves the tables that overlap the ranges in a new directory. The caller must
-// hold metaMu.
-func (s *Store) createCheckpoint(ranges []gap) (dir string, err error) {
+// hold Meta.mu.
+func (lk *LostKeys) createCheckpoint(ranges []gap) (dir string, err error) {
 	var spans []pebble.CheckpointSpan
 	for _, g := range ranges {
 		spans = append(spans, pebble.CheckpointSpan{Start: g.start, End: g.end})
 	}
 
-	dir, err = s.unusedCheckpointName()
+	dir, err = lk.unusedCheckpointName()
 	if err == nil {
-		err = s.db.Checkpoint(s.path(dir), pebble.WithRestrictToSpans(spans), pebble.WithFlushedWAL())
+		err = lk.engine.db.Checkpoint(lk.dir.path(dir), pebble.WithRestrictToSpans(spans), pebble.WithFlushedWAL())
 	}
 	if err != nil {
 		return "", wrap("keeping the damaged tables", err)
 	}
 
-	s.log.Warn("a repair could not recover all data; the damaged tables are kept until the loss is accepted",
-		"dir", s.path(dir))
+	lk.engine.log.Warn("a repair could not recover all data; the damaged tables are kept until the loss is accepted",
+		"dir", lk.dir.path(dir))
 	return dir, nil
 }
 
-// extendLostKeys adds entries to a record, and adds the record to the batch. It publishes the
+// extend adds entries to a record, and adds the record to the batch. It publishes the
 // entries at once, so that readers never mistake a lost key for an absent key. The caller must hold
-// metaMu.
-func (s *Store) extendLostKeys(b *pebble.Batch, name string, added *lostKeys) error {
-	lost, err := decodeLostKeys(slices.Concat(s.records[name], added.encode()))
+// Meta.mu.
+func (lk *LostKeys) extend(b *pebble.Batch, name string, added *lostList) error {
+	lost, err := decodeLostList(slices.Concat(lk.meta.records[name], added.encode()))
 	if err != nil {
 		return err
 	}
 
-	s.records[name] = lost.encode()
-	return errors.Join(s.publishLostKeys(), b.Set(metaKey(scopeUser, name), s.records[name], nil))
+	lk.meta.records[name] = lost.encode()
+	return errors.Join(lk.publish(), b.Set(metaKey(scopeUser, name), lk.meta.records[name], nil))
 }
 
 // unusedCheckpointName returns a name for the directory of a new checkpoint. The caller must hold
-// metaMu.
-func (s *Store) unusedCheckpointName() (string, error) {
-	names, err := s.opts.FS.List(s.opts.Dir)
+// Meta.mu.
+func (lk *LostKeys) unusedCheckpointName() (string, error) {
+	names, err := lk.engine.opts.FS.List(lk.engine.opts.Dir)
 	for n := 1; ; n++ {
 		name := numberedName(beforeRepairPrefix, n)
-		if !slices.Contains(names, name) && len(s.records[rereadRecordPrefix+name]) == 0 {
+		if !slices.Contains(names, name) && len(lk.meta.records[rereadRecordPrefix+name]) == 0 {
 			return name, err
 		}
 	}
 }
 
-// AcceptLostKeys durably empties the list of [Store.LostKeys], and deletes the damaged files that
-// were kept, with the rows that were set aside. It must not run during a [Store.Repair].
-func (s *Store) AcceptLostKeys() error {
-	if s.lostKeys.Load() == nil {
+// Accept durably empties the list of [LostKeys.List], and deletes the damaged files that
+// were kept, with the rows that were set aside. It must not run during a [Repairer.Repair].
+func (lk *LostKeys) Accept() error {
+	if lk.all.Load() == nil {
 		return nil
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(s.lostKeyRecords())) {
-		if err := s.saveLostKeys(name, nil); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(lk.records())) {
+		if err := lk.save(name, nil); err != nil {
 			return err
 		}
 	}
 
-	names, err := s.opts.FS.List(s.opts.Dir)
+	names, err := lk.engine.opts.FS.List(lk.engine.opts.Dir)
 	for _, name := range names {
 		if strings.HasPrefix(name, beforeRepairPrefix) || strings.HasPrefix(name, unreadablePrefix) {
-			err = errors.Join(err, s.opts.FS.RemoveAll(s.path(name)))
+			err = errors.Join(err, lk.engine.opts.FS.RemoveAll(lk.dir.path(name)))
 		}
 	}
 
 	if err != nil {
-		s.log.Warn("failed to delete the damaged files that were kept", "err", err)
+		lk.engine.log.Warn("failed to delete the damaged files that were kept", "err", err)
 	}
 	return nil
 }

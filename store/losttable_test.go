@@ -40,13 +40,13 @@ func testMissingTable(t *testing.T) {
 		mustPut(t, s, ref, nil, "first")
 	}
 
-	if err := errors.Join(s.flush(), s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
+	if err := errors.Join(s.flush(), s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
 		t.Fatal(err)
 	}
 
 	mustPut(t, s, overwritten, nil, "second")
 	// The newer table holds the Pebble tombstone that a purge would leave.
-	if err := errors.Join(s.db.Delete(appendDataKey(nil, purged), nil), s.flush()); err != nil {
+	if err := errors.Join(s.engine.db.Delete(appendDataKey(nil, purged), nil), s.flush()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -113,7 +113,7 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 	s := mustOpen(t, o)
 	target := [16]byte{7}
 	putHint := func(name string) object.Object {
-		result, err := s.PutHint(target, testRef(1, name), nil, object.Sibling{Value: []byte(name)})
+		result, err := s.hints.Put(target, testRef(1, name), nil, object.Sibling{Value: []byte(name)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,10 +122,10 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 
 	ref := testRef(1, "delivered")
 	delivered := putHint(ref.Key)
-	if err := errors.Join(s.flush(), s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
+	if err := errors.Join(s.flush(), s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
 		t.Fatal(err)
 	}
-	if dropped, err := s.DropHint(target, ref, delivered.Hash(ref.Bucket, ref.Key)); err != nil || !dropped {
+	if dropped, err := s.hints.Drop(target, ref, delivered.Hash(ref.Bucket, ref.Key)); err != nil || !dropped {
 		t.Fatal(dropped, err)
 	}
 
@@ -145,15 +145,15 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
 
-	waittest.Eventually(t, "the damage to be found", func() bool { return len(s.Damaged()) > 0 })
-	for _, group := range s.Damaged() {
-		if err := s.Repair(t.Context(), group, nil); err != nil {
+	waittest.Eventually(t, "the damage to be found", func() bool { return len(s.repairer.Damaged()) > 0 })
+	for _, group := range s.repairer.Damaged() {
+		if err := s.repairer.Repair(t.Context(), group, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	var keys []string
-	for hint, err := range s.Hints(target, object.Ref{}) {
+	for hint, err := range s.hints.Scan(target, object.Ref{}) {
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
@@ -31,7 +32,7 @@ const (
 	metaActors = "actors" // the actors saved by a clean shutdown; absent while the store is open
 )
 
-// Size limits for the name and value passed to [Store.SaveMeta].
+// Size limits for the name and value passed to [Meta.Save].
 const (
 	MaxMetaNameBytes = 64
 	MaxMetaBytes     = 32 << 20
@@ -51,25 +52,38 @@ type Identity struct {
 	Created bool
 }
 
+// Meta holds the identity of a store, and the named records in which the node keeps its metadata.
+// They are stored in Pebble and in a copy outside it. Meta is safe for concurrent use.
+type Meta struct {
+	engine *engine
+	dir    *dataDir
+	actors *actors
+
+	// mu is acquired after Journals.mu and the stripe locks.
+	mu       sync.Mutex
+	identity Identity
+	records  map[string][]byte // the records written by Save
+}
+
 // Identity returns the store's identity.
-func (s *Store) Identity() Identity {
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
-	return s.identity
+func (m *Meta) Identity() Identity {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.identity
 }
 
 // SetCluster permanently and durably assigns the store to a cluster. It returns [ErrClusterSet] if
 // the store already belongs to a different cluster, and [ErrInvalid] for the zero ID.
-func (s *Store) SetCluster(id [16]byte) error {
-	if !s.gate.enter() {
+func (m *Meta) SetCluster(id [16]byte) error {
+	if !m.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer m.engine.gate.leave()
 
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	switch s.identity.Cluster {
+	switch m.identity.Cluster {
 	case id:
 		if id == ([16]byte{}) {
 			return fmt.Errorf("%w: cluster ID must not be zero", ErrInvalid)
@@ -77,67 +91,67 @@ func (s *Store) SetCluster(id [16]byte) error {
 		return nil
 	case [16]byte{}:
 	default:
-		return fmt.Errorf("%w: its cluster ID is %x, not %x", ErrClusterSet, s.identity.Cluster, id)
+		return fmt.Errorf("%w: its cluster ID is %x, not %x", ErrClusterSet, m.identity.Cluster, id)
 	}
 
-	if err := s.checkStalled(); err != nil {
+	if err := m.engine.checkStalled(); err != nil {
 		return err
 	}
 
-	b := s.db.NewBatch()
+	b := m.engine.db.NewBatch()
 	setMeta(b, metaCluster, id[:])
-	s.saveRows(b)
-	s.identity.Cluster = id
-	return s.copyRecords()
+	m.engine.saveRows(b)
+	m.identity.Cluster = id
+	return m.copyRecords()
 }
 
-// SaveMeta durably stores a record under a name of 1 to [MaxMetaNameBytes] bytes. Other parts of
+// Save durably stores a record under a name of 1 to [MaxMetaNameBytes] bytes. Other parts of
 // the node use it for state such as the cluster map. It works even when the disk is too full for
 // puts, as long as the memtables have room. Otherwise it returns [ErrDiskFull].
-func (s *Store) SaveMeta(name string, b []byte) error {
+func (m *Meta) Save(name string, b []byte) error {
 	if name == "" || len(name) > MaxMetaNameBytes || len(b) > MaxMetaBytes {
 		return fmt.Errorf("%w: record has %d bytes (limit %d) and a name of %d bytes (must be 1 to %d)",
 			ErrInvalid, len(b), MaxMetaBytes, len(name), MaxMetaNameBytes)
 	}
-	if !s.gate.enter() {
+	if !m.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer m.engine.gate.leave()
 
-	if err := s.checkStalled(); err != nil {
+	if err := m.engine.checkStalled(); err != nil {
 		return err
 	}
 
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	batch := s.db.NewBatch()
+	batch := m.engine.db.NewBatch()
 	_ = batch.Set(metaKey(scopeUser, name), b, nil) // can fail only for an indexed batch
-	s.saveRows(batch)
-	s.records[name] = append([]byte{}, b...)
-	return s.copyRecords()
+	m.engine.saveRows(batch)
+	m.records[name] = append([]byte{}, b...)
+	return m.copyRecords()
 }
 
-// LoadMeta returns the record that SaveMeta stored under name, or nil if there is none.
-func (s *Store) LoadMeta(name string) ([]byte, error) {
-	if !s.gate.enter() {
+// Load returns the record that Save stored under name, or nil if there is none.
+func (m *Meta) Load(name string) ([]byte, error) {
+	if !m.engine.gate.enter() {
 		return nil, ErrClosed
 	}
-	defer s.gate.leave()
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
-	return bytes.Clone(s.records[name]), nil
+	defer m.engine.gate.leave()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return bytes.Clone(m.records[name]), nil
 }
 
-// loadRecords reads all records written by SaveMeta. They are kept in memory so that a damaged
+// loadRecords reads all records written by Save. They are kept in memory so that a damaged
 // sstable that contains them can be rewritten.
-func (s *Store) loadRecords() error {
-	s.records = make(map[string][]byte)
+func (m *Meta) loadRecords() error {
+	m.records = make(map[string][]byte)
 	prefix := metaKey(scopeUser, "")
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
+	it, err := m.engine.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error {
-			s.records[string(key[len(prefix):])] = append([]byte{}, value...)
+			m.records[string(key[len(prefix):])] = append([]byte{}, value...)
 			return nil
 		})
 	}
@@ -145,23 +159,23 @@ func (s *Store) loadRecords() error {
 	return wrap("reading records", err)
 }
 
-// metaRows returns all records except metaGarbage in key order, as they are stored while the store
-// is open. The caller must hold metaMu. The sequence record is current only if the caller also
+// rows returns all records except metaGarbage in key order, as they are stored while the store
+// is open. The caller must hold Meta.mu. The sequence record is current only if the caller also
 // holds all stripe locks.
-func (s *Store) metaRows() (rows []keyValue) {
+func (m *Meta) rows() (rows []keyValue) {
 	add := func(scope byte, name string, value []byte) {
 		rows = append(rows, keyValue{metaKey(scope, name), value})
 	}
 
 	add(scopeStore, metaFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
-	add(scopeStore, metaID, s.identity.ID[:])
-	add(scopeStore, metaBoot, binary.BigEndian.AppendUint64(nil, s.identity.Boot))
-	add(scopeStore, metaSequence, binary.BigEndian.AppendUint64(nil, s.actors.reservedLimit()))
-	if s.identity.Cluster != ([16]byte{}) {
-		add(scopeStore, metaCluster, s.identity.Cluster[:])
+	add(scopeStore, metaID, m.identity.ID[:])
+	add(scopeStore, metaBoot, binary.BigEndian.AppendUint64(nil, m.identity.Boot))
+	add(scopeStore, metaSequence, binary.BigEndian.AppendUint64(nil, m.actors.reservedLimit()))
+	if m.identity.Cluster != ([16]byte{}) {
+		add(scopeStore, metaCluster, m.identity.Cluster[:])
 	}
 
-	for name, value := range s.records {
+	for name, value := range m.records {
 		add(scopeUser, name, value)
 	}
 
@@ -169,24 +183,16 @@ func (s *Store) metaRows() (rows []keyValue) {
 	return rows
 }
 
-// meta reads one record. It returns nil if the record does not exist.
-func (s *Store) meta(scope byte, name string) ([]byte, error) {
-	b, closer, err := s.db.Get(metaKey(scope, name))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, wrap("reading record "+name, err)
-	}
-
-	b = append([]byte{}, b...)
-	return b, wrap("reading record "+name, closer.Close())
+// read reads one of the store's own records. It returns nil if the record does not exist.
+func (m *Meta) read(name string) ([]byte, error) {
+	b, err := m.engine.get(metaKey(scopeStore, name))
+	return b, wrap("reading record "+name, err)
 }
 
-// fixedMeta reads one of the store's own records and checks its size. It returns nil if the record
+// readFixed reads one of the store's own records and checks its size. It returns nil if the record
 // does not exist.
-func (s *Store) fixedMeta(name string, size int) ([]byte, error) {
-	b, err := s.meta(scopeStore, name)
+func (m *Meta) readFixed(name string, size int) ([]byte, error) {
+	b, err := m.read(name)
 	if err == nil && b != nil && len(b) != size {
 		err = fmt.Errorf("%w: record %s has an invalid length of %d bytes", ErrCorrupt, name, len(b))
 	}
@@ -207,8 +213,8 @@ func deleteMeta(b *pebble.Batch, name string) {
 
 // isInitialized reports whether the database already contains a store. It returns ErrFormat if the
 // database has another format version or was written by another program.
-func (s *Store) isInitialized() (bool, error) {
-	b, err := s.fixedMeta(metaFormat, 4)
+func (m *Meta) isInitialized() (bool, error) {
+	b, err := m.readFixed(metaFormat, 4)
 	if err != nil {
 		return false, err
 	}
@@ -218,12 +224,12 @@ func (s *Store) isInitialized() (bool, error) {
 			return false, fmt.Errorf(
 				"%w: %s has format version %d, but this release requires version %d; "+
 					"to keep the data, start the release that wrote it, export the buckets, and import them here",
-				ErrFormat, s.opts.Dir, v, formatVersion)
+				ErrFormat, m.engine.opts.Dir, v, formatVersion)
 		}
 		return true, nil
 	}
 
-	it, err := s.db.NewIter(nil)
+	it, err := m.engine.db.NewIter(nil)
 	if err != nil {
 		return false, wrap("checking whether the database is empty", err)
 	}
@@ -234,40 +240,40 @@ func (s *Store) isInitialized() (bool, error) {
 	}
 	if foreign {
 		return false, fmt.Errorf("%w: %s contains a database that was not created by Starling",
-			ErrFormat, s.opts.Dir)
+			ErrFormat, m.engine.opts.Dir)
 	}
 	return false, nil
 }
 
 // create writes the records of a new store.
-func (s *Store) create() error {
+func (m *Meta) create() error {
 	var id [16]byte
-	if _, err := io.ReadFull(s.opts.Rand, id[:]); err != nil {
+	if _, err := io.ReadFull(m.engine.opts.Rand, id[:]); err != nil {
 		return fmt.Errorf("store: generating the store ID: %w", err)
 	}
 
 	id[6] = id[6]&0x0f | 0x40 // a random UUID, RFC 9562
 	id[8] = id[8]&0x3f | 0x80
-	b := s.db.NewBatch()
+	b := m.engine.db.NewBatch()
 	setMeta(b, metaFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
 	setMeta(b, metaID, id[:])
 	setMetaNumber(b, metaBoot, 0)
 	setMetaNumber(b, metaSequence, 1)
-	s.saveRows(b)
+	m.engine.saveRows(b)
 	return nil
 }
 
 // boot loads the store's records and hint totals, and starts a new boot. In one durable batch, it
 // increments the boot counter, deletes the clean-shutdown marker and the saved actors, and skips
 // all sequence numbers that the previous boot may have used.
-func (s *Store) boot() error {
-	id, err1 := s.fixedMeta(metaID, 16)
-	cluster, err2 := s.fixedMeta(metaCluster, 16)
-	boot, err3 := s.fixedMeta(metaBoot, 8)
-	sequence, err4 := s.fixedMeta(metaSequence, 8)
-	clean, err5 := s.fixedMeta(metaClean, 8)
-	savedActors, err6 := s.meta(scopeStore, metaActors)
-	if err := errors.Join(err1, err2, err3, err4, err5, err6, s.loadRecords()); err != nil {
+func (m *Meta) boot(loadHints func(*pebble.Batch) error) error {
+	id, err1 := m.readFixed(metaID, 16)
+	cluster, err2 := m.readFixed(metaCluster, 16)
+	boot, err3 := m.readFixed(metaBoot, 8)
+	sequence, err4 := m.readFixed(metaSequence, 8)
+	clean, err5 := m.readFixed(metaClean, 8)
+	savedActors, err6 := m.read(metaActors)
+	if err := errors.Join(err1, err2, err3, err4, err5, err6, m.loadRecords()); err != nil {
 		return err
 	}
 	if id == nil || boot == nil || sequence == nil {
@@ -275,35 +281,33 @@ func (s *Store) boot() error {
 	}
 
 	last := binary.BigEndian.Uint64(boot)
-	s.identity = Identity{ID: [16]byte(id), Boot: last + 1, Created: last == 0}
+	m.identity = Identity{ID: [16]byte(id), Boot: last + 1, Created: last == 0}
 	if cluster != nil {
-		s.identity.Cluster = [16]byte(cluster)
+		m.identity.Cluster = [16]byte(cluster)
 	}
 	if clean != nil && binary.BigEndian.Uint64(clean) == last {
-		s.identity.Clean = true
-		if err := s.actors.inherit(savedActors); err != nil {
+		m.identity.Clean = true
+		if err := m.actors.inherit(savedActors); err != nil {
 			return err
 		}
 	}
 
-	s.actors.next = binary.BigEndian.Uint64(sequence)
-	s.actors.limit = s.actors.next + sequenceBlock
-	b := s.db.NewBatch()
-	if err := s.loadHints(b); err != nil {
+	b := m.engine.db.NewBatch()
+	if err := loadHints(b); err != nil {
 		return errors.Join(err, b.Close())
 	}
 
 	setMeta(b, metaID, id) // makes the log's first record unique to this store
-	setMetaNumber(b, metaBoot, s.identity.Boot)
-	setMetaNumber(b, metaSequence, s.actors.limit)
+	setMetaNumber(b, metaBoot, m.identity.Boot)
+	setMetaNumber(b, metaSequence, m.actors.startAt(binary.BigEndian.Uint64(sequence)))
 	deleteMeta(b, metaClean)
 	deleteMeta(b, metaActors)
-	s.saveRows(b)
-	if err := s.recordsCopy.open(s.opts.FS, s.opts.Dir, recordsName); err != nil {
-		return s.classifyOpenError(err)
+	m.engine.saveRows(b)
+	if err := m.dir.recordsCopy.open(m.engine.opts.FS, m.engine.opts.Dir, recordsName); err != nil {
+		return m.dir.classifyOpenError(err)
 	}
 
-	return s.copyRecords()
+	return m.copyRecords()
 }
 
 // recordsName is the name of the slotFile that holds a copy of the records. The copy lets a store
@@ -311,19 +315,19 @@ func (s *Store) boot() error {
 // nodes.
 const recordsName = "RECORDS"
 
-// encodeRecords returns the records encoded as a Pebble batch. The caller must hold metaMu.
-func (s *Store) encodeRecords() []byte {
+// encodeRecords returns the records encoded as a Pebble batch. The caller must hold Meta.mu.
+func (m *Meta) encodeRecords() []byte {
 	var b pebble.Batch
-	for _, row := range s.metaRows() {
+	for _, row := range m.rows() {
 		_ = b.Set(row.key, row.value, nil) // can fail only for an indexed batch
 	}
 	return b.Repr()
 }
 
-// copyRecords durably updates the copy of the records. The caller must hold metaMu.
-func (s *Store) copyRecords() error {
-	err := s.recordsCopy.save(s.encodeRecords())
-	s.diskErrors.record(err)
+// copyRecords durably updates the copy of the records. The caller must hold Meta.mu.
+func (m *Meta) copyRecords() error {
+	err := m.dir.recordsCopy.save(m.encodeRecords())
+	m.dir.errs.record(err)
 	if isDiskFull(err) {
 		return fmt.Errorf("%w: writing %s: %w", ErrDiskFull, recordsName, err)
 	}
@@ -331,8 +335,8 @@ func (s *Store) copyRecords() error {
 }
 
 // isDamaged reports whether some rows of a kind lie in a block that cannot be read.
-func (s *Store) isDamaged(kind byte) bool {
-	it, err := s.db.NewIter(rangeOptions([]byte{kind}, []byte{kind + 1}))
+func (e *engine) isDamaged(kind byte) bool {
+	it, err := e.db.NewIter(rangeOptions([]byte{kind}, []byte{kind + 1}))
 	if err == nil {
 		err = visitAll(it, func(_, _ []byte) error { return nil })
 	}
@@ -342,25 +346,25 @@ func (s *Store) isDamaged(kind byte) bool {
 // restoreRecords restores the records from their copy if the log was lost or their block is
 // damaged. It also deletes the clean-shutdown marker, so that actors whose writes may be lost are
 // not reused.
-func (s *Store) restoreRecords() error {
-	saved := s.savedRecords
-	s.savedRecords = nil
-	damaged := saved != nil && s.isDamaged(kindMeta)
-	if !damaged && s.LogLoss() == "" {
+func (m *Meta) restoreRecords() error {
+	saved := m.dir.savedRecords
+	m.dir.savedRecords = nil
+	damaged := saved != nil && m.engine.isDamaged(kindMeta)
+	if !damaged && m.dir.lostWrites() == "" {
 		return nil
 	}
 
 	// The copy may be outdated if one of its slots is unreadable.
-	if err := s.recordsCopy.readError(); err != nil {
+	if err := m.dir.recordsCopy.readError(); err != nil {
 		return wrap("reading "+recordsName, err)
 	}
 
-	b := s.db.NewBatch()
+	b := m.engine.db.NewBatch()
 	if damaged {
 		// The range tombstone prevents reads from reaching the damaged block until a repair has
 		// replaced it.
 		_ = b.DeleteRange([]byte{kindMeta}, []byte{kindMeta + 1}, nil) // can fail only for an indexed batch
-		s.log.Error("store metadata is damaged; restoring it from the backup copy")
+		m.engine.log.Error("store metadata is damaged; restoring it from the backup copy")
 	}
 
 	for r := batchrepr.Read(saved); ; {
@@ -370,7 +374,7 @@ func (s *Store) restoreRecords() error {
 		}
 
 		if name := string(key[2:]); !damaged && key[1] == scopeStore && (name == metaBoot || name == metaSequence) {
-			stored, err := s.meta(scopeStore, name)
+			stored, err := m.read(name)
 			if err != nil {
 				return errors.Join(err, b.Close())
 			}
@@ -382,21 +386,21 @@ func (s *Store) restoreRecords() error {
 	}
 
 	deleteMeta(b, metaClean)
-	s.saveRows(b)
+	m.engine.saveRows(b)
 	return nil
 }
 
 // reserve durably marks all sequence numbers below next as used.
-func (s *Store) reserve(next uint64) {
-	b := s.db.NewBatch()
+func (m *Meta) reserve(next uint64) {
+	b := m.engine.db.NewBatch()
 	setMetaNumber(b, metaSequence, next)
-	s.saveRows(b)
+	m.engine.saveRows(b)
 }
 
 // markClean durably records a clean shutdown, along with the actors that the next boot may reuse.
-func (s *Store) markClean() {
-	b := s.db.NewBatch()
-	setMetaNumber(b, metaClean, s.identity.Boot)
-	setMeta(b, metaActors, s.actors.encode())
-	s.saveRows(b)
+func (m *Meta) markClean() {
+	b := m.engine.db.NewBatch()
+	setMetaNumber(b, metaClean, m.identity.Boot)
+	setMeta(b, metaActors, m.actors.encode())
+	m.engine.saveRows(b)
 }

@@ -14,12 +14,11 @@ import (
 
 // counts holds the store's counters. They start at zero when the store is opened.
 type counts struct {
-	actors, retries, hashCacheHits, corruptions, backgroundErrors, slowDisk atomic.Uint64
-	hintsStored, hintsRejected, hintsDeleted                                atomic.Uint64
-	purged, repairs                                                         atomic.Uint64
-	syncs, slowSyncs                                                        atomic.Uint64
-	usedBytes                                                               atomic.Int64 // as last measured
-	hashCacheBytes                                                          atomic.Int64
+	retries, hashCacheHits, corruptions, backgroundErrors, slowDisk atomic.Uint64
+	purged, repairs                                                 atomic.Uint64
+	syncs, slowSyncs                                                atomic.Uint64
+	usedBytes                                                       atomic.Int64 // as last measured
+	hashCacheBytes                                                  atomic.Int64
 
 	mu          sync.Mutex
 	stalls      uint64
@@ -72,11 +71,11 @@ func (c *counts) stallTotals() (n uint64, total time.Duration) {
 const slowSync = 100 * time.Millisecond
 
 // observeSyncWait records how long a write waited for a sync.
-func (s *Store) observeSyncWait(elapsed time.Duration) {
-	s.syncWaits.Observe(elapsed.Seconds())
-	s.counts.syncs.Add(1)
+func (e *engine) observeSyncWait(elapsed time.Duration) {
+	e.syncWaits.Observe(elapsed.Seconds())
+	e.counts.syncs.Add(1)
 	if elapsed > slowSync {
-		s.counts.slowSyncs.Add(1)
+		e.counts.slowSyncs.Add(1)
 	}
 }
 
@@ -118,22 +117,22 @@ func (s *Store) Stats() Stats {
 	_, stalled := c.stallTotals()
 	return Stats{
 		UsedBytes:    c.usedBytes.Load(),
-		FreeBytes:    s.space.avail.Load(),
-		TotalBytes:   s.space.total.Load(),
-		Full:         s.space.full.Load(),
-		ResumeBytes:  resumeBytes(s.space.floor),
-		InMemory:     s.isInMemory,
-		DiskError:    s.diskErrors.recent(),
+		FreeBytes:    s.engine.space.avail.Load(),
+		TotalBytes:   s.engine.space.total.Load(),
+		Full:         s.engine.space.full.Load(),
+		ResumeBytes:  resumeBytes(s.engine.space.floor),
+		InMemory:     s.dir.isInMemory,
+		DiskError:    s.dir.errs.recent(),
 		Unrepaired:   s.losses.any.Load(),
 		Syncs:        c.syncs.Load(),
 		SlowSyncs:    c.slowSyncs.Load(),
 		Hangs:        c.slowDisk.Load(),
 		Stalled:      stalled,
 		Corruptions:  c.corruptions.Load(),
-		Damaged:      len(slices.Concat(s.Damaged()...)),
+		Damaged:      len(slices.Concat(s.repairer.Damaged()...)),
 		Hints:        hints.hints,
 		HintBytes:    hints.bytes,
-		HintsDeleted: c.hintsDeleted.Load(),
+		HintsDeleted: s.hints.deleted.Load(),
 	}
 }
 
@@ -211,7 +210,7 @@ var metricList = []metric{
 		return float64(s.levels.TableBytesCompacted)
 	}),
 	counter("paced_seconds_total", "Total time that flushes and compactions were paused to reduce request latency.",
-		func(s sample) float64 { return time.Duration(s.store.pacer.pausedNanos.Load()).Seconds() }),
+		func(s sample) float64 { return time.Duration(s.store.engine.pacer.pausedNanos.Load()).Seconds() }),
 	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 {
 		return float64(s.Compact.NumInProgress)
 	}),
@@ -229,19 +228,19 @@ var metricList = []metric{
 	counter("actors_minted_total",
 		"Actor IDs created: one on the first put to each partition, one for each hint that coordinates puts, "+
 			"and more after an unclean shutdown or data loss.",
-		func(s sample) float64 { return load(&s.store.counts.actors) }),
+		func(s sample) float64 { return float64(s.store.actors.createdCount()) }),
 	counter("retries_answered_total",
 		"Retried puts that were recognized as already applied, here or on another replica, "+
 			"and returned the original dot.",
 		func(s sample) float64 { return load(&s.store.counts.retries) }),
 	counter("hints_stored_total", "Hints stored for other nodes.", func(s sample) float64 {
-		return load(&s.store.counts.hintsStored)
+		return load(&s.store.hints.stored)
 	}),
 	counter("hints_refused_total", "Hints rejected because a hint size limit was reached.", func(s sample) float64 {
-		return load(&s.store.counts.hintsRejected)
+		return load(&s.store.hints.rejected)
 	}),
 	counter("hints_deleted_total", "Hints deleted after delivery.", func(s sample) float64 {
-		return load(&s.store.counts.hintsDeleted)
+		return load(&s.store.hints.deleted)
 	}),
 	gauge("hints", "Hints currently stored for other nodes.", func(s sample) float64 {
 		return float64(s.hints.hints)
@@ -288,7 +287,7 @@ var metricList = []metric{
 		return s.totalBytes
 	}),
 	gauge("disk_floor_bytes", "Free disk space below which new values are rejected.", func(s sample) float64 {
-		return float64(s.store.space.floor)
+		return float64(s.store.engine.space.floor)
 	}),
 	gauge("read_amplification", "Tables that a read of an absent key may visit.", func(s sample) float64 {
 		return float64(s.ReadAmp())
@@ -333,7 +332,7 @@ func (c collector) Describe(out chan<- *prometheus.Desc) {
 	out <- levelFilesDesc
 	out <- levelBytesDesc
 	out <- journalBytesDesc
-	c.s.syncWaits.Describe(out)
+	c.s.engine.syncWaits.Describe(out)
 
 	for _, m := range metricList {
 		out <- m.desc
@@ -343,23 +342,23 @@ func (c collector) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. A closed store has no metrics.
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	s := c.s
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	v := sample{
-		Metrics:    s.db.Metrics(),
+		Metrics:    s.engine.db.Metrics(),
 		store:      s,
 		hints:      s.hints.total(),
-		freeBytes:  float64(s.space.avail.Load()),
-		totalBytes: float64(s.space.total.Load()),
+		freeBytes:  float64(s.engine.space.avail.Load()),
+		totalBytes: float64(s.engine.space.total.Load()),
 	}
 
 	v.levels = v.Total()
 	// Pebble reports the size that a recycled log had when it was opened, although the file may
 	// have grown since.
-	if size, err := s.measureLogs(); err == nil {
+	if size, err := s.engine.measureLogs(); err == nil {
 		v.WAL.PhysicalSize = size
 		v.WAL.ObsoletePhysicalSize = 0
 	}
@@ -369,7 +368,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	if v.purge, err = s.purgeCounts(); err != nil {
 		v.purge = purgeCounts{-1, -1} // -1 means unknown; callers that read the rows get the error
 	}
-	if s.space.full.Load() {
+	if s.engine.space.full.Load() {
 		v.diskFull = 1
 	}
 	if count, h, err := fsyncHistogram(v.LogWriter.FsyncLatency); err == nil {
@@ -377,7 +376,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		out <- h
 	}
 
-	s.syncWaits.Collect(out)
+	s.engine.syncWaits.Collect(out)
 	for i := range v.Levels {
 		level := strconv.Itoa(i)
 		l := &v.Levels[i]
@@ -386,7 +385,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 
 	var all, largest float64
-	for _, j := range s.activeJournals() {
+	for _, j := range s.journals.listActive() {
 		size := float64(j.size())
 		all = all + size
 		largest = max(largest, size)
@@ -424,13 +423,13 @@ func fsyncHistogram(h prometheus.Histogram) (uint64, prometheus.Metric, error) {
 
 // measureLogs returns the total size of the log files in bytes. It takes no lock, so that a write
 // that is blocked on a full disk does not block the metrics.
-func (s *Store) measureLogs() (size uint64, _ error) {
-	names, err := s.opts.FS.List(s.opts.Dir)
+func (e *engine) measureLogs() (size uint64, _ error) {
+	names, err := e.opts.FS.List(e.opts.Dir)
 	for _, name := range names {
-		if _, isLog := s.files.logNumber(name); !isLog {
+		if _, isLog := e.files.logNumber(name); !isLog {
 			continue
 		}
-		if info, err := s.opts.FS.Stat(s.path(name)); err == nil { // Pebble may just have removed the file.
+		if info, err := e.opts.FS.Stat(e.dir.path(name)); err == nil { // Pebble may just have removed the file.
 			size += uint64(info.Size())
 		}
 	}

@@ -67,10 +67,10 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 		mustPut(t, s, testRef(uint32(i%4), key(i)), nil, string(value))
 	}
 
-	if err := s.db.Flush(); err != nil {
+	if err := s.engine.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+	if err := s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 		t.Fatal(err)
 	}
 

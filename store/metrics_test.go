@@ -71,7 +71,7 @@ func TestMetrics(t *testing.T) {
 	}
 
 	mustDropHint(t, s, hintName{testTarget(1), testRef(1, key(0))}, foreign(7, 1, "v"))
-	_, err := s.MergeHint(testTarget(1), testRef(1, "k"), foreign(7, 1, strings.Repeat("v", 1000)))
+	_, err := s.hints.Merge(testTarget(1), testRef(1, "k"), foreign(7, 1, strings.Repeat("v", 1000)))
 	wantError(t, err, ErrHintsFull)
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func TestMetrics(t *testing.T) {
 	mustGet(t, s, testRef(1, "k"))
 	mustGet(t, s, testRef(2, "k")) // another row of the same block
 	s.counts.onStallBegin()
-	s.space.recordFull(ErrDiskFull)
+	s.engine.space.recordFull(ErrDiskFull)
 	now := scrape(t, r)
 
 	change := func(name string) float64 { return now["starling_store_"+name] - before["starling_store_"+name] }
@@ -94,7 +94,7 @@ func TestMetrics(t *testing.T) {
 		"hints_deleted_total":     1,
 		"hints_refused_total":     1,
 		"hints":                   2,
-		"hint_bytes":              float64(s.HintTotals()[0].Bytes),
+		"hint_bytes":              float64(s.hints.Totals()[0].Bytes),
 		"corruption_events_total": 0,
 		"background_errors_total": 0,
 		"disk_free_bytes":         0,
@@ -123,7 +123,7 @@ func TestMetrics(t *testing.T) {
 	}
 
 	for name, want := range map[string]float64{
-		"disk_free_bytes": 1 << 40, "disk_total_bytes": 1 << 41, "disk_floor_bytes": float64(s.space.floor),
+		"disk_free_bytes": 1 << 40, "disk_total_bytes": 1 << 41, "disk_floor_bytes": float64(s.engine.space.floor),
 		"hints_limit_bytes": 1000, "block_cache_limit_bytes": 64 << 20,
 	} {
 		if got := now["starling_store_"+name]; got != want {

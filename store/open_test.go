@@ -23,33 +23,33 @@ import (
 func TestIdentity(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
-	first := s.Identity()
+	first := s.meta.Identity()
 	if first.ID == ([16]byte{}) || first.Boot != 1 || !first.Created || first.Clean || first.Cluster != ([16]byte{}) {
 		t.Fatalf("new store is %+v", first)
 	}
-	wantError(t, s.SetCluster([16]byte{}), ErrInvalid)
+	wantError(t, s.meta.SetCluster([16]byte{}), ErrInvalid)
 
 	cluster := [16]byte{1, 2}
 	for range 2 { // The second call changes nothing.
-		if err := s.SetCluster(cluster); err != nil {
+		if err := s.meta.SetCluster(cluster); err != nil {
 			t.Fatal(err)
 		}
 	}
-	wantError(t, s.SetCluster([16]byte{9}), ErrClusterSet)
+	wantError(t, s.meta.SetCluster([16]byte{9}), ErrClusterSet)
 
 	mustClose(t, s)
 	for boot := uint64(2); boot < 5; boot++ {
 		s := mustOpen(t, small(fs))
 		want := Identity{ID: first.ID, Boot: boot, Cluster: cluster, Clean: true}
-		if got := s.Identity(); got != want {
+		if got := s.meta.Identity(); got != want {
 			t.Errorf("store is %+v, want %+v", got, want)
 		}
-		wantError(t, s.SetCluster([16]byte{9}), ErrClusterSet)
+		wantError(t, s.meta.SetCluster([16]byte{9}), ErrClusterSet)
 		mustClose(t, s)
 	}
 
 	other := openFor(t, small(vfs.NewMem()))
-	if other.Identity().ID == first.ID {
+	if other.meta.Identity().ID == first.ID {
 		t.Error("two stores have one ID")
 	}
 }
@@ -57,13 +57,13 @@ func TestIdentity(t *testing.T) {
 func TestMeta(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := mustOpen(t, small(fs))
-	if b, err := s.LoadMeta("map"); b != nil || err != nil {
+	if b, err := s.meta.Load("map"); b != nil || err != nil {
 		t.Errorf("a record never saved is %q, %v", b, err)
 	}
 
 	save := func(name, value string) {
 		t.Helper()
-		if err := s.SaveMeta(name, []byte(value)); err != nil {
+		if err := s.meta.Save(name, []byte(value)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -72,18 +72,18 @@ func TestMeta(t *testing.T) {
 	save("map", "two")
 	save("empty", "")
 	save(metaBoot, "not the boot counter")
-	wantError(t, s.SaveMeta("", nil), ErrInvalid)
-	wantError(t, s.SaveMeta(strings.Repeat("n", MaxMetaNameBytes+1), nil), ErrInvalid)
+	wantError(t, s.meta.Save("", nil), ErrInvalid)
+	wantError(t, s.meta.Save(strings.Repeat("n", MaxMetaNameBytes+1), nil), ErrInvalid)
 
 	// The record is durable when the call returns, regardless of the durability setting.
 	crashed := openFor(t, small(crash(fs, 0, 1)))
 	for name, want := range map[string]string{"map": "two", "empty": "", metaBoot: "not the boot counter"} {
-		if b, err := crashed.LoadMeta(name); err != nil || b == nil || string(b) != want {
+		if b, err := crashed.meta.Load(name); err != nil || b == nil || string(b) != want {
 			t.Errorf("record %s is %q, %v", name, b, err)
 		}
 	}
 
-	if got := crashed.Identity(); got.Boot != 2 || got.Clean {
+	if got := crashed.meta.Identity(); got.Boot != 2 || got.Clean {
 		t.Errorf("after a crash the store is %+v", got)
 	}
 	mustClose(t, s)
@@ -119,9 +119,9 @@ func TestClosedStoreRejectsCalls(t *testing.T) {
 	_, err = s.Leaves(1)
 	wantError(t, err, ErrClosed)
 
-	_, err = s.LoadMeta("m")
+	_, err = s.meta.Load("m")
 	wantError(t, err, ErrClosed)
-	for _, err := range []error{s.SaveMeta("m", nil), s.SetCluster([16]byte{1}), s.DropPartition(1)} {
+	for _, err := range []error{s.meta.Save("m", nil), s.meta.SetCluster([16]byte{1}), s.DropPartition(1)} {
 		wantError(t, err, ErrClosed)
 	}
 
@@ -178,7 +178,7 @@ func TestConcurrentSetClusterHasOneWinner(t *testing.T) {
 	var won atomic.Int64
 	for i := range 8 {
 		wg.Go(func() {
-			switch err := s.SetCluster([16]byte{byte(i + 1)}); {
+			switch err := s.meta.SetCluster([16]byte{byte(i + 1)}); {
 			case err == nil:
 				won.Add(1)
 			case !errors.Is(err, ErrClusterSet):
@@ -240,9 +240,9 @@ func TestUnknownFormat(t *testing.T) {
 	for _, version := range []uint32{formatVersion - 1, formatVersion + 1} {
 		fs := vfs.NewMem()
 		s := mustOpen(t, small(fs))
-		b := s.db.NewBatch()
+		b := s.engine.db.NewBatch()
 		setMeta(b, metaFormat, binary.BigEndian.AppendUint32(nil, version))
-		s.saveRows(b)
+		s.engine.saveRows(b)
 		mustClose(t, s)
 
 		_, err := Open(small(fs))
@@ -342,7 +342,7 @@ func TestDamagedEngineFiles(t *testing.T) {
 }
 
 // quiet is a silent Pebble logger, for databases that are opened without a store.
-var quiet = engineLogger{&Store{log: slog.New(slog.DiscardHandler)}}
+var quiet = engineLogger{&engine{log: slog.New(slog.DiscardHandler)}}
 
 func TestBadOptions(t *testing.T) {
 	for _, o := range []Options{

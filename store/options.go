@@ -131,12 +131,12 @@ type Options struct {
 	Logger *slog.Logger
 	// Metrics, if not nil, is used to register the starling_store_* metrics.
 	Metrics prometheus.Registerer
-	// OnDamage, if not nil, is called when [Store.Damaged] has new entries. Reads of the damaged
+	// OnDamage, if not nil, is called when [Repairer.Damaged] has new entries. Reads of the damaged
 	// rows fail with [ErrCorrupt] until their partitions are repaired. OnDamage runs on a goroutine
 	// that Close waits for, so it must not call Close.
 	OnDamage func()
 	// HasReplicas reports whether this store's data is replicated on other nodes. Its argument
-	// looks up a record written by [Store.SaveMeta].
+	// looks up a record written by [Meta.Save].
 	//
 	// Open calls it if both the manifest and its mirror are lost. If it returns true, Open moves
 	// the sstables and logs into a subdirectory, starts with an empty database and reports a

@@ -112,12 +112,3 @@ func (p *pacer) step(since time.Time) time.Time {
 	}
 	return time.Now()
 }
-
-// pauseRatio returns the pause ratio for a store that is in use. It is 0 on a full disk, because
-// flushes and compactions may free space.
-func (s *Store) pauseRatio() int64 {
-	if s.space.full.Load() {
-		return 0
-	}
-	return pauseRatioAt(s.db.Metrics().Levels[0].Sublevels)
-}

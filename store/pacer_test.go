@@ -108,7 +108,7 @@ func TestThrottledStoreKeepsUp(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := throttledStore(t, c.memtableBytes, c.writes, c.pause)
-			if s.pacer.pausedNanos.Load() == 0 {
+			if s.engine.pacer.pausedNanos.Load() == 0 {
 				t.Errorf("%+v: no write was throttled", c)
 			}
 			if n, _ := s.counts.stallTotals(); n > 0 {
@@ -127,16 +127,16 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := throttledStore(t, 32<<20, 1500, 0) // no flush is due
-			s.pacer.used.Store(false)
+			s.engine.pacer.used.Store(false)
 			for range 3 * reclaimInterval / (pacerUpdateInterval / 2) {
 				read(s)
 				time.Sleep(pacerUpdateInterval / 2)
 			}
 
-			if rested := time.Duration(s.pacer.pausedNanos.Load()); (rested > 0) != (name != "nothing") {
+			if rested := time.Duration(s.engine.pacer.pausedNanos.Load()); (rested > 0) != (name != "nothing") {
 				t.Errorf("during %s the flush paused for %v", name, rested)
 			}
-			if n := s.pacer.unflushed.Load(); n > 0 {
+			if n := s.engine.pacer.unflushed.Load(); n > 0 {
 				t.Errorf("%d bytes count as unflushed", n)
 			}
 		})
@@ -147,18 +147,18 @@ func TestWorkThatFreesSpaceIsNotThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := throttledStore(t, 16<<20, 500, 0) // no flush is due
 		start, end := garbageRange(0, 15)
-		if err := s.compact(t.Context(), start, end); err != nil {
+		if err := s.garbage.compact(t.Context(), start, end); err != nil {
 			t.Fatal(err)
 		}
-		if rested := time.Duration(s.pacer.pausedNanos.Load()); rested > 0 {
+		if rested := time.Duration(s.engine.pacer.pausedNanos.Load()); rested > 0 {
 			t.Errorf("the flush paused for %v", rested)
 		}
-		if s.pauseRatio() == 0 {
+		if s.engine.pauseRatio() == 0 {
 			t.Error("other work is not throttled either")
 		}
 
-		s.space.recordFull(ErrDiskFull)
-		if s.pauseRatio() > 0 {
+		s.engine.space.recordFull(ErrDiskFull)
+		if s.engine.pauseRatio() > 0 {
 			t.Error("work is throttled on a full disk")
 		}
 	})

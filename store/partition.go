@@ -20,28 +20,28 @@ import (
 // because they belong to other nodes and may be the only copy of a write. Disk space is reclaimed
 // in the background. Like [Store.Purge], DropPartition works on a full disk.
 func (s *Store) DropPartition(partition uint32) error {
-	if err := s.intercept(CallDrop, object.Ref{Partition: partition}); err != nil {
+	if err := s.engine.intercept(CallDrop, object.Ref{Partition: partition}); err != nil {
 		return err
 	}
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
 	}
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	if err := s.admitDelete(); err != nil {
+	if err := s.engine.admitDelete(); err != nil {
 		return err
 	}
-	defer s.lockAll()()
+	defer s.stripes.lockAll()()
 
-	if err := s.CheckDroppable(partition); err != nil {
+	if err := s.lost.CheckDroppable(partition); err != nil {
 		return err
 	}
 
 	start, end := garbageRange(partition, partition)
-	size, err := s.db.EstimateDiskUsage(start, end)
+	size, err := s.engine.db.EstimateDiskUsage(start, end)
 	if err != nil {
 		size = 0 // an sstable is damaged; its space is reclaimed when it is repaired
 	}
@@ -53,13 +53,13 @@ func (s *Store) DropPartition(partition uint32) error {
 		s.stripes[i].cache.evictRows()
 	}
 
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	for _, kind := range partitionKinds {
 		start, end := partitionRange(kind, partition)
 		_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	}
 
-	s.removals.commit(func() { s.saveRows(b) })
+	s.engine.removals.commit(func() { s.engine.saveRows(b) })
 	for _, ref := range s.promises.readKeys() {
 		if ref.Partition == partition {
 			s.promises.remove(ref)
@@ -69,7 +69,7 @@ func (s *Store) DropPartition(partition uint32) error {
 	s.states.get(partition).reset(merkle.Node{})
 	s.actors.drop(partition)
 	s.losses.forget(partition)
-	s.damageScans.set(partition, nil)
+	s.repairer.scans.set(partition, nil)
 	s.garbage.add(partition, int64(size))
 	return nil
 }
@@ -129,7 +129,7 @@ type partitionState struct {
 	// leaves since the store was opened.
 	sum        merkle.Node
 	known      bool
-	hintWrites uint64 // see HintWrites
+	hintWrites uint64 // see Hints.Writes
 }
 
 // begin registers an in-flight batch that writes to the partition. The caller must call end
@@ -203,16 +203,16 @@ func (p *partitionStates) changed() iter.Seq[uint32] {
 // call. A concurrent write is included either fully or not at all. Root can fail with [ErrInvalid],
 // [ErrCorrupt] or [ErrClosed].
 func (s *Store) Root(partition uint32) (merkle.Node, error) {
-	if err := s.intercept(CallRoot, object.Ref{Partition: partition}); err != nil {
+	if err := s.engine.intercept(CallRoot, object.Ref{Partition: partition}); err != nil {
 		return merkle.Node{}, err
 	}
 	if err := checkPartitionNumber(partition); err != nil {
 		return merkle.Node{}, err
 	}
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return merkle.Node{}, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	p := s.states.get(partition)
 	p.mu.Lock()
@@ -225,7 +225,7 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	// of the leaves can then replace the deltas accumulated so far, and later deltas can be added
 	// to it.
 	start, end := partitionRange(kindLeaf, partition)
-	it, err := s.db.NewIter(rangeOptions(start, end))
+	it, err := s.engine.db.NewIter(rangeOptions(start, end))
 	exact, changed := p.writing == 0, p.sum
 	p.mu.Unlock()
 
@@ -234,7 +234,7 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 		err = visitAll(it, leafVisitor(func(_ int, l merkle.Node) { root = root.Plus(l) }))
 	}
 	if err != nil {
-		return merkle.Node{}, s.partitionError("summing Merkle leaves", partition, err)
+		return merkle.Node{}, s.losses.partitionError("summing Merkle leaves", partition, err)
 	}
 
 	p.mu.Lock()
@@ -250,34 +250,29 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 // LeafOf returns the index and value of the Merkle leaf that contains a key. It returns the same
 // errors as [Store.Get].
 func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return 0, merkle.Node{}, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	hash := nameHash(appendDataKey(nil, ref))
-	if err := s.checkRef(ref); err != nil {
+	if err := s.engine.checkRef(ref); err != nil {
 		return 0, merkle.Node{}, err
 	}
 
 	leaf = int(merkle.LeafOf(hash))
-	l, err = s.readLeaf(appendLeafKey(nil, ref.Partition, merkle.LeafOf(hash)))
-	return leaf, l, s.reportIfCorrupt(ref.Partition, err)
+	l, err = s.engine.readLeaf(appendLeafKey(nil, ref.Partition, merkle.LeafOf(hash)))
+	return leaf, l, s.losses.reportIfCorrupt(ref.Partition, err)
 }
 
 // readLeaf reads a row that is encoded as a Merkle leaf. It returns the zero Node if the row does
 // not exist.
-func (s *Store) readLeaf(key []byte) (merkle.Node, error) {
-	b, closer, err := s.db.Get(key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return merkle.Node{}, nil
-	}
-	if err != nil {
+func (e *engine) readLeaf(key []byte) (merkle.Node, error) {
+	b, err := e.get(key)
+	if err != nil || b == nil {
 		return merkle.Node{}, wrap("reading a leaf", err)
 	}
-
-	l, err := decodeLeaf(b)
-	return l, errors.Join(err, wrap("reading a leaf", closer.Close()))
+	return decodeLeaf(b)
 }
 
 // checkPartitionNumber returns ErrInvalid if partition is out of range.
@@ -304,7 +299,7 @@ func (s *Store) HasPartition(partition uint32) (held bool, err error) {
 	// Check the index rows first. They are small, whereas seeking to a data row loads its value.
 	for _, kind := range append([]byte{kindIndex}, partitionKinds[:]...) {
 		start, end := partitionRange(kind, partition)
-		s.scan(partition, start, end, func(_, _ []byte) error {
+		s.engine.scan(partition, start, end, func(_, _ []byte) error {
 			held = true
 			return errStop
 		}, func(failure error) { err = failure })
@@ -331,7 +326,7 @@ func (s *Store) PartitionBytes(partition uint32) (int64, error) {
 
 	var seen sizeSample
 	start, end := partitionRange(kindIndex, partition)
-	s.scan(partition, start, end, func(key, _ []byte) error { return seen.add(s, key) },
+	s.engine.scan(partition, start, end, func(key, _ []byte) error { return seen.add(s, key) },
 		func(failure error) { err = failure })
 	if err != nil || seen.keys == 0 {
 		return 0, err
@@ -360,7 +355,7 @@ func (p *sizeSample) add(s *Store, indexKey []byte) error {
 
 	p.leaf = leaf
 	p.dataKey = append(appendPrefix(p.dataKey[:0], kindData, partitionOf(indexKey)), indexKey[leafBytes:]...)
-	value, closer, err := s.db.Get(p.dataKey)
+	value, closer, err := s.engine.db.Get(p.dataKey)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil // purged since the scan began
 	}

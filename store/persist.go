@@ -42,35 +42,35 @@ func (r *removals) count() uint64 {
 // Persist flushes the memtables only if necessary, which is rare for old tombstones. It fails with
 // [ErrClosed], [ErrDiskFull], or the error of ctx.
 func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	committed := s.removals.count()
-	if s.removals.flushed.Load() == committed && s.areFlushed(refs) {
+	committed := s.engine.removals.count()
+	if s.engine.removals.flushed.Load() == committed && s.engine.areFlushed(refs) {
 		return nil
 	}
 
-	if err := s.admitDelete(); err != nil {
+	if err := s.engine.admitDelete(); err != nil {
 		return err
 	}
-	if err := s.flushUntil(ctx); err != nil {
+	if err := s.engine.flushUntil(ctx); err != nil {
 		return err
 	}
 
-	s.removals.flushed.Store(committed)
+	s.engine.removals.flushed.Store(committed)
 	return nil
 }
 
 // areFlushed reports whether the current data rows of all refs have been flushed to sstables.
-func (s *Store) areFlushed(refs []object.Ref) (flushed bool) {
-	all, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
+func (e *engine) areFlushed(refs []object.Ref) (flushed bool) {
+	all, err := e.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {
 		return false
 	}
 
-	tables, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true, OnlyReadGuaranteedDurable: true})
+	tables, err := e.db.NewIter(&pebble.IterOptions{UseL6Filters: true, OnlyReadGuaranteedDurable: true})
 	if err != nil {
 		_ = all.Close() // the caller flushes instead
 		return false

@@ -196,8 +196,8 @@ func (t *positionTracker) save() error { return t.file.save(t.encode()) }
 
 // recordPositions writes the positions whenever they change, until ctx is done. Client writes never
 // wait for it.
-func (s *Store) recordPositions(ctx context.Context) {
-	t := s.positions
+func (d *dataDir) recordPositions(ctx context.Context) {
+	t := d.positions
 	var syncDue, pause <-chan time.Time
 	failing := false
 	for changed := t.changed; ; {
@@ -222,9 +222,9 @@ func (s *Store) recordPositions(ctx context.Context) {
 			}
 		}
 
-		s.diskErrors.record(err)
+		d.errs.record(err)
 		if err != nil && !failing {
-			s.log.Error("failed to record the synced log position; a truncated log may go undetected",
+			d.log.Error("failed to record the synced log position; a truncated log may go undetected",
 				"err", err)
 		}
 		failing = err != nil

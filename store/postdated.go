@@ -3,6 +3,8 @@ package store
 import (
 	"errors"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -47,11 +49,17 @@ func (s purgeStatus) datedAt(ms int64) purgeStatus {
 	return s
 }
 
+// clock reads [Options].Now, and remembers since when the time has been known.
+type clock struct {
+	now     func() time.Time
+	knownMS atomic.Int64 // when nowMS first found the time known, or 0 while it is unknown
+}
+
 // nowMS returns the time in Unix milliseconds, or 0 if it is unknown.
-func (s *Store) nowMS() int64 {
-	nowMS := max(0, s.opts.Now().UnixMilli())
-	if nowMS == 0 || s.timeKnownMS.Load() == 0 {
-		s.timeKnownMS.Store(nowMS)
+func (c *clock) nowMS() int64 {
+	nowMS := max(0, c.now().UnixMilli())
+	if nowMS == 0 || c.knownMS.Load() == 0 {
+		c.knownMS.Store(nowMS)
 	}
 	return nowMS
 }
@@ -65,7 +73,7 @@ func (s *Store) dateOnArrival(r *row, o object.Object) purgeStatus {
 
 	isNew := func(sib object.Sibling) bool { return sib.Tombstone && !r.old.Vector.Covers(sib.Dot) }
 
-	switch nowMS := s.nowMS(); {
+	switch nowMS := s.clock.nowMS(); {
 	case st.deleteMS > nowMS+maxSkewMS:
 		return st.datedAt(max(nowMS, undatedMS))
 	case st.deleteMS < nowMS-maxSkewMS:
@@ -118,7 +126,7 @@ func (s *Store) DeadSinceMS(ref object.Ref, hash uint64) (int64, error) {
 
 	switch dueMS, err := s.readDue(r.key); {
 	case err != nil:
-		return maxTimeMS, s.reportIfCorrupt(ref.Partition, err)
+		return maxTimeMS, s.losses.reportIfCorrupt(ref.Partition, err)
 	case dueMS == maxTimeMS: // An unlisted promise has no candidate row.
 		return st.deleteMS, nil
 	case dueMS == minTimeMS: // The key awaits pruning, so its time was not corrected.
@@ -128,8 +136,8 @@ func (s *Store) DeadSinceMS(ref object.Ref, hash uint64) (int64, error) {
 	}
 
 	// The tombstone arrived before the time became known.
-	nowMS := s.nowMS()
-	arrivalMS := min(nowMS, s.timeKnownMS.Load())
+	nowMS := s.clock.nowMS()
+	arrivalMS := min(nowMS, s.clock.knownMS.Load())
 	if arrivalMS == 0 {
 		return maxTimeMS, nil
 	}
@@ -137,17 +145,17 @@ func (s *Store) DeadSinceMS(ref object.Ref, hash uint64) (int64, error) {
 		st = st.datedAt(arrivalMS)
 	}
 
-	if s.admitDelete() == nil {
-		b := s.db.NewBatch()
+	if s.engine.admitDelete() == nil {
+		b := s.engine.db.NewBatch()
 		setCandidate(b, r.key, st)
-		s.applyNoSync(b) // if a crash undoes this, the key is dated again
+		s.engine.applyNoSync(b) // if a crash undoes this, the key is dated again
 	}
 	return st.deleteMS, nil
 }
 
 // readDue returns the time in a key's candidate row, or maxTimeMS if there is no such row.
 func (s *Store) readDue(dataKey []byte) (int64, error) {
-	value, closer, err := s.db.Get(append([]byte{kindCandidate}, dataKey[1:]...))
+	value, closer, err := s.engine.db.Get(append([]byte{kindCandidate}, dataKey[1:]...))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return maxTimeMS, nil
 	}

@@ -162,7 +162,7 @@ func TestRepairDoesNotMakeABackdatedTombstoneDue(t *testing.T) {
 	mustMerge(t, s, ref, siblings(put))
 	mustDelete(t, s, ref, startMS-dayMS)
 
-	s.recordLoss(loss{partitions: []uint32{1}})
+	s.losses.recordLoss(loss{partitions: []uint32{1}})
 	mustSucceed(t, repair(t, s, []uint32{1}, noCopy, nil))
 	if got := dueFromMS(t, s, ref); got != startMS {
 		t.Errorf("the key is dead since %d, want %d", got, startMS)

@@ -32,6 +32,9 @@ const (
 // promiseTracker tracks the keys that hold only a Paxos promise and have not yet been added to the
 // purge candidates or the counts. Entries are added and removed under the key's lock.
 type promiseTracker struct {
+	engine  *engine
+	stripes *stripes
+
 	mu    sync.Mutex
 	slots map[object.Ref]byte
 	taken [promiseSlots]bool
@@ -81,12 +84,12 @@ func (u *promiseTracker) readKeys() []object.Ref {
 
 // recordPromise records next in a promise slot if it is a bare promise for a new key and a slot is
 // free. It reports whether it added the slot's row to the batch.
-func (s *Store) recordPromise(b *pebble.Batch, r *row, next object.Object) bool {
+func (u *promiseTracker) recordPromise(b *pebble.Batch, r *row, next object.Object) bool {
 	if r.old.size > 0 || !isBarePromise(next) {
 		return false
 	}
 
-	slot, ok := s.promises.add(r.ref)
+	slot, ok := u.add(r.ref)
 	if ok {
 		_ = b.Set([]byte{kindPromise, slot}, r.key, nil) // can fail only for an indexed batch
 	}
@@ -94,7 +97,7 @@ func (s *Store) recordPromise(b *pebble.Batch, r *row, next object.Object) bool 
 }
 
 // listPromisesLoop calls listPromises periodically until ctx is done.
-func (s *Store) listPromisesLoop(ctx context.Context) {
+func (u *promiseTracker) listPromisesLoop(ctx context.Context) {
 	tick := time.NewTicker(promiseListInterval)
 	defer tick.Stop()
 
@@ -104,51 +107,51 @@ func (s *Store) listPromisesLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if s.gate.enter() {
-			s.listPromises()
-			s.gate.leave()
+		if u.engine.gate.enter() {
+			u.listPromises()
+			u.engine.gate.leave()
 		}
 	}
 }
 
 // listPromises adds the keys in all promise slots to the purge candidates, unless the disk is too
 // full.
-func (s *Store) listPromises() {
-	for _, ref := range s.promises.readKeys() {
-		if s.checkReserve() == nil {
-			s.listPromise(ref)
+func (u *promiseTracker) listPromises() {
+	for _, ref := range u.readKeys() {
+		if u.engine.checkReserve() == nil {
+			u.listPromise(ref)
 		}
 	}
 }
 
-func (s *Store) listPromise(ref object.Ref) {
+func (u *promiseTracker) listPromise(ref object.Ref) {
 	r := row{ref: ref, key: appendDataKey(nil, ref)}
-	stripe := &s.stripes[nameHash(r.key)%stripeCount]
+	stripe := &u.stripes[nameHash(r.key)%stripeCount]
 
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
 
-	if s.promises.has(ref) {
-		b := s.db.NewBatch()
+	if u.has(ref) {
+		b := u.engine.db.NewBatch()
 		updatePurgeRows(b, &r, purgeStatus{tombstones: true, deleteMS: minTimeMS, pruneMS: maxTimeMS})
-		s.applyNoSync(b)
-		s.promises.remove(ref)
+		u.engine.applyNoSync(b)
+		u.remove(ref)
 	}
 }
 
 // loadPromises loads the promises that were still unlisted at the time of a crash. It ignores
 // corruption, which other code detects. At worst, an affected promise is never purged.
-func (s *Store) loadPromises() error {
-	err := s.visitRange([]byte{kindPromise}, []byte{kindPromise + 1}, func(key, dataKey []byte) (err error) {
+func (u *promiseTracker) loadPromises() error {
+	err := u.engine.visitRange([]byte{kindPromise}, []byte{kindPromise + 1}, func(key, dataKey []byte) (err error) {
 		r := row{key: dataKey}
 		if r.ref, err = parseDataKey(dataKey); err != nil || len(key) != 2 {
 			return fmt.Errorf("%w: malformed promise slot %x", ErrCorrupt, key)
 		}
-		if r.old.Object, _, err = s.read(dataKey); err == nil {
-			r.unlisted, err = s.isUnlisted(&r)
+		if r.old.Object, _, err = u.engine.read(dataKey); err == nil {
+			r.unlisted, err = u.isUnlisted(&r)
 		}
-		if r.unlisted && !s.promises.has(r.ref) {
-			s.promises.slots[r.ref], s.promises.taken[key[1]] = key[1], true
+		if r.unlisted && !u.has(r.ref) {
+			u.slots[r.ref], u.taken[key[1]] = key[1], true
 		}
 
 		return ignoreCorrupt(err)
@@ -160,19 +163,19 @@ func (s *Store) loadPromises() error {
 // isUnlisted reports whether r's key holds only a Paxos promise and has not been added to the purge
 // candidates. Such a key is normally in a promise slot. Corruption can destroy a slot, so for a key
 // without a slot, isUnlisted checks the purge candidates on disk.
-func (s *Store) isUnlisted(r *row) (bool, error) {
-	if bare := isBarePromise(r.old.Object); !bare || s.promises.has(r.ref) {
+func (u *promiseTracker) isUnlisted(r *row) (bool, error) {
+	if bare := isBarePromise(r.old.Object); !bare || u.has(r.ref) {
 		return bare, nil
 	}
 
-	_, closer, err := s.db.Get(append([]byte{kindCandidate}, r.key[1:]...))
+	_, closer, err := u.engine.db.Get(append([]byte{kindCandidate}, r.key[1:]...))
 	if err == nil {
 		return false, closer.Close()
 	}
 	if errors.Is(err, pebble.ErrNotFound) {
 		return true, nil
 	}
-	return false, s.partitionError("reading a candidate", r.ref.Partition, err)
+	return false, u.engine.losses.partitionError("reading a candidate", r.ref.Partition, err)
 }
 
 func ignoreCorrupt(err error) error {

@@ -45,7 +45,7 @@ func TestUnlistedPromises(t *testing.T) {
 	ref := testRef(1, "k")
 	sequels := map[string]func(*testing.T, *Store) error{
 		"nothing":          func(*testing.T, *Store) error { return nil },
-		"listing":          func(_ *testing.T, s *Store) error { s.listPromises(); return nil },
+		"listing":          func(_ *testing.T, s *Store) error { s.promises.listPromises(); return nil },
 		"a value":          func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, proposalOf(1)); return nil },
 		"a higher promise": func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, promiseOf(2)); return nil },
 		"partition drop":   func(_ *testing.T, s *Store) error { return s.DropPartition(1) },
@@ -76,7 +76,7 @@ func TestUnlistedPromises(t *testing.T) {
 					s = openFor(t, small(crash(fs, 0, 1)))
 				}
 
-				s.listPromises()
+				s.promises.listPromises()
 				checkPartition(t, s, 1)
 				if left := s.promises.readKeys(); len(left) > 0 {
 					t.Errorf("slots are still taken by %v", left)
@@ -148,13 +148,13 @@ func TestCloseTimesOutDuringWriteStall(t *testing.T) {
 	}()
 	waittest.Eventually(t, "the engine stalls", s.counts.isStalled)
 
-	s.writers.Go(func() { s.listPromise(testRef(2, "r")) })
+	s.engine.writers.Go(func() { s.promises.listPromise(testRef(2, "r")) })
 	synced := make(chan error, 1)
-	s.syncer.after(func(err error) { synced <- err })
+	s.engine.syncer.after(func(err error) { synced <- err })
 	close(flush)
 	wantError(t, s.Close(), ErrDiskFull)
 	wantError(t, <-synced, ErrClosed)
 
 	full.Store(false)
-	s.writers.Wait()
+	s.engine.writers.Wait()
 }

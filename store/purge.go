@@ -30,7 +30,7 @@ import (
 // Purge can fail with [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or [ErrClosed], and then has no
 // effect. On a full disk, it works until the reserve is exhausted.
 func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() error, err error) {
-	if err := s.admitDelete(); err != nil {
+	if err := s.engine.admitDelete(); err != nil {
 		return false, nil, err
 	}
 
@@ -40,23 +40,23 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() err
 	}
 	defer s.release(r)
 
-	if s.MayReread(ref) {
+	if s.lost.MayReread(ref) {
 		return false, noWait, nil // see reread.go
 	}
 	if !r.hasHash(hash) {
-		return r.old.size == 0, s.waitFor(r.stripe.last), nil
+		return r.old.size == 0, s.engine.waitFor(r.stripe.last), nil
 	}
 
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	change := s.updateDerivedRows(b, r, object.Object{})
 	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
 	s.actors.recordPurge(r.key, ref.Partition, r.old.Vector)
 	s.beginCommit(r)
-	seq := s.applyNoSync(b)
+	seq := s.engine.applyNoSync(b)
 	s.endCommit(r, seq, change)
 	s.garbage.add(ref.Partition, int64(r.old.size))
 	s.counts.purged.Add(1)
-	return true, s.waitFor(seq), nil
+	return true, s.engine.waitFor(seq), nil
 }
 
 // Prune removes the entries listed in the argument dead from the version vector of the key's
@@ -74,13 +74,13 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 	}
 	defer s.release(r)
 
-	if s.MayReread(ref) {
+	if s.lost.MayReread(ref) {
 		return false, noWait, nil // see reread.go
 	}
 
 	next := r.old.PruneVector(dead)
 	if len(next.Vector) == len(r.old.Vector) {
-		return !sharesActor(next.Vector, dead), s.waitFor(r.stripe.last), nil
+		return !sharesActor(next.Vector, dead), s.engine.waitFor(r.stripe.last), nil
 	}
 
 	r.skipEntry = true
@@ -206,12 +206,12 @@ type purgeCounts struct {
 
 // countsOf reads the counts of a partition.
 func (s *Store) countsOf(partition uint32) (purgeCounts, error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return purgeCounts{}, ErrClosed
 	}
-	defer s.gate.leave()
-	l, err := s.readLeaf(appendPrefix(nil, kindCounts, partition))
-	return purgeCounts{int64(l.Sum), int64(l.Keys)}, s.reportIfCorrupt(partition, err)
+	defer s.engine.gate.leave()
+	l, err := s.engine.readLeaf(appendPrefix(nil, kindCounts, partition))
+	return purgeCounts{int64(l.Sum), int64(l.Keys)}, s.losses.reportIfCorrupt(partition, err)
 }
 
 // value appends c to dst in the same format as a Merkle leaf, so that the same merge operator can
@@ -287,7 +287,7 @@ func decodeDue(b []byte) (dueMS int64, err error) {
 // than 8 entries. Each object is read when the iteration reaches it, and concurrent writes may or
 // may not be included. Iteration stops at the first error.
 func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64) iter.Seq2[Candidate, error] {
-	s.nowMS() // Even an idle store must notice when the time becomes known; see DeadSinceMS.
+	s.clock.nowMS() // Even an idle store must notice when the time becomes known; see DeadSinceMS.
 
 	return s.scanCandidates(partition, after, dueBeforeMS, func(st purgeStatus) bool {
 		return min(st.deleteMS, st.pruneMS) < dueBeforeMS
@@ -319,7 +319,7 @@ func (s *Store) scanCandidates(
 		}
 
 		var dataKey []byte
-		s.scan(partition, start, end, func(key, value []byte) error {
+		s.engine.scan(partition, start, end, func(key, value []byte) error {
 			dueMS, err := decodeDue(value)
 			if err != nil || dueMS >= dueBeforeMS {
 				return err
@@ -349,7 +349,7 @@ func (s *Store) digest(dataKey []byte) (object.Digest, purgeStatus, error) {
 		return object.Digest{}, purgeStatus{}, err
 	}
 
-	o, err := s.load(dataKey)
+	o, err := s.engine.load(dataKey)
 	if err != nil {
 		return object.Digest{}, purgeStatus{}, err
 	}
@@ -369,12 +369,12 @@ func (s *Store) Tombstones() (int64, error) {
 // purgeCounts sums the counts of all partitions. It reads each partition's row separately, so that
 // corruption is attributed to the affected partitions and goes away when they are dropped.
 func (s *Store) purgeCounts() (sum purgeCounts, err error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return sum, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	held, err := s.heldPartitions()
+	held, err := s.engine.heldPartitions()
 	for _, p := range held {
 		if err != nil {
 			break

@@ -74,7 +74,7 @@ func TestPurgeAndCrash(t *testing.T) {
 				s := openFor(t, o)
 				ref := testRef(1, "k")
 				hash := mustDelete(t, s, ref, 1).Object.Hash("b", "k")
-				s.syncLog()
+				s.engine.syncLog()
 
 				purged, wait, err := s.Purge(ref, hash)
 				if waits == "later" {
@@ -218,11 +218,11 @@ func TestHasHintsIn(t *testing.T) {
 	check := func(what string, want ...uint32) {
 		t.Helper()
 		for p := range uint32(5) {
-			if has, err := s.HasHintsIn(p); err != nil || has != slices.Contains(want, p) {
+			if has, err := s.hints.HasPartition(p); err != nil || has != slices.Contains(want, p) {
 				t.Errorf("%s: partition %d has hints %v, %v", what, p, has, err)
 			}
 		}
-		if got, err := s.HintedPartitions(); err != nil || !slices.Equal(got, want) {
+		if got, err := s.hints.Partitions(); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: the hinted partitions are %v, %v", what, got, err)
 		}
 	}
@@ -237,7 +237,7 @@ func TestHasHintsIn(t *testing.T) {
 
 	mustDropHint(t, s, first, hintOf(t, s, first))
 	check("one delivered", 3)
-	if _, err := s.HasHintsIn(MaxPartitions); !errors.Is(err, ErrInvalid) {
+	if _, err := s.hints.HasPartition(MaxPartitions); !errors.Is(err, ErrInvalid) {
 		t.Errorf("a nonexistent partition: %v", err)
 	}
 }
@@ -249,13 +249,13 @@ func TestHintedPartitionsLoadsEachBlockOnce(t *testing.T) {
 		mustMergeHint(t, s, hintName{testTarget(1), testRef(p, "k")}, foreign(9, 1, string(make([]byte, 64<<10))))
 	}
 
-	if err := s.db.Flush(); err != nil {
+	if err := s.engine.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
 
-	loads := func() int64 { c := s.db.Metrics().BlockCache; return c.Hits + c.Misses }
+	loads := func() int64 { c := s.engine.db.Metrics().BlockCache; return c.Hits + c.Misses }
 	before := loads()
-	if got, err := s.HintedPartitions(); err != nil || !slices.Equal(got, want) || loads()-before > 50 {
+	if got, err := s.hints.Partitions(); err != nil || !slices.Equal(got, want) || loads()-before > 50 {
 		t.Errorf("got %v, %v after loading %d blocks", got, err, loads()-before)
 	}
 }
@@ -271,7 +271,7 @@ func TestHintWrites(t *testing.T) {
 	check := func(what string, more uint64) {
 		t.Helper()
 		want += more
-		if one, other := s.HintWrites(1), s.HintWrites(2); one != want || other != 0 {
+		if one, other := s.hints.Writes(1), s.hints.Writes(2); one != want || other != 0 {
 			t.Errorf("%s: %d and %d, want %d and 0", what, one, other, want)
 		}
 	}
@@ -289,7 +289,7 @@ func TestHintWrites(t *testing.T) {
 
 	mustMergeHint(t, s, name, foreign(9, 1, "v"))
 	check("a merge", 1)
-	_, err := s.MergeHint(name.target, testRef(1, "large"), foreign(9, 1, string(make([]byte, 1000))))
+	_, err := s.hints.Merge(name.target, testRef(1, "large"), foreign(9, 1, string(make([]byte, 1000))))
 	wantError(t, err, ErrHintsFull)
 	check("a hint without room", 0)
 
@@ -369,7 +369,7 @@ func TestPurgingAClosedStore(t *testing.T) {
 		"Tombstones": func() error { _, err := s.Tombstones(); return err },
 		"Purge":      func() error { _, _, err := s.Purge(ref, hash); return err },
 		"Prune":      func() error { _, _, err := s.Prune(ref, o.Vector); return err },
-		"HasHintsIn": func() error { _, err := s.HasHintsIn(1); return err },
+		"hints":      func() error { _, err := s.hints.HasPartition(1); return err },
 		"Sync":       s.Sync,
 		"Candidates": func() (err error) {
 			for _, err = range s.Candidates(1, object.Ref{}, maxTimeMS) {

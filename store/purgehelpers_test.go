@@ -97,7 +97,7 @@ func checkPurge(t testing.TB, s *Store, partition uint32, objects map[object.Ref
 	}
 
 	start, end := partitionRange(kindCandidate, partition)
-	s.scan(partition, start, end, func(key, value []byte) error {
+	s.engine.scan(partition, start, end, func(key, value []byte) error {
 		ref, err := parseName(key, partitionBytes)
 		rows[ref] = int64(binary.BigEndian.Uint64(value))
 		return err

@@ -16,7 +16,7 @@ import (
 )
 
 // checkRef returns ErrInvalid if ref violates a limit or names the wrong partition.
-func (s *Store) checkRef(ref object.Ref) error {
+func (e *engine) checkRef(ref object.Ref) error {
 	switch {
 	case ref.Partition >= MaxPartitions:
 		return fmt.Errorf("%w: partition %d is out of range", ErrInvalid, ref.Partition)
@@ -27,7 +27,7 @@ func (s *Store) checkRef(ref object.Ref) error {
 		return fmt.Errorf("%w: key has %d bytes, must have 1 to %d", ErrInvalid, len(ref.Key), MaxKeyBytes)
 	}
 
-	if q := s.opts.Partitions; q > 0 {
+	if q := e.opts.Partitions; q > 0 {
 		if p := uint32(ring.Partition(ref.Bucket, ref.Key, int(q))); p != ref.Partition {
 			return fmt.Errorf("%w: key belongs to partition %d, not %d", ErrInvalid, p, ref.Partition)
 		}
@@ -55,11 +55,11 @@ func (o *loadedObject) close() error {
 //
 // load uses an iterator because Pebble's Get skips the Bloom filters of the last level. With Get,
 // every put of a new key would read a block only to find that the key is absent.
-func (s *Store) load(key []byte) (loadedObject, error) {
-	s.loads.acquire()
-	defer s.loads.release()
+func (e *engine) load(key []byte) (loadedObject, error) {
+	e.loads.acquire()
+	defer e.loads.release()
 
-	it, err := s.newPointIter()
+	it, err := e.newPointIter()
 	if err != nil {
 		return loadedObject{}, wrap("reading an object", err)
 	}
@@ -80,8 +80,8 @@ func (s *Store) load(key []byte) (loadedObject, error) {
 }
 
 // newPointIter returns an iterator for looking up single rows with SeekPrefixGE.
-func (s *Store) newPointIter() (*pebble.Iterator, error) {
-	return s.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, UseL6Filters: true})
+func (e *engine) newPointIter() (*pebble.Iterator, error) {
+	return e.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, UseL6Filters: true})
 }
 
 // loadData is like load for a data row, but first checks the row cache and the key filter. hash is
@@ -93,13 +93,13 @@ func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen generatio
 		o.size = len(value)
 		o.Object, err = decode(value)
 	case gen.isChanging() || !s.filter.excludes(hash): // a key is added to the filter only after its commit
-		o, err = s.load(key)
+		o, err = s.engine.load(key)
 		if o.size == 0 && !gen.isChanging() {
 			s.filter.recordMiss()
 		}
 	}
 
-	return o, gen, s.reportIfCorrupt(partitionOf(key), err)
+	return o, gen, s.losses.reportIfCorrupt(partitionOf(key), err)
 }
 
 // detach copies o's values out of Pebble's memory, closes o and returns the object.
@@ -113,13 +113,28 @@ func (o *loadedObject) detach() (object.Object, error) {
 }
 
 // read returns a copy of the object at a row key. found reports whether the row exists.
-func (s *Store) read(key []byte) (o object.Object, found bool, err error) {
-	r, err := s.load(key)
+func (e *engine) read(key []byte) (o object.Object, found bool, err error) {
+	r, err := e.load(key)
 	if err != nil {
 		return object.Object{}, false, err
 	}
 	o, err = r.detach()
 	return o, r.size > 0, err
+}
+
+// get returns a copy of the value at key, or nil if there is no such row. It reads only the newest
+// level that has the key.
+func (e *engine) get(key []byte) ([]byte, error) {
+	value, closer, err := e.db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	value = append([]byte{}, value...)
+	return value, closer.Close()
 }
 
 // decode decodes a row's value. It returns ErrCorrupt if the value is malformed.
@@ -135,24 +150,24 @@ func decode(b []byte) (object.Object, error) {
 // causes an error such as [ErrCorrupt], and is never reported as absent. The values may be shared
 // with other readers and must not be modified.
 func (s *Store) Get(ref object.Ref) (object.Object, error) {
-	if err := s.intercept(CallGet, ref); err != nil {
+	if err := s.engine.intercept(CallGet, ref); err != nil {
 		return object.Object{}, err
 	}
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return object.Object{}, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	s.pacer.markUsed()
+	s.engine.pacer.markUsed()
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)
 
 	r.key = appendDataKey(r.key[:0], ref)
 	hash := nameHash(r.key)
-	if err := s.checkRef(ref); err != nil {
+	if err := s.engine.checkRef(ref); err != nil {
 		return object.Object{}, err
 	}
-	if err := s.damageScans.check(ref, false); err != nil {
+	if err := s.repairer.scans.check(ref, false); err != nil {
 		return object.Object{}, err
 	}
 
@@ -160,7 +175,7 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if err != nil {
 		return object.Object{}, err
 	}
-	if o.size == 0 && s.lostKeys.Load().covers(ref, true) {
+	if o.size == 0 && s.lost.all.Load().covers(ref, true) {
 		return object.Object{}, errLostKey
 	}
 	if o.value != nil {
@@ -192,7 +207,7 @@ func (s *Store) cacheRow(ref object.Ref, key []byte, o loadedObject, gen generat
 func (s *Store) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry, error] {
 	start, end := rangeAfter(kindData, partition, after)
 	return func(yield func(object.Entry, error) bool) {
-		s.scan(partition, start, end, func(key, value []byte) error {
+		s.engine.scan(partition, start, end, func(key, value []byte) error {
 			ref, err := parseDataKey(key)
 			if err != nil {
 				return err
@@ -233,11 +248,11 @@ func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter
 	start, end := leafRange(partition, leaf, after)
 	return func(yield func(object.Digest, error) bool) {
 		var dataKey []byte
-		s.scan(partition, start, end, func(key, _ []byte) error {
+		s.engine.scan(partition, start, end, func(key, _ []byte) error {
 			if len(key) < leafBytes {
 				return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, key)
 			}
-			if err := s.intercept(CallDigest, object.Ref{Partition: partition}); err != nil {
+			if err := s.engine.intercept(CallDigest, object.Ref{Partition: partition}); err != nil {
 				return err
 			}
 
@@ -258,7 +273,7 @@ func (s *Store) Leaves(partition uint32) ([]merkle.Node, error) {
 	leaves := make([]merkle.Node, merkle.Leaves)
 	start, end := partitionRange(kindLeaf, partition)
 	var failure error
-	s.scan(partition, start, end, leafVisitor(func(n int, l merkle.Node) { leaves[n] = l }),
+	s.engine.scan(partition, start, end, leafVisitor(func(n int, l merkle.Node) { leaves[n] = l }),
 		func(err error) { failure = err })
 	if failure != nil {
 		return nil, failure
@@ -293,27 +308,27 @@ var errStop = errors.New("store: stop")
 
 // scan calls visit for each of a partition's rows in [start, end), in order and from one snapshot,
 // until visit returns an error. It reports any error other than errStop by calling fail once.
-func (s *Store) scan(partition uint32, start, end []byte, visit func(key, value []byte) error, fail func(error)) {
-	if err := s.intercept(CallScan, object.Ref{Partition: partition}); err != nil {
+func (e *engine) scan(partition uint32, start, end []byte, visit func(key, value []byte) error, fail func(error)) {
+	if err := e.intercept(CallScan, object.Ref{Partition: partition}); err != nil {
 		fail(err)
 		return
 	}
-	if !s.gate.enter() {
+	if !e.gate.enter() {
 		fail(ErrClosed)
 		return
 	}
-	defer s.gate.leave()
+	defer e.gate.leave()
 
 	if bytes.Compare(start, end) >= 0 {
 		return
 	}
 
-	it, err := s.db.NewIter(rangeOptions(start, end))
+	it, err := e.db.NewIter(rangeOptions(start, end))
 	if err == nil {
 		err = visitAll(it, visit)
 	}
 	if err != nil && !errors.Is(err, errStop) {
-		fail(s.partitionError("scanning", partition, err))
+		fail(e.losses.partitionError("scanning", partition, err))
 	}
 }
 
@@ -359,21 +374,21 @@ type KeyList struct {
 
 // List returns a KeyList for the keys of a bucket that start with prefix, which may be empty.
 func (s *Store) List(bucket, prefix string) (*KeyList, error) {
-	if bucket == "" || len(bucket) > MaxBucketBytes || strings.IndexByte(bucket, 0) >= 0 {
-		return nil, fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte",
-			ErrInvalid, len(bucket), MaxBucketBytes)
+	if err := checkBucketName(bucket); err != nil {
+		return nil, err
 	}
-	if !s.gate.enter() {
+
+	if !s.engine.gate.enter() {
 		return nil, ErrClosed
 	}
 
-	it, err := s.db.NewIter(&pebble.IterOptions{
+	it, err := s.engine.db.NewIter(&pebble.IterOptions{
 		LowerBound: []byte{kindData},
 		UpperBound: []byte{kindData + 1},
 		KeyTypes:   pebble.IterKeyTypePointsOnly,
 	})
 	if err != nil {
-		s.gate.leave()
+		s.engine.gate.leave()
 		return nil, wrap("opening a list of keys", err)
 	}
 
@@ -394,7 +409,7 @@ func prefixEnd(prefix []byte) []byte {
 
 // Close releases the iterator. Any read errors have already been returned by Read.
 func (l *KeyList) Close() error {
-	defer l.store.gate.leave()
+	defer l.store.engine.gate.leave()
 	return wrap("closing a list of keys", l.it.Close())
 }
 
@@ -423,12 +438,12 @@ func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.
 	for ok := first(); ok; ok = len(entries) < limit && next() {
 		e, err := l.entry(partition, l.bucket)
 		if err != nil {
-			return nil, l.store.partitionError("listing", partition, err)
+			return nil, l.store.losses.partitionError("listing", partition, err)
 		}
 		entries = append(entries, e)
 	}
 
-	return entries, l.store.partitionError("listing", partition, l.it.Error())
+	return entries, l.store.losses.partitionError("listing", partition, l.it.Error())
 }
 
 // setBounds limits the iterator to the keys of a partition that have the list's prefix and are in
@@ -503,4 +518,17 @@ func (l *KeyList) decode(value []byte) (object.Object, error) {
 	}
 
 	return o, err
+}
+
+// visitRange calls visit for each row in [start, end). The range may be empty.
+func (e *engine) visitRange(start, end []byte, visit func(key, value []byte) error) error {
+	if bytes.Compare(start, end) >= 0 {
+		return nil
+	}
+
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	if err == nil {
+		err = visitAll(it, visit)
+	}
+	return wrap("reading a range of rows", err)
 }

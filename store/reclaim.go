@@ -39,29 +39,29 @@ const (
 )
 
 // reclaim periodically reclaims disk space until ctx is done.
-func (s *Store) reclaim(ctx context.Context) {
+func (g *garbage) reclaim(ctx context.Context) {
 	tick := time.NewTicker(reclaimInterval)
 	defer tick.Stop()
 
 	for {
-		s.counts.usedBytes.Store(int64(s.db.Metrics().DiskSpaceUsage()))
+		g.engine.counts.usedBytes.Store(int64(g.engine.db.Metrics().DiskSpaceUsage()))
 		isIdle := true // on a full disk, reclaiming space takes priority
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.space.lowSpace:
+		case <-g.engine.space.lowSpace:
 		case <-tick.C:
-			isIdle = s.space.isIdle() || s.space.full.Load()
+			isIdle = g.engine.space.isIdle() || g.engine.space.full.Load()
 		}
 
-		if s.garbage.total() >= minReclaimBytes {
-			if err := s.compactGarbage(ctx, isIdle); err != nil && ctx.Err() == nil {
-				s.log.Warn("failed to reclaim the space of deleted values; will retry", "err", err)
+		if g.total() >= minReclaimBytes {
+			if err := g.compactGarbage(ctx, isIdle); err != nil && ctx.Err() == nil {
+				g.engine.log.Warn("failed to reclaim the space of deleted values; will retry", "err", err)
 			}
 		}
 		if isIdle {
-			if err := s.shrinkLogs(ctx); err != nil && ctx.Err() == nil {
-				s.log.Warn("failed to reclaim the space of old log files; will retry", "err", err)
+			if err := g.shrinkLogs(ctx); err != nil && ctx.Err() == nil {
+				g.engine.log.Warn("failed to reclaim the space of old log files; will retry", "err", err)
 			}
 		}
 	}
@@ -69,14 +69,14 @@ func (s *Store) reclaim(ctx context.Context) {
 
 // compactGarbage compacts the partitions in which a compaction would free enough space. The other
 // partitions keep their garbage counts.
-func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
-	dead := s.garbage.take()
-	defer s.garbage.putBack()
+func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) error {
+	dead := g.take()
+	defer g.putBack()
 
 	parts := slices.Sorted(maps.Keys(dead))
 	flushed := false
 	for len(parts) > 0 {
-		n, size, err := s.groupAdjacent(parts)
+		n, size, err := g.groupAdjacent(parts)
 		if err != nil {
 			return err
 		}
@@ -89,8 +89,8 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 		isWorthwhile := freed >= minReclaimBytes && freed >= size/reclaimShare
 		// Flush only if it will help. A small amount of garbage may remain indefinitely, and must
 		// not cause a flush on every round.
-		if !flushed && (isWorthwhile || s.space.full.Load()) {
-			if err := s.flushUntil(ctx); err != nil {
+		if !flushed && (isWorthwhile || g.engine.space.full.Load()) {
+			if err := g.engine.flushUntil(ctx); err != nil {
 				return err
 			}
 			flushed = true
@@ -100,11 +100,11 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 		if isWorthwhile {
 			began := time.Now()
 			start, end := garbageRange(parts[0], parts[n-1])
-			if err := s.compact(ctx, start, end); err != nil {
+			if err := g.compact(ctx, start, end); err != nil {
 				return err
 			}
 
-			s.garbage.forget(parts[:n])
+			g.forget(parts[:n])
 			if !isIdle && !sleep(ctx, busyPauseRatio*time.Since(began)) {
 				return ctx.Err()
 			}
@@ -118,19 +118,19 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 // compact runs a manual compaction of [start, end). On a full disk, it also flushes new deletions
 // while it waits. Pebble may run other compactions first, and they cannot free space for deletions
 // that are still in a memtable.
-func (s *Store) compact(ctx context.Context, start, end []byte) error {
-	defer s.pacer.suspend()() // the caller does its own throttling
+func (g *garbage) compact(ctx context.Context, start, end []byte) error {
+	defer g.engine.pacer.suspend()() // the caller does its own throttling
 	done := make(chan error, 1)
-	go func() { done <- s.db.Compact(ctx, start, end, false) }()
+	go func() { done <- g.engine.db.Compact(ctx, start, end, false) }()
 
 	for flushed := int64(0); ; {
 		select {
 		case err := <-done:
 			return err
-		case <-s.space.lowSpace:
-			dead := s.garbage.total()
-			if dead >= flushed+minReclaimBytes && s.db.Metrics().Levels[0].Sublevels < flushDepth {
-				if err := s.flushUntil(ctx); err != nil {
+		case <-g.engine.space.lowSpace:
+			dead := g.total()
+			if dead >= flushed+minReclaimBytes && g.engine.db.Metrics().Levels[0].Sublevels < flushDepth {
+				if err := g.engine.flushUntil(ctx); err != nil {
 					return errors.Join(err, <-done)
 				}
 				flushed = dead
@@ -142,15 +142,15 @@ func (s *Store) compact(ctx context.Context, start, end []byte) error {
 // groupAdjacent returns how many of the leading partitions in parts should be compacted together,
 // which is at least one, and the size of their sstables. Small partitions share sstables, which
 // would otherwise be rewritten once per partition.
-func (s *Store) groupAdjacent(parts []uint32) (n int, size int64, err error) {
+func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 	limit := uint64(reclaimBytes)
-	if free := s.space.avail.Load(); free >= 0 {
+	if free := g.engine.space.avail.Load(); free >= 0 {
 		limit = min(limit, uint64(free)/2)
 	}
 
 	for n < len(parts) && (n == 0 || parts[n] != hintGarbage) {
 		start, end := garbageRange(parts[0], parts[n])
-		bytes, err := s.db.EstimateDiskUsage(start, end)
+		bytes, err := g.engine.db.EstimateDiskUsage(start, end)
 		if err != nil {
 			return 0, 0, wrap("estimating the size of tables", err)
 		}
@@ -178,8 +178,8 @@ func garbageRange(first, last uint32) (start, end []byte) {
 
 // shrinkLogs frees the space of old log files. Pebble keeps them for recycling, which makes syncs
 // cheaper under load.
-func (s *Store) shrinkLogs(ctx context.Context) error {
-	files, newest, err := s.files.logFiles()
+func (g *garbage) shrinkLogs(ctx context.Context) error {
+	files, newest, err := g.engine.files.logFiles()
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 	}
 
 	limit := int64(keptLogBytes)
-	if s.space.full.Load() {
+	if g.engine.space.full.Load() {
 		limit = fullLogBytes
 	}
 	if size <= limit {
@@ -198,27 +198,10 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 	}
 
 	// After the flush, all log files up to newest are obsolete.
-	if err := s.flushUntil(ctx); err != nil {
+	if err := g.engine.flushUntil(ctx); err != nil {
 		return err
 	}
-	return s.files.emptyLogs(newest)
-}
-
-// flushUntil flushes the memtables and waits until the flush completes or ctx is done. On a full
-// disk, the flush may never complete.
-func (s *Store) flushUntil(ctx context.Context) error {
-	defer s.exitOnPanic()
-	done, err := s.db.AsyncFlush()
-	if err != nil {
-		return wrap("flushing", err)
-	}
-
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return g.engine.files.emptyLogs(newest)
 }
 
 // sleep waits for d. It returns false if ctx is done first.

@@ -58,11 +58,11 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 		},
 		"drop of the partition": func(s *Store, ref object.Ref) error { return s.DropPartition(ref.Partition) },
 		"delivery of the hint": func(s *Store, ref object.Ref) error {
-			hints, err := s.HintsForKey(ref)
+			hints, err := s.hints.ForKey(ref)
 			if err != nil {
 				return err
 			}
-			_, err = s.DropHint(target, ref, hints[0].Object.Hash(ref.Bucket, ref.Key))
+			_, err = s.hints.Drop(target, ref, hints[0].Object.Hash(ref.Bucket, ref.Key))
 			return err
 		},
 		"expiry": func(s *Store, _ object.Ref) error {
@@ -89,7 +89,7 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 					sib := object.Sibling{Value: noise(uint64(i), valueBytes), ExpiresMS: expiresMS}
 					var err error
 					if hinted {
-						_, err = s.PutHint(target, ref, nil, sib)
+						_, err = s.hints.Put(target, ref, nil, sib)
 					} else {
 						_, err = s.Put(ref, nil, sib)
 					}
@@ -147,7 +147,7 @@ func TestDeletedBytesAreReclaimedAfterRestart(t *testing.T) {
 				for i := range keys {
 					mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), valueBytes)))
 				}
-				if err := s.compact(t.Context(), []byte{0}, []byte{0xff}); err != nil {
+				if err := s.garbage.compact(t.Context(), []byte{0}, []byte{0xff}); err != nil {
 					t.Fatal(err)
 				}
 
@@ -158,7 +158,7 @@ func TestDeletedBytesAreReclaimedAfterRestart(t *testing.T) {
 					}
 				}
 
-				s.syncLog()
+				s.engine.syncLog()
 				if how == "close during a compaction" {
 					s.garbage.take()
 				}
@@ -198,20 +198,20 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if n := s.db.Metrics().Compact.Count; n > 0 {
+		if n := s.engine.db.Metrics().Compact.Count; n > 0 {
 			t.Errorf("deleting 5 percent of the data caused %d compactions", n)
 		}
 		if n := s.garbage.total(); n < minReclaimBytes {
 			t.Errorf("%d deleted bytes are remembered", n)
 		}
 
-		flushes := s.db.Metrics().Flush.Count
+		flushes := s.engine.db.Metrics().Flush.Count
 		for i := range 5 {
 			mustPut(t, s, testRef(2, key(i)), nil, "small")
 			time.Sleep(reclaimInterval)
 		}
 
-		if n := s.db.Metrics().Flush.Count - flushes; n > 0 {
+		if n := s.engine.db.Metrics().Flush.Count - flushes; n > 0 {
 			t.Errorf("%d more flushes although nothing is compacted", n)
 		}
 	})
@@ -255,7 +255,7 @@ func TestIdleStoreShrinksLogs(t *testing.T) {
 	}
 
 	for i := range 5 {
-		if err := s.shrinkLogs(t.Context()); err != nil {
+		if err := s.garbage.shrinkLogs(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		check(fmt.Sprintf("while there are writers, %d", i))
@@ -263,7 +263,7 @@ func TestIdleStoreShrinksLogs(t *testing.T) {
 
 	writers.Wait()
 	for range 3 {
-		if err := s.shrinkLogs(t.Context()); err != nil {
+		if err := s.garbage.shrinkLogs(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -298,11 +298,11 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 		for range flushDepth + 6 {
 			seen = mustPut(t, s, testRef(1, "k"), seen, "v").Object.Vector
 			s.garbage.add(1, minReclaimBytes)
-			s.space.lowSpace <- struct{}{}
+			s.engine.space.lowSpace <- struct{}{}
 			synctest.Wait()
 		}
 
-		if depth := s.db.Metrics().Levels[0].Sublevels; depth != flushDepth {
+		if depth := s.engine.db.Metrics().Levels[0].Sublevels; depth != flushDepth {
 			t.Errorf("tables overlap %d deep, want %d", depth, flushDepth)
 		}
 	})

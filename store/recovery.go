@@ -71,11 +71,14 @@ var errNoManifest = errors.New("the manifest and its mirror are both missing or 
 // [Options].HasReplicas.
 //
 // After a loss, the store is consistent and contains everything that could be read. Its identity
-// and the records of [Store.SaveMeta] are current. However, it may lack any acknowledged write, so
+// and the records of [Meta.Save] are current. However, it may lack any acknowledged write, so
 // the caller must not count it in a quorum until it has caught up with other replicas. Every Open
 // reports the loss until [Store.AcknowledgeLogLoss] is called.
-func (s *Store) LogLoss() string {
-	if loss := s.logLoss.Load(); loss != nil {
+func (s *Store) LogLoss() string { return s.dir.lostWrites() }
+
+// lostWrites describes a loss of writes that has not been acknowledged, or returns "".
+func (d *dataDir) lostWrites() string {
+	if loss := d.logLoss.Load(); loss != nil {
 		return *loss
 	}
 	return ""
@@ -87,19 +90,16 @@ func (s *Store) AcknowledgeLogLoss() error {
 	if s.LogLoss() == "" {
 		return nil
 	}
-	if err := s.opts.FS.Remove(s.path(lossName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.opts.FS.Remove(s.dir.path(lossName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return wrap("removing "+lossName, err)
 	}
 	if err := syncDir(s.opts.FS, s.opts.Dir); err != nil {
 		return wrap("removing "+lossName, err)
 	}
 
-	s.logLoss.Store(nil)
+	s.dir.logLoss.Store(nil)
 	return nil
 }
-
-// path returns the path of a file in the store's directory.
-func (s *Store) path(name string) string { return s.opts.FS.PathJoin(s.opts.Dir, name) }
 
 // fileCheck holds the result of checking Pebble's files against their recorded positions.
 type fileCheck struct {
@@ -112,31 +112,31 @@ type fileCheck struct {
 
 // checkFiles verifies the manifest and the logs, repairs what it can, and starts tracking
 // positions.
-func (s *Store) checkFiles() (c fileCheck, err error) {
-	fsys, dir := s.readFS(), s.opts.Dir
+func (d *dataDir) checkFiles() (c fileCheck, err error) {
+	fsys, dir := d.readFS(), d.root
 	encoded, file, err := readSlots(fsys, dir, positionsName)
 	if err != nil {
 		return c, wrap("reading "+positionsName, err)
 	}
 
 	c.recorded, c.known = decodePositions(encoded)
-	if s.savedRecords, s.recordsCopy, err = readSlots(fsys, dir, recordsName); err != nil {
+	if d.savedRecords, d.recordsCopy, err = readSlots(fsys, dir, recordsName); err != nil {
 		return c, wrap("reading "+recordsName, err)
 	}
 
-	if err := errors.Join(file.readError(), s.recordsCopy.readError()); err != nil {
-		if !c.known && !s.hasReplicas() {
+	if err := errors.Join(file.readError(), d.recordsCopy.readError()); err != nil {
+		if !c.known && !d.hasReplicas() {
 			return c, wrap("reading "+positionsName+" and "+recordsName, err)
 		}
-		s.log.Error("a file cannot be read, and is treated as damaged", "err", err)
+		d.log.Error("a file cannot be read, and is treated as damaged", "err", err)
 	}
 
 	engine, err := pebble.Peek(dir, fsys)
 	if err != nil {
-		return c, s.classifyOpenError(err)
+		return c, d.classifyOpenError(err)
 	}
 
-	if engine.Exists && !c.known && s.savedRecords == nil {
+	if engine.Exists && !c.known && d.savedRecords == nil {
 		return c, fmt.Errorf(
 			"%w: %s has a database without the files %s-* and %s-*: another program or an older release wrote it, "+
 				"or the files were deleted; "+
@@ -145,15 +145,15 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	}
 
 	current, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
-	wasMoved, err := s.checkManifestOrMove(&c, current, file)
+	wasMoved, err := d.checkManifestOrMove(&c, current, file)
 	if err != nil {
 		return c, err
 	}
 	if wasMoved {
-		return s.checkFiles()
+		return d.checkFiles()
 	}
 
-	loss, err := s.checkLogs(c)
+	loss, err := d.checkLogs(c)
 	if err != nil {
 		return c, err
 	}
@@ -162,27 +162,27 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 			positionsName)
 	}
 
-	if earlier, err := s.readOrEmpty(lossName); err != nil {
+	if earlier, err := d.readOrEmpty(lossName); err != nil {
 		return c, wrap("reading "+lossName, err)
 	} else if earlier != nil {
 		text := cmp.Or(string(earlier), "writes were lost") + " (found at an earlier start)"
-		s.logLoss.Store(&text)
+		d.logLoss.Store(&text)
 	}
 
-	s.removeOldMirrors(max(current, c.recorded.manifest))
-	s.positions = newPositionTracker(file, positionSet{c.recorded.manifest, maps.Clone(c.recorded.files)})
+	d.removeOldMirrors(max(current, c.recorded.manifest))
+	d.positions = newPositionTracker(file, positionSet{c.recorded.manifest, maps.Clone(c.recorded.files)})
 	if err := file.open(fsys, dir, positionsName); err != nil {
-		return c, s.classifyOpenError(err)
+		return c, d.classifyOpenError(err)
 	}
 	if loss != "" {
-		return c, s.setLogsAside(c, loss)
+		return c, d.setLogsAside(c, loss)
 	}
 
 	if !c.known {
 		// Write the POSITIONS file before creating the database, so that a database without that
 		// file can be recognized as created by another program.
-		if err := s.positions.save(); err != nil {
-			return c, s.classifyOpenError(err)
+		if err := d.positions.save(); err != nil {
+			return c, d.classifyOpenError(err)
 		}
 	}
 
@@ -191,46 +191,46 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 
 // checkManifestOrMove sets c.firstLog from the manifest. If there is no usable manifest and the
 // store has replicas, it moves the database aside instead.
-func (s *Store) checkManifestOrMove(c *fileCheck, marked int, positions *slotFile) (wasMoved bool, err error) {
-	names, err := s.opts.FS.List(s.opts.Dir)
+func (d *dataDir) checkManifestOrMove(c *fileCheck, marked int, positions *slotFile) (wasMoved bool, err error) {
+	names, err := d.fs.List(d.root)
 	if err != nil {
-		return false, s.classifyOpenError(err)
+		return false, d.classifyOpenError(err)
 	}
 
 	// An interrupted move must be finished, even if the manifest has become readable.
 	isUnreadable := slices.Contains(names, movingName)
 	if isUnreadable {
-		err = fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, s.path(movingName), errNoManifest)
+		err = fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, d.path(movingName), errNoManifest)
 	} else {
-		failedReads := s.diskErrors.reads.Load()
-		c.firstLog, err = s.checkManifest(marked, c.recorded)
-		isUnreadable = s.diskErrors.reads.Load() > failedReads
+		failedReads := d.errs.reads.Load()
+		c.firstLog, err = d.checkManifest(marked, c.recorded)
+		isUnreadable = d.errs.reads.Load() > failedReads
 	}
 
 	switch {
-	case !errors.Is(err, errNoManifest) || !s.hasReplicas():
+	case !errors.Is(err, errNoManifest) || !d.hasReplicas():
 		return false, err
 	case isUnreadable:
-		err = s.moveUnreadableDatabase(positions, c.recorded)
+		err = d.moveUnreadableDatabase(positions, c.recorded)
 	default:
-		err = s.setDatabaseAside(positions)
+		err = d.setDatabaseAside(positions)
 	}
 
 	if err != nil {
-		return false, s.classifyOpenError(err)
+		return false, d.classifyOpenError(err)
 	}
 	return true, nil
 }
 
 // checkManifest verifies the manifest that the marker names, and restores it and its marker if
 // necessary. It returns the lowest number of a log that has not been flushed.
-func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, err error) {
-	fsys := s.opts.FS
+func (d *dataDir) checkManifest(marked int, recorded positionSet) (firstLog int, err error) {
+	fsys := d.fs
 	number := max(marked, recorded.manifest)
 	name := numberedName(manifestPrefix, number)
-	primary, err1 := s.readOrEmpty(name)
-	mirror, err2 := s.readOrEmpty(numberedName(mirrorPrefix, number))
-	names, err3 := fsys.List(s.opts.Dir)
+	primary, err1 := d.readOrEmpty(name)
+	mirror, err2 := d.readOrEmpty(numberedName(mirrorPrefix, number))
+	names, err3 := fsys.List(d.root)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return 0, wrap("reading the manifest", err)
 	}
@@ -241,7 +241,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 		if slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
 			return 0, fmt.Errorf(
 				"%w: %s has tables, but the marker.manifest file and the files %s-* are missing; no file was deleted",
-				ErrCorrupt, s.opts.Dir, positionsName)
+				ErrCorrupt, d.root, positionsName)
 		}
 		return 0, nil
 	}
@@ -252,7 +252,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 		return 0, fmt.Errorf(
 			"%w: the marker.manifest file in %s names %s, which this store is not known to have written; "+
 				"no file was deleted",
-			ErrCorrupt, s.opts.Dir, name)
+			ErrCorrupt, d.root, name)
 	}
 
 	// scan returns zero edits if the manifest contents in b do not match the recorded position.
@@ -267,7 +267,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	edits, firstLog := scan(primary)
 	mirrorEdits, mirrorFirstLog := scan(mirror)
 	if edits == 0 && mirrorEdits == 0 {
-		return 0, fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, s.path(name), errNoManifest)
+		return 0, fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, d.path(name), errNoManifest)
 	}
 
 	for _, other := range names {
@@ -275,34 +275,34 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 			return 0, fmt.Errorf(
 				"%w: the marker.manifest file in %s is missing or outdated, and it is unknown which manifest is "+
 					"current; no file was deleted",
-				ErrCorrupt, s.opts.Dir)
+				ErrCorrupt, d.root)
 		}
 	}
 
 	// After a power failure, the mirror may be one edit ahead of an intact manifest. In that case
 	// either copy is valid.
 	if mirrorEdits > edits {
-		if err := writeFile(fsys, s.path(name), mirror); err != nil {
-			return 0, s.classifyOpenError(err)
+		if err := writeFile(fsys, d.path(name), mirror); err != nil {
+			return 0, d.classifyOpenError(err)
 		}
 		firstLog = mirrorFirstLog
 	}
 
 	if marked != number {
-		marker, _, err := atomicfs.LocateMarker(fsys, s.opts.Dir, "manifest")
+		marker, _, err := atomicfs.LocateMarker(fsys, d.root, "manifest")
 		if err == nil {
 			err = marker.Move(name)
 			err = errors.Join(err, marker.Close())
 		}
 		if err != nil {
-			return 0, s.classifyOpenError(err)
+			return 0, d.classifyOpenError(err)
 		}
 	}
 
 	if edits == 0 || marked != number {
-		s.counts.corruptions.Add(1)
-		s.log.Error("the manifest or its marker was missing or damaged, and has been restored without loss",
-			"manifest", s.path(name))
+		d.onDamage()
+		d.log.Error("the manifest or its marker was missing or damaged, and has been restored without loss",
+			"manifest", d.path(name))
 	}
 
 	return firstLog, nil
@@ -310,24 +310,24 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 
 // removeOldMirrors removes the mirrors of the manifests before the current manifest. It ignores
 // errors, because a leftover mirror only wastes space.
-func (s *Store) removeOldMirrors(current int) {
-	names, _ := s.opts.FS.List(s.opts.Dir)
+func (d *dataDir) removeOldMirrors(current int) {
+	names, _ := d.fs.List(d.root)
 	for _, name := range names {
 		if n, ok := numberAfter(name, mirrorPrefix); ok && n < current {
-			_ = s.opts.FS.Remove(s.path(name))
+			_ = d.fs.Remove(d.path(name))
 		}
 	}
 }
 
 // hasReplicas calls [Options].HasReplicas with the metadata from the RECORDS file. It returns false
 // if that metadata may be outdated, because recovering from replicas depends on it.
-func (s *Store) hasReplicas() bool {
-	if s.recordsCopy.readError() != nil {
+func (d *dataDir) hasReplicas() bool {
+	if d.recordsCopy.readError() != nil {
 		return false
 	}
 
-	return s.savedRecords != nil && s.opts.HasReplicas != nil && s.opts.HasReplicas(func(name string) []byte {
-		for r := batchrepr.Read(s.savedRecords); ; {
+	return d.savedRecords != nil && d.isReplicated != nil && d.isReplicated(func(name string) []byte {
+		for r := batchrepr.Read(d.savedRecords); ; {
 			// The slotFile has verified the checksum.
 			if _, key, value, ok, _ := r.Next(); !ok || bytes.Equal(key, metaKey(scopeUser, name)) {
 				return value
@@ -337,14 +337,14 @@ func (s *Store) hasReplicas() bool {
 }
 
 // setDatabaseAside permanently moves a database without a manifest into a subdirectory.
-func (s *Store) setDatabaseAside(positions *slotFile) error {
-	dir := s.path(fmt.Sprint(setAsidePrefix, positions.generation))
+func (d *dataDir) setDatabaseAside(positions *slotFile) error {
+	dir := d.path(fmt.Sprint(setAsidePrefix, positions.generation))
 	loss := fmt.Sprintf("%v, so the database was moved to %s and the node starts empty", errNoManifest, dir)
-	if err := s.moveDatabase(positions, dir, loss); err != nil {
+	if err := d.moveDatabase(positions, dir, loss); err != nil {
 		return err
 	}
 
-	s.log.Error(
+	d.log.Error(
 		"the manifest and its mirror are both missing or damaged: the database has been moved aside; "+
 			"keep it until this node has caught up and starling status reports no lost writes",
 		"dir", dir)
@@ -354,15 +354,15 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 // moveDatabase records a data loss and moves Pebble's files into dir. It updates the manifest
 // marker and the POSITIONS file last, so that after a crash the next Open finds the bad manifest
 // again and finishes the move. Logs that await salvage stay, and are merged into the new database.
-func (s *Store) moveDatabase(positions *slotFile, dir, loss string) error {
-	fsys := s.opts.FS
-	writeErr := writeFile(fsys, s.path(lossName), []byte(loss))
+func (d *dataDir) moveDatabase(positions *slotFile, dir, loss string) error {
+	fsys := d.fs
+	writeErr := writeFile(fsys, d.path(lossName), []byte(loss))
 	mkdirErr := makeDir(fsys, dir)
 	if err := errors.Join(writeErr, mkdirErr); err != nil {
 		return err
 	}
 
-	names, err := fsys.List(s.opts.Dir)
+	names, err := fsys.List(d.root)
 	if err != nil {
 		return err
 	}
@@ -382,19 +382,19 @@ func (s *Store) moveDatabase(positions *slotFile, dir, loss string) error {
 				continue
 			}
 
-			if err := fsys.Rename(s.path(name), fsys.PathJoin(dir, name)); err != nil {
+			if err := fsys.Rename(d.path(name), fsys.PathJoin(dir, name)); err != nil {
 				return err
 			}
 			names[i] = ""
 		}
 
-		if err := errors.Join(syncDir(fsys, dir), syncDir(fsys, s.opts.Dir)); err != nil {
+		if err := errors.Join(syncDir(fsys, dir), syncDir(fsys, d.root)); err != nil {
 			return err
 		}
 	}
 
-	s.counts.corruptions.Add(1)
-	if err = positions.open(fsys, s.opts.Dir, positionsName); err == nil {
+	d.onDamage()
+	if err = positions.open(fsys, d.root, positionsName); err == nil {
 		err = positions.save(positionSet{}.encode())
 	}
 	return errors.Join(err, positions.close())
@@ -404,9 +404,9 @@ func (s *Store) moveDatabase(positions *slotFile, dir, loss string) error {
 // missing or has the wrong size with a zero-filled placeholder. Pebble then opens successfully and
 // later reports the placeholder as corrupt. If the store has no replicas, nothing is changed, so
 // that the operator can restore the file.
-func (s *Store) openWithPlaceholders() error {
-	err := s.openOnce()
-	if !errors.Is(err, ErrCorrupt) || !s.hasReplicas() {
+func (e *engine) openWithPlaceholders() error {
+	err := e.openOnce()
+	if !errors.Is(err, ErrCorrupt) || !e.dir.hasReplicas() {
 		return err
 	}
 
@@ -414,11 +414,11 @@ func (s *Store) openWithPlaceholders() error {
 	// again, so that Pebble reports the expected size.
 	if missing := missingTables(err); len(missing) > 0 {
 		for _, number := range missing {
-			if err := writeFile(s.opts.FS, s.path(number+".sst"), nil); err != nil {
-				return s.classifyOpenError(err)
+			if err := writeFile(e.opts.FS, e.dir.path(number+".sst"), nil); err != nil {
+				return e.dir.classifyOpenError(err)
 			}
 		}
-		if err = s.openOnce(); err == nil {
+		if err = e.openOnce(); err == nil {
 			return nil
 		}
 	}
@@ -433,24 +433,24 @@ func (s *Store) openWithPlaceholders() error {
 		want, err := strconv.Atoi(m.want)
 
 		// If the original has been kept already, this file is a placeholder that a crash cut short.
-		original := s.path(wrongSizePrefix + m.number)
-		if _, statErr := s.opts.FS.Stat(original); err == nil && found != "0" && statErr != nil {
-			err = s.opts.FS.Rename(s.path(name), original)
+		original := e.dir.path(wrongSizePrefix + m.number)
+		if _, statErr := e.opts.FS.Stat(original); err == nil && found != "0" && statErr != nil {
+			err = e.opts.FS.Rename(e.dir.path(name), original)
 		}
 		if err == nil {
-			err = writeFile(s.opts.FS, s.path(name), make([]byte, want))
+			err = writeFile(e.opts.FS, e.dir.path(name), make([]byte, want))
 		}
 		if err != nil {
-			return s.classifyOpenError(err)
+			return e.dir.classifyOpenError(err)
 		}
 
-		s.counts.corruptions.Add(1)
-		s.losses.queueInspection(s.path(name), time.Now())
-		s.log.Error("a table is missing or has the wrong size; its keys will be copied from other replicas",
-			"table", s.path(name), "bytes", found, "expected_bytes", want)
+		e.counts.corruptions.Add(1)
+		e.losses.queueInspection(e.dir.path(name), time.Now())
+		e.log.Error("a table is missing or has the wrong size; its keys will be copied from other replicas",
+			"table", e.dir.path(name), "bytes", found, "expected_bytes", want)
 	}
 
-	return s.openOnce()
+	return e.openOnce()
 }
 
 // scanManifest returns the number of intact version edits at the start of a manifest, and the
@@ -484,17 +484,17 @@ func nextRecord(r *record.Reader) ([]byte, error) {
 
 // checkLogs checks the unflushed logs against their recorded positions. It returns a description of
 // the first mismatch, or "" if all logs match.
-func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
+func (d *dataDir) checkLogs(c fileCheck) (loss string, err error) {
 	for _, number := range slices.Sorted(maps.Keys(c.recorded.files)) {
 		if number < c.firstLog || number == c.recorded.manifest {
 			continue
 		}
-		if loss, err = s.checkLog(number, c.recorded.files[number]); loss != "" || err != nil {
+		if loss, err = d.checkLog(number, c.recorded.files[number]); loss != "" || err != nil {
 			break
 		}
 	}
 
-	if errors.Is(err, errUnreadable) && s.hasReplicas() {
+	if errors.Is(err, errUnreadable) && d.hasReplicas() {
 		return fmt.Sprintf("a log file is damaged: %v", err), nil
 	}
 	return loss, wrap("verifying the log", err)
@@ -502,9 +502,9 @@ func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 
 // checkLog checks a log against its recorded position p. It returns a description of the mismatch,
 // or "" if the log matches.
-func (s *Store) checkLog(number int, p position) (loss string, err error) {
+func (d *dataDir) checkLog(number int, p position) (loss string, err error) {
 	name := fmt.Sprintf("%06d.log", number)
-	f, err := s.readFS().Open(s.path(name))
+	f, err := d.readFS().Open(d.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Sprintf("the log file %s is missing", name), nil
 	}
@@ -532,25 +532,25 @@ func (s *Store) checkLog(number int, p position) (loss string, err error) {
 }
 
 // setLogsAside records a loss and renames the unflushed logs, so that Pebble does not replay them.
-func (s *Store) setLogsAside(c fileCheck, loss string) error {
-	if s.savedRecords == nil {
+func (d *dataDir) setLogsAside(c fileCheck, loss string) error {
+	if d.savedRecords == nil {
 		return fmt.Errorf("%w: in %s %s, and the files %s-* are missing or damaged too; no file was deleted",
-			ErrCorrupt, s.opts.Dir, loss, recordsName)
+			ErrCorrupt, d.root, loss, recordsName)
 	}
 
-	fsys := s.opts.FS
-	if err := writeFile(fsys, s.path(lossName), []byte(loss)); err != nil {
-		return s.classifyOpenError(err)
+	fsys := d.fs
+	if err := writeFile(fsys, d.path(lossName), []byte(loss)); err != nil {
+		return d.classifyOpenError(err)
 	}
 
-	s.logLoss.Store(&loss)
-	s.counts.corruptions.Add(1)
-	logs, _, err := s.newGuardedFS(fsys).logFiles()
+	d.logLoss.Store(&loss)
+	d.onDamage()
+	logs, _, err := (&guardedFS{FS: fsys, dir: d.root}).logFiles()
 	if err != nil {
 		return wrap("listing the logs", err)
 	}
 
-	isForeign := s.foreignLogs(c, logs)
+	isForeign := d.foreignLogs(c, logs)
 	for _, l := range logs {
 		if l.number < c.firstLog {
 			continue
@@ -559,40 +559,40 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 		prefix := salvagePrefix
 		if isForeign[l.number] {
 			prefix = foreignPrefix
-			s.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
+			d.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
 		}
 
 		// Pebble may reuse the file number, so include the generation to make the new name unique.
-		name := fmt.Sprintf("%s%020d-%06d", prefix, s.positions.file.generation, l.number)
-		if err := fsys.Rename(l.path, s.path(name)); err != nil {
-			return s.classifyOpenError(err)
+		name := fmt.Sprintf("%s%020d-%06d", prefix, d.positions.file.generation, l.number)
+		if err := fsys.Rename(l.path, d.path(name)); err != nil {
+			return d.classifyOpenError(err)
 		}
 	}
 
 	for number := range c.recorded.files {
 		if number != c.recorded.manifest {
-			s.positions.forget(number)
+			d.positions.forget(number)
 		}
 	}
 
-	if err = syncDir(fsys, s.opts.Dir); err == nil {
-		err = s.positions.save()
+	if err = syncDir(fsys, d.root); err == nil {
+		err = d.positions.save()
 	}
 	if err != nil {
-		return s.classifyOpenError(err)
+		return d.classifyOpenError(err)
 	}
 	return nil
 }
 
 // foreignLogs returns the numbers of the unflushed logs that this store is not known to have
 // written.
-func (s *Store) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
+func (d *dataDir) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
 	// A log may be too new to be listed. Pebble would have replayed it without the read error, so
 	// only a real mismatch makes it suspect.
 	hasMismatch := false
 	for number, p := range c.recorded.files {
 		if number >= c.firstLog && number != c.recorded.manifest && !hasMismatch {
-			mismatch, _ := s.checkLog(number, p)
+			mismatch, _ := d.checkLog(number, p)
 			hasMismatch = mismatch != ""
 		}
 	}
@@ -600,7 +600,7 @@ func (s *Store) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
 	foreign := make(map[int]bool)
 	for _, l := range logs {
 		if p, listed := c.recorded.files[l.number]; c.known && l.number >= c.firstLog {
-			foreign[l.number] = !listed && hasMismatch || listed && s.isForeign(l, p)
+			foreign[l.number] = !listed && hasMismatch || listed && d.isForeign(l, p)
 		}
 	}
 	return foreign
@@ -609,12 +609,12 @@ func (s *Store) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
 // isForeign reports whether a log contains intact records that this store did not write. That is
 // the case if its first record differs from the recorded one, or if it is undamaged but does not
 // match its recorded position.
-func (s *Store) isForeign(l logFile, p position) bool {
-	if loss, _ := s.checkLog(l.number, p); loss == "" {
+func (d *dataDir) isForeign(l logFile, p position) bool {
+	if loss, _ := d.checkLog(l.number, p); loss == "" {
 		return false // if the log cannot be read, salvageLogs reports that
 	}
 
-	f, err := s.opts.FS.Open(l.path)
+	f, err := d.fs.Open(l.path)
 	if err != nil {
 		return false
 	}
@@ -643,8 +643,8 @@ func newLogReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, r io.R
 
 // salvageLogs merges the contents of the logs that were set aside, and removes the logs. It keeps a
 // database or a log for rereading if a read error may have kept some writes from being merged.
-func (s *Store) salvageLogs() error {
-	names, err := s.opts.FS.List(s.opts.Dir)
+func (rp *Repairer) salvageLogs() error {
+	names, err := rp.engine.opts.FS.List(rp.engine.opts.Dir)
 	if err != nil {
 		return wrap("listing the logs", err)
 	}
@@ -654,22 +654,22 @@ func (s *Store) salvageLogs() error {
 	for i, name := range names {
 		isComplete := false
 		if !strings.HasSuffix(name, databaseSuffix) {
-			if isComplete, err = s.salvageLog(name); err != nil {
+			if isComplete, err = rp.salvageLog(name); err != nil {
 				return wrap("salvaging "+name, err)
 			}
 		}
-		s.syncLog()
+		rp.engine.syncLog()
 
 		var removeErr error
 		if isComplete {
-			removeErr = s.opts.FS.Remove(s.path(name))
+			removeErr = rp.engine.opts.FS.Remove(rp.dir.path(name))
 		} else {
-			removeErr = s.keepUnreadable(name, i)
+			removeErr = rp.lost.keepUnreadable(name, i)
 		}
 
 		// Sync the removal, because a log that reappeared after a crash could resurrect purged
 		// keys.
-		syncErr := syncDir(s.opts.FS, s.opts.Dir)
+		syncErr := syncDir(rp.engine.opts.FS, rp.engine.opts.Dir)
 		if err := errors.Join(removeErr, syncErr); err != nil {
 			return wrap("removing "+name, err)
 		}
@@ -679,26 +679,26 @@ func (s *Store) salvageLogs() error {
 }
 
 // salvageLog merges every readable row of a log, and reports whether no read has failed.
-func (s *Store) salvageLog(name string) (isComplete bool, err error) {
-	failedReads := s.diskErrors.reads.Load()
-	err = s.visitLog(name, func(key, value []byte) error {
+func (rp *Repairer) salvageLog(name string) (isComplete bool, err error) {
+	failedReads := rp.dir.errs.reads.Load()
+	err = rp.dir.visitLog(name, func(key, value []byte) error {
 		// A key in a damaged table is recovered from the other replicas later.
-		if err := ignoreCorrupt(s.mergeRow(key, value)); !errors.Is(err, ErrHintsFull) {
+		if err := ignoreCorrupt(rp.mergeRow(key, value)); !errors.Is(err, ErrHintsFull) {
 			return err
 		}
 		return nil
 	}, func(int64, error) error {
-		s.diskErrors.reads.Add(1)
+		rp.dir.errs.reads.Add(1)
 		return nil
 	})
 
-	return s.diskErrors.reads.Load() == failedReads, err
+	return rp.dir.errs.reads.Load() == failedReads, err
 }
 
 // visitLog calls visitBatch for every readable batch of a log, both before and after any damage.
 // For onBadPage, see zeroingReader.
-func (s *Store) visitLog(name string, visit func(key, value []byte) error, onBadPage func(int64, error) error) error {
-	f, err := s.opts.FS.Open(s.path(name))
+func (d *dataDir) visitLog(name string, visit func(key, value []byte) error, onBadPage func(int64, error) error) error {
+	f, err := d.fs.Open(d.path(name))
 	if err != nil {
 		return err
 	}
@@ -737,9 +737,9 @@ func (s *Store) visitLog(name string, visit func(key, value []byte) error, onBad
 	return nil
 }
 
-// visitBatch visits the objects, hints and operation records from one batch of a salvaged log. All
-// other rows are derived from these. Deletions are skipped, which is safe because nothing relies on
-// a deletion until [Store.Persist] has flushed it to an sstable.
+// visitBatch visits the objects, hints and idempotency records from one batch of a salvaged log.
+// All other rows are derived from these. Deletions are skipped, which is safe because nothing
+// relies on a deletion until [Store.Persist] has flushed it to an sstable.
 func visitBatch(batch []byte, visit func(key, value []byte) error) error {
 	for r := batchrepr.Read(batch); ; {
 		kind, key, value, ok, err := r.Next()
@@ -756,8 +756,8 @@ func visitBatch(batch []byte, visit func(key, value []byte) error) error {
 	}
 }
 
-// mergeRow merges a data or hint row, or stores an operation record. It ignores other rows.
-func (s *Store) mergeRow(key, value []byte) error {
+// mergeRow merges a data or hint row, or stores an idempotency record. It ignores other rows.
+func (rp *Repairer) mergeRow(key, value []byte) error {
 	switch key[0] {
 	case kindData:
 		ref, err1 := parseDataKey(key)
@@ -765,7 +765,7 @@ func (s *Store) mergeRow(key, value []byte) error {
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
-		_, err := s.Merge(ref, o)
+		_, err := rp.store.Merge(ref, o)
 		return err
 	case kindHint:
 		target, ref, err1 := parseHintKey(key)
@@ -773,12 +773,12 @@ func (s *Store) mergeRow(key, value []byte) error {
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
-		_, err := s.MergeHint(target, ref, o)
+		_, err := rp.store.hints.Merge(target, ref, o)
 		return err
-	case kindOperation:
-		b := s.db.NewBatch()
+	case kindRecord:
+		b := rp.engine.db.NewBatch()
 		_ = b.Set(key, value, nil) // can fail only for an indexed batch
-		s.applyNoSync(b)
+		rp.engine.applyNoSync(b)
 	}
 
 	return nil

@@ -42,24 +42,24 @@ func fillAndCrash(t *testing.T, value string) (fs *vfs.MemFS, id Identity) {
 
 	for i := range flushedKeys + loggedKeys {
 		if i == flushedKeys {
-			if err := errors.Join(s.flush(), s.SaveMeta("map", []byte("latest"))); err != nil {
+			if err := errors.Join(s.flush(), s.meta.Save("map", []byte("latest"))); err != nil {
 				t.Fatal(err)
 			}
 		}
 		mustPut(t, s, testRef(1, key(i)), nil, strings.Repeat(value, 1000))
 	}
 
-	if err := s.SaveMeta("map", []byte("latest")); err != nil {
+	if err := s.meta.Save("map", []byte("latest")); err != nil {
 		t.Fatal(err)
 	}
 
 	waittest.Eventually(t, "the positions are on disk", func() bool {
 		fs = crash(live, 0, 1)
 		saved, _, _ := readSlots(fs, testDir, positionsName)
-		return slices.Equal(saved, s.positions.encode())
+		return slices.Equal(saved, s.dir.positions.encode())
 	}, waittest.Every(positionsSyncInterval))
 
-	return fs, s.Identity()
+	return fs, s.meta.Identity()
 }
 
 func replaceFile(t *testing.T, fs vfs.FS, path string, b []byte) {
@@ -116,10 +116,10 @@ func TestLostLog(t *testing.T) {
 				if acknowledged := boot == id.Boot+3; (s.LogLoss() == "") != acknowledged {
 					t.Errorf("boot %d reports the loss %q", boot, s.LogLoss())
 				}
-				if got := s.Identity(); got.ID != id.ID || got.Boot != boot || got.Clean && s.LogLoss() != "" {
+				if got := s.meta.Identity(); got.ID != id.ID || got.Boot != boot || got.Clean && s.LogLoss() != "" {
 					t.Errorf("boot %d has the identity %+v", boot, got)
 				}
-				if b, _ := s.LoadMeta("map"); string(b) != "latest" {
+				if b, _ := s.meta.Load("map"); string(b) != "latest" {
 					t.Errorf("the record is %q", b)
 				}
 				if n := len(checkPartition(t, s, 1)); n < c.least || n > c.most {
@@ -230,7 +230,7 @@ func TestPowerFailureIsNotReportedAsLogLoss(t *testing.T) {
 				o.MemtableBytes = MinMemtableBytes
 				s := mustOpen(t, o)
 				for i := range 12 { // enough to rotate and reuse logs
-					mustPut(t, s, testRef(1, fmt.Sprint(s.Identity().Boot, i)), nil, strings.Repeat("v", 20_000))
+					mustPut(t, s, testRef(1, fmt.Sprint(s.meta.Identity().Boot, i)), nil, strings.Repeat("v", 20_000))
 				}
 				mustClose(t, s)
 			}
@@ -298,11 +298,11 @@ func TestLostManifestWithReplicas(t *testing.T) {
 	broken := vfs.NewCrashableMem()
 	s := mustOpen(t, small(broken))
 	mustPut(t, s, testRef(1, "k"), nil, "v")
-	if err := s.SaveMeta("map", []byte("peers")); err != nil {
+	if err := s.meta.Save("map", []byte("peers")); err != nil {
 		t.Fatal(err)
 	}
 
-	before := s.Identity()
+	before := s.meta.Identity()
 	mustClose(t, s)
 	removeFiles(t, broken, mirrorPrefix)
 
@@ -340,8 +340,8 @@ func TestLostManifestWithReplicas(t *testing.T) {
 	mustClose(t, s)
 	for i, fs := range distinctStates(t, crashes) {
 		s := mustOpen(t, options(fs))
-		record, _ := s.LoadMeta("map")
-		id := s.Identity()
+		record, _ := s.meta.Load("map")
+		id := s.meta.Identity()
 		if id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" ||
 			!strings.Contains(s.LogLoss(), setAsidePrefix) {
 			t.Fatalf("crash %d: identity %+v, record %q, loss %q", i, id, record, s.LogLoss())
@@ -354,7 +354,7 @@ func TestLostManifestWithReplicas(t *testing.T) {
 		})]
 
 		for _, table := range tables {
-			if _, err := fs.Stat(fs.PathJoin(s.path(aside), fs.PathBase(table))); err != nil {
+			if _, err := fs.Stat(fs.PathJoin(s.dir.path(aside), fs.PathBase(table))); err != nil {
 				t.Fatalf("crash %d: %v", i, err)
 			}
 		}
@@ -386,17 +386,17 @@ func TestPersist(t *testing.T) {
 	if o := mustGet(t, persist(ref), ref); !onlyTombstones(o) {
 		t.Errorf("the deleted value is back: %v", o)
 	}
-	if _, err := s.DropHint(hint.target, hint.ref, hinted.Hash(hint.ref.Bucket, hint.ref.Key)); err != nil {
+	if _, err := s.hints.Drop(hint.target, hint.ref, hinted.Hash(hint.ref.Bucket, hint.ref.Key)); err != nil {
 		t.Fatal(err)
 	}
 	if hints := checkHints(t, persist()); len(hints) > 0 {
 		t.Errorf("the deleted hint is back: %v", hints)
 	}
 
-	flushes := s.db.Metrics().Flush.Count
+	flushes := s.engine.db.Metrics().Flush.Count
 	mustPut(t, s, testRef(1, "other"), nil, "v")
 	persist(ref)
-	if s.db.Metrics().Flush.Count != flushes {
+	if s.engine.db.Metrics().Flush.Count != flushes {
 		t.Error("Persist flushed although the key was in a table already")
 	}
 }
@@ -454,11 +454,11 @@ func TestDamagedRecordsAreRestoredFromTheirCopy(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
 	mustPut(t, s, testRef(1, "k"), nil, "v")
-	if err := errors.Join(s.SaveMeta("map", []byte("peers")), s.flush()); err != nil {
+	if err := errors.Join(s.meta.Save("map", []byte("peers")), s.flush()); err != nil {
 		t.Fatal(err)
 	}
 
-	before := s.Identity()
+	before := s.meta.Identity()
 	mustClose(t, s)
 	for _, table := range filesWith(t, fs, ".sst") {
 		damage(t, fs, table, 20)
@@ -466,13 +466,13 @@ func TestDamagedRecordsAreRestoredFromTheirCopy(t *testing.T) {
 
 	for range 2 {
 		s = mustOpen(t, small(fs))
-		record, _ := s.LoadMeta("map")
-		if id := s.Identity(); id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" {
+		record, _ := s.meta.Load("map")
+		if id := s.meta.Identity(); id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" {
 			t.Fatalf("the identity is %+v, and the record %q", id, record)
 		}
 		_, err := s.Get(testRef(1, "k"))
 		wantError(t, err, ErrCorrupt)
-		before = s.Identity()
+		before = s.meta.Identity()
 		mustClose(t, s)
 	}
 }
@@ -508,7 +508,7 @@ func damageRows(t *testing.T, s *Store, keys ...[]byte) {
 func blockOf(t *testing.T, s *Store, key []byte) (table string, offset int64) {
 	t.Helper()
 	for _, path := range filesWith(t, s.opts.FS, ".sst") {
-		r, err := s.openTable(path)
+		r, err := s.engine.openTable(path)
 		mustSucceed(t, err)
 		layout, err := r.Layout()
 		mustSucceed(t, err)
@@ -536,12 +536,12 @@ func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 	s := mustOpen(t, o)
 	target := [16]byte{7}
 	for i := range 3 {
-		if _, err := s.PutHint(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte("v")}); err != nil {
+		if _, err := s.hints.Put(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte("v")}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	want := s.HintTotals()
+	want := s.hints.Totals()
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
@@ -552,7 +552,7 @@ func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 	var log strings.Builder
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	s = mustOpen(t, o)
-	got := s.HintTotals()
+	got := s.hints.Totals()
 	mustClose(t, s)
 	if !slices.Equal(got, want) || !strings.Contains(log.String(), "have been recomputed") {
 		t.Errorf("the totals are %v, want %v; the log has:\n%s", got, want, &log)
@@ -568,7 +568,7 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	// An iterator that moves backwards reads one row ahead, so it misses the row next to the
 	// damage.
 	for i, value := range []string{"before", "in a damaged block", "next to it", "after"} {
-		if _, err := s.PutHint(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte(value)}); err != nil {
+		if _, err := s.hints.Put(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte(value)}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -20,15 +21,29 @@ import (
 	"starling/store/object"
 )
 
+// Repairer finds damage in a store's tables, and repairs it with the data that its caller fetches
+// from other replicas. A repair rewrites rows of every kind, so it uses all other components.
+type Repairer struct {
+	store  *Store
+	engine *engine
+	dir    *dataDir
+	log    *slog.Logger
+	losses *losses
+	lost   *LostKeys
+
+	scans    damageScans
+	badPages map[string][]int64 // by log; see probeBadPages
+}
+
 // Recovery holds the data that was fetched from other replicas to repair one partition.
 type Recovery struct {
-	// Objects has an entry for every key that [Store.ScanDamage] found unreadable.
+	// Objects has an entry for every key that [Repairer.ScanDamage] found unreadable.
 	Objects map[object.Ref]RecoveredObject
-	// Operations holds the other replicas' operation records. It is needed only if
-	// [Store.HasLostOperations] returns true.
-	Operations []object.Operation
-	// OperationsConfirmed is true if Operations includes every record that reached a quorum.
-	OperationsConfirmed bool
+	// Records holds the other replicas' idempotency records. It is needed only if
+	// [Records.IsDamaged] returns true.
+	Records []object.Record
+	// RecordsConfirmed is true if Records includes every record that reached a quorum.
+	RecordsConfirmed bool
 	// HasUnknownKeys is true if additional keys with unknown names may have been lost, because too
 	// few replicas could list all their keys.
 	HasUnknownKeys bool
@@ -49,74 +64,75 @@ type RecoveredObject struct {
 	WritesNeedQuorum bool
 }
 
-// Repair rewrites the damaged key ranges for one group of partitions from [Store.Damaged], so that
-// reads and compactions no longer hit the damage. It keeps every readable row and takes the others
-// from recoveries. Keys that may have lost a write are added to [Store.LostKeys], and in that case
-// the old sstables are kept until [Store.AcceptLostKeys] is called, or [Store.RereadLostKeys] has
-// recovered the keys. Other rows without a good copy are set aside after a read error (see
-// [Store.HasSetAsideRows]), and are otherwise dropped. A partition with no entry in recoveries is
-// treated as empty.
+// Repair rewrites the damaged key ranges for one group of partitions from [Repairer.Damaged], so
+// that reads and compactions no longer hit the damage. It keeps every readable row and takes the
+// others from recoveries. Keys that may have lost a write are added to [LostKeys.List], and in that
+// case the old sstables are kept until [LostKeys.Accept] is called, or [Repairer.RereadLostKeys]
+// has recovered the keys. Other rows without a good copy are set aside after a read error (see
+// [LostKeys.HasSetAsideRows]), and are otherwise dropped. A partition with no entry in recoveries
+// is treated as empty.
 //
 // Readers see each key as either repaired or damaged, and a crash at any point loses no data.
 // Writes block while Repair reads the partitions and rewrites the damaged ranges.
 //
 // Repair returns [ErrInvalid] if the group has changed or a recovery lacks a key, for example
-// because more damage was found. After any error, the caller must start over from [Store.Damaged].
-func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[uint32]Recovery) error {
-	if !s.gate.enter() {
+// because more damage was found. After any error, the caller must start over from
+// [Repairer.Damaged].
+func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries map[uint32]Recovery) error {
+	if !rp.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer rp.engine.gate.leave()
 
-	if err := s.checkReserve(); err != nil {
+	if err := rp.engine.checkReserve(); err != nil {
 		return err
 	}
 
-	n, ok := s.losses.find(partitions)
+	n, ok := rp.losses.find(partitions)
 	if !ok {
 		return fmt.Errorf("%w: the %d given partitions do not match any group of damaged partitions",
 			ErrInvalid, len(partitions))
 	}
 
 	for _, g := range n.gaps {
-		if err := s.checkEdges(g); err != nil {
+		if err := rp.engine.checkEdges(g); err != nil {
 			return err
 		}
 	}
-	defer s.pacer.suspend()()
+	defer rp.engine.pacer.suspend()()
 
 	// Flush before taking the locks, to shorten the time that writes are blocked.
-	if err := s.flushWithTimeout(ctx); err != nil {
+	if err := rp.engine.flushWithTimeout(ctx); err != nil {
 		return err
 	}
 
 	began := time.Now()
-	s.journals.mu.Lock()
-	defer s.journals.mu.Unlock()
-	defer s.lockAll()()
+	rp.store.journals.mu.Lock()
+	defer rp.store.journals.mu.Unlock()
+	defer rp.store.stripes.lockAll()()
 
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
+	rp.store.meta.mu.Lock()
+	defer rp.store.meta.mu.Unlock()
 
-	if affected := s.newlyAffectedPartitions(n); len(affected) > 0 {
-		s.recordLoss(loss{partitions: affected, gaps: n.gaps})
+	if affected := rp.newlyAffectedPartitions(n); len(affected) > 0 {
+		rp.losses.recordLoss(loss{partitions: affected, gaps: n.gaps})
 		return fmt.Errorf("%w: %d more partitions have received writes in the damaged key range",
 			ErrInvalid, len(affected))
 	}
 
-	hints, damagedHints, err := s.readHintsInGaps(ctx, n)
+	hints, damagedHints, err := rp.store.hints.readInGaps(ctx, n)
 	if err != nil {
 		return err
 	}
 
 	// Reads may also have failed in tables that the loss does not list.
-	n.hasReadErrors = n.hasReadErrors || isIOError(s.diskErrors.recent())
+	n.hasReadErrors = n.hasReadErrors || isIOError(rp.dir.errs.recent())
 	r := &rebuild{
-		s:      s,
+		s:      rp.store,
 		loss:   n,
-		batch:  s.db.NewIndexedBatch(),
-		lost:   s.lostKeys.Load().clone(),
-		added:  newLostKeys(),
+		batch:  rp.engine.db.NewIndexedBatch(),
+		lost:   rp.lost.all.Load().clone(),
+		added:  newLostList(),
 		record: lostKeysRecord,
 		roots:  make(map[uint32]merkle.Node),
 	}
@@ -127,7 +143,7 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 		// If one key has become unreadable since the scan, its neighbours probably have too. The
 		// next scan finds them all, without blocking writes.
 		for _, p := range n.partitions {
-			s.damageScans.with(p, func(scan *damageScan) { scan.listed = false })
+			rp.scans.with(p, func(scan *damageScan) { scan.listed = false })
 		}
 	}
 	if err == nil && !r.added.isEmpty() {
@@ -145,45 +161,45 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	}
 
 	for _, ref := range r.overflow {
-		s.log.Error("key lost to disk damage; the list of lost keys is full, so this is the only record of it",
+		rp.log.Error("key lost to disk damage; the list of lost keys is full, so this is the only record of it",
 			"bucket", ref.Bucket, "key", ref.Key)
 	}
 
-	entries, err := s.salvageJournals(n)
+	entries, err := rp.store.journals.salvage(n)
 	if err != nil {
 		return err
 	}
-	if err := s.flushWithTimeout(ctx); err != nil {
+	if err := rp.engine.flushWithTimeout(ctx); err != nil {
 		return err
 	}
 
-	rows = slices.Concat(rows, hints, entries, s.hints.rows(), s.metaRows())
+	rows = slices.Concat(rows, hints, entries, rp.store.hints.rows(), rp.store.meta.rows())
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
-		if err := s.excise(ctx, g, rows, r.keys); err != nil {
+		if err := rp.engine.excise(ctx, g, rows, r.keys); err != nil {
 			return wrap("replacing a damaged table", err)
 		}
 	}
 
-	s.losses.markRepaired(n, time.Now())
+	rp.losses.markRepaired(n, time.Now())
 	if len(n.gaps) > 0 {
-		s.level0.isFailing.Store(false)
-		s.diskErrors.last.Store(nil)
-		s.compactions.resume()
-		s.counts.repairs.Add(1)
-		s.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
+		rp.engine.level0.isFailing.Store(false)
+		rp.dir.errs.last.Store(nil)
+		rp.engine.compactions.resume()
+		rp.engine.counts.repairs.Add(1)
+		rp.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
 			"recovered_keys", len(r.recovered), "lost_hints", lostHints, "took", time.Since(began))
 	}
 	return nil
 }
 
 // rebuild builds the batch that repairs a group of damaged partitions. The caller must hold all
-// stripe locks and metaMu while using it.
+// stripe locks and Meta.mu while using it.
 type rebuild struct {
 	s     *Store
 	loss  loss
 	batch *pebble.Batch // indexed, so that the rows for excise can be read from it
-	lost  *lostKeys
+	lost  *lostList
 	roots map[uint32]merkle.Node
 	// keys lists the keys that have a data row, in row order.
 	keys []object.Ref
@@ -191,7 +207,7 @@ type rebuild struct {
 	recovered []object.Ref
 	// added holds the entries that this repair adds to lost, and record is the name under which
 	// they are saved.
-	added  *lostKeys
+	added  *lostList
 	record string
 	// overflow holds the lost keys whose names did not fit into the list.
 	overflow []object.Ref
@@ -203,7 +219,7 @@ type rebuild struct {
 var derivedKinds = [...]byte{kindCounts, kindCandidate, kindIndex, kindLeaf}
 
 // prepare writes the recovered rows, the rows derived from them and the corrected hint totals to
-// r.batch. It returns the derived rows and operation records that fall in the damaged key ranges,
+// r.batch. It returns the derived rows and idempotency records that fall in the damaged key ranges,
 // which the caller must write back when it excises those ranges.
 func (r *rebuild) prepare(
 	ctx context.Context, recoveries map[uint32]Recovery, hints []keyValue,
@@ -213,7 +229,7 @@ func (r *rebuild) prepare(
 		if !ok {
 			continue
 		}
-		if err := errors.Join(r.addKeys(ctx, p, recovery), r.addOperations(ctx, p, recovery)); err != nil {
+		if err := errors.Join(r.addKeys(ctx, p, recovery), r.addRecords(ctx, p, recovery)); err != nil {
 			return nil, err
 		}
 	}
@@ -235,21 +251,21 @@ func (r *rebuild) prepare(
 	}
 
 	if slices.ContainsFunc(r.loss.gaps, func(g gap) bool { return g.start[0] == kindCounts }) {
-		counts, err := r.s.countRows(r.loss)
+		counts, err := r.s.repairer.countRows(r.loss)
 		if err != nil {
 			return nil, err
 		}
 		rows = append(rows, counts...)
 	}
 
-	r.hintChanges, err = r.s.recountHints(r.batch, r.loss.gaps, hints)
+	r.hintChanges, err = r.s.hints.recount(r.batch, r.loss.gaps, hints)
 	return rows, err
 }
 
 // addKeys adds the recovered data rows of a partition to the batch, and all its derived rows.
 func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) error {
 	var keys map[object.Ref]bool
-	r.s.damageScans.with(p, func(scan *damageScan) {
+	r.s.repairer.scans.with(p, func(scan *damageScan) {
 		if scan.listed {
 			keys = maps.Clone(scan.keys)
 		}
@@ -276,7 +292,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		switch {
 		case !keys[ref]:
 			var err error
-			if o, err = r.s.readForRepair(ref); errors.Join(err, ctx.Err()) != nil {
+			if o, err = r.s.repairer.readForRepair(ref); errors.Join(err, ctx.Err()) != nil {
 				return errors.Join(err, ctx.Err())
 			}
 		case !ok:
@@ -291,8 +307,8 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		default:
 			_ = r.batch.Set(row.key, o.Append(nil), nil)
 			r.s.filter.add(row.hash)
-			if row.journal = r.s.journalOf(ref.Bucket); row.journal != nil {
-				r.s.updateTimers(r.batch, &row, o)
+			if row.journal = r.s.journals.find(ref.Bucket); row.journal != nil {
+				r.s.journals.updateTimers(r.batch, &row, o)
 			}
 			r.recovered = append(r.recovered, ref)
 			if !fetched.Confirmed {
@@ -337,8 +353,8 @@ func (r *rebuild) addLostKeys(
 		}
 
 		for _, ref := range suspects[leaf] {
-			if r.lost.add(ref, recovery.Objects[ref].Object.Absent()) {
-				r.added.add(ref, false)
+			if r.lost.add(ref, recovery.Objects[ref].Object) {
+				r.added.addName(ref)
 			} else {
 				r.added.unnamed[p] = true
 				r.overflow = append(r.overflow, ref)
@@ -358,7 +374,7 @@ func (r *rebuild) isLeafUnchanged(p uint32, leaf uint16, rebuilt merkle.Node) bo
 		return false
 	}
 
-	old, err := r.s.readLeaf(appendLeafKey(nil, p, leaf))
+	old, err := r.s.engine.readLeaf(appendLeafKey(nil, p, leaf))
 	return err == nil && old == rebuilt
 }
 
@@ -377,7 +393,7 @@ func (r *rebuild) setWritesAside(p uint32, recovery Recovery, leaves map[uint16]
 	}
 
 	complete := false
-	r.s.damageScans.with(p, func(scan *damageScan) { complete = scan.complete })
+	r.s.repairer.scans.with(p, func(scan *damageScan) { complete = scan.complete })
 	if !complete {
 		r.setAside(partitionRows(kindData, p))
 		return
@@ -406,7 +422,7 @@ func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
 	if r.loss.covers(kindIndex, ref.Partition) {
 		return false
 	}
-	_, closer, err := r.s.db.Get(appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key))
+	_, closer, err := r.s.engine.db.Get(appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key))
 	return isSystemError(err) || err == nil && closer.Close() == nil
 }
 
@@ -417,23 +433,15 @@ func (r *rebuild) wasDead(ref object.Ref) bool {
 		return false
 	}
 
-	key := appendDataKey(nil, ref)
-	key[0] = kindCandidate
-	value, closer, err := r.s.db.Get(key)
-	if err != nil {
-		return false
-	}
-	defer closer.Close()
-
-	dueMS, err := decodeDue(value)
+	dueMS, err := r.s.readDue(appendDataKey(nil, ref))
 	// A key with a long vector, garbage or an undated tombstone is due at once, even if it is live.
-	return err == nil && dueMS > undatedMS && dueMS < r.s.nowMS()
+	return err == nil && dueMS > undatedMS && dueMS < r.s.clock.nowMS()
 }
 
-// addOperations rewrites a partition's operation records if they lie in a gap. It merges the
+// addRecords rewrites a partition's idempotency records if they lie in a gap. It merges the
 // locally readable records with the records from other replicas, and adds the result to the batch.
-func (r *rebuild) addOperations(ctx context.Context, p uint32, recovery Recovery) error {
-	if !r.loss.covers(kindOperation, p) {
+func (r *rebuild) addRecords(ctx context.Context, p uint32, recovery Recovery) error {
+	if !r.loss.covers(kindRecord, p) {
 		return nil
 	}
 
@@ -449,21 +457,21 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, recovery Recovery
 		records[string(key)] = record
 	}
 
-	start, end := partitionRange(kindOperation, p)
+	start, end := partitionRange(kindRecord, p)
 	hasFailed := false
-	complete, err := r.s.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
-		record, err := r.s.operation(key)
+	complete, err := r.s.engine.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
+		record, err := r.s.records.read(key)
 		add(key, record)
 		hasFailed = hasFailed || err != nil
 		return ignoreCorrupt(err)
 	})
-	if err == nil && (hasFailed || !complete) && !recovery.OperationsConfirmed && !recovery.Expendable {
-		err = r.setOperationsAside(gap{start, end}, add)
+	if err == nil && (hasFailed || !complete) && !recovery.RecordsConfirmed && !recovery.Expendable {
+		err = r.setRecordsAside(gap{start, end}, add)
 	}
 
-	for _, op := range recovery.Operations {
-		if op.Ref.Partition == p {
-			add(appendOperationKey(nil, op.Ref, op.Tag), op.Record)
+	for _, fetched := range recovery.Records {
+		if fetched.Ref.Partition == p {
+			add(appendRecordKey(nil, fetched.Ref, fetched.Tag), fetched.Value)
 		}
 	}
 
@@ -474,14 +482,14 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, recovery Recovery
 	return err
 }
 
-// setOperationsAside sets aside the damaged part of a range of operation records, and passes the
+// setRecordsAside sets aside the damaged part of a range of idempotency records, and passes the
 // records around that part to keep.
-func (r *rebuild) setOperationsAside(g gap, keep func(key, value []byte)) error {
+func (r *rebuild) setRecordsAside(g gap, keep func(key, value []byte)) error {
 	if !r.loss.hasReadErrors {
 		return nil
 	}
 
-	damage, err := visitAroundDamage(r.s.db, g, neverFailing(keep))
+	damage, err := visitAroundDamage(r.s.engine.db, g, neverFailing(keep))
 	if damage != nil {
 		r.setAside(*damage)
 	}
@@ -492,7 +500,7 @@ func (r *rebuild) setOperationsAside(g gap, keep func(key, value []byte)) error 
 func (r *rebuild) commit() error {
 	s := r.s
 	if !r.added.isEmpty() {
-		if err := s.extendLostKeys(r.batch, r.record, r.added); err != nil {
+		if err := s.lost.extend(r.batch, r.record, r.added); err != nil {
 			return errors.Join(err, r.batch.Close())
 		}
 	}
@@ -506,14 +514,14 @@ func (r *rebuild) commit() error {
 	}
 
 	// A recovered object may be newer than the lost one, so it counts as a change.
-	entries := s.newJournalBatch(r.batch)
+	entries := s.journals.newBatch(r.batch)
 	for _, ref := range r.recovered {
-		if j := s.journalOf(ref.Bucket); j != nil {
+		if j := s.journals.find(ref.Bucket); j != nil {
 			entries.add(j, JournalEntry{Key: ref.Key})
 		}
 	}
 
-	s.removals.commit(func() { s.saveRows(r.batch) })
+	s.engine.removals.commit(func() { s.engine.saveRows(r.batch) })
 	entries.publish()
 	for _, ref := range s.promises.readKeys() {
 		if _, rebuilt := r.roots[ref.Partition]; rebuilt {
@@ -524,33 +532,20 @@ func (r *rebuild) commit() error {
 	for p, root := range r.roots {
 		s.states.get(p).reset(root)
 		s.actors.drop(p)
-		s.damageScans.set(p, nil)
+		s.repairer.scans.set(p, nil)
 	}
 
 	if !r.added.isEmpty() {
-		return s.copyRecords()
+		return s.meta.copyRecords()
 	}
 	return nil
-}
-
-// lockAll locks all stripes and returns a function that unlocks them.
-func (s *Store) lockAll() (unlock func()) {
-	for i := range s.stripes {
-		s.stripes[i].lockRows()
-	}
-
-	return func() {
-		for i := range s.stripes {
-			s.stripes[i].unlockRows()
-		}
-	}
 }
 
 // checkEdges returns an error if an sstable that extends beyond the gap is unreadable right next to
 // it. Excising the gap would then be unsafe, because Pebble would treat the rest of that sstable as
 // empty. The sstable is queued for inspection.
-func (s *Store) checkEdges(g gap) error {
-	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
+func (e *engine) checkEdges(g gap) error {
+	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
 	if err != nil {
 		return wrap("listing tables", err)
 	}
@@ -562,10 +557,10 @@ func (s *Store) checkEdges(g gap) error {
 			continue
 		}
 
-		path := s.tablePath(t)
-		if err := s.checkEdge(path, g, before, after); err != nil {
-			s.losses.allowReinspection(path, time.Time{})
-			s.losses.queueInspection(path, time.Now())
+		path := e.tablePath(t)
+		if err := e.checkEdge(path, g, before, after); err != nil {
+			e.losses.allowReinspection(path, time.Time{})
+			e.losses.queueInspection(path, time.Now())
 			return wrap("reading "+path+" next to a damaged range", err)
 		}
 	}
@@ -575,8 +570,8 @@ func (s *Store) checkEdges(g gap) error {
 
 // checkEdge reads the rows next to a gap. Its two boolean arguments select the last row before the
 // gap and the first row after the gap.
-func (s *Store) checkEdge(path string, g gap, before, after bool) error {
-	r, err := s.openTable(path)
+func (e *engine) checkEdge(path string, g gap, before, after bool) error {
+	r, err := e.openTable(path)
 	if err != nil {
 		return err
 	}
@@ -601,15 +596,15 @@ func (s *Store) checkEdge(path string, g gap, before, after bool) error {
 // excise atomically replaces the contents of a gap in all sstables. The new contents are the
 // entries of rows, and the data rows of keys, that fall within the gap. Both lists must be sorted,
 // and there must be no concurrent writes.
-func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []object.Ref) error {
+func (e *engine) excise(ctx context.Context, g gap, rows []keyValue, keys []object.Ref) error {
 	span := pebble.KeyRange{Start: g.start, End: g.end}
-	path := s.path("kept-rows")
-	f, err := s.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
+	path := e.dir.path("kept-rows")
+	f, err := e.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
 
-	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.newTables)
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), e.newTables)
 	kept := 0
 	inGap := func(key []byte) bool { return bytes.Compare(key, g.start) >= 0 && bytes.Compare(key, g.end) < 0 }
 	writeRows := func(rows []keyValue) {
@@ -629,34 +624,34 @@ func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []objec
 	for _, ref := range keys {
 		if key := appendDataKey(nil, ref); err == nil && inGap(key) {
 			var o object.Object
-			o, err = s.readNewest(ref)
+			o, err = e.readNewest(ref)
 			writeRows([]keyValue{{key, o.Append(nil)}})
 		}
 	}
 
 	writeRows(rows[afterData:])
 	if err = errors.Join(err, w.Close()); err == nil && kept > 0 {
-		_, err = s.db.IngestAndExcise(ctx, []string{path}, nil, nil, span) // Pebble takes ownership of the file
+		_, err = e.db.IngestAndExcise(ctx, []string{path}, nil, nil, span) // Pebble takes ownership of the file
 		return err
 	}
 	if err == nil {
-		err = s.db.Excise(ctx, span)
+		err = e.db.Excise(ctx, span)
 	}
 
-	return errors.Join(err, s.opts.FS.Remove(path))
+	return errors.Join(err, e.opts.FS.Remove(path))
 }
 
 // countRows recomputes the purge counts from the candidate rows, for all partitions that are not
 // being rebuilt. Those partitions have no candidate rows in a gap (see hasLostRows).
-func (s *Store) countRows(n loss) (rows []keyValue, err error) {
+func (rp *Repairer) countRows(n loss) (rows []keyValue, err error) {
 	counts := make(map[uint32]purgeCounts)
 	count := func(first, limit uint32) error {
 		start := appendPrefix(nil, kindCandidate, first)
 		end := appendPrefix(nil, kindCandidate, limit)
-		return s.visitRange(start, end, func(key, _ []byte) error {
+		return rp.engine.visitRange(start, end, func(key, _ []byte) error {
 			dataKey := bytes.Clone(key)
 			dataKey[0] = kindData
-			_, st, err := s.digest(dataKey)
+			_, st, err := rp.store.digest(dataKey)
 			p := partitionOf(key)
 			c := st.counts()
 			counts[p] = purgeCounts{counts[p].tombstones + c.tombstones, counts[p].candidates + c.candidates}
@@ -700,17 +695,4 @@ func intersect(g, other gap) (start, end []byte) {
 		end = other.end
 	}
 	return start, end
-}
-
-// visitRange calls visit for each row in [start, end). The range may be empty.
-func (s *Store) visitRange(start, end []byte, visit func(key, value []byte) error) error {
-	if bytes.Compare(start, end) >= 0 {
-		return nil
-	}
-
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
-	if err == nil {
-		err = visitAll(it, visit)
-	}
-	return wrap("reading a range of rows", err)
 }

@@ -57,14 +57,14 @@ func healStore(t *testing.T) *vfs.MemFS {
 			}
 		}
 
-		if err := s.SaveMeta("map", []byte(strings.Repeat("map", 1000))); err != nil {
+		if err := s.meta.Save("map", []byte(strings.Repeat("map", 1000))); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.flush(); err != nil {
 			t.Fatal(err)
 		}
 		if round == 0 {
-			if err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+			if err := s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -128,7 +128,7 @@ func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
 				return RecoveredObject{Confirmed: c.confirmed}
 			})
 
-			if lost, _ := s.LostKeys(); (len(lost) > 0) != c.isLost {
+			if lost, _ := s.lost.List(); (len(lost) > 0) != c.isLost {
 				t.Errorf("the lost keys are %v", lost)
 			}
 		})
@@ -154,7 +154,7 @@ func TestRepairRestoresSmallTable(t *testing.T) {
 	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
-	waittest.Eventually(t, "the damage to be examined", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage to be examined", func() bool { return len(s.repairer.Damaged()) > 0 })
 	if err := repair(t, s, []uint32{1}, noCopy, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -182,7 +182,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 	for round := 0; ; round++ {
 		before := s.counts.corruptions.Load()
 		maps.Copy(damagedIn, touchAll(s))
-		err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+		err := s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 		if err == nil && s.counts.corruptions.Load() == before {
 			break
 		}
@@ -196,7 +196,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 			return len(s.losses.suspects) == 0
 		})
 
-		for _, group := range s.Damaged() {
+		for _, group := range s.repairer.Damaged() {
 			for _, p := range group {
 				repaired[p] = true
 			}
@@ -220,14 +220,14 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 
 	// Apart from compactions that were already running, nothing encounters the damage again, before
 	// or after a restart.
-	waittest.Eventually(t, "compactions end", func() bool { return s.db.Metrics().Compact.NumInProgress == 0 })
+	waittest.Eventually(t, "compactions end", func() bool { return s.engine.db.Metrics().Compact.NumInProgress == 0 })
 
 	for again := range 2 {
 		before := s.counts.corruptions.Load()
 		if left := touchAll(s); len(left) > 0 {
 			t.Errorf("run %d: rows of %v cannot be read", again, slices.Sorted(maps.Keys(left)))
 		}
-		if err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+		if err := s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 			t.Errorf("run %d: %v", again, err)
 		}
 		if n := s.counts.corruptions.Load() - before; n > 0 {
@@ -252,7 +252,7 @@ func touchAll(s *Store) map[uint32]bool {
 		for _, kind := range [...]byte{kindData, kindIndex, kindLeaf} {
 			start, end := partitionRange(kind, p)
 			if !bad[p] {
-				s.scan(p, start, end, func(_, _ []byte) error { return nil }, func(error) { bad[p] = true })
+				s.engine.scan(p, start, end, func(_, _ []byte) error { return nil }, func(error) { bad[p] = true })
 			}
 		}
 
@@ -288,7 +288,7 @@ func checkHealed(t *testing.T, s *Store) {
 
 	wantTombstones(t, s, tombstones)
 	checkHints(t, s)
-	if b, err := s.LoadMeta("map"); err != nil || !bytes.Equal(b, []byte(strings.Repeat("map", 1000))) {
+	if b, err := s.meta.Load("map"); err != nil || !bytes.Equal(b, []byte(strings.Repeat("map", 1000))) {
 		t.Errorf("the record is %d bytes, %v", len(b), err)
 	}
 }
@@ -298,17 +298,17 @@ func checkHealed(t *testing.T, s *Store) {
 func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	if err := errors.Join(
-		s.SetCluster([16]byte{1}),
-		s.SaveMeta("b", []byte("two")),
-		s.SaveMeta("a", nil),
-		s.SaveMeta("b", []byte("three")),
+		s.meta.SetCluster([16]byte{1}),
+		s.meta.Save("b", []byte("two")),
+		s.meta.Save("a", nil),
+		s.meta.Save("b", []byte("three")),
 	); err != nil {
 		t.Fatal(err)
 	}
 
 	mustPut(t, s, testRef(1, "k"), nil, "v") // reserves sequence numbers
 	var stored []keyValue
-	err := s.visitRange([]byte{kindMeta}, []byte{kindMeta + 1}, func(key, value []byte) error {
+	err := s.engine.visitRange([]byte{kindMeta}, []byte{kindMeta + 1}, func(key, value []byte) error {
 		stored = append(stored, keyValue{bytes.Clone(key), bytes.Clone(value)})
 		return nil
 	})
@@ -317,7 +317,7 @@ func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 	}
 
 	same := func(a, b keyValue) bool { return bytes.Equal(a.key, b.key) && bytes.Equal(a.value, b.value) }
-	if got := s.metaRows(); !slices.EqualFunc(got, stored, same) {
+	if got := s.meta.rows(); !slices.EqualFunc(got, stored, same) {
 		t.Errorf("in memory are %q, on disk %q", got, stored)
 	}
 }
@@ -329,7 +329,7 @@ func TestPagesOfKeysAddUpToThePartition(t *testing.T) {
 		for i := range 50 {
 			mustPut(t, s, testRef(1, key(i)), nil, "v")
 		}
-		mustSucceed(t, s.AddLostKeys([]object.Ref{testRef(1, key(3)), testRef(1, "lost"), testRef(2, "lost")}, nil))
+		mustSucceed(t, s.lost.Add([]object.Ref{testRef(1, key(3)), testRef(1, "lost"), testRef(2, "lost")}, nil))
 
 		if isDamaged {
 			s.losses.add(loss{gaps: []gap{{[]byte{kindIndex}, []byte{kindIndex + 1}}}})
@@ -337,7 +337,7 @@ func TestPagesOfKeysAddUpToThePartition(t *testing.T) {
 
 		var got []object.Ref
 		for after := (object.Ref{Partition: 1}); ; after = got[len(got)-1] {
-			page, complete, err := s.ListKeysAfter(t.Context(), after, 7)
+			page, complete, err := s.repairer.ListKeysAfter(t.Context(), after, 7)
 			if !complete || len(page) > 7 {
 				t.Fatalf("got %d keys (complete: %v, error: %v)", len(page), complete, err)
 			}

@@ -112,7 +112,7 @@ func (s *Store) findReplaced(r *row, sib *object.Sibling) (record object.Replace
 	}
 
 	for _, offsetMS := range [...]int64{0, -attemptSpanMS, attemptSpanMS} {
-		stored, closer, err := s.db.Get(appendReplacedKey(nil, r, sib.Op, sib.ModifiedMS+offsetMS))
+		stored, closer, err := s.engine.db.Get(appendReplacedKey(nil, r, sib.Op, sib.ModifiedMS+offsetMS))
 		if err != nil {
 			continue
 		}
@@ -205,13 +205,13 @@ func (s *Store) isReplacedRetry(r *row, sib *object.Sibling) bool {
 // nowMS, in Unix milliseconds. It may keep a record for another half hour. It can fail with
 // [ErrDiskFull], [ErrCorrupt] or [ErrClosed].
 func (s *Store) ForgetReplaced(nowMS int64) error {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
 	start, end := []byte{kindReplaced}, appendReplacedPeriod(nil, nowMS-ReplacedRetention.Milliseconds())
-	it, err := s.db.NewIter(rangeOptions(start, end))
+	it, err := s.engine.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return wrap("reading replaced puts", err)
 	}
@@ -220,12 +220,12 @@ func (s *Store) ForgetReplaced(nowMS int64) error {
 	if err := it.Close(); err != nil || !isDue {
 		return wrap("reading replaced puts", err)
 	}
-	if err := s.admitDelete(); err != nil {
+	if err := s.engine.admitDelete(); err != nil {
 		return err
 	}
 
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
-	s.applyNoSync(b)
+	s.engine.applyNoSync(b)
 	return nil
 }

@@ -33,14 +33,15 @@ const (
 
 var errRereadable = fmt.Errorf("%w: the partition has keys that the disk cannot read at present", ErrCorrupt)
 
-// HasRereadableKeys reports whether [Store.RereadLostKeys] might recover a key or any other row.
-func (s *Store) HasRereadableKeys() bool { return s.rereadable.Load() != nil }
+// HasRereadable reports whether [Repairer.RereadLostKeys] might recover a key or any other row.
+func (lk *LostKeys) HasRereadable() bool { return lk.rereadable.Load() != nil }
 
-// CheckDroppable returns [ErrCorrupt] if [Store.RereadLostKeys] might recover a key of a partition.
-func (s *Store) CheckDroppable(partition uint32) error {
-	if slices.Contains(s.rereadable.Load().partitions(), partition) ||
-		s.hasSetAside(partitionRows(kindData, partition).overlaps) ||
-		s.hasSetAside(partitionRows(kindOperation, partition).overlaps) {
+// CheckDroppable returns [ErrCorrupt] if [Repairer.RereadLostKeys] might recover a key of a
+// partition.
+func (lk *LostKeys) CheckDroppable(partition uint32) error {
+	if slices.Contains(lk.rereadable.Load().partitions(), partition) ||
+		lk.hasSetAside(partitionRows(kindData, partition).overlaps) ||
+		lk.hasSetAside(partitionRows(kindRecord, partition).overlaps) {
 		return errRereadable
 	}
 	return nil
@@ -48,24 +49,24 @@ func (s *Store) CheckDroppable(partition uint32) error {
 
 // RereadLostKeys tries again to read the keys that were lost to read errors. It durably restores
 // the readable keys, except in buckets for which isDropped returns true, and removes them from
-// [Store.LostKeys]. It does the same for the rows that were set aside. It must not run concurrently
-// with itself, [Store.Repair], [Store.AddLostKeys] or [Store.AcceptLostKeys].
-func (s *Store) RereadLostKeys(ctx context.Context, isDropped func(bucket string) bool) (err error) {
-	if !s.gate.enter() {
+// [LostKeys.List]. It does the same for the rows that were set aside. It must not run concurrently
+// with itself, [Repairer.Repair], [LostKeys.Add] or [LostKeys.Accept].
+func (rp *Repairer) RereadLostKeys(ctx context.Context, isDropped func(bucket string) bool) (err error) {
+	if !rp.engine.gate.enter() {
 		return ErrClosed
 	}
-	defer s.gate.leave()
+	defer rp.engine.gate.leave()
 
-	records := s.lostKeyRecords()
+	records := rp.lost.records()
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		file, ok := strings.CutPrefix(name, rereadRecordPrefix)
 		if !ok {
 			continue
 		}
 
-		reread := s.rereadCheckpoint
+		reread := rp.rereadCheckpoint
 		if strings.HasPrefix(file, unreadablePrefix) {
-			reread = s.rereadUnreadable
+			reread = rp.rereadUnreadable
 		}
 		err = errors.Join(err, wrap("rereading "+file, reread(ctx, file, records[name], isDropped)))
 	}
@@ -74,18 +75,20 @@ func (s *Store) RereadLostKeys(ctx context.Context, isDropped func(bucket string
 
 // rereadCheckpoint restores the keys that record lists from the checkpoint in dir. It deletes the
 // checkpoint if no key remains.
-func (s *Store) rereadCheckpoint(ctx context.Context, dir string, record []byte, isDropped func(string) bool) error {
-	lost, err := decodeLostKeys(record)
+func (rp *Repairer) rereadCheckpoint(
+	ctx context.Context, dir string, record []byte, isDropped func(string) bool,
+) error {
+	lost, err := decodeLostList(record)
 	if err != nil {
 		return err
 	}
 
-	db, err := s.openCheckpoint(dir)
+	db, err := rp.engine.openCheckpoint(dir)
 	if err != nil {
 		return err
 	}
 
-	r := rereader{s: s, db: db, isDropped: isDropped}
+	r := rereader{s: rp.store, db: db, isDropped: isDropped}
 	remaining, readErr := r.restoreAll(ctx, lost)
 	readErr = errors.Join(readErr, db.Close())
 
@@ -95,28 +98,28 @@ func (s *Store) rereadCheckpoint(ctx context.Context, dir string, record []byte,
 	}
 
 	// Saving the record syncs the log, and with it the restored rows.
-	if err := s.saveLostKeys(rereadRecordPrefix+dir, encoded); err != nil {
+	if err := rp.lost.save(rereadRecordPrefix+dir, encoded); err != nil {
 		return err
 	}
 
-	s.log.Warn("restored lost keys, because the disk can read them again",
+	rp.log.Warn("restored lost keys, because the disk can read them again",
 		"keys", len(lost.named)-len(remaining.named), "partitions", len(lost.unnamed)-len(remaining.unnamed),
 		"ranges", len(lost.setAside)-len(remaining.setAside))
 	if len(encoded) > 0 {
 		return readErr
 	}
-	return s.opts.FS.RemoveAll(s.path(dir))
+	return rp.engine.opts.FS.RemoveAll(rp.dir.path(dir))
 }
 
 // openCheckpoint opens a checkpoint of createCheckpoint for reading.
-func (s *Store) openCheckpoint(dir string) (*pebble.DB, error) {
-	return pebble.Open(s.path(dir), &pebble.Options{
-		FS:                s.opts.FS,
+func (e *engine) openCheckpoint(dir string) (*pebble.DB, error) {
+	return pebble.Open(e.dir.path(dir), &pebble.Options{
+		FS:                e.opts.FS,
 		ReadOnly:          true,
 		DisableTableStats: true,
 		CacheSize:         1 << 20,
 		Merger:            leafMerger,
-		Logger:            engineLogger{s},
+		Logger:            engineLogger{e},
 		// By default, Pebble terminates the process when it reads a damaged block.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})
@@ -130,7 +133,7 @@ type rereader struct {
 }
 
 // restoreAll returns the entries of lost that it could not restore, and the errors.
-func (r rereader) restoreAll(ctx context.Context, lost *lostKeys) (*lostKeys, error) {
+func (r rereader) restoreAll(ctx context.Context, lost *lostList) (*lostList, error) {
 	remaining := lost.clone()
 	named, unnamed := lost.list()
 
@@ -194,7 +197,7 @@ func (r rereader) restoreKey(ref object.Ref) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.s.mergeRow(key, bytes.Clone(value)), closer.Close())
+	return errors.Join(r.s.repairer.mergeRow(key, bytes.Clone(value)), closer.Close())
 }
 
 func (r rereader) restorePartition(ctx context.Context, partition uint32) error {

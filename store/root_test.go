@@ -25,7 +25,8 @@ func TestRootFollowsWrites(t *testing.T) {
 	ref := testRef(1, "k")
 	old := mustPut(t, s, ref, nil, "v").Object
 	want := mustRoot(t, s, 1)
-	if err := s.db.Merge(appendLeafKey(nil, 1, 3), appendLeaf(nil, merkle.Node{Sum: 5}), pebble.NoSync); err != nil {
+	delta := appendLeaf(nil, merkle.Node{Sum: 5})
+	if err := s.engine.db.Merge(appendLeafKey(nil, 1, 3), delta, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 
@@ -149,7 +150,7 @@ func TestRootWithInFlightWrite(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	change := merkle.Node{Sum: 5, Keys: 1}
 	s.states.get(1).begin()
-	if err := s.db.Merge(appendLeafKey(nil, 1, 3), appendLeaf(nil, change), pebble.NoSync); err != nil {
+	if err := s.engine.db.Merge(appendLeafKey(nil, 1, 3), appendLeaf(nil, change), pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 
@@ -203,7 +204,7 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 		default:
 		}
 
-		now := s.db.NewSnapshot()
+		now := s.engine.db.NewSnapshot()
 		rows := func(kind byte) (n uint64, sum merkle.Node) {
 			start, end := partitionRange(kind, 1)
 			it, err := now.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
@@ -305,7 +306,7 @@ func TestRootOfPartitions(t *testing.T) {
 	_, err := s.Root(MaxPartitions)
 	wantError(t, err, ErrInvalid)
 	wantError(t, s.DropPartition(MaxPartitions), ErrInvalid)
-	if n := s.HintWrites(MaxPartitions); n != 0 {
+	if n := s.hints.Writes(MaxPartitions); n != 0 {
 		t.Errorf("%d hints for a nonexistent partition", n)
 	}
 }

@@ -31,6 +31,13 @@ type rowCache struct {
 	gen    generation
 }
 
+// init sizes an empty cache for a stripe whose share of all cache memory is the given number of
+// bytes. The cache calls reserve to take the memory for its tags from Pebble's block cache.
+func (c *rowCache) init(bytes int64, reserve func(bytes int) (release func())) {
+	c.limit = int(bytes / rowCacheShare)
+	c.hashes = hashCache{maxSets: int(bytes / hashCacheShare / setBytes), reserve: reserve}
+}
+
 // generation is incremented at the start and at the end of each change to a stripe, so it is odd
 // during a change.
 type generation uint64

@@ -106,7 +106,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 			t.Errorf("after %s the old hash is still cached", name)
 		}
 
-		want, _, err := s.read(appendDataKey(nil, ref))
+		want, _, err := s.engine.read(appendDataKey(nil, ref))
 		if err != nil || bytes.Equal(want.Append(nil), old.Append(nil)) {
 			t.Fatalf("%s did not change the row: %v", name, err)
 		}
@@ -131,11 +131,11 @@ func TestGetNeverReturnsStaleCachedRow(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		b := s.db.NewBatch()
+		b := s.engine.db.NewBatch()
 		if err := s.prepare(b, r, foreign(7, uint64(i+1), value)); err != nil {
 			t.Error(err)
 		} else {
-			seq := s.applyNoSync(b)
+			seq := s.engine.applyNoSync(b)
 			wantValues(t, mustGet(t, s, ref), value)
 			s.endCommit(r, seq, r.staged.change)
 		}

@@ -57,13 +57,13 @@ type TableFile struct {
 }
 
 // TableFiles lists the table files that are in use, in ascending order of their numbers.
-func (s *Store) TableFiles() ([]TableFile, error) {
-	if !s.gate.enter() {
+func (rp *Repairer) TableFiles() ([]TableFile, error) {
+	if !rp.engine.gate.enter() {
 		return nil, ErrClosed
 	}
-	defer s.gate.leave()
+	defer rp.engine.gate.leave()
 
-	levels, err := s.db.SSTables()
+	levels, err := rp.engine.db.SSTables()
 	if err != nil {
 		return nil, wrap("listing tables", err)
 	}
@@ -72,7 +72,7 @@ func (s *Store) TableFiles() ([]TableFile, error) {
 	for _, t := range slices.Concat(levels...) {
 		f := TableFile{Number: uint64(t.BackingSSTNum), Bytes: int64(t.Size)}
 		if t.Virtual { // the table is only a part of its file
-			if info, err := s.opts.FS.Stat(s.tablePath(t)); err == nil {
+			if info, err := rp.engine.opts.FS.Stat(rp.engine.tablePath(t)); err == nil {
 				f.Bytes = info.Size()
 			}
 		}
@@ -86,49 +86,49 @@ func (s *Store) TableFiles() ([]TableFile, error) {
 
 // VerifyTable checks every block of a table file against its checksum, and reports whether it found
 // damage. It bypasses the engine's cache and, on Linux, the page cache. When it returns, the damage
-// has either been repaired from an intact copy in the page cache or is listed by [Store.Damaged].
-// A file that is no longer in use is not damaged.
+// has either been repaired from an intact copy in the page cache or is listed by
+// [Repairer.Damaged]. A file that is no longer in use is not damaged.
 //
 // VerifyTable calls throttle with the size of each read, at most 256 KiB, and stops if that returns
 // an error. After any error the file has not been verified.
-func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (damaged bool, err error) {
-	if !s.gate.enter() {
+func (rp *Repairer) VerifyTable(number uint64, throttle func(bytes int) error) (damaged bool, err error) {
+	if !rp.engine.gate.enter() {
 		return false, ErrClosed
 	}
-	defer s.gate.leave()
+	defer rp.engine.gate.leave()
 
-	path := s.tableFilePath(number)
-	restored, intact, err := s.verifyBlocks(path, throttle)
+	path := rp.engine.tableFilePath(number)
+	restored, intact, err := rp.verifyBlocks(path, throttle)
 	if !intact && (err == nil || pebble.IsCorruptionError(err)) {
 		// A repair excises a damaged block but leaves it in the file, so use inspectTable to
 		// distinguish such blocks from new damage. Evict the file from the page cache first, so
 		// that inspectTable reads from disk.
-		if fsys, ok := s.opts.FS.(pageCachedFS); ok {
+		if fsys, ok := rp.engine.opts.FS.(pageCachedFS); ok {
 			fsys.evict(path)
 		}
-		damaged, err = s.inspectTable(path)
+		damaged, err = rp.inspectTable(path)
 	}
 
 	if err != nil {
-		files, listErr := s.TableFiles()
+		files, listErr := rp.TableFiles()
 		if listErr == nil && !slices.ContainsFunc(files, func(f TableFile) bool { return f.Number == number }) {
 			return false, nil // a compaction has read the file and replaced it
 		}
-		s.diskErrors.record(err)
+		rp.dir.errs.record(err)
 		return false, wrap("verifying "+path, err)
 	}
 
 	damaged = damaged || restored
 	if damaged {
-		s.counts.corruptions.Add(1)
+		rp.engine.counts.corruptions.Add(1)
 	}
 	return damaged, nil
 }
 
 // verifyBlocks reads a table file from the disk. It reports whether it restored a block from the
 // page cache, and whether all blocks are intact now.
-func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (restored, intact bool, err error) {
-	r, err := s.openTable(path)
+func (rp *Repairer) verifyBlocks(path string, throttle func(bytes int) error) (restored, intact bool, err error) {
+	r, err := rp.engine.openTable(path)
 	if err != nil {
 		return false, false, err
 	}
@@ -138,7 +138,7 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 		return false, false, err
 	}
 
-	cached, err := s.readFS().Open(path)
+	cached, err := rp.dir.readFS().Open(path)
 	if err != nil {
 		return false, false, err
 	}
@@ -153,7 +153,7 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 
 	var direct directReader
 	disk := newChunkReader(cached, throttle)
-	if fsys, ok := s.opts.FS.(pageCachedFS); ok {
+	if fsys, ok := rp.engine.opts.FS.(pageCachedFS); ok {
 		if direct = fsys.openDirect(path, disk.buf); direct != nil {
 			defer func() { _ = direct.Close() }() // opened read-only
 			disk.file = direct
@@ -164,11 +164,11 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 	for _, e := range extentsOf(layout, footer) {
 		err := e.verify(disk)
 		if pebble.IsCorruptionError(err) && direct != nil &&
-			s.restoreFromPageCache(path, direct.withEvicted(cached), e) {
+			rp.dir.restoreFromPageCache(path, direct.withEvicted(cached), e) {
 			disk.discard()
 			if err = e.verify(disk); err == nil {
 				restored = true
-				s.log.Error("a block was damaged on disk, and has been restored from the page cache",
+				rp.log.Error("a block was damaged on disk, and has been restored from the page cache",
 					"table", path, "offset", e.start)
 			}
 		}
@@ -184,14 +184,14 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 
 // restoreFromPageCache writes a block back to the disk if the page cache holds an intact copy,
 // which may be the last one anywhere. It reports whether it did.
-func (s *Store) restoreFromPageCache(path string, cached io.ReaderAt, e extent) bool {
+func (d *dataDir) restoreFromPageCache(path string, cached io.ReaderAt, e extent) bool {
 	r := newChunkReader(cached, func(int) error { return nil })
 	r.exact = true
 	if e.verify(r) != nil {
 		return false
 	}
 
-	f, err := s.opts.FS.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
+	f, err := d.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return false
 	}

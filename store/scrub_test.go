@@ -22,13 +22,13 @@ func unthrottled(int) error { return nil }
 // scrubAll verifies all table files, and returns how many are damaged.
 func scrubAll(t *testing.T, s *Store) (damaged int) {
 	t.Helper()
-	files, err := s.TableFiles()
+	files, err := s.repairer.TableFiles()
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for _, f := range files {
-		bad, err := s.VerifyTable(f.Number, unthrottled)
+		bad, err := s.repairer.VerifyTable(f.Number, unthrottled)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,14 +43,14 @@ func scrubAll(t *testing.T, s *Store) (damaged int) {
 // largestTable compacts a store, so that nothing else reads its tables, and describes the largest.
 func largestTable(t *testing.T, s *Store) (TableFile, *sstable.Layout) {
 	t.Helper()
-	err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
-	files, listErr := s.TableFiles()
+	err := s.engine.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+	files, listErr := s.repairer.TableFiles()
 	if err := errors.Join(err, listErr); err != nil {
 		t.Fatal(err)
 	}
 
 	f := slices.MaxFunc(files, func(a, b TableFile) int { return int(a.Bytes - b.Bytes) })
-	r, err := s.openTable(s.tableFilePath(f.Number))
+	r, err := s.engine.openTable(s.engine.tableFilePath(f.Number))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func repairFrom(t *testing.T, s, intact *Store) {
 
 	names := func(p uint32) []object.Ref { return slices.Collect(maps.Keys(checkPartition(t, intact, p))) }
 	waittest.Eventually(t, "the damage to be repaired", func() bool {
-		for _, group := range s.Damaged() {
+		for _, group := range s.repairer.Damaged() {
 			if err := repair(t, s, group, source, names); err != nil {
 				t.Log(err)
 			}
@@ -114,11 +114,11 @@ func TestScrubFindsDamageInEveryKindOfBlock(t *testing.T) {
 			}
 
 			for _, at := range offsets(layout) {
-				damage(t, fs, s.tableFilePath(f.Number), int64(at))
+				damage(t, fs, s.engine.tableFilePath(f.Number), int64(at))
 			}
 
-			if n := scrubAll(t, s); n != 1 || len(s.Damaged()) == 0 || s.Stats().Corruptions == 0 {
-				t.Fatalf("the scrub finds %d damaged files, and the store lists %v", n, s.Damaged())
+			if n := scrubAll(t, s); n != 1 || len(s.repairer.Damaged()) == 0 || s.Stats().Corruptions == 0 {
+				t.Fatalf("the scrub finds %d damaged files, and the store lists %v", n, s.repairer.Damaged())
 			}
 			repairFrom(t, s, intact)
 		})
@@ -149,7 +149,7 @@ func TestScrubReadsEveryByte(t *testing.T) {
 	}
 
 	var read int64
-	damaged, err := s.VerifyTable(f.Number, func(n int) error {
+	damaged, err := s.repairer.VerifyTable(f.Number, func(n int) error {
 		read += int64(n)
 		return nil
 	})
@@ -159,7 +159,7 @@ func TestScrubReadsEveryByte(t *testing.T) {
 	}
 
 	stop := errors.New("stop")
-	_, err = s.VerifyTable(f.Number, func(int) error { return stop })
+	_, err = s.repairer.VerifyTable(f.Number, func(int) error { return stop })
 	wantError(t, err, stop)
 
 	// Damage the block that takes several reads. After a checksum mismatch Pebble searches the
@@ -172,7 +172,7 @@ func TestScrubReadsEveryByte(t *testing.T) {
 		t.Fatalf("the longest block has only %d bytes", long.end-long.start)
 	}
 
-	flipBits(t, vfs.Default, s.tableFilePath(f.Number), long.start, 1)
+	flipBits(t, vfs.Default, s.engine.tableFilePath(f.Number), long.start, 1)
 	if n := scrubAll(t, s); n != 1 {
 		t.Errorf("the scrub finds %d damaged files", n)
 	}
@@ -182,13 +182,13 @@ func TestScrubSkipsOnlyFilesThatAreOutOfUse(t *testing.T) {
 	fs := healStore(t)
 	s := openFor(t, healOptions(fs))
 	f, _ := largestTable(t, s)
-	if damaged, err := s.VerifyTable(f.Number+1000, unthrottled); damaged || err != nil {
+	if damaged, err := s.repairer.VerifyTable(f.Number+1000, unthrottled); damaged || err != nil {
 		t.Errorf("a file that is not in use: damaged %v, %v", damaged, err)
 	}
-	if err := fs.Remove(s.tableFilePath(f.Number)); err != nil {
+	if err := fs.Remove(s.engine.tableFilePath(f.Number)); err != nil {
 		t.Fatal(err)
 	}
-	if damaged, err := s.VerifyTable(f.Number, unthrottled); !damaged && err == nil {
+	if damaged, err := s.repairer.VerifyTable(f.Number, unthrottled); !damaged && err == nil {
 		t.Error("a missing file counts as verified")
 	}
 }
@@ -269,10 +269,10 @@ func TestScrubRestoresBlocksFromThePageCache(t *testing.T) {
 	s := openFor(t, healOptions(fs))
 	f, layout := largestTable(t, s)
 	for _, at := range []uint64{100, layout.Index[0].Offset, layout.Footer.Offset} {
-		fs.bad.Store(&rot{s.tableFilePath(f.Number), int64(at), true})
-		if n := scrubAll(t, s); n != 1 || fs.bad.Load() != nil || len(s.Damaged()) > 0 {
+		fs.bad.Store(&rot{s.engine.tableFilePath(f.Number), int64(at), true})
+		if n := scrubAll(t, s); n != 1 || fs.bad.Load() != nil || len(s.repairer.Damaged()) > 0 {
 			t.Errorf("offset %d: %d damaged files, %v is left on the disk, and %v need a repair",
-				at, n, fs.bad.Load(), s.Damaged())
+				at, n, fs.bad.Load(), s.repairer.Damaged())
 		}
 	}
 	repairFrom(t, s, s)
@@ -286,7 +286,7 @@ func testScrubRepairsABadSector(t *testing.T) {
 	fs := &rottenFS{FS: whole}
 	s := openFor(t, healOptions(fs))
 	f, _ := largestTable(t, s)
-	fs.bad.Store(&rot{s.tableFilePath(f.Number), f.Bytes / 2, false})
+	fs.bad.Store(&rot{s.engine.tableFilePath(f.Number), f.Bytes / 2, false})
 	if n := scrubAll(t, s); n != 1 {
 		t.Fatalf("the scrub finds %d damaged files", n)
 	}

@@ -9,12 +9,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"starling/store/datatype"
 	"starling/store/object"
 )
 
 // Other replicas cannot supply hints, journal entries, or writes that never reached a quorum, and
-// may be unable to supply operation records. If a read error hides such rows, a repair sets their
+// may be unable to supply idempotency records. If a read error hides such rows, a repair sets their
 // key range aside: it lists the range beside the rereadable keys of its checkpoint (see reread.go).
 // Unlike lost keys, the affected keys can still be read and written.
 //
@@ -50,94 +49,73 @@ func (g gap) mayHoldHints(data gap) bool {
 }
 
 // hasSetAside reports whether any range that is set aside satisfies matches.
-func (s *Store) hasSetAside(matches func(gap) bool) bool {
-	l := s.rereadable.Load()
+func (lk *LostKeys) hasSetAside(matches func(gap) bool) bool {
+	l := lk.rereadable.Load()
 	return l != nil && slices.ContainsFunc(l.setAside, matches)
 }
 
-// MayReread reports whether [Store.RereadLostKeys] might restore a version of a key, or a hint for
-// the key. No node may purge or prune such a key.
-func (s *Store) MayReread(ref object.Ref) bool {
-	l := s.rereadable.Load()
+// MayReread reports whether [Repairer.RereadLostKeys] might restore a version of a key, or a hint
+// for the key. No node may purge or prune such a key.
+func (lk *LostKeys) MayReread(ref object.Ref) bool {
+	l := lk.rereadable.Load()
 	if l == nil {
 		return false
 	}
 
 	row := keyRange(appendDataKey(nil, ref))
-	return l.covers(ref, true) || s.hasSetAside(func(g gap) bool { return g.overlaps(row) || g.mayHoldHints(row) })
+	return l.covers(ref, true) || lk.hasSetAside(func(g gap) bool { return g.overlaps(row) || g.mayHoldHints(row) })
 }
 
 // HasSetAsideRows reports whether a read error hides rows that may concern a partition, apart from
-// [Store.LostKeys]. The rows are kept until [Store.RereadLostKeys] has restored them, or
-// [Store.AcceptLostKeys] is called.
-func (s *Store) HasSetAsideRows(partition uint32) bool {
-	data, operations := partitionRows(kindData, partition), partitionRows(kindOperation, partition)
-	return s.hasSetAside(func(g gap) bool {
-		return g.overlaps(data) || g.overlaps(operations) || g.mayHoldHints(data) || g.start[0] == kindJournal
+// [LostKeys.List]. The rows are kept until [Repairer.RereadLostKeys] has restored them, or
+// [LostKeys.Accept] is called.
+func (lk *LostKeys) HasSetAsideRows(partition uint32) bool {
+	data, records := partitionRows(kindData, partition), partitionRows(kindRecord, partition)
+	return lk.hasSetAside(func(g gap) bool {
+		return g.overlaps(data) || g.overlaps(records) || g.mayHoldHints(data) || g.start[0] == kindJournal
 	})
 }
 
-// HasSetAsideHints reports whether [Store.RereadLostKeys] might restore a hint.
-func (s *Store) HasSetAsideHints() bool { return s.hasSetAside(allHints.overlaps) }
+// HasSetAsideHints reports whether [Repairer.RereadLostKeys] might restore a hint.
+func (lk *LostKeys) HasSetAsideHints() bool { return lk.hasSetAside(allHints.overlaps) }
 
-// mayLackOperations reports whether operation records in g may have been set aside. Treating such a
+// mayLackRecords reports whether idempotency records in g may have been set aside. Treating such a
 // record as absent could make a retry count twice. The files of unreadable.go are exempt, because a
 // node that reports a [Store.LogLoss] copies the records from the other owners.
-func (s *Store) mayLackOperations(g gap) bool {
-	l := s.inCheckpoints.Load()
+func (lk *LostKeys) mayLackRecords(g gap) bool {
+	l := lk.inCheckpoints.Load()
 	return l != nil && slices.ContainsFunc(l.setAside, g.overlaps)
-}
-
-// CheckOperations returns [ErrCorrupt] if [Store.ScanOperations] may omit records of a partition,
-// because they were set aside.
-func (s *Store) CheckOperations(partition uint32) error {
-	if s.mayLackOperations(partitionRows(kindOperation, partition)) {
-		return errSetAside
-	}
-	return s.intercept(CallCheckOperations, object.Ref{Partition: partition})
-}
-
-// checkedOperation is like operation, but fails if the record may have been set aside.
-func (s *Store) checkedOperation(key []byte) ([]byte, error) {
-	isSetAside := func() bool { return s.HasRereadableKeys() && s.mayLackOperations(keyRange(key)) }
-
-	wasSetAside := isSetAside()
-	record, err := s.operation(key)
-	if record == nil && err == nil && (wasSetAside || isSetAside()) {
-		return nil, errSetAside
-	}
-	return record, err
 }
 
 // addRereadableBuckets adds the buckets of the rereadable keys to names. It fails if rows of
 // unknown buckets may return.
-func (s *Store) addRereadableBuckets(names map[string]bool) error {
-	named, unnamed := s.rereadable.Load().list()
+func (lk *LostKeys) addRereadableBuckets(names map[string]bool) error {
+	named, unnamed := lk.rereadable.Load().list()
 	for _, ref := range named {
 		names[ref.Bucket] = true
 	}
 
-	if len(unnamed) > 0 || s.hasSetAside(func(g gap) bool { return g.start[0] != kindJournal }) {
+	if len(unnamed) > 0 || lk.hasSetAside(func(g gap) bool { return g.start[0] != kindJournal }) {
 		return errSetAside
 	}
 	return nil
 }
 
-// setAside keeps the current rows of some ranges in a new checkpoint. The caller must hold metaMu,
+// setAside keeps the current rows of some ranges in a new checkpoint. The caller must hold Meta.mu,
 // unless the store is being opened, and must commit b and then copy the records.
-func (s *Store) setAside(b *pebble.Batch, ranges []gap) error {
+func (lk *LostKeys) setAside(b *pebble.Batch, ranges []gap) error {
 	if len(ranges) == 0 {
 		return nil
 	}
 
-	dir, err := s.createCheckpoint(ranges)
+	dir, err := lk.createCheckpoint(ranges)
 	if err != nil {
 		return err
 	}
 
-	added := newLostKeys()
+	added := newLostList()
 	added.setAside = ranges
-	return s.extendLostKeys(b, rereadRecordPrefix+dir, added)
+	return lk.extend(b, rereadRecordPrefix+dir, added)
 }
 
 // restoreRange merges the readable rows at both ends of g. It returns the range that remains, if
@@ -159,15 +137,15 @@ func (r rereader) restoreRange(ctx context.Context, g gap) (*gap, error) {
 	return rest, err
 }
 
-// restoreRow merges a data row, a hint or an operation record, unless its bucket was dropped.
+// restoreRow merges a data row, a hint or an idempotency record, unless its bucket was dropped.
 func (r rereader) restoreRow(key, value []byte) (err error) {
 	var ref object.Ref
 	var tag uint64
 	switch key[0] {
 	case kindHint:
 		_, ref, err = parseHintKey(key)
-	case kindOperation:
-		ref, tag, err = parseOperationKey(key)
+	case kindRecord:
+		ref, tag, err = parseRecordKey(key)
 	default:
 		ref, err = parseDataKey(key)
 	}
@@ -175,39 +153,25 @@ func (r rereader) restoreRow(key, value []byte) (err error) {
 	switch {
 	case err != nil || r.isDropped(ref.Bucket):
 		return err
-	case key[0] == kindOperation:
-		return r.s.mergeOperation(ref, tag, value)
+	case key[0] == kindRecord:
+		return r.s.records.merge(ref, tag, value)
 	}
-	return r.s.mergeRow(key, bytes.Clone(value))
+	return r.s.repairer.mergeRow(key, bytes.Clone(value))
 }
 
-// mergeOperation merges an encoded record into the current record of an operation.
-func (s *Store) mergeOperation(ref object.Ref, tag uint64, encoded []byte) error {
-	old, err := datatype.DecodeRecord(encoded)
-	if err != nil {
-		return err
-	}
-
-	_, err = s.updateOperations(ref, []uint64{tag}, s.operation, func(_ int, record []byte) []byte {
-		current, _ := datatype.DecodeRecord(record) // a malformed record is replaced
-		return current.Merge(old).Append(nil)
-	})
-	return err
-}
-
-// restoreJournal undoes a trim by salvageJournals. The bounds of g are the results of
+// restoreJournal undoes a trim by Journals.salvage. The bounds of g are the results of
 // journal.keyAfter for the trim positions before and after that trim.
 func (r rereader) restoreJournal(ctx context.Context, g gap) error {
 	s := r.s
-	if s.hasSetAside(func(next gap) bool { return bytes.Equal(next.start, g.end) }) {
+	if s.lost.hasSetAside(func(next gap) bool { return bytes.Equal(next.start, g.end) }) {
 		return errSetAside // a later trim must be undone first
 	}
 
 	// The entries are obsolete once the journal has been trimmed further, or has been replaced.
 	bucket, _, _ := bytes.Cut(g.start[1:], []byte{0})
 	unlessObsolete := func(change func(*journal)) error {
-		return s.withJournalsLocked(func() error {
-			j := s.journalOf(string(bucket))
+		return s.journals.withLock(func() error {
+			j := s.journals.find(string(bucket))
 			if j == nil || !bytes.Equal(j.keyAfter(j.state.Trimmed), g.end) {
 				return errStop
 			}
@@ -225,9 +189,9 @@ func (r rereader) restoreJournal(ctx context.Context, g gap) error {
 	if err == nil {
 		err = r.visit(g, func(key, value []byte) error {
 			return unlessObsolete(func(*journal) {
-				b := s.db.NewBatch()
+				b := s.engine.db.NewBatch()
 				_ = b.Set(key, value, nil) // can fail only for an indexed batch
-				s.applyNoSync(b)
+				s.engine.applyNoSync(b)
 			})
 		})
 	}
@@ -235,7 +199,7 @@ func (r rereader) restoreJournal(ctx context.Context, g gap) error {
 	if err == nil {
 		err = unlessObsolete(func(j *journal) {
 			j.updateState(func(state *journalState) { state.Trimmed = positionOf(g.start[:len(g.start)-1]) })
-			s.saveJournals(s.db.NewBatch())
+			s.journals.save(s.engine.db.NewBatch())
 		})
 	}
 	return ignoreStop(err)

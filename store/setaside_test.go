@@ -36,13 +36,13 @@ func storeWithSetAsideRows(
 	s = mustOpen(t, healOptions(fs))
 	scrubAll(t, s)
 	time.Sleep(time.Minute)
-	for _, group := range s.Damaged() {
+	for _, group := range s.repairer.Damaged() {
 		mustSucceed(t, repair(t, s, group, source, nil))
 	}
 	mustClose(t, s)
 
 	s = openFor(t, healOptions(fs))
-	if err := s.RereadLostKeys(t.Context(), noneDropped); err == nil || !s.HasSetAsideRows(1) {
+	if err := s.repairer.RereadLostKeys(t.Context(), noneDropped); err == nil || !s.lost.HasSetAsideRows(1) {
 		t.Fatalf("no rows are reported as set aside, and rereading returns %v", err)
 	}
 	return s, fs
@@ -51,10 +51,10 @@ func storeWithSetAsideRows(
 func endReadError(t *testing.T, s *Store, fs *sectorFS, isDropped func(string) bool) {
 	t.Helper()
 	fs.bad.Store(nil)
-	mustSucceed(t, s.RereadLostKeys(t.Context(), isDropped))
+	mustSucceed(t, s.repairer.RereadLostKeys(t.Context(), isDropped))
 
 	files := fmt.Sprint(filesWith(t, fs, ""))
-	if s.HasRereadableKeys() || strings.Contains(files, beforeRepairPrefix) {
+	if s.lost.HasRereadable() || strings.Contains(files, beforeRepairPrefix) {
 		t.Errorf("rows are still set aside in %s", files)
 	}
 }
@@ -71,12 +71,12 @@ func TestHintsReturnWhenAReadErrorPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, fs := storeWithSetAsideHint(t)
 		delivered := testRef(1, key(0))
-		if !s.MayReread(testRef(1, key(2))) || s.MayReread(delivered) || s.HasSetAsideRows(2) {
+		if !s.lost.MayReread(testRef(1, key(2))) || s.lost.MayReread(delivered) || s.lost.HasSetAsideRows(2) {
 			t.Error("exactly the keys in the damaged range must be protected from purges")
 		}
 
 		hash := foreign(9, 1, string(sectorValue(0))).Hash(delivered.Bucket, delivered.Key)
-		if dropped, err := s.DropHint(testTarget(1), delivered, hash); !dropped {
+		if dropped, err := s.hints.Drop(testTarget(1), delivered, hash); !dropped {
 			t.Fatal("failed to drop a readable hint:", err)
 		}
 
@@ -97,7 +97,7 @@ func TestDiscardedHintsDoNotReturn(t *testing.T) {
 			_, err := s.BucketNames()
 			wantError(t, err, ErrCorrupt)
 			if !isDropped {
-				mustSucceed(t, s.AcceptLostKeys())
+				mustSucceed(t, s.lost.Accept())
 			}
 
 			endReadError(t, s, fs, func(string) bool { return isDropped })
@@ -121,13 +121,13 @@ func TestHintsThatOpenCannotReadReturn(t *testing.T) {
 		s = openFor(t, healOptions(failing(mem, &isFailing, syscall.EIO, func(op errorfs.Op) bool {
 			return onTable(op) && op.Kind == errorfs.OpFileReadAt
 		})))
-		if !s.HasSetAsideHints() || !s.MayReread(ref) {
+		if !s.lost.HasSetAsideHints() || !s.lost.MayReread(ref) {
 			t.Error("the hint is not reported as set aside")
 		}
 
 		isFailing.Store(false)
-		mustSucceed(t, s.RereadLostKeys(t.Context(), noneDropped))
-		if n := len(checkHints(t, s)); n != 1 || s.MayReread(ref) {
+		mustSucceed(t, s.repairer.RereadLostKeys(t.Context(), noneDropped))
+		if n := len(checkHints(t, s)); n != 1 || s.lost.MayReread(ref) {
 			t.Errorf("%d hints are left", n)
 		}
 	})
@@ -178,31 +178,31 @@ func noisyRefs() (refs []object.Ref, middle []byte) {
 	return refs, []byte(refs[10].Key[100:120])
 }
 
-func TestOperationRecordsReturnWhenAReadErrorPasses(t *testing.T) {
+func TestRecordsReturnWhenAReadErrorPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refs, bad := noisyRefs()
 		record := datatype.Record{ChangedMS: 1}.Append(nil)
 		s, fs := storeWithSetAsideRows(t, bad, noCopy, func(s *Store) {
 			mustPut(t, s, testRef(1, key(0)), nil, "v")
 			for _, ref := range refs {
-				_, err := s.UpdateOperations(ref, []uint64{7}, func(int, []byte) []byte { return record })
+				_, err := s.records.Update(ref, []uint64{7}, func(int, []byte) []byte { return record })
 				mustSucceed(t, err)
 			}
 		})
 
-		_, err := s.Operation(refs[10], 7)
+		_, err := s.records.Get(refs[10], 7)
 		wantError(t, err, ErrCorrupt)
-		if _, err := s.Operation(refs[0], 8); err != nil || len(s.Damaged()) > 0 {
-			t.Errorf("another record returns %v, and %v are damaged", err, s.Damaged())
+		if _, err := s.records.Get(refs[0], 8); err != nil || len(s.repairer.Damaged()) > 0 {
+			t.Errorf("another record returns %v, and %v are damaged", err, s.repairer.Damaged())
 		}
 
-		wantError(t, s.CheckOperations(1), ErrCorrupt)
-		mustSucceed(t, s.CheckOperations(2))
+		wantError(t, s.records.CheckComplete(1), ErrCorrupt)
+		mustSucceed(t, s.records.CheckComplete(2))
 
 		endReadError(t, s, fs, noneDropped)
-		mustSucceed(t, s.CheckOperations(1))
+		mustSucceed(t, s.records.CheckComplete(1))
 		for i, ref := range refs {
-			if got, err := s.Operation(ref, 7); !bytes.Equal(got, record) {
+			if got, err := s.records.Get(ref, 7); !bytes.Equal(got, record) {
 				t.Errorf("record %d is %x, %v", i, got, err)
 			}
 		}
@@ -215,7 +215,7 @@ func TestJournalEntriesReturnUnlessTheJournalWasReplaced(t *testing.T) {
 			refs, bad := noisyRefs()
 			s, fs := storeWithSetAsideRows(t, bad, noCopy, func(s *Store) {
 				setJournal(s, 1, time.Hour)
-				mustSucceed(t, s.JournalKeys(refs))
+				mustSucceed(t, s.journals.AddKeys(refs))
 			})
 			wantGap(t, s, Position{})
 
@@ -238,16 +238,16 @@ func TestJournalEntriesReturnUnlessTheJournalWasReplaced(t *testing.T) {
 func TestBucketWithUnreadableKeysDoesNotSeemEmpty(t *testing.T) {
 	ref := testRef(1, "k")
 
-	for name, hide := range map[string]func(*lostKeys){
-		"key":       func(l *lostKeys) { l.add(ref, true) },
-		"partition": func(l *lostKeys) { l.unnamed[1] = true },
-		"range":     func(l *lostKeys) { l.setAside = []gap{partitionRows(kindData, 1)} },
+	for name, hide := range map[string]func(*lostList){
+		"key":       func(l *lostList) { l.add(ref, object.Object{}) },
+		"partition": func(l *lostList) { l.unnamed[1] = true },
+		"range":     func(l *lostList) { l.setAside = []gap{partitionRows(kindData, 1)} },
 	} {
-		s, hidden := openFor(t, small(vfs.NewMem())), newLostKeys()
+		s, hidden := openFor(t, small(vfs.NewMem())), newLostList()
 		hide(hidden)
-		mustSucceed(t, s.saveLostKeys(rereadRecordPrefix+beforeRepairPrefix+"1", hidden.encode()))
+		mustSucceed(t, s.lost.save(rereadRecordPrefix+beforeRepairPrefix+"1", hidden.encode()))
 
-		if names, err := s.HintedBuckets(); err == nil && !names[ref.Bucket] {
+		if names, err := s.hints.Buckets(); err == nil && !names[ref.Bucket] {
 			t.Errorf("the bucket of an unreadable %s is not reported", name)
 		}
 	}

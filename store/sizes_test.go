@@ -61,9 +61,9 @@ func TestHasPartitionFindsEveryKindOfRow(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	for i, kind := range partitionKinds {
 		p := uint32(10 + i)
-		b := s.db.NewBatch()
+		b := s.engine.db.NewBatch()
 		_ = b.Set(append(appendPrefix(nil, kind, p), 1, 2, 3), nil, nil)
-		s.saveRows(b)
+		s.engine.saveRows(b)
 		wantHolds(t, s, p, true)
 		wantHolds(t, s, p+1, false)
 	}
@@ -164,9 +164,9 @@ func TestPartitionBytesSamplesWholeLeaves(t *testing.T) {
 func TestSizesOfDamagedRows(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "k"), nil, "v")
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	_ = b.Set(append(appendPrefix(nil, kindIndex, 1), 0), nil, nil) // a truncated key
-	s.saveRows(b)
+	s.engine.saveRows(b)
 	if _, err := s.PartitionBytes(1); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)
 	}

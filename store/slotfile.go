@@ -159,10 +159,10 @@ func readFile(fsys vfs.FS, path string) ([]byte, error) {
 
 // readOrEmpty is like readFile, but treats an unreadable file like a file that has lost its
 // contents.
-func (s *Store) readOrEmpty(name string) ([]byte, error) {
-	b, err := readFile(s.readFS(), s.path(name))
+func (d *dataDir) readOrEmpty(name string) ([]byte, error) {
+	b, err := readFile(d.readFS(), d.path(name))
 	if errors.Is(err, errUnreadable) {
-		s.log.Error("a file cannot be read, and is treated as damaged", "file", name, "err", err)
+		d.log.Error("a file cannot be read, and is treated as damaged", "file", name, "err", err)
 		return b, nil
 	}
 	return b, err

@@ -71,7 +71,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 
 	// settled reports whether compactions have stopped changing the free space.
 	settled := func() bool {
-		m := s.db.Metrics()
+		m := s.engine.db.Metrics()
 		return m.Compact.NumInProgress == 0 && m.Table.ObsoleteCount == 0
 	}
 
@@ -112,7 +112,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		taken += n
 		// A delete issued before the store has measured the space would block until this test frees
 		// some.
-		return quiet && n == 0 && s.space.checkDelete() != nil && taken > little
+		return quiet && n == 0 && s.engine.space.checkDelete() != nil && taken > little
 	}, often)
 
 	wantError(t, remove(0), ErrDiskFull)
@@ -137,7 +137,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 
 	waittest.Eventually(t, "puts to be accepted", func() bool { return put(keys) == nil }, often,
 		waittest.Reason(func() string {
-			return fmt.Sprintf("%d keys, %d bytes of garbage\n%v", keys, s.garbage.total(), s.db.Metrics())
+			return fmt.Sprintf("%d keys, %d bytes of garbage\n%v", keys, s.garbage.total(), s.engine.db.Metrics())
 		}))
 
 	mustClose(t, s)

@@ -63,16 +63,16 @@ type space struct {
 	compacted  time.Time // time at which a compaction last started or ended
 }
 
-func newSpace(o Options, stop <-chan struct{}) *space {
-	floor := max(0, o.FreeFloorBytes)
+func newSpace(d *dataDir, floor int64, stop <-chan struct{}) *space {
+	floor = max(0, floor)
 	reserve := min(floor/4, spaceReserve)
 	return &space{
-		fs:      o.FS,
-		dir:     o.Dir,
+		fs:      d.fs,
+		dir:     d.root,
 		floor:   floor,
 		reserve: reserve,
 		step:    min(max(floor/16, minMeasureBytes), maxMeasureBytes),
-		log:     o.Logger,
+		log:     d.log,
 		errFull: fmt.Errorf(
 			"%w: new values are rejected until %d bytes are free and the disk accepts writes: "+
 				"delete some keys, or free up space on the disk",
@@ -96,9 +96,6 @@ func (s *space) check() error {
 	}
 	return nil
 }
-
-// IsFull reports whether the store rejects new values for lack of disk space. It never blocks.
-func (s *Store) IsFull() bool { return s.space.full.Load() }
 
 // checkDelete returns ErrDiskFull if deletes are being rejected.
 func (s *space) checkDelete() error {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -84,7 +85,7 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 		if purged, _, err := s.Purge(ref, mustGet(t, s, ref).Hash("b", "k")); !purged || err != nil {
 			t.Errorf("purged %v, %v", purged, err)
 		}
-		if err := errors.Join(s.SaveMeta("map", []byte("m")), s.DropPartition(1)); err != nil {
+		if err := errors.Join(s.meta.Save("map", []byte("m")), s.DropPartition(1)); err != nil {
 			t.Error(err)
 		}
 		free(2 * floor)
@@ -133,10 +134,10 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 			wantError(t, err, ErrDiskFull)
 			_, err = s.Put(put, seen, object.Sibling{Tombstone: true})
 			_, err2 := s.Merge(merged, gone)
-			_, err3 := s.MergeHint(testTarget(1), merged, gone)
-			_, err4 := s.UpdateOperations(put, []uint64{1}, func(int, []byte) []byte { return []byte{1} })
+			_, err3 := s.hints.Merge(testTarget(1), merged, gone)
+			_, err4 := s.records.Update(put, []uint64{1}, func(int, []byte) []byte { return []byte{1} })
 
-			for way, err := range map[string]error{"put": err, "merge": err2, "hint": err3, "operation": err4} {
+			for way, err := range map[string]error{"put": err, "merge": err2, "hint": err3, "record": err4} {
 				if !errors.Is(err, step.want) {
 					t.Errorf("with %d bytes free, the %s of a delete returned %v, want %v",
 						step.bytes, way, err, step.want)
@@ -144,9 +145,9 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 			}
 
 			var record []byte
-			_, err = s.UpdateOperations(put, []uint64{1}, func(_ int, r []byte) []byte { record = r; return nil })
+			_, err = s.records.Update(put, []uint64{1}, func(_ int, r []byte) []byte { record = r; return nil })
 			if written := len(record) > 0; err != nil || written != (step.want == nil) {
-				t.Errorf("with %d bytes free, an operation is read as %v, %v", step.bytes, record, err)
+				t.Errorf("with %d bytes free, a record is read as %v, %v", step.bytes, record, err)
 			}
 		}
 	})
@@ -158,7 +159,7 @@ func TestFreeSpaceIsMeasuredBetweenTicks(t *testing.T) {
 	fs := vfs.NewMem()
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * floor, TotalBytes: 10 * floor})
 
-	s := newSpace(Options{FS: fs, Dir: "/", FreeFloorBytes: floor, Logger: Options{}.mustDefaults(t).Logger}, nil)
+	s := newSpace(testDataDir(fs), floor, nil)
 	for i, asks := range []bool{false, true, false, true} {
 		s.recordWrite(maxMeasureBytes / 2)
 		asked := false
@@ -184,7 +185,7 @@ func TestDiskFullStatePersistsDuringCooldown(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			fs := vfs.NewMem()
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: avail})
-			s := newSpace(Options{FS: fs, Dir: "/", Logger: Options{}.mustDefaults(t).Logger}, nil)
+			s := newSpace(testDataDir(fs), 0, nil)
 			s.recordFull(ErrDiskFull)
 
 			for range 3 {
@@ -296,8 +297,8 @@ func TestCloseOnFullDisk(t *testing.T) {
 
 		mustClose(t, s)
 		s = mustOpen(t, small(mem))
-		if n := len(checkPartition(t, s, 1)); n != taken || s.Identity().Clean {
-			t.Errorf("%d keys of %d, clean %v", n, taken, s.Identity().Clean)
+		if n := len(checkPartition(t, s, 1)); n != taken || s.meta.Identity().Clean {
+			t.Errorf("%d keys of %d, clean %v", n, taken, s.meta.Identity().Clean)
 		}
 		mustClose(t, s)
 	})
@@ -349,13 +350,15 @@ func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 		_, _, err = s.Purge(testRef(2, "k"), mustGet(t, s, testRef(2, "k")).Hash("b", "k"))
 		wantError(t, err, ErrDiskFull)
 
-		for _, err := range []error{s.SaveMeta("m", nil), s.SetCluster([16]byte{1}), s.DropPartition(2), s.Close()} {
+		for _, err := range []error{
+			s.meta.Save("m", nil), s.meta.SetCluster([16]byte{1}), s.DropPartition(2), s.Close(),
+		} {
 			wantError(t, err, ErrDiskFull)
 		}
 
 		on.Store(false) // Release the writer, which would otherwise end with the process.
 		wantError(t, <-hung, ErrClosed)
-		if err := s.closeEngine(); err != nil {
+		if err := s.engine.close(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -377,7 +380,7 @@ func TestOpenOnFullDisk(t *testing.T) {
 // compaction must not let them use the reserve again.
 func TestReserveDuringCompaction(t *testing.T) {
 	fs := vfs.NewMem()
-	s := newSpace(Options{FS: fs, FreeFloorBytes: 1 << 30}.mustDefaults(t), nil)
+	s := newSpace(testDataDir(fs), 1<<30, nil)
 	s.addCompactions(1)
 
 	for i, step := range []struct {
@@ -393,4 +396,8 @@ func TestReserveDuringCompaction(t *testing.T) {
 			t.Errorf("step %d, %d bytes free: got %v, want %v", i, step.free, err, step.want)
 		}
 	}
+}
+
+func testDataDir(fs vfs.FS) *dataDir {
+	return newDataDir(dirOptions{FS: fs, Path: "/", Logger: slog.New(slog.DiscardHandler)})
 }

@@ -26,34 +26,34 @@ const (
 	CallDigest
 	// CallWrite identifies a put, merge, purge or prune of an object that is not a hint.
 	CallWrite
-	// CallWriteHint identifies a call to [Store.PutHint] or [Store.MergeHint].
+	// CallWriteHint identifies a call to [Hints.Put] or [Hints.Merge].
 	CallWriteHint
-	// CallWriteOperations identifies a call to [Store.UpdateOperations] that changes a record. For
+	// CallWriteRecords identifies a call to [Records.Update] that changes a record. For
 	// this call only, the hook runs with the key's lock held.
-	CallWriteOperations
+	CallWriteRecords
 	// CallDrop identifies a call to [Store.DropPartition].
 	CallDrop
 	// CallSync identifies a call to [Store.Sync], or a wait for a write to become durable. The
 	// write has already been applied, and ref is zero.
 	CallSync
-	// CallCheckOperations identifies a call to [Store.CheckOperations].
-	CallCheckOperations
+	// CallCheckRecords identifies a call to [Records.CheckComplete].
+	CallCheckRecords
 )
 
 // intercept calls the test hook, if there is one.
-func (s *Store) intercept(call Call, ref object.Ref) error {
-	if s.opts.TestHook == nil {
+func (e *engine) intercept(call Call, ref object.Ref) error {
+	if e.opts.TestHook == nil {
 		return nil
 	}
-	return s.opts.TestHook(call, ref)
+	return e.opts.TestHook(call, ref)
 }
 
 // interceptedWait implements waitFor when a test hook is set.
-func (s *Store) interceptedWait(seq uint64) func() error {
-	return func() error { return cmp.Or(s.syncer.wait(seq), s.intercept(CallSync, object.Ref{})) }
+func (e *engine) interceptedWait(seq uint64) func() error {
+	return func() error { return cmp.Or(e.syncer.wait(seq), e.intercept(CallSync, object.Ref{})) }
 }
 
 // interceptedAfterSync is used instead of syncer.after when a test hook is set.
-func (s *Store) interceptedAfterSync(callback func(error)) {
-	s.syncer.after(func(err error) { callback(cmp.Or(err, s.intercept(CallSync, object.Ref{}))) })
+func (e *engine) interceptedAfterSync(callback func(error)) {
+	e.syncer.after(func(err error) { callback(cmp.Or(err, e.intercept(CallSync, object.Ref{}))) })
 }

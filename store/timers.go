@@ -42,9 +42,9 @@ func (j *journal) timerKey(atMS int64, key string) []byte {
 // updateTimers adds to the batch the changes to a row's timers for its new object next. It sets no
 // timer for a time whose timers have already fired, because a reader that processes the entry for
 // this write will find the value expired.
-func (s *Store) updateTimers(b *pebble.Batch, r *row, next object.Object) {
+func (set *Journals) updateTimers(b *pebble.Batch, r *row, next object.Object) {
 	j := r.journal
-	firedMS := s.journals.firedMS.Load()
+	firedMS := set.firedMS.Load()
 	var oldBuf, nextBuf [4]int64
 	before := datatype.AppendExpiryTimes(oldBuf[:0], j.mode, r.old.Object)
 	after := datatype.AppendExpiryTimes(nextBuf[:0], j.mode, next)
@@ -57,11 +57,11 @@ func (s *Store) updateTimers(b *pebble.Batch, r *row, next object.Object) {
 	}
 
 	for _, atMS := range after {
-		if slices.Contains(before, atMS) || atMS <= firedMS && atMS <= s.nowMS() {
+		if slices.Contains(before, atMS) || atMS <= firedMS && atMS <= set.clock.nowMS() {
 			continue
 		}
 		if atMS <= firedMS { // The clock has gone back, or the time has become unknown.
-			s.journals.hasEarlyTimers.Store(true)
+			set.hasEarlyTimers.Store(true)
 		}
 		_ = b.Set(j.timerKey(atMS, r.ref.Key), nil, nil)
 	}
@@ -69,17 +69,16 @@ func (s *Store) updateTimers(b *pebble.Batch, r *row, next object.Object) {
 
 // TimersFiredThrough reports whether the journals have an entry for every value that expired up to
 // the given time, in Unix milliseconds.
-func (s *Store) TimersFiredThrough(ms int64) bool {
-	return s.journals.firedAllMS.Load() >= ms && !slices.ContainsFunc(s.activeJournals(), (*journal).needsTimers)
+func (set *Journals) TimersFiredThrough(ms int64) bool {
+	return set.firedAllMS.Load() >= ms && !slices.ContainsFunc(set.listActive(), (*journal).needsTimers)
 }
 
 // fireTimers fires all timers that are due.
-func (s *Store) fireTimers(ctx context.Context) error {
-	set := &s.journals
-	nowMS := s.nowMS()
+func (set *Journals) fireTimers(ctx context.Context) error {
+	nowMS := set.clock.nowMS()
 	dueMS := nowMS - timerMargin.Milliseconds()
 	if nowMS > 0 && nowMS < set.firedMS.Load() {
-		if err := s.rewindTimers(dueMS); err != nil {
+		if err := set.rewindTimers(dueMS); err != nil {
 			return fmt.Errorf("restoring timers after the clock went back: %w", err)
 		}
 	}
@@ -95,16 +94,16 @@ func (s *Store) fireTimers(ctx context.Context) error {
 	// again.
 	set.firedMS.Store(max(dueMS, set.firedMS.Load()))
 
-	for i := range s.stripes {
-		s.stripes[i].lastCommit()
+	for i := range set.stripes {
+		set.stripes[i].lastCommit()
 	}
 
-	for _, j := range s.activeJournals() {
+	for _, j := range set.listActive() {
 		start := j.appendTimerPrefix(nil, set.firedAllMS.Load()+1)
 		end := j.appendTimerPrefix(nil, dueMS+1)
 		for start != nil {
-			err := s.withJournalsLocked(func() (err error) {
-				start, err = s.fireTimerBatch(j, start, end)
+			err := set.withLock(func() (err error) {
+				start, err = set.fireTimerBatch(j, start, end)
 				return err
 			})
 			if err = errors.Join(err, ctx.Err()); err != nil {
@@ -120,31 +119,31 @@ func (s *Store) fireTimers(ctx context.Context) error {
 // rewindTimers restores the timers after dueMS, which have fired while the clock was ahead. Their
 // values are live again, so a reader may receive them, and must then learn that they expire a
 // second time.
-func (s *Store) rewindTimers(dueMS int64) error {
-	return s.withJournalsLocked(func() error {
-		s.journals.firedMS.Store(dueMS)
-		s.journals.firedAllMS.Store(0)
-		for _, j := range s.activeJournals() {
+func (set *Journals) rewindTimers(dueMS int64) error {
+	return set.withLock(func() error {
+		set.firedMS.Store(dueMS)
+		set.firedAllMS.Store(0)
+		for _, j := range set.listActive() {
 			j.requestTimerScan(dueMS)
 		}
-		s.saveJournals(s.db.NewBatch())
+		set.save(set.engine.db.NewBatch())
 		return nil
 	})
 }
 
 // fireTimerBatch fires the first timers in [start, end). It returns the key at which to continue,
-// or nil if no timer is left. The caller must hold journalSet.mu.
-func (s *Store) fireTimerBatch(j *journal, start, end []byte) (next []byte, err error) {
-	if s.journalOf(j.bucket) != j {
+// or nil if no timer is left. The caller must hold Journals.mu.
+func (set *Journals) fireTimerBatch(j *journal, start, end []byte) (next []byte, err error) {
+	if set.find(j.bucket) != j {
 		return nil, nil
 	}
 
-	b := s.newJournalBatch(s.db.NewBatch())
+	b := set.newBatch(set.engine.db.NewBatch())
 	defer b.commit()
 
 	prefix := len(j.rows(kindTimer).start)
 	fired := 0
-	err = s.visitRange(start, end, func(key, _ []byte) error {
+	err = set.engine.visitRange(start, end, func(key, _ []byte) error {
 		fired++
 		if fired > journalBatchRows {
 			next = bytes.Clone(key)
@@ -171,7 +170,7 @@ type timerScan struct {
 }
 
 // requestTimerScan schedules a scan that recreates the timers for all times after afterMS. The
-// caller must hold journalSet.mu, and must save the journals.
+// caller must hold Journals.mu, and must save the journals.
 func (j *journal) requestTimerScan(afterMS int64) {
 	j.scan = timerScan{}
 	j.updateState(func(state *journalState) {
@@ -191,11 +190,11 @@ func (j *journal) needsTimers() bool {
 
 // scanForTimers creates the timers of values that were written before their bucket had a journal,
 // or whose timers were lost. It returns after timerScanTime, and continues in the next call.
-func (s *Store) scanForTimers(ctx context.Context) error {
+func (set *Journals) scanForTimers(ctx context.Context) error {
 	deadline := time.Now().Add(timerScanTime)
-	for _, j := range s.activeJournals() {
-		for j.needsTimers() && s.journalOf(j.bucket) == j && time.Now().Before(deadline) {
-			err := errors.Join(ctx.Err(), s.withJournalsLocked(func() error { return s.scanTimerBatch(j) }))
+	for _, j := range set.listActive() {
+		for j.needsTimers() && set.find(j.bucket) == j && time.Now().Before(deadline) {
+			err := errors.Join(ctx.Err(), set.withLock(func() error { return set.scanTimerBatch(j) }))
 			if err != nil {
 				return fmt.Errorf("scanning bucket %q for values that expire: %w", j.bucket, err)
 			}
@@ -205,23 +204,23 @@ func (s *Store) scanForTimers(ctx context.Context) error {
 	return nil
 }
 
-// scanTimerBatch performs one step of scanForTimers. The caller must hold journalSet.mu.
-func (s *Store) scanTimerBatch(j *journal) (err error) {
+// scanTimerBatch performs one step of scanForTimers. The caller must hold Journals.mu.
+func (set *Journals) scanTimerBatch(j *journal) (err error) {
 	scan := &j.scan
 	switch {
-	case s.journalOf(j.bucket) != j:
+	case set.find(j.bucket) != j:
 		return nil
 	case !scan.begun:
-		scan.partitions, err = s.heldPartitions()
+		scan.partitions, err = set.engine.heldPartitions()
 		scan.begun = err == nil
 		return err
 	case len(scan.partitions) == 0:
 		j.updateState(func(state *journalState) { state.NeedsTimers, state.TimersAfterMS = false, 0 })
-		s.saveJournals(s.db.NewBatch())
+		set.save(set.engine.db.NewBatch())
 		return nil
 	}
 
-	b := s.newJournalBatch(s.db.NewBatch())
+	b := set.newBatch(set.engine.db.NewBatch())
 	defer b.commit()
 
 	start, end := bucketRange(scan.partitions[0], j.bucket)
@@ -232,7 +231,7 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 		start = scan.next
 	}
 
-	err = s.visitRange(start, end, func(key, value []byte) error {
+	err = set.engine.visitRange(start, end, func(key, value []byte) error {
 		rows, size = rows+1, size+len(value)
 		if rows > journalBatchRows || rows > 1 && size > dropBytes {
 			scan.next = bytes.Clone(key)
@@ -243,7 +242,7 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 		for _, atMS := range datatype.AppendExpiryTimes(nil, j.mode, o) {
 			switch name := string(key[prefix:]); {
 			case atMS <= j.state.TimersAfterMS:
-			case atMS <= s.journals.firedMS.Load():
+			case atMS <= set.firedMS.Load():
 				b.add(j, JournalEntry{Key: name, ExpiredMS: atMS})
 			default:
 				_ = b.batch.Set(j.timerKey(atMS, name), nil, nil) // can fail only for an indexed batch
@@ -258,5 +257,5 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 		return nil
 	}
 
-	return s.reportIfCorrupt(scan.partitions[0], ignoreStop(err))
+	return set.engine.losses.reportIfCorrupt(scan.partitions[0], ignoreStop(err))
 }

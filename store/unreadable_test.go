@@ -33,16 +33,16 @@ func replicatedOptions(fs vfs.FS) Options {
 	return o
 }
 
-func setOperation(t *testing.T, s *Store, tag uint64, changedMS int64) {
+func setRecord(t *testing.T, s *Store, tag uint64, changedMS int64) {
 	t.Helper()
-	_, err := s.UpdateOperations(loggedRef, []uint64{tag}, func(int, []byte) []byte {
+	_, err := s.records.Update(loggedRef, []uint64{tag}, func(int, []byte) []byte {
 		return datatype.Record{ChangedMS: changedMS}.Append(nil)
 	})
 	mustSucceed(t, err)
 }
 
 // crashWithUnreplicatedRows returns the files of a store that has one key in a table. Its log holds
-// loggedRef, two operation records, loggedHint, and then a key that fills a page.
+// loggedRef, two idempotency records, loggedHint, and then a key that fills a page.
 func crashWithUnreplicatedRows(t *testing.T) *vfs.MemFS {
 	live := vfs.NewCrashableMem()
 	s := mustOpen(t, replicatedOptions(live))
@@ -56,8 +56,8 @@ func crashWithUnreplicatedRows(t *testing.T) *vfs.MemFS {
 
 	_, err := s.Merge(loggedRef, foreign(9, 1, "only here"))
 	mustSucceed(t, err)
-	setOperation(t, s, 1, 1)
-	setOperation(t, s, 2, 1)
+	setRecord(t, s, 1, 1)
+	setRecord(t, s, 2, 1)
 	mustMergeHint(t, s, loggedHint, foreign(9, 1, "v"))
 	mustPut(t, s, testRef(1, "last"), nil, string(sectorValue(0))+"second page")
 
@@ -102,7 +102,7 @@ func lastFileWith(t *testing.T, fs vfs.FS, part string) string {
 
 func wantUnreplicatedRows(t *testing.T, s *Store) {
 	t.Helper()
-	mustSucceed(t, s.RereadLostKeys(t.Context(), noneDropped))
+	mustSucceed(t, s.repairer.RereadLostKeys(t.Context(), noneDropped))
 	wantValues(t, mustGet(t, s, loggedRef), "only here")
 	wantValues(t, mustGet(t, s, testRef(1, "flushed")), "v")
 	checkPartition(t, s, 1)
@@ -110,9 +110,9 @@ func wantUnreplicatedRows(t *testing.T, s *Store) {
 		t.Error("a purged value has returned")
 	}
 
-	record, err := s.Operation(loggedRef, 1)
-	if n := len(checkHints(t, s)); n != 1 || record == nil || s.HasRereadableKeys() {
-		t.Fatalf("%d hints, record %x (%v), rereadable: %v", n, record, err, s.HasRereadableKeys())
+	record, err := s.records.Get(loggedRef, 1)
+	if n := len(checkHints(t, s)); n != 1 || record == nil || s.lost.HasRereadable() {
+		t.Fatalf("%d hints, record %x (%v), rereadable: %v", n, record, err, s.lost.HasRereadable())
 	}
 }
 
@@ -123,16 +123,16 @@ func TestUnreadableFileIsMergedWhenTheErrorPasses(t *testing.T) {
 		mustClose(t, s)
 
 		s = openFor(t, replicatedOptions(fs))
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 		wantValues(t, mustGet(t, s, loggedRef))
 		wantError(t, s.DropPartition(1), ErrCorrupt)
 		_, err := s.BucketNames()
 		wantError(t, err, ErrCorrupt)
 
-		setOperation(t, s, 2, 5) // Counters and maps stay writable.
+		setRecord(t, s, 2, 5) // Counters and maps stay writable.
 		fs.bad.Store(nil)
 		wantUnreplicatedRows(t, s)
-		if got, _ := s.Operation(loggedRef, 2); !bytes.Equal(got, datatype.Record{ChangedMS: 5}.Append(nil)) {
+		if got, _ := s.records.Get(loggedRef, 2); !bytes.Equal(got, datatype.Record{ChangedMS: 5}.Append(nil)) {
 			t.Errorf("the newer record was replaced by %x", got)
 		}
 	})
@@ -144,7 +144,7 @@ func TestUnreadableFileDoesNotUndoARemoval(t *testing.T) {
 			forEachUnreadableFile(t, func(t *testing.T, fs *sectorFS) {
 				s := openFor(t, replicatedOptions(fs))
 				if removal == "accept" {
-					mustSucceed(t, s.AcceptLostKeys())
+					mustSucceed(t, s.lost.Accept())
 				} else if removal == "delete" && deleteAndPurge(t, s, loggedRef, foreign(9, 1, "")) {
 					t.Error("the tombstone was purged")
 				}
@@ -197,16 +197,16 @@ func TestPartlyReadableLogIsMergedOnce(t *testing.T) {
 		fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
 		fs.failAt([]byte("only here"))
 		s := openFor(t, replicatedOptions(fs))
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 
 		fs.failAt([]byte("second page"))
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 		wantValues(t, mustGet(t, s, loggedRef), "only here")
 
 		ref := loggedHint.ref
-		_, err := s.DropHint(loggedHint.target, ref, foreign(9, 1, "v").Hash(ref.Bucket, ref.Key))
+		_, err := s.hints.Drop(loggedHint.target, ref, foreign(9, 1, "v").Hash(ref.Bucket, ref.Key))
 		mustSucceed(t, err)
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 		if len(checkHints(t, s)) > 0 {
 			t.Error("a delivered hint has returned, although no page has become readable")
 		}
@@ -223,7 +223,7 @@ func TestTruncatedManifestIsReplacedByAMirrorThatBecomesReadable(t *testing.T) {
 		fs.failAt(b[len(b)-64:])
 
 		s := openFor(t, replicatedOptions(fs))
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 		fs.bad.Store(nil)
 		wantUnreplicatedRows(t, s)
 	})
@@ -292,9 +292,9 @@ func TestUnreadableLogDoesNotHoldBackItsDatabase(t *testing.T) {
 		s, fs := openWithUnreadableManifests(t, func(vfs.FS, string) {})
 
 		fs.failAt([]byte("only here"))
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 		wantValues(t, mustGet(t, s, testRef(1, "flushed")), "v")
-		if !s.MayReread(loggedRef) {
+		if !s.lost.MayReread(loggedRef) {
 			t.Error("the keys in the log may be purged")
 		}
 
@@ -311,7 +311,7 @@ func TestUnlistedLogDoesNotHoldBackItsDatabase(t *testing.T) {
 		})
 
 		fs.failAt([]byte("the newest log"))
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 		wantValues(t, mustGet(t, s, testRef(1, "flushed")), "v")
 		wantValues(t, mustGet(t, s, loggedRef), "only here")
 	})
@@ -321,14 +321,14 @@ func TestUnlistedLogDoesNotHoldBackItsDatabase(t *testing.T) {
 func TestDetachedLogRestoresOnlyTheRemainingRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, fs := openWithUnreadableManifests(t, func(vfs.FS, string) {})
-		remaining := newLostKeys()
+		remaining := newLostList()
 		remaining.setAside = []gap{allHints}
-		for name := range s.lostKeyRecords() {
-			mustSucceed(t, s.saveLostKeys(name, remaining.encode()))
+		for name := range s.lost.records() {
+			mustSucceed(t, s.lost.save(name, remaining.encode()))
 		}
 
 		fs.failAt([]byte("second page"))
-		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantError(t, s.repairer.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
 		if n := len(checkHints(t, s)); n != 1 {
 			t.Errorf("%d hints were restored, want 1", n)
 		}

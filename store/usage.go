@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// OperationBytes checks after every operationSampleRows records whether it may stop. It needs a
-	// sample of operationSampleBytes on disk, because Pebble measures ranges in whole blocks.
-	operationSampleRows  = 1024
-	operationSampleBytes = 256 << 10
+	// Records.Bytes checks after every recordSampleRows records whether it may stop. It needs a
+	// sample of recordSampleBytes on disk, because Pebble measures ranges in whole blocks.
+	recordSampleRows  = 1024
+	recordSampleBytes = 256 << 10
 )
 
 // StoredBytes returns the uncompressed size of a key's data row and of the rows that are derived
@@ -32,7 +32,7 @@ func (s *Store) StoredBytes(e object.Entry) int64 {
 		size += expiryBytes + dataKey
 	}
 
-	if j := s.journalOf(e.Ref.Bucket); j != nil {
+	if j := s.journals.find(e.Ref.Bucket); j != nil {
 		for _, atMS := range datatype.AppendExpiryTimes(nil, j.mode, e.Object) {
 			if atMS > s.journals.firedMS.Load() {
 				size += 1 + name + timeBytes // a timer row
@@ -43,48 +43,48 @@ func (s *Store) StoredBytes(e object.Entry) int64 {
 	return int64(size)
 }
 
-// JournalBytes returns the uncompressed size of each journal, by the stored name of its bucket.
-func (s *Store) JournalBytes() map[string]int64 {
+// Bytes returns the uncompressed size of each journal, by the stored name of its bucket.
+func (set *Journals) Bytes() map[string]int64 {
 	sizes := map[string]int64{}
-	for _, j := range s.activeJournals() {
+	for _, j := range set.listActive() {
 		sizes[j.bucket] = int64(j.size())
 	}
 	return sizes
 }
 
-// OperationBuckets is like [Store.Buckets], but lists the buckets that have operation records. A
+// Buckets is like [Store.Buckets], but lists the buckets that have idempotency records. A
 // record can outlive its key.
-func (s *Store) OperationBuckets(partition uint32) iter.Seq2[string, error] {
-	return s.bucketsOfKind(kindOperation, partition)
+func (rs *Records) Buckets(partition uint32) iter.Seq2[string, error] {
+	return rs.engine.bucketsOfKind(kindRecord, partition)
 }
 
-// OperationBytes returns the uncompressed size of a bucket's operation records in a partition.
+// Bytes returns the uncompressed size of a bucket's idempotency records in a partition.
 // Unless exact is set, it may read only the first records, and extrapolate from their share of the
 // disk space.
-func (s *Store) OperationBytes(
+func (rs *Records) Bytes(
 	ctx context.Context, partition uint32, bucket string, exact bool,
 ) (size int64, estimated bool, err error) {
-	start := appendName(appendPrefix(nil, kindOperation, partition), bucket, "")
+	start := appendName(appendPrefix(nil, kindRecord, partition), bucket, "")
 	end := prefixEnd(start)
 
 	rows := 0
-	s.scan(partition, start, end, func(key, record []byte) error {
+	rs.engine.scan(partition, start, end, func(key, record []byte) error {
 		size += int64(len(key) + len(record))
 		rows++
 
 		if ctx.Err() != nil {
 			return errStop
 		}
-		if exact || rows%operationSampleRows != 0 {
+		if exact || rows%recordSampleRows != 0 {
 			return nil
 		}
 
-		read, err := s.db.EstimateDiskUsage(start, key)
-		if err != nil || read < operationSampleBytes {
+		read, err := rs.engine.db.EstimateDiskUsage(start, key)
+		if err != nil || read < recordSampleBytes {
 			return err
 		}
 
-		all, err := s.db.EstimateDiskUsage(start, end)
+		all, err := rs.engine.db.EstimateDiskUsage(start, end)
 		size = max(size, int64(float64(size)*float64(all)/float64(read)))
 		estimated = true
 		return cmp.Or(err, errStop)
@@ -97,11 +97,11 @@ func (s *Store) OperationBytes(
 // reading the objects. The result is compressed, includes old versions that await compaction, and
 // excludes the memtables.
 func (s *Store) DiskBytes(partition uint32, bucket string) (int64, error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		return 0, ErrClosed
 	}
-	defer s.gate.leave()
+	defer s.engine.gate.leave()
 
-	size, err := s.db.EstimateDiskUsage(bucketRange(partition, bucket))
-	return int64(size), s.partitionError("measuring a bucket", partition, err)
+	size, err := s.engine.db.EstimateDiskUsage(bucketRange(partition, bucket))
+	return int64(size), s.losses.partitionError("measuring a bucket", partition, err)
 }

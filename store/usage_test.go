@@ -48,27 +48,27 @@ func TestStoredBytesMatchesTheRows(t *testing.T) {
 	if want := rawBytes(t, s, kindData, kindIndex, kindCandidate, kindExpiry, kindTimer); got != want {
 		t.Errorf("the keys are counted as %d bytes, but their rows have %d", got, want)
 	}
-	if got, want := s.JournalBytes()["b"], rawBytes(t, s, kindJournal); got != want {
+	if got, want := s.journals.Bytes()["b"], rawBytes(t, s, kindJournal); got != want {
 		t.Errorf("the journal is counted as %d bytes, but its rows have %d", got, want)
 	}
 }
 
-func TestOperationBytes(t *testing.T) {
+func TestRecordBytes(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	rng := rand.NewChaCha8([32]byte{})
 
-	b := s.db.NewBatch()
+	b := s.engine.db.NewBatch()
 	record := make([]byte, 200)
 	for range 5000 {
 		_, _ = rng.Read(record)
-		_ = b.Set(appendOperationKey(nil, testRef(1, "hot"), rng.Uint64()), record, nil)
+		_ = b.Set(appendRecordKey(nil, testRef(1, "hot"), rng.Uint64()), record, nil)
 	}
-	s.applyNoSync(b)
-	wantError(t, s.db.Flush(), nil)
+	s.engine.applyNoSync(b)
+	wantError(t, s.engine.db.Flush(), nil)
 
-	want := rawBytes(t, s, kindOperation)
+	want := rawBytes(t, s, kindRecord)
 	for exact, margin := range map[bool]int64{true: 0, false: want / 5} {
-		got, estimated, err := s.OperationBytes(t.Context(), 1, "b", exact)
+		got, estimated, err := s.records.Bytes(t.Context(), 1, "b", exact)
 		if err != nil || estimated == exact || got < want-margin || got > want+margin {
 			t.Errorf("exact=%t: got %d bytes, estimated=%t, %v; want %d bytes", exact, got, estimated, err, want)
 		}

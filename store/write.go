@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"slices"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -42,6 +43,48 @@ func (s *stripe) lockRows() {
 func (s *stripe) unlockRows() {
 	s.cache.endBulkChange()
 	s.mu.Unlock()
+}
+
+// stripes holds the locks and the caches of all keys.
+type stripes [stripeCount]stripe
+
+// forKey returns the stripe of a key.
+func (s *stripes) forKey(ref object.Ref) *stripe {
+	return &s[nameHash(appendDataKey(nil, ref))%stripeCount]
+}
+
+// lockAll locks all stripes and returns a function that unlocks them.
+func (s *stripes) lockAll() (unlock func()) {
+	for i := range s {
+		s[i].lockRows()
+	}
+
+	return func() {
+		for i := range s {
+			s[i].unlockRows()
+		}
+	}
+}
+
+// lockKeys locks the stripes of the given data keys and returns a function that unlocks them. It
+// locks in ascending order, to avoid deadlock (invariant 17).
+func (s *stripes) lockKeys(keys [][]byte) (unlock func()) {
+	held := make([]uint64, len(keys))
+	for i, k := range keys {
+		held[i] = nameHash(k) % stripeCount
+	}
+
+	slices.Sort(held)
+	held = slices.Compact(held)
+	for _, n := range held {
+		s[n].lockRows()
+	}
+
+	return func() {
+		for _, n := range held {
+			s[n].unlockRows()
+		}
+	}
 }
 
 // row is a locked data row or hint row, together with its current object.
@@ -100,7 +143,7 @@ func (s *Store) lock(ref object.Ref) (*row, error) { return s.lockExpecting(ref,
 // lockExpecting is like lock, but skips the read if the hash cache shows that the stored object
 // matches base. base is either an object without values, or absent.
 func (s *Store) lockExpecting(ref object.Ref, base object.Object) (*row, error) {
-	if err := s.intercept(CallWrite, ref); err != nil {
+	if err := s.engine.intercept(CallWrite, ref); err != nil {
 		return nil, err
 	}
 
@@ -126,7 +169,7 @@ func (s *Store) lockHint(target [targetBytes]byte, ref object.Ref) (*row, error)
 // lockRow implements lockExpecting and lockHint for a row whose key is already set. A key's data
 // row and hint rows share one lock.
 func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
-	if !s.gate.enter() {
+	if !s.engine.gate.enter() {
 		r.free()
 		return nil, ErrClosed
 	}
@@ -145,30 +188,30 @@ func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 // lockExpecting.
 func (s *Store) readRow(r *row, base object.Object) error {
 	if !r.isHint() {
-		r.journal = s.journalOf(r.ref.Bucket)
+		r.journal = s.journals.find(r.ref.Bucket)
 	}
 
-	err := s.checkRef(r.ref)
+	err := s.engine.checkRef(r.ref)
 	if err == nil && !r.isHint() {
-		err = s.damageScans.check(r.ref, false)
+		err = s.repairer.scans.check(r.ref, false)
 	}
 
 	switch {
 	case err != nil:
 	case r.isHint():
-		r.old, err = s.load(r.key)
+		r.old, err = s.engine.load(r.key)
 	case !base.Absent() && s.hasCachedHash(r.key, r.hash, base.Hash(r.ref.Bucket, r.ref.Key)):
 		r.old = loadedObject{Object: base, size: base.Size()}
 		r.unread = true
 	default:
 		if r.old, _, err = s.loadData(r.key, r.hash); err == nil {
-			r.unlisted, err = s.isUnlisted(r)
+			r.unlisted, err = s.promises.isUnlisted(r)
 		}
 	}
 
 	// Add the key only now. Each unreadable key that a scan has not probed would abort the repair.
 	if err == nil && !r.isHint() {
-		err = s.damageScans.check(r.ref, true)
+		err = s.repairer.scans.check(r.ref, true)
 	}
 	return err
 }
@@ -178,7 +221,7 @@ func (s *Store) release(r *row) {
 	r.stripe.mu.Unlock()
 	_ = r.old.close() // only releases memory
 	r.free()
-	s.gate.leave()
+	s.engine.gate.leave()
 }
 
 // free resets the row and returns it to the pool.
@@ -260,7 +303,7 @@ func (s *Store) update(r *row, op object.OpID, fn UpdateFunc) (object.WriteResul
 
 // planUpdate computes the result of an update of a locked row, without writing it.
 func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
-	if r.old.size == 0 && !r.isHint() && s.rereadable.Load().covers(r.ref, true) {
+	if r.old.size == 0 && !r.isHint() && s.lost.rereadable.Load().covers(r.ref, true) {
 		return object.WriteResult{}, errLostKey // see reread.go
 	}
 	if d, known := s.findRetry(r, op); known {
@@ -418,7 +461,7 @@ func (s *Store) planMerge(r *row, obj object.Object) object.WriteResult {
 		s.actors.observe(r.key, r.ref.Partition, r.old.Vector, obj.Vector)
 	}
 	if obj.Equal(r.old.Object) { // return the caller's object to avoid a copy
-		return object.WriteResult{Object: obj, Wait: s.waitFor(r.stripe.last)}
+		return object.WriteResult{Object: obj, Wait: s.engine.waitFor(r.stripe.last)}
 	}
 
 	next := s.dropLateAttempts(r, object.Merge(r.old.Object, obj))
@@ -441,14 +484,14 @@ func (s *Store) needsSync(r *row, o object.Object) bool {
 // onDurableFunc returns the OnDurable function for a write that stored o.
 func (s *Store) onDurableFunc(r *row, o object.Object) func(func(error)) {
 	if s.needsSync(r, o) {
-		return s.afterSync
+		return s.engine.afterSync
 	}
 	return func(callback func(error)) { callback(nil) }
 }
 
 // unchangedResult returns the result of a write that the row already contains.
 func (s *Store) unchangedResult(r *row, d version.Dot) object.WriteResult {
-	return object.WriteResult{Object: r.detach(r.old.Object), Dot: d, Wait: s.waitFor(r.stripe.last)}
+	return object.WriteResult{Object: r.detach(r.old.Object), Dot: d, Wait: s.engine.waitFor(r.stripe.last)}
 }
 
 // commit writes the planned results of locked rows, together with their derived rows, in one batch.
@@ -462,7 +505,7 @@ func (s *Store) commit(rows ...*row) {
 		}
 	}
 
-	b := s.newBatch(objectBytes)
+	b := s.engine.newBatch(objectBytes)
 	needsSync := false
 	for _, r := range rows {
 		if !r.result.Changed {
@@ -475,7 +518,7 @@ func (s *Store) commit(rows ...*row) {
 			continue
 		}
 
-		r.staged.entry, r.staged.hasEntry = s.journalChange(b, r, next)
+		r.staged.entry, r.staged.hasEntry = s.journals.addChange(b, r, next)
 		needsSync = needsSync || s.needsSync(r, next)
 	}
 
@@ -485,9 +528,9 @@ func (s *Store) commit(rows ...*row) {
 	case b.Empty():
 		_ = b.Close() // only releases memory
 	case needsSync:
-		seq, wait = s.applySynced(b)
+		seq, wait = s.engine.applySynced(b)
 	default:
-		s.applyNoSync(b)
+		s.engine.applyNoSync(b)
 	}
 
 	for _, r := range rows {
@@ -510,7 +553,7 @@ func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 		r.journal.publish(r.staged.entry)
 	}
 	if r.isHint() {
-		s.counts.hintsStored.Add(1)
+		s.hints.stored.Add(1)
 		if w.Dot.Seq > 0 {
 			s.actors.recordHintDot(r.key, w.Dot)
 		}
@@ -530,21 +573,21 @@ func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 	w.Object = r.detach(next)
 	w.Wait = wait
 	w.OnDurable = s.onDurableFunc(r, next)
-	r.result = s.delay.apply(w)
+	r.result = s.engine.delay.apply(w)
 }
 
 // prepare adds the operations that store a row's new object to b, sets r.staged, and calls
 // beginCommit. The caller must apply the batch and call endCommit. prepare can fail with
 // [ErrHintsFull] or [ErrDiskFull], in which case it has added nothing.
 func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
-	if err := s.admit(r.old.Object, next); err != nil {
+	if err := s.engine.admit(r.old.Object, next); err != nil {
 		return err
 	}
 
 	size := next.Size()
 	var change merkle.Node
 	if r.isHint() {
-		if err := s.countHint(b, r, size); err != nil {
+		if err := s.hints.count(b, r, size); err != nil {
 			return err
 		}
 		updateExpiry(b, r, next)
@@ -636,7 +679,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	appendLeafKey(op.Key[:0], partition, leaf)
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
 
-	if !s.recordPromise(b, r, next) {
+	if !s.promises.recordPromise(b, r, next) {
 		updatePurgeRows(b, r, s.dateOnArrival(r, next))
 	}
 	updateExpiry(b, r, next)

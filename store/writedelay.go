@@ -41,13 +41,13 @@ type writeDelay struct {
 	paidUntil time.Time
 }
 
-func (s *Store) newWriteDelay() *writeDelay {
-	if s.opts.MaxSublevels >= defaultMaxSublevels {
+func (e *engine) newWriteDelay() *writeDelay {
+	if e.opts.MaxSublevels >= defaultMaxSublevels {
 		return nil
 	}
 	return &writeDelay{
-		maxSublevels: s.opts.MaxSublevels,
-		sublevels:    func() int { return int(s.db.Metrics().Levels[0].Sublevels) },
+		maxSublevels: e.opts.MaxSublevels,
+		sublevels:    func() int { return int(e.db.Metrics().Levels[0].Sublevels) },
 	}
 }
 

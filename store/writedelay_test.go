@@ -25,7 +25,7 @@ func TestLargeWritesAreDelayedAsLevelZeroDeepens(t *testing.T) {
 			{99, 4 << 20, maxWriteDelay},
 		} {
 			time.Sleep(sublevelSampleInterval)
-			s.delay.sublevels = func() int { return tt.sublevels }
+			s.engine.delay.sublevels = func() int { return tt.sublevels }
 			began := time.Now()
 			w, err := s.Merge(testRef(0, key(i)), foreign(1, 1, string(make([]byte, tt.size))))
 			if err != nil || time.Since(began) != 0 {

@@ -231,7 +231,7 @@ func (x *purgeNode) wroteHint(ref object.Ref) { x.RemoveHint(x.keepHint(ref)) }
 // keepHint writes a hint for a key.
 func (x *purgeNode) keepHint(ref object.Ref) object.Hint {
 	h := object.Hint{Target: nodeID(99), Ref: ref, Object: storetest.Written(x.t, storetest.Value(1, 1))}
-	if _, err := x.MergeHint(h.Target, h.Ref, h.Object); err != nil {
+	if _, err := x.Hints().Merge(h.Target, h.Ref, h.Object); err != nil {
 		x.t.Error(err)
 	}
 	return h

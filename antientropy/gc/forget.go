@@ -73,7 +73,7 @@ type ForgetterOptions struct {
 // A Forgetter removes the records of dropped, unused buckets from the cluster map. It runs on the
 // member that raises the epoch for purges, and needs a reply from every member:
 //
-//  1. Every member lists the dropped buckets for which it holds keys, operation
+//  1. Every member lists the dropped buckets for which it holds keys, idempotency
 //     records or hints. The other dropped buckets are candidates.
 //  2. The leader closes the candidates in the cluster map and raises the epoch.
 //     Each member installs and saves that map before it replies. From then on

@@ -266,9 +266,10 @@ func (s *PurgeServer) matchPlacements(req purge.Request) (placements, error) {
 // [purge.HasData], because the leader queries owners about each key anyway. The hint write count
 // is read before and after the check for hints, so that a concurrent hint write is not missed.
 func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purge.Presence, writes uint64) {
-	writes = s.opts.Replica.HintWrites(partition)
+	writes = s.opts.Replica.Hints().Writes(partition)
 	mayReread := func() bool {
-		return s.opts.Replica.HasSetAsideRows(partition) || s.opts.Replica.CheckDroppable(partition) != nil
+		return s.opts.Replica.LostKeys().HasSetAsideRows(partition) ||
+			s.opts.Replica.LostKeys().CheckDroppable(partition) != nil
 	}
 	if owner || mayReread() {
 		return purge.HasData, writes
@@ -279,11 +280,11 @@ func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purg
 		return purge.Unknown, writes
 	}
 
-	hints, err := s.opts.Replica.HasHintsIn(partition)
+	hints, err := s.opts.Replica.Hints().HasPartition(partition)
 	switch {
 	case err != nil:
 		return purge.Unknown, writes
-	case root.Keys > 0 || hints || mayReread() || s.opts.Replica.HintWrites(partition) != writes:
+	case root.Keys > 0 || hints || mayReread() || s.opts.Replica.Hints().Writes(partition) != writes:
 		return purge.HasData, writes
 	default:
 		return purge.NoData, writes
@@ -296,11 +297,11 @@ func (s *PurgeServer) verifyKey(
 	owner bool, k *purge.Key, due int64, actors map[version.Actor]struct{},
 ) (purge.State, version.Vector) {
 	// Rows may be restored or set aside during the reads, so check before and after them.
-	if s.opts.Replica.MayReread(k.Ref) {
+	if s.opts.Replica.LostKeys().MayReread(k.Ref) {
 		return purge.Rejected, nil
 	}
 
-	hints, err := s.opts.Replica.HintsForKey(k.Ref)
+	hints, err := s.opts.Replica.Hints().ForKey(k.Ref)
 	if err != nil {
 		return purge.Rejected, nil
 	}
@@ -310,7 +311,7 @@ func (s *PurgeServer) verifyKey(
 
 	o, err := s.opts.Replica.Get(k.Ref)
 	switch {
-	case err != nil || s.opts.Replica.MayReread(k.Ref):
+	case err != nil || s.opts.Replica.LostKeys().MayReread(k.Ref):
 		return purge.Rejected, nil
 	case !owner && k.Vector.Descends(o.Vector):
 		return purge.Agreed, o.Vector

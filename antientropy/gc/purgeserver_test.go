@@ -229,7 +229,7 @@ func TestVerifyReturnsLiveActors(t *testing.T) {
 	inUse := map[*purgeNode][]version.Actor{}
 	for _, x := range []*purgeNode{owners[0], others[0]} {
 		beside := object.Ref{Partition: ref.Partition, Bucket: "b", Key: "beside"}
-		hint, err := x.PutHint(nodeID(99), purgeRef(2), nil, object.Sibling{})
+		hint, err := x.Hints().Put(nodeID(99), purgeRef(2), nil, object.Sibling{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -524,18 +524,18 @@ func TestUnreadableHintBlocksThePurge(t *testing.T) {
 		value := storetest.Value(1, 1)
 		value.Value = []byte("abcdefghijklmnopqrstuvwxyz") // has no repetition for compression to remove
 		x.FailReadsOf(value.Value[4:22])
-		_, err := x.MergeHint(w.IDs[0], ref, storetest.Written(t, value))
+		_, err := x.Hints().Merge(w.IDs[0], ref, storetest.Written(t, value))
 
 		// Persist flushes the hint only if there has been a removal.
 		if err := errors.Join(err, x.DropPartition(ref.Partition), x.Persist(t.Context(), nil)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := x.HintsForKey(ref); !errors.Is(err, store.ErrCorrupt) {
+		if _, err := x.Hints().ForKey(ref); !errors.Is(err, store.ErrCorrupt) {
 			t.Fatalf("reading the hint returns %v", err)
 		}
 
 		time.Sleep(time.Minute)
-		if err := x.Repair(t.Context(), x.Damaged()[0], nil); err != nil {
+		if err := x.Repairer().Repair(t.Context(), x.Repairer().Damaged()[0], nil); err != nil {
 			t.Fatal(err)
 		}
 

@@ -118,7 +118,7 @@ func (t *Trimmer) scanRecords(ctx context.Context, proven vectors, cutoffMS int6
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		err = cmp.Or(err, t.local.PruneOperations(p, s.visit, pause))
+		err = cmp.Or(err, t.local.Records().Prune(p, s.visit, pause))
 	}
 
 	s.finish()

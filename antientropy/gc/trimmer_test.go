@@ -73,7 +73,7 @@ func (w *trimWorld) keepRecords(ref object.Ref, age time.Duration, tags ...uint6
 	record := recordAt(time.Now().Add(-age))
 	owners, _ := w.purgeWorld.owners(ref)
 	for _, x := range owners {
-		wait, err := x.UpdateOperations(ref, tags, func(int, []byte) []byte { return record })
+		wait, err := x.Records().Update(ref, tags, func(int, []byte) []byte { return record })
 		if err == nil {
 			err = wait()
 		}
@@ -88,7 +88,7 @@ func (w *trimWorld) wantRecords(tags ...uint64) {
 	slices.Sort(tags)
 	for i, x := range w.owners {
 		var got []uint64
-		for _, op := range x.Operations(w.ref.Partition) {
+		for _, op := range x.RecordsIn(w.ref.Partition) {
 			got = append(got, op.Tag)
 		}
 		if !slices.Equal(got, tags) {
@@ -210,7 +210,7 @@ func TestTrimKeepsARecordThatIsNotedElsewhere(t *testing.T) {
 			w.Net.SetFault(rpctest.Down, w.idOf(w.others[0]))
 		},
 		"hint": func(w *trimWorld, o object.Object) {
-			if _, err := w.others[0].MergeHint(w.leads(w.ref), w.ref, o); err != nil {
+			if _, err := w.others[0].Hints().Merge(w.leads(w.ref), w.ref, o); err != nil {
 				w.t.Fatal(err)
 			}
 		},

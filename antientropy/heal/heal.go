@@ -50,10 +50,10 @@ type HealerOptions struct {
 	HasLostMemberData func() bool
 	// NextEpoch publishes and installs an epoch that exceeds the argument above.
 	NextEpoch func(above uint64) error
-	// ReadOperations returns another replica's idempotency records of a partition.
-	ReadOperations func(ctx context.Context, from ring.NodeID, partition uint32) ([]object.Operation, error)
-	PeerName       func(ring.NodeID) string
-	Logger         *slog.Logger
+	// ReadRecords returns another replica's idempotency records of a partition.
+	ReadRecords func(ctx context.Context, from ring.NodeID, partition uint32) ([]object.Record, error)
+	PeerName    func(ring.NodeID) string
+	Logger      *slog.Logger
 }
 
 // A Healer repairs corrupt sstables without taking the node out of service. This is safe because
@@ -77,7 +77,7 @@ type LostData struct {
 	// UnknownKeyPartitions lists the partitions in which the lost keys, if any, could not be
 	// identified.
 	UnknownKeyPartitions []uint32
-	// SetAsidePartitions lists the partitions for which [store.Store.HasSetAsideRows] is true.
+	// SetAsidePartitions lists the partitions for which [store.LostKeys.HasSetAsideRows] is true.
 	SetAsidePartitions []uint32
 }
 
@@ -109,7 +109,7 @@ func (h *Healer) Run(ctx context.Context) error {
 			}
 		}
 
-		if !h.opts.Replica.HasRereadableKeys() {
+		if !h.opts.Replica.LostKeys().HasRereadable() {
 			reread, rereads = nil, 0
 		} else if reread == nil {
 			rereads++
@@ -131,7 +131,7 @@ func (h *Healer) Run(ctx context.Context) error {
 		}
 
 		var failure error
-		for _, group := range h.opts.Replica.Damaged() {
+		for _, group := range h.opts.Replica.Repairer().Damaged() {
 			failure = errors.Join(failure, h.Heal(ctx, group))
 		}
 		if failure == nil {
@@ -153,7 +153,7 @@ func (h *Healer) Run(ctx context.Context) error {
 func (h *Healer) rereadLostKeys(ctx context.Context) error {
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
-	return h.opts.Replica.RereadLostKeys(ctx, h.opts.Replica.IsDropped)
+	return h.opts.Replica.Repairer().RereadLostKeys(ctx, h.opts.Replica.IsDropped)
 }
 
 // damagedPartition is the state of one partition during a repair.
@@ -177,7 +177,7 @@ type damagedPartition struct {
 }
 
 // Heal repairs a group of partitions that are affected by the same corruption; see
-// [store.Store.Damaged].
+// [store.Repairer.Damaged].
 func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	v := h.opts.Replica.View()
 	if v == nil || !h.opts.HasJoined() {
@@ -216,7 +216,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
-	return h.opts.Replica.Repair(ctx, group, recoveries)
+	return h.opts.Replica.Repairer().Repair(ctx, group, recoveries)
 }
 
 // findUnreadableKeys finds the keys of a partition that this node cannot read. If the corruption
@@ -244,7 +244,7 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 
 	var complete bool
 	var err error
-	if part.unreadable, complete, err = h.opts.Replica.ScanDamage(ctx, p, nil); err != nil || complete {
+	if part.unreadable, complete, err = h.opts.Replica.Repairer().ScanDamage(ctx, p, nil); err != nil || complete {
 		return part, err
 	}
 
@@ -267,7 +267,7 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.requestedNames = true
 	part.recovery.HasUnknownKeys = completeVoters < quorum || part.mayLackQuorum
-	part.unreadable, _, err = h.opts.Replica.ScanDamage(ctx, p, names)
+	part.unreadable, _, err = h.opts.Replica.Repairer().ScanDamage(ctx, p, names)
 	return part, err
 }
 
@@ -296,7 +296,8 @@ func readQuorum(v *ring.View, pl ring.Placement) (voters []ring.NodeID, quorum i
 func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
 	var peers []ring.NodeID
 	for _, part := range parts {
-		if len(part.unreadable) > 0 || part.requestedNames || h.opts.Replica.HasLostOperations(uint32(part.Partition)) {
+		if len(part.unreadable) > 0 || part.requestedNames ||
+			h.opts.Replica.Records().IsDamaged(uint32(part.Partition)) {
 			peers = append(peers, part.peers...)
 		}
 	}
@@ -375,40 +376,40 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		part.recovery.Objects[ref] = c
 	}
 
-	if !h.opts.Replica.HasLostOperations(uint32(part.Partition)) {
+	if !h.opts.Replica.Records().IsDamaged(uint32(part.Partition)) {
 		return nil
 	}
 
 	confirmed, err := queryPeers(func(ctx context.Context, id ring.NodeID) error {
-		ops, err := h.fetchOperations(ctx, id, uint32(part.Partition))
-		part.recovery.Operations = append(part.recovery.Operations, ops...)
+		records, err := h.fetchRecords(ctx, id, uint32(part.Partition))
+		part.recovery.Records = append(part.recovery.Records, records...)
 		return err
 	})
 
-	part.recovery.OperationsConfirmed = confirmed && !part.mayLackQuorum
+	part.recovery.RecordsConfirmed = confirmed && !part.mayLackQuorum
 	return err
 }
 
-// fetchOperations returns another replica's idempotency records of a partition. If that replica has
-// lost data in the partition, it may have set records aside. fetchOperations then returns the
+// fetchRecords returns another replica's idempotency records of a partition. If that replica has
+// lost data in the partition, it may have set records aside. fetchRecords then returns the
 // remaining records with [store.ErrCorrupt], so that they do not count towards a quorum.
-func (h *Healer) fetchOperations(ctx context.Context, id ring.NodeID, partition uint32) ([]object.Operation, error) {
+func (h *Healer) fetchRecords(ctx context.Context, id ring.NodeID, partition uint32) ([]object.Record, error) {
 	// Records may be restored or set aside during the read, so check before and after it.
 	before, err := h.LostPartitions(ctx, id, false)
 	if err != nil {
 		return nil, err
 	}
 
-	ops, err := h.opts.ReadOperations(ctx, id, partition)
+	records, err := h.opts.ReadRecords(ctx, id, partition)
 	if err != nil {
-		return ops, err
+		return records, err
 	}
 
 	after, err := h.LostPartitions(ctx, id, false)
 	if slices.Contains(before, partition) || slices.Contains(after, partition) {
-		return ops, store.ErrCorrupt
+		return records, store.ErrCorrupt
 	}
-	return ops, err
+	return records, err
 }
 
 // fetchNames lists the keys that another replica has in a partition. complete is false if
@@ -517,7 +518,7 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 
-	if err := h.opts.Replica.AddLostKeys(lost.Keys, lost.UnknownKeyPartitions); err != nil {
+	if err := h.opts.Replica.LostKeys().Add(lost.Keys, lost.UnknownKeyPartitions); err != nil {
 		return err
 	}
 
@@ -538,7 +539,7 @@ func (h *Healer) withOwnershipCheck(partition uint32, read func() error) error {
 
 func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Object, err error) {
 	err = h.withOwnershipCheck(ref.Partition, func() error {
-		o, err = h.opts.Replica.Salvage(ref)
+		o, err = h.opts.Replica.Repairer().Salvage(ref)
 		return err
 	})
 	return o, err
@@ -546,7 +547,7 @@ func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Obje
 
 func (h *Healer) handleNames(ctx context.Context, after object.Ref) (page namesPage, err error) {
 	err = h.withOwnershipCheck(after.Partition, func() error {
-		page.Refs, page.Complete, err = h.opts.Replica.ListKeysAfter(ctx, after, namesPerPage)
+		page.Refs, page.Complete, err = h.opts.Replica.Repairer().ListKeysAfter(ctx, after, namesPerPage)
 		return err
 	})
 
@@ -592,19 +593,19 @@ func (h *Healer) handleLostKeys(ctx context.Context, accept bool) ([]uint32, err
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 	partitions := h.LostKeys().Partitions()
-	return partitions, h.opts.Replica.AcceptLostKeys()
+	return partitions, h.opts.Replica.LostKeys().Accept()
 }
 
 // LostKeys returns the keys that this node could not recover, excluding keys in dropped buckets.
 func (h *Healer) LostKeys() (lost LostData) {
-	lost.Keys, lost.UnknownKeyPartitions = h.opts.Replica.LostKeys()
+	lost.Keys, lost.UnknownKeyPartitions = h.opts.Replica.LostKeys().List()
 	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool {
 		return h.opts.Replica.IsDropped(ref.Bucket)
 	})
 
-	if v := h.opts.Replica.View(); v != nil && h.opts.Replica.HasRereadableKeys() {
+	if v := h.opts.Replica.View(); v != nil && h.opts.Replica.LostKeys().HasRereadable() {
 		for p := range uint32(v.Ring().Config().Partitions) {
-			if h.opts.Replica.HasSetAsideRows(p) {
+			if h.opts.Replica.LostKeys().HasSetAsideRows(p) {
 				lost.SetAsidePartitions = append(lost.SetAsidePartitions, p)
 			}
 		}

@@ -33,18 +33,18 @@ func serveHealers(c *clustertest.Cluster) (healers []*Healer) {
 }
 
 // If two replicas cannot read a record, the second repair must not conclude that it never existed.
-func TestPeerWithLossesDoesNotConfirmOperations(t *testing.T) {
+func TestPeerWithLossesDoesNotConfirmRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, healers := newHealers(t)
 		h := healers[0]
-		h.opts.ReadOperations = func(context.Context, ring.NodeID, uint32) ([]object.Operation, error) {
-			return []object.Operation{{Tag: 7}}, c.Nodes[1].Replica.AddLostKeys(nil, []uint32{1})
+		h.opts.ReadRecords = func(context.Context, ring.NodeID, uint32) ([]object.Record, error) {
+			return []object.Record{{Tag: 7}}, c.Nodes[1].Replica.LostKeys().Add(nil, []uint32{1})
 		}
 
 		for _, p := range []uint32{1, 2} {
-			ops, err := h.fetchOperations(t.Context(), c.IDs[1], p)
-			if len(ops) != 1 || errors.Is(err, store.ErrCorrupt) != (p == 1) {
-				t.Errorf("partition %d: got %d records and error %v", p, len(ops), err)
+			records, err := h.fetchRecords(t.Context(), c.IDs[1], p)
+			if len(records) != 1 || errors.Is(err, store.ErrCorrupt) != (p == 1) {
+				t.Errorf("partition %d: got %d records and error %v", p, len(records), err)
 			}
 		}
 	})
@@ -121,7 +121,7 @@ func TestFetchNamesListsEveryKeyOnce(t *testing.T) {
 		for _, ref := range want[:100] {
 			c.Nodes[1].Store.MustMerge(ref, storetest.Written(t, storetest.Tombstone(1, 1)))
 		}
-		if err := c.Nodes[1].Replica.AddLostKeys(want[50:], nil); err != nil {
+		if err := c.Nodes[1].Replica.LostKeys().Add(want[50:], nil); err != nil {
 			t.Fatal(err)
 		}
 

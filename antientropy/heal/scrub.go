@@ -44,13 +44,17 @@ var scrubClass = throttle.Class{BusyShare: float64(busyScrubRate) / maxScrubRate
 
 var errScrubRestarts = errors.New("a new scrub was requested")
 
-// ScrubStore is the part of [store.Store] that the scrub uses.
+// ScrubStore is the part of [store.Repairer] that the scrub uses.
 type ScrubStore interface {
 	TableFiles() ([]store.TableFile, error)
 	VerifyTable(number uint64, throttle func(bytes int) error) (damaged bool, err error)
 	Damaged() [][]uint32
-	LoadMeta(name string) ([]byte, error)
-	SaveMeta(name string, b []byte) error
+}
+
+// ScrubMeta is the part of [store.Meta] in which the scrub keeps its progress.
+type ScrubMeta interface {
+	Load(name string) ([]byte, error)
+	Save(name string, b []byte) error
 }
 
 // scrubState is the durable state of the scrub.
@@ -87,6 +91,7 @@ func (st scrubState) shift(from, to time.Time) scrubState {
 // ScrubberOptions configures a [Scrubber]. All fields are required.
 type ScrubberOptions struct {
 	Store ScrubStore
+	Meta  ScrubMeta
 	// Interval is the longest time for which a block should stay unverified.
 	Interval time.Duration
 	// Now returns the cluster time, and AwaitClock waits briefly for that time to become available.
@@ -125,7 +130,7 @@ type Scrubber struct {
 // NewScrubber loads the saved state and registers the metrics. Keep [Scrubber.Run] running.
 func NewScrubber(o ScrubberOptions) (*Scrubber, error) {
 	s := &Scrubber{opts: o}
-	b, err := s.opts.Store.LoadMeta(scrubRecordName)
+	b, err := s.opts.Meta.Load(scrubRecordName)
 	if err == nil && b != nil {
 		err = json.Unmarshal(b, &s.saved)
 	}
@@ -180,7 +185,7 @@ func (s *Scrubber) save() {
 
 	b, err := json.Marshal(s.state.shift(time.Now(), s.opts.Now().UTC()))
 	if err == nil {
-		err = s.opts.Store.SaveMeta(scrubRecordName, b)
+		err = s.opts.Meta.Save(scrubRecordName, b)
 	}
 	if err != nil {
 		s.opts.Logger.Warn("failed to save scrub progress", "err", err)

@@ -65,6 +65,7 @@ func (r *scrubRig) restart() {
 
 	r.Scrubber, err = NewScrubber(ScrubberOptions{
 		Store:      r,
+		Meta:       r,
 		Interval:   scrubWeek,
 		Now:        func() (now time.Time) { r.with(func() { now = time.Now().Add(r.offset) }); return now },
 		AwaitClock: func(context.Context) error { return nil },
@@ -105,9 +106,9 @@ func (r *scrubRig) VerifyTable(number uint64, throttle func(int) error) (damaged
 	return damaged, err
 }
 
-func (r *scrubRig) Damaged() (found [][]uint32)       { r.with(func() { found = r.found }); return found }
-func (r *scrubRig) LoadMeta(string) ([]byte, error)   { return r.record, nil }
-func (r *scrubRig) SaveMeta(_ string, b []byte) error { r.record = b; return nil }
+func (r *scrubRig) Damaged() (found [][]uint32)   { r.with(func() { found = r.found }); return found }
+func (r *scrubRig) Load(string) ([]byte, error)   { return r.record, nil }
+func (r *scrubRig) Save(_ string, b []byte) error { r.record = b; return nil }
 
 // finish waits for the end of the current pass, and returns how long that took.
 func (r *scrubRig) finish() time.Duration {

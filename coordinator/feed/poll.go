@@ -170,13 +170,13 @@ func (s *Service) handlePoll(ctx context.Context, req pollRequest) (pollReply, e
 			IsFinal:     s.isFinal(),
 		}
 
-		err := s.opts.Replica.WaitForJournal(ctx, req.Bucket)
+		err := s.opts.Replica.Journals().Wait(ctx, req.Bucket)
 		if err != nil {
 			return pollReply{}, err
 		}
 
 		var grown <-chan struct{}
-		reply.JournalPage, grown, err = s.opts.Replica.ReadJournal(req.JournalQuery)
+		reply.JournalPage, grown, err = s.opts.Replica.Journals().Read(req.JournalQuery)
 		switch {
 		case errors.Is(err, store.ErrNoJournal):
 			return pollReply{}, fmt.Errorf("%w: %w", replica.ErrStaleRing, err)
@@ -235,7 +235,7 @@ func (s *Service) isFinal() bool {
 
 	s.drainedAtMS.CompareAndSwap(0, max(0, s.opts.Now().UnixMilli()))
 	atMS := s.drainedAtMS.Load()
-	return atMS != 0 && s.opts.Replica.TimersFiredThrough(atMS)
+	return atMS != 0 && s.opts.Replica.Journals().TimersFiredThrough(atMS)
 }
 
 // trackPoll records that a poll is in progress, until the returned function is called.

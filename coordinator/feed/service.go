@@ -165,7 +165,7 @@ func (s *Service) confirmFeeds(ctx context.Context) bool {
 			continue
 		}
 
-		page, _, err := s.opts.Replica.ReadJournal(store.JournalQuery{
+		page, _, err := s.opts.Replica.Journals().Read(store.JournalQuery{
 			Bucket: record.StoredName(),
 			ID:     record.Feed,
 		})
@@ -175,7 +175,7 @@ func (s *Service) confirmFeeds(ctx context.Context) bool {
 
 		m := s.opts.Cluster.Map()
 		if !isConfirmed(m, s.describeJournals(ctx, memberIDs(m), record)) ||
-			s.opts.Replica.ConfirmJournal(record.StoredName(), record.Feed) != nil {
+			s.opts.Replica.Journals().Confirm(record.StoredName(), record.Feed) != nil {
 			return false
 		}
 	}

@@ -18,7 +18,7 @@
 // # Requirements
 //
 //   - In the [Store], a dropped hint may reappear after a crash, but a hint must never disappear
-//     except through DropHint. Hints must hold no store resources while the loop body runs, because
+//     except through Drop. Scan must hold no store resources while the loop body runs, because
 //     a pass can take hours at a low rate.
 //   - The [Deliverer] must return nil only if the object is durable elsewhere, and must wrap
 //     [rpc.ErrOverloaded] if the target is overloaded. It must return soon after its context ends,

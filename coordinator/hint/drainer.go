@@ -96,7 +96,7 @@ func (d *Drainer) setRunning(to bool) bool {
 // takeDueTargets returns the targets that need a pass now, and marks them as draining.
 func (d *Drainer) takeDueTargets() []*target {
 	var due []*target
-	for _, total := range d.opts.Store.HintTotals() {
+	for _, total := range d.opts.Store.Totals() {
 		t := d.target(total.Target)
 		// Call the deliverer without holding d.mu, because it takes its own locks.
 		if total.Hints > 0 && t.canStartPass(time.Now()) && d.canSend(t.id) {
@@ -115,7 +115,7 @@ func (d *Drainer) forgetRemoved() {
 	}
 
 	keep := d.opts.Members()
-	for _, total := range d.opts.Store.HintTotals() {
+	for _, total := range d.opts.Store.Totals() {
 		keep = append(keep, total.Target)
 	}
 
@@ -164,7 +164,7 @@ func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 	}
 
 	var pending int64
-	for _, total := range d.opts.Store.HintTotals() {
+	for _, total := range d.opts.Store.Totals() {
 		if id := ring.NodeID(total.Target); target.IsZero() || target == id {
 			d.target(id).resetBackoff()
 			pending += total.Hints
@@ -179,7 +179,7 @@ func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 // since this node started. The result is sorted by node ID.
 func (d *Drainer) Targets() []Target {
 	totals := make(map[ring.NodeID]object.HintTotals)
-	for _, total := range d.opts.Store.HintTotals() {
+	for _, total := range d.opts.Store.Totals() {
 		totals[total.Target] = total
 		d.target(total.Target)
 	}
@@ -226,7 +226,7 @@ type result struct {
 // runPass delivers the hints of a target, and returns once all its deliveries have finished.
 func (d *Drainer) runPass(ctx context.Context, t *target) {
 	p := &pass{d: d, t: t, results: make(chan result, d.opts.MaxWindow)}
-	for h, err := range d.opts.Store.Hints(t.id, object.Ref{}) {
+	for h, err := range d.opts.Store.Scan(t.id, object.Ref{}) {
 		if err != nil {
 			p.recordDamage(h.Ref, err)
 			continue
@@ -292,7 +292,7 @@ func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 	err := send(ctx, h.Target, h.Ref, h.Object)
 	r := result{elapsed: time.Since(start), err: err, moved: move}
 	if err == nil {
-		r.dropped, r.dropErr = d.opts.Store.DropHint(h.Target, h.Ref, h.Object.Hash(h.Ref.Bucket, h.Ref.Key))
+		r.dropped, r.dropErr = d.opts.Store.Drop(h.Target, h.Ref, h.Object.Hash(h.Ref.Bucket, h.Ref.Key))
 		d.metrics.bytes.Add(float64(sizeOf(h)))
 	}
 	return r

@@ -92,7 +92,7 @@ func (w *world) emptied(within time.Duration) {
 
 // storedHints returns the number and total size of the hints in the drainer's store.
 func (w *world) storedHints() (hints, bytes int64) {
-	for _, total := range w.drainer.opts.Store.HintTotals() {
+	for _, total := range w.drainer.opts.Store.Totals() {
 		hints += total.Hints
 		bytes += total.Bytes
 	}

@@ -60,7 +60,7 @@ func (m *memory) left() int {
 	return len(m.hints)
 }
 
-func (m *memory) HintTotals() []object.HintTotals {
+func (m *memory) Totals() []object.HintTotals {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -94,7 +94,7 @@ func (m *memory) next(after name) (n name, o object.Object, damaged, ok bool) {
 	return n, m.hints[n], m.damaged[n], true
 }
 
-func (m *memory) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error] {
+func (m *memory) Scan(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error] {
 	m.mu.Lock()
 	m.walks++
 	m.mu.Unlock()
@@ -121,7 +121,7 @@ func (m *memory) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint,
 	}
 }
 
-func (m *memory) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, error) {
+func (m *memory) Drop(target [16]byte, ref object.Ref, hash uint64) (bool, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

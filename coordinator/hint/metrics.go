@@ -91,7 +91,7 @@ func (p pendingCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 
-	for _, t := range p.d.opts.Store.HintTotals() {
+	for _, t := range p.d.opts.Store.Totals() {
 		kept[t.Target] = t
 	}
 

@@ -88,13 +88,13 @@ func (o Options) withDefaults() (Options, error) {
 
 // Store keeps the hints on disk.
 type Store interface {
-	// HintTotals returns the number and size of the hints for each target.
-	HintTotals() []object.HintTotals
-	// Hints iterates over a target's hints, ordered by partition, bucket and key. It starts after
+	// Totals returns the number and size of the hints for each target.
+	Totals() []object.HintTotals
+	// Scan iterates over a target's hints, ordered by partition, bucket and key. It starts after
 	// the given reference, or at the beginning if that is zero.
-	Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error]
-	// DropHint deletes a hint if its object still has the given hash, and reports whether it did.
-	DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, error)
+	Scan(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error]
+	// Drop deletes a hint if its object still has the given hash, and reports whether it did.
+	Drop(target [16]byte, ref object.Ref, hash uint64) (bool, error)
 }
 
 // Deliverer sends hints to their targets. Its methods are called concurrently, and must not wait

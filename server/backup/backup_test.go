@@ -188,8 +188,8 @@ var older, newer, tombstone = written(1, "old"), written(2, "new"), written(3, "
 func TestBackupIncludesWritesThatMove(t *testing.T) {
 	inWorld(t, func(w *world) {
 		ref := object.Ref{Bucket: "b", Key: "k"}
-		hint := func(at int) { w.must(w.store(at).MergeHint(w.id(0), ref, newer)) }
-		unhint := func(at int) { w.must(w.store(at).DropHint(w.id(0), ref, newer.Hash(ref.Bucket, ref.Key))) }
+		hint := func(at int) { w.must(w.store(at).Hints().Merge(w.id(0), ref, newer)) }
+		unhint := func(at int) { w.must(w.store(at).Hints().Drop(w.id(0), ref, newer.Hash(ref.Bucket, ref.Key))) }
 
 		purge := func(members ...int) {
 			for _, i := range members {
@@ -378,7 +378,7 @@ func TestLargePartitionIsProcessedInRanges(t *testing.T) {
 			}
 		}
 
-		each("hinted", func(ref object.Ref) { s.must(s.store(4).MergeHint(s.id(0), ref, older)) })
+		each("hinted", func(ref object.Ref) { s.must(s.store(4).Hints().Merge(s.id(0), ref, older)) })
 		wantBounded()
 		each("same", func(ref object.Ref) { s.hold(ref, older, 0, 1, 2) })
 		each("changed", func(ref object.Ref) { s.hold(ref, older, 0, 1, 2) })
@@ -468,7 +468,7 @@ func TestPagesAndQuorums(t *testing.T) {
 
 		const hints, large = pageBytes/keyCost + 2, 5
 		for i := range hints {
-			w.must(w.store(4).MergeHint(w.id(min(i, 1)), object.Ref{Bucket: "h", Key: fmt.Sprint(i)}, newer))
+			w.must(w.store(4).Hints().Merge(w.id(min(i, 1)), object.Ref{Bucket: "h", Key: fmt.Sprint(i)}, newer))
 		}
 
 		for i := range large {
@@ -512,12 +512,12 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 
 		w.hold(ref("stale"), older, 0, 1, 2)
 		w.hold(ref("intact"), older, 0, 1, 2)
-		w.must(nil, w.store(0).AddLostKeys([]object.Ref{ref("stale"), ref("missing")}, nil))
+		w.must(nil, w.store(0).LostKeys().Add([]object.Ref{ref("stale"), ref("missing")}, nil))
 		if b := latest(); b.KeysInDoubt != 2 || b.PartitionsInDoubt != 0 {
 			t.Errorf("with two lost keys: %+v", b)
 		}
 
-		w.must(nil, w.store(0).AcceptLostKeys())
+		w.must(nil, w.store(0).LostKeys().Accept())
 
 		for i := range 3 {
 			w.drop(i)
@@ -542,12 +542,12 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 			t.Errorf("after the loss was accepted: %+v", b)
 		}
 
-		w.must(nil, w.store(1).AddLostKeys(nil, []uint32{0}))
+		w.must(nil, w.store(1).LostKeys().Add(nil, []uint32{0}))
 		if b := latest(); b.PartitionsInDoubt != 1 {
 			t.Errorf("with lost keys whose names are unknown: %+v", b)
 		}
 
-		w.must(nil, w.store(1).AcceptLostKeys())
+		w.must(nil, w.store(1).LostKeys().Accept())
 		local := w.runner.opts.Replica
 		local.SetView(local.View().WithLogLosses(map[int]ring.LogLoss{0: ring.MajorityLost}))
 		if b := latest(); b.PartitionsInDoubt != 1 {

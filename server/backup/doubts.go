@@ -54,7 +54,7 @@ func (d lossTracker) add(v *inventory) {
 // lostKeys returns up to batchKeys of the keys that this node has lost to disk damage, and the
 // partitions of all others.
 func (s *Service) lostKeys() (named []object.Ref, partitions []uint32) {
-	named, partitions = s.opts.Replica.LostKeys()
+	named, partitions = s.opts.Replica.LostKeys().List()
 	for len(named) > batchKeys {
 		last := len(named) - 1
 		partitions = append(partitions, named[last].Partition)

@@ -34,7 +34,7 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 		return h, replica.ErrNoView
 	}
 
-	h.Hints, err = s.opts.Replica.HintedPartitions()
+	h.Hints, err = s.opts.Replica.Hints().Partitions()
 	for p := range uint32(v.Ring().Config().Partitions) {
 		if ctx.Err() != nil { // The job will retry, and its abandoned requests must not accumulate.
 			return holdings{}, ctx.Err()
@@ -160,7 +160,7 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 
 func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage, err error) {
 	err = s.withPlacementCheck(canReadHints, []ring.PartitionVersion{q.Partition}, func() error {
-		for _, t := range s.opts.Replica.HintTotals() {
+		for _, t := range s.opts.Replica.Hints().Totals() {
 			after := object.Ref{Partition: q.Partition.Partition}
 			if order := q.Target.Compare(t.Target); order > 0 || len(page.Refs) > 0 {
 				continue
@@ -168,7 +168,7 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 				after = q.After
 			}
 
-			for h, err := range s.opts.Replica.Hints(t.Target, after) {
+			for h, err := range s.opts.Replica.Hints().Scan(t.Target, after) {
 				if err != nil {
 					return err
 				}
@@ -225,7 +225,7 @@ func (s *Service) mergedHints(refs []object.Ref) iter.Seq2[object.Object, error]
 	return func(yield func(object.Object, error) bool) {
 		for _, ref := range refs {
 			var o object.Object
-			hints, err := s.opts.Replica.HintsForKey(ref)
+			hints, err := s.opts.Replica.Hints().ForKey(ref)
 			for _, h := range hints {
 				o = object.Merge(o, h.Object)
 			}

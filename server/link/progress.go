@@ -131,7 +131,7 @@ func (t *progressTable) takeDirty() (wasDirty bool) {
 }
 
 func (s *Service) loadProgress() {
-	b, err := s.opts.Replica.LoadMeta(progressRecord)
+	b, err := s.opts.Replica.Meta().Load(progressRecord)
 	var saved []progress
 	if err == nil {
 		saved, err = progressEncoding.Decode(b)
@@ -149,7 +149,7 @@ func (s *Service) saveProgress() {
 	if !s.progress.takeDirty() {
 		return
 	}
-	if err := s.opts.Replica.SaveMeta(progressRecord, progressEncoding.Append(nil, s.progress.all())); err != nil {
+	if err := s.opts.Replica.Meta().Save(progressRecord, progressEncoding.Append(nil, s.progress.all())); err != nil {
 		s.opts.Logger.Debug("link: failed to save the cursors", "err", err)
 	}
 }

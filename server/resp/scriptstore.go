@@ -67,7 +67,7 @@ type foundScript struct {
 
 // openScriptStore returns a store with the scripts that were loaded before the node restarted.
 func openScriptStore(o *Options) (*scriptStore, error) {
-	saved, err := o.Records.LoadMeta(scriptsRecord)
+	saved, err := o.Records.Load(scriptsRecord)
 	if err != nil {
 		return nil, err
 	}
@@ -260,7 +260,7 @@ func (s *scriptStore) changeAndSave(change func() bool) error {
 		return nil
 	}
 
-	err := s.opts.Records.SaveMeta(scriptsRecord, savedScriptsEncoding.Append(nil, sources))
+	err := s.opts.Records.Save(scriptsRecord, savedScriptsEncoding.Append(nil, sources))
 	s.isUnsaved = err != nil
 	return err
 }

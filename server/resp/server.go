@@ -47,10 +47,10 @@ type Cluster interface {
 	Alive(ring.NodeID) bool
 }
 
-// Records keeps named records on this node's disk. It is implemented by [store.Store].
+// Records keeps named records on this node's disk. It is implemented by [store.Meta].
 type Records interface {
-	LoadMeta(name string) ([]byte, error)
-	SaveMeta(name string, b []byte) error
+	Load(name string) ([]byte, error)
+	Save(name string, b []byte) error
 }
 
 // Traffic holds the statistics that all protocols of a node share.

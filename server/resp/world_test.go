@@ -133,10 +133,10 @@ func (w *world) CountRejection(error)     {}
 func (w *world) Addr() net.Addr           { return nil }
 func (w *world) Close() error             { close(w.dialled); return nil }
 
-func (w *world) Alive(ring.NodeID) bool          { return true }
-func (w *world) LoadMeta(string) ([]byte, error) { return w.record, nil }
+func (w *world) Alive(ring.NodeID) bool      { return true }
+func (w *world) Load(string) ([]byte, error) { return w.record, nil }
 
-func (w *world) SaveMeta(name string, b []byte) error {
+func (w *world) Save(name string, b []byte) error {
 	if w.broken[name] == nil {
 		w.record = b
 	}

@@ -568,13 +568,13 @@ type Digest struct {
 	Vector version.Vector
 }
 
-// Operation is the record that a store keeps for one operation on a key.
-type Operation struct {
+// Record is an idempotency record, which a store keeps for one operation on a key.
+type Record struct {
 	Ref Ref
 	// Tag identifies the operation among all operations on the key.
 	Tag uint64
-	// Record is supplied by the caller and is opaque to the store.
-	Record []byte
+	// Value is supplied by the caller and is opaque to the store.
+	Value []byte
 }
 
 // LaterExpiry returns the later of two expiry times, where 0 means never.

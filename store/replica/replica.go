@@ -93,7 +93,7 @@ func (r *Replica) SetBuckets(g bucket.Registry) {
 		}
 	}
 
-	r.SetJournals(journals, g.IsDropped)
+	r.Journals().Configure(journals, g.IsDropped)
 	r.buckets.Store(&g)
 	r.changes.Add(1)
 }
@@ -285,7 +285,7 @@ func (r *Replica) MergeHint(
 	target ring.NodeID, ref object.Ref, placementHash uint64, o object.Object,
 ) (object.WriteResult, error) {
 	return r.write(ref, placementHash, target, func() (object.WriteResult, error) {
-		return r.Store.MergeHint(target, ref, o)
+		return r.Store.Hints().Merge(target, ref, o)
 	})
 }
 
@@ -297,7 +297,7 @@ func (r *Replica) PutHint(
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
 			return object.WriteResult{}, err
 		}
-		return r.Store.PutHint(target, ref, c, s)
+		return r.Store.Hints().Put(target, ref, c, s)
 	})
 }
 
@@ -309,7 +309,7 @@ func (r *Replica) UpdateHint(
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
 			return object.WriteResult{}, err
 		}
-		return r.Store.UpdateHint(target, ref, object.OpID{}, update)
+		return r.Store.Hints().Update(target, ref, object.OpID{}, update)
 	})
 }
 

@@ -196,22 +196,22 @@ func (s *Store) Entries(partition uint32) []object.Entry {
 	return collect(s, s.Scan(partition, object.Ref{}))
 }
 
-// Operations returns the records of operations in a partition.
-func (s *Store) Operations(partition uint32) []object.Operation {
-	return collect(s, s.ScanOperations(partition, object.Operation{}))
+// RecordsIn returns the idempotency records of a partition.
+func (s *Store) RecordsIn(partition uint32) []object.Record {
+	return collect(s, s.Records().Scan(partition, object.Record{}))
 }
 
 // AllHints returns the hints for all targets.
 func (s *Store) AllHints() (hints []object.Hint) {
-	for _, total := range s.HintTotals() {
-		hints = append(hints, collect(s, s.Hints(total.Target, object.Ref{}))...)
+	for _, total := range s.Hints().Totals() {
+		hints = append(hints, collect(s, s.Hints().Scan(total.Target, object.Ref{}))...)
 	}
 	return hints
 }
 
 // RemoveHint deletes a hint, unless it has changed since it was read.
 func (s *Store) RemoveHint(h object.Hint) {
-	_, err := s.DropHint(h.Target, h.Ref, h.Object.Hash(h.Ref.Bucket, h.Ref.Key))
+	_, err := s.Hints().Drop(h.Target, h.Ref, h.Object.Hash(h.Ref.Bucket, h.Ref.Key))
 	s.check(err)
 }
 

@@ -109,7 +109,7 @@ func (c *Cluster) startPreassigned(n, partitions int) {
 		stores = append(stores, s)
 
 		m = m.With(state.Member{
-			ID:     ring.NodeID(s.Identity().ID),
+			ID:     ring.NodeID(s.Meta().Identity().ID),
 			Name:   fmt.Sprint("n", i),
 			RPC:    ip(i) + ":4701",
 			Gossip: ip(i) + ":4702",
@@ -125,7 +125,7 @@ func (c *Cluster) startPreassigned(n, partitions int) {
 	}
 
 	for i, s := range stores {
-		must(errors.Join(s.SaveMeta("cluster-map", m.Append(nil)), s.Close()))
+		must(errors.Join(s.Meta().Save("cluster-map", m.Append(nil)), s.Close()))
 		c.start(i+1, c.members[i+1].disk)
 	}
 }

@@ -1,0 +1,393 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// engine is the Pebble database, together with everything that applies to rows of any kind: group
+// commit, the admission of writes, throttling and the count of operations in flight. It takes no
+// key locks, and calls none of the components that are built on it.
+type engine struct {
+	opts   *Options
+	log    *slog.Logger
+	counts *counts
+	dir    *dataDir
+	losses *losses
+
+	db *pebble.DB
+	// blocks is Pebble's block cache.
+	blocks *pebble.Cache
+	// files is the file system that Pebble uses.
+	files *guardedFS
+	// tables and newTables are the options for reading and writing sstables directly.
+	tables    sstable.ReaderOptions
+	newTables sstable.WriterOptions
+
+	gate        *gate
+	loads       loadThrottle
+	space       *space
+	pacer       *pacer
+	delay       *writeDelay
+	level0      level0
+	compactions *scheduler
+
+	syncer         *syncer
+	commits, syncs progress
+	removals       removals
+	afterSync      func(func(error)) // syncer.after, stored to avoid an allocation per write
+	syncWaits      prometheus.Histogram
+	largeBatches   sync.Pool // see newBatch
+
+	serving  atomic.Bool // set when Open has finished
+	unsynced atomic.Bool // the log has writes that syncLoop has not synced yet
+
+	tasks sync.WaitGroup
+	// writers tracks the background tasks that commit batches, which can block indefinitely on a
+	// full disk.
+	writers sync.WaitGroup
+}
+
+// init creates the parts of the engine that do not need an open database.
+func (e *engine) init(stop <-chan struct{}) {
+	e.gate = newGate()
+	e.loads = newLoadThrottle(*e.opts)
+	e.space = newSpace(e.dir, e.opts.FreeFloorBytes, stop)
+	e.pacer = newPacer(e.opts.MemtableBytes)
+	e.delay = e.newWriteDelay()
+	e.level0.changed = make(chan struct{}, 1)
+	e.syncer = newSyncer(e.syncLog, e.observeSyncWait)
+	e.syncWaits = newSyncWaits()
+
+	e.afterSync = e.syncer.after
+	if e.opts.TestHook != nil {
+		e.afterSync = e.interceptedAfterSync
+	}
+}
+
+// open opens Pebble. Opening upgrades an older database to the current format, but the first
+// log has already been created in the old format by then. In that case, open opens Pebble a
+// second time.
+func (e *engine) open() error {
+	check, err := e.dir.checkFiles()
+	if err != nil {
+		return err
+	}
+
+	old, err := pebble.Peek(e.opts.Dir, e.opts.FS)
+	if err != nil {
+		return e.dir.classifyOpenError(err)
+	}
+
+	if old.OptionsFilename != "" {
+		if !old.Exists {
+			// Pebble would create a new database here and delete the existing sstables.
+			return fmt.Errorf("%w: %s has a database, but no marker.manifest file", ErrCorrupt, e.opts.Dir)
+		}
+		if err := e.dir.checkOptionsFile(old.OptionsFilename); err != nil {
+			return err
+		}
+	}
+
+	err = e.openWithPlaceholders()
+	isDamage := errors.Is(err, ErrCorrupt) || isIOError(err) && e.dir.hasReplicas()
+	if isDamage && isLogReplayError(err) {
+		// The damage is beyond the recorded position. Pebble has not modified any file yet.
+		if err = e.dir.setLogsAside(check, "a log file is damaged"); err == nil {
+			err = e.openOnce()
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	isOldFormat := old.Exists && old.FormatMajorVersion < engineFormat
+	if isOldFormat || !old.Exists && e.dir.lostWrites() != "" {
+		return e.reopen()
+	}
+	return nil
+}
+
+// reopen closes and reopens Pebble, so that the active log uses the current format, in which
+// damage in the middle of a log is detectable. A new store needs this too, because Pebble creates
+// its first log in the oldest format.
+func (e *engine) reopen() error {
+	db := e.db
+	e.db = nil
+	if err := db.Close(); err != nil {
+		return wrap("closing the engine", err)
+	}
+	return e.openOnce()
+}
+
+func (e *engine) openOnce() error {
+	o := e.pebbleOptions()
+	defer o.Cache.Unref()
+
+	o.EnsureDefaults()
+	e.tables = o.MakeReaderOptions()
+
+	// If pebble.Open fails, it releases its caches without waiting for the compactions that it has
+	// started, which then panic.
+	e.compactions.suspend()
+	db, err := pebble.Open(e.opts.Dir, o)
+	if err != nil {
+		e.compactions.Unregister()
+		return e.dir.classifyOpenError(err)
+	}
+
+	e.compactions.resume()
+	e.db, e.blocks = db, o.Cache
+	e.newTables = o.MakeWriterOptions(0, db.TableFormat())
+	return nil
+}
+
+// drain closes the gate and waits for in-flight operations. It returns false if they are still
+// running after diskFullTimeout and the disk is full.
+func (e *engine) drain() bool {
+	drained := e.gate.close()
+	tick := time.NewTicker(cmp.Or(e.opts.closeTimeout, diskFullTimeout))
+	defer tick.Stop()
+
+	for {
+		select {
+		case <-drained:
+			return true
+		case <-tick.C:
+			if e.space.check() != nil {
+				return false
+			}
+		}
+	}
+}
+
+// close closes all open files and unlocks the directory.
+func (e *engine) close() error {
+	var err error
+	if e.db != nil {
+		err = wrap("closing the engine", e.db.Close())
+	}
+	if e.serving.Load() {
+		_ = e.dir.positions.save() // if this fails, the older positions are still correct
+	}
+	if e.dir.positions != nil {
+		err = errors.Join(err, wrap("closing "+positionsName, e.dir.positions.file.close()))
+	}
+
+	err = errors.Join(err, wrap("closing "+recordsName, e.dir.recordsCopy.close()))
+	return errors.Join(err, wrap("unlocking the directory", e.dir.fileLock.Close()))
+}
+
+// flushDelay is how long Pebble waits after a range deletion before it flushes, which starts
+// freeing the space of a dropped partition.
+const flushDelay = 10 * time.Second
+
+// engineFormat is Pebble's format version. From this version on, Pebble can distinguish a damaged
+// log from a truncated one, and sstable footers have checksums.
+const engineFormat = pebble.FormatTableFormatV6
+
+// blockBytes is the size of the data blocks and index blocks of sstables. A get that misses the
+// cache reads and decompresses a whole block of each kind. See docs/design/storage.md.
+const blockBytes = 4 << 10
+
+// pebbleOptions returns the options for opening Pebble. The caller must unreference the cache once
+// Pebble is open.
+func (e *engine) pebbleOptions() *pebble.Options {
+	compactions := newScheduler()
+	e.compactions = compactions
+	blockCacheBytes := e.opts.CacheBytes - e.opts.CacheBytes/rowCacheShare - e.opts.CacheBytes/filterShare
+	o := &pebble.Options{
+		Cache:                       pebble.NewCache(blockCacheBytes),
+		FS:                          e.opts.FS,
+		Lock:                        e.dir.fileLock,
+		FormatMajorVersion:          engineFormat,
+		Merger:                      leafMerger,
+		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newPrefixCollector},
+		Logger:                      engineLogger{e},
+		EventListener:               e.events(compactions),
+		MemTableSize:                uint64(e.opts.MemtableBytes),
+		MemTableStopWritesThreshold: 4,
+		L0CompactionThreshold:       4,
+		L0CompactionFileThreshold:   500,
+		L0StopWritesThreshold:       math.MaxInt32, // see level0.go
+		LBaseMaxBytes:               64 << 20,
+		// Pebble's default is 128 MiB. It allows the manifest to grow to about twice its live size
+		// if that exceeds this limit.
+		MaxManifestFileSize:        64 << 10,
+		MaxOpenFiles:               2048,
+		BytesPerSync:               512 << 10,
+		WALBytesPerSync:            512 << 10,
+		FlushDelayDeleteRange:      flushDelay,
+		CompactionConcurrencyRange: func() (int, int) { return 1, min(4, max(1, runtime.NumCPU()/2)) },
+	}
+
+	o.Experimental.CompactionScheduler = compactions
+	// The size of tables doubles with every further level. Each new table allocates several buffers
+	// as large as its largest value, so smaller tables would make large values more expensive.
+	copy(o.TargetFileSizes[:], []int64{8 << 20, 16 << 20, 16 << 20})
+
+	for i := range o.Levels {
+		o.Levels[i].BlockSize = blockBytes
+		if e.delay != nil {
+			// To save memory, start a new block for each large value. Otherwise reading the small
+			// rows before it would also load the large value, once for each sublevel.
+			o.Levels[i].BlockSizeThreshold = 1
+		}
+		o.Levels[i].IndexBlockSize = blockBytes
+		// The Bloom filters of the last level are used only by engine.load.
+		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
+	}
+
+	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
+	if e.opts.tuneEngine != nil {
+		e.opts.tuneEngine(o)
+	}
+	if vfs.Root(o.FS) == vfs.Default {
+		// This adds Pebble's slow-disk detection. It must be wrapped by guardedFS, or waiting for
+		// space on a full disk would be reported as a slow write.
+		o.WithFSDefaults()
+	}
+
+	e.files = e.newGuardedFS(o.FS)
+	o.FS = e.files
+	return o
+}
+
+// newGuardedFS wraps fs for use by Pebble. Writes that hit a full disk are retried, and a failure
+// to write the log terminates the process.
+func (e *engine) newGuardedFS(fs vfs.FS) *guardedFS {
+	g := &guardedFS{
+		FS:        vfs.OnDiskFull(fs, e.space.onFull),
+		dir:       e.opts.Dir,
+		fatal:     e.fatal,
+		space:     e.space,
+		pacer:     e.pacer,
+		errs:      &e.dir.errs,
+		attempts:  e.opts.diskFullAttempts,
+		positions: e.dir.positions,
+		serving:   &e.serving,
+	}
+
+	if _, isOSFS := e.opts.FS.(privateFS); isOSFS {
+		g.direct = e.newUringWriter
+	}
+	return g
+}
+
+// events returns the listener for Pebble's events. The callbacks may run under Pebble's locks, so
+// they only update counters, log and queue work.
+func (e *engine) events(compactions *scheduler) *pebble.EventListener {
+	return &pebble.EventListener{
+		BackgroundError: e.onBackgroundError,
+		CompactionBegin: func(pebble.CompactionInfo) { e.space.addCompactions(1) },
+		CompactionEnd: func(i pebble.CompactionInfo) {
+			e.space.addCompactions(-1)
+			compactions.recordResult(i)
+			e.level0.notify()
+		},
+		DataCorruption: func(i pebble.DataCorruptionInfo) {
+			if !isIOError(i.Details) { // a read error is counted only if it lasts
+				e.counts.corruptions.Add(1)
+			}
+			e.losses.queueInspection(i.Path, time.Now())
+		},
+		DiskSlow:   e.onSlowDisk,
+		FlushBegin: e.pacer.flushBegins,
+		FlushEnd: func(i pebble.FlushInfo) {
+			e.recordFlush(i.Err)
+			e.pacer.flushEnds(i)
+			e.level0.notify()
+		},
+		WriteStallBegin: func(i pebble.WriteStallBeginInfo) { e.onStallBegin(i.Reason) },
+		WriteStallEnd:   e.counts.onStallEnd,
+	}
+}
+
+func (e *engine) onStallBegin(reason string) {
+	e.counts.onStallBegin()
+	e.log.Warn("storage engine is stalling writes", "reason", reason)
+}
+
+func (e *engine) onSlowDisk(i pebble.DiskSlowInfo) {
+	e.counts.slowDisk.Add(1)
+	e.log.Warn("disk is slow", "what", i.String())
+}
+
+// tableStatsRetryDelay is the pause between Pebble's attempts to read the statistics of a damaged
+// table.
+const tableStatsRetryDelay = 50 * time.Millisecond
+
+func (e *engine) onBackgroundError(err error) {
+	e.counts.backgroundErrors.Add(1)
+	if isDiskFull(err) {
+		e.space.recordFull(err) // logs only on a state change, because Pebble retries repeatedly
+		return
+	}
+
+	// If Pebble cannot read a table, it retries loading the table's statistics in a tight loop,
+	// which would starve the repair, so sleep between its attempts. Sleeping is safe because that
+	// job holds no lock during this call, unlike a compaction.
+	if isLoadingTableStats() {
+		time.Sleep(tableStatsRetryDelay)
+	}
+	if pebble.ExtractDataCorruptionInfo(err) != nil {
+		return // a damaged table is logged once, when it is inspected
+	}
+
+	e.dir.errs.record(err)
+	if e.dir.errs.shouldLog(err) {
+		e.log.Error("background flush or compaction failed", "err", err.Error()) // err.Error omits the stack trace
+	}
+}
+
+// engineLogger adapts the store's logger for Pebble. Pebble's informational messages are logged at
+// debug level, because operators only need its errors.
+type engineLogger struct{ e *engine }
+
+func (l engineLogger) Infof(format string, args ...any) {
+	if l.e.log.Enabled(context.Background(), slog.LevelDebug) {
+		l.e.log.Debug(fmt.Sprintf(format, args...))
+	}
+}
+
+func (l engineLogger) Errorf(format string, args ...any) {
+	l.e.log.Error(fmt.Sprintf(format, args...))
+}
+
+// Fatalf is called by Pebble on an unrecoverable error. It does not return.
+func (l engineLogger) Fatalf(format string, args ...any) {
+	l.e.fatal(fmt.Errorf("store: engine: "+format, args...))
+}
+
+// pauseRatio returns the pause ratio for a store that is in use. It is 0 on a full disk, because
+// flushes and compactions may free space.
+func (e *engine) pauseRatio() int64 {
+	if e.space.full.Load() {
+		return 0
+	}
+	return pauseRatioAt(e.db.Metrics().Levels[0].Sublevels)
+}
+
+// reserveForHashes implements hashCache.reserve by shrinking the block cache.
+func (e *engine) reserveForHashes(bytes int) (release func()) {
+	unreserve := e.blocks.Reserve(bytes)
+	e.counts.hashCacheBytes.Add(int64(bytes))
+	return func() {
+		unreserve()
+		e.counts.hashCacheBytes.Add(-int64(bytes))
+	}
+}
