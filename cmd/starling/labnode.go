@@ -47,7 +47,7 @@ func newLabNodeCommand(a *app) *cobra.Command {
 				return usagef("invalid --name %s: lab nodes must be named n1 to n9", cfg.Name)
 			}
 
-			// deploy/local/cluster.sh assigns node i the ten ports starting at base + 10*i.
+			// lab.Launcher assigns node i the ten ports starting at base + 10*i.
 			base := portOf(cfg.HTTP) - 10*m.Node
 			m.NodeAt = func(addr string) int { return (portOf(addr) - base) / 10 }
 			if _, err := rig.Read(m.File); err != nil {
@@ -75,6 +75,32 @@ func newLabNodeCommand(a *app) *cobra.Command {
 	}
 
 	config.Register(cmd.Flags())
+	return cmd
+}
+
+// newLabClusterCommand returns the hidden "lab-cluster" command, through which cluster.sh starts
+// and stops nodes.
+func newLabClusterCommand(a *app) *cobra.Command {
+	l := lab.Launcher{Binary: os.Args[0], Env: os.Environ(), Stdout: a.out, Stderr: a.err}
+	cmd := &cobra.Command{
+		Use:     "lab-cluster DIR VERB [NUMBER]",
+		Short:   "Start and stop the nodes of a local cluster",
+		Example: "  deploy/local/cluster.sh up   # runs starling lab-cluster",
+		Hidden:  true,
+		Args:    cobra.RangeArgs(2, 3),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			l.Dir = args[0]
+			if err := l.Run(cmd.Context(), args[1:]...); err != nil {
+				fmt.Fprintln(a.err, "cluster.sh:", err)
+				return commandError(exitFailed)
+			}
+			return nil
+		},
+	}
+
+	cmd.Flags().IntVar(&l.Base, "base", 4700, "first port of the cluster")
+	cmd.Flags().IntVar(&l.First, "first", 1, "lowest number of a node")
+	cmd.Flags().IntVar(&l.Last, "last", lab.MaxNodes, "highest number of a node")
 	return cmd
 }
 

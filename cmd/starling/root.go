@@ -34,7 +34,7 @@ var commandGroups = []struct {
 	}},
 	{"Run a cluster:", []func(*app) *cobra.Command{
 		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand,
-		newLinkCommand, newSafeToStopCommand, newLabNodeCommand, newLabJanitorCommand,
+		newLinkCommand, newSafeToStopCommand, newLabNodeCommand, newLabClusterCommand, newLabJanitorCommand,
 	}},
 	{"Monitor and troubleshoot:", []func(*app) *cobra.Command{
 		newStatusCommand, newTopCommand, newDoctorCommand, newDiagCommand, newRingCommand,

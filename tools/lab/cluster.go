@@ -27,7 +27,7 @@ import (
 )
 
 // Cluster is a local cluster that is controlled through cluster.sh, or a scratch cluster from
-// [Start], which accepts the same commands. Its nodes are numbered from 1.
+// [Start], which accepts the verbs of [Launcher.Run]. Its nodes are numbered from 1.
 type Cluster struct {
 	Script string
 	// Env holds environment variables for the script and the nodes that it starts, in addition to
@@ -75,10 +75,10 @@ func (c *Cluster) Node(ctx context.Context, verb string, i int, settings ...stri
 }
 
 // Dir returns the directory of node i. It contains the data directory "data", the log file "log"
-// and, except in a scratch cluster, the process ID file "pid".
+// and the process ID file "pid".
 func (c *Cluster) Dir(i int) string {
 	if c.scratch != nil {
-		return c.scratch.nodeDir(i)
+		return c.scratch.path(i, ".")
 	}
 
 	home := cmp.Or(os.Getenv("STARLING_HOME"), filepath.Join(filepath.Dir(c.Script), "..", ".."))

@@ -1,6 +1,7 @@
-// Package lab runs local clusters of real processes through deploy/local/cluster.sh, and injects
-// each kind of single-node failure. tools/bench uses it for measurements, and test/e2e for tests.
-// The "starling lab" commands create their clusters with [Start], which needs no shell.
+// Package lab runs local clusters of real processes, and injects each kind of single-node failure.
+// [Launcher] starts and stops the nodes. tools/bench and test/e2e reach it through
+// deploy/local/cluster.sh, which lets a benchmark run another commit with that commit's launcher.
+// The "starling lab" commands reach it through [Start], which needs no shell.
 //
 // The requirement under test is that, with any single fault from [Experiments], 99.9% of the quorum
 // gets and puts sent through the other nodes succeed, starting two seconds after the fault. After

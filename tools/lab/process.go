@@ -2,322 +2,234 @@ package lab
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
-	"net/http"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
-
-	"starling/client"
 )
 
+// The ports of node i start at Base + 10*i, in this order. "starling lab-node" relies on that
+// numbering.
 const (
-	pollInterval = 100 * time.Millisecond
-	// commandTimeout bounds a command of a scratch cluster. A leave may have to wait for faults to
-	// end.
-	commandTimeout, leaveTimeout = 2 * time.Minute, 10 * time.Minute
+	httpPort = iota
+	rpcPort
+	gossipPort
+	redisPort
 )
 
-// process is one run of a node.
-type process struct {
-	*os.Process
-	exited chan struct{} // closed after err is set
-	err    error
+func (l Launcher) port(i, kind int) int  { return l.Base + 10*i + kind }
+func (l Launcher) endpoint(i int) string { return "http://" + loopback(l.port(i, httpPort)) }
+func (l Launcher) faultFile() string     { return filepath.Join(l.Dir, faultFileName) }
+
+func loopback(port int) string { return fmt.Sprint("127.0.0.1:", port) }
+
+// path returns the path of a file in the directory of node i.
+func (l Launcher) path(i int, name string) string {
+	return filepath.Join(l.Dir, fmt.Sprint("n", i), name)
 }
 
-// call runs a command of cluster.sh on a scratch cluster. It supports the commands that change
-// nodes, and "endpoints".
-func (s *scratch) call(ctx context.Context, settings []string, args ...string) (string, error) {
-	verb := args[0]
-	i := 0
-	limit := commandTimeout
-	if verb == "leave" {
-		limit = leaveTimeout
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-
-	if verb != "add" && verb != "endpoints" {
-		i, _ = strconv.Atoi(args[len(args)-1])
-		if i < 1 || i > MaxNodes {
-			return "", fmt.Errorf("%s needs a number from 1 to %d", verb, MaxNodes)
-		}
-	}
-
-	switch verb {
-	case "up":
-		err := s.up(ctx, i, settings)
-		return strings.Join(s.endpoints(), "\n") + "\n", err
-	case "endpoints":
-		return strings.Join(s.endpoints(), "\n") + "\n", nil
-	case "add":
-		i = slices.Max(append(s.members(), 0)) + 1
-		if i > MaxNodes {
-			return "", fmt.Errorf("there are %d nodes already", MaxNodes)
-		}
-		return s.endpoint(i) + "\n", s.start(ctx, i, settings)
-	case "start":
-		return "", s.start(ctx, i, settings)
-	case "replace":
-		return "", s.start(ctx, i, append(slices.Clip(settings), fmt.Sprint("STARLING_REPLACE=n", i)))
-	case "kill":
-		return "", s.end(ctx, i, os.Kill)
-	case "stop":
-		return "", s.end(ctx, i, syscall.SIGTERM)
-	case "pause":
-		return "", s.signal(i, pauseSignal)
-	case "resume":
-		return "", s.signal(i, resumeSignal)
-	case "leave":
-		return "", s.leave(ctx, i)
-	case "wipe":
-		if s.running(i) != nil {
-			return "", fmt.Errorf("n%d is running: stop it before removing its data", i)
-		}
-		return "", os.RemoveAll(s.dataDir(i))
-	}
-
-	return "", fmt.Errorf("a scratch cluster has no command %q", verb)
+func (l Launcher) hasFile(i int, name string) bool {
+	_, err := os.Stat(l.path(i, name))
+	return err == nil
 }
 
-// address returns the address of node i's HTTP port, or of the port at an offset from it. The
-// ports must be numbered as in cluster.sh, because "starling lab-node" relies on that numbering.
-func (s *scratch) address(i, offset int) string { return fmt.Sprint("127.0.0.1:", s.base+10*i+offset) }
+func (l Launcher) hasData(i int) bool   { return l.hasFile(i, "data") }
+func (l Launcher) isRunning(i int) bool { return l.pid(i) != 0 }
 
-func (s *scratch) endpoint(i int) string { return "http://" + s.address(i, 0) }
-func (s *scratch) nodeDir(i int) string  { return filepath.Join(s.dir, fmt.Sprint("n", i)) }
-func (s *scratch) dataDir(i int) string  { return filepath.Join(s.nodeDir(i), "data") }
-
-// members returns the numbers of the nodes that have data.
-func (s *scratch) members() (numbers []int) {
-	for i := 1; i <= MaxNodes; i++ {
-		if _, err := os.Stat(s.dataDir(i)); err == nil {
-			numbers = append(numbers, i)
-		}
+// pid returns the process ID of node i, or 0 if the node is not running. It checks the command line
+// to rule out a reused ID or a zombie process.
+func (l Launcher) pid(i int) int {
+	text, _ := os.ReadFile(l.path(i, "pid")) // A stopped node has no such file.
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil || !strings.Contains(commandLine(pid), "--data-dir "+l.path(i, "data")+" ") {
+		return 0
 	}
-	return numbers
+	return pid
 }
 
-func (s *scratch) endpoints() (urls []string) {
-	for _, i := range s.members() {
-		urls = append(urls, s.endpoint(i))
+// commandLine returns the arguments of a process, each followed by a space, or "" if it has exited.
+func commandLine(pid int) string {
+	if runtime.GOOS == "linux" {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		return strings.ReplaceAll(string(text), "\x00", " ")
 	}
-	return urls
+
+	text, _ := exec.Command("ps", "-ww", "-p", strconv.Itoa(pid), "-o", "command=").Output()
+	return strings.ReplaceAll(string(text), "\n", " ")
 }
 
-// running returns the process of node i, or nil if the node is not running.
-func (s *scratch) running(i int) *process {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p := s.processes[i]; p.isRunning() {
-		return p
-	}
-	return nil
-}
-
-// isRunning reports whether p, which may be nil, has not exited.
-func (p *process) isRunning() bool {
-	if p == nil {
-		return false
+// signal sends a signal to node i.
+func (l Launcher) signal(i int, signal os.Signal) error {
+	pid := l.pid(i)
+	if pid == 0 {
+		return fmt.Errorf("n%d is not running", i)
 	}
 
-	select {
-	case <-p.exited:
-		return false
-	default:
-		return true
-	}
-}
-
-// wait waits until p has exited.
-func (p *process) wait(ctx context.Context) error {
-	select {
-	case <-p.exited:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("the node is still running: %w", context.Cause(ctx))
-	}
-}
-
-// up starts nodes 1 to n, and waits until no data moves between them.
-func (s *scratch) up(ctx context.Context, n int, settings []string) error {
-	if err := s.start(ctx, 1, settings); err != nil { // n1 creates the cluster that the others join
-		return err
-	}
-
-	for i := 2; i <= n; i++ {
-		if _, err := s.launch(i, settings); err != nil {
-			return err
-		}
-	}
-
-	for i := 2; i <= n; i++ {
-		if err := s.awaitReady(ctx, i); err != nil {
-			return err
-		}
-	}
-
-	return Until(ctx, pollInterval, func(ctx context.Context) error {
-		for _, endpoint := range s.endpoints() {
-			doc, err := View(ctx, endpoint)
-			if err != nil {
-				return err
-			}
-
-			inSync := 0
-			for _, m := range doc.Members {
-				inSync += m.InSync
-			}
-
-			allInSync := inSync == doc.Partitions*min(n, doc.Replicas)
-			isInactive := func(m client.Member) bool { return m.State != "active" }
-			if len(doc.Members) < n || !allInSync || slices.ContainsFunc(doc.Members, isInactive) {
-				return fmt.Errorf("%s reports that nodes are still joining", doc.Node)
-			}
-		}
-
-		return Healthy(ctx, s.endpoints())
-	})
-}
-
-// start starts or resumes node i, and waits until it is ready.
-func (s *scratch) start(ctx context.Context, i int, settings []string) error {
-	if _, err := s.launch(i, settings); err != nil {
-		return err
-	}
-	return s.awaitReady(ctx, i)
-}
-
-// launch starts node i, or resumes it if it is running. A node without data joins the other
-// members.
-func (s *scratch) launch(i int, settings []string) (*process, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	if s.processes == nil {
-		return nil, errors.New("the cluster is closed")
-	}
-	if p := s.processes[i]; p.isRunning() {
-		_ = p.Signal(resumeSignal) // The caller notices if it has just exited.
-		return p, nil
-	}
-
-	cmd := exec.Command(s.binary, "lab-node", filepath.Join(s.dir, faultFileName),
-		"--name", fmt.Sprint("n", i), "--data-dir", s.dataDir(i),
-		"--http", s.address(i, 0), "--rpc", s.address(i, 1), "--gossip", s.address(i, 2))
-
-	for _, other := range s.members() {
-		if other != i {
-			cmd.Args = append(cmd.Args, "--join", s.address(other, 1))
-		}
-	}
-
-	if err := os.MkdirAll(s.dataDir(i), 0o700); err != nil {
-		return nil, err
-	}
-
-	log, err := os.OpenFile(filepath.Join(s.nodeDir(i), "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	p, err := os.FindProcess(pid)
 	if err != nil {
-		return nil, err
+		return err
+	}
+	return errors.Join(p.Signal(signal), p.Release())
+}
+
+// portFlags returns the flag for each port that a node listens on.
+func (l Launcher) portFlags() []string {
+	flags := []string{httpPort: "--http", rpcPort: "--rpc", gossipPort: "--gossip", redisPort: "--redis"}
+	if !slices.ContainsFunc(l.Env, func(v string) bool { return strings.HasPrefix(v, "REDIS=") && v != "REDIS=" }) {
+		return flags[:redisPort]
+	}
+	return flags
+}
+
+// settingsHash returns a checksum of the settings that a node would start with.
+func (l Launcher) settingsHash() string {
+	settings := slices.Sorted(slices.Values(l.Env))
+	settings = slices.DeleteFunc(settings, func(v string) bool { return !strings.HasPrefix(v, "STARLING_") })
+	return fmt.Sprintf("%x\n", sha256.Sum256(fmt.Append(nil, l.portFlags(), settings)))
+}
+
+// launch starts node i with additional flags, or resumes the node if it is running. A node without
+// data joins the seeds, or creates a cluster if it is the only seed.
+func (l Launcher) launch(i int, seeds []int, flags ...string) error {
+	if l.signal(i, resumeSignal) == nil {
+		return nil
+	}
+
+	args := []string{"--name", fmt.Sprint("n", i)}
+	for kind, flag := range l.portFlags() {
+		if err := checkPortIsFree(fmt.Sprint("n", i), l.port(i, kind)); err != nil {
+			return err
+		}
+		args = append(args, flag, loopback(l.port(i, kind)))
+	}
+
+	for _, seed := range seeds {
+		if seed != i {
+			args = append(args, "--join", loopback(l.port(seed, rpcPort)))
+		}
+	}
+
+	if err := os.MkdirAll(l.path(i, "data"), 0o777); err != nil {
+		return err
+	}
+
+	command := []string{"serve"}
+	if faults, err := os.ReadFile(l.faultFile()); len(faults) > 0 || slices.Contains(l.Env, RigEnv) {
+		command = []string{"lab-node", l.faultFile()}
+		if errors.Is(err, os.ErrNotExist) {
+			_ = os.WriteFile(l.faultFile(), nil, 0o666) // The node reports a missing file.
+		}
+	}
+
+	return l.spawn(i, slices.Concat(command, args, flags, []string{"--data-dir", l.path(i, "data")}))
+}
+
+// spawn starts the process of node i, which may outlive this process.
+func (l Launcher) spawn(i int, args []string) error {
+	log, err := os.OpenFile(l.path(i, "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o666)
+	if err != nil {
+		return err
 	}
 	defer log.Close()
 
-	cmd.Env = slices.Concat(s.env, settings)
-	cmd.Stdout = log
-	cmd.Stderr = log
+	cmd := exec.Command(l.Binary, args...)
+	cmd.Env = l.Env
+	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = detached
 	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-
-	p := &process{Process: cmd.Process, exited: make(chan struct{})}
-	s.processes[i] = p
-
-	// These writes fail only if the janitor was killed. Close kills the nodes without it.
-	_, _ = fmt.Fprintln(s.janitorStdin, p.Pid)
-	s.reapers.Go(func() {
-		defer close(p.exited)
-		p.err = cmd.Wait()
-		_, _ = fmt.Fprintln(s.janitorStdin, -p.Pid)
-	})
-
-	return p, nil
-}
-
-// awaitReady waits until node i is ready. A leaving node never becomes ready, so it only has to
-// respond.
-func (s *scratch) awaitReady(ctx context.Context, i int) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-
-	return Until(ctx, pollInterval, func(ctx context.Context) error {
-		if s.running(i) == nil {
-			fail(s.exitError(i))
-		}
-		response, err := Do(ctx, http.MethodGet, s.endpoint(i)+"/readyz", "")
-		if strings.Contains(string(response), "the node is leaving the cluster") {
-			return nil
-		}
 		return err
-	})
-}
-
-// exitError returns an error with the end of the log of node i.
-func (s *scratch) exitError(i int) error {
-	log, _ := os.ReadFile(filepath.Join(s.nodeDir(i), "log")) // The error is useful without it.
-	return fmt.Errorf("n%d has exited; its log ends:\n%s", i, log[max(0, len(log)-2048):])
-}
-
-func (s *scratch) signal(i int, signal os.Signal) error {
-	p := s.running(i)
-	if p == nil {
-		return fmt.Errorf("n%d is not running", i)
-	}
-	return p.Signal(signal)
-}
-
-// end sends a signal to node i, if it is running, and waits until it has exited.
-func (s *scratch) end(ctx context.Context, i int, signal os.Signal) error {
-	p := s.running(i)
-	if p == nil {
-		return nil
-	}
-	// The process may exit at any moment. A paused one handles SIGTERM only after it resumes.
-	_, _ = p.Signal(signal), p.Signal(resumeSignal)
-	return p.wait(ctx)
-}
-
-// leave decommissions node i, and deletes its data once it has exited.
-func (s *scratch) leave(ctx context.Context, i int) error {
-	if !slices.Contains(s.members(), i) {
-		return nil
-	}
-	if s.running(i) == nil { // The node has to hand over its data.
-		if err := s.start(ctx, i, nil); err != nil {
-			return err
-		}
 	}
 
-	p, err := s.launch(i, nil)
+	alive, exited := context.WithCancelCause(context.Background())
+	go func() { exited(cmd.Wait()) }()
+
+	err = errors.Join(
+		os.WriteFile(l.path(i, "pid"), fmt.Appendln(nil, cmd.Process.Pid), 0o666),
+		os.WriteFile(l.path(i, "settings"), []byte(l.settingsHash()), 0o666))
 	if err != nil {
-		return err
-	}
-	if _, err := Do(ctx, http.MethodPost, s.endpoint(i)+"/v1/cluster/leave", ""); err != nil {
-		return err
-	}
-	if err := p.wait(ctx); err != nil {
-		return err
-	}
-	if p.err != nil {
-		return s.exitError(i)
+		return errors.Join(err, cmd.Process.Kill())
 	}
 
-	return os.RemoveAll(s.dataDir(i))
+	// A new process has no command line for a moment, and would be taken for a node that has exited.
+	waitFor(alive, briefTimeout, func() bool { return l.isRunning(i) })
+	return nil
+}
+
+// end sends a signal to those of the nodes that are running, and reports whether they exit in time.
+func (l Launcher) end(ctx context.Context, signal os.Signal, nodes ...int) bool {
+	for _, i := range nodes {
+		// A paused process handles SIGTERM only after it resumes.
+		_, _ = l.signal(i, signal), l.signal(i, resumeSignal)
+	}
+	return l.awaitExit(ctx, nodes...)
+}
+
+// awaitExit reports whether the nodes exit within stopTimeout.
+func (l Launcher) awaitExit(ctx context.Context, nodes ...int) bool {
+	if !waitFor(ctx, stopTimeout, func() bool { return !slices.ContainsFunc(nodes, l.isRunning) }) {
+		return false
+	}
+
+	for _, i := range nodes {
+		_ = os.Remove(l.path(i, "pid")) // A stale file is harmless.
+
+		// A process loses its command line before its sockets are closed.
+		for kind := range l.portFlags() {
+			waitFor(ctx, 2*time.Second, func() bool { return !isListening(l.port(i, kind)) })
+		}
+	}
+
+	return true
+}
+
+func isListening(port int) bool {
+	conn, err := net.DialTimeout("tcp", loopback(port), time.Second)
+	return err == nil && conn.Close() == nil
+}
+
+// checkPortIsFree returns an error if a process listens on a port that the named program needs.
+func checkPortIsFree(name string, port int) error {
+	if !isListening(port) {
+		return nil
+	}
+
+	owner := "another process"
+	if pid := findListener(port); pid != 0 {
+		owner = fmt.Sprintf("process %d (%.120s)", pid, commandLine(pid))
+	}
+
+	const advice = "Stop it, or choose other ports with STARLING_PORT_BASE."
+	return fmt.Errorf("%s needs port %d, which is in use by %s. %s", name, port, owner, advice)
+}
+
+// findListener returns the ID of the process that listens on a port, or 0 if it cannot be found.
+func findListener(port int) (pid int) {
+	v4, _ := os.ReadFile("/proc/net/tcp")
+	v6, _ := os.ReadFile("/proc/net/tcp6")
+
+	// The state 0A means listening, and the socket's inode is six columns further.
+	row := regexp.MustCompile(fmt.Sprintf(`:%04X \S+ 0A(?: +\S+){5} +(\d+)`, port)).FindSubmatch(append(v4, v6...))
+	if row == nil {
+		out, _ := exec.Command("lsof", "-nP", "-t", fmt.Sprint("-iTCP:", port), "-sTCP:LISTEN").Output()
+		_, _ = fmt.Sscan(string(out), &pid)
+		return pid
+	}
+
+	files, _ := filepath.Glob("/proc/[0-9]*/fd/*")
+	for _, file := range files {
+		if target, _ := os.Readlink(file); target == fmt.Sprintf("socket:[%s]", row[1]) {
+			_, _ = fmt.Sscanf(file, "/proc/%d", &pid)
+		}
+	}
+
+	return pid
 }

@@ -1,7 +1,7 @@
 package lab
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,8 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
+	"starling/client"
 	"starling/internal/safefile"
 )
 
@@ -41,7 +41,7 @@ var scratchSettings = []string{"partitions=32", "cache_bytes=16MiB", "huge_pages
 
 // Start starts a scratch cluster of [RigEnv] nodes on free loopback ports, in a temporary
 // directory. The cluster is removed by [Cluster.Close], or when this process exits for any reason.
-// It needs no program other than the binary, so it also runs in the container image.
+// On Linux it needs no program other than the binary, so it also runs in the container image.
 //
 // STARLING_PORT_BASE sets the first port to try. No other STARLING_ variable is passed to the
 // nodes, because it might point them at a real cluster or its backups.
@@ -52,7 +52,8 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 		}
 	}
 
-	s := &scratch{binary: o.Binary, processes: map[int]*process{}}
+	s := &scratch{Launcher: Launcher{Binary: o.Binary, First: 1, Last: MaxNodes}}
+	s.open, s.cancel = context.WithCancel(context.Background())
 	c := &Cluster{scratch: s}
 	defer func() {
 		if err != nil {
@@ -60,46 +61,98 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 		}
 	}()
 
-	s.env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "STARLING_") })
+	s.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "STARLING_") || strings.HasPrefix(v, "REDIS=")
+	})
+	s.Env = append(s.Env, RigEnv)
 	for _, setting := range slices.Concat(scratchSettings, o.Settings) {
 		name, value, _ := strings.Cut(setting, "=")
-		s.env = append(s.env, "STARLING_"+strings.ToUpper(name)+"="+value)
+		s.Env = append(s.Env, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
 
-	if s.base, err = s.reservePorts(); err != nil {
+	if s.Base, err = s.reservePorts(); err != nil {
 		return nil, err
 	}
 
-	s.dir, err = safefile.InTempDir(func(dir string) (string, error) { return os.MkdirTemp(dir, scratchPrefix) })
+	s.Dir, err = safefile.InTempDir(func(dir string) (string, error) { return os.MkdirTemp(dir, scratchPrefix) })
 	if err != nil {
 		return nil, err
 	}
 	if err := s.startJanitor(); err != nil {
-		return nil, errors.Join(err, os.Remove(s.dir))
-	}
-	if err := os.WriteFile(c.faultFile(), nil, 0o600); err != nil {
-		return nil, err
+		return nil, errors.Join(err, os.Remove(s.Dir))
 	}
 	if err := c.Up(ctx, o.Nodes); err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if err := Until(ctx, pollInterval, c.checkPlacementIsFinal); err != nil {
 		return nil, err
 	}
 
 	return c, nil
 }
 
-// scratch is a cluster created by [Start]. Its nodes are child processes.
-type scratch struct {
-	binary, dir string
-	env         []string
-	// base is the first of the cluster's ports, and ports keeps other labs from using them.
-	base         int
-	ports        io.Closer
-	janitor      *exec.Cmd
-	janitorStdin io.WriteCloser
+// checkPlacementIsFinal returns an error unless the cluster is healthy, every node knows all
+// members, and former owners have released their partitions. The lessons of the tour rely on that.
+func (c *Cluster) checkPlacementIsFinal(ctx context.Context) error {
+	n := len(c.Endpoints)
+	for _, endpoint := range c.Endpoints {
+		doc, err := View(ctx, endpoint)
+		if err != nil {
+			return err
+		}
 
-	mu        sync.Mutex
-	processes map[int]*process // the latest process of each node that was ever started
-	reapers   sync.WaitGroup
+		inSync := 0
+		for _, m := range doc.Members {
+			inSync += m.InSync
+		}
+
+		allInSync := inSync == doc.Partitions*min(n, doc.Replicas)
+		isInactive := func(m client.Member) bool { return m.State != "active" }
+		if len(doc.Members) < n || !allInSync || slices.ContainsFunc(doc.Members, isInactive) {
+			return fmt.Errorf("%s reports that nodes are still joining", doc.Node)
+		}
+	}
+
+	return Healthy(ctx, c.Endpoints)
+}
+
+// scratch is a cluster created by [Start].
+type scratch struct {
+	Launcher
+	ports        io.Closer // keeps other labs from using the cluster's ports
+	janitor      *exec.Cmd
+	janitorStdin io.Closer
+
+	// Close cancels open and then locks calls, so that no node starts after the cleanup.
+	open   context.Context
+	cancel context.CancelFunc
+	calls  sync.RWMutex
+}
+
+// call runs a verb of the launcher in this process, so that the verb ends if the lab is killed.
+func (s *scratch) call(ctx context.Context, settings []string, args ...string) (string, error) {
+	s.calls.RLock()
+	defer s.calls.RUnlock()
+	if s.open.Err() != nil {
+		return "", errors.New("the cluster is closed")
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.open, cancel)()
+
+	var out, notes strings.Builder
+	l := s.Launcher
+	l.Env = slices.Concat(l.Env, settings)
+	l.Stdout, l.Stderr = &out, &notes
+	if err := l.Run(ctx, args...); err != nil {
+		return "", fmt.Errorf("%s%w", &notes, cmp.Or(context.Cause(ctx), err))
+	}
+
+	return out.String(), nil
 }
 
 // reservePorts finds a block of 100 free ports. It keeps listening on the first port, which no node
@@ -111,7 +164,7 @@ func (s *scratch) reservePorts() (base int, err error) {
 		first = 20_000 + 100*rand.N(100)
 	}
 
-	listen := func(port int) (net.Listener, error) { return net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)) }
+	listen := func(port int) (net.Listener, error) { return net.Listen("tcp", loopback(port)) }
 	for base = first; base < first+2000; base += 100 {
 		var held, probe net.Listener
 		if held, err = listen(base); err != nil {
@@ -137,7 +190,7 @@ func (s *scratch) reservePorts() (base int, err error) {
 // startJanitor starts a process that runs [RunJanitor]. The kernel closes its standard input even
 // if this process is killed.
 func (s *scratch) startJanitor() error {
-	cmd := exec.Command(s.binary, "lab-janitor", s.dir)
+	cmd := exec.Command(s.Binary, "lab-janitor", s.Dir)
 	cmd.SysProcAttr = detached
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -151,31 +204,27 @@ func (s *scratch) startJanitor() error {
 	return nil
 }
 
-// RunJanitor removes a scratch cluster once in has ended. Each line of in is the ID of a node's
-// process that has started, or the negated ID of one that has exited. A node that is missing from
-// the list stops itself once the fault file is gone.
+// RunJanitor removes the scratch cluster in dir once in has ended.
 func RunJanitor(in io.Reader, dir string) error {
 	if !strings.HasPrefix(filepath.Base(dir), scratchPrefix) {
 		return fmt.Errorf("%s is not the directory of a lab", dir)
 	}
 
-	running := map[int]*os.Process{}
-	for lines := bufio.NewScanner(in); lines.Scan(); {
-		if pid, _ := strconv.Atoi(lines.Text()); pid <= 0 {
-			delete(running, -pid)
-		} else if p, err := os.FindProcess(pid); err == nil {
-			running[pid] = p
-		}
-	}
+	_, _ = io.Copy(io.Discard, in) // An error also means that the lab has ended.
+	return Launcher{Dir: dir, First: 1, Last: MaxNodes}.destroy()
+}
 
-	for _, p := range running {
-		_ = p.Kill() // It may have just exited.
+// destroy kills all nodes and deletes the cluster's directory. A node whose process ID was never
+// recorded stops itself once the fault file is gone.
+func (l Launcher) destroy() error {
+	for _, i := range l.nodes(l.isRunning) {
+		_ = l.signal(i, os.Kill) // It may have just exited.
 	}
+	waitFor(context.Background(), briefTimeout, func() bool { return len(l.nodes(l.isRunning)) == 0 })
 
-	// A node may create one more file before the signal takes effect.
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), briefTimeout)
 	defer cancel()
-	return Until(ctx, pollInterval, func(context.Context) error { return os.RemoveAll(dir) })
+	return Until(ctx, pollInterval, func(context.Context) error { return os.RemoveAll(l.Dir) })
 }
 
 // Close kills the nodes of a scratch cluster and deletes their data. It does nothing for other
@@ -186,17 +235,12 @@ func (c *Cluster) Close() (err error) {
 		return nil
 	}
 
-	s.mu.Lock()
-	for _, p := range s.processes {
-		_ = p.Kill() // It may have exited.
-	}
+	s.cancel()
+	s.calls.Lock()
+	defer s.calls.Unlock()
 
-	s.processes = nil
-	s.mu.Unlock()
-
-	s.reapers.Wait()
 	if s.janitor != nil {
-		err = errors.Join(s.janitorStdin.Close(), s.janitor.Wait())
+		err = errors.Join(s.destroy(), s.janitorStdin.Close(), s.janitor.Wait())
 	}
 	if s.ports != nil {
 		err = errors.Join(err, s.ports.Close())
