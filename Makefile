@@ -205,7 +205,7 @@ cover: ## measure test coverage, and write coverage.out
 	$(GO) tool cover -func=coverage.out | tail -n 1
 
 NAMED := $(shell grep -Eo '^(check|bench|record)\.[a-z0-9-]+' Makefile | sort -u)
-.PHONY: check bench record test-image test-upgrade $(NAMED)
+.PHONY: check bench record $(NAMED)
 check: ## run a long or privileged test: make check NAME=lab
 bench: ## run a benchmark: make bench NAME=etcd
 record: ## record docs from a real cluster: make record NAME=tour
@@ -214,9 +214,6 @@ check bench record:
 	echo 'make $@: $(if $(NAME),"$(NAME)" is not a known NAME,NAME is missing). Choose one of these:' >&2; \
 	awk -F ':.*## ' '/^$@\.[a-z0-9-]+:.*## / { sub(/^$@\./, ""); printf "  %-14s %s\n", $$1, $$2 }' Makefile >&2; \
 	exit 2
-
-test-image: check.image ## the same as make check NAME=image
-test-upgrade: check.upgrade ## the same as make check NAME=upgrade
 
 # The metrics catalogue is read from a real node, and the other files are generated from it.
 .PHONY: monitoring
@@ -291,10 +288,6 @@ check.redis-libraries: ## lock, rate-limit and cache libraries, and scripts comp
 	$(E2ETEST) -tags redis -run '^TestRedis(Differential|Libraries)$$' -v $(TESTFLAGS)
 check.redis-locks: ## lock and rate-limit libraries while nodes are killed, paused and partitioned
 	$(E2ETEST) -tags redis -run '^TestRedisLocksDuringFaults$$' -v $(TESTFLAGS)
-check.disaster: build bin/bench ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
-	bin/bench disaster $(BENCHFLAGS)
-check.large-partition: build bin/bench ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
-	bin/bench large-partition $(BENCHFLAGS)
 check.object-stores: ## backups on real S3 servers; needs minio, weed, garage and rclone
 	$(GOTEST) ./server/backup -tags s3 -run '^TestRealServers$$' -timeout 20m -v $(TESTFLAGS)
 check.month: ## nothing grows in a simulated month, idle or busy; takes two hours
@@ -304,6 +297,18 @@ check.full-size: ## feeds with a million keys and a day's outage, and a map with
 	$(GOTEST) ./test/sim -run '^Test(Feed|MapGrows)' -timeout 1h -v -full-size $(TESTFLAGS)
 check.quiet-week: ## no node reports a fault in a simulated week of ordinary load
 	$(GOTEST) ./test/sim -run '^TestNormalOperationReportsNoFaults$$' -timeout 0 -v -ordinary 168h $(TESTFLAGS)
+
+# These checks are scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
+check.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
+check.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
+check.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
+check.memory: ## nodes survive five minutes of overload with a memory limit of 256 MiB; needs root
+check.soak: ## nothing leaks or is lost in an hour of mixed load while nodes come and go
+check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
+check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
+check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
+$(addprefix check.,mirror linearizable backup-faults memory soak quiet-day disaster large-partition): build bin/bench
+	bin/bench $(@:check.%=%) $(BENCHFLAGS)
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
@@ -356,7 +361,7 @@ check.reproducible: release ## a second release, built from scratch, has the sam
 
 # make bench
 
-# These are the scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
+# These are scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
 bench.compare: ## three nodes and a bare echo server: throughput, CPU time, latency
 bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'; needs redis-benchmark
 bench.layers: ## CPU time and allocations of a put and a get, layer by layer
@@ -364,22 +369,16 @@ bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 
 bench.maps: ## patches of maps against plain puts of the same size
 bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
-bench.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
 bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
-bench.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
 bench.faults: ## what clients see during each fault of one node in five
 bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
 bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root
-bench.memory: ## five minutes of overload with a memory limit of 256 MiB; needs root
-bench.soak: ## resource use during an hour of mixed load while nodes come and go
-bench.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 bench.grow: ## nodes join, leave, are replaced and removed under a checked load
 bench.converge: ## the time and cost of repair after a node was down
 bench.scrub: ## the duration of a scrub under full load, and its cost to clients
 bench.backup: ## full and incremental backups of a million keys, and a restore
-bench.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
 
 # These are Go tests. The large clusters run on one thread, so that idle threads that spin do not
 # count as CPU time of the nodes.

@@ -11,7 +11,7 @@ import (
 const (
 	// plannedPercent is the percentage of the memory limit that the budget allocates. The
 	// allocations are upper bounds that are rarely all reached at once, and the node sheds requests
-	// if they are. Run "make bench NAME=memory" to test the numbers in this file against real
+	// if they are. Run "make check NAME=memory" to test the numbers in this file against real
 	// limits.
 	plannedPercent = 90
 	// baseBytes is the memory that a node needs regardless of its settings: the runtime, the

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// make test-upgrade builds these two binaries.
+// make check NAME=upgrade builds these two binaries.
 const (
 	current  = root + "/bin/starling"
 	previous = root + "/bin/previous/starling"

@@ -1,6 +1,7 @@
 // Command bench measures local clusters of real processes. Each scenario starts its own cluster,
 // prints measurements next to their goals, and then stops and removes the cluster. The exit code is
-// 1 if a goal is missed.
+// 1 if a goal is missed. "make check" runs the scenarios that judge correctness, and "make bench"
+// runs the others.
 //
 // Run it from the repository root after building bin/starling. It reads the environment variables
 // STARLING_PORT_BASE, STARLING_DURABILITY and KEEP_LOGS. KEEP_LOGS names a directory in which to
