@@ -299,8 +299,8 @@ func executedLines(t *testing.T) (lines []string) {
 	// Spell out the programs that two helpers run: step in .ci/run, and cluster.run in this
 	// package.
 	expandHelpers := strings.NewReplacer(
-		"\nstep ", "\nmake ",
-		"\n  step ", "\nmake ",
+		") step ", "\nmake ",
+		"\n    step ", "\nmake ",
 		"c.run(", " deploy/local/cluster.sh ",
 	)
 	for _, text := range readPages(t, ".ci/run", "test/e2e/testdata/script/*.txtar",
