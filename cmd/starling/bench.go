@@ -16,7 +16,7 @@ import (
 	"starling/tools/load"
 )
 
-// benchFlags holds the flags shared by "bench" and "bench compare".
+// benchFlags holds the flags that describe the requests of "bench".
 type benchFlags struct {
 	connections, records, valueBytes int
 	warmUp                           time.Duration
@@ -24,12 +24,12 @@ type benchFlags struct {
 	seed                             uint64
 }
 
-func (b *benchFlags) add(cmd *cobra.Command, warmUp time.Duration) {
+func (b *benchFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.IntVar(&b.connections, "connections", 32, "number of concurrent requests, each on its own connection")
 	f.IntVar(&b.records, "records", 10_000, "number of distinct keys")
 	f.IntVar(&b.valueBytes, "value-bytes", 1024, "size of each value in bytes")
-	durationVar(f, &b.warmUp, "warm-up", warmUp, "how long to run before measuring starts")
+	durationVar(f, &b.warmUp, "warm-up", 2*time.Second, "how long to run before measuring starts")
 	f.StringVar(&b.consistency, "consistency", "quorum", "consistency `level` of all requests")
 	f.StringVar(&b.bucket, "bucket", "bench", "bucket to store the records in")
 	f.Uint64Var(&b.seed, "seed", 1, "seed for the random number generator")
@@ -187,9 +187,18 @@ under the equivalent HTTP status.`,
 	cmd.Flags().StringSliceVar(&redis, "redis", nil,
 		"use the Redis protocol at these `addresses`: host:port, or redis[s]://host:port/database")
 	durationVar(cmd.Flags(), &duration, "duration", 10*time.Second, "how long to measure")
-	b.add(cmd, 2*time.Second)
+	b.add(cmd)
 	completeFlag(cmd, "workload", "a", "b", "c", "d", "f", "get", "put")
-	cmd.AddCommand(newCompareCommand(a))
+
+	cmd.AddCommand(&cobra.Command{
+		Use:                "compare",
+		Hidden:             true,
+		DisableFlagParsing: true,
+		RunE: func(*cobra.Command, []string) error {
+			return usagef(`to compare with an echo server, run "make bench NAME=compare" in the source tree`)
+		},
+	})
+
 	return cmd
 }
 

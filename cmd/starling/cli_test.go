@@ -309,9 +309,7 @@ func TestExitCodes(t *testing.T) {
 		{"bench --workload e", nil, 2, "a, b, c, d or f"},
 		{"bench --connections 0", nil, 2, "--connections 0"},
 		{"bench --duration 0s", nil, 2, "--duration"},
-		{"bench compare", nil, 2, "--echo is required"},
-		{"bench compare --echo x --rounds 0", nil, 2, "--rounds 0"},
-		{"bench-echo --bytes -1", nil, 2, "--bytes -1"},
+		{"bench compare --echo x", nil, 2, "make bench NAME=compare"},
 	} {
 		f.respond = tc.response
 		got := newCLI(t, f.URL).run(strings.Fields(tc.args)...)
@@ -532,8 +530,8 @@ func TestHelp(t *testing.T) {
 		}
 	}
 
-	if got := newCLI(t).run(); strings.Contains(got.out, "bench-echo") {
-		t.Error("bench-echo is not hidden")
+	if got := newCLI(t).run(); strings.Contains(got.out, "lab-cluster") {
+		t.Error("lab-cluster is not hidden")
 	}
 }
 

@@ -38,7 +38,7 @@ var commandGroups = []struct {
 	}},
 	{"Monitor and troubleshoot:", []func(*app) *cobra.Command{
 		newStatusCommand, newTopCommand, newDoctorCommand, newDiagCommand, newRingCommand,
-		newWhereCommand, newExplainCommand, newBenchCommand, newBenchEchoCommand,
+		newWhereCommand, newExplainCommand, newBenchCommand,
 	}},
 	{"Check and repair replicas:", []func(*app) *cobra.Command{
 		newConvergenceCommand, newHintsCommand, newRepairCommand, newScrubCommand,

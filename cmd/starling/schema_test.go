@@ -38,8 +38,7 @@ func collectJSONShape(path string, doc any, lines map[string]bool) {
 // Documents whose contents vary between runs must keep their fields and types. All other documents
 // have their own golden files.
 func TestJSONShapes(t *testing.T) {
-	store, stop := echoServer(t)
-	defer stop()
+	store := echoServer(t)
 
 	nodes := fakeNodes(t)
 	dir := t.TempDir()

@@ -1,25 +1,30 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
-	"os"
-	"os/exec"
-	"strings"
-	"syscall"
 	"time"
+
+	"starling/tools/lab"
+	"starling/tools/load"
 )
 
-// compare runs "starling bench compare" to measure the throughput of a three-node cluster relative
-// to a bare net/http echo server. The nodes sync every write. It then measures the cost of each
-// kind of request.
+// echoGoals are the performance goals for a release: the throughput of a single-machine cluster at
+// quorum consistency, as a fraction of the throughput of a bare HTTP echo server. Unlike absolute
+// throughput, these ratios are comparable across machines.
+var echoGoals = []struct {
+	workload load.Workload
+	ratio    float64
+}{{load.Puts, 0.07}, {load.Gets, 0.16}}
+
+// compare measures the throughput of a three-node cluster relative to a bare net/http echo server.
+// The nodes sync every write. It then measures the cost of each kind of request.
 func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
-	more := f.String("flags", "", "flags for starling bench compare, as one string: \"--rounds 3 --records 1000\"")
 	r := defineRounds(f, 5)
+	echoTrial := durationVar(f, new(time.Duration), "echo-turn", 6*time.Second,
+		"length of a trial in the comparison with the echo server")
 	longTrial := durationVar(f, new(time.Duration), "long-turn", 15*time.Second,
 		"length of a trial at half load; a shorter trial may not include a memtable flush")
 	return func(ctx context.Context) error {
@@ -27,38 +32,72 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		const binary, valueBytes = "bin/starling", "1024"
-		echo := exec.CommandContext(ctx, binary, "bench-echo", "--listen", "127.0.0.1:0", "--bytes", valueBytes)
-		echo.Stderr = os.Stderr
-		out, err := echo.StdoutPipe()
+		echo, stop, err := startEcho()
 		if err != nil {
+			return fmt.Errorf("start the echo server: %w", err)
+		}
+		defer stop()
+
+		if err := b.compareWithEcho(ctx, &rounds{count: r.count, length: *echoTrial}, echo); err != nil {
 			return err
 		}
-		if err := echo.Start(); err != nil {
-			return err
-		}
-
-		defer func() {
-			_ = echo.Process.Kill()
-			_ = echo.Wait() // it was killed
-		}()
-
-		address, err := bufio.NewReader(out).ReadString('\n')
-		if err != nil {
-			return fmt.Errorf("read the echo server's address: %w", err)
-		}
-
-		args := []string{
-			"bench", "compare", "--endpoints", strings.Join(b.Endpoints, ","),
-			"--echo", strings.TrimSpace(address), "--connections", "32", "--value-bytes", valueBytes,
-		}
-
-		measure := exec.CommandContext(ctx, binary, append(args, strings.Fields(*more)...)...)
-		measure.Stdout = os.Stdout
-		measure.Stderr = os.Stderr
-		measure.Cancel = func() error { return measure.Process.Signal(syscall.SIGTERM) }
-		return errors.Join(measure.Run(), b.costs(ctx, r, *longTrial))
+		return b.costs(ctx, r, *longTrial)
 	}
+}
+
+// compareWithEcho sends the same load to the cluster and to the echo server at a URL, in
+// alternating trials, and checks echoGoals. It returns an error if any request fails.
+func (b *bench) compareWithEcho(ctx context.Context, r *rounds, echo string) error {
+	t := standardTraffic(opGet)
+	var loads []*load.Load
+	for _, target := range []load.Target{
+		{Name: "starling", Endpoints: b.Endpoints, Bucket: "bench", Query: "consistency=quorum"},
+		{Name: "echo", Endpoints: []string{echo}, Bucket: "bench"},
+	} {
+		l, err := load.New(load.Options{
+			Target:      target,
+			Connections: t.connections,
+			Records:     t.keys,
+			ValueBytes:  t.valueBytes,
+		})
+		if err != nil {
+			return err
+		}
+		defer l.Close()
+
+		loads = append(loads, l)
+	}
+
+	if err := loads[0].Fill(ctx, nil); err != nil {
+		return err
+	}
+
+	for _, goal := range echoGoals {
+		name := goal.workload.Name
+		lab.Logf("measuring against the echo server: %s", name)
+
+		phase := load.Phase{Workload: goal.workload, WarmUp: r.length / 12, Duration: r.length}
+		trials, err := alternate(r, len(loads), func(i int) (trialResult, error) {
+			result, err := loads[i].Run(ctx, phase)
+			if err == nil && (result.Errors > 0 || result.Ops == 0) {
+				err = fmt.Errorf("%d requests succeeded and %d failed: %s",
+					result.Ops, result.Errors, result.FirstError)
+			}
+			return trialResult{perSecond: result.OpsPerSecond}, err
+		})
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+
+		ratio, _ := speedup(trials[0], trials[1])
+		b.note("%s: %.0f per second, against %.0f for the echo server; the median ratio is %.3f",
+			name, medianOf(trials[0]).perSecond, medianOf(trials[1]).perSecond, ratio)
+		if ratio < goal.ratio {
+			b.recordMiss("%s: %.3f of the echo server's throughput, wanted %.2f", name, ratio, goal.ratio)
+		}
+	}
+
+	return nil
 }
 
 // tailGoal is the limit for the ratio of p99 to median latency at half load.

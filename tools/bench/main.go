@@ -80,6 +80,11 @@ func main() {
 		name, args = args[0], args[1:]
 	}
 
+	if name == echoArgument {
+		serveEcho()
+		return
+	}
+
 	i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })
 	if i < 0 {
 		fmt.Fprintln(os.Stderr, "usage: bench SCENARIO [FLAG...]; bench SCENARIO -help lists its flags")

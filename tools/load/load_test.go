@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -619,4 +620,15 @@ func runUntil(t *testing.T, l *Load, w Workload, enough func(Result) bool) Resul
 
 	t.Fatalf("workload %s: fifty runs were not enough", w.Name)
 	return Result{}
+}
+
+func TestMedian(t *testing.T) {
+	for _, tc := range []struct {
+		in   []float64
+		want float64
+	}{{nil, 0}, {[]float64{3}, 3}, {[]float64{4, 1}, 2.5}, {[]float64{9, 1, 5}, 5}, {[]float64{9, 1, 5, 7}, 6}} {
+		if got := Median(tc.in); math.Abs(got-tc.want) > 1e-12 {
+			t.Errorf("Median(%v) = %v", tc.in, got)
+		}
+	}
 }

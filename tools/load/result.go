@@ -226,3 +226,12 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 	}
 	return sorted[max(rank, 1)-1]
 }
+
+// Median returns the median of values, which need not be sorted, or 0 if there are none.
+func Median(values []float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	values = slices.Sorted(slices.Values(values))
+	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
+}
