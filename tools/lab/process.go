@@ -159,7 +159,7 @@ func (l Launcher) spawn(i int, args []string) error {
 		return errors.Join(err, cmd.Process.Kill())
 	}
 
-	// A new process has no command line for a moment, and would be taken for a node that has exited.
+	// A new process briefly has no command line, and would be taken for a node that has exited.
 	waitFor(alive, briefTimeout, func() bool { return l.isRunning(i) })
 	return nil
 }
