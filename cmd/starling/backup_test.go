@@ -130,12 +130,18 @@ func TestBackupCommands(t *testing.T) {
 		fmt.Fprintf(&transcript, "%s%sexit %d\n\n", got.out, got.err, got.code)
 	}
 
-	fmt.Fprintln(&transcript, jobProgressLine(client.BackupJob{
+	golden(t, "backup.txt", transcript.String())
+}
+
+func TestJobProgressLine(t *testing.T) {
+	got := jobProgressLine(client.BackupJob{
 		Request:   client.BackupRequest{Kind: client.JobCreate},
 		Done:      1,
 		Total:     4,
 		Keys:      7,
 		SentBytes: 2048,
-	}))
-	golden(t, "backup.txt", transcript.String())
+	})
+	if want := "[######------------------]  25% create: 7 keys, 2.0 KiB"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

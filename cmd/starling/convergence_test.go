@@ -139,7 +139,7 @@ func TestStatusShowsConvergence(t *testing.T) {
 			t.Errorf("%s: asked %s", name, f.last.URL)
 		}
 
-		var doc statusDoc
+		var doc struct{ Convergence *client.Convergence }
 		err := json.Unmarshal([]byte(c.run("status", "-o", "json").out), &doc)
 		if err != nil || (doc.Convergence == nil) != (tc.doc == nil) {
 			t.Errorf("%s: %+v, %v", name, doc.Convergence, err)

@@ -58,9 +58,8 @@ func TestDiag(t *testing.T) {
 			struct{}{}, struct{}{}, struct{}{}
 		f.docs["/v1/history"], f.docs["/v1/events"] = struct{}{}, struct{}{}
 		f.docs["/v1/cluster/plan"] = map[string]any{"moves": []any{}}
-		for _, p := range append(diagProfiles, struct{ name, path string }{"", "/debug/pprof/profile"}) {
-			path, _, _ := strings.Cut(p.path, "?")
-			f.docs[path] = func(r *http.Request) any { return r.URL.String() }
+		for _, profile := range []string{"heap", "goroutine", "mutex", "profile"} {
+			f.docs["/debug/pprof/"+profile] = func(r *http.Request) any { return r.URL.String() }
 		}
 	}
 
@@ -71,8 +70,9 @@ func TestDiag(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 
+	const filesPerNode = 13
 	files := untar(t, path)
-	if len(files) != 5+3*len(diagFiles) || files["starling-diag/errors.txt"] != "" ||
+	if len(files) != 5+3*filesPerNode || files["starling-diag/errors.txt"] != "" ||
 		!strings.Contains(files["starling-diag/nodes/n2/node.json"], "v1.2.0") {
 		t.Errorf("%d files: %v", len(files), files)
 	}
@@ -84,7 +84,11 @@ func TestDiag(t *testing.T) {
 	nodes[2].Close()
 	delete(nodes[1].docs, "/v1/hints")
 	got := c.run("diag", path, "--profiles", "--cpu", "3s", "-o", "json")
-	var doc diagDoc
+	var doc struct {
+		File          string
+		Bytes         int
+		Nodes, Failed []string
+	}
 
 	err := json.Unmarshal([]byte(got.out), &doc)
 	if err != nil || got.code != exitPrecondition || doc.File != path ||

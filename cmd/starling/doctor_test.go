@@ -114,7 +114,7 @@ func TestDoctor(t *testing.T) {
 	nodes[1].docs["/v1/health"].(*client.Health).Healthy = false
 	nodes[2].Close()
 	got := c.run("doctor", "-o", "json")
-	var doc doctorDoc
+	var doc struct{ Unreachable map[string]string }
 	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitUnhealthy {
 		t.Fatalf("%+v, %v", got, err)
 	}

@@ -144,7 +144,10 @@ func TestHintsReplayToTarget(t *testing.T) {
 	delete(nodes[1].docs, "/v1/hints/replay")
 	nodes[1].missingProblem = "no-such-node"
 	got := c.run("hints", "replay", "--target", "n4", "-o", "json")
-	var doc replayDoc
+	var doc struct {
+		Pending              int
+		Holders, Unreachable []any
+	}
 
 	err := json.Unmarshal([]byte(got.out), &doc)
 	if err != nil || got.code != 0 || doc.Pending != 6 || len(doc.Holders) != 3 || len(doc.Unreachable) != 0 {

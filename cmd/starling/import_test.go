@@ -269,10 +269,11 @@ func TestImportWithoutPermissionToRead(t *testing.T) {
 	n := newBucketNode()
 	n.isWriteOnly = true
 	c := n.cli(t)
-	c.in = linesOf(2 * maxImportLines)
+	const batchLines = 500
+	c.in = linesOf(2 * batchLines)
 	c.run("import", "b", "--concurrency", "1").want(t, 0)
-	n.wantLines(t, 2*maxImportLines)
-	if n.gets != maxImportLines {
+	n.wantLines(t, 2*batchLines)
+	if n.gets != batchLines {
 		t.Errorf("%d reads were denied", n.gets)
 	}
 
@@ -358,7 +359,7 @@ func TestImportResumes(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var s importState
+	var s struct{ Offset int }
 	if err := json.Unmarshal(state, &s); err != nil || s.Offset < 20_000 {
 		t.Fatalf("%v: %s", err, state)
 	}
@@ -543,7 +544,7 @@ func TestExportSiblingsAndResume(t *testing.T) {
 	c.run("export", "b", "--since", "yesterday").want(t, 2, "a date such as 2026-03-01")
 	path := filepath.Join(t.TempDir(), "out")
 	for cut := range len(want) + 1 { // Interrupt the export at every byte.
-		if err := os.WriteFile(path+partialExportSuffix("b", ""), []byte(want[:cut]), 0o600); err != nil {
+		if err := os.WriteFile(path+".b.part", []byte(want[:cut]), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		c.run("export", "b", path).want(t, 0)
@@ -552,22 +553,11 @@ func TestExportSiblingsAndResume(t *testing.T) {
 		}
 	}
 
-	if err := os.WriteFile(path+partialExportSuffix("b", ""), []byte("something else\n"), 0o600); err != nil {
+	if err := os.WriteFile(path+".b.part", []byte("something else\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
 	c.run("export", "b", path).want(t, 1, "not a partial export")
-	// A partial file is resumed only by the export that wrote it.
-	for _, other := range []string{
-		path + partialExportSuffix("c", ""),
-		path + partialExportSuffix("b", "a"),
-		path + partialExportSuffix("b", "b"),
-	} {
-		if other == path+partialExportSuffix("b", "") {
-			t.Errorf("several exports share the file %s", other)
-		}
-	}
-
 	c.run("export", "b", path, "--prefix", "a").want(t, 0)
 	for _, tc := range []struct {
 		in   string
@@ -604,14 +594,15 @@ func TestExportKeepsExistingFiles(t *testing.T) {
 		t.Errorf("the directory has %v, %v", entries, err)
 	}
 
-	part := path + partialExportSuffix("b", "")
+	part := path + ".b.part"
 	if err := os.WriteFile(part, []byte("precious"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
 	c.run("export", "b", path).want(t, 1, "not a partial export")
 	// The keys of an interrupted export are gone by the time that it is resumed.
-	if err := os.WriteFile(path+partialExportSuffix("b", "k"), []byte(linesOf(3)), 0o600); err != nil {
+	// The name of the partial file includes a hash of the prefix "k".
+	if err := os.WriteFile(path+".b-8254c329.part", []byte(linesOf(3)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
@@ -652,6 +643,19 @@ func TestParseRecordExplainsWrongFormats(t *testing.T) {
 	} {
 		if _, _, err := parseRecord([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("parseRecord(%q) = %v, want %q", line, err, want)
+		}
+	}
+}
+
+// A partial file is resumed only by the export that wrote it.
+func TestExportsHaveSeparatePartialFiles(t *testing.T) {
+	for _, other := range []string{
+		partialExportSuffix("c", ""),
+		partialExportSuffix("b", "a"),
+		partialExportSuffix("b", "b"),
+	} {
+		if other == partialExportSuffix("b", "") {
+			t.Errorf("several exports share the suffix %s", other)
 		}
 	}
 }

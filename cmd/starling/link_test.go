@@ -54,9 +54,6 @@ func TestLinkOutput(t *testing.T) {
 		fmt.Fprintf(&text, "$ %s (exit code %d)\n%s%s", line, got.code, got.out, got.err)
 	}
 
-	for _, l := range links {
-		fmt.Fprintln(&text, summarizeLink(l))
-	}
 	golden(t, "link.txt", text.String())
 }
 
@@ -86,5 +83,19 @@ func TestLinkAddWaitsForTheCopy(t *testing.T) {
 	if got.code != exitDone || !strings.Contains(got.err, "Still waiting: no route") ||
 		!strings.Contains(got.out, "following") {
 		t.Errorf("got %+v", got)
+	}
+}
+
+func TestSummarizeLink(t *testing.T) {
+	for want, link := range map[string]client.Link{
+		"following, 0.2 s and 12 keys behind":      {State: client.LinkFollowing, LagSeconds: 0.25, LagKeys: 12},
+		"copying, 250 of about 1000 keys compared": {State: client.LinkCopying, ComparedKeys: 250, TotalKeys: 1000},
+		"disconnected, 1 h 06 min behind":          {State: client.LinkDisconnected, LagSeconds: 4000, Inviting: true},
+
+		"waiting for the other site to accept the invitation": {State: client.LinkWaiting, Inviting: true},
+	} {
+		if got := summarizeLink(link); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -203,7 +203,7 @@ func TestStatusWatch(t *testing.T) {
 	got = newCLI(t, newWatchedNode(t, 4, 0).URL).run(append(watch, "-o", "json")...)
 	docs := json.NewDecoder(strings.NewReader(got.out))
 	for _, healthy := range []bool{false, true} {
-		var doc statusDoc
+		var doc struct{ Healthy bool }
 		if err := docs.Decode(&doc); err != nil || doc.Healthy != healthy {
 			t.Errorf("healthy %v, %v: %+v", doc.Healthy, err, got)
 		}
