@@ -21,11 +21,9 @@ const barWidth = 24
 func (a *app) newProgressBar() *progressBar { return &progressBar{app: a, enabled: isTerminal(a.err)} }
 
 // phaseReporter returns a callback that shows the progress of the named benchmark phase.
-func (b *progressBar) phaseReporter(name string) func(load.Progress) {
-	return func(p load.Progress) { b.show(name, p) }
+func phaseReporter(b *progressBar, name string) func(load.Progress) {
+	return func(p load.Progress) { b.draw(benchProgressLine(name, p)) }
 }
-
-func (b *progressBar) show(phase string, p load.Progress) { b.draw(benchProgressLine(phase, p)) }
 
 // draw overwrites the previously drawn line.
 func (b *progressBar) draw(line string) {

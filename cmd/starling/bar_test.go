@@ -30,16 +30,16 @@ func TestProgressBarClearsLine(t *testing.T) {
 	var err bytes.Buffer
 	a := &app{err: &err}
 	b := a.newProgressBar()
-	b.show("x", load.Progress{})
+	b.draw("x")
 	b.clear()
 	if err.Len() != 0 {
 		t.Errorf("a progress bar was drawn without a terminal: %q", err.String())
 	}
 
 	b.enabled = true
-	b.show("a long part", load.Progress{})
+	b.draw("a long part")
 	long := err.Len()
-	b.show("x", load.Progress{})
+	b.draw("x")
 	if got := err.Len() - long; got != long {
 		t.Errorf("a shorter line covers %d of %d bytes", got, long)
 	}

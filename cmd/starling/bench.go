@@ -114,7 +114,7 @@ under the equivalent HTTP status.`,
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		workload, err := load.ParseWorkload(name)
 		if err != nil {
-			return usageError{err}
+			return asUsageError(err)
 		}
 		if err := b.validate(); err != nil {
 			return err
@@ -147,7 +147,7 @@ under the equivalent HTTP status.`,
 			Seed:        b.seed,
 		})
 		if err != nil {
-			return usageError{err}
+			return asUsageError(err)
 		}
 		defer l.Close()
 
@@ -155,7 +155,7 @@ under the equivalent HTTP status.`,
 		bar := a.newProgressBar()
 		defer bar.clear()
 
-		if err := l.Fill(ctx, bar.phaseReporter("loading records")); err != nil {
+		if err := l.Fill(ctx, phaseReporter(bar, "loading records")); err != nil {
 			return err
 		}
 
@@ -164,7 +164,7 @@ under the equivalent HTTP status.`,
 			WarmUp:   b.warmUp,
 			Duration: duration,
 			Rate:     float64(rate),
-			Progress: bar.phaseReporter("workload " + workload.Name),
+			Progress: phaseReporter(bar, "workload "+workload.Name),
 		})
 
 		bar.clear()

@@ -204,7 +204,7 @@ func (a *app) declareBucket(cmd *cobra.Command, name string, o *declareOptions) 
 
 	if old.RefusesWrites {
 		if o.isUpdate { // The properties that an update would keep are gone.
-			return usageError{bucket.DroppedError(name)}
+			return asUsageError(bucket.DroppedError(name))
 		}
 		o.properties.Conflicts = cmp.Or(o.properties.Conflicts, datatype.Siblings.String())
 	}

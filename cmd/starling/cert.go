@@ -207,7 +207,7 @@ func newIssueCommand(a *app, dir *string, role certs.Role, cmd *cobra.Command) *
 				return usagef("%s is listed twice", r.Name)
 			}
 			if err := prepareCertRequest(r, files[i], *renew); err != nil {
-				return usageError{err}
+				return asUsageError(err)
 			}
 		}
 
@@ -342,7 +342,7 @@ run this command with --old.`,
 
 		found, err := findCerts(*dir, args[0], *old)
 		if err != nil {
-			return usageError{err}
+			return asUsageError(err)
 		}
 
 		isNode := certs.RoleOf(found[0]) == certs.Node

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,8 +8,6 @@ import (
 	"starling/client"
 	"starling/internal/words"
 )
-
-var errNotForProduction = errors.New("the cluster is not ready for production")
 
 // checklistItem is one requirement of the production checklist. It is met if check reports no
 // problem and none of the named health findings is active.

@@ -93,7 +93,7 @@ func TestStatusNotSettledWithOpenBreaker(t *testing.T) {
 
 func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
 	f := newFakeNode(t)
-	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["alive"] = stateRemoved, false })
+	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["alive"] = "removed", false })
 	if got := newCLI(t, f.URL).run("status"); got.code != exitDone || strings.Contains(got.out, "n3") {
 		t.Errorf("%+v", got)
 	}

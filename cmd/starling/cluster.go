@@ -82,7 +82,7 @@ repeat the command.`,
 
 	o.add(cmd)
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node has left")
-	cmd.ValidArgsFunction = a.completeMember
+	cmd.ValidArgsFunction = completeMember(a)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
@@ -127,7 +127,7 @@ to older values, and its linearizable keys become unavailable. See
 
 	o.add(cmd)
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if data would be lost")
-	cmd.ValidArgsFunction = a.completeMember
+	cmd.ValidArgsFunction = completeMember(a)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		node := args[0]
@@ -215,7 +215,7 @@ overrides them in the same way.`,
 	f.StringVar(&by, "by", "", "the replacement `node`")
 	f.BoolVar(&force, "force", false, "replace the node even if data would be lost")
 	a.completeMemberFlag(cmd, "by")
-	cmd.ValidArgsFunction = a.completeMember
+	cmd.ValidArgsFunction = completeMember(a)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dead := args[0]
@@ -361,9 +361,11 @@ func notReadyError(doc *client.Cluster) error {
 }
 
 // completeMember provides shell completion of member names for the first argument.
-func (a *app) completeMember(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	if len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
+func completeMember(a *app) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		return a.memberNames(cmd.Context()), cobra.ShellCompDirectiveNoFileComp
 	}
-	return a.memberNames(cmd.Context()), cobra.ShellCompDirectiveNoFileComp
 }

@@ -67,7 +67,7 @@ func changeDoc(state string) map[string]any {
 }
 
 // wantGolden compares a command's table and JSON output with golden files.
-func wantGolden(t *testing.T, c *cli, name string, code int, args ...string) {
+func wantGolden(t *testing.T, c *runner, name string, code int, args ...string) {
 	t.Helper()
 	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
 		got := c.run(append(args, "-o", format)...)

@@ -30,7 +30,7 @@ func newConfigCommand(a *app) *cobra.Command {
 				err = server.CheckSecurity(cfg)
 			}
 			if err != nil {
-				return usageError{err}
+				return asUsageError(err)
 			}
 
 			for _, name := range cfg.Ignored {
@@ -61,7 +61,7 @@ func newConfigCommand(a *app) *cobra.Command {
 func showConfig(a *app, cmd *cobra.Command) error {
 	cfg, err := config.Load(cmd.Flags(), os.Environ())
 	if err != nil {
-		return usageError{err}
+		return asUsageError(err)
 	}
 	if a.output == outputJSON {
 		return a.printJSON(cfg.Settings())

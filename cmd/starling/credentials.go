@@ -94,7 +94,7 @@ func (a *app) withCredentials(o client.Options) (client.Options, error) {
 	if a.credentials == nil {
 		loaded, err := a.readCredentials()
 		if err != nil {
-			return o, usageError{err}
+			return o, asUsageError(err)
 		}
 		a.credentials = &loaded
 	}
@@ -108,7 +108,7 @@ func (a *app) withCredentials(o client.Options) (client.Options, error) {
 
 	for _, e := range o.Endpoints {
 		if _, err := o.Endpoint(e); err != nil {
-			return o, usageError{err}
+			return o, asUsageError(err)
 		}
 	}
 

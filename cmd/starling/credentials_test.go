@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"testing"
 
 	"starling/client"
@@ -21,7 +22,11 @@ func TestCredentialFilesArePassedToTheClient(t *testing.T) {
 	_, _ = w.WriteString("secret\n")
 	_ = w.Close()
 	dir := certstest.New(t).Make(certs.Client, "app")
-	file := writeFile(t, "secret\n")
+	file := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(file, []byte("secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
 	for path, reloaded := range map[string]string{file: file, fmt.Sprint("/dev/fd/", r.Fd()): ""} {
 		a := &app{env: func(string) string { return "" }, auth: credentialFlags{certsDir: dir, tokenFile: path}}
 		o, err := a.withCredentials(client.Options{})

@@ -141,7 +141,7 @@ func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 
 	f, err := safefile.Create(o.path, 0o600)
 	if err != nil {
-		return usageError{err}
+		return asUsageError(err)
 	}
 
 	out := &countingWriter{w: f}

@@ -15,7 +15,7 @@ var testTime = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 func healthOf(members []map[string]any) *client.Health {
 	h := &client.Health{Node: "n1", At: client.Time{Time: testTime}, Healthy: true, Findings: []client.Finding{}}
 	for _, m := range members {
-		if m["state"] == stateRemoved {
+		if m["state"] == "removed" {
 			continue
 		}
 

@@ -34,19 +34,25 @@ type usageError struct{ error }
 // Unwrap returns the underlying error.
 func (e usageError) Unwrap() error { return e.error }
 
+// asUsageError marks err as caused by an invalid command line, which exits with code 2.
+func asUsageError(err error) error { return usageError{err} }
+
+// usagef formats an error about an invalid command line.
 func usagef(format string, args ...any) error {
 	return usageError{fmt.Errorf(format, args...)}
 }
 
 // Commands return these errors after they have printed the details, to set the exit code.
 var (
-	errUnhealthy      = errors.New("the cluster is not healthy")
-	errNotConverged   = errors.New("the cluster is not converged")
-	errNotSafe        = errors.New("it is not safe to stop the node")
-	errSiblings       = errors.New("concurrent values")
-	errPartialArchive = errors.New("the archive is incomplete; its errors.txt lists the missing files")
-	errPartialImport  = errors.New("some data could not be imported")
-	errSitesDiffer    = errors.New("the sites differ")
+	errUnhealthy        = errors.New("the cluster is not healthy")
+	errNotConverged     = errors.New("the cluster is not converged")
+	errNotSafe          = errors.New("it is not safe to stop the node")
+	errSiblings         = errors.New("concurrent values")
+	errPartialArchive   = errors.New("the archive is incomplete; its errors.txt lists the missing files")
+	errPartialImport    = errors.New("some data could not be imported")
+	errSitesDiffer      = errors.New("the sites differ")
+	errTooOld           = errors.New("this release cannot run in the cluster")
+	errNotForProduction = errors.New("the cluster is not ready for production")
 )
 
 // exitCode returns the process exit code for err.

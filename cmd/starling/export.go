@@ -135,7 +135,7 @@ func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, p
 
 	f, err := safefile.Resume(path, partialExportSuffix(bucket, o.filterID()), 0o600)
 	if err != nil {
-		return usageError{err}
+		return asUsageError(err)
 	}
 
 	if !f.IsStream() {

@@ -21,8 +21,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// cli runs command lines in this process.
-type cli struct {
+// runner runs command lines in this process.
+type runner struct {
 	t   *testing.T
 	env map[string]string
 	in  string
@@ -34,11 +34,11 @@ type outcome struct {
 	out, err string
 }
 
-func newCLI(t *testing.T, endpoints ...string) *cli {
-	return &cli{t: t, env: map[string]string{"STARLING_ENDPOINT": strings.Join(endpoints, ",")}}
+func newCLI(t *testing.T, endpoints ...string) *runner {
+	return &runner{t: t, env: map[string]string{"STARLING_ENDPOINT": strings.Join(endpoints, ",")}}
 }
 
-func (c *cli) run(args ...string) outcome {
+func (c *runner) run(args ...string) outcome {
 	c.t.Helper()
 	var out, err bytes.Buffer
 	a := &app{in: strings.NewReader(c.in), out: &out, err: &err, env: func(name string) string { return c.env[name] }}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -11,8 +10,6 @@ import (
 	"starling/gossip/state"
 	"starling/internal/words"
 )
-
-var errTooOld = errors.New("this release cannot run in the cluster")
 
 func newFeaturesCommand(a *app) *cobra.Command {
 	return &cobra.Command{

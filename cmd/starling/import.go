@@ -103,7 +103,7 @@ kind of data is converted.`,
 
 		f, err := os.Open(args[1])
 		if err != nil {
-			return usageError{err}
+			return asUsageError(err)
 		}
 		defer func() { _ = f.Close() }() // the file is read-only
 

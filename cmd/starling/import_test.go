@@ -114,7 +114,7 @@ func (n *bucketNode) describe(key string) map[string]any {
 	for i, v := range n.values[key] {
 		siblings = append(siblings, map[string]any{
 			"dot":          "d",
-			"content_type": cmp.Or(n.types[key], defaultContentType),
+			"content_type": cmp.Or(n.types[key], "application/octet-stream"),
 			"modified":     fmt.Sprintf("2026-11-02T10:00:0%d.000Z", i),
 			"encoding":     "utf-8",
 			"value":        v,
@@ -214,7 +214,7 @@ func (n *bucketNode) wantLines(t *testing.T, count int) {
 	}
 }
 
-func (n *bucketNode) cli(t *testing.T) *cli {
+func (n *bucketNode) cli(t *testing.T) *runner {
 	f := newFakeNode(t)
 	f.Config.Handler = n
 	return newCLI(t, f.URL)

@@ -58,7 +58,7 @@ saved only if it shows a violation or if fault injection had already finished.`,
 			o.Seed = cmp.Or(o.Seed, 1+rand.Uint64N(1e6))
 			s, err := chaos.Plan(o)
 			if err != nil {
-				return usageError{err}
+				return asUsageError(err)
 			}
 
 			ctx := cancelOnSignal(cmd.Context(), func() {})

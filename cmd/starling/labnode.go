@@ -29,7 +29,7 @@ func newLabNodeCommand(a *app) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
 			if err != nil {
-				return usageError{err}
+				return asUsageError(err)
 			}
 
 			for _, addr := range []string{cfg.HTTP, cfg.RPC, cfg.Gossip, cfg.Redis} {

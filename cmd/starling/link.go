@@ -142,7 +142,7 @@ func (a *app) readInvitation(file string) (string, error) {
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
-			return "", usageError{err}
+			return "", asUsageError(err)
 		}
 		defer func() { _ = f.Close() }() // The file is only read.
 		in = f

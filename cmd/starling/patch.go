@@ -108,7 +108,7 @@ func (a *app) readPatch(args []string) ([]byte, error) {
 
 	body, err := patchtext.Parse(args)
 	if err != nil {
-		return nil, usageError{err}
+		return nil, asUsageError(err)
 	}
 	return body, nil
 }

@@ -32,7 +32,7 @@ The exit code is 0 if the node is ready, 1 if it is not, and 3 if it does not re
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
 			if err != nil {
-				return usageError{err}
+				return asUsageError(err)
 			}
 
 			doc, err := a.probe(cmd.Context(), cfg, wait)

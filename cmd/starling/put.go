@@ -109,7 +109,7 @@ func readInput(stdin io.Reader, arg string) ([]byte, error) {
 	case strings.HasPrefix(arg, "@"):
 		f, err := os.Open(arg[1:])
 		if err != nil {
-			return nil, usageError{err}
+			return nil, asUsageError(err)
 		}
 		defer func() { _ = f.Close() }()
 		source = f

@@ -104,7 +104,7 @@ func execute(ctx context.Context, a *app, args []string) int {
 		return exitCode(err)
 	}
 	if !a.started {
-		err = usageError{err}
+		err = asUsageError(err)
 	}
 
 	// A failure here cannot be reported anywhere.
@@ -229,7 +229,7 @@ func (a *app) checkGlobalFlags() error {
 
 	for _, e := range a.endpoints() {
 		if _, err := client.ParseEndpoint(e); err != nil {
-			return usageError{err}
+			return asUsageError(err)
 		}
 	}
 	return nil

@@ -32,7 +32,7 @@ If stopping is not safe, the exit code is 4 and the reasons are listed by KIND:
 		RunE: func(cmd *cobra.Command, args []string) error { return a.safeToStop(cmd.Context(), args) },
 	}
 
-	cmd.ValidArgsFunction = a.completeMember
+	cmd.ValidArgsFunction = completeMember(a)
 	return cmd
 }
 

@@ -48,7 +48,7 @@ func TestJSONShapes(t *testing.T) {
 	text := map[string]bool{}
 	for _, tc := range []struct {
 		name string
-		c    *cli
+		c    *runner
 		args []string
 	}{
 		{"config show", newCLI(t), []string{"config", "show"}},

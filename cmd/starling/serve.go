@@ -57,7 +57,7 @@ and the defaults, in that order of precedence. "starling config show" lists them
 				err = cfg.CheckExposure()
 			}
 			if err != nil {
-				return usageError{err}
+				return asUsageError(err)
 			}
 
 			machine := server.Machine{Listen: socket.Listen, Dial: socket.Dial, Proxy: http.ProxyFromEnvironment}
@@ -92,7 +92,7 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 			"max_connections", cfg.MaxConnections)
 	} else if cfg.HugePages {
 		// The garbage collector lets the heap grow to at most twice the live size.
-		if err := useHugePages(2*cfg.CacheBytes + 128<<20); err != nil {
+		if err := memory.UseHugePages(2*cfg.CacheBytes + 128<<20); err != nil {
 			log.Debug("not using huge pages", "reason", err)
 		}
 	}

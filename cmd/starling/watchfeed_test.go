@@ -14,7 +14,7 @@ import (
 
 // newFeedCLI returns a command line whose node has a change feed with the cursors c1 to c3. The
 // last of them has expired.
-func newFeedCLI(t *testing.T) *cli {
+func newFeedCLI(t *testing.T) *runner {
 	const fromC2 = `{"type":"put","key":"later","encoding":"utf-8","value":""}
 {"type":"checkpoint","cursor":"c3"}
 {"type":"error","error":{"type":"/problems/cursor-expired","status":410,"detail":"Too old."}}

@@ -1,4 +1,4 @@
-package main
+package memory
 
 import (
 	"math"
@@ -8,11 +8,11 @@ import (
 
 // A cache that is larger than the machine must not keep a node from starting.
 func TestUseHugePagesRejectsOversizedRequest(t *testing.T) {
-	if useHugePages(math.MaxInt/4) == nil && math.MaxInt > math.MaxInt32 {
+	if UseHugePages(math.MaxInt/4) == nil && math.MaxInt > math.MaxInt32 {
 		t.Error("exabytes were mapped")
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(1 << 40))
-	if useHugePages(4<<20) == nil {
+	if UseHugePages(4<<20) == nil {
 		t.Error("huge pages were asked for under a memory limit")
 	}
 }
