@@ -161,57 +161,10 @@ func TestBatchOfAdds(t *testing.T) {
 	for _, op := range []Op{
 		{Kind: OpAdd, Key: "k", Context: "c"}, {Kind: OpAdd, Key: "k", Data: []byte{1}},
 		{Kind: OpPut, Key: "k", Delta: 1}, {Kind: OpDelete, Key: "k", TTL: 1},
-		{Kind: OpAdd, Key: "k", Replace: true}, {Kind: OpAdd},
+		{Kind: OpAdd},
 	} {
 		if _, err := c.Batch(t.Context(), "b", []Op{op}, nil); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: %v", op, err)
-		}
-	}
-}
-
-func TestPrevious(t *testing.T) {
-	response := `{"context":"seen","previous":[{"dot":"d","content_type":"text/plain",` +
-		`"modified":"2026-03-01T12:00:00.5Z","encoding":"base64","value":"/w=="}]}`
-	var got *http.Request
-	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		got = r
-		w.Header().Set(headerReplicas, "acked=2 hinted=0 required=2")
-		w.Header().Set(headerCoordinator, "n1")
-		_, _ = w.Write([]byte(response))
-	}))
-	defer srv.Close()
-
-	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true})
-	p, err := c.Previous(t.Context(), "b", "k", &GetOptions{Consistency: Consistency{R: 2}, Context: "c"})
-	want := &Previous{
-		Context:     "seen",
-		Replicas:    "acked=2 hinted=0 required=2",
-		Coordinator: "n1",
-		Values: []Sibling{
-			{
-				Dot:         "d",
-				Data:        []byte{0xff},
-				ContentType: "text/plain",
-				Modified:    time.Date(2026, 3, 1, 12, 0, 0, 5e8, time.UTC),
-			}},
-	}
-	if err != nil || !reflect.DeepEqual(p, want) {
-		t.Errorf("%+v, %v", p, err)
-	}
-
-	if got.Method != http.MethodGet || got.URL.RawQuery != "r=2&previous=true" || got.Header.Get(headerContext) != "c" {
-		t.Errorf("%s %s", got.Method, got.URL)
-	}
-
-	response = `{"context":"seen","previous":[]}`
-	p, err = c.Previous(t.Context(), "b", "k", nil)
-	if err != nil || len(p.Values) != 0 || got.URL.RawQuery != "previous=true" {
-		t.Errorf("%+v, %v", p, err)
-	}
-
-	for _, response = range []string{"", `{"previous":[{"encoding":"x"}]}`} {
-		if _, err = c.Previous(t.Context(), "b", "k", nil); err == nil {
-			t.Errorf("%q is not a valid response", response)
 		}
 	}
 }

@@ -49,9 +49,6 @@ type Op struct {
 	Context string
 	// IdempotencyKey identifies a write. If it is empty, a random key is generated.
 	IdempotencyKey string
-	// Replace makes a put without a context replace the current value even in a bucket that merges
-	// values. The server reads the key first to do so.
-	Replace bool
 	// Delta is the amount that an add adds to the counter.
 	Delta int64
 }
@@ -231,15 +228,13 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	}
 
 	isAdd, isPatch := op.Kind == OpAdd, op.Kind == OpPatch
-	hasValue := op.Data != nil && !isPatch || op.ContentType != "" || len(op.Meta) > 0 || op.Replace
+	hasValue := op.Data != nil && !isPatch || op.ContentType != "" || len(op.Meta) > 0
 	switch {
 	case op.Kind != OpGet && op.Kind != OpPut && op.Kind != OpDelete && !isAdd && !isPatch:
 		return fmt.Errorf("%w: unknown operation kind %q", ErrInvalid, op.Kind)
 	case hasValue && op.Kind != OpPut, op.IdempotencyKey != "" && op.Kind == OpGet,
 		op.TTL != 0 && op.Kind != OpPut && !isAdd && !isPatch, op.Delta != 0 && !isAdd, op.Context != "" && isAdd:
 		return fmt.Errorf("%w: %s operation sets fields that do not apply to it", ErrInvalid, op.Kind)
-	case op.Replace && op.Context != "":
-		return fmt.Errorf("%w: Replace and Context cannot both be set", ErrInvalid)
 	case isPatch && !json.Valid(op.Data):
 		return fmt.Errorf("%w: the Data of a patch is not valid JSON", ErrInvalid)
 	case op.TTL < 0:
@@ -252,7 +247,6 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 		ContentType:    orNull(op.ContentType),
 		Meta:           op.Meta,
 		IdempotencyKey: orNull(op.IdempotencyKey),
-		Replace:        op.Replace,
 	}
 
 	d.Key, d.KeyBase64 = textOrBase64([]byte(op.Key))

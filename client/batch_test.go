@@ -135,7 +135,7 @@ func TestBatchResults(t *testing.T) {
 			Meta:           map[string]string{"a": "b"},
 			IdempotencyKey: "me",
 		},
-		{Kind: OpPut, Key: "\xff", Data: []byte{0xfe}, Replace: true},
+		{Kind: OpPut, Key: "\xff", Data: []byte{0xfe}},
 		{Kind: OpPut, Key: "empty"}, {Kind: OpDelete, Key: "gone"},
 	}
 
@@ -176,7 +176,7 @@ func TestBatchResults(t *testing.T) {
 
 	for _, want := range []string{`{"op":"get","key":"one","context":"before"}`,
 		`{"op":"put","key":"put","value":"v","content_type":"text/plain","meta":{"a":"b"},"ttl":"1h0m0s","idempotency_key":"me"}`,
-		`{"op":"put","key_base64":"/w==","value_base64":"/g==","idempotency_key":"`, `"replace":true`,
+		`{"op":"put","key_base64":"/w==","value_base64":"/g==","idempotency_key":"`,
 		`"key":"empty","value":""`, `{"op":"delete","key":"gone","idempotency_key":"`} {
 		if !strings.Contains(s.requests[0], want) {
 			t.Errorf("%s is not in %s", want, s.requests[0])
@@ -308,7 +308,6 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 		"get with data": {{Kind: OpGet, Key: "k", Data: []byte{}}},
 		"named get":     {{Kind: OpGet, Key: "k", IdempotencyKey: "x"}},
 		"TTL":           {{Kind: OpPut, Key: "k", TTL: -1}},
-		"replace":       {{Kind: OpPut, Key: "k", Replace: true, Context: "c"}},
 		"too many":      make([]Op, MaxBatch+1),
 	} {
 		if _, err := c.Batch(t.Context(), "b", ops, nil); !errors.Is(err, ErrInvalid) {

@@ -58,8 +58,8 @@ type BucketUsage struct {
 
 // BucketProperties are the settings of a bucket. The zero value of each field selects the default.
 type BucketProperties struct {
-	// Conflicts selects how concurrent writes to one key are resolved: "siblings", "lww", "max",
-	// "min", "map", "counter", "redis" or "linearizable".
+	// Conflicts selects how concurrent writes to one key are resolved: "siblings", "lww", "map",
+	// "counter", "redis" or "linearizable".
 	Conflicts string
 	// Consistency is the default level for requests that do not specify one. R and W override it,
 	// and range from 1 to the replication factor.

@@ -356,31 +356,6 @@ func (c *Client) Get(ctx context.Context, bucket, key string, o *GetOptions) (*V
 	return v, nil
 }
 
-// Previous returns the values that lost to the current value of a key in an "lww" bucket, newest
-// first. The cluster keeps at most three, each for ten minutes after the winning write. The result
-// may be empty, for example if the key has no value. Its Context covers all returned values.
-//
-// Previous returns the same errors as [Client.Get], except for [*NotFoundError] and
-// [*SiblingsError].
-func (c *Client) Previous(ctx context.Context, bucket, key string, o *GetOptions) (*Previous, error) {
-	k, err := newGetCall("previous", bucket, key, o)
-	if err != nil {
-		return nil, err
-	}
-
-	k.addParam("previous=true")
-	a, err := c.do(ctx, k)
-	if err != nil {
-		return nil, err
-	}
-
-	p, err := a.previous()
-	if err != nil {
-		return nil, fmt.Errorf("client: previous %s/%q: %w", bucket, key, err)
-	}
-	return p, nil
-}
-
 func newGetCall(op, bucket, key string, o *GetOptions) (*call, error) {
 	k, err := newCall(op, http.MethodGet, bucket, key)
 	if err != nil {

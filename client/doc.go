@@ -21,8 +21,9 @@
 //
 // [Client.CreateBucket] declares a bucket, and can select a different way to resolve concurrent
 // writes. [Client.Buckets], [Client.ShowBucket] and [Client.DropBucket] list, inspect and drop
-// buckets. [Client.Add] increments a key in a counter bucket, [Client.Patch] edits a JSON document
-// in a map bucket, and [Client.Previous] returns the losing values in a last-write-wins bucket.
+// buckets. [Client.Add] increments a key in a counter bucket, and [Client.Patch] edits a JSON
+// document in a map bucket.
+//
 // [Client.Keys] iterates over the keys of a bucket in byte order, and [Client.DeletePrefix] deletes
 // the keys with a prefix. [Client.Batch] executes many operations in one request. [Client.Watch]
 // iterates over the changes of a key, and [Client.Changes] over the changes of a bucket.

@@ -49,12 +49,6 @@ type SiblingsDocument struct {
 	Siblings []SiblingDocument `json:"siblings"`
 }
 
-// PreviousDocument lists the values that lost to the current value of a key, newest first.
-type PreviousDocument struct {
-	Context  string            `json:"context"`
-	Previous []SiblingDocument `json:"previous"`
-}
-
 // CountDocument is the response to an increment.
 type CountDocument struct {
 	KeyName
@@ -126,7 +120,6 @@ type OpDocument struct {
 	ExpiresAt      *string           `json:"expires_at,omitempty"`
 	Context        *string           `json:"context,omitempty"`
 	IdempotencyKey *string           `json:"idempotency_key,omitempty"`
-	Replace        bool              `json:"replace,omitempty"`
 	Delta          *int64            `json:"delta,omitempty"`
 	Patch          json.RawMessage   `json:"patch,omitempty"`
 }

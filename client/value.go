@@ -84,18 +84,6 @@ type Sibling struct {
 	Expires time.Time
 }
 
-// Previous holds the values that lost to the current value of a key. See [Client.Previous].
-type Previous struct {
-	// Values is sorted newest first.
-	Values []Sibling
-	// Context is the causal context of the read, which also covers the current value.
-	Context string
-	// Replicas, Partial and Coordinator are as in [Value].
-	Replicas    string
-	Partial     bool
-	Coordinator string
-}
-
 // WriteResult is the result of a successful put, delete or increment.
 type WriteResult struct {
 	// Context is the causal context after the write. Pass it to the next put of this key. It does
@@ -246,23 +234,6 @@ func siblingList(docs []SiblingDocument) (siblings []Sibling, err error) {
 		siblings = append(siblings, s)
 	}
 	return siblings, nil
-}
-
-func (a *response) previous() (p *Previous, err error) {
-	var doc PreviousDocument
-	if err := json.Unmarshal(a.body, &doc); err != nil {
-		return nil, err
-	}
-
-	p = &Previous{
-		Context:     doc.Context,
-		Replicas:    a.header.Get(headerReplicas),
-		Partial:     a.header.Get(headerPartialRead) != "",
-		Coordinator: a.header.Get(headerCoordinator),
-	}
-
-	p.Values, err = siblingList(doc.Previous)
-	return p, err
 }
 
 // resolve merges the siblings with r and stores the result in v. It returns a *SiblingsError if r

@@ -40,14 +40,14 @@ func limitedCluster(t *testing.T, mode datatype.Mode) *cluster {
 // exceed the limit, and could bring a deleted value back while all owners are up.
 func TestSloppyWriteDoesNotSkipItsReadAtMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := limitedCluster(t, datatype.Max).withHints()
+		c := limitedCluster(t, datatype.Map).withHints()
 		at := c.owners("k")[0]
-		c.mustPut(at, putReq("k", "100"+strings.Repeat(" ", testRowBytes), atAll))
+		c.mustPut(at, putReq("k", `{"a":"`+strings.Repeat("x", testRowBytes)+`"}`, atAll))
 		others := c.nodes[at].opts.Admission.Hold()
 		others.Add(10 * testRowBytes)
 		defer others.Release()
 
-		_, err := c.put(at, putNumber(5))
+		_, err := c.put(at, patchReq(`{"b":5}`))
 		if q, ok := errors.AsType[*QuorumError](err); !ok || q.MaybeApplied || !errors.Is(err, rpc.ErrOverloaded) {
 			t.Errorf("got the error %v, want a rejection for lack of memory", err)
 		}
@@ -112,22 +112,6 @@ func TestPutHoldsMemoryUntilSlowestReplicaResponds(t *testing.T) {
 		time.Sleep(time.Minute)
 		if used := admission.Stats().UsedBytes; used != 0 {
 			t.Errorf("%d bytes are counted after the deadline", used)
-		}
-	})
-}
-
-func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := limitedCluster(t, datatype.LWW)
-		at := c.owners("k")[0]
-		for _, value := range []string{"a", "b", "c", "d"} {
-			c.mustPut(at, putReq("k", value+strings.Repeat(".", testRowBytes), atAll))
-		}
-
-		got, _ := c.show(at, datatype.LWW, GetRequest{Bucket: "b", Key: "k"})
-		got = strings.ReplaceAll(got, ".", "")
-		if got != "d after c | b" {
-			t.Errorf("the key holds %q, want the oldest value dropped", got)
 		}
 	})
 }

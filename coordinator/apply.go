@@ -57,9 +57,6 @@ func (p *put) runAlone(ctx context.Context, t datatype.Type, plan datatype.Plan)
 		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners), nil); err != nil {
 			return PutResult{}, err
 		}
-		if plan.ContinuesLifetime && !datatype.Reflected(p.prior.Object).Satisfies(w.Context.WithDigests(nil)) {
-			p.prior.Object = object.Merge(p.prior.Object, c.readReplaced(ctx, w, len(pl.Owners)))
-		}
 
 		rows := c.opts.Admission.Hold()
 		defer rows.Release()
@@ -216,9 +213,8 @@ func (c *Coordinator) readBefore(
 	return c.readAvailable(ctx, get)
 }
 
-// readReplaced searches all reachable owners and hints for the values that w replaces; see
-// [datatype.Plan.ContinuesLifetime]. The write must succeed without these values, so readReplaced
-// waits only briefly, and returns an absent object if the read fails.
+// readReplaced searches all reachable owners and hints for the values that w replaces. It waits
+// only briefly, and returns an absent object if the read fails.
 func (c *Coordinator) readReplaced(ctx context.Context, w Write, owners int) object.Object {
 	ctx, cancelShare := shareOfDeadline(ctx, 4)
 	defer cancelShare()

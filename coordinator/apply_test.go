@@ -26,11 +26,7 @@ var mergingWrites = []struct {
 		w.ID = object.OpID{}
 		return w
 	}},
-	{"max", datatype.Max, 100, putNumber},
-	{"min", datatype.Min, 1, putNumber},
 }
-
-func putNumber(n int64) Write { return putReq("k", fmt.Sprint(n), Consistency{}) }
 
 func (c *cluster) wantShown(mode datatype.Mode, want string) {
 	c.t.Helper()
@@ -61,72 +57,6 @@ func TestStaleOwnerDoesNotResurrectDeletedValue(t *testing.T) {
 				})
 			})
 		}
-	}
-}
-
-func TestStaleOwnerDoesNotUndoCorrectionOfMaximum(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max})
-		current, stale := c.owners("k")[0], c.owners("k")[2]
-		c.putWithout(current, putNumber(100))
-		_, read := c.show(current, datatype.Max, GetRequest{Key: "k"})
-		correction := putNumber(7)
-		correction.Context = read.Object.Vector
-		c.putWithout(current, correction, stale)
-		c.mustPut(stale, putNumber(5))
-		c.wantShown(datatype.Max, "7")
-	})
-}
-
-// A renewal still counts after a put has replaced it at a node whose replica did not have it.
-func TestReplacedRenewalKeepsMaximumAlive(t *testing.T) {
-	put := func(n int64, ttl time.Duration, cons Consistency) Write {
-		w := putReq("k", fmt.Sprint(n), cons)
-		w.Op.(*datatype.Put).ExpiresMS = time.Now().Add(ttl).UnixMilli()
-		return w
-	}
-
-	for _, at := range []string{"stale owner", "isolated owner", "fallback"} {
-		t.Run(at, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: datatype.Max})
-				owners := c.owners("k")
-				c.putWithout(owners[0], put(100, time.Minute, one), owners[1:]...)
-
-				renewing, replacing, cons := owners[1], owners[2], one
-				if at == "fallback" {
-					c.withHints()
-					renewing, replacing, cons = c.others("k")[0], c.others("k")[1], Consistency{}
-				}
-				for _, id := range owners {
-					if id != renewing {
-						c.setFault(id, refused)
-					}
-				}
-
-				renewal := c.mustPut(renewing, put(5, time.Hour, cons))
-				time.Sleep(2 * time.Minute)
-				c.setFault(replacing, healthy)
-				if at == "isolated owner" {
-					c.setFault(renewing, refused)
-				}
-
-				w := put(6, time.Hour, cons)
-				w.Context = renewal.Context
-				session := c.mustPut(replacing, w).Context
-				c.show(replacing, datatype.Max, GetRequest{Key: "k", Consistency: one, Session: session})
-
-				for _, id := range owners {
-					c.setFault(id, healthy)
-				}
-				if at == "fallback" {
-					c.untilUsable(renewing)
-					c.untilUsable(replacing)
-					c.deliverAll()
-				}
-				c.wantShown(datatype.Max, "100")
-			})
-		})
 	}
 }
 

@@ -78,7 +78,7 @@ type Options struct {
 	// owners' idempotency records, because it may have resumed from a snapshot.
 	HasCrashed bool
 	// MaxObjectBytes limits the size to which edits may grow a register, and the size of the
-	// previous values that an lww key retains. Zero means no limit.
+	// expired data that a key retains. Zero means no limit.
 	MaxObjectBytes int
 	// Admission tracks the memory used by the rows of in-flight operations. An operation that would
 	// exceed the memory limit fails with rpc.ErrOverloaded before it writes anything. Admission may

@@ -128,7 +128,7 @@ func describeObject(ref object.Ref, o object.Object) ObjectInfo {
 	for i, s := range o.Siblings {
 		d.Siblings[i] = SiblingInfo{
 			Dot:        s.Dot,
-			Bytes:      len(s.Value) + len(s.History),
+			Bytes:      len(s.Value),
 			ModifiedMS: s.ModifiedMS,
 			ExpiresMS:  s.ExpiresMS,
 			Tombstone:  s.Tombstone,

@@ -7,15 +7,7 @@ import (
 
 	"starling/ring"
 	"starling/ring/ringtest"
-	"starling/store/object"
 )
-
-func TestExplainCountsHistory(t *testing.T) {
-	o := object.Object{Siblings: []object.Sibling{{Value: []byte("12"), History: "345"}}}
-	if got := describeObject(object.Ref{}, o).Siblings[0].Bytes; got != 5 {
-		t.Errorf("got %d bytes, want 5", got)
-	}
-}
 
 func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -145,16 +145,14 @@ func (f *forwarder) avoids(id ring.NodeID, patience time.Duration) bool {
 	return f.plan.Repeatable && silence >= patience
 }
 
-// mayAbandon reports whether it is safe and cheap to repeat the write because an owner is slow. A
-// second attempt at a maximum or minimum could outlive a later delete.
+// mayAbandon reports whether it is safe and cheap to repeat the write because an owner is slow.
 func (f *forwarder) mayAbandon(ctx context.Context) bool {
 	// A repeated DEL, SREM or EXPIRE NX would reply that it has changed nothing.
 	if e, ok := f.req.Op.(*datatype.Edit); ok && (e.Verb == crdt.Delete || e.Verb == crdt.Remove || e.If != 0) {
 		return false
 	}
 
-	isSafe := f.plan.Repeatable && (f.plan.FirstOwner || f.c.properties(f.req.Bucket).Mode.AllowsHedges())
-	return isSafe && batchOf(ctx) == nil && len(f.req.Sibling().Value) <= maxAbandonedBytes
+	return f.plan.Repeatable && batchOf(ctx) == nil && len(f.req.Sibling().Value) <= maxAbandonedBytes
 }
 
 // run makes the attempts in the queue until one has a final result.

@@ -746,26 +746,6 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 	}
 }
 
-// The history of a tombstone can hide a value that only another owner holds.
-func TestListWithValuesKeepsTheHistoryOfATombstone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 3, nil)
-		c.inMode(bucket.Properties{Mode: datatype.Max})
-
-		value := written(2, "7", false)
-		remove := datatype.Mutation{Op: &datatype.Delete{}, Context: value.Vector}
-		dot := version.Dot{Actor: 8, Seq: 2}
-		u := datatype.ReplaceUnmerged(remove, object.Object{}, object.Sibling{Dot: dot, Tombstone: true, ModifiedMS: 5})
-
-		c.store("k", value, 0)
-		c.store("k", object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{u.Sibling}}, 1, 2)
-
-		if got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 10, Values: true, Consistency: all}); len(got) > 0 {
-			t.Errorf("the listing has the deleted keys %q", names(got))
-		}
-	})
-}
-
 // The tombstone of a map records which fields were removed. Without that state, another owner's
 // concurrent edit would bring them back into listings and exports.
 func TestListWithValuesKeepsTheStateOfADeletedMap(t *testing.T) {

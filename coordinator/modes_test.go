@@ -28,21 +28,14 @@ func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 	return c
 }
 
-// shown returns the visible values of a read, and the values that lost a conflict.
+// shown returns the visible values of a read.
 func shown(m datatype.Mode, o object.Object) string {
 	v := datatype.Read(m, o, time.Now().UnixMilli())
-	var live, lost []string
+	var live []string
 	for _, s := range v.Live {
 		live = append(live, string(s.Value))
 	}
 
-	for _, s := range v.Previous {
-		lost = append(lost, string(s.Value))
-	}
-
-	if len(lost) > 0 {
-		return fmt.Sprint(strings.Join(live, " | "), " after ", strings.Join(lost, " | "))
-	}
 	return strings.Join(live, " | ")
 }
 
@@ -64,9 +57,8 @@ func TestPutFollowsBucketMode(t *testing.T) {
 		together, corrected, another string
 	}{
 		{datatype.Siblings, "a", "b", "c", "a | b", "c", "c | a"},
-		{datatype.LWW, "a", "b", "c", "b after a", "c", "a after c"},
-		{datatype.Max, "7", "3.0", "5", "7", "5", "7"},
-		{datatype.Min, "7", "3", "5", "3", "5", "5"},
+		{datatype.LWW, "a", "b", "c", "b", "c", "a"},
+		{datatype.Map, `{"a":1}`, `{"b":1}`, `{"c":1}`, `{"a":1,"b":1}`, `{"c":1}`, `{"a":1,"c":1}`},
 	} {
 		t.Run(test.mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -108,7 +100,7 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 		want          string
 	}{
 		{datatype.Counter, addReq("k", 5), addReq("k", 3), "8"},
-		{datatype.Max, putReq("k", "7", one), putReq("k", "3", one), "7"},
+		{datatype.Map, putReq("k", `{"a":1}`, one), putReq("k", `{"b":1}`, one), `{"a":1,"b":1}`},
 	} {
 		t.Run(test.mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -185,7 +177,7 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 		req     Write
 		refused error
 	}{
-		{"unfit", datatype.Max, nil, putReq("k", "many", atAll), datatype.ErrModeMismatch},
+		{"unfit", datatype.Map, nil, putReq("k", "many", atAll), datatype.ErrModeMismatch},
 		{"a put to a counter", datatype.Counter, nil, putReq("k", "1", atAll), datatype.ErrModeMismatch},
 		{
 			"far ahead",
@@ -257,20 +249,22 @@ func (c *cluster) everywhere(key string, o object.Object) {
 func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.inMode(bucket.Properties{Mode: datatype.Max}, c.IDs[0])
-		for i, value := range []string{"3", "9", "5"} {
-			c.mustPut(c.IDs[i], putReq("k", value, atAll))
+		owners := c.owners("k")
+		c.inMode(bucket.Properties{Mode: datatype.Map}, owners[0])
+		const want = `{"a":1,"b":1,"c":1}`
+		for i, value := range []string{`{"a":1}`, `{"b":1}`, `{"c":1}`} {
+			c.mustPut(owners[i], putReq("k", value, atAll))
 		}
 
-		got, seen := c.show(c.IDs[1], datatype.Max, GetRequest{Key: "k"})
-		if got != "9" || len(seen.Object.Siblings) != 3 {
-			t.Fatalf("%s of %d siblings, want 9 of 3", got, len(seen.Object.Siblings))
+		got, seen := c.show(owners[1], datatype.Map, GetRequest{Key: "k"})
+		if got != want || len(seen.Object.Siblings) != 3 {
+			t.Fatalf("%s of %d siblings, want %s of 3", got, len(seen.Object.Siblings), want)
 		}
 
-		c.mustPut(c.IDs[0], putReq("k", "1", atAll)) // This node knows the mode and folds the values.
-		got, seen = c.show(c.IDs[1], datatype.Max, GetRequest{Key: "k"})
-		if got != "9" || len(seen.Object.Siblings) != 1 {
-			t.Fatalf("%s of %d siblings, want 9 of one", got, len(seen.Object.Siblings))
+		c.mustPut(owners[0], putReq("k", "{}", atAll)) // This node knows the mode and merges the values.
+		got, seen = c.show(owners[1], datatype.Map, GetRequest{Key: "k"})
+		if got != want || len(seen.Object.Siblings) != 1 {
+			t.Fatalf("%s of %d siblings, want %s of one", got, len(seen.Object.Siblings), want)
 		}
 	})
 }
@@ -278,13 +272,13 @@ func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 // The bucket's size limit applies to the merged value, but not to a counter's operation IDs.
 func TestBucketLimitAppliesToMergedValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max, MaxValueBytes: 12})
-		c.mustPut(c.IDs[0], putReq("k", "1e15", atAll))
-		if _, err := c.put(c.IDs[1], putReq("k", "1", atAll)); !errors.Is(err, object.ErrTooLarge) {
-			t.Errorf("a maximum whose canonical text is too large: %v", err)
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Map, MaxValueBytes: 12})
+		c.mustPut(c.IDs[0], putReq("k", `{"a":1}`, atAll))
+		if _, err := c.put(c.IDs[1], putReq("k", `{"b":1}`, atAll)); !errors.Is(err, datatype.ErrMapFull) {
+			t.Errorf("a put that makes the map too large: %v", err)
 		}
-		if got, _ := c.show(c.IDs[2], datatype.Max, GetRequest{Key: "k"}); got != "1000000000000000" {
-			t.Errorf("the maximum is %s", got)
+		if got, _ := c.show(c.IDs[2], datatype.Map, GetRequest{Key: "k"}); got != `{"a":1}` {
+			t.Errorf("the map is %s", got)
 		}
 
 		c.inMode(bucket.Properties{Mode: datatype.Counter, MaxValueBytes: 12})
@@ -305,7 +299,7 @@ func TestLosingValuesDoNotCountAsSiblings(t *testing.T) {
 		for i := range 6 {
 			c.mustPut(c.IDs[i%3], putReq("k", fmt.Sprint(i), atAll))
 		}
-		if got, _ := c.show(c.IDs[0], datatype.LWW, GetRequest{Key: "k"}); got != "5 after 4 | 3 | 2" {
+		if got, _ := c.show(c.IDs[0], datatype.LWW, GetRequest{Key: "k"}); got != "5" {
 			t.Errorf("%s", got)
 		}
 	})
@@ -354,5 +348,43 @@ func TestWriteAfterReadWinsDespiteSlowClock(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// Replicas receive and log whole objects, so an lww key must hold no overwritten value ("Last write
+// wins" in docs/design/buckets.md).
+func TestLastWriteWinsReplicatesOnlyTheNewValue(t *testing.T) {
+	const valueBytes, overheadBytes = 10_000, 300
+
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW})
+		for i := range 6 {
+			w := putReq("k", strings.Repeat(fmt.Sprint(i), valueBytes), atAll)
+			w.Kind, w.Scope = object.AttemptFirst, datatype.SupersedeStored
+			c.mustPut(c.IDs[i%3], w)
+		}
+
+		for _, id := range c.IDs {
+			if o, _ := c.stores[id].Get(refOf("k")); o.Size() > valueBytes+overheadBytes {
+				t.Errorf("%s holds %d bytes for a value of %d", id, o.Size(), valueBytes)
+			}
+		}
+	})
+}
+
+// The owner that receives the retry has never held the first attempt.
+func TestRetryDoesNotUndoALaterWriteInModeLWW(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW})
+		current, stale := c.owners("k")[0], c.owners("k")[2]
+
+		old := putReq("k", "old", Consistency{})
+		old.Kind, old.Scope = object.AttemptFirst, datatype.SupersedeStored
+		c.putWithout(current, old, stale)
+		c.mustPut(current, putReq("k", "new", atAll))
+
+		old.Kind = object.AttemptRetry
+		c.mustPut(stale, old)
+		c.wantShown(datatype.LWW, "new")
 	})
 }

@@ -172,7 +172,7 @@ func (c *Coordinator) finishBestEffort(req *GetRequest, res GetResult, err error
 
 // checkSession returns [ErrNotVisible] unless res covers the session.
 func checkSession(res GetResult, session version.Vector) error {
-	if !datatype.Reflected(res.Object).Satisfies(session) {
+	if !res.Object.Vector.Satisfies(session) {
 		return fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, res.Received)
 	}
 	return nil

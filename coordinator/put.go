@@ -572,7 +572,7 @@ func (p *put) result(w object.WriteResult) PutResult {
 	if p.updated.Result != nil {
 		res.setResult(p.updated.Result())
 	} else {
-		res.Context = datatype.Reply(w.Object, p.req.Context, w.Dot, p.req.Sibling().Value)
+		res.Context = w.Object.ReplyContext(p.req.Context, w.Dot)
 	}
 	if p.c.properties(p.ref.Bucket).Mode == datatype.Siblings {
 		res.Basis = w.Object.Basis(res.Context)

@@ -121,7 +121,7 @@ func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	hinted, readHints := g.readAll(ctx, others)
 	owned, readOwners := g.readAll(ctx, g.pl.Owners)
 	merged = object.Merge(merged, object.Merge(hinted, owned))
-	return merged, readHints && readOwners || datatype.Reflected(merged).Satisfies(g.session)
+	return merged, readHints && readOwners || merged.Vector.Satisfies(g.session)
 }
 
 // readAll reads the key from the given nodes, including their hints, and merges the results.

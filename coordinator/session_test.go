@@ -221,16 +221,16 @@ func TestStrictPutFindsReplacementsWithoutAReadQuorum(t *testing.T) {
 
 func TestSessionReadReturnsItsMergedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max})
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Map})
 		owners := c.owners("k")
-		c.mustPut(owners[0], putReq("k", "1", all))
+		c.mustPut(owners[0], putReq("k", `{"a":1}`, all))
 		heal := c.isolate(owners[1])
-		session := c.mustPut(owners[1], putReq("k", "2", one)).Context
+		session := c.mustPut(owners[1], putReq("k", `{"b":2}`, one)).Context
 		heal()
 
-		got, _ := c.show(owners[2], datatype.Max, GetRequest{Key: "k", Consistency: one, Session: session})
-		if got != "2" {
-			t.Errorf("the writer read %s, want 2", got)
+		got, _ := c.show(owners[2], datatype.Map, GetRequest{Key: "k", Consistency: one, Session: session})
+		if got != `{"a":1,"b":2}` {
+			t.Errorf("the writer read %s, want both fields", got)
 		}
 	})
 }

@@ -58,7 +58,7 @@ func TestUpdateBucketsRules(t *testing.T) {
 			{"all records lost", func(bucket.Registry) (bucket.Registry, error) { return nil, nil }, bucket.ErrInvalid},
 			{"other content under one version", func(g bucket.Registry) (bucket.Registry, error) {
 				return bucket.Registry{
-					bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: datatype.Max}, d.self.ID),
+					bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: datatype.Map}, d.self.ID),
 				}, nil
 			}, bucket.ErrInvalid},
 			{"nothing", func(g bucket.Registry) (bucket.Registry, error) { return g, nil }, nil},
@@ -150,7 +150,7 @@ func TestBucketChangesArePersistedOnAllNodes(t *testing.T) {
 
 		leaveAll(nodes)
 		_ = nodes[0].g.fail(ErrStaleDataDir)
-		if err := nodes[0].declare("b", datatype.Max); !errors.Is(err, ErrStopped) || !errors.Is(err, ErrStaleDataDir) {
+		if err := nodes[0].declare("b", datatype.Map); !errors.Is(err, ErrStopped) || !errors.Is(err, ErrStaleDataDir) {
 			t.Errorf("a node that must stop: %v", err)
 		}
 	})
@@ -172,8 +172,8 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 				for i := range 10 {
 					err := errors.Join(
 						d.declare(fmt.Sprintf("own-%d-%d", n, i), datatype.LWW),
-						d.declare("shared", datatype.Max),
-						d.declare("dropped", datatype.Max),
+						d.declare("shared", datatype.Map),
+						d.declare("dropped", datatype.Map),
 					)
 					if err != nil {
 						t.Error(err)
@@ -215,7 +215,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 
 		back := nodes[2]
 		back.crash()
-		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Max)); err != nil {
+		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Map)); err != nil {
 			t.Fatal(err)
 		}
 
@@ -246,7 +246,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		net.mu.Unlock()
 
 		for what, g := range map[string]bucket.Registry{"map": back.g.Map().Buckets, "disk": back.saved().Buckets} {
-			if !g.IsDropped("b") || g.Find("new").Properties.Mode != datatype.Max {
+			if !g.IsDropped("b") || g.Find("new").Properties.Mode != datatype.Map {
 				t.Errorf("its %s has %+v", what, g)
 			}
 		}

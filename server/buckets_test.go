@@ -297,24 +297,26 @@ func TestChangeOfPropertiesRevealsNoOldValue(t *testing.T) {
 	want("PATCH", "s?confirm=s", `{"multi":"batch"}`, 400, "Redis")
 	want("PATCH", "s?confirm=s", `{"conflicts":null}`, 409, "would reveal")
 	want("PUT", "s?confirm=s", `{"ttl":"2h"}`, 409, "would reveal")
+	want("PUT", "scores", `{"conflicts":"max"}`, 400, "update with a resolver")
+	want("PATCH", "s?confirm=s", `{"conflicts":"min"}`, 400, "update with a resolver")
 	want("GET", "s/keys/ada", "", 200, "signed-out")
 
-	// As a maximum, the live 5 would renew the expired 100.
+	// In a map, the live value would renew the expired value.
 	ref := object.Ref{Bucket: "m", Key: "k", Partition: uint32(ring.Partition("m", "k", n.partitions()))}
 	expired, live := version.Dot{Actor: 1, Seq: 2}, version.Dot{Actor: 2, Seq: 2}
 	_, err := n.store.Merge(ref, object.Object{
 		Vector: version.Vector{}.With(expired).With(live),
 		Siblings: []object.Sibling{
-			{Dot: expired, Value: []byte("100"), ModifiedMS: 1, ExpiresMS: 3},
-			{Dot: live, Value: []byte("5"), ModifiedMS: 2},
+			{Dot: expired, Value: []byte(`{"a":100}`), ModifiedMS: 1, ExpiresMS: 3},
+			{Dot: live, Value: []byte(`{"b":5}`), ModifiedMS: 2},
 		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	want("PATCH", "m?confirm=m", `{"conflicts":"max"}`, 409, "expired value")
-	n.mustPut("/v1/buckets/m/keys/k", "5")
-	want("PATCH", "m?confirm=m", `{"conflicts":"max"}`, 200, "max")
-	want("GET", "m/keys/k", "", 200, "5")
+	want("PATCH", "m?confirm=m", `{"conflicts":"map"}`, 409, "expired value")
+	n.mustPut("/v1/buckets/m/keys/k", `{"b":5}`)
+	want("PATCH", "m?confirm=m", `{"conflicts":"map"}`, 200, "map")
+	want("GET", "m/keys/k", "", 200, `{"b":5}`)
 }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"maps"
 	"math/rand/v2"
@@ -29,10 +28,6 @@ func mustDropExpired(t testing.TB, s *Store, beforeMS int64) (keys int) {
 	return keys
 }
 
-func isExpiringNumber(s object.Sibling) bool {
-	return s.ExpiresMS != 0 && json.Unmarshal(s.Value, new(float64)) == nil
-}
-
 // expiryRows returns the keys of the store's actual and expected expiry rows, in hexadecimal.
 func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 	t.Helper()
@@ -44,10 +39,6 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 			o, err := object.Decode(value)
 			if err != nil {
 				t.Fatal(err)
-			}
-
-			if slices.ContainsFunc(o.Siblings, isExpiringNumber) {
-				return // The value may be a maximum, which stays until the purge.
 			}
 
 			last := int64(0)

@@ -187,7 +187,7 @@ const minTrimmedTombstoneBytes = 4 << 10
 
 // needsTrim reports whether s has garbage that is worth a proof.
 func needsTrim(s *object.Sibling) bool {
-	return s.HasGarbage() && (!s.Tombstone || len(s.Value)+len(s.History) >= minTrimmedTombstoneBytes)
+	return s.HasGarbage() && (!s.Tombstone || len(s.Value) >= minTrimmedTombstoneBytes)
 }
 
 // countActors returns the number of distinct actors in v.

@@ -509,7 +509,7 @@ func (l *KeyList) decode(value []byte) (object.Object, error) {
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
 		// The state of a deleted register is never joined with another state.
-		hasState := s.Tombstone && len(s.Value)+len(s.History) > 0 && !o.IsRegister()
+		hasState := s.Tombstone && len(s.Value) > 0 && !o.IsRegister()
 
 		s.ClearContent()
 		if hasState {

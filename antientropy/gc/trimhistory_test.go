@@ -48,8 +48,6 @@ func TestTrimDropsTheHistoryOfARecreatedKey(t *testing.T) {
 		want      string
 	}{
 		{datatype.Redis, increment, increment, false, "1"},
-		{datatype.Max, put("9"), put("1"), false, "1"},
-		{datatype.Max, put("9"), put("1"), true, "1"},
 		{datatype.Map, put(`{"a":1}`), put(`{"b":1}`), true, `{"b":1}`},
 	} {
 		t.Run(fmt.Sprintf("%s,deletes=%v", tc.mode, tc.deletes), func(t *testing.T) {

@@ -35,7 +35,6 @@ declared. If it is already declared, it keeps the properties that you omit, as w
 
   siblings      keep all values until a later write replaces them
   lww           return the newest value (last write wins)
-  max, min      keep the largest or smallest number
   map           merge edits of the fields, sets and counters of JSON objects
   counter       add up increments
   redis         hold the keys of Redis clients

@@ -50,7 +50,6 @@ func TestGolden(t *testing.T) {
 		{"get", unchanged, 0, []string{"get", "carts", "alice"}},
 		{"delete", unchanged, 0, []string{"delete", "carts", "alice"}},
 		{"add", unchanged, 0, []string{"add", "visits", "home", "-43"}},
-		{"previous", unchanged, 0, []string{"get", "sessions", "alice", "--previous"}},
 	} {
 		f.cluster(tc.change)
 		if tc.code != exitDone {
@@ -125,7 +124,6 @@ func TestJSONFlag(t *testing.T) {
 		{"put", "b", "k", "v"},
 		{"delete", "b", "k"},
 		{"add", "b", "k", "1"},
-		{"get", "b", "k", "--previous"},
 	} {
 		a := c.run(append(args, "--json")...)
 		b := c.run(append(args, "-o", "json")...)
@@ -220,7 +218,7 @@ func TestExitCodes(t *testing.T) {
 		{"put b -5", nil, 2, "VALUE|-|@FILE is missing"},
 		{"put b k -x", nil, 2, `put the arguments after " -- "`},
 		{"put -- b k -x", nil, 0, ""},
-		{"get b k --previous", node(400, ""), 2, "The detail."},
+		{"get b k --previous", node(400, ""), 2, "use a siblings bucket"},
 		{"put b k v", node(400, ""), 2, "The detail."},
 		{"--endpoint " + closed + " put b k v", nil, 3, "refused"},
 		{"--endpoint " + closed + " status", nil, 3, "refused"},
@@ -406,13 +404,6 @@ func TestFlagsAreSentInRequests(t *testing.T) {
 			url.Values{"r": {"2"}, "pr": {"1"}}, map[string]string{"X-Starling-Context": "c"}, "",
 		},
 		{
-			[]string{"get", "b", "k", "--previous", "--r", "2"},
-			"GET /v1/buckets/b/keys/k",
-			url.Values{"r": {"2"}, "previous": {"true"}},
-			nil,
-			"",
-		},
-		{
 			[]string{
 				"add", "b", "a/k", "-7", "--consistency", "all", "--w", "2",
 				"--ttl", "1h", "--timeout", "750ms", "--idempotency-key", "op",
@@ -555,7 +546,7 @@ func TestCommandCompletion(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
 	for line, want := range map[string]string{
-		"ad": "add\t", "get b k --prev": "--previous\t", "ex": "explain\t", "hi": "hints\t", "hints ": "ls\t",
+		"ad": "add\t", "get b k --typ": "--typed\t", "ex": "explain\t", "hi": "hints\t", "hints ": "ls\t",
 		"hints r": "replay\t", "hints replay --ta": "--target\t", "hints replay --target ": "n1\nn2\nn3\n",
 		"conv": "convergence\t", "rep": "repair\t", "repair ": "start\t",
 		"repair s": "status\t", "repair start --b": "--bucket\t",

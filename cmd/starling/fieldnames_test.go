@@ -25,7 +25,6 @@ var documentSources = map[string]struct{ api, own string }{
 	"listedDoc":         {api: "KeyDocument SiblingDocument"},
 	"memberFailure":     {api: "Hints Member", own: "error"},
 	"patchedDoc":        {own: "document"},
-	"previousDoc":       {api: "PreviousDocument KeyName ResultDocument CountDocument QuorumFailure"},
 	"propertiesDoc":     {api: "propertiesDocument"},
 	"recordDoc":         {api: "OpDocument", own: "siblings"},
 	"replayDoc":         {api: "ReplayDocument Convergence", own: "holders"},

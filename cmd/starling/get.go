@@ -27,18 +27,18 @@ them. The exit code is also 5 if the reachable replicas are older than --context
 
 While owners of the key are down, a sloppy read returns what it can reach. If fewer
 than R replicas responded, standard error shows a warning, and the JSON output has
-"partial_read": true. With --sloppy=false, such a read fails instead.
-
-In an lww bucket, --previous shows the values that lost to the current one, newest
-first. Up to three such values are kept, each for ten minutes.`,
+"partial_read": true. With --sloppy=false, such a read fails instead.`,
 		Example: `  starling get carts alice
   starling get carts alice --consistency one
-  starling get carts alice -o json
-  starling get sessions alice --previous`,
+  starling get carts alice -o json`,
 		Args: exactArgs("BUCKET", "KEY"),
 	}
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if previous {
+			return usagef("--previous no longer exists, because lww buckets keep no overwritten values: " +
+				"use a siblings bucket to keep concurrent writes, or a backup for older values")
+		}
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), false); err != nil {
 			return err
 		}
@@ -54,14 +54,6 @@ first. Up to three such values are kept, each for ten minutes.`,
 		defer cancel()
 
 		p := valuePrinter{app: a, bucket: args[0], key: args[1], json: asJSON || a.output == outputJSON}
-		if previous {
-			prev, err := c.Previous(ctx, args[0], args[1], &o)
-			if err != nil {
-				return err
-			}
-			return p.printPrevious(prev)
-		}
-
 		v, err := c.Get(ctx, args[0], args[1], &o)
 		if siblings, ok := client.Siblings(err); ok {
 			v, err = siblings, nil
@@ -72,45 +64,11 @@ first. Up to three such values are kept, each for ten minutes.`,
 	quorum.add(cmd, true, false)
 	cmd.Flags().StringVar(&o.Context, "context", "",
 		"context `token` from an earlier response; do not return anything older")
-	cmd.Flags().BoolVar(&previous, "previous", false, "in an lww bucket, show the values that lost to the current one")
+	cmd.Flags().BoolVar(&previous, "previous", false, "no longer supported")
+	cmd.Flag("previous").Hidden = true
 	cmd.Flags().BoolVar(&o.Typed, "typed", false, "in a map bucket, also list the fields that are sets and counters")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	return cmd
-}
-
-// previousDoc is the JSON output of "get --previous".
-type previousDoc struct {
-	Bucket      string       `json:"bucket"`
-	Key         string       `json:"key"`
-	Context     string       `json:"context"`
-	Previous    []siblingDoc `json:"previous"`
-	Received    int          `json:"received"`
-	Hinted      int          `json:"hinted"` // included in Received
-	Required    int          `json:"required"`
-	Partial     bool         `json:"partial_read,omitempty"`
-	Coordinator string       `json:"coordinator"`
-}
-
-func (p *valuePrinter) printPrevious(prev *client.Previous) error {
-	if prev.Partial {
-		p.warnPartial()
-	}
-	if !p.json {
-		return p.printTable(siblingsTable(prev.Values))
-	}
-
-	n := parseReplicaCounts(prev.Replicas)
-	return p.printJSON(previousDoc{
-		Bucket:      p.bucket,
-		Key:         p.key,
-		Context:     prev.Context,
-		Previous:    append([]siblingDoc{}, siblingDocs(prev.Values)...),
-		Received:    n["acked"] + n["hinted"],
-		Hinted:      n["hinted"],
-		Required:    n["required"],
-		Partial:     prev.Partial,
-		Coordinator: prev.Coordinator,
-	})
 }
 
 // valueDoc is the JSON output of "starling get".

@@ -20,13 +20,10 @@ func TestGetReportsPartialRead(t *testing.T) {
 		if err := p.print(nil, &client.NotFoundError{Partial: partial}); err == nil {
 			t.Error("an absent key is not an error")
 		}
-		if err := p.printPrevious(&client.Previous{Partial: partial}); err != nil {
-			t.Error(err)
-		}
 
 		want := 0
 		if partial {
-			want = 3
+			want = 2
 		}
 
 		marks := strings.Count(stdout.String(), `"partial_read": true`)

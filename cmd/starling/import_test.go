@@ -50,7 +50,6 @@ func newBucketNode() *bucketNode {
 
 type nodeOp struct {
 	Op, Key, Value, Idempotency_Key, Content_Type, Context string
-	Replace                                                bool
 }
 
 func (n *bucketNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -147,13 +146,13 @@ func (n *bucketNode) put(op nodeOp) map[string]any {
 		delete(n.values, op.Key)
 		return map[string]any{"status": 204, "context": "c"}
 	}
-	if op.Replace {
+	if op.Context == "" {
 		n.replaced++
 	}
 
 	if id := op.Idempotency_Key + op.Context; !n.ops[id] {
 		n.ops[id] = true
-		if op.Replace || op.Context == fmt.Sprint(n.writes[op.Key]) {
+		if op.Context == "" || op.Context == fmt.Sprint(n.writes[op.Key]) {
 			n.values[op.Key] = nil
 		}
 		n.writes[op.Key]++

@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -131,7 +130,7 @@ func (g *Get) finishRequest(i int, a replicaState) {
 	g.extra = max(0, g.extra-1)
 }
 
-func (g *Get) coversSession() bool { return datatype.Reflected(g.merged).Satisfies(g.cfg.Session) }
+func (g *Get) coversSession() bool { return g.merged.Vector.Satisfies(g.cfg.Session) }
 
 func (g *Get) isOwner(i int) bool { return i < g.cfg.Owners }
 

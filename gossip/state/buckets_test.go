@@ -40,7 +40,8 @@ func randomBuckets(r *rand.Rand) (g bucket.Registry) {
 		for range r.IntN(3) {
 			switch w := id(byte(r.IntN(2))); r.IntN(2) {
 			case 0:
-				rec = rec.Declare(bucket.Properties{Mode: datatype.Mode(r.IntN(3))}, w)
+				modes := []datatype.Mode{datatype.Siblings, datatype.LWW, datatype.Map}
+				rec = rec.Declare(bucket.Properties{Mode: modes[r.IntN(len(modes))]}, w)
 			case 1:
 				rec = rec.Drop(w)
 			}

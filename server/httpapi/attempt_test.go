@@ -53,7 +53,7 @@ func TestAttemptWindow(t *testing.T) {
 func TestHedgeIsRefusedWhereAttemptsMustNotRace(t *testing.T) {
 	f := serve(t)
 
-	for _, m := range []datatype.Mode{datatype.Linearizable, datatype.Redis, datatype.Max, datatype.Min} {
+	for _, m := range []datatype.Mode{datatype.Linearizable, datatype.Redis} {
 		mode := m.String()
 		f.declare(mode, bucket.Properties{Mode: m})
 

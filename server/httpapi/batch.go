@@ -540,13 +540,8 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	sib := &object.Sibling{}
 	var requested expiryRequest
 	put.Context, put.Basis, put.Scope = c, o.token.basis, scopeOf(o.op, given)
-	if doc.Replace {
-		put.Scope = datatype.SupersedeRead
-	}
 
 	switch {
-	case doc.Replace && given:
-		return withField("replace", badOperation("The fields replace and context cannot be used together."))
 	case given && o.op == opDelete && (*doc.Context == "" || *doc.Context == emptyContext):
 		return withField("context", badOperation(
 			"A delete with an empty context would delete nothing. Omit the context to delete the current values."))
@@ -565,7 +560,7 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	}
 
 	if put.Scope == datatype.SupersedeRead && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
-		// Replacing the current values requires a read, and level "any" is valid only for writes.
+		// Deleting the current values requires a read, and level "any" is valid only for writes.
 		put.Consistency.R = 1
 	}
 	if idempotency != "" {
@@ -775,7 +770,6 @@ func (d *opDocument) disallowedField(o op) string {
 		{"delta", d.Delta != nil, addOp},
 		{"patch", d.Patch != nil, [numOps]bool{opPatch: true}},
 		{"context", d.Context != nil, contextOps},
-		{"replace", d.Replace, putOp},
 		{"idempotency_key", d.IdempotencyKey != nil, writeOps},
 	} {
 		if f.given && !f.ops[o] {

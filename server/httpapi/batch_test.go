@@ -155,8 +155,8 @@ func TestBatchResultsMatchSingleRequests(t *testing.T) {
 	if again[7]["encoding"] != "base64" || again[7]["value"] != "/w==" {
 		t.Errorf("the binary value: %v", again[7])
 	}
-	wantStatuses(t, f.batch("", fields{"op": "put", "key": "s", "value": "three", "replace": true}), 204)
-	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeRead || put.Deletes() {
+	wantStatuses(t, f.batch("", fields{"op": "put", "key": "s", "value": "three"}), 204)
+	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeStored || put.Deletes() {
 		t.Errorf("the put that replaces: %+v", put)
 	}
 
@@ -243,15 +243,8 @@ func TestBadOperations(t *testing.T) {
 		"add with a context": {
 			fields{"op": "add", "key": "other", "delta": 1, "context": seen}, 400, "bad-body", "context",
 		},
-		"add in this bucket":  {fields{"op": "add", "key": "k", "delta": 1}, 422, "value-does-not-fit", "op"},
-		"ttl of a delete":     {fields{"op": "delete", "key": "k", "ttl": "1h"}, 400, "bad-body", "ttl"},
-		"replace of a delete": {fields{"op": "delete", "key": "k", "replace": true}, 400, "bad-body", "replace"},
-		"replace and context": {
-			fields{"op": "put", "key": "other", "value": "", "replace": true, "context": seen},
-			400,
-			"bad-body",
-			"replace",
-		},
+		"add in this bucket": {fields{"op": "add", "key": "k", "delta": 1}, 422, "value-does-not-fit", "op"},
+		"ttl of a delete":    {fields{"op": "delete", "key": "k", "ttl": "1h"}, 400, "bad-body", "ttl"},
 		"no key":             {fields{"op": "get"}, 400, "bad-body", "key"},
 		"empty key":          {fields{"op": "get", "key": ""}, 400, "bad-key", "key"},
 		"long key":           {fields{"op": "get", "key": strings.Repeat("k", 1025)}, 400, "bad-key", "key"},

@@ -215,7 +215,7 @@ func TestMultiProperty(t *testing.T) {
 
 // The format of a bucket's values cannot change until the bucket is dropped.
 func TestChangeModeOfDeclaredBucket(t *testing.T) {
-	modes := []string{"siblings", "lww", "max", "min", "map", "counter", "redis"}
+	modes := []string{"siblings", "lww", "map", "counter", "redis"}
 	f, _ := serveBuckets(t)
 	for i, from := range modes {
 		for j, to := range modes {

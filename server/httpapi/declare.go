@@ -56,7 +56,7 @@ func checkModeChange(old bucket.Record, to datatype.Mode) *problem {
 	case !old.Declared, from == to, from == datatype.Siblings && to == datatype.LWW:
 		return nil
 	case from == datatype.LWW && to == datatype.Siblings:
-		reason = "conflicts=siblings would reveal the values that it has overwritten"
+		reason = "conflicts=siblings would reveal the values that have lost to concurrent writes"
 	}
 
 	return &problem{

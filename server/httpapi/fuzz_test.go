@@ -69,7 +69,7 @@ func FuzzRequest(f *testing.F) {
 	f.Add("GET", "/v1/cluster/plan?join=n6:eu:7&weight=n1:2&zone=n1:&replace=n4:n6&leave=n3", "A", "b", "")
 	f.Add("GET", "/v1/cluster/safe-to-stop?node=n3", "A", "b", "")
 	f.Add("POST", "/v1/buckets/c/keys/k%2F/add/add?ttl=1h", "Idempotency-Key", "x", `{"delta":-9223372036854775808}`)
-	f.Add("PUT", "/v1/buckets/u/keys/k?conflicts=max", "A", "b", "1.5e9")
+	f.Add("PUT", "/v1/buckets/u/keys/k?conflicts=map", "A", "b", `{"n":1.5e9}`)
 	f.Add("PUT", "/v1/buckets/b", "A", "b", `{"conflicts":"lww","r":1,"ttl":"1h"}`)
 	f.Add("GET", "/v1/buckets/b/keys?prefix=key&after=key-00000&limit=2&values=true",
 		"Accept", "application/x-ndjson", "")
@@ -79,12 +79,12 @@ func FuzzRequest(f *testing.F) {
 		"/v1/buckets/c/batch?timeout=1s",
 		"A",
 		"b",
-		`{"operations":[{"op":"add","key":"k","delta":1},{"op":"put","key_base64":"/w==","value":"\u0000","replace":true}]}`,
+		`{"operations":[{"op":"add","key":"k","delta":1},{"op":"put","key_base64":"/w==","value":"\u0000"}]}`,
 	)
 
 	f.Add("PUT", "/v1/node/pace", "A", "b", `{"bytes_per_second":65536,"seconds":86400}`)
 	m := testMap()
-	for name, mode := range map[string]datatype.Mode{"c": datatype.Counter, "u": datatype.Max} {
+	for name, mode := range map[string]datatype.Mode{"c": datatype.Counter, "u": datatype.Map} {
 		var err error
 		m.Buckets, err = m.Buckets.With(bucket.Record{Name: name}.Declare(bucket.Properties{Mode: mode}, [16]byte{1}))
 		if err != nil {

@@ -145,7 +145,7 @@ func TestInvalidRequests(t *testing.T) {
 
 		{
 			"unknown parameter", "GET", key + "?foo=1", "", nil, 400, "bad-parameter",
-			[]string{`"foo"`, "a GET accepts consistency, r, pr, sloppy, timeout, previous, wait, conflicts"},
+			[]string{`"foo"`, "a GET accepts consistency, r, pr, sloppy, timeout, wait, conflicts"},
 		},
 		{"unknown parameter without value", "GET", key + "?foo", "", nil, 400, "bad-parameter", []string{`"foo"`}},
 		{"empty name", "GET", key + "?=1", "", nil, 400, "bad-parameter", nil},

@@ -14,7 +14,6 @@ import (
 	"starling/gossip/state"
 	"starling/internal/workers"
 	"starling/server/auth"
-	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/replica"
 )
@@ -196,12 +195,6 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 			kind:   &kindBody,
 			detail: fmt.Sprintf("The request must not have a body, because it is %s.", q.op.description()),
 		}
-	}
-	if q.params.previous && q.record.Properties.Mode != datatype.LWW {
-		return badParameter("previous", fmt.Sprintf(
-			"Invalid previous=%q: only buckets with conflicts=lww keep overwritten concurrent values, "+
-				"and this bucket has conflicts=%s.",
-			"true", q.record.Properties.Mode))
 	}
 
 	if q.params.wait > 0 {

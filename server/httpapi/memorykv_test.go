@@ -113,7 +113,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	res.Dot = dot
 	res.ModifiedMS = u.Sibling.ModifiedMS
 	if u.Result == nil {
-		res.Context = datatype.Reply(o, req.Context, dot, req.Sibling().Value)
+		res.Context = o.ReplyContext(req.Context, dot)
 	}
 	return res, nil
 }

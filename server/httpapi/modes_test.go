@@ -126,7 +126,6 @@ func TestAddDecodesKeyOnce(t *testing.T) {
 func TestInvalidIncrements(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.declare("plain", bucket.Properties{})
-	f.declare("max", bucket.Properties{Mode: datatype.Max})
 	f.declare("map", bucket.Properties{Mode: datatype.Map})
 	seen := f.do("GET", testKey, "").context()
 	calls := f.kv.calls()
@@ -154,7 +153,6 @@ func TestInvalidIncrements(t *testing.T) {
 
 	for query, words := range map[string]string{
 		"r=1":             "an increment accepts consistency, w, pw, sloppy, timeout, ttl, conflicts",
-		"previous=true":   "previous",
 		"w=4":             "1 to 3",
 		"timeout=10001ms": "10s",
 		"ttl=0s":          "1h",
@@ -166,7 +164,6 @@ func TestInvalidIncrements(t *testing.T) {
 
 	for b, advice := range map[string]string{
 		"plain":          "drop this one",
-		"max":            "drop this one",
 		"map":            "starling patch",
 		"never-declared": "starling bucket create never-declared --conflicts counter",
 	} {
@@ -280,14 +277,7 @@ func TestAddAfterBucketDrop(t *testing.T) {
 // A mode rejects values that it cannot merge, and gives the reason.
 func TestModeRejectsInvalidValues(t *testing.T) {
 	for m, values := range map[datatype.Mode]map[string]string{
-		datatype.Max: {
-			"x":            "not JSON",
-			`"1"`:          "a JSON number",
-			"":             "not JSON",
-			"1 2":          "not JSON",
-			"1e9999999999": "exponent",
-		},
-		datatype.Min:     {"[1]": "a JSON number", "\xff": "not JSON"},
+		datatype.Map:     {"[1]": "JSON object", "x": "JSON"},
 		datatype.Counter: {"1": "increments", "": "increments"},
 	} {
 		f := serveMode(t, m)
@@ -309,69 +299,46 @@ func TestModeRejectsInvalidValues(t *testing.T) {
 
 // TestMergedValues checks how concurrent values are read, and how a merged value is corrected.
 func TestMergedValues(t *testing.T) {
-	for _, tt := range []struct {
-		mode                datatype.Mode
-		a, b, both, instead string
-	}{
-		{datatype.Max, "3", "7.5", "7.5", "1"},
-		{datatype.Min, "3", "7.5", "3", "9"},
-	} {
-		f := serveMode(t, tt.mode)
-		f.do("PUT", testKey+"?conflicts="+tt.mode.String(), tt.a, "Content-Type: application/json").want(204).
-			wantHeader("Etag", "")
-		f.do("PUT", testKey, tt.b, "Content-Type: application/x-www-form-urlencoded", "Prefer: return=representation").
-			want(200).wantHeader("Etag", "")
-		a := f.do("GET", testKey+"?conflicts="+tt.mode.String(), "").want(200).wantBody(tt.both).
-			wantHeader("Content-Type", "application/json")
-		f.do("GET", testKey, "", "If-None-Match: "+a.header.Get("Etag")).want(304)
-		f.do("GET", testKey+"?previous=true", "").wantProblem(400, "bad-parameter", "conflicts=lww", tt.mode.String())
-		f.do("GET", testKey+"?previous=false", "").want(200)
-		f.do("PUT", testKey+"?conflicts=siblings", tt.a).
-			wantProblem(400, "bad-parameter", "conflicts="+tt.mode.String())
+	const first, second, both, instead = `{"a":1}`, `{"b":2}`, `{"a":1,"b":2}`, `{"c":3}`
 
-		r := f.batch("", fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "l", "value": tt.a})
-		wantStatuses(t, r, 200, 204)
-		if r[0]["value"] != tt.both || r[0]["etag"] != a.header.Get("Etag") || r[1]["etag"] != nil {
-			t.Errorf("%s: %v", tt.mode, r)
-		}
+	f := serveMode(t, datatype.Map)
+	f.do("PUT", testKey+"?conflicts=map", first, "Content-Type: application/json").want(204).
+		wantHeader("Etag", "")
+	f.do("PUT", testKey, second, unseen, "Content-Type: application/json", "Prefer: return=representation").
+		want(200).wantHeader("Etag", "")
+	a := f.do("GET", testKey+"?conflicts=map", "").want(200).wantBody(both).
+		wantHeader("Content-Type", "application/json")
+	f.do("GET", testKey, "", "If-None-Match: "+a.header.Get("Etag")).want(304)
+	f.do("PUT", testKey+"?conflicts=siblings", first).
+		wantProblem(400, "bad-parameter", "conflicts=map")
 
-		f.do("PUT", testKey, tt.instead, withContext(a.context())).want(204)
-		f.do("GET", testKey, "").want(200).wantBody(tt.instead)
-		f.do("DELETE", testKey, "").want(204)
-		f.do("GET", testKey, "").want(404)
-	}
-}
-
-// The context of a maximum with a history records a time, which must not change its ETag.
-func TestETagOfAMaximumWithAHistory(t *testing.T) {
-	f := serveMode(t, datatype.Max)
-	for range 2 {
-		f.do("PUT", testKey+"?ttl=1s", "7").want(204)
-		f.now.advance(time.Minute)
+	r := f.batch("", fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "l", "value": first})
+	wantStatuses(t, r, 200, 204)
+	if r[0]["value"] != both || r[0]["etag"] != a.header.Get("Etag") || r[1]["etag"] != nil {
+		t.Errorf("the batch returned %v", r)
 	}
 
-	before := f.do("GET", testKey, "").want(404)
-	f.now.advance(time.Minute)
-	f.do("GET", testKey, "").want(404).wantHeader("Etag", before.header.Get("Etag"))
+	f.do("PUT", testKey, instead, withContext(a.context())).want(204)
+	f.do("GET", testKey, "").want(200).wantBody(instead)
+	f.do("DELETE", testKey, "").want(204)
+	f.do("GET", testKey, "").want(404)
 }
 
 // The ETag of a merged value does not change when one of its parts expires.
 func TestETagOfAMergedValue(t *testing.T) {
-	f := serveMode(t, datatype.Max)
-	o := listedObject(1, "9", "1")
+	f := serveMode(t, datatype.Map)
+	o := listedObject(1, `{"a":9}`, `{"b":1}`)
 	o.Siblings[0].ExpiresMS = f.now.Now().Add(time.Second).UnixMilli()
 	f.kv.objects["b/k"] = o
-	before := f.do("GET", testKey, "").want(200).wantBody("9")
+	before := f.do("GET", testKey, "").want(200).wantBody(`{"a":9,"b":1}`)
 	f.now.advance(time.Second)
 	f.do("GET", testKey, "", "If-None-Match: "+before.header.Get("Etag")).want(304)
-	f.do("GET", testKey, "").want(200).wantBody("9")
+	f.do("GET", testKey, "").want(200).wantBody(`{"a":9,"b":1}`)
 }
 
-// A read returns the newest value. With previous=true it also returns the values that lost.
+// A read returns the newest value.
 func TestLastWriteWins(t *testing.T) {
 	f := serveMode(t, datatype.LWW)
-	f.do("GET", testKey+"?previous=true", "").want(200).
-		wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
 
 	for _, v := range []string{"one", "two", "three"} {
 		f.do("PUT", testKey+"?conflicts=lww", v, "Content-Type: text/plain").want(204)
@@ -379,22 +346,6 @@ func TestLastWriteWins(t *testing.T) {
 	}
 
 	a := f.do("GET", testKey, "").want(200).wantBody("three")
-	lost := f.do("GET", testKey+"?previous=true", "").want(200).wantHeader("X-Starling-Context", a.context()).
-		wantHeader("Cache-Control", "no-cache").
-		wantHeader("Content-Type", "application/json").
-		wantHeader("Content-Security-Policy", "default-src 'none'; sandbox")
-
-	var doc client.PreviousDocument
-	lost.decode(&doc)
-	if len(doc.Previous) != 2 || doc.Previous[0].Value != "two" ||
-		doc.Previous[1].Value != "one" || doc.Context != a.context() ||
-		doc.Previous[0].Modified.String() != "2026-11-02T10:00:01.125Z" || doc.Previous[0].ContentType != "text/plain" {
-		t.Errorf("%s", lost.body)
-	}
-
-	f.do("HEAD", testKey+"?previous=true", "").want(200).wantBody("")
-	f.do("GET", testKey+"?previous=yes", "").wantProblem(400, "bad-parameter", "true or false")
-	f.do("PUT", testKey+"?previous=true", "v").wantProblem(400, "bad-parameter", "previous")
 	r := f.batch("?conflicts=lww", fields{"op": "get", "key": "k"})
 	wantStatuses(t, r, 200)
 	if r[0]["value"] != "three" || r[0]["etag"] != a.header.Get("Etag") {
@@ -408,17 +359,14 @@ func TestLastWriteWins(t *testing.T) {
 	f.do("GET", testKey, "").want(404)
 	f.do("PUT", testKey, "four", withContext(a.context())).want(204) // the context from before the delete
 	f.do("GET", testKey, "").want(200).wantBody("four")
-	f.now.advance(10 * time.Minute)
-	f.do("GET", testKey+"?previous=true", "").want(200).
-		wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
 }
 
-// Only lww buckets have previous values.
-func TestPreviousIsForLWW(t *testing.T) {
-	f := serve(t)
-	f.do("PUT", testKey, "v").want(204)
-	f.do("GET", testKey+"?previous=true", "").wantProblem(400, "bad-parameter", "conflicts=lww", "siblings")
-	if n := f.kv.calls(); n != 1 {
+func TestRetiredFeaturesNameTheirReplacements(t *testing.T) {
+	f := serveMode(t, datatype.LWW)
+	f.do("GET", testKey+"?previous=true", "").wantProblem(400, "bad-parameter", "siblings bucket", "backup")
+	f.do("PUT", testKey+"?conflicts=max", "1").wantProblem(400, "bad-parameter", "siblings bucket", "resolver")
+
+	if n := f.kv.calls(); n != 0 {
 		t.Errorf("the KV was called %d times", n)
 	}
 }
@@ -470,7 +418,6 @@ func TestBatchOfCounters(t *testing.T) {
 func TestListMatchesGetInEveryMode(t *testing.T) {
 	for m, want := range map[datatype.Mode]string{
 		datatype.Counter:  `"value":"12"`,
-		datatype.Max:      `"value":"9"`,
 		datatype.LWW:      `"value":"9"`,
 		datatype.Siblings: `"siblings":[`,
 	} {

@@ -8,7 +8,7 @@ info:
     several values at once, called *siblings*.
 
     **Buckets** can resolve concurrent writes in other ways, selected by the `conflicts`
-    property: return the newest value (`lww`), the largest or smallest number (`max`, `min`),
+    property: return the newest value (`lww`),
     the merge of all edits to a JSON object (`map`), or the sum of increments
     (`counter`). A `redis` bucket holds the keys of the Redis protocol. In a `linearizable`
     bucket, a key's owners agree on every read and write regardless of the requested
@@ -449,8 +449,7 @@ paths:
         If the bucket's `conflicts` mode merges values, the response is the merge of all
         concurrent values, and a counter is returned as a JSON number. Such a bucket has
         siblings only if values written before it was declared cannot be merged. With
-        `conflicts=lww`, the response is the newest value, and `previous=true` returns the
-        values that lost instead.
+        `conflicts=lww`, the response is the newest value.
 
         With `conflicts=map`, the response is a JSON object, and never 300. If `Accept` lists
         `application/vnd.starling.map+json`, the response is the map's typed form, which
@@ -465,7 +464,6 @@ paths:
         - $ref: '#/components/parameters/timeout'
         - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
-        - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/sessionContext'
         - $ref: '#/components/parameters/ifMatch'
@@ -497,7 +495,6 @@ paths:
         - $ref: '#/components/parameters/timeout'
         - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
-        - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/sessionContext'
         - $ref: '#/components/parameters/ifMatch'
@@ -513,12 +510,11 @@ paths:
       description: |
         Without `X-Starling-Context`, the value replaces the current values. With a context, it
         replaces the versions that the context covers and becomes a sibling of any others. With
-        `conflicts=lww`, the new value wins, and the others remain available for a while through
-        `previous=true`. If the bucket's `conflicts` mode merges values, the new value is merged
-        with the others. `Content-Type` (at most 256 bytes, default `application/octet-stream`)
+        `conflicts=lww`, the new value wins.
+        `Content-Type` (at most 256 bytes, default `application/octet-stream`)
         and `X-Starling-Meta-*` headers (at most 32, names of 1 to 64 bytes, 8 KiB in total,
-        UTF-8; names are stored in lower case) are stored and returned with the value. A merged
-        value is always returned as `application/json`. `patchKey` describes the puts of maps.
+        UTF-8; names are stored in lower case) are stored and returned with the value. A map
+        is always returned as `application/json`. `patchKey` describes the puts of maps.
 
         With `conflicts=linearizable`, a context is a condition that the key has not changed,
         and `If-Match` and `If-None-Match` are supported. Other buckets reject these two
@@ -2844,13 +2840,6 @@ components:
         limit, whichever is lower.
       schema: {$ref: '#/components/schemas/Duration'}
       example: 750ms
-    previous:
-      name: previous
-      in: query
-      description: |
-        Return the values that lost to the last write, instead of the winning value. Up to three
-        are kept, each for 10 minutes after it was superseded. Requires `conflicts=lww`.
-      schema: {type: boolean, default: false}
     wait:
       name: wait
       in: query
@@ -2865,7 +2854,7 @@ components:
         change is missed, but several changes may lead to one response. A node that is stopping
         ends its waits early, and a wait of 10s or more can last up to 250ms longer.
         `timeout` limits each read of the key, and not the wait. `wait` cannot be combined with
-        `previous` or `If-Match`.
+        `If-Match`.
       schema: {$ref: '#/components/schemas/Duration'}
       example: 30s
     ttl:
@@ -2891,7 +2880,7 @@ components:
       description: |
         The `conflicts` mode that the client expects the bucket to have. If the bucket has a
         different mode, the request fails with 400 and has no effect.
-      schema: {type: string, enum: [siblings, lww, max, min, counter, redis, linearizable, map]}
+      schema: {type: string, enum: [siblings, lww, counter, redis, linearizable, map]}
     sessionContext:
       name: X-Starling-Context
       in: header
@@ -3073,7 +3062,7 @@ components:
       required: true
       schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+|absent-[0-9a-f]+)"$'}
     ValueETag:
-      description: A digest of the context and the returned values. Omitted with `previous=true`.
+      description: A digest of the context and the returned values.
       schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
     PutETag:
       description: |
@@ -3091,8 +3080,7 @@ components:
       schema: {type: string, pattern: '^[0-9]+$'}
     ValueModified:
       description: |
-        When the value, or the newest part of a merged value, was written. Omitted with
-        `previous=true`.
+        When the value, or the newest part of a merged value, was written.
       schema: {type: string}
     LastModified:
       description: When the value, or the newest sibling, was written.
@@ -3123,6 +3111,8 @@ components:
       description: A digest of the file.
       required: true
       schema: {type: string, pattern: '^"([0-9a-f]{16}|[0-9]+)"$'}
+    OptionalVary:
+      schema: {type: string, enum: [Accept, Origin, 'Origin, Accept']}
     Vary:
       required: true
       schema: {type: string, enum: [Accept, 'Origin, Accept']}
@@ -3169,9 +3159,9 @@ components:
         application/x-ndjson: {}
     Value:
       description: |
-        The value, with its stored `Content-Type` and `X-Starling-Meta-*` headers. With
-        `previous=true`, a document that lists the values that lost.
+        The value, with its stored `Content-Type` and `X-Starling-Meta-*` headers.
       headers:
+        Vary: {$ref: '#/components/headers/OptionalVary'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         Starling-Partial-Read: {$ref: '#/components/headers/PartialRead'}
@@ -3187,12 +3177,6 @@ components:
         '*/*':
           examples:
             value: {summary: A value., value: 2 apples}
-            previous:
-              summary: The values that lost.
-              value:
-                context: AQMAAQIDBAUGBwgFCQoLDA0ODxAHAA
-                previous:
-                  - {dot: '08090a0b0c0d0e0f:7', content_type: text/plain, modified: '2026-11-02T10:00:00.125Z', encoding: utf-8, value: blue}
     SiblingsReply:
       description: |
         Several values. A write with this context resolves them. As
@@ -3231,8 +3215,7 @@ components:
           description: When the newest value was written. Omitted with `wait`.
           schema: {type: string}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
-        Vary:
-          schema: {type: string, enum: [Accept, Origin, 'Origin, Accept']}
+        Vary: {$ref: '#/components/headers/OptionalVary'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
         Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
     Written:
@@ -3730,6 +3713,7 @@ components:
         write. If the key was deleted, the context covers the delete. The ETag lets a request
         with `wait` wait for the next change.
       headers:
+        Vary: {$ref: '#/components/headers/OptionalVary'}
         ETag: {$ref: '#/components/headers/StateETag'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
@@ -4184,7 +4168,7 @@ components:
 
         `attempt-refused`: the attempt has missed the window in its `Starling-Attempt` header, and
         changed nothing. Send it again with a new window. `hedge-refused`: attempts must not race in
-        `linearizable`, `redis`, `max` and `min` buckets. Wait for the other attempt.
+        `linearizable` and `redis` buckets. Wait for the other attempt.
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}
@@ -4213,7 +4197,7 @@ components:
             type: /problems/value-does-not-fit
             title: The value is not valid for the bucket's mode
             status: 422
-            detail: 'The value is not valid for a bucket with conflicts=max: mode max takes a JSON number. Nothing was written.'
+            detail: 'The value is not valid for a bucket with conflicts=counter: a counter takes increments, and deletes that reset it. Nothing was written.'
             retryable: false
     LengthRequired:
       description: '`length-required`: an HTTP/1.0 request without a Content-Length. Nothing was written.'
@@ -4707,7 +4691,7 @@ components:
       properties:
         conflicts:
           type: [string, 'null']
-          enum: [siblings, lww, max, min, counter, redis, linearizable, map, null]
+          enum: [siblings, lww, counter, redis, linearizable, map, null]
           description: |
             How concurrent writes to a key are resolved: all are kept for the client to resolve,
             the newest wins, or they are merged. The default is `siblings`.
@@ -5679,7 +5663,7 @@ components:
       description: |
         Requires either `key` or `key_base64`. A put also requires either `value` or
         `value_base64`, and an add requires `delta`. The other fields correspond to the headers
-        and parameters of a single request. The value's fields, `expires_at` and `replace` apply to
+        and parameters of a single request. The value's fields and `expires_at` apply to
         puts, `ttl` to puts, adds and patches, `context` to everything except adds, and
         `idempotency_key` to writes.
       required: [op]
@@ -5700,13 +5684,6 @@ components:
         patch: {description: 'For a patch: the body of a PATCH request, which is a merge patch or a list of operations.'}
         context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'Same as the X-Starling-Context header: a token, or `none` for an empty context.'}
         idempotency_key: {type: string, pattern: '^[ -~]{1,255}$', description: Same as the Idempotency-Key header. The batch's `Idempotency-Age` header applies to all of its operations.}
-        replace:
-          type: boolean
-          default: false
-          description: |
-            For a put without a context in a bucket that merges values: replace the values that
-            a read at the same consistency returns, instead of merging with them. In other
-            buckets, such a put always replaces the current values.
     BatchResults:
       type: object
       required: [results]

@@ -26,9 +26,6 @@ type params struct {
 	timeout     time.Duration
 	wait        time.Duration // how long a read waits for a change; 0 if it does not wait
 	expiryRequest
-	// previous is true if the client requested the concurrent values that last-write-wins
-	// resolution discarded, instead of the current value.
-	previous bool
 	// typed is true if a listing or batch returns maps in their typed form.
 	typed bool
 	// writeBack is the level at which the gets of a batch write their results back. It is
@@ -102,7 +99,6 @@ var paramSpecs = []paramSpec{
 	{"timeout", everyOp, setTimeout},
 	{"ttl", ttlOps, setTTL},
 	{"expires_at", putOp, setExpiresAt},
-	{"previous", getOps, setPrevious},
 	{"wait", getOps, setWait},
 	{"typed", [numOps]bool{opBatch: true}, setTyped},
 	{"write_back", [numOps]bool{opBatch: true}, setWriteBack},
@@ -122,6 +118,11 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 		name, value, problem := splitPair(pair)
 		if problem != nil {
 			return problem
+		}
+
+		if name == "previous" {
+			return badParameter(name, "The parameter previous no longer exists, because lww buckets keep no "+
+				"overwritten values. Use a siblings bucket to keep concurrent writes, or a backup for older values.")
 		}
 
 		i := scope.find(name)
@@ -262,14 +263,6 @@ func setSloppy(_ *paramScope, p *params, value string) error {
 	return nil
 }
 
-func setPrevious(_ *paramScope, p *params, value string) error {
-	if value != "true" && value != "false" {
-		return fmt.Errorf("must be true or false")
-	}
-	p.previous = value == "true"
-	return nil
-}
-
 func setTyped(_ *paramScope, p *params, value string) error { return setBool(&p.typed, value) }
 
 func setWriteBack(c *paramScope, p *params, value string) error {
@@ -323,6 +316,8 @@ func (p *params) checkOneExpiry() error {
 func setConflicts(c *paramScope, _ *params, value string) error {
 	m, err := datatype.ParseMode(value)
 	switch {
+	case errors.Is(err, datatype.ErrRetiredMode):
+		return err
 	case err != nil:
 		return fmt.Errorf("must match the bucket's mode, which is %s", c.mode)
 	case m != c.mode:

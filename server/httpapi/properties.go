@@ -118,11 +118,7 @@ func parseBucketMode(value json.RawMessage) (datatype.Mode, error) {
 		return 0, errNotString
 	}
 
-	mode, err := datatype.ParseMode(text)
-	if err != nil {
-		return 0, errors.New("must be one of " + strings.Join(datatype.ModeNames(), ", "))
-	}
-	return mode, nil
+	return datatype.ParseMode(text)
 }
 
 // levelParser returns a parser for the consistency levels that the replica count allows.

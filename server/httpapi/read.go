@@ -47,7 +47,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	view := s.viewFor(q, res.Object)
 	live := view.Live
 	s.metrics.observeSiblings(len(live))
-	if !s.reserveResponse(q, responseBytes(live)+2*responseBytes(q.previous(view.Previous))) {
+	if !s.reserveResponse(q, responseBytes(live)) {
 		return s.bytesOverloaded(q)
 	}
 
@@ -65,10 +65,6 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 		h["Cache-Control"] = noStore
 	}
 
-	if q.params.previous {
-		q.respondPrevious(token, view.Previous)
-		return nil
-	}
 	if len(live) == 0 {
 		return keyNotFound(view.etag(res.LastWrite))
 	}
@@ -369,20 +365,4 @@ func mustJSON(v any) []byte {
 		panic(err)
 	}
 	return b
-}
-
-// previous returns its argument if the request has the parameter previous=true, and nil otherwise.
-func (q *keyRequest) previous(discarded []object.Sibling) []object.Sibling {
-	if !q.params.previous {
-		return nil
-	}
-	return discarded
-}
-
-// respondPrevious responds with the concurrent values that last-write-wins resolution discarded,
-// newest first. The list may be empty.
-func (q *keyRequest) respondPrevious(token string, discarded []object.Sibling) {
-	h := q.Header()
-	h["Content-Security-Policy"] = sandbox
-	writeJSON(q, http.StatusOK, client.PreviousDocument{Context: token, Previous: siblingDocs(discarded)})
 }

@@ -567,7 +567,6 @@ func TestPartialReadIsReported(t *testing.T) {
 	for _, a := range []*answer{
 		f.do("GET", testKey, "").want(200),
 		f.do("HEAD", testKey, "").want(200),
-		f.do("GET", testKey+"?previous=true", "").want(200),
 		f.do("GET", testKey, "", "If-None-Match: "+etag).want(304),
 		f.do("GET", testKey+"-absent", "").want(404),
 	} {

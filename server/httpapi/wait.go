@@ -49,11 +49,7 @@ func setWait(_ *paramScope, p *params, value string) error {
 
 // checkWait validates a request that has the wait parameter.
 func (s *Server) checkWait(q *keyRequest) *problem {
-	switch {
-	case q.params.previous:
-		return badParameter("wait",
-			"wait and previous cannot be used together. Wait for the key to change, and then read its previous values.")
-	case q.condition.IsSet():
+	if q.condition.IsSet() {
 		return badHeader(hIfMatch,
 			"If-Match cannot be used with wait. To wait for a change, send the ETag in If-None-Match.")
 	}

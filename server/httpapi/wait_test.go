@@ -133,8 +133,6 @@ func TestInvalidWaits(t *testing.T) {
 	f.do("PUT", testKey+"?wait=1s", "v").wantProblem(400, "bad-parameter", "Unknown parameter")
 	f.do("GET", testKey+"?wait=1s", "", "If-None-Match: 4294967552").
 		wantProblem(400, "bad-header", "including its quotes")
-	f.do("GET", "/v1/buckets/lww/keys/k?wait=1s&previous=true", "").
-		wantProblem(400, "bad-parameter", "cannot be used together")
 	f.do("GET", "/v1/buckets/agreed/keys/k?wait=1s", "", "If-Match: *").wantProblem(400, "bad-header", "If-None-Match")
 }
 

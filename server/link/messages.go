@@ -16,7 +16,7 @@ import (
 
 // protocolVersion must be raised when an older release would misread the messages, or the objects
 // in them.
-const protocolVersion = 6
+const protocolVersion = 7
 
 // requestPrefix begins every request. No message starts with a zero byte, so the prefix cannot be
 // mistaken for a message.

@@ -87,9 +87,11 @@ func (p Properties) IsSloppy() bool {
 
 // Validate returns an error wrapping [ErrInvalid] if a property is out of range.
 func (p Properties) Validate() error {
+	if err := p.Mode.Validate(); err != nil {
+		return fmt.Errorf("%w: conflicts %s: %w", ErrInvalid, p.Mode, err)
+	}
+
 	switch {
-	case p.Mode.Validate() != nil:
-		return fmt.Errorf("%w: conflicts %s: unknown mode", ErrInvalid, p.Mode)
 	case p.Level != "" && p.Level != "one" && p.Level != "two" &&
 		p.Level != "three" && p.Level != "quorum" && p.Level != "all":
 		return fmt.Errorf("%w: consistency %q: must be one, two, three, quorum or all", ErrInvalid, p.Level)

@@ -192,8 +192,8 @@ func checkForward(t *testing.T, before, after Registry) {
 // A drop wins over a concurrent declaration, and two drops of one incarnation count as one.
 func TestDropWinsOverConcurrentDeclare(t *testing.T) {
 	was := Record{Name: "b"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
-	declared := was.Declare(Properties{Mode: datatype.Max}, writer(9)).
-		Declare(Properties{Mode: datatype.Min}, writer(9))
+	declared := was.Declare(Properties{Mode: datatype.Map}, writer(9)).
+		Declare(Properties{Mode: datatype.Counter}, writer(9))
 	dropped := was.Drop(writer(1))
 	if got := Merge(Registry{declared}, Registry{dropped}); got[0] != dropped {
 		t.Errorf("got %+v", got)
@@ -315,14 +315,14 @@ func TestCheckTransition(t *testing.T) {
 		ok   bool
 	}{
 		{"nothing", from, true},
-		{"another version", Registry{a, b.Declare(Properties{Mode: datatype.Max}, writer(1))}, true},
+		{"another version", Registry{a, b.Declare(Properties{Mode: datatype.Map}, writer(1))}, true},
 		{"a drop", Registry{a.Drop(writer(1)), b}, true},
 		{"a new bucket", Registry{a, b, Record{Name: "c"}.Drop(writer(1))}, true},
 		{"one record lost", Registry{b}, false},
 		{"all records lost", nil, false},
 		{"an older version", Registry{a, Record{Name: "b"}.Declare(Properties{}, writer(1))}, false},
 		{"several versions ahead", Registry{a, {Name: "b", Version: 9, Declared: true}}, true},
-		{"other content", Registry{Record{Name: "a"}.Declare(Properties{Mode: datatype.Max}, writer(1)), b}, false},
+		{"other content", Registry{Record{Name: "a"}.Declare(Properties{Mode: datatype.Map}, writer(1)), b}, false},
 		{"another writer", Registry{Record{Name: "a"}.Declare(Properties{Mode: datatype.LWW}, writer(2)), b}, false},
 		{"order", Registry{b.Declare(Properties{}, writer(1)), a}, false},
 		{"out of bounds", Registry{a, b.Declare(Properties{TTL: 1}, writer(1))}, false},
@@ -365,7 +365,7 @@ func TestConcurrentFirstDeclarationsRevealNoOverwrittenValue(t *testing.T) {
 	}}
 
 	for _, used := range []datatype.Mode{datatype.LWW, datatype.Redis} {
-		for _, other := range []datatype.Mode{datatype.Max, datatype.Min, datatype.Counter, datatype.Map} {
+		for _, other := range []datatype.Mode{datatype.Counter, datatype.Map} {
 			first := Record{Name: "b"}.Declare(Properties{Mode: used}, writer(1))
 			second := Record{Name: "b", Version: 7}.Declare(Properties{Mode: other}, writer(2))
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -41,8 +40,6 @@ func (k *expiringKey) randomOp() Op {
 		return &Delete{}
 	case k.mode == Counter:
 		return &Add{Delta: int64(number), ExpiresMS: expiresMS}
-	case k.mode == Max || k.mode == Min:
-		return &Put{Value: []byte(strconv.Itoa(number)), ExpiresMS: expiresMS}
 	case k.mode == Map && n < 10:
 		return &Patch{Body: fmt.Appendf(nil, `{%q:null}`, name), ExpiresMS: expiresMS}
 	case k.mode == Map && n < 17:
@@ -267,7 +264,7 @@ func (k *expiringKey) runRound() error {
 // Listings, the purge and the cleanups must agree with reads about the values that a key has. The
 // default seeds are fixed, so that every run reaches the rare cases.
 func TestAbsenceAgreesWithReads(t *testing.T) {
-	for _, mode := range []Mode{Siblings, LWW, Max, Min, Counter, Redis, Linearizable, Map} {
+	for _, mode := range []Mode{Siblings, LWW, Counter, Redis, Linearizable, Map} {
 		t.Run(mode.String(), func(t *testing.T) {
 			first, runs := cmp.Or(*seedFlag, 1), *runsFlag
 			if mode == Redis {

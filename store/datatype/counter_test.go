@@ -60,7 +60,7 @@ func TestCounterDeduplicatesRetries(t *testing.T) {
 	if s := a.object.Siblings; len(s) != 1 || s[0].ModifiedMS != 6 {
 		t.Errorf("siblings %+v", s)
 	}
-	wantView(t, Read(Counter, a.object, 7), "5", "")
+	wantView(t, Read(Counter, a.object, 7), "5")
 }
 
 func TestCounterReset(t *testing.T) {
@@ -71,7 +71,7 @@ func TestCounterReset(t *testing.T) {
 	if n, ok := Count(a.object, 2); ok {
 		t.Errorf("a deleted counter is %d", n)
 	}
-	wantView(t, Read(Counter, a.object, 2), "", "")
+	wantView(t, Read(Counter, a.object, 2), "")
 
 	mustAdd(t, a, opOf(2), 1, 3)
 	wantCount(t, a.object, 1)
@@ -141,8 +141,8 @@ func TestCounterExpires(t *testing.T) {
 	c, s, err := applyAdd(a.object, a.mint(), opOf(1), Add{Delta: 5, ExpiresMS: 10}, 1)
 	must(err)
 	must(a.update(c, s))
-	wantView(t, Read(Counter, a.object, 9), "5", "")
-	wantView(t, Read(Counter, a.object, 10), "", "")
+	wantView(t, Read(Counter, a.object, 9), "5")
+	wantView(t, Read(Counter, a.object, 10), "")
 
 	mustAdd(t, a, opOf(2), 1, 11)
 	wantCount(t, a.object, 1)
@@ -161,12 +161,12 @@ func TestConcurrentIncrementsExpireTogether(t *testing.T) {
 
 	a, b := expiring(1, 5, 8), expiring(2, 3, 300)
 	a.object = object.Merge(a.object, b.object)
-	wantView(t, Read(Counter, a.object, 7), "8", "")
-	wantView(t, Read(Counter, a.object, 299), "8", "")
-	wantView(t, Read(Counter, a.object, 300), "", "")
+	wantView(t, Read(Counter, a.object, 7), "8")
+	wantView(t, Read(Counter, a.object, 299), "8")
+	wantView(t, Read(Counter, a.object, 300), "")
 
 	mustAdd(t, a, opOf(3), 1, 299)
-	wantView(t, Read(Counter, a.object, 1000), "9", "")
+	wantView(t, Read(Counter, a.object, 1000), "9")
 }
 
 // Values written before the bucket became a counter bucket remain as siblings of the count.
@@ -175,14 +175,14 @@ func TestCounterKeepsNonCounterSiblings(t *testing.T) {
 	write(t, Siblings, a, nil, value("12"), 1)
 	mustAdd(t, a, opOf(1), 5, 2)
 	mustAdd(t, a, opOf(2), 5, 3)
-	wantView(t, Read(Counter, a.object, 4), "10 12", "")
+	wantView(t, Read(Counter, a.object, 4), "10 12")
 
 	b := &replica{actor: 2}
 	b.object = a.object
-	wantView(t, Read(Counter, object.Object{Vector: a.object.Vector, Siblings: a.object.Siblings[:1]}, 4), "12", "")
+	wantView(t, Read(Counter, object.Object{Vector: a.object.Vector, Siblings: a.object.Siblings[:1]}, 4), "12")
 
 	write(t, Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 4)
-	wantView(t, Read(Counter, object.Merge(a.object, b.object), 5), "", "")
+	wantView(t, Read(Counter, object.Merge(a.object, b.object), 5), "")
 }
 
 func TestCounterRange(t *testing.T) {
@@ -193,7 +193,7 @@ func TestCounterRange(t *testing.T) {
 
 	mustAdd(t, b, object.OpID{}, math.MaxInt64, 1)
 	both := object.Merge(a.object, b.object)
-	wantView(t, Read(Counter, both, 3), "18446744073709551614", "")
+	wantView(t, Read(Counter, both, 3), "18446744073709551614")
 	if n, ok := Count(both, 3); ok {
 		t.Errorf("count %d", n)
 	}

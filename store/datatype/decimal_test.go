@@ -1,13 +1,16 @@
 package datatype
 
 import (
+	"encoding/json"
 	"math/rand/v2"
 	"strconv"
 	"strings"
 	"testing"
+
+	"starling/store/datatype/jsontree"
 )
 
-// Decimals compare like exact fractions, and their text parses to an equal number.
+// Two numbers have the same normalized text if they are equal as exact fractions.
 func TestDecimals(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	texts := []string{
@@ -28,23 +31,15 @@ func TestDecimals(t *testing.T) {
 
 	for _, x := range texts {
 		for _, y := range texts {
-			a, errA := parseDecimal(x)
-			b, errB := parseDecimal(y)
-			must(errA)
-			must(errB)
-			want := rational(x).Cmp(rational(y))
-			if got := a.compare(b); got != want {
-				t.Fatalf("%s and %s compare as %d, want %d", x, y, got, want)
-			}
-			if same := string(a.append(nil)) == string(b.append(nil)); same != (want == 0) {
-				t.Fatalf("%s is written %s, %s %s", x, a.append(nil), y, b.append(nil))
+			a, b := normalizeNumber(x), normalizeNumber(y)
+			if isEqual := rational(x).Cmp(rational(y)) == 0; isEqual != (a == b) {
+				t.Fatalf("%s is written %s, and %s is written %s", x, a, y, b)
 			}
 		}
 	}
 }
 
-// FuzzParse checks that a value is either rejected, or has a canonical text that is parsed as the
-// same number.
+// FuzzParse checks that normalizing a JSON value yields valid JSON, and is idempotent.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"1", "-0.0", " 1e-7\n", "1e1000000000", "[1]", `"1"`, "\xff", "-", "1 1",
@@ -54,13 +49,14 @@ func FuzzParse(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, value []byte) {
-		n, err := parse(Max, value)
+		v, err := jsontree.Parse(value, 1)
 		if err != nil {
-			wantErr(t, err, ErrModeMismatch)
 			return
 		}
-		if again, err := parse(Max, n.append(nil)); err != nil || again != n {
-			t.Fatalf("%q is written %q, which is read as %q, %v", value, n.append(nil), again.append(nil), err)
+
+		text := textOf(v).text
+		if again := newJSONText(text).text; again != text || !json.Valid([]byte(text)) {
+			t.Fatalf("%q is written %q, and then %q", value, text, again)
 		}
 	})
 }

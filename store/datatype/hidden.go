@@ -13,9 +13,8 @@ import (
 // delete.
 type hider interface {
 	// eraseHidden returns an update after which all siblings of o are deleted or expired at atMS. o
-	// reads as absent at that time. The update must not override any concurrent write. The result
-	// is false if there is no such update.
-	eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool)
+	// reads as absent at that time. The update must not override any concurrent write.
+	eraseHidden(o object.Object, dot version.Dot, atMS int64) Update
 }
 
 // CanHideValues reports whether the keys of a bucket in mode m can need [EraseHidden].
@@ -43,38 +42,30 @@ func EraseHidden(m Mode, o object.Object, dot version.Dot, beforeMS int64) (Upda
 	if !MayBeHidden(m, o, beforeMS) {
 		return Update{}, false
 	}
-	if v := m.Type().Read(o, beforeMS); len(v.Live) > 0 || len(v.Previous) > 0 {
+	if len(m.Type().Read(o, beforeMS).Live) > 0 {
 		return Update{}, false
 	}
-	return m.Type().(hider).eraseHidden(o, dot, beforeMS)
+	return m.Type().(hider).eraseHidden(o, dot, beforeMS), true
 }
 
 // eraseHidden keeps the winning sibling, and replaces the others with a tombstone that loses to it.
-func (lastWriteWins) eraseHidden(o object.Object, dot version.Dot, _ int64) (Update, bool) {
-	winner := newestFirst(slices.Clone(o.Siblings))[0]
+func (lastWriteWins) eraseHidden(o object.Object, dot version.Dot, _ int64) Update {
+	winner := o.Siblings[indexOfNewest(o.Siblings)]
 	return Update{
 		Sibling:    object.Sibling{Dot: dot, Tombstone: true, ModifiedMS: winner.ModifiedMS - 1},
 		Supersedes: o.Vector.Without(winner.Dot),
-	}, true
+	}
 }
 
 // eraseHidden replaces the siblings with their merged state, which expires at atMS. The key may
 // have been edited after that time, because an edit keeps the timestamp of the last SET or DEL.
-func (redis) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
-	return Update{Sibling: crdt.Join(o, dot, atMS), Supersedes: o.Vector}, true
+func (redis) eraseHidden(o object.Object, dot version.Dot, atMS int64) Update {
+	return Update{Sibling: crdt.Join(o, dot, atMS), Supersedes: o.Vector}
 }
 
 // eraseHidden replaces the siblings with their merged state, which is a tombstone or has expired.
-func (t mapType) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
+func (t mapType) eraseHidden(o object.Object, dot version.Dot, atMS int64) Update {
 	s := readState(o, t.contentType, 0)
 	s.newest.ModifiedMS, s.others = atMS, nil
-	return s.rewrite(o, dot), true
-}
-
-// eraseHidden replaces the siblings with a tombstone that has their history.
-func (f fold) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
-	s := readFold(o, atMS)
-	f.moveLapsed(&s)
-	s.parts = nil
-	return s.store(object.Sibling{Dot: dot, Tombstone: true, ModifiedMS: atMS}, o.Vector), true
+	return s.rewrite(o, dot)
 }

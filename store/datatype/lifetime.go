@@ -292,12 +292,8 @@ func HasGarbage(o object.Object) bool {
 // every write that a node applied before it saw proven, or before beforeMS, in Unix milliseconds.
 // No write can then extend a removed share, or close a gap that ended before beforeMS.
 func DropGarbage(o, proven object.Object, dot version.Dot, beforeMS int64) (Update, bool) {
-	s, ok := readAnyState(o)
-	switch {
-	case ok:
+	if s, ok := readAnyState(o); ok {
 		return s.dropGarbage(o, proven, dot, beforeMS)
-	case slices.ContainsFunc(o.Siblings, func(sib object.Sibling) bool { return sib.History != "" }):
-		return dropFoldGarbage(o, proven, dot, beforeMS)
 	}
 
 	sib, ok := crdt.DropGarbage(o, proven, dot, beforeMS)

@@ -2,22 +2,15 @@ package datatype
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"starling/store/object"
 	"starling/store/version"
 )
 
-// Limits of mode lww.
-const (
-	// MaxPrevious is the maximum number of overwritten values that are kept.
-	MaxPrevious = 3
-	// PreviousRetention is how long an overwritten value is kept.
-	PreviousRetention = 10 * time.Minute
-	// MaxAheadMS is how far a timestamp may be ahead of the coordinator's clock, in milliseconds.
-	MaxAheadMS = 24 * 60 * 60 * 1000
-)
+// MaxAheadMS is how far a timestamp in mode lww may be ahead of the coordinator's clock, in
+// milliseconds.
+const MaxAheadMS = 24 * 60 * 60 * 1000
 
 // lastWriteWins implements [Type] for mode [LWW].
 type lastWriteWins struct{ Base }
@@ -59,88 +52,42 @@ func (lastWriteWins) Read(o object.Object, nowMS int64) View {
 		return View{}
 	}
 
-	order := o.Siblings
-	if len(order) > 1 {
-		order = newestFirst(slices.Clone(order))
+	i := indexOfNewest(o.Siblings)
+	if isDead(&o.Siblings[i], nowMS) {
+		return View{}
 	}
-
-	view := View{Previous: previousValues(order, nowMS)}
-	if !isDead(&order[0], nowMS) {
-		view.Live = order[:1:1]
-	}
-	return view
+	return View{Live: o.Siblings[i : i+1 : i+1]}
 }
 
-// newestFirst sorts siblings in place.
-func newestFirst(siblings []object.Sibling) []object.Sibling {
-	slices.SortFunc(siblings, func(s, t object.Sibling) int { return byAge(&t, &s) })
-	return siblings
-}
-
-// previousValues returns the overwritten values that are still kept. order must be sorted newest
-// first. A value counts as overwritten from the time at which the next newer one was written.
-func previousValues(order []object.Sibling, nowMS int64) []object.Sibling {
-	var out []object.Sibling
-	for i := 1; i < len(order); i++ {
-		s := &order[i]
-		if len(out) == MaxPrevious || nowMS-order[i-1].ModifiedMS >= PreviousRetention.Milliseconds() {
-			break
-		}
-		if !isDead(s, nowMS) && !isDuplicate(&order[0], s) && !duplicatesAny(out, s) {
-			out = append(out, *s)
+// indexOfNewest returns the index of the last sibling in the order of [byAge]. There must be one.
+func indexOfNewest(siblings []object.Sibling) (newest int) {
+	for i := range siblings {
+		if byAge(&siblings[i], &siblings[newest]) > 0 {
+			newest = i
 		}
 	}
-
-	return out
+	return newest
 }
 
-// Apply gives the write the latest timestamp. The write replaces all existing siblings, except for
-// a few that are retained for [View.Previous].
-func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
-	u, _ := t.Base.Apply(m, at)
-	o := at.Object
-	c := m.Context
-	s := u.Sibling
-	nowMS := at.NowMS
-	timestampMS, err := nextTimestamp(o, c, nowMS)
+// Apply gives the write the latest timestamp, and replaces all stored siblings.
+//
+// A put keeps its [object.Attempt], so the key records the put once it is overwritten. A retry
+// would otherwise get a new timestamp, and bring the overwritten value back.
+func (lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
+	timestampMS, err := nextTimestamp(at.Object, m.Context, at.NowMS)
 	if err != nil {
 		return Update{}, err
 	}
 
+	s := at.Sibling(m)
 	s.ModifiedMS = timestampMS
-	order := []object.Sibling{s}
-	for i := range o.Siblings {
-		if other := &o.Siblings[i]; !c.Covers(other.Dot) {
-			order = append(order, *other)
-		}
+	if m.Deletes() {
+		// Each attempt at a delete reads its own context, and may have removed other values. No
+		// attempt may therefore be dropped as a duplicate.
+		s.Attempt = object.AttemptOnly
 	}
 
-	newestFirst(order[1:])
-	var kept []version.Dot
-	for _, loser := range previousValues(order, nowMS) {
-		kept = append(kept, loser.Dot)
-	}
-
-	u = Update{Sibling: s, Supersedes: supersedingVector(o, c, kept)}
-	// Discard previous values, oldest first, until the object fits the size limit. Otherwise a few
-	// large puts within PreviousRetention would cause the next put to be rejected.
-	for len(kept) > 0 && !fits(u, at) {
-		kept = kept[:len(kept)-1]
-		u.Supersedes = supersedingVector(o, c, kept)
-	}
-
-	return u, nil
-}
-
-// fits reports whether the updated object stays within [Target.MaxObjectBytes].
-func fits(u Update, at Target) bool {
-	const slackBytes = 64 // The store adds the operation ID to the sibling.
-	limit := at.MaxObjectBytes
-	if limit == 0 || at.Object.Size()+len(u.Sibling.Value) <= limit/2 {
-		return true
-	}
-	next, err := at.Object.Update(u.Supersedes, u.Sibling, object.Limits{})
-	return err != nil || next.Size() <= limit-slackBytes
+	return Update{Sibling: s, Supersedes: version.Merge(m.Context, at.Object.Vector)}, nil
 }
 
 // nextTimestamp returns a timestamp for a put that is later than every timestamp in o. If that

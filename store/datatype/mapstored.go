@@ -240,7 +240,7 @@ func (s *storedMap) view(vector version.Vector, typed bool) (v View) {
 	case len(v.Live) > 0:
 		read.base, read.clock = s.root.fingerprint(), s.clock
 	case len(s.others) > 0:
-		v.Live = newestFirst(slices.Clone(s.others))[:1]
+		v.Live = []object.Sibling{s.others[indexOfNewest(s.others)]}
 	}
 
 	v.Context = read.addTo(s.context(vector))

@@ -43,9 +43,6 @@ func (k *bucketKey) apply(words []string, nowMS int64) {
 		}
 	case "put":
 		m.Op = &Put{Value: []byte(words[1])}
-	case "replace":
-		m.Op = &Put{Value: []byte(words[1])}
-		m.Context = k.object.Vector
 	case "del":
 		m.Op, m.Context = &Delete{}, k.object.Vector
 	case "expire":
@@ -289,13 +286,6 @@ func TestMergeBackup(t *testing.T) {
 				"b has 2; b is 1009",
 		},
 
-		{
-			"a folded value",
-			[]Mode{bitSet},
-			"a put 3; a save 1; b put 4; b restore 1; b is 7; b replace 6; b restore 1; b is 6",
-		},
-		{"a deleted maximum", []Mode{Max}, "a put 1; a save 1; b del; b restore 1; b is"},
-		{"a maximum", []Mode{Max}, "a put 9; a save 1; b put 2; b restore 1; b is 9"},
 		{"plain values", []Mode{Siblings, LWW}, "a put old; a save 1; b put new; b restore 1; b is new"},
 	} {
 		for _, mode := range c.modes {
@@ -406,7 +396,7 @@ func TestMergeCountsOnceInAnyOrder(t *testing.T) {
 
 // Replicas compare dots and not values, so one dot must never stand for two different values.
 func TestContributionDependsOnlyOnTheBackup(t *testing.T) {
-	for mode, command := range map[Mode]string{Counter: "add 1", Redis: "hset x 1", Max: "put 1"} {
+	for mode, command := range map[Mode]string{Counter: "add 1", Redis: "hset x 1"} {
 		source := &bucketKey{t: t, mode: mode, bucket: "old", dot: version.Dot{Actor: 1}}
 		empty := &bucketKey{t: t, mode: mode, bucket: "new"}
 		touched := &bucketKey{t: t, mode: mode, bucket: "new", dot: version.Dot{Actor: 2}}

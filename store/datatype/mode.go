@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -18,27 +19,31 @@ type Mode uint8
 const (
 	Siblings Mode = iota
 	LWW
-	Max
-	Min
+	retiredMax
+	retiredMin
 	Counter
 	Redis
 	Linearizable
 	Map
 )
 
+// retiredModes holds the names of the modes that no longer exist. Their numbers are never reused,
+// so that no other type reads their data.
+var retiredModes = map[Mode]string{retiredMax: "max", retiredMin: "min"}
+
 func init() {
 	Register(Siblings, "siblings", siblings{})
 	Register(LWW, "lww", lastWriteWins{})
-	Register(Max, "max", fold{mode: Max, join: greater})
-	Register(Min, "min", fold{mode: Min, join: lesser})
 	Register(Counter, "counter", counter{mapType{contentType: object.CounterStateType}})
 	Register(Redis, "redis", redis{})
 	Register(Linearizable, "linearizable", linearizable{})
 	Register(Map, "map", mapType{contentType: object.MapStateType})
 }
 
-// ErrUnknownMode is returned for a name or number that no type is registered under.
-var ErrUnknownMode = errors.New("datatype: unknown mode")
+// ErrRetiredMode is returned for the names and numbers of the modes max and min. Its text is for
+// users.
+var ErrRetiredMode = errors.New("the modes max and min no longer exist; " +
+	"use a siblings bucket, and a client's update with a resolver that picks the largest or smallest value")
 
 var registry [math.MaxUint8 + 1]struct {
 	name string
@@ -48,8 +53,8 @@ var registry [math.MaxUint8 + 1]struct {
 // Register makes a type available as a bucket mode. It must be called from an init function, and
 // panics if the number or the name is taken.
 func Register(m Mode, name string, t Type) {
-	if _, err := ParseMode(name); err == nil || m.Validate() == nil {
-		panic(fmt.Sprintf("datatype: mode %d or its name %q is already registered", uint8(m), name))
+	if _, err := ParseMode(name); err == nil || m.Validate() == nil || retiredModes[m] != "" {
+		panic(fmt.Sprintf("datatype: mode %d or its name %q is taken", uint8(m), name))
 	}
 	registry[m].name, registry[m].typ = name, t
 }
@@ -64,33 +69,33 @@ func ModeNames() (names []string) {
 	return names
 }
 
-// ParseMode returns the mode with the given name. The error wraps [ErrUnknownMode] and lists the
-// names.
+// ParseMode returns the mode with the given name. The error is [ErrRetiredMode], or lists the
+// valid names.
 func ParseMode(name string) (Mode, error) {
 	for m := range registry {
 		if registry[m].typ != nil && registry[m].name == name {
 			return Mode(m), nil
 		}
 	}
-	return 0, unknownMode(fmt.Sprintf("%q", name))
-}
 
-// Validate returns an error that wraps [ErrUnknownMode] unless m is registered.
-func (m Mode) Validate() error {
-	if registry[m].typ == nil {
-		return unknownMode(m.String())
+	for _, retired := range retiredModes {
+		if name == retired {
+			return 0, ErrRetiredMode
+		}
 	}
-	return nil
+	return 0, errors.New("must be one of " + strings.Join(ModeNames(), ", "))
 }
 
-func unknownMode(name string) error {
-	return fmt.Errorf("%w: conflicts %s: must be one of %s", ErrUnknownMode, name, strings.Join(ModeNames(), ", "))
+// Validate returns an error like that of [ParseMode] unless m is registered.
+func (m Mode) Validate() error {
+	_, err := ParseMode(m.String())
+	return err
 }
 
 // String returns the name of the mode in the API.
 func (m Mode) String() string {
 	if registry[m].typ == nil {
-		return fmt.Sprintf("mode(%d)", uint8(m))
+		return cmp.Or(retiredModes[m], fmt.Sprintf("mode(%d)", uint8(m)))
 	}
 	return registry[m].name
 }
@@ -124,4 +129,4 @@ func (m Mode) AllowsHedges() bool { return m == Siblings || m == LWW || m == Map
 
 // HasContextDigests reports whether the contexts of mode m carry more than a version vector. See
 // [reading].
-func (m Mode) HasContextDigests() bool { return m == Map || m == Counter || m == Max || m == Min }
+func (m Mode) HasContextDigests() bool { return m == Map || m == Counter }

@@ -25,11 +25,8 @@ type modeRun struct {
 
 // randomValue returns a value that is valid in a mode.
 func randomValue(r *rand.Rand, m Mode) string {
-	switch m {
-	case Max, Min:
-		return []string{"1", "1.0", "-3", "1e2", "100", "99.5", "-0", "12345678901234567890123", "1E-30"}[r.IntN(9)]
-	case bitSet:
-		return fmt.Sprint(r.IntN(8) << r.IntN(8))
+	if m == Map {
+		return fmt.Sprintf(`{"f%d":%d}`, r.IntN(4), r.IntN(1000))
 	}
 	return fmt.Sprint("v", r.IntN(1000))
 }
@@ -98,20 +95,20 @@ func (r *modeRun) put(p *replica) error {
 
 	r.values = append(r.values, string(wrote))
 	r.stamps = append(r.stamps, s)
-	r.contexts = append(r.contexts, Reply(p.object, c, s.Dot, wrote))
+	r.contexts = append(r.contexts, p.object.ReplyContext(c, s.Dot))
 	return r.bounded(p, nowMS)
 }
 
 // bounded checks that puts do not accumulate siblings in a mode that resolves conflicts.
 func (r *modeRun) bounded(p *replica, nowMS int64) error {
 	v := Read(r.mode, p.object, nowMS)
-	if r.mode != Siblings && len(v.Live) > 1 || len(v.Previous) > MaxPrevious {
-		return fmt.Errorf("a reader sees %q and %d previous values", shown(v), len(v.Previous))
+	if r.mode != Siblings && len(v.Live) > 1 {
+		return fmt.Errorf("a reader sees %q", shown(v))
 	}
 	return nil
 }
 
-var allModes = []Mode{Siblings, LWW, Max, Min, bitSet, Counter}
+var allModes = []Mode{Siblings, LWW, Map, Counter}
 
 func play(seed uint64, m Mode, blind bool, steps int) (*modeRun, error) {
 	r := &modeRun{cluster: newCluster(seed), mode: m, blind: blind}
@@ -186,49 +183,19 @@ func TestMergedValuesExpireAsAWhole(t *testing.T) {
 	}
 }
 
-// If all puts are blind, each mode matches a simple model.
-func TestModesFollowTheirModels(t *testing.T) {
-	models := map[Mode]func(r *modeRun) string{
-		LWW: func(r *modeRun) string {
-			return string(slices.MaxFunc(r.stamps, func(a, b object.Sibling) int { return byAge(&a, &b) }).Value)
-		},
-		Max:    func(r *modeRun) string { return extreme(r.values, 1) },
-		Min:    func(r *modeRun) string { return extreme(r.values, -1) },
-		bitSet: func(r *modeRun) string { return fmt.Sprint(bitsOf(r.values...)) },
-	}
-
+func TestNewestOfAllBlindPutsWins(t *testing.T) {
 	forSeeds(t, *runsFlag, func(seed uint64) error {
-		for m, model := range models {
-			r, err := play(seed, m, true, 30)
-			if err != nil {
-				return fmt.Errorf("%s: %w", m, err)
-			}
-			if len(r.values) == 0 {
-				continue
-			}
-
-			r.replicas[0].object = object.Merge(r.replicas[0].object, r.all())
-			if got, want := shown(Read(m, r.all(), r.nowMS)), model(r); len(got) != 1 || !sameJSON(got[0], want) {
-				return fmt.Errorf("%s of %q is %q, want %q", m, r.values, got, want)
-			}
+		r, err := play(seed, LWW, true, 30)
+		if err != nil || len(r.values) == 0 {
+			return err
 		}
 
+		want := slices.MaxFunc(r.stamps, func(a, b object.Sibling) int { return byAge(&a, &b) }).Value
+		if got := shown(Read(LWW, r.all(), r.nowMS)); len(got) != 1 || got[0] != string(want) {
+			return fmt.Errorf("the winner of %q is %q, want %q", r.values, got, want)
+		}
 		return nil
 	})
-}
-
-func sameJSON(a, b string) bool {
-	if a == b {
-		return true
-	}
-	x, errX := parse(Max, []byte(a))
-	y, errY := parse(Max, []byte(b))
-	return errX == nil && errY == nil && x == y
-}
-
-// extreme returns the maximum or the minimum, depending on sign. It uses exact fractions.
-func extreme(values []string, sign int) string {
-	return slices.MaxFunc(values, func(a, b string) int { return sign * rational(a).Cmp(rational(b)) })
 }
 
 func rational(text string) *big.Rat {
@@ -243,94 +210,6 @@ func must(err error) {
 	if err != nil {
 		panic(err)
 	}
-}
-
-// An element leaves a set only through a put or delete by a client that had read or written that
-// element.
-func TestFoldDiscardsOnlyObservedValues(t *testing.T) {
-	lost, kept := 0, 0
-	forSeeds(t, *runsFlag, func(seed uint64) error {
-		r := &foldRun{cluster: newCluster(seed)}
-		for range 40 {
-			if err := r.step(); err != nil {
-				return err
-			}
-		}
-
-		final := bitsOf(shown(Read(bitSet, r.all(), r.nowMS))...)
-		for i := range r.puts {
-			switch element := uint64(1) << i; {
-			case final&element != 0:
-				kept++
-			case r.seen&element == 0:
-				return fmt.Errorf("%b went unseen: %b", element, final)
-			default:
-				lost++
-			}
-		}
-
-		return nil
-	})
-
-	if *runsFlag >= 60 && (lost < 50 || kept < 50) {
-		t.Errorf("poor coverage: %d elements were removed, %d stayed", lost, kept)
-	}
-}
-
-// foldRun is a schedule of puts of sets of one element each.
-type foldRun struct {
-	*cluster
-	clients []foldClient
-	seen    uint64 // the elements that the writer of some put had observed
-	puts    int
-}
-
-// foldClient holds a context, and the elements that were read with it.
-type foldClient struct {
-	context version.Vector
-	shown   uint64
-}
-
-func (r *foldRun) step() error {
-	p := r.any()
-	switch r.rand.IntN(5) {
-	case 0, 1:
-		return r.put(p)
-	case 2:
-		r.send(p)
-	case 3:
-		r.deliver()
-	default:
-		r.clients = append(r.clients, foldClient{p.object.Vector, bitsOf(shown(Read(bitSet, p.object, r.nowMS))...)})
-	}
-
-	return nil
-}
-
-func (r *foldRun) put(p *replica) error {
-	var by foldClient
-	if len(r.clients) > 0 && r.rand.IntN(3) > 0 {
-		by = r.clients[r.rand.IntN(len(r.clients))]
-	}
-
-	r.seen |= by.shown
-	wrote := fmt.Sprint(uint64(1) << r.puts)
-	r.puts++
-	c, s, err := applyPut(bitSet, p.object, by.context, object.Sibling{Value: []byte(wrote)}, r.nowMS)
-	if err != nil {
-		return err
-	}
-
-	s.Dot = p.mint()
-	if err := p.update(c, s); err != nil {
-		return err
-	}
-
-	r.clients = append(r.clients, foldClient{
-		Reply(p.object, by.context, s.Dot, []byte(wrote)), by.shown | bitsOf(wrote),
-	})
-
-	return nil
 }
 
 // In mode lww, a put gets a later timestamp than any that its replica holds. A value that a client

@@ -10,6 +10,9 @@ import (
 	"starling/store/datatype/jsontree"
 )
 
+// jsonType is the content type that reads report for maps and counters.
+const jsonType = "application/json"
+
 // A jsonText is a JSON value in the two forms that a map needs. A map compares numbers by value,
 // because a client that reads 20.0 may write it back as 20, but it returns them as they were
 // written.
@@ -35,17 +38,90 @@ func textOf(v jsontree.Value) jsonText { return newJSONText(string(v.Append(nil)
 func (t jsonText) json() string { return cmp.Or(t.spelling, t.text) }
 
 // normalizeNumber returns the same text for all ways of writing a JSON number. A number whose
-// exponent exceeds [MaxExponent] is returned unchanged.
+// exponent exceeds [maxExponent] is returned unchanged.
 func normalizeNumber(number string) string {
 	if len(number) <= plainZeros && number != "-0" && !strings.ContainsAny(number, ".eE") {
 		return number
 	}
 
-	d, err := parseLongDecimal(number)
-	if err != nil {
+	d, ok := parseDecimal(number)
+	if !ok {
 		return number
 	}
 	return string(d.append(nil))
+}
+
+// maxExponent limits the magnitude of both the written exponent of a decimal and the position of
+// its first digit.
+const maxExponent = 1_000_000_000
+
+// plainZeros is the maximum number of padding zeros in a number that is formatted without an
+// exponent.
+const plainZeros = 21
+
+// A decimal is the exact number 0.digits × 10^point. digits has no leading or trailing zeros. The
+// zero value represents 0.
+type decimal struct {
+	digits string
+	point  int64
+	neg    bool
+}
+
+// parseDecimal parses a valid JSON number in linear time. It returns false if the number exceeds
+// [maxExponent].
+func parseDecimal(text string) (decimal, bool) {
+	mantissa, exponent, scaled := strings.Cut(strings.ReplaceAll(text, "E", "e"), "e")
+	var d decimal
+	mantissa, d.neg = strings.CutPrefix(mantissa, "-")
+	whole, fraction, _ := strings.Cut(mantissa, ".")
+	d.point = int64(len(whole))
+	all := whole + fraction
+	d.digits = strings.TrimLeft(all, "0")
+	d.point -= int64(len(all) - len(d.digits))
+	d.digits = strings.TrimRight(d.digits, "0")
+
+	if scaled {
+		power, err := strconv.ParseInt(exponent, 10, 64)
+		if err != nil || power < -maxExponent || power > maxExponent {
+			return decimal{}, false
+		}
+		d.point += power
+	}
+
+	switch {
+	case d.digits == "":
+		return decimal{}, true
+	case d.point < -maxExponent || d.point > maxExponent:
+		return decimal{}, false
+	}
+
+	return d, true
+}
+
+// append appends the canonical JSON text of d. It uses plain notation if that needs few zeros, and
+// scientific notation otherwise.
+func (d decimal) append(dst []byte) []byte {
+	digits := int64(len(d.digits))
+	if d.neg {
+		dst = append(dst, '-')
+	}
+
+	switch {
+	case digits == 0:
+		return append(dst, '0')
+	case d.point >= digits && d.point-digits <= plainZeros:
+		return append(append(dst, d.digits...), strings.Repeat("0", int(d.point-digits))...)
+	case 0 < d.point && d.point < digits:
+		return append(append(append(dst, d.digits[:d.point]...), '.'), d.digits[d.point:]...)
+	case -plainZeros <= d.point && d.point <= 0:
+		return append(append(append(dst, "0."...), strings.Repeat("0", int(-d.point))...), d.digits...)
+	}
+
+	dst = append(dst, d.digits[0])
+	if digits > 1 {
+		dst = append(append(dst, '.'), d.digits[1:]...)
+	}
+	return strconv.AppendInt(append(dst, 'e'), d.point-1, 10)
 }
 
 // intOf returns the value of a number that equals a 64-bit integer, such as 20, 20.0 or 2e1.

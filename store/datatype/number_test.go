@@ -6,7 +6,7 @@ import (
 )
 
 func TestMapsCompareNumbersByValue(t *testing.T) {
-	long := strings.Repeat("7", 2*MaxDigits)
+	long := strings.Repeat("7", 2000)
 
 	for _, tc := range []struct{ writes, want string }{
 		{`PUT {"a":20.0,"l":[{"b":1e2}]}|PUT {"a":20,"l":[{"b":100}]}`, `{"a":20.0,"l":[{"b":1e2}]}`},

@@ -129,7 +129,7 @@ func (redis) Apply(m Mutation, at Target) (Update, error) {
 	}
 
 	s = crdt.Replace(at.Object, s, at.NowMS)
-	return Update{Sibling: s, Supersedes: supersedingVector(at.Object, m.Context, nil)}, at.CheckSize(s.Value)
+	return Update{Sibling: s, Supersedes: version.Merge(m.Context, at.Object.Vector)}, at.CheckSize(s.Value)
 }
 
 func applyEdit(e *crdt.Edit, at Target) (Update, error) {

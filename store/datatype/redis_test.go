@@ -52,3 +52,12 @@ func TestExpiredFieldsFillTheObjectUntilTheyAreDropped(t *testing.T) {
 	must(r.update(u.Supersedes, u.Sibling))
 	must(add("d", 50))
 }
+
+// dropGarbage acts as if a proof had shown that r has all writes from before beforeMS.
+func (r *replica) dropGarbage(beforeMS int64) bool {
+	u, ok := DropGarbage(r.object, r.object, r.mint(), beforeMS)
+	if ok {
+		must(r.update(u.Supersedes, u.Sibling))
+	}
+	return ok
+}

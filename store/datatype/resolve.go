@@ -15,7 +15,7 @@ import (
 // an error.
 var (
 	// ErrModeMismatch means that a value has the wrong format for the bucket's mode, such as a
-	// string in a bucket that merges numbers.
+	// string in a map bucket.
 	ErrModeMismatch = errors.New("datatype: value does not fit the bucket's mode")
 	// ErrFuture means that the key holds a value whose timestamp is more than [MaxAheadMS] ahead of
 	// the clock. A put whose context covers that value still succeeds.
@@ -36,51 +36,15 @@ type View struct {
 	// A merged value comes first. It takes its dot, operation ID, timestamps and metadata from the
 	// newest sibling that was merged into it, and its expiry from the sibling that expires last.
 	Live []object.Sibling
-	// Previous holds the overwritten values in mode lww, newest first. Up to [MaxPrevious] values
-	// are kept, each for [PreviousRetention] after it was overwritten. Previous may be set even if
-	// the key has been deleted or has expired.
-	Previous []object.Sibling
 	// Context is the reader's causal context. A [Type] leaves it nil if it is the object's vector.
 	Context version.Vector
-}
-
-// Reply returns the causal context to send to a client after a put. o is the object after the put,
-// c is the context that the client sent, d is the put's dot, and written is the client's value.
-//
-// Unlike [object.Object.ReplyContext], the result does not cover the put if other values were
-// merged into it. The client has not seen those values, so its next put must not replace them.
-func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) version.Vector {
-	var op object.OpID
-	var writtenMS int64
-	if i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == d }); i >= 0 {
-		op, writtenMS = o.Siblings[i].Op, o.Siblings[i].ModifiedMS
-	} else if len(o.Siblings) > 0 {
-		writtenMS = newestFirst(slices.Clone(o.Siblings))[0].ModifiedMS
-	}
-
-	var unseen []version.Dot
-	for i := range o.Siblings {
-		s := &o.Siblings[i]
-		isOwnWrite := s.Dot == d || s.Op == op && !op.IsZero()
-		if !isOwnWrite || !s.Tombstone && !bytes.Equal(s.Value, written) {
-			unseen = append(unseen, s.Dot)
-		}
-	}
-
-	// The client has not seen the lapsed values of a maximum or minimum.
-	since := readingOf(c).since
-	if h := joinHistories(o); !h.isEmpty() {
-		since = max(since, timestampAt(writtenMS))
-	}
-	return withLifetime(supersedingVector(o, c, unseen), since.ms())
 }
 
 // isDead reports whether a sibling is a tombstone or has expired.
 func isDead(s *object.Sibling, nowMS int64) bool { return s.Tombstone || s.Expired(nowMS) }
 
 // isDuplicate reports whether two siblings come from retries or rewrites of the same put and hold
-// the same value. The values must be compared because each retry may have been merged with
-// different concurrent values.
+// the same value.
 func isDuplicate(s, t *object.Sibling) bool {
 	return s.Op.IsSamePut(t.Op) && bytes.Equal(s.Value, t.Value)
 }
@@ -128,28 +92,6 @@ func byAge(s, t *object.Sibling) int {
 	return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot))
 }
 
-// newerSibling returns the newer of two siblings, with the later of their expiry times.
-func newerSibling(s, t object.Sibling) object.Sibling {
-	if byAge(&t, &s) > 0 {
-		s, t = t, s
-	}
-
-	extendExpiry(&s, &t)
-	return s
-}
-
-// extendExpiry gives s the expiry of t, if that is later.
-func extendExpiry(s, t *object.Sibling) {
-	if object.LaterExpiry(s.ExpiresMS, t.ExpiresMS) != s.ExpiresMS {
-		s.ExpiresMS, s.IsExpiryDefault = t.ExpiresMS, t.IsExpiryDefault
-	}
-}
-
-// supersedingVector returns a vector that covers c and every sibling of o except those in kept.
-func supersedingVector(o object.Object, c version.Vector, kept []version.Dot) version.Vector {
-	return version.Merge(c, o.Vector.Without(kept...))
-}
-
 // HasExpired reports whether o, which reads as absent at nowMS, is known to have lost its last
 // value to expiry and not to a delete.
 func HasExpired(m Mode, o object.Object, nowMS int64) bool {
@@ -165,7 +107,7 @@ func HasExpired(m Mode, o object.Object, nowMS int64) bool {
 		return false
 	}
 
-	newest := newestFirst(slices.Clone(o.Siblings))[0]
+	newest := o.Siblings[indexOfNewest(o.Siblings)]
 	return newest.Tombstone && newest.Expired(nowMS)
 }
 

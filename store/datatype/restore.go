@@ -101,7 +101,7 @@ func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, e
 	subject := version.AppendVector(version.AppendVector(nil, o.Vector), saved.Vector)
 	dot := version.Dot{Actor: actorOf(subject, r.Salt[:]), Seq: version.SeqStep}
 	t := m.Type()
-	seen := Reflected(o)
+	seen := o.Vector
 
 	live := t.Read(saved, r.NowMS).Live
 	if len(live) > 0 && len(r.contribute(t, object.Object{}, saved)) > 0 {
@@ -190,15 +190,7 @@ func (r Restorer) Merge(m Mode, o, saved object.Object) (object.Object, MergeRes
 	if a, ok := t.(adder); ok && !o.Absent() && a.overflows(merged, r.NowMS) {
 		return o, Overflows
 	}
-	if f, ok := t.(fold); ok {
-		return f.dropRevived(o, merged, r.adjustmentDot(merged), r.NowMS), Merged
-	}
 	return r.reconcile(t, merged), Merged
-}
-
-// adjustmentDot returns the dot for a write that follows the merge of a contribution.
-func (r Restorer) adjustmentDot(merged object.Object) version.Dot {
-	return version.Dot{Actor: actorOf(version.AppendVector(nil, merged.Vector), r.Salt[:]), Seq: version.SeqStep}
 }
 
 // An adder is a [Type] that merges a backup by adding its numbers to the stored numbers.
@@ -222,7 +214,8 @@ func (r Restorer) reconcile(t Type, merged object.Object) object.Object {
 		return merged
 	}
 
-	if s, ok := rec.reconcile(merged, r.adjustmentDot(merged), r.NowMS); ok {
+	dot := version.Dot{Actor: actorOf(version.AppendVector(nil, merged.Vector), r.Salt[:]), Seq: version.SeqStep}
+	if s, ok := rec.reconcile(merged, dot, r.NowMS); ok {
 		// Update fails only if the object is too large, and the unadjusted object is still correct.
 		if next, err := merged.Update(merged.Vector, s, object.Limits{}); err == nil {
 			return next

@@ -58,7 +58,7 @@ func restored(t *testing.T, salt byte, m Mode, o, saved object.Object) object.Ob
 
 func TestRestore(t *testing.T) {
 	var none object.Object
-	for _, m := range []Mode{Siblings, LWW, Max, Min, bitSet, Counter, Redis} {
+	for _, m := range []Mode{Siblings, LWW, Counter, Redis} {
 		saved := object.Merge(written(t, m, none, 1, 10), written(t, m, none, 2, 20))
 		later := written(t, m, saved, 1, 30)
 		deleted, _ := later.Update(later.Vector,

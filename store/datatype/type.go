@@ -76,10 +76,6 @@ type Plan struct {
 	// context covers, and [Type.Apply] must be able to tell an empty context ([SupersedeSeen]) from
 	// a missing one ([SupersedeRead]).
 	ObservedRemove bool
-	// ContinuesLifetime means that the write takes over the lifetime of the values that its context
-	// covers, which may have renewed the key. The coordinator must try to read these values. A
-	// fallback computes its write with [ReplaceUnmerged].
-	ContinuesLifetime bool
 	// Blind marks a write without a causal context. It also replaces the older values that other
 	// replicas report when they acknowledge it.
 	Blind bool
@@ -203,7 +199,7 @@ type Update struct {
 	// Edited is the reply to an [*Edit].
 	Edited crdt.Result
 	// Result, unless nil, computes the response to the client. It need not be called under the
-	// key's lock. If it is nil, the response has only the context that [Reply] returns.
+	// key's lock. If it is nil, the response has only the [object.Object.ReplyContext].
 	Result func() Result
 	// Backlog is the [Log.Backlog] after the write.
 	Backlog int
@@ -252,11 +248,7 @@ func (Base) Plan(m Mutation) (Plan, error) {
 
 // Apply implements [Type]. The write replaces the siblings that its causal context covers.
 func (Base) Apply(m Mutation, at Target) (Update, error) {
-	s := at.Sibling(m)
-	// Two attempts at one write may have been merged with different values, so neither may be
-	// discarded as a duplicate of the other.
-	s.Attempt = object.AttemptOnly
-	return Update{Sibling: s, Supersedes: m.Context}, nil
+	return Update{Sibling: at.Sibling(m), Supersedes: m.Context}, nil
 }
 
 // Restore implements [Type]. It returns the live values from the backup, or a tombstone if the

@@ -31,10 +31,13 @@ const (
 	siblingValue       protowire.Number = 9
 	siblingAttempt     protowire.Number = 10
 	siblingDefaultTTL  protowire.Number = 11
-	siblingSince       protowire.Number = 12
 	siblingRank        protowire.Number = 13
 	siblingFloor       protowire.Number = 14
-	siblingHistory     protowire.Number = 15
+
+	// Only the modes max and min wrote these sibling fields. Skipping them could reveal a deleted
+	// value, so Decode rejects them.
+	retiredSince   protowire.Number = 12
+	retiredHistory protowire.Number = 15
 
 	metaName  protowire.Number = 1
 	metaValue protowire.Number = 2
@@ -114,9 +117,6 @@ func (s *Sibling) size() int {
 	if s.IsExpiryDefault {
 		n += sizeInt(1)
 	}
-	if s.SinceMS != 0 {
-		n += sizeInt(uint64(s.SinceMS))
-	}
 
 	if s.Rank != 0 {
 		n += sizeInt(s.Rank)
@@ -125,7 +125,7 @@ func (s *Sibling) size() int {
 		n += sizeInt(s.Floor)
 	}
 
-	return n + sizeNonEmpty(len(s.Value)) + sizeNonEmpty(len(s.History))
+	return n + sizeNonEmpty(len(s.Value))
 }
 
 func (s *Sibling) append(dst []byte) []byte {
@@ -161,18 +161,12 @@ func (s *Sibling) append(dst []byte) []byte {
 	if s.IsExpiryDefault {
 		dst = appendInt(dst, siblingDefaultTTL, 1)
 	}
-	if s.SinceMS != 0 {
-		dst = appendInt(dst, siblingSince, uint64(s.SinceMS))
-	}
 
 	if s.Rank != 0 {
 		dst = appendInt(dst, siblingRank, s.Rank)
 	}
 	if s.Floor != 0 {
 		dst = appendInt(dst, siblingFloor, s.Floor)
-	}
-	if s.History != "" {
-		dst = append(appendHeader(dst, siblingHistory, len(s.History)), s.History...)
 	}
 
 	return dst
@@ -394,14 +388,12 @@ func decodeSibling(b []byte) (Sibling, error) {
 			s.ModifiedMS = int64(f.int)
 		case siblingExpires:
 			s.ExpiresMS = int64(f.int)
-		case siblingSince:
-			s.SinceMS = int64(f.int)
 		case siblingRank:
 			s.Rank = f.int
 		case siblingFloor:
 			s.Floor = f.int
-		case siblingHistory:
-			s.History = string(f.bytes)
+		case retiredSince, retiredHistory:
+			return Sibling{}, malformed("the value belongs to a max or min bucket, and these modes no longer exist")
 		case siblingValue:
 			s.Value = slices.Clip(f.bytes)
 		case siblingAttempt:

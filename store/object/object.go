@@ -1,9 +1,7 @@
 package object
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"math"
 	"slices"
 
@@ -98,13 +96,6 @@ type Sibling struct {
 	// ExpiresMS is the time at which the value expires, in Unix milliseconds, or 0 if it never
 	// expires.
 	ExpiresMS int64
-	// SinceMS is set if the write renewed a maximum or minimum. It is the start of the unbroken
-	// period in which the key had a value before ModifiedMS, in Unix milliseconds.
-	// The replica that applies the write computes it, so it is sent only as part of an [Object].
-	SinceMS int64 `rpc:"-"`
-	// History holds the earlier lifetimes of a maximum or minimum, which package datatype encodes.
-	// Like SinceMS, it is sent only as part of an [Object].
-	History string `rpc:"-"`
 }
 
 // Expired reports whether the sibling has expired at nowMS, in Unix milliseconds.
@@ -238,16 +229,15 @@ func (o Object) Supersedes(p Object) bool {
 	return true
 }
 
-// ClearContent removes the value, content type, metadata and history of s. It keeps the fields that
+// ClearContent removes the value, content type and metadata of s. It keeps the fields that
 // determine whether s survives a [Merge].
 func (s *Sibling) ClearContent() {
 	s.Value = nil
 	s.ContentType = ""
 	s.Meta = nil
-	s.History = ""
 }
 
-// OmittedStateType is the content type of a listed tombstone whose state or history was not loaded.
+// OmittedStateType is the content type of a listed tombstone whose state was not loaded.
 // It is never stored.
 const OmittedStateType = "\x00omitted"
 
@@ -279,12 +269,9 @@ func (s Sibling) HoldsState() bool {
 	return s.ContentType == MapStateType || s.ContentType == CounterStateType
 }
 
-// HasGarbage reports whether s holds a state or history that has [GarbageFlag] set.
+// HasGarbage reports whether s holds a state that has [GarbageFlag] set.
 func (s Sibling) HasGarbage() bool {
-	if s.History != "" {
-		return s.History[0]&GarbageFlag != 0
-	}
-	return (s.HoldsState() || s.ContentType == RedisStateType) && len(s.Value) > 0 && s.Value[0]&GarbageFlag != 0
+	return mayBeRenewed(s) && len(s.Value) > 0 && s.Value[0]&GarbageFlag != 0
 }
 
 // keepsExpired reports whether the expired values of o must be kept until the key is purged. A
@@ -299,16 +286,8 @@ func (o Object) keepsExpired() bool {
 const RedisStateType = "\x00cells2"
 
 // mayBeRenewed reports whether a concurrent write can extend the lifetime of s without holding a
-// copy of it. That is true of maps, counters, Redis sets and hashes, maxima and minima. Any JSON
-// number may be a maximum, because neither a store nor a fallback applies the bucket's mode.
-func mayBeRenewed(s Sibling) bool {
-	if s.HoldsState() || s.ContentType == RedisStateType {
-		return true
-	}
-
-	v := bytes.TrimSpace(s.Value)
-	return s.ExpiresMS != 0 && len(v) > 0 && (v[0] == '-' || '0' <= v[0] && v[0] <= '9') && json.Valid(v)
-}
+// copy of it. That is true of maps, counters, and Redis sets and hashes.
+func mayBeRenewed(s Sibling) bool { return s.HoldsState() || s.ContentType == RedisStateType }
 
 // minDropBytes is the smallest content size at which dropping an expired value is worthwhile.
 // Dropping rewrites the object, and the remaining tombstone and key take about this much space.
@@ -327,7 +306,7 @@ func (o Object) DropAtMS() int64 {
 }
 
 // DropExpired replaces the values of o with tombstones if all siblings were dead before beforeMS,
-// in Unix milliseconds. Otherwise it returns o unchanged, because a bucket that merges values still
+// in Unix milliseconds. Otherwise it returns o unchanged, because a map bucket still
 // reads an expired value together with the live ones. The tombstones keep the dots and all other
 // fields that puts and merges depend on, so the result is Equal to o.
 func (o Object) DropExpired(beforeMS int64) Object {
@@ -451,10 +430,10 @@ var (
 			siblingValue:       protowire.BytesType,
 			siblingAttempt:     protowire.VarintType,
 			siblingDefaultTTL:  protowire.VarintType,
-			siblingSince:       protowire.VarintType,
+			retiredSince:       protowire.VarintType,
 			siblingRank:        protowire.VarintType,
 			siblingFloor:       protowire.VarintType,
-			siblingHistory:     protowire.BytesType,
+			retiredHistory:     protowire.BytesType,
 		},
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,

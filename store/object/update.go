@@ -244,8 +244,8 @@ func chooseSibling(s, t Sibling) Sibling {
 
 func sameSibling(s, t *Sibling) bool {
 	return s.Dot == t.Dot && s.Op == t.Op && s.Attempt == t.Attempt && s.Tombstone == t.Tombstone &&
-		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS && s.SinceMS == t.SinceMS &&
-		s.IsExpiryDefault == t.IsExpiryDefault && s.Rank == t.Rank && s.Floor == t.Floor && s.History == t.History &&
+		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS &&
+		s.IsExpiryDefault == t.IsExpiryDefault && s.Rank == t.Rank && s.Floor == t.Floor &&
 		s.ContentType == t.ContentType && slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
 }
 

@@ -50,7 +50,7 @@ func (f feedEvents) await(typ client.FeedEventType, key string) client.FeedEvent
 func TestFeedEventsMatchReadsInEveryMode(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
 		via := c.dial(2)
-		for _, mode := range []string{"siblings", "lww", "max", "counter", "map", "redis", "linearizable"} {
+		for _, mode := range []string{"siblings", "lww", "counter", "map", "redis", "linearizable"} {
 			c.declare(mode, `{"conflicts":"`+mode+`","changes":"1h"}`)
 			keys, typed := "/v1/buckets/"+mode+"/keys/", mode == "map"
 			write := func(key string) {

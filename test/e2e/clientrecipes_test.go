@@ -58,6 +58,10 @@ var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
 	},
 	"python": func(t *testing.T, _, dir string) string {
 		copyRecipes(t, dir, ".py", codeBlocks(t, "docs/how-to/python.md", "python"))
+		const setup = "import os, starling\ndb = starling.Client(os.environ['STARLING_ENDPOINT'])\n"
+		highScore := setup + codeBlocks(t, "docs/how-to/buckets.md", "python")
+		noError(t, os.WriteFile(filepath.Join(dir, "high-score.py"), []byte(highScore), 0o600))
+
 		// mypy reports no errors in an installed package, so it also receives the package's source.
 		mypy := pythonCommand(t, "-m", "mypy", "--strict", "--cache-dir", os.DevNull, ".")
 		mypy.Dir = dir
@@ -106,6 +110,16 @@ func TestClientsRunTheRecipes(t *testing.T) {
 				if name := filepath.Base(filepath.Dir(program)); name != "overview" || language != "curl" {
 					t.Run(name, func(t *testing.T) { newRun(t, name).check() })
 				}
+			}
+
+			if language == "python" {
+				highScore := newRun(t, "high-score")
+				highScore.want(0, highScore.program, "120")
+
+				for _, concurrent := range []string{"130", "7"} {
+					c.do(204, "PUT", 1, "/v1/buckets/scores/keys/level-1", concurrent, "X-Starling-Context", "none")
+				}
+				highScore.want(0, highScore.program, "130")
 			}
 
 			if language == "python" || language == "typescript" {

@@ -149,8 +149,7 @@ func (h replicaState) bytes() (n int64) {
 }
 
 // A write with a context supersedes the value that was read, through any node, although one node's
-// clock is an hour behind. Blind writes are ordered by timestamp, and the losing value can still be
-// retrieved.
+// clock is an hour behind. Blind writes are ordered by timestamp.
 func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5)
@@ -180,10 +179,6 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 						value, writer, a.body, i, c.explain("b", key))
 				}
 			}
-
-			if lost := c.previous(reader, key); len(lost) > 0 {
-				t.Fatalf("%s: %v is listed as a losing value, although the writer had seen it", value, lost)
-			}
 		}
 	}
 
@@ -211,16 +206,15 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 		}
 
 		slices.SortFunc(values, func(a, b timestampedValue) int { return strings.Compare(b.Modified, a.Modified) })
-		if values[0].Modified == values[1].Modified || values[0].at(t).Before(time.Now().Add(-time.Minute)) {
-			continue // The timestamps picked no winner, or the loser's retention has expired.
+		if values[0].Modified == values[1].Modified {
+			continue // The timestamps picked no winner.
 		}
 
 		raced++
 		for i := 1; i <= c.n; i++ {
 			a := c.doKey(200, "GET", i, key, "", "")
-			if lost := c.previous(i, key); string(a.body) != values[0].Value || len(lost) != 1 || lost[0] != values[1] {
-				t.Errorf("n%d reads %s with the losing values %v; the writes were %v\n%s",
-					i, a.body, lost, values, c.explain("b", key))
+			if string(a.body) != values[0].Value {
+				t.Errorf("n%d reads %s; the writes were %v\n%s", i, a.body, values, c.explain("b", key))
 			}
 		}
 	}
@@ -240,57 +234,22 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 // timestampedValue is a value and its modification time.
 type timestampedValue struct{ Value, Modified string }
 
-func (s timestampedValue) at(t *testing.T) time.Time {
-	t.Helper()
-	at, err := time.Parse(time.RFC3339, s.Modified)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return at
-}
-
-// previous returns the values of a key that lost a conflict.
-func (c *cluster) previous(i int, key string) []timestampedValue {
-	c.t.Helper()
-	a := c.doKey(200, "GET", i, key, "?previous=true", "")
-	var doc struct{ Previous []timestampedValue }
-	if err := json.Unmarshal(a.body, &doc); err != nil {
-		c.t.Fatalf("%v in %s", err, a.body)
-	}
-	return doc.Previous
-}
-
 // Independent writers use all nodes, one of which is down for a while. Eventually a single-replica
 // read through any node returns the merge of all writes under the bucket's mode.
 func TestMergesUnderConcurrency(t *testing.T) {
 	const writers, writes, keyCount, down = 10, 6, 3, 4
 	simulate(t, 5, []string{"STARLING_ANTIENTROPY_INTERVAL=1s"}, func(t *testing.T, c *cluster) {
-		number := func(w, n int) string { return fmt.Sprint((w*writes+n)*37%(writers*writes) - 20) }
-		modes := []struct {
-			name  string
-			value func(w, n int) string // returns the nth value of writer w
-			want  string                // the merge of all writes
-		}{
-			{"max", number, fmt.Sprint(writers*writes - 21)},
-			{"min", number, "-20"},
-		}
+		c.declare("b", `{"conflicts":"map"}`)
 
-		for _, m := range modes {
-			c.declare(m.name, fmt.Sprintf(`{"conflicts":%q}`, m.name))
-		}
-
-		path := func(mode string, k int) string { return fmt.Sprintf("/v1/buckets/%s/keys/key-%d", mode, k) }
 		write := func(nodes []int, from, to int) *sync.WaitGroup {
 			var running sync.WaitGroup
 			for w := range writers {
 				running.Go(func() {
 					rng := rand.New(rand.NewPCG(uint64(w), uint64(from)))
-					for i := range (to - from) * keyCount * len(modes) {
-						n := from + i/keyCount/len(modes)
-						k := i / len(modes) % keyCount
-						m := modes[i%len(modes)]
-						err := c.doUntilApplied(rng, nodes, "PUT",
-							path(m.name, k), m.value(w, n), fmt.Sprint(w, " ", n))
+					for i := range (to - from) * keyCount {
+						field := fmt.Sprint(w, "-", from+i/keyCount)
+						path := fmt.Sprint(keys, "key-", i%keyCount)
+						err := c.doUntilApplied(rng, nodes, "PATCH", path, fmt.Sprintf(`{%q:1}`, field), field)
 						if err != nil {
 							t.Error(err)
 							return
@@ -312,13 +271,13 @@ func TestMergesUnderConcurrency(t *testing.T) {
 		write(all, 5, 6).Wait()
 		c.awaitConvergence(1, func(v convergence) bool { return v.Hints == 0 })
 
-		for _, m := range modes {
-			for k := range keyCount {
-				for _, i := range all {
-					if a := c.do(200, "GET", i, path(m.name, k)+"?consistency=one", ""); string(a.body) != m.want {
-						t.Errorf("key %d of %s at n%d: %s, want %s\n%s",
-							k, m.name, i, a.body, m.want, c.explain(m.name, fmt.Sprint("key-", k)))
-					}
+		for k := range keyCount {
+			key := fmt.Sprint("key-", k)
+			for _, i := range all {
+				var fields map[string]int
+				a := c.doKey(200, "GET", i, key, "?consistency=one", "")
+				if err := json.Unmarshal(a.body, &fields); err != nil || len(fields) != writers*writes {
+					t.Errorf("%s at n%d: %s, want %d fields\n%s", key, i, a.body, writers*writes, c.explain("b", key))
 				}
 			}
 		}

@@ -10,7 +10,7 @@ import (
 
 func TestLastNodeServesPartialReads(t *testing.T) {
 	simulate(t, 3, nil, func(t *testing.T, c *cluster) {
-		modes := []string{"siblings", "lww", "max", "map", "redis"}
+		modes := []string{"siblings", "lww", "map", "redis"}
 		for _, mode := range modes {
 			value := "7"
 			if mode == "map" {

@@ -206,7 +206,7 @@ func TestImportDoesNotRenewTTL(t *testing.T) {
 
 		// importAll imports one key into a bucket of each mode, and returns the keys' contexts.
 		importAll := func(ttl time.Duration) (contexts []string) {
-			for _, mode := range []string{"siblings", "lww", "max", "counter", "redis", "linearizable"} {
+			for _, mode := range []string{"siblings", "lww", "counter", "redis", "linearizable"} {
 				_, err := cl.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode})
 				noError(t, err)
 				noError(t, replace(ctx, cl, mode, newImport([]client.Op{{
@@ -286,7 +286,7 @@ func TestImportOverOtherValues(t *testing.T) {
 			return newImport([]client.Op{{Kind: client.OpPut, Key: "k", Data: []byte(value)}})
 		}
 
-		for _, mode := range []string{"counter", "min"} {
+		for _, mode := range []string{"counter", "lww"} {
 			_, err := cl.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode})
 			noError(t, err)
 		}
@@ -304,10 +304,10 @@ func TestImportOverOtherValues(t *testing.T) {
 		wantStored(t, cl, "b", "k", "newer")
 
 		// With an owner down, a blind write that may be a retry leaves recent values in place.
-		noError(t, replace(ctx, cl, "min", put("9007199254740992"), true))
+		noError(t, replace(ctx, cl, "lww", put("9007199254740992"), true))
 		c.run("kill", "3")
 
-		for _, bucket := range []string{"b", "min"} {
+		for _, bucket := range []string{"b", "lww"} {
 			noError(t, replace(ctx, cl, bucket, put("9007199254740993"), false))
 			wantStored(t, cl, bucket, "k", "9007199254740993")
 		}
@@ -328,7 +328,7 @@ func TestRepeatedImportSurvivesLossOfReplica(t *testing.T) {
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		cl := c.dial(1)
-		modes := []string{"siblings", "lww", "max", "redis", "counter"}
+		modes := []string{"siblings", "lww", "redis", "counter"}
 		keys := []string{"replaced", "copied"}
 
 		for _, mode := range modes {

@@ -222,12 +222,9 @@ func TestEditsAfterTheBucketsTTLIsRemoved(t *testing.T) {
 	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
 		cl := c.dial(1)
 
-		for _, mode := range []string{"siblings", "lww", "max", "map", "redis", "linearizable"} {
+		for _, mode := range []string{"siblings", "lww", "map", "redis", "linearizable"} {
 			c.declare(mode, `{"conflicts":"`+mode+`","ttl":"1h"}`)
 			bucket, value := "/v1/buckets/"+mode, `{"n":1}`
-			if mode == "max" {
-				value = "1"
-			}
 
 			edits := map[string]func(key string){
 				"update": func(key string) { updateTo(t, cl, mode, key, value) },

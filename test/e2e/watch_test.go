@@ -58,7 +58,7 @@ func (f follower) want(within time.Duration, state string) {
 
 func TestWaitInEveryMode(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
-		for _, mode := range []string{"siblings", "lww", "max", "min", "counter", "map", "redis", "linearizable"} {
+		for _, mode := range []string{"siblings", "lww", "counter", "map", "redis", "linearizable"} {
 			t.Log(mode)
 			c.declare(mode, `{"conflicts":"`+mode+`"}`)
 			key, value := "/v1/buckets/"+mode+"/keys/k", "7"

@@ -410,7 +410,7 @@ func TestFeedReportsExpiry(t *testing.T) {
 func TestFeedDistinguishesExpiryFromDeletion(t *testing.T) {
 	large := fmt.Sprintf(`{"a":%q}`, strings.Repeat("x", 2000))
 	for mode, value := range map[string]string{
-		"siblings": large, "lww": large, "linearizable": large, "map": large, "redis": "1", "max": "1",
+		"siblings": large, "lww": large, "linearizable": large, "map": large, "redis": "1",
 	} {
 		withCluster(t, 3, func(c *Cluster) {
 			c.declare("b", fmt.Sprintf(`{"conflicts":%q,"changes":"1h"}`, mode))

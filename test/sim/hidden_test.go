@@ -12,7 +12,7 @@ import (
 // any request.
 func TestHiddenValuesArePurged(t *testing.T) {
 	// The simulated clock starts at midnight, so the daily scan reaches partition 1 of 256 after
-	// 11.25 minutes. The losing values of an lww bucket are readable for the first ten of them.
+	// 11.25 minutes.
 	const partitions, scanned = 256, 1
 	slow := "STARLING_ANTIENTROPY_INTERVAL=10s"
 	first := Options{Nodes: 2, Settings: []string{slow, fmt.Sprint("STARLING_PARTITIONS=", partitions)}}

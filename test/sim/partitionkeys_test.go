@@ -40,7 +40,7 @@ func (c *Cluster) clientOfNode(i int) *client.Client {
 func TestPartitionKeysWorkInEveryMode(t *testing.T) {
 	withCluster(t, 5, func(c *Cluster) {
 		ctx, api := c.t.Context(), c.clientOfNode(2)
-		for _, mode := range strings.Fields("siblings lww max min map counter redis linearizable") {
+		for _, mode := range strings.Fields("siblings lww map counter redis linearizable") {
 			must(api.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode, PartitionDelimiter: "::"}))
 
 			for _, key := range strings.Fields("a a::1 a::2 a::3 a::4::x a:b b::1") {

@@ -157,11 +157,7 @@ func (r *Replacer) missingPuts(k *replacement) (missing []client.Op) {
 // enough for a key that had a value: a retried blind write leaves values in place if it cannot tell
 // that they are older. Such keys are read again, and completed by further writes.
 func (r *Replacer) setValues(ctx context.Context, keys []*replacement, firstTry bool) error {
-	err := r.write(ctx, keys, firstTry, func(k *replacement) client.Op {
-		put := k.puts[0]
-		put.Replace = true
-		return put
-	})
+	err := r.write(ctx, keys, firstTry, func(k *replacement) client.Op { return k.puts[0] })
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 
 	"starling/coordinator/quorum"
 	"starling/ring"
-	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 	"starling/tools/check/oracle"
@@ -165,7 +164,7 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 		switch {
 		case core.Status() == before:
 		case core.Status() == quorum.Done:
-			seen := datatype.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
+			seen := o.ReplyContext(n.w.contexts[c.Context], dot)
 			reply(response{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: seen})
 		default:
 			reply(response{text: fmt.Sprint("no quorum for dot ", dot)})

@@ -236,5 +236,5 @@ func (b *riakBucket) destination(datatype string) Bucket {
 	return home
 }
 
-// riakModes maps each Riak datatype to a conflict mode.
-var riakModes = map[string]string{"counter": "counter", "set": "map", "gset": "map", "map": "map", "hll": "max"}
+// riakModes maps each Riak datatype to a conflict mode. A HyperLogLog becomes a plain value.
+var riakModes = map[string]string{"counter": "counter", "set": "map", "gset": "map", "map": "map", "hll": "lww"}

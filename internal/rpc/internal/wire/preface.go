@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 9
-	MaxVersion = 9
+	MinVersion = 10
+	MaxVersion = 10
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake
