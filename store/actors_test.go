@@ -1,7 +1,6 @@
 package store
 
 import (
-	"bytes"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -226,7 +225,12 @@ func TestSequenceNumbersAreMonotonic(t *testing.T) {
 		}
 
 		put()
-		s.actors.next = s.actors.limit - 1 // go to the end of the block
+
+		// Use all but the last number of the block.
+		left := int(s.actors.ReservedLimit() - last/version.SeqStep - 1)
+		_, err := s.actors.NextDot(nil, 2, nil, nil, left-2)
+		mustSucceed(t, err)
+
 		put()
 		put()
 		if i%2 == 0 {
@@ -303,19 +307,5 @@ func TestLostWriteBeforeIdentityConfirmation(t *testing.T) {
 	s.ConfirmIdentity()
 	if w := mustPut(t, s, testRef(1, "other"), nil, "v"); w.Dot.Actor == first.Dot.Actor {
 		t.Error("an inherited actor that lost a write is still in use")
-	}
-}
-
-// The random source returns zero, which is not a valid actor, and an actor that the key already
-// has.
-func TestActorWithRepeatingRandomSource(t *testing.T) {
-	source := bytes.NewReader([]byte{7: 0, 15: 9, 23: 10})
-	a := actors{rand: source, byPartition: map[uint32]partitionActor{}, next: 1, limit: 2}
-	d, err := a.nextDot(nil, 1, version.Vector{{Actor: 9, Seq: 3}}, nil, 0)
-	if err != nil || d.Actor != 10 {
-		t.Errorf("minted %v, %v, want actor 10", d, err)
-	}
-	if _, err := a.nextDot(nil, 2, nil, nil, 0); err == nil {
-		t.Error("an actor was created from an exhausted random source")
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -38,7 +40,7 @@ func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys in
 		return err
 	}
 
-	start, end := bucketRange(partition, bucket)
+	start, end := keys.BucketRange(partition, bucket)
 	for {
 		dropped, last, err := s.dropBatch(partition, start, end)
 		if err == nil && dropped > 0 {
@@ -54,12 +56,6 @@ func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys in
 		// Resume after the last key, because iterating over the deleted keys would be slow.
 		start = append(last, 0)
 	}
-}
-
-// bucketRange returns the key range of a bucket's data rows in a partition.
-func bucketRange(partition uint32, bucket string) (start, end []byte) {
-	name := append(appendPrefix(nil, kindData, partition), bucket...)
-	return append(slices.Clip(name), 0), append(slices.Clip(name), 1)
 }
 
 func checkBucketName(bucket string) error {
@@ -82,17 +78,17 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 		return 0, nil, err
 	}
 
-	keys, err := s.engine.readFirstKeys(start, end)
+	dataKeys, err := s.engine.readFirstKeys(start, end)
 	if err != nil {
 		return 0, nil, s.losses.partitionError("reading the bucket's keys", partition, err)
 	}
-	if len(keys) == 0 {
+	if len(dataKeys) == 0 {
 		return 0, nil, nil
 	}
-	defer s.stripes.lockKeys(keys)()
+	defer s.stripes.lockKeys(dataKeys)()
 
 	b := s.engine.db.NewBatch()
-	change, size, seen, err := s.deleteRows(b, keys)
+	change, size, seen, err := s.deleteRows(b, dataKeys)
 	if err != nil {
 		_ = b.Close() // only releases memory
 		return 0, nil, s.losses.reportIfCorrupt(partition, err)
@@ -101,7 +97,7 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	dropped = int(-int64(change.Keys))
 	if dropped == 0 {
 		_ = b.Close() // only releases memory
-		return 0, keys[seen-1], nil
+		return 0, dataKeys[seen-1], nil
 	}
 
 	p := s.states.get(partition)
@@ -109,14 +105,14 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	s.engine.removals.commit(func() { s.engine.applyNoSync(b) })
 	p.end(change, 0)
 
-	for _, key := range keys[:seen] {
-		if ref, err := parseDataKey(key); err == nil {
+	for _, key := range dataKeys[:seen] {
+		if ref, err := keys.ParseData(key); err == nil {
 			s.promises.remove(ref)
 		}
 	}
 
 	s.garbage.add(partition, int64(size))
-	return dropped, keys[seen-1], nil
+	return dropped, dataKeys[seen-1], nil
 }
 
 // readFirstKeys returns the first keys in [start, end), up to dropRows of them.
@@ -129,7 +125,7 @@ func (e *engine) readFirstKeys(start, end []byte) (keys [][]byte, err error) {
 	for ok := it.First(); ok && len(keys) < dropRows; ok = len(keys) < dropRows && it.Next() {
 		keys = append(keys, bytes.Clone(it.Key()))
 	}
-	return keys, wrap("reading keys", it.Close())
+	return keys, base.Wrap("reading keys", it.Close())
 }
 
 // deleteRows adds deletions for a prefix of keys to the batch: as many rows as fit in dropBytes,
@@ -141,7 +137,7 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 		UpperBound: append(slices.Clip(keys[len(keys)-1]), 0),
 	})
 	if err != nil {
-		return change, 0, 0, wrap("reading a bucket", err)
+		return change, 0, 0, base.Wrap("reading a bucket", err)
 	}
 
 	seen = len(keys)
@@ -169,13 +165,13 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 		err = nil
 	}
 
-	return change, size, seen, wrap("reading a bucket", err)
+	return change, size, seen, base.Wrap("reading a bucket", err)
 }
 
 // deleteRow adds the deletion of a data row to the batch, along with the updates to its derived
 // rows.
 func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Node, err error) {
-	ref, err := parseDataKey(key)
+	ref, err := keys.ParseData(key)
 	if err != nil {
 		return change, err
 	}
@@ -185,14 +181,14 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 		return change, err
 	}
 
-	r := row{ref: ref, key: key, hash: nameHash(key), old: loadedObject{Object: o, size: len(value)}}
+	r := row{ref: ref, key: key, hash: keys.NameHash(key), old: loadedObject{Object: o, size: len(value)}}
 	if r.unlisted, err = s.promises.isUnlisted(&r); err != nil {
 		return change, err
 	}
 
 	change = s.updateDerivedRows(b, &r, object.Object{})
 	_ = b.Delete(key, nil) // can fail only for an indexed batch
-	s.stripes[r.hash%stripeCount].cache.evict(r.hash, r.oldTag)
+	s.stripes[r.hash%stripeCount].cache.Evict(r.hash, r.oldTag)
 	return change, nil
 }
 
@@ -200,7 +196,7 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 // uses a snapshot from the start of the iteration and reads one row per bucket. Iteration stops at
 // the first error, which is [ErrInvalid], [ErrCorrupt] or [ErrClosed].
 func (s *Store) Buckets(partition uint32) iter.Seq2[string, error] {
-	return s.engine.bucketsOfKind(kindData, partition)
+	return s.engine.bucketsOfKind(keys.KindData, partition)
 }
 
 // bucketsOfKind implements Buckets for rows whose keys begin with a partition and a bucket.
@@ -221,14 +217,14 @@ func (e *engine) eachBucket(kind byte, partition uint32, visit func(name string)
 	}
 	defer e.gate.leave()
 
-	start, end := partitionRange(kind, partition)
+	start, end := keys.PartitionRange(kind, partition)
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
 		return e.losses.partitionError("listing buckets", partition, err)
 	}
 
 	for ok := it.First(); ok; {
-		ref, err := parseName(it.Key(), partitionBytes)
+		ref, err := keys.ParseName(it.Key(), keys.PartitionBytes)
 		if err != nil {
 			_ = it.Close() // return the earlier error instead
 			return e.losses.reportIfCorrupt(partition, err)
@@ -237,7 +233,7 @@ func (e *engine) eachBucket(kind byte, partition uint32, visit func(name string)
 			break
 		}
 
-		ok = it.SeekGE(prefixEnd(appendName(slices.Clip(start), ref.Bucket, "")))
+		ok = it.SeekGE(keys.PrefixEnd(keys.AppendName(slices.Clip(start), ref.Bucket, "")))
 	}
 
 	return e.losses.partitionError("listing buckets", partition, it.Close())
@@ -253,9 +249,9 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 
 	// The offset of the bucket name in a key depends on the kind of row.
 	nameOffsets := map[byte]int{
-		kindData:   partitionBytes,
-		kindRecord: partitionBytes,
-		kindHint:   partitionBytes + targetBytes,
+		keys.KindData:   keys.PartitionBytes,
+		keys.KindRecord: keys.PartitionBytes,
+		keys.KindHint:   keys.PartitionBytes + keys.TargetBytes,
 	}
 
 	// Rows may be restored or set aside during the listing, so check before and after it.
@@ -266,7 +262,7 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 
 	for kind, at := range nameOffsets {
 		if err := s.engine.bucketNames(names, kind, at); err != nil {
-			return nil, wrap("listing buckets", err)
+			return nil, base.Wrap("listing buckets", err)
 		}
 	}
 
@@ -287,7 +283,8 @@ func (h *Hints) Buckets() (map[string]bool, error) {
 		return nil, err
 	}
 
-	return names, wrap("listing buckets with hints", h.engine.bucketNames(names, kindHint, partitionBytes+targetBytes))
+	err := h.engine.bucketNames(names, keys.KindHint, keys.PartitionBytes+keys.TargetBytes)
+	return names, base.Wrap("listing buckets with hints", err)
 }
 
 // bucketNames adds the buckets that have rows of the given kind to names. offset is the position of

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 
+	"starling/store/internal/cache"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -52,9 +54,9 @@ func (s *Store) Apply(writes []*Write) {
 
 		r := rowPool.Get().(*row)
 		r.ref = w.Ref
-		r.key = appendDataKey(r.key[:0], w.Ref)
+		r.key = keys.AppendData(r.key[:0], w.Ref)
 		r.skipEntry = w.Transferred
-		r.hash = nameHash(r.key)
+		r.hash = keys.NameHash(r.key)
 		r.stripe = &s.stripes[r.hash%stripeCount]
 		pending = append(pending, groupWrite{w, r})
 	}
@@ -119,7 +121,7 @@ func (s *Store) needsPrefetch(w *groupWrite) bool {
 	}
 
 	baseTag := s.tagOf(w.row.key, base.Hash(w.Ref.Bucket, w.Ref.Key))
-	return !w.row.stripe.cache.has(baseTag)
+	return !w.row.stripe.cache.Has(baseTag)
 }
 
 // applyGroup commits the first writes of a group, up to maxGroupBytes, in one batch. It sets their
@@ -229,14 +231,14 @@ func (s *Store) Prefetch(refs []object.Ref) {
 type uncachedRow struct {
 	ref object.Ref
 	key []byte
-	gen generation
+	gen cache.Generation
 }
 
 // uncachedRows returns the rows that [Store.Get] would look up in Pebble and then cache.
 func (s *Store) uncachedRows(refs []object.Ref) (misses []uncachedRow) {
 	var key []byte
 	for _, ref := range refs {
-		key = appendDataKey(key[:0], ref)
+		key = keys.AppendData(key[:0], ref)
 		if gen, ok := s.isUncached(ref, key); ok {
 			misses = append(misses, uncachedRow{ref, bytes.Clone(key), gen})
 		}
@@ -245,16 +247,16 @@ func (s *Store) uncachedRows(refs []object.Ref) (misses []uncachedRow) {
 }
 
 // isUncached reports whether uncachedRows includes a data row, and returns its stripe's generation.
-func (s *Store) isUncached(ref object.Ref, key []byte) (generation, bool) {
-	hash := nameHash(key)
-	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
-	return gen, value == nil && !gen.isChanging() && !s.filter.excludes(hash) &&
+func (s *Store) isUncached(ref object.Ref, key []byte) (cache.Generation, bool) {
+	hash := keys.NameHash(key)
+	value, gen := s.stripes[hash%stripeCount].cache.Get(hash, key)
+	return gen, value == nil && !gen.IsChanging() && !s.filter.Excludes(hash) &&
 		s.engine.checkRef(ref) == nil && s.repairer.scans.check(ref, false) == nil
 }
 
 // NeedsPrefetch reports whether [Store.Prefetch] would read the key. It never reads from disk.
 func (s *Store) NeedsPrefetch(ref object.Ref) bool {
 	var buf [128]byte
-	_, ok := s.isUncached(ref, appendDataKey(buf[:0], ref))
+	_, ok := s.isUncached(ref, keys.AppendData(buf[:0], ref))
 	return ok
 }

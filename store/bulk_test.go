@@ -113,7 +113,7 @@ func TestApplyMatchesSingleWrites(t *testing.T) {
 
 func evictCachedRows(s *Store) {
 	for i := range s.stripes {
-		s.stripes[i].cache.evictRows()
+		s.stripes[i].cache.EvictRows()
 	}
 }
 
@@ -157,7 +157,7 @@ func TestWritesOfAGroupAreIndependent(t *testing.T) {
 	}
 	wantValues(t, mustGet(t, openFor(t, small(crash(fs, 0, 1))), synced.Ref), "1")
 
-	s.engine.space.recordFull(ErrDiskFull)
+	s.engine.space.RecordFull(ErrDiskFull)
 	put := &Write{Ref: testRef(0, "put"), Update: addOne}
 	del := &Write{Ref: synced.Ref, Update: constantUpdate(synced.Result.Object.Vector, object.Sibling{Tombstone: true})}
 	s.Apply([]*Write{put, del})

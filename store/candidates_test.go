@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -135,7 +136,7 @@ func TestOrdinaryKeysHaveNoExtraRows(t *testing.T) {
 		mustMerge(t, s, testRef(1, key(i%10)), foreign(9, uint64(i+1), "m"))
 	}
 
-	for _, kind := range []byte{kindCandidate, kindCounts} {
+	for _, kind := range []byte{keys.KindCandidate, keys.KindCounts} {
 		if n := rowCount(t, s, kind, 1); n != 0 {
 			t.Errorf("%d rows of kind %c", n, kind)
 		}
@@ -249,8 +250,8 @@ func TestDamagedPurgeRows(t *testing.T) {
 		}
 	}
 
-	key := appendDataKey(nil, testRef(1, "k"))
-	key[0] = kindCandidate
+	key := keys.AppendData(nil, testRef(1, "k"))
+	key[0] = keys.KindCandidate
 	set(key)
 
 	for c, err := range s.Candidates(1, object.Ref{}, maxTimeMS) {
@@ -260,9 +261,9 @@ func TestDamagedPurgeRows(t *testing.T) {
 		}
 	}
 
-	set(appendPrefix(nil, kindCounts, 2))
+	set(keys.AppendPrefix(nil, keys.KindCounts, 2))
 	wantTombstones(t, s, 1) // Partition 2 holds no keys, so its counts are not read.
-	set(appendPrefix(nil, kindCounts, 1))
+	set(keys.AppendPrefix(nil, keys.KindCounts, 1))
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
 }
@@ -279,7 +280,7 @@ func TestLostCandidates(t *testing.T) {
 
 	for name, rows := range map[string][]byte{
 		"candidates": binary.BigEndian.AppendUint64(nil, dueMS),
-		"counts":     appendPrefix(nil, kindCounts, 3),
+		"counts":     keys.AppendPrefix(nil, keys.KindCounts, 3),
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()

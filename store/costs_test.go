@@ -173,7 +173,7 @@ func (m *costModel) ref(i int) object.Ref {
 
 // write performs as many puts as there are keys. choose returns the key of each.
 func (m *costModel) write(choose func(i int) int) {
-	defer m.s.engine.pacer.suspend()()
+	defer m.s.engine.pacer.Suspend()()
 	for i := range m.keys {
 		sib := object.Sibling{
 			Value:       noise(m.rand.Uint64(), *costValueBytes),

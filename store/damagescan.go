@@ -15,7 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
-	"starling/store/merkle"
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -186,9 +187,9 @@ func (rp *Repairer) readForRepair(ref object.Ref) (object.Object, error) {
 // readNewest reads an object from the newest level that has its key. Unlike load, it succeeds if
 // only an older version of the key is damaged.
 func (e *engine) readNewest(ref object.Ref) (object.Object, error) {
-	value, err := e.get(appendDataKey(nil, ref))
+	value, err := e.get(keys.AppendData(nil, ref))
 	if err != nil || value == nil {
-		return object.Object{}, wrap("reading an object", err)
+		return object.Object{}, base.Wrap("reading an object", err)
 	}
 	return decode(value)
 }
@@ -237,9 +238,9 @@ func (rp *Repairer) ListKeysAfter(
 	}
 	defer rp.engine.gate.leave()
 
-	page := keyPage{rows: partitionRows(kindIndex, partition), limit: limit}
+	page := keyPage{rows: partitionRows(keys.KindIndex, partition), limit: limit}
 	if after.Bucket != "" {
-		page.rows.start = append(indexKeyOf(after), 0)
+		page.rows.start = append(keys.IndexOf(after), 0)
 	}
 
 	if complete, err = rp.fillPage(ctx, partition, &page); err != nil {
@@ -248,12 +249,12 @@ func (rp *Repairer) ListKeysAfter(
 
 	lost, unnamed := rp.lost.List()
 	for _, ref := range lost {
-		page.add(indexKeyOf(ref))
+		page.add(keys.IndexOf(ref))
 	}
 
 	page.truncate()
 	for _, key := range page.keys {
-		ref, _ := parseIndexKey(key) // add has parsed it before
+		ref, _ := keys.ParseIndex(key) // add has parsed it before
 		refs = append(refs, ref)
 	}
 	return refs, complete && !slices.Contains(unnamed, partition), nil
@@ -279,16 +280,11 @@ func (rp *Repairer) fillPage(ctx context.Context, partition uint32, page *keyPag
 	}
 
 	// Every key has an index row and a data row, so either kind gives a complete list.
-	return rp.engine.visitReadable(ctx, partitionRows(kindData, partition), neverFailing(func(key, _ []byte) {
-		if ref, err := parseDataKey(key); err == nil {
-			page.add(indexKeyOf(ref))
+	return rp.engine.visitReadable(ctx, partitionRows(keys.KindData, partition), neverFailing(func(key, _ []byte) {
+		if ref, err := keys.ParseData(key); err == nil {
+			page.add(keys.IndexOf(ref))
 		}
 	}))
-}
-
-func indexKeyOf(ref object.Ref) []byte {
-	leaf := merkle.LeafOf(nameHash(appendDataKey(nil, ref)))
-	return appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key)
 }
 
 // A keyPage collects the first limit index keys in the range rows. They may be added in any order.
@@ -299,7 +295,7 @@ type keyPage struct {
 }
 
 func (p *keyPage) add(key []byte) {
-	if _, err := parseIndexKey(key); err != nil || !p.rows.overlaps(keyRange(key)) {
+	if _, err := keys.ParseIndex(key); err != nil || !p.rows.overlaps(keyRange(key)) {
 		return
 	}
 
@@ -338,7 +334,7 @@ func (e *engine) visitTables(ctx context.Context, g gap, visit func(key, _ []byt
 
 	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
 	if err != nil {
-		return false, wrap("listing tables", err)
+		return false, base.Wrap("listing tables", err)
 	}
 
 	complete = true
@@ -360,13 +356,13 @@ func (e *engine) visitTables(ctx context.Context, g gap, visit func(key, _ []byt
 func (e *engine) visitTable(path string, g gap, visit func(key, _ []byte) error) error {
 	r, err := e.openTable(path)
 	if err != nil {
-		return wrap("opening "+path, err)
+		return base.Wrap("opening "+path, err)
 	}
 	defer func() { _ = r.Close() }() // opened read-only
 
 	it, err := r.NewIter(sstable.NoTransforms, g.start, g.end, sstable.AssertNoBlobHandles)
 	if err != nil {
-		return wrap("reading "+path, err)
+		return base.Wrap("reading "+path, err)
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
 
@@ -387,5 +383,5 @@ func (e *engine) visitTable(path string, g gap, visit func(key, _ []byte) error)
 		}
 	}
 
-	return wrap("reading "+path, damage)
+	return base.Wrap("reading "+path, damage)
 }

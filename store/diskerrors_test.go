@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/store/internal/disk"
 	"starling/store/object"
 )
 
@@ -107,7 +108,7 @@ func TestBadSectorOutsideTheTables(t *testing.T) {
 					}
 
 					files := fmt.Sprint(filesWith(t, fs, ""))
-					if c.files == ".log" && (n < all-35 || !strings.Contains(files, unreadablePrefix)) {
+					if c.files == ".log" && (n < all-35 || !strings.Contains(files, disk.UnreadablePrefix)) {
 						t.Errorf("%d keys are left in the files %s", n, files)
 					}
 				})
@@ -275,13 +276,13 @@ func TestFailedInspectionIsReportedAndRetried(t *testing.T) {
 		isDead.Store(true)
 		_, err := s.Get(testRef(1, key(2)))
 		wantError(t, err, syscall.EIO)
-		time.Sleep(2 * diskErrorLifetime)
-		if st := s.Stats(); !st.Unrepaired || !isIOError(st.DiskError) {
+		time.Sleep(2 * disk.ErrorLifetime)
+		if st := s.Stats(); !st.Unrepaired || !disk.IsIOError(st.DiskError) {
 			t.Errorf("on a dead disk, the statistics are %+v", st)
 		}
 
 		isDead.Store(false)
-		time.Sleep(2 * diskErrorLifetime)
+		time.Sleep(2 * disk.ErrorLifetime)
 		if st := s.Stats(); st.Unrepaired || st.DiskError != nil || st.Corruptions > 0 {
 			t.Errorf("after the fault, the statistics are %+v", st)
 		}
@@ -352,7 +353,8 @@ func TestErrorInEveryFileOperation(t *testing.T) {
 		defer mu.Unlock()
 
 		for _, files := range []string{
-			"", ".sst", ".log", manifestPrefix, mirrorPrefix, "marker.", "OPTIONS", positionsName, recordsName,
+			"", ".sst", ".log", disk.ManifestPrefix, disk.MirrorPrefix, "marker.", "OPTIONS",
+			disk.PositionsName, disk.RecordsName,
 		} {
 			if strings.Contains(op.Path, files) {
 				faults[fileFault{phase, op.Kind, files, syscall.EIO}] = true
@@ -466,8 +468,8 @@ func namesCause(err error, cause syscall.Errno) bool {
 	case errors.Is(err, ErrStalled):
 		return true
 	case errors.Is(err, ErrDiskFull):
-		return isDiskFull(cause)
-	case errors.Is(err, ErrLocked), errors.Is(err, ErrFormat), errors.Is(err, ErrCorrupt) && !isIOError(cause):
+		return disk.IsDiskFull(cause)
+	case errors.Is(err, ErrLocked), errors.Is(err, ErrFormat), errors.Is(err, ErrCorrupt) && !disk.IsIOError(cause):
 		return false
 	}
 	return strings.Contains(err.Error(), cause.Error())
@@ -489,7 +491,7 @@ func useStore(o Options, phase *atomic.Value, acknowledged *atomic.Int64) (errs 
 		select {
 		case errs = <-served:
 		case <-time.After(time.Second):
-			isFull = s.engine.space.check() != nil
+			isFull = s.engine.space.Check() != nil
 		}
 	}
 

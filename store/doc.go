@@ -3,25 +3,32 @@
 // also updates the Merkle leaves used by anti-entropy. An actor whose writes may have been lost
 // never assigns another dot.
 //
+// # Components
+//
+// [Store] reads and writes objects. [Meta], [Hints], [Records], [Journals] and [LostKeys] each own
+// one other kind of data, and [Repairer] repairs damage to all of them. They share the engine,
+// which owns Pebble. Locks are acquired in the order Journals.mu, stripe locks, Meta.mu.
+//
+// The packages under internal know nothing of these types: [keys] defines the key space, [actors]
+// assigns dots, [cache] avoids reads, [disk] guards the files, and [base] has the shared errors.
+//
 // # Files
 //
-//   - Opening and closing: store.go, options.go, gate.go, private.go, private_linux.go,
-//     pebbleerrors.go.
-//   - The on-disk layout: keys.go, meta.go.
-//   - Reads and writes: read.go, write.go, bulk.go, partition.go, actors.go, records.go,
-//     promises.go, onchange.go.
-//   - Caches and filters: rowcache.go, keyfilter.go, blockfilter.go.
-//   - Hashes of objects: hashes.go, hashcache.go.
-//   - Hints: hints.go.
+//   - Opening and closing: store.go, options.go.
+//   - The engine: engine.go, gate.go, durable.go, syncer.go, level0.go, writedelay.go,
+//     loadthrottle.go.
+//   - Reads and writes: read.go, write.go, bulk.go, partition.go, replaced.go, promises.go,
+//     onchange.go, hashes.go.
+//   - Using the caches: caches.go, heap_cgo.go, heap_nocgo.go.
+//   - Deleting data: purge.go, postdated.go, persist.go, expire.go, bucketdrop.go.
+//   - Reclaiming disk space: garbage.go, reclaim.go.
+//   - Metadata: meta.go.
+//   - Hints: hints.go, hintrepair.go.
+//   - Idempotency records: records.go.
 //   - Journals of change feeds: journal.go, journalset.go, timers.go.
-//   - Durability: durable.go, log.go, syncer.go, persist.go.
-//   - Deleting data: purge.go, expire.go, bucketdrop.go, garbage.go, reclaim.go.
-//   - Disk space and throttling: space.go, guardedfs.go, pacer.go, writedelay.go, level0.go,
-//     loadthrottle.go, usage.go.
-//   - Detecting lost files at startup: recovery.go, positions.go, slotfile.go.
-//   - Finding and repairing damage: scrub.go, scrub_linux.go, damagescan.go, losses.go,
-//     lostkeys.go, repair.go, hintrepair.go, diskerrors.go, reread.go.
-//   - Metrics and test hooks: metrics.go, testhook.go.
+//   - Finding and repairing damage: scrub.go, losses.go, damagescan.go, repair.go.
+//   - Data that a repair could not recover: lostkeys.go, setaside.go, reread.go, unreadable.go.
+//   - Sizes, metrics and test hooks: usage.go, metrics.go, testhook.go.
 //
 // # Guarantees
 //
@@ -171,17 +178,17 @@
 // to this store have been retired.
 //
 // The old object can come back in a merge, or as the context of a put. It then covers A:m while the
-// row does not, which looks like data loss (see observe and hasLostWrites). Retiring A is always
-// safe, but adds an entry to the vector of every key that is written afterwards. This would happen
-// whenever one owner has purged a key before another, and whenever a client writes with the context
-// from a 404 response. The store therefore remembers A:m for a bounded number of purged rows until
-// it is closed. A context that covers at most A:m is then not treated as data loss, but one that
-// covers A:m+1 is. Prune is simpler: the row keeps all its siblings, and the writes that its vector
-// no longer covers are superseded on all replicas.
+// row does not, which looks like data loss (see actors.Set.Observe and hasLostWrites). Retiring A
+// is always safe, but adds an entry to the vector of every key that is written afterwards. This
+// would happen whenever one owner has purged a key before another, and whenever a client writes
+// with the context from a 404 response. The store therefore remembers A:m for a bounded number of
+// purged rows until it is closed. A context that covers at most A:m is then not treated as data
+// loss, but one that covers A:m+1 is. Prune is simpler: the row keeps all its siblings, and the
+// writes that its vector no longer covers are superseded on all replicas.
 //
 // # References
 //
-// keys.go and meta.go describe the on-disk layout. Versioning follows Preguiça et al., "Dotted
+// Package keys and meta.go describe the on-disk layout. Versioning follows Preguiça et al., "Dotted
 // Version Vectors: Logical Clocks for Optimistic Replication" (2010). In the Dynamo paper (DeCandia
 // et al., 2007), section 4.4 covers the replica's part of a put, and section 4.7 covers Merkle
 // trees.

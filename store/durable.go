@@ -10,6 +10,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -44,8 +47,8 @@ func (e *engine) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
 // becomes durable with the next sync. applyNoSync takes ownership of the batch.
 func (e *engine) applyNoSync(b *pebble.Batch) (seq uint64) {
 	defer e.exitOnPanic()
-	e.space.recordWrite(b.Len())
-	e.pacer.wrote(b.Len())
+	e.space.RecordWrite(b.Len())
+	e.pacer.Wrote(b.Len())
 
 	e.commits.begin()
 	e.must(e.db.Apply(b, pebble.NoSync))
@@ -105,8 +108,8 @@ func (s *Store) IsDurable(ref object.Ref) bool {
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)
 
-	r.key = appendDataKey(r.key[:0], ref)
-	stripe := &s.stripes[nameHash(r.key)%stripeCount]
+	r.key = keys.AppendData(r.key[:0], ref)
+	stripe := &s.stripes[keys.NameHash(r.key)%stripeCount]
 	if !stripe.mu.TryLock() {
 		return false
 	}
@@ -169,7 +172,7 @@ func (s *Store) PendingWrites() (commit, sync uint64) {
 // and the disk has no space to flush them.
 func (e *engine) checkStalled() error {
 	if e.counts.isStalled() {
-		return e.space.check()
+		return e.space.Check()
 	}
 	return nil
 }
@@ -177,7 +180,7 @@ func (e *engine) checkStalled() error {
 // checkReserve returns ErrDiskFull if there is not even enough space for a delete. A delete must be
 // written to the log and to an sstable before it frees any space.
 func (e *engine) checkReserve() error {
-	if err := e.space.checkDelete(); err != nil {
+	if err := e.space.CheckDelete(); err != nil {
 		return err
 	}
 	return e.checkStalled()
@@ -195,7 +198,7 @@ func (e *engine) admitDelete() error {
 // adds no value, such as a delete, may use the reserve. Every write waits for room in level 0.
 func (e *engine) admit(old, next object.Object) error {
 	if addsValue(old, next) {
-		if err := e.space.check(); err != nil {
+		if err := e.space.Check(); err != nil {
 			return err
 		}
 		return e.awaitLevel0()
@@ -271,22 +274,26 @@ func (e *engine) fatal(err error) {
 	panic(fmt.Errorf("store: OnFatal returned after %w", err))
 }
 
+// maxFlushFailures is the number of consecutive failed flushes after which Open, Close and
+// stalled writes no longer wait for a flush.
+const maxFlushFailures = 50
+
 // recordFlush counts failed flushes. Pebble retries a flush forever, and neither its Open nor a
 // stalled commit can be interrupted, so recordFlush terminates the process if one of them is
 // waiting. No write is lost, because the logs are kept until a flush succeeds.
 func (e *engine) recordFlush(err error) {
-	if !isSystemError(err) { // Pebble also reports an error for a flush that had no output.
-		e.dir.errs.flushes.Store(0)
+	if !disk.IsSystemError(err) { // Pebble also reports an error for a flush that had no output.
+		e.dir.Errors().ResetFailedFlushes()
 		return
 	}
 
-	if e.serving.Load() && isDiskFull(err) {
+	if e.serving.Load() && disk.IsDiskFull(err) {
 		return // the store waits for space
 	}
 
-	e.dir.errs.record(err)
+	e.dir.Errors().Record(err)
 	isAwaited := !e.serving.Load() || e.counts.isStalled()
-	if e.dir.errs.flushes.Add(1) >= maxFlushFailures && isAwaited {
+	if e.dir.Errors().CountFailedFlush() >= maxFlushFailures && isAwaited {
 		e.fatal(fmt.Errorf("store: writing a table: %w", err))
 	}
 }
@@ -298,10 +305,10 @@ func (e *engine) flushBeforeClose() error {
 	defer cancel(nil)
 
 	e.tasks.Go(func() {
-		for polls := 1; sleep(ctx, flushRetryDelay); polls++ {
-			if e.dir.errs.flushes.Load() >= maxFlushFailures {
-				cancel(errors.Join(errors.New("tables cannot be written"), e.dir.errs.recent()))
-			} else if e.space.check() != nil && polls >= maxFlushFailures {
+		for polls := 1; base.Sleep(ctx, disk.FlushRetryDelay); polls++ {
+			if e.dir.Errors().FailedFlushes() >= maxFlushFailures {
+				cancel(errors.Join(errors.New("tables cannot be written"), e.dir.Errors().Recent()))
+			} else if e.space.Check() != nil && polls >= maxFlushFailures {
 				cancel(ErrDiskFull)
 			}
 		}
@@ -320,7 +327,7 @@ func (e *engine) flushUntil(ctx context.Context) error {
 	defer e.exitOnPanic()
 	done, err := e.db.AsyncFlush()
 	if err != nil {
-		return wrap("flushing", err)
+		return base.Wrap("flushing", err)
 	}
 
 	select {
@@ -339,4 +346,4 @@ func (e *engine) flushWithTimeout(ctx context.Context) error {
 }
 
 // IsFull reports whether the store rejects new values for lack of disk space. It never blocks.
-func (s *Store) IsFull() bool { return s.engine.space.full.Load() }
+func (s *Store) IsFull() bool { return s.engine.space.IsFull() }

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -195,7 +196,7 @@ func TestSyncDoesNotCoverLaterCommits(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "first"), nil, "v")
 	b := s.engine.db.NewBatch()
-	_ = b.Set(metaKey(scopeUser, "x"), nil, nil)
+	_ = b.Set(keys.Meta(keys.ScopeUser, "x"), nil, nil)
 	if seq := s.engine.applyNoSync(b); s.engine.syncer.isSynced(seq) || !s.engine.syncer.isSynced(seq-1) {
 		t.Errorf("the horizon is at %d, and the next commit %d", s.engine.syncer.durableSeqNum.Load(), seq)
 	}

@@ -17,6 +17,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"starling/store/internal/base"
+	"starling/store/internal/cache"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 )
 
 // engine is the Pebble database, together with everything that applies to rows of any kind: group
@@ -26,22 +31,22 @@ type engine struct {
 	opts   *Options
 	log    *slog.Logger
 	counts *counts
-	dir    *dataDir
+	dir    *disk.Dir
 	losses *losses
 
 	db *pebble.DB
 	// blocks is Pebble's block cache.
 	blocks *pebble.Cache
 	// files is the file system that Pebble uses.
-	files *guardedFS
+	files *disk.GuardedFS
 	// tables and newTables are the options for reading and writing sstables directly.
 	tables    sstable.ReaderOptions
 	newTables sstable.WriterOptions
 
 	gate        *gate
 	loads       loadThrottle
-	space       *space
-	pacer       *pacer
+	space       *disk.Space
+	pacer       *disk.Pacer
 	delay       *writeDelay
 	level0      level0
 	compactions *scheduler
@@ -66,8 +71,8 @@ type engine struct {
 func (e *engine) init(stop <-chan struct{}) {
 	e.gate = newGate()
 	e.loads = newLoadThrottle(*e.opts)
-	e.space = newSpace(e.dir, e.opts.FreeFloorBytes, stop)
-	e.pacer = newPacer(e.opts.MemtableBytes)
+	e.space = disk.NewSpace(e.dir, e.opts.FreeFloorBytes, stop)
+	e.pacer = disk.NewPacer(e.opts.MemtableBytes)
 	e.delay = e.newWriteDelay()
 	e.level0.changed = make(chan struct{}, 1)
 	e.syncer = newSyncer(e.syncLog, e.observeSyncWait)
@@ -83,40 +88,13 @@ func (e *engine) init(stop <-chan struct{}) {
 // log has already been created in the old format by then. In that case, open opens Pebble a
 // second time.
 func (e *engine) open() error {
-	check, err := e.dir.checkFiles()
-	if err != nil {
-		return err
-	}
-
-	old, err := pebble.Peek(e.opts.Dir, e.opts.FS)
-	if err != nil {
-		return e.dir.classifyOpenError(err)
-	}
-
-	if old.OptionsFilename != "" {
-		if !old.Exists {
-			// Pebble would create a new database here and delete the existing sstables.
-			return fmt.Errorf("%w: %s has a database, but no marker.manifest file", ErrCorrupt, e.opts.Dir)
-		}
-		if err := e.dir.checkOptionsFile(old.OptionsFilename); err != nil {
-			return err
-		}
-	}
-
-	err = e.openWithPlaceholders()
-	isDamage := errors.Is(err, ErrCorrupt) || isIOError(err) && e.dir.hasReplicas()
-	if isDamage && isLogReplayError(err) {
-		// The damage is beyond the recorded position. Pebble has not modified any file yet.
-		if err = e.dir.setLogsAside(check, "a log file is damaged"); err == nil {
-			err = e.openOnce()
-		}
-	}
+	old, err := e.dir.OpenDatabase(e.openOnce, func(table string) { e.losses.queueInspection(table, time.Now()) })
 	if err != nil {
 		return err
 	}
 
 	isOldFormat := old.Exists && old.FormatMajorVersion < engineFormat
-	if isOldFormat || !old.Exists && e.dir.lostWrites() != "" {
+	if isOldFormat || !old.Exists && e.dir.LostWrites() != "" {
 		return e.reopen()
 	}
 	return nil
@@ -129,7 +107,7 @@ func (e *engine) reopen() error {
 	db := e.db
 	e.db = nil
 	if err := db.Close(); err != nil {
-		return wrap("closing the engine", err)
+		return base.Wrap("closing the engine", err)
 	}
 	return e.openOnce()
 }
@@ -147,7 +125,7 @@ func (e *engine) openOnce() error {
 	db, err := pebble.Open(e.opts.Dir, o)
 	if err != nil {
 		e.compactions.Unregister()
-		return e.dir.classifyOpenError(err)
+		return e.dir.ClassifyOpenError(err)
 	}
 
 	e.compactions.resume()
@@ -155,6 +133,10 @@ func (e *engine) openOnce() error {
 	e.newTables = o.MakeWriterOptions(0, db.TableFormat())
 	return nil
 }
+
+// diskFullTimeout is how long Close waits for in-flight operations while the disk is full. A
+// write that has passed the space check may block in Pebble until space is available.
+const diskFullTimeout = 10 * time.Second
 
 // drain closes the gate and waits for in-flight operations. It returns false if they are still
 // running after diskFullTimeout and the disk is full.
@@ -168,7 +150,7 @@ func (e *engine) drain() bool {
 		case <-drained:
 			return true
 		case <-tick.C:
-			if e.space.check() != nil {
+			if e.space.Check() != nil {
 				return false
 			}
 		}
@@ -179,17 +161,12 @@ func (e *engine) drain() bool {
 func (e *engine) close() error {
 	var err error
 	if e.db != nil {
-		err = wrap("closing the engine", e.db.Close())
+		err = base.Wrap("closing the engine", e.db.Close())
 	}
 	if e.serving.Load() {
-		_ = e.dir.positions.save() // if this fails, the older positions are still correct
+		_ = e.dir.SavePositions() // if this fails, the older positions are still correct
 	}
-	if e.dir.positions != nil {
-		err = errors.Join(err, wrap("closing "+positionsName, e.dir.positions.file.close()))
-	}
-
-	err = errors.Join(err, wrap("closing "+recordsName, e.dir.recordsCopy.close()))
-	return errors.Join(err, wrap("unlocking the directory", e.dir.fileLock.Close()))
+	return errors.Join(err, e.dir.Close())
 }
 
 // flushDelay is how long Pebble waits after a range deletion before it flushes, which starts
@@ -209,14 +186,13 @@ const blockBytes = 4 << 10
 func (e *engine) pebbleOptions() *pebble.Options {
 	compactions := newScheduler()
 	e.compactions = compactions
-	blockCacheBytes := e.opts.CacheBytes - e.opts.CacheBytes/rowCacheShare - e.opts.CacheBytes/filterShare
 	o := &pebble.Options{
-		Cache:                       pebble.NewCache(blockCacheBytes),
+		Cache:                       pebble.NewCache(cache.BlockCacheBytes(e.opts.CacheBytes)),
 		FS:                          e.opts.FS,
-		Lock:                        e.dir.fileLock,
+		Lock:                        e.dir.FileLock(),
 		FormatMajorVersion:          engineFormat,
 		Merger:                      leafMerger,
-		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newPrefixCollector},
+		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{keys.NewPrefixCollector},
 		Logger:                      engineLogger{e},
 		EventListener:               e.events(compactions),
 		MemTableSize:                uint64(e.opts.MemtableBytes),
@@ -257,35 +233,21 @@ func (e *engine) pebbleOptions() *pebble.Options {
 		e.opts.tuneEngine(o)
 	}
 	if vfs.Root(o.FS) == vfs.Default {
-		// This adds Pebble's slow-disk detection. It must be wrapped by guardedFS, or waiting for
-		// space on a full disk would be reported as a slow write.
+		// This adds Pebble's slow-disk detection. It must be wrapped by disk.GuardedFS, or waiting
+		// for space on a full disk would be reported as a slow write.
 		o.WithFSDefaults()
 	}
 
-	e.files = e.newGuardedFS(o.FS)
+	e.files = e.dir.Guard(o.FS, disk.GuardOptions{
+		Space:    e.space,
+		Pacer:    e.pacer,
+		Serving:  &e.serving,
+		OnFatal:  e.fatal,
+		OnSlow:   e.onSlowDisk,
+		Attempts: e.opts.diskFullAttempts,
+	})
 	o.FS = e.files
 	return o
-}
-
-// newGuardedFS wraps fs for use by Pebble. Writes that hit a full disk are retried, and a failure
-// to write the log terminates the process.
-func (e *engine) newGuardedFS(fs vfs.FS) *guardedFS {
-	g := &guardedFS{
-		FS:        vfs.OnDiskFull(fs, e.space.onFull),
-		dir:       e.opts.Dir,
-		fatal:     e.fatal,
-		space:     e.space,
-		pacer:     e.pacer,
-		errs:      &e.dir.errs,
-		attempts:  e.opts.diskFullAttempts,
-		positions: e.dir.positions,
-		serving:   &e.serving,
-	}
-
-	if _, isOSFS := e.opts.FS.(privateFS); isOSFS {
-		g.direct = e.newUringWriter
-	}
-	return g
 }
 
 // events returns the listener for Pebble's events. The callbacks may run under Pebble's locks, so
@@ -293,23 +255,23 @@ func (e *engine) newGuardedFS(fs vfs.FS) *guardedFS {
 func (e *engine) events(compactions *scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: e.onBackgroundError,
-		CompactionBegin: func(pebble.CompactionInfo) { e.space.addCompactions(1) },
+		CompactionBegin: func(pebble.CompactionInfo) { e.space.AddCompactions(1) },
 		CompactionEnd: func(i pebble.CompactionInfo) {
-			e.space.addCompactions(-1)
+			e.space.AddCompactions(-1)
 			compactions.recordResult(i)
 			e.level0.notify()
 		},
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
-			if !isIOError(i.Details) { // a read error is counted only if it lasts
+			if !disk.IsIOError(i.Details) { // a read error is counted only if it lasts
 				e.counts.corruptions.Add(1)
 			}
 			e.losses.queueInspection(i.Path, time.Now())
 		},
 		DiskSlow:   e.onSlowDisk,
-		FlushBegin: e.pacer.flushBegins,
+		FlushBegin: e.pacer.FlushBegins,
 		FlushEnd: func(i pebble.FlushInfo) {
 			e.recordFlush(i.Err)
-			e.pacer.flushEnds(i)
+			e.pacer.FlushEnds(i)
 			e.level0.notify()
 		},
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) { e.onStallBegin(i.Reason) },
@@ -333,23 +295,23 @@ const tableStatsRetryDelay = 50 * time.Millisecond
 
 func (e *engine) onBackgroundError(err error) {
 	e.counts.backgroundErrors.Add(1)
-	if isDiskFull(err) {
-		e.space.recordFull(err) // logs only on a state change, because Pebble retries repeatedly
+	if disk.IsDiskFull(err) {
+		e.space.RecordFull(err) // logs only on a state change, because Pebble retries repeatedly
 		return
 	}
 
 	// If Pebble cannot read a table, it retries loading the table's statistics in a tight loop,
 	// which would starve the repair, so sleep between its attempts. Sleeping is safe because that
 	// job holds no lock during this call, unlike a compaction.
-	if isLoadingTableStats() {
+	if disk.IsLoadingTableStats() {
 		time.Sleep(tableStatsRetryDelay)
 	}
 	if pebble.ExtractDataCorruptionInfo(err) != nil {
 		return // a damaged table is logged once, when it is inspected
 	}
 
-	e.dir.errs.record(err)
-	if e.dir.errs.shouldLog(err) {
+	e.dir.Errors().Record(err)
+	if e.dir.Errors().ShouldLog(err) {
 		e.log.Error("background flush or compaction failed", "err", err.Error()) // err.Error omits the stack trace
 	}
 }
@@ -373,10 +335,16 @@ func (l engineLogger) Fatalf(format string, args ...any) {
 	l.e.fatal(fmt.Errorf("store: engine: "+format, args...))
 }
 
+// pauseRatioAt returns the ratio of pause time to work time for the given number of L0 sublevels.
+// Compactions start at two sublevels, and writes stall at 36.
+func pauseRatioAt(sublevels int32) int64 {
+	return 7 >> max(0, sublevels-2) // duty cycles of 1/8, 1/4, 1/2 and 1
+}
+
 // pauseRatio returns the pause ratio for a store that is in use. It is 0 on a full disk, because
 // flushes and compactions may free space.
 func (e *engine) pauseRatio() int64 {
-	if e.space.full.Load() {
+	if e.space.IsFull() {
 		return 0
 	}
 	return pauseRatioAt(e.db.Metrics().Levels[0].Sublevels)

@@ -8,13 +8,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
 // When all values of a key have expired, the key is no longer readable, but its row must remain
 // until all members have agreed to purge it. To free space sooner, the store drops the values and
-// keeps the metadata. Expiry rows (kindExpiry) index such keys by time. If any value of a key is
-// still live, the store keeps all of them, because the bucket's mode may merge siblings.
+// keeps the metadata. Expiry rows (keys.KindExpiry) index such keys by time. If any value of a key
+// is still live, the store keeps all of them, because the bucket's mode may merge siblings.
 
 // dropExpiredRows is the number of rows that DropExpired processes per batch.
 const dropExpiredRows = 128
@@ -24,7 +26,7 @@ const expiryBytes = 1 + 8
 
 // appendExpiryKey appends the key of the expiry row of a data row or a hint row.
 func appendExpiryKey(dst []byte, ms int64, rowKey []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(append(dst, kindExpiry), uint64(ms)), rowKey...)
+	return append(binary.BigEndian.AppendUint64(append(dst, keys.KindExpiry), uint64(ms)), rowKey...)
 }
 
 // updateExpiry updates the expiry row of r for its new object next, and adds the changes to the
@@ -49,7 +51,7 @@ func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 
 // HasExpired reports whether [Store.DropExpired] has any work to do for the time beforeMS.
 func (s *Store) HasExpired(beforeMS int64) (bool, error) {
-	due, err := s.readExpiryKeys([]byte{kindExpiry}, beforeMS, 1)
+	due, err := s.readExpiryKeys([]byte{keys.KindExpiry}, beforeMS, 1)
 	return len(due) > 0, err
 }
 
@@ -66,7 +68,7 @@ func (s *Store) HasExpired(beforeMS int64) (bool, error) {
 // still processes the other keys. Like [Store.Purge], it works on a full disk.
 func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error {
 	var damage error
-	for start := []byte{kindExpiry}; ; {
+	for start := []byte{keys.KindExpiry}; ; {
 		due, err := s.readExpiryKeys(start, beforeMS, dropExpiredRows)
 		if err != nil || len(due) == 0 {
 			return errors.Join(err, damage)
@@ -90,7 +92,7 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error 
 
 // readExpiryKeys returns the keys of up to limit expiry rows, beginning at start, whose times are
 // before beforeMS.
-func (s *Store) readExpiryKeys(start []byte, beforeMS int64, limit int) (keys [][]byte, err error) {
+func (s *Store) readExpiryKeys(start []byte, beforeMS int64, limit int) (due [][]byte, err error) {
 	if !s.engine.gate.enter() {
 		return nil, ErrClosed
 	}
@@ -101,16 +103,16 @@ func (s *Store) readExpiryKeys(start []byte, beforeMS int64, limit int) (keys []
 		return nil, nil
 	}
 
-	it, err := s.engine.db.NewIter(rangeOptions(start, end))
+	it, err := s.engine.db.NewIter(keys.RangeOptions(start, end))
 	if err != nil {
-		return nil, wrap("reading the expiry index", err)
+		return nil, base.Wrap("reading the expiry index", err)
 	}
 
-	for ok := it.First(); ok && len(keys) < limit; ok = len(keys) < limit && it.Next() {
-		keys = append(keys, bytes.Clone(it.Key()))
+	for ok := it.First(); ok && len(due) < limit; ok = len(due) < limit && it.Next() {
+		due = append(due, bytes.Clone(it.Key()))
 	}
 
-	return keys, wrap("reading the expiry index", it.Close())
+	return due, base.Wrap("reading the expiry index", it.Close())
 }
 
 // dropExpired drops the expired values of the row that expiryKey refers to, and deletes the expiry
@@ -146,15 +148,15 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 
 // lockExpiring locks the data row or hint row with the key rowKey.
 func (s *Store) lockExpiring(rowKey []byte) (*row, error) {
-	if len(rowKey) > 0 && rowKey[0] == kindHint {
-		target, ref, err := parseHintKey(rowKey)
+	if len(rowKey) > 0 && rowKey[0] == keys.KindHint {
+		target, ref, err := keys.ParseHint(rowKey)
 		if err != nil {
 			return nil, err
 		}
 		return s.lockHint(target, ref)
 	}
 
-	ref, err := parseDataKey(rowKey)
+	ref, err := keys.ParseData(rowKey)
 	if err != nil {
 		return nil, fmt.Errorf("parsing an expiry row: %w", err)
 	}

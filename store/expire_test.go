@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -32,9 +33,9 @@ func mustDropExpired(t testing.TB, s *Store, beforeMS int64) (keys int) {
 func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 	t.Helper()
 	got, want = map[string]bool{}, map[string]bool{}
-	visitKind(t, s, kindExpiry, func(key, _ []byte) { got[hex.EncodeToString(key)] = true })
+	visitKind(t, s, keys.KindExpiry, func(key, _ []byte) { got[hex.EncodeToString(key)] = true })
 
-	for _, kind := range []byte{kindData, kindHint} {
+	for _, kind := range []byte{keys.KindData, keys.KindHint} {
 		visitKind(t, s, kind, func(key, value []byte) {
 			o, err := object.Decode(value)
 			if err != nil {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -12,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/store/internal/disk"
 	"starling/store/object"
 )
 
@@ -43,7 +45,7 @@ func TestBlockedWriteDoesNotBlockFileRemoval(t *testing.T) {
 
 		full.Store(true)
 		put := startPut(s)
-		time.Sleep(diskFullBackoff + diskFullBackoff/2) // the first try has failed
+		time.Sleep(disk.FullBackoff + disk.FullBackoff/2) // the first try has failed
 		removed := make(chan error, 1)
 		go func() { removed <- s.engine.files.Remove("obsolete.sst") }()
 		synctest.Wait()
@@ -94,7 +96,7 @@ func TestFailedTableIsClosed(t *testing.T) {
 			}), &open}))
 
 			for i := range 8 { // more than is buffered
-				mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), tableBufferBytes/4)))
+				mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), disk.TableBufferBytes/4)))
 			}
 
 			full.Store(true)
@@ -122,8 +124,8 @@ func TestWriteOverQuotaPauses(t *testing.T) {
 		full.Store(true)
 		began := time.Now()
 		mustPut(t, s, testRef(1, "k"), nil, "v")
-		if took := time.Since(began); took < failures*diskFullBackoff {
-			t.Errorf("%d tries in %v, want %v between two", failures, took, diskFullBackoff)
+		if took := time.Since(began); took < failures*disk.FullBackoff {
+			t.Errorf("%d tries in %v, want %v between two", failures, took, disk.FullBackoff)
 		}
 		wantError(t, <-startPut(s), ErrDiskFull)
 	})
@@ -158,41 +160,12 @@ func TestFullDiskIsNotSlow(t *testing.T) {
 	}
 }
 
-func TestLogZeroFillConditions(t *testing.T) {
-	for name, tt := range map[string]struct{ reused, syncs, each, want int }{
-		"short":        {syncs: 7, each: zeroStep / 8, want: zeroStep / 8 * 7},
-		"busy":         {syncs: 17, each: zeroStep / 8, want: 3 * zeroStep},
-		"large writes": {syncs: 4, each: 2 * smallSync, want: 8 * smallSync},
-		"reused":       {reused: zeroStep + 1, syncs: 8, each: zeroStep / 8, want: zeroStep + 1},
-	} {
-		f, err := vfs.NewMem().Create("1.log", vfs.WriteCategoryUnspecified)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		_, err = f.WriteAt(make([]byte, tt.reused), 0)
-		log := guardedLog{File: f}
-		for range tt.syncs {
-			_, writeErr := log.Write(make([]byte, tt.each))
-			err = errors.Join(err, writeErr, log.SyncData())
-		}
-
-		info, statErr := f.Stat()
-		if err := errors.Join(err, statErr); err != nil {
-			t.Fatal(err)
-		}
-		if info.Size() != int64(tt.want) {
-			t.Errorf("%s: the file has %d bytes, want %d", name, info.Size(), tt.want)
-		}
-	}
-}
-
 // Zero padding loses no write after a crash and is not mistaken for corruption, in either the last
 // log or a closed log.
 func TestZeroedLogsSurviveACrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, small(fs))
-	value := strings.Repeat("v", zeroStep/8)
+	value := strings.Repeat("v", disk.ZeroStep/8)
 	for n := 1; n <= 36; n++ {
 		mustPut(t, s, testRef(1, key(n)), nil, value)
 		if n%18 > 0 {
@@ -201,6 +174,29 @@ func TestZeroedLogsSurviveACrash(t *testing.T) {
 		after := openFor(t, small(crash(fs, 50, 1)))
 		for i := 1; i <= n; i++ {
 			wantValues(t, mustGet(t, after, testRef(1, key(i))), value)
+		}
+	}
+}
+
+// On the machine's file system, logs are padded, and are reused with the stale end of an older one.
+func TestRealLogsAreReplayed(t *testing.T) {
+	dir := t.TempDir()
+	s := openFor(t, Options{Dir: filepath.Join(dir, "data"), MemtableBytes: 512 << 10})
+	value := func(i int) string { return strings.Repeat(key(i), 1<<(i%15)) }
+	for n := 1; n <= 400; n++ {
+		mustPut(t, s, testRef(1, key(n)), nil, value(n))
+		if n%67 > 0 {
+			continue
+		}
+
+		copied := filepath.Join(dir, key(n))
+		if err := s.Checkpoint(copied); err != nil {
+			t.Fatal(err)
+		}
+
+		after := openFor(t, Options{Dir: copied})
+		for i := 1; i <= n; i++ {
+			wantValues(t, mustGet(t, after, testRef(1, key(i))), value(i))
 		}
 	}
 }

@@ -10,58 +10,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
-
-func TestHashCacheIsBoundedWithoutFalsePositives(t *testing.T) {
-	const maxSets = 100
-	reserved := 0
-	c := hashCache{
-		maxSets: maxSets,
-		reserve: func(bytes int) func() {
-			reserved += bytes
-			return func() { reserved -= bytes }
-		},
-	}
-
-	r := rand.New(rand.NewPCG(1, 2))
-	var present, removed []tag
-	held := func(tags []tag) (n int) {
-		for _, t := range tags {
-			if c.has(t) {
-				n++
-			}
-		}
-		return n
-	}
-
-	for i := range 3 * maxSets * tagsPerSet {
-		present = append(present, tag(r.Uint64()))
-		c.add(present[len(present)-1])
-		c.add(present[r.IntN(len(present))]) // a duplicate
-		if i%3 == 0 {
-			c.remove(present[0])
-			present, removed = present[1:], append(removed, present[0])
-		}
-		if n := len(present); n == maxSets*growAtLoad && held(present) < n*9/10 {
-			t.Errorf("the cache holds %d of %d tags", held(present), n)
-		}
-	}
-
-	if held(removed) > 0 || c.has(0) || held(present) != c.tags {
-		t.Errorf("the cache holds %d tags, counts %d, and has %d that were removed",
-			held(present), c.tags, held(removed))
-	}
-	if len(c.sets) != maxSets || reserved != maxSets*setBytes {
-		t.Errorf("the cache has %d sets and has reserved %d bytes", len(c.sets), reserved)
-	}
-
-	c.clear()
-	if held(present) > 0 || reserved != 0 {
-		t.Errorf("the cleared cache holds %d tags and %d bytes", held(present), reserved)
-	}
-}
 
 func TestHashesAreCachedAfterWriteOrRead(t *testing.T) {
 	o := small(vfs.NewMem())
@@ -128,7 +80,7 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 func rowsOf(t *testing.T, s *Store) map[string]string {
 	t.Helper()
 	rows := map[string]string{}
-	if err := s.engine.visitRange([]byte{0}, []byte{kindMeta}, func(key, value []byte) error {
+	if err := s.engine.visitRange([]byte{0}, []byte{keys.KindMeta}, func(key, value []byte) error {
 		rows[string(key)] = string(value)
 		return nil
 	}); err != nil {

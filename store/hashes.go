@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -17,10 +18,10 @@ const hashBytes = 8
 
 // setIndex adds a write of r's index row, with the given object hash, to the batch.
 func setIndex(b *pebble.Batch, r *row, hash uint64) {
-	size := len(r.key) + leafBytes - partitionBytes
+	size := len(r.key) + keys.LeafBytes - keys.PartitionBytes
 	op := b.SetDeferred(size, hashBytes)
 	binary.BigEndian.PutUint64(op.Value, hash)
-	finishOp(op, appendIndexKey(op.Key[:0], r.ref.Partition, merkle.LeafOf(r.hash), r.ref.Bucket, r.ref.Key), size)
+	finishOp(op, keys.AppendIndex(op.Key[:0], r.ref.Partition, merkle.LeafOf(r.hash), r.ref.Bucket, r.ref.Key), size)
 }
 
 // KeyHash is a key with the [object.Object.Hash] of its object.
@@ -97,7 +98,7 @@ type hashReader struct {
 }
 
 func (h *hashReader) readSums() (sums [merkle.Leaves]uint64, err error) {
-	h.it.SetBounds(partitionRange(kindLeaf, h.partition))
+	h.it.SetBounds(keys.PartitionRange(keys.KindLeaf, h.partition))
 	err = visitRows(h.it, leafVisitor(func(n int, l merkle.Node) {
 		sums[n] = l.Sum
 		h.read += leafValueBytes
@@ -105,21 +106,21 @@ func (h *hashReader) readSums() (sums [merkle.Leaves]uint64, err error) {
 	return sums, err
 }
 
-func (h *hashReader) readKeys(leaf uint16) (keys []KeyHash, sum uint64, err error) {
-	h.it.SetBounds(leafRange(h.partition, leaf, object.Ref{}))
+func (h *hashReader) readKeys(leaf uint16) (hashes []KeyHash, sum uint64, err error) {
+	h.it.SetBounds(keys.LeafRange(h.partition, leaf, object.Ref{}))
 	err = visitRows(h.it, func(key, value []byte) error {
-		ref, err := parseIndexKey(key)
+		ref, err := keys.ParseIndex(key)
 		d := KeyHash{Ref: ref}
 		if len(value) == hashBytes {
 			d.Hash = binary.BigEndian.Uint64(value)
 		}
-		keys = append(keys, d)
+		hashes = append(hashes, d)
 		sum = sum + d.Hash
 		h.read += len(key) + len(value)
 		return err
 	})
 
-	return keys, sum, err
+	return hashes, sum, err
 }
 
 // rehash recomputes the hashes of keys from their objects, and corrects stale index rows.
@@ -133,7 +134,7 @@ func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
 
 		*read += r.old.size
 		if hash := r.old.Hash(d.Ref.Bucket, d.Ref.Key); hash != 0 { // 0 means that the key was just purged
-			if hash != d.Hash && s.engine.space.check() == nil {
+			if hash != d.Hash && s.engine.space.Check() == nil {
 				b := s.engine.db.NewBatch()
 				setIndex(b, r, hash)
 				s.engine.applyNoSync(b)
@@ -155,7 +156,7 @@ func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 		err := s.withIterator(func(it *pebble.Iterator) error {
 			var key []byte
 			for i := 0; i < len(refs) && wanted; i++ {
-				key = appendDataKey(key[:0], refs[i])
+				key = keys.AppendData(key[:0], refs[i])
 				o, err := seekObject(it, key)
 				if err != nil {
 					return s.losses.partitionError("reading objects", refs[i].Partition, err)
@@ -183,12 +184,12 @@ func (s *Store) VisitLeaves(partition uint32, bucket string, from, to uint16, vi
 		defer func() { err = errors.Join(err, data.Close()) }()
 
 		visitKey := func(key, _ []byte) error {
-			ref, err := parseIndexKey(key)
+			ref, err := keys.ParseIndex(key)
 			if err != nil {
 				return err
 			}
 
-			o, err := seekObject(data, appendDataKey(nil, ref))
+			o, err := seekObject(data, keys.AppendData(nil, ref))
 			if err == nil && !visit(object.Entry{Ref: ref, Object: o}) {
 				return errStop
 			}
@@ -196,8 +197,8 @@ func (s *Store) VisitLeaves(partition uint32, bucket string, from, to uint16, vi
 		}
 
 		for leaf := from; leaf < to && err == nil; leaf++ {
-			start := appendIndexKey(nil, partition, leaf, bucket, "")
-			index.SetBounds(start, prefixEnd(start))
+			start := keys.AppendIndex(nil, partition, leaf, bucket, "")
+			index.SetBounds(start, keys.PrefixEnd(start))
 			err = visitRows(index, visitKey)
 		}
 		return err

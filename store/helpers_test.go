@@ -14,6 +14,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -167,7 +170,7 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 	t.Helper()
 	objects := make(map[object.Ref]object.Object)
 	want := make([]merkle.Node, merkle.Leaves)
-	keys := make(map[uint16][]object.Ref)
+	byLeaf := make(map[uint16][]object.Ref)
 	for e, err := range s.Scan(partition, object.Ref{}) {
 		if err != nil {
 			t.Fatal(err)
@@ -178,9 +181,9 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 			t.Errorf("%v: Get returns %+v, but the row holds %+v", e.Ref, got, e.Object)
 		}
 
-		leaf := merkle.LeafOf(nameHash(appendDataKey(nil, e.Ref)))
+		leaf := merkle.LeafOf(keys.NameHash(keys.AppendData(nil, e.Ref)))
 		want[leaf] = want[leaf].Plus(merkle.Node{Sum: e.Object.Hash(e.Ref.Bucket, e.Ref.Key), Keys: 1})
-		keys[leaf] = append(keys[leaf], e.Ref)
+		byLeaf[leaf] = append(byLeaf[leaf], e.Ref)
 	}
 
 	got, err := s.Leaves(partition)
@@ -208,12 +211,12 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 		}
 		refs := leafKeys(t, s, partition, leaf)
 		indexed += len(refs)
-		if !slices.Equal(refs, keys[leaf]) {
-			t.Errorf("partition %d leaf %d: index has %v, want %v", partition, leaf, refs, keys[leaf])
+		if !slices.Equal(refs, byLeaf[leaf]) {
+			t.Errorf("partition %d leaf %d: index has %v, want %v", partition, leaf, refs, byLeaf[leaf])
 		}
 	}
 
-	if n := rowCount(t, s, kindIndex, partition); n != indexed {
+	if n := rowCount(t, s, keys.KindIndex, partition); n != indexed {
 		t.Errorf("partition %d: %d index rows, want %d", partition, n, indexed)
 	}
 	return objects
@@ -235,7 +238,7 @@ func leafKeys(t testing.TB, s *Store, partition uint32, leaf uint16) []object.Re
 func rowCount(t testing.TB, s *Store, kind byte, partition uint32) int {
 	t.Helper()
 	n := 0
-	start, end := partitionRange(kind, partition)
+	start, end := keys.PartitionRange(kind, partition)
 	s.engine.scan(partition, start, end, func(_, _ []byte) error { n++; return nil }, func(err error) { t.Fatal(err) })
 	return n
 }
@@ -307,10 +310,10 @@ func key(i int) string { return fmt.Sprintf("key-%04d", i) }
 // LeafKeys iterates over the keys in one Merkle leaf of a partition, ordered by bucket and key. It
 // uses a snapshot from the start of the iteration, and stops at the first error.
 func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, error] {
-	start, end := leafRange(partition, leaf, object.Ref{})
+	start, end := keys.LeafRange(partition, leaf, object.Ref{})
 	return func(yield func(object.Ref, error) bool) {
 		s.engine.scan(partition, start, end, func(key, _ []byte) error {
-			ref, err := parseIndexKey(key)
+			ref, err := keys.ParseIndex(key)
 			if err != nil {
 				return err
 			}
@@ -333,24 +336,27 @@ func (s *Store) Checkpoint(dir string) error {
 	defer s.engine.gate.leave()
 
 	if err := s.engine.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
-		return wrap("writing a checkpoint", err)
+		return base.Wrap("writing a checkpoint", err)
 	}
 
 	s.meta.mu.Lock()
 	defer s.meta.mu.Unlock()
 
-	save := func(name string, value []byte) error {
-		var f slotFile
-		err := f.open(s.opts.FS, dir, name)
-		if err == nil {
-			err = f.save(value)
-		}
-		return errors.Join(err, f.close())
+	// Create the store's own files as for a new database, and move them beside Pebble's.
+	fs := s.opts.FS
+	empty := disk.NewDir(disk.Options{FS: fs, Path: dir + "-empty", Logger: s.log})
+	if err := empty.Lock(); err != nil {
+		return err
 	}
 
-	positionsErr := save(positionsName, positionSet{}.encode())
-	recordsErr := save(recordsName, s.meta.encodeRecords())
-	return wrap("writing a checkpoint", errors.Join(positionsErr, recordsErr))
+	_, err := empty.OpenDatabase(func() error { return nil }, nil)
+	err = errors.Join(err, empty.OpenRecords(), empty.SaveRecords(s.meta.encodeRecords()), empty.Close())
+
+	names, listErr := fs.List(empty.Path(""))
+	for _, name := range names {
+		err = errors.Join(err, fs.Rename(empty.Path(name), fs.PathJoin(dir, name)))
+	}
+	return errors.Join(err, listErr, disk.SyncDir(fs, dir))
 }
 
 // Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.

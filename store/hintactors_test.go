@@ -1,9 +1,7 @@
 package store
 
 import (
-	"bytes"
 	"fmt"
-	"hash/maphash"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -124,112 +122,4 @@ func TestHintActors(t *testing.T) {
 	fresh("a crash", put(name, nil))
 	goesOn("again", put(name, nil))
 	mustClose(t, s)
-}
-
-// The test writes more hints than the store can remember actors for.
-func TestHintActorsAreBounded(t *testing.T) {
-	a := actors{
-		rand:     newRand(1),
-		reserve:  func(uint64) {},
-		next:     1,
-		limit:    1 << 40,
-		hintDots: make(map[uint64]version.Dot),
-		seed:     maphash.MakeSeed(),
-	}
-
-	mint := func(n int, held version.Vector) version.Dot {
-		t.Helper()
-		row := appendHintKey(nil, testTarget(1), testRef(1, fmt.Sprint(n)))
-		d, err := a.nextHintDot(row, 1, held, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		a.recordHintDot(row, d)
-		return d
-	}
-
-	const more = 1000
-	dots := make([]version.Dot, maxHintActors+more)
-	for n := range dots {
-		dots[n] = mint(n, nil)
-	}
-
-	if len(a.hintDots) != maxHintActors {
-		t.Errorf("%d hints are remembered, want %d", len(a.hintDots), maxHintActors)
-	}
-
-	kept := 0
-	for n, d := range dots {
-		if a.hintDots[a.rowID(appendHintKey(nil, testTarget(1), testRef(1, fmt.Sprint(n))))] == d {
-			kept++
-		}
-	}
-
-	if kept != maxHintActors {
-		t.Errorf("%d hints are remembered rightly, want %d", kept, maxHintActors)
-	}
-
-	d := mint(len(dots)-1, version.Vector{dots[len(dots)-1]}) // The newest actor is probably cached, but need not be.
-	if again := mint(len(dots)-1, version.Vector{d}); again.Actor != d.Actor {
-		t.Error("the last hint is forgotten")
-	}
-}
-
-// Two hint rows of one key have the same ID. The actor is reused only for a row that covers every
-// dot that it has issued.
-func TestHintIDsThatCollide(t *testing.T) {
-	a := actors{
-		rand:     newRand(2),
-		reserve:  func(uint64) {},
-		next:     1,
-		limit:    1 << 40,
-		hintDots: make(map[uint64]version.Dot),
-		seed:     maphash.MakeSeed(),
-	}
-
-	row := []byte("both")
-	var one, two version.Vector
-	mint := func(v *version.Vector) version.Actor {
-		t.Helper()
-		d, err := a.nextHintDot(row, 1, *v, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		a.recordHintDot(row, d)
-		*v = v.With(d)
-		return d.Actor
-	}
-
-	first := mint(&one)
-	if mint(&one) != first {
-		t.Error("a row lost its actor")
-	}
-	if mint(&two) == first {
-		t.Error("two rows share an actor")
-	}
-	if mint(&one) == first {
-		t.Error("a row reused an actor that it had lost")
-	}
-}
-
-// For a hint, the random source returns the partition's actor and an actor that the key already
-// has.
-func TestHintActorWithRepeatingRandomSource(t *testing.T) {
-	source := bytes.NewReader([]byte{7: 9, 15: 5, 23: 10})
-	a := actors{
-		rand:        source,
-		byPartition: map[uint32]partitionActor{1: {actor: 5}},
-		next:        1,
-		limit:       2,
-		hintDots:    make(map[uint64]version.Dot),
-		seed:        maphash.MakeSeed(),
-	}
-
-	d, err := a.nextHintDot([]byte("row"), 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
-	if err != nil || d.Actor != 10 {
-		t.Errorf("minted %v, %v, want actor 10", d, err)
-	}
-	if _, err := a.nextHintDot([]byte("row"), 1, nil, nil); err == nil {
-		t.Error("an actor was created from an exhausted random source")
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -87,8 +88,8 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	onDisk := map[[16]byte]hintTotals{}
 	inMemory := map[[16]byte]hintTotals{}
 
-	visitKind(t, s, kindHint, func(key, value []byte) {
-		target, ref, err := parseHintKey(key)
+	visitKind(t, s, keys.KindHint, func(key, value []byte) {
+		target, ref, err := keys.ParseHint(key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -102,7 +103,7 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 		hints[hintName{target, ref}] = o
 	})
 
-	visitKind(t, s, kindTotals, func(key, value []byte) {
+	visitKind(t, s, keys.KindTotals, func(key, value []byte) {
 		sum, err := decodeLeaf(value)
 		if err != nil {
 			t.Fatal(err)

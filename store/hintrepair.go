@@ -7,6 +7,10 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 )
 
 // A hint may be the only copy of an acknowledged write on this node, and other nodes cannot supply
@@ -20,35 +24,35 @@ import (
 const maxFailedHintReads = 100
 
 // allHints is the key range of all hints.
-var allHints = gap{[]byte{kindHint}, []byte{kindHint + 1}}
+var allHints = gap{[]byte{keys.KindHint}, []byte{keys.KindHint + 1}}
 
 // hasDamagedTotals reports whether the hint totals must be recomputed. If hints are
 // unreadable too, it gives read errors readErrorGrace to pass.
 func (h *Hints) hasDamagedTotals() bool {
-	failedReads := h.engine.dir.errs.reads.Load()
-	if !h.engine.isDamaged(kindTotals) {
+	failedReads := h.engine.dir.Errors().FailedReads()
+	if !h.engine.isDamaged(keys.KindTotals) {
 		return false
 	}
-	if !h.engine.isDamaged(kindHint) || h.engine.dir.errs.reads.Load() == failedReads {
+	if !h.engine.isDamaged(keys.KindHint) || h.engine.dir.Errors().FailedReads() == failedReads {
 		return true
 	}
 
-	h.engine.log.Error("failed to read the hints; will retry", "err", h.engine.dir.errs.recent())
+	h.engine.log.Error("failed to read the hints; will retry", "err", h.engine.dir.Errors().Recent())
 	time.Sleep(readErrorGrace)
-	return h.engine.isDamaged(kindTotals)
+	return h.engine.isDamaged(keys.KindTotals)
 }
 
 // restoreTotals recomputes damaged hint totals by counting the hints. It removes the hints that
 // it cannot read, because a hint that is missing from the totals could resurrect a purged key.
 func (h *Hints) restoreTotals(b *pebble.Batch) error {
-	totals := map[[targetBytes]byte]hintTotals{}
+	totals := map[[keys.TargetBytes]byte]hintTotals{}
 	count := func(key, value []byte) {
-		target := [targetBytes]byte(key[1:])
+		target := [keys.TargetBytes]byte(key[1:])
 		totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
 	}
 
 	damage, err := visitAroundDamage(h.engine.db, allHints, neverFailing(count))
-	if err == nil && damage != nil && h.engine.dir.errs.reads.Load() > 0 {
+	if err == nil && damage != nil && h.engine.dir.Errors().FailedReads() > 0 {
 		err = h.store.lost.setAside(b, []gap{*damage})
 	}
 	if err != nil {
@@ -67,9 +71,9 @@ func (h *Hints) restoreTotals(b *pebble.Batch) error {
 		}
 	}
 
-	_ = b.DeleteRange([]byte{kindTotals}, []byte{kindTotals + 1}, nil)
+	_ = b.DeleteRange([]byte{keys.KindTotals}, []byte{keys.KindTotals + 1}, nil)
 	for target, t := range totals {
-		_ = b.Set(totalsKey(target), totalsValue(t), nil)
+		_ = b.Set(keys.Totals(target), totalsValue(t), nil)
 		h.add(target, t)
 	}
 
@@ -101,8 +105,8 @@ func (h *Hints) readInGaps(ctx context.Context, n loss) (hints []keyValue, damag
 }
 
 // hintsFor returns the key range of all hints for a target.
-func hintsFor(target [targetBytes]byte) gap {
-	return gap{appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)}
+func hintsFor(target [keys.TargetBytes]byte) gap {
+	return gap{keys.AppendHintPrefix(nil, target, 0), keys.AppendHintPrefix(nil, target, MaxPartitions)}
 }
 
 // setHintsAside sets aside the damaged ranges of the targets whose hints have not all been read. It
@@ -135,9 +139,9 @@ func neverFailing(visit func(key, value []byte)) func(key, value []byte) error {
 // it reaches damage. It returns the range that it has not visited, or nil if there is none. Damage
 // is not returned as an error.
 func visitAroundDamage(db *pebble.DB, g gap, visit func(key, value []byte) error) (*gap, error) {
-	it, err := db.NewIter(rangeOptions(g.start, g.end))
+	it, err := db.NewIter(keys.RangeOptions(g.start, g.end))
 	if err != nil {
-		return &g, wrap("reading around damage", err)
+		return &g, base.Wrap("reading around damage", err)
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
 
@@ -150,7 +154,7 @@ func visitAroundDamage(db *pebble.DB, g gap, visit func(key, value []byte) error
 	}
 
 	failure := func() error {
-		return errors.Join(err, ignoreCorrupt(wrap("reading around damage", markBadSector(it.Error()))))
+		return errors.Join(err, ignoreCorrupt(base.Wrap("reading around damage", disk.MarkBadSector(it.Error()))))
 	}
 
 	for ok := it.First(); ok && visitRow(); ok = it.Next() {
@@ -200,7 +204,7 @@ func (h *Hints) salvage(ctx context.Context, damage gap, visit func(key, value [
 			return nil
 		}
 
-		return wrap("reading a hint", err)
+		return base.Wrap("reading a hint", err)
 	})
 
 	return err
@@ -211,8 +215,8 @@ func (h *Hints) salvage(ctx context.Context, damage gap, visit func(key, value [
 // returns the corrections, which the caller must pass to add if it commits the batch.
 func (h *Hints) recount(
 	b *pebble.Batch, gaps []gap, surviving []keyValue,
-) (map[[targetBytes]byte]hintTotals, error) {
-	changes := map[[targetBytes]byte]hintTotals{}
+) (map[[keys.TargetBytes]byte]hintTotals, error) {
+	changes := map[[keys.TargetBytes]byte]hintTotals{}
 	for _, target := range h.targets() {
 		all := hintsFor(target)
 		var recounted hintTotals
@@ -241,7 +245,7 @@ func (h *Hints) recount(
 		}
 
 		for _, hint := range surviving {
-			if bytes.HasPrefix(hint.key, all.start[:1+targetBytes]) {
+			if bytes.HasPrefix(hint.key, all.start[:1+keys.TargetBytes]) {
 				_ = count(hint.key, hint.value) // never fails
 			}
 		}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -20,7 +22,7 @@ import (
 // Hints holds the writes that a store keeps for other nodes. It is safe for concurrent use.
 //
 // Hints tracks the totals for each target in memory and enforces the size limits. It mirrors the
-// kindTotals rows: every batch that changes a hint row updates both.
+// keys.KindTotals rows: every batch that changes a hint row updates both.
 type Hints struct {
 	store          *Store // hints take the same write path as objects
 	engine         *engine
@@ -30,8 +32,8 @@ type Hints struct {
 
 	mu       sync.Mutex
 	all      hintTotals
-	byTarget map[[targetBytes]byte]hintTotals // only targets that have hints, so the size limits bound the map
-	sorted   atomic.Pointer[[][targetBytes]byte]
+	byTarget map[[keys.TargetBytes]byte]hintTotals // only targets that have hints, so the size limits bound the map
+	sorted   atomic.Pointer[[][keys.TargetBytes]byte]
 }
 
 func newHints(s *Store) *Hints {
@@ -40,7 +42,7 @@ func newHints(s *Store) *Hints {
 		engine:    s.engine,
 		max:       s.opts.HintsMaxBytes,
 		maxTarget: s.opts.HintsMaxTargetBytes,
-		byTarget:  make(map[[targetBytes]byte]hintTotals),
+		byTarget:  make(map[[keys.TargetBytes]byte]hintTotals),
 	}
 	h.sort()
 	return h
@@ -113,7 +115,7 @@ func (h *Hints) ForKey(ref object.Ref) ([]object.Hint, error) {
 
 	var hints []object.Hint
 	for _, target := range targets {
-		r.key = appendHintKey(r.key[:0], target, ref)
+		r.key = keys.AppendHint(r.key[:0], target, ref)
 		if err := h.engine.checkRef(ref); err != nil {
 			return nil, err
 		}
@@ -142,14 +144,14 @@ func (h *Hints) HasPartition(partition uint32) (bool, error) {
 	defer h.engine.gate.leave()
 
 	for _, target := range h.targets() {
-		it, err := h.engine.db.NewIter(rangeOptions(appendHintPrefix(nil, target, partition),
-			appendHintPrefix(nil, target, partition+1)))
+		it, err := h.engine.db.NewIter(keys.RangeOptions(keys.AppendHintPrefix(nil, target, partition),
+			keys.AppendHintPrefix(nil, target, partition+1)))
 		if err != nil {
-			return false, wrap("reading hints", err)
+			return false, base.Wrap("reading hints", err)
 		}
 		found := it.First()
 		if err := errors.Join(it.Error(), it.Close()); err != nil || found {
-			return found, wrap("reading hints", err)
+			return found, base.Wrap("reading hints", err)
 		}
 	}
 
@@ -166,21 +168,21 @@ func (h *Hints) Partitions() (partitions []uint32, err error) {
 	defer h.engine.gate.leave()
 
 	for _, target := range h.targets() {
-		it, err := h.engine.db.NewIter(rangeOptions(appendHintPrefix(nil, target, 0),
-			appendHintPrefix(nil, target, MaxPartitions)))
+		it, err := h.engine.db.NewIter(keys.RangeOptions(keys.AppendHintPrefix(nil, target, 0),
+			keys.AppendHintPrefix(nil, target, MaxPartitions)))
 		if err != nil {
-			return nil, wrap("reading hints", err)
+			return nil, base.Wrap("reading hints", err)
 		}
 
-		for next := uint32(0); err == nil && it.SeekGE(appendHintPrefix(nil, target, next)); {
+		for next := uint32(0); err == nil && it.SeekGE(keys.AppendHintPrefix(nil, target, next)); {
 			var ref object.Ref
-			_, ref, err = parseHintKey(it.Key())
+			_, ref, err = keys.ParseHint(it.Key())
 			partitions = append(partitions, ref.Partition)
 			next = ref.Partition + 1
 		}
 
 		if err := errors.Join(err, it.Error(), it.Close()); err != nil {
-			return nil, wrap("reading hints", err)
+			return nil, base.Wrap("reading hints", err)
 		}
 	}
 
@@ -215,7 +217,7 @@ func (h *Hints) Drop(target [16]byte, ref object.Ref, hash uint64) (bool, error)
 	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
 	countHints(b, target, freed)
 	updateExpiry(b, r, object.Object{})
-	h.store.actors.dropHint(r.key)
+	h.store.actors.DropHint(r.key)
 	h.engine.removals.commit(func() { h.engine.applyNoSync(b) })
 	h.add(target, freed) // release the space only after the commit
 	h.store.garbage.add(hintGarbage, int64(r.old.size))
@@ -274,8 +276,8 @@ func (h *Hints) Scan(target [16]byte, after object.Ref) iter.Seq2[object.Hint, e
 	return func(yield func(object.Hint, error) bool) {
 		cursor := object.Hint{Target: target, Ref: after}
 		var damage error // reported once the next readable position is known
-		start := append(appendHintKey(nil, target, after), 0)
-		end := appendHintPrefix(nil, target, MaxPartitions)
+		start := append(keys.AppendHint(nil, target, after), 0)
+		end := keys.AppendHintPrefix(nil, target, MaxPartitions)
 
 		for bytes.Compare(start, end) < 0 {
 			p := h.readPage(start, end)
@@ -327,9 +329,9 @@ func (h *Hints) readPage(start, end []byte) (p hintPage) {
 	}
 	defer h.engine.gate.leave()
 
-	it, err := h.engine.db.NewIter(rangeOptions(start, end))
+	it, err := h.engine.db.NewIter(keys.RangeOptions(start, end))
 	if err != nil {
-		return hintPage{end: wrap("reading hints", err)}
+		return hintPage{end: base.Wrap("reading hints", err)}
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
 
@@ -352,14 +354,14 @@ func (h *Hints) readPage(start, end []byte) (p hintPage) {
 	}
 
 	if err := it.Error(); err != nil {
-		p.damage = wrap("reading hints", err)
+		p.damage = base.Wrap("reading hints", err)
 		p.next = skipDamagedHints(it, last, end)
 	}
 	return p
 }
 
 func decodeHint(key, value []byte) readHint {
-	target, ref, err := parseHintKey(key)
+	target, ref, err := keys.ParseHint(key)
 	h := readHint{object.Hint{Target: target, Ref: ref}, err}
 	if err == nil {
 		h.Object, h.err = decode(cloneValue(value))
@@ -377,15 +379,15 @@ func decodeHint(key, value []byte) readHint {
 // partitions, so it finds the next readable partition and then iterates backwards to the damage. It
 // minimizes reads of damaged blocks, because Pebble is slow to fail them.
 func skipDamagedHints(it *pebble.Iterator, last, end []byte) []byte {
-	target := [targetBytes]byte(last[1:])
-	from := partitionOf(last[targetBytes:])
+	target := [keys.TargetBytes]byte(last[1:])
+	from := keys.PartitionOf(last[keys.TargetBytes:])
 	first := from + 1 + damagedSpan(MaxPartitions-1-from, func(n uint32) bool {
-		it.SetBounds(appendHintPrefix(nil, target, from+n), end)
+		it.SetBounds(keys.AppendHintPrefix(nil, target, from+n), end)
 		it.First()
 		return it.Error() == nil
 	})
 
-	found := appendHintPrefix(nil, target, first)
+	found := keys.AppendHintPrefix(nil, target, first)
 	it.SetBounds(append(bytes.Clone(last), 0), found)
 	for ok := it.Last(); ok; ok = it.Prev() {
 		if _, err := it.ValueAndErr(); err != nil {
@@ -406,7 +408,7 @@ func (t hintTotals) plus(d hintTotals) hintTotals {
 
 // reserve adds d to the target's totals before the change is committed. It returns [ErrHintsFull]
 // if that would exceed a size limit.
-func (h *Hints) reserve(target [targetBytes]byte, d hintTotals) error {
+func (h *Hints) reserve(target [keys.TargetBytes]byte, d hintTotals) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if d.bytes > 0 && (h.all.bytes+d.bytes > h.max || h.byTarget[target].bytes+d.bytes > h.maxTarget) {
@@ -417,14 +419,14 @@ func (h *Hints) reserve(target [targetBytes]byte, d hintTotals) error {
 }
 
 // add adds d to the target's totals without checking the size limits.
-func (h *Hints) add(target [targetBytes]byte, d hintTotals) {
+func (h *Hints) add(target [keys.TargetBytes]byte, d hintTotals) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.addLocked(target, d)
 }
 
 // addLocked is like add, but the caller must hold h.mu.
-func (h *Hints) addLocked(target [targetBytes]byte, d hintTotals) {
+func (h *Hints) addLocked(target [keys.TargetBytes]byte, d hintTotals) {
 	before := len(h.byTarget)
 	h.all = h.all.plus(d)
 	if t := h.byTarget[target].plus(d); t.hints == 0 {
@@ -440,7 +442,7 @@ func (h *Hints) addLocked(target [targetBytes]byte, d hintTotals) {
 
 // sort rebuilds the sorted list of targets. The caller must hold h.mu.
 func (h *Hints) sort() {
-	list := slices.SortedFunc(maps.Keys(h.byTarget), func(a, b [targetBytes]byte) int {
+	list := slices.SortedFunc(maps.Keys(h.byTarget), func(a, b [keys.TargetBytes]byte) int {
 		return bytes.Compare(a[:], b[:])
 	})
 	h.sorted.Store(&list)
@@ -448,7 +450,7 @@ func (h *Hints) sort() {
 
 // targets returns the sorted targets that have hints, without locking. A target is listed before
 // its first hint becomes visible, and until its last hint is deleted.
-func (h *Hints) targets() [][targetBytes]byte { return *h.sorted.Load() }
+func (h *Hints) targets() [][keys.TargetBytes]byte { return *h.sorted.Load() }
 
 // total returns the totals over all targets.
 func (h *Hints) total() hintTotals {
@@ -458,18 +460,18 @@ func (h *Hints) total() hintTotals {
 }
 
 // forTarget returns the totals for one target.
-func (h *Hints) forTarget(target [targetBytes]byte) hintTotals {
+func (h *Hints) forTarget(target [keys.TargetBytes]byte) hintTotals {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.byTarget[target]
 }
 
-// rows returns the kindTotals rows for all targets, in key order.
+// rows returns the keys.KindTotals rows for all targets, in key order.
 func (h *Hints) rows() (rows []keyValue) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, target := range h.targets() {
-		rows = append(rows, keyValue{totalsKey(target), totalsValue(h.byTarget[target])})
+		rows = append(rows, keyValue{keys.Totals(target), totalsValue(h.byTarget[target])})
 	}
 	return rows
 }
@@ -489,8 +491,8 @@ func (h *Hints) Totals() []object.HintTotals {
 }
 
 // countHints adds d to the target's stored hint totals, by writing a merge operation to b.
-func countHints(b *pebble.Batch, target [targetBytes]byte, d hintTotals) {
-	_ = b.Merge(totalsKey(target), totalsValue(d), nil) // can fail only for an indexed batch
+func countHints(b *pebble.Batch, target [keys.TargetBytes]byte, d hintTotals) {
+	_ = b.Merge(keys.Totals(target), totalsValue(d), nil) // can fail only for an indexed batch
 }
 
 // totalsValue encodes t in the same format as a Merkle leaf, so that the same merge operator can
@@ -506,11 +508,11 @@ func (h *Hints) load(b *pebble.Batch) error {
 		return h.restoreTotals(b)
 	}
 
-	it, err := h.engine.db.NewIter(rangeOptions([]byte{kindTotals}, []byte{kindTotals + 1}))
+	it, err := h.engine.db.NewIter(keys.RangeOptions([]byte{keys.KindTotals}, []byte{keys.KindTotals + 1}))
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error { return h.loadTotals(b, key, value) })
 	}
-	return wrap("reading hint totals", err)
+	return base.Wrap("reading hint totals", err)
 }
 
 func (h *Hints) loadTotals(b *pebble.Batch, key, value []byte) error {
@@ -520,7 +522,7 @@ func (h *Hints) loadTotals(b *pebble.Batch, key, value []byte) error {
 	}
 
 	t := hintTotals{hints: int64(sum.Keys), bytes: int64(sum.Sum)}
-	if len(key) != 1+targetBytes || t.hints < 0 || t.bytes < 0 || (t.hints == 0) != (t.bytes == 0) {
+	if len(key) != 1+keys.TargetBytes || t.hints < 0 || t.bytes < 0 || (t.hints == 0) != (t.bytes == 0) {
 		return fmt.Errorf("%w: invalid hint totals %x at key %x", ErrCorrupt, value, key)
 	}
 	if t.hints == 0 {
@@ -528,6 +530,6 @@ func (h *Hints) loadTotals(b *pebble.Batch, key, value []byte) error {
 		return nil
 	}
 
-	h.add([targetBytes]byte(key[1:]), t)
+	h.add([keys.TargetBytes]byte(key[1:]), t)
 	return nil
 }

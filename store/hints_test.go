@@ -14,6 +14,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -100,7 +102,7 @@ func TestBootDeletesZeroHintTotals(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, hinting(fs))
 	totals := func() (n int) {
-		visitKind(t, s, kindTotals, func(_, _ []byte) { n++ })
+		visitKind(t, s, keys.KindTotals, func(_, _ []byte) { n++ })
 		return n
 	}
 
@@ -128,7 +130,7 @@ func TestHintErrors(t *testing.T) {
 	o.Partitions = 16
 	o.Limits = object.Limits{Siblings: 2}
 	s := openFor(t, o)
-	ref := testRef(uint32(nameHash(appendDataKey(nil, testRef(0, "k")))>>60), "k")
+	ref := testRef(uint32(keys.NameHash(keys.AppendData(nil, testRef(0, "k")))>>60), "k")
 	name := hintName{testTarget(1), ref}
 	mustPutHint(t, s, name, nil, object.Sibling{})
 
@@ -194,7 +196,7 @@ func TestHintErrors(t *testing.T) {
 func TestHintBounds(t *testing.T) {
 	ref := func(i int) object.Ref { return testRef(1, key(i)) }
 	sized := func(bytes int) object.Object { return foreign(7, 1, strings.Repeat("v", bytes)) }
-	row := int64(len(appendHintKey(nil, testTarget(1), ref(0))) + sized(100).Size())
+	row := int64(len(keys.AppendHint(nil, testTarget(1), ref(0))) + sized(100).Size())
 	o := hinting(vfs.NewMem())
 	o.HintsMaxBytes = 5 * row
 	o.HintsMaxTargetBytes = 3 * row
@@ -499,7 +501,7 @@ func TestHintsOnFullDisk(t *testing.T) {
 		fs := vfs.NewMem()
 		free := func(bytes uint64) {
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
-			time.Sleep(spaceCheckInterval)
+			time.Sleep(disk.SpaceCheckInterval)
 			synctest.Wait()
 		}
 

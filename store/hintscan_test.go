@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -161,7 +162,7 @@ func TestUndecodableHint(t *testing.T) {
 
 	bad := hintName{testTarget(1), want[2].ref}
 	b := s.engine.db.NewBatch()
-	_ = b.Set(appendHintKey(nil, bad.target, bad.ref), []byte("nonsense"), nil)
+	_ = b.Set(keys.AppendHint(nil, bad.target, bad.ref), []byte("nonsense"), nil)
 	s.engine.saveRows(b)
 	if got := hintsFrom(t, s, bad.target, object.Ref{}); !slices.Equal(got, want) {
 		t.Errorf("hints are %v, want %v", got, want)
@@ -202,7 +203,7 @@ func TestUnparsableHint(t *testing.T) {
 	}
 
 	b := s.engine.db.NewBatch()
-	_ = b.Set(append(appendHintPrefix(nil, target, 2), "no bucket"...), encode(foreign(7, 1, "v")), nil)
+	_ = b.Set(append(keys.AppendHintPrefix(nil, target, 2), "no bucket"...), encode(foreign(7, 1, "v")), nil)
 	s.engine.saveRows(b)
 	got := hintsFrom(t, s, target, object.Ref{})
 	if len(got) != 3 || got[0].failed || !got[1].failed || got[2] != (place{ref: testRef(3, "k")}) {
@@ -213,7 +214,7 @@ func TestUnparsableHint(t *testing.T) {
 // TestDamagedHints corrupts blocks of a table of hints. A scan must return the hints in the other
 // blocks, whether it continues or restarts after the error.
 func TestDamagedHints(t *testing.T) {
-	const partitions, keys = 8, 40
+	const partitions, keyCount = 8, 40
 	target := testTarget(2)
 	value := func(i int) string { return strings.Repeat(string(rune('a'+i%26)), 1200) + key(i) }
 	fs := vfs.NewCrashableMem()
@@ -223,13 +224,13 @@ func TestDamagedHints(t *testing.T) {
 	s := mustOpen(t, o)
 	var all []object.Ref
 	for p := range uint32(partitions) {
-		for i := range keys {
+		for i := range keyCount {
 			all = append(all, testRef(p, key(i)))
 			mustMergeHint(t, s, hintName{target, testRef(p, key(i))}, foreign(7, 1, value(i)))
 		}
 	}
 
-	for i := range keys {
+	for i := range keyCount {
 		mustMergeHint(t, s, hintName{testTarget(3), testRef(partitions, key(i))}, foreign(7, 1, value(i)))
 	}
 
@@ -248,7 +249,7 @@ func TestDamagedHints(t *testing.T) {
 			s := openFor(t, o)
 			lost := make(map[object.Ref]bool)
 			for _, ref := range all {
-				if _, _, err := s.engine.read(appendHintKey(nil, target, ref)); err != nil {
+				if _, _, err := s.engine.read(keys.AppendHint(nil, target, ref)); err != nil {
 					wantError(t, err, ErrCorrupt)
 					lost[ref] = true
 				}

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/store/datatype"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -90,7 +91,7 @@ func appendBucketPrefix(dst []byte, kind byte, bucket string) []byte {
 // rows returns the key range of the journal's entries or timers.
 func (j *journal) rows(kind byte) gap {
 	start := appendBucketPrefix(nil, kind, j.bucket)
-	return gap{start, prefixEnd(start)}
+	return gap{start, keys.PrefixEnd(start)}
 }
 
 // positionBytes is the size of a position in the key of a journal row.
@@ -98,7 +99,7 @@ const positionBytes = 4 + 8
 
 // appendEntryKey appends the key of the entry that ends at p.
 func (j *journal) appendEntryKey(dst []byte, p Position) []byte {
-	dst = binary.BigEndian.AppendUint32(appendBucketPrefix(dst, kindJournal, j.bucket), uint32(p.Boot))
+	dst = binary.BigEndian.AppendUint32(appendBucketPrefix(dst, keys.KindJournal, j.bucket), uint32(p.Boot))
 	return binary.BigEndian.AppendUint64(dst, p.Offset)
 }
 
@@ -295,9 +296,9 @@ func (set *Journals) AddKeys(refs []object.Ref) error {
 func (set *Journals) AddPartition(partition uint32) (err error) {
 	for _, j := range set.listActive() {
 		var refs []object.Ref
-		start, end := bucketRange(partition, j.bucket)
+		start, end := keys.BucketRange(partition, j.bucket)
 		set.engine.scan(partition, start, end, func(key, _ []byte) error {
-			ref, err := parseDataKey(key)
+			ref, err := keys.ParseData(key)
 			refs = append(refs, ref)
 			if err == nil && len(refs) == journalBatchRows {
 				refs, err = nil, set.AddKeys(refs)

@@ -14,6 +14,7 @@ import (
 
 	"starling/internal/waittest"
 	"starling/store/datatype"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -223,7 +224,7 @@ func TestRestartedJournalReportsAGap(t *testing.T) {
 	<-grown
 	_, _, err := s.journals.Read(JournalQuery{Bucket: "b", ID: 1})
 	wantError(t, err, ErrNoJournal)
-	if err := s.engine.visitRange([]byte{kindJournal}, []byte{kindTimer + 1}, func(key, _ []byte) error {
+	if err := s.engine.visitRange([]byte{keys.KindJournal}, []byte{keys.KindTimer + 1}, func(key, _ []byte) error {
 		return fmt.Errorf("row %q remains", key)
 	}); err != nil {
 		t.Error(err)
@@ -234,28 +235,24 @@ func TestRestartedJournalReportsAGap(t *testing.T) {
 }
 
 func TestJournalReportsLogLoss(t *testing.T) {
-	fs := vfs.NewCrashableMem()
-	s := openFor(t, small(fs))
-	setJournal(s, 1, time.Hour)
+	synctest.Test(t, func(t *testing.T) {
+		fs := vfs.NewCrashableMem()
+		s := openFor(t, small(fs))
+		setJournal(s, 1, time.Hour)
 
-	var lost *vfs.MemFS
-	waittest.Eventually(t, "the log's position to be on disk", func() bool {
-		lost = crash(fs, 0, 1)
-		saved, _, _ := readSlots(lost, testDir, positionsName)
-		return slices.Equal(saved, s.dir.positions.encode())
+		lost := crashWithPositions(fs)
+		removeFiles(t, lost, ".log")
+		for range 2 { // The loss is still reported after it has been acknowledged.
+			s := mustOpen(t, small(lost))
+			if _, page := readJournal(t, s, Position{}); page.LogLossBoot != 2 {
+				t.Errorf("boot %d reports a loss in boot %d, want 2", s.meta.Identity().Boot, page.LogLossBoot)
+			}
+			if err := s.AcknowledgeLogLoss(); err != nil {
+				t.Error(err)
+			}
+			mustClose(t, s)
+		}
 	})
-
-	removeFiles(t, lost, ".log")
-	for range 2 { // The loss is still reported after it has been acknowledged.
-		s := mustOpen(t, small(lost))
-		if _, page := readJournal(t, s, Position{}); page.LogLossBoot != 2 {
-			t.Errorf("boot %d reports a loss in boot %d, want 2", s.meta.Identity().Boot, page.LogLossBoot)
-		}
-		if err := s.AcknowledgeLogLoss(); err != nil {
-			t.Error(err)
-		}
-		mustClose(t, s)
-	}
 }
 
 func TestTimersJournalEveryExpiry(t *testing.T) {
@@ -382,7 +379,8 @@ func TestRepairKeepsTheTailOfADamagedJournal(t *testing.T) {
 	end := Position{s.meta.Identity().Boot, s.journals.find("b").size()}
 	mustPut(t, s, testRef(0, "last"), nil, "v")
 
-	err := s.engine.visitRange([]byte{kindJournal}, []byte{kindJournal + 1}, func(_, _ []byte) error { return nil })
+	first, limit := []byte{keys.KindJournal}, []byte{keys.KindJournal + 1}
+	err := s.engine.visitRange(first, limit, func(_, _ []byte) error { return nil })
 	if !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("reading the journal: got %v, want corruption", err)
 	}

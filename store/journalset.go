@@ -16,6 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/store/datatype"
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 )
 
 const (
@@ -143,7 +145,7 @@ func (set *Journals) load() error {
 	set.savedUptime = saved.Uptime
 	set.logLossBoot = saved.LogLossBoot
 
-	hasLostLog := set.engine.dir.lostWrites() != ""
+	hasLostLog := set.engine.dir.LostWrites() != ""
 	for bucket, state := range saved.Journals {
 		j := &journal{
 			bucket: bucket,
@@ -183,7 +185,7 @@ func (set *Journals) load() error {
 func (set *Journals) readLastEntries(j *journal, limit int) (rows []keyValue, complete bool) {
 	it, err := set.engine.db.NewIter(&pebble.IterOptions{
 		LowerBound: j.keyAfter(j.state.Trimmed),
-		UpperBound: j.rows(kindJournal).end,
+		UpperBound: j.rows(keys.KindJournal).end,
 	})
 	if err != nil {
 		return nil, false
@@ -231,8 +233,8 @@ func (set *Journals) saveLocked(b *pebble.Batch) {
 		saved.Journals[bucket] = j.state
 	}
 
-	record, _ := json.Marshal(saved)                           // cannot fail for these types
-	_ = b.Set(metaKey(scopeUser, journalsRecord), record, nil) // can fail only for an indexed batch
+	record, _ := json.Marshal(saved)                                  // cannot fail for these types
+	_ = b.Set(keys.Meta(keys.ScopeUser, journalsRecord), record, nil) // can fail only for an indexed batch
 	set.engine.saveRows(b)
 	set.meta.records[journalsRecord] = record
 	if err := set.meta.copyRecords(); err != nil {
@@ -317,7 +319,7 @@ func (set *Journals) replaceJournal(b *pebble.Batch, old *journal, config Journa
 	j.end = old.end + 1
 	j.state.Trimmed = Position{set.boot, j.end}
 	j.state.TrimmedMS = set.latestTimeOf(set.uptime())
-	for _, rows := range []gap{old.rows(kindJournal), old.rows(kindTimer)} {
+	for _, rows := range []gap{old.rows(keys.KindJournal), old.rows(keys.KindTimer)} {
 		_ = b.DeleteRange(rows.start, rows.end, nil) // can fail only for an indexed batch
 	}
 
@@ -391,7 +393,7 @@ func (set *Journals) maintain(ctx context.Context) {
 			lastErr = err.Error()
 			set.engine.log.Warn("failed to maintain the journals of change feeds; will retry", "err", err)
 		}
-		sleep(ctx, journalInterval)
+		base.Sleep(ctx, journalInterval)
 	}
 }
 
@@ -461,7 +463,7 @@ func (set *Journals) limitTrimTimes() (changed bool) {
 func (set *Journals) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
 	if p.Compare(j.state.Trimmed) > 0 {
 		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = p, set.latestTimeOf(uptime) })
-		_ = b.DeleteRange(j.rows(kindJournal).start, j.keyAfter(p), nil) // can fail only for an indexed batch
+		_ = b.DeleteRange(j.rows(keys.KindJournal).start, j.keyAfter(p), nil) // can fail only for an indexed batch
 	}
 }
 
@@ -515,11 +517,11 @@ func (set *Journals) salvage(n loss) (rows []keyValue, err error) {
 	trims := map[*journal]Position{}
 	changed := false
 	for _, j := range set.listActive() {
-		if isDamaged(j.rows(kindTimer)) {
+		if isDamaged(j.rows(keys.KindTimer)) {
 			j.requestTimerScan(set.firedAllMS.Load())
 			changed = true
 		}
-		if !isDamaged(j.rows(kindJournal)) {
+		if !isDamaged(j.rows(keys.KindJournal)) {
 			continue
 		}
 

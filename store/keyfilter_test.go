@@ -8,20 +8,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/internal/cache"
+	"starling/store/internal/keys"
 )
 
 func excluded(s *Store, i int) bool {
-	return s.filter.excludes(nameHash(appendDataKey(nil, testRef(1, key(i)))))
+	return s.filter.Excludes(keys.NameHash(keys.AppendData(nil, testRef(1, key(i)))))
 }
 
 func TestKeyFilterIsBuiltAfterManyMisses(t *testing.T) {
-	o := small(vfs.NewMem())
+	o := Options{Dir: testDir, FS: vfs.NewMem(), CacheBytes: 1 << 20} // A small filter is rebuilt soon.
 	s := mustOpen(t, o)
 	mustPut(t, s, testRef(1, key(0)), nil, "before the restart")
 	mustClose(t, s)
 
 	s = openFor(t, o)
-	for range firstFilterMisses {
+	for range cache.FirstFilterMisses {
 		mustGet(t, s, testRef(1, key(1)))
 	}
 	waittest.Eventually(t, "an absent key is excluded", func() bool { return excluded(s, 1) })
@@ -35,8 +37,9 @@ func TestKeyFilterIsBuiltAfterManyMisses(t *testing.T) {
 	}
 
 	waittest.Eventually(t, "a rebuilt filter to exclude a deleted key", func() bool {
-		s.filter.missesUntilBuild.CompareAndSwap(int64(s.filter.words), 1)
-		mustGet(t, s, testRef(1, key(0)))
+		for range cache.FirstFilterMisses {
+			mustGet(t, s, testRef(1, key(0)))
+		}
 		return excluded(s, 0)
 	})
 }
@@ -49,12 +52,12 @@ func TestKeyFilterLosesNoKeyWrittenDuringABuild(t *testing.T) {
 	defer cancel()
 
 	builder.Go(func() {
-		for s.buildFilter(ctx) == nil && ctx.Err() == nil {
+		for s.filter.Build(ctx) == nil && ctx.Err() == nil {
 			continue
 		}
 	})
 
-	for i := range firstFilterMisses / 2 {
+	for i := range cache.FirstFilterMisses / 2 {
 		mustPut(t, s, testRef(1, key(i)), nil, "v")
 		for j := max(0, i-20); j <= i; j++ {
 			if excluded(s, j) {
@@ -67,9 +70,9 @@ func TestKeyFilterLosesNoKeyWrittenDuringABuild(t *testing.T) {
 func TestUnfinishedKeyFilterExcludesNothing(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, key(0)), nil, "v")
-	if err := s.engine.db.Set([]byte{kindIndex}, nil, nil); err != nil {
+	if err := s.engine.db.Set([]byte{keys.KindIndex}, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, s.buildFilter(t.Context()), ErrCorrupt)
+	wantError(t, s.filter.Build(t.Context()), ErrCorrupt)
 	wantValues(t, mustGet(t, s, testRef(1, key(0))), "v")
 }

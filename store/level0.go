@@ -44,7 +44,7 @@ func (e *engine) awaitLevel0() error {
 	defer e.commits.end()
 
 	for e.level0.isFull.Load() {
-		if err := e.space.check(); err != nil {
+		if err := e.space.Check(); err != nil {
 			return err
 		}
 

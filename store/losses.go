@@ -15,6 +15,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"starling/store/internal/actors"
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 )
 
 const (
@@ -41,7 +46,7 @@ type loss struct {
 // losses tracks the damage that has not been repaired yet.
 type losses struct {
 	log    *slog.Logger
-	actors *actors
+	actors *actors.Set
 
 	mu       sync.Mutex
 	list     []loss
@@ -54,7 +59,7 @@ type losses struct {
 	any          atomic.Bool // true if list or suspects is not empty
 }
 
-func newLosses(log *slog.Logger, a *actors) *losses {
+func newLosses(log *slog.Logger, a *actors.Set) *losses {
 	return &losses{log: log, actors: a, inspectAfter: make(map[string]time.Time), work: make(chan struct{}, 1)}
 }
 
@@ -241,7 +246,7 @@ func (rp *Repairer) Damaged() [][]uint32 {
 // partitionError wraps an error from Pebble. If the error indicates corruption, the partition is
 // scheduled for repair.
 func (l *losses) partitionError(action string, partition uint32, err error) error {
-	return l.reportIfCorrupt(partition, wrap(action, err))
+	return l.reportIfCorrupt(partition, base.Wrap(action, err))
 }
 
 // reportIfCorrupt schedules the partition for repair if err indicates corruption. It returns err
@@ -267,7 +272,7 @@ func (l *losses) reportIfCorrupt(partition uint32, err error) error {
 func (l *losses) recordLoss(n loss) {
 	for _, p := range n.partitions {
 		if !l.has(p) {
-			l.actors.drop(p)
+			l.actors.Drop(p)
 		}
 	}
 	l.add(n)
@@ -309,7 +314,7 @@ func (rp *Repairer) inspectQueued(ctx context.Context) (lastErr error) {
 		}
 
 		if _, err := rp.inspectTable(tables[failed]); err != nil {
-			rp.dir.errs.record(err)
+			rp.dir.Errors().Record(err)
 			lastErr = err
 			failed++
 		} else {
@@ -320,21 +325,24 @@ func (rp *Repairer) inspectQueued(ctx context.Context) (lastErr error) {
 	return lastErr
 }
 
+// readErrorGrace is how long the reads of an sstable must fail before it counts as damaged.
+const readErrorGrace = 5 * time.Second
+
 // lastingGapsOf is like gapsOf, but gives read errors readErrorGrace to pass. It also reports
 // whether such errors have occurred.
 func (e *engine) lastingGapsOf(table string) (gaps []gap, hasReadErrors bool, err error) {
-	failedReads := e.dir.errs.reads.Load()
+	failedReads := e.dir.Errors().FailedReads()
 	gaps, err = e.gapsOf(table)
-	if len(gaps) == 0 || e.dir.errs.reads.Load() == failedReads {
+	if len(gaps) == 0 || e.dir.Errors().FailedReads() == failedReads {
 		return gaps, false, err
 	}
 
-	e.log.Error("failed to read an sstable; will retry", "table", table, "err", e.dir.errs.recent())
-	for range readErrorGrace / readRetryDelay {
+	e.log.Error("failed to read an sstable; will retry", "table", table, "err", e.dir.Errors().Recent())
+	for range readErrorGrace / disk.ReadRetryDelay {
 		if e.gate.isClosed() {
 			return nil, true, ErrClosed
 		}
-		time.Sleep(readRetryDelay)
+		time.Sleep(disk.ReadRetryDelay)
 	}
 
 	gaps, err = e.gapsOf(table)
@@ -412,10 +420,10 @@ func mergeGaps(gaps []gap) (merged []gap) {
 func segmentOf(key []byte) []byte {
 	size := 1
 	switch {
-	case slices.Contains(partitionKinds[:], key[0]):
-		size = partitionBytes
-	case key[0] == kindHint:
-		size = targetBytes + partitionBytes
+	case slices.Contains(keys.PartitionKinds[:], key[0]):
+		size = keys.PartitionBytes
+	case key[0] == keys.KindHint:
+		size = keys.TargetBytes + keys.PartitionBytes
 	}
 	return bytes.Clone(key[:min(size, len(key))])
 }
@@ -425,7 +433,7 @@ func segmentOf(key []byte) []byte {
 
 // inRun reports whether a segment belongs to a run.
 func inRun(segment []byte) bool {
-	return len(segment) == partitionBytes || len(segment) == targetBytes+partitionBytes
+	return len(segment) == keys.PartitionBytes || len(segment) == keys.TargetBytes+keys.PartitionBytes
 }
 
 // segmentAfter returns the segment n partitions after the given one in its run. The partition
@@ -438,11 +446,11 @@ func segmentAfter(segment []byte, n uint32) []byte {
 // nextRunStart returns the key at which the run after the given segment's run begins. That run
 // holds either the hints for the next possible target, or the next row kind.
 func nextRunStart(segment []byte) []byte {
-	if len(segment) == targetBytes+partitionBytes {
-		return prefixEnd(segment[:1+targetBytes])
+	if len(segment) == keys.TargetBytes+keys.PartitionBytes {
+		return keys.PrefixEnd(segment[:1+keys.TargetBytes])
 	}
-	if kind := segment[0] + 1; slices.Contains(partitionKinds[:], kind) {
-		return appendPrefix(nil, kind, 0)
+	if kind := segment[0] + 1; slices.Contains(keys.PartitionKinds[:], kind) {
+		return keys.AppendPrefix(nil, kind, 0)
 	}
 	return []byte{segment[0] + 1}
 }
@@ -467,7 +475,7 @@ func nextReadable(segment []byte, readable func(from []byte) bool) []byte {
 		}
 
 		segment = nextRunStart(segment)
-		if segment[0] > kindMeta || readable(segment) {
+		if segment[0] > keys.KindMeta || readable(segment) {
 			return segment
 		}
 	}
@@ -475,7 +483,7 @@ func nextReadable(segment []byte, readable func(from []byte) bool) []byte {
 
 // covers reports whether the gap contains the rows of the given kind and partition.
 func (g gap) covers(kind byte, partition uint32) bool {
-	start, _ := partitionRange(kind, partition)
+	start, _ := keys.PartitionRange(kind, partition)
 	return bytes.Compare(g.start, start) <= 0 && bytes.Compare(start, g.end) < 0
 }
 
@@ -483,11 +491,11 @@ func (g gap) covers(kind byte, partition uint32) bool {
 // recomputed. Count rows are ignored, because they can be recomputed. A gap in the purge candidate
 // rows matters only if the partition may have candidates.
 func (rp *Repairer) hasLostRows(partition uint32, gaps []gap) bool {
-	for _, kind := range partitionKinds {
-		if kind == kindCounts || !slices.ContainsFunc(gaps, func(g gap) bool { return g.covers(kind, partition) }) {
+	for _, kind := range keys.PartitionKinds {
+		if kind == keys.KindCounts || !(loss{gaps: gaps}).covers(kind, partition) {
 			continue
 		}
-		if kind != kindCandidate {
+		if kind != keys.KindCandidate {
 			return true
 		}
 		if c, err := rp.store.countsOf(partition); err != nil || c.candidates > 0 {
@@ -523,18 +531,18 @@ func (rp *Repairer) newlyAffectedPartitions(n loss) (partitions []uint32) {
 func (e *engine) heldPartitions() (held []uint32, err error) {
 	it, err := e.db.NewIter(nil)
 	if err != nil {
-		return nil, wrap("listing partitions", err)
+		return nil, base.Wrap("listing partitions", err)
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
-	return appendHeld(nil, it, []byte{kindLeaf, kindIndex, kindData}, 0, MaxPartitions-1), nil
+	return appendHeld(nil, it, []byte{keys.KindLeaf, keys.KindIndex, keys.KindData}, 0, MaxPartitions-1), nil
 }
 
 // appendHeld appends the partitions in [first, last] that have rows of kinds[0]. Where those rows
 // are unreadable, it falls back to the next kind.
 func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last uint32) []uint32 {
-	end := appendPrefix(nil, kinds[0], last+1)
+	end := keys.AppendPrefix(nil, kinds[0], last+1)
 	seek := func(p uint32) (found, readable bool) {
-		it.SetBounds(appendPrefix(nil, kinds[0], p), end)
+		it.SetBounds(keys.AppendPrefix(nil, kinds[0], p), end)
 		found = it.First()
 		return found, it.Error() == nil
 	}
@@ -543,7 +551,7 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 		found, readable := seek(p)
 		switch {
 		case found:
-			p = partitionOf(it.Key())
+			p = keys.PartitionOf(it.Key())
 			held = append(held, p)
 		case readable:
 			return held
@@ -569,7 +577,7 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 
 // openTable opens an sstable directly, bypassing Pebble's caches.
 func (e *engine) openTable(path string) (*sstable.Reader, error) {
-	f, err := e.dir.readFS().Open(path)
+	f, err := e.dir.ReadFS().Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -592,7 +600,7 @@ func (e *engine) openTable(path string) (*sstable.Reader, error) {
 func (e *engine) gapsOf(path string) (gaps []gap, err error) {
 	levels, err := e.db.SSTables()
 	if err != nil {
-		return nil, wrap("listing tables", err)
+		return nil, base.Wrap("listing tables", err)
 	}
 
 	for _, t := range slices.Concat(levels...) {
@@ -615,7 +623,7 @@ func (e *engine) tablePath(t pebble.SSTableInfo) string {
 }
 
 func (e *engine) tableFilePath(number uint64) string {
-	return e.dir.path(fmt.Sprintf("%06d.sst", number))
+	return e.dir.Path(fmt.Sprintf("%06d.sst", number))
 }
 
 // gapsWithin returns the unreadable ranges of an sstable file between the keys first and last,
@@ -627,7 +635,7 @@ func (e *engine) gapsWithin(path string, first, last []byte) (gaps []gap, err er
 		return all, nil
 	}
 	if err != nil {
-		return nil, wrap("opening a damaged table", err)
+		return nil, base.Wrap("opening a damaged table", err)
 	}
 	defer func() { _ = r.Close() }() // opened read-only
 
@@ -681,8 +689,8 @@ func (e *engine) gapsWithin(path string, first, last []byte) (gaps []gap, err er
 // unlessDamage returns err if it says nothing about the contents of a file, such as a timeout, and
 // otherwise nil.
 func unlessDamage(err error) error {
-	if isSystemError(err) && !isIOError(err) {
-		return wrap("reading a damaged table", err)
+	if disk.IsSystemError(err) && !disk.IsIOError(err) {
+		return base.Wrap("reading a damaged table", err)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -298,10 +299,10 @@ func TestActorAfterLoss(t *testing.T) {
 func TestUndecodableRow(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	b := s.engine.db.NewBatch()
-	_ = b.Set(appendDataKey(nil, testRef(2, "k")), []byte("nonsense"), nil)
-	_ = b.Set(appendLeafKey(nil, 3, 7), []byte("nonsense"), nil)
-	_ = b.Set(appendLeafKey(nil, 4, merkle.Leaves), appendLeaf(nil, merkle.Node{}), nil)
-	_ = b.Set(append(appendIndexPrefix(nil, 5, 7), "no bucket"...), nil, nil)
+	_ = b.Set(keys.AppendData(nil, testRef(2, "k")), []byte("nonsense"), nil)
+	_ = b.Set(keys.AppendLeaf(nil, 3, 7), []byte("nonsense"), nil)
+	_ = b.Set(keys.AppendLeaf(nil, 4, merkle.Leaves), appendLeaf(nil, merkle.Node{}), nil)
+	_ = b.Set(append(keys.AppendPrefix(nil, keys.KindIndex, 5), "\x00\x07no bucket"...), nil, nil)
 	s.engine.saveRows(b)
 
 	_, err := s.Get(testRef(2, "k"))
@@ -326,7 +327,7 @@ func TestUndecodableRow(t *testing.T) {
 
 	healAll(t, s, []uint32{3, 4, 5}, noCopy)
 	b = s.engine.db.NewBatch()
-	_ = b.Set(appendDataKey(nil, testRef(2, "k")), []byte("nonsense"), nil)
+	_ = b.Set(keys.AppendData(nil, testRef(2, "k")), []byte("nonsense"), nil)
 	s.engine.saveRows(b)
 
 	_, err = s.Get(testRef(2, "k"))
@@ -395,7 +396,7 @@ func TestLostKeyListOverflow(t *testing.T) {
 		t.Errorf("%d keys were unreadable, and %d are left", unreadable, left)
 	}
 
-	kept := s.dir.path(numberedName(beforeRepairPrefix, 1))
+	kept := s.dir.Path(beforeRepairPrefix + "000001")
 	names, _ := fs.List(kept)
 	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
 		t.Errorf("%s holds %v", kept, names)

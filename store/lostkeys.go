@@ -15,6 +15,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -109,7 +112,7 @@ func (l *lostList) add(ref object.Ref, o object.Object) (named bool) {
 func (l *lostList) addName(ref object.Ref) {
 	if !l.named[ref] {
 		l.named[ref] = true
-		l.bytes += 1 + len(appendDataKey(nil, ref))
+		l.bytes += 1 + len(keys.AppendData(nil, ref))
 	}
 }
 
@@ -130,11 +133,11 @@ func (l *lostList) encode() (b []byte) {
 	add := func(key []byte) { b = append(binary.AppendUvarint(b, uint64(len(key))), key...) }
 	named, unnamed := l.list()
 	for _, ref := range named {
-		add(appendDataKey(nil, ref))
+		add(keys.AppendData(nil, ref))
 	}
 
 	for _, p := range unnamed {
-		add(appendPrefix(nil, kindData, p))
+		add(keys.AppendPrefix(nil, keys.KindData, p))
 	}
 
 	for _, g := range l.setAside {
@@ -166,12 +169,12 @@ func decodeLostList(b []byte) (*lostList, error) {
 			continue
 		}
 
-		if len(key) == partitionBytes {
-			l.unnamed[partitionOf(key)] = true
+		if len(key) == keys.PartitionBytes {
+			l.unnamed[keys.PartitionOf(key)] = true
 			continue
 		}
 
-		ref, err := parseDataKey(key)
+		ref, err := keys.ParseData(key)
 		if err != nil {
 			return nil, fmt.Errorf("decoding the list of lost keys: %w", err)
 		}
@@ -186,7 +189,7 @@ func decodeLostList(b []byte) (*lostList, error) {
 // lock, and are safe for concurrent use.
 type LostKeys struct {
 	engine *engine
-	dir    *dataDir
+	dir    *disk.Dir
 	meta   *Meta
 	get    func(object.Ref) (object.Object, error) // Store.Get
 
@@ -201,7 +204,7 @@ type LostKeys struct {
 func (lk *LostKeys) publish() error {
 	var files, checkpoints []byte
 	for name, record := range lk.meta.records {
-		if strings.HasPrefix(name, rereadRecordPrefix+unreadablePrefix) {
+		if strings.HasPrefix(name, rereadRecordPrefix+disk.UnreadablePrefix) {
 			files = append(files, record...)
 		} else if strings.HasPrefix(name, rereadRecordPrefix) {
 			checkpoints = append(checkpoints, record...)
@@ -302,11 +305,11 @@ func (r *rebuild) preserveTables() error {
 	// row.
 	ranges := slices.Concat(r.loss.gaps, r.added.setAside)
 	for _, p := range r.added.partitions() {
-		ranges = append(ranges, partitionRows(kindData, p))
+		ranges = append(ranges, partitionRows(keys.KindData, p))
 	}
 
 	dir, err := s.lost.createCheckpoint(ranges)
-	if r.loss.hasReadErrors || s.dir.errs.reads.Load() > 0 {
+	if r.loss.hasReadErrors || s.dir.Errors().FailedReads() > 0 {
 		r.record = rereadRecordPrefix + dir
 	}
 	return err
@@ -322,14 +325,14 @@ func (lk *LostKeys) createCheckpoint(ranges []gap) (dir string, err error) {
 
 	dir, err = lk.unusedCheckpointName()
 	if err == nil {
-		err = lk.engine.db.Checkpoint(lk.dir.path(dir), pebble.WithRestrictToSpans(spans), pebble.WithFlushedWAL())
+		err = lk.engine.db.Checkpoint(lk.dir.Path(dir), pebble.WithRestrictToSpans(spans), pebble.WithFlushedWAL())
 	}
 	if err != nil {
-		return "", wrap("keeping the damaged tables", err)
+		return "", base.Wrap("keeping the damaged tables", err)
 	}
 
 	lk.engine.log.Warn("a repair could not recover all data; the damaged tables are kept until the loss is accepted",
-		"dir", lk.dir.path(dir))
+		"dir", lk.dir.Path(dir))
 	return dir, nil
 }
 
@@ -343,7 +346,7 @@ func (lk *LostKeys) extend(b *pebble.Batch, name string, added *lostList) error 
 	}
 
 	lk.meta.records[name] = lost.encode()
-	return errors.Join(lk.publish(), b.Set(metaKey(scopeUser, name), lk.meta.records[name], nil))
+	return errors.Join(lk.publish(), b.Set(keys.Meta(keys.ScopeUser, name), lk.meta.records[name], nil))
 }
 
 // unusedCheckpointName returns a name for the directory of a new checkpoint. The caller must hold
@@ -351,7 +354,7 @@ func (lk *LostKeys) extend(b *pebble.Batch, name string, added *lostList) error 
 func (lk *LostKeys) unusedCheckpointName() (string, error) {
 	names, err := lk.engine.opts.FS.List(lk.engine.opts.Dir)
 	for n := 1; ; n++ {
-		name := numberedName(beforeRepairPrefix, n)
+		name := fmt.Sprintf("%s%06d", beforeRepairPrefix, n)
 		if !slices.Contains(names, name) && len(lk.meta.records[rereadRecordPrefix+name]) == 0 {
 			return name, err
 		}
@@ -373,8 +376,8 @@ func (lk *LostKeys) Accept() error {
 
 	names, err := lk.engine.opts.FS.List(lk.engine.opts.Dir)
 	for _, name := range names {
-		if strings.HasPrefix(name, beforeRepairPrefix) || strings.HasPrefix(name, unreadablePrefix) {
-			err = errors.Join(err, lk.engine.opts.FS.RemoveAll(lk.dir.path(name)))
+		if strings.HasPrefix(name, beforeRepairPrefix) || strings.HasPrefix(name, disk.UnreadablePrefix) {
+			err = errors.Join(err, lk.engine.opts.FS.RemoveAll(lk.dir.Path(name)))
 		}
 	}
 

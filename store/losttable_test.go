@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -46,7 +48,7 @@ func testMissingTable(t *testing.T) {
 
 	mustPut(t, s, overwritten, nil, "second")
 	// The newer table holds the Pebble tombstone that a purge would leave.
-	if err := errors.Join(s.engine.db.Delete(appendDataKey(nil, purged), nil), s.flush()); err != nil {
+	if err := errors.Join(s.engine.db.Delete(keys.AppendData(nil, purged), nil), s.flush()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -60,7 +62,7 @@ func testMissingTable(t *testing.T) {
 	siblings := []int{1, 2, 0}
 	for _, table := range slices.Sorted(slices.Values(tables)) {
 		fs := crash(intact, 100, 1)
-		if err := errors.Join(fs.Remove(table), syncDir(fs, testDir)); err != nil {
+		if err := errors.Join(fs.Remove(table), disk.SyncDir(fs, testDir)); err != nil {
 			t.Fatal(err)
 		}
 

@@ -11,6 +11,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
+
+	"starling/store/internal/actors"
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 )
 
 // formatVersion is the version of the key space and of the records below. Open rejects a
@@ -56,8 +61,8 @@ type Identity struct {
 // They are stored in Pebble and in a copy outside it. Meta is safe for concurrent use.
 type Meta struct {
 	engine *engine
-	dir    *dataDir
-	actors *actors
+	dir    *disk.Dir
+	actors *actors.Set
 
 	// mu is acquired after Journals.mu and the stripe locks.
 	mu       sync.Mutex
@@ -126,7 +131,7 @@ func (m *Meta) Save(name string, b []byte) error {
 	defer m.mu.Unlock()
 
 	batch := m.engine.db.NewBatch()
-	_ = batch.Set(metaKey(scopeUser, name), b, nil) // can fail only for an indexed batch
+	_ = batch.Set(keys.Meta(keys.ScopeUser, name), b, nil) // can fail only for an indexed batch
 	m.engine.saveRows(batch)
 	m.records[name] = append([]byte{}, b...)
 	return m.copyRecords()
@@ -147,8 +152,8 @@ func (m *Meta) Load(name string) ([]byte, error) {
 // sstable that contains them can be rewritten.
 func (m *Meta) loadRecords() error {
 	m.records = make(map[string][]byte)
-	prefix := metaKey(scopeUser, "")
-	it, err := m.engine.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
+	prefix := keys.Meta(keys.ScopeUser, "")
+	it, err := m.engine.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: keys.PrefixEnd(prefix)})
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error {
 			m.records[string(key[len(prefix):])] = append([]byte{}, value...)
@@ -156,7 +161,7 @@ func (m *Meta) loadRecords() error {
 		})
 	}
 
-	return wrap("reading records", err)
+	return base.Wrap("reading records", err)
 }
 
 // rows returns all records except metaGarbage in key order, as they are stored while the store
@@ -164,19 +169,19 @@ func (m *Meta) loadRecords() error {
 // holds all stripe locks.
 func (m *Meta) rows() (rows []keyValue) {
 	add := func(scope byte, name string, value []byte) {
-		rows = append(rows, keyValue{metaKey(scope, name), value})
+		rows = append(rows, keyValue{keys.Meta(scope, name), value})
 	}
 
-	add(scopeStore, metaFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
-	add(scopeStore, metaID, m.identity.ID[:])
-	add(scopeStore, metaBoot, binary.BigEndian.AppendUint64(nil, m.identity.Boot))
-	add(scopeStore, metaSequence, binary.BigEndian.AppendUint64(nil, m.actors.reservedLimit()))
+	add(keys.ScopeStore, metaFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
+	add(keys.ScopeStore, metaID, m.identity.ID[:])
+	add(keys.ScopeStore, metaBoot, binary.BigEndian.AppendUint64(nil, m.identity.Boot))
+	add(keys.ScopeStore, metaSequence, binary.BigEndian.AppendUint64(nil, m.actors.ReservedLimit()))
 	if m.identity.Cluster != ([16]byte{}) {
-		add(scopeStore, metaCluster, m.identity.Cluster[:])
+		add(keys.ScopeStore, metaCluster, m.identity.Cluster[:])
 	}
 
 	for name, value := range m.records {
-		add(scopeUser, name, value)
+		add(keys.ScopeUser, name, value)
 	}
 
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
@@ -185,8 +190,8 @@ func (m *Meta) rows() (rows []keyValue) {
 
 // read reads one of the store's own records. It returns nil if the record does not exist.
 func (m *Meta) read(name string) ([]byte, error) {
-	b, err := m.engine.get(metaKey(scopeStore, name))
-	return b, wrap("reading record "+name, err)
+	b, err := m.engine.get(keys.Meta(keys.ScopeStore, name))
+	return b, base.Wrap("reading record "+name, err)
 }
 
 // readFixed reads one of the store's own records and checks its size. It returns nil if the record
@@ -200,7 +205,7 @@ func (m *Meta) readFixed(name string, size int) ([]byte, error) {
 }
 
 func setMeta(b *pebble.Batch, name string, value []byte) {
-	_ = b.Set(metaKey(scopeStore, name), value, nil) // can fail only for an indexed batch
+	_ = b.Set(keys.Meta(keys.ScopeStore, name), value, nil) // can fail only for an indexed batch
 }
 
 func setMetaNumber(b *pebble.Batch, name string, n uint64) {
@@ -208,7 +213,7 @@ func setMetaNumber(b *pebble.Batch, name string, n uint64) {
 }
 
 func deleteMeta(b *pebble.Batch, name string) {
-	_ = b.Delete(metaKey(scopeStore, name), nil) // can fail only for an indexed batch
+	_ = b.Delete(keys.Meta(keys.ScopeStore, name), nil) // can fail only for an indexed batch
 }
 
 // isInitialized reports whether the database already contains a store. It returns ErrFormat if the
@@ -231,12 +236,12 @@ func (m *Meta) isInitialized() (bool, error) {
 
 	it, err := m.engine.db.NewIter(nil)
 	if err != nil {
-		return false, wrap("checking whether the database is empty", err)
+		return false, base.Wrap("checking whether the database is empty", err)
 	}
 
 	foreign := it.First()
 	if err := it.Close(); err != nil {
-		return false, wrap("checking whether the database is empty", err)
+		return false, base.Wrap("checking whether the database is empty", err)
 	}
 	if foreign {
 		return false, fmt.Errorf("%w: %s contains a database that was not created by Starling",
@@ -287,7 +292,7 @@ func (m *Meta) boot(loadHints func(*pebble.Batch) error) error {
 	}
 	if clean != nil && binary.BigEndian.Uint64(clean) == last {
 		m.identity.Clean = true
-		if err := m.actors.inherit(savedActors); err != nil {
+		if err := m.actors.Inherit(savedActors); err != nil {
 			return err
 		}
 	}
@@ -299,21 +304,16 @@ func (m *Meta) boot(loadHints func(*pebble.Batch) error) error {
 
 	setMeta(b, metaID, id) // makes the log's first record unique to this store
 	setMetaNumber(b, metaBoot, m.identity.Boot)
-	setMetaNumber(b, metaSequence, m.actors.startAt(binary.BigEndian.Uint64(sequence)))
+	setMetaNumber(b, metaSequence, m.actors.StartAt(binary.BigEndian.Uint64(sequence)))
 	deleteMeta(b, metaClean)
 	deleteMeta(b, metaActors)
 	m.engine.saveRows(b)
-	if err := m.dir.recordsCopy.open(m.engine.opts.FS, m.engine.opts.Dir, recordsName); err != nil {
-		return m.dir.classifyOpenError(err)
+	if err := m.dir.OpenRecords(); err != nil {
+		return err
 	}
 
 	return m.copyRecords()
 }
-
-// recordsName is the name of the slotFile that holds a copy of the records. The copy lets a store
-// that loses its log keep its identity, and all the state that its node has announced to other
-// nodes.
-const recordsName = "RECORDS"
 
 // encodeRecords returns the records encoded as a Pebble batch. The caller must hold Meta.mu.
 func (m *Meta) encodeRecords() []byte {
@@ -326,17 +326,12 @@ func (m *Meta) encodeRecords() []byte {
 
 // copyRecords durably updates the copy of the records. The caller must hold Meta.mu.
 func (m *Meta) copyRecords() error {
-	err := m.dir.recordsCopy.save(m.encodeRecords())
-	m.dir.errs.record(err)
-	if isDiskFull(err) {
-		return fmt.Errorf("%w: writing %s: %w", ErrDiskFull, recordsName, err)
-	}
-	return wrap("writing "+recordsName, err)
+	return m.dir.SaveRecords(m.encodeRecords())
 }
 
 // isDamaged reports whether some rows of a kind lie in a block that cannot be read.
 func (e *engine) isDamaged(kind byte) bool {
-	it, err := e.db.NewIter(rangeOptions([]byte{kind}, []byte{kind + 1}))
+	it, err := e.db.NewIter(keys.RangeOptions([]byte{kind}, []byte{kind + 1}))
 	if err == nil {
 		err = visitAll(it, func(_, _ []byte) error { return nil })
 	}
@@ -347,33 +342,32 @@ func (e *engine) isDamaged(kind byte) bool {
 // damaged. It also deletes the clean-shutdown marker, so that actors whose writes may be lost are
 // not reused.
 func (m *Meta) restoreRecords() error {
-	saved := m.dir.savedRecords
-	m.dir.savedRecords = nil
-	damaged := saved != nil && m.engine.isDamaged(kindMeta)
-	if !damaged && m.dir.lostWrites() == "" {
+	saved, readErr := m.dir.TakeSavedRecords()
+	damaged := saved != nil && m.engine.isDamaged(keys.KindMeta)
+	if !damaged && m.dir.LostWrites() == "" {
 		return nil
 	}
 
-	// The copy may be outdated if one of its slots is unreadable.
-	if err := m.dir.recordsCopy.readError(); err != nil {
-		return wrap("reading "+recordsName, err)
+	if readErr != nil {
+		return readErr
 	}
 
 	b := m.engine.db.NewBatch()
 	if damaged {
 		// The range tombstone prevents reads from reaching the damaged block until a repair has
 		// replaced it.
-		_ = b.DeleteRange([]byte{kindMeta}, []byte{kindMeta + 1}, nil) // can fail only for an indexed batch
+		_ = b.DeleteRange([]byte{keys.KindMeta}, []byte{keys.KindMeta + 1}, nil) // can fail only for an indexed batch
 		m.engine.log.Error("store metadata is damaged; restoring it from the backup copy")
 	}
 
 	for r := batchrepr.Read(saved); ; {
-		_, key, value, ok, _ := r.Next() // the slotFile has verified the checksum
+		_, key, value, ok, _ := r.Next() // package disk has verified the checksum
 		if !ok {
 			break
 		}
 
-		if name := string(key[2:]); !damaged && key[1] == scopeStore && (name == metaBoot || name == metaSequence) {
+		name := string(key[2:])
+		if !damaged && key[1] == keys.ScopeStore && (name == metaBoot || name == metaSequence) {
 			stored, err := m.read(name)
 			if err != nil {
 				return errors.Join(err, b.Close())
@@ -401,6 +395,6 @@ func (m *Meta) reserve(next uint64) {
 func (m *Meta) markClean() {
 	b := m.engine.db.NewBatch()
 	setMetaNumber(b, metaClean, m.identity.Boot)
-	setMeta(b, metaActors, m.actors.encode())
+	setMeta(b, metaActors, m.actors.Encode())
 	m.engine.saveRows(b)
 }

@@ -113,16 +113,17 @@ type Stats struct {
 // disk hangs.
 func (s *Store) Stats() Stats {
 	c := &s.counts
+	space := s.engine.space.Usage()
 	hints := s.hints.total()
 	_, stalled := c.stallTotals()
 	return Stats{
 		UsedBytes:    c.usedBytes.Load(),
-		FreeBytes:    s.engine.space.avail.Load(),
-		TotalBytes:   s.engine.space.total.Load(),
-		Full:         s.engine.space.full.Load(),
-		ResumeBytes:  resumeBytes(s.engine.space.floor),
-		InMemory:     s.dir.isInMemory,
-		DiskError:    s.dir.errs.recent(),
+		FreeBytes:    space.Free,
+		TotalBytes:   space.Total,
+		Full:         s.engine.space.IsFull(),
+		ResumeBytes:  space.Resume,
+		InMemory:     s.dir.IsInMemory(),
+		DiskError:    s.dir.Errors().Recent(),
 		Unrepaired:   s.losses.any.Load(),
 		Syncs:        c.syncs.Load(),
 		SlowSyncs:    c.slowSyncs.Load(),
@@ -210,7 +211,7 @@ var metricList = []metric{
 		return float64(s.levels.TableBytesCompacted)
 	}),
 	counter("paced_seconds_total", "Total time that flushes and compactions were paused to reduce request latency.",
-		func(s sample) float64 { return time.Duration(s.store.engine.pacer.pausedNanos.Load()).Seconds() }),
+		func(s sample) float64 { return s.store.engine.pacer.Paused().Seconds() }),
 	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 {
 		return float64(s.Compact.NumInProgress)
 	}),
@@ -228,7 +229,7 @@ var metricList = []metric{
 	counter("actors_minted_total",
 		"Actor IDs created: one on the first put to each partition, one for each hint that coordinates puts, "+
 			"and more after an unclean shutdown or data loss.",
-		func(s sample) float64 { return float64(s.store.actors.createdCount()) }),
+		func(s sample) float64 { return float64(s.store.actors.CreatedCount()) }),
 	counter("retries_answered_total",
 		"Retried puts that were recognized as already applied, here or on another replica, "+
 			"and returned the original dot.",
@@ -287,7 +288,7 @@ var metricList = []metric{
 		return s.totalBytes
 	}),
 	gauge("disk_floor_bytes", "Free disk space below which new values are rejected.", func(s sample) float64 {
-		return float64(s.store.engine.space.floor)
+		return float64(s.store.engine.space.Usage().Floor)
 	}),
 	gauge("read_amplification", "Tables that a read of an absent key may visit.", func(s sample) float64 {
 		return float64(s.ReadAmp())
@@ -351,14 +352,14 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		Metrics:    s.engine.db.Metrics(),
 		store:      s,
 		hints:      s.hints.total(),
-		freeBytes:  float64(s.engine.space.avail.Load()),
-		totalBytes: float64(s.engine.space.total.Load()),
+		freeBytes:  float64(s.engine.space.Usage().Free),
+		totalBytes: float64(s.engine.space.Usage().Total),
 	}
 
 	v.levels = v.Total()
 	// Pebble reports the size that a recycled log had when it was opened, although the file may
 	// have grown since.
-	if size, err := s.engine.measureLogs(); err == nil {
+	if size, err := s.dir.MeasureLogs(); err == nil {
 		v.WAL.PhysicalSize = size
 		v.WAL.ObsoletePhysicalSize = 0
 	}
@@ -368,7 +369,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	if v.purge, err = s.purgeCounts(); err != nil {
 		v.purge = purgeCounts{-1, -1} // -1 means unknown; callers that read the rows get the error
 	}
-	if s.engine.space.full.Load() {
+	if s.engine.space.IsFull() {
 		v.diskFull = 1
 	}
 	if count, h, err := fsyncHistogram(v.LogWriter.FsyncLatency); err == nil {
@@ -419,22 +420,6 @@ func fsyncHistogram(h prometheus.Histogram) (uint64, prometheus.Metric, error) {
 	count := from.GetSampleCount()
 	c, err := prometheus.NewConstHistogram(fsyncDesc, count, from.GetSampleSum()/1e9, buckets)
 	return count, c, err
-}
-
-// measureLogs returns the total size of the log files in bytes. It takes no lock, so that a write
-// that is blocked on a full disk does not block the metrics.
-func (e *engine) measureLogs() (size uint64, _ error) {
-	names, err := e.opts.FS.List(e.opts.Dir)
-	for _, name := range names {
-		if _, isLog := e.files.logNumber(name); !isLog {
-			continue
-		}
-		if info, err := e.opts.FS.Stat(e.dir.path(name)); err == nil { // Pebble may just have removed the file.
-			size += uint64(info.Size())
-		}
-	}
-
-	return size, err
 }
 
 func (s *Store) registerMetrics() error {

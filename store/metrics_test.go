@@ -80,7 +80,7 @@ func TestMetrics(t *testing.T) {
 	mustGet(t, s, testRef(1, "k"))
 	mustGet(t, s, testRef(2, "k")) // another row of the same block
 	s.counts.onStallBegin()
-	s.engine.space.recordFull(ErrDiskFull)
+	s.engine.space.RecordFull(ErrDiskFull)
 	now := scrape(t, r)
 
 	change := func(name string) float64 { return now["starling_store_"+name] - before["starling_store_"+name] }
@@ -123,7 +123,8 @@ func TestMetrics(t *testing.T) {
 	}
 
 	for name, want := range map[string]float64{
-		"disk_free_bytes": 1 << 40, "disk_total_bytes": 1 << 41, "disk_floor_bytes": float64(s.engine.space.floor),
+		"disk_free_bytes": 1 << 40, "disk_total_bytes": 1 << 41,
+		"disk_floor_bytes":  float64(s.engine.space.Usage().Floor),
 		"hints_limit_bytes": 1000, "block_cache_limit_bytes": 64 << 20,
 	} {
 		if got := now["starling_store_"+name]; got != want {

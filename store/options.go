@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
 	"starling/store/object"
 )
 
@@ -181,12 +183,12 @@ func (o Options) withDefaults() (Options, error) {
 	}
 
 	if o.FS == nil || o.FS == vfs.Default {
-		o.FS = privateFS{vfs.Default}
+		o.FS = disk.OS()
 		// Use the absolute path, because within a process the directory lock is identified by its
 		// path.
 		dir, err := filepath.Abs(o.Dir)
 		if err != nil {
-			return o, wrap("resolving the data directory path", err)
+			return o, base.Wrap("resolving the data directory path", err)
 		}
 		o.Dir = dir
 	}

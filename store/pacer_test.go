@@ -1,16 +1,16 @@
 package store
 
 import (
-	"context"
 	"math/rand/v2"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"starling/store/internal/disk"
 )
 
 func TestPacerFollowsLevel0(t *testing.T) {
@@ -19,58 +19,6 @@ func TestPacerFollowsLevel0(t *testing.T) {
 			t.Errorf("with %d sublevels, the ratio of pause to work is %d, want %d", sublevels, got, want)
 		}
 	}
-}
-
-// The time is virtual.
-func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newPacer(2000)
-		write := func() { p.wrote(1) }
-		ctx, stop := context.WithCancel(t.Context())
-		defer stop()
-
-		go p.run(ctx, func() int64 { return 7 })
-		// restAfter returns the last pause of a writer that works for the given time between steps.
-		restAfter := func(work time.Duration, duringWork func()) (last time.Duration) {
-			for since, end := time.Now(), time.Now().Add(3*pacerUpdateInterval+3*work); since.Before(end); {
-				time.Sleep(work)
-				duringWork()
-				synctest.Wait()
-				began := time.Now()
-				since = p.step(since)
-				last = time.Since(began)
-			}
-			return last
-		}
-
-		want := func(when string, got, want time.Duration) {
-			t.Helper()
-			if got != want {
-				t.Errorf("%s the writer pauses for %v, want %v", when, got, want)
-			}
-		}
-		want("under writes", restAfter(time.Millisecond, write), 7*time.Millisecond)
-		want("on a slow disk", restAfter(time.Second, write), pacerMaxPause)
-
-		done := p.suspend()
-		want("in a hurry", restAfter(time.Millisecond, write), 0)
-		done()
-		want("after a hurry", restAfter(time.Millisecond, write), 7*time.Millisecond)
-
-		p.flushBegins(pebble.FlushInfo{InputBytes: 2000})
-		want("early in a flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
-		p.wrote(1000)
-		want("when the next memtable is half full", restAfter(time.Millisecond, write), 0)
-
-		p.flushEnds(pebble.FlushInfo{})
-		want("after that flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
-		want("under reads", restAfter(time.Millisecond, p.markUsed), 7*time.Millisecond)
-		want("without requests", restAfter(time.Millisecond, func() {}), 0)
-
-		restAfter(time.Millisecond, write)
-		stop()
-		want("while the store closes", restAfter(time.Millisecond, write), 0)
-	})
 }
 
 // throttledStore opens a store whose table writes take a millisecond each, and performs the given
@@ -108,7 +56,7 @@ func TestThrottledStoreKeepsUp(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := throttledStore(t, c.memtableBytes, c.writes, c.pause)
-			if s.engine.pacer.pausedNanos.Load() == 0 {
+			if s.engine.pacer.Paused() == 0 {
 				t.Errorf("%+v: no write was throttled", c)
 			}
 			if n, _ := s.counts.stallTotals(); n > 0 {
@@ -127,16 +75,16 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := throttledStore(t, 32<<20, 1500, 0) // no flush is due
-			s.engine.pacer.used.Store(false)
-			for range 3 * reclaimInterval / (pacerUpdateInterval / 2) {
+			s.engine.pacer.TakeUsed()
+			for range 3 * reclaimInterval / (disk.PacerUpdateInterval / 2) {
 				read(s)
-				time.Sleep(pacerUpdateInterval / 2)
+				time.Sleep(disk.PacerUpdateInterval / 2)
 			}
 
-			if rested := time.Duration(s.engine.pacer.pausedNanos.Load()); (rested > 0) != (name != "nothing") {
+			if rested := s.engine.pacer.Paused(); (rested > 0) != (name != "nothing") {
 				t.Errorf("during %s the flush paused for %v", name, rested)
 			}
-			if n := s.engine.pacer.unflushed.Load(); n > 0 {
+			if n := s.engine.pacer.Backlog(); n > 0 {
 				t.Errorf("%d bytes count as unflushed", n)
 			}
 		})
@@ -150,14 +98,14 @@ func TestWorkThatFreesSpaceIsNotThrottled(t *testing.T) {
 		if err := s.garbage.compact(t.Context(), start, end); err != nil {
 			t.Fatal(err)
 		}
-		if rested := time.Duration(s.engine.pacer.pausedNanos.Load()); rested > 0 {
+		if rested := s.engine.pacer.Paused(); rested > 0 {
 			t.Errorf("the flush paused for %v", rested)
 		}
 		if s.engine.pauseRatio() == 0 {
 			t.Error("other work is not throttled either")
 		}
 
-		s.engine.space.recordFull(ErrDiskFull)
+		s.engine.space.RecordFull(ErrDiskFull)
 		if s.engine.pauseRatio() > 0 {
 			t.Error("work is throttled on a full disk")
 		}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -50,12 +52,12 @@ func (s *Store) DropPartition(partition uint32) error {
 	for i := range s.stripes {
 		// Clear the whole row cache. Searching it for the partition's rows would delay writers, and
 		// hot rows are cached again after one miss.
-		s.stripes[i].cache.evictRows()
+		s.stripes[i].cache.EvictRows()
 	}
 
 	b := s.engine.db.NewBatch()
-	for _, kind := range partitionKinds {
-		start, end := partitionRange(kind, partition)
+	for _, kind := range keys.PartitionKinds {
+		start, end := keys.PartitionRange(kind, partition)
 		_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	}
 
@@ -67,7 +69,7 @@ func (s *Store) DropPartition(partition uint32) error {
 	}
 
 	s.states.get(partition).reset(merkle.Node{})
-	s.actors.drop(partition)
+	s.actors.Drop(partition)
 	s.losses.forget(partition)
 	s.repairer.scans.set(partition, nil)
 	s.garbage.add(partition, int64(size))
@@ -224,8 +226,8 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	// If no batch is in flight, the iterator sees exactly the writes that p.sum includes. The sum
 	// of the leaves can then replace the deltas accumulated so far, and later deltas can be added
 	// to it.
-	start, end := partitionRange(kindLeaf, partition)
-	it, err := s.engine.db.NewIter(rangeOptions(start, end))
+	start, end := keys.PartitionRange(keys.KindLeaf, partition)
+	it, err := s.engine.db.NewIter(keys.RangeOptions(start, end))
 	exact, changed := p.writing == 0, p.sum
 	p.mu.Unlock()
 
@@ -255,13 +257,13 @@ func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
 	}
 	defer s.engine.gate.leave()
 
-	hash := nameHash(appendDataKey(nil, ref))
+	hash := keys.NameHash(keys.AppendData(nil, ref))
 	if err := s.engine.checkRef(ref); err != nil {
 		return 0, merkle.Node{}, err
 	}
 
 	leaf = int(merkle.LeafOf(hash))
-	l, err = s.engine.readLeaf(appendLeafKey(nil, ref.Partition, merkle.LeafOf(hash)))
+	l, err = s.engine.readLeaf(keys.AppendLeaf(nil, ref.Partition, merkle.LeafOf(hash)))
 	return leaf, l, s.losses.reportIfCorrupt(ref.Partition, err)
 }
 
@@ -270,7 +272,7 @@ func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
 func (e *engine) readLeaf(key []byte) (merkle.Node, error) {
 	b, err := e.get(key)
 	if err != nil || b == nil {
-		return merkle.Node{}, wrap("reading a leaf", err)
+		return merkle.Node{}, base.Wrap("reading a leaf", err)
 	}
 	return decodeLeaf(b)
 }
@@ -297,8 +299,8 @@ func (s *Store) HasPartition(partition uint32) (held bool, err error) {
 	}
 
 	// Check the index rows first. They are small, whereas seeking to a data row loads its value.
-	for _, kind := range append([]byte{kindIndex}, partitionKinds[:]...) {
-		start, end := partitionRange(kind, partition)
+	for _, kind := range append([]byte{keys.KindIndex}, keys.PartitionKinds[:]...) {
+		start, end := keys.PartitionRange(kind, partition)
 		s.engine.scan(partition, start, end, func(_, _ []byte) error {
 			held = true
 			return errStop
@@ -325,7 +327,7 @@ func (s *Store) PartitionBytes(partition uint32) (int64, error) {
 	}
 
 	var seen sizeSample
-	start, end := partitionRange(kindIndex, partition)
+	start, end := keys.PartitionRange(keys.KindIndex, partition)
 	s.engine.scan(partition, start, end, func(key, _ []byte) error { return seen.add(s, key) },
 		func(failure error) { err = failure })
 	if err != nil || seen.keys == 0 {
@@ -344,17 +346,18 @@ type sizeSample struct {
 // add adds the data row that indexKey refers to. Once the sample is large enough, it returns
 // errStop at the next leaf boundary.
 func (p *sizeSample) add(s *Store, indexKey []byte) error {
-	if len(indexKey) < leafBytes {
+	if len(indexKey) < keys.LeafBytes {
 		return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, indexKey)
 	}
 
-	leaf := binary.BigEndian.Uint16(indexKey[partitionBytes:])
+	leaf := binary.BigEndian.Uint16(indexKey[keys.PartitionBytes:])
 	if p.keys >= sampleKeys && leaf != p.leaf {
 		return errStop
 	}
 
 	p.leaf = leaf
-	p.dataKey = append(appendPrefix(p.dataKey[:0], kindData, partitionOf(indexKey)), indexKey[leafBytes:]...)
+	p.dataKey = keys.AppendPrefix(p.dataKey[:0], keys.KindData, keys.PartitionOf(indexKey))
+	p.dataKey = append(p.dataKey, indexKey[keys.LeafBytes:]...)
 	value, closer, err := s.engine.db.Get(p.dataKey)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil // purged since the scan began
@@ -364,6 +367,6 @@ func (p *sizeSample) add(s *Store, indexKey []byte) error {
 	}
 
 	p.keys++
-	p.bytes += int64(len(value) + len(indexKey) - leafBytes)
+	p.bytes += int64(len(value) + len(indexKey) - keys.LeafBytes)
 	return closer.Close()
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -148,7 +149,7 @@ func TestDropPartition(t *testing.T) {
 		}
 	}
 
-	for _, kind := range partitionKinds {
+	for _, kind := range keys.PartitionKinds {
 		if n := rowCount(t, s, kind, 1); n != 0 {
 			t.Errorf("%d rows of kind %c are left", n, kind)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -83,7 +84,7 @@ func (e *engine) areFlushed(refs []object.Ref) (flushed bool) {
 
 	var key []byte
 	for _, ref := range refs {
-		key = appendDataKey(key[:0], ref)
+		key = keys.AppendData(key[:0], ref)
 		found := all.SeekPrefixGE(key)
 		if found != tables.SeekPrefixGE(key) || all.Error() != nil ||
 			tables.Error() != nil || found && !bytes.Equal(all.Value(), tables.Value()) {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -155,12 +157,12 @@ func (s *Store) DeadSinceMS(ref object.Ref, hash uint64) (int64, error) {
 
 // readDue returns the time in a key's candidate row, or maxTimeMS if there is no such row.
 func (s *Store) readDue(dataKey []byte) (int64, error) {
-	value, closer, err := s.engine.db.Get(append([]byte{kindCandidate}, dataKey[1:]...))
+	value, closer, err := s.engine.db.Get(append([]byte{keys.KindCandidate}, dataKey[1:]...))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return maxTimeMS, nil
 	}
 	if err != nil {
-		return maxTimeMS, wrap("reading a candidate row", err)
+		return maxTimeMS, base.Wrap("reading a candidate row", err)
 	}
 	defer closer.Close()
 

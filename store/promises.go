@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -91,7 +93,7 @@ func (u *promiseTracker) recordPromise(b *pebble.Batch, r *row, next object.Obje
 
 	slot, ok := u.add(r.ref)
 	if ok {
-		_ = b.Set([]byte{kindPromise, slot}, r.key, nil) // can fail only for an indexed batch
+		_ = b.Set([]byte{keys.KindPromise, slot}, r.key, nil) // can fail only for an indexed batch
 	}
 	return ok
 }
@@ -125,8 +127,8 @@ func (u *promiseTracker) listPromises() {
 }
 
 func (u *promiseTracker) listPromise(ref object.Ref) {
-	r := row{ref: ref, key: appendDataKey(nil, ref)}
-	stripe := &u.stripes[nameHash(r.key)%stripeCount]
+	r := row{ref: ref, key: keys.AppendData(nil, ref)}
+	stripe := &u.stripes[keys.NameHash(r.key)%stripeCount]
 
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
@@ -142,9 +144,10 @@ func (u *promiseTracker) listPromise(ref object.Ref) {
 // loadPromises loads the promises that were still unlisted at the time of a crash. It ignores
 // corruption, which other code detects. At worst, an affected promise is never purged.
 func (u *promiseTracker) loadPromises() error {
-	err := u.engine.visitRange([]byte{kindPromise}, []byte{kindPromise + 1}, func(key, dataKey []byte) (err error) {
+	start, end := []byte{keys.KindPromise}, []byte{keys.KindPromise + 1}
+	err := u.engine.visitRange(start, end, func(key, dataKey []byte) (err error) {
 		r := row{key: dataKey}
-		if r.ref, err = parseDataKey(dataKey); err != nil || len(key) != 2 {
+		if r.ref, err = keys.ParseData(dataKey); err != nil || len(key) != 2 {
 			return fmt.Errorf("%w: malformed promise slot %x", ErrCorrupt, key)
 		}
 		if r.old.Object, _, err = u.engine.read(dataKey); err == nil {
@@ -157,7 +160,7 @@ func (u *promiseTracker) loadPromises() error {
 		return ignoreCorrupt(err)
 	})
 
-	return ignoreCorrupt(wrap("reading promise slots", err))
+	return ignoreCorrupt(base.Wrap("reading promise slots", err))
 }
 
 // isUnlisted reports whether r's key holds only a Paxos promise and has not been added to the purge
@@ -168,7 +171,7 @@ func (u *promiseTracker) isUnlisted(r *row) (bool, error) {
 		return bare, nil
 	}
 
-	_, closer, err := u.engine.db.Get(append([]byte{kindCandidate}, r.key[1:]...))
+	_, closer, err := u.engine.db.Get(append([]byte{keys.KindCandidate}, r.key[1:]...))
 	if err == nil {
 		return false, closer.Close()
 	}

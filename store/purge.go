@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -50,7 +51,7 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() err
 	b := s.engine.db.NewBatch()
 	change := s.updateDerivedRows(b, r, object.Object{})
 	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
-	s.actors.recordPurge(r.key, ref.Partition, r.old.Vector)
+	s.actors.RecordPurge(r.key, ref.Partition, r.old.Vector)
 	s.beginCommit(r)
 	seq := s.engine.applyNoSync(b)
 	s.endCommit(r, seq, change)
@@ -201,7 +202,7 @@ func countActors(v version.Vector) (n int) {
 // purgeCounts holds a partition's numbers of tombstones and purge candidates.
 type purgeCounts struct {
 	tombstones int64 // objects that contain only tombstones
-	candidates int64 // rows of kindCandidate
+	candidates int64 // rows of keys.KindCandidate
 }
 
 // countsOf reads the counts of a partition.
@@ -210,7 +211,7 @@ func (s *Store) countsOf(partition uint32) (purgeCounts, error) {
 		return purgeCounts{}, ErrClosed
 	}
 	defer s.engine.gate.leave()
-	l, err := s.engine.readLeaf(appendPrefix(nil, kindCounts, partition))
+	l, err := s.engine.readLeaf(keys.AppendPrefix(nil, keys.KindCounts, partition))
 	return purgeCounts{int64(l.Sum), int64(l.Keys)}, s.losses.reportIfCorrupt(partition, err)
 }
 
@@ -250,8 +251,8 @@ func updatePurgeRows(b *pebble.Batch, r *row, after purgeStatus) {
 	}
 
 	c = purgeCounts{c.tombstones - d.tombstones, c.candidates - d.candidates}
-	op := b.MergeDeferred(partitionBytes, leafValueBytes)
-	appendPrefix(op.Key[:0], kindCounts, r.ref.Partition)
+	op := b.MergeDeferred(keys.PartitionBytes, leafValueBytes)
+	keys.AppendPrefix(op.Key[:0], keys.KindCounts, r.ref.Partition)
 	finishOp(op, c.value(op.Value[:0]), leafValueBytes)
 }
 
@@ -267,7 +268,7 @@ func setCandidate(b *pebble.Batch, dataKey []byte, st purgeStatus) {
 	}
 
 	copy(op.Key, dataKey)
-	op.Key[0] = kindCandidate
+	op.Key[0] = keys.KindCandidate
 	_ = op.Finish() // can fail only for an indexed batch
 }
 
@@ -305,7 +306,7 @@ func (s *Store) GarbageCandidates(partition uint32, after object.Ref) iter.Seq2[
 func (s *Store) scanCandidates(
 	partition uint32, after object.Ref, dueBeforeMS int64, isWanted func(purgeStatus) bool,
 ) iter.Seq2[Candidate, error] {
-	start, end := rangeAfter(kindCandidate, partition, after)
+	start, end := keys.RangeAfter(keys.KindCandidate, partition, after)
 	return func(yield func(Candidate, error) bool) {
 		// Most partitions have no candidates. Scanning anyway could hit a damaged block of another
 		// partition, and wrongly mark this partition as damaged.
@@ -326,7 +327,7 @@ func (s *Store) scanCandidates(
 			}
 
 			dataKey = append(dataKey[:0], key...)
-			dataKey[0] = kindData
+			dataKey[0] = keys.KindData
 			d, st, err := s.digest(dataKey)
 			if err == nil && st.isAgingTombstone() && st.dueMS() != dueMS {
 				st.deleteMS, err = s.DeadSinceMS(d.Ref, d.Hash) // see postdated.go
@@ -344,7 +345,7 @@ func (s *Store) scanCandidates(
 // digest returns the digest and purge status of the object at dataKey. A missing row has hash 0 and
 // is not a candidate.
 func (s *Store) digest(dataKey []byte) (object.Digest, purgeStatus, error) {
-	ref, err := parseDataKey(dataKey)
+	ref, err := keys.ParseData(dataKey)
 	if err != nil {
 		return object.Digest{}, purgeStatus{}, err
 	}

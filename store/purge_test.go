@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -50,8 +51,8 @@ func TestPurgeLeavesNoTrace(t *testing.T) {
 			t.Error("the key is still there")
 		}
 
-		for _, kind := range []byte{kindData, kindIndex, kindCandidate} {
-			want := map[byte]int{kindData: 1, kindIndex: 1}[kind]
+		for _, kind := range []byte{keys.KindData, keys.KindIndex, keys.KindCandidate} {
+			want := map[byte]int{keys.KindData: 1, keys.KindIndex: 1}[kind]
 			if n := rowCount(t, s, kind, 1); n != want {
 				t.Errorf("%d rows of kind %c, want %d", n, kind, want)
 			}

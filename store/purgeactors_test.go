@@ -177,36 +177,6 @@ func TestLostWriteAfterPurge(t *testing.T) {
 	}
 }
 
-// The test purges more keys than the store can remember, some of them twice.
-func TestPurgeRequestsAreBounded(t *testing.T) {
-	a := actors{
-		byPartition: map[uint32]partitionActor{1: {actor: 5}},
-		purgedDots:  map[uint64]version.Dot{},
-		seed:        newRecentPutTable().seed,
-	}
-
-	for i := range maxPurged - 100 {
-		a.purgedDots[uint64(i)] = version.Dot{Actor: 5, Seq: 3}
-	}
-
-	for i := range 200 {
-		a.recordPurge([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 3}})
-		a.recordPurge([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 2}}) // an older object came back
-	}
-
-	a.recordPurge([]byte("foreign"), 1, version.Vector{{Actor: 6, Seq: 3}})
-	a.recordPurge([]byte("nobody's"), 2, version.Vector{{Actor: 5, Seq: 3}})
-	if len(a.purgedDots) != maxPurged {
-		t.Errorf("%d purged keys are remembered, want %d", len(a.purgedDots), maxPurged)
-	}
-
-	for _, d := range a.purgedDots {
-		if d != (version.Dot{Actor: 5, Seq: 3}) {
-			t.Fatalf("the last dot is %v", d)
-		}
-	}
-}
-
 // The store's own actor is pruned from an object that the store then writes again.
 func TestPruneOwnActor(t *testing.T) {
 	r := newRestartableStore(t)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -96,9 +97,9 @@ func checkPurge(t testing.TB, s *Store, partition uint32, objects map[object.Ref
 		}
 	}
 
-	start, end := partitionRange(kindCandidate, partition)
+	start, end := keys.PartitionRange(keys.KindCandidate, partition)
 	s.engine.scan(partition, start, end, func(key, value []byte) error {
-		ref, err := parseName(key, partitionBytes)
+		ref, err := keys.ParseName(key, keys.PartitionBytes)
 		rows[ref] = int64(binary.BigEndian.Uint64(value))
 		return err
 	}, func(err error) { t.Fatal(err) })

@@ -11,8 +11,22 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/ring"
+	"starling/store/internal/base"
+	"starling/store/internal/cache"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
+)
+
+// Limits on partition numbers, bucket names and keys.
+const (
+	// MaxPartitions is the exclusive upper bound on partition numbers.
+	MaxPartitions = 65536
+	// MaxBucketBytes is the maximum length of a bucket name. A name must not be empty or contain a
+	// zero byte.
+	MaxBucketBytes = 255
+	// MaxKeyBytes is the maximum length of a key. A key must not be empty.
+	MaxKeyBytes = 4096
 )
 
 // checkRef returns ErrInvalid if ref violates a limit or names the wrong partition.
@@ -48,7 +62,7 @@ func (o *loadedObject) close() error {
 	if o.closer == nil {
 		return nil
 	}
-	return wrap("reading an object", o.closer.Close())
+	return base.Wrap("reading an object", o.closer.Close())
 }
 
 // load reads the object at a row key. Its values alias Pebble's memory until the result is closed.
@@ -61,15 +75,15 @@ func (e *engine) load(key []byte) (loadedObject, error) {
 
 	it, err := e.newPointIter()
 	if err != nil {
-		return loadedObject{}, wrap("reading an object", err)
+		return loadedObject{}, base.Wrap("reading an object", err)
 	}
 	if !it.SeekPrefixGE(key) { // the comparer treats the whole key as the prefix
-		return loadedObject{}, wrap("reading an object", it.Close())
+		return loadedObject{}, base.Wrap("reading an object", it.Close())
 	}
 
 	b, err := it.ValueAndErr()
 	if err != nil {
-		return loadedObject{}, errors.Join(wrap("reading an object", err), it.Close())
+		return loadedObject{}, errors.Join(base.Wrap("reading an object", err), it.Close())
 	}
 
 	o, err := decode(b)
@@ -85,21 +99,21 @@ func (e *engine) newPointIter() (*pebble.Iterator, error) {
 }
 
 // loadData is like load for a data row, but first checks the row cache and the key filter. hash is
-// the key's nameHash.
-func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen generation, err error) {
-	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
+// the key's keys.NameHash.
+func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen cache.Generation, err error) {
+	value, gen := s.stripes[hash%stripeCount].cache.Get(hash, key)
 	switch {
 	case value != nil:
 		o.size = len(value)
 		o.Object, err = decode(value)
-	case gen.isChanging() || !s.filter.excludes(hash): // a key is added to the filter only after its commit
+	case gen.IsChanging() || !s.filter.Excludes(hash): // a key is added to the filter only after its commit
 		o, err = s.engine.load(key)
-		if o.size == 0 && !gen.isChanging() {
-			s.filter.recordMiss()
+		if o.size == 0 && !gen.IsChanging() {
+			s.filter.RecordMiss()
 		}
 	}
 
-	return o, gen, s.losses.reportIfCorrupt(partitionOf(key), err)
+	return o, gen, s.losses.reportIfCorrupt(keys.PartitionOf(key), err)
 }
 
 // detach copies o's values out of Pebble's memory, closes o and returns the object.
@@ -158,12 +172,12 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	}
 	defer s.engine.gate.leave()
 
-	s.engine.pacer.markUsed()
+	s.engine.pacer.MarkUsed()
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)
 
-	r.key = appendDataKey(r.key[:0], ref)
-	hash := nameHash(r.key)
+	r.key = keys.AppendData(r.key[:0], ref)
+	hash := keys.NameHash(r.key)
 	if err := s.engine.checkRef(ref); err != nil {
 		return object.Object{}, err
 	}
@@ -188,27 +202,27 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 // cacheRow adds a data row that was read from Pebble, and its tag, to the caches. gen is the
 // generation of the row's stripe from before the read. cacheRow returns false if the row is too
 // large to be cached.
-func (s *Store) cacheRow(ref object.Ref, key []byte, o loadedObject, gen generation) (fits bool) {
-	hash := nameHash(key)
-	cache := &s.stripes[hash%stripeCount].cache
-	var t tag
+func (s *Store) cacheRow(ref object.Ref, key []byte, o loadedObject, gen cache.Generation) (fits bool) {
+	hash := keys.NameHash(key)
+	rows := &s.stripes[hash%stripeCount].cache
+	var t cache.Tag
 	if isHashCacheable(o.Object) {
 		t = s.tagOf(key, o.Hash(ref.Bucket, ref.Key))
 	}
 
-	copied := cache.copyOf(key, o.value)
-	cache.fill(hash, copied, t, gen)
-	return copied.data != nil
+	copied := rows.CopyOf(key, o.value)
+	rows.Fill(hash, copied, t, gen)
+	return !copied.IsZero()
 }
 
 // Scan iterates over a partition's objects, ordered by bucket and key. It starts after the given
 // Ref, or at the beginning for the zero Ref. It uses a snapshot from the start of the iteration,
 // and stops at the first error.
 func (s *Store) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry, error] {
-	start, end := rangeAfter(kindData, partition, after)
+	start, end := keys.RangeAfter(keys.KindData, partition, after)
 	return func(yield func(object.Entry, error) bool) {
 		s.engine.scan(partition, start, end, func(key, value []byte) error {
-			ref, err := parseDataKey(key)
+			ref, err := keys.ParseData(key)
 			if err != nil {
 				return err
 			}
@@ -225,38 +239,23 @@ func (s *Store) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry,
 	}
 }
 
-// leafRange returns the key range of a leaf's index rows that sort after the given Ref, or of all
-// of them for the zero Ref.
-func leafRange(partition uint32, leaf uint16, after object.Ref) (start, end []byte) {
-	start = appendIndexPrefix(nil, partition, leaf)
-	if after != (object.Ref{}) {
-		start = append(appendName(start, after.Bucket, after.Key), 0) // the immediate successor of after
-	}
-
-	_, end = partitionRange(kindIndex, partition)
-	if leaf < merkle.Leaves-1 {
-		end = appendIndexPrefix(nil, partition, leaf+1)
-	}
-	return start, end
-}
-
 // KeyDigests iterates over the digests of the keys in one Merkle leaf of a partition, ordered by
 // bucket and key. It starts after the given Ref, or at the beginning for the zero Ref. Each object
 // is read when the iteration reaches it, and concurrent writes may or may not be included.
 // Iteration stops at the first error.
 func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error] {
-	start, end := leafRange(partition, leaf, after)
+	start, end := keys.LeafRange(partition, leaf, after)
 	return func(yield func(object.Digest, error) bool) {
 		var dataKey []byte
 		s.engine.scan(partition, start, end, func(key, _ []byte) error {
-			if len(key) < leafBytes {
+			if len(key) < keys.LeafBytes {
 				return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, key)
 			}
 			if err := s.engine.intercept(CallDigest, object.Ref{Partition: partition}); err != nil {
 				return err
 			}
 
-			dataKey = append(appendPrefix(dataKey[:0], kindData, partition), key[leafBytes:]...)
+			dataKey = append(keys.AppendPrefix(dataKey[:0], keys.KindData, partition), key[keys.LeafBytes:]...)
 			d, _, err := s.digest(dataKey)
 			// A zero hash means that the key was purged after the iteration began.
 			if err == nil && d.Hash != 0 && !yield(d, nil) {
@@ -271,7 +270,7 @@ func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter
 // exact, because every batch that changes an object also updates its leaf.
 func (s *Store) Leaves(partition uint32) ([]merkle.Node, error) {
 	leaves := make([]merkle.Node, merkle.Leaves)
-	start, end := partitionRange(kindLeaf, partition)
+	start, end := keys.PartitionRange(keys.KindLeaf, partition)
 	var failure error
 	s.engine.scan(partition, start, end, leafVisitor(func(n int, l merkle.Node) { leaves[n] = l }),
 		func(err error) { failure = err })
@@ -291,8 +290,8 @@ func leafVisitor(visit func(n int, l merkle.Node)) func(key, value []byte) error
 		}
 
 		n := -1
-		if len(key) == leafBytes {
-			n = int(key[partitionBytes])<<8 | int(key[partitionBytes+1])
+		if len(key) == keys.LeafBytes {
+			n = int(key[keys.PartitionBytes])<<8 | int(key[keys.PartitionBytes+1])
 		}
 		if n < 0 || n >= merkle.Leaves {
 			return fmt.Errorf("%w: malformed leaf key %x", ErrCorrupt, key)
@@ -323,7 +322,7 @@ func (e *engine) scan(partition uint32, start, end []byte, visit func(key, value
 		return
 	}
 
-	it, err := e.db.NewIter(rangeOptions(start, end))
+	it, err := e.db.NewIter(keys.RangeOptions(start, end))
 	if err == nil {
 		err = visitAll(it, visit)
 	}
@@ -383,34 +382,23 @@ func (s *Store) List(bucket, prefix string) (*KeyList, error) {
 	}
 
 	it, err := s.engine.db.NewIter(&pebble.IterOptions{
-		LowerBound: []byte{kindData},
-		UpperBound: []byte{kindData + 1},
+		LowerBound: []byte{keys.KindData},
+		UpperBound: []byte{keys.KindData + 1},
 		KeyTypes:   pebble.IterKeyTypePointsOnly,
 	})
 	if err != nil {
 		s.engine.gate.leave()
-		return nil, wrap("opening a list of keys", err)
+		return nil, base.Wrap("opening a list of keys", err)
 	}
 
-	end := prefixEnd(appendName(nil, bucket, prefix))
+	end := keys.PrefixEnd(keys.AppendName(nil, bucket, prefix))
 	return &KeyList{store: s, it: it, bucket: bucket, prefix: prefix, end: end}, nil
-}
-
-// prefixEnd returns the smallest key that is greater than all keys that start with prefix. prefix
-// must contain a byte other than 0xff.
-func prefixEnd(prefix []byte) []byte {
-	end := bytes.Clone(prefix)
-	for end[len(end)-1] == 0xff { // bytes.TrimRight would treat every invalid UTF-8 byte as 0xff
-		end = end[:len(end)-1]
-	}
-	end[len(end)-1]++
-	return end
 }
 
 // Close releases the iterator. Any read errors have already been returned by Read.
 func (l *KeyList) Close() error {
 	defer l.store.engine.gate.leave()
-	return wrap("closing a list of keys", l.it.Close())
+	return base.Wrap("closing a list of keys", l.it.Close())
 }
 
 // KeepValues makes Read return whole objects if their encoding has at most maxBytes bytes.
@@ -453,14 +441,15 @@ func (l *KeyList) setBounds(partition uint32, span object.Span) bool {
 		return false
 	}
 
-	l.lower = appendName(appendPrefix(l.lower[:0], kindData, partition), l.bucket, max(l.prefix, span.After))
+	l.lower = keys.AppendPrefix(l.lower[:0], keys.KindData, partition)
+	l.lower = keys.AppendName(l.lower, l.bucket, max(l.prefix, span.After))
 	if span.After >= l.prefix {
 		l.lower = append(l.lower, 0) // the immediate successor
 	}
 
-	l.upper = appendPrefix(l.upper[:0], kindData, partition)
+	l.upper = keys.AppendPrefix(l.upper[:0], keys.KindData, partition)
 	if span.Before != "" && strings.HasPrefix(span.Before, l.prefix) {
-		l.upper = appendName(l.upper, l.bucket, span.Before)
+		l.upper = keys.AppendName(l.upper, l.bucket, span.Before)
 	} else {
 		l.upper = append(l.upper, l.end...)
 	}
@@ -485,7 +474,7 @@ func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 	}
 
 	key := l.it.Key()
-	if len(key) <= partitionBytes+len(bucket)+1 {
+	if len(key) <= keys.PartitionBytes+len(bucket)+1 {
 		return object.Entry{}, fmt.Errorf("%w: malformed data key %x", ErrCorrupt, key)
 	}
 
@@ -493,7 +482,7 @@ func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 		Ref: object.Ref{
 			Partition: partition,
 			Bucket:    bucket,
-			Key:       string(key[partitionBytes+len(bucket)+1:]),
+			Key:       string(key[keys.PartitionBytes+len(bucket)+1:]),
 		},
 		Object: o,
 	}, nil
@@ -530,5 +519,5 @@ func (e *engine) visitRange(start, end []byte, visit func(key, value []byte) err
 	if err == nil {
 		err = visitAll(it, visit)
 	}
-	return wrap("reading a range of rows", err)
+	return base.Wrap("reading a range of rows", err)
 }

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 )
 
 // Deleted data occupies disk space until Pebble compacts the sstables that contain it. Pebble does
@@ -49,9 +52,9 @@ func (g *garbage) reclaim(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.engine.space.lowSpace:
+		case <-g.engine.space.WhenLow():
 		case <-tick.C:
-			isIdle = g.engine.space.isIdle() || g.engine.space.full.Load()
+			isIdle = g.engine.space.TakeWritten() <= idleBytes || g.engine.space.IsFull()
 		}
 
 		if g.total() >= minReclaimBytes {
@@ -89,7 +92,7 @@ func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) error {
 		isWorthwhile := freed >= minReclaimBytes && freed >= size/reclaimShare
 		// Flush only if it will help. A small amount of garbage may remain indefinitely, and must
 		// not cause a flush on every round.
-		if !flushed && (isWorthwhile || g.engine.space.full.Load()) {
+		if !flushed && (isWorthwhile || g.engine.space.IsFull()) {
 			if err := g.engine.flushUntil(ctx); err != nil {
 				return err
 			}
@@ -105,7 +108,7 @@ func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) error {
 			}
 
 			g.forget(parts[:n])
-			if !isIdle && !sleep(ctx, busyPauseRatio*time.Since(began)) {
+			if !isIdle && !base.Sleep(ctx, busyPauseRatio*time.Since(began)) {
 				return ctx.Err()
 			}
 		}
@@ -119,7 +122,7 @@ func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) error {
 // while it waits. Pebble may run other compactions first, and they cannot free space for deletions
 // that are still in a memtable.
 func (g *garbage) compact(ctx context.Context, start, end []byte) error {
-	defer g.engine.pacer.suspend()() // the caller does its own throttling
+	defer g.engine.pacer.Suspend()() // the caller does its own throttling
 	done := make(chan error, 1)
 	go func() { done <- g.engine.db.Compact(ctx, start, end, false) }()
 
@@ -127,7 +130,7 @@ func (g *garbage) compact(ctx context.Context, start, end []byte) error {
 		select {
 		case err := <-done:
 			return err
-		case <-g.engine.space.lowSpace:
+		case <-g.engine.space.WhenLow():
 			dead := g.total()
 			if dead >= flushed+minReclaimBytes && g.engine.db.Metrics().Levels[0].Sublevels < flushDepth {
 				if err := g.engine.flushUntil(ctx); err != nil {
@@ -144,7 +147,7 @@ func (g *garbage) compact(ctx context.Context, start, end []byte) error {
 // would otherwise be rewritten once per partition.
 func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 	limit := uint64(reclaimBytes)
-	if free := g.engine.space.avail.Load(); free >= 0 {
+	if free := g.engine.space.Usage().Free; free >= 0 {
 		limit = min(limit, uint64(free)/2)
 	}
 
@@ -152,7 +155,7 @@ func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 		start, end := garbageRange(parts[0], parts[n])
 		bytes, err := g.engine.db.EstimateDiskUsage(start, end)
 		if err != nil {
-			return 0, 0, wrap("estimating the size of tables", err)
+			return 0, 0, base.Wrap("estimating the size of tables", err)
 		}
 		if n > 0 && bytes > limit { // a single partition may exceed the limit
 			break
@@ -169,28 +172,23 @@ func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 // hints if first is hintGarbage.
 func garbageRange(first, last uint32) (start, end []byte) {
 	if first == hintGarbage {
-		return []byte{kindHint}, []byte{kindHint + 1}
+		return []byte{keys.KindHint}, []byte{keys.KindHint + 1}
 	}
-	start, _ = partitionRange(kindData, first)
-	_, end = partitionRange(kindData, last)
+	start, _ = keys.PartitionRange(keys.KindData, first)
+	_, end = keys.PartitionRange(keys.KindData, last)
 	return start, end
 }
 
 // shrinkLogs frees the space of old log files. Pebble keeps them for recycling, which makes syncs
 // cheaper under load.
 func (g *garbage) shrinkLogs(ctx context.Context) error {
-	files, newest, err := g.engine.files.logFiles()
+	size, newest, err := g.engine.files.LogBytes()
 	if err != nil {
 		return err
 	}
 
-	size := int64(0)
-	for _, l := range files {
-		size += l.bytes
-	}
-
 	limit := int64(keptLogBytes)
-	if g.engine.space.full.Load() {
+	if g.engine.space.IsFull() {
 		limit = fullLogBytes
 	}
 	if size <= limit {
@@ -201,20 +199,7 @@ func (g *garbage) shrinkLogs(ctx context.Context) error {
 	if err := g.engine.flushUntil(ctx); err != nil {
 		return err
 	}
-	return g.engine.files.emptyLogs(newest)
-}
-
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return g.engine.files.EmptyLogs(newest)
 }
 
 // compactionPause and maxCompactionPause bound the backoff after a failed compaction.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/disk"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -280,7 +281,7 @@ type stuckCompactions struct {
 }
 
 func (fs stuckCompactions) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if c == compactionCategory {
+	if c == disk.CompactionCategory {
 		<-fs.resume
 	}
 	return fs.FS.Create(name, c)
@@ -298,7 +299,7 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 		for range flushDepth + 6 {
 			seen = mustPut(t, s, testRef(1, "k"), seen, "v").Object.Vector
 			s.garbage.add(1, minReclaimBytes)
-			s.engine.space.lowSpace <- struct{}{}
+			s.engine.space.SignalLow()
 			synctest.Wait()
 		}
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"starling/store/datatype"
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -55,7 +57,7 @@ func (rs *Records) update(
 
 	b := rs.engine.db.NewBatch()
 	for i, tag := range tags {
-		key := appendRecordKey(nil, ref, tag)
+		key := keys.AppendRecord(nil, ref, tag)
 		record, err := read(key)
 		if err == nil {
 			record = change(i, record)
@@ -98,27 +100,27 @@ func (rs *Records) Get(ref object.Ref, tag uint64) ([]byte, error) {
 	}
 	defer rs.engine.gate.leave()
 
-	record, err := rs.readChecked(appendRecordKey(nil, ref, tag))
+	record, err := rs.readChecked(keys.AppendRecord(nil, ref, tag))
 	return record, rs.losses.reportIfCorrupt(ref.Partition, err)
 }
 
 // read returns a copy of the idempotency record at key, or nil if there is none.
 func (rs *Records) read(key []byte) ([]byte, error) {
 	record, err := rs.engine.get(key)
-	return record, wrap("reading an idempotency record", err)
+	return record, base.Wrap("reading an idempotency record", err)
 }
 
 // Scan iterates over a partition's idempotency records in storage order, starting after the
 // given one, or at the beginning for the zero value. Iteration stops at the first error.
 func (rs *Records) Scan(partition uint32, after object.Record) iter.Seq2[object.Record, error] {
-	start, end := partitionRange(kindRecord, partition)
+	start, end := keys.PartitionRange(keys.KindRecord, partition)
 	if after.Ref != (object.Ref{}) {
-		start = append(appendRecordKey(nil, after.Ref, after.Tag), 0)
+		start = append(keys.AppendRecord(nil, after.Ref, after.Tag), 0)
 	}
 
 	return func(yield func(object.Record, error) bool) {
 		rs.engine.scan(partition, start, end, func(key, record []byte) error {
-			ref, tag, err := parseRecordKey(key)
+			ref, tag, err := keys.ParseRecord(key)
 			if err != nil {
 				return err
 			}
@@ -150,7 +152,7 @@ func (rs *Records) Prune(
 		return err
 	}
 
-	start, end := partitionRange(kindRecord, partition)
+	start, end := keys.PartitionRange(keys.KindRecord, partition)
 	for start != nil {
 		var rows []keyValue
 		var failure error
@@ -159,7 +161,7 @@ func (rs *Records) Prune(
 		start = nil
 
 		rs.engine.scan(partition, from, end, func(key, record []byte) error {
-			ref, tag, err := parseRecordKey(key)
+			ref, tag, err := keys.ParseRecord(key)
 			if err != nil {
 				return err
 			}
@@ -201,8 +203,8 @@ func (rs *Records) deleteBatch(rows []keyValue) (rest []keyValue, err error) {
 	}
 
 	stripeOf := func(r keyValue) uint64 {
-		ref, _, _ := parseRecordKey(r.key) // The scan has parsed it before.
-		return nameHash(appendDataKey(nil, ref)) % stripeCount
+		ref, _, _ := keys.ParseRecord(r.key) // The scan has parsed it before.
+		return keys.NameHash(keys.AppendData(nil, ref)) % stripeCount
 	}
 
 	stripe := stripeOf(rows[0])
@@ -231,7 +233,7 @@ func (rs *Records) deleteBatch(rows []keyValue) (rest []keyValue, err error) {
 // CheckComplete returns [ErrCorrupt] if [Records.Scan] may omit records of a partition,
 // because they were set aside.
 func (rs *Records) CheckComplete(partition uint32) error {
-	if rs.lost.mayLackRecords(partitionRows(kindRecord, partition)) {
+	if rs.lost.mayLackRecords(partitionRows(keys.KindRecord, partition)) {
 		return errSetAside
 	}
 	return rs.engine.intercept(CallCheckRecords, object.Ref{Partition: partition})
@@ -264,7 +266,9 @@ func (rs *Records) merge(ref object.Ref, tag uint64, encoded []byte) error {
 }
 
 // IsDamaged reports whether damage that awaits repair may hide records of a partition.
-func (rs *Records) IsDamaged(partition uint32) bool { return rs.losses.covers(kindRecord, partition) }
+func (rs *Records) IsDamaged(partition uint32) bool {
+	return rs.losses.covers(keys.KindRecord, partition)
+}
 
 // dropBucket deletes the idempotency records of all keys of a bucket in a partition.
 func (rs *Records) dropBucket(partition uint32, bucket string) error {
@@ -273,7 +277,7 @@ func (rs *Records) dropBucket(partition uint32, bucket string) error {
 	}
 	defer rs.engine.gate.leave()
 
-	name := append(appendPrefix(nil, kindRecord, partition), bucket...)
+	name := append(keys.AppendPrefix(nil, keys.KindRecord, partition), bucket...)
 	start := append(slices.Clip(name), 0)
 	end := append(slices.Clip(name), 1)
 	if first, err := rs.engine.readFirstKeys(start, end); err != nil || len(first) == 0 {

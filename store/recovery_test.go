@@ -12,13 +12,15 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"starling/internal/waittest"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -29,7 +31,7 @@ const flushedKeys, loggedKeys = 10, 150
 func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Identity) {
 	t.Helper()
 
-	// Virtual time skips the wait for positionsSyncInterval.
+	// Virtual time skips the wait for disk.PositionsSyncInterval.
 	synctest.Test(t, func(t *testing.T) { fs, id = fillAndCrash(t, value) })
 	return fs, slices.Max(filesWith(t, fs, ".log")), id
 }
@@ -53,18 +55,20 @@ func fillAndCrash(t *testing.T, value string) (fs *vfs.MemFS, id Identity) {
 		t.Fatal(err)
 	}
 
-	waittest.Eventually(t, "the positions are on disk", func() bool {
-		fs = crash(live, 0, 1)
-		saved, _, _ := readSlots(fs, testDir, positionsName)
-		return slices.Equal(saved, s.dir.positions.encode())
-	}, waittest.Every(positionsSyncInterval))
+	return crashWithPositions(live), s.meta.Identity()
+}
 
-	return fs, s.meta.Identity()
+// crashWithPositions cuts the power once the positions of the logs are on disk. It must run in
+// virtual time.
+func crashWithPositions(fs *vfs.MemFS) *vfs.MemFS {
+	time.Sleep(2 * disk.PositionsSyncInterval)
+	synctest.Wait()
+	return crash(fs, 0, 1)
 }
 
 func replaceFile(t *testing.T, fs vfs.FS, path string, b []byte) {
 	t.Helper()
-	if err := writeFile(fs, path, b); err != nil {
+	if err := disk.WriteFile(fs, path, b); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -106,7 +110,7 @@ func TestLostLog(t *testing.T) {
 		"replaced": {
 			func(fs vfs.FS) { replaceFile(t, fs, log, content(t, other, otherLog)) }, flushedKeys, flushedKeys,
 		},
-		"no positions": {func(fs vfs.FS) { removeFiles(t, fs, positionsName) }, all, all},
+		"no positions": {func(fs vfs.FS) { removeFiles(t, fs, disk.PositionsName) }, all, all},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := copyFS(intact)
@@ -251,16 +255,16 @@ func TestLostManifest(t *testing.T) {
 	other, _, _ := crashedStore(t, "wx")
 	newest := func(fs vfs.FS) string {
 		return slices.Max(slices.DeleteFunc(filesWith(t, fs, ""), func(p string) bool {
-			return !strings.Contains(p, "/"+manifestPrefix)
+			return !strings.Contains(p, "/"+disk.ManifestPrefix)
 		}))
 	}
 
 	manifest := newest(intact)
 	whole := content(t, intact, manifest)
 	harms := []func(fs vfs.FS){
-		func(fs vfs.FS) { removeFiles(t, fs, "/"+manifestPrefix) },
-		func(fs vfs.FS) { removeFiles(t, fs, manifestPrefix) }, // with the marker
-		func(fs vfs.FS) { removeFiles(t, fs, mirrorPrefix) },
+		func(fs vfs.FS) { removeFiles(t, fs, "/"+disk.ManifestPrefix) },
+		func(fs vfs.FS) { removeFiles(t, fs, disk.ManifestPrefix) }, // with the marker
+		func(fs vfs.FS) { removeFiles(t, fs, disk.MirrorPrefix) },
 		func(fs vfs.FS) { replaceFile(t, fs, manifest, content(t, other, newest(other))) },
 	}
 
@@ -282,7 +286,7 @@ func TestLostManifest(t *testing.T) {
 
 	fs := copyFS(intact)
 	damage(t, fs, manifest, int64(len(whole)-1))
-	removeFiles(t, fs, mirrorPrefix)
+	removeFiles(t, fs, disk.MirrorPrefix)
 	before := filesWith(t, fs, "")
 
 	_, err := Open(small(fs))
@@ -304,15 +308,15 @@ func TestLostManifestWithReplicas(t *testing.T) {
 
 	before := s.meta.Identity()
 	mustClose(t, s)
-	removeFiles(t, broken, mirrorPrefix)
+	removeFiles(t, broken, disk.MirrorPrefix)
 
 	for _, name := range filesWith(t, broken, "") {
-		if strings.HasPrefix(broken.PathBase(name), manifestPrefix) {
+		if strings.HasPrefix(broken.PathBase(name), disk.ManifestPrefix) {
 			damage(t, broken, name, 10)
 		}
 	}
 
-	if err := syncDir(broken, testDir); err != nil { // or a power failure would bring the mirror back
+	if err := disk.SyncDir(broken, testDir); err != nil { // or a power failure would bring the mirror back
 		t.Fatal(err)
 	}
 
@@ -343,18 +347,18 @@ func TestLostManifestWithReplicas(t *testing.T) {
 		record, _ := s.meta.Load("map")
 		id := s.meta.Identity()
 		if id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" ||
-			!strings.Contains(s.LogLoss(), setAsidePrefix) {
+			!strings.Contains(s.LogLoss(), disk.SetAsidePrefix) {
 			t.Fatalf("crash %d: identity %+v, record %q, loss %q", i, id, record, s.LogLoss())
 		}
 		wantValues(t, mustGet(t, s, testRef(1, "k")))
 
 		names, _ := fs.List(s.opts.Dir)
 		aside := names[slices.IndexFunc(names, func(name string) bool {
-			return strings.HasPrefix(name, setAsidePrefix)
+			return strings.HasPrefix(name, disk.SetAsidePrefix)
 		})]
 
 		for _, table := range tables {
-			if _, err := fs.Stat(fs.PathJoin(s.dir.path(aside), fs.PathBase(table))); err != nil {
+			if _, err := fs.Stat(fs.PathJoin(s.dir.Path(aside), fs.PathBase(table))); err != nil {
 				t.Fatalf("crash %d: %v", i, err)
 			}
 		}
@@ -413,19 +417,20 @@ func TestTablesOutliveAnUnknownManifest(t *testing.T) {
 	for name, harm := range map[string]func(fs vfs.FS){
 		"no marker and no positions": func(fs vfs.FS) {
 			removeFiles(t, fs, "marker.manifest")
-			removeFiles(t, fs, positionsName)
+			removeFiles(t, fs, disk.PositionsName)
 		},
 		"only tables": func(fs vfs.FS) {
 			for _, part := range []string{
-				"marker.", manifestPrefix, mirrorPrefix, positionsName, recordsName, ".log", "OPTIONS",
+				"marker.", disk.ManifestPrefix, disk.MirrorPrefix, disk.PositionsName, disk.RecordsName,
+				".log", "OPTIONS",
 			} {
 				removeFiles(t, fs, part)
 			}
 		},
 		"another manifest with its marker": func(fs vfs.FS) {
-			removeFiles(t, fs, manifestPrefix)
+			removeFiles(t, fs, disk.ManifestPrefix)
 			for _, path := range filesWith(t, other, "") {
-				if strings.Contains(path, manifestPrefix) {
+				if strings.Contains(path, disk.ManifestPrefix) {
 					replaceFile(t, fs, path, content(t, other, path))
 				}
 			}
@@ -547,7 +552,7 @@ func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 	}
 
 	mustClose(t, s)
-	damageRows(t, s, totalsKey(target))
+	damageRows(t, s, keys.Totals(target))
 
 	var log strings.Builder
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -574,7 +579,7 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	}
 
 	mustClose(t, s)
-	damageRows(t, s, totalsKey(target), appendHintKey(nil, target, testRef(1, key(1))))
+	damageRows(t, s, keys.Totals(target), keys.AppendHint(nil, target, testRef(1, key(1))))
 
 	s = mustOpen(t, o)
 	defer mustClose(t, s)

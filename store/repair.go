@@ -17,6 +17,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/store/datatype"
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -26,7 +29,7 @@ import (
 type Repairer struct {
 	store  *Store
 	engine *engine
-	dir    *dataDir
+	dir    *disk.Dir
 	log    *slog.Logger
 	losses *losses
 	lost   *LostKeys
@@ -99,7 +102,7 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 			return err
 		}
 	}
-	defer rp.engine.pacer.suspend()()
+	defer rp.engine.pacer.Suspend()()
 
 	// Flush before taking the locks, to shorten the time that writes are blocked.
 	if err := rp.engine.flushWithTimeout(ctx); err != nil {
@@ -126,7 +129,7 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 	}
 
 	// Reads may also have failed in tables that the loss does not list.
-	n.hasReadErrors = n.hasReadErrors || isIOError(rp.dir.errs.recent())
+	n.hasReadErrors = n.hasReadErrors || disk.IsIOError(rp.dir.Errors().Recent())
 	r := &rebuild{
 		s:      rp.store,
 		loss:   n,
@@ -177,14 +180,14 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
 		if err := rp.engine.excise(ctx, g, rows, r.keys); err != nil {
-			return wrap("replacing a damaged table", err)
+			return base.Wrap("replacing a damaged table", err)
 		}
 	}
 
 	rp.losses.markRepaired(n, time.Now())
 	if len(n.gaps) > 0 {
 		rp.engine.level0.isFailing.Store(false)
-		rp.dir.errs.last.Store(nil)
+		rp.dir.Errors().ClearRecent()
 		rp.engine.compactions.resume()
 		rp.engine.counts.repairs.Add(1)
 		rp.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
@@ -212,11 +215,11 @@ type rebuild struct {
 	// overflow holds the lost keys whose names did not fit into the list.
 	overflow []object.Ref
 	// hintChanges holds the corrections of the hint totals, by target.
-	hintChanges map[[targetBytes]byte]hintTotals
+	hintChanges map[[keys.TargetBytes]byte]hintTotals
 }
 
 // derivedKinds lists the row kinds that can be recomputed from a partition's data rows.
-var derivedKinds = [...]byte{kindCounts, kindCandidate, kindIndex, kindLeaf}
+var derivedKinds = [...]byte{keys.KindCounts, keys.KindCandidate, keys.KindIndex, keys.KindLeaf}
 
 // prepare writes the recovered rows, the rows derived from them and the corrected hint totals to
 // r.batch. It returns the derived rows and idempotency records that fall in the damaged key ranges,
@@ -238,7 +241,7 @@ func (r *rebuild) prepare(
 		it, err := r.batch.NewBatchOnlyIter(ctx, &pebble.IterOptions{LowerBound: g.start, UpperBound: g.end})
 		if err == nil {
 			err = visitAll(it, func(key, value []byte) error {
-				if key[0] != kindData {
+				if key[0] != keys.KindData {
 					rows = append(rows, keyValue{bytes.Clone(key), bytes.Clone(value)})
 				}
 				return nil
@@ -246,11 +249,11 @@ func (r *rebuild) prepare(
 		}
 
 		if err != nil {
-			return nil, wrap("reading the repaired rows", err)
+			return nil, base.Wrap("reading the repaired rows", err)
 		}
 	}
 
-	if slices.ContainsFunc(r.loss.gaps, func(g gap) bool { return g.start[0] == kindCounts }) {
+	if slices.ContainsFunc(r.loss.gaps, func(g gap) bool { return g.start[0] == keys.KindCounts }) {
 		counts, err := r.s.repairer.countRows(r.loss)
 		if err != nil {
 			return nil, err
@@ -264,33 +267,33 @@ func (r *rebuild) prepare(
 
 // addKeys adds the recovered data rows of a partition to the batch, and all its derived rows.
 func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) error {
-	var keys map[object.Ref]bool
+	var isUnreadable map[object.Ref]bool
 	r.s.repairer.scans.with(p, func(scan *damageScan) {
 		if scan.listed {
-			keys = maps.Clone(scan.keys)
+			isUnreadable = maps.Clone(scan.keys)
 		}
 	})
 
-	if keys == nil {
+	if isUnreadable == nil {
 		return fmt.Errorf("%w: partition %d has not been scanned for damage", ErrInvalid, p)
 	}
 
 	for _, kind := range derivedKinds {
-		start, end := partitionRange(kind, p)
+		start, end := keys.PartitionRange(kind, p)
 		_ = r.batch.DeleteRange(start, end, nil) // any error is reported when the batch is read
 	}
 
 	leaves := make(map[uint16]merkle.Node)
 	suspects := make(map[uint16][]object.Ref) // keys that may have lost a write, by leaf
-	for _, ref := range slices.SortedFunc(maps.Keys(keys), CompareRefs) {
-		row := row{ref: ref, key: appendDataKey(nil, ref)}
-		row.hash = nameHash(row.key)
+	for _, ref := range slices.SortedFunc(maps.Keys(isUnreadable), CompareRefs) {
+		row := row{ref: ref, key: keys.AppendData(nil, ref)}
+		row.hash = keys.NameHash(row.key)
 		leaf := merkle.LeafOf(row.hash)
 		fetched, ok := recovery.Objects[ref]
 
 		o := fetched.Object
 		switch {
-		case !keys[ref]:
+		case !isUnreadable[ref]:
 			var err error
 			if o, err = r.s.repairer.readForRepair(ref); errors.Join(err, ctx.Err()) != nil {
 				return errors.Join(err, ctx.Err())
@@ -306,7 +309,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 			}
 		default:
 			_ = r.batch.Set(row.key, o.Append(nil), nil)
-			r.s.filter.add(row.hash)
+			r.s.filter.Add(row.hash)
 			if row.journal = r.s.journals.find(ref.Bucket); row.journal != nil {
 				r.s.journals.updateTimers(r.batch, &row, o)
 			}
@@ -330,7 +333,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 
 	var root merkle.Node
 	for _, leaf := range slices.Sorted(maps.Keys(leaves)) {
-		_ = r.batch.Set(appendLeafKey(nil, p, leaf), appendLeaf(nil, leaves[leaf]), nil)
+		_ = r.batch.Set(keys.AppendLeaf(nil, p, leaf), appendLeaf(nil, leaves[leaf]), nil)
 		root = root.Plus(leaves[leaf])
 	}
 
@@ -370,11 +373,11 @@ func (r *rebuild) addLostKeys(
 // isLeafUnchanged reports whether a Merkle leaf has the same sum as before the damage. If so, the
 // recovered objects are identical to the lost ones.
 func (r *rebuild) isLeafUnchanged(p uint32, leaf uint16, rebuilt merkle.Node) bool {
-	if r.loss.covers(kindLeaf, p) {
+	if r.loss.covers(keys.KindLeaf, p) {
 		return false
 	}
 
-	old, err := r.s.engine.readLeaf(appendLeafKey(nil, p, leaf))
+	old, err := r.s.engine.readLeaf(keys.AppendLeaf(nil, p, leaf))
 	return err == nil && old == rebuilt
 }
 
@@ -395,14 +398,14 @@ func (r *rebuild) setWritesAside(p uint32, recovery Recovery, leaves map[uint16]
 	complete := false
 	r.s.repairer.scans.with(p, func(scan *damageScan) { complete = scan.complete })
 	if !complete {
-		r.setAside(partitionRows(kindData, p))
+		r.setAside(partitionRows(keys.KindData, p))
 		return
 	}
 
 	var rows gap
 	for _, ref := range slices.SortedFunc(maps.Keys(recovery.Objects), CompareRefs) {
-		row := keyRange(appendDataKey(nil, ref))
-		leaf := merkle.LeafOf(nameHash(row.start))
+		row := keyRange(keys.AppendData(nil, ref))
+		leaf := merkle.LeafOf(keys.NameHash(row.start))
 		if r.added.named[ref] || recovery.Objects[ref].WritesNeedQuorum || r.isLeafUnchanged(p, leaf, leaves[leaf]) {
 			continue
 		}
@@ -419,21 +422,21 @@ func (r *rebuild) setWritesAside(p uint32, recovery Recovery, leaves map[uint16]
 // isIndexed reports whether the key has a readable index row, or may have a row that the disk
 // cannot read at present.
 func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
-	if r.loss.covers(kindIndex, ref.Partition) {
+	if r.loss.covers(keys.KindIndex, ref.Partition) {
 		return false
 	}
-	_, closer, err := r.s.engine.db.Get(appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key))
-	return isSystemError(err) || err == nil && closer.Close() == nil
+	_, closer, err := r.s.engine.db.Get(keys.AppendIndex(nil, ref.Partition, leaf, ref.Bucket, ref.Key))
+	return disk.IsSystemError(err) || err == nil && closer.Close() == nil
 }
 
 // wasDead reports whether the key has a readable candidate row that shows that all of its values
 // were deleted or have expired.
 func (r *rebuild) wasDead(ref object.Ref) bool {
-	if r.loss.covers(kindCandidate, ref.Partition) {
+	if r.loss.covers(keys.KindCandidate, ref.Partition) {
 		return false
 	}
 
-	dueMS, err := r.s.readDue(appendDataKey(nil, ref))
+	dueMS, err := r.s.readDue(keys.AppendData(nil, ref))
 	// A key with a long vector, garbage or an undated tombstone is due at once, even if it is live.
 	return err == nil && dueMS > undatedMS && dueMS < r.s.clock.nowMS()
 }
@@ -441,7 +444,7 @@ func (r *rebuild) wasDead(ref object.Ref) bool {
 // addRecords rewrites a partition's idempotency records if they lie in a gap. It merges the
 // locally readable records with the records from other replicas, and adds the result to the batch.
 func (r *rebuild) addRecords(ctx context.Context, p uint32, recovery Recovery) error {
-	if !r.loss.covers(kindRecord, p) {
+	if !r.loss.covers(keys.KindRecord, p) {
 		return nil
 	}
 
@@ -457,7 +460,7 @@ func (r *rebuild) addRecords(ctx context.Context, p uint32, recovery Recovery) e
 		records[string(key)] = record
 	}
 
-	start, end := partitionRange(kindRecord, p)
+	start, end := keys.PartitionRange(keys.KindRecord, p)
 	hasFailed := false
 	complete, err := r.s.engine.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
 		record, err := r.s.records.read(key)
@@ -471,7 +474,7 @@ func (r *rebuild) addRecords(ctx context.Context, p uint32, recovery Recovery) e
 
 	for _, fetched := range recovery.Records {
 		if fetched.Ref.Partition == p {
-			add(appendRecordKey(nil, fetched.Ref, fetched.Tag), fetched.Value)
+			add(keys.AppendRecord(nil, fetched.Ref, fetched.Tag), fetched.Value)
 		}
 	}
 
@@ -510,7 +513,7 @@ func (r *rebuild) commit() error {
 	}
 
 	for i := range s.stripes {
-		s.stripes[i].cache.evictAll()
+		s.stripes[i].cache.EvictAll()
 	}
 
 	// A recovered object may be newer than the lost one, so it counts as a change.
@@ -531,7 +534,7 @@ func (r *rebuild) commit() error {
 
 	for p, root := range r.roots {
 		s.states.get(p).reset(root)
-		s.actors.drop(p)
+		s.actors.Drop(p)
 		s.repairer.scans.set(p, nil)
 	}
 
@@ -547,7 +550,7 @@ func (r *rebuild) commit() error {
 func (e *engine) checkEdges(g gap) error {
 	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
 	if err != nil {
-		return wrap("listing tables", err)
+		return base.Wrap("listing tables", err)
 	}
 
 	for _, t := range slices.Concat(levels...) {
@@ -561,7 +564,7 @@ func (e *engine) checkEdges(g gap) error {
 		if err := e.checkEdge(path, g, before, after); err != nil {
 			e.losses.allowReinspection(path, time.Time{})
 			e.losses.queueInspection(path, time.Now())
-			return wrap("reading "+path+" next to a damaged range", err)
+			return base.Wrap("reading "+path+" next to a damaged range", err)
 		}
 	}
 
@@ -594,11 +597,11 @@ func (e *engine) checkEdge(path string, g gap, before, after bool) error {
 }
 
 // excise atomically replaces the contents of a gap in all sstables. The new contents are the
-// entries of rows, and the data rows of keys, that fall within the gap. Both lists must be sorted,
+// entries of rows, and the data rows of refs, that fall within the gap. Both lists must be sorted,
 // and there must be no concurrent writes.
-func (e *engine) excise(ctx context.Context, g gap, rows []keyValue, keys []object.Ref) error {
+func (e *engine) excise(ctx context.Context, g gap, rows []keyValue, refs []object.Ref) error {
 	span := pebble.KeyRange{Start: g.start, End: g.end}
-	path := e.dir.path("kept-rows")
+	path := e.dir.Path("kept-rows")
 	f, err := e.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
@@ -616,13 +619,13 @@ func (e *engine) excise(ctx context.Context, g gap, rows []keyValue, keys []obje
 		}
 	}
 
-	afterData, _ := slices.BinarySearchFunc(rows, kindData, func(row keyValue, kind byte) int {
+	afterData, _ := slices.BinarySearchFunc(rows, keys.KindData, func(row keyValue, kind byte) int {
 		return cmp.Compare(row.key[0], kind)
 	})
 
 	writeRows(rows[:afterData])
-	for _, ref := range keys {
-		if key := appendDataKey(nil, ref); err == nil && inGap(key) {
+	for _, ref := range refs {
+		if key := keys.AppendData(nil, ref); err == nil && inGap(key) {
 			var o object.Object
 			o, err = e.readNewest(ref)
 			writeRows([]keyValue{{key, o.Append(nil)}})
@@ -646,13 +649,13 @@ func (e *engine) excise(ctx context.Context, g gap, rows []keyValue, keys []obje
 func (rp *Repairer) countRows(n loss) (rows []keyValue, err error) {
 	counts := make(map[uint32]purgeCounts)
 	count := func(first, limit uint32) error {
-		start := appendPrefix(nil, kindCandidate, first)
-		end := appendPrefix(nil, kindCandidate, limit)
+		start := keys.AppendPrefix(nil, keys.KindCandidate, first)
+		end := keys.AppendPrefix(nil, keys.KindCandidate, limit)
 		return rp.engine.visitRange(start, end, func(key, _ []byte) error {
 			dataKey := bytes.Clone(key)
-			dataKey[0] = kindData
+			dataKey[0] = keys.KindData
 			_, st, err := rp.store.digest(dataKey)
-			p := partitionOf(key)
+			p := keys.PartitionOf(key)
 			c := st.counts()
 			counts[p] = purgeCounts{counts[p].tombstones + c.tombstones, counts[p].candidates + c.candidates}
 			return err
@@ -662,8 +665,7 @@ func (rp *Repairer) countRows(n loss) (rows []keyValue, err error) {
 	first := uint32(0)
 	for p := range uint32(MaxPartitions + 1) {
 		_, dropped := slices.BinarySearch(n.partitions, p)
-		if p < MaxPartitions && !dropped &&
-			!slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kindCandidate, p) }) {
+		if p < MaxPartitions && !dropped && !n.covers(keys.KindCandidate, p) {
 			continue
 		}
 		if first < p {
@@ -675,7 +677,7 @@ func (rp *Repairer) countRows(n loss) (rows []keyValue, err error) {
 	}
 
 	for _, p := range slices.Sorted(maps.Keys(counts)) {
-		rows = append(rows, keyValue{appendPrefix(nil, kindCounts, p), counts[p].value(nil)})
+		rows = append(rows, keyValue{keys.AppendPrefix(nil, keys.KindCounts, p), counts[p].value(nil)})
 	}
 
 	return rows, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -249,8 +250,8 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 func touchAll(s *Store) map[uint32]bool {
 	bad := make(map[uint32]bool)
 	for p := range uint32(healPartitions) {
-		for _, kind := range [...]byte{kindData, kindIndex, kindLeaf} {
-			start, end := partitionRange(kind, p)
+		for _, kind := range [...]byte{keys.KindData, keys.KindIndex, keys.KindLeaf} {
+			start, end := keys.PartitionRange(kind, p)
 			if !bad[p] {
 				s.engine.scan(p, start, end, func(_, _ []byte) error { return nil }, func(error) { bad[p] = true })
 			}
@@ -308,7 +309,7 @@ func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 
 	mustPut(t, s, testRef(1, "k"), nil, "v") // reserves sequence numbers
 	var stored []keyValue
-	err := s.engine.visitRange([]byte{kindMeta}, []byte{kindMeta + 1}, func(key, value []byte) error {
+	err := s.engine.visitRange([]byte{keys.KindMeta}, []byte{keys.KindMeta + 1}, func(key, value []byte) error {
 		stored = append(stored, keyValue{bytes.Clone(key), bytes.Clone(value)})
 		return nil
 	})
@@ -332,7 +333,7 @@ func TestPagesOfKeysAddUpToThePartition(t *testing.T) {
 		mustSucceed(t, s.lost.Add([]object.Ref{testRef(1, key(3)), testRef(1, "lost"), testRef(2, "lost")}, nil))
 
 		if isDamaged {
-			s.losses.add(loss{gaps: []gap{{[]byte{kindIndex}, []byte{kindIndex + 1}}}})
+			s.losses.add(loss{gaps: []gap{{[]byte{keys.KindIndex}, []byte{keys.KindIndex + 1}}}})
 		}
 
 		var got []object.Ref

@@ -8,6 +8,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -32,7 +34,7 @@ const (
 )
 
 func appendReplacedPeriod(dst []byte, ms int64) []byte {
-	return binary.BigEndian.AppendUint32(append(dst, kindReplaced), uint32(max(0, ms)/attemptSpanMS))
+	return binary.BigEndian.AppendUint32(append(dst, keys.KindReplaced), uint32(max(0, ms)/attemptSpanMS))
 }
 
 // appendReplacedKey appends the key of the row for a put to r. A put and its rewrites share a row.
@@ -210,15 +212,15 @@ func (s *Store) ForgetReplaced(nowMS int64) error {
 	}
 	defer s.engine.gate.leave()
 
-	start, end := []byte{kindReplaced}, appendReplacedPeriod(nil, nowMS-ReplacedRetention.Milliseconds())
-	it, err := s.engine.db.NewIter(rangeOptions(start, end))
+	start, end := []byte{keys.KindReplaced}, appendReplacedPeriod(nil, nowMS-ReplacedRetention.Milliseconds())
+	it, err := s.engine.db.NewIter(keys.RangeOptions(start, end))
 	if err != nil {
-		return wrap("reading replaced puts", err)
+		return base.Wrap("reading replaced puts", err)
 	}
 
 	isDue := it.First()
 	if err := it.Close(); err != nil || !isDue {
-		return wrap("reading replaced puts", err)
+		return base.Wrap("reading replaced puts", err)
 	}
 	if err := s.engine.admitDelete(); err != nil {
 		return err

@@ -12,6 +12,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/base"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -40,8 +43,8 @@ func (lk *LostKeys) HasRereadable() bool { return lk.rereadable.Load() != nil }
 // partition.
 func (lk *LostKeys) CheckDroppable(partition uint32) error {
 	if slices.Contains(lk.rereadable.Load().partitions(), partition) ||
-		lk.hasSetAside(partitionRows(kindData, partition).overlaps) ||
-		lk.hasSetAside(partitionRows(kindRecord, partition).overlaps) {
+		lk.hasSetAside(partitionRows(keys.KindData, partition).overlaps) ||
+		lk.hasSetAside(partitionRows(keys.KindRecord, partition).overlaps) {
 		return errRereadable
 	}
 	return nil
@@ -65,10 +68,10 @@ func (rp *Repairer) RereadLostKeys(ctx context.Context, isDropped func(bucket st
 		}
 
 		reread := rp.rereadCheckpoint
-		if strings.HasPrefix(file, unreadablePrefix) {
+		if strings.HasPrefix(file, disk.UnreadablePrefix) {
 			reread = rp.rereadUnreadable
 		}
-		err = errors.Join(err, wrap("rereading "+file, reread(ctx, file, records[name], isDropped)))
+		err = errors.Join(err, base.Wrap("rereading "+file, reread(ctx, file, records[name], isDropped)))
 	}
 	return err
 }
@@ -108,12 +111,12 @@ func (rp *Repairer) rereadCheckpoint(
 	if len(encoded) > 0 {
 		return readErr
 	}
-	return rp.engine.opts.FS.RemoveAll(rp.dir.path(dir))
+	return rp.engine.opts.FS.RemoveAll(rp.dir.Path(dir))
 }
 
 // openCheckpoint opens a checkpoint of createCheckpoint for reading.
 func (e *engine) openCheckpoint(dir string) (*pebble.DB, error) {
-	return pebble.Open(e.dir.path(dir), &pebble.Options{
+	return pebble.Open(e.dir.Path(dir), &pebble.Options{
 		FS:                e.opts.FS,
 		ReadOnly:          true,
 		DisableTableStats: true,
@@ -189,7 +192,7 @@ func (r rereader) restoreKey(ref object.Ref) error {
 		return nil
 	}
 
-	key := appendDataKey(nil, ref)
+	key := keys.AppendData(nil, ref)
 	value, closer, err := r.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
@@ -201,7 +204,7 @@ func (r rereader) restoreKey(ref object.Ref) error {
 }
 
 func (r rereader) restorePartition(ctx context.Context, partition uint32) error {
-	return r.visit(partitionRows(kindData, partition), func(key, value []byte) error {
+	return r.visit(partitionRows(keys.KindData, partition), func(key, value []byte) error {
 		return errors.Join(ctx.Err(), r.restoreRow(key, value))
 	})
 }
@@ -213,4 +216,32 @@ func (r rereader) visit(g gap, fn func(key, value []byte) error) error {
 		return err
 	}
 	return visitAll(it, fn)
+}
+
+// mergeRow merges a data or hint row, or stores an idempotency record. It ignores other rows.
+func (rp *Repairer) mergeRow(key, value []byte) error {
+	switch key[0] {
+	case keys.KindData:
+		ref, err1 := keys.ParseData(key)
+		o, err2 := decode(value)
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		_, err := rp.store.Merge(ref, o)
+		return err
+	case keys.KindHint:
+		target, ref, err1 := keys.ParseHint(key)
+		o, err2 := decode(value)
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		_, err := rp.store.hints.Merge(target, ref, o)
+		return err
+	case keys.KindRecord:
+		b := rp.engine.db.NewBatch()
+		_ = b.Set(key, value, nil) // can fail only for an indexed batch
+		rp.engine.applyNoSync(b)
+	}
+
+	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -26,7 +27,7 @@ func TestRootFollowsWrites(t *testing.T) {
 	old := mustPut(t, s, ref, nil, "v").Object
 	want := mustRoot(t, s, 1)
 	delta := appendLeaf(nil, merkle.Node{Sum: 5})
-	if err := s.engine.db.Merge(appendLeafKey(nil, 1, 3), delta, pebble.NoSync); err != nil {
+	if err := s.engine.db.Merge(keys.AppendLeaf(nil, 1, 3), delta, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 
@@ -150,7 +151,7 @@ func TestRootWithInFlightWrite(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	change := merkle.Node{Sum: 5, Keys: 1}
 	s.states.get(1).begin()
-	if err := s.engine.db.Merge(appendLeafKey(nil, 1, 3), appendLeaf(nil, change), pebble.NoSync); err != nil {
+	if err := s.engine.db.Merge(keys.AppendLeaf(nil, 1, 3), appendLeaf(nil, change), pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 
@@ -206,7 +207,7 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 
 		now := s.engine.db.NewSnapshot()
 		rows := func(kind byte) (n uint64, sum merkle.Node) {
-			start, end := partitionRange(kind, 1)
+			start, end := keys.PartitionRange(kind, 1)
 			it, err := now.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 			if err == nil {
 				err = visitAll(it, func(_, value []byte) error {
@@ -224,12 +225,12 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 			return n, sum
 		}
 
-		data, _ := rows(kindData)
-		index, _ := rows(kindIndex)
-		due, _ := rows(kindCandidate)
-		_, leaves := rows(kindLeaf)
+		data, _ := rows(keys.KindData)
+		index, _ := rows(keys.KindIndex)
+		due, _ := rows(keys.KindCandidate)
+		_, leaves := rows(keys.KindLeaf)
 
-		_, counts := rows(kindCounts)
+		_, counts := rows(keys.KindCounts)
 		if index != data || leaves.Keys != data || counts.Keys != due || counts.Sum > due {
 			t.Errorf("%d keys, %d in the index, %d in the leaves; %d candidates, counted %+v",
 				data, index, leaves.Keys, due, counts)
@@ -347,7 +348,7 @@ func TestKeyDigests(t *testing.T) {
 	var refs []object.Ref
 	for i := 0; len(refs) < 12; i++ {
 		ref := testRef(1, key(i))
-		if merkle.LeafOf(nameHash(appendDataKey(nil, ref))) == leaf {
+		if merkle.LeafOf(keys.NameHash(keys.AppendData(nil, ref))) == leaf {
 			mustPut(t, s, ref, nil, "v")
 			mustPut(t, s, testRef(2, key(i)), nil, "v")
 			refs = append(refs, ref)

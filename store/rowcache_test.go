@@ -7,58 +7,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
-
-// The test tries every order of a reader's get (g) and fill (f) and a writer's begin (b) and end
-// (e).
-func TestRowCacheRejectsFillDuringWrite(t *testing.T) {
-	k := []byte("k")
-	for steps, cached := range map[string]bool{
-		"gf": true, "begf": true, "gfb": false, "gfbe": false, "gbfe": false,
-		"gbef": false, "bgf": false, "bgfe": false, "bgef": false,
-	} {
-		c := rowCache{limit: 1 << 10, hashes: hashCache{maxSets: 1, reserve: func(int) func() { return func() {} }}}
-		var gen generation
-		for _, step := range steps {
-			switch step {
-			case 'g':
-				_, gen = c.get(1, k)
-			case 'f':
-				c.fill(1, c.copyOf(k, []byte("v")), 7, gen)
-			case 'b':
-				c.begin()
-			case 'e':
-				c.end(1, cachedRow{}, 7, 0)
-			}
-		}
-
-		if v, _ := c.get(1, k); (v != nil) != cached {
-			t.Errorf("after %s the cache has %q", steps, v)
-		}
-		if c.has(7) != cached {
-			t.Errorf("after %s the cache has the tag: %v", steps, c.has(7))
-		}
-		if v, _ := c.get(1, []byte("other")); v != nil {
-			t.Errorf("after %s another key with the same hash has %q", steps, v)
-		}
-	}
-}
-
-func TestRowCacheIsBounded(t *testing.T) {
-	c := rowCache{limit: 4 << 10}
-	for i := range 2000 {
-		c.fill(uint64(i%50), c.copyOf([]byte("k"), make([]byte, i*37%5000)), 0, 0)
-		held := 0
-		for _, r := range c.rows {
-			held += r.cost()
-		}
-		if held != c.bytes || held > c.limit {
-			t.Fatalf("the cache holds %d bytes and counts %d; the limit is %d", held, c.bytes, c.limit)
-		}
-	}
-}
 
 func TestEveryChangeReachesTheRowCache(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
@@ -106,7 +58,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 			t.Errorf("after %s the old hash is still cached", name)
 		}
 
-		want, _, err := s.engine.read(appendDataKey(nil, ref))
+		want, _, err := s.engine.read(keys.AppendData(nil, ref))
 		if err != nil || bytes.Equal(want.Append(nil), old.Append(nil)) {
 			t.Fatalf("%s did not change the row: %v", name, err)
 		}
@@ -120,7 +72,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 func TestGetNeverReturnsStaleCachedRow(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
-	if err := s.buildFilter(t.Context()); err != nil {
+	if err := s.filter.Build(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -155,7 +107,7 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 		o := foreign(7, 1, "v")
 		dropped := testRef(1, "k")
 		kept := object.Ref{Partition: 2, Bucket: "other"}
-		stripeOf := func(ref object.Ref) uint64 { return nameHash(appendDataKey(nil, ref)) % stripeCount }
+		stripeOf := func(ref object.Ref) uint64 { return keys.NameHash(keys.AppendData(nil, ref)) % stripeCount }
 		for i := 0; kept.Key == "" || stripeOf(kept) != stripeOf(dropped); i++ {
 			kept.Key = key(i)
 		}

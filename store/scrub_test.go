@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/internal/disk"
 	"starling/store/object"
 )
 
@@ -135,17 +136,17 @@ func TestScrubReadsEveryByte(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for i, bytes := range []int{10, 5000, 3 * scrubChunkBytes, 70_000} {
+	for i, bytes := range []int{10, 5000, 3 * disk.ScrubChunkBytes, 70_000} {
 		mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), bytes)))
 	}
 
 	f, layout := largestTable(t, s)
 	var end int64
-	for _, e := range extentsOf(layout, nil) {
-		if e.start != end {
-			t.Errorf("bytes %d to %d belong to no block", end, e.start)
+	for _, e := range disk.ExtentsOf(layout, nil) {
+		if e.Start != end {
+			t.Errorf("bytes %d to %d belong to no block", end, e.Start)
 		}
-		end = e.end
+		end = e.End
 	}
 
 	var read int64
@@ -165,14 +166,14 @@ func TestScrubReadsEveryByte(t *testing.T) {
 	// Damage the block that takes several reads. After a checksum mismatch Pebble searches the
 	// block for a flipped bit, and computes the whole checksum for each candidate. With any damage
 	// other than one bit near the start, that search takes many seconds.
-	long := slices.MaxFunc(extentsOf(layout, nil), func(a, b extent) int {
-		return int((a.end - a.start) - (b.end - b.start))
+	long := slices.MaxFunc(disk.ExtentsOf(layout, nil), func(a, b disk.Extent) int {
+		return int((a.End - a.Start) - (b.End - b.Start))
 	})
-	if long.end-long.start < 3*scrubChunkBytes {
-		t.Fatalf("the longest block has only %d bytes", long.end-long.start)
+	if long.End-long.Start < 3*disk.ScrubChunkBytes {
+		t.Fatalf("the longest block has only %d bytes", long.End-long.Start)
 	}
 
-	flipBits(t, vfs.Default, s.engine.tableFilePath(f.Number), long.start, 1)
+	flipBits(t, vfs.Default, s.engine.tableFilePath(f.Number), long.Start, 1)
 	if n := scrubAll(t, s); n != 1 {
 		t.Errorf("the scrub finds %d damaged files", n)
 	}
@@ -224,7 +225,7 @@ func (r *rottenFS) OpenReadWrite(path string, c vfs.DiskWriteCategory, _ ...vfs.
 	return rottenFile{f, r, path, false}, err
 }
 
-func (r *rottenFS) openDirect(path string, _ []byte) directReader {
+func (r *rottenFS) OpenDirect(path string, _ []byte) disk.DirectReader {
 	f, err := r.FS.Open(path)
 	if err != nil {
 		return nil
@@ -232,9 +233,9 @@ func (r *rottenFS) openDirect(path string, _ []byte) directReader {
 	return rottenFile{f, r, path, true}
 }
 
-func (r *rottenFS) evict(string) {}
+func (r *rottenFS) Evict(string) {}
 
-func (rottenFile) withEvicted(cached io.ReaderAt) io.ReaderAt { return cached }
+func (rottenFile) WithEvicted(cached io.ReaderAt) io.ReaderAt { return cached }
 
 func (f rottenFile) rotIn(p []byte, offset int64) *rot {
 	bad := f.fs.bad.Load()

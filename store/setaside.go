@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -26,7 +27,7 @@ var errSetAside = fmt.Errorf("%w: rows were set aside because the disk cannot re
 func keyRange(key []byte) gap { return gap{key, append(bytes.Clone(key), 0)} }
 
 func partitionRows(kind byte, partition uint32) gap {
-	start, end := partitionRange(kind, partition)
+	start, end := keys.PartitionRange(kind, partition)
 	return gap{start, end}
 }
 
@@ -37,14 +38,14 @@ func (g gap) overlaps(o gap) bool {
 
 // mayHoldHints reports whether g may contain a hint for a key in the given range of data rows.
 func (g gap) mayHoldHints(data gap) bool {
-	if g.start[0] != kindHint {
+	if g.start[0] != keys.KindHint {
 		return false
 	}
-	if len(g.start) <= targetBytes || !bytes.HasPrefix(g.end, g.start[:1+targetBytes]) {
+	if len(g.start) <= keys.TargetBytes || !bytes.HasPrefix(g.end, g.start[:1+keys.TargetBytes]) {
 		return true // g may contain all hints of an unknown target
 	}
 
-	prefix := g.start[:1+targetBytes]
+	prefix := g.start[:1+keys.TargetBytes]
 	return g.overlaps(gap{slices.Concat(prefix, data.start[1:]), slices.Concat(prefix, data.end[1:])})
 }
 
@@ -62,7 +63,7 @@ func (lk *LostKeys) MayReread(ref object.Ref) bool {
 		return false
 	}
 
-	row := keyRange(appendDataKey(nil, ref))
+	row := keyRange(keys.AppendData(nil, ref))
 	return l.covers(ref, true) || lk.hasSetAside(func(g gap) bool { return g.overlaps(row) || g.mayHoldHints(row) })
 }
 
@@ -70,9 +71,9 @@ func (lk *LostKeys) MayReread(ref object.Ref) bool {
 // [LostKeys.List]. The rows are kept until [Repairer.RereadLostKeys] has restored them, or
 // [LostKeys.Accept] is called.
 func (lk *LostKeys) HasSetAsideRows(partition uint32) bool {
-	data, records := partitionRows(kindData, partition), partitionRows(kindRecord, partition)
+	data, records := partitionRows(keys.KindData, partition), partitionRows(keys.KindRecord, partition)
 	return lk.hasSetAside(func(g gap) bool {
-		return g.overlaps(data) || g.overlaps(records) || g.mayHoldHints(data) || g.start[0] == kindJournal
+		return g.overlaps(data) || g.overlaps(records) || g.mayHoldHints(data) || g.start[0] == keys.KindJournal
 	})
 }
 
@@ -95,7 +96,7 @@ func (lk *LostKeys) addRereadableBuckets(names map[string]bool) error {
 		names[ref.Bucket] = true
 	}
 
-	if len(unnamed) > 0 || lk.hasSetAside(func(g gap) bool { return g.start[0] != kindJournal }) {
+	if len(unnamed) > 0 || lk.hasSetAside(func(g gap) bool { return g.start[0] != keys.KindJournal }) {
 		return errSetAside
 	}
 	return nil
@@ -121,7 +122,7 @@ func (lk *LostKeys) setAside(b *pebble.Batch, ranges []gap) error {
 // restoreRange merges the readable rows at both ends of g. It returns the range that remains, if
 // any, with an error.
 func (r rereader) restoreRange(ctx context.Context, g gap) (*gap, error) {
-	if g.start[0] == kindJournal {
+	if g.start[0] == keys.KindJournal {
 		if err := r.restoreJournal(ctx, g); err != nil {
 			return &g, err
 		}
@@ -142,18 +143,18 @@ func (r rereader) restoreRow(key, value []byte) (err error) {
 	var ref object.Ref
 	var tag uint64
 	switch key[0] {
-	case kindHint:
-		_, ref, err = parseHintKey(key)
-	case kindRecord:
-		ref, tag, err = parseRecordKey(key)
+	case keys.KindHint:
+		_, ref, err = keys.ParseHint(key)
+	case keys.KindRecord:
+		ref, tag, err = keys.ParseRecord(key)
 	default:
-		ref, err = parseDataKey(key)
+		ref, err = keys.ParseData(key)
 	}
 
 	switch {
 	case err != nil || r.isDropped(ref.Bucket):
 		return err
-	case key[0] == kindRecord:
+	case key[0] == keys.KindRecord:
 		return r.s.records.merge(ref, tag, value)
 	}
 	return r.s.repairer.mergeRow(key, bytes.Clone(value))

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"starling/store/datatype"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -241,7 +242,7 @@ func TestBucketWithUnreadableKeysDoesNotSeemEmpty(t *testing.T) {
 	for name, hide := range map[string]func(*lostList){
 		"key":       func(l *lostList) { l.add(ref, object.Object{}) },
 		"partition": func(l *lostList) { l.unnamed[1] = true },
-		"range":     func(l *lostList) { l.setAside = []gap{partitionRows(kindData, 1)} },
+		"range":     func(l *lostList) { l.setAside = []gap{partitionRows(keys.KindData, 1)} },
 	} {
 		s, hidden := openFor(t, small(vfs.NewMem())), newLostList()
 		hide(hidden)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -59,10 +60,10 @@ func TestHasPartition(t *testing.T) {
 // Every kind of row counts, so that none is left behind.
 func TestHasPartitionFindsEveryKindOfRow(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
-	for i, kind := range partitionKinds {
+	for i, kind := range keys.PartitionKinds {
 		p := uint32(10 + i)
 		b := s.engine.db.NewBatch()
-		_ = b.Set(append(appendPrefix(nil, kind, p), 1, 2, 3), nil, nil)
+		_ = b.Set(append(keys.AppendPrefix(nil, kind, p), 1, 2, 3), nil, nil)
 		s.engine.saveRows(b)
 		wantHolds(t, s, p, true)
 		wantHolds(t, s, p+1, false)
@@ -149,8 +150,8 @@ func TestPartitionBytesSamplesWholeLeaves(t *testing.T) {
 		}
 
 		ref := object.Ref{Partition: 1, Bucket: bucket, Key: strconv.Itoa(i)}
-		dataKey = appendDataKey(dataKey[:0], ref)
-		if merkle.LeafOf(nameHash(dataKey)) != 0 {
+		dataKey = keys.AppendData(dataKey[:0], ref)
+		if merkle.LeafOf(keys.NameHash(dataKey)) != 0 {
 			continue
 		}
 
@@ -165,7 +166,7 @@ func TestSizesOfDamagedRows(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "k"), nil, "v")
 	b := s.engine.db.NewBatch()
-	_ = b.Set(append(appendPrefix(nil, kindIndex, 1), 0), nil, nil) // a truncated key
+	_ = b.Set(append(keys.AppendPrefix(nil, keys.KindIndex, 1), 0), nil, nil) // a truncated key
 	s.engine.saveRows(b)
 	if _, err := s.PartitionBytes(1); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)

@@ -112,7 +112,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		taken += n
 		// A delete issued before the store has measured the space would block until this test frees
 		// some.
-		return quiet && n == 0 && s.engine.space.checkDelete() != nil && taken > little
+		return quiet && n == 0 && s.engine.space.CheckDelete() != nil && taken > little
 	}, often)
 
 	wantError(t, remove(0), ErrDiskFull)

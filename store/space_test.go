@@ -2,7 +2,6 @@ package store
 
 import (
 	"errors"
-	"log/slog"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/store/internal/disk"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -23,7 +23,7 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 		fs := vfs.NewMem()
 		free := func(bytes uint64) {
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
-			time.Sleep(spaceCheckInterval)
+			time.Sleep(disk.SpaceCheckInterval)
 			synctest.Wait()
 		}
 
@@ -108,11 +108,12 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 			before, bytes uint64
 			want          error
 		}{
-			{floor, floor - 1, nil}, {floor, spaceReserve, nil}, {floor, spaceReserve - 1, ErrDiskFull},
-			{1, spaceReserve + spaceReserve/8, ErrDiskFull}, {1, spaceReserve + spaceReserve/4, nil},
+			{floor, floor - 1, nil}, {floor, disk.SpaceReserve, nil}, {floor, disk.SpaceReserve - 1, ErrDiskFull},
+			{1, disk.SpaceReserve + disk.SpaceReserve/8, ErrDiskFull},
+			{1, disk.SpaceReserve + disk.SpaceReserve/4, nil},
 		} {
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * floor, TotalBytes: 10 * floor})
-			time.Sleep(spaceCheckInterval)
+			time.Sleep(disk.SpaceCheckInterval)
 			synctest.Wait()
 			put, merged := testRef(1, key(i)), testRef(2, key(i))
 			seen := mustPut(t, s, put, nil, "v").Object.Vector
@@ -126,7 +127,7 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 
 			for _, bytes := range []uint64{step.before, step.bytes} {
 				fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
-				time.Sleep(spaceCheckInterval)
+				time.Sleep(disk.SpaceCheckInterval)
 				synctest.Wait()
 			}
 
@@ -151,56 +152,6 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 			}
 		}
 	})
-}
-
-// A large volume of writes triggers a measurement of the free space before the next tick.
-func TestFreeSpaceIsMeasuredBetweenTicks(t *testing.T) {
-	const floor = 1 << 30
-	fs := vfs.NewMem()
-	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * floor, TotalBytes: 10 * floor})
-
-	s := newSpace(testDataDir(fs), floor, nil)
-	for i, asks := range []bool{false, true, false, true} {
-		s.recordWrite(maxMeasureBytes / 2)
-		asked := false
-		select {
-		case <-s.kick:
-			asked = true
-		default:
-		}
-
-		if asked != asks {
-			t.Errorf("after %d writes a measurement is asked for: %v", i+1, asked)
-		}
-	}
-
-	s.recordWrite(maxMeasureBytes)
-	s.recordWrite(maxMeasureBytes) // must not block without a receiver
-}
-
-// Right after a write has hit a full disk, writes stay rejected even if the measured free space is
-// ample or unknown.
-func TestDiskFullStatePersistsDuringCooldown(t *testing.T) {
-	for _, avail := range []uint64{0, 1 << 40} { // 0 means unknown.
-		synctest.Test(t, func(t *testing.T) {
-			fs := vfs.NewMem()
-			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: avail})
-			s := newSpace(testDataDir(fs), 0, nil)
-			s.recordFull(ErrDiskFull)
-
-			for range 3 {
-				s.measure()
-				wantError(t, s.check(), ErrDiskFull)
-				time.Sleep(diskFullCooldown / 4)
-			}
-
-			time.Sleep(diskFullCooldown / 4)
-			s.measure()
-			if err := s.check(); err != nil {
-				t.Errorf("after the cooldown: %v", err)
-			}
-		})
-	}
 }
 
 // Table writes fail for lack of space until the store rejects writes. Once space is freed, the
@@ -258,7 +209,7 @@ func TestDiskFull(t *testing.T) {
 		}
 
 		on.Store(false)
-		time.Sleep(diskFullCooldown + 2*spaceCheckInterval)
+		time.Sleep(disk.FullCooldown + 2*disk.SpaceCheckInterval)
 		for i := range 100 {
 			if err := put(taken + i); err != nil {
 				t.Fatalf("after space came back: %v", err)
@@ -366,38 +317,12 @@ func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 
 func TestOpenOnFullDisk(t *testing.T) {
 	fs := vfs.NewMem()
-	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: minFreeBytes - 1, TotalBytes: 1 << 40})
+	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: disk.MinFreeBytes - 1, TotalBytes: 1 << 40})
 	_, err := Open(small(fs))
 	wantError(t, err, ErrDiskFull)
 
-	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: minFreeBytes, TotalBytes: 1 << 40})
+	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: disk.MinFreeBytes, TotalBytes: 1 << 40})
 	s := openFor(t, small(fs))
 	_, err = s.Put(testRef(1, "k"), nil, object.Sibling{})
 	wantError(t, err, ErrDiskFull) // The store opens although it is below the default floor.
-}
-
-// Deletes continue while a compaction borrows from the reserve. Once deletes are rejected, a
-// compaction must not let them use the reserve again.
-func TestReserveDuringCompaction(t *testing.T) {
-	fs := vfs.NewMem()
-	s := newSpace(testDataDir(fs), 1<<30, nil)
-	s.addCompactions(1)
-
-	for i, step := range []struct {
-		free uint64
-		want error
-	}{
-		{spaceReserve / 2, nil}, {spaceReserve / 8, ErrDiskFull},
-		{spaceReserve / 2, ErrDiskFull}, {spaceReserve + spaceReserve/4, nil},
-	} {
-		fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: step.free, TotalBytes: 10 << 30})
-		s.measure()
-		if err := s.checkDelete(); !errors.Is(err, step.want) {
-			t.Errorf("step %d, %d bytes free: got %v, want %v", i, step.free, err, step.want)
-		}
-	}
-}
-
-func testDataDir(fs vfs.FS) *dataDir {
-	return newDataDir(dirOptions{FS: fs, Path: "/", Logger: slog.New(slog.DiscardHandler)})
 }

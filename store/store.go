@@ -9,8 +9,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"starling/store/internal/actors"
+	"starling/store/internal/base"
+	"starling/store/internal/cache"
+	"starling/store/internal/disk"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -22,14 +24,14 @@ type Store struct {
 	log    *slog.Logger
 	counts counts
 	clock  *clock
-	dir    *dataDir
+	dir    *disk.Dir
 	engine *engine
 
 	stripes  stripes
 	states   partitionStates
-	filter   *keyFilter
+	filter   *cache.Filter
 	salt     maphash.Seed // seeds the hash cache's tags
-	actors   *actors
+	actors   *actors.Set
 	recent   *recentPutTable
 	promises *promiseTracker
 	garbage  *garbage
@@ -81,7 +83,7 @@ func Open(o Options) (*Store, error) {
 	s := newStore(o, ctx.Done())
 	s.cancel = cancel
 
-	if err := s.dir.lock(); err != nil {
+	if err := s.dir.Lock(); err != nil {
 		cancel()
 		return nil, err
 	}
@@ -89,7 +91,7 @@ func Open(o Options) (*Store, error) {
 		cancel()
 
 		// A file that seems to be missing or damaged may only be unreadable at present.
-		if cause := s.dir.errs.recent(); isIOError(cause) && !isIOError(err) {
+		if cause := s.dir.Errors().Recent(); disk.IsIOError(cause) && !disk.IsIOError(err) {
 			err = fmt.Errorf("store: %w; after that: %v", cause, err)
 		}
 		return nil, errors.Join(err, s.engine.close())
@@ -105,24 +107,25 @@ func newStore(o Options, stop <-chan struct{}) *Store {
 		opts:   o,
 		log:    o.Logger,
 		clock:  &clock{now: o.Now},
-		filter: newKeyFilter(o.CacheBytes / filterShare),
 		salt:   maphash.MakeSeed(),
 		recent: newRecentPutTable(),
 	}
 
-	s.dir = newDataDir(dirOptions{
+	s.dir = disk.NewDir(disk.Options{
 		FS:          o.FS,
 		Path:        o.Dir,
 		Logger:      o.Logger,
+		Merger:      leafMerger,
 		HasReplicas: o.HasReplicas,
 		OnDamage:    func() { s.counts.corruptions.Add(1) },
 	})
-	s.actors = newActors(o.Rand, func(next uint64) { s.meta.reserve(next) })
+	s.actors = actors.New(o.Rand, func(next uint64) { s.meta.reserve(next) })
 	s.losses = newLosses(s.log, s.actors)
 	s.engine = &engine{opts: &s.opts, log: s.log, counts: &s.counts, dir: s.dir, losses: s.losses}
 	s.engine.init(stop)
 
 	e := s.engine
+	s.filter = cache.NewFilter(o.CacheBytes, e.visitRange)
 	s.meta = &Meta{engine: e, dir: s.dir, actors: s.actors}
 	s.lost = &LostKeys{engine: e, dir: s.dir, meta: s.meta, get: s.Get}
 	s.records = &Records{engine: e, stripes: &s.stripes, losses: s.losses, lost: s.lost}
@@ -141,7 +144,7 @@ func newStore(o Options, stop <-chan struct{}) *Store {
 	}
 
 	for i := range s.stripes {
-		s.stripes[i].cache.init(o.CacheBytes/stripeCount, e.reserveForHashes)
+		s.stripes[i].cache.Init(o.CacheBytes/stripeCount, e.reserveForHashes)
 	}
 	return s
 }
@@ -149,7 +152,7 @@ func newStore(o Options, stop <-chan struct{}) *Store {
 // start performs the part of Open that follows locking the directory. If it fails, the caller must
 // call engine.close.
 func (s *Store) start(ctx context.Context) error {
-	if err := s.engine.space.checkStartable(); err != nil {
+	if err := s.engine.space.CheckStartable(); err != nil {
 		return err
 	}
 	if err := s.engine.open(); err != nil {
@@ -189,12 +192,12 @@ func (s *Store) start(ctx context.Context) error {
 		s.log.Warn("failed to read the counts of deleted bytes; their space may be reclaimed late", "err", err)
 	}
 
-	s.engine.space.measure()
+	s.engine.space.Measure()
 	if err := s.repairer.salvageLogs(); err != nil {
 		return err
 	}
-	if err := s.dir.positions.save(); err != nil {
-		return s.dir.classifyOpenError(err)
+	if err := s.dir.SavePositions(); err != nil {
+		return err
 	}
 
 	if err := s.registerMetrics(); err != nil {
@@ -206,13 +209,13 @@ func (s *Store) start(ctx context.Context) error {
 	s.engine.writers.Go(func() { s.promises.listPromisesLoop(ctx) })
 	s.engine.writers.Go(func() { s.journals.maintain(ctx) })
 	s.engine.writers.Go(func() { s.garbage.saveLoop(ctx) })
-	s.engine.tasks.Go(s.engine.space.run)
-	s.engine.tasks.Go(func() { s.dir.recordPositions(ctx) })
-	s.engine.tasks.Go(func() { s.engine.pacer.run(ctx, s.engine.pauseRatio) })
+	s.engine.tasks.Go(s.engine.space.Run)
+	s.engine.tasks.Go(func() { s.dir.RecordPositions(ctx) })
+	s.engine.tasks.Go(func() { s.engine.pacer.Run(ctx, s.engine.pauseRatio) })
 	s.engine.tasks.Go(func() { s.garbage.reclaim(ctx) })
 	s.engine.tasks.Go(func() { s.engine.watchLevel0(ctx) })
 	s.engine.tasks.Go(func() { s.repairer.watchLosses(ctx) })
-	s.engine.tasks.Go(func() { s.maintainFilter(ctx) })
+	s.engine.tasks.Go(func() { s.filter.Run(ctx, s.log) })
 	if s.opts.Durability == Interval {
 		s.engine.writers.Go(func() { s.engine.syncLoop(ctx) })
 	}
@@ -224,13 +227,27 @@ func (s *Store) start(ctx context.Context) error {
 // Call it once a peer that has seen this store before confirms that it has seen neither a later
 // boot number nor a duplicate of the current one. The store then reuses the actors saved by the
 // last clean shutdown. Until then, puts use new actors.
-func (s *Store) ConfirmIdentity() { s.actors.confirm() }
+func (s *Store) ConfirmIdentity() { s.actors.Confirm() }
 
 // Actors returns the actors that may still assign dots to keys of the partition, in no particular
 // order. These are the partition's actor, confirmed or not, and the hint actors of all partitions,
 // at most 65,537 in total. All other past actors of this store are retired, and future actors do
 // not appear in any vector yet.
-func (s *Store) Actors(partition uint32) []version.Actor { return s.actors.listActive(partition) }
+func (s *Store) Actors(partition uint32) []version.Actor { return s.actors.ListActive(partition) }
+
+// LogLoss describes how the write-ahead log was found missing, truncated, replaced or damaged, or
+// returns "" if it was intact. A lost manifest counts as the loss of all data; see
+// [Options].HasReplicas.
+//
+// After a loss, the store is consistent and contains everything that could be read. Its identity
+// and the records of [Meta.Save] are current. However, it may lack any acknowledged write, so
+// the caller must not count it in a quorum until it has caught up with other replicas. Every Open
+// reports the loss until [Store.AcknowledgeLogLoss] is called.
+func (s *Store) LogLoss() string { return s.dir.LostWrites() }
+
+// AcknowledgeLogLoss makes the store stop reporting a loss, once the caller has durably recorded
+// its consequences. It does nothing if there is no loss.
+func (s *Store) AcknowledgeLogLoss() error { return s.dir.ClearLostWrites() }
 
 // Close waits for in-flight operations, flushes all data, records a clean shutdown and unlocks the
 // directory. Later operations return [ErrClosed]. Repeated calls return the same result.
@@ -263,7 +280,7 @@ func (s *Store) stop() error {
 	s.engine.writers.Wait()
 
 	var err error
-	if s.engine.space.check() == nil {
+	if s.engine.space.Check() == nil {
 		// Skip this on a full disk, where the flush would block. The log contains all writes, and
 		// without the clean marker the next boot uses new actors.
 		s.promises.listPromises()
@@ -272,7 +289,7 @@ func (s *Store) stop() error {
 		}
 	}
 
-	return errors.Join(wrap("flushing", err), s.engine.close())
+	return errors.Join(base.Wrap("flushing", err), s.engine.close())
 }
 
 // Errors returned by a Store. They are usually wrapped with details, so use errors.Is.
@@ -281,7 +298,7 @@ var (
 	ErrClosed = errors.New("store: closed")
 	// ErrDiskFull means that free space is below the floor, or that a write hit a full disk. The
 	// operation had no effect. Reads still work, and writes resume when space is available.
-	ErrDiskFull = errors.New("store: disk full")
+	ErrDiskFull = base.ErrDiskFull
 	// ErrStalled means that level 0 is full and cannot be compacted. A write can return it wherever
 	// it can return ErrDiskFull, and then had no effect. Writes resume when compactions do.
 	ErrStalled = errors.New("store: writes are suspended while a table is damaged or compactions fail")
@@ -289,29 +306,14 @@ var (
 	// effect. Space is freed as hints are delivered and deleted.
 	ErrHintsFull = errors.New("store: no room left for hints")
 	// ErrCorrupt means that stored data is damaged. It never means that a key is absent.
-	ErrCorrupt = errors.New("store: corrupt data")
+	ErrCorrupt = base.ErrCorrupt
 	// ErrLocked means that another process, or another Store in this process, has locked the
 	// directory.
-	ErrLocked = errors.New("store: directory is in use")
+	ErrLocked = base.ErrLocked
 	// ErrFormat means that the directory has a format that this release does not support.
-	ErrFormat = errors.New("store: unknown on-disk format")
+	ErrFormat = base.ErrFormat
 	// ErrClusterSet means that the store already belongs to another cluster.
 	ErrClusterSet = errors.New("store: belongs to another cluster")
 	// ErrInvalid means that an argument or option is invalid or exceeds a limit.
 	ErrInvalid = errors.New("store: invalid request")
 )
-
-// wrap annotates err with the action that failed, and marks Pebble corruption errors as ErrCorrupt.
-// It returns nil if err is nil.
-func wrap(action string, err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, ErrCorrupt):
-		return fmt.Errorf("%s: %w", action, err)
-	case pebble.IsCorruptionError(err):
-		return fmt.Errorf("%w: %s: %w", ErrCorrupt, action, err)
-	}
-
-	return fmt.Errorf("store: %s: %w", action, err)
-}

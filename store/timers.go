@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/store/datatype"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -32,7 +33,7 @@ const (
 
 // appendTimerPrefix appends the prefix of the journal's timers for the time atMS.
 func (j *journal) appendTimerPrefix(dst []byte, atMS int64) []byte {
-	return binary.BigEndian.AppendUint64(appendBucketPrefix(dst, kindTimer, j.bucket), uint64(atMS))
+	return binary.BigEndian.AppendUint64(appendBucketPrefix(dst, keys.KindTimer, j.bucket), uint64(atMS))
 }
 
 func (j *journal) timerKey(atMS int64, key string) []byte {
@@ -141,7 +142,7 @@ func (set *Journals) fireTimerBatch(j *journal, start, end []byte) (next []byte,
 	b := set.newBatch(set.engine.db.NewBatch())
 	defer b.commit()
 
-	prefix := len(j.rows(kindTimer).start)
+	prefix := len(j.rows(keys.KindTimer).start)
 	fired := 0
 	err = set.engine.visitRange(start, end, func(key, _ []byte) error {
 		fired++
@@ -223,7 +224,7 @@ func (set *Journals) scanTimerBatch(j *journal) (err error) {
 	b := set.newBatch(set.engine.db.NewBatch())
 	defer b.commit()
 
-	start, end := bucketRange(scan.partitions[0], j.bucket)
+	start, end := keys.BucketRange(scan.partitions[0], j.bucket)
 	prefix := len(start)
 	rows := 0
 	size := 0

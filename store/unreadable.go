@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
+	"starling/store/internal/disk"
+	"starling/store/internal/keys"
 )
 
 // If a read error hides a log or both manifests from Open, the store recovers as from a checksum
@@ -21,55 +21,37 @@ import (
 // Only files that have a record are merged. Old journal entries are not restored, because the
 // merge journals each change again.
 
-const (
-	// movingName is the directory into which a database with unreadable manifests is being moved.
-	// When the move is complete, the directory is renamed like a log that awaits salvage.
-	movingName = "moving-database"
-	// databaseSuffix ends the later names of that directory. The names of logs end in a number.
-	databaseSuffix = "-database"
-)
-
 // mergeableRows holds the ranges of the rows from which all other rows are derived.
 var mergeableRows = []gap{
-	{[]byte{kindData}, []byte{kindData + 1}},
+	{[]byte{keys.KindData}, []byte{keys.KindData + 1}},
 	allHints,
-	{[]byte{kindRecord}, []byte{kindRecord + 1}},
+	{[]byte{keys.KindRecord}, []byte{keys.KindRecord + 1}},
 }
 
-// moveUnreadableDatabase is like setDatabaseAside, but leaves the database for salvageLogs. The
-// database keeps its recorded positions, so that its files can be verified later.
-func (d *dataDir) moveUnreadableDatabase(positions *slotFile, recorded positionSet) error {
-	fsys, dir := d.fs, d.path(movingName)
-	if err := makeDir(fsys, dir); err != nil {
-		return err
-	}
+// salvageLogs merges the logs that Pebble could not replay.
+func (rp *Repairer) salvageLogs() error {
+	return rp.dir.SalvageLogs(disk.SalvageOptions{
+		Merge: func(key, value []byte) error {
+			if !slices.ContainsFunc(mergeableRows, keyRange(key).overlaps) {
+				return nil
+			}
 
-	// An interrupted move may have reset the store's own positions already.
-	saved := fsys.PathJoin(dir, positionsName)
-	_, err := fsys.Stat(saved)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = writeFile(fsys, saved, recorded.encode())
-	}
-	if err != nil {
-		return err
-	}
-
-	const loss = "a read error hides the manifest, so the node starts empty and keeps the old database"
-	if err := d.moveDatabase(positions, dir, loss); err != nil {
-		return err
-	}
-
-	if err := fsys.Rename(dir, d.path(fmt.Sprint(salvagePrefix, positions.generation, databaseSuffix))); err != nil {
-		return err
-	}
-	return syncDir(fsys, d.root)
+			// A key in a damaged table is recovered from the other replicas later.
+			if err := ignoreCorrupt(rp.mergeRow(key, value)); !errors.Is(err, ErrHintsFull) {
+				return err
+			}
+			return nil
+		},
+		Sync: func() { rp.engine.syncLog() },
+		Keep: rp.lost.keepUnreadable,
+	})
 }
 
 // keepUnreadable makes a log or a database that awaits salvage rereadable. index must be unique
 // within this boot. The record is saved first, so that the next Open starts over after a crash.
 func (lk *LostKeys) keepUnreadable(name string, index int) error {
 	suffix := name[strings.LastIndex(name, "-"):]
-	kept := fmt.Sprintf("%s%d-%d%s", unreadablePrefix, lk.meta.identity.Boot, index, suffix)
+	kept := fmt.Sprintf("%s%d-%d%s", disk.UnreadablePrefix, lk.meta.identity.Boot, index, suffix)
 	hidden := newLostList()
 	hidden.setAside = mergeableRows
 	if err := lk.save(rereadRecordPrefix+kept, hidden.encode()); err != nil {
@@ -78,20 +60,20 @@ func (lk *LostKeys) keepUnreadable(name string, index int) error {
 
 	lk.engine.log.Error("read errors may hide writes, which will be restored once they are readable; no "+
 		`tombstones are purged until you fix the disk, or discard the writes with "starling cluster accept-loss"`,
-		"file", lk.dir.path(kept))
-	return lk.engine.opts.FS.Rename(lk.dir.path(name), lk.dir.path(kept))
+		"file", lk.dir.Path(kept))
+	return lk.engine.opts.FS.Rename(lk.dir.Path(name), lk.dir.Path(kept))
 }
 
 // rereadUnreadable is like rereadCheckpoint, for a log or a database of keepUnreadable.
 func (rp *Repairer) rereadUnreadable(
 	ctx context.Context, name string, record []byte, isDropped func(string) bool,
 ) error {
-	if _, err := rp.engine.opts.FS.Stat(rp.dir.path(name)); errors.Is(err, fs.ErrNotExist) {
-		rp.log.Warn("no longer waiting for an unreadable file, because it does not exist", "file", rp.dir.path(name))
+	if _, err := rp.engine.opts.FS.Stat(rp.dir.Path(name)); errors.Is(err, fs.ErrNotExist) {
+		rp.log.Warn("no longer waiting for an unreadable file, because it does not exist", "file", rp.dir.Path(name))
 		return rp.lost.save(rereadRecordPrefix+name, nil)
 	}
 
-	if strings.HasSuffix(name, databaseSuffix) {
+	if strings.HasSuffix(name, disk.DatabaseSuffix) {
 		return rp.rereadDatabase(ctx, name, record, isDropped)
 	}
 
@@ -104,31 +86,26 @@ func (rp *Repairer) rereadUnreadable(
 		return err
 	}
 
-	rp.log.Warn("merged the intact records of a log, because the disk can read it again", "file", rp.dir.path(name))
-	return rp.engine.opts.FS.Remove(rp.dir.path(name))
+	rp.log.Warn("merged the intact records of a log, because the disk can read it again", "file", rp.dir.Path(name))
+	return rp.engine.opts.FS.Remove(rp.dir.Path(name))
 }
 
 // rereadDatabase merges a database whose manifests were unreadable. If one of its logs is bad, it
 // merges the tables and each log separately, as Open does.
 func (rp *Repairer) rereadDatabase(ctx context.Context, name string, record []byte, isDropped func(string) bool) error {
-	old := rp.dir.movedDatabase(name)
-	c, err := old.checkMovedDatabase()
+	old, hasBadLog, err := rp.dir.CheckMoved(name)
 	if err != nil {
 		return err
 	}
 
-	switch loss, err := old.checkLogs(c); {
-	case loss != "" || errors.Is(err, errUnreadable):
-	case err != nil:
-		return err
-	default:
+	if !hasBadLog {
 		// Only the replay finds damage beyond the recorded positions.
-		if err := rp.rereadCheckpoint(ctx, name, record, isDropped); err == nil || !isLogReplayError(err) {
+		if err := rp.rereadCheckpoint(ctx, name, record, isDropped); err == nil || !disk.IsLogReplayError(err) {
 			return err
 		}
 	}
 
-	logs, err := rp.detachLogs(old, c, record)
+	logs, err := rp.dir.DetachLogs(old, func(log string) error { return rp.lost.save(rereadRecordPrefix+log, record) })
 	if err != nil {
 		return err
 	}
@@ -138,80 +115,6 @@ func (rp *Repairer) rereadDatabase(ctx context.Context, name string, record []by
 		err = errors.Join(err, rp.rereadUnreadable(ctx, log, record, isDropped))
 	}
 	return err
-}
-
-// movedDatabase returns the subdirectory that holds a database whose manifests were unreadable.
-func (d *dataDir) movedDatabase(name string) *dataDir {
-	return &dataDir{
-		fs:          d.fs,
-		root:        d.path(name),
-		log:         slog.New(slog.DiscardHandler),
-		onDamage:    func() {},
-		recordsCopy: &slotFile{},
-	}
-}
-
-// checkMovedDatabase verifies the manifest and the options of a database as Open does, and restores
-// the manifest from its mirror if necessary.
-func (d *dataDir) checkMovedDatabase() (c fileCheck, err error) {
-	encoded, err1 := readFile(d.fs, d.path(positionsName))
-	engine, err2 := pebble.Peek(d.root, d.fs)
-	if err := errors.Join(err1, err2); err != nil {
-		return c, err
-	}
-
-	if c.recorded, c.known = decodePositions(encoded); !c.known {
-		return c, fmt.Errorf("%w: %s is missing or damaged", ErrCorrupt, d.path(positionsName))
-	}
-
-	marked, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
-	if c.firstLog, err = d.checkManifest(marked, c.recorded); err != nil {
-		return c, errors.Join(d.errs.recent(), err)
-	}
-
-	if engine.OptionsFilename == "" {
-		return c, nil
-	}
-	return c, d.checkOptionsFile(engine.OptionsFilename)
-}
-
-// detachLogs moves the unflushed logs out of the database old, so that Pebble does not replay them.
-// Each log that is not foreign gets a copy of the database's record, and its new name is returned.
-func (rp *Repairer) detachLogs(old *dataDir, c fileCheck, record []byte) (names []string, err error) {
-	fsys := rp.engine.opts.FS
-	logs, _, err := (&guardedFS{FS: fsys, dir: old.root}).logFiles()
-	if err != nil {
-		return nil, err
-	}
-
-	// The newest log moves first. It may be unlisted, and would seem foreign after a crash if an
-	// older log were missing.
-	logs = slices.DeleteFunc(logs, func(l logFile) bool { return l.number < c.firstLog })
-	slices.SortFunc(logs, func(a, b logFile) int { return b.number - a.number })
-	isForeign := old.foreignLogs(c, logs)
-
-	for _, l := range logs {
-		name := fmt.Sprintf("%s-%06d", strings.TrimSuffix(fsys.PathBase(old.root), databaseSuffix), l.number)
-		if isForeign[l.number] {
-			name = foreignPrefix + strings.TrimPrefix(name, unreadablePrefix)
-			rp.log.Warn("ignoring a log file that this store is not known to have written", "file", rp.dir.path(name))
-		} else {
-			names = append(names, name)
-			err = rp.lost.save(rereadRecordPrefix+name, record)
-		}
-
-		if err == nil {
-			err = fsys.Rename(l.path, rp.dir.path(name))
-		}
-		if err == nil {
-			err = errors.Join(syncDir(fsys, rp.engine.opts.Dir), syncDir(fsys, old.root))
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	return names, nil
 }
 
 // restoreLog merges the readable rows of a log in the ranges that record lists. Other keys may have
@@ -230,7 +133,7 @@ func (r rereader) restoreLog(ctx context.Context, name string, record []byte) er
 
 	var pages []int64
 	var readErr error
-	err = r.s.dir.visitLog(name, func(key, value []byte) error {
+	err = r.s.dir.VisitLog(name, func(key, value []byte) error {
 		if !slices.ContainsFunc(hidden.setAside, keyRange(key).overlaps) {
 			return nil
 		}
@@ -251,7 +154,7 @@ func (r rereader) restoreLog(ctx context.Context, name string, record []byte) er
 // probeBadPages reads a sample of the pages that the last merge of a log could not read. It returns
 // an error if they are all still unreadable.
 func (rp *Repairer) probeBadPages(name string) error {
-	f, err := rp.engine.opts.FS.Open(rp.dir.path(name))
+	f, err := rp.engine.opts.FS.Open(rp.dir.Path(name))
 	if err != nil {
 		return err
 	}
@@ -259,7 +162,7 @@ func (rp *Repairer) probeBadPages(name string) error {
 
 	pages := rp.badPages[name]
 	for _, i := range rand.Perm(len(pages))[:min(len(pages), maxFailedRereads)] {
-		if _, err = f.ReadAt(make([]byte, pageBytes), pages[i]); !isIOError(err) {
+		if _, err = f.ReadAt(make([]byte, disk.PageBytes), pages[i]); !disk.IsIOError(err) {
 			return nil
 		}
 	}

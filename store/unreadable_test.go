@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"starling/store/datatype"
+	"starling/store/internal/disk"
 	"starling/store/object"
 )
 
@@ -61,7 +62,7 @@ func crashWithUnreplicatedRows(t *testing.T) *vfs.MemFS {
 	mustMergeHint(t, s, loggedHint, foreign(9, 1, "v"))
 	mustPut(t, s, testRef(1, "last"), nil, string(sectorValue(0))+"second page")
 
-	time.Sleep(2 * positionsSyncInterval)
+	time.Sleep(2 * disk.PositionsSyncInterval)
 	synctest.Wait()
 	return copyFS(live)
 }
@@ -78,7 +79,7 @@ func deleteAndPurge(t *testing.T, s *Store, ref object.Ref, seen object.Object) 
 
 // forEachUnreadableFile runs a test with an unreadable log, and with unreadable manifests.
 func forEachUnreadableFile(t *testing.T, test func(*testing.T, *sectorFS)) {
-	for _, part := range []string{".log", mirrorPrefix} {
+	for _, part := range []string{".log", disk.MirrorPrefix} {
 		t.Run(part, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
@@ -152,7 +153,7 @@ func TestUnreadableFileDoesNotUndoARemoval(t *testing.T) {
 				before := mustGet(t, s, loggedRef)
 				endReadError(t, s, fs, func(string) bool { return removal == "drop" })
 				wantValues(t, mustGet(t, s, loggedRef), values(before)...)
-				if files := fmt.Sprint(filesWith(t, fs, "")); strings.Contains(files, unreadablePrefix) {
+				if files := fmt.Sprint(filesWith(t, fs, "")); strings.Contains(files, disk.UnreadablePrefix) {
 					t.Errorf("the file is still among %s", files)
 				}
 			})
@@ -217,7 +218,7 @@ func TestPartlyReadableLogIsMergedOnce(t *testing.T) {
 func TestTruncatedManifestIsReplacedByAMirrorThatBecomesReadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
-		manifest := lastFileWith(t, fs, "/"+manifestPrefix)
+		manifest := lastFileWith(t, fs, "/"+disk.ManifestPrefix)
 		b := content(t, fs, manifest)
 		replaceFile(t, fs, manifest, bytes.Clone(b[:len(b)-1])) // A write may overwrite its buffer.
 		fs.failAt(b[len(b)-64:])
@@ -235,12 +236,12 @@ func TestReadErrorDoesNotMakeANewLogForeign(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
 		last := lastFileWith(t, fs, ".log")
-		mustSucceed(t, writeFile(fs, fs.PathJoin(fs.PathDir(last), "000999.log"), nil))
+		mustSucceed(t, disk.WriteFile(fs, fs.PathJoin(fs.PathDir(last), "000999.log"), nil))
 		fs.failAt(content(t, fs, last)[:64])
 
 		openFor(t, replicatedOptions(fs))
 		for _, path := range filesWith(t, fs, "") {
-			if strings.Contains(path, foreignPrefix) {
+			if strings.Contains(path, disk.ForeignPrefix) {
 				t.Errorf("%s will never be merged", path)
 			}
 		}
@@ -253,7 +254,7 @@ func openWithUnreadableManifests(t *testing.T, harm func(fs vfs.FS, log string))
 	fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
 	harm(fs, lastFileWith(t, fs, ".log"))
 
-	b := content(t, fs, lastFileWith(t, fs, mirrorPrefix))
+	b := content(t, fs, lastFileWith(t, fs, disk.MirrorPrefix))
 	fs.failAt(b[len(b)-64:])
 	return openFor(t, replicatedOptions(fs)), fs
 }
@@ -307,7 +308,7 @@ func TestUnreadableLogDoesNotHoldBackItsDatabase(t *testing.T) {
 func TestUnlistedLogDoesNotHoldBackItsDatabase(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, fs := openWithUnreadableManifests(t, func(fs vfs.FS, log string) {
-			mustSucceed(t, writeFile(fs, fs.PathJoin(fs.PathDir(log), "000999.log"), []byte("the newest log")))
+			mustSucceed(t, disk.WriteFile(fs, fs.PathJoin(fs.PathDir(log), "000999.log"), []byte("the newest log")))
 		})
 
 		fs.failAt([]byte("the newest log"))

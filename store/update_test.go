@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -74,7 +75,7 @@ func TestUpdateRejected(t *testing.T) {
 
 	_, err := s.Update(ref, op(1), refuse)
 	wantError(t, err, refusal)
-	if o := mustGet(t, s, ref); !o.Absent() || rowCount(t, s, kindData, 1) != 0 {
+	if o := mustGet(t, s, ref); !o.Absent() || rowCount(t, s, keys.KindData, 1) != 0 {
 		t.Errorf("a refused update left %+v", o)
 	}
 
@@ -172,7 +173,7 @@ func TestUpdateAfterLostWriteUsesNewActor(t *testing.T) {
 	if next := mustPut(t, s, ref, nil, "v"); next.Dot.Actor != w.Dot.Actor {
 		t.Error("the new actor was not kept")
 	}
-	if slices.Contains(s.actors.listActive(1), claimed.Actor) {
+	if slices.Contains(s.actors.ListActive(1), claimed.Actor) {
 		t.Error("the old actor is still in use")
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"starling/store/datatype"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -21,10 +22,10 @@ const (
 func (s *Store) StoredBytes(e object.Entry) int64 {
 	const timeBytes = 8
 	name := len(e.Ref.Bucket) + 1 + len(e.Ref.Key)
-	dataKey := partitionBytes + name
+	dataKey := keys.PartitionBytes + name
 
 	size := dataKey + e.Object.Size()
-	size += leafBytes + name + hashBytes // the index row
+	size += keys.LeafBytes + name + hashBytes // the index row
 	if purgeStatusOf(e.Object).isCandidate() {
 		size += dataKey + timeBytes
 	}
@@ -55,7 +56,7 @@ func (set *Journals) Bytes() map[string]int64 {
 // Buckets is like [Store.Buckets], but lists the buckets that have idempotency records. A
 // record can outlive its key.
 func (rs *Records) Buckets(partition uint32) iter.Seq2[string, error] {
-	return rs.engine.bucketsOfKind(kindRecord, partition)
+	return rs.engine.bucketsOfKind(keys.KindRecord, partition)
 }
 
 // Bytes returns the uncompressed size of a bucket's idempotency records in a partition.
@@ -64,8 +65,8 @@ func (rs *Records) Buckets(partition uint32) iter.Seq2[string, error] {
 func (rs *Records) Bytes(
 	ctx context.Context, partition uint32, bucket string, exact bool,
 ) (size int64, estimated bool, err error) {
-	start := appendName(appendPrefix(nil, kindRecord, partition), bucket, "")
-	end := prefixEnd(start)
+	start := keys.AppendName(keys.AppendPrefix(nil, keys.KindRecord, partition), bucket, "")
+	end := keys.PrefixEnd(start)
 
 	rows := 0
 	rs.engine.scan(partition, start, end, func(key, record []byte) error {
@@ -102,6 +103,6 @@ func (s *Store) DiskBytes(partition uint32, bucket string) (int64, error) {
 	}
 	defer s.engine.gate.leave()
 
-	size, err := s.engine.db.EstimateDiskUsage(bucketRange(partition, bucket))
+	size, err := s.engine.db.EstimateDiskUsage(keys.BucketRange(partition, bucket))
 	return int64(size), s.losses.partitionError("measuring a bucket", partition, err)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -45,10 +46,11 @@ func TestStoredBytesMatchesTheRows(t *testing.T) {
 		got += s.StoredBytes(object.Entry{Ref: ref, Object: mustGet(t, s, ref)})
 	}
 
-	if want := rawBytes(t, s, kindData, kindIndex, kindCandidate, kindExpiry, kindTimer); got != want {
+	want := rawBytes(t, s, keys.KindData, keys.KindIndex, keys.KindCandidate, keys.KindExpiry, keys.KindTimer)
+	if got != want {
 		t.Errorf("the keys are counted as %d bytes, but their rows have %d", got, want)
 	}
-	if got, want := s.journals.Bytes()["b"], rawBytes(t, s, kindJournal); got != want {
+	if got, want := s.journals.Bytes()["b"], rawBytes(t, s, keys.KindJournal); got != want {
 		t.Errorf("the journal is counted as %d bytes, but its rows have %d", got, want)
 	}
 }
@@ -61,12 +63,12 @@ func TestRecordBytes(t *testing.T) {
 	record := make([]byte, 200)
 	for range 5000 {
 		_, _ = rng.Read(record)
-		_ = b.Set(appendRecordKey(nil, testRef(1, "hot"), rng.Uint64()), record, nil)
+		_ = b.Set(keys.AppendRecord(nil, testRef(1, "hot"), rng.Uint64()), record, nil)
 	}
 	s.engine.applyNoSync(b)
 	wantError(t, s.engine.db.Flush(), nil)
 
-	want := rawBytes(t, s, kindRecord)
+	want := rawBytes(t, s, keys.KindRecord)
 	for exact, margin := range map[bool]int64{true: 0, false: want / 5} {
 		got, estimated, err := s.records.Bytes(t.Context(), 1, "b", exact)
 		if err != nil || estimated == exact || got < want-margin || got > want+margin {

@@ -9,6 +9,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/internal/actors"
+	"starling/store/internal/cache"
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -22,7 +25,7 @@ type stripe struct {
 	mu sync.Mutex
 	// last is the Pebble sequence number of the last commit made under mu.
 	last  uint64
-	cache rowCache
+	cache cache.Stripe
 	_     [24]byte // padding to prevent false sharing
 }
 
@@ -37,11 +40,11 @@ func (s *stripe) lastCommit() uint64 {
 // from the cache before calling unlockRows.
 func (s *stripe) lockRows() {
 	s.mu.Lock()
-	s.cache.begin()
+	s.cache.Begin()
 }
 
 func (s *stripe) unlockRows() {
-	s.cache.endBulkChange()
+	s.cache.EndBulkChange()
 	s.mu.Unlock()
 }
 
@@ -50,7 +53,7 @@ type stripes [stripeCount]stripe
 
 // forKey returns the stripe of a key.
 func (s *stripes) forKey(ref object.Ref) *stripe {
-	return &s[nameHash(appendDataKey(nil, ref))%stripeCount]
+	return &s[keys.NameHash(keys.AppendData(nil, ref))%stripeCount]
 }
 
 // lockAll locks all stripes and returns a function that unlocks them.
@@ -68,10 +71,10 @@ func (s *stripes) lockAll() (unlock func()) {
 
 // lockKeys locks the stripes of the given data keys and returns a function that unlocks them. It
 // locks in ascending order, to avoid deadlock (invariant 17).
-func (s *stripes) lockKeys(keys [][]byte) (unlock func()) {
-	held := make([]uint64, len(keys))
-	for i, k := range keys {
-		held[i] = nameHash(k) % stripeCount
+func (s *stripes) lockKeys(dataKeys [][]byte) (unlock func()) {
+	held := make([]uint64, len(dataKeys))
+	for i, k := range dataKeys {
+		held[i] = keys.NameHash(k) % stripeCount
 	}
 
 	slices.Sort(held)
@@ -90,9 +93,9 @@ func (s *stripes) lockKeys(keys [][]byte) (unlock func()) {
 // row is a locked data row or hint row, together with its current object.
 type row struct {
 	ref    object.Ref
-	target [targetBytes]byte // the hint's target, or zero for a data row
-	key    []byte            // the row's Pebble key
-	hash   uint64            // the nameHash of the bucket and key
+	target [keys.TargetBytes]byte // the hint's target, or zero for a data row
+	key    []byte                 // the row's Pebble key
+	hash   uint64                 // the keys.NameHash of the bucket and key
 	stripe *stripe
 	old    loadedObject
 	// unlisted is true if old holds only a Paxos promise and has no purge candidate row yet. See
@@ -111,8 +114,8 @@ type row struct {
 	extraDots int
 
 	// These fields update the row cache after the batch is applied.
-	next            cachedRow
-	oldTag, nextTag tag
+	next            cache.Row
+	oldTag, nextTag cache.Tag
 
 	// result and err are the outcome of the row's write. planUpdate or planMerge sets them, and
 	// commit completes them. Until then, result.Object may alias Pebble's memory.
@@ -133,7 +136,7 @@ type stagedRow struct {
 }
 
 // isHint reports whether r is a hint row.
-func (r *row) isHint() bool { return r.target != [targetBytes]byte{} }
+func (r *row) isHint() bool { return r.target != [keys.TargetBytes]byte{} }
 
 var rowPool = sync.Pool{New: func() any { return new(row) }}
 
@@ -149,21 +152,21 @@ func (s *Store) lockExpecting(ref object.Ref, base object.Object) (*row, error) 
 
 	r := rowPool.Get().(*row)
 	r.ref = ref
-	r.key = appendDataKey(r.key[:0], ref)
-	return s.lockRow(r, nameHash(r.key), base)
+	r.key = keys.AppendData(r.key[:0], ref)
+	return s.lockRow(r, keys.NameHash(r.key), base)
 }
 
 // lockHint is like lock, but for the key's hint for target.
-func (s *Store) lockHint(target [targetBytes]byte, ref object.Ref) (*row, error) {
-	if target == ([targetBytes]byte{}) {
+func (s *Store) lockHint(target [keys.TargetBytes]byte, ref object.Ref) (*row, error) {
+	if target == ([keys.TargetBytes]byte{}) {
 		return nil, fmt.Errorf("%w: hint target must not be zero", ErrInvalid)
 	}
 
 	r := rowPool.Get().(*row)
 	r.ref = ref
 	r.target = target
-	r.key = appendHintKey(r.key[:0], target, ref)
-	return s.lockRow(r, nameHash(r.key[targetBytes:]), object.Object{})
+	r.key = keys.AppendHint(r.key[:0], target, ref)
+	return s.lockRow(r, keys.NameHash(r.key[keys.TargetBytes:]), object.Object{})
 }
 
 // lockRow implements lockExpecting and lockHint for a row whose key is already set. A key's data
@@ -359,7 +362,8 @@ func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibli
 		if r.extraDots == 0 {
 			sib.Dot = dot
 		}
-		if !hasLostWrites(dot.Actor, r.old.Vector, seen) || !hasLostWrites(dot.Actor, remoteVector, seen) {
+		if !actors.HasLostWrites(dot.Actor, r.old.Vector, seen) ||
+			!actors.HasLostWrites(dot.Actor, remoteVector, seen) {
 			return seen, sib, nil
 		}
 		remoteVector = version.Merge(remoteVector, seen)
@@ -369,17 +373,17 @@ func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibli
 // nextDot returns a new dot for a row, from an actor that has lost none of its writes to that row.
 func (s *Store) nextDot(r *row, remoteVector version.Vector) (version.Dot, error) {
 	if r.isHint() {
-		return s.actors.nextHintDot(r.key, r.ref.Partition, r.old.Vector, remoteVector)
+		return s.actors.NextHintDot(r.key, r.ref.Partition, r.old.Vector, remoteVector)
 	}
-	return s.actors.nextDot(r.key, r.ref.Partition, r.old.Vector, remoteVector, r.extraDots)
+	return s.actors.NextDot(r.key, r.ref.Partition, r.old.Vector, remoteVector, r.extraDots)
 }
 
 // retireActor retires the actor that assigns dots for a row.
 func (s *Store) retireActor(r *row) {
 	if r.isHint() {
-		s.actors.dropHint(r.key)
+		s.actors.DropHint(r.key)
 	} else {
-		s.actors.drop(r.ref.Partition)
+		s.actors.Drop(r.ref.Partition)
 	}
 }
 
@@ -458,7 +462,7 @@ func (s *Store) merge(r *row, obj object.Object) (object.WriteResult, error) {
 // planMerge computes the result of a merge into a locked row, without writing it.
 func (s *Store) planMerge(r *row, obj object.Object) object.WriteResult {
 	if !r.isHint() {
-		s.actors.observe(r.key, r.ref.Partition, r.old.Vector, obj.Vector)
+		s.actors.Observe(r.key, r.ref.Partition, r.old.Vector, obj.Vector)
 	}
 	if obj.Equal(r.old.Object) { // return the caller's object to avoid a copy
 		return object.WriteResult{Object: obj, Wait: s.engine.waitFor(r.stripe.last)}
@@ -555,7 +559,7 @@ func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 	if r.isHint() {
 		s.hints.stored.Add(1)
 		if w.Dot.Seq > 0 {
-			s.actors.recordHintDot(r.key, w.Dot)
+			s.actors.RecordHintDot(r.key, w.Dot)
 		}
 	}
 	if purgeStatusOf(next).tombstones {
@@ -607,7 +611,7 @@ func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 	// Do not cache new keys, so that keys written only once do not evict others. Promises are the
 	// exception, because another write follows shortly.
 	if !r.isHint() && (r.old.size > 0 || next.IsRegister() && len(next.Siblings) == 0) {
-		r.next = r.stripe.cache.copyOf(r.key, op.Value)
+		r.next = r.stripe.cache.CopyOf(r.key, op.Value)
 	}
 
 	r.staged = stagedRow{size: size, change: change}
@@ -620,7 +624,7 @@ func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 func (s *Store) beginCommit(r *row) {
 	s.states.get(r.ref.Partition).begin()
 	if !r.isHint() {
-		r.stripe.cache.begin()
+		r.stripe.cache.Begin()
 	}
 }
 
@@ -636,12 +640,12 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 		hintWrites = 1
 	} else {
 		if r.old.size == 0 {
-			s.filter.add(r.hash)
+			s.filter.Add(r.hash)
 		}
 		if r.unlisted {
 			s.promises.remove(r.ref)
 		}
-		r.stripe.cache.end(r.hash, r.next, r.oldTag, r.nextTag)
+		r.stripe.cache.End(r.hash, r.next, r.oldTag, r.nextTag)
 	}
 	s.states.get(r.ref.Partition).end(change, hintWrites)
 }
@@ -664,19 +668,19 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 		r.nextTag = s.tagOf(r.key, hash)
 	}
 
-	indexBytes := len(r.key) + leafBytes - partitionBytes
+	indexBytes := len(r.key) + keys.LeafBytes - keys.PartitionBytes
 	switch {
 	case next.Absent():
 		change.Keys--
 		op := b.DeleteDeferred(indexBytes)
-		finishOp(op, appendIndexKey(op.Key[:0], partition, leaf, r.ref.Bucket, r.ref.Key), indexBytes)
+		finishOp(op, keys.AppendIndex(op.Key[:0], partition, leaf, r.ref.Bucket, r.ref.Key), indexBytes)
 	case r.old.Absent():
 		change.Keys++
 		setIndex(b, r, hash)
 	}
 
-	op := b.MergeDeferred(leafBytes, leafValueBytes)
-	appendLeafKey(op.Key[:0], partition, leaf)
+	op := b.MergeDeferred(keys.LeafBytes, leafValueBytes)
+	keys.AppendLeaf(op.Key[:0], partition, leaf)
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
 
 	if !s.promises.recordPromise(b, r, next) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -84,9 +85,9 @@ func TestBounds(t *testing.T) {
 	o.Partitions = 16
 	o.Limits = object.Limits{Siblings: 2, Bytes: 1000}
 	s := openFor(t, o)
-	name := appendDataKey(nil, testRef(0, "k"))
+	name := keys.AppendData(nil, testRef(0, "k"))
 
-	right := uint32(nameHash(name) >> 60)
+	right := uint32(keys.NameHash(name) >> 60)
 	for _, bad := range []object.Ref{
 		{Partition: right ^ 1, Bucket: "b", Key: "k"},
 		{Partition: 16, Bucket: "b", Key: "k"},

@@ -47,7 +47,7 @@ var clock = []string{"After", "AfterFunc", "NewTicker", "NewTimer", "Now", "Sinc
 
 // owners maps a library to the packages that may use it, tests aside.
 var owners = map[string]string{
-	"github.com/cockroachdb/pebble":     "store",
+	"github.com/cockroachdb/pebble":     "store, store/internal/base, store/internal/disk, store/internal/keys",
 	"github.com/hashicorp/memberlist":   "gossip",
 	"github.com/spf13/viper":            "config",
 	"github.com/spf13/cobra":            "cmd/starling",

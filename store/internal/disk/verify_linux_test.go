@@ -1,7 +1,8 @@
-package store
+package disk
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,7 +14,8 @@ import (
 // The scrub reads the disk even where O_DIRECT has no effect (docs/design/failures.md).
 func TestScrubBypassesThePageCache(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "table")
-	want := noise(1, 4<<20)
+	want := make([]byte, 4<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(want)
 	if err := os.WriteFile(path, want, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +29,7 @@ func TestScrubBypassesThePageCache(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r := newChunkReader(plain, unthrottled)
+	r := newChunkReader(plain, func(int) error { return nil })
 	countDiskBlocks := func() int64 {
 		var before, after unix.Rusage
 		var got bytes.Buffer
@@ -41,13 +43,13 @@ func TestScrubBypassesThePageCache(t *testing.T) {
 	}
 
 	// This read fills the page cache. Its count is 0 if the file system is in memory.
-	privateFS{}.evict(path)
+	privateFS{}.Evict(path)
 	uncached := min(countDiskBlocks(), int64(len(want)/512))
 
-	direct := privateFS{}.openDirect(path, r.buf)
+	direct := privateFS{}.OpenDirect(path, r.buf)
 	defer direct.Close()
 
-	for i, f := range []directReader{direct, newDiskFile(plain)} {
+	for i, f := range []DirectReader{direct, newDiskFile(plain)} {
 		r.file = f
 		if got := countDiskBlocks(); got < uncached {
 			t.Errorf("reader %d has read %d blocks from the disk, want %d", i, got, uncached)

@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"errors"
@@ -12,6 +12,9 @@ import (
 // privateFS wraps the operating system's file system so that new files are accessible only to their
 // owner, regardless of the umask. Pebble has no option for this.
 type privateFS struct{ vfs.FS }
+
+// OS returns the operating system's file system, on which new files are private.
+func OS() vfs.FS { return privateFS{vfs.Default} }
 
 // volatileFS is a file system that can tell whether a reboot erases a directory. privateFS
 // implements it on Linux.

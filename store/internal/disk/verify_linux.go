@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"bytes"
@@ -12,7 +12,8 @@ import (
 
 var _ pageCachedFS = privateFS{}
 
-func (privateFS) openDirect(path string, buf []byte) directReader {
+// OpenDirect implements pageCachedFS.
+func (privateFS) OpenDirect(path string, buf []byte) DirectReader {
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECT, 0)
 	if err == nil {
 		// Some file systems accept the flag, and then reject the reads or need a larger alignment.
@@ -91,7 +92,8 @@ func (f *diskFile) readAndMeasure(p []byte, offset int64) (n int, isFromDisk boo
 	return n, int64(after.Inblock-before.Inblock)*blockBytes >= int64(n), err
 }
 
-func (f *diskFile) withEvicted(cached io.ReaderAt) io.ReaderAt {
+// WithEvicted implements DirectReader.
+func (f *diskFile) WithEvicted(cached io.ReaderAt) io.ReaderAt {
 	return overlay{cached, f.evicted, f.evictedAt}
 }
 
@@ -114,7 +116,8 @@ func (o overlay) ReadAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
-func (privateFS) evict(path string) {
+// Evict implements pageCachedFS.
+func (privateFS) Evict(path string) {
 	if f, err := os.Open(path); err == nil {
 		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 		_ = f.Close() // opened read-only

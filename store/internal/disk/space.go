@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"fmt"
@@ -8,36 +8,35 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/internal/base"
 )
 
 const (
-	// spaceCheckInterval is how often free space is measured.
-	spaceCheckInterval = time.Second
-	// diskFullCooldown is how long after the last disk-full error the store waits before it accepts
+	// SpaceCheckInterval is how often free space is measured.
+	SpaceCheckInterval = time.Second
+	// FullCooldown is how long after the last disk-full error the store waits before it accepts
 	// new values again. Pebble keeps retrying its background work during that time.
-	diskFullCooldown = time.Second
-	// diskFullBackoff is the delay after each write that hits a full disk. It keeps Pebble's
+	FullCooldown = time.Second
+	// FullBackoff is the delay after each write that hits a full disk. It keeps Pebble's
 	// retries from spinning.
-	diskFullBackoff = 100 * time.Millisecond
-	// diskFullTimeout is how long Close waits for in-flight operations while the disk is full. A
-	// write that has passed the space check may block in Pebble until space is available.
-	diskFullTimeout = 10 * time.Second
+	FullBackoff = 100 * time.Millisecond
 	// Free space is also measured after every minMeasureBytes to maxMeasureBytes of writes. A lower
 	// floor means more frequent measurements.
 	minMeasureBytes = 1 << 20
 	maxMeasureBytes = 16 << 20
-	// minFreeBytes is the free space required to open the store, and to resume writes after a
+	// MinFreeBytes is the free space required to open the store, and to resume writes after a
 	// disk-full error, unless the floor is higher.
-	minFreeBytes = 16 << 20
-	// spaceReserve is the free space below which even deletes are rejected, because Pebble must
+	MinFreeBytes = 16 << 20
+	// SpaceReserve is the free space below which even deletes are rejected, because Pebble must
 	// flush deletes before it can free any space. It is capped at a quarter of the floor.
-	spaceReserve = 64 << 20
+	SpaceReserve = 64 << 20
 )
 
-// space monitors free disk space and decides whether to admit writes. Below the floor, new values
+// Space monitors free disk space and decides whether to admit writes. Below the floor, new values
 // are rejected, but deletes are still accepted so that users can free space. Below the smaller
 // reserve, deletes are rejected too.
-type space struct {
+type Space struct {
 	fs      vfs.FS
 	dir     string
 	floor   int64
@@ -52,9 +51,9 @@ type space struct {
 	avail     atomic.Int64 // free bytes at the last measurement, or -1 if unknown
 	total     atomic.Int64 // size of the disk in bytes, or -1 if unknown
 	written   atomic.Int64 // bytes written since the last measurement
-	logged    atomic.Int64 // bytes written since the last call to isIdle
+	logged    atomic.Int64 // bytes written since the last call to TakeWritten
 	kick      chan struct{}
-	lowSpace  chan struct{} // signaled after each measurement while the disk is full
+	lowSpace  chan struct{}
 	stop      <-chan struct{}
 
 	mu         sync.Mutex
@@ -63,23 +62,25 @@ type space struct {
 	compacted  time.Time // time at which a compaction last started or ended
 }
 
-func newSpace(d *dataDir, floor int64, stop <-chan struct{}) *space {
+// NewSpace returns a monitor for the disk of d. floor is in bytes, and is disabled unless it is
+// positive. The channel stop must be closed when the store closes.
+func NewSpace(d *Dir, floor int64, stop <-chan struct{}) *Space {
 	floor = max(0, floor)
-	reserve := min(floor/4, spaceReserve)
-	return &space{
-		fs:      d.fs,
-		dir:     d.root,
+	reserve := min(floor/4, SpaceReserve)
+	return &Space{
+		fs:      d.opts.FS,
+		dir:     d.opts.Path,
 		floor:   floor,
 		reserve: reserve,
 		step:    min(max(floor/16, minMeasureBytes), maxMeasureBytes),
-		log:     d.log,
+		log:     d.opts.Logger,
 		errFull: fmt.Errorf(
 			"%w: new values are rejected until %d bytes are free and the disk accepts writes: "+
 				"delete some keys, or free up space on the disk",
-			ErrDiskFull, resumeBytes(floor)),
+			base.ErrDiskFull, resumeBytes(floor)),
 		errExhausted: fmt.Errorf(
 			"%w: deletes are rejected too until %d bytes are free: free up space on the disk",
-			ErrDiskFull, reserve+reserve/4),
+			base.ErrDiskFull, reserve+reserve/4),
 		kick:     make(chan struct{}, 1),
 		lowSpace: make(chan struct{}, 1),
 		stop:     stop,
@@ -87,29 +88,44 @@ func newSpace(d *dataDir, floor int64, stop <-chan struct{}) *space {
 }
 
 // resumeBytes returns the free space at which a full store accepts new values again.
-func resumeBytes(floor int64) int64 { return max(floor+floor/4, minFreeBytes) }
+func resumeBytes(floor int64) int64 { return max(floor+floor/4, MinFreeBytes) }
 
-// check returns ErrDiskFull if new values are being rejected.
-func (s *space) check() error {
+// Check returns ErrDiskFull if new values are being rejected.
+func (s *Space) Check() error {
 	if s.full.Load() {
 		return s.errFull
 	}
 	return nil
 }
 
-// checkDelete returns ErrDiskFull if deletes are being rejected.
-func (s *space) checkDelete() error {
+// CheckDelete returns ErrDiskFull if deletes are being rejected.
+func (s *Space) CheckDelete() error {
 	if s.exhausted.Load() {
 		return s.errExhausted
 	}
 	return nil
 }
 
-// isIdle reports whether at most idleBytes were written since the previous call.
-func (s *space) isIdle() bool { return s.logged.Swap(0) <= idleBytes }
+// IsFull reports whether new values are being rejected.
+func (s *Space) IsFull() bool { return s.full.Load() }
 
-// recordWrite counts n written bytes, and triggers a measurement after every s.step bytes.
-func (s *space) recordWrite(n int) {
+// WhenLow returns a channel that is signaled after each measurement while the disk is full.
+func (s *Space) WhenLow() <-chan struct{} { return s.lowSpace }
+
+// Usage describes a disk, in bytes. Free and Total are -1 if unknown. New values are rejected when
+// Free falls below Floor, until it reaches Resume.
+type Usage struct{ Free, Total, Floor, Resume int64 }
+
+// Usage returns the last measurement. It never blocks.
+func (s *Space) Usage() Usage {
+	return Usage{s.avail.Load(), s.total.Load(), s.floor, resumeBytes(s.floor)}
+}
+
+// TakeWritten returns the number of bytes written since the previous call.
+func (s *Space) TakeWritten() int64 { return s.logged.Swap(0) }
+
+// RecordWrite counts n written bytes, and triggers a measurement after every s.step bytes.
+func (s *Space) RecordWrite(n int) {
 	s.logged.Add(int64(n))
 	if s.written.Add(int64(n)) < s.step {
 		return
@@ -125,13 +141,13 @@ func (s *space) recordWrite(n int) {
 // onFull is called when a write hits a full disk. The write is retried when onFull returns. It
 // sleeps even while the store is closing, because a write then has a limited number of attempts and
 // would otherwise use them up immediately.
-func (s *space) onFull() {
-	s.recordFull(ErrDiskFull)
-	time.Sleep(diskFullBackoff)
+func (s *Space) onFull() {
+	s.RecordFull(base.ErrDiskFull)
+	time.Sleep(FullBackoff)
 }
 
 // stopped reports whether the store is closing.
-func (s *space) stopped() bool {
+func (s *Space) stopped() bool {
 	select {
 	case <-s.stop:
 		return true
@@ -140,25 +156,25 @@ func (s *space) stopped() bool {
 	}
 }
 
-// recordFull records that a write has just hit a full disk.
-func (s *space) recordFull(err error) {
+// RecordFull records that a write has just hit a full disk.
+func (s *Space) RecordFull(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastFull = time.Now()
 	s.set(true, "reason", err)
 }
 
-// addCompactions adjusts the number of running compactions by delta.
-func (s *space) addCompactions(delta int) {
+// AddCompactions adjusts the number of running compactions by delta.
+func (s *Space) AddCompactions(delta int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.compacting += delta
 	s.compacted = time.Now()
 }
 
-// run measures free space periodically and on demand, until s.stop is closed.
-func (s *space) run() {
-	tick := time.NewTicker(spaceCheckInterval)
+// Run measures free space periodically and on demand, until the store closes.
+func (s *Space) Run() {
+	tick := time.NewTicker(SpaceCheckInterval)
 	defer tick.Stop()
 
 	for {
@@ -168,14 +184,14 @@ func (s *space) run() {
 		case <-tick.C:
 		case <-s.kick:
 		}
-		s.measure()
+		s.Measure()
 	}
 }
 
-// measure reads the free space and updates the state. New values are rejected below the floor, and
+// Measure reads the free space and updates the state. New values are rejected below the floor, and
 // deletes below the reserve. To avoid flapping, each is accepted again only at 25% above its
 // threshold.
-func (s *space) measure() {
+func (s *Space) Measure() {
 	usage, err := s.fs.GetDiskUsage(s.dir)
 	known := err == nil
 	avail, total := int64(-1), int64(-1)
@@ -194,7 +210,7 @@ func (s *space) measure() {
 	// accepting deletes. Once deletes are rejected, the full reserve must be free before they
 	// resume.
 	threshold := s.reserve
-	if s.compacting > 0 || time.Since(s.compacted) < diskFullCooldown {
+	if s.compacting > 0 || time.Since(s.compacted) < FullCooldown {
 		threshold /= 4
 	}
 
@@ -212,20 +228,25 @@ func (s *space) measure() {
 	case known && avail < s.floor:
 		s.set(true, "free_bytes", avail, "floor_bytes", s.floor, "needed_bytes", resumeBytes(s.floor))
 	case known && avail < resumeBytes(s.floor):
-	case time.Since(s.lastFull) >= diskFullCooldown:
+	case time.Since(s.lastFull) >= FullCooldown:
 		s.set(false, "free_bytes", avail)
 	}
 
 	if s.full.Load() {
-		select {
-		case s.lowSpace <- struct{}{}:
-		default:
-		}
+		s.SignalLow()
+	}
+}
+
+// SignalLow signals the channel of WhenLow. It never blocks.
+func (s *Space) SignalLow() {
+	select {
+	case s.lowSpace <- struct{}{}:
+	default:
 	}
 }
 
 // set updates the full state and logs any change. The caller must hold s.mu.
-func (s *space) set(full bool, logAttrs ...any) {
+func (s *Space) set(full bool, logAttrs ...any) {
 	if s.full.Swap(full) == full {
 		return
 	}
@@ -237,13 +258,13 @@ func (s *space) set(full bool, logAttrs ...any) {
 	}
 }
 
-// checkStartable returns ErrDiskFull if there is too little space even for the store's metadata.
+// CheckStartable returns ErrDiskFull if there is too little space even for the store's metadata.
 // Opening the store would otherwise terminate the process partway through.
-func (s *space) checkStartable() error {
+func (s *Space) CheckStartable() error {
 	usage, err := s.fs.GetDiskUsage(s.dir)
-	if err == nil && usage.AvailBytes < minFreeBytes {
+	if err == nil && usage.AvailBytes < MinFreeBytes {
 		return fmt.Errorf("%w: %d bytes are free in %s, %d are needed to start",
-			ErrDiskFull, usage.AvailBytes, s.dir, minFreeBytes)
+			base.ErrDiskFull, usage.AvailBytes, s.dir, MinFreeBytes)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package store
+package keys
 
 import (
 	"bytes"
@@ -17,16 +17,16 @@ import (
 // and 30 sublevels, a scan of an empty partition would read and hold 30 MiB.
 const prefixProperty = "starling.prefix"
 
-// prefixNumber returns the first partitionBytes of a key, padded with zeros, as a number. For a
+// prefixNumber returns the first PartitionBytes of a key, padded with zeros, as a number. For a
 // hint it leaves out the target. It preserves the order of keys, except between hints for
 // different targets.
 func prefixNumber(key []byte) uint64 {
 	var b [8]byte
-	prefix := b[len(b)-partitionBytes:]
+	prefix := b[len(b)-PartitionBytes:]
 	copy(prefix, key)
-	if prefix[0] == kindHint {
+	if prefix[0] == KindHint {
 		clear(prefix[1:])
-		copy(prefix[1:], key[min(len(key), 1+targetBytes):])
+		copy(prefix[1:], key[min(len(key), 1+TargetBytes):])
 	}
 	return binary.BigEndian.Uint64(b[:])
 }
@@ -44,13 +44,14 @@ func (prefixMapper) MapRangeKeys(sstable.Span) (sstable.BlockInterval, error) {
 	return sstable.BlockInterval{}, nil
 }
 
-func newPrefixCollector() pebble.BlockPropertyCollector {
+// NewPrefixCollector returns a collector of the block property that [RangeOptions] filters by.
+func NewPrefixCollector() pebble.BlockPropertyCollector {
 	return sstable.NewBlockIntervalCollector(prefixProperty, prefixMapper{}, nil)
 }
 
-// rangeOptions returns the options of an iterator over the keys from start up to, but not
+// RangeOptions returns the options of an iterator over the keys from start up to, but not
 // including, end. The iterator's bounds must not be widened afterwards.
-func rangeOptions(start, end []byte) *pebble.IterOptions {
+func RangeOptions(start, end []byte) *pebble.IterOptions {
 	wanted := prefixInterval(start, end)
 	filters := make([]pebble.BlockPropertyFilter, 1, 2) // Pebble appends a filter of its own
 	filters[0] = sstable.NewBlockIntervalFilter(prefixProperty, wanted.Lower, wanted.Upper, nil)
@@ -59,18 +60,18 @@ func rangeOptions(start, end []byte) *pebble.IterOptions {
 
 // prefixInterval returns an interval that contains the prefixNumber of every key in [start, end).
 func prefixInterval(start, end []byte) sstable.BlockInterval {
-	const target = 1 + targetBytes
+	const target = 1 + TargetBytes
 	i := sstable.BlockInterval{Lower: prefixNumber(start), Upper: prefixNumber(end)}
 	oneTarget := len(start) >= target && bytes.HasPrefix(end, start[:target])
-	if !oneTarget && bytes.HasPrefix(start, []byte{kindHint}) {
-		i.Lower = prefixNumber([]byte{kindHint})
+	if !oneTarget && bytes.HasPrefix(start, []byte{KindHint}) {
+		i.Lower = prefixNumber([]byte{KindHint})
 	}
 
-	endPrefix := partitionBytes
-	if bytes.HasPrefix(end, []byte{kindHint}) {
-		endPrefix += targetBytes
+	endPrefix := PartitionBytes
+	if bytes.HasPrefix(end, []byte{KindHint}) {
+		endPrefix += TargetBytes
 		if !oneTarget {
-			i.Upper = prefixNumber([]byte{kindHint + 1})
+			i.Upper = prefixNumber([]byte{KindHint + 1})
 		}
 	}
 

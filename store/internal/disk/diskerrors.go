@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"errors"
@@ -17,28 +17,23 @@ import (
 // A disk reports an unreadable sector as EIO, and btrfs and ZFS do the same for a checksum
 // mismatch. The store therefore treats a read that keeps failing with EIO as damage. However, a bad
 // cable causes the same error while the data is intact, so the store retries first, and keeps the
-// rows of which it has no other copy (see reread.go and setaside.go).
+// rows of which it has no other copy (see store/reread.go and store/setaside.go).
 
 const (
 	// readAttempts is how often a read is tried if it fails with EIO.
 	readAttempts = 3
-	// readRetryDelay is the pause before a file is read again. Reads of sstables do not pause,
+	// ReadRetryDelay is the pause before a file is read again. Reads of sstables do not pause,
 	// because a client may be waiting that another replica can serve.
-	readRetryDelay = 250 * time.Millisecond
-	// readErrorGrace is how long the reads of an sstable must fail before it counts as damaged.
-	readErrorGrace = 5 * time.Second
-	// diskErrorLifetime is how long [Stats] reports an error.
-	diskErrorLifetime = 2 * time.Minute
+	ReadRetryDelay = 250 * time.Millisecond
+	// ErrorLifetime is how long [Errors.Recent] reports an error.
+	ErrorLifetime = 2 * time.Minute
 
-	// flushRetryDelay is the pause after a failed flush. Pebble itself retries immediately.
-	flushRetryDelay = 100 * time.Millisecond
-	// maxFlushFailures is the number of consecutive failed flushes after which Open, Close and
-	// stalled writes no longer wait for a flush.
-	maxFlushFailures = 50
+	// FlushRetryDelay is the pause after a failed flush. Pebble itself retries immediately.
+	FlushRetryDelay = 100 * time.Millisecond
 )
 
-// diskErrors tracks the errors that the file system has returned since the store was opened.
-type diskErrors struct {
+// Errors tracks the errors that the file system has returned since the store was opened.
+type Errors struct {
 	reads   atomic.Uint64 // reads that failed with EIO at every attempt
 	flushes atomic.Int64  // consecutive failed flushes
 	last    atomic.Pointer[timedError]
@@ -51,32 +46,47 @@ type timedError struct {
 	at  time.Time
 }
 
-// isIOError reports whether the device or the file system has failed to perform an operation.
-func isIOError(err error) bool { return errors.Is(err, syscall.EIO) }
+// IsIOError reports whether the device or the file system has failed to perform an operation.
+func IsIOError(err error) bool { return errors.Is(err, syscall.EIO) }
 
-// isSystemError reports whether err comes from the operating system.
-func isSystemError(err error) bool { return errors.As(err, new(syscall.Errno)) }
+// IsSystemError reports whether err comes from the operating system.
+func IsSystemError(err error) bool { return errors.As(err, new(syscall.Errno)) }
 
-// record remembers err if it indicates a faulty disk. A lack of space or of file descriptors is
+// Record remembers err if it indicates a faulty disk. A lack of space or of file descriptors is
 // reported separately, and a file may be missing because a compaction has just deleted it.
-func (d *diskErrors) record(err error) {
-	if err == nil || !isSystemError(err) || isDiskFull(err) || errors.Is(err, fs.ErrNotExist) ||
+func (d *Errors) Record(err error) {
+	if err == nil || !IsSystemError(err) || IsDiskFull(err) || errors.Is(err, fs.ErrNotExist) ||
 		errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
 		return
 	}
 	d.last.Store(&timedError{err, time.Now()})
 }
 
-// recent returns the last recorded error, or nil if there was none within diskErrorLifetime.
-func (d *diskErrors) recent() error {
-	if last := d.last.Load(); last != nil && time.Since(last.at) < diskErrorLifetime {
+// Recent returns the last recorded error, or nil if there was none within ErrorLifetime.
+func (d *Errors) Recent() error {
+	if last := d.last.Load(); last != nil && time.Since(last.at) < ErrorLifetime {
 		return last.err
 	}
 	return nil
 }
 
-// shouldLog limits the log to one background error per second.
-func (d *diskErrors) shouldLog(err error) bool {
+// ClearRecent forgets the last recorded error, after a repair.
+func (d *Errors) ClearRecent() { d.last.Store(nil) }
+
+// FailedReads returns the number of reads that have failed with EIO at every attempt.
+func (d *Errors) FailedReads() uint64 { return d.reads.Load() }
+
+// FailedFlushes returns the number of consecutive flushes that have failed.
+func (d *Errors) FailedFlushes() int64 { return d.flushes.Load() }
+
+// CountFailedFlush increments FailedFlushes, and returns the new number.
+func (d *Errors) CountFailedFlush() int64 { return d.flushes.Add(1) }
+
+// ResetFailedFlushes records that a flush has succeeded.
+func (d *Errors) ResetFailedFlushes() { d.flushes.Store(0) }
+
+// ShouldLog limits the log to one background error per second.
+func (d *Errors) ShouldLog(err error) bool {
 	last := d.lastLogged.Load()
 	isDue := last == nil || time.Since(last.at) >= time.Second
 	return isDue && d.lastLogged.CompareAndSwap(last, &timedError{err, time.Now()})
@@ -85,17 +95,17 @@ func (d *diskErrors) shouldLog(err error) bool {
 // retryingFS retries and records failed reads. In sstables, it reports EIO as corruption.
 type retryingFS struct {
 	vfs.FS
-	errs *diskErrors
+	errs *Errors
 }
 
-// readFS returns the file system through which the store reads its files.
-func (d *dataDir) readFS() vfs.FS { return retryingFS{d.fs, &d.errs} }
+// ReadFS returns the file system through which the store reads its files.
+func (d *Dir) ReadFS() vfs.FS { return retryingFS{d.opts.FS, &d.errs} }
 
 // Open implements vfs.FS.
 func (r retryingFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := r.FS.Open(name, opts...)
 	if err != nil {
-		r.errs.record(err)
+		r.errs.Record(err)
 		return nil, err
 	}
 	return &retryingFile{f, r.errs, strings.HasSuffix(name, ".sst")}, nil
@@ -103,7 +113,7 @@ func (r retryingFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) 
 
 type retryingFile struct {
 	vfs.File
-	errs    *diskErrors
+	errs    *Errors
 	isTable bool
 }
 
@@ -128,27 +138,27 @@ func (f *retryingFile) ReadAt(p []byte, offset int64) (n int, err error) {
 
 func (f *retryingFile) retry(read func() error) error {
 	err := read()
-	for attempt := 1; isIOError(err) && attempt < readAttempts; attempt++ {
+	for attempt := 1; IsIOError(err) && attempt < readAttempts; attempt++ {
 		if !f.isTable {
-			time.Sleep(readRetryDelay)
+			time.Sleep(ReadRetryDelay)
 		}
 		err = read()
 	}
 
-	f.errs.record(err)
-	if isIOError(err) {
+	f.errs.Record(err)
+	if IsIOError(err) {
 		f.errs.reads.Add(1)
 	}
 	if f.isTable {
-		return markBadSector(err)
+		return MarkBadSector(err)
 	}
 	return err
 }
 
-// markBadSector marks an I/O error as corruption, so that it triggers the same repair as a checksum
+// MarkBadSector marks an I/O error as corruption, so that it triggers the same repair as a checksum
 // mismatch.
-func markBadSector(err error) error {
-	if isIOError(err) && !pebble.IsCorruptionError(err) {
+func MarkBadSector(err error) error {
+	if IsIOError(err) && !pebble.IsCorruptionError(err) {
 		return fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
 	}
 	return err
@@ -164,14 +174,14 @@ type zeroingReader struct {
 
 // ReadAt implements io.ReaderAt.
 func (r zeroingReader) ReadAt(p []byte, offset int64) (int, error) {
-	if n, err := r.file.ReadAt(p, offset); !isIOError(err) {
+	if n, err := r.file.ReadAt(p, offset); !IsIOError(err) {
 		return n, err
 	}
 
-	for start := 0; start < len(p); start += pageBytes {
-		page := p[start:min(start+pageBytes, len(p))]
+	for start := 0; start < len(p); start += PageBytes {
+		page := p[start:min(start+PageBytes, len(p))]
 		n, err := r.file.ReadAt(page, offset+int64(start))
-		if isIOError(err) {
+		if IsIOError(err) {
 			clear(page)
 			err = r.onBadPage(offset+int64(start), err)
 		}
@@ -183,7 +193,7 @@ func (r zeroingReader) ReadAt(p []byte, offset int64) (int, error) {
 	return len(p), nil
 }
 
-// isDiskFull reports whether err means that the disk is full or a quota is exceeded.
-func isDiskFull(err error) bool {
+// IsDiskFull reports whether err means that the disk is full or a quota is exceeded.
+func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

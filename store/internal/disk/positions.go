@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"context"
@@ -23,19 +23,20 @@ import (
 // checks the files against this record.
 
 const (
-	// positionsName is the name of the slotFile that stores the synced length of each log and
+	// PositionsName is the name of the slotFile that stores the synced length of each log and
 	// manifest.
-	positionsName = "POSITIONS"
+	PositionsName = "POSITIONS"
 	// positionsWriteInterval is the minimum time between writes of the POSITIONS file. It bounds
 	// how out of date the file can be after a process crash.
 	positionsWriteInterval = 10 * time.Millisecond
-	// positionsSyncInterval is how often the POSITIONS file is synced. It bounds how out of date
+	// PositionsSyncInterval is how often the POSITIONS file is synced. It bounds how out of date
 	// the file can be after a power failure.
-	positionsSyncInterval = time.Second
+	PositionsSyncInterval = time.Second
 
-	manifestPrefix = "MANIFEST-"
-	// mirrorPrefix is the file name prefix of a manifest's backup copy.
-	mirrorPrefix = "mirror-"
+	// ManifestPrefix is the file name prefix of Pebble's manifests.
+	ManifestPrefix = "MANIFEST-"
+	// MirrorPrefix is the file name prefix of a manifest's backup copy.
+	MirrorPrefix = "mirror-"
 )
 
 // position describes the prefix of a file that has been synced.
@@ -94,7 +95,7 @@ func decodePositions(b []byte) (p positionSet, ok bool) {
 // positionTracker tracks how far Pebble has synced its logs and manifests.
 type positionTracker struct {
 	changed chan struct{}
-	file    *slotFile // used by one goroutine at a time: Open, recordPositions, then Close
+	file    *slotFile // used by one goroutine at a time: Open, RecordPositions, then Close
 
 	mu       sync.Mutex
 	recorded positionSet
@@ -119,7 +120,7 @@ func newPositionTracker(file *slotFile, recorded positionSet) *positionTracker {
 	}
 }
 
-// update changes the tracker under its lock, and wakes recordPositions.
+// update changes the tracker under its lock, and wakes RecordPositions.
 func (t *positionTracker) update(change func()) {
 	t.mu.Lock()
 	change()
@@ -194,9 +195,12 @@ func (t *positionTracker) encode() []byte {
 // save records the positions durably.
 func (t *positionTracker) save() error { return t.file.save(t.encode()) }
 
-// recordPositions writes the positions whenever they change, until ctx is done. Client writes never
+// SavePositions records the positions durably. It must not run during RecordPositions.
+func (d *Dir) SavePositions() error { return d.ClassifyOpenError(d.positions.save()) }
+
+// RecordPositions writes the positions whenever they change, until ctx is done. Client writes never
 // wait for it.
-func (d *dataDir) recordPositions(ctx context.Context) {
+func (d *Dir) RecordPositions(ctx context.Context) {
 	t := d.positions
 	var syncDue, pause <-chan time.Time
 	failing := false
@@ -213,18 +217,18 @@ func (d *dataDir) recordPositions(ctx context.Context) {
 			changed = nil
 			pause = time.After(positionsWriteInterval)
 			if syncDue == nil {
-				syncDue = time.After(positionsSyncInterval)
+				syncDue = time.After(PositionsSyncInterval)
 			}
 		case <-syncDue:
 			syncDue, err = nil, t.save()
 			if err != nil {
-				syncDue = time.After(positionsSyncInterval)
+				syncDue = time.After(PositionsSyncInterval)
 			}
 		}
 
-		d.errs.record(err)
+		d.errs.Record(err)
 		if err != nil && !failing {
-			d.log.Error("failed to record the synced log position; a truncated log may go undetected",
+			d.opts.Logger.Error("failed to record the synced log position; a truncated log may go undetected",
 				"err", err)
 		}
 		failing = err != nil
@@ -305,18 +309,18 @@ func numberAfter(name, prefix string) (number int, ok bool) {
 }
 
 // track wraps a file that the engine has just created, if it is a log or a manifest of the store.
-func (g *guardedFS) track(name string, f vfs.File) (vfs.File, error) {
+func (g *GuardedFS) track(name string, f vfs.File) (vfs.File, error) {
 	if !g.isOwn(name) {
 		return f, nil // part of a checkpoint
 	}
 
 	base := g.PathBase(name)
-	if number, ok := g.logNumber(name); ok {
+	if number, ok := logNumber(g, name); ok {
 		g.positions.created(engineFile{number: number})
 		return &trackedFile{File: f, tracker: g.positions, number: number}, nil
 	}
 
-	number, ok := numberAfter(base, manifestPrefix)
+	number, ok := numberAfter(base, ManifestPrefix)
 	switch {
 	case !ok:
 		return f, nil
@@ -325,7 +329,7 @@ func (g *guardedFS) track(name string, f vfs.File) (vfs.File, error) {
 		return f, nil
 	}
 
-	mirror, err := g.Create(g.PathJoin(g.dir, numberedName(mirrorPrefix, number)), vfs.WriteCategoryUnspecified)
+	mirror, err := g.Create(g.PathJoin(g.dir, numberedName(MirrorPrefix, number)), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -333,23 +337,23 @@ func (g *guardedFS) track(name string, f vfs.File) (vfs.File, error) {
 }
 
 // untrack stops tracking a file. It is called before Pebble removes or recycles the file.
-func (g *guardedFS) untrack(name string) {
+func (g *GuardedFS) untrack(name string) {
 	if !g.isOwn(name) {
 		return
 	}
 
-	if number, ok := g.logNumber(name); ok {
+	if number, ok := logNumber(g, name); ok {
 		g.positions.forget(number)
 		return
 	}
 
-	number, ok := numberAfter(name, manifestPrefix)
-	if ok && strings.HasPrefix(g.PathBase(name), manifestPrefix) {
+	number, ok := numberAfter(name, ManifestPrefix)
+	if ok && strings.HasPrefix(g.PathBase(name), ManifestPrefix) {
 		g.positions.forget(number)
 		// If this fails, the next Open removes the file.
-		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(mirrorPrefix, number)))
+		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(MirrorPrefix, number)))
 	}
 }
 
 // isOwn reports whether a file is in the store's directory.
-func (g *guardedFS) isOwn(name string) bool { return name == g.PathJoin(g.dir, g.PathBase(name)) }
+func (g *GuardedFS) isOwn(name string) bool { return name == g.PathJoin(g.dir, g.PathBase(name)) }

@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"context"
@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/internal/base"
 )
 
 const (
@@ -14,19 +16,19 @@ const (
 	pacerWorkSlice = 500 * time.Microsecond
 	// pacerMaxPause limits a single pause, so that an already slow disk is not slowed much further.
 	pacerMaxPause = 20 * time.Millisecond
-	// pacerUpdateInterval is how often the pause ratio is recomputed while sstables are being
+	// PacerUpdateInterval is how often the pause ratio is recomputed while sstables are being
 	// written.
-	pacerUpdateInterval = 50 * time.Millisecond
+	PacerUpdateInterval = 50 * time.Millisecond
 )
 
-// pacer throttles flushes and compactions while the store is serving requests. At full speed, each
+// Pacer throttles flushes and compactions while the store is serving requests. At full speed, each
 // one occupies a CPU core and the disk for several hundred milliseconds. Replicas receive the same
 // writes, so they flush at the same time, and quorums cannot hide the latency spike.
 //
 // The throttling is reduced as Pebble's backlog grows, and stops well before writes would stall.
 // See Balmau et al., "SILK: Preventing Latency Spikes in Log-Structured Merge Key-Value Stores",
 // USENIX ATC 2019.
-type pacer struct {
+type Pacer struct {
 	// backlogLimit is the number of unflushed bytes at which throttling stops. At that point, the
 	// memtable after the one being flushed is half full. Writes stall at four memtables.
 	backlogLimit int64
@@ -41,40 +43,45 @@ type pacer struct {
 	working     chan struct{}
 }
 
-func newPacer(memtableBytes int64) *pacer {
-	return &pacer{backlogLimit: memtableBytes + memtableBytes/2, working: make(chan struct{}, 1)}
+// NewPacer returns a pacer for a database whose memtables have the given size.
+func NewPacer(memtableBytes int64) *Pacer {
+	return &Pacer{backlogLimit: memtableBytes + memtableBytes/2, working: make(chan struct{}, 1)}
 }
 
-// pauseRatioAt returns the ratio of pause time to work time for the given number of L0 sublevels.
-// Compactions start at two sublevels, and writes stall at 36.
-func pauseRatioAt(sublevels int32) int64 {
-	return 7 >> max(0, sublevels-2) // duty cycles of 1/8, 1/4, 1/2 and 1
-}
-
-// markUsed records that the store has served a read or write.
-func (p *pacer) markUsed() {
+// MarkUsed records that the store has served a read or write.
+func (p *Pacer) MarkUsed() {
 	if !p.used.Load() { // load first, to avoid contention on the cache line
 		p.used.Store(true)
 	}
 }
 
-func (p *pacer) wrote(bytes int) {
+// TakeUsed reports whether MarkUsed has been called since the previous call.
+func (p *Pacer) TakeUsed() bool { return p.used.Swap(false) }
+
+// Backlog estimates the number of bytes that await a flush.
+func (p *Pacer) Backlog() int64 { return p.unflushed.Load() }
+
+// Wrote records a commit of the given size.
+func (p *Pacer) Wrote(bytes int) {
 	p.unflushed.Add(int64(bytes))
-	p.markUsed()
+	p.MarkUsed()
 }
 
-func (p *pacer) flushBegins(i pebble.FlushInfo) { p.unflushed.Store(int64(i.InputBytes)) }
-func (p *pacer) flushEnds(pebble.FlushInfo)     { p.unflushed.Store(0) }
+// FlushBegins must be called when Pebble begins a flush.
+func (p *Pacer) FlushBegins(i pebble.FlushInfo) { p.unflushed.Store(int64(i.InputBytes)) }
 
-// suspend disables throttling until done is called.
-func (p *pacer) suspend() (done func()) {
+// FlushEnds must be called when a flush has ended.
+func (p *Pacer) FlushEnds(pebble.FlushInfo) { p.unflushed.Store(0) }
+
+// Suspend disables throttling until done is called.
+func (p *Pacer) Suspend() (done func()) {
 	p.waiters.Add(1)
 	return func() { p.waiters.Add(-1) }
 }
 
-// run updates the pause ratio until ctx is done. It uses the result of ratio while the store is in
+// Run updates the pause ratio until ctx is done. It uses the result of ratio while the store is in
 // use, and 0 while it is idle.
-func (p *pacer) run(ctx context.Context, ratio func() int64) {
+func (p *Pacer) Run(ctx context.Context, ratio func() int64) {
 	defer p.pauseRatio.Store(0)
 	for {
 		select {
@@ -83,18 +90,18 @@ func (p *pacer) run(ctx context.Context, ratio func() int64) {
 		case <-p.working:
 		}
 
-		if p.used.Swap(false) {
+		if p.TakeUsed() {
 			p.pauseRatio.Store(ratio())
 		} else {
 			p.pauseRatio.Store(0)
 		}
-		sleep(ctx, pacerUpdateInterval)
+		base.Sleep(ctx, PacerUpdateInterval)
 	}
 }
 
 // step is called by an sstable writer that has been working since the given time. It pauses if
 // necessary, and returns the value to pass to the next call.
-func (p *pacer) step(since time.Time) time.Time {
+func (p *Pacer) step(since time.Time) time.Time {
 	worked := time.Since(since)
 	if worked < pacerWorkSlice {
 		return since
@@ -105,10 +112,13 @@ func (p *pacer) step(since time.Time) time.Time {
 	default:
 	}
 
-	if p.waiters.Load() == 0 && p.unflushed.Load() < p.backlogLimit {
+	if p.waiters.Load() == 0 && p.Backlog() < p.backlogLimit {
 		pause := min(worked*time.Duration(p.pauseRatio.Load()), pacerMaxPause)
 		time.Sleep(pause)
 		p.pausedNanos.Add(int64(pause))
 	}
 	return time.Now()
 }
+
+// Paused returns the total time of all pauses.
+func (p *Pacer) Paused() time.Duration { return time.Duration(p.pausedNanos.Load()) }

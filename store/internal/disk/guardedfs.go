@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"bufio"
@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// tableBufferBytes is the size of the write buffer for sstables.
-	tableBufferBytes = 128 << 10
+	// TableBufferBytes is the size of the write buffer for sstables.
+	TableBufferBytes = 128 << 10
 	// diskFullAttempts limits the attempts at an essential Pebble write that hits a full disk while
-	// the store is opening or closing. The delay between attempts is twice diskFullBackoff.
+	// the store is opening or closing. The delay between attempts is twice FullBackoff.
 	diskFullAttempts = 50
-	// compactionCategory is the vfs.DiskWriteCategory that Pebble uses for the output of
+	// CompactionCategory is the vfs.DiskWriteCategory that Pebble uses for the output of
 	// compactions.
-	compactionCategory = "pebble-compaction"
+	CompactionCategory = "pebble-compaction"
 	// compactionStep is the number of bytes that a compaction writes between checks of free disk
 	// space.
 	compactionStep = 256 << 10
 )
 
-// guardedFS wraps the file system that Pebble uses.
+// GuardedFS wraps the file system that Pebble uses.
 //
 // It terminates the process at the first failure to create, write or sync a log file, or to sync
 // the log's directory, before Pebble sees the error. Pebble handles such failures inconsistently:
@@ -37,20 +37,13 @@ const (
 //
 // A full disk is not fatal. Writes to sstables fail, because Pebble retries flushes and
 // compactions. All other writes block until space is available, and reads continue.
-type guardedFS struct {
+type GuardedFS struct {
 	vfs.FS
-	dir   string
-	fatal func(error)
-	space *space
-	pacer *pacer
-	errs  *diskErrors
-	// attempts, unless 0, replaces diskFullAttempts.
-	attempts int
+	opts GuardOptions
+	dir  string
+	errs *Errors
 	// positions tracks the synced lengths of the logs and the manifest.
 	positions *positionTracker
-	// serving is set once the store is open. Before that, a failure to create a file is returned by
-	// Open and is not fatal.
-	serving *atomic.Bool
 	// direct, if not nil, creates a writer for a log file whose writes are durable without a
 	// separate sync.
 	direct func(name string, f vfs.File) (durableWriter, error)
@@ -59,12 +52,41 @@ type guardedFS struct {
 	newest int        // the number of the most recently created log file
 }
 
+// GuardOptions configure a [GuardedFS].
+type GuardOptions struct {
+	Space *Space
+	Pacer *Pacer
+	// Serving is set once the store is open. Before that, a failure to create a file is returned to
+	// Pebble and is not fatal.
+	Serving *atomic.Bool
+	// OnFatal must terminate the process. OnSlow is called if a direct write to the log hangs.
+	OnFatal func(error)
+	OnSlow  func(vfs.DiskSlowInfo)
+	// Attempts, unless 0, replaces diskFullAttempts.
+	Attempts int
+}
+
+// Guard wraps fs for use by Pebble. It must be called within [Dir.OpenDatabase] or after it.
+func (d *Dir) Guard(fs vfs.FS, o GuardOptions) *GuardedFS {
+	g := &GuardedFS{
+		FS:        vfs.OnDiskFull(fs, o.Space.onFull),
+		opts:      o,
+		dir:       d.opts.Path,
+		errs:      &d.errs,
+		positions: d.positions,
+	}
+	if _, isOSFS := d.opts.FS.(privateFS); isOSFS {
+		g.direct = func(name string, f vfs.File) (durableWriter, error) { return d.newUringWriter(name, f, o.OnSlow) }
+	}
+	return g
+}
+
 // Unwrap implements vfs.FS.
-func (g *guardedFS) Unwrap() vfs.FS { return g.FS }
+func (g *GuardedFS) Unwrap() vfs.FS { return g.FS }
 
 // Create implements vfs.FS.
-func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if c == compactionCategory {
+func (g *GuardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if c == CompactionCategory {
 		f, err := g.FS.Create(name, c)
 		if err != nil {
 			return nil, err
@@ -84,15 +106,15 @@ func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 // removed. Pebble creates a manifest, creates the marker that points to it, removes the old marker,
 // and only then syncs the directory. If a power failure persisted a later step without an earlier
 // one, the database could not be opened.
-func (g *guardedFS) syncBeforeMarker(name string) error {
+func (g *GuardedFS) syncBeforeMarker(name string) error {
 	if !strings.HasPrefix(g.PathBase(name), "marker.") {
 		return nil
 	}
-	return syncDir(g.FS, g.PathDir(name))
+	return SyncDir(g.FS, g.PathDir(name))
 }
 
 // ReuseForWrite implements vfs.FS.
-func (g *guardedFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (g *GuardedFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	g.untrack(oldname)
 	return g.openForWriting(newname, "reusing", func() (vfs.File, error) {
 		return g.FS.ReuseForWrite(oldname, newname, c)
@@ -100,8 +122,8 @@ func (g *guardedFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCatego
 }
 
 // Remove implements vfs.FS.
-func (g *guardedFS) Remove(name string) error {
-	if _, ok := g.logNumber(name); ok {
+func (g *GuardedFS) Remove(name string) error {
+	if _, ok := logNumber(g, name); ok {
 		g.logs.Lock()
 		defer g.logs.Unlock()
 	}
@@ -111,17 +133,17 @@ func (g *guardedFS) Remove(name string) error {
 
 	g.untrack(name)
 	err := g.FS.Remove(name)
-	g.errs.record(err)
+	g.errs.Record(err)
 	return err
 }
 
 // Open implements vfs.FS.
-func (g *guardedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (g *GuardedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	return retryingFS{g.FS, g.errs}.Open(name, opts...)
 }
 
 // OpenDir implements vfs.FS.
-func (g *guardedFS) OpenDir(name string) (vfs.File, error) {
+func (g *GuardedFS) OpenDir(name string) (vfs.File, error) {
 	f, err := g.FS.OpenDir(name)
 	if err != nil || name != g.dir {
 		return f, err
@@ -131,10 +153,10 @@ func (g *guardedFS) OpenDir(name string) (vfs.File, error) {
 
 // openForWriting calls open and wraps the resulting file according to its type: sstable, log or
 // other. action describes the operation in error messages.
-func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, error)) (f vfs.File, err error) {
+func (g *GuardedFS) openForWriting(name, action string, open func() (vfs.File, error)) (f vfs.File, err error) {
 	if strings.HasSuffix(name, ".sst") {
 		if g.errs.flushes.Load() > 0 {
-			time.Sleep(flushRetryDelay) // Pebble holds no lock here, unlike in its callbacks
+			time.Sleep(FlushRetryDelay) // Pebble holds no lock here, unlike in its callbacks
 		}
 		if f, err = open(); err != nil {
 			return nil, err
@@ -142,7 +164,7 @@ func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, e
 		return g.newTable(f), nil
 	}
 
-	number, isLog := g.logNumber(name)
+	number, isLog := logNumber(g, name)
 	err = g.retryOnDiskFull(func() error {
 		if isLog {
 			g.logs.Lock()
@@ -156,7 +178,7 @@ func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, e
 
 	switch {
 	case err != nil:
-		if isLog && g.serving.Load() {
+		if isLog && g.opts.Serving.Load() {
 			g.fail(action, err)
 		}
 		return f, err
@@ -168,8 +190,8 @@ func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, e
 }
 
 // logNumber parses the file number from the name of a log file. ok is false for other files.
-func (g *guardedFS) logNumber(name string) (number int, ok bool) {
-	base, ok := strings.CutSuffix(g.PathBase(name), ".log")
+func logNumber(fsys vfs.FS, name string) (number int, ok bool) {
+	base, ok := strings.CutSuffix(fsys.PathBase(name), ".log")
 	if !ok {
 		return 0, false
 	}
@@ -184,44 +206,65 @@ type logFile struct {
 	bytes  int64
 }
 
-// logFiles lists all log files, including obsolete ones that Pebble keeps for recycling.
-func (g *guardedFS) logFiles() (files []logFile, newest int, err error) {
+// LogBytes returns the total size of the log files, and the number of the newest file.
+func (g *GuardedFS) LogBytes() (size int64, newest int, err error) {
 	g.logs.Lock()
 	defer g.logs.Unlock()
-	return g.listLogs()
+
+	files, err := listLogs(g.FS, g.dir)
+	for _, l := range files {
+		size += l.bytes
+	}
+	return size, g.newest, err
 }
 
-// listLogs is like logFiles, but the caller must hold g.logs.
-func (g *guardedFS) listLogs() (files []logFile, newest int, err error) {
-	names, err := g.List(g.dir)
+// MeasureLogs returns the total size of the log files in bytes. It takes no lock, so that a write
+// that is blocked on a full disk does not block the metrics.
+func (d *Dir) MeasureLogs() (size uint64, _ error) {
+	names, err := d.opts.FS.List(d.opts.Path)
+	for _, name := range names {
+		if _, isLog := logNumber(d.opts.FS, name); !isLog {
+			continue
+		}
+		if info, err := d.opts.FS.Stat(d.Path(name)); err == nil { // Pebble may just have removed the file.
+			size += uint64(info.Size())
+		}
+	}
+
+	return size, err
+}
+
+// listLogs lists all log files, including obsolete ones that Pebble keeps for recycling.
+func listLogs(fsys vfs.FS, dir string) (files []logFile, err error) {
+	names, err := fsys.List(dir)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 
 	for _, name := range names {
-		number, ok := g.logNumber(name)
+		number, ok := logNumber(fsys, name)
 		if !ok {
 			continue
 		}
 
-		path := g.PathJoin(g.dir, name)
-		info, err := g.Stat(path)
+		path := fsys.PathJoin(dir, name)
+		info, err := fsys.Stat(path)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		files = append(files, logFile{path, number, info.Size()})
 	}
 
-	return files, g.newest, nil
+	return files, nil
 }
 
-// emptyLogs frees the disk space of the log files numbered up to last. The files must be obsolete,
+// EmptyLogs frees the disk space of the log files numbered up to last. The files must be obsolete,
 // which means that Pebble keeps them only for recycling.
-func (g *guardedFS) emptyLogs(last int) error {
+func (g *GuardedFS) EmptyLogs(last int) error {
 	g.logs.Lock()
 	defer g.logs.Unlock()
 
-	files, _, err := g.listLogs()
+	files, err := listLogs(g.FS, g.dir)
 	if err != nil {
 		return err
 	}
@@ -244,9 +287,9 @@ func (g *guardedFS) emptyLogs(last int) error {
 }
 
 // fail terminates the process if err is not nil.
-func (g *guardedFS) fail(action string, err error) {
+func (g *GuardedFS) fail(action string, err error) {
 	if err != nil {
-		g.fatal(fmt.Errorf("store: %s the log: %w", action, err))
+		g.opts.OnFatal(fmt.Errorf("store: %s the log: %w", action, err))
 	}
 }
 
@@ -254,13 +297,13 @@ func (g *guardedFS) fail(action string, err error) {
 // store is opening or closing, the attempts are limited. It sleeps outside Pebble's disk-full
 // callback, because no file can be removed during that callback, and because quota errors do not
 // trigger it.
-func (g *guardedFS) retryOnDiskFull(do func() error) error {
+func (g *GuardedFS) retryOnDiskFull(do func() error) error {
 	err := do()
-	for attempt := 1; isDiskFull(err) && attempt < cmp.Or(g.attempts, diskFullAttempts); err = do() {
-		if !g.serving.Load() || g.space.stopped() {
+	for attempt := 1; IsDiskFull(err) && attempt < cmp.Or(g.opts.Attempts, diskFullAttempts); err = do() {
+		if !g.opts.Serving.Load() || g.opts.Space.stopped() {
 			attempt++
 		}
-		g.space.onFull()
+		g.opts.Space.onFull()
 	}
 	return err
 }
@@ -269,7 +312,7 @@ func (g *guardedFS) retryOnDiskFull(do func() error) error {
 // writes are retried on a full disk.
 type essentialFile struct {
 	vfs.File
-	fs *guardedFS
+	fs *GuardedFS
 }
 
 // Write implements vfs.File.
@@ -287,13 +330,13 @@ func (f essentialFile) Write(p []byte) (n int, err error) {
 // open.
 type tableWriter struct {
 	bufferedFile
-	pacer  *pacer
-	since  time.Time // when the writer last resumed work; see pacer.step
+	pacer  *Pacer
+	since  time.Time // when the writer last resumed work; see Pacer.step
 	failed error
 }
 
-func (g *guardedFS) newTable(f vfs.File) *tableWriter {
-	return &tableWriter{bufferedFile: newBufferedFile(f, tableBufferBytes), pacer: g.pacer, since: time.Now()}
+func (g *GuardedFS) newTable(f vfs.File) *tableWriter {
+	return &tableWriter{bufferedFile: newBufferedFile(f, TableBufferBytes), pacer: g.opts.Pacer, since: time.Now()}
 }
 
 // Write implements vfs.File.
@@ -329,7 +372,7 @@ func (f *tableWriter) Close() error {
 // the disk reserve is free.
 type compactedTable struct {
 	vfs.File
-	fs        *guardedFS
+	fs        *GuardedFS
 	unchecked int // bytes written since free space was last checked
 }
 
@@ -338,7 +381,7 @@ func (f *compactedTable) Write(p []byte) (int, error) {
 	f.unchecked += len(p)
 	if f.unchecked >= compactionStep {
 		f.unchecked = 0
-		headroom := f.fs.space.reserve / 2
+		headroom := f.fs.opts.Space.reserve / 2
 		usage, err := f.fs.GetDiskUsage(f.fs.dir)
 		if err == nil && usage.AvailBytes < uint64(headroom) {
 			return 0, fmt.Errorf("%w: compaction aborted to keep %d bytes free", syscall.ENOSPC, headroom)
@@ -383,13 +426,13 @@ func (f bufferedFile) Close() error { return errors.Join(f.buf.Flush(), f.File.C
 // guardedDir wraps the directory that contains the log files.
 type guardedDir struct {
 	vfs.File
-	fs *guardedFS
+	fs *GuardedFS
 }
 
 // Sync implements vfs.File.
 func (d *guardedDir) Sync() error {
 	err := d.fs.positions.syncDir(d.File.Sync)
-	if d.fs.serving.Load() {
+	if d.fs.opts.Serving.Load() {
 		d.fs.fail("syncing the directory of", err)
 	}
 	return err

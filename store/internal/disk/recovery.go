@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"bytes"
@@ -14,19 +14,21 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
+
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
 )
 
 // Before the engine is opened, and so before it deletes anything, the manifest and the logs are
 // compared with their recorded positions. A bad manifest is restored from its mirror. If a log is
 // bad, the store recovers in these steps, each of which may be repeated after a crash:
 //
-//  1. It writes the file lossName, which stays until [Store.AcknowledgeLogLoss].
+//  1. It writes the file lossName, which stays until [Dir.ClearLostWrites].
 //  2. It renames all logs that were not flushed. Replaying the logs after a hole would leave
 //     Merkle leaves and counts that disagree with the rows.
 //  3. It opens the engine on the tables, and restores its own records from their copy.
@@ -41,22 +43,22 @@ import (
 //
 // A file that cannot be read is handled like a damaged file. However, the error may pass, so a
 // store without replicas fails to open if recovering would lose writes. A store with replicas
-// keeps the file, and merges it later (see unreadable.go).
+// keeps the file, and merges it later (see store/unreadable.go).
 
 const (
 	// lossName is the file that describes a log loss until the loss is acknowledged.
 	lossName = "LOST-WRITES"
 	// salvagePrefix is the name prefix of logs whose objects have not been merged yet.
 	salvagePrefix = "salvage-"
-	// foreignPrefix is the name prefix of logs that this store did not write. The store never
+	// ForeignPrefix is the name prefix of logs that this store did not write. The store never
 	// deletes them.
-	foreignPrefix = "foreign-"
-	// unreadablePrefix is the name prefix of logs and databases that have not been merged
+	ForeignPrefix = "foreign-"
+	// UnreadablePrefix is the name prefix of logs and databases that have not been merged
 	// completely because of read errors.
-	unreadablePrefix = "unreadable-"
-	// setAsidePrefix is the name prefix of directories that hold a database whose manifest was
+	UnreadablePrefix = "unreadable-"
+	// SetAsidePrefix is the name prefix of directories that hold a database whose manifest was
 	// lost. The store never deletes them.
-	setAsidePrefix = "set-aside-"
+	SetAsidePrefix = "set-aside-"
 	// wrongSizePrefix is the name prefix of sstables whose size does not match the manifest. The
 	// store never deletes them.
 	wrongSizePrefix = "wrong-size-"
@@ -66,39 +68,63 @@ const (
 
 var errNoManifest = errors.New("the manifest and its mirror are both missing or damaged")
 
-// LogLoss describes how the write-ahead log was found missing, truncated, replaced or damaged, or
-// returns "" if it was intact. A lost manifest counts as the loss of all data; see
-// [Options].HasReplicas.
-//
-// After a loss, the store is consistent and contains everything that could be read. Its identity
-// and the records of [Meta.Save] are current. However, it may lack any acknowledged write, so
-// the caller must not count it in a quorum until it has caught up with other replicas. Every Open
-// reports the loss until [Store.AcknowledgeLogLoss] is called.
-func (s *Store) LogLoss() string { return s.dir.lostWrites() }
-
-// lostWrites describes a loss of writes that has not been acknowledged, or returns "".
-func (d *dataDir) lostWrites() string {
+// LostWrites describes a loss of writes that has not been acknowledged, or returns "".
+func (d *Dir) LostWrites() string {
 	if loss := d.logLoss.Load(); loss != nil {
 		return *loss
 	}
 	return ""
 }
 
-// AcknowledgeLogLoss makes the store stop reporting a loss, once the caller has durably recorded
-// its consequences. It does nothing if there is no loss.
-func (s *Store) AcknowledgeLogLoss() error {
-	if s.LogLoss() == "" {
+// ClearLostWrites durably acknowledges the loss that LostWrites reports, if any.
+func (d *Dir) ClearLostWrites() error {
+	if d.LostWrites() == "" {
 		return nil
 	}
-	if err := s.opts.FS.Remove(s.dir.path(lossName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return wrap("removing "+lossName, err)
+	if err := d.opts.FS.Remove(d.Path(lossName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return base.Wrap("removing "+lossName, err)
 	}
-	if err := syncDir(s.opts.FS, s.opts.Dir); err != nil {
-		return wrap("removing "+lossName, err)
+	if err := SyncDir(d.opts.FS, d.opts.Path); err != nil {
+		return base.Wrap("removing "+lossName, err)
 	}
 
-	s.dir.logLoss.Store(nil)
+	d.logLoss.Store(nil)
 	return nil
+}
+
+// OpenDatabase checks and repairs the files, and calls open, which must open Pebble. It may call
+// open again after a failure. It passes onLostTable the path of each sstable that it replaces with
+// a placeholder. The result describes the database as it was before open was called.
+func (d *Dir) OpenDatabase(open func() error, onLostTable func(path string)) (*pebble.DBDesc, error) {
+	check, err := d.checkFiles()
+	if err != nil {
+		return nil, err
+	}
+
+	old, err := pebble.Peek(d.opts.Path, d.opts.FS)
+	if err != nil {
+		return nil, d.ClassifyOpenError(err)
+	}
+
+	if old.OptionsFilename != "" {
+		if !old.Exists {
+			// Pebble would create a new database here and delete the existing sstables.
+			return nil, fmt.Errorf("%w: %s has a database, but no marker.manifest file", base.ErrCorrupt, d.opts.Path)
+		}
+		if err := d.checkOptionsFile(old.OptionsFilename); err != nil {
+			return nil, err
+		}
+	}
+
+	err = d.openWithPlaceholders(open, onLostTable)
+	isDamage := errors.Is(err, base.ErrCorrupt) || IsIOError(err) && d.hasReplicas()
+	if isDamage && IsLogReplayError(err) {
+		// The damage is beyond the recorded position. Pebble has not modified any file yet.
+		if err = d.setLogsAside(check, "a log file is damaged"); err == nil {
+			err = open()
+		}
+	}
+	return old, err
 }
 
 // fileCheck holds the result of checking Pebble's files against their recorded positions.
@@ -112,28 +138,28 @@ type fileCheck struct {
 
 // checkFiles verifies the manifest and the logs, repairs what it can, and starts tracking
 // positions.
-func (d *dataDir) checkFiles() (c fileCheck, err error) {
-	fsys, dir := d.readFS(), d.root
-	encoded, file, err := readSlots(fsys, dir, positionsName)
+func (d *Dir) checkFiles() (c fileCheck, err error) {
+	fsys, dir := d.ReadFS(), d.opts.Path
+	encoded, file, err := readSlots(fsys, dir, PositionsName)
 	if err != nil {
-		return c, wrap("reading "+positionsName, err)
+		return c, base.Wrap("reading "+PositionsName, err)
 	}
 
 	c.recorded, c.known = decodePositions(encoded)
-	if d.savedRecords, d.recordsCopy, err = readSlots(fsys, dir, recordsName); err != nil {
-		return c, wrap("reading "+recordsName, err)
+	if d.savedRecords, d.recordsCopy, err = readSlots(fsys, dir, RecordsName); err != nil {
+		return c, base.Wrap("reading "+RecordsName, err)
 	}
 
 	if err := errors.Join(file.readError(), d.recordsCopy.readError()); err != nil {
 		if !c.known && !d.hasReplicas() {
-			return c, wrap("reading "+positionsName+" and "+recordsName, err)
+			return c, base.Wrap("reading "+PositionsName+" and "+RecordsName, err)
 		}
-		d.log.Error("a file cannot be read, and is treated as damaged", "err", err)
+		d.opts.Logger.Error("a file cannot be read, and is treated as damaged", "err", err)
 	}
 
 	engine, err := pebble.Peek(dir, fsys)
 	if err != nil {
-		return c, d.classifyOpenError(err)
+		return c, d.ClassifyOpenError(err)
 	}
 
 	if engine.Exists && !c.known && d.savedRecords == nil {
@@ -141,10 +167,10 @@ func (d *dataDir) checkFiles() (c fileCheck, err error) {
 			"%w: %s has a database without the files %s-* and %s-*: another program or an older release wrote it, "+
 				"or the files were deleted; "+
 				"to keep the data of an older release, start that release, export the buckets, and import them here",
-			ErrFormat, dir, positionsName, recordsName)
+			base.ErrFormat, dir, PositionsName, RecordsName)
 	}
 
-	current, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
+	current, _ := numberAfter(engine.ManifestFilename, ManifestPrefix)
 	wasMoved, err := d.checkManifestOrMove(&c, current, file)
 	if err != nil {
 		return c, err
@@ -159,11 +185,11 @@ func (d *dataDir) checkFiles() (c fileCheck, err error) {
 	}
 	if !c.known && engine.Exists {
 		loss = fmt.Sprintf("the log cannot be verified, because the files %s-* are missing or damaged",
-			positionsName)
+			PositionsName)
 	}
 
 	if earlier, err := d.readOrEmpty(lossName); err != nil {
-		return c, wrap("reading "+lossName, err)
+		return c, base.Wrap("reading "+lossName, err)
 	} else if earlier != nil {
 		text := cmp.Or(string(earlier), "writes were lost") + " (found at an earlier start)"
 		d.logLoss.Store(&text)
@@ -171,8 +197,8 @@ func (d *dataDir) checkFiles() (c fileCheck, err error) {
 
 	d.removeOldMirrors(max(current, c.recorded.manifest))
 	d.positions = newPositionTracker(file, positionSet{c.recorded.manifest, maps.Clone(c.recorded.files)})
-	if err := file.open(fsys, dir, positionsName); err != nil {
-		return c, d.classifyOpenError(err)
+	if err := file.open(fsys, dir, PositionsName); err != nil {
+		return c, d.ClassifyOpenError(err)
 	}
 	if loss != "" {
 		return c, d.setLogsAside(c, loss)
@@ -182,7 +208,7 @@ func (d *dataDir) checkFiles() (c fileCheck, err error) {
 		// Write the POSITIONS file before creating the database, so that a database without that
 		// file can be recognized as created by another program.
 		if err := d.positions.save(); err != nil {
-			return c, d.classifyOpenError(err)
+			return c, d.ClassifyOpenError(err)
 		}
 	}
 
@@ -191,16 +217,16 @@ func (d *dataDir) checkFiles() (c fileCheck, err error) {
 
 // checkManifestOrMove sets c.firstLog from the manifest. If there is no usable manifest and the
 // store has replicas, it moves the database aside instead.
-func (d *dataDir) checkManifestOrMove(c *fileCheck, marked int, positions *slotFile) (wasMoved bool, err error) {
-	names, err := d.fs.List(d.root)
+func (d *Dir) checkManifestOrMove(c *fileCheck, marked int, positions *slotFile) (wasMoved bool, err error) {
+	names, err := d.opts.FS.List(d.opts.Path)
 	if err != nil {
-		return false, d.classifyOpenError(err)
+		return false, d.ClassifyOpenError(err)
 	}
 
 	// An interrupted move must be finished, even if the manifest has become readable.
 	isUnreadable := slices.Contains(names, movingName)
 	if isUnreadable {
-		err = fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, d.path(movingName), errNoManifest)
+		err = fmt.Errorf("%w: %s: %w; no file was deleted", base.ErrCorrupt, d.Path(movingName), errNoManifest)
 	} else {
 		failedReads := d.errs.reads.Load()
 		c.firstLog, err = d.checkManifest(marked, c.recorded)
@@ -217,22 +243,22 @@ func (d *dataDir) checkManifestOrMove(c *fileCheck, marked int, positions *slotF
 	}
 
 	if err != nil {
-		return false, d.classifyOpenError(err)
+		return false, d.ClassifyOpenError(err)
 	}
 	return true, nil
 }
 
 // checkManifest verifies the manifest that the marker names, and restores it and its marker if
 // necessary. It returns the lowest number of a log that has not been flushed.
-func (d *dataDir) checkManifest(marked int, recorded positionSet) (firstLog int, err error) {
-	fsys := d.fs
+func (d *Dir) checkManifest(marked int, recorded positionSet) (firstLog int, err error) {
+	fsys := d.opts.FS
 	number := max(marked, recorded.manifest)
-	name := numberedName(manifestPrefix, number)
+	name := numberedName(ManifestPrefix, number)
 	primary, err1 := d.readOrEmpty(name)
-	mirror, err2 := d.readOrEmpty(numberedName(mirrorPrefix, number))
-	names, err3 := fsys.List(d.root)
+	mirror, err2 := d.readOrEmpty(numberedName(MirrorPrefix, number))
+	names, err3 := fsys.List(d.opts.Path)
 	if err := errors.Join(err1, err2, err3); err != nil {
-		return 0, wrap("reading the manifest", err)
+		return 0, base.Wrap("reading the manifest", err)
 	}
 
 	if number == 0 {
@@ -241,7 +267,7 @@ func (d *dataDir) checkManifest(marked int, recorded positionSet) (firstLog int,
 		if slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
 			return 0, fmt.Errorf(
 				"%w: %s has tables, but the marker.manifest file and the files %s-* are missing; no file was deleted",
-				ErrCorrupt, d.root, positionsName)
+				base.ErrCorrupt, d.opts.Path, PositionsName)
 		}
 		return 0, nil
 	}
@@ -252,7 +278,7 @@ func (d *dataDir) checkManifest(marked int, recorded positionSet) (firstLog int,
 		return 0, fmt.Errorf(
 			"%w: the marker.manifest file in %s names %s, which this store is not known to have written; "+
 				"no file was deleted",
-			ErrCorrupt, d.root, name)
+			base.ErrCorrupt, d.opts.Path, name)
 	}
 
 	// scan returns zero edits if the manifest contents in b do not match the recorded position.
@@ -267,42 +293,42 @@ func (d *dataDir) checkManifest(marked int, recorded positionSet) (firstLog int,
 	edits, firstLog := scan(primary)
 	mirrorEdits, mirrorFirstLog := scan(mirror)
 	if edits == 0 && mirrorEdits == 0 {
-		return 0, fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, d.path(name), errNoManifest)
+		return 0, fmt.Errorf("%w: %s: %w; no file was deleted", base.ErrCorrupt, d.Path(name), errNoManifest)
 	}
 
 	for _, other := range names {
-		if n, ok := numberAfter(other, mirrorPrefix); ok && n > number && marked != number {
+		if n, ok := numberAfter(other, MirrorPrefix); ok && n > number && marked != number {
 			return 0, fmt.Errorf(
 				"%w: the marker.manifest file in %s is missing or outdated, and it is unknown which manifest is "+
 					"current; no file was deleted",
-				ErrCorrupt, d.root)
+				base.ErrCorrupt, d.opts.Path)
 		}
 	}
 
 	// After a power failure, the mirror may be one edit ahead of an intact manifest. In that case
 	// either copy is valid.
 	if mirrorEdits > edits {
-		if err := writeFile(fsys, d.path(name), mirror); err != nil {
-			return 0, d.classifyOpenError(err)
+		if err := WriteFile(fsys, d.Path(name), mirror); err != nil {
+			return 0, d.ClassifyOpenError(err)
 		}
 		firstLog = mirrorFirstLog
 	}
 
 	if marked != number {
-		marker, _, err := atomicfs.LocateMarker(fsys, d.root, "manifest")
+		marker, _, err := atomicfs.LocateMarker(fsys, d.opts.Path, "manifest")
 		if err == nil {
 			err = marker.Move(name)
 			err = errors.Join(err, marker.Close())
 		}
 		if err != nil {
-			return 0, d.classifyOpenError(err)
+			return 0, d.ClassifyOpenError(err)
 		}
 	}
 
 	if edits == 0 || marked != number {
-		d.onDamage()
-		d.log.Error("the manifest or its marker was missing or damaged, and has been restored without loss",
-			"manifest", d.path(name))
+		d.opts.OnDamage()
+		d.opts.Logger.Error("the manifest or its marker was missing or damaged, and has been restored without loss",
+			"manifest", d.Path(name))
 	}
 
 	return firstLog, nil
@@ -310,26 +336,26 @@ func (d *dataDir) checkManifest(marked int, recorded positionSet) (firstLog int,
 
 // removeOldMirrors removes the mirrors of the manifests before the current manifest. It ignores
 // errors, because a leftover mirror only wastes space.
-func (d *dataDir) removeOldMirrors(current int) {
-	names, _ := d.fs.List(d.root)
+func (d *Dir) removeOldMirrors(current int) {
+	names, _ := d.opts.FS.List(d.opts.Path)
 	for _, name := range names {
-		if n, ok := numberAfter(name, mirrorPrefix); ok && n < current {
-			_ = d.fs.Remove(d.path(name))
+		if n, ok := numberAfter(name, MirrorPrefix); ok && n < current {
+			_ = d.opts.FS.Remove(d.Path(name))
 		}
 	}
 }
 
 // hasReplicas calls [Options].HasReplicas with the metadata from the RECORDS file. It returns false
 // if that metadata may be outdated, because recovering from replicas depends on it.
-func (d *dataDir) hasReplicas() bool {
+func (d *Dir) hasReplicas() bool {
 	if d.recordsCopy.readError() != nil {
 		return false
 	}
 
-	return d.savedRecords != nil && d.isReplicated != nil && d.isReplicated(func(name string) []byte {
+	return d.savedRecords != nil && d.opts.HasReplicas != nil && d.opts.HasReplicas(func(name string) []byte {
 		for r := batchrepr.Read(d.savedRecords); ; {
 			// The slotFile has verified the checksum.
-			if _, key, value, ok, _ := r.Next(); !ok || bytes.Equal(key, metaKey(scopeUser, name)) {
+			if _, key, value, ok, _ := r.Next(); !ok || bytes.Equal(key, keys.Meta(keys.ScopeUser, name)) {
 				return value
 			}
 		}
@@ -337,14 +363,14 @@ func (d *dataDir) hasReplicas() bool {
 }
 
 // setDatabaseAside permanently moves a database without a manifest into a subdirectory.
-func (d *dataDir) setDatabaseAside(positions *slotFile) error {
-	dir := d.path(fmt.Sprint(setAsidePrefix, positions.generation))
+func (d *Dir) setDatabaseAside(positions *slotFile) error {
+	dir := d.Path(fmt.Sprint(SetAsidePrefix, positions.generation))
 	loss := fmt.Sprintf("%v, so the database was moved to %s and the node starts empty", errNoManifest, dir)
 	if err := d.moveDatabase(positions, dir, loss); err != nil {
 		return err
 	}
 
-	d.log.Error(
+	d.opts.Logger.Error(
 		"the manifest and its mirror are both missing or damaged: the database has been moved aside; "+
 			"keep it until this node has caught up and starling status reports no lost writes",
 		"dir", dir)
@@ -354,21 +380,21 @@ func (d *dataDir) setDatabaseAside(positions *slotFile) error {
 // moveDatabase records a data loss and moves Pebble's files into dir. It updates the manifest
 // marker and the POSITIONS file last, so that after a crash the next Open finds the bad manifest
 // again and finishes the move. Logs that await salvage stay, and are merged into the new database.
-func (d *dataDir) moveDatabase(positions *slotFile, dir, loss string) error {
-	fsys := d.fs
-	writeErr := writeFile(fsys, d.path(lossName), []byte(loss))
+func (d *Dir) moveDatabase(positions *slotFile, dir, loss string) error {
+	fsys := d.opts.FS
+	writeErr := WriteFile(fsys, d.Path(lossName), []byte(loss))
 	mkdirErr := makeDir(fsys, dir)
 	if err := errors.Join(writeErr, mkdirErr); err != nil {
 		return err
 	}
 
-	names, err := fsys.List(d.root)
+	names, err := fsys.List(d.opts.Path)
 	if err != nil {
 		return err
 	}
 
 	moveFirst := []string{
-		"*.sst", "*.log", manifestPrefix + "*", mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*",
+		"*.sst", "*.log", ManifestPrefix + "*", MirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*",
 	}
 	moveLast := []string{"marker.*"}
 
@@ -382,19 +408,19 @@ func (d *dataDir) moveDatabase(positions *slotFile, dir, loss string) error {
 				continue
 			}
 
-			if err := fsys.Rename(d.path(name), fsys.PathJoin(dir, name)); err != nil {
+			if err := fsys.Rename(d.Path(name), fsys.PathJoin(dir, name)); err != nil {
 				return err
 			}
 			names[i] = ""
 		}
 
-		if err := errors.Join(syncDir(fsys, dir), syncDir(fsys, d.root)); err != nil {
+		if err := errors.Join(SyncDir(fsys, dir), SyncDir(fsys, d.opts.Path)); err != nil {
 			return err
 		}
 	}
 
-	d.onDamage()
-	if err = positions.open(fsys, d.root, positionsName); err == nil {
+	d.opts.OnDamage()
+	if err = positions.open(fsys, d.opts.Path, PositionsName); err == nil {
 		err = positions.save(positionSet{}.encode())
 	}
 	return errors.Join(err, positions.close())
@@ -404,9 +430,9 @@ func (d *dataDir) moveDatabase(positions *slotFile, dir, loss string) error {
 // missing or has the wrong size with a zero-filled placeholder. Pebble then opens successfully and
 // later reports the placeholder as corrupt. If the store has no replicas, nothing is changed, so
 // that the operator can restore the file.
-func (e *engine) openWithPlaceholders() error {
-	err := e.openOnce()
-	if !errors.Is(err, ErrCorrupt) || !e.dir.hasReplicas() {
+func (d *Dir) openWithPlaceholders(open func() error, onLostTable func(path string)) error {
+	err := open()
+	if !errors.Is(err, base.ErrCorrupt) || !d.hasReplicas() {
 		return err
 	}
 
@@ -414,11 +440,11 @@ func (e *engine) openWithPlaceholders() error {
 	// again, so that Pebble reports the expected size.
 	if missing := missingTables(err); len(missing) > 0 {
 		for _, number := range missing {
-			if err := writeFile(e.opts.FS, e.dir.path(number+".sst"), nil); err != nil {
-				return e.dir.classifyOpenError(err)
+			if err := WriteFile(d.opts.FS, d.Path(number+".sst"), nil); err != nil {
+				return d.ClassifyOpenError(err)
 			}
 		}
-		if err = e.openOnce(); err == nil {
+		if err = open(); err == nil {
 			return nil
 		}
 	}
@@ -433,24 +459,24 @@ func (e *engine) openWithPlaceholders() error {
 		want, err := strconv.Atoi(m.want)
 
 		// If the original has been kept already, this file is a placeholder that a crash cut short.
-		original := e.dir.path(wrongSizePrefix + m.number)
-		if _, statErr := e.opts.FS.Stat(original); err == nil && found != "0" && statErr != nil {
-			err = e.opts.FS.Rename(e.dir.path(name), original)
+		original := d.Path(wrongSizePrefix + m.number)
+		if _, statErr := d.opts.FS.Stat(original); err == nil && found != "0" && statErr != nil {
+			err = d.opts.FS.Rename(d.Path(name), original)
 		}
 		if err == nil {
-			err = writeFile(e.opts.FS, e.dir.path(name), make([]byte, want))
+			err = WriteFile(d.opts.FS, d.Path(name), make([]byte, want))
 		}
 		if err != nil {
-			return e.dir.classifyOpenError(err)
+			return d.ClassifyOpenError(err)
 		}
 
-		e.counts.corruptions.Add(1)
-		e.losses.queueInspection(e.dir.path(name), time.Now())
-		e.log.Error("a table is missing or has the wrong size; its keys will be copied from other replicas",
-			"table", e.dir.path(name), "bytes", found, "expected_bytes", want)
+		d.opts.OnDamage()
+		onLostTable(d.Path(name))
+		d.opts.Logger.Error("a table is missing or has the wrong size; its keys will be copied from other replicas",
+			"table", d.Path(name), "bytes", found, "expected_bytes", want)
 	}
 
-	return e.openOnce()
+	return open()
 }
 
 // scanManifest returns the number of intact version edits at the start of a manifest, and the
@@ -484,7 +510,7 @@ func nextRecord(r *record.Reader) ([]byte, error) {
 
 // checkLogs checks the unflushed logs against their recorded positions. It returns a description of
 // the first mismatch, or "" if all logs match.
-func (d *dataDir) checkLogs(c fileCheck) (loss string, err error) {
+func (d *Dir) checkLogs(c fileCheck) (loss string, err error) {
 	for _, number := range slices.Sorted(maps.Keys(c.recorded.files)) {
 		if number < c.firstLog || number == c.recorded.manifest {
 			continue
@@ -497,14 +523,14 @@ func (d *dataDir) checkLogs(c fileCheck) (loss string, err error) {
 	if errors.Is(err, errUnreadable) && d.hasReplicas() {
 		return fmt.Sprintf("a log file is damaged: %v", err), nil
 	}
-	return loss, wrap("verifying the log", err)
+	return loss, base.Wrap("verifying the log", err)
 }
 
 // checkLog checks a log against its recorded position p. It returns a description of the mismatch,
 // or "" if the log matches.
-func (d *dataDir) checkLog(number int, p position) (loss string, err error) {
+func (d *Dir) checkLog(number int, p position) (loss string, err error) {
 	name := fmt.Sprintf("%06d.log", number)
-	f, err := d.readFS().Open(d.path(name))
+	f, err := d.ReadFS().Open(d.Path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Sprintf("the log file %s is missing", name), nil
 	}
@@ -516,7 +542,7 @@ func (d *dataDir) checkLog(number int, p position) (loss string, err error) {
 	n, err := io.Copy(sum, io.LimitReader(f, p.Length))
 	err = errors.Join(err, f.Close())
 	switch {
-	case isIOError(err):
+	case IsIOError(err):
 		return "", fmt.Errorf("%w: %w", errUnreadable, err)
 	case err != nil:
 		return "", err
@@ -532,22 +558,22 @@ func (d *dataDir) checkLog(number int, p position) (loss string, err error) {
 }
 
 // setLogsAside records a loss and renames the unflushed logs, so that Pebble does not replay them.
-func (d *dataDir) setLogsAside(c fileCheck, loss string) error {
+func (d *Dir) setLogsAside(c fileCheck, loss string) error {
 	if d.savedRecords == nil {
 		return fmt.Errorf("%w: in %s %s, and the files %s-* are missing or damaged too; no file was deleted",
-			ErrCorrupt, d.root, loss, recordsName)
+			base.ErrCorrupt, d.opts.Path, loss, RecordsName)
 	}
 
-	fsys := d.fs
-	if err := writeFile(fsys, d.path(lossName), []byte(loss)); err != nil {
-		return d.classifyOpenError(err)
+	fsys := d.opts.FS
+	if err := WriteFile(fsys, d.Path(lossName), []byte(loss)); err != nil {
+		return d.ClassifyOpenError(err)
 	}
 
 	d.logLoss.Store(&loss)
-	d.onDamage()
-	logs, _, err := (&guardedFS{FS: fsys, dir: d.root}).logFiles()
+	d.opts.OnDamage()
+	logs, err := listLogs(fsys, d.opts.Path)
 	if err != nil {
-		return wrap("listing the logs", err)
+		return base.Wrap("listing the logs", err)
 	}
 
 	isForeign := d.foreignLogs(c, logs)
@@ -558,14 +584,14 @@ func (d *dataDir) setLogsAside(c fileCheck, loss string) error {
 
 		prefix := salvagePrefix
 		if isForeign[l.number] {
-			prefix = foreignPrefix
-			d.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
+			prefix = ForeignPrefix
+			d.opts.Logger.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
 		}
 
 		// Pebble may reuse the file number, so include the generation to make the new name unique.
 		name := fmt.Sprintf("%s%020d-%06d", prefix, d.positions.file.generation, l.number)
-		if err := fsys.Rename(l.path, d.path(name)); err != nil {
-			return d.classifyOpenError(err)
+		if err := fsys.Rename(l.path, d.Path(name)); err != nil {
+			return d.ClassifyOpenError(err)
 		}
 	}
 
@@ -575,18 +601,15 @@ func (d *dataDir) setLogsAside(c fileCheck, loss string) error {
 		}
 	}
 
-	if err = syncDir(fsys, d.root); err == nil {
+	if err = SyncDir(fsys, d.opts.Path); err == nil {
 		err = d.positions.save()
 	}
-	if err != nil {
-		return d.classifyOpenError(err)
-	}
-	return nil
+	return d.ClassifyOpenError(err)
 }
 
 // foreignLogs returns the numbers of the unflushed logs that this store is not known to have
 // written.
-func (d *dataDir) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
+func (d *Dir) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
 	// A log may be too new to be listed. Pebble would have replayed it without the read error, so
 	// only a real mismatch makes it suspect.
 	hasMismatch := false
@@ -609,12 +632,12 @@ func (d *dataDir) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
 // isForeign reports whether a log contains intact records that this store did not write. That is
 // the case if its first record differs from the recorded one, or if it is undamaged but does not
 // match its recorded position.
-func (d *dataDir) isForeign(l logFile, p position) bool {
+func (d *Dir) isForeign(l logFile, p position) bool {
 	if loss, _ := d.checkLog(l.number, p); loss == "" {
-		return false // if the log cannot be read, salvageLogs reports that
+		return false // if the log cannot be read, SalvageLogs reports that
 	}
 
-	f, err := d.fs.Open(l.path)
+	f, err := d.opts.FS.Open(l.path)
 	if err != nil {
 		return false
 	}
@@ -641,37 +664,46 @@ func newLogReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, r io.R
 	return newReader(r, N(number))
 }
 
-// salvageLogs merges the contents of the logs that were set aside, and removes the logs. It keeps a
+// SalvageOptions tell [Dir.SalvageLogs] where to put what it finds.
+type SalvageOptions struct {
+	// Merge receives the rows of a log, and Sync must make them durable.
+	Merge func(key, value []byte) error
+	Sync  func()
+	// Keep must rename a file that has to be read again. index is unique within the call.
+	Keep func(name string, index int) error
+}
+
+// SalvageLogs merges the contents of the logs that were set aside, and removes the logs. It keeps a
 // database or a log for rereading if a read error may have kept some writes from being merged.
-func (rp *Repairer) salvageLogs() error {
-	names, err := rp.engine.opts.FS.List(rp.engine.opts.Dir)
+func (d *Dir) SalvageLogs(o SalvageOptions) error {
+	names, err := d.opts.FS.List(d.opts.Path)
 	if err != nil {
-		return wrap("listing the logs", err)
+		return base.Wrap("listing the logs", err)
 	}
 
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, salvagePrefix) })
 	slices.Sort(names)
 	for i, name := range names {
 		isComplete := false
-		if !strings.HasSuffix(name, databaseSuffix) {
-			if isComplete, err = rp.salvageLog(name); err != nil {
-				return wrap("salvaging "+name, err)
+		if !strings.HasSuffix(name, DatabaseSuffix) {
+			if isComplete, err = d.salvageLog(name, o.Merge); err != nil {
+				return base.Wrap("salvaging "+name, err)
 			}
 		}
-		rp.engine.syncLog()
+		o.Sync()
 
 		var removeErr error
 		if isComplete {
-			removeErr = rp.engine.opts.FS.Remove(rp.dir.path(name))
+			removeErr = d.opts.FS.Remove(d.Path(name))
 		} else {
-			removeErr = rp.lost.keepUnreadable(name, i)
+			removeErr = o.Keep(name, i)
 		}
 
 		// Sync the removal, because a log that reappeared after a crash could resurrect purged
 		// keys.
-		syncErr := syncDir(rp.engine.opts.FS, rp.engine.opts.Dir)
+		syncErr := SyncDir(d.opts.FS, d.opts.Path)
 		if err := errors.Join(removeErr, syncErr); err != nil {
-			return wrap("removing "+name, err)
+			return base.Wrap("removing "+name, err)
 		}
 	}
 
@@ -679,26 +711,21 @@ func (rp *Repairer) salvageLogs() error {
 }
 
 // salvageLog merges every readable row of a log, and reports whether no read has failed.
-func (rp *Repairer) salvageLog(name string) (isComplete bool, err error) {
-	failedReads := rp.dir.errs.reads.Load()
-	err = rp.dir.visitLog(name, func(key, value []byte) error {
-		// A key in a damaged table is recovered from the other replicas later.
-		if err := ignoreCorrupt(rp.mergeRow(key, value)); !errors.Is(err, ErrHintsFull) {
-			return err
-		}
-		return nil
-	}, func(int64, error) error {
-		rp.dir.errs.reads.Add(1)
+func (d *Dir) salvageLog(name string, merge func(key, value []byte) error) (isComplete bool, err error) {
+	failedReads := d.errs.FailedReads()
+	err = d.VisitLog(name, merge, func(int64, error) error {
+		d.errs.reads.Add(1)
 		return nil
 	})
 
-	return rp.dir.errs.reads.Load() == failedReads, err
+	return d.errs.FailedReads() == failedReads, err
 }
 
-// visitLog calls visitBatch for every readable batch of a log, both before and after any damage.
-// For onBadPage, see zeroingReader.
-func (d *dataDir) visitLog(name string, visit func(key, value []byte) error, onBadPage func(int64, error) error) error {
-	f, err := d.fs.Open(d.path(name))
+// VisitLog visits the rows that are set by every readable batch of a log, both before and after any
+// damage. It passes onBadPage the offset of each page that cannot be read. An error from either
+// function ends the visit.
+func (d *Dir) VisitLog(name string, visit func(key, value []byte) error, onBadPage func(int64, error) error) error {
+	f, err := d.opts.FS.Open(d.Path(name))
 	if err != nil {
 		return err
 	}
@@ -737,16 +764,15 @@ func (d *dataDir) visitLog(name string, visit func(key, value []byte) error, onB
 	return nil
 }
 
-// visitBatch visits the objects, hints and idempotency records from one batch of a salvaged log.
-// All other rows are derived from these. Deletions are skipped, which is safe because nothing
-// relies on a deletion until [Store.Persist] has flushed it to an sstable.
+// visitBatch visits the rows that one batch of a salvaged log sets. Deletions are skipped, which is
+// safe because nothing relies on a deletion until Store.Persist has flushed it to an sstable.
 func visitBatch(batch []byte, visit func(key, value []byte) error) error {
 	for r := batchrepr.Read(batch); ; {
 		kind, key, value, ok, err := r.Next()
 		if !ok || err != nil {
 			return nil
 		}
-		if kind != pebble.InternalKeyKindSet || !slices.ContainsFunc(mergeableRows, keyRange(key).overlaps) {
+		if kind != pebble.InternalKeyKindSet {
 			continue
 		}
 
@@ -754,32 +780,4 @@ func visitBatch(batch []byte, visit func(key, value []byte) error) error {
 			return err
 		}
 	}
-}
-
-// mergeRow merges a data or hint row, or stores an idempotency record. It ignores other rows.
-func (rp *Repairer) mergeRow(key, value []byte) error {
-	switch key[0] {
-	case kindData:
-		ref, err1 := parseDataKey(key)
-		o, err2 := decode(value)
-		if err := errors.Join(err1, err2); err != nil {
-			return err
-		}
-		_, err := rp.store.Merge(ref, o)
-		return err
-	case kindHint:
-		target, ref, err1 := parseHintKey(key)
-		o, err2 := decode(value)
-		if err := errors.Join(err1, err2); err != nil {
-			return err
-		}
-		_, err := rp.store.hints.Merge(target, ref, o)
-		return err
-	case kindRecord:
-		b := rp.engine.db.NewBatch()
-		_ = b.Set(key, value, nil) // can fail only for an indexed batch
-		rp.engine.applyNoSync(b)
-	}
-
-	return nil
 }

@@ -1,4 +1,9 @@
-package store
+// Package actors assigns dots to a store's writes. No dot is assigned twice, and an actor whose
+// writes may have been lost never assigns another dot. See invariants 4, 5 and 7 of package store.
+//
+// The caller must hold a row's lock while it passes the row's vector, and must report every purge,
+// drop and loss. A [Set] is safe for concurrent use once [Set.Inherit] and [Set.StartAt] are done.
+package actors
 
 import (
 	"encoding/binary"
@@ -9,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"starling/store/internal/base"
 	"starling/store/version"
 )
 
@@ -30,10 +36,10 @@ type partitionActor struct {
 	inherited bool
 }
 
-// actors assigns dots to writes. Each partition gets an actor on its first write, and each hint row
+// Set assigns dots to writes. Each partition gets an actor on its first write, and each hint row
 // gets a separate one. An actor is replaced whenever the store may have lost one of that actor's
 // writes.
-type actors struct {
+type Set struct {
 	rand    io.Reader
 	reserve func(next uint64)
 	created atomic.Uint64
@@ -48,10 +54,10 @@ type actors struct {
 	limit       uint64 // the first sequence number that is not reserved
 }
 
-// newActors returns a set without actors, which reads their IDs from rand. reserve must durably
+// New returns a set without actors, which reads their IDs from rand. reserve must durably
 // reserve all sequence numbers below next.
-func newActors(rand io.Reader, reserve func(next uint64)) *actors {
-	return &actors{
+func New(rand io.Reader, reserve func(next uint64)) *Set {
+	return &Set{
 		rand:        rand,
 		reserve:     reserve,
 		byPartition: make(map[uint32]partitionActor),
@@ -61,20 +67,20 @@ func newActors(rand io.Reader, reserve func(next uint64)) *actors {
 	}
 }
 
-// startAt sets the first sequence number of this boot. Before any dot is assigned, the caller must
+// StartAt sets the first sequence number of this boot. Before any dot is assigned, the caller must
 // durably reserve all numbers below limit.
-func (a *actors) startAt(next uint64) (limit uint64) {
+func (a *Set) StartAt(next uint64) (limit uint64) {
 	a.next, a.limit = next, next+sequenceBlock
 	return a.limit
 }
 
-// createdCount returns the number of actors that have been created in this boot.
-func (a *actors) createdCount() uint64 { return a.created.Load() }
+// CreatedCount returns the number of actors that have been created in this boot.
+func (a *Set) CreatedCount() uint64 { return a.created.Load() }
 
-// nextDot returns a new dot for a data row of the partition. storedVector is the version vector of
+// NextDot returns a new dot for a data row of the partition. storedVector is the version vector of
 // the stored object, and remoteVector is the causal context that the writer sent. The caller may
 // also use the given number of extra dots that follow the result.
-func (a *actors) nextDot(
+func (a *Set) NextDot(
 	row []byte, partition uint32, storedVector, remoteVector version.Vector, extra int,
 ) (version.Dot, error) {
 	a.mu.Lock()
@@ -97,17 +103,17 @@ func (a *actors) nextDot(
 	return dot, nil
 }
 
-// nextHintDot returns a new dot for a hint row. It reuses the row's previous actor only if the row
+// NextHintDot returns a new dot for a hint row. It reuses the row's previous actor only if the row
 // still contains the last dot of that actor, which proves that none of the actor's writes were
-// lost. The caller must call recordHintDot after it has written the dot to the row.
-func (a *actors) nextHintDot(
+// lost. The caller must call RecordHintDot after it has written the dot to the row.
+func (a *Set) NextHintDot(
 	row []byte, partition uint32, storedVector, remoteVector version.Vector,
 ) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	last, ok := a.hintDots[a.rowID(row)]
-	if !ok || storedVector.Max(last.Actor) != last.Seq || hasLostWrites(last.Actor, storedVector, remoteVector) {
+	if !ok || storedVector.Max(last.Actor) != last.Seq || HasLostWrites(last.Actor, storedVector, remoteVector) {
 		data := version.Vector{{Actor: a.byPartition[partition].actor, Seq: 1}}
 		actor, err := a.newActor(storedVector, remoteVector, data)
 		if err != nil {
@@ -119,8 +125,8 @@ func (a *actors) nextHintDot(
 	return version.Dot{Actor: last.Actor, Seq: a.nextSequence()}, nil
 }
 
-// recordHintDot records d as the last dot assigned in a hint row.
-func (a *actors) recordHintDot(row []byte, d version.Dot) {
+// RecordHintDot records d as the last dot assigned in a hint row.
+func (a *Set) RecordHintDot(row []byte, d version.Dot) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	recordDot(a.hintDots, maxHintActors, a.rowID(row), d)
@@ -138,9 +144,9 @@ func recordDot(dots map[uint64]version.Dot, limit int, id uint64, d version.Dot)
 	dots[id] = d
 }
 
-// recordPurge records that a data row is being purged, so that the missing writes are not later
+// RecordPurge records that a data row is being purged, so that the missing writes are not later
 // mistaken for data loss. storedVector is the version vector of the purged object.
-func (a *actors) recordPurge(row []byte, partition uint32, storedVector version.Vector) {
+func (a *Set) RecordPurge(row []byte, partition uint32, storedVector version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -152,8 +158,8 @@ func (a *actors) recordPurge(row []byte, partition uint32, storedVector version.
 	}
 }
 
-// dropHint retires the actor of a hint row.
-func (a *actors) dropHint(row []byte) {
+// DropHint retires the actor of a hint row.
+func (a *Set) DropHint(row []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.hintDots, a.rowID(row))
@@ -163,28 +169,28 @@ func (a *actors) dropHint(row []byte) {
 // collisions. If two hint rows collide by chance, they only keep replacing each other's actors. If
 // a data row collides with a purged one, hasLostDataWrites could miss a lost write. The probability
 // is at most 2^-48 per loss.
-func (a *actors) rowID(row []byte) uint64 { return maphash.Bytes(a.seed, row) }
+func (a *Set) rowID(row []byte) uint64 { return maphash.Bytes(a.seed, row) }
 
-// hasLostWrites reports whether remoteVector includes a write by actor that is missing from
+// HasLostWrites reports whether remoteVector includes a write by actor that is missing from
 // storedVector, the version vector of the stored object.
-func hasLostWrites(actor version.Actor, storedVector, remoteVector version.Vector) bool {
+func HasLostWrites(actor version.Actor, storedVector, remoteVector version.Vector) bool {
 	return !storedVector.ForActor(actor).Descends(remoteVector.ForActor(actor))
 }
 
-// hasLostDataWrites is like hasLostWrites, but for a data row, which may have been purged. Writes
+// hasLostDataWrites is like HasLostWrites, but for a data row, which may have been purged. Writes
 // from before the purge do not count as lost, because they were deleted or superseded, and any
 // object that still covers them records that.
-func (a *actors) hasLostDataWrites(row []byte, actor version.Actor, storedVector, remoteVector version.Vector) bool {
-	if !hasLostWrites(actor, storedVector, remoteVector) {
+func (a *Set) hasLostDataWrites(row []byte, actor version.Actor, storedVector, remoteVector version.Vector) bool {
+	if !HasLostWrites(actor, storedVector, remoteVector) {
 		return false
 	}
 	last := a.purgedDots[a.rowID(row)]
 	return last.Actor != actor || remoteVector.Max(actor) > last.Seq
 }
 
-// observe checks remoteVector, the version vector of an object from another replica. If it includes
-// a write by the partition's actor that this store has lost, observe retires the actor.
-func (a *actors) observe(row []byte, partition uint32, storedVector, remoteVector version.Vector) {
+// Observe checks remoteVector, the version vector of an object from another replica. If it includes
+// a write by the partition's actor that this store has lost, Observe retires the actor.
+func (a *Set) Observe(row []byte, partition uint32, storedVector, remoteVector version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if t, ok := a.byPartition[partition]; ok && a.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
@@ -192,16 +198,16 @@ func (a *actors) observe(row []byte, partition uint32, storedVector, remoteVecto
 	}
 }
 
-// drop retires the actor of a partition.
-func (a *actors) drop(partition uint32) {
+// Drop retires the actor of a partition.
+func (a *Set) Drop(partition uint32) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.byPartition, partition)
 }
 
-// listActive returns the actors that may assign dots to keys of the partition, in no particular
+// ListActive returns the actors that may assign dots to keys of the partition, in no particular
 // order.
-func (a *actors) listActive(partition uint32) []version.Actor {
+func (a *Set) ListActive(partition uint32) []version.Actor {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -216,8 +222,8 @@ func (a *actors) listActive(partition uint32) []version.Actor {
 	return list
 }
 
-// confirm allows inherited actors to assign dots.
-func (a *actors) confirm() {
+// Confirm allows inherited actors to assign dots.
+func (a *Set) Confirm() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.confirmed = true
@@ -225,7 +231,7 @@ func (a *actors) confirm() {
 
 // newActor generates a random actor that occurs in none of the vectors. A chance collision is
 // negligible. The check protects against a random source that repeats itself.
-func (a *actors) newActor(vectors ...version.Vector) (version.Actor, error) {
+func (a *Set) newActor(vectors ...version.Vector) (version.Actor, error) {
 	var b [8]byte
 	for {
 		if _, err := io.ReadFull(a.rand, b[:]); err != nil {
@@ -242,7 +248,7 @@ func (a *actors) newActor(vectors ...version.Vector) (version.Actor, error) {
 
 // nextSequence returns the next sequence number, which is an internal counter multiplied by
 // [version.SeqStep]. When the reserved block is used up, it durably reserves another block first.
-func (a *actors) nextSequence() uint64 {
+func (a *Set) nextSequence() uint64 {
 	if a.next == a.limit {
 		a.reserve(a.limit + sequenceBlock)
 		a.limit += sequenceBlock
@@ -251,8 +257,8 @@ func (a *actors) nextSequence() uint64 {
 	return (a.next - 1) * version.SeqStep
 }
 
-// reservedLimit returns the first sequence number that is not reserved.
-func (a *actors) reservedLimit() uint64 {
+// ReservedLimit returns the first sequence number that is not reserved.
+func (a *Set) ReservedLimit() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.limit
@@ -260,9 +266,9 @@ func (a *actors) reservedLimit() uint64 {
 
 const partitionActorBytes = 4 + 8
 
-// encode serializes the actors that may be reused after a clean shutdown. It omits inherited actors
+// Encode serializes the actors that may be reused after a clean shutdown. It omits inherited actors
 // that were never confirmed, because another copy of the data directory may have used them since.
-func (a *actors) encode() []byte {
+func (a *Set) Encode() []byte {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -278,10 +284,10 @@ func (a *actors) encode() []byte {
 	return b
 }
 
-// inherit loads the actors that the last clean shutdown saved.
-func (a *actors) inherit(b []byte) error {
+// Inherit loads the actors that the last clean shutdown saved.
+func (a *Set) Inherit(b []byte) error {
 	if len(b)%partitionActorBytes != 0 {
-		return fmt.Errorf("%w: saved actor list has an invalid length of %d bytes", ErrCorrupt, len(b))
+		return fmt.Errorf("%w: saved actor list has an invalid length of %d bytes", base.ErrCorrupt, len(b))
 	}
 
 	for ; len(b) > 0; b = b[partitionActorBytes:] {

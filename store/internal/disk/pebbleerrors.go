@@ -1,4 +1,4 @@
-package store
+package disk
 
 // This file has all the code that depends on the text of Pebble's errors, for conditions that
 // Pebble reports in no other way. Check each text against Pebble's source after an update.
@@ -39,8 +39,8 @@ func wrongSizeTables(err error) (tables []sizeMismatch) {
 	return tables
 }
 
-// isLogReplayError reports whether Pebble failed to replay a write-ahead log.
-func isLogReplayError(err error) bool { return strings.Contains(err.Error(), "replaying WAL") }
+// IsLogReplayError reports whether Pebble failed to replay a write-ahead log.
+func IsLogReplayError(err error) bool { return strings.Contains(err.Error(), "replaying WAL") }
 
 // isEngineFormatError reports whether the database's format is too new or too old for Pebble.
 func isEngineFormatError(err error) bool {
@@ -51,8 +51,8 @@ func isEngineFormatError(err error) bool {
 // isMarkerError reports whether the name of one of Pebble's marker files is garbled.
 func isMarkerError(err error) bool { return strings.Contains(err.Error(), "invalid marker filename") }
 
-// isLoadingTableStats reports whether the caller runs within Pebble's initial scan for the
+// IsLoadingTableStats reports whether the caller runs within Pebble's initial scan for the
 // statistics of all tables. The error does not show that, because any block of a table can fail.
-func isLoadingTableStats() bool {
+func IsLoadingTableStats() bool {
 	return bytes.Contains(debug.Stack(), []byte(").scanReadStateTableStats"))
 }

@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"errors"
@@ -18,14 +18,14 @@ const (
 	logStep = 1 << 20
 	// logBufferBytes is the maximum amount of log data that is buffered between syncs.
 	logBufferBytes = 64 << 10
-	// zeroStep is the number of zero bytes written ahead of a growing log at a time. Zero-filling
+	// ZeroStep is the number of zero bytes written ahead of a growing log at a time. Zero-filling
 	// writes every byte twice, so it is done only if at most smallSync bytes were written since the
 	// last sync.
-	zeroStep  = 256 << 10
+	ZeroStep  = 256 << 10
 	smallSync = 64 << 10
-	// pageBytes is the alignment of writes to a log that has a direct writer. A partial write to an
+	// PageBytes is the alignment of writes to a log that has a direct writer. A partial write to an
 	// uncached page, which is common in a recycled log, would make the kernel read the page first.
-	pageBytes = 4 << 10
+	PageBytes = 4 << 10
 )
 
 // durableWriter writes to a file with O_DSYNC semantics: the data is durable when a write returns.
@@ -35,16 +35,16 @@ type durableWriter interface {
 }
 
 // newUringWriter returns an io_uring writer for a log file on the operating system's file system.
-func (e *engine) newUringWriter(name string, f vfs.File) (durableWriter, error) {
+func (d *Dir) newUringWriter(name string, f vfs.File, onSlow func(vfs.DiskSlowInfo)) (durableWriter, error) {
 	w, err := uring.NewWriter(f.Fd(), func(elapsed time.Duration) {
-		e.onSlowDisk(vfs.DiskSlowInfo{Path: name, OpType: vfs.OpTypeSyncData, Duration: elapsed})
+		onSlow(vfs.DiskSlowInfo{Path: name, OpType: vfs.OpTypeSyncData, Duration: elapsed})
 	})
 	if err != nil {
-		e.log.Debug("io_uring is unavailable; using regular writes for the write-ahead log", "why", err)
+		d.opts.Logger.Debug("io_uring is unavailable; using regular writes for the write-ahead log", "why", err)
 		return nil, err
 	}
 	if err := w.BypassCache(name); err != nil {
-		e.log.Debug("direct I/O is unavailable; using the page cache for the write-ahead log", "why", err)
+		d.opts.Logger.Debug("direct I/O is unavailable; using the page cache for the write-ahead log", "why", err)
 	}
 
 	return w, nil
@@ -56,13 +56,13 @@ type bufferedLog struct {
 	log *guardedLog
 }
 
-func (g *guardedFS) newLog(name string, f vfs.File) bufferedLog {
+func (g *GuardedFS) newLog(name string, f vfs.File) bufferedLog {
 	log := &guardedLog{File: essentialFile{f, g}, fs: g}
 	if g.direct != nil {
 		log.direct, _ = g.direct(name, f) // on error, fall back to regular writes
 	}
 	if log.direct != nil {
-		log.pages = make([]byte, 0, logBufferBytes+zeroStep+2*pageBytes) // Go page-aligns allocations of this size
+		log.pages = make([]byte, 0, logBufferBytes+ZeroStep+2*PageBytes) // Go page-aligns allocations of this size
 	}
 	return bufferedLog{newBufferedFile(log, logBufferBytes), log}
 }
@@ -77,7 +77,7 @@ func (f bufferedLog) SyncData() error {
 // guardedLog is a log file that preallocates its space and treats write and sync errors as fatal.
 type guardedLog struct {
 	vfs.File
-	fs                    *guardedFS
+	fs                    *GuardedFS
 	written, preallocated int64 // bytes
 	synced, size          int64 // bytes; the file may be larger than size
 
@@ -116,7 +116,7 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 			f.fs.fail("writing", err)
 			return 0, err
 		}
-		f.pages = append(f.pages[:0], f.pages[len(f.pages)&^(pageBytes-1):]...)
+		f.pages = append(f.pages[:0], f.pages[len(f.pages)&^(PageBytes-1):]...)
 	}
 
 	return len(p), nil
@@ -148,7 +148,7 @@ func (f *guardedLog) writePages() error {
 // padToPage extends b with at least the given number of zeros, up to a page boundary. b must have
 // enough capacity.
 func padToPage(b []byte, zeros int) []byte {
-	padded := b[:(len(b)+zeros+pageBytes-1)&^(pageBytes-1)]
+	padded := b[:(len(b)+zeros+PageBytes-1)&^(PageBytes-1)]
 	clear(padded[len(b):])
 	return padded
 }
@@ -183,21 +183,21 @@ func (f *guardedLog) SyncData() (err error) {
 	return err
 }
 
-var zeros [zeroStep]byte
+var zeros [ZeroStep]byte
 
 // zeroFillBytes returns the number of zeros to write ahead of a busy log that has reached the end
 // of its file. A sync that extends a file must also write the inode, even if the space was
 // preallocated, so it takes twice as long as a sync that overwrites. Pebble treats the zeros like
 // the stale tail of a recycled log.
 func (f *guardedLog) zeroFillBytes() int64 {
-	if f.written < max(f.size, zeroStep) || f.written-f.synced > smallSync {
+	if f.written < max(f.size, ZeroStep) || f.written-f.synced > smallSync {
 		return 0
 	}
 	if info, err := f.Stat(); err == nil && info.Size() > f.written {
 		f.size = info.Size() // the log is recycled, or its last page is padded
 		return 0
 	}
-	return zeroStep
+	return ZeroStep
 }
 
 // SyncTo implements vfs.File.

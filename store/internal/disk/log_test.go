@@ -1,12 +1,11 @@
-package store
+package disk
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -29,7 +28,7 @@ func writeInto(file *[]byte, p []byte, offset int64) {
 }
 
 func (m *modelDisk) WriteAt(p []byte, offset int64) (int, error) {
-	if (offset|int64(len(p)))%pageBytes != 0 {
+	if (offset|int64(len(p)))%PageBytes != 0 {
 		return 0, fmt.Errorf("%d bytes at %d would need a read", len(p), offset)
 	}
 	writeInto(&m.cached, p, offset)
@@ -53,7 +52,7 @@ func (m *modelDisk) SyncData() error {
 type modelWriter struct{ *modelDisk }
 
 func (m modelWriter) WriteAt(p []byte, offset int64) (int, error) {
-	if (uintptr(offset)|uintptr(len(p))|uintptr(unsafe.Pointer(&p[0])))%pageBytes != 0 {
+	if (uintptr(offset)|uintptr(len(p))|uintptr(unsafe.Pointer(&p[0])))%PageBytes != 0 {
 		return 0, fmt.Errorf("%w: %d bytes from %p at %d are not whole pages", syscall.EIO, len(p), p, offset)
 	}
 	if err := m.fail(); err != nil {
@@ -75,10 +74,9 @@ func modelLog(t *testing.T, fail func() error, fatal func(error)) (vfs.File, *mo
 	}
 
 	m := &modelDisk{File: f, fail: fail}
-	g := &guardedFS{
-		fatal:   fatal,
-		serving: new(atomic.Bool),
-		direct:  func(string, vfs.File) (durableWriter, error) { return modelWriter{m}, nil },
+	g := &GuardedFS{
+		opts:   GuardOptions{OnFatal: fatal, Serving: new(atomic.Bool)},
+		direct: func(string, vfs.File) (durableWriter, error) { return modelWriter{m}, nil },
 	}
 	return g.newLog("1.log", m), m
 }
@@ -108,7 +106,7 @@ func TestDirectAndOrdinaryWritesMix(t *testing.T) {
 		}
 	}
 
-	if m.directWrites == 0 || len(want) < 2*zeroStep {
+	if m.directWrites == 0 || len(want) < 2*ZeroStep {
 		t.Errorf("vacuous test: only %d direct writes and %d bytes", m.directWrites, len(want))
 	}
 }
@@ -123,7 +121,7 @@ func TestDirectWritesIncludeZeroFill(t *testing.T) {
 		_ = log.SyncData()
 	}
 
-	if m.directWrites != syncs || len(m.disk) < 2*zeroStep {
+	if m.directWrites != syncs || len(m.disk) < 2*ZeroStep {
 		t.Errorf("%d syncs took %d direct writes and left %d bytes", syncs, m.directWrites, len(m.disk))
 	}
 }
@@ -134,28 +132,36 @@ func TestFailedDirectWriteIsFatal(t *testing.T) {
 	_ = log.SyncData()
 	_, _ = log.Write([]byte("x"))
 	_ = log.SyncData()
-	wantError(t, fatal, syscall.EIO)
+	if err := fatal; !errors.Is(err, syscall.EIO) {
+		t.Errorf("got %v, want %v", err, syscall.EIO)
+	}
 }
 
-// On the machine's file system, logs are padded, and are reused with the stale end of an older one.
-func TestRealLogsAreReplayed(t *testing.T) {
-	dir := t.TempDir()
-	s := openFor(t, Options{Dir: filepath.Join(dir, "data"), MemtableBytes: 512 << 10})
-	value := func(i int) string { return strings.Repeat(key(i), 1<<(i%15)) }
-	for n := 1; n <= 400; n++ {
-		mustPut(t, s, testRef(1, key(n)), nil, value(n))
-		if n%67 > 0 {
-			continue
-		}
-
-		copied := filepath.Join(dir, key(n))
-		if err := s.Checkpoint(copied); err != nil {
+func TestLogZeroFillConditions(t *testing.T) {
+	for name, tt := range map[string]struct{ reused, syncs, each, want int }{
+		"short":        {syncs: 7, each: ZeroStep / 8, want: ZeroStep / 8 * 7},
+		"busy":         {syncs: 17, each: ZeroStep / 8, want: 3 * ZeroStep},
+		"large writes": {syncs: 4, each: 2 * smallSync, want: 8 * smallSync},
+		"reused":       {reused: ZeroStep + 1, syncs: 8, each: ZeroStep / 8, want: ZeroStep + 1},
+	} {
+		f, err := vfs.NewMem().Create("1.log", vfs.WriteCategoryUnspecified)
+		if err != nil {
 			t.Fatal(err)
 		}
 
-		after := openFor(t, Options{Dir: copied})
-		for i := 1; i <= n; i++ {
-			wantValues(t, mustGet(t, after, testRef(1, key(i))), value(i))
+		_, err = f.WriteAt(make([]byte, tt.reused), 0)
+		log := guardedLog{File: f}
+		for range tt.syncs {
+			_, writeErr := log.Write(make([]byte, tt.each))
+			err = errors.Join(err, writeErr, log.SyncData())
+		}
+
+		info, statErr := f.Stat()
+		if err := errors.Join(err, statErr); err != nil {
+			t.Fatal(err)
+		}
+		if info.Size() != int64(tt.want) {
+			t.Errorf("%s: the file has %d bytes, want %d", name, info.Size(), tt.want)
 		}
 	}
 }

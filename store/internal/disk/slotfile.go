@@ -1,4 +1,4 @@
-package store
+package disk
 
 import (
 	"encoding/binary"
@@ -89,7 +89,7 @@ func (f *slotFile) open(fsys vfs.FS, dir, name string) (err error) {
 	}
 
 	if created {
-		if err := syncDir(fsys, dir); err != nil {
+		if err := SyncDir(fsys, dir); err != nil {
 			return err
 		}
 	}
@@ -151,7 +151,7 @@ func readFile(fsys vfs.FS, path string) ([]byte, error) {
 	}
 
 	b, err := io.ReadAll(f)
-	if isIOError(err) {
+	if IsIOError(err) {
 		b, err = []byte{}, fmt.Errorf("%w: %w", errUnreadable, err)
 	}
 	return b, errors.Join(err, f.Close())
@@ -159,17 +159,17 @@ func readFile(fsys vfs.FS, path string) ([]byte, error) {
 
 // readOrEmpty is like readFile, but treats an unreadable file like a file that has lost its
 // contents.
-func (d *dataDir) readOrEmpty(name string) ([]byte, error) {
-	b, err := readFile(d.readFS(), d.path(name))
+func (d *Dir) readOrEmpty(name string) ([]byte, error) {
+	b, err := readFile(d.ReadFS(), d.Path(name))
 	if errors.Is(err, errUnreadable) {
-		d.log.Error("a file cannot be read, and is treated as damaged", "file", name, "err", err)
+		d.opts.Logger.Error("a file cannot be read, and is treated as damaged", "file", name, "err", err)
 		return b, nil
 	}
 	return b, err
 }
 
-// writeFile replaces a file atomically and durably.
-func writeFile(fsys vfs.FS, path string, b []byte) error {
+// WriteFile replaces a file atomically and durably.
+func WriteFile(fsys vfs.FS, path string, b []byte) error {
 	temp := path + ".tmp"
 	f, err := fsys.Create(temp, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -183,5 +183,5 @@ func writeFile(fsys vfs.FS, path string, b []byte) error {
 	if err := fsys.Rename(temp, path); err != nil {
 		return err
 	}
-	return syncDir(fsys, fsys.PathDir(path))
+	return SyncDir(fsys, fsys.PathDir(path))
 }
