@@ -40,7 +40,7 @@ func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys in
 		return err
 	}
 
-	start, end := keys.BucketRange(partition, bucket)
+	start, end := keys.BucketRange(keys.KindData, partition, bucket)
 	for {
 		dropped, last, err := s.dropBatch(partition, start, end)
 		if err == nil && dropped > 0 {
@@ -161,11 +161,8 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 		next = next[1:]
 		return err
 	})
-	if err == errStop {
-		err = nil
-	}
 
-	return change, size, seen, base.Wrap("reading a bucket", err)
+	return change, size, seen, base.Wrap("reading a bucket", ignoreStop(err))
 }
 
 // deleteRow adds the deletion of a data row to the batch, along with the updates to its derived

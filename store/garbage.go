@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"starling/store/internal/base"
 	"starling/store/varint"
 )
 
@@ -74,10 +75,7 @@ func (g *garbage) recordChange(bytes int64) {
 		return
 	}
 
-	select {
-	case g.saveDue <- struct{}{}:
-	default:
-	}
+	base.Signal(g.saveDue)
 }
 
 // take returns the counts, and sets them aside until putBack is called. They are still saved,

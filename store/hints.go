@@ -508,10 +508,8 @@ func (h *Hints) load(b *pebble.Batch) error {
 		return h.restoreTotals(b)
 	}
 
-	it, err := h.engine.db.NewIter(keys.RangeOptions([]byte{keys.KindTotals}, []byte{keys.KindTotals + 1}))
-	if err == nil {
-		err = visitAll(it, func(key, value []byte) error { return h.loadTotals(b, key, value) })
-	}
+	err := visitDB(h.engine.db, keys.RangeOptions([]byte{keys.KindTotals}, []byte{keys.KindTotals + 1}),
+		func(key, value []byte) error { return h.loadTotals(b, key, value) })
 	return base.Wrap("reading hint totals", err)
 }
 

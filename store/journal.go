@@ -296,7 +296,7 @@ func (set *Journals) AddKeys(refs []object.Ref) error {
 func (set *Journals) AddPartition(partition uint32) (err error) {
 	for _, j := range set.listActive() {
 		var refs []object.Ref
-		start, end := keys.BucketRange(partition, j.bucket)
+		start, end := keys.BucketRange(keys.KindData, partition, j.bucket)
 		set.engine.scan(partition, start, end, func(key, _ []byte) error {
 			ref, err := keys.ParseData(key)
 			refs = append(refs, ref)

@@ -207,10 +207,7 @@ func (set *Journals) updateActive() {
 	}
 
 	set.active.Store(&active)
-	select {
-	case set.kick <- struct{}{}:
-	default:
-	}
+	base.Signal(set.kick)
 }
 
 // save adds the state of all journals to the batch, and commits it durably. The caller must

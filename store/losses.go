@@ -118,7 +118,7 @@ func (l *losses) add(n loss) {
 
 	l.list = append(l.list, n)
 	l.unreported = true
-	l.wake()
+	base.Signal(l.work)
 }
 
 // overlaps reports whether two losses share a partition or have touching gaps, and so must be
@@ -152,7 +152,7 @@ func (l *losses) queueInspection(table string, now time.Time) {
 
 	l.inspectAfter[table] = now.Add(24 * 365 * time.Hour) // do not queue it again until it has been inspected
 	l.suspects = append(l.suspects, table)
-	l.wake()
+	base.Signal(l.work)
 }
 
 // allowReinspection lets suspect queue the sstable again, starting at the time from.
@@ -160,14 +160,6 @@ func (l *losses) allowReinspection(table string, from time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.inspectAfter[table] = from
-}
-
-// wake signals watchLosses. The caller must hold l.mu.
-func (l *losses) wake() {
-	select {
-	case l.work <- struct{}{}:
-	default:
-	}
 }
 
 // queued returns the sstables to inspect. Each stays queued until finishInspection is called.

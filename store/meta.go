@@ -153,13 +153,11 @@ func (m *Meta) Load(name string) ([]byte, error) {
 func (m *Meta) loadRecords() error {
 	m.records = make(map[string][]byte)
 	prefix := keys.Meta(keys.ScopeUser, "")
-	it, err := m.engine.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: keys.PrefixEnd(prefix)})
-	if err == nil {
-		err = visitAll(it, func(key, value []byte) error {
-			m.records[string(key[len(prefix):])] = append([]byte{}, value...)
-			return nil
-		})
-	}
+	bounds := &pebble.IterOptions{LowerBound: prefix, UpperBound: keys.PrefixEnd(prefix)}
+	err := visitDB(m.engine.db, bounds, func(key, value []byte) error {
+		m.records[string(key[len(prefix):])] = append([]byte{}, value...)
+		return nil
+	})
 
 	return base.Wrap("reading records", err)
 }
@@ -331,10 +329,7 @@ func (m *Meta) copyRecords() error {
 
 // isDamaged reports whether some rows of a kind lie in a block that cannot be read.
 func (e *engine) isDamaged(kind byte) bool {
-	it, err := e.db.NewIter(keys.RangeOptions([]byte{kind}, []byte{kind + 1}))
-	if err == nil {
-		err = visitAll(it, func(_, _ []byte) error { return nil })
-	}
+	err := visitDB(e.db, keys.RangeOptions([]byte{kind}, []byte{kind + 1}), func(_, _ []byte) error { return nil })
 	return pebble.IsCorruptionError(err)
 }
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -31,13 +32,10 @@ const (
 
 // checkRef returns ErrInvalid if ref violates a limit or names the wrong partition.
 func (e *engine) checkRef(ref object.Ref) error {
-	switch {
-	case ref.Partition >= MaxPartitions:
-		return fmt.Errorf("%w: partition %d is out of range", ErrInvalid, ref.Partition)
-	case ref.Bucket == "" || len(ref.Bucket) > MaxBucketBytes || strings.IndexByte(ref.Bucket, 0) >= 0:
-		return fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte",
-			ErrInvalid, len(ref.Bucket), MaxBucketBytes)
-	case ref.Key == "" || len(ref.Key) > MaxKeyBytes:
+	if err := cmp.Or(checkPartitionNumber(ref.Partition), checkBucketName(ref.Bucket)); err != nil {
+		return err
+	}
+	if ref.Key == "" || len(ref.Key) > MaxKeyBytes {
 		return fmt.Errorf("%w: key has %d bytes, must have 1 to %d", ErrInvalid, len(ref.Key), MaxKeyBytes)
 	}
 
@@ -322,13 +320,19 @@ func (e *engine) scan(partition uint32, start, end []byte, visit func(key, value
 		return
 	}
 
-	it, err := e.db.NewIter(keys.RangeOptions(start, end))
-	if err == nil {
-		err = visitAll(it, visit)
-	}
+	err := visitDB(e.db, keys.RangeOptions(start, end), visit)
 	if err != nil && !errors.Is(err, errStop) {
 		fail(e.losses.partitionError("scanning", partition, err))
 	}
+}
+
+// visitDB visits the rows of db that the options select.
+func visitDB(db *pebble.DB, o *pebble.IterOptions, visit func(key, value []byte) error) error {
+	it, err := db.NewIter(o)
+	if err != nil {
+		return err
+	}
+	return visitAll(it, visit)
 }
 
 // visitAll visits the rows of an iterator and closes it.
@@ -515,9 +519,6 @@ func (e *engine) visitRange(start, end []byte, visit func(key, value []byte) err
 		return nil
 	}
 
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
-	if err == nil {
-		err = visitAll(it, visit)
-	}
+	err := visitDB(e.db, &pebble.IterOptions{LowerBound: start, UpperBound: end}, visit)
 	return base.Wrap("reading a range of rows", err)
 }

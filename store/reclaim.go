@@ -274,12 +274,7 @@ func (s *scheduler) begin() bool {
 }
 
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
-func (s *scheduler) UpdateGetAllowedWithoutPermission() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
-}
+func (s *scheduler) UpdateGetAllowedWithoutPermission() { base.Signal(s.kick) }
 
 // Started implements pebble.CompactionGrantHandle.
 func (s *scheduler) Started() {}

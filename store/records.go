@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
-	"slices"
 
 	"starling/store/datatype"
 	"starling/store/internal/base"
@@ -277,9 +276,7 @@ func (rs *Records) dropBucket(partition uint32, bucket string) error {
 	}
 	defer rs.engine.gate.leave()
 
-	name := append(keys.AppendPrefix(nil, keys.KindRecord, partition), bucket...)
-	start := append(slices.Clip(name), 0)
-	end := append(slices.Clip(name), 1)
+	start, end := keys.BucketRange(keys.KindRecord, partition, bucket)
 	if first, err := rs.engine.readFirstKeys(start, end); err != nil || len(first) == 0 {
 		return rs.losses.partitionError("reading the bucket's idempotency records", partition, err)
 	}

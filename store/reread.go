@@ -211,11 +211,7 @@ func (r rereader) restorePartition(ctx context.Context, partition uint32) error 
 
 // visit calls fn for each row of the checkpoint in g.
 func (r rereader) visit(g gap, fn func(key, value []byte) error) error {
-	it, err := r.db.NewIter(&pebble.IterOptions{LowerBound: g.start, UpperBound: g.end})
-	if err != nil {
-		return err
-	}
-	return visitAll(it, fn)
+	return visitDB(r.db, &pebble.IterOptions{LowerBound: g.start, UpperBound: g.end}, fn)
 }
 
 // mergeRow merges a data or hint row, or stores an idempotency record. It ignores other rows.

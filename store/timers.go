@@ -224,7 +224,7 @@ func (set *Journals) scanTimerBatch(j *journal) (err error) {
 	b := set.newBatch(set.engine.db.NewBatch())
 	defer b.commit()
 
-	start, end := keys.BucketRange(scan.partitions[0], j.bucket)
+	start, end := keys.BucketRange(keys.KindData, scan.partitions[0], j.bucket)
 	prefix := len(start)
 	rows := 0
 	size := 0

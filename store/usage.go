@@ -65,8 +65,7 @@ func (rs *Records) Buckets(partition uint32) iter.Seq2[string, error] {
 func (rs *Records) Bytes(
 	ctx context.Context, partition uint32, bucket string, exact bool,
 ) (size int64, estimated bool, err error) {
-	start := keys.AppendName(keys.AppendPrefix(nil, keys.KindRecord, partition), bucket, "")
-	end := keys.PrefixEnd(start)
+	start, end := keys.BucketRange(keys.KindRecord, partition, bucket)
 
 	rows := 0
 	rs.engine.scan(partition, start, end, func(key, record []byte) error {
@@ -103,6 +102,6 @@ func (s *Store) DiskBytes(partition uint32, bucket string) (int64, error) {
 	}
 	defer s.engine.gate.leave()
 
-	size, err := s.engine.db.EstimateDiskUsage(keys.BucketRange(partition, bucket))
+	size, err := s.engine.db.EstimateDiskUsage(keys.BucketRange(keys.KindData, partition, bucket))
 	return int64(size), s.losses.partitionError("measuring a bucket", partition, err)
 }

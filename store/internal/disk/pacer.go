@@ -107,10 +107,7 @@ func (p *Pacer) step(since time.Time) time.Time {
 		return since
 	}
 
-	select {
-	case p.working <- struct{}{}:
-	default:
-	}
+	base.Signal(p.working)
 
 	if p.waiters.Load() == 0 && p.Backlog() < p.backlogLimit {
 		pause := min(worked*time.Duration(p.pauseRatio.Load()), pacerMaxPause)

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/internal/base"
 )
 
 // Pebble cannot distinguish a truncated log or manifest from one whose last write was interrupted
@@ -125,10 +127,7 @@ func (t *positionTracker) update(change func()) {
 	t.mu.Lock()
 	change()
 	t.mu.Unlock()
-	select {
-	case t.changed <- struct{}{}:
-	default:
-	}
+	base.Signal(t.changed)
 }
 
 // created records the creation of a log file or a manifest marker file.

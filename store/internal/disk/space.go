@@ -132,10 +132,7 @@ func (s *Space) RecordWrite(n int) {
 	}
 
 	s.written.Store(0)
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
+	base.Signal(s.kick)
 }
 
 // onFull is called when a write hits a full disk. The write is retried when onFull returns. It
@@ -238,12 +235,7 @@ func (s *Space) Measure() {
 }
 
 // SignalLow signals the channel of WhenLow. It never blocks.
-func (s *Space) SignalLow() {
-	select {
-	case s.lowSpace <- struct{}{}:
-	default:
-	}
-}
+func (s *Space) SignalLow() { base.Signal(s.lowSpace) }
 
 // set updates the full state and logs any change. The caller must hold s.mu.
 func (s *Space) set(full bool, logAttrs ...any) {

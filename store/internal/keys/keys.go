@@ -234,9 +234,9 @@ func PrefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// BucketRange returns the key range of a bucket's data rows in a partition.
-func BucketRange(partition uint32, bucket string) (start, end []byte) {
-	name := append(AppendPrefix(nil, KindData, partition), bucket...)
+// BucketRange returns the key range of a bucket's rows of one kind in a partition.
+func BucketRange(kind byte, partition uint32, bucket string) (start, end []byte) {
+	name := append(AppendPrefix(nil, kind, partition), bucket...)
 	return append(slices.Clip(name), 0), append(slices.Clip(name), 1)
 }
 
