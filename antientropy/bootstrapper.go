@@ -172,7 +172,7 @@ func (f *Bootstrapper) releasable(ctx context.Context, v *ring.View) []ring.Part
 
 	p := emptyPlan()
 	for _, part := range outgoing {
-		p.add(v.Placement(part))
+		p.add(v, v.Placement(part))
 	}
 
 	if err := f.confirm(ctx, p); err != nil {
@@ -232,7 +232,7 @@ func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Part
 func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, err error) {
 	p := newPlan(v, f.opts.Replica.Self(), f.opts.HasForcedRemoval != nil && f.opts.HasForcedRemoval())
 	f.tracker.setPending(v.PendingFor(f.opts.Replica.Self()))
-	if len(p.owners) == 0 || f.limiter.Paused() {
+	if len(p.quorums) == 0 || f.limiter.Paused() {
 		return false, nil
 	}
 
@@ -396,7 +396,7 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 // A plan records which nodes must confirm each partition in a round, and which of them have done
 // so.
 type plan struct {
-	owners    map[uint32]int                          // number of owners of each partition
+	quorums   map[uint32]ring.Quorum                  // the owners that must confirm each partition
 	versions  map[ring.NodeID][]ring.PartitionVersion // partitions that each node must confirm
 	confirmed map[uint32][]ring.NodeID                // owners that have confirmed each partition
 	rejected  map[uint32]bool                         // partitions that a live node did not confirm
@@ -407,21 +407,17 @@ type plan struct {
 	// ownerless is the set of partitions without an owner. They are copied from the data that
 	// remains on the other members.
 	ownerless map[uint32]bool
-	// needsAll is the set of partitions in which an acknowledged write may exist on only one owner,
-	// so that every owner must confirm.
-	needsAll map[uint32]bool
 }
 
 func emptyPlan() *plan {
 	return &plan{
-		owners:      map[uint32]int{},
+		quorums:     map[uint32]ring.Quorum{},
 		versions:    map[ring.NodeID][]ring.PartitionVersion{},
 		confirmed:   map[uint32][]ring.NodeID{},
 		rejected:    map[uint32]bool{},
 		hashes:      map[uint32]uint64{},
 		competitors: map[uint32][]ring.NodeID{},
 		ownerless:   map[uint32]bool{},
-		needsAll:    map[uint32]bool{},
 	}
 }
 
@@ -433,21 +429,20 @@ func emptyPlan() *plan {
 func newPlan(v *ring.View, self ring.NodeID, forcedRemoval bool) *plan {
 	p := emptyPlan()
 	for _, part := range v.PendingFor(self) {
-		if !v.CanMarkInSync(self, part) || !v.IsBootstrapping(self, part) || v.LogLoss(part) == ring.MajorityLost {
+		pl := v.Placement(part)
+		if !v.CanMarkInSync(self, part) || !v.IsBootstrapping(self, part) || v.BootstrapQuorum(pl).InDoubt {
 			continue
 		}
 
-		pl := v.Placement(part)
 		switch {
 		case len(pl.Owners) > 0:
-			p.add(pl)
+			p.add(v, pl)
 		case forcedRemoval:
-			p.addOwnerless(pl, v.Ring(), self)
+			p.addOwnerless(v, pl, self)
 		default:
 			continue // There is no owner that could confirm.
 		}
 
-		p.needsAll[uint32(part)] = v.LogLoss(part) == ring.MinorityLost
 		if v.IsUnderReplicated(part) {
 			p.addCompetitors(pl, self)
 		}
@@ -473,10 +468,10 @@ func (p *plan) addCompetitors(pl ring.Placement, self ring.NodeID) {
 // addOwnerless adds a partition that has no owner. It requests a confirmation from every member
 // that is not pending, because any of them may hold an old replica. The pending members are added
 // by addCompetitors.
-func (p *plan) addOwnerless(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
-	p.add(pl)
+func (p *plan) addOwnerless(v *ring.View, pl ring.Placement, self ring.NodeID) {
+	p.add(v, pl)
 	p.ownerless[uint32(pl.Partition)] = true
-	for _, m := range r.Members() {
+	for _, m := range v.Ring().Members() {
 		if m.ID != self && !slices.Contains(pl.Pending, m.ID) {
 			p.versions[m.ID] = append(p.versions[m.ID], ring.PartitionVersion{
 				Partition:     uint32(pl.Partition),
@@ -487,9 +482,9 @@ func (p *plan) addOwnerless(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 }
 
 // add requests a confirmation from each owner of a partition.
-func (p *plan) add(pl ring.Placement) {
+func (p *plan) add(v *ring.View, pl ring.Placement) {
 	part := uint32(pl.Partition)
-	p.owners[part] = len(pl.Owners)
+	p.quorums[part] = v.BootstrapQuorum(pl)
 	p.hashes[part] = pl.Hash
 	for _, o := range pl.Owners {
 		p.versions[o] = append(p.versions[o], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
@@ -520,15 +515,12 @@ func (p *plan) recordReply(id ring.NodeID, agreed []ring.PartitionVersion) {
 }
 
 // ready returns the partitions that have enough confirmations to be copied, in ascending order. A
-// partition must be confirmed by every live owner, by a majority of all owners, and by the nodes in
-// p.rivals. If it has no owner, every live member must confirm it instead of the owners.
+// partition must be confirmed by every live owner, by its quorum, and by the nodes in
+// p.competitors. If it has no owner, every live member must confirm it instead of the owners.
 func (p *plan) ready() []uint32 {
 	var ready []uint32
-	for part, owners := range p.owners {
-		hasQuorum := p.ownerless[part] || len(p.confirmed[part]) >= ring.Majority(owners)
-		if p.needsAll[part] {
-			hasQuorum = len(p.confirmed[part]) == owners
-		}
+	for part, q := range p.quorums {
+		hasQuorum := p.ownerless[part] || q.IsMetBy(ring.In(p.confirmed[part]))
 		if hasQuorum && !p.rejected[part] && len(p.competitors[part]) == 0 {
 			ready = append(ready, part)
 		}
@@ -540,8 +532,8 @@ func (p *plan) ready() []uint32 {
 
 // unanimous returns the partitions that every owner has confirmed, in ascending order.
 func (p *plan) unanimous() (versions []ring.PartitionVersion) {
-	for part, n := range p.owners {
-		if n > 0 && len(p.confirmed[part]) == n {
+	for part, q := range p.quorums {
+		if q.Owners > 0 && len(p.confirmed[part]) == q.Owners {
 			versions = append(versions, ring.PartitionVersion{
 				Partition:     part,
 				PlacementHash: p.hashes[part],

@@ -42,7 +42,7 @@ func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 		pl := v.Placement(part)
 		first, second := pl.Pending[0], pl.Pending[1]
 		claim := ring.PartitionVersion{Partition: uint32(part), PlacementHash: pl.Hash}
-		if p := newPlan(v, second, false); p.owners[claim.Partition] != 0 {
+		if p := newPlan(v, second, false); p.quorums[claim.Partition].Owners != 0 {
 			t.Fatalf("partition %d: %v would settle before %v", part, second, first)
 		}
 
@@ -65,7 +65,7 @@ func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 		}
 	}
 
-	if full := shortView(t, members, owner, a, b); len(newPlan(full, a, false).owners) != 0 {
+	if full := shortView(t, members, owner, a, b); len(newPlan(full, a, false).quorums) != 0 {
 		t.Fatal("there is a plan where nothing is pending")
 	}
 }

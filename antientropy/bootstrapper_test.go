@@ -79,8 +79,8 @@ func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.unannounced = true
 		w.spread()
-		if p := newPlan(w.current(), w.self(), false); len(p.owners) > 0 {
-			t.Fatalf("%d partitions would be filled without an announcement", len(p.owners))
+		if p := newPlan(w.current(), w.self(), false); len(p.quorums) > 0 {
+			t.Fatalf("%d partitions would be filled without an announcement", len(p.quorums))
 		}
 
 		w.onSettle = func(partitions []int) {

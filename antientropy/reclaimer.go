@@ -273,7 +273,7 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 	switch {
 	case !ok || pl.IsWriter(p.opts.Replica.Self()):
 		return replica.ErrStaleRing
-	case pl.ExtraAcks() > 0 || len(pl.Owners) == 0:
+	case pl.IsMoving() || len(pl.Owners) == 0:
 		return errMoving
 	case p.limiter.Paused():
 		return throttle.ErrPaused

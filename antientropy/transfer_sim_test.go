@@ -80,7 +80,7 @@ func (s *sim) put(key int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if acks >= simW+pl.ExtraAcks() {
+	if acks >= pl.WriteQuorum(ring.Demand{Size: simW}).Needed {
 		s.acked = append(s.acked, object.Entry{Ref: ref, Object: o})
 	}
 }

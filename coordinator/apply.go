@@ -101,7 +101,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		// Count the row against the memory limit. Even a small put copies the whole row if the old
 		// values remain as siblings.
 		if (!plan.MergeRead || p.omitsRead) && !o.Absent() && !p.rows.TryAdd(o.Size()) {
-			return nil, object.Sibling{}, c.outOfMemory("put", p.core.Required())
+			return nil, object.Sibling{}, c.outOfMemory("put", p.quorum.Needed)
 		}
 		if plan.ClockUnderLock {
 			p.nowMS = c.nowMS()
@@ -198,7 +198,7 @@ func (c *Coordinator) readBefore(
 		get.Session = w.Context
 	}
 
-	switch cons := &get.Consistency; plan.Read {
+	switch plan.Read {
 	case datatype.NoRead:
 		return GetResult{}, nil
 	case datatype.ReadQuorum:
@@ -206,7 +206,7 @@ func (c *Coordinator) readBefore(
 	case datatype.ReadAtMostW:
 		// Require at most W responses, so that a write with a small W does not need more owners for
 		// its read.
-		cons.R = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners))
+		get.atMost = w.Consistency.WriteDemand().Size
 		get.checkWriteQuorum = false
 	}
 

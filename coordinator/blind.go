@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"starling/internal/rpc"
-	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -254,9 +253,7 @@ func (c *Coordinator) readContext(
 	}
 
 	// A retry of unknown age may follow an acknowledged attempt, which only a quorum would show.
-	_, pl, _ := c.place(req.Bucket, req.Key) // The read has shown that there is a view.
-	hasQuorum := seen.Received-seen.Hinted >= ring.Majority(len(pl.Owners))
-	if isTimely && (req.Age > 0 || hasQuorum && req.checkWindow() == nil) {
+	if isTimely && (req.Age > 0 || seen.hasOwnerMajority && req.checkWindow() == nil) {
 		all = true
 		now++ // The client's previous write may be from the same millisecond.
 	}

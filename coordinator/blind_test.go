@@ -536,7 +536,7 @@ func TestDeleteCompletesEarlierFailedDelete(t *testing.T) {
 				del := deleteReq("k")
 				del.Consistency = cons
 				_, err := c.put(c.IDs[0], del)
-				wantQuorumError(t, err, requiredReplicas(cons.W, cons.Level, 3), 1, true)
+				wantQuorumError(t, err, c.placement("k").WriteQuorum(cons.WriteDemand()).Needed, 1, true)
 
 				for _, id := range c.IDs[1:] {
 					c.setFault(id, healthy)

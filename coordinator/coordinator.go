@@ -232,33 +232,6 @@ func (c *Coordinator) place(bucket, key string) (object.Ref, ring.Placement, err
 	return object.Ref{Partition: uint32(p), Bucket: bucket, Key: key}, v.Placement(p), nil
 }
 
-// writeQuorum returns the number of acknowledgements that a write needs: W, plus one for each
-// pending or outgoing replica.
-func writeQuorum(cons Consistency, pl ring.Placement) int {
-	return max(requiredReplicas(cons.W, cons.Level, len(pl.Owners)), cons.PW) + pl.ExtraAcks()
-}
-
-// requiredReplicas returns the number of replicas that must respond. It is number if that is
-// positive, and is otherwise derived from the level l.
-func requiredReplicas(number int, l Level, owners int) int {
-	if number > 0 {
-		return number
-	}
-
-	switch l {
-	case LevelOne, LevelAny:
-		return 1
-	case LevelTwo:
-		return 2
-	case LevelThree:
-		return 3
-	case LevelAll:
-		return max(1, owners)
-	default:
-		return ring.Majority(owners)
-	}
-}
-
 // tasks tracks goroutines that outlive the request that started them. Unlike a plain WaitGroup, it
 // rejects new tasks once it is closed.
 type tasks struct {

@@ -28,7 +28,7 @@ func (c *Coordinator) Explain(ctx context.Context, bucket, key string) (Explanat
 	parts := v.Ring().Config().Partitions
 	ref := object.Ref{Partition: uint32(ring.Partition(bucket, key, parts)), Bucket: bucket, Key: key}
 	pl := v.Placement(int(ref.Partition))
-	e := Explanation{Partition: int(ref.Partition), Replicas: listRoles(v, pl)}
+	e := Explanation{Partition: int(ref.Partition), Quorum: v.ConsensusQuorum(pl), Replicas: listRoles(v, pl)}
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/words"
 	"starling/ring"
@@ -369,17 +370,14 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 		return nil
 	}
 
-	// The hint may have counted towards a sloppy quorum, and this node does not know which members
-	// hold the other copies. If the only receiver held one of them, the write would be left on
-	// fewer disks than a quorum. The receivers must therefore form a quorum on their own.
 	receivers := c.hintFallbacks(v, pl)
-
-	needed := ring.Majority(max(len(pl.Owners), len(v.Ring().Targets(pl.Partition))))
-	if len(receivers) < needed {
+	q := v.HintQuorum(pl, receivers)
+	tally := quorum.NewTally(q)
+	if tally.Status() == quorum.Impossible {
 		return fmt.Errorf(
 			"%w: cannot move a hint for %s: need %s up and not leaving, found %d; "+
 				"start the members that are down, or remove those that are permanently lost",
-			rpc.ErrUnreachable, c.opts.PeerName(target), words.Count(needed, "other member"), len(receivers))
+			rpc.ErrUnreachable, c.opts.PeerName(target), words.Count(q.Needed, "other member"), len(receivers))
 	}
 
 	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: target}
@@ -399,8 +397,8 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 		case err != nil:
 			errs = append(errs, ReplicaError{Node: id, Err: err})
 		default:
-			needed--
-			if needed == 0 {
+			tally.Ack(id)
+			if tally.Status() == quorum.Done {
 				// A declaration suspends the bucket, and then queries each member for hints. The
 				// receivers may have responded already, so this node must still report the hint.
 				return c.replica.CheckSuspended(ref.Bucket)

@@ -78,7 +78,7 @@ func (c *Coordinator) forward(
 		plan:       plan,
 		began:      time.Now(),
 		asFallback: plan.Fallback && c.mayBeFallback(pl, req),
-		fail:       &QuorumError{Op: "put", Required: writeQuorum(req.Consistency, pl)},
+		fail:       &QuorumError{Op: "put", Required: pl.WriteQuorum(req.Consistency.WriteDemand()).Needed},
 	}
 
 	f.planAttempts(ctx)

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,7 +81,8 @@ type get struct {
 	waiter    waiter
 	session   version.Vector
 	nodes     []ring.NodeID
-	core      *quorum.Get
+	quorum    ring.Quorum // its voters are the owners
+	core      quorum.Get
 	events    chan *getEvent // has capacity for every node, though usually few are queried
 	local     object.Object  // this node's replica; localHash is its hash, or 0 if it is absent
 	localHash uint64
@@ -90,7 +92,6 @@ type get struct {
 	timedOut  bool  // a node failed to respond before the deadline
 	abortErr  error // set if the bucket was dropped or memory is exhausted
 	rows      admit.Hold
-	needed    int // the number of replicas that must respond
 	// marksFragments is true if the result must report [GetResult.mayBeFragment].
 	marksFragments bool
 	// via is the replica that stabilize has read in addition to the quorum, or zero.
@@ -113,31 +114,10 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		return GetResult{}, err
 	}
 
-	if !c.isSloppy(req.Consistency) {
-		pl = c.replica.View().ForStrictRead(pl)
-	}
-
-	// Only a majority of the owners is certain to have the record of a settled ID, so a lookup
-	// waits for such a majority at every consistency level, unless it is down.
-	if majority := ring.Majority(len(pl.Owners)); req.lookup != nil && c.numUsable(pl.Owners) >= majority {
-		req.Consistency.PR = max(req.Consistency.PR, majority)
-	}
-
-	needed := max(requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR)
-	if req.bestEffort {
-		needed = min(needed, max(1, len(pl.Owners)))
-	}
-
-	partial := c.mayBePartial(&req) && needed <= len(pl.Owners)
-	switch c.replica.View().LogLoss(pl.Partition) {
-	case ring.MajorityLost:
-		// A read that precedes a write and reaches no owner does not depend on the owners' logs.
-		if !req.bestEffort || slices.ContainsFunc(pl.Owners, c.isUsable) {
-			return GetResult{}, ErrInDoubt
-		}
-	case ring.MinorityLost:
-		needed = max(needed, len(pl.Owners)) // An acknowledged write may survive on only one owner.
-		partial = req.bestEffort
+	// A read that precedes a write and reaches no owner does not depend on the owners' logs.
+	q := c.readQuorum(pl, &req)
+	if q.InDoubt && (!req.bestEffort || slices.ContainsFunc(q.Voters, c.isUsable)) {
+		return GetResult{}, ErrInDoubt
 	}
 
 	g := &get{
@@ -147,11 +127,11 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		waiter:  waiter{batch: batchOf(ctx)},
 		sloppy:  c.isSloppy(req.Consistency),
 		session: c.sessionVector(req.Bucket, req.Session),
-		nodes:   pl.Owners,
+		nodes:   q.Voters,
 		durable: req.stable,
 		lookup:  req.lookup,
-		needed:  needed,
-		events:  make(chan *getEvent, len(pl.Owners)+maxFallbacks+1),
+		quorum:  q,
+		events:  make(chan *getEvent, len(q.Voters)+maxFallbacks+1),
 		rows:    c.opts.Admission.Hold(),
 		span:    trace.From(ctx),
 	}
@@ -159,29 +139,21 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.marksFragments = c.mayBePartial(&req) && !req.bestEffort
 
 	g.span.SetInt("partition", pl.Partition)
-	g.span.SetInt("r", needed)
+	g.span.SetInt("r", q.Needed)
 
-	order, numUsable := c.rankNodes(pl.Owners, breaker.Read)
-	if partial && numUsable < needed {
-		if live := g.liveOwners(order); len(live) < needed {
-			return g.readReachable(ctx, &req, live)
-		}
+	order, numUsable := c.rankNodes(q.Voters, breaker.Read)
+	if numUsable < len(order) && g.mustBePartial(&req) {
+		return g.readReachable(ctx, &req, g.liveOwners(order))
 	}
 
 	if b := g.waiter.batch; b != nil {
-		b.preferReadPeers(pl.Owners, order[:numUsable], needed)
+		b.preferReadPeers(q.Voters, order[:numUsable], q.Needed)
 	}
-	if i := slices.Index(order, ownerIndex(pl, req.via)); i > 0 {
+	if i := slices.Index(order, slices.Index(q.Voters, req.via)); i > 0 {
 		order[0], order[i] = order[i], order[0]
 	}
 
-	cfg := quorum.GetConfig{
-		Owners:  len(pl.Owners),
-		Order:   order,
-		R:       needed,
-		PR:      req.Consistency.PR,
-		Session: g.session,
-	}
+	cfg := quorum.GetConfig{Quorum: q, Order: order, Session: g.session}
 	if numUsable < len(order) && g.sloppy {
 		cfg.Order = slices.Insert(order, numUsable, g.addFallbacks()...)
 	}
@@ -218,28 +190,45 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 			err = g.storeOnWriteQuorum(ctx, *req.WriteBack, o, nil)
 		}
 
-		return GetResult{Object: o, Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}, err
+		res := g.result()
+		res.Object = o
+		return res, err
 	default:
-		need, received := g.core.Shortfall()
-		return g.result(), &QuorumError{
-			Op:       "get",
-			Required: need,
-			Received: received,
-			Timeout:  timeout,
-			Causes:   g.causes,
+		fail := &QuorumError{Op: "get", Timeout: timeout, Causes: g.causes}
+		return g.result(), fail.WithVotes(g.core.Progress())
+	}
+}
+
+// readQuorum returns the quorum that req needs under the placement pl.
+func (c *Coordinator) readQuorum(pl ring.Placement, req *GetRequest) ring.Quorum {
+	v, d := c.replica.View(), req.Consistency.ReadDemand()
+	d.IsSloppy, d.AtMost = c.isSloppy(req.Consistency), req.atMost
+	if req.bestEffort {
+		d.AtMost = cmp.Or(d.AtMost, ring.All)
+	}
+
+	// Only a majority of the owners is certain to have the record of a settled ID, so a lookup
+	// waits for such a majority at every consistency level, unless it is down.
+	if req.lookup != nil {
+		majority := v.ReadQuorum(pl, ring.Demand{Size: ring.Majority, IsSloppy: d.IsSloppy})
+		if majority.IsMetBy(c.isUsable) {
+			d.Owners = max(d.Owners, majority.Needed)
 		}
 	}
+
+	return v.ReadQuorum(pl, d)
 }
 
 // result returns the merge of the responses so far.
 func (g *get) result() GetResult {
 	return GetResult{
 		Object:   g.core.Merged(),
-		Required: g.needed,
+		Required: g.quorum.Needed,
 		Received: g.core.Received(),
 		Hinted:   g.core.FromHints(),
 
-		mayBeFragment: g.mayBeFragment(),
+		hasOwnerMajority: g.pl.OwnerMajority().IsMetBy(g.core.HasResponded),
+		mayBeFragment:    g.mayBeFragment(),
 	}
 }
 
@@ -247,19 +236,14 @@ func (g *get) result() GetResult {
 // acknowledged write at consistency cons. Only then may a write that would change nothing be
 // skipped.
 func (g *get) isOnWriteQuorum(cons Consistency) bool {
-	return !g.unsynced && g.core.FromHints() == 0 && g.core.UpToDate() >= writeQuorum(cons, g.pl)
+	return !g.unsynced && g.core.FromHints() == 0 && g.pl.WriteQuorum(cons.WriteDemand()).IsMetBy(g.core.IsUpToDate)
 }
 
 // durableOwners returns the owners that are known to have the merged object on disk.
 func (g *get) durableOwners() (owners []ring.NodeID) {
-	if g.unsynced {
-		return nil
-	}
-
-	stale := g.core.Stale()
-	for _, i := range g.core.Responders() {
-		if i < len(g.pl.Owners) && !slices.Contains(stale, i) {
-			owners = append(owners, g.nodes[i])
+	for _, id := range g.quorum.Voters {
+		if !g.unsynced && g.core.IsUpToDate(id) {
+			owners = append(owners, id)
 		}
 	}
 	return owners
@@ -291,7 +275,7 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 	if g.core.Status() == quorum.Impossible {
 		g.causes = []ReplicaError{{
 			Node: g.c.self,
-			Err:  fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.pl.Owners)),
+			Err:  fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.quorum.Voters)),
 		}}
 		return false
 	}
@@ -322,7 +306,7 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 
 	timeout = isExpired(ctx) || g.timedOut
 	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
-		drain(ctx, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
+		Drain(ctx, stragglersWait, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
 	}
 	return timeout
 }
@@ -380,7 +364,7 @@ const minHedgeDelay = time.Millisecond
 // hash, so that peers with the same object need not return it.
 func (g *get) sendReads(ctx context.Context) {
 	for i, ok := g.core.Next(); ok && g.abortErr == nil; i, ok = g.core.Next() {
-		hints := i >= len(g.pl.Owners)
+		hints := i >= len(g.quorum.Voters)
 		span := g.startReadSpan(i)
 		if g.nodes[i] == g.c.self {
 			if !hints {
@@ -439,7 +423,7 @@ func (g *get) startReadSpan(i int) (span *trace.Span) {
 		span = g.span.Call("read", g.nodes[i])
 	}
 
-	if i >= len(g.pl.Owners) {
+	if i >= len(g.quorum.Voters) {
 		span.Set("fallback", "true")
 	}
 	if g.hedging {
@@ -513,7 +497,7 @@ func (g *get) report(e *getEvent) {
 		size := e.object.Size()
 		g.c.opts.Admission.ObserveRow(g.ref.Bucket, size)
 		if !g.rows.TryAddExcluding(size, g.rows.Bytes()) {
-			g.abortErr = g.c.outOfMemory("get", g.needed)
+			g.abortErr = g.c.outOfMemory("get", g.quorum.Needed)
 			return
 		}
 	}

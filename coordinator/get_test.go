@@ -201,7 +201,7 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 
 // A hint must not count towards the write-back of a map, or an import would skip a key that strict
 // reads of the other owners cannot find.
-func TestWriteBackOfMapIsStrict(t *testing.T) {
+func TestStrictWriteBackUsesNoHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: datatype.Map})
 		owners := c.owners("k")
@@ -215,7 +215,7 @@ func TestWriteBackOfMapIsStrict(t *testing.T) {
 
 		c.setFault(owners[1], refused)
 		c.setFault(owners[2], refused)
-		_, err = c.get(owners[0], GetRequest{Key: "k", WriteBack: &Consistency{}})
+		_, err = c.get(owners[0], GetRequest{Key: "k", WriteBack: &Consistency{Strict: true}})
 		wantQuorumError(t, err, 2, 1, false)
 	})
 }

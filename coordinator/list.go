@@ -262,10 +262,6 @@ func NewLister(o ListerOptions) (*Lister, error) {
 // It returns [rpc.ErrInvalid] for a request that exceeds the limits, and otherwise the same errors
 // as [Coordinator.Get], except [ErrNotVisible].
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
-	if v := l.c.replica.View(); v != nil && req.isInDoubt(v) {
-		return ListPage{}, ErrInDoubt
-	}
-
 	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {
 		return ListPage{}, fmt.Errorf("%w: listing requires a deadline, a bucket, and a limit from 1 to %d",
 			rpc.ErrInvalid, MaxListLimit)
@@ -287,19 +283,6 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 	}
 
 	return p.page(), nil
-}
-
-// isInDoubt reports whether a partition of the listing may have lost acknowledged writes.
-func (r *ListRequest) isInDoubt(v *ring.View) bool {
-	from, to := r.partitionRange(v.Ring().Config().Partitions)
-	for p := from; p < to; p++ {
-		if v.LogLoss(p) >= ring.MinorityLost {
-			return true
-		}
-	}
-
-	isListed := func(p int) bool { return from <= p && p < to }
-	return r.Consistency.linearizable && slices.ContainsFunc(v.PartitionsInDoubt(), isListed)
 }
 
 // runRound adds one round of results to p. Like a get, it retries if the owners rejected the
@@ -509,8 +492,9 @@ func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, er
 
 	owned = make([]uint32, 0, len(req.Partitions))
 	for _, pv := range req.Partitions {
-		pl := v.ForStrictRead(v.Placement(int(pv.Partition)))
-		if pl.Hash == pv.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
+		pl := v.Placement(int(pv.Partition))
+		voters := v.ReadQuorum(pl, ring.Demand{Size: ring.Majority}).Voters
+		if pl.Hash == pv.PlacementHash && slices.Contains(voters, l.c.self) {
 			owned = append(owned, pv.Partition)
 		} else {
 			rejected = append(rejected, pv.Partition)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/coordinator/breaker"
+	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
@@ -37,24 +38,20 @@ type listRound struct {
 	ended    chan *listCall
 	// rows holds the rows of all replies. done is true if every reply reached the end. Otherwise
 	// upTo is the last key that all replies cover.
-	rows       []object.Entry
-	done       bool
-	upTo       string
-	causes     []ReplicaError
-	droppedErr error // set if a node reports that the bucket was dropped
-	timedOut   bool
+	rows     []object.Entry
+	done     bool
+	upTo     string
+	causes   []ReplicaError
+	abortErr error // set if no further reply can help, for example because the bucket was dropped
+	timedOut bool
 	// patience follows the duration of the slowest scan so far. It is 0 before the first reply.
 	patience time.Duration
 }
 
 // listPart tracks the progress of one partition within a round.
 type listPart struct {
-	pl   ring.Placement
-	need int // number of owners that must respond
-	// tried is a bit set of the owners that were queried, and responded is the number that replied.
-	// slow counts the outstanding requests that are overdue, and fast counts the others.
-	tried                 uint64
-	responded, fast, slow int
+	pl    ring.Placement
+	tally quorum.Tally
 	// lookups is the number of times that the placement was looked up again after a rejection.
 	// generation is incremented whenever a lookup finds a different placement.
 	lookups, generation int
@@ -98,7 +95,7 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 	from, to := of.partitionRange(g.total)
 	g.first, g.parts = from, make([]listPart, to-from)
 	for i := range g.parts {
-		g.parts[i] = g.newPart(v.ForStrictRead(v.Placement(from + i)))
+		g.place(&g.parts[i], v, from+i)
 	}
 
 	return g, g.run(ctx)
@@ -107,9 +104,23 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 // part returns the state of a partition that is being listed.
 func (g *listRound) part(partition uint32) *listPart { return &g.parts[int(partition)-g.first] }
 
-// newPart returns the initial state of a partition.
-func (g *listRound) newPart(pl ring.Placement) listPart {
-	return listPart{pl: pl, need: max(requiredReplicas(g.cons.R, g.cons.Level, len(pl.Owners)), g.cons.PR)}
+// place starts a partition's tally under the view v. It aborts the round if the partition may have
+// lost acknowledged writes, or has too few owners.
+func (g *listRound) place(p *listPart, v *ring.View, partition int) {
+	p.pl = v.Placement(partition)
+	q := v.ReadQuorum(p.pl, g.cons.ReadDemand())
+	p.tally = quorum.NewTally(q)
+
+	switch {
+	case q.InDoubt, g.cons.linearizable && v.ConsensusQuorum(p.pl).InDoubt:
+		g.abortErr = ErrInDoubt
+	case g.abortErr == nil && p.tally.Status() == quorum.Impossible:
+		g.causes = append(g.causes, ReplicaError{
+			Node: g.l.c.self,
+			Err:  fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(q.Voters), partition),
+		})
+		g.abortErr = g.failure(p, g.timedOut)
+	}
 }
 
 // rankForListing orders the members for listings: this node first, then the usable peers by
@@ -140,13 +151,11 @@ func (g *listRound) run(ctx context.Context) error {
 	slow := time.NewTicker(minPatience)
 	defer slow.Stop()
 
-	for {
+	hasOutstanding := func() bool { return len(g.inFlight) > 0 && g.abortErr == nil }
+	for g.abortErr == nil {
 		if unsatisfiable := g.sendScans(ctx); unsatisfiable != nil {
-			drain(ctx, g.ended, func() bool { return len(g.inFlight) > 0 && g.droppedErr == nil }, g.report)
-			if g.droppedErr != nil {
-				return g.droppedErr
-			}
-			return g.failure(unsatisfiable, g.timedOut)
+			Drain(ctx, stragglersWait, g.ended, hasOutstanding, g.report)
+			return cmp.Or(g.abortErr, g.failure(unsatisfiable, g.timedOut))
 		}
 
 		if g.firstIncomplete() == nil {
@@ -164,30 +173,24 @@ func (g *listRound) run(ctx context.Context) error {
 		case <-callerCtx.Done():
 			return g.failure(g.firstIncomplete(), true)
 		}
-
-		if g.droppedErr != nil {
-			return g.droppedErr
-		}
 	}
+
+	return g.abortErr
 }
 
 // firstIncomplete returns the first partition that lacks its quorum, or nil if all quorums are met.
 func (g *listRound) firstIncomplete() *listPart {
-	i := slices.IndexFunc(g.parts, func(p listPart) bool { return p.responded < p.need })
-	if i < 0 {
-		return nil
+	for i := range g.parts {
+		if p := &g.parts[i]; !p.tally.Progress().IsMet() {
+			return p
+		}
 	}
-	return &g.parts[i]
+	return nil
 }
 
 func (g *listRound) failure(p *listPart, timeout bool) error {
-	return &QuorumError{
-		Op:       "list",
-		Required: p.need,
-		Received: p.responded,
-		Timeout:  timeout,
-		Causes:   g.causes,
-	}
+	fail := &QuorumError{Op: "list", Timeout: timeout, Causes: g.causes}
+	return fail.WithVotes(p.tally.Progress())
 }
 
 // sendScans requests every partition that needs more replies, with one call per node. It returns a
@@ -196,34 +199,18 @@ func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 	calls := make(map[ring.NodeID]*listCall)
 	for i := range g.parts {
 		p := &g.parts[i]
-		for p.responded+p.fast < p.need {
-			owner := g.nextOwner(p)
-			if owner < 0 {
-				break
-			}
+		if p.tally.Status() == quorum.Impossible {
+			return p
+		}
 
-			p.tried |= 1 << owner
-			p.fast++
-			id := p.pl.Owners[owner]
+		for id, ok := p.tally.Next(g.rank); ok; id, ok = p.tally.Next(g.rank) {
 			if calls[id] == nil {
 				calls[id] = &listCall{node: id}
 			}
 
-			calls[id].partitions = append(calls[id].partitions, ring.PartitionVersion{
-				Partition:     uint32(g.first + i),
-				PlacementHash: p.pl.Hash,
-			})
-			calls[id].generations = append(calls[id].generations, p.generation)
-		}
-
-		if p.need > len(p.pl.Owners) {
-			g.causes = append(g.causes, ReplicaError{
-				Node: g.l.c.self,
-				Err:  fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(p.pl.Owners), g.first+i),
-			})
-		}
-		if p.responded+p.fast+p.slow < p.need {
-			return p
+			call := calls[id]
+			call.partitions = append(call.partitions, p.pl.PartitionVersion())
+			call.generations = append(call.generations, p.generation)
 		}
 	}
 
@@ -232,18 +219,6 @@ func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 	}
 
 	return nil
-}
-
-// nextOwner returns the index of the best-ranked owner that has not been queried, or -1 if there is
-// none.
-func (g *listRound) nextOwner(p *listPart) int {
-	best := -1
-	for i, id := range p.pl.Owners {
-		if p.tried&(1<<i) == 0 && (best < 0 || g.rank[id] < g.rank[p.pl.Owners[best]]) {
-			best = i
-		}
-	}
-	return best
 }
 
 // start runs call on another goroutine.
@@ -336,8 +311,7 @@ func (g *listRound) hedge(now time.Time) {
 		g.l.c.metrics.hedges.Inc()
 		call.slow = true
 		for p := range g.currentParts(call) {
-			p.fast--
-			p.slow++
+			p.tally.Hedge(call.node)
 		}
 	}
 }
@@ -361,7 +335,7 @@ func (g *listRound) report(call *listCall) {
 		call.err = checkReply(g.req.Span, call)
 	}
 	if errors.Is(call.err, replica.ErrGone) {
-		g.droppedErr = call.err
+		g.abortErr = call.err
 		return
 	}
 
@@ -373,13 +347,10 @@ func (g *listRound) report(call *listCall) {
 	}
 
 	for p, pv := range g.currentParts(call) {
-		if call.slow {
-			p.slow--
-		} else {
-			p.fast--
-		}
 		if _, no := slices.BinarySearch(rejected, pv.Partition); responded && !no {
-			p.responded++
+			p.tally.Ack(call.node)
+		} else {
+			p.tally.Fail(call.node)
 		}
 	}
 
@@ -411,19 +382,17 @@ func (g *listRound) reassignRejected(call *listCall) {
 	failed := false
 	for _, n := range call.reply.Rejected {
 		p := g.part(n)
-		pl := v.ForStrictRead(v.Placement(int(n)))
+		pl := v.Placement(int(n))
 		switch {
 		case p.lookups == maxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
 			failed = true
 		case pl.Hash == p.pl.Hash:
 			p.lookups++
-			if i := ownerIndex(pl, call.node); i >= 0 {
-				p.tried &^= 1 << i
-			}
+			p.tally.Retry(call.node)
 		default:
-			lookups, generation := p.lookups+1, p.generation+1
-			*p = g.newPart(pl)
-			p.lookups, p.generation = lookups, generation
+			p.lookups++
+			p.generation++
+			g.place(p, v, int(n))
 		}
 	}
 
@@ -504,5 +473,5 @@ func (g *listRound) isOnWriteQuorum(e object.Entry, responses []object.Entry) bo
 			equal++
 		}
 	}
-	return equal >= writeQuorum(g.cons, p.pl)
+	return equal >= p.pl.WriteQuorum(g.cons.WriteDemand()).Needed
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 
-	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
@@ -186,24 +185,15 @@ func (p *put) readPrior(ctx context.Context, plan datatype.Plan, lookup *recordL
 	p.prior.Object = object.Merge(p.prior.Object, res.Object)
 
 	// A client that asks for a single replica while a majority is up has chosen to miss writes.
-	owners, majority := res.Received-res.Hinted, ring.Majority(len(p.pl.Owners))
+	owners := res.Received - res.Hinted
 	switch {
-	case owners >= majority, owners >= res.Required && p.c.numUsable(p.pl.Owners) >= majority:
+	case res.hasOwnerMajority, owners >= res.Required && p.pl.OwnerMajority().IsMetBy(p.c.isUsable):
 		p.target.Reach = datatype.ReachedMajority
 	case owners > 0 || !p.asFallback:
 		p.target.Reach = min(p.target.Reach, datatype.ReachedMinority)
 	}
 
 	return err
-}
-
-func (c *Coordinator) numUsable(nodes []ring.NodeID) (n int) {
-	for _, id := range nodes {
-		if c.isUsable(id) {
-			n++
-		}
-	}
-	return n
 }
 
 // applyLogged updates this node's replica of the key, or its hint if it is a fallback.

@@ -37,22 +37,21 @@ var errOrderUnknown = errors.New("coordinator: a concurrent command may have dis
 // mayOmitRead reports whether an overwrite may be stored before the key is read.
 func (p *put) mayOmitRead() bool {
 	c, cons := p.c, p.req.Consistency
-	if p.req.Kind == object.AttemptRetry || cons.PR > 0 || c.replica.View().InDoubt(p.pl.Partition) {
+	v := c.replica.View()
+	if p.req.Kind == object.AttemptRetry || cons.PR > 0 || v.ConsensusQuorum(p.pl).InDoubt {
 		return false
 	}
 
-	responsive := 0
-	for _, id := range p.pl.Owners {
-		switch isUsable := c.isUsable(id); {
-		case !isUsable && c.isSloppy(cons):
-			return false // A hint would count towards the quorum, but reports nothing.
-		case id == c.self || isUsable && c.hasRespondedWithin(id, majorityFreshness):
-			responsive++
-		}
+	isUnusable := func(id ring.NodeID) bool { return !c.isUsable(id) }
+	if c.isSloppy(cons) && slices.ContainsFunc(p.pl.Owners, isUnusable) {
+		return false // A hint would count towards the quorum, but reports nothing.
 	}
 
-	owners := len(p.pl.Owners)
-	return responsive >= max(ring.Majority(owners), requiredReplicas(cons.W, cons.Level, owners))
+	// The responsive owners must be a majority, and enough for W.
+	d := ring.Demand{Size: cons.WriteDemand().Size, Owners: p.pl.OwnerMajority().Needed, IsSloppy: c.isSloppy(cons)}
+	return v.ReadQuorum(p.pl, d).IsMetBy(func(id ring.NodeID) bool {
+		return id == c.self || c.isUsable(id) && c.hasRespondedWithin(id, majorityFreshness)
+	})
 }
 
 func (c *Coordinator) hasRespondedWithin(id ring.NodeID, d time.Duration) bool {

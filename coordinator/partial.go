@@ -31,6 +31,16 @@ func (c *Coordinator) mayBePartial(req *GetRequest) bool {
 	return len(req.Session) == 0 && req.WriteBack == nil && !req.forWatch
 }
 
+// mustBePartial reports whether the read accepts a partial result, and would have its quorum if no
+// owners were down.
+func (g *get) mustBePartial(req *GetRequest) bool {
+	q := g.quorum
+	if !g.c.mayBePartial(req) || q.IsRaised && !req.bestEffort {
+		return false
+	}
+	return q.IsMetBy(ring.In(q.Voters)) && !q.IsMetBy(g.c.mayBeUp)
+}
+
 // mayBeFragment reports whether the responses so far may hold only the edits that were applied to
 // a map or counter during a fault. R such responses do not make a quorum, even if the owners are
 // not yet known to be down.
@@ -49,6 +59,8 @@ func (g *get) mayBeFragment() bool {
 // overload is not down, and neither is a node that has just responded to a ping.
 func (c *Coordinator) isDown(id ring.NodeID) bool { return !c.isUsable(id) && !c.isHalfOpen(id) }
 
+func (c *Coordinator) mayBeUp(id ring.NodeID) bool { return !c.isDown(id) }
+
 // liveOwners returns the elements of order whose owners are not known to be down.
 func (g *get) liveOwners(order []int) []int {
 	return slices.DeleteFunc(slices.Clone(order), func(i int) bool { return g.c.isDown(g.nodes[i]) })
@@ -61,7 +73,8 @@ func (g *get) liveOwners(order []int) []int {
 // A [*QuorumError] comes with the merge of the responses that did arrive.
 func (g *get) readReachable(ctx context.Context, req *GetRequest, live []int) (GetResult, error) {
 	order := slices.Concat(live, g.addFallbacks())
-	g.core = quorum.NewGet(quorum.GetConfig{Owners: len(g.pl.Owners), Order: order, R: len(order)})
+	everyNode := ring.Quorum{Voters: g.quorum.Voters, Needed: len(order)}
+	g.core = quorum.NewGet(quorum.GetConfig{Quorum: everyNode, Order: order})
 
 	g.awaitReachable(ctx, len(live), req.bestEffort && len(live) == 0)
 	if g.abortErr != nil {
@@ -131,13 +144,13 @@ func (g *get) isSufficient(numLive int) bool {
 func (g *get) reachableError(ctx context.Context, live []int) error {
 	fail := &QuorumError{
 		Op:       "get",
-		Required: g.needed,
+		Required: g.quorum.Needed,
 		Received: g.core.Received(),
 		Timeout:  isExpired(ctx) || g.timedOut,
 		Causes:   g.causes,
 	}
 
-	for i, id := range g.pl.Owners {
+	for i, id := range g.quorum.Voters {
 		if !slices.Contains(live, i) {
 			fail.Causes = append(fail.Causes, ReplicaError{Node: id, Err: rpc.ErrUnreachable})
 		}

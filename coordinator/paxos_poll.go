@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator/breaker"
+	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
@@ -16,10 +17,6 @@ import (
 	"starling/store/object"
 	"starling/store/replica"
 )
-
-// votesNeeded returns the ring's write quorum. Every kind of round uses it, because the quorums of
-// any two rounds must overlap.
-func votesNeeded(pl ring.Placement) int { return ring.Majority(len(pl.Owners)) + pl.ExtraAcks() }
 
 // poll is a consensus round in progress.
 type poll struct {
@@ -34,6 +31,7 @@ type poll struct {
 	// lists the peers that are contacted only if the round needs them.
 	spare, down []ring.NodeID
 	votes       chan vote // has capacity for every replica
+	tally       quorum.Tally
 }
 
 // vote is one replica's response in a round.
@@ -76,7 +74,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	if kind == roundAccept || !hasQuorum || q.reply.Provisional {
 		q.requestVotes(ctx, len(q.spare))
 	} else {
-		q.requestVotes(ctx, votesNeeded(p.pl)-1)
+		q.requestVotes(ctx, p.quorum.Needed-1)
 	}
 
 	err = q.awaitQuorum(ctx, r)
@@ -92,7 +90,8 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuoru
 		q.req.Fetch = true
 	}
 
-	replicas := p.pl.AppendWriters(nil)
+	replicas := p.quorum.Voters
+	q.tally = quorum.NewTally(p.quorum)
 	order, numUsable := p.c.rankNodes(replicas, breaker.Write)
 	q.spare = make([]ring.NodeID, len(order))
 	q.votes = make(chan vote, len(order))
@@ -101,7 +100,7 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuoru
 		q.spare[k] = replicas[i]
 	}
 
-	hasQuorum = numUsable >= votesNeeded(p.pl)
+	hasQuorum = p.quorum.IsMetBy(ring.In(q.spare[:numUsable]))
 	if hasQuorum {
 		q.spare, q.down = q.spare[:numUsable:numUsable], q.spare[numUsable:]
 	}
@@ -184,16 +183,14 @@ func (q *poll) requestAllVotes(ctx context.Context) {
 // awaitQuorum waits for a quorum of votes. It contacts the spare replicas if a replica fails,
 // rejects the request or is slow.
 func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
-	needed := votesNeeded(q.pl)
-	fail := &QuorumError{Op: opOf(&q.Change), Required: needed}
-	q.voters = make([]ring.NodeID, 0, needed)
-	provisional := false
+	fail := &QuorumError{Op: opOf(&q.Change), Required: q.quorum.Needed}
+	q.voters = make([]ring.NodeID, 0, q.quorum.Needed)
 	slow := time.NewTimer(stragglersWait)
 	defer slow.Stop()
 
-	for fail.Received < needed {
-		if cap(q.votes)-len(q.down)-len(fail.Causes) < needed {
-			if cap(q.votes)-len(fail.Causes) < needed || q.mayWinLater(fail) {
+	for q.tally.Status() != quorum.Done {
+		if !q.tally.IsPossibleWithout(q.down) {
+			if q.tally.Status() == quorum.Impossible || q.mayWinLater(fail) {
 				return fail
 			}
 			q.requestAllVotes(ctx)
@@ -205,14 +202,11 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 				return v.err
 			}
 
-			if v.err == nil && r.AddReply(v.reply) {
+			if q.count(v, r, fail) {
 				q.voters = append(q.voters, v.from)
-				provisional = provisional || v.reply.Provisional
-				fail.Received++
 				continue
 			}
 
-			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 			fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
 			if !q.hasLock && !v.reply.Object.Absent() {
 				q.missed = v.reply.Object
@@ -232,10 +226,23 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 		q.requestVotes(ctx, len(q.spare))
 	}
 
-	if provisional {
+	if q.tally.NeedsExtraVote() {
 		return q.corroborate(ctx, r, fail)
 	}
 	return nil
+}
+
+// count adds a response to the tally and to fail, and reports whether it is a vote for the round.
+func (q *poll) count(v vote, r *register.Round, fail *QuorumError) bool {
+	if v.err == nil && r.AddReply(v.reply) {
+		q.tally.Vote(v.from, v.reply.Provisional)
+		fail.Received++
+		return true
+	}
+
+	q.tally.Fail(v.from)
+	fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
+	return false
 }
 
 const (
@@ -267,24 +274,18 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 	began := time.Now()
 	isUp := func(id ring.NodeID) bool { return id == q.c.self || q.c.opts.Membership.Alive(id) }
 	isAwaited := func(id ring.NodeID) bool {
-		if slices.Contains(q.voters, id) ||
-			slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id }) {
-			return false
-		}
-		return isUp(id) || time.Since(began) < corroborationWait && !q.c.isSlowVoter(id)
+		return q.tally.IsAwaited(id) && (isUp(id) || time.Since(began) < corroborationWait && !q.c.isSlowVoter(id))
 	}
 
-	replicas := q.pl.AppendWriters(nil)
 	recheck := time.NewTicker(stragglersWait)
 	defer recheck.Stop()
 
-	for len(q.votes) > 0 || slices.ContainsFunc(replicas, isAwaited) {
+	for len(q.votes) > 0 || slices.ContainsFunc(q.quorum.Voters, isAwaited) {
 		select {
 		case v := <-q.votes:
-			if v.err == nil && r.AddReply(v.reply) {
+			if q.count(v, r, fail) && !q.tally.NeedsExtraVote() {
 				return nil
 			}
-			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 		case <-recheck.C:
 		case <-ctx.Done():
 			// The deadline has passed while a replica may still vote, so the round fails. If it

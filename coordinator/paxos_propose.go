@@ -38,6 +38,7 @@ type proposer struct {
 	// State of the current attempt.
 	epoch  uint64
 	pl     ring.Placement
+	quorum ring.Quorum
 	own    object.Object
 	voters []ring.NodeID
 }
@@ -188,7 +189,7 @@ func (p *proposer) loadState() (err error) {
 	v := p.c.replica.View()
 	p.epoch = v.Epoch()
 	p.pl = v.Placement(int(p.ref.Partition))
-	if v.InDoubt(p.pl.Partition) {
+	if p.quorum = v.ConsensusQuorum(p.pl); p.quorum.InDoubt {
 		return ErrInDoubt
 	}
 	p.own, err = p.c.replica.Read(p.ref, p.pl.Hash)

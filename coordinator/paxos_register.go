@@ -147,8 +147,8 @@ func (c *Coordinator) decideVia(
 		if err != nil {
 			return Decision{}, err
 		}
-		if len(pl.Owners) == 0 && c.replica.View().InDoubt(pl.Partition) { // No owner is left to return this error.
-			return Decision{}, ErrInDoubt
+		if len(pl.Owners) == 0 && c.replica.View().ConsensusQuorum(pl).InDoubt {
+			return Decision{}, ErrInDoubt // No owner is left to return this error.
 		}
 
 		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change}, via)
@@ -173,9 +173,10 @@ func (c *Coordinator) decideAtOwner(
 		return c.proposeAt(ctx, via, req, 1, 0)
 	}
 
-	fail := &QuorumError{Op: opOf(&req.Change), Required: votesNeeded(pl)}
+	q := c.replica.View().ConsensusQuorum(pl)
+	fail := &QuorumError{Op: opOf(&req.Change), Required: q.Needed}
 	self := ownerIndex(pl, c.self)
-	if self >= 0 && (!c.disk.hasHung(diskPatience) || c.numUsable(pl.Owners) <= votesNeeded(pl)) {
+	if self >= 0 && (!c.disk.hasHung(diskPatience) || q.Spare(c.isUsable) < 1) {
 		d, err := c.propose(ctx, req.Ref, req.Change)
 		if !isLocalFault(err) {
 			return d, err
@@ -194,7 +195,7 @@ func (c *Coordinator) decideAtOwner(
 		}
 
 		i := order[n]
-		req.MayDecline = n == 0 && numUsable > votesNeeded(pl)
+		req.MayDecline = n == 0 && len(order) > 1 && q.Spare(c.isUsable) > 0
 		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n, patience)
 		if err == nil || !shouldTryNextOwner(err) {
 			return d, err

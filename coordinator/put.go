@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -49,7 +50,8 @@ type put struct {
 	ref        object.Ref
 	pl         ring.Placement
 	req        Write
-	core       *quorum.Put
+	quorum     ring.Quorum
+	core       quorum.Put
 	self       int // index of this node, or of the replica for which it is the fallback
 	asFallback bool
 	span       *trace.Span // trace span of the request; set by run
@@ -90,18 +92,14 @@ type put struct {
 func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self int, asFallback bool) *put {
 	cons := req.Consistency
 	cfg := quorum.PutConfig{
-		Owners:   len(pl.Owners),
-		Extra:    pl.ExtraAcks(),
-		W:        max(requiredReplicas(cons.W, cons.Level, len(pl.Owners)), cons.PW),
-		PW:       cons.PW,
+		Quorum:   pl.WriteQuorum(cons.WriteDemand()),
 		Self:     self,
 		Fallback: asFallback,
 		Hints:    c.opts.Hints,
 		Sloppy:   c.isSloppy(cons),
 	}
 
-	n := len(pl.Owners) + pl.ExtraAcks()
-	nodes := make([]ring.NodeID, n, 2*n)
+	n := len(cfg.Quorum.Voters)
 	p := &put{
 		c:          c,
 		ref:        ref,
@@ -111,9 +109,10 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self 
 		asFallback: asFallback,
 		nowMS:      c.nowMS(),
 		core:       quorum.NewPut(cfg),
-		replicas:   pl.AppendWriters(nodes[:0]),
+		replicas:   cfg.Quorum.Voters,
+		quorum:     cfg.Quorum,
 		up:         make([]bool, n),
-		holders:    nodes[n : 2*n],
+		holders:    make([]ring.NodeID, n),
 		events:     make(chan putEvent, 3*n),
 		rows:       c.opts.Admission.Hold(),
 	}
@@ -134,7 +133,7 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 	p.span = trace.From(ctx)
 	p.waiter.batch = batchOf(ctx)
 	p.span.SetInt("partition", p.pl.Partition)
-	p.span.SetInt("w", p.core.Required())
+	p.span.SetInt("w", p.quorum.Needed)
 
 	if err := p.precheck(); err != nil {
 		return PutResult{}, err
@@ -163,15 +162,8 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 		return PutResult{}, p.droppedErr
 	}
 	if p.core.Status() != quorum.Done {
-		need, received := p.core.Shortfall()
-		return PutResult{}, &QuorumError{
-			Op:           "put",
-			Required:     need,
-			Received:     received,
-			MaybeApplied: true,
-			Timeout:      timeout,
-			Causes:       p.causes,
-		}
+		fail := &QuorumError{Op: "put", MaybeApplied: true, Timeout: timeout, Causes: p.causes}
+		return PutResult{}, fail.WithVotes(p.core.Progress())
 	}
 
 	return p.result(written), nil
@@ -235,7 +227,7 @@ func (p *put) writeLocal(write func() (object.WriteResult, error)) (object.Write
 // recently had space. It also marks the replicas that are down as failed, so that the put does not
 // complete before their hints are stored.
 func (p *put) precheck() error {
-	fail := &QuorumError{Op: "put", Required: p.core.Required()}
+	fail := &QuorumError{Op: "put", Required: p.quorum.Needed}
 	if p.core.Status() == quorum.Impossible {
 		fail.Causes = []ReplicaError{{
 			Node: p.c.self,
@@ -270,48 +262,47 @@ func (p *put) precheck() error {
 
 // hasEnoughUsable reports whether the usable replicas and fallbacks can form a quorum.
 func (p *put) hasEnoughUsable() bool {
-	down, ownersUp := 0, 0
-	for i, up := range p.up {
-		switch {
-		case !up:
+	down := 0
+	for _, up := range p.up {
+		if !up {
 			down++
-		case i < len(p.pl.Owners):
-			ownersUp++
 		}
 	}
 
-	if down == 0 {
-		return true
-	}
-
-	votes := len(p.replicas) - down
-	if p.c.isSloppy(p.req.Consistency) {
-		fallbacks := p.fallbacks.count()
+	hints := 0
+	if down > 0 && p.c.isSloppy(p.req.Consistency) {
+		hints = p.fallbacks.count()
 		if p.asFallback {
-			fallbacks++
+			hints++
 		}
-		votes += min(down, fallbacks)
 	}
 
-	return ownersUp >= p.req.Consistency.PW && votes >= p.core.Required()
+	return p.quorum.Progress(p.isUp, min(down, hints)).IsMet()
 }
+
+func (p *put) isUp(id ring.NodeID) bool { return p.up[slices.Index(p.replicas, id)] }
 
 // checkHintSpace rejects a put whose quorum depends on hints for which no node recently had space.
 func (p *put) checkHintSpace() error {
 	var causes []ReplicaError
+	hints := 0
 	for i, id := range p.replicas {
-		if !p.up[i] && !p.c.hasRoomForHints(id) {
+		switch {
+		case p.up[i]:
+		case p.c.hasRoomForHints(id):
+			hints++
+		default:
 			causes = append(causes, ReplicaError{Node: id, Err: errDown})
 		}
 	}
 
-	if len(p.replicas)-len(causes) >= p.core.Required() {
+	if p.quorum.Progress(p.isUp, hints).IsMet() {
 		return nil
 	}
 
 	return &QuorumError{
 		Op:       "put",
-		Required: p.core.Required(),
+		Required: p.quorum.Needed,
 		Causes:   append(causes, ReplicaError{Node: p.c.self, Err: errNoRoomForHints}),
 	}
 }
@@ -477,7 +468,7 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 	}
 
 	if p.core.Status() == quorum.Impossible && p.droppedErr == nil {
-		drain(ctx, p.events, p.core.HasOutstanding, report)
+		Drain(ctx, stragglersWait, p.events, p.core.HasOutstanding, report)
 	}
 	return timeout
 }
@@ -529,10 +520,11 @@ func (p *put) report(e putEvent) {
 	}
 }
 
-// drain passes events to report for as long as hasOutstanding returns true, but at most for
-// stragglersWait.
-func drain[E any](ctx context.Context, events <-chan E, hasOutstanding func() bool, report func(E)) {
-	ctx, cancel := context.WithTimeout(ctx, stragglersWait)
+// Drain passes events to report for as long as hasOutstanding returns true, but at most for limit.
+func Drain[E any](
+	ctx context.Context, limit time.Duration, events <-chan E, hasOutstanding func() bool, report func(E),
+) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
 	for hasOutstanding() {
@@ -549,7 +541,7 @@ func (p *put) result(w object.WriteResult) PutResult {
 	res := PutResult{
 		Dot:         w.Dot,
 		ModifiedMS:  p.nowMS,
-		Required:    p.core.Required(),
+		Required:    p.quorum.Needed,
 		Coordinator: p.c.self,
 		Replicas:    make([]Receipt, len(p.replicas)),
 	}

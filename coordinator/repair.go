@@ -39,7 +39,7 @@ func (g *get) repairStale() {
 
 	r := repair{ref: g.ref, placementHash: g.pl.Hash, merged: g.core.Merged(), span: g.span.Start("repair")}
 	for _, i := range stale {
-		r.owners = append(r.owners, g.pl.Owners[i])
+		r.owners = append(r.owners, g.quorum.Voters[i])
 	}
 
 	if !g.c.queueRepair(r) {

@@ -107,19 +107,19 @@ func (c *Coordinator) getWithHistory(
 // the member may hold the write that the session saw.
 func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	merged := g.core.Merged()
-	if !g.core.AllOwnersResponded() || g.pl.ExtraAcks() > 0 {
+	if !g.core.AllOwnersResponded() || len(g.pl.Writers()) > len(g.quorum.Voters) {
 		return merged, false
 	}
 
 	var others []ring.NodeID
 	for _, m := range g.c.replica.View().Ring().Members() {
-		if !slices.Contains(g.pl.Owners, m.ID) {
+		if !slices.Contains(g.quorum.Voters, m.ID) {
 			others = append(others, m.ID)
 		}
 	}
 
 	hinted, readHints := g.readAll(ctx, others)
-	owned, readOwners := g.readAll(ctx, g.pl.Owners)
+	owned, readOwners := g.readAll(ctx, g.quorum.Voters)
 	merged = object.Merge(merged, object.Merge(hinted, owned))
 	return merged, readHints && readOwners || merged.Vector.Satisfies(g.session)
 }

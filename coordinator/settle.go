@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
@@ -138,28 +139,10 @@ func (c *Coordinator) recordVote(req *SettleRequest, reply *SettleReply) (wait f
 	return wait, errors.Join(err, malformed)
 }
 
-// settleQuorum returns the number of replicas that must vote in each phase of a ballot. ok is false
-// if too many owners have lost their logs, and with them possibly a verdict.
-func (c *Coordinator) settleQuorum(pl ring.Placement) (need int, ok bool) {
-	switch c.replica.View().LogLoss(pl.Partition) {
-	case ring.MajorityLost:
-		return 0, false
-	case ring.MinorityLost:
-		return len(pl.Owners) + pl.ExtraAcks(), true
-	}
-
-	return ring.Majority(len(pl.Owners)) + pl.ExtraAcks(), true
-}
-
-// voters returns the usable replicas of a partition, including this node.
-func (c *Coordinator) voters(pl ring.Placement) []ring.NodeID {
-	return slices.DeleteFunc(pl.AppendWriters(nil), c.isDown)
-}
-
 // canSettle reports whether this node is an owner, and enough replicas are up to vote in a ballot.
 func (c *Coordinator) canSettle(pl ring.Placement) bool {
-	need, ok := c.settleQuorum(pl)
-	return ok && ownerIndex(pl, c.self) >= 0 && len(c.voters(pl)) >= need
+	q := c.replica.View().SettleQuorum(pl)
+	return !q.InDoubt && ownerIndex(pl, c.self) >= 0 && q.IsMetBy(c.mayBeUp)
 }
 
 var (
@@ -231,27 +214,37 @@ func (b *ballot) prepare(
 // first quorum that votes for it. If a vote is provisional, it waits for one more.
 func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []SettleReply, err error) {
 	req.Ref, req.PlacementHash, req.Ballot = b.ref, b.pl.Hash, b.number
-	need, ok := b.c.settleQuorum(b.pl)
-	voters := b.c.voters(b.pl)
-	if !ok || !b.c.tasks.start(len(voters)) {
+	q := b.c.replica.View().SettleQuorum(b.pl)
+	if q.InDoubt {
 		return nil, errCannotSettle
 	}
 
-	results := make(chan EntryResult[SettleReply], len(voters))
-	for _, id := range voters {
+	type response struct {
+		from ring.NodeID
+		SettleReply
+		err error
+	}
+
+	tally := quorum.NewTally(q)
+	responses := make(chan response, len(q.Voters))
+	for _, id := range q.Voters {
+		if b.c.isDown(id) || !b.c.tasks.start(1) {
+			tally.Fail(id)
+			continue
+		}
+
 		b.send(ctx, id, req, func(reply SettleReply, err error) {
-			results <- EntryResult[SettleReply]{Value: reply, Err: err}
+			responses <- response{id, reply, err}
 			b.c.tasks.done(1)
 		})
 	}
 
 	err = errCannotSettle
-	isProvisional := func(r SettleReply) bool { return r.IsProvisional }
 	var extraVoteDue <-chan time.Time
 
-	for left := len(voters); len(votes)+left >= need; left-- {
-		if len(votes) >= need {
-			if left == 0 || len(votes) > need || !slices.ContainsFunc(votes, isProvisional) {
+	for tally.Status() != quorum.Impossible {
+		if tally.Status() == quorum.Done {
+			if !tally.NeedsExtraVote() || !tally.HasAwaited() {
 				return votes, nil
 			}
 			extraVoteDue = time.After(extraVoteTimeout)
@@ -262,15 +255,17 @@ func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []S
 			return nil, ctx.Err()
 		case <-extraVoteDue:
 			return votes, nil
-		case r := <-results:
+		case r := <-responses:
 			switch {
-			case r.Err != nil:
-				err = r.Err
-			case r.Value.Promised != b.number:
-				b.number = r.Value.Promised
+			case r.err != nil:
+				tally.Fail(r.from)
+				err = r.err
+			case r.Promised != b.number:
+				b.number = r.Promised
 				return nil, errPreempted
 			default:
-				votes = append(votes, r.Value)
+				tally.Vote(r.from, r.IsProvisional)
+				votes = append(votes, r.SettleReply)
 			}
 		}
 	}

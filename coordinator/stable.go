@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,9 +9,7 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
-	"starling/store/datatype"
 	"starling/store/object"
-	"starling/store/replica"
 )
 
 // GetStable returns a state of a key that no later strict quorum read can undo, even after crashes,
@@ -62,63 +59,16 @@ func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key
 		return err
 	}
 
-	fail := &QuorumError{Op: "put", Required: max(1, ring.Majority(len(pl.Owners))) + pl.ExtraAcks()}
-	targets := slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
-		isDown := !c.isUsable(id) && !c.isHalfOpen(id)
-		if isDown {
-			fail.Causes = append(fail.Causes, ReplicaError{id, errDown})
-		}
-		return isDown
-	})
-
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	results, ok := c.replicateToAll(ctx, targets, ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o}, 0)
-	if !ok {
-		return rpc.ErrNotReady
+	w := c.newWriteBack("put", pl.MajorityWrite(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o})
+	if err := w.run(ctx); err != nil {
+		return err
 	}
 
-	var linger <-chan time.Time
-	for range targets {
-		select {
-		case r := <-results:
-			if r.Err != nil {
-				fail.Causes = append(fail.Causes, r)
-			} else if fail.Received++; fail.Received == fail.Required {
-				linger = time.After(mergeLinger)
-			}
-			continue
-		case <-linger:
-		case <-ctx.Done():
-			fail.Timeout = true
-		}
-		break
-	}
-
-	if fail.Received < fail.Required {
-		return fail
-	}
+	Drain(ctx, mergeLinger, w.results, w.tally.HasAwaited, w.report)
 	return nil
-}
-
-// replicateToAll sends req to the targets concurrently, and returns a channel that receives one
-// result for each. ok is false if the coordinator has stopped. ownBytes is as for replicateTo.
-func (c *Coordinator) replicateToAll(
-	ctx context.Context, targets []ring.NodeID, req ReplicateRequest, ownBytes int64,
-) (_ <-chan ReplicaError, ok bool) {
-	if !c.tasks.start(len(targets)) {
-		return nil, false
-	}
-
-	results := make(chan ReplicaError, len(targets))
-	for _, id := range targets {
-		c.tasks.spawn(func() {
-			defer c.tasks.done(1)
-			results <- ReplicaError{id, c.replicateTo(ctx, id, req, ownBytes)}
-		})
-	}
-	return results, true
 }
 
 // stabilize completes a get that has reached its quorum, and whose result res must not be undone by
@@ -155,9 +105,7 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 		}
 	}
 
-	// Like a write, the write-back needs one more acknowledgement for each pending or outgoing
-	// node.
-	return g.writeBack(ctx, res.Object, upToDate, writeBackQuorum{required: g.needed + g.pl.ExtraAcks()})
+	return g.writeBack("get", g.pl.WriteBackQuorum(g.quorum), res.Object, upToDate).run(ctx)
 }
 
 // stablePatience is how long the disk must hang before stable reads no longer wait for it. A wait
@@ -205,179 +153,4 @@ func (g *get) readDurable(ctx context.Context, id ring.NodeID) (object.Object, e
 	}
 	reply, err := g.c.readAt(ctx, id, req)
 	return reply.Object, err
-}
-
-// A writeBackQuorum describes the acknowledgements that a write-back needs.
-type writeBackQuorum struct {
-	// required is the total number of acknowledgements, including those for hints.
-	required int
-	// owners is the number of acknowledgements that must come from owners.
-	owners int
-	// fallbacks lists the nodes that can each store a hint for one replica that has failed. It is
-	// empty for a strict quorum.
-	fallbacks []ring.NodeID
-}
-
-// writeBack is the synchronous form of read repair. It returns nil once enough nodes have stored o
-// to satisfy q, or immediately if o is absent. upToDate lists the nodes that are known to have o.
-func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID, q writeBackQuorum) error {
-	acks, ownerAcks := 0, 0
-	countAck := func(id ring.NodeID) {
-		acks++
-		if slices.Contains(g.pl.Owners, id) {
-			ownerAcks++
-		}
-	}
-
-	hasQuorum := func() bool { return acks >= q.required && ownerAcks >= q.owners }
-	for _, id := range upToDate {
-		countAck(id)
-	}
-
-	if hasQuorum() || o.Absent() {
-		return nil
-	}
-
-	req := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o}
-	targets, needHints := g.selectWriteBackTargets(upToDate)
-	fail := &QuorumError{Op: "get"}
-	for _, id := range needHints {
-		fail.Causes = append(fail.Causes, ReplicaError{id, errDown})
-	}
-
-	results, ok := g.c.replicateToAll(ctx, targets, req, g.rows.Bytes())
-	if !ok {
-		return rpc.ErrNotReady
-	}
-
-	var hintResult <-chan ReplicaError // nil unless a hint for needHints[0] is in flight
-	for outstanding := len(targets); !hasQuorum() && !fail.Timeout && !errors.Is(fail, replica.ErrGone); {
-		// Hints do not wait for the outstanding replicas, because a stalled disk would use up the
-		// deadline.
-		if hintResult == nil && len(needHints) > 0 && len(q.fallbacks) > 0 && g.canHintsHelp(q, fail) {
-			req.HintFor = needHints[0]
-			hintResult = g.startHint(ctx, q.fallbacks[0], req)
-			q.fallbacks = q.fallbacks[1:]
-		}
-
-		if hintResult == nil && outstanding == 0 {
-			break
-		}
-
-		select {
-		case r := <-results:
-			outstanding--
-			if r.Err != nil {
-				fail.Causes = append(fail.Causes, r)
-				needHints = append(needHints, r.Node)
-				continue
-			}
-			countAck(r.Node)
-		case r := <-hintResult:
-			hintResult = nil
-			if r.Err != nil {
-				fail.Causes = append(fail.Causes, r)
-				continue
-			}
-			needHints = needHints[1:]
-			countAck(r.Node)
-		case <-ctx.Done():
-			fail.Timeout = true
-		}
-	}
-
-	switch {
-	case acks < q.required:
-		fail.Required, fail.Received = q.required, acks
-	case ownerAcks < q.owners:
-		fail.Required, fail.Received = q.owners, ownerAcks
-	default:
-		return nil
-	}
-
-	fail.Timeout = fail.Timeout || isExpired(ctx)
-	return fail
-}
-
-// canHintsHelp reports whether hints can still satisfy q after the failures in fail. They cannot if
-// too few owners remain, or if the key's placement has changed.
-func (g *get) canHintsHelp(q writeBackQuorum, fail *QuorumError) bool {
-	owners := len(g.pl.Owners)
-	for _, cause := range fail.Causes {
-		if slices.Contains(g.pl.Owners, cause.Node) {
-			owners--
-		}
-	}
-	return owners >= q.owners && !errors.Is(fail, replica.ErrStaleRing)
-}
-
-// selectWriteBackTargets divides the replicas that are not in upToDate into targets and nodes that
-// are down. Every reachable replica is a target, because the disk of any one replica may be slow or
-// full. A request to a node that is down could delay the outcome until the deadline.
-func (g *get) selectWriteBackTargets(upToDate []ring.NodeID) (targets, down []ring.NodeID) {
-	for _, id := range g.pl.AppendWriters(nil) {
-		if slices.Contains(upToDate, id) {
-			continue
-		}
-		hasResponded := id == g.via || slices.Contains(g.core.Responders(), slices.Index(g.nodes, id))
-		if hasResponded || g.c.isUsable(id) || g.c.isHalfOpen(id) {
-			targets = append(targets, id)
-		} else {
-			down = append(down, id)
-		}
-	}
-
-	return targets, down
-}
-
-// storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas
-// that are known to have o on disk.
-func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
-	q := writeBackQuorum{required: writeQuorum(cons, g.pl), owners: cons.PW}
-
-	// An import must leave a map where strict reads find it.
-	if g.c.properties(g.ref.Bucket).Mode == datatype.Map {
-		cons.Strict = true
-	}
-
-	if g.c.isSloppy(cons) {
-		v := g.c.replica.View()
-		q.fallbacks = g.c.selectFallbacks(v, g.pl, true)
-		if !g.pl.IsWriter(g.c.self) && v.Ring().Has(g.c.self) {
-			q.fallbacks = append(q.fallbacks, g.c.self)
-		}
-	}
-
-	err := g.writeBack(ctx, o, upToDate, q)
-	if fail, ok := errors.AsType[*QuorumError](err); ok {
-		fail.Op = "write-back"
-	}
-	return err
-}
-
-// startHint sends the hint req to a fallback. The first value on the returned channel is the
-// result. It arrives within hintTimeout, even if the fallback is this node and its disk has
-// stalled.
-func (g *get) startHint(ctx context.Context, fallback ring.NodeID, req ReplicateRequest) <-chan ReplicaError {
-	c, ownBytes := g.c, g.rows.Bytes()
-	result := make(chan ReplicaError, 2)
-	if !c.tasks.start(1) {
-		result <- ReplicaError{fallback, rpc.ErrNotReady}
-		return result
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
-	stop := context.AfterFunc(ctx, func() { result <- ReplicaError{fallback, ctx.Err()} })
-	c.tasks.spawn(func() {
-		defer c.tasks.done(1)
-		defer cancel()
-		defer stop()
-		err := c.replicateTo(ctx, fallback, req, ownBytes)
-		if err == nil {
-			c.metrics.hintsPlaced.Inc()
-		}
-		result <- ReplicaError{fallback, err}
-	})
-
-	return result
 }

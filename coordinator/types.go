@@ -32,7 +32,10 @@ const (
 	LevelAny
 )
 
-var levelNames = [...]string{"quorum", "one", "two", "three", "quorum", "all", "any"}
+var (
+	levelNames = [...]string{"quorum", "one", "two", "three", "quorum", "all", "any"}
+	levelSizes = [...]ring.Size{ring.Majority, 1, 2, 3, ring.Majority, ring.All, 1}
+)
 
 // String returns the level's name in the API, which is "quorum" for LevelDefault.
 func (l Level) String() string {
@@ -98,6 +101,20 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 	return c
 }
 
+// ReadDemand returns the demand of a strict read at this consistency.
+func (c Consistency) ReadDemand() ring.Demand { return ring.Demand{Size: c.size(c.R), Owners: c.PR} }
+
+// WriteDemand returns the demand of a write at this consistency.
+func (c Consistency) WriteDemand() ring.Demand { return ring.Demand{Size: c.size(c.W), Owners: c.PW} }
+
+// size returns count if it is positive, and otherwise the size of the level.
+func (c Consistency) size(count int) ring.Size {
+	if count > 0 {
+		return ring.Size(count)
+	}
+	return levelSizes[c.Level]
+}
+
 // GetRequest is a read of one key.
 type GetRequest struct {
 	Bucket, Key string
@@ -118,6 +135,8 @@ type GetRequest struct {
 	bestEffort       bool // set by [Coordinator.readAvailable]
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
 	forWatch         bool // asks Get to write its result back, and to set GetResult.sources
+	// atMost, unless it is 0, limits R.
+	atMost ring.Size
 	// lookup, unless nil, collects the replicas' records of an operation ID.
 	lookup *recordLookup
 	// stable and via are set by [Coordinator.GetStable].
@@ -141,6 +160,8 @@ type GetResult struct {
 	// onWriteQuorum is true if the request set checkWriteQuorum and a write quorum of replicas, at
 	// the same consistency, has exactly Object on disk.
 	onWriteQuorum bool
+	// hasOwnerMajority is true if a majority of the owners has responded.
+	hasOwnerMajority bool
 	// mayBeFragment is true if a map or counter was read from hints, and from no owner that has a
 	// full copy. A fallback may hold only the edits that it has applied itself.
 	mayBeFragment bool
@@ -395,6 +416,8 @@ func (r Role) String() string { return [...]string{"owner", "pending", "outgoing
 // Explanation describes what every replica and fallback stores for a key.
 type Explanation struct {
 	Partition int
+	// Quorum says which replicas must accept a proposal for a linearizable key.
+	Quorum ring.Quorum
 	// Agree is true if all owners and pending nodes responded with the same object.
 	Agree bool
 	// Replicas lists all owners, pending nodes, outgoing nodes and fallbacks, in that order. Each
@@ -447,6 +470,12 @@ type QuorumError struct {
 	Timeout bool
 	// Causes holds the errors received from individual replicas.
 	Causes []ReplicaError
+}
+
+// WithVotes sets e.Required and e.Received, and returns e.
+func (e *QuorumError) WithVotes(votes ring.Progress) *QuorumError {
+	e.Required, e.Received = votes.Required, votes.Received
+	return e
 }
 
 // ReplicaError is the error of one replica.

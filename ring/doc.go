@@ -6,7 +6,8 @@
 // created (Dynamo, section 6.2, strategy 3: "Q/S tokens per node, equal-sized partitions"). For
 // each partition, [New] ranks all members into a preference list (Dynamo, section 4.3) and makes
 // the first N the partition's targets. A [View] combines a ring with the members' in-sync bits,
-// which record the partitions that each member holds completely.
+// which record the partitions that each member holds completely. For every purpose, from a get to a
+// backup, a [Quorum] says which of a partition's replicas are enough. No other package computes one.
 //
 // # Requirements
 //
@@ -212,7 +213,7 @@
 // handoff. An administrator has to weigh that risk: two such steps at once can hide a write that
 // both nodes had acknowledged, just as the loss of both disks would. One such step can also
 // coincide with a leave: if c of {a, b, c} is lost and b is outgoing, a write may be only on b
-// until its handoff. Strict reads therefore still treat b as an owner ([View.ForStrictRead]).
+// until its handoff. Strict reads therefore still treat b as an owner ([View.ReadQuorum]).
 //
 // TestMajoritiesOverlap explores every interleaving of one write and one read in clusters of three
 // and four nodes that shrink and grow by two nodes at once. If any of these rules is omitted, it

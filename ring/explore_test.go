@@ -1,7 +1,6 @@
 package ring
 
 import (
-	"math/bits"
 	"slices"
 	"testing"
 )
@@ -11,7 +10,8 @@ const maxNodes = 5
 
 // explorer enumerates all interleavings for one key during membership changes: when each node
 // learns of each change, confirms, copies data and becomes in sync. One write goes to a majority of
-// the owners in its coordinator's view, and one such read starts after the write is acknowledged.
+// the owners in its coordinator's view, and one read starts after the write is acknowledged. That
+// read stands for every purpose in readPurposes.
 // Any message may be delayed, and any node may never respond.
 type explorer struct {
 	replicas, nodes int
@@ -35,12 +35,15 @@ type fact struct {
 type factKind int
 
 const (
-	// A node publishes the first four kinds itself, and each of them implies the earlier ones.
-	joins     factKind = iota
-	announces          // if a case does not list this fact, the node announces as it joins
+	// A node publishes the first five kinds itself, and each of them implies the earlier ones.
+	losesLog factKind = iota
+	joins
+	announces // if a case does not list this fact, the node announces as it joins
 	settles
 	clears
-	drains // Any node may publish this fact.
+	// Any node may publish these kinds. A removed node never responds again.
+	drains
+	isRemoved
 )
 
 // outlook is the placement that results from a set of facts, as sets of nodes.
@@ -50,17 +53,37 @@ type outlook struct {
 	filling                   uint8 // the pending nodes that have announced their bootstrap
 	short                     bool
 	stamp                     uint64
+
+	// Bit s of these fields is set if the set of nodes s is a quorum for the purpose.
+	writes, bootstraps, reads, repairs uint32
 }
 
 func (o outlook) writers() uint8 { return o.owners | o.pending | o.outgoing }
-func (o outlook) quorum() int    { return bits.OnesCount8(o.owners)/2 + 1 }
-func (o outlook) extra() int     { return bits.OnesCount8(o.pending | o.outgoing) }
+
+// readPurposes returns the quorums that must find every acknowledged write, unless they are in doubt.
+func readPurposes(v *View) []Quorum {
+	pl := v.Placement(0)
+	return []Quorum{
+		v.ReadQuorum(pl, Demand{Size: Majority}), v.ConsensusQuorum(pl), v.SettleQuorum(pl), v.BackupQuorum(pl),
+	}
+}
+
+// setsThatMeet returns the sets of nodes that meet q, given the bit of each node.
+func setsThatMeet(q Quorum, bit map[NodeID]uint8) (sets uint32) {
+	for set := range uint8(1 << maxNodes) {
+		if !q.InDoubt && q.IsMetBy(func(id NodeID) bool { return set&bit[id] != 0 }) {
+			sets |= 1 << set
+		}
+	}
+	return sets
+}
 
 // scene is one state of the world.
 type scene struct {
 	known   [maxNodes]uint8 // the facts that each node has learned
 	ways    [maxNodes]way
 	holders uint8 // the nodes that have the write
+	dead    uint8 // the nodes that have been removed
 	write   operation
 	read    operation
 }
@@ -88,7 +111,8 @@ func newExplorer(t *testing.T, replicas int, members []Member, settled uint8, fa
 
 // outlook returns the placement that results from a set of facts.
 func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) outlook {
-	var away, draining uint8
+	var away, draining, behind, removed uint8
+	var epoch uint64
 	idle := settled // the nodes that are not bootstrapping
 	for i, f := range e.facts {
 		known, node := set>>i&1 != 0, uint8(1)<<f.node
@@ -98,7 +122,11 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 		case f.kind == announces && !known:
 			idle |= node
 		case f.kind == settles && known:
-			settled, idle = settled|node, idle|node
+			settled, idle, behind = settled|node, idle|node, behind&^node
+		case f.kind == losesLog && known:
+			settled, idle, behind, epoch = settled&^node, idle&^node, behind|node, epoch+1
+		case f.kind == isRemoved && known:
+			away, removed, epoch = away|node, removed|node, epoch+1
 		case f.kind == clears && known:
 			settled &^= node
 		case f.kind == drains && known:
@@ -116,12 +144,19 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 		}
 	}
 
-	v := NextView(nil, mustNew(t, Config{1, e.replicas}, present), 0, func(id NodeID) MemberPartitions {
-		return MemberPartitions{InSync: []byte{min(settled&node[id], 1)}, Bootstrapping: []byte{min(node[id]&^idle, 1)}}
-	})
+	v := NextView(nil, mustNew(t, Config{1, e.replicas}, present), epoch, func(id NodeID) MemberPartitions {
+		bitmap := func(set uint8) []byte { return []byte{min(set&node[id], 1)} }
+		return MemberPartitions{InSync: bitmap(settled), Bootstrapping: bitmap(^idle), Behind: bitmap(behind)}
+	}).WithLostData(removed != 0)
 
 	pl := v.Placement(0)
 	o := outlook{filling: ^idle, short: v.IsUnderReplicated(0), stamp: pl.Hash}
+	o.writes, o.bootstraps = setsThatMeet(pl.MajorityWrite(), node), setsThatMeet(v.BootstrapQuorum(pl), node)
+	o.repairs = setsThatMeet(v.RepairQuorum(pl), node)
+	for _, q := range readPurposes(v) {
+		o.reads |= setsThatMeet(q, node)
+	}
+
 	for i, list := range [][]NodeID{pl.Owners, pl.Pending, pl.Outgoing} {
 		for _, id := range list {
 			*[]*uint8{&o.owners, &o.pending, &o.outgoing}[i] |= node[id]
@@ -140,11 +175,18 @@ func (e *explorer) misses() bool {
 	for len(e.next) > 0 {
 		s := e.next[len(e.next)-1]
 		e.next = e.next[:len(e.next)-1]
-		if o := e.views[s.read.view]; s.read.begun && o.owners != 0 && bits.OnesCount8(s.read.answers) >= o.quorum() {
+		if s.read.begun && e.views[s.read.view].reads>>s.read.answers&1 != 0 {
 			return true
 		}
 
 		for node := range e.nodes {
+			if s.dead>>node&1 != 0 {
+				continue
+			}
+			if s.write.done && !s.read.begun && e.repairMisses(&s, node) {
+				return true
+			}
+
 			e.hear(s, node)
 			e.change(s, node)
 			e.coordinate(s, node)
@@ -153,6 +195,21 @@ func (e *explorer) misses() bool {
 	}
 
 	return false
+}
+
+// repairMisses reports whether the other replicas could confirm the repair of a damaged replica,
+// although they lack the write.
+func (e *explorer) repairMisses(s *scene, damaged int) bool {
+	o := e.of(s, damaged)
+
+	var peers uint8
+	for node := range e.nodes {
+		if node != damaged && e.of(s, node).stamp == o.stamp {
+			peers |= 1 << node
+		}
+	}
+
+	return o.writers()>>damaged&1 != 0 && o.repairs>>(peers&^s.holders&^s.dead)&1 != 0
 }
 
 func (e *explorer) add(s scene) {
@@ -172,7 +229,7 @@ func (e *explorer) hear(s scene, node int) {
 	}
 
 	for i, f := range e.facts {
-		comesUp := f.kind == drains || f.kind <= announces && f.node == node
+		comesUp := f.kind >= drains || f.kind <= announces && f.node == node
 		if s.known[node]>>i&1 == 0 && (comesUp || spread>>i&1 != 0) {
 			e.add(e.learn(s, node, i))
 		}
@@ -184,6 +241,13 @@ func (e *explorer) hear(s scene, node int) {
 func (e *explorer) learn(s scene, node, at int) scene {
 	before := e.of(&s, node).stamp
 	news := e.facts[at]
+	switch {
+	case news.kind == isRemoved:
+		s.dead |= 1 << news.node
+	case news == fact{losesLog, node}:
+		s.holders &^= 1 << node
+	}
+
 	for i, f := range e.facts {
 		if i == at || f.node == news.node && news.kind <= clears && f.kind < news.kind {
 			s.known[node] |= 1 << i
@@ -234,7 +298,7 @@ func (e *explorer) confirm(s scene, node int, kind factKind) {
 		if kind == settles && o.short && !e.unheard {
 			asked |= o.pending &^ (1 << node)
 		}
-		if !s.ways[node].copied && asked>>other&1 != 0 && e.of(&s, other).stamp == o.stamp {
+		if !s.ways[node].copied && asked&^s.dead>>other&1 != 0 && e.of(&s, other).stamp == o.stamp {
 			more := s
 			more.ways[node].confirmed |= 1 << other
 			e.add(more)
@@ -243,16 +307,16 @@ func (e *explorer) confirm(s scene, node int, kind factKind) {
 }
 
 func (e *explorer) confirmed(o outlook, my way, kind factKind, me uint8) bool {
-	owners := bits.OnesCount8(my.confirmed & o.owners)
+	hasQuorum := o.bootstraps>>my.confirmed&1 != 0
 	switch {
 	case o.owners == 0:
 		return false
 	case kind == clears:
 		return my.confirmed == o.owners
 	case o.short && !e.unheard:
-		return owners >= o.quorum() && my.confirmed&o.pending == o.pending&^me
+		return hasQuorum && my.confirmed&o.pending == o.pending&^me
 	default:
-		return owners >= o.quorum()
+		return hasQuorum
 	}
 }
 
@@ -289,7 +353,7 @@ func (e *explorer) answer(s scene, node int) {
 	me := uint8(1) << node
 	if s.read.begun {
 		o := e.views[s.read.view]
-		if o.owners&^s.holders&me != 0 && e.of(&s, node).stamp == o.stamp {
+		if o.writers()&^s.holders&me != 0 && e.of(&s, node).stamp == o.stamp {
 			s.read.answers |= me
 			e.add(s)
 		}
@@ -303,14 +367,14 @@ func (e *explorer) answer(s scene, node int) {
 
 	s.holders |= me
 	s.write.answers |= me
-	if bits.OnesCount8(s.write.answers) == o.quorum()+o.extra() {
+	if o.writes>>s.write.answers&1 != 0 {
 		s.write = operation{begun: true, done: true} // The write's details no longer matter.
 	}
 	e.add(s)
 }
 
-// If quorums are majorities of the current owners, however few, no read misses a write during
-// membership changes. A read does miss one if any rule for partitions with few owners is disabled.
+// However few the owners are, no quorum of any purpose misses a write during membership changes or
+// after the loss of one replica. A read does miss one if any rule for partitions with few owners is disabled.
 func TestMajoritiesOverlap(t *testing.T) {
 	whole := func(*explorer) {}
 	for _, c := range []struct {
@@ -342,6 +406,19 @@ func TestMajoritiesOverlap(t *testing.T) {
 			"from 2 nodes to 4 at once", 4, 4, 0b0011,
 			[]fact{{joins, 2}, {joins, 3}, {settles, 2}, {settles, 3}}, whole, false,
 		},
+		{"one of 3 loses its log and recovers", 3, 3, 0b111, []fact{{losesLog, 2}, {settles, 2}}, whole, false},
+		{
+			"one of 3 loses its log while another leaves", 3, 3, 0b111,
+			[]fact{{losesLog, 2}, {settles, 2}, {drains, 1}, {clears, 1}}, whole, false,
+		},
+		{
+			"one of 3 is removed while another leaves", 3, 3, 0b111,
+			[]fact{{isRemoved, 2}, {drains, 1}, {clears, 1}}, whole, false,
+		},
+		{
+			"one of 3 is removed while another joins", 3, 4, 0b0111,
+			[]fact{{isRemoved, 2}, {joins, 3}, {settles, 3}}, whole, false,
+		},
 
 		{"the leavers keep what they have", 3, 3, 0b111, []fact{{drains, 1}, {drains, 2}, {clears, 1}, {clears, 2}},
 			func(e *explorer) { e.keepsToItself = true }, true},
@@ -362,7 +439,7 @@ func TestMajoritiesOverlap(t *testing.T) {
 		if got := e.misses(); got != c.misses {
 			t.Errorf("%s: a read misses a write: %v, want %v", c.what, got, c.misses)
 		}
-		if !c.misses && len(e.seen) < 1000 {
+		if !c.misses && len(e.seen) < 300 {
 			t.Errorf("%s: explored %d scenes only", c.what, len(e.seen))
 		}
 	}

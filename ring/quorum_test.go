@@ -3,6 +3,7 @@ package ring
 import (
 	"fmt"
 	"math/bits"
+	"slices"
 	"testing"
 )
 
@@ -151,4 +152,115 @@ func TestConfirmedPendingNodeMissesNoWrite(t *testing.T) {
 			}
 		}
 	}
+}
+
+// eachSmallView calls check with every view of one partition that up to five nodes can have, apart
+// from the order of the nodes.
+func eachSmallView(t *testing.T, check func(*View)) {
+	states := []MemberPartitions{{}, {InSync: []byte{1}}, {Bootstrapping: []byte{1}}, {Behind: []byte{1}}}
+
+	for replicas := 1; replicas <= modelNodes; replicas++ {
+		r := *mustNew(t, Config{1, replicas}, equals(1, modelNodes))
+		seen := map[[5]int]bool{}
+
+		for code := range (replicas + 1) << (2 * modelNodes) {
+			r.width = code >> (2 * modelNodes)
+			v := NextView(nil, &r, 0, func(id NodeID) MemberPartitions {
+				return states[code>>(2*slices.Index(r.ids, id))&3]
+			})
+
+			pl := v.Placement(0)
+			shape := [5]int{r.width, len(pl.Owners), len(pl.Pending), len(pl.Outgoing), v.countBehind(0)}
+			if seen[shape] {
+				continue
+			}
+			seen[shape] = true
+
+			for loss := range MajorityLost + 1 {
+				v = v.WithLogLosses(map[int]LogLoss{0: loss})
+				check(v)
+				check(v.WithLostData(true))
+				check(v.WithLostData(true).WithPartitionsInDoubt([]int{0}))
+			}
+		}
+	}
+}
+
+// The quorum of each purpose agrees with plain arithmetic, for every set of nodes in every small
+// view.
+func TestQuorumsMatchArithmetic(t *testing.T) {
+	var bit [256]int // indexed by the first byte of an ID
+	for i, id := range names(1, modelNodes) {
+		bit[id[0]] = 1 << i
+	}
+
+	eachSmallView(t, func(v *View) {
+		for set := range 1 << modelNodes {
+			checkArithmetic(t, v, func(id NodeID) bool { return set&bit[id[0]] != 0 })
+		}
+	})
+}
+
+func checkArithmetic(t *testing.T, v *View, has func(NodeID) bool) {
+	pl, n, loss := v.Placement(0), v.ring.cfg.Replicas, v.LogLoss(0)
+	count := func(ids []NodeID) (votes int) {
+		for _, id := range ids {
+			if has(id) {
+				votes++
+			}
+		}
+		return votes
+	}
+
+	check := func(purpose string, q Quorum, isEnough, inDoubt bool) {
+		if q.IsMetBy(has) != isEnough || (q.Spare(has) >= 0) != isEnough || q.InDoubt != inDoubt {
+			t.Fatalf("N=%d, %+v, log loss %d: the quorum for a %s is %+v, want enough: %v, in doubt: %v",
+				n, pl, loss, purpose, q, isEnough, inDoubt)
+		}
+	}
+
+	owners, extra := len(pl.Owners), len(pl.Pending)+len(pl.Outgoing)
+	ownerVotes, writerVotes := count(pl.Owners), count(pl.AppendWriters(nil))
+	isShort, hasLostOwners := owners < n, len(v.inDoubt) > 0
+	survivesLoss := func(ids []NodeID) bool { return loss != MinorityLost || count(ids) == len(ids) }
+
+	readers := pl.Owners
+	if len(pl.Outgoing) > 0 && owners%2 == 1 && owners < n-1 {
+		readers = append(pl.Owners, pl.Outgoing[0])
+	}
+
+	for _, size := range []Size{1, 2, 3, Majority, All} {
+		for primary := range 3 {
+			d := Demand{Size: size, Owners: primary}
+			check("write", pl.WriteQuorum(d),
+				writerVotes >= max(size.of(owners), primary)+extra && ownerVotes >= primary, false)
+			check("strict read", v.ReadQuorum(pl, d),
+				count(readers) >= max(size.of(len(readers)), primary) && survivesLoss(readers), loss == MajorityLost)
+
+			d.IsSloppy = true
+			check("sloppy read", v.ReadQuorum(pl, d),
+				ownerVotes >= max(size.of(owners), primary) && survivesLoss(pl.Owners), loss == MajorityLost)
+		}
+	}
+
+	hasMajority, canWrite := 2*ownerVotes > owners, 2*(writerVotes-extra) > owners
+	check("fence", pl.OwnerMajority(), hasMajority, false)
+	check("bootstrap", v.BootstrapQuorum(pl), hasMajority && survivesLoss(pl.Owners), loss == MajorityLost)
+	check("register", v.ConsensusQuorum(pl), canWrite, hasLostOwners || loss != QuorumIntact)
+	check("ballot", v.SettleQuorum(pl), canWrite && survivesLoss(pl.Writers()), loss == MajorityLost)
+	check("write-back", pl.WriteBackQuorum(v.ReadQuorum(pl, Demand{Size: Majority})),
+		canWrite && survivesLoss(pl.Writers()), false)
+	check("moved hint", v.HintQuorum(pl, v.ring.ids), 2*count(v.ring.ids) > max(owners, v.ring.width), false)
+
+	inSync := pl.Owners
+	if isShort {
+		inSync = slices.Concat(pl.Owners, pl.Outgoing)
+	}
+
+	formerOwners := max(1, min(len(inSync)+v.countBehind(0), n), v.ring.width)
+	check("repair", v.RepairQuorum(pl), 2*count(inSync) >= formerOwners, isShort && v.hasLostData)
+
+	isAtRest := !isShort || extra == 0 && !v.hasLostData && v.countBehind(0) == 0
+	check("backup", v.BackupQuorum(pl), 2*ownerVotes >= max(1, owners) && (isAtRest || 2*count(inSync) > len(readers)),
+		hasLostOwners || loss == MajorityLost)
 }

@@ -14,9 +14,8 @@ import (
 // Placement lists the nodes that currently store one partition, including nodes that data is moving
 // to or from. The three lists are disjoint. They are shared with the View and must not be modified.
 //
-// A read needs R responses from Owners. A write is sent to all three lists and needs W+ExtraAcks()
-// acknowledgements from any of those nodes. The package documentation explains why these quorums
-// overlap.
+// A read queries Owners, and a write is sent to all three lists. A [Quorum] says which of their
+// responses are enough.
 type Placement struct {
 	Partition int
 	// Owners are the first N in-sync nodes in preference order, or all in-sync nodes if there are
@@ -39,8 +38,17 @@ type Placement struct {
 	Hash uint64
 }
 
-// ExtraAcks returns the number of acknowledgements that a write needs in addition to W.
-func (p Placement) ExtraAcks() int { return len(p.Pending) + len(p.Outgoing) }
+// IsMoving reports whether the partition has pending or outgoing nodes.
+func (p Placement) IsMoving() bool { return len(p.Pending)+len(p.Outgoing) > 0 }
+
+// Writers is like AppendWriters, but returns a slice that must not be modified. It allocates only
+// while the partition is moving.
+func (p Placement) Writers() []NodeID {
+	if p.IsMoving() {
+		return p.AppendWriters(nil)
+	}
+	return p.Owners
+}
 
 // AppendWriters appends the nodes that receive writes (owners, pending nodes and outgoing nodes) to
 // dst.
@@ -105,6 +113,8 @@ type View struct {
 	placements []Placement
 	inDoubt    []int
 	logLosses  map[int]LogLoss
+	// hasLostData is set by [View.WithLostData].
+	hasLostData bool
 }
 
 // NextView returns the view of ring r, calling partitionsOf to get the state of each member. It
@@ -254,11 +264,22 @@ func (v *View) WithPartitionsInDoubt(partitions []int) *View {
 // by a majority may be lost. The caller must not modify the slice.
 func (v *View) PartitionsInDoubt() []int { return v.inDoubt }
 
-// InDoubt reports whether partition p is in [View.PartitionsInDoubt] or has a [View.LogLoss] other
-// than [QuorumIntact].
-func (v *View) InDoubt(p int) bool {
+// MayHaveLostWrites reports whether partition p is in [View.PartitionsInDoubt], or a majority of its
+// owners has lost its log.
+func (v *View) MayHaveLostWrites(p int) bool {
 	_, found := slices.BinarySearch(v.inDoubt, p)
-	return found || v.LogLoss(p) != QuorumIntact
+	return found || v.LogLoss(p) == MajorityLost
+}
+
+// WithLostData returns a view that records whether a member has lost writes without handing them
+// over, and no administrator has accepted that loss. It returns v if nothing changes.
+func (v *View) WithLostData(hasLostData bool) *View {
+	if v.hasLostData == hasLostData {
+		return v
+	}
+	next := *v
+	next.hasLostData = hasLostData
+	return &next
 }
 
 // LogLoss classifies a partition by how many of its owners have lost their write-ahead log and have
@@ -302,9 +323,9 @@ func (v *View) CountLogLosses(minLoss LogLoss) (n int) {
 	return n
 }
 
-// CountBehind returns the number of members that stopped being in sync for partition p because they
+// countBehind returns the number of members that stopped being in sync for partition p because they
 // lost their write-ahead log. If such a member is leaving, the placement does not list it at all.
-func (v *View) CountBehind(p int) (n int) {
+func (v *View) countBehind(p int) (n int) {
 	for i := range v.members {
 		if bitset(v.members[i].Behind).get(p) {
 			n++
@@ -322,17 +343,6 @@ func (v *View) Epoch() uint64 { return v.epoch }
 
 // Placement returns the placement of partition p. It does not allocate.
 func (v *View) Placement(p int) Placement { return v.placements[p] }
-
-// ForStrictRead returns the placement under which a strict read queries the replicas of pl. If the
-// cluster is shrinking to an odd number of owners below N-1, the first outgoing node still counts
-// as an owner; see "Clusters with fewer than N nodes" in the package documentation. The placement
-// hash and the size of a majority write quorum stay the same.
-func (v *View) ForStrictRead(pl Placement) Placement {
-	if n := len(pl.Owners); len(pl.Outgoing) > 0 && n%2 == 1 && n < v.ring.cfg.Replicas-1 {
-		pl.Owners, pl.Outgoing = slices.Concat(pl.Owners, pl.Outgoing[:1]), pl.Outgoing[1:]
-	}
-	return pl
-}
 
 // Fallbacks iterates over the nodes that can substitute for unavailable replicas of partition p:
 // the preference list without the owners and pending nodes. It includes outgoing nodes, which are
@@ -480,7 +490,3 @@ func (b bitset) elementsBelow(end int) iter.Seq[int] {
 		}
 	}
 }
-
-// Majority returns the smallest number of n replicas such that any two sets of that size overlap.
-// Majority(0) is 1, because nothing can be read without an owner.
-func Majority(n int) int { return n/2 + 1 }

@@ -71,8 +71,8 @@ func TestPlacementLists(t *testing.T) {
 
 			writers := pl.AppendWriters(nil)
 			if !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) ||
-				pl.ExtraAcks() != len(pending)+len(outgoing) {
-				t.Errorf("partition %d: writers %v, %d extra", p, writers, pl.ExtraAcks())
+				pl.IsMoving() != (len(pending)+len(outgoing) > 0) {
+				t.Errorf("partition %d: writers %v, moving: %v", p, writers, pl.IsMoving())
 			}
 		}
 	})
@@ -364,7 +364,7 @@ func TestBootstrappingNodeStaysPending(t *testing.T) {
 
 func TestMajorityIsTheSmallestNumberThatOverlaps(t *testing.T) {
 	for n := 1; n <= 9; n++ {
-		if m := Majority(n); 2*m <= n || 2*(m-1) > n {
+		if m := Majority.of(n); 2*m <= n || 2*(m-1) > n {
 			t.Errorf("Majority(%d) = %d", n, m)
 		}
 	}

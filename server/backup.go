@@ -48,8 +48,6 @@ func (n *Node) newBackups() *backup.Service {
 		Now:            n.clock.Now,
 		AwaitTime:      n.clock.Await,
 		Logger:         n.log,
-
-		HasLostMemberData: n.hasLostMemberData,
 	})
 }
 

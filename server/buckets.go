@@ -116,7 +116,7 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	affected := make(map[int]bool)
 	v := b.n.local.View()
 	for p := range v.Ring().Config().Partitions {
-		if _, inDoubt := slices.BinarySearch(v.PartitionsInDoubt(), p); inDoubt || v.LogLoss(p) == ring.MajorityLost {
+		if v.MayHaveLostWrites(p) {
 			affected[p] = true
 		}
 	}

@@ -230,13 +230,11 @@ func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeI
 // quorum writes.
 func (b bucketChanges) checkMajorities(missing []ring.NodeID) error {
 	v := b.n.local.View()
+	isPresent := func(id ring.NodeID) bool { return !slices.Contains(missing, id) }
+
 	withoutMajority := 0
 	for p := range b.n.partitions() {
-		owners := v.Placement(p).Owners
-		present := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool {
-			return slices.Contains(missing, id)
-		})
-		if len(owners) > 0 && len(present) < ring.Majority(len(owners)) {
+		if pl := v.Placement(p); len(pl.Owners) > 0 && !pl.OwnerMajority().IsMetBy(isPresent) {
 			withoutMajority++
 		}
 	}
@@ -336,7 +334,7 @@ func (n *Node) hasMovingKeys(ctx context.Context, r bucket.Record) (_ bool, err 
 
 	v := n.local.View() // A node that has not been admitted has no view, but may have keys.
 	for p := range int(n.knownMap().Settings.Partitions) {
-		if v != nil && slices.Contains(v.Placement(p).Owners, n.id) && v.Placement(p).ExtraAcks() == 0 {
+		if v != nil && slices.Contains(v.Placement(p).Owners, n.id) && !v.Placement(p).IsMoving() {
 			continue
 		}
 

@@ -10,16 +10,15 @@ import (
 // values and clean up dropped buckets.
 func (n *Node) assembleMaintenance() (err error) {
 	n.healer = heal.NewHealer(heal.HealerOptions{
-		Replica:           n.local,
-		Peers:             n.transport,
-		Liveness:          members{n},
-		Damage:            n.damage,
-		HasJoined:         n.participating.Load,
-		NextEpoch:         n.nextEpoch,
-		ReadRecords:       n.coord.ReadOperations,
-		PeerName:          n.peerName,
-		Logger:            n.log,
-		HasLostMemberData: n.hasLostMemberData,
+		Replica:     n.local,
+		Peers:       n.transport,
+		Liveness:    members{n},
+		Damage:      n.damage,
+		HasJoined:   n.participating.Load,
+		NextEpoch:   n.nextEpoch,
+		ReadRecords: n.coord.ReadOperations,
+		PeerName:    n.peerName,
+		Logger:      n.log,
 	})
 
 	n.expirer = &gc.Expirer{Store: n.store, SteadyNow: n.clock.SteadyNow, Pressure: n.pressure, Logger: n.log}
@@ -67,10 +66,4 @@ func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) err
 		return err
 	}
 	return b.n.apply()
-}
-
-// hasLostMemberData reports whether a member has lost writes without handing them over.
-func (n *Node) hasLostMemberData() bool {
-	m := n.gossip.Load().Map()
-	return m.HasUnacceptedLoss() || m.HasUnreplacedLogLoss()
 }

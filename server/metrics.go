@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"runtime"
 	"runtime/debug"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -76,7 +77,7 @@ var (
 		nil, nil)
 	partitionsDesc = prometheus.NewDesc("starling_ring_partitions",
 		"Partitions of the whole ring as this node sees them, by the state of their owners: "+
-			"all_alive, some_down (or missing), no_quorum (no majority is alive).",
+			"all_alive, some_down (or missing), no_quorum (too few are alive for a strict write).",
 		[]string{"owners"}, nil)
 	movingDesc = prometheus.NewDesc("starling_ring_moving_partitions",
 		"Partitions of the whole ring that a new owner is still receiving or a former one has not released yet.",
@@ -134,32 +135,25 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 // countPartitions counts the partitions of a view by the state of their owners, and counts those
 // that are being moved.
 func countPartitions(view *ring.View, alive func(ring.NodeID) bool) (owners [numOwners]int, moving int) {
-	want := view.Ring().Config().Replicas
-	known := make(map[ring.NodeID]bool)
+	up := make(map[ring.NodeID]bool)
+	for _, m := range view.Ring().Members() {
+		up[m.ID] = alive(m.ID)
+	}
+	isUp := func(id ring.NodeID) bool { return up[id] }
+	isDown := func(id ring.NodeID) bool { return !up[id] }
+
 	for p := range view.Ring().Config().Partitions {
 		pl := view.Placement(p)
-		live := 0
-		for _, id := range pl.Owners {
-			up, cached := known[id]
-			if !cached {
-				up = alive(id)
-				known[id] = up
-			}
-			if up {
-				live++
-			}
-		}
-
 		switch {
-		case live < len(pl.Owners)/2+1:
+		case !pl.MajorityWrite().IsMetBy(isUp):
 			owners[ownersNoQuorum]++
-		case live < len(pl.Owners) || live < want:
+		case view.IsUnderReplicated(p) || slices.ContainsFunc(pl.Owners, isDown):
 			owners[ownersDown]++
 		default:
 			owners[ownersAlive]++
 		}
 
-		if pl.ExtraAcks() > 0 {
+		if pl.IsMoving() {
 			moving++
 		}
 	}

@@ -45,9 +45,6 @@ type HealerOptions struct {
 	Damage <-chan struct{}
 	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
-	// HasLostMemberData reports whether a member has lost its data, for example by being removed,
-	// and no administrator has accepted that loss.
-	HasLostMemberData func() bool
 	// NextEpoch publishes and installs an epoch that exceeds the argument above.
 	NextEpoch func(above uint64) error
 	// ReadRecords returns another replica's idempotency records of a partition.
@@ -162,13 +159,8 @@ type damagedPartition struct {
 	// peers lists the other replicas. It is empty if the partition is no longer assigned to this
 	// node.
 	peers []ring.NodeID
-	// voters lists the replicas that count towards quorum.
-	voters []ring.NodeID
-	// quorum is the number of intact voters that must be read to observe every acknowledged write.
-	quorum int
-	// mayLackQuorum is true if a removal has left fewer owners than replicas. This node and the
-	// removed member may then have been the quorum of a write that no other owner has.
-	mayLackQuorum bool
+	// quorum says which intact replicas must be read to observe every acknowledged write.
+	quorum ring.Quorum
 	// requestedNames is true if the corruption prevented this node from listing all keys, so that
 	// it requested the key names from its peers.
 	requestedNames bool
@@ -223,18 +215,14 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 // prevents it from listing all keys, it fetches the key names from the other replicas.
 func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.Placement) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
-	voters, quorum := readQuorum(v, pl)
 	part := &damagedPartition{
 		Placement: pl,
-		voters:    voters,
-		quorum:    quorum,
+		quorum:    v.RepairQuorum(pl),
 		recovery: store.Recovery{
 			Objects:    map[object.Ref]store.RecoveredObject{},
 			Expendable: !pl.IsWriter(h.opts.Replica.Self()),
 		},
 	}
-
-	part.mayLackQuorum = v.IsUnderReplicated(pl.Partition) && h.opts.HasLostMemberData()
 
 	if pl.IsWriter(h.opts.Replica.Self()) {
 		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
@@ -250,42 +238,26 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 
 	var names []object.Ref
 	var peerErr error
-	completeVoters := 0
+	var listed []ring.NodeID
 	for _, id := range part.peers {
 		remote, complete, err := h.fetchNames(ctx, namesMethod, id, p)
 		names = append(names, remote...)
 		peerErr = errors.Join(peerErr, err)
-		if complete && slices.Contains(voters, id) {
-			completeVoters++
+		if complete {
+			listed = append(listed, id)
 		}
 	}
 
-	if peerErr != nil && completeVoters < quorum {
+	hasQuorum := part.quorum.IsMetBy(ring.In(listed))
+	if peerErr != nil && !hasQuorum {
 		return nil, peerErr
 	}
 
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.requestedNames = true
-	part.recovery.HasUnknownKeys = completeVoters < quorum || part.mayLackQuorum
+	part.recovery.HasUnknownKeys = !hasQuorum || part.quorum.InDoubt
 	part.unreadable, _, err = h.opts.Replica.Repairer().ScanDamage(ctx, p, names)
 	return part, err
-}
-
-// readQuorum returns the replicas that can confirm a repair, and the smallest number of them that
-// intersects every majority.
-//
-// Two kinds of node are not owners, but may have been part of the majority that acknowledged a
-// write: a member that has lost its write-ahead log, and a node that is leaving a cluster with
-// fewer than N remaining members. The leaving node still has its data, and so can confirm.
-func readQuorum(v *ring.View, pl ring.Placement) (voters []ring.NodeID, quorum int) {
-	voters = pl.Owners
-	if v.IsUnderReplicated(pl.Partition) {
-		voters = slices.Concat(pl.Owners, pl.Outgoing)
-	}
-
-	formerOwners := len(voters) + v.CountBehind(pl.Partition)
-	n := max(min(formerOwners, v.Ring().Config().Replicas), len(v.Ring().Targets(pl.Partition)))
-	return voters, max(1, n-ring.Majority(n)+1)
 }
 
 // fenceOldRequests increments the epoch and sends the new cluster map to the replicas needed for
@@ -329,7 +301,7 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 	// because that peer may have an intact copy.
 	failed := make(map[ring.NodeID]error)
 	queryPeers := func(query func(context.Context, ring.NodeID) error) (confirmed bool, peerErr error) {
-		responded := 0
+		var responded []ring.NodeID
 		for _, id := range part.peers {
 			err := failed[id]
 			if !slices.Contains(reached, id) {
@@ -342,16 +314,16 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 				cancel()
 			}
 
-			if err == nil && slices.Contains(part.voters, id) {
-				responded++
-			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
+			if err == nil {
+				responded = append(responded, id)
+			} else if !errors.Is(err, store.ErrCorrupt) {
 				failed[id] = err
 				peerErr = fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 			}
 		}
 
-		if responded >= part.quorum {
-			return true, nil
+		if part.quorum.IsMetBy(ring.In(responded)) {
+			return !part.quorum.InDoubt, nil
 		}
 		return false, peerErr
 	}
@@ -371,7 +343,6 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 			if err != nil {
 				return err
 			}
-			c.Confirmed = c.Confirmed && !part.mayLackQuorum
 		}
 		part.recovery.Objects[ref] = c
 	}
@@ -386,7 +357,7 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		return err
 	})
 
-	part.recovery.RecordsConfirmed = confirmed && !part.mayLackQuorum
+	part.recovery.RecordsConfirmed = confirmed
 	return err
 }
 

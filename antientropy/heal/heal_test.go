@@ -56,7 +56,6 @@ func TestRepairInAShrinkingClusterWaitsForTheLeavingMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, clustertest.Options{Nodes: 3, Partitions: 1})
 		h := serveHealers(c)[0]
-		h.opts.HasLostMemberData = func() bool { return false }
 
 		shrunk := clustertest.NewRing(t, c.Ring.Config(), 3, c.IDs[2])
 		v := ringtest.NewViewAtEpoch(shrunk, 1, func(ring.NodeID, int) bool { return true })
@@ -87,7 +86,6 @@ func TestRepairInAShrinkingClusterCountsALostLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, clustertest.Options{Nodes: 3, Partitions: 1})
 		h := serveHealers(c)[0]
-		h.opts.HasLostMemberData = func() bool { return false }
 
 		for i, leaving := range c.IDs {
 			v := ringtest.NewViewAfterLogLoss(clustertest.NewRing(t, c.Ring.Config(), 3, leaving), c.IDs[2])

@@ -99,7 +99,7 @@ func (r *Round) newPart(keys []Key) *part {
 		r.blockers.count(id, blockMoving, len(keys))
 	}
 
-	p.excluded = !ok || len(pl.Owners) == 0 || pl.ExtraAcks() > 0
+	p.excluded = !ok || len(pl.Owners) == 0 || pl.IsMoving()
 	for _, id := range pl.Owners {
 		if m, member := r.member(id); member {
 			p.queried[m] = true

@@ -225,7 +225,7 @@ func (x *member) update(old object.Object, ref object.Ref, c version.Vector, s o
 
 func (p *putOp) ack(id ring.NodeID) {
 	p.acked[id] = true
-	if len(p.acked) == 2+p.pl.ExtraAcks() {
+	if len(p.acked) == p.pl.WriteQuorum(ring.Demand{Size: 2}).Needed {
 		p.x.w.oracle.acked(p.dot)
 		p.x.w.contexts[p.ref] = append(p.x.w.contexts[p.ref], p.o.ReplyContext(p.seen, p.dot))
 	}

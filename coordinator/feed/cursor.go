@@ -191,7 +191,7 @@ func (c *cursor) checkClusterSize(m state.Map) error {
 		}
 	}
 
-	if remaining <= int(m.Settings.Replicas)/2 {
+	if remaining < m.Settings.Ring().Majority() {
 		return fmt.Errorf("%w: the cluster has shrunk to %d of the %d members that a key needs",
 			ErrExpired, remaining, m.Settings.Replicas)
 	}

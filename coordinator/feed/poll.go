@@ -213,12 +213,7 @@ func (s *Service) isRedundant() bool {
 		return cached.isRedundant
 	}
 
-	config := v.Ring().Config()
-	isRedundant := config.Replicas >= 3
-	for p := 0; p < config.Partitions && isRedundant; p++ {
-		isRedundant = len(v.Placement(p).Owners) == config.Replicas
-	}
-
+	isRedundant := v.HasSpareOwner()
 	s.redundancy.Store(&redundancy{v, isRedundant})
 	return isRedundant
 }

@@ -1,10 +1,9 @@
-// Package quorum decides when a put or get has reached its quorum. [Put] and [Get] are pure state
-// machines: the caller reports the replicas' responses, and they return what to do next. Clocks,
-// sockets and goroutines are left to package coordinator.
+// Package quorum counts the replies to a request until they meet a [ring.Quorum]. [Put] and [Get]
+// serve writes and reads with their hints, and [Tally] serves all other requests. They are pure
+// state machines: the caller reports the replicas' responses, and they return what to do next.
+// Clocks, sockets and goroutines are left to the caller.
 //
-// A partition has owners, which vote. While the ring changes it also has extra replicas: pending
-// ones, which are bootstrapping, and outgoing ones, which were owners until recently. Replicas are
-// identified by index, with the owners first.
+// Put and Get identify a replica by its index among the quorum's voters.
 //
 // # Requirements
 //
@@ -16,18 +15,16 @@
 //
 // # Invariants
 //
-//  1. A put is done only when W + extra replicas have acknowledged it, including the
-//     coordinator's own unless [Put.SkipSelf] was called.
-//     At least W of them are then owners in the current ring, and W in the next
-//     ring (package ring has the proof). In a sloppy put, a hint counts in place of its target
-//     replica. PW counts only owners.
+//  1. A put is done only when its quorum has acknowledged it, including the coordinator's own
+//     replica unless [Put.SkipSelf] was called. In a sloppy put, a hint counts in place of its
+//     target replica. PW counts only owners.
 //  2. If hints are enabled, a put is not done while the hint for a failed replica is still being
 //     stored. If no node accepts the hint, the put fails only if it needed that vote. Otherwise
 //     anti-entropy repairs the replica.
 //  3. A get is done only when R nodes have voted, PR of them are owners, and their merged responses
 //     satisfy the reader's session context ([version.Vector.Satisfies]). A fallback votes only if
 //     it holds data for the key.
-//  4. Once the status is no longer Waiting, it does not change.
+//  4. Once the status of a put or get is no longer Waiting, it does not change.
 //  5. A replica is reported as stale only if its response lacked part of the merged object. No
 //     other replica is repaired, and a fallback never is.
 //

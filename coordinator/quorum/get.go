@@ -1,20 +1,21 @@
 package quorum
 
 import (
+	"slices"
+
+	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
 )
 
 // GetConfig describes one get.
 type GetConfig struct {
-	// Owners is the number of owners of the key. They have the indexes from 0, and fallbacks have
-	// the indexes from Owners.
-	Owners int
+	// Quorum is the read quorum. Its voters, the owners, have the indexes from 0. The indexes of the
+	// fallbacks follow.
+	Quorum ring.Quorum
 	// Order lists the indexes of the nodes to query, in order of preference. It must contain each
 	// owner once, and each fallback at most once.
 	Order []int
-	// R is the number of nodes that must respond, and PR how many of them must be owners.
-	R, PR int
 	// Session is the causal context that the result must cover. It may be nil.
 	Session version.Vector
 }
@@ -28,17 +29,16 @@ type Get struct {
 	merged             object.Object
 	next               int // position in Order of the next node to query
 	received, owners   int // votes from all nodes, and from owners
-	ownersFailed       int // owners that failed
 	outstanding, extra int
 }
 
 // NewGet returns the state machine for a new get. Call [Get.Next] for the first nodes to query.
-func NewGet(cfg GetConfig) *Get {
-	n := cfg.Owners
+func NewGet(cfg GetConfig) Get {
+	n := len(cfg.Quorum.Voters)
 	for _, i := range cfg.Order {
 		n = max(n, i+1)
 	}
-	return &Get{cfg: cfg, state: make([]replicaState, n), copies: make([]object.Object, n)}
+	return Get{cfg: cfg, state: make([]replicaState, n), copies: make([]object.Object, n)}
 }
 
 // Extend appends fallbacks to the order of nodes to query. Their indexes must follow the highest
@@ -67,7 +67,7 @@ func (g *Get) Next() (int, bool) {
 
 // wantedRequests returns the number of requests that should be outstanding.
 func (g *Get) wantedRequests() int {
-	missing := max(g.cfg.R-g.received, g.cfg.PR-g.owners)
+	missing := max(g.cfg.Quorum.Needed-g.received, g.cfg.Quorum.OwnersNeeded-g.owners)
 	if missing > 0 {
 		return missing + g.extra
 	}
@@ -105,12 +105,8 @@ func (g *Get) Reply(i int, o object.Object) {
 
 // Fail records that the request to node i failed.
 func (g *Get) Fail(i int) {
-	if g.state[i] != inFlight {
-		return
-	}
-	g.finishRequest(i, failed)
-	if g.isOwner(i) {
-		g.ownersFailed++
+	if g.state[i] == inFlight {
+		g.finishRequest(i, failed)
 	}
 }
 
@@ -132,15 +128,22 @@ func (g *Get) finishRequest(i int, a replicaState) {
 
 func (g *Get) coversSession() bool { return g.merged.Vector.Satisfies(g.cfg.Session) }
 
-func (g *Get) isOwner(i int) bool { return i < g.cfg.Owners }
+func (g *Get) isOwner(i int) bool { return i < len(g.cfg.Quorum.Voters) }
 
 // Status returns Done, Impossible or NotVisible once the get is decided, and Waiting until then.
 func (g *Get) Status() Status {
 	remaining := g.outstanding + len(g.cfg.Order) - g.next
+	possibleHints := 0
+	for _, i := range g.cfg.Order {
+		if !g.isOwner(i) && g.state[i] != failed {
+			possibleHints++
+		}
+	}
+
 	switch {
-	case g.received+remaining < g.cfg.R, g.cfg.Owners-g.ownersFailed < g.cfg.PR:
+	case !progress(&g.cfg.Quorum, g.state, notSent, possibleHints).IsMet():
 		return Impossible
-	case g.received < g.cfg.R, g.owners < g.cfg.PR:
+	case !g.Progress().IsMet():
 		return Waiting
 	case g.coversSession():
 		return Done
@@ -155,16 +158,10 @@ func (g *Get) Status() Status {
 func (g *Get) Received() int { return g.received }
 
 // AllOwnersResponded reports whether every owner has responded successfully.
-func (g *Get) AllOwnersResponded() bool { return g.owners == g.cfg.Owners }
+func (g *Get) AllOwnersResponded() bool { return g.owners == len(g.cfg.Quorum.Voters) }
 
-// Shortfall returns the votes that an unfinished get required and received. If it has R votes but
-// too few from owners, the counts refer to PR.
-func (g *Get) Shortfall() (required, received int) {
-	if g.received >= g.cfg.R && g.owners < g.cfg.PR {
-		return g.cfg.PR, g.owners
-	}
-	return g.cfg.R, g.received
-}
+// Progress returns the votes that the get requires and has received.
+func (g *Get) Progress() ring.Progress { return progress(&g.cfg.Quorum, g.state, acked, g.FromHints()) }
 
 // FromHints returns the number of votes that came from fallbacks.
 func (g *Get) FromHints() int { return g.received - g.owners }
@@ -175,14 +172,15 @@ func (g *Get) Outstanding() int { return g.outstanding }
 // Merged returns the merge of all responses so far.
 func (g *Get) Merged() object.Object { return g.merged }
 
-// UpToDate returns the number of responses that equal the merged object.
-func (g *Get) UpToDate() (n int) {
-	for i := range g.copies {
-		if g.state[i] == acked && g.copies[i].Equal(g.merged) {
-			n++
-		}
-	}
-	return n
+// HasResponded reports whether id is an owner whose response was merged.
+func (g *Get) HasResponded(id ring.NodeID) bool {
+	i := slices.Index(g.cfg.Quorum.Voters, id)
+	return i >= 0 && g.state[i] == acked
+}
+
+// IsUpToDate reports whether id is an owner whose response equals the merged object.
+func (g *Get) IsUpToDate(id ring.NodeID) bool {
+	return g.HasResponded(id) && g.copies[slices.Index(g.cfg.Quorum.Voters, id)].Equal(g.merged)
 }
 
 // Responders returns the nodes whose responses were merged.

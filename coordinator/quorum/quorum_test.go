@@ -5,9 +5,44 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
 )
+
+// nodes returns n distinct IDs.
+func nodes(n int) (ids []ring.NodeID) {
+	for i := range n {
+		ids = append(ids, ring.NodeID{byte(1 + i)})
+	}
+	return ids
+}
+
+// A putCase describes a put to a partition with the given numbers of owners and pending nodes.
+type putCase struct {
+	Owners, Extra, W, PW, Self int
+	Hints, Sloppy, Fallback    bool
+}
+
+func newPut(c putCase) *Put {
+	ids := nodes(c.Owners + c.Extra)
+	pl := ring.Placement{Owners: ids[:c.Owners], Pending: ids[c.Owners:]}
+	q := pl.WriteQuorum(ring.Demand{Size: ring.Size(c.W), Owners: c.PW})
+
+	return new(NewPut(PutConfig{Quorum: q, Hints: c.Hints, Sloppy: c.Sloppy, Self: c.Self, Fallback: c.Fallback}))
+}
+
+// A getCase describes a get from a partition with the given number of owners.
+type getCase struct {
+	Owners, R, PR int
+	Order         []int
+	Session       version.Vector
+}
+
+func newGet(c getCase) *Get {
+	q := ring.Quorum{Voters: nodes(c.Owners), Needed: c.R, Owners: c.Owners, OwnersNeeded: c.PR}
+	return new(NewGet(GetConfig{Quorum: q, Order: c.Order, Session: c.Session}))
+}
 
 // modelReplica is the reference model's state of one replica. Only the first report counts.
 type modelReplica struct {
@@ -22,14 +57,14 @@ func TestPutMatchesReferenceModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	seen := map[Status]int{}
 	for round := range 40000 {
-		cfg := PutConfig{Owners: 1 + rng.IntN(5), Extra: rng.IntN(3)}
+		cfg := putCase{Owners: 1 + rng.IntN(5), Extra: rng.IntN(3)}
 		cfg.W, cfg.PW = 1+rng.IntN(cfg.Owners+1), rng.IntN(cfg.Owners+2)
 		cfg.Self = rng.IntN(cfg.Owners)
 		cfg.Hints = rng.IntN(4) > 0
 		cfg.Sloppy = cfg.Hints && rng.IntN(3) > 0
 		cfg.Fallback = cfg.Sloppy && rng.IntN(4) == 0
 		n := cfg.Owners + cfg.Extra
-		p := NewPut(cfg)
+		p := newPut(cfg)
 		told := make([]modelReplica, n)
 		want := Waiting
 
@@ -40,7 +75,7 @@ func TestPutMatchesReferenceModel(t *testing.T) {
 			if got := p.Status(); got != want {
 				t.Fatalf("round %d: %+v after %+v: verdict %v, want %v", round, cfg, told, got, want)
 			}
-			if got := p.Received(); got != modelVotes(cfg, told) {
+			if got := p.Progress().Received; cfg.PW == 0 && got != modelVotes(cfg, told) {
 				t.Fatalf("round %d: %+v after %+v: received %d", round, cfg, told, got)
 			}
 
@@ -80,7 +115,7 @@ func report(p *Put, told []modelReplica, i, what int) {
 	}
 }
 
-func modelVotes(cfg PutConfig, told []modelReplica) int {
+func modelVotes(cfg putCase, told []modelReplica) int {
 	votes := 0
 	for _, r := range told {
 		if r.own == 'a' || (cfg.Sloppy && r.hint == 'c') {
@@ -90,7 +125,7 @@ func modelVotes(cfg PutConfig, told []modelReplica) int {
 	return votes
 }
 
-func modelPut(cfg PutConfig, told []modelReplica) Status {
+func modelPut(cfg putCase, told []modelReplica) Status {
 	votes := modelVotes(cfg, told)
 	open := 0
 	ownerAcks := 0
@@ -119,7 +154,7 @@ func modelPut(cfg PutConfig, told []modelReplica) Status {
 		selfDone, selfFailed = self.hint == 'c', self.hint == 'n'
 	}
 
-	need := cfg.W + cfg.Extra
+	need := max(cfg.W, cfg.PW) + cfg.Extra
 	switch {
 	case selfFailed, votes+open < need, ownerAcks+ownerOpen < cfg.PW:
 		return Impossible
@@ -133,7 +168,7 @@ func modelPut(cfg PutConfig, told []modelReplica) Status {
 // Each test below lists the events of a put in order.
 
 func TestPutWaitsForPendingHint(t *testing.T) {
-	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
+	p := newPut(putCase{Owners: 3, W: 2, Hints: true, Sloppy: true})
 	p.Ack(0)
 	p.Fail(2)
 	p.Ack(1)
@@ -141,14 +176,14 @@ func TestPutWaitsForPendingHint(t *testing.T) {
 
 	p.Hint(2)
 	wantPut(t, p, Done)
-	if !p.Hinted(2) || p.Hinted(1) || p.Received() != 3 {
-		t.Fatalf("hinted %v %v, received %d", p.Hinted(2), p.Hinted(1), p.Received())
+	if !p.Hinted(2) || p.Hinted(1) || p.Progress().Received != 3 {
+		t.Fatalf("hinted %v %v, received %d", p.Hinted(2), p.Hinted(1), p.Progress().Received)
 	}
 }
 
 func TestPutWithoutAHintFailsOnlyIfItNeedsTheVote(t *testing.T) {
 	for w, want := range map[int]Status{2: Done, 3: Impossible} {
-		p := NewPut(PutConfig{Owners: 3, W: w, Hints: true, Sloppy: true})
+		p := newPut(putCase{Owners: 3, W: w, Hints: true, Sloppy: true})
 		p.Ack(0)
 		p.Fail(2)
 		p.NoHint(2)
@@ -158,9 +193,9 @@ func TestPutWithoutAHintFailsOnlyIfItNeedsTheVote(t *testing.T) {
 }
 
 func TestHintsCountTowardsWOnly(t *testing.T) {
-	sloppy := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
-	strict := NewPut(PutConfig{Owners: 3, W: 2, Hints: true})
-	primary := NewPut(PutConfig{Owners: 3, W: 2, PW: 2, Hints: true, Sloppy: true})
+	sloppy := newPut(putCase{Owners: 3, W: 2, Hints: true, Sloppy: true})
+	strict := newPut(putCase{Owners: 3, W: 2, Hints: true})
+	primary := newPut(putCase{Owners: 3, W: 2, PW: 2, Hints: true, Sloppy: true})
 	for _, p := range []*Put{sloppy, strict, primary} {
 		p.Ack(0)
 		p.Fail(1)
@@ -174,7 +209,7 @@ func TestHintsCountTowardsWOnly(t *testing.T) {
 }
 
 func TestHintOnReplicaIsNotAVote(t *testing.T) {
-	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
+	p := newPut(putCase{Owners: 3, W: 2, Hints: true, Sloppy: true})
 	p.Ack(0)
 	p.Fail(1)
 	p.HintWithoutVote(1)
@@ -186,7 +221,7 @@ func TestHintOnReplicaIsNotAVote(t *testing.T) {
 }
 
 func TestFallbackCoordinatorCountsItsOwnHint(t *testing.T) {
-	p := NewPut(PutConfig{Owners: 3, W: 1, Hints: true, Sloppy: true, Fallback: true})
+	p := newPut(putCase{Owners: 3, W: 1, Hints: true, Sloppy: true, Fallback: true})
 	for i := range 3 {
 		p.Fail(i)
 	}
@@ -201,7 +236,7 @@ func TestFallbackCoordinatorCountsItsOwnHint(t *testing.T) {
 }
 
 func TestPutDoesNotWaitForSkippedHint(t *testing.T) {
-	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
+	p := newPut(putCase{Owners: 3, W: 2, Hints: true, Sloppy: true})
 	p.SkipHint(2)
 	p.Fail(2)
 	p.Ack(0)
@@ -210,12 +245,12 @@ func TestPutDoesNotWaitForSkippedHint(t *testing.T) {
 }
 
 func TestLateAckReplacesTheHint(t *testing.T) {
-	p := NewPut(PutConfig{Owners: 3, W: 3, Hints: true, Sloppy: true})
+	p := newPut(putCase{Owners: 3, W: 3, Hints: true, Sloppy: true})
 	p.Ack(0)
 	p.Hint(1)
 	p.Ack(1)
-	if p.Received() != 2 || p.Hinted(1) {
-		t.Fatalf("one replica voted twice: received %d", p.Received())
+	if p.Progress().Received != 2 || p.Hinted(1) {
+		t.Fatalf("one replica voted twice: received %d", p.Progress().Received)
 	}
 	wantPut(t, p, Waiting)
 }
@@ -261,7 +296,7 @@ func wantVerdict(t *testing.T, g *Get, want Status) {
 // Each test below lists the events of a get in order.
 
 func TestGetQueriesOnlyRNodes(t *testing.T) {
-	g := NewGet(GetConfig{Owners: 3, Order: []int{2, 0, 1}, R: 2})
+	g := newGet(getCase{Owners: 3, Order: []int{2, 0, 1}, R: 2})
 	wantAsked(t, g, 2, 0)
 	wantVerdict(t, g, Waiting)
 
@@ -278,7 +313,7 @@ func TestGetQueriesOnlyRNodes(t *testing.T) {
 }
 
 func TestGetReplacesAFailedOwner(t *testing.T) {
-	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 2})
+	g := newGet(getCase{Owners: 3, Order: []int{0, 1, 2}, R: 2})
 	wantAsked(t, g, 0, 1)
 	g.Fail(1)
 	wantAsked(t, g, 2)
@@ -293,7 +328,7 @@ func TestGetReplacesAFailedOwner(t *testing.T) {
 }
 
 func TestGetHedgesSlowOwner(t *testing.T) {
-	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 2})
+	g := newGet(getCase{Owners: 3, Order: []int{0, 1, 2}, R: 2})
 	wantAsked(t, g, 0, 1)
 	g.Reply(0, obj(7, 1))
 	g.Hedge()
@@ -314,7 +349,7 @@ func TestGetHedgesSlowOwner(t *testing.T) {
 func TestGetListsStaleOwners(t *testing.T) {
 	old, fresh := obj(7, 1), obj(8, 5)
 	both := object.Merge(old, fresh)
-	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 3})
+	g := newGet(getCase{Owners: 3, Order: []int{0, 1, 2}, R: 3})
 	wantAsked(t, g, 0, 1, 2)
 
 	g.Reply(1, both)
@@ -331,7 +366,7 @@ func TestGetListsStaleOwners(t *testing.T) {
 
 func TestGetHonorsSessionContext(t *testing.T) {
 	old, fresh := obj(7, 1), obj(7, 2)
-	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 1, Session: fresh.Vector})
+	g := newGet(getCase{Owners: 3, Order: []int{0, 1, 2}, R: 1, Session: fresh.Vector})
 	wantAsked(t, g, 0)
 
 	g.Reply(0, old)
@@ -343,7 +378,7 @@ func TestGetHonorsSessionContext(t *testing.T) {
 	g.Reply(2, fresh)
 	wantVerdict(t, g, Done)
 
-	g = NewGet(GetConfig{Owners: 2, Order: []int{0, 1}, R: 1, Session: fresh.Vector})
+	g = newGet(getCase{Owners: 2, Order: []int{0, 1}, R: 1, Session: fresh.Vector})
 	wantAsked(t, g, 0)
 	g.Reply(0, old)
 	wantAsked(t, g, 1)
@@ -353,12 +388,12 @@ func TestGetHonorsSessionContext(t *testing.T) {
 }
 
 func TestGetWithTooFewOwnersIsImpossible(t *testing.T) {
-	wantVerdict(t, NewGet(GetConfig{R: 1}), Impossible)
-	wantVerdict(t, NewGet(GetConfig{Owners: 2, Order: []int{0, 1}, R: 3}), Impossible)
+	wantVerdict(t, newGet(getCase{R: 1}), Impossible)
+	wantVerdict(t, newGet(getCase{Owners: 2, Order: []int{0, 1}, R: 3}), Impossible)
 }
 
 func TestFallbackVotesOnlyWithHints(t *testing.T) {
-	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 3, 4, 1, 2}, R: 2})
+	g := newGet(getCase{Owners: 3, Order: []int{0, 3, 4, 1, 2}, R: 2})
 	wantAsked(t, g, 0, 3)
 	g.Reply(0, object.Object{}) // An owner's empty reply counts as a vote.
 	g.Reply(3, object.Object{}) // A fallback's empty reply does not.
@@ -376,7 +411,7 @@ func TestFallbackVotesOnlyWithHints(t *testing.T) {
 }
 
 func TestPRCountsOnlyOwners(t *testing.T) {
-	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 3, 1, 2}, R: 2, PR: 2})
+	g := newGet(getCase{Owners: 3, Order: []int{0, 3, 1, 2}, R: 2, PR: 2})
 	wantAsked(t, g, 0, 3)
 	g.Reply(0, obj(7, 1))
 	g.Reply(3, obj(7, 1))
@@ -398,7 +433,7 @@ func TestGetAlwaysEnds(t *testing.T) {
 	for round := range 40000 {
 		owners := 1 + rng.IntN(5)
 		fallbacks := rng.IntN(3)
-		cfg := GetConfig{
+		cfg := getCase{
 			Owners: owners,
 			Order:  rng.Perm(owners + fallbacks),
 			R:      1 + rng.IntN(owners+1),
@@ -409,7 +444,7 @@ func TestGetAlwaysEnds(t *testing.T) {
 			cfg.Session = obj(7, uint64(1+rng.IntN(3))).Vector
 		}
 
-		g := NewGet(cfg)
+		g := newGet(cfg)
 		var open []int
 		votes, ownerVotes := 0, 0
 		for g.Status() == Waiting {

@@ -120,16 +120,20 @@ func TestLostLogIsRememberedAfterItsMemberHasLeft(t *testing.T) {
 	}
 }
 
+// The placement does not list a leaving member that has lost its log, but its writes still matter.
 func TestViewCountsMembersThatAreBehind(t *testing.T) {
 	m := clusterAfterRemovals(3, 0).WithLogLoss(id(3))
+	r, _ := m.Member(id(3))
+	r.State = Leaving
+	m = m.With(r)
+
 	v, err := m.View()
-	if err != nil || v.CountBehind(0) != 1 {
+	if err != nil || v.RepairQuorum(v.Placement(0)).Needed != 2 {
 		t.Fatalf("the view does not count the lost log; the error is %v", err)
 	}
 
-	r, _ := m.Member(id(3))
 	r.Losses.Behind = nil
-	if v, err = m.With(r).ViewFrom(v); err != nil || v.CountBehind(0) != 0 {
+	if v, err = m.With(r).ViewFrom(v); err != nil || v.RepairQuorum(v.Placement(0)).Needed != 1 {
 		t.Errorf("the view still counts the lost log; the error is %v", err)
 	}
 }

@@ -575,6 +575,7 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 		}
 	})
 
+	v = v.WithLostData(m.HasUnacceptedLoss() || m.HasUnreplacedLogLoss())
 	return v.WithPartitionsInDoubt(m.partitionsInDoubt(v)).WithLogLosses(m.logLosses(v)), nil
 }
 

@@ -136,7 +136,7 @@ func (p *planner) countTransfers(part int) {
 	p.plan.Bytes += size * int64(len(pl.Pending))
 	sources := slices.DeleteFunc(slices.Clone(pl.Owners), func(id ring.NodeID) bool { return p.entries[id].Down })
 
-	canStart := len(sources) >= ring.Majority(len(pl.Owners)) || p.canRebuild(pl)
+	canStart := p.viewAfter.BootstrapQuorum(pl).IsMetBy(ring.In(sources)) || p.canRebuild(pl)
 	created := 0
 	for _, id := range pl.Pending {
 		e := p.entries[id]
@@ -351,7 +351,7 @@ func (p *planner) warnDataLoss() (w []string) {
 	}
 
 	if n := len(p.plan.AtRisk); n > 0 {
-		need := words.Count(ring.Majority(p.config().Replicas), "in-sync replica")
+		need := words.Count(p.config().Majority(), "in-sync replica")
 		w = append(w, fmt.Sprintf(
 			"%s %s fewer than %s until re-replicated: writes acknowledged only by %s are lost, "+
 				"and one more failure may lose the remaining data.",

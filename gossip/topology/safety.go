@@ -59,9 +59,7 @@ func (s *stopCheck) isHealthy(id ring.NodeID) bool {
 // eachPartition calls do for every partition in which the member is an owner, pending or outgoing.
 func (s *stopCheck) eachPartition(do func(pl ring.Placement)) {
 	for p := range s.v.Ring().Config().Partitions {
-		pl := s.v.Placement(p)
-		if slices.Contains(pl.Owners, s.r.ID) || slices.Contains(pl.Pending, s.r.ID) ||
-			slices.Contains(pl.Outgoing, s.r.ID) {
+		if pl := s.v.Placement(p); pl.IsWriter(s.r.ID) {
 			do(pl)
 		}
 	}
@@ -71,7 +69,7 @@ func (s *stopCheck) eachPartition(do func(pl ring.Placement)) {
 func (s *stopCheck) alreadyDownReason() Reason {
 	noQuorum := 0
 	s.eachPartition(func(pl ring.Placement) {
-		if spareWriters(pl, s.f.alive) < 0 {
+		if !pl.MajorityWrite().IsMetBy(s.f.alive) {
 			noQuorum++
 		}
 	})
@@ -95,23 +93,23 @@ func (s *stopCheck) quorumReasons() []Reason {
 	missing := map[ring.NodeID]bool{}
 	s.eachPartition(func(pl ring.Placement) {
 		total++
-		if spareWriters(pl, s.isHealthy) > 0 {
+		if pl.MajorityWrite().Spare(s.isHealthy) > 0 {
 			return
 		}
 
 		affected++
-		if spareWriters(pl, s.f.alive) < 0 {
+		if !pl.MajorityWrite().IsMetBy(s.f.alive) {
 			alreadyDegraded++
 		}
 		if !slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool { return id != s.r.ID && s.f.alive(id) }) {
 			noOtherOwner++
 		}
 
-		eachWriter(pl, func(id ring.NodeID) {
+		for _, id := range pl.Writers() {
 			if !s.isHealthy(id) {
 				missing[id] = true
 			}
-		})
+		}
 	})
 
 	if affected == 0 {
@@ -252,26 +250,6 @@ func (s *stopCheck) sortedNames(set map[ring.NodeID]bool) []string {
 	return names
 }
 
-// spareWriters returns how many more of a partition's writers can fail before it loses its quorum.
-// The result is negative if the partition already has no quorum. See the package documentation.
-func spareWriters(pl ring.Placement, alive func(ring.NodeID) bool) int {
-	n := len(pl.Owners) - ring.Majority(len(pl.Owners))
-	eachWriter(pl, func(id ring.NodeID) {
-		if !alive(id) {
-			n--
-		}
-	})
-	return n
-}
-
-func eachWriter(pl ring.Placement, do func(ring.NodeID)) {
-	for _, list := range [][]ring.NodeID{pl.Owners, pl.Pending, pl.Outgoing} {
-		for _, id := range list {
-			do(id)
-		}
-	}
-}
-
 // faultTolerance returns how many more nodes and zones can fail before some partition loses its
 // quorum.
 func faultTolerance(v *ring.View, alive func(ring.NodeID) bool) FaultTolerance {
@@ -285,7 +263,7 @@ func faultTolerance(v *ring.View, alive func(ring.NodeID) bool) FaultTolerance {
 	tolerance := FaultTolerance{Nodes: len(zones), Zones: len(zones)}
 	for p := range v.Ring().Config().Partitions {
 		pl := v.Placement(p)
-		n := spareWriters(pl, isUp)
+		n := pl.MajorityWrite().Spare(isUp)
 		if n < 0 {
 			return FaultTolerance{Nodes: -1, Zones: -1}
 		}
@@ -300,11 +278,11 @@ func faultTolerance(v *ring.View, alive func(ring.NodeID) bool) FaultTolerance {
 // writers that can fail.
 func spareZones(pl ring.Placement, writers int, up func(ring.NodeID) bool, zones map[ring.NodeID]string) int {
 	inZone := map[string]int{}
-	eachWriter(pl, func(id ring.NodeID) {
+	for _, id := range pl.Writers() {
 		if up(id) {
 			inZone[zones[id]]++
 		}
-	})
+	}
 
 	sizes := make([]int, 0, len(inZone))
 	for _, n := range inZone {
@@ -345,7 +323,7 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 		}
 	}
 
-	need := ring.Majority(int(before.Settings.Replicas))
+	need := before.Settings.Ring().Majority()
 	remaining := currentMembers(after)
 	up := make([]bool, len(remaining))
 	for i, r := range remaining {

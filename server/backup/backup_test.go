@@ -63,8 +63,6 @@ func newWorld(t *testing.T) *world {
 		PeerName:       func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) },
 		Now:            time.Now,
 		Logger:         slog.New(slog.DiscardHandler),
-
-		HasLostMemberData: func() bool { return false },
 	}
 
 	w.runner = New(o)
@@ -418,7 +416,7 @@ func TestBackupWithOneOfTwoOwners(t *testing.T) {
 
 		r := clustertest.NewRing(t, ring.Config{Partitions: 1, Replicas: test.replicas}, test.nodes, leaving...)
 		isInSync := func(id ring.NodeID, _ int) bool { return id != third || test.isLeaving }
-		v := inventory{view: ringtest.NewViewAtEpoch(r, 1, isInSync), hasLostMemberData: test.hasLoss}
+		v := inventory{view: ringtest.NewViewAtEpoch(r, 1, isInSync).WithLostData(test.hasLoss)}
 		v.missed = map[ring.NodeID]error{clustertest.NodeID(1): rpc.ErrUnreachable, third: rpc.ErrUnreachable}
 
 		if _, err := v.locate(0); (err == nil) != test.wantsQuorum {

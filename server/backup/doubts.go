@@ -30,13 +30,13 @@ func newLossTracker() lossTracker {
 
 func (d lossTracker) add(v *inventory) {
 	for p := range v.view.Ring().Config().Partitions {
-		_, hasLostOwners := slices.BinarySearch(v.view.PartitionsInDoubt(), p)
+		pl := v.view.Placement(p)
+		needsAll := v.view.ReadQuorum(pl, ring.Demand{Size: ring.Majority}).IsRaised
 
-		// After a minority has lost its log, a write may survive on only one owner.
-		switch loss := v.view.LogLoss(p); {
-		case hasLostOwners, loss == ring.MajorityLost, loss == ring.MinorityLost && len(v.missed) > 0:
+		switch {
+		case v.view.BackupQuorum(pl).InDoubt, needsAll && len(v.missed) > 0:
 			d.partitions[uint32(p)] = true
-		case loss == ring.MinorityLost:
+		case v.view.ConsensusQuorum(pl).InDoubt:
 			d.linearizable[uint32(p)] = true
 		}
 	}

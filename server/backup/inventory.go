@@ -83,8 +83,6 @@ type inventory struct {
 	members map[ring.NodeID]holdings
 	// missed maps each unavailable member to the reason why it is unavailable.
 	missed map[ring.NodeID]error
-	// hasLostMemberData is the result of [Options].HasLostMemberData.
-	hasLostMemberData bool
 }
 
 // The kinds of location that may store a key, in the order in which they must be read. See
@@ -120,44 +118,27 @@ func (v *inventory) locate(partition uint32) (at locations, err error) {
 	}
 
 	at[replicaRows] = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return v.missed[id] != nil })
-	return at, v.requireReadQuorum(pl)
+	return at, v.require(partition, v.view.BackupQuorum(pl))
 }
 
-// requireReadQuorum returns errNoQuorum if the available replicas may lack a strict quorum write.
-//
-// Half of the owners overlap with each of their majorities, so a cluster of two can be backed up
-// while one member is down. That is not enough if a writer may have seen one more owner: its quorum
-// could consist of that node and the unavailable owners. An outgoing node is still in sync, and so
-// counts towards the larger quorum.
-func (v *inventory) requireReadQuorum(pl ring.Placement) error {
-	partition := uint32(pl.Partition)
-	err := v.requireAvailable(partition, pl.Owners, max(1, (len(pl.Owners)+1)/2))
-	if err != nil || !v.view.IsUnderReplicated(pl.Partition) {
-		return err
-	}
+func (v *inventory) isAvailable(id ring.NodeID) bool { return v.missed[id] == nil }
 
-	if pl.ExtraAcks() == 0 && !v.hasLostMemberData && v.view.CountBehind(pl.Partition) == 0 {
+// require returns errNoQuorum unless the available members meet a quorum of the partition.
+func (v *inventory) require(partition uint32, q ring.Quorum) error {
+	votes := q.Progress(v.isAvailable, 0)
+	if votes.IsMet() {
 		return nil
 	}
 
-	majority := ring.Majority(len(v.view.ForStrictRead(pl).Owners))
-	return v.requireAvailable(partition, slices.Concat(pl.Owners, pl.Outgoing), majority)
-}
-
-// requireAvailable returns errNoQuorum unless at least required of the given members are available.
-func (v *inventory) requireAvailable(partition uint32, members []ring.NodeID, required int) error {
 	var missed []error
-	for _, id := range members {
+	for _, id := range q.Voters {
 		if err := v.missed[id]; err != nil {
 			missed = append(missed, err)
 		}
 	}
 
-	if have := len(members) - len(missed); have < required {
-		return fmt.Errorf("%w for partition %d: %d responded, %d required: %v",
-			errNoQuorum, partition, have, required, missed)
-	}
-	return nil
+	return fmt.Errorf("%w for partition %d: %d responded, %d required: %v",
+		errNoQuorum, partition, votes.Received, votes.Required, missed)
 }
 
 // cluster gives a job access to the members. It is safe for concurrent use.
@@ -203,7 +184,6 @@ func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
 	}
 
 	v := &inventory{view: view, members: map[ring.NodeID]holdings{}, missed: map[ring.NodeID]error{}}
-	v.hasLostMemberData = c.opts.HasLostMemberData()
 
 	var ids []ring.NodeID
 	for _, m := range view.Ring().Members() {

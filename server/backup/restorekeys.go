@@ -280,8 +280,7 @@ func (r *restoreRun) restoreBatch(
 // requireWriteQuorum returns errNoQuorum unless enough replicas of a partition are available for a
 // write.
 func (v *inventory) requireWriteQuorum(partition uint32) error {
-	pl := v.view.Placement(int(partition))
-	return v.requireAvailable(partition, pl.AppendWriters(nil), ring.Majority(len(pl.Owners))+pl.ExtraAcks())
+	return v.require(partition, v.view.Placement(int(partition)).MajorityWrite())
 }
 
 // write sends each entry to all of its available replicas. It fails unless they form a quorum.

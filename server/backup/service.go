@@ -52,9 +52,6 @@ type Options struct {
 	Buckets    Buckets
 	Registers  Registers
 	Links      Links
-	// HasLostMemberData reports whether a member has lost its data, for example by being removed,
-	// and no administrator has accepted that loss.
-	HasLostMemberData func() bool
 	// Users is nil if security is off.
 	Users Users
 	// Cluster returns the cluster ID. It must be valid once Run is called.

@@ -518,6 +518,9 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 		write := b.q.params.consistency
 		write.Level = b.q.params.writeBack
 		get.WriteBack = new(write.WithBucketDefaults(b.q.record.Properties))
+
+		// An import must leave a map where strict reads find it.
+		get.WriteBack.Strict = get.WriteBack.Strict || b.q.record.Properties.Mode == datatype.Map
 	}
 
 	o.request.Get = get

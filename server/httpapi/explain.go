@@ -330,19 +330,16 @@ func (v *summaryBuilder) describeBallot() {
 		latest = max(latest, register.BallotsOf(r.Reply.Object.Vector).Accepted)
 	}
 
-	owners, others := 0, 0
+	var backers []ring.NodeID
 	for _, r := range v.e.Replicas {
-		if r.Role == coordinator.RoleOwner {
-			owners++
-		}
-		if r.Role != coordinator.RoleFallback && !register.BallotsOf(r.Reply.Object.Vector).Backs(latest) {
-			others++
+		if register.BallotsOf(r.Reply.Object.Vector).Backs(latest) {
+			backers = append(backers, r.Node)
 		}
 	}
 
 	switch {
 	case latest == 0:
-	case 2*others < owners:
+	case v.e.Quorum.IsMetBy(ring.In(backers)):
 		v.addClause("ballot %v is chosen", latest)
 	default:
 		v.addClause("ballot %v may not be chosen yet: the next request for the key will decide it", latest)

@@ -137,23 +137,15 @@ func (j *evaluation) checkDataLoss() {
 // usable owner at all. While a partition is moving, a write needs one extra node for each pending
 // or outgoing node.
 func (j *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwner int) {
-	countUnusable := func(ids []ring.NodeID) (count int) {
-		for _, id := range ids {
-			// The view may briefly lag behind the map and contain a node that was removed.
-			if n := j.byID[id]; n != nil && !usable(n) {
-				count++
-			}
-		}
-		return count
-	}
+	// The view may briefly lag behind the map and contain a node that was removed.
+	isUsable := func(id ring.NodeID) bool { return j.byID[id] == nil || usable(j.byID[id]) }
 
 	for p := range j.View.Ring().Config().Partitions {
 		pl := j.View.Placement(p)
-		owners := len(pl.Owners) - countUnusable(pl.Owners)
-		if owners-countUnusable(pl.Pending)-countUnusable(pl.Outgoing) <= len(pl.Owners)/2 {
+		if !pl.MajorityWrite().IsMetBy(isUsable) {
 			noQuorum++
 		}
-		if owners == 0 {
+		if !slices.ContainsFunc(pl.Owners, isUsable) {
 			noOwner++
 		}
 	}

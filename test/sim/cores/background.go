@@ -84,7 +84,7 @@ func (n *node) maintainPartition(pl ring.Placement, done func(bool)) {
 		n.bootstrap(pl, done)
 	case slices.Contains(pl.Outgoing, n.id):
 		n.release(pl, done)
-	case !pl.IsWriter(n.id) && pl.ExtraAcks() == 0 && len(n.partitionEntries(p)) > 0:
+	case !pl.IsWriter(n.id) && !pl.IsMoving() && len(n.partitionEntries(p)) > 0:
 		view := n.view
 		n.handOver(pl, func(ok bool) {
 			if ok && n.view == view {
@@ -124,7 +124,7 @@ func (n *node) bootstrap(pl ring.Placement, done func(bool)) {
 
 	n.confirm(otherPending, pl, func(ok bool) {
 		fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) { n.pull(id, pl, done) }, func(pulled int) {
-			if ok && pulled >= ring.Majority(len(pl.Owners)) && n.usesPlacement(pl) {
+			if ok && pulled >= n.view.BootstrapQuorum(pl).Needed && n.usesPlacement(pl) {
 				n.w.Notef("%v marks partition %d in sync", n, pl.Partition)
 				n.w.Count("partitions moved", 1)
 				n.change(n.id, func(r *state.Member) { r.MarkInSync(n.view, pl.Partition) })

@@ -93,11 +93,12 @@ func (w *world) attemptCall(c *oracle.Call, prior oracle.Outcome, done func()) {
 	w.after(scenario.Timeout, func() { reply(response{text: "no answer"}) })
 }
 
-func requiredReplies(level oracle.Level, pl ring.Placement) int {
+func demandOf(level oracle.Level) ring.Demand {
+	d := ring.Demand{Size: ring.Majority, IsSloppy: level != oracle.Strict}
 	if level == oracle.One {
-		return 1
+		d.Size = 1
 	}
-	return ring.Majority(len(pl.Owners))
+	return d
 }
 
 func (n *node) fallbacks(pl ring.Placement) []ring.NodeID {
@@ -143,15 +144,15 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 	pl := n.view.Placement(int(k.ref.Partition))
 	self := slices.Index(pl.Owners, n.id)
 	cfg := quorum.PutConfig{
-		Owners:   len(pl.Owners),
-		Extra:    pl.ExtraAcks(),
-		W:        requiredReplies(c.Level, pl),
+		Quorum:   pl.WriteQuorum(demandOf(c.Level)),
 		Hints:    true,
 		Sloppy:   c.Level != oracle.Strict,
 		Self:     max(self, 0),
 		Fallback: self < 0,
 	}
-	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.IsWriter(n.id) || n.view.IsDraining(n.id)) {
+
+	mayBeFallback := cfg.Sloppy && len(pl.Owners) > 0 && !pl.IsWriter(n.id) && !n.view.IsDraining(n.id)
+	if n.full > 0 || cfg.Fallback && !mayBeFallback {
 		reply(response{outcome: oracle.Rejected, text: "refused"})
 		return
 	}
@@ -207,15 +208,15 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 
 func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 	pl := n.view.Placement(int(k.ref.Partition))
-	nodes := pl.Owners
+	q := n.view.ReadQuorum(pl, demandOf(c.Level))
+	nodes := q.Voters
 	if c.Level != oracle.Strict {
 		nodes = slices.Concat(nodes, n.fallbacks(pl))
 	}
 
 	core := quorum.NewGet(quorum.GetConfig{
-		Owners:  len(pl.Owners),
+		Quorum:  q,
 		Order:   n.w.rng.Perm(len(nodes)),
-		R:       requiredReplies(c.Level, pl),
 		Session: n.w.contexts[c.Context],
 	})
 

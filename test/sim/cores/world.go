@@ -171,7 +171,7 @@ func (w *world) pendingWork() string {
 
 		for p, keys := range w.keys {
 			pl := n.view.Placement(p)
-			if pl.ExtraAcks() > 0 {
+			if pl.IsMoving() {
 				return fmt.Sprintf("partition %d is still being transferred", p)
 			}
 

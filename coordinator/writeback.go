@@ -1,0 +1,186 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"starling/coordinator/quorum"
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/store/object"
+	"starling/store/replica"
+)
+
+// A writeBack stores an existing object on a quorum of a key's replicas. It is the synchronous form
+// of read repair. Unlike a put, it stores a hint only if it needs the hint's vote.
+type writeBack struct {
+	c      *Coordinator
+	req    ReplicateRequest
+	voters []ring.NodeID
+	// responsive lists the replicas that have just responded, and so count as up in any case.
+	responsive []ring.NodeID
+	// fallbacks lists the nodes that can each store a hint for one of the replicas in needHints. It
+	// is empty for a strict quorum.
+	fallbacks, needHints []ring.NodeID
+	// ownBytes is as for replicateTo.
+	ownBytes int64
+
+	tally   quorum.Tally
+	results chan ReplicaError
+	fail    *QuorumError
+}
+
+// newWriteBack prepares to send req to the voters of q. op is the [QuorumError.Op] of a failure.
+func (c *Coordinator) newWriteBack(op string, q ring.Quorum, req ReplicateRequest) *writeBack {
+	return &writeBack{
+		c:       c,
+		req:     req,
+		voters:  q.Voters,
+		tally:   quorum.NewTally(q),
+		results: make(chan ReplicaError, len(q.Voters)),
+		fail:    &QuorumError{Op: op},
+	}
+}
+
+// writeBack prepares to store o, the result of the get. upToDate lists the nodes that have it.
+func (g *get) writeBack(op string, q ring.Quorum, o object.Object, upToDate []ring.NodeID) *writeBack {
+	w := g.c.newWriteBack(op, q, ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o})
+	w.ownBytes, w.responsive = g.rows.Bytes(), []ring.NodeID{g.via}
+
+	for _, i := range g.core.Responders() {
+		w.responsive = append(w.responsive, g.nodes[i])
+	}
+	for _, id := range upToDate {
+		w.tally.Ack(id)
+	}
+	return w
+}
+
+// storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas
+// that are known to have o on disk.
+func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
+	w := g.writeBack("write-back", g.pl.WriteQuorum(cons.WriteDemand()), o, upToDate)
+
+	if g.c.isSloppy(cons) {
+		v := g.c.replica.View()
+		w.fallbacks = g.c.selectFallbacks(v, g.pl, true)
+		if !g.pl.IsWriter(g.c.self) && v.Ring().Has(g.c.self) {
+			w.fallbacks = append(w.fallbacks, g.c.self)
+		}
+	}
+
+	return w.run(ctx)
+}
+
+// run returns nil once the quorum has the object, or immediately if the object is absent.
+func (w *writeBack) run(ctx context.Context) error {
+	if w.tally.Status() == quorum.Done || w.req.Object.Absent() {
+		return nil
+	}
+	w.send(ctx)
+
+	var hintResult <-chan ReplicaError // nil unless a hint for needHints[0] is in flight
+	for w.tally.Status() != quorum.Done {
+		// Hints do not wait for the outstanding replicas, because a stalled disk would use up the
+		// deadline.
+		if hintResult == nil && w.canHintsHelp() {
+			hintResult = w.startHint(ctx)
+		}
+
+		if hintResult == nil && !w.tally.HasAwaited() || ctx.Err() != nil || errors.Is(w.fail, replica.ErrGone) {
+			w.fail.Timeout = isExpired(ctx)
+			return w.fail.WithVotes(w.tally.Progress())
+		}
+
+		select {
+		case r := <-w.results:
+			w.report(r)
+		case r := <-hintResult:
+			hintResult = nil
+			w.reportHint(r)
+		case <-ctx.Done():
+		}
+	}
+
+	return nil
+}
+
+// send starts a request to every reachable replica that lacks the object, because the disk of any
+// one replica may be slow or full. A request to a node that is down could delay the outcome until
+// the deadline.
+func (w *writeBack) send(ctx context.Context) {
+	c := w.c
+	for _, id := range w.voters {
+		switch {
+		case w.tally.HasVoted(id):
+		case c.isDown(id) && !slices.Contains(w.responsive, id):
+			w.report(ReplicaError{id, errDown})
+		case !c.tasks.start(1):
+			w.report(ReplicaError{id, rpc.ErrNotReady})
+		default:
+			c.tasks.spawn(func() {
+				defer c.tasks.done(1)
+				w.results <- ReplicaError{id, c.replicateTo(ctx, id, w.req, w.ownBytes)}
+			})
+		}
+	}
+}
+
+// report records the response of a replica.
+func (w *writeBack) report(r ReplicaError) {
+	if r.Err == nil {
+		w.tally.Ack(r.Node)
+		return
+	}
+
+	w.tally.Fail(r.Node)
+	w.fail.Causes, w.needHints = append(w.fail.Causes, r), append(w.needHints, r.Node)
+}
+
+// reportHint records the response of a fallback.
+func (w *writeBack) reportHint(r ReplicaError) {
+	if r.Err != nil {
+		w.fail.Causes = append(w.fail.Causes, r)
+		return
+	}
+
+	w.tally.Ack(r.Node)
+	w.needHints = w.needHints[1:]
+}
+
+// canHintsHelp reports whether another hint can contribute to the quorum. It cannot if too few
+// owners remain, or if the key's placement has changed.
+func (w *writeBack) canHintsHelp() bool {
+	return len(w.needHints) > 0 && len(w.fallbacks) > 0 && w.tally.CanHintsHelp() &&
+		!errors.Is(w.fail, replica.ErrStaleRing)
+}
+
+// startHint sends a hint for w.needHints[0] to the next fallback. The first value on the returned
+// channel is the result. It arrives within hintTimeout, even if the fallback is this node and its disk has
+// stalled.
+func (w *writeBack) startHint(ctx context.Context) <-chan ReplicaError {
+	c, fallback, req := w.c, w.fallbacks[0], w.req
+	w.fallbacks, req.HintFor = w.fallbacks[1:], w.needHints[0]
+
+	result := make(chan ReplicaError, 2)
+	if !c.tasks.start(1) {
+		result <- ReplicaError{fallback, rpc.ErrNotReady}
+		return result
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
+	stop := context.AfterFunc(ctx, func() { result <- ReplicaError{fallback, ctx.Err()} })
+	c.tasks.spawn(func() {
+		defer c.tasks.done(1)
+		defer cancel()
+		defer stop()
+		err := c.replicateTo(ctx, fallback, req, w.ownBytes)
+		if err == nil {
+			c.metrics.hintsPlaced.Inc()
+		}
+		result <- ReplicaError{fallback, err}
+	})
+
+	return result
+}

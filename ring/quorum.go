@@ -1,0 +1,241 @@
+package ring
+
+import "slices"
+
+// This file is the only place that decides which replicas are enough. Each purpose has a function
+// that returns a [Quorum]. "Why read and write quorums overlap" in doc.go has the proof.
+//
+// The methods of [View] take a placement, which may be from an earlier view. Replicas vote only
+// under the hash of that placement, so its lists define the voters. The view supplies the losses.
+
+// A Quorum describes the sets of nodes whose responses are enough for one purpose in one partition.
+type Quorum struct {
+	// Voters are the nodes whose responses count. The slice must not be modified.
+	Voters []NodeID
+	// Needed is the number of votes that the quorum needs. It may exceed the number of voters.
+	Needed int
+	// The first Owners voters are owners, and OwnersNeeded of the votes must come from them.
+	Owners, OwnersNeeded int
+	// IsRaised is true if lost logs have made every voter necessary, whatever the request asked for.
+	IsRaised bool
+	// InDoubt is true if an acknowledged write may be missing even from the responses of all voters.
+	// The methods of Quorum ignore this field, because only some purposes must stop in that case.
+	InDoubt bool
+}
+
+// Spare returns how many of the voters in a set can fail, whichever they are, before the others are
+// too few. The result is negative if the set is not a quorum. has reports membership in the set.
+func (q Quorum) Spare(has func(NodeID) bool) int {
+	votes, owners := q.count(has)
+	if q.OwnersNeeded == 0 {
+		return votes - q.Needed
+	}
+	return min(votes-q.Needed, owners-q.OwnersNeeded)
+}
+
+// IsMetBy reports whether the nodes for which has returns true are enough.
+func (q Quorum) IsMetBy(has func(NodeID) bool) bool { return q.Progress(has, 0).IsMet() }
+
+// Progress compares a set of nodes with the quorum. hints is the number of fallbacks that vote in
+// place of the voters outside that set. A fallback never counts as an owner.
+func (q Quorum) Progress(has func(NodeID) bool, hints int) Progress {
+	votes, owners := q.count(has)
+	if votes+hints >= q.Needed && owners < q.OwnersNeeded {
+		return Progress{Required: q.OwnersNeeded, Received: owners}
+	}
+	return Progress{Required: q.Needed, Received: votes + hints}
+}
+
+func (q Quorum) count(has func(NodeID) bool) (votes, owners int) {
+	for i, id := range q.Voters {
+		if has(id) {
+			votes++
+			if i < q.Owners {
+				owners++
+			}
+		}
+	}
+	return votes, owners
+}
+
+// Progress counts the votes towards a quorum. If only the owners among them are too few, both
+// numbers refer to the owners.
+type Progress struct{ Required, Received int }
+
+// IsMet reports whether the votes are enough.
+func (p Progress) IsMet() bool { return p.Received >= p.Required }
+
+// In returns the membership function of a list of nodes, for use with the methods of [Quorum].
+func In(nodes []NodeID) func(NodeID) bool {
+	return func(id NodeID) bool { return slices.Contains(nodes, id) }
+}
+
+// A Size is a positive number of replicas, [Majority] or [All].
+type Size int
+
+// These sizes depend on the number of owners. Both are at least 1, because nothing can be read
+// without an owner.
+const (
+	Majority Size = -1
+	All      Size = -2
+)
+
+func (s Size) of(owners int) int {
+	switch s {
+	case Majority:
+		return owners/2 + 1
+	case All:
+		return max(1, owners)
+	}
+	return int(s)
+}
+
+// A Demand is the consistency that a request asks for (Dynamo, section 4.5).
+type Demand struct {
+	// Size is R or W. AtMost, unless it is 0, limits Size.
+	Size, AtMost Size
+	// Owners is PR or PW, the number of votes that must come from owners. It may be 0.
+	Owners int
+	// IsSloppy is true for a read that accepts the responses of fallbacks.
+	IsSloppy bool
+}
+
+// among returns the quorum of d if only the given owners vote.
+func (d Demand) among(owners []NodeID) Quorum {
+	needed := d.Size.of(len(owners))
+	if d.AtMost != 0 {
+		needed = min(needed, d.AtMost.of(len(owners)))
+	}
+	return Quorum{Voters: owners, Needed: max(needed, d.Owners), Owners: len(owners), OwnersNeeded: d.Owners}
+}
+
+// WriteQuorum returns the quorum of a write. It needs one more vote than d for each pending or
+// outgoing node, from any of the writers.
+func (p Placement) WriteQuorum(d Demand) Quorum {
+	q := d.among(p.Owners)
+	q.Voters = p.Writers()
+	q.Needed += len(p.Pending) + len(p.Outgoing)
+	return q
+}
+
+// MajorityWrite returns the quorum of a write at the default consistency. Any two such quorums
+// overlap. Links and restores write to it, and health checks and plans measure availability by it.
+func (p Placement) MajorityWrite() Quorum { return p.WriteQuorum(Demand{Size: Majority}) }
+
+// WriteBackQuorum returns the replicas that must store the result of a read with the given quorum
+// before a watch or feed delivers it. As many writers may lack the result as the read could omit.
+func (p Placement) WriteBackQuorum(read Quorum) Quorum {
+	q := p.MajorityWrite()
+	q.Needed = len(q.Voters) - (len(read.Voters) - read.Needed)
+	return q
+}
+
+// OwnerMajority returns a majority of the owners. No [Placement.MajorityWrite] under this placement
+// can bypass it, so it is enough to fence writes, as the drop of a bucket does.
+func (p Placement) OwnerMajority() Quorum { return Demand{Size: Majority}.among(p.Owners) }
+
+// ReadQuorum returns the quorum of a get or a listing.
+//
+// If the cluster is shrinking to an odd number of owners below N-1, a strict read still counts the
+// first outgoing node as an owner; see "Clusters with fewer than N nodes" in the package
+// documentation.
+func (v *View) ReadQuorum(pl Placement, d Demand) Quorum {
+	if d.IsSloppy {
+		return v.afterLogLoss(pl, d.among(pl.Owners))
+	}
+	return v.afterLogLoss(pl, d.among(v.strictReaders(pl)))
+}
+
+func (v *View) strictReaders(pl Placement) []NodeID {
+	if n := len(pl.Owners); len(pl.Outgoing) > 0 && n%2 == 1 && n < v.ring.cfg.Replicas-1 {
+		return slices.Concat(pl.Owners, pl.Outgoing[:1])
+	}
+	return pl.Owners
+}
+
+// afterLogLoss adjusts a quorum that must find every acknowledged write to the partition's
+// [LogLoss].
+func (v *View) afterLogLoss(pl Placement, q Quorum) Quorum {
+	switch v.LogLoss(pl.Partition) {
+	case MinorityLost: // An acknowledged write may survive on only one owner.
+		q.Needed, q.IsRaised = max(q.Needed, len(q.Voters)), true
+	case MajorityLost:
+		q.InDoubt = true
+	}
+	return q
+}
+
+// ConsensusQuorum returns the quorum of every round of a linearizable register. A register cannot
+// tolerate a forgotten promise, so any loss beyond a single owner puts it in doubt.
+func (v *View) ConsensusQuorum(pl Placement) Quorum {
+	q := pl.MajorityWrite()
+	q.InDoubt = v.MayHaveLostWrites(pl.Partition) || v.LogLoss(pl.Partition) != QuorumIntact
+	return q
+}
+
+// SettleQuorum returns the quorum of both phases of a ballot that settles a map or counter. Unlike a
+// register, such a key continues with the remaining data after owners have been removed.
+func (v *View) SettleQuorum(pl Placement) Quorum { return v.afterLogLoss(pl, pl.MajorityWrite()) }
+
+// BootstrapQuorum returns the owners that must confirm a pending node, and supply their data to it.
+func (v *View) BootstrapQuorum(pl Placement) Quorum { return v.afterLogLoss(pl, pl.OwnerMajority()) }
+
+// RepairQuorum returns the replicas that can confirm the repair of a damaged key. The damaged
+// replica cannot vote, so the quorum has the smallest size that intersects every majority.
+//
+// Two kinds of node are not owners, but may have been part of the majority that acknowledged a
+// write: a member that has lost its write-ahead log, and a node that is leaving a cluster with
+// fewer than N remaining members. The leaving node still has its data, and so can confirm.
+func (v *View) RepairQuorum(pl Placement) Quorum {
+	q := pl.OwnerMajority()
+	if v.IsUnderReplicated(pl.Partition) {
+		q.Voters = slices.Concat(pl.Owners, pl.Outgoing)
+		q.InDoubt = v.hasLostData // The damaged replica and a lost member may have been a majority.
+	}
+
+	formerOwners := len(q.Voters) + v.countBehind(pl.Partition)
+	q.Needed = halfOf(max(min(formerOwners, v.ring.cfg.Replicas), v.ring.width))
+	return q
+}
+
+// BackupQuorum returns the replicas that a backup must read.
+//
+// Half of the owners overlap with each of their majorities, so a cluster of two can be backed up
+// while one member is down. That is not enough if a writer may have seen one more owner: its quorum
+// could consist of that node and the unavailable owners. An outgoing node is still in sync, and so
+// counts towards the larger quorum.
+func (v *View) BackupQuorum(pl Placement) Quorum {
+	q := Demand{Size: 1, Owners: halfOf(len(pl.Owners))}.among(pl.Owners)
+	q.InDoubt = v.MayHaveLostWrites(pl.Partition)
+
+	mayHaveHadMore := pl.IsMoving() || v.hasLostData || v.countBehind(pl.Partition) > 0
+	if v.IsUnderReplicated(pl.Partition) && mayHaveHadMore {
+		q.Voters = slices.Concat(pl.Owners, pl.Outgoing)
+		q.Needed = Majority.of(len(v.strictReaders(pl)))
+	}
+	return q
+}
+
+// halfOf returns the smallest number of n replicas that intersects each of their majorities.
+func halfOf(n int) int { return max(1, n-Majority.of(n)+1) }
+
+// HintQuorum returns the quorum of a leaving node that moves a hint to some of the given receivers.
+//
+// The hint may have counted towards a sloppy quorum, and the node does not know which members hold
+// the other copies. If the only receiver held one of them, the write would be left on fewer disks
+// than a quorum. The receivers must therefore form a majority on their own.
+func (v *View) HintQuorum(pl Placement, receivers []NodeID) Quorum {
+	return Quorum{Voters: receivers, Needed: Majority.of(max(len(pl.Owners), v.ring.width))}
+}
+
+// Majority returns the size of a majority of N replicas. If fewer of a partition's replicas remain,
+// they can lack an acknowledged write, or can make an unacknowledged write visible.
+func (c Config) Majority() int { return Majority.of(c.Replicas) }
+
+// HasSpareOwner reports whether every partition has N owners, of which a majority remains if any
+// one fails. Every acknowledged write is then in the journals of two members.
+func (v *View) HasSpareOwner() bool {
+	cfg := v.ring.cfg
+	lacksOwners := func(pl Placement) bool { return len(pl.Owners) < cfg.Replicas }
+	return cfg.Majority() < cfg.Replicas && !slices.ContainsFunc(v.placements, lacksOwners)
+}
