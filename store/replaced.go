@@ -87,15 +87,10 @@ func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 // next. seen is the put's context.
 func unlistedRecords(old, next object.Object, seen version.Vector, sib *object.Sibling) []object.Replaced {
 	records := old.ReplacedElsewhere(seen, sib)
-	stored := object.Sibling{Op: sib.Op}
-	if sib.Basis != nil {
-		stored.Floor = sib.Basis.Floor
-	}
-
 	for i := range old.Siblings {
 		s := &old.Siblings[i]
 		if _, isListed := next.FindOp(s.Op); !isListed && seen.Covers(s.Dot) {
-			records = stored.AppendSuperseded(records, *s)
+			records = sib.AppendSuperseded(records, *s)
 		}
 	}
 	return records

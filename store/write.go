@@ -425,7 +425,7 @@ func (s *Store) recordSuperseded(r *row, from, next object.Object) {
 }
 
 // Merge merges another replica's object into the stored object of a key. Like [object.Merge], it is
-// idempotent, commutative and associative. [Options].Limits does not apply. Merge can fail with
+// not associative, yet replicas converge. [Options].Limits does not apply. Merge can fail with
 // [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or [ErrClosed], in which case nothing has been written.
 func (s *Store) Merge(ref object.Ref, obj object.Object) (object.WriteResult, error) {
 	return s.MergeOver(ref, obj, object.Object{})

@@ -1,20 +1,15 @@
 package object
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 
 	"starling/store/version"
 )
 
-// Once one attempt at a put is superseded, a merge drops the other attempts. That alone could lose
-// data, because the attempts of a blind write may supersede different values. If overlapping puts
-// are applied in opposite orders on different replicas, each of them has a superseded attempt.
-//
-// Every value therefore has a rank, a hybrid logical clock (Kulkarni et al., "Logical Physical
-// Clocks", 2014) that exceeds the ranks of the values that it supersedes. An attempt is dropped
-// only if all that it has superseded ranks below the superseded attempt of the same put. Each
-// superseded value thus leads to a value of a higher rank, and that chain must end at a sibling.
+// A rank is a hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014) that exceeds
+// the ranks of the values that a write supersedes. "Why no value is lost" in doc.go depends on it.
 
 const (
 	// rankShift leaves room for 256 ranks in each millisecond.
@@ -30,13 +25,14 @@ func (s *Sibling) EffectiveRank() uint64 { return max(s.Rank, uint64(max(0, s.Mo
 // replica may have dropped s in favor of another attempt, of which only this bound is known.
 func (s *Sibling) RankIfRemoved() uint64 { return s.Floor + 1 }
 
-// AppendSuperseded is like [AppendReplaced] for a sibling t that the new sibling s supersedes.
+// AppendSuperseded is like [AppendReplaced] for a sibling t that s, an argument of [Object.Update],
+// supersedes.
 //
 // Two records must not have the full rank of t. If t is an earlier version of the same put, that
-// record would drop s. If t ranks above the floor of s, then s covers t only because another
-// replica has removed it.
+// record would drop s. If t ranks above the basis of s, then s covers t only because another
+// replica has removed it, and another attempt at s may rank below t.
 func (s *Sibling) AppendSuperseded(list []Replaced, t Sibling) []Replaced {
-	if t.Op == s.Op || s.Floor > 0 && t.Rank > s.Floor {
+	if t.Op == s.Op || s.Basis != nil && t.Rank > cmp.Or(s.Basis.Floor, s.Basis.Rank) {
 		t.Rank = t.RankIfRemoved()
 	}
 	return AppendReplaced(list, &t)

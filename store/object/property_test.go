@@ -200,8 +200,8 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 	})
 }
 
-// The merge laws also hold when puts are applied at two replicas.
-func TestMergeLawsWithRetriedPuts(t *testing.T) {
+// Merge is associative if all attempts at a put have the same context and no record is trimmed.
+func TestMergeIsAssociativeWithoutBlindPuts(t *testing.T) {
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		r, err := playSeed(seed)
 		if err != nil {

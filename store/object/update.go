@@ -61,7 +61,6 @@ func (o Object) Update(seen version.Vector, s Sibling, l Limits) (Object, error)
 	}
 
 	records := o.ReplacedElsewhere(seen, &s)
-	s = o.withRank(s)
 	s.Meta = sortedMeta(s.Meta)
 
 	p := o.withSibling(v.With(s.Dot), s, records, func(t *Sibling) bool { return seen.Covers(t.Dot) })
@@ -96,7 +95,7 @@ func (o Object) withSibling(v version.Vector, s Sibling, records []Replaced, sup
 	}
 
 	at, _ := p.find(s.Dot)
-	p.Siblings = slices.Insert(p.Siblings, at, s)
+	p.Siblings = slices.Insert(p.Siblings, at, o.withRank(s))
 	return p
 }
 
@@ -173,8 +172,9 @@ func (o Object) ReplyContext(seen version.Vector, d version.Dot) version.Vector 
 
 // Merge returns the combined state of a and b. It keeps a sibling if both objects have it or if the
 // other object's vector does not cover it. A sibling that the other object covers but no longer has
-// was superseded there. Merge is idempotent and commutative, and is associative as long as no
-// Replaced list is full and no blind write has been applied twice.
+// was superseded there. It also drops the other attempts of replaced puts.
+//
+// Merge is idempotent and commutative, but not associative. The package comment states its laws.
 func Merge(a, b Object) Object {
 	m := Object{Vector: version.Merge(a.Vector, b.Vector)}
 	m.Siblings = make([]Sibling, 0, max(len(a.Siblings), len(b.Siblings)))

@@ -236,7 +236,7 @@ func TestAbsent(t *testing.T) {
 }
 
 // "A write that replaces either one records the ID in the key, and a merge drops the other"
-// (docs/design/hedging.md). That must hold at a replica that has received only the delete.
+// (docs/design/retries.md). That must hold at a replica that has received only the delete.
 func TestDeleteOfManySiblingsRecordsThemAll(t *testing.T) {
 	write := func(o object.Object, seen version.Vector, s object.Sibling) object.Object {
 		o, err := o.Update(seen, s, object.Limits{})
