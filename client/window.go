@@ -11,7 +11,7 @@ import (
 // This file keeps an attempt that arrives late from undoing a later write. Each attempt at a write
 // has a window of time, and a node either orders the write within that window or rejects it. A call
 // succeeds only after the windows of its unanswered attempts have ended, so the caller's next write
-// is ordered after all of them. See docs/design/hedging.md.
+// is ordered after all of them. See docs/design/retries.md.
 
 const (
 	headerAttempt = "Starling-Attempt"

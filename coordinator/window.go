@@ -11,7 +11,7 @@ import (
 // A sender that may repeat a write gives each attempt a window. The sender reports success only
 // after the windows of its unanswered attempts have ended, and a node orders an attempt no later
 // than the end of its window. An attempt therefore cannot undo a write that follows the call,
-// however long it is delayed. The sender is a client or a forwarding node. docs/design/hedging.md
+// however long it is delayed. The sender is a client or a forwarding node. docs/design/retries.md
 // has the whole argument.
 
 const (

@@ -11,7 +11,7 @@ import (
 )
 
 // The headers by which a client keeps a delayed attempt at a write from undoing later writes. See
-// docs/design/hedging.md.
+// docs/design/retries.md.
 const (
 	hAttempt = "Starling-Attempt"
 	hTime    = "Starling-Time"

@@ -8,8 +8,8 @@
 //
 // Types take no part in replication. Reads, read repair, hints, anti-entropy and transfers all
 // merge objects with [object.Merge]. Read is a function of the object and the time, so replicas
-// that hold the same object show the same value, whatever the order of their merges. Section 4.4 of
-// the Dynamo paper (DeCandia et al., SOSP 2007) describes this way of resolving conflicts.
+// that hold the same object show the same value. Section 4.4 of the Dynamo paper (DeCandia et al.,
+// SOSP 2007) describes this way of resolving conflicts.
 //
 // # The modes
 //

@@ -124,7 +124,7 @@ func (m Mode) TypeFor(op Op) Type {
 }
 
 // AllowsHedges reports whether a client may race two attempts at a write, and accept the result of
-// either. "Writes that are not hedged" in docs/design/hedging.md explains the exceptions.
+// either. docs/design/retries.md explains the exceptions.
 func (m Mode) AllowsHedges() bool { return m == Siblings || m == LWW || m == Map || m == Counter }
 
 // HasContextDigests reports whether the contexts of mode m carry more than a version vector. See

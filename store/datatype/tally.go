@@ -220,6 +220,9 @@ func lastChange(shares []share) (changed timestamp, ok bool) {
 
 // lastSeen returns the sequence number up to which context covers the increments of s.
 // A client has seen a prefix of them, so the first gap in the context ends it.
+//
+// For example, let s start at 4, with increments at 4, 6 and 8. A context that reaches 8 with a gap
+// at 6 yields 5, so only the first increment was seen. A gap at 2 precedes s, and leaves 8.
 func (s *share) lastSeen(context version.Vector) uint64 {
 	dots := context.ForActor(s.dot.Actor)
 	for _, gap := range dots[:max(1, len(dots))-1] {
