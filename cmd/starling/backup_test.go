@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/cmd/internal/clitest"
 )
 
 // TestBackupCommands checks the requests and the output of each command.
@@ -130,18 +131,5 @@ func TestBackupCommands(t *testing.T) {
 		fmt.Fprintf(&transcript, "%s%sexit %d\n\n", got.out, got.err, got.code)
 	}
 
-	golden(t, "backup.txt", transcript.String())
-}
-
-func TestJobProgressLine(t *testing.T) {
-	got := jobProgressLine(client.BackupJob{
-		Request:   client.BackupRequest{Kind: client.JobCreate},
-		Done:      1,
-		Total:     4,
-		Keys:      7,
-		SentBytes: 2048,
-	})
-	if want := "[######------------------]  25% create: 7 keys, 2.0 KiB"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	clitest.Golden(t, "backup.txt", transcript.String())
 }

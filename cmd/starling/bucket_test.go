@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // withBuckets gives the fake node two buckets.
@@ -72,23 +74,23 @@ func TestBucketCommands(t *testing.T) {
 	f := newFakeNode(t)
 	f.withBuckets()
 	c := newCLI(t, f.URL)
-	wantGolden(t, c, "buckets", exitDone, "bucket", "ls", "--count", "none")
-	wantGolden(t, c, "buckets-counted", exitDone, "bucket", "ls")
+	wantGolden(t, c, "buckets", cli.ExitDone, "bucket", "ls", "--count", "none")
+	wantGolden(t, c, "buckets-counted", cli.ExitDone, "bucket", "ls")
 
-	c.run("bucket", "ls", "--count", "exact").want(t, exitDone, " 1200300 ")
-	wantGolden(t, c, "bucket", exitDone, "bucket", "show", "sessions")
-	wantGolden(t, c, "bucket", exitDone, "bucket", "drop", "sessions", "--dry-run")
+	c.run("bucket", "ls", "--count", "exact").want(t, cli.ExitDone, " 1200300 ")
+	wantGolden(t, c, "bucket", cli.ExitDone, "bucket", "show", "sessions")
+	wantGolden(t, c, "bucket", cli.ExitDone, "bucket", "drop", "sessions", "--dry-run")
 	if f.last.Method != http.MethodGet {
 		t.Errorf("a dry run sent %s", f.last.Method)
 	}
 
 	f.withBuckets("n2", "n4")
-	wantGolden(t, c, "bucket-drop", exitDone, "bucket", "drop", "sessions", "--yes")
+	wantGolden(t, c, "bucket-drop", cli.ExitDone, "bucket", "drop", "sessions", "--yes")
 	if f.last.Method != http.MethodDelete {
 		t.Errorf("drop sent %s", f.last.Method)
 	}
 
-	wantGolden(t, c, "bucket-create", exitDone, "bucket", "create", "sessions",
+	wantGolden(t, c, "bucket-create", cli.ExitDone, "bucket", "create", "sessions",
 		"--conflicts", "lww", "--consistency", "one", "--w", "2",
 		"--sloppy=false", "--ttl", "24h", "--max-siblings", "7", "--max-value-bytes", "65536")
 
@@ -118,12 +120,12 @@ func TestBucketWithChangeFeed(t *testing.T) {
 	}
 
 	c := newCLI(t, f.URL)
-	c.run("bucket", "create", "b", "--changes", "2d").want(t, exitDone, "CHANGES\n")
+	c.run("bucket", "create", "b", "--changes", "2d").want(t, cli.ExitDone, "CHANGES\n")
 	if !strings.Contains(string(f.body), `"changes":"48h"`) {
 		t.Errorf("create sent %s", f.body)
 	}
 
-	c.run("bucket", "show", "b", "-o", "json").want(t, exitDone, `"changes": "48h"`)
+	c.run("bucket", "show", "b", "-o", "json").want(t, cli.ExitDone, `"changes": "48h"`)
 
 	for effect, flags := range map[string][]string{
 		"disabled":  {"--reset", "changes"},
@@ -131,16 +133,16 @@ func TestBucketWithChangeFeed(t *testing.T) {
 	} {
 		args := append([]string{"bucket", "update", "b"}, flags...)
 		out := c.run(args...)
-		if out.code != exitUsage || !strings.Contains(out.err, effect) || f.last.Method != http.MethodGet {
+		if out.code != cli.ExitUsage || !strings.Contains(out.err, effect) || f.last.Method != http.MethodGet {
 			t.Errorf("%v: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
 		}
-		if out := c.run(append(args, "--yes")...); out.code != exitDone || f.last.Method != http.MethodPatch {
+		if out := c.run(append(args, "--yes")...); out.code != cli.ExitDone || f.last.Method != http.MethodPatch {
 			t.Errorf("%v --yes: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
 		}
 	}
 
 	// A linked bucket keeps its feed and its mode.
-	for linked, code := range map[string]int{"b": exitUsage, "other": exitDone} {
+	for linked, code := range map[string]int{"b": cli.ExitUsage, "other": cli.ExitDone} {
 		f.docs["/v1/links"] = client.LinksDocument{Links: []client.Link{{Bucket: linked}}}
 		for _, flag := range []string{"--reset=changes", "--conflicts=lww"} {
 			if out := c.run("bucket", "update", "b", flag, "--yes"); out.code != code {
@@ -165,14 +167,15 @@ func TestBucketUsage(t *testing.T) {
 		{"bucket", "create", "a/b"}, {"bucket", "drop", "a/b", "--yes"},
 	} {
 		f.last = nil
-		if out := c.run(args...); out.code != exitUsage || f.last != nil {
+		if out := c.run(args...); out.code != cli.ExitUsage || f.last != nil {
 			t.Errorf("%v: code %d, asked %v: %s", args, out.code, f.last != nil, out.err)
 		}
 	}
 
 	f = newFakeNode(t)
-	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusConflict, "conflicts-differ", "") }
-	if out := newCLI(t, f.URL).run("bucket", "create", "b", "--conflicts", "counter"); out.code != exitPrecondition {
+	f.respond = func(w http.ResponseWriter) { clitest.WriteProblem(w, http.StatusConflict, "conflicts-differ", "") }
+	out := newCLI(t, f.URL).run("bucket", "create", "b", "--conflicts", "counter")
+	if out.code != cli.ExitPrecondition {
 		t.Errorf("code %d: %s", out.code, out.err)
 	}
 }
@@ -188,7 +191,7 @@ func TestBucketCommandsSendOnlyTheNamedProperties(t *testing.T) {
 		"update sessions --w 1 --reset max-siblings,r": `{"max_siblings":null,"r":null,"w":1}`,
 	} {
 		out := newCLI(t, f.URL).run(strings.Fields("bucket " + args)...)
-		if out.code != exitDone || f.last.Method != http.MethodPatch || string(f.body) != want {
+		if out.code != cli.ExitDone || f.last.Method != http.MethodPatch || string(f.body) != want {
 			t.Errorf("%s: sent %s %s, want PATCH %s: %+v", args, f.last.Method, f.body, want, out)
 		}
 	}

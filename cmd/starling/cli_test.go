@@ -1,11 +1,7 @@
 package main
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"net"
@@ -19,6 +15,8 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 func TestGolden(t *testing.T) {
@@ -52,19 +50,20 @@ func TestGolden(t *testing.T) {
 		{"add", unchanged, 0, []string{"add", "visits", "home", "-43"}},
 	} {
 		f.cluster(tc.change)
-		if tc.code != exitDone {
+		if tc.code != cli.ExitDone {
 			doc := unconvergedDoc()
 			delete(doc, "pairs") // The command does not request the pairs.
 			f.docs["/v1/convergence"] = doc
 		}
 
-		for _, format := range []string{outputTable, outputJSON} {
+		for _, format := range []string{cli.OutputTable, cli.OutputJSON} {
 			got := c.run(append(tc.args, "-o", format)...)
 			if got.code != tc.code {
 				t.Errorf("%s as %s: exit code %d, want %d; %s", tc.name, format, got.code, tc.code, got.err)
 			}
-			golden(t, tc.name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], got.out)
-			if format == outputJSON && !json.Valid([]byte(got.out)) {
+			extension := map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"}[format]
+			clitest.Golden(t, tc.name+"."+extension, got.out)
+			if format == cli.OutputJSON && !json.Valid([]byte(got.out)) {
 				t.Errorf("%s: no JSON", tc.name)
 			}
 		}
@@ -93,12 +92,12 @@ func TestStatusNotSettledWithOpenBreaker(t *testing.T) {
 func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["alive"] = "removed", false })
-	if got := newCLI(t, f.URL).run("status"); got.code != exitDone || strings.Contains(got.out, "n3") {
+	if got := newCLI(t, f.URL).run("status"); got.code != cli.ExitDone || strings.Contains(got.out, "n3") {
 		t.Errorf("%+v", got)
 	}
 
 	got := newCLI(t, f.URL).run("status", "--removed")
-	if got.code != exitDone || !strings.Contains(got.out, "n3    removed") {
+	if got.code != cli.ExitDone || !strings.Contains(got.out, "n3    removed") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -144,27 +143,27 @@ func TestGetSiblingsAndMissingKey(t *testing.T) {
 	}
 
 	got := c.run("get", "carts", "alice")
-	golden(t, "siblings.txt", got.out)
+	clitest.Golden(t, "siblings.txt", got.out)
 	const help = "carts/alice has 2 concurrent values; to replace them all: " +
 		"starling put carts alice VALUE --context seen"
-	if got.code != exitPrecondition || !strings.Contains(got.err, help) {
+	if got.code != cli.ExitPrecondition || !strings.Contains(got.err, help) {
 		t.Errorf("siblings: %+v", got)
 	}
 
 	got = c.run("get", "carts", "alice", "--json")
-	golden(t, "siblings.json", got.out)
-	if got.code != exitPrecondition || !strings.Contains(got.err, help) {
+	clitest.Golden(t, "siblings.json", got.out)
+	if got.code != cli.ExitPrecondition || !strings.Contains(got.err, help) {
 		t.Errorf("siblings: %+v", got)
 	}
 
-	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusNotFound, "key-not-found", "") }
+	f.respond = func(w http.ResponseWriter) { clitest.WriteProblem(w, http.StatusNotFound, "key-not-found", "") }
 	got = c.run("get", "carts", "alice")
 	if got.code != 1 || got.out != "" || !strings.Contains(got.err, "carts/alice: not found") {
 		t.Errorf("absent: %+v", got)
 	}
 
 	got = c.run("get", "carts", "alice", "--json")
-	golden(t, "absent.json", got.out)
+	clitest.Golden(t, "absent.json", got.out)
 	if got.code != 1 {
 		t.Errorf("absent: %+v", got)
 	}
@@ -181,7 +180,7 @@ func TestExitCodes(t *testing.T) {
 	closed := "http://" + l.Addr().String()
 	_ = l.Close()
 	node := func(status int, members string) func(w http.ResponseWriter) {
-		return func(w http.ResponseWriter) { problem(w, status, "x", members) }
+		return func(w http.ResponseWriter) { clitest.WriteProblem(w, status, "x", members) }
 	}
 
 	for _, tc := range []struct {
@@ -315,7 +314,7 @@ func TestExitCodes(t *testing.T) {
 			t.Errorf("starling %s: exit code %d, want %d; %q, want %q in it",
 				tc.args, got.code, tc.code, got.err, tc.wantText)
 		}
-		if got.code == exitUsage != strings.Contains(got.err, "--help' for usage") {
+		if got.code == cli.ExitUsage != strings.Contains(got.err, "--help' for usage") {
 			t.Errorf("starling %s: %q", tc.args, got.err)
 		}
 	}
@@ -329,24 +328,8 @@ func TestServeFailsWhenPortInUse(t *testing.T) {
 	defer l.Close()
 
 	got := newCLI(t).run("serve", "--data-dir", t.TempDir(), "--rpc", "127.0.0.1:0", "--http", l.Addr().String())
-	if got.code != exitFailed || !strings.Contains(got.err, "set --http to a free address") {
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, "set --http to a free address") {
 		t.Errorf("%+v", got)
-	}
-}
-
-func TestTimeoutExitCode(t *testing.T) {
-	if got := exitCode(fmt.Errorf("x: %w", context.DeadlineExceeded)); got != exitUnreachable {
-		t.Errorf("a deadline: %d", got)
-	}
-
-	got := exitCode(&client.Error{
-		Err: fmt.Errorf("%w; last: %w", context.DeadlineExceeded, &client.Problem{Status: 503}),
-	})
-	if got != exitFailed {
-		t.Errorf("a deadline after an answer: %d", got)
-	}
-	if got := exitCode(errors.New("x")); got != exitFailed {
-		t.Errorf("any error: %d", got)
 	}
 }
 
@@ -469,15 +452,6 @@ func TestGetBinaryValue(t *testing.T) {
 	}
 }
 
-func TestDefaultEndpoint(t *testing.T) {
-	for env, want := range map[string]string{"": defaultEndpoint, " , ": defaultEndpoint, "a:1, b:2": "a:1|b:2"} {
-		a := &app{env: func(name string) string { return map[string]string{endpointEnv: env}[name] }}
-		if got := strings.Join(a.endpoints(), "|"); got != want {
-			t.Errorf("%q: %s, want %s", env, got, want)
-		}
-	}
-}
-
 func TestVersion(t *testing.T) {
 	c := newCLI(t)
 	if got := c.run("version"); !regexp.MustCompile(`^starling \S+.* go1\S* \w+/\w+\n$`).MatchString(got.out) {
@@ -493,7 +467,7 @@ func TestVersion(t *testing.T) {
 
 // Every command has a description and examples.
 func TestHelp(t *testing.T) {
-	root := newRootCommand(&app{env: func(string) string { return "" }})
+	root := cli.NewRootCommand(&cli.App{Env: func(string) string { return "" }}, commands...)
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == "completion" || cmd.Name() == "help" {
 			continue
@@ -526,22 +500,6 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-func TestColour(t *testing.T) {
-	table := newTable("NAME", "STATE")
-	table.add(red, "n1", "dead")
-	table.add(plain, "node-2", "well")
-
-	for colour, want := range map[bool]string{
-		false: "NAME    STATE\nn1      dead\nnode-2  well\n",
-		true:  "\x1b[1mNAME    STATE\x1b[0m\n\x1b[31mn1      dead\x1b[0m\nnode-2  well\n",
-	} {
-		var out bytes.Buffer
-		if err := table.print(&out, colour); err != nil || out.String() != want {
-			t.Errorf("colour %v: %q, %v", colour, out.String(), err)
-		}
-	}
-}
-
 func TestCommandCompletion(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
@@ -564,7 +522,7 @@ func TestCommandCompletion(t *testing.T) {
 
 func TestFlagCompletion(t *testing.T) {
 	got := newCLI(t).run("__complete", "put", "--consistency", "")
-	for _, level := range consistencyLevels {
+	for _, level := range cli.ConsistencyLevels {
 		if !strings.Contains(got.out, level+"\n") {
 			t.Errorf("completion of --consistency: %q", got.out)
 		}
@@ -589,7 +547,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 
 			for _, m := range named.FindAllStringSubmatch(string(text), -1) {
 				seen++
-				cmd, rest, err := newRootCommand(&app{}).Find(strings.Fields(m[1]))
+				cmd, rest, err := cli.NewRootCommand(&cli.App{}, commands...).Find(strings.Fields(m[1]))
 				if err != nil || !cmd.Runnable() {
 					t.Errorf("%s: there is no command %q: %v", page, m[1], err)
 					continue

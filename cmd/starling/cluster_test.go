@@ -1,11 +1,7 @@
 package main
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
-	"errors"
-	"io"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -13,10 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"starling/client"
-	"starling/internal/words"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // planDoc returns a plan in which n3 leaves and n4 joins.
@@ -69,13 +64,13 @@ func changeDoc(state string) map[string]any {
 // wantGolden compares a command's table and JSON output with golden files.
 func wantGolden(t *testing.T, c *runner, name string, code int, args ...string) {
 	t.Helper()
-	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
+	for format, suffix := range map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"} {
 		got := c.run(append(args, "-o", format)...)
 		if got.code != code || strings.Contains(got.err, "\x1b") {
 			t.Errorf("%s as %s: exit code %d, want %d; %q", name, format, got.code, code, got.err)
 		}
-		golden(t, name+"."+suffix, got.out)
-		if format == outputJSON && !json.Valid([]byte(got.out)) {
+		clitest.Golden(t, name+"."+suffix, got.out)
+		if format == cli.OutputJSON && !json.Valid([]byte(got.out)) {
 			t.Errorf("%s: no JSON", name)
 		}
 	}
@@ -88,13 +83,13 @@ func TestClusterGolden(t *testing.T) {
 	f.docs["/v1/cluster/leave"], f.docs["/v1/cluster/remove"], f.docs["/v1/cluster/replace"] = changeDoc("leaving"),
 		changeDoc("removed"), changeDoc("removed")
 	f.docs["/v1/cluster/plan"] = planDoc()
-	wantGolden(t, c, "plan", exitDone, "cluster", "plan", "--leave", "n3", "--join", "n4")
-	wantGolden(t, c, "leave", exitDone, "cluster", "leave", "n3", "--yes")
-	wantGolden(t, c, "removed", exitDone, "cluster", "remove", "n3", "--yes")
-	wantGolden(t, c, "removed", exitDone, "cluster", "replace", "n3", "--by", "n4", "--yes")
+	wantGolden(t, c, "plan", cli.ExitDone, "cluster", "plan", "--leave", "n3", "--join", "n4")
+	wantGolden(t, c, "leave", cli.ExitDone, "cluster", "leave", "n3", "--yes")
+	wantGolden(t, c, "removed", cli.ExitDone, "cluster", "remove", "n3", "--yes")
+	wantGolden(t, c, "removed", cli.ExitDone, "cluster", "replace", "n3", "--by", "n4", "--yes")
 
 	f.docs["/v1/cluster/plan"] = planDocWithWarnings()
-	wantGolden(t, c, "plan-ill", exitDone, "cluster", "remove", "n3", "--dry-run")
+	wantGolden(t, c, "plan-ill", cli.ExitDone, "cluster", "remove", "n3", "--dry-run")
 }
 
 // Each command sends the expected request, and a dry run changes nothing.
@@ -139,7 +134,7 @@ func TestClusterRequests(t *testing.T) {
 		},
 		"replace n3 --by=n4 --dry-run --yes": {"GET /v1/cluster/plan", url.Values{"replace": {"n3:n4"}}, ""},
 	} {
-		if got := c.run(append([]string{"cluster"}, strings.Fields(args)...)...); got.code != exitDone {
+		if got := c.run(append([]string{"cluster"}, strings.Fields(args)...)...); got.code != cli.ExitDone {
 			t.Errorf("%s: %+v", args, got)
 			continue
 		}
@@ -162,33 +157,13 @@ func TestMembershipChangesRequireConfirmation(t *testing.T) {
 		"cluster leave n3", "cluster leave n3 --wait", "cluster remove n3 --force", "cluster replace n3 --by n4",
 	} {
 		got := c.run(strings.Fields(args)...)
-		if got.code != exitUsage || !strings.Contains(got.err, "--yes is required") || got.out != "" {
+		if got.code != cli.ExitUsage || !strings.Contains(got.err, "--yes is required") || got.out != "" {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}
 
 	if f.last != nil {
 		t.Errorf("sent %s", f.last.URL)
-	}
-}
-
-func TestPromptConfirm(t *testing.T) {
-	for response, want := range map[string]error{
-		"y\n":         nil,
-		"yes\n":       nil,
-		"\n":          errAborted,
-		"":            errAborted,
-		"n\n":         errAborted,
-		"yesterday\n": errAborted,
-		"no y\n":      errAborted,
-	} {
-		var out bytes.Buffer
-		if err := promptConfirm(strings.NewReader(response), &out, "n3\x1b leaves"); !errors.Is(err, want) {
-			t.Errorf("%q: %v, want %v", response, err, want)
-		}
-		if out.String() != "n3\uFFFD leaves. Continue? [y/N] " {
-			t.Errorf("asked %q", out.String())
-		}
 	}
 }
 
@@ -201,17 +176,17 @@ func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 
 	for _, command := range [][]string{{"cluster", "leave", "--yes"}, {"safe-to-stop"}} {
 		got := newCLI(t, f.URL, f.URL).run(command...)
-		if got.code != exitUsage || !strings.Contains(got.err, "NODE is required") {
+		if got.code != cli.ExitUsage || !strings.Contains(got.err, "NODE is required") {
 			t.Errorf("%v at two endpoints: %+v", command, got)
 		}
-		if got := newCLI(t, f.URL, f.URL).run(append(command, "n3")...); got.code != exitDone {
+		if got := newCLI(t, f.URL, f.URL).run(append(command, "n3")...); got.code != cli.ExitDone {
 			t.Errorf("%v n3 at two endpoints: %+v", command, got)
 		}
 	}
 
 	f.docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
 	got := newCLI(t, f.URL).run("cluster", "leave", "--yes")
-	if got.code != exitFailed || !strings.Contains(got.err, "not joined") {
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, "not joined") {
 		t.Errorf("a node without a cluster: %+v", got)
 	}
 }
@@ -221,77 +196,16 @@ func TestRejectedChangeReportsDataLoss(t *testing.T) {
 	requests := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		requests++
-		problem(w, http.StatusConflict, "precondition", `,"lost_partitions":[4,2],"at_risk_partitions":[7]`)
+		clitest.WriteProblem(w, http.StatusConflict, "precondition",
+			`,"lost_partitions":[4,2],"at_risk_partitions":[7]`)
 	}))
 	defer srv.Close()
 
 	got := newCLI(t, srv.URL, "127.0.0.1:1").run("cluster", "remove", "n3", "--yes")
 	for _, want := range []string{"The detail.", "2 partitions (4, 2)", "1 partition (7)"} {
-		if got.code != exitPrecondition || !strings.Contains(got.err, want) || requests != 1 {
+		if got.code != cli.ExitPrecondition || !strings.Contains(got.err, want) || requests != 1 {
 			t.Errorf("%+v, asked %d times; want %q", got, requests, want)
 		}
-	}
-}
-
-// runAwaitRemoval waits for a member to leave, while a fake node reports the member's states in
-// order and then repeats the last. A nil state means that the node does not respond.
-func runAwaitRemoval(t *testing.T, timeout time.Duration, responses ...map[string]any) (output string, failed error) {
-	t.Helper()
-	requests := 0
-	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		doc := responses[min(requests, len(responses)-1)]
-		requests++
-		if doc == nil {
-			problem(w, http.StatusServiceUnavailable, "not-ready", "")
-			return
-		}
-		_ = json.NewEncoder(w).Encode(map[string]any{"cluster_id": "ab", "node": "n1", "members": []any{doc}})
-	}))
-	defer other.Close()
-
-	var out bytes.Buffer
-	a := &app{
-		err:          &out,
-		endpointFlag: []string{closedAddress(t)},
-		timeout:      timeout,
-		env:          func(string) string { return "" },
-	}
-
-	failed = a.awaitRemoval(context.Background(), "03", []string{other.URL}, time.Millisecond)
-	return out.String(), failed
-}
-
-func TestAwaitRemoval(t *testing.T) {
-	member := func(state string, alive bool) map[string]any {
-		return map[string]any{"name": "n3", "id": "03", "state": state, "alive": alive, "settled": 2}
-	}
-
-	removed := member("removed", false)
-	leaving := member("leaving", true)
-	dead := member("leaving", false)
-	for name, tc := range map[string]struct {
-		responses        []map[string]any
-		output, wantText string
-	}{
-		"until removed": {[]map[string]any{leaving, nil, leaving, removed}, "", ""},
-		"across an outage": {
-			[]map[string]any{leaving, dead, dead, leaving, removed},
-			"n3 is not alive; it will resume leaving when it is restarted\n",
-			"",
-		},
-		"no node responds": {[]map[string]any{leaving, nil}, "", "The detail. (HTTP 503)"},
-		"unknown member":   {[]map[string]any{{"id": "04"}}, "", "is not in the queried node's member list"},
-	} {
-		output, err := runAwaitRemoval(t, 0, tc.responses...)
-		if output != tc.output || (err == nil) != (tc.wantText == "") ||
-			err != nil && !strings.Contains(err.Error(), tc.wantText) {
-			t.Errorf("%s: %q, %v", name, output, err)
-		}
-	}
-
-	_, err := runAwaitRemoval(t, 30*time.Millisecond, leaving)
-	if err == nil || !strings.Contains(err.Error(), "continues to leave") || exitCode(err) != exitFailed {
-		t.Errorf("a wait that is cut short: %v", err)
 	}
 }
 
@@ -315,50 +229,8 @@ func TestLeaveWaitFlag(t *testing.T) {
 	}
 
 	got := newCLI(t, f.URL).run("cluster", "leave", "n3", "--yes", "--wait")
-	if got.code != exitDone || !strings.HasPrefix(got.out, "n3 is removed\n") {
+	if got.code != cli.ExitDone || !strings.HasPrefix(got.out, "n3 is removed\n") {
 		t.Errorf("%+v", got)
-	}
-}
-
-func TestPlanFormatting(t *testing.T) {
-	for want, got := range map[string]string{
-		"no data needs to be transferred": formatTransfers(&client.Plan{}),
-		"transfers 1 replica of 1 partition, 7 B in total": formatTransfers(&client.Plan{
-			Partitions: 1,
-			Replicas:   1,
-			Bytes:      7,
-		}),
-		"none (a partition has no quorum)": formatTolerance(
-			client.FaultTolerance{Nodes: -1, Zones: -1},
-		),
-		"0 nodes or 2 zones":                              formatTolerance(client.FaultTolerance{Zones: 2}),
-		"3 partitions (4, 2, 9)":                          formatPartitions([]int{4, 2, 9}),
-		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)": formatPartitions(make([]int, 11)),
-		"0 B":         words.Bytes(0),
-		"1023 B":      words.Bytes(1023),
-		"1.0 KiB":     words.Bytes(1 << 10),
-		"999.9 KiB":   words.Bytes(1023897),
-		"1.0 MiB":     words.Bytes(1<<20 - 1),
-		"1.5 GiB":     words.Bytes(3 << 29),
-		"8.0 EiB":     words.Bytes(1<<63 - 1),
-		"1 s":         formatDuration(0.2),
-		"119 s":       formatDuration(118.5),
-		"10 min 10 s": formatDuration(610),
-		"2 min 00 s":  formatDuration(120),
-		"1 h 00 min":  formatDuration(3600),
-		"30 h 05 min": formatDuration(30*3600 + 359),
-		"would be lost (no complete replica left): 1 partition (3)": strings.Join(describeLoss([]int{3}, nil), ";"),
-	} {
-		if got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-}
-
-func TestConfirmRequiresTerminal(t *testing.T) {
-	a := &app{in: strings.NewReader("y\n"), err: io.Discard, env: func(string) string { return "" }}
-	if err := a.confirmChange(context.Background(), memberChange{question: "q"}, false); exitCode(err) != exitUsage {
-		t.Error(err)
 	}
 }
 
@@ -384,13 +256,13 @@ func TestSafeToStop(t *testing.T) {
 	f.cluster(func([]map[string]any) {})
 	c := newCLI(t, f.URL)
 	f.docs["/v1/cluster/safe-to-stop"] = safetyDoc(true)
-	wantGolden(t, c, "safe", exitDone, "safe-to-stop", "n3")
+	wantGolden(t, c, "safe", cli.ExitDone, "safe-to-stop", "n3")
 	if f.last.URL.RawQuery != "node=n3" {
 		t.Errorf("asked %s", f.last.URL)
 	}
 
 	f.docs["/v1/cluster/safe-to-stop"] = safetyDoc(false)
-	wantGolden(t, c, "safe-ill", exitUnhealthy, "safe-to-stop")
+	wantGolden(t, c, "safe-ill", cli.ExitUnhealthy, "safe-to-stop")
 	if f.last.URL.RawQuery != "node=n1" {
 		t.Errorf("asked %s", f.last.URL)
 	}
@@ -398,7 +270,8 @@ func TestSafeToStop(t *testing.T) {
 	notes := safetyDoc(true)
 	notes["reasons"] = []map[string]any{{"kind": "down", "partitions": 0, "detail": "it is down already"}}
 	f.docs["/v1/cluster/safe-to-stop"] = notes
-	if got := c.run("safe-to-stop", "n3"); got.code != exitDone || !strings.Contains(got.out, "it is down already") {
+	got := c.run("safe-to-stop", "n3")
+	if got.code != cli.ExitDone || !strings.Contains(got.out, "it is down already") {
 		t.Errorf("%+v", got)
 	}
 }

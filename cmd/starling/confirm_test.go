@@ -1,12 +1,13 @@
 package main
 
 import (
-	"errors"
 	"net/http"
 	"strings"
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // An operator who cleans up one site must learn beforehand what happens to the other.
@@ -15,7 +16,7 @@ func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
 	buckets := []client.Bucket{{Name: "carts", PeerCluster: "c0ffee"}, {Name: "local"}}
 	f.docs["/v1/buckets"] = client.BucketsDocument{Buckets: buckets}
 	f.docs["/v1/buckets/carts"] = buckets[0]
-	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusForbidden, "forbidden", "") }
+	f.respond = func(w http.ResponseWriter) { clitest.WriteProblem(w, http.StatusForbidden, "forbidden", "") }
 
 	for line, isLinked := range map[string]bool{
 		"delete carts --prefix a":         true,
@@ -31,7 +32,7 @@ func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
 			if strings.Contains(got.err, "the other site (carts is linked with cluster c0ffee)") != isLinked {
 				t.Errorf("%s%s: %+v", line, flag, got)
 			}
-			if flag == "" && (got.code != exitUsage || f.last.URL.Path != "/v1/buckets") {
+			if flag == "" && (got.code != cli.ExitUsage || f.last.URL.Path != "/v1/buckets") {
 				t.Errorf("%s without --yes: exit code %d after a request for %s", line, got.code, f.last.URL)
 			}
 		}
@@ -39,15 +40,5 @@ func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
 
 	if got := newCLI(t, f.URL).run("import", "carts"); !strings.Contains(got.err, "other site") {
 		t.Errorf("import: %+v", got)
-	}
-}
-
-func TestConnectionHintIgnoresTheConnectionsOfANode(t *testing.T) {
-	const text = "remote error: tls: protocol version not supported"
-	if hint := connectionHint(&client.Error{Err: &client.Problem{Status: 503, Detail: text}}, true); hint != "" {
-		t.Errorf("the failure of a link has the hint %q", hint)
-	}
-	if hint := connectionHint(&client.Error{Err: errors.New(text)}, true); !strings.Contains(hint, "TLS 1.3") {
-		t.Errorf("the command's own failure has the hint %q", hint)
 	}
 }

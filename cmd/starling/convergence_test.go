@@ -2,12 +2,13 @@ package main
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // convergedDoc returns the response of a converged cluster of three nodes.
@@ -51,63 +52,26 @@ func TestConvergenceGolden(t *testing.T) {
 		"convergence-ill": unconvergedDoc(),
 	} {
 		f.docs["/v1/convergence"] = doc
-		code, wantText := exitDone, ""
+		code, wantText := cli.ExitDone, ""
 		if name == "convergence-ill" {
-			code = exitUnhealthy
+			code = cli.ExitUnhealthy
 			wantText = "starling: the cluster is not converged\n"
 		}
 
-		for _, format := range []string{outputTable, outputJSON} {
+		for _, format := range []string{cli.OutputTable, cli.OutputJSON} {
 			got := c.run("convergence", "-o", format)
 			if got.code != code || got.err != wantText {
 				t.Errorf("%s as %s: exit code %d, want %d; %q", name, format, got.code, code, got.err)
 			}
 
-			golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], got.out)
-			if format == outputJSON && !json.Valid([]byte(got.out)) {
+			extension := map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"}[format]
+			clitest.Golden(t, name+"."+extension, got.out)
+			if format == cli.OutputJSON && !json.Valid([]byte(got.out)) {
 				t.Errorf("%s: no JSON", name)
 			}
 			if f.last.URL.RawQuery != "stale=true" {
 				t.Errorf("asked %s", f.last.URL)
 			}
-		}
-	}
-}
-
-func TestFormatConvergence(t *testing.T) {
-	age := func(seconds float64) *float64 { return &seconds }
-	for want, doc := range map[string]client.Convergence{
-		"converged, oldest proof 0.0 s ago": {
-			Converged:          true,
-			PairsTotal:         1,
-			OldestProofSeconds: age(0),
-		},
-		"converged, oldest proof 9.9 s ago": {
-			Converged:          true,
-			PairsTotal:         1,
-			OldestProofSeconds: age(9.949),
-		},
-		"converged, oldest proof 10 s ago": {
-			Converged:          true,
-			PairsTotal:         1,
-			OldestProofSeconds: age(10),
-		},
-		"converged, oldest proof 2m0s ago": {
-			Converged:          true,
-			PairsTotal:         1,
-			OldestProofSeconds: age(120.9),
-		},
-		"converged, no partition has two owners": {Converged: true, OldestProofSeconds: age(0)},
-		"not converged: 34 unverified replica pairs, " +
-			"n4 unreachable": {Stale: 34, Unreachable: []string{"n4"}, PairsTotal: 40},
-		"not converged: 1 unverified replica pair":                       {Stale: 1},
-		"not converged: n4, n5 unreachable, 1 undelivered hint":          {Unreachable: []string{"n4", "n5"}, Hints: 1},
-		"not converged: 2 undelivered hints, 3 partitions bootstrapping": {Hints: 2, Bootstrapping: 3},
-		"not converged: 1 partition bootstrapping":                       {Bootstrapping: 1},
-		"not converged: no reason reported":                              {},
-	} {
-		if got := formatConvergence(&doc); got != want {
-			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }
@@ -132,7 +96,7 @@ func TestStatusShowsConvergence(t *testing.T) {
 
 		got := c.run("status")
 		lines := strings.Split(strings.TrimSuffix(got.out, "\n"), "\n")
-		if got.code != exitDone || got.err != "" || !strings.HasPrefix(lines[len(lines)-1]+"\n", tc.wantText) {
+		if got.code != cli.ExitDone || got.err != "" || !strings.HasPrefix(lines[len(lines)-1]+"\n", tc.wantText) {
 			t.Errorf("%s: %+v", name, got)
 		}
 		if f.last.URL.String() != "/v1/convergence?pairs=false" {
@@ -158,22 +122,5 @@ func TestStatusSkipsConvergenceBeforeJoining(t *testing.T) {
 
 	if got := newCLI(t, f.URL).run("status"); strings.Contains(got.out, "onverge") {
 		t.Errorf("%+v", got)
-	}
-}
-
-// Groups are sorted by how many pairs they have, then by name.
-func TestStaleGroups(t *testing.T) {
-	var pairs []client.ConvergencePair
-	for i, names := range []string{"ac", "ab", "bc", "bc"} {
-		pairs = append(pairs, client.ConvergencePair{Partition: i, A: names[:1], B: names[1:]})
-	}
-
-	var got []string
-	for _, g := range staleGroups(pairs) {
-		got = append(got, fmt.Sprint(g.a, g.b, g.pairs))
-	}
-
-	if fmt.Sprint(got) != "[bc2 ab1 ac1]" {
-		t.Errorf("%v", got)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // deletePrefix handles at most 500 keys in one request, and stops at a key that n.refuse rejects.
@@ -27,7 +29,7 @@ func (n *bucketNode) deletePrefix(w http.ResponseWriter, r *http.Request) {
 		if doc.Count == 500 || n.putStatus != nil && n.putStatus(key) != 0 {
 			doc.Complete = false
 			if doc.Count == 0 {
-				problem(w, n.putStatus(key), "disk-full", "")
+				clitest.WriteProblem(w, n.putStatus(key), "disk-full", "")
 				return
 			}
 			break
@@ -51,21 +53,21 @@ func TestDeletePrefix(t *testing.T) {
 	}
 
 	c := n.cli(t)
-	c.run("delete", "b", "--prefix", "k").want(t, exitUsage, "--yes")
-	c.run("delete", "b", "--prefix", "", "--yes").want(t, exitUsage, "bucket drop")
-	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, exitUsage)
-	c.run("delete", "b", "j", "--dry-run").want(t, exitUsage, "can only be used with --prefix")
-	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, exitDone, "would delete 10 keys")
+	c.run("delete", "b", "--prefix", "k").want(t, cli.ExitUsage, "--yes")
+	c.run("delete", "b", "--prefix", "", "--yes").want(t, cli.ExitUsage, "bucket drop")
+	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, cli.ExitUsage)
+	c.run("delete", "b", "j", "--dry-run").want(t, cli.ExitUsage, "can only be used with --prefix")
+	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, cli.ExitDone, "would delete 10 keys")
 	c.run("delete", "b", "--prefix", "k", "--dry-run").
-		want(t, exitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which these are the first 10")
+		want(t, cli.ExitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which these are the first 10")
 	if len(n.values) != 1102 {
 		t.Fatalf("%d keys remain after the dry runs, want 1102", len(n.values))
 	}
 
 	n.putStatus = func(key string) int { return map[string]int{"k1050": http.StatusInsufficientStorage}[key] }
-	c.run("delete", "b", "--prefix", "k", "--yes").want(t, exitFailed, "at least 1050 keys", "--after k1049")
+	c.run("delete", "b", "--prefix", "k", "--yes").want(t, cli.ExitFailed, "at least 1050 keys", "--after k1049")
 	n.putStatus = nil
-	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, exitDone, `"count": 50,`, `"complete": true`)
+	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, cli.ExitDone, `"count": 50,`, `"complete": true`)
 	if got := fmt.Sprint(n.values); got != "map[j:[stays] l:[stays]]" {
 		t.Errorf("left: %.200s", got)
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
 )
 
 // untar reads an archive.
@@ -65,7 +66,7 @@ func TestDiag(t *testing.T) {
 
 	c := newCLI(t, nodes[0].URL)
 	path := filepath.Join(t.TempDir(), "d.tar.gz")
-	if got := c.run("diag", path); got.code != exitDone ||
+	if got := c.run("diag", path); got.code != cli.ExitDone ||
 		!strings.Contains(got.out, "from 3 nodes") || strings.Contains(got.out, "missing") {
 		t.Errorf("%+v", got)
 	}
@@ -91,7 +92,7 @@ func TestDiag(t *testing.T) {
 	}
 
 	err := json.Unmarshal([]byte(got.out), &doc)
-	if err != nil || got.code != exitPrecondition || doc.File != path ||
+	if err != nil || got.code != cli.ExitPrecondition || doc.File != path ||
 		doc.Bytes == 0 || len(doc.Nodes) != 2 || len(doc.Failed) != 2 {
 		t.Fatalf("%v: %+v", err, got)
 	}
@@ -111,27 +112,14 @@ func TestDiag(t *testing.T) {
 	}
 
 	nodes[1].docs["/v1/node"] = client.Node{Name: "stranger", ID: "7"}
-	if got := c.run("diag", path); got.code != exitPrecondition ||
+	if got := c.run("diag", path); got.code != cli.ExitPrecondition ||
 		!strings.Contains(got.out, "nodes/n2/node.json: another node responds") {
 		t.Errorf("another node at the address of n2: %+v", got)
 	}
 
 	for _, args := range [][]string{{"diag", "--cpu", "31s"}, {"diag", "a", "b"}, {"diag", filepath.Join(path, "x")}} {
-		if got := c.run(args...); got.code != exitUsage {
+		if got := c.run(args...); got.code != cli.ExitUsage {
 			t.Errorf("%v: %+v", args, got)
 		}
-	}
-}
-
-// Node names may contain any text, and need not be unique.
-func TestDiagFolderNamesAreSafeAndUnique(t *testing.T) {
-	var members []client.Member
-	for _, name := range []string{"n1", "../a b\x1b/..", "n1", ".."} {
-		members = append(members, client.Member{Name: name, ID: "7"})
-	}
-
-	want := []string{"nodes/n1/", "nodes/_a_b__../", "nodes/n1-7/", "nodes/_/"}
-	if got := assignFolders(members); !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"starling/cmd/internal/cli"
 )
 
 // The end-to-end tests run the code blocks of the documentation. This test checks the commands that
@@ -25,7 +27,7 @@ func TestMentionedCommandsAndFlagsExist(t *testing.T) {
 			}
 
 			for _, m := range mention.FindAllStringSubmatch(string(text), -1) {
-				cmd, args, err := newRootCommand(&app{}).Find(strings.Fields(m[1]))
+				cmd, args, err := cli.NewRootCommand(&cli.App{}, commands...).Find(strings.Fields(m[1]))
 				if err != nil || !cmd.HasParent() {
 					t.Errorf("%s mentions the unknown command %q", page, m[1])
 					continue

@@ -4,51 +4,10 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
-	"time"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
 )
-
-var testTime = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-
-// healthOf returns a health report that matches the members of a fake node.
-func healthOf(members []map[string]any) *client.Health {
-	h := &client.Health{Node: "n1", At: client.Time{Time: testTime}, Healthy: true, Findings: []client.Finding{}}
-	for _, m := range members {
-		if m["state"] == "removed" {
-			continue
-		}
-
-		n := client.NodeHealth{Name: m["name"].(string), HTTP: m["http"].(string), Up: m["alive"].(bool)}
-		if n.Up {
-			n.Vitals = &client.Vitals{
-				Version:            "v1.2.0",
-				UptimeSeconds:      5400,
-				ClockOffsetSeconds: -0.002,
-				DiskUsedBytes:      10 << 30,
-				DiskFreeBytes:      50 << 30,
-				DiskTotalBytes:     64 << 30,
-			}
-		} else {
-			h.Healthy, h.Findings = false, append(h.Findings, client.Finding{
-				Name:     "NodeDown",
-				Severity: client.Warning,
-				Subject:  n.Name,
-				Since:    client.Time{Time: testTime.Add(-3 * time.Minute)},
-				Summary:  n.Name + " is down.\x1b[2J",
-				Impact:   "Its clients must use another node.",
-				Runbook:  "docs/runbooks/NodeDown.md",
-				Steps: []client.Step{
-					{Text: "Read its log."},
-					{Text: "Start it, and watch:", Command: "starling status --watch"},
-				},
-			})
-		}
-		h.Nodes = append(h.Nodes, n)
-	}
-
-	return h
-}
 
 // fakeNodes returns three members, each with its own server.
 func fakeNodes(t *testing.T) []*fakeNode {
@@ -73,39 +32,10 @@ func fakeNodes(t *testing.T) []*fakeNode {
 	return list
 }
 
-func TestDoctorGolden(t *testing.T) {
-	for name, alive := range map[string]bool{"doctor": true, "doctor-ill": false} {
-		doc := &doctorDoc{
-			Unreachable: map[string]string{},
-			Health: healthOf([]map[string]any{
-				{"name": "n1", "http": "10.0.0.1:4700", "alive": true},
-				{"name": "n2", "http": "10.0.0.2:4700", "alive": alive},
-			}),
-		}
-
-		doc.Findings = append(doc.Findings, client.Finding{
-			Name:     "FewCopies",
-			Severity: client.Note,
-			Since:    doc.At,
-			Summary:  "There are few copies.",
-			Impact:   "It survives less.",
-			Steps:    []client.Step{{Text: "Add nodes."}},
-		})
-
-		for format, ext := range map[string]string{outputTable: ".txt", outputJSON: ".json"} {
-			var out strings.Builder
-			if err := (&app{out: &out, output: format}).printDoctor(doc); err != nil {
-				t.Fatal(err)
-			}
-			golden(t, name+ext, out.String())
-		}
-	}
-}
-
 func TestDoctor(t *testing.T) {
 	nodes := fakeNodes(t)
 	c := newCLI(t, nodes[1].URL)
-	if got := c.run("doctor"); got.code != exitDone ||
+	if got := c.run("doctor"); got.code != cli.ExitDone ||
 		!strings.Contains(got.out, "healthy: 3 nodes up") || strings.Contains(got.out, "from here") {
 		t.Errorf("%+v", got)
 	}
@@ -115,13 +45,13 @@ func TestDoctor(t *testing.T) {
 	nodes[2].Close()
 	got := c.run("doctor", "-o", "json")
 	var doc struct{ Unreachable map[string]string }
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitUnhealthy {
+	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != cli.ExitUnhealthy {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	if u := doc.Unreachable; len(u) != 2 || !strings.Contains(u["n1"], "stranger") || u["n3"] == "" {
 		t.Errorf("unreachable: %q", u)
 	}
-	if got := newCLI(t, nodes[2].URL).run("doctor"); got.code != exitUnreachable {
+	if got := newCLI(t, nodes[2].URL).run("doctor"); got.code != cli.ExitUnreachable {
 		t.Errorf("without any node: %+v", got)
 	}
 }

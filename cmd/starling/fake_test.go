@@ -4,22 +4,19 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 // runner runs command lines in this process.
 type runner struct {
@@ -41,28 +38,14 @@ func newCLI(t *testing.T, endpoints ...string) *runner {
 func (c *runner) run(args ...string) outcome {
 	c.t.Helper()
 	var out, err bytes.Buffer
-	a := &app{in: strings.NewReader(c.in), out: &out, err: &err, env: func(name string) string { return c.env[name] }}
-	code := execute(context.Background(), a, args)
+	a := &cli.App{
+		In:  strings.NewReader(c.in),
+		Out: &out,
+		Err: &err,
+		Env: func(name string) string { return c.env[name] },
+	}
+	code := cli.Execute(context.Background(), a, args, commands...)
 	return outcome{code, out.String(), err.String()}
-}
-
-// golden compares with a file under testdata, or writes it with -update.
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if *update {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("%s: got\n%swant\n%s", name, got, want)
-	}
 }
 
 // fakeNode serves a fixed or computed document for each path. It has one key, carts/alice.
@@ -86,7 +69,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 
 func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/v1/cluster/relay" { // Commands then call the members directly.
-		problem(w, http.StatusConflict, "precondition", "")
+		clitest.WriteProblem(w, http.StatusConflict, "precondition", "")
 		return
 	}
 
@@ -105,7 +88,7 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if !strings.HasPrefix(r.URL.Path, "/v1/buckets/") {
-		problem(w, http.StatusNotFound, f.missingProblem, "")
+		clitest.WriteProblem(w, http.StatusNotFound, f.missingProblem, "")
 		return
 	}
 
@@ -157,12 +140,6 @@ func toNodeDocument(path string, doc any) any {
 	return doc
 }
 
-func problem(w http.ResponseWriter, status int, slug, members string) {
-	w.Header().Set("Content-Type", "application/problem+json")
-	w.WriteHeader(status)
-	_, _ = fmt.Fprintf(w, `{"type":"/problems/%s","title":"Title of %s","detail":"The detail."%s}`, slug, slug, members)
-}
-
 // cluster gives the fake node a healthy cluster of three members, with an optional modification.
 func (f *fakeNode) cluster(change func(members []map[string]any)) {
 	members := []map[string]any{}
@@ -194,7 +171,7 @@ func (f *fakeNode) cluster(change func(members []map[string]any)) {
 
 	ring[1]["zone"], ring[2]["alive"] = "rack-2", false
 	change(members)
-	f.docs["/v1/health"] = healthOf(members)
+	f.docs["/v1/health"] = clitest.HealthOf(members)
 	f.docs["/v1/cluster"] = map[string]any{
 		"cluster_id": strings.Repeat("ab", 16),
 		"map_hash":   "00000000deadbeef",

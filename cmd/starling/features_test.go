@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 	"starling/gossip/state"
 )
 
@@ -14,7 +16,7 @@ var teleportation = state.DefineFeature(state.Definition{Number: 64, Name: "tele
 func TestNoFeatures(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/cluster"] = client.Cluster{ID: "c"}
-	newCLI(t, f.URL).run("cluster", "features").want(t, exitDone, "No feature restricts")
+	newCLI(t, f.URL).run("cluster", "features").want(t, cli.ExitDone, "No feature restricts")
 }
 
 func TestFeatures(t *testing.T) {
@@ -27,13 +29,13 @@ func TestFeatures(t *testing.T) {
 
 	f.docs["/v1/cluster"] = client.Cluster{ID: "c", Features: features}
 	got := newCLI(t, f.URL).run("cluster", "features")
-	golden(t, "features.txt", got.out)
-	if got.code != exitDone {
+	clitest.Golden(t, "features.txt", got.out)
+	if got.code != cli.ExitDone {
 		t.Errorf("%+v", got)
 	}
 
 	features[2].Required = true
-	if got := newCLI(t, f.URL).run("cluster", "features"); got.code != exitPrecondition ||
+	if got := newCLI(t, f.URL).run("cluster", "features"); got.code != cli.ExitPrecondition ||
 		!strings.Contains(got.err, "does not support telepathy") {
 		t.Errorf("with a feature of a later release: %+v", got)
 	}

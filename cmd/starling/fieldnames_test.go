@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// documentSources lists every JSON type of this package. api names the types of package client
+// documentSources lists every JSON type of the commands. api names the types of package client
 // whose data it shows, and own names the fields for which those types have no equivalent.
 var documentSources = map[string]struct{ api, own string }{
 	"bucketDoc":         {api: "bucketDocument"},
@@ -52,7 +52,7 @@ var documentSources = map[string]struct{ api, own string }{
 // that finds no expires_at, for example, keeps the value forever.
 func TestJSONOutputUsesTheFieldNamesOfTheAPI(t *testing.T) {
 	apiFields := parseJSONFields(t, "../../client")
-	for name, fields := range parseJSONFields(t, ".") {
+	for name, fields := range parseJSONFields(t, "../internal/*") {
 		source, isListed := documentSources[name]
 		if !isListed {
 			t.Errorf("%s is missing from documentSources", name)
@@ -71,7 +71,7 @@ func TestJSONOutputUsesTheFieldNamesOfTheAPI(t *testing.T) {
 	}
 }
 
-// parseJSONFields returns the names in the JSON tags of each type of the package in dir.
+// parseJSONFields returns the names in the JSON tags of each type of the packages that match dir.
 func parseJSONFields(t *testing.T, dir string) map[string][]string {
 	paths, _ := filepath.Glob(filepath.Join(dir, "*.go")) // The pattern is valid.
 	fields := map[string][]string{}

@@ -3,10 +3,12 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
+
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // hintedCluster returns three fake nodes with hints. The first node lists the addresses of all
@@ -55,20 +57,10 @@ func setMemberAddresses(nodes []*fakeNode, change func(members []map[string]any)
 	})
 }
 
-// closedAddress returns an address on which nothing listens.
-func closedAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
-}
-
 func TestHintsGolden(t *testing.T) {
 	nodes := hintedCluster(t)
 	c := newCLI(t, nodes[0].URL)
-	dead := closedAddress(t)
+	dead := clitest.ClosedAddress(t)
 	for _, unhealthy := range []bool{false, true} {
 		if unhealthy {
 			// The second member is down, and a fourth has been removed.
@@ -80,14 +72,15 @@ func TestHintsGolden(t *testing.T) {
 				name += "-ill"
 			}
 
-			for _, format := range []string{outputTable, outputJSON} {
+			for _, format := range []string{cli.OutputTable, cli.OutputJSON} {
 				got := c.run(append(args, "-o", format)...)
 				if got.code != 0 || strings.Contains(got.err, "skipped n2, which is down") != unhealthy {
 					t.Errorf("%s: %+v", name, got)
 				}
-				golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format],
+				extension := map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"}[format]
+				clitest.Golden(t, name+"."+extension,
 					strings.ReplaceAll(got.out, dead, "ADDRESS"))
-				if format == outputJSON && !json.Valid([]byte(got.out)) {
+				if format == cli.OutputJSON && !json.Valid([]byte(got.out)) {
 					t.Errorf("%s: no JSON", name)
 				}
 			}
@@ -98,26 +91,26 @@ func TestHintsGolden(t *testing.T) {
 func TestHintsWithUnresponsiveMembers(t *testing.T) {
 	nodes := hintedCluster(t)
 	c := newCLI(t, nodes[0].URL)
-	dead := closedAddress(t)
+	dead := clitest.ClosedAddress(t)
 	for name, tc := range map[string]struct {
 		change   func(m []map[string]any)
 		code     int
 		wantText string
 	}{
-		"a live member": {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not respond: "},
+		"a live member": {func(m []map[string]any) { m[1]["http"] = dead }, cli.ExitFailed, "n2 did not respond: "},
 		"a removed member": {
 			func(m []map[string]any) { m[1]["http"], m[1]["state"], m[1]["alive"] = dead, "removed", false },
-			exitDone,
+			cli.ExitDone,
 			"",
 		},
 		"all members, some dead": {func(m []map[string]any) {
 			m[0]["http"], m[1]["http"], m[2]["http"], m[1]["alive"] = dead, dead, dead, false
-		}, exitUnreachable, "refused"},
+		}, cli.ExitUnreachable, "refused"},
 		"all members, all dead": {func(m []map[string]any) {
 			for i := range m {
 				m[i]["http"], m[i]["alive"] = dead, false
 			}
-		}, exitUnreachable, "refused"},
+		}, cli.ExitUnreachable, "refused"},
 	} {
 		setMemberAddresses(nodes, tc.change)
 		got := c.run("hints", "ls")
@@ -159,7 +152,7 @@ func TestHintsReplayToTarget(t *testing.T) {
 		f.missingProblem = "no-such-node"
 	}
 
-	if got := c.run("hints", "replay", "--target", "n7"); got.code != exitFailed ||
+	if got := c.run("hints", "replay", "--target", "n7"); got.code != cli.ExitFailed ||
 		!strings.Contains(got.err, "(HTTP 404)") {
 		t.Errorf("an unknown target: %+v", got)
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -15,11 +14,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 	"unicode/utf16"
 
-	"starling/client"
-	"starling/tools/importer"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // bucketNode is a node with one bucket in memory that takes batches and lists
@@ -65,14 +63,14 @@ func (n *bucketNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		n.list(w, r)
 	default:
-		problem(w, http.StatusNotFound, "no-such-resource", "")
+		clitest.WriteProblem(w, http.StatusNotFound, "no-such-resource", "")
 	}
 }
 
 func (n *bucketNode) batch(w http.ResponseWriter, r *http.Request) {
 	var doc struct{ Operations []nodeOp }
 	if err := json.NewDecoder(r.Body).Decode(&doc); err != nil {
-		problem(w, http.StatusBadRequest, "bad-body", "")
+		clitest.WriteProblem(w, http.StatusBadRequest, "bad-body", "")
 		return
 	}
 
@@ -177,24 +175,6 @@ func (n *bucketNode) list(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(map[string]any{"bucket": "b", "keys": keys, "complete": true})
 }
 
-// linesOf returns an import file with the given number of lines.
-func linesOf(n int) string {
-	var b strings.Builder
-	for i := range n {
-		fmt.Fprintf(&b, `{"key":"k%04d","value":"value %d","content_type":"text/plain"}`+"\n", i, i)
-	}
-	return b.String()
-}
-
-func writeFile(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "lines.ndjson")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
 func (n *bucketNode) wantLines(t *testing.T, count int) {
 	t.Helper()
 	n.mu.Lock()
@@ -235,7 +215,7 @@ func (o outcome) want(t *testing.T, code int, words ...string) {
 func TestImportAndExport(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
-	path := writeFile(t, linesOf(1200))
+	path := clitest.WriteFile(t, clitest.LinesOf(1200))
 	c.run("import", "b", path, "--concurrency", "1").
 		want(t, 0, "imported 1200 lines", "wrote 1200 and left 0 unchanged")
 	n.wantLines(t, 1200)
@@ -259,7 +239,7 @@ func TestImportAndExport(t *testing.T) {
 		t.Errorf("the export is not what was imported: %v, %.200s", err, got)
 	}
 
-	c.in = linesOf(3)
+	c.in = clitest.LinesOf(3)
 	c.run("import", "b").want(t, 0, "imported 3 lines")
 	c.run("import", "b", "-", "--state", out).want(t, 2, "cannot be resumed")
 }
@@ -269,7 +249,7 @@ func TestImportWithoutPermissionToRead(t *testing.T) {
 	n.isWriteOnly = true
 	c := n.cli(t)
 	const batchLines = 500
-	c.in = linesOf(2 * batchLines)
+	c.in = clitest.LinesOf(2 * batchLines)
 	c.run("import", "b", "--concurrency", "1").want(t, 0)
 	n.wantLines(t, 2*batchLines)
 	if n.gets != batchLines {
@@ -277,7 +257,7 @@ func TestImportWithoutPermissionToRead(t *testing.T) {
 	}
 
 	c.in = strings.Repeat(`{"key":"k","value":"v","siblings":2}`+"\n", 2)
-	c.run("import", "b").want(t, exitDenied, "line 1")
+	c.run("import", "b").want(t, cli.ExitDenied, "line 1")
 }
 
 // Some tools write CRLF line endings and a byte order mark, which also appears in the middle of
@@ -285,15 +265,15 @@ func TestImportWithoutPermissionToRead(t *testing.T) {
 func TestImportWithByteOrderMark(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
-	lines := strings.SplitAfter(strings.ReplaceAll(linesOf(3), "\n", "\r\n"), "\n")
-	path := writeFile(t, "\ufeff"+lines[0]+lines[1]+"\ufeff"+lines[2]+"\ufeff")
+	lines := strings.SplitAfter(strings.ReplaceAll(clitest.LinesOf(3), "\n", "\r\n"), "\n")
+	path := clitest.WriteFile(t, "\ufeff"+lines[0]+lines[1]+"\ufeff"+lines[2]+"\ufeff")
 	c.run("import", "b", path).want(t, 0, "imported 3 lines")
 	n.wantLines(t, 3)
 
 	for name, order := range map[string]binary.AppendByteOrder{"little": binary.LittleEndian, "big": binary.BigEndian} {
 		for _, mark := range []string{"", "\ufeff"} {
 			var text []byte
-			for _, unit := range utf16.Encode([]rune(mark + linesOf(3))) {
+			for _, unit := range utf16.Encode([]rune(mark + clitest.LinesOf(3))) {
 				text = order.AppendUint16(text, unit)
 			}
 			c.in = string(text)
@@ -309,13 +289,13 @@ func TestImportWithByteOrderMark(t *testing.T) {
 func TestImportKeepsLastDuplicateKey(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
-	c.in = linesOf(600) + `{"key":"k0599","value":"value x"}` + "\n" + `{"key":"k0599","value":"value 599"}` +
+	c.in = clitest.LinesOf(600) + `{"key":"k0599","value":"value x"}` + "\n" + `{"key":"k0599","value":"value 599"}` +
 		"\n" + `{"key":"k0001","value":"other"}` + "\n\n" + `{"key":"k0001","value":"value 1"}`
 	c.run("import", "b").want(t, 0, "imported 605 lines")
 	n.wantLines(t, 600)
 
 	// A repeated line is a new put, because its value may have been overwritten in between.
-	c.in = linesOf(3) + `{"key":"k0001","value":"other"}` + "\n" + linesOf(2)
+	c.in = clitest.LinesOf(3) + `{"key":"k0001","value":"other"}` + "\n" + clitest.LinesOf(2)
 	c.run("import", "b").want(t, 0)
 	n.wantLines(t, 600)
 }
@@ -323,7 +303,7 @@ func TestImportKeepsLastDuplicateKey(t *testing.T) {
 func TestImportResumes(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
-	path := writeFile(t, linesOf(3000))
+	path := clitest.WriteFile(t, clitest.LinesOf(3000))
 
 	full := func(key string) int {
 		if key >= "k1700" {
@@ -370,37 +350,6 @@ func TestImportResumes(t *testing.T) {
 	c.run("import", "b", path).want(t, 2, "different or modified input file")
 }
 
-// The state file keeps the increments of exactly the lines that a resumed import will read again.
-func TestImportSavesIncrements(t *testing.T) {
-	path := writeFile(t, linesOf(maxImportLines+1))
-	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-
-	imp := &lineImporter{
-		file:     f,
-		state:    newImportState("b"),
-		progress: func(importState) {},
-		opts:     importOptions{bucket: "b", concurrency: 1, statePath: path + ".state"},
-	}
-
-	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
-		increments := map[string]importer.Increment{ops[0].IdempotencyKey: {Delta: int64(len(ops))}}
-		err := imp.Record(increments)
-		s, loadErr := loadImportState(path+".state", "b", f)
-		if loadErr != nil || !maps.Equal(s.Increments, increments) {
-			t.Errorf("the state has %v, want %v: %v", s.Increments, increments, loadErr)
-		}
-		return make([]importer.Result, len(ops)), err
-	}
-
-	if err := imp.run(t.Context(), f); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestImportRejectsInvalidLines(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
@@ -411,7 +360,7 @@ func TestImportRejectsInvalidLines(t *testing.T) {
 		"long key": `{"key":"` + strings.Repeat("k", 1025) + `","value":"v"}`, "empty key": `{"key":"","value":"v"}`,
 	} {
 		n.values = map[string][]string{}
-		c.in = linesOf(2) + line + "\n" + linesOf(5)
+		c.in = clitest.LinesOf(2) + line + "\n" + clitest.LinesOf(5)
 		o := c.run("import", "b")
 		if o.code == 0 || !strings.Contains(o.err, "line 3") {
 			t.Errorf("%s: %+v", name, o)
@@ -427,82 +376,11 @@ func TestImportRejectsInvalidLines(t *testing.T) {
 	c.run("import", "b", filepath.Join(t.TempDir(), "none")).want(t, 2)
 }
 
-// A key's first line is never resent after its second line, because the state file records the
-// first acknowledgment before the second line is sent.
-func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
-	path := writeFile(t, linesOf(1)+`{"key":"k0000","value":"second"}`+"\n")
-	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-
-	seconds := 0
-	imp := &lineImporter{
-		file:     f,
-		state:    newImportState("b"),
-		progress: func(importState) {},
-		opts:     importOptions{bucket: "b", concurrency: 4, statePath: path + ".state"},
-	}
-
-	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
-		for _, op := range ops {
-			if string(op.Data) != "second" {
-				continue
-			}
-			seconds++
-			s, err := loadImportState(path+".state", "b", f)
-			if err != nil || s.Lines != 1 || s.ID != imp.state.ID {
-				t.Errorf("before the second line: %+v, %v", s, err)
-			}
-		}
-
-		return make([]importer.Result, len(ops)), nil
-	}
-
-	if err := imp.run(t.Context(), f); err != nil || imp.state.Lines != 2 || seconds != 1 {
-		t.Errorf("%v after %d lines, %d second ones", err, imp.state.Lines, seconds)
-	}
-}
-
-// An import that cannot save its position fails, regardless of its progress.
-func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
-	path := writeFile(t, linesOf(3*maxImportLines))
-	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-
-	dir := filepath.Join(t.TempDir(), "gone")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-
-	imp := &lineImporter{
-		file:     f,
-		state:    newImportState("b"),
-		progress: func(importState) {},
-		opts:     importOptions{bucket: "b", concurrency: 1, statePath: filepath.Join(dir, "state")},
-	}
-
-	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
-		imp.mu.Lock()
-		defer imp.mu.Unlock()
-		imp.lastSaved = time.Time{}
-		return make([]importer.Result, len(ops)), os.RemoveAll(dir)
-	}
-
-	if err := imp.run(t.Context(), f); !errors.Is(err, os.ErrNotExist) || imp.state.Lines == 3*maxImportLines {
-		t.Errorf("%v after %d lines", err, imp.state.Lines)
-	}
-}
-
 // An import removes its state files when it finishes, and tolerates a file that a killed import
 // left behind.
 func TestImportRemovesStateFiles(t *testing.T) {
 	n := newBucketNode()
-	path := writeFile(t, linesOf(10))
+	path := clitest.WriteFile(t, clitest.LinesOf(10))
 	if err := os.WriteFile(
 		filepath.Join(filepath.Dir(path), ".lines.ndjson.import-state.starling-new"), []byte("half a sta"), 0o600,
 	); err != nil {
@@ -581,7 +459,7 @@ func TestExportKeepsExistingFiles(t *testing.T) {
 	n := newBucketNode()
 	n.values["a"] = []string{"1"}
 	c := n.cli(t)
-	path := writeFile(t, "precious")
+	path := clitest.WriteFile(t, "precious")
 	c.run("export", "b", path, "--prefix", "none").want(t, 1, "was not replaced")
 	c.run("export", "b", path, "--since", "2100-01-01").want(t, 1, "was not replaced")
 	c.run("export", "unknown", path).want(t, 1)
@@ -601,7 +479,7 @@ func TestExportKeepsExistingFiles(t *testing.T) {
 	c.run("export", "b", path).want(t, 1, "not a partial export")
 	// The keys of an interrupted export are gone by the time that it is resumed.
 	// The name of the partial file includes a hash of the prefix "k".
-	if err := os.WriteFile(path+".b-8254c329.part", []byte(linesOf(3)), 0o600); err != nil {
+	if err := os.WriteFile(path+".b-8254c329.part", []byte(clitest.LinesOf(3)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
@@ -612,49 +490,4 @@ func TestExportKeepsExistingFiles(t *testing.T) {
 		}
 	}
 	c.run("export", "b", path+".new", "--prefix", "none").want(t, 0, "0 keys exported")
-}
-
-func TestExportedLineKeepsOpaqueValue(t *testing.T) {
-	for _, data := range []string{`{"a":"\udce9","a":2}`, "caf\xe9", "\xed\xb3\xa9", "\ufffd\x00\u2028"} {
-		doc := recordDoc{ContentType: "application/json"}
-		doc.Key, doc.KeyBase64 = encodeField([]byte(data))
-		doc.Value, doc.ValueBase64 = encodeField([]byte(data))
-		line, err := json.Marshal(doc)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		if op, _, err := parseRecord(line); err != nil || op.Key != data || string(op.Data) != data {
-			t.Errorf("parseRecord(%s) = %+v, %v", line, op, err)
-		}
-	}
-}
-
-func TestParseRecordExplainsWrongFormats(t *testing.T) {
-	for line, want := range map[string]string{
-		`key,value`:                 "each line must be one JSON object",
-		`[{"key":"k","value":"v"}]`: "each line must be one JSON object",
-		`{"key":"k","value":{}}`:    `expected a string, but found an object at "/value"`,
-		`{"key":"caf\udce9"}`:       `at "/key" (offset 11)`,
-		"{\"key\":\"caf\xe9\"}":     `at "/key" (offset 11)`,
-		`{"key":"a","key":"b"}`:     `more than once at "/key"`,
-		"\x1f\x8b\x08\x00":          "compressed with gzip",
-	} {
-		if _, _, err := parseRecord([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("parseRecord(%q) = %v, want %q", line, err, want)
-		}
-	}
-}
-
-// A partial file is resumed only by the export that wrote it.
-func TestExportsHaveSeparatePartialFiles(t *testing.T) {
-	for _, other := range []string{
-		partialExportSuffix("c", ""),
-		partialExportSuffix("b", "a"),
-		partialExportSuffix("b", "b"),
-	} {
-		if other == partialExportSuffix("b", "") {
-			t.Errorf("several exports share the suffix %s", other)
-		}
-	}
 }

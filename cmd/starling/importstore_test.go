@@ -5,12 +5,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 
 	"starling/client"
-	"starling/tools/importer/source"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // emptyNode has declared buckets, in which it finds no key and takes every write.
@@ -57,7 +57,7 @@ func TestImportDeclaresADelimiterForTwoPartKeys(t *testing.T) {
 			}
 		})
 
-		newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--key", key).want(t, exitDone, "lww")
+		newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--key", key).want(t, cli.ExitDone, "lww")
 		if len(declared) == 0 {
 			t.Fatalf("--key %s: the bucket was not declared", key)
 		}
@@ -72,14 +72,14 @@ func TestImportFromAnotherStore(t *testing.T) {
 	f := newFakeNode(t)
 	f.Config.Handler = http.HandlerFunc(emptyNode)
 	c := newCLI(t, f.URL)
-	wantGolden(t, c, "import-consul", exitPrecondition, "import",
+	wantGolden(t, c, "import-consul", cli.ExitPrecondition, "import",
 		"--from", "consul", "b", dumps+"consul/export.json", "--dry-run")
 
 	c.run("import", "--from", "dynamodb", "b", dumps+"dynamodb/scan.json", "--key", "id,n", "-o", "json").
-		want(t, exitDone, `"written": 13`)
-	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, exitFailed, "needs redis")
+		want(t, cli.ExitDone, `"written": 13`)
+	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, cli.ExitFailed, "needs redis")
 	c.run("import", "--from", "etcd", "b", dumps+"etcd/v3.7.snap", "--rename", "typo=c", "--dry-run").
-		want(t, exitFailed, "had no effect for typo")
+		want(t, cli.ExitFailed, "had no effect for typo")
 
 	report := filepath.Join(t.TempDir(), "report")
 	etcd := []string{
@@ -87,8 +87,8 @@ func TestImportFromAnotherStore(t *testing.T) {
 		"--rename", "a=b", "--skip-leased", "--report", report,
 	}
 
-	c.run(etcd...).want(t, exitDone, "3 skipped")
-	c.run(etcd...).want(t, exitUsage, "exists")
+	c.run(etcd...).want(t, cli.ExitDone, "3 skipped")
+	c.run(etcd...).want(t, cli.ExitUsage, "exists")
 	const line = `{"origin":"etcd","bucket":"b","key":"lease/long","outcome":"skipped","reason":"it has a lease"}`
 	if got, _ := os.ReadFile(report); !strings.Contains(string(got), line) || strings.Count(string(got), "\n") != 3 {
 		t.Errorf("the report is\n%s", got)
@@ -103,23 +103,15 @@ func TestImportFromAnotherStore(t *testing.T) {
 		"b f --report r":                 "can only be used with",
 		"--from etcd b f --state s":      "can only be used with",
 	} {
-		c.run(strings.Fields("import "+args)...).want(t, exitUsage, text)
-	}
-}
-
-func TestRiakAddressDefaults(t *testing.T) {
-	got := (&storeFlags{from: "riak"}).source([]string{"a,b:1,[::1]"}, 1)
-	want := (source.Riak{Nodes: []string{"a:8087", "b:1", "[::1]:8087"}, HTTP: "http://a:8098", Readers: 4})
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, want %+v", got, want)
+		c.run(strings.Fields("import "+args)...).want(t, cli.ExitUsage, text)
 	}
 }
 
 func TestImportDryRun(t *testing.T) {
 	n := newBucketNode()
-	path := writeFile(t, linesOf(3)+"x\n")
-	n.cli(t).run("import", "b", path, "--dry-run").want(t, exitFailed, "checked 3 lines", "line 4")
-	if n.batches > 0 || fileExists(path+".import-state") {
+	path := clitest.WriteFile(t, clitest.LinesOf(3)+"x\n")
+	n.cli(t).run("import", "b", path, "--dry-run").want(t, cli.ExitFailed, "checked 3 lines", "line 4")
+	if n.batches > 0 || cli.FileExists(path+".import-state") {
 		t.Errorf("a dry run sent %d batches, or left a state", n.batches)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 func TestLinkOutput(t *testing.T) {
@@ -54,7 +56,7 @@ func TestLinkOutput(t *testing.T) {
 		fmt.Fprintf(&text, "$ %s (exit code %d)\n%s%s", line, got.code, got.out, got.err)
 	}
 
-	golden(t, "link.txt", text.String())
+	clitest.Golden(t, "link.txt", text.String())
 }
 
 func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {
@@ -80,22 +82,8 @@ func TestLinkAddWaitsForTheCopy(t *testing.T) {
 	}
 
 	got := newCLI(t, f.URL).run("link", "add", "carts", "--invitation", "-")
-	if got.code != exitDone || !strings.Contains(got.err, "Still waiting: no route") ||
+	if got.code != cli.ExitDone || !strings.Contains(got.err, "Still waiting: no route") ||
 		!strings.Contains(got.out, "following") {
 		t.Errorf("got %+v", got)
-	}
-}
-
-func TestSummarizeLink(t *testing.T) {
-	for want, link := range map[string]client.Link{
-		"following, 0.2 s and 12 keys behind":      {State: client.LinkFollowing, LagSeconds: 0.25, LagKeys: 12},
-		"copying, 250 of about 1000 keys compared": {State: client.LinkCopying, ComparedKeys: 250, TotalKeys: 1000},
-		"disconnected, 1 h 06 min behind":          {State: client.LinkDisconnected, LagSeconds: 4000, Inviting: true},
-
-		"waiting for the other site to accept the invitation": {State: client.LinkWaiting, Inviting: true},
-	} {
-		if got := summarizeLink(link); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // listedKeys serves the keys of a bucket in pages of two.
@@ -67,13 +70,14 @@ func TestLs(t *testing.T) {
 		},
 	} {
 		f.docs["/v1/buckets/carts/keys"] = listedKeys(tc.keys...)
-		for _, format := range []string{outputTable, outputJSON} {
+		for _, format := range []string{cli.OutputTable, cli.OutputJSON} {
 			got := c.run(append(strings.Fields(tc.args), "-o", format)...)
 			if got.code != 0 || got.err != "" {
 				t.Errorf("%s as %s: %+v", name, format, got)
 			}
-			golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], got.out)
-			if format == outputJSON && !json.Valid([]byte(got.out)) {
+			extension := map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"}[format]
+			clitest.Golden(t, name+"."+extension, got.out)
+			if format == cli.OutputJSON && !json.Valid([]byte(got.out)) {
 				t.Errorf("%s: no JSON", name)
 			}
 		}
@@ -116,7 +120,7 @@ func TestLsFlags(t *testing.T) {
 		"ls carts --consistency any": "valid levels are one, two, three, quorum, all\n",
 		"ls a/b":                     "A-Z a-z 0-9",
 	} {
-		if got := c.run(strings.Fields(line)...); got.code != exitUsage || !strings.Contains(got.err, wantText) {
+		if got := c.run(strings.Fields(line)...); got.code != cli.ExitUsage || !strings.Contains(got.err, wantText) {
 			t.Errorf("%s: %+v", line, got)
 		}
 	}
@@ -134,19 +138,12 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 	}
 
 	got := c.run("ls", "carts", "-o", "json")
-	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after alice`) ||
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after alice`) ||
 		!json.Valid([]byte(got.out)) {
 		t.Errorf("%+v", got)
 	}
 
 	if got = c.run("ls", "carts", "--reverse"); !strings.Contains(got.err, `resume with --before alice`) {
 		t.Errorf("%+v", got)
-	}
-}
-
-func TestListProgressLine(t *testing.T) {
-	got := listProgressLine(3, "é\x1b"+strings.Repeat("x", 50))
-	if got != "3 keys, up to é\uFFFD"+strings.Repeat("x", 38)+"…" {
-		t.Errorf("%q", got)
 	}
 }

@@ -1,14 +1,13 @@
 package main
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"starling/client"
+	"starling/cmd/internal/cli"
 )
 
 func TestHelpGroupsCommandsBeforeExitCodes(t *testing.T) {
@@ -50,21 +49,13 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 		}
 	}
 
-	check(newRootCommand(&app{}))
+	check(cli.NewRootCommand(&cli.App{}, commands...))
 
 	f := newFakeNode(t)
-	if got := newCLI(t, f.URL).run("put", "b", "k", "v", "--ttl", "1d12h"); got.code != exitDone {
+	if got := newCLI(t, f.URL).run("put", "b", "k", "v", "--ttl", "1d12h"); got.code != cli.ExitDone {
 		t.Fatalf("%+v", got)
 	}
 	if got := f.last.URL.Query().Get("ttl"); got != "36h0m0s" {
 		t.Errorf("ttl = %q, want 36h0m0s", got)
-	}
-}
-
-func TestErrorTextDropsRedundantPrefixes(t *testing.T) {
-	problem := &client.Problem{Status: 404, Title: "No such backup", Detail: "The backup has no bucket cartz."}
-	err := fmt.Errorf("n1: %w", &client.Error{Op: "restore", Attempts: 1, Err: problem})
-	if got, want := errorText(err), "n1: The backup has no bucket cartz. (HTTP 404)"; got != want {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }

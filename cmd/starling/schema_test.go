@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // collectJSONShape lists the members of a JSON document and their kinds, one per line. Elements of
@@ -61,15 +64,15 @@ func TestJSONShapes(t *testing.T) {
 			},
 		},
 		{"diag", newCLI(t, nodes[0].URL), []string{"diag", filepath.Join(dir, "d.tar.gz")}},
-		{"import", bucketCLI, []string{"import", "b", writeFile(t, linesOf(3))}},
+		{"import", bucketCLI, []string{"import", "b", clitest.WriteFile(t, clitest.LinesOf(3))}},
 	} {
 		got := tc.c.run(append(tc.args, "-o", "json")...)
 		var doc any
 		// The fake nodes lack some of its files.
-		if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitDone && tc.name != "diag" {
+		if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != cli.ExitDone && tc.name != "diag" {
 			t.Errorf("%s: %+v, %v", tc.name, got, err)
 		}
 		collectJSONShape(tc.name, doc, text)
 	}
-	golden(t, "shapes.txt", fmt.Sprintln(strings.Join(slices.Sorted(maps.Keys(text)), "\n")))
+	clitest.Golden(t, "shapes.txt", fmt.Sprintln(strings.Join(slices.Sorted(maps.Keys(text)), "\n")))
 }

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"starling/cmd/internal/cli"
 )
 
 // runAsCommandEnv is the environment variable that makes the test binary run as starling.
@@ -30,7 +32,7 @@ func TestSignals(t *testing.T) {
 		delay  string
 		second bool
 		code   int
-	}{{"1h", true, exitFailed}, {"1ms", false, exitDone}} {
+	}{{"1h", true, cli.ExitFailed}, {"1ms", false, cli.ExitDone}} {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 

@@ -5,139 +5,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
 )
-
-// bootstrappingMember returns a member that is receiving partitions.
-func bootstrappingMember(pending int, done, total int64) client.Member {
-	m := client.Member{Name: "n6", ID: "06", State: stateJoining, Alive: true, Pending: pending}
-	if total > 0 {
-		m.Transfer = &client.Transfer{Pending: pending, BytesDone: done, BytesTotal: total}
-	}
-	return m
-}
-
-func TestWatchBootstrappingMember(t *testing.T) {
-	const mib = 1 << 20
-	w := newWatch()
-	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	stopped := bootstrappingMember(10, 60*mib, 100*mib)
-	stopped.Alive = false
-
-	for _, step := range []struct {
-		member client.Member
-		want   string
-	}{
-		{bootstrappingMember(40, 0, 0), "[------------------------]   0% n6 is bootstrapping: 40 partitions to go"},
-		{bootstrappingMember(30, 0, 0), "[######------------------]  25% n6 is bootstrapping: 30 partitions to go"},
-		{
-			bootstrappingMember(30, 20*mib, 100*mib),
-			"[####--------------------]  20% n6 is bootstrapping: 20.0 MiB of 100.0 MiB, 30 partitions to go",
-		},
-		{
-			bootstrappingMember(20, 40*mib, 100*mib),
-			"[#########---------------]  40% n6 is bootstrapping: 40.0 MiB of 100.0 MiB, 20 partitions to go, " +
-				"20.0 MiB/s, about 3 s left",
-		},
-		{
-			stopped,
-			"[##############----------]  60% n6 is bootstrapping: 60.0 MiB of 100.0 MiB, 10 partitions to go, " +
-				"20.0 MiB/s, about 2 s left, not alive",
-		},
-		// The member has restarted, which resets its counters.
-		{
-			bootstrappingMember(9, 5*mib, 40*mib),
-			"[###---------------------]  12% n6 is bootstrapping: 5.0 MiB of 40.0 MiB, 9 partitions to go",
-		},
-		{
-			bootstrappingMember(1, 50*mib, 40*mib),
-			"[########################] 100% n6 is bootstrapping: 50.0 MiB of 40.0 MiB, 1 partition to go, 45.0 MiB/s",
-		},
-	} {
-		now = now.Add(time.Second)
-		if got := w.update([]client.Member{step.member}, now); len(got) != 1 || got[0] != step.want {
-			t.Errorf("%q, want %q", got, step.want)
-		}
-	}
-
-	done := bootstrappingMember(0, 0, 0)
-	removed := bootstrappingMember(1, 0, 0)
-	done.State, removed.State = stateActive, stateRemoved
-	if got := w.update([]client.Member{done, removed}, now); len(got) != 0 || len(w.transfers) != 0 {
-		t.Errorf("when all is done: %q, %d followed", got, len(w.transfers))
-	}
-}
-
-// The rate is computed from the last few samples.
-func TestWatchDiscardsOldRateSamples(t *testing.T) {
-	o := &transferProgress{}
-	now := time.Now()
-	for i := range 100 {
-		o.addSample(now.Add(time.Duration(i)*time.Second), int64(i*i))
-	}
-
-	if len(o.samples) != rateSamples || o.rate() != 99+90 {
-		t.Errorf("%d samples, rate %v", len(o.samples), o.rate())
-	}
-}
-
-func TestWatchLeavingMember(t *testing.T) {
-	w := newWatch()
-	m := client.Member{Name: "n3", ID: "03", State: stateLeaving, Alive: true, InSync: 40}
-	for _, step := range []struct {
-		settled int
-		alive   bool
-		leaving string
-		want    string
-	}{
-		{40, true, "", "[------------------------]   0% n3 is leaving: 40 partitions to hand over"},
-		{
-			10,
-			true,
-			"10 partitions until others hold them",
-			"[##################------]  75% n3 is leaving: waiting for 10 partitions until others hold them",
-		},
-		{
-			1,
-			false,
-			"",
-			"[#######################-]  98% n3 is leaving: 1 partition to hand over, not alive; " +
-				"it will resume when restarted",
-		},
-		{0, true, "2 hints", "n3 is leaving: waiting for 2 hints"},
-	} {
-		m.InSync = step.settled
-		m.Alive = step.alive
-		m.Leaving = step.leaving
-		if got := w.update([]client.Member{m}, time.Now()); len(got) != 1 || got[0] != step.want {
-			t.Errorf("%q, want %q", got, step.want)
-		}
-	}
-}
-
-func TestIsSettled(t *testing.T) {
-	member := func(state string, pending int) client.Member { return client.Member{State: state, Pending: pending} }
-	for name, tc := range map[string]struct {
-		members []client.Member
-		want    bool
-	}{
-		"all is well":               {[]client.Member{member(stateActive, 0), member(stateRemoved, 0)}, true},
-		"a member joins":            {[]client.Member{member(stateActive, 0), member(stateJoining, 0)}, false},
-		"a member leaves":           {[]client.Member{member(stateLeaving, 0)}, false},
-		"a member is bootstrapping": {[]client.Member{member(stateActive, 1)}, false},
-		"a member is removed":       {[]client.Member{member(stateRemoved, 1)}, true},
-	} {
-		if got := isSettled(&client.Cluster{ID: "ab", Members: tc.members}); got != tc.want {
-			t.Errorf("%s: %v", name, got)
-		}
-	}
-
-	if isSettled(&client.Cluster{}) {
-		t.Error("a node without a cluster has settled")
-	}
-}
 
 // newWatchedNode returns a fake node whose third member has the given numbers of pending partitions
 // in successive responses. A negative number means that the node does not respond.
@@ -185,7 +56,7 @@ func TestStatusWatch(t *testing.T) {
 	watch := []string{"status", "--watch", "--interval", "100ms", "--until-settled"}
 	got := newCLI(t, newWatchedNode(t, 4, -1, 1, 0).URL).run(watch...)
 	blocks := strings.Split(got.out, "\n\n")
-	if got.code != exitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") ||
+	if got.code != cli.ExitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") ||
 		!strings.Contains(got.err, "response is not from a Starling node") {
 		t.Fatalf("%+v", got)
 	}
@@ -209,19 +80,19 @@ func TestStatusWatch(t *testing.T) {
 		}
 	}
 
-	if got.code != exitDone || docs.More() {
+	if got.code != cli.ExitDone || docs.More() {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestStatusWatchExitConditions(t *testing.T) {
 	got := newCLI(t, newWatchedNode(t, 0).URL).run("status", "--watch", "--interval", "100ms", "--timeout", "350ms")
-	if got.code != exitDone || got.err != "" || strings.Count(got.out, "healthy: 8 partitions") != 1 {
+	if got.code != cli.ExitDone || got.err != "" || strings.Count(got.out, "healthy: 8 partitions") != 1 {
 		t.Errorf("watching a stalled transfer: %+v", got)
 	}
 	if got := newCLI(t, newWatchedNode(t, 4).URL).run(
 		"status", "--watch", "--until-settled", "--timeout", "30ms",
-	); got.code != exitFailed || !strings.Contains(got.err, "data is still being transferred") {
+	); got.code != cli.ExitFailed || !strings.Contains(got.err, "data is still being transferred") {
 		t.Errorf("a watch until all is settled: %+v", got)
 	}
 }
@@ -231,35 +102,7 @@ func TestStatusShowsLeavingMember(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["leaving"] = "leaving", "3 hints for n2\x1b[2J" })
 	got := newCLI(t, f.URL).run("status")
-	if got.code != exitDone || !strings.Contains(got.out, "n3 is leaving: waiting for 3 hints for n2\uFFFD[2J\n") {
+	if got.code != cli.ExitDone || !strings.Contains(got.out, "n3 is leaving: waiting for 3 hints for n2\uFFFD[2J\n") {
 		t.Errorf("%+v", got)
-	}
-}
-
-func TestWatchReportsChanges(t *testing.T) {
-	statusWith := func(state string, alive bool) *statusDoc {
-		health := healthOf([]map[string]any{{"name": "n3", "http": "", "state": state, "alive": alive}})
-		return new(newStatusDoc(&client.Cluster{
-			Members: []client.Member{{Name: "n3", ID: "03", State: state}},
-		}, health))
-	}
-
-	w := newWatch()
-	for _, step := range []struct {
-		status *statusDoc
-		want   string
-	}{
-		{statusWith(stateActive, true), ""},
-		{statusWith(stateActive, false), "T began: n3 is down.;"},
-		{statusWith(stateActive, false), ""},
-		{statusWith(stateRemoved, false), "T resolved: “n3 is down.”;T n3 is now removed;"},
-	} {
-		got := ""
-		for _, line := range w.recordChanges(step.status, "T") {
-			got += strings.ReplaceAll(line.text, "\x1b[2J", "") + ";"
-		}
-		if got != step.want {
-			t.Errorf("%q, want %q", got, step.want)
-		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 const transferLimitPath = "/v1/node/pace"
@@ -56,21 +58,21 @@ func throttledCluster(t *testing.T) []*fakeNode {
 func TestThrottleGolden(t *testing.T) {
 	nodes := throttledCluster(t)
 	c := newCLI(t, nodes[0].URL)
-	wantGolden(t, c, "throttle", exitDone, "cluster", "throttle")
-	wantGolden(t, c, "throttle-one", exitDone, "cluster", "throttle", "1536KiB", "--for", "90m", "--node", "n3")
-	wantGolden(t, c, "throttle-hold", exitDone, "cluster", "throttle", "hold")
-	wantGolden(t, c, "throttle-default", exitDone, "cluster", "throttle", "default")
+	wantGolden(t, c, "throttle", cli.ExitDone, "cluster", "throttle")
+	wantGolden(t, c, "throttle-one", cli.ExitDone, "cluster", "throttle", "1536KiB", "--for", "90m", "--node", "n3")
+	wantGolden(t, c, "throttle-hold", cli.ExitDone, "cluster", "throttle", "hold")
+	wantGolden(t, c, "throttle-default", cli.ExitDone, "cluster", "throttle", "default")
 
 	// The second node runs a release without this route.
 	delete(nodes[1].docs, transferLimitPath)
 	at := strings.TrimPrefix(nodes[1].URL, "http://")
-	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
+	for format, suffix := range map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"} {
 		got := c.run("cluster", "throttle", "hold", "-o", format)
-		if got.code != exitFailed || !strings.Contains(got.err, "failed to change the rate limit on n2: ") ||
+		if got.code != cli.ExitFailed || !strings.Contains(got.err, "failed to change the rate limit on n2: ") ||
 			!strings.Contains(got.err, "The detail.") {
 			t.Errorf("%+v", got)
 		}
-		golden(t, "throttle-ill."+suffix, strings.ReplaceAll(got.out, at, "ADDRESS"))
+		clitest.Golden(t, "throttle-ill."+suffix, strings.ReplaceAll(got.out, at, "ADDRESS"))
 	}
 }
 
@@ -108,7 +110,7 @@ func TestThrottleRequests(t *testing.T) {
 		}
 
 		got := c.run(append([]string{"cluster", "throttle"}, strings.Fields(tc.args)...)...)
-		if got.code != exitDone || got.err != "" {
+		if got.code != cli.ExitDone || got.err != "" {
 			t.Errorf("throttle %s: %+v", tc.args, got)
 		}
 
@@ -128,7 +130,7 @@ func TestThrottleRequests(t *testing.T) {
 func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 	nodes := throttledCluster(t)
 	c := newCLI(t, nodes[0].URL)
-	dead := closedAddress(t)
+	dead := clitest.ClosedAddress(t)
 	one := func(alive bool) func(m []map[string]any) {
 		return func(m []map[string]any) { m[1]["http"], m[1]["alive"] = dead, alive }
 	}
@@ -146,22 +148,22 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 		code     int
 		wantText string
 	}{
-		"shown, one dead":   {one(false), "", exitDone, "skipped n2, which is down"},
-		"shown, one silent": {one(true), "", exitFailed, "n2 did not respond: "},
-		"shown, all silent": {all, "", exitUnreachable, "refused"},
-		"held, one dead":    {one(false), "hold", exitFailed, "failed to change the rate limit on n2: "},
-		"held, one silent":  {one(true), "hold", exitFailed, "failed to change the rate limit on n2: "},
+		"shown, one dead":   {one(false), "", cli.ExitDone, "skipped n2, which is down"},
+		"shown, one silent": {one(true), "", cli.ExitFailed, "n2 did not respond: "},
+		"shown, all silent": {all, "", cli.ExitUnreachable, "refused"},
+		"held, one dead":    {one(false), "hold", cli.ExitFailed, "failed to change the rate limit on n2: "},
+		"held, one silent":  {one(true), "hold", cli.ExitFailed, "failed to change the rate limit on n2: "},
 		"held, address taken": {
 			func(m []map[string]any) { m[1]["http"], m[1]["alive"] = m[2]["http"], false },
 			"hold --node n2",
-			exitFailed,
+			cli.ExitFailed,
 			"another node responds",
 		},
-		"held, all silent":    {all, "hold", exitUnreachable, "n3: "},
-		"held, another named": {one(false), "hold --node n1", exitDone, ""},
-		"held, dead named":    {one(false), "hold --node n2", exitUnreachable, "n2: "},
-		"held, one gone":      {removed, "hold", exitDone, ""},
-		"held, gone named":    {removed, "hold --node n2", exitUsage, "no such member"},
+		"held, all silent":    {all, "hold", cli.ExitUnreachable, "n3: "},
+		"held, another named": {one(false), "hold --node n1", cli.ExitDone, ""},
+		"held, dead named":    {one(false), "hold --node n2", cli.ExitUnreachable, "n2: "},
+		"held, one gone":      {removed, "hold", cli.ExitDone, ""},
+		"held, gone named":    {removed, "hold --node n2", cli.ExitUsage, "no such member"},
 	} {
 		setMemberAddresses(nodes, tc.change)
 		got := c.run(append([]string{"cluster", "throttle"}, strings.Fields(tc.args)...)...)
@@ -177,62 +179,14 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 	}
 
 	got := c.run("cluster", "throttle", "hold")
-	if got.code != exitFailed || !strings.Contains(got.err, "not ready: waiting for a second node") {
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, "not ready: waiting for a second node") {
 		t.Errorf("while the node is not ready: %+v", got)
 	}
 
 	setMemberAddresses(nodes, func([]map[string]any) {})
 	nodes[2].docs[transferLimitPath] = "hold"
-	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed ||
+	if got := c.run("cluster", "throttle", "hold"); got.code != cli.ExitFailed ||
 		!strings.Contains(got.err, "response is not from a Starling node") {
 		t.Errorf("an unrelated response: %+v", got)
-	}
-}
-
-// Two members may have the same name.
-func TestSelectMembers(t *testing.T) {
-	members := []client.Member{{Name: "n1", ID: "a"}, {Name: "n1", ID: "b"}, {Name: "b", ID: "c"}}
-	for names, want := range map[string]string{
-		"":     "abc",
-		"a":    "a",
-		"b":    "b",
-		"b,a":  "ab",
-		"c,c":  "c",
-		"n1":   "matches a and b",
-		"n1,a": "matches a and b",
-		"x":    "no such member",
-	} {
-		var list []string
-		if names != "" {
-			list = strings.Split(names, ",")
-		}
-
-		got, err := selectMembers(append([]client.Member{}, members...), list)
-		var text string
-		for _, m := range got {
-			text += m.ID
-		}
-
-		if err != nil {
-			text = err.Error()
-		}
-		if !strings.Contains(text, want) || (err != nil) != (len(want) > 3) {
-			t.Errorf("%q: %s, want %s", names, text, want)
-		}
-	}
-}
-
-func TestParseRate(t *testing.T) {
-	for text, want := range map[string]int64{
-		"65536": 64 << 10, "64KiB": 64 << 10, "8MiB": 8 << 20,
-		"64GiB": 64 << 30, "65536MiB": 64 << 30, "68719476736": 64 << 30,
-		"": 0, "0": 0, "-1": 0, "-8MiB": 0, "65535": 0, "63KiB": 0, "65GiB": 0,
-		"68719476737": 0, "9223372036854775807GiB": 0,
-		"8": 0, "8M": 0, "1.5MiB": 0, "8MiB/s": 0, "MiB": 0,
-	} {
-		got, err := parseRate(text)
-		if (err == nil) != (want != 0) || err == nil && got != want {
-			t.Errorf("%q: %d, %v; want %d", text, got, err, want)
-		}
 	}
 }

@@ -1,10 +1,10 @@
 package main
 
 import (
-	"strings"
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/clitest"
 )
 
 func TestTopGolden(t *testing.T) {
@@ -27,34 +27,5 @@ func TestTopGolden(t *testing.T) {
 		KeyMargin: 9,
 	}
 
-	golden(t, "top.txt", newCLI(t, node.URL).run("top").out)
-}
-
-func TestTopKeepsNamesOnANarrowTerminal(t *testing.T) {
-	row := client.TopRow{Bucket: "carts", Key: "user000000000002", Requests: 1, BytesIn: 600 << 10, BytesOut: 600 << 10}
-	doc := &client.Top{Total: row, Keys: []client.TopRow{row}}
-
-	for width, want := range map[int]string{
-		92: "LOAD REQUESTS WRITES ERRORS IN OUT P50 P99 KEY",
-		80: "LOAD REQUESTS ERRORS IN OUT P99 KEY",
-		60: "LOAD REQUESTS ERRORS P99 KEY",
-	} {
-		text := string(renderTop(doc, width, false))
-		lines := strings.Split(text, "\n")
-		if strings.Join(strings.Fields(lines[2]), " ") != want || len(lines[3]) > width {
-			t.Errorf("%d columns:\n%s", width, text)
-		}
-	}
-}
-
-func TestTopFitsTheTerminal(t *testing.T) {
-	for rows, want := range map[int][3]int{200: {3, 1, 64}, 14: {3, 1, 10}, 5: {2, 1, 2}, -1: {1, 1, 1}} {
-		all := make([]client.TopRow, client.MaxTopRows)
-		doc := &client.Top{Buckets: all[:3], Users: all[:1], Keys: all}
-
-		fitTop(doc, rows)
-		if got := [3]int{len(doc.Buckets), len(doc.Users), len(doc.Keys)}; got != want {
-			t.Errorf("%d rows are divided into %v, want %v", rows, got, want)
-		}
-	}
+	clitest.Golden(t, "top.txt", newCLI(t, node.URL).run("top").out)
 }

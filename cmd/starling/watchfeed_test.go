@@ -10,6 +10,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"starling/cmd/internal/cli"
+	"starling/cmd/internal/clitest"
 )
 
 // newFeedCLI returns a command line whose node has a change feed with the cursors c1 to c3. The
@@ -34,7 +37,7 @@ func newFeedCLI(t *testing.T) *runner {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		events, ok := feeds[r.URL.Query().Get("since")]
 		if !ok || r.URL.Path != "/v1/buckets/b/changes" {
-			problem(w, http.StatusGone, "cursor-expired", "")
+			clitest.WriteProblem(w, http.StatusGone, "cursor-expired", "")
 			return
 		}
 		w.Header().Set("Content-Type", "application/x-ndjson")
@@ -46,7 +49,7 @@ func newFeedCLI(t *testing.T) *runner {
 
 func TestWatchFeedOutput(t *testing.T) {
 	c := newFeedCLI(t)
-	golden(t, "watch-feed.txt", c.run("watch", "b", "--count", "1").out)
+	clitest.Golden(t, "watch-feed.txt", c.run("watch", "b", "--count", "1").out)
 	const notes = `Warning: cannot reach n2, n3. Changes that no other member holds are delayed.
 Warning: the feed is blocked until a changed key can be read: no quorum.
 All members are reachable again.
@@ -54,8 +57,8 @@ The feed is no longer blocked.
 `
 
 	got := c.run("watch", "b", "--count", "1", "-o", "json")
-	golden(t, "watch-feed.json", got.out)
-	if got.code != exitDone || got.err != notes {
+	clitest.Golden(t, "watch-feed.json", got.out)
+	if got.code != cli.ExitDone || got.err != notes {
 		t.Errorf("exit code %d; standard error:\n%s", got.code, got.err)
 	}
 }
@@ -82,16 +85,17 @@ func TestWatchFeedCursorFile(t *testing.T) {
 		}
 	}
 
-	a := &app{out: fullDisk("delete"), err: io.Discard, env: func(name string) string { return c.env[name] }}
-	if code := execute(t.Context(), a, args); code != exitFailed {
+	a := &cli.App{Out: fullDisk("delete"), Err: io.Discard, Env: func(name string) string { return c.env[name] }}
+	if code := cli.Execute(t.Context(), a, args, commands...); code != cli.ExitFailed {
 		t.Errorf("exit code %d after a failed write", code)
 	}
 	wantCursor("c1")
 
-	c.run(append(args, "--count", "1", "--since", "now")...).want(t, exitDone, "put both")
+	c.run(append(args, "--count", "1", "--since", "now")...).want(t, cli.ExitDone, "put both")
 	wantCursor("c2")
 	got := c.run(args...)
-	if got.code != exitCursorExpired || got.out != "put later \"\"\n" || !strings.Contains(got.err, "delete "+path) {
+	if got.code != cli.ExitCursorExpired || got.out != "put later \"\"\n" ||
+		!strings.Contains(got.err, "delete "+path) {
 		t.Errorf("%+v", got)
 	}
 	wantCursor("c3")
@@ -101,7 +105,7 @@ func TestWatchFeedCursorFile(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c.run(append(args, "--count", "3")...).want(t, exitDone, "put both")
+	c.run(append(args, "--count", "3")...).want(t, cli.ExitDone, "put both")
 	wantCursor("c2")
 }
 
@@ -114,10 +118,10 @@ func TestWatchUsage(t *testing.T) {
 		"--prefix can only be used with a B":  {"b", "k", "--prefix", "p"},
 		"--etag can only be used with a KEY":  {"b", "--etag", `"1"`},
 		"--consistency can only be used with": {"b", "--consistency", "one"},
-		"does not contain a cursor":           {"b", "--cursor-file", writeFile(t, "some notes\n")},
+		"does not contain a cursor":           {"b", "--cursor-file", clitest.WriteFile(t, "some notes\n")},
 	} {
 		got := c.run(append([]string{"watch"}, args...)...)
-		if got.code != exitUsage || !strings.Contains(got.err, want) {
+		if got.code != cli.ExitUsage || !strings.Contains(got.err, want) {
 			t.Errorf("%v: %+v", args, got)
 		}
 	}
@@ -136,10 +140,10 @@ func TestWatchFeedErrorsSayWhatToDo(t *testing.T) {
 		{http.StatusBadRequest, "bad-cursor", "The cursor was read from " + path},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			problem(w, tc.status, tc.kind, "")
+			clitest.WriteProblem(w, tc.status, tc.kind, "")
 		}))
 		t.Cleanup(node.Close)
-		if got := newCLI(t, node.URL).run(args...); got.code == exitDone || !strings.Contains(got.err, tc.want) {
+		if got := newCLI(t, node.URL).run(args...); got.code == cli.ExitDone || !strings.Contains(got.err, tc.want) {
 			t.Errorf("%s: %+v", tc.kind, got)
 		}
 	}

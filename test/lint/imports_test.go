@@ -50,7 +50,7 @@ var owners = map[string]string{
 	"github.com/cockroachdb/pebble":     "store, store/internal/base, store/internal/disk, store/internal/keys",
 	"github.com/hashicorp/memberlist":   "gossip",
 	"github.com/spf13/viper":            "config",
-	"github.com/spf13/cobra":            "cmd/starling",
+	"github.com/spf13/cobra":            "cmd/...",
 	"github.com/go-chi/chi":             "server/httpapi",
 	"github.com/gomodule/redigo":        "tools/load, tools/check/clients",
 	"github.com/prometheus/common":      "tools/lab",
@@ -107,7 +107,7 @@ func checkImport(pkg string, inTest bool, path string) string {
 	}
 
 	for library, owner := range owners {
-		isOwner := slices.Contains(strings.Split(owner, ", "), pkg)
+		isOwner := slices.Contains(strings.Split(owner, ", "), pkg) || owner == folderOf(pkg)+"/..."
 		if under(path, library) && !under(path, fileSystem) && !isOwner && !inTest {
 			return "only " + owner + " may use it"
 		}

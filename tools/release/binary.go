@@ -35,7 +35,7 @@ func (r *release) build(platform string) (*binary, error) {
 	_, err := output("env", "GOOS="+b.os, "GOARCH="+b.arch, "CGO_ENABLED=0",
 		"GOAMD64=v1", "GOARM64=v8.0", "GOFLAGS=-mod=readonly", "GOWORK=off",
 		"go", "build", "-trimpath", "-buildvcs=false", "-o", path,
-		"-ldflags", "-w -X main.release=v"+r.version, "./cmd/starling")
+		"-ldflags", "-w -X starling/cmd/internal/cli.release=v"+r.version, "./cmd/starling")
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,355 @@
+package backupcmd
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/internal/safefile"
+	"starling/internal/words"
+	"starling/server/auth/registry"
+)
+
+// partialExportSuffix returns the suffix of the file that holds an export until it is complete. It
+// includes the bucket and a hash of the filter, so that an export of different keys never resumes
+// from that file.
+func partialExportSuffix(bucket, filter string) string {
+	if filter != "" {
+		sum := sha256.Sum256([]byte(filter))
+		bucket += "-" + hex.EncodeToString(sum[:4])
+	}
+	return "." + bucket + ".part"
+}
+
+// exportOptions selects the keys and values to export.
+type exportOptions struct {
+	client.KeysOptions
+	since time.Time // values written before this time are skipped
+}
+
+// filterID returns a string that distinguishes exports of the same bucket with different filters.
+func (o *exportOptions) filterID() string {
+	if o.since.IsZero() {
+		return o.Prefix
+	}
+	return o.Prefix + "\x00" + o.since.UTC().Format(time.RFC3339Nano)
+}
+
+func newExportCommand(a *cli.App) *cobra.Command {
+	var o exportOptions
+	var level string
+	cmd := &cobra.Command{
+		Use:   "export BUCKET [FILE]",
+		Short: "Export the keys and values of a bucket as JSON lines",
+		Long: `Export a bucket to FILE or standard output, as one line of JSON per key in byte
+order. "starling import" reads this format. Each line has key and value (or
+key_base64 and value_base64 if they are not UTF-8), content_type, meta, and the
+remaining ttl if the value expires. A key with siblings has one line per sibling,
+newest last, and their number in siblings. A map is exported in its typed form, which
+lists the fields that are sets and counters. The bucket's properties are not exported.
+
+The export is written to FILE.BUCKET.part and renamed to FILE when it is complete.
+If it is interrupted, run the same command again to resume. If there are no keys to
+export and FILE is not empty, FILE is kept and the exit code is 1. If FILE is a pipe
+or a device, the lines are written directly to it.
+
+An export is not a snapshot: keys that are written or deleted while it runs may or
+may not be included.`,
+		Example: `  starling export carts carts.ndjson
+  starling export carts --prefix user/ | jq -r .key
+  starling export carts --since 2026-03-01T12:00:00Z`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 2 {
+				return nil
+			}
+			return cli.ExactArgs("BUCKET")(cmd, args)
+		},
+	}
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if level != "" {
+			if err := cli.CheckLevel(level, false); err != nil {
+				return err
+			}
+		}
+
+		o.Level = client.Level(level)
+		o.Timeout = a.Timeout
+		o.Values = true
+		o.Typed = true
+
+		if len(args) == 1 || args[1] == "-" {
+			keys, err := exportTo(cmd.Context(), a, args[0], &o, a.Out)
+			if err == nil && keys == 0 {
+				a.Note("found no keys to export in bucket %s", args[0])
+			}
+			return err
+		}
+
+		return exportFile(cmd.Context(), a, args[0], &o, args[1])
+	}
+
+	f := cmd.Flags()
+	f.StringVar(&o.Prefix, "prefix", "", "export only keys with this prefix")
+	f.Func("since", "export only values written at or after this `time`: 2026-03-01T12:00:00Z, or 2026-03-01 (UTC)",
+		func(text string) (err error) {
+			o.since, err = parseSince(text)
+			return err
+		})
+
+	f.StringVar(&level, "consistency", "",
+		"consistency `level`: "+strings.Join(cli.AllowedLevels(false), ", ")+" (default quorum)")
+	cli.CompleteFlag(cmd, "consistency", cli.AllowedLevels(false)...)
+	return cmd
+}
+
+// parseSince parses an RFC 3339 time, or a date, which means midnight UTC.
+func parseSince(text string) (time.Time, error) {
+	for _, layout := range []string{time.RFC3339Nano, time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, errors.New(
+		"must be a time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z), or a date such as 2026-03-01")
+}
+
+// exportFile exports a bucket to the file, pipe or device at path.
+func exportFile(ctx context.Context, a *cli.App, bucket string, o *exportOptions, path string) error {
+	if strings.ContainsAny(bucket, `/\`) { // the name becomes part of a path before the client validates it
+		return cli.Usagef("invalid bucket name %q: starling export takes BUCKET [FILE]", bucket)
+	}
+
+	f, err := safefile.Resume(path, partialExportSuffix(bucket, o.filterID()), 0o600)
+	if err != nil {
+		return cli.AsUsageError(err)
+	}
+
+	if !f.IsStream() {
+		if o.After, err = resumeExport(f.File); err != nil {
+			return errors.Join(err, f.Close())
+		}
+		// Signals are not caught for a stream, because a write to it can block indefinitely.
+		ctx = cli.CancelOnSignal(ctx, func() {})
+	}
+
+	if o.After != "" {
+		a.Note("resuming after key %q; remove %s to start over", o.After, f.Name())
+	}
+
+	keys, err := exportTo(ctx, a, bucket, o, f)
+	if err == nil && keys == 0 && f.ReplacesData() {
+		err = fmt.Errorf(
+			"found no keys to export in bucket %s, so %s was not replaced: check the bucket's name, or remove the file",
+			bucket, path)
+	}
+
+	switch {
+	case err != nil && keys == 0 && o.After == "":
+		return errors.Join(err, f.Discard())
+	case err != nil:
+		return errors.Join(err, f.Close())
+	}
+
+	if err := f.Commit(); err != nil {
+		return err
+	}
+
+	a.Note("%s exported", words.Count(keys, "key"))
+	return nil
+}
+
+// resumeExport prepares a partial export file for appending, and returns the key after which to
+// continue. The last key in the file may be missing some of its siblings, so its lines are
+// truncated and exported again.
+func resumeExport(f *os.File) (after string, err error) {
+	const recordStart = `{"key`
+	r := newLineReader(f, 0, 0)
+	var last string // the last key before offset; its lines start at lastStart
+	var offset, lastStart int64
+
+	for {
+		line, err := r.readLine()
+		start := line[:min(len(line), len(recordStart))]
+		if errors.Is(err, io.EOF) && strings.HasPrefix(recordStart, strings.TrimRight(string(start), "\x00")) {
+			break // ignore an incomplete final line, which a crash may have filled with zeros
+		}
+		if err != nil && !errors.Is(err, io.EOF) {
+			return "", fmt.Errorf("%s: %w", f.Name(), err)
+		}
+
+		op, _, err := parseRecord(bytes.TrimSpace(line))
+		if err != nil {
+			return "", fmt.Errorf("%s is not a partial export: %w", f.Name(), err)
+		}
+		if op.Key != last || offset == 0 {
+			after, last, lastStart = last, op.Key, offset
+		}
+		offset += int64(len(line))
+	}
+
+	if err := f.Truncate(lastStart); err != nil {
+		return "", err
+	}
+
+	_, err = f.Seek(lastStart, io.SeekStart)
+	return after, err
+}
+
+// exportTo writes the selected keys of bucket to out, and returns their number.
+func exportTo(ctx context.Context, a *cli.App, bucket string, o *exportOptions, out io.Writer) (int, error) {
+	c, err := a.NewClient(client.Options{Endpoints: a.Endpoints(), Resolve: client.KeepSiblings})
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+
+	w := bufio.NewWriterSize(out, 256<<10)
+	bar := a.NewProgressBar()
+	defer bar.Clear()
+
+	keys := 0
+	withSiblings := 0
+	lines := 0
+	last := ""
+	lastDrawn := time.Time{}
+
+	for key, listErr := range c.Keys(ctx, bucket, &o.KeysOptions) {
+		if err = listErr; err == nil {
+			err = context.Cause(ctx)
+		}
+		if err == nil {
+			lines, err = writeRecords(w, &key, o.since, time.Now())
+		}
+		if err != nil {
+			break
+		}
+
+		last = key.Name
+		keys += min(lines, 1)
+		if lines > 1 {
+			withSiblings++
+		}
+		if now := time.Now(); now.Sub(lastDrawn) >= cli.ListDrawInterval {
+			bar.Draw(cli.ListProgressLine(keys, last))
+			lastDrawn = now
+		}
+	}
+
+	err = errors.Join(err, w.Flush())
+	bar.Clear()
+	if err == nil {
+		noteProperties(ctx, a, c, bucket)
+	}
+	if err == nil && a.HasCredentials() {
+		warnIfPartialAccess(ctx, a, c, bucket, o.Prefix, client.RightList, client.RightRead)
+	}
+	if withSiblings > 0 {
+		a.Note("%s siblings; each sibling is on its own line, newest last",
+			words.Count(withSiblings, "key")+words.ChooseForm(withSiblings, " has", " have"))
+	}
+
+	if err != nil && keys > 0 {
+		err = fmt.Errorf("%w; %s written, up to %q",
+			err, words.Count(keys, "key")+words.ChooseForm(keys, " was", " were"), last)
+	}
+	return keys, err
+}
+
+// noteProperties reminds the user of the properties that must be set before an import. With the
+// default mode, counters and sets would become plain values, and a delimiter cannot be added later.
+func noteProperties(ctx context.Context, a *cli.App, c *client.Client, bucket string) {
+	b, err := c.ShowBucket(ctx, bucket)
+	if err != nil || !b.Declared {
+		return
+	}
+
+	flags := ""
+	if b.Properties.Conflicts != "siblings" {
+		flags += " --conflicts " + b.Properties.Conflicts
+	}
+	if b.Properties.PartitionDelimiter != "" {
+		flags += fmt.Sprintf(" --partition-delimiter %q", b.Properties.PartitionDelimiter)
+	}
+
+	if flags != "" {
+		a.Note("to import these keys, first create a bucket with%s", flags)
+	}
+}
+
+// warnIfPartialAccess prints a warning if the caller's grants may have hidden some keys. Without
+// it, a partial export could be mistaken for a full backup.
+func warnIfPartialAccess(
+	ctx context.Context, a *cli.App, c *client.Client, bucket, prefix string, rights ...client.Right,
+) {
+	s, err := c.Session(ctx)
+	if err != nil {
+		a.Note("could not check whether your grants cover all these keys: %s", cli.ErrorText(err))
+		return
+	}
+
+	isDenied := func(r client.Right) bool { return !registry.Grants(s.Grants).Allows(r, bucket, prefix) }
+	if slices.ContainsFunc(rights, isDenied) {
+		a.Note("this covers only the keys in %s that %s may %s", bucket, s.User, words.List(rights))
+	}
+}
+
+// writeRecords writes one line for each value of key that was written at or after since. It returns
+// the number of lines written.
+func writeRecords(w io.Writer, key *client.Key, since, now time.Time) (lines int, err error) {
+	v := key.Value
+	siblings := v.Siblings
+	if len(siblings) == 0 {
+		siblings = []client.Sibling{{
+			Data:        v.Data,
+			ContentType: v.ContentType,
+			Meta:        v.Meta,
+			Modified:    v.Modified,
+			Expires:     v.Expires,
+		}}
+	}
+
+	siblings = slices.SortedStableFunc(slices.Values(siblings), func(x, y client.Sibling) int {
+		return x.Modified.Compare(y.Modified)
+	})
+
+	siblings = slices.DeleteFunc(siblings, func(s client.Sibling) bool { return s.Modified.Before(since) })
+	for _, s := range siblings {
+		doc := recordDoc{ContentType: s.ContentType, Meta: s.Meta}
+		if len(siblings) > 1 {
+			doc.Siblings = len(siblings)
+		}
+
+		doc.Key, doc.KeyBase64 = encodeField([]byte(key.Name))
+		doc.Value, doc.ValueBase64 = encodeField(s.Data)
+		if doc.ContentType == defaultContentType {
+			doc.ContentType = ""
+		}
+		if !s.Expires.IsZero() {
+			doc.TTL = max(time.Millisecond, s.Expires.Sub(now).Round(time.Millisecond)).String()
+		}
+
+		e := json.NewEncoder(w)
+		e.SetEscapeHTML(false)
+		if err := e.Encode(doc); err != nil {
+			return lines, err
+		}
+		lines++
+	}
+
+	return lines, nil
+}

@@ -1,0 +1,265 @@
+package backupcmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/config"
+	"starling/internal/safefile"
+	"starling/internal/words"
+	"starling/tools/importer"
+	"starling/tools/importer/source"
+)
+
+var importFormats = []string{"ndjson", "redis", "etcd", "consul", "dynamodb", "riak"}
+
+// formatFlags lists the import flags that are valid only with certain --from formats.
+var formatFlags = []struct{ flags, formats []string }{
+	{[]string{"state", "r", "pr", "sloppy"}, []string{"ndjson"}},
+	{[]string{"report", "rename"}, importFormats[1:]},
+	{[]string{"skip-leased"}, []string{"etcd", "consul"}},
+	{[]string{"key", "ttl-attribute"}, []string{"dynamodb"}},
+	{[]string{"riak-bucket", "riak-http"}, []string{"riak"}},
+}
+
+// storeFlags holds the flags for importing from another store.
+type storeFlags struct {
+	from, report string
+	rename       map[string]string
+	skipLeased   bool
+	dynamoDB     source.DynamoDB
+	riak         source.Riak
+}
+
+func (s *storeFlags) add(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&s.from, "from", "ndjson", "`format`: "+strings.Join(importFormats, ", "))
+	f.StringVar(&s.report, "report", "",
+		"write a JSON line to this new `file` for each key that was left out, changed, skipped or replaced")
+	f.StringToStringVar(&s.rename, "rename", nil, "import a bucket under a different name: `OLD=NEW`")
+	f.BoolVar(&s.skipLeased, "skip-leased", false, "etcd, consul: skip keys that have a lease or are locked")
+	f.StringSliceVar(&s.dynamoDB.Key, "key", nil, "dynamodb: the table's key attributes, `PARTITION[,SORT]`")
+	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "",
+		"dynamodb: `name` of the attribute that holds an item's expiry time")
+	f.StringArrayVar(&s.riak.Buckets, "riak-bucket", nil,
+		"riak: bucket type or bucket to import, `TYPE[/BUCKET]`; repeatable")
+	f.StringVar(&s.riak.HTTP, "riak-http", "",
+		"riak: `URL` of a node's HTTP interface (default port 8098 of the first node)")
+	cli.CompleteFlag(cmd, "from", importFormats...)
+}
+
+// validate checks that the flags and arguments are valid for the --from format.
+func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
+	if !slices.Contains(importFormats, s.from) {
+		return cli.Usagef("invalid --from %s: must be one of %s", s.from, strings.Join(importFormats, ", "))
+	}
+
+	for _, only := range formatFlags {
+		err := cli.RejectFlags(cmd, "--from "+strings.Join(only.formats, ", "), only.flags...)
+		if err != nil && !slices.Contains(only.formats, s.from) {
+			return err
+		}
+	}
+
+	switch {
+	case s.from == "riak" && len(s.riak.Buckets) == 0:
+		return cli.Usagef("--riak-bucket is required: Riak does not let clients list bucket types, " +
+			"so pass each type shown by riak admin bucket-type list, including default")
+	case s.from == "riak":
+		return cli.ExactArgs("NODE[,NODE...]")(cmd, args)
+	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
+		return cli.Usagef(
+			"--key must name the table's partition key, and its sort key if it has one: --key id,created")
+	case s.from == "ndjson" && len(args) != 2:
+		return cli.ExactArgs("BUCKET")(cmd, args)
+	}
+
+	return cli.ExactArgs("BUCKET", "FILE")(cmd, args)
+}
+
+func (s *storeFlags) source(args []string, concurrency int) source.Source {
+	switch s.from {
+	case "redis":
+		return source.Redis{Bucket: args[0], Path: args[1]}
+	case "etcd":
+		return source.Etcd{Bucket: args[0], Path: args[1], SkipLeased: s.skipLeased}
+	case "consul":
+		return source.Consul{Bucket: args[0], Path: args[1], SkipLeased: s.skipLeased}
+	case "dynamodb":
+		s.dynamoDB.Bucket = args[0]
+		s.dynamoDB.Path = args[1]
+		return s.dynamoDB
+	}
+
+	for node := range strings.SplitSeq(args[0], ",") {
+		host, port, err := net.SplitHostPort(node)
+		if err != nil {
+			host = strings.Trim(node, "[]")
+			port = "8087"
+		}
+		s.riak.Nodes = append(s.riak.Nodes, net.JoinHostPort(host, port))
+		s.riak.HTTP = cmp.Or(s.riak.HTTP, "http://"+net.JoinHostPort(host, "8098"))
+	}
+
+	s.riak.Readers = 4 * concurrency
+	return s.riak
+}
+
+// importStore copies the data of another store into the cluster and prints a report.
+func importStore(ctx context.Context, a *cli.App, o importOptions, s *storeFlags, from source.Source) (err error) {
+	c, batch, err := a.DialBulk(o.consistency)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	notes := bufio.NewWriter(io.Discard)
+	if s.report != "" {
+		f, openErr := safefile.Create(s.report, 0o600)
+		if openErr != nil {
+			return cli.Usagef("--report: %w", openErr)
+		}
+		if f.ReplacesData() { // a typo must not overwrite the dump
+			existsErr := cli.Usagef("--report: %s already exists: remove it, or choose another file", s.report)
+			return errors.Join(existsErr, f.Discard())
+		}
+
+		notes.Reset(f)
+		defer func() { err = errors.Join(err, notes.Flush(), f.Commit()) }()
+	}
+
+	opts := importer.Options{
+		Client:      c,
+		Batch:       batch,
+		Concurrency: o.concurrency,
+		Rename:      s.rename,
+		DryRun:      o.dryRun,
+	}
+
+	if o.dryRun {
+		limits := config.Config{MaxValueBytes: maxValueBytes(ctx, a)}
+		opts.MaxValueBytes = int(limits.MaxValueBytes)
+		opts.MaxObjectBytes = limits.MaxObjectBytes()
+	}
+
+	bar := a.NewProgressBar()
+	start := time.Now()
+	lastDrawn := time.Now()
+	keys := 0
+	bar.Draw("scanning the source")
+
+	opts.Done = func(r source.Record) error {
+		keys++
+		if time.Since(lastDrawn) >= importDrawInterval {
+			lastDrawn = time.Now()
+			bar.Draw(fmt.Sprintf("%s, %.0f keys/s, reading %s",
+				words.Count(keys, "key"), float64(keys)/time.Since(start).Seconds(), cli.Printable(r.Bucket.Origin)))
+		}
+		return writeNotes(notes, r)
+	}
+
+	report, err := importer.Copy(cli.CancelOnSignal(ctx, func() {}), from, opts)
+	bar.Clear()
+	doc := storeImportDoc{Report: report, DryRun: o.dryRun, Complete: err == nil}
+	if err == nil &&
+		slices.ContainsFunc(report.Notes, func(n *importer.NoteCount) bool { return n.Outcome == source.LeftOut }) {
+		err = cli.ErrPartialImport
+	}
+	return errors.Join(err, printStoreImport(a, doc))
+}
+
+// maxValueBytes fetches a node's max_value_bytes setting, which requires the operate permission. If
+// that fails, it returns the default.
+func maxValueBytes(ctx context.Context, a *cli.App) int64 {
+	node, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Node, error) {
+		return c.Node(ctx, a.Endpoints()[0])
+	})
+	if err == nil {
+		if size, ok := config.ParseSize(node.Setting("max_value_bytes")); ok {
+			return size
+		}
+	}
+
+	a.Note("could not read the node's max_value_bytes; assuming the default of 1 MiB")
+	return 1 << 20
+}
+
+// noteDoc is one line of the --report file.
+type noteDoc struct {
+	Origin    string  `json:"origin"`
+	Bucket    string  `json:"bucket"`
+	Key       *string `json:"key,omitempty"`
+	KeyBase64 *string `json:"key_base64,omitempty"`
+	source.Note
+}
+
+func writeNotes(w io.Writer, r source.Record) error {
+	for _, note := range r.Notes {
+		doc := noteDoc{Origin: r.Bucket.Origin, Bucket: r.Bucket.Name, Note: note}
+		doc.Key, doc.KeyBase64 = encodeField([]byte(r.Key))
+		if err := json.NewEncoder(w).Encode(doc); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// storeImportDoc is the JSON output of an import from another store.
+type storeImportDoc struct {
+	importer.Report
+	DryRun   bool `json:"dry_run"`
+	Complete bool `json:"complete"`
+}
+
+func printStoreImport(a *cli.App, d storeImportDoc) error {
+	switch {
+	case a.Output == cli.OutputJSON:
+		return a.PrintJSON(d)
+	case !d.Complete && len(d.Buckets) == 0:
+		return nil
+	}
+
+	t := cli.NewTable("FROM", "BUCKET", "CONFLICTS",
+		map[bool]string{false: "WRITTEN", true: "TO WRITE"}[d.DryRun], "ALREADY EQUAL")
+	for _, b := range d.Buckets {
+		t.Add(cli.Plain, b.Origin, b.Name, b.Mode, fmt.Sprint(b.Written), fmt.Sprint(b.Equal))
+	}
+
+	var l cli.Lines
+	for _, n := range d.Notes {
+		s := cli.Plain
+		if n.Outcome == source.LeftOut {
+			s = cli.Amber
+		}
+
+		l.Add(s, "%d %s: %s", n.Count, n.Outcome, n.Reason)
+		for _, example := range n.Examples {
+			l.Add(cli.Plain, "    %s", example)
+		}
+
+		if more := n.Count - int64(len(n.Examples)); more > 0 {
+			l.Add(cli.Plain, "    and %d more; use --report to list them", more)
+		}
+	}
+
+	if d.DryRun {
+		l.Add(cli.Plain, "this was a dry run: nothing was written")
+	} else if !d.Complete {
+		l.Add(cli.Amber, "the import is incomplete; it is safe to run it again")
+	}
+
+	return errors.Join(a.PrintTable(t), a.PrintLines(l))
+}

@@ -1,0 +1,219 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/term"
+
+	"starling/client"
+	"starling/internal/words"
+)
+
+// Style is the ANSI escape sequence that sets the color or weight of a line.
+type Style string
+
+// Styles apply only if [App.UseColor] is true.
+const (
+	Plain Style = ""
+	Bold  Style = "\x1b[1m"
+	Red   Style = "\x1b[31m"
+	Amber Style = "\x1b[33m"
+	Green Style = "\x1b[32m"
+	reset       = "\x1b[0m"
+)
+
+// IsTerminal reports whether stream is a terminal.
+func IsTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// UseColor reports whether output to standard output should be colored.
+func (a *App) UseColor() bool {
+	return IsTerminal(a.Out) && a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb"
+}
+
+// Table holds rows of cells to print in aligned columns. The first row is the header.
+type Table struct {
+	Rows   [][]string
+	styles []Style
+}
+
+// NewTable returns a table that has only a header.
+func NewTable(header ...string) *Table {
+	t := &Table{}
+	t.Add(Bold, header...)
+	return t
+}
+
+// Add appends a row. It replaces the unprintable characters in cells.
+func (t *Table) Add(s Style, cells ...string) {
+	for i := range cells {
+		cells[i] = Printable(cells[i])
+	}
+	t.Rows = append(t.Rows, cells)
+	t.styles = append(t.styles, s)
+}
+
+// Print writes the table to w. It aligns the columns before it adds colors, so that escape
+// sequences do not count towards the column widths.
+func (t *Table) Print(w io.Writer, colour bool) error {
+	var aligned bytes.Buffer
+	tw := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
+	for _, row := range t.Rows {
+		if _, err := fmt.Fprintln(tw, strings.Join(row, "\t")); err != nil {
+			return err
+		}
+	}
+
+	if err := tw.Flush(); err != nil {
+		return err
+	}
+
+	lines := strings.Split(strings.TrimSuffix(aligned.String(), "\n"), "\n")
+	for i, line := range lines {
+		line = strings.TrimRight(line, " ")
+		if colour && t.styles[i] != Plain {
+			line = string(t.styles[i]) + line + reset
+		}
+		if _, err := fmt.Fprintln(w, line); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// PrintTable prints t to standard output.
+func (a *App) PrintTable(t *Table) error { return t.Print(a.Out, a.UseColor()) }
+
+// PrintLine prints one line to standard output, in the given style if that is a terminal.
+func (a *App) PrintLine(s Style, format string, args ...any) error {
+	line := Printable(fmt.Sprintf(format, args...))
+	if s != Plain && a.UseColor() {
+		line = string(s) + line + reset
+	}
+	_, err := fmt.Fprintln(a.Out, line)
+	return err
+}
+
+// Lines is a buffer of styled lines for standard output.
+type Lines []styledLine
+
+type styledLine struct {
+	style Style
+	Text  string
+}
+
+// Add appends a formatted line.
+func (l *Lines) Add(s Style, format string, args ...any) {
+	*l = append(*l, styledLine{s, fmt.Sprintf(format, args...)})
+}
+
+// PrintLines prints each line as [App.PrintLine] does.
+func (a *App) PrintLines(l Lines) error {
+	for _, line := range l {
+		if err := a.PrintLine(line.style, "%s", line.Text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Note prints a message for the user to standard error.
+func (a *App) Note(format string, args ...any) {
+	_, _ = fmt.Fprintln(a.Err, Printable(fmt.Sprintf(format, args...))) // notes are best effort
+}
+
+// PrintJSON prints doc to standard output as indented JSON.
+func (a *App) PrintJSON(doc any) error {
+	e := json.NewEncoder(a.Out)
+	e.SetEscapeHTML(false)
+	e.SetIndent("", "  ")
+	return e.Encode(doc)
+}
+
+// Printable replaces unprintable characters with U+FFFD, so that s cannot control the terminal.
+func Printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r == utf8.RuneError || !unicode.IsPrint(r) {
+			return '\uFFFD'
+		}
+		return r
+	}, s)
+}
+
+// EncodeText encodes b for use in a JSON string: unchanged if it is valid UTF-8, and otherwise in
+// base64. It also returns the name of the encoding.
+func EncodeText(b []byte) (encoding, text string) {
+	if utf8.Valid(b) {
+		return "utf-8", string(b)
+	}
+	return "base64", base64.StdEncoding.EncodeToString(b)
+}
+
+// FormatTime formats t in UTC with up to millisecond precision. It returns "" for the zero time.
+func FormatTime(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format("2006-01-02T15:04:05.999Z07:00")
+}
+
+// PrintJSONOrTable prints doc if the output format is JSON, and t otherwise.
+func (a *App) PrintJSONOrTable(doc any, t *Table) error {
+	if a.Output == OutputJSON {
+		return a.PrintJSON(doc)
+	}
+	return a.PrintTable(t)
+}
+
+// NoteUnreachable prints a note for each member that was skipped because it did not respond.
+func (a *App) NoteUnreachable(names []string) {
+	for _, name := range names {
+		a.Note("skipped %s, which did not respond", name)
+	}
+}
+
+// OrDash returns s, or "-" if s is empty, because an empty table cell looks like a mistake.
+func OrDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+// NotePending prints a note about the members that have not confirmed a change.
+func (a *App) NotePending(s client.Propagation) {
+	if len(s.Pending) > 0 {
+		a.Note(
+			"Not yet in effect on %s, which did not confirm the change. "+
+				"A member that is down or unreachable applies it when it reconnects.",
+			words.List(s.Pending))
+	}
+}
+
+// FormatGrants formats grants in the syntax of the command line. They must be sorted by scope.
+func FormatGrants(grants []client.Grant) string {
+	var b strings.Builder
+	for i, g := range grants {
+		if i+1 < len(grants) && grants[i+1].Scope() == g.Scope() {
+			b.WriteString(string(g.Right) + ",")
+		} else {
+			b.WriteString(g.String() + "; ")
+		}
+	}
+
+	return cmp.Or(strings.TrimSuffix(b.String(), "; "), "none")
+}

@@ -1,0 +1,86 @@
+package clustercmd
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/gossip/state"
+	"starling/internal/words"
+)
+
+func newFeaturesCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "features",
+		Short: "Show enabled features and check whether a downgrade is possible",
+		Long: `Show the features that earlier releases do not support. Each feature is enabled
+automatically once all members support it. Some features write data that older
+releases would misread. After such a feature has been used, a release without it
+will not start.
+
+Before a downgrade, run this command with the older binary. The exit code is 5 if
+that binary lacks a feature that the cluster requires.`,
+		Example: "  starling cluster features",
+		Args:    cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).Cluster)
+			if err != nil {
+				return err
+			}
+			if doc.ID == "" {
+				return notReadyError(doc)
+			}
+			if err := printFeatures(a, doc.Features); err != nil {
+				return err
+			}
+
+			return checkSupported(doc.Features)
+		},
+	}
+}
+
+func printFeatures(a *cli.App, features []client.Feature) error {
+	if a.Output == cli.OutputJSON {
+		return a.PrintJSON(append([]client.Feature{}, features...))
+	}
+	if len(features) == 0 {
+		_, err := fmt.Fprintln(a.Out, "No feature restricts which releases can run in this cluster.")
+		return err
+	}
+
+	t := cli.NewTable("FEATURE", "STATE", "DOWNGRADE")
+	for _, f := range features {
+		color, status, downgrade := cli.Plain, "on", "possible"
+		if len(f.UnsupportedBy) > 0 {
+			color, status = cli.Amber, "off: not supported by "+words.List(f.UnsupportedBy)
+		}
+
+		switch {
+		case f.Required:
+			downgrade = "impossible: already used"
+		case f.Permanent:
+			downgrade = "possible until first use"
+		}
+		t.Add(color, f.Name, status, downgrade)
+	}
+
+	return a.PrintTable(t)
+}
+
+// checkSupported returns an error if this binary lacks a feature that the cluster requires.
+func checkSupported(features []client.Feature) error {
+	var supported []string
+	for f := range state.Supported().All() {
+		supported = append(supported, f.String())
+	}
+
+	for _, f := range features {
+		if f.Required && !slices.Contains(supported, f.Name) {
+			return fmt.Errorf("%w: it does not support %s", cli.ErrTooOld, f.Name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/internal/words"
+)
+
+// maxDifferences is the number of differences after which "link verify" stops.
+const maxDifferences = 10_000
+
+func newLinkVerifyCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify BUCKET",
+		Short: "Compare a linked bucket at both sites",
+		Long: `Compare the versions of all keys at both sites, and list the keys that differ. Run the
+command at either site. It changes nothing, and clients may keep writing to both sites.
+
+If no key differs, each site has every write that a strict quorum of the other site
+had acknowledged when the command began. A write that is on its way is not a
+difference. The command waits for it, and lists it as "missing" if the link has passed
+it, or as "delayed" if the link has not reached it after 20 seconds.
+
+The exit code is 4 if any key differs. The command stops after about 10,000 of them.
+Properties of the bucket that differ between the sites cause only a warning.`,
+		Example: `  starling link verify carts
+  starling link verify carts -o json | jq -r '.differences[].key'`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			v, err := verifyLink(cmd.Context(), a, args[0])
+			if err != nil {
+				return err
+			}
+			if err := printVerification(a, v); err != nil || len(v.Differences) == 0 {
+				return err
+			}
+			return cli.ErrSitesDiffer
+		},
+	}
+}
+
+// verifyLink returns the sum of the steps of a verification. It has a cursor if it stopped early.
+func verifyLink(ctx context.Context, a *cli.App, bucket string) (*client.LinkVerification, error) {
+	ctx, cancel := a.WaitContext(ctx)
+	defer cancel()
+
+	c, err := a.Dial(client.Options{})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+
+	bar := a.NewProgressBar()
+	defer bar.Clear()
+
+	sum := &client.LinkVerification{Differences: []client.LinkDifference{}}
+	for isDone := false; !isDone; isDone = sum.Cursor == "" || len(sum.Differences) >= maxDifferences {
+		bar.Draw(fmt.Sprintf("%s, %s",
+			words.Count(sum.ComparedKeys, "comparison"), words.Count(len(sum.Differences), "difference")))
+		step, err := c.VerifyLink(ctx, bucket, sum.Cursor)
+		if err != nil {
+			return nil, err
+		}
+		sum.Cursor = step.Cursor
+		sum.DifferingProperties = step.DifferingProperties
+		sum.ComparedKeys = sum.ComparedKeys + step.ComparedKeys
+		sum.Differences = append(sum.Differences, step.Differences...)
+	}
+
+	return sum, nil
+}
+
+func printVerification(a *cli.App, v *client.LinkVerification) error {
+	if a.Output == cli.OutputJSON {
+		return a.PrintJSON(v)
+	}
+
+	for _, p := range v.DifferingProperties {
+		a.Note("Warning: %s.", p)
+	}
+
+	if len(v.Differences) == 0 && len(v.DifferingProperties) > 0 {
+		return a.PrintLine(cli.Amber, "the keys are equal (%s), but the bucket's properties differ",
+			words.Count(v.ComparedKeys, "comparison"))
+	}
+	if len(v.Differences) == 0 {
+		return a.PrintLine(cli.Green, "the sites are equal (%s)", words.Count(v.ComparedKeys, "comparison"))
+	}
+
+	t := cli.NewTable("KEY", "WRITE", "AT")
+	for _, d := range v.Differences {
+		key, write, site := d.Key, "missing", "this site"
+		if d.KeyEncoding != "" {
+			key += " (" + d.KeyEncoding + ")"
+		}
+		if d.Delayed {
+			write = "delayed"
+		}
+		if d.AtPeer {
+			site = "the other site"
+		}
+		t.Add(cli.Plain, key, write, site)
+	}
+
+	if v.Cursor != "" {
+		defer a.Note("Stopped after %d differences. There may be more.", len(v.Differences))
+	}
+	return a.PrintTable(t)
+}

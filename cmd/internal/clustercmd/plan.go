@@ -1,0 +1,141 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/internal/words"
+)
+
+// maxPartitionsShown is the maximum number of partition numbers to list on one line.
+const maxPartitionsShown = 10
+
+func fetchPlan(ctx context.Context, a *cli.App, p client.Proposal) (*client.Plan, error) {
+	return cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Plan, error) {
+		return c.Plan(ctx, p)
+	})
+}
+
+func showPlan(ctx context.Context, a *cli.App, p client.Proposal) error {
+	plan, err := fetchPlan(ctx, a, p)
+	if err != nil {
+		return err
+	}
+	if a.Output == cli.OutputJSON {
+		return a.PrintJSON(plan)
+	}
+	return printPlan(a, plan)
+}
+
+func printPlan(a *cli.App, p *client.Plan) error {
+	t := cli.NewTable("NODE", "STATE", "BEFORE", "AFTER", "IN", "OUT", "RECEIVES", "SENDS")
+	for _, n := range p.Nodes {
+		color, state := cli.Plain, n.State
+		if state == stateRemoved || n.Down {
+			color = cli.Amber
+		}
+		if n.Down {
+			state += ",down"
+		}
+		t.Add(color, n.Node, state, strconv.Itoa(n.PartitionsBefore), strconv.Itoa(n.PartitionsAfter),
+			strconv.Itoa(n.In), strconv.Itoa(n.Out), words.Bytes(n.BytesIn), words.Bytes(n.BytesSent))
+	}
+
+	if err := a.PrintTable(t); err != nil {
+		return err
+	}
+	if err := a.PrintLine(cli.Plain, "%s", formatTransfers(p)); err != nil {
+		return err
+	}
+
+	toleranceColor := cli.Plain
+	if p.SurvivesAfter.Nodes < p.SurvivesBefore.Nodes || p.SurvivesAfter.Zones < p.SurvivesBefore.Zones {
+		toleranceColor = cli.Amber
+	}
+
+	err := a.PrintLine(toleranceColor, "failures tolerated: %s now, %s after the change",
+		formatTolerance(p.SurvivesBefore), formatTolerance(p.SurvivesAfter))
+	if err != nil {
+		return err
+	}
+
+	warningColor := cli.Amber
+	if len(p.LostPartitions) > 0 {
+		warningColor = cli.Red
+	}
+
+	for _, w := range p.Warnings {
+		if err := a.PrintLine(warningColor, "warning: %s", w); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// formatTransfers returns a one-line summary of the data that a plan transfers and the estimated
+// time.
+func formatTransfers(p *client.Plan) string {
+	if p.Replicas == 0 {
+		return "no data needs to be transferred"
+	}
+
+	text := fmt.Sprintf("transfers %s of %s, %s in total", words.Count(p.Replicas, "replica"),
+		words.Count(p.Partitions, "partition"), words.Bytes(p.Bytes))
+	if p.Seconds > 0 {
+		text += ", in about " + formatDuration(p.Seconds)
+	}
+	if p.BusySeconds > 0 {
+		text += ", or " + formatDuration(p.BusySeconds) + " under heavy load"
+	}
+
+	return text
+}
+
+// formatTolerance formats the number of nodes or zones that may fail at once in the worst case.
+func formatTolerance(f client.FaultTolerance) string {
+	if f.Nodes < 0 {
+		return "none (a partition has no quorum)"
+	}
+	return words.Count(f.Nodes, "node") + " or " + words.Count(f.Zones, "zone")
+}
+
+// describeLoss returns one line for the partitions that a change would lose and one for those that
+// it would put at risk. It omits the line for an empty list.
+func describeLoss(lost, atRisk []int) []string {
+	var lines []string
+	if len(lost) > 0 {
+		lines = append(lines, "would be lost (no complete replica left): "+formatPartitions(lost))
+	}
+	if len(atRisk) > 0 {
+		lines = append(lines,
+			"would be at risk (less than a quorum of complete replicas left): "+formatPartitions(atRisk))
+	}
+
+	return lines
+}
+
+func formatPartitions(partitions []int) string {
+	shown := make([]string, 0, maxPartitionsShown)
+	for _, p := range partitions[:min(len(partitions), maxPartitionsShown)] {
+		shown = append(shown, strconv.Itoa(p))
+	}
+
+	text := words.Count(len(partitions), "partition") + " (" + strings.Join(shown, ", ")
+	if len(partitions) > maxPartitionsShown {
+		text += ", …"
+	}
+	return text + ")"
+}
+
+// formatDuration formats a number of seconds for display, with a precision of one second, or of one
+// minute for an hour or more.
+func formatDuration(seconds float64) string {
+	return words.Duration(time.Duration(min(max(1, math.Ceil(seconds)), math.MaxInt32)) * time.Second)
+}

@@ -1,0 +1,99 @@
+package datacmd
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+)
+
+func newAddCommand(a *cli.App) *cobra.Command {
+	var quorum cli.QuorumFlags
+	var o client.AddOptions
+	var asJSON bool
+
+	cmd := &cobra.Command{
+		Use:   "add BUCKET KEY DELTA",
+		Short: "Add to a counter",
+		Long: `Add an integer, which may be negative, to a counter and print the new value. The
+bucket must have been created with --conflicts counter. A new counter starts at 0.
+While owners of the key are down, the printed value may lack other increments.
+
+If the outcome of an increment is unknown, the error message says so. You can then
+safely repeat the command with the same --idempotency-key for up to 30 minutes
+after the first attempt. The increment counts once, although a busy counter may
+briefly include a duplicate from a node that was unreachable.`,
+		Example: `  starling bucket create visits --conflicts counter
+  starling add visits home 1
+  starling add visits home -5 --consistency all
+  starling get visits home`,
+		Args: cli.ExactArgs("BUCKET", "KEY", "DELTA"),
+	}
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if o.Consistency, err = quorum.Consistency(cmd.Flags(), true); err != nil {
+			return err
+		}
+
+		delta, err := strconv.ParseInt(args[2], 10, 64)
+		switch {
+		case err != nil:
+			return cli.Usagef("invalid DELTA %s: must be an integer that fits in 64 bits", args[2])
+		case o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0:
+			return cli.Usagef("invalid --ttl %v: must be positive", o.TTL)
+		}
+
+		o.Timeout = a.Timeout
+		n, err := cli.CallNode(cmd.Context(), a,
+			func(c *client.Client, ctx context.Context) (*client.AddResult, error) {
+				return c.Add(ctx, args[0], args[1], delta, &o)
+			})
+		if err != nil {
+			return err
+		}
+		return printCounter(a, args[0], args[1], n, asJSON)
+	}
+
+	f := cmd.Flags()
+	quorum.Add(cmd, false, true)
+	cli.DurationVar(f, &o.TTL, "ttl", 0,
+		"expire the counter after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
+		"unique ID of this increment; a retry with the same ID and delta is counted once (default random)")
+	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
+	cmd.ValidArgsFunction = a.CompleteBucket
+	return cmd
+}
+
+// counterDoc is the JSON output of "starling add".
+type counterDoc struct {
+	Bucket      string `json:"bucket"`
+	Key         string `json:"key"`
+	Value       int64  `json:"value"`
+	Context     string `json:"context"`
+	Acked       int    `json:"acked"`
+	Hinted      int    `json:"hinted"`
+	Required    int    `json:"required"`
+	Coordinator string `json:"coordinator"`
+}
+
+func printCounter(a *cli.App, bucket, key string, n *client.AddResult, asJSON bool) error {
+	if !asJSON && a.Output != cli.OutputJSON {
+		return a.PrintLine(cli.Plain, "%d", n.Value)
+	}
+
+	counts := parseReplicaCounts(n.Replicas)
+	return a.PrintJSON(counterDoc{
+		Bucket:      bucket,
+		Key:         key,
+		Value:       n.Value,
+		Context:     n.Context,
+		Acked:       counts["acked"],
+		Hinted:      counts["hinted"],
+		Required:    counts["required"],
+		Coordinator: n.Coordinator,
+	})
+}

@@ -1,0 +1,386 @@
+package datacmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/internal/words"
+)
+
+// newBucketCommand returns the "bucket" command group, which manages buckets and their properties.
+func newBucketCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "bucket",
+		Short: "List, create, update, show and drop buckets",
+	}
+	cmd.AddCommand(newBucketListCommand(a), newBucketCreateCommand(a), newBucketUpdateCommand(a),
+		newBucketShowCommand(a), newBucketDropCommand(a))
+	return cmd
+}
+
+var countModes = []string{"estimate", "exact", "none"}
+
+func newBucketListCommand(a *cli.App) *cobra.Command {
+	var count string
+	cmd := &cobra.Command{
+		Use:   "ls",
+		Short: "List buckets with their key counts and sizes",
+		Long: `List every bucket that stores data, has been declared, or was dropped and is still
+tracked by the cluster.
+
+KEYS and LIVE count the keys and values that reads return. SIZE is what the bucket
+stores: it also includes losing and expired values, tombstones, metadata, indexes,
+histories, the idempotency records of edits, and the journal of the change feed.
+All figures are for one replica, before compression.
+
+Figures for large buckets are estimated from a sample and marked with ~. Use
+--count exact to read all values instead. --count none works even while nodes are
+down, but lists only declared and dropped buckets. Counting a bucket requires
+permission to list all its keys.`,
+		Example: `  starling bucket ls
+  starling bucket ls --count exact -o json | jq '.buckets[] | {name, usage}'`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return listBuckets(cmd.Context(), a, count) },
+	}
+
+	cmd.Flags().StringVar(&count, "count", "estimate", "`method` for counting keys: "+strings.Join(countModes, ", "))
+	cli.CompleteFlag(cmd, "count", countModes...)
+	return cmd
+}
+
+func newBucketShowCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "show BUCKET",
+		Short: "Show the properties of a bucket",
+		Long: `Show the properties of a bucket. A bucket that has not been declared has the
+default properties.`,
+		Example: `  starling bucket show sessions`,
+		Args:    cli.ExactArgs("BUCKET"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			b, err := a.FetchBucket(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			return printBucket(a, b)
+		},
+	}
+
+	cmd.ValidArgsFunction = a.CompleteBucket
+	return cmd
+}
+
+// isLinked reports whether a bucket has a link. It reports false if the links cannot be listed.
+func isLinked(ctx context.Context, a *cli.App, bucket string) bool {
+	links, err := cli.CallNode(ctx, a, (*client.Client).Links)
+	return err == nil && slices.ContainsFunc(links, func(l client.Link) bool { return l.Bucket == bucket })
+}
+
+func newBucketDropCommand(a *cli.App) *cobra.Command {
+	var yes, dryRun bool
+	cmd := &cobra.Command{
+		Use:   "drop BUCKET",
+		Short: "Delete a bucket and all its keys",
+		Long: `Permanently delete all keys and the properties of a bucket. Disk space is freed
+in the background.
+
+A bucket that was declared then refuses writes until "starling bucket create" or
+"starling restore", so that a running application cannot recreate it with the wrong
+properties. That lasts for at least a week, unless the cluster reaches its limit of
+buckets. The name of an undeclared bucket can be reused immediately.
+
+A majority of the owners of every partition must be reachable. The command lists
+any members that are down. They apply the drop when they return, so their old keys
+do not reappear.
+
+A drop ends the bucket's link. The other site keeps its keys, but never receives
+the writes that have not crossed the link yet.`,
+		Example: `  starling bucket drop sessions --dry-run
+  starling bucket drop sessions --yes`,
+		Args: cli.ExactArgs("BUCKET"),
+	}
+
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation; required without a terminal")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the bucket without dropping it")
+	cmd.ValidArgsFunction = a.CompleteBucket
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx := cmd.Context()
+		name := args[0]
+		effect := dropEffect(ctx, a, name)
+
+		if dryRun {
+			b, err := a.FetchBucket(ctx, name)
+			if err != nil {
+				return err
+			}
+			a.Note("Without --dry-run, %s.", effect)
+			return printBucket(a, b)
+		}
+
+		if err := a.Confirm(yes, effect, "show the bucket"); err != nil {
+			return err
+		}
+
+		done, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*droppedDoc, error) {
+			pending, err := c.DropBucket(ctx, name)
+			return &droppedDoc{Bucket: name, Pending: append([]string{}, pending...)}, err
+		})
+		if err != nil {
+			return err
+		}
+		return printDropped(a, done)
+	}
+
+	return cmd
+}
+
+// droppedDoc is the JSON output of "bucket drop".
+type droppedDoc struct {
+	Bucket string `json:"bucket"`
+	// Pending lists the members that have not yet confirmed the drop.
+	Pending []string `json:"pending"`
+}
+
+func printDropped(a *cli.App, d *droppedDoc) error {
+	if a.Output == cli.OutputJSON {
+		return a.PrintJSON(d)
+	}
+	if err := a.PrintLine(cli.Plain, "dropped bucket %s", d.Bucket); err != nil || len(d.Pending) == 0 {
+		return err
+	}
+	return a.PrintLine(cli.Amber, "%s will apply the change after reconnecting", strings.Join(d.Pending, ", "))
+}
+
+func countBuckets(ctx context.Context, a *cli.App, count string) ([]client.Bucket, error) {
+	switch {
+	case !slices.Contains(countModes, count):
+		return nil, cli.Usagef("invalid --count %s: must be one of %s", count, strings.Join(countModes, ", "))
+	case count == "none":
+		return cli.CallNode(ctx, a, (*client.Client).Buckets)
+	}
+
+	a.Timeout = cmp.Or(a.Timeout, time.Minute) // the nodes' default max_timeout
+	list, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) ([]client.Bucket, error) {
+		return c.CountBuckets(ctx, count == "exact")
+	})
+	if cli.ExitCode(err) == cli.ExitFailed {
+		err = fmt.Errorf("%w\nUse --count none to list the declared buckets, which needs only one node", err)
+	}
+	return list, err
+}
+
+func listBuckets(ctx context.Context, a *cli.App, count string) error {
+	list, err := countBuckets(ctx, a, count)
+	if err != nil {
+		return err
+	}
+
+	if a.Output == cli.OutputJSON {
+		docs := make([]bucketDoc, len(list))
+		for i := range list {
+			docs[i] = newBucketDoc(&list[i])
+		}
+		return a.PrintJSON(map[string]any{"buckets": docs})
+	}
+
+	if len(list) == 0 {
+		a.Note("Found no bucket in which you have a permission.")
+	}
+	return printBuckets(a, list...)
+}
+
+// bucketDoc is the JSON form of a bucket. Properties that have their default value are omitted.
+type bucketDoc struct {
+	Name          string              `json:"name"`
+	Declared      bool                `json:"declared"`
+	RefusesWrites bool                `json:"refuses_writes,omitempty"`
+	Incarnation   uint64              `json:"incarnation"`
+	Properties    propertiesDoc       `json:"properties"`
+	Pending       []string            `json:"pending,omitempty"`
+	Usage         *client.BucketUsage `json:"usage,omitempty"`
+	PeerCluster   string              `json:"peer_cluster,omitempty"`
+}
+
+type propertiesDoc struct {
+	Conflicts          string       `json:"conflicts,omitempty"`
+	Consistency        client.Level `json:"consistency,omitempty"`
+	R                  int          `json:"r,omitempty"`
+	W                  int          `json:"w,omitempty"`
+	Sloppy             *bool        `json:"sloppy,omitempty"`
+	TTL                string       `json:"ttl,omitempty"`
+	MaxSiblings        int          `json:"max_siblings,omitempty"`
+	MaxValueBytes      int64        `json:"max_value_bytes,omitempty"`
+	Changes            string       `json:"changes,omitempty"`
+	Multi              string       `json:"multi,omitempty"`
+	PartitionDelimiter string       `json:"partition_delimiter,omitempty"`
+}
+
+func newBucketDoc(b *client.Bucket) bucketDoc {
+	p := &b.Properties
+	d := bucketDoc{
+		Name:          b.Name,
+		Declared:      b.Declared,
+		RefusesWrites: b.RefusesWrites,
+		Incarnation:   b.Incarnation,
+		Pending:       b.Pending,
+		Usage:         b.Usage,
+		PeerCluster:   b.PeerCluster,
+		Properties: propertiesDoc{
+			Conflicts:          p.Conflicts,
+			Consistency:        p.Consistency,
+			R:                  p.R,
+			W:                  p.W,
+			Sloppy:             p.Sloppy,
+			MaxSiblings:        p.MaxSiblings,
+			MaxValueBytes:      p.MaxValueBytes,
+			Multi:              p.Multi,
+			PartitionDelimiter: p.PartitionDelimiter,
+		},
+	}
+
+	if p.TTL != 0 {
+		d.Properties.TTL = client.FormatDuration(p.TTL)
+	}
+	if p.Changes != 0 {
+		d.Properties.Changes = client.FormatDuration(p.Changes)
+	}
+	return d
+}
+
+func printBucket(a *cli.App, b *client.Bucket) error {
+	if a.Output == cli.OutputJSON {
+		return a.PrintJSON(newBucketDoc(b))
+	}
+	if err := printBuckets(a, *b); err != nil || len(b.Pending) == 0 {
+		return err
+	}
+	return a.PrintLine(cli.Amber, "%s will apply the change after reconnecting", strings.Join(b.Pending, ", "))
+}
+
+func printBuckets(a *cli.App, list ...client.Bucket) error {
+	header := []string{"BUCKET", "DECLARED", "DROPPED", "CONFLICTS", "CONSISTENCY", "TTL", "MAX SIBLINGS", "MAX VALUE"}
+	counted := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Usage != nil })
+	if counted {
+		header = slices.Insert(header, 1, "KEYS", "SIZE", "LIVE")
+	}
+
+	hasFeeds := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Changes != 0 })
+	if hasFeeds {
+		header = append(header, "CHANGES")
+	}
+
+	hasMulti := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Multi != "" })
+	if hasMulti {
+		header = append(header, "MULTI")
+	}
+
+	hasDelimiter := func(b client.Bucket) bool { return b.Properties.PartitionDelimiter != "" }
+	hasDelimiters := slices.ContainsFunc(list, hasDelimiter)
+	if hasDelimiters {
+		header = append(header, "DELIMITER")
+	}
+
+	t := cli.NewTable(header...)
+	for _, b := range list {
+		p := b.Properties
+		formatBool := map[bool]string{true: "yes", false: "no"}
+		row := []string{
+			b.Name,
+			formatBool[b.Declared],
+			formatBool[b.Incarnation > 0 && !b.Declared], // A declaration can also start an incarnation.
+			p.Conflicts,
+			formatConsistency(p),
+			formatDurationOrDash(p.TTL),
+			formatOrDash(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }),
+			formatOrDash(p.MaxValueBytes, words.Bytes),
+		}
+
+		if counted {
+			row = slices.Insert(row, 1, usageCells(b.Usage)...)
+		}
+		if hasFeeds {
+			row = append(row, formatDurationOrDash(p.Changes))
+		}
+		if hasMulti {
+			row = append(row, cmp.Or(p.Multi, "-"))
+		}
+		if hasDelimiters {
+			row = append(row, quoteOrDash(p.PartitionDelimiter))
+		}
+		t.Add(cli.Plain, row...)
+	}
+
+	return a.PrintTable(t)
+}
+
+func usageCells(u *client.BucketUsage) []string {
+	if u == nil {
+		return []string{"-", "-", "-"}
+	}
+
+	prefix := ""
+	if u.Estimated {
+		prefix = "~"
+	}
+	return []string{
+		prefix + strconv.FormatInt(u.Keys, 10),
+		prefix + words.Bytes(u.Bytes),
+		prefix + words.Bytes(u.LiveBytes),
+	}
+}
+
+// formatConsistency formats a bucket's consistency level, followed by any R and W overrides and by
+// "sloppy=false" if fallbacks are disabled.
+func formatConsistency(p client.BucketProperties) string {
+	text := string(p.Consistency)
+	if p.R > 0 {
+		text += " r=" + strconv.Itoa(p.R)
+	}
+	if p.W > 0 {
+		text += " w=" + strconv.Itoa(p.W)
+	}
+	if p.Sloppy != nil && !*p.Sloppy {
+		text += " sloppy=false"
+	}
+
+	return text
+}
+
+func quoteOrDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return strconv.Quote(s)
+}
+
+func formatDurationOrDash(d time.Duration) string {
+	if d == 0 {
+		return "-"
+	}
+	return client.FormatDuration(d)
+}
+
+func formatOrDash(n int64, format func(int64) string) string {
+	if n == 0 {
+		return "-"
+	}
+	return format(n)
+}
+
+// dropEffect describes what dropping a bucket reaches.
+func dropEffect(ctx context.Context, a *cli.App, name string) string {
+	effect := "all keys in the bucket " + name + " will be deleted permanently from all nodes of this cluster"
+	if sites := a.OtherSites(ctx, name); sites != "" {
+		effect += "; " + sites + " keeps its keys, but the link ends, and writes that have not crossed it are lost"
+	}
+	return effect
+}

@@ -1,0 +1,14 @@
+// Package datacmd has the commands that read, write, list, watch and lock keys, and that manage
+// buckets. The commands follow the conventions of package [cli].
+package datacmd
+
+import "starling/cmd/internal/cli"
+
+// Commands lists the top-level commands of this package.
+var Commands = cli.Commands{
+	cli.GroupData: {
+		newGetCommand, newWatchCommand, newPutCommand, newPatchCommand, newDeleteCommand,
+		newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLockGuardCommand,
+		newLeaseCommand,
+	},
+}

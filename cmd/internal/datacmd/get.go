@@ -1,0 +1,225 @@
+package datacmd
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+)
+
+func newGetCommand(a *cli.App) *cobra.Command {
+	var quorum cli.QuorumFlags
+	var o client.GetOptions
+	var asJSON, previous bool
+
+	cmd := &cobra.Command{
+		Use:   "get BUCKET KEY",
+		Short: "Read a value",
+		Long: `Read a value and write its raw bytes to standard output.
+
+The exit code is 1 if the key has no value. It is 5 if the key has several
+concurrent values (siblings). The siblings are then printed as a table, or as JSON
+with -o json, and standard error shows the context that a put needs to replace
+them. The exit code is also 5 if the reachable replicas are older than --context.
+
+While owners of the key are down, a sloppy read returns what it can reach. If fewer
+than R replicas responded, standard error shows a warning, and the JSON output has
+"partial_read": true. With --sloppy=false, such a read fails instead.`,
+		Example: `  starling get carts alice
+  starling get carts alice --consistency one
+  starling get carts alice -o json`,
+		Args: cli.ExactArgs("BUCKET", "KEY"),
+	}
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if previous {
+			return cli.Usagef("--previous no longer exists, because lww buckets keep no overwritten values: " +
+				"use a siblings bucket to keep concurrent writes, or a backup for older values")
+		}
+		if o.Consistency, err = quorum.Consistency(cmd.Flags(), false); err != nil {
+			return err
+		}
+
+		o.Timeout = a.Timeout
+		c, err := a.Dial(client.Options{})
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+
+		ctx, cancel := a.WithTimeout(cmd.Context())
+		defer cancel()
+
+		p := valuePrinter{App: a, bucket: args[0], key: args[1], json: asJSON || a.Output == cli.OutputJSON}
+		v, err := c.Get(ctx, args[0], args[1], &o)
+		if siblings, ok := client.Siblings(err); ok {
+			v, err = siblings, nil
+		}
+		return p.print(v, err)
+	}
+
+	quorum.Add(cmd, true, false)
+	cmd.Flags().StringVar(&o.Context, "context", "",
+		"context `token` from an earlier response; do not return anything older")
+	cmd.Flags().BoolVar(&previous, "previous", false, "no longer supported")
+	cmd.Flag("previous").Hidden = true
+	cmd.Flags().BoolVar(&o.Typed, "typed", false, "in a map bucket, also list the fields that are sets and counters")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "shorthand for -o json")
+	return cmd
+}
+
+// valueDoc is the JSON output of "starling get".
+type valueDoc struct {
+	Bucket      string            `json:"bucket"`
+	Key         string            `json:"key"`
+	Found       bool              `json:"found"`
+	Context     string            `json:"context"`
+	ETag        string            `json:"etag,omitempty"`
+	ContentType string            `json:"content_type,omitempty"`
+	Modified    string            `json:"modified,omitempty"`
+	Expires     string            `json:"expires_at,omitempty"`
+	Meta        map[string]string `json:"meta,omitempty"`
+	Encoding    string            `json:"encoding,omitempty"`
+	Value       *string           `json:"value,omitempty"`
+	Siblings    []siblingDoc      `json:"siblings,omitempty"`
+	Received    int               `json:"received,omitempty"`
+	Hinted      int               `json:"hinted,omitempty"` // included in Received
+	Required    int               `json:"required,omitempty"`
+	Partial     bool              `json:"partial_read,omitempty"`
+	Coordinator string            `json:"coordinator,omitempty"`
+}
+
+type siblingDoc struct {
+	Dot         string            `json:"dot"`
+	ContentType string            `json:"content_type"`
+	Modified    string            `json:"modified"`
+	Expires     string            `json:"expires_at,omitempty"`
+	Meta        map[string]string `json:"meta,omitempty"`
+	Encoding    string            `json:"encoding"`
+	Value       string            `json:"value"`
+}
+
+// valuePrinter prints the result of a read.
+type valuePrinter struct {
+	*cli.App
+	bucket, key string
+	json        bool
+}
+
+func (p *valuePrinter) warnPartial() {
+	p.Note("warning: fewer than R replicas of %s/%s responded, so the result may be out of date", p.bucket, p.key)
+}
+
+func (p *valuePrinter) print(v *client.Value, err error) error {
+	notFound, isAbsent := errors.AsType[*client.NotFoundError](err)
+	if isAbsent && notFound.Partial || err == nil && v.Partial {
+		p.warnPartial()
+	}
+
+	switch {
+	case isAbsent:
+		if p.json {
+			jerr := p.PrintJSON(valueDoc{
+				Bucket:  p.bucket,
+				Key:     p.key,
+				Context: notFound.Context,
+				ETag:    notFound.ETag,
+				Partial: notFound.Partial,
+			})
+			if jerr != nil {
+				return jerr
+			}
+		}
+		return fmt.Errorf("%s/%s: not found", p.bucket, p.key)
+	case err != nil:
+		return err
+	case len(v.Siblings) > 0:
+		return p.printSiblings(v)
+	case p.json:
+		return p.PrintJSON(p.doc(v))
+	}
+
+	_, err = p.Out.Write(v.Data)
+	return err
+}
+
+func (p *valuePrinter) doc(v *client.Value) valueDoc {
+	n := parseReplicaCounts(v.Replicas)
+	d := valueDoc{
+		Bucket:      p.bucket,
+		Key:         p.key,
+		Found:       true,
+		Context:     v.Context,
+		ETag:        v.ETag,
+		Received:    n["acked"] + n["hinted"],
+		Hinted:      n["hinted"],
+		Required:    n["required"],
+		Partial:     v.Partial,
+		Coordinator: v.Coordinator,
+	}
+
+	if len(v.Siblings) == 0 {
+		encoding, text := cli.EncodeText(v.Data)
+		d.Encoding, d.Value = encoding, &text
+		d.ContentType, d.Meta = v.ContentType, v.Meta
+		d.Modified, d.Expires = cli.FormatTime(v.Modified), cli.FormatTime(v.Expires)
+	}
+
+	d.Siblings = siblingDocs(v.Siblings)
+	return d
+}
+
+func siblingDocs(siblings []client.Sibling) (docs []siblingDoc) {
+	for _, s := range siblings {
+		doc := siblingDoc{
+			Dot:         s.Dot,
+			ContentType: s.ContentType,
+			Modified:    cli.FormatTime(s.Modified),
+			Expires:     cli.FormatTime(s.Expires),
+			Meta:        s.Meta,
+		}
+		doc.Encoding, doc.Value = cli.EncodeText(s.Data)
+		docs = append(docs, doc)
+	}
+
+	return docs
+}
+
+func siblingsTable(siblings []client.Sibling) *cli.Table {
+	t := cli.NewTable("DOT", "MODIFIED", "BYTES", "TYPE", "VALUE")
+	for _, s := range siblings {
+		t.Add(cli.Plain, s.Dot, cli.FormatTime(s.Modified), strconv.Itoa(len(s.Data)), s.ContentType, preview(s.Data))
+	}
+	return t
+}
+
+// printSiblings prints the concurrent values of a key. It always returns an error, so that a script
+// cannot mistake the output for the value.
+func (p *valuePrinter) printSiblings(v *client.Value) (err error) {
+	if p.json {
+		err = p.PrintJSON(p.doc(v))
+	} else {
+		err = p.PrintTable(siblingsTable(v.Siblings))
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return fmt.Errorf("%s/%s has %d %w; to replace them all: starling put %s %s VALUE --context %s",
+		p.bucket, p.key, len(v.Siblings), cli.ErrSiblings, p.bucket, p.key, v.Context)
+}
+
+// preview returns the start of a value as a quoted, single-line string.
+func preview(data []byte) string {
+	const previewBytes = 48
+	text := strconv.Quote(string(data[:min(len(data), previewBytes)]))
+	if len(data) > previewBytes {
+		text += "…"
+	}
+	return text
+}

@@ -1,0 +1,121 @@
+package datacmd
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+	"starling/internal/patchtext"
+)
+
+func newPatchCommand(a *cli.App) *cobra.Command {
+	var quorum cli.QuorumFlags
+	var o client.PatchOptions
+	var asJSON bool
+
+	cmd := &cobra.Command{
+		Use:   "patch BUCKET KEY (OPERATION... | JSON|-|@FILE)",
+		Short: "Edit the fields of a map",
+		Long: `Edit a key in a bucket that was created with --conflicts map, and print the new
+document. The key and any missing parents of a field are created. The operations
+are applied in order, and if one is invalid, nothing is changed:
+
+  set PATH VALUE              write a field
+  remove PATH                 remove a field and everything in it
+  add-to-set PATH VALUE       add a member to a set
+  remove-from-set PATH VALUE  remove a member from a set
+  increment PATH DELTA        add an integer, which may be negative, to a counter
+
+PATH is a JSON Pointer, such as /items/milk. In a field's name, write ~1 for a slash
+and ~0 for a tilde. VALUE is JSON, or else a string: 42 is a number, and both '"42"'
+and Berlin are strings.
+
+In place of the operations, you can give the body of a PATCH request as JSON, as -
+for standard input, or as @FILE. An object is a merge patch (RFC 7396), in which
+null removes a field.
+
+If the outcome is unknown, the error message says so. You can then safely repeat the
+command with the same --idempotency-key for up to 30 minutes after the first attempt.`,
+		Example: `  starling bucket create carts --conflicts map
+  starling patch carts alice increment /items/milk 2 add-to-set /coupons SPRING
+  starling patch carts alice remove /items/milk
+  starling patch profiles alice '{"address": {"city": "Berlin"}, "nickname": null}'`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return cli.ExactArgs("BUCKET", "KEY", "OPERATION...")(cmd, args[:min(len(args), 3)])
+		},
+	}
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if o.Consistency, err = quorum.Consistency(cmd.Flags(), true); err != nil {
+			return err
+		}
+		if err := checkContext(cmd, o.Context); err != nil {
+			return err
+		}
+		if o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0 {
+			return cli.Usagef("invalid --ttl %v: must be positive", o.TTL)
+		}
+
+		body, err := readPatch(a, args[2:])
+		if err != nil {
+			return err
+		}
+
+		o.Timeout = a.Timeout
+		res, err := cli.CallNode(cmd.Context(), a, func(
+			c *client.Client, ctx context.Context,
+		) (*client.PatchResult, error) {
+			return c.PatchJSON(ctx, args[0], args[1], body, &o)
+		})
+		if err != nil {
+			return err
+		}
+		if !asJSON && a.Output != cli.OutputJSON {
+			return a.PrintLine(cli.Plain, "%s", res.Data)
+		}
+
+		return a.PrintJSON(patchedDoc{newWrittenDoc(args[0], args[1], &res.WriteResult), res.Data})
+	}
+
+	f := cmd.Flags()
+	quorum.Add(cmd, true, true)
+	f.StringVar(&o.Context, "context", "",
+		"context `token` from an earlier read; remove and overwrite only what that read saw")
+
+	cli.DurationVar(
+		f,
+		&o.TTL,
+		"ttl",
+		0,
+		"expire the key after this time, for example 1h or 30d (default: "+
+			"the bucket's TTL, or else the key keeps an expiry that a client has set)",
+	)
+
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
+		"unique ID of this edit; a retry with the same ID and operations is applied once (default random)")
+	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
+	cmd.ValidArgsFunction = a.CompleteBucket
+	return cmd
+}
+
+// readPatch returns the request body for the arguments that follow the key.
+func readPatch(a *cli.App, args []string) ([]byte, error) {
+	if len(args) == 1 && !patchtext.IsOperation(args[0]) {
+		return readInput(a.In, args[0])
+	}
+
+	body, err := patchtext.Parse(args)
+	if err != nil {
+		return nil, cli.AsUsageError(err)
+	}
+	return body, nil
+}
+
+// patchedDoc is the JSON output of "starling patch".
+type patchedDoc struct {
+	writtenDoc
+	Document json.RawMessage `json:"document"`
+}
