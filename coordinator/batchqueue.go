@@ -9,7 +9,6 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
-	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -285,23 +284,6 @@ func (c *Coordinator) prefetch(b *batch, ref object.Ref) {
 	if b != nil && c.replica.NeedsPrefetch(ref) {
 		_, _ = localReads.call(context.Background(), b, c.self, ref) // The read that follows reports any error.
 	}
-}
-
-// updateLocal is like [replica.Replica.Update]. If b is not nil, the write shares a commit with the
-// other writes of that batch.
-func (p *put) updateLocal(b *batch, op object.OpID, update store.UpdateFunc) (object.WriteResult, error) {
-	if b == nil {
-		return p.c.replica.Update(p.ref, p.pl.Hash, op, update)
-	}
-
-	kind := localWrites
-	if _, isPut := p.req.Op.(*datatype.Put); isPut && len(p.req.Sibling().Value) <= maxSharedEntryBytes {
-		kind = smallLocalPuts
-	}
-
-	// The call has no deadline, because the caller must know whether the write was applied.
-	w := replica.Write{Write: store.Write{Ref: p.ref, Op: op, Update: update}, PlacementHash: p.pl.Hash}
-	return kind.call(context.Background(), b, p.c.self, w)
 }
 
 // callPeer sends a request to a peer and waits for the reply. If ctx belongs to a batch, the

@@ -43,6 +43,13 @@ const (
 	deadlineShare = 8
 )
 
+// A combinable protocol can execute its writes in groups.
+type combinable interface {
+	runAlone(ctx context.Context, a *attempt) (PutResult, error)
+	// read reads the key into shared.prior, and prepares the targets of the members.
+	read(ctx context.Context, shared *attempt, members ...*attempt) error
+}
+
 // A combiner tracks the keys that this node is editing. The zero value is ready for use.
 type combiner struct {
 	mu   sync.Mutex
@@ -58,7 +65,6 @@ type busyKey struct {
 
 // A group is a series of edits of one key that have the same plan, consistency and placement.
 type group struct {
-	plan    datatype.Plan
 	members []*member
 	// earliest and latest bound the members' deadlines.
 	earliest, latest time.Time
@@ -72,7 +78,7 @@ type group struct {
 }
 
 type member struct {
-	*put
+	*attempt
 	ctx context.Context
 	// isIncluded is true if the group's outcome is also the member's outcome.
 	isIncluded bool
@@ -80,7 +86,7 @@ type member struct {
 
 // join adds m to a group, and reports whether m must run that group. It returns nil if the key is
 // idle. The caller must then run m alone, and call finish.
-func (c *combiner) join(m *member, plan datatype.Plan) (_ *group, isLeader bool) {
+func (c *combiner) join(m *member) (_ *group, isLeader bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -95,13 +101,12 @@ func (c *combiner) join(m *member, plan datatype.Plan) (_ *group, isLeader bool)
 
 	deadline, _ := m.ctx.Deadline()
 	for _, g := range key.waiting {
-		if g.plan == plan && g.tryAdd(m, deadline) {
+		if g.members[0].plan == m.plan && g.tryAdd(m, deadline) {
 			return g, false
 		}
 	}
 
 	g := &group{
-		plan:     plan,
 		members:  []*member{m},
 		earliest: deadline,
 		latest:   deadline,
@@ -162,30 +167,34 @@ func (c *combiner) finish(ref object.Ref) {
 	}
 }
 
-// runCombined executes an edit at an owner, together with the other edits that wait for its key.
-func (p *put) runCombined(ctx context.Context, t datatype.Type, plan datatype.Plan) (PutResult, error) {
-	c, m := p.c, &member{put: p, ctx: ctx}
+// combine executes an edit at an owner, together with the other edits that wait for its key.
+func (a *attempt) combine(ctx context.Context, protocol combinable) (PutResult, error) {
+	if !a.plan.Combinable {
+		return protocol.runAlone(ctx, a)
+	}
+
+	c, m := a.c, &member{attempt: a, ctx: ctx}
 	w := waiter{batch: batchOf(ctx)}
 
-	g, isLeader := c.combiner.join(m, plan)
+	g, isLeader := c.combiner.join(m)
 	if isLeader {
 		deadline, _ := ctx.Deadline()
 		nextEvent(&w, g.isDue, nil, time.After(min(maxGroupWait, time.Until(deadline)/deadlineShare)))
-		c.combiner.start(p.ref, g)
+		c.combiner.start(a.ref, g)
 	}
 
 	switch {
 	case g == nil, isLeader && len(g.members) == 1:
-		defer c.combiner.finish(p.ref)
-		return p.runAlone(ctx, t, plan)
+		defer c.combiner.finish(a.ref)
+		return protocol.runAlone(ctx, a)
 	case isLeader:
-		g.run(ctx, t)
+		g.run(ctx, protocol)
 	default:
 		nextEvent(&w, g.done, nil, nil) // The group ends by this member's deadline.
 	}
 
 	if !m.isIncluded {
-		return c.newPut(p.ref, p.pl, p.req, p.self, false).runAlone(ctx, t, plan)
+		return protocol.runAlone(ctx, a.restart())
 	}
 
 	c.metrics.combined.Inc()
@@ -205,7 +214,7 @@ func (g *group) outcomeOf(m *member) (PutResult, error) {
 	}
 
 	res, u := g.result, &m.updated
-	res.Dot, res.ModifiedMS, res.Edited = u.Sibling.Dot, m.nowMS, u.Edited
+	res.Dot, res.ModifiedMS, res.Edited = u.Sibling.Dot, m.target.NowMS, u.Edited
 	if u.Result != nil {
 		res.setResult(u.Result())
 	}
@@ -213,7 +222,7 @@ func (g *group) outcomeOf(m *member) (PutResult, error) {
 }
 
 // run reads, applies and replicates the group's edits, and then wakes its members.
-func (g *group) run(ctx context.Context, t datatype.Type) {
+func (g *group) run(ctx context.Context, protocol combinable) {
 	first := g.members[0]
 	c := first.c
 	defer close(g.done)
@@ -226,42 +235,31 @@ func (g *group) run(ctx context.Context, t datatype.Type) {
 	// The members get this error if the group panics.
 	g.err = withMaybeApplied(errUpdatePanicked, true, c.self)
 
-	shared := c.newPut(first.ref, first.pl, first.req, first.self, false)
+	members := make([]*attempt, len(g.members))
+	for i, m := range g.members {
+		members[i] = m.attempt
+	}
+
+	shared := first.restart()
 	shared.req.Context = nil
-	if g.read(ctx, shared) != nil {
+	if protocol.read(ctx, shared, members...) != nil {
 		return
 	}
 
 	rows := c.opts.Admission.Hold()
 	defer rows.Release()
-	size := shared.prior.Object.Size()
+	size := shared.prior.Size()
 	rows.Add(min(len(g.members)*size, maxGroupBytes+size))
 
-	g.result, g.err = shared.run(ctx, func() (object.WriteResult, error) { return g.store(shared, t) })
-	if errors.Is(g.err, datatype.ErrUnchanged) {
-		g.err = nil
-	}
-}
-
-// read performs the read that precedes all members, and looks up their IDs.
-func (g *group) read(ctx context.Context, shared *put) (err error) {
-	if !g.plan.Logged {
-		shared.prior, err = shared.c.readBefore(ctx, shared.req, g.plan, len(shared.pl.Owners), nil)
-		return err
-	}
-
-	puts := make([]*put, len(g.members))
-	for i, m := range g.members {
-		puts[i] = m.put
-	}
-	return shared.readLogged(ctx, g.plan, puts...)
+	write := func(context.Context) (object.WriteResult, error) { return g.store(shared) }
+	g.result, g.err = shared.newPut().run(ctx, write)
 }
 
 // store applies the members to this node's replica. If it fails, no member is included. The
 // exception is [datatype.ErrUnchanged] for a state that a write quorum has already stored.
-func (g *group) store(shared *put, t datatype.Type) (object.WriteResult, error) {
+func (g *group) store(shared *attempt) (object.WriteResult, error) {
 	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
-		return g.apply(t, shared.mergePrior(o), dot)
+		return g.apply(shared.mergePrior(o), dot)
 	}
 
 	writes := []replica.Write{{
@@ -286,7 +284,7 @@ func (g *group) store(shared *put, t datatype.Type) (object.WriteResult, error) 
 // apply applies the members to stored in order, with consecutive dots from the given dot. It
 // returns the last sibling, and a vector that covers the stored siblings that any member has
 // replaced.
-func (g *group) apply(t datatype.Type, stored object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+func (g *group) apply(stored object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 	var last object.Sibling
 	o, bytes := stored, 0
 
@@ -295,7 +293,7 @@ func (g *group) apply(t datatype.Type, stored object.Object, dot version.Dot) (v
 			continue
 		}
 
-		next, err := m.applyTo(t, g.plan, o, dot)
+		next, err := m.applyTo(o, dot)
 		m.isIncluded = err == nil || errors.Is(err, datatype.ErrUnchanged)
 		if err == nil {
 			o, last = next, m.updated.Sibling
@@ -318,18 +316,18 @@ func (g *group) apply(t datatype.Type, stored object.Object, dot version.Dot) (v
 }
 
 // applyTo returns o after the member's edit, and sets m.updated.
-func (m *member) applyTo(t datatype.Type, plan datatype.Plan, o object.Object, dot version.Dot) (object.Object, error) {
+func (m *member) applyTo(o object.Object, dot version.Dot) (object.Object, error) {
 	if err := m.ctx.Err(); err != nil {
 		return o, err
 	}
 
 	// Unlike the read of a lone write, the group's read has not searched for the context's writes.
-	if h, ok := t.(datatype.HistoryTracker); ok && len(m.req.Context) > 0 && len(h.Unseen(o, m.req.Context)) > 0 {
+	h, ok := m.typ.(datatype.HistoryTracker)
+	if ok && len(m.req.Context) > 0 && len(h.Unseen(o, m.req.Context)) > 0 {
 		return o, ErrNotVisible
 	}
 
-	m.nowMS = m.c.nowMS()
-	supersedes, sibling, err := m.update(t, plan, o, dot)
+	supersedes, sibling, err := m.update(o, dot)
 	if err != nil {
 		return o, err
 	}

@@ -56,7 +56,7 @@
 //     hint. The other replicas receive the whole object. A retried put keeps its operation ID and
 //     is marked as a retry. A replica that already has it therefore returns the same dot, and if
 //     two replicas assign different dots, the two versions appear as one sibling and are superseded
-//     together. A put without a context supersedes all earlier values; see blind.go.
+//     together. A put without a context supersedes all earlier values; see write_blind.go.
 //  3. A put is forwarded at most once. A node that is not an owner rejects a forwarded put instead
 //     of passing it on.
 //  4. Every task that a request starts ends by the request's deadline, except that storing a hint
@@ -76,7 +76,7 @@
 //     coordinators skip it, and it rejects such hints itself.
 //  10. The coordinator does not depend on a bucket's data type. The type plans a write, and
 //     computes the update under the key's lock on the replica that assigns the dot. All other
-//     replicas merge whole objects; see apply.go. A map or counter forgets an operation ID only
+//     replicas merge whole objects; see write.go. A map or counter forgets an operation ID only
 //     after a majority of its owners has recorded which run counts; see settle.go.
 //  11. A key in a linearizable bucket is read and written only through consensus rounds among its
 //     replicas, each under a single placement hash. Fallbacks, hints and read repair are not used;

@@ -28,7 +28,7 @@ const hintTimeout = time.Second
 // it cannot count twice towards the quorum.
 type fallbackNodes struct {
 	c  *Coordinator
-	pl ring.Placement
+	pl *ring.Placement
 
 	mu     sync.Mutex
 	loaded bool
@@ -89,7 +89,7 @@ func (s *fallbackNodes) count() int {
 
 func (s *fallbackNodes) load() {
 	if !s.loaded {
-		s.nodes = s.c.selectFallbacks(s.c.replica.View(), s.pl, true)
+		s.nodes = s.c.selectFallbacks(s.c.replica.View(), *s.pl, true)
 		moveToEnd(s.nodes, s.c.isSilent)
 		s.loaded = true
 	}
@@ -169,7 +169,7 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 	span := p.span.Start("write")
 	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Hash, o)
-	for attempt := 1; attempt < maxAttempts && errors.Is(err, replica.ErrStaleRing); attempt++ {
+	for n := 1; n < maxAttempts && errors.Is(err, replica.ErrStaleRing); n++ {
 		var req ReplicateRequest
 		if req, err = p.rebuildRequest(); err == nil {
 			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.PlacementHash, req.Object)

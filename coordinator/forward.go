@@ -14,7 +14,6 @@ import (
 	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/datatype"
-	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -125,7 +124,7 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 }
 
 // isSerial reports whether the writes with this plan rely on the lock of one owner for their order.
-func isSerial(plan datatype.Plan) bool { return plan.FirstOwner && !plan.Logged }
+func isSerial(plan datatype.Plan) bool { return plan.FirstOwner && plan.Protocol != datatype.Logged }
 
 func scalePatience(patience time.Duration, plan datatype.Plan) time.Duration {
 	if isSerial(plan) {
@@ -134,8 +133,8 @@ func scalePatience(patience time.Duration, plan datatype.Plan) time.Duration {
 	return patience
 }
 
-// avoids reports whether the other owners should be tried before a usable owner. A command such as
-// INCR waits for its owner, which may otherwise return the same number when it resumes.
+// avoids reports whether the other owners should be tried before a usable owner. An increment of a
+// serial key waits for its owner, which may otherwise return the same number when it resumes.
 func (f *forwarder) avoids(id ring.NodeID, patience time.Duration) bool {
 	if !isSerial(f.plan) {
 		return f.c.isSlow(id, patience)
@@ -147,12 +146,8 @@ func (f *forwarder) avoids(id ring.NodeID, patience time.Duration) bool {
 
 // mayAbandon reports whether it is safe and cheap to repeat the write because an owner is slow.
 func (f *forwarder) mayAbandon(ctx context.Context) bool {
-	// A repeated DEL, SREM or EXPIRE NX would reply that it has changed nothing.
-	if e, ok := f.req.Op.(*datatype.Edit); ok && (e.Verb == crdt.Delete || e.Verb == crdt.Remove || e.If != 0) {
-		return false
-	}
-
-	return f.plan.Repeatable && batchOf(ctx) == nil && len(f.req.Sibling().Value) <= maxAbandonedBytes
+	isSafe := f.plan.Repeatable && !f.plan.ReportsChange
+	return isSafe && batchOf(ctx) == nil && len(f.req.Sibling().Value) <= maxAbandonedBytes
 }
 
 // run makes the attempts in the queue until one has a final result.
@@ -188,7 +183,7 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 		return PutResult{}, f.fail
 	}
 
-	res, err := f.c.putAsFallback(ctx, f.ref, f.pl, f.req, f.plan)
+	res, err := f.c.putAsFallback(ctx, f.ref, f.pl, f.req)
 	return res, f.c.damageAsQuorumError(f.req, err)
 }
 
@@ -257,8 +252,11 @@ func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, e
 	}
 
 	f.fail.MaybeApplied = true
-	f.mustNotRetry = !mayRetry && !f.plan.Logged
-	if mayRetry && !f.plan.Logged { // A late attempt at a logged write finds the retry's note.
+	if f.plan.Protocol == datatype.Logged { // A late attempt finds the retry's note.
+		return res, err
+	}
+
+	if f.mustNotRetry = !mayRetry; mayRetry {
 		_ = sleep.For(ctx, time.Until(req.WindowEnd)) // The caller checks ctx.
 
 		f.req.isPromptRetry = time.Since(f.began) < forwardWindow
@@ -310,7 +308,7 @@ func (f *forwarder) send(ctx context.Context, to ring.NodeID, req Write) (res Pu
 
 		q := newForwardRequest(req, f.pl.Hash)
 		q.Trace = span.Propagate()
-		q.ResumesBlind = q.ResumesBlind || maybeApplied && f.plan.Blind
+		q.ResumesBlind = q.ResumesBlind || maybeApplied && f.plan.Protocol == datatype.Blind
 		if deadline, ok := ctx.Deadline(); ok && req.hasWindow() {
 			q.HasWindow, q.AfterWindow = true, max(0, deadline.Sub(req.WindowEnd))
 		}

@@ -38,10 +38,10 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 
 // getWithRetry reads a key, and retries if the ring changes during the read.
 func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResult, error) {
-	for attempt := 1; ; attempt++ {
+	for n := 1; ; n++ {
 		before := c.replica.ChangeCount()
 		res, err := c.getOnce(ctx, req)
-		if err != nil && c.waitToRetry(ctx, err, attempt, before) {
+		if err != nil && c.waitToRetry(ctx, err, n, before) {
 			continue
 		}
 		if req.bestEffort && (err != nil || res.IsPartial()) {
@@ -481,15 +481,6 @@ func (g *get) cancelReads() {
 	for _, read := range g.reads {
 		read.Cancel()
 	}
-}
-
-// readAt reads a key from a peer and waits for the reply.
-func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
-	err = c.callReplica(ctx, to, opRead, req.Ref, req.PlacementHash, func() (err error) {
-		reply, err = callPeer(ctx, c, readMethod, remoteReads, to, req)
-		return err
-	})
-	return reply, err
 }
 
 func (g *get) report(e *getEvent) {

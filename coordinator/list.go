@@ -288,13 +288,13 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 // runRound adds one round of results to p. Like a get, it retries if the owners rejected the
 // placement.
 func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
-	for attempt := 1; ; attempt++ {
+	for n := 1; ; n++ {
 		before := l.c.replica.ChangeCount()
 		g, err := l.gather(ctx, p.nextScan(), p.req)
 		if err == nil {
 			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
 		}
-		if !l.c.waitToRetry(ctx, err, attempt, before) {
+		if !l.c.waitToRetry(ctx, err, n, before) {
 			return err
 		}
 	}

@@ -367,8 +367,8 @@ func codeNotifications(c *rpc.Codec, refs *[]object.Ref) {
 }
 
 func codeEdit(c *rpc.Codec, e *crdt.Edit) {
-	rpc.Number(c, 1, &e.Verb, uint64(crdt.Remove))
-	rpc.Number(c, 2, &e.Kind, uint64(crdt.Hash))
+	rpc.Number(c, 1, &e.Verb, uint64(crdt.MaxVerb))
+	rpc.Number(c, 2, &e.Kind, uint64(crdt.MaxKind))
 	rpc.Number(c, 3, &e.If, math.MaxUint8)
 	c.Signed(4, &e.ExpiresMS)
 	c.Flag(5, &e.KeepExpiry)

@@ -48,11 +48,9 @@ func (g *get) mayBeFragment() bool {
 	if !g.marksFragments || g.core.FromHints() == 0 {
 		return false
 	}
-	if mode := g.c.properties(g.ref.Bucket).Mode; mode != datatype.Map && mode != datatype.Counter {
-		return false
-	}
 
-	return g.core.FromHints() == g.core.Received() || datatype.IsFragment(g.core.Merged())
+	h, ok := g.c.properties(g.ref.Bucket).Mode.Type().(datatype.HistoryTracker)
+	return ok && (g.core.FromHints() == g.core.Received() || h.IsFragment(g.core.Merged()))
 }
 
 // isDown reports whether a node is known to be down. A node that responds slowly or reports
@@ -189,4 +187,24 @@ func checkSession(res GetResult, session version.Vector) error {
 		return fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, res.Received)
 	}
 	return nil
+}
+
+// readAvailable reads a key before a write that can also be applied without the latest value.
+// For a strict request it is equivalent to [Coordinator.Get].
+//
+// A sloppy write must succeed even if only fallback nodes are reachable. If a sloppy request cannot
+// reach a read quorum, readAvailable therefore merges the responses that it has received with this
+// node's data, and the write is concurrent with the writes that are missing. The result may be
+// empty. Its Received minus its Hinted is the number of owners that were read. If the result does
+// not cover req.Session, the error is [ErrNotVisible].
+func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetResult, error) {
+	if !c.isSloppy(req.Consistency) || req.Consistency.PR > 0 {
+		return c.Get(ctx, req)
+	}
+
+	ctx, cancel := shareOfDeadline(ctx, 2)
+	defer cancel()
+
+	req.bestEffort = true
+	return c.Get(ctx, req)
 }

@@ -11,7 +11,6 @@ import (
 	"starling/internal/trace"
 	"starling/ring"
 	"starling/store"
-	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
@@ -135,7 +134,7 @@ func (c *Coordinator) decideVia(
 		ctx = withBatch(ctx, nil)
 	}
 
-	for attempt := 1; ; attempt++ {
+	for n := 1; ; n++ {
 		before := c.replica.ChangeCount()
 		if !change.Reads() {
 			if err := c.waitUntilWritable(ctx, bucket); err != nil {
@@ -153,7 +152,7 @@ func (c *Coordinator) decideVia(
 
 		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change}, via)
 		q, ok := errors.AsType[*QuorumError](err)
-		if ok && q.MaybeApplied || !c.waitToRetry(ctx, err, attempt, before) {
+		if ok && q.MaybeApplied || !c.waitToRetry(ctx, err, n, before) {
 			return d, err
 		}
 	}
@@ -277,7 +276,7 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 // counted until w is durable. The node votes only if its bucket registry lists the bucket as
 // linearizable, because otherwise it would not notify the other replicas if it lost data.
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.WriteResult, err error) {
-	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.IsDropped(req.Ref.Bucket) {
+	if !c.properties(req.Ref.Bucket).Mode.Type().NeedsConsensus() && !c.replica.IsDropped(req.Ref.Bucket) {
 		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node",
 			replica.ErrStaleRing, req.Ref.Bucket)
 	}

@@ -391,3 +391,11 @@ func (h hedges) spend() bool {
 	defer h.mu.Unlock()
 	return h.budget.Spend()
 }
+
+// hasRespondedWithin reports whether a peer has responded to a request during the last d.
+func (c *Coordinator) hasRespondedWithin(id ring.NodeID, d time.Duration) bool {
+	p := c.peer(id)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.health.RespondedAt()) <= d
+}

@@ -17,7 +17,6 @@ import (
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
-	"starling/store/version"
 )
 
 // putKind is the outcome of a put at one replica, or of the hint for that replica.
@@ -44,92 +43,63 @@ type putEvent struct {
 	cause      ReplicaError // Err is nil on success
 }
 
-// put is a write in progress on its coordinating node.
+// A put replicates the result of an attempt, and counts the acknowledgements. It is the same in
+// every protocol.
 type put struct {
-	c          *Coordinator
-	ref        object.Ref
-	pl         ring.Placement
-	req        Write
-	quorum     ring.Quorum
-	core       quorum.Put
-	self       int // index of this node, or of the replica for which it is the fallback
-	asFallback bool
-	span       *trace.Span // trace span of the request; set by run
-	nowMS      int64       // timestamp of the write; the data type may choose a later one
-	rank       uint64      // rank of the written sibling; set by result
-	// blind asks the replicas to return the values that the write does not supersede.
-	blind bool
-	// omitsRead asks the replicas to return the writes that an overwrite has missed; see
-	// overwrite.go.
-	omitsRead bool
-	// rewrites is set in the second round of an overwrite, to the dot from the first round.
-	rewrites version.Dot
-	waiter   waiter // set by run
+	*attempt
+	quorum ring.Quorum
+	core   quorum.Put
+	span   *trace.Span // trace span of the request; set by run
+	waiter waiter      // set by run
 
-	// prior is the read that preceded the write at this node. priorIsDurable reports
-	// whether W replicas hold the object to which the write was applied.
-	prior          GetResult
-	priorIsDurable bool
-	// target holds the inputs of the data type that are determined before the key is locked, and
-	// updated is its output.
-	target  datatype.Target
-	updated datatype.Update
+	// A protocol may set these fields of [ReplicateRequest], and finds the responses in reported.
+	wantsConcurrent, wantsMissed bool
+	reported                     []object.Object
 
 	replicas   []ring.NodeID
 	up         []bool        // per replica, whether it was usable when the put began
 	holders    []ring.NodeID // per replica, the node that stored its hint
-	fallbacks  *fallbackNodes
+	fallbacks  fallbackNodes
 	events     chan putEvent
 	causes     []ReplicaError
 	droppedErr error // set if a replica reports that the bucket was dropped
-	concurrent []object.Object
 
 	// rows accounts for the memory of the written object until all replica tasks have finished.
 	rows    admit.Hold
 	running atomic.Int32
 }
 
-func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self int, asFallback bool) *put {
-	cons := req.Consistency
+func (a *attempt) newPut() *put {
+	c, q := a.c, a.pl.WriteQuorum(a.req.Consistency.WriteDemand())
 	cfg := quorum.PutConfig{
-		Quorum:   pl.WriteQuorum(cons.WriteDemand()),
-		Self:     self,
-		Fallback: asFallback,
+		Quorum:   q,
+		Self:     a.self,
+		Fallback: a.asFallback,
 		Hints:    c.opts.Hints,
-		Sloppy:   c.isSloppy(cons),
+		Sloppy:   c.isSloppy(a.req.Consistency),
 	}
 
-	n := len(cfg.Quorum.Voters)
-	p := &put{
-		c:          c,
-		ref:        ref,
-		pl:         pl,
-		req:        req,
-		self:       self,
-		asFallback: asFallback,
-		nowMS:      c.nowMS(),
-		core:       quorum.NewPut(cfg),
-		replicas:   cfg.Quorum.Voters,
-		quorum:     cfg.Quorum,
-		up:         make([]bool, n),
-		holders:    make([]ring.NodeID, n),
-		events:     make(chan putEvent, 3*n),
-		rows:       c.opts.Admission.Hold(),
+	n := len(q.Voters)
+	return &put{
+		attempt:   a,
+		quorum:    q,
+		core:      quorum.NewPut(cfg),
+		replicas:  q.Voters,
+		up:        make([]bool, n),
+		holders:   make([]ring.NodeID, n),
+		fallbacks: fallbackNodes{c: c, pl: &a.pl},
+		events:    make(chan putEvent, 3*n),
+		rows:      c.opts.Admission.Hold(),
 	}
-	p.fallbacks = &fallbackNodes{c: c, pl: pl}
-	return p
 }
 
-// sibling returns the client's value or tombstone with the write's timestamp.
-func (p *put) sibling() object.Sibling {
-	s := p.req.Sibling()
-	s.ModifiedMS, s.Basis = p.nowMS, p.req.Basis
-	return s
-}
+// A localStep updates this node's replica or hint, without waiting for the sync. It returns
+// [datatype.ErrUnchanged] if the write succeeds and nothing need be replicated.
+type localStep func(context.Context) (object.WriteResult, error)
 
-// run calls write to update this node's replica, sends the result to the other replicas, and waits
-// until the quorum is decided. ctx must have a deadline.
-func (p *put) run(ctx context.Context, write func() (object.WriteResult, error)) (PutResult, error) {
+// run calls write, sends its result to the other replicas, and waits until the quorum is decided. The
+// local sync and the requests run in parallel. ctx must have a deadline.
+func (p *put) run(ctx context.Context, write localStep) (PutResult, error) {
 	p.span = trace.From(ctx)
 	p.waiter.batch = batchOf(ctx)
 	p.span.SetInt("partition", p.pl.Partition)
@@ -142,14 +112,17 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 		return PutResult{}, rpc.ErrNotReady
 	}
 
-	written, err := p.writeLocal(write)
+	written, err := p.writeLocal(ctx, write)
 	p.rows.Release() // release the memory that write reserved for the old row, if any
 	if err != nil {
 		p.c.tasks.done(len(p.replicas))
+		if errors.Is(err, datatype.ErrUnchanged) {
+			return PutResult{Edited: p.updated.Edited}, nil
+		}
 		return PutResult{}, err
 	}
 
-	p.blind = p.blind && written.Changed // A duplicate of an applied write supersedes nothing.
+	p.wantsConcurrent = p.wantsConcurrent && written.Changed // A duplicate of an applied write supersedes nothing.
 	size := written.Object.Size()
 	p.rows.Add(size)
 	p.c.opts.Admission.ObserveRow(p.ref.Bucket, size)
@@ -207,7 +180,7 @@ func detach(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // writeLocal calls write to update this node's replica, unless a process pause may have made the
 // put stale (see pause.go).
-func (p *put) writeLocal(write func() (object.WriteResult, error)) (object.WriteResult, error) {
+func (p *put) writeLocal(ctx context.Context, write localStep) (object.WriteResult, error) {
 	if err := p.c.checkNotStale(&p.req); err != nil {
 		return object.WriteResult{}, err
 	}
@@ -217,7 +190,7 @@ func (p *put) writeLocal(write func() (object.WriteResult, error)) (object.Write
 		span.SetNode("hint_for", p.replicas[p.self])
 	}
 
-	w, err := write()
+	w, err := write(ctx)
 	endSpan(span, err)
 	return w, err
 }
@@ -359,8 +332,8 @@ func (p *put) replicateRequest(w object.WriteResult) ReplicateRequest {
 		PlacementHash:  p.pl.Hash,
 		Object:         w.Object,
 		Base:           w.Base,
-		WantConcurrent: p.blind,
-		WantMissed:     p.omitsRead,
+		WantConcurrent: p.wantsConcurrent,
+		WantMissed:     p.wantsMissed,
 	}
 }
 
@@ -382,35 +355,6 @@ func (p *put) handleReply(ctx context.Context, i int, o object.Object, reply Rep
 			p.placeHint(ctx, i, o)
 		}
 	}
-}
-
-// replicate sends an object to one peer and waits for the reply.
-func (c *Coordinator) replicate(
-	ctx context.Context, to ring.NodeID, req ReplicateRequest,
-) (reply ReplicateReply, err error) {
-	span := trace.From(ctx).Call("replicate", to)
-	if req.HintFor != (ring.NodeID{}) {
-		span.SetNode("hint_for", req.HintFor)
-	}
-
-	err = c.callReplica(ctx, to, opReplicate, req.Ref, req.PlacementHash, func() error {
-		reply, err = callPeer(ctx, c, replicateMethod, remoteWrites, to, req)
-		return err
-	})
-	endSpan(span, err)
-	return reply, err
-}
-
-// refreshPeer exchanges cluster maps with a peer that rejected placementHash. It reports whether
-// the hash is still current on this node, in which case a retry may succeed.
-func (c *Coordinator) refreshPeer(ctx context.Context, peer ring.NodeID, partition uint32, placementHash uint64) bool {
-	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug(
-			"coordinator: failed to exchange cluster maps after a peer rejected a placement hash",
-			"peer", c.opts.PeerName(peer), "err", err)
-		return false
-	}
-	return c.replica.PlacementHash(partition) == placementHash
 }
 
 // reportLocalSync reports the result of syncing this node's own write.
@@ -496,7 +440,7 @@ func (p *put) report(e putEvent) {
 	case putAcked:
 		p.core.Ack(e.replica)
 		if !e.concurrent.Absent() {
-			p.concurrent = append(p.concurrent, e.concurrent)
+			p.reported = append(p.reported, e.concurrent)
 		}
 	case putFailed:
 		p.core.Fail(e.replica)
@@ -539,8 +483,6 @@ func Drain[E any](
 
 func (p *put) result(w object.WriteResult) PutResult {
 	res := PutResult{
-		Dot:         w.Dot,
-		ModifiedMS:  p.nowMS,
 		Required:    p.quorum.Needed,
 		Coordinator: p.c.self,
 		Replicas:    make([]Receipt, len(p.replicas)),
@@ -561,24 +503,6 @@ func (p *put) result(w object.WriteResult) PutResult {
 		res.Replicas[i] = r
 	}
 
-	if p.updated.Result != nil {
-		res.setResult(p.updated.Result())
-	} else {
-		res.Context = w.Object.ReplyContext(p.req.Context, w.Dot)
-	}
-	if p.c.properties(p.ref.Bucket).Mode == datatype.Siblings {
-		res.Basis = w.Object.Basis(res.Context)
-	}
-
-	for _, s := range w.Object.Siblings {
-		if s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.
-			res.ModifiedMS, p.rank = s.ModifiedMS, s.Rank
-		}
-	}
-
+	p.describe(&res, w)
 	return res
-}
-
-func (res *PutResult) setResult(r datatype.Result) {
-	res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
 }

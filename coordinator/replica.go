@@ -2,15 +2,18 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
-	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/replica"
 )
+
+// This file has both sides of the requests to a replica: first the handlers, and then the calls.
 
 // HandleRead returns this node's replica of an object, merged with its hints if req.Hints is set.
 func (c *Coordinator) HandleRead(ctx context.Context, req ReadRequest) (ReadReply, error) {
@@ -86,7 +89,7 @@ func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply
 		reply.Concurrent = w.Object.WithoutValues()
 	}
 	if req.WantMissed && hasMissedWrites(req.Object, w.Object) {
-		reply.Concurrent = crdt.Outline(w.Object)
+		reply.Concurrent = c.properties(req.Ref.Bucket).Mode.Overwriter().Outline(w.Object)
 	}
 	return reply
 }
@@ -136,3 +139,114 @@ func asUnknownOutcome(err error) error {
 }
 
 func ownerIndex(pl ring.Placement, id ring.NodeID) int { return slices.Index(pl.Owners, id) }
+
+// replicate sends an object to one peer and waits for the reply.
+func (c *Coordinator) replicate(
+	ctx context.Context, to ring.NodeID, req ReplicateRequest,
+) (reply ReplicateReply, err error) {
+	span := trace.From(ctx).Call("replicate", to)
+	if req.HintFor != (ring.NodeID{}) {
+		span.SetNode("hint_for", req.HintFor)
+	}
+
+	err = c.callReplica(ctx, to, opReplicate, req.Ref, req.PlacementHash, func() error {
+		reply, err = callPeer(ctx, c, replicateMethod, remoteWrites, to, req)
+		return err
+	})
+	endSpan(span, err)
+	return reply, err
+}
+
+// refreshPeer exchanges cluster maps with a peer that rejected placementHash. It reports whether
+// the hash is still current on this node, in which case a retry may succeed.
+func (c *Coordinator) refreshPeer(ctx context.Context, peer ring.NodeID, partition uint32, placementHash uint64) bool {
+	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
+		c.opts.Logger.Debug(
+			"coordinator: failed to exchange cluster maps after a peer rejected a placement hash",
+			"peer", c.opts.PeerName(peer), "err", err)
+		return false
+	}
+	return c.replica.PlacementHash(partition) == placementHash
+}
+
+// readAt reads a key from a peer and waits for the reply.
+func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
+	err = c.callReplica(ctx, to, opRead, req.Ref, req.PlacementHash, func() (err error) {
+		reply, err = callPeer(ctx, c, readMethod, remoteReads, to, req)
+		return err
+	})
+	return reply, err
+}
+
+// callReplica calls send, which must send the peer a request with the placement hash for ref. If
+// the peer rejects the request because its ring is out of date, callReplica sends it the current
+// cluster map and retries once. If the peer reports that the bucket was dropped, callReplica
+// fetches the peer's cluster map.
+func (c *Coordinator) callReplica(
+	ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error,
+) error {
+	return c.handleReplicaError(ctx, to, op, ref, placementHash, send, c.trackCall(ctx, to, op, send))
+}
+
+// handleReplicaError implements the error handling of callReplica, given the result err of the
+// first attempt.
+func (c *Coordinator) handleReplicaError(
+	ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error, err error,
+) error {
+	if errors.Is(err, replica.ErrStaleRing) && c.refreshPeer(ctx, to, ref.Partition, placementHash) {
+		err = c.trackCall(ctx, to, op, send)
+	}
+	if errors.Is(err, replica.ErrGone) {
+		c.syncDroppedBucket(ctx, to, ref.Bucket)
+	}
+	return err
+}
+
+// dispatch is an asynchronous form of callReplica that needs no goroutine to wait for the response.
+// It is used on the hot path. The caller must have registered a task for it.
+type dispatch[Q, A any] struct {
+	// The entry is queued only if it has a waiter that belongs to a batch.
+	entry[Q, A]
+	method        *rpc.Method[Q, A]
+	kind          *requestKind[Q, A]
+	ref           object.Ref
+	placementHash uint64
+	// onDone is called exactly once. It may block only if its error argument is not nil.
+	onDone func(A, error)
+
+	timing
+}
+
+// start sends the request. A request that shares a message cannot be canceled.
+func (d *dispatch[Q, A]) start(c *Coordinator, to ring.NodeID, op int) rpc.Pending {
+	if d.waiter != nil && d.waiter.batch != nil {
+		d.timing, d.receiver = timing{c: c, to: to, op: op}, d
+		d.kind.enqueue(d.waiter.batch, to, &d.entry)
+		return rpc.Pending{}
+	}
+	d.timing = c.beginTiming(to, op)
+	return d.method.Start(c.opts.Peers, to, d.deadline, d.req, d)
+}
+
+// Receive implements [rpc.Receiver].
+func (d *dispatch[Q, A]) Receive(reply A, err error) {
+	if err != nil {
+		d.c.tasks.spawn(func() { d.handleError(err) })
+		return
+	}
+	d.end(nil, false)
+	d.onDone(reply, nil)
+}
+
+func (d *dispatch[Q, A]) handleError(err error) {
+	ctx, cancel := rpc.DetachedContext(context.Background(), d.deadline)
+	defer cancel()
+
+	d.end(err, ctx.Err() != nil)
+	var reply A
+	err = d.c.handleReplicaError(ctx, d.to, d.op, d.ref, d.placementHash, func() (err error) {
+		reply, err = d.method.Call(ctx, d.c.opts.Peers, d.to, d.req)
+		return err
+	}, err)
+	d.onDone(reply, err)
+}

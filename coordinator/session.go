@@ -27,47 +27,6 @@ func (c *Coordinator) sessionVector(stored string, session version.Vector) versi
 	return session.WithGapsFilled()
 }
 
-// fillContextGaps prepares this node's replica for a strict write whose context has gaps; see
-// [version.Vector.Satisfies]. Such a context covers values that other clients have replaced, but
-// not their replacements. If this replica lacked the replacements, a strict read that merges it
-// with an earlier response of another owner would return neither.
-//
-// The strict put that returned the context has stored the replacements on a quorum, so one read
-// finds them. A key with a single writer has no gaps, and never needs that read.
-func (p *put) fillContextGaps(ctx context.Context) error {
-	c := p.c
-	if c.isSloppy(p.req.Consistency) || c.properties(p.ref.Bucket).Mode != datatype.Siblings {
-		return nil
-	}
-
-	gaps := p.req.Context.Gaps()
-	if len(gaps) == 0 {
-		return nil
-	}
-
-	fillsGaps := func(o object.Object) bool {
-		return !slices.ContainsFunc(gaps, func(d version.Dot) bool { return !o.Vector.Covers(d) })
-	}
-	if local, err := c.read(p.ref, p.pl, false); err == nil && fillsGaps(local) {
-		return nil
-	}
-
-	seen, err := c.readBefore(ctx, p.req, datatype.Plan{Read: datatype.ReadAtMostW}, len(p.pl.Owners), nil)
-	if err != nil {
-		// After a loss of data, a read can need more owners than the write does. Any owner that has
-		// the replacements is enough.
-		if seen.Object = c.readReplaced(ctx, p.req, len(p.pl.Owners)); !fillsGaps(seen.Object) {
-			return err
-		}
-	}
-	if seen.Object.Absent() {
-		return nil
-	}
-
-	_, err = c.replica.Merge(p.ref, p.pl.Hash, seen.Object)
-	return err
-}
-
 // getWithHistory performs a session read of a key whose contexts may cover more than its vector.
 // Only the data type can tell whether a result has caught up with such a context, so the read first
 // ignores the session, and is repeated for the part of the session that is still missing.

@@ -297,8 +297,8 @@ func (b *ballot) send(ctx context.Context, to ring.NodeID, req SettleRequest, on
 func (b *ballot) fold(ctx context.Context, proposed object.Object, decided map[datatype.Tag]datatype.Record) error {
 	// Losing the write is harmless, because the next ballot reaches the same verdicts.
 	req := Write{Bucket: b.ref.Bucket, Key: b.ref.Key, Consistency: Consistency{W: 1}}
-	p := b.c.newPut(b.ref, b.pl, req, ownerIndex(b.pl, b.c.self), false)
-	p.updated.Result = func() datatype.Result { return datatype.Result{} }
+	a := &attempt{c: b.c, ref: b.ref, pl: b.pl, req: req, self: ownerIndex(b.pl, b.c.self)}
+	a.updated.Result = func() datatype.Result { return datatype.Result{} }
 
 	var folded datatype.Folded
 	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
@@ -309,7 +309,7 @@ func (b *ballot) fold(ctx context.Context, proposed object.Object, decided map[d
 		return nil, object.Sibling{}, datatype.ErrUnchanged
 	}
 
-	_, err := p.run(ctx, func() (object.WriteResult, error) {
+	_, err := a.newPut().run(ctx, func(context.Context) (object.WriteResult, error) {
 		w, err := b.c.replica.Update(b.ref, b.pl.Hash, object.OpID{}, update)
 		if errors.Is(err, datatype.ErrUnchanged) { // Another owner has folded these operations.
 			return b.c.replica.Merge(b.ref, b.pl.Hash, proposed)

@@ -82,7 +82,7 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 		c.Strict = true
 	}
 
-	c.linearizable = p.Mode == datatype.Linearizable
+	c.linearizable = p.Mode.Type().NeedsConsensus()
 	if c.Level != LevelDefault {
 		return c
 	}
@@ -191,10 +191,9 @@ type Write struct {
 	mayDecline bool
 	// isPromptRetry marks a retry that this node has started within [forwardWindow].
 	isPromptRetry bool
-	// resumesBlind marks a blind write that a ring change has interrupted; see blind.go.
+	// resumesBlind marks a blind write that a ring change has interrupted; see write_blind.go.
 	resumesBlind bool
-	// isOverwrite marks a write that may omit its read; see overwrite.go. Its client sends it only
-	// once, because a retry after the acknowledgment could not tell missed writes from later ones.
+	// isOverwrite marks a write that may omit its read; see write_overwrite.go.
 	isOverwrite bool
 }
 
@@ -225,6 +224,9 @@ type PutResult struct {
 	Fence register.Ballot `rpc:"-"`
 	// Reply is the result of a [datatype.Program].
 	Reply []byte `rpc:"-"`
+
+	// rank is the [object.Sibling.Rank] of the write. Only the node that assigned the dot knows it.
+	rank uint64
 }
 
 // Receipt is the outcome of a write at one replica.
@@ -310,7 +312,7 @@ type ReplicateRequest struct {
 type ReplicateReply struct {
 	// Concurrent is the replica's merged object, without its values. It is set only if the request
 	// had WantConcurrent and the replica holds values that the sent object does not supersede.
-	// For WantMissed, it is the object's [crdt.Outline].
+	// For WantMissed, it is the result of [datatype.Overwriter.Outline].
 	Concurrent object.Object
 }
 
@@ -344,7 +346,7 @@ type ForwardRequest struct {
 	// ResumesBlind is true if a ring change has interrupted the first attempt at a blind write. The
 	// receiver then completes that attempt.
 	ResumesBlind bool
-	// IsOverwrite is true for a Redis SET that its client sends only once.
+	// IsOverwrite is true for a [datatype.Overwrite] that its client sends only once.
 	IsOverwrite bool
 	// Trace is zero unless the put is traced.
 	Trace trace.Parent

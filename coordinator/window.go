@@ -56,15 +56,15 @@ func (w *Write) checkWindow() error {
 // After its window, an attempt is accepted only if o certainly holds no later write. It is then
 // backdated, so that it also loses to the later writes that o lacks. This saves a slow upload from
 // being sent twice.
-func (c *Coordinator) orderAttempt(w *Write, plan datatype.Plan, o object.Object, nowMS int64) (int64, error) {
+func (c *Coordinator) orderAttempt(w *Write, protocol datatype.Protocol, o object.Object, nowMS int64) (int64, error) {
 	by, isLate := w.overdue()
-	if !isLate || plan.Logged && by < LoggedGrace {
+	if !isLate || protocol == datatype.Logged && by < LoggedGrace {
 		return nowMS, nil
 	}
 
 	endMS := min(nowMS, c.windowEndMS(w))
 	mayBeLater := func(s object.Sibling) bool { return s.ModifiedMS >= endMS-MaxClockSkew.Milliseconds() }
-	if plan.MergeRead || slices.ContainsFunc(o.Siblings, mayBeLater) || c.checkNotPaused() != nil {
+	if protocol.ReadsAtOwner() || slices.ContainsFunc(o.Siblings, mayBeLater) || c.checkNotPaused() != nil {
 		return 0, object.ErrLateAttempt
 	}
 

@@ -275,7 +275,7 @@ func (st *Stream) resolve(r *keyRead, res coordinator.GetResult, expiredMS int64
 	expiries := datatype.AppendExpiryTimes(nil, mode, o)
 	var view datatype.View
 	var nowMS int64
-	if mode == datatype.Linearizable { // The key's owners have already checked for expiry.
+	if mode.Type().NeedsConsensus() { // The key's owners have already checked for expiry.
 		view = datatype.View{Live: o.Siblings, Context: o.Vector}
 	} else {
 		nowMS = st.s.opts.Now().UnixMilli()
@@ -283,7 +283,7 @@ func (st *Stream) resolve(r *keyRead, res coordinator.GetResult, expiredMS int64
 	}
 
 	pending := slices.DeleteFunc(expiries, func(atMS int64) bool { return atMS <= nowMS })
-	if slices.Contains(pending, expiredMS) || len(pending) > 0 && nowMS <= 0 && mode != datatype.Linearizable {
+	if slices.Contains(pending, expiredMS) || len(pending) > 0 && nowMS <= 0 && !mode.Type().NeedsConsensus() {
 		return ErrExpiryUnknown
 	}
 

@@ -132,12 +132,11 @@ func (mapType) Plan(m Mutation) (Plan, error) {
 // planEdit returns the plan for a write to a map or counter.
 func planEdit(m Mutation) Plan {
 	return Plan{
+		Protocol: Logged,
 		// The first owner may be the reason why the client had to retry.
 		FirstOwner:     m.Age == 0 && !m.IsHedge,
 		Read:           ReadAvailable,
-		MergeRead:      true,
 		ObservedRemove: true,
-		Logged:         true,
 		Combinable:     true,
 		Fallback:       true,
 		Repeatable:     m.mayBeRetried(),

@@ -127,7 +127,7 @@ func readAnyState(o object.Object) (storedMap, bool) {
 
 // IsFragment reports whether o is a map or counter that was created without a majority of its
 // owners, and so may lack older data.
-func IsFragment(o object.Object) bool { return readHeaders(o).isPartial }
+func (mapType) IsFragment(o object.Object) bool { return readHeaders(o).isPartial }
 
 // stateTypeOf returns the content type of the state in o. It returns false if o holds no state.
 func stateTypeOf(o object.Object) (string, bool) {

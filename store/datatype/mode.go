@@ -123,6 +123,15 @@ func (m Mode) TypeFor(op Op) Type {
 	return m.Type()
 }
 
+// Overwriter returns the type that orders overwrites in a bucket of mode m. Like [Mode.TypeFor], it
+// has a default for a replica that has not yet received the bucket's configuration.
+func (m Mode) Overwriter() Overwriter {
+	if t, ok := m.Type().(Overwriter); ok {
+		return t
+	}
+	return redis{}
+}
+
 // AllowsHedges reports whether a client may race two attempts at a write, and accept the result of
 // either. docs/design/retries.md explains the exceptions.
 func (m Mode) AllowsHedges() bool { return m == Siblings || m == LWW || m == Map || m == Counter }

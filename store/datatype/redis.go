@@ -28,7 +28,10 @@ import (
 //
 // A sloppy SET or DEL stays available without a quorum, so the first and third properties do not
 // hold for it; see [ReadAvailable].
-type redis struct{ Base }
+type redis struct {
+	Base
+	crdt.SetOrder
+}
 
 // Visible implements [Type]. If there are several siblings, a positive result is not certain,
 // because a concurrent delete may have won. For a negative result, see [mayOutliveSiblings].
@@ -91,13 +94,15 @@ func (redis) Read(o object.Object, nowMS int64) View {
 }
 
 func (redis) Plan(m Mutation) (Plan, error) {
-	plan := Plan{FirstOwner: true, MergeRead: true, UsesClock: true}
+	plan := Plan{Protocol: ReadFirst, FirstOwner: true, UsesClock: true}
 	switch op := m.Op.(type) {
 	case *Put, *Delete:
 		plan.Read = ReadAtMostW
 		plan.Fallback = true
 		plan.Repeatable = true
-		plan.Overwrites = !m.Deletes() && len(m.Context) == 0
+		if !m.Deletes() && len(m.Context) == 0 {
+			plan.Protocol = Overwrite
+		}
 	case *Edit:
 		e := (*crdt.Edit)(op)
 		plan.Read = ReadQuorum
@@ -109,6 +114,7 @@ func (redis) Plan(m Mutation) (Plan, error) {
 		// it observes every acknowledged addition.
 		plan.Strict = e.ChangesFields()
 		plan.Repeatable = e.Repeatable()
+		plan.ReportsChange = e.Verb == crdt.Delete || e.Verb == crdt.Remove || e.If != 0
 		plan.ClockUnderLock = true
 		plan.Combinable = m.ID.IsZero()
 	default:

@@ -32,6 +32,8 @@ type Type interface {
 	Check(value []byte) error
 	// MergesValues reports whether a stored value can differ from the value that was put.
 	MergesValues() bool
+	// NeedsConsensus reports whether every read and write goes through Paxos. Plan is then not used.
+	NeedsConsensus() bool
 	// Plan returns the replication requirements of a mutation. The error wraps [ErrModeMismatch] if
 	// the type does not support the operation.
 	Plan(m Mutation) (Plan, error)
@@ -55,74 +57,19 @@ type Type interface {
 type HistoryTracker interface {
 	// Unseen returns the entries of a client's context that name writes that o has not seen.
 	Unseen(o object.Object, context version.Vector) version.Vector
+	// IsFragment reports whether o holds only edits that were applied without any owner's copy.
+	IsFragment(o object.Object) bool
 }
 
-// A Plan describes how the coordinator must execute a mutation.
-type Plan struct {
-	// Read selects the read to perform before the write. Unless MergeRead is set, the version
-	// vector of the result becomes the mutation's context.
-	Read PriorRead
-	// MergeRead means that the owner that applies the write performs the read, and merges the
-	// result into [Target.Object]. Every write that copies the old value into the new one needs
-	// this, because an owner that has missed a delete would otherwise bring the deleted value back.
-	MergeRead bool
-	// SkipIfAbsent skips the write if the preceding read finds no value.
-	SkipIfAbsent bool
-	// FirstOwner routes the write to the first live owner, so that one lock serializes all writes
-	// to the key. The write replaces every version that this owner has read.
-	FirstOwner bool
-	// ObservedRemove means that the write has observed-remove semantics: it removes exactly the
-	// data that its client has seen. The preceding read must therefore include everything that the
-	// context covers, and [Type.Apply] must be able to tell an empty context ([SupersedeSeen]) from
-	// a missing one ([SupersedeRead]).
-	ObservedRemove bool
-	// Blind marks a write without a causal context. It also replaces the older values that other
-	// replicas report when they acknowledge it.
-	Blind bool
-	// Logged means that the value has a log by which [Type.Apply] recognizes retries. If the write
-	// is Repeatable, the coordinator must set [Target.Record] and [Target.Read], and settle the
-	// log.
-	Logged bool
-	// Combinable means that the write's sibling includes the effect of the siblings that it
-	// replaces, and that retries do not depend on [object.Sibling.Op]. Of several such writes in a
-	// row, only the last sibling need be stored. It requires MergeRead and ClockUnderLock.
-	Combinable bool
-	// Overwrites marks a Redis SET, which reads only to get a later timestamp. The coordinator may
-	// omit the read, and must then check the replicas with [crdt.RankOf].
-	Overwrites bool
-	// Strict disables sloppy quorums, even if the request allows them.
-	Strict bool
-	// Fallback allows a node that does not own the key to store the write as a hint. Unless Logged
-	// is set, that node stores [Mutation.Sibling] without calling Apply.
-	Fallback bool
-	// Repeatable is true if the write is safe to retry after an attempt with an unknown outcome.
-	Repeatable bool
-	// UsesClock is true if the write depends on the current time, and must therefore wait until the
-	// node's clock has been validated.
-	UsesClock bool
-	// ClockUnderLock causes [Target.NowMS] to be read after the key's lock is acquired, so that a
-	// value that expired while the write was blocked is treated as expired. By default the time is
-	// read before locking, so that a stalled write does not get a later timestamp than the writes
-	// that overtook it.
-	ClockUnderLock bool
+// An Overwriter is a [Type] that uses the protocol [Overwrite].
+type Overwriter interface {
+	// OrderOf returns the order of the overwrite with the given dot and timestamp against the other
+	// writes in o, a replica that has merged it.
+	OrderOf(o object.Object, dot version.Dot, modifiedMS int64) crdt.Order
+	// Outline returns o without its data. OrderOf and [Type.Apply] treat the result like o. It must
+	// never be stored.
+	Outline(o object.Object) object.Object
 }
-
-// PriorRead specifies the read that the coordinator performs before a write.
-type PriorRead uint8
-
-const (
-	// NoRead means that the write needs no read.
-	NoRead PriorRead = iota
-	// ReadQuorum means that the write fails without a read quorum.
-	ReadQuorum
-	// ReadAvailable is like ReadQuorum, but a sloppy write proceeds even if too few owners are up.
-	// It is for writes that are ordered by timestamp, or merged with the values that they have
-	// missed.
-	ReadAvailable
-	// ReadAtMostW is like ReadAvailable, but lowers the read quorum to the write quorum if that is
-	// smaller.
-	ReadAtMostW
-)
 
 // A Target is the state to which a mutation is applied.
 type Target struct {
@@ -138,7 +85,7 @@ type Target struct {
 	// MaxObjectBytes is the size above which the store rejects an object. Zero means no limit.
 	MaxObjectBytes int
 
-	// The remaining fields are used only if [Plan.Logged] is set.
+	// The remaining fields are used only by the protocol [Logged].
 
 	// Site identifies this cluster.
 	Site Site
@@ -233,6 +180,9 @@ func (Base) Check([]byte) error { return nil }
 // MergesValues implements [Type]. It returns true, which is a safe default for any type.
 func (Base) MergesValues() bool { return true }
 
+// NeedsConsensus implements [Type]. It returns false.
+func (Base) NeedsConsensus() bool { return false }
+
 // Plan implements [Type]. It supports puts and deletes, which any owner or fallback node may store.
 func (Base) Plan(m Mutation) (Plan, error) {
 	if m.Op.defaultMode() != Siblings {
@@ -270,11 +220,11 @@ func (siblings) MergesValues() bool { return false }
 
 func (t siblings) Plan(m Mutation) (Plan, error) {
 	plan, err := t.Base.Plan(m)
-	plan.UsesClock = false
+	plan.KeepsSiblings, plan.UsesClock = true, false
 	if m.Scope != SupersedeSeen && !m.Deletes() {
 		// No read is needed, because the replicas report their other versions when they acknowledge
 		// the write.
-		plan.Blind, plan.Read = true, NoRead
+		plan.Protocol, plan.Read = Blind, NoRead
 	}
 	return plan, err
 }
@@ -303,6 +253,8 @@ func (linearizable) Read(o object.Object, nowMS int64) View {
 }
 
 func (linearizable) MergesValues() bool { return false }
+
+func (linearizable) NeedsConsensus() bool { return true }
 
 func (linearizable) Plan(Mutation) (Plan, error) {
 	return Plan{}, fmt.Errorf("%w: a key of a linearizable bucket can only be written through consensus",

@@ -33,6 +33,9 @@ const (
 	Remove                // removes Fields; returns how many existed
 )
 
+// MaxVerb and MaxKind are the highest valid values of [Verb] and [Kind].
+const MaxVerb, MaxKind = Remove, Hash
+
 // Condition is a set of preconditions. If any is not met, the edit does nothing and returns 0.
 type Condition uint8
 
