@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"starling/coordinator/admit"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -91,17 +89,15 @@ type batches struct {
 	// at once unless an earlier message to the same node is in flight.
 	hints *batch
 	// shared combines the writes of small batches; see batchshare.go.
-	shared  *batch
-	metrics *batchMetrics
+	shared *batch
 }
 
-func newBatches(c *Coordinator, m *batchMetrics) batches {
+func newBatches(c *Coordinator) batches {
 	return batches{
 		own:       make(chan struct{}, maxBatchOps),
 		forwarded: make(chan struct{}, maxBatchOps),
 		hints:     &batch{c: c},
 		shared:    &batch{c: c, busy: map[*batch]struct{}{}},
-		metrics:   m,
 	}
 }
 
@@ -190,7 +186,7 @@ func (r *batchReader) run(ctx context.Context, read func() (int, error)) error {
 // commits. If a call cannot be started before ctx ends, do receives an error that wraps
 // [rpc.ErrOverloaded], and must perform none. ctx must have a deadline. do must not call RunBatch.
 func (c *Coordinator) RunBatch(ctx context.Context, n, limit int, do func(ctx context.Context, i int, err error)) {
-	c.batches.metrics.operations[batchOwn].Add(float64(n))
+	c.metrics.batchedOwn.Add(float64(n))
 	c.runBatch(ctx, c.batches.own, n, limit, do)
 }
 
@@ -236,7 +232,7 @@ func (c *Coordinator) runBatch(
 	}
 
 	for range workers {
-		c.tasks.spawn(worker)
+		c.tasks.Spawn(worker)
 	}
 	wg.Wait()
 }
@@ -351,7 +347,7 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 	}
 
 	replies := make([]EntryResult[PutResult], len(reqs))
-	c.batches.metrics.operations[batchForwarded].Add(float64(len(reqs)))
+	c.metrics.batchedForwarded.Add(float64(len(reqs)))
 	c.runBatch(ctx, c.batches.forwarded, len(reqs), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
 		if err == nil {
 			req := reqs[i]
@@ -362,34 +358,4 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 	})
 
 	return replies, nil
-}
-
-// Origins of batch operations, used as a metric label.
-const (
-	batchOwn = iota
-	batchForwarded
-	numBatchOrigins
-)
-
-var batchOriginNames = [numBatchOrigins]string{"client", "forwarded"}
-
-type batchMetrics struct {
-	operations [numBatchOrigins]prometheus.Counter
-}
-
-func newBatchMetrics(reg prometheus.Registerer) (*batchMetrics, error) {
-	operations := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_batch_operations_total",
-		Help: "Operations received in batches, from clients or forwarded by other nodes.",
-	}, []string{"from"})
-
-	m := &batchMetrics{}
-	for o := range numBatchOrigins {
-		m.operations[o] = operations.WithLabelValues(batchOriginNames[o])
-	}
-
-	if reg == nil {
-		return m, nil
-	}
-	return m, reg.Register(operations)
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
@@ -196,18 +197,18 @@ type requestKind[Q, A any] struct {
 var (
 	remoteReads = &requestKind[ReadRequest, ReadReply]{
 		size: func(q *ReadRequest) int { return refBytes(q.Ref) },
-		send: sendMessage(opRead, readMethod, opReadBatch, readBatchMethod),
+		send: sendMessage(peers.OpRead, readMethod, peers.OpReadBatch, readBatchMethod),
 	}
 	remoteWrites = &requestKind[ReplicateRequest, ReplicateReply]{
 		size: func(q *ReplicateRequest) int { return refBytes(q.Ref) + q.Object.Size() + q.Base.Size() },
-		send: sendMessage(opReplicate, replicateMethod, opReplicateBatch, replicateBatchMethod),
+		send: sendMessage(peers.OpReplicate, replicateMethod, peers.OpReplicateBatch, replicateBatchMethod),
 
 		windowBytes: writeWindowBytes,
 		isShareable: true,
 	}
 	forwards = &requestKind[ForwardRequest, PutResult]{
 		size: forwardBytes,
-		send: sendMessage(opForward, forwardMethod, opForwardBatch, forwardBatchMethod),
+		send: sendMessage(peers.OpForward, forwardMethod, peers.OpForwardBatch, forwardBatchMethod),
 		// No forwarded write may be applied after its own deadline; see [ForwardRequest].
 		shortenDeadline: (*ForwardRequest).shortenDeadline,
 	}
@@ -241,7 +242,7 @@ func forwardBytes(q *ForwardRequest) int {
 // sendMessage returns the send function for requests to a peer. The peer's health is updated once
 // for the message, not for each entry.
 func sendMessage[Q, A any](
-	op int, single *rpc.Method[Q, A], batchOp int, batched *rpc.Method[[]Q, []EntryResult[A]],
+	op peers.Op, single *rpc.Method[Q, A], batchOp peers.Op, batched *rpc.Method[[]Q, []EntryResult[A]],
 ) func(context.Context, *Coordinator, ring.NodeID, []Q) ([]EntryResult[A], error) {
 	return func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) (replies []EntryResult[A], err error) {
 		if len(reqs) == 1 {
@@ -415,13 +416,13 @@ func (q *queue[Q, A]) flush(force bool) (waiting, inFlight int) {
 	force = force || b.running <= 0 && len(b.busy) == 0 && q.inFlight == 0
 	for q.canSend() && (force || q.bytes >= maxMessageBytes || len(q.waiting) >= maxMessageEntries) {
 		m, bytes := q.nextMessage()
-		if !b.c.tasks.start(1) {
+		if !b.c.tasks.Start(1) {
 			failEntries(m, rpc.ErrNotReady)
 			continue
 		}
 		q.inFlight = q.inFlight + 1
 		q.inFlightBytes = q.inFlightBytes + bytes
-		b.c.tasks.spawn(func() { q.send(m, bytes) })
+		b.c.tasks.Spawn(func() { q.send(m, bytes) })
 	}
 
 	if q.canSend() && b.linger == nil {
@@ -460,7 +461,7 @@ func failEntries[Q, A any](entries []*entry[Q, A], err error) {
 // send sends the others again.
 func (q *queue[Q, A]) send(m []*entry[Q, A], bytes int) {
 	b := q.batch
-	defer b.c.tasks.done(1)
+	defer b.c.tasks.Done(1)
 
 	for m = dropExpired(m); len(m) > 0; m = dropExpired(m) {
 		results, err := q.roundTrip(m)

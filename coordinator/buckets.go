@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"starling/internal/rpc"
-	"starling/ring"
-	"starling/store/bucket"
 )
 
 // bucketPollInterval is the time between checks of whether a bucket accepts writes again.
@@ -41,32 +39,4 @@ func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) erro
 	}
 
 	return c.replica.CheckBucket(stored)
-}
-
-// syncDroppedBucket exchanges cluster maps with a peer that returned replica.ErrGone, unless this
-// node has already recorded the drop.
-func (c *Coordinator) syncDroppedBucket(ctx context.Context, peer ring.NodeID, stored string) {
-	if c.replica.IsDropped(stored) {
-		return
-	}
-	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug(
-			"coordinator: failed to exchange cluster maps after a peer reported a dropped bucket",
-			"peer", c.opts.PeerName(peer), "err", err)
-	}
-}
-
-// properties returns the properties of the bucket with the given stored name, according to this
-// node's registry. An undeclared bucket has the default properties.
-func (c *Coordinator) properties(stored string) bucket.Properties {
-	g := c.replica.Buckets()
-	if len(g) == 0 {
-		return bucket.Properties{}
-	}
-
-	name, incarnation, ok := bucket.ParseStoredName(stored)
-	if r := g.Find(name); ok && r.Incarnation == incarnation {
-		return r.Properties
-	}
-	return bucket.Properties{}
 }

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/bucket"
@@ -19,7 +20,7 @@ import (
 
 // learning is a membership whose gossip exchanges include the bucket registry.
 type learning struct {
-	Membership
+	peers.Membership
 	c    *cluster
 	self ring.NodeID
 }
@@ -248,14 +249,14 @@ func TestBucketSiblingLimit(t *testing.T) {
 // A key uses the properties of the bucket incarnation that it belongs to.
 func TestBucketPropertiesFollowIncarnation(t *testing.T) {
 	c := Coordinator{replica: replica.New(nodeID(0), storetest.Open(t).Store)}
-	if n := c.properties("b").MaxSiblings; n != 0 {
+	if n := c.replica.Properties("b").MaxSiblings; n != 0 {
 		t.Fatalf("%d without a registry", n)
 	}
 
 	r := bucket.Record{Name: "b"}.Drop([16]byte{1}).Declare(bucket.Properties{MaxSiblings: 3}, [16]byte{1})
 	c.replica.SetBuckets(bucket.Registry{r})
 	for stored, want := range map[string]uint32{"b": 0, "b~1": 3, "b~2": 0, "a": 0, "b~": 0} {
-		if n := c.properties(stored).MaxSiblings; n != want {
+		if n := c.replica.Properties(stored).MaxSiblings; n != want {
 			t.Errorf("%s: %d, want %d", stored, n, want)
 		}
 	}

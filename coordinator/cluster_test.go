@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
@@ -220,14 +221,14 @@ func (c *cluster) untilUsableBut(at ring.NodeID, but ...ring.NodeID) {
 			}
 		}
 		return nil
-	}, waittest.Within(100*tickInterval), waittest.Every(tickInterval))
+	}, waittest.Within(100*peers.TickInterval), waittest.Every(peers.TickInterval))
 }
 
 // untilUnusable waits until a node stops sending requests to a peer.
 func (c *cluster) untilUnusable(at, other ring.NodeID) {
 	c.t.Helper()
 	waittest.Eventually(c.t, "the node is unusable",
-		func() bool { return !c.nodes[at].isUsable(other) }, waittest.Every(tickInterval))
+		func() bool { return !c.nodes[at].peers.IsUsable(other) }, waittest.Every(peers.TickInterval))
 }
 
 // placement returns the placement of a key in bucket "b".

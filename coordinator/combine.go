@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/trace"
 	"starling/store"
 	"starling/store/datatype"
@@ -162,7 +163,7 @@ func (c *combiner) finish(ref object.Ref) {
 	c.keys[ref] = key
 	for _, g := range key.waiting {
 		if key.running == 0 {
-			wakeUp(g.isDue)
+			sleep.Wake(g.isDue)
 		}
 	}
 }

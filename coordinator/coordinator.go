@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator/admit"
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/internal/workers"
@@ -23,22 +24,13 @@ import (
 	"starling/store/replica"
 )
 
-// Membership provides the coordinator with information about the other members.
-type Membership interface {
-	// Alive reports whether the failure detector considers the member up. It may be wrong.
-	Alive(id ring.NodeID) bool
-	// Refresh exchanges cluster maps with a member. If it returns nil, both nodes route requests by
-	// the merged map.
-	Refresh(ctx context.Context, id ring.NodeID) error
-}
-
 // Options configures a [Coordinator].
 type Options struct {
 	// Replica stores this node's data and provides the current view of the ring.
 	Replica *replica.Replica
 	// Peers sends requests to the other members.
 	Peers      rpc.Caller
-	Membership Membership
+	Membership peers.Membership
 	// Hints enables hinted handoff for replicas that are down. Without it, all quorums are strict.
 	Hints bool
 	// HintDropped, unless nil, is called when a replica has missed a write to a
@@ -106,7 +98,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, errors.New("coordinator: Replica, Peers and Membership must be set")
 	}
 
-	o.SlowAfter = cmp.Or(o.SlowAfter, minPatience)
+	o.SlowAfter = cmp.Or(o.SlowAfter, peers.MinPatience)
 	o.HedgePerMille = cmp.Or(o.HedgePerMille, 50)
 	o.SettleAt = cmp.Or(o.SettleAt, datatype.SettleAt)
 	o.RepairQueue = cmp.Or(o.RepairQueue, 1024)
@@ -145,14 +137,9 @@ type Coordinator struct {
 	replica *replica.Replica
 	metrics *metrics
 
-	peers sync.Map // ring.NodeID → *peer
-	// IDs of peers that may be down and are checked on every tick; see pingSuspects
-	suspects      sync.Map
-	rotation      atomic.Uint32 // rotates among equally good peers
-	hedges        hedges
+	peers         *peers.Tracker
 	draining      atomic.Bool
 	pauses        pauseDetector
-	disk          diskMonitor
 	repairs       chan repair
 	batches       batches
 	settler       *settler
@@ -160,7 +147,7 @@ type Coordinator struct {
 	recovery      *recordRecovery
 	siteID        atomic.Uint64 // see site
 	proposalLocks *proposalLocks
-	tasks         tasks
+	tasks         workers.Group
 }
 
 // New creates a Coordinator. Requests fail with [rpc.ErrNotReady] until its replica has a view.
@@ -175,32 +162,40 @@ func New(o Options) (*Coordinator, error) {
 		self:          o.Replica.Self(),
 		replica:       o.Replica,
 		repairs:       make(chan repair, o.RepairQueue),
-		hedges:        newHedges(o.HedgePerMille),
 		pauses:        newPauseDetector(),
 		proposalLocks: newProposalLocks(),
 	}
 
-	c.metrics, err = newMetrics(o.Metrics, peerCollector{c})
+	c.metrics, err = newMetrics(o.Metrics)
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
 
-	batched, err := newBatchMetrics(o.Metrics)
+	c.peers, err = peers.New(peers.Options{
+		Replica:       o.Replica,
+		Peers:         o.Peers,
+		Membership:    o.Membership,
+		Tasks:         &c.tasks,
+		HedgePerMille: o.HedgePerMille,
+		PeerName:      o.PeerName,
+		Logger:        o.Logger,
+		Metrics:       o.Metrics,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
 
 	c.settler = newSettler(c)
 	c.recovery = &recordRecovery{c: c, imported: map[ownedPartition]bool{}}
-	c.batches = newBatches(c, batched)
+	c.batches = newBatches(c)
 	return c, nil
 }
 
 // Run performs read repairs, settles maps and counters, and pings unavailable peers until ctx ends.
 // It then waits for all requests in progress, and rejects new ones.
 func (c *Coordinator) Run(ctx context.Context) error {
-	c.tasks.pool.Open()
-	defer c.tasks.pool.Close()
+	c.tasks.Pool.Open()
+	defer c.tasks.Pool.Close()
 
 	var loops sync.WaitGroup
 	for range c.opts.RepairWorkers {
@@ -214,54 +209,35 @@ func (c *Coordinator) Run(ctx context.Context) error {
 
 	<-ctx.Done()
 	loops.Wait()
-	c.tasks.closeAndWait()
+	c.tasks.CloseAndWait()
 	return nil
 }
+
+// A Node holds the parts of a coordinator that listings, watches and censuses share with it.
+type Node struct {
+	*Coordinator
+	// Options has all defaults filled in. It must not be modified.
+	Options *Options
+	Replica *replica.Replica
+	Health  *peers.Tracker
+	// Tasks tracks the goroutines that [Coordinator.Run] waits for.
+	Tasks *workers.Group
+}
+
+// Node returns the shared parts of c.
+func (c *Coordinator) Node() Node { return Node{c, &c.opts, c.replica, c.peers, &c.tasks} }
 
 // Drain makes the coordinator reject writes forwarded by other nodes. It continues to serve its own
 // clients and to act as a replica.
 func (c *Coordinator) Drain() { c.draining.Store(true) }
 
-// place looks up a key's partition and replicas in the current view.
-func (c *Coordinator) place(bucket, key string) (object.Ref, ring.Placement, error) {
+// Place looks up a key's partition and replicas in the current view. It returns
+// [rpc.ErrNotReady] if the node has no view.
+func (c *Coordinator) Place(bucket, key string) (object.Ref, ring.Placement, error) {
 	v := c.replica.View()
 	if v == nil {
 		return object.Ref{}, ring.Placement{}, rpc.ErrNotReady
 	}
 	p := ring.Partition(bucket, key, v.Ring().Config().Partitions)
 	return object.Ref{Partition: uint32(p), Bucket: bucket, Key: key}, v.Placement(p), nil
-}
-
-// tasks tracks goroutines that outlive the request that started them. Unlike a plain WaitGroup, it
-// rejects new tasks once it is closed.
-type tasks struct {
-	pool workers.Pool
-
-	mu     sync.Mutex
-	closed bool
-	wg     sync.WaitGroup
-}
-
-// start registers n tasks, or returns false if t is closed. The caller must call done for each
-// registered task.
-func (t *tasks) start(n int) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed {
-		return false
-	}
-	t.wg.Add(n)
-	return true
-}
-
-// spawn runs f on a pooled goroutine. It replaces the go statement on the hot path.
-func (t *tasks) spawn(f workers.Func) { t.pool.Go(f) }
-
-func (t *tasks) done(n int) { t.wg.Add(-n) }
-
-func (t *tasks) closeAndWait() {
-	t.mu.Lock()
-	t.closed = true
-	t.mu.Unlock()
-	t.wg.Wait()
 }

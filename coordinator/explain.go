@@ -191,7 +191,7 @@ func (c *Coordinator) status(ctx context.Context, id ring.NodeID) (NodeStatus, e
 	switch {
 	case id == c.self:
 		return c.HandleStatus(ctx)
-	case !c.isUsable(id):
+	case !c.peers.IsUsable(id):
 		return NodeStatus{}, rpc.ErrUnreachable
 	default:
 		return statusMethod.Call(ctx, c.opts.Peers, id, struct{}{})
@@ -211,4 +211,22 @@ func forEach(n int, do func(i int)) {
 		})
 	}
 	wg.Wait()
+}
+
+// Peers returns this node's view of the health of the other members, in the order of the ring's
+// member list.
+func (c *Coordinator) Peers() (all []PeerStatus) {
+	for _, id := range c.peers.OtherMembers() {
+		s := c.peers.Snapshot(id)
+		all = append(all, PeerStatus{
+			Node:     id,
+			Usable:   c.peers.IsUsable(id),
+			Breaker:  s.Breaker,
+			InFlight: s.InFlight,
+			ReadP95:  s.ReadP95,
+			WriteP95: s.WriteP95,
+		})
+	}
+
+	return all
 }

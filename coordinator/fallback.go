@@ -45,7 +45,7 @@ func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint b
 	var nodes []ring.NodeID
 	for id := range v.Fallbacks(pl.Partition) {
 		// v may be newer than pl, so it can list a node that has already voted as a replica.
-		if id == c.self || pl.IsWriter(id) || newHint && v.IsDraining(id) || !c.isUsable(id) {
+		if id == c.self || pl.IsWriter(id) || newHint && v.IsDraining(id) || !c.peers.IsUsable(id) {
 			continue
 		}
 		nodes = append(nodes, id)
@@ -90,7 +90,7 @@ func (s *fallbackNodes) count() int {
 func (s *fallbackNodes) load() {
 	if !s.loaded {
 		s.nodes = s.c.selectFallbacks(s.c.replica.View(), *s.pl, true)
-		moveToEnd(s.nodes, s.c.isSilent)
+		moveToEnd(s.nodes, s.c.peers.IsSilent)
 		s.loaded = true
 	}
 }
@@ -101,7 +101,7 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 	if !p.c.opts.Hints {
 		return
 	}
-	if !p.c.hasRoomForHints(p.replicas[i]) {
+	if !p.c.peers.HasRoomForHints(p.replicas[i]) {
 		p.dropHint(i, errNoRoomForHints)
 		return
 	}
@@ -149,7 +149,7 @@ func (p *put) sendHint(ctx context.Context, to ring.NodeID, req ReplicateRequest
 	defer cancel()
 
 	if mayAbandon {
-		defer p.c.afterSilence(ctx, to, p.c.patience(p.pl.Owners), cancel)()
+		defer p.c.peers.AfterSilence(ctx, to, p.c.peers.Patience(p.pl.Owners), cancel)()
 	}
 
 	_, err := p.c.replicate(ctx, to, req)
@@ -169,7 +169,7 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 	span := p.span.Start("write")
 	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Hash, o)
-	for n := 1; n < maxAttempts && errors.Is(err, replica.ErrStaleRing); n++ {
+	for n := 1; n < MaxAttempts && errors.Is(err, replica.ErrStaleRing); n++ {
 		var req ReplicateRequest
 		if req, err = p.rebuildRequest(); err == nil {
 			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.PlacementHash, req.Object)
@@ -180,7 +180,7 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 		err = waitDurable(w)
 	}
 
-	endSpan(span, err)
+	EndSpan(span, err)
 	switch {
 	case err == nil:
 		p.c.metrics.hintsPlaced.Inc()
@@ -190,7 +190,7 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 		p.events <- putEvent{replica: i, kind: putBucketDropped, cause: ReplicaError{p.c.self, err}}
 		return
 	case errors.Is(err, store.ErrHintsFull):
-		p.c.markHintsFull(p.replicas[i])
+		p.c.peers.MarkHintsFull(p.replicas[i])
 	}
 	p.dropHint(i, err)
 }
@@ -241,7 +241,7 @@ func (c *Coordinator) acceptHint(req ReplicateRequest) (object.WriteResult, erro
 		return object.WriteResult{}, fmt.Errorf("%w: hinted handoff is disabled on this node", rpc.ErrNotReady)
 	case c.replica.IsLeaving():
 		return object.WriteResult{}, replica.ErrLeaving
-	case c.disk.hasHung(hintTimeout):
+	case c.peers.DiskHasHung(hintTimeout):
 		return object.WriteResult{}, ErrDiskHangs
 	}
 	return c.replica.MergeHint(req.HintFor, req.Ref, req.PlacementHash, req.Object)
@@ -264,7 +264,7 @@ func (c *Coordinator) readHints(ref object.Ref) (o object.Object, err error) {
 // because its hints go to other nodes.
 func (c *Coordinator) Usable(target ring.NodeID) bool {
 	v := c.replica.View()
-	return v != nil && (!v.Ring().Has(target) || c.isUsable(target))
+	return v != nil && (!v.Ring().Has(target) || c.peers.IsUsable(target))
 }
 
 // Deliver sends a hinted object to target or, if target no longer replicates the partition, to
@@ -416,7 +416,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 func (c *Coordinator) hintFallbacks(v *ring.View, pl ring.Placement) []ring.NodeID {
 	ids := c.selectFallbacks(v, pl, true)
 	for _, id := range pl.AppendWriters(nil) {
-		if id != c.self && !v.IsDraining(id) && c.isUsable(id) {
+		if id != c.self && !v.IsDraining(id) && c.peers.IsUsable(id) {
 			ids = append(ids, id)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/store"
@@ -275,7 +276,7 @@ func TestFullHintStoreFailsOnlyPutsThatNeedHints(t *testing.T) {
 		c.wantValues(owners[0], GetRequest{Key: "k"}, "sloppy", "strict")
 
 		// Hints are placed again once a node has room.
-		time.Sleep(hintsFullBackoff)
+		time.Sleep(peers.HintsFullBackoff)
 		c.stores[owners[0]].Fail(nil, store.CallWriteHint)
 		if res := c.mustPut(owners[0], putReq("k", "x", Consistency{})); res.Hinted != 1 {
 			t.Errorf("%s, want one hint", outcomes(res))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator/breaker"
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/internal/trace"
@@ -25,7 +26,13 @@ const (
 	// maxAbandonedBytes is the size of a value above which a slow attempt is not abandoned, because
 	// the transfer itself may be slow.
 	maxAbandonedBytes = 64 << 10
+	// serialFactor extends the patience for writes that run one at a time only while they all go to
+	// the same owner.
+	serialFactor = 5
 )
+
+// ErrDiskHangs rejects a request that another node can serve sooner. Nothing was written.
+var ErrDiskHangs = errors.New("coordinator: the node's disk does not respond")
 
 // A forwarder sends a write to the owners, best candidate first, until one accepts it.
 //
@@ -97,9 +104,9 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 	var order []int
 	var numUsable int
 	if f.plan.FirstOwner {
-		order, numUsable = c.inRingOrder(owners)
+		order, numUsable = c.peers.InRingOrder(owners)
 	} else {
-		order, numUsable = c.rankNodes(owners, breaker.Write)
+		order, numUsable = c.peers.RankNodes(owners, breaker.Write)
 		if i := slices.Index(order, ownerIndex(f.pl, c.self)); i >= 0 {
 			order, numUsable = slices.Delete(order, i, i+1), numUsable-1
 		}
@@ -108,9 +115,9 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 		order = order[:numUsable]
 	}
 
-	patience := scalePatience(c.patience(owners), f.plan)
+	patience := scalePatience(c.peers.Patience(owners), f.plan)
 	numResponsive := moveToEnd(order[:numUsable], func(i int) bool { return f.avoids(owners[i], patience) })
-	moveToEnd(order[numResponsive:numUsable], func(i int) bool { return c.isSilent(owners[i]) })
+	moveToEnd(order[numResponsive:numUsable], func(i int) bool { return c.peers.IsSilent(owners[i]) })
 
 	f.queue = make([]forwardAttempt, len(order))
 	for n, i := range order {
@@ -137,10 +144,10 @@ func scalePatience(patience time.Duration, plan datatype.Plan) time.Duration {
 // serial key waits for its owner, which may otherwise return the same number when it resumes.
 func (f *forwarder) avoids(id ring.NodeID, patience time.Duration) bool {
 	if !isSerial(f.plan) {
-		return f.c.isSlow(id, patience)
+		return f.c.peers.IsSlow(id, patience)
 	}
 
-	silence, _ := f.c.responsiveness(id)
+	silence, _ := f.c.peers.Responsiveness(id)
 	return f.plan.Repeatable && silence >= patience
 }
 
@@ -191,8 +198,8 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 // an owner that is certainly not frozen.
 func (f *forwarder) next(ctx context.Context) forwardAttempt {
 	if f.fail.MaybeApplied || f.queue[len(f.queue)-1].isLastResort {
-		patience := f.c.patience(f.pl.Owners)
-		moveFirstToFront(f.queue, func(a forwardAttempt) bool { return f.c.respondsToPing(ctx, a.to, patience) })
+		patience := f.c.peers.Patience(f.pl.Owners)
+		moveFirstToFront(f.queue, func(a forwardAttempt) bool { return f.c.peers.RespondsToPing(ctx, a.to, patience) })
 	}
 
 	a := f.queue[0]
@@ -301,7 +308,7 @@ func (f *forwarder) send(ctx context.Context, to ring.NodeID, req Write) (res Pu
 	// callReplica retries after ErrStaleRing. That error can also come from another replica, after
 	// the owner has applied the write, and a second attempt at an increment would then count twice.
 	maybeApplied := false
-	err = c.callReplica(ctx, to, opForward, f.ref, f.pl.Hash, func() error {
+	err = c.callReplica(ctx, to, peers.OpForward, f.ref, f.pl.Hash, func() error {
 		if maybeApplied && !f.plan.Repeatable {
 			return err
 		}
@@ -320,6 +327,44 @@ func (f *forwarder) send(ctx context.Context, to ring.NodeID, req Write) (res Pu
 		return err
 	})
 
-	endSpan(span, err)
+	EndSpan(span, err)
 	return res, withMaybeApplied(err, err != nil && maybeApplied, c.self)
+}
+
+// moveToEnd moves the matching elements to the end of list, keeps the order of both groups, and
+// returns the number of other elements.
+func moveToEnd[T any](list []T, matches func(T) bool) (others int) {
+	for i, x := range list {
+		if !matches(x) {
+			copy(list[others+1:i+1], list[others:i])
+			list[others] = x
+			others++
+		}
+	}
+	return others
+}
+
+// moveFirstToFront moves the first matching element, if there is one, to the front of list. It does
+// not call matches if there is no choice.
+func moveFirstToFront[T any](list []T, matches func(T) bool) {
+	if len(list) < 2 {
+		return
+	}
+
+	if i := slices.IndexFunc(list, matches); i > 0 {
+		first := list[i]
+		copy(list[1:], list[:i])
+		list[0] = first
+	}
+}
+
+// cancelIfSilent calls cancel as described for [peers.Tracker.AfterSilence], and counts the
+// abandoned request.
+func (c *Coordinator) cancelIfSilent(
+	ctx context.Context, cancel context.CancelFunc, id ring.NodeID, patience time.Duration,
+) (stop func() bool) {
+	return c.peers.AfterSilence(ctx, id, patience, func() {
+		c.metrics.abandoned.Inc()
+		cancel()
+	})
 }

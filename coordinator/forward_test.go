@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
@@ -79,7 +80,7 @@ func TestForwardedPutIsNotForwardedAgain(t *testing.T) {
 // forwarded delete. Another owner acknowledges the retry, and the client writes the key again.
 // Whenever the first attempt gets the lock, it must not delete the new value.
 func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
-	for _, stall := range []time.Duration{minPatience, forwardWindow / 2, forwardWindow, 2 * forwardWindow} {
+	for _, stall := range []time.Duration{peers.MinPatience, forwardWindow / 2, forwardWindow, 2 * forwardWindow} {
 		t.Run(fmt.Sprint("stalled for ", stall), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := cellCluster(t, nil)

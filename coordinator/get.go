@@ -10,6 +10,7 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/coordinator/breaker"
+	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -28,7 +29,7 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 		return c.getRegister(ctx, req)
 	}
 	if len(req.Session) > 0 {
-		if h, ok := c.properties(req.Bucket).Mode.Type().(datatype.HistoryTracker); ok {
+		if h, ok := c.replica.Properties(req.Bucket).Mode.Type().(datatype.HistoryTracker); ok {
 			return c.getWithHistory(ctx, req, h)
 		}
 	}
@@ -41,7 +42,7 @@ func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResu
 	for n := 1; ; n++ {
 		before := c.replica.ChangeCount()
 		res, err := c.getOnce(ctx, req)
-		if err != nil && c.waitToRetry(ctx, err, n, before) {
+		if err != nil && c.WaitToRetry(ctx, err, n, before) {
 			continue
 		}
 		if req.bestEffort && (err != nil || res.IsPartial()) {
@@ -50,10 +51,10 @@ func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResu
 
 		if err == nil {
 			// The caller filters out expired values, which requires a trusted clock.
-			err = c.awaitTimeIf(ctx, c.properties(req.Bucket).Mode.Type().MayExpire(res.Object))
+			err = c.AwaitTimeIf(ctx, c.replica.Properties(req.Bucket).Mode.Type().MayExpire(res.Object))
 		}
 		if err != nil {
-			return GetResult{}, c.metrics.recordFailure("get", err)
+			return GetResult{}, c.RecordFailure("get", err)
 		}
 		return res, nil
 	}
@@ -106,7 +107,7 @@ type get struct {
 // getOnce makes one attempt at a read. If too few replicas respond, it returns the merge of their
 // responses along with the error.
 func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, error) {
-	ref, pl, err := c.place(req.Bucket, req.Key)
+	ref, pl, err := c.Place(req.Bucket, req.Key)
 	if err == nil {
 		err = c.replica.CheckBucket(req.Bucket)
 	}
@@ -116,7 +117,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 
 	// A read that precedes a write and reaches no owner does not depend on the owners' logs.
 	q := c.readQuorum(pl, &req)
-	if q.InDoubt && (!req.bestEffort || slices.ContainsFunc(q.Voters, c.isUsable)) {
+	if q.InDoubt && (!req.bestEffort || slices.ContainsFunc(q.Voters, c.peers.IsUsable)) {
 		return GetResult{}, ErrInDoubt
 	}
 
@@ -141,7 +142,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.span.SetInt("partition", pl.Partition)
 	g.span.SetInt("r", q.Needed)
 
-	order, numUsable := c.rankNodes(q.Voters, breaker.Read)
+	order, numUsable := c.peers.RankNodes(q.Voters, breaker.Read)
 	if numUsable < len(order) && g.mustBePartial(&req) {
 		return g.readReachable(ctx, &req, g.liveOwners(order))
 	}
@@ -167,7 +168,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	switch g.core.Status() {
 	case quorum.Done:
 		res := g.result()
-		if req.forWatch || req.stable {
+		if req.ForWatch || req.stable {
 			err := g.stabilize(ctx, &res, req.via)
 			return res, err
 		}
@@ -211,7 +212,7 @@ func (c *Coordinator) readQuorum(pl ring.Placement, req *GetRequest) ring.Quorum
 	// waits for such a majority at every consistency level, unless it is down.
 	if req.lookup != nil {
 		majority := v.ReadQuorum(pl, ring.Demand{Size: ring.Majority, IsSloppy: d.IsSloppy})
-		if majority.IsMetBy(c.isUsable) {
+		if majority.IsMetBy(c.peers.IsUsable) {
 			d.Owners = max(d.Owners, majority.Needed)
 		}
 	}
@@ -271,7 +272,7 @@ func (g *get) addFallbacks() []int {
 func (g *get) run(ctx context.Context) (timeout bool) {
 	defer g.cancelReads()
 
-	g.c.hedges.earn()
+	g.c.peers.EarnHedge()
 	if g.core.Status() == quorum.Impossible {
 		g.causes = []ReplicaError{{
 			Node: g.c.self,
@@ -306,7 +307,7 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 
 	timeout = isExpired(ctx) || g.timedOut
 	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
-		Drain(ctx, stragglersWait, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
+		Drain(ctx, StragglersWait, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
 	}
 	return timeout
 }
@@ -331,21 +332,16 @@ func (g *get) untilHedge() time.Duration {
 // read that a single frozen node holds up.
 func (g *get) hedge() {
 	g.hedgeAt = time.Time{}
-	switch {
-	case !g.core.CanHedge():
-	case g.lookup != nil, g.c.hedges.spend(), g.c.canBypassSilent(g.nodes):
-		g.c.metrics.hedges.Inc()
+	if g.core.CanHedge() && g.c.peers.TryHedge(g.lookup != nil || g.c.peers.CanBypassSilent(g.nodes)) {
 		g.core.Hedge()
 		g.hedging = true
-	default:
-		g.c.metrics.hedgesDenied.Inc()
 	}
 }
 
 // scheduleHedge sets g.hedgeAt to the time at which a request sent to id now should be hedged,
 // unless an earlier hedge is already scheduled.
 func (g *get) scheduleHedge(id ring.NodeID) {
-	after := g.c.readP95(id)
+	after := g.c.peers.ReadP95(id)
 	if after == 0 || after > g.c.opts.SlowAfter || g.waiter.batch != nil {
 		after = g.c.opts.SlowAfter
 	}
@@ -380,7 +376,7 @@ func (g *get) sendReads(ctx context.Context) {
 			if err == nil {
 				records, err = g.c.readRecords(g.ref, g.lookup.wantedTags())
 			}
-			endSpan(span, err)
+			EndSpan(span, err)
 
 			if err == nil && !o.Absent() {
 				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
@@ -404,8 +400,8 @@ func (g *get) sendReads(ctx context.Context) {
 			Tags:          g.lookup.wantedTags(),
 		}
 
-		if !g.c.tasks.start(1) {
-			endSpan(span, rpc.ErrNotReady)
+		if !g.c.tasks.Start(1) {
+			EndSpan(span, rpc.ErrNotReady)
 			g.report(&getEvent{node: i, err: rpc.ErrNotReady})
 			continue
 		}
@@ -447,8 +443,8 @@ func (c *Coordinator) outOfMemory(op string, required int) error {
 func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
 	to, local := g.nodes[i], g.local // Copy both, because they may change before the reply arrives.
 	callback := func(reply ReadReply, err error) {
-		defer g.c.tasks.done(1)
-		endSpan(span, err)
+		defer g.c.tasks.Done(1)
+		EndSpan(span, err)
 		if err == nil && reply.Unchanged {
 			reply.Object = local
 		}
@@ -473,7 +469,7 @@ func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trac
 	d.req = req
 	d.waiter = &g.waiter
 	d.deadline, _ = ctx.Deadline()
-	g.reads = append(g.reads, d.start(g.c, to, opRead))
+	g.reads = append(g.reads, d.start(g.c, to, peers.OpRead))
 }
 
 // cancelReads cancels the outstanding requests.

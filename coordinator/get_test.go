@@ -179,7 +179,7 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 				c.setFault(owners[1], hung)
 				c.setFault(owners[2], hung)
 				waittest.Eventually(t, "the owners to be marked as down", func() bool {
-					return !slices.ContainsFunc(owners[1:], c.nodes[owners[0]].isUsable)
+					return !slices.ContainsFunc(owners[1:], c.nodes[owners[0]].peers.IsUsable)
 				})
 
 				for _, at := range []ring.NodeID{owners[0], fallback} {
@@ -332,7 +332,7 @@ func TestGetStableWritesBackToRecoveredReplica(t *testing.T) {
 		waittest.Eventually(t, "the circuit breaker to open", func() bool {
 			c.mustPut(from, putReq("k", "v", Consistency{}))
 			synctest.Wait()
-			return !c.nodes[from].isUsable(to)
+			return !c.nodes[from].peers.IsUsable(to)
 		})
 
 		c.setFault(to, healthy)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/internal/sleep"
@@ -77,8 +78,8 @@ func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 		}
 
 		hedged := asked() - before - 100
-		if hedged > hedgeBurst+5+1 || hedged < hedgeBurst {
-			t.Fatalf("%d hedges for 100 gets, want the burst of %d and 5 %%", hedged, hedgeBurst)
+		if hedged > peers.HedgeBurst+5+1 || hedged < peers.HedgeBurst {
+			t.Fatalf("%d hedges for 100 gets, want the burst of %d and 5 %%", hedged, peers.HedgeBurst)
 		}
 
 		if took := time.Since(start); took != 200*time.Second {

@@ -226,9 +226,12 @@ func TestPanicOfADataTypeFailsOnlyItsOwnWrite(t *testing.T) {
 
 		types := []datatype.Type{panickingType{datatype.Map.Type()}, datatype.Map.Type()}
 		node.RunBatch(ctx, len(types), len(types), func(ctx context.Context, i int, _ error) {
-			ref, pl, _ := node.place("b", "k")
-			p := node.newPut(ref, pl, patchReq(`{"a":1}`), ownerIndex(pl, node.self), false)
-			_, err := p.run(ctx, func() (object.WriteResult, error) { return p.apply(ctx, types[i], datatype.Plan{}) })
+			ref, pl, _ := node.Place("b", "k")
+			a := attempt{c: node, ref: ref, pl: pl, req: patchReq(`{"a":1}`), typ: types[i]}
+			a.self = ownerIndex(pl, node.self)
+
+			p := a.newPut()
+			_, err := p.run(ctx, p.apply)
 			if (err != nil) != (i == 0) {
 				t.Errorf("write %d returned %v", i, err)
 			}

@@ -18,7 +18,7 @@ import (
 	"starling/store/version"
 )
 
-// The RPC methods that nodes use for puts, gets and listings.
+// The RPC methods that nodes use for puts and gets.
 var (
 	readMethod = rpc.NewMethod(3, "read", rpc.Interactive,
 		rpc.Message(codeReadRequest), rpc.Message(codeReadReply))
@@ -29,23 +29,16 @@ var (
 	inspectMethod = rpc.NewMethod(8, "inspect", rpc.Interactive,
 		rpc.Message((*rpc.Codec).Ref), rpc.Message(codeInspectReply))
 	statusMethod = rpc.NewMethod(9, "status", rpc.Interactive, rpc.None, rpc.Message(codeNodeStatus))
-	listMethod   = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
 	settleMethod = rpc.NewMethod(24, "settle", rpc.Interactive,
 		rpc.Message(codeSettleRequest), rpc.Message(codeSettleReply))
-	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk,
-		rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
-	pushOperationsMethod = rpc.NewMethod(66, "push_operations", rpc.Bulk, rpc.Message(codeOperationsPush), rpc.None)
+	recordsMethod = rpc.NewMethod(25, "records", rpc.Bulk,
+		rpc.Message(codeRecordsRequest), rpc.Message(codeRecordsPage))
+	pushRecordsMethod = rpc.NewMethod(66, "push_records", rpc.Bulk, rpc.Message(codeRecordsPush), rpc.None)
 
-	countMethod   = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
 	proposeMethod = rpc.NewMethod(70, "propose", rpc.Interactive,
 		rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
 	voteMethod = rpc.NewMethod(71, "vote", rpc.Interactive,
 		rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
-
-	subscribeMethod = rpc.NewMethod(75, "subscribe", rpc.Interactive,
-		rpc.Message(codeSubscribeRequest), rpc.Message(codeSubscribeReply)).WithReplyCheck(checkAccepted)
-	notificationsMethod = rpc.NewMethod(76, "notifications", rpc.Interactive,
-		rpc.Message(codeSessionID), rpc.Message(codeNotifications))
 
 	// The response to a batch has results for a non-empty prefix of its entries, in order. The
 	// remaining entries were not started, and may be sent again.
@@ -63,8 +56,8 @@ func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync),
 		forwardMethod.Handle(c.HandleForward),
-		settleMethod.Handle(c.HandleSettle), operationsMethod.Handle(c.HandleOperations),
-		pushOperationsMethod.Handle(c.handlePushOperations),
+		settleMethod.Handle(c.HandleSettle), recordsMethod.Handle(c.HandleRecords),
+		pushRecordsMethod.Handle(c.handlePushRecords),
 		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch),
 		forwardBatchMethod.Handle(c.HandleForwardBatch),
@@ -75,17 +68,6 @@ func (c *Coordinator) Handlers() []rpc.Handler {
 func (c *Coordinator) DiagnosticHandlers() []rpc.Handler {
 	status := func(ctx context.Context, _ struct{}) (NodeStatus, error) { return c.HandleStatus(ctx) }
 	return []rpc.Handler{inspectMethod.Handle(c.HandleInspect), statusMethod.Handle(status)}
-}
-
-// Handlers returns the RPC handler that serves scans for other nodes.
-func (l *Lister) Handlers() []rpc.Handler { return []rpc.Handler{listMethod.Handle(l.HandleList)} }
-
-// Handlers returns the RPC handler that counts keys for other nodes.
-func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Handle(s.handleCount)} }
-
-// Handlers returns the RPC handlers that serve the subscriptions of other nodes.
-func (w *Watcher) Handlers() []rpc.Handler {
-	return []rpc.Handler{subscribeMethod.Handle(w.handleSubscribe), notificationsMethod.Handle(w.handleNotifications)}
 }
 
 func init() {
@@ -127,8 +109,6 @@ const (
 	maxBatch = 1024
 	// maxCauses limits the causes encoded for a QuorumError. Further causes are omitted.
 	maxCauses = 64
-	// maxPatterns limits the patterns of a census request, which come from one user's grants.
-	maxPatterns = 1 << 16
 )
 
 // codePlacedRef encodes or decodes a key reference and the sender's placement hash.
@@ -336,36 +316,6 @@ func codeVoteReply(c *rpc.Codec, a *register.Reply) {
 	c.Flag(5, &a.Provisional)
 }
 
-func codeSubscribeRequest(c *rpc.Codec, q *subscribeRequest) {
-	c.ID(1, &q.Watcher)
-	c.Fixed(2, &q.Session)
-	rpc.List(c, 3, &q.Remove, maxWatchBatch, codeWatchedKey)
-	rpc.List(c, 4, &q.Add, maxWatchBatch, codeWatchedKey)
-}
-
-func codeWatchedKey(c *rpc.Codec, ref *object.Ref) {
-	c.Ref(ref)
-	requireKey(c, ref.Key)
-}
-
-func codeSubscribeReply(c *rpc.Codec, a *subscribeReply) {
-	c.Fixed(1, &a.Session)
-	rpc.Number(c, 2, &a.Accepted, maxWatchBatch)
-}
-
-func checkAccepted(q subscribeRequest, a subscribeReply) error {
-	if a.Accepted > len(q.Add) {
-		return rpc.Malformed("%d of %d subscriptions accepted", a.Accepted, len(q.Add))
-	}
-	return nil
-}
-
-func codeSessionID(c *rpc.Codec, id *uint64) { c.Fixed(1, id) }
-
-func codeNotifications(c *rpc.Codec, refs *[]object.Ref) {
-	rpc.List(c, 1, refs, maxWatchBatch, codeWatchedKey)
-}
-
 func codeEdit(c *rpc.Codec, e *crdt.Edit) {
 	rpc.Number(c, 1, &e.Verb, uint64(crdt.MaxVerb))
 	rpc.Number(c, 2, &e.Kind, uint64(crdt.MaxKind))
@@ -494,81 +444,26 @@ func codeTaggedRecord(c *rpc.Codec, x *TaggedRecord) {
 	c.Bytes(2, &x.Record, maxRecordBytes)
 }
 
-func codeOperationsRequest(c *rpc.Codec, q *OperationsRequest) {
+func codeRecordsRequest(c *rpc.Codec, q *RecordsRequest) {
 	rpc.List(c, 1, &q.Partitions, ring.MaxPartitions, (*rpc.Codec).PartitionVersion)
-	rpc.Optional(c, 2, &q.After, codeOperation)
+	rpc.Optional(c, 2, &q.After, codeRecord)
 	c.Flag(3, &q.AllowsGaps)
 }
 
-func codeOperation(c *rpc.Codec, x *object.Record) {
+func codeRecord(c *rpc.Codec, x *object.Record) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Tag)
 	c.Bytes(5, &x.Value, maxRecordBytes)
 }
 
-func codeOperationsPage(c *rpc.Codec, a *OperationsPage) {
-	rpc.List(c, 1, &a.Operations, MaxOperations, codeOperation)
+func codeRecordsPage(c *rpc.Codec, a *RecordsPage) {
+	rpc.List(c, 1, &a.Records, MaxRecords, codeRecord)
 	rpc.Number(c, 2, &a.Done, ring.MaxPartitions)
 }
 
-func codeOperationsPush(c *rpc.Codec, q *operationsPush) {
+func codeRecordsPush(c *rpc.Codec, q *recordsPush) {
 	rpc.One(c, 1, &q.Partition, (*rpc.Codec).PartitionVersion)
-	rpc.One(c, 2, &q.Page, codeOperationsPage)
-}
-
-// codeScanRequest encodes the partitions and their placement hashes as two lists of equal length.
-func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
-	c.Text(1, &q.Bucket, rpc.MaxName)
-	c.Text(2, &q.Prefix, rpc.MaxName)
-	c.Text(3, &q.Span.After, rpc.MaxName)
-
-	partitions := make([]uint32, len(q.Partitions))
-	hashes := make([]uint64, len(q.Partitions))
-	for i, x := range q.Partitions {
-		partitions[i] = x.Partition
-		hashes[i] = x.PlacementHash
-	}
-
-	rpc.Packed(c, 4, &partitions, ring.MaxPartitions)
-	rpc.Packed(c, 5, &hashes, ring.MaxPartitions)
-	rpc.Number(c, 6, &q.Limit, math.MaxUint32)
-	rpc.Number(c, 7, &q.MaxRows, math.MaxUint32)
-	rpc.Number(c, 8, &q.MaxBytes, math.MaxUint32)
-	c.Flag(9, &q.Values)
-	c.Flag(10, &q.Durable)
-	c.Text(11, &q.Span.Before, rpc.MaxName)
-	c.Flag(12, &q.Span.Reverse)
-	if !c.Reading() {
-		return
-	}
-
-	requireAscending(c, partitions)
-	if len(partitions) != len(hashes) {
-		c.FailMessage("%d placement hashes for %d partitions", len(hashes), len(partitions))
-		return
-	}
-
-	for i, p := range partitions {
-		q.Partitions = append(q.Partitions, ring.PartitionVersion{Partition: p, PlacementHash: hashes[i]})
-	}
-}
-
-// requireAscending fails decoding if the partitions are out of order or out of range.
-func requireAscending(c *rpc.Codec, partitions []uint32) {
-	for i, p := range partitions {
-		if p > rpc.MaxPartition || i > 0 && p <= partitions[i-1] {
-			c.Fail("partition %d out of order", p)
-		}
-	}
-}
-
-// codeScanReply encodes the rows as entries. Only the keys of their references are meaningful.
-func codeScanReply(c *rpc.Codec, a *ScanReply) {
-	c.Entries(1, &a.Rows)
-	c.Flag(2, &a.Done)
-	c.Text(3, &a.UpTo, rpc.MaxName)
-	rpc.Packed(c, 4, &a.Rejected, ring.MaxPartitions)
-	requireAscending(c, a.Rejected)
+	rpc.One(c, 2, &q.Page, codeRecordsPage)
 }
 
 func codeInspectReply(c *rpc.Codec, a *InspectReply) {
@@ -631,24 +526,4 @@ func codeQuorumError(c *rpc.Codec, q *QuorumError) {
 	if c.Reading() {
 		q.Causes = causes
 	}
-}
-
-func codeCountRequest(c *rpc.Codec, q *countRequest) {
-	c.Texts(1, &q.Patterns, maxPatterns)
-	c.Text(2, &q.After, rpc.MaxName)
-	c.Flag(3, &q.Exact)
-	rpc.Packed(c, 4, &q.Partitions, ring.MaxPartitions)
-}
-
-func codeCensusPage(c *rpc.Codec, a *CensusPage) {
-	rpc.List(c, 1, &a.Buckets, maxCensusPage, func(c *rpc.Codec, b *BucketCount) {
-		c.Text(1, &b.Name, rpc.MaxName)
-		rpc.Number(c, 2, &b.Keys, math.MaxInt64)
-		rpc.Number(c, 3, &b.Bytes, math.MaxInt64)
-		c.Flag(4, &b.Estimated)
-		rpc.Number(c, 5, &b.LiveBytes, math.MaxInt64)
-	})
-
-	c.Text(2, &a.Next, rpc.MaxName)
-	rpc.List(c, 3, &a.lagging, math.MaxUint16, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
 }

@@ -64,7 +64,7 @@ var (
 		Unsynced:  true,
 		Records:   []TaggedRecord{{7, []byte("r")}},
 	}
-	testOperation = object.Record{Ref: testRef, Tag: 0x0102030405060708, Value: []byte("known")}
+	testRecord = object.Record{Ref: testRef, Tag: 0x0102030405060708, Value: []byte("known")}
 )
 
 func testContext() version.Vector {
@@ -219,37 +219,6 @@ func testQuorumError() error {
 	}
 }
 
-func testScan() ScanRequest {
-	return ScanRequest{
-		Bucket: "birds",
-		Prefix: "m",
-		Span:   object.Span{After: "mur\xff", Before: "n", Reverse: true},
-		Values: true,
-		Partitions: []ring.PartitionVersion{
-			{Partition: 1, PlacementHash: 0x0102030405060708},
-			{Partition: 65535, PlacementHash: math.MaxUint64},
-		},
-		Limit:    101,
-		MaxRows:  math.MaxUint32,
-		MaxBytes: 4 << 20,
-	}
-}
-
-func testScanned() ScanReply {
-	return ScanReply{
-		Done:     true,
-		UpTo:     "murmur",
-		Rejected: []uint32{7, 65535},
-		Rows: []object.Entry{
-			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "murmuration"}, Object: testObject},
-			{
-				Ref:    object.Ref{Partition: 1, Bucket: "b", Key: "n"},
-				Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}},
-			},
-		},
-	}
-}
-
 func testDecision(lastWrite register.Ballot, reply []byte) Decision {
 	return Decision{
 		Proposer: nodeA,
@@ -302,8 +271,6 @@ func messages() []rpctest.Message {
 	}
 
 	refused := rpctest.Remote(replica.ErrStaleRing)
-	durableScan := testScan()
-	durableScan.Durable = true
 	return []rpctest.Message{
 		rpctest.Of(
 			"read-request-durable",
@@ -317,14 +284,6 @@ func messages() []rpctest.Message {
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
 		rpctest.Of("propose-program-request", testProposal([]byte("program")), proposeMethod.Request),
 		rpctest.Of("propose-program-reply", testDecision(512, []byte("reply")), proposeMethod.Reply),
-		rpctest.Of(
-			"subscribe-request",
-			subscribeRequest{nodeA, 1 << 60, []object.Ref{testRef}, []object.Ref{testRef, testRef}},
-			subscribeMethod.Request,
-		),
-		rpctest.Of("subscribe-reply", subscribeReply{1 << 60, maxWatchBatch}, subscribeMethod.Reply),
-		rpctest.Of("notifications-request", 1<<60, notificationsMethod.Request),
-		rpctest.Of("notifications-reply", []object.Ref{testRef, testRef}, notificationsMethod.Reply),
 		rpctest.Of("vote-request",
 			voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
 		rpctest.Of(
@@ -352,36 +311,30 @@ func messages() []rpctest.Message {
 			SettleReply{Promised: testBallot, Records: testRecords, Object: testObject, IsProvisional: true},
 			settleMethod.Reply,
 		),
-		rpctest.Of("operations-request",
-			OperationsRequest{
+		rpctest.Of("records-request",
+			RecordsRequest{
 				Partitions: []ring.PartitionVersion{
 					{Partition: 1023, PlacementHash: 1},
 					{Partition: 1, PlacementHash: 2},
 				},
-				After:      testOperation,
+				After:      testRecord,
 				AllowsGaps: true,
 			},
-			operationsMethod.Request),
+			recordsMethod.Request),
 		rpctest.Of(
-			"operations-page",
-			OperationsPage{Operations: []object.Record{testOperation, testOperation}, Done: 1},
-			operationsMethod.Reply,
+			"records-page",
+			RecordsPage{Records: []object.Record{testRecord, testRecord}, Done: 1},
+			recordsMethod.Reply,
 		),
-		rpctest.Of("operations-push",
-			operationsPush{
+		rpctest.Of("records-push",
+			recordsPush{
 				Partition: ring.PartitionVersion{Partition: 1023, PlacementHash: 1},
-				Page:      OperationsPage{Operations: []object.Record{testOperation}, Done: 1},
+				Page:      RecordsPage{Records: []object.Record{testRecord}, Done: 1},
 			},
-			pushOperationsMethod.Request),
+			pushRecordsMethod.Request),
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),
 		rpctest.Of("inspect-reply", testInspectReply(), inspectMethod.Reply),
 		rpctest.Of("status-reply-leaving", testStatus(), statusMethod.Reply),
-		rpctest.Of("list-request-durable", durableScan, listMethod.Request),
-		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
-		rpctest.Of("count-request",
-			countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
-		rpctest.Of("count-reply",
-			CensusPage{[]BucketCount{{"b", 2, 300, 100, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
 		rpctest.Of(
 			"read-batch-durable",
 			[]ReadRequest{testRead},
@@ -412,7 +365,6 @@ func partialMessages() []rpctest.Message {
 		rpctest.Of("read-answers", []EntryResult[ReadReply]{
 			{Value: ReadReply{Object: testObject, Unchanged: true}}, {}, {Err: rpctest.Remote(replica.ErrStaleRing)},
 		}, readBatchMethod.Reply),
-		rpctest.Of("list-request", testScan(), listMethod.Request),
 		rpctest.Of("read-request-hints",
 			ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-batch",
@@ -554,31 +506,6 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("too many hints kept", status, rpctest.Uint(nil, 1, math.MaxInt64+1), "limit is")
 	refuses("too many partitions pending", status, rpctest.Uint(nil, 4, ring.MaxPartitions+1), "limit is 65536")
 	refuses("too long a reason", status, text(7, strings.Repeat("x", rpc.MaxShort+1)), "limit is 1024")
-}
-
-func TestMalformedListings(t *testing.T) {
-	request := rpctest.DecodeError(listMethod.Request)
-	reply := rpctest.DecodeError(listMethod.Reply)
-	packed := rpc.Message(func(c *rpc.Codec, x *[]uint32) { rpc.Packed(c, 4, x, 0) })
-	claims := func(partitions []uint32, stamps ...uint64) []byte {
-		b := packed.Append(nil, partitions)
-		return append(b, rpc.Message(func(c *rpc.Codec, x *[]uint64) { rpc.Packed(c, 5, x, 0) }).Append(nil, stamps)...)
-	}
-
-	refuses := rpctest.ExpectMalformed(t)
-	refuses("bucket too long", request, rpctest.Text(nil, 1, strings.Repeat("b", rpc.MaxName+1)), "limit is 4096")
-	refuses("a missing placement hash", request, claims([]uint32{1, 2}, 1), "1 placement hashes for 2 partitions")
-	refuses("only placement hashes", request, claims(nil, 1), "1 placement hashes for 0 partitions")
-	refuses("partition twice", request, claims([]uint32{1, 1}, 1, 1), "partition 1 out of order")
-	refuses("partitions backwards", request, claims([]uint32{2, 1}, 1, 1), "partition 1 out of order")
-	refuses("partition too high", request, claims([]uint32{ring.MaxPartitions}, 1), "partition 65536 out of order")
-	refuses("a truncated placement hash", request, rpctest.Text(nil, 5, "1234"), "not a multiple of 8")
-	refuses("too many partitions", request,
-		rpctest.Text(nil, 4, strings.Repeat("\x00", 4*ring.MaxPartitions+4)), "limit is")
-	refuses("limit too high", request, rpctest.Uint(nil, 6, math.MaxUint32+1), "limit is")
-	refuses("row without an object", reply, rpctest.Text(nil, 1, string(rpctest.Text(nil, 3, "k"))), "has no object")
-	refuses("done twice", reply, append(rpctest.Uint(nil, 2, 1), rpctest.Uint(nil, 2, 1)...), "twice")
-	refuses("refused backwards", reply, packed.Append(nil, []uint32{2, 1}), "partition 1 out of order")
 }
 
 func TestMalformedBatches(t *testing.T) {

@@ -1,72 +1,15 @@
 package coordinator
 
 import (
-	"context"
 	"errors"
-	"slices"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/internal/rpc"
+	"starling/coordinator/peers"
+	"starling/internal/trace"
 	"starling/store"
 	"starling/store/replica"
 )
-
-// Types of requests between nodes, used as the op label.
-const (
-	opRead = iota
-	opReplicate
-	opForward
-	opList
-	opReadBatch
-	opReplicateBatch
-	opForwardBatch
-	opSettle
-	numOps
-)
-
-var opNames = [numOps]string{
-	"read", "replicate", "forward", "list", "read_batch", "replicate_batch", "forward_batch", "settle",
-}
-
-// Values of the result label of replica requests and the reason label of quorum failures.
-const (
-	resultOK = iota
-	resultUnreachable
-	resultStaleRing
-	resultTimeout
-	resultCanceled
-	resultUnknown
-	resultOverloaded
-	resultOther
-	numResults
-)
-
-var resultNames = [numResults]string{
-	"ok", "unreachable", "stale_ring", "timeout", "canceled", "unknown", "overloaded", "error",
-}
-
-func resultOf(err error) int {
-	switch {
-	case err == nil:
-		return resultOK
-	case errors.Is(err, replica.ErrStaleRing):
-		return resultStaleRing
-	case errors.Is(err, rpc.ErrUnreachable):
-		return resultUnreachable
-	case errors.Is(err, context.Canceled):
-		return resultCanceled
-	case errors.Is(err, context.DeadlineExceeded):
-		return resultTimeout
-	case errors.Is(err, rpc.ErrOverloaded):
-		return resultOverloaded
-	case errors.Is(err, rpc.ErrUnknown):
-		return resultUnknown
-	default:
-		return resultOther
-	}
-}
 
 // roundKind is a kind of [register.Round].
 type roundKind int
@@ -84,32 +27,15 @@ type metrics struct {
 	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }
 	failures *prometheus.CounterVec
 
-	// results and durations cover the requests to all peers.
-	results   [numOps][numResults]prometheus.Counter
-	durations [numOps]prometheus.Observer
-
-	rerouted, hedges, hedgesDenied, abandoned      prometheus.Counter
+	rerouted, abandoned                            prometheus.Counter
 	hintsPlaced, hintsLost, fallbackPuts, extended prometheus.Counter
-	pauses, listRows, combined                     prometheus.Counter
+	pauses, combined                               prometheus.Counter
+	batchedOwn, batchedForwarded                   prometheus.Counter
 	settled, duplicates                            prometheus.Counter
 	repairsDone, repairsFailed, repairsDropped     prometheus.Counter
 }
 
-// peerMetrics caches the metric handles of one peer, so that the request path needs no label
-// lookup. The number of these series in a cluster grows with the square of its size, so they have
-// no label besides the peer.
-type peerMetrics struct {
-	name string
-	// series holds collectors for this peer only, so that its metrics disappear when it is removed.
-	series []prometheus.Collector
-
-	requests, failures prometheus.Counter
-	duration           prometheus.Observer
-	breaker            prometheus.Gauge
-	opened             prometheus.Counter
-}
-
-func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
@@ -119,6 +45,11 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		Help: "Read repairs of stale owners, by result.",
 	}, []string{"result"})
 
+	batched := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_batch_operations_total",
+		Help: "Operations received in batches, from clients or forwarded by other nodes.",
+	}, []string{"from"})
+
 	m := &metrics{
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_quorum_failures_total",
@@ -126,10 +57,6 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		}, []string{"op", "reason"}),
 		rerouted: counter("starling_requests_placed_anew_total",
 			"Requests that were routed again because a replica had a different version of the ring."),
-		hedges: counter("starling_hedged_reads_total",
-			"Hedged requests sent to an additional replica because another was unusually slow."),
-		hedgesDenied: counter("starling_hedges_denied_total",
-			"Hedged requests that were not sent because the hedging budget was exhausted."),
 		abandoned: counter("starling_forwards_abandoned_total",
 			"Forwarded requests that were sent to another owner because the first owner was silent."),
 		hintsPlaced: counter("starling_hints_placed_total",
@@ -150,15 +77,18 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 			"Duplicates of retried edits of maps and counters that this node has removed while settling."),
 		pauses: counter("starling_process_pauses_total",
 			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
-		listRows: counter("starling_list_rows_read_total",
-			"Rows that this node read to list keys, including deleted and expired rows. "+
-				"Counts listings that any node coordinates."),
-		repairsDone:    repairs.WithLabelValues("done"),
-		repairsFailed:  repairs.WithLabelValues("failed"),
-		repairsDropped: repairs.WithLabelValues("dropped"),
+		batchedOwn:       batched.WithLabelValues("client"),
+		batchedForwarded: batched.WithLabelValues("forwarded"),
+		repairsDone:      repairs.WithLabelValues("done"),
+		repairsFailed:    repairs.WithLabelValues("failed"),
+		repairsDropped:   repairs.WithLabelValues("dropped"),
 	}
 
-	reasons := slices.Concat(resultNames[resultOK+1:], []string{"not_visible", "hints_full", "too_few_owners", "gone"})
+	reasons := []string{"not_visible", "hints_full", "too_few_owners", "gone"}
+	for r := peers.ResultOK + 1; r <= peers.ResultOther; r++ {
+		reasons = append(reasons, r.String())
+	}
+
 	for _, op := range []string{"get", "put", "list"} {
 		for _, reason := range reasons {
 			// Create the series now, because rate() misses a counter's first nonzero sample.
@@ -179,15 +109,13 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		r.failed = rounds.WithLabelValues(name, "failed")
 	}
 
-	requests, durations := m.initReplicaMetrics()
 	if reg == nil {
 		return m, nil
 	}
 
 	collectors := []prometheus.Collector{
-		peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied, m.abandoned, m.hintsPlaced, m.hintsLost,
-		m.fallbackPuts, m.extended, m.pauses, m.listRows, m.combined, m.settled, m.duplicates,
-		repairs, rounds, requests, durations,
+		m.failures, m.rerouted, m.abandoned, m.hintsPlaced, m.hintsLost, m.fallbackPuts, m.extended,
+		m.pauses, m.combined, m.settled, m.duplicates, repairs, rounds, batched,
 	}
 	for _, c := range collectors {
 		if err := reg.Register(c); err != nil {
@@ -196,103 +124,6 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 	}
 
 	return m, nil
-}
-
-// initReplicaMetrics creates the metrics of the requests to all peers, and returns their
-// collectors.
-func (m *metrics) initReplicaMetrics() (*prometheus.CounterVec, *prometheus.HistogramVec) {
-	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_replica_requests_total",
-		Help: "Requests sent to other replicas, by operation and result.",
-	}, []string{"op", "result"})
-
-	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name:                            "starling_replica_request_duration_seconds",
-		Help:                            "Latency of requests to other replicas, by operation.",
-		Buckets:                         prometheus.ExponentialBuckets(0.0001, 2, 16),
-		NativeHistogramBucketFactor:     1.1,
-		NativeHistogramMaxBucketNumber:  100,
-		NativeHistogramMinResetDuration: time.Hour,
-	}, []string{"op"})
-
-	for op := range numOps {
-		m.durations[op] = durations.WithLabelValues(opNames[op])
-		for r := range numResults {
-			m.results[op][r] = requests.WithLabelValues(opNames[op], resultNames[r])
-		}
-	}
-
-	return requests, durations
-}
-
-func newPeerMetrics(name string) *peerMetrics {
-	p := &peerMetrics{name: name}
-	counter := func(metric, help string) prometheus.Counter {
-		vec := prometheus.NewCounterVec(prometheus.CounterOpts{Name: metric, Help: help}, []string{"peer"})
-		p.series = append(p.series, vec)
-		return vec.WithLabelValues(name)
-	}
-
-	p.requests = counter("starling_peer_requests_total", "Replica requests sent to a peer.")
-	p.failures = counter("starling_peer_request_failures_total",
-		"Replica requests to a peer that failed, unless they were canceled or used an outdated ring.")
-	p.opened = counter("starling_peer_breaker_opened_total", "Number of times a peer's circuit breaker opened.")
-
-	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name:                            "starling_peer_request_duration_seconds",
-		Help:                            "Latency of reads and writes sent to a peer, including batches.",
-		Buckets:                         []float64{.001, .005, .025, .1, .5, 2.5},
-		NativeHistogramBucketFactor:     1.1,
-		NativeHistogramMaxBucketNumber:  100,
-		NativeHistogramMinResetDuration: time.Hour,
-	}, []string{"peer"})
-
-	breakers := prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "starling_peer_breaker",
-		Help: "State of a peer's circuit breaker: 0 closed, 1 half open, 2 open.",
-	}, []string{"peer"})
-
-	p.duration = durations.WithLabelValues(name)
-	p.breaker = breakers.WithLabelValues(name)
-	p.series = append(p.series, durations, breakers)
-	return p
-}
-
-// recordCall records a completed request to the peer p.
-func (m *metrics) recordCall(p *peerMetrics, op, result int, elapsed time.Duration) {
-	m.results[op][result].Inc()
-	m.durations[op].Observe(elapsed.Seconds())
-
-	p.requests.Inc()
-	if result != resultOK && result != resultCanceled && result != resultStaleRing {
-		p.failures.Inc()
-	}
-	if op != opList && op != opSettle { // These can take long on a healthy peer.
-		p.duration.Observe(elapsed.Seconds())
-	}
-}
-
-// peerCollector exports the metrics of the peers that are currently members.
-type peerCollector struct{ c *Coordinator }
-
-// Describe implements prometheus.Collector.
-func (peerCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, s := range newPeerMetrics("").series {
-		s.Describe(ch)
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (pc peerCollector) Collect(ch chan<- prometheus.Metric) {
-	seen := map[string]bool{} // Two nodes that join concurrently may briefly share a name.
-	for _, id := range pc.c.OtherMembers() {
-		if p := pc.c.peer(id); !seen[p.name] {
-			seen[p.name] = true
-			for _, s := range p.series {
-				s.Collect(ch)
-			}
-		}
-	}
 }
 
 func (m *metrics) round(kind roundKind, err error) {
@@ -306,14 +137,14 @@ func (m *metrics) round(kind roundKind, err error) {
 	}
 }
 
-// recordFailure counts a failed request and returns err. It ignores nil and failed conditions.
-func (m *metrics) recordFailure(op string, err error) error {
+// RecordFailure counts a failed "get", "put" or "list" and returns err. It ignores nil and failed conditions.
+func (c *Coordinator) RecordFailure(op string, err error) error {
 	if _, rejected := errors.AsType[*ConditionError](err); err == nil || rejected {
 		return err
 	}
 
 	var q *QuorumError
-	reason := resultNames[resultOf(err)]
+	reason := peers.ResultOf(err).String()
 	switch {
 	case errors.Is(err, ErrNotVisible):
 		reason = "not_visible"
@@ -327,6 +158,30 @@ func (m *metrics) recordFailure(op string, err error) error {
 		reason = "timeout"
 	}
 
-	m.failures.WithLabelValues(op, reason).Inc()
+	c.metrics.failures.WithLabelValues(op, reason).Inc()
 	return err
+}
+
+// EndSpan ends s with a one-word status for err. The error text is never recorded, because it may
+// contain a key.
+func EndSpan(s *trace.Span, err error) {
+	if s == nil {
+		return
+	}
+
+	var q *QuorumError
+	switch result := peers.ResultOf(err); {
+	case errors.As(err, &q): // Check this first, because it wraps the errors of other nodes.
+		s.End("no_quorum", true)
+	case errors.Is(err, errDown):
+		s.End("down", true)
+	case errors.Is(err, store.ErrDiskFull):
+		s.End("disk_full", true)
+	case errors.Is(err, store.ErrHintsFull):
+		s.End("hints_full", true)
+	case errors.Is(err, store.ErrCorrupt):
+		s.End("damaged", true)
+	default: // Cancellation is not a failure: the response was no longer needed.
+		s.End(result.String(), result != peers.ResultOK && result != peers.ResultCanceled)
+	}
 }

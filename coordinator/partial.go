@@ -28,7 +28,7 @@ func (c *Coordinator) mayBePartial(req *GetRequest) bool {
 	if !req.AllowPartial || !c.isSloppy(cons) || cons.Level == LevelAll || cons.PR > 0 {
 		return false
 	}
-	return len(req.Session) == 0 && req.WriteBack == nil && !req.forWatch
+	return len(req.Session) == 0 && req.WriteBack == nil && !req.ForWatch
 }
 
 // mustBePartial reports whether the read accepts a partial result, and would have its quorum if no
@@ -38,7 +38,7 @@ func (g *get) mustBePartial(req *GetRequest) bool {
 	if !g.c.mayBePartial(req) || q.IsRaised && !req.bestEffort {
 		return false
 	}
-	return q.IsMetBy(ring.In(q.Voters)) && !q.IsMetBy(g.c.mayBeUp)
+	return q.IsMetBy(ring.In(q.Voters)) && !q.IsMetBy(g.c.peers.MayBeUp)
 }
 
 // mayBeFragment reports whether the responses so far may hold only the edits that were applied to
@@ -49,19 +49,13 @@ func (g *get) mayBeFragment() bool {
 		return false
 	}
 
-	h, ok := g.c.properties(g.ref.Bucket).Mode.Type().(datatype.HistoryTracker)
+	h, ok := g.c.replica.Properties(g.ref.Bucket).Mode.Type().(datatype.HistoryTracker)
 	return ok && (g.core.FromHints() == g.core.Received() || h.IsFragment(g.core.Merged()))
 }
 
-// isDown reports whether a node is known to be down. A node that responds slowly or reports
-// overload is not down, and neither is a node that has just responded to a ping.
-func (c *Coordinator) isDown(id ring.NodeID) bool { return !c.isUsable(id) && !c.isHalfOpen(id) }
-
-func (c *Coordinator) mayBeUp(id ring.NodeID) bool { return !c.isDown(id) }
-
 // liveOwners returns the elements of order whose owners are not known to be down.
 func (g *get) liveOwners(order []int) []int {
-	return slices.DeleteFunc(slices.Clone(order), func(i int) bool { return g.c.isDown(g.nodes[i]) })
+	return slices.DeleteFunc(slices.Clone(order), func(i int) bool { return g.c.peers.IsDown(g.nodes[i]) })
 }
 
 // readReachable performs a read for which fewer than R owners are up. live holds the indexes of
@@ -134,7 +128,7 @@ func (g *get) isSufficient(numLive int) bool {
 
 	// A tombstone or an expired value in a hint does not show that the key is absent, because the
 	// owners may hold values that the hint does not supersede.
-	view := datatype.Read(g.c.properties(g.ref.Bucket).Mode, res.Object, g.c.nowMS())
+	view := datatype.Read(g.c.replica.Properties(g.ref.Bucket).Mode, res.Object, g.c.NowMS())
 	return len(view.Live) > 0
 }
 
@@ -164,7 +158,7 @@ func (c *Coordinator) finishBestEffort(req *GetRequest, res GetResult, err error
 		return GetResult{}, err
 	}
 
-	ref, pl, err := c.place(req.Bucket, req.Key)
+	ref, pl, err := c.Place(req.Bucket, req.Key)
 	if err != nil {
 		return GetResult{}, err
 	}

@@ -75,7 +75,7 @@ func TestPartialReadFromLastOwner(t *testing.T) {
 			"pr":         func(r *GetRequest) { r.Consistency.PR = 1 },
 			"session":    func(r *GetRequest) { r.Session = res.Object.Vector },
 			"write-back": func(r *GetRequest) { r.WriteBack = &one },
-			"watch":      func(r *GetRequest) { r.forWatch = true },
+			"watch":      func(r *GetRequest) { r.ForWatch = true },
 		} {
 			req := partialGet
 			change(&req)

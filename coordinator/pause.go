@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
-	"starling/ring"
 )
 
 // When a process resumes after a pause, such as SIGSTOP or CPU starvation, its sockets may hold old
@@ -23,11 +23,8 @@ import (
 // A forwarded put is rejected. If its sender is still waiting, it learns that nothing was written
 // and can try another owner.
 const (
-	// tickInterval is the interval at which the pause detector runs. These ticks account for most
-	// of the CPU use of an idle node.
-	tickInterval = 100 * time.Millisecond
 	// minReportedPause is the shortest gap between ticks that counts towards [Coordinator.Pauses].
-	minReportedPause = 3 * tickInterval
+	minReportedPause = 3 * peers.TickInterval
 	// pauseThreshold is the shortest pause after which the node temporarily stops accepting puts.
 	// It is less than the one second after which peers time out, because a peer may already have
 	// been waiting when the pause began.
@@ -59,7 +56,7 @@ func (p *pauseDetector) tick(now time.Time) time.Duration {
 	gap := time.Duration(at - last)
 	if last != 0 && gap >= minReportedPause {
 		p.count.Add(1)
-		p.total.Add(int64(gap - tickInterval/2))
+		p.total.Add(int64(gap - peers.TickInterval/2))
 	}
 
 	if last == 0 || gap < pauseThreshold {
@@ -101,25 +98,18 @@ func (p *pauseDetector) recentPause(now time.Time) (since time.Duration, paused 
 // same ticks, to save an idle node extra wake-ups.
 func (c *Coordinator) tickLoop(ctx context.Context) {
 	defer c.pauses.stop()
-	tick := time.NewTicker(tickInterval)
+	tick := time.NewTicker(peers.TickInterval)
 	defer tick.Stop()
 
-	var view *ring.View
-	var others []ring.NodeID
-	for ticks := 0; ; ticks++ {
+	for {
 		if gap := c.pauses.tick(time.Now()); gap > 0 {
 			c.metrics.pauses.Inc()
 			c.opts.Logger.Warn(
 				"coordinator: process was paused; puts received during the pause may be stale",
 				"duration", gap)
 		}
-		if v := c.replica.View(); v != view {
-			view, others = v, c.OtherMembers()
-			c.prunePeers(others)
-		}
 
-		c.disk.observe(c.replica.PendingWrites())
-		c.pingSuspects(ctx, others, ticks)
+		c.peers.Tick(ctx)
 		select {
 		case <-ctx.Done():
 			return
@@ -151,11 +141,11 @@ func (c *Coordinator) WaitAfterPause(ctx context.Context) (delay time.Duration, 
 			return delay, nil
 		}
 
-		delay = since + tickInterval
+		delay = since + peers.TickInterval
 		select {
 		case <-ctx.Done():
 			return 0, errors.Join(errPaused, ctx.Err())
-		case <-time.After(tickInterval):
+		case <-time.After(peers.TickInterval):
 		}
 	}
 }

@@ -7,16 +7,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/coordinator/breaker"
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
-	"starling/store/datatype"
 	"starling/store/object"
 )
 
 func TestPauseDetector(t *testing.T) {
-	const beat, late = tickInterval, pauseThreshold - 1
+	const beat, late = peers.TickInterval, pauseThreshold - 1
 	p := newPauseDetector()
 	now := p.origin.Add(time.Hour)
 	wasPaused := func(now time.Time) bool {
@@ -75,7 +74,7 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		time.Sleep(time.Second) // Let the nodes start running.
 		owner := c.owners("k")[0]
-		ref, pl, err := c.nodes[owner].place("b", "k")
+		ref, pl, err := c.nodes[owner].Place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,7 +100,7 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 
 		c.simulatePause(owner)
 		refused("before the first beat")
-		time.Sleep(2 * tickInterval)
+		time.Sleep(2 * peers.TickInterval)
 		refused("after the first beat")
 
 		if _, err := c.nodes[owner].HandleReplicate(t.Context(), ReplicateRequest{
@@ -150,7 +149,7 @@ func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 		owner := c.owners("k")[0]
 		n := c.nodes[owner]
 
-		ref, pl, err := n.place("b", "k")
+		ref, pl, err := n.Place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -162,9 +161,7 @@ func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 		if _, err := n.coordinate(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as an owner: %v", err)
 		}
-		if _, err := n.putAsFallback(
-			ctx, ref, pl, putReq("k", "stale", one), datatype.Plan{},
-		); !errors.Is(err, rpc.ErrNotReady) {
+		if _, err := n.putAsFallback(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as a fallback: %v", err)
 		}
 
@@ -187,29 +184,5 @@ func TestPutOutlivesItsCaller(t *testing.T) {
 			t.Errorf("error %v; the caller's error is %v", err, ctx.Err())
 		}
 		c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "v")
-	})
-}
-
-// In a large cluster, members are pinged in rotation, which detects a dead member. A member with an
-// open breaker is pinged without waiting for the rotation.
-func TestPingsInALargeCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const turns = 10
-		c := newCluster(t, 3, nil)
-		self := c.nodes[c.IDs[0]]
-		dead := nodeID(100)
-		back := c.IDs[1]
-		c.setFault(dead, refused)
-		self.replica.SetView(settledView(t, turns*checksPerTick+1))
-		time.Sleep(turns*tickInterval + tickInterval/2)
-		if _, ok := self.suspects.Load(dead); !ok {
-			t.Error("the dead member was never checked")
-		}
-
-		_ = self.trackCall(t.Context(), back, opRead, func() error { return rpc.ErrUnreachable })
-		time.Sleep(3 * tickInterval)
-		if got := self.Peers()[0]; got.Node != back || got.Breaker != breaker.HalfOpen {
-			t.Errorf("it was not pinged: %+v", got)
-		}
 	})
 }

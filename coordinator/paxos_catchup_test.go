@@ -109,7 +109,7 @@ func TestSuspectedOwnerIsContactedAsLastResort(t *testing.T) {
 	for _, next := range []fault{hung, refused} {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 			c.missWrite(owners[0], owners[2])
-			if c.nodes[owners[0]].isUsable(owners[2]) {
+			if c.nodes[owners[0]].peers.IsUsable(owners[2]) {
 				t.Fatal("its breaker is not open")
 			}
 			c.setFault(owners[1], next)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator/breaker"
+	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -92,7 +93,7 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuoru
 
 	replicas := p.quorum.Voters
 	q.tally = quorum.NewTally(p.quorum)
-	order, numUsable := p.c.rankNodes(replicas, breaker.Write)
+	order, numUsable := p.c.peers.RankNodes(replicas, breaker.Write)
 	q.spare = make([]ring.NodeID, len(order))
 	q.votes = make(chan vote, len(order))
 
@@ -121,7 +122,7 @@ func (q *poll) castLocalVote(req register.Request) (err error) {
 
 // syncLocalVote starts a task that submits this node's vote once it is durable.
 func (q *poll) syncLocalVote(ctx context.Context, step string) {
-	if !q.c.tasks.start(1) {
+	if !q.c.tasks.Start(1) {
 		q.votes <- vote{from: q.c.self, err: rpc.ErrNotReady}
 		return
 	}
@@ -129,8 +130,8 @@ func (q *poll) syncLocalVote(ctx context.Context, step string) {
 	span := trace.From(ctx).Call(step, q.c.self)
 	reply := q.reply
 	q.c.afterDurable(q.merged, func(err error) {
-		defer q.c.tasks.done(1)
-		endSpan(span, err)
+		defer q.c.tasks.Done(1)
+		EndSpan(span, err)
 		q.votes <- vote{q.c.self, reply, err}
 	})
 }
@@ -141,7 +142,7 @@ func (q *poll) syncLocalVote(ctx context.Context, step string) {
 func (q *poll) requestVotes(ctx context.Context, n int) {
 	voters := q.spare[:n]
 	q.spare = q.spare[n:]
-	if n == 0 || !q.c.tasks.start(n) {
+	if n == 0 || !q.c.tasks.Start(n) {
 		for _, id := range voters {
 			q.votes <- vote{from: id, err: rpc.ErrNotReady}
 		}
@@ -161,14 +162,14 @@ func (q *poll) requestVotes(ctx context.Context, n int) {
 
 		d.req, d.deadline = q.req, deadline
 		d.onDone = func(reply register.Reply, err error) {
-			defer q.c.tasks.done(1)
-			endSpan(span, err)
-			if late := time.Since(d.began) >= corroborationWait; late || err == nil {
-				q.c.setSlowVoter(id, late)
+			defer q.c.tasks.Done(1)
+			EndSpan(span, err)
+			if late := time.Since(began) >= corroborationWait; late || err == nil {
+				q.c.peers.SetSlowVoter(id, late)
 			}
 			q.votes <- vote{id, reply, err}
 		}
-		d.start(q.c, id, opReplicate)
+		d.start(q.c, id, peers.OpReplicate)
 	}
 }
 
@@ -185,7 +186,7 @@ func (q *poll) requestAllVotes(ctx context.Context) {
 func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 	fail := &QuorumError{Op: opOf(&q.Change), Required: q.quorum.Needed}
 	q.voters = make([]ring.NodeID, 0, q.quorum.Needed)
-	slow := time.NewTimer(stragglersWait)
+	slow := time.NewTimer(StragglersWait)
 	defer slow.Stop()
 
 	for q.tally.Status() != quorum.Done {
@@ -212,7 +213,7 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 				q.missed = v.reply.Object
 				return fail
 			}
-			slow.Reset(stragglersWait)
+			slow.Reset(StragglersWait)
 		case <-slow.C:
 			if q.mayWinLater(fail) { // Retrying is better than waiting for a replica that may hang.
 				return fail
@@ -250,9 +251,6 @@ const (
 	// that the failure detector reports as down. The detector may be out of date, especially after
 	// a start.
 	corroborationWait = 500 * time.Millisecond
-	// slowVoterPeriod is how long rounds stop waiting for a replica after it has failed to vote
-	// within corroborationWait.
-	slowVoterPeriod = 2 * time.Second
 )
 
 // errUncorroborated is returned if a quorum contains a provisional vote and so needs one additional
@@ -274,10 +272,10 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 	began := time.Now()
 	isUp := func(id ring.NodeID) bool { return id == q.c.self || q.c.opts.Membership.Alive(id) }
 	isAwaited := func(id ring.NodeID) bool {
-		return q.tally.IsAwaited(id) && (isUp(id) || time.Since(began) < corroborationWait && !q.c.isSlowVoter(id))
+		return q.tally.IsAwaited(id) && (isUp(id) || time.Since(began) < corroborationWait && !q.c.peers.IsSlowVoter(id))
 	}
 
-	recheck := time.NewTicker(stragglersWait)
+	recheck := time.NewTicker(StragglersWait)
 	defer recheck.Stop()
 
 	for len(q.votes) > 0 || slices.ContainsFunc(q.quorum.Voters, isAwaited) {
@@ -312,25 +310,4 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 func isTransient(err error) bool {
 	return errors.Is(err, rpc.ErrOverloaded) || errors.Is(err, rpc.ErrUnknown) ||
 		errors.Is(err, context.DeadlineExceeded)
-}
-
-// isSlowVoter reports whether a replica has recently taken longer than corroborationWait to vote.
-func (c *Coordinator) isSlowVoter(id ring.NodeID) bool {
-	if id == c.self {
-		return false
-	}
-	p := c.peer(id)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return time.Now().Before(p.slowUntil)
-}
-
-func (c *Coordinator) setSlowVoter(id ring.NodeID, slow bool) {
-	p := c.peer(id)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.slowUntil = (time.Time{})
-	if slow {
-		p.slowUntil = time.Now().Add(slowVoterPeriod)
-	}
 }

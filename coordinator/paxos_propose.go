@@ -54,17 +54,17 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 	if _, ok := ctx.Deadline(); !ok {
 		return Decision{}, fmt.Errorf("%w: linearizable request requires a deadline", rpc.ErrInvalid)
 	}
-	if err := c.awaitTimeIf(ctx, true); err != nil { // Even a read deletes a value that has expired.
+	if err := c.AwaitTimeIf(ctx, true); err != nil { // Even a read deletes a value that has expired.
 		return Decision{}, err
 	}
 
 	p := &proposer{
 		c:        c,
 		ref:      ref,
-		Proposer: register.Proposer{Change: change, BeganMS: c.nowMS(), MaxBytes: c.opts.MaxObjectBytes},
+		Proposer: register.Proposer{Change: change, BeganMS: c.NowMS(), MaxBytes: c.opts.MaxObjectBytes},
 	}
 
-	if bucketLimit := int(c.properties(ref.Bucket).MaxValueBytes); bucketLimit > 0 {
+	if bucketLimit := int(c.replica.Properties(ref.Bucket).MaxValueBytes); bucketLimit > 0 {
 		p.MaxBytes = min(bucketLimit, cmp.Or(p.MaxBytes, bucketLimit))
 	}
 
@@ -145,7 +145,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 	p.highest = max(p.highest, own.Promised)
 	if own.Backs(p.highest) {
 		step, inTerm := own.Accepted.NextStep()
-		next, err = p.Propose(p.own, step, p.c.nowMS())
+		next, err = p.Propose(p.own, step, p.c.NowMS())
 		switch {
 		case err != nil:
 			return next, err
@@ -177,7 +177,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 		p.ahead = true
 		return next, ErrContended
 	}
-	if next, err = p.Propose(prepare.Base, ballot, p.c.nowMS()); err != nil {
+	if next, err = p.Propose(prepare.Base, ballot, p.c.NowMS()); err != nil {
 		return next, err
 	}
 

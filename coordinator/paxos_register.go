@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
@@ -69,10 +70,10 @@ func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResul
 		HasExpired: d.HasExpired,
 		Required:   len(d.Voters),
 		Received:   len(d.Voters),
-		sources:    d.Voters,
+		Sources:    d.Voters,
 	}
 
-	return res, c.metrics.recordFailure("get", err)
+	return res, c.RecordFailure("get", err)
 }
 
 func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {
@@ -142,7 +143,7 @@ func (c *Coordinator) decideVia(
 			}
 		}
 
-		ref, pl, err := c.place(bucket, key)
+		ref, pl, err := c.Place(bucket, key)
 		if err != nil {
 			return Decision{}, err
 		}
@@ -152,7 +153,7 @@ func (c *Coordinator) decideVia(
 
 		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change}, via)
 		q, ok := errors.AsType[*QuorumError](err)
-		if ok && q.MaybeApplied || !c.waitToRetry(ctx, err, n, before) {
+		if ok && q.MaybeApplied || !c.WaitToRetry(ctx, err, n, before) {
 			return d, err
 		}
 	}
@@ -175,7 +176,7 @@ func (c *Coordinator) decideAtOwner(
 	q := c.replica.View().ConsensusQuorum(pl)
 	fail := &QuorumError{Op: opOf(&req.Change), Required: q.Needed}
 	self := ownerIndex(pl, c.self)
-	if self >= 0 && (!c.disk.hasHung(diskPatience) || q.Spare(c.isUsable) < 1) {
+	if self >= 0 && (!c.peers.DiskHasHung(peers.DiskPatience) || q.Spare(c.peers.IsUsable) < 1) {
 		d, err := c.propose(ctx, req.Ref, req.Change)
 		if !isLocalFault(err) {
 			return d, err
@@ -183,18 +184,18 @@ func (c *Coordinator) decideAtOwner(
 		fail.Causes = append(fail.Causes, ReplicaError{c.self, err})
 	}
 
-	patience := c.patience(pl.Owners)
-	order, numUsable := c.inRingOrder(pl.Owners)
-	moveToEnd(order[:numUsable], func(i int) bool { return c.isSlow(pl.Owners[i], patience) })
+	patience := c.peers.Patience(pl.Owners)
+	order, numUsable := c.peers.InRingOrder(pl.Owners)
+	moveToEnd(order[:numUsable], func(i int) bool { return c.peers.IsSlow(pl.Owners[i], patience) })
 	order = slices.DeleteFunc(order, func(i int) bool { return i == self })
 
 	for n := range order {
 		if req.MayDecline { // The previous owner may only have been slow.
-			moveFirstToFront(order[n:], func(i int) bool { return c.respondsToPing(ctx, pl.Owners[i], patience) })
+			moveFirstToFront(order[n:], func(i int) bool { return c.peers.RespondsToPing(ctx, pl.Owners[i], patience) })
 		}
 
 		i := order[n]
-		req.MayDecline = n == 0 && len(order) > 1 && q.Spare(c.isUsable) > 0
+		req.MayDecline = n == 0 && len(order) > 1 && q.Spare(c.peers.IsUsable) > 0
 		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n, patience)
 		if err == nil || !shouldTryNextOwner(err) {
 			return d, err
@@ -235,11 +236,11 @@ func (c *Coordinator) proposeAt(
 
 	span := trace.From(ctx).Call("forward", to)
 	req.Trace = span.Propagate()
-	err = c.callReplica(ctx, to, opForward, req.Ref, req.PlacementHash, func() (err error) {
+	err = c.callReplica(ctx, to, peers.OpForward, req.Ref, req.PlacementHash, func() (err error) {
 		d, err = proposeMethod.Call(ctx, c.opts.Peers, to, req)
 		return err
 	})
-	endSpan(span, err)
+	EndSpan(span, err)
 	return d, err
 }
 
@@ -253,13 +254,13 @@ func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (De
 	if err := c.checkNotPaused(); err != nil && !req.Change.Reads() {
 		return Decision{}, err
 	}
-	if req.MayDecline && c.disk.hasHung(diskPatience) {
+	if req.MayDecline && c.peers.DiskHasHung(peers.DiskPatience) {
 		return Decision{}, ErrDiskHangs
 	}
 
 	span := c.opts.Tracer.Continue("coordinate", req.Trace)
 	d, err := c.propose(trace.With(ctx, span), req.Ref, req.Change)
-	endSpan(span, err)
+	EndSpan(span, err)
 	return d, err
 }
 
@@ -276,7 +277,7 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 // counted until w is durable. The node votes only if its bucket registry lists the bucket as
 // linearizable, because otherwise it would not notify the other replicas if it lost data.
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.WriteResult, err error) {
-	if !c.properties(req.Ref.Bucket).Mode.Type().NeedsConsensus() && !c.replica.IsDropped(req.Ref.Bucket) {
+	if !c.replica.Properties(req.Ref.Bucket).Mode.Type().NeedsConsensus() && !c.replica.IsDropped(req.Ref.Bucket) {
 		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node",
 			replica.ErrStaleRing, req.Ref.Bucket)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"starling/coordinator/breaker"
+	"starling/coordinator/peers"
 	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/ring/ringtest"
@@ -160,12 +160,11 @@ func TestOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 
 			c.restarted(owners[0])
 			c.setFault(owners[1], healthy)
-			witness := c.nodes[owners[at]].peer(owners[2])
 
-			witness.mu.Lock()
-			witness.health.Begin(time.Now()) // It appears slow, so it is queried last.
-			witness.health.End(time.Now(), breaker.Write, time.Second, breaker.OK)
-			witness.mu.Unlock()
+			// The third owner appears slow, so it is queried last.
+			call := c.nodes[owners[at]].peers.Begin(owners[2], peers.OpReplicate)
+			time.Sleep(time.Second)
+			call.End(nil, false)
 
 			c.wantRegister(owners[at], "first")
 
@@ -201,7 +200,7 @@ func TestProvisionalVotesDoNotKeepWaitingForAnOwnerThatIsDown(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(corroborationWait + slowVoterPeriod)
+			time.Sleep(corroborationWait + peers.SlowVoterPeriod)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/ring/ringtest"
@@ -186,7 +187,7 @@ func (h *churn) view() *ring.View {
 
 // refreshed is a node's membership.
 type refreshed struct {
-	Membership
+	peers.Membership
 	from *churn
 	self ring.NodeID
 }

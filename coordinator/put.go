@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator/admit"
+	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -108,14 +109,14 @@ func (p *put) run(ctx context.Context, write localStep) (PutResult, error) {
 	if err := p.precheck(); err != nil {
 		return PutResult{}, err
 	}
-	if !p.c.tasks.start(len(p.replicas)) {
+	if !p.c.tasks.Start(len(p.replicas)) {
 		return PutResult{}, rpc.ErrNotReady
 	}
 
 	written, err := p.writeLocal(ctx, write)
 	p.rows.Release() // release the memory that write reserved for the old row, if any
 	if err != nil {
-		p.c.tasks.done(len(p.replicas))
+		p.c.tasks.Done(len(p.replicas))
 		if errors.Is(err, datatype.ErrUnchanged) {
 			return PutResult{Edited: p.updated.Edited}, nil
 		}
@@ -158,7 +159,7 @@ func (p *put) send(ctx context.Context, w object.WriteResult) {
 		case i != p.self && p.up[i]:
 			p.dispatch(ctx, i, p.replicateRequest(w))
 		default:
-			p.c.tasks.spawn(func() { p.writeReplica(ctx, i, w) })
+			p.c.tasks.Spawn(func() { p.writeReplica(ctx, i, w) })
 		}
 	}
 }
@@ -169,7 +170,7 @@ func (p *put) taskDone() {
 		p.rows.Release()
 	}
 	p.span.Release()
-	p.c.tasks.done(1)
+	p.c.tasks.Done(1)
 }
 
 // detach returns a context that has the deadline of ctx but is not canceled with it.
@@ -191,7 +192,7 @@ func (p *put) writeLocal(ctx context.Context, write localStep) (object.WriteResu
 	}
 
 	w, err := write(ctx)
-	endSpan(span, err)
+	EndSpan(span, err)
 	return w, err
 }
 
@@ -210,18 +211,18 @@ func (p *put) precheck() error {
 	}
 
 	for i, id := range p.replicas {
-		p.up[i] = p.c.isUsable(id)
+		p.up[i] = p.c.peers.IsUsable(id)
 	}
 
 	if !p.hasEnoughUsable() { // As a last resort, include peers whose circuit breaker is half open.
 		for i, id := range p.replicas {
-			p.up[i] = p.up[i] || p.c.isHalfOpen(id)
+			p.up[i] = p.up[i] || p.c.peers.IsHalfOpen(id)
 		}
 	}
 
 	for i, id := range p.replicas {
 		if !p.up[i] {
-			endSpan(p.span.Call("replicate", id), errDown)
+			EndSpan(p.span.Call("replicate", id), errDown)
 			p.report(putEvent{replica: i, kind: putFailed, cause: ReplicaError{id, errDown}})
 		}
 	}
@@ -262,7 +263,7 @@ func (p *put) checkHintSpace() error {
 	for i, id := range p.replicas {
 		switch {
 		case p.up[i]:
-		case p.c.hasRoomForHints(id):
+		case p.c.peers.HasRoomForHints(id):
 			hints++
 		default:
 			causes = append(causes, ReplicaError{Node: id, Err: errDown})
@@ -299,11 +300,11 @@ func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 	d.deadline, _ = ctx.Deadline()
 	d.onDone = func(reply ReplicateReply, err error) {
 		defer p.taskDone()
-		endSpan(span, err)
+		EndSpan(span, err)
 		p.handleReply(ctx, i, d.req.Object, reply, err)
 	}
 
-	d.start(p.c, p.replicas[i], opReplicate)
+	d.start(p.c, p.replicas[i], peers.OpReplicate)
 }
 
 // writeReplica handles replica i in the cases that need a goroutine. It sends the write if the
@@ -367,7 +368,7 @@ func (p *put) reportLocalSync(span *trace.Span, err error) {
 	}
 
 	e.kind = onSuccess
-	endSpan(span, err)
+	EndSpan(span, err)
 	if err != nil {
 		e.kind = onFailure
 		e.cause = ReplicaError{p.c.self, err}
@@ -375,9 +376,9 @@ func (p *put) reportLocalSync(span *trace.Span, err error) {
 	p.events <- e
 }
 
-// stragglersWait is how long a request that has already failed waits for outstanding responses, so
+// StragglersWait is how long a request that has already failed waits for outstanding responses, so
 // that its error shows which replicas have the write.
-const stragglersWait = 50 * time.Millisecond
+const StragglersWait = 50 * time.Millisecond
 
 // collect feeds events to p.core until the quorum is decided, the bucket is found to be dropped, or
 // ctx ends.
@@ -392,7 +393,7 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 	var slowDisk <-chan time.Time
 	for p.core.Status() == quorum.Waiting && p.droppedErr == nil {
 		if slowDisk == nil && p.core.HasQuorumWithoutSelf() {
-			slowDisk = time.After(minPatience)
+			slowDisk = time.After(peers.MinPatience)
 		}
 
 		e, ok := nextEvent(&p.waiter, p.events, ctx.Done(), slowDisk)
@@ -412,7 +413,7 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 	}
 
 	if p.core.Status() == quorum.Impossible && p.droppedErr == nil {
-		Drain(ctx, stragglersWait, p.events, p.core.HasOutstanding, report)
+		Drain(ctx, StragglersWait, p.events, p.core.HasOutstanding, report)
 	}
 	return timeout
 }

@@ -64,7 +64,7 @@ func (r *recordRecovery) importMissing(ctx context.Context) (isDone bool) {
 		}
 	}
 
-	for _, owner := range slices.DeleteFunc(r.c.OtherMembers(), r.c.isDown) {
+	for _, owner := range slices.DeleteFunc(r.c.peers.OtherMembers(), r.c.peers.IsDown) {
 		if err := r.importFrom(ctx, owner, missing[owner]); err != nil {
 			r.c.opts.Logger.Debug("coordinator: failed to import idempotency records",
 				"peer", r.c.opts.PeerName(owner), "err", err)
@@ -77,7 +77,7 @@ func (r *recordRecovery) importMissing(ctx context.Context) (isDone bool) {
 func (r *recordRecovery) importFrom(ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion) error {
 	for batch := range slices.Chunk(partitions, recoveryBatch) {
 		began := time.Now()
-		imported, err := r.c.ImportOperations(ctx, owner, batch)
+		imported, err := r.c.ImportRecords(ctx, owner, batch)
 
 		r.mu.Lock()
 		for _, p := range imported {

@@ -83,7 +83,7 @@ func (c *Coordinator) repair(ctx context.Context, r repair) {
 	defer cancel()
 
 	var failure error
-	defer func() { endSpan(r.span, failure) }()
+	defer func() { EndSpan(r.span, failure) }()
 
 	req := ReplicateRequest{Ref: r.ref, PlacementHash: r.placementHash, Object: r.merged}
 	for _, id := range r.owners {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
@@ -85,11 +86,11 @@ func (c *Coordinator) handleReplicateAsync(_ context.Context, req ReplicateReque
 
 // replyTo builds the reply to req. It must not be sent until w is durable.
 func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply ReplicateReply) {
-	if req.WantConcurrent && hasConcurrent(req.Object, w.Object, c.nowMS()) {
+	if req.WantConcurrent && hasConcurrent(req.Object, w.Object, c.NowMS()) {
 		reply.Concurrent = w.Object.WithoutValues()
 	}
 	if req.WantMissed && hasMissedWrites(req.Object, w.Object) {
-		reply.Concurrent = c.properties(req.Ref.Bucket).Mode.Overwriter().Outline(w.Object)
+		reply.Concurrent = c.replica.Properties(req.Ref.Bucket).Mode.Overwriter().Outline(w.Object)
 	}
 	return reply
 }
@@ -115,7 +116,7 @@ func waitDurable(w object.WriteResult) error { return asUnknownOutcome(w.Wait())
 // must not block. The caller must have registered a task for it.
 func (c *Coordinator) afterDurable(w object.WriteResult, callback func(error)) {
 	if w.OnDurable == nil {
-		c.tasks.spawn(func() { callback(waitDurable(w)) })
+		c.tasks.Spawn(func() { callback(waitDurable(w)) })
 		return
 	}
 	w.OnDurable(func(err error) { callback(asUnknownOutcome(err)) })
@@ -149,33 +150,33 @@ func (c *Coordinator) replicate(
 		span.SetNode("hint_for", req.HintFor)
 	}
 
-	err = c.callReplica(ctx, to, opReplicate, req.Ref, req.PlacementHash, func() error {
+	err = c.callReplica(ctx, to, peers.OpReplicate, req.Ref, req.PlacementHash, func() error {
 		reply, err = callPeer(ctx, c, replicateMethod, remoteWrites, to, req)
 		return err
 	})
-	endSpan(span, err)
+	EndSpan(span, err)
 	return reply, err
-}
-
-// refreshPeer exchanges cluster maps with a peer that rejected placementHash. It reports whether
-// the hash is still current on this node, in which case a retry may succeed.
-func (c *Coordinator) refreshPeer(ctx context.Context, peer ring.NodeID, partition uint32, placementHash uint64) bool {
-	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug(
-			"coordinator: failed to exchange cluster maps after a peer rejected a placement hash",
-			"peer", c.opts.PeerName(peer), "err", err)
-		return false
-	}
-	return c.replica.PlacementHash(partition) == placementHash
 }
 
 // readAt reads a key from a peer and waits for the reply.
 func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
-	err = c.callReplica(ctx, to, opRead, req.Ref, req.PlacementHash, func() (err error) {
+	err = c.callReplica(ctx, to, peers.OpRead, req.Ref, req.PlacementHash, func() (err error) {
 		reply, err = callPeer(ctx, c, readMethod, remoteReads, to, req)
 		return err
 	})
 	return reply, err
+}
+
+// trackCall runs call, a request to a peer, and records it in the peer's metrics and health.
+// Requests in a batch are not recorded here, because their shared message is.
+func (c *Coordinator) trackCall(ctx context.Context, to ring.NodeID, op peers.Op, call func() error) error {
+	if batchOf(ctx) != nil {
+		return call()
+	}
+	t := c.peers.Begin(to, op)
+	err := call()
+	t.End(err, ctx.Err() != nil)
+	return err
 }
 
 // callReplica calls send, which must send the peer a request with the placement hash for ref. If
@@ -183,7 +184,7 @@ func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadReques
 // cluster map and retries once. If the peer reports that the bucket was dropped, callReplica
 // fetches the peer's cluster map.
 func (c *Coordinator) callReplica(
-	ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error,
+	ctx context.Context, to ring.NodeID, op peers.Op, ref object.Ref, placementHash uint64, send func() error,
 ) error {
 	return c.handleReplicaError(ctx, to, op, ref, placementHash, send, c.trackCall(ctx, to, op, send))
 }
@@ -191,13 +192,14 @@ func (c *Coordinator) callReplica(
 // handleReplicaError implements the error handling of callReplica, given the result err of the
 // first attempt.
 func (c *Coordinator) handleReplicaError(
-	ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error, err error,
+	ctx context.Context, to ring.NodeID, op peers.Op, ref object.Ref, placementHash uint64, send func() error, err error,
 ) error {
-	if errors.Is(err, replica.ErrStaleRing) && c.refreshPeer(ctx, to, ref.Partition, placementHash) {
+	if errors.Is(err, replica.ErrStaleRing) && c.peers.Refresh(ctx, to) &&
+		c.replica.PlacementHash(ref.Partition) == placementHash {
 		err = c.trackCall(ctx, to, op, send)
 	}
-	if errors.Is(err, replica.ErrGone) {
-		c.syncDroppedBucket(ctx, to, ref.Bucket)
+	if errors.Is(err, replica.ErrGone) && !c.replica.IsDropped(ref.Bucket) {
+		c.peers.Refresh(ctx, to)
 	}
 	return err
 }
@@ -214,27 +216,33 @@ type dispatch[Q, A any] struct {
 	// onDone is called exactly once. It may block only if its error argument is not nil.
 	onDone func(A, error)
 
-	timing
+	// start sets these fields. call is zero if the request shares a message, which has its own call.
+	c    *Coordinator
+	to   ring.NodeID
+	op   peers.Op
+	call peers.Call
 }
 
 // start sends the request. A request that shares a message cannot be canceled.
-func (d *dispatch[Q, A]) start(c *Coordinator, to ring.NodeID, op int) rpc.Pending {
+func (d *dispatch[Q, A]) start(c *Coordinator, to ring.NodeID, op peers.Op) rpc.Pending {
+	d.c, d.to, d.op = c, to, op
 	if d.waiter != nil && d.waiter.batch != nil {
-		d.timing, d.receiver = timing{c: c, to: to, op: op}, d
+		d.receiver = d
 		d.kind.enqueue(d.waiter.batch, to, &d.entry)
 		return rpc.Pending{}
 	}
-	d.timing = c.beginTiming(to, op)
+
+	d.call = c.peers.Begin(to, op)
 	return d.method.Start(c.opts.Peers, to, d.deadline, d.req, d)
 }
 
 // Receive implements [rpc.Receiver].
 func (d *dispatch[Q, A]) Receive(reply A, err error) {
 	if err != nil {
-		d.c.tasks.spawn(func() { d.handleError(err) })
+		d.c.tasks.Spawn(func() { d.handleError(err) })
 		return
 	}
-	d.end(nil, false)
+	d.call.End(nil, false)
 	d.onDone(reply, nil)
 }
 
@@ -242,7 +250,7 @@ func (d *dispatch[Q, A]) handleError(err error) {
 	ctx, cancel := rpc.DetachedContext(context.Background(), d.deadline)
 	defer cancel()
 
-	d.end(err, ctx.Err() != nil)
+	d.call.End(err, ctx.Err() != nil)
 	var reply A
 	err = d.c.handleReplicaError(ctx, d.to, d.op, d.ref, d.placementHash, func() (err error) {
 		reply, err = d.method.Call(ctx, d.c.opts.Peers, d.to, d.req)

@@ -21,7 +21,7 @@ import (
 // read must still return that put, so sessionVector adds the version back.
 func (c *Coordinator) sessionVector(stored string, session version.Vector) version.Vector {
 	session = session.WithDigests(nil)
-	if len(session) == 0 || !c.properties(stored).Mode.Type().MergesValues() {
+	if len(session) == 0 || !c.replica.Properties(stored).Mode.Type().MergesValues() {
 		return session
 	}
 	return session.WithGapsFilled()
@@ -90,12 +90,12 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 	replies := make(chan getEvent, len(nodes))
 	pending := 0
 	for i, id := range nodes {
-		if !g.c.tasks.start(1) {
+		if !g.c.tasks.Start(1) {
 			break
 		}
 		pending++
 		go func() {
-			defer g.c.tasks.done(1)
+			defer g.c.tasks.Done(1)
 			replies <- g.readWithHints(ctx, i, id)
 		}()
 	}
@@ -129,6 +129,6 @@ func (c *Coordinator) readFrom(
 	}
 	span := trace.From(ctx).Call("read", id)
 	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, PlacementHash: pl.Hash, Hints: true})
-	endSpan(span, err)
+	EndSpan(span, err)
 	return reply.Object, err
 }

@@ -70,7 +70,7 @@ func TestSessionReadFindsHintedWrite(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		at := c.owners("k")[0]
 		holder := c.others("k")[1]
-		ref, pl, err := c.nodes[at].place("b", "k")
+		ref, pl, err := c.nodes[at].Place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -98,7 +98,7 @@ func TestSessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		at := c.owners("k")[0]
 		holder := c.others("k")[1]
-		ref, pl, err := c.nodes[at].place("b", "k")
+		ref, pl, err := c.nodes[at].Place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}

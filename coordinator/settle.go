@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/ring"
@@ -117,7 +118,7 @@ func (c *Coordinator) recordVote(req *SettleRequest, reply *SettleReply) (wait f
 	}
 
 	reply.Promised = req.Ballot
-	vote := datatype.Record{ChangedMS: c.nowMS(), Ballot: req.Ballot}
+	vote := datatype.Record{ChangedMS: c.NowMS(), Ballot: req.Ballot}
 	wait, err = c.replica.Records().Update(req.Ref, tags, func(i int, encoded []byte) []byte {
 		stored := decode(encoded)
 		if stored.Ballot.Compare(reply.Promised) > 0 {
@@ -142,7 +143,7 @@ func (c *Coordinator) recordVote(req *SettleRequest, reply *SettleReply) (wait f
 // canSettle reports whether this node is an owner, and enough replicas are up to vote in a ballot.
 func (c *Coordinator) canSettle(pl ring.Placement) bool {
 	q := c.replica.View().SettleQuorum(pl)
-	return !q.InDoubt && ownerIndex(pl, c.self) >= 0 && q.IsMetBy(c.mayBeUp)
+	return !q.InDoubt && ownerIndex(pl, c.self) >= 0 && q.IsMetBy(c.peers.MayBeUp)
 }
 
 var (
@@ -228,14 +229,14 @@ func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []S
 	tally := quorum.NewTally(q)
 	responses := make(chan response, len(q.Voters))
 	for _, id := range q.Voters {
-		if b.c.isDown(id) || !b.c.tasks.start(1) {
+		if b.c.peers.IsDown(id) || !b.c.tasks.Start(1) {
 			tally.Fail(id)
 			continue
 		}
 
 		b.send(ctx, id, req, func(reply SettleReply, err error) {
 			responses <- response{id, reply, err}
-			b.c.tasks.done(1)
+			b.c.tasks.Done(1)
 		})
 	}
 
@@ -277,7 +278,7 @@ func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []S
 // deadline, so that the replicas outside the quorum store the records too.
 func (b *ballot) send(ctx context.Context, to ring.NodeID, req SettleRequest, onDone func(SettleReply, error)) {
 	if to == b.c.self {
-		b.c.tasks.spawn(func() { onDone(b.c.HandleSettle(ctx, req)) })
+		b.c.tasks.Spawn(func() { onDone(b.c.HandleSettle(ctx, req)) })
 		return
 	}
 
@@ -289,7 +290,7 @@ func (b *ballot) send(ctx context.Context, to ring.NodeID, req SettleRequest, on
 	}
 	d.req = req
 	d.deadline, _ = ctx.Deadline()
-	d.start(b.c, to, opSettle)
+	d.start(b.c, to, peers.OpSettle)
 }
 
 // fold applies the verdicts to this node's replica, and replicates the result like any other write.

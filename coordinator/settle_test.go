@@ -487,8 +487,8 @@ func (c *cluster) loseVote() (add Write, count int64) {
 	c.mustPut(owners[0], add)
 	count = 1000 + c.addUntilForgotten(owners[0])
 
-	c.forgetOperations(owners[0], "k")
-	c.forgetOperations(owners[2], "k")
+	c.forgetRecords(owners[0], "k")
+	c.forgetRecords(owners[2], "k")
 	c.nodes[owners[0]].opts.HasCrashed = true
 	return add, count
 }

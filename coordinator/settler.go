@@ -91,13 +91,6 @@ func newSettler(c *Coordinator) *settler {
 	return s
 }
 
-func wakeUp(due chan<- struct{}) {
-	select {
-	case due <- struct{}{}:
-	default:
-	}
-}
-
 // markChanged schedules a check of the key's notes, except those that checked covers. It does not
 // block, and may be called under the key's lock.
 func (s *settler) markChanged(ref object.Ref, checked version.Vector) {
@@ -107,10 +100,10 @@ func (s *settler) markChanged(ref object.Ref, checked version.Vector) {
 	switch _, isQueued := s.changed[ref]; {
 	case !isQueued && len(s.changed) == maxChangedKeys:
 		s.unscanned[ref.Partition] = true
-		wakeUp(s.scanDue)
+		sleep.Wake(s.scanDue)
 	case !isQueued || checked == nil:
 		s.changed[ref] = checked
-		wakeUp(s.checkDue)
+		sleep.Wake(s.checkDue)
 	}
 }
 
@@ -120,7 +113,7 @@ func (s *settler) requestScan(partition uint32) {
 	defer s.mu.Unlock()
 
 	s.unscanned[partition] = true
-	wakeUp(s.scanDue)
+	sleep.Wake(s.scanDue)
 }
 
 // run checks keys and scans partitions until ctx ends.
@@ -243,7 +236,7 @@ func (s *settler) check(ctx context.Context, ref object.Ref, checked version.Vec
 		tag := r.Tag
 		record, err := datatype.DecodeRecord(r.Record)
 
-		switch ageMS := s.c.nowMS() - record.ChangedMS; {
+		switch ageMS := s.c.NowMS() - record.ChangedMS; {
 		case err != nil:
 			return err
 		case !log.Contradicts(tag, record):
@@ -286,7 +279,7 @@ func (s *settler) observeBacklog(ref object.Ref, backlog int) {
 }
 
 func (c *Coordinator) isFirstUsable(pl ring.Placement) bool {
-	return slices.IndexFunc(pl.Owners, c.isUsable) == ownerIndex(pl, c.self)
+	return slices.IndexFunc(pl.Owners, c.peers.IsUsable) == ownerIndex(pl, c.self)
 }
 
 // settle settles the given tags of a key, and its oldest tags if its log is too long. It returns
@@ -314,14 +307,14 @@ func (s *settler) settle(ctx context.Context, ref object.Ref, tags []datatype.Ta
 // startLocked starts a settlement. The caller holds s.mu, and the key has no running settlement.
 func (s *settler) startLocked(ref object.Ref, tags []datatype.Tag) *settlement {
 	run := &settlement{done: make(chan struct{}), err: rpc.ErrNotReady}
-	if !s.c.tasks.start(1) {
+	if !s.c.tasks.Start(1) {
 		close(run.done)
 		return run
 	}
 
 	s.running[ref] = run
-	s.c.tasks.spawn(func() {
-		defer s.c.tasks.done(1)
+	s.c.tasks.Spawn(func() {
+		defer s.c.tasks.Done(1)
 		run.err = s.runBallots(ref, tags)
 
 		s.mu.Lock()

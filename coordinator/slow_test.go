@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
@@ -31,10 +32,10 @@ func wantDelay(t *testing.T, limit time.Duration, f func()) {
 // Only the first write waits for a frozen owner that the failure detector has not noticed yet.
 func TestForwardLeavesASilentOwner(t *testing.T) {
 	for mode, limit := range map[datatype.Mode]time.Duration{
-		datatype.Siblings: minPatience,
-		datatype.LWW:      minPatience,
-		datatype.Map:      3 * minPatience, // The reads of both other owners must be hedged too.
-		datatype.Redis:    (serialFactor + 2) * minPatience,
+		datatype.Siblings: peers.MinPatience,
+		datatype.LWW:      peers.MinPatience,
+		datatype.Map:      3 * peers.MinPatience, // The reads of both other owners must be hedged too.
+		datatype.Redis:    (serialFactor + 2) * peers.MinPatience,
 	} {
 		t.Run(mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -59,7 +60,7 @@ func TestIncrementWithoutAnIDIsNotAbandoned(t *testing.T) {
 		c := cellCluster(t, nil)
 		c.reportAllAlive.Store(true)
 		c.setFault(c.owners("k")[0], delayed)
-		time.AfterFunc(2*serialFactor*minPatience, c.Net.Release)
+		time.AfterFunc(2*serialFactor*peers.MinPatience, c.Net.Release)
 
 		c.mustPut(c.others("k")[0], editReq(incrementCell))
 		c.wantCell(c.others("k")[0], "1")
@@ -95,8 +96,8 @@ func TestOwnerWithAHungDiskPassesItsWritesOn(t *testing.T) {
 		defer c.stores[first].HoldSyncs()()
 
 		// The write that finds the disk hanging is acknowledged by the other owners.
-		wantDelay(t, minPatience, func() { c.mustPut(first, addReq("k", 1)) })
-		time.Sleep(diskPatience + 2*tickInterval)
+		wantDelay(t, peers.MinPatience, func() { c.mustPut(first, addReq("k", 1)) })
+		time.Sleep(peers.DiskPatience + 2*peers.TickInterval)
 
 		for _, at := range c.IDs {
 			wantDelay(t, 0, func() {
@@ -115,11 +116,11 @@ func TestWriteWaitsIfAllDisksHang(t *testing.T) {
 			c.mustPut(id, putReq("k", "before", all))
 		}
 		for _, id := range c.IDs {
-			time.AfterFunc(4*diskPatience, c.stores[id].HoldSyncs())
+			time.AfterFunc(4*peers.DiskPatience, c.stores[id].HoldSyncs())
 		}
 
 		c.startPut(c.IDs[0], putReq("k", "first", Consistency{}))
-		time.Sleep(2 * diskPatience)
+		time.Sleep(2 * peers.DiskPatience)
 
 		if _, err := c.put(c.IDs[0], putReq("k", "second", Consistency{})); err != nil {
 			t.Fatalf("the put failed (every owner declined: %v): %v", errors.Is(err, ErrDiskHangs), err)
@@ -148,10 +149,10 @@ func TestForwardDoesNotMoveToAFrozenOwner(t *testing.T) {
 				cons := Consistency{}.WithBucketDefaults(properties)
 				c := newCluster(t, 5, nil).inMode(properties)
 				c.reportAllAlive.Store(true)
-				c.delayForwards(c.owners("k")[0], 2*minPatience)
+				c.delayForwards(c.owners("k")[0], 2*peers.MinPatience)
 				c.setFault(c.owners("k")[1], hung)
 
-				wantDelay(t, 4*minPatience, func() {
+				wantDelay(t, 4*peers.MinPatience, func() {
 					if at := c.others("k")[0]; mode == datatype.Map {
 						c.mustPut(at, firstAttempt(`{"a":1}`, cons))
 					} else {
@@ -167,7 +168,7 @@ func TestForwardReturnsToASlowOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: datatype.Map})
 		owners := c.owners("k")
-		c.delayForwards(owners[0], 2*minPatience)
+		c.delayForwards(owners[0], 2*peers.MinPatience)
 		c.failWrites(owners[1], store.ErrDiskFull, false)
 		c.failWrites(owners[2], store.ErrDiskFull, false)
 
@@ -186,12 +187,12 @@ func TestSlowDisksArePreferredToAFrozenOwner(t *testing.T) {
 
 		c.setFault(owners[2], hung)
 		for _, id := range owners[:2] {
-			time.AfterFunc(4*diskPatience, c.stores[id].HoldSyncs())
+			time.AfterFunc(4*peers.DiskPatience, c.stores[id].HoldSyncs())
 		}
 
 		c.startPut(owners[0], addReq("k", 1))
-		time.Sleep(3 * diskPatience)
-		wantDelay(t, 2*diskPatience, func() { c.mustPut(owners[0], addReq("k", 1)) })
+		time.Sleep(3 * peers.DiskPatience)
+		wantDelay(t, 2*peers.DiskPatience, func() { c.mustPut(owners[0], addReq("k", 1)) })
 	})
 }
 
@@ -204,7 +205,7 @@ func TestSlowDeleteCommandReportsItsEffect(t *testing.T) {
 		synctest.Wait()
 
 		for _, id := range c.owners("k") {
-			time.AfterFunc(2*serialFactor*minPatience, c.stores[id].HoldSyncs())
+			time.AfterFunc(2*serialFactor*peers.MinPatience, c.stores[id].HoldSyncs())
 		}
 
 		if res := c.mustPut(at, editReq(crdt.Edit{Verb: crdt.Delete})); res.Edited.N != 1 {
@@ -221,18 +222,6 @@ func TestHintLeavesASilentFallback(t *testing.T) {
 		c.setFault(c.nodes[owners[0]].selectFallbacks(c.latest, c.placement("k"), true)[0], hung)
 		c.setFault(owners[2], refused)
 
-		wantDelay(t, minPatience, func() { c.mustPut(owners[0], putReq("k", "v", Consistency{W: 3})) })
+		wantDelay(t, peers.MinPatience, func() { c.mustPut(owners[0], putReq("k", "v", Consistency{W: 3})) })
 	})
-}
-
-func TestListingLeavesASilentOwner(t *testing.T) {
-	for frozen := 1; frozen < 3; frozen++ {
-		synctest.Test(t, func(t *testing.T) {
-			c := newListCluster(t, 3, nil)
-			c.reportAllAlive.Store(true)
-			c.setFault(c.IDs[frozen], hung)
-
-			wantDelay(t, minPatience, func() { c.listAll(c.IDs[0], ListRequest{Limit: 10}) })
-		})
-	}
 }

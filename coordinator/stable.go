@@ -25,7 +25,7 @@ import (
 // writes that are not on disk. ctx must have a deadline. GetStable returns the same errors as
 // [Coordinator.Get].
 func (c *Coordinator) GetStable(ctx context.Context, bucket, key string, via ring.NodeID) (GetResult, error) {
-	consistency := Consistency{Level: LevelQuorum, Strict: true}.WithBucketDefaults(c.properties(bucket))
+	consistency := Consistency{Level: LevelQuorum, Strict: true}.WithBucketDefaults(c.replica.Properties(bucket))
 	return c.Get(ctx, GetRequest{
 		Bucket:      bucket,
 		Key:         key,
@@ -73,18 +73,18 @@ func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key
 
 // stabilize completes a get that has reached its quorum, and whose result res must not be undone by
 // a later read. It adds the object of the replica via to res if that replica has not responded,
-// sets res.sources, and writes the result back.
+// sets res.Sources, and writes the result back.
 func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) error {
 	var upToDate []ring.NodeID
 	stale := g.core.Stale()
 	for _, i := range g.core.Responders() {
-		res.sources = append(res.sources, g.nodes[i])
+		res.Sources = append(res.Sources, g.nodes[i])
 		if !slices.Contains(stale, i) {
 			upToDate = append(upToDate, g.nodes[i])
 		}
 	}
 
-	if g.pl.IsWriter(via) && !slices.Contains(res.sources, via) {
+	if g.pl.IsWriter(via) && !slices.Contains(res.Sources, via) {
 		o, err := g.readDurable(ctx, via)
 		if err != nil {
 			return &QuorumError{
@@ -124,15 +124,15 @@ func (c *Coordinator) waitStable(ctx context.Context, ref object.Ref) error {
 	switch {
 	case c.replica.IsDurable(ref):
 		return nil
-	case c.disk.hasHung(stablePatience):
+	case c.peers.DiskHasHung(stablePatience):
 		return ErrDiskHangs
-	case !c.tasks.start(1):
+	case !c.tasks.Start(1):
 		return rpc.ErrNotReady
 	}
 
 	synced := make(chan error, 1)
-	c.tasks.spawn(func() {
-		defer c.tasks.done(1)
+	c.tasks.Spawn(func() {
+		defer c.tasks.Done(1)
 		synced <- c.replica.WaitDurable(ref)
 	})
 

@@ -17,8 +17,8 @@ type Clock interface {
 	Await(ctx context.Context) error
 }
 
-// awaitTimeIf returns an error if dependsOnTime is true and this node's clock cannot be trusted.
-func (c *Coordinator) awaitTimeIf(ctx context.Context, dependsOnTime bool) error {
+// AwaitTimeIf returns an error if dependsOnTime is true and this node's clock cannot be trusted.
+func (c *Coordinator) AwaitTimeIf(ctx context.Context, dependsOnTime bool) error {
 	if !dependsOnTime || c.opts.Clock == nil {
 		return nil
 	}

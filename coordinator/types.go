@@ -101,6 +101,9 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 	return c
 }
 
+// IsLinearizable reports whether [Consistency.WithBucketDefaults] has found a linearizable bucket.
+func (c Consistency) IsLinearizable() bool { return c.linearizable }
+
 // ReadDemand returns the demand of a strict read at this consistency.
 func (c Consistency) ReadDemand() ring.Demand { return ring.Demand{Size: c.size(c.R), Owners: c.PR} }
 
@@ -131,10 +134,12 @@ type GetRequest struct {
 	// The field has no effect with LevelAll, PR, Session or WriteBack, in a watch, in a
 	// linearizable bucket, or while an owner of the key recovers from a lost log.
 	AllowPartial bool
+	// ForWatch makes Get write its result back, so that a later read at the same consistency cannot
+	// return an older state, and set [GetResult.Sources].
+	ForWatch bool
 
 	bestEffort       bool // set by [Coordinator.readAvailable]
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
-	forWatch         bool // asks Get to write its result back, and to set GetResult.sources
 	// atMost, unless it is 0, limits R.
 	atMost ring.Size
 	// lookup, unless nil, collects the replicas' records of an operation ID.
@@ -157,6 +162,9 @@ type GetResult struct {
 	// Required and Received count replica responses. Hinted is how many of those received came from
 	// hints on fallbacks.
 	Required, Received, Hinted int
+	// Sources lists the nodes whose responses make up Object. It is empty if they are not known.
+	Sources []ring.NodeID
+
 	// onWriteQuorum is true if the request set checkWriteQuorum and a write quorum of replicas, at
 	// the same consistency, has exactly Object on disk.
 	onWriteQuorum bool
@@ -165,8 +173,6 @@ type GetResult struct {
 	// mayBeFragment is true if a map or counter was read from hints, and from no owner that has a
 	// full copy. A fallback may hold only the edits that it has applied itself.
 	mayBeFragment bool
-	// sources lists the nodes whose responses make up Object. It is empty if they are not known.
-	sources []ring.NodeID
 }
 
 // IsPartial reports whether fewer than R replicas responded, or only hints that may hold a fragment

@@ -13,6 +13,7 @@ import (
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 const testWindow = 50 * time.Millisecond
@@ -209,4 +210,19 @@ func TestBlindAttemptsRecordTheirFloors(t *testing.T) {
 			previous = res
 		}
 	})
+}
+
+// written returns an object that holds one actor's nth write, which is a value or a tombstone.
+func written(n uint64, value string, deleted bool) object.Object {
+	d := version.Dot{Actor: 7, Seq: n}
+	return object.Object{
+		Vector: version.Vector{d},
+		Siblings: []object.Sibling{{
+			Dot:        d,
+			Op:         object.OpID{1, byte(n)},
+			Value:      []byte(value),
+			Tombstone:  deleted,
+			ModifiedMS: int64(n),
+		}},
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"slices"
 
+	"starling/coordinator/peers"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"
@@ -39,7 +40,7 @@ var protocols = [...]protocol{
 
 // plan returns the data type that handles w on this node, and its plan for w.
 func (c *Coordinator) plan(w Write) (datatype.Type, datatype.Plan, error) {
-	t := c.properties(w.Bucket).Mode.TypeFor(w.Op)
+	t := c.replica.Properties(w.Bucket).Mode.TypeFor(w.Op)
 	plan, err := t.Plan(w.Mutation)
 	return t, plan, err
 }
@@ -73,7 +74,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	if err != nil {
 		return PutResult{}, err
 	}
-	if w.mayDecline && c.disk.hasHung(scalePatience(diskPatience, plan)) {
+	if w.mayDecline && c.peers.DiskHasHung(scalePatience(peers.DiskPatience, plan)) {
 		return PutResult{}, ErrDiskHangs
 	}
 
@@ -92,7 +93,7 @@ func (c *Coordinator) putAsFallback(
 	}
 
 	c.metrics.fallbackPuts.Inc()
-	absent := max(0, slices.IndexFunc(pl.Owners, func(id ring.NodeID) bool { return !c.isUsable(id) }))
+	absent := max(0, slices.IndexFunc(pl.Owners, func(id ring.NodeID) bool { return !c.peers.IsUsable(id) }))
 
 	a := &attempt{c: c, ref: ref, pl: pl, req: w, typ: t, plan: plan, self: absent, asFallback: true}
 	return protocols[plan.Protocol].runAtFallback(ctx, a)
@@ -114,7 +115,7 @@ func (a *attempt) protocol() protocol {
 // restart returns a new attempt at the same write, which has read and written nothing.
 func (a *attempt) restart() *attempt {
 	next := &attempt{c: a.c, ref: a.ref, pl: a.pl, req: a.req, typ: a.typ, plan: a.plan, self: a.self}
-	next.target.NowMS = a.c.nowMS()
+	next.target.NowMS = a.c.NowMS()
 	return next
 }
 
@@ -128,7 +129,7 @@ func (a *attempt) sibling() object.Sibling {
 // apply updates this node's replica of the key. It is the [localStep] of most writes.
 func (p *put) apply(ctx context.Context) (object.WriteResult, error) {
 	c := p.c
-	p.target.NowMS = c.nowMS()
+	p.target.NowMS = c.NowMS()
 
 	if dot, known := p.prior.FindOp(p.req.ID); known {
 		// An earlier attempt has already applied this write. Applying it again with a new timestamp
@@ -198,7 +199,7 @@ func (a *attempt) update(o object.Object, dot version.Dot) (_ version.Vector, _ 
 
 	o = a.mergePrior(o)
 	if a.plan.ClockUnderLock {
-		a.target.NowMS = a.c.nowMS()
+		a.target.NowMS = a.c.NowMS()
 	}
 
 	a.target.NowMS, err = a.c.orderAttempt(&a.req, a.plan.Protocol, o, a.target.NowMS)
@@ -206,7 +207,7 @@ func (a *attempt) update(o object.Object, dot version.Dot) (_ version.Vector, _ 
 		return nil, object.Sibling{}, err
 	}
 
-	limits := a.c.properties(a.ref.Bucket)
+	limits := a.c.replica.Properties(a.ref.Bucket)
 	at := a.target
 	at.Object, at.Dot = o, dot
 	at.MaxValueBytes = limits.MaxValueBytes

@@ -264,7 +264,7 @@ func (a *attempt) findFirstAttempt(ctx context.Context) (concurrent []object.Obj
 	}
 
 	a.prior = seen.Object
-	if len(seen.Object.Live(a.c.nowMS())) > 1 {
+	if len(seen.Object.Live(a.c.NowMS())) > 1 {
 		concurrent = append(concurrent, seen.Object.WithoutValues())
 	}
 	return concurrent, nil
@@ -279,7 +279,7 @@ func (c *Coordinator) withReadContext(ctx context.Context, req Write) Write {
 
 		// A first attempt does not run its second round after its window.
 		first, _ := seen.Object.FindOp(req.ID)
-		isUnfinished := first.Seq > 0 && len(seen.Object.Live(c.nowMS())) > 1
+		isUnfinished := first.Seq > 0 && len(seen.Object.Live(c.NowMS())) > 1
 		req.resumesBlind = req.resumesBlind || isUnfinished && req.isTimely() && req.Age > 0
 	}
 	return req

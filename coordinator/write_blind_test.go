@@ -232,7 +232,7 @@ func TestDelayedBlindWriteIsNotResumed(t *testing.T) {
 					retry = node.asRetryAfterRingChange(ctx, write, began)
 				}
 
-				ref, pl, _ := node.place("b", "k")
+				ref, pl, _ := node.Place("b", "k")
 				if _, err := node.coordinate(ctx, ref, pl, retry); err != nil && err != object.ErrLateAttempt {
 					t.Fatal(err)
 				}
@@ -290,21 +290,22 @@ func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 		c.mustPut(c.IDs[1], plainReq("k", "before"))
 		c.setFault(c.IDs[0], healthy)
 
-		ref, pl, err := c.nodes[c.IDs[0]].place("b", "k")
+		ref, pl, err := c.nodes[c.IDs[0]].Place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		p := c.nodes[c.IDs[0]].newPut(ref, pl, plainReq("k", "mine"), ownerIndex(pl, c.IDs[0]), false)
-		p.blind = true
+		a := attempt{c: c.nodes[c.IDs[0]], ref: ref, pl: pl, req: plainReq("k", "mine"), typ: datatype.Siblings.Type()}
+		a.self = ownerIndex(pl, c.IDs[0])
+		p := a.newPut()
+		p.wantsConcurrent = true
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 
-		res, err := p.run(ctx, func() (object.WriteResult, error) {
-			return p.apply(ctx, datatype.Siblings.Type(), datatype.Plan{})
-		})
-		if err != nil || len(p.concurrent) == 0 {
-			t.Fatalf("found %d, error %v", len(p.concurrent), err)
+		res, err := p.run(ctx, p.apply)
+		if err != nil || len(p.reported) == 0 {
+			t.Fatalf("found %d, error %v", len(p.reported), err)
 		}
 
 		next := putReq("k", "next", Consistency{Strict: true})
@@ -312,8 +313,7 @@ func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 		c.mustPut(c.IDs[2], next)
 		synctest.Wait()
 		o, _ := c.stores[c.IDs[2]].Get(ref)
-		p.concurrent = []object.Object{o.WithoutValues()}
-		if _, err := p.supersedeConcurrent(ctx, res); err != nil {
+		if _, err := p.supersedeConcurrent(ctx, res, []object.Object{o.WithoutValues()}); err != nil {
 			t.Fatal(err)
 		}
 
@@ -384,7 +384,7 @@ func foreignRetry(t *testing.T, w Write, actor version.Actor) object.Object {
 // resulting object, which must have only the value of w.
 func putOverMissed(t *testing.T, w Write, missed object.Object, through int) object.Object {
 	c := newCluster(t, 3, nil)
-	ref, _, _ := c.nodes[c.IDs[0]].place("b", "k")
+	ref, _, _ := c.nodes[c.IDs[0]].Place("b", "k")
 
 	for _, id := range slices.Delete(slices.Clone(c.IDs), through, through+1) {
 		if _, err := c.stores[id].Merge(ref, missed); err != nil {
@@ -561,7 +561,7 @@ func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 				c := newCluster(t, 3, func(o *Options) { o.ReadRepair = false })
 				c.mustPut(c.IDs[1], plainReq("k", "old"))
 				synctest.Wait()
-				ref, pl, err := c.nodes[c.IDs[0]].place("b", "k")
+				ref, pl, err := c.nodes[c.IDs[0]].Place("b", "k")
 				if err != nil {
 					t.Fatal(err)
 				}

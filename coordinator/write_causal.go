@@ -26,7 +26,7 @@ func (causalProtocol) begin(
 
 	seen, found, err := c.readContext(ctx, &w, plan)
 	if err == nil {
-		_, err = c.orderAttempt(&w, datatype.Causal, seen.Object, c.nowMS())
+		_, err = c.orderAttempt(&w, datatype.Causal, seen.Object, c.NowMS())
 	}
 	if err != nil || found || !plan.SkipIfAbsent {
 		return w, nil, err
@@ -53,7 +53,7 @@ func (causalProtocol) runAtOwner(ctx context.Context, a *attempt) (PutResult, er
 
 // runAtFallback stores the client's value in a hint, and replicates the hint.
 func (causalProtocol) runAtFallback(ctx context.Context, a *attempt) (PutResult, error) {
-	a.target.NowMS = a.c.nowMS()
+	a.target.NowMS = a.c.NowMS()
 
 	return a.newPut().run(ctx, func(context.Context) (object.WriteResult, error) {
 		if err := a.req.checkWindow(); err != nil { // A fallback cannot know of later writes.
@@ -159,7 +159,7 @@ func (c *Coordinator) readContext(
 	get.checkWriteQuorum = true
 
 	all := false
-	now := c.nowMS()
+	now := c.NowMS()
 	if req.hasWindow() {
 		now = min(now, c.windowEndMS(req))
 	}
@@ -210,7 +210,7 @@ func (c *Coordinator) readContext(
 }
 
 func (c *Coordinator) mayHaveValue(seen GetResult) bool {
-	return len(seen.Object.Live(c.nowMS())) > 0 || !seen.Object.Absent() && !seen.onWriteQuorum
+	return len(seen.Object.Live(c.NowMS())) > 0 || !seen.Object.Absent() && !seen.onWriteQuorum
 }
 
 // dotsAfterFirstAttempt returns the dots of the values in o that a retried write must not

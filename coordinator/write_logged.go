@@ -142,7 +142,7 @@ func (a *attempt) readPrior(ctx context.Context, lookup *recordLookup) error {
 	// A client that asks for a single replica while a majority is up has chosen to miss writes.
 	owners := res.Received - res.Hinted
 	switch {
-	case res.hasOwnerMajority, owners >= res.Required && a.pl.OwnerMajority().IsMetBy(a.c.isUsable):
+	case res.hasOwnerMajority, owners >= res.Required && a.pl.OwnerMajority().IsMetBy(a.c.peers.IsUsable):
 		a.target.Reach = datatype.ReachedMajority
 	case owners > 0 || !a.asFallback:
 		a.target.Reach = min(a.target.Reach, datatype.ReachedMinority)

@@ -85,7 +85,7 @@ func (a *attempt) mayOmitRead() bool {
 		return false
 	}
 
-	isUnusable := func(id ring.NodeID) bool { return !c.isUsable(id) }
+	isUnusable := func(id ring.NodeID) bool { return !c.peers.IsUsable(id) }
 	if c.isSloppy(cons) && slices.ContainsFunc(a.pl.Owners, isUnusable) {
 		return false // A hint would count towards the quorum, but reports nothing.
 	}
@@ -93,7 +93,7 @@ func (a *attempt) mayOmitRead() bool {
 	// The responsive owners must be a majority, and enough for W.
 	d := ring.Demand{Size: cons.WriteDemand().Size, Owners: a.pl.OwnerMajority().Needed, IsSloppy: c.isSloppy(cons)}
 	return v.ReadQuorum(a.pl, d).IsMetBy(func(id ring.NodeID) bool {
-		return id == c.self || c.isUsable(id) && c.hasRespondedWithin(id, majorityFreshness)
+		return id == c.self || c.peers.IsUsable(id) && c.peers.HasRespondedWithin(id, majorityFreshness)
 	})
 }
 
@@ -120,7 +120,7 @@ func (a *attempt) finishOverwrite(ctx context.Context, done PutResult, reported 
 		reported = append(reported, a.prior)
 	}
 
-	t := a.c.properties(a.ref.Bucket).Mode.Overwriter()
+	t := a.c.replica.Properties(a.ref.Bucket).Mode.Overwriter()
 	var missed object.Object
 	order := crdt.OrderCorrect
 	for _, o := range reported {
@@ -188,7 +188,7 @@ func (a *attempt) runSecondRound(ctx context.Context, done PutResult, missed obj
 // is in order once a quorum has stored a successor that the missed writes do not hide. A successor
 // that is hidden too needs time for its own second round.
 func (a *attempt) replicateSuccessor(ctx context.Context, done PutResult, read, missed object.Object) error {
-	t := a.c.properties(a.ref.Bucket).Mode.Overwriter()
+	t := a.c.replica.Properties(a.ref.Bucket).Mode.Overwriter()
 
 	for delay := time.Millisecond; ; delay *= 2 {
 		w, err := a.c.replica.Merge(a.ref, a.pl.Hash, read)

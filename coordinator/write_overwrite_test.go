@@ -13,6 +13,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc/rpctest"
 	"starling/store/datatype/crdt"
 	"starling/store/object"
@@ -119,7 +120,7 @@ func TestSecondRoundDoesNotUndoALaterWrite(t *testing.T) {
 				// responded.
 				time.Sleep(1495 * time.Millisecond)
 				for _, id := range c.owners("k")[1:] {
-					_ = c.nodes[owner].trackCall(t.Context(), id, opRead, func() error { return nil })
+					_ = c.nodes[owner].trackCall(t.Context(), id, peers.OpRead, func() error { return nil })
 				}
 
 				outcome := c.setWithLateReports("hidden", 10*time.Millisecond)

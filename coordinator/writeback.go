@@ -114,13 +114,13 @@ func (w *writeBack) send(ctx context.Context) {
 	for _, id := range w.voters {
 		switch {
 		case w.tally.HasVoted(id):
-		case c.isDown(id) && !slices.Contains(w.responsive, id):
+		case c.peers.IsDown(id) && !slices.Contains(w.responsive, id):
 			w.report(ReplicaError{id, errDown})
-		case !c.tasks.start(1):
+		case !c.tasks.Start(1):
 			w.report(ReplicaError{id, rpc.ErrNotReady})
 		default:
-			c.tasks.spawn(func() {
-				defer c.tasks.done(1)
+			c.tasks.Spawn(func() {
+				defer c.tasks.Done(1)
 				w.results <- ReplicaError{id, c.replicateTo(ctx, id, w.req, w.ownBytes)}
 			})
 		}
@@ -164,15 +164,15 @@ func (w *writeBack) startHint(ctx context.Context) <-chan ReplicaError {
 	w.fallbacks, req.HintFor = w.fallbacks[1:], w.needHints[0]
 
 	result := make(chan ReplicaError, 2)
-	if !c.tasks.start(1) {
+	if !c.tasks.Start(1) {
 		result <- ReplicaError{fallback, rpc.ErrNotReady}
 		return result
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 	stop := context.AfterFunc(ctx, func() { result <- ReplicaError{fallback, ctx.Err()} })
-	c.tasks.spawn(func() {
-		defer c.tasks.done(1)
+	c.tasks.Spawn(func() {
+		defer c.tasks.Done(1)
 		defer cancel()
 		defer stop()
 		err := c.replicateTo(ctx, fallback, req, w.ownBytes)

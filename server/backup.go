@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/server/backup"
 	"starling/server/backup/archive"
 	"starling/server/health/diagnosis"
@@ -60,14 +61,14 @@ func (r registers) Decide(ctx context.Context, bucket, key string, c register.Ch
 }
 
 func (r registers) Empty(ctx context.Context, bucket string) (bool, error) {
-	return coordinator.IsBucketEmpty(ctx, r.n.lister.List, bucket, coordinator.LevelQuorum)
+	return listing.IsBucketEmpty(ctx, r.n.lister.List, bucket, coordinator.LevelQuorum)
 }
 
 func (r registers) ExpiringKeys(ctx context.Context, bucket, after string) (keys []string, next string, err error) {
-	page, err := r.n.lister.List(ctx, coordinator.ListRequest{
+	page, err := r.n.lister.List(ctx, listing.Request{
 		Bucket:      bucket,
 		After:       after,
-		Limit:       coordinator.MaxListLimit,
+		Limit:       listing.MaxLimit,
 		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum},
 	})
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -278,7 +279,7 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 		}
 	}
 
-	switch empty, err := coordinator.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
+	switch empty, err := listing.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
 	case errors.Is(err, replica.ErrGone):
 		return errSuperseded
 	// Do not wrap err. A wrapped timeout would be reported as an unknown outcome, but nothing has
@@ -339,11 +340,11 @@ func (n *Node) hasMovingKeys(ctx context.Context, r bucket.Record) (_ bool, err 
 		}
 
 		for span := (object.Span{}); ctx.Err() == nil; {
-			rows, err := list.Read(uint32(p), span, coordinator.MaxListLimit)
+			rows, err := list.Read(uint32(p), span, listing.MaxLimit)
 			if found := slices.ContainsFunc(rows, isLive); found || err != nil {
 				return found, err
 			}
-			if len(rows) < coordinator.MaxListLimit {
+			if len(rows) < listing.MaxLimit {
 				break
 			}
 			span = span.Past(rows[len(rows)-1].Ref.Key)

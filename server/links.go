@@ -6,6 +6,7 @@ import (
 
 	"starling/antientropy/gc"
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/server/link"
 	"starling/store/bucket"
@@ -63,7 +64,7 @@ func (n *Node) isEmptyForLink(ctx context.Context, r bucket.Record) (bool, error
 	if _, err := (epoch{n}).Bump(ctx); err != nil {
 		return false, err
 	}
-	return coordinator.IsBucketEmpty(ctx, n.lister.List, r.StoredName(), coordinator.LevelAll)
+	return listing.IsBucketEmpty(ctx, n.lister.List, r.StoredName(), coordinator.LevelAll)
 }
 
 // linkCluster implements [link.Cluster].

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/ring/ringtest"
@@ -25,7 +26,7 @@ import (
 type listWorld struct {
 	view        *ring.View
 	stores      map[ring.NodeID]*store.Store
-	listers     map[ring.NodeID]*coordinator.Lister
+	listers     map[ring.NodeID]*listing.Lister
 	calls, rows atomic.Int64
 }
 
@@ -50,9 +51,9 @@ func (l countedList) Read(partition uint32, span object.Span, limit int) ([]obje
 	return rows, err
 }
 
-func newListWorld(b *testing.B) (*listWorld, *coordinator.Lister) {
+func newListWorld(b *testing.B) (*listWorld, *listing.Lister) {
 	b.Helper()
-	w := &listWorld{stores: map[ring.NodeID]*store.Store{}, listers: map[ring.NodeID]*coordinator.Lister{}}
+	w := &listWorld{stores: map[ring.NodeID]*store.Store{}, listers: map[ring.NodeID]*listing.Lister{}}
 	var members []ring.Member
 	for i := range 5 {
 		members = append(members, ring.Member{ID: ring.NodeID{byte(i + 1)}, Weight: 100})
@@ -93,9 +94,9 @@ func newListWorld(b *testing.B) (*listWorld, *coordinator.Lister) {
 
 		running.Go(func() { _ = c.Run(ctx) })
 		w.stores[m.ID] = s
-		w.listers[m.ID], err = coordinator.NewLister(coordinator.ListerOptions{
+		w.listers[m.ID], err = listing.New(listing.Options{
 			Coordinator: c,
-			Store: func(bucket, prefix string) (coordinator.ListReader, error) {
+			Store: func(bucket, prefix string) (listing.Reader, error) {
 				l, err := s.List(bucket, prefix)
 				return countedList{l, w}, err
 			},
@@ -142,7 +143,7 @@ func BenchmarkListPage(b *testing.B) {
 	}
 }
 
-func (w *listWorld) bench(b *testing.B, l *coordinator.Lister, values bool) {
+func (w *listWorld) bench(b *testing.B, l *listing.Lister, values bool) {
 	w.calls.Store(0)
 	w.rows.Store(0)
 	after := ""
@@ -151,7 +152,7 @@ func (w *listWorld) bench(b *testing.B, l *coordinator.Lister, values bool) {
 	for b.Loop() {
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		page, err := l.List(ctx, coordinator.ListRequest{Bucket: "b", After: after, Limit: 100, Values: values})
+		page, err := l.List(ctx, listing.Request{Bucket: "b", After: after, Limit: 100, Values: values})
 		cancel()
 		if err != nil || page.More && len(page.Entries) != 100 {
 			b.Fatalf("%d keys, %v", len(page.Entries), err)

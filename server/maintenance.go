@@ -16,7 +16,7 @@ func (n *Node) assembleMaintenance() (err error) {
 		Damage:      n.damage,
 		HasJoined:   n.participating.Load,
 		NextEpoch:   n.nextEpoch,
-		ReadRecords: n.coord.ReadOperations,
+		ReadRecords: n.coord.ReadRecords,
 		PeerName:    n.peerName,
 		Logger:      n.log,
 	})

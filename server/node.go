@@ -20,8 +20,11 @@ import (
 	"starling/config"
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/census"
 	"starling/coordinator/feed"
 	"starling/coordinator/hint"
+	"starling/coordinator/listing"
+	"starling/coordinator/watch"
 	"starling/gossip"
 	"starling/gossip/clock"
 	"starling/gossip/state"
@@ -77,9 +80,9 @@ type Node struct {
 	admission      *admit.Controller
 	coord          *coordinator.Coordinator
 	tracer         *trace.Tracer
-	lister         *coordinator.Lister
-	census         *coordinator.Census
-	watcher        *coordinator.Watcher
+	lister         *listing.Lister
+	census         *census.Census
+	watcher        *watch.Watcher
 	feeds          *feed.Service
 	links          *link.Service
 	drainer        *hint.Drainer
@@ -274,11 +277,11 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 
-	n.census = coordinator.NewCensus(n.coord, n.store)
-	n.lister, err = coordinator.NewLister(coordinator.ListerOptions{
+	n.census = census.New(n.coord, n.store)
+	n.lister, err = listing.New(listing.Options{
 		Coordinator: n.coord,
 		Store:       n.openList,
-		MaxReaders:  n.shareOfMemory(8, coordinator.ScanRows*int(n.cfg.MaxValueBytes), 1),
+		MaxReaders:  n.shareOfMemory(8, listing.ScanRows*int(n.cfg.MaxValueBytes), 1),
 	})
 	if err != nil {
 		return err
@@ -290,7 +293,7 @@ func (n *Node) assemble() (err error) {
 		Mover:          n.coord,
 		Pressure:       n.pressure,
 		BytesPerSecond: n.cfg.HintsBytesPerSecond,
-		Members:        n.coord.OtherMembers,
+		Members:        n.coord.Node().Health.OtherMembers,
 		Logger:         n.log,
 		Metrics:        n.registry,
 		PeerName:       n.peerName,
@@ -374,7 +377,7 @@ func (n *Node) hasCrashed() bool {
 // assembleFrontends creates the HTTP and Redis servers, and registers the remaining metrics. The
 // components that the servers call must already exist.
 func (n *Node) assembleFrontends(connections int) (err error) {
-	n.watcher, err = coordinator.NewWatcher(coordinator.WatcherOptions{
+	n.watcher, err = watch.New(watch.Options{
 		Coordinator: n.coord,
 		MaxKeys:     n.admission.Waits.Limit(),
 		Metrics:     n.registry,

@@ -9,6 +9,7 @@ import (
 
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -177,7 +178,7 @@ func (n *Node) verifiedTime() time.Time {
 }
 
 // openList opens a reader over this node's keys in a bucket that start with prefix.
-func (n *Node) openList(bucket, prefix string) (coordinator.ListReader, error) {
+func (n *Node) openList(bucket, prefix string) (listing.Reader, error) {
 	l, err := n.store.List(bucket, prefix)
 	if err != nil {
 		return nil, err // avoid returning a non-nil interface that holds a nil pointer

@@ -58,7 +58,7 @@ func (n *Node) handOverPartition(ctx context.Context, partition ring.PartitionVe
 	if err := n.reclaimer.HandOver(ctx, partition, owners); err != nil {
 		return err
 	}
-	return n.coord.PushOperations(ctx, partition, owners)
+	return n.coord.PushRecords(ctx, partition, owners)
 }
 
 // copyPartitionState copies the idempotency records and the lists of lost keys for the given
@@ -73,7 +73,7 @@ func (n *Node) copyPartitionState(
 	if err := n.healer.InheritLosses(callCtx, owner, partitions); err != nil {
 		return nil, err
 	}
-	return n.coord.ImportOperations(ctx, owner, partitions)
+	return n.coord.ImportRecords(ctx, owner, partitions)
 }
 
 // transferProgress returns the progress of bootstrapping this node's partitions, in bytes.

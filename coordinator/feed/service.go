@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -50,9 +51,9 @@ type Options struct {
 	Replica *replica.Replica
 	Cluster Cluster
 	Peers   rpc.Caller
-	// Get is [coordinator.Coordinator.GetStable], and List is [coordinator.Lister.List].
+	// Get is [coordinator.Coordinator.GetStable], and List is [listing.Lister.List].
 	Get  func(ctx context.Context, bucket, key string, via ring.NodeID) (coordinator.GetResult, error)
-	List func(context.Context, coordinator.ListRequest) (coordinator.ListPage, error)
+	List func(context.Context, listing.Request) (listing.Page, error)
 	// Now returns the cluster's agreed time, or the Unix epoch while that is unknown.
 	Now     func() time.Time
 	Metrics prometheus.Registerer

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/internal/rpc"
 	"starling/store"
 	"starling/store/bucket"
@@ -21,7 +22,7 @@ const (
 	// isolationTimeout is how long a stream continues while half of the members are unreachable.
 	isolationTimeout = 10 * time.Second
 	// snapshotPageKeys is the number of keys in each listing of the snapshot.
-	snapshotPageKeys = coordinator.MaxListLimit
+	snapshotPageKeys = listing.MaxLimit
 )
 
 // A Change is the current state of a key.
@@ -96,7 +97,7 @@ type Stream struct {
 	// snapshot holds the rest of snapshotPage, which is the listing that is being delivered, or
 	// nil.
 	snapshot     queue
-	snapshotPage *coordinator.ListPage
+	snapshotPage *listing.Page
 
 	// window is the number of keys to read for the next batch.
 	window    int
@@ -261,11 +262,11 @@ func (st *Stream) listSnapshotPage(ctx context.Context) {
 	// back.
 	from, to := st.req.partitionRange(st.s.opts.Replica.View().Ring().Config().Partitions)
 	if from == to {
-		st.snapshotPage = &coordinator.ListPage{}
+		st.snapshotPage = &listing.Page{}
 		return
 	}
 
-	page, err := st.s.opts.List(ctx, coordinator.ListRequest{
+	page, err := st.s.opts.List(ctx, listing.Request{
 		Bucket: st.record.StoredName(),
 		Prefix: st.req.Prefix,
 		After:  st.cursor.snapshotAfter,
@@ -287,7 +288,7 @@ func (st *Stream) listSnapshotPage(ctx context.Context) {
 	for _, e := range page.Entries {
 		q.entries = append(q.entries, store.JournalEntry{Key: e.Ref.Key})
 	}
-	st.snapshotPage = &coordinator.ListPage{More: page.More, Next: page.Next}
+	st.snapshotPage = &listing.Page{More: page.More, Next: page.Next}
 }
 
 // advanceSnapshot moves the cursor past the keys of the snapshot that have been read, and reports

@@ -112,3 +112,38 @@ func (p *Pool) markIdle(next chan Task) bool {
 	}
 	return true
 }
+
+// A Group tracks tasks that outlive the request that started them, and has a pool to run them on.
+// Unlike a [sync.WaitGroup], it rejects new tasks once it is closed. The zero value is ready for use.
+type Group struct {
+	Pool Pool
+
+	mu     sync.Mutex
+	closed bool
+	tasks  sync.WaitGroup
+}
+
+// Start registers n tasks, or returns false if g is closed. Each task must be ended with Done.
+func (g *Group) Start(n int) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if !g.closed {
+		g.tasks.Add(n)
+	}
+	return !g.closed
+}
+
+// Done ends n tasks.
+func (g *Group) Done(n int) { g.tasks.Add(-n) }
+
+// Spawn runs f, which must belong to a registered task, on the pool.
+func (g *Group) Spawn(f Func) { g.Pool.Go(f) }
+
+// CloseAndWait closes g, and waits until its tasks have ended.
+func (g *Group) CloseAndWait() {
+	g.mu.Lock()
+	g.closed = true
+	g.mu.Unlock()
+	g.tasks.Wait()
+}

@@ -20,6 +20,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
 	"starling/ring"
@@ -259,7 +260,7 @@ type sortedKeys struct {
 	listed func()
 }
 
-func (l *sortedKeys) List(_ context.Context, req coordinator.ListRequest) (page coordinator.ListPage, _ error) {
+func (l *sortedKeys) List(_ context.Context, req listing.Request) (page listing.Page, _ error) {
 	defer l.listed()
 	for _, key := range l.keys {
 		switch {

@@ -8,15 +8,15 @@ import (
 	"strings"
 
 	"starling/client"
-	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/census"
 	"starling/server/auth/registry"
 )
 
-// Census counts the keys in buckets. It is implemented by [coordinator.Census].
+// Census counts the keys in buckets. It is implemented by [census.Census].
 type Census interface {
 	// Count returns one page of per-bucket key counts. It must return when ctx is done.
-	Count(ctx context.Context, req coordinator.CensusRequest) (coordinator.CensusPage, error)
+	Count(ctx context.Context, req census.Request) (census.Page, error)
 }
 
 // getBuckets lists the buckets that have been declared or dropped. With the count parameter, it
@@ -41,7 +41,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 			truncate(after)))
 	}
 
-	var page coordinator.CensusPage
+	var page census.Page
 	if counted {
 		var p *problem
 		if page, p = s.count(r, grants); p != nil {
@@ -80,10 +80,10 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 // count counts the keys in each bucket that the caller has permission to list completely.
-func (s *Server) count(r *http.Request, grants registry.Grants) (page coordinator.CensusPage, _ *problem) {
+func (s *Server) count(r *http.Request, grants registry.Grants) (page census.Page, _ *problem) {
 	query := r.URL.Query()
 	countMode := query.Get("count")
-	req := coordinator.CensusRequest{
+	req := census.Request{
 		Patterns: grants.WholeBuckets(client.RightList),
 		After:    query.Get("after"),
 		Exact:    countMode == "exact",

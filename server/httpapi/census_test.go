@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"starling/client"
-	"starling/coordinator"
+	"starling/coordinator/census"
 	"starling/internal/certs"
 	"starling/store/bucket"
 )
@@ -17,7 +17,7 @@ import (
 // namedCensus counts one key in each of its buckets, two buckets per page.
 type namedCensus []string
 
-func (c namedCensus) Count(_ context.Context, req coordinator.CensusRequest) (page coordinator.CensusPage, _ error) {
+func (c namedCensus) Count(_ context.Context, req census.Request) (page census.Page, _ error) {
 	for _, name := range c {
 		switch {
 		case name <= req.After ||
@@ -25,7 +25,7 @@ func (c namedCensus) Count(_ context.Context, req coordinator.CensusRequest) (pa
 		case len(page.Buckets) == 2:
 			page.Next = page.Buckets[1].Name
 		default:
-			page.Buckets = append(page.Buckets, coordinator.BucketCount{
+			page.Buckets = append(page.Buckets, census.BucketCount{
 				Name:      name,
 				Keys:      1,
 				Bytes:     9,

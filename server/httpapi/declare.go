@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -165,7 +166,7 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, old bucket.Record, n
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
+	empty, err := listing.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
 
 	// Another client may have declared the same properties and written a key during the listing.
 	if current := s.opts.Cluster.Map().Buckets.Find(old.Name); current.Declared && current.Properties == next {
@@ -180,7 +181,7 @@ func (s *Server) checkEmpty(ctx context.Context, old bucket.Record, next bucket.
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
+	empty, err := listing.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
 	current := s.opts.Cluster.Map()
 	switch r := current.Buckets.Find(old.Name); {
 	case empty, r.Declared && r != old: // A concurrent request may have made the same declaration.
@@ -245,7 +246,7 @@ func (s *Server) checkNoExpiredSiblings(ctx context.Context, old bucket.Record, 
 // is none, and the number of keys that it has checked. Without a quorum, it reads single replicas.
 func (s *Server) findExpiredSibling(ctx context.Context, stored string) (key string, checked int, _ error) {
 	isExpired := func(v object.Sibling) bool { return !v.Tombstone && v.Expired(s.opts.Now().UnixMilli()) }
-	req := coordinator.ListRequest{Bucket: stored, Limit: coordinator.MaxListLimit}
+	req := listing.Request{Bucket: stored, Limit: listing.MaxLimit}
 	req.Consistency.Level = coordinator.LevelQuorum
 
 	for {

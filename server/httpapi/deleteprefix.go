@@ -12,6 +12,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/internal/words"
 	"starling/store/datatype"
 )
@@ -24,7 +25,7 @@ import (
 
 // prefixDelete holds the state of a request that deletes the keys with a prefix.
 type prefixDelete struct {
-	listing
+	listRequest
 	deadline time.Time
 	cursor   string
 	result   client.DeletedKeysDocument
@@ -158,7 +159,7 @@ func (s *Server) deletePages(d *prefixDelete) *problem {
 // cursor.
 func (s *Server) deletePage(d *prefixDelete) *problem {
 	d.useRemainingTime()
-	page, release, p := s.fetchPage(&d.listing, d.cursor, coordinator.MaxListLimit)
+	page, release, p := s.fetchPage(&d.listing, d.cursor, listing.MaxLimit)
 	if p != nil {
 		return p
 	}

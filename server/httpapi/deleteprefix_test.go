@@ -12,6 +12,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/listing"
 	"starling/internal/certs"
 	"starling/internal/rpc"
 	"starling/store/bucket"
@@ -114,8 +115,8 @@ func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
 type unconfirmedDelete struct{ *deletableKeys }
 
 func (l unconfirmedDelete) List(
-	ctx context.Context, req coordinator.ListRequest,
-) (page coordinator.ListPage, err error) {
+	ctx context.Context, req listing.Request,
+) (page listing.Page, err error) {
 	if req.IncludeUnconfirmed {
 		page, err = l.deletableKeys.List(ctx, req)
 		page.Unconfirmed = []string{"k"}

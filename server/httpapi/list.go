@@ -15,8 +15,8 @@ import (
 	"unicode/utf8"
 
 	"starling/client"
-	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -25,10 +25,10 @@ import (
 // listRoute is the route that lists a bucket's keys, or deletes them by prefix.
 const listRoute = "/v1/buckets/{bucket}/keys"
 
-// Lists lists the keys of a bucket in pages. It is implemented by [coordinator.Lister].
+// Lists lists the keys of a bucket in pages. It is implemented by [listing.Lister].
 type Lists interface {
 	// List returns one page of keys. It must return when ctx is done.
-	List(ctx context.Context, req coordinator.ListRequest) (coordinator.ListPage, error)
+	List(ctx context.Context, req listing.Request) (listing.Page, error)
 }
 
 const (
@@ -36,13 +36,13 @@ const (
 	// reserved if the page includes values. The reservation counts towards max_inflight_bytes until
 	// the page has been sent.
 	listBytes      = 512 << 10
-	listValueBytes = 2 * coordinator.MaxListBytes
+	listValueBytes = 2 * listing.MaxBytes
 	// smallPageBytes is the size of a page that a range read expects at first.
 	smallPageBytes = 128 << 10
 )
 
-// listing holds the state of a request that lists keys.
-type listing struct {
+// listRequest holds the state of a request that lists keys.
+type listRequest struct {
 	*keyRequest
 	want listParams
 	form responseFormat
@@ -50,7 +50,7 @@ type listing struct {
 
 // listKeys handles a GET request for a bucket's keys.
 func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
-	var l listing
+	var l listRequest
 	admit := func(q *keyRequest) *problem {
 		l.keyRequest = q
 		return s.admitListing(&l)
@@ -66,7 +66,7 @@ func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 }
 
 // admitListing authorizes and validates a list request, and assigns it to its tenant.
-func (s *Server) admitListing(q *listing) (p *problem) {
+func (s *Server) admitListing(q *listRequest) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
 	}
@@ -91,7 +91,7 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 
 	q.params.timeout = s.opts.DefaultTimeout
 	q.want.limit = defaultListLimit
-	maxLimit := coordinator.MaxListLimit
+	maxLimit := listing.MaxLimit
 	if q.form == formatOther {
 		q.want.limit, maxLimit = 0, maxStreamLimit
 	}
@@ -157,12 +157,12 @@ func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
 
 // fetchPage returns the next page of at most limit keys. On success, the caller must call release
 // to free the bytes reserved for the page.
-func (s *Server) fetchPage(q *listing, cursor string, limit int) (_ coordinator.ListPage, release func(), _ *problem) {
+func (s *Server) fetchPage(q *listRequest, cursor string, limit int) (_ listing.Page, release func(), _ *problem) {
 	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
 	defer cancel()
 
 	span := q.want.span.Past(cursor)
-	req := coordinator.ListRequest{
+	req := listing.Request{
 		After:              span.After,
 		Before:             span.Before,
 		Reverse:            span.Reverse,
@@ -193,29 +193,29 @@ func (s *Server) fetchPage(q *listing, cursor string, limit int) (_ coordinator.
 
 // fetchReserved implements fetchPage with a reservation of held bytes.
 func (s *Server) fetchReserved(
-	ctx context.Context, q *listing, req coordinator.ListRequest, held int64,
-) (_ coordinator.ListPage, release func(), _ *problem) {
+	ctx context.Context, q *listRequest, req listing.Request, held int64,
+) (_ listing.Page, release func(), _ *problem) {
 	// Check permissions for every page, so that a revocation ends a running stream.
 	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.values)
 	if err != nil {
-		return coordinator.ListPage{}, nil, authProblem(err)
+		return listing.Page{}, nil, authProblem(err)
 	}
 
 	work := admit.Work{
 		Kind:  admit.Listing,
 		Keys:  req.Limit,
-		Bytes: held + s.opts.Admission.BucketRowBytes(q.bucket, coordinator.ScanRows),
+		Bytes: held + s.opts.Admission.BucketRowBytes(q.bucket, listing.ScanRows),
 	}
 	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange {
 		work.Kind = admit.RangeRead
 	}
 	if p := s.queue(q.keyRequest, work); p != nil {
-		return coordinator.ListPage{}, nil, p
+		return listing.Page{}, nil, p
 	}
 	defer q.ticket.EndScan()
 
 	if !q.buffers.Overdraw(held) {
-		return coordinator.ListPage{}, nil, s.bytesOverloaded(q.keyRequest)
+		return listing.Page{}, nil, s.bytesOverloaded(q.keyRequest)
 	}
 
 	q.reserved += held
@@ -225,9 +225,9 @@ func (s *Server) fetchReserved(
 		q.ticket.Release()
 	}
 
-	list := func() (coordinator.ListPage, error) {
+	list := func() (listing.Page, error) {
 		req.Bucket, req.Consistency = q.stored, q.consistency()
-		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, req)
+		return listing.Within(ctx, s.opts.Lists.List, prefixes, req)
 	}
 
 	page, err := list()
@@ -237,13 +237,13 @@ func (s *Server) fetchReserved(
 
 	if err != nil {
 		release()
-		return coordinator.ListPage{}, nil, s.problemOf(err, false, q.cluster)
+		return listing.Page{}, nil, s.problemOf(err, false, q.cluster)
 	}
 	return page, release, nil
 }
 
 // respondKeys responds with one page of keys.
-func (s *Server) respondKeys(q *listing) *problem {
+func (s *Server) respondKeys(q *listRequest) *problem {
 	page, release, p := s.fetchPage(q, q.want.span.Cursor(), q.want.limit)
 	if p != nil {
 		return p
@@ -279,12 +279,12 @@ func (s *Server) setListHeaders(q *keyRequest) {
 
 // streamKeys responds with one JSON line per key, fetching pages until it reaches the last key or
 // the limit. An error that occurs after the response has started is sent as the last line.
-func (s *Server) streamKeys(q *listing) *problem {
+func (s *Server) streamKeys(q *listRequest) *problem {
 	conn := http.NewResponseController(q)
 	cursor, remaining := q.want.span.Cursor(), q.want.limit
 	started := false
 	for {
-		limit := coordinator.MaxListLimit
+		limit := listing.MaxLimit
 		if q.want.limit > 0 {
 			limit = min(limit, remaining)
 		}
@@ -331,7 +331,7 @@ func (s *Server) stoppingProblem() *problem {
 }
 
 // sendLines writes a line for each key of a page.
-func (s *Server) sendLines(q *listing, page *coordinator.ListPage) error {
+func (s *Server) sendLines(q *listRequest, page *listing.Page) error {
 	var b bytes.Buffer
 	for i := range page.Entries {
 		key, ok := s.listedKey(q, &page.Entries[i])
@@ -508,7 +508,7 @@ const ndjsonType = "application/x-ndjson"
 
 // listedKey returns the JSON representation of a listed key. ok is false if the key's value has
 // expired since the page was fetched.
-func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument, ok bool) {
+func (s *Server) listedKey(q *listRequest, e *object.Entry) (doc client.KeyDocument, ok bool) {
 	if !q.want.values {
 		doc.Key, doc.KeyBase64 = splitTextOrBase64(e.Ref.Key)
 		return doc, true

@@ -16,6 +16,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/internal/rpc"
 	"starling/store/bucket"
 	"starling/store/object"
@@ -28,12 +29,12 @@ type memoryLists struct {
 	mu       sync.Mutex
 	objects  map[string]object.Object
 	pageSize int
-	asked    []coordinator.ListRequest
+	asked    []listing.Request
 	// onList, if set, can override the result.
 	onList func(ctx context.Context, n int) error
 }
 
-func (l *memoryLists) List(ctx context.Context, req coordinator.ListRequest) (coordinator.ListPage, error) {
+func (l *memoryLists) List(ctx context.Context, req listing.Request) (listing.Page, error) {
 	l.mu.Lock()
 	l.asked = append(l.asked, req)
 	n := len(l.asked)
@@ -41,7 +42,7 @@ func (l *memoryLists) List(ctx context.Context, req coordinator.ListRequest) (co
 
 	if l.onList != nil {
 		if err := l.onList(ctx, n); err != nil {
-			return coordinator.ListPage{}, err
+			return listing.Page{}, err
 		}
 	}
 
@@ -54,7 +55,7 @@ func (l *memoryLists) List(ctx context.Context, req coordinator.ListRequest) (co
 	}
 
 	slices.SortFunc(keys, span.Compare)
-	page := coordinator.ListPage{}
+	page := listing.Page{}
 	for _, key := range keys {
 		if len(page.Entries) == min(req.Limit, l.pageSize) {
 			page.More = true
@@ -70,7 +71,7 @@ func (l *memoryLists) List(ctx context.Context, req coordinator.ListRequest) (co
 	return page, nil
 }
 
-func (l *memoryLists) last() coordinator.ListRequest {
+func (l *memoryLists) last() listing.Request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.asked[len(l.asked)-1]
@@ -93,7 +94,7 @@ func listedObject(n uint64, values ...string) (o object.Object) {
 
 // serveLists serves objects of bucket b.
 func serveLists(t *testing.T, objects map[string]object.Object, change ...func(*Options)) (*fixture, *memoryLists) {
-	l := &memoryLists{objects: objects, pageSize: coordinator.MaxListLimit}
+	l := &memoryLists{objects: objects, pageSize: listing.MaxLimit}
 	return serve(t, append([]func(*Options){func(o *Options) { o.Lists = l }}, change...)...), l
 }
 

@@ -15,6 +15,7 @@ import (
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/coordinator/hint"
+	"starling/coordinator/watch"
 	"starling/gossip/state"
 	"starling/gossip/topology"
 	"starling/internal/throttle"
@@ -149,7 +150,7 @@ type Options struct {
 	KV            KV
 	Cluster       Cluster
 	Batches       Batches
-	Watcher       *coordinator.Watcher
+	Watcher       *watch.Watcher
 	Feeds         Feeds
 	Lists         Lists
 	Census        Census

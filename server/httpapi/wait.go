@@ -12,6 +12,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/watch"
 	"starling/internal/words"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -84,7 +85,7 @@ func (s *Server) wait(q *keyRequest) *problem {
 	}
 
 	for {
-		watch, err := s.opts.Watcher.Watch(
+		w, err := s.opts.Watcher.Watch(
 			coordinator.GetRequest{
 				Bucket:      q.stored,
 				Key:         q.key,
@@ -97,8 +98,8 @@ func (s *Server) wait(q *keyRequest) *problem {
 			return s.problemOf(err, false, q.cluster)
 		}
 
-		changed, last := s.awaitChange(q, watch, until)
-		watch.Close()
+		changed, last := s.awaitChange(q, w, until)
+		w.Close()
 
 		// The grant may have been revoked during the wait. This check follows the read, so it
 		// covers every value that the read can have seen.
@@ -134,26 +135,26 @@ func (q *keyRequest) waitConsistency() coordinator.Consistency {
 // one reading, because only a read can show that the key has not changed since the client's
 // previous request.
 func (s *Server) awaitChange(
-	q *keyRequest, watch *coordinator.Watch, until time.Time,
-) (changed *coordinator.WatchResult, last unchangedResult) {
+	q *keyRequest, w *watch.Watch, until time.Time,
+) (changed *watch.Result, last unchangedResult) {
 	timer := time.NewTimer(q.params.timeout - q.ticket.Waited + overdueGrace)
 	defer timer.Stop()
 
 	var stopping, evicted <-chan struct{} // nil until the first reading
 	var idleSince time.Time
 	for {
-		var r *coordinator.WatchResult
+		var r *watch.Result
 		select {
-		case r = <-watch.C:
+		case r = <-w.C:
 		case <-stopping:
 		case <-evicted:
 		case <-timer.C:
 			if stopping == nil {
-				r = &coordinator.WatchResult{Err: context.DeadlineExceeded}
+				r = &watch.Result{Err: context.DeadlineExceeded}
 			}
 		case <-q.r.Context().Done():
 			if stopping == nil { // After the first reading, a disconnect does not count as a failure.
-				r = &coordinator.WatchResult{Err: context.Canceled}
+				r = &watch.Result{Err: context.Canceled}
 			}
 		}
 
@@ -178,7 +179,7 @@ func (s *Server) awaitChange(
 }
 
 // compare reports whether the request should keep waiting after a reading.
-func (s *Server) compare(q *keyRequest, r *coordinator.WatchResult) (_ unchangedResult, same bool) {
+func (s *Server) compare(q *keyRequest, r *watch.Result) (_ unchangedResult, same bool) {
 	if r.Err != nil {
 		return unchangedResult{}, false
 	}

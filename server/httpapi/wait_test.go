@@ -17,6 +17,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/watch"
 	"starling/internal/certs"
 	"starling/internal/clustertest"
 	"starling/internal/waittest"
@@ -37,7 +38,7 @@ func withWatcher(t *testing.T) func(*Options) {
 	return func(o *Options) { o.KV, o.Watcher, o.Now = kv, w, time.Now }
 }
 
-func startWatcher(t testing.TB, c *clustertest.Cluster) (*coordinator.Coordinator, *coordinator.Watcher) {
+func startWatcher(t testing.TB, c *clustertest.Cluster) (*coordinator.Coordinator, *watch.Watcher) {
 	kv, err := coordinator.New(coordinator.Options{
 		Replica:    c.Nodes[0].Replica,
 		Peers:      c.Nodes[0].Peers,
@@ -48,7 +49,7 @@ func startWatcher(t testing.TB, c *clustertest.Cluster) (*coordinator.Coordinato
 		t.Fatal(err)
 	}
 
-	w, err := coordinator.NewWatcher(coordinator.WatcherOptions{Coordinator: kv, MaxKeys: 10})
+	w, err := watch.New(watch.Options{Coordinator: kv, MaxKeys: 10})
 	if err != nil {
 		t.Fatal(err)
 	}

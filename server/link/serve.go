@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/coordinator"
+	"starling/coordinator/census"
 	"starling/coordinator/feed"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -303,8 +303,8 @@ func (s *Service) estimateKeys(ctx context.Context, name string) int64 {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 
-	page, err := s.opts.Census.Count(ctx, coordinator.CensusRequest{Patterns: []string{name}})
-	i := slices.IndexFunc(page.Buckets, func(b coordinator.BucketCount) bool { return b.Name == name })
+	page, err := s.opts.Census.Count(ctx, census.Request{Patterns: []string{name}})
+	i := slices.IndexFunc(page.Buckets, func(b census.BucketCount) bool { return b.Name == name })
 	if err == nil && i >= 0 {
 		return page.Buckets[i].Keys
 	}

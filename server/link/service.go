@@ -18,6 +18,7 @@ import (
 	"starling/antientropy/gc"
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/census"
 	"starling/coordinator/feed"
 	"starling/gossip/state"
 	"starling/internal/certs"
@@ -64,7 +65,7 @@ type Options struct {
 	Cluster     Cluster
 	Peers       rpc.Caller
 	Coordinator *coordinator.Coordinator
-	Census      *coordinator.Census
+	Census      *census.Census
 	Feeds       *feed.Service
 	// Collector returns the node's collector, or nil if the node must not purge.
 	Collector func() *gc.Collector

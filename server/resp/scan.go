@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -134,7 +134,7 @@ func (db *database) scanPage(at cursor, f filter) (found []string, next cursor, 
 		}
 
 		to := min(at.from+width, db.partitions)
-		switch found, err := db.collect([]string{bucket}, coordinator.ListRequest{From: at.from, To: to}, f, pages); {
+		switch found, err := db.collect([]string{bucket}, listing.Request{From: at.from, To: to}, f, pages); {
 		case errors.Is(err, errMorePages):
 		case to == db.partitions:
 			return found, cursor{bucket: at.bucket + 1}, err
@@ -161,7 +161,7 @@ func keys(c *conn, args [][]byte) error {
 		return err
 	}
 
-	found, err := c.db.collect(buckets, coordinator.ListRequest{}, filter{pattern: pattern}, unlimited)
+	found, err := c.db.collect(buckets, listing.Request{}, filter{pattern: pattern}, unlimited)
 	if err == nil {
 		c.out.texts(found)
 	}
@@ -175,7 +175,7 @@ func dbsize(c *conn, _ [][]byte) error {
 	}
 
 	n := 0
-	err = c.db.walk(buckets, coordinator.ListRequest{}, func(page coordinator.ListPage) error {
+	err = c.db.walk(buckets, listing.Request{}, func(page listing.Page) error {
 		defer c.release()
 		found, err := c.db.appendMatching(nil, page.Entries, filter{pattern: "*"})
 		n += len(found)
@@ -209,8 +209,8 @@ func flush(c *conn, args [][]byte) error {
 
 	wrote := false
 	for _, db := range all {
-		err := db.walk(db.buckets, coordinator.ListRequest{IncludeUnconfirmed: true},
-			func(page coordinator.ListPage) error {
+		err := db.walk(db.buckets, listing.Request{IncludeUnconfirmed: true},
+			func(page listing.Page) error {
 				// The caller's rights may have been revoked since the last page.
 				if err := c.authorize(args); err != nil {
 					return err
@@ -234,7 +234,7 @@ const pageBytes = 512 << 10
 
 // list reads one page of the keys that the caller may list in a bucket. It resets db.deadline, so
 // each page and the work on it get their own timeout.
-func (db *database) list(bucket string, req coordinator.ListRequest) (page coordinator.ListPage, err error) {
+func (db *database) list(bucket string, req listing.Request) (page listing.Page, err error) {
 	parts, err := db.c.listable(bucket, req.Prefix)
 	if err != nil {
 		return page, err
@@ -244,8 +244,8 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 	ticket.Release() // Release the previous page.
 	ticket.Tenant.Bucket = bucket
 
-	rows := opts.Admission.BucketRowBytes(bucket, coordinator.ScanRows)
-	work := admit.Work{Kind: admit.Listing, Keys: coordinator.MaxListLimit, Bytes: pageBytes + rows}
+	rows := opts.Admission.BucketRowBytes(bucket, listing.ScanRows)
+	work := admit.Work{Kind: admit.Listing, Keys: listing.MaxLimit, Bytes: pageBytes + rows}
 	if err := db.c.queue(work); err != nil {
 		return page, err
 	}
@@ -261,8 +261,8 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 	defer cancel()
 
 	req.Bucket, req.Consistency = db.resolveBucket(bucket)
-	req.Limit = coordinator.MaxListLimit
-	if page, err = coordinator.ListWithin(ctx, opts.Lists.List, parts, req); err != nil {
+	req.Limit = listing.MaxLimit
+	if page, err = listing.Within(ctx, opts.Lists.List, parts, req); err != nil {
 		return page, db.c.coordinatorError(err, false)
 	}
 
@@ -276,7 +276,7 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 }
 
 // walk visits all pages of a listing, bucket by bucket.
-func (db *database) walk(buckets []string, req coordinator.ListRequest, visit func(coordinator.ListPage) error) error {
+func (db *database) walk(buckets []string, req listing.Request, visit func(listing.Page) error) error {
 	if err := db.checkBucketModes(buckets...); err != nil {
 		return err
 	}
@@ -307,10 +307,10 @@ var errMorePages = errors.New("resp: listing exceeds the page limit")
 // collect returns all keys of a listing that match f. It returns errMorePages if the listing needs
 // more than the given number of pages.
 func (db *database) collect(
-	buckets []string, req coordinator.ListRequest, f filter, pages int,
+	buckets []string, req listing.Request, f filter, pages int,
 ) (found []string, err error) {
 	req.Prefix = f.pattern.prefix()
-	err = db.walk(buckets, req, func(page coordinator.ListPage) (err error) {
+	err = db.walk(buckets, req, func(page listing.Page) (err error) {
 		pages--
 		switch {
 		case pages == 0 && page.More:
@@ -340,10 +340,10 @@ func (db *database) appendMatching(found []string, entries []object.Entry, f fil
 	// Listings do not include values, so each key must be read to find its type.
 	hasOtherKind := make([]bool, len(keys))
 	if f.kind != "" {
-		listing := *db
-		listing.isListing = true
+		listed := *db
+		listed.isListing = true
 
-		err := listing.each(len(keys), func(db *database, i int) error {
+		err := listed.each(len(keys), func(db *database, i int) error {
 			v, err := db.peek([]byte(keys[i]))
 			hasOtherKind[i] = v.Kind == crdt.None || f.kind != v.Kind.String()
 			return err

@@ -18,6 +18,7 @@ import (
 
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/internal/certs"
 	"starling/internal/rpc"
@@ -35,9 +36,9 @@ type KV interface {
 	WaitAfterPause(ctx context.Context) (delay time.Duration, err error)
 }
 
-// Lists lists keys. It is implemented by [coordinator.Lister].
+// Lists lists keys. It is implemented by [listing.Lister].
 type Lists interface {
-	List(ctx context.Context, req coordinator.ListRequest) (coordinator.ListPage, error)
+	List(ctx context.Context, req listing.Request) (listing.Page, error)
 }
 
 // Cluster provides this node's view of the cluster. View returns nil until the node has joined.

@@ -20,6 +20,7 @@ import (
 
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/ring"
@@ -260,7 +261,7 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 }
 
 // List returns pages of three keys.
-func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coordinator.ListPage, _ error) {
+func (w *world) List(_ context.Context, req listing.Request) (page listing.Page, _ error) {
 	defer w.call()()
 
 	byKey := func(a, b object.Ref) int { return strings.Compare(a.Key, b.Key) }

@@ -76,6 +76,21 @@ func (r *Replica) Buckets() bucket.Registry {
 	return nil
 }
 
+// Properties returns the properties of the bucket with the given stored name, according to this
+// node's registry. An undeclared bucket has the default properties.
+func (r *Replica) Properties(stored string) bucket.Properties {
+	g := r.Buckets()
+	if len(g) == 0 {
+		return bucket.Properties{}
+	}
+
+	name, incarnation, ok := bucket.ParseStoredName(stored)
+	if record := g.Find(name); ok && record.Incarnation == incarnation {
+		return record.Properties
+	}
+	return bucket.Properties{}
+}
+
 // SetBuckets installs a new bucket registry, and starts and stops the journals of its change feeds.
 // See guarantee 2 in the package comment.
 func (r *Replica) SetBuckets(g bucket.Registry) {

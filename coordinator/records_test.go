@@ -14,7 +14,7 @@ import (
 )
 
 // A new owner imports the records of the other owners, so it recognizes a retry without them.
-func TestNewOwnerLearnsOperations(t *testing.T) {
+func TestNewOwnerLearnsRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
@@ -26,7 +26,7 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 		}
 
 		// The third owner lost its disk, and got the objects back.
-		c.forgetOperations(owners[2], "k")
+		c.forgetRecords(owners[2], "k")
 		pl := c.placement("k")
 		want := []ring.PartitionVersion{pl.PartitionVersion()}
 
@@ -35,18 +35,18 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 
-		learned, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0],
+		learned, err := c.nodes[owners[2]].ImportRecords(ctx, owners[0],
 			[]ring.PartitionVersion{other, want[0], other})
 		if err != nil || len(learned) != 1 || learned[0] != want[0] {
 			t.Fatalf("learned %v, %v, want %v", learned, err, want)
 		}
 
 		// A single owner may have missed a ballot.
-		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[1], want); err != nil {
+		if _, err := c.nodes[owners[2]].ImportRecords(ctx, owners[1], want); err != nil {
 			t.Fatal(err)
 		}
 
-		c.forgetOperations(owners[0], "k")
+		c.forgetRecords(owners[0], "k")
 		c.setFault(owners[1], refused)
 		for i, req := range reqs {
 			if res := c.mustPut(owners[2], req); res.Count != int64(len(reqs)) {
@@ -55,14 +55,14 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 		}
 
 		c.setFault(owners[0], hung)
-		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0], want); err == nil {
+		if _, err := c.nodes[owners[2]].ImportRecords(ctx, owners[0], want); err == nil {
 			t.Error("the import from a node that hangs has succeeded")
 		}
 	})
 }
 
-// forgetOperations deletes a node's records of the operations in a key's partition.
-func (c *cluster) forgetOperations(id ring.NodeID, key string) {
+// forgetRecords deletes a node's records of the operations in a key's partition.
+func (c *cluster) forgetRecords(id ring.NodeID, key string) {
 	c.t.Helper()
 	all := func(object.Ref, uint64, []byte) bool { return true }
 	err := c.stores[id].Records().Prune(refOf(key).Partition, all, func() error { return nil })
@@ -72,17 +72,17 @@ func (c *cluster) forgetOperations(id ring.NodeID, key string) {
 }
 
 // pages answers with pages of its own.
-type pages []OperationsPage
+type pages []RecordsPage
 
 func (p *pages) Call(_ context.Context, _ ring.NodeID, _ *rpc.Endpoint, _, reply any) error {
-	*reply.(*OperationsPage), *p = (*p)[0], (*p)[1:]
+	*reply.(*RecordsPage), *p = (*p)[0], (*p)[1:]
 	return nil
 }
 
 func TestOperationsArePaginated(t *testing.T) {
 	c := newCluster(t, 3, nil).inMode(counting)
 	node, from := c.nodes[c.IDs[0]], c.IDs[1]
-	tags := make([]uint64, MaxOperations+10)
+	tags := make([]uint64, MaxRecords+10)
 	for i := range tags {
 		tags[i] = uint64(i + 1)
 	}
@@ -94,19 +94,19 @@ func TestOperationsArePaginated(t *testing.T) {
 	}
 
 	pl := c.placement("k")
-	learned, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
+	learned, err := node.ImportRecords(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
 	records := len(c.stores[c.IDs[0]].RecordsIn(refOf("k").Partition))
-	if err != nil || len(learned) != 1 || records != MaxOperations+10 {
+	if err != nil || len(learned) != 1 || records != MaxRecords+10 {
 		t.Errorf("learned %v, %d records, %v", learned, records, err)
 	}
 
-	for _, bad := range []OperationsPage{
+	for _, bad := range []RecordsPage{
 		{}, {Done: 2},
-		{Done: 1, Operations: []object.Record{{Ref: refOf("another"), Value: datatype.Record{}.Append(nil)}}},
-		{Done: 1, Operations: []object.Record{{Ref: refOf("k"), Value: []byte{2}}}},
+		{Done: 1, Records: []object.Record{{Ref: refOf("another"), Value: datatype.Record{}.Append(nil)}}},
+		{Done: 1, Records: []object.Record{{Ref: refOf("k"), Value: []byte{2}}}},
 	} {
 		node.opts.Peers = &pages{bad}
-		_, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
+		_, err := node.ImportRecords(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
 		if !errors.Is(err, rpc.ErrInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
@@ -135,16 +135,16 @@ func TestRecordsThatAreSetAsideDelayTheirPartition(t *testing.T) {
 		})
 
 		for _, partitions := range [][]ring.PartitionVersion{{hidden, intact}, {intact, hidden}} {
-			imported, err := node.ImportOperations(t.Context(), from, partitions)
+			imported, err := node.ImportRecords(t.Context(), from, partitions)
 			if err != nil || len(imported) != 1 || imported[0] != intact {
 				t.Errorf("imported %v (error: %v), want only %v", imported, err, intact)
 			}
 		}
 
-		if err := c.nodes[from].PushOperations(t.Context(), hidden, c.IDs[:1]); !errors.Is(err, store.ErrCorrupt) {
+		if err := c.nodes[from].PushRecords(t.Context(), hidden, c.IDs[:1]); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("the handover returned %v, want %v", err, store.ErrCorrupt)
 		}
-		if ops, err := node.ReadOperations(t.Context(), from, hidden.Partition); len(ops) != 1 {
+		if ops, err := node.ReadRecords(t.Context(), from, hidden.Partition); len(ops) != 1 {
 			t.Errorf("a repair received %d records (error: %v), want the readable one", len(ops), err)
 		}
 	})

@@ -1,4 +1,12 @@
-package coordinator
+// Package census finds the non-empty buckets and counts their keys and bytes. It scans rows on demand, so
+// it adds no cost to writes or to idle nodes.
+//
+// Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a fair
+// sample of a bucket. Once a node has read enough of a bucket, it skips the bucket in its remaining
+// partitions and extrapolates. A bucket with a partition delimiter may have most of its keys in one
+// partition, so its sample consists of a few Merkle leaves of every partition instead.
+// Partitions in which a bucket takes unusually much disk space are sampled separately.
+package census
 
 import (
 	"cmp"
@@ -8,22 +16,16 @@ import (
 	"strings"
 	"sync"
 
+	"starling/coordinator"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
 	"starling/store/replica"
 )
 
-// Census finds the non-empty buckets and counts their keys and bytes. It scans rows on demand, so
-// it adds no cost to writes or to idle nodes.
-//
-// Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a fair
-// sample of a bucket. Once a node has read enough of a bucket, it skips the bucket in its remaining
-// partitions and extrapolates. A bucket with a partition delimiter may have most of its keys in one
-// partition, so its sample consists of a few Merkle leaves of every partition instead.
-// Partitions in which a bucket takes unusually much disk space are sampled separately.
+// A Census counts buckets for this node's clients and for other nodes. Create one with [New].
 type Census struct {
-	c       *Coordinator
+	c       coordinator.Node
 	store   *store.Store
 	running chan struct{} // semaphore that allows one count at a time
 	// Sampling of a bucket stops at the end of a partition, once sampleRows rows or sampleBytes
@@ -35,11 +37,11 @@ type Census struct {
 // maxCensusPage is the maximum number of buckets on a page.
 const maxCensusPage = 10_000
 
-// NewCensus returns a Census that counts the rows in s and reaches other nodes through c.
-func NewCensus(c *Coordinator, s *store.Store) *Census {
+// New returns a Census that counts the rows in s and reaches other nodes through c.
+func New(c *coordinator.Coordinator, s *store.Store) *Census {
 	// The standard error of a sample of n keys is 1/√n: 0.45 % here.
 	return &Census{
-		c:           c,
+		c:           c.Node(),
 		store:       s,
 		running:     make(chan struct{}, 1),
 		sampleRows:  50_000,
@@ -48,8 +50,8 @@ func NewCensus(c *Coordinator, s *store.Store) *Census {
 	}
 }
 
-// CensusRequest selects the buckets to count.
-type CensusRequest struct {
+// Request selects the buckets to count.
+type Request struct {
 	// Patterns lists bucket names, or name prefixes followed by "*".
 	Patterns []string
 	// After restricts the count to buckets whose names sort after it.
@@ -58,7 +60,7 @@ type CensusRequest struct {
 	Exact bool
 }
 
-func (r *CensusRequest) matches(name string) bool {
+func (r *Request) matches(name string) bool {
 	return name > r.After && slices.ContainsFunc(r.Patterns, func(pattern string) bool {
 		start, isPrefix := strings.CutSuffix(pattern, "*")
 		return name == pattern || isPrefix && strings.HasPrefix(name, start)
@@ -86,8 +88,8 @@ func (b *BucketCount) add(other BucketCount) {
 	b.Estimated = b.Estimated || other.Estimated
 }
 
-// CensusPage is a page of bucket counts, sorted by name. It omits buckets that store nothing.
-type CensusPage struct {
+// Page is a page of bucket counts, sorted by name. It omits buckets that store nothing.
+type Page struct {
 	Buckets []BucketCount
 	// Next is the value of After for the next page. It is empty on the last page.
 	Next string
@@ -98,34 +100,34 @@ type CensusPage struct {
 
 // countRequest asks an owner to count the given partitions.
 type countRequest struct {
-	CensusRequest
+	Request
 	Partitions []uint32
 }
 
-// Count returns a page of counts, or a [*QuorumError] if no owner of some partition responds. ctx
+// Count returns a page of counts, or a [*coordinator.QuorumError] if no owner of some partition responds. ctx
 // must have a deadline.
-func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, error) {
+func (s *Census) Count(ctx context.Context, req Request) (Page, error) {
 	page, err := s.gather(ctx, req, nil)
 	// A node that has just recovered is missing the writes that are still stored as hints, so its
 	// counts may be too low. If the replies show that such a node is up, count again using other
 	// owners.
-	if slices.ContainsFunc(page.lagging, s.c.isUsable) {
+	if slices.ContainsFunc(page.lagging, s.c.Health.IsUsable) {
 		return s.gather(ctx, req, page.lagging)
 	}
 	return page, err
 }
 
 // gather counts each partition once, avoiding the owners in lagging where possible.
-func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.NodeID) (CensusPage, error) {
-	v := s.c.replica.View()
+func (s *Census) gather(ctx context.Context, req Request, lagging []ring.NodeID) (Page, error) {
+	v := s.c.Replica.View()
 	if v == nil {
-		return CensusPage{}, rpc.ErrNotReady
+		return Page{}, rpc.ErrNotReady
 	}
 
 	var (
 		mu      sync.Mutex
-		pages   []CensusPage
-		failed  []ReplicaError
+		pages   []Page
+		failed  []coordinator.ReplicaError
 		pending []uint32
 	)
 
@@ -136,7 +138,7 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 	for len(pending) > 0 {
 		shares, ok := s.assignPartitions(pending, failed, lagging)
 		if !ok || ctx.Err() != nil {
-			return CensusPage{}, &QuorumError{
+			return Page{}, &coordinator.QuorumError{
 				Op:       "list",
 				Required: 1,
 				Timeout:  ctx.Err() != nil,
@@ -153,7 +155,7 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 				defer mu.Unlock()
 				if err != nil {
 					pending = append(pending, partitions...)
-					failed = append(failed, ReplicaError{Node: node, Err: err})
+					failed = append(failed, coordinator.ReplicaError{Node: node, Err: err})
 					return
 				}
 				pages = append(pages, page)
@@ -168,23 +170,23 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 // assignPartitions assigns each partition to an owner that has not failed, preferring one that is
 // usable and not lagging. ok is false if all owners of a partition have failed.
 func (s *Census) assignPartitions(
-	partitions []uint32, failed []ReplicaError, lagging []ring.NodeID,
+	partitions []uint32, failed []coordinator.ReplicaError, lagging []ring.NodeID,
 ) (shares map[ring.NodeID][]uint32, ok bool) {
-	v := s.c.replica.View()
+	v := s.c.Replica.View()
 	shares = map[ring.NodeID][]uint32{}
 	for _, p := range partitions {
 		owners := slices.DeleteFunc(slices.Clone(v.Placement(int(p)).Owners), func(id ring.NodeID) bool {
-			return slices.ContainsFunc(failed, func(f ReplicaError) bool { return f.Node == id })
+			return slices.ContainsFunc(failed, func(f coordinator.ReplicaError) bool { return f.Node == id })
 		})
 		if len(owners) == 0 {
 			return nil, false
 		}
 
 		best := slices.IndexFunc(owners, func(id ring.NodeID) bool {
-			return s.c.isUsable(id) && !slices.Contains(lagging, id)
+			return s.c.Health.IsUsable(id) && !slices.Contains(lagging, id)
 		})
 		if best < 0 {
-			best = max(0, slices.IndexFunc(owners, s.c.isUsable))
+			best = max(0, slices.IndexFunc(owners, s.c.Health.IsUsable))
 		}
 
 		owner := owners[best]
@@ -196,16 +198,16 @@ func (s *Census) assignPartitions(
 
 // countAt sends req to node. It does not record the latency, because a count is slow even on a
 // healthy node.
-func (s *Census) countAt(ctx context.Context, node ring.NodeID, req countRequest) (CensusPage, error) {
-	if node == s.c.self {
+func (s *Census) countAt(ctx context.Context, node ring.NodeID, req countRequest) (Page, error) {
+	if node == s.c.Replica.Self() {
 		return s.handleCount(ctx, req)
 	}
-	return countMethod.Call(ctx, s.c.opts.Peers, node, req)
+	return countMethod.Call(ctx, s.c.Options.Peers, node, req)
 }
 
 // addPages sums the pages of several owners. The result has at most size buckets, and ends at the
 // last name that all pages cover.
-func addPages(pages []CensusPage, size int) (sum CensusPage) {
+func addPages(pages []Page, size int) (sum Page) {
 	var all []BucketCount
 	for _, p := range pages {
 		all = append(all, p.Buckets...)
@@ -233,16 +235,16 @@ func addPages(pages []CensusPage, size int) (sum CensusPage) {
 
 // handleCount counts the requested partitions. This node must own them for the whole count, because
 // a partition that is bootstrapping or was handed off lacks keys.
-func (s *Census) handleCount(ctx context.Context, req countRequest) (CensusPage, error) {
+func (s *Census) handleCount(ctx context.Context, req countRequest) (Page, error) {
 	select {
 	case s.running <- struct{}{}:
 		defer func() { <-s.running }()
 	case <-ctx.Done():
-		return CensusPage{}, ctx.Err()
+		return Page{}, ctx.Err()
 	}
 
 	if err := s.checkOwner(req.Partitions); err != nil {
-		return CensusPage{}, err
+		return Page{}, err
 	}
 
 	hints := s.store.Hints().Totals() // Read these first, because hints may be delivered during the count.
@@ -255,13 +257,13 @@ func (s *Census) handleCount(ctx context.Context, req countRequest) (CensusPage,
 }
 
 func (s *Census) checkOwner(partitions []uint32) error {
-	v := s.c.replica.View()
+	v := s.c.Replica.View()
 	if v == nil {
 		return rpc.ErrNotReady
 	}
 
 	for _, p := range partitions {
-		if int(p) >= v.Ring().Config().Partitions || ownerIndex(v.Placement(int(p)), s.c.self) < 0 {
+		if int(p) >= v.Ring().Config().Partitions || !slices.Contains(v.Placement(int(p)).Owners, s.c.Replica.Self()) {
 			return fmt.Errorf("%w: not an owner of partition %d", replica.ErrStaleRing, p)
 		}
 	}

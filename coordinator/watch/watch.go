@@ -1,4 +1,11 @@
-package coordinator
+// Package watch tells waiting requests when a key changes. watch.go shares subscriptions and reads
+// among those requests, read.go decides when to read, client.go maintains the subscriptions at other
+// nodes, and server.go serves the subscriptions of other nodes.
+//
+// A [Watcher] stops reading a key only after a read whose sources all had a confirmed subscription
+// before the read began. A notification, or a failed call of the subscription's session, starts
+// another read. docs/design/watch.md has the safety argument.
+package watch
 
 import (
 	"context"
@@ -10,17 +17,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/coordinator"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
+	"starling/internal/workers"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
 )
-
-// This file shares subscriptions and reads among the requests that wait for a key. watchread.go
-// decides when to read, watchclient.go maintains the subscriptions at other nodes, and
-// watchserver.go serves the subscriptions of other nodes. docs/design/watch.md has the safety
-// argument.
 
 const (
 	// watchLinger is how long a key stays subscribed after its last watch has closed. A client
@@ -32,9 +36,9 @@ const (
 	subscriptionsPerKey = 4
 )
 
-// WatcherOptions configures a [Watcher].
-type WatcherOptions struct {
-	Coordinator *Coordinator
+// Options configures a [Watcher].
+type Options struct {
+	Coordinator *coordinator.Coordinator
 	// MaxKeys is the maximum number of watches that the caller will keep open. It must be positive.
 	// The limits on idle subscriptions and on the subscriptions of other nodes are derived from it.
 	MaxKeys int
@@ -44,10 +48,10 @@ type WatcherOptions struct {
 
 // Watcher detects changes to keys. It has two roles: it notifies this node's clients when a key
 // that they watch changes, and it notifies the Watchers of all nodes when this node's replica of a
-// subscribed key changes. Create it with [NewWatcher], and keep [Watcher.Run] running. It is safe
+// subscribed key changes. Create it with [New], and keep [Watcher.Run] running. It is safe
 // for concurrent use.
 type Watcher struct {
-	c           *Coordinator
+	c           coordinator.Node
 	maxKeys     int
 	subscribers subscribers
 	readSlots   chan struct{} // semaphore of size maxWatchReads
@@ -56,7 +60,7 @@ type Watcher struct {
 	// ctx ends when Run is about to return. It is the parent of all calls and reads.
 	ctx   context.Context
 	stop  context.CancelFunc
-	tasks tasks
+	tasks workers.Group
 
 	// mu guards the maps, and the mutable fields of every watchedKey, sharedRead and watchClient.
 	mu      sync.Mutex
@@ -77,9 +81,9 @@ type watchedKey struct {
 	idle *time.Timer
 }
 
-// WatchResult is the outcome of one read of a watched key. It is shared, and must not be modified.
-type WatchResult struct {
-	GetResult
+// Result is the outcome of one read of a watched key. It is shared, and must not be modified.
+type Result struct {
+	coordinator.GetResult
 	Err error
 }
 
@@ -88,21 +92,21 @@ type Watch struct {
 	// C first delivers the outcome of a read that began after the watch was created. It then
 	// delivers a reading whenever the key may have changed, or a read has failed. A new reading
 	// replaces one that has not been received.
-	C <-chan *WatchResult
+	C <-chan *Result
 
-	latest  chan *WatchResult
+	latest  chan *Result
 	read    *sharedRead
 	started bool // a read has begun since the watch was created; guarded by the watcher's lock
 }
 
-// NewWatcher creates a Watcher, and registers it with the store of the coordinator's replica.
-func NewWatcher(o WatcherOptions) (*Watcher, error) {
+// New creates a Watcher, and registers it with the store of the coordinator's replica.
+func New(o Options) (*Watcher, error) {
 	if o.Coordinator == nil || o.MaxKeys <= 0 {
-		return nil, errors.New("coordinator: a watcher needs a Coordinator and a positive MaxKeys")
+		return nil, errors.New("watch: a watcher needs a Coordinator and a positive MaxKeys")
 	}
 
 	w := &Watcher{
-		c:         o.Coordinator,
+		c:         o.Coordinator.Node(),
 		maxKeys:   o.MaxKeys,
 		readSlots: make(chan struct{}, maxWatchReads),
 		kick:      make(chan struct{}, 1),
@@ -125,12 +129,12 @@ func NewWatcher(o WatcherOptions) (*Watcher, error) {
 			Help: "Subscriptions to keys that this node stores, from all nodes with waiting requests.",
 		}, func() float64 { return float64(w.subscribers.count.Load()) })
 		if err := errors.Join(o.Metrics.Register(w.reads), o.Metrics.Register(subscriptions)); err != nil {
-			return nil, fmt.Errorf("coordinator: register metrics: %w", err)
+			return nil, fmt.Errorf("watch: register metrics: %w", err)
 		}
 	}
 
 	w.ctx, w.stop = context.WithCancel(context.Background())
-	w.c.replica.OnChange(w.subscribers.notify)
+	w.c.Replica.OnChange(w.subscribers.notify)
 	return w, nil
 }
 
@@ -138,7 +142,7 @@ func NewWatcher(o WatcherOptions) (*Watcher, error) {
 // When ctx is done, it ends this node's subscriptions and the subscriptions that other nodes hold
 // here, and waits for its goroutines. Open watches receive no further changes.
 func (w *Watcher) Run(ctx context.Context) error {
-	defer w.tasks.closeAndWait()
+	defer w.tasks.CloseAndWait()
 	defer w.stop()
 
 	for {
@@ -158,11 +162,11 @@ func (w *Watcher) Run(ctx context.Context) error {
 // Kick must be called after the replica's view or bucket registry has changed. It does not block.
 func (w *Watcher) Kick() { sleep.Wake(w.kick) }
 
-// Watch starts to watch a key, which is read as by [Coordinator.Get]. timeout limits each read. If
+// Watch starts to watch a key, which is read as by [coordinator.Coordinator.Get]. timeout limits each read. If
 // several watches share a read, the longest timeout applies. The caller must close the watch. Watch
 // returns [rpc.ErrNotReady] if the node has no view or the watcher has stopped.
-func (w *Watcher) Watch(req GetRequest, timeout time.Duration) (*Watch, error) {
-	ref, _, err := w.c.place(req.Bucket, req.Key)
+func (w *Watcher) Watch(req coordinator.GetRequest, timeout time.Duration) (*Watch, error) {
+	ref, _, err := w.c.Place(req.Bucket, req.Key)
 	if err != nil || w.ctx.Err() != nil {
 		return nil, rpc.ErrNotReady
 	}
@@ -184,12 +188,12 @@ func (w *Watcher) Watch(req GetRequest, timeout time.Duration) (*Watch, error) {
 		return r.req.Consistency == req.Consistency && slices.Equal(r.req.Session, req.Session)
 	})
 	if i < 0 {
-		req.forWatch = true
+		req.ForWatch = true
 		i = len(k.reads)
 		k.reads = append(k.reads, &sharedRead{w: w, key: k, req: req, watches: map[*Watch]struct{}{}})
 	}
 
-	latest := make(chan *WatchResult, 1)
+	latest := make(chan *Result, 1)
 	watch := &Watch{C: latest, latest: latest, read: k.reads[i]}
 	watch.read.add(watch, timeout)
 	return watch, nil
@@ -228,7 +232,7 @@ func (watch *Watch) Close() {
 
 // deliver makes r the watch's next reading. The caller must hold the watcher's lock, so there is no
 // other sender.
-func (watch *Watch) deliver(r *WatchResult) {
+func (watch *Watch) deliver(r *Result) {
 	select {
 	case <-watch.latest:
 	default:
@@ -239,9 +243,9 @@ func (watch *Watch) deliver(r *WatchResult) {
 // placeKey subscribes to a key at its current replicas, and reads the key again if its replicas or
 // its bucket have changed. The caller must hold w.mu.
 func (w *Watcher) placeKey(k *watchedKey) {
-	replicas := w.c.replica.View().Placement(int(k.ref.Partition)).AppendWriters(nil)
-	mode := w.c.properties(k.ref.Bucket).Mode
-	dropped := w.c.replica.IsDropped(k.ref.Bucket)
+	replicas := w.c.Replica.View().Placement(int(k.ref.Partition)).AppendWriters(nil)
+	mode := w.c.Replica.Properties(k.ref.Bucket).Mode
+	dropped := w.c.Replica.IsDropped(k.ref.Bucket)
 	if slices.Equal(replicas, k.replicas) && mode == k.mode && dropped == k.dropped {
 		return
 	}

@@ -1,4 +1,4 @@
-package coordinator
+package watch
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/coordinator"
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
@@ -24,6 +25,7 @@ import (
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
@@ -42,7 +44,7 @@ type watchCluster struct {
 
 func withWatchers(t *testing.T, maxKeys int, test func(t *testing.T, c *watchCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		base := newCluster(t, 5, nil)
+		base := newCluster(t, 5)
 		c := &watchCluster{
 			base, map[ring.NodeID]*Watcher{}, map[ring.NodeID]func(){}, base.others("k")[0], base.owners("k"),
 		}
@@ -55,7 +57,7 @@ func withWatchers(t *testing.T, maxKeys int, test func(t *testing.T, c *watchClu
 
 // startWatcher gives a node a watcher that has no sessions, as after a restart.
 func (c *watchCluster) startWatcher(id ring.NodeID, maxKeys int) {
-	w, err := NewWatcher(WatcherOptions{Coordinator: c.nodes[id], MaxKeys: maxKeys})
+	w, err := New(Options{Coordinator: c.nodes[id].Coordinator, MaxKeys: maxKeys})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -65,15 +67,15 @@ func (c *watchCluster) startWatcher(id ring.NodeID, maxKeys int) {
 
 func (c *watchCluster) declare(r bucket.Record) {
 	for id, n := range c.nodes {
-		n.replica.SetBuckets(bucket.Registry{r})
+		n.Replica.SetBuckets(bucket.Registry{r})
 		c.watchers[id].Kick()
 	}
 }
 
 // open starts a watch at c.at that lasts until the end of the test.
-func (c *watchCluster) open(key string, cons Consistency) *Watch {
+func (c *watchCluster) open(key string, cons coordinator.Consistency) *Watch {
 	c.t.Helper()
-	w, err := c.watchers[c.at].Watch(GetRequest{Bucket: "b", Key: key, Consistency: cons}, 2*time.Second)
+	w, err := c.watchers[c.at].Watch(coordinator.GetRequest{Bucket: "b", Key: key, Consistency: cons}, 2*time.Second)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -83,7 +85,7 @@ func (c *watchCluster) open(key string, cons Consistency) *Watch {
 
 // watch is like open for the key "k", but checks the first reading and lets the subscription
 // settle.
-func (c *watchCluster) watch(cons Consistency, want string) *Watch {
+func (c *watchCluster) watch(cons coordinator.Consistency, want string) *Watch {
 	c.t.Helper()
 	w := c.open("k", cons)
 	c.wantNext(w, promptly, want)
@@ -92,7 +94,7 @@ func (c *watchCluster) watch(cons Consistency, want string) *Watch {
 	return w
 }
 
-func valuesOf(r *WatchResult) string {
+func valuesOf(r *Result) string {
 	if r.Err != nil {
 		return r.Err.Error()
 	}
@@ -105,7 +107,7 @@ func valuesOf(r *WatchResult) string {
 }
 
 // wantNext checks that the next reading arrives in time and has the given values.
-func (c *watchCluster) wantNext(w *Watch, within time.Duration, want string) *WatchResult {
+func (c *watchCluster) wantNext(w *Watch, within time.Duration, want string) *Result {
 	c.t.Helper()
 	select {
 	case r := <-w.C:
@@ -143,7 +145,7 @@ func (c *watchCluster) storeAt(n uint64, ids ...ring.NodeID) {
 	}
 
 	for _, id := range ids {
-		if _, err := c.nodes[id].replica.Store.Merge(refOf("k"), o); err != nil {
+		if _, err := c.nodes[id].Replica.Store.Merge(refOf("k"), o); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -151,11 +153,11 @@ func (c *watchCluster) storeAt(n uint64, ids ...ring.NodeID) {
 
 // failCalls makes the calls of a method fail while the returned flag is set, which it is at first.
 // With lose, the call has its effect, and the caller then waits in vain for the reply.
-func (c *watchCluster) failCalls(method *rpc.Endpoint, lose bool, to ...ring.NodeID) *atomic.Bool {
+func (c *watchCluster) failCalls(method string, lose bool, to ...ring.NodeID) *atomic.Bool {
 	failing := new(atomic.Bool)
 	failing.Store(true)
 	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
-		matches := func() bool { return call.Method == method && slices.Contains(to, call.To) && failing.Load() }
+		matches := func() bool { return call.Method.Name == method && slices.Contains(to, call.To) && failing.Load() }
 		if !lose && matches() {
 			return rpc.ErrMethod
 		}
@@ -170,7 +172,7 @@ func (c *watchCluster) failCalls(method *rpc.Endpoint, lose bool, to ...ring.Nod
 }
 
 func TestWatchReportsWritesAndExpiryWithoutPolling(t *testing.T) {
-	for name, cons := range map[string]Consistency{"siblings": {}, "linearizable": agreed} {
+	for name, cons := range map[string]coordinator.Consistency{"siblings": {}, "linearizable": agreed} {
 		t.Run(name, func(t *testing.T) {
 			withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 				if cons == agreed {
@@ -203,7 +205,7 @@ func TestWatchReportsWritesAndExpiryWithoutPolling(t *testing.T) {
 // notify. Each pair of owners is tried, in both orders.
 func TestWatchSeesEveryWriteQuorum(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		w := c.watch(Consistency{}, "")
+		w := c.watch(coordinator.Consistency{}, "")
 		n := uint64(0)
 		for _, first := range c.owners {
 			for _, second := range c.owners {
@@ -222,10 +224,10 @@ func TestWatchSeesEveryWriteQuorum(t *testing.T) {
 func TestWatchSeesDeliveredHint(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		c.withHints()
-		w := c.watch(Consistency{}, "")
-		failing := c.failCalls(replicateMethod.Endpoint, false, c.owners...)
-		c.failCalls(forwardMethod.Endpoint, false, c.owners...)
-		c.mustPut(c.others("k")[1], putReq("k", "hinted", Consistency{Level: LevelAny}))
+		w := c.watch(coordinator.Consistency{}, "")
+		failing := c.failCalls("replicate", false, c.owners...)
+		c.failCalls("forward", false, c.owners...)
+		c.mustPut(c.others("k")[1], putReq("k", "hinted", coordinator.Consistency{Level: coordinator.LevelAny}))
 		time.Sleep(time.Second)
 		if len(w.C) > 0 {
 			t.Fatal("the write has reached an owner without a hint")
@@ -242,13 +244,13 @@ func TestWatchReadsAgainAfterSubscribing(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		release := make(chan struct{})
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
-			if call.Method == subscribeMethod.Endpoint {
+			if call.Method.Name == "subscribe" {
 				<-release
 			}
 			return next(ctx, call)
 		})
 
-		w := c.watch(Consistency{}, "")
+		w := c.watch(coordinator.Consistency{}, "")
 		c.storeAt(1, c.owners...)
 		close(release)
 		c.wantNext(w, promptly, "v1")
@@ -257,11 +259,11 @@ func TestWatchReadsAgainAfterSubscribing(t *testing.T) {
 
 func TestWatchSurvivesLostNotifications(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		losing := c.failCalls(notificationsMethod.Endpoint, true, c.owners...)
-		w := c.watch(Consistency{}, "")
+		losing := c.failCalls("notifications", true, c.owners...)
+		w := c.watch(coordinator.Consistency{}, "")
 
 		// New sessions fail too, so only abandoning the old ones can cause the read.
-		refusing := c.failCalls(subscribeMethod.Endpoint, false, c.owners...)
+		refusing := c.failCalls("subscribe", false, c.owners...)
 		c.storeAt(1, c.owners...)
 		c.wantNext(w, notificationsHold+watchCallTimeout, "v1")
 
@@ -277,8 +279,8 @@ func TestWatchSurvivesLostNotifications(t *testing.T) {
 
 func TestWatchSurvivesOwnerFailures(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		w := c.watch(Consistency{}, "")
-		c.setFault(c.owners[0], refused)
+		w := c.watch(coordinator.Consistency{}, "")
+		c.Net.SetFault(rpctest.Down, c.owners[0])
 		c.stop[c.owners[0]]()
 		c.wantIdle() // The two remaining owners cover every read.
 
@@ -286,7 +288,7 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 		c.wantNext(w, promptly, "v1")
 
 		// All owners restart, and store a write before the watcher has subscribed again.
-		c.setFault(c.owners[0], healthy)
+		c.Net.SetFault(rpctest.Healthy, c.owners[0])
 		for _, id := range c.owners {
 			c.stop[id]()
 			c.startWatcher(id, 10)
@@ -299,11 +301,11 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 
 		// A watcher that cannot read must not look like a key that does not change.
 		for _, id := range c.owners[:2] {
-			c.setFault(id, refused)
+			c.Net.SetFault(rpctest.Down, id)
 			c.stop[id]()
 		}
 
-		if r := <-w.C; !errors.As(r.Err, new(*QuorumError)) {
+		if r := <-w.C; !errors.As(r.Err, new(*coordinator.QuorumError)) {
 			t.Errorf("without a quorum, the watch read %q", valuesOf(r))
 		}
 	})
@@ -311,7 +313,7 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 
 func TestWatchFollowsMovedPartition(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		w := c.watch(Consistency{}, "")
+		w := c.watch(coordinator.Consistency{}, "")
 		moved := c.others("k")
 		c.latest = clustertest.StableView(clustertest.NewRing(t, c.Ring.Config(), 5, c.owners[:2]...), 1)
 		c.SetView(c.latest)
@@ -345,7 +347,7 @@ func TestWatchPollsReplicasWithoutSubscription(t *testing.T) {
 			}
 		}
 
-		w := c.watch(Consistency{}, "")
+		w := c.watch(coordinator.Consistency{}, "")
 		c.storeAt(1, c.owners...)
 		c.wantNext(w, watchPollInterval, "v1")
 
@@ -360,13 +362,13 @@ func TestWatchWritesBack(t *testing.T) {
 		c.at = c.owners[0]
 		c.storeAt(1, c.at)
 		c.stores[c.owners[1]].Fail(store.ErrDiskFull, store.CallWrite)
-		c.watch(Consistency{}, "v1")
-		c.setFault(c.at, refused)
-		c.wantValues(c.owners[1], GetRequest{Key: "k"}, "v1")
+		c.watch(coordinator.Consistency{}, "v1")
+		c.Net.SetFault(rpctest.Down, c.at)
+		c.wantValues(c.owners[1], coordinator.GetRequest{Key: "k"}, "v1")
 
 		c.stores[c.owners[2]].Fail(store.ErrDiskFull, store.CallWrite)
 		c.storeAt(2, c.at)
-		if r := <-c.open("k", Consistency{}).C; !errors.Is(r.Err, store.ErrDiskFull) {
+		if r := <-c.open("k", coordinator.Consistency{}).C; !errors.Is(r.Err, store.ErrDiskFull) {
 			t.Errorf("the watch read %q, which no other owner could store", valuesOf(r))
 		}
 	})
@@ -376,7 +378,7 @@ func TestWatchWritesBack(t *testing.T) {
 // safe only once a third node has it.
 func TestWatchWritesBackForPendingReplica(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		r := ringOf(t, 5)
+		r := clustertest.NewRing(t, c.Ring.Config(), 5)
 		c.latest = ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return id != c.owners[0] && (slices.Contains(r.Targets(p), id) || id == c.at)
 		})
@@ -384,9 +386,9 @@ func TestWatchWritesBackForPendingReplica(t *testing.T) {
 		c.SetView(c.latest)
 		pl := c.placement("k")
 		c.storeAt(1, pl.Owners[:2]...)
-		c.setFault(pl.Owners[2], refused)
+		c.Net.SetFault(rpctest.Down, pl.Owners[2])
 		c.at = pl.Owners[0]
-		c.watch(Consistency{}, "v1")
+		c.watch(coordinator.Consistency{}, "v1")
 		if c.stores[pl.Pending[0]].MustGet(refOf("k")).Absent() {
 			t.Error("the watch returned a value that only two of four replicas have")
 		}
@@ -397,11 +399,11 @@ func TestWatchWritesBackForPendingReplica(t *testing.T) {
 // the client.
 func TestNewWatchIgnoresEarlierRead(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		first := c.watch(Consistency{}, "")
+		first := c.watch(coordinator.Consistency{}, "")
 		release := make(chan struct{})
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			err := next(ctx, call)
-			if call.Method == readMethod.Endpoint {
+			if call.Method.Name == "read" {
 				<-release
 			}
 			return err
@@ -413,7 +415,7 @@ func TestNewWatchIgnoresEarlierRead(t *testing.T) {
 
 		synctest.Wait()
 		c.storeAt(2, c.owners...)
-		second := c.open("k", Consistency{})
+		second := c.open("k", coordinator.Consistency{})
 		close(release)
 		c.wantNext(first, promptly, "v1")
 		c.wantNext(second, promptly, "v2")
@@ -424,14 +426,14 @@ func TestWatchesShareSubscriptionAndRead(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		var watches []*Watch
 		for range 100 {
-			watches = append(watches, c.open("k", Consistency{}))
+			watches = append(watches, c.open("k", coordinator.Consistency{}))
 		}
 
 		for _, w := range watches {
 			c.wantNext(w, promptly, "")
 		}
 
-		c.watch(Consistency{}, "") // A new watch does not wake the others.
+		c.watch(coordinator.Consistency{}, "") // A new watch does not wake the others.
 		c.storeAt(1, c.owners...)
 		for _, w := range watches {
 			c.wantNext(w, promptly, "v1")
@@ -447,7 +449,7 @@ func TestClosedWatchesLeaveNothingBehind(t *testing.T) {
 	withWatchers(t, 2, func(t *testing.T, c *watchCluster) {
 		watcher := c.watchers[c.at]
 		for i := range 10 {
-			w, err := watcher.Watch(GetRequest{Bucket: "b", Key: fmt.Sprint(i)}, time.Second)
+			w, err := watcher.Watch(coordinator.GetRequest{Bucket: "b", Key: fmt.Sprint(i)}, time.Second)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -495,7 +497,7 @@ func TestWatchIgnoresPromises(t *testing.T) {
 		before := c.reads()
 
 		for _, id := range c.owners {
-			w, err := c.nodes[id].replica.Store.Merge(refOf("k"),
+			w, err := c.nodes[id].Replica.Store.Merge(refOf("k"),
 				register.Prepare(1<<40, object.Object{}).Request.Merge)
 			if err != nil || !w.Changed {
 				t.Fatalf("the promise was not stored: %v", err)
@@ -511,8 +513,16 @@ func TestWatchIgnoresPromises(t *testing.T) {
 
 // The store calls notify for every write, and does nothing else for watchers.
 func TestUnwatchedWritesDoNotAllocate(t *testing.T) {
-	c, _ := newLoneCoordinator(t)
-	w, err := NewWatcher(WatcherOptions{Coordinator: c, MaxKeys: 1})
+	c, err := coordinator.New(coordinator.Options{
+		Replica:    replica.New(ring.NodeID{1}, storetest.Open(t).Store),
+		Peers:      rpctest.NewNetwork().Caller(ring.NodeID{1}),
+		Membership: members{},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	w, err := New(Options{Coordinator: c, MaxKeys: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

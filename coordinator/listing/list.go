@@ -1,23 +1,7 @@
-package coordinator
-
-import (
-	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"slices"
-
-	"starling/internal/rpc"
-	"starling/ring"
-	"starling/store/datatype"
-	"starling/store/object"
-	"starling/store/replica"
-)
-
-// A listing returns the keys of one bucket in byte order, or in reverse. Keys are hashed to
+// Package listing returns the keys of one bucket in byte order, or in reverse. Keys are hashed to
 // partitions, so every page merges all partitions, unless the prefix includes a whole partition
 // key. Each partition is read from R owners, as a get of each of its keys would be. A node receives
-// one request for all the partitions assigned to it, and merges them itself (see listmerge.go).
+// one request for all the partitions assigned to it, and merges them itself (see merge.go).
 //
 // A listing never reads fallbacks or hints, even if the request allows them. A fallback holds only
 // some keys of a partition, so it cannot vote on which keys exist. A listing is therefore always a
@@ -26,28 +10,46 @@ import (
 //
 // # Bounds
 //
-// A page takes at most maxListRounds rounds. In each round, a node reads at most its share of
-// [MaxListRows] rows or two rows per partition, whichever is more. Deleted and expired rows count
+// A page takes at most maxRounds rounds. In each round, a node reads at most its share of
+// [MaxRows] rows or two rows per partition, whichever is more. Deleted and expired rows count
 // too. If that does not fill the page, the page is shorter than requested, and its Next field shows
 // where to resume.
+package listing
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"starling/coordinator"
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/replica"
+)
 
 // Limits of a listing.
 const (
-	// MaxListLimit is the maximum number of keys on a page.
-	MaxListLimit = 1000
-	// MaxListRows limits the rows that one round reads from one replica of all partitions. A round
+	// MaxLimit is the maximum number of keys on a page.
+	MaxLimit = 1000
+	// MaxRows limits the rows that one round reads from one replica of all partitions. A round
 	// therefore reads up to R times as many in total.
-	MaxListRows = 8192
-	// MaxListBytes is the total size of keys and objects at which a page ends. Each node's reply is
+	MaxRows = 8192
+	// MaxBytes is the total size of keys and objects at which a page ends. Each node's reply is
 	// limited to a share of it, in proportion to its partitions, and may exceed that share by one
 	// object.
-	MaxListBytes = 4 << 20
-	// maxListRounds limits the rounds of requests for one page.
-	maxListRounds = 4
+	MaxBytes = 4 << 20
+	// maxRounds limits the rounds of requests for one page.
+	maxRounds = 4
 )
 
-// ListRequest asks for a page of the keys of a bucket.
-type ListRequest struct {
+// Request asks for a page of the keys of a bucket.
+type Request struct {
 	// Bucket is the bucket's stored name. The listing covers the keys that start with Prefix and
 	// are in the [object.Span] of After, Before and Reverse.
 	Bucket, Prefix, After, Before string
@@ -55,13 +57,13 @@ type ListRequest struct {
 	// From and To restrict the listing to the partitions in [From, To). They are ignored if To is
 	// 0.
 	From, To int
-	// Limit is the maximum number of keys to return, from 1 to [MaxListLimit].
+	// Limit is the maximum number of keys to return, from 1 to [MaxLimit].
 	Limit int
-	// MaxBytes, unless 0, replaces [MaxListBytes] with a lower limit.
+	// MaxBytes, unless 0, replaces [MaxBytes] with a lower limit.
 	MaxBytes int
 	// Consistency determines, through Level, R or PR, how many owners of each partition are read.
 	// The quorum is always strict.
-	Consistency Consistency
+	Consistency coordinator.Consistency
 	// Values includes values, content types and metadata in the returned siblings.
 	Values bool
 	// IncludeDeleted also lists the keys that some replica has, but that have no live value.
@@ -76,12 +78,12 @@ type ListRequest struct {
 	IncludeUnconfirmed bool
 }
 
-func (r *ListRequest) span() object.Span {
+func (r *Request) span() object.Span {
 	return object.Span{After: r.After, Before: r.Before, Reverse: r.Reverse}
 }
 
 // partitionRange returns the partitions [from, to) that can hold keys of the listing, out of total.
-func (r *ListRequest) partitionRange(total int) (from, to int) {
+func (r *Request) partitionRange(total int) (from, to int) {
 	from, to = 0, total
 	if r.To > 0 {
 		from, to = r.From, min(r.To, total)
@@ -94,8 +96,8 @@ func (r *ListRequest) partitionRange(total int) (from, to int) {
 	return from, max(from, to)
 }
 
-// ListPage is a page of keys.
-type ListPage struct {
+// Page is a page of keys.
+type Page struct {
 	// Entries are in the listing's order, and each has at least one live value unless the request
 	// set one of its Include fields. Only the Key field of their Refs is set.
 	Entries []object.Entry
@@ -108,15 +110,15 @@ type ListPage struct {
 	Next string
 }
 
-// ListWithin lists a page of the keys that start with any of the given prefixes, and ignores
+// Within lists a page of the keys that start with any of the given prefixes, and ignores
 // req.Prefix. The prefixes must be sorted, and none may be a prefix of another. The page reveals no
 // other key, not even in Next.
-func ListWithin(
+func Within(
 	ctx context.Context,
-	list func(context.Context, ListRequest) (ListPage, error),
+	list func(context.Context, Request) (Page, error),
 	prefixes []string,
-	req ListRequest,
-) (page ListPage, err error) {
+	req Request,
+) (page Page, err error) {
 	if req.Reverse {
 		prefixes = slices.Clone(prefixes)
 		slices.Reverse(prefixes)
@@ -146,9 +148,9 @@ func ListWithin(
 // IsBucketEmpty reports whether a listing at the given level finds no keys. bucket is the bucket's
 // stored name.
 func IsBucketEmpty(
-	ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string, level Level,
+	ctx context.Context, list func(context.Context, Request) (Page, error), bucket string, level coordinator.Level,
 ) (bool, error) {
-	for req := (ListRequest{Bucket: bucket, Limit: 1, Consistency: Consistency{Level: level}}); ; {
+	for req := (Request{Bucket: bucket, Limit: 1, Consistency: coordinator.Consistency{Level: level}}); ; {
 		page, err := list(ctx, req)
 		if err != nil || len(page.Entries) > 0 {
 			return false, err
@@ -160,8 +162,8 @@ func IsBucketEmpty(
 	}
 }
 
-// ScanRequest asks one owner for its rows in a set of partitions.
-type ScanRequest struct {
+// scanRequest asks one owner for its rows in a set of partitions.
+type scanRequest struct {
 	Bucket, Prefix string
 	Span           object.Span
 	// Partitions lists the partitions to scan, in ascending order, with the sender's placement
@@ -177,14 +179,14 @@ type ScanRequest struct {
 	Durable bool
 }
 
-// Upper limits for the fields of a [ScanRequest].
+// Upper limits for the fields of a [scanRequest].
 const (
-	MaxScanRows  = 1 << 17
-	MaxScanBytes = 16 << 20
+	maxScanRows  = 1 << 17
+	maxScanBytes = 16 << 20
 )
 
-// ScanReply is the response to a [ScanRequest].
-type ScanReply struct {
+// scanReply is the response to a [scanRequest].
+type scanReply struct {
 	// Rows are in the span's order, and only the Key field of their Refs is set. They include
 	// deleted and expired objects, because another owner may have missed the delete.
 	Rows []object.Entry
@@ -197,11 +199,11 @@ type ScanReply struct {
 	Rejected []uint32
 }
 
-// ListStore opens a snapshot of this node's keys in a bucket that start with prefix.
-type ListStore func(bucket, prefix string) (ListReader, error)
+// Store opens a snapshot of this node's keys in a bucket that start with prefix.
+type Store func(bucket, prefix string) (Reader, error)
 
-// ListReader reads from a snapshot opened by a [ListStore].
-type ListReader interface {
+// Reader reads from a snapshot opened by a [Store].
+type Reader interface {
 	// Read returns the first limit rows of a partition that are in span, in the span's
 	// order. It returns fewer only at the end of the partition. The siblings have no values,
 	// content types or metadata, except that a tombstone with a state has
@@ -212,10 +214,10 @@ type ListReader interface {
 	Close() error
 }
 
-// ListerOptions configures a [Lister]. Coordinator and Store must be set.
-type ListerOptions struct {
-	Coordinator *Coordinator
-	Store       ListStore
+// Options configures a [Lister]. Coordinator and Store must be set.
+type Options struct {
+	Coordinator *coordinator.Coordinator
+	Store       Store
 	// MaxReaders limits the open readers of Store, each of which keeps one block per LSM level in
 	// memory. Further scans wait for a reader. Zero means no limit.
 	MaxReaders int
@@ -229,45 +231,56 @@ const ScanRows = 16
 const maxScans = 64
 
 // Lister lists the keys of buckets for this node's clients, and serves scans for other nodes.
-// Create one with [NewLister]. [Coordinator.Run] waits for the goroutines that it starts.
+// Create one with [New]. [coordinator.Coordinator.Run] waits for the goroutines that it starts.
 type Lister struct {
-	c       *Coordinator
-	opts    ListerOptions
-	scans   chan struct{} // semaphore for running scans
-	readers chan struct{} // semaphore for open readers
-	bounds  listBounds
+	c        coordinator.Node
+	opts     Options
+	scans    chan struct{} // semaphore for running scans
+	readers  chan struct{} // semaphore for open readers
+	bounds   listBounds
+	rowsRead prometheus.Counter
 }
 
-// listBounds holds the limits of a page. See MaxListRows, MaxListBytes and maxListRounds.
+// listBounds holds the limits of a page. See MaxRows, MaxBytes and maxRounds.
 type listBounds struct{ rows, bytes, rounds int }
 
-// NewLister creates a Lister. It returns an error if a required option is missing.
-func NewLister(o ListerOptions) (*Lister, error) {
+// New creates a Lister. It returns an error if a required option is missing.
+func New(o Options) (*Lister, error) {
 	if o.Coordinator == nil || o.Store == nil {
-		return nil, errors.New("coordinator: ListerOptions.Coordinator and ListerOptions.Store must be set")
+		return nil, errors.New("listing: Options.Coordinator and Options.Store must be set")
 	}
 
-	return &Lister{
-		c:       o.Coordinator,
+	l := &Lister{
+		c:       o.Coordinator.Node(),
 		opts:    o,
 		scans:   make(chan struct{}, maxScans),
 		readers: make(chan struct{}, cmp.Or(o.MaxReaders, maxScans)),
-		bounds:  listBounds{rows: MaxListRows, bytes: MaxListBytes, rounds: maxListRounds},
-	}, nil
+		bounds:  listBounds{rows: MaxRows, bytes: MaxBytes, rounds: maxRounds},
+		rowsRead: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_list_rows_read_total",
+			Help: "Rows that this node read to list keys, including deleted and expired rows. " +
+				"Counts listings that any node coordinates.",
+		}),
+	}
+
+	if reg := l.c.Options.Metrics; reg != nil {
+		return l, reg.Register(l.rowsRead)
+	}
+	return l, nil
 }
 
 // List returns a page of keys. ctx must have a deadline. If the deadline passes or owners fail
 // after part of the page has been collected, List returns that part.
 //
 // It returns [rpc.ErrInvalid] for a request that exceeds the limits, and otherwise the same errors
-// as [Coordinator.Get], except [ErrNotVisible].
-func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
-	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {
-		return ListPage{}, fmt.Errorf("%w: listing requires a deadline, a bucket, and a limit from 1 to %d",
-			rpc.ErrInvalid, MaxListLimit)
+// as [coordinator.Coordinator.Get], except [coordinator.ErrNotVisible].
+func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
+	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxLimit {
+		return Page{}, fmt.Errorf("%w: listing requires a deadline, a bucket, and a limit from 1 to %d",
+			rpc.ErrInvalid, MaxLimit)
 	}
 
-	p := pageBuilder{req: req, mode: l.c.properties(req.Bucket).Mode, bounds: l.bounds, rest: req.span()}
+	p := pageBuilder{req: req, mode: l.c.Replica.Properties(req.Bucket).Mode, bounds: l.bounds, rest: req.span()}
 	p.bounds.bytes = cmp.Or(req.MaxBytes, l.bounds.bytes)
 
 	for range l.bounds.rounds {
@@ -276,7 +289,7 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 		case err != nil && p.rest != req.span() && !errors.Is(err, replica.ErrGone):
 			return p.page(), nil
 		case err != nil:
-			return ListPage{}, l.c.metrics.recordFailure("list", err)
+			return Page{}, l.c.RecordFailure("list", err)
 		case p.isFull():
 			return p.page(), nil
 		}
@@ -289,12 +302,12 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 // placement.
 func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
 	for n := 1; ; n++ {
-		before := l.c.replica.ChangeCount()
+		before := l.c.Replica.ChangeCount()
 		g, err := l.gather(ctx, p.nextScan(), p.req)
 		if err == nil {
 			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
 		}
-		if !l.c.waitToRetry(ctx, err, n, before) {
+		if !l.c.WaitToRetry(ctx, err, n, before) {
 			return err
 		}
 	}
@@ -305,12 +318,12 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 	if p.req.IncludeDeleted {
 		return true, nil
 	}
-	if err := l.c.awaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
+	if err := l.c.AwaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
 		return false, err
 	}
 
 	o := e.Object
-	nowMS := l.c.nowMS()
+	nowMS := l.c.NowMS()
 	if p.req.IncludeHidden && len(o.Live(nowMS)) > 0 {
 		return true, nil
 	}
@@ -321,7 +334,7 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 	if !p.req.Values {
 		cons := p.req.Consistency
 		cons.Strict = true
-		res, err := l.c.Get(ctx, GetRequest{Bucket: p.req.Bucket, Key: e.Ref.Key, Consistency: cons})
+		res, err := l.c.Get(ctx, coordinator.GetRequest{Bucket: p.req.Bucket, Key: e.Ref.Key, Consistency: cons})
 		if err != nil {
 			return false, err
 		}
@@ -333,11 +346,11 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 
 // pageBuilder is a page under construction.
 type pageBuilder struct {
-	req         ListRequest
+	req         Request
 	mode        datatype.Mode
 	bounds      listBounds
 	entries     []object.Entry
-	unconfirmed []string // see ListPage.Unconfirmed
+	unconfirmed []string // see Page.Unconfirmed
 	bytes       int
 	rest        object.Span // the keys that the page has not covered
 	more        bool        // an entry beyond the limit was seen
@@ -346,8 +359,8 @@ type pageBuilder struct {
 
 // nextScan returns the request for the rest of the page. It asks for one extra key to detect
 // whether another page follows.
-func (p *pageBuilder) nextScan() ScanRequest {
-	return ScanRequest{
+func (p *pageBuilder) nextScan() scanRequest {
+	return scanRequest{
 		Bucket:   p.req.Bucket,
 		Prefix:   p.req.Prefix,
 		Span:     p.rest,
@@ -361,7 +374,7 @@ func (p *pageBuilder) nextScan() ScanRequest {
 
 // add appends the visible rows of a round to the page, and the unconfirmed rows if the request asks
 // for them.
-func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, error)) error {
+func (p *pageBuilder) add(g *round, isVisible func(object.Entry) (bool, error)) error {
 	for e, responses := range g.merged() {
 		visible, err := isVisible(e)
 		if err != nil {
@@ -394,8 +407,8 @@ func (p *pageBuilder) isFull() bool {
 	return p.done || p.more || len(p.entries) == p.req.Limit || p.bytes >= p.bounds.bytes
 }
 
-func (p *pageBuilder) page() ListPage {
-	page := ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed}
+func (p *pageBuilder) page() Page {
+	page := Page{Entries: p.entries, Unconfirmed: p.unconfirmed}
 	if !p.done {
 		page.More, page.Next = true, p.rest.Cursor()
 	}
@@ -405,40 +418,40 @@ func (p *pageBuilder) page() ListPage {
 // rowBytes returns the size of a row for the purpose of the byte limits.
 func rowBytes(e object.Entry) int { return len(e.Ref.Key) + e.Object.Size() }
 
-// HandleList scans the requested partitions that this node owns under the given placement hashes,
+// handleScan scans the requested partitions that this node owns under the given placement hashes,
 // and reports the others as rejected. It returns [rpc.ErrOverloaded] if maxScans scans are already
 // running.
-func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, error) {
+func (l *Lister) handleScan(ctx context.Context, req scanRequest) (scanReply, error) {
 	if err := checkScan(req); err != nil {
-		return ScanReply{}, err
+		return scanReply{}, err
 	}
 
 	select {
 	case l.scans <- struct{}{}:
 	default:
-		return ScanReply{}, fmt.Errorf("%w: %d listing scans are already in progress",
+		return scanReply{}, fmt.Errorf("%w: %d listing scans are already in progress",
 			rpc.ErrOverloaded, maxScans)
 	}
 	defer func() { <-l.scans }()
 
 	reply, err := l.scanOwned(ctx, req)
 	if err == nil && req.Durable && len(reply.Rows) > 0 {
-		err = l.c.replica.Sync()
+		err = l.c.Replica.Sync()
 	}
 	return reply, err
 }
 
 // scanOwned waits for a reader, and scans the requested partitions that this node owns.
-func (l *Lister) scanOwned(ctx context.Context, req ScanRequest) (ScanReply, error) {
+func (l *Lister) scanOwned(ctx context.Context, req scanRequest) (scanReply, error) {
 	select {
 	case l.readers <- struct{}{}:
 		defer func() { <-l.readers }()
 	case <-ctx.Done():
-		return ScanReply{}, ctx.Err()
+		return scanReply{}, ctx.Err()
 	}
 
-	var reply ScanReply
-	err := l.c.replica.RetryIfDropped(func() error {
+	var reply scanReply
+	err := l.c.Replica.RetryIfDropped(func() error {
 		partitions, rejected, err := l.splitByOwnership(req)
 		if err != nil {
 			return err
@@ -452,18 +465,18 @@ func (l *Lister) scanOwned(ctx context.Context, req ScanRequest) (ScanReply, err
 }
 
 // checkScan validates a scan request.
-func checkScan(req ScanRequest) error {
+func checkScan(req scanRequest) error {
 	switch {
 	case req.Bucket == "":
 		return fmt.Errorf("%w: scan requires a bucket", rpc.ErrInvalid)
 	case len(req.Partitions) == 0 || len(req.Partitions) > ring.MaxPartitions:
 		return fmt.Errorf("%w: scan has %d partitions, want 1 to %d",
 			rpc.ErrInvalid, len(req.Partitions), ring.MaxPartitions)
-	case req.Limit == 0 || req.MaxRows == 0 || req.MaxRows > MaxScanRows ||
-		req.MaxBytes == 0 || req.MaxBytes > MaxScanBytes:
+	case req.Limit == 0 || req.MaxRows == 0 || req.MaxRows > maxScanRows ||
+		req.MaxBytes == 0 || req.MaxBytes > maxScanBytes:
 		return fmt.Errorf(
 			"%w: scan limits are %d keys, %d rows and %d bytes, want positive values with at most %d rows and %d bytes",
-			rpc.ErrInvalid, req.Limit, req.MaxRows, req.MaxBytes, MaxScanRows, MaxScanBytes)
+			rpc.ErrInvalid, req.Limit, req.MaxRows, req.MaxBytes, maxScanRows, maxScanBytes)
 	}
 
 	for i := range req.Partitions[1:] {
@@ -477,13 +490,13 @@ func checkScan(req ScanRequest) error {
 
 // splitByOwnership separates the requested partitions that this node owns under the given placement
 // hashes from those that it must reject.
-func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, err error) {
-	v := l.c.replica.View()
+func (l *Lister) splitByOwnership(req scanRequest) (owned, rejected []uint32, err error) {
+	v := l.c.Replica.View()
 	if v == nil {
 		return nil, nil, rpc.ErrNotReady
 	}
 
-	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
+	if err := l.c.Replica.CheckBucket(req.Bucket); err != nil {
 		return nil, nil, err
 	}
 	if last := req.Partitions[len(req.Partitions)-1].Partition; int(last) >= v.Ring().Config().Partitions {
@@ -494,7 +507,7 @@ func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, er
 	for _, pv := range req.Partitions {
 		pl := v.Placement(int(pv.Partition))
 		voters := v.ReadQuorum(pl, ring.Demand{Size: ring.Majority}).Voters
-		if pl.Hash == pv.PlacementHash && slices.Contains(voters, l.c.self) {
+		if pl.Hash == pv.PlacementHash && slices.Contains(voters, l.c.Replica.Self()) {
 			owned = append(owned, pv.Partition)
 		} else {
 			rejected = append(rejected, pv.Partition)
@@ -505,10 +518,10 @@ func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, er
 }
 
 // scan opens a reader and returns the merged rows of the given partitions.
-func (l *Lister) scan(ctx context.Context, req ScanRequest, partitions []uint32) (_ ScanReply, err error) {
+func (l *Lister) scan(ctx context.Context, req scanRequest, partitions []uint32) (_ scanReply, err error) {
 	reader, err := l.opts.Store(req.Bucket, req.Prefix)
 	if err != nil {
-		return ScanReply{}, err
+		return scanReply{}, err
 	}
 
 	defer func() {
@@ -517,14 +530,14 @@ func (l *Lister) scan(ctx context.Context, req ScanRequest, partitions []uint32)
 		}
 	}()
 
-	s := scan{req: req, reader: reader, nowMS: l.c.nowMS(), mode: l.c.properties(req.Bucket).Mode}
+	s := scan{req: req, reader: reader, nowMS: l.c.NowMS(), mode: l.c.Replica.Properties(req.Bucket).Mode}
 	if req.Values {
-		s.fetch = func(ref object.Ref) (object.Object, error) { return l.c.replica.Get(ref) }
+		s.fetch = func(ref object.Ref) (object.Object, error) { return l.c.Replica.Get(ref) }
 	}
 	if req.Values && len(partitions) == 1 { // Nearly every row that is read will be returned.
 		reader.KeepValues(maxKeptBytes)
 	}
 
-	defer func() { l.c.metrics.listRows.Add(float64(s.read)) }()
+	defer func() { l.rowsRead.Add(float64(s.read)) }()
 	return s.run(ctx, partitions)
 }

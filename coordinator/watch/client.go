@@ -1,4 +1,4 @@
-package coordinator
+package watch
 
 import (
 	"context"
@@ -50,7 +50,7 @@ func (w *Watcher) clientFor(node ring.NodeID) *watchClient {
 		}
 
 		w.clients[node] = wc
-		if w.tasks.start(1) {
+		if w.tasks.Start(1) {
 			go wc.run(ctx)
 		}
 	}
@@ -81,7 +81,7 @@ func (wc *watchClient) remove(ref object.Ref) {
 
 // run opens one session after another until ctx ends.
 func (wc *watchClient) run(ctx context.Context) {
-	defer wc.w.tasks.done(1)
+	defer wc.w.tasks.Done(1)
 	for failures := 1; ; failures++ {
 		began := time.Now()
 		err := wc.runSession(ctx)
@@ -94,8 +94,8 @@ func (wc *watchClient) run(ctx context.Context) {
 			failures = 1
 		}
 		if c := wc.w.c; failures == 1 {
-			c.opts.Logger.Debug("coordinator: subscriptions to watched keys failed, and will be renewed",
-				"peer", c.opts.PeerName(wc.node), "err", err)
+			c.Options.Logger.Debug("watch: subscriptions to watched keys failed, and will be renewed",
+				"peer", c.Options.PeerName(wc.node), "err", err)
 		}
 		if sleep.For(ctx, sessionBackoff.Delay(failures)) != nil {
 			return
@@ -120,7 +120,7 @@ func (wc *watchClient) abandonSession() {
 
 // runSession opens a session and uses it until a call fails or ctx ends.
 func (wc *watchClient) runSession(ctx context.Context) error {
-	opened, err := wc.subscribe(ctx, subscribeRequest{Watcher: wc.w.c.self})
+	opened, err := wc.subscribe(ctx, subscribeRequest{Watcher: wc.w.c.Replica.Self()})
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (wc *watchClient) nextRequest(session uint64) subscribeRequest {
 	wc.w.mu.Lock()
 	defer wc.w.mu.Unlock()
 
-	req := subscribeRequest{Watcher: wc.w.c.self, Session: session}
+	req := subscribeRequest{Watcher: wc.w.c.Replica.Self(), Session: session}
 	for ref := range wc.unsent {
 		switch wanted := wc.wanted[ref] != nil; {
 		case wanted == wc.confirmed[ref]:
@@ -233,17 +233,17 @@ func (wc *watchClient) receiveNotifications(ctx context.Context, session uint64)
 func (wc *watchClient) subscribe(ctx context.Context, req subscribeRequest) (subscribeReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, watchCallTimeout)
 	defer cancel()
-	if wc.node == wc.w.c.self {
+	if wc.node == wc.w.c.Replica.Self() {
 		return wc.w.handleSubscribe(ctx, req)
 	}
-	return subscribeMethod.Call(ctx, wc.w.c.opts.Peers, wc.node, req)
+	return subscribeMethod.Call(ctx, wc.w.c.Options.Peers, wc.node, req)
 }
 
 func (wc *watchClient) notifications(ctx context.Context, session uint64) ([]object.Ref, error) {
 	ctx, cancel := context.WithTimeout(ctx, notificationsHold+watchCallTimeout)
 	defer cancel()
-	if wc.node == wc.w.c.self {
+	if wc.node == wc.w.c.Replica.Self() {
 		return wc.w.handleNotifications(ctx, session)
 	}
-	return notificationsMethod.Call(ctx, wc.w.c.opts.Peers, wc.node, session)
+	return notificationsMethod.Call(ctx, wc.w.c.Options.Peers, wc.node, session)
 }

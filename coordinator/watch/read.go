@@ -1,10 +1,11 @@
-package coordinator
+package watch
 
 import (
 	"context"
 	"slices"
 	"time"
 
+	"starling/coordinator"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/ring"
@@ -34,7 +35,7 @@ const (
 type sharedRead struct {
 	w   *Watcher
 	key *watchedKey
-	req GetRequest
+	req coordinator.GetRequest
 
 	// watches holds all open watches. arrived lists those that were opened after the last read
 	// began, and so need the outcome of the next read, even if it shows no change.
@@ -91,7 +92,7 @@ func (r *sharedRead) invalidate() {
 		return
 	}
 
-	r.running = r.w.tasks.start(1)
+	r.running = r.w.tasks.Start(1)
 	if r.running {
 		go r.run()
 	}
@@ -131,7 +132,7 @@ func (r *sharedRead) readAfter(d time.Duration) {
 // run reads the key until no read is due. It is called without the lock.
 func (r *sharedRead) run() {
 	w := r.w
-	defer w.tasks.done(1)
+	defer w.tasks.Done(1)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -180,7 +181,7 @@ func (r *sharedRead) read() {
 		err = rpc.ErrNotReady
 	}
 
-	nowMS := w.c.nowMS()
+	nowMS := w.c.NowMS()
 	seen := resultID{res.Object.Hash(r.req.Bucket, r.req.Key), res.LastWrite}
 	expiresMS := r.nextExpiry(res.Object, nowMS)
 
@@ -189,7 +190,7 @@ func (r *sharedRead) read() {
 		return
 	}
 
-	result := &WatchResult{res, err}
+	result := &Result{res, err}
 	if expired := r.expiresMS != 0 && r.expiresMS <= nowMS; wakeAll || expired || err != nil || seen != r.seen {
 		for watch := range r.watches {
 			if watch.started { // The client of a watch opened during this read may know a newer state.
@@ -203,13 +204,13 @@ func (r *sharedRead) read() {
 	}
 
 	if err != nil {
-		res.sources, r.wakeAll = nil, true
+		res.Sources, r.wakeAll = nil, true
 	}
 
 	r.seen = seen
 	r.expiresMS = expiresMS
-	r.sources = res.sources
-	r.covered = covers(subscribed, res.sources)
+	r.sources = res.Sources
+	r.covered = covers(subscribed, res.Sources)
 	r.readAfter(r.untilNextRead(nowMS))
 	r.readIfCoverable()
 }
@@ -233,7 +234,7 @@ func (r *sharedRead) untilNextRead(nowMS int64) (d time.Duration) {
 // milliseconds, or 0 if no value expires. The time is after nowMS, except for a linearizable key,
 // whose value is live for as long as its owners return it. nextExpiry does not need the lock.
 func (r *sharedRead) nextExpiry(o object.Object, nowMS int64) (first int64) {
-	if r.req.Consistency.linearizable && len(o.Siblings) == 1 {
+	if r.req.Consistency.IsLinearizable() && len(o.Siblings) == 1 {
 		return o.Siblings[0].ExpiresMS
 	}
 
@@ -247,7 +248,7 @@ func (r *sharedRead) nextExpiry(o object.Object, nowMS int64) (first int64) {
 
 	consider(o.Siblings)
 	// A value can expire before the siblings that it is computed from, as after a Redis EXPIRE.
-	if mode := r.w.c.properties(r.req.Bucket).Mode; mode.Type().MayExpire(o) {
+	if mode := r.w.c.Replica.Properties(r.req.Bucket).Mode; mode.Type().MayExpire(o) {
 		consider(datatype.Read(mode, o, nowMS).Live)
 	}
 	return first

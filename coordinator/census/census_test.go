@@ -1,4 +1,4 @@
-package coordinator
+package census
 
 import (
 	"errors"
@@ -10,17 +10,51 @@ import (
 	"testing"
 	"time"
 
+	"starling/coordinator"
+	"starling/coordinator/peers"
+	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/version"
 )
+
+const testPartitions = 64
+
+// allAlive is a membership in which no node fails.
+type allAlive struct{ peers.Membership }
+
+func (allAlive) Alive(ring.NodeID) bool { return true }
+
+// newCoordinator returns the coordinator of the first of n nodes.
+func newCoordinator(t *testing.T, n int) *coordinator.Coordinator {
+	node := clustertest.New(t, clustertest.Options{Nodes: n, Partitions: testPartitions}).Nodes[0]
+	c, err := coordinator.New(coordinator.Options{Replica: node.Replica, Peers: node.Peers, Membership: allAlive{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func refOf(key string) object.Ref {
+	return object.Ref{Partition: uint32(ring.Partition("b", key, testPartitions)), Bucket: "b", Key: key}
+}
+
+// oneValue returns an object with one value.
+func oneValue(value string) object.Object {
+	sib := object.Sibling{Dot: version.Dot{Actor: 7, Seq: 1}, Value: []byte(value), Op: object.OpID{1}}
+	o, err := object.Object{}.Update(nil, sib, object.Limits{})
+	if err != nil {
+		panic(err)
+	}
+	return o
+}
 
 // newCensus returns the census of a single node whose buckets have the given numbers of keys. Each
 // key and its value take ten bytes.
 func newCensus(t *testing.T, keys map[string]int) *Census {
-	c := newCluster(t, 1, nil)
-	return NewCensus(c.nodes[c.IDs[0]], openCensusStore(t, t.TempDir(), keys))
+	return New(newCoordinator(t, 1), openCensusStore(t, t.TempDir(), keys))
 }
 
 // openCensusStore opens the store in dir, and adds keys as described for newCensus.
@@ -52,7 +86,7 @@ func liveCount(b BucketCount) BucketCount {
 
 func countAllBuckets(t *testing.T, s *Census, exact bool) map[string]BucketCount {
 	t.Helper()
-	page, err := s.Count(t.Context(), CensusRequest{Patterns: []string{"*"}, Exact: exact})
+	page, err := s.Count(t.Context(), Request{Patterns: []string{"*"}, Exact: exact})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,13 +132,12 @@ func TestCensusCountsHiddenData(t *testing.T) {
 func TestCensusFindsAHeavyPartition(t *testing.T) {
 	dir := t.TempDir()
 	keys := map[string]int{"hashed": 600, "delimited~1!2f": 600}
-	c := newCluster(t, 1, nil)
-	s := NewCensus(c.nodes[c.IDs[0]], openCensusStore(t, dir, keys))
+	s := New(newCoordinator(t, 1), openCensusStore(t, dir, keys))
 	s.sampleRows = 150
 
 	value := make([]byte, 700<<10)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
-	last := uint32(s.c.replica.View().Ring().Config().Partitions - 1)
+	last := uint32(s.c.Replica.View().Ring().Config().Partitions - 1)
 	for stored := range keys {
 		for _, key := range []string{"/a", "/b"} {
 			ref := object.Ref{Partition: last, Bucket: stored, Key: key}
@@ -132,7 +165,7 @@ func TestCensusFindsAHeavyPartition(t *testing.T) {
 func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 	s := newCensus(t, map[string]int{"large": 1000, "small": 3, "other": 1})
 	s.sampleRows = 400
-	req := CensusRequest{Patterns: []string{"l*", "small", "othe"}}
+	req := Request{Patterns: []string{"l*", "small", "othe"}}
 	page, err := s.Count(t.Context(), req)
 	if err != nil || len(page.Buckets) != 2 || liveCount(page.Buckets[1]) != (BucketCount{"small", 3, 0, 30, false}) {
 		t.Fatalf("%+v, %v", page, err)
@@ -153,7 +186,7 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 func TestCensusEstimatesUnevenPartitions(t *testing.T) {
 	s := newCensus(t, map[string]int{"first~1!2f": 500, "last~2!2f": 500, "small~3!2f": 3})
 	s.sampleRows = 300
-	last := s.c.replica.View().Ring().Config().Partitions - 1
+	last := s.c.Replica.View().Ring().Config().Partitions - 1
 	for stored, p := range map[string]int{"first~1!2f": 0, "last~2!2f": last} {
 		for i := range 2000 {
 			ref := object.Ref{Partition: uint32(p), Bucket: stored, Key: fmt.Sprintf("/%04d", i)}
@@ -163,7 +196,7 @@ func TestCensusEstimatesUnevenPartitions(t *testing.T) {
 		}
 	}
 
-	req := CensusRequest{Patterns: []string{"*"}}
+	req := Request{Patterns: []string{"*"}}
 	page, err := s.Count(t.Context(), req)
 	if err != nil || len(page.Buckets) != 3 || liveCount(page.Buckets[2]) != (BucketCount{"small", 3, 0, 30, false}) {
 		t.Fatalf("%+v, %v", page, err)
@@ -192,7 +225,7 @@ func TestCensusIsPaginated(t *testing.T) {
 
 	s := newCensus(t, keys)
 	s.pageSize = 2
-	for req := (CensusRequest{Patterns: []string{"*"}}); got == nil || req.After != ""; {
+	for req := (Request{Patterns: []string{"*"}}); got == nil || req.After != ""; {
 		page, err := s.Count(t.Context(), req)
 		if err != nil || len(page.Buckets) == 0 || len(page.Buckets) > 2 {
 			t.Fatalf("%+v, %v", page, err)
@@ -211,14 +244,14 @@ func TestCensusIsPaginated(t *testing.T) {
 // A bucket is never reported with the counts of only some owners.
 func TestAddPages(t *testing.T) {
 	one := func(name string) BucketCount { return BucketCount{Name: name, Keys: 1, Bytes: 2, LiveBytes: 1} }
-	pages := []CensusPage{
+	pages := []Page{
 		{Buckets: []BucketCount{one("a"), one("c")}, Next: "c"},
 		{Buckets: []BucketCount{{"a", 10, 20, 5, true}, one("d")}, Next: "d"},
 		{Buckets: []BucketCount{one("b")}},
 	}
 
 	sums := []BucketCount{{"a", 11, 22, 6, true}, one("b"), one("c")}
-	for size, want := range map[int]CensusPage{9: {Buckets: sums, Next: "c"}, 2: {Buckets: sums[:2], Next: "b"}} {
+	for size, want := range map[int]Page{9: {Buckets: sums, Next: "c"}, 2: {Buckets: sums[:2], Next: "b"}} {
 		if got := addPages(pages, size); !reflect.DeepEqual(got, want) {
 			t.Errorf("pages of %d: %v, want %v", size, got, want)
 		}
@@ -226,9 +259,14 @@ func TestAddPages(t *testing.T) {
 }
 
 func TestCensusRejectsPartitionsNotOwned(t *testing.T) {
-	c := newCluster(t, 5, nil)
-	s := NewCensus(c.nodes[c.others("k")[0]], nil)
-	for _, p := range []uint32{refOf("k").Partition, ring.MaxPartitions} {
+	s := New(newCoordinator(t, 5), nil)
+
+	var foreign uint32
+	for s.c.Replica.View().Placement(int(foreign)).IsWriter(s.c.Replica.Self()) {
+		foreign++
+	}
+
+	for _, p := range []uint32{foreign, ring.MaxPartitions} {
 		_, err := s.handleCount(t.Context(), countRequest{Partitions: []uint32{p}})
 		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Errorf("partition %d: %v", p, err)

@@ -1,4 +1,4 @@
-package coordinator
+package listing
 
 import (
 	"container/heap"
@@ -26,8 +26,8 @@ const maxKeptBytes = 4 << 10
 // partitions next, so whenever it stops, every partition has been covered up to the last key
 // consumed.
 type scan struct {
-	req    ScanRequest
-	reader ListReader
+	req    scanRequest
+	reader Reader
 	// fetch loads the full object of a row. It is nil if values were not requested.
 	fetch func(object.Ref) (object.Object, error)
 	nowMS int64
@@ -36,7 +36,7 @@ type scan struct {
 	heads    heads
 	budget   int // rows that may still be read
 	read     int // rows read so far
-	reply    ScanReply
+	reply    scanReply
 	liveRows uint32 // number of live rows in reply
 	bytes    int
 }
@@ -71,10 +71,10 @@ func (h *heads) Pop() any {
 
 // run merges the partitions until the reply is full, the budget is spent, or no rows are left. It
 // reads at least one row per partition, and consumes at least one row if any exists.
-func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) {
+func (s *scan) run(ctx context.Context, partitions []uint32) (scanReply, error) {
 	s.budget = max(int(s.req.MaxRows), len(partitions))
 	if err := s.begin(ctx, partitions); err != nil {
-		return ScanReply{}, err
+		return scanReply{}, err
 	}
 
 	for len(s.heads) > 0 {
@@ -82,7 +82,7 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 		row := top.rows[0]
 		top.rows = top.rows[1:]
 		if err := s.addRow(row); err != nil {
-			return ScanReply{}, err
+			return scanReply{}, err
 		}
 		if s.isFull() {
 			s.reply.UpTo = row.Ref.Key
@@ -95,7 +95,7 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 				return s.reply, nil
 			}
 			if err := s.refill(ctx, top, s.budget); err != nil {
-				return ScanReply{}, err
+				return scanReply{}, err
 			}
 		}
 

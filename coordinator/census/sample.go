@@ -1,4 +1,4 @@
-package coordinator
+package census
 
 import (
 	"cmp"
@@ -61,16 +61,16 @@ type localCount struct {
 	*Census
 	req     countRequest
 	samples map[string]*sample // by bucket name
-	next    string             // see CensusPage.Next
+	next    string             // see Page.Next
 }
 
-func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusPage, _ error) {
+func (s *Census) countLocal(ctx context.Context, req countRequest) (page Page, _ error) {
 	l := localCount{Census: s, req: req, samples: map[string]*sample{}}
 	for i, partition := range req.Partitions {
 		if err := l.countKeys(ctx, i); err != nil {
 			return page, err
 		}
-		if err := l.countOperations(ctx, partition); err != nil {
+		if err := l.countRecords(ctx, partition); err != nil {
 			return page, err
 		}
 	}
@@ -109,7 +109,7 @@ func (l *localCount) sampleOf(stored string) *sample {
 	}
 
 	name, _, _ := bucket.ParseStoredName(stored)
-	if !l.req.matches(name) || l.next != "" && name > l.next || l.c.replica.IsDropped(stored) {
+	if !l.req.matches(name) || l.next != "" && name > l.next || l.c.Replica.IsDropped(stored) {
 		return nil
 	}
 
@@ -149,8 +149,8 @@ func (l *localCount) countKeys(ctx context.Context, i int) error {
 
 // read adds a bucket's rows in one partition to its sample.
 func (l *localCount) read(ctx context.Context, partition uint32, b *sample) error {
-	mode := l.c.properties(b.stored).Mode
-	nowMS := l.c.nowMS()
+	mode := l.c.Replica.Properties(b.stored).Mode
+	nowMS := l.c.NowMS()
 	mayStop := !l.req.Exact && b.isDelimited()
 
 	for e, err := range l.store.Scan(partition, object.Ref{Partition: partition, Bucket: b.stored}) {
@@ -181,8 +181,8 @@ func (l *localCount) addRow(b *sample, e object.Entry, mode datatype.Mode, nowMS
 	}
 }
 
-// countOperations counts the idempotency records in a partition.
-func (l *localCount) countOperations(ctx context.Context, partition uint32) error {
+// countRecords counts the idempotency records in a partition.
+func (l *localCount) countRecords(ctx context.Context, partition uint32) error {
 	for stored, err := range l.store.Records().Buckets(partition) {
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
@@ -203,10 +203,10 @@ func (l *localCount) countOperations(ctx context.Context, partition uint32) erro
 // countJournals counts a share of each journal. A journal covers all partitions that this node
 // owns, but other owners count the partitions that were not requested.
 func (l *localCount) countJournals() {
-	v := l.c.replica.View()
+	v := l.c.Replica.View()
 	owned := 0
 	for p := range v.Ring().Config().Partitions {
-		if ownerIndex(v.Placement(p), l.c.self) >= 0 {
+		if slices.Contains(v.Placement(p).Owners, l.c.Replica.Self()) {
 			owned++
 		}
 	}
@@ -272,8 +272,8 @@ func (l *localCount) groupPartitions(stored string) (groups [][]uint32, err erro
 // sampleLeaves estimates a bucket from the same Merkle leaves of all given partitions.
 func (l *localCount) sampleLeaves(ctx context.Context, stored string, partitions []uint32) (BucketCount, error) {
 	b := &sample{}
-	mode := l.c.properties(stored).Mode
-	nowMS := l.c.nowMS()
+	mode := l.c.Replica.Properties(stored).Mode
+	nowMS := l.c.NowMS()
 	add := func(e object.Entry) bool {
 		l.addRow(b, e, mode, nowMS)
 		return ctx.Err() == nil

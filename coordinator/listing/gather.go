@@ -1,4 +1,4 @@
-package coordinator
+package listing
 
 import (
 	"cmp"
@@ -10,7 +10,9 @@ import (
 	"slices"
 	"time"
 
+	"starling/coordinator"
 	"starling/coordinator/breaker"
+	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -23,13 +25,13 @@ import (
 // owners, if the hedging budget allows.
 const listSlowAfter = time.Second
 
-// listRound is one round of a listing, in which every partition is read from as many owners as the
+// round is one round of a listing, in which every partition is read from as many owners as the
 // request requires. All partitions use the same ranking of nodes, so the best nodes scan nearly
 // everything they own and few nodes are contacted.
-type listRound struct {
+type round struct {
 	l        *Lister
-	req      ScanRequest // limits apply to all partitions combined
-	cons     Consistency
+	req      scanRequest // limits apply to all partitions combined
+	cons     coordinator.Consistency
 	rank     map[ring.NodeID]int
 	parts    []listPart // for the consecutive partitions being listed
 	first    int        // the partition of parts[0]
@@ -41,7 +43,7 @@ type listRound struct {
 	rows     []object.Entry
 	done     bool
 	upTo     string
-	causes   []ReplicaError
+	causes   []coordinator.ReplicaError
 	abortErr error // set if no further reply can help, for example because the bucket was dropped
 	timedOut bool
 	// patience follows the duration of the slowest scan so far. It is 0 before the first reply.
@@ -65,30 +67,30 @@ type listCall struct {
 	generations []int
 	began       time.Time
 	slow        bool
-	reply       ScanReply
+	reply       scanReply
 	err         error
 	// refreshed is true if cluster maps were exchanged after the node rejected partitions.
 	refreshed bool
 }
 
 // gather runs one round.
-func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*listRound, error) {
-	v := l.c.replica.View()
+func (l *Lister) gather(ctx context.Context, req scanRequest, of Request) (*round, error) {
+	v := l.c.Replica.View()
 	if v == nil {
 		return nil, rpc.ErrNotReady
 	}
 
-	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
+	if err := l.c.Replica.CheckBucket(req.Bucket); err != nil {
 		return nil, err
 	}
 
-	g := &listRound{
+	g := &round{
 		l:     l,
 		req:   req,
 		cons:  of.Consistency,
 		done:  true,
 		ended: make(chan *listCall),
-		rank:  l.c.rankForListing(v),
+		rank:  l.rankMembers(v),
 	}
 
 	g.total = v.Ring().Config().Partitions
@@ -102,37 +104,37 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 }
 
 // part returns the state of a partition that is being listed.
-func (g *listRound) part(partition uint32) *listPart { return &g.parts[int(partition)-g.first] }
+func (g *round) part(partition uint32) *listPart { return &g.parts[int(partition)-g.first] }
 
 // place starts a partition's tally under the view v. It aborts the round if the partition may have
 // lost acknowledged writes, or has too few owners.
-func (g *listRound) place(p *listPart, v *ring.View, partition int) {
+func (g *round) place(p *listPart, v *ring.View, partition int) {
 	p.pl = v.Placement(partition)
 	q := v.ReadQuorum(p.pl, g.cons.ReadDemand())
 	p.tally = quorum.NewTally(q)
 
 	switch {
-	case q.InDoubt, g.cons.linearizable && v.ConsensusQuorum(p.pl).InDoubt:
-		g.abortErr = ErrInDoubt
+	case q.InDoubt, g.cons.IsLinearizable() && v.ConsensusQuorum(p.pl).InDoubt:
+		g.abortErr = coordinator.ErrInDoubt
 	case g.abortErr == nil && p.tally.Status() == quorum.Impossible:
-		g.causes = append(g.causes, ReplicaError{
-			Node: g.l.c.self,
-			Err:  fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(q.Voters), partition),
+		g.causes = append(g.causes, coordinator.ReplicaError{
+			Node: g.l.c.Replica.Self(),
+			Err:  fmt.Errorf("%w: %d in partition %d", coordinator.ErrTooFewOwners, len(q.Voters), partition),
 		})
 		g.abortErr = g.failure(p, g.timedOut)
 	}
 }
 
-// rankForListing orders the members for listings: this node first, then the usable peers by
+// rankMembers orders the members for listings: this node first, then the usable peers by
 // latency.
-func (c *Coordinator) rankForListing(v *ring.View) map[ring.NodeID]int {
+func (l *Lister) rankMembers(v *ring.View) map[ring.NodeID]int {
 	members := v.Ring().Members()
 	ids := make([]ring.NodeID, len(members))
 	for i, m := range members {
 		ids[i] = m.ID
 	}
 
-	order, _ := c.rankNodes(ids, breaker.List)
+	order, _ := l.c.Health.RankNodes(ids, breaker.List)
 	rank := make(map[ring.NodeID]int, len(ids))
 	for position, i := range order {
 		rank[ids[i]] = position
@@ -142,19 +144,19 @@ func (c *Coordinator) rankForListing(v *ring.View) map[ring.NodeID]int {
 
 // run queries nodes until every partition has its quorum, some partition can no longer reach it, or
 // ctx ends.
-func (g *listRound) run(ctx context.Context) error {
+func (g *round) run(ctx context.Context) error {
 	callerCtx := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // Cancel the calls that are no longer needed.
 
-	g.l.c.hedges.earn()
-	slow := time.NewTicker(minPatience)
+	g.l.c.Health.EarnHedge()
+	slow := time.NewTicker(peers.MinPatience)
 	defer slow.Stop()
 
 	hasOutstanding := func() bool { return len(g.inFlight) > 0 && g.abortErr == nil }
 	for g.abortErr == nil {
 		if unsatisfiable := g.sendScans(ctx); unsatisfiable != nil {
-			Drain(ctx, stragglersWait, g.ended, hasOutstanding, g.report)
+			coordinator.Drain(ctx, coordinator.StragglersWait, g.ended, hasOutstanding, g.report)
 			return cmp.Or(g.abortErr, g.failure(unsatisfiable, g.timedOut))
 		}
 
@@ -179,7 +181,7 @@ func (g *listRound) run(ctx context.Context) error {
 }
 
 // firstIncomplete returns the first partition that lacks its quorum, or nil if all quorums are met.
-func (g *listRound) firstIncomplete() *listPart {
+func (g *round) firstIncomplete() *listPart {
 	for i := range g.parts {
 		if p := &g.parts[i]; !p.tally.Progress().IsMet() {
 			return p
@@ -188,14 +190,14 @@ func (g *listRound) firstIncomplete() *listPart {
 	return nil
 }
 
-func (g *listRound) failure(p *listPart, timeout bool) error {
-	fail := &QuorumError{Op: "list", Timeout: timeout, Causes: g.causes}
+func (g *round) failure(p *listPart, timeout bool) error {
+	fail := &coordinator.QuorumError{Op: "list", Timeout: timeout, Causes: g.causes}
 	return fail.WithVotes(p.tally.Progress())
 }
 
 // sendScans requests every partition that needs more replies, with one call per node. It returns a
 // partition that can no longer reach its quorum, or nil.
-func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
+func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 	calls := make(map[ring.NodeID]*listCall)
 	for i := range g.parts {
 		p := &g.parts[i]
@@ -222,19 +224,19 @@ func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 }
 
 // start runs call on another goroutine.
-func (g *listRound) start(ctx context.Context, call *listCall) {
+func (g *round) start(ctx context.Context, call *listCall) {
 	call.began = time.Now()
 	g.inFlight = append(g.inFlight, call)
 	req := g.requestFor(call)
 
-	if !g.l.c.tasks.start(1) {
+	if !g.l.c.Tasks.Start(1) {
 		call.err = rpc.ErrNotReady
 		g.report(call)
 		return
 	}
 
-	g.l.c.tasks.spawn(func() {
-		defer g.l.c.tasks.done(1)
+	g.l.c.Tasks.Spawn(func() {
+		defer g.l.c.Tasks.Done(1)
 		g.execute(ctx, call, req)
 		select {
 		case g.ended <- call:
@@ -245,7 +247,7 @@ func (g *listRound) start(ctx context.Context, call *listCall) {
 
 // requestFor returns one node's part of the round's request. The limits are scaled by its share of
 // the partitions, with some headroom on the number of keys.
-func (g *listRound) requestFor(call *listCall) ScanRequest {
+func (g *round) requestFor(call *listCall) scanRequest {
 	part := float64(len(call.partitions)) / float64(len(g.parts))
 	req := g.req
 	req.Partitions = call.partitions
@@ -257,40 +259,31 @@ func (g *listRound) requestFor(call *listCall) ScanRequest {
 }
 
 // execute performs call, and exchanges cluster maps with the node if it rejected any partition.
-func (g *listRound) execute(ctx context.Context, call *listCall, req ScanRequest) {
+func (g *round) execute(ctx context.Context, call *listCall, req scanRequest) {
 	c := g.l.c
-	if call.node == c.self {
-		call.reply, call.err = g.l.HandleList(ctx, req)
+	if call.node == c.Replica.Self() {
+		call.reply, call.err = g.l.handleScan(ctx, req)
 		call.refreshed = true
 		return
 	}
 
-	span := trace.From(ctx).Call("scan", call.node)
-	call.err = c.trackCall(ctx, call.node, opList, func() (err error) {
-		call.reply, err = listMethod.Call(ctx, g.l.c.opts.Peers, call.node, req)
-		return err
-	})
-	endSpan(span, call.err)
+	span, timing := trace.From(ctx).Call("scan", call.node), c.Health.Begin(call.node, peers.OpList)
+	call.reply, call.err = listMethod.Call(ctx, c.Options.Peers, call.node, req)
+	timing.End(call.err, ctx.Err() != nil)
+	coordinator.EndSpan(span, call.err)
 
-	switch {
-	case errors.Is(call.err, replica.ErrGone):
-		c.syncDroppedBucket(ctx, call.node, req.Bucket)
-	case call.err == nil && len(call.reply.Rejected) > 0:
-		if err := c.opts.Membership.Refresh(ctx, call.node); err != nil {
-			c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a scan",
-				"peer", c.opts.PeerName(call.node), "err", err)
-			return
-		}
-		call.refreshed = true
+	isNewDrop := errors.Is(call.err, replica.ErrGone) && !c.Replica.IsDropped(req.Bucket)
+	if isNewDrop || call.err == nil && len(call.reply.Rejected) > 0 {
+		call.refreshed = c.Health.Refresh(ctx, call.node)
 	}
 }
 
 // isOverdue reports whether call has taken listSlowAfter, or whether its node is silent and has
 // taken much longer than the others. A scan of one partition is short, so either sign suffices for
 // it.
-func (g *listRound) isOverdue(call *listCall, now time.Time) bool {
+func (g *round) isOverdue(call *listCall, now time.Time) bool {
 	elapsed := now.Sub(call.began)
-	isLate, isSilent := g.patience > 0 && elapsed >= g.patience, g.l.c.isSilent(call.node)
+	isLate, isSilent := g.patience > 0 && elapsed >= g.patience, g.l.c.Health.IsSilent(call.node)
 	if len(g.parts) == 1 && (isLate || isSilent) {
 		return true
 	}
@@ -298,17 +291,15 @@ func (g *listRound) isOverdue(call *listCall, now time.Time) bool {
 }
 
 // hedge marks overdue calls as slow, so that their partitions are also requested from other owners.
-func (g *listRound) hedge(now time.Time) {
+func (g *round) hedge(now time.Time) {
 	for _, call := range g.inFlight {
 		if call.slow || !g.isOverdue(call, now) {
 			continue
 		}
-		if !g.l.c.hedges.spend() {
-			g.l.c.metrics.hedgesDenied.Inc()
+		if !g.l.c.Health.TryHedge(false) {
 			return
 		}
 
-		g.l.c.metrics.hedges.Inc()
 		call.slow = true
 		for p := range g.currentParts(call) {
 			p.tally.Hedge(call.node)
@@ -318,7 +309,7 @@ func (g *listRound) hedge(now time.Time) {
 
 // currentParts iterates over the partitions of call whose placement has not changed since the call
 // was made.
-func (g *listRound) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
+func (g *round) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
 	return func(yield func(*listPart, ring.PartitionVersion) bool) {
 		for i, pv := range call.partitions {
 			if p := g.part(pv.Partition); p.generation == call.generations[i] && !yield(p, pv) {
@@ -329,7 +320,7 @@ func (g *listRound) currentParts(call *listCall) func(yield func(*listPart, ring
 }
 
 // report records the result of a finished call.
-func (g *listRound) report(call *listCall) {
+func (g *round) report(call *listCall) {
 	g.inFlight = slices.DeleteFunc(g.inFlight, func(c *listCall) bool { return c == call })
 	if call.err == nil {
 		call.err = checkReply(g.req.Span, call)
@@ -343,7 +334,7 @@ func (g *listRound) report(call *listCall) {
 	responded := call.err == nil
 	if !responded {
 		g.timedOut = g.timedOut || errors.Is(call.err, context.DeadlineExceeded)
-		g.causes = append(g.causes, ReplicaError{Node: call.node, Err: call.err})
+		g.causes = append(g.causes, coordinator.ReplicaError{Node: call.node, Err: call.err})
 	}
 
 	for p, pv := range g.currentParts(call) {
@@ -355,7 +346,7 @@ func (g *listRound) report(call *listCall) {
 	}
 
 	if responded {
-		g.patience = max(g.patience, minPatience, slowFactor*time.Since(call.began))
+		g.patience = max(g.patience, peers.MinPatience, peers.SlowFactor*time.Since(call.began))
 		g.addRows(&call.reply)
 		g.reassignRejected(call)
 	}
@@ -363,7 +354,7 @@ func (g *listRound) report(call *listCall) {
 
 // addRows adds the rows of a reply. They come from an owner, so they are valid even if their
 // partition already has its quorum.
-func (g *listRound) addRows(a *ScanReply) {
+func (g *round) addRows(a *scanReply) {
 	g.rows = append(g.rows, a.Rows...)
 	if !a.Done && (g.done || g.req.Span.Compare(a.UpTo, g.upTo) < 0) {
 		g.done, g.upTo = false, a.UpTo
@@ -373,18 +364,18 @@ func (g *listRound) addRows(a *ScanReply) {
 // reassignRejected looks up the placement of each partition that call's node rejected. If the
 // placement has changed, the replies received under the old one no longer count. If it has not, the
 // exchange of cluster maps has updated the node, which may be queried again.
-func (g *listRound) reassignRejected(call *listCall) {
+func (g *round) reassignRejected(call *listCall) {
 	if len(call.reply.Rejected) == 0 {
 		return
 	}
 
-	v := g.l.c.replica.View()
+	v := g.l.c.Replica.View()
 	failed := false
 	for _, n := range call.reply.Rejected {
 		p := g.part(n)
 		pl := v.Placement(int(n))
 		switch {
-		case p.lookups == maxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
+		case p.lookups == coordinator.MaxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
 			failed = true
 		case pl.Hash == p.pl.Hash:
 			p.lookups++
@@ -397,7 +388,7 @@ func (g *listRound) reassignRejected(call *listCall) {
 	}
 
 	if failed {
-		g.causes = append(g.causes, ReplicaError{
+		g.causes = append(g.causes, coordinator.ReplicaError{
 			Node: call.node,
 			Err:  fmt.Errorf("%w: %d partitions", replica.ErrStaleRing, len(call.reply.Rejected)),
 		})
@@ -436,7 +427,7 @@ func checkReply(span object.Span, call *listCall) error {
 
 // merged iterates over the keys in order, up to the last key that all replies cover. For each key,
 // it yields the merged row and the rows that the owners returned.
-func (g *listRound) merged() iter.Seq2[object.Entry, []object.Entry] {
+func (g *round) merged() iter.Seq2[object.Entry, []object.Entry] {
 	compare := g.req.Span.Compare
 	slices.SortFunc(g.rows, func(a, b object.Entry) int { return compare(a.Ref.Key, b.Ref.Key) })
 
@@ -456,7 +447,7 @@ func (g *listRound) merged() iter.Seq2[object.Entry, []object.Entry] {
 
 // isOnWriteQuorum reports whether a write quorum of owners returned exactly the merged row e.
 // responses holds the owners' rows for its key.
-func (g *listRound) isOnWriteQuorum(e object.Entry, responses []object.Entry) bool {
+func (g *round) isOnWriteQuorum(e object.Entry, responses []object.Entry) bool {
 	i := ring.Partition(g.req.Bucket, e.Ref.Key, g.total) - g.first
 	if i < 0 || i >= len(g.parts) {
 		return false // The reply has a key that was not requested.

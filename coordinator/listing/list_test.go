@@ -1,4 +1,4 @@
-package coordinator
+package listing
 
 import (
 	"context"
@@ -14,8 +14,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator"
+	"starling/coordinator/peers"
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/store"
@@ -40,20 +43,27 @@ type listCluster struct {
 // readCount records the cost of a node's listings.
 type readCount struct{ calls, seeks, rows atomic.Int64 }
 
-func newListCluster(t *testing.T, n int, set func(*Options)) *listCluster {
+func newListCluster(t *testing.T, n int) *listCluster {
 	t.Helper()
 	c := &listCluster{
-		cluster: newCluster(t, n, set),
+		cluster: newCluster(t, n),
 		stored:  "b",
 		listers: map[ring.NodeID]*Lister{},
 		reads:   map[ring.NodeID]*readCount{},
 	}
 
+	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+		if call.Method.Name == "replicate" && c.Net.Fault(call.To) == lostCopies {
+			return rpc.ErrUnreachable
+		}
+		return next(ctx, call)
+	})
+
 	for _, id := range c.IDs {
 		c.reads[id] = &readCount{}
-		l, err := NewLister(ListerOptions{
-			Coordinator: c.nodes[id],
-			Store: func(bucket, prefix string) (ListReader, error) {
+		l, err := New(Options{
+			Coordinator: c.nodes[id].Coordinator,
+			Store: func(bucket, prefix string) (Reader, error) {
 				c.reads[id].calls.Add(1)
 				list, err := c.stores[id].List(bucket, prefix)
 				return &countingReader{list, c, id}, err
@@ -97,7 +107,7 @@ func (r *countingReader) Read(partition uint32, span object.Span, limit int) ([]
 }
 
 // list returns one page.
-func (c *listCluster) list(at ring.NodeID, req ListRequest) (ListPage, error) {
+func (c *listCluster) list(at ring.NodeID, req Request) (Page, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	req.Bucket = c.stored
@@ -105,7 +115,7 @@ func (c *listCluster) list(at ring.NodeID, req ListRequest) (ListPage, error) {
 }
 
 // listAll pages through all keys and checks each page against its request.
-func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object.Entry, pages int) {
+func (c *listCluster) listAll(at ring.NodeID, req Request) (entries []object.Entry, pages int) {
 	c.t.Helper()
 	for {
 		page, err := c.list(at, req)
@@ -140,7 +150,7 @@ func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object
 // store writes an object to some owners of its key.
 func (c *listCluster) store(key string, o object.Object, owners ...int) {
 	c.t.Helper()
-	ref, pl, _ := c.nodes[c.IDs[0]].place(c.stored, key)
+	ref, pl, _ := c.nodes[c.IDs[0]].Place(c.stored, key)
 	for _, i := range owners {
 		if _, err := c.stores[pl.Owners[i]].Merge(ref, o); err != nil {
 			c.t.Fatal(err)
@@ -215,8 +225,8 @@ func (c *listCluster) fillRandomly(rng *rand.Rand) map[string]string {
 }
 
 // randomListing returns a request whose bounds are absent, within its prefix, or arbitrary.
-func randomListing(rng *rand.Rand) ListRequest {
-	req := ListRequest{Limit: 1 + rng.IntN(1<<rng.IntN(7)), Values: rng.IntN(2) == 0, Reverse: rng.IntN(2) == 0}
+func randomListing(rng *rand.Rand) Request {
+	req := Request{Limit: 1 + rng.IntN(1<<rng.IntN(7)), Values: rng.IntN(2) == 0, Reverse: rng.IntN(2) == 0}
 
 	letter := randomKey(rng)[:1]
 	req.Prefix = []string{"", letter, "/", letter + "/", "/" + letter}[rng.IntN(5)]
@@ -234,7 +244,7 @@ func TestListPagesMatchModel(t *testing.T) {
 	for seed := range uint64(15) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 6))
-			c := newListCluster(t, 5, nil)
+			c := newListCluster(t, 5)
 			c.stored = ring.WithDelimiter("b", []string{"", "/", "/", "/a"}[seed%4])
 			model := c.fillRandomly(rng)
 
@@ -256,7 +266,7 @@ func TestListPagesMatchModel(t *testing.T) {
 	}
 }
 
-func compareWithModel(got []object.Entry, req ListRequest, model map[string]string) error {
+func compareWithModel(got []object.Entry, req Request, model map[string]string) error {
 	want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool {
 		return !strings.HasPrefix(k, req.Prefix) || k <= req.After || req.Before != "" && k >= req.Before
 	})
@@ -282,20 +292,20 @@ func compareWithModel(got []object.Entry, req ListRequest, model map[string]stri
 
 // newOrdersCluster returns a cluster with 500 keys under the partition key "ann", and their owners.
 func newOrdersCluster(t *testing.T) (*listCluster, []ring.NodeID) {
-	c := newListCluster(t, 5, nil)
+	c := newListCluster(t, 5)
 	c.stored = ring.WithDelimiter("b", "/")
 	for i := range 500 {
 		c.store(fmt.Sprintf("ann/%03d", i), written(1, "v", false), 0, 1, 2)
 	}
 
-	_, pl, _ := c.nodes[c.IDs[0]].place(c.stored, "ann")
+	_, pl, _ := c.nodes[c.IDs[0]].Place(c.stored, "ann")
 	return c, pl.Owners
 }
 
 // wantNewestOrders reads the last ten keys of newOrdersCluster.
 func (c *listCluster) wantNewestOrders(at ring.NodeID) {
 	c.t.Helper()
-	page, err := c.list(at, ListRequest{Prefix: "ann/", Reverse: true, Limit: 10, Values: true})
+	page, err := c.list(at, Request{Prefix: "ann/", Reverse: true, Limit: 10, Values: true})
 	if err != nil || len(page.Entries) != 10 || page.Next != "ann/490" {
 		c.t.Fatalf("got the keys %q, the cursor %q and the error %v", names(page.Entries), page.Next, err)
 	}
@@ -313,7 +323,7 @@ func TestRangeReadNeedsOnlyOneQuorum(t *testing.T) {
 				t.Errorf("%s was queried, but is not an owner", id)
 			}
 			if !slices.Contains(owners[:2], id) {
-				c.setFault(id, refused)
+				c.Net.SetFault(rpctest.Down, id)
 			}
 		}
 
@@ -322,7 +332,7 @@ func TestRangeReadNeedsOnlyOneQuorum(t *testing.T) {
 		}
 
 		c.wantNewestOrders(owners[0])
-		if _, err := c.list(owners[0], ListRequest{Prefix: "ann", Limit: 10}); err == nil {
+		if _, err := c.list(owners[0], Request{Prefix: "ann", Limit: 10}); err == nil {
 			t.Error("a prefix without the delimiter was listed with three of five nodes down")
 		}
 	})
@@ -335,22 +345,22 @@ func TestRangeReadDoesNotWaitForABlockedScan(t *testing.T) {
 			readers <- struct{}{}
 		}
 
-		wantDelay(t, minPatience, func() { c.wantNewestOrders(owners[0]) })
+		wantDelay(t, peers.MinPatience, func() { c.wantNewestOrders(owners[0]) })
 	})
 }
 
 func TestListWithinPagesBackwardsThroughPrefixes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 3, nil)
+		c := newListCluster(t, 3)
 		for _, key := range []string{"a/1", "a/2", "b/1", "c/", "c/1", "c/2", "e/1"} {
 			c.store(key, written(1, "v", false), 0, 1, 2)
 		}
 
 		var got []string
-		list := func(_ context.Context, req ListRequest) (ListPage, error) { return c.list(c.IDs[0], req) }
-		for page := (ListPage{More: true}); page.More; {
-			req := ListRequest{After: "a/1", Before: page.Next, Reverse: true, Limit: 2}
-			page, _ = ListWithin(t.Context(), list, []string{"a/", "c/", "d/"}, req)
+		list := func(_ context.Context, req Request) (Page, error) { return c.list(c.IDs[0], req) }
+		for page := (Page{More: true}); page.More; {
+			req := Request{After: "a/1", Before: page.Next, Reverse: true, Limit: 2}
+			page, _ = Within(t.Context(), list, []string{"a/", "c/", "d/"}, req)
 			got = append(got, names(page.Entries)...)
 		}
 
@@ -371,9 +381,9 @@ func (c *listCluster) deleteMost(n int) {
 // and queries each node once.
 func TestListCostWithManyDeletedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 5, nil)
+		c := newListCluster(t, 5)
 		c.deleteMost(5000)
-		page, err := c.list(c.IDs[0], ListRequest{Limit: 100})
+		page, err := c.list(c.IDs[0], Request{Limit: 100})
 		if err != nil || len(page.Entries) != 100 || !page.More || page.Next != "key-000990" {
 			t.Fatalf("%d keys, more %v after %q, %v", len(page.Entries), page.More, page.Next, err)
 		}
@@ -397,14 +407,14 @@ func TestListCostWithManyDeletedKeys(t *testing.T) {
 // If all keys are deleted, a page stops at its row budget and returns a cursor.
 func TestListRespectsRowBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 5, nil)
+		c := newListCluster(t, 5)
 		for i := range 3000 {
 			c.store(fmt.Sprintf("key-%06d", i), written(1, "", true), 0, 1, 2)
 		}
 
 		l := c.listers[c.IDs[0]]
 		l.bounds.rows = 300
-		page, err := c.list(c.IDs[0], ListRequest{Limit: 100})
+		page, err := c.list(c.IDs[0], Request{Limit: 100})
 		if err != nil || len(page.Entries) != 0 || !page.More || page.Next < "key-000300" {
 			t.Fatalf("%+v, %v", page, err)
 		}
@@ -413,33 +423,33 @@ func TestListRespectsRowBudget(t *testing.T) {
 		for _, id := range c.IDs {
 			n := c.reads[id]
 			total += n.rows.Load()
-			if n.calls.Load() > maxListRounds {
+			if n.calls.Load() > maxRounds {
 				t.Errorf("%s was asked %d times", id, n.calls.Load())
 			}
 		}
 
-		if most := int64(maxListRounds * 2 * 300); total > most {
+		if most := int64(maxRounds * 2 * 300); total > most {
 			t.Errorf("%d rows were read, want at most %d", total, most)
 		}
-		if got, pages := c.listAll(c.IDs[0], ListRequest{Limit: 100}); len(got) != 0 || pages < 4 {
+		if got, pages := c.listAll(c.IDs[0], Request{Limit: 100}); len(got) != 0 || pages < 4 {
 			t.Errorf("%q in %d pages", names(got), pages)
 		}
 	})
 }
 
 func TestListWithOneOwnerDown(t *testing.T) {
-	for name, f := range map[string]fault{"refused": refused, "hung": hung, "lost": lostReply} {
+	for name, f := range map[string]rpctest.Fault{"refused": rpctest.Down, "hung": rpctest.Hung, "lost": rpctest.LostReply} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newListCluster(t, 5, nil)
+				c := newListCluster(t, 5)
 				for i := range 500 { // each at two owners
 					c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), i%3, (i+1)%3)
 				}
 
 				c.reportAllAlive.Store(true) // the failure detector has not noticed
-				c.setFault(c.IDs[3], f)
+				c.Net.SetFault(f, c.IDs[3])
 				start := time.Now()
-				got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000})
+				got, _ := c.listAll(c.IDs[0], Request{Limit: 1000})
 				if len(got) != 500 {
 					t.Errorf("%d keys", len(got))
 				}
@@ -448,14 +458,14 @@ func TestListWithOneOwnerDown(t *testing.T) {
 					t.Errorf("it took %v", took)
 				}
 
-				_, err := c.list(c.IDs[0], ListRequest{Limit: 10, Consistency: all})
-				var q *QuorumError
+				_, err := c.list(c.IDs[0], Request{Limit: 10, Consistency: all})
+				var q *coordinator.QuorumError
 				if !errors.As(err, &q) || q.Op != "list" || q.Required != 3 ||
-					q.Received != 2 || q.Timeout != (f == hung) {
+					q.Received != 2 || q.Timeout != (f == rpctest.Hung) {
 					t.Errorf("at all: %v", err)
 				}
 
-				got, _ = c.listAll(c.IDs[0], ListRequest{Limit: 1000, Consistency: Consistency{R: 2}})
+				got, _ = c.listAll(c.IDs[0], Request{Limit: 1000, Consistency: coordinator.Consistency{R: 2}})
 				if len(got) != 500 {
 					t.Errorf("with r=2: %d keys", len(got))
 				}
@@ -467,8 +477,8 @@ func TestListWithOneOwnerDown(t *testing.T) {
 // A listing queries few nodes, each for many partitions.
 func TestListQueriesFewNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 5, nil)
-		c.listAll(c.IDs[0], ListRequest{Limit: 10, Consistency: Consistency{Level: LevelOne}})
+		c := newListCluster(t, 5)
+		c.listAll(c.IDs[0], Request{Limit: 10, Consistency: coordinator.Consistency{Level: coordinator.LevelOne}})
 		asked := 0
 		for _, id := range c.IDs {
 			asked += int(c.reads[id].calls.Load())
@@ -481,13 +491,13 @@ func TestListQueriesFewNodes(t *testing.T) {
 
 func TestListNeedsEnoughOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 2, nil)
-		_, err := c.list(c.IDs[0], ListRequest{Limit: 1, Consistency: Consistency{Level: LevelThree}})
-		if !errors.Is(err, ErrTooFewOwners) {
+		c := newListCluster(t, 2)
+		_, err := c.list(c.IDs[0], Request{Limit: 1, Consistency: coordinator.Consistency{Level: coordinator.LevelThree}})
+		if !errors.Is(err, coordinator.ErrTooFewOwners) {
 			t.Errorf("%v", err)
 		}
 
-		for _, req := range []ListRequest{{}, {Limit: MaxListLimit + 1}, {Limit: -1}} {
+		for _, req := range []Request{{}, {Limit: MaxLimit + 1}, {Limit: -1}} {
 			if _, err := c.list(c.IDs[0], req); !errors.Is(err, rpc.ErrInvalid) {
 				t.Errorf("limit %d: %v", req.Limit, err)
 			}
@@ -499,7 +509,7 @@ func TestListNeedsEnoughOwners(t *testing.T) {
 // the rejected partitions.
 func TestListRetriesAfterStaleRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 5, nil)
+		c := newListCluster(t, 5)
 		for i := range 200 {
 			c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), 0, 1, 2)
 		}
@@ -512,19 +522,19 @@ func TestListRetriesAfterStaleRing(t *testing.T) {
 		})
 
 		for _, id := range c.IDs[1:] {
-			c.nodes[id].replica.SetView(next)
+			c.nodes[id].Replica.SetView(next)
 		}
 
 		c.latest = next
-		got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000})
-		if len(got) != 200 || c.nodes[c.IDs[0]].replica.View() != next {
+		got, _ := c.listAll(c.IDs[0], Request{Limit: 1000})
+		if len(got) != 200 || c.nodes[c.IDs[0]].Replica.View() != next {
 			t.Errorf("%d keys", len(got))
 		}
 
 		// A replica is queried under a ring that it has not received yet.
-		c.latest = settledView(t, 5)
-		c.nodes[c.IDs[0]].replica.SetView(c.latest)
-		if got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000}); len(got) != 200 {
+		c.latest = clustertest.StableView(ringOf(t, 5), 0)
+		c.nodes[c.IDs[0]].Replica.SetView(c.latest)
+		if got, _ := c.listAll(c.IDs[0], Request{Limit: 1000}); len(got) != 200 {
 			t.Errorf("%d keys by the newer ring", len(got))
 		}
 	})
@@ -534,7 +544,7 @@ func TestListRetriesAfterStaleRing(t *testing.T) {
 // that its ring has changed.
 func TestPartitionDroppedDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 4, nil)
+		c := newListCluster(t, 4)
 		for i := range 200 {
 			c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), 0, 1, 2)
 		}
@@ -542,12 +552,12 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 		var once sync.Once
 		hook := func(at ring.NodeID) {
 			once.Do(func() {
-				gone := leavingView(t, 4, nothing, at)
+				gone := clustertest.StableView(clustertest.NewRing(t, c.Ring.Config(), 4, at), 0)
 				c.latest = gone
-				c.nodes[at].replica.SetView(gone)
+				c.nodes[at].Replica.SetView(gone)
 
 				for p := range uint32(testPartitions) {
-					if err := c.nodes[at].replica.DropPartition(p, gone.Placement(int(p)).Hash); err != nil {
+					if err := c.nodes[at].Replica.DropPartition(p, gone.Placement(int(p)).Hash); err != nil {
 						t.Error(err)
 					}
 				}
@@ -565,7 +575,7 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 		}
 
 		c.hook.Store(&hook)
-		got, _ := c.listAll(c.IDs[1], ListRequest{Limit: 1000, Consistency: Consistency{Level: LevelOne}})
+		got, _ := c.listAll(c.IDs[1], Request{Limit: 1000, Consistency: coordinator.Consistency{Level: coordinator.LevelOne}})
 		if len(got) != 200 {
 			t.Errorf("%d keys", len(got))
 		}
@@ -574,13 +584,13 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 
 func TestScanRejectsRequestsOverLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 3, nil)
+		c := newListCluster(t, 3)
 		l := c.listers[c.IDs[0]]
 		claim := func(p uint32) ring.PartitionVersion {
 			return ring.PartitionVersion{Partition: p, PlacementHash: c.latest.Placement(int(p)).Hash}
 		}
 
-		good := ScanRequest{
+		good := scanRequest{
 			Bucket:     "b",
 			Partitions: []ring.PartitionVersion{claim(1), claim(2)},
 			Limit:      1,
@@ -588,25 +598,25 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 			MaxBytes:   1,
 		}
 
-		for name, change := range map[string]func(*ScanRequest){
-			"bucket": func(q *ScanRequest) { q.Bucket = "" }, "claims": func(q *ScanRequest) { q.Partitions = nil },
-			"order": func(q *ScanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(1)} },
-			"twice": func(q *ScanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(2)} },
-			"limit": func(q *ScanRequest) { q.Limit = 0 }, "rows": func(q *ScanRequest) { q.MaxRows = MaxScanRows + 1 },
-			"bytes": func(q *ScanRequest) { q.MaxBytes = MaxScanBytes + 1 },
-			"partition": func(q *ScanRequest) {
+		for name, change := range map[string]func(*scanRequest){
+			"bucket": func(q *scanRequest) { q.Bucket = "" }, "claims": func(q *scanRequest) { q.Partitions = nil },
+			"order": func(q *scanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(1)} },
+			"twice": func(q *scanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(2)} },
+			"limit": func(q *scanRequest) { q.Limit = 0 }, "rows": func(q *scanRequest) { q.MaxRows = maxScanRows + 1 },
+			"bytes": func(q *scanRequest) { q.MaxBytes = maxScanBytes + 1 },
+			"partition": func(q *scanRequest) {
 				q.Partitions = []ring.PartitionVersion{{Partition: testPartitions, PlacementHash: 1}}
 			},
 		} {
 			q := good
 			change(&q)
-			if _, err := l.HandleList(t.Context(), q); !errors.Is(err, rpc.ErrInvalid) {
+			if _, err := l.handleScan(t.Context(), q); !errors.Is(err, rpc.ErrInvalid) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 
 		good.Partitions[1].PlacementHash++
-		a, err := l.HandleList(t.Context(), good)
+		a, err := l.handleScan(t.Context(), good)
 		if err != nil || !a.Done || !slices.Equal(a.Rejected, []uint32{2}) {
 			t.Errorf("%+v, %v", a, err)
 		}
@@ -615,7 +625,7 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 			l.scans <- struct{}{}
 		}
 
-		if _, err := l.HandleList(t.Context(), good); !errors.Is(err, rpc.ErrOverloaded) {
+		if _, err := l.handleScan(t.Context(), good); !errors.Is(err, rpc.ErrOverloaded) {
 			t.Errorf("one too many: %v", err)
 		}
 	})
@@ -633,7 +643,7 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 		{Partition: 5, PlacementHash: 1},
 	}
 
-	for name, a := range map[string]ScanReply{
+	for name, a := range map[string]scanReply{
 		"not after the start key": {Rows: []object.Entry{row("a")}, Done: true},
 		"out of order":            {Rows: []object.Entry{row("c"), row("b")}, Done: true},
 		"twice":                   {Rows: []object.Entry{row("b"), row("b")}, Done: true},
@@ -651,7 +661,7 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 		}
 	}
 
-	good := ScanReply{Rows: []object.Entry{row("b"), row("c")}, UpTo: "c", Rejected: []uint32{1, 5}}
+	good := scanReply{Rows: []object.Entry{row("b"), row("c")}, UpTo: "c", Rejected: []uint32{1, 5}}
 	if err := checkReply(object.Span{After: "a"}, &listCall{partitions: claims, reply: good}); err != nil {
 		t.Error(err)
 	}
@@ -659,7 +669,7 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 
 func TestListOmitsCRDTValueThatLostToDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 3, nil)
+		c := newListCluster(t, 3)
 		c.inMode(bucket.Properties{Mode: datatype.Redis})
 		dot := version.Dot{Actor: 8, Seq: 2}
 		tombstone := object.Object{
@@ -673,7 +683,7 @@ func TestListOmitsCRDTValueThatLostToDelete(t *testing.T) {
 		}
 
 		for _, values := range []bool{false, true} {
-			got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 10, Values: values})
+			got, _ := c.listAll(c.IDs[0], Request{Limit: 10, Values: values})
 			if !slices.Equal(names(got), []string{"after"}) {
 				t.Errorf("with values=%v the listing has %q, want only the key that was written after the delete",
 					values, names(got))
@@ -688,15 +698,15 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 	for _, mode := range []datatype.Mode{datatype.Siblings, datatype.LWW, datatype.Redis, datatype.Linearizable} {
 		t.Run(mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newListCluster(t, 4, nil)
+				c := newListCluster(t, 4)
 				c.inMode(bucket.Properties{Mode: mode}).reportAllAlive.Store(true)
 				owners := c.owners("k")
 				put := plainReq("k", "v")
 				del := deleteReq("k")
-				cons := Consistency{Strict: true, linearizable: mode == datatype.Linearizable}
+				cons := coordinator.Consistency{Strict: true}.WithBucketDefaults(bucket.Properties{Mode: mode})
 				put.Consistency, del.Consistency = cons, cons
 
-				list := ListRequest{Limit: 10, IncludeUnconfirmed: true, Consistency: cons}
+				list := Request{Limit: 10, IncludeUnconfirmed: true, Consistency: cons}
 				wantUnconfirmed := func(keys ...string) {
 					t.Helper()
 					synctest.Wait()
@@ -710,23 +720,23 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				synctest.Wait()
 
 				loss := lostCopies
-				if cons.linearizable {
-					loss = refused
+				if cons.IsLinearizable() {
+					loss = rpctest.Down
 				}
 
-				c.setFault(owners[1], loss)
-				c.setFault(owners[2], loss)
+				c.Net.SetFault(loss, owners[1])
+				c.Net.SetFault(loss, owners[2])
 				if _, err := c.put(owners[0], del); err == nil {
 					t.Fatal("the delete succeeded with one owner")
 				}
 
 				synctest.Wait()
-				c.setFault(owners[1], healthy)
-				c.setFault(owners[2], healthy)
+				c.Net.SetFault(rpctest.Healthy, owners[1])
+				c.Net.SetFault(rpctest.Healthy, owners[2])
 				c.untilUsable(owners[0])
 				wantUnconfirmed("k")
 
-				del.ID = newOperationID()
+				del.ID = newOp()
 				c.mustPut(owners[0], del)
 				wantUnconfirmed()
 
@@ -750,22 +760,22 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 // concurrent edit would bring them back into listings and exports.
 func TestListWithValuesKeepsTheStateOfADeletedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 5, nil)
-		c.inMode(mapping)
+		c := newListCluster(t, 5)
+		c.inMode(bucket.Properties{Mode: datatype.Map})
 		owners := c.owners("k")
 
 		c.mustPut(owners[0], patchReq(`{"milk":1}`))
-		c.wantMap(owners[0], atAll, `{"milk":1}`)
+		synctest.Wait()
 
 		remove := patchReq("")
 		remove.Op = &datatype.Delete{}
 		c.putOnSide(remove, owners[0], owners[1])
 
 		edit := patchReq(`{"tea":1}`)
-		edit.Consistency.Level = LevelOne
+		edit.Consistency.Level = coordinator.LevelOne
 		c.putOnSide(edit, owners[2])
 
-		got, _ := c.listAll(owners[0], ListRequest{Limit: 10, Values: true, Consistency: all})
+		got, _ := c.listAll(owners[0], Request{Limit: 10, Values: true, Consistency: all})
 		if len(got) != 1 {
 			t.Fatalf("the listing has the keys %q, want one key", names(got))
 		}
@@ -781,7 +791,7 @@ func TestListWithValuesKeepsTheStateOfADeletedMap(t *testing.T) {
 // listing must drop the second attempt as a get does, even if it loads no values.
 func TestListOmitsTheDuplicateOfADeletedPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 3, nil)
+		c := newListCluster(t, 3)
 
 		first := written(2, "v", false)
 		first.Siblings[0].Attempt = object.AttemptFirst
@@ -794,7 +804,7 @@ func TestListOmitsTheDuplicateOfADeletedPut(t *testing.T) {
 		c.store("k", written(3, "", true), 1, 2)
 
 		for _, values := range []bool{false, true} {
-			got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 10, Values: values, Consistency: all})
+			got, _ := c.listAll(c.IDs[0], Request{Limit: 10, Values: values, Consistency: all})
 			if len(got) > 0 {
 				t.Errorf("with values=%v the listing has the deleted keys %q", values, names(got))
 			}
@@ -806,10 +816,10 @@ func TestListOmitsTheDuplicateOfADeletedPut(t *testing.T) {
 // under the old expiry. Both siblings expire, but their join does not.
 func TestListIncludesASetThatOutlivesItsSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 3, nil)
+		c := newListCluster(t, 3)
 		c.inMode(bucket.Properties{Mode: datatype.Redis})
 		owners := c.owners("k")
-		member := func(verb crdt.Verb, name string) Write {
+		member := func(verb crdt.Verb, name string) coordinator.Write {
 			return editReq(crdt.Edit{Verb: verb, Kind: crdt.Set, Fields: []crdt.Field{{Name: name}}})
 		}
 
@@ -821,13 +831,13 @@ func TestListIncludesASetThatOutlivesItsSiblings(t *testing.T) {
 		c.putOnSide(member(crdt.Remove, "a"), owners[0], owners[1])
 
 		add := member(crdt.Add, "b")
-		add.Consistency.Level = LevelOne
+		add.Consistency.Level = coordinator.LevelOne
 		c.putOnSide(add, owners[2])
 		time.Sleep(2 * time.Minute)
 
-		value, _ := c.show(owners[0], datatype.Redis, GetRequest{Key: "k", Consistency: all})
+		value := c.show(owners[0], datatype.Redis, all)
 		for _, values := range []bool{false, true} {
-			got, _ := c.listAll(owners[0], ListRequest{Limit: 10, Values: values, Consistency: all})
+			got, _ := c.listAll(owners[0], Request{Limit: 10, Values: values, Consistency: all})
 			if len(got) != 1 {
 				t.Errorf("with values=%v the listing omits the key, but a get returns %s", values, value)
 			}
@@ -839,14 +849,52 @@ func TestListIncludesASetThatOutlivesItsSiblings(t *testing.T) {
 // acknowledged is then on no owner until the other leaving member has handed it over.
 func TestStrictReadsIncludeTheLeavingMemberAfterALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newListCluster(t, 3, nil)
+		c := newListCluster(t, 3)
 		owners := c.owners("k")
 		c.store("k", written(2, "v", false), 1)
 		c.SetView(ringtest.NewViewAfterLogLoss(clustertest.NewRing(t, c.Ring.Config(), 3, owners[1:]...), owners[2]))
 
-		if got, _ := c.listAll(owners[0], ListRequest{Limit: 10}); len(got) != 1 {
+		if got, _ := c.listAll(owners[0], Request{Limit: 10}); len(got) != 1 {
 			t.Errorf("the listing has the keys %q, want k", names(got))
 		}
-		c.wantLiveValues(owners[0], datatype.Siblings, GetRequest{Consistency: Consistency{Strict: true}}, "v")
+		if got := c.show(owners[0], datatype.Siblings, coordinator.Consistency{Strict: true}); got != "v" {
+			t.Errorf("the get returned %q, want v", got)
+		}
+	})
+}
+
+func TestListingLeavesASilentOwner(t *testing.T) {
+	for frozen := 1; frozen < 3; frozen++ {
+		synctest.Test(t, func(t *testing.T) {
+			c := newListCluster(t, 3)
+			c.reportAllAlive.Store(true)
+			c.Net.SetFault(rpctest.Hung, c.IDs[frozen])
+
+			wantDelay(t, peers.MinPatience, func() { c.listAll(c.IDs[0], Request{Limit: 10}) })
+		})
+	}
+}
+
+// After a minority of the owners has lost its logs, a write may be on a single owner. A listing must
+// then read all owners, as a get does.
+func TestListAfterLostLogs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3)
+		pl := c.placement("k")
+		c.store("k", written(2, "v", false), 2)
+		req := Request{Limit: 10, Consistency: coordinator.Consistency{R: 1}}
+
+		c.SetView(c.latest.WithLogLosses(map[int]ring.LogLoss{pl.Partition: ring.MinorityLost}))
+		if got, _ := c.listAll(pl.Owners[0], req); len(got) != 1 {
+			t.Errorf("the listing has the keys %q, want one key", names(got))
+		}
+		if _, err := c.list(pl.Owners[0], Request{Limit: 10, Consistency: agreed}); err != coordinator.ErrInDoubt {
+			t.Errorf("the listing of a linearizable bucket returned the error %v", err)
+		}
+
+		c.SetView(c.latest.WithLogLosses(map[int]ring.LogLoss{pl.Partition: ring.MajorityLost}))
+		if _, err := c.list(pl.Owners[0], req); err != coordinator.ErrInDoubt {
+			t.Errorf("after a majority has lost its logs, the listing returned the error %v", err)
+		}
 	})
 }

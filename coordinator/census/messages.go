@@ -1,0 +1,36 @@
+package census
+
+import (
+	"math"
+
+	"starling/internal/rpc"
+	"starling/ring"
+)
+
+var countMethod = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
+
+// maxPatterns limits the patterns of a census request, which come from one user's grants.
+const maxPatterns = 1 << 16
+
+// Handlers returns the RPC handler that counts keys for other nodes.
+func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Handle(s.handleCount)} }
+
+func codeCountRequest(c *rpc.Codec, q *countRequest) {
+	c.Texts(1, &q.Patterns, maxPatterns)
+	c.Text(2, &q.After, rpc.MaxName)
+	c.Flag(3, &q.Exact)
+	rpc.Packed(c, 4, &q.Partitions, ring.MaxPartitions)
+}
+
+func codeCensusPage(c *rpc.Codec, a *Page) {
+	rpc.List(c, 1, &a.Buckets, maxCensusPage, func(c *rpc.Codec, b *BucketCount) {
+		c.Text(1, &b.Name, rpc.MaxName)
+		rpc.Number(c, 2, &b.Keys, math.MaxInt64)
+		rpc.Number(c, 3, &b.Bytes, math.MaxInt64)
+		c.Flag(4, &b.Estimated)
+		rpc.Number(c, 5, &b.LiveBytes, math.MaxInt64)
+	})
+
+	c.Text(2, &a.Next, rpc.MaxName)
+	rpc.List(c, 3, &a.lagging, math.MaxUint16, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
+}

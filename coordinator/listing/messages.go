@@ -1,0 +1,68 @@
+package listing
+
+import (
+	"math"
+
+	"starling/internal/rpc"
+	"starling/ring"
+)
+
+var listMethod = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
+
+// Handlers returns the RPC handler that serves scans for other nodes.
+func (l *Lister) Handlers() []rpc.Handler { return []rpc.Handler{listMethod.Handle(l.handleScan)} }
+
+// codeScanRequest encodes the partitions and their placement hashes as two lists of equal length.
+func codeScanRequest(c *rpc.Codec, q *scanRequest) {
+	c.Text(1, &q.Bucket, rpc.MaxName)
+	c.Text(2, &q.Prefix, rpc.MaxName)
+	c.Text(3, &q.Span.After, rpc.MaxName)
+
+	partitions := make([]uint32, len(q.Partitions))
+	hashes := make([]uint64, len(q.Partitions))
+	for i, x := range q.Partitions {
+		partitions[i] = x.Partition
+		hashes[i] = x.PlacementHash
+	}
+
+	rpc.Packed(c, 4, &partitions, ring.MaxPartitions)
+	rpc.Packed(c, 5, &hashes, ring.MaxPartitions)
+	rpc.Number(c, 6, &q.Limit, math.MaxUint32)
+	rpc.Number(c, 7, &q.MaxRows, math.MaxUint32)
+	rpc.Number(c, 8, &q.MaxBytes, math.MaxUint32)
+	c.Flag(9, &q.Values)
+	c.Flag(10, &q.Durable)
+	c.Text(11, &q.Span.Before, rpc.MaxName)
+	c.Flag(12, &q.Span.Reverse)
+	if !c.Reading() {
+		return
+	}
+
+	requireAscending(c, partitions)
+	if len(partitions) != len(hashes) {
+		c.FailMessage("%d placement hashes for %d partitions", len(hashes), len(partitions))
+		return
+	}
+
+	for i, p := range partitions {
+		q.Partitions = append(q.Partitions, ring.PartitionVersion{Partition: p, PlacementHash: hashes[i]})
+	}
+}
+
+// requireAscending fails decoding if the partitions are out of order or out of range.
+func requireAscending(c *rpc.Codec, partitions []uint32) {
+	for i, p := range partitions {
+		if p > rpc.MaxPartition || i > 0 && p <= partitions[i-1] {
+			c.Fail("partition %d out of order", p)
+		}
+	}
+}
+
+// codeScanReply encodes the rows as entries. Only the keys of their references are meaningful.
+func codeScanReply(c *rpc.Codec, a *scanReply) {
+	c.Entries(1, &a.Rows)
+	c.Flag(2, &a.Done)
+	c.Text(3, &a.UpTo, rpc.MaxName)
+	rpc.Packed(c, 4, &a.Rejected, ring.MaxPartitions)
+	requireAscending(c, a.Rejected)
+}
