@@ -159,7 +159,7 @@ func (s *Server) deletePages(d *prefixDelete) *problem {
 // cursor.
 func (s *Server) deletePage(d *prefixDelete) *problem {
 	d.useRemainingTime()
-	page, release, p := s.fetchPage(&d.listing, d.cursor, listing.MaxLimit)
+	page, release, p := s.fetchPage(&d.listRequest, d.cursor, listing.MaxLimit)
 	if p != nil {
 		return p
 	}
