@@ -2,12 +2,14 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"time"
 
 	"starling/coordinator/admit"
+	"starling/internal/words"
 	"starling/server/health/traffic"
 	"starling/store/datatype"
 )
@@ -178,13 +180,45 @@ func (s *Server) admissionProblem(op op, err error) *problem {
 	return rejection(&kindOverloaded, op, detail)
 }
 
-// receive reads a request's body.
-func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
+// receive reads a body of up to limit bytes, and reserves memory for the given number of copies.
+// outcome is the sentence that ends the problem for an incomplete body.
+func (s *Server) receive(
+	q *keyRequest, limit, copies int, tooLarge func(limit int) *problem, outcome string,
+) ([]byte, *problem) {
+	b := bodyReader{from: &q.body, size: int(q.r.ContentLength), exact: q.r.ContentLength >= 0}
+	if !b.exact {
+		b.from = http.MaxBytesReader(q.ResponseWriter, &q.body, int64(limit))
+		b.size = limit
+		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
+	} else if !s.reserve(q, int64(copies*b.size)) {
+		return nil, s.bytesOverloaded(q)
+	}
 	b.admitted = q.ticket.Bytes() >= int64(b.size)
-	defer func(began time.Time) { q.receiving += time.Since(began) }(time.Now())
-	body, err = b.read()
+
+	began := time.Now()
+	body, err := b.read()
+	q.receiving += time.Since(began)
 	q.bytesIn += len(body)
-	return body, err
+
+	if err == nil && !b.exact && copies > 1 && !s.reserve(q, int64((copies-1)*len(body))) {
+		err = errInflightLimit
+	}
+
+	switch _, isTooLarge := errors.AsType[*http.MaxBytesError](err); {
+	case err == nil:
+		q.bodyRead = true
+		return body, nil
+	case isTooLarge:
+		return nil, tooLarge(limit)
+	case errors.Is(err, errInflightLimit):
+		return nil, s.bytesOverloaded(q)
+	}
+
+	return nil, &problem{
+		kind: &kindBody,
+		detail: fmt.Sprintf("The request body was cut off or timed out after %s. %s",
+			words.Count(len(body), "byte"), outcome),
+	}
 }
 
 // Write writes to the response.

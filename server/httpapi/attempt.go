@@ -117,10 +117,3 @@ func refuseAttempt(reason string) *problem {
 			"same " + hIdempotencyKey + ", and with a time in Unix milliseconds that is based on " + hTime + ".",
 	}
 }
-
-// asAttempt returns w with the window that the client has given to the request.
-func (q *keyRequest) asAttempt(w coordinator.Write) coordinator.Write {
-	w.WindowEnd = q.windowEnd
-	w.IsHedge = q.isHedge
-	return w
-}

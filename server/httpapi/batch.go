@@ -19,13 +19,11 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/admit"
-	"starling/internal/words"
 	"starling/server/health/traffic"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/strictjson"
-	"starling/store/version"
 )
 
 // minBatchBytes is the size limit of a batch's body when MaxObjectBytes is small.
@@ -55,7 +53,7 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
 	case q.r.ContentLength > s.maxBatchBytes():
-		return s.batchTooLarge()
+		return batchTooLarge(int(s.maxBatchBytes()))
 	}
 
 	if p = s.enter(q); p != nil {
@@ -131,10 +129,7 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 		}
 
 		*o = batchOp{stored: b.q.stored, bytesIn: len(raw)}
-		o.problem = b.parse(o, raw)
-		if put := o.request.Put; put != nil {
-			*put = b.q.asAttempt(*put)
-		}
+		o.problem = b.parse(ctx, o, raw)
 		if o.problem == nil {
 			requests, from = append(requests, o.request), append(from, o)
 		}
@@ -147,7 +142,8 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 
 // readBatch reads the body of a batch and splits it into unparsed operations.
 func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem) {
-	body, p := s.readBatchBody(q)
+	// The decoded values are a second copy of the body.
+	body, p := s.receive(q, int(s.maxBatchBytes()), 2, batchTooLarge, "No operations were executed.")
 	if p != nil {
 		return nil, p
 	}
@@ -218,55 +214,15 @@ func badBatch(detail string) *problem {
 	return &problem{kind: &kindBody, detail: detail + " No operations were executed."}
 }
 
-func (s *Server) batchTooLarge() *problem {
+func batchTooLarge(limit int) *problem {
 	return &problem{
-		kind: &kindValueSize,
-		detail: fmt.Sprintf("The batch body exceeds the limit of %d bytes. No operations were executed.",
-			s.maxBatchBytes()),
-	}
-}
-
-// readBatchBody reads the body and reserves twice its size, to account for the decoded values as
-// well.
-func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
-	limit := s.maxBatchBytes()
-	b := bodyReader{from: &q.body, size: int(q.r.ContentLength), exact: q.r.ContentLength >= 0}
-	if b.exact {
-		if !s.reserve(q, 2*q.r.ContentLength) {
-			return nil, s.bytesOverloaded(q)
-		}
-	} else {
-		b.from = http.MaxBytesReader(q.ResponseWriter, &q.body, limit)
-		b.size = int(limit)
-		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
-	}
-
-	body, err := q.receive(&b)
-	if err == nil && !b.exact && !s.reserve(q, int64(len(body))) {
-		err = errInflightLimit
-	}
-
-	var sizeErr *http.MaxBytesError
-	switch {
-	case err == nil:
-		q.bodyRead = true
-		return body, nil
-	case errors.As(err, &sizeErr):
-		return nil, s.batchTooLarge()
-	case errors.Is(err, errInflightLimit):
-		return nil, s.bytesOverloaded(q)
-	default:
-		return nil, badBatch(fmt.Sprintf("The request body was cut off or timed out after %s.",
-			words.Count(len(body), "byte")))
+		kind:   &kindValueSize,
+		detail: fmt.Sprintf("The batch body exceeds the limit of %d bytes. No operations were executed.", limit),
 	}
 }
 
 // batch holds the state of a batch request.
 type batch struct {
-	// clockProblem caches the error from a failed attempt to determine the current time. Later
-	// operations that have a TTL fail with it immediately.
-	clockProblem *problem
-
 	s   *Server
 	q   *keyRequest
 	ops []batchOp
@@ -276,8 +232,8 @@ type batch struct {
 
 // batchOp is one operation of a batch.
 type batchOp struct {
-	op  op // opAdmin if the operation could not be parsed
-	key string
+	keyOp // op is opAdmin if the operation could not be parsed
+	write writeRequest
 	// stored is the name under which the store kept the bucket when the operation was executed.
 	stored string
 	// problem is set if the operation was rejected before execution. Otherwise, request was
@@ -285,8 +241,6 @@ type batchOp struct {
 	problem *problem
 	request coordinator.BatchOp
 	result  coordinator.BatchResult
-	// token is the content of the operation's context token.
-	token openedToken
 	// bytesIn is the size of the operation, and bytesOut is the size of the values in its result.
 	bytesIn, bytesOut int
 }
@@ -302,15 +256,6 @@ func (b *batch) respond() *problem {
 			setFailure(a, b.s.problemOf(o.result.Err, o.op.isWrite(), b.q.cluster))
 		case o.op == opGet:
 			b.setGetResult(a, o, &o.result.Get)
-		case o.op == opAdd:
-			b.setUpdatedValue(a, o, jsonType[0], fmt.Append(nil, o.result.Put.Count))
-		case o.op == opPatch && b.minimal:
-			b.setPutResult(a, o, &o.result.Put)
-			a.Context = ""
-		case o.op == opPatch && b.q.params.typed:
-			b.setUpdatedValue(a, o, datatype.TypedMapType, o.result.Put.Document)
-		case o.op == opPatch:
-			b.setUpdatedValue(a, o, jsonType[0], o.result.Put.Document)
 		default:
 			b.setPutResult(a, o, &o.result.Put)
 		}
@@ -327,16 +272,12 @@ func (b *batch) respond() *problem {
 
 	h := b.q.Header()
 	h.Set(hCoordinator, b.s.opts.Name)
-	h["Content-Type"] = jsonType
 	h["Cache-Control"] = noStore
-	h["X-Content-Type-Options"] = noSniff
-	h.Set("Content-Length", strconv.Itoa(len(body)))
 	if b.minimal {
 		h["Preference-Applied"] = returnMinimal
 	}
 
-	b.q.WriteHeader(http.StatusOK)
-	_, _ = b.q.Write(body) // A write error means that the client has disconnected.
+	writeBody(b.q, http.StatusOK, jsonType, body)
 	return nil
 }
 
@@ -360,8 +301,8 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 	view := b.s.typedView(&b.q.bucketInfo, res.Object, b.q.params.typed)
 	live := view.Live
 	b.s.metrics.observeSiblings(len(live))
-	seen := view.Context
-	a.Context = b.seal(o, view.ContextWithDefaultExpiries(), view.basis)
+	seen := view.ContextWithDefaultExpiries()
+	a.Context = sealToken(b.q.cluster.Settings.Secret[:], o.stored, o.key, seen, view.basis)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
 	if res.IsPartial() {
 		a.PartialRead = b.q.record.Properties.Mode.String()
@@ -375,46 +316,39 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 	case 0:
 		setFailure(a, keyNotFound(""))
 	case 1:
-		a.Status, a.ETag = http.StatusOK, etagOf(seen, view.dots...)
+		a.Status, a.ETag = http.StatusOK, view.etag(res.LastWrite)
 		a.SiblingDocument = &siblingDocs(live)[0]
 	default:
 		a.Status = http.StatusMultipleChoices
-		a.ETag = "W/" + etagOf(seen, view.dots...)
+		a.ETag = view.etag(res.LastWrite)
 		a.Siblings = siblingDocs(live)
 	}
 }
 
-// setPutResult fills in a with the equivalent of a PUT or DELETE response.
+// setPutResult fills in a with the equivalent of the response to a single write. It encodes the new
+// value after an increment or a patch in the same way as the result of a get.
 func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
-	a.Status = http.StatusNoContent
-	a.Context = b.seal(o, res.Context, res.Basis)
-	a.Replicas = replicaCounts(res.Acked, res.Hinted, res.Required)
-	a.Coordinator = nodeName(b.q.cluster, res.Coordinator)
-	if o.op == opPut && b.q.storesValuesVerbatim() {
-		a.ETag = etagOf(res.Context, res.Dot)
+	r := b.q.describeWrite(&o.write, o.stored, res)
+	a.Context, a.ETag = r.token, r.etag
+	a.Replicas, a.Coordinator = r.replicas, r.coordinator
+
+	value := res.Document
+	if o.op == opAdd {
+		value = fmt.Append(nil, res.Count)
+	} else if o.op != opPatch || b.minimal {
+		a.Status = http.StatusNoContent
+		return
 	}
-}
 
-// setUpdatedValue fills in a with the result of an increment or a patch. It encodes the new value
-// in the same way as the result of a get.
-func (b *batch) setUpdatedValue(a *client.ResultDocument, o *batchOp, contentType string, value []byte) {
-	res := &o.result.Put
-	b.setPutResult(a, o, res)
-	a.Status = http.StatusOK
 	o.bytesOut = len(value)
-
-	a.SiblingDocument = &siblingDocs([]object.Sibling{{
+	a.Status = http.StatusOK
+	a.SiblingDocument = new(newSiblingDoc(&object.Sibling{
 		Dot:         res.Dot,
 		ModifiedMS:  res.ModifiedMS,
 		ExpiresMS:   o.request.Put.Sibling().ExpiresMS,
-		ContentType: contentType,
+		ContentType: o.write.resultType(),
 		Value:       value,
-	}})[0]
-}
-
-// seal returns the context token that encodes c for the key of o.
-func (b *batch) seal(o *batchOp, c version.Vector, basis *object.Basis) string {
-	return sealToken(b.q.cluster.Settings.Secret[:], o.stored, o.key, c, basis)
+	}))
 }
 
 // countBatched records one batch operation in the metrics.
@@ -445,7 +379,7 @@ type opDocument client.OpDocument
 
 // parse decodes and validates one operation. Apart from JSON errors, it returns the same problems
 // as the equivalent single-key request.
-func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
+func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *problem) {
 	o.op = opAdmin
 	var doc opDocument
 	if err := strictjson.Unmarshal(raw, &doc); err != nil {
@@ -476,38 +410,34 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 	if p = b.q.checkWritable(o.op); p != nil {
 		return p
 	}
-
-	c, given, p := b.openContext(&doc, o)
-	if p != nil {
+	if p = b.openContext(&doc, o); p != nil {
 		return p
 	}
 
-	switch o.op {
-	case opGet:
-		return b.parseGet(o, c)
-	case opAdd:
-		return b.parseAdd(o, &doc)
-	case opPatch:
-		return b.parsePatch(o, &doc, c, given)
-	default:
-		return b.parseWrite(o, &doc, c, given)
+	if o.op == opGet {
+		return b.parseGet(o)
 	}
+
+	o.write.keyOp = &o.keyOp
+	if p = b.parseWrite(&o.write, &doc); p != nil {
+		return p
+	}
+
+	write, err := b.s.buildWrite(ctx, b.q, &o.write)
+	if err != nil {
+		return b.s.problemOf(err, true, b.q.cluster)
+	}
+	o.request.Put = &write
+	return nil
 }
 
-func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
-	cons := b.q.consistency()
-	if cons.Level == coordinator.LevelAny && cons.R == 0 {
+func (b *batch) parseGet(o *batchOp) *problem {
+	get := new(b.q.buildGet(&o.keyOp))
+	if get.Consistency.Level == coordinator.LevelAny && get.Consistency.R == 0 {
 		return badParameter("consistency",
 			`Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
 
-	get := &coordinator.GetRequest{
-		Bucket:       o.stored,
-		Key:          o.key,
-		Consistency:  cons,
-		Session:      c,
-		AllowPartial: true,
-	}
 	if b.q.params.writeBack != coordinator.LevelDefault {
 		// A write-back can store hints, and a reader must not be able to use up the space for them.
 		if p := b.s.checkRights(b.q, opPut, o.key); p != nil {
@@ -527,142 +457,55 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 	return nil
 }
 
-func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given bool) *problem {
-	put := &coordinator.Write{
-		Bucket:      o.stored,
-		Key:         o.key,
-		Consistency: b.q.consistency(),
-		If:          b.q.contextCondition(c, given),
+// parseWrite is the counterpart of [Server.parseWrite] for an operation of a batch.
+func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem) {
+	if w.op == opAdd && doc.Delta == nil {
+		return withField("delta", badOperation("The field delta is required."))
 	}
-
-	idempotency, p := doc.idempotency()
-	if p != nil {
+	if p = b.q.checkMode(w.op); p != nil {
+		return withField("op", p)
+	}
+	if w.idempotencyKey, p = doc.idempotency(); p != nil {
+		return p
+	}
+	if w.expiry, p = doc.expiryRequest(); p != nil {
 		return p
 	}
 
-	sib := &object.Sibling{}
-	var requested expiryRequest
-	put.Context, put.Basis, put.Scope = c, o.token.basis, scopeOf(o.op, given)
-
-	switch {
-	case given && o.op == opDelete && (*doc.Context == "" || *doc.Context == emptyContext):
-		return withField("context", badOperation(
-			"A delete with an empty context would delete nothing. Omit the context to delete the current values."))
-	case o.op == opDelete:
-		sib.Tombstone = true
-	default:
-		if p = b.parseSibling(sib, doc); p != nil {
-			return p
-		}
-
-		var expires expiry
-		if requested, expires, p = b.parseExpiry(o, doc); p != nil {
-			return p
-		}
-		sib.ExpiresMS, sib.IsExpiryDefault = expires.ms, expires.isDefault
+	switch w.op {
+	case opPut:
+		p = b.parseSibling(&w.content, doc)
+	case opAdd:
+		w.delta, p = b.parseDelta(doc)
+	case opPatch:
+		w.typed, w.minimal = b.q.params.typed, b.minimal
+		w.content.Value, p = b.parsePatch(doc)
 	}
 
-	if put.Scope == datatype.SupersedeRead && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
-		// Deleting the current values requires a read, and level "any" is valid only for writes.
-		put.Consistency.R = 1
-	}
-	if idempotency != "" {
-		if put.Kind, put.Age, p = parseAttempt(b.q); p != nil {
-			return p
-		}
-	}
-
-	put.Op = datatype.Store(*sib)
-	opID := operationID(idempotency, b.q.bucket, o.key, c, sib, requested.expiryID())
-	put.ID = conditionalOpID(put.If, b.q.writeID(idempotency, opID))
-	o.request.Put = put
-	return nil
+	return cmp.Or(p, w.parseAge(b.q.r.Header))
 }
 
-// parseAdd parses an increment.
-func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
-	switch {
-	case doc.Delta == nil:
-		return withField("delta", badOperation("The field delta is required."))
-	case b.q.params.timeout > maxAddTimeout:
-		return badParameter("timeout", fmt.Sprintf(
+func (b *batch) parseDelta(doc *opDocument) (int64, *problem) {
+	if b.q.params.timeout > maxAddTimeout {
+		return 0, badParameter("timeout", fmt.Sprintf(
 			"Invalid timeout=%q: must be at most %s for a batch with increments. Nothing was added.",
 			b.q.params.timeout, maxAddTimeout))
 	}
-
-	if p := b.q.checkCounterMode(); p != nil {
-		return withField("op", p)
-	}
-
-	idempotency, p := doc.idempotency()
-	if p != nil {
-		return p
-	}
-
-	requested, expires, p := b.parseExpiry(o, doc)
-	if p != nil {
-		return p
-	}
-
-	o.request.Put = &coordinator.Write{
-		Bucket:      o.stored,
-		Key:         o.key,
-		Consistency: b.q.consistency(),
-		Mutation: datatype.Mutation{
-			Op:      &datatype.Add{Delta: *doc.Delta, ExpiresMS: expires.ms},
-			Attempt: datatype.Attempt{ID: b.q.addID(idempotency, o.key, *doc.Delta, requested.ttl)},
-		},
-	}
-
-	return nil
+	return *doc.Delta, nil
 }
 
-// parsePatch parses a patch of a map.
-func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given bool) *problem {
-	if p := b.q.checkMapMode(); p != nil {
-		return withField("op", p)
-	}
-
+func (b *batch) parsePatch(doc *opDocument) ([]byte, *problem) {
 	switch limit := b.s.valueLimit(b.q); {
 	case doc.Patch == nil:
-		return withField("patch", badOperation("The field patch is required."))
+		return nil, withField("patch", badOperation("The field patch is required."))
 	case len(doc.Patch) > limit:
-		return tooLarge(limit)
+		return nil, tooLarge(limit)
 	}
 
 	if p := checkPatch(doc.Patch); p != nil {
-		return withField("patch", p)
+		return nil, withField("patch", p)
 	}
-
-	idempotency, p := doc.idempotency()
-	if p != nil {
-		return p
-	}
-
-	requested, expires, p := b.parseExpiry(o, doc)
-	if p != nil {
-		return p
-	}
-
-	o.request.Put = &coordinator.Write{
-		Bucket:      o.stored,
-		Key:         o.key,
-		Consistency: b.q.consistency(),
-		Mutation: datatype.Mutation{
-			Op: &datatype.Patch{
-				Body:            doc.Patch,
-				ExpiresMS:       expires.ms,
-				IsExpiryDefault: expires.isDefault,
-				Typed:           b.q.params.typed,
-				Minimal:         b.minimal,
-			},
-			Context: c,
-			Scope:   scopeOf(opPatch, given),
-			Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, requested.ttl),
-		},
-	}
-
-	return nil
+	return doc.Patch, nil
 }
 
 // parseSibling parses the value, content type and metadata of a put into sib.
@@ -696,24 +539,6 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (p *problem) 
 	return nil
 }
 
-// parseExpiry parses the fields ttl and expires_at, and calls [Server.expiryOf]. If the node cannot
-// determine the current time, only the first operation waits for it, and later ones fail at once.
-func (b *batch) parseExpiry(o *batchOp, doc *opDocument) (r expiryRequest, e expiry, p *problem) {
-	if r, p = doc.expiryRequest(); p != nil {
-		return r, e, p
-	}
-	if b.clockProblem != nil && r.expiresMS == 0 && cmp.Or(r.ttl, b.q.record.Properties.TTL) != 0 {
-		return r, e, b.clockProblem
-	}
-
-	e, err := b.s.expiryOf(b.q.r.Context(), b.q, r, o.token)
-	if err != nil {
-		b.clockProblem = b.s.problemOf(err, true, b.q.cluster)
-		return r, e, b.clockProblem
-	}
-	return r, e, nil
-}
-
 func (d *opDocument) expiryRequest() (expiryRequest, *problem) {
 	invalid := func(name, value string, err error) *problem {
 		return withField(name, badOperation(fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err)))
@@ -734,26 +559,27 @@ func (d *opDocument) expiryRequest() (expiryRequest, *problem) {
 	return ps.expiryRequest, nil
 }
 
-// openContext returns the context of doc, and sets o.token.
-func (b *batch) openContext(doc *opDocument, o *batchOp) (c version.Vector, given bool, p *problem) {
-	if doc.Context == nil || *doc.Context == "" || *doc.Context == emptyContext {
-		return nil, doc.Context != nil, nil
+// openContext verifies the context of doc, and decodes it into o.
+func (b *batch) openContext(doc *opDocument, o *batchOp) *problem {
+	o.hasContext = doc.Context != nil
+	if !o.hasContext || *doc.Context == "" || *doc.Context == emptyContext {
+		if o.hasContext && o.op == opDelete {
+			return withField("context", badOperation(
+				"A delete with an empty context would delete nothing. Omit the context to delete the current values."))
+		}
+		return nil
 	}
 
 	opened, err := b.q.openToken(o.op, o.key, *doc.Context)
 	if errors.Is(err, replica.ErrGone) {
-		return nil, false, b.s.missedDropProblem(b.q, o.op)
+		return b.s.missedDropProblem(b.q, o.op)
 	}
 	if err != nil {
-		return c, false, &problem{
-			kind:      &kindContext,
-			parameter: "context",
-			detail:    "The context field is invalid: " + errorText(err) + ".",
-		}
+		return withField("context", &problem{kind: &kindContext, detail: "The context field is invalid: " + errorText(err) + "."})
 	}
 
-	o.token = opened
-	return opened.context, true, nil
+	o.openedToken = opened
+	return nil
 }
 
 // disallowedField returns the name of the first field that is set but does not apply to o, or "" if

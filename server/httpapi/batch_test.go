@@ -18,6 +18,7 @@ import (
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/server/health/traffic"
+	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/version"
 )
@@ -436,4 +437,17 @@ func TestBatchDeadline(t *testing.T) {
 		t.Errorf("%v after %v", doc, took)
 	}
 	close(release)
+}
+
+// An import must leave a map where strict reads find it.
+func TestWriteBackIsStrictOnlyForMaps(t *testing.T) {
+	for mode, want := range map[datatype.Mode]bool{datatype.Map: true, datatype.Counter: false} {
+		f := serveBatches(t)
+		f.declare("b", bucket.Properties{Mode: mode})
+
+		f.batch("?write_back=quorum&sloppy=true", fields{"op": "get", "key": "k"})
+		if got := f.kv.lastGet().WriteBack; got == nil || got.Strict != want {
+			t.Errorf("conflicts=%s: the write-back is %+v, want Strict=%v", mode, got, want)
+		}
+	}
 }

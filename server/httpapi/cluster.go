@@ -349,12 +349,19 @@ func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 
 // integers.
 func hexHash(h uint64) string { return fmt.Sprintf("%016x", h) }
 
+// writeJSON responds with doc as JSON.
 func writeJSON(w http.ResponseWriter, status int, doc any) {
-	body := mustJSON(doc)
+	writeBody(w, status, jsonType, mustJSON(doc))
+}
+
+// writeBody responds with body, and with the headers that have already been set on w.
+func writeBody(w http.ResponseWriter, status int, contentType string, body []byte) {
 	h := w.Header()
-	h["Content-Type"] = jsonType
+	set := headerSetter(make([]string, 0, 2))
+	set.add(h, "Content-Type", contentType)
+	set.add(h, "Content-Length", strconv.Itoa(len(body)))
 	h["X-Content-Type-Options"] = noSniff
-	h.Set("Content-Length", strconv.Itoa(len(body)))
+
 	w.WriteHeader(status)
-	_, _ = w.Write(body)
+	_, _ = w.Write(body) // A write error means that the client has disconnected.
 }

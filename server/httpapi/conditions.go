@@ -2,8 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -15,8 +13,6 @@ import (
 	"starling/internal/words"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
-	"starling/store/object"
-	"starling/store/version"
 )
 
 // Problem kinds for linearizable buckets.
@@ -95,35 +91,6 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem) {
 	}
 
 	return m, nil
-}
-
-// contextCondition returns the condition that a write's context implies in a linearizable bucket:
-// the key must not have changed since the context was read. A write that would create a sibling in
-// another bucket is therefore rejected.
-func (b *bucketInfo) contextCondition(seen version.Vector, given bool) register.Condition {
-	if !given || !b.isLinearizable() {
-		return register.Condition{}
-	}
-	return register.Unchanged(register.BallotsOf(seen).Accepted)
-}
-
-// conditionalOpID mixes the condition c into an operation ID, so that writes that differ only in
-// their condition have different IDs.
-func conditionalOpID(c register.Condition, op object.OpID) object.OpID {
-	if !c.IsSet() {
-		return op
-	}
-
-	b := append([]byte(nil), op[:]...)
-	for _, m := range [...]register.Match{c.Match, c.NoneMatch} {
-		b = append(strconv.AppendBool(b, m.Any), byte(len(m.Versions)))
-		for _, v := range m.Versions {
-			b = binary.BigEndian.AppendUint64(b, uint64(v))
-		}
-	}
-
-	sum := sha256.Sum256(b)
-	return object.OpID(sum[:])
 }
 
 // versionTag returns the ETag for version v of a register.

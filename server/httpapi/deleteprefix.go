@@ -92,7 +92,7 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 		return p
 	}
 
-	d.params.allowReadBeforeWrite()
+	allowReadBeforeWrite(&d.params.consistency)
 	if !d.want.dryRun {
 		record := s.opts.Cluster.Map().Buckets.Find(d.bucket)
 		reason := "Deleting keys by prefix cannot be undone" + ifLinked(record, "also deletes them at")
@@ -204,17 +204,16 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 	mode := d.record.Properties.Mode
 	isStrict := mode == datatype.Map || mode == datatype.Counter
 
-	b := batch{s: s, q: d.keyRequest}
 	requests := make([]coordinator.BatchOp, len(keys))
 	for i, key := range keys {
-		o := batchOp{op: opDelete, key: key, stored: d.stored}
-		if p := b.parseWrite(&o, &opDocument{}, nil, false); p != nil {
-			return p
+		write, err := s.buildWrite(d.r.Context(), d.keyRequest, &writeRequest{keyOp: &keyOp{op: opDelete, key: key}})
+		if err != nil {
+			return s.problemOf(err, true, d.cluster)
 		}
-		if isStrict {
-			o.request.Put.Consistency.Strict = true
-		}
-		requests[i] = o.request
+
+		write.Consistency.Strict = write.Consistency.Strict || isStrict
+		write.WindowEnd = time.Time{} // The window limits when the request starts, and not its pages.
+		requests[i].Put = &write
 	}
 
 	d.useRemainingTime()

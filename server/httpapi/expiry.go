@@ -44,6 +44,10 @@ func (s *Server) expiryOf(ctx context.Context, q *keyRequest, r expiryRequest, c
 		return expiry{}, nil
 	}
 
-	start, err := s.opts.TTLStart(ctx)
-	return expiry{ms: start.Add(ttl).UnixMilli(), isDefault: r.ttl == 0}, err
+	// Only the first operation of a batch waits for the time, and later ones fail at once.
+	var start time.Time
+	if q.clockErr == nil {
+		start, q.clockErr = s.opts.TTLStart(ctx)
+	}
+	return expiry{ms: start.Add(ttl).UnixMilli(), isDefault: r.ttl == 0}, q.clockErr
 }

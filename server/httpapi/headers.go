@@ -1,11 +1,7 @@
 package httpapi
 
 import (
-	"crypto/rand"
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
-	"hash"
 	"net/http"
 	"slices"
 	"strconv"
@@ -15,7 +11,6 @@ import (
 
 	"starling/client"
 	"starling/store/object"
-	"starling/store/version"
 )
 
 // Header names used by the API, in canonical form.
@@ -48,18 +43,20 @@ const (
 	maxIdempotencyAge = 24 * time.Hour
 )
 
-const defaultContentType = "application/octet-stream"
+// Content types.
+const (
+	defaultContentType = "application/octet-stream"
+	jsonType           = "application/json"
+)
 
 // Constant header values. The slices are shared by all responses and must not be modified.
 var (
 	noSniff = []string{"nosniff"}
 	sandbox = []string{"default-src 'none'; sandbox"} // Stored values are untrusted and must not run in a browser.
 	// Caches must revalidate an eventually consistent response before reusing it.
-	noCache     = []string{"no-cache"}
-	noStore     = []string{"no-store"}
-	varyAccept  = []string{"Accept"}
-	problemType = []string{"application/problem+json"}
-	jsonType    = []string{"application/json"}
+	noCache    = []string{"no-cache"}
+	noStore    = []string{"no-store"}
+	varyAccept = []string{"Accept"}
 
 	closeConnection = []string{"close"}
 	returnMinimal   = []string{"return=minimal"}
@@ -213,79 +210,26 @@ func idempotencyKey(h http.Header) (string, *problem) {
 	return v, nil
 }
 
-// parseAttempt uses the Idempotency-Age header to determine whether a write is a retry, and how
-// long ago its first attempt began. The age keeps a retried write without a context from
-// overwriting values that were written after its first attempt. If the header is absent, the write
-// is treated as a possible retry.
-func parseAttempt(q *keyRequest) (kind object.Attempt, age time.Duration, _ *problem) {
-	h := q.r.Header
-	v, p := singleHeader(h, hIdempotencyAge)
-	if p != nil {
-		return 0, 0, p
+// parseAge parses the Idempotency-Age header, if w is a put or delete with an idempotency key.
+func (w *writeRequest) parseAge(h http.Header) *problem {
+	if h[hIdempotencyAge] == nil || w.idempotencyKey == "" || w.op == opAdd || w.op == opPatch {
+		return nil
 	}
 
-	if _, given := h[hIdempotencyAge]; !given {
-		return object.AttemptRetry, 0, nil
+	v, p := singleHeader(h, hIdempotencyAge)
+	if p != nil {
+		return p
 	}
 
 	ms, err := strconv.ParseUint(v, 10, 32)
-	age = time.Duration(ms) * time.Millisecond
-	switch {
-	case err != nil || age > maxIdempotencyAge:
-		return 0, 0, badHeader(hIdempotencyAge, fmt.Sprintf(
+	w.age, w.hasAge = time.Duration(ms)*time.Millisecond, true
+	if err != nil || w.age > maxIdempotencyAge {
+		return badHeader(hIdempotencyAge, fmt.Sprintf(
 			"%s must be the number of milliseconds since the first request with this %s was sent: "+
 				"0 for the first request, and at most %d.",
 			hIdempotencyAge, hIdempotencyKey, maxIdempotencyAge.Milliseconds()))
-	case age == 0:
-		return object.AttemptFirst, 0, nil
 	}
-
-	return object.AttemptRetry, age + time.Since(q.start), nil // Include the time spent receiving the body.
-}
-
-// operationID returns the ID of a write. With an idempotency key, the ID is a hash of the request,
-// so every retry has the same ID on any node and different writes have different IDs. Without an
-// idempotency key, the ID is random.
-func operationID(
-	idempotencyKey, bucket, key string, seen version.Vector, sib *object.Sibling, ttl time.Duration,
-) (id object.OpID) {
-	if idempotencyKey == "" {
-		_, _ = rand.Read(id[:]) // rand.Read never fails.
-		return id
-	}
-
-	h := sha256.New()
-	hashPart(h, idempotencyKey)
-	hashPart(h, bucket)
-	hashPart(h, key)
-	hashPart(h, string(version.AppendVector(nil, seen)))
-	hashPart(h, sib.ContentType)
-	h.Write([]byte{byte(len(sib.Meta))}) // at most maxMetaFields
-
-	for _, f := range sib.Meta {
-		hashPart(h, f.Name)
-		hashPart(h, f.Value)
-	}
-
-	var tail [9]byte
-	binary.BigEndian.PutUint64(tail[:], uint64(ttl))
-	if sib.Tombstone {
-		tail[8] = 1
-	}
-
-	h.Write(tail[:])
-	h.Write(sib.Value) // The value is last, so it needs no length prefix.
-	copy(id[:], h.Sum(nil))
-	return id
-}
-
-// hashPart writes s to h with a length prefix, so that different sequences of strings produce
-// different input.
-func hashPart(h hash.Hash, s string) {
-	var n [4]byte
-	binary.BigEndian.PutUint32(n[:], uint32(len(s)))
-	h.Write(n[:])
-	h.Write([]byte(s))
+	return nil
 }
 
 // prefersReturn reports whether the Prefer header (RFC 7240) asks for the given form of response,

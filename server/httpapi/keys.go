@@ -18,28 +18,34 @@ import (
 	"starling/store/replica"
 )
 
-// keyRequest holds the state of a request that reads or writes keys.
-type keyRequest struct {
-	recorder
-	r      *http.Request
-	op     op
-	caller auth.Caller
-
-	bucket, key string
-	cluster     state.Map // the cluster map at the time the bucket was resolved
-	bucketInfo
-	params params
+// A keyOp is an operation on one key, which arrives as a request of its own or in a batch.
+type keyOp struct {
+	op  op
+	key string
 	// openedToken holds the causal context sent by the client. hasContext distinguishes an empty
 	// context from an absent one.
 	openedToken
 	hasContext bool
-	// token is the context as the client sent it.
-	token string
 	// condition is the precondition of a request in a linearizable bucket.
 	condition register.Condition
+}
 
-	delta int64         // the amount of an increment
-	age   time.Duration // time since the first attempt, if the write may be a retry
+// keyRequest holds the state of a request that reads or writes keys.
+type keyRequest struct {
+	recorder
+	keyOp
+	r      *http.Request
+	caller auth.Caller
+
+	bucket  string
+	cluster state.Map // the cluster map at the time the bucket was resolved
+	bucketInfo
+	params params
+	// token is the context as the client sent it.
+	token string
+
+	// clockErr is set once the node has failed to determine the time; see [Server.expiryOf].
+	clockErr error
 	// windowEnd and isHedge are set by [Server.admitAttempt].
 	windowEnd time.Time
 	isHedge   bool
@@ -81,7 +87,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		q := &keyRequest{
 			recorder: recorder{ResponseWriter: w},
 			r:        r,
-			op:       o,
+			keyOp:    keyOp{op: o},
 			start:    time.Now(),
 			label:    labelNone,
 			ticket:   s.newTicket(),
@@ -205,8 +211,11 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if mayWait {
 		return s.enter(q)
 	}
+	if q.op == opAdd && q.hasContext {
+		return badHeader(hContext, "An increment does not replace any values, so it must not include "+hContext+".")
+	}
 
-	return nil
+	return q.checkMode(q.op)
 }
 
 func (s *Server) notReady(o op) *problem {

@@ -3241,6 +3241,7 @@ components:
         Starling-Fence: {$ref: '#/components/headers/Fence'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         Preference-Applied: {$ref: '#/components/headers/PreferenceApplied'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Receipt'}

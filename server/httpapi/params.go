@@ -141,18 +141,7 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 		}
 	}
 
-	if scope.readsFirst {
-		p.allowReadBeforeWrite()
-	}
 	return nil
-}
-
-// allowReadBeforeWrite adjusts the consistency of a delete that first reads the values to delete.
-// The level "any" does not apply to reads, so that read uses one replica.
-func (p *params) allowReadBeforeWrite() {
-	if p.consistency.Level == coordinator.LevelAny && p.consistency.R == 0 {
-		p.consistency.R = 1
-	}
 }
 
 // splitPair splits name=value and percent-decodes both parts.

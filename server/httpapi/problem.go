@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"encoding/json"
 	"net/http"
 	"strconv"
 
@@ -83,16 +82,8 @@ const retryAfterSeconds = "1"
 
 // write sends p as the response. Headers already set on w are included.
 func (p *problem) write(w http.ResponseWriter) {
-	body, err := json.Marshal(p.doc())
-	if err != nil { // Encoding strings, numbers and booleans cannot fail.
-		panic(err)
-	}
-
 	h := w.Header()
-	h["Content-Type"] = problemType
 	h["Cache-Control"] = noStore
-	h["X-Content-Type-Options"] = noSniff
-	h.Set("Content-Length", strconv.Itoa(len(body)))
 	if p.etag != "" {
 		h.Set("Etag", p.etag)
 		setFence(h, p.fence)
@@ -109,8 +100,7 @@ func (p *problem) write(w http.ResponseWriter) {
 		h.Set("Www-Authenticate", `Bearer realm="starling"`)
 	}
 
-	w.WriteHeader(p.kind.status)
-	_, _ = w.Write(body) // A write error means that the client has disconnected.
+	writeBody(w, p.kind.status, "application/problem+json", mustJSON(p.doc()))
 }
 
 func badParameter(name, detail string) *problem {

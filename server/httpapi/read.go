@@ -27,19 +27,24 @@ import (
 // read handles GET and HEAD requests for a key.
 func (s *Server) read(q *keyRequest) *problem {
 	res, p := await(s, q, func(ctx context.Context) (coordinator.GetResult, error) {
-		return s.opts.KV.Get(ctx, coordinator.GetRequest{
-			Bucket:       q.stored,
-			Key:          q.key,
-			Consistency:  q.consistency(),
-			Session:      q.context,
-			AllowPartial: true,
-		})
+		return s.opts.KV.Get(ctx, q.buildGet(&q.keyOp))
 	})
 	if p != nil {
 		return p
 	}
 
 	return s.respondRead(q, &res)
+}
+
+// buildGet returns the read that carries out o, which is part of the request q.
+func (q *keyRequest) buildGet(o *keyOp) coordinator.GetRequest {
+	return coordinator.GetRequest{
+		Bucket:       q.stored,
+		Key:          o.key,
+		Consistency:  q.consistency(),
+		Session:      o.context,
+		AllowPartial: true,
+	}
 }
 
 // respondRead writes the response for the result of a read.
@@ -187,7 +192,7 @@ func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live
 		body, contentType = siblingsMultipart(live)
 	} else {
 		body = siblingsJSON(token, live)
-		contentType = jsonType[0]
+		contentType = jsonType
 	}
 
 	set.add(h, "Content-Type", contentType)

@@ -77,7 +77,7 @@ func (s *Server) routes() {
 	s.router.Method(http.MethodHead, keyRoute, s.keyHandler(opHead))
 	s.router.Method(http.MethodPut, keyRoute, s.keyHandler(opPut))
 	s.router.Method(http.MethodDelete, keyRoute, s.keyHandler(opDelete))
-	s.router.Method(http.MethodPatch, keyRoute, s.valueHandler(opPatch, s.admitPatch, s.patch))
+	s.router.Method(http.MethodPatch, keyRoute, s.keyHandler(opPatch))
 	s.router.Method(http.MethodPost, keyRoute, s.addHandler())
 
 	s.router.Method(http.MethodGet, listRoute, http.HandlerFunc(s.listKeys))

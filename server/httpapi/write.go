@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
@@ -23,86 +23,52 @@ import (
 	"starling/store/version"
 )
 
-// write handles PUT and DELETE requests for a key.
+// write handles a put, delete, increment or patch of a key.
 func (s *Server) write(q *keyRequest) *problem {
-	idempotency, p := idempotencyKey(q.r.Header)
-	if p != nil {
+	w := &writeRequest{keyOp: &q.keyOp, expiry: q.params.expiryRequest}
+	if p := s.parseWrite(q, w); p != nil {
 		return p
 	}
 
-	sib := object.Sibling{Tombstone: q.op == opDelete}
-	if q.op == opPut {
-		if p := s.readSibling(q, &sib); p != nil {
-			return p
-		}
-	}
-	if idempotency != "" {
-		if sib.Attempt, q.age, p = parseAttempt(q); p != nil {
-			return p
-		}
-	}
-
-	expiry := q.params.expiryID()
+	// The write is built for each attempt, because retryAfterDrop may change the bucket's mode and
+	// empty the context. Its ID then equals the ID of a retry that the client sends after the drop.
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
-		// The ID depends on q.context, which retryAfterDrop may empty. It is computed for each
-		// attempt, so that it equals the ID of a retry that the client sends after the drop.
-		sib.Op = q.writeID(idempotency, operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry))
-		return s.put(ctx, q, sib)
+		if q.checkMode(q.op) != nil {
+			return coordinator.PutResult{}, replica.ErrGone
+		}
+
+		write, err := s.buildWrite(ctx, q, w)
+		if err != nil {
+			return coordinator.PutResult{}, err
+		}
+		return s.opts.KV.Put(ctx, write)
 	})
 	if p != nil {
 		return p
 	}
 
-	q.respondWrite(&res)
+	s.respondWrite(q, w, &res)
 	return nil
 }
 
-func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (coordinator.PutResult, error) {
-	if q.op != opDelete {
-		expires, err := s.expiryOf(ctx, q, q.params.expiryRequest, q.openedToken)
-		if err != nil {
-			return coordinator.PutResult{}, err
-		}
-		sib.ExpiresMS, sib.IsExpiryDefault = expires.ms, expires.isDefault
+// parseWrite reads the headers and the body of a single write into w.
+func (s *Server) parseWrite(q *keyRequest, w *writeRequest) (p *problem) {
+	h := q.r.Header
+	if w.idempotencyKey, p = idempotencyKey(h); p != nil {
+		return p
 	}
 
-	condition := q.condition
-	if !condition.IsSet() {
-		condition = q.contextCondition(q.context, q.hasContext)
+	switch q.op {
+	case opPut:
+		p = s.readSibling(q, &w.content)
+	case opAdd:
+		w.delta, p = q.readDelta()
+	case opPatch:
+		w.typed, w.minimal = acceptsTypedMap(h), prefersReturn(h, "minimal")
+		w.content.Value, p = s.readPatch(q)
 	}
 
-	m := datatype.Mutation{
-		Attempt: datatype.Attempt{ID: conditionalOpID(condition, sib.Op), Kind: sib.Attempt, Age: q.age},
-		Context: q.context,
-		Basis:   q.basis,
-		Scope:   scopeOf(q.op, q.hasContext),
-	}
-	if q.op == opAdd {
-		m.Op = &datatype.Add{Delta: q.delta, ExpiresMS: sib.ExpiresMS}
-	} else {
-		m.Op = datatype.Store(sib)
-	}
-
-	return s.opts.KV.Put(ctx, q.asAttempt(coordinator.Write{
-		Bucket:      q.stored,
-		Key:         q.key,
-		Consistency: q.consistency(),
-		Mutation:    m,
-		If:          condition,
-	}))
-}
-
-// scopeOf returns which versions a write supersedes, depending on whether the client sent a
-// context.
-func scopeOf(o op, hasContext bool) datatype.Scope {
-	switch {
-	case hasContext || o == opAdd:
-		return datatype.SupersedeSeen
-	case o == opDelete:
-		return datatype.SupersedeRead
-	default:
-		return datatype.SupersedeStored
-	}
+	return cmp.Or(p, w.parseAge(h))
 }
 
 // readSibling reads the content type, metadata and value of a put into sib. It validates the
@@ -139,34 +105,7 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 		return nil, tooLarge(limit)
 	}
 
-	b := bodyReader{from: &q.body, size: int(r.ContentLength), exact: r.ContentLength >= 0}
-	if b.exact {
-		if !s.reserve(q, r.ContentLength) {
-			return nil, s.bytesOverloaded(q)
-		}
-	} else {
-		b.from = http.MaxBytesReader(q.ResponseWriter, &q.body, int64(limit))
-		b.size = limit
-		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
-	}
-
-	value, err := q.receive(&b)
-	var sizeErr *http.MaxBytesError
-	switch {
-	case err == nil:
-		q.bodyRead = true
-		return value, nil
-	case errors.As(err, &sizeErr):
-		return nil, tooLarge(limit)
-	case errors.Is(err, errInflightLimit):
-		return nil, s.bytesOverloaded(q)
-	default:
-		return nil, &problem{
-			kind: &kindBody,
-			detail: fmt.Sprintf("The request body was cut off or timed out after %s. Nothing was written.",
-				words.Count(len(value), "byte")),
-		}
-	}
+	return s.receive(q, limit, 1, tooLarge, "Nothing was written.")
 }
 
 func tooLarge(limit int) *problem {
@@ -258,44 +197,91 @@ func (b *bodyReader) nextCapacity(capacity int) int {
 	return max(1, min(2*capacity, b.size))
 }
 
-// respondWrite responds with 204, or with 200 and a receipt if the client requested one.
-func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
-	token := q.sealToken(q.key, res.Context, res.Basis)
-	coordinatorName := nodeName(q.cluster, res.Coordinator)
+// A writeResult holds what a client learns about a write, from headers or from a batch's result.
+type writeResult struct {
+	replicas, coordinator string
+	// token is empty for a minimal patch, and etag unless a put has stored its value verbatim.
+	token, etag string
+}
+
+// describeWrite returns the result of w in the bucket with the given stored name.
+func (q *keyRequest) describeWrite(w *writeRequest, stored string, res *coordinator.PutResult) writeResult {
+	r := writeResult{
+		replicas:    replicaCounts(res.Acked, res.Hinted, res.Required),
+		coordinator: nodeName(q.cluster, res.Coordinator),
+	}
+
+	if !w.minimal {
+		r.token = sealToken(q.cluster.Settings.Secret[:], stored, w.key, res.Context, res.Basis)
+	}
+	if w.op == opPut && q.storesValuesVerbatim() {
+		r.etag = etagOf(res.Context, res.Dot)
+	}
+	return r
+}
+
+// respondWrite responds with 200 and a count, a map or a receipt, or otherwise with 204.
+func (s *Server) respondWrite(q *keyRequest, w *writeRequest, res *coordinator.PutResult) {
+	r := q.describeWrite(w, q.stored, res)
 	h := q.Header()
-	set := headerSetter(make([]string, 0, 6))
-	set.add(h, hContext, token)
-	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
-	set.add(h, hCoordinator, coordinatorName)
-	h["Cache-Control"] = noStore
-	if q.op == opPut && q.storesValuesVerbatim() {
-		set.add(h, "Etag", etagOf(res.Context, res.Dot))
+	set := headerSetter(make([]string, 0, 4))
+	set.add(h, hReplicas, r.replicas)
+	set.add(h, hCoordinator, r.coordinator)
+
+	if r.token != "" {
+		set.add(h, hContext, r.token)
+		h["Cache-Control"] = noStore
+	}
+	if r.etag != "" {
+		set.add(h, "Etag", r.etag)
 		setFence(h, res.Fence)
 	}
 
-	if q.op != opPut || !prefersReturn(q.r.Header, "representation") {
+	switch {
+	case w.op == opAdd:
+		writeJSON(q, http.StatusOK, client.CountDocument{
+			KeyName:     keyName(q.bucket, q.key),
+			Value:       res.Count,
+			Dot:         dotText(res.Dot),
+			Acked:       res.Acked,
+			Hinted:      res.Hinted,
+			Required:    res.Required,
+			Coordinator: r.coordinator,
+		})
+	case w.minimal:
+		h["Preference-Applied"] = returnMinimal
 		q.WriteHeader(http.StatusNoContent)
-		return
+	case w.op == opPatch:
+		// Count the response against the limit on in-flight bytes. Send it even if it exceeds that
+		// limit, because the patch has already been applied.
+		_ = s.reserveResponse(q, int64(len(res.Document)))
+		writeBody(q, http.StatusOK, w.resultType(), res.Document)
+	case w.op == opPut && prefersReturn(q.r.Header, "representation"):
+		h.Set("Preference-Applied", "return=representation")
+		writeJSON(q, http.StatusOK, q.receipt(res, r))
+	default:
+		q.WriteHeader(http.StatusNoContent)
 	}
-
-	body := q.receipt(res, token, coordinatorName)
-	h["Content-Type"] = jsonType
-	h.Set("Preference-Applied", "return=representation")
-	set.add(h, "Content-Length", strconv.Itoa(len(body)))
-	q.WriteHeader(http.StatusOK)
-	_, _ = q.Write(body)
 }
 
-func (q *keyRequest) receipt(res *coordinator.PutResult, token, coordinatorName string) []byte {
+// resultType returns the content type of the value that an increment or a patch returns.
+func (w *writeRequest) resultType() string {
+	if w.typed {
+		return datatype.TypedMapType
+	}
+	return jsonType
+}
+
+func (q *keyRequest) receipt(res *coordinator.PutResult, result writeResult) client.Receipt {
 	doc := client.Receipt{
 		KeyName:     keyName(q.bucket, q.key),
 		Dot:         dotText(res.Dot),
-		Context:     token,
+		Context:     result.token,
 		Modified:    timeOf(res.ModifiedMS),
 		Acked:       res.Acked,
 		Hinted:      res.Hinted,
 		Required:    res.Required,
-		Coordinator: coordinatorName,
+		Coordinator: result.coordinator,
 		Replicas:    make([]client.ReplicaReceipt, len(res.Replicas)),
 	}
 
@@ -306,7 +292,7 @@ func (q *keyRequest) receipt(res *coordinator.PutResult, token, coordinatorName 
 		}
 	}
 
-	return mustJSON(doc)
+	return doc
 }
 
 func dotText(d version.Dot) string {
@@ -329,7 +315,7 @@ const (
 // addHandler returns the handler for POST requests to a key. It serves counter increments, whose
 // path ends in "/add", and rejects all other requests.
 func (s *Server) addHandler() http.HandlerFunc {
-	add := s.valueHandler(opAdd, s.admitAdd, s.add)
+	add := s.valueHandler(opAdd, s.admitAdd, s.write)
 	reject := s.admin(forAnyone, s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isAdd(rawPath(r.URL)) {
@@ -358,19 +344,18 @@ func rawPath(u *url.URL) string {
 func (s *Server) admitAdd(q *keyRequest) *problem {
 	u := *q.r.URL
 	u.RawPath = strings.TrimSuffix(rawPath(&u), addSuffix)
-	if p := s.admitKey(q, &u); p != nil {
-		return p
-	}
-	if _, ok := q.r.Header[hContext]; ok {
-		return badHeader(hContext, "An increment does not replace any values, so it must not include "+hContext+".")
-	}
-
-	return q.checkCounterMode()
+	return s.admitKey(q, &u)
 }
 
-// checkCounterMode rejects an increment unless the bucket has conflicts=counter.
-func (b *bucketInfo) checkCounterMode() *problem {
-	return b.requireMode(datatype.Counter, "Increments", "added")
+// checkMode rejects an increment outside a counter bucket, and a patch outside a map bucket.
+func (b *bucketInfo) checkMode(o op) *problem {
+	switch o {
+	case opAdd:
+		return b.requireMode(datatype.Counter, "Increments", "added")
+	case opPatch:
+		return b.requireMode(datatype.Map, "Patches", "written")
+	}
+	return nil
 }
 
 // requireMode rejects a request unless the bucket has the mode want. requests names the kind of
@@ -400,51 +385,6 @@ func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *pro
 		detail: fmt.Sprintf("%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.",
 			requests, want, advice, done),
 	}
-}
-
-// add handles an increment.
-func (s *Server) add(q *keyRequest) *problem {
-	idempotency, p := idempotencyKey(q.r.Header)
-	if p != nil {
-		return p
-	}
-	if q.delta, p = q.readDelta(); p != nil {
-		return p
-	}
-
-	sib := object.Sibling{Op: q.addID(idempotency, q.key, q.delta, q.params.ttl)}
-	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
-		// Check the mode again, because on a retry the bucket may have been dropped and no longer
-		// be a counter bucket.
-		if q.checkCounterMode() != nil {
-			return coordinator.PutResult{}, replica.ErrGone
-		}
-		return s.put(ctx, q, sib)
-	})
-	if p != nil {
-		return p
-	}
-
-	q.respondAdd(&res)
-	return nil
-}
-
-// addID returns the operation ID of an increment, like [operationID] for a put. Without an
-// idempotency key it returns the zero ID. Such an increment is attempted only once and is not
-// recorded for deduplication.
-func (q *keyRequest) addID(idempotencyKey, key string, delta int64, ttl time.Duration) object.OpID {
-	if idempotencyKey == "" {
-		return object.OpID{}
-	}
-	return operationID(q.scopeToCluster(idempotencyKey), q.bucket, key, nil,
-		&object.Sibling{Value: fmt.Append(nil, delta)}, ttl)
-}
-
-// scopeToCluster returns an idempotency key that no other cluster uses. A counter or map forgets an
-// operation once its own cluster has proven that the operation cannot be applied again, so a linked
-// cluster must never apply an operation with the same ID.
-func (q *keyRequest) scopeToCluster(idempotencyKey string) string {
-	return string(q.cluster.Settings.Cluster[:]) + idempotencyKey
 }
 
 // readDelta reads the body of an increment.
@@ -485,24 +425,4 @@ func badAdd(detail string) *problem {
 		detail: `The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` +
 			detail + " Nothing was added.",
 	}
-}
-
-func (q *keyRequest) respondAdd(res *coordinator.PutResult) {
-	coordinatorName := nodeName(q.cluster, res.Coordinator)
-	h := q.Header()
-	set := headerSetter(make([]string, 0, 3))
-	set.add(h, hContext, q.sealToken(q.key, res.Context, res.Basis))
-	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
-	set.add(h, hCoordinator, coordinatorName)
-	h["Cache-Control"] = noStore
-
-	writeJSON(q, http.StatusOK, client.CountDocument{
-		KeyName:     keyName(q.bucket, q.key),
-		Value:       res.Count,
-		Dot:         dotText(res.Dot),
-		Acked:       res.Acked,
-		Hinted:      res.Hinted,
-		Required:    res.Required,
-		Coordinator: coordinatorName,
-	})
 }

@@ -1,0 +1,228 @@
+package httpapi
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"hash"
+	"strconv"
+	"time"
+
+	"starling/coordinator"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// A writeRequest is a put, delete, increment or patch as the client has sent it. A single request
+// and an operation of a batch are both parsed into one, so either can be a retry of the other.
+type writeRequest struct {
+	*keyOp
+	idempotencyKey string
+	// age is the value of the Idempotency-Age header, if hasAge is true.
+	age    time.Duration
+	hasAge bool
+	expiry expiryRequest
+
+	// content has the value, content type and metadata of a put, or the body of a patch.
+	content object.Sibling
+	// delta is the amount of an increment.
+	delta int64
+	// typed and minimal select the result of a patch; see [datatype.Patch].
+	typed, minimal bool
+}
+
+// buildWrite returns the write that carries out w, which is part of the request q. It fails only
+// if [Server.expiryOf] does.
+func (s *Server) buildWrite(ctx context.Context, q *keyRequest, w *writeRequest) (_ coordinator.Write, err error) {
+	var expires expiry
+	if w.op != opDelete {
+		if expires, err = s.expiryOf(ctx, q, w.expiry, w.openedToken); err != nil {
+			return coordinator.Write{}, err
+		}
+	}
+
+	write := coordinator.Write{
+		Bucket:      q.stored,
+		Key:         w.key,
+		Consistency: q.consistency(),
+		WindowEnd:   q.windowEnd,
+		If:          w.condition,
+		Mutation: datatype.Mutation{
+			Op:      w.operation(expires),
+			Context: w.context,
+			Basis:   w.basis,
+			Scope:   scopeOf(w.op, w.hasContext),
+		},
+	}
+
+	// In a linearizable bucket, a context is a condition: the key must not have changed since it
+	// was read. A write that would create a sibling in another bucket is therefore rejected.
+	if w.hasContext && q.isLinearizable() {
+		write.If = register.Unchanged(register.BallotsOf(w.context).Accepted)
+	}
+	if write.Scope == datatype.SupersedeRead {
+		allowReadBeforeWrite(&write.Consistency)
+	}
+
+	write.ID = conditionalOpID(write.If, q.writeID(w))
+	write.Kind, write.Age = w.attempt(q.start)
+	write.IsHedge = q.isHedge
+	return write, nil
+}
+
+func (w *writeRequest) operation(expires expiry) datatype.Op {
+	switch w.op {
+	case opDelete:
+		return &datatype.Delete{}
+	case opAdd:
+		return &datatype.Add{Delta: w.delta, ExpiresMS: expires.ms}
+	case opPatch:
+		return &datatype.Patch{
+			Body:            w.content.Value,
+			ExpiresMS:       expires.ms,
+			IsExpiryDefault: expires.isDefault,
+			Typed:           w.typed,
+			Minimal:         w.minimal,
+		}
+	}
+
+	sib := w.content
+	sib.ExpiresMS, sib.IsExpiryDefault = expires.ms, expires.isDefault
+	return datatype.Store(sib)
+}
+
+// scopeOf returns which versions a write supersedes, depending on whether the client sent a
+// context.
+func scopeOf(o op, hasContext bool) datatype.Scope {
+	switch {
+	case hasContext || o == opAdd:
+		return datatype.SupersedeSeen
+	case o == opDelete:
+		return datatype.SupersedeRead
+	default:
+		return datatype.SupersedeStored
+	}
+}
+
+// allowReadBeforeWrite adjusts the consistency of a delete that first reads the values to delete.
+// The level "any" does not apply to reads, so that read uses one replica.
+func allowReadBeforeWrite(c *coordinator.Consistency) {
+	if c.Level == coordinator.LevelAny && c.R == 0 {
+		c.R = 1
+	}
+}
+
+// attempt reports whether a write that arrived at the given time may be a retry, and how long ago
+// its first attempt began. The age keeps a retried write without a context from overwriting values
+// that were written after its first attempt.
+func (w *writeRequest) attempt(arrived time.Time) (kind object.Attempt, age time.Duration) {
+	switch {
+	case w.idempotencyKey == "" || w.op == opAdd: // The ID of an increment says that it may be retried.
+		return object.AttemptOnly, 0
+	case w.op == opPatch || w.hasAge && w.age == 0:
+		return object.AttemptFirst, 0
+	case !w.hasAge:
+		return object.AttemptRetry, 0
+	}
+	return object.AttemptRetry, w.age + time.Since(arrived)
+}
+
+// writeID returns the operation ID of w. With an idempotency key, every retry has the same ID on
+// any node. Without one, a put or delete has a random ID. An increment or patch then has none: it
+// is attempted only once and is not recorded for deduplication.
+func (q *keyRequest) writeID(w *writeRequest) (id object.OpID) {
+	if w.idempotencyKey == "" {
+		if w.op == opPut || w.op == opDelete {
+			_, _ = rand.Read(id[:]) // rand.Read never fails.
+		}
+		return id
+	}
+
+	content := w.content
+	switch w.op {
+	case opAdd:
+		content.Value = fmt.Append(nil, w.delta)
+		return operationID(q.scopeToCluster(w.idempotencyKey), q.bucket, w.key, nil, &content, w.expiry.expiryID())
+	case opPatch:
+		content.ContentType = "patch" // A put with the same body must have a different ID.
+	case opDelete:
+		content.Tombstone = true
+	}
+
+	id = operationID(w.idempotencyKey, q.bucket, w.key, w.context, &content, w.expiry.expiryID())
+	switch q.record.Properties.Mode {
+	case datatype.Map: // The owners can detect that the key was used for a different request.
+		return datatype.KeyedID(q.scopeToCluster(w.idempotencyKey), id)
+	case datatype.Counter: // As for increments, a different request is a different operation.
+		return datatype.KeyedID(q.scopeToCluster(string(id[:])), id)
+	}
+	return id
+}
+
+// scopeToCluster returns an idempotency key that no other cluster uses. A counter or map forgets an
+// operation once its own cluster has proven that the operation cannot be applied again, so a linked
+// cluster must never apply an operation with the same ID.
+func (q *keyRequest) scopeToCluster(idempotencyKey string) string {
+	return string(q.cluster.Settings.Cluster[:]) + idempotencyKey
+}
+
+// operationID hashes a write that has an idempotency key.
+func operationID(
+	idempotencyKey, bucket, key string, seen version.Vector, sib *object.Sibling, ttl time.Duration,
+) (id object.OpID) {
+	h := sha256.New()
+	hashPart(h, idempotencyKey)
+	hashPart(h, bucket)
+	hashPart(h, key)
+	hashPart(h, string(version.AppendVector(nil, seen)))
+	hashPart(h, sib.ContentType)
+	h.Write([]byte{byte(len(sib.Meta))}) // at most maxMetaFields
+
+	for _, f := range sib.Meta {
+		hashPart(h, f.Name)
+		hashPart(h, f.Value)
+	}
+
+	var tail [9]byte
+	binary.BigEndian.PutUint64(tail[:], uint64(ttl))
+	if sib.Tombstone {
+		tail[8] = 1
+	}
+
+	h.Write(tail[:])
+	h.Write(sib.Value) // The value is last, so it needs no length prefix.
+	copy(id[:], h.Sum(nil))
+	return id
+}
+
+// hashPart writes s to h with a length prefix, so that different sequences of strings produce
+// different input.
+func hashPart(h hash.Hash, s string) {
+	var n [4]byte
+	binary.BigEndian.PutUint32(n[:], uint32(len(s)))
+	h.Write(n[:])
+	h.Write([]byte(s))
+}
+
+// conditionalOpID mixes the condition c into an operation ID, so that writes that differ only in
+// their condition have different IDs.
+func conditionalOpID(c register.Condition, op object.OpID) object.OpID {
+	if !c.IsSet() {
+		return op
+	}
+
+	b := append([]byte(nil), op[:]...)
+	for _, m := range [...]register.Match{c.Match, c.NoneMatch} {
+		b = append(strconv.AppendBool(b, m.Any), byte(len(m.Versions)))
+		for _, v := range m.Versions {
+			b = binary.BigEndian.AppendUint64(b, uint64(v))
+		}
+	}
+
+	sum := sha256.Sum256(b)
+	return object.OpID(sum[:])
+}
