@@ -29,7 +29,7 @@ func (s *Server) enter(q *keyRequest) *problem {
 	// The queued requests of a flood can occupy all connections. Other tenants may then send one
 	// request over each of the spare ones. The rejection was counted with the connection.
 	if isOverLimit(q.r) && (isWatch || !admission.IsLight(tenant, s.opts.MaxConnections/8)) {
-		return rejection(&kindOverloaded, q.op, fmt.Sprintf(
+		return rejection(kindOverloaded, q.op, fmt.Sprintf(
 			"This node has reached its limit of %d connections, and none of them is idle.", s.opts.MaxConnections))
 	}
 
@@ -74,9 +74,9 @@ const (
 )
 
 func (s *Server) poolProblem(q *keyRequest, pool *admit.Pool) *problem {
-	kind, what := &kindWaiters, "waiting requests, which is three quarters of max_connections"
+	kind, what := kindWaiters, "waiting requests, which is three quarters of max_connections"
 	if pool == &s.opts.Admission.Feeds {
-		kind, what = &kindStreams, "change feeds"
+		kind, what = kindStreams, "change feeds"
 	}
 
 	return rejection(kind, q.op,
@@ -177,7 +177,7 @@ func (s *Server) admissionProblem(op op, err error) *problem {
 	}
 
 	s.CountRejection(err)
-	return rejection(&kindOverloaded, op, detail)
+	return rejection(kindOverloaded, op, detail)
 }
 
 // receive reads a body of up to limit bytes, and reserves memory for the given number of copies.
@@ -214,11 +214,8 @@ func (s *Server) receive(
 		return nil, s.bytesOverloaded(q)
 	}
 
-	return nil, &problem{
-		kind: &kindBody,
-		detail: fmt.Sprintf("The request body was cut off or timed out after %s. %s",
-			words.Count(len(body), "byte"), outcome),
-	}
+	return nil, kindBody.newf("The request body was cut off or timed out after %s. %s",
+		words.Count(len(body), "byte"), outcome)
 }
 
 // Write writes to the response.

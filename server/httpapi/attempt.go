@@ -22,8 +22,8 @@ const (
 const maxAttemptWindow = time.Hour
 
 var (
-	kindAttemptRefused = problemKind{409, "attempt-refused", "The attempt has missed its window", true}
-	kindHedgeRefused   = problemKind{409, "hedge-refused", "Writes to this bucket cannot be hedged", false}
+	kindAttemptRefused = &problemKind{409, "attempt-refused", "The attempt has missed its window", true}
+	kindHedgeRefused   = &problemKind{409, "hedge-refused", "Writes to this bucket cannot be hedged", false}
 )
 
 // attemptHeader is the content of a Starling-Attempt header.
@@ -90,12 +90,9 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 				"TIME is in Unix milliseconds, and the window is a number from 1 to %d.",
 			hAttempt, maxAttemptWindow.Milliseconds()))
 	case a.isHedge && !allowsHedges:
-		return &problem{
-			kind: &kindHedgeRefused,
-			detail: fmt.Sprintf(
-				"Attempts must not race in a bucket with conflicts=%s. This attempt changed nothing. "+
-					"Wait for the other attempt.", mode),
-		}
+		return kindHedgeRefused.newf(
+			"Attempts must not race in a bucket with conflicts=%s. This attempt changed nothing. "+
+				"Wait for the other attempt.", mode)
 	case a.isHedge && q.op != opBatch && q.r.Header[hIdempotencyKey] == nil:
 		return badHeader(hAttempt, "A hedge requires an "+hIdempotencyKey+" header, or both attempts would count.")
 	case age >= window+grace:
@@ -111,9 +108,7 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 }
 
 func refuseAttempt(reason string) *problem {
-	return &problem{
-		kind: &kindAttemptRefused,
-		detail: reason + ", so it changed nothing. An earlier attempt may have been applied. Send it again with the " +
-			"same " + hIdempotencyKey + ", and with a time in Unix milliseconds that is based on " + hTime + ".",
-	}
+	return kindAttemptRefused.new(
+		reason + ", so it changed nothing. An earlier attempt may have been applied. Send it again with the " +
+			"same " + hIdempotencyKey + ", and with a time in Unix milliseconds that is based on " + hTime + ".")
 }

@@ -27,10 +27,10 @@ const (
 
 // Problem kinds for authentication and authorization failures.
 var (
-	kindUnauthenticated = problemKind{401, "unauthenticated", "Credentials are missing or invalid", false}
-	kindForbidden       = problemKind{403, "forbidden", "Permission denied", false}
-	kindTLSRequired     = problemKind{403, "tls-required", "HTTPS is required", false}
-	kindAuthRateLimited = problemKind{429, "too-many-tries", "Too many failed authentication attempts", true}
+	kindUnauthenticated = &problemKind{401, "unauthenticated", "Credentials are missing or invalid", false}
+	kindForbidden       = &problemKind{403, "forbidden", "Permission denied", false}
+	kindTLSRequired     = &problemKind{403, "tls-required", "HTTPS is required", false}
+	kindAuthRateLimited = &problemKind{429, "too-many-tries", "Too many failed authentication attempts", true}
 )
 
 // accessRule specifies who may use a route. Routes that read or write values use [opRights]
@@ -87,16 +87,16 @@ func (s *Server) checkRights(q *keyRequest, o op, key string) *problem {
 
 // authProblem converts an error from the guard to a problem. It returns nil if err is nil.
 func authProblem(err error) *problem {
-	k := &kindUnauthenticated
+	k := kindUnauthenticated
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, auth.ErrForbidden):
-		k = &kindForbidden
+		k = kindForbidden
 	case errors.Is(err, auth.ErrLimited):
-		k = &kindAuthRateLimited
+		k = kindAuthRateLimited
 	case errors.Is(err, auth.ErrNotReady):
-		k = &kindNotReady
+		k = kindNotReady
 	}
 
 	return &problem{kind: k, detail: err.Error(), audited: true}
@@ -105,7 +105,7 @@ func authProblem(err error) *problem {
 // deny rejects a caller for an HTTP-specific reason and records the rejection in the audit log.
 func (s *Server) deny(c *auth.Caller, k *problemKind, reason, detail string) *problem {
 	rejection := &auth.Rejection{Kind: auth.ErrForbidden, Detail: detail, Reason: reason}
-	if k == &kindUnauthenticated {
+	if k == kindUnauthenticated {
 		rejection.Kind = auth.ErrUnauthenticated
 	}
 	p := authProblem(s.opts.Guard.Reject(c, rejection))
@@ -126,7 +126,7 @@ func (s *Server) checkTransport(r *http.Request, c *auth.Caller) *problem {
 	}
 
 	if id, found := secretInURL(r.URL); found {
-		return s.deny(c, &kindUnauthenticated, strings.TrimSpace("credentials in the URL "+id),
+		return s.deny(c, kindUnauthenticated, strings.TrimSpace("credentials in the URL "+id),
 			"Credentials are not accepted in a URL, because proxies and browsers log URLs. "+
 				"Revoke these credentials and send new ones in the Authorization header.")
 	}
@@ -134,7 +134,7 @@ func (s *Server) checkTransport(r *http.Request, c *auth.Caller) *problem {
 	// A link that was added without security uses plain HTTP until it is renewed.
 	hasUserCredentials := r.Header["Authorization"] != nil && !hasLinkCredential(r)
 	if r.TLS == nil && (level == certs.Require || hasUserCredentials) {
-		return s.deny(c, &kindTLSRequired, strings.TrimSpace("no TLS "+auth.FindToken(r.Header.Get("Authorization"))),
+		return s.deny(c, kindTLSRequired, strings.TrimSpace("no TLS "+auth.FindToken(r.Header.Get("Authorization"))),
 			"This node requires https://. If the request included credentials, "+
 				"they were sent unencrypted and should be replaced.")
 	}
@@ -189,14 +189,14 @@ func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller
 
 	creds, ok := credentials(r)
 	if !ok {
-		return s.deny(c, &kindUnauthenticated, "malformed Authorization header",
+		return s.deny(c, kindUnauthenticated, "malformed Authorization header",
 			`Send exactly one Authorization header, with either "Bearer" and a token, or "Basic" and a user name `+
 				`and password (RFC 7617).`)
 	}
 
 	if s.isFromAllowedPage(r) {
 		if creds.User != "" || creds.Password != "" {
-			return s.deny(c, &kindOrigin, "cross-origin password",
+			return s.deny(c, kindOrigin, "cross-origin password",
 				"A page of another origin cannot use a password. Send a token instead.")
 		}
 		creds = auth.Credentials{Token: creds.Token}
@@ -302,17 +302,15 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRu
 // denyAnonymous rejects a caller without credentials for a request that requires them at every
 // security level.
 func (s *Server) denyAnonymous(c *auth.Caller) *problem {
-	return s.deny(c, &kindUnauthenticated, "no credentials",
+	return s.deny(c, kindUnauthenticated, "no credentials",
 		"This request requires credentials sent over HTTPS, even if the cluster allows other "+
 			"requests without credentials.")
 }
 
 func securityOff() *problem {
-	return &problem{
-		kind: &kindPrecondition,
-		detail: "Security is disabled on this node, so it has no users, tokens or gossip keys. " +
-			"Create certificates with starling cert, and start the node with --certs-dir; see docs/how-to/security.md.",
-	}
+	return kindPrecondition.new(
+		"Security is disabled on this node, so it has no users, tokens or gossip keys. " +
+			"Create certificates with starling cert, and start the node with --certs-dir; see docs/how-to/security.md.")
 }
 
 // audit records the outcome of a mutating request in the audit log.

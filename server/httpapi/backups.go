@@ -13,9 +13,9 @@ import (
 )
 
 var (
-	kindNoBackup         = problemKind{404, "backup-not-found", "Backup or job not found", false}
-	kindTargetNotAllowed = problemKind{409, "target-not-allowed", "The target is not listed in backup_targets", false}
-	kindTargetUnusable   = problemKind{409, "target-unusable", "The target cannot be used", true}
+	kindNoBackup         = &problemKind{404, "backup-not-found", "Backup or job not found", false}
+	kindTargetNotAllowed = &problemKind{409, "target-not-allowed", "The target is not listed in backup_targets", false}
+	kindTargetUnusable   = &problemKind{409, "target-unusable", "The target cannot be used", true}
 )
 
 // backupRoutes registers the backup routes. The backup right suffices to list backups and to
@@ -55,18 +55,18 @@ func (s *Server) respondBackup(w http.ResponseWriter, doc any, err error) *probl
 	case err == nil:
 		return respondNoStore(w, doc)
 	case errors.Is(err, backup.ErrInvalid):
-		k = &kindInvalid
+		k = kindInvalid
 	case errors.Is(err, backup.ErrNotFound):
-		k = &kindNoBackup
+		k = kindNoBackup
 	case errors.Is(err, archive.ErrNotAllowed):
-		k = &kindTargetNotAllowed
+		k = kindTargetNotAllowed
 	case errors.Is(err, backup.ErrTarget):
-		k = &kindTargetUnusable
+		k = kindTargetUnusable
 	default:
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
 
-	return &problem{kind: k, detail: errorSentence(err, backup.ErrInvalid, backup.ErrNotFound)}
+	return k.new(errorSentence(err, backup.ErrInvalid, backup.ErrNotFound))
 }
 
 func (s *Server) listBackups(w http.ResponseWriter, r *http.Request) *problem {

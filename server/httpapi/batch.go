@@ -74,15 +74,7 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 		}
 	}
 
-	q.params.timeout = s.opts.DefaultTimeout
-	scope := paramScope{
-		op:         q.op,
-		replicas:   int(q.cluster.Settings.Replicas),
-		maxTimeout: s.opts.MaxTimeout,
-		mode:       q.record.Properties.Mode,
-	}
-
-	return scope.parse(q.r.URL.RawQuery, &q.params)
+	return s.parseParams(q, nil)
 }
 
 // batch executes a batch. Each valid operation is executed even if other operations are invalid or
@@ -211,14 +203,12 @@ func expectTokens(d *jsontext.Decoder, tokens ...jsontext.Token) error {
 }
 
 func badBatch(detail string) *problem {
-	return &problem{kind: &kindBody, detail: detail + " No operations were executed."}
+	return kindBody.new(detail + " No operations were executed.")
 }
 
 func batchTooLarge(limit int) *problem {
-	return &problem{
-		kind:   &kindValueSize,
-		detail: fmt.Sprintf("The batch body exceeds the limit of %d bytes. No operations were executed.", limit),
-	}
+	return kindValueSize.newf(
+		"The batch body exceeds the limit of %d bytes. No operations were executed.", limit)
 }
 
 // batch holds the state of a batch request.
@@ -575,7 +565,7 @@ func (b *batch) openContext(doc *opDocument, o *batchOp) *problem {
 		return b.s.missedDropProblem(b.q, o.op)
 	}
 	if err != nil {
-		return withField("context", &problem{kind: &kindContext, detail: "The context field is invalid: " + errorText(err) + "."})
+		return withField("context", kindContext.new("The context field is invalid: "+errorText(err)+"."))
 	}
 
 	o.openedToken = opened
@@ -588,7 +578,7 @@ func (d *opDocument) disallowedField(o op) string {
 	for _, f := range [...]struct {
 		name  string
 		given bool
-		ops   [numOps]bool
+		ops   opSet
 	}{
 		{"value", d.Value != nil, putOp},
 		{"value_base64", d.ValueBase64 != nil, putOp},
@@ -596,12 +586,12 @@ func (d *opDocument) disallowedField(o op) string {
 		{"meta", d.Meta != nil, putOp},
 		{"ttl", d.TTL != nil, ttlOps},
 		{"expires_at", d.ExpiresAt != nil, putOp},
-		{"delta", d.Delta != nil, addOp},
-		{"patch", d.Patch != nil, [numOps]bool{opPatch: true}},
-		{"context", d.Context != nil, contextOps},
+		{"delta", d.Delta != nil, opSetOf(opAdd)},
+		{"patch", d.Patch != nil, opSetOf(opPatch)},
+		{"context", d.Context != nil, opSetOf(opGet, opPut, opDelete, opPatch)},
 		{"idempotency_key", d.IdempotencyKey != nil, writeOps},
 	} {
-		if f.given && !f.ops[o] {
+		if f.given && !f.ops.has(o) {
 			return f.name
 		}
 	}
@@ -615,11 +605,8 @@ func (d *opDocument) key() (string, *problem) {
 	case p != nil:
 		return "", p
 	case len(key) == 0 || len(key) > client.MaxKeyBytes:
-		return "", withField("key", &problem{
-			kind: &kindKey,
-			detail: fmt.Sprintf("The key has %d bytes, but must have between 1 and %d.",
-				len(key), client.MaxKeyBytes),
-		})
+		return "", withField("key", kindKey.newf("The key has %d bytes, but must have between 1 and %d.",
+			len(key), client.MaxKeyBytes))
 	}
 
 	return string(key), nil
@@ -693,7 +680,7 @@ func isValidHeaderValue(v string) bool {
 }
 
 func badOperation(detail string) *problem {
-	return &problem{kind: &kindBody, detail: detail + " Other operations in the batch are not affected."}
+	return kindBody.new(detail + " Other operations in the batch are not affected.")
 }
 
 // withField records in p which field of the operation was invalid, and returns p.

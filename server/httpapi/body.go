@@ -148,5 +148,5 @@ func fieldNames(fields map[string]any) string {
 }
 
 func badBody(detail string) *problem {
-	return &problem{kind: &kindBody, detail: detail + " Nothing changed."}
+	return kindBody.new(detail + " Nothing changed.")
 }

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 
@@ -202,13 +201,13 @@ func (s *Server) resolveBucket(q *keyRequest) (changed bool) {
 }
 
 // kindDropped does not have the status 409, after which clients repeat a read-modify-write.
-var kindDropped = problemKind{422, "bucket-dropped", "The bucket was dropped", false}
+var kindDropped = &problemKind{422, "bucket-dropped", "The bucket was dropped", false}
 
 // checkWritable rejects the operation o if it is a write, and the bucket refuses writes after a
 // drop. It must precede the checks that depend on the bucket's mode, whose advice would mislead.
 func (b *bucketInfo) checkWritable(o op) *problem {
 	if err := b.record.CheckWritable(); err != nil && o.isWrite() {
-		return &problem{kind: &kindDropped, detail: "The " + err.Error() + ". Nothing was written."}
+		return kindDropped.new("The " + err.Error() + ". Nothing was written.")
 	}
 	return nil
 }
@@ -217,7 +216,7 @@ func (b *bucketInfo) checkWritable(o op) *problem {
 // a backup or a linked site may have received that write.
 func interruptedByDrop(err error) *problem {
 	return &problem{
-		kind:         &kindDropped,
+		kind:         kindDropped,
 		detail:       "The " + err.Error() + ". The write may have been applied just before the drop.",
 		maybeApplied: new(true),
 	}
@@ -287,12 +286,9 @@ func (b *bucketInfo) checkValue(value []byte) *problem {
 	if err := m.Type().Check(value); err != nil {
 		// The prefix only repeats the title.
 		reason := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ")
-		return &problem{
-			kind: &kindInvalidValue,
-			detail: fmt.Sprintf(
-				"The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.",
-				m, reason),
-		}
+		return kindInvalidValue.newf(
+			"The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.",
+			m, reason)
 	}
 
 	return nil

@@ -180,7 +180,7 @@ func operationID(
 	hashPart(h, key)
 	hashPart(h, string(version.AppendVector(nil, seen)))
 	hashPart(h, sib.ContentType)
-	h.Write([]byte{byte(len(sib.Meta))}) // at most maxMetaFields
+	h.Write([]byte{byte(len(sib.Meta))}) // at most client.MaxMetaFields
 
 	for _, f := range sib.Meta {
 		hashPart(h, f.Name)

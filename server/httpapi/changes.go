@@ -30,11 +30,11 @@ const (
 
 // Problem kinds of change feeds.
 var (
-	kindCursor          = problemKind{400, "bad-cursor", "The cursor is not valid", false}
-	kindNoFeed          = problemKind{409, "no-change-feed", "The bucket has no change feed", false}
-	kindCursorExpired   = problemKind{410, "cursor-expired", "The cursor has expired", false}
-	kindFeedUnavailable = problemKind{503, "feed-unavailable", "The node cannot serve the change feed", true}
-	kindStreams         = problemKind{503, "too-many-streams", "Too many change feeds are open", true}
+	kindCursor          = &problemKind{400, "bad-cursor", "The cursor is not valid", false}
+	kindNoFeed          = &problemKind{409, "no-change-feed", "The bucket has no change feed", false}
+	kindCursorExpired   = &problemKind{410, "cursor-expired", "The cursor has expired", false}
+	kindFeedUnavailable = &problemKind{503, "feed-unavailable", "The node cannot serve the change feed", true}
+	kindStreams         = &problemKind{503, "too-many-streams", "Too many change feeds are open", true}
 )
 
 // feedErrors maps the errors of package feed to problems. Unlike the errors in errorTable, they
@@ -44,10 +44,10 @@ var feedErrors = []struct {
 	kind   *problemKind
 	advice string
 }{
-	{feed.ErrBadCursor, &kindCursor, ""},
-	{feed.ErrDisabled, &kindNoFeed, ""},
-	{feed.ErrExpired, &kindCursorExpired, " Start over without a cursor."},
-	{feed.ErrUnavailable, &kindFeedUnavailable, ""},
+	{feed.ErrBadCursor, kindCursor, ""},
+	{feed.ErrDisabled, kindNoFeed, ""},
+	{feed.ErrExpired, kindCursorExpired, " Start over without a cursor."},
+	{feed.ErrUnavailable, kindFeedUnavailable, ""},
 }
 
 // Feeds opens change feeds. See [feed.Service.Open].
@@ -63,13 +63,6 @@ type FeedStream interface {
 	// Record returns the bucket's record at the time when the stream was opened.
 	Record() bucket.Record
 	Close()
-}
-
-// changesSpecs lists the query parameters of a change feed.
-var changesSpecs = []listSpec{
-	{"prefix", setPrefix},
-	{"since", func(_ *listScope, p *listParams, value string) error { p.since = value; return nil }},
-	{"typed", setCommon(setTyped)},
 }
 
 var eventStreamMedia = weightedType{typ: "text", subtype: "event-stream"}
@@ -99,8 +92,7 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 		return p
 	}
 
-	scope := listScope{paramScope: paramScope{op: opChanges}, specs: changesSpecs, common: &q.params}
-	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
+	if p = s.parseParams(q.keyRequest, &q.want); p != nil {
 		return p
 	}
 	if p = s.checkRights(q.keyRequest, opChanges, q.want.prefix); p != nil {
@@ -123,10 +115,8 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 		lines, events := ndjsonMedia, eventStreamMedia
 		applyAccept(accept, &lines, &events)
 		if lines.q == 0 && events.q == 0 {
-			return &problem{
-				kind:   &kindNotAcceptable,
-				detail: "The Accept header must allow application/x-ndjson or text/event-stream.",
-			}
+			return kindNotAcceptable.new(
+				"The Accept header must allow application/x-ndjson or text/event-stream.")
 		}
 		q.sse = events.q > lines.q || events.q == lines.q && events.precision > lines.precision
 	}
@@ -151,10 +141,7 @@ func (q *feedRequest) readCursor() *problem {
 		}
 		q.want.since = cmp.Or(since, q.want.since)
 	} else if q.hasBody() {
-		return &problem{
-			kind:   &kindBody,
-			detail: "A GET request must not have a body. Use POST to send the cursor in the body.",
-		}
+		return kindBody.new("A GET request must not have a body. Use POST to send the cursor in the body.")
 	}
 
 	id, p := singleHeader(q.r.Header, hLastEventID)
@@ -163,7 +150,7 @@ func (q *feedRequest) readCursor() *problem {
 }
 
 func feedStopping() *problem {
-	return rejection(&kindNotReady, opChanges,
+	return rejection(kindNotReady, opChanges,
 		"This node is stopping. Resume from the last checkpoint on another node.")
 }
 
@@ -255,7 +242,7 @@ func (s *Server) streamProblem(q *feedRequest, err error) *problem {
 	}
 
 	s.metrics.countRejection(limitWaiters)
-	return rejection(&kindStreams, opChanges, "This node is full, and has given the place of this feed to a user "+
+	return rejection(kindStreams, opChanges, "This node is full, and has given the place of this feed to a user "+
 		"or bucket that had fewer. Resume from the last checkpoint on another node.")
 }
 
@@ -267,7 +254,7 @@ func (s *Server) feedProblem(err error) *problem {
 
 	for _, row := range feedErrors {
 		if errors.Is(err, row.err) {
-			return &problem{kind: row.kind, detail: errorSentence(err) + row.advice}
+			return row.kind.new(errorSentence(err) + row.advice)
 		}
 	}
 	return s.problemOf(err, false, s.opts.Cluster.Map())

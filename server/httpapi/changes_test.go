@@ -273,7 +273,7 @@ func TestFeedRequests(t *testing.T) {
 	f.follow("POST", "?since=a", `{"since":"b"}`).wantProblem(400, "bad-parameter", "only once")
 	f.follow("GET", "", "", "Accept: text/html").wantProblem(406, "not-acceptable")
 
-	for err, kind := range map[error]problemKind{
+	for err, kind := range map[error]*problemKind{
 		feed.ErrBadCursor:   kindCursor,
 		feed.ErrDisabled:    kindNoFeed,
 		feed.ErrUnavailable: kindFeedUnavailable,

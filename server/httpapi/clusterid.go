@@ -7,7 +7,7 @@ import "net/http"
 // another.
 const hCluster = "X-Starling-Cluster"
 
-var kindWrongCluster = problemKind{421, "wrong-cluster", "The node belongs to another cluster", false}
+var kindWrongCluster = &problemKind{421, "wrong-cluster", "The node belongs to another cluster", false}
 
 // clusterHeader caches the value of hCluster, so that a request does not allocate it.
 type clusterHeader struct {
@@ -18,13 +18,10 @@ type clusterHeader struct {
 // withClusterID returns a handler that sets hCluster, and calls next unless the request is meant
 // for another cluster. A node that has not joined a cluster neither checks nor sets the header.
 func (s *Server) withClusterID(next http.Handler) http.Handler {
-	reject := s.wrapAdmin(forAnyone, func(w http.ResponseWriter, _ *http.Request) *problem {
-		return &problem{
-			kind: &kindWrongCluster,
-			detail: "This node belongs to cluster " + w.Header().Get(hCluster) +
-				", but the client has been using another cluster. Give each client the endpoints of only one cluster.",
-		}
-	}, func(string) *problem { return nil })
+	reject := s.public(func(w http.ResponseWriter, _ *http.Request) *problem {
+		return kindWrongCluster.new("This node belongs to cluster " + w.Header().Get(hCluster) +
+			", but the client has been using another cluster. Give each client the endpoints of only one cluster.")
+	})
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if settings := s.opts.Cluster.Map().Settings; !settings.IsZero() {

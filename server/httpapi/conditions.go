@@ -17,10 +17,11 @@ import (
 
 // Problem kinds for linearizable buckets.
 var (
-	kindCondition = problemKind{412, "condition-failed", "The condition was not met", false}
-	kindForgotten = problemKind{409, "outcome-forgotten", "The outcome of an earlier attempt is no longer known", false}
-	kindInDoubt   = problemKind{503, "in-doubt", "The latest write may have been lost", true}
-	kindContended = problemKind{503, "contended", "Too many concurrent requests for the key", true}
+	kindCondition = &problemKind{412, "condition-failed", "The condition was not met", false}
+	kindForgotten = &problemKind{409, "outcome-forgotten", "The outcome of an earlier attempt is no longer known",
+		false}
+	kindInDoubt   = &problemKind{503, "in-doubt", "The latest write may have been lost", true}
+	kindContended = &problemKind{503, "contended", "Too many concurrent requests for the key", true}
 )
 
 // suffixedTag matches an ETag to which a proxy has appended the content coding, as Apache httpd and
@@ -104,15 +105,12 @@ func setFence(h http.Header, fence register.Ballot) {
 
 func conditionFailed(found *coordinator.ConditionError) *problem {
 	if found.Version == 0 {
-		return &problem{
-			kind:   &kindCondition,
-			detail: "The condition was not met: the key has no value. Nothing was written.",
-		}
+		return kindCondition.new("The condition was not met: the key has no value. Nothing was written.")
 	}
 
 	tag := versionTag(found.Version)
 	return &problem{
-		kind:   &kindCondition,
+		kind:   kindCondition,
 		etag:   tag,
 		fence:  found.Fence,
 		detail: "The condition was not met: the key's current ETag is " + tag + ". Nothing was written.",

@@ -403,10 +403,7 @@ func repairRequest(m state.Map, query map[string][]string) (antientropy.RepairRe
 			return mem.State != state.Removed && (mem.Name == values[0] || mem.ID.String() == values[0])
 		})
 		if i < 0 {
-			return req, &problem{
-				kind:   &kindNoNode,
-				detail: fmt.Sprintf("The cluster has no member %q.", truncate(values[0])),
-			}
+			return req, kindNoNode.newf("The cluster has no member %q.", truncate(values[0]))
 		}
 		req.Node = m.Members[i].ID
 	}

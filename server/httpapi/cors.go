@@ -88,7 +88,7 @@ func (s *Server) checkOrigin(r *http.Request, c *auth.Caller) *problem {
 	if !protected && originProtection.Check(r) == nil || s.allowsOrigin(r) {
 		return nil
 	}
-	return s.deny(c, &kindOrigin, "cross-origin request",
+	return s.deny(c, kindOrigin, "cross-origin request",
 		"The page's origin is not listed in this node's cors_origins setting. Nothing changed.")
 }
 
@@ -112,7 +112,7 @@ func (s *Server) checkHost(r *http.Request, c *auth.Caller) *problem {
 	if slices.Contains(s.opts.HostNames, name) {
 		return nil
 	}
-	return s.deny(c, &kindHost, "unknown host name", fmt.Sprintf(
+	return s.deny(c, kindHost, "unknown host name", fmt.Sprintf(
 		"This node does not require credentials, so it rejects requests for the unknown host name %q. "+
 			"Use an IP address or localhost, or allow the name in the node's host_names setting (--host-names).",
 		truncate(name)))

@@ -19,7 +19,7 @@ import (
 
 // kindMode is the problem kind for an unsupported change of a bucket's conflict mode or partition
 // delimiter.
-var kindMode = problemKind{409, "conflicts-differ", "The bucket has a different conflict mode or delimiter", false}
+var kindMode = &problemKind{409, "conflicts-differ", "The bucket has a different conflict mode or delimiter", false}
 
 // A declaration is a request to set the properties of a bucket.
 type declaration struct {
@@ -34,7 +34,7 @@ func (d *declaration) applyTo(old bucket.Record) (next bucket.Properties, _ *pro
 	if d.keepsOthers {
 		// The mode that a PATCH would keep is gone, and the default may not fit the backups.
 		if err := old.CheckWritable(); err != nil && d.values["conflicts"] == nil {
-			return next, &problem{kind: &kindDropped, detail: "The " + err.Error() + ". Nothing changed."}
+			return next, kindDropped.new("The " + err.Error() + ". Nothing changed.")
 		}
 		next = old.Properties
 	}
@@ -60,14 +60,11 @@ func checkModeChange(old bucket.Record, to datatype.Mode) *problem {
 		reason = "conflicts=siblings would reveal the values that have lost to concurrent writes"
 	}
 
-	return &problem{
-		kind: &kindMode,
-		detail: fmt.Sprintf(
-			"The bucket %s has conflicts=%s, and %s. To change only other properties, use PATCH or "+
-				`"starling bucket update". For a different mode, export the keys and import them into `+
-				"another bucket. Nothing changed.",
-			old.Name, from, reason),
-	}
+	return kindMode.newf(
+		"The bucket %s has conflicts=%s, and %s. To change only other properties, use PATCH or "+
+			`"starling bucket update". For a different mode, export the keys and import them into `+
+			"another bucket. Nothing changed.",
+		old.Name, from, reason)
 }
 
 // declareBucket handles a PUT or PATCH of a bucket.
@@ -202,14 +199,10 @@ func (s *Server) checkEmpty(ctx context.Context, old bucket.Record, next bucket.
 		change = "change its partition_delimiter"
 	}
 
-	return &problem{
-		kind: &kindMode,
-		detail: fmt.Sprintf(
-			"The bucket %s has keys, and only an empty bucket can %s. "+
-				"Export it and import the data into another bucket. "+
-				"Drop it only if you do not need its keys. Nothing changed.",
-			old.Name, change),
-	}
+	return kindMode.newf("The bucket %s has keys, and only an empty bucket can %s. "+
+		"Export it and import the data into another bucket. "+
+		"Drop it only if you do not need its keys. Nothing changed.",
+		old.Name, change)
 }
 
 // siblingScanTimeout limits checkNoExpiredSiblings, which lists the whole bucket.
@@ -239,7 +232,7 @@ func (s *Server) checkNoExpiredSiblings(ctx context.Context, old bucket.Record, 
 		return nil
 	}
 
-	return &problem{kind: &kindMode, detail: detail + " Nothing changed."}
+	return kindMode.new(detail + " Nothing changed.")
 }
 
 // findExpiredSibling returns the first live key that still holds an expired value, or "" if there

@@ -31,14 +31,6 @@ type prefixDelete struct {
 	result   client.DeletedKeysDocument
 }
 
-// deletePrefixSpecs lists the query parameters of a delete by prefix.
-var deletePrefixSpecs = append([]listSpec{
-	{"prefix", setPrefix},
-	{"after", setAfter},
-	{"confirm", func(*listScope, *listParams, string) error { return nil }}, // See checkConfirm.
-	{"dry_run", func(_ *listScope, p *listParams, value string) error { return setBool(&p.dryRun, value) }},
-}, commonSpecs(opDelete)...)
-
 // deleteKeys handles a DELETE request for a bucket's keys.
 func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 	var d prefixDelete
@@ -76,19 +68,7 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 	}
 
 	s.resolveBucket(d.keyRequest)
-	d.params.timeout = s.opts.DefaultTimeout
-	scope := listScope{
-		specs:  deletePrefixSpecs,
-		common: &d.params,
-		paramScope: paramScope{
-			op:         d.op,
-			replicas:   int(d.cluster.Settings.Replicas),
-			maxTimeout: s.opts.MaxTimeout,
-			mode:       d.record.Properties.Mode,
-		},
-	}
-
-	if p = scope.parse(d.r.URL.RawQuery, &d.want); p != nil {
+	if p = s.parseParams(d.keyRequest, &d.want); p != nil {
 		return p
 	}
 
@@ -129,7 +109,7 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 	}
 
 	if d.hasBody() {
-		return &problem{kind: &kindBody, detail: "A DELETE request must not have a body."}
+		return kindBody.new("A DELETE request must not have a body.")
 	}
 	return s.enter(d.keyRequest)
 }

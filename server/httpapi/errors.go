@@ -26,39 +26,39 @@ import (
 
 // Problem kinds for errors returned by the cluster.
 var (
-	kindInvalid       = problemKind{400, "invalid-request", "The request is not valid", false}
-	kindSiblings      = problemKind{409, "too-many-siblings", "The key has too many siblings", false}
-	kindObjectSize    = problemKind{409, "siblings-too-large", "The key's siblings exceed the size limit", false}
-	kindRepairRunning = problemKind{409, "repair-running", "A repair is already running", true}
-	kindFeatureOff    = problemKind{409, "feature-off", "Not all members support this feature", false}
+	kindInvalid       = &problemKind{400, "invalid-request", "The request is not valid", false}
+	kindSiblings      = &problemKind{409, "too-many-siblings", "The key has too many siblings", false}
+	kindObjectSize    = &problemKind{409, "siblings-too-large", "The key's siblings exceed the size limit", false}
+	kindRepairRunning = &problemKind{409, "repair-running", "A repair is already running", true}
+	kindFeatureOff    = &problemKind{409, "feature-off", "Not all members support this feature", false}
 	// kindPrecondition is retryable because the obstacle to a change, such as a running transfer,
 	// may be temporary.
-	kindPrecondition = problemKind{409, "precondition", "The cluster does not allow this change now", true}
-	kindBatchFull    = problemKind{413, "batch-answer-too-large", "The batch response is too large", false}
-	kindInvalidValue = problemKind{422, "value-does-not-fit", "The value is not valid for the bucket's mode", false}
-	kindCounterRange = problemKind{422, "counter-out-of-range", "The counter would overflow", false}
-	kindMapChanged   = problemKind{412, "map-changed", "The map has changed since it was read", false}
-	kindMapFull      = problemKind{413, "map-too-large", "The map would be too large", false}
-	kindKeyReused    = problemKind{
+	kindPrecondition = &problemKind{409, "precondition", "The cluster does not allow this change now", true}
+	kindBatchFull    = &problemKind{413, "batch-answer-too-large", "The batch response is too large", false}
+	kindInvalidValue = &problemKind{422, "value-does-not-fit", "The value is not valid for the bucket's mode", false}
+	kindCounterRange = &problemKind{422, "counter-out-of-range", "The counter would overflow", false}
+	kindMapChanged   = &problemKind{412, "map-changed", "The map has changed since it was read", false}
+	kindMapFull      = &problemKind{413, "map-too-large", "The map would be too large", false}
+	kindKeyReused    = &problemKind{
 		422, "idempotency-key-reused", "The idempotency key belongs to a different request", false,
 	}
-	kindFutureTimestamp = problemKind{409, "stamp-in-future", "The key has a value with a future timestamp", false}
-	kindCounterBusy     = problemKind{503, "counter-busy", "The key has too many unsettled writes", true}
-	kindNotVisible      = problemKind{
+	kindFutureTimestamp = &problemKind{409, "stamp-in-future", "The key has a value with a future timestamp", false}
+	kindCounterBusy     = &problemKind{503, "counter-busy", "The key has too many unsettled writes", true}
+	kindNotVisible      = &problemKind{
 		412, "context-not-visible", "No reachable replica has caught up with the context", true,
 	}
-	kindHintsFull   = problemKind{503, "hints-full", "Hint storage is full", true}
-	kindGone        = problemKind{503, "bucket-dropping", "The bucket is being dropped", true}
-	kindDiskFull    = problemKind{507, "disk-full", "A disk is full", true}
-	kindOverloaded  = problemKind{503, "overloaded", "The node is overloaded", true}
-	kindStaleRing   = problemKind{503, "ring-changing", "The placement of the key is changing", true}
-	kindNotReady    = problemKind{503, "not-ready", "The node is not ready to serve", true}
-	kindUnreachable = problemKind{503, "unreachable", "The replicas cannot be reached", true}
-	kindUnknown     = problemKind{503, "outcome-unknown", "The outcome is unknown", true}
-	kindQuorum      = problemKind{503, "quorum-not-reached", "Too few replicas responded", true}
-	kindDeadline    = problemKind{504, "deadline-exceeded", "The request timed out", true}
-	kindCanceled    = problemKind{503, "canceled", "The request was cancelled", true}
-	kindCorrupt     = problemKind{500, "replica-corrupt", "A replica's data is corrupt", true}
+	kindHintsFull   = &problemKind{503, "hints-full", "Hint storage is full", true}
+	kindGone        = &problemKind{503, "bucket-dropping", "The bucket is being dropped", true}
+	kindDiskFull    = &problemKind{507, "disk-full", "A disk is full", true}
+	kindOverloaded  = &problemKind{503, "overloaded", "The node is overloaded", true}
+	kindStaleRing   = &problemKind{503, "ring-changing", "The placement of the key is changing", true}
+	kindNotReady    = &problemKind{503, "not-ready", "The node is not ready to serve", true}
+	kindUnreachable = &problemKind{503, "unreachable", "The replicas cannot be reached", true}
+	kindUnknown     = &problemKind{503, "outcome-unknown", "The outcome is unknown", true}
+	kindQuorum      = &problemKind{503, "quorum-not-reached", "Too few replicas responded", true}
+	kindDeadline    = &problemKind{504, "deadline-exceeded", "The request timed out", true}
+	kindCanceled    = &problemKind{503, "canceled", "The request was cancelled", true}
+	kindCorrupt     = &problemKind{500, "replica-corrupt", "A replica's data is corrupt", true}
 )
 
 // errorMapping describes how an error is reported to the client.
@@ -66,10 +66,22 @@ type errorMapping struct {
 	err    error
 	kind   *problemKind
 	detail string // what happened and what to do about it
-	// showCause appends the error's own text to detail.
-	showCause bool
-	// ambiguous is true if a write that failed with this error may still have been applied.
-	ambiguous bool
+	flags  int
+}
+
+// The flags of an errorMapping.
+const (
+	hideCause = 0
+	// showCause appends the error's own text to the detail.
+	showCause = 1 << 0
+	// ambiguous means that a write that failed with the error may still have been applied.
+	ambiguous = 1 << 1
+)
+
+// isAmbiguous reports whether a change that failed with err may still have been applied.
+func isAmbiguous(err error) bool {
+	row := findErrorMapping(err)
+	return row == nil || row.flags&ambiguous != 0
 }
 
 // errorTable maps errors to problems. If an error matches several entries, the first one is used.
@@ -77,259 +89,229 @@ type errorMapping struct {
 var errorTable = []errorMapping{
 	{
 		coordinator.ErrBatchFull,
-		&kindBatchFull,
+		kindBatchFull,
 		"The batch exceeded its read limit. This operation was not executed. Send it in another batch, " +
 			"or as a separate request.",
-		false,
-		false,
+		hideCause,
 	},
-	{rpc.ErrInvalid, &kindInvalid, "The request is not valid.", true, false},
-	{antientropy.ErrNoPartition, &kindInvalid, "The request is not valid.", true, false},
+	{rpc.ErrInvalid, kindInvalid, "The request is not valid.", showCause},
+	{antientropy.ErrNoPartition, kindInvalid, "The request is not valid.", showCause},
 	{
 		antientropy.ErrRepairRunning,
-		&kindRepairRunning,
+		kindRepairRunning,
 		"This node is still running an earlier repair. Wait for it to finish; /v1/repair shows its progress.",
-		false,
-		false,
+		hideCause,
 	},
-	{topology.ErrChange, &kindPrecondition, "This membership change is not possible.", true, false},
-	{state.ErrUnknownMember, &kindNoNode, "The member was not found.", true, false},
-	{state.ErrInvalid, &kindPrecondition, "This membership change is not possible.", true, false},
-	{state.ErrTooManyMembers, &kindPrecondition, "This membership change is not possible.", true, false},
-	{state.ErrFeatureOff, &kindFeatureOff, "Some members run an older release. Nothing changed.", true, false},
-	{store.ErrInvalid, &kindInvalid, "A replica rejected the write as invalid.", true, false},
-	{object.ErrTooManySiblings, &kindSiblings,
+	{topology.ErrChange, kindPrecondition, "This membership change is not possible.", showCause},
+	{state.ErrUnknownMember, kindNoNode, "The member was not found.", showCause},
+	{state.ErrInvalid, kindPrecondition, "This membership change is not possible.", showCause},
+	{state.ErrTooManyMembers, kindPrecondition, "This membership change is not possible.", showCause},
+	{state.ErrFeatureOff, kindFeatureOff, "Some members run an older release. Nothing changed.", showCause},
+	{store.ErrInvalid, kindInvalid, "A replica rejected the write as invalid.", showCause},
+	{object.ErrTooManySiblings, kindSiblings,
 		"The key has reached its limit of siblings (concurrent values), so nothing was written. " +
 			"To replace them all, read the key and write one value with the context from that read.",
-		false, false},
-	{object.ErrTooLarge, &kindObjectSize,
+		hideCause},
+	{object.ErrTooLarge, kindObjectSize,
 		"This value and the key's other siblings together exceed the size limit for a key, so nothing was written. " +
 			"Read the key and write one value with the context from that read. " +
 			"If expired data has filled the key, bring back the members and links that are down.",
-		false, false},
+		hideCause},
 	{
 		datatype.ErrModeMismatch,
-		&kindInvalidValue,
+		kindInvalidValue,
 		"The write does not fit the bucket's mode or the key's current value, so nothing was written.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		datatype.ErrMapFull,
-		&kindMapFull,
+		kindMapFull,
 		"The map would exceed its size limit, so nothing was written. " +
 			"Remove some fields, or split the map over several keys.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		datatype.ErrMapChanged,
-		&kindMapChanged,
+		kindMapChanged,
 		"Another client has changed the map since you read it, and the map is too large for a PUT to be merged with " +
 			"that change. Nothing was written. Send your change as a PATCH, or read the map again.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		datatype.ErrMapExpired,
-		&kindMapChanged,
+		kindMapChanged,
 		"The map has expired or has been purged since you read it, so a PUT with this context would store only the " +
 			"fields that you changed. Nothing was written. Read the key again.",
-		false,
-		false,
+		hideCause,
 	},
-	{coordinator.ErrDiskHangs, &kindNotReady, "The node's disk does not respond. Try another node.", false, false},
+	{coordinator.ErrDiskHangs, kindNotReady, "The node's disk does not respond. Try another node.", hideCause},
 	{
 		object.ErrLateAttempt,
-		&kindAttemptRefused,
+		kindAttemptRefused,
 		"The attempt was delayed beyond its window, and might have undone a later write. " +
 			"Send it again with a longer window.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		datatype.ErrFolded,
-		&kindMapChanged,
+		kindMapChanged,
 		"The edits that you read can no longer be told from other edits, so this attempt changed nothing. " +
 			"Subtract the amounts that you read from a counter. For other fields, read the key again.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		datatype.ErrNoCopy,
-		&kindUnreachable,
+		kindUnreachable,
 		"This write has not found the data that it must remove or renew, and the owners that may have that data are " +
 			"unreachable. Try again once they have returned. Increments and additions still succeed.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		datatype.ErrKeyReused,
-		&kindKeyReused,
+		kindKeyReused,
 		"A different write of this key has been applied with the same Idempotency-Key, so nothing was written. " +
 			"Use a new Idempotency-Key for each write.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		datatype.ErrRange,
-		&kindCounterRange,
+		kindCounterRange,
 		"The counter would exceed the range of a 64-bit integer. Nothing was added.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		datatype.ErrFuture,
-		&kindFutureTimestamp,
+		kindFutureTimestamp,
 		"The key has a value whose timestamp is far in the future, so nothing was written. " +
 			"Read the key, write with the context from that read, and check the nodes' clocks.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		datatype.ErrBusy,
-		&kindCounterBusy,
+		kindCounterBusy,
 		"This key has received too many writes with an Idempotency-Key while a majority of its owners was " +
 			"unreachable, and has no room to remember more. Try again once an owner has returned.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		register.ErrForgotten,
-		&kindForgotten,
+		kindForgotten,
 		"An earlier attempt of this write may have been applied, but the key has been written too often since then " +
 			"to find out. This attempt changed nothing.",
-		false,
-		true,
+		ambiguous,
 	},
 	{
 		coordinator.ErrInDoubt,
-		&kindInDoubt,
+		kindInDoubt,
 		`Too many owners of the key have lost data, and the latest write may be gone. Unless the other owners can ` +
 			`restore it, such keys are unavailable until an administrator runs "starling cluster accept-loss".`,
-		false,
-		false,
+		hideCause,
 	},
 	{
 		coordinator.ErrContended,
-		&kindContended,
+		kindContended,
 		"The request timed out while competing with other requests for the same key. Try again.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		store.ErrDiskFull,
-		&kindDiskFull,
+		kindDiskFull,
 		"A replica's disk is full.",
-		true, // The cause names the free space at which writes resume.
-		false,
+		showCause, // The cause names the free space at which writes resume.
 	},
 	{
 		store.ErrStalled,
-		&kindNotReady,
+		kindNotReady,
 		"A replica accepts no writes while one of its tables is damaged or its compactions fail; " +
 			"see that node's log for details. Try again.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		store.ErrHintsFull,
-		&kindHintsFull,
+		kindHintsFull,
 		"A replica is down, and its fallbacks have no space left for hints. Try again when it is back, " +
 			"or with a lower consistency.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		store.ErrCorrupt,
-		&kindCorrupt,
+		kindCorrupt,
 		"A replica cannot read its data for this key; see that node's log for details. " +
 			"Try again, because other replicas may be intact.",
-		false,
-		false,
+		hideCause,
 	},
-	{coordinator.ErrNotVisible, &kindNotVisible,
+	{coordinator.ErrNotVisible, kindNotVisible,
 		"No reachable replica has all the writes that the context covers. " +
 			"Try again later, or read without a context to get the values that are available.",
-		false, false},
+		hideCause},
 	{
 		replica.ErrGone,
-		&kindGone,
+		kindGone,
 		"The bucket is being dropped, and this node has not received its new incarnation yet. Try again.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		bucket.ErrNoQuorum,
-		&kindQuorum,
+		kindQuorum,
 		"Too many members are down or unreachable. Try again when they are back. " +
 			"Remove a member only if it is permanently lost.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		bucket.ErrUnconfirmed,
-		&kindUnknown,
+		kindUnknown,
 		"This node has made the change, but lost contact with other members before they confirmed it.",
-		true,
-		true,
+		showCause | ambiguous,
 	},
 	{
 		bucket.ErrNotEmpty,
-		&kindMode,
+		kindMode,
 		"Export the bucket and import the data into another bucket. " +
 			"Drop it only if you do not need its keys. Nothing changed.",
-		true,
-		false,
+		showCause,
 	},
-	{bucket.ErrInvalid, &kindInvalid, "The bucket cannot be changed in this way.", true, false},
+	{bucket.ErrInvalid, kindInvalid, "The bucket cannot be changed in this way.", showCause},
 	{
 		replica.ErrStaleRing,
-		&kindStaleRing,
+		kindStaleRing,
 		"The cluster membership is changing, and the nodes do not yet agree on which of them own the key. Try again.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		rpc.ErrNotReady,
-		&kindNotReady,
+		kindNotReady,
 		"A node is not ready to serve the request. Try another node, or try again later.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		hint.ErrNotRunning,
-		&kindNotReady,
+		kindNotReady,
 		"The node has not joined the cluster yet, or is stopping. Try again later.",
-		false,
-		false,
+		hideCause,
 	},
 	{
 		antientropy.ErrNotRunning,
-		&kindNotReady,
+		kindNotReady,
 		"The node has not joined the cluster yet, is stopping, or has anti-entropy disabled. Try another node.",
-		false,
-		false,
+		hideCause,
 	},
-	{store.ErrClosed, &kindNotReady, "The node is stopping. Try another node.", false, false},
-	{rpc.ErrOverloaded, &kindOverloaded, "A node's request queue is full. Try again later.", false, false},
+	{store.ErrClosed, kindNotReady, "The node is stopping. Try another node.", hideCause},
+	{rpc.ErrOverloaded, kindOverloaded, "A node's request queue is full. Try again later.", hideCause},
 	{
 		rpc.ErrUnreachable,
-		&kindUnreachable,
+		kindUnreachable,
 		"No replica could be reached. Try another node, or try again later.",
-		true,
-		false,
+		showCause,
 	},
 	{
 		coordinator.ErrTooFewOwners,
-		&kindQuorum,
+		kindQuorum,
 		"The key has fewer owners than the consistency level requires. Add nodes, or use a lower consistency level.",
-		true,
-		false,
+		showCause,
 	},
-	{context.DeadlineExceeded, &kindDeadline, "The request timed out before its outcome was known.", false, true},
-	{rpc.ErrUnknown, &kindUnknown, "The replica that coordinated the request did not report the outcome.", false, true},
-	{context.Canceled, &kindCanceled, "The client cancelled the request.", false, true},
+	{context.DeadlineExceeded, kindDeadline, "The request timed out before its outcome was known.", ambiguous},
+	{rpc.ErrUnknown, kindUnknown, "The replica that coordinated the request did not report the outcome.", ambiguous},
+	{context.Canceled, kindCanceled, "The client cancelled the request.", ambiguous},
 }
 
 func findErrorMapping(err error) *errorMapping {
@@ -365,31 +347,25 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 	row := findErrorMapping(err)
 	if row == nil {
 		s.opts.Logger.Error("request failed with an unexpected error", "err", err)
-		row = &errorMapping{
-			kind:      &kindInternal,
-			detail:    "An internal error occurred. See the node's log for details.",
-			ambiguous: true,
-		}
-	}
-
-	if row.kind.status == 500 && row.kind != &kindInternal {
+		row = &errorMapping{kind: kindInternal, detail: internalProblem().detail}
+	} else if row.kind.status == 500 {
 		s.opts.Logger.Error("request failed: "+row.kind.slug, "err", err)
 	}
 
-	p := &problem{kind: row.kind, detail: row.detail}
-	if row.showCause {
+	p := row.kind.new(row.detail)
+	if row.flags&showCause != 0 {
 		// The prefix only repeats the detail.
 		cause := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ")
 		p.detail += " Cause: " + replaceNodeIDs(m, cause) + "."
 	}
 	if row.kind.status < 500 {
-		if row.ambiguous {
+		if isAmbiguous(err) {
 			p.maybeApplied = &write
 		}
 		return p
 	}
 
-	maybeApplied := write && (row.ambiguous || errors.Is(err, rpc.ErrUnknown))
+	maybeApplied := write && (isAmbiguous(err) || errors.Is(err, rpc.ErrUnknown))
 	p.maybeApplied = &maybeApplied
 	p.detail += writeOutcomeText(write, maybeApplied)
 	return p
@@ -413,16 +389,16 @@ func writeOutcomeText(write, maybeApplied bool) string {
 // 507 if every failed replica has a full disk, and 503 otherwise. Full hint storage and contention
 // have their own problem kinds.
 func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem {
-	k := &kindQuorum
+	k := kindQuorum
 	switch {
 	case q.Timeout, errors.Is(q, object.ErrLateAttempt):
-		k = &kindDeadline
+		k = kindDeadline
 	case allFailedWith(q.Causes, store.ErrDiskFull):
-		k = &kindDiskFull
+		k = kindDiskFull
 	case errors.Is(q, store.ErrHintsFull):
-		k = &kindHintsFull
+		k = kindHintsFull
 	case errors.Is(q, coordinator.ErrContended):
-		k = &kindContended
+		k = kindContended
 	}
 
 	maybeApplied := write && q.MaybeApplied

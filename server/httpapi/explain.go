@@ -41,7 +41,7 @@ func (s *Server) acquire(slots chan struct{}) (done func(), p *problem) {
 	default:
 		s.metrics.countRejection(limitRequests)
 		return nil, rejection(
-			&kindOverloaded,
+			kindOverloaded,
 			opAdmin,
 			fmt.Sprintf(
 				"This node has reached its limit of %d concurrent requests that query other members.",
@@ -52,7 +52,7 @@ func (s *Server) acquire(slots chan struct{}) (done func(), p *problem) {
 
 // notEnabled returns the problem for a feature that the node's settings have disabled.
 func notEnabled() *problem {
-	return rejection(&kindNotReady, opAdmin, "This feature is not enabled on this node.")
+	return rejection(kindNotReady, opAdmin, "This feature is not enabled on this node.")
 }
 
 // keyName returns the JSON representation of a bucket and key.

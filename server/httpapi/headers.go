@@ -32,12 +32,8 @@ const (
 // emptyContext is the context token that a client sends if it has not seen any version of the key.
 const emptyContext = "none"
 
-// Limits on the metadata of a write.
+// Limits on the idempotency headers.
 const (
-	maxContentTypeBytes    = client.MaxContentTypeBytes
-	maxMetaFields          = client.MaxMetaFields
-	maxMetaNameBytes       = client.MaxMetaNameBytes
-	maxMetaBytes           = client.MaxMetaBytes
 	maxIdempotencyKeyBytes = 255
 	// maxIdempotencyAge is the largest accepted value of the Idempotency-Age header.
 	maxIdempotencyAge = 24 * time.Hour
@@ -110,9 +106,9 @@ func contentType(h http.Header) (string, *problem) {
 		return "", p
 	case v == "":
 		return defaultContentType, nil
-	case len(v) > maxContentTypeBytes:
+	case len(v) > client.MaxContentTypeBytes:
 		return "", badHeader("Content-Type",
-			fmt.Sprintf("Content-Type has %d bytes, but the limit is %d.", len(v), maxContentTypeBytes))
+			fmt.Sprintf("Content-Type has %d bytes, but the limit is %d.", len(v), client.MaxContentTypeBytes))
 	case !isMediaType(v) || !utf8.ValidString(v):
 		return "", badHeader("Content-Type",
 			fmt.Sprintf("Content-Type %q is not a valid media type, such as text/plain; charset=utf-8.",
@@ -154,10 +150,10 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 		}
 
 		f := object.Field{Name: strings.ToLower(name[len(hMetaPrefix):]), Value: values[0]}
-		if f.Name == "" || len(f.Name) > maxMetaNameBytes {
+		if f.Name == "" || len(f.Name) > client.MaxMetaNameBytes {
 			return nil, badHeader(truncate(name),
 				fmt.Sprintf("The name after %s must have 1 to %d bytes.",
-					hMetaPrefix, maxMetaNameBytes))
+					hMetaPrefix, client.MaxMetaNameBytes))
 		}
 		if !utf8.ValidString(f.Value) {
 			return nil, badHeader(name, name+" is not valid UTF-8.")
@@ -167,14 +163,14 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 		total += len(f.Name) + len(f.Value)
 	}
 
-	if len(fields) > maxMetaFields {
+	if len(fields) > client.MaxMetaFields {
 		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The request has %d %s* headers, but the limit is %d.",
-			len(fields), hMetaPrefix, maxMetaFields))
+			len(fields), hMetaPrefix, client.MaxMetaFields))
 	}
-	if total > maxMetaBytes {
+	if total > client.MaxMetaBytes {
 		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf(
 			"The names and values of the %s* headers total %d bytes, but the limit is %d.",
-			hMetaPrefix, total, maxMetaBytes))
+			hMetaPrefix, total, client.MaxMetaBytes))
 	}
 
 	slices.SortFunc(fields, func(a, b object.Field) int { return strings.Compare(a.Name, b.Name) })

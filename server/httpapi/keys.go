@@ -103,13 +103,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 			s.recordUsage(q, elapsed)
 			q.endSpan()
 		}()
-		defer func() {
-			if v := recover(); v != nil {
-				s.handlePanic(&q.recorder, r, v)
-			}
-		}()
-
-		s.maybeCloseConnection(w, r)
+		defer s.handlePanic(&q.recorder, r)
 
 		q.caller = auth.Caller{From: r.RemoteAddr, Action: o.String()}
 		p := s.identify(w, r, &q.caller)
@@ -157,7 +151,7 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	}
 
 	// Which limit applies to a read is known only after its parameters have been parsed.
-	mayWait := getOps[q.op] && q.r.URL.RawQuery != ""
+	mayWait := getOps.has(q.op) && q.r.URL.RawQuery != ""
 	if !mayWait {
 		if p = s.enter(q); p != nil {
 			return p
@@ -177,30 +171,12 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if p = q.readCondition(); p != nil {
 		return p
 	}
-
-	maxTimeout := s.opts.MaxTimeout
-	if q.op == opAdd {
-		maxTimeout = min(maxTimeout, maxAddTimeout)
-	}
-	q.params.timeout = min(s.opts.DefaultTimeout, maxTimeout)
-	if q.r.URL.RawQuery != "" {
-		scope := paramScope{
-			op:         q.op,
-			replicas:   int(q.cluster.Settings.Replicas),
-			maxTimeout: maxTimeout,
-			mode:       q.record.Properties.Mode,
-			readsFirst: q.op == opDelete && !q.hasContext,
-		}
-		if p = scope.parse(q.r.URL.RawQuery, &q.params); p != nil {
-			return p
-		}
+	if p = s.parseParams(q, nil); p != nil {
+		return p
 	}
 
 	if q.op != opPut && q.op != opAdd && q.op != opPatch && q.hasBody() {
-		return &problem{
-			kind:   &kindBody,
-			detail: fmt.Sprintf("The request must not have a body, because it is %s.", q.op.description()),
-		}
+		return kindBody.newf("The request must not have a body, because it is %s.", q.op.description())
 	}
 
 	if q.params.wait > 0 {
@@ -223,7 +199,7 @@ func (s *Server) notReady(o op) *problem {
 	if err := s.opts.Ready(); err != nil {
 		detail = "This node is not serving clients yet: " + errorTextWithin(err, maxReasonBytes) + "."
 	}
-	return rejection(&kindNotReady, o, detail+" Try another node, or try again later.")
+	return rejection(kindNotReady, o, detail+" Try another node, or try again later.")
 }
 
 // rejection returns the problem for a request that was rejected before it had any effect.
@@ -242,7 +218,7 @@ func (s *Server) bytesOverloaded(q *keyRequest) *problem {
 	s.metrics.countRejection(limitBytes)
 	detail := fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.",
 		s.opts.Admission.MaxBytes())
-	return rejection(&kindOverloaded, q.op, detail)
+	return rejection(kindOverloaded, q.op, detail)
 }
 
 // execute serves a read or write of a single key.
@@ -270,7 +246,7 @@ func (s *Server) openContext(q *keyRequest) *problem {
 		q.hasContext = q.hasContext && (token != "" || q.op != opDelete)
 		if q.hasContext && q.op == opDelete {
 			return &problem{
-				kind:   &kindContext,
+				kind:   kindContext,
 				header: hContext,
 				detail: "A DELETE with an empty context would delete nothing. Omit X-Starling-Context to delete the " +
 					"current values, or send the context of the read that returned the values to delete.",
@@ -285,7 +261,7 @@ func (s *Server) openContext(q *keyRequest) *problem {
 	}
 	if err != nil {
 		return &problem{
-			kind:   &kindContext,
+			kind:   kindContext,
 			header: hContext,
 			detail: "X-Starling-Context is invalid: " + errorText(err) + ".",
 		}
@@ -364,7 +340,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	s.metrics.overdue.Inc()
 	write := q.op.isWrite()
 	return zero, &problem{
-		kind:         &kindDeadline,
+		kind:         kindDeadline,
 		maybeApplied: &write,
 		detail:       "The request timed out before this node finished processing it." + writeOutcomeText(write, write),
 	}
@@ -392,27 +368,20 @@ func (w *workResult[T]) problem(s *Server, q *keyRequest) *problem {
 // contains unescaped non-ASCII bytes, which turns %2F into a slash.
 func parseKeyPath(u *url.URL, prefix, middle string) (bucket, key string, _ *problem) {
 	rawBucket, rawKey, _ := strings.Cut(strings.TrimPrefix(rawPath(u), prefix), middle)
-	bucket, err := url.PathUnescape(rawBucket)
-	if err != nil || !validBucket(bucket) {
-		return "", "", &problem{
-			kind: &kindBucket,
-			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
-				truncate(rawBucket), client.MaxBucketBytes),
-		}
+	bucket, p := parseBucket(rawBucket)
+	if p != nil {
+		return "", "", p
 	}
 
-	key, err = url.PathUnescape(rawKey)
+	key, err := url.PathUnescape(rawKey)
 	if err != nil {
-		return "", "", &problem{kind: &kindKey, detail: "The key is not percent-encoded correctly."}
+		return "", "", kindKey.new("The key is not percent-encoded correctly.")
 	}
 
 	if key == "" || len(key) > client.MaxKeyBytes {
-		return "", "", &problem{
-			kind: &kindKey,
-			detail: fmt.Sprintf(
-				"The key has %d bytes after percent-decoding, but must have between 1 and %d.",
-				len(key), client.MaxKeyBytes),
-		}
+		return "", "", kindKey.newf(
+			"The key has %d bytes after percent-decoding, but must have between 1 and %d.",
+			len(key), client.MaxKeyBytes)
 	}
 
 	return bucket, key, nil

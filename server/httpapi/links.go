@@ -14,10 +14,10 @@ import (
 
 // Problem kinds of links between clusters.
 var (
-	kindNoLink          = problemKind{404, "link-not-found", "The bucket has no link", false}
-	kindLinkConflict    = problemKind{409, "link-conflict", "The link cannot be changed in this way", false}
-	kindLinkPaused      = problemKind{409, "link-paused", "The link is paused", true}
-	kindLinkUnavailable = problemKind{503, "link-unavailable", "A site of the link is unavailable", true}
+	kindNoLink          = &problemKind{404, "link-not-found", "The bucket has no link", false}
+	kindLinkConflict    = &problemKind{409, "link-conflict", "The link cannot be changed in this way", false}
+	kindLinkPaused      = &problemKind{409, "link-paused", "The link is paused", true}
+	kindLinkUnavailable = &problemKind{503, "link-unavailable", "A site of the link is unavailable", true}
 )
 
 // linkErrors maps the errors of package link to problems. Their text becomes the detail.
@@ -25,11 +25,11 @@ var linkErrors = []struct {
 	err  error
 	kind *problemKind
 }{
-	{link.ErrInvalid, &kindInvalid},
-	{link.ErrNotFound, &kindNoLink},
-	{link.ErrConflict, &kindLinkConflict},
-	{link.ErrPaused, &kindLinkPaused},
-	{link.ErrUnreachable, &kindLinkUnavailable},
+	{link.ErrInvalid, kindInvalid},
+	{link.ErrNotFound, kindNoLink},
+	{link.ErrConflict, kindLinkConflict},
+	{link.ErrPaused, kindLinkPaused},
+	{link.ErrUnreachable, kindLinkUnavailable},
 }
 
 const (
@@ -252,13 +252,8 @@ func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 	rec := &recorder{ResponseWriter: w}
 	s.start(rec, r)
 	defer s.finish(rec, r)
-	defer func() {
-		if v := recover(); v != nil {
-			s.handlePanic(rec, r, v)
-		}
-	}()
+	defer s.handlePanic(rec, r)
 
-	s.maybeCloseConnection(w, r)
 	r = withAdminRequest(rec, r)
 	req := link.Request{
 		Bucket:        pathParam(r, "bucket"),
@@ -333,13 +328,13 @@ func (s *Server) respondToPeer(w *recorder, r *http.Request, req link.Request) *
 func (s *Server) peerProblem(r *http.Request, err error) *problem {
 	switch p := explainedLinkProblem(err); {
 	case errors.Is(err, link.ErrRejected):
-		return s.deny(&adminRequestOf(r).Caller, &kindUnauthenticated, "no valid link credential",
+		return s.deny(&adminRequestOf(r).Caller, kindUnauthenticated, "no valid link credential",
 			"Only the other site of a bucket's link may use this route.")
 	case p != nil || err == nil:
 		return p
 	case errors.Is(err, rpc.ErrNotReady):
-		return &problem{kind: &kindNotReady, detail: "This node is starting or stopping."}
+		return kindNotReady.new("This node is starting or stopping.")
 	}
 
-	return &problem{kind: &kindLinkUnavailable, detail: replaceNodeIDs(s.opts.Cluster.Map(), errorSentence(err))}
+	return kindLinkUnavailable.new(replaceNodeIDs(s.opts.Cluster.Map(), errorSentence(err)))
 }

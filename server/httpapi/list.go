@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -83,35 +82,21 @@ func (s *Server) admitListing(q *listRequest) (p *problem) {
 	s.resolveBucket(q.keyRequest)
 	q.form = negotiate(q.r.Header["Accept"], ndjsonMedia)
 	if q.form == formatNone {
-		return &problem{
-			kind:   &kindNotAcceptable,
-			detail: "The Accept header must allow application/json or application/x-ndjson.",
-		}
+		return kindNotAcceptable.new(
+			"The Accept header must allow application/json or application/x-ndjson.")
 	}
 
-	q.params.timeout = s.opts.DefaultTimeout
 	q.want.limit = defaultListLimit
-	maxLimit := listing.MaxLimit
+	q.want.maxLimit = listing.MaxLimit
 	if q.form == formatOther {
-		q.want.limit, maxLimit = 0, maxStreamLimit
+		q.want.limit, q.want.maxLimit = 0, maxStreamLimit
 	}
 
-	scope := listScope{
-		paramScope: paramScope{
-			op:         opList,
-			replicas:   int(q.cluster.Settings.Replicas),
-			maxTimeout: s.opts.MaxTimeout,
-		},
-		specs:    listSpecs,
-		maxLimit: maxLimit,
-		common:   &q.params,
-	}
-
-	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
+	if p = s.parseParams(q.keyRequest, &q.want); p != nil {
 		return p
 	}
 	if q.hasBody() {
-		return &problem{kind: &kindBody, detail: "A GET request must not have a body."}
+		return kindBody.new("A GET request must not have a body.")
 	}
 	return q.want.checkBounds()
 }
@@ -142,14 +127,15 @@ func (p *listParams) checkBounds() *problem {
 // parseBucketPath extracts the bucket from a path of the form prefix{bucket}suffix. See
 // [parseKeyPath].
 func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
-	raw := strings.TrimSuffix(strings.TrimPrefix(rawPath(u), prefix), suffix)
+	return parseBucket(strings.TrimSuffix(strings.TrimPrefix(rawPath(u), prefix), suffix))
+}
+
+func parseBucket(raw string) (string, *problem) {
 	bucket, err := url.PathUnescape(raw)
 	if err != nil || !validBucket(bucket) {
-		return "", &problem{
-			kind: &kindBucket,
-			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
-				truncate(raw), client.MaxBucketBytes),
-		}
+		return "", kindBucket.newf(
+			"Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
+			truncate(raw), client.MaxBucketBytes)
 	}
 
 	return bucket, nil
@@ -326,7 +312,7 @@ func (s *Server) streamKeys(q *listRequest) *problem {
 }
 
 func (s *Server) stoppingProblem() *problem {
-	return rejection(&kindNotReady, opList,
+	return rejection(kindNotReady, opList,
 		"This node is stopping. Resume the listing on another node, starting from the last key received.")
 }
 
@@ -377,107 +363,17 @@ type listParams struct {
 	prefix string
 	span   object.Span
 	// limit is the maximum number of keys to return, or 0 for no limit.
-	limit          int
+	limit int
+	// maxLimit is the largest limit that the request may specify.
+	maxLimit       int
 	values, dryRun bool
 	// since is the position from which a change feed starts.
 	since string
 }
 
-// listScope holds the state needed to parse the parameters of a listing.
-type listScope struct {
-	paramScope
-	specs    []listSpec
-	maxLimit int
-	// common holds the parsed parameters that are not specific to listings, such as the timeout.
-	common *params
-}
-
-// listSpec describes a query parameter. set parses the value, or returns an error that describes
-// the valid values.
-type listSpec struct {
-	name string
-	set  func(c *listScope, p *listParams, value string) error
-}
-
-// listSpecs lists the query parameters of a listing. It omits the read parameters that concern
-// fallbacks, because listings do not use fallbacks.
-var listSpecs = []listSpec{
-	{"prefix", setPrefix},
-	{"after", setAfter},
-	{"before", func(_ *listScope, p *listParams, value string) error { return setListKey(&p.span.Before, value) }},
-	{"reverse", func(_ *listScope, p *listParams, value string) error { return setBool(&p.span.Reverse, value) }},
-	{"limit", setLimit},
-	{"values", func(_ *listScope, p *listParams, value string) error { return setBool(&p.values, value) }},
-	{"typed", setCommon(setTyped)},
-	{"consistency", setCommon(setConsistency)},
-	{"r", setCommon(setReplicas(func(p *params) *int { return &p.consistency.R }))},
-	{"timeout", setCommon(setTimeout)},
-}
-
-// commonSpecs returns the parameters that the single-key operation o accepts.
-func commonSpecs(o op) (specs []listSpec) {
-	for _, spec := range paramSpecs {
-		if spec.ops[o] {
-			specs = append(specs, listSpec{spec.name, setCommon(spec.set)})
-		}
-	}
-	return specs
-}
-
-// setCommon adapts the setter of a shared parameter for use in listSpecs.
-func setCommon(set func(*paramScope, *params, string) error) func(*listScope, *listParams, string) error {
-	return func(c *listScope, _ *listParams, value string) error { return set(&c.paramScope, c.common, value) }
-}
-
-// parse parses query into c.common and p, which must already hold the defaults.
-func (c *listScope) parse(query string, p *listParams) *problem {
-	seen := 0
-	for pair := range strings.SplitSeq(query, "&") {
-		if pair == "" {
-			continue
-		}
-
-		name, value, problem := splitPair(pair)
-		if problem != nil {
-			return problem
-		}
-
-		i := slices.IndexFunc(c.specs, func(spec listSpec) bool { return spec.name == name })
-		if i < 0 {
-			return badParameter(name,
-				fmt.Sprintf("Unknown parameter %q: %s accepts %s.",
-					name, c.op.description(), c.specNames()))
-		}
-		if seen&(1<<i) != 0 {
-			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
-		}
-
-		seen |= 1 << i
-		if err := c.specs[i].set(c, p, value); err != nil {
-			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
-		}
-	}
-
-	return nil
-}
-
-func (c *listScope) specNames() string {
-	names := make([]string, len(c.specs))
-	for i := range c.specs {
-		names[i] = c.specs[i].name
-	}
-	return strings.Join(names, ", ")
-}
-
-func setPrefix(_ *listScope, p *listParams, value string) error { return setListKey(&p.prefix, value) }
-
-func setAfter(_ *listScope, p *listParams, value string) error {
-	return setListKey(&p.span.After, value)
-}
-
-// setListKey sets a parameter that holds a key or a key prefix. Any bytes are valid, up to the
+// setKey sets a parameter that holds a key or a key prefix. Any bytes are valid, up to the
 // maximum key length.
-func setListKey(field *string, value string) error {
+func setKey(field *string, value string) error {
 	if len(value) > client.MaxKeyBytes {
 		return fmt.Errorf("it has %d bytes after percent-decoding, but the limit is %d",
 			len(value), client.MaxKeyBytes)
@@ -486,12 +382,12 @@ func setListKey(field *string, value string) error {
 	return nil
 }
 
-func setLimit(c *listScope, p *listParams, value string) error {
+func setLimit(c *paramScope, _ *params, value string) error {
 	n, err := strconv.Atoi(value)
-	if err != nil || n < 1 || n > c.maxLimit || value[0] == '+' {
-		return fmt.Errorf("must be an integer from 1 to %d", c.maxLimit)
+	if err != nil || n < 1 || n > c.list.maxLimit || value[0] == '+' {
+		return fmt.Errorf("must be an integer from 1 to %d", c.list.maxLimit)
 	}
-	p.limit = n
+	c.list.limit = n
 	return nil
 }
 

@@ -142,7 +142,7 @@ func findMember(m state.Map, name string) (ring.NodeID, *problem) {
 	mem, err := m.Find(name)
 	if err != nil {
 		text := errorTextWithin(err, maxReasonBytes)
-		return ring.NodeID{}, &problem{kind: &kindNoNode, detail: strings.ToUpper(text[:1]) + text[1:] + "."}
+		return ring.NodeID{}, kindNoNode.new(strings.ToUpper(text[:1]) + text[1:] + ".")
 	}
 	return mem.ID, nil
 }
@@ -217,8 +217,7 @@ func (s *Server) changeProblem(err error, advice string) *problem {
 		return p
 	}
 
-	row := findErrorMapping(err)
-	maybeApplied := row == nil || row.ambiguous
+	maybeApplied := isAmbiguous(err)
 	p.maybeApplied = &maybeApplied
 	if maybeApplied {
 		p.detail += " The change may have been made: " + advice
@@ -248,7 +247,7 @@ func preconditionProblem(precondition *PreconditionError, m state.Map) *problem 
 	}
 
 	return &problem{
-		kind:   &kindPrecondition,
+		kind:   kindPrecondition,
 		detail: detail + " Nothing changed.",
 		lost:   precondition.Lost[:min(len(precondition.Lost), maxListed)],
 		atRisk: precondition.AtRisk[:min(len(precondition.AtRisk), maxListed)],

@@ -45,6 +45,20 @@ func (o op) isWrite() bool {
 	return o == opPut || o == opDelete || o == opAdd || o == opPatch || o == opBatch || o == opDeletePrefix
 }
 
+// opSet is a set of request types.
+type opSet uint16
+
+// opSetOf returns the set of ops.
+func opSetOf(ops ...op) (s opSet) {
+	for _, o := range ops {
+		s |= 1 << o
+	}
+	return s
+}
+
+// has reports whether o is in s.
+func (s opSet) has(o op) bool { return s&(1<<o) != 0 }
+
 // Values of the "consistency" label, in addition to the consistency levels. labelNumbers is for
 // requests that specify explicit replica counts. labelNone is for requests that have no consistency
 // level or were rejected early.

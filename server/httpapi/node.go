@@ -126,10 +126,6 @@ type TransferLimit interface {
 	Reset()
 }
 
-func (s *Server) getTransferLimit(w http.ResponseWriter, _ *http.Request) *problem {
-	return s.writeTransferLimit(w)
-}
-
 // putTransferLimit temporarily overrides the transfer rate limit.
 func (s *Server) putTransferLimit(w http.ResponseWriter, r *http.Request) *problem {
 	rate, seconds, p := readTransferLimit(w, r)
@@ -143,7 +139,7 @@ func (s *Server) putTransferLimit(w http.ResponseWriter, r *http.Request) *probl
 		"bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
 	s.recordAction(r, "limited the transfers of %s to %s/s for %s",
 		s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
-	return s.writeTransferLimit(w)
+	return s.getTransferLimit(w, r)
 }
 
 // deleteTransferLimit restores the configured transfer rate limit.
@@ -154,7 +150,7 @@ func (s *Server) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *pr
 	s.opts.TransferLimit.Reset()
 	s.opts.Logger.Info("reset transfer rate limit to the configured value", "from", r.RemoteAddr)
 	s.recordAction(r, "reset the transfer rate limit of %s", s.opts.Name)
-	return s.writeTransferLimit(w)
+	return s.getTransferLimit(w, r)
 }
 
 // readTransferLimit parses the rate, in bytes per second, and the duration of an override from the
@@ -186,8 +182,8 @@ func readTransferLimit(w http.ResponseWriter, r *http.Request) (rate, seconds in
 	return rateField.value, secondsField.value, nil
 }
 
-// writeTransferLimit responds with the current transfer rate limit.
-func (s *Server) writeTransferLimit(w http.ResponseWriter) *problem {
+// getTransferLimit responds with the current transfer rate limit.
+func (s *Server) getTransferLimit(w http.ResponseWriter, _ *http.Request) *problem {
 	rate, until := s.opts.TransferLimit.Current()
 	return respondNoStore(w, client.TransferLimit{
 		Node:           s.opts.Name,
@@ -256,12 +252,9 @@ func (s *Server) hintTarget(m state.Map, query map[string][]string) (ring.NodeID
 		}
 	}
 
-	return ring.NodeID{}, &problem{
-		kind: &kindNoNode,
-		detail: fmt.Sprintf(
-			"The cluster has no member %q, and this node has no hints for a node with that name.",
-			truncate(name)),
-	}
+	return ring.NodeID{}, kindNoNode.newf(
+		"The cluster has no member %q, and this node has no hints for a node with that name.",
+		truncate(name))
 }
 
 // document is the OpenAPI 3.1 description of this API.
@@ -290,7 +283,7 @@ func (s *Server) getLive(w http.ResponseWriter, _ *http.Request) *problem {
 // order to report that to its clients.
 func (s *Server) getReady(w http.ResponseWriter, _ *http.Request) *problem {
 	if err := s.ready(); err != nil {
-		return &problem{kind: &kindNotReady, detail: errorTextWithin(err, maxReasonBytes)}
+		return kindNotReady.new(errorTextWithin(err, maxReasonBytes))
 	}
 	return s.respondProbe(w, "ready")
 }
@@ -357,11 +350,9 @@ func (s *Server) getProfile(w http.ResponseWriter, r *http.Request) *problem {
 
 	profile := pprof.Lookup(name)
 	if profile == nil {
-		return &problem{
-			kind: &kindNoRoute,
-			detail: "Unknown profile. Available profiles: profile (CPU), heap, allocs, goroutine, mutex, " +
-				"block and threadcreate.",
-		}
+		return kindNoRoute.new(
+			"Unknown profile. Available profiles: profile (CPU), heap, allocs, goroutine, mutex, " +
+				"block and threadcreate.")
 	}
 
 	w.Header().Set("Content-Type", profileType(debug))
@@ -382,7 +373,7 @@ func profileType(debug int) string {
 func (s *Server) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Duration) *problem {
 	var b bytes.Buffer
 	if err := pprof.StartCPUProfile(&b); err != nil {
-		return rejection(&kindOverloaded, opAdmin, "A CPU profile is already being recorded on this node.")
+		return rejection(kindOverloaded, opAdmin, "A CPU profile is already being recorded on this node.")
 	}
 
 	t := time.NewTimer(d)
@@ -394,9 +385,7 @@ func (s *Server) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Durati
 	}
 
 	pprof.StopCPUProfile()
-	w.Header().Set("Content-Type", profileType(0))
-	w.Header()["X-Content-Type-Options"] = noSniff
-	_, _ = w.Write(b.Bytes())
+	writeBody(w, http.StatusOK, profileType(0), b.Bytes())
 	return nil
 }
 

@@ -132,12 +132,12 @@ func TestRoutesAreDocumented(t *testing.T) {
 // The document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*problemKind{
-		&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
-		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable,
-		&kindHost,
-		&kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters, &kindStreams,
-		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited,
-		&kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable, &kindHedgeRefused, &kindDropped,
+		kindBucket, kindKey, kindParameter, kindHeader, kindContext, kindBody, kindLength, kindValueSize,
+		kindNoRoute, kindMethod, kindAbsent, kindNoNode, kindOrigin, kindWrongCluster, kindNotAcceptable,
+		kindHost,
+		kindInternal, kindQuorum, kindMode, kindCondition, kindPatchType, kindWaiters, kindStreams,
+		kindUnauthenticated, kindForbidden, kindTLSRequired, kindAuthRateLimited,
+		kindNoBackup, kindTargetNotAllowed, kindTargetUnusable, kindHedgeRefused, kindDropped,
 	}
 
 	for _, row := range errorTable {

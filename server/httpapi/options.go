@@ -125,9 +125,6 @@ type ChangeRequest struct {
 	Force bool
 }
 
-// ErrPrecondition matches every [PreconditionError] in [errors.Is].
-var ErrPrecondition = errors.New("precondition not met")
-
 // PreconditionError explains why a membership change was rejected.
 type PreconditionError struct {
 	// Reason is shown to the client. It should identify the members involved and say what to do,
@@ -140,10 +137,7 @@ type PreconditionError struct {
 }
 
 // Error implements error.
-func (e *PreconditionError) Error() string { return ErrPrecondition.Error() + ": " + e.Reason }
-
-// Is reports whether target is [ErrPrecondition].
-func (e *PreconditionError) Is(target error) bool { return target == ErrPrecondition }
+func (e *PreconditionError) Error() string { return "precondition not met: " + e.Reason }
 
 // Options configures a [Server]. The fields from KV to Backups are required.
 type Options struct {

@@ -52,7 +52,7 @@ func (p *params) label(level coordinator.Level) int {
 // returns an error that describes the valid values.
 type paramSpec struct {
 	name string
-	ops  [numOps]bool
+	ops  opSet
 	set  func(c *paramScope, p *params, value string) error
 }
 
@@ -67,57 +67,81 @@ type paramScope struct {
 	// readsFirst is true for a DELETE without a context, which reads the key before writing the
 	// tombstone.
 	readsFirst bool
+	// list receives the parameters of a request for a range of keys.
+	list *listParams
 }
 
 var (
-	everyOp = [numOps]bool{
-		opGet:    true,
-		opHead:   true,
-		opPut:    true,
-		opDelete: true,
-		opAdd:    true,
-		opPatch:  true,
-		opBatch:  true,
-	}
-	readOps  = [numOps]bool{opGet: true, opHead: true, opDelete: true, opPatch: true, opBatch: true}
-	writeOps = [numOps]bool{opPut: true, opDelete: true, opAdd: true, opPatch: true, opBatch: true}
-	putOp    = [numOps]bool{opPut: true}
-	ttlOps   = [numOps]bool{opPut: true, opAdd: true, opPatch: true}
-	getOps   = [numOps]bool{opGet: true, opHead: true}
-	addOp    = [numOps]bool{opAdd: true}
-	// contextOps is the set of batch operations that accept a context.
-	contextOps = [numOps]bool{opGet: true, opPut: true, opDelete: true, opPatch: true}
+	getOps   = opSetOf(opGet, opHead)
+	putOp    = opSetOf(opPut)
+	ttlOps   = opSetOf(opPut, opAdd, opPatch)
+	readOps  = getOps | opSetOf(opDelete, opPatch, opBatch, opDeletePrefix)
+	writeOps = ttlOps | opSetOf(opDelete, opBatch, opDeletePrefix)
+	// A listing accepts no parameters that concern fallbacks, because it does not use them.
+	listOp   = opSetOf(opList)
+	prefixOp = opSetOf(opDeletePrefix)
+	feedOp   = opSetOf(opChanges)
+	pagedOps = listOp | prefixOp
+	typedOps = opSetOf(opBatch, opList, opChanges)
 )
 
 var paramSpecs = []paramSpec{
-	{"consistency", everyOp, setConsistency},
-	{"r", readOps, setReplicas(func(p *params) *int { return &p.consistency.R })},
+	{"prefix", pagedOps | feedOp, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.prefix, v) }},
+	{"after", pagedOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.After, v) }},
+	{"before", listOp, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.Before, v) }},
+	{"reverse", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.span.Reverse, v) }},
+	{"limit", listOp, setLimit},
+	{"values", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.values, v) }},
+	{"confirm", prefixOp, func(*paramScope, *params, string) error { return nil }}, // See checkConfirm.
+	{"dry_run", prefixOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.dryRun, v) }},
+	{"since", feedOp, func(c *paramScope, _ *params, v string) error { c.list.since = v; return nil }},
+	{"typed", typedOps, func(_ *paramScope, p *params, v string) error { return setBool(&p.typed, v) }},
+
+	{"consistency", readOps | writeOps | listOp, setConsistency},
+	{"r", readOps | listOp, setReplicas(func(p *params) *int { return &p.consistency.R })},
 	{"pr", readOps, setReplicas(func(p *params) *int { return &p.consistency.PR })},
 	{"w", writeOps, setReplicas(func(p *params) *int { return &p.consistency.W })},
 	{"pw", writeOps, setReplicas(func(p *params) *int { return &p.consistency.PW })},
-	{"sloppy", everyOp, setSloppy},
-	{"timeout", everyOp, setTimeout},
+	{"sloppy", readOps | writeOps, setSloppy},
+	{"timeout", readOps | writeOps | listOp, setTimeout},
 	{"ttl", ttlOps, setTTL},
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},
-	{"typed", [numOps]bool{opBatch: true}, setTyped},
-	{"write_back", [numOps]bool{opBatch: true}, setWriteBack},
-	{"conflicts", everyOp, setConflicts},
+	{"write_back", opSetOf(opBatch), setWriteBack},
+	{"conflicts", readOps | writeOps, setConflicts},
 }
 
-// parse parses the query of a key request into p, which must already hold the defaults.
-func (scope *paramScope) parse(query string, p *params) *problem {
+// parseParams parses the query of q into q.params and list. list is nil unless the request is for a
+// range of keys, and must otherwise hold the defaults.
+func (s *Server) parseParams(q *keyRequest, list *listParams) *problem {
+	maxTimeout := s.opts.MaxTimeout
+	if q.op == opAdd {
+		maxTimeout = min(maxTimeout, maxAddTimeout)
+	}
+
+	q.params.timeout = min(s.opts.DefaultTimeout, maxTimeout)
+	if q.r.URL.RawQuery == "" {
+		return nil
+	}
+
+	scope := paramScope{
+		op:         q.op,
+		replicas:   int(q.cluster.Settings.Replicas),
+		maxTimeout: maxTimeout,
+		mode:       q.record.Properties.Mode,
+		readsFirst: q.op == opDelete && !q.hasContext,
+		list:       list,
+	}
+
 	seen := 0
-	for query != "" {
-		var pair string
-		pair, query, _ = strings.Cut(query, "&")
+	for pair := range strings.SplitSeq(q.r.URL.RawQuery, "&") {
 		if pair == "" {
 			continue
 		}
 
-		name, value, problem := splitPair(pair)
-		if problem != nil {
-			return problem
+		name, value, p := splitPair(pair)
+		if p != nil {
+			return p
 		}
 
 		if name == "previous" {
@@ -125,8 +149,8 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 				"overwritten values. Use a siblings bucket to keep concurrent writes, or a backup for older values.")
 		}
 
-		i := scope.find(name)
-		if i < 0 {
+		i := slices.IndexFunc(paramSpecs, func(spec paramSpec) bool { return spec.name == name })
+		if i < 0 || !scope.accepts(&paramSpecs[i]) {
 			return badParameter(name,
 				fmt.Sprintf("Unknown parameter %q: %s accepts %s.",
 					name, scope.op.description(), scope.allowed()))
@@ -136,7 +160,7 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 		}
 
 		seen |= 1 << i
-		if err := paramSpecs[i].set(scope, p, value); err != nil {
+		if err := paramSpecs[i].set(&scope, &q.params, value); err != nil {
 			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
 		}
 	}
@@ -178,16 +202,7 @@ func (c *paramScope) accepts(spec *paramSpec) bool {
 	if (spec.name == "r" || spec.name == "pr") && c.op == opDelete && !c.readsFirst {
 		return false
 	}
-	return spec.ops[c.op]
-}
-
-func (c *paramScope) find(name string) int {
-	for i := range paramSpecs {
-		if paramSpecs[i].name == name && c.accepts(&paramSpecs[i]) {
-			return i
-		}
-	}
-	return -1
+	return spec.ops.has(c.op)
 }
 
 func (c *paramScope) allowed() string {
@@ -251,8 +266,6 @@ func setSloppy(_ *paramScope, p *params, value string) error {
 	p.consistency.Sloppy = value == "true"
 	return nil
 }
-
-func setTyped(_ *paramScope, p *params, value string) error { return setBool(&p.typed, value) }
 
 func setWriteBack(c *paramScope, p *params, value string) error {
 	var parsed params
@@ -319,9 +332,7 @@ func setConflicts(c *paramScope, _ *params, value string) error {
 // unless allowRepeats is true.
 func checkParams(query string, known []string, allowRepeats bool) *problem {
 	var seen []string
-	for query != "" {
-		var pair string
-		pair, query, _ = strings.Cut(query, "&")
+	for pair := range strings.SplitSeq(query, "&") {
 		if pair == "" {
 			continue
 		}

@@ -15,7 +15,7 @@ const (
 	jsonPatchType  = "application/json-patch+json"
 )
 
-var kindPatchType = problemKind{415, "unsupported-patch-type", "The patch format is not supported", false}
+var kindPatchType = &problemKind{415, "unsupported-patch-type", "The patch format is not supported", false}
 
 // readPatch reads and validates the body of a PATCH.
 func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
@@ -23,11 +23,8 @@ func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
 	mediaType = strings.TrimSpace(mediaType)
 	if mediaType == jsonPatchType {
 		q.Header().Set("Accept-Patch", mergePatchType+", "+jsonType)
-		return nil, &problem{
-			kind: &kindPatchType,
-			detail: "JSON Patch (RFC 6902) is not supported. " +
-				"Send a merge patch or a list of operations as application/json. Nothing was written.",
-		}
+		return nil, kindPatchType.new("JSON Patch (RFC 6902) is not supported. " +
+			"Send a merge patch or a list of operations as application/json. Nothing was written.")
 	}
 
 	body, p := s.readBody(q, s.valueLimit(q))
@@ -36,11 +33,9 @@ func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
 	}
 
 	if mediaType == mergePatchType && !bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
-		return nil, &problem{
-			kind: &kindInvalidValue,
-			detail: "A merge patch must be a JSON object. Send a list of operations as application/json. " +
-				"Nothing was written.",
-		}
+		return nil, kindInvalidValue.new(
+			"A merge patch must be a JSON object. Send a list of operations as application/json. " +
+				"Nothing was written.")
 	}
 
 	return body, checkPatch(body)
@@ -49,10 +44,7 @@ func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
 // checkPatch rejects a patch that is invalid for every document.
 func checkPatch(body []byte) *problem {
 	if err := datatype.CheckPatch(body); err != nil {
-		return &problem{
-			kind:   &kindInvalidValue,
-			detail: errorSentence(err, datatype.ErrModeMismatch) + " Nothing was written.",
-		}
+		return kindInvalidValue.new(errorSentence(err, datatype.ErrModeMismatch) + " Nothing was written.")
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
 	"strconv"
 
@@ -21,22 +22,22 @@ type problemKind struct {
 
 // Problem kinds that originate in the HTTP layer. The kinds for cluster errors are in errors.go.
 var (
-	kindBucket        = problemKind{400, "bad-bucket", "The bucket name is not valid", false}
-	kindKey           = problemKind{400, "bad-key", "The key is not valid", false}
-	kindParameter     = problemKind{400, "bad-parameter", "A query parameter is not valid", false}
-	kindHeader        = problemKind{400, "bad-header", "A header is not valid", false}
-	kindContext       = problemKind{400, "bad-context", "The context token is not valid", false}
-	kindBody          = problemKind{400, "bad-body", "The request body is not valid", false}
-	kindLength        = problemKind{411, "length-required", "Content-Length is required", false}
-	kindValueSize     = problemKind{413, "value-too-large", "The value is too large", false}
-	kindNoRoute       = problemKind{404, "no-such-resource", "Resource not found", false}
-	kindMethod        = problemKind{405, "method-not-allowed", "Method not allowed", false}
-	kindAbsent        = problemKind{404, "key-not-found", "The key has no value", false}
-	kindNoNode        = problemKind{404, "no-such-node", "Node not found", false}
-	kindHost          = problemKind{403, "unknown-host", "The host name is not allowed", false}
-	kindOrigin        = problemKind{403, "cross-origin", "Cross-origin requests are not allowed", false}
-	kindNotAcceptable = problemKind{406, "not-acceptable", "No acceptable response format", false}
-	kindInternal      = problemKind{500, "internal", "Internal error", true}
+	kindBucket        = &problemKind{400, "bad-bucket", "The bucket name is not valid", false}
+	kindKey           = &problemKind{400, "bad-key", "The key is not valid", false}
+	kindParameter     = &problemKind{400, "bad-parameter", "A query parameter is not valid", false}
+	kindHeader        = &problemKind{400, "bad-header", "A header is not valid", false}
+	kindContext       = &problemKind{400, "bad-context", "The context token is not valid", false}
+	kindBody          = &problemKind{400, "bad-body", "The request body is not valid", false}
+	kindLength        = &problemKind{411, "length-required", "Content-Length is required", false}
+	kindValueSize     = &problemKind{413, "value-too-large", "The value is too large", false}
+	kindNoRoute       = &problemKind{404, "no-such-resource", "Resource not found", false}
+	kindMethod        = &problemKind{405, "method-not-allowed", "Method not allowed", false}
+	kindAbsent        = &problemKind{404, "key-not-found", "The key has no value", false}
+	kindNoNode        = &problemKind{404, "no-such-node", "Node not found", false}
+	kindHost          = &problemKind{403, "unknown-host", "The host name is not allowed", false}
+	kindOrigin        = &problemKind{403, "cross-origin", "Cross-origin requests are not allowed", false}
+	kindNotAcceptable = &problemKind{406, "not-acceptable", "No acceptable response format", false}
+	kindInternal      = &problemKind{500, "internal", "Internal error", true}
 )
 
 // problem is an error response (RFC 9457). Optional fields are omitted from the response if they
@@ -60,6 +61,15 @@ type problem struct {
 	audited bool
 }
 
+// new returns a problem of kind k. detail says what happened and what to do, in full sentences.
+func (k *problemKind) new(detail string) *problem { return &problem{kind: k, detail: detail} }
+
+// newf returns a problem of kind k with a formatted detail.
+func (k *problemKind) newf(format string, args ...any) *problem {
+	return k.new(fmt.Sprintf(format, args...))
+}
+
+// doc returns the JSON form of p.
 func (p *problem) doc() *client.Problem {
 	return &client.Problem{
 		Type:             "/problems/" + p.kind.slug,
@@ -104,9 +114,9 @@ func (p *problem) write(w http.ResponseWriter) {
 }
 
 func badParameter(name, detail string) *problem {
-	return &problem{kind: &kindParameter, parameter: name, detail: detail}
+	return &problem{kind: kindParameter, parameter: name, detail: detail}
 }
 
 func badHeader(name, detail string) *problem {
-	return &problem{kind: &kindHeader, header: name, detail: detail}
+	return &problem{kind: kindHeader, header: name, detail: detail}
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
-	"fmt"
 	"mime/multipart"
 	"net/http"
 	"net/textproto"
@@ -115,7 +114,7 @@ func (v *view) etag(lastWrite register.Ballot) string {
 
 func keyNotFound(etag string) *problem {
 	return &problem{
-		kind:   &kindAbsent,
+		kind:   kindAbsent,
 		etag:   etag,
 		detail: "The key has no value. To write it, you can use the X-Starling-Context of this response.",
 	}
@@ -166,12 +165,9 @@ func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live
 	addVaryAccept(h)
 	form := negotiate(q.r.Header["Accept"], multipartMedia)
 	if form == formatNone {
-		return &problem{
-			kind: &kindNotAcceptable,
-			detail: fmt.Sprintf(
-				"The key has %d siblings, so the Accept header must allow multipart/mixed or application/json.",
-				len(live)),
-		}
+		return kindNotAcceptable.newf(
+			"The key has %d siblings, so the Accept header must allow multipart/mixed or application/json.",
+			len(live))
 	}
 
 	set.add(h, "Etag", etag)

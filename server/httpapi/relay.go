@@ -113,14 +113,12 @@ func (s *Server) relay(w http.ResponseWriter, r *http.Request) *problem {
 	}
 
 	h := w.Header()
-	h.Set("Content-Type", a.ContentType)
-	h["Cache-Control"], h["X-Content-Type-Options"] = noStore, noSniff
+	h["Cache-Control"] = noStore
 	if a.Status == http.StatusServiceUnavailable {
 		h.Set("Retry-After", retryAfterSeconds)
 	}
 
-	w.WriteHeader(a.Status)
-	_, _ = w.Write(a.Body) // A write error means that the client has disconnected.
+	writeBody(w, a.Status, a.ContentType, a.Body)
 	return nil
 }
 
@@ -142,11 +140,8 @@ func (s *Server) sendRelayed(
 
 	a, err := s.opts.Relay.Relay(ctx, to.ID, q)
 	if err != nil {
-		return a, &problem{
-			kind: &kindUnreachable,
-			detail: fmt.Sprintf("%s did not respond to %s: %s.",
-				to.Name, s.opts.Name, replaceNodeIDs(m, errorText(err))),
-		}
+		return a, kindUnreachable.newf("%s did not respond to %s: %s.",
+			to.Name, s.opts.Name, replaceNodeIDs(m, errorText(err)))
 	}
 
 	return a, nil
@@ -176,7 +171,7 @@ func (s *Server) serveRelayed(ctx context.Context, w *responseBuffer, q RelayReq
 		return p
 	}
 	if s.opts.Admission.IsLowOnMemory() {
-		return rejection(&kindOverloaded, opAdmin, s.opts.Name+" is close to its memory limit.")
+		return rejection(kindOverloaded, opAdmin, s.opts.Name+" is close to its memory limit.")
 	}
 
 	// Hide the route of the relaying request, because the router would continue from it.
@@ -193,12 +188,9 @@ func (s *Server) serveRelayed(ctx context.Context, w *responseBuffer, q RelayReq
 
 	s.router.ServeHTTP(w, r)
 	if w.overflowed {
-		return &problem{
-			kind: &kindPrecondition,
-			detail: fmt.Sprintf(
-				"The response is larger than %d MiB, and cannot be relayed. Request it from %s directly.",
-				MaxRelayResponseBytes>>20, s.opts.Name),
-		}
+		return kindPrecondition.newf(
+			"The response is larger than %d MiB, and cannot be relayed. Request it from %s directly.",
+			MaxRelayResponseBytes>>20, s.opts.Name)
 	}
 
 	return nil

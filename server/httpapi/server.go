@@ -138,7 +138,7 @@ func (s *Server) routes() {
 	s.get("/", s.admin(forAnyone, getConsole))
 	s.get(console.Prefix+"*", s.admin(forAnyone, getConsole))
 
-	unrouted := s.wrapAdmin(forAnyone, s.unrouted, func(string) *problem { return nil })
+	unrouted := s.public(s.unrouted)
 	s.router.NotFound(unrouted)
 	s.router.MethodNotAllowed(unrouted)
 }
@@ -163,6 +163,11 @@ func (s *Server) admin(rule accessRule, h adminHandler, params ...string) http.H
 	return s.wrapAdmin(rule, h, func(query string) *problem { return checkParams(query, params, false) })
 }
 
+// public returns a handler that calls h for any caller and with any query.
+func (s *Server) public(h adminHandler) http.HandlerFunc {
+	return s.wrapAdmin(forAnyone, h, func(string) *problem { return nil })
+}
+
 // adminRepeated is like admin, but allows parameters to be repeated.
 func (s *Server) adminRepeated(rule accessRule, h adminHandler, params ...string) http.HandlerFunc {
 	return s.wrapAdmin(rule, h, func(query string) *problem { return checkParams(query, params, true) })
@@ -177,13 +182,8 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 		s.start(rec, r)
 		defer s.finish(rec, r)
 		defer func() { s.metrics.observe(opAdmin, labelNone, rec.status, time.Since(start), traceParent(r)) }()
-		defer func() {
-			if v := recover(); v != nil {
-				s.handlePanic(rec, r, v)
-			}
-		}()
+		defer s.handlePanic(rec, r)
 
-		s.maybeCloseConnection(w, r)
 		r = withAdminRequest(rec, r)
 		p := s.authorize(w, r, rule)
 		if rule.public || p != nil {
@@ -262,9 +262,14 @@ func (w *recorder) begin(status int) {
 	}
 }
 
-// handlePanic responds with 500 after a panic. If the response has already started, it aborts the
-// connection instead, so that the client cannot mistake a partial response for a complete one.
-func (s *Server) handlePanic(w *recorder, r *http.Request, v any) {
+// handlePanic must be deferred. It responds with 500 after a panic. If the response has already
+// started, it aborts the connection instead, so that the client cannot mistake a partial response
+// for a complete one.
+func (s *Server) handlePanic(w *recorder, r *http.Request) {
+	v := recover()
+	if v == nil {
+		return
+	}
 	if v == http.ErrAbortHandler {
 		panic(v)
 	}
@@ -286,7 +291,7 @@ func (s *Server) reportPanic(r *http.Request, v any) {
 }
 
 func internalProblem() *problem {
-	return &problem{kind: &kindInternal, detail: "An internal error occurred. See the node's log for details."}
+	return kindInternal.new("An internal error occurred. See the node's log for details.")
 }
 
 // getConsole serves the web console and its assets.
@@ -298,10 +303,8 @@ func getConsole(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 func noSuchRoute(http.ResponseWriter, *http.Request) *problem {
-	return &problem{
-		kind:   &kindNoRoute,
-		detail: "Unknown path. Keys are at /v1/buckets/{bucket}/keys/{key}, and /openapi.yaml lists all routes.",
-	}
+	return kindNoRoute.new(
+		"Unknown path. Keys are at /v1/buckets/{bucket}/keys/{key}, and /openapi.yaml lists all routes.")
 }
 
 // unrouted handles requests that match no route: OPTIONS requests, unknown paths and unsupported
@@ -321,11 +324,11 @@ func (s *Server) unrouted(w http.ResponseWriter, r *http.Request) *problem {
 	list := strings.Join(allowed, ", ")
 	w.Header().Set("Allow", list)
 	if r.Method != http.MethodOptions {
-		return &problem{kind: &kindMethod, detail: "This resource supports only the methods " + list + "."}
+		return kindMethod.new("This resource supports only the methods " + list + ".")
 	}
 	if isServerWide(r) {
 		if err := s.ready(); err != nil {
-			return &problem{kind: &kindNotReady, detail: errorText(err)}
+			return kindNotReady.new(errorText(err))
 		}
 	}
 

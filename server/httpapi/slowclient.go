@@ -41,6 +41,7 @@ func (s *Server) start(w *recorder, r *http.Request) {
 	w.client = s.opts.Admission.Client(w)
 	w.client.Overhead = headerBytes(r)
 	w.body = requestBody{ReadCloser: r.Body, w: w}
+	s.maybeCloseConnection(w, r)
 
 	if _, isRelayed := w.ResponseWriter.(*responseBuffer); !isRelayed {
 		w.conn, _ = r.Context().Value(connKey{}).(*servedConn)
@@ -206,6 +207,6 @@ func (s *Server) explainEviction(w *recorder, o op, p *problem) *problem {
 	}
 
 	s.metrics.countRejection(limitSlowClients)
-	return rejection(&kindOverloaded, o,
+	return rejection(kindOverloaded, o,
 		"The request body arrived too slowly while other requests needed this node's capacity."+tryOthersText)
 }

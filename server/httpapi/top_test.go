@@ -174,6 +174,7 @@ func (sleepingWriter) Write(b []byte) (int, error) {
 func TestSlowReaderOfAListingAddsNoLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Server{opts: Options{Top: top.New(top.Options{}), Admission: admit.New(admit.Options{})}}
+		s.opts.Draining = func() bool { return false }
 		q := &keyRequest{keyOp: keyOp{op: opList}, bucket: "b", ticket: s.newTicket()}
 		q.ResponseWriter = sleepingWriter{httptest.NewRecorder()}
 		s.start(&q.recorder, httptest.NewRequest("GET", "/", nil))

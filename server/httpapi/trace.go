@@ -107,13 +107,10 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 
 	t, ok := s.opts.Tracer.Gather(r.Context(), name)
 	if !ok {
-		return &problem{
-			kind: &kindNoRoute,
-			detail: fmt.Sprintf(
-				"This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to "+
-					"trace. PUT this path to trace the next request, or send a request with the %s header.",
-				name, trace.MaxKept, trace.CaptureTimeout.Seconds(), hTrace),
-		}
+		return kindNoRoute.newf(
+			"This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to "+
+				"trace. PUT this path to trace the next request, or send a request with the %s header.",
+			name, trace.MaxKept, trace.CaptureTimeout.Seconds(), hTrace)
 	}
 
 	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)

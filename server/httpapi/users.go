@@ -73,20 +73,18 @@ func (s *Server) changeResult(pending []ring.NodeID, err error) (client.Propagat
 	case errors.As(err, new(*auth.Rejection)):
 		return client.Propagation{}, authProblem(err)
 	case errors.Is(err, registry.ErrInvalid):
-		k = &kindBody
+		k = kindBody
 	case errors.Is(err, registry.ErrNotFound):
-		k = &kindNoRoute
+		k = kindNoRoute
 	case errors.Is(err, registry.ErrConflict):
-		k = &kindPrecondition
+		k = kindPrecondition
 	default:
 		return client.Propagation{}, s.changeProblem(err, "it is safe to repeat the request on another node.")
 	}
 
-	return client.Propagation{}, &problem{
-		kind: k,
-		detail: errorSentence(err, registry.ErrInvalid, registry.ErrNotFound, registry.ErrConflict) +
-			" Nothing changed.",
-	}
+	return client.Propagation{}, k.new(
+		errorSentence(err, registry.ErrInvalid, registry.ErrNotFound, registry.ErrConflict) +
+			" Nothing changed.")
 }
 
 // revoke applies edit to the access registry and responds with the members that have not confirmed
@@ -119,7 +117,7 @@ func (s *Server) getSession(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) signIn(w http.ResponseWriter, r *http.Request) *problem {
 	v := adminRequestOf(r)
 	if s.isFromAllowedPage(r) {
-		return s.deny(&v.Caller, &kindOrigin, "cross-origin sign-in",
+		return s.deny(&v.Caller, kindOrigin, "cross-origin sign-in",
 			"A page of another origin cannot start a session. Send the token with every request instead.")
 	}
 
@@ -224,7 +222,7 @@ func (s *Server) setPassword(w http.ResponseWriter, r *http.Request) *problem {
 
 	hash, err := guard.HashPassword(r.Context(), password)
 	if err != nil {
-		return rejection(&kindOverloaded, opAdmin, err.Error())
+		return rejection(kindOverloaded, opAdmin, err.Error())
 	}
 	if _, err := guard.Grants(c); err != nil { // An admin may have reset the password while it was being hashed.
 		return authProblem(err)
@@ -329,19 +327,15 @@ func (s *Server) getRevocations(w http.ResponseWriter, _ *http.Request) *problem
 func (s *Server) revokeCertificate(w http.ResponseWriter, r *http.Request) *problem {
 	fingerprint := pathParam(r, "fingerprint")
 	if fingerprint == certs.Fingerprint(s.opts.Guard.Certs().Certificate()) {
-		return &problem{
-			kind: &kindPrecondition,
-			detail: "This certificate belongs to the node that received the request. Give the node a new certificate " +
-				"first or, to cut the node off, send the request to another node. Nothing changed.",
-		}
+		return kindPrecondition.new(
+			"This certificate belongs to the node that received the request. Give the node a new certificate " +
+				"first or, to cut the node off, send the request to another node. Nothing changed.")
 	}
 
 	if fingerprint == adminRequestOf(r).Credential() {
-		return &problem{
-			kind: &kindPrecondition,
-			detail: "This is the certificate that you are using, so you would lock yourself out. " +
-				"Renew it, then revoke the old one. Nothing changed.",
-		}
+		return kindPrecondition.new(
+			"This is the certificate that you are using, so you would lock yourself out. " +
+				"Renew it, then revoke the old one. Nothing changed.")
 	}
 
 	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })

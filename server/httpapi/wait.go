@@ -20,7 +20,7 @@ import (
 	"starling/store/version"
 )
 
-var kindWaiters = problemKind{503, "too-many-waiters", "Too many requests are waiting", true}
+var kindWaiters = &problemKind{503, "too-many-waiters", "Too many requests are waiting", true}
 
 const (
 	// smallWaitResponseBytes replaces smallResponseBytes for a request that has waited. It is lower

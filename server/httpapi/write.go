@@ -95,11 +95,9 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 	r := q.r
 	if !r.ProtoAtLeast(1, 1) && r.ContentLength == 0 && r.Header.Get("Content-Length") == "" {
-		return nil, &problem{
-			kind: &kindLength,
-			detail: "An HTTP/1.0 PUT requires a Content-Length header, because an empty value cannot otherwise be " +
-				"distinguished from a missing one.",
-		}
+		return nil, kindLength.new(
+			"An HTTP/1.0 PUT requires a Content-Length header, because an empty value cannot otherwise be " +
+				"distinguished from a missing one.")
 	}
 	if r.ContentLength > int64(limit) {
 		return nil, tooLarge(limit)
@@ -109,10 +107,7 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 }
 
 func tooLarge(limit int) *problem {
-	return &problem{
-		kind:   &kindValueSize,
-		detail: fmt.Sprintf("The value exceeds the limit of %d bytes. Nothing was written.", limit),
-	}
+	return kindValueSize.newf("The value exceeds the limit of %d bytes. Nothing was written.", limit)
 }
 
 // Initial buffer sizes for a request body. The buffer grows only as data arrives, so a client
@@ -316,7 +311,7 @@ const (
 // path ends in "/add", and rejects all other requests.
 func (s *Server) addHandler() http.HandlerFunc {
 	add := s.valueHandler(opAdd, s.admitAdd, s.write)
-	reject := s.admin(forAnyone, s.unrouted)
+	reject := s.public(s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isAdd(rawPath(r.URL)) {
 			add(w, r)
@@ -380,11 +375,9 @@ func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *pro
 			m)
 	}
 
-	return &problem{
-		kind: &kindInvalidValue,
-		detail: fmt.Sprintf("%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.",
-			requests, want, advice, done),
-	}
+	return kindInvalidValue.newf(
+		"%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.",
+		requests, want, advice, done)
 }
 
 // readDelta reads the body of an increment.
@@ -420,9 +413,7 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 }
 
 func badAdd(detail string) *problem {
-	return &problem{
-		kind: &kindBody,
-		detail: `The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` +
-			detail + " Nothing was added.",
-	}
+	return kindBody.new(
+		`The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` +
+			detail + " Nothing was added.")
 }
