@@ -10,13 +10,13 @@ import (
 	"starling/client"
 	"starling/gossip/state"
 	"starling/internal/rpc"
-	"starling/server/httpapi"
+	"starling/server/httpapi/admin"
 )
 
 // host exposes information about this process and its connectivity to the HTTP API.
 type host struct{ n *Node }
 
-// Report implements [httpapi.Host]. It includes all settings, since none is secret. The cluster's
+// Report implements [admin.Host]. It includes all settings, since none is secret. The cluster's
 // secrets are in the cluster map, which is not reported.
 func (h host) Report() client.Node {
 	r := client.Node{
@@ -35,18 +35,18 @@ func (h host) Report() client.Node {
 	return r
 }
 
-// ProbeMembers implements [httpapi.Host]. It probes all members concurrently, with one UDP ping and
+// ProbeMembers implements [admin.Host]. It probes all members concurrently, with one UDP ping and
 // one RPC each.
-func (h host) ProbeMembers(ctx context.Context) []httpapi.Reachability {
+func (h host) ProbeMembers(ctx context.Context) []admin.Reachability {
 	g := h.n.gossip.Load()
 	if g == nil {
 		return nil
 	}
 
-	var results []httpapi.Reachability
+	var results []admin.Reachability
 	for _, m := range g.Map().Members {
 		if m.ID != h.n.id && m.State != state.Removed {
-			results = append(results, httpapi.Reachability{Node: m.ID, Alive: g.Alive(m.ID)})
+			results = append(results, admin.Reachability{Node: m.ID, Alive: g.Alive(m.ID)})
 		}
 	}
 

@@ -16,7 +16,7 @@ import (
 	"starling/internal/words"
 	"starling/ring"
 	"starling/server/health/diagnosis"
-	"starling/server/httpapi"
+	"starling/server/httpapi/admin"
 )
 
 // refreshTimeout bounds the map exchange before a member is removed, and sizesTimeout bounds the
@@ -31,11 +31,11 @@ const (
 // membership plans and applies membership changes.
 type membership struct{ n *Node }
 
-// Change implements [httpapi.Topology].
-func (t membership) Change(ctx context.Context, req httpapi.ChangeRequest) error {
+// Change implements [admin.Topology].
+func (t membership) Change(ctx context.Context, req admin.ChangeRequest) error {
 	g := t.n.gossip.Load()
 	if g == nil {
-		return &httpapi.PreconditionError{Reason: "this node has not found its cluster yet"}
+		return &admin.PreconditionError{Reason: "this node has not found its cluster yet"}
 	}
 	if err := t.change(ctx, g, req); err != nil {
 		return err
@@ -43,14 +43,14 @@ func (t membership) Change(ctx context.Context, req httpapi.ChangeRequest) error
 	return t.n.apply()
 }
 
-func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.ChangeRequest) error {
+func (t membership) change(ctx context.Context, g *gossip.Gossip, req admin.ChangeRequest) error {
 	member, ok := g.Map().Member(req.Node)
 	if !ok {
 		return fmt.Errorf("%w: %v is not a member", topology.ErrChange, req.Node)
 	}
 
 	switch {
-	case req.Kind == httpapi.ChangeLeave:
+	case req.Kind == admin.ChangeLeave:
 		if member.State >= state.Leaving {
 			return nil
 		}
@@ -58,7 +58,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 			return err
 		}
 		return g.AdvanceState(req.Node, state.Leaving)
-	case member.State == state.Removed && (req.Kind == httpapi.ChangeRemove || member.Successor == req.Successor):
+	case member.State == state.Removed && (req.Kind == admin.ChangeRemove || member.Successor == req.Successor):
 		if req.Force { // further data loss may have been discovered since the removal
 			return g.Remove(req.Node, true)
 		}
@@ -68,7 +68,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 	if err := t.checkRemovable(ctx, g, member, req.Force); err != nil {
 		return err
 	}
-	if req.Kind == httpapi.ChangeReplace {
+	if req.Kind == admin.ChangeReplace {
 		return g.Replace(req.Node, req.Successor, req.Force)
 	}
 	if _, err := topology.Apply(g.Map(), topology.Change{Remove: []ring.NodeID{req.Node}}); err != nil {
@@ -87,7 +87,7 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member
 	}
 
 	if g.Alive(member.ID) || t.n.observer.Link(member.ID).Calling {
-		return &httpapi.PreconditionError{
+		return &admin.PreconditionError{
 			Reason: fmt.Sprintf(
 				"%s is alive, or was a few seconds ago: use `starling cluster leave`, or stop it and try again",
 				member.Name),
@@ -113,7 +113,7 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member
 		return err
 	}
 
-	return &httpapi.PreconditionError{
+	return &admin.PreconditionError{
 		Reason: fmt.Sprintf("%s has the last complete copy of %s",
 			member.Name, words.Count(len(impact.Lost), "partition")),
 		Lost:   impact.Lost,
@@ -121,7 +121,7 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member
 	}
 }
 
-// Plan implements [httpapi.Topology].
+// Plan implements [admin.Topology].
 func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan, error) {
 	before := cluster(t).Map()
 	after, err := topology.Apply(before, c)
@@ -138,7 +138,7 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 	})
 }
 
-// SafeToStop implements [httpapi.Topology].
+// SafeToStop implements [admin.Topology].
 func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error) {
 	health, err := t.n.observer.Health(ctx)
 	if err != nil {

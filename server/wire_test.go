@@ -12,7 +12,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
-	"starling/server/httpapi"
+	"starling/server/httpapi/admin"
 	"starling/server/resp"
 	"starling/store"
 	"starling/store/datatype"
@@ -162,7 +162,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 }
 
 func TestScrubMessage(t *testing.T) {
-	status := httpapi.ScrubStatus{
+	status := admin.ScrubStatus{
 		Pass:         1,
 		Running:      true,
 		BytesDone:    2,

@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"time"
 
 	"starling/coordinator/admit"
 	"starling/internal/words"
 	"starling/server/health/traffic"
+	"starling/server/httpapi/internal/conns"
+	"starling/server/httpapi/internal/metrics"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 )
 
@@ -18,24 +22,24 @@ func (s *Server) newTicket() *admit.Ticket { return new(s.opts.Admission.Ticket(
 
 // enter assigns q to its tenant, and gives a wait or a feed its place. The caller must have
 // authorized the request, so that only users with rights get a share.
-func (s *Server) enter(q *keyRequest) *problem {
+func (s *Server) enter(q *keyRequest) *problem.Problem {
 	admission := s.opts.Admission
 	tenant := admit.Tenant{User: q.caller.User, Bucket: q.bucket}
 	q.ticket.Tenant, q.buffers = tenant, admission.Buffers(tenant)
-	q.client.Tenant, q.client.Ticket, q.client.Buffers = tenant, q.ticket, &q.buffers
+	q.Client.Tenant, q.Client.Ticket, q.Client.Buffers = tenant, q.ticket, &q.buffers
 	q.isAuthorized = true
-	isWatch := q.params.wait > 0 || q.op == opChanges
+	isWatch := q.params.wait > 0 || q.op == op.Changes
 
 	// The queued requests of a flood can occupy all connections. Other tenants may then send one
 	// request over each of the spare ones. The rejection was counted with the connection.
-	if isOverLimit(q.r) && (isWatch || !admission.IsLight(tenant, s.opts.MaxConnections/8)) {
-		return rejection(kindOverloaded, q.op, fmt.Sprintf(
+	if conns.IsOverLimit(q.r) && (isWatch || !admission.IsLight(tenant, s.opts.MaxConnections/8)) {
+		return problem.Rejection(problem.KindOverloaded, q.op, fmt.Sprintf(
 			"This node has reached its limit of %d connections, and none of them is idle.", s.opts.MaxConnections))
 	}
 
 	switch {
 	case admission.IsLowOnMemory():
-		return s.admissionProblem(q.op, admit.ErrLowMemory)
+		return s.gate.AdmissionProblem(q.op, admit.ErrLowMemory)
 	case isWatch:
 		return s.enterPools(q)
 	}
@@ -43,12 +47,12 @@ func (s *Server) enter(q *keyRequest) *problem {
 }
 
 // enterPools gives a wait or a feed its places, which it holds until it ends or is evicted.
-func (s *Server) enterPools(q *keyRequest) *problem {
+func (s *Server) enterPools(q *keyRequest) *problem.Problem {
 	pools := []*admit.Pool{&s.opts.Admission.Feeds, &s.opts.Admission.Waits}
-	if q.op != opChanges {
+	if q.op != op.Changes {
 		pools = pools[1:]
 	}
-	for range headerBytes(q.r) / largeHeaderBytes { // The header stays in memory too.
+	for range conns.HeaderBytes(q.r) / conns.LargeHeaderBytes { // The header stays in memory too.
 		pools = append(pools, &s.opts.Admission.Waits)
 	}
 
@@ -58,7 +62,7 @@ func (s *Server) enterPools(q *keyRequest) *problem {
 	for _, pool := range pools {
 		leave, ok := pool.Enter(q.ticket.Tenant, evict)
 		if !ok {
-			s.metrics.countRejection(limitWaiters)
+			s.metrics.CountRejection(metrics.LimitWaiters)
 			return s.poolProblem(q, pool)
 		}
 		q.cleanups = append(q.cleanups, leave)
@@ -68,20 +72,15 @@ func (s *Server) enterPools(q *keyRequest) *problem {
 	return nil
 }
 
-const (
-	hasShareText  = "this user has a full share for this bucket"
-	tryOthersText = " Try another node, or try again later."
-)
-
-func (s *Server) poolProblem(q *keyRequest, pool *admit.Pool) *problem {
-	kind, what := kindWaiters, "waiting requests, which is three quarters of max_connections"
+func (s *Server) poolProblem(q *keyRequest, pool *admit.Pool) *problem.Problem {
+	kind, what := problem.KindWaiters, "waiting requests, which is three quarters of max_connections"
 	if pool == &s.opts.Admission.Feeds {
-		kind, what = kindStreams, "change feeds"
+		kind, what = problem.KindStreams, "change feeds"
 	}
 
-	return rejection(kind, q.op,
-		fmt.Sprintf("This node has reached its limit of %d %s, and %s.", pool.Limit(), what, hasShareText)+
-			tryOthersText)
+	return problem.Rejection(kind, q.op,
+		fmt.Sprintf("This node has reached its limit of %d %s, and %s.", pool.Limit(), what, problem.HasShareText)+
+			problem.TryOthersText)
 }
 
 // leave releases all that q has acquired.
@@ -100,16 +99,16 @@ func (q *keyRequest) leavePools() {
 
 // awaitAdmission queues a request before its body is read. The cost of the request is estimated
 // from its headers.
-func (s *Server) awaitAdmission(q *keyRequest) *problem {
+func (s *Server) awaitAdmission(q *keyRequest) *problem.Problem {
 	switch {
-	case q.op == opList || q.op == opDeletePrefix || q.op == opChanges: // These queue for each page.
+	case q.op == op.List || q.op == op.DeletePrefix || q.op == op.Changes: // These queue for each page.
 		return nil
 	case q.waiting: // The watcher limits the memory for its reads.
 		return s.queue(q, admit.Work{Kind: admit.Watch})
 	}
 
 	limit := int64(s.bodyLimit(q, q.r.Header.Get("Content-Type")))
-	if q.op == opBatch {
+	if q.op == op.Batch {
 		limit = s.maxBatchBytes()
 	}
 
@@ -121,9 +120,9 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem {
 		body = limit
 	}
 
-	if q.op != opBatch {
+	if q.op != op.Batch {
 		work := admit.Work{Bytes: q.withDecoded(body + s.opts.Admission.BucketRowBytes(q.bucket, 1))}
-		if q.op.isWrite() {
+		if q.op.IsWrite() {
 			work.Kind = admit.Write
 		}
 		return s.queue(q, work)
@@ -152,42 +151,21 @@ func (b *bucketInfo) withDecoded(n int64) int64 {
 }
 
 // queue blocks until the request may do the given work.
-func (s *Server) queue(q *keyRequest, work admit.Work) *problem {
+func (s *Server) queue(q *keyRequest, work admit.Work) *problem.Problem {
 	if err := q.ticket.Wait(q.r.Context(), work, q.params.timeout); err != nil {
-		return s.admissionProblem(q.op, err)
+		return s.gate.AdmissionProblem(q.op, err)
 	}
 	return nil
-}
-
-// admissionProblem counts an error of [admit.Ticket.Wait], and returns the response for it.
-func (s *Server) admissionProblem(op op, err error) *problem {
-	var detail string
-	switch err {
-	case admit.ErrBusy:
-		detail = "This node is saturated, and " + hasShareText + ". Send fewer requests at a time."
-	case admit.ErrTooManyRequests:
-		detail = fmt.Sprintf("This node has reached its limit of %d concurrent requests.",
-			s.opts.Admission.MaxRequests())
-	case admit.ErrNoMemory:
-		detail = "This node does not have enough memory available for the request." + tryOthersText
-	case admit.ErrLowMemory:
-		detail = "This node is close to its memory limit." + tryOthersText
-	default: // The client has disconnected.
-		return s.problemOf(err, false, s.opts.Cluster.Map())
-	}
-
-	s.CountRejection(err)
-	return rejection(kindOverloaded, op, detail)
 }
 
 // receive reads a body of up to limit bytes, and reserves memory for the given number of copies.
 // outcome is the sentence that ends the problem for an incomplete body.
 func (s *Server) receive(
-	q *keyRequest, limit, copies int, tooLarge func(limit int) *problem, outcome string,
-) ([]byte, *problem) {
-	b := bodyReader{from: &q.body, size: int(q.r.ContentLength), exact: q.r.ContentLength >= 0}
+	q *keyRequest, limit, copies int, tooLarge func(limit int) *problem.Problem, outcome string,
+) ([]byte, *problem.Problem) {
+	b := bodyReader{from: &q.Body, size: int(q.r.ContentLength), exact: q.r.ContentLength >= 0}
 	if !b.exact {
-		b.from = http.MaxBytesReader(q.ResponseWriter, &q.body, int64(limit))
+		b.from = http.MaxBytesReader(q.ResponseWriter, &q.Body, int64(limit))
 		b.size = limit
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	} else if !s.reserve(q, int64(copies*b.size)) {
@@ -214,17 +192,17 @@ func (s *Server) receive(
 		return nil, s.bytesOverloaded(q)
 	}
 
-	return nil, kindBody.newf("The request body was cut off or timed out after %s. %s",
+	return nil, problem.KindBody.Newf("The request body was cut off or timed out after %s. %s",
 		words.Count(len(body), "byte"), outcome)
 }
 
 // Write writes to the response.
 func (q *keyRequest) Write(b []byte) (n int, err error) {
-	if q.op == opList {
+	if q.op == op.List {
 		defer func(began time.Time) { q.sending += time.Since(began) }(time.Now())
 	}
 
-	n, err = q.recorder.Write(b)
+	n, err = q.Exchange.Write(b)
 	q.bytesOut += n
 	return n, err
 }
@@ -232,18 +210,14 @@ func (q *keyRequest) Write(b []byte) (n int, err error) {
 // Count records the finished requests of another protocol in the node's traffic statistics.
 func (s *Server) Count(requests ...traffic.Request) {
 	for _, r := range requests {
-		s.metrics.count(r)
+		s.metrics.Count(r)
 	}
 }
 
 // CountRejection records that a request of any protocol was rejected with an error of package
 // admit.
 func (s *Server) CountRejection(err error) {
-	if err == admit.ErrNoMemory || err == admit.ErrLowMemory {
-		s.metrics.countRejection(limitBytes)
-	} else {
-		s.metrics.countRejection(limitRequests)
-	}
+	s.metrics.CountRejection(metrics.LimitOf(err))
 }
 
 // reserve reserves n bytes until q ends, and reports whether they were available.
@@ -266,7 +240,7 @@ func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
 	if q.waiting {
 		small = smallWaitResponseBytes
 	}
-	if n <= small || q.op == opHead {
+	if n <= small || q.op == op.Head {
 		return true
 	}
 	if !q.buffers.Overdraw(n) {
@@ -277,86 +251,18 @@ func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
 	return true
 }
 
-const (
-	// discardBytes is the size of the largest body that is read and discarded in order to keep the
-	// connection of a rejected request open.
-	discardBytes = 4 << 10
-	// A larger body is drained after the response has been sent. Draining stops after drainBytes,
-	// after drainTime, or when no data has arrived for drainPause.
-	drainBytes = 64 << 20
-	drainTime  = 10 * time.Second
-	drainPause = time.Second
-	// expectPause replaces drainPause if the client sent "Expect: 100-continue". Such a client
-	// sends no body unless it has received 100 Continue.
-	expectPause = 100 * time.Millisecond
-)
-
 // reject responds with p. If the request has a large unread body, the connection is closed after
 // the response, so that the response does not have to wait for the body.
-func (q *keyRequest) reject(p *problem) {
+func (q *keyRequest) reject(p *problem.Problem) {
 	size := q.r.ContentLength
 	if q.bodyRead || size >= 0 && size <= discardBytes {
-		p.write(q)
+		wire.WriteProblem(q, p)
 		return
 	}
-	q.Header()["Connection"] = closeConnection
-	p.write(q)
+	q.Header()["Connection"] = wire.CloseConnection
+	wire.WriteProblem(q, p)
 }
 
-// rejectAdmin is like [keyRequest.reject] for the other routes. It closes the connection of a
-// chunked request. To keep that connection open, net/http would read up to 256 KiB of the body
-// before it sends the response. Since Go 1.27 it then closes the body, and drain could not read the
-// rest.
-func rejectAdmin(w http.ResponseWriter, r *http.Request, p *problem) {
-	if len(r.TransferEncoding) > 0 {
-		w.Header()["Connection"] = closeConnection
-	}
-	p.write(w)
-}
-
-// drain reads and discards the remaining body of a rejected request. Closing a connection that has
-// unread data resets it. The client could then lose the response, and a proxy could mark the node
-// as failed and stop sending traffic to it.
-func drain(w *recorder, r *http.Request) {
-	if w.isEvicted && r.ProtoMajor == 2 { // The body of the stream has been closed.
-		return
-	}
-	if w.status < http.StatusBadRequest || r.ContentLength == 0 {
-		return
-	}
-
-	rest := drainReader{
-		body:  &w.body,
-		conn:  http.NewResponseController(w),
-		pause: drainPause,
-		until: time.Now().Add(drainTime),
-	}
-
-	if r.Header.Get("Expect") != "" {
-		rest.pause = expectPause
-	}
-	if rest.conn.Flush() == nil {
-		_, _ = io.CopyN(io.Discard, &rest, drainBytes) // The client may disconnect at any time.
-	}
-}
-
-// drainReader reads a body until a deadline passes or no data has arrived for the duration of
-// pause.
-type drainReader struct {
-	body  io.Reader
-	conn  *http.ResponseController
-	pause time.Duration
-	until time.Time
-}
-
-// Read implements [io.Reader].
-func (b *drainReader) Read(p []byte) (int, error) {
-	now := time.Now()
-	if !now.Before(b.until) {
-		return 0, io.EOF
-	}
-	if err := b.conn.SetReadDeadline(now.Add(b.pause)); err != nil {
-		return 0, err // Without a deadline, the read could block forever.
-	}
-	return b.body.Read(p)
-}
+// discardBytes is the size of the largest body that is read and discarded in order to keep the
+// connection of a rejected request open.
+const discardBytes = 4 << 10

@@ -16,12 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/testutil"
-
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/rpc"
-	"starling/internal/throttle"
 	"starling/internal/waittest"
 	"starling/store/object"
 	"starling/store/version"
@@ -105,7 +102,7 @@ func TestBytesInFlight(t *testing.T) {
 		wantProblem(503, "overloaded", "100000 bytes", "Nothing was written")
 	f.do("PUT", testKey, chunked(strings.Repeat("z", 20_000)), "Transfer-Encoding: chunked").
 		wantProblem(503, "overloaded")
-	if n := testutil.ToFloat64(f.server.metrics.rejected[limitBytes]); n != 2 {
+	if n := f.counter("refused", "bytes"); n != 2 {
 		t.Errorf("%v refusals are counted", n)
 	}
 
@@ -468,24 +465,4 @@ func TestRequestsAreRejectedWhileMemoryIsLow(t *testing.T) {
 	if a := f.do("PUT", testKey, "v"); a.status != 204 {
 		t.Errorf("a put returned %d after memory was freed", a.status)
 	}
-}
-
-func TestRejectionsForLackOfMemoryThrottleBackgroundWork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		congestion := throttle.NewCongestion(2)
-		m, err := newMetrics(nil, &Server{opts: Options{Congestion: congestion}})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		m.countRejection(limitWaiters)
-		if congestion.Level() != 0 {
-			t.Error("the limit on waiting requests counts as overload")
-		}
-
-		m.countRejection(limitBytes)
-		if congestion.Level() != throttle.MaxLevel {
-			t.Errorf("the congestion level is %d, want %d", congestion.Level(), throttle.MaxLevel)
-		}
-	})
 }

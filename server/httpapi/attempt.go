@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 )
 
@@ -14,17 +17,11 @@ import (
 // docs/design/retries.md.
 const (
 	hAttempt = "Starling-Attempt"
-	hTime    = "Starling-Time"
 	hHedge   = "Starling-Hedge"
 )
 
 // maxAttemptWindow is the longest window that a client may request.
 const maxAttemptWindow = time.Hour
-
-var (
-	kindAttemptRefused = &problemKind{409, "attempt-refused", "The attempt has missed its window", true}
-	kindHedgeRefused   = &problemKind{409, "hedge-refused", "Writes to this bucket cannot be hedged", false}
-)
 
 // attemptHeader is the content of a Starling-Attempt header.
 type attemptHeader struct {
@@ -55,9 +52,9 @@ func parseAttemptHeader(text string) (a attemptHeader, ok bool) {
 
 // admitAttempt sets q.windowEnd and q.isHedge from the Starling-Attempt header, if there is one. It
 // rejects an attempt that has arrived after its window. The bucket must have been resolved.
-func (s *Server) admitAttempt(q *keyRequest) *problem {
+func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 	if _, isMisspelled := q.r.Header["X-"+hAttempt]; isMisspelled {
-		return badHeader("X-"+hAttempt, "The name of this header is "+hAttempt+", without a prefix.")
+		return problem.BadHeader("X-"+hAttempt, "The name of this header is "+hAttempt+", without a prefix.")
 	}
 
 	values, given := q.r.Header[hAttempt]
@@ -67,7 +64,7 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 
 	// A pause between these two readings can only shorten the window.
 	monotonic, now := time.Now(), s.opts.Now()
-	q.clock = s.opts.Now
+	q.Clock = s.opts.Now
 
 	mode := q.record.Properties.Mode
 	allowsHedges := mode.AllowsHedges()
@@ -85,16 +82,17 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 
 	switch {
 	case !ok:
-		return badHeader(hAttempt, fmt.Sprintf(
+		return problem.BadHeader(hAttempt, fmt.Sprintf(
 			`%s must be "sent=TIME, window=MILLISECONDS", optionally followed by ", hedge". `+
 				"TIME is in Unix milliseconds, and the window is a number from 1 to %d.",
 			hAttempt, maxAttemptWindow.Milliseconds()))
 	case a.isHedge && !allowsHedges:
-		return kindHedgeRefused.newf(
+		return problem.KindHedgeRefused.Newf(
 			"Attempts must not race in a bucket with conflicts=%s. This attempt changed nothing. "+
 				"Wait for the other attempt.", mode)
-	case a.isHedge && q.op != opBatch && q.r.Header[hIdempotencyKey] == nil:
-		return badHeader(hAttempt, "A hedge requires an "+hIdempotencyKey+" header, or both attempts would count.")
+	case a.isHedge && q.op != op.Batch && q.r.Header[hIdempotencyKey] == nil:
+		return problem.BadHeader(hAttempt,
+			"A hedge requires an "+hIdempotencyKey+" header, or both attempts would count.")
 	case age >= window+grace:
 		return refuseAttempt(fmt.Sprintf("The attempt arrived %v after its window",
 			(age - window).Round(time.Millisecond)))
@@ -107,8 +105,9 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 	return nil
 }
 
-func refuseAttempt(reason string) *problem {
-	return kindAttemptRefused.new(
+func refuseAttempt(reason string) *problem.Problem {
+	return problem.KindAttemptRefused.New(
 		reason + ", so it changed nothing. An earlier attempt may have been applied. Send it again with the " +
-			"same " + hIdempotencyKey + ", and with a time in Unix milliseconds that is based on " + hTime + ".")
+			"same " + hIdempotencyKey + ", and with a time in Unix milliseconds that is based on " +
+			wire.TimeHeader + ".")
 }

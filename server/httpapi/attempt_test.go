@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/server/httpapi/internal/wire"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -16,10 +17,10 @@ func TestAttemptWindow(t *testing.T) {
 
 	for _, ageMS := range []int64{50, 30 * 60 * 1000, -3000} {
 		res := f.do("PUT", testKey, "late", attempt(ageMS), "Idempotency-Key: k")
-		res.wantProblem(409, "attempt-refused", hTime)
+		res.wantProblem(409, "attempt-refused", wire.TimeHeader)
 
-		if got := res.header.Get(hTime); got != fmt.Sprint(nowMS) {
-			t.Errorf("%s is %q, want %d", hTime, got, nowMS)
+		if got := res.header.Get(wire.TimeHeader); got != fmt.Sprint(nowMS) {
+			t.Errorf("%s is %q, want %d", wire.TimeHeader, got, nowMS)
 		}
 	}
 	f.do("GET", testKey, "").want(404)
@@ -41,7 +42,7 @@ func TestAttemptWindow(t *testing.T) {
 	f.do("PUT", "/v1/buckets/carts/keys/k", "{}", attempt(500), "Idempotency-Key: k").want(204)
 	f.do("PUT", "/v1/buckets/carts/keys/k", "{}", attempt(1050), "Idempotency-Key: k").want(409)
 
-	if got := f.do("GET", "/healthz", "").header.Get(hTime); got != fmt.Sprint(nowMS) {
+	if got := f.do("GET", "/healthz", "").header.Get(wire.TimeHeader); got != fmt.Sprint(nowMS) {
 		t.Errorf("/healthz reports the time %q, want %d", got, nowMS)
 	}
 

@@ -26,6 +26,7 @@ import (
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/auth/registry"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/bucket"
 	"starling/store/object"
 )
@@ -295,7 +296,7 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 	alice := s.user("alice", time.Hour, "list b/a", "list b/c", "list b/d", "read b/d1", "read b/e")
 	list := func(query string) (got string) {
 		for line := range bytes.Lines(
-			s.ask("GET", "/v1/buckets/b/keys?"+query, "", alice, "Accept: "+ndjsonType).want(200).body,
+			s.ask("GET", "/v1/buckets/b/keys?"+query, "", alice, "Accept: "+wire.NDJSONType).want(200).body,
 		) {
 			var doc struct {
 				Key   string
@@ -324,7 +325,7 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 	s.ask("GET", "/v1/buckets/b/keys?prefix=b", "", alice).want(403)
 	s.ask("GET", "/v1/buckets/b/keys?prefix=a&values=true", "", alice).want(403)
 	s.ask("GET", "/v1/explain/b/b1", "", alice).want(403)
-	s.ask("GET", "/v1/buckets/b/keys/e1", "", alice, hTrace+": mine").want(403)
+	s.ask("GET", "/v1/buckets/b/keys/e1", "", alice, wire.TraceHeader+": mine").want(403)
 
 	bob := s.user("bob", time.Hour, "write b/a")
 	s.ask("PUT", "/v1/buckets/b/keys/a1?ttl=1s", "v", bob).want(204)

@@ -11,15 +11,19 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
+	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/admit"
-	"starling/server/health/traffic"
+	"starling/server/health/top"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -41,17 +45,17 @@ func (s *Server) maxBatchBytes() int64 {
 }
 
 // admitBatch performs the checks on a batch that do not need its body.
-func (s *Server) admitBatch(q *keyRequest) (p *problem) {
-	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/batch"); p != nil {
+func (s *Server) admitBatch(q *keyRequest) (p *problem.Problem) {
+	if q.bucket, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", "/batch"); p != nil {
 		return p
 	}
-	if p = authProblem(s.opts.Guard.CheckBucket(&q.caller, q.bucket)); p != nil {
+	if p = gate.AuthProblem(s.opts.Guard.CheckBucket(&q.caller, q.bucket)); p != nil {
 		return p
 	}
 
 	switch {
 	case s.opts.Cluster.View() == nil:
-		return s.notReady(q.op)
+		return s.gate.NotReady(q.op)
 	case q.r.ContentLength > s.maxBatchBytes():
 		return batchTooLarge(int(s.maxBatchBytes()))
 	}
@@ -67,7 +71,7 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 
 	for _, name := range [...]string{hContext, hIdempotencyKey} {
 		if _, ok := q.r.Header[name]; ok {
-			return badHeader(name,
+			return problem.BadHeader(name,
 				name+
 					" applies to a single key and cannot be used with a batch. "+
 					"Set context or idempotency_key on each operation instead.")
@@ -79,7 +83,7 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 
 // batch executes a batch. Each valid operation is executed even if other operations are invalid or
 // fail.
-func (s *Server) batch(q *keyRequest) *problem {
+func (s *Server) batch(q *keyRequest) *problem.Problem {
 	raws, p := s.readBatch(q)
 	if p != nil {
 		return p
@@ -116,7 +120,7 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 			continue
 		}
 		if o.request.Put != nil && b.q.record.RefusesWrites { // This is a retry after a drop.
-			o.problem = interruptedByDrop(b.q.record.CheckWritable())
+			o.problem = problem.InterruptedByDrop(b.q.record.CheckWritable())
 			continue
 		}
 
@@ -133,7 +137,7 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 }
 
 // readBatch reads the body of a batch and splits it into unparsed operations.
-func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem) {
+func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem.Problem) {
 	// The decoded values are a second copy of the body.
 	body, p := s.receive(q, int(s.maxBatchBytes()), 2, batchTooLarge, "No operations were executed.")
 	if p != nil {
@@ -202,12 +206,12 @@ func expectTokens(d *jsontext.Decoder, tokens ...jsontext.Token) error {
 	return nil
 }
 
-func badBatch(detail string) *problem {
-	return kindBody.new(detail + " No operations were executed.")
+func badBatch(detail string) *problem.Problem {
+	return problem.KindBody.New(detail + " No operations were executed.")
 }
 
-func batchTooLarge(limit int) *problem {
-	return kindValueSize.newf(
+func batchTooLarge(limit int) *problem.Problem {
+	return problem.KindValueSize.Newf(
 		"The batch body exceeds the limit of %d bytes. No operations were executed.", limit)
 }
 
@@ -222,20 +226,20 @@ type batch struct {
 
 // batchOp is one operation of a batch.
 type batchOp struct {
-	keyOp // op is opAdmin if the operation could not be parsed
+	keyOp // op is op.Admin if the operation could not be parsed
 	write writeRequest
 	// stored is the name under which the store kept the bucket when the operation was executed.
 	stored string
 	// problem is set if the operation was rejected before execution. Otherwise, request was
 	// executed and result holds its outcome.
-	problem *problem
+	problem *problem.Problem
 	request coordinator.BatchOp
 	result  coordinator.BatchResult
 	// bytesIn is the size of the operation, and bytesOut is the size of the values in its result.
 	bytesIn, bytesOut int
 }
 
-func (b *batch) respond() *problem {
+func (b *batch) respond() *problem.Problem {
 	doc := client.ResultsDocument{Results: make([]client.ResultDocument, len(b.ops))}
 	for i := range b.ops {
 		a, o := &doc.Results[i], &b.ops[i]
@@ -243,54 +247,54 @@ func (b *batch) respond() *problem {
 		case o.problem != nil:
 			setFailure(a, o.problem)
 		case o.result.Err != nil:
-			setFailure(a, b.s.problemOf(o.result.Err, o.op.isWrite(), b.q.cluster))
-		case o.op == opGet:
+			setFailure(a, b.s.gate.ProblemOf(o.result.Err, o.op.IsWrite()))
+		case o.op == op.Get:
 			b.setGetResult(a, o, &o.result.Get)
 		default:
 			b.setPutResult(a, o, &o.result.Put)
 		}
-		b.s.metrics.countBatched(o.op, a.Status)
+		b.s.metrics.CountBatched(o.op, a.Status)
 	}
 
-	body := mustJSON(doc)
+	body := wire.MustJSON(doc)
 	if !b.s.reserveResponse(b.q, int64(len(body))) {
 		return b.s.batchResponseOverloaded(b.q)
 	}
 
-	b.s.metrics.countBatchFailure(doc.Results)
+	b.s.metrics.CountBatchFailure(doc.Results)
 	b.recordUsage(doc.Results)
 
 	h := b.q.Header()
 	h.Set(hCoordinator, b.s.opts.Name)
-	h["Cache-Control"] = noStore
+	h["Cache-Control"] = wire.NoStore
 	if b.minimal {
 		h["Preference-Applied"] = returnMinimal
 	}
 
-	writeBody(b.q, http.StatusOK, jsonType, body)
+	wire.WriteBody(b.q, http.StatusOK, wire.JSONType, body)
 	return nil
 }
 
 // batchResponseOverloaded returns the problem for a batch whose response does not fit in
 // max_inflight_bytes. The batch's writes have already been executed.
-func (s *Server) batchResponseOverloaded(q *keyRequest) *problem {
+func (s *Server) batchResponseOverloaded(q *keyRequest) *problem.Problem {
 	p := s.bytesOverloaded(q)
 	maybeApplied := true
-	p.maybeApplied = &maybeApplied
-	p.detail = "This node does not have enough memory available to send the batch's response." +
-		writeOutcomeText(true, true)
+	p.MaybeApplied = &maybeApplied
+	p.Detail = "This node does not have enough memory available to send the batch's response." +
+		problem.WriteOutcomeText(true, true)
 	return p
 }
 
-func setFailure(a *client.ResultDocument, p *problem) {
-	a.Status, a.Problem = p.kind.status, p.doc()
+func setFailure(a *client.ResultDocument, p *problem.Problem) {
+	a.Status, a.Problem = p.Kind.Status, p.Doc()
 }
 
 // setGetResult fills in a with the equivalent of a GET response.
 func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordinator.GetResult) {
 	view := b.s.typedView(&b.q.bucketInfo, res.Object, b.q.params.typed)
 	live := view.Live
-	b.s.metrics.observeSiblings(len(live))
+	b.s.metrics.ObserveSiblings(len(live))
 	seen := view.ContextWithDefaultExpiries()
 	a.Context = sealToken(b.q.cluster.Settings.Secret[:], o.stored, o.key, seen, view.basis)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
@@ -323,9 +327,9 @@ func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordina
 	a.Replicas, a.Coordinator = r.replicas, r.coordinator
 
 	value := res.Document
-	if o.op == opAdd {
+	if o.op == op.Add {
 		value = fmt.Append(nil, res.Count)
-	} else if o.op != opPatch || b.minimal {
+	} else if o.op != op.Patch || b.minimal {
 		a.Status = http.StatusNoContent
 		return
 	}
@@ -341,36 +345,18 @@ func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordina
 	}))
 }
 
-// countBatched records one batch operation in the metrics.
-func (m *metrics) countBatched(o op, status int) {
-	name := o.String()
-	if o == opAdmin {
-		name = "unknown"
-	}
-	m.batched.WithLabelValues(name, strconv.Itoa(status)).Inc()
-}
-
-// countBatchFailure counts a batch as one failed request for the health findings if any of its
-// operations failed. The status of the batch itself is 200 even then.
-func (m *metrics) countBatchFailure(results []client.ResultDocument) {
-	for i := range results {
-		if results[i].Status >= http.StatusInternalServerError {
-			m.traffic[traffic.Failed].Add(1)
-			return
-		}
-	}
-}
-
 // batchOpNames maps the operation names that a batch accepts to ops.
-var batchOpNames = map[client.OpKind]op{"get": opGet, "put": opPut, "delete": opDelete, "add": opAdd, "patch": opPatch}
+var batchOpNames = map[client.OpKind]op.Kind{
+	"get": op.Get, "put": op.Put, "delete": op.Delete, "add": op.Add, "patch": op.Patch,
+}
 
 // opDocument is the JSON form of a batch operation.
 type opDocument client.OpDocument
 
 // parse decodes and validates one operation. Apart from JSON errors, it returns the same problems
 // as the equivalent single-key request.
-func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *problem) {
-	o.op = opAdmin
+func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *problem.Problem) {
+	o.op = op.Admin
 	var doc opDocument
 	if err := strictjson.Unmarshal(raw, &doc); err != nil {
 		detail := fmt.Sprintf("The operation is not valid: %v.", err)
@@ -383,13 +369,13 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 	known, ok := batchOpNames[doc.Op]
 	if !ok {
 		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete, add or patch.",
-			truncate(string(doc.Op)))))
+			problem.Truncate(string(doc.Op)))))
 	}
 
 	o.op = known
 	if name := doc.disallowedField(o.op); name != "" {
 		return withField(name,
-			badOperation(fmt.Sprintf("The field %s is not allowed in %s.", name, o.op.description())))
+			badOperation(fmt.Sprintf("The field %s is not allowed in %s.", name, o.op.Description())))
 	}
 	if o.key, p = doc.key(); p != nil {
 		return p
@@ -404,7 +390,7 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 		return p
 	}
 
-	if o.op == opGet {
+	if o.op == op.Get {
 		return b.parseGet(o)
 	}
 
@@ -415,22 +401,22 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 
 	write, err := b.s.buildWrite(ctx, b.q, &o.write)
 	if err != nil {
-		return b.s.problemOf(err, true, b.q.cluster)
+		return b.s.gate.ProblemOf(err, true)
 	}
 	o.request.Put = &write
 	return nil
 }
 
-func (b *batch) parseGet(o *batchOp) *problem {
+func (b *batch) parseGet(o *batchOp) *problem.Problem {
 	get := new(b.q.buildGet(&o.keyOp))
 	if get.Consistency.Level == coordinator.LevelAny && get.Consistency.R == 0 {
-		return badParameter("consistency",
+		return problem.BadParameter("consistency",
 			`Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
 
 	if b.q.params.writeBack != coordinator.LevelDefault {
 		// A write-back can store hints, and a reader must not be able to use up the space for them.
-		if p := b.s.checkRights(b.q, opPut, o.key); p != nil {
+		if p := b.s.checkRights(b.q, op.Put, o.key); p != nil {
 			return p
 		}
 		// Set the level before the bucket's defaults are applied, or the bucket's w would override
@@ -448,8 +434,8 @@ func (b *batch) parseGet(o *batchOp) *problem {
 }
 
 // parseWrite is the counterpart of [Server.parseWrite] for an operation of a batch.
-func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem) {
-	if w.op == opAdd && doc.Delta == nil {
+func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem.Problem) {
+	if w.op == op.Add && doc.Delta == nil {
 		return withField("delta", badOperation("The field delta is required."))
 	}
 	if p = b.q.checkMode(w.op); p != nil {
@@ -463,11 +449,11 @@ func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem) {
 	}
 
 	switch w.op {
-	case opPut:
+	case op.Put:
 		p = b.parseSibling(&w.content, doc)
-	case opAdd:
+	case op.Add:
 		w.delta, p = b.parseDelta(doc)
-	case opPatch:
+	case op.Patch:
 		w.typed, w.minimal = b.q.params.typed, b.minimal
 		w.content.Value, p = b.parsePatch(doc)
 	}
@@ -475,16 +461,16 @@ func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem) {
 	return cmp.Or(p, w.parseAge(b.q.r.Header))
 }
 
-func (b *batch) parseDelta(doc *opDocument) (int64, *problem) {
+func (b *batch) parseDelta(doc *opDocument) (int64, *problem.Problem) {
 	if b.q.params.timeout > maxAddTimeout {
-		return 0, badParameter("timeout", fmt.Sprintf(
+		return 0, problem.BadParameter("timeout", fmt.Sprintf(
 			"Invalid timeout=%q: must be at most %s for a batch with increments. Nothing was added.",
 			b.q.params.timeout, maxAddTimeout))
 	}
 	return *doc.Delta, nil
 }
 
-func (b *batch) parsePatch(doc *opDocument) ([]byte, *problem) {
+func (b *batch) parsePatch(doc *opDocument) ([]byte, *problem.Problem) {
 	switch limit := b.s.valueLimit(b.q); {
 	case doc.Patch == nil:
 		return nil, withField("patch", badOperation("The field patch is required."))
@@ -499,7 +485,7 @@ func (b *batch) parsePatch(doc *opDocument) ([]byte, *problem) {
 }
 
 // parseSibling parses the value, content type and metadata of a put into sib.
-func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (p *problem) {
+func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (p *problem.Problem) {
 	if sib.Value, p = doc.value(); p != nil {
 		return p
 	}
@@ -529,9 +515,9 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (p *problem) 
 	return nil
 }
 
-func (d *opDocument) expiryRequest() (expiryRequest, *problem) {
-	invalid := func(name, value string, err error) *problem {
-		return withField(name, badOperation(fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err)))
+func (d *opDocument) expiryRequest() (expiryRequest, *problem.Problem) {
+	invalid := func(name, value string, err error) *problem.Problem {
+		return withField(name, badOperation(fmt.Sprintf("Invalid %s=%q: %s.", name, problem.Truncate(value), err)))
 	}
 
 	var ps params
@@ -550,10 +536,10 @@ func (d *opDocument) expiryRequest() (expiryRequest, *problem) {
 }
 
 // openContext verifies the context of doc, and decodes it into o.
-func (b *batch) openContext(doc *opDocument, o *batchOp) *problem {
+func (b *batch) openContext(doc *opDocument, o *batchOp) *problem.Problem {
 	o.hasContext = doc.Context != nil
 	if !o.hasContext || *doc.Context == "" || *doc.Context == emptyContext {
-		if o.hasContext && o.op == opDelete {
+		if o.hasContext && o.op == op.Delete {
 			return withField("context", badOperation(
 				"A delete with an empty context would delete nothing. Omit the context to delete the current values."))
 		}
@@ -565,7 +551,8 @@ func (b *batch) openContext(doc *opDocument, o *batchOp) *problem {
 		return b.s.missedDropProblem(b.q, o.op)
 	}
 	if err != nil {
-		return withField("context", kindContext.new("The context field is invalid: "+errorText(err)+"."))
+		return withField("context",
+			problem.KindContext.New("The context field is invalid: "+problem.ErrorText(err)+"."))
 	}
 
 	o.openedToken = opened
@@ -574,11 +561,11 @@ func (b *batch) openContext(doc *opDocument, o *batchOp) *problem {
 
 // disallowedField returns the name of the first field that is set but does not apply to o, or "" if
 // there is no such field.
-func (d *opDocument) disallowedField(o op) string {
+func (d *opDocument) disallowedField(o op.Kind) string {
 	for _, f := range [...]struct {
 		name  string
 		given bool
-		ops   opSet
+		ops   op.Set
 	}{
 		{"value", d.Value != nil, putOp},
 		{"value_base64", d.ValueBase64 != nil, putOp},
@@ -586,12 +573,12 @@ func (d *opDocument) disallowedField(o op) string {
 		{"meta", d.Meta != nil, putOp},
 		{"ttl", d.TTL != nil, ttlOps},
 		{"expires_at", d.ExpiresAt != nil, putOp},
-		{"delta", d.Delta != nil, opSetOf(opAdd)},
-		{"patch", d.Patch != nil, opSetOf(opPatch)},
-		{"context", d.Context != nil, opSetOf(opGet, opPut, opDelete, opPatch)},
+		{"delta", d.Delta != nil, op.SetOf(op.Add)},
+		{"patch", d.Patch != nil, op.SetOf(op.Patch)},
+		{"context", d.Context != nil, op.SetOf(op.Get, op.Put, op.Delete, op.Patch)},
 		{"idempotency_key", d.IdempotencyKey != nil, writeOps},
 	} {
-		if f.given && !f.ops.has(o) {
+		if f.given && !f.ops.Has(o) {
 			return f.name
 		}
 	}
@@ -599,24 +586,26 @@ func (d *opDocument) disallowedField(o op) string {
 	return ""
 }
 
-func (d *opDocument) key() (string, *problem) {
+func (d *opDocument) key() (string, *problem.Problem) {
 	key, p := textOrBase64("key", d.Key, d.KeyBase64)
 	switch {
 	case p != nil:
 		return "", p
 	case len(key) == 0 || len(key) > client.MaxKeyBytes:
-		return "", withField("key", kindKey.newf("The key has %d bytes, but must have between 1 and %d.",
+		return "", withField("key", problem.KindKey.Newf("The key has %d bytes, but must have between 1 and %d.",
 			len(key), client.MaxKeyBytes))
 	}
 
 	return string(key), nil
 }
 
-func (d *opDocument) value() ([]byte, *problem) { return textOrBase64("value", d.Value, d.ValueBase64) }
+func (d *opDocument) value() ([]byte, *problem.Problem) {
+	return textOrBase64("value", d.Value, d.ValueBase64)
+}
 
 // textOrBase64 returns the value of a field that can be sent either as text or in base64. Exactly
 // one of the two forms must be set.
-func textOrBase64(name string, text, encoded *string) ([]byte, *problem) {
+func textOrBase64(name string, text, encoded *string) ([]byte, *problem.Problem) {
 	switch {
 	case text == nil && encoded == nil:
 		return nil, withField(name, badOperation(fmt.Sprintf("Either %s or %s_base64 is required.",
@@ -636,7 +625,7 @@ func textOrBase64(name string, text, encoded *string) ([]byte, *problem) {
 	return b, nil
 }
 
-func (d *opDocument) idempotency() (string, *problem) {
+func (d *opDocument) idempotency() (string, *problem.Problem) {
 	if d.IdempotencyKey == nil {
 		return "", nil
 	}
@@ -650,7 +639,7 @@ func (d *opDocument) idempotency() (string, *problem) {
 
 // metaFields validates and converts the operation's metadata by the same rules as X-Starling-Meta-*
 // headers.
-func (d *opDocument) metaFields() ([]object.Field, *problem) {
+func (d *opDocument) metaFields() ([]object.Field, *problem.Problem) {
 	if len(d.Meta) == 0 {
 		return nil, nil
 	}
@@ -661,7 +650,7 @@ func (d *opDocument) metaFields() ([]object.Field, *problem) {
 			return nil, badOperation(fmt.Sprintf(
 				"Invalid meta entry %q: the name must be a valid HTTP header name, "+
 					"and the value must not contain control characters.",
-				truncate(name)))
+				problem.Truncate(name)))
 		}
 		h.Add(hMetaPrefix+name, strings.Trim(value, " \t"))
 	}
@@ -679,12 +668,35 @@ func isValidHeaderValue(v string) bool {
 	return true
 }
 
-func badOperation(detail string) *problem {
-	return kindBody.new(detail + " Other operations in the batch are not affected.")
+func badOperation(detail string) *problem.Problem {
+	return problem.KindBody.New(detail + " Other operations in the batch are not affected.")
 }
 
 // withField records in p which field of the operation was invalid, and returns p.
-func withField(name string, p *problem) *problem {
-	p.parameter, p.header = name, ""
+func withField(name string, p *problem.Problem) *problem.Problem {
+	p.Parameter, p.Header = name, ""
 	return p
+}
+
+// recordUsage records the operations of a batch in place of the request that carried them.
+func (b *batch) recordUsage(results []client.ResultDocument) {
+	q := b.q
+	q.isRecorded = true
+	elapsed := time.Since(q.start) - q.receiving
+
+	for i := range b.ops {
+		o, tenant := &b.ops[i], q.ticket.Tenant
+		if o.problem != nil && o.problem.Audited { // Access was denied.
+			tenant.Bucket = ""
+		}
+
+		b.s.opts.Top.Record(top.Request{
+			Tenant:   tenant,
+			Write:    o.op.IsWrite(),
+			Failed:   results[i].Status >= http.StatusInternalServerError,
+			BytesIn:  o.bytesIn,
+			BytesOut: o.bytesOut,
+			Duration: elapsed,
+		}, []byte(o.key))
+	}
 }

@@ -12,12 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/testutil"
-
 	"starling/client"
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/server/health/traffic"
+	"starling/server/httpapi/internal/problem"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/version"
@@ -88,9 +87,9 @@ func TestBatchDeletesWithTheContextOfAnAbsentKey(t *testing.T) {
 func TestWriteBackErrors(t *testing.T) {
 	serveBatches(t).do("POST", "/v1/buckets/b/batch?write_back=true", batchOf(t, fields{"op": "get", "key": "k"})).
 		wantProblem(400, "bad-parameter", "write_back", "must be one, two")
-	got := quorumProblem(
-		&coordinator.QuorumError{Op: "write-back", Required: 2, Received: 1}, false, state.Map{},
-	).detail
+	got := problem.Of(
+		&coordinator.QuorumError{Op: "write-back", Required: 2, Received: 1}, false, state.Map{}, nil,
+	).Detail
 
 	want := "1 of 2 required replicas stored the value that was read (write_back). " +
 		"Try again when more replicas are available."
@@ -394,7 +393,7 @@ func TestBatchFailures(t *testing.T) {
 		fields{"op": "put", "key": "boom", "value": ""},
 		fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "k", "value": ""})
 	wantStatuses(t, results, 503, 500, 413, 204)
-	if n := f.server.metrics.traffic[traffic.Failed].Load(); n != 1 {
+	if n := f.server.Traffic()[traffic.Failed]; n != 1 {
 		t.Errorf("the health findings count %d failed requests, want 1", n)
 	}
 
@@ -405,13 +404,12 @@ func TestBatchFailures(t *testing.T) {
 		t.Errorf("an internal error is exposed: %v", p)
 	}
 
-	metrics := f.server.metrics
 	var counted []string
 	for _, want := range []struct {
 		op   string
 		code string
 	}{{"put", "503"}, {"put", "500"}, {"get", "413"}, {"put", "204"}} {
-		if testutil.ToFloat64(metrics.batched.WithLabelValues(want.op, want.code)) == 1 {
+		if f.counter("batch_operations", want.code, want.op) == 1 {
 			counted = append(counted, want.op+want.code)
 		}
 	}

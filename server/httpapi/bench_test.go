@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator"
+	"starling/server/httpapi/gate"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -36,8 +37,10 @@ type sink struct {
 	status int
 }
 
-func (s *sink) Header() http.Header         { return s.header }
-func (s *sink) WriteHeader(status int)      { s.status = status }
+func (s *sink) Header() http.Header { return s.header }
+
+func (s *sink) WriteHeader(status int) { s.status = status }
+
 func (s *sink) Write(b []byte) (int, error) { return len(b), nil }
 
 // BenchmarkHandler measures a GET and a PUT of 1 KB, excluding net/http.
@@ -67,9 +70,11 @@ func BenchmarkHandler(b *testing.B) {
 
 	s, err := New(withDependencies(b, Options{
 		KV:      kv,
-		Cluster: &staticCluster{m: m, view: view},
 		Metrics: prometheus.NewRegistry(),
-		Logger:  slog.New(slog.DiscardHandler),
+		Node: gate.Node{
+			Cluster: &staticCluster{m: m, view: view},
+			Logger:  slog.New(slog.DiscardHandler),
+		},
 	}))
 	if err != nil {
 		b.Fatal(err)

@@ -57,7 +57,7 @@ func (f *fakeBuckets) ChangeBuckets(
 func serveBuckets(t *testing.T) (*fixture, *fakeBuckets) {
 	t.Helper()
 	b := &fakeBuckets{t: t}
-	f := serve(t, func(o *Options) { o.Buckets = b })
+	f := serve(t, func(o *Options) { o.Admin.Buckets = b })
 	b.cluster = f.cluster
 	return f, b
 }
@@ -204,11 +204,11 @@ func TestMultiProperty(t *testing.T) {
 	f.do("PUT", "/v1/buckets/b", `{"conflicts":"redis","multi":"atomic"}`).wantProblem(400, "bad-body", "batch")
 	f.do("PUT", "/v1/buckets/b", `{"multi":"batch"}`).wantProblem(400, "bad-body", "linearizable or redis")
 
-	for value, want := range map[string]string{`"batch"`: "batch", "null": ""} {
+	for value, want := range map[string]bool{`"batch"`: true, "null": false} {
 		f.do("PUT", "/v1/buckets/b?confirm=b", `{"conflicts":"redis","multi":`+value+`}`).want(200)
 		saved, err := bucket.Decode(b.cluster.Map().Buckets.Append(nil))
-		if got := bucketDocument(saved.Find("b")).Properties.Multi; err != nil || got != want {
-			t.Errorf("multi=%s was saved as %q, with the error %v", value, got, err)
+		if got := saved.Find("b").Properties.MultiBatch; err != nil || got != want {
+			t.Errorf("multi=%s was saved as %v, with the error %v", value, got, err)
 		}
 	}
 }
@@ -240,8 +240,8 @@ func TestChangeModeOfDeclaredBucket(t *testing.T) {
 func TestAbandonedDropIsNotAppliedAfterPause(t *testing.T) {
 	b := &fakeBuckets{t: t}
 	f := serve(t, func(o *Options) {
-		o.Buckets = b
-		o.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, rpc.ErrNotReady }
+		o.Admin.Buckets = b
+		o.Admin.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, rpc.ErrNotReady }
 	})
 
 	b.cluster = f.cluster
@@ -462,7 +462,7 @@ func TestContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 // contexts of the old incarnation. The remaining operations are retried.
 func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 	b := &fakeBuckets{t: t}
-	f := serveBatches(t, func(o *Options) { o.Buckets = b })
+	f := serveBatches(t, func(o *Options) { o.Admin.Buckets = b })
 	b.cluster = f.cluster
 	seen := f.do("PUT", "/v1/buckets/b/keys/second", "old").want(204).context()
 	b.declare("b", bucket.Properties{TTL: time.Hour, Level: "one"})
@@ -517,7 +517,7 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 
 func TestListDroppedBucket(t *testing.T) {
 	b := &fakeBuckets{t: t}
-	f, l := serveLists(t, manyKeys(2), func(o *Options) { o.Buckets = b })
+	f, l := serveLists(t, manyKeys(2), func(o *Options) { o.Admin.Buckets = b })
 	b.cluster = f.cluster
 	b.drop("b")
 	b.declare("b", bucket.Properties{R: 1})

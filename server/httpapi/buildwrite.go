@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/server/httpapi/internal/op"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -39,7 +40,7 @@ type writeRequest struct {
 // if [Server.expiryOf] does.
 func (s *Server) buildWrite(ctx context.Context, q *keyRequest, w *writeRequest) (_ coordinator.Write, err error) {
 	var expires expiry
-	if w.op != opDelete {
+	if w.op != op.Delete {
 		if expires, err = s.expiryOf(ctx, q, w.expiry, w.openedToken); err != nil {
 			return coordinator.Write{}, err
 		}
@@ -76,11 +77,11 @@ func (s *Server) buildWrite(ctx context.Context, q *keyRequest, w *writeRequest)
 
 func (w *writeRequest) operation(expires expiry) datatype.Op {
 	switch w.op {
-	case opDelete:
+	case op.Delete:
 		return &datatype.Delete{}
-	case opAdd:
+	case op.Add:
 		return &datatype.Add{Delta: w.delta, ExpiresMS: expires.ms}
-	case opPatch:
+	case op.Patch:
 		return &datatype.Patch{
 			Body:            w.content.Value,
 			ExpiresMS:       expires.ms,
@@ -97,11 +98,11 @@ func (w *writeRequest) operation(expires expiry) datatype.Op {
 
 // scopeOf returns which versions a write supersedes, depending on whether the client sent a
 // context.
-func scopeOf(o op, hasContext bool) datatype.Scope {
+func scopeOf(o op.Kind, hasContext bool) datatype.Scope {
 	switch {
-	case hasContext || o == opAdd:
+	case hasContext || o == op.Add:
 		return datatype.SupersedeSeen
-	case o == opDelete:
+	case o == op.Delete:
 		return datatype.SupersedeRead
 	default:
 		return datatype.SupersedeStored
@@ -121,9 +122,9 @@ func allowReadBeforeWrite(c *coordinator.Consistency) {
 // that were written after its first attempt.
 func (w *writeRequest) attempt(arrived time.Time) (kind object.Attempt, age time.Duration) {
 	switch {
-	case w.idempotencyKey == "" || w.op == opAdd: // The ID of an increment says that it may be retried.
+	case w.idempotencyKey == "" || w.op == op.Add: // The ID of an increment says that it may be retried.
 		return object.AttemptOnly, 0
-	case w.op == opPatch || w.hasAge && w.age == 0:
+	case w.op == op.Patch || w.hasAge && w.age == 0:
 		return object.AttemptFirst, 0
 	case !w.hasAge:
 		return object.AttemptRetry, 0
@@ -136,7 +137,7 @@ func (w *writeRequest) attempt(arrived time.Time) (kind object.Attempt, age time
 // is attempted only once and is not recorded for deduplication.
 func (q *keyRequest) writeID(w *writeRequest) (id object.OpID) {
 	if w.idempotencyKey == "" {
-		if w.op == opPut || w.op == opDelete {
+		if w.op == op.Put || w.op == op.Delete {
 			_, _ = rand.Read(id[:]) // rand.Read never fails.
 		}
 		return id
@@ -144,12 +145,12 @@ func (q *keyRequest) writeID(w *writeRequest) (id object.OpID) {
 
 	content := w.content
 	switch w.op {
-	case opAdd:
+	case op.Add:
 		content.Value = fmt.Append(nil, w.delta)
 		return operationID(q.scopeToCluster(w.idempotencyKey), q.bucket, w.key, nil, &content, w.expiry.expiryID())
-	case opPatch:
+	case op.Patch:
 		content.ContentType = "patch" // A put with the same body must have a different ID.
-	case opDelete:
+	case op.Delete:
 		content.Tombstone = true
 	}
 

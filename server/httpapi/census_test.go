@@ -39,7 +39,7 @@ func (c namedCensus) Count(_ context.Context, req census.Request) (page census.P
 }
 
 func TestCountsRespectGrants(t *testing.T) {
-	s := secure(t, certs.Require, func(o *Options) { o.Census = namedCensus{"a1", "a3", "b", "c"} })
+	s := secure(t, certs.Require, func(o *Options) { o.Admin.Census = namedCensus{"a1", "a3", "b", "c"} })
 	s.declare("a2", bucket.Properties{})
 	s.declare("b", bucket.Properties{})
 

@@ -14,6 +14,11 @@ import (
 	"starling/coordinator/feed"
 	"starling/gossip/state"
 	"starling/internal/trace"
+	"starling/server/httpapi/internal/conns"
+	"starling/server/httpapi/internal/metrics"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -28,26 +33,17 @@ const (
 	busyFeedKeys, feedQueueTimeout = 16, 4 * time.Second
 )
 
-// Problem kinds of change feeds.
-var (
-	kindCursor          = &problemKind{400, "bad-cursor", "The cursor is not valid", false}
-	kindNoFeed          = &problemKind{409, "no-change-feed", "The bucket has no change feed", false}
-	kindCursorExpired   = &problemKind{410, "cursor-expired", "The cursor has expired", false}
-	kindFeedUnavailable = &problemKind{503, "feed-unavailable", "The node cannot serve the change feed", true}
-	kindStreams         = &problemKind{503, "too-many-streams", "Too many change feeds are open", true}
-)
-
 // feedErrors maps the errors of package feed to problems. Unlike the errors in errorTable, they
 // explain themselves and are safe to show, so their text becomes the detail.
 var feedErrors = []struct {
 	err    error
-	kind   *problemKind
+	kind   *problem.Kind
 	advice string
 }{
-	{feed.ErrBadCursor, kindCursor, ""},
-	{feed.ErrDisabled, kindNoFeed, ""},
-	{feed.ErrExpired, kindCursorExpired, " Start over without a cursor."},
-	{feed.ErrUnavailable, kindFeedUnavailable, ""},
+	{feed.ErrBadCursor, problem.KindCursor, ""},
+	{feed.ErrDisabled, problem.KindNoFeed, ""},
+	{feed.ErrExpired, problem.KindCursorExpired, " Start over without a cursor."},
+	{feed.ErrUnavailable, problem.KindFeedUnavailable, ""},
 }
 
 // Feeds opens change feeds. See [feed.Service.Open].
@@ -79,30 +75,30 @@ type feedRequest struct {
 // followChanges handles a GET or POST request for a bucket's change feed.
 func (s *Server) followChanges(w http.ResponseWriter, r *http.Request) {
 	var f feedRequest
-	admit := func(q *keyRequest) *problem {
+	admit := func(q *keyRequest) *problem.Problem {
 		f.keyRequest = q
 		return s.admitChanges(&f)
 	}
-	s.valueHandler(opChanges, admit, func(*keyRequest) *problem { return s.streamChanges(&f) })(w, r)
+	s.valueHandler(op.Changes, admit, func(*keyRequest) *problem.Problem { return s.streamChanges(&f) })(w, r)
 }
 
 // admitChanges authorizes and validates a request for a change feed, and gives it a place.
-func (s *Server) admitChanges(q *feedRequest) (p *problem) {
-	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/changes"); p != nil {
+func (s *Server) admitChanges(q *feedRequest) (p *problem.Problem) {
+	if q.bucket, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", "/changes"); p != nil {
 		return p
 	}
 
 	if p = s.parseParams(q.keyRequest, &q.want); p != nil {
 		return p
 	}
-	if p = s.checkRights(q.keyRequest, opChanges, q.want.prefix); p != nil {
+	if p = s.checkRights(q.keyRequest, op.Changes, q.want.prefix); p != nil {
 		return p
 	}
 
 	switch {
 	case s.opts.Cluster.View() == nil:
-		return s.notReady(q.op)
-	case s.isDraining():
+		return s.gate.NotReady(q.op)
+	case s.conns.IsDraining():
 		return feedStopping()
 	}
 
@@ -115,7 +111,7 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 		lines, events := ndjsonMedia, eventStreamMedia
 		applyAccept(accept, &lines, &events)
 		if lines.q == 0 && events.q == 0 {
-			return kindNotAcceptable.new(
+			return problem.KindNotAcceptable.New(
 				"The Accept header must allow application/x-ndjson or text/event-stream.")
 		}
 		q.sse = events.q > lines.q || events.q == lines.q && events.precision > lines.precision
@@ -126,22 +122,23 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 
 // readCursor sets q.want.since from the body of a POST or from Last-Event-ID. The header takes
 // precedence, because an EventSource reconnects to the URL with which it started.
-func (q *feedRequest) readCursor() *problem {
+func (q *feedRequest) readCursor() *problem.Problem {
 	if q.r.Method == http.MethodPost {
 		r := *q.r
-		r.Body = &q.body
+		r.Body = &q.Body
 
 		var since string
-		if _, p := readFieldsWithin(q.ResponseWriter, &r, maxHeaderBytes, map[string]any{"since": &since}); p != nil {
+		fields := map[string]any{"since": &since}
+		if _, p := wire.ReadFieldsWithin(q.ResponseWriter, &r, conns.MaxHeaderBytes, fields); p != nil {
 			return p
 		}
 		q.bodyRead = true
 		if since != "" && q.want.since != "" {
-			return badParameter("since", "since is in both the query and the body. Send it only once.")
+			return problem.BadParameter("since", "since is in both the query and the body. Send it only once.")
 		}
 		q.want.since = cmp.Or(since, q.want.since)
 	} else if q.hasBody() {
-		return kindBody.new("A GET request must not have a body. Use POST to send the cursor in the body.")
+		return problem.KindBody.New("A GET request must not have a body. Use POST to send the cursor in the body.")
 	}
 
 	id, p := singleHeader(q.r.Header, hLastEventID)
@@ -149,17 +146,17 @@ func (q *feedRequest) readCursor() *problem {
 	return p
 }
 
-func feedStopping() *problem {
-	return rejection(kindNotReady, opChanges,
+func feedStopping() *problem.Problem {
+	return problem.Rejection(problem.KindNotReady, op.Changes,
 		"This node is stopping. Resume from the last checkpoint on another node.")
 }
 
 // streamChanges sends a change feed until the client disconnects or an error occurs. An error after
 // the response has started is sent as the last event.
-func (s *Server) streamChanges(q *feedRequest) *problem {
+func (s *Server) streamChanges(q *feedRequest) *problem.Problem {
 	ctx, cancel := context.WithCancel(q.r.Context())
 	defer cancel()
-	defer context.AfterFunc(s.streams, cancel)()
+	defer context.AfterFunc(s.conns.Stopping(), cancel)()
 	defer context.AfterFunc(q.evicted, cancel)()
 
 	stream, err := s.opts.Feeds.Open(ctx, feed.Request{
@@ -176,10 +173,10 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	q.stored = q.record.StoredName()
 
 	s.setListHeaders(q.keyRequest)
-	w := newEventWriter(q.keyRequest, q.sse)
-	defer w.close()
-	defer context.AfterFunc(s.streams, w.shortenDeadline)()
-	defer context.AfterFunc(q.evicted, w.shortenDeadline)()
+	w := wire.NewEventWriter(q.keyRequest, q.sse)
+	defer w.Close()
+	defer context.AfterFunc(s.conns.Stopping(), w.ShortenDeadline)()
+	defer context.AfterFunc(q.evicted, w.ShortenDeadline)()
 
 	// The request's trace and its latency end here, because the stream may last for days.
 	q.endSpan()
@@ -188,15 +185,15 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	defer func(began time.Time) { q.start = q.start.Add(time.Since(began)) }(time.Now())
 
 	if q.want.since == "" {
-		w.send(&client.FeedEventDocument{Type: client.FeedSnapshotStart})
+		w.Send(&client.FeedEventDocument{Type: client.FeedSnapshotStart})
 	}
 
 	for {
 		p := s.sendBatch(ctx, q, stream, w)
 		if p != nil {
-			w.send(&client.FeedEventDocument{Type: client.FeedError, Error: p.doc()})
+			w.Send(&client.FeedEventDocument{Type: client.FeedError, Error: p.Doc()})
 		}
-		if err := w.flush(); err != nil || p != nil {
+		if err := w.Flush(); err != nil || p != nil {
 			return nil
 		}
 	}
@@ -204,7 +201,9 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 
 // sendBatch waits for the next batch and writes its events, or returns the problem that ends the
 // stream.
-func (s *Server) sendBatch(ctx context.Context, q *feedRequest, stream FeedStream, w *eventWriter) *problem {
+func (s *Server) sendBatch(
+	ctx context.Context, q *feedRequest, stream FeedStream, w *wire.EventWriter,
+) *problem.Problem {
 	// A feed that is catching up competes with other requests. If its turn does not come, the delay
 	// has served the same purpose.
 	if q.lastBatch >= busyFeedKeys {
@@ -216,48 +215,49 @@ func (s *Server) sendBatch(ctx context.Context, q *feedRequest, stream FeedStrea
 	q.lastBatch = len(batch.Changes)
 
 	// This check follows the read, so it covers every value that the batch can contain.
-	if p := s.checkRights(q.keyRequest, opChanges, q.want.prefix); p != nil {
+	if p := s.checkRights(q.keyRequest, op.Changes, q.want.prefix); p != nil {
 		return p
 	}
-	if err != nil || s.isDraining() || q.evicted.Err() != nil {
+	if err != nil || s.conns.IsDraining() || q.evicted.Err() != nil {
 		return s.streamProblem(q, err)
 	}
 
 	for i := range batch.Changes {
-		w.send(s.changeEvent(q, &batch.Changes[i]))
+		w.Send(s.changeEvent(q, &batch.Changes[i]))
 	}
 
 	if batch.SnapshotEnd {
-		w.send(&client.FeedEventDocument{Type: client.FeedSnapshotEnd})
+		w.Send(&client.FeedEventDocument{Type: client.FeedSnapshotEnd})
 	}
 
-	w.send(s.checkpointEvent(&batch.Checkpoint))
+	w.Send(s.checkpointEvent(&batch.Checkpoint))
 	return nil
 }
 
 // streamProblem is like feedProblem for a stream that may have been evicted.
-func (s *Server) streamProblem(q *feedRequest, err error) *problem {
+func (s *Server) streamProblem(q *feedRequest, err error) *problem.Problem {
 	if q.evicted.Err() == nil {
 		return s.feedProblem(err)
 	}
 
-	s.metrics.countRejection(limitWaiters)
-	return rejection(kindStreams, opChanges, "This node is full, and has given the place of this feed to a user "+
-		"or bucket that had fewer. Resume from the last checkpoint on another node.")
+	s.metrics.CountRejection(metrics.LimitWaiters)
+	return problem.Rejection(problem.KindStreams, op.Changes,
+		"This node is full, and has given the place of this feed to a user "+
+			"or bucket that had fewer. Resume from the last checkpoint on another node.")
 }
 
 // feedProblem returns the problem for a feed that has failed with err, or whose node is stopping.
-func (s *Server) feedProblem(err error) *problem {
-	if s.isDraining() {
+func (s *Server) feedProblem(err error) *problem.Problem {
+	if s.conns.IsDraining() {
 		return feedStopping()
 	}
 
 	for _, row := range feedErrors {
 		if errors.Is(err, row.err) {
-			return row.kind.new(errorSentence(err) + row.advice)
+			return row.kind.New(problem.ErrorSentence(err) + row.advice)
 		}
 	}
-	return s.problemOf(err, false, s.opts.Cluster.Map())
+	return s.gate.ProblemOf(err, false)
 }
 
 func (s *Server) changeEvent(q *feedRequest, c *feed.Change) *client.FeedEventDocument {
@@ -312,12 +312,13 @@ func blockedText(err error, m state.Map) string {
 	case errors.Is(err, feed.ErrExpiryUnknown):
 		return text + err.Error()
 	case !isQuorumError:
-		return text + replaceNodeIDs(m, causeText(err))
+		return text + problem.ReplaceNodeIDs(m, problem.CauseText(err))
 	}
 
 	text += fmt.Sprintf("%d of %d required replicas responded", q.Received, q.Required)
 	for _, c := range q.Causes {
-		text += fmt.Sprintf("; %s: %s", nodeName(m, c.Node), replaceNodeIDs(m, causeText(c.Err)))
+		text += fmt.Sprintf("; %s: %s", problem.NodeName(m, c.Node),
+			problem.ReplaceNodeIDs(m, problem.CauseText(c.Err)))
 	}
 
 	return text

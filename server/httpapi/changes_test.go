@@ -29,6 +29,9 @@ import (
 	"starling/internal/certs/certstest"
 	"starling/server/auth"
 	"starling/server/auth/registry"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -92,7 +95,8 @@ func (f *fakeFeed) Next(ctx context.Context) (feed.Batch, error) {
 }
 
 func (f *fakeFeed) Record() bucket.Record { return bucket.Record{Name: "b"} }
-func (f *fakeFeed) Close()                { f.open.Add(-1) }
+
+func (f *fakeFeed) Close() { f.open.Add(-1) }
 
 func feedBatch(cursor string, changes ...feed.Change) feed.Batch {
 	return feed.Batch{Changes: changes, Checkpoint: feed.Checkpoint{Cursor: cursor}}
@@ -195,7 +199,7 @@ func TestFeedEvents(t *testing.T) {
 
 	fake.add(first, second, fmt.Errorf("%w: n3 was removed", feed.ErrExpired))
 
-	a := f.follow("GET", "", "").wantHeader("Content-Type", ndjsonType).wantHeader("X-Accel-Buffering", "no").
+	a := f.follow("GET", "", "").wantHeader("Content-Type", wire.NDJSONType).wantHeader("X-Accel-Buffering", "no").
 		wantHeader("Cache-Control", "no-store")
 	docs := a.wantEvents(
 		"snapshot_start put:k put:/w== checkpoint:c1 put:both delete:gone snapshot_end checkpoint:c2 error:410",
@@ -273,12 +277,12 @@ func TestFeedRequests(t *testing.T) {
 	f.follow("POST", "?since=a", `{"since":"b"}`).wantProblem(400, "bad-parameter", "only once")
 	f.follow("GET", "", "", "Accept: text/html").wantProblem(406, "not-acceptable")
 
-	for err, kind := range map[error]*problemKind{
-		feed.ErrBadCursor:   kindCursor,
-		feed.ErrDisabled:    kindNoFeed,
-		feed.ErrUnavailable: kindFeedUnavailable,
+	for err, kind := range map[error]*problem.Kind{
+		feed.ErrBadCursor:   problem.KindCursor,
+		feed.ErrDisabled:    problem.KindNoFeed,
+		feed.ErrUnavailable: problem.KindFeedUnavailable,
 	} {
-		serve(t, (&fakeFeed{openErr: err}).option).follow("GET", "", "").wantProblem(kind.status, kind.slug)
+		serve(t, (&fakeFeed{openErr: err}).option).follow("GET", "", "").wantProblem(kind.Status, kind.Slug)
 	}
 }
 
@@ -428,7 +432,7 @@ func (b *feedBubble) metric(name string) (sum float64) {
 // latency, and ends as soon as the server starts to stop.
 func TestFeedAndServerLifetime(t *testing.T) {
 	admission := admit.New(admit.Options{Requests: 1, Waits: 1})
-	inEveryProtocol(t, Options{Admission: admission, DrainDelay: 10 * time.Second},
+	inEveryProtocol(t, Options{DrainDelay: 10 * time.Second, Node: gate.Node{Admission: admission}},
 		func(t *testing.T, b *feedBubble) {
 			began := time.Now()
 			lines := b.get(testFeed+"?since=now", 200)
@@ -468,14 +472,14 @@ func TestFeedDropsOnlyStalledClients(t *testing.T) {
 		lines := b.get(testFeed+"?since=now", 200)
 		b.stalled.Store(true)
 		b.add(largeBatch())
-		time.Sleep(stallTimeout - time.Second)
+		time.Sleep(wire.StallTimeout - time.Second)
 
 		held := b.metric("starling_http_inflight_bytes") + b.metric("starling_http_inflight_requests")
 		if b.open.Load() != 1 || held != 0 {
 			t.Fatalf("before the timeout, %d streams are open and hold %v", b.open.Load(), held)
 		}
 
-		time.Sleep(stallTimeout + 10*time.Second)
+		time.Sleep(wire.StallTimeout + 10*time.Second)
 		if b.open.Load() != 0 {
 			t.Fatal("the stream of a stalled client is still open")
 		}
@@ -488,7 +492,7 @@ func TestFeedDropsOnlyStalledClients(t *testing.T) {
 		b.add(largeBatch())
 		lines = b.get(testFeed+"?since=now", 200)
 		for n := 0; n < 512<<10; n += eventChunkBytes {
-			time.Sleep(stallTimeout / 3)
+			time.Sleep(wire.StallTimeout / 3)
 			if _, err := lines.Discard(eventChunkBytes); err != nil {
 				t.Fatalf("a slow client was dropped after %d bytes: %v", n, err)
 			}

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -118,7 +119,7 @@ func TestCluster(t *testing.T) {
 	var doc client.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
 	if doc.ID != "c1000000000000000000000000000000" ||
-		doc.MapHash != hexHash(m.Hash()) || doc.Partitions != testPartitions ||
+		doc.MapHash != fmt.Sprintf("%016x", m.Hash()) || doc.Partitions != testPartitions ||
 		doc.Replicas != 3 || doc.Node != "n1" || len(doc.Members) != 5 {
 		t.Fatalf("%+v", doc)
 	}
@@ -158,7 +159,7 @@ func TestClusterTransfers(t *testing.T) {
 		}
 	}}
 
-	f := serve(t, func(o *Options) { o.Diagnostics = d })
+	f := serve(t, func(o *Options) { o.Admin.Diagnostics = d })
 	var doc client.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
 

@@ -1,13 +1,16 @@
 package httpapi
 
-import "net/http"
+import (
+	"net/http"
+
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
+)
 
 // hCluster holds the ID of the node's cluster in a response, and the ID that the client expects in
 // a request. A cluster recognizes only the retries of its own writes, so a client must not retry at
 // another.
 const hCluster = "X-Starling-Cluster"
-
-var kindWrongCluster = &problemKind{421, "wrong-cluster", "The node belongs to another cluster", false}
 
 // clusterHeader caches the value of hCluster, so that a request does not allocate it.
 type clusterHeader struct {
@@ -18,8 +21,8 @@ type clusterHeader struct {
 // withClusterID returns a handler that sets hCluster, and calls next unless the request is meant
 // for another cluster. A node that has not joined a cluster neither checks nor sets the header.
 func (s *Server) withClusterID(next http.Handler) http.Handler {
-	reject := s.public(func(w http.ResponseWriter, _ *http.Request) *problem {
-		return kindWrongCluster.new("This node belongs to cluster " + w.Header().Get(hCluster) +
+	reject := s.Admin.Public(func(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+		return problem.KindWrongCluster.New("This node belongs to cluster " + w.Header().Get(hCluster) +
 			", but the client has been using another cluster. Give each client the endpoints of only one cluster.")
 	})
 
@@ -27,7 +30,7 @@ func (s *Server) withClusterID(next http.Handler) http.Handler {
 		if settings := s.opts.Cluster.Map().Settings; !settings.IsZero() {
 			own := s.clusterHeader.Load()
 			if own == nil || own.id != settings.Cluster {
-				own = &clusterHeader{settings.Cluster, []string{clusterID(settings)}}
+				own = &clusterHeader{settings.Cluster, []string{wire.ClusterID(settings)}}
 				s.clusterHeader.Store(own)
 			}
 

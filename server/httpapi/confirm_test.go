@@ -12,6 +12,7 @@ import (
 
 	"starling/coordinator"
 	"starling/internal/certs"
+	"starling/server/httpapi/internal/problem"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -56,7 +57,7 @@ func TestNormalizedKeyPathChangesNoBucket(t *testing.T) {
 // A PUT of the key ".." arrives at the bucket, and its value can look like bucket properties.
 func TestChangingABucketInUseNeedsConfirmation(t *testing.T) {
 	b := &fakeBuckets{t: t}
-	f, lists := serveLists(t, manyKeys(1), func(o *Options) { o.Buckets = b })
+	f, lists := serveLists(t, manyKeys(1), func(o *Options) { o.Admin.Buckets = b })
 	b.cluster = f.cluster
 	b.declare("declared", bucket.Properties{TTL: time.Hour})
 
@@ -78,13 +79,13 @@ func TestChangingABucketInUseNeedsConfirmation(t *testing.T) {
 // The same request succeeds once the replicas respond, so the error must not blame the request.
 func TestDeclarationIsRetryableIfTheKeysCannotBeListed(t *testing.T) {
 	b := &fakeBuckets{t: t}
-	f, lists := serveLists(t, nil, func(o *Options) { o.Buckets = b })
+	f, lists := serveLists(t, nil, func(o *Options) { o.Admin.Buckets = b })
 	b.cluster = f.cluster
 	lists.onList = func(context.Context, int) error {
 		return &coordinator.QuorumError{Op: "list", Required: 2, Received: 1}
 	}
 
-	f.do("PUT", "/v1/buckets/b", `{"ttl":"1s"}`).wantProblem(503, kindQuorum.slug, "Try again", "?confirm=b")
+	f.do("PUT", "/v1/buckets/b", `{"ttl":"1s"}`).wantProblem(503, problem.KindQuorum.Slug, "Try again", "?confirm=b")
 	if b.changes != 0 {
 		t.Errorf("the failed declaration made %d changes", b.changes)
 	}
@@ -111,7 +112,7 @@ func TestEveryDestructiveRouteNeedsConfirmation(t *testing.T) {
 		"PUT /v1/trace/{name}":                     "it traces one request",
 	}
 
-	s := secure(t, certs.Require, func(o *Options) { o.Buckets = &fakeBuckets{t: t} })
+	s := secure(t, certs.Require, func(o *Options) { o.Admin.Buckets = &fakeBuckets{t: t} })
 	root := s.user("root", time.Hour, "admin")
 	paths := openapi(t).Paths.Map()
 	for _, route := range slices.Sorted(maps.Keys(paths)) {

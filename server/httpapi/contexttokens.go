@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	"starling/coordinator"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -43,7 +45,7 @@ type openedToken struct {
 // was dropped after the token was issued, it returns an empty context, because the versions that
 // the token refers to no longer exist. If the token is from an incarnation that this node has not
 // received yet, it returns [replica.ErrGone].
-func (q *keyRequest) openToken(o op, key, token string) (opened openedToken, _ error) {
+func (q *keyRequest) openToken(o op.Kind, key, token string) (opened openedToken, _ error) {
 	stored := q.bucket
 	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
 		stored, token = q.bucket+incarnationMark+strings.Replace(incarnation, "-", "!", 1), sealed
@@ -57,7 +59,7 @@ func (q *keyRequest) openToken(o op, key, token string) (opened openedToken, _ e
 	case err != nil:
 		return opened, err
 	case stored == q.stored:
-	case stored == q.bucket && !o.isWrite() && q.cluster.Buckets.IsClosed(stored):
+	case stored == q.bucket && !o.IsWrite() && q.cluster.Buckets.IsClosed(stored):
 		// If this node has missed the purge of the bucket's record, the name has started over and
 		// the token may be new. A write needs no context yet, because it waits for the purge.
 	case q.cluster.Buckets.IsAhead(stored):
@@ -81,11 +83,11 @@ func (q *keyRequest) openToken(o op, key, token string) (opened openedToken, _ e
 
 // missedDropProblem rejects a request whose context proves that this node has missed a drop. A read
 // would return dropped values instead of the client's own writes, and a write would be discarded.
-func (s *Server) missedDropProblem(q *keyRequest, o op) *problem {
-	if o.isWrite() {
-		return s.problemOf(replica.ErrGone, true, q.cluster)
+func (s *Server) missedDropProblem(q *keyRequest, o op.Kind) *problem.Problem {
+	if o.IsWrite() {
+		return s.gate.ProblemOf(replica.ErrGone, true)
 	}
-	return s.problemOf(coordinator.ErrNotVisible, false, q.cluster)
+	return s.gate.ProblemOf(coordinator.ErrNotVisible, false)
 }
 
 // incarnationMark separates a bucket's name from its incarnation in a stored name. In a token, it

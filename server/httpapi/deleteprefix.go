@@ -14,6 +14,10 @@ import (
 	"starling/coordinator/admit"
 	"starling/coordinator/listing"
 	"starling/internal/words"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 )
 
@@ -34,12 +38,12 @@ type prefixDelete struct {
 // deleteKeys handles a DELETE request for a bucket's keys.
 func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 	var d prefixDelete
-	admit := func(q *keyRequest) *problem {
+	admit := func(q *keyRequest) *problem.Problem {
 		d.keyRequest = q
 		return s.admitPrefixDelete(&d)
 	}
 
-	execute := func(*keyRequest) *problem {
+	execute := func(*keyRequest) *problem.Problem {
 		p := s.deletePages(&d)
 		s.auditPrefixDelete(&d, p)
 		if p != nil && d.cursor == d.want.span.After {
@@ -50,21 +54,21 @@ func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 		}
 
 		d.Header().Set(hCoordinator, s.opts.Name)
-		return respondNoStore(&d, d.result)
+		return wire.RespondNoStore(&d, d.result)
 	}
-	s.valueHandler(opDeletePrefix, admit, execute)(w, r)
+	s.valueHandler(op.DeletePrefix, admit, execute)(w, r)
 }
 
 // admitPrefixDelete authorizes and validates a delete by prefix, and assigns it to its tenant.
-func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
-	if d.bucket, p = parseBucketPath(d.r.URL, "/v1/buckets/", "/keys"); p != nil {
+func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem.Problem) {
+	if d.bucket, p = wire.ParseBucketPath(d.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
 	}
-	if p = authProblem(s.opts.Guard.CheckBucket(&d.caller, d.bucket)); p != nil {
+	if p = gate.AuthProblem(s.opts.Guard.CheckBucket(&d.caller, d.bucket)); p != nil {
 		return p
 	}
 	if s.opts.Cluster.View() == nil {
-		return s.notReady(d.op)
+		return s.gate.NotReady(d.op)
 	}
 
 	s.resolveBucket(d.keyRequest)
@@ -75,13 +79,13 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 	allowReadBeforeWrite(&d.params.consistency)
 	if !d.want.dryRun {
 		record := s.opts.Cluster.Map().Buckets.Find(d.bucket)
-		reason := "Deleting keys by prefix cannot be undone" + ifLinked(record, "also deletes them at")
-		if p = cmp.Or(d.checkWritable(d.op), checkConfirm(d.r, d.bucket, reason)); p != nil {
+		reason := "Deleting keys by prefix cannot be undone" + wire.IfLinked(record, "also deletes them at")
+		if p = cmp.Or(d.checkWritable(d.op), wire.CheckConfirm(d.r, d.bucket, reason)); p != nil {
 			return p
 		}
 	}
 	if d.want.prefix == "" {
-		return badParameter("prefix", fmt.Sprintf(
+		return problem.BadParameter("prefix", fmt.Sprintf(
 			"The parameter prefix is required and must not be empty. To delete all keys, drop the bucket with DELETE "+
 				"/v1/buckets/%[1]s?confirm=%[1]s. Nothing was deleted.",
 			d.bucket))
@@ -89,9 +93,9 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 
 	// Such a bound would exclude either no key or all keys, and the caller can have meant neither.
 	if after := d.want.span.After; after != "" && !strings.HasPrefix(after, d.want.prefix) {
-		return badParameter("after", fmt.Sprintf(
+		return problem.BadParameter("after", fmt.Sprintf(
 			"The parameter after is a whole key, so it must start with the prefix %q. Nothing was deleted.",
-			truncate(d.want.prefix)))
+			problem.Truncate(d.want.prefix)))
 	}
 
 	// Unlike a listing, the request is not narrowed to the caller's grants. Otherwise it would
@@ -103,20 +107,20 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 
 	for _, name := range [...]string{hContext, hIdempotencyKey, hIfMatch, hIfNoneMatch} {
 		if _, ok := d.r.Header[name]; ok {
-			return badHeader(name,
+			return problem.BadHeader(name,
 				name+" applies to a single key and cannot be used to delete keys by prefix. Nothing was deleted.")
 		}
 	}
 
 	if d.hasBody() {
-		return kindBody.new("A DELETE request must not have a body.")
+		return problem.KindBody.New("A DELETE request must not have a body.")
 	}
 	return s.enter(d.keyRequest)
 }
 
 // deletePages deletes pages of keys until the listing ends, an error occurs, the node is stopping
 // or the deadline is near.
-func (s *Server) deletePages(d *prefixDelete) *problem {
+func (s *Server) deletePages(d *prefixDelete) *problem.Problem {
 	d.deadline = time.Now().Add(d.params.timeout)
 	d.cursor = d.want.span.After
 	d.result = client.DeletedKeysDocument{Bucket: d.bucket, DryRun: d.want.dryRun}
@@ -129,7 +133,7 @@ func (s *Server) deletePages(d *prefixDelete) *problem {
 		// If the deadline interrupted a page, the outcome of its deletes would be unknown. Start
 		// the next page only if it is very likely to finish in time.
 		slowest = max(slowest, time.Since(start))
-		if d.result.Complete || s.stopping.Load() || time.Until(d.deadline) < 2*slowest {
+		if d.result.Complete || s.conns.Stopping().Err() != nil || time.Until(d.deadline) < 2*slowest {
 			return nil
 		}
 	}
@@ -137,7 +141,7 @@ func (s *Server) deletePages(d *prefixDelete) *problem {
 
 // deletePage lists the next page of keys, deletes them unless this is a dry run, and advances the
 // cursor.
-func (s *Server) deletePage(d *prefixDelete) *problem {
+func (s *Server) deletePage(d *prefixDelete) *problem.Problem {
 	d.useRemainingTime()
 	page, release, p := s.fetchPage(&d.listRequest, d.cursor, listing.MaxLimit)
 	if p != nil {
@@ -174,7 +178,7 @@ func (s *Server) deletePage(d *prefixDelete) *problem {
 // deleteListed deletes the given keys, which are sorted, in one batch. It advances the cursor up to
 // the first key whose delete failed, and returns that failure. The keys in unconfirmed are not
 // counted, because they already read as deleted.
-func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (failure *problem) {
+func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (failure *problem.Problem) {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -186,9 +190,9 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 
 	requests := make([]coordinator.BatchOp, len(keys))
 	for i, key := range keys {
-		write, err := s.buildWrite(d.r.Context(), d.keyRequest, &writeRequest{keyOp: &keyOp{op: opDelete, key: key}})
+		write, err := s.buildWrite(d.r.Context(), d.keyRequest, &writeRequest{keyOp: &keyOp{op: op.Delete, key: key}})
 		if err != nil {
-			return s.problemOf(err, true, d.cluster)
+			return s.gate.ProblemOf(err, true)
 		}
 
 		write.Consistency.Strict = write.Consistency.Strict || isStrict
@@ -226,18 +230,18 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 }
 
 // prefixDeleteFailure returns the problem for a delete by prefix that failed with err at key.
-func (s *Server) prefixDeleteFailure(d *prefixDelete, key string, err error) *problem {
-	p := s.problemOf(err, true, d.cluster)
+func (s *Server) prefixDeleteFailure(d *prefixDelete, key string, err error) *problem.Problem {
+	p := s.gate.ProblemOf(err, true)
 	maybeApplied := true
-	p.detail = strings.TrimSuffix(
-		strings.TrimSuffix(p.detail, writeOutcomeText(true, true)), writeOutcomeText(true, false),
+	p.Detail = strings.TrimSuffix(
+		strings.TrimSuffix(p.Detail, problem.WriteOutcomeText(true, true)), problem.WriteOutcomeText(true, false),
 	)
 
-	p.detail = fmt.Sprintf(
+	p.Detail = fmt.Sprintf(
 		"Failed to delete the key %q. %s Some keys may have been deleted. Repeat the request to delete the rest.",
-		truncate(key), p.detail)
+		problem.Truncate(key), p.Detail)
 
-	p.maybeApplied = &maybeApplied
+	p.MaybeApplied = &maybeApplied
 	return p
 }
 
@@ -249,14 +253,14 @@ func (d *prefixDelete) useRemainingTime() {
 
 // auditPrefixDelete records the outcome in the audit log. It omits the prefix, because the log must
 // not contain keys: the prefix often identifies the person whose data is being erased.
-func (s *Server) auditPrefixDelete(d *prefixDelete, p *problem) {
+func (s *Server) auditPrefixDelete(d *prefixDelete, p *problem.Problem) {
 	if d.want.dryRun {
 		return
 	}
 
 	failure := ""
 	if p != nil {
-		failure = p.kind.slug
+		failure = p.Kind.Slug
 	}
 
 	s.opts.Guard.AuditAction(&d.caller,

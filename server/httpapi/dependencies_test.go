@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http/httptest"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,6 +19,8 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/server/backup"
+	"starling/server/httpapi/admin"
+	"starling/server/httpapi/gate"
 	"starling/server/link"
 	"starling/store/bucket"
 	"starling/store/object"
@@ -27,18 +31,19 @@ func withDependencies(t testing.TB, o Options) Options {
 	var idle idleNode
 	o.Batches = cmp.Or[Batches](o.Batches, &memoryKV{objects: map[string]object.Object{}, now: time.Now})
 	o.Feeds = cmp.Or[Feeds](o.Feeds, &fakeFeed{openErr: errIdle})
-	o.Lists = cmp.Or[Lists](o.Lists, &memoryLists{})
-	o.Census = cmp.Or[Census](o.Census, namedCensus{})
-	o.Buckets = cmp.Or[Buckets](o.Buckets, idle)
-	o.Diagnostics = cmp.Or[Diagnostics](o.Diagnostics, idle)
-	o.Hints = cmp.Or[Hints](o.Hints, &fakeHints{})
-	o.Convergence = cmp.Or[Convergence](o.Convergence, idle)
-	o.Scrubs = cmp.Or[Scrubs](o.Scrubs, &fakeScrubs{})
-	o.Topology = cmp.Or[Topology](o.Topology, idle)
-	o.Host = cmp.Or[Host](o.Host, &fakeHost{})
-	o.Observer = cmp.Or[Observer](o.Observer, idle)
-	o.TransferLimit = cmp.Or[TransferLimit](o.TransferLimit, &fakeTransferLimit{rate: 1 << 20, setting: 1 << 20})
-	o.Relay = cmp.Or[Relay](o.Relay, idle)
+	o.Lists = cmp.Or[gate.Lists](o.Lists, &memoryLists{})
+	o.Admin.Census = cmp.Or[admin.Census](o.Admin.Census, namedCensus{})
+	o.Admin.Buckets = cmp.Or[admin.Buckets](o.Admin.Buckets, idle)
+	o.Admin.Diagnostics = cmp.Or[admin.Diagnostics](o.Admin.Diagnostics, idle)
+	o.Admin.Hints = cmp.Or[admin.Hints](o.Admin.Hints, &fakeHints{})
+	o.Admin.Convergence = cmp.Or[admin.Convergence](o.Admin.Convergence, idle)
+	o.Admin.Scrubs = cmp.Or[admin.Scrubs](o.Admin.Scrubs, &fakeScrubs{})
+	o.Admin.Topology = cmp.Or[admin.Topology](o.Admin.Topology, idle)
+	o.Admin.Host = cmp.Or[admin.Host](o.Admin.Host, &fakeHost{})
+	o.Admin.Observer = cmp.Or[admin.Observer](o.Admin.Observer, idle)
+	o.Admin.TransferLimit = cmp.Or[admin.TransferLimit](o.Admin.TransferLimit,
+		&fakeTransferLimit{rate: 1 << 20, setting: 1 << 20})
+	o.Admin.Relay = cmp.Or[admin.Relay](o.Admin.Relay, idle)
 
 	// The remaining dependencies are concrete types. They run on a separate cluster with one node.
 	c := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4})
@@ -48,7 +53,7 @@ func withDependencies(t testing.TB, o Options) Options {
 		_, o.Watcher = startWatcher(t, c)
 	}
 
-	o.Links = link.New(link.Options{
+	o.Admin.Links = link.New(link.Options{
 		Replica:    node.Replica,
 		Cluster:    idle,
 		Peers:      node.Peers,
@@ -58,7 +63,7 @@ func withDependencies(t testing.TB, o Options) Options {
 		Logger:     slog.New(slog.DiscardHandler),
 	})
 
-	o.Backups = backup.New(backup.Options{
+	o.Admin.Backups = backup.New(backup.Options{
 		Replica:    node.Replica,
 		Peers:      node.Peers,
 		Membership: idle,
@@ -107,7 +112,7 @@ func (idleNode) Repair(
 
 func (idleNode) RepairStatuses(context.Context) map[ring.NodeID]antientropy.RepairStatus { return nil }
 
-func (idleNode) Change(context.Context, ChangeRequest) error { return errIdle }
+func (idleNode) Change(context.Context, admin.ChangeRequest) error { return errIdle }
 
 func (idleNode) Plan(context.Context, topology.Change) (topology.Plan, error) {
 	return topology.Plan{}, errIdle
@@ -117,7 +122,35 @@ func (idleNode) SafeToStop(context.Context, ring.NodeID) (topology.Safety, []cli
 	return topology.Safety{}, nil, errIdle
 }
 
-func (idleNode) Health(context.Context) (client.Health, error) { return client.Health{}, errIdle }
+func (idleNode) Health(ctx context.Context) (client.Health, error) {
+	if hold, ok := ctx.Value(holdKey{}).(func()); ok {
+		hold()
+	}
+	return client.Health{}, errIdle
+}
+
+type holdKey struct{}
+
+// holdFanOuts occupies every slot for requests that query other members, until release is called.
+func (f *fixture) holdFanOuts() (release func()) {
+	entered, leave := make(chan struct{}), make(chan struct{})
+	ctx := context.WithValue(f.t.Context(), holdKey{}, func() {
+		entered <- struct{}{}
+		<-leave
+	})
+
+	var requests sync.WaitGroup
+	for range maxFanOuts {
+		r := httptest.NewRequestWithContext(ctx, "GET", "/v1/health", nil)
+		requests.Go(func() { f.server.Handler().ServeHTTP(httptest.NewRecorder(), r) })
+		<-entered
+	}
+
+	return func() {
+		close(leave)
+		requests.Wait()
+	}
+}
 
 func (idleNode) History() client.History {
 	none := []*float64{}
@@ -131,6 +164,6 @@ func (idleNode) Events() client.Events { return client.Events{Events: []client.E
 
 func (idleNode) RecordAction(string) {}
 
-func (idleNode) Relay(context.Context, ring.NodeID, RelayRequest) (RelayResponse, error) {
-	return RelayResponse{}, errIdle
+func (idleNode) Relay(context.Context, ring.NodeID, admin.RelayRequest) (admin.RelayResponse, error) {
+	return admin.RelayResponse{}, errIdle
 }

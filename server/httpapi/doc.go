@@ -3,6 +3,9 @@
 // /openapi.yaml, describes every route, parameter, header and status. The tests validate all of
 // their requests and responses against it.
 //
+// This package serves the requests for keys, and package [admin] all others. Both receive them
+// through packages [conns] and [gate].
+//
 // # Guarantees
 //
 //   - Every request receives a response. Invalid input is never ignored: it results in a 400 that
@@ -18,13 +21,11 @@
 //
 // # Requirements
 //
-//   - [Lists], [Feeds] and [FeedStream] must return when the context is done.
+//   - [gate.Lists], [Feeds] and [FeedStream] must return when the context is done.
 //   - [KV] must respect the context's deadline and must not modify the key or the value. This
 //     package never accesses a value after passing it to the KV, because the store may retain the
 //     slice.
-//   - [Diagnostics], [Hints], [Convergence] and [Topology] must return by the context's deadline.
-//     Methods without a context, including all methods of [TransferLimit], must not block.
-//   - The Map and View methods of [Cluster] must be cheap, because they are called for every
+//   - The Map and View methods of [gate.Cluster] must be cheap, because they are called for every
 //     request.
 //
 // # Invariants
@@ -46,18 +47,14 @@
 //  7. The values of in-flight requests, including large responses, use at most max_inflight_bytes
 //     plus its reserve or the size of one response. An evicted request stops counting at most
 //     resetTime before it ends.
-//  8. Metric label values come from fixed sets, never from a request.
-//  9. A membership change is submitted once, and only after it has been planned successfully. A
-//     change that has already been made is reported as successful and is not submitted again.
-//     Cross-origin requests cannot change the membership.
-//  10. The KV identifies buckets by their stored names, and clients by their declared names. The
+//  8. The KV identifies buckets by their stored names, and clients by their declared names. The
 //     name is translated using the cluster map when a request is admitted, and again if the KV
 //     reports that the bucket was dropped. A context token is bound to the stored name, so a token
 //     from a dropped bucket supersedes nothing in the next incarnation.
-//  11. A waiting request has a place in a pool instead of a request slot, and holds no value. It
+//  9. A waiting request has a place in a pool instead of a request slot, and holds no value. It
 //     reports that the key is unchanged only after a read that began after the request arrived. Its
 //     permissions are checked again after the last read.
-//  12. A change feed has a place in both pools, and holds no share of max_inflight_bytes or of the
+//  10. A change feed has a place in both pools, and holds no share of max_inflight_bytes or of the
 //     window. Its permissions are checked after each batch has been read and before any of
 //     it is sent. A checkpoint is written only after every event that it covers has been written.
 //

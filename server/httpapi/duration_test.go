@@ -3,6 +3,8 @@ package httpapi
 import (
 	"testing"
 	"time"
+
+	"starling/server/httpapi/internal/wire"
 )
 
 func TestDurationsAcceptDays(t *testing.T) {
@@ -13,7 +15,7 @@ func TestDurationsAcceptDays(t *testing.T) {
 		t.Helper()
 		a := f.do("GET", path, "")
 		a.want(200)
-		if got, want := a.header.Get(hExpires), timeOf(now.Add(ttl).UnixMilli()).String(); got != want {
+		if got, want := a.header.Get(hExpires), wire.TimeOf(now.Add(ttl).UnixMilli()).String(); got != want {
 			t.Errorf("%s expires at %s, want %s", path, got, want)
 		}
 	}
@@ -29,9 +31,5 @@ func TestDurationsAcceptDays(t *testing.T) {
 	op := opDocument{TTL: new("7d")}
 	if r, p := op.expiryRequest(); p != nil || r.ttl != 7*day {
 		t.Errorf("batch operation with ttl 7d: got %v, %v", r.ttl, p)
-	}
-
-	if ttl, err := parseBucketTTL([]byte(`"90d"`)); err != nil || ttl != 90*day {
-		t.Errorf("bucket with ttl 90d: got %v, %v", ttl, err)
 	}
 }

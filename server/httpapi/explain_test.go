@@ -13,7 +13,7 @@ import (
 	"starling/coordinator/breaker"
 	"starling/internal/rpc"
 	"starling/ring"
-	"starling/store"
+	"starling/server/httpapi/internal/problem"
 	"starling/store/datatype"
 	"starling/store/version"
 )
@@ -112,7 +112,7 @@ func TestExplain(t *testing.T) {
 		},
 	}
 
-	f := serve(t, func(o *Options) { o.Diagnostics = d })
+	f := serve(t, func(o *Options) { o.Admin.Diagnostics = d })
 	for path, key := range map[string]string{"a/b": "a/b", "a%2Fb": "a/b", "a%252Fb": "a%2Fb", "../%00": "../\x00"} {
 		f.do("GET", "/v1/explain/b/"+path, "").want(200)
 		if asked != [2]string{"b", key} {
@@ -185,67 +185,6 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-func TestSummarize(t *testing.T) {
-	owner := coordinator.RoleOwner
-	pending := coordinator.RolePending
-	fallback := coordinator.RoleFallback
-	outgoing := coordinator.RoleOutgoing
-	deleted, expired, siblings := version2, version2, version2
-	deleted.Siblings = []coordinator.SiblingInfo{{Dot: version.Dot{Actor: 1, Seq: 1}, Tombstone: true}}
-	expired.Siblings = []coordinator.SiblingInfo{{Dot: version.Dot{Actor: 1, Seq: 1}, Tombstone: true, ExpiresMS: 1}}
-	siblings.Siblings = append(siblings.Siblings, versionB.Siblings...)
-	nothing := coordinator.ObjectInfo{}
-
-	for want, replicas := range map[string][]coordinator.ExplainedReplica{
-		"3 of 3 owners hold the same version": {
-			node(1, owner, version2), node(2, owner, version2), node(3, owner, version2), node(4, fallback, nothing),
-		},
-		"1 of 2 owners holds the same version; n2 cannot read its replica": {
-			node(1, owner, version2), {Node: nodeID(2), Role: owner, Err: store.ErrCorrupt},
-		},
-		"3 of 3 owners hold no version": {
-			node(1, owner, nothing), node(2, owner, nothing), node(3, owner, nothing),
-		},
-		"1 of 1 owners holds the same version, a delete": {
-			node(1, owner, deleted),
-		},
-		"1 of 1 owners holds the same version, expired": {
-			node(1, owner, expired),
-		},
-		"2 of 2 owners hold the same version, " +
-			"with 2 siblings": {node(1, owner, siblings), node(2, owner, siblings)},
-		"2 of 3 owners hold the same version; n4 did not respond; n5 holds a hint for n4": {
-			node(1, owner, version2),
-			silent(4, owner),
-			node(3, owner, version2),
-			node(5, fallback, nothing, hintFor(4, version2)),
-		},
-		"2 of 3 owners hold the same version; n4 did not respond; n1, n5 hold a hint for n4": {
-			node(1, owner, version2, hintFor(4, version1)),
-			silent(4, owner),
-			node(3, owner, version2),
-			node(5, fallback, nothing, hintFor(4, version2)),
-		},
-		"1 of 3 owners holds version 0000000000000022; n1 holds an older version; " +
-			"n3 did not respond": {node(1, owner, version1), node(2, owner, version2), silent(3, owner)},
-		"2 of 3 owners hold version 0000000000000022; n1 holds no version": {
-			node(1, owner, nothing), node(2, owner, version2), node(3, owner, version2),
-		},
-		"1 of 2 owners holds version 0000000000000022; " +
-			"n2 holds a concurrent version": {node(1, owner, version2), node(2, owner, versionB)},
-		"none of 2 owners responded; n1 did not respond; n2 did not respond; " +
-			"n5 holds a hint for n1": {
-			silent(1, owner), silent(2, owner), node(5, fallback, nothing, hintFor(1, version1)),
-		},
-		"1 of 1 owners holds the same version; pending n2 did not respond; outgoing n3 holds an older version": {
-			node(1, owner, version2), silent(2, pending), node(3, outgoing, version1), silent(4, fallback)},
-	} {
-		if got := summarize(&coordinator.Explanation{Replicas: replicas}, datatype.Siblings, testMap()); got != want {
-			t.Errorf("got  %s\nwant %s", got, want)
-		}
-	}
-}
-
 // A bucket that resolves conflicts stores several values too, but has no siblings.
 func TestSummarizeByMode(t *testing.T) {
 	values := []coordinator.SiblingInfo{{ModifiedMS: 1}, {ModifiedMS: 2}, {ModifiedMS: 3}}
@@ -270,7 +209,7 @@ func TestSummarizeByMode(t *testing.T) {
 		}}
 
 		var doc client.Explanation
-		serveMode(t, tt.mode, func(o *Options) { o.Diagnostics = d }).do("GET", "/v1/explain/b/k", "").want(200).
+		serveMode(t, tt.mode, func(o *Options) { o.Admin.Diagnostics = d }).do("GET", "/v1/explain/b/k", "").want(200).
 			decode(&doc)
 		if !strings.HasSuffix(doc.Summary, tt.want) {
 			t.Errorf("%s: %q does not end in %q", tt.mode, doc.Summary, tt.want)
@@ -295,7 +234,7 @@ func TestExplainErrors(t *testing.T) {
 		},
 	}
 
-	f := serve(t, func(o *Options) { o.Diagnostics = d })
+	f := serve(t, func(o *Options) { o.Admin.Diagnostics = d })
 	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready")
 	f.do("GET", "/v1/explain/b*/k", "").wantProblem(400, "bad-bucket")
 	f.do("GET", "/v1/explain/b/k?timeout=1s", "").wantProblem(400, "bad-parameter")
@@ -350,7 +289,7 @@ func TestClusterHealth(t *testing.T) {
 		},
 	}
 
-	f := serve(t, func(o *Options) { o.Diagnostics = d })
+	f := serve(t, func(o *Options) { o.Admin.Diagnostics = d })
 	var doc struct {
 		Members []map[string]any `json:"members"`
 	}
@@ -386,7 +325,7 @@ func TestClusterHealth(t *testing.T) {
 func TestReplaceNodeIDs(t *testing.T) {
 	m := testMap()
 	text := fmt.Sprintf("%s and %s, x%s", nodeID(3), nodeID(9), nodeID(3))
-	if got, want := replaceNodeIDs(m, text), fmt.Sprintf("n3 and %s, x%s", nodeID(9), nodeID(3)); got != want {
+	if got, want := problem.ReplaceNodeIDs(m, text), fmt.Sprintf("n3 and %s, x%s", nodeID(9), nodeID(3)); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 

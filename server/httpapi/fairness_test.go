@@ -10,6 +10,7 @@ import (
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/certs"
+	"starling/server/httpapi/gate"
 )
 
 func TestAnotherUserOrBucketIsServedAtTheRequestLimit(t *testing.T) {
@@ -36,7 +37,7 @@ func TestExplanationsCountTowardsTheShareOfTheirBucket(t *testing.T) {
 		owner := node(1, coordinator.RoleOwner, version1)
 		return coordinator.Explanation{Replicas: []coordinator.ExplainedReplica{owner}}, nil
 	}}
-	f := serve(t, func(o *Options) { o.Diagnostics, o.Admission = d, limits(slots, 0) })
+	f := serve(t, func(o *Options) { o.Admin.Diagnostics, o.Admission = d, limits(slots, 0) })
 
 	for range slots {
 		ticket := f.server.opts.Admission.Ticket(admit.Tenant{Bucket: "b"})
@@ -94,7 +95,8 @@ func TestEvictedWaitEndsAsUnchanged(t *testing.T) {
 }
 
 func TestEvictedFeedEndsWithAnError(t *testing.T) {
-	inEveryProtocol(t, Options{Admission: admit.New(admit.Options{Feeds: 2})}, func(t *testing.T, b *feedBubble) {
+	o := Options{Node: gate.Node{Admission: admit.New(admit.Options{Feeds: 2})}}
+	inEveryProtocol(t, o, func(t *testing.T, b *feedBubble) {
 		b.get(testFeed+"?since=now", 200)
 		newest := b.get(testFeed+"?since=now", 200)
 

@@ -15,6 +15,8 @@ import (
 
 	"starling/client"
 	"starling/ring"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -49,7 +51,7 @@ func FuzzKeyPath(f *testing.F) {
 			t.Fatalf("%q: %v", raw, err)
 		}
 
-		bucket, got, p := parseKeyPath(req.URL, "/v1/buckets/", "/keys/")
+		bucket, got, p := wire.ParseKeyPath(req.URL, "/v1/buckets/", "/keys/")
 		if p != nil || bucket != "b" || got != key {
 			t.Fatalf("%q: bucket %q, key %q, want %q; %+v", raw, bucket, got, key, p)
 		}
@@ -97,7 +99,7 @@ func FuzzRequest(f *testing.F) {
 		f.Fatal(err)
 	}
 
-	base := withDependencies(f, Options{Self: nodeID(1), Logger: slog.New(slog.DiscardHandler)})
+	base := withDependencies(f, Options{Node: gate.Node{Self: nodeID(1), Logger: slog.New(slog.DiscardHandler)}})
 	f.Fuzz(func(t *testing.T, method, target, name, value, body string) {
 		modeOf := func(name string) datatype.Mode { return m.Buckets.Find(name).Properties.Mode }
 		kv := &memoryKV{objects: map[string]object.Object{}, now: time.Now, modeOf: modeOf}
@@ -107,9 +109,9 @@ func FuzzRequest(f *testing.F) {
 		o := base
 		o.KV, o.Batches = kv, kv
 		o.Cluster = cluster
-		o.Topology = top
-		o.TransferLimit = limit
-		o.Buckets = &fakeBuckets{t: t, cluster: cluster}
+		o.Admin.Topology = top
+		o.Admin.TransferLimit = limit
+		o.Admin.Buckets = &fakeBuckets{t: t, cluster: cluster}
 		o.Lists = &memoryLists{objects: manyKeys(3), pageSize: 2}
 
 		s, err := New(o)

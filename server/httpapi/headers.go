@@ -10,6 +10,9 @@ import (
 	"unicode/utf8"
 
 	"starling/client"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/object"
 )
 
@@ -21,7 +24,6 @@ const (
 	hDot            = "X-Starling-Dot"
 	hMetaPrefix     = "X-Starling-Meta-"
 	hExpires        = "Starling-Expires-At"
-	hFence          = "Starling-Fence"
 	hPartialRead    = "Starling-Partial-Read"
 	hIfMatch        = "If-Match"
 	hIfNoneMatch    = "If-None-Match"
@@ -39,27 +41,16 @@ const (
 	maxIdempotencyAge = 24 * time.Hour
 )
 
-// Content types.
-const (
-	defaultContentType = "application/octet-stream"
-	jsonType           = "application/json"
-)
-
 // Constant header values. The slices are shared by all responses and must not be modified.
 var (
-	noSniff = []string{"nosniff"}
-	sandbox = []string{"default-src 'none'; sandbox"} // Stored values are untrusted and must not run in a browser.
-	// Caches must revalidate an eventually consistent response before reusing it.
-	noCache    = []string{"no-cache"}
-	noStore    = []string{"no-store"}
+	sandbox    = []string{"default-src 'none'; sandbox"} // Stored values are untrusted and must not run in a browser.
 	varyAccept = []string{"Accept"}
 
-	closeConnection = []string{"close"}
-	returnMinimal   = []string{"return=minimal"}
+	returnMinimal = []string{"return=minimal"}
 )
 
 // singleHeader returns the value of a header that must not be repeated, or "" if it is absent.
-func singleHeader(h http.Header, name string) (string, *problem) {
+func singleHeader(h http.Header, name string) (string, *problem.Problem) {
 	values := h[name]
 	switch len(values) {
 	case 0:
@@ -67,29 +58,29 @@ func singleHeader(h http.Header, name string) (string, *problem) {
 	case 1:
 		return values[0], nil
 	default:
-		return "", badHeader(name, name+" appears more than once.")
+		return "", problem.BadHeader(name, name+" appears more than once.")
 	}
 }
 
 // rejectUnsupportedHeaders rejects standard headers that change the meaning of a request but that
 // Starling does not support. Ignoring them would silently do something other than the client
 // intended.
-func rejectUnsupportedHeaders(h http.Header, o op) *problem {
+func rejectUnsupportedHeaders(h http.Header, o op.Kind) *problem.Problem {
 	if _, ok := h["If-Unmodified-Since"]; ok {
-		return badHeader("If-Unmodified-Since",
+		return problem.BadHeader("If-Unmodified-Since",
 			"If-Unmodified-Since is not supported, because writes are not ordered by time. "+
 				"Use If-Match in a bucket with conflicts=linearizable.")
 	}
-	if o != opPut && o != opPatch {
+	if o != op.Put && o != op.Patch {
 		return nil
 	}
 	if _, ok := h["Content-Range"]; ok {
-		return badHeader("Content-Range", "Content-Range is not supported. Write the whole value.")
+		return problem.BadHeader("Content-Range", "Content-Range is not supported. Write the whole value.")
 	}
 
 	for _, v := range h["Content-Encoding"] {
 		if !strings.EqualFold(v, "identity") {
-			return badHeader("Content-Encoding",
+			return problem.BadHeader("Content-Encoding",
 				"Content-Encoding is not supported, because it is not stored with the value. "+
 					"Omit the header and indicate the encoding in Content-Type.")
 		}
@@ -99,20 +90,20 @@ func rejectUnsupportedHeaders(h http.Header, o op) *problem {
 }
 
 // contentType validates and returns the content type to store with a value.
-func contentType(h http.Header) (string, *problem) {
+func contentType(h http.Header) (string, *problem.Problem) {
 	v, p := singleHeader(h, "Content-Type")
 	switch {
 	case p != nil:
 		return "", p
 	case v == "":
-		return defaultContentType, nil
+		return wire.DefaultContentType, nil
 	case len(v) > client.MaxContentTypeBytes:
-		return "", badHeader("Content-Type",
+		return "", problem.BadHeader("Content-Type",
 			fmt.Sprintf("Content-Type has %d bytes, but the limit is %d.", len(v), client.MaxContentTypeBytes))
 	case !isMediaType(v) || !utf8.ValidString(v):
-		return "", badHeader("Content-Type",
+		return "", problem.BadHeader("Content-Type",
 			fmt.Sprintf("Content-Type %q is not a valid media type, such as text/plain; charset=utf-8.",
-				truncate(v)))
+				problem.Truncate(v)))
 	}
 
 	return v, nil
@@ -138,7 +129,7 @@ func isToken(s string) bool {
 }
 
 // metaFields returns the X-Starling-Meta-* headers as fields with lower-case names, sorted by name.
-func metaFields(h http.Header) ([]object.Field, *problem) {
+func metaFields(h http.Header) ([]object.Field, *problem.Problem) {
 	var fields []object.Field
 	total := 0
 	for name, values := range h {
@@ -146,17 +137,17 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 			continue
 		}
 		if len(values) != 1 {
-			return nil, badHeader(truncate(name), truncate(name)+" appears more than once.")
+			return nil, problem.BadHeader(problem.Truncate(name), problem.Truncate(name)+" appears more than once.")
 		}
 
 		f := object.Field{Name: strings.ToLower(name[len(hMetaPrefix):]), Value: values[0]}
 		if f.Name == "" || len(f.Name) > client.MaxMetaNameBytes {
-			return nil, badHeader(truncate(name),
+			return nil, problem.BadHeader(problem.Truncate(name),
 				fmt.Sprintf("The name after %s must have 1 to %d bytes.",
 					hMetaPrefix, client.MaxMetaNameBytes))
 		}
 		if !utf8.ValidString(f.Value) {
-			return nil, badHeader(name, name+" is not valid UTF-8.")
+			return nil, problem.BadHeader(name, name+" is not valid UTF-8.")
 		}
 
 		fields = append(fields, f)
@@ -164,11 +155,12 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 	}
 
 	if len(fields) > client.MaxMetaFields {
-		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The request has %d %s* headers, but the limit is %d.",
+		return nil, problem.BadHeader(hMetaPrefix+"*", fmt.Sprintf(
+			"The request has %d %s* headers, but the limit is %d.",
 			len(fields), hMetaPrefix, client.MaxMetaFields))
 	}
 	if total > client.MaxMetaBytes {
-		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf(
+		return nil, problem.BadHeader(hMetaPrefix+"*", fmt.Sprintf(
 			"The names and values of the %s* headers total %d bytes, but the limit is %d.",
 			hMetaPrefix, total, client.MaxMetaBytes))
 	}
@@ -178,10 +170,10 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 }
 
 // idempotencyKey validates and returns the Idempotency-Key header, or "" if it is absent.
-func idempotencyKey(h http.Header) (string, *problem) {
+func idempotencyKey(h http.Header) (string, *problem.Problem) {
 	if _, ok := h[hIdempotencyKey]; !ok {
 		if _, ok := h[hIdempotencyAge]; ok {
-			return "", badHeader(hIdempotencyAge,
+			return "", problem.BadHeader(hIdempotencyAge,
 				fmt.Sprintf("%s requires an %s header. Send both, or neither.",
 					hIdempotencyAge, hIdempotencyKey))
 		}
@@ -199,7 +191,7 @@ func idempotencyKey(h http.Header) (string, *problem) {
 	}
 
 	if invalid {
-		return "", badHeader(hIdempotencyKey,
+		return "", problem.BadHeader(hIdempotencyKey,
 			fmt.Sprintf("%s must be 1 to %d printable ASCII characters.",
 				hIdempotencyKey, maxIdempotencyKeyBytes))
 	}
@@ -207,8 +199,8 @@ func idempotencyKey(h http.Header) (string, *problem) {
 }
 
 // parseAge parses the Idempotency-Age header, if w is a put or delete with an idempotency key.
-func (w *writeRequest) parseAge(h http.Header) *problem {
-	if h[hIdempotencyAge] == nil || w.idempotencyKey == "" || w.op == opAdd || w.op == opPatch {
+func (w *writeRequest) parseAge(h http.Header) *problem.Problem {
+	if h[hIdempotencyAge] == nil || w.idempotencyKey == "" || w.op == op.Add || w.op == op.Patch {
 		return nil
 	}
 
@@ -220,7 +212,7 @@ func (w *writeRequest) parseAge(h http.Header) *problem {
 	ms, err := strconv.ParseUint(v, 10, 32)
 	w.age, w.hasAge = time.Duration(ms)*time.Millisecond, true
 	if err != nil || w.age > maxIdempotencyAge {
-		return badHeader(hIdempotencyAge, fmt.Sprintf(
+		return problem.BadHeader(hIdempotencyAge, fmt.Sprintf(
 			"%s must be the number of milliseconds since the first request with this %s was sent: "+
 				"0 for the first request, and at most %d.",
 			hIdempotencyAge, hIdempotencyKey, maxIdempotencyAge.Milliseconds()))
@@ -248,9 +240,6 @@ func prefersReturn(h http.Header, form string) bool {
 // httpTime formats a Unix time in milliseconds as an HTTP date, which has a resolution of one
 // second.
 func httpTime(ms int64) string { return time.UnixMilli(ms).UTC().Format(http.TimeFormat) }
-
-// timeOf converts a Unix time in milliseconds to a [client.Time].
-func timeOf(ms int64) client.Time { return client.Time{Time: time.UnixMilli(ms)} }
 
 // responseFormat is the result of content negotiation.
 type responseFormat uint8
@@ -355,4 +344,14 @@ func parseRange(item string) (mediaRange string, q float64, ok bool) {
 	}
 
 	return mediaRange, q, strings.Contains(mediaRange, "/")
+}
+
+// addVaryAccept marks a response as depending on the Accept header, and keeps what WithCORS has
+// set.
+func addVaryAccept(h http.Header) {
+	if h["Vary"] == nil {
+		h["Vary"] = varyAccept
+	} else {
+		h.Set("Vary", "Origin, Accept")
+	}
 }

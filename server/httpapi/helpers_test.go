@@ -16,8 +16,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
 	"starling/gossip/state"
 	"starling/ring"
+	"starling/server/httpapi/admin"
+	"starling/server/httpapi/gate"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -140,12 +145,15 @@ func serve(t *testing.T, change ...func(*Options)) *fixture {
 	f.cluster.set(t, testMap())
 	o := Options{
 		KV:      f.kv,
-		Cluster: f.cluster,
-		Self:    nodeID(1),
-		Name:    "n1",
-		Version: "test",
-		Now:     clock.Now,
-		Logger:  slog.New(slog.DiscardHandler),
+		Metrics: prometheus.NewRegistry(),
+		Node: gate.Node{
+			Cluster: f.cluster,
+			Self:    nodeID(1),
+			Name:    "n1",
+			Now:     clock.Now,
+			Logger:  slog.New(slog.DiscardHandler),
+		},
+		Admin: admin.Options{Version: "test"},
 	}
 
 	for _, c := range change {
@@ -353,4 +361,23 @@ func (f *fixture) declare(name string, p bucket.Properties) {
 
 	m.Buckets = next
 	f.cluster.set(f.t, m)
+}
+
+// counter returns the value of a counter, given its label values in the order of their names.
+func (f *fixture) counter(name string, labels ...string) float64 {
+	f.t.Helper()
+	families, err := f.server.opts.Metrics.(prometheus.Gatherer).Gather()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+
+	hasValue := func(l *dto.LabelPair, value string) bool { return l.GetValue() == value }
+	for _, family := range families {
+		for _, m := range family.Metric {
+			if family.GetName() == "starling_http_"+name+"_total" && slices.EqualFunc(m.Label, labels, hasValue) {
+				return m.Counter.GetValue()
+			}
+		}
+	}
+	return 0
 }

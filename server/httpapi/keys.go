@@ -4,23 +4,33 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
 	"starling/client"
 	"starling/coordinator/admit"
 	"starling/gossip/state"
+	"starling/internal/trace"
 	"starling/internal/workers"
 	"starling/server/auth"
+	"starling/server/health/top"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/conns"
+	"starling/server/httpapi/internal/metrics"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype/register"
 	"starling/store/replica"
 )
 
 // A keyOp is an operation on one key, which arrives as a request of its own or in a batch.
 type keyOp struct {
-	op  op
+	op  op.Kind
 	key string
 	// openedToken holds the causal context sent by the client. hasContext distinguishes an empty
 	// context from an absent one.
@@ -32,7 +42,7 @@ type keyOp struct {
 
 // keyRequest holds the state of a request that reads or writes keys.
 type keyRequest struct {
-	recorder
+	conns.Exchange
 	keyOp
 	r      *http.Request
 	caller auth.Caller
@@ -58,7 +68,7 @@ type keyRequest struct {
 	bodyRead  bool // the body has been read completely
 
 	// bytesIn and bytesOut are the sizes of the bodies. isRecorded is true once the operations of a
-	// batch have been recorded in [Options.Top].
+	// batch have been recorded in [gate.Node.Top].
 	bytesIn, bytesOut int
 	isRecorded        bool
 	// sending is the time that a listing has spent writing its response.
@@ -77,38 +87,38 @@ type keyRequest struct {
 }
 
 // keyHandler returns the handler for operation o on a single key.
-func (s *Server) keyHandler(o op) http.HandlerFunc { return s.valueHandler(o, s.admit, s.execute) }
+func (s *Server) keyHandler(o op.Kind) http.HandlerFunc { return s.valueHandler(o, s.admit, s.execute) }
 
 // valueHandler returns a handler with the steps that all requests to the KV share: authentication,
 // tracing, admission control, metrics and panic recovery. admit performs the checks that do not
 // need the body, and execute serves the request.
-func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) http.HandlerFunc {
+func (s *Server) valueHandler(o op.Kind, admit, execute func(*keyRequest) *problem.Problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q := &keyRequest{
-			recorder: recorder{ResponseWriter: w},
+			Exchange: conns.Exchange{ResponseWriter: w},
 			r:        r,
 			keyOp:    keyOp{op: o},
 			start:    time.Now(),
-			label:    labelNone,
+			label:    metrics.LabelNone,
 			ticket:   s.newTicket(),
 		}
-		parent := traceParent(r)
+		parent := wire.TraceParent(r)
 
-		s.start(&q.recorder, r)
-		defer s.finish(&q.recorder, r)
+		s.conns.Start(&q.Exchange, r)
+		defer s.conns.Finish(&q.Exchange, r)
 		defer func() {
 			q.leave()
 			elapsed := time.Since(q.start) - q.receiving
-			s.metrics.observe(o, q.label, q.status, elapsed, parent)
+			s.metrics.Observe(o, q.label, q.Status, elapsed, parent)
 			s.recordUsage(q, elapsed)
 			q.endSpan()
 		}()
-		defer s.handlePanic(&q.recorder, r)
+		defer s.gate.HandlePanic(&q.Exchange, r)
 
 		q.caller = auth.Caller{From: r.RemoteAddr, Action: o.String()}
-		p := s.identify(w, r, &q.caller)
+		p := s.gate.Identify(w, r, &q.caller)
 		if p == nil {
-			q.client.Tenant.User = q.caller.User
+			q.Client.Tenant.User = q.caller.User
 			p = s.beginSpan(q, parent)
 		}
 		if p == nil {
@@ -126,32 +136,32 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		}
 
 		if p != nil {
-			if p.audited {
-				s.limitAnonymous(&q.recorder, r)
+			if p.Audited {
+				s.conns.LimitAnonymous(&q.Exchange, r)
 			}
-			q.reject(s.explainEviction(&q.recorder, o, p))
+			q.reject(s.conns.ExplainEviction(&q.Exchange, o, p))
 		}
 	}
 }
 
 // admit authorizes and validates a single-key request, and assigns it to its tenant. It does
 // not read the value.
-func (s *Server) admit(q *keyRequest) *problem { return s.admitKey(q, q.r.URL) }
+func (s *Server) admit(q *keyRequest) *problem.Problem { return s.admitKey(q, q.r.URL) }
 
 // admitKey is like admit, but takes the bucket and key from the path of u.
-func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
-	if q.bucket, q.key, p = parseKeyPath(u, "/v1/buckets/", "/keys/"); p != nil {
+func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem.Problem) {
+	if q.bucket, q.key, p = wire.ParseKeyPath(u, "/v1/buckets/", "/keys/"); p != nil {
 		return p
 	}
 	if p = s.checkRights(q, q.op, q.key); p != nil {
 		return p
 	}
 	if s.opts.Cluster.View() == nil {
-		return s.notReady(q.op)
+		return s.gate.NotReady(q.op)
 	}
 
 	// Which limit applies to a read is known only after its parameters have been parsed.
-	mayWait := getOps.has(q.op) && q.r.URL.RawQuery != ""
+	mayWait := getOps.Has(q.op) && q.r.URL.RawQuery != ""
 	if !mayWait {
 		if p = s.enter(q); p != nil {
 			return p
@@ -175,8 +185,8 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 		return p
 	}
 
-	if q.op != opPut && q.op != opAdd && q.op != opPatch && q.hasBody() {
-		return kindBody.newf("The request must not have a body, because it is %s.", q.op.description())
+	if q.op != op.Put && q.op != op.Add && q.op != op.Patch && q.hasBody() {
+		return problem.KindBody.Newf("The request must not have a body, because it is %s.", q.op.Description())
 	}
 
 	if q.params.wait > 0 {
@@ -187,44 +197,27 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if mayWait {
 		return s.enter(q)
 	}
-	if q.op == opAdd && q.hasContext {
-		return badHeader(hContext, "An increment does not replace any values, so it must not include "+hContext+".")
+	if q.op == op.Add && q.hasContext {
+		return problem.BadHeader(hContext,
+			"An increment does not replace any values, so it must not include "+hContext+".")
 	}
 
 	return q.checkMode(q.op)
 }
 
-func (s *Server) notReady(o op) *problem {
-	detail := "This node is not serving clients yet."
-	if err := s.opts.Ready(); err != nil {
-		detail = "This node is not serving clients yet: " + errorTextWithin(err, maxReasonBytes) + "."
-	}
-	return rejection(kindNotReady, o, detail+" Try another node, or try again later.")
-}
-
-// rejection returns the problem for a request that was rejected before it had any effect.
-func rejection(k *problemKind, o op, detail string) *problem {
-	maybeApplied := false
-	return &problem{
-		kind:         k,
-		detail:       detail + writeOutcomeText(o.isWrite(), maybeApplied),
-		maybeApplied: &maybeApplied,
-	}
-}
-
 // bytesOverloaded records a rejection due to max_inflight_bytes in the metrics, and returns the
 // error response for it.
-func (s *Server) bytesOverloaded(q *keyRequest) *problem {
-	s.metrics.countRejection(limitBytes)
+func (s *Server) bytesOverloaded(q *keyRequest) *problem.Problem {
+	s.metrics.CountRejection(metrics.LimitBytes)
 	detail := fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.",
 		s.opts.Admission.MaxBytes())
-	return rejection(kindOverloaded, q.op, detail)
+	return problem.Rejection(problem.KindOverloaded, q.op, detail)
 }
 
 // execute serves a read or write of a single key.
-func (s *Server) execute(q *keyRequest) *problem {
+func (s *Server) execute(q *keyRequest) *problem.Problem {
 	switch {
-	case q.op.isWrite():
+	case q.op.IsWrite():
 		return s.write(q)
 	case q.waiting:
 		return s.wait(q)
@@ -235,7 +228,7 @@ func (s *Server) execute(q *keyRequest) *problem {
 
 // openContext verifies and decodes the X-Starling-Context header, which holds a token from an
 // earlier response.
-func (s *Server) openContext(q *keyRequest) *problem {
+func (s *Server) openContext(q *keyRequest) *problem.Problem {
 	token, p := singleHeader(q.r.Header, hContext)
 	if p != nil {
 		return p
@@ -243,12 +236,12 @@ func (s *Server) openContext(q *keyRequest) *problem {
 
 	if token == "" || token == emptyContext {
 		_, q.hasContext = q.r.Header[hContext]
-		q.hasContext = q.hasContext && (token != "" || q.op != opDelete)
-		if q.hasContext && q.op == opDelete {
-			return &problem{
-				kind:   kindContext,
-				header: hContext,
-				detail: "A DELETE with an empty context would delete nothing. Omit X-Starling-Context to delete the " +
+		q.hasContext = q.hasContext && (token != "" || q.op != op.Delete)
+		if q.hasContext && q.op == op.Delete {
+			return &problem.Problem{
+				Kind:   problem.KindContext,
+				Header: hContext,
+				Detail: "A DELETE with an empty context would delete nothing. Omit X-Starling-Context to delete the " +
 					"current values, or send the context of the read that returned the values to delete.",
 			}
 		}
@@ -260,10 +253,10 @@ func (s *Server) openContext(q *keyRequest) *problem {
 		return s.missedDropProblem(q, q.op)
 	}
 	if err != nil {
-		return &problem{
-			kind:   kindContext,
-			header: hContext,
-			detail: "X-Starling-Context is invalid: " + errorText(err) + ".",
+		return &problem.Problem{
+			Kind:   problem.KindContext,
+			Header: hContext,
+			Detail: "X-Starling-Context is invalid: " + problem.ErrorText(err) + ".",
 		}
 	}
 
@@ -282,7 +275,7 @@ const overdueGrace = 50 * time.Millisecond
 // dropped and has a new incarnation. If work has not returned shortly after the request's deadline,
 // await returns a timeout problem. The request then keeps its max_inflight slot and its reserved
 // bytes until work returns.
-func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error)) (T, *problem) {
+func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error)) (T, *problem.Problem) {
 	var zero T
 	if q.bodyRead || q.ticket.Waited > 0 { // Permissions may have been revoked while the request was waiting.
 		if p := s.checkRights(q, q.op, q.key); p != nil {
@@ -298,7 +291,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 		w := workResult[T]{panicked: true}
 		defer func() {
 			if v := recover(); v != nil {
-				s.reportPanic(q.r, v)
+				s.gate.ReportPanic(q.r, v)
 			}
 			done <- w
 		}()
@@ -306,7 +299,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 		w.res, w.err = work(ctx)
 		// Loop, because the bucket may be dropped or redeclared again during the retry.
 		for s.retryAfterDrop(q, w.err) {
-			if w.err = q.record.CheckWritable(); w.err != nil && q.op.isWrite() {
+			if w.err = q.record.CheckWritable(); w.err != nil && q.op.IsWrite() {
 				break
 			}
 			w.res, w.err = work(ctx)
@@ -336,13 +329,14 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	}(q.reserved, q.ticket)
 
 	q.reserved, q.ticket = 0, s.newTicket()
-	q.client.Ticket, q.client.Buffers = nil, nil
-	s.metrics.overdue.Inc()
-	write := q.op.isWrite()
-	return zero, &problem{
-		kind:         kindDeadline,
-		maybeApplied: &write,
-		detail:       "The request timed out before this node finished processing it." + writeOutcomeText(write, write),
+	q.Client.Ticket, q.Client.Buffers = nil, nil
+	s.metrics.Overdue.Inc()
+	write := q.op.IsWrite()
+	return zero, &problem.Problem{
+		Kind:         problem.KindDeadline,
+		MaybeApplied: &write,
+		Detail: "The request timed out before this node finished processing it." +
+			problem.WriteOutcomeText(write, write),
 	}
 }
 
@@ -353,49 +347,111 @@ type workResult[T any] struct {
 	panicked bool
 }
 
-func (w *workResult[T]) problem(s *Server, q *keyRequest) *problem {
+func (w *workResult[T]) problem(s *Server, q *keyRequest) *problem.Problem {
 	switch {
 	case w.panicked:
-		return internalProblem()
+		return problem.Internal()
 	case w.err != nil:
-		return s.problemOf(w.err, q.op.isWrite(), q.cluster)
+		return s.gate.ProblemOf(w.err, q.op.IsWrite())
 	}
 	return nil
 }
 
-// parseKeyPath extracts the bucket and key from a path of the form prefix{bucket}middle{key…}. It
-// uses the raw path, as the router does. URL.EscapedPath is not suitable: it re-encodes a path that
-// contains unescaped non-ASCII bytes, which turns %2F into a slash.
-func parseKeyPath(u *url.URL, prefix, middle string) (bucket, key string, _ *problem) {
-	rawBucket, rawKey, _ := strings.Cut(strings.TrimPrefix(rawPath(u), prefix), middle)
-	bucket, p := parseBucket(rawBucket)
-	if p != nil {
-		return "", "", p
-	}
-
-	key, err := url.PathUnescape(rawKey)
-	if err != nil {
-		return "", "", kindKey.new("The key is not percent-encoded correctly.")
-	}
-
-	if key == "" || len(key) > client.MaxKeyBytes {
-		return "", "", kindKey.newf(
-			"The key has %d bytes after percent-decoding, but must have between 1 and %d.",
-			len(key), client.MaxKeyBytes)
-	}
-
-	return bucket, key, nil
+// opRights lists the permissions that each operation requires on its key. An increment or a
+// patch also requires read permission, because it returns the new value.
+var opRights = [op.Count][]client.Right{
+	op.Get:          {client.RightRead},
+	op.Head:         {client.RightRead},
+	op.Put:          {client.RightWrite},
+	op.Delete:       {client.RightDelete},
+	op.Add:          {client.RightWrite, client.RightRead},
+	op.Patch:        {client.RightWrite, client.RightRead},
+	op.DeletePrefix: {client.RightList, client.RightDelete},
+	op.Changes:      {client.RightList, client.RightRead},
 }
 
-func validBucket(b string) bool {
-	for i := range len(b) {
-		c := b[i]
-		switch {
-		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '.', c == '_', c == '-':
-		default:
-			return false
+// checkRights checks that the caller may perform o on key. It is used for both single requests and
+// batch operations.
+func (s *Server) checkRights(q *keyRequest, o op.Kind, key string) *problem.Problem {
+	for _, right := range opRights[o] {
+		if err := s.opts.Guard.Check(&q.caller, right, q.bucket, key); err != nil {
+			return gate.AuthProblem(err)
 		}
 	}
+	return nil
+}
 
-	return b != "" && len(b) <= client.MaxBucketBytes
+// hasBody reports whether the request has a non-empty body. It may consume a byte, so it is only
+// for requests that must not have a body. Some clients and gateways use chunked encoding for every
+// request, even if the body is empty.
+func (q *keyRequest) hasBody() bool {
+	if q.r.ContentLength >= 0 {
+		return q.r.ContentLength > 0
+	}
+	_, err := io.ReadFull(&q.Body, make([]byte, 1))
+	q.bodyRead = err == io.EOF
+	return !q.bodyRead
+}
+
+// beginSpan starts the root span of a traced request and adds it to the request's context.
+func (s *Server) beginSpan(q *keyRequest, parent trace.Parent) *problem.Problem {
+	name, p := singleHeader(q.r.Header, wire.TraceHeader)
+	if p != nil {
+		return p
+	}
+	if name != "" && !wire.ValidBucket(name) {
+		return problem.BadHeader(wire.TraceHeader, wire.TraceNameRule)
+	}
+	if name != "" {
+		if err := s.opts.Guard.Check(&q.caller, client.RightOperate, "", ""); err != nil {
+			return gate.AuthProblem(err)
+		}
+	}
+	if span := s.opts.Tracer.Begin(q.op.String(), parent, name); span != nil {
+		q.r = q.r.WithContext(trace.With(q.r.Context(), span))
+	}
+
+	return nil
+}
+
+// endSpan ends the request's root span after the response has been written.
+func (q *keyRequest) endSpan() {
+	span := trace.From(q.r.Context())
+	if span == nil {
+		return
+	}
+	if q.bucket != "" {
+		span.Set("bucket", strings.Clone(q.bucket)) // Clone the name so that the span does not retain the whole URL.
+	}
+
+	span.Set("consistency", metrics.LabelName(q.label))
+	span.End(strconv.Itoa(q.Status), q.Status >= http.StatusInternalServerError)
+}
+
+// recordUsage attributes a finished request to its user, bucket and key.
+func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
+	if q.bucket == "" || q.isRecorded {
+		return
+	}
+
+	tenant, key := admit.Tenant{User: q.caller.User}, q.key
+	if q.isAuthorized {
+		tenant.Bucket = q.bucket
+	}
+	if q.op == op.DeletePrefix {
+		key = "" // q.key holds the prefix.
+	}
+	if q.IsEvicted { // The request held capacity that others needed.
+		elapsed += q.receiving
+	}
+
+	s.opts.Top.Record(top.Request{
+		Tenant:   tenant,
+		Write:    q.op.IsWrite(),
+		Listing:  q.ticket.Kind() == admit.Listing,
+		Failed:   q.Status >= http.StatusInternalServerError,
+		BytesIn:  q.bytesIn,
+		BytesOut: q.bytesOut,
+		Duration: elapsed - q.sending, // A slow reader puts no load on the cluster.
+	}, []byte(key))
 }

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/testutil"
-
 	"starling/coordinator"
 	"starling/internal/waittest"
 )
@@ -40,16 +38,15 @@ func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 
 	f.do("GET", testKey, "").want(404)
 	<-kv.entered
-	if n := testutil.ToFloat64(f.server.metrics.overdue); n != 3 {
+	if n := f.counter("overdue"); n != 3 {
 		t.Errorf("%v requests are counted as overdue", n)
 	}
 
-	for _, op := range []op{opGet, opPut, opDelete} {
-		h := f.server.metrics.handles[op][labelQuorum][504-minStatus].Load()
-		if h == nil || testutil.ToFloat64(*h) != 1 {
+	for _, op := range []string{"get", "put", "delete"} {
+		if f.counter("requests", "504", "quorum", op) != 1 {
 			t.Errorf("%v: not counted once as 504", op)
 		}
-		if h := f.server.metrics.handles[op][labelQuorum][200-minStatus].Load(); h != nil {
+		if f.counter("requests", "200", "quorum", op) != 0 {
 			t.Errorf("%v: counted as 200", op)
 		}
 	}
@@ -85,10 +82,10 @@ func TestPanicAfterTheDeadline(t *testing.T) {
 	f.do("GET", testKey+"?timeout=1ms", "").wantProblem(504, "deadline-exceeded")
 	close(kv.leave)
 	waittest.Eventually(t, "the panic is counted", func() bool {
-		return testutil.ToFloat64(f.server.metrics.panics) == 1
+		return f.counter("panics") == 1
 	})
 	waittest.Eventually(t, "admission is released", func() bool { return f.admitted().Requests == 0 })
-	if h := f.server.metrics.handles[opGet][labelQuorum][500-minStatus].Load(); h != nil {
+	if f.counter("requests", "500", "quorum", "get") != 0 {
 		t.Error("counted as 500 too")
 	}
 }

@@ -7,9 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"strconv"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -17,18 +15,17 @@ import (
 	"starling/coordinator/admit"
 	"starling/coordinator/listing"
 	"starling/ring"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/conns"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
 // listRoute is the route that lists a bucket's keys, or deletes them by prefix.
 const listRoute = "/v1/buckets/{bucket}/keys"
-
-// Lists lists the keys of a bucket in pages. It is implemented by [listing.Lister].
-type Lists interface {
-	// List returns one page of keys. It must return when ctx is done.
-	List(ctx context.Context, req listing.Request) (listing.Page, error)
-}
 
 const (
 	// listBytes is the memory reserved for one page of keys, and listValueBytes is the memory
@@ -50,30 +47,30 @@ type listRequest struct {
 // listKeys handles a GET request for a bucket's keys.
 func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 	var l listRequest
-	admit := func(q *keyRequest) *problem {
+	admit := func(q *keyRequest) *problem.Problem {
 		l.keyRequest = q
 		return s.admitListing(&l)
 	}
 
-	execute := func(*keyRequest) *problem {
+	execute := func(*keyRequest) *problem.Problem {
 		if l.form == formatOther {
 			return s.streamKeys(&l)
 		}
 		return s.respondKeys(&l)
 	}
-	s.valueHandler(opList, admit, execute)(w, r)
+	s.valueHandler(op.List, admit, execute)(w, r)
 }
 
 // admitListing authorizes and validates a list request, and assigns it to its tenant.
-func (s *Server) admitListing(q *listRequest) (p *problem) {
-	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
+func (s *Server) admitListing(q *listRequest) (p *problem.Problem) {
+	if q.bucket, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
 	}
 	if _, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, "", false); err != nil {
-		return authProblem(err)
+		return gate.AuthProblem(err)
 	}
 	if s.opts.Cluster.View() == nil {
-		return s.notReady(q.op)
+		return s.gate.NotReady(q.op)
 	}
 	if p = s.enter(q.keyRequest); p != nil {
 		return p
@@ -82,7 +79,7 @@ func (s *Server) admitListing(q *listRequest) (p *problem) {
 	s.resolveBucket(q.keyRequest)
 	q.form = negotiate(q.r.Header["Accept"], ndjsonMedia)
 	if q.form == formatNone {
-		return kindNotAcceptable.new(
+		return problem.KindNotAcceptable.New(
 			"The Accept header must allow application/json or application/x-ndjson.")
 	}
 
@@ -96,25 +93,25 @@ func (s *Server) admitListing(q *listRequest) (p *problem) {
 		return p
 	}
 	if q.hasBody() {
-		return kindBody.new("A GET request must not have a body.")
+		return problem.KindBody.New("A GET request must not have a body.")
 	}
 	return q.want.checkBounds()
 }
 
 // checkBounds rejects bounds that contradict each other or the prefix. It accepts every cursor that
 // a page can return, including a value of before that equals the prefix.
-func (p *listParams) checkBounds() *problem {
-	outsidePrefix := func(name, bound string) *problem {
-		return badParameter(name, fmt.Sprintf(
+func (p *listParams) checkBounds() *problem.Problem {
+	outsidePrefix := func(name, bound string) *problem.Problem {
+		return problem.BadParameter(name, fmt.Sprintf(
 			"No key with prefix=%q sorts %s %q. The bounds are whole keys, so they must include the prefix.",
-			truncate(p.prefix), name, truncate(bound)))
+			problem.Truncate(p.prefix), name, problem.Truncate(bound)))
 	}
 
 	switch after, before := p.span.After, p.span.Before; {
 	case before != "" && after >= before:
-		return badParameter("before", fmt.Sprintf(
+		return problem.BadParameter("before", fmt.Sprintf(
 			"No key sorts after %q and before %q. The parameter after must be less than before, "+
-				"even with reverse=true.", truncate(after), truncate(before)))
+				"even with reverse=true.", problem.Truncate(after), problem.Truncate(before)))
 	case before != "" && before < p.prefix:
 		return outsidePrefix("before", before)
 	case object.Span{After: after}.ExcludesPrefix(p.prefix):
@@ -124,26 +121,11 @@ func (p *listParams) checkBounds() *problem {
 	return nil
 }
 
-// parseBucketPath extracts the bucket from a path of the form prefix{bucket}suffix. See
-// [parseKeyPath].
-func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
-	return parseBucket(strings.TrimSuffix(strings.TrimPrefix(rawPath(u), prefix), suffix))
-}
-
-func parseBucket(raw string) (string, *problem) {
-	bucket, err := url.PathUnescape(raw)
-	if err != nil || !validBucket(bucket) {
-		return "", kindBucket.newf(
-			"Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
-			truncate(raw), client.MaxBucketBytes)
-	}
-
-	return bucket, nil
-}
-
 // fetchPage returns the next page of at most limit keys. On success, the caller must call release
 // to free the bytes reserved for the page.
-func (s *Server) fetchPage(q *listRequest, cursor string, limit int) (_ listing.Page, release func(), _ *problem) {
+func (s *Server) fetchPage(
+	q *listRequest, cursor string, limit int,
+) (_ listing.Page, release func(), _ *problem.Problem) {
 	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
 	defer cancel()
 
@@ -154,8 +136,8 @@ func (s *Server) fetchPage(q *listRequest, cursor string, limit int) (_ listing.
 		Reverse:            span.Reverse,
 		Limit:              limit,
 		Values:             q.want.values,
-		IncludeHidden:      q.op == opDeletePrefix,
-		IncludeUnconfirmed: q.op == opDeletePrefix && !q.want.dryRun,
+		IncludeHidden:      q.op == op.DeletePrefix,
+		IncludeUnconfirmed: q.op == op.DeletePrefix && !q.want.dryRun,
 	}
 	if !q.want.values {
 		return s.fetchReserved(ctx, q, req, listBytes)
@@ -180,11 +162,11 @@ func (s *Server) fetchPage(q *listRequest, cursor string, limit int) (_ listing.
 // fetchReserved implements fetchPage with a reservation of held bytes.
 func (s *Server) fetchReserved(
 	ctx context.Context, q *listRequest, req listing.Request, held int64,
-) (_ listing.Page, release func(), _ *problem) {
+) (_ listing.Page, release func(), _ *problem.Problem) {
 	// Check permissions for every page, so that a revocation ends a running stream.
 	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.values)
 	if err != nil {
-		return listing.Page{}, nil, authProblem(err)
+		return listing.Page{}, nil, gate.AuthProblem(err)
 	}
 
 	work := admit.Work{
@@ -223,13 +205,13 @@ func (s *Server) fetchReserved(
 
 	if err != nil {
 		release()
-		return listing.Page{}, nil, s.problemOf(err, false, q.cluster)
+		return listing.Page{}, nil, s.gate.ProblemOf(err, false)
 	}
 	return page, release, nil
 }
 
 // respondKeys responds with one page of keys.
-func (s *Server) respondKeys(q *listRequest) *problem {
+func (s *Server) respondKeys(q *listRequest) *problem.Problem {
 	page, release, p := s.fetchPage(q, q.want.span.Cursor(), q.want.limit)
 	if p != nil {
 		return p
@@ -250,22 +232,22 @@ func (s *Server) respondKeys(q *listRequest) *problem {
 
 	doc.Next, doc.NextBase64 = splitTextOrBase64(page.Next)
 	s.setListHeaders(q.keyRequest)
-	writeJSON(q, http.StatusOK, doc)
+	wire.WriteJSON(q, http.StatusOK, doc)
 	return nil
 }
 
 func (s *Server) setListHeaders(q *keyRequest) {
 	h := q.Header()
-	h["Cache-Control"] = noCache
+	h["Cache-Control"] = wire.NoCache
 	addVaryAccept(h)
-	h["X-Content-Type-Options"] = noSniff
+	h["X-Content-Type-Options"] = wire.NoSniff
 	h["Content-Security-Policy"] = sandbox
 	h.Set(hCoordinator, s.opts.Name)
 }
 
 // streamKeys responds with one JSON line per key, fetching pages until it reaches the last key or
 // the limit. An error that occurs after the response has started is sent as the last line.
-func (s *Server) streamKeys(q *listRequest) *problem {
+func (s *Server) streamKeys(q *listRequest) *problem.Problem {
 	conn := http.NewResponseController(q)
 	cursor, remaining := q.want.span.Cursor(), q.want.limit
 	started := false
@@ -277,7 +259,7 @@ func (s *Server) streamKeys(q *listRequest) *problem {
 
 		// A stream may run for longer than a normal request, so extend the deadlines for each page.
 		// These calls fail only if the writer has no connection.
-		until := time.Now().Add(q.params.timeout + writeSlack)
+		until := time.Now().Add(q.params.timeout + conns.WriteSlack)
 		_, _ = conn.SetReadDeadline(until), conn.SetWriteDeadline(until)
 
 		page, release, p := s.fetchPage(q, cursor, limit)
@@ -289,7 +271,7 @@ func (s *Server) streamKeys(q *listRequest) *problem {
 			return nil
 		case !started:
 			s.setListHeaders(q.keyRequest)
-			q.Header().Set("Content-Type", ndjsonType)
+			q.Header().Set("Content-Type", wire.NDJSONType)
 			q.WriteHeader(http.StatusOK)
 			started = true
 		}
@@ -304,15 +286,15 @@ func (s *Server) streamKeys(q *listRequest) *problem {
 		switch {
 		case !page.More || q.want.limit > 0 && remaining <= 0:
 			return nil
-		case s.stopping.Load():
+		case s.conns.Stopping().Err() != nil:
 			_, _ = q.Write(errorLine(s.stoppingProblem()))
 			return nil
 		}
 	}
 }
 
-func (s *Server) stoppingProblem() *problem {
-	return rejection(kindNotReady, opList,
+func (s *Server) stoppingProblem() *problem.Problem {
+	return problem.Rejection(problem.KindNotReady, op.List,
 		"This node is stopping. Resume the listing on another node, starting from the last key received.")
 }
 
@@ -325,7 +307,7 @@ func (s *Server) sendLines(q *listRequest, page *listing.Page) error {
 			continue
 		}
 
-		b.Write(mustJSON(key))
+		b.Write(wire.MustJSON(key))
 		b.WriteByte('\n')
 		if b.Len() >= lineBufferBytes {
 			if _, err := q.Write(b.Bytes()); err != nil {
@@ -343,10 +325,10 @@ func (s *Server) sendLines(q *listRequest, page *listing.Page) error {
 const lineBufferBytes = 64 << 10
 
 // errorLine returns the last line of a stream that failed with p.
-func errorLine(p *problem) []byte {
-	return append(mustJSON(struct {
+func errorLine(p *problem.Problem) []byte {
+	return append(wire.MustJSON(struct {
 		Error *client.Problem `json:"error"`
-	}{p.doc()}), '\n')
+	}{p.Doc()}), '\n')
 }
 
 const (
@@ -398,9 +380,6 @@ func setBool(field *bool, value string) error {
 	*field = value == "true"
 	return nil
 }
-
-// ndjsonType is the content type of a streamed listing.
-const ndjsonType = "application/x-ndjson"
 
 // listedKey returns the JSON representation of a listed key. ok is false if the key's value has
 // expired since the page was fetched.

@@ -18,6 +18,9 @@ import (
 	"starling/coordinator/admit"
 	"starling/coordinator/listing"
 	"starling/internal/rpc"
+	"starling/server/httpapi/internal/metrics"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/replica"
@@ -418,9 +421,9 @@ func TestListMetrics(t *testing.T) {
 
 	for _, c := range []struct {
 		label, status int
-	}{{int(coordinator.LevelAll), 200}, {labelNone, 400}} {
-		if f.server.metrics.handles[opList][c.label][c.status-minStatus].Load() == nil {
-			t.Errorf("no request counted with label %s and status %d", labelName(c.label), c.status)
+	}{{int(coordinator.LevelAll), 200}, {metrics.LabelNone, 400}} {
+		if f.counter("requests", fmt.Sprint(c.status), metrics.LabelName(c.label), "list") == 0 {
+			t.Errorf("no request counted with label %s and status %d", metrics.LabelName(c.label), c.status)
 		}
 	}
 }
@@ -460,7 +463,7 @@ func TestReversedStreamKeepsItsLowerBound(t *testing.T) {
 	f, l := serveLists(t, manyKeys(9))
 	l.pageSize = 2
 
-	f.list("/v1/buckets/b/keys?reverse=true&after=key-00002&before=key-00006", ndjsonType).want(200).
+	f.list("/v1/buckets/b/keys?reverse=true&after=key-00002&before=key-00006", wire.NDJSONType).want(200).
 		wantBody(`{"key":"key-00005"}` + "\n" + `{"key":"key-00004"}` + "\n" + `{"key":"key-00003"}` + "\n")
 }
 
@@ -474,11 +477,11 @@ func TestContradictoryBoundsAreRejected(t *testing.T) {
 		"prefix=ann/&after=order-1":     "must include the prefix",
 		"reverse=1":                     "true or false",
 	} {
-		f.do("GET", "/v1/buckets/b/keys?"+query, "").wantProblem(400, kindParameter.slug, want)
+		f.do("GET", "/v1/buckets/b/keys?"+query, "").wantProblem(400, problem.KindParameter.Slug, want)
 	}
 
 	f.do("DELETE", "/v1/buckets/b/keys?confirm=b&prefix=ann/&after=2026", "").
-		wantProblem(400, kindParameter.slug, "must start with the prefix")
+		wantProblem(400, problem.KindParameter.Slug, "must start with the prefix")
 
 	// A page returns this cursor if a key equals the prefix.
 	f.list("/v1/buckets/b/keys?prefix=ann/&before=ann/&reverse=true", "*/*").want(200)

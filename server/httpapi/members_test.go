@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http/httptest"
 	"reflect"
 	"slices"
 	"strings"
@@ -16,6 +17,8 @@ import (
 	"starling/gossip/topology"
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/server/httpapi/admin"
+	"starling/server/httpapi/internal/wire"
 )
 
 // fakeTopology applies changes to a static cluster and records its calls.
@@ -28,7 +31,7 @@ type fakeTopology struct {
 	refuse  error // returned by Change
 
 	planned []topology.Change
-	changed []ChangeRequest
+	changed []admin.ChangeRequest
 	asked   []ring.NodeID
 	// alive is the error of the last call's context. It is nil unless the context had ended.
 	alive error
@@ -48,7 +51,7 @@ func (f *fakeTopology) SafeToStop(ctx context.Context, id ring.NodeID) (topology
 	return f.safety, nil, f.err
 }
 
-func (f *fakeTopology) Change(ctx context.Context, req ChangeRequest) error {
+func (f *fakeTopology) Change(ctx context.Context, req admin.ChangeRequest) error {
 	wantDeadline(f.t, ctx)
 	f.changed = append(f.changed, req)
 	f.alive = ctx.Err()
@@ -59,7 +62,7 @@ func (f *fakeTopology) Change(ctx context.Context, req ChangeRequest) error {
 	mem, _ := f.cluster.Map().Member(req.Node)
 	mem.State = state.Removed
 	mem.Successor = req.Successor
-	if req.Kind == ChangeLeave {
+	if req.Kind == admin.ChangeLeave {
 		mem.State = state.Leaving
 	}
 
@@ -77,7 +80,7 @@ func wantDeadline(t *testing.T, ctx context.Context) {
 func serveTopology(t *testing.T, change ...func(*Options)) (*fixture, *fakeTopology) {
 	t.Helper()
 	top := &fakeTopology{t: t}
-	f := serve(t, append([]func(*Options){func(o *Options) { o.Topology = top }}, change...)...)
+	f := serve(t, append([]func(*Options){func(o *Options) { o.Admin.Topology = top }}, change...)...)
 	top.cluster = f.cluster
 	return f, top
 }
@@ -92,19 +95,19 @@ func TestChange(t *testing.T) {
 	leave := topology.Change{Leave: []ring.NodeID{nodeID(3)}}
 	for _, tc := range []struct {
 		name, path, body string
-		req              ChangeRequest
+		req              admin.ChangeRequest
 		plan             topology.Change
 		state            string
 	}{
 		{
 			"leave by name", "leave", `{"node":"n3"}`,
-			ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)}, leave, "leaving",
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(3)}, leave, "leaving",
 		},
 		{
 			"leave by ID",
 			"leave",
 			fmt.Sprintf(" {\n\"node\" : %q } ", nodeID(3)),
-			ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)},
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(3)},
 			leave,
 			"leaving",
 		},
@@ -112,7 +115,7 @@ func TestChange(t *testing.T) {
 			"leave oneself",
 			"leave",
 			``,
-			ChangeRequest{Kind: ChangeLeave, Node: nodeID(1)},
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(1)},
 			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
 			"leaving",
 		},
@@ -120,7 +123,7 @@ func TestChange(t *testing.T) {
 			"leave oneself, without fields",
 			"leave",
 			`{}`,
-			ChangeRequest{Kind: ChangeLeave, Node: nodeID(1)},
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(1)},
 			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
 			"leaving",
 		},
@@ -128,7 +131,7 @@ func TestChange(t *testing.T) {
 			"remove",
 			"remove",
 			`{"node":"n3"}`,
-			ChangeRequest{Kind: ChangeRemove, Node: nodeID(3)},
+			admin.ChangeRequest{Kind: admin.ChangeRemove, Node: nodeID(3)},
 			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
 			"removed",
 		},
@@ -136,7 +139,7 @@ func TestChange(t *testing.T) {
 			"remove by force",
 			"remove",
 			`{"force":true,"node":"n3"}`,
-			ChangeRequest{Kind: ChangeRemove, Node: nodeID(3), Force: true},
+			admin.ChangeRequest{Kind: admin.ChangeRemove, Node: nodeID(3), Force: true},
 			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
 			"removed",
 		},
@@ -144,7 +147,7 @@ func TestChange(t *testing.T) {
 			"replace",
 			"replace",
 			`{"node":"n3","by":"n5","force":false}`,
-			ChangeRequest{Kind: ChangeReplace, Node: nodeID(3), Successor: nodeID(5)},
+			admin.ChangeRequest{Kind: admin.ChangeReplace, Node: nodeID(3), Successor: nodeID(5)},
 			topology.Change{
 				Replace: []topology.Replacement{{Dead: nodeID(3), Successor: topology.NewMember{Name: "n5"}}},
 			},
@@ -163,7 +166,7 @@ func TestChange(t *testing.T) {
 			}
 
 			post()
-			if !reflect.DeepEqual(top.changed, []ChangeRequest{tc.req}) ||
+			if !reflect.DeepEqual(top.changed, []admin.ChangeRequest{tc.req}) ||
 				!reflect.DeepEqual(top.planned, []topology.Change{tc.plan}) {
 				t.Errorf("changed %+v, planned %+v", top.changed, top.planned)
 			}
@@ -281,7 +284,7 @@ func TestInvalidMembershipChanges(t *testing.T) {
 		{"remove", `{"node":"n3",}`, []string{"a single JSON object"}},
 		{"remove", `{"node":"n3"}{"force":true}`, []string{"a single JSON object"}},
 		{"remove", `{"node":"n3"} n4`, []string{"a single JSON object"}},
-		{"leave", `{"node":"` + strings.Repeat("n", maxFieldsBytes) + `"}`, []string{"limit of 4096 bytes"}},
+		{"leave", `{"node":"` + strings.Repeat("n", wire.MaxFieldsBytes) + `"}`, []string{"limit of 4096 bytes"}},
 	} {
 		f.do("POST", "/v1/cluster/"+tc.path, tc.body).
 			wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
@@ -305,14 +308,10 @@ func TestInvalidMembershipChanges(t *testing.T) {
 		f.do("POST", "/v1/cluster/leave", "", header).wantProblem(403, "cross-origin", "Nothing changed")
 	}
 
-	for range maxFanOuts {
-		f.server.fanOuts <- struct{}{}
-	}
+	release := f.holdFanOuts()
 
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).wantProblem(503, "overloaded", "limit of 64 ")
-	for range maxFanOuts {
-		<-f.server.fanOuts
-	}
+	release()
 
 	if top.planned != nil || top.changed != nil {
 		t.Errorf("planned %+v, changed %+v", top.planned, top.changed)
@@ -337,19 +336,19 @@ func TestPrecondition(t *testing.T) {
 	}
 
 	for _, tc := range []struct {
-		err          *PreconditionError
+		err          *admin.PreconditionError
 		lost, atRisk int
 		detail       string
 	}{
 		{
-			&PreconditionError{Reason: "n3 is alive: have it leave"},
+			&admin.PreconditionError{Reason: "n3 is alive: have it leave"},
 			0,
 			0,
 			"n3 is alive: have it leave. Nothing changed.",
 		},
-		{&PreconditionError{Reason: nodeID(4).String() + " is down too", Lost: []int{3}}, 1, 0,
+		{&admin.PreconditionError{Reason: nodeID(4).String() + " is down too", Lost: []int{3}}, 1, 0,
 			`n4 is down too. 1 partition would be left without an in-sync replica. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.`},
-		{&PreconditionError{Reason: "n4 is down too", Lost: many, AtRisk: []int{7, 9}}, 1000, 2,
+		{&admin.PreconditionError{Reason: "n4 is down too", Lost: many, AtRisk: []int{7, 9}}, 1000, 2,
 			`n4 is down too. 1200 partitions would be left without an in-sync replica. 2 partitions would have fewer in-sync replicas than a quorum. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.`},
 	} {
 		top.refuse = fmt.Errorf("node: %w", tc.err)
@@ -414,11 +413,13 @@ func TestChangeOutlivesItsCaller(t *testing.T) {
 	f, top := serveTopology(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	req := ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)}
+	req := admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(3)}
 
-	_, p := f.server.change(ctx, req, f.cluster.Map())
-	if p != nil || !slices.Equal(top.changed, []ChangeRequest{req}) || top.alive != nil {
-		t.Errorf("%+v, changed %+v under %v", p, top.changed, top.alive)
+	w := httptest.NewRecorder()
+	f.server.Handler().ServeHTTP(w,
+		httptest.NewRequestWithContext(ctx, "POST", "/v1/cluster/leave", strings.NewReader(`{"node":"n3"}`)))
+	if w.Code != 202 || !slices.Equal(top.changed, []admin.ChangeRequest{req}) || top.alive != nil {
+		t.Errorf("%s, changed %+v under %v", w.Body, top.changed, top.alive)
 	}
 }
 
@@ -561,15 +562,11 @@ func TestPlanErrors(t *testing.T) {
 	}
 
 	f.do("POST", "/v1/cluster/plan", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
-	for range maxFanOuts {
-		f.server.fanOuts <- struct{}{}
-	}
+	release := f.holdFanOuts()
 
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "overloaded", "limit of 64 ")
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "overloaded", "limit of 64 ")
-	for range maxFanOuts {
-		<-f.server.fanOuts
-	}
+	release()
 
 	if top.planned != nil {
 		t.Errorf("planned %+v", top.planned)

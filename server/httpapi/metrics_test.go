@@ -10,7 +10,7 @@ import (
 // A traced request becomes an exemplar of the duration histogram in the OpenMetrics format.
 func TestTracesAreExemplars(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	f := serve(t, func(o *Options) { o.Metrics, o.Gatherer = reg, reg })
+	f := serve(t, func(o *Options) { o.Metrics, o.Admin.Gatherer = reg, reg })
 	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
 	f.do("PUT", testKey, "v", "Traceparent: 00-"+trace+"-00f067aa0ba902b7-01").want(204)
 	open := f.do("GET", "/metrics", "", "Accept: application/openmetrics-text; version=1.0.0").want(200)

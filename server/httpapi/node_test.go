@@ -15,10 +15,12 @@ import (
 	"starling/client"
 	"starling/coordinator/hint"
 	"starling/ring"
+	"starling/server/httpapi/admin"
+	"starling/server/httpapi/internal/wire"
 )
 
 // fakeHost is a node whose connectivity the test controls.
-type fakeHost struct{ ways []Reachability }
+type fakeHost struct{ ways []admin.Reachability }
 
 func (h *fakeHost) Report() client.Node {
 	return client.Node{
@@ -28,12 +30,12 @@ func (h *fakeHost) Report() client.Node {
 		OS:       "linux",
 		Arch:     "amd64",
 		CPUs:     2,
-		Started:  timeOf(1000),
+		Started:  wire.TimeOf(1000),
 		Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}},
 	}
 }
 
-func (h *fakeHost) ProbeMembers(ctx context.Context) []Reachability {
+func (h *fakeHost) ProbeMembers(ctx context.Context) []admin.Reachability {
 	if _, ok := ctx.Deadline(); !ok {
 		panic("no deadline")
 	}
@@ -42,7 +44,7 @@ func (h *fakeHost) ProbeMembers(ctx context.Context) []Reachability {
 
 func TestHost(t *testing.T) {
 	now := time.UnixMilli(5678)
-	f := serve(t, func(o *Options) { o.Host, o.Now = &fakeHost{}, func() time.Time { return now } })
+	f := serve(t, func(o *Options) { o.Admin.Host, o.Now = &fakeHost{}, func() time.Time { return now } })
 	var doc client.Node
 	a := f.do("GET", "/v1/node", "").want(200).wantHeader("Cache-Control", "no-store")
 	a.decode(&doc)
@@ -71,14 +73,14 @@ func TestHost(t *testing.T) {
 
 func TestReach(t *testing.T) {
 	h := &fakeHost{}
-	f := serve(t, func(o *Options) { o.Host = h })
+	f := serve(t, func(o *Options) { o.Admin.Host = h })
 	f.do("GET", "/v1/node/peers", "").want(200).wantBody(`{"node":"n1","peers":[]}`)
 
-	h.ways = []Reachability{{
+	h.ways = []admin.Reachability{{
 		Node:  nodeID(4),
 		Alive: true,
-		UDP:   ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))},
-		RPC:   ProbeResult{RTT: 420 * time.Microsecond},
+		UDP:   admin.ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))},
+		RPC:   admin.ProbeResult{RTT: 420 * time.Microsecond},
 	}}
 
 	var doc client.Connectivity
@@ -99,7 +101,7 @@ func TestReach(t *testing.T) {
 }
 
 func TestProfiles(t *testing.T) {
-	f := serve(t, func(o *Options) { o.Profiles = true })
+	f := serve(t, func(o *Options) { o.Admin.Profiles = true })
 	for _, name := range []string{"heap", "goroutine", "allocs", "mutex", "block", "threadcreate"} {
 		if a := f.do("GET", "/debug/pprof/"+name, "").want(200); string(a.body[:2]) != "\x1f\x8b" {
 			t.Errorf("%s is not a pprof profile: %.40q", name, a.body)
@@ -127,7 +129,8 @@ type fakeTransferLimit struct {
 	calls         []string
 }
 
-func (p *fakeTransferLimit) Setting() int64              { return p.setting }
+func (p *fakeTransferLimit) Setting() int64 { return p.setting }
+
 func (p *fakeTransferLimit) Current() (int64, time.Time) { return p.rate, p.until }
 
 func (p *fakeTransferLimit) Change(bytesPerSecond int64, until time.Time) {
@@ -144,7 +147,7 @@ func (p *fakeTransferLimit) Reset() {
 // serveTransferLimit serves a node whose setting is 64 MiB a second.
 func serveTransferLimit(t *testing.T, change ...func(*Options)) (*fixture, *fakeTransferLimit) {
 	limit := &fakeTransferLimit{rate: 64 << 20, setting: 64 << 20}
-	return serve(t, append(change, func(o *Options) { o.TransferLimit = limit })...), limit
+	return serve(t, append(change, func(o *Options) { o.Admin.TransferLimit = limit })...), limit
 }
 
 // atSetting is the response of a node whose limit has not been overridden.
@@ -264,7 +267,7 @@ func (h *fakeHints) Replay(target ring.NodeID) (int64, error) {
 
 func TestHints(t *testing.T) {
 	h := &fakeHints{}
-	f := serve(t, func(o *Options) { o.Hints = h })
+	f := serve(t, func(o *Options) { o.Admin.Hints = h })
 	f.do("GET", "/v1/hints", "").want(200).wantBody(`{"node":"n1","hints":0,"bytes":0,"targets":[]}`)
 
 	h.targets = []hint.Target{
@@ -306,7 +309,7 @@ func TestHints(t *testing.T) {
 
 func TestReplay(t *testing.T) {
 	h := &fakeHints{targets: []hint.Target{{Node: nodeID(4), Hints: 3}, {Node: nodeID(9), Hints: 2}}}
-	f := serve(t, func(o *Options) { o.Hints = h })
+	f := serve(t, func(o *Options) { o.Admin.Hints = h })
 	for query, want := range map[string]struct {
 		pending  int
 		replayed []ring.NodeID

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"starling/server/httpapi/internal/wire"
 )
 
 // The tests in this file check the properties of the document on which client generators depend.
@@ -53,8 +55,8 @@ func TestRequestBodiesAreJSONOrBinary(t *testing.T) {
 			}
 
 			content := op.RequestBody.Value.Content
-			if content["application/json"] == nil && content[defaultContentType] == nil {
-				t.Errorf("%s accepts neither application/json nor %s", op.OperationID, defaultContentType)
+			if content["application/json"] == nil && content[wire.DefaultContentType] == nil {
+				t.Errorf("%s accepts neither application/json nor %s", op.OperationID, wire.DefaultContentType)
 			}
 
 			for mediaType, m := range content {
@@ -84,7 +86,7 @@ func TestHeadResponsesDeclareNoBody(t *testing.T) {
 // The test reads the text, because parsing loses the order.
 func TestPreferredMediaTypesComeFirst(t *testing.T) {
 	text := bytes.Join(bytes.Fields(document), []byte(" "))
-	for _, mediaType := range []string{"application/json", defaultContentType, "text/event-stream"} {
+	for _, mediaType := range []string{"application/json", wire.DefaultContentType, "text/event-stream"} {
 		if bytes.Count(text, []byte(mediaType+": schema:")) !=
 			bytes.Count(text, []byte("content: "+mediaType+": schema:")) {
 			t.Errorf("%s must be the first entry of each content that has it", mediaType)

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +19,8 @@ import (
 	"github.com/getkin/kin-openapi/routers"
 	"github.com/go-chi/chi/v5"
 	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"starling/server/httpapi/gate"
 )
 
 var loadDocument = sync.OnceValues(func() (*openapi3.T, error) {
@@ -131,30 +135,14 @@ func TestRoutesAreDocumented(t *testing.T) {
 
 // The document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
-	kinds := []*problemKind{
-		kindBucket, kindKey, kindParameter, kindHeader, kindContext, kindBody, kindLength, kindValueSize,
-		kindNoRoute, kindMethod, kindAbsent, kindNoNode, kindOrigin, kindWrongCluster, kindNotAcceptable,
-		kindHost,
-		kindInternal, kindQuorum, kindMode, kindCondition, kindPatchType, kindWaiters, kindStreams,
-		kindUnauthenticated, kindForbidden, kindTLSRequired, kindAuthRateLimited,
-		kindNoBackup, kindTargetNotAllowed, kindTargetUnusable, kindHedgeRefused, kindDropped,
-	}
-
-	for _, row := range errorTable {
-		kinds = append(kinds, row.kind)
-	}
-
-	for _, row := range feedErrors {
-		kinds = append(kinds, row.kind)
-	}
-
-	for _, row := range linkErrors {
-		kinds = append(kinds, row.kind)
+	source, err := os.ReadFile("internal/problem/kinds.go")
+	if err != nil {
+		t.Fatal(err)
 	}
 
 	var want []string
-	for _, k := range kinds {
-		want = append(want, "/problems/"+k.slug)
+	for _, kind := range regexp.MustCompile(`Kind\{\s*\d+, "(.+?)"`).FindAllStringSubmatch(string(source), -1) {
+		want = append(want, "/problems/"+kind[1])
 	}
 
 	slices.Sort(want)
@@ -344,7 +332,7 @@ func checkUnrouted(t *testing.T, req *http.Request, a *answer, pathKnown bool) {
 	t.Helper()
 	want := http.StatusNotFound
 	switch {
-	case isPreflight(req) && a.header.Get(allowOrigin) != "":
+	case gate.IsPreflight(req) && a.header.Get(allowOrigin) != "":
 		want, pathKnown = http.StatusNoContent, false
 	case req.Method == http.MethodOptions && (pathKnown || req.RequestURI == "*"):
 		want, pathKnown = http.StatusNoContent, true

@@ -3,13 +3,16 @@ package httpapi
 import (
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"starling/coordinator"
 	"starling/internal/words"
+	"starling/server/httpapi/internal/metrics"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 )
 
@@ -17,7 +20,6 @@ import (
 const (
 	minTimeout = time.Millisecond
 	minTTL     = time.Millisecond
-	maxTTL     = 10 * 365 * 24 * time.Hour
 )
 
 // params are the query parameters of a key request.
@@ -40,7 +42,7 @@ type params struct {
 func (p *params) label(level coordinator.Level) int {
 	switch {
 	case p.hasCounts:
-		return labelNumbers
+		return metrics.LabelNumbers
 	case level == coordinator.LevelDefault:
 		return int(coordinator.LevelQuorum)
 	default:
@@ -52,13 +54,13 @@ func (p *params) label(level coordinator.Level) int {
 // returns an error that describes the valid values.
 type paramSpec struct {
 	name string
-	ops  opSet
+	ops  op.Set
 	set  func(c *paramScope, p *params, value string) error
 }
 
 // paramScope holds the information needed to validate a request's parameters.
 type paramScope struct {
-	op op
+	op op.Kind
 	// replicas is the replication factor, N.
 	replicas   int
 	maxTimeout time.Duration
@@ -72,17 +74,17 @@ type paramScope struct {
 }
 
 var (
-	getOps   = opSetOf(opGet, opHead)
-	putOp    = opSetOf(opPut)
-	ttlOps   = opSetOf(opPut, opAdd, opPatch)
-	readOps  = getOps | opSetOf(opDelete, opPatch, opBatch, opDeletePrefix)
-	writeOps = ttlOps | opSetOf(opDelete, opBatch, opDeletePrefix)
+	getOps   = op.SetOf(op.Get, op.Head)
+	putOp    = op.SetOf(op.Put)
+	ttlOps   = op.SetOf(op.Put, op.Add, op.Patch)
+	readOps  = getOps | op.SetOf(op.Delete, op.Patch, op.Batch, op.DeletePrefix)
+	writeOps = ttlOps | op.SetOf(op.Delete, op.Batch, op.DeletePrefix)
 	// A listing accepts no parameters that concern fallbacks, because it does not use them.
-	listOp   = opSetOf(opList)
-	prefixOp = opSetOf(opDeletePrefix)
-	feedOp   = opSetOf(opChanges)
+	listOp   = op.SetOf(op.List)
+	prefixOp = op.SetOf(op.DeletePrefix)
+	feedOp   = op.SetOf(op.Changes)
 	pagedOps = listOp | prefixOp
-	typedOps = opSetOf(opBatch, opList, opChanges)
+	typedOps = op.SetOf(op.Batch, op.List, op.Changes)
 )
 
 var paramSpecs = []paramSpec{
@@ -92,7 +94,7 @@ var paramSpecs = []paramSpec{
 	{"reverse", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.span.Reverse, v) }},
 	{"limit", listOp, setLimit},
 	{"values", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.values, v) }},
-	{"confirm", prefixOp, func(*paramScope, *params, string) error { return nil }}, // See checkConfirm.
+	{"confirm", prefixOp, func(*paramScope, *params, string) error { return nil }}, // See wire.CheckConfirm.
 	{"dry_run", prefixOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.dryRun, v) }},
 	{"since", feedOp, func(c *paramScope, _ *params, v string) error { c.list.since = v; return nil }},
 	{"typed", typedOps, func(_ *paramScope, p *params, v string) error { return setBool(&p.typed, v) }},
@@ -107,15 +109,15 @@ var paramSpecs = []paramSpec{
 	{"ttl", ttlOps, setTTL},
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},
-	{"write_back", opSetOf(opBatch), setWriteBack},
+	{"write_back", op.SetOf(op.Batch), setWriteBack},
 	{"conflicts", readOps | writeOps, setConflicts},
 }
 
 // parseParams parses the query of q into q.params and list. list is nil unless the request is for a
 // range of keys, and must otherwise hold the defaults.
-func (s *Server) parseParams(q *keyRequest, list *listParams) *problem {
+func (s *Server) parseParams(q *keyRequest, list *listParams) *problem.Problem {
 	maxTimeout := s.opts.MaxTimeout
-	if q.op == opAdd {
+	if q.op == op.Add {
 		maxTimeout = min(maxTimeout, maxAddTimeout)
 	}
 
@@ -129,7 +131,7 @@ func (s *Server) parseParams(q *keyRequest, list *listParams) *problem {
 		replicas:   int(q.cluster.Settings.Replicas),
 		maxTimeout: maxTimeout,
 		mode:       q.record.Properties.Mode,
-		readsFirst: q.op == opDelete && !q.hasContext,
+		readsFirst: q.op == op.Delete && !q.hasContext,
 		list:       list,
 	}
 
@@ -139,70 +141,40 @@ func (s *Server) parseParams(q *keyRequest, list *listParams) *problem {
 			continue
 		}
 
-		name, value, p := splitPair(pair)
+		name, value, p := wire.SplitPair(pair)
 		if p != nil {
 			return p
 		}
 
 		if name == "previous" {
-			return badParameter(name, "The parameter previous no longer exists, because lww buckets keep no "+
+			return problem.BadParameter(name, "The parameter previous no longer exists, because lww buckets keep no "+
 				"overwritten values. Use a siblings bucket to keep concurrent writes, or a backup for older values.")
 		}
 
 		i := slices.IndexFunc(paramSpecs, func(spec paramSpec) bool { return spec.name == name })
 		if i < 0 || !scope.accepts(&paramSpecs[i]) {
-			return badParameter(name,
+			return problem.BadParameter(name,
 				fmt.Sprintf("Unknown parameter %q: %s accepts %s.",
-					name, scope.op.description(), scope.allowed()))
+					name, scope.op.Description(), scope.allowed()))
 		}
 		if seen&(1<<i) != 0 {
-			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
+			return problem.BadParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
 		}
 
 		seen |= 1 << i
 		if err := paramSpecs[i].set(&scope, &q.params, value); err != nil {
-			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
+			return problem.BadParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, problem.Truncate(value), err))
 		}
 	}
 
 	return nil
 }
 
-// splitPair splits name=value and percent-decodes both parts.
-func splitPair(pair string) (name, value string, _ *problem) {
-	name, value, _ = strings.Cut(pair, "=")
-	if !strings.ContainsAny(pair, "%+;") {
-		return truncate(name), value, nil
-	}
-
-	decodedName, err := url.QueryUnescape(name)
-	if err != nil || strings.Contains(pair, ";") {
-		return "", "", badParameter(truncate(name), fmt.Sprintf(
-			"The query part %q is malformed. Parameters must be percent-encoded name=value pairs separated by &.",
-			truncate(pair)))
-	}
-
-	value, err = url.QueryUnescape(value)
-	if err != nil {
-		return "", "", badParameter(truncate(decodedName),
-			fmt.Sprintf("The value of %q is not percent-encoded correctly.", truncate(decodedName)))
-	}
-	return truncate(decodedName), value, nil
-}
-
-// truncate shortens client input that is quoted in a response.
-func truncate(s string) string {
-	if len(s) > 64 {
-		return s[:64] + "…"
-	}
-	return s
-}
-
 func (c *paramScope) accepts(spec *paramSpec) bool {
-	if (spec.name == "r" || spec.name == "pr") && c.op == opDelete && !c.readsFirst {
+	if (spec.name == "r" || spec.name == "pr") && c.op == op.Delete && !c.readsFirst {
 		return false
 	}
-	return spec.ops.has(c.op)
+	return spec.ops.Has(c.op)
 }
 
 func (c *paramScope) allowed() string {
@@ -215,28 +187,12 @@ func (c *paramScope) allowed() string {
 	return strings.Join(names, ", ")
 }
 
-// description returns the operation's name for use in messages, such as "a GET".
-func (o op) description() string {
-	switch o {
-	case opAdd:
-		return "an increment"
-	case opList:
-		return "a listing"
-	case opDeletePrefix:
-		return "a delete by prefix"
-	case opChanges:
-		return "a change feed"
-	}
-
-	return "a " + strings.ToUpper(o.String())
-}
-
 func setConsistency(c *paramScope, p *params, value string) error {
 	level, err := coordinator.ParseLevel(value)
 	if err != nil {
 		return fmt.Errorf("must be one, two, three, quorum, all or (for writes only) any")
 	}
-	if level == coordinator.LevelAny && !c.op.isWrite() {
+	if level == coordinator.LevelAny && !c.op.IsWrite() {
 		return fmt.Errorf("any applies only to writes; a read must use one, two, three, quorum or all")
 	}
 	if (level == coordinator.LevelTwo && c.replicas < 2) || (level == coordinator.LevelThree && c.replicas < 3) {
@@ -286,9 +242,9 @@ func setTimeout(c *paramScope, p *params, value string) error {
 
 func setTTL(_ *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)
-	if err != nil || d < minTTL || d > maxTTL {
+	if err != nil || d < minTTL || d > wire.MaxTTL {
 		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d",
-			words.DurationLimit(minTTL), words.DurationLimit(maxTTL))
+			words.DurationLimit(minTTL), words.DurationLimit(wire.MaxTTL))
 	}
 	p.ttl = d
 	return p.checkOneExpiry()
@@ -325,36 +281,5 @@ func setConflicts(c *paramScope, _ *params, value string) error {
 	case m != c.mode:
 		return fmt.Errorf("the bucket has conflicts=%s", c.mode)
 	}
-	return nil
-}
-
-// checkParams rejects query parameters that are not in known. It also rejects repeated parameters
-// unless allowRepeats is true.
-func checkParams(query string, known []string, allowRepeats bool) *problem {
-	var seen []string
-	for pair := range strings.SplitSeq(query, "&") {
-		if pair == "" {
-			continue
-		}
-
-		name, _, p := splitPair(pair)
-		switch {
-		case p != nil:
-			return p
-		case slices.Contains(seen, name):
-			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
-		case len(known) == 0:
-			return badParameter(name, fmt.Sprintf("Unknown parameter %q: this resource accepts no parameters.", name))
-		case !slices.Contains(known, name):
-			return badParameter(name,
-				fmt.Sprintf("Unknown parameter %q: this resource accepts %s.",
-					name, strings.Join(known, ", ")))
-		}
-
-		if !allowRepeats {
-			seen = append(seen, name)
-		}
-	}
-
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 )
 
@@ -15,15 +17,13 @@ const (
 	jsonPatchType  = "application/json-patch+json"
 )
 
-var kindPatchType = &problemKind{415, "unsupported-patch-type", "The patch format is not supported", false}
-
 // readPatch reads and validates the body of a PATCH.
-func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
+func (s *Server) readPatch(q *keyRequest) ([]byte, *problem.Problem) {
 	mediaType, _, _ := strings.Cut(strings.ToLower(q.r.Header.Get("Content-Type")), ";")
 	mediaType = strings.TrimSpace(mediaType)
 	if mediaType == jsonPatchType {
-		q.Header().Set("Accept-Patch", mergePatchType+", "+jsonType)
-		return nil, kindPatchType.new("JSON Patch (RFC 6902) is not supported. " +
+		q.Header().Set("Accept-Patch", mergePatchType+", "+wire.JSONType)
+		return nil, problem.KindPatchType.New("JSON Patch (RFC 6902) is not supported. " +
 			"Send a merge patch or a list of operations as application/json. Nothing was written.")
 	}
 
@@ -33,7 +33,7 @@ func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
 	}
 
 	if mediaType == mergePatchType && !bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
-		return nil, kindInvalidValue.new(
+		return nil, problem.KindInvalidValue.New(
 			"A merge patch must be a JSON object. Send a list of operations as application/json. " +
 				"Nothing was written.")
 	}
@@ -42,9 +42,10 @@ func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
 }
 
 // checkPatch rejects a patch that is invalid for every document.
-func checkPatch(body []byte) *problem {
+func checkPatch(body []byte) *problem.Problem {
 	if err := datatype.CheckPatch(body); err != nil {
-		return kindInvalidValue.new(errorSentence(err, datatype.ErrModeMismatch) + " Nothing was written.")
+		return problem.KindInvalidValue.New(
+			problem.ErrorSentence(err, datatype.ErrModeMismatch) + " Nothing was written.")
 	}
 	return nil
 }

@@ -67,7 +67,7 @@ func TestRequestForAMapIsChargedForDecodingIt(t *testing.T) {
 	})
 
 	buckets := &fakeBuckets{t: t}
-	f := serve(t, func(o *Options) { o.KV, o.Admission, o.Buckets = kv, queue, buckets })
+	f := serve(t, func(o *Options) { o.KV, o.Admission, o.Admin.Buckets = kv, queue, buckets })
 	buckets.cluster = f.cluster
 	buckets.declare("b", bucket.Properties{Mode: datatype.Map})
 	doc := `{"a":[` + strings.Repeat("0,", 1000) + `0]}`

@@ -3,20 +3,19 @@ package httpapi
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"encoding/binary"
-	"encoding/json"
 	"mime/multipart"
 	"net/http"
 	"net/textproto"
 	"strconv"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/cespare/xxhash/v2"
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -24,7 +23,7 @@ import (
 )
 
 // read handles GET and HEAD requests for a key.
-func (s *Server) read(q *keyRequest) *problem {
+func (s *Server) read(q *keyRequest) *problem.Problem {
 	res, p := await(s, q, func(ctx context.Context) (coordinator.GetResult, error) {
 		return s.opts.KV.Get(ctx, q.buildGet(&q.keyOp))
 	})
@@ -47,26 +46,26 @@ func (q *keyRequest) buildGet(o *keyOp) coordinator.GetRequest {
 }
 
 // respondRead writes the response for the result of a read.
-func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem {
+func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem.Problem {
 	view := s.viewFor(q, res.Object)
 	live := view.Live
-	s.metrics.observeSiblings(len(live))
+	s.metrics.ObserveSiblings(len(live))
 	if !s.reserveResponse(q, responseBytes(live)) {
 		return s.bytesOverloaded(q)
 	}
 
 	token := q.sealToken(q.key, view.ContextWithDefaultExpiries(), view.basis)
 	h := q.Header()
-	set := headerSetter(make([]string, 0, 8))
-	set.add(h, hContext, token)
-	set.add(h, hReplicas, replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required))
-	set.add(h, hCoordinator, s.opts.Name)
+	set := wire.HeaderSetter(make([]string, 0, 8))
+	set.Add(h, hContext, token)
+	set.Add(h, hReplicas, replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required))
+	set.Add(h, hCoordinator, s.opts.Name)
 
-	h["Cache-Control"] = noCache
+	h["Cache-Control"] = wire.NoCache
 	if res.IsPartial() {
-		set.add(h, hPartialRead, q.record.Properties.Mode.String())
+		set.Add(h, hPartialRead, q.record.Properties.Mode.String())
 		// A cache would keep this header even after a full read has revalidated the response.
-		h["Cache-Control"] = noStore
+		h["Cache-Control"] = wire.NoStore
 	}
 
 	if len(live) == 0 {
@@ -75,12 +74,12 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 
 	if q.isLinearizable() {
 		if found := register.BallotsOf(view.Context).Accepted; !q.condition.Holds(found) {
-			return conditionFailed(&coordinator.ConditionError{Version: found, Fence: res.Fence})
+			return problem.ConditionFailed(&coordinator.ConditionError{Version: found, Fence: res.Fence})
 		}
-		setFence(h, res.Fence)
+		wire.SetFence(h, res.Fence)
 	}
 
-	h["X-Content-Type-Options"] = noSniff
+	h["X-Content-Type-Options"] = wire.NoSniff
 	h["Content-Security-Policy"] = sandbox
 
 	if len(live) == 1 {
@@ -112,11 +111,11 @@ func (v *view) etag(lastWrite register.Ballot) string {
 	}
 }
 
-func keyNotFound(etag string) *problem {
-	return &problem{
-		kind:   kindAbsent,
-		etag:   etag,
-		detail: "The key has no value. To write it, you can use the X-Starling-Context of this response.",
+func keyNotFound(etag string) *problem.Problem {
+	return &problem.Problem{
+		Kind:   problem.KindAbsent,
+		ETag:   etag,
+		Detail: "The key has no value. To write it, you can use the X-Starling-Context of this response.",
 	}
 }
 
@@ -138,20 +137,20 @@ func replicaCounts(acked, hinted, required int) string {
 }
 
 // respondValue responds with 200 and the key's only value, or with 304 if If-None-Match matches.
-func (q *keyRequest) respondValue(set *headerSetter, etag string, sib *object.Sibling) {
+func (q *keyRequest) respondValue(set *wire.HeaderSetter, etag string, sib *object.Sibling) {
 	h := q.Header()
-	set.add(h, "Etag", etag)
-	set.add(h, "Last-Modified", httpTime(sib.ModifiedMS))
-	if matchesETag(q.r.Header["If-None-Match"], etag) {
+	set.Add(h, "Etag", etag)
+	set.Add(h, "Last-Modified", httpTime(sib.ModifiedMS))
+	if wire.MatchesETag(q.r.Header["If-None-Match"], etag) {
 		q.WriteHeader(http.StatusNotModified)
 		return
 	}
 
-	set.add(h, "Content-Type", sib.ContentType)
-	set.add(h, "Content-Length", strconv.Itoa(len(sib.Value)))
+	set.Add(h, "Content-Type", sib.ContentType)
+	set.Add(h, "Content-Length", strconv.Itoa(len(sib.Value)))
 	setMeta(h, sib)
 	q.WriteHeader(http.StatusOK)
-	if q.op != opHead {
+	if q.op != op.Head {
 		_, _ = q.Write(sib.Value) // A write error means that the client has disconnected.
 	}
 }
@@ -160,24 +159,26 @@ func (q *keyRequest) respondValue(set *headerSetter, etag string, sib *object.Si
 // if the client accepts no supported format. The ETag is weak because the format depends on Accept.
 // RFC 9110 does not require a 304 in place of a 300, but it saves a polling client from downloading
 // the same values again.
-func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live []object.Sibling) *problem {
+func (q *keyRequest) respondSiblings(
+	set *wire.HeaderSetter, token, etag string, live []object.Sibling,
+) *problem.Problem {
 	h := q.Header()
 	addVaryAccept(h)
 	form := negotiate(q.r.Header["Accept"], multipartMedia)
 	if form == formatNone {
-		return kindNotAcceptable.newf(
+		return problem.KindNotAcceptable.Newf(
 			"The key has %d siblings, so the Accept header must allow multipart/mixed or application/json.",
 			len(live))
 	}
 
-	set.add(h, "Etag", etag)
+	set.Add(h, "Etag", etag)
 	newest := live[0].ModifiedMS
 	for _, sib := range live {
 		newest = max(newest, sib.ModifiedMS)
 	}
 
-	set.add(h, "Last-Modified", httpTime(newest))
-	if matchesETag(q.r.Header["If-None-Match"], etag) {
+	set.Add(h, "Last-Modified", httpTime(newest))
+	if wire.MatchesETag(q.r.Header["If-None-Match"], etag) {
 		q.WriteHeader(http.StatusNotModified)
 		return nil
 	}
@@ -188,13 +189,13 @@ func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live
 		body, contentType = siblingsMultipart(live)
 	} else {
 		body = siblingsJSON(token, live)
-		contentType = jsonType
+		contentType = wire.JSONType
 	}
 
-	set.add(h, "Content-Type", contentType)
-	set.add(h, "Content-Length", strconv.Itoa(len(body)))
+	set.Add(h, "Content-Type", contentType)
+	set.Add(h, "Content-Length", strconv.Itoa(len(body)))
 	q.WriteHeader(http.StatusMultipleChoices)
-	if q.op != opHead {
+	if q.op != op.Head {
 		_, _ = q.Write(body)
 	}
 	return nil
@@ -203,7 +204,7 @@ func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live
 // setMeta sets the headers for a value's expiry time and metadata.
 func setMeta(h http.Header, sib *object.Sibling) {
 	if sib.ExpiresMS != 0 {
-		h.Set(hExpires, timeOf(sib.ExpiresMS).String())
+		h.Set(hExpires, wire.TimeOf(sib.ExpiresMS).String())
 	}
 	for _, f := range sib.Meta {
 		h.Set(hMetaPrefix+f.Name, f.Value)
@@ -223,7 +224,7 @@ func dotsOf(siblings []object.Sibling) []version.Dot {
 // linearizable bucket, the ETag is the key's version number instead.
 func etagOf(seen version.Vector, shown ...version.Dot) string {
 	if len(shown) == 1 && shown[0].Actor == object.AcceptedActor {
-		return versionTag(register.Ballot(shown[0].Seq))
+		return problem.VersionTag(register.Ballot(shown[0].Seq))
 	}
 
 	// The hash has no secret, so digests in it would let its holder test guesses of the value.
@@ -244,56 +245,8 @@ func etagOf(seen version.Vector, shown ...version.Dot) string {
 	return string(tag[:])
 }
 
-// matchesETag reports whether the If-None-Match header is "*" or contains etag. It uses weak
-// comparison (RFC 9110, section 13.1.2), and ignores a content coding that a proxy has appended to
-// a tag. Such a tag would otherwise never match, so a client's loop would spin instead of waiting.
-func matchesETag(header []string, etag string) bool {
-	etag = strings.TrimPrefix(etag, "W/")
-	for _, line := range header {
-		for line != "" {
-			line = strings.TrimLeft(line, " \t,")
-			if strings.HasPrefix(line, "*") {
-				return true
-			}
-
-			line = strings.TrimPrefix(line, "W/")
-			if !strings.HasPrefix(line, `"`) {
-				break // This is not an entity tag, so the rest of the line cannot be parsed.
-			}
-
-			end := strings.IndexByte(line[1:], '"')
-			if end < 0 {
-				break
-			}
-
-			tag := line[:end+2]
-			if tag == etag {
-				return true
-			}
-			unclosed := strings.TrimSuffix(etag, `"`)
-			if strings.HasPrefix(tag, unclosed) && suffixedTag.ReplaceAllString(tag, `"$1"`) == etag {
-				return true
-			}
-			line = line[end+2:]
-		}
-	}
-
-	return false
-}
-
-// headerSetter sets response headers using one shared backing array, which avoids allocating a
-// slice for each header.
-type headerSetter []string
-
-// add sets a header in h. name must be in canonical form.
-func (s *headerSetter) add(h http.Header, name, value string) {
-	*s = append(*s, value)
-	n := len(*s)
-	h[name] = (*s)[n-1 : n : n]
-}
-
 func siblingsJSON(token string, live []object.Sibling) []byte {
-	return mustJSON(client.SiblingsDocument{Context: token, Siblings: siblingDocs(live)})
+	return wire.MustJSON(client.SiblingsDocument{Context: token, Siblings: siblingDocs(live)})
 }
 
 func siblingDocs(live []object.Sibling) []client.SiblingDocument {
@@ -305,10 +258,10 @@ func siblingDocs(live []object.Sibling) []client.SiblingDocument {
 }
 
 func newSiblingDoc(s *object.Sibling) client.SiblingDocument {
-	d := client.SiblingDocument{Dot: s.Dot.String(), ContentType: s.ContentType, Modified: timeOf(s.ModifiedMS)}
-	d.Encoding, d.Value = encodeText(s.Value)
+	d := client.SiblingDocument{Dot: s.Dot.String(), ContentType: s.ContentType, Modified: wire.TimeOf(s.ModifiedMS)}
+	d.Encoding, d.Value = wire.EncodeText(s.Value)
 	if s.ExpiresMS != 0 {
-		d.ExpiresAt = timeOf(s.ExpiresMS)
+		d.ExpiresAt = wire.TimeOf(s.ExpiresMS)
 	}
 	if len(s.Meta) > 0 {
 		d.Meta = make(map[string]string, len(s.Meta))
@@ -318,15 +271,6 @@ func newSiblingDoc(s *object.Sibling) client.SiblingDocument {
 	}
 
 	return d
-}
-
-// encodeText returns b as text if it is valid UTF-8, and in base64 otherwise, along with the name
-// of the encoding.
-func encodeText(b []byte) (encoding, text string) {
-	if utf8.Valid(b) {
-		return "utf-8", string(b)
-	}
-	return "base64", base64.StdEncoding.EncodeToString(b)
 }
 
 // siblingsMultipart encodes the multipart/mixed body of a 300 response. Each sibling is one part,
@@ -356,14 +300,4 @@ func siblingsMultipart(live []object.Sibling) (body []byte, contentType string) 
 		panic(err)
 	}
 	return b.Bytes(), "multipart/mixed; boundary=" + w.Boundary()
-}
-
-// mustJSON encodes v as JSON and panics on failure. v must contain only strings, numbers and
-// booleans, or structs, slices and maps of them.
-func mustJSON(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(err)
-	}
-	return b
 }

@@ -9,14 +9,15 @@ import (
 	"starling/antientropy"
 	"starling/client"
 	"starling/ring"
+	"starling/server/httpapi/admin"
 )
 
 // fakeScrubs records whether each call asked for a pass.
 type fakeScrubs struct{ starts []bool }
 
-func (f *fakeScrubs) Scrub(_ context.Context, start bool) map[ring.NodeID]ScrubStatus {
+func (f *fakeScrubs) Scrub(_ context.Context, start bool) map[ring.NodeID]admin.ScrubStatus {
 	f.starts = append(f.starts, start)
-	return map[ring.NodeID]ScrubStatus{
+	return map[ring.NodeID]admin.ScrubStatus{
 		nodeID(1): {Pass: 1, Running: true, BytesDone: 2, BytesTotal: 3},
 		nodeID(3): {Pass: 4, DamagedFiles: 1, Error: "denied", Age: time.Minute, Repairing: true, KeysLost: true},
 	}
@@ -24,7 +25,7 @@ func (f *fakeScrubs) Scrub(_ context.Context, start bool) map[ring.NodeID]ScrubS
 
 func TestScrub(t *testing.T) {
 	scrubs := &fakeScrubs{}
-	f := serve(t, func(o *Options) { o.Scrubs = scrubs })
+	f := serve(t, func(o *Options) { o.Admin.Scrubs = scrubs })
 	f.cluster.m, f.cluster.view = trio(t)
 	const body = `{"node":"n1","members":[` +
 		`{"node":"n1","pass":1,"running":true,"bytes_done":2,"bytes_total":3,"damaged_files":0,"repairing":false,"keys_lost":false,"verified_seconds_ago":null},` +
@@ -48,7 +49,7 @@ func TestConvergenceReportsTheOldestScrub(t *testing.T) {
 		},
 	}
 
-	f := serve(t, func(o *Options) { o.Convergence = c })
+	f := serve(t, func(o *Options) { o.Admin.Convergence = c })
 	f.cluster.m, f.cluster.view = trio(t)
 	var doc client.Convergence
 	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)

@@ -14,13 +14,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator"
 	"starling/internal/waittest"
+	"starling/server/httpapi/gate"
 )
-
-const labelQuorum = int(coordinator.LevelQuorum)
 
 // panicKV panics when it is released.
 type panicKV struct{ *heldKV }
@@ -32,52 +31,48 @@ func (kv panicKV) Get(ctx context.Context, req coordinator.GetRequest) (coordina
 
 // The connection that has been idle longest is evicted for a new connection.
 func TestMaxConnections(t *testing.T) {
-	f := serve(t, func(o *Options) { o.MaxConnections = 3 })
-	ask := func(c net.Conn) {
-		t.Helper()
-		if _, err := io.WriteString(c, probe); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		registry := prometheus.NewRegistry()
+		p, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}, MaxConnections: 3, Metrics: registry})
+		f := &fixture{t: t, server: &Server{opts: Options{Metrics: registry}}}
+
+		ask := func(c net.Conn) {
+			t.Helper()
+			if _, err := io.WriteString(c, probe); err != nil {
+				t.Fatal(err)
+			}
+			f.receive(bufio.NewReader(c), probe).want(200).wantClose(false)
+			synctest.Wait() // The connections become idle in the order of the calls.
 		}
-		f.receive(bufio.NewReader(c), probe).want(200).wantClose(false)
-	}
-
-	var kept []net.Conn
-	for i := range 3 {
-		c := f.dial()
-		defer c.Close()
-		ask(c)
-		kept = append(kept, c)
-		// Wait for each connection, so that they become idle in this order.
-		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == i+1 })
-	}
-
-	ask(kept[0])
-	waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == 3 })
-	for i, first := range []int{1, 2, 0} {
-		f.do("PUT", testKey, "v").want(204)
-		if n, err := kept[first].Read(make([]byte, 1)); n != 0 || err != io.EOF {
-			t.Fatalf("%d: the longest idle connection is not closed: %d, %v", i, n, err)
+		connect := func() net.Conn {
+			c, err := p.dial()
+			if err != nil {
+				t.Fatal(err)
+			}
+			ask(c)
+			return c
 		}
-		waittest.Eventually(t, "a connection is closed", func() bool { return f.server.open.count.Load() == 2 })
-		c := f.dial()
-		defer c.Close()
-		ask(c)
-		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == 3 })
-	}
 
-	if n := testutil.ToFloat64(f.server.metrics.idleClosed); n != 3 {
-		t.Errorf("%v idle connections were counted as closed", n)
-	}
-	if n := testutil.ToFloat64(f.server.metrics.rejected[limitConnections]); n != 0 {
-		t.Errorf("%v refusals are counted", n)
-	}
-}
+		kept := []net.Conn{connect(), connect(), connect()}
+		ask(kept[0])
+		for _, oldest := range []int{1, 2, 0} {
+			connect()
+			_ = kept[oldest].SetReadDeadline(time.Now().Add(time.Millisecond))
+			if n, err := kept[oldest].Read(make([]byte, 1)); n != 0 || err != io.EOF {
+				t.Fatalf("connection %d has been idle longest, but is not closed: %d, %v", oldest, n, err)
+			}
+		}
 
-// idleNow returns the number of idle connections.
-func (o *openConns) idleNow() int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.idle.Len()
+		if n := f.counter("idle_connections_closed"); n != 3 {
+			t.Errorf("%v idle connections were counted as closed", n)
+		}
+		if n := f.counter("refused", "connections"); n != 0 {
+			t.Errorf("%v refusals are counted", n)
+		}
+
+		stop()
+		<-served
+	})
 }
 
 // If no connection is idle, a surplus connection gets an error but can still use the probes. A
@@ -104,7 +99,7 @@ func TestTooManyBusyConnections(t *testing.T) {
 
 	f.do("PUT", testKey, strings.Repeat("x", 300_000)).wantProblem(503, "overloaded", "Nothing was written")
 	f.raw(probe).want(200).wantClose(true)
-	if n := testutil.ToFloat64(f.server.metrics.rejected[limitConnections]); n != 2*maxOverLimit+2 {
+	if n := f.counter("refused", "connections"); n != 2*maxOverLimit+2 {
 		t.Errorf("%v refusals are counted", n)
 	}
 
@@ -114,7 +109,10 @@ func TestTooManyBusyConnections(t *testing.T) {
 			t.Errorf("an admitted request returned %d", status)
 		}
 	}
-	waittest.Eventually(t, "a connection is closed", func() bool { return f.server.open.count.Load() < 2 })
+	waittest.Eventually(t, "a connection is closed", func() bool {
+		open, _ := f.server.Connections()
+		return open < 2
+	})
 	f.do("GET", testKey, "").want(404)
 }
 
@@ -306,7 +304,7 @@ func TestDrainDelay(t *testing.T) {
 func TestSlowBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := &memoryKV{now: time.Now}
-		p, stop, served := bubble(t, Options{KV: kv, Admission: limits(1, 0)})
+		p, stop, served := bubble(t, Options{KV: kv, Node: gate.Node{Admission: limits(1, 0)}})
 		conn, err := p.dial()
 		if err != nil {
 			t.Fatal(err)

@@ -18,6 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/coordinator"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/problem"
 )
 
 // Liveness and readiness are independent.
@@ -45,8 +47,8 @@ func TestOverload(t *testing.T) {
 	f := serve(t, func(o *Options) {
 		o.Admission = limits(2, 0)
 		o.Metrics = reg
-		o.Gatherer = reg
-		o.KV = gate{o.KV.(*memoryKV), entered, leave}
+		o.Admin.Gatherer = reg
+		o.KV = gatedKV{o.KV.(*memoryKV), entered, leave}
 	})
 
 	open := sync.OnceFunc(func() { close(leave) })
@@ -99,14 +101,14 @@ func TestOverload(t *testing.T) {
 	f.do("GET", testKey, "").want(404)
 }
 
-// gate holds reads until it is opened.
-type gate struct {
+// gatedKV holds reads until it is opened.
+type gatedKV struct {
 	*memoryKV
 	entered chan<- struct{}
 	leave   <-chan struct{}
 }
 
-func (g gate) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
+func (g gatedKV) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 	g.entered <- struct{}{}
 	<-g.leave
 	return g.memoryKV.Get(ctx, req)
@@ -132,14 +134,14 @@ func TestPanics(t *testing.T) {
 		}
 	}
 
-	if n := testutil.ToFloat64(f.server.metrics.panics); n != 2 {
+	if n := f.counter("panics"); n != 2 {
 		t.Errorf("%v panics were counted", n)
 	}
 	if n := f.admitted().Requests; n != 0 {
 		t.Errorf("%d requests are in flight", n)
 	}
 
-	f.server.router.Get("/half", f.server.admin(forAnyone, func(w http.ResponseWriter, _ *http.Request) *problem {
+	f.server.router.Get("/half", f.server.Admin.Public(func(w http.ResponseWriter, _ *http.Request) *problem.Problem {
 		_, _ = io.WriteString(w, "half")
 		panic("in the middle")
 	}))
@@ -157,7 +159,7 @@ func TestPanics(t *testing.T) {
 // Requests are counted by operation, consistency and status.
 func TestMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	f := serve(t, func(o *Options) { o.Metrics, o.Gatherer = reg, reg })
+	f := serve(t, func(o *Options) { o.Metrics, o.Admin.Gatherer = reg, reg })
 	f.do("PUT", testKey+"?consistency=all", "a").want(204)
 	f.do("PUT", testKey, "b", unseen).want(204)
 	f.do("PUT", testKey+"?w=9", "c").want(400)
@@ -198,30 +200,27 @@ func TestMetrics(t *testing.T) {
 		"Accept: application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited",
 	).want(200)
 
-	if _, err := New(withDependencies(t, Options{KV: f.kv, Cluster: f.cluster, Metrics: reg})); err == nil {
+	again := withDependencies(t, Options{KV: f.kv, Metrics: reg, Node: gate.Node{Cluster: f.cluster}})
+	if _, err := New(again); err == nil {
 		t.Error("metrics were registered twice")
 	}
 }
 
 // Serve waits for in-flight requests, up to a timeout.
 func TestShutdown(t *testing.T) {
-	for _, patient := range []bool{true, false} {
+	for patient, grace := range map[bool]time.Duration{true: time.Minute, false: 50 * time.Millisecond} {
 		kv := &memoryKV{now: time.Now}
 		entered, leave := make(chan struct{}), make(chan struct{})
 		cluster := &staticCluster{}
 		cluster.set(t, testMap())
 
 		s, err := New(withDependencies(t, Options{
-			KV:            gate{kv, entered, leave},
-			Cluster:       cluster,
-			ShutdownGrace: 50 * time.Millisecond,
-			Logger:        slog.New(slog.DiscardHandler),
+			KV:            gatedKV{kv, entered, leave},
+			ShutdownGrace: grace,
+			Node:          gate.Node{Cluster: cluster, Logger: slog.New(slog.DiscardHandler)},
 		}))
 		if err != nil {
 			t.Fatal(err)
-		}
-		if patient {
-			s.opts.ShutdownGrace = time.Minute
 		}
 
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -280,32 +279,46 @@ func TestServeFails(t *testing.T) {
 func TestOptions(t *testing.T) {
 	kv, cluster := &memoryKV{}, &staticCluster{}
 	for name, o := range map[string]Options{
-		"no KV":            {Cluster: cluster},
-		"no cluster":       {KV: kv},
-		"negative value":   {KV: kv, Cluster: cluster, MaxValueBytes: -1},
-		"too few bytes":    {KV: kv, Cluster: cluster, MaxValueBytes: 100, Admission: limits(0, 99)},
-		"no connections":   {KV: kv, Cluster: cluster, MaxConnections: -1},
-		"negative delay":   {KV: kv, Cluster: cluster, DrainDelay: -1},
-		"timeouts crossed": {KV: kv, Cluster: cluster, DefaultTimeout: time.Minute, MaxTimeout: time.Second},
-		"timeout too low":  {KV: kv, Cluster: cluster, DefaultTimeout: time.Microsecond},
+		"no KV":          {Node: gate.Node{Cluster: cluster}},
+		"no cluster":     {KV: kv},
+		"negative value": {KV: kv, MaxValueBytes: -1, Node: gate.Node{Cluster: cluster}},
+		"too few bytes": {
+			KV:            kv,
+			MaxValueBytes: 100,
+			Node:          gate.Node{Cluster: cluster, Admission: limits(0, 99)},
+		},
+		"no connections": {KV: kv, MaxConnections: -1, Node: gate.Node{Cluster: cluster}},
+		"negative delay": {KV: kv, DrainDelay: -1, Node: gate.Node{Cluster: cluster}},
+		"timeouts crossed": {
+			KV:   kv,
+			Node: gate.Node{Cluster: cluster, DefaultTimeout: time.Minute, MaxTimeout: time.Second},
+		},
+		"timeout too low": {KV: kv, Node: gate.Node{Cluster: cluster, DefaultTimeout: time.Microsecond}},
 	} {
 		if _, err := New(withDependencies(t, o)); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
 
-	s, err := New(withDependencies(t, Options{KV: kv, Cluster: cluster, Self: nodeID(1)}))
+	s, err := New(withDependencies(t, Options{KV: kv, Node: gate.Node{Cluster: cluster, Self: nodeID(1)}}))
 	if err != nil || s.opts.Name != nodeID(1).String() || s.opts.MaxValueBytes != 1<<20 || s.opts.Now == nil {
 		t.Errorf("defaults: %+v %v", s, err)
 	}
 }
 
 func TestDependenciesAreRequired(t *testing.T) {
-	complete := withDependencies(t, Options{KV: &memoryKV{}, Cluster: &staticCluster{}})
-	last, _ := reflect.TypeFor[Options]().FieldByName("Backups")
-	for i := range last.Index[0] + 1 {
-		o, name := complete, reflect.TypeFor[Options]().Field(i).Name
-		reflect.ValueOf(&o).Elem().Field(i).SetZero()
+	complete := withDependencies(t, Options{KV: &memoryKV{}, Node: gate.Node{Cluster: &staticCluster{}}})
+	for _, name := range []string{
+		"KV", "Cluster", "Batches", "Watcher", "Feeds", "Lists", "Census", "Buckets", "Diagnostics", "Hints",
+		"Convergence", "Scrubs", "Topology", "Host", "Observer", "TransferLimit", "Relay", "Links", "Backups",
+	} {
+		o := complete
+		field := reflect.ValueOf(&o).Elem().FieldByName(name)
+		if !field.IsValid() {
+			field = reflect.ValueOf(&o.Admin).Elem().FieldByName(name)
+		}
+
+		field.SetZero()
 		if _, err := New(o); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("without %s, New returned %v", name, err)
 		}

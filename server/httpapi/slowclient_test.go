@@ -13,6 +13,7 @@ import (
 	"starling/coordinator/admit"
 	"starling/internal/certs"
 	"starling/internal/waittest"
+	"starling/server/httpapi/gate"
 )
 
 // The source of these tests is docs/design/admission.md, "Slow and idle clients".
@@ -61,7 +62,7 @@ func wantStatusOn(t *testing.T, conn io.Reader, want int) {
 }
 
 func TestStalledConnectionsLockNobodyOut(t *testing.T) {
-	small := func() Options { return Options{MaxConnections: 16, Admission: limits(8, 0)} }
+	small := func() Options { return Options{MaxConnections: 16, Node: gate.Node{Admission: limits(8, 0)}} }
 	for name, request := range stallingRequests {
 		t.Run(name, func(t *testing.T) {
 			overPipes(t, small, func(t *testing.T, send func(string) io.Reader) {
@@ -78,7 +79,7 @@ func TestStalledConnectionsLockNobodyOut(t *testing.T) {
 }
 
 func TestEvictedUploadMayBeRetried(t *testing.T) {
-	oneSlot := func() Options { return Options{Admission: limits(1, 0)} }
+	oneSlot := func() Options { return Options{Node: gate.Node{Admission: limits(1, 0)}} }
 	overPipes(t, oneSlot, func(t *testing.T, send func(string) io.Reader) {
 		stalled := send(stallingRequests["put"] + "part")
 		time.Sleep(time.Second)

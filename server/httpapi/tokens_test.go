@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"testing"
 
+	"starling/server/httpapi/internal/problem"
 	"starling/store/version"
 )
 
@@ -32,7 +33,8 @@ func TestContextTokenNamesThePutsThatItCovers(t *testing.T) {
 func TestContextOfABucketWithADelimiter(t *testing.T) {
 	f, _ := serveBuckets(t)
 	for _, value := range []string{`""`, `"123456789"`, `47`} {
-		f.do("PUT", "/v1/buckets/b", `{"partition_delimiter":`+value+`}`).wantProblem(400, kindBody.slug, "1 to 8")
+		f.do("PUT", "/v1/buckets/b", `{"partition_delimiter":`+value+`}`).
+			wantProblem(400, problem.KindBody.Slug, "1 to 8")
 	}
 
 	f.do("PUT", "/v1/buckets/b", `{"partition_delimiter":"/"}`).want(200)

@@ -18,6 +18,9 @@ import (
 	"starling/internal/certs"
 	"starling/internal/waittest"
 	"starling/server/health/top"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/conns"
+	"starling/server/httpapi/internal/op"
 )
 
 // awaitRecords is needed because a client can receive a response before it has been recorded.
@@ -88,7 +91,7 @@ func TestNamesOfBusyBucketsAndKeysNeedRights(t *testing.T) {
 		},
 	}}
 	s := secure(t, certs.Require, func(o *Options) {
-		o.Top, o.Gatherer, o.Observer = usage, metrics, fixedHealth{doc: health}
+		o.Top, o.Admin.Gatherer, o.Admin.Observer = usage, metrics, fixedHealth{doc: health}
 	})
 
 	admin := s.user("root", time.Hour, "admin")
@@ -173,11 +176,13 @@ func (sleepingWriter) Write(b []byte) (int, error) {
 
 func TestSlowReaderOfAListingAddsNoLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{opts: Options{Top: top.New(top.Options{}), Admission: admit.New(admit.Options{})}}
-		s.opts.Draining = func() bool { return false }
-		q := &keyRequest{keyOp: keyOp{op: opList}, bucket: "b", ticket: s.newTicket()}
+		s := &Server{opts: Options{
+			Node: gate.Node{Top: top.New(top.Options{}), Admission: admit.New(admit.Options{})},
+		}}
+		s.conns = conns.New(conns.Options{Admission: s.opts.Admission, Draining: func() bool { return false }}, nil)
+		q := &keyRequest{keyOp: keyOp{op: op.List}, bucket: "b", ticket: s.newTicket()}
 		q.ResponseWriter = sleepingWriter{httptest.NewRecorder()}
-		s.start(&q.recorder, httptest.NewRequest("GET", "/", nil))
+		s.conns.Start(&q.Exchange, httptest.NewRequest("GET", "/", nil))
 
 		fmt.Fprint(q, "a page")
 		s.recordUsage(q, time.Second+time.Millisecond)

@@ -5,6 +5,7 @@ import (
 
 	"starling/client"
 	"starling/internal/trace"
+	"starling/server/httpapi/internal/wire"
 )
 
 func TestTraceNextRequest(t *testing.T) {
@@ -14,10 +15,10 @@ func TestTraceNextRequest(t *testing.T) {
 	}
 
 	f := serve(t, func(o *Options) { o.Tracer = tracer })
-	f.do("GET", "/v1/trace/next", "").wantProblem(404, "no-such-resource", hTrace)
+	f.do("GET", "/v1/trace/next", "").wantProblem(404, "no-such-resource", wire.TraceHeader)
 	f.do("GET", "/v1/trace/a,b", "").wantProblem(400, "bad-parameter")
 	f.do("PUT", "/v1/trace/next?op=admin", "").wantProblem(400, "bad-parameter", "delete")
-	f.do("GET", testKey, "", hTrace+": a b").wantProblem(400, "bad-header")
+	f.do("GET", testKey, "", wire.TraceHeader+": a b").wantProblem(400, "bad-header")
 
 	f.do("PUT", "/v1/trace/next?op=put", "").want(204)
 	f.do("GET", testKey, "").want(404)

@@ -14,13 +14,13 @@ import (
 	"starling/coordinator"
 	"starling/coordinator/watch"
 	"starling/internal/words"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/version"
 )
-
-var kindWaiters = &problemKind{503, "too-many-waiters", "Too many requests are waiting", true}
 
 const (
 	// smallWaitResponseBytes replaces smallResponseBytes for a request that has waited. It is lower
@@ -49,18 +49,18 @@ func setWait(_ *paramScope, p *params, value string) error {
 }
 
 // checkWait validates a request that has the wait parameter.
-func (s *Server) checkWait(q *keyRequest) *problem {
+func (s *Server) checkWait(q *keyRequest) *problem.Problem {
 	if q.condition.IsSet() {
-		return badHeader(hIfMatch,
+		return problem.BadHeader(hIfMatch,
 			"If-Match cannot be used with wait. To wait for a change, send the ETag in If-None-Match.")
 	}
 
 	for _, line := range q.r.Header[hIfNoneMatch] {
 		// A malformed tag never matches, so a client's loop would spin instead of waiting.
 		if !entityTags.MatchString(line) {
-			return badHeader(hIfNoneMatch, fmt.Sprintf(
+			return problem.BadHeader(hIfNoneMatch, fmt.Sprintf(
 				"Invalid If-None-Match %q: must be * or the ETag of an earlier response, including its quotes.",
-				truncate(line)))
+				problem.Truncate(line)))
 		}
 	}
 
@@ -75,7 +75,7 @@ type unchangedResult struct {
 }
 
 // wait handles a GET or HEAD request that has the wait parameter.
-func (s *Server) wait(q *keyRequest) *problem {
+func (s *Server) wait(q *keyRequest) *problem.Problem {
 	until := time.Now().Add(q.params.wait)
 	if q.params.wait >= longWait {
 		until = until.Add(until.Add(waitTick - 1).Truncate(waitTick).Sub(until)) // Add keeps the monotonic clock.
@@ -95,7 +95,7 @@ func (s *Server) wait(q *keyRequest) *problem {
 			q.params.timeout,
 		)
 		if err != nil {
-			return s.problemOf(err, false, q.cluster)
+			return s.gate.ProblemOf(err, false)
 		}
 
 		changed, last := s.awaitChange(q, w, until)
@@ -107,7 +107,7 @@ func (s *Server) wait(q *keyRequest) *problem {
 			return p
 		}
 
-		s.maybeCloseConnection(q, q.r)
+		s.conns.MaybeCloseConnection(q, q.r)
 		switch {
 		case changed == nil:
 			return q.respondUnchanged(last, s.opts.Name)
@@ -115,7 +115,7 @@ func (s *Server) wait(q *keyRequest) *problem {
 			q.leavePools() // The response uses the memory of the free place.
 			return s.respondRead(q, &changed.GetResult)
 		case !s.retryAfterDrop(q, changed.Err):
-			return s.problemOf(changed.Err, false, q.cluster)
+			return s.gate.ProblemOf(changed.Err, false)
 		}
 	}
 }
@@ -173,7 +173,7 @@ func (s *Server) awaitChange(
 
 		timer.Reset(time.Until(until))
 		q.ticket.Release()
-		stopping, evicted = s.endWaits, q.evicted.Done()
+		stopping, evicted = s.conns.ListenerClosed(), q.evicted.Done()
 		idleSince = time.Now()
 	}
 }
@@ -194,7 +194,7 @@ func (s *Server) compare(q *keyRequest, r *watch.Result) (_ unchangedResult, sam
 		same = u.absent
 	case u.absent && known[0] == "*": // "*" matches any value, but not the lack of one.
 	default:
-		same = matchesETag(known, u.etag)
+		same = wire.MatchesETag(known, u.etag)
 	}
 
 	if same {
@@ -206,19 +206,19 @@ func (s *Server) compare(q *keyRequest, r *watch.Result) (_ unchangedResult, sam
 
 // respondUnchanged ends a wait that has seen no change. The status is 304, or 404 if the request
 // has no If-None-Match and so was waiting for the key to get a value.
-func (q *keyRequest) respondUnchanged(u unchangedResult, node string) *problem {
+func (q *keyRequest) respondUnchanged(u unchangedResult, node string) *problem.Problem {
 	h := q.Header()
-	set := headerSetter(make([]string, 0, 4))
-	set.add(h, hContext, u.token)
-	set.add(h, hReplicas, u.replicas)
-	set.add(h, hCoordinator, node)
+	set := wire.HeaderSetter(make([]string, 0, 4))
+	set.Add(h, hContext, u.token)
+	set.Add(h, hReplicas, u.replicas)
+	set.Add(h, hCoordinator, node)
 	if u.absent && len(q.r.Header[hIfNoneMatch]) == 0 {
 		return keyNotFound(u.etag)
 	}
 
-	set.add(h, "Etag", u.etag)
-	h["Cache-Control"] = noCache
-	h["X-Content-Type-Options"] = noSniff
+	set.Add(h, "Etag", u.etag)
+	h["Cache-Control"] = wire.NoCache
+	h["X-Content-Type-Options"] = wire.NoSniff
 	h["Content-Security-Policy"] = sandbox
 	q.WriteHeader(http.StatusNotModified)
 	return nil

@@ -23,13 +23,15 @@ import (
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/server/auth/registry"
+	"starling/server/httpapi/gate"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
 
 type loneMember struct{}
 
-func (loneMember) Alive(ring.NodeID) bool                     { return true }
+func (loneMember) Alive(ring.NodeID) bool { return true }
+
 func (loneMember) Refresh(context.Context, ring.NodeID) error { return nil }
 
 // withWatcher gives a server the coordinator and the watcher of a cluster with one node.
@@ -186,7 +188,11 @@ func TestRevokedWaiterSeesNoValue(t *testing.T) {
 func TestWaitAndServerLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		metrics := prometheus.NewRegistry()
-		o := Options{DrainDelay: time.Second, MaxTimeout: time.Second, DefaultTimeout: time.Second, Metrics: metrics}
+		o := Options{
+			DrainDelay: time.Second,
+			Metrics:    metrics,
+			Node:       gate.Node{MaxTimeout: time.Second, DefaultTimeout: time.Second},
+		}
 		withWatcher(t)(&o)
 
 		p, stop, served := bubble(t, o)

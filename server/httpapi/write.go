@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
@@ -16,6 +15,9 @@ import (
 	"starling/coordinator"
 	"starling/internal/words"
 	"starling/ring"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -24,7 +26,7 @@ import (
 )
 
 // write handles a put, delete, increment or patch of a key.
-func (s *Server) write(q *keyRequest) *problem {
+func (s *Server) write(q *keyRequest) *problem.Problem {
 	w := &writeRequest{keyOp: &q.keyOp, expiry: q.params.expiryRequest}
 	if p := s.parseWrite(q, w); p != nil {
 		return p
@@ -52,18 +54,18 @@ func (s *Server) write(q *keyRequest) *problem {
 }
 
 // parseWrite reads the headers and the body of a single write into w.
-func (s *Server) parseWrite(q *keyRequest, w *writeRequest) (p *problem) {
+func (s *Server) parseWrite(q *keyRequest, w *writeRequest) (p *problem.Problem) {
 	h := q.r.Header
 	if w.idempotencyKey, p = idempotencyKey(h); p != nil {
 		return p
 	}
 
 	switch q.op {
-	case opPut:
+	case op.Put:
 		p = s.readSibling(q, &w.content)
-	case opAdd:
+	case op.Add:
 		w.delta, p = q.readDelta()
-	case opPatch:
+	case op.Patch:
 		w.typed, w.minimal = acceptsTypedMap(h), prefersReturn(h, "minimal")
 		w.content.Value, p = s.readPatch(q)
 	}
@@ -73,7 +75,7 @@ func (s *Server) parseWrite(q *keyRequest, w *writeRequest) (p *problem) {
 
 // readSibling reads the content type, metadata and value of a put into sib. It validates the
 // headers before reading the body.
-func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
+func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem.Problem) {
 	if sib.ContentType, p = contentType(q.r.Header); p != nil {
 		return p
 	}
@@ -92,10 +94,10 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 
 // readBody reserves memory for the request body and reads it. The returned slice is not pooled,
 // because the store may retain it.
-func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
+func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem.Problem) {
 	r := q.r
 	if !r.ProtoAtLeast(1, 1) && r.ContentLength == 0 && r.Header.Get("Content-Length") == "" {
-		return nil, kindLength.new(
+		return nil, problem.KindLength.New(
 			"An HTTP/1.0 PUT requires a Content-Length header, because an empty value cannot otherwise be " +
 				"distinguished from a missing one.")
 	}
@@ -106,8 +108,8 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 	return s.receive(q, limit, 1, tooLarge, "Nothing was written.")
 }
 
-func tooLarge(limit int) *problem {
-	return kindValueSize.newf("The value exceeds the limit of %d bytes. Nothing was written.", limit)
+func tooLarge(limit int) *problem.Problem {
+	return problem.KindValueSize.Newf("The value exceeds the limit of %d bytes. Nothing was written.", limit)
 }
 
 // Initial buffer sizes for a request body. The buffer grows only as data arrives, so a client
@@ -203,13 +205,13 @@ type writeResult struct {
 func (q *keyRequest) describeWrite(w *writeRequest, stored string, res *coordinator.PutResult) writeResult {
 	r := writeResult{
 		replicas:    replicaCounts(res.Acked, res.Hinted, res.Required),
-		coordinator: nodeName(q.cluster, res.Coordinator),
+		coordinator: problem.NodeName(q.cluster, res.Coordinator),
 	}
 
 	if !w.minimal {
 		r.token = sealToken(q.cluster.Settings.Secret[:], stored, w.key, res.Context, res.Basis)
 	}
-	if w.op == opPut && q.storesValuesVerbatim() {
+	if w.op == op.Put && q.storesValuesVerbatim() {
 		r.etag = etagOf(res.Context, res.Dot)
 	}
 	return r
@@ -219,23 +221,23 @@ func (q *keyRequest) describeWrite(w *writeRequest, stored string, res *coordina
 func (s *Server) respondWrite(q *keyRequest, w *writeRequest, res *coordinator.PutResult) {
 	r := q.describeWrite(w, q.stored, res)
 	h := q.Header()
-	set := headerSetter(make([]string, 0, 4))
-	set.add(h, hReplicas, r.replicas)
-	set.add(h, hCoordinator, r.coordinator)
+	set := wire.HeaderSetter(make([]string, 0, 4))
+	set.Add(h, hReplicas, r.replicas)
+	set.Add(h, hCoordinator, r.coordinator)
 
 	if r.token != "" {
-		set.add(h, hContext, r.token)
-		h["Cache-Control"] = noStore
+		set.Add(h, hContext, r.token)
+		h["Cache-Control"] = wire.NoStore
 	}
 	if r.etag != "" {
-		set.add(h, "Etag", r.etag)
-		setFence(h, res.Fence)
+		set.Add(h, "Etag", r.etag)
+		wire.SetFence(h, res.Fence)
 	}
 
 	switch {
-	case w.op == opAdd:
-		writeJSON(q, http.StatusOK, client.CountDocument{
-			KeyName:     keyName(q.bucket, q.key),
+	case w.op == op.Add:
+		wire.WriteJSON(q, http.StatusOK, client.CountDocument{
+			KeyName:     wire.KeyName(q.bucket, q.key),
 			Value:       res.Count,
 			Dot:         dotText(res.Dot),
 			Acked:       res.Acked,
@@ -246,14 +248,14 @@ func (s *Server) respondWrite(q *keyRequest, w *writeRequest, res *coordinator.P
 	case w.minimal:
 		h["Preference-Applied"] = returnMinimal
 		q.WriteHeader(http.StatusNoContent)
-	case w.op == opPatch:
+	case w.op == op.Patch:
 		// Count the response against the limit on in-flight bytes. Send it even if it exceeds that
 		// limit, because the patch has already been applied.
 		_ = s.reserveResponse(q, int64(len(res.Document)))
-		writeBody(q, http.StatusOK, w.resultType(), res.Document)
-	case w.op == opPut && prefersReturn(q.r.Header, "representation"):
+		wire.WriteBody(q, http.StatusOK, w.resultType(), res.Document)
+	case w.op == op.Put && prefersReturn(q.r.Header, "representation"):
 		h.Set("Preference-Applied", "return=representation")
-		writeJSON(q, http.StatusOK, q.receipt(res, r))
+		wire.WriteJSON(q, http.StatusOK, q.receipt(res, r))
 	default:
 		q.WriteHeader(http.StatusNoContent)
 	}
@@ -264,15 +266,15 @@ func (w *writeRequest) resultType() string {
 	if w.typed {
 		return datatype.TypedMapType
 	}
-	return jsonType
+	return wire.JSONType
 }
 
 func (q *keyRequest) receipt(res *coordinator.PutResult, result writeResult) client.Receipt {
 	doc := client.Receipt{
-		KeyName:     keyName(q.bucket, q.key),
+		KeyName:     wire.KeyName(q.bucket, q.key),
 		Dot:         dotText(res.Dot),
 		Context:     result.token,
-		Modified:    timeOf(res.ModifiedMS),
+		Modified:    wire.TimeOf(res.ModifiedMS),
 		Acked:       res.Acked,
 		Hinted:      res.Hinted,
 		Required:    res.Required,
@@ -281,9 +283,9 @@ func (q *keyRequest) receipt(res *coordinator.PutResult, result writeResult) cli
 	}
 
 	for i, r := range res.Replicas {
-		doc.Replicas[i] = client.ReplicaReceipt{Node: nodeName(q.cluster, r.Node), Outcome: r.Outcome.String()}
+		doc.Replicas[i] = client.ReplicaReceipt{Node: problem.NodeName(q.cluster, r.Node), Outcome: r.Outcome.String()}
 		if r.Holder != (ring.NodeID{}) {
-			doc.Replicas[i].Holder = nodeName(q.cluster, r.Holder)
+			doc.Replicas[i].Holder = problem.NodeName(q.cluster, r.Holder)
 		}
 	}
 
@@ -310,10 +312,10 @@ const (
 // addHandler returns the handler for POST requests to a key. It serves counter increments, whose
 // path ends in "/add", and rejects all other requests.
 func (s *Server) addHandler() http.HandlerFunc {
-	add := s.valueHandler(opAdd, s.admitAdd, s.write)
-	reject := s.public(s.unrouted)
+	add := s.valueHandler(op.Add, s.admitAdd, s.write)
+	reject := s.Admin.Public(s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
-		if isAdd(rawPath(r.URL)) {
+		if isAdd(wire.RawPath(r.URL)) {
 			add(w, r)
 			return
 		}
@@ -327,27 +329,19 @@ func isAdd(path string) bool {
 	return strings.HasSuffix(key, addSuffix)
 }
 
-// rawPath returns the path as the client sent it, without decoding.
-func rawPath(u *url.URL) string {
-	if u.RawPath != "" {
-		return u.RawPath
-	}
-	return u.EscapedPath()
-}
-
 // admitAdd performs the checks on an increment that do not need its body.
-func (s *Server) admitAdd(q *keyRequest) *problem {
+func (s *Server) admitAdd(q *keyRequest) *problem.Problem {
 	u := *q.r.URL
-	u.RawPath = strings.TrimSuffix(rawPath(&u), addSuffix)
+	u.RawPath = strings.TrimSuffix(wire.RawPath(&u), addSuffix)
 	return s.admitKey(q, &u)
 }
 
 // checkMode rejects an increment outside a counter bucket, and a patch outside a map bucket.
-func (b *bucketInfo) checkMode(o op) *problem {
+func (b *bucketInfo) checkMode(o op.Kind) *problem.Problem {
 	switch o {
-	case opAdd:
+	case op.Add:
 		return b.requireMode(datatype.Counter, "Increments", "added")
-	case opPatch:
+	case op.Patch:
 		return b.requireMode(datatype.Map, "Patches", "written")
 	}
 	return nil
@@ -355,7 +349,7 @@ func (b *bucketInfo) checkMode(o op) *problem {
 
 // requireMode rejects a request unless the bucket has the mode want. requests names the kind of
 // request, and done is the participle for what it would have done.
-func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *problem {
+func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *problem.Problem {
 	m := b.record.Properties.Mode
 	if m == want {
 		return nil
@@ -375,14 +369,14 @@ func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *pro
 			m)
 	}
 
-	return kindInvalidValue.newf(
+	return problem.KindInvalidValue.Newf(
 		"%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.",
 		requests, want, advice, done)
 }
 
 // readDelta reads the body of an increment.
-func (q *keyRequest) readDelta() (int64, *problem) {
-	body, err := io.ReadAll(http.MaxBytesReader(q.ResponseWriter, &q.body, maxAddBytes))
+func (q *keyRequest) readDelta() (int64, *problem.Problem) {
+	body, err := io.ReadAll(http.MaxBytesReader(q.ResponseWriter, &q.Body, maxAddBytes))
 	var sizeErr *http.MaxBytesError
 	switch {
 	case errors.As(err, &sizeErr):
@@ -412,8 +406,8 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 	return delta, nil
 }
 
-func badAdd(detail string) *problem {
-	return kindBody.new(
+func badAdd(detail string) *problem.Problem {
+	return problem.KindBody.New(
 		`The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` +
 			detail + " Nothing was added.")
 }

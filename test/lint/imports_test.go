@@ -51,7 +51,7 @@ var owners = map[string]string{
 	"github.com/hashicorp/memberlist":   "gossip",
 	"github.com/spf13/viper":            "config",
 	"github.com/spf13/cobra":            "cmd/...",
-	"github.com/go-chi/chi":             "server/httpapi",
+	"github.com/go-chi/chi":             "server/httpapi, server/httpapi/admin",
 	"github.com/gomodule/redigo":        "tools/load, tools/check/clients",
 	"github.com/prometheus/common":      "tools/lab",
 	"go.etcd.io/bbolt":                  "tools/importer/source",

@@ -24,7 +24,7 @@ var layerNames = []string{"frontend", "coordinating", "wire", "store", "log", "c
 // layerRules assign functions to layers by name prefix. The first matching rule applies.
 var layerRules = []struct{ prefix, layer string }{
 	{"net/http.", "frontend"},
-	{"starling/server/httpapi.", "frontend"},
+	{"starling/server/httpapi", "frontend"},
 	{"starling/server/resp.", "frontend"},
 	{"starling/coordinator.", "coordinating"},
 	{"starling/internal/rpc.", "wire"},

@@ -1,0 +1,118 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"starling/client"
+	"starling/coordinator/admit"
+	"starling/coordinator/census"
+	"starling/server/auth/registry"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
+)
+
+// Census counts the keys in buckets. It is implemented by [census.Census].
+type Census interface {
+	// Count returns one page of per-bucket key counts. It must return when ctx is done.
+	Count(ctx context.Context, req census.Request) (census.Page, error)
+}
+
+// getBuckets lists the buckets that have been declared or dropped. With the count parameter, it
+// also lists all buckets that store data. Buckets in which the caller has no permissions are
+// omitted. A count, and even the name of an undeclared bucket, reveals information about all keys
+// in the bucket, so both require permission to list the whole bucket.
+func (s *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	grants, err := s.node.Guard.Grants(&requestOf(r).Caller)
+	if err != nil {
+		return gate.AuthProblem(err)
+	}
+	if s.node.Cluster.View() == nil {
+		return s.gate.NotReady(op.Admin)
+	}
+
+	query := r.URL.Query()
+	after := query.Get("after")
+	counted := query.Has("count")
+	if after != "" && !wire.ValidBucket(after) {
+		return problem.BadParameter("after", fmt.Sprintf(
+			"Invalid after=%q: must be a bucket name, normally the next field of the previous page.",
+			problem.Truncate(after)))
+	}
+
+	var page census.Page
+	if counted {
+		var p *problem.Problem
+		if page, p = s.count(r, grants); p != nil {
+			return p
+		}
+	}
+
+	known := s.node.Cluster.Map().Buckets
+	doc := client.BucketsDocument{Buckets: []client.Bucket{}, Next: page.Next}
+	listed := map[string]bool{}
+	for _, count := range page.Buckets {
+		b := bucketDocument(known.Find(count.Name))
+		b.Usage = &client.BucketUsage{
+			Keys:      count.Keys,
+			Bytes:     count.Bytes,
+			LiveBytes: count.LiveBytes,
+			Estimated: count.Estimated,
+		}
+		doc.Buckets = append(doc.Buckets, b)
+		listed[b.Name] = true
+	}
+
+	for _, record := range known.Buckets() {
+		b := bucketDocument(record)
+		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.AllowsAny(b.Name) {
+			continue
+		}
+		if counted && grants.Allows(client.RightList, b.Name, "") {
+			b.Usage = &client.BucketUsage{}
+		}
+		doc.Buckets = append(doc.Buckets, b)
+	}
+
+	slices.SortFunc(doc.Buckets, func(a, b client.Bucket) int { return strings.Compare(a.Name, b.Name) })
+	return wire.RespondNoStore(w, doc)
+}
+
+// count counts the keys in each bucket that the caller has permission to list completely.
+func (s *API) count(r *http.Request, grants registry.Grants) (page census.Page, _ *problem.Problem) {
+	query := r.URL.Query()
+	countMode := query.Get("count")
+	req := census.Request{
+		Patterns: grants.WholeBuckets(client.RightList),
+		After:    query.Get("after"),
+		Exact:    countMode == "exact",
+	}
+	switch {
+	case countMode != "estimate" && countMode != "exact":
+		return page, problem.BadParameter("count",
+			fmt.Sprintf("Invalid count=%q: must be estimate or exact.", problem.Truncate(countMode)))
+	case len(req.Patterns) == 0:
+		return page, nil
+	}
+
+	ticket := s.node.Admission.Ticket(admit.Tenant{User: requestOf(r).Caller.User})
+	defer ticket.Release()
+
+	if err := ticket.Wait(r.Context(), admit.Work{Kind: admit.Census}, s.node.MaxTimeout); err != nil {
+		return page, s.gate.AdmissionProblem(op.Admin, err)
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), s.node.MaxTimeout-ticket.Waited)
+	defer cancel()
+
+	page, err := s.opts.Census.Count(ctx, req)
+	if err != nil {
+		return page, s.problemOf(err)
+	}
+	return page, nil
+}

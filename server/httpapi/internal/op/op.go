@@ -1,0 +1,67 @@
+// Package op names the kinds of request of the HTTP API. The names appear in metrics, traces and
+// the audit log, so they must not change.
+package op
+
+import "strings"
+
+// Kind is the type of a request. It is used as the "op" label in metrics.
+type Kind uint8
+
+// The kinds of request, followed by their number.
+const (
+	Get Kind = iota
+	Head
+	Put
+	Delete
+	Add
+	Patch
+	Batch
+	List
+	DeletePrefix
+	Changes
+	Admin // any request that does not access keys
+	Count
+)
+
+// Names holds the name of each kind.
+var Names = [Count]string{
+	"get", "head", "put", "delete", "add", "patch", "batch", "list", "delete_prefix", "changes", "admin",
+}
+
+// String returns the op's metric label.
+func (o Kind) String() string { return Names[o] }
+
+// IsWrite reports whether the op can modify keys.
+func (o Kind) IsWrite() bool {
+	return o == Put || o == Delete || o == Add || o == Patch || o == Batch || o == DeletePrefix
+}
+
+// Description returns the operation's name for use in messages, such as "a GET".
+func (o Kind) Description() string {
+	switch o {
+	case Add:
+		return "an increment"
+	case List:
+		return "a listing"
+	case DeletePrefix:
+		return "a delete by prefix"
+	case Changes:
+		return "a change feed"
+	}
+
+	return "a " + strings.ToUpper(o.String())
+}
+
+// Set is a set of request types.
+type Set uint16
+
+// SetOf returns the set of ops.
+func SetOf(ops ...Kind) (s Set) {
+	for _, o := range ops {
+		s |= 1 << o
+	}
+	return s
+}
+
+// Has reports whether o is in s.
+func (s Set) Has(o Kind) bool { return s&(1<<o) != 0 }
