@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -45,9 +44,7 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 		limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure),
 	}
 
-	if f.metrics, err = newBootstrapMetrics(f); err != nil {
-		return nil, fmt.Errorf("register bootstrap metrics: %w", err)
-	}
+	f.metrics = newBootstrapMetrics(f)
 	return f, nil
 }
 

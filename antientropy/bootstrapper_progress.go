@@ -1,12 +1,12 @@
 package antientropy
 
 import (
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/ring"
 	"starling/store/object"
@@ -160,8 +160,9 @@ type bootstrapMetrics struct {
 	interrupted       prometheus.Counter
 }
 
-func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
-	received := prometheus.NewCounterVec(prometheus.CounterOpts{
+func newBootstrapMetrics(f *Bootstrapper) *bootstrapMetrics {
+	factory := promauto.With(f.opts.Metrics)
+	received := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_transfer_received_total",
 		Help: "Objects and bytes that this node received while bootstrapping partitions, by method (snapshot or key).",
 	}, []string{"by", "unit"})
@@ -171,46 +172,33 @@ func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
 			received.WithLabelValues("snapshot", "objects"), received.WithLabelValues("snapshot", "bytes"),
 		},
 		fetched: shippedMetrics{received.WithLabelValues("key", "objects"), received.WithLabelValues("key", "bytes")},
-		interrupted: prometheus.NewCounter(prometheus.CounterOpts{
+		interrupted: factory.NewCounter(prometheus.CounterOpts{
 			Name: "starling_transfer_broken_total",
 			Help: "Transfers of partitions to this node that were interrupted; they resume later.",
 		}),
 	}
 
-	if f.opts.Metrics == nil {
-		return m, nil
-	}
-
-	gauge := func(name, help string, value func(Progress) float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
-			return value(f.Progress())
-		})
-	}
-	pending := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_pending_partitions",
 		Help: "Partitions that this node has yet to bootstrap.",
 	}, func() float64 { return float64(len(f.pending())) })
-	rateLimit := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_transfer_pace_bytes_per_second",
 		Help: "Rate limit for receiving partitions, before throttling for delayed clients; " +
 			"0 while transfers are paused.",
 	}, func() float64 { return float64(f.opts.RateLimit.Rate()) })
-	collectors := []prometheus.Collector{
-		received,
-		m.interrupted,
-		pending,
-		rateLimit,
-		gauge("starling_transfer_bytes", "Estimated bytes of the transfer in progress; 0 if there is none.",
-			func(p Progress) float64 { return float64(p.BytesTotal) }),
-		gauge("starling_transfer_done_bytes", "Estimated bytes received so far in the transfer in progress.",
-			func(p Progress) float64 { return float64(p.BytesDone) }),
-		gauge("starling_transfer_settled_partitions", "Partitions marked in sync since the transfer in progress began.",
-			func(p Progress) float64 { return float64(p.InSync) }),
-	}
 
-	var errs []error
-	for _, c := range collectors {
-		errs = append(errs, f.opts.Metrics.Register(c))
+	gauge := func(name, help string, value func(Progress) float64) {
+		factory.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+			return value(f.Progress())
+		})
 	}
-	return m, errors.Join(errs...)
+	gauge("starling_transfer_bytes", "Estimated bytes of the transfer in progress; 0 if there is none.",
+		func(p Progress) float64 { return float64(p.BytesTotal) })
+	gauge("starling_transfer_done_bytes", "Estimated bytes received so far in the transfer in progress.",
+		func(p Progress) float64 { return float64(p.BytesDone) })
+	gauge("starling_transfer_settled_partitions", "Partitions marked in sync since the transfer in progress began.",
+		func(p Progress) float64 { return float64(p.InSync) })
+
+	return m
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/antientropy/purge"
 	"starling/internal/rpc"
@@ -52,9 +53,7 @@ func NewExchanger(o ExchangerOptions) (*Exchanger, error) {
 	}
 	x.ledger = ledger{self: o.Replica.Self(), interval: o.Interval, periodic: o.Enabled}
 
-	if x.metrics, err = newExchangeMetrics(x); err != nil {
-		return nil, fmt.Errorf("register anti-entropy metrics: %w", err)
-	}
+	x.metrics = newExchangeMetrics(x)
 	return x, nil
 }
 
@@ -398,18 +397,19 @@ type exchangeMetrics struct {
 
 type shippedMetrics struct{ keys, bytes prometheus.Counter }
 
-func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
-	exchanges := prometheus.NewCounterVec(prometheus.CounterOpts{
+func newExchangeMetrics(x *Exchanger) *exchangeMetrics {
+	factory := promauto.With(x.opts.Metrics)
+	exchanges := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_antientropy_exchanges_total",
 		Help: "Comparisons of a partition with another owner that this node started, by result.",
 	}, []string{"result"})
 
-	keys := prometheus.NewCounterVec(prometheus.CounterOpts{
+	keys := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_antientropy_shipped_keys_total",
 		Help: "Objects that this node fetched from other owners and pushed to them because replicas differed.",
 	}, []string{"direction"})
 
-	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{
+	bytes := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_antientropy_shipped_bytes_total",
 		Help: "Bytes of the objects that were fetched and pushed.",
 	}, []string{"direction"})
@@ -417,7 +417,7 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 	m := &exchangeMetrics{
 		fetched: shippedMetrics{keys.WithLabelValues("fetched"), bytes.WithLabelValues("fetched")},
 		pushed:  shippedMetrics{keys.WithLabelValues("pushed"), bytes.WithLabelValues("pushed")},
-		redundantPush: prometheus.NewCounter(prometheus.CounterOpts{
+		redundantPush: factory.NewCounter(prometheus.CounterOpts{
 			Name: "starling_antientropy_redundant_pushes_total",
 			Help: "Objects that this node pushed to an owner that already had them.",
 		}),
@@ -427,11 +427,7 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 		m.exchanges[o] = exchanges.WithLabelValues(outcomeNames[o])
 	}
 
-	if x.opts.Metrics == nil {
-		return m, nil
-	}
-
-	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_antientropy_oldest_proof_seconds",
 		Help: "Longest time since any replica on this node was last verified to be in sync with " +
 			"another owner's replica.",
@@ -440,7 +436,7 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 		return age.Seconds()
 	})
 
-	open := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_antientropy_open_pairs",
 		Help: "Replica pairs that are not known to be in sync. " +
 			"A pair is this node's replica of a partition and another owner's replica.",
@@ -449,7 +445,7 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 		return float64(n)
 	})
 
-	pairs := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_antientropy_pairs",
 		Help: "Replica pairs that anti-entropy compares. " +
 			"A pair is this node's replica of a partition and another owner's replica.",
@@ -457,13 +453,7 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 		return float64(x.pairCount())
 	})
 
-	for _, c := range []prometheus.Collector{exchanges, keys, bytes, m.redundantPush, oldest, open, pairs} {
-		if err := x.opts.Metrics.Register(c); err != nil {
-			return nil, err
-		}
-	}
-
-	return m, nil
+	return m
 }
 
 func (m *shippedMetrics) add(keys, bytes int) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -41,9 +42,7 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 	}
 
 	p := &Reclaimer{opts: o, limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure)}
-	if p.metrics, err = newReclaimMetrics(o.Metrics); err != nil {
-		return nil, fmt.Errorf("register reclaimer metrics: %w", err)
-	}
+	p.metrics = newReclaimMetrics(o.Metrics)
 	return p, nil
 }
 
@@ -673,8 +672,9 @@ type reclaimMetrics struct {
 	pushed  shippedMetrics
 }
 
-func newReclaimMetrics(reg prometheus.Registerer) (*reclaimMetrics, error) {
-	kept := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+func newReclaimMetrics(reg prometheus.Registerer) *reclaimMetrics {
+	factory := promauto.With(reg)
+	kept := factory.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "starling_old_copies_waiting",
 		Help: "Old replicas that the last attempt could not drop, by reason: moving (transfer in progress), " +
 			"placement (nodes use different rings), unreachable (an owner did not respond), " +
@@ -682,19 +682,19 @@ func newReclaimMetrics(reg prometheus.Registerer) (*reclaimMetrics, error) {
 	},
 		[]string{"waits_for"})
 
-	pushed := prometheus.NewCounterVec(prometheus.CounterOpts{
+	pushed := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_old_copies_pushed_total",
 		Help: "Objects and bytes that this node sent to owners before dropping its old replicas.",
 	}, []string{"unit"})
 
 	m := &reclaimMetrics{
 		pushed: shippedMetrics{pushed.WithLabelValues("objects"), pushed.WithLabelValues("bytes")},
-		due: prometheus.NewGauge(prometheus.GaugeOpts{
+		due: factory.NewGauge(prometheus.GaugeOpts{
 			Name: "starling_old_copies",
 			Help: "Partitions that this node still stores but no longer needs, " +
 				"excluding those handed over while leaving.",
 		}),
-		dropped: prometheus.NewCounter(prometheus.CounterOpts{
+		dropped: factory.NewCounter(prometheus.CounterOpts{
 			Name: "starling_old_copies_dropped_total",
 			Help: "Old partition replicas that this node dropped after every owner had received their data.",
 		}),
@@ -704,8 +704,5 @@ func newReclaimMetrics(reg prometheus.Registerer) (*reclaimMetrics, error) {
 		m.kept[w] = kept.WithLabelValues(waitingNames[w])
 	}
 
-	if reg == nil {
-		return m, nil
-	}
-	return m, errors.Join(reg.Register(kept), reg.Register(m.due), reg.Register(pushed), reg.Register(m.dropped))
+	return m
 }

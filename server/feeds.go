@@ -24,7 +24,7 @@ func (n *Node) feedLimit() int {
 }
 
 // newFeeds creates the service for change feeds.
-func (n *Node) newFeeds() (*feed.Service, error) {
+func (n *Node) newFeeds() *feed.Service {
 	return feed.New(feed.Options{
 		Replica: n.local,
 		Cluster: feedCluster{members{n}},

@@ -22,7 +22,7 @@ func (n *Node) assembleMaintenance() (err error) {
 	})
 
 	n.expirer = &gc.Expirer{Store: n.store, SteadyNow: n.clock.SteadyNow, Pressure: n.pressure, Logger: n.log}
-	n.sweeper, err = gc.NewSweeper(gc.SweeperOptions{
+	n.sweeper = gc.NewSweeper(gc.SweeperOptions{
 		Store:      n.store,
 		IsDropped:  n.local.IsDropped,
 		Partitions: n.partitions,

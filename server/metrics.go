@@ -14,7 +14,7 @@ import (
 )
 
 // newRegistry returns a registry with the build, Go runtime and process metrics.
-func newRegistry(version string) (*prometheus.Registry, error) {
+func newRegistry(version string) *prometheus.Registry {
 	reg := prometheus.NewRegistry()
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "starling_build_info",
@@ -30,13 +30,9 @@ func newRegistry(version string) (*prometheus.Registry, error) {
 	runtimeMetrics := collectors.WithGoCollectorRuntimeMetrics(collectors.MetricsScheduler, collectors.MetricsGC)
 	goRuntime := collectors.NewGoCollector(runtimeMetrics)
 	process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
-	for _, c := range []prometheus.Collector{goRuntime, process, build} {
-		if err := reg.Register(c); err != nil {
-			return nil, err
-		}
-	}
+	reg.MustRegister(goRuntime, process, build)
 
-	return reg, nil
+	return reg
 }
 
 // revision returns the commit that the binary was built from, or "" if it is unknown.

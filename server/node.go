@@ -189,16 +189,13 @@ func (n *Node) open() error {
 		return err
 	}
 
-	registry, err := newRegistry(n.version)
-	if err != nil {
-		return err
-	}
-	n.registry = registry
+	n.registry = newRegistry(n.version)
 
 	if err := n.listen(); err != nil {
 		return err
 	}
 
+	var err error
 	if n.store, err = n.openStore(); err != nil {
 		return err
 	}
@@ -304,9 +301,7 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 
-	if n.feeds, err = n.newFeeds(); err != nil {
-		return err
-	}
+	n.feeds = n.newFeeds()
 	n.links = n.newLinks()
 
 	n.scrubber, err = heal.NewScrubber(heal.ScrubberOptions{

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/internal/sleep"
 	"starling/internal/throttle"
@@ -56,19 +57,20 @@ type Sweeper struct {
 	deleting []string // buckets whose keys are being deleted
 }
 
-// NewSweeper returns a sweeper. It fails only if the metrics cannot be registered.
-func NewSweeper(o SweeperOptions) (*Sweeper, error) {
+// NewSweeper returns a sweeper and registers its metrics.
+func NewSweeper(o SweeperOptions) *Sweeper {
 	s := &Sweeper{opts: o, kicks: make(chan struct{}, 1)}
-	s.dropped = prometheus.NewCounter(prometheus.CounterOpts{
+	factory := promauto.With(o.Metrics)
+	s.dropped = factory.NewCounter(prometheus.CounterOpts{
 		Name: "starling_bucket_rows_dropped_total",
 		Help: "Keys of dropped buckets that were deleted from the store.",
 	})
-	s.remaining = prometheus.NewGauge(prometheus.GaugeOpts{
+	s.remaining = factory.NewGauge(prometheus.GaugeOpts{
 		Name: "starling_bucket_drop_partitions",
 		Help: "Partitions that still have keys of dropped buckets.",
 	})
 
-	return s, errors.Join(o.Metrics.Register(s.dropped), o.Metrics.Register(s.remaining))
+	return s
 }
 
 // Kick schedules a scan of all partitions. If a scan is in progress, another one follows it.

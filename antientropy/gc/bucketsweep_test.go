@@ -72,9 +72,8 @@ func (f *fakeRows) left(partition uint32, stored string) int {
 	return f.keys[partition][stored]
 }
 
-func newSweeper(t *testing.T, rows *fakeRows, pressure *float64) *Sweeper {
-	t.Helper()
-	s, err := NewSweeper(SweeperOptions{
+func newSweeper(rows *fakeRows, pressure *float64) *Sweeper {
+	return NewSweeper(SweeperOptions{
 		Store:      rows,
 		IsDropped:  func(name string) bool { return strings.HasPrefix(name, "gone") },
 		Partitions: func() int { return 4 },
@@ -82,11 +81,6 @@ func newSweeper(t *testing.T, rows *fakeRows, pressure *float64) *Sweeper {
 		Logger:     slog.New(slog.DiscardHandler),
 		Metrics:    prometheus.NewRegistry(),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return s
 }
 
 // run runs a sweeper until the test ends.
@@ -119,7 +113,7 @@ func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 					},
 				}
 
-				s := newSweeper(t, rows, &pressure)
+				s := newSweeper(rows, &pressure)
 				s.running(t)
 				start := time.Now()
 				s.Kick()
@@ -165,7 +159,7 @@ func TestSweeperRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rows := &fakeRows{keys: map[uint32]map[string]int{1: {"gone": 5}, 3: {"gone": 5}}, fails: map[uint32]int{1: 2}}
 		idle := 0.0
-		s := newSweeper(t, rows, &idle)
+		s := newSweeper(rows, &idle)
 		s.running(t)
 		s.Kick()
 		time.Sleep(time.Second)

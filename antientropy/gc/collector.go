@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/sync/errgroup"
 
 	"starling/antientropy"
@@ -118,8 +119,8 @@ func NewCollector(o CollectorOptions) (*Collector, error) {
 	}
 
 	r := &Collector{opts: o, limit: o.Keys, sweep: map[ring.NodeID]string{}}
-	r.metrics, err = newCollectorMetrics(r)
-	return r, err
+	r.metrics = newCollectorMetrics(r)
+	return r, nil
 }
 
 // Run runs purge rounds, one at a time, until ctx is done.
@@ -458,15 +459,16 @@ type collectorMetrics struct {
 	epochs                         prometheus.Counter
 }
 
-func newCollectorMetrics(r *Collector) (*collectorMetrics, error) {
-	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{
+func newCollectorMetrics(r *Collector) *collectorMetrics {
+	factory := promauto.With(r.opts.Metrics)
+	rounds := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_purge_rounds_total",
 		Help: "Purge rounds led by this node, by result: idle, purged (at least one key), blocked (by a node), " +
 			"waiting (for owners to agree, or for actors to retire).",
 	},
 		[]string{"result"})
 
-	keys := prometheus.NewCounterVec(prometheus.CounterOpts{
+	keys := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_purge_keys_total",
 		Help: "Keys that all owners purged, or whose vectors they pruned, in rounds led by this node.",
 	}, []string{"done"})
@@ -478,29 +480,19 @@ func newCollectorMetrics(r *Collector) (*collectorMetrics, error) {
 		waiting:     rounds.WithLabelValues("waiting"),
 		deletedKeys: keys.WithLabelValues("deleted"),
 		prunedKeys:  keys.WithLabelValues("pruned"),
-		epochs: prometheus.NewCounter(prometheus.CounterOpts{
+		epochs: factory.NewCounter(prometheus.CounterOpts{
 			Name: "starling_purge_epochs_total",
 			Help: "Purge rounds led by this node that bumped the epoch. Rounds of several nodes share one epoch.",
 		}),
 	}
 
-	if r.opts.Metrics == nil {
-		return m, nil
-	}
-
-	blockers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_purge_blockers",
 		Help: "Nodes that block a purge, in the partitions whose purge this node leads.",
 	},
 		func() float64 { return float64(len(r.Blockers())) })
 
-	for _, c := range []prometheus.Collector{rounds, keys, m.epochs, blockers} {
-		if err := r.opts.Metrics.Register(c); err != nil {
-			return nil, err
-		}
-	}
-
-	return m, nil
+	return m
 }
 
 func (m *collectorMetrics) count(keys int, res purge.Result) {

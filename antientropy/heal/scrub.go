@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/internal/sleep"
 	"starling/internal/throttle"
@@ -139,16 +140,17 @@ func NewScrubber(o ScrubberOptions) (*Scrubber, error) {
 	s.kick = make(chan struct{}, 1)
 	s.limiter = throttle.NewLimiter(throttle.Constant, s.rate, s.opts.Pressure)
 
-	s.bytes = prometheus.NewCounter(prometheus.CounterOpts{
+	factory := promauto.With(o.Metrics)
+	s.bytes = factory.NewCounter(prometheus.CounterOpts{
 		Name: "starling_scrub_read_bytes_total",
 		Help: "Bytes of table files that the scrub has read.",
 	})
-	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_scrub_age_seconds",
 		Help: "Time since the last complete scrub began, or since the node first started if none has completed.",
 	}, func() float64 { return s.unverifiedFor().Seconds() })
 
-	return s, errors.Join(err, o.Metrics.Register(s.bytes), o.Metrics.Register(age))
+	return s, err
 }
 
 // restore sets s.state from s.saved, and converts its times to the monotonic clock.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/sync/semaphore"
 
 	"starling/coordinator"
@@ -80,47 +81,38 @@ type Service struct {
 	lastPollAt, leaveDeadline time.Time
 }
 
-// New creates a Service. It fails only if its metrics cannot be registered.
-func New(o Options) (*Service, error) {
+// New creates a Service and registers its metrics.
+func New(o Options) *Service {
+	factory := promauto.With(o.Metrics)
 	s := &Service{
 		opts:    o,
 		stopped: make(chan struct{}),
 		kick:    make(chan struct{}, 1),
 		streams: map[*Stream]struct{}{},
-		changes: prometheus.NewCounter(prometheus.CounterOpts{
+		changes: factory.NewCounter(prometheus.CounterOpts{
 			Name: "starling_changes_delivered_total",
 			Help: "Changed keys that the change streams on this node have delivered.",
 		}),
-		expiredCursors: prometheus.NewCounter(prometheus.CounterOpts{
+		expiredCursors: factory.NewCounter(prometheus.CounterOpts{
 			Name: "starling_changes_expired_cursors_total",
 			Help: "Change streams that this node rejected or ended with status 410, " +
 				"so that the reader had to start over.",
 		}),
 	}
 
-	if o.Metrics == nil {
-		return s, nil
-	}
-
-	streams := prometheus.NewGaugeFunc(
+	factory.NewGaugeFunc(
 		prometheus.GaugeOpts{Name: "starling_changes_streams", Help: "Open change streams on this node."},
 		func() float64 { n, _ := s.describeStreams(); return float64(n) },
 	)
 
-	lag := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_changes_lag_seconds",
 		Help: "Age of the oldest change that any stream on this node has read from a journal, " +
 			"but has not delivered yet. Events in the buffers of a connection count as delivered.",
 	},
 		func() float64 { _, lag := s.describeStreams(); return lag.Seconds() })
 
-	for _, c := range []prometheus.Collector{s.changes, s.expiredCursors, streams, lag} {
-		if err := o.Metrics.Register(c); err != nil {
-			return nil, fmt.Errorf("feed: register metrics: %w", err)
-		}
-	}
-
-	return s, nil
+	return s
 }
 
 // describeStreams returns the number of open streams and their greatest lag.

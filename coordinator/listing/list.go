@@ -24,6 +24,7 @@ import (
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/coordinator"
 	"starling/internal/rpc"
@@ -256,16 +257,13 @@ func New(o Options) (*Lister, error) {
 		scans:   make(chan struct{}, maxScans),
 		readers: make(chan struct{}, cmp.Or(o.MaxReaders, maxScans)),
 		bounds:  listBounds{rows: MaxRows, bytes: MaxBytes, rounds: maxRounds},
-		rowsRead: prometheus.NewCounter(prometheus.CounterOpts{
+		rowsRead: promauto.With(o.Coordinator.Node().Options.Metrics).NewCounter(prometheus.CounterOpts{
 			Name: "starling_list_rows_read_total",
 			Help: "Rows that this node read to list keys, including deleted and expired rows. " +
 				"Counts listings that any node coordinates.",
 		}),
 	}
 
-	if reg := l.c.Options.Metrics; reg != nil {
-		return l, reg.Register(l.rowsRead)
-	}
 	return l, nil
 }
 

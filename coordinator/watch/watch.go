@@ -10,12 +10,12 @@ package watch
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/coordinator"
 	"starling/internal/rpc"
@@ -105,6 +105,7 @@ func New(o Options) (*Watcher, error) {
 		return nil, errors.New("watch: a watcher needs a Coordinator and a positive MaxKeys")
 	}
 
+	factory := promauto.With(o.Metrics)
 	w := &Watcher{
 		c:         o.Coordinator.Node(),
 		maxKeys:   o.MaxKeys,
@@ -117,21 +118,16 @@ func New(o Options) (*Watcher, error) {
 			sessions: map[uint64]*watchSession{},
 			byKey:    map[object.Ref][]*watchSession{},
 		},
-		reads: prometheus.NewCounter(prometheus.CounterOpts{
+		reads: factory.NewCounter(prometheus.CounterOpts{
 			Name: "starling_watch_reads_total",
 			Help: "Reads of keys on behalf of waiting requests. Requests that wait for the same key share a read.",
 		}),
 	}
 
-	if o.Metrics != nil {
-		subscriptions := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "starling_watch_subscriptions",
-			Help: "Subscriptions to keys that this node stores, from all nodes with waiting requests.",
-		}, func() float64 { return float64(w.subscribers.count.Load()) })
-		if err := errors.Join(o.Metrics.Register(w.reads), o.Metrics.Register(subscriptions)); err != nil {
-			return nil, fmt.Errorf("watch: register metrics: %w", err)
-		}
-	}
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_watch_subscriptions",
+		Help: "Subscriptions to keys that this node stores, from all nodes with waiting requests.",
+	}, func() float64 { return float64(w.subscribers.count.Load()) })
 
 	w.ctx, w.stop = context.WithCancel(context.Background())
 	w.c.Replica.OnChange(w.subscribers.notify)

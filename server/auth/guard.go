@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/client"
 	"starling/internal/certs"
@@ -102,11 +103,14 @@ func New(o Options) (*Guard, error) {
 	if err := g.load(); err != nil {
 		return nil, err
 	}
-	return g, g.register(o.Metrics)
+
+	g.register(o.Metrics)
+	return g, nil
 }
 
-func (g *Guard) register(metrics prometheus.Registerer) error {
-	g.rejections = prometheus.NewCounterVec(prometheus.CounterOpts{
+func (g *Guard) register(metrics prometheus.Registerer) {
+	factory := promauto.With(metrics)
+	g.rejections = factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_access_refusals_total",
 		Help: "Requests and connections rejected because of their credentials or rights, by reason.",
 	}, []string{"reason"})
@@ -115,21 +119,15 @@ func (g *Guard) register(metrics prometheus.Registerer) error {
 		g.rejections.WithLabelValues(kind.Error())
 	}
 
-	g.anonymous = prometheus.NewCounter(prometheus.CounterOpts{
+	g.anonymous = factory.NewCounter(prometheus.CounterOpts{
 		Name: "starling_access_anonymous_total",
 		Help: "Requests without credentials that were allowed because the security level is accept or prefer.",
 	})
 
-	if metrics == nil {
-		return nil
-	}
-
-	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_access_age_seconds",
 		Help: "Time since this node last compared users and revocations with a majority of the members.",
 	}, func() float64 { return g.Age().Seconds() })
-
-	return errors.Join(metrics.Register(g.rejections), metrics.Register(g.anonymous), metrics.Register(age))
 }
 
 // Certs returns the node's certificates and security level, or nil if security is off.

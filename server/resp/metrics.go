@@ -1,11 +1,11 @@
 package resp
 
 import (
-	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
 // outcome is the result of a command, as reported in metrics.
@@ -39,13 +39,14 @@ type metrics struct {
 	refusals      *prometheus.CounterVec
 }
 
-func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error) {
-	commands := prometheus.NewCounterVec(prometheus.CounterOpts{
+func newMetrics(reg prometheus.Registerer, open *atomic.Int64) *metrics {
+	factory := promauto.With(reg)
+	commands := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_redis_commands_total",
 		Help: "Redis commands completed, by operation and result.",
 	}, []string{"op", "result"})
 
-	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	durations := factory.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "starling_redis_command_duration_seconds",
 		Help: "Time from reading a Redis command until its reply is ready.",
 		Buckets: []float64{
@@ -56,17 +57,17 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error)
 		NativeHistogramMinResetDuration: time.Hour,
 	}, []string{"op"})
 
-	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	factory.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_redis_connections",
 		Help: "Open connections of Redis clients.",
 	}, func() float64 { return float64(open.Load()) })
 
-	m := &metrics{rejectedConns: prometheus.NewCounter(prometheus.CounterOpts{
+	m := &metrics{rejectedConns: factory.NewCounter(prometheus.CounterOpts{
 		Name: "starling_redis_refused_connections_total",
 		Help: "Redis connections rejected because the connection limit was reached.",
 	})}
 
-	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
+	m.refusals = factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_redis_refused_commands_total",
 		Help: "Redis commands refused because Starling or its configuration does not allow them, by name.",
 	}, []string{"command"})
@@ -79,12 +80,7 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error)
 		}
 	}
 
-	if reg == nil {
-		return m, nil
-	}
-
-	return m, errors.Join(reg.Register(commands), reg.Register(durations),
-		reg.Register(connections), reg.Register(m.rejectedConns), reg.Register(m.refusals))
+	return m
 }
 
 func (m *metrics) observe(c class, o outcome, elapsed time.Duration) {

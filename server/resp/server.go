@@ -169,9 +169,7 @@ func New(o Options) (*Server, error) {
 	if source := o.Guard.Certs(); source != nil {
 		s.tls = source.ClientPort()
 	}
-	if s.metrics, err = newMetrics(o.Metrics, &s.open); err != nil {
-		return nil, fmt.Errorf("resp: register metrics: %w", err)
-	}
+	s.metrics = newMetrics(o.Metrics, &s.open)
 
 	s.refusals.total = s.metrics.refusals
 	if s.scripts, err = openScriptStore(&s.opts); err != nil {
