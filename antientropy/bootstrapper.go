@@ -73,7 +73,7 @@ func (f *Bootstrapper) Run(ctx context.Context) error {
 		case more && !f.limiter.Paused():
 			retry.Reset(0)
 		case len(f.pending()) > 0 || len(f.outgoing()) > 0:
-			retry.Reset(f.opts.RetryInterval)
+			retry.Reset(bootstrapRetryInterval)
 		}
 	}
 }
@@ -297,11 +297,8 @@ const (
 	DefaultTransferBytesPerSecond = 64 << 20
 )
 
-func setDefaultRateLimit(l **Limit) {
-	if *l == nil {
-		*l = NewLimit(DefaultTransferBytesPerSecond)
-	}
-}
+// bootstrapRetryInterval is the delay before the next round if some partitions are still pending.
+const bootstrapRetryInterval = 200 * time.Millisecond
 
 // MaxStreams is the maximum value of BootstrapperOptions.Streams.
 const MaxStreams = 64
@@ -340,9 +337,6 @@ type BootstrapperOptions struct {
 	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
 	// the node counts as idle.
 	Pressure func() float64
-	// RetryInterval is the delay before the next round if some partitions are still pending. The
-	// default is 200 ms. A new view starts a round immediately.
-	RetryInterval time.Duration
 	// CallTimeout is the timeout of one request to a peer. The default is [DefaultCallTimeout].
 	CallTimeout time.Duration
 	// FetchMetadata copies the metadata of the given partitions from an owner. It is called after
@@ -370,23 +364,17 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 	switch {
 	case o.Replica == nil || o.Peers == nil || o.Membership == nil:
 		return o, errors.New("antientropy: Replica, Peers and Membership must be set")
-	case o.Streams < 0 || o.Streams > MaxStreams || o.RetryInterval < 0 || o.CallTimeout < 0:
-		return o, errors.New("antientropy: Streams, RetryInterval or CallTimeout is out of range")
+	case o.Streams < 0 || o.Streams > MaxStreams || o.CallTimeout < 0:
+		return o, errors.New("antientropy: Streams or CallTimeout is out of range")
 	}
 
 	o.Streams = cmp.Or(o.Streams, DefaultStreams)
-	setDefaultRateLimit(&o.RateLimit)
-	o.RetryInterval = cmp.Or(o.RetryInterval, 200*time.Millisecond)
+	o.RateLimit = cmp.Or(o.RateLimit, NewLimit(DefaultTransferBytesPerSecond))
 	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
-	if o.PageBytes == 0 {
-		o.PageBytes = DefaultPageBytes
-	}
-
+	o.PageBytes = cmp.Or(o.PageBytes, DefaultPageBytes)
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
 	o.Pressure = transferPressure(o.Pressure)
-	if o.Logger == nil {
-		o.Logger = slog.Default()
-	}
+	o.Logger = cmp.Or(o.Logger, slog.Default())
 	return o, nil
 }
 

@@ -380,9 +380,7 @@ func (o ExchangerOptions) withDefaults() (ExchangerOptions, error) {
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	return o, nil
 }

@@ -528,7 +528,7 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	o.Interval = cmp.Or(o.Interval, DefaultPartInterval)
 	o.Streams = cmp.Or(o.Streams, DefaultPartStreams)
 	o.DropPause = cmp.Or(o.DropPause, DefaultDropPause)
-	setDefaultRateLimit(&o.RateLimit)
+	o.RateLimit = cmp.Or(o.RateLimit, NewLimit(DefaultTransferBytesPerSecond))
 	o.PageBytes = cmp.Or(o.PageBytes, DefaultPageBytes)
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
 	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
@@ -536,9 +536,7 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	return o, nil
 }

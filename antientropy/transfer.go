@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -400,11 +401,7 @@ func newQueue(parts []*part) *queue {
 		q.waiting[source] = append(q.waiting[source], p)
 	}
 
-	for id := range q.waiting {
-		q.sources = append(q.sources, id)
-	}
-
-	slices.SortFunc(q.sources, ring.NodeID.Compare)
+	q.sources = slices.SortedFunc(maps.Keys(q.waiting), ring.NodeID.Compare)
 	return q
 }
 

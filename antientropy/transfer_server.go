@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,7 +46,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 		return nil, errors.New("antientropy: Replica must be set")
 	}
 
-	setDefaultRateLimit(&o.RateLimit)
+	o.RateLimit = cmp.Or(o.RateLimit, NewLimit(DefaultTransferBytesPerSecond))
 	pressure := transferPressure(o.Pressure)
 	return &Server{
 		opts:     o,

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,9 +94,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	if o.Fetch == nil {
 		return state.Map{}, fmt.Errorf("%w: Fetch is required", ErrOptions)
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if err := checkAddrs(o.Addrs); err != nil {
 		return state.Map{}, err
 	}

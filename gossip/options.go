@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,9 +57,12 @@ type Packet = memberlist.Packet
 const (
 	DefaultRejoinInterval   = 5 * time.Second
 	DefaultExchangeInterval = 10 * time.Second
-	DefaultExchangeTimeout  = 5 * time.Second
-	DefaultLeaveTimeout     = time.Second
 	DefaultRenewInterval    = time.Minute
+)
+
+const (
+	exchangeTimeout = 5 * time.Second // The time limit for one exchange.
+	leaveTimeout    = time.Second     // The time limit for the shutdown notification when Run ends.
 )
 
 // Options configure a [Gossip].
@@ -103,10 +107,9 @@ type Options struct {
 	Keys     *Keyring
 
 	// RejoinInterval is the mean interval between attempts to reconnect to down members.
-	// ExchangeInterval is the mean interval between exchanges with a random peer. ExchangeTimeout
-	// limits one exchange, and LeaveTimeout limits the shutdown notification when Run ends. Zero
-	// selects the default.
-	RejoinInterval, ExchangeInterval, ExchangeTimeout, LeaveTimeout time.Duration
+	// ExchangeInterval is the mean interval between exchanges with a random peer. Zero selects the
+	// default.
+	RejoinInterval, ExchangeInterval time.Duration
 	// RenewInterval controls how often this node republishes its record. The mean interval is
 	// RenewInterval times the number of members, so the cluster as a whole sees one renewal per
 	// RenewInterval at any size. Renewals ensure that a copy of the data directory made before the
@@ -130,6 +133,8 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("%w: Self.Boot must not be 0", ErrOptions)
 	case o.Transport != nil && o.Self.Gossip == "":
 		return o, fmt.Errorf("%w: Self.Gossip is required when Transport is set", ErrOptions)
+	case o.RejoinInterval < 0 || o.ExchangeInterval < 0 || o.RenewInterval < 0:
+		return o, fmt.Errorf("%w: intervals must not be negative", ErrOptions)
 	}
 
 	if err := o.Map.Settings.Validate(); err != nil {
@@ -139,26 +144,9 @@ func (o Options) withDefaults() (Options, error) {
 		return o, err
 	}
 
-	for _, d := range []struct {
-		value    *time.Duration
-		fallback time.Duration
-	}{
-		{&o.RejoinInterval, DefaultRejoinInterval},
-		{&o.ExchangeInterval, DefaultExchangeInterval},
-		{&o.ExchangeTimeout, DefaultExchangeTimeout},
-		{&o.LeaveTimeout, DefaultLeaveTimeout},
-		{&o.RenewInterval, DefaultRenewInterval},
-	} {
-		if *d.value < 0 {
-			return o, fmt.Errorf("%w: negative duration %v", ErrOptions, *d.value)
-		}
-		if *d.value == 0 {
-			*d.value = d.fallback
-		}
-	}
-
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.RejoinInterval = cmp.Or(o.RejoinInterval, DefaultRejoinInterval)
+	o.ExchangeInterval = cmp.Or(o.ExchangeInterval, DefaultExchangeInterval)
+	o.RenewInterval = cmp.Or(o.RenewInterval, DefaultRenewInterval)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	return o, nil
 }

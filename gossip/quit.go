@@ -58,7 +58,7 @@ func (g *Gossip) tryQuit(ctx context.Context) error {
 	peer := remaining[max(live, 0)].ID
 	addr, _ := g.rpcAddr(peer)
 
-	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 
 	if _, err := g.opt.Exchanger.Exchange(ctx, peer, addr, m); err != nil {

@@ -58,7 +58,7 @@ func (g *Gossip) stopSession(s *session, leave bool) {
 	g.session.Store(nil)
 	s.stopLoops()
 	if leave {
-		if err := s.list.Leave(g.opt.LeaveTimeout); err != nil {
+		if err := s.list.Leave(leaveTimeout); err != nil {
 			g.logger.Debug("failed to notify peers of shutdown", "err", err)
 		}
 	}

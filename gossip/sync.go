@@ -228,7 +228,7 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 // Until the current start has been published, it only fetches, because a possibly stale data
 // directory must not spread its map.
 func (g *Gossip) exchange(ctx context.Context, node ring.NodeID, addr string) (remote state.Map, err error) {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 
 	fetchOnly := !g.isStartPublished()

@@ -8,7 +8,7 @@ import (
 
 // assembleMaintenance creates the background components that repair damaged tables, delete expired
 // values and clean up dropped buckets.
-func (n *Node) assembleMaintenance() (err error) {
+func (n *Node) assembleMaintenance() {
 	n.healer = heal.NewHealer(heal.HealerOptions{
 		Replica:     n.local,
 		Peers:       n.transport,
@@ -44,8 +44,6 @@ func (n *Node) assembleMaintenance() (err error) {
 		PeerName:   n.peerName,
 		Logger:     n.log,
 	})
-
-	return err
 }
 
 // bucketRegistry implements [gc.Buckets] with the node's cluster map.

@@ -158,9 +158,7 @@ type Node struct {
 // New opens the data directory and binds the HTTP and RPC ports. The caller must call [Node.Run],
 // which releases them.
 func New(o Options) (*Node, error) {
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	n := &Node{
 		cfg:       o.Config,
@@ -318,11 +316,11 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 
+	n.assembleMaintenance()
 	err = errors.Join(
 		n.assembleTransfer(),
 		n.assembleExchange(),
 		n.assembleCollector(),
-		n.assembleMaintenance(),
 		n.assembleTop(),
 		n.assembleObserver(),
 	)

@@ -85,9 +85,7 @@ func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	return o, nil
 }

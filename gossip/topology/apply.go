@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -114,9 +115,7 @@ func (e *edit) join(c Change) error {
 
 // add adds a new member in the Joining state and returns its placeholder ID.
 func (e *edit) add(n NewMember) (ring.NodeID, error) {
-	if n.Weight == 0 {
-		n.Weight = defaultWeight
-	}
+	n.Weight = cmp.Or(n.Weight, defaultWeight)
 
 	r := state.Member{
 		ID:     PlaceholderID(n.Name),
@@ -162,12 +161,8 @@ func (e *edit) replace(c Change) error {
 func (e *edit) successor(n NewMember, dead state.Member) (ring.NodeID, error) {
 	successor, ok := byName(e.m, n.Name)
 	if !ok {
-		if n.Zone == "" {
-			n.Zone = dead.Zone
-		}
-		if n.Weight == 0 {
-			n.Weight = dead.Weight
-		}
+		n.Zone = cmp.Or(n.Zone, dead.Zone)
+		n.Weight = cmp.Or(n.Weight, dead.Weight)
 		return e.add(n)
 	}
 

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"starling/gossip/state"
@@ -226,11 +227,7 @@ func (s *stopCheck) transferReasons() (reasons []Reason) {
 // It modifies receivers.
 func (s *stopCheck) describeReceivers(receivers map[ring.NodeID]bool) string {
 	text := words.List(s.sortedNames(receivers))
-	for id := range receivers {
-		if s.f.alive(id) {
-			delete(receivers, id)
-		}
-	}
+	maps.DeleteFunc(receivers, func(id ring.NodeID, _ bool) bool { return s.f.alive(id) })
 
 	if len(receivers) > 0 {
 		down := s.sortedNames(receivers)
@@ -284,12 +281,7 @@ func spareZones(pl ring.Placement, writers int, up func(ring.NodeID) bool, zones
 		}
 	}
 
-	sizes := make([]int, 0, len(inZone))
-	for _, n := range inZone {
-		sizes = append(sizes, n)
-	}
-
-	slices.Sort(sizes)
+	sizes := slices.Sorted(maps.Values(inZone))
 	for n := range sizes {
 		writers -= sizes[len(sizes)-1-n]
 		if writers < 0 {

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,9 +93,7 @@ type Guard struct {
 
 // New returns a Guard whose registry is loaded from o.Saved.
 func New(o Options) (*Guard, error) {
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	g := &Guard{opts: o, lastPull: map[ring.NodeID]time.Time{}}
 	if o.Certs != nil {

@@ -163,9 +163,7 @@ func joinFrames(a, b changesFrame) changesFrame {
 	b.SnapshotKeys = a.SnapshotKeys + b.SnapshotKeys
 	b.TotalKeys = max(a.TotalKeys, b.TotalKeys)
 	b.Properties = cmp.Or(b.Properties, a.Properties)
-	if b.Cursor == "" {
-		b.Cursor = a.Cursor
-	}
+	b.Cursor = cmp.Or(b.Cursor, a.Cursor)
 	return b
 }
 

@@ -2,6 +2,7 @@ package load
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -72,16 +73,10 @@ func (o ClientOptions) withDefaults() (ClientOptions, error) {
 	if err != nil {
 		return o, err
 	}
-	if o.Bucket == "" {
-		o.Bucket = "faults"
-	}
-	if o.Timeout == 0 {
-		o.Timeout = 2 * time.Second
-	}
 
-	if o.Consistency == "" {
-		o.Consistency = "quorum"
-	}
+	o.Bucket = cmp.Or(o.Bucket, "faults")
+	o.Timeout = cmp.Or(o.Timeout, 2*time.Second)
+	o.Consistency = cmp.Or(o.Consistency, "quorum")
 	if o.Timeout < 0 {
 		return o, fmt.Errorf("load: timeout must not be negative, got %v", o.Timeout)
 	}

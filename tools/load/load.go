@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	crand "crypto/rand"
 	"encoding/binary"
@@ -49,9 +50,7 @@ func (o Options) withDefaults() (Options, error) {
 	if err != nil {
 		return o, err
 	}
-	if o.Timeout == 0 {
-		o.Timeout = 10 * time.Second
-	}
+	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	if o.Timeout < 0 {
 		return o, fmt.Errorf("load: timeout must not be negative, got %v", o.Timeout)
 	}
@@ -59,9 +58,7 @@ func (o Options) withDefaults() (Options, error) {
 	if len(o.Target.Endpoints) == 0 {
 		return o, errors.New("load: the target has no endpoints")
 	}
-	if o.Target.Bucket == "" {
-		o.Target.Bucket = "bench"
-	}
+	o.Target.Bucket = cmp.Or(o.Target.Bucket, "bench")
 	return o, nil
 }
 
@@ -76,9 +73,7 @@ type intOption struct {
 // range.
 func applyDefaults(all ...intOption) error {
 	for _, n := range all {
-		if *n.value == 0 {
-			*n.value = n.defaultValue
-		}
+		*n.value = cmp.Or(*n.value, n.defaultValue)
 		if *n.value < n.low || *n.value > n.high {
 			return fmt.Errorf("load: got %d %s, must be %d to %d", *n.value, n.name, n.low, n.high)
 		}

@@ -1,6 +1,7 @@
 package observer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -259,9 +260,7 @@ func (o *Observer) call(ctx context.Context, m state.Member, check []ring.NodeID
 		Settings:      o.settings,
 		LostAddresses: o.opts.LostAddresses(),
 	})
-	if a.Report.Settings == "" {
-		a.Report.Settings = o.opts.Settings
-	}
+	a.Report.Settings = cmp.Or(a.Report.Settings, o.opts.Settings)
 
 	return a, err
 }
