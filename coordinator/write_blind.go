@@ -80,14 +80,14 @@ func (blindProtocol) runAtFallback(ctx context.Context, a *attempt) (PutResult, 
 
 // hasConcurrent reports whether merged holds live values that the object sent by the coordinator
 // neither contains nor supersedes.
+//
+// A record in sent.Replaced is not enough to ignore a value. The coordinator may have superseded only
+// the first version of an extended put, whose second version then survives the merge.
 func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
-	concurrent := 0
-	for _, s := range merged.Live(nowMS) {
-		if _, known := sent.FindOp(s.Op); !known && !sent.Vector.Covers(s.Dot) {
-			concurrent++
-		}
-	}
-	return concurrent > 0
+	return slices.ContainsFunc(merged.Live(nowMS), func(s object.Sibling) bool {
+		dot, _ := sent.FindOp(s.Op)
+		return dot.Seq == 0 && !sent.Vector.Covers(s.Dot)
+	})
 }
 
 // supersedeConcurrent runs the second round of a blind write. The write has reached its quorum with

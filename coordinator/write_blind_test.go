@@ -611,6 +611,30 @@ type plainSearch struct {
 	puts  []*plainPut
 }
 
+// The second round of a blind write has stored its value under a new dot, and has missed one owner.
+// The next blind write must leave one value, even if that owner coordinates it.
+func TestBlindWriteSupersedesTheExtensionThatItsOwnerMissed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		old := plainReq("k", "old")
+		old.Kind = object.AttemptFirst
+		c.mustPut(c.IDs[0], old)
+		synctest.Wait()
+
+		extended := c.stores[c.IDs[0]].MustGet(refOf("k"))
+		s := &extended.Siblings[0]
+		s.Dot.Seq += version.SeqStep
+		s.Floor, s.Rank = s.Rank, s.Rank+1
+		extended.Vector = version.Vector{s.Dot}
+		for _, id := range c.IDs[:2] {
+			c.stores[id].MustMerge(refOf("k"), extended)
+		}
+
+		c.mustPut(c.IDs[2], plainReq("k", "new"))
+		c.wantValues(c.IDs[0], GetRequest{Key: "k", Consistency: all}, "new")
+	})
+}
+
 // plainPut records a blind write with its logical start and end times. Unless it was acknowledged,
 // it may or may not have been applied. The client or the coordinator retries it if a node accepts
 // requests but does not respond.
