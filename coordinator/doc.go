@@ -7,19 +7,18 @@
 // # Files
 //
 //   - Options, requests and messages: coordinator.go, types.go, messages.go.
-//   - Routing: route.go, dispatch.go, peers.go, fallback.go.
-//   - Writes: apply.go, put.go, blind.go, overwrite.go, combine.go, buckets.go, pause.go, time.go.
-//   - Reads: get.go, partial.go, session.go, repair.go.
-//   - The replica's side of reads and writes: replica.go.
-//   - Maps and counters: logged.go, settle.go, settler.go, operations.go.
-//   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go, paxos_catchup.go.
-//   - Batches: batch.go, batchqueue.go.
-//   - Listing and counting keys: list.go, listgather.go, listmerge.go, census.go,
-//     censussample.go.
-//   - Watches: watch.go, watchclient.go, watchread.go, watchserver.go.
-//   - Reads and merges for feeds and links: stable.go.
-//   - Forwarding, slow nodes and late attempts: forward.go, slow.go, window.go.
-//   - Diagnostics: explain.go, metrics.go, spans.go.
+//   - Routing a write: route.go, forward.go, buckets.go.
+//   - The write protocols: write.go, write_causal.go, write_blind.go, write_readfirst.go,
+//     write_overwrite.go, write_logged.go, and combine.go for busy keys.
+//   - Replicating a write: put.go, fallback.go.
+//   - Late attempts and clocks: window.go, pause.go, time.go.
+//   - Reads: get.go, partial.go, session.go, repair.go, writeback.go, and stable.go for feeds and
+//     links.
+//   - Both sides of the requests to a replica: replica.go.
+//   - Settling maps and counters: settle.go, settler.go, records.go, recordrecovery.go.
+//   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go.
+//   - Batches: batch.go, batchqueue.go, batchshare.go.
+//   - Diagnostics: explain.go, metrics.go.
 //
 // # Guarantees
 //
@@ -36,8 +35,6 @@
 //   - If a get returns nil, it has merged R responses from owners, or from fallbacks that hold data
 //     for the key, unless it set [GetRequest.AllowPartial]. The result is not older than the given
 //     session context.
-//   - Up to its reported end, a page from [Lister.List] contains every key that is visible after
-//     merging R owners of its partition. A page takes a bounded amount of work; see list.go.
 //   - [Coordinator.Deliver] returns nil only if the object is durable on every node that the hint
 //     is meant for. [Coordinator.Move] returns nil only if the object is durable on those nodes,
 //     or in the hints of N/2+1 other members, where N is the number of replicas.
@@ -67,7 +64,7 @@
 //  6. The hints that count towards one put are on distinct nodes, none of which is a replica, so W
 //     votes come from W nodes. A hint stored on a replica is not a vote.
 //  7. Whether a peer receives requests, and in which order peers are tried, is decided in one place
-//     from the peer's health and the failure detector; see peers.go. Neither ever changes the
+//     from the peer's health and the failure detector; see package peers. Neither ever changes the
 //     ownership of a key.
 //  8. After a process pause, a node does not assign a dot to a put that arrived before it resumed,
 //     unless the put's client is still waiting. Such a put may have been retried elsewhere in the
@@ -81,10 +78,7 @@
 //  11. A key in a linearizable bucket is read and written only through consensus rounds among its
 //     replicas, each under a single placement hash. Fallbacks, hints and read repair are not used;
 //     see paxos_register.go.
-//  12. A [Watcher] stops reading a watched key only after a read whose sources all had a confirmed
-//     subscription before the read began. A notification, or a failed call of the subscription's
-//     session, starts another read; see docs/design/watch.md.
-//  13. An operation of a batch runs the same code as a single one. A batch only combines its
+//  12. An operation of a batch runs the same code as a single one. A batch only combines its
 //     requests to the store and to other nodes, and each request keeps its own result; see
 //     batchqueue.go.
 //
