@@ -120,10 +120,11 @@ test-e2e: build
 
 # The end-to-end tests run without the race detector. Most of them drive bin/starling, which it
 # cannot see, and it makes the virtual-time tests many times slower. `make check NAME=race` runs
-# those with the detector.
+# those with the detector. The budgets for allocations also hold only without it.
 test-plain:
 	@status=0; \
 	for module in $(filter-out client,$(SUBMODULES)); do (cd $$module && $(GOTEST) $(TESTFLAGS) ./...) || status=1; done; \
+	$(GOTEST) $(TESTFLAGS) -run '^TestRequestCosts$$' ./server || status=1; \
 	$(GOTEST) -p 1 $(TESTFLAGS) $(PLAIN) && exit $$status
 
 # The race detector needs cgo, and with it a C compiler.

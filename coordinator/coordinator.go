@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -161,17 +160,13 @@ func New(o Options) (*Coordinator, error) {
 		opts:          o,
 		self:          o.Replica.Self(),
 		replica:       o.Replica,
+		metrics:       newMetrics(o.Metrics),
 		repairs:       make(chan repair, o.RepairQueue),
 		pauses:        newPauseDetector(),
 		proposalLocks: newProposalLocks(),
 	}
 
-	c.metrics, err = newMetrics(o.Metrics)
-	if err != nil {
-		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
-	}
-
-	c.peers, err = peers.New(peers.Options{
+	c.peers = peers.New(peers.Options{
 		Replica:       o.Replica,
 		Peers:         o.Peers,
 		Membership:    o.Membership,
@@ -181,9 +176,6 @@ func New(o Options) (*Coordinator, error) {
 		Logger:        o.Logger,
 		Metrics:       o.Metrics,
 	})
-	if err != nil {
-		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
-	}
 
 	c.settler = newSettler(c)
 	c.recovery = &recordRecovery{c: c, imported: map[ownedPartition]bool{}}

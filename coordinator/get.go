@@ -438,44 +438,41 @@ func (c *Coordinator) outOfMemory(op string, required int) error {
 	return &QuorumError{Op: op, Required: required, Causes: []ReplicaError{{Node: c.self, Err: errNoMemory}}}
 }
 
+// A remoteRead is a request of a get to a peer, together with the event for its response.
+type remoteRead struct {
+	dispatch[ReadRequest, ReadReply]
+	event getEvent
+}
+
 // readRemote sends req to node i, which must be a peer. The caller must have registered a task for
 // it.
 func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
-	to, local := g.nodes[i], g.local // Copy both, because they may change before the reply arrives.
-	callback := func(reply ReadReply, err error) {
+	r := &remoteRead{event: getEvent{node: i, object: g.local}}
+	r.method, r.kind, r.ref, r.placementHash = readMethod, remoteReads, &g.ref, req.PlacementHash
+	r.req, r.waiter = req, &g.waiter
+	r.deadline, _ = ctx.Deadline()
+
+	r.onDone = func(reply ReadReply, err error) {
 		defer g.c.tasks.Done(1)
 		EndSpan(span, err)
-		if err == nil && reply.Unchanged {
-			reply.Object = local
-		}
 
-		g.events <- &getEvent{
-			node:     i,
-			object:   reply.Object,
-			shared:   reply.Unchanged,
-			unsynced: reply.Unsynced,
-			records:  reply.Records,
-			err:      err,
+		e := &r.event
+		e.shared, e.unsynced, e.records, e.err = reply.Unchanged, reply.Unsynced, reply.Records, err
+		if !reply.Unchanged {
+			e.object = reply.Object
 		}
+		g.events <- e
 	}
 
-	d := &dispatch[ReadRequest, ReadReply]{
-		method:        readMethod,
-		kind:          remoteReads,
-		ref:           req.Ref,
-		placementHash: req.PlacementHash,
-		onDone:        callback,
-	}
-	d.req = req
-	d.waiter = &g.waiter
-	d.deadline, _ = ctx.Deadline()
-	g.reads = append(g.reads, d.start(g.c, to, peers.OpRead))
+	g.reads = append(g.reads, r.start(g.c, g.nodes[i], peers.OpRead))
 }
 
 // cancelReads cancels the outstanding requests.
 func (g *get) cancelReads() {
-	for _, read := range g.reads {
-		read.Cancel()
+	if g.core.Outstanding() > 0 || g.abortErr != nil {
+		for _, read := range g.reads {
+			read.Cancel()
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/coordinator/peers"
 	"starling/internal/trace"
@@ -35,23 +36,24 @@ type metrics struct {
 	repairsDone, repairsFailed, repairsDropped     prometheus.Counter
 }
 
-func newMetrics(reg prometheus.Registerer) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer) *metrics {
+	auto := promauto.With(reg)
 	counter := func(name, help string) prometheus.Counter {
-		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+		return auto.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 
-	repairs := prometheus.NewCounterVec(prometheus.CounterOpts{
+	repairs := auto.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_read_repairs_total",
 		Help: "Read repairs of stale owners, by result.",
 	}, []string{"result"})
 
-	batched := prometheus.NewCounterVec(prometheus.CounterOpts{
+	batched := auto.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_batch_operations_total",
 		Help: "Operations received in batches, from clients or forwarded by other nodes.",
 	}, []string{"from"})
 
 	m := &metrics{
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+		failures: auto.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_quorum_failures_total",
 			Help: "Requests that did not reach their quorum, by operation and reason.",
 		}, []string{"op", "reason"}),
@@ -96,7 +98,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		}
 	}
 
-	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{
+	rounds := auto.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_register_rounds_total",
 		Help: "Consensus rounds that this node started for keys in linearizable buckets, by kind (prepare, accept, " +
 			"confirm) and result.",
@@ -109,21 +111,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		r.failed = rounds.WithLabelValues(name, "failed")
 	}
 
-	if reg == nil {
-		return m, nil
-	}
-
-	collectors := []prometheus.Collector{
-		m.failures, m.rerouted, m.abandoned, m.hintsPlaced, m.hintsLost, m.fallbackPuts, m.extended,
-		m.pauses, m.combined, m.settled, m.duplicates, repairs, rounds, batched,
-	}
-	for _, c := range collectors {
-		if err := reg.Register(c); err != nil {
-			return nil, err
-		}
-	}
-
-	return m, nil
+	return m
 }
 
 func (m *metrics) round(kind roundKind, err error) {
@@ -137,7 +125,8 @@ func (m *metrics) round(kind roundKind, err error) {
 	}
 }
 
-// RecordFailure counts a failed "get", "put" or "list" and returns err. It ignores nil and failed conditions.
+// RecordFailure counts a failed "get", "put" or "list" and returns err. It ignores nil and failed
+// conditions.
 func (c *Coordinator) RecordFailure(op string, err error) error {
 	if _, rejected := errors.AsType[*ConditionError](err); err == nil || rejected {
 		return err

@@ -156,7 +156,7 @@ func (q *poll) requestVotes(ctx context.Context, n int) {
 		span := trace.From(ctx).Call(roundNames[q.kind], id)
 		d := &dispatch[voteRequest, register.Reply]{
 			method:        voteMethod,
-			ref:           q.req.Ref,
+			ref:           &q.req.Ref,
 			placementHash: q.req.PlacementHash,
 		}
 
@@ -272,7 +272,8 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 	began := time.Now()
 	isUp := func(id ring.NodeID) bool { return id == q.c.self || q.c.opts.Membership.Alive(id) }
 	isAwaited := func(id ring.NodeID) bool {
-		return q.tally.IsAwaited(id) && (isUp(id) || time.Since(began) < corroborationWait && !q.c.peers.IsSlowVoter(id))
+		mayBeUp := isUp(id) || time.Since(began) < corroborationWait && !q.c.peers.IsSlowVoter(id)
+		return mayBeUp && q.tally.IsAwaited(id)
 	}
 
 	recheck := time.NewTicker(StragglersWait)

@@ -215,6 +215,22 @@ func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
 	return err
 }
 
+// catchUp merges the newer proposal returned by another replica into the local replica. On success
+// it returns [ErrContended], which makes the caller retry.
+//
+// A read of a linearizable key fails to confirm its value if the coordinating owner has missed
+// writes. The other replicas include their newer proposal in their replies, so the owner can merge
+// it and confirm it instead. This avoids a prepare round, which would preempt the ballot of the
+// node that is currently writing the key.
+func (p *proposer) catchUp(ctx context.Context) error {
+	q := &poll{proposer: p, req: voteRequest{Ref: p.ref, PlacementHash: p.pl.Hash}, votes: make(chan vote, 1)}
+	err := q.castLocalVote(register.Request{Merge: p.missed})
+	if err == nil {
+		q.syncLocalVote(ctx, "catch up")
+	}
+	return cmp.Or(err, ErrContended)
+}
+
 // proposalLocks serializes this node's proposals for each register, so that they do not compete
 // with each other. It also caches the ballot of the last successful proposal, which lets the next
 // request skip the prepare round.

@@ -40,7 +40,7 @@ type putEvent struct {
 	holder  ring.NodeID // the node that stored the hint
 	// concurrent is the replica's object if it has values that a blind write or an overwrite did
 	// not supersede.
-	concurrent object.Object
+	concurrent *object.Object
 	cause      ReplicaError // Err is nil on success
 }
 
@@ -58,8 +58,8 @@ type put struct {
 	reported                     []object.Object
 
 	replicas   []ring.NodeID
-	up         []bool        // per replica, whether it was usable when the put began
-	holders    []ring.NodeID // per replica, the node that stored its hint
+	up         []bool    // per replica, whether it was usable when the put began
+	receipts   []Receipt // per replica
 	fallbacks  fallbackNodes
 	events     chan putEvent
 	causes     []ReplicaError
@@ -87,7 +87,7 @@ func (a *attempt) newPut() *put {
 		core:      quorum.NewPut(cfg),
 		replicas:  q.Voters,
 		up:        make([]bool, n),
-		holders:   make([]ring.NodeID, n),
+		receipts:  make([]Receipt, n),
 		fallbacks: fallbackNodes{c: c, pl: &a.pl},
 		events:    make(chan putEvent, 3*n),
 		rows:      c.opts.Admission.Hold(),
@@ -98,8 +98,8 @@ func (a *attempt) newPut() *put {
 // [datatype.ErrUnchanged] if the write succeeds and nothing need be replicated.
 type localStep func(context.Context) (object.WriteResult, error)
 
-// run calls write, sends its result to the other replicas, and waits until the quorum is decided. The
-// local sync and the requests run in parallel. ctx must have a deadline.
+// run calls write, sends its result to the other replicas, and waits until the quorum is decided.
+// The local sync and the requests run in parallel. ctx must have a deadline.
 func (p *put) run(ctx context.Context, write localStep) (PutResult, error) {
 	p.span = trace.From(ctx)
 	p.waiter.batch = batchOf(ctx)
@@ -159,6 +159,7 @@ func (p *put) send(ctx context.Context, w object.WriteResult) {
 		case i != p.self && p.up[i]:
 			p.dispatch(ctx, i, p.replicateRequest(w))
 		default:
+			w := w // Only this rare case moves the result to the heap.
 			p.c.tasks.Spawn(func() { p.writeReplica(ctx, i, w) })
 		}
 	}
@@ -292,7 +293,7 @@ func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 	d := &dispatch[ReplicateRequest, ReplicateReply]{
 		method:        replicateMethod,
 		kind:          remoteWrites,
-		ref:           p.ref,
+		ref:           &p.ref,
 		placementHash: p.pl.Hash,
 	}
 	d.req = req
@@ -343,8 +344,10 @@ func (p *put) replicateRequest(w object.WriteResult) ReplicateRequest {
 func (p *put) handleReply(ctx context.Context, i int, o object.Object, reply ReplicateReply, err error) {
 	cause := ReplicaError{p.replicas[i], err}
 	switch {
+	case err == nil && reply.Concurrent.Absent():
+		p.events <- putEvent{replica: i, kind: putAcked}
 	case err == nil:
-		p.events <- putEvent{replica: i, kind: putAcked, concurrent: reply.Concurrent}
+		p.events <- putEvent{replica: i, kind: putAcked, concurrent: new(reply.Concurrent)}
 	case errors.Is(err, replica.ErrStaleRing):
 		p.events <- putEvent{replica: i, kind: putHintSkipped, cause: cause}
 		p.resend(ctx, i, o)
@@ -440,8 +443,8 @@ func (p *put) report(e putEvent) {
 	switch e.kind {
 	case putAcked:
 		p.core.Ack(e.replica)
-		if !e.concurrent.Absent() {
-			p.reported = append(p.reported, e.concurrent)
+		if e.concurrent != nil {
+			p.reported = append(p.reported, *e.concurrent)
 		}
 	case putFailed:
 		p.core.Fail(e.replica)
@@ -450,10 +453,10 @@ func (p *put) report(e putEvent) {
 		p.core.Fail(e.replica)
 	case putHinted:
 		p.core.Hint(e.replica)
-		p.holders[e.replica] = e.holder
+		p.receipts[e.replica].Holder = e.holder
 	case putHintedWithoutVote:
 		p.core.HintWithoutVote(e.replica)
-		p.holders[e.replica] = e.holder
+		p.receipts[e.replica].Holder = e.holder
 	case putHintFailed:
 		p.core.NoHint(e.replica)
 	case putBucketDropped:
@@ -486,7 +489,7 @@ func (p *put) result(w object.WriteResult) PutResult {
 	res := PutResult{
 		Required:    p.quorum.Needed,
 		Coordinator: p.c.self,
-		Replicas:    make([]Receipt, len(p.replicas)),
+		Replicas:    p.receipts,
 	}
 
 	for i, id := range p.replicas {
@@ -496,7 +499,7 @@ func (p *put) result(w object.WriteResult) PutResult {
 			r.Outcome = OutcomeAcked
 			res.Acked++
 		case p.core.Hinted(i):
-			r.Outcome, r.Holder = OutcomeHinted, p.holders[i]
+			r.Outcome, r.Holder = OutcomeHinted, p.receipts[i].Holder
 			res.Hinted++
 		case p.core.Failed(i):
 			r.Outcome = OutcomeFailed

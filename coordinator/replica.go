@@ -115,8 +115,8 @@ func waitDurable(w object.WriteResult) error { return asUnknownOutcome(w.Wait())
 // afterDurable is the asynchronous form of waitDurable. It passes the result to the callback, which
 // must not block. The caller must have registered a task for it.
 func (c *Coordinator) afterDurable(w object.WriteResult, callback func(error)) {
-	if w.OnDurable == nil {
-		c.tasks.Spawn(func() { callback(waitDurable(w)) })
+	if wait := w.Wait; w.OnDurable == nil {
+		c.tasks.Spawn(func() { callback(asUnknownOutcome(wait())) })
 		return
 	}
 	w.OnDurable(func(err error) { callback(asUnknownOutcome(err)) })
@@ -192,7 +192,8 @@ func (c *Coordinator) callReplica(
 // handleReplicaError implements the error handling of callReplica, given the result err of the
 // first attempt.
 func (c *Coordinator) handleReplicaError(
-	ctx context.Context, to ring.NodeID, op peers.Op, ref object.Ref, placementHash uint64, send func() error, err error,
+	ctx context.Context, to ring.NodeID, op peers.Op, ref object.Ref, placementHash uint64,
+	send func() error, err error,
 ) error {
 	if errors.Is(err, replica.ErrStaleRing) && c.peers.Refresh(ctx, to) &&
 		c.replica.PlacementHash(ref.Partition) == placementHash {
@@ -211,12 +212,13 @@ type dispatch[Q, A any] struct {
 	entry[Q, A]
 	method        *rpc.Method[Q, A]
 	kind          *requestKind[Q, A]
-	ref           object.Ref
+	ref           *object.Ref
 	placementHash uint64
 	// onDone is called exactly once. It may block only if its error argument is not nil.
 	onDone func(A, error)
 
-	// start sets these fields. call is zero if the request shares a message, which has its own call.
+	// start sets these fields. call is zero if the request shares a message, which has its own
+	// call.
 	c    *Coordinator
 	to   ring.NodeID
 	op   peers.Op
@@ -252,7 +254,7 @@ func (d *dispatch[Q, A]) handleError(err error) {
 
 	d.call.End(err, ctx.Err() != nil)
 	var reply A
-	err = d.c.handleReplicaError(ctx, d.to, d.op, d.ref, d.placementHash, func() (err error) {
+	err = d.c.handleReplicaError(ctx, d.to, d.op, *d.ref, d.placementHash, func() (err error) {
 		reply, err = d.method.Call(ctx, d.c.opts.Peers, d.to, d.req)
 		return err
 	}, err)

@@ -284,7 +284,7 @@ func (b *ballot) send(ctx context.Context, to ring.NodeID, req SettleRequest, on
 
 	d := &dispatch[SettleRequest, SettleReply]{
 		method:        settleMethod,
-		ref:           b.ref,
+		ref:           &b.ref,
 		placementHash: b.pl.Hash,
 		onDone:        onDone,
 	}

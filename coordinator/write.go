@@ -18,8 +18,8 @@ import (
 )
 
 // A protocol is one way to execute a write. The bucket's data type chooses it, and computes the new
-// value. Each protocol has a file named write_NAME.go. All of them share the routing in route.go and
-// forward.go, the local update in this file, and the replication in put.go.
+// value. Each protocol has a file named write_NAME.go. All of them share the routing in route.go
+// and forward.go, the local update in this file, and the replication in put.go.
 type protocol interface {
 	// begin runs on the node that has received the write from its client, before the write is
 	// routed. It returns the write to route or, if nothing need be written, the result.
@@ -58,8 +58,8 @@ type attempt struct {
 	self       int
 	asFallback bool
 
-	// prior is the result of the read that preceded the write at this node, and priorOnWriteQuorum is
-	// its [GetResult.onWriteQuorum]. priorIsDurable is true if that also holds for the object to
+	// prior is the result of the read that preceded the write at this node, and priorOnWriteQuorum
+	// is its [GetResult.onWriteQuorum]. priorIsDurable is true if that also holds for the object to
 	// which the write is applied.
 	prior                              object.Object
 	priorOnWriteQuorum, priorIsDurable bool
@@ -100,8 +100,8 @@ func (c *Coordinator) putAsFallback(
 }
 
 // protocol returns the protocol of an attempt at an owner. Two kinds of write are planned as causal
-// there, but must finish the protocol that they began: a blind write whose retry has read a context,
-// and an overwrite whose owner has not yet received the bucket's mode.
+// there, but must finish the protocol that they began: a blind write whose retry has read a
+// context, and an overwrite whose owner has not yet received the bucket's mode.
 func (a *attempt) protocol() protocol {
 	switch isCausal := a.plan.Protocol == datatype.Causal; {
 	case isCausal && a.req.resumesBlind:
@@ -140,8 +140,8 @@ func (p *put) apply(ctx context.Context) (object.WriteResult, error) {
 	}
 
 	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
-		// Count the row against the memory limit, unless a read has done so. Even a small put copies
-		// the whole row if the old values remain as siblings.
+		// Count the row against the memory limit, unless a read has done so. Even a small put
+		// copies the whole row if the old values remain as siblings.
 		if p.prior.Absent() && !o.Absent() && !p.rows.TryAdd(o.Size()) {
 			return nil, object.Sibling{}, c.outOfMemory("put", p.quorum.Needed)
 		}

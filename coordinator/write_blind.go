@@ -14,10 +14,10 @@ import (
 )
 
 // blindProtocol executes a put without a causal context. Such a blind write supersedes whatever is
-// stored, so if R + W > N, two sequential blind writes leave one value, whichever nodes coordinate them. The owner that
-// assigns the dot supersedes its own values, and the replies of the W replicas list any other
-// values that earlier puts left there. Usually the lists are empty, and the write is done.
-// Otherwise a second round of messages extends the write to supersede those values.
+// stored, so if R + W > N, two sequential blind writes leave one value, whichever nodes coordinate
+// them. The owner that assigns the dot supersedes its own values, and the replies of the W replicas
+// list any other values that earlier puts left there. Usually the lists are empty, and the write is
+// done. Otherwise a second round of messages extends the write to supersede those values.
 //
 // Two concurrent blind writes may each find the other. If both were extended, both values would be
 // lost. A write is therefore extended only to values that are older than itself, by rank and then
@@ -81,8 +81,8 @@ func (blindProtocol) runAtFallback(ctx context.Context, a *attempt) (PutResult, 
 // hasConcurrent reports whether merged holds live values that the object sent by the coordinator
 // neither contains nor supersedes.
 //
-// A record in sent.Replaced is not enough to ignore a value. The coordinator may have superseded only
-// the first version of an extended put, whose second version then survives the merge.
+// A record in sent.Replaced is not enough to ignore a value. The coordinator may have superseded
+// only the first version of an extended put, whose second version then survives the merge.
 func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
 	return slices.ContainsFunc(merged.Live(nowMS), func(s object.Sibling) bool {
 		dot, _ := sent.FindOp(s.Op)

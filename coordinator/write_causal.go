@@ -118,8 +118,8 @@ func (a *attempt) readReplacements(ctx context.Context) object.Object {
 	return res.Object
 }
 
-// A write without a context that may be a retry must not supersede values written since its first attempt, so
-// it first reads from all owners:
+// A write without a context that may be a retry must not supersede values written since its first
+// attempt, so it first reads from all owners:
 //
 //   - If an owner has a record of the put, even as a superseded one, the put is not applied again.
 //   - If all owners respond and none has a record, the put supersedes the values whose timestamps

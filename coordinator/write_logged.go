@@ -10,9 +10,10 @@ import (
 	"starling/store/object"
 )
 
-// loggedProtocol executes a write to a value with a log, such as a map or counter. Any node may apply
-// the write unless it finds the write's ID in the key's log or in an owner's record. If a node misses
-// another run of the write, the runs still count once; see settle.go and docs/design/maps.md.
+// loggedProtocol executes a write to a value with a log, such as a map or counter. Any node may
+// apply the write unless it finds the write's ID in the key's log or in an owner's record. If a
+// node misses another run of the write, the runs still count once; see settle.go and
+// docs/design/maps.md.
 type loggedProtocol struct{ readFirstProtocol }
 
 // runAtOwner lets the write share the steps of runAlone with other writes that wait for its key.

@@ -13,10 +13,11 @@ import (
 	"starling/store/version"
 )
 
-// overwriteProtocol executes a write that needs nothing from the old value but a later timestamp. Its owner therefore omits the
-// read, and asks the replicas to report the writes that it has missed. Every write that was
-// acknowledged earlier is on one of the replicas that acknowledge the overwrite. If such a write hides
-// the overwrite, which takes a clock that is ahead, a second round writes the value again.
+// overwriteProtocol executes a write that needs nothing from the old value but a later timestamp.
+// Its owner therefore omits the read, and asks the replicas to report the writes that it has
+// missed. Every write that was acknowledged earlier is on one of the replicas that acknowledge the
+// overwrite. If such a write hides the overwrite, which takes a clock that is ahead, a second round
+// writes the value again.
 //
 // Clients may have read the value from the first round. The second round must therefore not undo a
 // write that has superseded that value, or the overwrite would take effect twice.
@@ -25,8 +26,8 @@ import (
 // increments later. An owner omits it only if it has recently received responses from a majority.
 type overwriteProtocol struct{ readFirstProtocol }
 
-// begin marks the write if its client sends it only once. A retry after the acknowledgment could not
-// tell missed writes from later writes.
+// begin marks the write if its client sends it only once. A retry after the acknowledgment could
+// not tell missed writes from later writes.
 func (overwriteProtocol) begin(_ context.Context, _ *Coordinator, w Write, _ datatype.Plan) (Write, *PutResult, error) {
 	w.isOverwrite = w.Kind == object.AttemptOnly
 	return w, nil, nil
@@ -54,8 +55,8 @@ func (o overwriteProtocol) runAtOwner(ctx context.Context, a *attempt) (PutResul
 		_, wasRead := a.prior.FindOp(a.req.ID)
 		w, err := p.apply(ctx)
 		if err == nil && !w.Changed && !wasRead {
-			// The store has found an earlier attempt. The replicas will not report a write that hides
-			// it if this node has that write too.
+			// The store has found an earlier attempt. The replicas will not report a write that
+			// hides it if this node has that write too.
 			a.prior = object.Merge(a.prior, w.Object)
 		}
 		return w, err

@@ -6,9 +6,9 @@ import (
 	"starling/store/datatype"
 )
 
-// readFirstProtocol executes a write that computes its value from the old value. The owner reads the
-// key from a quorum, so that the write builds on every acknowledged write. It takes two rounds; see
-// "Why an edit takes two rounds" in docs/design/redis.md.
+// readFirstProtocol executes a write that computes its value from the old value. The owner reads
+// the key from a quorum, so that the write builds on every acknowledged write. It takes two rounds;
+// see "Why an edit takes two rounds" in docs/design/redis.md.
 type readFirstProtocol struct{}
 
 // begin does nothing, because the owner reads.

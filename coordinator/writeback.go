@@ -157,8 +157,8 @@ func (w *writeBack) canHintsHelp() bool {
 }
 
 // startHint sends a hint for w.needHints[0] to the next fallback. The first value on the returned
-// channel is the result. It arrives within hintTimeout, even if the fallback is this node and its disk has
-// stalled.
+// channel is the result. It arrives within hintTimeout, even if the fallback is this node and its
+// disk has stalled.
 func (w *writeBack) startHint(ctx context.Context) <-chan ReplicaError {
 	c, fallback, req := w.c, w.fallbacks[0], w.req
 	w.fallbacks, req.HintFor = w.fallbacks[1:], w.needHints[0]

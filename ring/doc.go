@@ -7,7 +7,8 @@
 // each partition, [New] ranks all members into a preference list (Dynamo, section 4.3) and makes
 // the first N the partition's targets. A [View] combines a ring with the members' in-sync bits,
 // which record the partitions that each member holds completely. For every purpose, from a get to a
-// backup, a [Quorum] says which of a partition's replicas are enough. No other package computes one.
+// backup, a [Quorum] says which of a partition's replicas are enough. No other package computes
+// one.
 //
 // # Requirements
 //

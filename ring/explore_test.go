@@ -60,7 +60,8 @@ type outlook struct {
 
 func (o outlook) writers() uint8 { return o.owners | o.pending | o.outgoing }
 
-// readPurposes returns the quorums that must find every acknowledged write, unless they are in doubt.
+// readPurposes returns the quorums that must find every acknowledged write, unless they are in
+// doubt.
 func readPurposes(v *View) []Quorum {
 	pl := v.Placement(0)
 	return []Quorum{
@@ -374,7 +375,8 @@ func (e *explorer) answer(s scene, node int) {
 }
 
 // However few the owners are, no quorum of any purpose misses a write during membership changes or
-// after the loss of one replica. A read does miss one if any rule for partitions with few owners is disabled.
+// after the loss of one replica. A read does miss one if any rule for partitions with few owners is
+// disabled.
 func TestMajoritiesOverlap(t *testing.T) {
 	whole := func(*explorer) {}
 	for _, c := range []struct {

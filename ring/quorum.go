@@ -16,10 +16,12 @@ type Quorum struct {
 	Needed int
 	// The first Owners voters are owners, and OwnersNeeded of the votes must come from them.
 	Owners, OwnersNeeded int
-	// IsRaised is true if lost logs have made every voter necessary, whatever the request asked for.
+	// IsRaised is true if lost logs have made every voter necessary, whatever the request asked
+	// for.
 	IsRaised bool
-	// InDoubt is true if an acknowledged write may be missing even from the responses of all voters.
-	// The methods of Quorum ignore this field, because only some purposes must stop in that case.
+	// InDoubt is true if an acknowledged write may be missing even from the responses of all
+	// voters. The methods of Quorum ignore this field, because only some purposes must stop in that
+	// case.
 	InDoubt bool
 }
 
@@ -173,8 +175,8 @@ func (v *View) ConsensusQuorum(pl Placement) Quorum {
 	return q
 }
 
-// SettleQuorum returns the quorum of both phases of a ballot that settles a map or counter. Unlike a
-// register, such a key continues with the remaining data after owners have been removed.
+// SettleQuorum returns the quorum of both phases of a ballot that settles a map or counter. Unlike
+// a register, such a key continues with the remaining data after owners have been removed.
 func (v *View) SettleQuorum(pl Placement) Quorum { return v.afterLogLoss(pl, pl.MajorityWrite()) }
 
 // BootstrapQuorum returns the owners that must confirm a pending node, and supply their data to it.

@@ -264,8 +264,8 @@ func (v *View) WithPartitionsInDoubt(partitions []int) *View {
 // by a majority may be lost. The caller must not modify the slice.
 func (v *View) PartitionsInDoubt() []int { return v.inDoubt }
 
-// MayHaveLostWrites reports whether partition p is in [View.PartitionsInDoubt], or a majority of its
-// owners has lost its log.
+// MayHaveLostWrites reports whether partition p is in [View.PartitionsInDoubt], or a majority of
+// its owners has lost its log.
 func (v *View) MayHaveLostWrites(p int) bool {
 	_, found := slices.BinarySearch(v.inDoubt, p)
 	return found || v.LogLoss(p) == MajorityLost

@@ -52,7 +52,7 @@ func revision() string {
 const (
 	ownersAlive    = iota // the partition has all its owners, and all are alive
 	ownersDown            // some owners are down or missing, but a majority is alive
-	ownersNoQuorum        // no majority is alive
+	ownersNoQuorum        // too few replicas are alive for a strict write
 	numOwners
 )
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/sleep"
 	"starling/store/internal/base"
 	"starling/store/internal/disk"
 	"starling/store/internal/keys"
@@ -305,7 +306,7 @@ func (e *engine) flushBeforeClose() error {
 	defer cancel(nil)
 
 	e.tasks.Go(func() {
-		for polls := 1; base.Sleep(ctx, disk.FlushRetryDelay); polls++ {
+		for polls := 1; sleep.For(ctx, disk.FlushRetryDelay) == nil; polls++ {
 			if e.dir.Errors().FailedFlushes() >= maxFlushFailures {
 				cancel(errors.Join(errors.New("tables cannot be written"), e.dir.Errors().Recent()))
 			} else if e.space.Check() != nil && polls >= maxFlushFailures {

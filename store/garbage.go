@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"starling/store/internal/base"
+	"starling/internal/sleep"
 	"starling/store/varint"
 )
 
@@ -75,7 +75,7 @@ func (g *garbage) recordChange(bytes int64) {
 		return
 	}
 
-	base.Signal(g.saveDue)
+	sleep.Wake(g.saveDue)
 }
 
 // take returns the counts, and sets them aside until putBack is called. They are still saved,

@@ -15,8 +15,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/sleep"
 	"starling/store/datatype"
-	"starling/store/internal/base"
 	"starling/store/internal/keys"
 )
 
@@ -207,7 +207,7 @@ func (set *Journals) updateActive() {
 	}
 
 	set.active.Store(&active)
-	base.Signal(set.kick)
+	sleep.Wake(set.kick)
 }
 
 // save adds the state of all journals to the batch, and commits it durably. The caller must
@@ -390,7 +390,7 @@ func (set *Journals) maintain(ctx context.Context) {
 			lastErr = err.Error()
 			set.engine.log.Warn("failed to maintain the journals of change feeds; will retry", "err", err)
 		}
-		base.Sleep(ctx, journalInterval)
+		_ = sleep.For(ctx, journalInterval) // The loop checks ctx.
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"starling/store/internal/base"
+	"starling/internal/sleep"
 )
 
 // The store limits the depth of level 0 itself. Pebble's own limit blocks every commit, sync and
@@ -28,7 +28,7 @@ type level0 struct {
 }
 
 // notify makes watchLevel0 measure the depth again. It never blocks.
-func (l *level0) notify() { base.Signal(l.changed) }
+func (l *level0) notify() { sleep.Wake(l.changed) }
 
 // awaitLevel0 waits until level 0 has room. It returns an error as soon as the wait might not end,
 // because the caller may hold locks that a repair needs.

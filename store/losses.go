@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
+	"starling/internal/sleep"
 	"starling/store/internal/actors"
 	"starling/store/internal/base"
 	"starling/store/internal/disk"
@@ -118,7 +119,7 @@ func (l *losses) add(n loss) {
 
 	l.list = append(l.list, n)
 	l.unreported = true
-	base.Signal(l.work)
+	sleep.Wake(l.work)
 }
 
 // overlaps reports whether two losses share a partition or have touching gaps, and so must be
@@ -152,7 +153,7 @@ func (l *losses) queueInspection(table string, now time.Time) {
 
 	l.inspectAfter[table] = now.Add(24 * 365 * time.Hour) // do not queue it again until it has been inspected
 	l.suspects = append(l.suspects, table)
-	base.Signal(l.work)
+	sleep.Wake(l.work)
 }
 
 // allowReinspection lets suspect queue the sstable again, starting at the time from.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/sleep"
 	"starling/store/internal/base"
 	"starling/store/internal/keys"
 )
@@ -108,7 +109,7 @@ func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) error {
 			}
 
 			g.forget(parts[:n])
-			if !isIdle && !base.Sleep(ctx, busyPauseRatio*time.Since(began)) {
+			if !isIdle && sleep.For(ctx, busyPauseRatio*time.Since(began)) != nil {
 				return ctx.Err()
 			}
 		}
@@ -274,7 +275,7 @@ func (s *scheduler) begin() bool {
 }
 
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
-func (s *scheduler) UpdateGetAllowedWithoutPermission() { base.Signal(s.kick) }
+func (s *scheduler) UpdateGetAllowedWithoutPermission() { sleep.Wake(s.kick) }
 
 // Started implements pebble.CompactionGrantHandle.
 func (s *scheduler) Started() {}

@@ -1,5 +1,5 @@
-// Package census finds the non-empty buckets and counts their keys and bytes. It scans rows on demand, so
-// it adds no cost to writes or to idle nodes.
+// Package census finds the non-empty buckets and counts their keys and bytes. It scans rows on
+// demand, so it adds no cost to writes or to idle nodes.
 //
 // Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a fair
 // sample of a bucket. Once a node has read enough of a bucket, it skips the bucket in its remaining
@@ -104,8 +104,8 @@ type countRequest struct {
 	Partitions []uint32
 }
 
-// Count returns a page of counts, or a [*coordinator.QuorumError] if no owner of some partition responds. ctx
-// must have a deadline.
+// Count returns a page of counts, or a [*coordinator.QuorumError] if no owner of some partition
+// responds. ctx must have a deadline.
 func (s *Census) Count(ctx context.Context, req Request) (Page, error) {
 	page, err := s.gather(ctx, req, nil)
 	// A node that has just recovered is missing the writes that are still stored as hints, so its

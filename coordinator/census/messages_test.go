@@ -14,7 +14,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("count-request",
 			countRequest{Request{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
 		rpctest.Of("count-reply",
-			Page{[]BucketCount{{"b", 2, 300, 100, true}}, "c", []ring.NodeID{clustertest.NodeID(1)}}, countMethod.Reply),
+			Page{[]BucketCount{{"b", 2, 300, 100, true}}, "c", []ring.NodeID{clustertest.NodeID(1)}},
+			countMethod.Reply),
 	}
 }
 

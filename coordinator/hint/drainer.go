@@ -49,9 +49,7 @@ func New(o Options) (*Drainer, error) {
 		targets: make(map[ring.NodeID]*target),
 	}
 
-	if d.metrics, err = newMetrics(d); err != nil {
-		return nil, fmt.Errorf("hint: register metrics: %w", err)
-	}
+	d.metrics = newMetrics(d)
 	return d, nil
 }
 

@@ -25,7 +25,7 @@ type metrics struct {
 	damaged prometheus.Counter
 }
 
-func newMetrics(d *Drainer) (*metrics, error) {
+func newMetrics(d *Drainer) *metrics {
 	m := &metrics{
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "starling_hint_delivered_bytes_total",
@@ -38,7 +38,7 @@ func newMetrics(d *Drainer) (*metrics, error) {
 	}
 
 	if d.opts.Metrics == nil {
-		return m, nil
+		return m
 	}
 
 	rate := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -46,13 +46,8 @@ func newMetrics(d *Drainer) (*metrics, error) {
 		Help: "Current limit on the rate of hint delivery; lower while client requests keep the node busy.",
 	}, d.limiter.Rate)
 
-	for _, c := range []prometheus.Collector{m.bytes, m.damaged, rate, pendingCollector{d}} {
-		if err := d.opts.Metrics.Register(c); err != nil {
-			return nil, err
-		}
-	}
-
-	return m, nil
+	d.opts.Metrics.MustRegister(m.bytes, m.damaged, rate, pendingCollector{d})
+	return m
 }
 
 var (

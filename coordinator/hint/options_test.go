@@ -2,7 +2,6 @@ package hint
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -42,9 +41,6 @@ func TestOptions(t *testing.T) {
 	good.Metrics = prometheus.NewRegistry()
 	if _, err := New(good); err != nil {
 		t.Error(err)
-	}
-	if _, err := New(good); err == nil || !strings.HasPrefix(err.Error(), "hint: ") {
-		t.Errorf("metrics registered twice: %v", err)
 	}
 }
 

@@ -8,6 +8,9 @@
 // strict read, and fails if too few owners are reachable. A write that only fallbacks have accepted
 // is listed once it has been delivered to an owner.
 //
+// Up to its reported end, a page contains every key that is visible after merging R owners of its
+// partition.
+//
 // # Bounds
 //
 // A page takes at most maxRounds rounds. In each round, a node reads at most its share of

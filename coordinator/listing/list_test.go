@@ -438,7 +438,8 @@ func TestListRespectsRowBudget(t *testing.T) {
 }
 
 func TestListWithOneOwnerDown(t *testing.T) {
-	for name, f := range map[string]rpctest.Fault{"refused": rpctest.Down, "hung": rpctest.Hung, "lost": rpctest.LostReply} {
+	faults := map[string]rpctest.Fault{"refused": rpctest.Down, "hung": rpctest.Hung, "lost": rpctest.LostReply}
+	for name, f := range faults {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newListCluster(t, 5)
@@ -492,7 +493,7 @@ func TestListQueriesFewNodes(t *testing.T) {
 func TestListNeedsEnoughOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 2)
-		_, err := c.list(c.IDs[0], Request{Limit: 1, Consistency: coordinator.Consistency{Level: coordinator.LevelThree}})
+		_, err := c.list(c.IDs[0], Request{Limit: 1, Consistency: coordinator.Consistency{R: 3}})
 		if !errors.Is(err, coordinator.ErrTooFewOwners) {
 			t.Errorf("%v", err)
 		}
@@ -575,7 +576,7 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 		}
 
 		c.hook.Store(&hook)
-		got, _ := c.listAll(c.IDs[1], Request{Limit: 1000, Consistency: coordinator.Consistency{Level: coordinator.LevelOne}})
+		got, _ := c.listAll(c.IDs[1], Request{Limit: 1000, Consistency: coordinator.Consistency{R: 1}})
 		if len(got) != 200 {
 			t.Errorf("%d keys", len(got))
 		}
@@ -875,8 +876,8 @@ func TestListingLeavesASilentOwner(t *testing.T) {
 	}
 }
 
-// After a minority of the owners has lost its logs, a write may be on a single owner. A listing must
-// then read all owners, as a get does.
+// After a minority of the owners has lost its logs, a write may be on a single owner. A listing
+// must then read all owners, as a get does.
 func TestListAfterLostLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 3)

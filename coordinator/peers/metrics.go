@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/internal/rpc"
 	"starling/store/replica"
@@ -99,22 +100,23 @@ type peerMetrics struct {
 }
 
 // init creates the metrics of the requests to all peers, and registers them together with perPeer.
-func (m *metrics) init(reg prometheus.Registerer, perPeer prometheus.Collector) error {
-	m.hedges = prometheus.NewCounter(prometheus.CounterOpts{
+func (m *metrics) init(reg prometheus.Registerer, perPeer prometheus.Collector) {
+	auto := promauto.With(reg)
+	m.hedges = auto.NewCounter(prometheus.CounterOpts{
 		Name: "starling_hedged_reads_total",
 		Help: "Hedged requests sent to an additional replica because another was unusually slow.",
 	})
-	m.hedgesDenied = prometheus.NewCounter(prometheus.CounterOpts{
+	m.hedgesDenied = auto.NewCounter(prometheus.CounterOpts{
 		Name: "starling_hedges_denied_total",
 		Help: "Hedged requests that were not sent because the hedging budget was exhausted.",
 	})
 
-	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
+	requests := auto.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_replica_requests_total",
 		Help: "Requests sent to other replicas, by operation and result.",
 	}, []string{"op", "result"})
 
-	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	durations := auto.NewHistogramVec(prometheus.HistogramOpts{
 		Name:                            "starling_replica_request_duration_seconds",
 		Help:                            "Latency of requests to other replicas, by operation.",
 		Buckets:                         prometheus.ExponentialBuckets(0.0001, 2, 16),
@@ -130,11 +132,9 @@ func (m *metrics) init(reg prometheus.Registerer, perPeer prometheus.Collector) 
 		}
 	}
 
-	if reg == nil {
-		return nil
+	if reg != nil {
+		reg.MustRegister(perPeer)
 	}
-	return errors.Join(reg.Register(perPeer), reg.Register(requests), reg.Register(durations),
-		reg.Register(m.hedges), reg.Register(m.hedgesDenied))
 }
 
 func newPeerMetrics(name string) *peerMetrics {

@@ -79,10 +79,11 @@ type Tracker struct {
 	ticks  int
 }
 
-// New returns a tracker. It fails only if its metrics cannot be registered.
-func New(o Options) (*Tracker, error) {
+// New returns a tracker, and registers its metrics.
+func New(o Options) *Tracker {
 	t := &Tracker{opts: o, self: o.Replica.Self(), hedges: breaker.NewBudget(o.HedgePerMille, HedgeBurst)}
-	return t, t.metrics.init(o.Metrics, peerCollector{t})
+	t.metrics.init(o.Metrics, peerCollector{t})
+	return t
 }
 
 // Tick checks the disk, and pings the peers that are not usable. One goroutine must call it every

@@ -29,7 +29,7 @@ func TestPingsInALargeCluster(t *testing.T) {
 		c.Disconnect(dead)
 		c.SetView(clustertest.StableView(clustertest.NewRing(t, c.Ring.Config(), turns*checksPerTick+1), 0))
 
-		tracker, _ := New(Options{
+		tracker := New(Options{
 			Replica:    c.Nodes[0].Replica,
 			Peers:      c.Nodes[0].Peers,
 			Membership: members{c},

@@ -10,8 +10,8 @@ import (
 
 // GetConfig describes one get.
 type GetConfig struct {
-	// Quorum is the read quorum. Its voters, the owners, have the indexes from 0. The indexes of the
-	// fallbacks follow.
+	// Quorum is the read quorum. Its voters, the owners, have the indexes from 0. The indexes of
+	// the fallbacks follow.
 	Quorum ring.Quorum
 	// Order lists the indexes of the nodes to query, in order of preference. It must contain each
 	// owner once, and each fallback at most once.

@@ -43,8 +43,8 @@ func progress(q *ring.Quorum, states []replicaState, floor replicaState, hints i
 }
 
 // A Tally counts the responses to a request that needs nothing but a quorum: a round of Paxos, a
-// write-back, or the scan of one partition. Create one with [NewTally]. A later report about a voter
-// replaces the earlier report.
+// write-back, or the scan of one partition. Create one with [NewTally]. A later report about a
+// voter replaces the earlier report.
 type Tally struct {
 	quorum ring.Quorum
 	states []replicaState
@@ -70,7 +70,8 @@ func (t *Tally) set(id ring.NodeID, s replicaState) {
 // must be reported only once.
 func (t *Tally) Ack(id ring.NodeID) { t.set(id, acked) }
 
-// Vote records a vote in a round of Paxos. It is provisional if the voter may have been rolled back.
+// Vote records a vote in a round of Paxos. It is provisional if the voter may have been rolled
+// back.
 func (t *Tally) Vote(id ring.NodeID, isProvisional bool) {
 	t.set(id, acked)
 	t.hasProvisional = t.hasProvisional || isProvisional

@@ -103,7 +103,8 @@ func (c *cluster) others(key string) (ids []ring.NodeID) {
 }
 
 func putReq(key, value string, cons coordinator.Consistency) coordinator.Write {
-	return coordinator.Write{Bucket: "b", Key: key, Consistency: cons, Mutation: mutation(&datatype.Put{Value: []byte(value)})}
+	put := mutation(&datatype.Put{Value: []byte(value)})
+	return coordinator.Write{Bucket: "b", Key: key, Consistency: cons, Mutation: put}
 }
 
 // mutation returns op with a new ID.

@@ -1,6 +1,6 @@
 // Package watch tells waiting requests when a key changes. watch.go shares subscriptions and reads
-// among those requests, read.go decides when to read, client.go maintains the subscriptions at other
-// nodes, and server.go serves the subscriptions of other nodes.
+// among those requests, read.go decides when to read, client.go maintains the subscriptions at
+// other nodes, and server.go serves the subscriptions of other nodes.
 //
 // A [Watcher] stops reading a key only after a read whose sources all had a confirmed subscription
 // before the read began. A notification, or a failed call of the subscription's session, starts
@@ -158,9 +158,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 // Kick must be called after the replica's view or bucket registry has changed. It does not block.
 func (w *Watcher) Kick() { sleep.Wake(w.kick) }
 
-// Watch starts to watch a key, which is read as by [coordinator.Coordinator.Get]. timeout limits each read. If
-// several watches share a read, the longest timeout applies. The caller must close the watch. Watch
-// returns [rpc.ErrNotReady] if the node has no view or the watcher has stopped.
+// Watch starts to watch a key, which is read as by [coordinator.Coordinator.Get]. timeout limits
+// each read. If several watches share a read, the longest timeout applies. The caller must close
+// the watch. Watch returns [rpc.ErrNotReady] if the node has no view or the watcher has stopped.
 func (w *Watcher) Watch(req coordinator.GetRequest, timeout time.Duration) (*Watch, error) {
 	ref, _, err := w.c.Place(req.Bucket, req.Key)
 	if err != nil || w.ctx.Err() != nil {

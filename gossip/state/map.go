@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -271,7 +272,7 @@ func (m Map) Member(id ring.NodeID) (Member, bool) {
 }
 
 func (m Map) index(id ring.NodeID) (int, bool) {
-	return slices.BinarySearchFunc(m.Members, id, func(r Member, id ring.NodeID) int { return r.ID.Compare(id) })
+	return sort.Find(len(m.Members), func(i int) int { return id.Compare(m.Members[i].ID) })
 }
 
 // With returns a map in which r is added or replaces the record with the same ID. It does not merge

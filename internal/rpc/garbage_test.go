@@ -60,10 +60,7 @@ func TestRejectsMalformedRequest(t *testing.T) {
 // An undecodable reply leaves the outcome unknown.
 func TestGarbageInReply(t *testing.T) {
 	c := newCluster(t)
-	metrics, err := wire.NewMetrics(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	metrics := wire.NewMetrics(nil)
 
 	srv, err := wire.NewServer(wire.ServerOptions{
 		Options: wire.Options{

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/internal/rpc/internal/wire"
 )
@@ -33,19 +34,13 @@ func (c *requestCounters) count(number uint8, r result) { c[number][r].Inc() }
 
 // newRequestCounters creates the client and server counters and registers them with reg, which may
 // be nil.
-func newRequestCounters(reg prometheus.Registerer) (client, server *requestCounters, err error) {
-	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
+func newRequestCounters(reg prometheus.Registerer) (client, server *requestCounters) {
+	vec := promauto.With(reg).NewCounterVec(prometheus.CounterOpts{
 		Namespace: "starling",
 		Subsystem: "rpc",
 		Name:      "requests_total",
 		Help:      "Requests between nodes, by method, result and side (client or server).",
 	}, []string{"side", "method", "result"})
-
-	if reg != nil {
-		if err := reg.Register(vec); err != nil {
-			return nil, nil, err
-		}
-	}
 
 	client, server = &requestCounters{}, &requestCounters{}
 	for m, e := range endpoints {
@@ -63,7 +58,7 @@ func newRequestCounters(reg prometheus.Registerer) (client, server *requestCount
 		}
 	}
 
-	return client, server, nil
+	return client, server
 }
 
 // byteCounters holds the counters of request and reply bytes, indexed by method number.
@@ -74,19 +69,13 @@ func (c *byteCounters) received(number uint8, bytes int) { c[number].in.Add(floa
 func (c *byteCounters) sent(number uint8, bytes int)     { c[number].out.Add(float64(bytes)) }
 
 // newByteCounters creates the counters and registers them with reg, which may be nil.
-func newByteCounters(reg prometheus.Registerer) (*byteCounters, error) {
-	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
+func newByteCounters(reg prometheus.Registerer) *byteCounters {
+	vec := promauto.With(reg).NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_rpc_message_bytes_total",
 		Help: "Bytes of requests and replies received from (in) and sent to (out) other nodes, by method. " +
 			"Error responses are not counted.",
 	},
 		[]string{"method", "direction"})
-
-	if reg != nil {
-		if err := reg.Register(vec); err != nil {
-			return nil, err
-		}
-	}
 
 	c := &byteCounters{}
 	for m, e := range endpoints {
@@ -97,7 +86,7 @@ func newByteCounters(reg prometheus.Registerer) (*byteCounters, error) {
 		c[m].out = vec.WithLabelValues(e.Name, "out")
 	}
 
-	return c, nil
+	return c
 }
 
 // serveCounted calls serve and records the sizes of the request and the reply.

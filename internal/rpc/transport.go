@@ -93,18 +93,11 @@ func New(o Options) (*Transport, error) {
 	t.cluster.Store(&o.Cluster)
 	t.SetHandlers()
 
-	metrics, err := wire.NewMetrics(o.Metrics)
-	if err != nil {
-		return nil, fmt.Errorf("rpc: register metrics: %w", err)
-	}
-	if t.clientRequests, t.serverRequests, err = newRequestCounters(o.Metrics); err != nil {
-		return nil, fmt.Errorf("rpc: register metrics: %w", err)
-	}
-	if t.bytes, err = newByteCounters(o.Metrics); err != nil {
-		return nil, fmt.Errorf("rpc: register metrics: %w", err)
-	}
+	t.clientRequests, t.serverRequests = newRequestCounters(o.Metrics)
+	t.bytes = newByteCounters(o.Metrics)
 
-	w := t.wireOptions(metrics)
+	var err error
+	w := t.wireOptions(wire.NewMetrics(o.Metrics))
 	if t.pool, err = wire.NewPool(w); err != nil {
 		return nil, err
 	}

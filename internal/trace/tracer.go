@@ -2,7 +2,6 @@ package trace
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	oteltrace "go.opentelemetry.io/otel/trace"
 
@@ -87,16 +87,10 @@ func New(o Options) (*Tracer, error) {
 		o.Logger = slog.Default()
 	}
 
-	spans := prometheus.NewCounterVec(prometheus.CounterOpts{
+	spans := promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_trace_spans_total",
 		Help: "Sampled spans, by whether they were exported or why they were dropped.",
 	}, []string{"result"})
-
-	if o.Metrics != nil {
-		if err := o.Metrics.Register(spans); err != nil {
-			return nil, fmt.Errorf("trace: register metrics: %w", err)
-		}
-	}
 
 	counters := spanCounters{
 		exported:  spans.WithLabelValues("exported"),

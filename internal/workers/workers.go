@@ -114,7 +114,8 @@ func (p *Pool) markIdle(next chan Task) bool {
 }
 
 // A Group tracks tasks that outlive the request that started them, and has a pool to run them on.
-// Unlike a [sync.WaitGroup], it rejects new tasks once it is closed. The zero value is ready for use.
+// Unlike a [sync.WaitGroup], it rejects new tasks once it is closed. The zero value is ready for
+// use.
 type Group struct {
 	Pool Pool
 

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"hash"
 	"strconv"
 	"time"
 
@@ -174,39 +173,32 @@ func (q *keyRequest) scopeToCluster(idempotencyKey string) string {
 // operationID hashes a write that has an idempotency key.
 func operationID(
 	idempotencyKey, bucket, key string, seen version.Vector, sib *object.Sibling, ttl time.Duration,
-) (id object.OpID) {
-	h := sha256.New()
-	hashPart(h, idempotencyKey)
-	hashPart(h, bucket)
-	hashPart(h, key)
-	hashPart(h, string(version.AppendVector(nil, seen)))
-	hashPart(h, sib.ContentType)
-	h.Write([]byte{byte(len(sib.Meta))}) // at most client.MaxMetaFields
-
+) object.OpID {
+	head := appendParts(make([]byte, 0, 256), idempotencyKey, bucket, key)
+	head = appendParts(head, string(version.AppendVector(make([]byte, 0, 64), seen)), sib.ContentType)
+	head = append(head, byte(len(sib.Meta))) // at most client.MaxMetaFields
 	for _, f := range sib.Meta {
-		hashPart(h, f.Name)
-		hashPart(h, f.Value)
+		head = appendParts(head, f.Name, f.Value)
 	}
 
-	var tail [9]byte
-	binary.BigEndian.PutUint64(tail[:], uint64(ttl))
+	head = append(binary.BigEndian.AppendUint64(head, uint64(ttl)), 0)
 	if sib.Tombstone {
-		tail[8] = 1
+		head[len(head)-1] = 1
 	}
 
-	h.Write(tail[:])
+	h := sha256.New()
+	h.Write(head)
 	h.Write(sib.Value) // The value is last, so it needs no length prefix.
-	copy(id[:], h.Sum(nil))
-	return id
+	return object.OpID(h.Sum(head[:0]))
 }
 
-// hashPart writes s to h with a length prefix, so that different sequences of strings produce
-// different input.
-func hashPart(h hash.Hash, s string) {
-	var n [4]byte
-	binary.BigEndian.PutUint32(n[:], uint32(len(s)))
-	h.Write(n[:])
-	h.Write([]byte(s))
+// appendParts appends each part with a length prefix, so that different sequences of strings
+// produce different bytes.
+func appendParts(b []byte, parts ...string) []byte {
+	for _, part := range parts {
+		b = append(binary.BigEndian.AppendUint32(b, uint32(len(part))), part...)
+	}
+	return b
 }
 
 // conditionalOpID mixes the condition c into an operation ID, so that writes that differ only in

@@ -285,15 +285,14 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 
 	deadline := time.Now().Add(q.params.timeout - q.ticket.Waited)
 	ctx, cancel := context.WithDeadline(q.r.Context(), deadline)
-	done := make(chan workResult[T], 1)
+	w, done := &workResult[T]{panicked: true}, make(chan struct{})
 	s.workers.Go(workers.Func(func() {
 		defer cancel()
-		w := workResult[T]{panicked: true}
+		defer close(done)
 		defer func() {
 			if v := recover(); v != nil {
 				s.gate.ReportPanic(q.r, v)
 			}
-			done <- w
 		}()
 
 		w.res, w.err = work(ctx)
@@ -308,7 +307,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	}))
 
 	select {
-	case w := <-done:
+	case <-done:
 		return w.res, w.problem(s, q)
 	case <-ctx.Done():
 	}
@@ -317,7 +316,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	defer grace.Stop()
 
 	select {
-	case w := <-done:
+	case <-done:
 		return w.res, w.problem(s, q)
 	case <-grace.C:
 	}

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"context"
 	_ "embed" // the OpenAPI document
-	"fmt"
 	"net"
 	"net/http"
 	"slices"
@@ -58,9 +57,7 @@ func New(o Options) (*Server, error) {
 		DrainDelay:     o.DrainDelay,
 	}, s.metrics)
 
-	if err := s.metrics.Register(o.Metrics, o.Admission, s.conns.Len, o.MaxConnections); err != nil {
-		return nil, fmt.Errorf("register HTTP metrics: %w", err)
-	}
+	s.metrics.Register(o.Metrics, o.Admission, s.conns.Len, o.MaxConnections)
 
 	s.gate = &gate.Gate{Node: o.Node, Conns: s.conns, Metrics: s.metrics}
 	s.Admin = admin.New(o.Admin, s.gate, s.router, document)

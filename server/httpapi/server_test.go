@@ -199,11 +199,6 @@ func TestMetrics(t *testing.T) {
 		"",
 		"Accept: application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited",
 	).want(200)
-
-	again := withDependencies(t, Options{KV: f.kv, Metrics: reg, Node: gate.Node{Cluster: f.cluster}})
-	if _, err := New(again); err == nil {
-		t.Error("metrics were registered twice")
-	}
 }
 
 // Serve waits for in-flight requests, up to a timeout.

@@ -156,6 +156,10 @@ func StoredName(name string, incarnation uint64) string {
 // ParseStoredName is the inverse of [StoredName], and ignores a partition delimiter. ok is false if
 // StoredName could not have returned stored.
 func ParseStoredName(stored string) (name string, incarnation uint64, ok bool) {
+	if ValidName(stored) {
+		return stored, 0, true
+	}
+
 	stored, _ = ring.CutDelimiter(stored)
 	name, digits, hasIncarnation := strings.Cut(stored, string(separator))
 	if !hasIncarnation {

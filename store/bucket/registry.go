@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 
 	"starling/ring"
@@ -175,10 +176,10 @@ func (g Registry) Find(name string) Record {
 	return Record{Name: name}
 }
 
+// index does not use [slices.BinarySearchFunc], which would copy each record that it compares. A
+// request looks up its bucket about ten times.
 func (g Registry) index(name string) (int, bool) {
-	return slices.BinarySearchFunc(g, name, func(r Record, name string) int {
-		return strings.Compare(r.Name, name)
-	})
+	return sort.Find(len(g), func(i int) int { return strings.Compare(name, g[i].Name) })
 }
 
 // IsDropped reports whether a stored name belongs to an incarnation that has been dropped.
@@ -560,7 +561,8 @@ func (g Registry) IsClosed(stored string) bool {
 		return false
 	}
 	name, _, ok := ParseStoredName(stored)
-	return ok && g.Find(name).isClosed()
+	i, known := g.index(name)
+	return ok && known && g[i].isClosed()
 }
 
 // IsUnused reports whether the bucket was dropped, has not been declared since, and is not being

@@ -11,9 +11,9 @@ const (
 	// Blind writes a value without a context. It also replaces the older values that other replicas
 	// report when they acknowledge it.
 	Blind
-	// ReadFirst makes the owner read the key, and merge the result into [Target.Object]. Every write
-	// that copies the old value into the new one needs such a read, because an owner that has missed
-	// a delete would otherwise bring the deleted value back.
+	// ReadFirst makes the owner read the key, and merge the result into [Target.Object]. Every
+	// write that copies the old value into the new one needs such a read, because an owner that has
+	// missed a delete would otherwise bring the deleted value back.
 	ReadFirst
 	// Overwrite is like ReadFirst for a write that reads only to get a later timestamp. The owner
 	// may omit the read, and then checks the order afterwards. The type must be an [Overwriter].
@@ -48,7 +48,8 @@ type Plan struct {
 	KeepsSiblings bool
 	// Combinable means that the write's sibling includes the effect of the siblings that it
 	// replaces, and that retries do not depend on [object.Sibling.Op]. Of several such writes in a
-	// row, only the last sibling need be stored. It requires ClockUnderLock, and ReadFirst or Logged.
+	// row, only the last sibling need be stored. It requires ClockUnderLock, and ReadFirst or
+	// Logged.
 	Combinable bool
 	// Strict disables sloppy quorums, even if the request allows them.
 	Strict bool

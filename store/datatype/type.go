@@ -32,7 +32,8 @@ type Type interface {
 	Check(value []byte) error
 	// MergesValues reports whether a stored value can differ from the value that was put.
 	MergesValues() bool
-	// NeedsConsensus reports whether every read and write goes through Paxos. Plan is then not used.
+	// NeedsConsensus reports whether every read and write goes through Paxos. Plan is then not
+	// used.
 	NeedsConsensus() bool
 	// Plan returns the replication requirements of a mutation. The error wraps [ErrModeMismatch] if
 	// the type does not support the operation.

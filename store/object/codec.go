@@ -453,7 +453,7 @@ func (o *Object) decodeReplaced(b []byte) error {
 		return malformed("replaced put out of order")
 	}
 
-	o.Replaced = append(o.Replaced, r)
+	o.Replaced = append(slices.Grow(o.Replaced, max(0, maxReplacedFirst-n)), r)
 	return nil
 }
 

@@ -179,7 +179,8 @@ func Merge(a, b Object) Object {
 	m := Object{Vector: version.Merge(a.Vector, b.Vector)}
 	m.Siblings = make([]Sibling, 0, max(len(a.Siblings), len(b.Siblings)))
 	if len(a.Replaced)+len(b.Replaced) > 0 {
-		m.Replaced = slices.Concat(a.Replaced, b.Replaced)
+		m.Replaced = make([]Replaced, 0, len(a.Replaced)+len(b.Replaced)+1) // Most merges add one record.
+		m.Replaced = append(append(m.Replaced, a.Replaced...), b.Replaced...)
 	}
 
 	keepIfUnseen := func(s Sibling, other version.Vector) {

@@ -44,7 +44,8 @@ var tokenEncoding = base64.RawURLEncoding.Strict()
 type Sealer struct {
 	hmac  hash.Hash
 	block cipher.Block
-	buf   []byte
+	// These buffers are reused for the bytes of a token, and for the input of the MAC and the text.
+	raw, buf []byte
 }
 
 // NewSealer returns a Sealer whose keys are derived from secret.
@@ -64,8 +65,7 @@ func NewSealer(secret []byte) *Sealer {
 // subset of it. The attachment is opaque, and is omitted if it does not fit.
 func (s *Sealer) Seal(bucket, key string, seen Vector, attachment ...byte) string {
 	seen = seen.truncated()
-	raw := make([]byte, 0, 3+SizeVector(seen)+len(attachment)+macBytes)
-	raw = AppendVector(append(raw, tokenVersion), seen.WithDigests(nil))
+	raw := AppendVector(append(s.raw[:0], tokenVersion), seen.WithDigests(nil))
 	raw = appendDigests(raw, seen.Digests())
 	if len(raw)+len(attachment) <= maxBodyBytes {
 		raw = append(raw, attachment...)
@@ -78,7 +78,10 @@ func (s *Sealer) Seal(bucket, key string, seen Vector, attachment ...byte) strin
 func (s *Sealer) encrypt(bucket, key string, raw []byte) string {
 	mac := s.mac(bucket, key, raw)
 	cipher.NewCTR(s.block, mac).XORKeyStream(raw[1:], raw[1:])
-	return tokenEncoding.EncodeToString(append(raw, mac...))
+
+	s.raw = append(raw, mac...)
+	s.buf = tokenEncoding.AppendEncode(s.buf[:0], s.raw)
+	return string(s.buf)
 }
 
 // Open verifies and decodes a token that [Sealer.Seal] created with the same secret, bucket and

@@ -457,7 +457,7 @@ func overview() Dashboard {
 					Query{Expr: `sum by (peer) (starling_hints_pending{@})`, Legend: "for {{peer}}"}).stacked(),
 				graph("Partitions by owner state", "short",
 					"Partitions by the state of their owners, according to the most pessimistic node. all_alive: "+
-						"healthy; some_down: a majority is still alive; no_quorum: no majority is alive.",
+						"healthy; some_down: a quorum is still alive; no_quorum: strict writes fail.",
 					Query{
 						Expr:   `max by (owners) (cluster:starling_ring_partitions:max{@})`,
 						Legend: "{{owners}}",

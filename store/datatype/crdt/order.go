@@ -24,8 +24,8 @@ const (
 // SetOrder orders a SET that was stored without a read against the other writes of its key.
 type SetOrder struct{}
 
-// OrderOf returns the order of the SET with the given dot and timestamp, in Unix milliseconds. o is a
-// replica that has merged the SET.
+// OrderOf returns the order of the SET with the given dot and timestamp, in Unix milliseconds. o is
+// a replica that has merged the SET.
 func (SetOrder) OrderOf(o object.Object, dot version.Dot, modifiedMS int64) (order Order) {
 	set := timestamp{modifiedMS, dot}
 
@@ -53,8 +53,8 @@ func (SetOrder) OrderOf(o object.Object, dot version.Dot, modifiedMS int64) (ord
 	return order
 }
 
-// Outline returns o without its data. [SetOrder.OrderOf] and [Replace] treat the result like o. It must never
-// be stored.
+// Outline returns o without its data. [SetOrder.OrderOf] and [Replace] treat the result like o. It
+// must never be stored.
 func (SetOrder) Outline(o object.Object) object.Object {
 	o.Siblings = slices.Clone(o.Siblings)
 

@@ -1,12 +1,10 @@
-// Package base holds the errors and helpers that package store shares with its internal packages.
+// Package base holds the errors that package store shares with its internal packages.
 // It has no state.
 package base
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -32,25 +30,4 @@ func Wrap(action string, err error) error {
 	}
 
 	return fmt.Errorf("store: %s: %w", action, err)
-}
-
-// Sleep waits for d. It returns false if ctx is done first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// Signal wakes the receiver of c, which must have a buffer of one. It never blocks.
-func Signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
+	"starling/internal/sleep"
 
-	"starling/store/internal/base"
+	"github.com/cockroachdb/pebble/v2"
 )
 
 const (
@@ -95,7 +95,7 @@ func (p *Pacer) Run(ctx context.Context, ratio func() int64) {
 		} else {
 			p.pauseRatio.Store(0)
 		}
-		base.Sleep(ctx, PacerUpdateInterval)
+		_ = sleep.For(ctx, PacerUpdateInterval) // The loop checks ctx.
 	}
 }
 
@@ -107,7 +107,7 @@ func (p *Pacer) step(since time.Time) time.Time {
 		return since
 	}
 
-	base.Signal(p.working)
+	sleep.Wake(p.working)
 
 	if p.waiters.Load() == 0 && p.Backlog() < p.backlogLimit {
 		pause := min(worked*time.Duration(p.pauseRatio.Load()), pacerMaxPause)

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"starling/internal/sleep"
 
-	"starling/store/internal/base"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // Pebble cannot distinguish a truncated log or manifest from one whose last write was interrupted
@@ -127,7 +127,7 @@ func (t *positionTracker) update(change func()) {
 	t.mu.Lock()
 	change()
 	t.mu.Unlock()
-	base.Signal(t.changed)
+	sleep.Wake(t.changed)
 }
 
 // created records the creation of a log file or a manifest marker file.

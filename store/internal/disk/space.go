@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/sleep"
 	"starling/store/internal/base"
 )
 
@@ -132,7 +133,7 @@ func (s *Space) RecordWrite(n int) {
 	}
 
 	s.written.Store(0)
-	base.Signal(s.kick)
+	sleep.Wake(s.kick)
 }
 
 // onFull is called when a write hits a full disk. The write is retried when onFull returns. It
@@ -235,7 +236,7 @@ func (s *Space) Measure() {
 }
 
 // SignalLow signals the channel of WhenLow. It never blocks.
-func (s *Space) SignalLow() { base.Signal(s.lowSpace) }
+func (s *Space) SignalLow() { sleep.Wake(s.lowSpace) }
 
 // set updates the full state and logs any change. The caller must hold s.mu.
 func (s *Space) set(full bool, logAttrs ...any) {

@@ -26,10 +26,7 @@ func BenchmarkEcho(b *testing.B) {
 const echoBytes = 1 << 10
 
 func benchmarkStarling(b *testing.B, callers int) {
-	metrics, err := NewMetrics(nil)
-	if err != nil {
-		b.Fatal(err)
-	}
+	metrics := NewMetrics(nil)
 
 	opts := Options{
 		Cluster: func() [16]byte { return [16]byte{1} },

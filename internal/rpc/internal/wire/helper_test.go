@@ -96,10 +96,7 @@ func (f *fabric) dialled() int {
 var testCluster = [16]byte{0xc1}
 
 func testOptions(t testing.TB, f *fabric) Options {
-	metrics, err := NewMetrics(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	metrics := NewMetrics(nil)
 
 	return Options{
 		Node:    [16]byte{0xa0},

@@ -1,9 +1,7 @@
 package wire
 
 import (
-	"errors"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -23,7 +21,7 @@ type Metrics struct {
 }
 
 // NewMetrics creates the metrics and registers them with reg, which may be nil.
-func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
+func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{}
 	frames := counterVec("frames_total", "Frames sent to and received from other nodes.", "direction")
 	bytes := counterVec("bytes_total", "Bytes sent to and received from other nodes.", "direction")
@@ -36,14 +34,11 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m.rejectedServer = rejected.WithLabelValues("server")
 
 	m.perWrite = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Namespace:                       "starling",
-		Subsystem:                       "rpc",
-		Name:                            "frames_per_write",
-		Help:                            "Number of frames per socket write, averaged over each flush.",
-		Buckets:                         []float64{1, 2, 4, 8, 16, 32, 64, 128},
-		NativeHistogramBucketFactor:     1.1,
-		NativeHistogramMaxBucketNumber:  100,
-		NativeHistogramMinResetDuration: time.Hour,
+		Namespace: "starling",
+		Subsystem: "rpc",
+		Name:      "frames_per_write",
+		Help:      "Number of frames per socket write, averaged over each flush.",
+		Buckets:   []float64{1, 2, 4, 8, 16, 32, 64, 128},
 	})
 
 	m.dialFailures = prometheus.NewCounter(prometheus.CounterOpts{
@@ -54,10 +49,10 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	})
 
 	if reg == nil {
-		return m, nil
+		return m
 	}
 
-	collectors := []prometheus.Collector{
+	reg.MustRegister(
 		frames, bytes, rejected, m.perWrite, m.dialFailures,
 		gauge("connections", "Open connections to other nodes.", "client", &m.connsClient),
 		gauge("connections", "Open connections to other nodes.", "server", &m.connsServer),
@@ -65,14 +60,8 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 			"client", &m.pendingClient),
 		gauge("in_flight_requests", "Requests waiting for a reply (client) or running (server).",
 			"server", &m.runningServer),
-	}
-
-	var err error
-	for _, c := range collectors {
-		err = errors.Join(err, reg.Register(c))
-	}
-
-	return m, err
+	)
+	return m
 }
 
 func counterVec(name, help, label string) *prometheus.CounterVec {

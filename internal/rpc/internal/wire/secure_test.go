@@ -19,7 +19,7 @@ func TestLevels(t *testing.T) {
 	const ordinary, secret = 1, 2
 	ca := certstest.New(t)
 	at := func(level certs.Level) Options {
-		metrics, _ := NewMetrics(nil)
+		metrics := NewMetrics(nil)
 		o := Options{
 			Cluster:        func() [16]byte { return [16]byte{1} },
 			Metrics:        metrics,

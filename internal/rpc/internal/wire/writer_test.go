@@ -35,10 +35,7 @@ func (s *gatedSocket) Write(p []byte) (int, error) {
 }
 
 func newTestWriter(t *testing.T, s *gatedSocket, bound int) (*writer, *sync.WaitGroup) {
-	m, err := NewMetrics(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	m := NewMetrics(nil)
 
 	wg := &sync.WaitGroup{}
 	w := &writer{out: s, bound: bound, metrics: m, wg: wg}

@@ -159,9 +159,9 @@ func New(congestion *throttle.Congestion) *Metrics {
 
 // Register adds m to reg, unless reg is nil, along with gauges for admission and for open
 // connections.
-func (m *Metrics) Register(reg prometheus.Registerer, admission *admit.Controller, open func() int, maxOpen int) error {
+func (m *Metrics) Register(reg prometheus.Registerer, admission *admit.Controller, open func() int, maxOpen int) {
 	if reg == nil {
-		return nil
+		return
 	}
 
 	gauge := func(name, help string, read func() int64) prometheus.Collector {
@@ -206,13 +206,7 @@ func (m *Metrics) Register(reg prometheus.Registerer, admission *admit.Controlle
 			int64(maxOpen),
 		),
 	}
-	for _, c := range append(gauges, m.collectors...) {
-		if err := reg.Register(c); err != nil {
-			return err
-		}
-	}
-
-	return nil
+	reg.MustRegister(append(gauges, m.collectors...)...)
 }
 
 // limitGauge returns a constant gauge that exports a limit, so that dashboards can compare usage
