@@ -313,7 +313,7 @@ $(addprefix check.,mirror linearizable backup-faults memory soak quiet-day disas
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := a0f50bdbb3436fe1077cd017e334d5afe03515c5
+PREVIOUS := dedaf967584951456b1e0cd0ecd5bff315efe9ed
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
