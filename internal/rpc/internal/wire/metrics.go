@@ -2,6 +2,7 @@ package wire
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -34,11 +35,14 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.rejectedServer = rejected.WithLabelValues("server")
 
 	m.perWrite = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Namespace: "starling",
-		Subsystem: "rpc",
-		Name:      "frames_per_write",
-		Help:      "Number of frames per socket write, averaged over each flush.",
-		Buckets:   []float64{1, 2, 4, 8, 16, 32, 64, 128},
+		Namespace:                       "starling",
+		Subsystem:                       "rpc",
+		Name:                            "frames_per_write",
+		Help:                            "Number of frames per socket write, averaged over each flush.",
+		Buckets:                         []float64{1, 2, 4, 8, 16, 32, 64, 128},
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
 	})
 
 	m.dialFailures = prometheus.NewCounter(prometheus.CounterOpts{
