@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -386,5 +387,68 @@ func TestRetryDoesNotUndoALaterWriteInModeLWW(t *testing.T) {
 		old.Kind = object.AttemptRetry
 		c.mustPut(stale, old)
 		c.wantShown(datatype.LWW, "new")
+	})
+}
+
+// Two owners apply the same two puts in opposite orders, and one clock is ahead. The context of an
+// lww put has no basis. If both puts were dropped as duplicates, an older value would win.
+func TestRetriedPutsDoNotEraseEachOtherInModeLWW(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ahead atomic.Int64
+		c := newCluster(t, 3, func(o *Options) {
+			o.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+		}).inMode(bucket.Properties{Mode: datatype.LWW})
+		for _, id := range c.IDs {
+			c.setFault(id, refused)
+		}
+
+		apply := func(node int, req Write, kind object.Attempt, clockError time.Duration) version.Vector {
+			time.Sleep(time.Millisecond)
+			ahead.Store(int64(clockError))
+			req.Kind = kind
+			return c.mustPut(c.IDs[node], req).Context
+		}
+
+		first, second := putReq("k", "first", one), putReq("k", "second", one)
+		apply(0, putReq("k", "old", one), object.AttemptOnly, 0)
+		second.Context = apply(1, first, object.AttemptFirst, 100*time.Millisecond)
+		apply(2, second, object.AttemptFirst, 0)
+		apply(2, first, object.AttemptRetry, 0)
+		apply(1, second, object.AttemptRetry, 100*time.Millisecond)
+
+		var merged object.Object
+		for _, id := range c.IDs {
+			merged = object.Merge(merged, c.stores[id].MustGet(refOf("k")))
+		}
+		if got := shown(datatype.LWW, merged); got != "second" {
+			t.Errorf("a reader sees %q, want the second put", got)
+		}
+	})
+}
+
+// A separated owner holds the first attempts at two puts, whose retries reach the other owners in
+// the opposite order. If its record dropped the winning retry, the loser would reappear.
+func TestDuplicateKeepsHidingALoserInModeLWW(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW})
+		c.Net.SetFault(refused, c.IDs...)
+
+		apply := func(node int, req Write, kind object.Attempt) object.Object {
+			time.Sleep(time.Millisecond)
+			req.Kind = kind
+			c.mustPut(c.IDs[node], req)
+			return c.stores[c.IDs[node]].MustGet(refOf("k"))
+		}
+
+		winner, loser := putReq("k", "winner", one), putReq("k", "loser", one)
+		apply(0, winner, object.AttemptFirst)
+		separated := apply(0, loser, object.AttemptFirst)
+		majority := object.Merge(apply(1, loser, object.AttemptRetry), apply(2, winner, object.AttemptRetry))
+
+		for _, o := range []object.Object{majority, object.Merge(majority, separated)} {
+			if got := shown(datatype.LWW, o); got != "winner" {
+				t.Errorf("a reader sees %q, want the winner", got)
+			}
+		}
 	})
 }

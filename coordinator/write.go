@@ -122,8 +122,16 @@ func (a *attempt) restart() *attempt {
 // sibling returns the client's value or tombstone with the write's timestamp.
 func (a *attempt) sibling() object.Sibling {
 	s := a.req.Sibling()
-	s.ModifiedMS, s.Basis = a.target.NowMS, a.req.Basis
+	s.ModifiedMS, s.Basis = a.target.NowMS, a.basis()
 	return s
+}
+
+// basis returns the basis of a write that supersedes exactly its context.
+func (a *attempt) basis() *object.Basis {
+	if a.plan.KeepsDuplicates && a.req.Kind != object.AttemptOnly {
+		return &object.Basis{Floor: object.NeverDropped}
+	}
+	return a.req.Basis
 }
 
 // apply updates this node's replica of the key. It is the [localStep] of most writes.
@@ -219,9 +227,9 @@ func (a *attempt) update(o object.Object, dot version.Dot) (_ version.Vector, _ 
 	// If this node has chosen what to supersede, another attempt may choose differently. Even a put
 	// that its client sends only once is retried if the ring changes.
 	s := a.updated.Sibling
-	s.Basis = a.req.Basis
+	s.Basis = a.basis()
 	mayBeRetried := a.plan.Protocol == datatype.Blind || s.Attempt != object.AttemptOnly
-	if mayBeRetried && !a.updated.Supersedes.Equal(a.req.Context) {
+	if mayBeRetried && !a.plan.KeepsDuplicates && !a.updated.Supersedes.Equal(a.req.Context) {
 		s.Basis = o.BlindBasis(a.updated.Supersedes, s.Attempt)
 	}
 	return a.updated.Supersedes, s, err

@@ -148,9 +148,9 @@ func (r Record) compareVersions(o Record) int {
 }
 
 // modeRank orders the modes of concurrent declarations, so that the winning mode does not reveal
-// the overwritten values that the losing mode has kept as siblings. Mode lww keeps such values on
-// purpose, and mode redis keeps the losers of concurrent writes. The remaining modes read all
-// siblings, and all but the default mode merge them.
+// the overwritten values that the losing mode has kept as siblings. Modes lww and redis keep the
+// losers of concurrent writes. The remaining modes read all siblings, and all but the default mode
+// merge them.
 func modeRank(m datatype.Mode) int {
 	switch m {
 	case datatype.LWW:

@@ -23,6 +23,8 @@ func (t lastWriteWins) Visible(o object.Object, nowMS int64) (visible, certain b
 
 func (t lastWriteWins) Plan(m Mutation) (Plan, error) {
 	plan, err := t.Base.Plan(m)
+	plan.KeepsDuplicates = true
+
 	if plan.SkipIfAbsent {
 		// Write the tombstone even if the key appears to be absent. It must supersede any earlier
 		// put that has not reached this replica yet.
@@ -71,7 +73,7 @@ func indexOfNewest(siblings []object.Sibling) (newest int) {
 
 // Apply gives the write the latest timestamp, and replaces all stored siblings.
 //
-// A put keeps its [object.Attempt], so the key records the put once it is overwritten. A retry
+// The write keeps its [object.Attempt], so the key records it once it is overwritten. A retry
 // would otherwise get a new timestamp, and bring the overwritten value back.
 func (lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	timestampMS, err := nextTimestamp(at.Object, m.Context, at.NowMS)
@@ -81,12 +83,6 @@ func (lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 
 	s := at.Sibling(m)
 	s.ModifiedMS = timestampMS
-	if m.Deletes() {
-		// Each attempt at a delete reads its own context, and may have removed other values. No
-		// attempt may therefore be dropped as a duplicate.
-		s.Attempt = object.AttemptOnly
-	}
-
 	return Update{Sibling: s, Supersedes: version.Merge(m.Context, at.Object.Vector)}, nil
 }
 

@@ -109,18 +109,16 @@ func TestOverwrittenValueNeverReappears(t *testing.T) {
 	}
 }
 
-// A replica that has missed two puts gives a retry of the first put the latest timestamp.
-func TestLateAttemptDoesNotBringBackAnOverwrittenValue(t *testing.T) {
-	r, separated := &replica{actor: 1}, &replica{actor: 2}
-	put := object.Sibling{Value: []byte("old"), Op: opOf(1), Attempt: object.AttemptFirst}
-	write(t, LWW, r, nil, put, 1)
-	write(t, LWW, r, nil, value("new"), 2)
+// A retry would get the latest timestamp, so every replica of the key must recognize it.
+func TestKeyRecordsAnOverwrittenWrite(t *testing.T) {
+	for _, isDelete := range []bool{false, true} {
+		r := &replica{actor: 1}
+		old := object.Sibling{Tombstone: isDelete, Op: opOf(1), Attempt: object.AttemptFirst}
+		write(t, LWW, r, nil, old, 1)
+		write(t, LWW, r, nil, value("new"), 2)
 
-	if _, known := r.object.FindOp(put.Op); !known {
-		t.Error("a replica that restarts or receives the object would apply a retry")
+		if _, known := r.object.FindOp(old.Op); !known {
+			t.Error("a replica that restarts or receives the object would apply a retry")
+		}
 	}
-
-	put.Attempt = object.AttemptRetry
-	write(t, LWW, separated, nil, put, 3)
-	wantView(t, Read(LWW, object.Merge(r.object, separated.object), 4), "new")
 }

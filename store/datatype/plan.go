@@ -46,6 +46,9 @@ type Plan struct {
 	// KeepsSiblings means that clients resolve concurrent values. Their contexts then carry an
 	// [object.Basis], and may have gaps.
 	KeepsSiblings bool
+	// KeepsDuplicates means that a merge must never drop an attempt at the write, because the
+	// attempt may hide concurrent values. Its floor is then [object.NeverDropped].
+	KeepsDuplicates bool
 	// Combinable means that the write's sibling includes the effect of the siblings that it
 	// replaces, and that retries do not depend on [object.Sibling.Op]. Of several such writes in a
 	// row, only the last sibling need be stored. It requires ClockUnderLock, and ReadFirst or

@@ -3,6 +3,7 @@ package object
 import (
 	"cmp"
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"starling/store/version"
@@ -16,13 +17,16 @@ const (
 	rankShift = 8
 	// MaxBasisPuts limits [Basis].Puts.
 	MaxBasisPuts = 16
+	// NeverDropped is the floor of an attempt that no record outranks.
+	NeverDropped = math.MaxUint64
 )
 
 // EffectiveRank returns s.Rank, or the rank of the sibling's timestamp if it has none.
 func (s *Sibling) EffectiveRank() uint64 { return max(s.Rank, uint64(max(0, s.ModifiedMS))<<rankShift) }
 
 // RankIfRemoved returns the [Replaced].Rank for a sibling that another replica has removed. That
-// replica may have dropped s in favor of another attempt, of which only this bound is known.
+// replica may have dropped s in favor of another attempt, of which only this bound is known. For
+// the floor [NeverDropped] the sum wraps to 0, which is a valid bound too.
 func (s *Sibling) RankIfRemoved() uint64 { return s.Floor + 1 }
 
 // AppendSuperseded is like [AppendReplaced] for a sibling t that s, an argument of [Object.Update],
