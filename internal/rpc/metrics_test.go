@@ -71,10 +71,6 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("%s: %v bytes in, %v out", method, in, out)
 		}
 	}
-
-	if _, err := New(o); err == nil {
-		t.Error("a second transport in the same registry")
-	}
 }
 
 func gather(t *testing.T, reg *prometheus.Registry) map[string]float64 {

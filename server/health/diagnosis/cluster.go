@@ -63,7 +63,8 @@ func (j *evaluation) checkQuorums() {
 	full := names(j.nodes, func(n *node) bool { return n.isUp() && !n.isWritable() })
 	receivers := len(names(j.nodes, func(n *node) bool { return n.pending > 0 }))
 
-	fallbacks := writable-min(receivers, 1) > min(len(j.nodes), j.View.Ring().Config().Replicas)/2 &&
+	actual := ring.Config{Replicas: min(len(j.nodes), j.View.Ring().Config().Replicas)}
+	fallbacks := writable-min(receivers, 1) >= actual.Majority() &&
 		!slices.ContainsFunc(j.reporters, func(n *node) bool {
 			return n.report.setting("hints_enabled") == "false"
 		})
