@@ -337,6 +337,7 @@ main() {
   up) up "${1:-$default_nodes}" ;;
   sites) sites "${1:-80}" ;;
   kill | stop | start | pause | resume | leave | replace)
+    [ $# -le 1 ] || fail "$verb takes one node: run it once for each"
     i=$(parse_node_number "${1:-}")
     select_site "$i"
     launcher "$verb" "$i"
@@ -356,14 +357,20 @@ main() {
     cut_link "$i" "$j"
     ;;
   wipe)
-    i=${1:+$(parse_node_number "$1")}
-    if [ -n "$i" ]; then launcher wipe "$i"; else wipe; fi
+    [ $# -le 1 ] || fail "wipe takes one node, or none to delete the whole cluster"
+    # An empty argument, as from an unset variable, must not delete the whole cluster.
+    i=${1+$(parse_node_number "$1")}
+    if [ $# -eq 1 ]; then launcher wipe "$i"; else wipe; fi
     ;;
   heal)
     [ $# -eq 0 ] || fail "heal takes no nodes: it ends all cuts"
     heal
     ;;
-  add | down | status | endpoints) "$verb" ;;
+  down)
+    [ $# -eq 0 ] || fail "down takes no nodes: use stop to end one node"
+    down
+    ;;
+  add | status | endpoints) "$verb" ;;
   help | -h | --help) usage ;;
   *)
     usage >&2

@@ -190,6 +190,9 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	c := startCluster(t, 4)
 	c.do(204, "PUT", 1, keys+"kept?consistency=all", "value")
 	c.wantCommandRejected("n2 is running", "wipe", "2")
+	c.wantCommandRejected("must be 1 to 9", "wipe", "")
+	c.wantCommandRejected("takes no nodes", "down", "2")
+	c.wantCommandRejected("takes one node", "stop", "2", "3")
 	c.wantCommandRejected("n2 is running", "replace", "2")
 
 	c.run("pause", "4")
