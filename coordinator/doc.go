@@ -54,8 +54,8 @@
 //     is marked as a retry. A replica that already has it therefore returns the same dot, and if
 //     two replicas assign different dots, the two versions appear as one sibling and are superseded
 //     together. A put without a context supersedes all earlier values; see write_blind.go.
-//  3. A put is forwarded at most once. A node that is not an owner rejects a forwarded put instead
-//     of passing it on.
+//  3. A forwarded put is never forwarded onward. A node that is not an owner rejects a forwarded
+//     put instead of passing it on.
 //  4. Every task that a request starts ends by the request's deadline, except that storing a hint
 //     for a failed replica may take a bounded time longer. Run waits for all tasks.
 //  5. A hint is checked against the placement hash like any other write, and is accepted only for a

@@ -68,7 +68,7 @@ func (o overwriteProtocol) runAtOwner(ctx context.Context, a *attempt) (PutResul
 	return a.finishOverwrite(ctx, res, p.reported)
 }
 
-// majorityFreshness is the maximum age of those responses.
+// majorityFreshness is the maximum age of the responses that let an owner omit its read.
 const majorityFreshness = 100 * time.Millisecond
 
 // maxSuccessorDelay is the last and longest delay between the checks of replicateSuccessor.

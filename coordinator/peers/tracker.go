@@ -203,7 +203,7 @@ type Call struct {
 	began   time.Time
 }
 
-// Begin records that a message is being sent to a peer. The caller must end the result.
+// Begin records that a message is being sent to a peer. The caller must call [Call.End].
 func (t *Tracker) Begin(to ring.NodeID, op Op) Call {
 	call := Call{t, to, t.peer(to), op, time.Now()}
 	call.peer.mu.Lock()

@@ -87,10 +87,10 @@ type Result struct {
 	Err error
 }
 
-// Watch receives the readings of one key. Create it with [Watcher.Watch].
+// Watch receives the results of one key. Create it with [Watcher.Watch].
 type Watch struct {
 	// C first delivers the outcome of a read that began after the watch was created. It then
-	// delivers a reading whenever the key may have changed, or a read has failed. A new reading
+	// delivers a result whenever the key may have changed, or a read has failed. A new result
 	// replaces one that has not been received.
 	C <-chan *Result
 
@@ -226,7 +226,7 @@ func (watch *Watch) Close() {
 	}
 }
 
-// deliver makes r the watch's next reading. The caller must hold the watcher's lock, so there is no
+// deliver makes r the watch's next result. The caller must hold the watcher's lock, so there is no
 // other sender.
 func (watch *Watch) deliver(r *Result) {
 	select {

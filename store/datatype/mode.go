@@ -43,7 +43,8 @@ func init() {
 // ErrRetiredMode is returned for the names and numbers of the modes max and min. Its text is for
 // users.
 var ErrRetiredMode = errors.New("the modes max and min no longer exist; " +
-	"use a siblings bucket, and a client's update with a resolver that picks the largest or smallest value")
+	"use a siblings bucket, and a client's update with a resolver that picks the largest or smallest value " +
+	"(see docs/how-to/buckets.md#keeping-a-high-score)")
 
 var registry [math.MaxUint8 + 1]struct {
 	name string
@@ -86,7 +87,7 @@ func ParseMode(name string) (Mode, error) {
 	return 0, errors.New("must be one of " + strings.Join(ModeNames(), ", "))
 }
 
-// Validate returns an error like that of [ParseMode] unless m is registered.
+// Validate returns nil if m is registered, and otherwise the error of [ParseMode] for its name.
 func (m Mode) Validate() error {
 	_, err := ParseMode(m.String())
 	return err

@@ -164,7 +164,7 @@ func (l Launcher) spawn(i int, args []string) error {
 	return nil
 }
 
-// end sends a signal to those of the nodes that are running, and reports whether they exit in time.
+// end sends a signal to the running nodes, and reports whether they exit in time.
 func (l Launcher) end(ctx context.Context, signal os.Signal, nodes ...int) bool {
 	for _, i := range nodes {
 		// A paused process handles SIGTERM only after it resumes.

@@ -196,7 +196,7 @@ under the equivalent HTTP status.`,
 		Hidden:             true,
 		DisableFlagParsing: true,
 		RunE: func(*cobra.Command, []string) error {
-			return cli.Usagef(`to compare with an echo server, run "make bench NAME=compare" in the source tree`)
+			return cli.Usagef(`"bench compare" was removed; run "make bench NAME=compare" in the source tree`)
 		},
 	})
 

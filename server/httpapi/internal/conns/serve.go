@@ -21,7 +21,7 @@ import (
 	"starling/server/httpapi/internal/wire"
 )
 
-// Options configures a [Server]. The fields are those of httpapi.Options, and have no defaults.
+// Options configures a [Server]. The fields come from httpapi.Options, and have no defaults.
 type Options struct {
 	Guard                                 *auth.Guard
 	Admission                             *admit.Controller
