@@ -138,12 +138,6 @@ func refOf(key string) object.Ref {
 	return object.Ref{Partition: uint32(ring.Partition("b", key, testPartitions)), Bucket: "b", Key: key}
 }
 
-func plainReq(key, value string) coordinator.Write {
-	req := putReq(key, value, coordinator.Consistency{Strict: true})
-	req.Scope = datatype.SupersedeStored
-	return req
-}
-
 // withHints enables hinted handoff on every node.
 func (c *cluster) withHints() *cluster {
 	for _, id := range c.IDs {

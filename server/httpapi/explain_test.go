@@ -35,11 +35,10 @@ func (d *fakeDiagnostics) Statuses(ctx context.Context) map[ring.NodeID]coordina
 	return d.statuses(ctx)
 }
 
-// version2 supersedes version1, and versionB is concurrent with both.
+// version2 supersedes version1.
 var (
 	version1 = copyOf(0x11, version.Vector{{Actor: 0xfeed, Seq: 1}})
 	version2 = copyOf(0x22, version.Vector{{Actor: 0xfeed, Seq: 2}})
-	versionB = copyOf(0xbb, version.Vector{{Actor: 0xbeef, Seq: 1}})
 )
 
 func copyOf(hash uint64, v version.Vector) coordinator.ObjectInfo {
