@@ -10,12 +10,25 @@ import (
 	"starling/internal/waittest"
 )
 
+// measureLiveHeap returns the size of the heap in bytes once it has stopped shrinking. The garbage
+// of earlier tests can survive several collections, because of pools and of the finalizers that
+// Pebble's assertions add.
 func measureLiveHeap() int64 {
-	runtime.GC()
-	runtime.GC() // Pooled buffers survive one collection.
+	const stableCollections = 8
 
 	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
+	for stable := 0; stable < stableCollections; stable++ {
+		previous := m.HeapAlloc
+
+		runtime.GC()
+		runtime.Gosched() // Let the finalizers run.
+		runtime.ReadMemStats(&m)
+
+		if m.HeapAlloc+256<<10 < previous {
+			stable = 0
+		}
+	}
+
 	return int64(m.HeapAlloc)
 }
 
