@@ -230,14 +230,26 @@ func (v *View) HintQuorum(pl Placement, receivers []NodeID) Quorum {
 	return Quorum{Voters: receivers, Needed: Majority.of(max(len(pl.Owners), v.ring.width))}
 }
 
-// Majority returns the size of a majority of N replicas. If fewer of a partition's replicas remain,
-// they can lack an acknowledged write, or can make an unacknowledged write visible.
-func (c Config) Majority() int { return Majority.of(c.Replicas) }
+// KeepsMajority reports whether the given number of a partition's replicas is a majority of N. If
+// fewer remain, they can lack an acknowledged write, or can make an unacknowledged write visible.
+func (c Config) KeepsMajority(remaining int) bool { return remaining >= Majority.of(c.Replicas) }
+
+// HasSloppyQuorum reports whether a sloppy write at the default consistency can succeed on the
+// members for which isUp returns true.
+func (v *View) HasSloppyQuorum(pl Placement, isUp func(NodeID) bool) bool {
+	hints := 0
+	for id := range v.Fallbacks(pl.Partition) {
+		if isUp(id) && !pl.IsWriter(id) && !v.IsDraining(id) {
+			hints++
+		}
+	}
+	return len(pl.Owners) > 0 && pl.MajorityWrite().Progress(isUp, hints).IsMet()
+}
 
 // HasSpareOwner reports whether every partition has N owners, of which a majority remains if any
 // one fails. Every acknowledged write is then in the journals of two members.
 func (v *View) HasSpareOwner() bool {
 	cfg := v.ring.cfg
 	lacksOwners := func(pl Placement) bool { return len(pl.Owners) < cfg.Replicas }
-	return cfg.Majority() < cfg.Replicas && !slices.ContainsFunc(v.placements, lacksOwners)
+	return cfg.KeepsMajority(cfg.Replicas-1) && !slices.ContainsFunc(v.placements, lacksOwners)
 }

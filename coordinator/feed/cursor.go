@@ -191,7 +191,7 @@ func (c *cursor) checkClusterSize(m state.Map) error {
 		}
 	}
 
-	if remaining < m.Settings.Ring().Majority() {
+	if !m.Settings.Ring().KeepsMajority(remaining) {
 		return fmt.Errorf("%w: the cluster has shrunk to %d of the %d members that a key needs",
 			ErrExpired, remaining, m.Settings.Replicas)
 	}

@@ -351,11 +351,10 @@ func (p *planner) warnDataLoss() (w []string) {
 	}
 
 	if n := len(p.plan.AtRisk); n > 0 {
-		need := words.Count(p.config().Majority(), "in-sync replica")
 		w = append(w, fmt.Sprintf(
-			"%s %s fewer than %s until re-replicated: writes acknowledged only by %s are lost, "+
-				"and one more failure may lose the remaining data.",
-			words.Count(n, "partition"), words.ChooseForm(n, "keeps", "keep"), need, removedNames))
+			"%s %s no majority of in-sync replicas until re-replicated: writes acknowledged only by %s "+
+				"are lost, and one more failure may lose the remaining data.",
+			words.Count(n, "partition"), words.ChooseForm(n, "keeps", "keep"), removedNames))
 	}
 
 	if n := len(p.plan.Unreachable); n > 0 {

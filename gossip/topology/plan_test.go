@@ -388,7 +388,7 @@ func TestPlan(t *testing.T) {
 			was:    FaultTolerance{-1, -1},
 			will:   FaultTolerance{1, 0},
 			wantFragments: []string{
-				"fewer than 2 in-sync replicas until re-replicated: writes acknowledged only by n2 and n5 are lost",
+				"no majority of in-sync replicas until re-replicated: writes acknowledged only by n2 and n5 are lost",
 			},
 		},
 		{
@@ -402,7 +402,7 @@ func TestPlan(t *testing.T) {
 			was:    FaultTolerance{-1, -1},
 			wantFragments: []string{
 				"with n1, n2 and n5: the data is lost, except for anything in hints and partial replicas (partitions ",
-				"fewer than 2 in-sync replicas",
+				"no majority of in-sync replicas",
 				"2 members remain",
 			},
 		},
@@ -492,7 +492,7 @@ func TestPlan(t *testing.T) {
 			atRisk: true,
 			was:    FaultTolerance{-1, -1},
 			will:   FaultTolerance{-1, -1},
-			wantFragments: []string{"the data is lost", "fewer than 2 in-sync replicas", " to it wait",
+			wantFragments: []string{"the data is lost", "no majority of in-sync replicas", " to it wait",
 				"too few members are available to confirm and send the data: n3 is down",
 				"Afterwards some partitions still cannot"},
 		},

@@ -315,7 +315,6 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 		}
 	}
 
-	need := before.Settings.Ring().Majority()
 	remaining := currentMembers(after)
 	up := make([]bool, len(remaining))
 	for i, r := range remaining {
@@ -340,7 +339,7 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 		switch {
 		case replicas == 0:
 			v.Lost = append(v.Lost, p)
-		case replicas < need:
+		case !before.Settings.Ring().KeepsMajority(replicas):
 			v.AtRisk = append(v.AtRisk, p)
 		case reachable == 0:
 			v.Unreachable = append(v.Unreachable, p)

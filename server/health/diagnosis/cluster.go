@@ -61,10 +61,8 @@ func (j *evaluation) checkQuorums() {
 	all := j.View.Ring().Config().Partitions
 	down := names(j.nodes, func(n *node) bool { return !n.isUp() })
 	full := names(j.nodes, func(n *node) bool { return n.isUp() && !n.isWritable() })
-	receivers := len(names(j.nodes, func(n *node) bool { return n.pending > 0 }))
 
-	actual := ring.Config{Replicas: min(len(j.nodes), j.View.Ring().Config().Replicas)}
-	fallbacks := writable-min(receivers, 1) >= actual.Majority() &&
+	fallbacks := j.acceptsMostSloppyWrites() &&
 		!slices.ContainsFunc(j.reporters, func(n *node) bool {
 			return n.report.setting("hints_enabled") == "false"
 		})
@@ -112,6 +110,24 @@ func (j *evaluation) checkQuorums() {
 			f.withStep(fmt.Sprintf("Bring back %s.", words.List(down)), "")
 		}
 	}
+}
+
+// acceptsMostSloppyWrites reports whether most of the partitions that lack a strict write quorum
+// have a sloppy quorum.
+func (j *evaluation) acceptsMostSloppyWrites() bool {
+	isWritable := func(id ring.NodeID) bool { return j.byID[id] != nil && j.byID[id].isWritable() }
+
+	lacking, accepting := 0, 0
+	for p := range j.View.Ring().Config().Partitions {
+		if pl := j.View.Placement(p); !pl.MajorityWrite().IsMetBy(isWritable) {
+			lacking++
+			if j.View.HasSloppyQuorum(pl, isWritable) {
+				accepting++
+			}
+		}
+	}
+
+	return 2*accepting > lacking
 }
 
 func (j *evaluation) checkDataLoss() {
