@@ -38,13 +38,7 @@ type BatchOp struct {
 	Put *Write
 }
 
-func (op BatchOp) isPatch() bool {
-	if op.Put == nil {
-		return false
-	}
-	_, ok := op.Put.Op.(*datatype.Patch)
-	return ok
-}
+func (op BatchOp) returnsWrittenValue() bool { return op.Put != nil && op.Put.ReturnsValue() }
 
 // BatchResult is the result of one [BatchOp]. If Err is nil, Get or Put holds the result that the
 // operation would have returned on its own. Otherwise Err is [ErrBatchFull] or an error of
@@ -112,7 +106,7 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 	reads := &batchReader{c: c, slots: make(chan struct{}, maxGetsPerBatch), rows: c.opts.Admission.Hold()}
 	defer reads.rows.Release()
 
-	if c.opts.Admission.LimitsMemory() && slices.ContainsFunc(ops, BatchOp.isPatch) {
+	if c.opts.Admission.LimitsMemory() && slices.ContainsFunc(ops, BatchOp.returnsWrittenValue) {
 		reads.beginSlowStart()
 	}
 
@@ -126,7 +120,7 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 				r.Get, err = c.Get(ctx, *op.Get)
 				return r.Get.Object.Size(), err
 			})
-		case op.isPatch(): // A patch of a few bytes returns the whole map.
+		case op.returnsWrittenValue():
 			r.Err = reads.run(ctx, func() (size int, err error) {
 				r.Put, err = c.Put(ctx, *op.Put)
 				return len(r.Put.Document), err

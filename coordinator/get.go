@@ -25,7 +25,7 @@ import (
 // responses. It returns a [*QuorumError], [ErrNotVisible] or [rpc.ErrNotReady], or the local
 // store's error if too few other replicas responded. See also [GetRequest.AllowPartial].
 func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error) {
-	if req.Consistency.linearizable {
+	if req.Consistency.needsConsensus {
 		return c.getRegister(ctx, req)
 	}
 	if len(req.Session) > 0 {

@@ -68,10 +68,10 @@ type Consistency struct {
 	// Sloppy allows fallbacks even if the bucket forbids them by default
 	// (sloppy=true). Only [Consistency.WithBucketDefaults] reads it.
 	Sloppy bool `rpc:"-"`
-	// linearizable is true if the bucket is linearizable, in which case the other fields are
-	// ignored. It is part of the request because the caller may learn of a new bucket before the
-	// coordinator does.
-	linearizable bool
+	// needsConsensus is [datatype.Type.NeedsConsensus] of the bucket. If it is true, the other
+	// fields are ignored. It is part of the request because the caller may learn of a new bucket
+	// before the coordinator does.
+	needsConsensus bool
 }
 
 // WithBucketDefaults returns c with the mode and defaults of a bucket applied. The bucket's level,
@@ -82,7 +82,7 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 		c.Strict = true
 	}
 
-	c.linearizable = p.Mode.Type().NeedsConsensus()
+	c.needsConsensus = p.Mode.Type().NeedsConsensus()
 	if c.Level != LevelDefault {
 		return c
 	}
@@ -101,8 +101,8 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 	return c
 }
 
-// IsLinearizable reports whether [Consistency.WithBucketDefaults] has found a linearizable bucket.
-func (c Consistency) IsLinearizable() bool { return c.linearizable }
+// NeedsConsensus reports whether the request goes through Paxos.
+func (c Consistency) NeedsConsensus() bool { return c.needsConsensus }
 
 // ReadDemand returns the demand of a strict read at this consistency.
 func (c Consistency) ReadDemand() ring.Demand { return ring.Demand{Size: c.size(c.R), Owners: c.PR} }

@@ -114,7 +114,7 @@ func (g *round) place(p *listPart, v *ring.View, partition int) {
 	p.tally = quorum.NewTally(q)
 
 	switch {
-	case q.InDoubt, g.cons.IsLinearizable() && v.ConsensusQuorum(p.pl).InDoubt:
+	case q.InDoubt, g.cons.NeedsConsensus() && v.ConsensusQuorum(p.pl).InDoubt:
 		g.abortErr = coordinator.ErrInDoubt
 	case g.abortErr == nil && p.tally.Status() == quorum.Impossible:
 		g.causes = append(g.causes, coordinator.ReplicaError{

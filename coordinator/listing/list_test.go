@@ -721,7 +721,7 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				synctest.Wait()
 
 				loss := lostCopies
-				if cons.IsLinearizable() {
+				if cons.NeedsConsensus() {
 					loss = rpctest.Down
 				}
 

@@ -234,7 +234,7 @@ func (r *sharedRead) untilNextRead(nowMS int64) (d time.Duration) {
 // milliseconds, or 0 if no value expires. The time is after nowMS, except for a linearizable key,
 // whose value is live for as long as its owners return it. nextExpiry does not need the lock.
 func (r *sharedRead) nextExpiry(o object.Object, nowMS int64) (first int64) {
-	if r.req.Consistency.IsLinearizable() && len(o.Siblings) == 1 {
+	if r.req.Consistency.NeedsConsensus() && len(o.Siblings) == 1 {
 		return o.Siblings[0].ExpiresMS
 	}
 

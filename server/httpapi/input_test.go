@@ -493,29 +493,29 @@ func TestParametersReachTheKV(t *testing.T) {
 	}
 
 	for i, pair := range [][2]string{
-		{get(""), "{Level:quorum R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
-		{get("?"), "{Level:quorum R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
-		{get("?consistency=one"), "{Level:one R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
-		{get("?consistency=three&&"), "{Level:three R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
+		{get(""), "{Level:quorum R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}"},
+		{get("?"), "{Level:quorum R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}"},
+		{get("?consistency=one"), "{Level:one R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}"},
+		{get("?consistency=three&&"), "{Level:three R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}"},
 		{
 			get("?r=3&pr=2&sloppy=false&timeout=60s&conflicts=siblings"),
-			"{Level:quorum R:3 W:0 PR:2 PW:0 Strict:true Sloppy:false linearizable:false}",
+			"{Level:quorum R:3 W:0 PR:2 PW:0 Strict:true Sloppy:false needsConsensus:false}",
 		},
-		{get("?%72=%31&sloppy=true"), "{Level:quorum R:1 W:0 PR:0 PW:0 Strict:false Sloppy:true linearizable:false}"},
-		{put("?consistency=any"), "{Level:any R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
+		{get("?%72=%31&sloppy=true"), "{Level:quorum R:1 W:0 PR:0 PW:0 Strict:false Sloppy:true needsConsensus:false}"},
+		{put("?consistency=any"), "{Level:any R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}"},
 		{
 			put("?consistency=all&w=1&pw=1"),
-			"{Level:all R:0 W:1 PR:0 PW:1 Strict:false Sloppy:false linearizable:false}",
+			"{Level:all R:0 W:1 PR:0 PW:1 Strict:false Sloppy:false needsConsensus:false}",
 		},
 		{
 			del("?consistency=two&r=1&pr=1&w=2&pw=2"),
-			"{Level:two R:1 W:2 PR:1 PW:2 Strict:false Sloppy:false linearizable:false}",
+			"{Level:two R:1 W:2 PR:1 PW:2 Strict:false Sloppy:false needsConsensus:false}",
 		},
-		{del("?consistency=any"), "{Level:any R:1 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
-		{del("?consistency=any&r=2"), "{Level:any R:2 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
+		{del("?consistency=any"), "{Level:any R:1 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}"},
+		{del("?consistency=any&r=2"), "{Level:any R:2 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}"},
 		{
 			del("?consistency=any", withContext(f.do("GET", key, "").context())),
-			"{Level:any R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}",
+			"{Level:any R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false needsConsensus:false}",
 		},
 	} {
 		if pair[0] != pair[1] {

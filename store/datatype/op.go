@@ -207,3 +207,10 @@ type Result struct {
 	// Document is the map after a [*Patch], as JSON.
 	Document []byte
 }
+
+// ReturnsValue reports whether the result of m may contain the key's whole value, however small the
+// mutation is.
+func (m Mutation) ReturnsValue() bool {
+	_, isPatch := m.Op.(*Patch)
+	return isPatch
+}
