@@ -254,7 +254,7 @@ func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	if v == nil || partition >= v.Ring().Config().Partitions {
 		return false, nil
 	}
-	if v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
+	if v.Placement(partition).IsReplica(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
 		return false, nil
 	}
 	if err := p.opts.Replica.LostKeys().CheckDroppable(uint32(partition)); err != nil {
@@ -270,7 +270,7 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 	v := p.opts.Replica.View()
 	pl, ok := v.LookupPlacement(partition)
 	switch {
-	case !ok || pl.IsWriter(p.opts.Replica.Self()):
+	case !ok || pl.IsReplica(p.opts.Replica.Self()):
 		return replica.ErrStaleRing
 	case pl.IsMoving() || len(pl.Owners) == 0:
 		return errMoving

@@ -58,7 +58,7 @@ func (s *sim) put(key int) {
 
 	acks := 1
 	var sends sync.WaitGroup
-	for _, id := range pl.AppendWriters(nil) {
+	for _, id := range pl.Replicas() {
 		if id == coordinator.id || s.intN(4) == 0 { // The message is lost.
 			continue
 		}

@@ -242,7 +242,7 @@ func (c *cluster) owners(key string) []ring.NodeID { return c.placement(key).Own
 func (c *cluster) others(key string) (ids []ring.NodeID) {
 	pl := c.placement(key)
 	for _, id := range c.IDs {
-		if !pl.IsWriter(id) {
+		if !pl.IsReplica(id) {
 			ids = append(ids, id)
 		}
 	}

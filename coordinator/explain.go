@@ -55,7 +55,7 @@ func listRoles(v *ring.View, pl ring.Placement) []ExplainedReplica {
 	add(RoleOutgoing, pl.Outgoing)
 
 	for id := range v.Fallbacks(pl.Partition) {
-		if !pl.IsWriter(id) {
+		if !pl.IsReplica(id) {
 			add(RoleFallback, []ring.NodeID{id})
 		}
 	}

@@ -38,7 +38,7 @@ type fallbackNodes struct {
 // maxFallbacks limits the number of fallbacks that one put or get considers.
 const maxFallbacks = 8
 
-// selectFallbacks returns up to maxFallbacks usable nodes that are not replicas of the partition,
+// selectFallbacks returns up to maxFallbacks usable nodes that are not writers of the partition,
 // in preference order and excluding this node. If newHint is true, it also excludes leaving nodes,
 // which accept no new hints but may still hold old ones.
 func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint bool) []ring.NodeID {
@@ -278,20 +278,20 @@ func (c *Coordinator) Deliver(ctx context.Context, target ring.NodeID, ref objec
 
 	ctx = withBatch(ctx, c.batches.hints)
 	pl := v.Placement(int(ref.Partition))
-	if pl.IsWriter(target) {
+	if pl.IsReplica(target) {
 		return c.deliverTo(ctx, target, ref, pl, o)
 	}
 	return c.deliverToAll(ctx, ref, pl, o)
 }
 
-// deliverToAll sends an object to every replica of the partition.
+// deliverToAll sends an object to every writer of the partition.
 func (c *Coordinator) deliverToAll(ctx context.Context, ref object.Ref, pl ring.Placement, o object.Object) error {
 	if len(pl.Owners)+len(pl.Pending) == 0 {
 		return fmt.Errorf("%w: partition %d has no replicas", rpc.ErrUnreachable, ref.Partition)
 	}
 
 	var errs []error
-	for _, id := range pl.AppendWriters(nil) {
+	for _, id := range pl.Writers() {
 		errs = append(errs, c.deliverTo(ctx, id, ref, pl, o))
 	}
 	return errors.Join(errs...)
@@ -363,7 +363,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	}
 
 	pl := v.Placement(int(ref.Partition))
-	if !pl.IsWriter(target) {
+	if !pl.IsReplica(target) {
 		return c.deliverToAll(ctx, ref, pl, o)
 	}
 	if c.replica.IsDropped(ref.Bucket) {
@@ -415,7 +415,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 // its own replica.
 func (c *Coordinator) hintFallbacks(v *ring.View, pl ring.Placement) []ring.NodeID {
 	ids := c.selectFallbacks(v, pl, true)
-	for _, id := range pl.AppendWriters(nil) {
+	for _, id := range pl.Writers() {
 		if id != c.self && !v.IsDraining(id) && c.peers.IsUsable(id) {
 			ids = append(ids, id)
 		}

@@ -50,7 +50,7 @@ func TestFallbackReplacesUnreachableOwner(t *testing.T) {
 		holder := res.Replicas[slices.IndexFunc(res.Replicas, func(r Receipt) bool {
 			return r.Outcome == OutcomeHinted
 		})].Holder
-		if c.placement("k").IsWriter(holder) {
+		if c.placement("k").IsReplica(holder) {
 			t.Fatalf("the hint is kept by %s, a replica", holder)
 		}
 

@@ -251,11 +251,11 @@ func (g *get) durableOwners() (owners []ring.NodeID) {
 }
 
 // addFallbacks appends the nodes that may hold hints for the key to g.nodes, and returns their
-// indexes. This node comes first, unless it is an owner or its replica is still catching up.
+// indexes. This node comes first, unless it is an owner or is about to become one.
 func (g *get) addFallbacks() []int {
 	g.sloppy = false // Add the fallbacks only once.
 	fallbacks := g.c.selectFallbacks(g.c.replica.View(), g.pl, false)
-	if ownerIndex(g.pl, g.c.self) < 0 && !slices.Contains(g.pl.Pending, g.c.self) {
+	if !g.pl.IsWriter(g.c.self) || slices.Contains(g.pl.Outgoing, g.c.self) {
 		fallbacks = append([]ring.NodeID{g.c.self}, fallbacks...)
 	}
 

@@ -75,7 +75,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	if kind == roundAccept || !hasQuorum || q.reply.Provisional {
 		q.requestVotes(ctx, len(q.spare))
 	} else {
-		q.requestVotes(ctx, p.quorum.Needed-1)
+		q.requestVotes(ctx, min(p.quorum.Needed-1, len(q.spare)))
 	}
 
 	err = q.awaitQuorum(ctx, r)

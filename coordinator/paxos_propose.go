@@ -192,6 +192,10 @@ func (p *proposer) loadState() (err error) {
 	if p.quorum = v.ConsensusQuorum(p.pl); p.quorum.InDoubt {
 		return ErrInDoubt
 	}
+	if p.pl.IsLearner(p.c.self) { // A proposer counts its own vote.
+		return replica.StaleRingError(p.ref.Partition)
+	}
+
 	p.own, err = p.c.replica.Read(p.ref, p.pl.Hash)
 	return err
 }

@@ -301,7 +301,7 @@ func TestFallbacksExcludeReplicasOfOlderPlacement(t *testing.T) {
 		old := settledView(t, 3)
 		for p := range testPartitions {
 			pl := old.Placement(p)
-			if got := c.nodes[c.IDs[0]].selectFallbacks(c.latest, pl, true); slices.ContainsFunc(got, pl.IsWriter) {
+			if got := c.nodes[c.IDs[0]].selectFallbacks(c.latest, pl, true); slices.ContainsFunc(got, pl.IsReplica) {
 				t.Fatalf("partition %d: the fallbacks %v include one of the owners %v", p, got, pl.Owners)
 			}
 		}

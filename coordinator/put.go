@@ -71,7 +71,7 @@ type put struct {
 }
 
 func (a *attempt) newPut() *put {
-	c, q := a.c, a.pl.WriteQuorum(a.req.Consistency.WriteDemand())
+	c, q := a.c, a.c.writeQuorum(a.pl, a.req.Consistency)
 	cfg := quorum.PutConfig{
 		Quorum:   q,
 		Self:     a.self,
@@ -487,7 +487,7 @@ func Drain[E any](
 
 func (p *put) result(w object.WriteResult) PutResult {
 	res := PutResult{
-		Required:    p.quorum.Needed,
+		Required:    p.core.Progress().Required,
 		Coordinator: p.c.self,
 		Replicas:    p.receipts,
 	}

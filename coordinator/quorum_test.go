@@ -24,7 +24,7 @@ func TestAnyNodeCoordinatesAnyKey(t *testing.T) {
 			for k := range 20 {
 				key := fmt.Sprintf("k%d-%d", i, k)
 				res := c.mustPut(at, putReq(key, "v", Consistency{}))
-				if !c.placement(key).IsWriter(res.Coordinator) {
+				if !c.placement(key).IsReplica(res.Coordinator) {
 					t.Fatalf("%s was coordinated by %s, which is not an owner", key, res.Coordinator)
 				}
 				for _, reader := range c.IDs {

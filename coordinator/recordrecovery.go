@@ -101,7 +101,7 @@ func (r *recordRecovery) missingOwners(pl ring.Placement) (owners []ring.NodeID)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.imported == nil || !pl.IsWriter(r.c.self) {
+	if r.imported == nil || !pl.IsReplica(r.c.self) {
 		return nil
 	}
 

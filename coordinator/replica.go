@@ -35,7 +35,7 @@ func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 	if err != nil {
 		return ReadReply{}, err
 	}
-	if !req.Hints && !pl.IsWriter(c.self) {
+	if !req.Hints && !pl.IsReplica(c.self) {
 		return ReadReply{}, replica.StaleRingError(req.Ref.Partition)
 	}
 	if req.KnownHash != 0 && !req.Hints && c.replica.HasCachedHash(req.Ref, pl.Hash, req.KnownHash) {
@@ -53,9 +53,10 @@ func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 }
 
 // read returns this node's replica of a key, if it has one. If hints is true or the node is not a
-// replica, the node's hints for the key are merged in.
+// replica, the node's hints for the key are merged in. A learner that serves as a fallback
+// returns only its hints, because its replica receives no writes.
 func (c *Coordinator) read(ref object.Ref, pl ring.Placement, hints bool) (o object.Object, err error) {
-	if pl.IsWriter(c.self) {
+	if pl.IsWriter(c.self) || pl.IsLearner(c.self) && !hints {
 		if o, err = c.replica.Read(ref, pl.Hash); err != nil || !hints {
 			return o, err
 		}

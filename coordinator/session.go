@@ -66,7 +66,7 @@ func (c *Coordinator) getWithHistory(
 // the member may hold the write that the session saw.
 func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	merged := g.core.Merged()
-	if !g.core.AllOwnersResponded() || len(g.pl.Writers()) > len(g.quorum.Voters) {
+	if !g.core.AllOwnersResponded() || len(g.pl.Replicas()) > len(g.quorum.Voters) {
 		return merged, false
 	}
 

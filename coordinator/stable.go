@@ -84,7 +84,7 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 		}
 	}
 
-	if g.pl.IsWriter(via) && !slices.Contains(res.Sources, via) {
+	if g.pl.IsReplica(via) && !slices.Contains(res.Sources, via) {
 		o, err := g.readDurable(ctx, via)
 		if err != nil {
 			return &QuorumError{
@@ -100,7 +100,7 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 		if merged := object.Merge(res.Object, o); !merged.Equal(res.Object) {
 			res.Object, upToDate = merged, nil
 		}
-		if o.Equal(res.Object) {
+		if o.Equal(res.Object) && g.pl.IsWriter(via) { // The copy on a learner is not a vote.
 			upToDate = append(upToDate, via)
 		}
 	}

@@ -60,7 +60,7 @@ func (g *get) writeBack(op string, q ring.Quorum, o object.Object, upToDate []ri
 // storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas
 // that are known to have o on disk.
 func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
-	w := g.writeBack("write-back", g.pl.WriteQuorum(cons.WriteDemand()), o, upToDate)
+	w := g.writeBack("write-back", g.c.writeQuorum(g.pl, cons), o, upToDate)
 
 	if g.c.isSloppy(cons) {
 		v := g.c.replica.View()

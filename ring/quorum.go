@@ -16,6 +16,9 @@ type Quorum struct {
 	Needed int
 	// The first Owners voters are owners, and OwnersNeeded of the votes must come from them.
 	Owners, OwnersNeeded int
+	// WaiverOwners, unless it is 0, is the number of owners whose votes waive one of the Needed
+	// votes. See [Placement.WriteQuorum].
+	WaiverOwners int
 	// IsRaised is true if lost logs have made every voter necessary, whatever the request asked
 	// for.
 	IsRaised bool
@@ -29,10 +32,15 @@ type Quorum struct {
 // too few. The result is negative if the set is not a quorum. has reports membership in the set.
 func (q Quorum) Spare(has func(NodeID) bool) int {
 	votes, owners := q.count(has)
-	if q.OwnersNeeded == 0 {
-		return votes - q.Needed
+
+	spare := votes - q.Needed
+	if q.WaiverOwners > 0 {
+		spare = max(spare, min(spare+1, owners-q.WaiverOwners))
 	}
-	return min(votes-q.Needed, owners-q.OwnersNeeded)
+	if q.OwnersNeeded > 0 {
+		spare = min(spare, owners-q.OwnersNeeded)
+	}
+	return spare
 }
 
 // IsMetBy reports whether the nodes for which has returns true are enough.
@@ -42,10 +50,16 @@ func (q Quorum) IsMetBy(has func(NodeID) bool) bool { return q.Progress(has, 0).
 // place of the voters outside that set. A fallback never counts as an owner.
 func (q Quorum) Progress(has func(NodeID) bool, hints int) Progress {
 	votes, owners := q.count(has)
-	if votes+hints >= q.Needed && owners < q.OwnersNeeded {
+
+	needed := q.Needed
+	if q.WaiverOwners > 0 && owners >= q.WaiverOwners {
+		needed--
+	}
+
+	if votes+hints >= needed && owners < q.OwnersNeeded {
 		return Progress{Required: q.OwnersNeeded, Received: owners}
 	}
-	return Progress{Required: q.Needed, Received: votes + hints}
+	return Progress{Required: needed, Received: votes + hints}
 }
 
 func (q Quorum) count(has func(NodeID) bool) (votes, owners int) {
@@ -102,21 +116,58 @@ type Demand struct {
 	IsSloppy bool
 }
 
-// among returns the quorum of d if only the given owners vote.
-func (d Demand) among(owners []NodeID) Quorum {
-	needed := d.Size.of(len(owners))
+// of returns the number of votes that d needs from the given number of owners.
+func (d Demand) of(owners int) int {
+	needed := d.Size.of(owners)
 	if d.AtMost != 0 {
-		needed = min(needed, d.AtMost.of(len(owners)))
+		needed = min(needed, d.AtMost.of(owners))
 	}
-	return Quorum{Voters: owners, Needed: max(needed, d.Owners), Owners: len(owners), OwnersNeeded: d.Owners}
+	return max(needed, d.Owners)
 }
 
-// WriteQuorum returns the quorum of a write. It needs one more vote than d for each pending or
-// outgoing node, from any of the writers.
+// among returns the quorum of d if only the given owners vote.
+func (d Demand) among(owners []NodeID) Quorum {
+	return Quorum{Voters: owners, Needed: d.of(len(owners)), Owners: len(owners), OwnersNeeded: d.Owners}
+}
+
+// WriteQuorum returns the quorum of a strict write. It needs one more vote than d for each writer
+// that is not an owner, from any of the writers.
+//
+// One of those votes is waived if the owners alone satisfy d, there is room for another owner, and
+// d would need no more votes with that owner. For example, two owners are a majority both before
+// and after a third node is in sync, so they do not need its vote.
 func (p Placement) WriteQuorum(d Demand) Quorum {
 	q := d.among(p.Owners)
+	if !p.IsInHandover() {
+		return q
+	}
+
+	if p.isUnderReplicated && d.of(q.Owners+1) == q.Needed {
+		q.WaiverOwners = q.Needed
+	}
+
 	q.Voters = p.Writers()
-	q.Needed += len(p.Pending) + len(p.Outgoing)
+	q.Needed += len(q.Voters) - q.Owners
+	return q
+}
+
+// SloppyWriteQuorum returns the quorum of a write for which hints count. isUp must return false
+// only for the nodes that are known to be down.
+//
+// The result equals [Placement.WriteQuorum] if the writers that are up can meet that quorum.
+// Otherwise it needs as many votes as there are such writers, but at least as many as d needs
+// outside a handover. Reads can miss the write until it is repaired. A demand for [All], or for
+// votes from owners, is never lowered.
+func (p Placement) SloppyWriteQuorum(d Demand, isUp func(NodeID) bool) Quorum {
+	q := p.WriteQuorum(d)
+	if !p.IsInHandover() || q.Owners == 0 || d.Size == All || d.Owners > 0 || q.IsMetBy(isUp) {
+		return q
+	}
+
+	if floor := d.of(q.Owners); floor <= q.Owners {
+		up, _ := q.count(isUp)
+		q.Needed, q.WaiverOwners = max(floor, up), 0
+	}
 	return q
 }
 
@@ -161,6 +212,7 @@ func (v *View) afterLogLoss(pl Placement, q Quorum) Quorum {
 	switch v.LogLoss(pl.Partition) {
 	case MinorityLost: // An acknowledged write may survive on only one owner.
 		q.Needed, q.IsRaised = max(q.Needed, len(q.Voters)), true
+		q.WaiverOwners = 0
 	case MajorityLost:
 		q.InDoubt = true
 	}
@@ -239,11 +291,11 @@ func (c Config) KeepsMajority(remaining int) bool { return remaining >= Majority
 func (v *View) HasSloppyQuorum(pl Placement, isUp func(NodeID) bool) bool {
 	hints := 0
 	for id := range v.Fallbacks(pl.Partition) {
-		if isUp(id) && !pl.IsWriter(id) && !v.IsDraining(id) {
+		if isUp(id) && !v.IsDraining(id) {
 			hints++
 		}
 	}
-	return len(pl.Owners) > 0 && pl.MajorityWrite().Progress(isUp, hints).IsMet()
+	return len(pl.Owners) > 0 && pl.SloppyWriteQuorum(Demand{Size: Majority}, isUp).Progress(isUp, hints).IsMet()
 }
 
 // HasSpareOwner reports whether every partition has N owners, of which a majority remains if any

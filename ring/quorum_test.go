@@ -220,7 +220,7 @@ func checkArithmetic(t *testing.T, v *View, has func(NodeID) bool) {
 	}
 
 	owners, extra := len(pl.Owners), len(pl.Pending)+len(pl.Outgoing)
-	ownerVotes, writerVotes := count(pl.Owners), count(pl.AppendWriters(nil))
+	ownerVotes, writerVotes := count(pl.Owners), count(pl.Replicas())
 	isShort, hasLostOwners := owners < n, len(v.inDoubt) > 0
 	survivesLoss := func(ids []NodeID) bool { return loss != MinorityLost || count(ids) == len(ids) }
 

@@ -12,9 +12,10 @@ import (
 )
 
 // Placement lists the nodes that currently store one partition, including nodes that data is moving
-// to or from. The three lists are disjoint. They are shared with the View and must not be modified.
+// to or from. Owners, Pending and Outgoing are disjoint. The lists are shared with the View and
+// must not be modified.
 //
-// A read queries Owners, and a write is sent to all three lists. A [Quorum] says which of their
+// A read queries Owners, and a write is sent to [Placement.Writers]. A [Quorum] says which of their
 // responses are enough.
 type Placement struct {
 	Partition int
@@ -28,6 +29,9 @@ type Placement struct {
 	// Pending are the nodes that are not yet in sync but are targets or have announced that they
 	// are bootstrapping the partition (see [MemberPartitions]), in preference order.
 	Pending []NodeID
+	// Learners are the pending nodes that have made no announcement. They copy the partition, but
+	// receive no writes and count in no quorum. A partition without an owner has no learners.
+	Learners []NodeID
 	// Outgoing are the in-sync nodes that are not owners, including draining nodes, in preference
 	// order. A node stays outgoing until it clears its in-sync bit, because until then a ring
 	// change could make it an owner again.
@@ -36,33 +40,43 @@ type Placement struct {
 	// the view's epoch, and is never 0. Every replica request carries it, and a replica rejects a
 	// request whose placement hash differs from its own.
 	Hash uint64
+	// isUnderReplicated is true if there are fewer than N owners.
+	isUnderReplicated bool
 }
 
 // IsMoving reports whether the partition has pending or outgoing nodes.
 func (p Placement) IsMoving() bool { return len(p.Pending)+len(p.Outgoing) > 0 }
 
-// Writers is like AppendWriters, but returns a slice that must not be modified. It allocates only
-// while the partition is moving.
-func (p Placement) Writers() []NodeID {
-	if p.IsMoving() {
-		return p.AppendWriters(nil)
-	}
-	return p.Owners
+// IsInHandover reports whether the partition is in its final handover, during which other nodes
+// than the owners vote on writes.
+func (p Placement) IsInHandover() bool {
+	return len(p.Pending) > len(p.Learners) || len(p.Outgoing) > 0
 }
 
-// AppendWriters appends the nodes that receive writes (owners, pending nodes and outgoing nodes) to
-// dst.
-func (p Placement) AppendWriters(dst []NodeID) []NodeID {
-	return append(append(append(dst, p.Owners...), p.Pending...), p.Outgoing...)
+// Replicas returns the owners, the pending nodes and the outgoing nodes, in a new slice.
+func (p Placement) Replicas() []NodeID { return slices.Concat(p.Owners, p.Pending, p.Outgoing) }
+
+// Writers returns the nodes that receive writes, which are the replicas other than the learners.
+// The owners come first. The slice must not be modified.
+func (p Placement) Writers() []NodeID {
+	if p.IsInHandover() {
+		return slices.DeleteFunc(p.Replicas(), p.IsLearner)
+	}
+	return p.Owners
 }
 
 // LayoutHash returns a hash of only the three lists. Unlike Hash, it does not change with the epoch
 // or with announcements.
 func (p Placement) LayoutHash() uint64 { return placementHash(0, p.Owners, p.Pending, p.Outgoing) }
 
-// IsWriter reports whether id receives the partition's writes as an owner, pending node or outgoing
-// node.
-func (p Placement) IsWriter(id NodeID) bool {
+// IsLearner reports whether id is one of the learners.
+func (p Placement) IsLearner(id NodeID) bool { return slices.Contains(p.Learners, id) }
+
+// IsWriter reports whether id is one of [Placement.Writers].
+func (p Placement) IsWriter(id NodeID) bool { return p.IsReplica(id) && !p.IsLearner(id) }
+
+// IsReplica reports whether id stores the partition as an owner, pending node or outgoing node.
+func (p Placement) IsReplica(id NodeID) bool {
 	return slices.Contains(p.Owners, id) || slices.Contains(p.Pending, id) || slices.Contains(p.Outgoing, id)
 }
 
@@ -84,9 +98,9 @@ func (p Placement) PartitionVersion() PartitionVersion {
 type MemberPartitions struct {
 	// InSync is the set of partitions that the member holds completely.
 	InSync []byte
-	// Bootstrapping is the set of partitions that the member has announced it is copying. The
-	// member stays pending in these partitions under every ring, until it marks them in sync or
-	// withdraws the announcement.
+	// Bootstrapping is the set of partitions whose final handover the member has announced. The
+	// member is pending and receives writes in these partitions under every ring, until it marks
+	// them in sync or withdraws the announcement.
 	Bootstrapping []byte
 	// Announcement identifies the last change that added a partition to Bootstrapping. A member
 	// never reuses a value, so a withdrawn announcement cannot be mistaken for a later one.
@@ -199,6 +213,7 @@ func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 	r := v.ring
 	inSync := make([]NodeID, 0, numInSync)
 	pending := []NodeID{}
+	var learners []NodeID
 	inSyncTargets := 0
 
 	for place, i := range r.row(p) {
@@ -218,6 +233,9 @@ func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 			numBootstrapping = numBootstrapping - 1
 		case target:
 			pending = append(pending, r.ids[i])
+			if numInSync > 0 {
+				learners = append(learners, r.ids[i])
+			}
 		}
 	}
 
@@ -227,7 +245,10 @@ func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 		Partition: p,
 		Owners:    inSync[:owners:owners],
 		Pending:   slices.Clip(pending),
+		Learners:  slices.Clip(learners),
 		Outgoing:  inSync[owners:],
+
+		isUnderReplicated: owners < r.cfg.Replicas,
 	}
 }
 
@@ -345,24 +366,12 @@ func (v *View) Epoch() uint64 { return v.epoch }
 func (v *View) Placement(p int) Placement { return v.placements[p] }
 
 // Fallbacks iterates over the nodes that can substitute for unavailable replicas of partition p:
-// the preference list without the owners and pending nodes. It includes outgoing nodes, which are
-// useful fallbacks for reads but already receive every write.
+// the preference list without the writers. A learner remains a fallback, so that a sloppy write has
+// as many nodes as before the ring changed.
 func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 	return func(yield func(NodeID) bool) {
-		r := v.ring
-		inSync := 0
-		owners := len(v.placements[p].Owners)
-		for place, i := range r.row(p) {
-			if h := &v.members[i]; h.isInSync(p) {
-				inSync++
-				if inSync <= owners {
-					continue // an owner
-				}
-			} else if place < r.width || h.isBootstrapping(p) {
-				continue // pending
-			}
-
-			if !yield(r.ids[i]) {
+		for _, i := range v.ring.row(p) {
+			if id := v.ring.ids[i]; !v.placements[p].IsWriter(id) && !yield(id) {
 				return
 			}
 		}
@@ -372,15 +381,19 @@ func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 // IsUnderReplicated reports whether partition p has fewer than N owners. In that case, setting or
 // clearing an in-sync bit changes the number of owners and the quorum size, so stricter rules
 // apply. See "Requirements" in the package documentation.
-func (v *View) IsUnderReplicated(p int) bool {
-	return len(v.placements[p].Owners) < v.ring.cfg.Replicas
-}
+func (v *View) IsUnderReplicated(p int) bool { return v.placements[p].isUnderReplicated }
 
 // CanMarkInSync reports whether id may be the next node to mark partition p in sync. The node must
-// be a pending target and, if the partition is under-replicated, the first pending node.
+// be a pending target. If the partition is under-replicated, only learners may precede the node
+// among the pending nodes.
 func (v *View) CanMarkInSync(id NodeID, p int) bool {
 	pl := &v.placements[p]
-	return v.mustBootstrap(id, pl) && (!v.IsUnderReplicated(p) || pl.Pending[0] == id)
+	if !v.mustBootstrap(id, pl) {
+		return false
+	}
+
+	earlier := pl.Pending[:slices.Index(pl.Pending, id)]
+	return !pl.isUnderReplicated || !slices.ContainsFunc(earlier, pl.IsWriter)
 }
 
 // IsBootstrapping reports whether id has announced that it is bootstrapping partition p. A node

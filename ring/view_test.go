@@ -69,7 +69,7 @@ func TestPlacementLists(t *testing.T) {
 				t.Errorf("partition %d: fallbacks %v, want %v", p, got, fallbacks)
 			}
 
-			writers := pl.AppendWriters(nil)
+			writers := pl.Replicas()
 			if !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) ||
 				pl.IsMoving() != (len(pending)+len(outgoing) > 0) {
 				t.Errorf("partition %d: writers %v, moving: %v", p, writers, pl.IsMoving())

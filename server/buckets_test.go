@@ -125,7 +125,7 @@ func TestDeclarationFindsAKeyOnAFormerOwner(t *testing.T) {
 	var former *proc
 	waittest.Eventually(t, "a node does not store the partition", func() bool {
 		for _, former = range nodes {
-			if pl := former.local.View().Placement(int(ref.Partition)); !pl.IsWriter(former.id) {
+			if pl := former.local.View().Placement(int(ref.Partition)); !pl.IsReplica(former.id) {
 				return true
 			}
 		}

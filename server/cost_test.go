@@ -71,7 +71,7 @@ func entryNode(nodes []*proc, bucket, key string, isOwner bool) *proc {
 	_, pl, _ := nodes[0].coord.Place(bucket, key) // The cluster has formed, so there is a view.
 
 	return nodes[slices.IndexFunc(nodes, func(p *proc) bool {
-		return isOwner && p.id == pl.Owners[0] || !isOwner && !pl.IsWriter(p.id)
+		return isOwner && p.id == pl.Owners[0] || !isOwner && !pl.IsReplica(p.id)
 	})]
 }
 

@@ -220,12 +220,12 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 		quorum:    v.RepairQuorum(pl),
 		recovery: store.Recovery{
 			Objects:    map[object.Ref]store.RecoveredObject{},
-			Expendable: !pl.IsWriter(h.opts.Replica.Self()),
+			Expendable: !pl.IsReplica(h.opts.Replica.Self()),
 		},
 	}
 
-	if pl.IsWriter(h.opts.Replica.Self()) {
-		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
+	if pl.IsReplica(h.opts.Replica.Self()) {
+		part.peers = slices.DeleteFunc(pl.Replicas(), func(id ring.NodeID) bool {
 			return id == h.opts.Replica.Self()
 		})
 	}
@@ -501,7 +501,7 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 // node for the whole duration of that call.
 func (h *Healer) withOwnershipCheck(partition uint32, read func() error) error {
 	return h.opts.Replica.RetryIfDropped(func() error {
-		if pl, ok := h.opts.Replica.View().LookupPlacement(partition); !ok || !pl.IsWriter(h.opts.Replica.Self()) {
+		if pl, ok := h.opts.Replica.View().LookupPlacement(partition); !ok || !pl.IsReplica(h.opts.Replica.Self()) {
 			return replica.StaleRingError(partition)
 		}
 		return read()

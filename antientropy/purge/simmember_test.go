@@ -115,7 +115,7 @@ func (x *member) self() ring.NodeID { return simID(x.id) }
 
 func (x *member) owns() bool { return slices.Contains(x.pl.Owners, x.self()) }
 
-func holds(pl ring.Placement, id ring.NodeID) bool { return slices.Contains(pl.AppendWriters(nil), id) }
+func holds(pl ring.Placement, id ring.NodeID) bool { return slices.Contains(pl.Replicas(), id) }
 
 func (x *member) setRow(ref object.Ref, o object.Object) {
 	old := x.rows[ref]

@@ -200,7 +200,7 @@ func (x *member) putWith(ref object.Ref, c version.Vector, s object.Sibling) *pu
 
 	x.w.stats.puts++
 	p.dot = s.Dot
-	for _, id := range p.pl.AppendWriters(nil) {
+	for _, id := range p.pl.Replicas() {
 		if id != x.self() {
 			p.replicate(id)
 		}

@@ -57,7 +57,7 @@ func (x *member) deliverHint() {
 
 		to := []ring.NodeID{simID(k.target)}
 		if !holds(x.pl, to[0]) {
-			to = x.pl.AppendWriters(nil)
+			to = x.pl.Replicas()
 		}
 
 		if y := x.w.rng.IntN(simMembers); holds(x.pl, to[0]) && y != x.id && y != k.target && x.w.chance(30) {

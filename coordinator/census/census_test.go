@@ -262,7 +262,7 @@ func TestCensusRejectsPartitionsNotOwned(t *testing.T) {
 	s := New(newCoordinator(t, 5), nil)
 
 	var foreign uint32
-	for s.c.Replica.View().Placement(int(foreign)).IsWriter(s.c.Replica.Self()) {
+	for s.c.Replica.View().Placement(int(foreign)).IsReplica(s.c.Replica.Self()) {
 		foreign++
 	}
 

@@ -239,7 +239,7 @@ func (watch *Watch) deliver(r *Result) {
 // placeKey subscribes to a key at its current replicas, and reads the key again if its replicas or
 // its bucket have changed. The caller must hold w.mu.
 func (w *Watcher) placeKey(k *watchedKey) {
-	replicas := w.c.Replica.View().Placement(int(k.ref.Partition)).AppendWriters(nil)
+	replicas := w.c.Replica.View().Placement(int(k.ref.Partition)).Writers()
 	mode := w.c.Replica.Properties(k.ref.Bucket).Mode
 	dropped := w.c.Replica.IsDropped(k.ref.Bucket)
 	if slices.Equal(replicas, k.replicas) && mode == k.mode && dropped == k.dropped {

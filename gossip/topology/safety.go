@@ -60,7 +60,7 @@ func (s *stopCheck) isHealthy(id ring.NodeID) bool {
 // eachPartition calls do for every partition in which the member is an owner, pending or outgoing.
 func (s *stopCheck) eachPartition(do func(pl ring.Placement)) {
 	for p := range s.v.Ring().Config().Partitions {
-		if pl := s.v.Placement(p); pl.IsWriter(s.r.ID) {
+		if pl := s.v.Placement(p); pl.IsReplica(s.r.ID) {
 			do(pl)
 		}
 	}

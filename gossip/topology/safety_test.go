@@ -214,7 +214,7 @@ func modelStop(t *testing.T, m state.Map, id ring.NodeID, up func(ring.NodeID) b
 	v := view(t, m)
 	for p := range v.Ring().Config().Partitions {
 		pl := v.Placement(p)
-		if !slices.Contains(pl.AppendWriters(nil), id) {
+		if !slices.Contains(pl.Replicas(), id) {
 			continue
 		}
 		moving = moving || len(pl.Pending) > 0 || slices.Contains(pl.Outgoing, id)

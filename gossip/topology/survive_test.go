@@ -22,7 +22,7 @@ func hasQuorum(pl ring.Placement, up func(ring.NodeID) bool) bool {
 	}
 
 	w := len(pl.Owners)/2 + 1
-	return count(pl.Owners) >= w && count(pl.AppendWriters(nil)) >= w+len(pl.Pending)+len(pl.Outgoing)
+	return count(pl.Owners) >= w && count(pl.Replicas()) >= w+len(pl.Pending)+len(pl.Outgoing)
 }
 
 // toleratesFailures reports whether all partitions keep a quorum under every combination of n

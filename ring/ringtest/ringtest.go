@@ -1,24 +1,31 @@
 // Package ringtest builds views of a ring for tests that have no cluster map.
 package ringtest
 
-import "starling/ring"
+import (
+	"slices"
+
+	"starling/ring"
+)
 
 // NewView calls [NewViewAtEpoch] with epoch 0.
 func NewView(r *ring.Ring, inSync func(id ring.NodeID, p int) bool) *ring.View {
 	return NewViewAtEpoch(r, 0, inSync)
 }
 
-// NewViewAtEpoch returns a view of r. It calls inSync once for each member and partition.
+// NewViewAtEpoch returns a view of r. It calls inSync once for each member and partition. Every
+// target that is not in sync has announced its final handover.
 func NewViewAtEpoch(r *ring.Ring, epoch uint64, inSync func(id ring.NodeID, p int) bool) *ring.View {
 	partitions := r.Config().Partitions
 	return ring.NextView(nil, r, epoch, func(id ring.NodeID) ring.MemberPartitions {
-		bits := make([]byte, (partitions+7)/8)
+		held, announced := make([]byte, (partitions+7)/8), make([]byte, (partitions+7)/8)
 		for p := range partitions {
 			if inSync(id, p) {
-				bits[p/8] |= 1 << (p % 8)
+				held[p/8] |= 1 << (p % 8)
+			} else if slices.Contains(r.Targets(p), id) {
+				announced[p/8] |= 1 << (p % 8)
 			}
 		}
-		return ring.MemberPartitions{InSync: bits}
+		return ring.MemberPartitions{InSync: held, Bootstrapping: announced}
 	})
 }
 

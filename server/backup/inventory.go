@@ -112,12 +112,12 @@ func (v *inventory) locate(partition uint32) (at locations, err error) {
 		} else if hinted || leaving {
 			at[otherHints] = append(at[otherHints], id)
 		}
-		if _, held := slices.BinarySearch(h.Rows, partition); held && !pl.IsWriter(id) {
+		if _, held := slices.BinarySearch(h.Rows, partition); held && !pl.IsReplica(id) {
 			at[formerRows] = append(at[formerRows], id)
 		}
 	}
 
-	at[replicaRows] = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return v.missed[id] != nil })
+	at[replicaRows] = slices.DeleteFunc(pl.Replicas(), func(id ring.NodeID) bool { return v.missed[id] != nil })
 	return at, v.require(partition, v.view.BackupQuorum(pl))
 }
 

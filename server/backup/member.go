@@ -70,7 +70,7 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 // Reads must still call hasPartition. A drop deletes the rows before it resets the root, so a read
 // that checked only the root could report dropped keys as absent.
 func (s *Service) mayHaveKeys(pl ring.Placement) bool {
-	if pl.IsWriter(s.opts.Replica.Self()) {
+	if pl.IsReplica(s.opts.Replica.Self()) {
 		return true
 	}
 	root, err := s.opts.Replica.Root(uint32(pl.Partition))
@@ -79,7 +79,7 @@ func (s *Service) mayHaveKeys(pl ring.Placement) bool {
 
 // hasPartition reports whether this node is a replica of the partition or still stores rows for it.
 func (s *Service) hasPartition(pl ring.Placement) bool {
-	if pl.IsWriter(s.opts.Replica.Self()) {
+	if pl.IsReplica(s.opts.Replica.Self()) {
 		return true
 	}
 	held, err := s.opts.Replica.HasPartition(uint32(pl.Partition))

@@ -287,7 +287,7 @@ func (v *inventory) requireWriteQuorum(partition uint32) error {
 func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.Entry) (cost int, err error) {
 	requests := map[ring.NodeID]writeRequest{}
 	for _, e := range entries {
-		replicas := v.view.Placement(int(e.Ref.Partition)).AppendWriters(nil)
+		replicas := v.view.Placement(int(e.Ref.Partition)).Writers()
 		if err := v.requireWriteQuorum(e.Ref.Partition); err != nil {
 			return 0, err
 		}

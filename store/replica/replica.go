@@ -348,9 +348,9 @@ func (r *Replica) checkTarget(ref object.Ref, placementHash uint64, target ring.
 	switch {
 	case err != nil:
 		return err
-	case !pl.IsWriter(target):
+	case !pl.IsReplica(target):
 		return StaleRingError(ref.Partition)
-	case target != r.self && !pl.IsWriter(r.self) && r.IsLeaving():
+	case target != r.self && !pl.IsReplica(r.self) && r.IsLeaving():
 		return ErrLeaving
 	}
 
@@ -415,7 +415,7 @@ func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 	if err != nil {
 		return err
 	}
-	if pl.Hash != placementHash || pl.IsWriter(r.self) {
+	if pl.Hash != placementHash || pl.IsReplica(r.self) {
 		return StaleRingError(partition)
 	}
 

@@ -216,7 +216,9 @@ func (s *API) getKeyRing(w http.ResponseWriter, r *http.Request) *problem.Proble
 	}
 
 	for id := range view.Fallbacks(partition) {
-		doc.Fallbacks = append(doc.Fallbacks, problem.NodeName(m, id))
+		if !pl.IsLearner(id) { // A learner is listed as pending.
+			doc.Fallbacks = append(doc.Fallbacks, problem.NodeName(m, id))
+		}
 	}
 
 	w.Header()["Cache-Control"] = wire.NoCache

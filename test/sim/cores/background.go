@@ -59,8 +59,8 @@ func (n *node) deliverHints() {
 		pl := n.view.Placement(int(h.key.ref.Partition))
 		sent := h.row
 		to := []ring.NodeID{h.target}
-		if !pl.IsWriter(h.target) {
-			to = pl.AppendWriters(nil)
+		if !pl.IsReplica(h.target) {
+			to = pl.Replicas()
 		}
 
 		fanOut(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) },
@@ -84,7 +84,7 @@ func (n *node) maintainPartition(pl ring.Placement, done func(bool)) {
 		n.bootstrap(pl, done)
 	case slices.Contains(pl.Outgoing, n.id):
 		n.release(pl, done)
-	case !pl.IsWriter(n.id) && !pl.IsMoving() && len(n.partitionEntries(p)) > 0:
+	case !pl.IsReplica(n.id) && !pl.IsMoving() && len(n.partitionEntries(p)) > 0:
 		view := n.view
 		n.handOver(pl, func(ok bool) {
 			if ok && n.view == view {
@@ -184,7 +184,7 @@ func (n *node) finishLeaving() {
 	}
 
 	for p := range partitions {
-		if n.view.Placement(p).IsWriter(n.id) || len(n.partitionEntries(p)) > 0 {
+		if n.view.Placement(p).IsReplica(n.id) || len(n.partitionEntries(p)) > 0 {
 			return
 		}
 	}

@@ -256,7 +256,7 @@ type entry struct {
 // target is another node.
 func (n *node) push(id, target ring.NodeID, pl ring.Placement, entries []entry, done func(bool)) {
 	callWithPlacement(n, id, pl, func(peer *node, reply func(struct{}, bool)) {
-		if peer.full > 0 || target != id && peer.view.IsDraining(id) && !pl.IsWriter(id) {
+		if peer.full > 0 || target != id && peer.view.IsDraining(id) && !pl.IsReplica(id) {
 			reply(struct{}{}, false)
 			return
 		}

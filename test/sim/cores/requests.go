@@ -173,7 +173,7 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 	}
 
 	fallbacks := slices.DeleteFunc(n.fallbacks(pl), func(id ring.NodeID) bool { return id == n.id })
-	for i, id := range pl.AppendWriters(nil) {
+	for i, id := range pl.Writers() {
 		if i == cfg.Self && cfg.Fallback {
 			n.sync(func() { report(core.Hint, i) })
 		}
