@@ -10,7 +10,7 @@
 //   - Routing a write: route.go, forward.go, buckets.go.
 //   - The write protocols: write.go, write_causal.go, write_blind.go, write_readfirst.go,
 //     write_overwrite.go, write_logged.go, and combine.go for busy keys.
-//   - Replicating a write: put.go, fallback.go.
+//   - Replicating a write: put.go, fallback.go, resume.go.
 //   - Late attempts and clocks: window.go, pause.go, time.go.
 //   - Reads: get.go, partial.go, session.go, repair.go, writeback.go, and stable.go for feeds and
 //     links.

@@ -278,6 +278,7 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	c.Flag(20, &q.Change.Value.IsExpiryDefault)
 	c.Signed(21, &q.Change.WindowEndMS)
 	c.Flag(22, &q.MayDecline)
+	rpc.Packed(c, 23, &q.Change.Inherited, register.MaxVersions)
 }
 
 func codeMatch(c *rpc.Codec, m *register.Match) {

@@ -251,6 +251,7 @@ func testProposal(program []byte) proposeRequest {
 			Edit:        editForward().Edit,
 			If:          register.Condition{Match: match, NoneMatch: match},
 			Program:     program,
+			Inherited:   match.Versions,
 		},
 	}
 

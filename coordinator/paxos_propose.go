@@ -81,6 +81,18 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 	if err == nil {
 		return Decision{Outcome: chosen.Outcome, Proposer: c.self, Voters: p.voters}, chosen.Err
 	}
+
+	if p.MaybeApplied() && !p.pl.IsWriter(c.self) {
+		// This node has handed over the partition during the request, so an owner must finish it.
+		if rest, ok := p.Delegate(c.NowMS()); ok {
+			var d Decision
+			if d, err = c.Decide(ctx, ref.Bucket, ref.Key, rest); err == nil {
+				p.Complete(&d.Outcome)
+				return d, nil
+			}
+		}
+	}
+
 	if p.MaybeApplied() && errors.Is(err, replica.ErrStaleRing) {
 		// ErrStaleRing would make the caller resend a request that may have been applied.
 		err = fmt.Errorf("%w: the ring changed during the request", rpc.ErrUnknown)
@@ -192,7 +204,7 @@ func (p *proposer) loadState() (err error) {
 	if p.quorum = v.ConsensusQuorum(p.pl); p.quorum.InDoubt {
 		return ErrInDoubt
 	}
-	if p.pl.IsLearner(p.c.self) { // A proposer counts its own vote.
+	if !p.pl.IsWriter(p.c.self) { // A proposer counts its own vote.
 		return replica.StaleRingError(p.ref.Partition)
 	}
 

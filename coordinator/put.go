@@ -101,26 +101,39 @@ type localStep func(context.Context) (object.WriteResult, error)
 // run calls write, sends its result to the other replicas, and waits until the quorum is decided.
 // The local sync and the requests run in parallel. ctx must have a deadline.
 func (p *put) run(ctx context.Context, write localStep) (PutResult, error) {
+	before := p.c.replica.View()
+	res, written, err := p.runRound(ctx, write)
+	if err == nil || written.Object.Absent() || p.plan.Repeatable && !p.plan.ReportsChange {
+		return res, err
+	}
+
+	res, err = p.resume(ctx, before, written, err)
+	return res, withMaybeApplied(err, err != nil, p.c.self)
+}
+
+// runRound implements run under one placement. If write succeeds, runRound returns its result even
+// with an error.
+func (p *put) runRound(ctx context.Context, write localStep) (_ PutResult, written object.WriteResult, err error) {
 	p.span = trace.From(ctx)
 	p.waiter.batch = batchOf(ctx)
 	p.span.SetInt("partition", p.pl.Partition)
 	p.span.SetInt("w", p.quorum.Needed)
 
 	if err := p.precheck(); err != nil {
-		return PutResult{}, err
+		return PutResult{}, written, err
 	}
 	if !p.c.tasks.Start(len(p.replicas)) {
-		return PutResult{}, rpc.ErrNotReady
+		return PutResult{}, written, rpc.ErrNotReady
 	}
 
-	written, err := p.writeLocal(ctx, write)
+	written, err = p.writeLocal(ctx, write)
 	p.rows.Release() // release the memory that write reserved for the old row, if any
 	if err != nil {
 		p.c.tasks.Done(len(p.replicas))
 		if errors.Is(err, datatype.ErrUnchanged) {
-			return PutResult{Edited: p.updated.Edited}, nil
+			return PutResult{Edited: p.updated.Edited}, written, nil
 		}
-		return PutResult{}, err
+		return PutResult{}, object.WriteResult{}, err
 	}
 
 	p.wantsConcurrent = p.wantsConcurrent && written.Changed // A duplicate of an applied write supersedes nothing.
@@ -133,14 +146,14 @@ func (p *put) run(ctx context.Context, write localStep) (PutResult, error) {
 
 	timeout := p.collect(ctx)
 	if p.droppedErr != nil {
-		return PutResult{}, p.droppedErr
+		return PutResult{}, written, p.droppedErr
 	}
 	if p.core.Status() != quorum.Done {
 		fail := &QuorumError{Op: "put", MaybeApplied: true, Timeout: timeout, Causes: p.causes}
-		return PutResult{}, fail.WithVotes(p.core.Progress())
+		return PutResult{}, written, fail.WithVotes(p.core.Progress())
 	}
 
-	return p.result(written), nil
+	return p.result(written), written, nil
 }
 
 // send starts a task for each replica. The tasks continue after the put has returned, until the

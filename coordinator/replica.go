@@ -199,6 +199,12 @@ func (c *Coordinator) handleReplicaError(
 	if errors.Is(err, replica.ErrStaleRing) && c.peers.Refresh(ctx, to) &&
 		c.replica.PlacementHash(ref.Partition) == placementHash {
 		err = c.trackCall(ctx, to, op, send)
+
+		// The peer may have overtaken this node since the exchange. The caller routes the request
+		// again only if this node has that change too.
+		if errors.Is(err, replica.ErrStaleRing) {
+			c.peers.Refresh(ctx, to)
+		}
 	}
 	if errors.Is(err, replica.ErrGone) && !c.replica.IsDropped(ref.Bucket) {
 		c.peers.Refresh(ctx, to)

@@ -54,7 +54,7 @@ type attempt struct {
 	typ  datatype.Type
 	plan datatype.Plan
 	// self is the index of this node among the owners or, if asFallback is true, the index of the
-	// owner for which this node stores a hint.
+	// owner for which this node stores a hint. See [put.resumeUnder] for the only exception.
 	self       int
 	asFallback bool
 
@@ -93,10 +93,13 @@ func (c *Coordinator) putAsFallback(
 	}
 
 	c.metrics.fallbackPuts.Inc()
-	absent := max(0, slices.IndexFunc(pl.Owners, func(id ring.NodeID) bool { return !c.peers.IsUsable(id) }))
-
-	a := &attempt{c: c, ref: ref, pl: pl, req: w, typ: t, plan: plan, self: absent, asFallback: true}
+	a := &attempt{c: c, ref: ref, pl: pl, req: w, typ: t, plan: plan, self: c.ownerToHint(pl), asFallback: true}
 	return protocols[plan.Protocol].runAtFallback(ctx, a)
+}
+
+// ownerToHint returns the index of the first owner that is down, or 0 if all are usable.
+func (c *Coordinator) ownerToHint(pl ring.Placement) int {
+	return max(0, slices.IndexFunc(pl.Owners, func(id ring.NodeID) bool { return !c.peers.IsUsable(id) }))
 }
 
 // protocol returns the protocol of an attempt at an owner. Two kinds of write are planned as causal

@@ -92,7 +92,7 @@ func (a *attempt) fillContextGaps(ctx context.Context) error {
 	if err != nil {
 		// After a loss of data, a read can need more owners than the write does. Any owner that has
 		// the replacements is enough.
-		if seen.Object = a.readReplacements(ctx); !fillsGaps(seen.Object) {
+		if seen.Object = a.searchReplicas(ctx); !fillsGaps(seen.Object) {
 			return err
 		}
 	}
@@ -104,9 +104,9 @@ func (a *attempt) fillContextGaps(ctx context.Context) error {
 	return err
 }
 
-// readReplacements searches all reachable owners and hints. It waits only briefly, and returns an
+// searchReplicas reads all reachable owners and hints. It waits only briefly, and returns an
 // absent object if the read fails.
-func (a *attempt) readReplacements(ctx context.Context) object.Object {
+func (a *attempt) searchReplicas(ctx context.Context) object.Object {
 	ctx, cancelShare := shareOfDeadline(ctx, 4)
 	defer cancelShare()
 	ctx, cancel := context.WithTimeout(ctx, fallbackReadWait)

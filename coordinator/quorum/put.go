@@ -14,7 +14,8 @@ type PutConfig struct {
 	// towards W, and requires Hints.
 	Hints, Sloppy bool
 	// Self is the index of the coordinator's own replica. If Fallback is true, the coordinator is
-	// not a replica, and Self is the replica for which it stores a hint.
+	// not a replica, and Self is the replica for which it stores a hint. Self is negative if the
+	// coordinator has no vote.
 	Self     int
 	Fallback bool
 }
@@ -119,7 +120,7 @@ func (p *Put) finishHint(i int, h hintState) {
 // HasQuorumWithoutSelf reports whether the other replicas have acknowledged the put in sufficient
 // numbers, while the coordinator's own replica has not synced it yet.
 func (p *Put) HasQuorumWithoutSelf() bool {
-	return !p.cfg.Fallback && p.state[p.cfg.Self] == inFlight && p.Progress().IsMet()
+	return !p.cfg.Fallback && p.cfg.Self >= 0 && p.state[p.cfg.Self] == inFlight && p.Progress().IsMet()
 }
 
 // SkipSelf lets the put complete without the coordinator's own replica, whose disk is slow. If that
@@ -170,12 +171,12 @@ func (p *Put) selfDone() bool {
 	if p.cfg.Fallback {
 		return p.hints[p.cfg.Self] == hintCounted
 	}
-	return p.state[p.cfg.Self] == acked || p.skipsSelf
+	return p.cfg.Self < 0 || p.state[p.cfg.Self] == acked || p.skipsSelf
 }
 
 func (p *Put) selfFailed() bool {
 	if p.cfg.Fallback {
 		return p.hints[p.cfg.Self] == hintFailed
 	}
-	return p.state[p.cfg.Self] == failed
+	return p.cfg.Self >= 0 && p.state[p.cfg.Self] == failed
 }

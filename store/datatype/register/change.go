@@ -69,6 +69,9 @@ type Change struct {
 	// Program, if not nil, is passed to the proposer's [Interpreter], which computes the new value.
 	// It must not be retried.
 	Program []byte
+	// Inherited lists the ballots under which earlier proposers have sent this write, oldest first.
+	// It has at most [MaxVersions] elements. See [Proposer.Delegate].
+	Inherited []Ballot
 }
 
 // Reads reports whether c is a read.
@@ -138,6 +141,33 @@ func (p *Proposer) Sent(proposal Proposal) {
 // MaybeApplied reports whether the change may take effect even if the proposer stops now.
 func (p *Proposer) MaybeApplied() bool { return len(p.sent) > 0 }
 
+// Delegate returns the change with which another proposer can finish this write, and apply it at
+// most once. p must make no further proposals, and must pass the other proposer's outcome to
+// [Proposer.Complete]. nowMS is in Unix milliseconds. Delegate returns false if the write has been
+// sent under too many ballots.
+func (p *Proposer) Delegate(nowMS int64) (Change, bool) {
+	c := p.Change
+	if c.Age > 0 {
+		c.Age += time.Duration(max(0, nowMS-p.BeganMS)) * time.Millisecond
+	}
+
+	c.Inherited = slices.Clone(c.Inherited)
+	for _, sent := range p.sent {
+		c.Inherited = append(c.Inherited, sent.Ballot)
+	}
+	return c, len(c.Inherited) <= MaxVersions
+}
+
+// Complete reports whether o is the outcome of a proposal that p has sent. If so, it adds the result
+// of the edit or program to o, because the register's history does not store those results.
+func (p *Proposer) Complete(o *Outcome) bool {
+	i := slices.IndexFunc(p.sent, func(sent Proposal) bool { return sent.Ballot == o.Version })
+	if i >= 0 {
+		*o = p.sent[i].Outcome
+	}
+	return i >= 0
+}
+
 // Propose applies the change to the register state in base and returns the result as a proposal
 // with ballot b. nowMS is in Unix milliseconds. It returns [ErrMalformed] if base cannot be
 // decoded.
@@ -147,7 +177,8 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 		return Proposal{}, err
 	}
 
-	next := Proposal{Ballot: b, state: s}
+	// An inherited proposal may still be chosen until a later one is, so a Confirm is not enough.
+	next := Proposal{Ballot: b, state: s, ChangesState: len(p.Inherited) > 0}
 	if s.value.Expired(nowMS) {
 		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
 		// the value back.
@@ -183,14 +214,8 @@ func (p *Proposer) findEarlierAttempt(next *Proposal, nowMS int64) bool {
 	switch i := slices.IndexFunc(s.writes, func(w write) bool { return w.op == op }); {
 	case i >= 0:
 		next.Outcome = s.writes[i].outcome()
-		for _, sent := range p.sent {
-			if sent.Ballot == next.Outcome.Version {
-				next.Outcome = sent.Outcome // The register's history does not store the results of edits and programs.
-				return true
-			}
-		}
-
-		if p.Program != nil {
+		hasResult := p.Complete(&next.Outcome) || slices.Contains(p.Inherited, next.Outcome.Version)
+		if p.Program != nil && !hasResult {
 			next.Err = ErrForgotten
 		}
 	case slices.Contains(s.rejections, op):
@@ -213,7 +238,7 @@ const clockSlackMS = 1000
 // recorded write w.
 func (p *Proposer) mayPrecede(w write) bool {
 	switch versions := p.If.Match.Versions; {
-	case len(p.sent) > 0 && p.sent[0].Ballot < w.version:
+	case len(p.sent) > 0 && p.sent[0].Ballot < w.version, len(p.Inherited) > 0 && p.Inherited[0] < w.version:
 		return true
 	case p.Value.Attempt != object.AttemptRetry:
 		return false

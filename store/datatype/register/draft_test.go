@@ -48,3 +48,34 @@ func TestProgramTakesEffectAtMostOnce(t *testing.T) {
 	}
 	want(p, "/0", ErrForgotten)
 }
+
+// A write that changes its proposer takes effect at most once, and keeps its reply. See "Why it is
+// safe" in docs/design/linearizable.md.
+func TestDelegatedProgram(t *testing.T) {
+	k := &key{t: t}
+	first := incrementTwice(1, true)
+	k.propose(first)
+
+	delegate := func(commit bool) *Proposer {
+		p := incrementTwice(1, commit)
+		p.Change, _ = first.Delegate(0)
+		return p
+	}
+
+	next := k.propose(delegate(true))
+	first.Complete(&next.Outcome)
+	if got := text(VisibleValue(k.o)); next.Err != nil || got != "2" || string(next.Outcome.Reply) != "2" {
+		t.Errorf("got the value %s, the reply %q and %v; want 2 twice", got, next.Outcome.Reply, next.Err)
+	}
+
+	if next := (&key{t: t}).propose(delegate(false)); !next.ChangesState {
+		t.Error("the program was aborted, but its first proposal can still be chosen")
+	}
+
+	for i := range MaxHistory {
+		k.propose(&Proposer{Change: put(10+i, "0", Condition{})})
+	}
+	if next := k.propose(delegate(true)); !errors.Is(next.Err, ErrForgotten) {
+		t.Errorf("got %v after the history has moved on, want ErrForgotten", next.Err)
+	}
+}
