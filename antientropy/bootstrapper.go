@@ -5,30 +5,36 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
+	"starling/store"
 	"starling/store/replica"
 )
 
-// A Bootstrapper copies the partitions that this node is about to own from their current owners.
-// Create it with [NewBootstrapper] and keep [Bootstrapper.Run] running.
+// A Bootstrapper copies the partitions that this node is about to own from their current owners, and
+// releases the partitions that have moved away. Create it with [NewBootstrapper] and keep [Bootstrapper.Run] running.
 type Bootstrapper struct {
 	opts    BootstrapperOptions
-	kick    chan struct{}
 	metrics *bootstrapMetrics
 	limiter *throttle.Limiter
 	tracker bootstrapTracker
-	// markedAt is when in-sync bits were last published. It is guarded by round.publishMu.
-	markedAt time.Time
+
+	kickCopy, kickHandover, kickRelease chan struct{}
+	// streams counts the running streams of all stages, which share one budget of CPU time.
+	streams atomic.Int32
+	// markMu is held while partitions are marked in sync, so that the tracker does not mistake them
+	// for partitions that a ring change has taken away.
+	markMu sync.Mutex
+	// handovers is used only by the handover stage.
+	handovers handoverState
 }
 
 // NewBootstrapper validates the options, registers the metrics and returns a Bootstrapper.
@@ -40,39 +46,65 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 
 	f := &Bootstrapper{
 		opts:    o,
-		kick:    make(chan struct{}, 1),
 		limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure),
+
+		kickCopy:     make(chan struct{}, 1),
+		kickHandover: make(chan struct{}, 1),
+		kickRelease:  make(chan struct{}, 1),
 	}
 
 	f.metrics = newBootstrapMetrics(f)
 	return f, nil
 }
 
-// Kick starts a round without blocking. Call it after every change of the ring view.
-func (f *Bootstrapper) Kick() { sleep.Wake(f.kick) }
+// Kick starts a round of each stage without blocking. Call it after every change of the ring view.
+func (f *Bootstrapper) Kick() {
+	sleep.Wake(f.kickCopy)
+	sleep.Wake(f.kickHandover)
+	sleep.Wake(f.kickRelease)
+}
 
-// Run bootstraps pending partitions until ctx is done.
+// Run moves partitions to and from this node until ctx is done. The three stages run concurrently,
+// so that a slow snapshot does not prolong a handover, during which quorums are raised.
 func (f *Bootstrapper) Run(ctx context.Context) error {
+	var stages sync.WaitGroup
+	stages.Go(func() { f.repeat(ctx, f.copyRound, f.pending, f.kickCopy) })
+	stages.Go(func() { f.repeat(ctx, f.handoverRound, f.pending, f.kickHandover) })
+	stages.Go(func() { f.repeat(ctx, f.releaseRound, f.outgoing, f.kickRelease) })
+
+	stages.Wait()
+	return nil
+}
+
+// A stage runs one round. more is true if the round ran out of time before it finished its work.
+type stage func(context.Context) (more bool, err error)
+
+// repeat runs a stage after each kick, and again for as long as any of its partitions remains.
+func (f *Bootstrapper) repeat(ctx context.Context, run stage, remaining func() []int, kick <-chan struct{}) {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 
 	for {
 		select {
 		case <-ctx.Done():
-			return nil
-		case <-f.kick:
+			return
+		case <-kick:
 		case <-retry.C:
 		}
 
-		more, err := f.round(ctx)
+		if f.opts.Replica.View() == nil {
+			continue
+		}
+
+		more, err := run(ctx)
 		if err != nil && ctx.Err() == nil {
-			f.opts.Logger.Debug("bootstrap round failed", "pending", len(f.pending()), "err", err)
+			f.opts.Logger.Debug("bootstrap round failed", "remaining", len(remaining()), "err", err)
 		}
 
 		switch {
 		case more && !f.limiter.Paused():
 			retry.Reset(0)
-		case len(f.pending()) > 0 || len(f.outgoing()) > 0:
+		case len(remaining()) > 0:
 			retry.Reset(bootstrapRetryInterval)
 		}
 	}
@@ -86,209 +118,62 @@ func (f *Bootstrapper) pending() []int {
 	return v.PendingFor(f.opts.Replica.Self())
 }
 
-func (f *Bootstrapper) outgoing() []int {
-	v := f.opts.Replica.View()
-	if v == nil {
-		return nil
-	}
-	return v.Outgoing(f.opts.Replica.Self())
-}
+func (f *Bootstrapper) outgoing() []int { return f.opts.Replica.View().Outgoing(f.opts.Replica.Self()) }
 
-// round runs the bootstrap protocol once; see the package comment. more is true if the round ran
-// out of time before it finished its work.
-func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
-	v := f.opts.Replica.View()
-	if v == nil {
-		return false, nil
-	}
-	if !isAnnounced(v, f.opts.Replica.Self()) {
-		if err := f.opts.Membership.AnnounceBootstrap(); err != nil {
-			return false, err
-		}
-		v = f.opts.Replica.View()
-	}
-	if err := f.release(ctx, v); err != nil {
-		return false, err
-	}
-
-	if more, err = f.transfer(ctx, v); err != nil {
-		return more, err
-	}
-	if len(f.pending()) == 0 {
-		f.tracker.reset()
-		if f.opts.OnInSync != nil {
-			f.opts.OnInSync()
-		}
-	}
-
-	return more, nil
-}
-
-// isAnnounced reports whether the bootstrap announcement that self has published in the cluster map
-// is up to date.
-func isAnnounced(v *ring.View, self ring.NodeID) bool {
-	toBootstrap := v.PartitionsToBootstrap(self)
-	return len(toBootstrap) == len(v.PendingFor(self)) &&
-		!slices.ContainsFunc(toBootstrap, func(p int) bool { return !v.IsBootstrapping(self, p) })
-}
-
-// releaseBatch is the number of partitions that are released together. Batching limits the work
-// that must be repeated if the view changes during a release.
-const releaseBatch = 128
-
-// release ends this node's ownership of partitions that have moved to other nodes, by clearing
-// its in-sync bits. It first requires all new owners to confirm the same placement hash. Otherwise
-// nodes with different cluster maps could each release a partition and leave it without an owner.
-//
-// If a partition has fewer than N owners, a release shrinks its quorums, so any missing data is
-// first pushed to the owners.
-func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
-	versions := f.releasable(ctx, v)
-	for len(versions) > 0 {
-		n := min(len(versions), releaseBatch)
-		batch := f.handOver(ctx, v, versions[:n])
-		versions = versions[n:]
-		if len(batch) == 0 {
-			continue
-		}
-		if _, err := f.opts.Membership.SetInSync(batch, false); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// releasable returns the partitions that are moving away from this node and whose new owners have
-// all confirmed the placement.
-func (f *Bootstrapper) releasable(ctx context.Context, v *ring.View) []ring.PartitionVersion {
-	outgoing := v.Outgoing(f.opts.Replica.Self())
-	if len(outgoing) == 0 {
-		return nil
+// copyRound copies the partitions in which this node is a learner, and queues them for their
+// handover.
+func (f *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
+	self := f.opts.Replica.Self()
+	v, pending := f.trackPending()
+	if len(pending) == 0 && f.opts.OnInSync != nil {
+		f.opts.OnInSync()
 	}
 
 	p := emptyPlan()
-	for _, part := range outgoing {
-		p.add(v, v.Placement(part))
+	for _, part := range pending {
+		switch pl := v.Placement(part); {
+		case !f.tracker.needsCopy(uint32(part)) || v.BootstrapQuorum(pl).InDoubt:
+		case pl.IsLearner(self):
+			p.add(pl, v.BootstrapQuorum(pl))
+		case len(pl.Owners) == 0 && v.CanMarkInSync(self, part) && f.hasForcedRemoval():
+			// The partition serves no requests, so its handover may take as long as the copy.
+			f.queueForHandover(uint32(part))
+		}
 	}
 
-	if err := f.confirm(ctx, p); err != nil {
-		f.opts.Logger.Debug("failed to confirm new owners", "err", err)
-	}
-	return p.unanimous()
-}
-
-// releaseStreams is the number of partitions that are pushed to their owners concurrently during a
-// release. It matches the default concurrency of a [Reclaimer].
-const releaseStreams = DefaultPartStreams
-
-// handOver returns the partitions that may be released. For under-replicated partitions, it first
-// pushes any missing data to the owners.
-func (f *Bootstrapper) handOver(
-	ctx context.Context, v *ring.View, versions []ring.PartitionVersion,
-) (done []ring.PartitionVersion) {
-	var mu sync.Mutex // guards done
-	var streams errgroup.Group
-	streams.SetLimit(releaseStreams)
-
-	for _, c := range versions {
-		streams.Go(func() error {
-			if !f.mayRelease(ctx, v, c) {
-				return nil
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			done = append(done, c)
-			return nil
-		})
-	}
-
-	_ = streams.Wait() // The goroutines never return an error.
-	return done
-}
-
-// mayRelease reports whether this node may release ownership of a partition. If the partition is
-// under-replicated, it first pushes any missing data to the owners.
-func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.PartitionVersion) bool {
-	part := int(c.Partition)
-	if !v.IsUnderReplicated(part) {
-		return true
-	}
-	if f.opts.HandOver == nil {
-		return false
-	}
-
-	err := f.opts.HandOver(ctx, c, v.Placement(part).Owners)
-	if err != nil {
-		f.opts.Logger.Debug("failed to hand over partition", "partition", part, "err", err)
-	}
-	return err == nil
-}
-
-// transfer copies the partitions that this node has yet to bootstrap according to v.
-func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, err error) {
-	p := newPlan(v, f.opts.Replica.Self(), f.opts.HasForcedRemoval != nil && f.opts.HasForcedRemoval())
-	f.tracker.setPending(v.PendingFor(f.opts.Replica.Self()))
 	if len(p.quorums) == 0 || f.limiter.Paused() {
 		return false, nil
 	}
 
 	err = f.confirm(ctx, p)
-	c := newRound(f, p)
-	c.fetchSizes(ctx)
-	more = c.run(ctx)
+	c := newRound(f, p, int(f.opts.PageBytes))
+	more = c.run(ctx, c.learnGroup)
+
+	if errors.Is(c.err(), store.ErrDiskFull) {
+		_ = sleep.For(ctx, diskFullPause) // The caller checks ctx.
+	}
 	return more, errors.Join(err, c.err())
 }
 
-// confirm sends a request to each live node in p, concurrently, to confirm the placement of its
-// partitions. If a node has a different placement, confirm exchanges cluster maps with it and
-// leaves the affected partitions for the next round.
-func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
-	var mu sync.Mutex // guards errs and p
-	var errs []error
-	var calls errgroup.Group
-	for owner, versions := range p.versions {
-		if !f.opts.Membership.Alive(owner) {
-			continue
-		}
+// trackPending returns the current view and this node's pending partitions, and tracks those.
+func (f *Bootstrapper) trackPending() (*ring.View, []int) {
+	f.markMu.Lock()
+	defer f.markMu.Unlock()
 
-		calls.Go(func() error {
-			callCtx, cancel := context.WithTimeout(ctx, f.opts.CallTimeout)
-			defer cancel()
-
-			agreed, err := ConfirmMethod.Call(callCtx, f.opts.Peers, owner, versions)
-			if err != nil || len(agreed) < len(versions) {
-				err = errors.Join(err, f.opts.Membership.Refresh(callCtx, owner))
-			}
-
-			mu.Lock()
-			defer mu.Unlock()
-
-			errs = append(errs, err)
-			p.recordReply(owner, agreed)
-			return nil
-		})
-	}
-
-	_ = calls.Wait() // Errors are collected in errs.
-	return errors.Join(errs...)
+	v := f.opts.Replica.View()
+	pending := v.PendingFor(f.opts.Replica.Self())
+	f.tracker.setPending(pending)
+	return v, pending
 }
 
-// markInSync announces that this node has finished bootstrapping the given partitions. It skips any
-// whose placement has changed since the owners confirmed it.
-func (f *Bootstrapper) markInSync(bootstrapped []ring.PartitionVersion) error {
-	v := f.opts.Replica.View()
-	done, err := f.opts.Membership.SetInSync(bootstrapped, true)
-	f.tracker.recordInSync(done)
-	ownerless := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool {
-		return len(v.Placement(int(c.Partition)).Owners) > 0
-	})
-	if len(ownerless) > 0 {
-		f.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained",
-			"partitions", len(ownerless))
-	}
+// queueForHandover passes a partition from the copy stage to the handover stage.
+func (f *Bootstrapper) queueForHandover(partition uint32) {
+	f.tracker.recordCopied(partition)
+	sleep.Wake(f.kickHandover)
+}
 
-	return err
+func (f *Bootstrapper) hasForcedRemoval() bool {
+	return f.opts.HasForcedRemoval != nil && f.opts.HasForcedRemoval()
 }
 
 // Default values for BootstrapperOptions and ReclaimerOptions.
@@ -300,6 +185,10 @@ const (
 // bootstrapRetryInterval is the delay before the next round if some partitions are still pending.
 const bootstrapRetryInterval = 200 * time.Millisecond
 
+// diskFullPause delays the next round after the disk has rejected a page, because every attempt
+// pulls that page again.
+const diskFullPause = time.Second
+
 // MaxStreams is the maximum value of BootstrapperOptions.Streams.
 const MaxStreams = 64
 
@@ -309,9 +198,9 @@ type Membership interface {
 	Alive(id ring.NodeID) bool
 	// Refresh exchanges cluster maps with a member.
 	Refresh(ctx context.Context, id ring.NodeID) error
-	// AnnounceBootstrap publishes the partitions that this node must bootstrap under its current
-	// view, withdraws all other announcements, and installs the resulting view.
-	AnnounceBootstrap() error
+	// AnnounceBootstrap announces those of the partitions that this node must bootstrap under its
+	// current view, withdraws all other announcements, and installs the resulting view.
+	AnnounceBootstrap(partitions []int) error
 	// SetInSync durably sets or clears this node's in-sync bits and gossips the change. It skips
 	// any partition whose placement hash is not current throughout the call, and returns the
 	// partitions that it updated.
@@ -327,8 +216,8 @@ type BootstrapperOptions struct {
 	Membership Membership
 	// Streams is the number of concurrent transfers, from 1 to [MaxStreams].
 	Streams int
-	// PageBytes is the size of a page. Each stream holds at most one page at a time. The default is
-	// [DefaultPageBytes].
+	// PageBytes is the size of a page. Each stream holds at most one page at a time, and the
+	// handovers together hold one more. The default is [DefaultPageBytes].
 	PageBytes uint32
 	// RateLimit limits the bytes per second that all streams together receive, counting encoded
 	// objects and their names. A busy node receives less, but at least a tenth of the limit. A
@@ -351,7 +240,7 @@ type BootstrapperOptions struct {
 	// remains on other members. If it is nil, such partitions stay pending.
 	HasForcedRemoval func() bool
 	// HandOver pushes any missing data of a partition to its owners; see [Reclaimer.HandOver]. If
-	// it is nil, this node never releases ownership of an under-replicated partition.
+	// it is nil, this node releases a partition only after N owners have confirmed.
 	HandOver func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error
 	// OnInSync, if not nil, is called after each round that leaves no partition pending.
 	OnInSync func()
@@ -376,155 +265,4 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 	o.Pressure = transferPressure(o.Pressure)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	return o, nil
-}
-
-// A plan records which nodes must confirm each partition in a round, and which of them have done
-// so.
-type plan struct {
-	quorums   map[uint32]ring.Quorum                  // the owners that must confirm each partition
-	versions  map[ring.NodeID][]ring.PartitionVersion // partitions that each node must confirm
-	confirmed map[uint32][]ring.NodeID                // owners that have confirmed each partition
-	rejected  map[uint32]bool                         // partitions that a live node did not confirm
-	hashes    map[uint32]uint64
-	// competitors lists, for each partition, the other bootstrapping nodes that have yet to agree
-	// that this node becomes an owner first.
-	competitors map[uint32][]ring.NodeID
-	// ownerless is the set of partitions without an owner. They are copied from the data that
-	// remains on the other members.
-	ownerless map[uint32]bool
-}
-
-func emptyPlan() *plan {
-	return &plan{
-		quorums:     map[uint32]ring.Quorum{},
-		versions:    map[ring.NodeID][]ring.PartitionVersion{},
-		confirmed:   map[uint32][]ring.NodeID{},
-		rejected:    map[uint32]bool{},
-		hashes:      map[uint32]uint64{},
-		competitors: map[uint32][]ring.NodeID{},
-		ownerless:   map[uint32]bool{},
-	}
-}
-
-// newPlan returns a plan for the partitions that this node can finish bootstrapping next.
-//
-// If a partition has fewer than N owners, each new owner enlarges its quorums. The pending nodes
-// therefore become owners one at a time, and all of them must agree on the order. A partition
-// without any owner is recreated from the remaining data, but only after a forced removal.
-func newPlan(v *ring.View, self ring.NodeID, forcedRemoval bool) *plan {
-	p := emptyPlan()
-	for _, part := range v.PendingFor(self) {
-		pl := v.Placement(part)
-		if !v.CanMarkInSync(self, part) || !v.IsBootstrapping(self, part) || v.BootstrapQuorum(pl).InDoubt {
-			continue
-		}
-
-		switch {
-		case len(pl.Owners) > 0:
-			p.add(v, pl)
-		case forcedRemoval:
-			p.addOwnerless(v, pl, self)
-		default:
-			continue // There is no owner that could confirm.
-		}
-
-		if v.IsUnderReplicated(part) {
-			p.addCompetitors(pl, self)
-		}
-	}
-
-	return p
-}
-
-// addCompetitors requires a confirmation from the other pending nodes of a partition.
-func (p *plan) addCompetitors(pl ring.Placement, self ring.NodeID) {
-	part := uint32(pl.Partition)
-	for _, id := range pl.Pending {
-		if id != self {
-			p.competitors[part] = append(p.competitors[part], id)
-			p.versions[id] = append(p.versions[id], ring.PartitionVersion{
-				Partition:     part,
-				PlacementHash: pl.Hash,
-			})
-		}
-	}
-}
-
-// addOwnerless adds a partition that has no owner. It requests a confirmation from every member
-// that is not pending, because any of them may hold an old replica. The pending members are added
-// by addCompetitors.
-func (p *plan) addOwnerless(v *ring.View, pl ring.Placement, self ring.NodeID) {
-	p.add(v, pl)
-	p.ownerless[uint32(pl.Partition)] = true
-	for _, m := range v.Ring().Members() {
-		if m.ID != self && !slices.Contains(pl.Pending, m.ID) {
-			p.versions[m.ID] = append(p.versions[m.ID], ring.PartitionVersion{
-				Partition:     uint32(pl.Partition),
-				PlacementHash: pl.Hash,
-			})
-		}
-	}
-}
-
-// add requests a confirmation from each owner of a partition.
-func (p *plan) add(v *ring.View, pl ring.Placement) {
-	part := uint32(pl.Partition)
-	p.quorums[part] = v.BootstrapQuorum(pl)
-	p.hashes[part] = pl.Hash
-	for _, o := range pl.Owners {
-		p.versions[o] = append(p.versions[o], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
-	}
-}
-
-// recordReply records a node's confirmations. Any partition missing from agreed counts as rejected.
-func (p *plan) recordReply(id ring.NodeID, agreed []ring.PartitionVersion) {
-	isAgreed := make(map[ring.PartitionVersion]bool, len(agreed))
-	for _, c := range agreed {
-		isAgreed[c] = true
-	}
-
-	for _, c := range p.versions[id] {
-		if !isAgreed[c] {
-			p.rejected[c.Partition] = true
-			continue
-		}
-
-		competitor := slices.Index(p.competitors[c.Partition], id)
-		if competitor >= 0 {
-			p.competitors[c.Partition] = slices.Delete(p.competitors[c.Partition], competitor, competitor+1)
-		}
-		if competitor < 0 || p.ownerless[c.Partition] {
-			p.confirmed[c.Partition] = append(p.confirmed[c.Partition], id)
-		}
-	}
-}
-
-// ready returns the partitions that have enough confirmations to be copied, in ascending order. A
-// partition must be confirmed by every live owner, by its quorum, and by the nodes in
-// p.competitors. If it has no owner, every live member must confirm it instead of the owners.
-func (p *plan) ready() []uint32 {
-	var ready []uint32
-	for part, q := range p.quorums {
-		hasQuorum := p.ownerless[part] || q.IsMetBy(ring.In(p.confirmed[part]))
-		if hasQuorum && !p.rejected[part] && len(p.competitors[part]) == 0 {
-			ready = append(ready, part)
-		}
-	}
-
-	slices.Sort(ready)
-	return ready
-}
-
-// unanimous returns the partitions that every owner has confirmed, in ascending order.
-func (p *plan) unanimous() (versions []ring.PartitionVersion) {
-	for part, q := range p.quorums {
-		if q.Owners > 0 && len(p.confirmed[part]) == q.Owners {
-			versions = append(versions, ring.PartitionVersion{
-				Partition:     part,
-				PlacementHash: p.hashes[part],
-			})
-		}
-	}
-	slices.SortFunc(versions, func(a, b ring.PartitionVersion) int { return cmp.Compare(a.Partition, b.Partition) })
-	return versions
 }

@@ -124,7 +124,11 @@ func (w *world) settledParts() (parts []int) {
 
 func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 	inPlan := func(w *world, p int, i int) bool { return slices.Contains(w.current().Placement(p).Pending, w.IDs[i]) }
-	old := func(w *world, i int) { w.views[i].set(ringtest.NewView(w.ringOf(5), settledEverywhere)) }
+	old := func(w *world, i int) {
+		w.views[i].set(ringtest.NewView(w.ringOf(5), settledEverywhere))
+		w.keepsView = w.IDs[i]
+	}
+
 	for name, tc := range map[string]struct {
 		hinder func(w *world, f *Bootstrapper)
 		// settles reports whether partition p should become in sync.
@@ -169,7 +173,7 @@ func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 				}
 
 				w.Reconnect(w.IDs...)
-				w.fail = nil
+				w.fail, w.keepsView = nil, ring.NodeID{}
 				f.opts.HasForcedRemoval = func() bool { return true }
 
 				for range 2 {

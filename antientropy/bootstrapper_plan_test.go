@@ -10,6 +10,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/replica"
 )
 
@@ -21,7 +22,7 @@ func shortView(t *testing.T, members []ring.Member, settled ...ring.NodeID) *rin
 	if err != nil {
 		t.Fatal(err)
 	}
-	return announcedView(r, 0, func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
+	return ringtest.NewViewAtEpoch(r, 0, func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
 }
 
 func threeMembers() []ring.Member {
@@ -78,6 +79,8 @@ type clearing struct {
 
 func (c *clearing) Alive(ring.NodeID) bool { return true }
 
+func (c *clearing) Refresh(context.Context, ring.NodeID) error { return nil }
+
 func (c *clearing) SetInSync(claims []ring.PartitionVersion, settled bool) ([]ring.PartitionVersion, error) {
 	if settled {
 		return nil, errors.New("set, and not cleared")
@@ -119,7 +122,7 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 			if int(c.Partition) == broken {
 				return errors.New("an owner is down")
 			}
-			if !slices.Equal(owners, v.Placement(int(c.Partition)).Owners) {
+			if len(owners) != 2 || slices.Contains(owners, self) {
 				t.Errorf("handed over to %v", owners)
 			}
 			if slices.Contains(m.cleared, c) {
@@ -134,8 +137,9 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 		},
 	}}
 
+	f.opts.Replica.SetView(v)
 	f.opts.Logger = slog.New(slog.DiscardHandler)
-	if err := f.release(t.Context(), v); err != nil {
+	if _, err := f.releaseRound(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if len(handed) != partitions-1 || len(m.cleared) != partitions-1 {
@@ -145,7 +149,7 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 
 	m.cleared = nil
 	f.opts.HandOver = nil
-	if err := f.release(t.Context(), v); err != nil || len(m.cleared) > 0 {
+	if _, err := f.releaseRound(t.Context()); err != nil || len(m.cleared) > 0 {
 		t.Fatalf("%d votes released without a handover, %v", len(m.cleared), err)
 	}
 }

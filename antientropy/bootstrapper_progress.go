@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,7 +30,8 @@ func (f *Bootstrapper) Progress() Progress { return f.tracker.progress() }
 
 // partitionProgress is the bootstrap state of one partition. It outlives a round, so that an
 // interrupted transfer can resume. Except for the atomic fields, it is used by one goroutine at a
-// time.
+// time: by the handover stage while the partition is in [bootstrapTracker.copied], and otherwise by
+// the copy stage.
 type partitionProgress struct {
 	// started is set once the round has decided whether to stream a snapshot.
 	started bool
@@ -37,6 +39,8 @@ type partitionProgress struct {
 	// holds the last key received.
 	streamed bool
 	after    object.Ref
+	// isStale is true if the local data is not a recent snapshot, and so may lack much.
+	isStale bool
 	// caughtUp is the set of owners from which this node has fetched all missing data. It is valid
 	// only while the partition's placement hash equals placementHash.
 	placementHash uint64
@@ -75,6 +79,8 @@ type bootstrapTracker struct {
 	mu    sync.Mutex
 	since time.Time
 	parts map[uint32]*partitionProgress
+	// copied lists the partitions that await their handover, in the order in which they were copied.
+	copied []int
 	// done is the number of partitions marked in sync during this bootstrap.
 	done      int
 	doneBytes int64
@@ -85,9 +91,11 @@ func (f *bootstrapTracker) setPending(pending []int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.since.IsZero() && len(pending) > 0 {
+	switch {
+	case len(pending) == 0: // The bootstrap has ended.
+		f.since, f.done, f.doneBytes = time.Time{}, 0, 0
+	case f.since.IsZero():
 		f.since = time.Now()
-		f.parts = map[uint32]*partitionProgress{}
 	}
 
 	remaining := make(map[uint32]*partitionProgress, len(pending))
@@ -97,10 +105,50 @@ func (f *bootstrapTracker) setPending(pending []int) {
 			remaining[uint32(p)] = &partitionProgress{}
 		}
 	}
+
 	f.parts = remaining
+	f.pruneCopied()
 }
 
-// get returns the progress of a partition that was passed to setPending.
+// pruneCopied removes the partitions that are no longer pending from f.copied. The caller must hold
+// mu.
+func (f *bootstrapTracker) pruneCopied() {
+	f.copied = slices.DeleteFunc(f.copied, func(p int) bool { return f.parts[uint32(p)] == nil })
+}
+
+// needsCopy reports whether a partition is pending and belongs to the copy stage.
+func (f *bootstrapTracker) needsCopy(partition uint32) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.parts[partition] != nil && !slices.Contains(f.copied, int(partition))
+}
+
+// recordCopied passes a partition to the handover stage.
+func (f *bootstrapTracker) recordCopied(partition uint32) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.copied = append(f.copied, int(partition))
+}
+
+// copyAgain returns a partition from the handover stage to the copy stage.
+func (f *bootstrapTracker) copyAgain(partition uint32) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if i := slices.Index(f.copied, int(partition)); i >= 0 {
+		f.parts[partition].isStale = true
+		f.copied = slices.Delete(f.copied, i, i+1)
+	}
+}
+
+// copiedPartitions returns the partitions that await their handover, the earliest first.
+func (f *bootstrapTracker) copiedPartitions() []int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.copied)
+}
+
+// get returns the progress of a partition, or nil if it is no longer pending.
 func (f *bootstrapTracker) get(partition uint32) *partitionProgress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -121,16 +169,7 @@ func (f *bootstrapTracker) recordInSync(versions []ring.PartitionVersion) {
 		f.doneBytes += part.size.Load()
 		delete(f.parts, c.Partition)
 	}
-}
-
-// reset clears the tracker at the end of a bootstrap.
-func (f *bootstrapTracker) reset() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.since = time.Time{}
-	f.parts = nil
-	f.done = 0
-	f.doneBytes = 0
+	f.pruneCopied()
 }
 
 func (f *bootstrapTracker) progress() Progress {

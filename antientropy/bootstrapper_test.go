@@ -77,8 +77,6 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 // could let them acknowledge writes without the node.
 func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
-		w.unannounced = true
-		w.spread()
 		if p := newPlan(w.current(), w.self(), false); len(p.quorums) > 0 {
 			t.Fatalf("%d partitions would be filled without an announcement", len(p.quorums))
 		}
@@ -128,6 +126,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 		before := w.pending()
 		old := ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
 		w.views[1].set(old)
+		w.keepsView = w.IDs[1]
 		w.fill(1)
 
 		if w.seen.calls["pull"] != 0 && w.pending() < before {
@@ -142,6 +141,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 			t.Fatal("the old ring was not refreshed")
 		}
 
+		w.keepsView = ring.NodeID{}
 		w.fill(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
@@ -287,13 +287,15 @@ func TestPlacementChangeDuringPullDefersPartition(t *testing.T) {
 
 		// After the owners have confirmed, one of them sees another placement.
 		owner := w.current().Placement(moved).Owners[2]
+		w.keepsView = owner
+
 		var once sync.Once
 		w.before = func(_ ring.NodeID, method string) {
 			if method != "pull" {
 				return
 			}
 			once.Do(func() {
-				w.views[w.index(owner)].set(announcedView(w.ringOf(4), 7, func(id ring.NodeID, p int) bool {
+				w.views[w.index(owner)].set(ringtest.NewViewAtEpoch(w.ringOf(4), 7, func(id ring.NodeID, p int) bool {
 					return id != w.self() || w.settled[p]
 				}))
 			})
@@ -306,6 +308,7 @@ func TestPlacementChangeDuringPullDefersPartition(t *testing.T) {
 				w.settled[moved], w.settled[here])
 		}
 
+		w.keepsView = ring.NodeID{}
 		w.spread()
 		for range 3 {
 			_, _ = f.round(t.Context())

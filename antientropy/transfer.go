@@ -19,9 +19,6 @@ const (
 	// roundTime is the maximum duration of a round. The next round picks up changes to the view and
 	// resumes unfinished transfers.
 	roundTime = 2 * time.Second
-	// publishInterval is the minimum time between updates of the in-sync bits. Each update is
-	// synced to disk and gossiped to all members.
-	publishInterval = time.Second
 	// streamThreshold determines how a partition is copied. If this node already has less than
 	// 1/streamThreshold of the data, it streams a full snapshot, because receiving a few objects
 	// twice is cheaper than comparing all keys.
@@ -31,40 +28,44 @@ const (
 // errRoundTimeout means that a round has run out of time.
 var errRoundTimeout = errors.New("bootstrap round ran out of time")
 
-// round is the state shared by the streams of one bootstrap round.
+// round is the state shared by the streams of one round of the copy stage or the handover stage.
 type round struct {
 	f     *Bootstrapper
 	parts []*part
 	until time.Time
+	// maxPageBytes limits the page that each stream holds.
+	maxPageBytes int
 
 	mu          sync.Mutex // guards the fields below
 	queue       *queue
 	unreachable map[ring.NodeID]bool    // owners that failed to respond in this round
-	copied      []ring.PartitionVersion // fully copied, but not yet marked in sync
+	complete    []ring.PartitionVersion // the partitions that may be marked in sync
 	more        bool
 	errs        []error
-
-	// publishMu is held while in-sync bits are published. It guards Bootstrapper.markedAt.
-	publishMu sync.Mutex
 }
 
-func newRound(f *Bootstrapper, p *plan) *round {
-	c := &round{f: f, unreachable: map[ring.NodeID]bool{}}
+func newRound(f *Bootstrapper, p *plan, maxPageBytes int) *round {
+	c := &round{f: f, maxPageBytes: maxPageBytes, unreachable: map[ring.NodeID]bool{}}
 	for _, n := range p.ready() {
 		part := &part{
-			PartitionVersion:  ring.PartitionVersion{Partition: n, PlacementHash: p.hashes[n]},
+			PartitionVersion:  p.version(n),
 			confirmed:         p.confirmed[n],
 			partitionProgress: f.tracker.get(n),
+		}
+		if part.partitionProgress == nil {
+			continue
 		}
 
 		part.setPlacement(part.PlacementHash)
 		if len(part.confirmed) == 0 { // The partition has no owner, and there is no other member.
-			c.copied = append(c.copied, part.PartitionVersion)
+			c.complete = append(c.complete, part.PartitionVersion)
 			continue
 		}
 		c.parts = append(c.parts, part)
 	}
 
+	// The partitions with the fewest live owners are the most urgent.
+	slices.SortStableFunc(c.parts, func(a, b *part) int { return len(a.confirmed) - len(b.confirmed) })
 	c.queue = newQueue(c.parts)
 	return c
 }
@@ -102,17 +103,18 @@ func (c *round) fetchSizes(ctx context.Context) {
 	}
 }
 
-// run copies partitions until all are finished or the round runs out of time. It reports whether
-// work remains.
-func (c *round) run(ctx context.Context) (more bool) {
+// run passes groups of partitions to process until all are finished or the round runs out of time.
+// It reports whether work remains.
+func (c *round) run(ctx context.Context, process func(context.Context, group)) (more bool) {
+	c.fetchSizes(ctx)
 	c.until = time.Now().Add(roundTime)
+
 	var streams sync.WaitGroup
 	for range min(c.f.opts.Streams, len(c.parts)) {
-		streams.Go(func() { c.work(ctx) })
+		streams.Go(func() { c.work(ctx, process) })
 	}
 
 	streams.Wait()
-	c.publishInSync(ctx, true)
 	return c.more
 }
 
@@ -125,17 +127,20 @@ func (c *round) err() error {
 
 // work is the main loop of a transfer goroutine. It copies groups of partitions until none remains
 // or the round runs out of time.
-func (c *round) work(ctx context.Context) {
+func (c *round) work(ctx context.Context, process func(context.Context, group)) {
+	c.f.streams.Add(1)
+	defer c.f.streams.Add(-1)
+
 	for ctx.Err() == nil {
 		g, ok := c.take()
 		if !ok {
 			return
 		}
-		c.copyGroup(ctx, g)
+
+		process(ctx, g)
 		c.mu.Lock()
 		c.queue.release(g)
 		c.mu.Unlock()
-		c.publishInSync(ctx, false)
 	}
 }
 
@@ -154,8 +159,27 @@ func (c *round) take() (group, bool) {
 // shouldStop reports whether the round has run out of time or transfers are paused.
 func (c *round) shouldStop() bool { return c.f.limiter.Paused() || !time.Now().Before(c.until) }
 
-// copyGroup copies a group of partitions, stopping early if the round runs out of time.
-func (c *round) copyGroup(ctx context.Context, g group) {
+// learnGroup copies a group of partitions from one owner, and queues them for their handover. It
+// stops early if the round runs out of time.
+func (c *round) learnGroup(ctx context.Context, g group) {
+	c.copySnapshots(ctx, g)
+
+	// Stale data is brought up to date now, because doing so would prolong the handover.
+	stale := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return !p.isStale })
+	current, err := c.catchUp(ctx, g.source, stale)
+	if err != nil {
+		c.handleFailure(ctx, g.source, nil, err)
+	}
+
+	for _, p := range g.parts {
+		if p.streamed && !p.abandoned && (!p.isStale || slices.Contains(current, p)) {
+			c.f.queueForHandover(p.Partition)
+		}
+	}
+}
+
+// copySnapshots streams the snapshots that a group of partitions still needs.
+func (c *round) copySnapshots(ctx context.Context, g group) {
 	for _, p := range g.parts {
 		if err := c.begin(p); err != nil {
 			c.abandon(p, err)
@@ -165,13 +189,24 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 	if err := c.stream(ctx, g); err != nil {
 		c.handleFailure(ctx, g.source, g.parts, err)
 	}
+}
+
+// finishGroup catches up with every confirming owner of a group of announced partitions, and adds
+// the partitions to c.complete. It stops early if the round runs out of time.
+func (c *round) finishGroup(ctx context.Context, g group) {
+	c.copySnapshots(ctx, g) // A partition without an owner has skipped the copy stage.
 
 	for _, owner := range g.owners() {
 		if c.shouldStop() {
 			c.requestNextRound()
 			break
 		}
-		if err := c.catchUp(ctx, owner, g.parts); err != nil {
+
+		current, err := c.catchUp(ctx, owner, g.parts)
+		if err == nil {
+			err = c.fetchMetadata(ctx, owner, current)
+		}
+		if err != nil {
 			c.handleFailure(ctx, owner, nil, err)
 		}
 	}
@@ -191,7 +226,7 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 
 	for _, p := range g.parts {
 		if p.complete() {
-			c.copied = append(c.copied, p.PartitionVersion)
+			c.complete = append(c.complete, p.PartitionVersion)
 		}
 	}
 }
@@ -215,6 +250,7 @@ func (c *round) begin(p *part) error {
 		}
 		p.received.Store(localBytes)
 		p.streamed = !p.hasSize.Load() || localBytes*streamThreshold >= p.size.Load()
+		p.isStale = p.streamed
 	}
 
 	p.started = true
@@ -269,40 +305,6 @@ func (c *round) isUnreachable(owner ring.NodeID) bool {
 	return c.unreachable[owner]
 }
 
-// publishInSync marks the copied partitions as in sync. Updates are limited to one per
-// publishInterval. If the previous update is too recent or still in progress, publishInSync returns
-// without publishing, unless last is true, in which case it waits.
-func (c *round) publishInSync(ctx context.Context, last bool) {
-	if last {
-		c.publishMu.Lock()
-	} else if !c.publishMu.TryLock() {
-		return // Another stream is already publishing.
-	}
-	defer c.publishMu.Unlock()
-
-	wait := publishInterval - time.Since(c.f.markedAt)
-	c.mu.Lock()
-	bootstrapped := c.copied
-	if wait <= 0 || last {
-		c.copied = nil
-	}
-	c.mu.Unlock()
-
-	if len(bootstrapped) == 0 || wait > 0 && !last {
-		return
-	}
-	if wait > 0 && sleep.For(ctx, wait) != nil {
-		return
-	}
-
-	c.f.markedAt = time.Now()
-	if err := c.f.markInSync(bootstrapped); err != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.errs = append(c.errs, err)
-	}
-}
-
 // session returns a session with an owner.
 func (c *round) session(owner ring.NodeID) *session {
 	return &session{
@@ -326,7 +328,8 @@ func (c *round) throttle(ctx context.Context, bytes int, worked time.Duration) e
 
 // pauseAfterWork sleeps in proportion to the time worked.
 func (c *round) pauseAfterWork(ctx context.Context, worked time.Duration) error {
-	return sleep.For(ctx, transferPause(worked, c.f.opts.Pressure(), c.f.opts.Streams))
+	streams := max(c.f.opts.Streams, int(c.f.streams.Load()))
+	return sleep.For(ctx, transferPause(worked, c.f.opts.Pressure(), streams))
 }
 
 // requestNextRound makes another round start immediately after this one.

@@ -58,7 +58,7 @@ func (s *sim) put(key int) {
 
 	acks := 1
 	var sends sync.WaitGroup
-	for _, id := range pl.Replicas() {
+	for _, id := range pl.Writers() {
 		if id == coordinator.id || s.intN(4) == 0 { // The message is lost.
 			continue
 		}
@@ -130,7 +130,7 @@ func (s *sim) write(stop <-chan struct{}) {
 // acknowledged before it joined, and every read quorum of the new owners must see every
 // acknowledged write.
 func (s *sim) check(p int) {
-	view := announcedView(s.w.ringOf(4), 0, func(id ring.NodeID, part int) bool {
+	view := ringtest.NewViewAtEpoch(s.w.ringOf(4), 0, func(id ring.NodeID, part int) bool {
 		s.w.mu.Lock()
 		defer s.w.mu.Unlock()
 		return id != s.w.self() || part == p || s.w.settled[part]

@@ -72,7 +72,7 @@ func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page
 	req := PullRequest{
 		Partitions: make([]ring.PartitionVersion, len(run)),
 		After:      run[0].after,
-		MaxBytes:   uint32(pageBytes(c.f.limiter, int(c.f.opts.PageBytes))),
+		MaxBytes:   uint32(pageBytes(c.f.limiter, c.maxPageBytes)),
 	}
 
 	for i, p := range run {
@@ -152,13 +152,14 @@ func advance(page PullPage, run []*part) {
 }
 
 // catchUp compares the given partitions with an owner's replicas and fetches the objects that are
-// missing locally. It skips partitions whose placement that owner has not confirmed.
-func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) error {
+// missing locally. It skips partitions whose placement that owner has not confirmed, and returns
+// the partitions that it has finished.
+func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (current []*part, _ error) {
 	open := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
 		return p.abandoned || !p.streamed || p.caughtUp[owner] || !slices.Contains(p.confirmed, owner)
 	})
 	if len(open) == 0 || c.isUnreachable(owner) {
-		return nil
+		return nil, nil
 	}
 
 	versions := make([]ring.PartitionVersion, len(open))
@@ -169,10 +170,9 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 	s := c.session(owner)
 	same, err := s.equal(ctx, versions)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	var equal []*part
 	for _, p := range open {
 		err := error(nil)
 		if !same[p.Partition] {
@@ -181,17 +181,17 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 
 		switch {
 		case err == nil:
-			equal = append(equal, p)
+			current = append(current, p)
 		case errors.Is(err, errRoundTimeout):
 			c.requestNextRound()
 		case errors.Is(err, errPeer) || ctx.Err() != nil:
-			return err
+			return nil, err
 		default:
 			c.abandon(p, err)
 		}
 	}
 
-	return c.fetchMetadata(ctx, owner, equal)
+	return current, nil
 }
 
 // fetchMetadata copies the partitions' metadata from an owner, and then marks the partitions as
@@ -262,7 +262,7 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 // fetch fetches objects and waits until they are durable locally.
 func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
 	for len(refs) > 0 {
-		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.limiter, int(c.f.opts.PageBytes)))
+		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.limiter, c.maxPageBytes))
 		if err != nil {
 			return err
 		}

@@ -16,7 +16,6 @@ import (
 	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
 	"starling/ring"
-	"starling/ring/ringtest"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -56,10 +55,15 @@ type world struct {
 	settled map[int]bool // the in-sync bits of the bootstrapping node
 	epoch   uint64
 	refresh int
+	// keepsView is a node whose view Refresh does not update.
+	keepsView ring.NodeID
 	// unsettled means that the other nodes are in sync for no partition.
 	unsettled bool
-	// unannounced means that no node has announced the partitions that it is bootstrapping.
-	unannounced bool
+	// neverReleases means that the other nodes stay in sync for every partition.
+	neverReleases bool
+	// announced is the announcement of the bootstrapping node, and announcements counts its growths.
+	announced     state.Bits
+	announcements uint64
 	// fail, if set, makes individual requests fail.
 	fail func(to ring.NodeID, method string) error
 	// forge modifies a page of objects, and forgeKeys a page of keys. before is called without mu
@@ -132,46 +136,46 @@ func (w *world) ringOf(n int) *ring.Ring {
 	return w.rings[n]
 }
 
-// current returns the view with the current in-sync bits. All nodes but the last are in sync for
-// every partition.
+// current returns the view with the current in-sync bits. An outgoing node releases a partition as
+// soon as the last node is in sync.
 func (w *world) current() *ring.View {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	makeView := announcedView
-	if w.unannounced {
-		makeView = ringtest.NewViewAtEpoch
-	}
-
-	return makeView(w.ringOf(len(w.IDs)), w.epoch, func(id ring.NodeID, p int) bool {
+	return ring.NextView(nil, w.ringOf(len(w.IDs)), w.epoch, func(id ring.NodeID) (held ring.MemberPartitions) {
 		if id == w.self() {
-			return w.settled[p]
+			held.Bootstrapping, held.Announcement = w.announced, w.announcements
 		}
-		return !w.unsettled
+
+		for p := range partitions {
+			if id == w.self() && w.settled[p] || id != w.self() && w.isHeldByOther(id, p) {
+				held.InSync = state.Bits(held.InSync).With(p)
+			}
+		}
+		return held
 	})
 }
 
-// announcedView is like [ringtest.NewViewAtEpoch], but every target has announced the partitions
-// that it has to bootstrap.
-func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bool) *ring.View {
-	v := ringtest.NewViewAtEpoch(r, epoch, settled)
-	return ring.NextView(v, r, epoch, func(id ring.NodeID) ring.MemberPartitions {
-		var held state.Bits
-		for p := range r.Config().Partitions {
-			if settled(id, p) {
-				held = held.With(p)
-			}
-		}
-		return ring.MemberPartitions{InSync: held, Bootstrapping: state.Bits{}.With(v.PartitionsToBootstrap(id)...)}
-	})
+// isHeldByOther reports whether a node other than the last is in sync for a partition. The caller
+// must hold mu.
+func (w *world) isHeldByOther(id ring.NodeID, p int) bool {
+	nodes := len(w.IDs) - 1
+	if w.settled[p] {
+		nodes++
+	}
+	return !w.unsettled && (w.neverReleases || slices.Contains(w.ringOf(nodes).Targets(p), id))
 }
 
 // AnnounceBootstrap installs the announcement at the bootstrapping node. The others learn of it by
 // Refresh.
-func (w *world) AnnounceBootstrap() error {
+func (w *world) AnnounceBootstrap(parts []int) error {
 	w.mu.Lock()
-	w.unannounced = false
+	if slices.ContainsFunc(parts, func(p int) bool { return !w.announced.Get(p) }) {
+		w.announcements++
+	}
+	w.announced = state.Bits{}.With(parts...)
 	w.mu.Unlock()
+
 	w.newcomer().view.set(w.current())
 	return nil
 }
@@ -293,7 +297,13 @@ func (w *world) count(do func(*worldSeen)) {
 func (w *world) Refresh(_ context.Context, id ring.NodeID) error {
 	w.mu.Lock()
 	w.refresh++
+	isStuck := id == w.keepsView
 	w.mu.Unlock()
+
+	if isStuck {
+		return nil
+	}
+
 	v := w.current()
 	w.views[w.index(id)].set(v)
 	w.views[len(w.views)-1].set(v)
@@ -319,6 +329,7 @@ func (w *world) SetInSync(claims []ring.PartitionVersion, settled bool) (done []
 	for _, p := range parts {
 		w.settled[p] = settled
 	}
+	w.announced = w.announced.Without(parts...)
 
 	w.seen.settles = append(w.seen.settles, time.Now())
 	lag := w.lag
@@ -363,6 +374,23 @@ func (w *world) bootstrapper(change ...func(*BootstrapperOptions)) *Bootstrapper
 		w.t.Fatal(err)
 	}
 	return f
+}
+
+// round runs the stages in sequence, and repeats the handover stage while it finishes partitions.
+func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
+	run := func(s stage) {
+		stageHasMore, stageErr := s(ctx)
+		more, err = more || stageHasMore, errors.Join(err, stageErr)
+	}
+
+	run(f.releaseRound)
+	run(f.copyRound)
+	for before := -1; before != len(f.pending()); {
+		before = len(f.pending())
+		run(f.handoverRound)
+	}
+
+	return more, err
 }
 
 // fill runs at most n rounds, as Run would.

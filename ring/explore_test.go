@@ -1,6 +1,7 @@
 package ring
 
 import (
+	"math/bits"
 	"slices"
 	"testing"
 )
@@ -24,6 +25,9 @@ type explorer struct {
 	outOfTurn, unheard, keepsToItself bool
 	// settlesUnannounced lets a node become in sync without having announced its bootstrap.
 	settlesUnannounced bool
+	// mergesSingleRecords lets a node learn of a release without the rest of the map that had it.
+	// The other facts always spread singly, because no rule depends on their order.
+	mergesSingleRecords bool
 }
 
 // fact is a change of one node's record.
@@ -35,10 +39,11 @@ type fact struct {
 type factKind int
 
 const (
-	// A node publishes the first five kinds itself, and each of them implies the earlier ones.
+	// A node publishes the first six kinds itself, and each of them implies the earlier ones.
 	losesLog factKind = iota
 	joins
 	announces // if a case does not list this fact, the node announces as it joins
+	withdraws // a case lists either this fact or the next for a node
 	settles
 	clears
 	// Any node may publish these kinds. A removed node never responds again.
@@ -55,10 +60,15 @@ type outlook struct {
 	stamp                     uint64
 
 	// Bit s of these fields is set if the set of nodes s is a quorum for the purpose.
-	writes, bootstraps, reads, repairs uint32
+	writes, bootstraps, releases, reads, repairs uint32
 }
 
-func (o outlook) writers() uint8 { return o.owners | o.pending | o.outgoing }
+func (o outlook) replicas() uint8 { return o.owners | o.pending | o.outgoing }
+
+// announced returns the pending nodes that are not learners.
+func (o outlook) announced() uint8 { return o.pending & o.filling }
+
+func (o outlook) writers() uint8 { return o.owners | o.announced() | o.outgoing }
 
 // readPurposes returns the quorums that must find every acknowledged write, unless they are in
 // doubt.
@@ -81,12 +91,13 @@ func setsThatMeet(q Quorum, bit map[NodeID]uint8) (sets uint32) {
 
 // scene is one state of the world.
 type scene struct {
-	known   [maxNodes]uint8 // the facts that each node has learned
-	ways    [maxNodes]way
-	holders uint8 // the nodes that have the write
-	dead    uint8 // the nodes that have been removed
-	write   operation
-	read    operation
+	known          [maxNodes]uint8 // the facts that each node has learned
+	knownAtRelease [maxNodes]uint8 // the facts that each node had learned when it cleared its bit
+	ways           [maxNodes]way
+	holders        uint8 // the nodes that have the write
+	dead           uint8 // the nodes that have been removed
+	write          operation
+	read           operation
 }
 
 // way is a node's progress towards changing its in-sync bit under its current placement hash.
@@ -120,7 +131,7 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 		switch {
 		case f.kind == joins && !known:
 			away |= node
-		case f.kind == announces && !known:
+		case f.kind == announces && !known, f.kind == withdraws && known:
 			idle |= node
 		case f.kind == settles && known:
 			settled, idle, behind = settled|node, idle|node, behind&^node
@@ -153,6 +164,7 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 	pl := v.Placement(0)
 	o := outlook{filling: ^idle, short: v.IsUnderReplicated(0), stamp: pl.Hash}
 	o.writes, o.bootstraps = setsThatMeet(pl.MajorityWrite(), node), setsThatMeet(v.BootstrapQuorum(pl), node)
+	o.releases = setsThatMeet(v.ReleaseQuorum(pl), node)
 	o.repairs = setsThatMeet(v.RepairQuorum(pl), node)
 	for _, q := range readPurposes(v) {
 		o.reads |= setsThatMeet(q, node)
@@ -210,7 +222,7 @@ func (e *explorer) repairMisses(s *scene, damaged int) bool {
 		}
 	}
 
-	return o.writers()>>damaged&1 != 0 && o.repairs>>(peers&^s.holders&^s.dead)&1 != 0
+	return o.replicas()>>damaged&1 != 0 && o.repairs>>(peers&^s.holders&^s.dead)&1 != 0
 }
 
 func (e *explorer) add(s scene) {
@@ -230,7 +242,7 @@ func (e *explorer) hear(s scene, node int) {
 	}
 
 	for i, f := range e.facts {
-		comesUp := f.kind >= drains || f.kind <= announces && f.node == node
+		comesUp := f.kind >= drains || f.kind <= withdraws && f.node == node
 		if s.known[node]>>i&1 == 0 && (comesUp || spread>>i&1 != 0) {
 			e.add(e.learn(s, node, i))
 		}
@@ -247,6 +259,10 @@ func (e *explorer) learn(s scene, node, at int) scene {
 		s.dead |= 1 << news.node
 	case news == fact{losesLog, node}:
 		s.holders &^= 1 << node
+	case news == fact{clears, node}:
+		s.knownAtRelease[node] = s.known[node]
+	case news.kind == clears && !e.mergesSingleRecords:
+		s.known[node] |= s.knownAtRelease[news.node]
 	}
 
 	for i, f := range e.facts {
@@ -283,8 +299,9 @@ func (e *explorer) change(s scene, node int) {
 		case !my.copied:
 			e.add(e.copied(s, node, kind))
 		default:
-			if my.listed && o.short && !e.keepsToItself {
-				s.holders |= o.owners // The owners have received the listed data.
+			mustPush := Config{Replicas: e.replicas}.MustPushBeforeRelease(bits.OnesCount8(my.confirmed))
+			if my.listed && mustPush && !e.keepsToItself {
+				s.holders |= my.confirmed // The owners have received the listed data.
 			}
 			e.add(e.learn(s, node, at))
 		}
@@ -297,7 +314,7 @@ func (e *explorer) confirm(s scene, node int, kind factKind) {
 	for other := range e.nodes {
 		asked := o.owners
 		if kind == settles && o.short && !e.unheard {
-			asked |= o.pending &^ (1 << node)
+			asked |= o.announced() &^ (1 << node)
 		}
 		if !s.ways[node].copied && asked&^s.dead>>other&1 != 0 && e.of(&s, other).stamp == o.stamp {
 			more := s
@@ -313,9 +330,9 @@ func (e *explorer) confirmed(o outlook, my way, kind factKind, me uint8) bool {
 	case o.owners == 0:
 		return false
 	case kind == clears:
-		return my.confirmed == o.owners
+		return o.releases>>my.confirmed&1 != 0
 	case o.short && !e.unheard:
-		return hasQuorum && my.confirmed&o.pending == o.pending&^me
+		return hasQuorum && my.confirmed&o.announced() == o.announced()&^me
 	default:
 		return hasQuorum
 	}
@@ -455,11 +472,7 @@ func TestOverlappingJoins(t *testing.T) {
 	// the third owner.
 	const second, first, owners = 0, 3, 0b10110
 
-	members := equals(1, 5)
-	for i, id := range slices.Collect(mustNew(t, Config{1, 3}, equals(1, 5)).Order(0)) {
-		members[i].ID = id
-	}
-
+	members := inOrderOfPreference(t, 5)
 	facts := []fact{{joins, first}, {announces, first}, {settles, first}, {joins, second}}
 	if e := newExplorer(t, 3, members, owners, facts...); e.misses() {
 		t.Error("a read misses a write")
@@ -469,5 +482,93 @@ func TestOverlappingJoins(t *testing.T) {
 	e.settlesUnannounced = true
 	if !e.misses() {
 		t.Error("no read misses a write although a node may settle without an announcement")
+	}
+}
+
+// inOrderOfPreference returns n members in the order of their preference list.
+func inOrderOfPreference(t *testing.T, n int) []Member {
+	members := equals(1, n)
+	for i, id := range slices.Collect(mustNew(t, Config{1, 3}, equals(1, n)).Order(0)) {
+		members[i].ID = id
+	}
+	return members
+}
+
+// No quorum misses a write although learners do not vote, two owners need no third vote, and a
+// release may omit one owner. A read does miss a write if one of those rules is relaxed further.
+// The nodes of each case are numbered in order of preference.
+func TestHandoversKeepQuorumsOverlapping(t *testing.T) {
+	// jointQuorum lets nodes 1 and 2 acknowledge alone. They are a majority both of the old and of
+	// the new owners.
+	jointQuorum := func(e *explorer) {
+		for i := range e.views {
+			e.views[i].writes |= 1 << 0b0110
+		}
+	}
+
+	// waiverWithoutOwners lets an owner and a pending node acknowledge without the second owner.
+	waiverWithoutOwners := func(e *explorer) {
+		for i := range e.views {
+			e.views[i].writes |= 1 << 0b0101
+		}
+	}
+
+	for name, c := range map[string]struct {
+		replicas, nodes int
+		settled         uint8
+		facts           []fact
+		// mistake, unless it is nil, must make a read miss the write.
+		mistake func(*explorer)
+	}{
+		"an owner leaves during a join": {
+			3, 4, 0b1110, []fact{{announces, 0}, {settles, 0}, {clears, 3}, {drains, 2}}, jointQuorum,
+		},
+		"an owner is removed during a join": {
+			3, 4, 0b1110, []fact{{announces, 0}, {settles, 0}, {clears, 3}, {isRemoved, 2}},
+			func(e *explorer) { e.mergesSingleRecords = true },
+		},
+		"one learner withdraws while another finishes": {
+			3, 5, 0b11100, []fact{{announces, 0}, {withdraws, 0}, {announces, 1}, {settles, 1}}, nil,
+		},
+		"an owner is replaced": {
+			3, 4, 0b0111, []fact{{isRemoved, 2}, {announces, 3}, {settles, 3}}, nil,
+		},
+		"a third node withdraws": {
+			3, 3, 0b011, []fact{{announces, 2}, {withdraws, 2}, {drains, 2}}, waiverWithoutOwners,
+		},
+		"a third node finishes while an owner leaves": {
+			3, 3, 0b011, []fact{{announces, 2}, {settles, 2}, {drains, 1}, {clears, 1}}, nil,
+		},
+		"two learners join one owner": {
+			3, 3, 0b100, []fact{{announces, 0}, {settles, 0}, {announces, 1}, {settles, 1}},
+			func(e *explorer) { e.unheard = true },
+		},
+		"two learners join two of four owners": {
+			4, 4, 0b1100, []fact{{announces, 0}, {settles, 0}, {announces, 1}, {settles, 1}}, nil,
+		},
+		"a fifth owner joins": {5, 5, 0b01111, []fact{{announces, 4}, {settles, 4}}, nil},
+		"an owner relearns after a lost log while another leaves": {
+			3, 3, 0b111, []fact{{losesLog, 2}, {announces, 2}, {settles, 2}, {drains, 1}, {clears, 1}}, nil,
+		},
+		"two nodes release without each other, and an owner is removed": {
+			3, 4, 0b1111, []fact{{drains, 2}, {clears, 2}, {clears, 3}, {isRemoved, 1}},
+			func(e *explorer) { e.keepsToItself = true },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			members := inOrderOfPreference(t, c.nodes)
+			if e := newExplorer(t, c.replicas, members, c.settled, c.facts...); e.misses() {
+				t.Error("a read misses a write")
+			}
+			if c.mistake == nil {
+				return
+			}
+
+			e := newExplorer(t, c.replicas, members, c.settled, c.facts...)
+			c.mistake(e)
+			if !e.misses() {
+				t.Error("no read misses a write despite the mistake")
+			}
+		})
 	}
 }

@@ -160,7 +160,7 @@ func (p Placement) WriteQuorum(d Demand) Quorum {
 // votes from owners, is never lowered.
 func (p Placement) SloppyWriteQuorum(d Demand, isUp func(NodeID) bool) Quorum {
 	q := p.WriteQuorum(d)
-	if !p.IsInHandover() || q.Owners == 0 || d.Size == All || d.Owners > 0 || q.IsMetBy(isUp) {
+	if !p.IsInHandover() || d.Size == All || d.Owners > 0 || q.IsMetBy(isUp) {
 		return q
 	}
 
@@ -180,6 +180,9 @@ func (p Placement) MajorityWrite() Quorum { return p.WriteQuorum(Demand{Size: Ma
 func (p Placement) WriteBackQuorum(read Quorum) Quorum {
 	q := p.MajorityWrite()
 	q.Needed = len(q.Voters) - (len(read.Voters) - read.Needed)
+	if read.IsRaised {
+		q.WaiverOwners = 0
+	}
 	return q
 }
 
@@ -233,6 +236,20 @@ func (v *View) SettleQuorum(pl Placement) Quorum { return v.afterLogLoss(pl, pl.
 
 // BootstrapQuorum returns the owners that must confirm a pending node, and supply their data to it.
 func (v *View) BootstrapQuorum(pl Placement) Quorum { return v.afterLogLoss(pl, pl.OwnerMajority()) }
+
+// ReleaseQuorum returns the owners that must confirm before an outgoing node clears its in-sync
+// bit. One of N owners may be missing, if the others are a majority.
+func (v *View) ReleaseQuorum(pl Placement) Quorum {
+	q := Demand{Size: All}.among(pl.Owners)
+	if !pl.isUnderReplicated && v.ring.cfg.KeepsMajority(q.Needed-1) {
+		q.Needed--
+	}
+	return q
+}
+
+// MustPushBeforeRelease reports whether an outgoing node must send its data to the owners that have
+// confirmed its release, given their number. It must if they may be left as fewer than N owners.
+func (c Config) MustPushBeforeRelease(confirmed int) bool { return confirmed < c.Replicas }
 
 // RepairQuorum returns the replicas that can confirm the repair of a damaged key. The damaged
 // replica cannot vote, so the quorum has the smallest size that intersects every majority.

@@ -161,7 +161,7 @@ func eachSmallView(t *testing.T, check func(*View)) {
 
 	for replicas := 1; replicas <= modelNodes; replicas++ {
 		r := *mustNew(t, Config{1, replicas}, equals(1, modelNodes))
-		seen := map[[5]int]bool{}
+		seen := map[[6]int]bool{}
 
 		for code := range (replicas + 1) << (2 * modelNodes) {
 			r.width = code >> (2 * modelNodes)
@@ -170,7 +170,7 @@ func eachSmallView(t *testing.T, check func(*View)) {
 			})
 
 			pl := v.Placement(0)
-			shape := [5]int{r.width, len(pl.Owners), len(pl.Pending), len(pl.Outgoing), v.countBehind(0)}
+			shape := [6]int{r.width, len(pl.Owners), len(pl.Pending), len(pl.Learners), len(pl.Outgoing), v.countBehind(0)}
 			if seen[shape] {
 				continue
 			}
@@ -219,10 +219,18 @@ func checkArithmetic(t *testing.T, v *View, has func(NodeID) bool) {
 		}
 	}
 
-	owners, extra := len(pl.Owners), len(pl.Pending)+len(pl.Outgoing)
-	ownerVotes, writerVotes := count(pl.Owners), count(pl.Replicas())
+	owners, extra := len(pl.Owners), len(pl.Pending)-len(pl.Learners)+len(pl.Outgoing)
+	ownerVotes, writerVotes := count(pl.Owners), count(pl.Replicas())-count(pl.Learners)
 	isShort, hasLostOwners := owners < n, len(v.inDoubt) > 0
 	survivesLoss := func(ids []NodeID) bool { return loss != MinorityLost || count(ids) == len(ids) }
+
+	// meetsWrite reports whether the set is enough for a write that needs w(m) votes of m owners.
+	meetsWrite := func(w func(m int) int) bool {
+		if isShort && extra > 0 {
+			return ownerVotes >= w(owners) && writerVotes >= w(owners+1)+extra-1
+		}
+		return writerVotes >= w(owners)+extra
+	}
 
 	readers := pl.Owners
 	if len(pl.Outgoing) > 0 && owners%2 == 1 && owners < n-1 {
@@ -232,8 +240,15 @@ func checkArithmetic(t *testing.T, v *View, has func(NodeID) bool) {
 	for _, size := range []Size{1, 2, 3, Majority, All} {
 		for primary := range 3 {
 			d := Demand{Size: size, Owners: primary}
-			check("write", pl.WriteQuorum(d),
-				writerVotes >= max(size.of(owners), primary)+extra && ownerVotes >= primary, false)
+			w := func(m int) int { return max(size.of(m), primary) }
+			isEnough := meetsWrite(w) && ownerVotes >= primary
+			check("write", pl.WriteQuorum(d), isEnough, false)
+			check("sloppy write with all nodes up", pl.SloppyWriteQuorum(d, pl.IsReplica), isEnough, false)
+
+			mayBeLowered := size != All && primary == 0 && w(owners) <= owners
+			check("sloppy write with the others down", pl.SloppyWriteQuorum(d, has),
+				isEnough || mayBeLowered && writerVotes >= w(owners), false)
+
 			check("strict read", v.ReadQuorum(pl, d),
 				count(readers) >= max(size.of(len(readers)), primary) && survivesLoss(readers), loss == MajorityLost)
 
@@ -243,9 +258,10 @@ func checkArithmetic(t *testing.T, v *View, has func(NodeID) bool) {
 		}
 	}
 
-	hasMajority, canWrite := 2*ownerVotes > owners, 2*(writerVotes-extra) > owners
+	hasMajority, canWrite := 2*ownerVotes > owners, meetsWrite(Majority.of)
 	check("fence", pl.OwnerMajority(), hasMajority, false)
 	check("bootstrap", v.BootstrapQuorum(pl), hasMajority && survivesLoss(pl.Owners), loss == MajorityLost)
+	check("release", v.ReleaseQuorum(pl), hasMajority && ownerVotes >= min(owners, n-1), false)
 	check("register", v.ConsensusQuorum(pl), canWrite, hasLostOwners || loss != QuorumIntact)
 	check("ballot", v.SettleQuorum(pl), canWrite && survivesLoss(pl.Writers()), loss == MajorityLost)
 	check("write-back", pl.WriteBackQuorum(v.ReadQuorum(pl, Demand{Size: Majority})),
@@ -260,7 +276,7 @@ func checkArithmetic(t *testing.T, v *View, has func(NodeID) bool) {
 	formerOwners := max(1, min(len(inSync)+v.countBehind(0), n), v.ring.width)
 	check("repair", v.RepairQuorum(pl), 2*count(inSync) >= formerOwners, isShort && v.hasLostData)
 
-	isAtRest := !isShort || extra == 0 && !v.hasLostData && v.countBehind(0) == 0
+	isAtRest := !isShort || !pl.IsMoving() && !v.hasLostData && v.countBehind(0) == 0
 	check("backup", v.BackupQuorum(pl), 2*ownerVotes >= max(1, owners) && (isAtRest || 2*count(inSync) > len(readers)),
 		hasLostOwners || loss == MajorityLost)
 }

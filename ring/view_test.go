@@ -43,9 +43,12 @@ func TestPlacementLists(t *testing.T) {
 					continue
 				case settled(id, p):
 					outgoing = append(outgoing, id)
+					continue
 				case slices.Contains(r.Targets(p), id):
 					pending = append(pending, id)
-					continue
+					if voters == 0 { // Otherwise the node is a learner.
+						continue
+					}
 				}
 				fallbacks = append(fallbacks, id)
 			}
@@ -140,7 +143,8 @@ func TestCanMarkInSync(t *testing.T) {
 
 			for _, m := range v.Ring().Members() {
 				at := slices.Index(pl.Pending, m.ID)
-				if want := at == 0 || at > 0 && !v.IsUnderReplicated(p); v.CanMarkInSync(m.ID, p) != want {
+				// No node has made an announcement, so the order matters only without an owner.
+				if want := at == 0 || at > 0 && len(pl.Owners) > 0; v.CanMarkInSync(m.ID, p) != want {
 					t.Errorf("partition %d: turn of %v is %v in %+v", p, m.ID, !want, pl)
 				}
 			}

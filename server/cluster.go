@@ -667,11 +667,12 @@ func (m members) Refresh(ctx context.Context, id ring.NodeID) error {
 }
 
 // AnnounceBootstrap implements [antientropy.Membership].
-func (m members) AnnounceBootstrap() error {
+func (m members) AnnounceBootstrap(partitions []int) error {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
 	v := m.n.local.View()
-	if err := m.n.gossip.Load().Update(func(self *state.Member) { self.AnnounceBootstrap(v) }); err != nil {
+	announce := func(self *state.Member) { self.AnnounceBootstrap(v, partitions) }
+	if err := m.n.gossip.Load().Update(announce); err != nil {
 		return err
 	}
 	return m.n.applyLocked()

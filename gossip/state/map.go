@@ -90,7 +90,7 @@ type Member struct {
 	Version uint64
 	// InSync is the set of partitions that the member holds completely.
 	InSync Bits
-	// Bootstrapping is the set of partitions that the member has announced it is copying, and
+	// Bootstrapping is the set of partitions whose final handover the member has announced, and
 	// BootstrapVersion identifies that announcement. See [Member.AnnounceBootstrap].
 	Bootstrapping    Bits
 	BootstrapVersion uint64
@@ -338,12 +338,14 @@ func (m Map) LayoutHash() uint64 {
 	return layout.Hash()
 }
 
-// AnnounceBootstrap sets Bootstrapping to the partitions that the member must bootstrap under view
-// v, which withdraws any partition for which it is no longer a target. A member may call it only
-// while changing its own record. "Why read and write quorums overlap" in package ring explains why
-// a member must announce a partition before marking it in sync.
-func (r *Member) AnnounceBootstrap(v *ring.View) {
-	partitions := v.PartitionsToBootstrap(r.ID)
+// AnnounceBootstrap sets Bootstrapping to those of the chosen partitions that the member must
+// bootstrap under view v, which withdraws all others. A member may call it only while changing its
+// own record. "Why read and write quorums overlap" in package ring explains why a member must
+// announce a partition before marking it in sync.
+func (r *Member) AnnounceBootstrap(v *ring.View, chosen []int) {
+	isChosen := Bits{}.With(chosen...)
+	partitions := slices.DeleteFunc(v.PartitionsToBootstrap(r.ID), func(p int) bool { return !isChosen.Get(p) })
+
 	if slices.ContainsFunc(partitions, func(p int) bool { return !r.Bootstrapping.Get(p) }) {
 		r.BootstrapVersion = r.Version + 1
 	}

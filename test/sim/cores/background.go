@@ -43,9 +43,12 @@ func (n *node) memberIDs() (ids []ring.NodeID) {
 	return ids
 }
 
+// announceBootstrap announces and withdraws partitions at random, because safety must not depend on
+// the choice of [ring.View.NextHandovers].
 func (n *node) announceBootstrap() {
-	if self, _ := n.cluster.Member(n.id); !slices.Equal(self.Bootstrapping.List(), n.view.PartitionsToBootstrap(n.id)) {
-		n.change(n.id, func(r *state.Member) { r.AnnounceBootstrap(n.view) })
+	chosen := slices.DeleteFunc(n.view.PartitionsToBootstrap(n.id), func(int) bool { return n.w.oneIn(4) })
+	if self, _ := n.cluster.Member(n.id); !slices.Equal(self.Bootstrapping.List(), chosen) {
+		n.change(n.id, func(r *state.Member) { r.AnnounceBootstrap(n.view, chosen) })
 	}
 }
 
@@ -60,7 +63,7 @@ func (n *node) deliverHints() {
 		sent := h.row
 		to := []ring.NodeID{h.target}
 		if !pl.IsReplica(h.target) {
-			to = pl.Replicas()
+			to = pl.Writers()
 		}
 
 		fanOut(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) },
@@ -78,7 +81,7 @@ func (n *node) deliverHints() {
 // "Requirements" in package ring.
 func (n *node) maintainPartition(pl ring.Placement, done func(bool)) {
 	switch p := pl.Partition; {
-	case n.owns(p) && n.w.oneIn(partitions):
+	case n.owns(p) && n.w.oneIn(partitions), pl.IsLearner(n.id):
 		n.pull(pl.Owners[n.w.rng.IntN(len(pl.Owners))], pl, done)
 	case n.view.CanMarkInSync(n.id, p) && n.view.IsBootstrapping(n.id, p):
 		n.bootstrap(pl, done)
@@ -86,7 +89,7 @@ func (n *node) maintainPartition(pl ring.Placement, done func(bool)) {
 		n.release(pl, done)
 	case !pl.IsReplica(n.id) && !pl.IsMoving() && len(n.partitionEntries(p)) > 0:
 		view := n.view
-		n.handOver(pl, func(ok bool) {
+		n.handOver(pl, pl.Owners, func(ok bool) {
 			if ok && n.view == view {
 				n.drop(p)
 			}
@@ -117,12 +120,7 @@ func (n *node) confirm(ids []ring.NodeID, pl ring.Placement, done func(bool)) {
 }
 
 func (n *node) bootstrap(pl ring.Placement, done func(bool)) {
-	var otherPending []ring.NodeID
-	if n.view.IsUnderReplicated(pl.Partition) {
-		otherPending = pl.Pending
-	}
-
-	n.confirm(otherPending, pl, func(ok bool) {
+	n.confirm(pl.Competitors(n.id), pl, func(ok bool) {
 		fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) { n.pull(id, pl, done) }, func(pulled int) {
 			if ok && pulled >= n.view.BootstrapQuorum(pl).Needed && n.usesPlacement(pl) {
 				n.w.Notef("%v marks partition %d in sync", n, pl.Partition)
@@ -142,9 +140,18 @@ func (n *node) release(pl ring.Placement, done func(bool)) {
 		done(ok)
 	}
 
-	n.confirm(pl.Owners, pl, func(ok bool) {
-		if ok && n.view.IsUnderReplicated(pl.Partition) {
-			n.handOver(pl, finish)
+	var confirmed []ring.NodeID
+	fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) {
+		n.fetch(id, pl, func(_ []entry, ok bool) {
+			if ok {
+				confirmed = append(confirmed, id)
+			}
+			done(ok)
+		})
+	}, func(int) {
+		ok := n.view.ReleaseQuorum(pl).IsMetBy(ring.In(confirmed))
+		if ok && n.view.Ring().Config().MustPushBeforeRelease(len(confirmed)) {
+			n.handOver(pl, confirmed, finish)
 		} else {
 			finish(ok)
 		}
@@ -158,8 +165,8 @@ func (n *node) clearInSync(p int) {
 
 // handOver sends each owner the objects that it is missing. It reads the local replica after the
 // owner's replica, because otherwise it could resurrect a purged key.
-func (n *node) handOver(pl ring.Placement, done func(bool)) {
-	fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) {
+func (n *node) handOver(pl ring.Placement, owners []ring.NodeID, done func(bool)) {
+	fanOut(owners, func(id ring.NodeID, done func(bool)) {
 		n.fetch(id, pl, func(remote []entry, ok bool) {
 			if !ok {
 				done(false)
@@ -173,7 +180,7 @@ func (n *node) handOver(pl ring.Placement, done func(bool)) {
 			})
 			n.push(id, id, pl, missing, done)
 		})
-	}, func(given int) { done(given == len(pl.Owners)) })
+	}, func(given int) { done(given == len(owners)) })
 }
 
 // finishLeaving removes a leaving node once it holds no data, and notifies one of the remaining

@@ -1,0 +1,132 @@
+package antientropy
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"starling/internal/waittest"
+	"starling/ring"
+)
+
+// inHandover returns the partitions whose quorums are raised.
+func (w *world) inHandover() (parts []int) {
+	v := w.current()
+	for p := range partitions {
+		if v.Placement(p).IsInHandover() {
+			parts = append(parts, p)
+		}
+	}
+	return parts
+}
+
+// A node announces a partition only once it has the data, even if it skips the snapshot, and keeps
+// to the limit on handovers.
+func TestOnlyCopiedPartitionsAreAnnounced(t *testing.T) {
+	for name, hasHalf := range map[string]bool{"by snapshot": false, "by key": true} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 4, func(t *testing.T, w *world) {
+				refs, _ := w.load(300, 500)
+				for i := 0; hasHalf && i < len(refs); i += 2 {
+					w.newcomer().MustMerge(refs[i], w.owners(refs[i].Partition)[0].MustGet(refs[i]))
+				}
+
+				w.before = func(_ ring.NodeID, method string) {
+					if method != "confirm" {
+						return
+					}
+					if parts := w.inHandover(); len(parts) > 1 || len(parts) == 1 && w.lacks(uint32(parts[0])) != nil {
+						t.Errorf("partitions %v are announced, want at most one, which has been copied", parts)
+					}
+				}
+
+				defer w.run(w.bootstrapper())()
+				w.await(time.Minute)
+			})
+		})
+	}
+}
+
+// The next handover waits for the outgoing node of the previous handover, unless that node is down.
+func TestHandoverWaitsOnlyForLiveOutgoingNodes(t *testing.T) {
+	inWorld(t, 4, func(t *testing.T, w *world) {
+		w.neverReleases = true
+		w.fill(3)
+
+		parts := w.inHandover()
+		if len(parts) != 1 {
+			t.Fatalf("partitions %v are in their handover, want one", parts)
+		}
+
+		w.Disconnect(w.current().Placement(parts[0]).Outgoing[0])
+		w.fill(1)
+		if len(w.inHandover()) < 2 {
+			t.Error("an outgoing node that is down holds up the other partitions")
+		}
+	})
+}
+
+// A handover that keeps failing is withdrawn in favor of the other partitions, and is retried.
+func TestFailingHandoverIsWithdrawn(t *testing.T) {
+	inWorld(t, 4, func(t *testing.T, w *world) {
+		var failing atomic.Pointer[uint32] // the first partition to be announced
+		var isFixed atomic.Bool
+
+		limit := NewLimit(1 << 20)
+		defer w.run(w.bootstrapper(func(o *BootstrapperOptions) {
+			o.RateLimit = limit
+			o.FetchMetadata = func(
+				_ context.Context, _ ring.NodeID, versions []ring.PartitionVersion,
+			) ([]ring.PartitionVersion, error) {
+				failing.CompareAndSwap(nil, &versions[0].Partition)
+				if versions[0].Partition == *failing.Load() && !isFixed.Load() {
+					return nil, errLost
+				}
+				return versions, nil
+			}
+		}))()
+
+		waittest.Eventually(t, "only the failing partition remains, and is announced again",
+			func() bool { return w.pending() == 1 && len(w.inHandover()) == 1 }, waittest.Within(time.Minute))
+
+		limit.Change(0, time.Now().Add(time.Hour))
+		waittest.Eventually(t, "pausing the transfers withdraws the announcement",
+			func() bool { return w.inHandover() == nil }, waittest.Within(handoverPatience/2))
+
+		isFixed.Store(true)
+		limit.Reset()
+		w.await(time.Minute)
+	})
+}
+
+// An outgoing node releases without an owner that is down, after pushing its data to the others.
+func TestReleaseWithOwnersDown(t *testing.T) {
+	for down, want := range []struct {
+		pushedTo   int
+		isReleased bool
+	}{{0, true}, {2, true}, {0, false}} {
+		inWorld(t, 4, func(t *testing.T, w *world) {
+			w.neverReleases = true
+			for p := range partitions {
+				w.settled[p] = true
+			}
+			w.spread()
+			w.Disconnect(w.IDs[:down]...)
+
+			var pushedTo atomic.Int64
+			f := w.bootstrapper(func(o *BootstrapperOptions) {
+				o.HandOver = func(_ context.Context, _ ring.PartitionVersion, owners []ring.NodeID) error {
+					pushedTo.Store(int64(len(owners)))
+					return nil
+				}
+			})
+
+			_, err := f.releaseRound(t.Context())
+			if isReleased := len(f.outgoing()) == 0; isReleased != want.isReleased || int(pushedTo.Load()) != want.pushedTo {
+				t.Errorf("with %d owners down: released %v after pushing to %d (%v), want %+v",
+					down, isReleased, pushedTo.Load(), err, want)
+			}
+		})
+	}
+}

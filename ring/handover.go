@@ -1,0 +1,97 @@
+package ring
+
+import "slices"
+
+// HandoverLimit returns the number of partitions that the learners of a cluster together keep in
+// their final handover: 1% of the partitions, but at least one.
+func (c Config) HandoverLimit() int { return max(1, c.Partitions/100) }
+
+// NextHandovers returns the partitions that node id should have announced, in ascending order. The
+// node must withdraw all its other announcements. The result affects only availability: the quorums
+// overlap whatever a node announces. See "Learners" in the package documentation.
+//
+// copied lists the partitions that the node has copied as a learner, in the order in which it
+// prefers them. finished lists the partitions that it has marked in sync, and whose handover may
+// not have ended. isUp must return false only for the nodes that are known to be down.
+func (v *View) NextHandovers(id NodeID, copied, finished []int, isUp func(NodeID) bool) (next []int) {
+	room := v.handoverRoom(id, finished, isUp)
+
+	for _, p := range copied {
+		switch pl := &v.placements[p]; {
+		case !v.canFinishHandover(id, pl, isUp):
+		case !pl.IsLearner(id):
+			next = append(next, p)
+		case v.isHandoverAdvancing(pl, isUp):
+			// A second handover would raise the partition's quorum again.
+		case pl.isUnderReplicated:
+			// Only the first pending node can finish. Its vote is either waived, or is needed after
+			// the handover too, so the limit does not apply.
+			if !slices.ContainsFunc(pl.Learners[:slices.Index(pl.Learners, id)], isUp) {
+				next = append(next, p)
+			}
+		case room > 0:
+			room--
+			next = append(next, p)
+		}
+	}
+
+	slices.Sort(next)
+	return next
+}
+
+// handoverRoom returns the number of further handovers that node id may begin. Learners announce
+// without consulting each other, so each keeps to an equal share of the limit.
+func (v *View) handoverRoom(id NodeID, finished []int, isUp func(NodeID) bool) int {
+	all, own := 0, 0
+	receivers := map[NodeID]bool{id: true}
+
+	for p := range v.placements {
+		pl := &v.placements[p]
+		if pl.isUnderReplicated {
+			continue
+		}
+
+		for _, pending := range pl.Pending {
+			if !receivers[pending] && isUp(pending) {
+				receivers[pending] = true
+			}
+		}
+
+		if v.isHandoverAdvancing(pl, isUp) {
+			all++
+			if v.IsBootstrapping(id, p) || slices.Contains(finished, p) {
+				own++
+			}
+		}
+	}
+
+	limit := v.ring.cfg.HandoverLimit()
+	return min(limit-all, max(1, limit/len(receivers))-own)
+}
+
+// canFinishHandover reports whether the nodes that are up can confirm id as the next owner.
+func (v *View) canFinishHandover(id NodeID, pl *Placement, isUp func(NodeID) bool) bool {
+	q := v.BootstrapQuorum(*pl)
+	if !v.CanMarkInSync(id, pl.Partition) || q.InDoubt || q.Owners > 0 && !q.IsMetBy(isUp) {
+		return false
+	}
+	return !slices.ContainsFunc(pl.Competitors(id), func(other NodeID) bool { return !isUp(other) })
+}
+
+// isHandoverAdvancing reports whether a partition is in a final handover that does not only wait
+// for nodes that are down.
+func (v *View) isHandoverAdvancing(pl *Placement, isUp func(NodeID) bool) bool {
+	isFinishing := func(id NodeID) bool { return !pl.IsLearner(id) && isUp(id) }
+
+	return slices.ContainsFunc(pl.Pending, isFinishing) ||
+		slices.ContainsFunc(pl.Outgoing, isUp) && v.ReleaseQuorum(*pl).IsMetBy(isUp)
+}
+
+// Competitors returns the other pending nodes that must agree before id becomes an owner. They
+// matter only in an under-replicated partition, where each new owner enlarges the quorums.
+func (p Placement) Competitors(id NodeID) []NodeID {
+	if !p.isUnderReplicated {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(p.Pending), func(other NodeID) bool { return other == id || p.IsLearner(other) })
+}

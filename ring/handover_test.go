@@ -1,0 +1,109 @@
+package ring
+
+import (
+	"slices"
+	"testing"
+)
+
+// A change is a cluster whose members have copied all their new partitions as learners.
+type change struct {
+	ring     *Ring
+	held     map[NodeID]MemberPartitions
+	finished map[NodeID][]int
+	down     NodeID
+}
+
+// newChange returns a cluster of 1,024 partitions that has just grown to the given number of nodes.
+func newChange(t *testing.T, from, to int) *change {
+	cfg := Config{Partitions: 1024, Replicas: 3}
+	c := &change{ring: mustNew(t, cfg, equals(1, to)), held: map[NodeID]MemberPartitions{}, finished: map[NodeID][]int{}}
+	for _, id := range c.ring.ids {
+		c.held[id] = MemberPartitions{InSync: make([]byte, 128), Bootstrapping: make([]byte, 128)}
+	}
+
+	before := mustNew(t, cfg, equals(1, from))
+	for p := range cfg.Partitions {
+		for _, id := range before.Targets(p) {
+			toggle(c.held[id].InSync, p)
+		}
+	}
+	return c
+}
+
+func toggle(bitmap []byte, partitions ...int) {
+	for _, p := range partitions {
+		bitmap[p/8] ^= 1 << (p % 8)
+	}
+}
+
+func (c *change) isUp(id NodeID) bool { return id != c.down }
+
+func (c *change) view() *View {
+	return NextView(nil, c.ring, 0, func(id NodeID) MemberPartitions {
+		return MemberPartitions{InSync: slices.Clone(c.held[id].InSync), Bootstrapping: slices.Clone(c.held[id].Bootstrapping)}
+	})
+}
+
+// step lets every live node take its next step under the view v, unaware of the others' steps. It
+// reports whether anything has changed.
+func (c *change) step(v *View) (hasChanged bool) {
+	for id, held := range c.held {
+		if !c.isUp(id) {
+			continue
+		}
+
+		next, released := v.NextHandovers(id, v.PendingFor(id), c.finished[id], c.isUp), v.Outgoing(id)
+		hasChanged = hasChanged || len(next)+len(released) > 0
+
+		toggle(held.InSync, released...)
+		clear(held.Bootstrapping)
+		for _, p := range next {
+			if v.IsBootstrapping(id, p) {
+				toggle(held.InSync, p)
+				c.finished[id] = append(c.finished[id], p)
+			} else {
+				toggle(held.Bootstrapping, p)
+			}
+		}
+	}
+
+	return hasChanged
+}
+
+// Learners that announce at the same time stay within the limit together, and all of them finish,
+// also while a member or another learner is down.
+func TestHandoversStayWithinTheLimit(t *testing.T) {
+	for name, tc := range map[string]struct{ from, to, down, maxSteps int }{
+		"one node joins":              {6, 7, -1, 150},
+		"three nodes join":            {6, 9, -1, 400},
+		"a member is down":            {6, 7, 0, 150},
+		"another learner is down":     {6, 8, 7, 150},
+		"a cluster forms":             {1, 3, -1, 5},
+		"a cluster forms without one": {1, 3, 2, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newChange(t, tc.from, tc.to)
+			if tc.down >= 0 {
+				c.down = names(1, tc.to)[tc.down]
+			}
+
+			v := c.view()
+			for steps := 0; c.step(v); steps++ {
+				v = c.view()
+				raised := v.partitions(func(pl *Placement) bool {
+					return len(pl.Writers()) > 3 && !slices.Contains(pl.Outgoing, c.down)
+				})
+
+				if len(raised) > 10 || steps > tc.maxSteps {
+					t.Fatalf("after %d steps, %d partitions are in their handover", steps, len(raised))
+				}
+			}
+
+			for _, id := range c.ring.ids {
+				if pending := v.PendingFor(id); c.isUp(id) && len(pending) > 0 {
+					t.Errorf("%v never finishes %d partitions", id, len(pending))
+				}
+			}
+		})
+	}
+}
