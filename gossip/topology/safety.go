@@ -94,7 +94,7 @@ func (s *stopCheck) quorumReasons() []Reason {
 	missing := map[ring.NodeID]bool{}
 	s.eachPartition(func(pl ring.Placement) {
 		total++
-		if pl.MajorityWrite().Spare(s.isHealthy) > 0 {
+		if pl.MajorityWrite().IsMetBy(func(id ring.NodeID) bool { return id != s.r.ID && s.isHealthy(id) }) {
 			return
 		}
 

@@ -101,9 +101,8 @@ func TestSafeToStop(t *testing.T) {
 			aliveBut(newcomer),
 			noHints,
 			false,
-			[]string{KindQuorum, KindTransfer},
+			[]string{KindTransfer},
 			[]string{
-				"since n4 is down",
 				"being copied to n4 (n4 is down: bring it back, or remove it if permanently lost).",
 			},
 		},
@@ -218,7 +217,7 @@ func modelStop(t *testing.T, m state.Map, id ring.NodeID, up func(ring.NodeID) b
 			continue
 		}
 		moving = moving || len(pl.Pending) > 0 || slices.Contains(pl.Outgoing, id)
-		if !hasQuorum(pl, func(of ring.NodeID) bool { return of != id && up(of) }) {
+		if !hasQuorum(v, pl, func(of ring.NodeID) bool { return of != id && up(of) }) {
 			broken++
 		}
 	}

@@ -10,8 +10,9 @@ import (
 )
 
 // hasQuorum restates the rule of package ring. A read needs a majority of the owners. A write needs
-// one more vote for each pending or outgoing node.
-func hasQuorum(pl ring.Placement, up func(ring.NodeID) bool) bool {
+// one more vote for each other writer, except for one that would be added to an even number of
+// owners of which a majority is up.
+func hasQuorum(v *ring.View, pl ring.Placement, up func(ring.NodeID) bool) bool {
 	count := func(ids []ring.NodeID) (n int) {
 		for _, id := range ids {
 			if up(id) {
@@ -22,7 +23,11 @@ func hasQuorum(pl ring.Placement, up func(ring.NodeID) bool) bool {
 	}
 
 	w := len(pl.Owners)/2 + 1
-	return count(pl.Owners) >= w && count(pl.Replicas()) >= w+len(pl.Pending)+len(pl.Outgoing)
+	extra := len(pl.Writers()) - len(pl.Owners)
+	if v.IsUnderReplicated(pl.Partition) && len(pl.Owners)%2 == 0 {
+		extra--
+	}
+	return count(pl.Owners) >= w && count(pl.Writers()) >= w+extra
 }
 
 // toleratesFailures reports whether all partitions keep a quorum under every combination of n
@@ -36,7 +41,7 @@ func toleratesFailures(
 		if len(failed) == n {
 			left := func(id ring.NodeID) bool { return up(id) && !slices.Contains(failed, of(id)) }
 			for p := range v.Ring().Config().Partitions {
-				if !hasQuorum(v.Placement(p), left) {
+				if !hasQuorum(v, v.Placement(p), left) {
 					return false
 				}
 			}

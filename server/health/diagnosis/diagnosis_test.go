@@ -313,7 +313,7 @@ var situations = []struct {
 	{
 		"a joiner and an owner dead",
 		soon,
-		"PartitionsWithoutQuorum; NodeDown n3; NodeDown n4; DataMoving",
+		"NodeDown n3; NodeDown n4; DataMoving",
 		func(w *world, n *machine) {
 			joining(w, n)
 			for _, i := range []int{1, 2, 4, 5} {
