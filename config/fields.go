@@ -119,10 +119,12 @@ var fields = []field{
 	bind("replace", "", label(true), func(c *Config) *string { return &c.Replace },
 		"Name or ID of a dead member that this node replaces when it joins. Only used on the first start."),
 	bind("zone", "", label(true), func(c *Config) *string { return &c.Zone },
-		"Failure domain of this node. The replicas of a key are placed in different zones if there are enough zones."),
+		"Failure domain of this node. The replicas of a key are placed in different zones if there are enough zones. "+
+			"If it is not set, a member keeps its zone, and a replacement inherits the zone of the dead member."),
 	bind("weight", "100", number[uint32](1, 10000), func(c *Config) *uint32 { return &c.Weight },
 		"This node's share of the data relative to other nodes. "+
-			"A node with weight 200 stores twice as much as a node with weight 100."),
+			"A node with weight 200 stores twice as much as a node with weight 100. "+
+			"If it is not set, it is kept or inherited like zone."),
 
 	bind("certs_dir", "", optional(path()), func(c *Config) *string { return &c.CertsDir },
 		"Directory with this node's ca.crt, tls.crt and tls.key. Setting it enables TLS, "+

@@ -45,7 +45,10 @@
 //  2. The preference list of p contains every member once and begins with Targets(p), which are
 //     min(N, non-draining members) distinct, non-draining members.
 //  3. The targets are in min(N, zones) distinct zones. If there are fewer than N zones, no zone has
-//     two more targets than another zone that still has an unused member.
+//     two more targets than another zone that still has an unused member. The exception is a ring
+//     in which a non-draining member has no zone. Zones then do not affect the fair shares, and a
+//     named zone has at most its members' share of a partition's replicas, rounded up. Zones can
+//     thus be set or cleared one member at a time, in any order.
 //  4. While Q >= 12 × nodes, no node is a target of more than max(1.10 × its fair share, its fair
 //     share rounded up) partitions, or of less than 0.7 × its fair share unless that is less than
 //     one partition. Fair shares divide the Q × min(N, nodes) replicas by weight, except that a

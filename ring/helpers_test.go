@@ -42,10 +42,11 @@ func randomCluster(rng *rand.Rand) (Config, []Member) {
 	cfg := Config{Partitions: 1 << rng.IntN(9), Replicas: 1 + rng.IntN(MaxReplicas)}
 	members := equals(rng.IntN(1<<30), rng.IntN(20))
 	zones := 1 + rng.IntN(6)
+	allHaveZones := rng.IntN(2) == 0
 	oneIn := 1 + rng.IntN(6)
 	for i := range members {
 		m := &members[i]
-		if rng.IntN(2) == 0 {
+		if rng.IntN(2) == 0 || allHaveZones {
 			m.Zone = fmt.Sprint("z", rng.IntN(zones))
 		}
 		if rng.IntN(2) == 0 {

@@ -500,6 +500,10 @@ func (p *placer) findDonor(partition int, member uint16, minDonorLoad func(quota
 // The replicas therefore lie in min(N, zones) distinct zones. If there are fewer than N zones,
 // their replica counts differ by at most one, unless a zone has too few members.
 //
+// While a member has no zone, the layout is incomplete, and spreading over the zones named so far
+// would overload their members. All members then count as one zone, so that shares depend only on
+// weights, and each named zone gets a limit instead; see limitNamedZones.
+//
 // The member sets that satisfy these rules are the independent sets of a matroid. Any such set with
 // fewer than N members can be extended, and choosing members greedily by score yields the best set.
 type zoneRules struct {
@@ -507,15 +511,31 @@ type zoneRules struct {
 	sizes        []int // number of members in each zone
 	maxPerZone   int
 	maxFullZones int
+	limits       []*zoneLimit // indexed by member; nil if no limit applies to the member
+}
+
+// zoneLimit is shared by the members of a named zone in an incomplete layout.
+type zoneLimit struct {
+	replicas int // the maximum number of replicas of one partition
 }
 
 func newZoneRules(members []Member, width int) *zoneRules {
 	z := &zoneRules{zone: make([]int, len(members)), maxFullZones: width}
+	z.limits = make([]*zoneLimit, len(members))
+	isIncomplete := slices.ContainsFunc(members, func(m Member) bool { return m.Zone == "" && !m.Draining })
+	if isIncomplete {
+		z.limitNamedZones(members, width)
+	}
+
 	numbers := map[string]int{}
 	for i, m := range members {
 		if m.Draining {
 			z.zone[i] = -1
 			continue
+		}
+
+		if isIncomplete {
+			m.Zone = ""
 		}
 
 		number, known := numbers[m.Zone]
@@ -547,6 +567,38 @@ func newZoneRules(members []Member, width int) *zoneRules {
 	}
 }
 
+// limitNamedZones limits each named zone to the sum of its members' shares by weight, rounded up to
+// whole replicas. This is the lowest limit that moves no load to other members.
+func (z *zoneRules) limitNamedZones(members []Member, width int) {
+	var placed []int
+	var recipients []recipient
+	for i, m := range members {
+		if !m.Draining {
+			placed = append(placed, i)
+			recipients = append(recipients, recipient{weight: uint64(m.Weight), maxShare: 1})
+		}
+	}
+
+	// Rounding each share down keeps a sum of exactly one replica from being rounded up to two.
+	const oneReplica = 1 << 48
+	sums := map[string]uint64{}
+	limits := map[string]*zoneLimit{}
+	for at, share := range divide(fraction{uint64(width), 1}, recipients) {
+		i := placed[at]
+		name := members[i].Zone
+		if name == "" {
+			continue
+		}
+
+		if limits[name] == nil {
+			limits[name] = &zoneLimit{}
+		}
+		sums[name] += scale(oneReplica, share.num, share.den)
+		limits[name].replicas = int((sums[name] + oneReplica - 1) / oneReplica)
+		z.limits[i] = limits[name]
+	}
+}
+
 // allows reports whether member i may be added to set, the current targets of a partition.
 func (z *zoneRules) allows(set []uint16, i uint16) bool {
 	zone := z.zone[i]
@@ -554,7 +606,7 @@ func (z *zoneRules) allows(set []uint16, i uint16) bool {
 		return false
 	}
 
-	sameZone := 0
+	sameZone, sameLimit := 0, 0
 	for _, member := range set {
 		if member == i {
 			return false
@@ -562,8 +614,14 @@ func (z *zoneRules) allows(set []uint16, i uint16) bool {
 		if z.zone[member] == zone {
 			sameZone++
 		}
+		if z.limits[member] == z.limits[i] {
+			sameLimit++
+		}
 	}
 
+	if limit := z.limits[i]; limit != nil && sameLimit >= limit.replicas {
+		return false
+	}
 	return sameZone+1 < z.maxPerZone || sameZone+1 == z.maxPerZone && z.fullZones(set) < z.maxFullZones
 }
 

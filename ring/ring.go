@@ -67,7 +67,7 @@ func PartitionsFor(members int) int { return 1 << bits.Len(uint(partitionsPerMem
 type Member struct {
 	ID NodeID
 	// Zone is the node's failure domain. Replicas are placed in different zones if there are
-	// enough. Nodes with the same zone, including the empty zone, are assumed to fail together.
+	// enough. The empty zone means that the domain is unknown; see invariant 3.
 	Zone string
 	// Weight is the node's relative share of the data, from 1 to MaxWeight. A typical node has
 	// weight 100.

@@ -94,7 +94,9 @@ func TestRingInvariants(t *testing.T) {
 					t.Errorf("partition %d: draining %v is a target", p, id)
 				}
 			}
-			checkZones(t, p, inZone, zones, len(targets))
+			if zones[""] == 0 {
+				checkZones(t, p, inZone, zones, len(targets))
+			}
 		}
 
 		for _, m := range members {
@@ -390,4 +392,46 @@ func without(a, b []NodeID) []NodeID {
 		}
 	}
 	return rest
+}
+
+// While some member has no zone, every member keeps its share, and no named zone holds more
+// replicas of a partition than its size requires (invariant 3).
+func TestZonesCanBeSetInAnyOrder(t *testing.T) {
+	const q, n = 256, 3
+	for _, layout := range []string{"abcc", "aabbcc", "aaabbbccc", "aaaaabbbc", "aaaabbbb", "aaabbbcccddd"} {
+		for seed := range 8 {
+			members := equals(seed, len(layout))
+			order := rand.New(rand.NewPCG(uint64(seed), 0)).Perm(len(layout))
+			if seed == 0 {
+				slices.Sort(order)
+			}
+
+			zones := map[string][]NodeID{}
+			for _, i := range order[:len(order)-1] {
+				name := layout[i : i+1]
+				members[i].Zone = name
+				zones[name] = append(zones[name], members[i].ID)
+				r := mustNew(t, Config{q, n}, members)
+
+				for _, m := range members {
+					if load, limit := r.Load(m.ID), q*n*11/10/len(members); load > limit {
+						t.Fatalf("%s in order %v: a member has %d partitions, limit %d", layout, order, load, limit)
+					}
+				}
+				for _, zone := range zones {
+					checkZoneLimit(t, r, zone, (n*len(zone)+len(members)-1)/len(members))
+				}
+			}
+		}
+	}
+}
+
+func checkZoneLimit(t *testing.T, r *Ring, zone []NodeID, limit int) {
+	t.Helper()
+	for p := range r.cfg.Partitions {
+		others := slices.DeleteFunc(slices.Clone(r.Targets(p)), In(zone))
+		if held := r.width - len(others); held > limit {
+			t.Fatalf("partition %d has %d targets in a zone of %d members, limit %d", p, held, len(zone), limit)
+		}
+	}
 }

@@ -44,6 +44,9 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if err := n.checkName(m); err != nil {
 		return nil, err
 	}
+	if self, err = n.inheritLabels(self, m); err != nil {
+		return nil, err
+	}
 
 	n.startMap.Store(&m)
 	n.transport.SetCluster(m.Settings.Cluster)
@@ -286,8 +289,8 @@ func (n *Node) prepareReplacement(ctx context.Context, m state.Map, self state.M
 	if len(impact.Lost) > 0 {
 		return fmt.Errorf(
 			"cannot replace %s: it holds the last complete replica of %s; bring it back, or accept the data loss "+
-				"with `starling cluster remove %s --force` and start this node without --replace",
-			dead.Name, words.Count(len(impact.Lost), "partition"), dead.Name)
+				"with `starling cluster remove %s --force` and start this node with --zone %q and without --replace",
+			dead.Name, words.Count(len(impact.Lost), "partition"), dead.Name, dead.Zone)
 	}
 
 	n.replaces = dead.ID

@@ -103,7 +103,12 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	n := c.n
-	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), n.cfg.Zone)
+	zone := n.cfg.Zone
+	if self, ok := n.knownMap().Member(n.id); ok {
+		zone = self.Zone
+	}
+
+	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), zone)
 	gauge(readyDesc, boolToFloat(n.Ready() == nil))
 	gauge(clockDesc, float64(n.wallTime().UnixMicro())/1e6)
 	gauge(pressureDesc, n.pressure())

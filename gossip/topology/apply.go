@@ -11,8 +11,8 @@ import (
 	"starling/ring"
 )
 
-// defaultWeight is the weight of a new member that does not specify one.
-const defaultWeight = 100
+// DefaultWeight is the weight of a new member that does not specify one.
+const DefaultWeight = 100
 
 // PlaceholderID derives a temporary ID from the name of a member that has not joined yet.
 func PlaceholderID(name string) (id ring.NodeID) {
@@ -115,7 +115,7 @@ func (e *edit) join(c Change) error {
 
 // add adds a new member in the Joining state and returns its placeholder ID.
 func (e *edit) add(n NewMember) (ring.NodeID, error) {
-	n.Weight = cmp.Or(n.Weight, defaultWeight)
+	n.Weight = cmp.Or(n.Weight, DefaultWeight)
 
 	r := state.Member{
 		ID:     PlaceholderID(n.Name),

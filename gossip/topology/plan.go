@@ -475,7 +475,7 @@ func (p *planner) warnMembers() (w []string) {
 	hasZone := func(r state.Member) bool { return r.Zone != "" }
 	if len(unzoned) > 0 && slices.ContainsFunc(currentMembers(p.before), hasZone) {
 		w = append(w, fmt.Sprintf(
-			"%s no zone, but other members do: members without a zone are assumed to fail together.",
+			"%s no zone, but other members do: one failure domain may hold several replicas of a key.",
 			listWithHas(unzoned)))
 	}
 

@@ -9,6 +9,7 @@ import (
 
 	"starling/client"
 	"starling/gossip/state"
+	"starling/gossip/topology"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/server/health/traffic"
@@ -272,18 +273,25 @@ func percent[N ~int | ~int64 | ~uint64](part, total N) string {
 // replaceCommand returns the command line that starts an empty node as a replacement for n.
 func (j *evaluation) replaceCommand(n *node) string {
 	self, _ := j.Map.Member(j.self)
-	security := ""
+	flags := ""
+	if n.Zone != "" {
+		flags += " --zone " + words.ShellQuote(n.Zone)
+	}
+	if n.Weight != topology.DefaultWeight {
+		flags += fmt.Sprintf(" --weight %d", n.Weight)
+	}
+
 	if j.localSetting("insecure") == "true" {
-		security = " --insecure"
+		flags += " --insecure"
 	}
 	if j.isSecure() {
-		security += " --certs-dir CERTS_DIR --security " + j.localSetting("security")
+		flags += " --certs-dir CERTS_DIR --security " + j.localSetting("security")
 	}
 
 	return fmt.Sprintf(
 		"starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --http %s --rpc %s --gossip %s --join %s",
 		words.ShellQuote(n.Name), words.ShellQuote(n.HTTP), words.ShellQuote(n.RPC),
-		words.ShellQuote(n.Gossip), words.ShellQuote(self.RPC)) + security
+		words.ShellQuote(n.Gossip), words.ShellQuote(self.RPC)) + flags
 }
 
 // impairingKinds lists the kinds of findings that make a running node too unreliable for a quorum
