@@ -46,7 +46,7 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 
 	f := &Bootstrapper{
 		opts:    o,
-		limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure),
+		limiter: throttle.NewLimiter(throttle.Repair, o.receiveRate, o.Pressure),
 
 		kickCopy:     make(chan struct{}, 1),
 		kickHandover: make(chan struct{}, 1),
@@ -223,6 +223,9 @@ type BootstrapperOptions struct {
 	// objects and their names. A busy node receives less, but at least a tenth of the limit. A
 	// limit of 0 pauses transfers. The default is [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
+	// LacksSpace pauses transfers to this node while it returns true. It must not block, and may be
+	// nil.
+	LacksSpace func() bool
 	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
 	// the node counts as idle.
 	Pressure func() float64

@@ -225,7 +225,7 @@ func newBootstrapMetrics(f *Bootstrapper) *bootstrapMetrics {
 		Name: "starling_transfer_pace_bytes_per_second",
 		Help: "Rate limit for receiving partitions, before throttling for delayed clients; " +
 			"0 while transfers are paused.",
-	}, func() float64 { return float64(f.opts.RateLimit.Rate()) })
+	}, func() float64 { return float64(f.opts.receiveRate()) })
 
 	gauge := func(name, help string, value func(Progress) float64) {
 		factory.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {

@@ -62,6 +62,15 @@ func (l *Limit) Rate() int64 {
 	return rate
 }
 
+// receiveRate returns the rate limit of a [Bootstrapper]. A lack of space does not change the
+// shared [Limit], because sending and reclaiming are how a node frees space.
+func (o BootstrapperOptions) receiveRate() int64 {
+	if o.LacksSpace != nil && o.LacksSpace() {
+		return 0
+	}
+	return o.RateLimit.Rate()
+}
+
 // exchangeClass limits the fraction of time that an exchange spends working.
 var exchangeClass = throttle.Class{BusyShare: 0.125, Floor: 0.01}
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 )
 
@@ -78,6 +79,19 @@ type NodePlan struct {
 	BytesOut int64 `json:"bytes_out"`
 	// BytesSent is the amount of data that other nodes will stream from this node.
 	BytesSent int64 `json:"bytes_sent"`
+	// Disk is nil if the node is new, departs or does not respond.
+	Disk *DiskPlan `json:"disk,omitempty"`
+}
+
+// DiskPlan describes the use of a node's disk in bytes, including files outside its store.
+type DiskPlan struct {
+	Total      int64 `json:"total_bytes"`
+	UsedBefore int64 `json:"used_bytes_before"`
+	// UsedAfter is an estimate, and may exceed Total.
+	UsedAfter int64 `json:"used_bytes_after"`
+	// Missing is the additional space that the node needs to receive its replicas and keep its
+	// reserve. It is 0 if they fit.
+	Missing int64 `json:"missing_bytes"`
 }
 
 // FaultTolerance is the number of arbitrary nodes, or of whole zones, that can fail at the same
@@ -91,9 +105,11 @@ type FaultTolerance struct {
 // Change describes a membership change that was made by this call or an earlier one. The data
 // transfers continue in the background, and [Client.Cluster] shows their progress.
 type Change struct {
-	// Node and ID identify the affected member.
+	// Node and ID identify the first affected member.
 	Node string `json:"node"`
 	ID   string `json:"id"`
+	// Nodes names all affected members if there are several.
+	Nodes []string `json:"nodes,omitempty"`
 	// State is the member's current state: "leaving" or "removed".
 	State string `json:"state"`
 	// Plan describes the transfers that the change requires. If the change had already been made,
@@ -123,23 +139,26 @@ type SafetyReason struct {
 
 // Leave makes a member hand off all its data. The member is then removed from the cluster, and its
 // process exits. Leave returns once the handoff has started, and has no effect on a member that is
-// leaving or has left.
+// leaving or has left. If the data would not fit on the remaining disks, it fails with a [*Problem]
+// of type [ProblemPrecondition], unless force is set.
 //
 // node is required, so that a retry on another endpoint cannot apply to a different member.
-func (c *Client) Leave(ctx context.Context, node string) (*Change, error) {
-	return c.change(ctx, "leave", node, struct {
-		Node string `json:"node"`
-	}{node})
+func (c *Client) Leave(ctx context.Context, node string, force bool) (*Change, error) {
+	return c.change(ctx, "leave", []string{node}, struct {
+		Node  string `json:"node"`
+		Force bool   `json:"force,omitempty"`
+	}{node, force})
 }
 
-// Remove permanently removes a dead member from the cluster. If that would leave a partition
-// without an in-sync replica, it fails with a [*Problem] of type [ProblemPrecondition], unless
-// force is set. Removing a member that was already removed has no effect.
-func (c *Client) Remove(ctx context.Context, node string, force bool) (*Change, error) {
-	return c.change(ctx, "remove", node, struct {
-		Node  string `json:"node"`
-		Force bool   `json:"force"`
-	}{node, force})
+// Remove permanently removes dead members from the cluster, as one change. If that would leave a
+// partition without an in-sync replica, or the data would not fit on the remaining disks, it fails
+// with a [*Problem] of type [ProblemPrecondition], unless force is set. Removing a member that was
+// already removed has no effect.
+func (c *Client) Remove(ctx context.Context, nodes []string, force bool) (*Change, error) {
+	return c.change(ctx, "remove", nodes, struct {
+		Nodes []string `json:"nodes"`
+		Force bool     `json:"force"`
+	}{nodes, force})
 }
 
 // Replace removes a dead member and assigns its partitions to the member named by, which must
@@ -149,7 +168,7 @@ func (c *Client) Replace(ctx context.Context, node, by string, force bool) (*Cha
 		return nil, fmt.Errorf("%w: replace: the replacement member is required", ErrInvalid)
 	}
 
-	return c.change(ctx, "replace", node, struct {
+	return c.change(ctx, "replace", []string{node}, struct {
 		Node  string `json:"node"`
 		By    string `json:"by"`
 		Force bool   `json:"force"`
@@ -176,8 +195,8 @@ func (c *Client) AcceptLoss(ctx context.Context) (*AcceptedLoss, error) {
 	})
 }
 
-func (c *Client) change(ctx context.Context, op, node string, body any) (*Change, error) {
-	if node == "" {
+func (c *Client) change(ctx context.Context, op string, nodes []string, body any) (*Change, error) {
+	if len(nodes) == 0 || slices.Contains(nodes, "") {
 		return nil, fmt.Errorf("%w: %s: a member name or ID is required", ErrInvalid, op)
 	}
 

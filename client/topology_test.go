@@ -106,12 +106,12 @@ func TestChanges(t *testing.T) {
 		sent string
 		do   func() (*Change, error)
 	}{
-		{`leave application/json {"node":"n\"3"}`, func() (*Change, error) { return c.Leave(ctx, `n"3`) }},
-		{`remove application/json {"node":"n3","force":false}`, func() (*Change, error) {
-			return c.Remove(ctx, "n3", false)
+		{`leave application/json {"node":"n\"3"}`, func() (*Change, error) { return c.Leave(ctx, `n"3`, false) }},
+		{`remove application/json {"nodes":["n3"],"force":false}`, func() (*Change, error) {
+			return c.Remove(ctx, []string{"n3"}, false)
 		}},
-		{`remove application/json {"node":"n3","force":true}`, func() (*Change, error) {
-			return c.Remove(ctx, "n3", true)
+		{`remove application/json {"nodes":["n3"],"force":true}`, func() (*Change, error) {
+			return c.Remove(ctx, []string{"n3"}, true)
 		}},
 		{`replace application/json {"node":"n3","by":"n6","force":true}`, func() (*Change, error) {
 			return c.Replace(ctx, "n3", "n6", true)
@@ -126,8 +126,8 @@ func TestChanges(t *testing.T) {
 
 	sent = nil
 	for name, do := range map[string]func() (*Change, error){
-		"leave":   func() (*Change, error) { return c.Leave(ctx, "") },
-		"remove":  func() (*Change, error) { return c.Remove(ctx, "", true) },
+		"leave":   func() (*Change, error) { return c.Leave(ctx, "", false) },
+		"remove":  func() (*Change, error) { return c.Remove(ctx, []string{""}, true) },
 		"replace": func() (*Change, error) { return c.Replace(ctx, "", "n6", false) },
 		"by":      func() (*Change, error) { return c.Replace(ctx, "n3", "", false) },
 	} {
@@ -154,7 +154,7 @@ func TestChangeRejected(t *testing.T) {
 	}
 
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
-	_, err := c.Remove(context.Background(), "n3", false)
+	_, err := c.Remove(context.Background(), []string{"n3"}, false)
 	var p *Problem
 	if !errors.As(err, &p) || p.Type != ProblemPrecondition || !reflect.DeepEqual(p.LostPartitions, []int{3}) ||
 		!reflect.DeepEqual(p.AtRiskPartitions, []int{4, 5}) ||
@@ -173,7 +173,7 @@ func TestChangeFailsOver(t *testing.T) {
 	}
 
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
-	if got, err := c.Leave(context.Background(), "n3"); err != nil || got.Node != "n3" || len(s.sent) != 3 {
+	if got, err := c.Leave(context.Background(), "n3", false); err != nil || got.Node != "n3" || len(s.sent) != 3 {
 		t.Errorf("%+v, %v, after %v", got, err, s.sent)
 	}
 
@@ -185,7 +185,7 @@ func TestChangeFailsOver(t *testing.T) {
 
 	s = &scriptedTransport{outcomes: []any{errReset}}
 	c = s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
-	_, err := c.Leave(context.Background(), "n3")
+	_, err := c.Leave(context.Background(), "n3", false)
 	if !MaybeApplied(err) ||
 		!strings.HasSuffix(err.Error(), "(the change may have been applied; it is safe to retry)") {
 		t.Errorf("cut off: %v", err)

@@ -12,6 +12,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/waittest"
+	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -327,7 +328,8 @@ func TestFirstLinearizableBucketAcceptsNoLoss(t *testing.T) {
 		lost.crash()
 		defer d.crash()
 
-		if err := errors.Join(d.g.Remove(lost.self.ID, true), d.declare("locks", datatype.Linearizable)); err != nil {
+		dead := []ring.NodeID{lost.self.ID}
+		if err := errors.Join(d.g.Remove(dead, true), d.declare("locks", datatype.Linearizable)); err != nil {
 			t.Fatal(err)
 		}
 		if !d.g.Map().HasUnacceptedLoss() {

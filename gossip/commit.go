@@ -165,10 +165,10 @@ func withState(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, erro
 	return m.With(r), nil
 }
 
-// Remove advances a member to the Removed state and records that its replicas are lost. If force is
-// true and some partitions have no in-sync replica, the same change marks the removal as forced,
-// even if the member was removed earlier. See [state.Map.MarkForced].
-func (g *Gossip) Remove(id ring.NodeID, force bool) error {
+// Remove advances members to the Removed state in one saved change, and records that their replicas
+// are lost. If force is true and some partitions have no in-sync replica, the same change marks the
+// removals as forced, even if a member was removed earlier. See [state.Map.MarkForced].
+func (g *Gossip) Remove(ids []ring.NodeID, force bool) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
 
@@ -176,19 +176,26 @@ func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 		return err
 	}
 
-	m, err := withState(g.current.Load().Map, id, state.Removed)
-	if err != nil {
-		return err
-	}
+	m := g.current.Load().Map
+	for _, id := range ids {
+		if r, _ := m.Member(id); r.State == state.Removed {
+			continue
+		}
 
-	if current, _ := g.current.Load().Member(id); current.State != state.Removed {
+		var err error
+		if m, err = withState(m, id, state.Removed); err != nil {
+			return err
+		}
+
 		r, _ := m.Member(id)
 		r.RecordDataLoss()
 		m = m.With(r)
 	}
 
 	if force {
-		m = m.MarkForced(id)
+		for _, id := range ids {
+			m = m.MarkForced(id)
+		}
 	}
 	return g.commitChange(m)
 }

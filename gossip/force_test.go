@@ -8,6 +8,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/waittest"
+	"starling/ring"
 )
 
 // A forced removal marks the partitions that have no other holder as abandoned, in the same change.
@@ -21,16 +22,16 @@ func TestRemoveByForce(t *testing.T) {
 		g := nodes[1].g
 		idle := nodes[3]
 		holder := nodes[0]
-		if err := g.Remove(nodeID(9), true); !errors.Is(err, ErrUnknownMember) {
+		if err := g.Remove([]ring.NodeID{nodeID(9)}, true); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
 		}
-		if err := g.Remove(idle.self.ID, true); err != nil || g.Map().HasForcedRemoval() {
+		if err := g.Remove([]ring.NodeID{idle.self.ID}, true); err != nil || g.Map().HasForcedRemoval() {
 			t.Errorf("removing an empty member: %v, abandoned %v", err, g.Map().HasForcedRemoval())
 		}
 
 		_ = idle.wait()
 		saves := nodes[1].saves
-		if err := g.Remove(holder.self.ID, true); err != nil || nodes[1].saves != saves+1 {
+		if err := g.Remove([]ring.NodeID{holder.self.ID}, true); err != nil || nodes[1].saves != saves+1 {
 			t.Errorf("removing the last holder: %v, %d changes, want one", err, nodes[1].saves-saves)
 		}
 
@@ -42,7 +43,7 @@ func TestRemoveByForce(t *testing.T) {
 
 		_ = holder.wait()
 		waittest.Eventually(t, "the others know", nodes[2].g.Map().HasForcedRemoval, waittest.Within(2*time.Second))
-		if err := g.Remove(holder.self.ID, true); err != nil || nodes[1].saves != saves+1 {
+		if err := g.Remove([]ring.NodeID{holder.self.ID}, true); err != nil || nodes[1].saves != saves+1 {
 			t.Errorf("again: %v, %d changes", err, nodes[1].saves-saves)
 		}
 
@@ -61,7 +62,7 @@ func TestForceAfterEarlierRemoval(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		g, holder := nodes[1].g, nodes[0]
-		err := g.Remove(holder.self.ID, false)
+		err := g.Remove([]ring.NodeID{holder.self.ID}, false)
 		if err != nil || g.Map().HasForcedRemoval() || len(g.Map().LostPartitions()) == 0 {
 			t.Errorf("without force: %v, abandoned %v, lost %v",
 				err, g.Map().HasForcedRemoval(), g.Map().LostPartitions())
@@ -69,7 +70,7 @@ func TestForceAfterEarlierRemoval(t *testing.T) {
 
 		_ = holder.wait()
 		epoch := g.Map().Epoch()
-		if err := g.Remove(holder.self.ID, true); err != nil ||
+		if err := g.Remove([]ring.NodeID{holder.self.ID}, true); err != nil ||
 			!g.Map().HasForcedRemoval() || g.Map().Epoch() != epoch {
 			t.Errorf("with force: %v, abandoned %v", err, g.Map().HasForcedRemoval())
 		}

@@ -145,6 +145,7 @@ func (n *Node) handlers() []rpc.Handler {
 			antientropy.RepairMethod.Handle(n.handleRepair),
 			n.forgetter.Handler(),
 			hintedBucketsMethod.Handle(n.hintedBuckets),
+			spaceMethod.Handle(n.handleSpace),
 		},
 		rpc.WithDelay(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay),
 		n.coord.DiagnosticHandlers(),
@@ -282,7 +283,7 @@ func (n *Node) prepareReplacement(ctx context.Context, m state.Map, self state.M
 		}
 	}
 
-	impact, err := topology.AssessRemoval(m, dead.ID, func(id ring.NodeID) bool { return id != dead.ID })
+	impact, err := topology.AssessRemoval(m, []ring.NodeID{dead.ID}, func(id ring.NodeID) bool { return id != dead.ID })
 	if err != nil {
 		return err
 	}

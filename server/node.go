@@ -91,7 +91,8 @@ type Node struct {
 	transferServer *antientropy.Server
 	bootstrapper   *antientropy.Bootstrapper
 	reclaimer      *antientropy.Reclaimer
-	transferLimit  *antientropy.Limit // rate limit for partition transfers
+	transferLimit  *antientropy.Limit        // rate limit for partition transfers
+	lastShortage   atomic.Pointer[time.Time] // when the disk last had no room for transfers
 	exchanger      *antientropy.Exchanger
 	replicaServer  *antientropy.ReplicaServer
 	collector      *gc.Collector

@@ -34,13 +34,19 @@ type proc struct {
 // launch makes and runs a node on free loopback ports.
 func launch(t testing.TB, dir, name string, env ...string) *proc {
 	t.Helper()
+	return launchOn(t, Machine{}, configure(t, dir, name, env...))
+}
+
+func launchOn(t testing.TB, machine Machine, cfg config.Config) *proc {
+	t.Helper()
 	n, err := New(Options{
-		Config:  configure(t, dir, name, env...),
+		Config:  cfg,
+		Machine: machine,
 		Version: "test",
 		Logger:  slog.New(slog.NewTextHandler(testWriter{t}, nil)),
 	})
 	if err != nil {
-		t.Fatalf("%s: %v", name, err)
+		t.Fatalf("%s: %v", cfg.Name, err)
 	}
 
 	ctx, stop := context.WithCancel(context.Background())

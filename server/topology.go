@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,65 +33,73 @@ const (
 type membership struct{ n *Node }
 
 // Change implements [admin.Topology].
-func (t membership) Change(ctx context.Context, req admin.ChangeRequest) error {
+func (t membership) Change(ctx context.Context, req admin.ChangeRequest, plan topology.Plan) error {
 	g := t.n.gossip.Load()
 	if g == nil {
 		return &admin.PreconditionError{Reason: "this node has not found its cluster yet"}
 	}
-	if err := t.change(ctx, g, req); err != nil {
+	if err := t.check(ctx, req, plan); err != nil {
+		return err
+	}
+
+	var err error
+	switch req.Kind {
+	case admin.ChangeLeave:
+		err = g.AdvanceState(req.Nodes[0], state.Leaving)
+	case admin.ChangeRemove:
+		err = g.Remove(req.Nodes, req.Force)
+	case admin.ChangeReplace:
+		err = g.Replace(req.Nodes[0], req.Successor, req.Force)
+	}
+	if err != nil {
 		return err
 	}
 	return t.n.apply()
 }
 
-func (t membership) change(ctx context.Context, g *gossip.Gossip, req admin.ChangeRequest) error {
-	member, ok := g.Map().Member(req.Node)
-	if !ok {
-		return fmt.Errorf("%w: %v is not a member", topology.ErrChange, req.Node)
+// check returns an error if the change is impossible, or is unsafe and not forced.
+func (t membership) check(ctx context.Context, req admin.ChangeRequest, plan topology.Plan) error {
+	g := t.n.gossip.Load()
+	remaining := req.Remaining(g.Map())
+	if len(remaining) == 0 {
+		return nil
 	}
 
-	switch {
-	case req.Kind == admin.ChangeLeave:
-		if member.State >= state.Leaving {
-			return nil
-		}
-		if _, err := topology.Apply(g.Map(), topology.Change{Leave: []ring.NodeID{req.Node}}); err != nil {
+	// Force overrides every check, so report a possible loss of data before any lesser objection.
+	if req.Kind != admin.ChangeLeave && !req.Force {
+		if err := t.checkRemovable(ctx, g, remaining); err != nil {
 			return err
 		}
-		return g.AdvanceState(req.Node, state.Leaving)
-	case member.State == state.Removed && (req.Kind == admin.ChangeRemove || member.Successor == req.Successor):
-		if req.Force { // further data loss may have been discovered since the removal
-			return g.Remove(req.Node, true)
+	}
+
+	m := g.Map()
+	if _, err := topology.Apply(m, req.Change(m)); err != nil {
+		return err
+	}
+
+	if len(plan.Objections) > 0 && !req.Force {
+		return &admin.PreconditionError{
+			Reason: strings.Join(plan.Objections, ". ") + `, or proceed anyway with --force ("force": true)`,
 		}
-		return nil
 	}
-
-	if err := t.checkRemovable(ctx, g, member, req.Force); err != nil {
-		return err
-	}
-	if req.Kind == admin.ChangeReplace {
-		return g.Replace(req.Node, req.Successor, req.Force)
-	}
-	if _, err := topology.Apply(g.Map(), topology.Change{Remove: []ring.NodeID{req.Node}}); err != nil {
-		return err
-	}
-
-	return g.Remove(req.Node, req.Force)
+	return nil
 }
 
-// checkRemovable returns an error if member is alive or holds the last in-sync replica of a
-// partition, unless force is set. It refreshes the map from all peers first, because a recently
+// checkRemovable returns an error if one of the members is alive, or if together they hold all
+// in-sync replicas of a partition. It refreshes the map from all peers first, because a recently
 // cleared in-sync bit can change the result.
-func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member state.Member, force bool) error {
-	if force {
-		return nil
-	}
-
-	if g.Alive(member.ID) || t.n.observer.Link(member.ID).Calling {
-		return &admin.PreconditionError{
-			Reason: fmt.Sprintf(
-				"%s is alive, or was a few seconds ago: use `starling cluster leave`, or stop it and try again",
-				member.Name),
+func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, ids []ring.NodeID) error {
+	var names []string
+	for _, id := range ids {
+		member, _ := g.Map().Member(id)
+		names = append(names, member.Name)
+		if g.Alive(id) || t.n.observer.Link(id).Calling {
+			return &admin.PreconditionError{
+				Reason: fmt.Sprintf(
+					"%[1]s is alive, or was a few seconds ago: "+
+						"use `starling cluster leave %[1]s`, or stop it and try again",
+					member.Name),
+			}
 		}
 	}
 
@@ -108,14 +117,14 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member
 	}
 
 	requests.Wait()
-	impact, err := topology.AssessRemoval(g.Map(), member.ID, g.Alive)
+	impact, err := topology.AssessRemoval(g.Map(), ids, g.Alive)
 	if err != nil || len(impact.Lost) == 0 {
 		return err
 	}
 
 	return &admin.PreconditionError{
-		Reason: fmt.Sprintf("%s has the last complete copy of %s",
-			member.Name, words.Count(len(impact.Lost), "partition")),
+		Reason: fmt.Sprintf("%s %s the last complete copy of %s",
+			words.List(names), words.ChooseForm(len(names), "has", "have"), words.Count(len(impact.Lost), "partition")),
 		Lost:   impact.Lost,
 		AtRisk: impact.AtRisk,
 	}
@@ -129,10 +138,14 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 		return topology.Plan{}, err
 	}
 
+	disks := make(chan map[ring.NodeID]topology.Disk, 1)
+	go func() { disks <- t.disks(ctx) }()
 	bytes := t.sizes(ctx)
+
 	return topology.NewPlan(before, after, topology.Facts{
 		Alive:              cluster(t).Alive,
 		Bytes:              func(partition int) int64 { return bytes[partition] },
+		Disks:              <-disks,
 		BytesPerSecond:     t.n.cfg.TransferBytesPerSecond,
 		BusyBytesPerSecond: t.n.busyRate(),
 	})
@@ -226,8 +239,8 @@ func (n *Node) busyRate() int64 {
 	return antientropy.BusyRate(n.cfg.TransferBytesPerSecond, bytes/keys)
 }
 
-// sizes returns the size of each partition in bytes, as reported by one live owner. The size is 0
-// if that owner does not respond.
+// sizes returns the size of each partition in bytes, as reported by one live owner. If that owner
+// does not respond, the partition is assumed to have the average size.
 func (t membership) sizes(ctx context.Context) []int64 {
 	v := t.n.local.View()
 	if v == nil {
@@ -238,27 +251,35 @@ func (t membership) sizes(ctx context.Context) []int64 {
 	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
 	defer cancel()
 
+	var unknown []uint32
+	var reported, total int64
 	var mu sync.Mutex
 	var requests sync.WaitGroup
 	for owner, partitions := range t.assignToOwners(v) {
 		requests.Go(func() {
 			reply, err := t.sizesAt(ctx, owner, antientropy.SizesRequest{Partitions: partitions})
+			mu.Lock()
+			defer mu.Unlock()
+
 			if err != nil || len(reply.Bytes) != len(partitions) {
+				unknown = append(unknown, partitions...)
 				t.n.log.Debug("failed to fetch partition sizes",
 					"peer", t.n.peerName(owner), "err", err)
 				return
 			}
 
-			mu.Lock()
-			defer mu.Unlock()
-
 			for i, p := range partitions {
 				sizes[p] = int64(reply.Bytes[i])
+				total += sizes[p]
+				reported++
 			}
 		})
 	}
 
 	requests.Wait()
+	for _, p := range unknown {
+		sizes[p] = total / max(reported, 1)
+	}
 	return sizes
 }
 

@@ -26,6 +26,7 @@ func (n *Node) assembleTransfer() (err error) {
 		Membership:    members{n},
 		RateLimit:     n.transferLimit,
 		Pressure:      n.pressure,
+		LacksSpace:    n.lacksTransferSpace,
 		HandOver:      n.handOverPartition,
 		FetchMetadata: n.copyPartitionState,
 		HasForcedRemoval: func() bool {

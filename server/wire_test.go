@@ -15,6 +15,7 @@ import (
 	"starling/server/httpapi/admin"
 	"starling/server/resp"
 	"starling/store"
+	"starling/store/capacity"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -56,7 +57,7 @@ func TestMethods(t *testing.T) {
 		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk},
 		{Number: 82, Name: "lost_keys", Class: bulk},
 		{Number: 83, Name: "scrub"}, {Number: 84, Name: "lost_names", Class: bulk},
-		{Number: 85, Name: "hinted_buckets", Class: bulk},
+		{Number: 85, Name: "hinted_buckets", Class: bulk}, {Number: 88, Name: "space"},
 		{Number: 90, Name: "time"},
 		{Number: 95, Name: "find_script"}, {Number: 96, Name: "load_script"}, {Number: 97, Name: "flush_scripts"},
 		{Number: 110, Name: "link_progress", Class: bulk},
@@ -161,7 +162,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 	}
 }
 
-func TestScrubMessage(t *testing.T) {
+func TestMessages(t *testing.T) {
 	status := admin.ScrubStatus{
 		Pass:         1,
 		Running:      true,
@@ -173,5 +174,10 @@ func TestScrubMessage(t *testing.T) {
 		Repairing:    true,
 		KeysLost:     true,
 	}
-	rpctest.Check(t, []rpctest.Message{rpctest.Of("scrub", status, scrubMethod.Reply)})
+	space := capacity.Space{Free: -1, Total: 2, Floor: 3, Used: 4, Tables: 5, Memtables: 6}
+
+	rpctest.Check(t, []rpctest.Message{
+		rpctest.Of("scrub", status, scrubMethod.Reply),
+		rpctest.Of("space", space, spaceMethod.Reply),
+	})
 }

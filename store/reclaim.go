@@ -49,6 +49,7 @@ func (g *garbage) reclaim(ctx context.Context) {
 
 	for {
 		g.engine.counts.usedBytes.Store(int64(g.engine.db.Metrics().DiskSpaceUsage()))
+		g.engine.counts.freeAtUsedBytes.Store(g.engine.space.Usage().Free)
 		isIdle := true // on a full disk, reclaiming space takes priority
 		select {
 		case <-ctx.Done():

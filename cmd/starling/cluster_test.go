@@ -123,9 +123,13 @@ func TestClusterRequests(t *testing.T) {
 		"leave n3 --yes":                  {"POST /v1/cluster/leave", url.Values{}, `{"node":"n3"}`},
 		"leave n3 --dry-run":              {"GET /v1/cluster/plan", url.Values{"leave": {"n3"}}, ""},
 		"leave n3 --wait --yes --dry-run": {"GET /v1/cluster/plan", url.Values{"leave": {"n3"}}, ""},
-		"remove n3 --yes":                 {"POST /v1/cluster/remove", url.Values{}, `{"node":"n3","force":false}`},
-		"remove n3 --yes --force":         {"POST /v1/cluster/remove", url.Values{}, `{"node":"n3","force":true}`},
-		"remove n3 --dry-run":             {"GET /v1/cluster/plan", url.Values{"remove": {"n3"}}, ""},
+		"remove n3 --yes":                 {"POST /v1/cluster/remove", url.Values{}, `{"nodes":["n3"],"force":false}`},
+		"remove n3 n4 --yes": {
+			"POST /v1/cluster/remove", url.Values{}, `{"nodes":["n3","n4"],"force":false}`,
+		},
+		"leave n3 --yes --force":  {"POST /v1/cluster/leave", url.Values{}, `{"node":"n3","force":true}`},
+		"remove n3 --yes --force": {"POST /v1/cluster/remove", url.Values{}, `{"nodes":["n3"],"force":true}`},
+		"remove n3 --dry-run":     {"GET /v1/cluster/plan", url.Values{"remove": {"n3"}}, ""},
 		"replace n3 --by n4 --yes": {
 			"POST /v1/cluster/replace", url.Values{}, `{"node":"n3","by":"n4","force":false}`,
 		},

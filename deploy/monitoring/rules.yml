@@ -368,6 +368,15 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.subject }} is nearly full"
           runbook_url: docs/runbooks/DiskSpaceLow.md
+      - alert: TransferLacksSpace
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="TransferLacksSpace",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Transfers to {{ $labels.subject }} are paused for lack of disk space"
+          runbook_url: docs/runbooks/TransferLacksSpace.md
       - alert: HintsDropped
         expr: |-
           max by (cluster, subject) (starling_finding{finding="HintsDropped",severity!="note"})

@@ -893,6 +893,37 @@ tests:
       - eval_time: 11m
         alertname: DiskSpaceLow
         exp_alerts: []
+  - name: TransferLacksSpace fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="TransferLacksSpace",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="TransferLacksSpace",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TransferLacksSpace
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Transfers to n3 are paused for lack of disk space"
+              runbook_url: docs/runbooks/TransferLacksSpace.md
+  - name: TransferLacksSpace is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="TransferLacksSpace",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="TransferLacksSpace",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TransferLacksSpace
+        exp_alerts: []
   - name: HintsDropped fires
     interval: 1m
     input_series:

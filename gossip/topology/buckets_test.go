@@ -31,8 +31,8 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 		}
 	}
 
-	got, err := AssessRemoval(m, id(1), but(2))
-	want, _ := AssessRemoval(plain, id(1), but(2))
+	got, err := AssessRemoval(m, []ring.NodeID{id(1)}, but(2))
+	want, _ := AssessRemoval(plain, []ring.NodeID{id(1)}, but(2))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("Removal: %+v, %v; without buckets %+v", got, err, want)
 	}

@@ -135,10 +135,15 @@ func randomMap(r *rand.Rand) state.Map {
 	m := state.Map{Settings: settings(1 + r.IntN(5))}
 	m.Settings.Partitions = 8
 	names := 1 + r.IntN(8)
+	zones := []string{"c", "a", "b"}
+	if names%4 == 2 {
+		zones[0] = "" // Some layouts are incomplete.
+	}
+
 	for n := range names {
 		rec := member(n + 1)
 		rec.State = state.Lifecycle(1 + r.IntN(4))
-		rec.Zone = []string{"", "a", "b"}[r.IntN(3)]
+		rec.Zone = zones[r.IntN(3)]
 		rec.Weight = uint32(50 + 50*r.IntN(3))
 
 		for p := range 8 {

@@ -44,7 +44,9 @@ func NewPlan(before, after state.Map, f Facts) (Plan, error) {
 	p.plan.Lost = v.Lost
 	p.plan.AtRisk = v.AtRisk
 	p.plan.Unreachable = v.Unreachable
+	p.planDisks()
 	p.collect()
+	p.plan.Objections = p.objections()
 	p.plan.Warnings = p.warnings()
 	return p.plan, nil
 }
@@ -67,8 +69,11 @@ type planner struct {
 	entries               map[ring.NodeID]*entry
 	plan                  Plan
 
-	toleranceDuring FaultTolerance // fault tolerance immediately after the change, while data is moving
-	outstanding     int            // transfers still outstanding from earlier changes
+	// toleranceDuring applies while the new replicas are learners, which count in no quorum.
+	// toleranceInHandover applies to the few partitions that are in their final handover.
+	toleranceDuring, toleranceInHandover FaultTolerance
+
+	outstanding int // transfers still outstanding from earlier changes
 	// transfers that cannot start; blocked holds the down members that they wait for
 	numBlocked int
 	blocked    map[ring.NodeID]bool
@@ -79,6 +84,9 @@ type entry struct {
 	NodePlan
 	ready      []int // partitions that the member can bootstrap now
 	readyBytes int64 // total size of those partitions
+	// isBurdened is true if the member receives a replica that it would not receive without the
+	// change.
+	isBurdened bool
 }
 
 func (p *planner) buildViews() (err error) {
@@ -144,6 +152,8 @@ func (p *planner) countTransfers(part int) {
 		e.BytesIn += size
 		if slices.Contains(p.viewBefore.Placement(part).Pending, id) {
 			p.outstanding++
+		} else {
+			e.isBurdened = true
 		}
 
 		switch {
@@ -216,13 +226,23 @@ func (p *planner) countDroppedReplicas() {
 func (p *planner) computeFaultTolerance() error {
 	p.plan.ToleranceBefore = faultTolerance(p.viewBefore, p.isAlive)
 	p.toleranceDuring = faultTolerance(p.viewAfter, p.isAlive)
-	m := p.after
+	m, announced := p.after, p.after
 	for _, r := range p.after.Members {
 		if e := p.entries[r.ID]; e != nil && len(e.ready) > 0 {
+			voter := r
+			voter.Bootstrapping = state.Bits{}.With(e.ready...)
+			announced = announced.With(voter)
+
 			r.InSync = r.InSync.With(e.ready...)
 			m = m.With(r)
 		}
 	}
+
+	handoverView, err := announced.ViewFrom(p.viewAfter)
+	if err != nil {
+		return err
+	}
+	p.toleranceInHandover = faultTolerance(handoverView, p.isAlive)
 
 	finalView, err := m.ViewFrom(p.viewAfter)
 	if err != nil {
@@ -261,12 +281,12 @@ func (p *planner) releaseOutgoing(m state.Map, v *ring.View) (*ring.View, error)
 }
 
 // releasable returns, for each live member, the partitions in which it is outgoing and can clear
-// its in-sync bit. All owners must be alive to confirm this.
+// its in-sync bit. Enough owners must be alive to confirm this.
 func (p *planner) releasable(v *ring.View) map[ring.NodeID][]int {
 	parts := map[ring.NodeID][]int{}
 	for part := range v.Ring().Config().Partitions {
 		pl := v.Placement(part)
-		if !slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool { return p.entries[id].Down }) {
+		if v.ReleaseQuorum(pl).IsMetBy(p.isAlive) {
 			for _, id := range pl.Outgoing {
 				if !p.entries[id].Down {
 					parts[id] = append(parts[id], part)
@@ -333,9 +353,28 @@ func listWithHas(names []string) string {
 	return words.List(names) + words.ChooseForm(len(names), " has", " have")
 }
 
+// objections returns the reasons to reject the change. A shortage that is due only to earlier
+// changes does not count, because this change may be part of the remedy.
+func (p *planner) objections() (reasons []string) {
+	if shortage := p.describeShortage(func(e *entry) bool { return e.isBurdened }); shortage != "" {
+		reasons = append(reasons, shortage+". Free up space or add a node first")
+	}
+
+	// Only a member itself can write its zone, so an existing member cannot inherit one.
+	for _, dead := range removedMembers(p.before, p.after) {
+		current, _ := p.after.Member(dead.ID)
+		if successor, ok := p.after.Member(current.Successor); ok && successor.Zone == "" && dead.Zone != "" {
+			reasons = append(reasons, fmt.Sprintf(
+				"%[1]s has no zone, but %[2]s is in zone %[3]s. Restart %[1]s with --zone %[3]s first",
+				displayName(successor), displayName(dead), dead.Zone))
+		}
+	}
+	return reasons
+}
+
 // warnings returns the plan's warnings, most severe first.
 func (p *planner) warnings() []string {
-	return slices.Concat(p.warnDataLoss(), p.warnDepartures(), p.warnWaiting(),
+	return slices.Concat(p.warnDataLoss(), p.warnDisks(), p.warnDepartures(), p.warnWaiting(),
 		p.warnFailures(), p.warnMembers(), p.warnNumbers())
 }
 
@@ -440,6 +479,10 @@ func (p *planner) warnFailures() (w []string) {
 		w = append(w, fmt.Sprintf(
 			"During the transfers, the cluster tolerates the failure of %s; it currently tolerates %d.",
 			formatCount(p.toleranceDuring.Nodes, "member"), before.Nodes))
+	case p.toleranceInHandover.Zones < min(before.Zones, after.Zones):
+		w = append(w,
+			"If a zone fails during the transfers, strict requests may fail for the few partitions "+
+				"that are in their final handover.")
 	}
 
 	switch {

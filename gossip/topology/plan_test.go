@@ -220,8 +220,10 @@ func step(v *ring.View, m state.Map, up func(ring.NodeID) bool) (state.Map, bool
 			}
 		}
 
+		n := int(m.Settings.Replicas)
+		canRelease := confirmed == len(pl.Owners) || confirmed == n-1 && confirmed > n/2
 		for _, id := range pl.Outgoing {
-			if up(id) && confirmed == len(pl.Owners) {
+			if up(id) && canRelease {
 				r, _ := m.Member(id)
 				r.InSync = r.InSync.Without(p)
 				return m.With(r), true

@@ -69,7 +69,7 @@ func TestAssessRemoval(t *testing.T) {
 		{"alone", healthy(t, 3, 1), 1, nil, RemovalImpact{Lost: all()}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			got, err := AssessRemoval(tc.m, id(tc.dead), but(tc.down...))
+			got, err := AssessRemoval(tc.m, []ring.NodeID{id(tc.dead)}, but(tc.down...))
 			if err != nil || !reflect.DeepEqual(got, tc.want) {
 				t.Errorf("Removal: %+v, %v; want %+v", got, err, tc.want)
 			}
@@ -78,7 +78,7 @@ func TestAssessRemoval(t *testing.T) {
 
 	removed := apply(t, five, Change{Remove: []ring.NodeID{id(2)}})
 	for _, dead := range []ring.NodeID{id(2), id(9)} {
-		if _, err := AssessRemoval(removed, dead, nil); !errors.Is(err, ErrChange) {
+		if _, err := AssessRemoval(removed, []ring.NodeID{dead}, nil); !errors.Is(err, ErrChange) {
 			t.Errorf("removing %v: %v", dead, err)
 		}
 	}

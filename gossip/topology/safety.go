@@ -292,12 +292,12 @@ func spareZones(pl ring.Placement, writers int, up func(ring.NodeID) bool, zones
 	return len(sizes)
 }
 
-// AssessRemoval reports which partitions lose in-sync replicas if member dead is removed or
-// replaced. If alive is nil, all members are assumed to be alive. It returns [ErrChange] if dead is
-// unknown or already removed.
-func AssessRemoval(m state.Map, dead ring.NodeID, alive func(ring.NodeID) bool) (RemovalImpact, error) {
+// AssessRemoval reports which partitions lose in-sync replicas if the dead members are removed or
+// replaced together. If alive is nil, all members are assumed to be alive. It returns [ErrChange]
+// if one of the members is unknown or already removed.
+func AssessRemoval(m state.Map, dead []ring.NodeID, alive func(ring.NodeID) bool) (RemovalImpact, error) {
 	e := edit{m: m, departures: map[ring.NodeID]string{}}
-	if err := e.depart(dead, state.Removed, "removed"); err != nil {
+	if err := e.remove(Change{Remove: dead}); err != nil {
 		return RemovalImpact{}, fmt.Errorf("%w: %w", ErrChange, err)
 	}
 	return removalImpact(m, e.m, Facts{Alive: alive}.alive), nil

@@ -48,6 +48,8 @@ type NewMember struct {
 type Facts struct {
 	// Bytes estimates the size of one replica of a partition. If it is nil, all byte counts are 0.
 	Bytes func(partition int) int64
+	// Disks holds the reports of the members that responded. If it is nil, disks are not planned.
+	Disks map[ring.NodeID]Disk
 	// Alive reports whether the failure detector considers a member alive. If it is nil, all
 	// members are assumed to be alive. Members that a change adds are always assumed to be alive.
 	Alive func(ring.NodeID) bool
@@ -83,6 +85,9 @@ type Plan struct {
 	// Lost, AtRisk and Unreachable are as in [RemovalImpact], for all members that the change
 	// removes.
 	Lost, AtRisk, Unreachable []int
+	// Objections are the reasons to reject the change unless it is forced, as sentences without a
+	// final period. Data loss is not among them, because that check needs the peers' latest maps.
+	Objections []string
 	// Warnings are human-readable messages that an operator should consider before making the
 	// change.
 	Warnings []string
@@ -107,6 +112,8 @@ type NodePlan struct {
 	// BytesSent is the expected amount of data that the member sends. Each new replica is copied
 	// from one owner, and all live owners are assumed to be equally likely sources.
 	BytesSent int64
+	// Disk is nil if the member departs or has not reported its disk.
+	Disk *DiskPlan
 }
 
 // FaultTolerance is the number of additional members, and of whole zones, that can fail at once in

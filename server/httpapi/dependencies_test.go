@@ -112,7 +112,7 @@ func (idleNode) Repair(
 
 func (idleNode) RepairStatuses(context.Context) map[ring.NodeID]antientropy.RepairStatus { return nil }
 
-func (idleNode) Change(context.Context, admin.ChangeRequest) error { return errIdle }
+func (idleNode) Change(context.Context, admin.ChangeRequest, topology.Plan) error { return errIdle }
 
 func (idleNode) Plan(context.Context, topology.Change) (topology.Plan, error) {
 	return topology.Plan{}, errIdle

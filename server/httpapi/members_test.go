@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/http/httptest"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -51,7 +50,7 @@ func (f *fakeTopology) SafeToStop(ctx context.Context, id ring.NodeID) (topology
 	return f.safety, nil, f.err
 }
 
-func (f *fakeTopology) Change(ctx context.Context, req admin.ChangeRequest) error {
+func (f *fakeTopology) Change(ctx context.Context, req admin.ChangeRequest, _ topology.Plan) error {
 	wantDeadline(f.t, ctx)
 	f.changed = append(f.changed, req)
 	f.alive = ctx.Err()
@@ -59,7 +58,7 @@ func (f *fakeTopology) Change(ctx context.Context, req admin.ChangeRequest) erro
 		return f.refuse
 	}
 
-	mem, _ := f.cluster.Map().Member(req.Node)
+	mem, _ := f.cluster.Map().Member(req.Nodes[0])
 	mem.State = state.Removed
 	mem.Successor = req.Successor
 	if req.Kind == admin.ChangeLeave {
@@ -101,13 +100,13 @@ func TestChange(t *testing.T) {
 	}{
 		{
 			"leave by name", "leave", `{"node":"n3"}`,
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(3)}, leave, "leaving",
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}}, leave, "leaving",
 		},
 		{
 			"leave by ID",
 			"leave",
 			fmt.Sprintf(" {\n\"node\" : %q } ", nodeID(3)),
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(3)},
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}},
 			leave,
 			"leaving",
 		},
@@ -115,7 +114,7 @@ func TestChange(t *testing.T) {
 			"leave oneself",
 			"leave",
 			``,
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(1)},
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(1)}},
 			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
 			"leaving",
 		},
@@ -123,7 +122,7 @@ func TestChange(t *testing.T) {
 			"leave oneself, without fields",
 			"leave",
 			`{}`,
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(1)},
+			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(1)}},
 			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
 			"leaving",
 		},
@@ -131,7 +130,7 @@ func TestChange(t *testing.T) {
 			"remove",
 			"remove",
 			`{"node":"n3"}`,
-			admin.ChangeRequest{Kind: admin.ChangeRemove, Node: nodeID(3)},
+			admin.ChangeRequest{Kind: admin.ChangeRemove, Nodes: []ring.NodeID{nodeID(3)}},
 			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
 			"removed",
 		},
@@ -139,7 +138,7 @@ func TestChange(t *testing.T) {
 			"remove by force",
 			"remove",
 			`{"force":true,"node":"n3"}`,
-			admin.ChangeRequest{Kind: admin.ChangeRemove, Node: nodeID(3), Force: true},
+			admin.ChangeRequest{Kind: admin.ChangeRemove, Nodes: []ring.NodeID{nodeID(3)}, Force: true},
 			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
 			"removed",
 		},
@@ -147,7 +146,7 @@ func TestChange(t *testing.T) {
 			"replace",
 			"replace",
 			`{"node":"n3","by":"n5","force":false}`,
-			admin.ChangeRequest{Kind: admin.ChangeReplace, Node: nodeID(3), Successor: nodeID(5)},
+			admin.ChangeRequest{Kind: admin.ChangeReplace, Nodes: []ring.NodeID{nodeID(3)}, Successor: nodeID(5)},
 			topology.Change{
 				Replace: []topology.Replacement{{Dead: nodeID(3), Successor: topology.NewMember{Name: "n5"}}},
 			},
@@ -158,7 +157,7 @@ func TestChange(t *testing.T) {
 			var log logBuffer
 			f, top := serveTopology(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 			want := fmt.Sprintf(`{"node":"n%d","id":"%s","state":"%s",%s}`,
-				tc.req.Node[0], tc.req.Node, tc.state, nothingMoves)
+				tc.req.Nodes[0][0], tc.req.Nodes[0], tc.state, nothingMoves)
 			post := func() {
 				t.Helper()
 				f.do("POST", "/v1/cluster/"+tc.path, tc.body, "Content-Type: application/json").want(202).
@@ -172,7 +171,8 @@ func TestChange(t *testing.T) {
 			}
 
 			line := log.String()
-			if !strings.Contains(line, "kind="+tc.path) || !strings.Contains(line, "node="+tc.req.Node.String()) ||
+			if !strings.Contains(line, "kind="+tc.path) ||
+				!strings.Contains(line, "nodes=["+tc.req.Nodes[0].String()) ||
 				!strings.Contains(line, "from=127.0.0.1:") {
 				t.Errorf("the log says %q", line)
 			}
@@ -258,8 +258,11 @@ func TestInvalidMembershipChanges(t *testing.T) {
 		path, body string
 		says       []string
 	}{
-		{"leave", `{"node":"n3","force":true}`, []string{`Unknown field "force"`, "Valid fields: node."}},
-		{"remove", `{"name":"n3"}`, []string{`Unknown field "name"`, "Valid fields: force, node."}},
+		{"leave", `{"nodes":["n3"]}`, []string{`Unknown field "nodes"`, "Valid fields: force, node."}},
+		{"remove", `{"nodes":[]}`, []string{"one or more members"}},
+		{"remove", `{"nodes":["n3","n3"]}`, []string{"lists n3 more than once"}},
+		{"remove", `{"node":"n3","nodes":["n4"]}`, []string{"not both"}},
+		{"remove", `{"name":"n3"}`, []string{`Unknown field "name"`, "Valid fields: force, node, nodes."}},
 		{"replace", `{"Node":"n3"}`, []string{`Unknown field "Node"`, "Valid fields: by, force, node."}},
 		{"remove", `{"node":"n3","node":"n4"}`, []string{`"node" appears more than once`}},
 		{"leave", `{"node":null}`, []string{`"node" is null, but must be a string`}},
@@ -413,12 +416,12 @@ func TestChangeOutlivesItsCaller(t *testing.T) {
 	f, top := serveTopology(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	req := admin.ChangeRequest{Kind: admin.ChangeLeave, Node: nodeID(3)}
+	req := admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}}
 
 	w := httptest.NewRecorder()
 	f.server.Handler().ServeHTTP(w,
 		httptest.NewRequestWithContext(ctx, "POST", "/v1/cluster/leave", strings.NewReader(`{"node":"n3"}`)))
-	if w.Code != 202 || !slices.Equal(top.changed, []admin.ChangeRequest{req}) || top.alive != nil {
+	if w.Code != 202 || !reflect.DeepEqual(top.changed, []admin.ChangeRequest{req}) || top.alive != nil {
 		t.Errorf("%s, changed %+v under %v", w.Body, top.changed, top.alive)
 	}
 }

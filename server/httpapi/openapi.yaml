@@ -1094,7 +1094,8 @@ paths:
       description: |
         The response is sent once the member is marked as leaving. Its data is then transferred,
         after which the member is removed and its process exits. The request has no effect if
-        the member is already leaving or removed.
+        the member is already leaving or removed. Unless `force` is set, it is rejected if the data
+        would not fit on the disks of the remaining members.
       requestBody:
         required: false
         content:
@@ -1104,6 +1105,7 @@ paths:
               additionalProperties: false
               properties:
                 node: {type: string, minLength: 1, description: 'The member''s name or ID. The default is the node that receives the request, so always set it if the request may be retried on another node.'}
+                force: {type: boolean, default: false, description: Leave even if the data would not fit.}
             example: {node: n3}
       responses:
         '202': {$ref: '#/components/responses/ChangedReply'}
@@ -1122,23 +1124,24 @@ paths:
       operationId: removeMember
       tags: [cluster]
       x-access: [admin]
-      summary: Permanently remove a dead member.
+      summary: Permanently remove dead members.
       description: |
         The member's store can never rejoin the cluster. Its partitions are copied from the
         remaining replicas to their new owners. Unless `force` is set, the request is rejected
-        if a partition would be left without an in-sync replica. It has no effect if the member
-        is already removed.
+        if a partition would be left without an in-sync replica, or the data would not fit on the
+        remaining disks. It has no effect on a member that is already removed. Set either `node` or
+        `nodes`.
       requestBody:
         required: true
         content:
           application/json:
             schema:
               type: object
-              required: [node]
               additionalProperties: false
               properties:
                 node: {type: string, minLength: 1, description: The name or ID of the member.}
-                force: {type: boolean, default: false, description: Remove the member even if data would be lost.}
+                nodes: {type: array, minItems: 1, items: {type: string, minLength: 1}, description: The names or IDs of members to remove as one change. Either all are removed or none.}
+                force: {type: boolean, default: false, description: Remove the members even if data would be lost or would not fit.}
             example: {node: n4}
       responses:
         '202': {$ref: '#/components/responses/ChangedReply'}
@@ -1161,7 +1164,7 @@ paths:
       description: |
         The replacement, which must already have joined, takes over the dead member's
         partitions. No other partitions move. The request is rejected in the same cases as a
-        removal. Repeating it has no effect.
+        removal, and if only the dead member has a zone. Repeating it has no effect.
       requestBody:
         required: true
         content:
@@ -1173,7 +1176,7 @@ paths:
               properties:
                 node: {type: string, minLength: 1, description: The name or ID of the dead member.}
                 by: {type: string, minLength: 1, description: The name or ID of the replacement.}
-                force: {type: boolean, default: false, description: Replace the member even if data would be lost.}
+                force: {type: boolean, default: false, description: Replace the member even if data would be lost or would not fit.}
             example: {node: n4, by: n6}
       responses:
         '202': {$ref: '#/components/responses/ChangedReply'}
@@ -5080,6 +5083,16 @@ components:
               bytes_in: {type: integer, minimum: 0, description: The size of the replicas that it receives.}
               bytes_out: {type: integer, minimum: 0, description: The size of the replicas that it releases.}
               bytes_sent: {type: integer, minimum: 0, description: 'The bytes that it is expected to send, assuming that each owner of a partition is equally likely to be the source.'}
+              disk:
+                type: object
+                description: The member's disk, including files outside the store. Omitted if the member is new, departs or does not respond.
+                required: [total_bytes, used_bytes_before, used_bytes_after, missing_bytes]
+                additionalProperties: false
+                properties:
+                  total_bytes: {type: integer, minimum: 0}
+                  used_bytes_before: {type: integer, minimum: 0}
+                  used_bytes_after: {type: integer, minimum: 0, description: An estimate that may exceed the size of the disk.}
+                  missing_bytes: {type: integer, minimum: 0, description: The additional space that the member needs to receive its replicas and keep its reserve. 0 if they fit.}
         partitions: {type: integer, minimum: 0, description: 'The number of partitions that need a new replica, including those outstanding from earlier changes.'}
         replicas: {type: integer, minimum: 0, description: The number of replicas to create.}
         bytes: {type: integer, minimum: 0, description: The estimated size of the replicas to create.}
@@ -5107,7 +5120,8 @@ components:
       required: [node, id, state, plan]
       additionalProperties: false
       properties:
-        node: {type: string, description: The name of the affected member.}
+        node: {type: string, description: The name of the first affected member.}
+        nodes: {type: array, items: {type: string}, description: The names of all affected members. Omitted if there is only one.}
         id: {$ref: '#/components/schemas/NodeID'}
         state: {$ref: '#/components/schemas/State'}
         plan: {$ref: '#/components/schemas/Plan'}

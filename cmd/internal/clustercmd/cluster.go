@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -33,6 +34,7 @@ func newPlanCommand(a *cli.App) *cobra.Command {
 
   - for each node, the partitions that it owns before and after the change, the
     partitions that it gains and loses, and the bytes that it receives and sends
+  - how full each node's disk is afterwards, and whether the data fits
   - how long the transfers take at the configured rate limit
   - how many node or zone failures the cluster tolerates before and after
   - any data that would be lost
@@ -63,7 +65,7 @@ To actually add a node or change a weight or zone, start the node with --join,
 
 func newLeaveCommand(a *cli.App) *cobra.Command {
 	var o cli.ChangeFlags
-	var wait bool
+	var wait, force bool
 	cmd := &cobra.Command{
 		Use:   "leave [NODE]",
 		Short: "Decommission a running node",
@@ -71,6 +73,9 @@ func newLeaveCommand(a *cli.App) *cobra.Command {
 removed from the cluster, and exits with code 0. NODE defaults to the node at
 --endpoint. Leaving cannot be canceled, but the node can later join as a new member
 with an empty data directory.
+
+The command fails with exit code 5 if the data would not fit on the remaining disks.
+With --force the node starts to leave anyway, and transfers pause until there is room.
 
 The command returns as soon as the node has started to leave. With --wait, it
 returns when the node has left, and has no time limit unless you pass --timeout.
@@ -84,6 +89,7 @@ repeat the command.`,
 
 	o.Add(cmd)
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node has left")
+	cmd.Flags().BoolVar(&force, "force", false, "leave even if the data would not fit on the other nodes")
 	cmd.ValidArgsFunction = completeMember(a)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -96,8 +102,10 @@ repeat the command.`,
 		return changeMembership(ctx, a, memberChange{
 			proposal: client.Proposal{Leave: []string{node}},
 			question: node + " will transfer its data, leave the cluster permanently and stop",
-			apply:    func(c *client.Client, ctx context.Context) (*client.Change, error) { return c.Leave(ctx, node) },
-			wait:     wait,
+			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
+				return c.Leave(ctx, node, force)
+			},
+			wait: wait,
 		}, &o)
 	}
 
@@ -108,36 +116,42 @@ func newRemoveCommand(a *cli.App) *cobra.Command {
 	var o cli.ChangeFlags
 	var force bool
 	cmd := &cobra.Command{
-		Use:   "remove NODE",
-		Short: "Permanently remove a dead node from the cluster",
+		Use:   "remove NODE...",
+		Short: "Permanently remove dead nodes from the cluster",
 		Long: `Remove a dead node that will not return. Other members take over its partitions and
 stream the data from the remaining owners. The node can never rejoin with its old
 data directory. To remove a running node, use "starling cluster leave" instead.
+Several nodes are removed as one change: either all of them or none.
 
 The command fails with exit code 5 if the node is alive, or if a partition would be
 left without a complete replica. Use --dry-run to see which partitions are
 affected. In that case, restart the node or wait for running transfers to finish.
+It also fails if the data would not fit on the remaining disks.
 --force removes the node anyway, and any data stored only on that node is lost.
 
 If a partition loses two owners at once, even without --force, its keys may revert
 to older values, and its linearizable keys become unavailable. See
 "starling cluster accept-loss".`,
 		Example: `  starling cluster remove n3 --dry-run
-  starling cluster remove n3 --yes`,
-		Args: cli.ExactArgs("NODE"),
+  starling cluster remove n3 n4 --yes`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return cli.ExactArgs("NODE")(cmd, args[:min(len(args), 1)])
+		},
 	}
 
 	o.Add(cmd)
-	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if data would be lost")
-	cmd.ValidArgsFunction = completeMember(a)
+	cmd.Flags().BoolVar(&force, "force", false, "remove the nodes even if data would be lost or would not fit")
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		isListed := func(name string) bool { return slices.Contains(args, name) }
+		return slices.DeleteFunc(memberNames(cmd.Context(), a), isListed), cobra.ShellCompDirectiveNoFileComp
+	}
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		node := args[0]
 		return changeMembership(cmd.Context(), a, memberChange{
-			proposal: client.Proposal{Remove: []string{node}},
-			question: node + " will be removed permanently, and any data stored only there will be lost",
+			proposal: client.Proposal{Remove: args},
+			question: words.List(args) + " will be removed permanently, and any data stored only there will be lost",
 			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
-				return c.Remove(ctx, node, force)
+				return c.Remove(ctx, args, force)
 			},
 		}, &o)
 	}
@@ -215,7 +229,7 @@ overrides them in the same way.`,
 	o.Add(cmd)
 	f := cmd.Flags()
 	f.StringVar(&by, "by", "", "the replacement `node`")
-	f.BoolVar(&force, "force", false, "replace the node even if data would be lost")
+	f.BoolVar(&force, "force", false, "replace the node even if data would be lost or would not fit")
 	completeMemberFlag(a, cmd, "by")
 	cmd.ValidArgsFunction = completeMember(a)
 
@@ -313,14 +327,20 @@ func printChange(a *cli.App, change *client.Change) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(change)
 	}
-	if err := a.PrintLine(cli.Plain, "%s is %s", change.Node, change.State); err != nil {
+
+	subject, certificates := change.Node+" is", "its certificate"
+	if len(change.Nodes) > 1 {
+		subject, certificates = words.List(change.Nodes)+" are", "their certificates"
+	}
+
+	if err := a.PrintLine(cli.Plain, "%s %s", subject, change.State); err != nil {
 		return err
 	}
 	if a.HasCredentials() {
 		defer a.Note(
-			"Once %s is gone, revoke its certificate (starling cert revoke) and rotate the gossip key "+
+			"Once %s gone, revoke %s (starling cert revoke) and rotate the gossip key "+
 				"(starling cluster keys rotate).",
-			change.Node)
+			subject, certificates)
 	}
 
 	return printPlan(a, &change.Plan)

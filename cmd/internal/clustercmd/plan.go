@@ -34,17 +34,18 @@ func showPlan(ctx context.Context, a *cli.App, p client.Proposal) error {
 }
 
 func printPlan(a *cli.App, p *client.Plan) error {
-	t := cli.NewTable("NODE", "STATE", "BEFORE", "AFTER", "IN", "OUT", "RECEIVES", "SENDS")
+	t := cli.NewTable("NODE", "STATE", "BEFORE", "AFTER", "IN", "OUT", "RECEIVES", "SENDS", "DISK AFTER")
 	for _, n := range p.Nodes {
 		color, state := cli.Plain, n.State
-		if state == stateRemoved || n.Down {
+		if state == stateRemoved || n.Down || n.Disk != nil && n.Disk.Missing > 0 {
 			color = cli.Amber
 		}
 		if n.Down {
 			state += ",down"
 		}
 		t.Add(color, n.Node, state, strconv.Itoa(n.PartitionsBefore), strconv.Itoa(n.PartitionsAfter),
-			strconv.Itoa(n.In), strconv.Itoa(n.Out), words.Bytes(n.BytesIn), words.Bytes(n.BytesSent))
+			strconv.Itoa(n.In), strconv.Itoa(n.Out), words.Bytes(n.BytesIn), words.Bytes(n.BytesSent),
+			formatDisk(n.Disk))
 	}
 
 	if err := a.PrintTable(t); err != nil {
@@ -77,6 +78,16 @@ func printPlan(a *cli.App, p *client.Plan) error {
 	}
 
 	return nil
+}
+
+// formatDisk formats the use of a disk after a change. d may be nil.
+func formatDisk(d *client.DiskPlan) string {
+	if d == nil {
+		return "-"
+	}
+
+	percent := 100 * float64(d.UsedAfter) / float64(max(d.Total, 1))
+	return fmt.Sprintf("%s of %s (%.0f%%)", words.Bytes(d.UsedAfter), words.Bytes(d.Total), percent)
 }
 
 // formatTransfers returns a one-line summary of the data that a plan transfers and the estimated

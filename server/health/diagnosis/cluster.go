@@ -311,6 +311,9 @@ func (j *evaluation) transferObstacles() (obstacles []string) {
 
 	add("down", func(n *node) bool { return !n.isUp() })
 	add("out of disk space", func(n *node) bool { return n.isUp() && !n.isWritable() })
+	add("short of disk space", func(n *node) bool {
+		return n.isWritable() && n.report != nil && n.report.LacksTransferSpace
+	})
 
 	if slices.ContainsFunc(j.findings, func(f *finding) bool { return f.kind == peerUnreachable }) {
 		obstacles = append(obstacles, "some members cannot reach each other")
@@ -362,7 +365,7 @@ func (j *evaluation) checkBackgroundWork() {
 				withImpact("Reads with consistency=one may miss these writes until anti-entropy has copied them.").
 				withStep("To see why the last delivery failed:", "starling hints ls")
 		}
-		if n.pending > 0 && r.Recent.Transferred == 0 && !paused {
+		if n.pending > 0 && r.Recent.Transferred == 0 && !r.LacksTransferSpace && !paused {
 			j.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.",
 				n.Name, words.Count(n.pending, "partition")).withDelay(10*time.Minute).
 				withImpact("Writes of these keys wait for one more node, and deleted keys are not purged.").

@@ -531,6 +531,10 @@ var situations = []struct {
 	{"maps change", 2 * time.Minute, "", func(_ *world, n *machine) { n.Layout++ }},
 	{"no proof", time.Hour, "ConvergenceStale", func(_ *world, n *machine) { n.ComparisonOverdue = 2 * time.Hour }},
 	{"a long join", 3 * time.Hour, "DataMoving", func(w *world, n *machine) { joining(w, n); n.Total.Transferred++ }},
+	{"a join without space", time.Hour, "TransferLacksSpace n3; DataMoving", func(w *world, n *machine) {
+		joining(w, n)
+		n.LacksTransferSpace = true
+	}},
 	{"a stalled join", time.Hour, "TransferStalled n3; DataMoving", joining},
 	{"a paused join", time.Hour, "DataMoving; TransfersThrottled", func(w *world, n *machine) {
 		joining(w, n)

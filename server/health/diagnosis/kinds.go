@@ -34,7 +34,7 @@ var Kinds = []*Kind{
 	addressLost, certificateRejected, dataDirectoryOutdated, dataDirectoryLost,
 	nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
-	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
+	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, transferLacksSpace, hintsDropped, hintSpaceLow,
 	editsUnsettled, recordSpaceLow, expiredDataLarge,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue,
@@ -159,6 +159,9 @@ var (
 	}
 	hintsNotDelivered = &Kind{
 		"HintsNotDelivered", client.Warning, "The hints on SUBJECT are not being delivered", 5 * time.Minute,
+	}
+	transferLacksSpace = &Kind{
+		"TransferLacksSpace", client.Warning, "Transfers to SUBJECT are paused for lack of disk space", time.Minute,
 	}
 	transferStalled = &Kind{
 		"TransferStalled",

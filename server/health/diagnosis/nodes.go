@@ -238,6 +238,15 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 			withStep(freeSpaceAdvice+" Or add a node to take over part of the data.", "")
 	}
 
+	if r.LacksTransferSpace && n.pending > 0 {
+		j.addFinding(transferLacksSpace, n.Name,
+			"Transfers to %s are paused for lack of disk space, with %s still to be copied.",
+			n.Name, words.Count(n.pending, "partition")).
+			withImpact("The remaining space is left to client writes. The membership change cannot finish.").
+			withStep(freeSpaceAdvice+" Or add a node. Transfers then resume automatically. "+
+				"To see how much space is missing:", "starling cluster plan")
+	}
+
 	if r.DroppedHints > 0 {
 		j.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.",
 			n.Name, words.Count(int(r.DroppedHints), "hint")).

@@ -29,6 +29,8 @@ type Sample struct {
 	DiskFull                                 bool
 	// DiskNeeded is the free space at which a node with a full disk accepts new values again.
 	DiskNeeded int64
+	// LacksTransferSpace is true while the node receives no partitions because of its disk.
+	LacksTransferSpace bool
 	// InMemory is true if a reboot erases the data directory.
 	InMemory bool
 	// DiskError is a recent error of the file system that no repair has followed.

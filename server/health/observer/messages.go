@@ -149,6 +149,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(82, &s.DiskError)
 	c.Flag(83, &s.Unrepaired)
 	rpc.Count(c, 84, &s.SetAsidePartitions, math.MaxInt32)
+	c.Flag(88, &s.LacksTransferSpace)
 	c.Short(90, &s.HeaviestBucket)
 	rpc.Number(c, 91, &s.HeaviestLoad, maxNumber)
 }

@@ -37,6 +37,7 @@ func messages() []rpctest.Message {
 			Layout:                 3,
 			DiskUsed:               4,
 			DiskFree:               -1,
+			LacksTransferSpace:     true,
 			DiskTotal:              5,
 			DiskNeeded:             8,
 			InMemory:               true,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -52,26 +53,25 @@ func (s *API) changeMembers(kind ChangeKind) Handler {
 		}
 
 		s.node.Logger.Info("changed cluster membership",
-			"kind", kind, "node", req.Node, "by", req.Successor, "force", req.Force, "from", r.RemoteAddr)
+			"kind", kind, "nodes", req.Nodes, "by", req.Successor, "force", req.Force, "from", r.RemoteAddr)
 		s.recordAction(r, "%s", req.describe(m))
 		m = s.node.Cluster.Map()
-		mem, _ := m.Member(req.Node) // Member records are never deleted.
+		mem, _ := m.Member(req.Nodes[0]) // Member records are never deleted.
 		w.Header()["Cache-Control"] = wire.NoStore
 
-		wire.WriteJSON(w, http.StatusAccepted, client.Change{
-			Node:  mem.Name,
-			ID:    mem.ID.String(),
-			State: mem.State.String(),
-			Plan:  *plan,
-		})
+		doc := client.Change{Node: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Plan: *plan}
+		if len(req.Nodes) > 1 {
+			doc.Nodes = nodeNames(m, req.Nodes)
+		}
 
+		wire.WriteJSON(w, http.StatusAccepted, doc)
 		return nil
 	}
 }
 
 // describe returns a verb phrase for the event list and the audit log, such as "removed n3".
 func (req ChangeRequest) describe(m state.Map) (text string) {
-	switch name := problem.NodeName(m, req.Node); req.Kind {
+	switch name := words.List(nodeNames(m, req.Nodes)); req.Kind {
 	case ChangeLeave:
 		text = "told " + name + " to leave"
 	case ChangeRemove:
@@ -99,11 +99,12 @@ func (s *API) checkTopologyAvailable() *problem.Problem {
 func (s *API) changeRequest(
 	w http.ResponseWriter, r *http.Request, kind ChangeKind, m state.Map,
 ) (req ChangeRequest, p *problem.Problem) {
-	req = ChangeRequest{Kind: kind, Node: s.node.Self}
+	req = ChangeRequest{Kind: kind, Nodes: []ring.NodeID{s.node.Self}}
 	var node, by string
-	fields := map[string]any{"node": &node}
-	if kind != ChangeLeave {
-		fields["force"] = &req.Force
+	var nodes []string
+	fields := map[string]any{"node": &node, "force": &req.Force}
+	if kind == ChangeRemove {
+		fields["nodes"] = &nodes
 	}
 	if kind == ChangeReplace {
 		fields["by"] = &by
@@ -113,17 +114,24 @@ func (s *API) changeRequest(
 	if p != nil {
 		return req, p
 	}
-	if given["node"] || kind != ChangeLeave {
-		if req.Node, p = memberField(m, "node", node); p != nil {
-			return req, p
-		}
+
+	switch {
+	case given["node"] && given["nodes"]:
+		p = problem.BadBody(`Set either "node" or "nodes", not both.`)
+	case given["nodes"]:
+		req.Nodes, p = findMembers(m, nodes)
+	case given["node"] || kind != ChangeLeave:
+		req.Nodes[0], p = memberField(m, "node", node)
+	}
+	if p != nil {
+		return req, p
 	}
 
 	if kind == ChangeReplace {
 		if req.Successor, p = memberField(m, "by", by); p != nil {
 			return req, p
 		}
-		if req.Successor == req.Node {
+		if req.Successor == req.Nodes[0] {
 			return req, problem.BadBody(fmt.Sprintf(
 				"\"node\" and \"by\" are both %s, but a member cannot replace itself.",
 				problem.NodeName(m, req.Successor)))
@@ -141,6 +149,25 @@ func memberField(m state.Map, field, name string) (ring.NodeID, *problem.Problem
 	return findMember(m, name)
 }
 
+// findMembers resolves the "nodes" field of a request body.
+func findMembers(m state.Map, names []string) (ids []ring.NodeID, _ *problem.Problem) {
+	if len(names) == 0 || slices.Contains(names, "") {
+		return nil, problem.BadBody(`"nodes" must list the names or IDs of one or more members.`)
+	}
+
+	for _, name := range names {
+		id, p := findMember(m, name)
+		if p != nil {
+			return nil, p
+		}
+		if slices.Contains(ids, id) {
+			return nil, problem.BadBody(fmt.Sprintf(`"nodes" lists %s more than once.`, problem.NodeName(m, id)))
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
+}
+
 // findMember returns the ID of the member with the given name or ID.
 func findMember(m state.Map, name string) (ring.NodeID, *problem.Problem) {
 	mem, err := m.Find(name)
@@ -156,15 +183,14 @@ func findMember(m state.Map, name string) (ring.NodeID, *problem.Problem) {
 // exception is repeating a removal with force, which lets an operator accept the loss of partitions
 // that was discovered after the first removal.
 func (s *API) change(ctx context.Context, req ChangeRequest, m state.Map) (*client.Plan, *problem.Problem) {
-	c := topologyChange(req, m)
-	alreadyApplied := isApplied(req, m)
-	if alreadyApplied {
-		c = topology.Change{}
+	plan, p := s.plan(ctx, req.Change(m))
+	if p != nil {
+		return nil, p
 	}
 
-	plan, p := s.plan(ctx, c)
-	if p != nil || alreadyApplied && !abandonsLostPartitions(req, m) {
-		return plan, p
+	doc := newPlanDoc(&plan, s.node.Cluster.Map())
+	if len(req.Remaining(m)) == 0 && !abandonsLostPartitions(req, m) {
+		return doc, nil
 	}
 
 	if _, err := s.opts.WaitAfterPause(ctx); err != nil {
@@ -174,42 +200,46 @@ func (s *API) change(ctx context.Context, req ChangeRequest, m state.Map) (*clie
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 
-	if err := s.opts.Topology.Change(ctx, req); err != nil {
+	if err := s.opts.Topology.Change(ctx, req, plan); err != nil {
 		return nil, s.changeProblem(err, "check /v1/cluster. It is safe to repeat the request.")
 	}
-	return plan, nil
+	return doc, nil
 }
 
-// isApplied reports whether m already reflects the change in req.
-func isApplied(req ChangeRequest, m state.Map) bool {
-	mem, _ := m.Member(req.Node)
-	switch req.Kind {
-	case ChangeLeave:
-		return mem.State >= state.Leaving
-	case ChangeRemove:
-		return mem.State == state.Removed
-	default:
-		return mem.State == state.Removed && mem.Successor == req.Successor
-	}
+// Remaining returns the members of req.Nodes for which m does not reflect the change yet.
+func (req ChangeRequest) Remaining(m state.Map) []ring.NodeID {
+	return slices.DeleteFunc(slices.Clone(req.Nodes), func(id ring.NodeID) bool {
+		mem, _ := m.Member(id)
+		switch req.Kind {
+		case ChangeLeave:
+			return mem.State >= state.Leaving
+		case ChangeRemove:
+			return mem.State == state.Removed
+		default:
+			return mem.State == state.Removed && mem.Successor == req.Successor
+		}
+	})
 }
 
 // abandonsLostPartitions reports whether req repeats an earlier removal with force in order to
 // accept the loss of partitions that have no in-sync replica left.
 func abandonsLostPartitions(req ChangeRequest, m state.Map) bool {
-	mem, _ := m.Member(req.Node)
-	return req.Force && !mem.Forced && len(m.LostPartitions()) > 0
+	mem, _ := m.Member(req.Nodes[0])
+	return req.Force && req.Kind != ChangeLeave && !mem.Forced && len(m.LostPartitions()) > 0
 }
 
-// topologyChange converts req to a [topology.Change].
-func topologyChange(req ChangeRequest, m state.Map) topology.Change {
-	switch req.Kind {
-	case ChangeLeave:
-		return topology.Change{Leave: []ring.NodeID{req.Node}}
-	case ChangeRemove:
-		return topology.Change{Remove: []ring.NodeID{req.Node}}
+// Change returns the part of req that m does not reflect yet.
+func (req ChangeRequest) Change(m state.Map) topology.Change {
+	switch ids := req.Remaining(m); {
+	case len(ids) == 0:
+		return topology.Change{}
+	case req.Kind == ChangeLeave:
+		return topology.Change{Leave: ids}
+	case req.Kind == ChangeRemove:
+		return topology.Change{Remove: ids}
 	default:
 		successor := topology.NewMember{Name: problem.NodeName(m, req.Successor)}
-		return topology.Change{Replace: []topology.Replacement{{Dead: req.Node, Successor: successor}}}
+		return topology.Change{Replace: []topology.Replacement{{Dead: ids[0], Successor: successor}}}
 	}
 }
 
@@ -277,26 +307,25 @@ func (s *API) getPlan(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	}
 	defer done()
 
-	doc, p := s.plan(r.Context(), c)
+	plan, p := s.plan(r.Context(), c)
 	if p != nil {
 		return p
 	}
-	return wire.RespondNoStore(w, doc)
+	return wire.RespondNoStore(w, newPlanDoc(&plan, s.node.Cluster.Map()))
 }
 
 // plan computes the data movement that c would cause, without applying c.
-func (s *API) plan(ctx context.Context, c topology.Change) (*client.Plan, *problem.Problem) {
+func (s *API) plan(ctx context.Context, c topology.Change) (topology.Plan, *problem.Problem) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 
 	plan, err := s.opts.Topology.Plan(ctx, c)
-	m := s.node.Cluster.Map()
 	if err != nil {
 		p := s.problemOf(err)
 		p.Detail += " Nothing changed."
-		return nil, p
+		return plan, p
 	}
-	return newPlanDoc(&plan, m), nil
+	return plan, nil
 }
 
 func newPlanDoc(p *topology.Plan, m state.Map) *client.Plan {
@@ -328,6 +357,7 @@ func newPlanDoc(p *topology.Plan, m state.Map) *client.Plan {
 			BytesIn:          n.BytesIn,
 			BytesOut:         n.BytesOut,
 			BytesSent:        n.BytesSent,
+			Disk:             (*client.DiskPlan)(n.Disk),
 		}
 
 		if _, ok := m.Member(n.ID); ok {
@@ -531,8 +561,8 @@ type Topology interface {
 	// Change persists a membership change on this node and starts propagating it to all members. It
 	// does not wait for data to move. Repeating a change has no effect and is not an error. If the
 	// cluster's state does not allow the change, Change returns a [PreconditionError] and changes
-	// nothing.
-	Change(ctx context.Context, req ChangeRequest) error
+	// nothing. plan is the result of Plan for the same change.
+	Change(ctx context.Context, req ChangeRequest, plan topology.Plan) error
 	// Plan returns the data movement that c would cause. For the zero Change, it returns the
 	// movement that is still outstanding. It returns [topology.ErrChange] if c is not possible.
 	Plan(ctx context.Context, c topology.Change) (topology.Plan, error)
@@ -557,11 +587,11 @@ const (
 // ChangeRequest describes a membership change.
 type ChangeRequest struct {
 	Kind ChangeKind
-	// Node is the member that leaves or is removed.
-	Node ring.NodeID
-	// Successor is the replacement for Node. It is set only for [ChangeReplace].
+	// Nodes lists the members that depart. Only [ChangeRemove] can have more than one.
+	Nodes []ring.NodeID
+	// Successor is the replacement. It is set only for [ChangeReplace].
 	Successor ring.NodeID
-	// Force removes the member even if data would be lost. It is never set for [ChangeLeave].
+	// Force makes the change even if data would be lost, or the plan has objections.
 	Force bool
 }
 

@@ -1,0 +1,128 @@
+package server
+
+import (
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/gossip/state"
+	"starling/internal/waittest"
+)
+
+// These tests follow docs/how-to/operations.md.
+
+func (p *proc) recordOf(other *proc) state.Member {
+	r, _ := p.knownMap().Member(other.id)
+	return r
+}
+
+func (p *proc) wantPost(path, body string, status int, parts ...string) {
+	p.t.Helper()
+	code, reply := p.request("POST", path, body)
+	for _, part := range parts {
+		if code != status || !strings.Contains(reply, part) {
+			p.t.Fatalf("%s %s: got %d %s, want %d and %q", path, body, code, reply, status, part)
+		}
+	}
+}
+
+func TestOmittedZoneAndWeightAreInherited(t *testing.T) {
+	t.Parallel()
+	n1 := form(t, 2, "STARLING_PARTITIONS=4", "STARLING_ZONE=a")[0]
+	join := "STARLING_JOIN=" + n1.RPCAddr()
+	checkAndStop := func(what string, p *proc) {
+		t.Helper()
+		p.knownBy(n1)
+		if r := n1.recordOf(p); r.Zone != "b" || r.Weight != 50 {
+			t.Fatalf("%s has zone %q and weight %d, want b and 50", what, r.Zone, r.Weight)
+		}
+		p.shut()
+	}
+
+	n3 := launch(t, t.TempDir(), "n3", join, "STARLING_ZONE=b", "STARLING_WEIGHT=50")
+	checkAndStop("a new node", n3)
+	checkAndStop("a restarted node", n3.again(n3.cfg.DataDir))
+
+	n4 := launch(t, t.TempDir(), "n4", join, "STARLING_REPLACE=n3")
+	checkAndStop("a replacement", n4)
+	checkAndStop("a node that lost its disk", launch(t, t.TempDir(), "n4", join, "STARLING_RPC="+n4.RPCAddr()))
+
+	wantAll(t, launch(t, t.TempDir(), "n5", join).ended(), "the zones a and b", "--zone")
+}
+
+// tightDisk is a file system whose free space can be set between the floor and the reserve.
+type tightDisk struct {
+	vfs.FS
+	isTight atomic.Bool
+}
+
+func (d *tightDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	if d.isTight.Load() {
+		return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: 16 << 20}, nil
+	}
+	return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: 1 << 29}, nil
+}
+
+func TestLeaveThatDoesNotFitNeedsForceAndPauses(t *testing.T) {
+	t.Parallel()
+	disk := &tightDisk{FS: vfs.Default}
+	disk.isTight.Store(true)
+	n1 := launchOn(t, Machine{FS: disk},
+		configure(t, t.TempDir(), "n1", "STARLING_PARTITIONS=4", "STARLING_REPLICAS=1"))
+
+	// A node that lacks space still hands its partitions over.
+	n2 := launch(t, t.TempDir(), "n2", "STARLING_JOIN="+n1.RPCAddr())
+	waittest.Eventually(t, "n1 to release partitions", func() bool {
+		return n1.ready() && n1.recordOf(n2).State == state.Active && n1.local.View().OwnedBy(n2.id) == 2 &&
+			len(n1.local.View().Outgoing(n1.id)) == 0
+	})
+
+	n1.wantPost("/v1/cluster/leave", `{"node":"n2"}`, http.StatusConflict, "does not fit", "n1 needs")
+	n1.wantPost("/v1/cluster/leave", `{"node":"n2","force":true}`, http.StatusAccepted, "missing_bytes")
+	waittest.Eventually(t, "the finding", func() bool {
+		_, health := n1.request("GET", "/v1/health", "")
+		return strings.Contains(health, "TransferLacksSpace")
+	})
+
+	n1.mustPut("/v1/buckets/b/keys/k", "v")
+	_, metrics := n1.request("GET", "/metrics", "")
+	if !strings.Contains(metrics, "starling_transfer_pace_bytes_per_second 0\n") || n1.Pending() != 2 {
+		t.Fatalf("transfers are not paused: %d partitions are pending", n1.Pending())
+	}
+
+	disk.isTight.Store(false)
+	waittest.Eventually(t, "transfers to resume", func() bool { return n1.Pending() == 0 })
+}
+
+func TestSeveralMembersAreRemovedTogetherOrNotAtAll(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 3, "STARLING_PARTITIONS=64", "STARLING_REPLICAS=2")
+	n1 := nodes[0]
+	awaitRejection := func(reason string) {
+		t.Helper()
+		waittest.Eventually(t, reason, func() bool {
+			_, reply := n1.request("POST", "/v1/cluster/remove", `{"nodes":["n2","n3"]}`)
+			return strings.Contains(reply, reason)
+		})
+		if n1.recordOf(nodes[1]).State == state.Removed {
+			t.Fatal("a rejected change removed n2")
+		}
+	}
+
+	nodes[1].shut()
+	awaitRejection("n3 is alive")
+	nodes[2].shut()
+	awaitRejection("n2 and n3 have the last complete copy")
+
+	for range 2 {
+		n1.wantPost("/v1/cluster/remove", `{"nodes":["n2","n3"],"force":true}`, http.StatusAccepted, `["n2","n3"]`)
+	}
+	for _, p := range nodes[1:] {
+		if r := n1.recordOf(p); r.State != state.Removed || !r.Forced {
+			t.Errorf("%s is %v, forced %v", r.Name, r.State, r.Forced)
+		}
+	}
+}

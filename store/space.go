@@ -1,0 +1,34 @@
+package store
+
+import "starling/store/capacity"
+
+// Space returns the latest periodic measurement, without Tables and Memtables. It never blocks.
+func (s *Store) Space() capacity.Space {
+	usage := s.engine.space.Usage()
+
+	// The files are measured less often than the free space. Assume that the store has taken
+	// whatever has been used up since.
+	growth := max(0, s.counts.freeAtUsedBytes.Load()-usage.Free)
+	return capacity.Space{
+		Free:  usage.Free,
+		Total: usage.Total,
+		Floor: usage.Floor,
+		Used:  s.counts.usedBytes.Load() + growth,
+	}
+}
+
+// MeasureSpace is like [Store.Space], but measures the store's files now. It can block while the
+// disk hangs, and fails with [ErrClosed] after the store has been closed.
+func (s *Store) MeasureSpace() (capacity.Space, error) {
+	if !s.engine.gate.enter() {
+		return capacity.Space{}, ErrClosed
+	}
+	defer s.engine.gate.leave()
+
+	m := s.engine.db.Metrics()
+	space := s.Space()
+	space.Used = int64(m.DiskSpaceUsage())
+	space.Tables = m.Total().TablesSize
+	space.Memtables = int64(m.MemTable.Size)
+	return space, nil
+}
