@@ -117,9 +117,10 @@ type Change struct {
 	Plan Plan `json:"plan"`
 }
 
-// Safety reports whether a node can be stopped without affecting clients.
+// Safety reports whether nodes can be stopped together without affecting clients.
 type Safety struct {
-	Node    string         `json:"node"`
+	// Nodes lists the names of the members that were checked.
+	Nodes   []string       `json:"nodes"`
 	Safe    bool           `json:"safe"`
 	Reasons []SafetyReason `json:"reasons"`
 	// Findings lists the [Health] findings on which the result is based.
@@ -242,13 +243,23 @@ func (c *Client) Plan(ctx context.Context, p Proposal) (*Plan, error) {
 	})
 }
 
-// SafeToStop reports whether the member with the given name or ID can be stopped safely.
-func (c *Client) SafeToStop(ctx context.Context, node string) (*Safety, error) {
-	if node == "" {
-		return nil, fmt.Errorf("%w: safe-to-stop: a member name or ID is required", ErrInvalid)
+// SafeToStop reports whether the members with the given names or IDs can be stopped together. It
+// returns [ErrInvalid] if no member is given.
+func (c *Client) SafeToStop(ctx context.Context, nodes ...string) (*Safety, error) {
+	return c.safeToStop(ctx, "node", nodes)
+}
+
+// SafeToStopZone is like [Client.SafeToStop] for all members of the given zones.
+func (c *Client) SafeToStopZone(ctx context.Context, zones ...string) (*Safety, error) {
+	return c.safeToStop(ctx, "zone", zones)
+}
+
+func (c *Client) safeToStop(ctx context.Context, param string, names []string) (*Safety, error) {
+	if len(names) == 0 || slices.Contains(names, "") {
+		return nil, fmt.Errorf("%w: safe-to-stop: the name of a %s is required", ErrInvalid, param)
 	}
 
-	query := url.Values{"node": {node}}.Encode()
+	query := url.Values{param: names}.Encode()
 	return callJSON[Safety](ctx, c, &call{
 		op:      "safe-to-stop",
 		method:  http.MethodGet,

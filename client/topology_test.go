@@ -16,7 +16,7 @@ const (
 	planBody = `{"nodes":[{"node":"n1","id":"01","state":"leaving","down":true,"partitions_before":9,"partitions_after":8,"in":2,"out":3,"bytes_in":20,"bytes_out":30,"bytes_sent":40},
 		{"node":"n6","state":"joining"}],"partitions":4,"replicas":5,"bytes":50,"seconds":2.5,"survives_before":{"nodes":1,"zones":0},"survives_after":{"nodes":2,"zones":-1},
 		"lost_partitions":[7],"at_risk_partitions":[8,9],"unreachable_partitions":[10],"warnings":["w"]}`
-	safetyBody = `{"node":"n3","safe":false,"reasons":[{"kind":"quorum","partitions":12,"detail":"d"}]}`
+	safetyBody = `{"nodes":["n3"],"safe":false,"reasons":[{"kind":"quorum","partitions":12,"detail":"d"}]}`
 )
 
 var wantPlan = Plan{
@@ -77,7 +77,7 @@ func TestSafeToStop(t *testing.T) {
 	d := &documentServer{responses: map[string]string{"GET /v1/cluster/safe-to-stop": safetyBody}}
 	c, _ := documentsClient(t, d)
 	got, err := c.SafeToStop(context.Background(), "n&3")
-	want := &Safety{Node: "n3", Reasons: []SafetyReason{{"quorum", 12, "d"}}}
+	want := &Safety{Nodes: []string{"n3"}, Reasons: []SafetyReason{{"quorum", 12, "d"}}}
 	if err != nil || !reflect.DeepEqual(got, want) || d.requests[0] != "GET /v1/cluster/safe-to-stop?node=n%263" {
 		t.Errorf("%+v, %v, asked %v", got, err, d.requests)
 	}

@@ -144,6 +144,9 @@ func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
 	for _, t := range c.replica.Hints().Totals() {
 		s.Hints += t.Hints
 		s.HintBytes += t.Bytes
+		if t.Hints > 0 && len(s.HintTargets) < ring.MaxMembers {
+			s.HintTargets = append(s.HintTargets, t.Target)
+		}
 	}
 
 	if v := c.replica.View(); v != nil {

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 	"testing/synctest"
 
@@ -95,7 +96,8 @@ func TestStatusReportsTransferAndLeaveProgress(t *testing.T) {
 
 		all := c.nodes[c.IDs[1]].Statuses(t.Context())
 		want := NodeStatus{Pending: r.Load(nodeID(0)), TransferDone: 5, TransferTotal: 7, Leaving: waits}
-		if want.Pending == 0 || all[c.IDs[0]] != want || all[c.IDs[2]] != (NodeStatus{}) {
+		if want.Pending == 0 || !reflect.DeepEqual(all[c.IDs[0]], want) ||
+			!reflect.DeepEqual(all[c.IDs[2]], NodeStatus{}) {
 			t.Fatalf("got %+v, want %+v and nothing of the others", all, want)
 		}
 	})

@@ -510,6 +510,7 @@ func codeNodeStatus(c *rpc.Codec, a *NodeStatus) {
 	rpc.Count(c, 5, &a.TransferDone, math.MaxInt64)
 	rpc.Count(c, 6, &a.TransferTotal, math.MaxInt64)
 	c.Short(7, &a.Leaving)
+	rpc.List(c, 8, &a.HintTargets, ring.MaxMembers, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
 }
 
 func codeQuorumError(c *rpc.Codec, q *QuorumError) {

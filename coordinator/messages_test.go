@@ -170,6 +170,7 @@ func testStatus() NodeStatus {
 	return NodeStatus{
 		Hints:         3,
 		HintBytes:     math.MaxInt64,
+		HintTargets:   []ring.NodeID{{1}, {2}},
 		Draining:      true,
 		Pending:       ring.MaxPartitions,
 		TransferDone:  1 << 40,

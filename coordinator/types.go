@@ -396,6 +396,8 @@ type InspectReply struct {
 type NodeStatus struct {
 	// Hints and HintBytes are the number and size of the hints that the node stores.
 	Hints, HintBytes int64
+	// HintTargets lists the nodes that the hints are for, up to [ring.MaxMembers] of them.
+	HintTargets []ring.NodeID
 	// Draining is true if the node is shutting down.
 	Draining bool
 	// Pending is the number of partitions that the node has yet to bootstrap. It has received

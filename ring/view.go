@@ -365,6 +365,9 @@ func (v *View) Epoch() uint64 { return v.epoch }
 // Placement returns the placement of partition p. It does not allocate.
 func (v *View) Placement(p int) Placement { return v.placements[p] }
 
+// Placements iterates over the placements of all partitions, in ascending order.
+func (v *View) Placements() iter.Seq[Placement] { return slices.Values(v.placements) }
+
 // Fallbacks iterates over the nodes that can substitute for unavailable replicas of partition p:
 // the preference list without the writers. A learner remains a fallback, so that a sloppy write has
 // as many nodes as before the ring changed.

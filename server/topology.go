@@ -152,7 +152,7 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 }
 
 // SafeToStop implements [admin.Topology].
-func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error) {
+func (t membership) SafeToStop(ctx context.Context, ids []ring.NodeID) (topology.Safety, []client.Finding, error) {
 	health, err := t.n.observer.Health(ctx)
 	if err != nil {
 		return topology.Safety{}, nil, err
@@ -160,46 +160,41 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 
 	m := cluster(t).Map()
 	statuses := t.n.coord.Statuses(ctx)
-	stopped, _ := m.Member(id)
+
+	var stopped []string
+	isUp := map[ring.NodeID]bool{}
+	for _, r := range m.Members {
+		isUp[r.ID] = health.IsUp(r.Name)
+		if slices.Contains(ids, r.ID) {
+			stopped = append(stopped, r.Name)
+		}
+	}
 
 	facts := topology.Facts{
-		Alive: func(id ring.NodeID) bool {
-			r, _ := m.Member(id)
-			return health.IsUp(r.Name)
-		},
-		Hints: func(id ring.NodeID) (int64, bool) {
-			s, ok := statuses[id]
-			return s.Hints, ok
-		},
+		Alive:       func(id ring.NodeID) bool { return isUp[id] },
+		HintTargets: map[ring.NodeID][]ring.NodeID{},
 	}
 
 	for _, r := range m.Members {
+		s, responded := statuses[r.ID]
+		if responded {
+			facts.HintTargets[r.ID] = s.HintTargets
+		}
+
 		// Treat a live member as impaired if it cannot be relied on for a quorum, for example
 		// because it has just restarted and receives no requests yet, or is about to stop.
-		s, responded := statuses[r.ID]
-		if r.ID != id && health.IsUp(r.Name) &&
-			(!responded || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
+		if isUp[r.ID] && (!responded || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped...)) {
 			facts.Impaired = append(facts.Impaired, r.ID)
 		}
 	}
 
-	safety := topology.SafeToStop(m, id, facts)
-	// If the node is unreachable but not known to have exited, report the result as unknown. The
-	// node may be about to return, or may be serving clients on the other side of a network
-	// partition.
-	missed := func(r topology.Reason) bool { return r.Kind == topology.KindDown && r.Partitions > 0 }
-	if slices.ContainsFunc(safety.Reasons, missed) && !t.n.observer.Link(id).State.Ended() {
-		safety = topology.Safety{
-			Reasons: []topology.Reason{{
-				Kind:       topology.KindUnknown,
-				Partitions: safety.Reasons[0].Partitions,
-				Detail: stopped.Name + " does not respond to " + health.Node +
-					", but may be running, and partitions have no quorum without it.",
-			}},
+	for _, id := range ids {
+		if !isUp[id] && !t.n.observer.Link(id).State.Ended() {
+			facts.MayBeRunning = append(facts.MayBeRunning, id)
 		}
 	}
 
-	return safety, health.Findings, nil
+	return topology.SafeToStop(m, ids, facts), health.Findings, nil
 }
 
 // busyRate estimates the bytes per second at which a node can transfer partitions while it serves

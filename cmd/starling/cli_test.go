@@ -266,7 +266,7 @@ func TestExitCodes(t *testing.T) {
 		{"cluster throttle hold --node n9", nil, 2, "--node n9: no such member"},
 		{"--endpoint " + closed + " cluster throttle", nil, 3, "refused"},
 		{"--endpoint " + closed + " cluster throttle hold", nil, 3, "refused"},
-		{"safe-to-stop n1 n2", nil, 2, `unexpected argument "n2"`},
+		{"safe-to-stop n1 --zone a", nil, 2, "either NODE or --zone"},
 		{"safe-to-stop n1", nil, 1, "404"},
 		{"status --until-settled", nil, 2, "require --watch"},
 		{"status --interval 2s", nil, 2, "require --watch"},

@@ -240,7 +240,7 @@ func TestLeaveWaitFlag(t *testing.T) {
 
 // safetyDoc returns a response that says whether n3 is safe to stop.
 func safetyDoc(safe bool) map[string]any {
-	doc := map[string]any{"node": "n3", "safe": safe, "reasons": []any{}}
+	doc := map[string]any{"nodes": []string{"n3"}, "safe": safe, "reasons": []any{}}
 	if !safe {
 		doc["reasons"] = []map[string]any{
 			{
@@ -269,6 +269,13 @@ func TestSafeToStop(t *testing.T) {
 	wantGolden(t, c, "safe-ill", cli.ExitUnhealthy, "safe-to-stop")
 	if f.last.URL.RawQuery != "node=n1" {
 		t.Errorf("asked %s", f.last.URL)
+	}
+
+	for args, want := range map[string]string{"n3 n6": "node=n3&node=n6", "--zone c": "zone=c"} {
+		c.run(strings.Fields("safe-to-stop " + args)...)
+		if got := f.last.URL.RawQuery; got != want {
+			t.Errorf("safe-to-stop %s sent the query %q, want %q", args, got, want)
+		}
 	}
 
 	notes := safetyDoc(true)

@@ -15,11 +15,9 @@
 // A replica counts only if it is in sync and its member has not been removed. Hints and the partial
 // replicas of bootstrapping members are ignored, although they may prevent data loss in practice.
 //
-// A partition's writers are its owners O, its pending nodes and its outgoing nodes. It has a quorum
-// while at most |O| - majority(|O|) writers are down. Reads need a majority of O, and writes
-// additionally need one acknowledgement per pending or outgoing node (see package ring), so writes
-// are the stricter condition. Hints can substitute for writers, but are treated as a reserve and
-// are not counted.
+// A partition has a quorum while the nodes that are up meet [ring.Placement.MajorityWrite], which
+// is stricter than the quorum of a read. Hints can substitute for writers, but are treated as a
+// reserve and are not counted.
 //
 // The worst k additional failures for a partition are therefore any k of its writers, and the
 // cluster's fault tolerance is the minimum over all partitions. The worst zone failures are the
@@ -34,8 +32,9 @@
 //     members that are down stay down.
 //  3. A partition is in at most one of Lost, AtRisk and Unreachable, and only if the change removes
 //     one of its in-sync replicas.
-//  4. SafeToStop reports a live member as safe to stop only if all of its partitions have a quorum
-//     without it, it holds no hints, and no transfer involves it as a receiver, source or voter.
+//  4. SafeToStop reports live members as safe to stop only if all of their partitions have a quorum
+//     among the remaining members, they hold no hints for those members, and no transfer to a live
+//     member involves them.
 //
 // A member that has no ID yet is placed using an ID derived from its name, so its partitions and
 // totals are estimates. The loads stay within the bounds documented in package ring.

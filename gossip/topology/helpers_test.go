@@ -110,8 +110,14 @@ func but(down ...int) func(ring.NodeID) bool {
 	}
 }
 
-// noHints describes a cluster that holds no hints.
-func noHints(ring.NodeID) (int64, bool) { return 0, true }
+// hintsFor describes a cluster in which every member holds hints for the given members.
+func hintsFor(m state.Map, targets ...ring.NodeID) map[ring.NodeID][]ring.NodeID {
+	hints := map[ring.NodeID][]ring.NodeID{}
+	for _, r := range m.Members {
+		hints[r.ID] = targets
+	}
+	return hints
+}
 
 // wantText checks that every fragment occurs in some text, and that every text contains some
 // fragment.

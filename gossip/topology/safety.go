@@ -10,72 +10,74 @@ import (
 	"starling/ring"
 )
 
-// SafeToStop reports whether a member can be stopped temporarily. This is safe if every partition
-// keeps a quorum without the member, the member holds no undelivered hints, and no transfer depends
-// on it. Stopping a member that is already down or removed is always safe.
-func SafeToStop(m state.Map, id ring.NodeID, f Facts) Safety {
-	r, ok := m.Member(id)
-	switch {
-	case !ok:
-		return unsafeResult(KindUnknown, 0, fmt.Sprintf("No member has the ID %v.", id))
-	case r.State == state.Removed:
-		return Safety{
-			Safe:    true,
-			Reasons: []Reason{{KindDown, 0, displayName(r) + " has been removed and no longer serves any partition."}},
-		}
-	}
-
+// SafeToStop reports whether the given members can be stopped together for a while. This is safe if
+// their partitions keep a quorum among the remaining members, the remaining members do not need
+// their hints, and no running transfer depends on them. ids must not have duplicates.
+func SafeToStop(m state.Map, ids []ring.NodeID, f Facts) Safety {
 	v, err := m.View()
 	if err != nil {
 		return unsafeResult(KindUnknown, 0, fmt.Sprintf("Cannot compute the ring: %v.", err))
 	}
 
-	s := stopCheck{m: m, r: r, v: v, f: f}
-	if !f.alive(id) {
-		return Safety{Safe: true, Reasons: []Reason{s.alreadyDownReason()}}
+	s := stopCheck{m: m, v: v, f: f, stopping: map[ring.NodeID]bool{}, remaining: map[ring.NodeID]bool{}}
+	for _, r := range currentMembers(m) {
+		s.remaining[r.ID] = f.alive(r.ID) && !slices.Contains(f.Impaired, r.ID) && !slices.Contains(ids, r.ID)
 	}
 
-	reasons := slices.Concat(s.quorumReasons(), s.hintReasons(), s.transferReasons())
-	return Safety{Safe: len(reasons) == 0, Reasons: reasons}
+	var reasons []Reason
+	for _, id := range ids {
+		switch r, ok := m.Member(id); {
+		case !ok:
+			return unsafeResult(KindUnknown, 0, fmt.Sprintf("No member has the ID %v.", id))
+		case r.State == state.Removed:
+			detail := displayName(r) + " has been removed and no longer serves any partition."
+			reasons = append(reasons, Reason{KindDown, 0, detail})
+		case !f.alive(id):
+			reasons = append(reasons, s.alreadyDownReason(r))
+		default:
+			s.stopping[id] = true
+			reasons = slices.Concat(reasons, s.hintReasons(r), s.transferReasons(r))
+		}
+	}
+
+	reasons = append(s.quorumReasons(), reasons...)
+	isObstacle := func(r Reason) bool { return r.Kind != KindDown }
+	return Safety{Safe: !slices.ContainsFunc(reasons, isObstacle), Reasons: reasons}
 }
 
 func unsafeResult(kind string, partitions int, detail string) Safety {
 	return Safety{Reasons: []Reason{{kind, partitions, detail}}}
 }
 
-// stopCheck evaluates whether member r can be stopped.
+// stopCheck evaluates whether a set of members can be stopped.
 type stopCheck struct {
 	m state.Map
-	r state.Member
 	v *ring.View
 	f Facts
+	// stopping holds the members of the set that are up. remaining has an entry for every current
+	// member, which is true if a quorum can rely on the member after the stop.
+	stopping, remaining map[ring.NodeID]bool
 }
 
-func (s *stopCheck) name() string { return displayName(s.r) }
+func (s *stopCheck) isStopping(id ring.NodeID) bool { return s.stopping[id] }
+func (s *stopCheck) remains(id ring.NodeID) bool    { return s.remaining[id] }
 
-func (s *stopCheck) isHealthy(id ring.NodeID) bool {
-	return s.f.alive(id) && !slices.Contains(s.f.Impaired, id)
-}
-
-// eachPartition calls do for every partition in which the member is an owner, pending or outgoing.
-func (s *stopCheck) eachPartition(do func(pl ring.Placement)) {
-	for p := range s.v.Ring().Config().Partitions {
-		if pl := s.v.Placement(p); pl.IsReplica(s.r.ID) {
-			do(pl)
-		}
-	}
-}
-
-// alreadyDownReason returns the note for a member that is already down.
-func (s *stopCheck) alreadyDownReason() Reason {
+// alreadyDownReason returns the note for a member that is already down. If the member may be
+// serving clients on the other side of a network partition, the result is unknown instead.
+func (s *stopCheck) alreadyDownReason(r state.Member) Reason {
 	noQuorum := 0
-	s.eachPartition(func(pl ring.Placement) {
-		if !pl.MajorityWrite().IsMetBy(s.f.alive) {
+	for pl := range s.v.Placements() {
+		if pl.IsWriter(r.ID) && !pl.MajorityWrite().IsMetBy(s.f.alive) {
 			noQuorum++
 		}
-	})
+	}
 
-	detail := s.name() + " is down already: stopping it changes nothing."
+	if noQuorum > 0 && slices.Contains(s.f.MayBeRunning, r.ID) {
+		detail := displayName(r) + " does not respond, but may be running, and partitions have no quorum without it."
+		return Reason{KindUnknown, noQuorum, detail}
+	}
+
+	detail := displayName(r) + " is down already: stopping it changes nothing."
 	if noQuorum > 0 {
 		detail += fmt.Sprintf(" %s that it serves currently %s no quorum.",
 			words.Count(noQuorum, "partition"), words.ChooseForm(noQuorum, "has", "have"))
@@ -83,35 +85,39 @@ func (s *stopCheck) alreadyDownReason() Reason {
 	return Reason{KindDown, noQuorum, detail}
 }
 
-// quorumReasons returns a reason if stopping the member would leave any partition without a quorum.
+// quorumReasons returns a reason if the stop would leave any partition without a quorum.
 func (s *stopCheck) quorumReasons() []Reason {
-	if len(currentMembers(s.m)) == 1 {
-		q := s.v.Ring().Config().Partitions
-		return []Reason{{KindQuorum, q, s.name() + " is the only member: without it nothing can be read or written."}}
+	if len(currentMembers(s.m)) == 1 && len(s.stopping) == 1 {
+		detail := s.sortedNames(s.stopping)[0] + " is the only member: without it nothing can be read or written."
+		return []Reason{{KindQuorum, s.v.Ring().Config().Partitions, detail}}
 	}
 
 	var total, affected, alreadyDegraded, noOtherOwner int
 	missing := map[ring.NodeID]bool{}
-	s.eachPartition(func(pl ring.Placement) {
+	for pl := range s.v.Placements() {
+		if !slices.ContainsFunc(pl.Writers(), s.isStopping) {
+			continue
+		}
+
 		total++
-		if pl.MajorityWrite().IsMetBy(func(id ring.NodeID) bool { return id != s.r.ID && s.isHealthy(id) }) {
-			return
+		if pl.MajorityWrite().IsMetBy(s.remains) {
+			continue
 		}
 
 		affected++
 		if !pl.MajorityWrite().IsMetBy(s.f.alive) {
 			alreadyDegraded++
 		}
-		if !slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool { return id != s.r.ID && s.f.alive(id) }) {
+		if !slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool { return !s.isStopping(id) && s.f.alive(id) }) {
 			noOtherOwner++
 		}
 
 		for _, id := range pl.Writers() {
-			if !s.isHealthy(id) {
+			if !s.remains(id) && !s.isStopping(id) {
 				missing[id] = true
 			}
 		}
-	})
+	}
 
 	if affected == 0 {
 		return nil
@@ -122,8 +128,10 @@ func (s *stopCheck) quorumReasons() []Reason {
 func (s *stopCheck) quorumDetail(
 	total, affected, alreadyDegraded, noOtherOwner int, missing map[ring.NodeID]bool,
 ) string {
-	detail := fmt.Sprintf("%d of the %s that need %s could not be read and written at quorum without it",
-		affected, words.Count(total, "partition"), s.name())
+	detail := fmt.Sprintf("%d of the %s that need %s could not be read and written at quorum without %s",
+		affected, words.Count(total, "partition"), words.List(s.sortedNames(s.stopping)),
+		words.ChooseForm(len(s.stopping), "it", "them"))
+
 	switch replicas := s.replicaCount(); {
 	case slices.ContainsFunc(s.f.Impaired, func(id ring.NodeID) bool { return missing[id] }):
 		detail += fmt.Sprintf(", since %s cannot be relied on", words.List(s.sortedNames(missing)))
@@ -148,93 +156,101 @@ func (s *stopCheck) quorumDetail(
 // replicaCount returns the number of replicas of a partition when no data is moving.
 func (s *stopCheck) replicaCount() int { return min(s.v.Ring().Config().Replicas, countPlaced(s.m)) }
 
-// hintReasons returns a reason if the member holds undelivered hints or its hint count is unknown.
-func (s *stopCheck) hintReasons() []Reason {
-	if s.f.Hints == nil {
-		return s.hintsUnknown()
+// hintReasons returns a reason if the remaining members need the hints of r, or if its hints are
+// unknown.
+//
+// A hint stands in for its target. If the target is unavailable anyway, stopping r takes away only
+// the replica that the quorum check already counts as missing. That check does not cover the
+// partitions for which r is only a fallback, so their owners are checked here.
+func (s *stopCheck) hintReasons(r state.Member) []Reason {
+	targets, isKnown := s.f.HintTargets[r.ID]
+	if !isKnown {
+		detail := fmt.Sprintf("It is not known whether %s holds hints for other members: it did not respond.",
+			displayName(r))
+		return []Reason{{KindUnknown, 0, detail}}
 	}
-
-	switch n, ok := s.f.Hints(s.r.ID); {
-	case !ok:
-		return s.hintsUnknown()
-	case n > 0:
-		return []Reason{{
-			KindHints,
-			0,
-			fmt.Sprintf("%s holds %s that %s not been delivered: those writes are unavailable while it is down.",
-				s.name(), words.Count(n, "hint"), words.ChooseForm(n, "has", "have")),
-		}}
-	default:
+	if len(targets) == 0 {
 		return nil
 	}
+
+	deliverable := map[ring.NodeID]bool{}
+	for _, id := range targets {
+		// The hints for a removed member are delivered to the current owners.
+		if remains, isMember := s.remaining[id]; remains || !isMember {
+			deliverable[id] = true
+		}
+	}
+
+	if len(deliverable) > 0 {
+		detail := fmt.Sprintf("%s has yet to deliver its hints for %s: reads could miss those writes while it is down.",
+			displayName(r), words.List(s.sortedNames(deliverable)))
+		return []Reason{{KindHints, 0, detail}}
+	}
+
+	exposed := 0
+	for pl := range s.v.Placements() {
+		if !pl.OwnerMajority().IsMetBy(s.remains) {
+			exposed++
+		}
+	}
+
+	if exposed == 0 {
+		return nil
+	}
+
+	detail := fmt.Sprintf("%s holds hints, which may be the only available copies of writes to %s with too few owners.",
+		displayName(r), words.Count(exposed, "partition"))
+	return []Reason{{KindHints, exposed, detail}}
 }
 
-func (s *stopCheck) hintsUnknown() []Reason {
-	return []Reason{{
-		KindUnknown,
-		0,
-		fmt.Sprintf("It is not known whether %s holds hints for other members: it did not report a count.",
-			s.name()),
-	}}
-}
-
-// transferReasons returns a reason for each way in which the member is involved in moving data.
-func (s *stopCheck) transferReasons() (reasons []Reason) {
+// transferReasons returns a reason for each way in which r is involved in moving data. A transfer to
+// a member that is down is not running, so the stop cannot interrupt it.
+func (s *stopCheck) transferReasons(r state.Member) (reasons []Reason) {
 	var receiving, sending, outgoing int
 	receivers := map[ring.NodeID]bool{}
-	s.eachPartition(func(pl ring.Placement) {
+	for pl := range s.v.Placements() {
 		switch {
-		case slices.Contains(pl.Pending, s.r.ID):
+		case !pl.IsReplica(r.ID):
+		case slices.Contains(pl.Pending, r.ID):
 			receiving++
-		case len(pl.Pending) > 0:
+		case slices.ContainsFunc(pl.Pending, s.f.alive):
 			sending++
 			for _, id := range pl.Pending {
-				receivers[id] = true
+				if s.f.alive(id) {
+					receivers[id] = true
+				}
 			}
-		case slices.Contains(pl.Outgoing, s.r.ID):
+		case slices.Contains(pl.Outgoing, r.ID):
 			outgoing++
 		}
-	})
+	}
 
+	name := displayName(r)
 	add := func(partitions int, format string, args ...any) {
 		reasons = append(reasons, Reason{KindTransfer, partitions, fmt.Sprintf(format, args...)})
 	}
 
 	if receiving > 0 {
-		add(receiving, "%s has %s still to bootstrap.", s.name(), words.Count(receiving, "partition"))
+		add(receiving, "%s has %s still to bootstrap.", name, words.Count(receiving, "partition"))
 	}
 	if sending > 0 {
 		add(sending, "%s of %s %s being copied to %s.",
-			words.Count(sending, "partition"), s.name(),
-			words.ChooseForm(sending, "is", "are"), s.describeReceivers(receivers))
+			words.Count(sending, "partition"), name,
+			words.ChooseForm(sending, "is", "are"), words.List(s.sortedNames(receivers)))
 	}
 	if outgoing > 0 {
-		add(outgoing, "%s is handing off %s and is waiting for all owners to confirm.",
-			s.name(), words.Count(outgoing, "partition"))
+		add(outgoing, "%s is handing off %s and is waiting for the owners to confirm.",
+			name, words.Count(outgoing, "partition"))
 	}
 
-	switch s.r.State {
+	switch r.State {
 	case state.Joining:
-		add(0, "%s is joining: it becomes active when it has bootstrapped its partitions.", s.name())
+		add(0, "%s is joining: it becomes active when it has bootstrapped its partitions.", name)
 	case state.Leaving:
-		add(0, "%s is leaving: it stops by itself when it has handed off all of its data.", s.name())
+		add(0, "%s is leaving: it stops by itself when it has handed off all of its data.", name)
 	}
 
 	return reasons
-}
-
-// describeReceivers lists the members that are receiving data, with advice for any that are down.
-// It modifies receivers.
-func (s *stopCheck) describeReceivers(receivers map[ring.NodeID]bool) string {
-	text := words.List(s.sortedNames(receivers))
-	maps.DeleteFunc(receivers, func(id ring.NodeID, _ bool) bool { return s.f.alive(id) })
-
-	if len(receivers) > 0 {
-		down := s.sortedNames(receivers)
-		text += fmt.Sprintf(" (%s down: bring %s back, or remove %s if permanently lost)",
-			listWithIs(down), words.ChooseForm(len(down), "it", "them"), words.ChooseForm(len(down), "it", "them"))
-	}
-	return text
 }
 
 // sortedNames returns the sorted display names of the members in set.

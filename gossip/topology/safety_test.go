@@ -15,9 +15,8 @@ func TestSafeToStop(t *testing.T) {
 	newcomer := PlaceholderID("n4")
 	leaving := apply(t, five, Change{Leave: []ring.NodeID{id(2)}})
 	removed := apply(t, five, Change{Remove: []ring.NodeID{id(2)}})
-	hints := func(n int64, known bool) func(ring.NodeID) (int64, bool) {
-		return func(ring.NodeID) (int64, bool) { return n, known }
-	}
+	noHints := hintsFor(five)
+	noHints[newcomer] = nil
 
 	aliveBut := func(down ring.NodeID) func(ring.NodeID) bool {
 		return func(id ring.NodeID) bool { return id != down }
@@ -28,7 +27,7 @@ func TestSafeToStop(t *testing.T) {
 		m     state.Map
 		id    ring.NodeID
 		alive func(ring.NodeID) bool
-		hints func(ring.NodeID) (int64, bool)
+		hints map[ring.NodeID][]ring.NodeID
 		safe  bool
 		kinds []string
 		texts []string
@@ -38,9 +37,9 @@ func TestSafeToStop(t *testing.T) {
 			[]string{" partitions that need n3 could not be read and written at quorum without it, since n4 is down."}},
 		{"two neighbours down", five, id(3), but(4, 5), noHints, false, []string{KindQuorum},
 			[]string{"since n4 and n5 are down; 13 already have no quorum; for 13, no other owner is available."}},
-		{"it is down", five, id(3), but(3), hints(0, false), true, []string{KindDown},
+		{"it is down", five, id(3), but(3), nil, true, []string{KindDown},
 			[]string{"n3 is down already: stopping it changes nothing."}},
-		{"it and another are down", five, id(3), but(3, 4), hints(0, false), true, []string{KindDown},
+		{"it and another are down", five, id(3), but(3, 4), nil, true, []string{KindDown},
 			[]string{" that it serves currently have no quorum."}},
 		{
 			"two zones, one node down", zoned(t), id(1), but(4), noHints, false,
@@ -48,19 +47,11 @@ func TestSafeToStop(t *testing.T) {
 		},
 		{"two zones", zoned(t), id(1), nil, noHints, true, nil, nil},
 		{
-			"hints", five, id(3), nil, hints(12, true), false, []string{KindHints},
-			[]string{"n3 holds 12 hints that have not been delivered"},
+			"hints", five, id(3), nil, hintsFor(five, id(1)), false, []string{KindHints},
+			[]string{"n3 has yet to deliver its hints for n1"},
 		},
 		{
-			"a hint", five, id(3), nil, hints(1, true), false, []string{KindHints},
-			[]string{"n3 holds 1 hint that has not been delivered"},
-		},
-		{
-			"hints not reported", five, id(3), nil, hints(0, false), false,
-			[]string{KindUnknown}, []string{"It is not known whether n3 holds hints"},
-		},
-		{
-			"no source of hint counts", five, id(3), nil, nil, false,
+			"hints not reported", five, id(3), nil, nil, false,
 			[]string{KindUnknown}, []string{"It is not known whether n3 holds hints"},
 		},
 		{
@@ -94,18 +85,7 @@ func TestSafeToStop(t *testing.T) {
 			"another joins", joining, id(1), nil, noHints, false, []string{KindTransfer},
 			[]string{"93 partitions of n1 are being copied to n4."},
 		},
-		{
-			"another joins and is down",
-			joining,
-			id(1),
-			aliveBut(newcomer),
-			noHints,
-			false,
-			[]string{KindTransfer},
-			[]string{
-				"being copied to n4 (n4 is down: bring it back, or remove it if permanently lost).",
-			},
-		},
+		{"another joins and is down", joining, id(1), aliveBut(newcomer), noHints, true, nil, nil},
 		{"it leaves", leaving, id(2), nil, noHints, false, []string{KindTransfer, KindTransfer},
 			[]string{" partitions of n2 are being copied to n1, n3, n4 and n5.", "n2 is leaving: "}},
 		{
@@ -119,7 +99,7 @@ func TestSafeToStop(t *testing.T) {
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			s := SafeToStop(tc.m, tc.id, Facts{Alive: tc.alive, Hints: tc.hints})
+			s := SafeToStop(tc.m, []ring.NodeID{tc.id}, Facts{Alive: tc.alive, HintTargets: tc.hints})
 			var kinds, texts []string
 			for _, r := range s.Reasons {
 				kinds, texts = append(kinds, r.Kind), append(texts, r.Detail)
@@ -129,6 +109,46 @@ func TestSafeToStop(t *testing.T) {
 			}
 			wantText(t, texts, tc.texts...)
 		})
+	}
+}
+
+// A stop is judged by the replicas that remain ("Restarting nodes safely" in
+// docs/how-to/operations.md). Members n and n+3 share a zone, and therefore no partition.
+func TestSafeToStopJudgesRemainingReplicas(t *testing.T) {
+	members := make([]state.Member, 6)
+	for i := range members {
+		members[i] = member(i + 1)
+		members[i].Zone = []string{"a", "b", "c"}[i%3]
+	}
+	m := cluster(t, 3, members...)
+
+	ids := func(numbers []int) (list []ring.NodeID) {
+		for _, n := range numbers {
+			list = append(list, id(n))
+		}
+		return list
+	}
+
+	for _, tc := range []struct {
+		name               string
+		stop, down, hinted []int
+		safe               bool
+		kinds              []string
+	}{
+		{"a zone", []int{3, 6}, nil, nil, true, nil},
+		{"members of two zones", []int{1, 2}, nil, nil, false, []string{KindQuorum}},
+		{"hints for a dead member", []int{3}, []int{6}, []int{6}, true, nil},
+		{"a zone with a dead member", []int{3, 6}, []int{6}, []int{6}, true, []string{KindDown}},
+		{"hints for a live member too", []int{3}, []int{6}, []int{1, 6}, false, []string{KindHints}},
+		{"hints for a former member", []int{3}, nil, []int{9}, false, []string{KindHints}},
+		{"hints for most owners", []int{3}, []int{5, 6}, []int{5, 6}, false, []string{KindQuorum, KindHints}},
+	} {
+		s := SafeToStop(m, ids(tc.stop), Facts{Alive: but(tc.down...), HintTargets: hintsFor(m, ids(tc.hinted)...)})
+
+		hasKind := func(r Reason, kind string) bool { return r.Kind == kind }
+		if s.Safe != tc.safe || !slices.EqualFunc(s.Reasons, tc.kinds, hasKind) {
+			t.Errorf("%s: got %+v, want safe=%v and the kinds %q", tc.name, s, tc.safe, tc.kinds)
+		}
 	}
 }
 
@@ -142,11 +162,11 @@ func zoned(t *testing.T) state.Map {
 	return cluster(t, 3, members...)
 }
 
-// An outgoing member keeps its vote in a partition until all owners have confirmed the release.
+// An outgoing member keeps its vote in a partition until the owners have confirmed the release.
 func TestSafeToStopOutgoingMember(t *testing.T) {
 	m := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	m = fill(t, m, PlaceholderID("n4"))
-	reasons := SafeToStop(m, id(1), Facts{Hints: noHints}).Reasons
+	reasons := SafeToStop(m, []ring.NodeID{id(1)}, Facts{HintTargets: hintsFor(m)}).Reasons
 	if len(reasons) != 1 || reasons[0].Kind != KindTransfer ||
 		reasons[0].Partitions != len(view(t, m).Outgoing(id(1))) {
 		t.Errorf("reasons %+v", reasons)
@@ -179,7 +199,7 @@ func TestSafeToStopMatchesModel(t *testing.T) {
 				continue
 			}
 
-			s := SafeToStop(m, rec.ID, Facts{Alive: up, Hints: noHints})
+			s := SafeToStop(m, []ring.NodeID{rec.ID}, Facts{Alive: up, HintTargets: hintsFor(m)})
 			broken, moving := modelStop(t, m, rec.ID, up)
 			got := 0
 			for _, reason := range s.Reasons {
@@ -216,8 +236,8 @@ func modelStop(t *testing.T, m state.Map, id ring.NodeID, up func(ring.NodeID) b
 		if !slices.Contains(pl.Replicas(), id) {
 			continue
 		}
-		moving = moving || len(pl.Pending) > 0 || slices.Contains(pl.Outgoing, id)
-		if !hasQuorum(v, pl, func(of ring.NodeID) bool { return of != id && up(of) }) {
+		moving = moving || slices.ContainsFunc(pl.Pending, up) || slices.Contains(pl.Outgoing, id)
+		if pl.IsWriter(id) && !hasQuorum(v, pl, func(of ring.NodeID) bool { return of != id && up(of) }) {
 			broken++
 		}
 	}

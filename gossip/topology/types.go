@@ -55,12 +55,13 @@ type Facts struct {
 	Alive func(ring.NodeID) bool
 	// Impaired lists members that are alive but that [SafeToStop] does not count towards a quorum.
 	Impaired []ring.NodeID
+	// MayBeRunning lists members that are not alive, but are not known to have exited.
+	MayBeRunning []ring.NodeID
 	// BytesPerSecond is the transfer rate of an idle member, and BusyBytesPerSecond is the rate of
 	// a member whose clients leave no capacity free. Zero means unknown.
 	BytesPerSecond, BusyBytesPerSecond int64
-	// Hints returns the number of hints that a member holds, or false if the member did not report
-	// it. If Hints is nil, the count is unknown for all members.
-	Hints func(ring.NodeID) (int64, bool)
+	// HintTargets lists, for each member that has responded, the nodes for which it holds hints.
+	HintTargets map[ring.NodeID][]ring.NodeID
 }
 
 // Plan describes the data that a change would move, and the cluster's fault tolerance before and
@@ -140,8 +141,8 @@ type RemovalImpact struct {
 // Safety is the result of [SafeToStop].
 type Safety struct {
 	Safe bool
-	// Reasons explains why stopping the member is unsafe. If Safe is true, it contains at most one
-	// [KindDown] note.
+	// Reasons explains why stopping the members is unsafe. If Safe is true, it contains only
+	// [KindDown] notes.
 	Reasons []Reason
 }
 
@@ -149,7 +150,7 @@ type Safety struct {
 const (
 	// KindQuorum means that some partitions would lose their read or write quorum.
 	KindQuorum = "quorum"
-	// KindHints means that the member holds hints that have not been delivered.
+	// KindHints means that the member holds hints that the remaining members need.
 	KindHints = "hints"
 	// KindTransfer means that the member is sending or receiving partition data.
 	KindTransfer = "transfer"

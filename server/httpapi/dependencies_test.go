@@ -118,7 +118,7 @@ func (idleNode) Plan(context.Context, topology.Change) (topology.Plan, error) {
 	return topology.Plan{}, errIdle
 }
 
-func (idleNode) SafeToStop(context.Context, ring.NodeID) (topology.Safety, []client.Finding, error) {
+func (idleNode) SafeToStop(context.Context, []ring.NodeID) (topology.Safety, []client.Finding, error) {
 	return topology.Safety{}, nil, errIdle
 }
 

@@ -42,11 +42,11 @@ func (f *fakeTopology) Plan(ctx context.Context, c topology.Change) (topology.Pl
 	return f.plan, f.err
 }
 
-func (f *fakeTopology) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error) {
+func (f *fakeTopology) SafeToStop(ctx context.Context, ids []ring.NodeID) (topology.Safety, []client.Finding, error) {
 	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > safetyTimeout {
 		f.t.Errorf("deadline %v", deadline)
 	}
-	f.asked = append(f.asked, id)
+	f.asked = append(f.asked, ids...)
 	return f.safety, nil, f.err
 }
 
@@ -594,7 +594,7 @@ func TestSafeToStop(t *testing.T) {
 	f, top := serveTopology(t)
 	top.safety = topology.Safety{Safe: true}
 	f.do("GET", "/v1/cluster/safe-to-stop", "").want(200).wantHeader("Cache-Control", "no-store").
-		wantBody(`{"node":"n1","safe":true,"reasons":[],"findings":[]}`)
+		wantBody(`{"nodes":["n1"],"safe":true,"reasons":[],"findings":[]}`)
 	f.do("HEAD", "/v1/cluster/safe-to-stop?node=n2", "").want(200)
 
 	top.safety = topology.Safety{
@@ -610,7 +610,7 @@ func TestSafeToStop(t *testing.T) {
 	}
 
 	f.do("GET", "/v1/cluster/safe-to-stop?node="+nodeID(3).String(), "").
-		want(200).wantBody(`{"node":"n3","safe":false,"reasons":[` +
+		want(200).wantBody(`{"nodes":["n3"],"safe":false,"reasons":[` +
 		`{"kind":"quorum","partitions":4,"detail":"4 partitions would have 1 owner: n4 is down."},{"kind":"hints","partitions":0,"detail":"3 hints."},` +
 		`{"kind":"transfer","partitions":2,"detail":"t"},{"kind":"unknown","partitions":0,"detail":"u"},{"kind":"down","partitions":0,"detail":"d"}],"findings":[]}`)
 
@@ -620,7 +620,7 @@ func TestSafeToStop(t *testing.T) {
 
 	f.do("GET", "/v1/cluster/safe-to-stop?node=n9", "").wantProblem(404, "no-such-node", `"n9"`, "n1 (")
 	f.do("GET", "/v1/cluster/safe-to-stop?node=", "").wantProblem(400, "bad-parameter", "name or ID")
-	f.do("GET", "/v1/cluster/safe-to-stop?node=n1&node=n2", "").wantProblem(400, "bad-parameter", "more than once")
+	f.do("GET", "/v1/cluster/safe-to-stop?zone=mars", "").wantProblem(400, "bad-parameter", "the zone of a member")
 	f.do("GET", "/v1/cluster/safe-to-stop?name=n1", "").wantProblem(400, "bad-parameter", "accepts node")
 	f.do("POST", "/v1/cluster/safe-to-stop", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
 	top.err = errors.New("secret")

@@ -1061,9 +1061,10 @@ paths:
       operationId: getSafety
       tags: [cluster]
       x-access: [operate]
-      summary: Check whether a member can be stopped without affecting clients.
+      summary: Check whether members can be stopped together without affecting clients.
       parameters:
         - $ref: '#/components/parameters/stopNode'
+        - $ref: '#/components/parameters/stopZone'
       responses:
         '200': {$ref: '#/components/responses/SafetyReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1081,6 +1082,7 @@ paths:
       summary: The headers of a GET, without the body.
       parameters:
         - $ref: '#/components/parameters/stopNode'
+        - $ref: '#/components/parameters/stopZone'
       responses:
         '200': {$ref: '#/components/responses/HeadersOnly'}
         default: {$ref: '#/components/responses/HeadersOnly'}
@@ -3019,9 +3021,15 @@ components:
     stopNode:
       name: node
       in: query
-      description: The member's name or ID. The default is the node that receives the request.
-      schema: {type: string}
-      example: n3
+      description: A member's name or ID. Without `node` and `zone`, the node that receives the request is checked.
+      schema: {type: array, items: {type: string}}
+      example: [n3]
+    stopZone:
+      name: zone
+      in: query
+      description: A zone whose members would all be stopped.
+      schema: {type: array, items: {type: string}}
+      example: [a]
 
   headers:
     Context:
@@ -5127,10 +5135,10 @@ components:
         plan: {$ref: '#/components/schemas/Plan'}
     Safety:
       type: object
-      required: [node, safe, reasons, findings]
+      required: [nodes, safe, reasons, findings]
       additionalProperties: false
       properties:
-        node: {type: string}
+        nodes: {type: array, items: {type: string}, description: The names of the members that were checked.}
         safe: {type: boolean}
         findings:
           type: array
@@ -5141,8 +5149,8 @@ components:
         reasons:
           type: array
           description: |
-            Why it is not safe to stop the member. If it is safe, this contains at most a note
-            that the member is already down.
+            Why it is not safe to stop the members. If it is safe, this contains only notes
+            about members that are already down.
           items:
             type: object
             required: [kind, partitions, detail]
@@ -5152,7 +5160,7 @@ components:
                 type: string
                 description: |
                   `quorum`: some partitions would have too few responsive owners. `hints`: the
-                  member has undelivered hints. `transfer`: the member is sending or receiving
+                  member has hints that are needed. `transfer`: the member is sending or receiving
                   partitions. `unknown`: required information is unavailable. `down`: the member
                   is already down.
                 enum: [quorum, hints, transfer, unknown, down]

@@ -88,7 +88,7 @@ func (q *quietDay) restart(ctx context.Context, i int) error {
 	err := lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		s, err := q.client.SafeToStop(ctx, fmt.Sprint("n", i+1))
 		if err == nil && !s.Safe {
-			err = fmt.Errorf("it is not safe to stop %s: %v", s.Node, s.Reasons)
+			err = fmt.Errorf("it is not safe to stop n%d: %v", i+1, s.Reasons)
 		}
 		return err
 	})

@@ -9,42 +9,58 @@ import (
 
 	"starling/client"
 	"starling/cmd/internal/cli"
+	"starling/internal/words"
 )
 
 func newSafeToStopCommand(a *cli.App) *cobra.Command {
+	var zones []string
 	cmd := &cobra.Command{
-		Use:   "safe-to-stop [NODE]",
-		Short: "Check whether a node can be stopped safely",
-		Long: `Check whether every partition would still have a quorum of owners if a node were
-stopped temporarily, for example for an upgrade. NODE defaults to the node at
---endpoint. The findings of "starling status" are shown and taken into account: a
-node that is full, slow, pausing or partitioned does not count towards a quorum.
+		Use:   "safe-to-stop [NODE...]",
+		Short: "Check whether nodes can be stopped safely",
+		Long: `Check whether every partition would still have a quorum if the given nodes, or
+all nodes of a zone, were stopped together, for example for an upgrade. NODE
+defaults to the node at --endpoint. The findings of "starling status" are shown
+and taken into account: a node that is down, full, slow, pausing or partitioned
+does not count towards a quorum.
 
 If stopping is not safe, the exit code is 4 and the reasons are listed by KIND:
 
   quorum    some partitions would have too few reliable owners
-  hints     the node stores writes that exist nowhere else
+  hints     the node stores writes that the remaining nodes need
   transfer  the node is sending or receiving data
   unknown   a node could not be reached
   down      the node is already down`,
-		Example: `  starling safe-to-stop n3
+		Example: `  starling safe-to-stop n3 n6
+  starling safe-to-stop --zone c
   starling safe-to-stop n3 && systemctl restart starling`,
-		Args: cli.OptionalArg("NODE"),
-		RunE: func(cmd *cobra.Command, args []string) error { return safeToStop(cmd.Context(), a, args) },
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error { return safeToStop(cmd.Context(), a, args, zones) },
 	}
 
-	cmd.ValidArgsFunction = completeMember(a)
+	cmd.Flags().StringArrayVar(&zones, "zone", nil, "check all nodes of this `ZONE` (repeatable)")
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+		return memberNames(cmd.Context(), a), cobra.ShellCompDirectiveNoFileComp
+	}
 	return cmd
 }
 
-func safeToStop(ctx context.Context, a *cli.App, args []string) error {
-	node, err := targetNode(ctx, a, args)
-	if err != nil {
-		return err
+func safeToStop(ctx context.Context, a *cli.App, nodes, zones []string) error {
+	switch {
+	case len(nodes) > 0 && len(zones) > 0:
+		return cli.Usagef("give either NODE or --zone, not both")
+	case len(nodes) == 0 && len(zones) == 0:
+		node, err := targetNode(ctx, a, nil)
+		if err != nil {
+			return err
+		}
+		nodes = []string{node}
 	}
 
 	s, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Safety, error) {
-		return c.SafeToStop(ctx, node)
+		if len(zones) > 0 {
+			return c.SafeToStopZone(ctx, zones...)
+		}
+		return c.SafeToStop(ctx, nodes...)
 	})
 	if err != nil {
 		return err
@@ -91,7 +107,7 @@ func printSafety(a *cli.App, s *client.Safety) error {
 	}
 
 	if s.Safe {
-		return a.PrintLine(cli.Green, "%s may be stopped", s.Node)
+		return a.PrintLine(cli.Green, "%s may be stopped", words.List(s.Nodes))
 	}
-	return a.PrintLine(cli.Red, "%s should not be stopped now", s.Node)
+	return a.PrintLine(cli.Red, "%s should not be stopped now", words.List(s.Nodes))
 }

@@ -302,10 +302,10 @@ var impairingKinds = []*Kind{
 }
 
 // Impaired reports whether the node called name is too unreliable for a quorum to depend on while
-// the node called stopped is down. Faults that also involve the stopped node are ignored.
-func Impaired(findings []client.Finding, name, stopped string) bool {
+// the stopped nodes are down. Faults that also involve a stopped node are ignored.
+func Impaired(findings []client.Finding, name string, stopped ...string) bool {
 	return slices.ContainsFunc(findings, func(f client.Finding) bool {
-		return f.IsFault() && f.Concerns(name) && !f.Concerns(stopped) &&
+		return f.IsFault() && f.Concerns(name) && !slices.ContainsFunc(stopped, f.Concerns) &&
 			slices.ContainsFunc(impairingKinds, func(k *Kind) bool { return k.Name == f.Name })
 	})
 }

@@ -117,7 +117,7 @@ func (s *API) routes() {
 
 	s.get("/v1/cluster", s.handler(forOperators, s.getCluster))
 	s.get("/v1/cluster/plan", s.repeatedHandler(forOperators, s.getPlan, planParams...))
-	s.get("/v1/cluster/safe-to-stop", s.handler(forOperators, s.getSafety, "node"))
+	s.get("/v1/cluster/safe-to-stop", s.repeatedHandler(forOperators, s.getSafety, "node", "zone"))
 	for _, kind := range []ChangeKind{ChangeLeave, ChangeRemove, ChangeReplace} {
 		s.router.Post("/v1/cluster/"+string(kind), s.handler(forAdmins, s.changeMembers(kind)))
 	}

@@ -1,8 +1,10 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -509,18 +511,51 @@ func badFormat(param, value, form string) *problem.Problem {
 	return problem.BadParameter(param, fmt.Sprintf("Invalid %s=%q: must be %s.", param, problem.Truncate(value), form))
 }
 
+// membersToStop returns the members that the node and zone parameters select, sorted by name and
+// without duplicates. The default is this node.
+func (s *API) membersToStop(m state.Map, query map[string][]string) (ids []ring.NodeID, _ *problem.Problem) {
+	for _, name := range query["node"] {
+		id, p := memberParameter(m, "node", name, name)
+		if p != nil {
+			return nil, p
+		}
+		ids = append(ids, id)
+	}
+
+	zones := map[string][]ring.NodeID{}
+	for _, r := range m.Members {
+		if r.State != state.Removed && r.Zone != "" {
+			zones[r.Zone] = append(zones[r.Zone], r.ID)
+		}
+	}
+
+	for _, zone := range slices.Compact(slices.Sorted(slices.Values(query["zone"]))) {
+		if zones[zone] == nil {
+			known := cmp.Or(strings.Join(slices.Sorted(maps.Keys(zones)), ", "), "no member has one")
+			return nil, badFormat("zone", zone, "the zone of a member ("+known+")")
+		}
+		ids = append(ids, zones[zone]...)
+	}
+
+	if len(ids) == 0 {
+		return []ring.NodeID{s.node.Self}, nil
+	}
+
+	slices.SortFunc(ids, func(a, b ring.NodeID) int {
+		return cmp.Or(strings.Compare(problem.NodeName(m, a), problem.NodeName(m, b)), a.Compare(b))
+	})
+	return slices.Compact(ids), nil
+}
+
 func (s *API) getSafety(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	if p := s.checkTopologyAvailable(); p != nil {
 		return p
 	}
 
 	m := s.node.Cluster.Map()
-	id := s.node.Self
-	if values := r.URL.Query()["node"]; len(values) > 0 {
-		var p *problem.Problem
-		if id, p = memberParameter(m, "node", values[0], values[0]); p != nil {
-			return p
-		}
+	ids, p := s.membersToStop(m, r.URL.Query())
+	if p != nil {
+		return p
 	}
 
 	done, p := s.acquireFanOut()
@@ -532,17 +567,20 @@ func (s *API) getSafety(w http.ResponseWriter, r *http.Request) *problem.Problem
 	ctx, cancel := context.WithTimeout(r.Context(), safetyTimeout)
 	defer cancel()
 
-	safety, findings, err := s.opts.Topology.SafeToStop(ctx, id)
+	safety, findings, err := s.opts.Topology.SafeToStop(ctx, ids)
 	m = s.node.Cluster.Map()
 	if err != nil {
 		return s.problemOf(err)
 	}
 
 	doc := client.Safety{
-		Node:     problem.NodeName(m, id),
 		Safe:     safety.Safe,
 		Reasons:  []client.SafetyReason{},
 		Findings: append([]client.Finding{}, s.bucketNamesFor(r).nameInFindings(findings)...),
+	}
+
+	for _, id := range ids {
+		doc.Nodes = append(doc.Nodes, problem.NodeName(m, id))
 	}
 
 	for _, r := range safety.Reasons {
@@ -566,9 +604,9 @@ type Topology interface {
 	// Plan returns the data movement that c would cause. For the zero Change, it returns the
 	// movement that is still outstanding. It returns [topology.ErrChange] if c is not possible.
 	Plan(ctx context.Context, c topology.Change) (topology.Plan, error)
-	// SafeToStop reports whether a member can safely be stopped for a while, along with the health
+	// SafeToStop reports whether members can safely be stopped together, along with the health
 	// findings that the result is based on.
-	SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error)
+	SafeToStop(ctx context.Context, ids []ring.NodeID) (topology.Safety, []client.Finding, error)
 }
 
 // ChangeKind is the type of a [ChangeRequest].
