@@ -315,6 +315,14 @@ func (v *View) HasSloppyQuorum(pl Placement, isUp func(NodeID) bool) bool {
 	return len(pl.Owners) > 0 && pl.SloppyWriteQuorum(Demand{Size: Majority}, isUp).Progress(isUp, hints).IsMet()
 }
 
+// CanServeFeed reports whether the members for which isUp returns true can serve a change feed of
+// the partitions in [from, to). They must include a majority of each partition's owners, so that
+// every key can be read, and every strict write reaches one of their journals.
+func (v *View) CanServeFeed(from, to int, isUp func(NodeID) bool) bool {
+	lacksOwners := func(pl Placement) bool { return !pl.OwnerMajority().IsMetBy(isUp) }
+	return !slices.ContainsFunc(v.placements[from:to], lacksOwners)
+}
+
 // HasSpareOwner reports whether every partition has N owners, of which a majority remains if any
 // one fails. Every acknowledged write is then in the journals of two members.
 func (v *View) HasSpareOwner() bool {

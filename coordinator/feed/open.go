@@ -60,6 +60,7 @@ func (st *Stream) start(ctx context.Context) error {
 	}
 
 	var unreachable []string
+	var reachable []ring.NodeID
 	st.cursor.hasSpare = true
 	for i, r := range results {
 		member, _ := m.Member(ids[i])
@@ -72,6 +73,7 @@ func (st *Stream) start(ctx context.Context) error {
 			// The cursor would start at the beginning of an unknown member's journal.
 			return fmt.Errorf("%w: the members of the cluster are changing", errBehind)
 		default:
+			reachable = append(reachable, ids[i])
 			p.Position = r.Tail
 			p.isFinished = r.IsFinal
 			st.cursor.hasSpare = st.cursor.hasSpare && r.IsRedundant
@@ -82,8 +84,12 @@ func (st *Stream) start(ctx context.Context) error {
 	case !isConfirmed(m, results):
 		return fmt.Errorf("%w: a new feed starts once all members know about it, but this node cannot reach %s",
 			ErrUnavailable, names)
-	case len(unreachable) > 1 || len(unreachable) == 1 && now.UnixMilli() <= 0:
-		return fmt.Errorf("%w: a new reader needs all members but one, and this node cannot reach %s",
+	case len(unreachable) > 0 && now.UnixMilli() <= 0:
+		return fmt.Errorf("%w: a new reader needs all members while there is no agreed time, "+
+			"and this node cannot reach %s", ErrUnavailable, names)
+	case len(unreachable) > 1 && !st.canBeServedBy(reachable):
+		// A single member never prevents a start, even if keys have too few replicas to do without it.
+		return fmt.Errorf("%w: a new reader needs a majority of the owners of every key, and this node cannot reach %s",
 			ErrUnavailable, names)
 	}
 
@@ -141,11 +147,19 @@ func (st *Stream) checkCluster(m state.Map) error {
 	return st.updateMembers(m)
 }
 
+// canBeServedBy reports whether the given members are enough for all of the stream's partitions.
+func (st *Stream) canBeServedBy(members []ring.NodeID) bool {
+	v := st.s.opts.Replica.View()
+	from, to := st.req.partitionRange(v.Ring().Config().Partitions)
+	return v.CanServeFeed(from, to, ring.In(members))
+}
+
 // checkConnected returns [ErrUnavailable] if at least half of the members have been unreachable for
-// the given time. This node is then probably the one that is cut off, and its reader is better
-// served elsewhere.
+// the given time, and the others cannot serve the stream. This node is then probably the one that
+// is cut off, and its reader is better served elsewhere.
 func (st *Stream) checkConnected(patience time.Duration) error {
 	var total, lost int
+	var reachable []ring.NodeID
 	for _, src := range st.sources {
 		if src.isFinished {
 			continue
@@ -153,10 +167,12 @@ func (st *Stream) checkConnected(patience time.Duration) error {
 		total++
 		if src.pollErr != nil && time.Since(src.failingSince) >= patience {
 			lost++
+		} else {
+			reachable = append(reachable, src.id)
 		}
 	}
 
-	if 2*lost < total {
+	if 2*lost < total || st.canBeServedBy(reachable) {
 		return nil
 	}
 
