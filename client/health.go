@@ -51,8 +51,10 @@ type Finding struct {
 	Name     string   `json:"name"`
 	Severity Severity `json:"severity"`
 	// Subject is the name of the affected node, or two comma-separated names for the link between
-	// two nodes. It is empty if the finding concerns the whole cluster.
+	// two nodes, or "zone NAME". It is empty if the finding concerns the whole cluster.
 	Subject string `json:"subject"`
+	// Nodes lists the members of the zone, if the subject is a zone.
+	Nodes []string `json:"nodes,omitempty"`
 	// Since is the time at which a member first detected the condition.
 	Since Time `json:"since"`
 	// Summary describes the problem, and Impact describes its effect on clients.
@@ -69,10 +71,10 @@ type Finding struct {
 // IsFault reports whether the finding's severity is [Warning] or [Critical].
 func (f Finding) IsFault() bool { return f.Severity == Critical || f.Severity == Warning }
 
-// Concerns reports whether node is the finding's subject, or one end of the link that is its
+// Concerns reports whether node is the finding's subject, or part of the link or zone that is its
 // subject.
 func (f Finding) Concerns(node string) bool {
-	return slices.Contains(strings.Split(f.Subject, ","), node)
+	return slices.Contains(strings.Split(f.Subject, ","), node) || slices.Contains(f.Nodes, node)
 }
 
 // Matches reports whether f and o have the same name, subject and severity.

@@ -127,7 +127,7 @@ groups:
         expr: |-
           up{job="starling"} == 0
           and on (cluster) up{job="starling"} == 1
-          unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessPauses"}
+          unless on (cluster) starling_finding{finding=~"ZoneDown|NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessPauses"}
         for: 5m
         labels:
           severity: warning
@@ -152,6 +152,15 @@ groups:
         annotations:
           summary: "Partitions have no majority of their owners"
           runbook_url: docs/runbooks/PartitionsWithoutQuorum.md
+      - alert: HandoverStuck
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="HandoverStuck",severity!="note"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partitions in their final handover have no quorum"
+          runbook_url: docs/runbooks/HandoverStuck.md
       - alert: KeysInDoubt
         expr: |-
           max by (cluster, subject) (starling_finding{finding="KeysInDoubt",severity!="note"})
@@ -233,6 +242,15 @@ groups:
         annotations:
           summary: "A node without the data of {{ $labels.subject }} is running at its address"
           runbook_url: docs/runbooks/DataDirectoryLost.md
+      - alert: ZoneDown
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="ZoneDown",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "All nodes of {{ $labels.subject }} are down"
+          runbook_url: docs/runbooks/ZoneDown.md
       - alert: NodeDown
         expr: |-
           max by (cluster, subject) (starling_finding{finding="NodeDown",severity!="note"})

@@ -149,6 +149,37 @@ tests:
       - eval_time: 2m
         alertname: PartitionsWithoutQuorum
         exp_alerts: []
+  - name: HandoverStuck fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HandoverStuck",subject="n3",severity="critical"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HandoverStuck",subject="n3",severity="critical"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: HandoverStuck
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Partitions in their final handover have no quorum"
+              runbook_url: docs/runbooks/HandoverStuck.md
+  - name: HandoverStuck is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HandoverStuck",subject="n3",severity="critical"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HandoverStuck",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: HandoverStuck
+        exp_alerts: []
   - name: KeysInDoubt fires
     interval: 1m
     input_series:
@@ -427,6 +458,37 @@ tests:
     alert_rule_test:
       - eval_time: 2m
         alertname: DataDirectoryLost
+        exp_alerts: []
+  - name: ZoneDown fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ZoneDown",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ZoneDown",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: ZoneDown
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "All nodes of n3 are down"
+              runbook_url: docs/runbooks/ZoneDown.md
+  - name: ZoneDown is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ZoneDown",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ZoneDown",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: ZoneDown
         exp_alerts: []
   - name: NodeDown fires
     interval: 1m

@@ -5544,7 +5544,8 @@ components:
             tolerating, or that is imminent. `planned`: a restart, join or leave is in progress.
             `note`: advice.
           enum: [critical, warning, planned, note]
-        subject: {type: string, description: 'A node name, two comma-separated names for a network link, or empty for the whole cluster.'}
+        subject: {type: string, description: 'A node name, two comma-separated names for a network link, `zone NAME`, or empty for the whole cluster.'}
+        nodes: {type: array, items: {type: string}, description: 'The members of the zone, if the subject is a zone.'}
         since: {type: string, format: date-time, description: When any member first noticed it.}
         summary: {type: string, minLength: 1, description: What is wrong.}
         impact: {type: string, minLength: 1, description: The effect on clients.}

@@ -138,7 +138,7 @@ or max by (cluster) (max_over_time(starling_finding{severity="critical"}[10m]))
 		For:      5 * time.Minute,
 		Expr: `up{job="starling"} == 0
 and on (cluster) up{job="starling"} == 1
-unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessPauses"}`,
+unless on (cluster) starling_finding{finding=~"ZoneDown|NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessPauses"}`,
 		Summary: "Prometheus cannot scrape {{ $labels.instance }}, although the cluster reports no node as down",
 		Fires: Case{
 			At:     6 * time.Minute,

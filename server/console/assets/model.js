@@ -43,7 +43,7 @@ export function buildModel({ health, cluster, ring, convergence, hints }) {
 }
 
 function buildMember(node, m, findings) {
-  const mostSevere = findings.find((f) => f.severity !== 'note' && f.subject.split(',').includes(node.name));
+  const mostSevere = findings.find((f) => f.severity !== 'note' && (f.nodes ?? f.subject.split(',')).includes(node.name));
   return {
     name: node.name,
     id: String(m.id ?? node.name),

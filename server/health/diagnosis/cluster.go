@@ -3,6 +3,7 @@ package diagnosis
 // This file contains the cluster-wide checks.
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -68,7 +69,7 @@ func (j *evaluation) checkQuorums() {
 		})
 
 	minority, ownerless := j.countUnavailable((*node).isUp)
-	if minority > 0 {
+	if stuck := j.checkHandovers(); minority > stuck {
 		impact := "Quorum writes of these keys fail, and quorum reads may fail. " +
 			"Reads with consistency=one succeed if an owner is up."
 		if fallbacks {
@@ -82,7 +83,7 @@ func (j *evaluation) checkQuorums() {
 		}
 
 		f := j.addFinding(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.",
-			percent(minority, all)).withImpact(impact, j.failureSummary())
+			percent(minority-stuck, all)).withImpact(impact, j.failureSummary())
 		if len(down) > 0 {
 			bringBack := fmt.Sprintf(
 				"Bring back %s. Do not remove a node whose disk still exists: "+
@@ -151,8 +152,7 @@ func (j *evaluation) checkDataLoss() {
 }
 
 // countUnavailable counts the partitions that lack a quorum of usable nodes, and those that have no
-// usable owner at all. While a partition is moving, a write needs one extra node for each pending
-// or outgoing node.
+// usable owner at all.
 func (j *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwner int) {
 	// The view may briefly lag behind the map and contain a node that was removed.
 	isUsable := func(id ring.NodeID) bool { return j.byID[id] == nil || usable(j.byID[id]) }
@@ -285,22 +285,31 @@ func (j *evaluation) checkTransfers() {
 		parts = append(parts, fmt.Sprintf("%s %s still to be copied to %s",
 			words.Count(pending, "partition"), words.ChooseForm(pending, "is", "are"), words.List(receivers)))
 	}
-	if len(parts) == 0 {
+
+	waits := j.describeWaits()
+	if len(parts)+len(waits) == 0 {
 		return
+	}
+	if len(parts) == 0 {
+		parts = []string{"All data has been copied, but some handovers have not ended"}
 	}
 
 	f := j.addFinding(dataMoving, "", "%s.", strings.Join(parts, "; ")).
 		withImpact(j.unlessCritical("Reads and writes continue."), "Client requests take priority over transfers.")
 
-	advice := "No action is needed as long as these nodes are up."
-	if obstacles := j.transferObstacles(); len(obstacles) > 0 {
-		advice = fmt.Sprintf("This may not finish while %s. Resolve that first.", words.List(obstacles))
+	if len(waits) > 0 {
+		waits = append(waits, "Start the nodes that are down, or remove those that are permanently lost.")
 	}
+	if obstacles := j.transferObstacles(); len(obstacles) > 0 {
+		waits = append(waits, fmt.Sprintf("This may not finish while %s. Resolve that first.", words.List(obstacles)))
+	}
+
+	advice := cmp.Or(strings.Join(waits, " "), "No action is needed as long as these nodes are up.")
 	f.withStep(advice+" To watch the progress:", "starling status --watch --until-settled")
 }
 
-// transferObstacles describes the conditions that can block a join or a leave. Any member can
-// block a leave, because the leaving node may hold hints for it.
+// transferObstacles describes the conditions that can block a join or a leave, other than members
+// that are down.
 func (j *evaluation) transferObstacles() (obstacles []string) {
 	add := func(condition string, applies func(*node) bool) {
 		if members := names(j.nodes, applies); len(members) > 0 {
@@ -309,7 +318,6 @@ func (j *evaluation) transferObstacles() (obstacles []string) {
 		}
 	}
 
-	add("down", func(n *node) bool { return !n.isUp() })
 	add("out of disk space", func(n *node) bool { return n.isUp() && !n.isWritable() })
 	add("short of disk space", func(n *node) bool {
 		return n.isWritable() && n.report != nil && n.report.LacksTransferSpace
@@ -368,7 +376,7 @@ func (j *evaluation) checkBackgroundWork() {
 		if n.pending > 0 && r.Recent.Transferred == 0 && !r.LacksTransferSpace && !paused {
 			j.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.",
 				n.Name, words.Count(n.pending, "partition")).withDelay(10*time.Minute).
-				withImpact("Writes of these keys wait for one more node, and deleted keys are not purged.").
+				withImpact("These partitions stay with their current owners, and their deleted keys are not purged.").
 				withStep("Check its log, and see which nodes the transfer depends on:", "starling cluster plan")
 		}
 	}

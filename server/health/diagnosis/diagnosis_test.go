@@ -579,6 +579,41 @@ var situations = []struct {
 		w.edit(2, func(m *state.Member) { m.InSync = nil })
 		n.away = Refused
 	}},
+	{"three zones", soon, "", func(w *world, _ *machine) { w.placeIn("a", "b", "c", "c", "a") }},
+	{"two zones", soon, "ZoneLayoutUnsafe", func(w *world, _ *machine) { w.placeIn("a", "b", "a", "b", "a") }},
+	{"one node has a zone", soon, "ZoneLayoutUnsafe", func(w *world, _ *machine) { w.placeIn("a") }},
+	{"a zone is down", soon, "ZoneDown zone c", loseZone},
+	{"half a zone is down", soon, "NodeDown n3", func(w *world, n *machine) {
+		loseZone(w, n)
+		w.nodes[4].away = Reachable
+	}},
+	{"a zone is stopped", soon, "NodeStopped zone c", func(w *world, n *machine) {
+		loseZone(w, n)
+		n.away, w.nodes[4].away = Stopped, Stopped
+	}},
+	{"a zone fails during a join", soon, "HandoverStuck; ZoneDown zone c; DataMoving", func(w *world, n *machine) {
+		loseZone(w, n)
+		joining(w, n)
+		w.edit(4, func(m *state.Member) { m.InSync = state.FullBits(16) })
+
+		pending := w.view().PendingFor(id(3))
+		w.edit(3, func(m *state.Member) {
+			m.InSync, m.Bootstrapping = state.Bits{}.With(pending[0]), state.Bits{}.With(pending[1])
+		})
+	}},
+	{"a former owner is down", soon, "NodeDown n3; DataMoving", func(w *world, n *machine) {
+		w.edit(3, func(m *state.Member) { m.InSync = state.FullBits(16) })
+		n.away = Refused
+	}},
+	{
+		"a join lacks owners",
+		soon,
+		"PartitionsWithoutQuorum; NodeDown n4; DataMoving",
+		func(w *world, n *machine) {
+			joining(w, n)
+			w.nodes[4].away = Refused
+		},
+	},
 	{"few nodes", soon, "FewCopies", func(w *world, _ *machine) {
 		w.m.Settings.Replicas = 7
 		for i := 1; i <= 5; i++ {
@@ -604,6 +639,23 @@ func linkIn(state client.LinkState, lagSeconds float64, lagKeys int64) func(*wor
 func stopped(w *world, n *machine) {
 	n.away = Refused
 	w.nodes[5].tracker.RecordExit(id(3), n.Boot, Stopped)
+}
+
+// placeIn assigns zones to the first nodes, and completes the resulting transfers.
+func (w *world) placeIn(zones ...string) {
+	for i, zone := range zones {
+		w.edit(i+1, func(m *state.Member) { m.Zone = zone })
+	}
+
+	for i := 1; i <= 5; i++ {
+		w.edit(i, func(m *state.Member) { m.InSync = nil })
+		w.edit(i, func(m *state.Member) { m.InSync = m.InSync.With(w.view().PendingFor(m.ID)...) })
+	}
+}
+
+func loseZone(w *world, n *machine) {
+	w.placeIn("a", "b", "c", "c", "a")
+	n.away, w.nodes[4].away = Refused, Unresponsive
 }
 
 func joining(w *world, _ *machine) {

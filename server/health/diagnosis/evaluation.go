@@ -179,6 +179,10 @@ func (j *evaluation) runChecks() {
 
 	j.checkDataLoss()
 	j.checkRequests()
+	if !isolated {
+		j.checkZonesDown()
+	}
+
 	for _, n := range j.nodes {
 		switch {
 		case n.lostAddresses != "":
@@ -187,7 +191,7 @@ func (j *evaluation) runChecks() {
 			j.reportPauses(n, n.report)
 		case n.isUp():
 			j.checkPeerReports(n)
-		case !isolated:
+		case !isolated && !j.has(n, zoneDown, nodeStopped):
 			j.reportUnreachable(n)
 		}
 	}
@@ -207,6 +211,7 @@ func (j *evaluation) runChecks() {
 	j.checkSecurity()
 	j.checkBackups()
 	j.checkSiteLinks()
+	j.checkZoneLayout()
 	j.checkConfiguration()
 	j.checkRefusals()
 }
@@ -233,7 +238,7 @@ func (j *evaluation) addFinding(k *Kind, subject, format string, args ...any) *f
 // has reports whether a node has a finding of one of these kinds.
 func (j *evaluation) has(n *node, kinds ...*Kind) bool {
 	return slices.ContainsFunc(j.findings, func(f *finding) bool {
-		return f.Subject == n.Name && slices.Contains(kinds, f.kind)
+		return f.Concerns(n.Name) && slices.Contains(kinds, f.kind)
 	})
 }
 

@@ -147,7 +147,7 @@ func (t *Tracker) addFindingEvents(now time.Time, shown []*finding) {
 		superseded := slices.ContainsFunc(shown, func(o *finding) bool {
 			return o.kind == nodeIsolated ||
 				f.Severity == client.Critical && o.Severity == client.Critical && o.kind != requestErrors ||
-				o.Subject == f.Subject && slices.Contains(downKinds, o.kind)
+				(o.Subject == f.Subject || o.Concerns(f.Subject)) && slices.Contains(downKinds, o.kind)
 		})
 		if f.IsFault() && !among(shown, f) && !superseded {
 			t.addEvent(now, client.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
@@ -170,7 +170,7 @@ func (t *Tracker) addFindingEvents(now time.Time, shown []*finding) {
 }
 
 // downKinds are the kinds of findings that mean a node is not running.
-var downKinds = []*Kind{nodeDown, nodeStopped, dataDirectoryOutdated, dataDirectoryLost}
+var downKinds = []*Kind{zoneDown, nodeDown, nodeStopped, dataDirectoryOutdated, dataDirectoryLost}
 
 // Events returns the latest events, newest first. wall is the wall clock time that corresponds to
 // now.

@@ -30,9 +30,10 @@ func (k *Kind) Runbook() string {
 // Kinds lists all kinds of findings, with causes before their symptoms. Findings of equal severity
 // are sorted in this order.
 var Kinds = []*Kind{
-	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRejected, requestErrors,
+	nodeIsolated, partitionsWithoutQuorum, handoverStuck,
+	keysInDoubt, writesLost, keysLost, writesRejected, requestErrors,
 	addressLost, certificateRejected, dataDirectoryOutdated, dataDirectoryLost,
-	nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
+	zoneDown, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, transferLacksSpace, hintsDropped, hintSpaceLow,
 	editsUnsettled, recordSpaceLow, expiredDataLarge,
@@ -42,7 +43,7 @@ var Kinds = []*Kind{
 	certificateExpiring, credentialExpiring, certificateMismatch,
 	certificateUnusable, auditFailing, insecure, accessStale,
 	dataMoving, linkCopying, linkWaiting, requestsQueued, redisCommandsRefused, fewReplicas, unsafeSettings,
-	versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
+	zoneLayoutUnsafe, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
 }
 
 // Findings that affect clients.
@@ -50,6 +51,9 @@ var (
 	nodeIsolated            = &Kind{"NodeIsolated", client.Critical, "SUBJECT reaches no other member", time.Minute}
 	partitionsWithoutQuorum = &Kind{
 		"PartitionsWithoutQuorum", client.Critical, "Partitions have no majority of their owners", time.Minute,
+	}
+	handoverStuck = &Kind{
+		"HandoverStuck", client.Critical, "Partitions in their final handover have no quorum", time.Minute,
 	}
 	writesLost = &Kind{
 		"WritesLost", client.Critical, "Acknowledged writes may be lost because most owners lost their log", 0,
@@ -101,6 +105,7 @@ var (
 	addressLost = &Kind{
 		"AddressLost", client.Warning, "The machine of SUBJECT no longer has a configured address", time.Minute,
 	}
+	zoneDown    = &Kind{"ZoneDown", client.Warning, "All nodes of SUBJECT are down", time.Minute}
 	nodeDown    = &Kind{"NodeDown", client.Warning, "SUBJECT is down", time.Minute}
 	nodeStopped = &Kind{
 		"NodeStopped", client.Planned, "SUBJECT was stopped and has not come back", 5 * time.Minute,
@@ -237,6 +242,7 @@ var (
 var (
 	redisCommandsRefused = &Kind{Name: "RedisCommandsRefused", Severity: client.Note}
 	fewReplicas          = &Kind{Name: "FewCopies", Severity: client.Note}
+	zoneLayoutUnsafe     = &Kind{Name: "ZoneLayoutUnsafe", Severity: client.Note}
 	unsafeSettings       = &Kind{Name: "UnsafeSettings", Severity: client.Note}
 	versionsDiffer       = &Kind{Name: "VersionsDiffer", Severity: client.Note}
 	settingsDiffer       = &Kind{Name: "SettingsDiffer", Severity: client.Note}

@@ -103,18 +103,26 @@ func (j *evaluation) reportUnreachable(n *node) {
 				"starling status --watch")
 	}
 
-	switch {
-	case f.kind != nodeDown, n.showsLife:
-	case n.State == state.Joining:
-		f.withStep("If it will not come back, remove it:", "starling cluster remove "+words.ShellQuote(n.Name))
-	default:
-		f.withStep(
-			"Only if its disk is permanently lost, start a replacement node. Add its other settings to this command:",
-			j.replaceCommand(n))
+	if f.kind == nodeDown {
+		j.adviseOnPermanentLoss(f, n)
 	}
 
 	f.withImpact(j.unlessCritical("Quorum reads and writes continue on the other nodes."),
 		"Clients of "+n.Name+" must use another node.", j.hintSummary())
+}
+
+// adviseOnPermanentLoss adds the step to take if a node that is down will not return.
+func (j *evaluation) adviseOnPermanentLoss(f *finding, n *node) {
+	switch {
+	case n.showsLife:
+	case n.State != state.Active:
+		f.withStep("If "+n.Name+" will not come back, remove it:", "starling cluster remove "+words.ShellQuote(n.Name))
+	default:
+		f.withStep(
+			"Only if the disk of "+n.Name+" is permanently lost, start a replacement node. "+
+				"Add its other settings to this command:",
+			j.replaceCommand(n))
+	}
 }
 
 func (j *evaluation) reportLostAddresses(n *node) {
