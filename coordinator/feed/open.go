@@ -88,7 +88,7 @@ func (st *Stream) start(ctx context.Context) error {
 		return fmt.Errorf("%w: a new reader needs all members while there is no agreed time, "+
 			"and this node cannot reach %s", ErrUnavailable, names)
 	case len(unreachable) > 1 && !st.canBeServedBy(reachable):
-		// A single member never prevents a start, even if keys have too few replicas to do without it.
+		// A single member never prevents a start, even with fewer than three replicas.
 		return fmt.Errorf("%w: a new reader needs a majority of the owners of every key, and this node cannot reach %s",
 			ErrUnavailable, names)
 	}

@@ -203,8 +203,8 @@ func (s *stopCheck) hintReasons(r state.Member) []Reason {
 	return []Reason{{KindHints, exposed, detail}}
 }
 
-// transferReasons returns a reason for each way in which r is involved in moving data. A transfer to
-// a member that is down is not running, so the stop cannot interrupt it.
+// transferReasons returns a reason for each way in which r is involved in moving data. A transfer
+// to a member that is down is not running, so the stop cannot interrupt it.
 func (s *stopCheck) transferReasons(r state.Member) (reasons []Reason) {
 	var receiving, sending, outgoing int
 	receivers := map[ring.NodeID]bool{}

@@ -3408,7 +3408,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Safety'}
           example:
-            node: n3
+            nodes: [n3]
             safe: false
             findings: []
             reasons:
