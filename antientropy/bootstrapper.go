@@ -19,8 +19,9 @@ import (
 	"starling/store/replica"
 )
 
-// A Bootstrapper copies the partitions that this node is about to own from their current owners, and
-// releases the partitions that have moved away. Create it with [NewBootstrapper] and keep [Bootstrapper.Run] running.
+// A Bootstrapper copies the partitions that this node is about to own from their current owners,
+// and releases the partitions that have moved away. Create it with [NewBootstrapper] and keep
+// [Bootstrapper.Run] running.
 type Bootstrapper struct {
 	opts    BootstrapperOptions
 	metrics *bootstrapMetrics

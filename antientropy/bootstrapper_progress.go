@@ -79,7 +79,8 @@ type bootstrapTracker struct {
 	mu    sync.Mutex
 	since time.Time
 	parts map[uint32]*partitionProgress
-	// copied lists the partitions that await their handover, in the order in which they were copied.
+	// copied lists the partitions that await their handover, in the order in which they were
+	// copied.
 	copied []int
 	// done is the number of partitions marked in sync during this bootstrap.
 	done      int

@@ -14,8 +14,8 @@ const (
 	// releaseBatch is the number of partitions that are released together. Batching limits the work
 	// that must be repeated if the view changes during a release.
 	releaseBatch = 128
-	// releaseStreams is the number of partitions that are pushed to their owners concurrently during
-	// a release. It matches the default concurrency of a [Reclaimer].
+	// releaseStreams is the number of partitions that are pushed to their owners concurrently
+	// during a release. It matches the default concurrency of a [Reclaimer].
 	releaseStreams = DefaultPartStreams
 )
 

@@ -12,40 +12,45 @@
 //
 // # Bootstrapping a partition
 //
-// When the ring makes a node a target of a partition, the node is pending: it receives writes but
-// serves no reads. It becomes an owner in four steps:
+// When the ring makes a node a target of a partition, the node is a learner: it is pending, but
+// counts in no quorum. It becomes an owner in four steps, of which the last three begin the
+// partition's final handover:
 //
-//  1. The node announces in its member record that it is bootstrapping the
+//  1. One owner streams a snapshot of whole objects, page by page. Each request
+//     allows one page, so a stream has at most one page in flight. An owner
+//     under pressure delays and shrinks its pages to stay within a fraction of
+//     its rate limit. The partitions with the fewest live owners come first.
+//  2. The node announces in its member record that it is bootstrapping the
 //     partition, which keeps it pending even if the ring changes again. Every
 //     live owner, and at least a majority of the owners, confirms the
 //     announcement by replying with the same placement hash. From then on these
 //     owners reject writes routed by an older ring. So every acknowledged write
 //     was either applied by a confirming owner already, or was also sent to the
-//     pending node, with a quorum of W + pending.
-//  2. One of these owners streams a snapshot of whole objects, page by page.
-//     Each request allows one page, so a stream has at most one page in flight.
-//     An owner under pressure delays and shrinks its pages to stay within a
-//     fraction of its rate limit.
+//     pending node.
 //  3. The node compares its keys with every confirming owner and fetches the
 //     versions that it lacks.
-//  4. The node publishes its in-sync bit. It does so for several partitions at a
-//     time, while others are still being copied.
+//  4. The node publishes its in-sync bit. The handover ends when the displaced
+//     owner has cleared its own bit.
 //
-// Correctness depends on step 3; step 2 only makes it cheap. After step 3 with an owner, the node
+// Correctness depends on step 3; step 1 only makes it short. After step 3 with an owner, the node
 // has everything that the owner held when it confirmed. The node already had the keys whose leaves
 // were equal or whose listed vectors it covered, and it has fetched the rest in versions at least
 // as new as those listed. The two replicas may differ again by then, but that is harmless: writes
-// after step 1 were sent to the pending node and counted in their quorums. Continuous writes
+// after step 2 were sent to the pending node and counted in their quorums. Continuous writes
 // therefore do not delay a bootstrap. A write acknowledged under the older ring is on W owners, so
 // if W is a majority, it is on at least one confirming owner. Package ring documents the rest of
 // the argument.
+//
+// A handover raises the partition's write quorum, so the node announces only a few partitions at a
+// time (see ring.View.NextHandovers), while it copies others. It withdraws an announcement if it
+// restarts, if transfers are paused, or if the handover keeps failing for five seconds.
 //
 // # Resuming a transfer
 //
 // Objects can be merged in any order and any number of times, so a transfer needs no state on disk:
 //
 //   - If the node already holds much of a partition, after a restart or from earlier ownership, it
-//     skips the snapshot. Step 3 fetches the missing keys.
+//     skips the snapshot. It fetches the missing keys from one owner before step 2.
 //   - A running node remembers how far a snapshot got and resumes from there, from another owner if
 //     necessary.
 //   - The result of step 3 is valid for as long as the confirmed placement hash is current. A round
@@ -56,7 +61,7 @@
 // # Recreating a lost partition
 //
 // A member that is removed by force may have been the last in-sync replica of a partition. No owner
-// can then confirm or send data, so step 1 would wait forever. The cluster map records the forced
+// can then confirm or send data, so the node would wait forever. The cluster map records the forced
 // removal, which means that an administrator has accepted the data loss. If that record exists and
 // the partition has no owner, the first pending node follows a different procedure (see
 // ring.View.CanMarkInSync):
@@ -91,7 +96,7 @@
 //
 // # Dropping an old replica
 //
-// An outgoing node leaves the quorums of a partition once every owner has confirmed its ownership;
+// An outgoing node leaves the quorums of a partition once the owners have confirmed the placement;
 // see [Bootstrapper]. Its rows stay until the [Reclaimer] drops them, with one range deletion per
 // partition. All of these conditions must hold:
 //

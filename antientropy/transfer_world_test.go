@@ -61,7 +61,8 @@ type world struct {
 	unsettled bool
 	// neverReleases means that the other nodes stay in sync for every partition.
 	neverReleases bool
-	// announced is the announcement of the bootstrapping node, and announcements counts its growths.
+	// announced is the announcement of the bootstrapping node, and announcements counts its
+	// growths.
 	announced     state.Bits
 	announcements uint64
 	// fail, if set, makes individual requests fail.

@@ -13,8 +13,9 @@
 // # Requirements
 //
 // All nodes must build the ring from the same members and configuration. The cluster map
-// distributes both, and the hash of a [Placement] detects nodes that are out of date. Every node
-// must follow these rules:
+// distributes both, and the hash of a [Placement] detects nodes that are out of date. Nodes merge
+// whole maps, so a node that learns of a change also learns everything that its author knew. Every
+// node must follow these rules:
 //
 //   - It announces that it is bootstrapping a partition (see [MemberPartitions]) before it requests
 //     confirmations from the owners. If it withdraws the announcement, it discards all
@@ -27,13 +28,13 @@
 //     them that are alive or pending.
 //   - If the partition has fewer than N owners ([View.IsUnderReplicated]), it sets the bit only
 //     when it is next in line ([View.CanMarkInSync]), and it also needs a confirmation from every
-//     other pending node.
+//     other pending node that is not a learner ([Placement.Competitors]).
 //   - It clears the bit before it drops any of the partition's data, and whenever it has lost some.
 //     It sets the bit again only by following the rules above.
-//   - If it is outgoing, it clears the bit only after all owners have confirmed that they see it as
-//     outgoing, under a placement hash that is still the node's current one. If the partition is
-//     under-replicated, the node must also list its data after those confirmations and send the
-//     owners whatever they lack.
+//   - If it is outgoing, it clears the bit only after the owners ([View.ReleaseQuorum]) have
+//     confirmed that they see it as outgoing, under a placement hash that is still the node's
+//     current one. If fewer than N have confirmed, the node must also list its data after those
+//     confirmations and send the confirming owners whatever they lack.
 //   - It applies changes to its own bits immediately, and rejects any request whose placement hash
 //     differs from the hash in its own view.
 //
@@ -58,8 +59,8 @@
 //  5. A join or a leave moves little more data than necessary. See the table below.
 //  6. The key hash, the placement and the placement hash are formats shared by nodes and stores of
 //     different versions. Golden files in testdata pin them.
-//  7. The three lists of a Placement are disjoint, contain all targets and all in-sync members, and
-//     have at most N owners.
+//  7. The owners, pending nodes and outgoing nodes of a Placement are disjoint, and include all
+//     targets and all in-sync members. There are at most N owners.
 //  8. A member that takes over the slot, zone and weight of a removed member takes that member's
 //     position in every preference list, and nothing else moves. By default, a member's slot is its
 //     ID.
@@ -138,9 +139,10 @@
 //
 // Let S be the in-sync nodes of a partition. The owners O are the first N nodes of S in the
 // preference list, or all of S if it is smaller, or one fewer if draining nodes are leaving (see
-// below). The pending nodes P are the nodes outside S that are targets or have announced that they
-// are bootstrapping. The outgoing nodes D are the rest of S. A write needs W + |P| + |D|
-// acknowledgements from O ∪ P ∪ D. A read needs R responses from O.
+// below). P is the set of nodes outside S that have announced that they are bootstrapping. This
+// section and the next call only those nodes pending; see "Learners" for the other targets. The
+// outgoing nodes D are the rest of S. A write needs W + |P| + |D| acknowledgements from O ∪ P ∪ D.
+// A read needs R responses from O.
 //
 // Lemma: in any set T ⊆ O ∪ P ∪ D, at least W + |T| - |O| nodes have acknowledged a successful
 // write, because at most |O| - W of all writers have not. A read that takes its R responses from
@@ -180,7 +182,7 @@
 //
 // Outgoing nodes count towards writes because the ring may change again before they clear their
 // bits: a join followed by a leave can make them owners again immediately, without any transfer. An
-// outgoing node clears its bit as soon as all owners see it as outgoing. It may drop its data
+// outgoing node clears its bit as soon as the owners see it as outgoing. It may drop its data
 // later.
 //
 // # Clusters with fewer than N nodes
@@ -210,8 +212,7 @@
 // becomes in sync in this step: every other pending node has confirmed that x is first, under a
 // placement hash that is still its current one. Such a node becomes in sync after x, and needs new
 // confirmations from the n+1 owners, as does any node that becomes pending later. An unresponsive
-// pending node therefore blocks the other pending nodes until it returns or is removed. (In most of
-// these cases, writes also need that node or a hint for it.)
+// pending node therefore blocks the other pending nodes until it returns or is removed.
 //
 // Removing an owner, or losing an owner's data, also decreases the number by one, but without a
 // handoff. An administrator has to weigh that risk: two such steps at once can hide a write that
@@ -222,4 +223,47 @@
 // TestMajoritiesOverlap explores every interleaving of one write and one read in clusters of three
 // and four nodes that shrink and grow by two nodes at once. If any of these rules is omitted, it
 // finds a read that misses the write.
+//
+// # Learners
+//
+// A target that has made no announcement is a learner, like a non-voting member in Raft (Ongaro,
+// "Consensus: Bridging Theory and Practice", 2014, section 4.2.1). It copies a snapshot, but counts
+// in no quorum. The proof above never uses a target's votes before its announcement. A write that
+// bypasses a learner has a placement hash without that announcement. A majority of the owners stops
+// accepting the hash before the node compares its keys with theirs, so the comparison finds the
+// write, however old the snapshot is. Promises and votes, in Paxos and in settling, are writes that
+// the node copies in the same step. The hash also lists the learners, and no key is purged while
+// its partition has any, so a snapshot cannot bring back a purged value.
+//
+// The final handover lasts from the announcement until the displaced node has cleared its bit. A
+// write then tolerates as many failures as before, but among more nodes, and two of those nodes
+// usually share a zone. Majorities of both the old and the new owners, as in Raft's joint
+// consensus, would not be enough, because changes overlap. Let x replace a among {a, b, c}, and let
+// a write reach only b and c after x has compared its keys. If c starts to leave before a clears
+// its bit, the owners are {a, b, x}, and a read of a and x misses the write. The handover therefore
+// keeps the extra vote, and [View.NextHandovers] limits it to about 1% of the partitions at a time.
+//
+// If a partition has n < N owners, the next node to be in sync displaces none of them. Suppose that
+// W is the same for n and n+1 owners, as a majority is for two and three. A write may then omit one
+// more writer, provided that W owners have it. The write meets the quorum of the placement in which
+// one of the other writers is an owner, so the lemma holds with n+1 owners. It also overlaps with
+// every read of the present owners, which matters if the pending node withdraws. W = all grows with
+// the number of owners, so such a write omits no writer.
+//
+// None of these quorums depends on the failure detector. Only a sloppy write, which promises no
+// overlap during faults, needs fewer votes while nodes are down ([Placement.LiveWriteQuorum]).
+//
+// # Releasing without one owner
+//
+// The confirmations keep nodes with different rings from each relying on the others, and all
+// clearing their bits. A node keeps its placement hash from its requests until its release, and
+// confirms no other hash in that time. Among nodes that release without knowing of each other,
+// consider the node y that adopted its hash last. None of the others that y sees as an owner can
+// have confirmed that hash. If N-1 of the N owners must confirm, then at most one of them, z, has
+// released, and N-1 remain. That is a single step, as under "Clusters with fewer than N nodes", and
+// it is safe for the same reason: y has sent its data to the remaining owners. If z is only down,
+// it learns of the new owners together with the release, and so never counts too few owners.
+//
+// TestHandoversKeepQuorumsOverlapping explores the rules of the last two sections, and finds a
+// missed write if any of them is relaxed.
 package ring

@@ -112,7 +112,7 @@ type Demand struct {
 	Size, AtMost Size
 	// Owners is PR or PW, the number of votes that must come from owners. It may be 0.
 	Owners int
-	// IsSloppy is true for a read that accepts the responses of fallbacks.
+	// IsSloppy is true for a request that accepts the responses of fallbacks.
 	IsSloppy bool
 }
 
@@ -151,16 +151,17 @@ func (p Placement) WriteQuorum(d Demand) Quorum {
 	return q
 }
 
-// SloppyWriteQuorum returns the quorum of a write for which hints count. isUp must return false
-// only for the nodes that are known to be down.
+// LiveWriteQuorum returns the quorum of a write, given the nodes that are up. isUp must return
+// false only for the nodes that are known to be down.
 //
-// The result equals [Placement.WriteQuorum] if the writers that are up can meet that quorum.
-// Otherwise it needs as many votes as there are such writers, but at least as many as d needs
-// outside a handover. Reads can miss the write until it is repaired. A demand for [All], or for
-// votes from owners, is never lowered.
-func (p Placement) SloppyWriteQuorum(d Demand, isUp func(NodeID) bool) Quorum {
+// The result equals [Placement.WriteQuorum], unless the write is sloppy and the writers that are up
+// cannot meet that quorum. The write then needs as many votes as there are such writers, but at
+// least as many as outside a handover, and reads can miss it until it is repaired. A demand for
+// [All], or for votes from owners, is never lowered.
+func (p Placement) LiveWriteQuorum(d Demand, isUp func(NodeID) bool) Quorum {
 	q := p.WriteQuorum(d)
-	if !p.IsInHandover() || d.Size == All || d.Owners > 0 || q.IsMetBy(isUp) {
+	mayBeLowered := d.IsSloppy && d.Size != All && d.Owners == 0
+	if !mayBeLowered || !p.IsInHandover() || q.IsMetBy(isUp) {
 		return q
 	}
 
@@ -312,7 +313,9 @@ func (v *View) HasSloppyQuorum(pl Placement, isUp func(NodeID) bool) bool {
 			hints++
 		}
 	}
-	return len(pl.Owners) > 0 && pl.SloppyWriteQuorum(Demand{Size: Majority}, isUp).Progress(isUp, hints).IsMet()
+
+	q := pl.LiveWriteQuorum(Demand{Size: Majority, IsSloppy: true}, isUp)
+	return len(pl.Owners) > 0 && q.Progress(isUp, hints).IsMet()
 }
 
 // CanServeFeed reports whether the members for which isUp returns true can serve a change feed of

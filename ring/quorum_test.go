@@ -242,17 +242,17 @@ func checkArithmetic(t *testing.T, v *View, has func(NodeID) bool) {
 			d := Demand{Size: size, Owners: primary}
 			w := func(m int) int { return max(size.of(m), primary) }
 			isEnough := meetsWrite(w) && ownerVotes >= primary
-			check("write", pl.WriteQuorum(d), isEnough, false)
-			check("sloppy write with all nodes up", pl.SloppyWriteQuorum(d, pl.IsReplica), isEnough, false)
-
-			mayBeLowered := size != All && primary == 0 && w(owners) <= owners
-			check("sloppy write with the others down", pl.SloppyWriteQuorum(d, has),
-				isEnough || mayBeLowered && writerVotes >= w(owners), false)
-
+			check("strict write", pl.LiveWriteQuorum(d, has), isEnough, false)
 			check("strict read", v.ReadQuorum(pl, d),
 				count(readers) >= max(size.of(len(readers)), primary) && survivesLoss(readers), loss == MajorityLost)
 
 			d.IsSloppy = true
+			check("sloppy write with all nodes up", pl.LiveWriteQuorum(d, pl.IsReplica), isEnough, false)
+
+			mayBeLowered := size != All && primary == 0 && w(owners) <= owners
+			check("sloppy write with the others down", pl.LiveWriteQuorum(d, has),
+				isEnough || mayBeLowered && writerVotes >= w(owners), false)
+
 			check("sloppy read", v.ReadQuorum(pl, d),
 				ownerVotes >= max(size.of(owners), primary) && survivesLoss(pl.Owners), loss == MajorityLost)
 		}

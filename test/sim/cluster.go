@@ -40,6 +40,8 @@ type Options struct {
 	// two initial nodes create the cluster. Firewalled blocks all traffic on the first network.
 	Networks   int
 	Firewalled bool
+	// Zones, unless it is 0, is the number of zones, to which the nodes are assigned in turn.
+	Zones int
 	// SettleAt is passed to [server.Options].
 	SettleAt int
 	// Seed seeds the random network delays.
@@ -247,6 +249,9 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 		return err
 	}
 
+	if c.o.Zones > 0 {
+		cfg.Zone = fmt.Sprint("z", i%c.o.Zones)
+	}
 	if c.o.Networks > 0 {
 		// These are set after loading, which would derive the advertised addresses from the real
 		// machine.
@@ -420,9 +425,8 @@ func (c *Cluster) checkNoTransfers() error {
 }
 
 // checkNoTransfersAt returns nil once, in the view of node i, every partition has all of its owners
-// and no pending or outgoing replica. An outgoing replica cannot release its partition while an
-// owner is down, so a test that killed an owner too early would see an extra replica and a larger
-// write quorum.
+// and no pending or outgoing replica. A test that killed an outgoing node too early would see an
+// extra replica and a larger write quorum.
 func (c *Cluster) checkNoTransfersAt(i int) error {
 	var doc client.Cluster
 	if err := c.getJSON(i, "/v1/cluster", &doc); err != nil {

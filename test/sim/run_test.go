@@ -149,6 +149,9 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 		o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
 
+	if s.Drill != "" {
+		o.Zones = scenario.DrillZones
+	}
 	if s.Scripts > 0 {
 		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
 	}
@@ -252,6 +255,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		if s.HasMaps() && !r.ledger.History.HintsOnly { // Nothing is purged without anti-entropy.
 			r.Count("maps purged and reused", r.ledger.ReusePurgedMaps(r.t.Context(), r.anyNode))
 		}
+		r.runDrill()
 	}
 
 	r.Report(r.ledger.History.Check()...)

@@ -158,8 +158,8 @@ func (p *Proposer) Delegate(nowMS int64) (Change, bool) {
 	return c, len(c.Inherited) <= MaxVersions
 }
 
-// Complete reports whether o is the outcome of a proposal that p has sent. If so, it adds the result
-// of the edit or program to o, because the register's history does not store those results.
+// Complete reports whether o is the outcome of a proposal that p has sent. If so, it adds the
+// result of the edit or program to o, because the register's history does not store those results.
 func (p *Proposer) Complete(o *Outcome) bool {
 	i := slices.IndexFunc(p.sent, func(sent Proposal) bool { return sent.Ballot == o.Version })
 	if i >= 0 {

@@ -101,8 +101,15 @@ func demandOf(level oracle.Level) ring.Demand {
 	return d
 }
 
+// reaches takes the place of a failure detector. It reports whether member id is running, and the
+// links to and from that member are intact.
+func (n *node) reaches(id ring.NodeID) bool {
+	peer := n.w.nodes[numberOf(id)]
+	return peer.id == id && peer.up && n.w.links[n.number][peer.number].cut+n.w.links[peer.number][n.number].cut == 0
+}
+
 func (n *node) fallbacks(pl ring.Placement) []ring.NodeID {
-	return slices.DeleteFunc(slices.Collect(n.view.Fallbacks(pl.Partition)), pl.IsWriter)
+	return slices.Collect(n.view.Fallbacks(pl.Partition))
 }
 
 // applyWrite applies the write c to the object that this node stores for target. It identifies the
@@ -144,7 +151,7 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 	pl := n.view.Placement(int(k.ref.Partition))
 	self := slices.Index(pl.Owners, n.id)
 	cfg := quorum.PutConfig{
-		Quorum:   pl.WriteQuorum(demandOf(c.Level)),
+		Quorum:   pl.LiveWriteQuorum(demandOf(c.Level), n.reaches),
 		Hints:    true,
 		Sloppy:   c.Level != oracle.Strict,
 		Self:     max(self, 0),

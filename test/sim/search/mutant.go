@@ -76,6 +76,7 @@ func (o overlay) injectMutants(root string) error {
 // of the operator's commands. Delimiters remain only for their own mutants, because they leave
 // fewer partitions in use.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
+	s.Drill = "" // The mutants that need a drill have saved scenarios.
 	if !strings.HasPrefix(m.name, "delimiter-") {
 		s = s.WithoutDelimiter()
 	}

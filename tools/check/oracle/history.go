@@ -197,12 +197,13 @@ const (
 
 // The rules that the harness running the cluster applies.
 const (
-	Stuck     Rule = "stuck"     // the cluster does not heal, or does not purge tombstones
-	Failed    Rule = "failed"    // a node exits unexpectedly, or rejects a valid request
-	Unsynced  Rule = "unsynced"  // a replica loses an acknowledged write in a crash
-	Copy      Rule = "copy"      // an outdated copy of a data directory is accepted
-	Mislisted Rule = "mislisted" // a page ignores its bounds, order or limit; see [Range.CheckPage]
-	Leak      Rule = "leak"      // a resource grows or is not released; see [CheckGrowth]
+	Stuck       Rule = "stuck"       // the cluster does not heal, or does not purge tombstones
+	Unavailable Rule = "unavailable" // a membership change makes requests fail that a fault alone would not
+	Failed      Rule = "failed"      // a node exits unexpectedly, or rejects a valid request
+	Unsynced    Rule = "unsynced"    // a replica loses an acknowledged write in a crash
+	Copy        Rule = "copy"        // an outdated copy of a data directory is accepted
+	Mislisted   Rule = "mislisted"   // a page ignores its bounds, order or limit; see [Range.CheckPage]
+	Leak        Rule = "leak"        // a resource grows or is not released; see [CheckGrowth]
 )
 
 // A Violation describes a violated rule.

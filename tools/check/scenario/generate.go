@@ -23,6 +23,7 @@ var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool {
 func Generate(seed uint64) Scenario {
 	s := generateSite(seed)
 	s.generateDelimiter()
+	s.generateDrill()
 	return s
 }
 

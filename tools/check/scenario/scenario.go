@@ -58,6 +58,8 @@ type Scenario struct {
 	Delimiter    string
 	Listers      []Lister
 	Declarations []Declaration
+	// Drill is empty unless the run ends with a drill. The simulator in test/sim/cores ignores it.
+	Drill Drill
 	// Link is nil unless the scenario has a second site.
 	Link *Link
 }
@@ -254,7 +256,7 @@ func (s Scenario) Validate() error {
 		}
 	}
 
-	if err := s.validateDelimiter(); err != nil {
+	if err := cmp.Or(s.validateDelimiter(), s.validateDrill()); err != nil {
 		return err
 	}
 	if s.Link != nil {
@@ -312,6 +314,9 @@ func (s Scenario) String() string {
 	}
 	if s.Delimiter != "" {
 		fmt.Fprintln(&b, "delimiter", s.Delimiter)
+	}
+	if s.Drill != "" {
+		fmt.Fprintln(&b, "drill", s.Drill)
 	}
 
 	s.writeEvents(&b)
@@ -444,6 +449,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Readers = append(s.Readers, r)
 	case w[0] == "delimiter" && n == 2:
 		s.Delimiter = w[1]
+	case w[0] == "drill" && n == 2:
+		s.Drill = Drill(w[1])
 	case w[0] == "lister" && n == 4 && w[2] == "every":
 		s.Listers = append(s.Listers, Lister{w[1], duration(w[3])})
 	case w[0] == "declare" && n == 9 && w[1] == "at" && w[4] == "write" && w[6] == "at":
@@ -464,7 +471,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	default:
 		return errors.New(
 			`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", ` +
-				`"scripts N", "shoppers N", "ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", ` +
+				`"scripts N", "shoppers N", "ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", "drill KIND", ` +
 				`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 				`"delimiter TEXT", "lister BUCKET every TIME", "declare at TIME NODE write LEVEL at TIME NODE", ` +
 				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +

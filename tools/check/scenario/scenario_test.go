@@ -58,7 +58,10 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 // The search for mutants relies on this to find each at the same seed.
 func TestDelimiterChangesNothingElse(t *testing.T) {
 	for seed := uint64(1); seed <= 100; seed++ {
-		if got, want := Generate(seed).WithoutDelimiter(), generateSite(seed); got.String() != want.String() {
+		got, want := Generate(seed).WithoutDelimiter(), generateSite(seed)
+		want.generateDrill()
+
+		if got.String() != want.String() {
 			t.Fatalf("got\n%vwant\n%v", got, want)
 		}
 	}

@@ -1,0 +1,195 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/ring"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+	"starling/tools/fault"
+)
+
+const (
+	// A drill writes one key of each partition in each of these buckets.
+	drillCarts = "drillcarts"
+	drillLocks = "drilllocks"
+	// detectionTime is how long after a crash every node must treat the crashed node as down.
+	detectionTime = 15 * time.Second
+	// moveTime is roughly how long it takes to move all partitions of a node.
+	moveTime = 200 * time.Millisecond
+)
+
+// A drill is the state of a [scenario.Drill].
+type drill struct {
+	*run
+	// crashed holds the disks of the nodes that are down, by node number.
+	crashed [scenario.MaxNodes + 1]*vfs.MemFS
+	// written lists the paths of the keys whose writes were acknowledged.
+	written []string
+}
+
+// runDrill runs the scenario's drill, if it has one. The cluster must have healed.
+func (r *run) runDrill() {
+	if r.s.Drill == "" {
+		return
+	}
+
+	r.Notef("drill %s", r.s.Drill)
+	r.Count("drills", 1)
+	r.eventually("carts are declared", r.adminRequest("PUT", "/v1/buckets/"+drillCarts, `{"conflicts":"map"}`))
+	r.eventually("locks are declared", r.adminRequest("PUT", "/v1/buckets/"+drillLocks, `{"conflicts":"linearizable"}`))
+
+	d := &drill{run: r}
+	d.checkWritable("before", 0)
+
+	switch r.s.Drill {
+	case scenario.DrillJoin:
+		d.interrupt(d.join())
+	case scenario.DrillReplace:
+		d.interrupt(d.replaceFirstNode())
+	case scenario.DrillLeave:
+		go r.request(2, "POST", "/v1/cluster/leave", `{"node":"n1"}`)
+		d.interrupt(1)
+	case scenario.DrillOutage:
+		d.joinDuringOutage()
+	}
+
+	d.finish()
+}
+
+// join starts a new node, and returns its number.
+func (d *drill) join() int {
+	i := d.addMachine()
+	d.restart(i, d.member(i).disk)
+	return i
+}
+
+// replaceFirstNode starts a successor of n1 on the same machine, and returns its number.
+func (d *drill) replaceFirstNode() int {
+	d.powerOff(1)
+	time.Sleep(detectionTime)
+
+	d.restart(1, vfs.NewCrashableMem(), "STARLING_REPLACE="+d.member(1).node.ID().String())
+	return 1
+}
+
+func isSameZone(i, k int) bool { return i%scenario.DrillZones == k%scenario.DrillZones }
+
+// interrupt crashes the changing node, or its whole zone, while partitions move.
+func (d *drill) interrupt(changing int) {
+	d.poll(time.Millisecond, "partitions move", func() error {
+		if d.member(changing).node.Moving() == 0 {
+			return errors.New("no partition moves")
+		}
+		return nil
+	})
+	time.Sleep(rand.N(moveTime >> rand.N(3)))
+
+	isZoneLost := rand.N(4) > 0
+	for _, i := range d.remainingNodes() {
+		if i == changing || isZoneLost && isSameZone(i, changing) {
+			d.crashNode(i)
+		}
+	}
+
+	// One partition at a time is in its final handover. It loses its quorum only if both the old
+	// and the new replica fail, and a replacement has no old replica.
+	mayFail := 0
+	if isZoneLost && d.s.Drill != scenario.DrillReplace {
+		mayFail = 1
+	}
+
+	time.Sleep(detectionTime)
+	d.checkWritable("during", mayFail)
+}
+
+func (d *drill) crashNode(i int) {
+	d.Notef("n%d crashes while %d partitions move", i, d.member(i).node.Moving())
+	d.faultStates[i].hidden.Store(true)
+	d.crashed[i] = d.powerOff(i)
+}
+
+// joinDuringOutage checks that a new node gets all its partitions while a member is down. The move
+// must end too, unless that member is in the same zone, and so has partitions to release.
+func (d *drill) joinDuringOutage() {
+	down := d.anyNode()
+	d.crashNode(down)
+	time.Sleep(detectionTime)
+
+	i := d.join()
+	d.eventuallyWithin(time.Minute, "the join has ended", func() error {
+		node := d.member(i).node
+		if node.Pending() > 0 || node.Moving() > 0 && !isSameZone(i, down) {
+			return fmt.Errorf("%d partitions are pending, and %d move", node.Pending(), node.Moving())
+		}
+		return node.Ready()
+	})
+	d.checkWritable("during", 0)
+}
+
+// checkWritable writes a new cart and a new lock in every partition. Every cart must be writable,
+// and all but mayFail of the locks.
+func (d *drill) checkWritable(prefix string, mayFail int) {
+	if failures := d.writeEveryPartition(drillCarts, prefix); len(failures) > 0 {
+		d.Violatef(oracle.Unavailable, "the carts of %d partitions are not writable: %s", len(failures), failures[0])
+	}
+
+	failures := d.writeEveryPartition(drillLocks, prefix)
+	d.Count("handovers interrupted in drills", len(failures))
+	if len(failures) > mayFail {
+		d.Violatef(oracle.Unavailable, "the locks of %d partitions are not writable, want at most %d: %s",
+			len(failures), mayFail, failures[0])
+	}
+}
+
+// writeEveryPartition makes one attempt to write a key in each partition, and describes the
+// failures.
+func (d *drill) writeEveryPartition(bucket, prefix string) (failures []string) {
+	isTried := map[int]bool{}
+	for n := 0; len(isTried) < partitions; n++ {
+		key := fmt.Sprint(prefix, n)
+		p := ring.Partition(bucket, key, partitions)
+		if isTried[p] {
+			continue
+		}
+		isTried[p] = true
+
+		path := "/v1/buckets/" + bucket + "/keys/" + key
+		if a := d.request(d.anyNode(), "PUT", path, `{"item":1}`, "Content-Type", "application/json"); a.Status/100 == 2 {
+			d.written = append(d.written, path)
+		} else {
+			failures = append(failures, fmt.Sprintf("%s: %v", path, a))
+		}
+	}
+
+	return failures
+}
+
+// finish restarts the crashed nodes, lets the change end, and reads every acknowledged write.
+func (d *drill) finish() {
+	for i, disk := range d.crashed {
+		if disk != nil {
+			d.restart(i, disk)
+			d.faultStates[i].hidden.Store(false)
+		}
+	}
+
+	if d.s.Drill == scenario.DrillLeave {
+		d.injectFault(scenario.Fault{Kind: fault.Leave, Nodes: []int{1}})
+	}
+	if !d.eventually("the cluster has healed after the drill", d.checkHealed) {
+		return
+	}
+
+	for _, path := range d.written {
+		if a := d.request(d.anyNode(), "GET", path, ""); a.Status != http.StatusOK {
+			d.Violatef(oracle.Lost, "%s was acknowledged, but a read returns %v", path, a)
+		}
+	}
+}
