@@ -141,10 +141,7 @@ to older values, and its linearizable keys become unavailable. See
 
 	o.Add(cmd)
 	cmd.Flags().BoolVar(&force, "force", false, "remove the nodes even if data would be lost or would not fit")
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-		isListed := func(name string) bool { return slices.Contains(args, name) }
-		return slices.DeleteFunc(memberNames(cmd.Context(), a), isListed), cobra.ShellCompDirectiveNoFileComp
-	}
+	cmd.ValidArgsFunction = completeMembers(a)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return changeMembership(cmd.Context(), a, memberChange{
@@ -381,6 +378,14 @@ func completeMember(a *cli.App) cobra.CompletionFunc {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		return memberNames(cmd.Context(), a), cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// completeMembers completes the names of the members that are not among the arguments yet.
+func completeMembers(a *cli.App) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		isListed := func(name string) bool { return slices.Contains(args, name) }
+		return slices.DeleteFunc(memberNames(cmd.Context(), a), isListed), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 

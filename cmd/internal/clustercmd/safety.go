@@ -38,9 +38,7 @@ If stopping is not safe, the exit code is 4 and the reasons are listed by KIND:
 	}
 
 	cmd.Flags().StringArrayVar(&zones, "zone", nil, "check all nodes of this `ZONE` (repeatable)")
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
-		return memberNames(cmd.Context(), a), cobra.ShellCompDirectiveNoFileComp
-	}
+	cmd.ValidArgsFunction = completeMembers(a)
 	return cmd
 }
 
