@@ -123,7 +123,8 @@ func TestReleaseWithOwnersDown(t *testing.T) {
 			})
 
 			_, err := f.releaseRound(t.Context())
-			if isReleased := len(f.outgoing()) == 0; isReleased != want.isReleased || int(pushedTo.Load()) != want.pushedTo {
+			isReleased := len(f.outgoing()) == 0
+			if isReleased != want.isReleased || int(pushedTo.Load()) != want.pushedTo {
 				t.Errorf("with %d owners down: released %v after pushing to %d (%v), want %+v",
 					down, isReleased, pushedTo.Load(), err, want)
 			}

@@ -24,11 +24,9 @@ func (v *View) NextHandovers(id NodeID, copied, finished []int, isUp func(NodeID
 		case v.isHandoverAdvancing(pl, isUp):
 			// A second handover would raise the partition's quorum again.
 		case pl.isUnderReplicated:
-			// Only the first pending node can finish. Its vote is either waived, or is needed after
-			// the handover too, so the limit does not apply.
-			if !slices.ContainsFunc(pl.Learners[:slices.Index(pl.Learners, id)], isUp) {
-				next = append(next, p)
-			}
+			// The node's vote is either waived, or is needed after the handover too, so the limit
+			// does not apply.
+			next = append(next, p)
 		case room > 0:
 			room--
 			next = append(next, p)
@@ -93,5 +91,7 @@ func (p Placement) Competitors(id NodeID) []NodeID {
 	if !p.isUnderReplicated {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.Pending), func(other NodeID) bool { return other == id || p.IsLearner(other) })
+
+	isExempt := func(other NodeID) bool { return other == id || p.IsLearner(other) }
+	return slices.DeleteFunc(slices.Clone(p.Pending), isExempt)
 }

@@ -16,7 +16,11 @@ type change struct {
 // newChange returns a cluster of 1,024 partitions that has just grown to the given number of nodes.
 func newChange(t *testing.T, from, to int) *change {
 	cfg := Config{Partitions: 1024, Replicas: 3}
-	c := &change{ring: mustNew(t, cfg, equals(1, to)), held: map[NodeID]MemberPartitions{}, finished: map[NodeID][]int{}}
+	c := &change{
+		ring:     mustNew(t, cfg, equals(1, to)),
+		held:     map[NodeID]MemberPartitions{},
+		finished: map[NodeID][]int{},
+	}
 	for _, id := range c.ring.ids {
 		c.held[id] = MemberPartitions{InSync: make([]byte, 128), Bootstrapping: make([]byte, 128)}
 	}
@@ -40,7 +44,8 @@ func (c *change) isUp(id NodeID) bool { return id != c.down }
 
 func (c *change) view() *View {
 	return NextView(nil, c.ring, 0, func(id NodeID) MemberPartitions {
-		return MemberPartitions{InSync: slices.Clone(c.held[id].InSync), Bootstrapping: slices.Clone(c.held[id].Bootstrapping)}
+		held := c.held[id]
+		return MemberPartitions{InSync: slices.Clone(held.InSync), Bootstrapping: slices.Clone(held.Bootstrapping)}
 	})
 }
 

@@ -170,7 +170,9 @@ func eachSmallView(t *testing.T, check func(*View)) {
 			})
 
 			pl := v.Placement(0)
-			shape := [6]int{r.width, len(pl.Owners), len(pl.Pending), len(pl.Learners), len(pl.Outgoing), v.countBehind(0)}
+			shape := [6]int{
+				r.width, len(pl.Owners), len(pl.Pending), len(pl.Learners), len(pl.Outgoing), v.countBehind(0),
+			}
 			if seen[shape] {
 				continue
 			}

@@ -161,7 +161,8 @@ func (d *drill) writeEveryPartition(bucket, prefix string) (failures []string) {
 		isTried[p] = true
 
 		path := "/v1/buckets/" + bucket + "/keys/" + key
-		if a := d.request(d.anyNode(), "PUT", path, `{"item":1}`, "Content-Type", "application/json"); a.Status/100 == 2 {
+		a := d.request(d.anyNode(), "PUT", path, `{"item":1}`, "Content-Type", "application/json")
+		if a.Status/100 == 2 {
 			d.written = append(d.written, path)
 		} else {
 			failures = append(failures, fmt.Sprintf("%s: %v", path, a))
