@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -126,7 +127,11 @@ func (f *Bootstrapper) outgoing() []int { return f.opts.Replica.View().Outgoing(
 func (f *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
 	self := f.opts.Replica.Self()
 	v, pending := f.trackPending()
-	if len(pending) == 0 && f.opts.OnInSync != nil {
+
+	isUnfinished := func(part int) bool {
+		return f.tracker.needsCopy(uint32(part)) || !v.Placement(part).IsHandoverDeferred(f.opts.Membership.Alive)
+	}
+	if f.opts.OnInSync != nil && !slices.ContainsFunc(pending, isUnfinished) {
 		f.opts.OnInSync()
 	}
 
@@ -246,7 +251,8 @@ type BootstrapperOptions struct {
 	// HandOver pushes any missing data of a partition to its owners; see [Reclaimer.HandOver]. If
 	// it is nil, this node releases a partition only after N owners have confirmed.
 	HandOver func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error
-	// OnInSync, if not nil, is called after each round that leaves no partition pending.
+	// OnInSync, if not nil, is called in each round in which no partition is pending, apart from
+	// copied partitions whose handover is deferred; see [ring.Placement.IsHandoverDeferred].
 	OnInSync func()
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"starling/internal/rpc/rpctest"
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/store/object"
@@ -98,13 +100,30 @@ func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 	})
 }
 
-func TestBootstrapCompletesWithOneOwnerDown(t *testing.T) {
+// With one owner down, a node takes over every partition in which it displaces a live owner. It
+// copies the other partitions too, but raises none of their quorums until that owner returns.
+func TestBootstrapWithOneOwnerDown(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
+		w.load(100, 100)
 		w.Disconnect(w.IDs[0])
-		w.fill(1)
-		if n := w.pending(); n != 0 {
-			t.Fatalf("%d partitions are still pending", n)
+
+		var isActive atomic.Bool
+		defer w.run(w.bootstrapper(func(o *BootstrapperOptions) { o.OnInSync = func() { isActive.Store(true) } }))()
+		waittest.Eventually(t, "the node is active", isActive.Load)
+
+		deferred := w.current().PendingFor(w.self())
+		if len(deferred) == 0 || w.inHandover() != nil {
+			t.Fatalf("partitions %v are pending, and %v are in their handover", deferred, w.inHandover())
 		}
+
+		for _, p := range deferred {
+			if slices.Contains(w.ringOf(4).Targets(p), w.IDs[0]) || w.lacks(uint32(p)) != nil {
+				t.Errorf("partition %d waits without need, or has not been copied", p)
+			}
+		}
+
+		w.Reconnect(w.IDs[0])
+		w.await(time.Minute)
 	})
 }
 

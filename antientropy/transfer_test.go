@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/rpc/rpctest"
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
@@ -99,6 +100,9 @@ func TestInterruptedTransferResumes(t *testing.T) {
 		},
 		"an owner dies": func(r *run) {
 			r.w.Disconnect(r.w.IDs[1])
+			waittest.Eventually(r.w.t, "the other owners have sent every partition",
+				func() bool { return len(r.f.tracker.copiedPartitions()) == r.w.pending() })
+			r.w.Reconnect(r.w.IDs[1]) // The owner must hand over the partitions that it loses.
 		},
 		"an owner fails and comes back": func(r *run) {
 			r.w.Net.SetFault(rpctest.Down, r.w.IDs[1])

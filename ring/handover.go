@@ -18,7 +18,7 @@ func (v *View) NextHandovers(id NodeID, copied, finished []int, isUp func(NodeID
 
 	for _, p := range copied {
 		switch pl := &v.placements[p]; {
-		case !v.canFinishHandover(id, pl, isUp):
+		case pl.IsHandoverDeferred(isUp), !v.canFinishHandover(id, pl, isUp):
 		case !pl.IsLearner(id):
 			next = append(next, p)
 		case v.isHandoverAdvancing(pl, isUp):
@@ -83,6 +83,23 @@ func (v *View) isHandoverAdvancing(pl *Placement, isUp func(NodeID) bool) bool {
 
 	return slices.ContainsFunc(pl.Pending, isFinishing) ||
 		slices.ContainsFunc(pl.Outgoing, isUp) && v.ReleaseQuorum(*pl).IsMetBy(isUp)
+}
+
+// Displaced returns the owner that becomes outgoing when the next pending target is in sync. It
+// returns false if no node is pending, or if the partition has room for another owner.
+func (p Placement) Displaced() (NodeID, bool) {
+	if len(p.Pending) == 0 || p.isUnderReplicated {
+		return NodeID{}, false
+	}
+	return p.Owners[len(p.Owners)-1], true
+}
+
+// IsHandoverDeferred reports whether the partition's learners must stay learners, because the owner
+// that they would displace is down. That owner could not end the handover, so strict writes would
+// depend on the new node for the rest of the outage.
+func (p Placement) IsHandoverDeferred(isUp func(NodeID) bool) bool {
+	id, ok := p.Displaced()
+	return ok && !isUp(id)
 }
 
 // Competitors returns the other pending nodes that must agree before id becomes an owner. They

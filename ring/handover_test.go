@@ -75,8 +75,8 @@ func (c *change) step(v *View) (hasChanged bool) {
 	return hasChanged
 }
 
-// Learners that announce at the same time stay within the limit together, and all of them finish,
-// also while a member or another learner is down.
+// Learners that announce at the same time stay within the limit together. A member that is down
+// holds up only the partitions that move to or from it.
 func TestHandoversStayWithinTheLimit(t *testing.T) {
 	for name, tc := range map[string]struct{ from, to, down, maxSteps int }{
 		"one node joins":              {6, 7, -1, 150},
@@ -96,7 +96,7 @@ func TestHandoversStayWithinTheLimit(t *testing.T) {
 			for steps := 0; c.step(v); steps++ {
 				v = c.view()
 				raised := v.partitions(func(pl *Placement) bool {
-					return len(pl.Writers()) > 3 && !slices.Contains(pl.Outgoing, c.down)
+					return len(pl.Writers()) > 3
 				})
 
 				if len(raised) > 10 || steps > tc.maxSteps {
@@ -105,7 +105,10 @@ func TestHandoversStayWithinTheLimit(t *testing.T) {
 			}
 
 			for _, id := range c.ring.ids {
-				if pending := v.PendingFor(id); c.isUp(id) && len(pending) > 0 {
+				pending := slices.DeleteFunc(v.PendingFor(id), func(p int) bool {
+					return slices.Contains(v.Placement(p).Owners, c.down) && !slices.Contains(c.ring.Targets(p), c.down)
+				})
+				if c.isUp(id) && len(pending) > 0 {
 					t.Errorf("%v never finishes %d partitions", id, len(pending))
 				}
 			}

@@ -632,7 +632,8 @@ func (n *Node) exchange(_ context.Context, remote state.Map) (state.Map, error) 
 	return merged, n.apply()
 }
 
-// becomeActive moves the node from Joining to Active. It is called once no partitions are pending.
+// becomeActive moves the node from Joining to Active. It is called once the node has all its
+// partitions, except any that await a member that is down.
 func (n *Node) becomeActive() {
 	g := n.gossip.Load()
 	self, _ := g.Map().Member(n.id)
@@ -649,7 +650,7 @@ func (n *Node) becomeActive() {
 		n.log.Warn("failed to mark the node active; will retry", "err", err)
 		return
 	}
-	n.log.Info("all partitions are bootstrapped; the node is active")
+	n.log.Info("all partitions are copied; the node is active")
 }
 
 // members adapts gossip to the membership interfaces of the coordinator and the bootstrapper.

@@ -83,7 +83,8 @@ type planner struct {
 type entry struct {
 	NodePlan
 	ready      []int // partitions that the member can bootstrap now
-	readyBytes int64 // total size of those partitions
+	readyBytes int64 // total size of the partitions that it can copy now
+	deferred   int   // partitions that the member cannot hand over because it is down
 	// isBurdened is true if the member receives a replica that it would not receive without the
 	// change.
 	isBurdened bool
@@ -145,6 +146,11 @@ func (p *planner) countTransfers(part int) {
 	sources := slices.DeleteFunc(slices.Clone(pl.Owners), func(id ring.NodeID) bool { return p.entries[id].Down })
 
 	canStart := p.viewAfter.BootstrapQuorum(pl).IsMetBy(ring.In(sources)) || p.canRebuild(pl)
+	isDeferred := pl.IsHandoverDeferred(p.isAlive)
+	if id, _ := pl.Displaced(); isDeferred {
+		p.entries[id].deferred++
+	}
+
 	created := 0
 	for _, id := range pl.Pending {
 		e := p.entries[id]
@@ -163,7 +169,9 @@ func (p *planner) countTransfers(part int) {
 		default:
 			created++
 			e.readyBytes += size
-			e.ready = append(e.ready, part)
+			if !isDeferred {
+				e.ready = append(e.ready, part)
+			}
 		}
 	}
 	p.addBytesSent(sources, size*int64(created))
@@ -438,6 +446,10 @@ func (p *planner) warnWaiting() (w []string) {
 			w = append(w, fmt.Sprintf("%s is down: %s to it %s until it is back.",
 				displayNameOf(p.after, n.ID), words.Count(n.ReplicasIn, "transfer"),
 				words.ChooseForm(n.ReplicasIn, "waits", "wait")))
+		}
+		if deferred := p.entries[n.ID].deferred; deferred > 0 && n.State != state.Leaving {
+			w = append(w, fmt.Sprintf("%s is down: it cannot hand over %s until it is back or removed.",
+				displayNameOf(p.after, n.ID), words.Count(deferred, "partition")))
 		}
 	}
 

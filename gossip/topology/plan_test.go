@@ -423,12 +423,16 @@ func TestPlan(t *testing.T) {
 			},
 		},
 		{
-			name:          "a join while one is down",
-			before:        five,
-			change:        Change{Join: []NewMember{{Name: "n6"}}},
-			down:          []int{3},
-			moves:         true,
-			wantFragments: []string{"n3 is down and counted as failed when computing fault tolerance.", "estimate"},
+			name:   "a join while one is down",
+			before: five,
+			change: Change{Join: []NewMember{{Name: "n6"}}},
+			down:   []int{3},
+			moves:  true,
+			wantFragments: []string{
+				"n3 is down: it cannot hand over 18 partitions",
+				"n3 is down and counted as failed when computing fault tolerance.",
+				"estimate",
+			},
 		},
 		{
 			name:   "a replacement",
@@ -480,6 +484,7 @@ func TestPlan(t *testing.T) {
 			wantFragments: []string{
 				"the data is lost",
 				" to it wait",
+				"it cannot hand over 1 partition",
 				"1 transfer cannot start now",
 				"Afterwards some partitions still cannot",
 			},

@@ -210,7 +210,7 @@ func (s *stopCheck) transferReasons(r state.Member) (reasons []Reason) {
 	receivers := map[ring.NodeID]bool{}
 	for pl := range s.v.Placements() {
 		switch {
-		case !pl.IsReplica(r.ID):
+		case !pl.IsReplica(r.ID), pl.IsHandoverDeferred(s.f.alive):
 		case slices.Contains(pl.Pending, r.ID):
 			receiving++
 		case slices.ContainsFunc(pl.Pending, s.f.alive):

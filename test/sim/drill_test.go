@@ -58,6 +58,8 @@ func (r *run) runDrill() {
 		d.interrupt(1)
 	case scenario.DrillOutage:
 		d.joinDuringOutage()
+	case scenario.DrillNeighbor:
+		d.crashNeighbor(d.join())
 	}
 
 	d.finish()
@@ -81,8 +83,8 @@ func (d *drill) replaceFirstNode() int {
 
 func isSameZone(i, k int) bool { return i%scenario.DrillZones == k%scenario.DrillZones }
 
-// interrupt crashes the changing node, or its whole zone, while partitions move.
-func (d *drill) interrupt(changing int) {
+// awaitRandomMoment returns at a moment at which the partitions of a node probably move.
+func (d *drill) awaitRandomMoment(changing int) {
 	d.poll(time.Millisecond, "partitions move", func() error {
 		if d.member(changing).node.Moving() == 0 {
 			return errors.New("no partition moves")
@@ -90,6 +92,21 @@ func (d *drill) interrupt(changing int) {
 		return nil
 	})
 	time.Sleep(rand.N(moveTime >> rand.N(3)))
+}
+
+// crashNeighbor crashes another member of a joining node's zone. The node must still become ready.
+func (d *drill) crashNeighbor(joining int) {
+	d.awaitRandomMoment(joining)
+	d.crashNode(joining - scenario.DrillZones)
+	time.Sleep(detectionTime)
+
+	d.eventuallyWithin(time.Minute, "the new node is ready", d.member(joining).node.Ready)
+	d.checkWritable("during", 0)
+}
+
+// interrupt crashes the changing node, or its whole zone, while partitions move.
+func (d *drill) interrupt(changing int) {
+	d.awaitRandomMoment(changing)
 
 	isZoneLost := rand.N(4) > 0
 	for _, i := range d.remainingNodes() {
@@ -115,8 +132,8 @@ func (d *drill) crashNode(i int) {
 	d.crashed[i] = d.powerOff(i)
 }
 
-// joinDuringOutage checks that a new node gets all its partitions while a member is down. The move
-// must end too, unless that member is in the same zone, and so has partitions to release.
+// joinDuringOutage checks that a new node becomes ready while a member is down. If that member is
+// in another zone, the move must end. Otherwise the new node must be free to crash as well.
 func (d *drill) joinDuringOutage() {
 	down := d.anyNode()
 	d.crashNode(down)
@@ -125,11 +142,17 @@ func (d *drill) joinDuringOutage() {
 	i := d.join()
 	d.eventuallyWithin(time.Minute, "the join has ended", func() error {
 		node := d.member(i).node
-		if node.Pending() > 0 || node.Moving() > 0 && !isSameZone(i, down) {
+		if node.Moving() > 0 && !isSameZone(i, down) {
 			return fmt.Errorf("%d partitions are pending, and %d move", node.Pending(), node.Moving())
 		}
 		return node.Ready()
 	})
+
+	if isSameZone(i, down) {
+		time.Sleep(time.Second) // The last handover from a live node ends.
+		d.crashNode(i)
+		time.Sleep(detectionTime)
+	}
 	d.checkWritable("during", 0)
 }
 

@@ -145,7 +145,10 @@ func (j *evaluation) describeWaits() (waits []string) {
 	}
 
 	add("a new owner is down and cannot copy its data", func(pl ring.Placement) []ring.NodeID { return pl.Pending })
-	add("a former owner is down and cannot release its vote", func(pl ring.Placement) []ring.NodeID {
+	add("the old owner is down and cannot release its vote", func(pl ring.Placement) []ring.NodeID {
+		if id, ok := pl.Displaced(); ok {
+			return append([]ring.NodeID{id}, pl.Outgoing...)
+		}
 		return pl.Outgoing
 	})
 	add("too few owners are up to confirm the handover", func(pl ring.Placement) []ring.NodeID {

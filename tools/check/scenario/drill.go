@@ -21,12 +21,14 @@ const (
 	DrillLeave   Drill = "leave"
 	// DrillOutage adds a node while a member is down.
 	DrillOutage Drill = "outage"
+	// DrillNeighbor adds a node, and crashes another member of its zone during the move.
+	DrillNeighbor Drill = "neighbor"
 )
 
 // DrillZones is the number of zones in a scenario with a drill.
 const DrillZones = 3
 
-var drills = []Drill{DrillJoin, DrillReplace, DrillLeave, DrillOutage}
+var drills = []Drill{DrillJoin, DrillReplace, DrillLeave, DrillOutage, DrillNeighbor}
 
 func (s Scenario) validateDrill() error {
 	nodes := s.Nodes + s.Count(fault.Join)

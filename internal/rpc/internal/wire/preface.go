@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 10
-	MaxVersion = 10
+	MinVersion = 11
+	MaxVersion = 11
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake
