@@ -302,13 +302,14 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 # These checks are scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
 check.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
 check.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
+check.membership: ## carts and locks stay writable if a node or zone fails during a join, replacement or leave
 check.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
 check.memory: ## nodes survive five minutes of overload with a memory limit of 256 MiB; needs root
 check.soak: ## nothing leaks or is lost in an hour of mixed load while nodes come and go
 check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
-$(addprefix check.,mirror linearizable backup-faults memory soak quiet-day disaster large-partition): build bin/bench
+$(addprefix check.,mirror linearizable membership backup-faults memory soak quiet-day disaster large-partition): build bin/bench
 	bin/bench $(@:check.%=%) $(BENCHFLAGS)
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that

@@ -58,6 +58,7 @@ var scenarios = []scenario{
 	{"faults", "the effect on clients of faults in one of five nodes", faults},
 	{"carts", "the share of writable carts and the 99.9th percentile while nodes fail", cartAvailability},
 	{"tail-latency", "the 99.9th percentile of each client while one of five nodes misbehaves", tailLatency},
+	{"membership", "carts and locks stay writable if a node or zone fails during a change", membershipFaults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "the time and cost of anti-entropy after a node was down", converge},
 	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
