@@ -1,9 +1,13 @@
 package server
 
 import (
+	"context"
+
 	"starling/antientropy/gc"
 	"starling/antientropy/heal"
 	"starling/store/bucket"
+	"starling/store/datatype/register"
+	"starling/store/object"
 )
 
 // assembleMaintenance creates the background components that repair damaged tables, delete expired
@@ -21,7 +25,18 @@ func (n *Node) assembleMaintenance() {
 		Logger:      n.log,
 	})
 
-	n.expirer = &gc.Expirer{Store: n.store, SteadyNow: n.clock.SteadyNow, Pressure: n.pressure, Logger: n.log}
+	n.expirer = &gc.Expirer{
+		Replica: n.local,
+		ReadRegister: func(ctx context.Context, ref object.Ref) error {
+			_, err := n.coord.Decide(ctx, ref.Bucket, ref.Key, register.Change{})
+			return err
+		},
+		Alive:     memberList{n}.Alive,
+		SteadyNow: n.clock.SteadyNow,
+		Pressure:  n.pressure,
+		Logger:    n.log,
+	}
+
 	n.sweeper = gc.NewSweeper(gc.SweeperOptions{
 		Store:      n.store,
 		IsDropped:  n.local.IsDropped,

@@ -61,12 +61,15 @@ func (s *Store) HasExpired(beforeMS int64) (bool, error) {
 // still compare as equal. After each batch of up to 128 keys, DropExpired calls onBatch with no
 // locks held. If onBatch returns an error, DropExpired stops and returns that error.
 //
+// A register may change only through consensus. DropExpired therefore passes the expired registers
+// of each batch to onBatch, in every call until their values have been replaced.
+//
 // beforeMS must have passed on every clock used for reads. Otherwise a value could disappear early,
 // both here and on any replica that merges the object.
 //
 // DropExpired can fail with [ErrDiskFull], [ErrCorrupt] or [ErrClosed]. After a corrupt key, it
 // still processes the other keys. Like [Store.Purge], it works on a full disk.
-func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error {
+func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int, registers []object.Ref) error) error {
 	var damage error
 	for start := []byte{keys.KindExpiry}; ; {
 		due, err := s.readExpiryKeys(start, beforeMS, dropExpiredRows)
@@ -74,8 +77,9 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error 
 			return errors.Join(err, damage)
 		}
 
+		var registers []object.Ref
 		for _, key := range due {
-			switch err := s.dropExpired(key, beforeMS); {
+			switch err := s.dropExpired(key, beforeMS, &registers); {
 			case errors.Is(err, ErrCorrupt):
 				damage = err
 			case err != nil:
@@ -83,7 +87,7 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error 
 			}
 		}
 
-		if err := onBatch(len(due)); err != nil {
+		if err := onBatch(len(due), registers); err != nil {
 			return err
 		}
 		start = append(due[len(due)-1], 0) // resume after the last key
@@ -116,8 +120,9 @@ func (s *Store) readExpiryKeys(start []byte, beforeMS int64, limit int) (due [][
 }
 
 // dropExpired drops the expired values of the row that expiryKey refers to, and deletes the expiry
-// row. It also deletes a stale expiry row, which DropPartition can leave behind.
-func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
+// row. It also deletes a stale expiry row, which DropPartition can leave behind. If the row is a
+// register, dropExpired only appends it to registers.
+func (s *Store) dropExpired(expiryKey []byte, beforeMS int64, registers *[]object.Ref) error {
 	r, err := s.lockExpiring(expiryKey[min(expiryBytes, len(expiryKey)):])
 	if err != nil {
 		return err
@@ -131,6 +136,11 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 		b := s.engine.db.NewBatch()
 		_ = b.Delete(expiryKey, nil) // can fail only for an indexed batch
 		s.engine.applyNoSync(b)
+		return nil
+	}
+
+	if r.old.IsRegister() {
+		*registers = append(*registers, r.ref)
 		return nil
 	}
 

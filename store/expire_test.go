@@ -18,9 +18,11 @@ import (
 // large returns a value that is worth dropping once it has expired.
 func large(seed uint64) []byte { return noise(seed, 300) }
 
+func keepDropping(int, []object.Ref) error { return nil }
+
 func mustDropExpired(t testing.TB, s *Store, beforeMS int64) (keys int) {
 	t.Helper()
-	if err := s.DropExpired(beforeMS, func(n int) error { keys += n; return nil }); err != nil {
+	if err := s.DropExpired(beforeMS, func(n int, _ []object.Ref) error { keys += n; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if more, err := s.HasExpired(beforeMS); err != nil || more {

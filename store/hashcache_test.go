@@ -150,7 +150,7 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 
 		for _, s := range []*Store{reading, recalling} {
 			if i%10 == 0 {
-				if err := s.DropExpired(1500, func(int) error { return nil }); err != nil {
+				if err := s.DropExpired(1500, keepDropping); err != nil {
 					t.Fatal(err)
 				}
 			}

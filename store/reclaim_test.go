@@ -67,10 +67,10 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 			return err
 		},
 		"expiry": func(s *Store, _ object.Ref) error {
-			return s.DropExpired(expiresMS+1, func(int) error { return nil })
+			return s.DropExpired(expiresMS+1, keepDropping)
 		},
 		"expiry of the hint": func(s *Store, _ object.Ref) error {
-			return s.DropExpired(expiresMS+1, func(int) error { return nil })
+			return s.DropExpired(expiresMS+1, keepDropping)
 		},
 	}
 

@@ -28,7 +28,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 		"merge":          func() error { _, err := s.Merge(ref, foreign(8, 1, "x")); return err },
 		"prune":          func() error { _, _, err := s.Prune(ref, version.Vector{{Actor: 7, Seq: 1}}); return err },
 		"purge":          func() error { _, _, err := s.Purge(ref, old.Hash(ref.Bucket, ref.Key)); return err },
-		"expiry":         func() error { return s.DropExpired(2000, carryOn) },
+		"expiry":         func() error { return s.DropExpired(2000, keepDropping) },
 		"drop bucket":    func() error { return s.DropBucket(ref.Partition, ref.Bucket, carryOn) },
 		"drop partition": func() error { return s.DropPartition(ref.Partition) },
 	} {

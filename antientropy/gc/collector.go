@@ -210,17 +210,18 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 func (r *Collector) ledPartitions() (partitions []uint32) {
 	v := r.opts.Local.opts.Replica.View()
 	for p := range v.Ring().Config().Partitions {
-		for _, id := range v.Placement(p).Owners {
-			if id == r.opts.Local.opts.Replica.Self() {
-				partitions = append(partitions, uint32(p))
-			}
-			if id == r.opts.Local.opts.Replica.Self() || r.opts.MemberList.Alive(id) {
-				break
-			}
+		if isLeader(v.Placement(p), r.opts.Local.opts.Replica.Self(), r.opts.MemberList.Alive) {
+			partitions = append(partitions, uint32(p))
 		}
 	}
 
 	return partitions
+}
+
+// isLeader reports whether self is the first live owner of a partition.
+func isLeader(pl ring.Placement, self ring.NodeID, isAlive func(ring.NodeID) bool) bool {
+	i := slices.Index(pl.Owners, self)
+	return i >= 0 && !slices.ContainsFunc(pl.Owners[:i], isAlive)
 }
 
 // view returns this node's current view of the cluster. It reads the ring before the member list,

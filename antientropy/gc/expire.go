@@ -5,8 +5,13 @@ import (
 	"log/slog"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"starling/internal/sleep"
+	"starling/ring"
 	"starling/store"
+	"starling/store/object"
+	"starling/store/replica"
 )
 
 const (
@@ -15,13 +20,22 @@ const (
 	// expireMargin is how long after its expiry a value is dropped. It allows for the residual
 	// clock skew between members; see package clock.
 	expireMargin = 2 * time.Second
+	// registerReads is the number of registers that expire concurrently, and so share disk syncs.
+	registerReads = 16
+	// registerTimeout limits the time for the registers of one batch.
+	registerTimeout = 5 * time.Second
 )
 
-// An Expirer drops expired values from this node's store. Unlike a tombstone purge, this requires
-// no coordination with other members. It cannot be undone, however, so the Expirer uses the
-// cluster's agreed time rather than the local clock. All fields are required.
+// An Expirer drops expired values from this node's store. Unlike a tombstone purge, this needs only
+// a quorum for a linearizable key, and no other member for any other key. It cannot be undone,
+// however, so the Expirer uses the cluster's agreed time rather than the local clock. All fields
+// are required.
 type Expirer struct {
-	Store *store.Store
+	Replica *replica.Replica
+	// ReadRegister reads a linearizable key through consensus, which deletes an expired value.
+	ReadRegister func(context.Context, object.Ref) error
+	// Alive reports whether the failure detector considers a member to be up.
+	Alive func(ring.NodeID) bool
 	// SteadyNow returns the cluster's agreed time without its forward steps within the given
 	// period, or the Unix epoch if that time is unknown.
 	SteadyNow func(period time.Duration) time.Time
@@ -55,18 +69,55 @@ func (e *Expirer) drop(ctx context.Context) error {
 	}
 
 	steadyMS := e.SteadyNow(store.ReplacedRetention).Add(-expireMargin).UnixMilli()
-	if err := e.Store.ForgetReplaced(steadyMS); err != nil {
+	if err := e.Replica.ForgetReplaced(steadyMS); err != nil {
 		e.Logger.Warn("failed to delete the records of replaced puts; will retry", "err", err)
 	}
 
-	if due, err := e.Store.HasExpired(cutoffMS); err != nil || !due {
+	if due, err := e.Replica.HasExpired(cutoffMS); err != nil || !due {
 		return err
 	}
 
-	start := time.Now()
-	return e.Store.DropExpired(cutoffMS, func(int) error {
+	start, hasTimedOut := time.Now(), false
+	return e.Replica.DropExpired(cutoffMS, func(_ int, registers []object.Ref) error {
+		// After a timeout, registers wait for the next pass instead of delaying other keys.
+		if !hasTimedOut {
+			if hasTimedOut = !e.expireRegisters(ctx, registers); hasTimedOut {
+				start = time.Now()
+			}
+		}
+
 		err := sleep.For(ctx, deletionClass.PauseAfter(time.Since(start), e.Pressure()))
 		start = time.Now()
 		return err
 	})
+}
+
+// expireRegisters reads the registers that this node is responsible for, and reports whether it has
+// finished in time. A register whose read fails is due again in the next pass.
+func (e *Expirer) expireRegisters(ctx context.Context, registers []object.Ref) bool {
+	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
+	defer cancel()
+
+	var reads errgroup.Group
+	reads.SetLimit(registerReads)
+
+	for _, ref := range registers {
+		if ctx.Err() == nil && e.shouldPropose(ref.Partition) {
+			reads.Go(func() error { return e.ReadRegister(ctx, ref) })
+		}
+	}
+
+	if err := reads.Wait(); err != nil {
+		e.Logger.Debug("failed to delete an expired linearizable value; will retry", "err", err)
+	}
+	return ctx.Err() == nil
+}
+
+// shouldPropose reports whether this node leads a partition whose quorum is up. If every owner
+// proposed the deletes, the owners would outvote one another.
+func (e *Expirer) shouldPropose(partition uint32) bool {
+	v, self := e.Replica.View(), e.Replica.Self()
+	pl, ok := v.LookupPlacement(partition)
+	isUp := func(id ring.NodeID) bool { return id == self || e.Alive(id) }
+	return ok && isLeader(pl, self, isUp) && v.ConsensusQuorum(pl).IsMetBy(isUp)
 }

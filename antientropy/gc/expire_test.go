@@ -4,14 +4,19 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/clustertest"
+	"starling/ring"
 	"starling/store"
+	"starling/store/datatype/register"
 	"starling/store/object"
+	"starling/store/replica"
 	"starling/store/version"
 )
 
@@ -35,7 +40,7 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 
 				begun := time.Now()
 				e := &Expirer{
-					Store:     s,
+					Replica:   replica.New(ring.NodeID{1}, s),
 					SteadyNow: func(time.Duration) time.Time { return tt.now() },
 					Pressure:  func() float64 { return 0 },
 					Logger:    slog.New(slog.DiscardHandler),
@@ -96,4 +101,53 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One owner deletes an expired linearizable value through consensus, while a quorum is up. See
+// "Expired values" in docs/design/deletes.md.
+func TestExpiredRegistersAreReadByTheFirstLiveOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, clustertest.Options{Nodes: 3, Partitions: 64})
+		ref := object.Ref{Bucket: "sessions", Key: "k"}
+		owners := c.Nodes[0].Replica.View().Placement(0).Owners
+
+		value := object.Sibling{Op: object.OpID{1}, Value: make([]byte, 1000), ExpiresMS: 2}
+		proposal, err := (&register.Proposer{Change: register.Change{Value: value}}).Propose(object.Object{}, 256, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, n := range c.Nodes {
+			if _, err := n.Store.Merge(ref, register.Accept(proposal).Request.Merge); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		for down, want := range [][]ring.NodeID{{owners[0]}, {owners[1]}, nil} {
+			var readers []ring.NodeID
+			for _, n := range c.Nodes {
+				e := &Expirer{
+					Replica: n.Replica,
+					ReadRegister: func(context.Context, object.Ref) error {
+						readers = append(readers, n.ID)
+						return nil
+					},
+					Alive:     ring.In(owners[down:]),
+					SteadyNow: func(time.Duration) time.Time { return time.Now() },
+					Pressure:  func() float64 { return 0 },
+					Logger:    slog.New(slog.DiscardHandler),
+				}
+				if !e.Alive(n.ID) {
+					continue
+				}
+				if err := e.drop(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			if !slices.Equal(readers, want) {
+				t.Errorf("with %d owners down, %v read the key, want %v", down, readers, want)
+			}
+		}
+	})
 }

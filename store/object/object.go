@@ -274,12 +274,10 @@ func (s Sibling) HasGarbage() bool {
 	return mayBeRenewed(s) && len(s.Value) > 0 && s.Value[0]&GarbageFlag != 0
 }
 
-// keepsExpired reports whether the expired values of o must be kept until the key is purged. A
-// register may only change through consensus. An expired map still records which fields it removed
-// and which requests it applied, and a late write or a retry would otherwise bring those back.
-func (o Object) keepsExpired() bool {
-	return o.IsRegister() || slices.ContainsFunc(o.Siblings, mayBeRenewed)
-}
+// keepsExpired reports whether the expired values of o must be kept until the key is purged. An
+// expired map still records which fields it removed and which requests it applied, and a late write
+// or a retry would otherwise bring those back.
+func (o Object) keepsExpired() bool { return slices.ContainsFunc(o.Siblings, mayBeRenewed) }
 
 // RedisStateType is the content type of a sibling that holds the state of a Redis set, hash or
 // counter (see package crdt). Like [MapStateType], it ends in the format version.
@@ -295,7 +293,8 @@ const minDropBytes = 128
 
 // DropAtMS returns the time at which the expired values of o should be dropped, in Unix
 // milliseconds. It returns [math.MaxInt64] if no value is large enough to be worth dropping, if a
-// value never expires, or if o must keep its expired values until it is purged.
+// value never expires, or if o must keep its expired values until it is purged. A register
+// has such a time too, but drops its value through consensus instead of [Object.DropExpired].
 func (o Object) DropAtMS() int64 {
 	for i := range o.Siblings {
 		if s := &o.Siblings[i]; !s.Tombstone && s.contentSize() >= minDropBytes && !o.keepsExpired() {
@@ -310,7 +309,7 @@ func (o Object) DropAtMS() int64 {
 // reads an expired value together with the live ones. The tombstones keep the dots and all other
 // fields that puts and merges depend on, so the result is Equal to o.
 func (o Object) DropExpired(beforeMS int64) Object {
-	if o.DeadAtMS() >= beforeMS || o.keepsExpired() {
+	if o.DeadAtMS() >= beforeMS || o.IsRegister() || o.keepsExpired() {
 		return o
 	}
 
