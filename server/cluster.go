@@ -593,7 +593,7 @@ func (n *Node) applyLocked() error {
 		n.watcher.Kick()
 	}
 
-	if len(m.Members) > 1 {
+	if n.needsSecondMember.Load() && hasSecondWriter(v) {
 		// Clear the flag only after installing the view, so that the first write is also sent to
 		// the second member.
 		n.needsSecondMember.Store(false)

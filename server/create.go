@@ -177,6 +177,17 @@ func (n *Node) mustAwaitSecondMember(m state.Map) bool {
 	return len(n.cfg.Join) > 1 && m.Settings.Replicas > 1 && len(m.Members) == 1 && n.isEmpty(m)
 }
 
+// hasSecondWriter reports whether every write goes to at least two nodes. A second member is not
+// enough, because it receives no writes while it is a learner.
+func hasSecondWriter(v *ring.View) bool {
+	for pl := range v.Placements() {
+		if len(pl.Writers()) < 2 {
+			return false
+		}
+	}
+	return true
+}
+
 // mayServeClients reports whether this node has a cluster that is neither abandoned nor waiting for
 // a second member.
 func (n *Node) mayServeClients() bool {
