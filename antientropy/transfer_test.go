@@ -197,8 +197,7 @@ func TestExistingDataIsNotStreamedAgain(t *testing.T) {
 func TestPlacementChangeInvalidatesCatchUp(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
-		p := uint32(w.current().PendingFor(w.self())[0])
-		owners := w.owners(p)
+		owners := w.stores[:3]
 		w.settlesWithEverything()
 
 		w.fail = func(to ring.NodeID, method string) error {
@@ -210,6 +209,7 @@ func TestPlacementChangeInvalidatesCatchUp(t *testing.T) {
 
 		f := w.bootstrapper()
 		_, _ = f.round(t.Context())
+		p := uint32(w.inHandover()[0])
 		got := f.tracker.get(p)
 		if w.settled[int(p)] || got.caughtUp[owners[2].id] ||
 			!got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/client"
 	"starling/internal/waittest"
 )
 
@@ -112,15 +113,16 @@ func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 }
 
 // The only owner of many partitions is lost while two other nodes are bootstrapping. Those nodes
-// hold the writes that were acknowledged during the bootstrap. All of these writes become readable
-// again, but only once both nodes are up.
-func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
+// hold part of the data. All of that data becomes readable again, but only once both nodes are up.
+func TestCopiesOnLearnersSurviveLossOfOnlyOwner(t *testing.T) {
 	simulate(
 		t,
 		1,
 		[]string{"STARLING_REPLICAS=2", "STARLING_PARTITIONS=16", "STARLING_TRANSFER_BYTES_PER_SECOND=64KiB"},
 		func(t *testing.T, c *cluster) {
-			big := names("big", 96)
+			// The small keys come first in each partition's snapshot.
+			small, big := names("a", 64), names("big", 96)
+			c.putAll(1, small, "before ")
 			c.putAll(1, big, strings.Repeat("x", 64<<10)) // These values take a minute to transfer.
 			for n := 2; n <= 3; n++ {
 				c.sim.Join()
@@ -131,19 +133,24 @@ func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 				}, waittest.Reason(func() string { return fmt.Sprint(c.membersAt(1)) }))
 			}
 
-			small := names("small", 64)
-			c.putAll(1, small, "meanwhile ")
+			var copied []string
+			waittest.Eventually(c.t, "both learners have copied some keys", func() bool {
+				at2, at3 := c.keysCopiedBy("n2", small), c.keysCopiedBy("n3", small)
+				copied = slices.Concat(at2, at3)
+				return len(at2) > 0 && len(at3) > 0
+			})
+
 			c.run("kill", "1")
 			c.run("kill", "3")
 			lost := c.partitionsLostWith(2, "n1")
 
-			i := slices.IndexFunc(small, func(key string) bool { return slices.Contains(lost, c.partitionOf(2, key)) })
+			i := slices.IndexFunc(copied, func(key string) bool { return slices.Contains(lost, c.partitionOf(2, key)) })
 			if i < 0 {
 				t.Fatalf("vacuous test: no key is in the partitions %v", lost)
 			}
 
 			c.do(202, "POST", 2, "/v1/cluster/remove", `{"node":"n1","force":true}`, "Content-Type", "application/json")
-			c.do(503, "PUT", 2, keys+small[i]+"?sloppy=false", "n3 is not there, and may know more")
+			c.do(503, "PUT", 2, keys+copied[i]+"?sloppy=false", "n3 is not there, and may know more")
 			if n := c.membersAt(2)["n2"].Pending; n < len(lost) {
 				t.Errorf("n2 marked partitions in sync without n3: %d are pending, %d were lost", n, len(lost))
 			}
@@ -151,7 +158,7 @@ func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 			c.runWith([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=64MiB"}, "start", "3")
 			c.awaitInSync(2)
 			c.awaitInSync(3)
-			c.wantAll(small, "meanwhile ", 2, 3)
+			c.wantAll(copied, "before ", 2, 3)
 
 			all := append(small, big...)
 			c.putAll(3, all, "after ")
@@ -161,4 +168,18 @@ func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 			}
 		},
 	)
+}
+
+// keysCopiedBy returns those of the keys that a node stores as a pending replica.
+func (c *cluster) keysCopiedBy(node string, names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(key string) bool {
+		var doc client.Explanation
+		if err := json.Unmarshal(c.do(200, "GET", 1, "/v1/explain/b/"+key, "").body, &doc); err != nil {
+			c.t.Fatal(err)
+		}
+
+		return !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool {
+			return r.Node == node && r.Role == "pending" && r.Hash != ""
+		})
+	})
 }

@@ -221,7 +221,7 @@ func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
 					c.t.Fatal(err)
 				}
 				if slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool {
-					return r.Node == "n4" && r.Hash != ""
+					return r.Node == "n4" && r.Role == "owner" && r.Hash != ""
 				}) {
 					copied = append(copied, fmt.Sprint("old-", i))
 				}

@@ -215,6 +215,8 @@ func (s *API) getKeyRing(w http.ResponseWriter, r *http.Request) *problem.Proble
 		doc.PartitionKeyName = partitionKeyName(stored, key)
 	}
 
+	// An outgoing node becomes a fallback when its handover ends.
+	doc.Fallbacks = append(doc.Fallbacks, nodeNames(m, pl.Outgoing)...)
 	for id := range view.Fallbacks(partition) {
 		if !pl.IsLearner(id) { // A learner is listed as pending.
 			doc.Fallbacks = append(doc.Fallbacks, problem.NodeName(m, id))
