@@ -314,7 +314,7 @@ $(addprefix check.,mirror linearizable membership backup-faults memory soak quie
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := dedaf967584951456b1e0cd0ecd5bff315efe9ed
+PREVIOUS := 62fc7e4e87926f9e13a860f0889b0691aac7ccc3
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
