@@ -129,7 +129,7 @@ func (f *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
 	v, pending := f.trackPending()
 
 	isUnfinished := func(part int) bool {
-		return f.tracker.needsCopy(uint32(part)) || !v.Placement(part).IsHandoverDeferred(f.opts.Membership.Alive)
+		return f.tracker.needsCopy(uint32(part)) || !v.AwaitsDownMember(self, part, f.opts.Membership.Alive)
 	}
 	if f.opts.OnInSync != nil && !slices.ContainsFunc(pending, isUnfinished) {
 		f.opts.OnInSync()
@@ -252,7 +252,7 @@ type BootstrapperOptions struct {
 	// it is nil, this node releases a partition only after N owners have confirmed.
 	HandOver func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error
 	// OnInSync, if not nil, is called in each round in which no partition is pending, apart from
-	// copied partitions whose handover is deferred; see [ring.Placement.IsHandoverDeferred].
+	// copied partitions whose handover is deferred; see [ring.View.AwaitsDownMember].
 	OnInSync func()
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer

@@ -242,7 +242,8 @@
 // a write reach only b and c after x has compared its keys. If c starts to leave before a clears
 // its bit, the owners are {a, b, x}, and a read of a and x misses the write. The handover therefore
 // keeps the extra vote, and [View.NextHandovers] limits it to about 1% of the partitions at a time.
-// No handover begins while the node that must end it is down.
+// No handover begins while the node that must end it is down, or if another order of the
+// handovers would keep the owners in more zones.
 //
 // If a partition has n < N owners, the next node to be in sync displaces none of them. Suppose that
 // W is the same for n and n+1 owners, as a majority is for two and three. A write may then omit one

@@ -14,11 +14,16 @@ func (c Config) HandoverLimit() int { return max(1, c.Partitions/100) }
 // prefers them. finished lists the partitions that it has marked in sync, and whose handover may
 // not have ended. isUp must return false only for the nodes that are known to be down.
 func (v *View) NextHandovers(id NodeID, copied, finished []int, isUp func(NodeID) bool) (next []int) {
-	room := v.handoverRoom(id, finished, isUp)
+	// A partition that awaits an administrator after lost logs serves no reads, and cannot be
+	// copied. The announcement keeps its writes from depending on a single disk in the meantime.
+	next = v.partitions(func(pl *Placement) bool { return v.mustBootstrap(id, pl) && v.BootstrapQuorum(*pl).InDoubt })
 
+	room := v.handoverRoom(id, finished, isUp)
 	for _, p := range copied {
+		_, mustWait := v.predecessor(id, p)
+
 		switch pl := &v.placements[p]; {
-		case pl.IsHandoverDeferred(isUp), !v.canFinishHandover(id, pl, isUp):
+		case mustWait, pl.IsHandoverDeferred(isUp), !v.canFinishHandover(id, pl, isUp):
 		case !pl.IsLearner(id):
 			next = append(next, p)
 		case v.isHandoverAdvancing(pl, isUp):
@@ -83,6 +88,46 @@ func (v *View) isHandoverAdvancing(pl *Placement, isUp func(NodeID) bool) bool {
 
 	return slices.ContainsFunc(pl.Pending, isFinishing) ||
 		slices.ContainsFunc(pl.Outgoing, isUp) && v.ReleaseQuorum(*pl).IsMetBy(isUp)
+}
+
+// predecessor returns another target that must become an owner of partition p before id does. When
+// changes overlap, the next owner to be displaced may be the only one in its zone. The target that
+// keeps the owners in as many zones goes first.
+func (v *View) predecessor(id NodeID, p int) (NodeID, bool) {
+	pl := &v.placements[p]
+	displaced, ok := pl.Displaced()
+	if !ok {
+		return NodeID{}, false
+	}
+
+	addsZone := func(candidate NodeID) bool {
+		sharesZone := func(owner NodeID) bool { return owner != displaced && v.zoneOf(owner) == v.zoneOf(candidate) }
+		return !slices.ContainsFunc(pl.Owners, sharesZone)
+	}
+	if addsZone(id) || !addsZone(displaced) {
+		return NodeID{}, false
+	}
+
+	for _, other := range pl.Pending {
+		if addsZone(other) && v.mustBootstrap(other, pl) {
+			return other, true
+		}
+	}
+	return NodeID{}, false
+}
+
+func (v *View) zoneOf(id NodeID) string {
+	if i, ok := v.ring.index(id); ok {
+		return v.ring.members[i].Zone
+	}
+	return ""
+}
+
+// AwaitsDownMember reports whether learner id must postpone the handover of partition p until a
+// member returns or is removed. That member is the displaced owner, or a learner that goes first.
+func (v *View) AwaitsDownMember(id NodeID, p int, isUp func(NodeID) bool) bool {
+	first, mustWait := v.predecessor(id, p)
+	return mustWait && !isUp(first) || v.placements[p].IsHandoverDeferred(isUp)
 }
 
 // Displaced returns the owner that becomes outgoing when the next pending target is in sync. It

@@ -1,6 +1,7 @@
 package ring
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 )
@@ -13,11 +14,12 @@ type change struct {
 	down     NodeID
 }
 
-// newChange returns a cluster of 1,024 partitions that has just grown to the given number of nodes.
-func newChange(t *testing.T, from, to int) *change {
+// newChange returns a cluster of 1,024 partitions that has just grown from its first members to all
+// of them.
+func newChange(t *testing.T, first int, members []Member) *change {
 	cfg := Config{Partitions: 1024, Replicas: 3}
 	c := &change{
-		ring:     mustNew(t, cfg, equals(1, to)),
+		ring:     mustNew(t, cfg, members),
 		held:     map[NodeID]MemberPartitions{},
 		finished: map[NodeID][]int{},
 	}
@@ -25,7 +27,7 @@ func newChange(t *testing.T, from, to int) *change {
 		c.held[id] = MemberPartitions{InSync: make([]byte, 128), Bootstrapping: make([]byte, 128)}
 	}
 
-	before := mustNew(t, cfg, equals(1, from))
+	before := mustNew(t, cfg, members[:first])
 	for p := range cfg.Partitions {
 		for _, id := range before.Targets(p) {
 			toggle(c.held[id].InSync, p)
@@ -87,7 +89,7 @@ func TestHandoversStayWithinTheLimit(t *testing.T) {
 		"a cluster forms without one": {1, 3, 2, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newChange(t, tc.from, tc.to)
+			c := newChange(t, tc.from, equals(1, tc.to))
 			if tc.down >= 0 {
 				c.down = names(1, tc.to)[tc.down]
 			}
@@ -113,5 +115,41 @@ func TestHandoversStayWithinTheLimit(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// While nodes join several zones at once, every partition keeps an owner in each zone, even if one
+// of those nodes is down.
+func TestOverlappingHandoversKeepEveryZone(t *testing.T) {
+	members := equals(1, 6)
+	for i := range members {
+		members[i].Zone = fmt.Sprint("z", i%3)
+	}
+
+	c := newChange(t, 3, members)
+	for _, c.down = range []NodeID{members[5].ID, {}} {
+		for v := c.view(); c.step(v); {
+			v = c.view()
+			for pl := range v.Placements() {
+				x, y, z := v.zoneOf(pl.Owners[0]), v.zoneOf(pl.Owners[1]), v.zoneOf(pl.Owners[2])
+				if x == y || y == z || x == z {
+					t.Fatalf("the owners of partition %d are in the zones %s, %s and %s", pl.Partition, x, y, z)
+				}
+			}
+		}
+	}
+
+	if moving := c.view().partitions((*Placement).IsMoving); len(moving) > 0 {
+		t.Errorf("%d partitions never finish moving", len(moving))
+	}
+}
+
+// After most owners have lost their logs, they receive writes although they cannot copy anything.
+func TestPartitionsInDoubtAreAnnouncedWithoutACopy(t *testing.T) {
+	c := newChange(t, 1, equals(1, 3))
+	v := c.view().WithLogLosses(map[int]LogLoss{7: MajorityLost})
+
+	if got := v.NextHandovers(names(1, 3)[2], nil, nil, c.isUp); !slices.Equal(got, []int{7}) {
+		t.Errorf("the node announces %v, want only the partition that is in doubt", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"starling/client"
 	"starling/internal/waittest"
@@ -138,7 +139,7 @@ func TestCopiesOnLearnersSurviveLossOfOnlyOwner(t *testing.T) {
 				at2, at3 := c.keysCopiedBy("n2", small), c.keysCopiedBy("n3", small)
 				copied = slices.Concat(at2, at3)
 				return len(at2) > 0 && len(at3) > 0
-			})
+			}, waittest.Every(time.Second))
 
 			c.run("kill", "1")
 			c.run("kill", "3")

@@ -238,6 +238,10 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	m := &member{machine: last.machine, host: c.net.host(c.ip(i)), disk: disk, done: make(chan struct{})}
 	m.drive = &drive{MemFS: disk, machine: m.machine}
 
+	if c.o.Zones > 0 {
+		settings = append([]string{fmt.Sprint("STARLING_ZONE=z", i%c.o.Zones)}, settings...)
+	}
+
 	addr := func(port string) string { return net.JoinHostPort(c.ip(i), port) }
 	cfg, err := config.Load(nil, slices.Concat(commonSettings, []string{
 		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"),
@@ -249,9 +253,6 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 		return err
 	}
 
-	if c.o.Zones > 0 {
-		cfg.Zone = fmt.Sprint("z", i%c.o.Zones)
-	}
 	if c.o.Networks > 0 {
 		// These are set after loading, which would derive the advertised addresses from the real
 		// machine.
