@@ -155,7 +155,13 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 
 	c.run("start", "1")
 	c.run("start", "1")
-	c.awaitInSync(2, "n1")
+
+	// The partitions that the new member takes from its former identity stay pending.
+	waittest.Eventually(t, "the new member to be active, and its former identity to be down", func() bool {
+		m := c.membersAt(2)
+		return m["n1-2"].State == "active" && m["n1-2"].Alive && !m["n1"].Alive
+	})
+
 	_, pending := c.partitionsOf(2, "n1")
 	if len(owned) == 0 || slices.ContainsFunc(pending, func(p int) bool { return slices.Contains(owned, p) }) {
 		t.Errorf("n1 owned %v and has %v pending; want only the partitions from the join to be pending", owned, pending)

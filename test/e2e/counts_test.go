@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -198,6 +200,18 @@ var readRepairOnly = []string{"STARLING_HINTS_ENABLED=false", "STARLING_ANTIENTR
 func (k count) plantLateDuplicate() int {
 	c := k.c
 	c.onEach("stop", 1, 2)
+
+	// A strict add looks up its ID at two owners while they are usable. A peer stays usable for a
+	// moment after its last response, even if it has left.
+	waittest.Eventually(c.t, "n3 to suspend its requests to both peers", func() bool {
+		var doc client.Cluster
+		noError(c.t, json.Unmarshal(c.do(200, "GET", 3, "/v1/cluster", "").body, &doc))
+
+		return !slices.ContainsFunc(doc.Members, func(m client.Member) bool {
+			return m.Name != "n3" && (m.Peer == nil || m.Usable)
+		})
+	})
+
 	k.add(3, 100, "twice", "?consistency=one")
 	c.run("stop", "3")
 
