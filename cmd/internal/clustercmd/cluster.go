@@ -212,9 +212,9 @@ func newReplaceCommand(a *cli.App) *cobra.Command {
 		Use:   "replace DEAD --by NODE",
 		Short: "Replace a dead node with another member",
 		Long: `Remove a dead node that will not return, and assign its place in the ring to another
-member. If that member has the same weight and zone, it receives the dead node's
-partitions and no other data moves. A new node can also replace a dead one as it
-joins; see "starling serve --replace".
+member. If that member has the same weight and zone, it ends up with exactly the dead
+node's partitions, and hands over any others. A new node can also replace a dead one
+as it joins; see "starling serve --replace".
 
 The safety checks are the same as for "starling cluster remove", and --force
 overrides them in the same way.`,
