@@ -82,7 +82,7 @@ func (f *Bootstrapper) updateAnnouncement() error {
 		copied = slices.DeleteFunc(copied, isUnannounced)
 	}
 
-	next := v.NextHandovers(self, copied, h.finished, f.opts.Membership.Alive)
+	next := v.NextHandovers(self, copied, f.tracker.emptyPartitions(), h.finished, f.opts.Membership.Alive)
 	h.recordAnnounced(next)
 
 	if slices.Equal(next, slices.DeleteFunc(pending, isUnannounced)) {

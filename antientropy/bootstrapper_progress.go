@@ -142,6 +142,17 @@ func (f *bootstrapTracker) copyAgain(partition uint32) {
 	}
 }
 
+// emptyPartitions returns the copied partitions that had no data.
+func (f *bootstrapTracker) emptyPartitions() []int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	return slices.DeleteFunc(slices.Clone(f.copied), func(p int) bool {
+		part := f.parts[uint32(p)]
+		return part == nil || part.isStale || part.received.Load() > 0
+	})
+}
+
 // copiedPartitions returns the partitions that await their handover, the earliest first.
 func (f *bootstrapTracker) copiedPartitions() []int {
 	f.mu.Lock()

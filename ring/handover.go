@@ -11,9 +11,10 @@ func (c Config) HandoverLimit() int { return max(1, c.Partitions/100) }
 // overlap whatever a node announces. See "Learners" in the package documentation.
 //
 // copied lists the partitions that the node has copied as a learner, in the order in which it
-// prefers them. finished lists the partitions that it has marked in sync, and whose handover may
-// not have ended. isUp must return false only for the nodes that are known to be down.
-func (v *View) NextHandovers(id NodeID, copied, finished []int, isUp func(NodeID) bool) (next []int) {
+// prefers them, and empty lists those that had no keys. finished lists the partitions that it has
+// marked in sync, and whose handover may not have ended. isUp must return false only for the nodes
+// that are known to be down.
+func (v *View) NextHandovers(id NodeID, copied, empty, finished []int, isUp func(NodeID) bool) (next []int) {
 	// A partition that awaits an administrator after lost logs serves no reads, and cannot be
 	// copied. The announcement keeps its writes from depending on a single disk in the meantime.
 	next = v.partitions(func(pl *Placement) bool { return v.mustBootstrap(id, pl) && v.BootstrapQuorum(*pl).InDoubt })
@@ -31,6 +32,10 @@ func (v *View) NextHandovers(id NodeID, copied, finished []int, isUp func(NodeID
 		case pl.isUnderReplicated:
 			// The node's vote is either waived, or is needed after the handover too, so the limit
 			// does not apply.
+			next = append(next, p)
+		case v.ring.cfg.HandoverLimit() > 1 && slices.Contains(empty, p):
+			// No existing key is at risk. A new cluster with hundreds of partitions would otherwise
+			// need as many changes of its map to form.
 			next = append(next, p)
 		case room > 0:
 			room--

@@ -59,7 +59,7 @@ func (c *change) step(v *View) (hasChanged bool) {
 			continue
 		}
 
-		next, released := v.NextHandovers(id, v.PendingFor(id), c.finished[id], c.isUp), v.Outgoing(id)
+		next, released := v.NextHandovers(id, v.PendingFor(id), nil, c.finished[id], c.isUp), v.Outgoing(id)
 		hasChanged = hasChanged || len(next)+len(released) > 0
 
 		toggle(held.InSync, released...)
@@ -149,7 +149,18 @@ func TestPartitionsInDoubtAreAnnouncedWithoutACopy(t *testing.T) {
 	c := newChange(t, 1, equals(1, 3))
 	v := c.view().WithLogLosses(map[int]LogLoss{7: MajorityLost})
 
-	if got := v.NextHandovers(names(1, 3)[2], nil, nil, c.isUp); !slices.Equal(got, []int{7}) {
+	if got := v.NextHandovers(names(1, 3)[2], nil, nil, nil, c.isUp); !slices.Equal(got, []int{7}) {
 		t.Errorf("the node announces %v, want only the partition that is in doubt", got)
+	}
+}
+
+// The limit applies only to partitions with keys, so that a new cluster forms in a few steps.
+func TestEmptyPartitionsAreHandedOverTogether(t *testing.T) {
+	c, id := newChange(t, 3, equals(1, 4)), names(1, 4)[3]
+	v := c.view()
+	copied := v.PendingFor(id)
+
+	if got := v.NextHandovers(id, copied, copied[:300], nil, c.isUp); len(got) != 310 {
+		t.Errorf("the node announces %d partitions, want the 300 that are empty and 10 others", len(got))
 	}
 }
