@@ -204,7 +204,7 @@ type Membership interface {
 	Alive(id ring.NodeID) bool
 	// Refresh exchanges cluster maps with a member.
 	Refresh(ctx context.Context, id ring.NodeID) error
-	// AnnounceBootstrap announces those of the partitions that this node must bootstrap under its
+	// AnnounceBootstrap announces each given partition that this node must bootstrap under its
 	// current view, withdraws all other announcements, and installs the resulting view.
 	AnnounceBootstrap(partitions []int) error
 	// SetInSync durably sets or clears this node's in-sync bits and gossips the change. It skips

@@ -39,7 +39,7 @@ type partitionProgress struct {
 	// holds the last key received.
 	streamed bool
 	after    object.Ref
-	// isStale is true if the local data is not a recent snapshot, and so may lack much.
+	// isStale is true if the local data is not a recent snapshot, and so may lack many writes.
 	isStale bool
 	// caughtUp is the set of owners from which this node has fetched all missing data. It is valid
 	// only while the partition's placement hash equals placementHash.

@@ -34,8 +34,9 @@ func (v *View) NextHandovers(id NodeID, copied, empty, finished []int, isUp func
 			// does not apply.
 			next = append(next, p)
 		case v.ring.cfg.HandoverLimit() > 1 && slices.Contains(empty, p):
-			// No existing key is at risk. A new cluster with hundreds of partitions would otherwise
-			// need as many changes of its map to form.
+			// The snapshot had no keys, so a fault would affect only keys created since then. A new
+			// cluster would otherwise need hundreds of map changes to form. A ring of fewer than
+			// 200 partitions forms quickly without this exemption.
 			next = append(next, p)
 		case room > 0:
 			room--

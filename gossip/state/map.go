@@ -338,7 +338,7 @@ func (m Map) LayoutHash() uint64 {
 	return layout.Hash()
 }
 
-// AnnounceBootstrap sets Bootstrapping to those of the chosen partitions that the member must
+// AnnounceBootstrap sets Bootstrapping to the chosen partitions that the member must
 // bootstrap under view v, which withdraws all others. A member may call it only while changing its
 // own record. "Why read and write quorums overlap" in package ring explains why a member must
 // announce a partition before marking it in sync.

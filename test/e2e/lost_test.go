@@ -171,7 +171,7 @@ func TestCopiesOnLearnersSurviveLossOfOnlyOwner(t *testing.T) {
 	)
 }
 
-// keysCopiedBy returns those of the keys that a node stores as a pending replica.
+// keysCopiedBy returns the keys in names that a node stores as a pending replica.
 func (c *cluster) keysCopiedBy(node string, names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(key string) bool {
 		var doc client.Explanation

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -47,7 +48,13 @@ func TestZoneOfADeadMemberIsSafeToStop(t *testing.T) {
 		key := c.keyOwnedBy(func(owners []int) bool { return slices.Contains(owners, 4) })
 		c.Kill(4)
 		c.putKey(1, key, "", "v")
-		time.Sleep(15 * time.Second)
+		c.await("n4 to be reported as down", func() error {
+			isAlive := func(m client.Member) bool { return m.Name == "n4" && m.Alive }
+			if slices.ContainsFunc(getDocument[client.Cluster](c, 1, "/v1/cluster").Members, isAlive) {
+				return errors.New("n4 is alive")
+			}
+			return nil
+		})
 
 		s := getDocument[client.Safety](c, 1, "/v1/cluster/safe-to-stop?zone=c&node=n3")
 		if !s.Safe || !slices.Equal(s.Nodes, []string{"n3", "n4"}) {
