@@ -33,8 +33,8 @@ func (f *Bootstrapper) Progress() Progress { return f.tracker.progress() }
 // time: by the handover stage while the partition is in [bootstrapTracker.copied], and otherwise by
 // the copy stage.
 type partitionProgress struct {
-	// started is set once the round has decided whether to stream a snapshot.
-	started bool
+	// startedAt is when a round decided whether to stream a snapshot. Until then it is zero.
+	startedAt time.Time
 	// streamed is set once the snapshot has been received or skipped. Until then, the field after
 	// holds the last key received.
 	streamed bool
@@ -142,14 +142,18 @@ func (f *bootstrapTracker) copyAgain(partition uint32) {
 	}
 }
 
-// emptyPartitions returns the copied partitions that had no data.
+// emptyTrustPeriod is how long a partition whose snapshot was empty is assumed to have few keys.
+// Its handover can be deferred for a whole outage, during which clients may fill it.
+const emptyTrustPeriod = time.Minute
+
+// emptyPartitions returns the copied partitions that recently had no data.
 func (f *bootstrapTracker) emptyPartitions() []int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	return slices.DeleteFunc(slices.Clone(f.copied), func(p int) bool {
 		part := f.parts[uint32(p)]
-		return part == nil || part.isStale || part.received.Load() > 0
+		return part == nil || part.isStale || part.received.Load() > 0 || time.Since(part.startedAt) > emptyTrustPeriod
 	})
 }
 

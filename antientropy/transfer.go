@@ -234,7 +234,7 @@ func (c *round) finishGroup(ctx context.Context, g group) {
 // begin decides, once per partition, whether to stream a snapshot. If much of the partition is
 // already present, as after a restart, comparing keys is enough to find the rest.
 func (c *round) begin(p *part) error {
-	if p.started {
+	if !p.startedAt.IsZero() {
 		return nil
 	}
 
@@ -253,7 +253,7 @@ func (c *round) begin(p *part) error {
 		p.isStale = p.streamed
 	}
 
-	p.started = true
+	p.startedAt = time.Now()
 	return nil
 }
 
