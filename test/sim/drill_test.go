@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"starling/ring"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
 	"starling/tools/fault"
@@ -42,7 +42,8 @@ func (r *run) runDrill() {
 
 	r.Notef("drill %s", r.s.Drill)
 	r.Count("drills", 1)
-	r.eventually("carts are declared", r.adminRequest("PUT", "/v1/buckets/"+drillCarts, `{"conflicts":"map"}`))
+	r.eventually("carts are declared",
+		r.adminRequest("PUT", "/v1/buckets/"+drillCarts, `{"conflicts":"map","changes":"1h"}`))
 	r.eventually("locks are declared", r.adminRequest("PUT", "/v1/buckets/"+drillLocks, `{"conflicts":"linearizable"}`))
 
 	d := &drill{run: r}
@@ -60,6 +61,8 @@ func (r *run) runDrill() {
 		d.joinDuringOutage()
 	case scenario.DrillNeighbor:
 		d.crashNeighbor(d.join())
+	case scenario.DrillOverlap:
+		d.joinBesideStalledJoin()
 	}
 
 	d.finish()
@@ -124,6 +127,33 @@ func (d *drill) interrupt(changing int) {
 
 	time.Sleep(detectionTime)
 	d.checkWritable("during", mayFail)
+	d.checkFeedOpens()
+}
+
+// joinBesideStalledJoin crashes a joining node, and adds a node to another zone. The second node
+// must not displace the owners that the first node was going to replace.
+func (d *drill) joinBesideStalledJoin() {
+	stalled := d.join()
+	d.awaitRandomMoment(stalled)
+	d.crashNode(stalled)
+	time.Sleep(detectionTime)
+
+	d.eventuallyWithin(time.Minute, "the second node is ready", d.member(d.join()).node.Ready)
+	d.checkWritable("during", 0)
+}
+
+// checkFeedOpens checks that a reader can start to follow the changes of the carts.
+func (d *drill) checkFeedOpens() {
+	resp, err := d.http.Get(d.URL(d.anyNode()) + "/v1/buckets/" + drillCarts + "/changes?since=now")
+	if err != nil {
+		d.Violatef(oracle.Unavailable, "the feed does not open: %v", err)
+		return
+	}
+	defer resp.Body.Close()
+
+	if resp.StatusCode != http.StatusOK {
+		d.Violatef(oracle.Unavailable, "the feed does not open: %s", resp.Status)
+	}
 }
 
 func (d *drill) crashNode(i int) {
@@ -177,7 +207,11 @@ func (d *drill) writeEveryPartition(bucket, prefix string) (failures []string) {
 	isTried := map[int]bool{}
 	for n := 0; len(isTried) < partitions; n++ {
 		key := fmt.Sprint(prefix, n)
-		p := ring.Partition(bucket, key, partitions)
+		p, err := d.locate(bucket, key)
+		if err != nil {
+			d.Violatef(oracle.Unavailable, "%v", err)
+			return failures
+		}
 		if isTried[p] {
 			continue
 		}
@@ -188,11 +222,34 @@ func (d *drill) writeEveryPartition(bucket, prefix string) (failures []string) {
 		if a.Status/100 == 2 {
 			d.written = append(d.written, path)
 		} else {
+			d.Notef("partition %d is not writable: %s", p, a.Body)
 			failures = append(failures, fmt.Sprintf("%s: %v", path, a))
 		}
 	}
 
 	return failures
+}
+
+// locate returns the partition of a key, or an error if its owners are not in every zone. Only a
+// node can compute the partition, because a declaration can change the bucket's stored name.
+func (d *drill) locate(bucket, key string) (int, error) {
+	var doc struct {
+		Partition int
+		Owners    []string
+	}
+	if err := d.getJSON(d.anyNode(), "/v1/ring/"+bucket+"/"+key, &doc); err != nil {
+		return 0, err
+	}
+
+	zones := map[int]bool{}
+	for _, name := range doc.Owners {
+		zones[must(strconv.Atoi(name[1:]))%scenario.DrillZones] = true
+	}
+	if len(zones) < min(len(doc.Owners), scenario.DrillZones) {
+		return 0, fmt.Errorf("the owners %v of partition %d share a zone", doc.Owners, doc.Partition)
+	}
+
+	return doc.Partition, nil
 }
 
 // finish restarts the crashed nodes, lets the change end, and reads every acknowledged write.

@@ -23,12 +23,14 @@ const (
 	DrillOutage Drill = "outage"
 	// DrillNeighbor adds a node, and crashes another member of its zone during the move.
 	DrillNeighbor Drill = "neighbor"
+	// DrillOverlap adds a node while a node of another zone has crashed during its own join.
+	DrillOverlap Drill = "overlap"
 )
 
 // DrillZones is the number of zones in a scenario with a drill.
 const DrillZones = 3
 
-var drills = []Drill{DrillJoin, DrillReplace, DrillLeave, DrillOutage, DrillNeighbor}
+var drills = []Drill{DrillJoin, DrillReplace, DrillLeave, DrillOutage, DrillNeighbor, DrillOverlap}
 
 func (s Scenario) validateDrill() error {
 	nodes := s.Nodes + s.Count(fault.Join)
