@@ -80,7 +80,8 @@ func watchInterrupted(ctx context.Context, o watchOptions) error {
 		return nil
 	}
 	// %v, so the cause does not set the exit code
-	return fmt.Errorf("stopped waiting, but data is still being transferred: %v", context.Cause(ctx))
+	return fmt.Errorf("stopped waiting, but data is still being transferred: %v; "+
+		`"starling status" shows what the transfers wait for`, context.Cause(ctx))
 }
 
 // isSettled reports whether no member is joining, leaving or receiving partitions.
