@@ -107,7 +107,7 @@ func (v *View) predecessor(id NodeID, p int) (NodeID, bool) {
 	}
 
 	addsZone := func(candidate NodeID) bool {
-		sharesZone := func(owner NodeID) bool { return owner != displaced && v.zoneOf(owner) == v.zoneOf(candidate) }
+		sharesZone := func(owner NodeID) bool { return owner != displaced && v.ZoneOf(owner) == v.ZoneOf(candidate) }
 		return !slices.ContainsFunc(pl.Owners, sharesZone)
 	}
 	if addsZone(id) || !addsZone(displaced) {
@@ -120,13 +120,6 @@ func (v *View) predecessor(id NodeID, p int) (NodeID, bool) {
 		}
 	}
 	return NodeID{}, false
-}
-
-func (v *View) zoneOf(id NodeID) string {
-	if i, ok := v.ring.index(id); ok {
-		return v.ring.members[i].Zone
-	}
-	return ""
 }
 
 // AwaitsDownMember reports whether learner id must postpone the handover of partition p until a

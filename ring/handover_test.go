@@ -131,7 +131,7 @@ func TestOverlappingHandoversKeepEveryZone(t *testing.T) {
 		for v := c.view(); c.step(v); {
 			v = c.view()
 			for pl := range v.Placements() {
-				x, y, z := v.zoneOf(pl.Owners[0]), v.zoneOf(pl.Owners[1]), v.zoneOf(pl.Owners[2])
+				x, y, z := v.ZoneOf(pl.Owners[0]), v.ZoneOf(pl.Owners[1]), v.ZoneOf(pl.Owners[2])
 				if x == y || y == z || x == z {
 					t.Fatalf("the owners of partition %d are in the zones %s, %s and %s", pl.Partition, x, y, z)
 				}

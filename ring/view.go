@@ -420,6 +420,14 @@ func (v *View) IsDraining(id NodeID) bool {
 	return ok && v.ring.members[i].Draining
 }
 
+// ZoneOf returns the zone of a member. It returns "" if id has no zone, or is not a member.
+func (v *View) ZoneOf(id NodeID) string {
+	if i, ok := v.ring.index(id); ok {
+		return v.ring.members[i].Zone
+	}
+	return ""
+}
+
 // PendingFor returns, in ascending order, the partitions in which id is pending.
 func (v *View) PendingFor(id NodeID) []int {
 	return v.partitions(func(p *Placement) bool { return slices.Contains(p.Pending, id) })
