@@ -67,16 +67,19 @@ type batch struct {
 	busy map[*batch]struct{}
 }
 
-// preferReadPeers moves the nodes that the batch already reads from to the front of order, after
-// this node if that is first, so that its reads need fewer messages. order holds indexes of owners,
-// of which the caller will read the first n.
+// preferReadPeers moves the nodes that the batch already reads from to the front of order, so that
+// its reads need fewer messages. The first node keeps its place if it is this node, or is nearer
+// than the others. order holds indexes of owners, of which the caller will read the first n.
 func (b *batch) preferReadPeers(owners []ring.NodeID, order []int, n int) {
+	isRemote := func(i int) bool { return !b.c.peers.IsInZone(owners[i]) }
+	isNearest := func(i int) bool { return owners[i] == b.c.self || !isRemote(i) && slices.ContainsFunc(order, isRemote) }
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	chosen := 0
 	for k, i := range order {
-		if k == 0 && owners[i] == b.c.self || slices.Contains(b.readPeers, owners[i]) {
+		if k == 0 && isNearest(i) || slices.Contains(b.readPeers, owners[i]) {
 			copy(order[chosen+1:k+1], order[chosen:k])
 			order[chosen] = i
 			chosen++

@@ -42,10 +42,6 @@ type Options struct {
 	LeaveBlocker func() string
 	// ReadRepair makes a get send the merged object to the owners that returned stale data.
 	ReadRepair bool
-	// SlowAfter is the longest that a get waits for a replica before it sends a hedged request to
-	// another. The default is 50 ms. If the replica's 95th percentile latency is lower, that is
-	// used instead.
-	SlowAfter time.Duration
 	// HedgePerMille is the number of hedged requests allowed per 1000 gets. The default is 50.
 	HedgePerMille int
 	// RepairQueue limits the queued read repairs (default 1024). Further repairs are dropped and
@@ -97,7 +93,6 @@ func (o Options) withDefaults() (Options, error) {
 		return o, errors.New("coordinator: Replica, Peers and Membership must be set")
 	}
 
-	o.SlowAfter = cmp.Or(o.SlowAfter, peers.MinPatience)
 	o.HedgePerMille = cmp.Or(o.HedgePerMille, 50)
 	o.SettleAt = cmp.Or(o.SettleAt, datatype.SettleAt)
 	o.RepairQueue = cmp.Or(o.RepairQueue, 1024)

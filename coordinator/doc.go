@@ -10,10 +10,10 @@
 //   - Routing a write: route.go, forward.go, buckets.go.
 //   - The write protocols: write.go, write_causal.go, write_blind.go, write_readfirst.go,
 //     write_overwrite.go, write_logged.go, and combine.go for busy keys.
-//   - Replicating a write: put.go, fallback.go, resume.go.
+//   - Replicating a write: put.go, fallback.go, zones.go, resume.go.
 //   - Late attempts and clocks: window.go, pause.go, time.go.
-//   - Reads: get.go, partial.go, session.go, repair.go, writeback.go, and stable.go for feeds and
-//     links.
+//   - Reads: get.go, get_send.go, partial.go, session.go, repair.go, writeback.go, and stable.go
+//     for feeds and links.
 //   - Both sides of the requests to a replica: replica.go.
 //   - Settling maps and counters: settle.go, settler.go, records.go, recordrecovery.go.
 //   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go.

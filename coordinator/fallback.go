@@ -32,7 +32,8 @@ type fallbackNodes struct {
 
 	mu     sync.Mutex
 	loaded bool
-	nodes  []ring.NodeID
+	// nodes have not been tried, and abandoned fell silent during an attempt.
+	nodes, abandoned []ring.NodeID
 }
 
 // maxFallbacks limits the number of fallbacks that one put or get considers.
@@ -57,29 +58,31 @@ func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint b
 	return nodes
 }
 
-// next removes and returns the next fallback, or returns false if none is left.
-func (s *fallbackNodes) next() (ring.NodeID, bool) {
+// next removes and returns the best fallback for a hint for target, or returns false if none is
+// left. mayAbandon is true if further nodes have not been tried yet.
+func (s *fallbackNodes) next(target ring.NodeID) (id ring.NodeID, mayAbandon, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.load()
-	if len(s.nodes) == 0 {
-		return ring.NodeID{}, false
+	switch s.load(); {
+	case len(s.nodes) > 0:
+		id, s.nodes = s.c.takeFallback(s.nodes, target, s.c.self)
+	case len(s.abandoned) > 0:
+		id, s.abandoned = s.c.takeFallback(s.abandoned, target, s.c.self)
+	default:
+		return id, false, false
 	}
-
-	id := s.nodes[0]
-	s.nodes = s.nodes[1:]
-	return id, true
+	return id, len(s.nodes) > 0, true
 }
 
 // putBack makes a fallback that has not voted available again, after all others.
 func (s *fallbackNodes) putBack(id ring.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.nodes = append(s.nodes, id)
+	s.abandoned = append(s.abandoned, id)
 }
 
-// count returns the number of fallbacks left.
+// count returns the number of fallbacks that have not been tried.
 func (s *fallbackNodes) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,13 +93,12 @@ func (s *fallbackNodes) count() int {
 func (s *fallbackNodes) load() {
 	if !s.loaded {
 		s.nodes = s.c.selectFallbacks(s.c.replica.View(), *s.pl, true)
-		moveToEnd(s.nodes, s.c.peers.IsSilent)
 		s.loaded = true
 	}
 }
 
-// placeHint stores a hint for replica i, which missed the write. It tries the fallbacks in ring
-// order, and uses this node if none accepts the hint.
+// placeHint stores a hint for replica i, which missed the write. It tries the fallbacks in turn,
+// and uses this node if none accepts the hint.
 func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 	if !p.c.opts.Hints {
 		return
@@ -116,12 +118,14 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 
 	req := ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: o, HintFor: p.replicas[i]}
 	var full ReplicaError
-	mayAbandon := p.fallbacks.count() > 1 && o.Size() <= maxAbandonedBytes
 
-	for id, ok := p.fallbacks.next(); ok; id, ok = p.fallbacks.next() {
+	for {
+		id, mayAbandon, ok := p.fallbacks.next(req.HintFor)
+		if !ok {
+			break
+		}
+
 		err := p.sendHint(ctx, id, req, mayAbandon)
-		mayAbandon = false
-
 		if err == nil {
 			p.c.metrics.hintsPlaced.Inc()
 			p.events <- putEvent{replica: i, kind: putHinted, holder: id}
@@ -149,7 +153,12 @@ func (p *put) sendHint(ctx context.Context, to ring.NodeID, req ReplicateRequest
 	defer cancel()
 
 	if mayAbandon {
-		defer p.c.peers.AfterSilence(ctx, to, p.c.peers.Patience(p.pl.Owners), cancel)()
+		patience, isLarge := p.c.peers.Patience(p.pl.Owners), req.Object.Size() > maxAbandonedBytes
+		defer p.c.peers.AfterSilence(ctx, to, patience, func() {
+			if !isLarge || !p.c.peers.RespondsToPing(ctx, to, patience) {
+				cancel()
+			}
+		})()
 	}
 
 	_, err := p.c.replicate(ctx, to, req)
@@ -228,6 +237,7 @@ func (p *put) resend(ctx context.Context, i int, o object.Object) {
 
 	if req, err := p.rebuildRequest(); err == nil && req.PlacementHash != p.pl.Hash {
 		if _, err := p.c.replicate(ctx, p.replicas[i], req); err == nil {
+			p.events <- putEvent{replica: i, kind: putResent}
 			return
 		}
 	}

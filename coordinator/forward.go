@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,6 +104,9 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 	var numUsable int
 	if f.plan.FirstOwner {
 		order, numUsable = c.peers.InRingOrder(owners)
+		if !isSerial(f.plan) {
+			c.preferOwnZone(owners, order[:numUsable])
+		}
 	} else {
 		order, numUsable = c.peers.RankNodes(owners, breaker.Write)
 		if i := slices.Index(order, ownerIndex(f.pl, c.self)); i >= 0 {
@@ -128,6 +130,11 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 	if numResponsive > 1 && patience < forwardWindow && f.mayAbandon(ctx) {
 		f.queue[0].patience = patience
 	}
+}
+
+// preferOwnZone moves the owners of other zones to the end of order, which holds their indexes.
+func (c *Coordinator) preferOwnZone(owners []ring.NodeID, order []int) {
+	moveToEnd(order, func(i int) bool { return !c.peers.IsInZone(owners[i]) })
 }
 
 // isSerial reports whether the writes with this plan rely on the lock of one owner for their order.
@@ -288,7 +295,11 @@ func (f *forwarder) attemptsLeft() int {
 
 // windowEnd returns the end of an attempt's window. It is never after the end of the client's.
 func (f *forwarder) windowEnd(ctx context.Context, a forwardAttempt) time.Time {
-	end := time.Now().Add(cmp.Or(a.patience, forwardWindow))
+	window := forwardWindow
+	if a.patience > 0 {
+		window = min(window, f.c.peers.ForwardTime(a.to)+a.patience)
+	}
+	end := time.Now().Add(window)
 
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(end) {
 		end = deadline

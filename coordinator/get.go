@@ -10,7 +10,6 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/coordinator/breaker"
-	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -64,7 +63,9 @@ func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResu
 type getEvent struct {
 	node   int
 	object object.Object
-	// shared is true if object aliases this node's own object, and so takes no further memory.
+	// hash, if not zero, is the response of a node that has not returned its object.
+	hash uint64
+	// shared is true if object aliases get.known, and so takes no further memory.
 	shared   bool
 	unsynced bool // see ReadReply.Unsynced
 	records  []TaggedRecord
@@ -73,33 +74,33 @@ type getEvent struct {
 
 // get is a read in progress. nodes lists the owners, followed by any fallbacks.
 type get struct {
-	c         *Coordinator
-	ref       object.Ref
-	pl        ring.Placement
-	sloppy    bool
-	durable   bool // counts only objects that are on disk
-	lookup    *recordLookup
-	waiter    waiter
-	session   version.Vector
-	nodes     []ring.NodeID
-	quorum    ring.Quorum // its voters are the owners
-	core      quorum.Get
-	events    chan *getEvent // has capacity for every node, though usually few are queried
-	local     object.Object  // this node's replica; localHash is its hash, or 0 if it is absent
-	localHash uint64
-	reads     []rpc.Pending
-	causes    []ReplicaError
-	unsynced  bool  // a node returned an object that may not be on disk yet
-	timedOut  bool  // a node failed to respond before the deadline
-	abortErr  error // set if the bucket was dropped or memory is exhausted
-	rows      admit.Hold
+	c       *Coordinator
+	ref     object.Ref
+	pl      ring.Placement
+	sloppy  bool
+	durable bool // counts only objects that are on disk
+	lookup  *recordLookup
+	waiter  waiter
+	session version.Vector
+	nodes   []ring.NodeID
+	quorum  ring.Quorum // its voters are the owners
+	core    quorum.Get
+	events  chan *getEvent // has capacity for every node, though usually few are queried
+	// known is the first object that the get has read, and knownHash caches its hash.
+	known     object.Object
+	knownHash uint64
+	// reads holds the requests to peers whose responses have not been reported.
+	reads    []*remoteRead
+	hashes   hashReads
+	causes   []ReplicaError
+	unsynced bool  // a node returned an object that may not be on disk yet
+	timedOut bool  // a node failed to respond before the deadline
+	abortErr error // set if the bucket was dropped or memory is exhausted
+	rows     admit.Hold
 	// marksFragments is true if the result must report [GetResult.mayBeFragment].
 	marksFragments bool
 	// via is the replica that stabilize has read in addition to the quorum, or zero.
-	via ring.NodeID
-	// hedgeAt is the earliest time at which an outstanding request counts as slow. It is zero if
-	// there is no request to hedge.
-	hedgeAt time.Time
+	via     ring.NodeID
 	hedging bool        // the next request is a hedge
 	span    *trace.Span // trace span of the request
 }
@@ -281,6 +282,7 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		return false
 	}
 
+	g.hashes.isAllowed = true
 	g.sendReads(ctx)
 	if g.core.Status() != quorum.Waiting {
 		return false // The local replica was sufficient.
@@ -297,19 +299,32 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 			return true
 		default:
 			g.hedge()
-			slow.Reset(g.untilHedge())
 		}
 
 		if !isExpired(ctx) {
 			g.sendReads(ctx)
 		}
+		if g.core.Outstanding() > 0 {
+			slow.Reset(g.untilHedge())
+		}
 	}
 
 	timeout = isExpired(ctx) || g.timedOut
 	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
-		Drain(ctx, StragglersWait, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
+		g.awaitStragglers(ctx)
 	}
 	return timeout
+}
+
+// awaitStragglers collects the outstanding responses of a get that has failed, because a sloppy
+// write may still build on them. A response that begins with a hash takes two rounds.
+func (g *get) awaitStragglers(ctx context.Context) {
+	hasOutstanding := func() bool { return g.core.Outstanding() > 0 }
+
+	Drain(ctx, StragglersWait+2*g.c.peers.RoundTime(), g.events, hasOutstanding, func(e *getEvent) {
+		g.report(e)
+		g.resolveHashes(ctx)
+	})
 }
 
 // isExpired reports whether ctx has ended or its deadline has passed. A request with the same
@@ -317,116 +332,6 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 func isExpired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
-}
-
-// untilHedge returns the time until the next hedged request is due.
-func (g *get) untilHedge() time.Duration {
-	if g.hedgeAt.IsZero() {
-		return g.c.opts.SlowAfter
-	}
-	return max(0, time.Until(g.hedgeAt))
-}
-
-// hedge allows a request to one more node, if one is left and the hedging budget permits it.
-// A lookup needs no budget, because its write contacts all replicas in any case. Neither does a
-// read that a single frozen node holds up.
-func (g *get) hedge() {
-	g.hedgeAt = time.Time{}
-	if g.core.CanHedge() && g.c.peers.TryHedge(g.lookup != nil || g.c.peers.CanBypassSilent(g.nodes)) {
-		g.core.Hedge()
-		g.hedging = true
-	}
-}
-
-// scheduleHedge sets g.hedgeAt to the time at which a request sent to id now should be hedged,
-// unless an earlier hedge is already scheduled.
-func (g *get) scheduleHedge(id ring.NodeID) {
-	after := g.c.peers.ReadP95(id)
-	if after == 0 || after > g.c.opts.SlowAfter || g.waiter.batch != nil {
-		after = g.c.opts.SlowAfter
-	}
-
-	at := time.Now().Add(max(after, minHedgeDelay))
-	if g.hedgeAt.IsZero() || at.Before(g.hedgeAt) {
-		g.hedgeAt = at
-	}
-}
-
-// minHedgeDelay keeps scheduling jitter from triggering hedged requests.
-const minHedgeDelay = time.Millisecond
-
-// sendReads sends all requests that the quorum currently needs. The local replica is read
-// synchronously. That is cheaper than using another goroutine, and lets later requests carry its
-// hash, so that peers with the same object need not return it.
-func (g *get) sendReads(ctx context.Context) {
-	for i, ok := g.core.Next(); ok && g.abortErr == nil; i, ok = g.core.Next() {
-		hints := i >= len(g.quorum.Voters)
-		span := g.startReadSpan(i)
-		if g.nodes[i] == g.c.self {
-			if !hints {
-				g.c.prefetch(g.waiter.batch, g.ref)
-			}
-
-			o, err := g.c.read(g.ref, g.pl, hints)
-			if err == nil && g.durable {
-				err = g.c.waitStable(ctx, g.ref)
-			}
-
-			var records []TaggedRecord
-			if err == nil {
-				records, err = g.c.readRecords(g.ref, g.lookup.wantedTags())
-			}
-			EndSpan(span, err)
-
-			if err == nil && !o.Absent() {
-				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
-			}
-			g.report(&getEvent{
-				node:     i,
-				object:   o,
-				records:  records,
-				unsynced: !g.c.replica.IsDurable(g.ref),
-				err:      err,
-			})
-			continue
-		}
-
-		req := ReadRequest{
-			Ref:           g.ref,
-			PlacementHash: g.pl.Hash,
-			KnownHash:     g.localHash,
-			Hints:         hints,
-			Durable:       g.durable,
-			Tags:          g.lookup.wantedTags(),
-		}
-
-		if !g.c.tasks.Start(1) {
-			EndSpan(span, rpc.ErrNotReady)
-			g.report(&getEvent{node: i, err: rpc.ErrNotReady})
-			continue
-		}
-
-		g.scheduleHedge(g.nodes[i])
-		g.readRemote(ctx, i, req, span)
-	}
-}
-
-// startReadSpan starts the trace span for the read from node i.
-func (g *get) startReadSpan(i int) (span *trace.Span) {
-	if g.nodes[i] == g.c.self {
-		span = g.span.Start("read")
-	} else {
-		span = g.span.Call("read", g.nodes[i])
-	}
-
-	if i >= len(g.quorum.Voters) {
-		span.Set("fallback", "true")
-	}
-	if g.hedging {
-		g.hedging = false
-		span.Set("hedge", "true")
-	}
-	return span
 }
 
 var errNoMemory = fmt.Errorf("%w: other requests have exhausted the coordinator's memory budget", rpc.ErrOverloaded)
@@ -438,45 +343,14 @@ func (c *Coordinator) outOfMemory(op string, required int) error {
 	return &QuorumError{Op: op, Required: required, Causes: []ReplicaError{{Node: c.self, Err: errNoMemory}}}
 }
 
-// A remoteRead is a request of a get to a peer, together with the event for its response.
-type remoteRead struct {
-	dispatch[ReadRequest, ReadReply]
-	event getEvent
-}
-
-// readRemote sends req to node i, which must be a peer. The caller must have registered a task for
-// it.
-func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
-	r := &remoteRead{event: getEvent{node: i, object: g.local}}
-	r.method, r.kind, r.ref, r.placementHash = readMethod, remoteReads, &g.ref, req.PlacementHash
-	r.req, r.waiter = req, &g.waiter
-	r.deadline, _ = ctx.Deadline()
-
-	r.onDone = func(reply ReadReply, err error) {
-		defer g.c.tasks.Done(1)
-		EndSpan(span, err)
-
-		e := &r.event
-		e.shared, e.unsynced, e.records, e.err = reply.Unchanged, reply.Unsynced, reply.Records, err
-		if !reply.Unchanged {
-			e.object = reply.Object
-		}
-		g.events <- e
-	}
-
-	g.reads = append(g.reads, r.start(g.c, g.nodes[i], peers.OpRead))
-}
-
-// cancelReads cancels the outstanding requests.
-func (g *get) cancelReads() {
-	if g.core.Outstanding() > 0 || g.abortErr != nil {
-		for _, read := range g.reads {
-			read.Cancel()
-		}
-	}
-}
-
+// report passes a response to g.core, unless it is a hash, which waits for [get.resolveHashes].
 func (g *get) report(e *getEvent) {
+	g.reads = slices.DeleteFunc(g.reads, func(r *remoteRead) bool { return &r.event == e })
+	if e.err == nil && e.hash != 0 {
+		g.hashes.unresolved = append(g.hashes.unresolved, e)
+		return
+	}
+
 	if e.err == nil && !e.shared {
 		size := e.object.Size()
 		g.c.opts.Admission.ObserveRow(g.ref.Bucket, size)
@@ -487,6 +361,7 @@ func (g *get) report(e *getEvent) {
 	}
 
 	if e.err == nil {
+		g.remember(e)
 		g.unsynced = g.unsynced || e.unsynced
 		g.lookup.add(e.object, e.records)
 		g.core.Reply(e.node, e.object)

@@ -123,6 +123,7 @@ func codeReadRequest(c *rpc.Codec, q *ReadRequest) {
 	c.Flag(6, &q.Hints)
 	c.Flag(7, &q.Durable)
 	rpc.Packed(c, 8, &q.Tags, MaxSettleBatch)
+	c.Flag(9, &q.WantHash)
 }
 
 func codeReadReply(c *rpc.Codec, a *ReadReply) {
@@ -130,6 +131,7 @@ func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Flag(2, &a.Unchanged)
 	c.Flag(3, &a.Unsynced)
 	rpc.List(c, 4, &a.Records, MaxSettleBatch, codeTaggedRecord)
+	c.Fixed(5, &a.Hash)
 }
 
 func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {

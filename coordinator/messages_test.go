@@ -54,6 +54,7 @@ var (
 		Ref:           testRef,
 		PlacementHash: 1,
 		KnownHash:     1 << 60,
+		WantHash:      true,
 		Hints:         true,
 		Durable:       true,
 		Tags:          []datatype.Tag{7, 9},
@@ -61,6 +62,7 @@ var (
 	testReadReply = ReadReply{
 		Object:    testObject,
 		Unchanged: true,
+		Hash:      1 << 59,
 		Unsynced:  true,
 		Records:   []TaggedRecord{{7, []byte("r")}},
 	}

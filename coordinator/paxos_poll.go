@@ -186,7 +186,9 @@ func (q *poll) requestAllVotes(ctx context.Context) {
 func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 	fail := &QuorumError{Op: opOf(&q.Change), Required: q.quorum.Needed}
 	q.voters = make([]ring.NodeID, 0, q.quorum.Needed)
-	slow := time.NewTimer(StragglersWait)
+
+	patience := q.c.peers.RoundTime() + StragglersWait
+	slow := time.NewTimer(patience)
 	defer slow.Stop()
 
 	for q.tally.Status() != quorum.Done {
@@ -213,7 +215,7 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 				q.missed = v.reply.Object
 				return fail
 			}
-			slow.Reset(StragglersWait)
+			slow.Reset(patience)
 		case <-slow.C:
 			if q.mayWinLater(fail) { // Retrying is better than waiting for a replica that may hang.
 				return fail

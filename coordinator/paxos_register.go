@@ -186,6 +186,9 @@ func (c *Coordinator) decideAtOwner(
 
 	patience := c.peers.Patience(pl.Owners)
 	order, numUsable := c.peers.InRingOrder(pl.Owners)
+	if req.Change.Reads() { // Most reads propose nothing, and so compete with no other owner.
+		c.preferOwnZone(pl.Owners, order[:numUsable])
+	}
 	moveToEnd(order[:numUsable], func(i int) bool { return c.peers.IsSlow(pl.Owners[i], patience) })
 	order = slices.DeleteFunc(order, func(i int) bool { return i == self })
 

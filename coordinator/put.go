@@ -30,6 +30,7 @@ const (
 	putHinted                    // a fallback stored the hint, which counts as a vote
 	putHintedWithoutVote         // a node that has already voted stored the hint
 	putHintFailed                // no node stored the hint
+	putResent                    // the replica stored the write under another placement, which is not a vote
 	putBucketDropped             // the bucket was dropped
 )
 
@@ -58,8 +59,9 @@ type put struct {
 	reported                     []object.Object
 
 	replicas   []ring.NodeID
-	up         []bool    // per replica, whether it was usable when the put began
-	receipts   []Receipt // per replica
+	up         []bool        // per replica, whether it was usable when the put began
+	receipts   []Receipt     // per replica
+	resent     []ring.NodeID // the replicas that have reported putResent
 	fallbacks  fallbackNodes
 	events     chan putEvent
 	causes     []ReplicaError
@@ -145,6 +147,10 @@ func (p *put) runRound(ctx context.Context, write localStep) (_ PutResult, writt
 	p.send(ctx, written)
 
 	timeout := p.collect(ctx)
+	if p.core.Status() == quorum.Done && p.core.HasHintedVote() {
+		awaitSecondZone(ctx, p.c, p.quorum, p, p.events)
+	}
+
 	if p.droppedErr != nil {
 		return PutResult{}, written, p.droppedErr
 	}
@@ -472,6 +478,8 @@ func (p *put) report(e putEvent) {
 		p.receipts[e.replica].Holder = e.holder
 	case putHintFailed:
 		p.core.NoHint(e.replica)
+	case putResent:
+		p.resent = append(p.resent, p.replicas[e.replica])
 	case putBucketDropped:
 		p.droppedErr = e.cause.Err
 	}

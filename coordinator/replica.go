@@ -49,6 +49,9 @@ func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 	if req.KnownHash != 0 && req.KnownHash == o.Hash(req.Ref.Bucket, req.Ref.Key) {
 		return ReadReply{Unchanged: true}, nil
 	}
+	if req.WantHash && o.Size() > maxUnhashedBytes {
+		return ReadReply{Hash: o.Hash(req.Ref.Bucket, req.Ref.Key)}, nil
+	}
 	return ReadReply{Object: o}, nil
 }
 

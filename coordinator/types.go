@@ -273,9 +273,12 @@ func (o Outcome) String() string {
 type ReadRequest struct {
 	Ref           object.Ref
 	PlacementHash uint64
-	// KnownHash, if not zero, is the hash of the sender's own object. A replica whose object has
-	// the same hash sets Unchanged instead of returning it.
+	// KnownHash, if not zero, is the hash of an object that the sender has. A replica whose object
+	// has the same hash sets Unchanged instead of returning it.
 	KnownHash uint64
+	// WantHash asks for only the hash of the object, because the sender is fetching the object from
+	// a nearer replica. The replica still returns an object that is absent or very small.
+	WantHash bool
 	// Hints asks the node to include its hints for the key, and allows it to respond even if it is
 	// not a replica. A node with no data returns the zero object.
 	Hints bool
@@ -290,6 +293,8 @@ type ReadRequest struct {
 type ReadReply struct {
 	Object    object.Object
 	Unchanged bool
+	// Hash, if not zero, is the [object.Object.Hash] that the replica returns in place of Object.
+	Hash uint64
 	// Unsynced is true if the replica's object may not be on disk yet.
 	Unsynced bool
 	// Records holds the records that the node has of the request's Tags.

@@ -17,12 +17,14 @@ import (
 type writeBack struct {
 	c      *Coordinator
 	req    ReplicateRequest
-	voters []ring.NodeID
+	quorum ring.Quorum
 	// responsive lists the replicas that have just responded, and so count as up in any case.
 	responsive []ring.NodeID
 	// fallbacks lists the nodes that can each store a hint for one of the replicas in needHints. It
 	// is empty for a strict quorum.
 	fallbacks, needHints []ring.NodeID
+	// hinted lists the fallbacks that have stored a hint.
+	hinted []ring.NodeID
 	// ownBytes is as for replicateTo.
 	ownBytes int64
 
@@ -36,7 +38,7 @@ func (c *Coordinator) newWriteBack(op string, q ring.Quorum, req ReplicateReques
 	return &writeBack{
 		c:       c,
 		req:     req,
-		voters:  q.Voters,
+		quorum:  q,
 		tally:   quorum.NewTally(q),
 		results: make(chan ReplicaError, len(q.Voters)),
 		fail:    &QuorumError{Op: op},
@@ -103,6 +105,9 @@ func (w *writeBack) run(ctx context.Context) error {
 		}
 	}
 
+	if len(w.hinted) > 0 {
+		awaitSecondZone(ctx, w.c, w.quorum, w, w.results)
+	}
 	return nil
 }
 
@@ -111,7 +116,7 @@ func (w *writeBack) run(ctx context.Context) error {
 // the deadline.
 func (w *writeBack) send(ctx context.Context) {
 	c := w.c
-	for _, id := range w.voters {
+	for _, id := range w.quorum.Voters {
 		switch {
 		case w.tally.HasVoted(id):
 		case c.peers.IsDown(id) && !slices.Contains(w.responsive, id):
@@ -146,7 +151,7 @@ func (w *writeBack) reportHint(r ReplicaError) {
 	}
 
 	w.tally.Ack(r.Node)
-	w.needHints = w.needHints[1:]
+	w.needHints, w.hinted = w.needHints[1:], append(w.hinted, r.Node)
 }
 
 // canHintsHelp reports whether another hint can contribute to the quorum. It cannot if too few
@@ -160,8 +165,16 @@ func (w *writeBack) canHintsHelp() bool {
 // channel is the result. It arrives within hintTimeout, even if the fallback is this node and its
 // disk has stalled.
 func (w *writeBack) startHint(ctx context.Context) <-chan ReplicaError {
-	c, fallback, req := w.c, w.fallbacks[0], w.req
-	w.fallbacks, req.HintFor = w.fallbacks[1:], w.needHints[0]
+	c, req := w.c, w.req
+	req.HintFor = w.needHints[0]
+
+	first := c.self // The owner in this node's zone usually responds first.
+	if holders, _ := w.copies(); len(holders) > 0 {
+		first = holders[0]
+	}
+
+	fallback, rest := c.takeFallback(w.fallbacks, req.HintFor, first)
+	w.fallbacks = rest
 
 	result := make(chan ReplicaError, 2)
 	if !c.tasks.Start(1) {

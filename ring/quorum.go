@@ -318,6 +318,14 @@ func (v *View) HasSloppyQuorum(pl Placement, isUp func(NodeID) bool) bool {
 	return len(pl.Owners) > 0 && q.Progress(isUp, hints).IsMet()
 }
 
+// NeedsSecondZone reports whether a sloppy write that has met q should wait for a copy in another
+// zone. holders lists the nodes that have stored the write. It should wait if they all share a
+// zone, unless the voters among them meet q without hints, or q asks for a single copy.
+func (v *View) NeedsSecondZone(q Quorum, holders []NodeID) bool {
+	isElsewhere := func(id NodeID) bool { return !v.SharesZone(id, holders[0]) }
+	return q.Needed > 1 && !q.IsMetBy(In(holders)) && !slices.ContainsFunc(holders, isElsewhere)
+}
+
 // CanServeFeed reports whether the members for which isUp returns true can serve a change feed of
 // the partitions in [from, to). They must include a majority of each partition's owners, so that
 // every key can be read, and every strict write reaches one of their journals.

@@ -428,6 +428,12 @@ func (v *View) ZoneOf(id NodeID) string {
 	return ""
 }
 
+// SharesZone reports whether two members are in the same zone. A member without a zone shares none.
+func (v *View) SharesZone(a, b NodeID) bool {
+	zone := v.ZoneOf(a)
+	return zone != "" && zone == v.ZoneOf(b)
+}
+
 // PendingFor returns, in ascending order, the partitions in which id is pending.
 func (v *View) PendingFor(id NodeID) []int {
 	return v.partitions(func(p *Placement) bool { return slices.Contains(p.Pending, id) })

@@ -54,6 +54,7 @@ func (n *Node) assembleObserver() error {
 		LostAddresses: n.advertiser.currentLostAddresses,
 		Settings:      base.Settings,
 		Alive:         cluster{n}.Alive,
+		OnRoundTrip:   n.coord.Node().Health.RecordRoundTrip,
 		Ping: func(ctx context.Context, id ring.NodeID) bool {
 			_, err := n.gossip.Load().Ping(ctx, id)
 			return err == nil

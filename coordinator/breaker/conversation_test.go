@@ -29,7 +29,7 @@ func (k *talk) say(t *testing.T, now time.Time, words []string) string {
 	switch words[0] {
 	case "begin":
 		k.began[words[1]] = now
-		k.peer.Begin(now)
+		k.peer.Begin(now, 0)
 		return ""
 	case "end":
 		o, ok := outcomes[words[2]]

@@ -44,8 +44,8 @@
 //     MaxBackoff, so recovery is detected without client traffic.
 //  6. A call that the caller canceled or timed out never counts as a response. It can raise the
 //     latency estimates, but not lower them.
-//  7. An estimate that has had no sample for [Config.DecayAfter] decays towards zero, so that a
-//     formerly slow peer is eventually tried again.
+//  7. An estimate that has had no sample for [Config.DecayAfter] decays towards the peer's
+//     distance, so that a formerly slow peer is eventually tried again.
 //  8. A [Budget] never allows more hedges than its share of the reads plus its burst.
 //
 // The circuit breaker follows Nygard, "Release It!" (2007). Ranking peers by latency times load is

@@ -55,7 +55,7 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 			now = now.Add(time.Duration(r.ExpFloat64() * pause))
 			took := time.Duration(scale * math.Exp(r.NormFloat64()))
 			took = min(took, 80*time.Second)
-			p.Begin(now)
+			p.Begin(now, 0)
 			p.End(now, Write, took, OK)
 			d.samples = append(d.samples, exactSample{now, took})
 			if i%8 > 0 && i > 20 {
@@ -124,7 +124,7 @@ func TestP95AfterALongTime(t *testing.T) {
 func off(got, want time.Duration) float64 { return math.Abs(float64(got-want)) / float64(want) }
 
 func answer(p *Peer, now time.Time, c Class, took time.Duration) {
-	p.Begin(now)
+	p.Begin(now, 0)
 	p.End(now, c, took, OK)
 }
 
@@ -151,14 +151,14 @@ func TestCostOrdersPeers(t *testing.T) {
 		t.Errorf("an unknown peer costs %v", cost())
 	}
 
-	p.Begin(epoch.Add(-10 * time.Millisecond))
+	p.Begin(epoch.Add(-10*time.Millisecond), 0)
 	p.End(epoch, Read, 10*time.Millisecond, OK)
 	if cost() != 10*time.Millisecond || p.Cost(epoch, Write) != 0 {
 		t.Errorf("read %v, want 10ms; write %v, want 0", cost(), p.Cost(epoch, Write))
 	}
 
-	p.Begin(epoch.Add(-burstTime))
-	p.Begin(epoch.Add(-burstTime))
+	p.Begin(epoch.Add(-burstTime), 0)
+	p.Begin(epoch.Add(-burstTime), 0)
 	if cost() != 30*time.Millisecond {
 		t.Errorf("with two calls in flight: got %v, want 30ms", cost())
 	}
@@ -179,7 +179,7 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 	answer(p, epoch, Read, 10*time.Millisecond)
 	refuse := func(n int) {
 		for range n {
-			p.Begin(epoch)
+			p.Begin(epoch, 0)
 			p.End(epoch, Read, time.Microsecond, Busy)
 		}
 	}
@@ -204,7 +204,7 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 	}
 
 	fresh := New(Config{})
-	fresh.Begin(epoch)
+	fresh.Begin(epoch, 0)
 	fresh.End(epoch, Read, time.Millisecond, Busy)
 	if got := fresh.Cost(epoch, Read); got != 5*time.Millisecond {
 		t.Errorf("the cost of a peer that only rejects calls is %v, want 5ms", got)
@@ -237,7 +237,7 @@ func TestSlowPeerEstimateDecaysAndRecovers(t *testing.T) {
 func TestAbandonedCallIsLowerBound(t *testing.T) {
 	p := New(Config{})
 	giveUp := func(took time.Duration) time.Duration {
-		p.Begin(epoch)
+		p.Begin(epoch, 0)
 		p.End(epoch, Read, took, Expired)
 		return p.Cost(epoch, Read)
 	}
@@ -270,7 +270,7 @@ func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 			hedges++
 			took, o = limit, Expired
 		}
-		p.Begin(now)
+		p.Begin(now, 0)
 		p.End(now, Read, took, o)
 	}
 
@@ -283,7 +283,7 @@ func TestNonMonotonicTimes(t *testing.T) {
 	p := New(Config{})
 	answer(p, epoch, Read, time.Millisecond)
 	answer(p, epoch.Add(-time.Millisecond), Read, time.Millisecond)
-	p.Begin(epoch)
+	p.Begin(epoch, 0)
 	p.End(epoch.Add(-time.Second), Read, -time.Second, OK)
 	if got := p.Cost(epoch, Read); got <= 0 || got > time.Millisecond {
 		t.Errorf("cost %v", got)
@@ -305,7 +305,7 @@ func BenchmarkCall(b *testing.B) {
 
 	for b.Loop() {
 		now = now.Add(time.Microsecond)
-		p.Begin(now)
+		p.Begin(now, 0)
 		p.End(now, Read, time.Millisecond, OK)
 	}
 }
@@ -330,13 +330,13 @@ func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
 	later := now.Add(burstTime)
 
 	for calls := 1; calls <= maxBurst+1; calls++ {
-		p.Begin(now)
+		p.Begin(now, 0)
 		if got := p.Cost(now, Read); (got > alone) != (calls > maxBurst) {
 			t.Errorf("with %d calls at once the cost is %v, and %v without", calls, got, alone)
 		}
 	}
 
-	p.Begin(later)
+	p.Begin(later, 0)
 	if p.Cost(later, Read) < maxBurst*alone {
 		t.Errorf("calls without a reply left the cost at %v", p.Cost(later, Read))
 	}
@@ -344,10 +344,10 @@ func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
 
 func TestCompletedCallsDoNotHideOlderOnes(t *testing.T) {
 	p := New(Config{})
-	p.Begin(epoch.Add(-time.Second))
-	p.Begin(epoch.Add(-burstTime / 10))
+	p.Begin(epoch.Add(-time.Second), 0)
+	p.Begin(epoch.Add(-burstTime/10), 0)
 	p.End(epoch, Read, burstTime/10, OK)
-	p.Begin(epoch)
+	p.Begin(epoch, 0)
 	p.End(epoch, Read, 0, Lost)
 	if got, want := p.Cost(epoch, Read), 2*burstTime/10; got != want {
 		t.Errorf("with an old call in flight the cost is %v, want %v", got, want)

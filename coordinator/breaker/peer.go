@@ -20,11 +20,14 @@ type Peer struct {
 	breaker  breaker
 	inFlight int
 	// burst counts the calls in flight that started within burstTime of burstAt.
-	burst   int
-	burstAt time.Time
-	latency [numClasses]latency
-	// silentSince is the time since which calls have been waiting without any response, or zero.
-	silentSince time.Time
+	burst    int
+	burstAt  time.Time
+	latency  [numClasses]latency
+	distance distance
+	// dueAt is when the next response is due, or zero if no call awaits one. longestTravel is the
+	// longest travel time of a call since the peer last had none in flight.
+	dueAt         time.Time
+	longestTravel time.Duration
 	// busy is the accumulated penalty for Busy responses as of busyAt, the time of the last one.
 	busy   float64
 	busyAt time.Time
@@ -40,13 +43,19 @@ func New(cfg Config) *Peer {
 	return p
 }
 
-// Begin records the start of a call. If the breaker is half open, the call is its trial.
-func (p *Peer) Begin(now time.Time) {
+// Begin records the start of a call. If the breaker is half open, the call is its trial. onward is
+// the usual time for which the peer must wait for other nodes before it can respond.
+func (p *Peer) Begin(now time.Time, onward time.Duration) {
 	if now.Sub(p.burstAt) >= burstTime {
 		p.burst, p.burstAt = 0, now
 	}
-	if p.silentSince.IsZero() {
-		p.silentSince = now
+
+	travel := p.Distance() + onward
+	if due := now.Add(travel); p.dueAt.IsZero() || due.Before(p.dueAt) {
+		p.dueAt = due
+	}
+	if p.inFlight == 0 || travel > p.longestTravel {
+		p.longestTravel = travel
 	}
 
 	p.burst++
@@ -83,25 +92,26 @@ func (p *Peer) End(now time.Time, c Class, elapsed time.Duration, o Outcome) {
 // LongSilence is the [Peer.Silence] from which a peer may be frozen.
 const LongSilence = 50 * time.Millisecond
 
-// Silence returns how long the peer has responded to nothing although calls were sent to it.
+// Silence returns how long the peer has responded to nothing although a response was due. A
+// response is due once the call has had time to travel; see [Peer.Begin] and [Peer.Distance].
 func (p *Peer) Silence(now time.Time) time.Duration {
-	if p.silentSince.IsZero() {
+	if p.dueAt.IsZero() {
 		return 0
 	}
-	return now.Sub(p.silentSince)
+	return max(0, now.Sub(p.dueAt))
 }
 
 func (p *Peer) endSilence(now time.Time) {
-	p.silentSince = time.Time{}
+	p.dueAt = time.Time{}
 	if p.inFlight > 0 {
-		p.silentSince = now
+		p.dueAt = now.Add(p.longestTravel)
 	}
 }
 
-// Latency returns the moving average of the latency of class c, or 0 if there are no samples. It
-// decays towards 0 while no new samples arrive.
+// Latency returns the moving average of the latency of class c. It decays towards [Peer.Distance]
+// while no new samples arrive.
 func (p *Peer) Latency(now time.Time, c Class) time.Duration {
-	return time.Duration(p.latency[c].estimate(now) * float64(time.Second))
+	return max(p.Distance(), time.Duration(p.latency[c].estimate(now)*float64(time.Second)))
 }
 
 // RespondedAt returns the time of the peer's last response, or the zero time.
@@ -129,24 +139,23 @@ func (p *Peer) ProbeDue(now time.Time, alive bool) bool {
 // responded.
 func (p *Peer) RecordProbe(now time.Time, elapsed time.Duration, ok bool) {
 	if ok {
+		p.RecordRoundTrip(now, elapsed)
 		p.endSilence(now)
 	}
 	p.breaker.recordProbe(now, now.Add(-max(elapsed, 0)), ok)
 }
 
-// Cost returns a value for ranking peers, where lower is better. It is the estimated latency of
+// Cost returns a value for ranking peers, where lower is better. It is the [Peer.Latency] of
 // class c times one plus the number of calls in flight. Recent Busy responses count as additional
-// calls. For reads, calls that have only just started are not counted.
-//
-// The cost is 0 if there are no samples for the class, and decays towards 0 while no new samples
-// arrive.
+// calls. For reads, calls that have only just started are not counted. The peer's distance counts
+// only once, because calls travel concurrently.
 func (p *Peer) Cost(now time.Time, c Class) time.Duration {
 	calls := p.inFlight
 	if c == Read && now.Sub(p.burstAt) < burstTime {
 		calls -= min(p.burst, maxBurst, calls)
 	}
 	load := 1 + float64(calls) + p.penalty(now)
-	return time.Duration(p.latency[c].estimate(now) * load * float64(time.Second))
+	return p.Distance() + time.Duration(float64(p.Latency(now, c)-p.Distance())*load)
 }
 
 func (p *Peer) penalty(now time.Time) float64 {

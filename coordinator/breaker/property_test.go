@@ -43,7 +43,7 @@ func (l *life) check(ok bool, what string) {
 
 func (l *life) begin() {
 	l.calls = append(l.calls, call{l.now, Class(l.rand.IntN(int(numClasses))), l.state()})
-	l.peer.Begin(l.now)
+	l.peer.Begin(l.now, 0)
 }
 
 // end completes a call and checks that the breaker's transition is allowed.
@@ -235,7 +235,7 @@ func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 			late++
 		}
 
-		p.Begin(now)
+		p.Begin(now, 0)
 		p.End(now, Read, 0, Lost)
 	}
 
@@ -247,12 +247,12 @@ func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 // A caller that overstates a call's duration must not leave a half-open peer unusable.
 func TestWrongDurationDoesNotBlockHalfOpenPeer(t *testing.T) {
 	p := New(Config{})
-	p.Begin(epoch)
+	p.Begin(epoch, 0)
 	p.End(epoch, Read, 0, Lost)
 	at := epoch.Add(time.Second)
 	p.ProbeDue(at, true)
 	p.RecordProbe(at, 0, true)
-	p.Begin(at)
+	p.Begin(at, 0)
 	p.End(at.Add(time.Millisecond), Read, time.Hour, Expired)
 	if s := p.Snapshot(at).Breaker; s != HalfOpen || !p.Usable(at, true) {
 		t.Errorf("%s, usable %v", s, p.Usable(at, true))

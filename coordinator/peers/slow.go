@@ -27,7 +27,7 @@ const (
 )
 
 // Responsiveness returns how long a peer has left all requests unanswered, and its recent write
-// latency. Both are 0 for this node.
+// latency. Both exclude the usual time in the network, and are 0 for this node.
 func (t *Tracker) Responsiveness(id ring.NodeID) (silence, latency time.Duration) {
 	if id == t.self {
 		return 0, 0
@@ -36,20 +36,52 @@ func (t *Tracker) Responsiveness(id ring.NodeID) (silence, latency time.Duration
 	p, now := t.peer(id), time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.health.Silence(now), p.health.Latency(now, breaker.Write)
+
+	travel := (1 + onwardRounds) * t.RoundTime() // The writes may have been forwarded.
+	return p.health.Silence(now), max(0, p.health.Latency(now, breaker.Write)-travel)
 }
 
-// IsSilent reports whether a peer has responded to no request for MinPatience.
+// IsSilent reports whether a peer has responded to no request for MinPatience, although a response
+// was due.
 func (t *Tracker) IsSilent(id ring.NodeID) bool {
 	silence, _ := t.Responsiveness(id)
 	return silence >= MinPatience
 }
 
-// CanBypassSilent reports whether one of the nodes is silent while another serves reads quickly,
-// which rules out a general overload.
-func (t *Tracker) CanBypassSilent(nodes []ring.NodeID) bool {
-	isQuick := func(id ring.NodeID) bool { return id != t.self && t.cost(id, breaker.Read) < MinPatience }
-	return slices.ContainsFunc(nodes, t.IsSilent) && slices.ContainsFunc(nodes, isQuick)
+// UntilSilent returns how long to wait before calling [Tracker.IsSilent] again. The result is
+// positive, and at most MinPatience.
+func (t *Tracker) UntilSilent(id ring.NodeID) time.Duration {
+	silence, _ := t.Responsiveness(id)
+	return MinPatience - silence%MinPatience
+}
+
+// CanBypassSilent reports whether the awaited node is silent while one of the alternatives serves
+// reads quickly for its distance, which rules out a general overload.
+func (t *Tracker) CanBypassSilent(awaited ring.NodeID, alternatives []ring.NodeID) bool {
+	isQuick := func(id ring.NodeID) bool {
+		ch := t.evaluate(id, breaker.Read)
+		return id != t.self && ch.tier == tierNear && ch.cost < MinPatience+SlowFactor*t.Distance(id)
+	}
+	return t.IsSilent(awaited) && slices.ContainsFunc(alternatives, isQuick)
+}
+
+// minHedgeDelay keeps scheduling jitter from triggering hedged requests.
+const minHedgeDelay = time.Millisecond
+
+// HedgeDelay returns how long to wait for a single read from a peer before another replica is
+// queried. The delay follows the peer's 95th percentile, and ends once the peer would be silent.
+func (t *Tracker) HedgeDelay(id ring.NodeID) time.Duration {
+	p := t.peer(id)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p95, distance := p.health.P95(time.Now(), breaker.Read), p.health.Distance()
+	if p95 == 0 {
+		return distance + MinPatience
+	}
+
+	// A hedge to another zone takes a whole round, so it cannot overtake a slightly late response.
+	return min(max(p95, distance, minHedgeDelay)+t.RoundTime()/2, distance+MinPatience)
 }
 
 // Patience returns the delay beyond which one of the owners counts as slow. It follows the fastest
@@ -96,10 +128,11 @@ func (t *Tracker) AfterSilence(
 	return time.AfterFunc(patience, check).Stop
 }
 
-// RespondsToPing reports whether a node is usable and responds within patience. A request checks
-// this before it moves away from a slow owner, which may itself be waiting for the next owner.
+// RespondsToPing reports whether a node is usable and responds within patience, in addition to its
+// distance. A request checks this before it moves away from a slow owner, which may itself be
+// waiting for the next owner.
 func (t *Tracker) RespondsToPing(ctx context.Context, id ring.NodeID, patience time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, t.Distance(id)+patience)
 	defer cancel()
 
 	return id == t.self || t.IsUsable(id) && rpc.Ping(ctx, t.opts.Peers, id) == nil

@@ -65,10 +65,11 @@ type Tracker struct {
 	self    ring.NodeID
 	metrics metrics
 
-	peers    sync.Map      // ring.NodeID → *peer
-	suspects sync.Map      // IDs of the peers that are checked on every tick; see pingSuspects
-	rotation atomic.Uint32 // rotates among equally good peers
-	disk     diskMonitor
+	peers     sync.Map      // ring.NodeID → *peer
+	suspects  sync.Map      // IDs of the peers that are checked on every tick; see pingSuspects
+	rotation  atomic.Uint32 // rotates among equally good peers
+	disk      diskMonitor
+	roundTime atomic.Int64 // a time.Duration; see RoundTime
 
 	hedgeMu sync.Mutex
 	hedges  *breaker.Budget
@@ -96,6 +97,10 @@ func (t *Tracker) Tick(ctx context.Context) {
 
 	t.disk.observe(t.opts.Replica.PendingWrites())
 	t.pingSuspects(ctx, t.others, t.ticks)
+
+	if t.ticks%(1+len(t.others)/checksPerTick) == 0 { // once for each rotation of pingSuspects
+		t.updateRoundTime()
+	}
 	t.ticks++
 }
 
@@ -205,10 +210,15 @@ type Call struct {
 
 // Begin records that a message is being sent to a peer. The caller must call [Call.End].
 func (t *Tracker) Begin(to ring.NodeID, op Op) Call {
+	var onward time.Duration
+	if op == OpForward || op == OpForwardBatch {
+		onward = onwardRounds * t.RoundTime()
+	}
+
 	call := Call{t, to, t.peer(to), op, time.Now()}
 	call.peer.mu.Lock()
 	defer call.peer.mu.Unlock()
-	call.peer.health.Begin(call.began)
+	call.peer.health.Begin(call.began, onward)
 	return call
 }
 
@@ -220,10 +230,15 @@ func (call *Call) End(err error, ctxEnded bool) {
 
 	p := call.peer
 	elapsed := time.Since(call.began)
+	now := call.began.Add(elapsed)
 
 	p.mu.Lock()
+	if err == nil && (call.op == OpRead || call.op == OpReplicate) {
+		p.health.RecordRoundTrip(now, elapsed)
+	}
+
 	before := p.health.Breaker()
-	p.health.End(call.began.Add(elapsed), classOf[call.op], elapsed, outcomeOf(err, ctxEnded))
+	p.health.End(now, classOf[call.op], elapsed, outcomeOf(err, ctxEnded))
 	after := p.health.Breaker()
 	p.mu.Unlock()
 
@@ -281,96 +296,6 @@ func (t *Tracker) IsDown(id ring.NodeID) bool { return !t.IsUsable(id) && !t.IsH
 
 // MayBeUp is the opposite of [Tracker.IsDown].
 func (t *Tracker) MayBeUp(id ring.NodeID) bool { return !t.IsDown(id) }
-
-// cost returns the expected cost of a request of the given class to a node. Lower is better. This
-// node is cheapest, unless its disk hangs.
-func (t *Tracker) cost(id ring.NodeID, class breaker.Class) time.Duration {
-	if id == t.self {
-		if t.DiskHasHung(DiskPatience) {
-			return DiskPatience
-		}
-		return -1
-	}
-
-	p, now := t.peer(id), time.Now()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	cost := p.health.Cost(now, class)
-	if silence := p.health.Silence(now); silence >= MinPatience {
-		cost += silence
-	}
-	return cost
-}
-
-// ReadP95 returns a peer's 95th percentile read latency, or 0 if it is unknown.
-func (t *Tracker) ReadP95(id ring.NodeID) time.Duration {
-	p := t.peer(id)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.health.P95(time.Now(), breaker.Read)
-}
-
-// RankNodes returns the indexes of nodes in the order in which to try them: this node, the usable
-// peers by cost, and then the unusable peers. Peers of equal cost rotate between calls. numUsable
-// is the number of usable nodes.
-func (t *Tracker) RankNodes(nodes []ring.NodeID, class breaker.Class) (order []int, numUsable int) {
-	type choice struct {
-		node     int
-		isUsable bool
-		cost     time.Duration
-	}
-
-	choices := make([]choice, 0, 8) // on the stack
-	offset := int(t.rotation.Add(1))
-	for k := range nodes {
-		i := (offset + k) % len(nodes)
-		ch := choice{node: i, isUsable: t.IsUsable(nodes[i])}
-		if ch.isUsable {
-			ch.cost = t.cost(nodes[i], class)
-			numUsable++
-		}
-		choices = append(choices, ch)
-	}
-
-	slices.SortStableFunc(choices, func(a, b choice) int {
-		switch {
-		case a.isUsable != b.isUsable && a.isUsable:
-			return -1
-		case a.isUsable != b.isUsable:
-			return 1
-		case a.cost < b.cost:
-			return -1
-		case a.cost > b.cost:
-			return 1
-		default:
-			return 0
-		}
-	})
-
-	order = make([]int, len(nodes))
-	for k, ch := range choices {
-		order[k] = ch.node
-	}
-
-	return order, numUsable
-}
-
-// InRingOrder returns the indexes of nodes with the usable ones first. Unlike RankNodes it ignores
-// latency, so all coordinators choose the same order.
-func (t *Tracker) InRingOrder(nodes []ring.NodeID) (order []int, numUsable int) {
-	order = make([]int, 0, len(nodes))
-	var down []int
-	for i, id := range nodes {
-		if t.IsUsable(id) {
-			order = append(order, i)
-		} else {
-			down = append(down, i)
-		}
-	}
-
-	return append(order, down...), len(order)
-}
 
 // checksPerTick is the number of members whose health is checked in rotation on each tick. Members
 // that are suspected to be down are checked in addition.

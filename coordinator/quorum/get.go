@@ -29,7 +29,7 @@ type Get struct {
 	merged             object.Object
 	next               int // position in Order of the next node to query
 	received, owners   int // votes from all nodes, and from owners
-	outstanding, extra int
+	outstanding, extra int // requests without a response, and the overdue ones among them
 }
 
 // NewGet returns the state machine for a new get. Call [Get.Next] for the first nodes to query.
@@ -72,7 +72,7 @@ func (g *Get) wantedRequests() int {
 		return missing + g.extra
 	}
 	if !g.coversSession() {
-		return 1
+		return 1 + g.extra
 	}
 	return 0
 }
@@ -81,7 +81,7 @@ func (g *Get) wantedRequests() int {
 // response from a fallback is not a vote, because a fallback receives only some writes.
 func (g *Get) Reply(i int, o object.Object) {
 	switch {
-	case g.state[i] != inFlight:
+	case !g.isAwaited(i):
 		return
 	case !g.isOwner(i) && o.Absent():
 		g.finishRequest(i, failed)
@@ -105,14 +105,15 @@ func (g *Get) Reply(i int, o object.Object) {
 
 // Fail records that the request to node i failed.
 func (g *Get) Fail(i int) {
-	if g.state[i] == inFlight {
+	if g.isAwaited(i) {
 		g.finishRequest(i, failed)
 	}
 }
 
-// Hedge allows one additional outstanding request, because the current ones are slow.
-func (g *Get) Hedge() {
-	if g.outstanding > 0 {
+// Hedge records that the request to node i is slow, so that [Get.Next] no longer relies on it.
+func (g *Get) Hedge(i int) {
+	if g.state[i] == inFlight {
+		g.state[i] = overdue
 		g.extra++
 	}
 }
@@ -121,10 +122,14 @@ func (g *Get) Hedge() {
 func (g *Get) CanHedge() bool { return g.outstanding > 0 && g.next < len(g.cfg.Order) }
 
 func (g *Get) finishRequest(i int, a replicaState) {
+	if g.state[i] == overdue {
+		g.extra--
+	}
 	g.state[i] = a
 	g.outstanding--
-	g.extra = max(0, g.extra-1)
 }
+
+func (g *Get) isAwaited(i int) bool { return g.state[i] == inFlight || g.state[i] == overdue }
 
 func (g *Get) coversSession() bool { return g.merged.Vector.Satisfies(g.cfg.Session) }
 

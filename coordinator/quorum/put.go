@@ -81,6 +81,15 @@ func (p *Put) Hinted(i int) bool {
 	return p.state[i] != acked && (p.hints[i] == hintCounted || p.hints[i] == hintWithoutVote)
 }
 
+// IsAwaited reports whether a further report may show that replica i, or a hint for it, has stored
+// the write.
+func (p *Put) IsAwaited(i int) bool {
+	return p.state[i] == inFlight || p.state[i] == failed && (p.hints[i] == hintPending || p.hints[i] == hintSkipped)
+}
+
+// HasHintedVote reports whether a hint has counted towards the quorum.
+func (p *Put) HasHintedVote() bool { return p.cfg.Sloppy && slices.Contains(p.hints, hintCounted) }
+
 // Ack records that replica i has stored the write durably.
 func (p *Put) Ack(i int) { p.finishRequest(i, acked) }
 

@@ -331,10 +331,10 @@ func TestGetHedgesSlowOwner(t *testing.T) {
 	g := newGet(getCase{Owners: 3, Order: []int{0, 1, 2}, R: 2})
 	wantAsked(t, g, 0, 1)
 	g.Reply(0, obj(7, 1))
-	g.Hedge()
+	g.Hedge(1)
 	wantAsked(t, g, 2)
 
-	g.Hedge()
+	g.Hedge(2)
 	wantAsked(t, g) // No replica is left to query.
 	g.Reply(2, obj(8, 1))
 	wantVerdict(t, g, Done)
@@ -453,7 +453,7 @@ func TestGetAlwaysEnds(t *testing.T) {
 				t.Fatalf("round %d: %+v: no request is outstanding, but the get is still waiting", round, cfg)
 			}
 			if rng.IntN(8) == 0 {
-				g.Hedge()
+				g.Hedge(open[rng.IntN(len(open))])
 				continue
 			}
 

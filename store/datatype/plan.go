@@ -36,7 +36,8 @@ type Plan struct {
 	// SkipIfAbsent skips the write if the preceding read finds no value.
 	SkipIfAbsent bool
 	// FirstOwner routes the write to the first live owner, so that one lock serializes all writes
-	// to the key. The write replaces every version that this owner has read.
+	// to the key. The write replaces every version that this owner has read. Logged writes need
+	// that lock only to share their work, so each zone prefers its own first owner.
 	FirstOwner bool
 	// ObservedRemove means that the write has observed-remove semantics: it removes exactly the
 	// data that its client has seen. The preceding read must therefore include everything that the

@@ -50,6 +50,8 @@ type Options struct {
 	Alive func(ring.NodeID) bool
 	// Ping reports whether a member responds to a failure detector ping.
 	Ping func(context.Context, ring.NodeID) bool
+	// OnRoundTrip receives the latency of each successful request for a report. It must not block.
+	OnRoundTrip func(ring.NodeID, time.Duration)
 	// Now is the wall clock.
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -242,6 +244,7 @@ func (o *Observer) requestReport(ctx context.Context, m state.Member) (diagnosis
 	if err != nil {
 		return p, nil
 	}
+	o.opts.OnRoundTrip(m.ID, p.RTT)
 
 	// The peer read its clock at an unknown point during the round trip. Assume the point that
 	// minimizes the difference between the clocks.
