@@ -72,7 +72,9 @@ type batch struct {
 // than the others. order holds indexes of owners, of which the caller will read the first n.
 func (b *batch) preferReadPeers(owners []ring.NodeID, order []int, n int) {
 	isRemote := func(i int) bool { return !b.c.peers.IsInZone(owners[i]) }
-	isNearest := func(i int) bool { return owners[i] == b.c.self || !isRemote(i) && slices.ContainsFunc(order, isRemote) }
+	isNearest := func(i int) bool {
+		return owners[i] == b.c.self || !isRemote(i) && slices.ContainsFunc(order, isRemote)
+	}
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
