@@ -557,7 +557,7 @@ func TestRestoreInFlightDoesNotReachALinkedBucket(t *testing.T) {
 		func(t *testing.T, a, b *site) {
 			a.putKey(1, "k", "", "v")
 			a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
-			b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+			b.net.add(linkFaults{latency: distantDelay}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
 
 			b.api = must(client.New(client.Options{
 				Endpoints:   []string{b.URL(1)},

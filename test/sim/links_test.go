@@ -429,7 +429,7 @@ func TestLinkAdvancesAtASlowSite(t *testing.T) {
 				want[key] = value
 			}
 
-			b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+			b.net.add(linkFaults{latency: distantDelay}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
 			setReachable(true, a)
 			written := time.Now()
 			b.poll(5*time.Second, "the link to catch up", func() error {

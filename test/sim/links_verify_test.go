@@ -162,7 +162,7 @@ func TestLinkIsVerifiedAtASlowSite(t *testing.T) {
 			}
 
 			a.putKey(1, "large", "", strings.Repeat("v", 600<<10))
-			b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+			b.net.add(linkFaults{latency: distantDelay}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
 			if v, err := b.api.VerifyLink(t.Context(), "b", ""); err != nil || len(v.Differences) != 401 {
 				t.Fatalf("got %+v and the error %v, want 401 differences", v, err)
 			}

@@ -58,7 +58,11 @@ type network struct {
 type link struct{ from, to string }
 
 // linkFaults counts the active faults of a link, by kind.
-type linkFaults struct{ cut, lossy, slow, distant, stalling int }
+type linkFaults struct {
+	cut, lossy, slow, stalling int
+	// latency is the fixed delay of a link between two zones or sites.
+	latency time.Duration
+}
 
 func newNetwork(seed uint64) *network {
 	return &network{
@@ -98,8 +102,8 @@ func (n *network) add(more linkFaults, links ...link) {
 				t.cut + more.cut,
 				t.lossy + more.lossy,
 				t.slow + more.slow,
-				t.distant + more.distant,
 				t.stalling + more.stalling,
+				t.latency + more.latency,
 			}
 		}
 	})
@@ -128,9 +132,6 @@ func (n *network) delay(t linkFaults) time.Duration {
 	if t.slow > 0 {
 		d = scenario.RandomDuration(n.rng, d, slowDelay)
 	}
-	if t.distant > 0 {
-		d += distantDelay
-	}
 	if t.stalling > 0 && n.rng.IntN(stallOneIn) == 0 {
 		d += scenario.RandomDuration(n.rng, stallDelay/2, stallDelay)
 	}
@@ -138,7 +139,7 @@ func (n *network) delay(t linkFaults) time.Duration {
 	for wait := retransmit; n.isLossTriggered(t, lossOneIn); wait *= 2 {
 		d += wait
 	}
-	return d
+	return d + t.latency
 }
 
 // isLossTriggered returns true with probability 1/oneIn on a lossy link, and false on other links.

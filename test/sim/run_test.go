@@ -132,6 +132,7 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 	o := Options{
 		Nodes:    s.Nodes,
 		Networks: s.Networks,
+		Zones:    s.Zones(),
 		Seed:     s.Seed,
 		SettleAt: s.SettleAt,
 		Beside:   beside,
@@ -149,9 +150,6 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 		o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
 
-	if s.Drill != "" {
-		o.Zones = scenario.DrillZones
-	}
 	if s.Scripts > 0 {
 		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
 	}
@@ -163,6 +161,22 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 	r.declareBuckets(s)
 	if s.Count(fault.Rot, fault.BadReads) > 0 {
 		r.putCorruptibleKeys(s.Nodes)
+	}
+
+	// The delays begin only now, so that the setup ends before time 0.
+	if len(s.RoundTrips) > 0 {
+		r.separateZones(s)
+	}
+}
+
+// separateZones delays the links between the scenario's zones, also for nodes that join later.
+func (r *run) separateZones(s scenario.Scenario) {
+	r.Count("runs with distant zones", 1)
+
+	for i := 1; i <= scenario.MaxNodes; i++ {
+		for k := 1; k <= scenario.MaxNodes; k++ {
+			r.net.add(linkFaults{latency: s.RoundTrip(i, k) / 2}, link{r.ip(i), r.ip(k)})
+		}
 	}
 }
 

@@ -82,7 +82,7 @@ func crossLinks(from, to *run) (links []link) {
 
 // setUpSites puts the sites 80 ms apart, and declares their buckets.
 func (r *run) setUpSites(s scenario.Scenario) {
-	r.net.add(linkFaults{distant: 1}, append(crossLinks(r, r.second), crossLinks(r.second, r)...)...)
+	r.net.add(linkFaults{latency: distantDelay}, append(crossLinks(r, r.second), crossLinks(r.second, r)...)...)
 	for _, site := range r.sites() {
 		for _, bucket := range linkedBuckets(s) {
 			properties := map[string]string{

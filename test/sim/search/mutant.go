@@ -74,11 +74,14 @@ func (o overlay) injectMutants(root string) error {
 // both would hide other bugs. Batches and pipelines likewise remain only for mutants of the bulk
 // path, scripts for mutants of scripts, shoppers for mutants of updates, and operations for mutants
 // of the operator's commands. Delimiters remain only for their own mutants, because they leave
-// fewer partitions in use.
+// fewer partitions in use. So do zones, because the oracles excuse more in slow writes.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	s.Drill = "" // The mutants that need a drill have saved scenarios.
 	if !strings.HasPrefix(m.name, "delimiter-") {
 		s = s.WithoutDelimiter()
+	}
+	if !strings.HasPrefix(m.name, "zone-") {
+		s.RoundTrips = nil
 	}
 
 	if s.Link != nil {

@@ -5,6 +5,7 @@
 //	seed 7                             # determines everything not specified below
 //	nodes 4
 //	networks 2                         # the addresses of each node, which then joins by name
+//	zones 2ms 30ms 80ms                # the round trips between three zones, or one for two zones
 //	for 15s                            # how long the clients run
 //	keys 2s                            # how often they move to a new key
 //	ttl 3s                             # the TTL of every second map and counter

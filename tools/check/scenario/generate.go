@@ -24,6 +24,7 @@ func Generate(seed uint64) Scenario {
 	s := generateSite(seed)
 	s.generateDelimiter()
 	s.generateDrill()
+	s.generateZones()
 	return s
 }
 
@@ -134,6 +135,7 @@ func GenerateRegisters(seed uint64) Scenario {
 	s.generateLongSkew(rng)
 	s.generateReaders(rng)
 	s.generateDelimiter()
+	s.generateZones()
 	return s
 }
 
@@ -286,6 +288,7 @@ func (s Scenario) simplifications() (list []Scenario) {
 		c.Settings = slices.Clone(s.Settings)
 		c.Clients = slices.Clone(s.Clients)
 		c.Faults = slices.Clone(s.Faults)
+		c.RoundTrips = slices.Clone(s.RoundTrips)
 		change(&c)
 		c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), func(r Reader) bool {
 			return !slices.Contains(c.followableBuckets(), r.Bucket)
@@ -336,6 +339,16 @@ func (s Scenario) simplifications() (list []Scenario) {
 
 	for i := range s.Declarations {
 		with(func(c *Scenario) { c.Declarations = slices.Concat(c.Declarations[:i], c.Declarations[i+1:]) })
+	}
+
+	if len(s.RoundTrips) > 0 {
+		with(func(c *Scenario) { c.RoundTrips = nil })
+	}
+
+	for i, roundTrip := range s.RoundTrips {
+		if roundTrip > 0 {
+			with(func(c *Scenario) { c.RoundTrips[i] = 0 })
+		}
 	}
 
 	if s.Delimiter != "" {

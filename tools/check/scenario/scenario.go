@@ -50,7 +50,10 @@ type Scenario struct {
 	// is 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores
 	// it.
 	Networks int
-	Faults   []Fault
+	// RoundTrips is empty, or holds the round trip between the zones 0 and 1, optionally followed by
+	// those between 0 and 2 and between 1 and 2. The simulator in test/sim/cores ignores it.
+	RoundTrips []time.Duration
+	Faults     []Fault
 	// Operations are the backups, restores and deletes by prefix.
 	Operations []Operation
 	// Delimiter, if not empty, is the partition delimiter of the clients' buckets at all sites. The
@@ -256,7 +259,7 @@ func (s Scenario) Validate() error {
 		}
 	}
 
-	if err := cmp.Or(s.validateDelimiter(), s.validateDrill()); err != nil {
+	if err := cmp.Or(s.validateDelimiter(), s.validateDrill(), s.validateZones()); err != nil {
 		return err
 	}
 	if s.Link != nil {
@@ -326,8 +329,11 @@ func (s Scenario) String() string {
 	return b.String()
 }
 
-// writeEvents formats the settings, clients and faults of one site.
+// writeEvents formats the zones, settings, clients and faults of one site.
 func (s Scenario) writeEvents(b *strings.Builder) {
+	if len(s.RoundTrips) > 0 {
+		fmt.Fprintln(b, "zones", strings.Trim(fmt.Sprint(s.RoundTrips), "[]"))
+	}
 	if s.Count(fault.Ahead, fault.Behind) > 0 {
 		fmt.Fprintln(b, "skew", s.Skew)
 	}
@@ -419,6 +425,11 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Nodes = number(w[1])
 	case w[0] == "networks" && n == 2:
 		s.Networks = number(w[1])
+	case w[0] == "zones" && n >= 2:
+		s.RoundTrips = nil
+		for _, word := range w[1:] {
+			s.RoundTrips = append(s.RoundTrips, duration(word))
+		}
 	case w[0] == "registers" && n == 2:
 		s.Registers = number(w[1])
 	case w[0] == "for" && n == 2:
@@ -472,7 +483,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		return errors.New(
 			`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", ` +
 				`"scripts N", "shoppers N", "ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", "drill KIND", ` +
-				`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
+				`"zones TIME…", "client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 				`"delimiter TEXT", "lister BUCKET every TIME", "declare at TIME NODE write LEVEL at TIME NODE", ` +
 				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
 				`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)

@@ -23,7 +23,7 @@ func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 
 	words := strings.Fields(all.String())
 	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(
-		kinds, workloads, habits, delimiters, []string{"lister", "declare"},
+		kinds, workloads, habits, delimiters, []string{"lister", "declare", "zones"},
 	))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
@@ -60,6 +60,7 @@ func TestDelimiterChangesNothingElse(t *testing.T) {
 	for seed := uint64(1); seed <= 100; seed++ {
 		got, want := Generate(seed).WithoutDelimiter(), generateSite(seed)
 		want.generateDrill()
+		want.generateZones()
 
 		if got.String() != want.String() {
 			t.Fatalf("got\n%vwant\n%v", got, want)
@@ -84,6 +85,9 @@ func TestParseErrors(t *testing.T) {
 		"lister a every 1s":                               "one that clients use",
 		"declare at 1s n1 write one at 1s n4":             "range n1 to n3",
 		"declare at 1s n1 write one at 1s n2":             `"delimiter /"`,
+		"zones 1ms 2ms":                                   "one round trip for two zones",
+		"zones 1s":                                        "from 0s to 100ms",
+		"zones 1ms\ndrill join":                           "three round trips",
 		"set replicas=2":                                  "cannot be set",
 		"client own one a/b every 1s":                     "letters and digits",
 		"at 1s for 1s crash n4":                           "range n1 to n3",
@@ -131,6 +135,23 @@ func TestShrinkRemovesIrrelevantParts(t *testing.T) {
 	s := Shrink(generated, fails)
 	_, ok := fails(s)
 	if !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= generated.For {
+		t.Errorf("shrunk to\n%v", s)
+	}
+}
+
+func TestShrinkKeepsOnlyTheDistanceThatMatters(t *testing.T) {
+	s, err := Parse("nodes 6\nfor 1s\nkeys 1s\nzones 2ms 30ms 80ms")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	got := fmt.Sprint(s.RoundTrip(1, 4), s.RoundTrip(3, 1), s.RoundTrip(2, 6), s.RoundTrip(4, 5))
+	if want := "0s 2ms 30ms 80ms"; got != want {
+		t.Errorf("the round trips are %s, want %s", got, want)
+	}
+
+	s = Shrink(s, func(s Scenario) (Scenario, bool) { return s, s.RoundTrip(2, 3) > 0 })
+	if !strings.Contains(s.String(), "zones 0s 30ms 0s\n") {
 		t.Errorf("shrunk to\n%v", s)
 	}
 }
