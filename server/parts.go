@@ -134,6 +134,7 @@ func (n *Node) rpcOptions() rpc.Options {
 	return rpc.Options{
 		Node:                   n.id,
 		Resolve:                n.rpcAddress,
+		ZoneOf:                 n.zoneOf,
 		Dial:                   n.machine.Dial,
 		Logger:                 n.log,
 		Metrics:                n.registry,
@@ -152,6 +153,12 @@ func (n *Node) rpcOptions() rpc.Options {
 func (n *Node) rpcAddress(id ring.NodeID) (string, bool) {
 	m, ok := n.knownMap().Member(id)
 	return m.RPC, ok
+}
+
+// zoneOf returns a member's zone, or "" if the member has none or is unknown.
+func (n *Node) zoneOf(id ring.NodeID) string {
+	m, _ := n.knownMap().Member(id)
+	return m.Zone
 }
 
 // peerName returns the name that identifies a member in metrics and logs.

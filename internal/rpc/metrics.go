@@ -89,6 +89,32 @@ func newByteCounters(reg prometheus.Registerer) *byteCounters {
 	return c
 }
 
+// newZoneBytes creates the counters of bytes between zones and registers them with reg, which may
+// be nil.
+func newZoneBytes(reg prometheus.Registerer) *prometheus.CounterVec {
+	return promauto.With(reg).NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_rpc_cross_zone_bytes_total",
+		Help: "Bytes sent to members in other zones, without gossip and the overhead of TLS and TCP/IP.",
+	}, []string{"from_zone", "to_zone"})
+}
+
+// countZoneBytes counts a batch of frames if it has left this node's zone. It looks up both zones
+// for every batch, because a connection can be older than the peer's record in the cluster map.
+func (t *Transport) countZoneBytes(peer [16]byte, bytes int) {
+	if t.opts.ZoneOf == nil {
+		return
+	}
+
+	from := t.opts.ZoneOf(t.opts.Node)
+	if from == "" {
+		return
+	}
+
+	if to := t.opts.ZoneOf(peer); to != "" && to != from {
+		t.zoneBytes.WithLabelValues(from, to).Add(float64(bytes))
+	}
+}
+
 // serveCounted calls serve and records the sizes of the request and the reply.
 func (t *Transport) serveCounted(ctx context.Context, number uint8, payload []byte, reply *wire.Buffer) error {
 	m := declaredOrZero(number)

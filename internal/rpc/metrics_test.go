@@ -2,7 +2,11 @@ package rpc
 
 import (
 	"context"
+	"maps"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -71,6 +75,45 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("%s: %v bytes in, %v out", method, in, out)
 		}
 	}
+}
+
+// Requests and replies count towards the zones that the nodes have when they are sent, although the
+// connection stays open (docs/reference/metrics.md).
+func TestBytesBetweenZones(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var zoneOfB atomic.Value
+		zoneOf := func(id ring.NodeID) string {
+			if id == nodeA {
+				return "a"
+			}
+			return zoneOfB.Load().(string)
+		}
+
+		atA, atB := prometheus.NewRegistry(), prometheus.NewRegistry()
+		caller, _, _ := pipePair(t, &fakeNode{}, func(a, b *Options) {
+			a.Metrics, a.ZoneOf = atA, zoneOf
+			b.Metrics, b.ZoneOf = atB, zoneOf
+		})
+
+		const sent, crossed = "starling_rpc_bytes_total direction=out", "starling_rpc_cross_zone_bytes_total"
+		want := map[string]float64{}
+		for _, zone := range []string{"", "b", "a", "c"} {
+			zoneOfB.Store(zone)
+			sentByA, sentByB := gather(t, atA)[sent], gather(t, atB)[sent]
+			wantErr(t, Ping(short(t), caller, nodeB), nil)
+			synctest.Wait()
+
+			if zone != "" && zone != "a" {
+				want[crossed+" from_zone=a to_zone="+zone] = gather(t, atA)[sent] - sentByA
+				want[crossed+" from_zone="+zone+" to_zone=a"] = gather(t, atB)[sent] - sentByB
+			}
+		}
+
+		got := gather(t, atA)
+		maps.Copy(got, gather(t, atB))
+		maps.DeleteFunc(got, func(name string, _ float64) bool { return !strings.HasPrefix(name, crossed) })
+		same(t, got, want)
+	})
 }
 
 func gather(t *testing.T, reg *prometheus.Registry) map[string]float64 {

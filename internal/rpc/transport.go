@@ -25,6 +25,9 @@ type Options struct {
 	Cluster [16]byte
 	// Resolve returns a member's RPC address.
 	Resolve func(ring.NodeID) (addr string, ok bool)
+	// ZoneOf returns a node's current zone, or "" if it has none or is not a known member. It must
+	// not block. If it is nil, the bytes between zones are not counted.
+	ZoneOf func(ring.NodeID) string
 	// Ready reports whether this node may send ordinary requests to members. Until then it may only
 	// ping them and exchange cluster maps and secrets. If Ready is nil, the node is always ready.
 	Ready   func() bool
@@ -80,6 +83,7 @@ type Transport struct {
 	clientRequests *requestCounters
 	serverRequests *requestCounters
 	bytes          *byteCounters
+	zoneBytes      *prometheus.CounterVec
 }
 
 // New creates a transport. It can call peers until Close is called. It does not accept requests
@@ -95,6 +99,7 @@ func New(o Options) (*Transport, error) {
 
 	t.clientRequests, t.serverRequests = newRequestCounters(o.Metrics)
 	t.bytes = newByteCounters(o.Metrics)
+	t.zoneBytes = newZoneBytes(o.Metrics)
 
 	var err error
 	w := t.wireOptions(wire.NewMetrics(o.Metrics))
@@ -131,6 +136,7 @@ func (t *Transport) wireOptions(metrics *wire.Metrics) wire.Options {
 		Cluster:                func() [16]byte { return *t.cluster.Load() },
 		AllowUnjoined:          allowUnjoined,
 		OnMisdirected:          onMisdirected,
+		OnSent:                 t.countZoneBytes,
 		Metrics:                metrics,
 		Logger:                 o.Logger,
 		Dial:                   o.Dial,

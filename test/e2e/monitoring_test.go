@@ -65,6 +65,24 @@ func TestPrometheusObservesFault(t *testing.T) {
 	native.wantData(begun)
 }
 
+// Both dashboards show the traffic between two zones in each direction.
+func TestPanelsShowTrafficBetweenZones(t *testing.T) {
+	t.Parallel()
+	needsPrometheus(t)
+
+	c := startCluster(t, 1, "STARLING_ZONE=a")
+	c.runWith([]string{"STARLING_ZONE=b"}, "add")
+	p := c.watch(monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}, 2)
+
+	for _, dashboard := range []string{"Overview", "Node"} {
+		query := p.panel(dashboard, "Traffic between zones")
+		waittest.Eventually(t, "both directions in the dashboard "+dashboard, func() bool {
+			directions, _ := p.sum("count(" + query + " > 0)")
+			return directions == 2
+		})
+	}
+}
+
 // wantData checks that every panel query and recording rule has data for the period of the test.
 func (p *prometheus) wantData(begun time.Time) {
 	p.t.Helper()

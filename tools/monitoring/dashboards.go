@@ -469,9 +469,21 @@ func overview() Dashboard {
 						Expr:   `sum by (instance) (starling_pending_partitions{@})`,
 						Legend: "to {{instance}}",
 					}).stacked(),
+				zoneTraffic(),
 			}},
 		},
 	}
+}
+
+// zoneTraffic shows the bytes that the selected nodes send to other zones.
+func zoneTraffic() Panel {
+	return graph("Traffic between zones", "Bps",
+		"Bytes that the nodes send to members in other zones, for which cloud providers usually charge.",
+		Query{
+			Expr:        `sum by (from_zone, to_zone) (rate(starling_rpc_cross_zone_bytes_total{@}[$r]))`,
+			Legend:      "{{from_zone}} to {{to_zone}}",
+			EmptyReason: "the cluster has fewer than two zones",
+		}).stacked()
 }
 
 // bucketsRow shows the HTTP and Redis traffic of each declared bucket.
@@ -581,6 +593,7 @@ func node() Dashboard {
 						Expr:   `sum by (instance, direction) (rate(starling_rpc_bytes_total{@}[$r]))`,
 						Legend: "{{instance}} {{direction}}",
 					}),
+				zoneTraffic(),
 				graph("Traffic by method", "Bps",
 					"Bytes sent between nodes, by RPC method. push, fetch, pull and keys are repairs and transfers; "+
 						"the other methods serve client requests.",

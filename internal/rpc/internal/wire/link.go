@@ -53,6 +53,11 @@ func (l *link) init(opts *Options, nc net.Conn, afterFail func(error)) {
 		metrics: opts.Metrics,
 		wg:      &l.wg,
 	}
+	if opts.OnSent != nil {
+		// Frames are sent only after the preface has identified the peer.
+		l.out.onSent = func(bytes int) { opts.OnSent(l.peer.Node, bytes) }
+	}
+
 	l.out.workers.Open()
 }
 

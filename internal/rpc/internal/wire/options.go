@@ -43,8 +43,11 @@ type Options struct {
 	// OnMisdirected, if non-nil, is called before rejecting a caller that expected a member of a
 	// different cluster at this node's address.
 	OnMisdirected func(caller Preface, from net.Addr)
-	Metrics       *Metrics
-	Logger        *slog.Logger
+	// OnSent, if non-nil, is called with the size of each batch of frames that is written to a peer.
+	// It must not block.
+	OnSent  func(peer [16]byte, bytes int)
+	Metrics *Metrics
+	Logger  *slog.Logger
 	// Congestion supplies the level that is sent with each request, and records the levels that
 	// peers send. It may be nil.
 	Congestion *throttle.Congestion

@@ -37,6 +37,7 @@ type writer struct {
 	bound   int
 	fail    func(error) // closes the connection
 	metrics *Metrics
+	onSent  func(bytes int) // may be nil
 	wg      *sync.WaitGroup // the connection's WaitGroup; tracks the flusher
 	// workers reuses flusher goroutines, because each new goroutine would have to grow its stack
 	// before it could run the TLS code.
@@ -247,6 +248,10 @@ func (w *writer) write(batch []*Buffer) (n int, err error) {
 
 	out(pending)
 	w.metrics.recordFlush(frames, n, writes)
+	if w.onSent != nil {
+		w.onSent(n)
+	}
+
 	return n, err
 }
 
