@@ -37,6 +37,8 @@ type Bootstrapper struct {
 	markMu sync.Mutex
 	// handovers is used only by the handover stage.
 	handovers handoverState
+	// failures is used only by the copy stage.
+	failures sourceFailures
 }
 
 // NewBootstrapper validates the options, registers the metrics and returns a Bootstrapper.
@@ -47,8 +49,9 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 	}
 
 	f := &Bootstrapper{
-		opts:    o,
-		limiter: throttle.NewLimiter(throttle.Repair, o.receiveRate, o.Pressure),
+		opts:     o,
+		limiter:  throttle.NewLimiter(throttle.Repair, o.receiveRate, o.Pressure),
+		failures: sourceFailures{},
 
 		kickCopy:     make(chan struct{}, 1),
 		kickHandover: make(chan struct{}, 1),
@@ -152,8 +155,11 @@ func (f *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
 	}
 
 	err = f.confirm(ctx, p)
-	c := newRound(f, p, int(f.opts.PageBytes))
+	f.failures.expire(time.Now())
+
+	c := f.newRound(p, int(f.opts.PageBytes), f.failures)
 	more = c.run(ctx, c.learnGroup)
+	f.failures.record(c, time.Now())
 
 	if errors.Is(c.err(), store.ErrDiskFull) {
 		_ = sleep.For(ctx, diskFullPause) // The caller checks ctx.

@@ -20,6 +20,8 @@
 //     allows one page, so a stream has at most one page in flight. An owner
 //     under pressure delays and shrinks its pages to stay within a fraction of
 //     its rate limit. The partitions with the fewest live owners come first.
+//     The node chooses an owner in its own zone, unless none is up or that
+//     owner keeps failing.
 //  2. The node announces in its member record that it is bootstrapping the
 //     partition, which keeps it pending even if the ring changes again. Every
 //     live owner, and at least a majority of the owners, confirms the

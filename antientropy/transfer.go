@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,8 @@ type round struct {
 	errs        []error
 }
 
-func newRound(f *Bootstrapper, p *plan, maxPageBytes int) *round {
+// newRound assigns the ready partitions of p to their sources. failures may be nil.
+func (f *Bootstrapper) newRound(p *plan, maxPageBytes int, failures sourceFailures) *round {
 	c := &round{f: f, maxPageBytes: maxPageBytes, unreachable: map[ring.NodeID]bool{}}
 	for _, n := range p.ready() {
 		part := &part{
@@ -66,7 +68,9 @@ func newRound(f *Bootstrapper, p *plan, maxPageBytes int) *round {
 
 	// The partitions with the fewest live owners are the most urgent.
 	slices.SortStableFunc(c.parts, func(a, b *part) int { return len(a.confirmed) - len(b.confirmed) })
-	c.queue = newQueue(c.parts)
+
+	v, self := f.opts.Replica.View(), f.opts.Replica.Self()
+	c.queue = newQueue(c.parts, func(owner ring.NodeID) int { return failures.rank(v, self, owner) })
 	return c
 }
 
@@ -391,15 +395,13 @@ type queue struct {
 	busy    map[ring.NodeID]int // number of active streams per source
 }
 
-// newQueue assigns each partition to the confirming owner that has the fewest partitions so far.
-func newQueue(parts []*part) *queue {
+// newQueue assigns each partition to the confirming owner with the lowest rank. Among equal owners,
+// it chooses the owner that has the fewest partitions so far.
+func newQueue(parts []*part, rank func(ring.NodeID) int) *queue {
 	q := &queue{waiting: map[ring.NodeID][]*part{}, busy: map[ring.NodeID]int{}}
 	for _, p := range parts {
 		source := slices.MinFunc(p.confirmed, func(a, b ring.NodeID) int {
-			if n := len(q.waiting[a]) - len(q.waiting[b]); n != 0 {
-				return n
-			}
-			return a.Compare(b)
+			return cmp.Or(rank(a)-rank(b), len(q.waiting[a])-len(q.waiting[b]), a.Compare(b))
 		})
 		q.waiting[source] = append(q.waiting[source], p)
 	}

@@ -32,7 +32,7 @@ func TestQueueBalancesSources(t *testing.T) {
 		parts = append(parts, p)
 	}
 
-	q := newQueue(parts)
+	q := newQueue(parts, func(ring.NodeID) int { return 0 })
 	for _, id := range q.sources {
 		if n := len(q.waiting[id]); n != 10 {
 			t.Errorf("%d of 30 partitions are to come from %v", n, id)

@@ -121,6 +121,22 @@ func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *r
 	return r
 }
 
+// WithZones returns a ring with the members of r, which are assigned in turn to the given number of
+// zones.
+func WithZones(t testing.TB, r *ring.Ring, zones int) *ring.Ring {
+	t.Helper()
+	members := slices.Clone(r.Members())
+	for i := range members {
+		members[i].Zone = string(rune('a' + i%zones))
+	}
+
+	r, err := ring.New(r.Config(), members)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
 // StableView returns a view with no transfers in progress, in which each partition is owned by
 // exactly its target nodes.
 func StableView(r *ring.Ring, epoch uint64) *ring.View {
