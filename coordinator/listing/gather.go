@@ -8,6 +8,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"starling/coordinator"
@@ -24,6 +25,9 @@ import (
 // listSlowAfter is how long a scan may take before its partitions are also requested from other
 // owners, if the hedging budget allows.
 const listSlowAfter = time.Second
+
+// errPageTooLarge ends a round whose rows exceed [Request.MaxBytes].
+var errPageTooLarge = errors.New("listing: page is too large")
 
 // round is one round of a listing, in which every partition is read from as many owners as the
 // request requires. All partitions use the same ranking of nodes, so the best nodes scan nearly
@@ -46,8 +50,18 @@ type round struct {
 	causes   []coordinator.ReplicaError
 	abortErr error // set if no further reply can help, for example because the bucket was dropped
 	timedOut bool
-	// patience follows the duration of the slowest scan so far. It is 0 before the first reply.
+	// patience follows the duration of the slowest scan so far, without the distance to its node.
+	// It is 0 before the first reply.
 	patience time.Duration
+	// mustFit is true if the round is abandoned once a reply is cut short by req.MaxBytes.
+	mustFit bool
+
+	// allowsHashes is true for the first calls of a round that has one partition.
+	allowsHashes bool
+	// source is the first reply that is neither a hash nor a rejection. hashes holds the finished
+	// calls whose hashes have yet to be compared with it. The tally counts them as in flight.
+	source *scanReply
+	hashes []*listCall
 }
 
 // listPart tracks the progress of one partition within a round.
@@ -66,11 +80,14 @@ type listCall struct {
 	// generations holds each partition's listPart.generation at the time of the call.
 	generations []int
 	began       time.Time
+	hashOnly    bool
 	slow        bool
 	reply       scanReply
 	err         error
 	// refreshed is true if cluster maps were exchanged after the node rejected partitions.
 	refreshed bool
+	// missedPing is true if the node has not responded to a ping during the call.
+	missedPing atomic.Bool
 }
 
 // gather runs one round.
@@ -85,17 +102,19 @@ func (l *Lister) gather(ctx context.Context, req scanRequest, of Request) (*roun
 	}
 
 	g := &round{
-		l:     l,
-		req:   req,
-		cons:  of.Consistency,
-		done:  true,
-		ended: make(chan *listCall),
-		rank:  l.rankMembers(v),
+		l:       l,
+		req:     req,
+		cons:    of.Consistency,
+		done:    true,
+		ended:   make(chan *listCall),
+		rank:    l.rankMembers(v),
+		mustFit: of.MaxBytes > 0,
 	}
 
 	g.total = v.Ring().Config().Partitions
 	from, to := of.partitionRange(g.total)
 	g.first, g.parts = from, make([]listPart, to-from)
+	g.allowsHashes = len(g.parts) == 1
 	for i := range g.parts {
 		g.place(&g.parts[i], v, from+i)
 	}
@@ -125,8 +144,7 @@ func (g *round) place(p *listPart, v *ring.View, partition int) {
 	}
 }
 
-// rankMembers orders the members for listings: this node first, then the usable peers by
-// latency.
+// rankMembers orders the members for listings; see [peers.Tracker.RankNodes].
 func (l *Lister) rankMembers(v *ring.View) map[ring.NodeID]int {
 	members := v.Ring().Members()
 	ids := make([]ring.NodeID, len(members))
@@ -155,8 +173,10 @@ func (g *round) run(ctx context.Context) error {
 
 	hasOutstanding := func() bool { return len(g.inFlight) > 0 && g.abortErr == nil }
 	for g.abortErr == nil {
+		g.checkHashes()
 		if unsatisfiable := g.sendScans(ctx); unsatisfiable != nil {
 			coordinator.Drain(ctx, coordinator.StragglersWait, g.ended, hasOutstanding, g.report)
+			g.checkHashes() // The error reports the votes.
 			return cmp.Or(g.abortErr, g.failure(unsatisfiable, g.timedOut))
 		}
 
@@ -171,7 +191,7 @@ func (g *round) run(ctx context.Context) error {
 		case call := <-g.ended:
 			g.report(call)
 		case now := <-slow.C:
-			g.hedge(now)
+			g.hedge(ctx, now)
 		case <-callerCtx.Done():
 			return g.failure(g.firstIncomplete(), true)
 		}
@@ -207,7 +227,8 @@ func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 
 		for id, ok := p.tally.Next(g.rank); ok; id, ok = p.tally.Next(g.rank) {
 			if calls[id] == nil {
-				calls[id] = &listCall{node: id}
+				isNearest := len(calls) == 0
+				calls[id] = &listCall{node: id, hashOnly: g.allowsHashes && !isNearest && !g.l.c.Health.IsInZone(id)}
 			}
 
 			call := calls[id]
@@ -216,6 +237,7 @@ func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 		}
 	}
 
+	g.allowsHashes = false
 	for _, call := range calls {
 		g.start(ctx, call)
 	}
@@ -251,6 +273,8 @@ func (g *round) requestFor(call *listCall) scanRequest {
 	part := float64(len(call.partitions)) / float64(len(g.parts))
 	req := g.req
 	req.Partitions = call.partitions
+	req.HashOnly = call.hashOnly
+
 	mean := part * float64(g.req.Limit)
 	req.Limit = min(g.req.Limit, uint32(math.Ceil(mean+2*math.Sqrt(mean)))+4)
 	req.MaxRows = max(uint32(2*len(call.partitions)), uint32(part*float64(g.req.MaxRows)), 1)
@@ -278,11 +302,16 @@ func (g *round) execute(ctx context.Context, call *listCall, req scanRequest) {
 	}
 }
 
+// scanTime returns how long call has taken beyond the round trip to its node. It may be negative.
+func (g *round) scanTime(call *listCall, now time.Time) time.Duration {
+	return now.Sub(call.began) - g.l.c.Health.Distance(call.node)
+}
+
 // isOverdue reports whether call has taken listSlowAfter, or whether its node is silent and has
 // taken much longer than the others. A scan of one partition is short, so either sign suffices for
 // it.
 func (g *round) isOverdue(call *listCall, now time.Time) bool {
-	elapsed := now.Sub(call.began)
+	elapsed := g.scanTime(call, now)
 	isLate, isSilent := g.patience > 0 && elapsed >= g.patience, g.l.c.Health.IsSilent(call.node)
 	if len(g.parts) == 1 && (isLate || isSilent) {
 		return true
@@ -291,13 +320,20 @@ func (g *round) isOverdue(call *listCall, now time.Time) bool {
 }
 
 // hedge marks overdue calls as slow, so that their partitions are also requested from other owners.
-func (g *round) hedge(now time.Time) {
+func (g *round) hedge(ctx context.Context, now time.Time) {
 	for _, call := range g.inFlight {
 		if call.slow || !g.isOverdue(call, now) {
 			continue
 		}
-		if !g.l.c.Health.TryHedge(false) {
-			return
+
+		// A long scan makes an otherwise idle node look silent. The hedge is therefore exempt from
+		// the budget only after the node has also missed a ping.
+		canBypass := g.canBypass(call)
+		if !g.l.c.Health.TryHedge(canBypass && call.missedPing.Load()) {
+			if canBypass {
+				g.ping(ctx, call)
+			}
+			continue
 		}
 
 		call.slow = true
@@ -305,6 +341,29 @@ func (g *round) hedge(now time.Time) {
 			p.tally.Hedge(call.node)
 		}
 	}
+}
+
+// ping sets call.missedPing on another goroutine.
+func (g *round) ping(ctx context.Context, call *listCall) {
+	c := g.l.c
+	if !c.Tasks.Start(1) {
+		return
+	}
+
+	c.Tasks.Spawn(func() {
+		defer c.Tasks.Done(1)
+		call.missedPing.Store(!c.Health.RespondsToPing(ctx, call.node, peers.MinPatience))
+	})
+}
+
+// canBypass reports whether the node of call is silent, and a responsive owner could replace it.
+func (g *round) canBypass(call *listCall) bool {
+	for p := range g.currentParts(call) {
+		if g.l.c.Health.CanBypassSilent(call.node, p.tally.Unqueried()) {
+			return true
+		}
+	}
+	return false
 }
 
 // currentParts iterates over the partitions of call whose placement has not changed since the call
@@ -332,9 +391,16 @@ func (g *round) report(call *listCall) {
 
 	rejected := call.reply.Rejected
 	responded := call.err == nil
-	if !responded {
+	if responded {
+		g.patience = max(g.patience, peers.MinPatience, peers.SlowFactor*g.scanTime(call, time.Now()))
+	} else {
 		g.timedOut = g.timedOut || errors.Is(call.err, context.DeadlineExceeded)
 		g.causes = append(g.causes, coordinator.ReplicaError{Node: call.node, Err: call.err})
+	}
+
+	if responded && call.reply.Hash != 0 {
+		g.hashes = append(g.hashes, call)
+		return
 	}
 
 	for p, pv := range g.currentParts(call) {
@@ -346,7 +412,6 @@ func (g *round) report(call *listCall) {
 	}
 
 	if responded {
-		g.patience = max(g.patience, peers.MinPatience, peers.SlowFactor*time.Since(call.began))
 		g.addRows(&call.reply)
 		g.reassignRejected(call)
 	}
@@ -359,6 +424,28 @@ func (g *round) addRows(a *scanReply) {
 	if !a.Done && (g.done || g.req.Span.Compare(a.UpTo, g.upTo) < 0) {
 		g.done, g.upTo = false, a.UpTo
 	}
+
+	if g.source == nil && len(a.Rejected) == 0 {
+		g.source = a
+	}
+
+	// The caller will repeat the request, so waiting for other zones would waste a round trip.
+	if g.mustFit && g.isCutShort(a) {
+		g.abortErr = cmp.Or(g.abortErr, errPageTooLarge)
+	}
+}
+
+// isCutShort reports whether a reply has reached the byte limit with too few rows for the page.
+func (g *round) isCutShort(a *scanReply) bool {
+	bytes, values := 0, uint32(0)
+	for _, row := range a.Rows {
+		bytes += rowBytes(row)
+		if slices.ContainsFunc(row.Object.Siblings, func(s object.Sibling) bool { return !s.Tombstone }) {
+			values++
+		}
+	}
+
+	return bytes >= int(g.req.MaxBytes) && values < g.req.Limit-1 // See nextScan for the extra key.
 }
 
 // reassignRejected looks up the placement of each partition that call's node rejected. If the
@@ -398,6 +485,13 @@ func (g *round) reassignRejected(call *listCall) {
 // checkReply rejects a malformed reply that could make a listing incorrect or endless.
 func checkReply(span object.Span, call *listCall) error {
 	a, rest := &call.reply, span
+	switch {
+	case a.Hash != 0 && call.hashOnly:
+		return nil
+	case a.Hash != 0:
+		return fmt.Errorf("%w: scan reply has a hash instead of rows", rpc.ErrInvalid)
+	}
+
 	for i := range a.Rows {
 		if !rest.Contains(a.Rows[i].Ref.Key) {
 			return fmt.Errorf("%w: scan reply rows are out of order", rpc.ErrInvalid)

@@ -11,6 +11,15 @@
 // Up to its reported end, a page contains every key that is visible after merging R owners of its
 // partition.
 //
+// # Zones
+//
+// A listing of one partition requests rows from the nearest owner and, at the same time, only a
+// hash from the owners in other zones. The hash covers the whole reply that it replaces, including
+// tombstones and the key at which the reply ends. An owner's hash counts as a vote only once it
+// matches rows that have arrived (see confirm.go). After a mismatch, a failure or a hedge, all
+// further requests of the round ask for rows. A listing of several partitions uses no hashes,
+// because each node merges a different set of partitions.
+//
 // # Bounds
 //
 // A page takes at most maxRounds rounds. In each round, a node reads at most its share of
@@ -63,7 +72,8 @@ type Request struct {
 	From, To int
 	// Limit is the maximum number of keys to return, from 1 to [MaxLimit].
 	Limit int
-	// MaxBytes, unless 0, replaces [MaxBytes] with a lower limit.
+	// MaxBytes, unless 0, replaces [MaxBytes] with a lower limit. The listing is abandoned as soon
+	// as one owner's rows show that Limit keys do not fit; see [Page.IsAbandoned].
 	MaxBytes int
 	// Consistency determines, through Level, R or PR, how many owners of each partition are read.
 	// The quorum is always strict.
@@ -112,6 +122,9 @@ type Page struct {
 	// After of the next request, or its Before if the listing is reversed.
 	More bool
 	Next string
+	// IsAbandoned is true if the page ended early because of [Request.MaxBytes]. Next may not have
+	// advanced, so the caller must repeat the request with a higher limit.
+	IsAbandoned bool
 }
 
 // Within lists a page of the keys that start with any of the given prefixes, and ignores
@@ -181,6 +194,8 @@ type scanRequest struct {
 	Values bool
 	// Durable asks the node to respond only once the returned rows are on disk.
 	Durable bool
+	// HashOnly asks the node to replace a reply that has rows with its hash.
+	HashOnly bool
 }
 
 // Upper limits for the fields of a [scanRequest].
@@ -201,6 +216,8 @@ type scanReply struct {
 	// Rejected lists, in ascending order, the partitions that the node does not own under the
 	// requested placement hash. They contribute no rows.
 	Rejected []uint32
+	// Hash, unless 0, replaces all other fields; see [scanReply.contentHash].
+	Hash uint64
 }
 
 // Store opens a snapshot of this node's keys in a bucket that start with prefix.
@@ -287,6 +304,10 @@ func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
 	for range l.bounds.rounds {
 		err := l.runRound(ctx, &p)
 		switch {
+		case errors.Is(err, errPageTooLarge):
+			page := p.page()
+			page.IsAbandoned = true
+			return page, nil
 		case err != nil && p.rest != req.span() && !errors.Is(err, replica.ErrGone):
 			return p.page(), nil
 		case err != nil:
@@ -436,7 +457,14 @@ func (l *Lister) handleScan(ctx context.Context, req scanRequest) (scanReply, er
 	defer func() { <-l.scans }()
 
 	reply, err := l.scanOwned(ctx, req)
-	if err == nil && req.Durable && len(reply.Rows) > 0 {
+	if err != nil || len(reply.Rows) == 0 {
+		return reply, err
+	}
+
+	if req.HashOnly {
+		reply = scanReply{Hash: reply.contentHash()}
+	}
+	if req.Durable {
 		err = l.c.Replica.Sync()
 	}
 	return reply, err
@@ -473,6 +501,8 @@ func checkScan(req scanRequest) error {
 	case len(req.Partitions) == 0 || len(req.Partitions) > ring.MaxPartitions:
 		return fmt.Errorf("%w: scan has %d partitions, want 1 to %d",
 			rpc.ErrInvalid, len(req.Partitions), ring.MaxPartitions)
+	case req.HashOnly && len(req.Partitions) > 1:
+		return fmt.Errorf("%w: scan for a hash has %d partitions, want 1", rpc.ErrInvalid, len(req.Partitions))
 	case req.Limit == 0 || req.MaxRows == 0 || req.MaxRows > maxScanRows ||
 		req.MaxBytes == 0 || req.MaxBytes > maxScanBytes:
 		return fmt.Errorf(

@@ -246,6 +246,7 @@ func TestListPagesMatchModel(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 6))
 			c := newListCluster(t, 5)
 			c.stored = ring.WithDelimiter("b", []string{"", "/", "/", "/a"}[seed%4])
+			c.useZones(1 + int(seed%3))
 			model := c.fillRandomly(rng)
 
 			for range 12 {
@@ -605,6 +606,7 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 			"twice": func(q *scanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(2)} },
 			"limit": func(q *scanRequest) { q.Limit = 0 }, "rows": func(q *scanRequest) { q.MaxRows = maxScanRows + 1 },
 			"bytes": func(q *scanRequest) { q.MaxBytes = maxScanBytes + 1 },
+			"hash":  func(q *scanRequest) { q.HashOnly = true },
 			"partition": func(q *scanRequest) {
 				q.Partitions = []ring.PartitionVersion{{Partition: testPartitions, PlacementHash: 1}}
 			},
@@ -648,6 +650,7 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 		"not after the start key": {Rows: []object.Entry{row("a")}, Done: true},
 		"out of order":            {Rows: []object.Entry{row("c"), row("b")}, Done: true},
 		"twice":                   {Rows: []object.Entry{row("b"), row("b")}, Done: true},
+		"unrequested hash":        {Hash: 1, Done: true},
 		"no progress":             {UpTo: "a"},
 		"rows beyond the cursor":  {Rows: []object.Entry{row("c")}, UpTo: "b"},
 		"not requested":           {Rejected: []uint32{1, 2}, Done: true},

@@ -34,6 +34,7 @@ func codeScanRequest(c *rpc.Codec, q *scanRequest) {
 	c.Flag(10, &q.Durable)
 	c.Text(11, &q.Span.Before, rpc.MaxName)
 	c.Flag(12, &q.Span.Reverse)
+	c.Flag(13, &q.HashOnly)
 	if !c.Reading() {
 		return
 	}
@@ -65,4 +66,5 @@ func codeScanReply(c *rpc.Codec, a *scanReply) {
 	c.Text(3, &a.UpTo, rpc.MaxName)
 	rpc.Packed(c, 4, &a.Rejected, ring.MaxPartitions)
 	requireAscending(c, a.Rejected)
+	c.Fixed(5, &a.Hash)
 }

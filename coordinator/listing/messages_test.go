@@ -16,6 +16,7 @@ import (
 func messages() []rpctest.Message {
 	durableScan := testScan()
 	durableScan.Durable = true
+	durableScan.HashOnly = true
 
 	return []rpctest.Message{
 		rpctest.Of("list-request-durable", durableScan, listMethod.Request),
@@ -70,6 +71,7 @@ func testScanned() scanReply {
 		Done:     true,
 		UpTo:     "murmur",
 		Rejected: []uint32{7, 65535},
+		Hash:     0x0807060504030201,
 		Rows: []object.Entry{
 			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "murmuration"}, Object: testObject},
 			{

@@ -109,6 +109,11 @@ func (t *Tally) Next(rank map[ring.NodeID]int) (best ring.NodeID, ok bool) {
 	return best, ok
 }
 
+// Unqueried returns the voters that [Tally.Next] can still return.
+func (t *Tally) Unqueried() []ring.NodeID {
+	return slices.DeleteFunc(slices.Clone(t.quorum.Voters), func(id ring.NodeID) bool { return t.state(id) != notSent })
+}
+
 // Progress returns the votes that are required, and the votes that have been received.
 func (t *Tally) Progress() ring.Progress { return progress(&t.quorum, t.states, acked, t.hints) }
 

@@ -150,7 +150,7 @@ func (s *Server) fetchPage(
 		small.MaxBytes = smallPageBytes
 
 		page, release, p := s.fetchReserved(ctx, q, small, 2*smallPageBytes)
-		if p != nil || !page.More || len(page.Entries) == limit || ctx.Err() != nil {
+		if p != nil || !page.More || len(page.Entries) == limit || ctx.Err() != nil && !page.IsAbandoned {
 			return page, release, p
 		}
 		release()
