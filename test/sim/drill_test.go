@@ -21,8 +21,10 @@ const (
 	drillLocks = "drilllocks"
 	// detectionTime is how long after a crash every node must treat the crashed node as down.
 	detectionTime = 15 * time.Second
-	// moveTime is roughly how long it takes to move all partitions of a node.
-	moveTime = 200 * time.Millisecond
+	// moveTime is roughly how long it takes to move all partitions of a node. Distant zones add
+	// about moveRoundTrips of their round trips.
+	moveTime       = 200 * time.Millisecond
+	moveRoundTrips = 20
 )
 
 // A drill is the state of a [scenario.Drill].
@@ -63,6 +65,9 @@ func (r *run) runDrill() {
 		d.crashNeighbor(d.join())
 	case scenario.DrillOverlap:
 		d.joinBesideStalledJoin()
+	case scenario.DrillZone:
+		d.loseZone()
+		d.isolateZone()
 	}
 
 	d.finish()
@@ -86,6 +91,8 @@ func (d *drill) replaceFirstNode() int {
 
 func isSameZone(i, k int) bool { return i%scenario.DrillZones == k%scenario.DrillZones }
 
+func zoneOfName(name string) int { return must(strconv.Atoi(name[1:])) % scenario.DrillZones }
+
 // awaitRandomMoment returns at a moment at which the partitions of a node probably move.
 func (d *drill) awaitRandomMoment(changing int) {
 	d.poll(time.Millisecond, "partitions move", func() error {
@@ -94,7 +101,9 @@ func (d *drill) awaitRandomMoment(changing int) {
 		}
 		return nil
 	})
-	time.Sleep(rand.N(moveTime >> rand.N(3)))
+
+	farthest := max(d.s.RoundTrip(changing, changing+1), d.s.RoundTrip(changing, changing+2))
+	time.Sleep(rand.N((moveTime + moveRoundTrips*farthest) >> rand.N(3)))
 }
 
 // crashNeighbor crashes another member of a joining node's zone. The node must still become ready.
@@ -243,7 +252,7 @@ func (d *drill) locate(bucket, key string) (int, error) {
 
 	zones := map[int]bool{}
 	for _, name := range doc.Owners {
-		zones[must(strconv.Atoi(name[1:]))%scenario.DrillZones] = true
+		zones[zoneOfName(name)] = true
 	}
 	if len(zones) < min(len(doc.Owners), scenario.DrillZones) {
 		return 0, fmt.Errorf("the owners %v of partition %d share a zone", doc.Owners, doc.Partition)
@@ -252,14 +261,19 @@ func (d *drill) locate(bucket, key string) (int, error) {
 	return doc.Partition, nil
 }
 
-// finish restarts the crashed nodes, lets the change end, and reads every acknowledged write.
-func (d *drill) finish() {
+func (d *drill) restartCrashedNodes() {
 	for i, disk := range d.crashed {
 		if disk != nil {
 			d.restart(i, disk)
 			d.faultStates[i].hidden.Store(false)
+			d.crashed[i] = nil
 		}
 	}
+}
+
+// finish restarts the crashed nodes, lets the change end, and reads every acknowledged write.
+func (d *drill) finish() {
+	d.restartCrashedNodes()
 
 	if d.s.Drill == scenario.DrillLeave {
 		d.injectFault(scenario.Fault{Kind: fault.Leave, Nodes: []int{1}})

@@ -198,9 +198,10 @@ const (
 // The rules that the harness running the cluster applies.
 const (
 	Stuck       Rule = "stuck"       // the cluster does not heal, or does not purge tombstones
-	Unavailable Rule = "unavailable" // a membership change makes requests fail that a fault alone would not
+	Unavailable Rule = "unavailable" // a request fails during a fault that Starling promises to tolerate
 	Failed      Rule = "failed"      // a node exits unexpectedly, or rejects a valid request
 	Unsynced    Rule = "unsynced"    // a replica loses an acknowledged write in a crash
+	Colocated   Rule = "colocated"   // all copies of a write share a zone, although another zone responds
 	Copy        Rule = "copy"        // an outdated copy of a data directory is accepted
 	Mislisted   Rule = "mislisted"   // a page ignores its bounds, order or limit; see [Range.CheckPage]
 	Leak        Rule = "leak"        // a resource grows or is not released; see [CheckGrowth]

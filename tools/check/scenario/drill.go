@@ -9,8 +9,8 @@ import (
 	"starling/tools/fault"
 )
 
-// A Drill is a membership change that meets a fault. It runs after the cluster has recovered from
-// the scenario's faults, when nothing else can excuse a failed request, and checks availability.
+// A Drill is a fault, usually during a membership change. It runs after the cluster has recovered
+// from the other faults, when nothing else can excuse a failed request, and checks availability.
 // The nodes of a scenario with a drill are spread over [DrillZones] zones.
 type Drill string
 
@@ -25,12 +25,15 @@ const (
 	DrillNeighbor Drill = "neighbor"
 	// DrillOverlap adds a node while a node of another zone has crashed during its own join.
 	DrillOverlap Drill = "overlap"
+	// DrillZone changes no membership. It crashes a member and then its whole zone, and later cuts a
+	// zone off.
+	DrillZone Drill = "zone"
 )
 
 // DrillZones is the number of zones in a scenario with a drill.
 const DrillZones = 3
 
-var drills = []Drill{DrillJoin, DrillReplace, DrillLeave, DrillOutage, DrillNeighbor, DrillOverlap}
+var drills = []Drill{DrillJoin, DrillReplace, DrillLeave, DrillOutage, DrillNeighbor, DrillOverlap, DrillZone}
 
 func (s Scenario) validateDrill() error {
 	nodes := s.Nodes + s.Count(fault.Join)
