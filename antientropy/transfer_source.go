@@ -44,7 +44,7 @@ func (s sourceFailures) expire(now time.Time) {
 // comes first unless it keeps failing, and owners that all keep failing take turns.
 func (s sourceFailures) rank(v *ring.View, self, owner ring.NodeID) int {
 	rank := 2 * (s[owner].rounds / sourceAttempts)
-	if zone := v.ZoneOf(self); zone != "" && zone != v.ZoneOf(owner) {
+	if !v.SharesZone(self, owner) {
 		rank++
 	}
 	return rank

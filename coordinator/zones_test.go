@@ -56,16 +56,7 @@ func withZones(t *testing.T, test func(*testing.T, *zonedCluster)) {
 func zoneOf(id ring.NodeID) int { return int(id[0]) % 3 }
 
 func (c *zonedCluster) assignZones() {
-	members := slices.Clone(c.Ring.Members())
-	for i := range members {
-		members[i].Zone = fmt.Sprint("z", zoneOf(members[i].ID))
-	}
-
-	r, err := ring.New(c.Ring.Config(), members)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.latest = clustertest.StableView(r, 0)
+	c.latest = clustertest.StableView(clustertest.WithZones(c.t, c.Ring, 3), 0)
 	c.SetView(c.latest)
 
 	for _, id := range c.owners("k") {

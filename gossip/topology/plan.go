@@ -151,7 +151,6 @@ func (p *planner) countTransfers(part int) {
 		p.entries[id].deferred++
 	}
 
-	created := 0
 	for _, id := range pl.Pending {
 		e := p.entries[id]
 		e.ReplicasIn++
@@ -167,14 +166,13 @@ func (p *planner) countTransfers(part int) {
 		case !canStart:
 			p.recordBlocked(pl)
 		default:
-			created++
+			p.addBytesSent(sources, id, size)
 			e.readyBytes += size
 			if !isDeferred {
 				e.ready = append(e.ready, part)
 			}
 		}
 	}
-	p.addBytesSent(sources, size*int64(created))
 }
 
 // canRebuild reports whether a partition without owners can be rebuilt from the remaining data.
@@ -205,8 +203,14 @@ func (p *planner) recordBlocked(pl ring.Placement) {
 	}
 }
 
-// addBytesSent divides the bytes transferred for one partition evenly among its sources.
-func (p *planner) addBytesSent(sources []ring.NodeID, bytes int64) {
+// addBytesSent divides the bytes of one new replica evenly among its sources. If some of them are
+// in the receiver's zone, the others send nothing.
+func (p *planner) addBytesSent(sources []ring.NodeID, receiver ring.NodeID, bytes int64) {
+	isRemote := func(id ring.NodeID) bool { return !p.viewAfter.SharesZone(id, receiver) }
+	if near := slices.DeleteFunc(slices.Clone(sources), isRemote); len(near) > 0 {
+		sources = near
+	}
+
 	for i, id := range sources {
 		remaining := int64(len(sources) - i)
 		share := (bytes + remaining - 1) / remaining

@@ -534,3 +534,18 @@ func TestPlan(t *testing.T) {
 		})
 	}
 }
+
+// The remaining member of a zone copies its snapshots from the member that leaves that zone.
+func TestPlanSendsWithinTheZone(t *testing.T) {
+	members := make([]state.Member, 4)
+	for i, zone := range []string{"a", "a", "b", "c"} {
+		members[i] = member(i + 1)
+		members[i].Zone = zone
+	}
+
+	m := cluster(t, 3, members...)
+	p := planOf(t, m, apply(t, m, Change{Leave: []ring.NodeID{id(1)}}), Facts{Bytes: size})
+	if sent := node(t, p, "n1").BytesSent; sent != p.Bytes {
+		t.Errorf("n1 sends %d of %d bytes, want all", sent, p.Bytes)
+	}
+}

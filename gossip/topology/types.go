@@ -111,7 +111,7 @@ type NodePlan struct {
 	// BytesIn and BytesOut are the total sizes of those two groups of replicas.
 	BytesIn, BytesOut int64
 	// BytesSent is the expected amount of data that the member sends. Each new replica is copied
-	// from one owner, and all live owners are assumed to be equally likely sources.
+	// from one live owner, which is in the same zone if possible.
 	BytesSent int64
 	// Disk is nil if the member departs or has not reported its disk.
 	Disk *DiskPlan
