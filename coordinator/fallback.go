@@ -24,7 +24,7 @@ const hintGrace = 5 * time.Second
 // hintTimeout is how long to wait for one fallback to store a hint.
 const hintTimeout = time.Second
 
-// fallbackNodes holds the unused fallback nodes of one put. Each node is used at most once, so that
+// fallbackNodes holds the unused fallback nodes of one write. Each node votes at most once, so that
 // it cannot count twice towards the quorum.
 type fallbackNodes struct {
 	c  *Coordinator
@@ -59,16 +59,17 @@ func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint b
 }
 
 // next removes and returns the best fallback for a hint for target, or returns false if none is
-// left. mayAbandon is true if further nodes have not been tried yet.
-func (s *fallbackNodes) next(target ring.NodeID) (id ring.NodeID, mayAbandon, ok bool) {
+// left. first is a node that has the write already. mayAbandon is true if further nodes have not
+// been tried yet.
+func (s *fallbackNodes) next(target, first ring.NodeID) (id ring.NodeID, mayAbandon, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	switch s.load(); {
 	case len(s.nodes) > 0:
-		id, s.nodes = s.c.takeFallback(s.nodes, target, s.c.self)
+		id, s.nodes = s.c.takeFallback(s.nodes, target, first)
 	case len(s.abandoned) > 0:
-		id, s.abandoned = s.c.takeFallback(s.abandoned, target, s.c.self)
+		id, s.abandoned = s.c.takeFallback(s.abandoned, target, first)
 	default:
 		return id, false, false
 	}
@@ -82,12 +83,26 @@ func (s *fallbackNodes) putBack(id ring.NodeID) {
 	s.abandoned = append(s.abandoned, id)
 }
 
-// count returns the number of fallbacks that have not been tried.
+// cancelIfSilent calls cancel if a fallback falls silent while it is sent o. The transfer of a
+// large object looks like silence, so the fallback must then also miss a ping.
+func (s *fallbackNodes) cancelIfSilent(
+	ctx context.Context, cancel context.CancelFunc, id ring.NodeID, o object.Object,
+) (stop func() bool) {
+	patience, isLarge := s.c.peers.Patience(s.pl.Owners), o.Size() > maxAbandonedBytes
+
+	return s.c.peers.AfterSilence(ctx, id, patience, func() {
+		if !isLarge || !s.c.peers.RespondsToPing(ctx, id, patience) {
+			cancel()
+		}
+	})
+}
+
+// count returns the number of fallbacks left.
 func (s *fallbackNodes) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.load()
-	return len(s.nodes)
+	return len(s.nodes) + len(s.abandoned)
 }
 
 func (s *fallbackNodes) load() {
@@ -120,7 +135,7 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 	var full ReplicaError
 
 	for {
-		id, mayAbandon, ok := p.fallbacks.next(req.HintFor)
+		id, mayAbandon, ok := p.fallbacks.next(req.HintFor, p.c.self)
 		if !ok {
 			break
 		}
@@ -153,12 +168,7 @@ func (p *put) sendHint(ctx context.Context, to ring.NodeID, req ReplicateRequest
 	defer cancel()
 
 	if mayAbandon {
-		patience, isLarge := p.c.peers.Patience(p.pl.Owners), req.Object.Size() > maxAbandonedBytes
-		defer p.c.peers.AfterSilence(ctx, to, patience, func() {
-			if !isLarge || !p.c.peers.RespondsToPing(ctx, to, patience) {
-				cancel()
-			}
-		})()
+		defer p.fallbacks.cancelIfSilent(ctx, cancel, to, req.Object)()
 	}
 
 	_, err := p.c.replicate(ctx, to, req)

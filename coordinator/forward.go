@@ -132,9 +132,9 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 	}
 }
 
-// preferOwnZone moves the owners of other zones to the end of order, which holds their indexes.
+// preferOwnZone moves the owners that are not near to the end of order, which holds their indexes.
 func (c *Coordinator) preferOwnZone(owners []ring.NodeID, order []int) {
-	moveToEnd(order, func(i int) bool { return !c.peers.IsInZone(owners[i]) })
+	moveToEnd(order, func(i int) bool { return !c.peers.IsNear(owners[i]) })
 }
 
 // isSerial reports whether the writes with this plan rely on the lock of one owner for their order.

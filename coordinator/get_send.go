@@ -40,10 +40,10 @@ type remoteRead struct {
 	dispatch[ReadRequest, ReadReply]
 	event   getEvent
 	pending rpc.Pending
-	// hedgeAt is when the request next counts as slow. isOverdue is true once the get has stopped
-	// relying on the request.
-	hedgeAt   time.Time
-	isOverdue bool
+	// hedgeAt is when the request next counts as slow, and wasSlow is true after the first such
+	// time. isOverdue is true once the get has stopped relying on the request.
+	hedgeAt            time.Time
+	wasSlow, isOverdue bool
 }
 
 // sendReads sends all requests that the quorum currently needs.
@@ -225,12 +225,13 @@ func (g *get) hedge() {
 
 	r := g.reads[i]
 	switch {
-	case !g.core.CanHedge() && g.c.peers.IsSilent(r.to):
-		r.isOverdue = true
+	case !g.core.CanHedge() && r.wasSlow:
+		r.isOverdue = true // The owners that have returned a hash must supply the object instead.
+		g.core.Hedge(r.event.node)
 	case g.core.CanHedge() && g.c.peers.TryHedge(g.c.peers.CanBypassSilent(r.to, g.nodes)):
 		r.isOverdue, g.hedging = true, true
 		g.core.Hedge(r.event.node)
 	default:
-		r.hedgeAt = now.Add(g.c.peers.UntilSilent(r.to))
+		r.hedgeAt, r.wasSlow = now.Add(g.c.peers.UntilSilent(r.to)), true
 	}
 }

@@ -20,9 +20,10 @@ type writeBack struct {
 	quorum ring.Quorum
 	// responsive lists the replicas that have just responded, and so count as up in any case.
 	responsive []ring.NodeID
-	// fallbacks lists the nodes that can each store a hint for one of the replicas in needHints. It
-	// is empty for a strict quorum.
-	fallbacks, needHints []ring.NodeID
+	// fallbacks holds the nodes that can each store a hint for one of the replicas in needHints. It
+	// is nil for a strict quorum.
+	fallbacks *fallbackNodes
+	needHints []ring.NodeID
 	// hinted lists the fallbacks that have stored a hint.
 	hinted []ring.NodeID
 	// ownBytes is as for replicateTo.
@@ -65,10 +66,9 @@ func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object
 	w := g.writeBack("write-back", g.c.writeQuorum(g.pl, cons), o, upToDate)
 
 	if g.c.isSloppy(cons) {
-		v := g.c.replica.View()
-		w.fallbacks = g.c.selectFallbacks(v, g.pl, true)
-		if !g.pl.IsWriter(g.c.self) && v.Ring().Has(g.c.self) {
-			w.fallbacks = append(w.fallbacks, g.c.self)
+		w.fallbacks = &fallbackNodes{c: g.c, pl: &g.pl}
+		if w.fallbacks.load(); !g.pl.IsWriter(g.c.self) && g.c.replica.View().Ring().Has(g.c.self) {
+			w.fallbacks.nodes = append(w.fallbacks.nodes, g.c.self)
 		}
 	}
 
@@ -145,6 +145,10 @@ func (w *writeBack) report(r ReplicaError) {
 
 // reportHint records the response of a fallback.
 func (w *writeBack) reportHint(r ReplicaError) {
+	if errors.Is(r.Err, context.Canceled) && len(w.fallbacks.nodes) > 0 { // The fallback was abandoned.
+		w.fallbacks.putBack(r.Node)
+		return
+	}
 	if r.Err != nil {
 		w.fail.Causes = append(w.fail.Causes, r)
 		return
@@ -157,7 +161,7 @@ func (w *writeBack) reportHint(r ReplicaError) {
 // canHintsHelp reports whether another hint can contribute to the quorum. It cannot if too few
 // owners remain, or if the key's placement has changed.
 func (w *writeBack) canHintsHelp() bool {
-	return len(w.needHints) > 0 && len(w.fallbacks) > 0 && w.tally.CanHintsHelp() &&
+	return len(w.needHints) > 0 && w.fallbacks != nil && w.fallbacks.count() > 0 && w.tally.CanHintsHelp() &&
 		!errors.Is(w.fail, replica.ErrStaleRing)
 }
 
@@ -173,8 +177,7 @@ func (w *writeBack) startHint(ctx context.Context) <-chan ReplicaError {
 		first = holders[0]
 	}
 
-	fallback, rest := c.takeFallback(w.fallbacks, req.HintFor, first)
-	w.fallbacks = rest
+	fallback, mayAbandon, _ := w.fallbacks.next(req.HintFor, first)
 
 	result := make(chan ReplicaError, 2)
 	if !c.tasks.Start(1) {
@@ -188,6 +191,11 @@ func (w *writeBack) startHint(ctx context.Context) <-chan ReplicaError {
 		defer c.tasks.Done(1)
 		defer cancel()
 		defer stop()
+
+		if mayAbandon {
+			defer w.fallbacks.cancelIfSilent(ctx, cancel, fallback, req.Object)()
+		}
+
 		err := c.replicateTo(ctx, fallback, req, w.ownBytes)
 		if err == nil {
 			c.metrics.hintsPlaced.Inc()

@@ -38,26 +38,12 @@ type zonedCluster struct {
 	remoteReads, remoteObjects atomic.Int64
 }
 
-// withZones runs test in an idle cluster whose nodes have measured their distances.
-func withZones(t *testing.T, test func(*testing.T, *zonedCluster)) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &zonedCluster{cluster: newCluster(t, 6, nil).withHints()}
-		c.assignZones()
-		c.Net.Intercept(c.crossZones)
-
-		for range 2 {
-			c.measureDistances()
-			time.Sleep(10 * time.Second)
-		}
-		test(t, c)
-	})
-}
-
-func zoneOf(id ring.NodeID) int { return int(id[0]) % 3 }
-
-func (c *zonedCluster) assignZones() {
-	c.latest = clustertest.StableView(clustertest.WithZones(c.t, c.Ring, 3), 0)
-	c.SetView(c.latest)
+// newZonedCluster returns a cluster whose nodes have not contacted each other yet.
+func newZonedCluster(t *testing.T) *zonedCluster {
+	v := clustertest.StableView(clustertest.WithZones(t, ringOf(t, 6), 3), 0)
+	c := &zonedCluster{cluster: newCluster(t, 6, func(o *Options) { o.Replica.SetView(v) }).withHints()}
+	c.latest = v
+	c.Net.Intercept(c.crossZones)
 
 	for _, id := range c.owners("k") {
 		c.owner[zoneOf(id)] = id
@@ -65,7 +51,21 @@ func (c *zonedCluster) assignZones() {
 	for _, id := range c.others("k") {
 		c.other[zoneOf(id)] = id
 	}
+	return c
 }
+
+// withZones runs test in an idle cluster whose nodes have measured their distances.
+func withZones(t *testing.T, test func(*testing.T, *zonedCluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newZonedCluster(t)
+		c.measureDistances()
+		time.Sleep(10 * time.Second)
+
+		test(t, c)
+	})
+}
+
+func zoneOf(id ring.NodeID) int { return int(id[0]) % 3 }
 
 func (c *zonedCluster) measureDistances() {
 	for from, node := range c.nodes {
@@ -302,4 +302,67 @@ func TestHintsLeaveAllSilentZones(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWriteBackLeavesAllSilentZones(t *testing.T) {
+	withZones(t, func(t *testing.T, c *zonedCluster) {
+		c.mustPut(c.owner[0], putReq("k", "v", all))
+		c.reportAllAlive.Store(true)
+		c.Net.SetFault(refused, c.owner[1], c.owner[2])
+		c.Net.SetFault(hung, c.other[1], c.other[2])
+
+		c.wantValues(c.owner[0], GetRequest{Key: "k", Consistency: Consistency{R: 1}, WriteBack: &Consistency{}}, "v")
+	})
+}
+
+func TestFirstWriteAfterAStartReachesTwoZones(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newZonedCluster(t)
+		c.Net.SetFault(refused, c.other[1], c.owner[2], c.other[2])
+
+		if res := c.mustPut(c.owner[0], putReq("k", "v", Consistency{})); zonesOf(res) != 2 {
+			t.Errorf("the receipts are %+v, want copies in two zones", res.Replicas)
+		}
+	})
+}
+
+func TestOwnerBehindASlowLinkIsNotNear(t *testing.T) {
+	withZones(t, func(t *testing.T, c *zonedCluster) {
+		for range 2 {
+			c.nodes[c.other[0]].peers.RecordRoundTrip(c.owner[0], 3*zoneTrip)
+			time.Sleep(time.Second)
+		}
+
+		if c.mustPut(c.other[0], putReq("k", "v", Consistency{})).Coordinator == c.owner[0] {
+			t.Error("the slow owner coordinated the put")
+		}
+	})
+}
+
+// A hedge has requested a second hash, so no owner is left for a hedge of the object's request.
+func TestHashesDoNotWaitForAStuckRead(t *testing.T) {
+	withZones(t, func(t *testing.T, c *zonedCluster) {
+		c.mustPut(c.owner[0], putReq("k", largeValue, all))
+		tracker := c.nodes[c.other[0]].peers
+
+		// The remote owners seem close, so they are hedged before the near owner.
+		tracker.RecordRoundTrip(c.owner[1], 0)
+		tracker.RecordRoundTrip(c.owner[2], 0)
+		for range 2 {
+			tracker.RecordRoundTrip(c.owner[0], 20*time.Millisecond)
+			time.Sleep(time.Second)
+		}
+
+		// The near owner responds to everything except the read, and so is never silent.
+		c.reportAllAlive.Store(true)
+		c.setFault(c.owner[0], hung)
+		go func() {
+			for sleep.For(t.Context(), 10*time.Millisecond) == nil {
+				call := tracker.Begin(c.owner[0], peers.OpSettle)
+				call.End(nil, false)
+			}
+		}()
+
+		c.wantValues(c.other[0], GetRequest{Key: "k"}, largeValue)
+	})
 }

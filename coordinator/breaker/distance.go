@@ -3,9 +3,9 @@ package breaker
 import "time"
 
 const (
-	// minDistance is the round trip below which a peer has the distance 0. Shorter times depend
+	// MinDistance is the round trip below which a peer has the distance 0. Shorter times depend
 	// more on scheduling and disks than on the network, and [LongSilence] has room for them.
-	minDistance = 10 * time.Millisecond
+	MinDistance = 10 * time.Millisecond
 	// maxDistance limits the time that a very slow peer can add to the waits of other nodes.
 	maxDistance = 300 * time.Millisecond
 )
@@ -35,6 +35,9 @@ func (d *distance) sample(now time.Time, elapsed time.Duration) {
 	}
 }
 
+// AssumeDistant gives the peer the greatest distance, which its next response corrects.
+func (p *Peer) AssumeDistant() { p.distance = distance{estimate: maxDistance} }
+
 // RecordRoundTrip records the latency of a short call that has just succeeded, and for which the
 // peer has called no other node. It affects only [Peer.Distance].
 func (p *Peer) RecordRoundTrip(now time.Time, elapsed time.Duration) { p.distance.sample(now, elapsed) }
@@ -42,7 +45,7 @@ func (p *Peer) RecordRoundTrip(now time.Time, elapsed time.Duration) { p.distanc
 // Distance returns the usual time of a round trip to the peer, up to 300 ms. It returns 0 if that
 // time is unknown or below 10 ms.
 func (p *Peer) Distance() time.Duration {
-	if p.distance.estimate < minDistance {
+	if p.distance.estimate < MinDistance {
 		return 0
 	}
 	return min(p.distance.estimate, maxDistance)

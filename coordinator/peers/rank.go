@@ -42,7 +42,7 @@ func (t *Tracker) RankNodes(nodes []ring.NodeID, class breaker.Class) (order []i
 		if ch.tier != tierUnusable {
 			numUsable++
 		}
-		if ch.tier == tierNear && !t.IsInZone(nodes[i]) {
+		if ch.tier == tierNear && !t.IsNear(nodes[i]) {
 			ch.tier = tierUsable
 			if fastestRemote < 0 || ch.latency < fastestRemote {
 				fastestRemote = ch.latency

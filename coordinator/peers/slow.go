@@ -81,7 +81,11 @@ func (t *Tracker) HedgeDelay(id ring.NodeID) time.Duration {
 	}
 
 	// A hedge to another zone takes a whole round, so it cannot overtake a slightly late response.
-	return min(max(p95, distance, minHedgeDelay)+t.RoundTime()/2, distance+MinPatience)
+	round := t.RoundTime()
+	if t.hasZone() {
+		round = max(round, breaker.MinDistance)
+	}
+	return min(max(p95, distance, minHedgeDelay)+round/2, distance+MinPatience)
 }
 
 // Patience returns the delay beyond which one of the owners counts as slow. It follows the fastest

@@ -145,7 +145,13 @@ func (t *Tracker) peer(id ring.NodeID) *peer {
 	if p, ok := t.peers.Load(id); ok {
 		return p.(*peer)
 	}
+
 	p := &peer{peerMetrics: newPeerMetrics(t.opts.PeerName(id)), health: breaker.New(breaker.Config{})}
+	if !t.IsInZone(id) {
+		// Otherwise a node that has just started would take the other zones for silent.
+		p.health.AssumeDistant()
+	}
+
 	actual, _ := t.peers.LoadOrStore(id, p)
 	return actual.(*peer)
 }

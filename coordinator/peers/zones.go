@@ -14,15 +14,21 @@ import (
 // request. An edit reads and then writes, and Paxos prepares and then accepts.
 const onwardRounds = 2
 
+// hasZone reports whether this node has a zone.
+func (t *Tracker) hasZone() bool {
+	v := t.opts.Replica.View()
+	return v != nil && v.ZoneOf(t.self) != ""
+}
+
 // IsInZone reports whether a node is in this node's zone. If this node has no zone, all nodes are.
 func (t *Tracker) IsInZone(id ring.NodeID) bool {
-	v := t.opts.Replica.View()
-	if v == nil || id == t.self {
-		return true
-	}
+	return !t.hasZone() || t.opts.Replica.View().SharesZone(t.self, id)
+}
 
-	zone := v.ZoneOf(t.self)
-	return zone == "" || zone == v.ZoneOf(id)
+// IsNear is like [Tracker.IsInZone], but excludes a peer that a slow link has put clearly farther
+// away than the other zones.
+func (t *Tracker) IsNear(id ring.NodeID) bool {
+	return !t.hasZone() || t.IsInZone(id) && t.Distance(id) <= t.RoundTime()+MinPatience/2
 }
 
 // RecordRoundTrip records the latency of a short, successful call that another package has made to
@@ -58,13 +64,18 @@ func (t *Tracker) ForwardTime(owner ring.NodeID) time.Duration {
 }
 
 // updateRoundTime computes [Tracker.RoundTime]. The distance of a zone is the lower median of its
-// usable peers, so that one slow peer does not make the whole cluster look distant.
+// usable peers, so that one slow peer does not make the whole cluster look distant. This node's
+// own zone counts only if no other zone is left.
 func (t *Tracker) updateRoundTime() {
 	zones := map[string][]time.Duration{}
 	for _, id := range t.others {
 		if zone := t.view.ZoneOf(id); t.IsUsable(id) {
 			zones[zone] = append(zones[zone], t.Distance(id))
 		}
+	}
+
+	if len(zones) > 1 {
+		delete(zones, t.view.ZoneOf(t.self))
 	}
 
 	var farthest time.Duration
