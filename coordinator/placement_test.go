@@ -307,3 +307,21 @@ func TestFallbacksExcludeReplicasOfOlderPlacement(t *testing.T) {
 		}
 	})
 }
+
+// A sloppy write needs only W nodes once the others are known to be down, even if its own requests
+// are the first to fail ("While partitions move" in docs/design/consistency.md).
+func TestSloppyWriteThatFindsWritersDownSucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 4)
+		c.latest = ringtest.NewView(ringOf(t, 4), func(ring.NodeID, int) bool { return true })
+		c.SetView(c.latest)
+
+		pl := c.placement("k")
+		c.reportAllAlive.Store(true)
+		c.Net.SetFault(refused, pl.Owners[2], pl.Outgoing[0])
+
+		if res := c.mustPut(pl.Owners[0], putReq("k", "v", Consistency{})); res.Acked != 2 {
+			t.Errorf("%d replicas acknowledged the put, want 2", res.Acked)
+		}
+	})
+}

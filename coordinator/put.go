@@ -466,6 +466,12 @@ func (p *put) report(e putEvent) {
 			p.reported = append(p.reported, *e.concurrent)
 		}
 	case putFailed:
+		// This failure may be the first sign that a writer is down; see
+		// [ring.Placement.LiveWriteQuorum].
+		if q := p.c.writeQuorum(p.pl, p.req.Consistency); q.Needed < p.quorum.Needed {
+			p.quorum = q
+			p.core.SetQuorum(q)
+		}
 		p.core.Fail(e.replica)
 	case putHintSkipped:
 		p.core.SkipHint(e.replica)

@@ -52,6 +52,10 @@ func NewPut(cfg PutConfig) Put {
 	return p
 }
 
+// SetQuorum replaces the quorum with one that has the same voters. It takes effect with the next
+// report.
+func (p *Put) SetQuorum(q ring.Quorum) { p.cfg.Quorum = q }
+
 // Progress returns the votes that the put requires and has received. The votes are the
 // acknowledgements and, in a sloppy put, the hints on fallbacks.
 func (p *Put) Progress() ring.Progress {
