@@ -372,6 +372,8 @@ bench.maps: ## patches of maps against plain puts of the same size
 bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
 bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
+bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of each kind of request
+bench.processes: ## 3, 12 and 24 real nodes: idle costs, and the calls for a put and a batch; uses 250 ports
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.faults: ## what clients see during each fault of one node in five

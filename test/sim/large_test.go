@@ -38,7 +38,16 @@ func TestLargeCluster(t *testing.T) {
 			time.Sleep(40 * time.Second)
 		})
 
-		if rate := c.measure("idle", func() { time.Sleep(time.Minute) }); rate > 20e3 {
+		idle := func() { time.Sleep(time.Minute) }
+		c.measure("idle, never used", idle)
+
+		// From its first request on, a node's health reports include its histogram of latencies.
+		for i := 1; i <= n; i++ {
+			c.putKey(i, fmt.Sprint("k", i), "", "v")
+		}
+		time.Sleep(30 * time.Second)
+
+		if rate := c.measure("idle, after requests", idle); rate > 20e3 {
 			t.Errorf("an idle node sends %.0f bytes a second, want 20,000 at most", rate)
 		}
 

@@ -49,6 +49,23 @@ func (b *bench) startNodes(ctx context.Context, n int, settings ...string) error
 	return b.Up(ctx, n)
 }
 
+// zoneSetting assigns the nodes to the zones a, b and c in turn.
+func zoneSetting(node int) string { return fmt.Sprintf("STARLING_ZONE=%c", 'a'+(node-1)%3) }
+
+// startInZones starts n nodes in three zones.
+func (b *bench) startInZones(ctx context.Context, n int) error {
+	b.Env = append(b.Env, durability("sync"), "STARLING_CACHE_BYTES=32MiB")
+	for i := 1; i <= n; i++ {
+		lab.Logf("starting n%d", i)
+		if err := b.Node(ctx, "up", i, zoneSetting(i)); err != nil {
+			return err
+		}
+		b.Endpoints = append(b.Endpoints, b.endpoint(i))
+	}
+
+	return nil
+}
+
 // durability returns the STARLING_DURABILITY setting from the environment, or with the value
 // fallback if it is unset.
 func durability(fallback string) string {
@@ -57,6 +74,11 @@ func durability(fallback string) string {
 
 // endpoint returns the URL of node i, whether or not the node exists.
 func (b *bench) endpoint(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", b.base+10*i) }
+
+// dialNode returns a client that sends each request once, and always to node i.
+func (b *bench) dialNode(i int) (*client.Client, error) {
+	return client.New(client.Options{Endpoints: []string{b.endpoint(i)}, DisableRing: true, Attempts: 1})
+}
 
 // dialRedis connects to the Redis port of node i.
 func (b *bench) dialRedis(ctx context.Context, i int) (*load.RedisConn, error) {
@@ -147,6 +169,24 @@ func (b *bench) measureSpan(ctx context.Context, d time.Duration) (span, error) 
 		return span{}, err
 	}
 	return b.finishSpan(ctx, before, d)
+}
+
+// measureRequests takes a snapshot before send, and another shortly after it, because a write
+// reaches its last replica after the response.
+func (b *bench) measureRequests(ctx context.Context, send func() error) (span, error) {
+	before, err := b.read(ctx, 0)
+	if err != nil {
+		return span{}, err
+	}
+
+	began := time.Now()
+	if err := send(); err != nil {
+		return span{}, err
+	}
+
+	s, err := b.finishSpan(ctx, before, 200*time.Millisecond)
+	s.took = time.Since(began)
+	return s, err
 }
 
 func (b *bench) finishSpan(ctx context.Context, before snapshot, d time.Duration) (span, error) {

@@ -52,6 +52,8 @@ var scenarios = []scenario{
 		"two linked sites 80 ms apart: latency, lag, traffic, and carts that are edited while the link is cut",
 		links,
 	},
+	{"zones", "three zones 80 ms apart: the round trips, bytes and hedges of each kind of request", zoneCost},
+	{"processes", "3, 12 and 24 nodes: idle CPU time and traffic, and the calls for a put and a batch", processes},
 	{"tls", "a secure cluster against an insecure one, in alternating trials", tlsCost},
 	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
 	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},

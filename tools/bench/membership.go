@@ -80,19 +80,12 @@ func membershipFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-func zoneSetting(node int) string { return fmt.Sprintf("STARLING_ZONE=%c", 'a'+(node-1)%3) }
-
 func (m *membershipCheck) run(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	m.Env = append(m.Env, durability("sync"), "STARLING_CACHE_BYTES=32MiB")
-	for i := 1; i <= 6; i++ {
-		lab.Logf("starting n%d", i)
-		if _, err := m.Call(ctx, []string{zoneSetting(i)}, "up", fmt.Sprint(i)); err != nil {
-			return err
-		}
-		m.Endpoints = append(m.Endpoints, m.endpoint(i))
+	if err := m.startInZones(ctx, 6); err != nil {
+		return err
 	}
 
 	if m.client, err = client.New(client.Options{Endpoints: m.Endpoints}); err != nil {

@@ -25,8 +25,8 @@ const (
 	DrillNeighbor Drill = "neighbor"
 	// DrillOverlap adds a node while a node of another zone has crashed during its own join.
 	DrillOverlap Drill = "overlap"
-	// DrillZone changes no membership. It crashes a member and then its whole zone, and later cuts a
-	// zone off.
+	// DrillZone changes no membership. It crashes a member and then its whole zone, and later cuts
+	// a zone off.
 	DrillZone Drill = "zone"
 )
 

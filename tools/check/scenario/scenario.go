@@ -50,8 +50,8 @@ type Scenario struct {
 	// is 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores
 	// it.
 	Networks int
-	// RoundTrips is empty, or holds the round trip between the zones 0 and 1, optionally followed by
-	// those between 0 and 2 and between 1 and 2. The simulator in test/sim/cores ignores it.
+	// RoundTrips is empty, or holds the round trip between the zones 0 and 1, optionally followed
+	// by those between 0 and 2 and between 1 and 2. The simulator in test/sim/cores ignores it.
 	RoundTrips []time.Duration
 	Faults     []Fault
 	// Operations are the backups, restores and deletes by prefix.

@@ -43,7 +43,7 @@ type Options struct {
 	// OnMisdirected, if non-nil, is called before rejecting a caller that expected a member of a
 	// different cluster at this node's address.
 	OnMisdirected func(caller Preface, from net.Addr)
-	// OnSent, if non-nil, is called with the size of each batch of frames that is written to a peer.
+	// OnSent, if non-nil, is called with the size of each batch of frames written to a peer.
 	// It must not block.
 	OnSent  func(peer [16]byte, bytes int)
 	Metrics *Metrics
