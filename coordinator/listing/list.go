@@ -397,6 +397,7 @@ func (p *pageBuilder) nextScan() scanRequest {
 // add appends the visible rows of a round to the page, and the unconfirmed rows if the request asks
 // for them.
 func (p *pageBuilder) add(g *round, isVisible func(object.Entry) (bool, error)) error {
+	p.entries = slices.Grow(p.entries, min(len(g.rows), p.req.Limit-len(p.entries)))
 	for e, responses := range g.merged() {
 		visible, err := isVisible(e)
 		if err != nil {

@@ -77,6 +77,7 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (scanReply, error) 
 		return scanReply{}, err
 	}
 
+	s.reply.Rows = slices.Grow(s.reply.Rows, min(s.read, int(s.req.Limit)))
 	for len(s.heads) > 0 {
 		top := s.heads[0]
 		row := top.rows[0]
