@@ -355,6 +355,13 @@ func (b *batch) failPending(err error, round int) {
 		return // Nothing was sent, so the results of the previous round still hold.
 	}
 
+	// The end of the context does not say why the batch was still being retried.
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		if last, ok := errors.AsType[*Error](b.results[b.pending[0]].Err); ok {
+			e.Err = fmt.Errorf("%w; last error for key %q: %v", e.Err, last.Key, last.Err)
+		}
+	}
+
 	for _, i := range b.pending {
 		op := &b.ops[i]
 		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && e.MaybeApplied

@@ -1,13 +1,16 @@
 package client
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -371,5 +374,34 @@ func TestBatchInProgressOutlastsClose(t *testing.T) {
 	results, err := c.Batch(t.Context(), "b", []Op{{Kind: OpPut, Key: "a"}, {Kind: OpPut, Key: "b"}}, nil)
 	if err != nil || results[1].Err != nil {
 		t.Errorf("the batch returned %v and %v (maybe applied: %t)", results, err, MaybeApplied(err))
+	}
+}
+
+// A batch retries until its context ends, which can happen in the middle of a round.
+func TestInterruptedBatchKeepsTheLastProblem(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	var rounds atomic.Int32
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		if rounds.Add(1) > 1 {
+			cancel()
+			<-r.Context().Done()
+			return
+		}
+		_, _ = io.WriteString(w, `{"results":[{"key":"k","status":503,"problem":{"detail":"n2 is down."}}]}`)
+	}))
+	defer node.Close()
+
+	c, err := New(Options{Endpoints: []string{node.URL}, DisableRing: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+
+	_, err = c.Batch(ctx, "b", []Op{{Kind: OpGet, Key: "k"}}, nil)
+	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "n2 is down") {
+		t.Errorf("got %v, want the cancellation and the problem of the first round", err)
 	}
 }
