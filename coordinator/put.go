@@ -147,16 +147,19 @@ func (p *put) runRound(ctx context.Context, write localStep) (_ PutResult, writt
 	p.send(ctx, written)
 
 	timeout := p.collect(ctx)
-	if p.core.Status() == quorum.Done && p.core.HasHintedVote() {
-		awaitSecondZone(ctx, p.c, p.quorum, p, p.events)
+	isDone, votes := p.core.Status() == quorum.Done, p.core.Progress()
+	if isDone && p.core.HasHintedVote() && !awaitSecondZone(ctx, p.c, p.quorum, p, p.events) {
+		holders, _ := p.copies()
+		isDone, timeout = false, true
+		votes = p.quorum.Progress(ring.In(holders), 0)
 	}
 
 	if p.droppedErr != nil {
 		return PutResult{}, written, p.droppedErr
 	}
-	if p.core.Status() != quorum.Done {
+	if !isDone {
 		fail := &QuorumError{Op: "put", MaybeApplied: true, Timeout: timeout, Causes: p.causes}
-		return PutResult{}, written, fail.WithVotes(p.core.Progress())
+		return PutResult{}, written, fail.WithVotes(votes)
 	}
 
 	return p.result(written), written, nil

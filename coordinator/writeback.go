@@ -105,8 +105,9 @@ func (w *writeBack) run(ctx context.Context) error {
 		}
 	}
 
-	if len(w.hinted) > 0 {
-		awaitSecondZone(ctx, w.c, w.quorum, w, w.results)
+	if len(w.hinted) > 0 && !awaitSecondZone(ctx, w.c, w.quorum, w, w.results) {
+		w.fail.Timeout = true
+		return w.fail.WithVotes(w.quorum.Progress(w.tally.HasVoted, 0))
 	}
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	"starling/ring"
 )
 
-// A sloppy quorum could consist of one owner and a hint next door, which the loss of their zone
-// would erase together (Dynamo, section 4.6). Hints therefore go to other zones if they can, and a
+// A sloppy quorum could consist of one owner and a hint in the same zone, and the loss of that zone
+// would erase both (Dynamo, section 4.6). Hints therefore go to other zones if they can, and a
 // write whose copies share a zone waits for the replicas elsewhere. See docs/design/zones.md.
 
 // takeFallback removes the best node for a hint for target from nodes, which must not be empty.
@@ -33,6 +33,7 @@ func (c *Coordinator) takeFallback(nodes []ring.NodeID, target, first ring.NodeI
 	return best, slices.DeleteFunc(nodes, func(id ring.NodeID) bool { return id == best })
 }
 
+// falseFirst compares two booleans, and orders false before true.
 func falseFirst(a, b bool) int {
 	switch {
 	case a == b:
@@ -52,20 +53,22 @@ type sloppyWrite[E any] interface {
 }
 
 // awaitSecondZone waits while a write needs a copy in another zone, and a replica there is neither
-// silent nor down. The wait takes at most hintTimeout and half of the remaining time, because a
-// replica with a hung disk may respond to all other requests.
-func awaitSecondZone[E any](ctx context.Context, c *Coordinator, q ring.Quorum, w sloppyWrite[E], events <-chan E) {
-	ctx, cancelShare := shareOfDeadline(ctx, 2)
-	defer cancelShare()
-	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
-	defer cancel()
-
+// silent nor down. It returns false if ctx ends first. The hints must then not count as votes.
+func awaitSecondZone[E any](
+	ctx context.Context, c *Coordinator, q ring.Quorum, w sloppyWrite[E], events <-chan E,
+) bool {
 	v := c.replica.View()
-	for ctx.Err() == nil {
+	for {
 		holders, awaited := w.copies()
 		mayAddZone := func(id ring.NodeID) bool { return !v.SharesZone(id, holders[0]) && !c.peers.IsSilent(id) }
-		if !v.NeedsSecondZone(q, holders) || !slices.ContainsFunc(awaited, mayAddZone) {
-			return
+
+		switch {
+		case !v.NeedsSecondZone(q, holders):
+			return true
+		case isExpired(ctx): // A request that has timed out does not show that its replica is down.
+			return false
+		case !slices.ContainsFunc(awaited, mayAddZone):
+			return true
 		}
 
 		if e, ok := nextEvent(&waiter{batch: batchOf(ctx)}, events, ctx.Done(), time.After(peers.MinPatience/2)); ok {

@@ -353,16 +353,32 @@ func TestHashesDoNotWaitForAStuckRead(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 
-		// The near owner responds to everything except the read, and so is never silent.
-		c.reportAllAlive.Store(true)
-		c.setFault(c.owner[0], hung)
-		go func() {
-			for sleep.For(t.Context(), 10*time.Millisecond) == nil {
-				call := tracker.Begin(c.owner[0], peers.OpSettle)
-				call.End(nil, false)
-			}
-		}()
-
+		c.hangWithoutSilence(c.other[0], c.owner[0])
 		c.wantValues(c.other[0], GetRequest{Key: "k"}, largeValue)
 	})
+}
+
+// The remote owner has a hung disk: it stores nothing, but responds to all other requests.
+func TestNearHintDoesNotCountBesideAResponsiveZone(t *testing.T) {
+	withZones(t, func(t *testing.T, c *zonedCluster) {
+		c.Net.SetFault(refused, c.other[1], c.owner[2], c.other[2])
+		c.hangWithoutSilence(c.owner[0], c.owner[1])
+
+		_, err := c.put(c.owner[0], putReq("k", "v", Consistency{}))
+		wantQuorumError(t, err, 2, 1, true)
+	})
+}
+
+// hangWithoutSilence makes the requests to a peer hang, while the node from keeps receiving other
+// responses from that peer.
+func (c *zonedCluster) hangWithoutSilence(from, peer ring.NodeID) {
+	c.reportAllAlive.Store(true)
+	c.setFault(peer, hung)
+
+	go func() {
+		for sleep.For(c.t.Context(), 10*time.Millisecond) == nil {
+			call := c.nodes[from].peers.Begin(peer, peers.OpSettle)
+			call.End(nil, false)
+		}
+	}()
 }
