@@ -48,6 +48,8 @@ type Config struct {
 	Zone string
 	// Weight is this node's share of the data relative to other nodes. The default is 100.
 	Weight uint32
+	// Force allows a start that moves more data to a node than fits on its disk.
+	Force bool
 
 	// CertsDir is the directory of this node's certificate. Security determines whether TLS is
 	// accepted, preferred or required.

@@ -125,6 +125,9 @@ var fields = []field{
 		"This node's share of the data relative to other nodes. "+
 			"A node with weight 200 stores twice as much as a node with weight 100. "+
 			"If it is not set, it is kept or inherited like zone."),
+	bind("force", "false", boolean(), func(c *Config) *bool { return &c.Force },
+		"Whether to join, replace a member, or change zone or weight even if the data would not fit on the disks. "+
+			"Transfers then pause until there is room."),
 
 	bind("certs_dir", "", optional(path()), func(c *Config) *string { return &c.CertsDir },
 		"Directory with this node's ca.crt, tls.crt and tls.key. Setting it enables TLS, "+

@@ -50,6 +50,9 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 
 	n.startMap.Store(&m)
 	n.transport.SetCluster(m.Settings.Cluster)
+	if err := n.checkStartFits(ctx, self, m); err != nil {
+		return nil, err
+	}
 
 	// Initialize access control before saving the map. Once the map is saved, the node no longer
 	// counts as new, so a crash in between would skip the setup for new nodes.

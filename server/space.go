@@ -2,11 +2,14 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"starling/antientropy"
+	"starling/gossip/state"
 	"starling/gossip/topology"
 	"starling/internal/rpc"
 	"starling/ring"
@@ -42,6 +45,86 @@ func (n *Node) awaitsNewPartitions() bool {
 	return slices.ContainsFunc(v.PartitionsToBootstrap(n.id), func(p int) bool { return !self.Losses.Behind.Get(p) })
 }
 
+// checkStartFits returns an error if publishing self would move more data to a node than fits on
+// its disk. A join, a replacement and a new zone or weight move data; an ordinary restart does not.
+// Members that do not respond never block a start, because their transfers pause if necessary.
+func (n *Node) checkStartFits(ctx context.Context, self state.Member, m state.Map) error {
+	change, movesData := n.changeOfStart(self, m)
+	if !movesData || n.cfg.Force {
+		return nil
+	}
+
+	plan, err := membership{n}.planStart(ctx, self, m, change)
+	if err != nil {
+		// Gossip rejects an impossible change with a more specific error.
+		n.log.Debug("failed to plan the transfers that this start causes", "err", err)
+		return nil
+	}
+	if len(plan.Objections) == 0 {
+		return nil
+	}
+
+	action := "join the cluster"
+	if previous, isMember := m.Member(self.ID); isMember {
+		action = fmt.Sprintf("change zone %q and weight %d to zone %q and weight %d",
+			previous.Zone, previous.Weight, self.Zone, self.Weight)
+	}
+	return fmt.Errorf("cannot %s. %s, choose another --weight, or start this node with --force",
+		action, strings.Join(plan.Objections, ". "))
+}
+
+// changeOfStart returns the membership change that publishing self makes, if it makes one.
+func (n *Node) changeOfStart(self state.Member, m state.Map) (c topology.Change, ok bool) {
+	joining := topology.NewMember{ID: self.ID, Name: self.Name, Zone: self.Zone, Weight: self.Weight}
+
+	switch previous, found := n.previousRecord(self, m); {
+	case !found:
+		c.Join = []topology.NewMember{joining}
+	case previous.ID != self.ID:
+		c.Replace = []topology.Replacement{{Dead: previous.ID, Successor: joining}}
+	case previous.Zone != self.Zone || previous.Weight != self.Weight:
+		c.Zones = map[ring.NodeID]string{self.ID: self.Zone}
+		c.Weights = map[ring.NodeID]uint32{self.ID: self.Weight}
+	default:
+		return c, false
+	}
+	return c, true
+}
+
+// planStart is like [membership.Plan] for a node that has no view and no failure detector yet.
+func (t membership) planStart(
+	ctx context.Context, self state.Member, before state.Map, c topology.Change,
+) (topology.Plan, error) {
+	after, err := topology.Apply(before, c)
+	if err != nil {
+		return topology.Plan{}, err
+	}
+
+	v, err := before.View()
+	if err != nil {
+		return topology.Plan{}, err
+	}
+
+	// A predecessor may have had this node's address, at which this process would respond.
+	disks := t.disks(ctx, v, func(id ring.NodeID) bool {
+		r, _ := after.Member(id)
+		return id != self.ID && r.State != state.Removed && r.RPC != self.RPC
+	})
+	bytes := t.sizes(ctx, v, func(id ring.NodeID) bool {
+		_, hasResponded := disks[id]
+		return hasResponded
+	})
+
+	if disks[self.ID], err = t.diskAt(ctx, self.ID, nil); err != nil {
+		return topology.Plan{}, err
+	}
+
+	return topology.NewPlan(before, after, topology.Facts{
+		Bytes: func(partition int) int64 { return bytes[partition] },
+		Disks: disks,
+	})
+}
+
 // spaceMethod is the RPC that measures a member's disk.
 var spaceMethod = rpc.NewMethod(88, "space", rpc.Interactive,
 	rpc.Message(func(*rpc.Codec, *struct{}) {}), rpc.Message(codeSpace))
@@ -60,15 +143,16 @@ func (n *Node) handleSpace(context.Context, struct{}) (capacity.Space, error) {
 }
 
 // disks returns the reports of the live members that respond in time.
-func (t membership) disks(ctx context.Context) map[ring.NodeID]topology.Disk {
-	v := t.n.local.View()
+func (t membership) disks(
+	ctx context.Context, v *ring.View, isAlive func(ring.NodeID) bool,
+) map[ring.NodeID]topology.Disk {
 	if v == nil {
 		return nil
 	}
 
 	var live []ring.NodeID
 	for _, m := range v.Ring().Members() {
-		if cluster(t).Alive(m.ID) {
+		if isAlive(m.ID) {
 			live = append(live, m.ID)
 		}
 	}

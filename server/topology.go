@@ -138,9 +138,10 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 		return topology.Plan{}, err
 	}
 
+	v := t.n.local.View()
 	disks := make(chan map[ring.NodeID]topology.Disk, 1)
-	go func() { disks <- t.disks(ctx) }()
-	bytes := t.sizes(ctx)
+	go func() { disks <- t.disks(ctx, v, cluster(t).Alive) }()
+	bytes := t.sizes(ctx, v, cluster(t).Alive)
 
 	return topology.NewPlan(before, after, topology.Facts{
 		Alive:              cluster(t).Alive,
@@ -236,8 +237,7 @@ func (n *Node) busyRate() int64 {
 
 // sizes returns the size of each partition in bytes, as reported by one live owner. If that owner
 // does not respond, the partition is assumed to have the average size.
-func (t membership) sizes(ctx context.Context) []int64 {
-	v := t.n.local.View()
+func (t membership) sizes(ctx context.Context, v *ring.View, isAlive func(ring.NodeID) bool) []int64 {
 	if v == nil {
 		return nil
 	}
@@ -250,7 +250,7 @@ func (t membership) sizes(ctx context.Context) []int64 {
 	var reported, total int64
 	var mu sync.Mutex
 	var requests sync.WaitGroup
-	for owner, partitions := range t.assignToOwners(v) {
+	for owner, partitions := range assignToOwners(v, isAlive) {
 		requests.Go(func() {
 			reply, err := t.sizesAt(ctx, owner, antientropy.SizesRequest{Partitions: partitions})
 			mu.Lock()
@@ -280,12 +280,12 @@ func (t membership) sizes(ctx context.Context) []int64 {
 
 // assignToOwners picks one live owner for each partition and groups the partitions by owner. It
 // rotates through the owner positions to spread the load.
-func (t membership) assignToOwners(v *ring.View) map[ring.NodeID][]uint32 {
+func assignToOwners(v *ring.View, isAlive func(ring.NodeID) bool) map[ring.NodeID][]uint32 {
 	byOwner := map[ring.NodeID][]uint32{}
 	for p := range v.Ring().Config().Partitions {
 		owners := v.Placement(p).Owners
 		for i := range owners {
-			if o := owners[(p+i)%len(owners)]; cluster(t).Alive(o) {
+			if o := owners[(p+i)%len(owners)]; isAlive(o) {
 				byOwner[o] = append(byOwner[o], uint32(p))
 				break
 			}

@@ -97,6 +97,44 @@ func TestLeaveThatDoesNotFitNeedsForceAndPauses(t *testing.T) {
 	waittest.Eventually(t, "transfers to resume", func() bool { return n1.Pending() == 0 })
 }
 
+func TestStartThatDoesNotFitNeedsForce(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 2, "STARLING_PARTITIONS=16", "STARLING_REPLICAS=2")
+	n1 := nodes[0]
+	disk := &tightDisk{FS: vfs.Default}
+	dir := t.TempDir()
+	start := func(settings ...string) *proc {
+		settings = append(settings, "STARLING_JOIN="+n1.RPCAddr())
+		return launchOn(t, Machine{FS: disk}, configure(t, dir, "n3", settings...))
+	}
+
+	disk.isTight.Store(true)
+	wantAll(t, start().ended(), "cannot join", "n3 needs", "--force")
+
+	nodes[1].shut()
+	wantAll(t, start("STARLING_REPLACE=n2").ended(), "cannot join", "n3 needs", "--force")
+	if m := n1.knownMap(); len(m.Members) != 2 || n1.recordOf(nodes[1]).State == state.Removed {
+		t.Fatalf("a rejected start changed the members: %v", m.Members)
+	}
+
+	nodes[1].again(nodes[1].cfg.DataDir).knownBy(n1)
+	disk.isTight.Store(false)
+	n3 := start("STARLING_WEIGHT=20")
+	n3.knownBy(n1)
+	n3.shut()
+
+	disk.isTight.Store(true)
+	wantAll(t, start("STARLING_WEIGHT=100").ended(), "weight 20", "weight 100", "n3 needs")
+
+	// A full disk never prevents an ordinary restart.
+	n3 = start()
+	n3.knownBy(n1)
+	n3.shut()
+
+	n3 = start("STARLING_WEIGHT=100", "STARLING_FORCE=true")
+	waittest.Eventually(t, "the new weight", func() bool { return n1.recordOf(n3).Weight == 100 })
+}
+
 func TestSeveralMembersAreRemovedTogetherOrNotAtAll(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=64", "STARLING_REPLICAS=2")

@@ -113,12 +113,12 @@ func (e *edit) join(c Change) error {
 	return nil
 }
 
-// add adds a new member in the Joining state and returns its placeholder ID.
+// add adds a new member in the Joining state and returns its ID.
 func (e *edit) add(n NewMember) (ring.NodeID, error) {
 	n.Weight = cmp.Or(n.Weight, DefaultWeight)
 
 	r := state.Member{
-		ID:     PlaceholderID(n.Name),
+		ID:     cmp.Or(n.ID, PlaceholderID(n.Name)),
 		Name:   n.Name,
 		Zone:   n.Zone,
 		Weight: n.Weight,

@@ -35,9 +35,10 @@ type Replacement struct {
 	Successor NewMember
 }
 
-// NewMember describes a member that has not joined yet. Its real ID is generated when its store is
-// created, so plans use [PlaceholderID].
+// NewMember describes a member that has not joined yet.
 type NewMember struct {
+	// ID is zero until the member's store has been created. A plan then uses [PlaceholderID].
+	ID   ring.NodeID
 	Name string
 	Zone string
 	// Weight is the member's relative share of the data (see [ring.Member]). Zero means 100.

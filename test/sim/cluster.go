@@ -73,6 +73,8 @@ type machine struct {
 	slowDisk atomic.Int64 // number of active slow-disk faults
 	// capacity, if not zero, is the size that the disk reports. It does not limit the free space.
 	capacity atomic.Uint64
+	// isTight leaves room for client writes, but none for transfers.
+	isTight atomic.Bool
 	// unreadable, if not nil, makes every read of a table fail that would return these bytes.
 	unreadable atomic.Pointer[[]byte]
 	// rescueAt, if not nil, is the time from which the bad sectors of the logs that the store keeps

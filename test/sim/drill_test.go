@@ -6,10 +6,12 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/ring"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
 	"starling/tools/fault"
@@ -68,9 +70,22 @@ func (r *run) runDrill() {
 	case scenario.DrillZone:
 		d.loseZone()
 		d.isolateZone()
+	case scenario.DrillSpace:
+		d.rejectLeaveWithoutSpace(d.joinWithoutSpace())
 	}
 
 	d.finish()
+}
+
+// ringConfig returns the number of partitions, which the scenario may have set.
+func (d *drill) ringConfig() ring.Config {
+	c := ring.Config{Partitions: partitions}
+	for _, setting := range d.s.Settings {
+		if value, ok := strings.CutPrefix(setting, "partitions="); ok {
+			c.Partitions = must(strconv.Atoi(value))
+		}
+	}
+	return c
 }
 
 // join starts a new node, and returns its number.
@@ -127,11 +142,11 @@ func (d *drill) interrupt(changing int) {
 		}
 	}
 
-	// One partition at a time is in its final handover. It loses its quorum only if both the old
-	// and the new replica fail, and a replacement has no old replica.
+	// Few partitions at a time are in their final handover. They lose their quorum only if both the
+	// old and the new replica fail, and a replacement has no old replica.
 	mayFail := 0
 	if isZoneLost && d.s.Drill != scenario.DrillReplace {
-		mayFail = 1
+		mayFail = d.ringConfig().HandoverLimit()
 	}
 
 	time.Sleep(detectionTime)
@@ -214,7 +229,7 @@ func (d *drill) checkWritable(prefix string, mayFail int) {
 // failures.
 func (d *drill) writeEveryPartition(bucket, prefix string) (failures []string) {
 	isTried := map[int]bool{}
-	for n := 0; len(isTried) < partitions; n++ {
+	for n := 0; len(isTried) < d.ringConfig().Partitions; n++ {
 		key := fmt.Sprint(prefix, n)
 		p, err := d.locate(bucket, key)
 		if err != nil {

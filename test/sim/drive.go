@@ -47,6 +47,9 @@ func (d *drive) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	if d.full.Load() {
 		return vfs.DiskUsage{TotalBytes: size, UsedBytes: size}, nil
 	}
+	if d.machine.isTight.Load() {
+		return vfs.DiskUsage{TotalBytes: size, AvailBytes: 16 << 20}, nil
+	}
 	return vfs.DiskUsage{TotalBytes: cmp.Or(d.machine.capacity.Load(), size), AvailBytes: size}, nil
 }
 

@@ -142,9 +142,8 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 	}
 
 	for _, setting := range slices.Concat(
-		[]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)},
+		[]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge), fmt.Sprint("partitions=", partitions)},
 		s.Settings,
-		[]string{fmt.Sprint("partitions=", partitions)},
 	) {
 		name, value, _ := strings.Cut(setting, "=")
 		o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
@@ -152,6 +151,9 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 
 	if s.Scripts > 0 {
 		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
+	}
+	if s.Count(fault.Full) > 0 { // A node may have to join while a disk is full.
+		o.Settings = append(o.Settings, "STARLING_FORCE=true")
 	}
 	if len(s.Operations) > 0 {
 		o.Settings = append(o.Settings, "STARLING_BACKUP_TARGETS="+r.backupTarget)

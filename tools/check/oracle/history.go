@@ -202,6 +202,7 @@ const (
 	Failed      Rule = "failed"      // a node exits unexpectedly, or rejects a valid request
 	Unsynced    Rule = "unsynced"    // a replica loses an acknowledged write in a crash
 	Colocated   Rule = "colocated"   // all copies of a write share a zone, although another zone responds
+	Overfilled  Rule = "overfilled"  // a membership change takes the disk space of client writes
 	Copy        Rule = "copy"        // an outdated copy of a data directory is accepted
 	Mislisted   Rule = "mislisted"   // a page ignores its bounds, order or limit; see [Range.CheckPage]
 	Leak        Rule = "leak"        // a resource grows or is not released; see [CheckGrowth]

@@ -28,12 +28,17 @@ const (
 	// DrillZone changes no membership. It crashes a member and then its whole zone, and later cuts
 	// a zone off.
 	DrillZone Drill = "zone"
+	// DrillSpace adds a node whose disk is too small, and then lets a node leave although the other
+	// disks are too small.
+	DrillSpace Drill = "space"
 )
 
 // DrillZones is the number of zones in a scenario with a drill.
 const DrillZones = 3
 
-var drills = []Drill{DrillJoin, DrillReplace, DrillLeave, DrillOutage, DrillNeighbor, DrillOverlap, DrillZone}
+var drills = []Drill{
+	DrillJoin, DrillReplace, DrillLeave, DrillOutage, DrillNeighbor, DrillOverlap, DrillZone, DrillSpace,
+}
 
 func (s Scenario) validateDrill() error {
 	nodes := s.Nodes + s.Count(fault.Join)
