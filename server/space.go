@@ -3,12 +3,11 @@ package server
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
-	"starling/antientropy"
 	"starling/gossip/state"
 	"starling/gossip/topology"
 	"starling/internal/rpc"
@@ -49,28 +48,36 @@ func (n *Node) awaitsNewPartitions() bool {
 // its disk. A join, a replacement and a new zone or weight move data; an ordinary restart does not.
 // Members that do not respond never block a start, because their transfers pause if necessary.
 func (n *Node) checkStartFits(ctx context.Context, self state.Member, m state.Map) error {
+	// The saved map lacks the changes that were made while this node was down.
+	if merged, err := state.Merge(m, n.startupCheck.merged); err == nil {
+		m = merged
+	}
+
 	change, movesData := n.changeOfStart(self, m)
 	if !movesData || n.cfg.Force {
 		return nil
 	}
 
-	plan, err := membership{n}.planStart(ctx, self, m, change)
+	plan, err := n.planStart(ctx, self, m, change)
 	if err != nil {
 		// Gossip rejects an impossible change with a more specific error.
 		n.log.Debug("failed to plan the transfers that this start causes", "err", err)
 		return nil
 	}
-	if len(plan.Objections) == 0 {
+	if plan.Shortage == "" {
 		return nil
 	}
 
 	action := "join the cluster"
-	if previous, isMember := m.Member(self.ID); isMember {
+	switch previous, found := n.previousRecord(self, m); {
+	case previous.ID == self.ID:
 		action = fmt.Sprintf("change zone %q and weight %d to zone %q and weight %d",
 			previous.Zone, previous.Weight, self.Zone, self.Weight)
+	case found:
+		action = "replace " + previous.Name
 	}
-	return fmt.Errorf("cannot %s. %s, choose another --weight, or start this node with --force",
-		action, strings.Join(plan.Objections, ". "))
+	return fmt.Errorf("cannot %s. %s. Free up space, choose another --weight, or start this node with --force",
+		action, plan.Shortage)
 }
 
 // changeOfStart returns the membership change that publishing self makes, if it makes one.
@@ -92,7 +99,7 @@ func (n *Node) changeOfStart(self state.Member, m state.Map) (c topology.Change,
 }
 
 // planStart is like [membership.Plan] for a node that has no view and no failure detector yet.
-func (t membership) planStart(
+func (n *Node) planStart(
 	ctx context.Context, self state.Member, before state.Map, c topology.Change,
 ) (topology.Plan, error) {
 	after, err := topology.Apply(before, c)
@@ -106,16 +113,17 @@ func (t membership) planStart(
 	}
 
 	// A predecessor may have had this node's address, at which this process would respond.
-	disks := t.disks(ctx, v, func(id ring.NodeID) bool {
-		r, _ := after.Member(id)
-		return id != self.ID && r.State != state.Removed && r.RPC != self.RPC
-	})
-	bytes := t.sizes(ctx, v, func(id ring.NodeID) bool {
-		_, hasResponded := disks[id]
-		return hasResponded
-	})
+	poll := n.newSizePoll(after, v, func(r state.Member) bool { return r.ID != self.ID && r.RPC != self.RPC })
+	disks := poll.disks(ctx)
 
-	if disks[self.ID], err = t.diskAt(ctx, self.ID, nil); err != nil {
+	// There is no point in waiting for the same members twice.
+	maps.DeleteFunc(poll.addrs, func(id ring.NodeID, _ string) bool {
+		_, hasResponded := disks[id]
+		return !hasResponded
+	})
+	bytes := poll.sizes(ctx)
+
+	if disks[self.ID], err = poll.diskAt(ctx, self.ID, nil); err != nil {
 		return topology.Plan{}, err
 	}
 
@@ -140,51 +148,4 @@ func codeSpace(c *rpc.Codec, s *capacity.Space) {
 
 func (n *Node) handleSpace(context.Context, struct{}) (capacity.Space, error) {
 	return n.store.MeasureSpace()
-}
-
-// disks returns the reports of the live members that respond in time.
-func (t membership) disks(
-	ctx context.Context, v *ring.View, isAlive func(ring.NodeID) bool,
-) map[ring.NodeID]topology.Disk {
-	if v == nil {
-		return nil
-	}
-
-	var live []ring.NodeID
-	for _, m := range v.Ring().Members() {
-		if isAlive(m.ID) {
-			live = append(live, m.ID)
-		}
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
-	defer cancel()
-
-	disks, _ := rpc.Gather(ctx, live, func(ctx context.Context, id ring.NodeID) (topology.Disk, error) {
-		return t.diskAt(ctx, id, v.PartitionsToBootstrap(id))
-	})
-	return disks
-}
-
-// diskAt measures the disk of one member, and its partial replicas of the pending partitions.
-func (t membership) diskAt(ctx context.Context, id ring.NodeID, pending []int) (d topology.Disk, err error) {
-	if id == t.n.id {
-		d.Space, err = t.n.store.MeasureSpace()
-	} else {
-		d.Space, err = spaceMethod.Call(ctx, t.n.transport, id, struct{}{})
-	}
-	if err != nil || len(pending) == 0 {
-		return d, err
-	}
-
-	var req antientropy.SizesRequest
-	for _, p := range pending {
-		req.Partitions = append(req.Partitions, uint32(p))
-	}
-
-	reply, err := t.sizesAt(ctx, id, req)
-	for _, bytes := range reply.Bytes {
-		d.Copied += int64(bytes)
-	}
-	return d, err
 }

@@ -20,12 +20,10 @@ import (
 	"starling/server/httpapi/admin"
 )
 
-// refreshTimeout bounds the map exchange before a member is removed, and sizesTimeout bounds the
-// requests for partition sizes. sampledPartitions is how many partitions are sampled to estimate
-// the average object size.
+// refreshTimeout bounds the map exchange before a member is removed. sampledPartitions is how many
+// partitions are sampled to estimate the average object size.
 const (
 	refreshTimeout    = time.Second
-	sizesTimeout      = 2 * time.Second
 	sampledPartitions = 32
 )
 
@@ -138,10 +136,10 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 		return topology.Plan{}, err
 	}
 
-	v := t.n.local.View()
+	poll := t.n.newSizePoll(before, t.n.local.View(), func(r state.Member) bool { return cluster(t).Alive(r.ID) })
 	disks := make(chan map[ring.NodeID]topology.Disk, 1)
-	go func() { disks <- t.disks(ctx, v, cluster(t).Alive) }()
-	bytes := t.sizes(ctx, v, cluster(t).Alive)
+	go func() { disks <- poll.disks(ctx) }()
+	bytes := poll.sizes(ctx)
 
 	return topology.NewPlan(before, after, topology.Facts{
 		Alive:              cluster(t).Alive,
@@ -233,73 +231,4 @@ func (n *Node) busyRate() int64 {
 		return 0
 	}
 	return antientropy.BusyRate(n.cfg.TransferBytesPerSecond, bytes/keys)
-}
-
-// sizes returns the size of each partition in bytes, as reported by one live owner. If that owner
-// does not respond, the partition is assumed to have the average size.
-func (t membership) sizes(ctx context.Context, v *ring.View, isAlive func(ring.NodeID) bool) []int64 {
-	if v == nil {
-		return nil
-	}
-
-	sizes := make([]int64, v.Ring().Config().Partitions)
-	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
-	defer cancel()
-
-	var unknown []uint32
-	var reported, total int64
-	var mu sync.Mutex
-	var requests sync.WaitGroup
-	for owner, partitions := range assignToOwners(v, isAlive) {
-		requests.Go(func() {
-			reply, err := t.sizesAt(ctx, owner, antientropy.SizesRequest{Partitions: partitions})
-			mu.Lock()
-			defer mu.Unlock()
-
-			if err != nil || len(reply.Bytes) != len(partitions) {
-				unknown = append(unknown, partitions...)
-				t.n.log.Debug("failed to fetch partition sizes",
-					"peer", t.n.peerName(owner), "err", err)
-				return
-			}
-
-			for i, p := range partitions {
-				sizes[p] = int64(reply.Bytes[i])
-				total += sizes[p]
-				reported++
-			}
-		})
-	}
-
-	requests.Wait()
-	for _, p := range unknown {
-		sizes[p] = total / max(reported, 1)
-	}
-	return sizes
-}
-
-// assignToOwners picks one live owner for each partition and groups the partitions by owner. It
-// rotates through the owner positions to spread the load.
-func assignToOwners(v *ring.View, isAlive func(ring.NodeID) bool) map[ring.NodeID][]uint32 {
-	byOwner := map[ring.NodeID][]uint32{}
-	for p := range v.Ring().Config().Partitions {
-		owners := v.Placement(p).Owners
-		for i := range owners {
-			if o := owners[(p+i)%len(owners)]; isAlive(o) {
-				byOwner[o] = append(byOwner[o], uint32(p))
-				break
-			}
-		}
-	}
-
-	return byOwner
-}
-
-func (t membership) sizesAt(
-	ctx context.Context, id ring.NodeID, req antientropy.SizesRequest,
-) (antientropy.SizesReply, error) {
-	if id == t.n.id {
-		return t.n.transferServer.HandleSizes(ctx, req)
-	}
-	return antientropy.SizesMethod.Call(ctx, t.n.transport, id, req)
 }

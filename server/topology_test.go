@@ -1,6 +1,8 @@
 package server
 
 import (
+	"crypto/rand"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -53,23 +55,32 @@ func TestOmittedZoneAndWeightAreInherited(t *testing.T) {
 	wantAll(t, launch(t, t.TempDir(), "n5", join).ended(), "the zones a and b", "--zone")
 }
 
-// tightDisk is a file system whose free space can be set between the floor and the reserve.
-type tightDisk struct {
+// sizedDisk is a file system that reports the free space that a test sets.
+type sizedDisk struct {
 	vfs.FS
-	isTight atomic.Bool
+	free atomic.Uint64
 }
 
-func (d *tightDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
-	if d.isTight.Load() {
-		return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: 16 << 20}, nil
-	}
-	return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: 1 << 29}, nil
+// These are amounts of free space. A tight disk has more than the floor, but less than the reserve.
+const (
+	tightDisk = 16 << 20
+	smallDisk = 40 << 20
+	largeDisk = 512 << 20
+)
+
+func newSizedDisk(free uint64) *sizedDisk {
+	d := &sizedDisk{FS: vfs.Default}
+	d.free.Store(free)
+	return d
+}
+
+func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: d.free.Load()}, nil
 }
 
 func TestLeaveThatDoesNotFitNeedsForceAndPauses(t *testing.T) {
 	t.Parallel()
-	disk := &tightDisk{FS: vfs.Default}
-	disk.isTight.Store(true)
+	disk := newSizedDisk(tightDisk)
 	n1 := launchOn(t, Machine{FS: disk},
 		configure(t, t.TempDir(), "n1", "STARLING_PARTITIONS=4", "STARLING_REPLICAS=1"))
 
@@ -93,46 +104,59 @@ func TestLeaveThatDoesNotFitNeedsForceAndPauses(t *testing.T) {
 		t.Fatalf("transfers are not paused: %d partitions are pending", n1.Pending())
 	}
 
-	disk.isTight.Store(false)
+	disk.free.Store(largeDisk)
 	waittest.Eventually(t, "transfers to resume", func() bool { return n1.Pending() == 0 })
 }
 
-func TestStartThatDoesNotFitNeedsForce(t *testing.T) {
+func TestJoinAndReplacementThatDoNotFitChangeNothing(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 2, "STARLING_PARTITIONS=16", "STARLING_REPLICAS=2")
 	n1 := nodes[0]
-	disk := &tightDisk{FS: vfs.Default}
-	dir := t.TempDir()
-	start := func(settings ...string) *proc {
+	start := func(name string, settings ...string) *proc {
 		settings = append(settings, "STARLING_JOIN="+n1.RPCAddr())
-		return launchOn(t, Machine{FS: disk}, configure(t, dir, "n3", settings...))
+		return launchOn(t, Machine{FS: newSizedDisk(smallDisk)}, configure(t, t.TempDir(), name, settings...))
 	}
 
-	disk.isTight.Store(true)
-	wantAll(t, start().ended(), "cannot join", "n3 needs", "--force")
+	value := make([]byte, 256<<10)
+	for i := range 120 {
+		_, _ = rand.Read(value) // Read never fails.
+		n1.mustPut(fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), string(value))
+	}
+	wantAll(t, start("n3").ended(), "cannot join", "n3 needs", "--force")
 
 	nodes[1].shut()
-	wantAll(t, start("STARLING_REPLACE=n2").ended(), "cannot join", "n3 needs", "--force")
+	wantAll(t, start("n3", "STARLING_REPLACE=n2").ended(), "cannot replace n2", "n3 needs")
 	if m := n1.knownMap(); len(m.Members) != 2 || n1.recordOf(nodes[1]).State == state.Removed {
 		t.Fatalf("a rejected start changed the members: %v", m.Members)
 	}
 
-	nodes[1].again(nodes[1].cfg.DataDir).knownBy(n1)
-	disk.isTight.Store(false)
-	n3 := start("STARLING_WEIGHT=20")
-	n3.knownBy(n1)
-	n3.shut()
+	// The same disk suffices for a small share, and force overrides the check.
+	for _, p := range []*proc{start("n3", "STARLING_WEIGHT=1"), start("n4", "STARLING_FORCE=true")} {
+		waittest.Eventually(t, p.cfg.Name+" to join", func() bool { return n1.recordOf(p).ID == p.id })
+	}
+}
 
-	disk.isTight.Store(true)
-	wantAll(t, start("STARLING_WEIGHT=100").ended(), "weight 20", "weight 100", "n3 needs")
+func TestWeightThatFillsAnotherDiskNeedsForce(t *testing.T) {
+	t.Parallel()
+	n1 := launchOn(t, Machine{FS: newSizedDisk(tightDisk)},
+		configure(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16", "STARLING_REPLICAS=1"))
+	n2 := launch(t, t.TempDir(), "n2", "STARLING_JOIN="+n1.RPCAddr())
+	restart := func(settings ...string) *proc {
+		return launch(t, n2.cfg.DataDir, "n2", append(settings, "STARLING_RPC="+n2.RPCAddr())...)
+	}
+
+	n2.knownBy(n1)
+	waittest.Eventually(t, "n1 to release partitions", func() bool { return n1.Moving() == 0 })
+	n2.shut()
+	wantAll(t, restart("STARLING_WEIGHT=10").ended(), "weight 100", "weight 10.", "n1 needs")
 
 	// A full disk never prevents an ordinary restart.
-	n3 = start()
-	n3.knownBy(n1)
-	n3.shut()
+	n2 = restart()
+	n2.knownBy(n1)
+	n2.shut()
 
-	n3 = start("STARLING_WEIGHT=100", "STARLING_FORCE=true")
-	waittest.Eventually(t, "the new weight", func() bool { return n1.recordOf(n3).Weight == 100 })
+	n2 = restart("STARLING_WEIGHT=10", "STARLING_FORCE=true")
+	waittest.Eventually(t, "the new weight", func() bool { return n1.recordOf(n2).Weight == 10 })
 }
 
 func TestSeveralMembersAreRemovedTogetherOrNotAtAll(t *testing.T) {

@@ -46,6 +46,7 @@ func NewPlan(before, after state.Map, f Facts) (Plan, error) {
 	p.plan.Unreachable = v.Unreachable
 	p.planDisks()
 	p.collect()
+	p.plan.Shortage = p.describeShortage(func(e *entry) bool { return e.isBurdened })
 	p.plan.Objections = p.objections()
 	p.plan.Warnings = p.warnings()
 	return p.plan, nil
@@ -365,11 +366,10 @@ func listWithHas(names []string) string {
 	return words.List(names) + words.ChooseForm(len(names), " has", " have")
 }
 
-// objections returns the reasons to reject the change. A shortage that is due only to earlier
-// changes does not count, because this change may be part of the remedy.
+// objections returns the reasons to reject the change.
 func (p *planner) objections() (reasons []string) {
-	if shortage := p.describeShortage(func(e *entry) bool { return e.isBurdened }); shortage != "" {
-		reasons = append(reasons, shortage+". Free up space or add a node first")
+	if p.plan.Shortage != "" {
+		reasons = append(reasons, p.plan.Shortage+". Free up space or add a node first")
 	}
 
 	// Only a member itself can write its zone, so an existing member cannot inherit one.
