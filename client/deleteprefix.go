@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 )
 
@@ -20,9 +19,11 @@ type DeletePrefixOptions struct {
 	Consistency Consistency
 	// Timeout is the server-side timeout of each request. Zero selects the server's default.
 	Timeout time.Duration
-	// After skips the keys up to and including this key. To resume after an error, set it to
-	// [DeletedKeys.Next].
-	After string
+	// After and Before, unless empty, restrict the deletion to the keys between them in byte order.
+	// They are exclusive, and are whole keys that must start with the prefix.
+	After, Before string
+	// Cursor resumes an earlier call with the same bucket and prefix; see [DeletedKeys].
+	Cursor string
 	// DryRun counts the keys without deleting them.
 	DryRun bool
 	// Progress, if set, is called after each request with the result so far.
@@ -34,10 +35,10 @@ type DeletedKeys struct {
 	// Count is the number of keys that were deleted, or that a dry run found. It is too low if a
 	// request failed after it had deleted keys, even if a retry then succeeded.
 	Count int
-	// First holds the first [MaxDryRunKeys] keys that a dry run found, in byte order.
-	First []string
-	// Next is the key up to which the work is done. It is empty once the work is complete.
-	Next string
+	// Sample holds up to [MaxDryRunKeys] of the keys that a dry run found.
+	Sample []string
+	// ScanProgress has the cursor from which the work can be resumed after an error.
+	ScanProgress
 }
 
 // DeletedKeysDocument is the response to one request that deletes keys by prefix.
@@ -46,14 +47,9 @@ type DeletedKeysDocument struct {
 	// Count is the number of keys that this request deleted, or that it found if DryRun is set.
 	Count  int  `json:"count"`
 	DryRun bool `json:"dry_run,omitempty"`
-	// Keys holds the first [MaxDryRunKeys] keys that a dry run found.
+	// Keys holds up to [MaxDryRunKeys] of the keys that a dry run found.
 	Keys []KeyDocument `json:"keys,omitempty"`
-	// Next is the cursor to pass as the "after" parameter of the next request. NextBase64 replaces
-	// it if the cursor is not valid UTF-8.
-	Next       string `json:"next,omitempty"`
-	NextBase64 string `json:"next_base64,omitempty"`
-	// Complete reports whether no keys remain, in which case Next is empty.
-	Complete bool `json:"complete"`
+	ScanProgress
 }
 
 // DeletePrefix deletes all keys of a bucket that start with prefix, which must have 1 to
@@ -68,15 +64,15 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string, o *Del
 		o = &DeletePrefixOptions{}
 	}
 
-	for done := (DeletedKeys{Next: o.After}); ; {
-		k, err := newDeletePrefixCall(bucket, prefix, done.Next, o)
+	for done := (DeletedKeys{ScanProgress: ScanProgress{Cursor: o.Cursor}}); ; {
+		k, err := newDeletePrefixCall(bucket, prefix, done.Cursor, o)
 		if err != nil {
 			return done, err
 		}
 
 		doc, err := callJSON[DeletedKeysDocument](ctx, c, k)
 		if err != nil {
-			if e, ok := errors.AsType[*Error](err); ok && k.write && done.Next != o.After {
+			if e, ok := errors.AsType[*Error](err); ok && k.write && done.Cursor != o.Cursor {
 				e.MaybeApplied = true // An earlier request has done part of the work.
 			}
 			return done, err
@@ -96,30 +92,26 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string, o *Del
 // add adds the result of one request to d.
 func (d *DeletedKeys) add(doc *DeletedKeysDocument) error {
 	d.Count += doc.Count
-	for _, listed := range doc.Keys[:min(len(doc.Keys), MaxDryRunKeys-len(d.First))] {
+	for _, listed := range doc.Keys[:min(len(doc.Keys), MaxDryRunKeys-len(d.Sample))] {
 		key, err := listed.key(false, nil)
 		if err != nil {
 			return err
 		}
-		d.First = append(d.First, key.Name)
+		d.Sample = append(d.Sample, key.Name)
 	}
 
-	if doc.Complete {
-		d.Next = ""
-		return nil
-	}
-	return advanceCursor(&d.Next, doc.Next, doc.NextBase64, false)
+	return d.advance(doc.ScanProgress)
 }
 
-func newDeletePrefixCall(bucket, prefix, after string, o *DeletePrefixOptions) (*call, error) {
+func newDeletePrefixCall(bucket, prefix, cursor string, o *DeletePrefixOptions) (*call, error) {
 	if err := checkBucket(bucket); err != nil {
 		return nil, err
 	}
-	if prefix == "" || len(prefix) > MaxKeyBytes || len(after) > MaxKeyBytes {
+	if prefix == "" || max(len(prefix), len(o.After), len(o.Before)) > MaxKeyBytes {
 		return nil, fmt.Errorf(
-			"%w: the prefix is %d bytes and After is %d bytes; the prefix must not be empty, "+
-				"and neither may exceed %d bytes",
-			ErrInvalid, len(prefix), len(after), MaxKeyBytes)
+			"%w: the prefix, After and Before have %d, %d and %d bytes; the prefix must not be empty, "+
+				"and none may exceed %d bytes",
+			ErrInvalid, len(prefix), len(o.After), len(o.Before), MaxKeyBytes)
 	}
 
 	path := "/v1/buckets/" + bucket + "/keys"
@@ -145,10 +137,6 @@ func newDeletePrefixCall(bucket, prefix, after string, o *DeletePrefixOptions) (
 		q.Set("confirm", bucket)
 	}
 
-	if after != "" {
-		q.Set("after", after)
-	}
-
-	k.query = strings.TrimPrefix(k.query+"&"+q.Encode(), "&")
+	k.addQuery(q, map[string]string{"after": o.After, "before": o.Before, "cursor": cursor})
 	return k, nil
 }

@@ -74,6 +74,22 @@ type KeysDocument struct {
 	Complete bool `json:"complete"`
 }
 
+// ScanDocument is a page of a scan.
+type ScanDocument struct {
+	Bucket string        `json:"bucket"`
+	Keys   []KeyDocument `json:"keys"`
+	ScanProgress
+}
+
+// ScanProgress describes how far a scan or a delete by prefix has come.
+type ScanProgress struct {
+	// Cursor is the "cursor" parameter of the next request. It is empty if Complete is true.
+	Cursor string `json:"cursor,omitempty"`
+	// Progress is the share of the partitions that have been covered, from 0 to 1.
+	Progress float64 `json:"progress"`
+	Complete bool    `json:"complete"`
+}
+
 // KeyDocument is one entry of a key listing. If values were requested, it includes the key's value
 // or siblings.
 type KeyDocument struct {

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -31,7 +32,7 @@ type KeysOptions struct {
 	// [BucketProperties.PartitionDelimiter], only one partition is read.
 	Prefix string
 	// After and Before, unless empty, are the exclusive lower and upper bounds in byte order, even
-	// with Reverse. They are whole keys, which include the prefix.
+	// with Reverse. They are whole keys, and must start with Prefix.
 	After, Before string
 	// Reverse lists the keys in descending order.
 	Reverse bool
@@ -65,7 +66,8 @@ type Key struct {
 
 // Keys returns an iterator over the keys of a bucket in byte order. It fetches pages as the
 // iteration proceeds, so keys that are written or deleted concurrently may or may not appear. A key
-// that exists throughout appears exactly once.
+// that exists throughout appears exactly once. If the order does not matter, [Client.Scan] reads a
+// large bucket much faster.
 //
 // Iteration stops at the first error, which is an [*Error], or wraps [ErrInvalid] or the resolver's
 // error. To resume, call Keys again with the last key as [KeysOptions.After], or as
@@ -213,15 +215,6 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	}
 
 	q := url.Values{"limit": {strconv.Itoa(limit)}}
-	if o.Prefix != "" {
-		q.Set("prefix", o.Prefix)
-	}
-	if o.After != "" {
-		q.Set("after", o.After)
-	}
-	if o.Before != "" {
-		q.Set("before", o.Before)
-	}
 	if o.Reverse {
 		q.Set("reverse", "true")
 	}
@@ -232,12 +225,18 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 		q.Set("typed", "true")
 	}
 
-	if k.query != "" {
-		k.query += "&"
-	}
-
-	k.query += q.Encode()
+	k.addQuery(q, map[string]string{"prefix": o.Prefix, "after": o.After, "before": o.Before})
 	return k, nil
+}
+
+// addQuery appends q to the call's query, and the optional parameters that are not empty.
+func (k *call) addQuery(q url.Values, optional map[string]string) {
+	for name, value := range optional {
+		if value != "" {
+			q.Set(name, value)
+		}
+	}
+	k.query = strings.Trim(k.query+"&"+q.Encode(), "&")
 }
 
 // key decodes a key and, if values is set, its value. Siblings cause a *SiblingsError if resolve is

@@ -20,9 +20,10 @@ func (n *bucketNode) deletePrefix(w http.ResponseWriter, r *http.Request) {
 	defer n.mu.Unlock()
 
 	q := r.URL.Query()
-	doc := client.DeletedKeysDocument{Complete: true}
+	doc := client.DeletedKeysDocument{ScanProgress: client.ScanProgress{Complete: true}}
 	for _, key := range slices.Sorted(maps.Keys(n.values)) {
-		if key <= q.Get("after") || !strings.HasPrefix(key, q.Get("prefix")) {
+		isBefore := !q.Has("before") || key < q.Get("before")
+		if key <= max(q.Get("after"), q.Get("cursor")) || !isBefore || !strings.HasPrefix(key, q.Get("prefix")) {
 			continue
 		}
 
@@ -35,7 +36,7 @@ func (n *bucketNode) deletePrefix(w http.ResponseWriter, r *http.Request) {
 			break
 		}
 
-		doc.Count, doc.Next = doc.Count+1, key
+		doc.Count, doc.Cursor = doc.Count+1, key
 		if q.Get("confirm") == "b" {
 			delete(n.values, key)
 		} else if doc.Count <= client.MaxDryRunKeys {
@@ -58,14 +59,15 @@ func TestDeletePrefix(t *testing.T) {
 	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, cli.ExitUsage)
 	c.run("delete", "b", "j", "--dry-run").want(t, cli.ExitUsage, "can only be used with --prefix")
 	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, cli.ExitDone, "would delete 10 keys")
+	c.run("delete", "b", "--prefix", "k", "--before", "k0007", "--dry-run").want(t, cli.ExitDone, "would delete 7 keys")
 	c.run("delete", "b", "--prefix", "k", "--dry-run").
-		want(t, cli.ExitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which these are the first 10")
+		want(t, cli.ExitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which 10 are shown")
 	if len(n.values) != 1102 {
 		t.Fatalf("%d keys remain after the dry runs, want 1102", len(n.values))
 	}
 
 	n.putStatus = func(key string) int { return map[string]int{"k1050": http.StatusInsufficientStorage}[key] }
-	c.run("delete", "b", "--prefix", "k", "--yes").want(t, cli.ExitFailed, "at least 1050 keys", "--after k1049")
+	c.run("delete", "b", "--prefix", "k", "--yes").want(t, cli.ExitFailed, "at least 1050 keys", "run the command again")
 	n.putStatus = nil
 	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, cli.ExitDone, `"count": 50,`, `"complete": true`)
 	if got := fmt.Sprint(n.values); got != "map[j:[stays] l:[stays]]" {

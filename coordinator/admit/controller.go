@@ -62,6 +62,7 @@ type Controller struct {
 	minWindow, maxWindow int64
 	meanRow              meanSize
 	bucketRows           [1024]meanSize // by the hash of the bucket's name
+	tenantDeadRows       [1024]meanSize // by the hash of the tenant
 
 	mu                sync.Mutex
 	requests, buffers ledger

@@ -17,7 +17,7 @@ const (
 	riseShift, fallShift = 3, 5
 )
 
-// meanSize is a moving average in bytes. Concurrent updates may be lost, which is acceptable for an
+// meanSize is a moving average of bytes or rows. Concurrent updates may be lost, which is acceptable for an
 // estimate.
 type meanSize struct{ atomic.Int64 }
 

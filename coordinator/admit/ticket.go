@@ -5,6 +5,8 @@ import (
 	"container/list"
 	"context"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 )
 
 // A Ticket is the admission of one request. It is not safe for concurrent use, and must not be
@@ -47,6 +49,10 @@ func (t *Ticket) Kind() Kind { return t.work.Kind }
 // window and deadlock. After Release, a request such as a long listing takes turns with new ones.
 func (t *Ticket) Wait(ctx context.Context, w Work, timeout time.Duration) error {
 	c := t.c
+	if w.Kind == RangeRead || w.Kind == Listing {
+		w.deadRows = t.meanDeadRows().Load()
+	}
+
 	need := w.need(c.LimitsMemory())
 	if t.lane != nil && need[windowBytes] == 0 && need[load] <= 2*t.need[load] && need[listings] <= t.need[listings] {
 		return nil // The first estimate was close enough.
@@ -103,8 +109,11 @@ func (t *Ticket) await(ctx context.Context, limit time.Duration) error {
 }
 
 // EndScan reports that a page has been fetched. Another listing can then start while a slow client
-// receives this page.
-func (t *Ticket) EndScan() {
+// receives this page. deadRows is the number of deleted and expired rows that the owners have read.
+// It cannot be known in advance, so the tenant's next pages are charged for its moving average.
+func (t *Ticket) EndScan(deadRows int) {
+	t.meanDeadRows().observe(int64(deadRows))
+
 	c := t.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,6 +121,11 @@ func (t *Ticket) EndScan() {
 	t.lane.add(listings, -t.need[listings])
 	t.need[listings] = 0
 	c.admitQueued()
+}
+
+func (t *Ticket) meanDeadRows() *meanSize {
+	hash := xxhash.Sum64String(t.Tenant.User)*31 + xxhash.Sum64String(t.Tenant.Bucket)
+	return &t.c.tenantDeadRows[hash%uint64(len(t.c.tenantDeadRows))]
 }
 
 // Release ends the admitted work and resets Waited. The request may call Wait again.

@@ -21,6 +21,8 @@ type Work struct {
 	Keys int
 	// Bytes estimates the memory for the request's body and rows.
 	Bytes int64
+	// deadRows estimates the deleted and expired rows that a page makes its owners read.
+	deadRows int64
 }
 
 // The unit of cost is the CPU time for reading a small value. The figures need only be roughly
@@ -32,6 +34,8 @@ const (
 	// One more unit pays for this many keys in a page, or this many bytes in any other request.
 	keysPerUnit  = 16
 	bytesPerUnit = 16 << 10
+	// deadRowsPerUnit is higher than keysPerUnit, because such rows are usually not sent anywhere.
+	deadRowsPerUnit = 64
 	// A request that costs at least bulkCost waits in a separate lane.
 	bulkCost = 16
 )
@@ -66,6 +70,7 @@ func (w Work) need(hasWindow bool) usage {
 		need[slots] = 0
 	}
 
+	need[load] += w.deadRows / deadRowsPerUnit
 	if hasWindow && w.Bytes > smallBytes {
 		need[windowBytes] = w.Bytes
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store"
@@ -27,10 +28,10 @@ type cursor struct {
 	// hasSpare is true if the cursor survives the loss of one journal. See invariant 2 in the
 	// package documentation.
 	hasSpare bool
-	// inSnapshot is true until all existing keys have been delivered. The keys up to snapshotAfter
+	// inSnapshot is true until all existing keys have been delivered. The keys up to snapshotAt
 	// have been delivered so far.
-	inSnapshot    bool
-	snapshotAfter string
+	inSnapshot bool
+	snapshotAt listing.Position
 	// removed summarizes the removed members that the cursor has accounted for, and members lists
 	// all others that it knows.
 	removed memberSet
@@ -205,14 +206,14 @@ func (c *cursor) checkClusterSize(m state.Map) error {
 //	scope         the first 4 bytes of a hash of the bucket's name and the prefix
 //	feed
 //	flags         flagSpare, flagSnapshot
-//	key           a length and the bytes of snapshotAfter, if flagSnapshot is set
+//	snapshot      snapshotAt as in [listing.Position.Append], if flagSnapshot is set
 //	removed       count, and 8 bytes of the sum
 //	members       for each: 6 bytes of the ID, boot << 2 | flagFinished | flagNotBefore, offset, [notBeforeMS]
 //	signature     the first 9 bytes of an HMAC-SHA256 of all the above, keyed with the cluster's secret
 //
 // The fields from feed to members are encrypted after they have been signed.
 const (
-	cursorVersion  = 1
+	cursorVersion  = 2
 	headerBytes    = 1 + 4 + 4
 	signatureBytes = 9
 
@@ -267,7 +268,7 @@ func (c *cursor) encode(settings state.Settings, req Request) string {
 	b := binary.AppendUvarint(appendHeader(nil, settings, req), c.feed)
 	b = binary.AppendUvarint(b, flagIf(c.hasSpare, flagSpare)|flagIf(c.inSnapshot, flagSnapshot))
 	if c.inSnapshot {
-		b = append(binary.AppendUvarint(b, uint64(len(c.snapshotAfter))), c.snapshotAfter...)
+		b = c.snapshotAt.Append(b)
 	}
 
 	b = binary.BigEndian.AppendUint64(binary.AppendUvarint(b, c.removed.count), c.removed.sum)
@@ -316,7 +317,7 @@ func decodeCursor(settings state.Settings, req Request) (*cursor, error) {
 
 	c.inSnapshot = flags&flagSnapshot != 0
 	if c.inSnapshot {
-		c.snapshotAfter = string(d.Bytes(int(min(d.Uvarint(), store.MaxKeyBytes))))
+		c.snapshotAt = listing.ReadPosition(&d)
 	}
 
 	c.removed = memberSet{d.Uvarint(), d.Fixed64()}

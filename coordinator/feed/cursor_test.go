@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/coordinator/listing"
 	"starling/gossip/state"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
@@ -117,7 +118,7 @@ func TestCursorEncoding(t *testing.T) {
 
 	c.hasSpare = true
 	c.inSnapshot = true
-	c.snapshotAfter = "p\xff"
+	c.snapshotAt = listing.Position{Partition: 300, After: "p\xff", Width: 1}
 	c.members[1].isFinished = true
 	c.members[2].notBeforeMS = 1 << 41
 	req := testRequest

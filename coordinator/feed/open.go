@@ -150,7 +150,7 @@ func (st *Stream) checkCluster(m state.Map) error {
 // canBeServedBy reports whether the given members are enough for all of the stream's partitions.
 func (st *Stream) canBeServedBy(members []ring.NodeID) bool {
 	v := st.s.opts.Replica.View()
-	from, to := st.req.partitionRange(v.Ring().Config().Partitions)
+	from, to := st.req.segment().Range(v.Ring().Config().Partitions)
 	return v.CanServeFeed(from, to, ring.In(members))
 }
 

@@ -225,14 +225,8 @@ type Request struct {
 	SharedReads *semaphore.Weighted
 }
 
-// partitionRange returns the range [from, to) of the partitions whose keys the request selects, out
-// of the given total.
-func (r *Request) partitionRange(total int) (from, to int) {
-	if r.Shards == 0 {
-		return 0, total
-	}
-	return r.Shard * total / r.Shards, (r.Shard + 1) * total / r.Shards
-}
+// segment returns the partitions whose keys the request selects.
+func (r *Request) segment() listing.Segment { return listing.Segment{Index: r.Shard, Count: r.Shards} }
 
 // Open starts a stream. It contacts all members once, which takes at most a few seconds. The caller
 // must close the stream, and limit the number of streams. Open returns one of this package's

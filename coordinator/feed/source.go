@@ -204,7 +204,7 @@ func (st *Stream) selectShard(entries []store.JournalEntry) []store.JournalEntry
 
 	total := st.s.opts.Replica.View().Ring().Config().Partitions
 	stored := st.record.StoredName()
-	from, to := st.req.partitionRange(total)
+	from, to := st.req.segment().Range(total)
 	return slices.DeleteFunc(entries, func(e store.JournalEntry) bool {
 		p := ring.Partition(stored, e.Key, total)
 		return p < from || p >= to

@@ -14,6 +14,7 @@ import (
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/object"
 )
 
 const (
@@ -97,7 +98,7 @@ type Stream struct {
 	// snapshot holds the rest of snapshotPage, which is the listing that is being delivered, or
 	// nil.
 	snapshot     queue
-	snapshotPage *listing.Page
+	snapshotPage *snapshotPage
 
 	// window is the number of keys to read for the next batch.
 	window    int
@@ -113,6 +114,13 @@ type Stream struct {
 	// last cursor sent to the reader would not. The reader needs the new cursor immediately,
 	// because this node may be about to leave too.
 	isCursorUrgent bool
+}
+
+// A snapshotPage is a page of the scan that finds the existing keys.
+type snapshotPage struct {
+	refs    []object.Ref // the keys that have not been delivered
+	end     listing.Position
+	hasMore bool
 }
 
 func newStream(s *Service, req Request) *Stream {
@@ -260,24 +268,20 @@ func (st *Stream) listSnapshotPage(ctx context.Context) {
 	// The listing only supplies names. It includes the keys that appear deleted, because that
 	// delete may exist on a single replica and be lost with it. Reading the key writes the delete
 	// back.
-	from, to := st.req.partitionRange(st.s.opts.Replica.View().Ring().Config().Partitions)
-	if from == to {
-		st.snapshotPage = &listing.Page{}
-		return
+	scan := listing.Scan{
+		List:       st.s.opts.List,
+		Prefixes:   []string{st.req.Prefix},
+		Partitions: st.s.opts.Replica.View().Ring().Config().Partitions,
+		Segment:    st.req.segment(),
 	}
-
-	page, err := st.s.opts.List(ctx, listing.Request{
+	page, end, err := scan.Next(ctx, listing.Request{
 		Bucket: st.record.StoredName(),
-		Prefix: st.req.Prefix,
-		After:  st.cursor.snapshotAfter,
 		Limit:  snapshotPageKeys,
-		From:   from,
-		To:     to,
 		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum}.WithBucketDefaults(
 			st.record.Properties,
 		),
 		IncludeDeleted: true,
-	})
+	}, st.cursor.snapshotAt)
 
 	q.blocked = err
 	if err != nil {
@@ -285,10 +289,11 @@ func (st *Stream) listSnapshotPage(ctx context.Context) {
 		return
 	}
 
+	st.snapshotPage = &snapshotPage{end: end, hasMore: page.More}
 	for _, e := range page.Entries {
 		q.entries = append(q.entries, store.JournalEntry{Key: e.Ref.Key})
+		st.snapshotPage.refs = append(st.snapshotPage.refs, e.Ref)
 	}
-	st.snapshotPage = &listing.Page{More: page.More, Next: page.Next}
 }
 
 // advanceSnapshot moves the cursor past the keys of the snapshot that have been read, and reports
@@ -301,8 +306,8 @@ func (st *Stream) advanceSnapshot(reads readPlan) (ended bool) {
 
 	n, failure := reads.countRead(q)
 	if n > 0 {
-		st.cursor.snapshotAfter = q.entries[n-1].Key
-		q.entries = q.entries[n:]
+		st.cursor.snapshotAt = page.end.Past(page.refs[n-1])
+		q.entries, page.refs = q.entries[n:], page.refs[n:]
 		q.failures = 0
 	}
 
@@ -312,8 +317,8 @@ func (st *Stream) advanceSnapshot(reads readPlan) (ended bool) {
 		q.retryLater()
 	case len(q.entries) == 0:
 		st.snapshotPage = nil
-		st.cursor.snapshotAfter = page.Next
-		st.cursor.inSnapshot = page.More
+		st.cursor.snapshotAt = page.end
+		st.cursor.inSnapshot = page.hasMore
 	}
 
 	return !st.cursor.inSnapshot

@@ -38,21 +38,27 @@ type cluster struct {
 	stores map[ring.NodeID]*storetest.Store
 	latest *ring.View // the view that Refresh installs
 
-	reportAllAlive atomic.Bool // makes the failure detector report every node as alive
+	clockOffsets   map[ring.NodeID]*atomic.Int64 // in nanoseconds
+	reportAllAlive atomic.Bool                   // makes the failure detector report every node as alive
 }
 
 func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
 	c := &cluster{
-		Cluster: clustertest.New(t, clustertest.Options{Nodes: n, Partitions: testPartitions}),
-		t:       t,
-		nodes:   map[ring.NodeID]coordinator.Node{},
-		stores:  map[ring.NodeID]*storetest.Store{},
+		Cluster:      clustertest.New(t, clustertest.Options{Nodes: n, Partitions: testPartitions}),
+		t:            t,
+		nodes:        map[ring.NodeID]coordinator.Node{},
+		stores:       map[ring.NodeID]*storetest.Store{},
+		clockOffsets: map[ring.NodeID]*atomic.Int64{},
 	}
 	c.latest = c.Nodes[0].Replica.View()
 
 	for _, node := range c.Nodes {
+		offset := new(atomic.Int64)
+		c.clockOffsets[node.ID] = offset
+
 		coord, err := coordinator.New(coordinator.Options{
+			Now:        func() time.Time { return time.Now().Add(time.Duration(offset.Load())) },
 			Replica:    node.Replica,
 			Peers:      node.Peers,
 			Membership: members{c, node.ID},

@@ -1,32 +1,53 @@
 package listing
 
 import (
+	"cmp"
 	"encoding/binary"
+	"errors"
 	"slices"
 	"strconv"
 
 	"github.com/cespare/xxhash/v2"
+
+	"starling/store/object"
 )
 
-// contentHash returns a hash of the reply's rows and of the key at which it ends. It is never 0.
-// Replies with the same hash make the same contribution to a page.
-func (a *scanReply) contentHash() uint64 {
-	d := xxhash.New()
-	buf := append(strconv.AppendBool(nil, a.Done), a.UpTo...)
-	_, _ = d.Write(buf) // Writes to a Digest never fail.
+// errOwnersDiffer ends a round in which an abridged reply differs from another reply.
+var errOwnersDiffer = errors.New("listing: owners have different rows")
 
-	for _, row := range a.Rows {
-		buf = binary.BigEndian.AppendUint64(buf[:0], row.Object.Hash("", row.Ref.Key))
+// A rowHasher hashes the rows that an owner reads from one partition. Replies with the same hash
+// make the same contribution to a page.
+type rowHasher struct {
+	digest *xxhash.Digest
+	buf    []byte
+}
 
-		// An owner replaces an expired value with a tombstone that has the same dot. The tombstone
-		// wins a merge, even if the coordinator's clock has not reached the expiry.
-		for i := range row.Object.Siblings {
-			buf = strconv.AppendBool(buf, row.Object.Siblings[i].Tombstone)
-		}
-		_, _ = d.Write(buf)
+func newRowHasher() *rowHasher { return &rowHasher{digest: xxhash.New()} }
+
+func (h *rowHasher) add(row object.Entry, isDead bool, nowMS int64) {
+	h.buf = binary.BigEndian.AppendUint64(h.buf[:0], row.Object.Hash("", row.Ref.Key))
+
+	// An owner replaces an expired value with a tombstone that has the same dot. The tombstone wins
+	// a merge, even if the coordinator's clock has not reached the expiry. In a dead row, it does
+	// not matter whether that has happened yet.
+	for i := range row.Object.Siblings {
+		s := &row.Object.Siblings[i]
+		h.buf = strconv.AppendBool(h.buf, s.Tombstone || isDead && s.Expired(nowMS))
 	}
+	_, _ = h.digest.Write(h.buf) // Writes to a Digest never fail.
+}
 
-	return max(d.Sum64(), 1)
+// sum returns the hash of the rows and of the point at which they end. It is never 0.
+func (h *rowHasher) sum(isDone bool, upTo string) uint64 {
+	_, _ = h.digest.Write(append(strconv.AppendBool(h.buf[:0], isDone), upTo...))
+	return max(h.digest.Sum64(), 1)
+}
+
+// checkMergeable aborts the round if a differs from the source, and either of them is abridged.
+func (g *round) checkMergeable(a *scanReply) {
+	if g.req.OmitDead && g.source != nil && a.Hash != g.source.Hash && a.Dead+g.source.Dead > 0 {
+		g.abortErr = cmp.Or(g.abortErr, errOwnersDiffer)
+	}
 }
 
 // checkHashes compares the hashes that have arrived with the rows of the source. An owner whose
@@ -39,14 +60,19 @@ func (g *round) checkHashes() {
 	}
 
 	for _, call := range g.hashes {
-		isConfirmed := g.source != nil && call.reply.Hash == g.source.contentHash()
+		isConfirmed := g.source != nil && call.reply.Hash == g.source.Hash
+		g.checkMergeable(&call.reply)
+
 		for p := range g.currentParts(call) {
-			if isConfirmed {
-				p.tally.Ack(call.node)
-				g.addRows(g.source) // isOnWriteQuorum counts the rows of each owner.
-			} else {
+			if !isConfirmed {
 				p.tally.Fail(call.node)
 				p.tally.Retry(call.node)
+				continue
+			}
+
+			p.tally.Ack(call.node)
+			if g.req.Durable {
+				g.addRows(g.source) // isOnWriteQuorum counts the rows of each owner.
 			}
 		}
 	}

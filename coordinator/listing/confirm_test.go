@@ -20,7 +20,7 @@ import (
 	"starling/store/object"
 )
 
-// The tests in this file check the section "Zones" of the package comment.
+// The tests in this file check the section "Hashes" of the package comment.
 
 // zoneTrip is the round trip between two zones.
 const zoneTrip = 30 * time.Millisecond
@@ -155,11 +155,77 @@ func TestHashCoversEverythingThatAffectsAPage(t *testing.T) {
 		"another end":     {Rows: rows("a", written(1, "", false)), UpTo: "c"},
 		"no end":          {Rows: rows("a", written(1, "", false)), UpTo: "b", Done: true},
 	} {
-		if other, ok := seen[reply.contentHash()]; ok {
+		h := newRowHasher()
+		h.add(reply.Rows[0], false, 0)
+
+		hash := h.sum(reply.Done, reply.UpTo)
+		if other, ok := seen[hash]; ok {
 			t.Errorf("%s has the same hash as %s", name, other)
 		}
-		seen[reply.contentHash()] = name
+		seen[hash] = name
 	}
+}
+
+// storeDead writes 2,000 keys that sort before ann/0. Every second one is deleted, and the rest
+// have expired. Only the first owner has replaced the expired values with tombstones.
+func (c *zoneCluster) storeDead() {
+	for i := range 2000 {
+		key, o := fmt.Sprintf("ann/-%04d", i), written(2, "", i%2 == 0)
+		o.Siblings[0].ExpiresMS = 1
+		c.store(key, o, 1, 2)
+		c.store(key, written(2, "", true), 0)
+	}
+}
+
+func TestEqualOwnersSendNoDeadRows(t *testing.T) {
+	inZones(t, "", func(t *testing.T, c *zoneCluster) {
+		c.storeDead()
+
+		var sent atomic.Int64
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			err := next(ctx, call)
+			if reply, ok := call.Reply.(*scanReply); ok {
+				sent.Add(int64(len(reply.Rows)))
+			}
+			return err
+		})
+
+		page, err := c.list(c.neighbor, Request{Prefix: "ann/", Limit: 3, Values: true, MaxBytes: 4 << 10})
+		if err != nil || len(page.Entries) != 3 || page.IsAbandoned || page.DeadRows != 4000 || sent.Load() != 4 {
+			t.Errorf("got %d keys behind %d dead rows and the error %v after %d rows were sent; want 3, 4000 and 4",
+				len(page.Entries), page.DeadRows, err, sent.Load())
+		}
+	})
+}
+
+// Whichever owner has missed a delete, and whichever is down, a read quorum includes an owner with
+// the tombstone.
+func TestOmittedTombstoneNeverRevivesAKey(t *testing.T) {
+	for stale := range 3 {
+		for down := range 4 {
+			inZones(t, fmt.Sprintf("owner %d is stale, and %d is down", stale, down), func(_ *testing.T, c *zoneCluster) {
+				c.store("ann/1", written(2, "", true), (stale+1)%3, (stale+2)%3)
+				if owners := append([]ring.NodeID{c.owner}, c.remoteOwners...); down < len(owners) {
+					c.Net.SetFault(rpctest.Down, owners[down])
+				}
+
+				c.wantRange(c.neighbor, Request{Values: true}, "0", "2", "3")
+			})
+		}
+	}
+}
+
+func TestOwnersUseTheCoordinatorsClock(t *testing.T) {
+	inZones(t, "", func(_ *testing.T, c *zoneCluster) {
+		o := written(2, "v", false)
+		o.Siblings[0].ExpiresMS = time.Now().Add(time.Hour).UnixMilli()
+		c.store("ann/1", o, 0, 1, 2)
+
+		for _, id := range append(c.remoteOwners, c.owner) {
+			c.clockOffsets[id].Store(int64(2 * time.Hour))
+		}
+		c.wantRange(c.neighbor, Request{}, "0", "1", "2")
+	})
 }
 
 func TestRangeReadSurvivesTheLossOfItsSource(t *testing.T) {

@@ -55,6 +55,8 @@ type round struct {
 	patience time.Duration
 	// mustFit is true if the round is abandoned once a reply is cut short by req.MaxBytes.
 	mustFit bool
+	// deadRows is the sum of [scanReply.Dead] over all replies.
+	deadRows int
 
 	// allowsHashes is true for the first calls of a round that has one partition.
 	allowsHashes bool
@@ -90,8 +92,11 @@ type listCall struct {
 	missedPing atomic.Bool
 }
 
-// gather runs one round.
-func (l *Lister) gather(ctx context.Context, req scanRequest, of Request) (*round, error) {
+// hasOnlyHash reports whether the call's reply is a hash instead of rows.
+func (c *listCall) hasOnlyHash() bool { return c.hashOnly && c.reply.Hash != 0 }
+
+// newRound prepares a round. Unless usesHashes is set, every owner sends all its rows.
+func (l *Lister) newRound(req scanRequest, of Request, usesHashes bool) (*round, error) {
 	v := l.c.Replica.View()
 	if v == nil {
 		return nil, rpc.ErrNotReady
@@ -114,12 +119,16 @@ func (l *Lister) gather(ctx context.Context, req scanRequest, of Request) (*roun
 	g.total = v.Ring().Config().Partitions
 	from, to := of.partitionRange(g.total)
 	g.first, g.parts = from, make([]listPart, to-from)
-	g.allowsHashes = len(g.parts) == 1
 	for i := range g.parts {
 		g.place(&g.parts[i], v, from+i)
 	}
 
-	return g, g.run(ctx)
+	g.allowsHashes = usesHashes && len(g.parts) == 1
+	g.req.OmitDead = g.allowsHashes && !of.includesDead()
+	if clock := l.c.Options.Clock; clock == nil || clock.Check() == nil {
+		g.req.NowMS = max(l.c.NowMS(), 0)
+	}
+	return g, nil
 }
 
 // part returns the state of a partition that is being listed.
@@ -172,8 +181,7 @@ func (g *round) run(ctx context.Context) error {
 	defer slow.Stop()
 
 	hasOutstanding := func() bool { return len(g.inFlight) > 0 && g.abortErr == nil }
-	for g.abortErr == nil {
-		g.checkHashes()
+	for g.checkHashes(); g.abortErr == nil; g.checkHashes() {
 		if unsatisfiable := g.sendScans(ctx); unsatisfiable != nil {
 			coordinator.Drain(ctx, coordinator.StragglersWait, g.ended, hasOutstanding, g.report)
 			g.checkHashes() // The error reports the votes.
@@ -228,7 +236,7 @@ func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 		for id, ok := p.tally.Next(g.rank); ok; id, ok = p.tally.Next(g.rank) {
 			if calls[id] == nil {
 				isNearest := len(calls) == 0
-				calls[id] = &listCall{node: id, hashOnly: g.allowsHashes && !isNearest && !g.l.c.Health.IsInZone(id)}
+				calls[id] = &listCall{node: id, hashOnly: g.allowsHashes && !isNearest}
 			}
 
 			call := calls[id]
@@ -392,13 +400,14 @@ func (g *round) report(call *listCall) {
 	rejected := call.reply.Rejected
 	responded := call.err == nil
 	if responded {
+		g.deadRows += int(call.reply.Dead)
 		g.patience = max(g.patience, peers.MinPatience, peers.SlowFactor*g.scanTime(call, time.Now()))
 	} else {
 		g.timedOut = g.timedOut || errors.Is(call.err, context.DeadlineExceeded)
 		g.causes = append(g.causes, coordinator.ReplicaError{Node: call.node, Err: call.err})
 	}
 
-	if responded && call.reply.Hash != 0 {
+	if responded && call.hasOnlyHash() {
 		g.hashes = append(g.hashes, call)
 		return
 	}
@@ -425,8 +434,9 @@ func (g *round) addRows(a *scanReply) {
 		g.done, g.upTo = false, a.UpTo
 	}
 
-	if g.source == nil && len(a.Rejected) == 0 {
-		g.source = a
+	if len(a.Rejected) == 0 {
+		g.checkMergeable(a)
+		g.source = cmp.Or(g.source, a)
 	}
 
 	// The caller will repeat the request, so waiting for other zones would waste a round trip.
@@ -486,10 +496,10 @@ func (g *round) reassignRejected(call *listCall) {
 func checkReply(span object.Span, call *listCall) error {
 	a, rest := &call.reply, span
 	switch {
-	case a.Hash != 0 && call.hashOnly:
+	case call.hasOnlyHash():
 		return nil
-	case a.Hash != 0:
-		return fmt.Errorf("%w: scan reply has a hash instead of rows", rpc.ErrInvalid)
+	case a.Hash != 0 && len(call.partitions) > 1:
+		return fmt.Errorf("%w: scan reply has a hash for several partitions", rpc.ErrInvalid)
 	}
 
 	for i := range a.Rows {

@@ -11,14 +11,21 @@
 // Up to its reported end, a page contains every key that is visible after merging R owners of its
 // partition.
 //
-// # Zones
+// A [Scan] returns the same keys partition by partition, which is much cheaper for a whole bucket.
+//
+// # Hashes
 //
 // A listing of one partition requests rows from the nearest owner and, at the same time, only a
-// hash from the owners in other zones. The hash covers the whole reply that it replaces, including
-// tombstones and the key at which the reply ends. An owner's hash counts as a vote only once it
-// matches rows that have arrived (see confirm.go). After a mismatch, a failure or a hedge, all
-// further requests of the round ask for rows. A listing of several partitions uses no hashes,
-// because each node merges a different set of partitions.
+// hash from the other owners. The hash covers every row that the owner has read, and the key at
+// which it stopped. It counts as a vote only once it matches the hash of rows that have arrived
+// (see confirm.go). After a mismatch, a failure or a hedge, all further requests of the round ask
+// for rows. A listing of several partitions uses no hashes, because each node merges a different
+// set of partitions.
+//
+// A reply for one partition omits the rows that are dead by the coordinator's clock. Such a reply
+// is abridged, and must never be merged with different rows, because a missing tombstone would let
+// the value of a stale owner return. If any other reply has a different hash, the round therefore
+// starts again, and every owner sends all its rows.
 //
 // # Bounds
 //
@@ -92,6 +99,11 @@ type Request struct {
 	IncludeUnconfirmed bool
 }
 
+// includesDead reports whether the page can list keys that have no live value.
+func (r *Request) includesDead() bool {
+	return r.IncludeDeleted || r.IncludeHidden || r.IncludeUnconfirmed
+}
+
 func (r *Request) span() object.Span {
 	return object.Span{After: r.After, Before: r.Before, Reverse: r.Reverse}
 }
@@ -125,6 +137,8 @@ type Page struct {
 	// IsAbandoned is true if the page ended early because of [Request.MaxBytes]. Next may not have
 	// advanced, so the caller must repeat the request with a higher limit.
 	IsAbandoned bool
+	// DeadRows is the number of deleted and expired rows that the owners have read, in total.
+	DeadRows int
 }
 
 // Within lists a page of the keys that start with any of the given prefixes, and ignores
@@ -141,6 +155,7 @@ func Within(
 		slices.Reverse(prefixes)
 	}
 
+	deadRows := 0
 	for i, prefix := range prefixes {
 		last := i == len(prefixes)-1
 		if !last && req.span().ExcludesPrefix(prefix) {
@@ -148,7 +163,9 @@ func Within(
 		}
 
 		req.Prefix = prefix
-		if page, err = list(ctx, req); err != nil || page.More || last {
+		page, err = list(ctx, req)
+		deadRows += page.DeadRows
+		if err != nil || page.More || last {
 			break
 		}
 
@@ -159,6 +176,7 @@ func Within(
 		}
 	}
 
+	page.DeadRows = deadRows
 	return page, err
 }
 
@@ -194,8 +212,12 @@ type scanRequest struct {
 	Values bool
 	// Durable asks the node to respond only once the returned rows are on disk.
 	Durable bool
-	// HashOnly asks the node to replace a reply that has rows with its hash.
-	HashOnly bool
+	// HashOnly asks the node to return no rows, and OmitDead to return only those that are not dead.
+	// Both require a single partition.
+	HashOnly, OmitDead bool
+	// NowMS is the time, in Unix milliseconds, by which values have expired. All owners use the
+	// coordinator's time, so that equal rows have equal replies. It is 0 if that time is not trusted.
+	NowMS int64
 }
 
 // Upper limits for the fields of a [scanRequest].
@@ -206,8 +228,8 @@ const (
 
 // scanReply is the response to a [scanRequest].
 type scanReply struct {
-	// Rows are in the span's order, and only the Key field of their Refs is set. They include
-	// deleted and expired objects, because another owner may have missed the delete.
+	// Rows are in the span's order, and only the Key field of their Refs is set. Unless the
+	// request omits them, they include the dead rows, because another owner may have missed a delete.
 	Rows []object.Entry
 	// Done is true if there are no more rows. Otherwise, all accepted partitions were scanned up to
 	// and including the key UpTo. It is in the request's span, and no returned row follows it.
@@ -216,7 +238,10 @@ type scanReply struct {
 	// Rejected lists, in ascending order, the partitions that the node does not own under the
 	// requested placement hash. They contribute no rows.
 	Rejected []uint32
-	// Hash, unless 0, replaces all other fields; see [scanReply.contentHash].
+	// Dead is the number of rows up to UpTo that certainly have no live value.
+	Dead uint32
+	// Hash covers all rows up to UpTo, even those that were omitted; see [rowHasher]. It is 0 if
+	// there are none, or if the request has several partitions.
 	Hash uint64
 }
 
@@ -304,7 +329,7 @@ func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
 	for range l.bounds.rounds {
 		err := l.runRound(ctx, &p)
 		switch {
-		case errors.Is(err, errPageTooLarge):
+		case errors.Is(err, errPageTooLarge), err == nil && p.isTooLarge():
 			page := p.page()
 			page.IsAbandoned = true
 			return page, nil
@@ -323,13 +348,22 @@ func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
 // runRound adds one round of results to p. Like a get, it retries if the owners rejected the
 // placement.
 func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
-	for n := 1; ; n++ {
+	for n, usesHashes := 1, true; ; {
 		before := l.c.Replica.ChangeCount()
-		g, err := l.gather(ctx, p.nextScan(), p.req)
+		g, err := l.newRound(p.nextScan(), p.req, usesHashes)
 		if err == nil {
-			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
+			err = g.run(ctx)
+			p.deadRows += g.deadRows
 		}
-		if !l.c.WaitToRetry(ctx, err, n, before) {
+
+		switch {
+		case err == nil:
+			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
+		case errors.Is(err, errOwnersDiffer):
+			usesHashes = false
+		case l.c.WaitToRetry(ctx, err, n, before):
+			n++
+		default:
 			return err
 		}
 	}
@@ -374,6 +408,7 @@ type pageBuilder struct {
 	entries     []object.Entry
 	unconfirmed []string // see Page.Unconfirmed
 	bytes       int
+	deadRows    int
 	rest        object.Span // the keys that the page has not covered
 	more        bool        // an entry beyond the limit was seen
 	done        bool        // the end of the listing was reached
@@ -430,8 +465,13 @@ func (p *pageBuilder) isFull() bool {
 	return p.done || p.more || len(p.entries) == p.req.Limit || p.bytes >= p.bounds.bytes
 }
 
+// isTooLarge reports whether [Request.MaxBytes] has kept further keys off the page.
+func (p *pageBuilder) isTooLarge() bool {
+	return p.req.MaxBytes > 0 && p.bytes >= p.req.MaxBytes && len(p.entries) < p.req.Limit && !p.done
+}
+
 func (p *pageBuilder) page() Page {
-	page := Page{Entries: p.entries, Unconfirmed: p.unconfirmed}
+	page := Page{Entries: p.entries, Unconfirmed: p.unconfirmed, DeadRows: p.deadRows}
 	if !p.done {
 		page.More, page.Next = true, p.rest.Cursor()
 	}
@@ -458,12 +498,12 @@ func (l *Lister) handleScan(ctx context.Context, req scanRequest) (scanReply, er
 	defer func() { <-l.scans }()
 
 	reply, err := l.scanOwned(ctx, req)
-	if err != nil || len(reply.Rows) == 0 {
+	if err != nil || len(reply.Rows) == 0 && reply.Hash == 0 {
 		return reply, err
 	}
 
 	if req.HashOnly {
-		reply = scanReply{Hash: reply.contentHash()}
+		reply = scanReply{Hash: reply.Hash, Dead: reply.Dead}
 	}
 	if req.Durable {
 		err = l.c.Replica.Sync()
@@ -502,7 +542,7 @@ func checkScan(req scanRequest) error {
 	case len(req.Partitions) == 0 || len(req.Partitions) > ring.MaxPartitions:
 		return fmt.Errorf("%w: scan has %d partitions, want 1 to %d",
 			rpc.ErrInvalid, len(req.Partitions), ring.MaxPartitions)
-	case req.HashOnly && len(req.Partitions) > 1:
+	case (req.HashOnly || req.OmitDead) && len(req.Partitions) > 1:
 		return fmt.Errorf("%w: scan for a hash has %d partitions, want 1", rpc.ErrInvalid, len(req.Partitions))
 	case req.Limit == 0 || req.MaxRows == 0 || req.MaxRows > maxScanRows ||
 		req.MaxBytes == 0 || req.MaxBytes > maxScanBytes:
@@ -562,12 +602,12 @@ func (l *Lister) scan(ctx context.Context, req scanRequest, partitions []uint32)
 		}
 	}()
 
-	s := scan{req: req, reader: reader, nowMS: l.c.NowMS(), mode: l.c.Replica.Properties(req.Bucket).Mode}
+	s := merger{req: req, reader: reader, mode: l.c.Replica.Properties(req.Bucket).Mode}
 	if req.Values {
 		s.fetch = func(ref object.Ref) (object.Object, error) { return l.c.Replica.Get(ref) }
 	}
-	if req.Values && len(partitions) == 1 { // Nearly every row that is read will be returned.
-		reader.KeepValues(maxKeptBytes)
+	if len(req.Partitions) == 1 {
+		s.hasher = newRowHasher()
 	}
 
 	defer func() { l.rowsRead.Add(float64(s.read)) }()

@@ -10,35 +10,37 @@ import (
 )
 
 // maxChunk limits the rows read from one partition at a time. If a partition is read repeatedly, as
-// happens when most keys are deleted, its chunk size doubles up to grownChunk. Both are small
-// because rows that are read but not returned are wasted work.
+// happens when most keys are deleted, its chunk size doubles up to grownChunk, or up to maxChunk if
+// it is the only one. Both are small because rows that are read but not returned are wasted work.
 const (
 	maxChunk   = 64
 	grownChunk = 8
 )
 
-// maxKeptBytes is the size of the largest object that a scan of one partition takes from its
-// reader. It fetches larger objects one at a time, so that a chunk needs little memory.
+// maxKeptBytes is the size of the largest object that a scan takes from its reader. It fetches
+// larger objects one at a time, so that a chunk needs little memory.
 const maxKeptBytes = 4 << 10
 
-// scan is a k-way merge over some of this node's partitions. It reads each partition in chunks,
+// A merger is a k-way merge over some of this node's partitions. It reads each partition in chunks,
 // because a seek costs as much as ten or more rows. It always consumes the first key of all
 // partitions next, so whenever it stops, every partition has been covered up to the last key
 // consumed.
-type scan struct {
+type merger struct {
 	req    scanRequest
 	reader Reader
 	// fetch loads the full object of a row. It is nil if values were not requested.
 	fetch func(object.Ref) (object.Object, error)
-	nowMS int64
 	mode  datatype.Mode
+	// hasher is nil if the request has several partitions.
+	hasher *rowHasher
 
-	heads    heads
-	budget   int // rows that may still be read
-	read     int // rows read so far
-	reply    scanReply
-	liveRows uint32 // number of live rows in reply
-	bytes    int
+	heads        heads
+	largestChunk int
+	budget       int // rows that may still be read
+	read         int // rows read so far
+	reply        scanReply
+	liveRows     uint32 // number of live rows in reply
+	bytes        int
 }
 
 // head holds the rows of a partition that have been read but not consumed. It has at least one.
@@ -71,10 +73,21 @@ func (h *heads) Pop() any {
 
 // run merges the partitions until the reply is full, the budget is spent, or no rows are left. It
 // reads at least one row per partition, and consumes at least one row if any exists.
-func (s *scan) run(ctx context.Context, partitions []uint32) (scanReply, error) {
+func (s *merger) run(ctx context.Context, partitions []uint32) (scanReply, error) {
+	if err := s.merge(ctx, partitions); err != nil {
+		return scanReply{}, err
+	}
+
+	if s.hasher != nil && (len(s.reply.Rows) > 0 || s.reply.Dead > 0 || !s.reply.Done) {
+		s.reply.Hash = s.hasher.sum(s.reply.Done, s.reply.UpTo)
+	}
+	return s.reply, nil
+}
+
+func (s *merger) merge(ctx context.Context, partitions []uint32) error {
 	s.budget = max(int(s.req.MaxRows), len(partitions))
 	if err := s.begin(ctx, partitions); err != nil {
-		return scanReply{}, err
+		return err
 	}
 
 	s.reply.Rows = slices.Grow(s.reply.Rows, min(s.read, int(s.req.Limit)))
@@ -83,20 +96,20 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (scanReply, error) 
 		row := top.rows[0]
 		top.rows = top.rows[1:]
 		if err := s.addRow(row); err != nil {
-			return scanReply{}, err
+			return err
 		}
 		if s.isFull() {
 			s.reply.UpTo = row.Ref.Key
-			return s.reply, nil
+			return nil
 		}
 
 		if len(top.rows) == 0 && !top.ended {
 			if s.budget == 0 {
 				s.reply.UpTo = row.Ref.Key
-				return s.reply, nil
+				return nil
 			}
 			if err := s.refill(ctx, top, s.budget); err != nil {
-				return scanReply{}, err
+				return err
 			}
 		}
 
@@ -108,19 +121,24 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (scanReply, error) 
 	}
 
 	s.reply.Done = true
-	return s.reply, nil
+	return nil
 }
 
 // begin reads the first chunk of every partition. The chunk is about twice the number of rows that
 // a partition contributes when few keys are deleted. In total begin spends at most half of the
 // budget, but it reads at least one row per partition.
-func (s *scan) begin(ctx context.Context, partitions []uint32) error {
+func (s *merger) begin(ctx context.Context, partitions []uint32) error {
 	if len(partitions) == 0 {
 		return nil
 	}
 
 	limit := int(s.req.Limit)
 	chunk := max(1, min(limit, 1+2*limit/len(partitions), s.budget/(2*len(partitions)), maxChunk))
+	s.largestChunk = max(chunk, grownChunk, maxChunk/len(partitions))
+	if s.fetch != nil { // The rows that wait in the heads must not outgrow a page.
+		s.reader.KeepValues(min(maxKeptBytes, MaxBytes/(s.largestChunk*len(partitions))))
+	}
+
 	all := make([]head, len(partitions))
 	for i, p := range partitions {
 		h := &all[i]
@@ -139,7 +157,7 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 }
 
 // refill reads the next chunk of a partition, up to limit rows.
-func (s *scan) refill(ctx context.Context, h *head, limit int) error {
+func (s *merger) refill(ctx context.Context, h *head, limit int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -158,33 +176,52 @@ func (s *scan) refill(ctx context.Context, h *head, limit int) error {
 
 	h.rows = rows
 	h.ended = len(rows) < n
-	h.chunk = max(h.chunk, min(2*h.chunk, grownChunk))
+	h.chunk = min(2*h.chunk, s.largestChunk)
 	return nil
 }
 
-// addRow appends row to the reply, unless its object has been purged since it was read.
-func (s *scan) addRow(row object.Entry) error {
-	visible, _ := s.mode.Type().Visible(row.Object, s.nowMS)
+// addRow appends row to the reply, unless the request omits it, or its object has been purged since
+// it was read.
+func (s *merger) addRow(row object.Entry) error {
+	isVisible, isDead := s.classify(row.Object)
+	isOmitted := isDead && s.req.OmitDead
 
-	if s.fetch != nil && slices.ContainsFunc(row.Object.Siblings, mayLackContent) && !isComplete(row.Object) {
+	lacksContent := slices.ContainsFunc(row.Object.Siblings, mayLackContent) && !isComplete(row.Object)
+	if s.fetch != nil && lacksContent && !isOmitted {
 		o, err := s.fetch(row.Ref)
 		if err != nil {
 			return err
 		}
+
 		row.Object = o
+		isVisible, isDead = s.classify(o)
 	}
 
 	if row.Object.Absent() {
 		return nil
 	}
-	if visible {
+	if s.hasher != nil {
+		s.hasher.add(row, isDead, s.req.NowMS)
+	}
+
+	if isDead {
+		s.reply.Dead++
+	} else if isVisible {
 		s.liveRows++
 	}
 
-	row.Ref = object.Ref{Key: row.Ref.Key}
-	s.reply.Rows = append(s.reply.Rows, row)
-	s.bytes += rowBytes(row)
+	if !isOmitted {
+		row.Ref = object.Ref{Key: row.Ref.Key}
+		s.reply.Rows = append(s.reply.Rows, row)
+		s.bytes += rowBytes(row)
+	}
 	return nil
+}
+
+// classify reports whether o probably has a live value, and whether it certainly has none.
+func (s *merger) classify(o object.Object) (isVisible, isDead bool) {
+	isVisible, isCertain := s.mode.Type().Visible(o, s.req.NowMS)
+	return isVisible, !isVisible && isCertain
 }
 
 // isComplete reports whether o was read with its values. A register is fetched even then, because
@@ -200,4 +237,4 @@ func mayLackContent(s object.Sibling) bool {
 	return !s.Tombstone || s.ContentType == object.OmittedStateType
 }
 
-func (s *scan) isFull() bool { return s.liveRows >= s.req.Limit || s.bytes >= int(s.req.MaxBytes) }
+func (s *merger) isFull() bool { return s.liveRows >= s.req.Limit || s.bytes >= int(s.req.MaxBytes) }

@@ -35,6 +35,8 @@ func codeScanRequest(c *rpc.Codec, q *scanRequest) {
 	c.Text(11, &q.Span.Before, rpc.MaxName)
 	c.Flag(12, &q.Span.Reverse)
 	c.Flag(13, &q.HashOnly)
+	c.Flag(14, &q.OmitDead)
+	rpc.Count(c, 15, &q.NowMS, math.MaxInt64)
 	if !c.Reading() {
 		return
 	}
@@ -67,4 +69,5 @@ func codeScanReply(c *rpc.Codec, a *scanReply) {
 	rpc.Packed(c, 4, &a.Rejected, ring.MaxPartitions)
 	requireAscending(c, a.Rejected)
 	c.Fixed(5, &a.Hash)
+	rpc.Number(c, 6, &a.Dead, math.MaxUint32)
 }

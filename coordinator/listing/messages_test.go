@@ -17,6 +17,8 @@ func messages() []rpctest.Message {
 	durableScan := testScan()
 	durableScan.Durable = true
 	durableScan.HashOnly = true
+	durableScan.OmitDead = true
+	durableScan.NowMS = 1_700_000_000_000
 
 	return []rpctest.Message{
 		rpctest.Of("list-request-durable", durableScan, listMethod.Request),
@@ -71,6 +73,7 @@ func testScanned() scanReply {
 		Done:     true,
 		UpTo:     "murmur",
 		Rejected: []uint32{7, 65535},
+		Dead:     3,
 		Hash:     0x0807060504030201,
 		Rows: []object.Entry{
 			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "murmuration"}, Object: testObject},

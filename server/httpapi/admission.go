@@ -101,7 +101,7 @@ func (q *keyRequest) leavePools() {
 // from its headers.
 func (s *Server) awaitAdmission(q *keyRequest) *problem.Problem {
 	switch {
-	case q.op == op.List || q.op == op.DeletePrefix || q.op == op.Changes: // These queue for each page.
+	case q.op.IsPaged(): // These queue for each page.
 		return nil
 	case q.waiting: // The watcher limits the memory for its reads.
 		return s.queue(q, admit.Work{Kind: admit.Watch})
@@ -198,7 +198,7 @@ func (s *Server) receive(
 
 // Write writes to the response.
 func (q *keyRequest) Write(b []byte) (n int, err error) {
-	if q.op == op.List {
+	if q.op == op.List || q.op == op.Scan {
 		defer func(began time.Time) { q.sending += time.Since(began) }(time.Now())
 	}
 

@@ -265,7 +265,7 @@ func (l *sortedKeys) List(_ context.Context, req listing.Request) (page listing.
 	defer l.listed()
 	for _, key := range l.keys {
 		switch {
-		case key <= req.After || !strings.HasPrefix(key, req.Prefix):
+		case !isRequested(req, key):
 		case len(page.Entries) == 2:
 			page.More = true
 			page.Next = page.Entries[1].Ref.Key

@@ -19,9 +19,10 @@ import (
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
+	"starling/store/object"
 )
 
-// A delete by prefix alternates between listing a page of keys and deleting those keys in a batch.
+// A delete by prefix alternates between scanning a page of keys and deleting those keys in a batch.
 // Its cursor has one invariant: for every listed key up to the cursor, a delete has been
 // acknowledged. A response has the status 200 only if the cursor advanced or the listing ended. A
 // client that repeats the request therefore either finishes, or receives the error of the first key
@@ -31,8 +32,9 @@ import (
 type prefixDelete struct {
 	listRequest
 	deadline time.Time
-	cursor   string
-	result   client.DeletedKeysDocument
+	// at is the position up to which all keys have been deleted.
+	at     listing.Position
+	result client.DeletedKeysDocument
 }
 
 // deleteKeys handles a DELETE request for a bucket's keys.
@@ -46,13 +48,11 @@ func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 	execute := func(*keyRequest) *problem.Problem {
 		p := s.deletePages(&d)
 		s.auditPrefixDelete(&d, p)
-		if p != nil && d.cursor == d.want.span.After {
+		if start := d.want.cursor.at; p != nil && d.at.Partition == start.Partition && d.at.After == start.After {
 			return p
 		}
-		if !d.result.Complete {
-			d.result.Next, d.result.NextBase64 = splitTextOrBase64(d.cursor)
-		}
 
+		d.result.ScanProgress = s.describeProgress(&d.listRequest, d.at, d.result.Complete)
 		d.Header().Set(hCoordinator, s.opts.Name)
 		return wire.RespondNoStore(&d, d.result)
 	}
@@ -91,11 +91,9 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem.Problem) {
 			d.bucket))
 	}
 
-	// Such a bound would exclude either no key or all keys, and the caller can have meant neither.
-	if after := d.want.span.After; after != "" && !strings.HasPrefix(after, d.want.prefix) {
-		return problem.BadParameter("after", fmt.Sprintf(
-			"The parameter after is a whole key, so it must start with the prefix %q. Nothing was deleted.",
-			problem.Truncate(d.want.prefix)))
+	if p = d.want.checkBounds(); p != nil {
+		p.Detail += " Nothing was deleted."
+		return p
 	}
 
 	// Unlike a listing, the request is not narrowed to the caller's grants. Otherwise it would
@@ -122,7 +120,7 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem.Problem) {
 // or the deadline is near.
 func (s *Server) deletePages(d *prefixDelete) *problem.Problem {
 	d.deadline = time.Now().Add(d.params.timeout)
-	d.cursor = d.want.span.After
+	d.at = d.want.cursor.at
 	d.result = client.DeletedKeysDocument{Bucket: d.bucket, DryRun: d.want.dryRun}
 	for slowest := time.Duration(0); ; {
 		start := time.Now()
@@ -143,14 +141,20 @@ func (s *Server) deletePages(d *prefixDelete) *problem.Problem {
 // cursor.
 func (s *Server) deletePage(d *prefixDelete) *problem.Problem {
 	d.useRemainingTime()
-	page, release, p := s.fetchPage(&d.listRequest, d.cursor, listing.MaxLimit)
+	page, next, release, p := s.fetchScanPage(&d.listRequest, listing.Request{
+		After:              d.want.span.After,
+		Before:             d.want.span.Before,
+		Limit:              listing.MaxLimit,
+		IncludeHidden:      true,
+		IncludeUnconfirmed: !d.want.dryRun,
+	}, d.at)
 	if p != nil {
 		return p
 	}
 
-	keys := make([]string, len(page.Entries))
+	keys := make([]object.Ref, len(page.Entries))
 	for i := range page.Entries {
-		keys[i] = page.Entries[i].Ref.Key
+		keys[i] = page.Entries[i].Ref
 	}
 
 	release()
@@ -161,24 +165,27 @@ func (s *Server) deletePage(d *prefixDelete) *problem.Problem {
 
 	if d.want.dryRun {
 		d.result.Count += len(keys)
-		for _, key := range keys[:min(len(keys), client.MaxDryRunKeys-len(d.result.Keys))] {
+		slices.SortFunc(keys, func(a, b object.Ref) int { return cmp.Compare(a.Key, b.Key) })
+		for _, ref := range keys[:min(len(keys), client.MaxDryRunKeys-len(d.result.Keys))] {
 			var doc client.KeyDocument
-			doc.Key, doc.KeyBase64 = splitTextOrBase64(key)
+			doc.Key, doc.KeyBase64 = splitTextOrBase64(ref.Key)
 			d.result.Keys = append(d.result.Keys, doc)
 		}
-	} else if p := s.deleteListed(d, keys, page.Unconfirmed); p != nil {
+	} else if p := s.deleteListed(d, keys, page.Unconfirmed, next); p != nil {
 		return p
 	}
 
-	d.cursor = page.Next
+	d.at = next
 	d.result.Complete = !page.More
 	return nil
 }
 
-// deleteListed deletes the given keys, which are sorted, in one batch. It advances the cursor up to
-// the first key whose delete failed, and returns that failure. The keys in unconfirmed are not
-// counted, because they already read as deleted.
-func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (failure *problem.Problem) {
+// deleteListed deletes the keys of a page in one batch. end is the position after the page. It
+// advances the cursor up to the first key whose delete failed, and returns that failure. The keys
+// in unconfirmed are not counted, because they already read as deleted.
+func (s *Server) deleteListed(
+	d *prefixDelete, keys []object.Ref, unconfirmed []string, end listing.Position,
+) (failure *problem.Problem) {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -189,7 +196,8 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 	isStrict := mode == datatype.Map || mode == datatype.Counter
 
 	requests := make([]coordinator.BatchOp, len(keys))
-	for i, key := range keys {
+	for i, ref := range keys {
+		key := ref.Key
 		write, err := s.buildWrite(d.r.Context(), d.keyRequest, &writeRequest{keyOp: &keyOp{op: op.Delete, key: key}})
 		if err != nil {
 			return s.gate.ProblemOf(err, true)
@@ -215,14 +223,15 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 	}
 
 	for i, r := range results {
-		if _, wasAlreadyDeleted := slices.BinarySearch(unconfirmed, keys[i]); r.Err == nil && !wasAlreadyDeleted {
+		_, wasAlreadyDeleted := slices.BinarySearch(unconfirmed, keys[i].Key)
+		if r.Err == nil && !wasAlreadyDeleted {
 			d.result.Count++
 		}
 		switch {
 		case r.Err == nil && failure == nil:
-			d.cursor = keys[i]
+			d.at = end.Past(keys[i])
 		case failure == nil:
-			failure = s.prefixDeleteFailure(d, keys[i], r.Err)
+			failure = s.prefixDeleteFailure(d, keys[i].Key, r.Err)
 		}
 	}
 

@@ -55,11 +55,11 @@ func (l *deletableKeys) want(t *testing.T, keys string) {
 	}
 }
 
-func wantDeleted(t *testing.T, a *answer, count int, next string) (doc client.DeletedKeysDocument) {
+func wantDeleted(t *testing.T, a *answer, count int, isComplete bool) (doc client.DeletedKeysDocument) {
 	t.Helper()
 	a.want(200).decode(&doc)
-	if doc.Count != count || doc.Next != next || doc.Complete != (next == "") {
-		t.Errorf("got %s, want the count %d and the cursor %q", a.body, count, next)
+	if doc.Count != count || doc.Complete != isComplete || doc.Complete != (doc.Cursor == "") {
+		t.Errorf("got %s, want the count %d and complete=%v", a.body, count, isComplete)
 	}
 	return doc
 }
@@ -85,28 +85,37 @@ func TestDeletePrefixDryRun(t *testing.T) {
 	const keys = "j ka kb kc kd ke kf kg kh ki kj kk l"
 	store := newDeletableKeys(keys)
 	doc := wantDeleted(t,
-		serve(t, store.install).doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true&confirm=b", ""), 11, "")
-	if len(doc.Keys) != client.MaxDryRunKeys || doc.Keys[0].Key != "ka" || doc.Keys[9].Key != "kj" {
-		t.Errorf("the first keys are %+v", doc.Keys)
+		serve(t, store.install).doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true&confirm=b", ""), 11, true)
+	if len(doc.Keys) != client.MaxDryRunKeys {
+		t.Errorf("the keys are %+v", doc.Keys)
 	}
 	store.want(t, keys)
 }
 
-func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
-	store := newDeletableKeys("j k1 k2 k3 k4 k5 k6 l")
-	store.failing = "k3"
-	f := serve(t, store.install)
-	const target = "/v1/buckets/b/keys?prefix=k&confirm=b"
-	wantDeleted(t, f.doAndStay("DELETE", target, ""), 3, "k2")
-	store.want(t, "j k3 k5 k6 l")
+func TestDeletePrefixKeepsTheKeysOutsideItsBounds(t *testing.T) {
+	store := newDeletableKeys("k1 k2 k3 k4 k5 k6")
+	const target = "/v1/buckets/b/keys?prefix=k&confirm=b&after=k1&before=k5"
+	wantDeleted(t, serve(t, store.install).doAndStay("DELETE", target, ""), 3, true)
+	store.want(t, "k1 k5 k6")
+}
 
-	p := f.doAndStay("DELETE", target+"&after=k2", "").wantProblem(503, "overloaded", `"k3"`)
+func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
+	store := newDeletableKeys("j k/1 k/2 k/3 k/4 k/5 k/6 l")
+	store.failing = "k/3"
+	f := serve(t, store.install)
+	f.declare("b", bucket.Properties{PartitionDelimiter: "/"}) // One partition is scanned in byte order.
+
+	target := "/v1/buckets/b/keys?prefix=k/&confirm=b"
+	target += "&cursor=" + wantDeleted(t, f.doAndStay("DELETE", target, ""), 3, false).Cursor
+	store.want(t, "j k/3 k/5 k/6 l")
+
+	p := f.doAndStay("DELETE", target, "").wantProblem(503, "overloaded", `"k/3"`)
 	if p["maybe_applied"] != true || strings.Contains(fmt.Sprint(p), "Nothing was") {
-		t.Errorf("the request deleted k5, but reports %v", p)
+		t.Errorf("the request deleted k/5, but reports %v", p)
 	}
 
 	store.failing = ""
-	wantDeleted(t, f.doAndStay("DELETE", target+"&after=k2", ""), 2, "")
+	wantDeleted(t, f.doAndStay("DELETE", target, ""), 2, true)
 	store.want(t, "j l")
 }
 
@@ -127,15 +136,18 @@ func (l unconfirmedDelete) List(
 func TestDeletePrefixCompletesFailedDeleteWithoutCountingIt(t *testing.T) {
 	store := unconfirmedDelete{newDeletableKeys("k")}
 	f := serve(t, func(o *Options) { o.Lists, o.Batches = store, store })
-	wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true", ""), 0, "")
-	wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 0, "")
+	wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true", ""), 0, true)
+	wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 0, true)
 	store.want(t, "")
 }
 
 func TestDeletePrefixStopsBeforeItsDeadline(t *testing.T) {
-	store := newDeletableKeys("ka kb kc kd ke kf kg kh ki kj kk")
+	store := newDeletableKeys("k/a k/b k/c k/d k/e k/f k/g k/h k/i k/j k/k")
 	store.listed = func() { time.Sleep(300 * time.Millisecond) } // The time is virtual.
-	opts := serve(t, store.install).server.opts
+	f := serve(t, store.install)
+	f.declare("b", bucket.Properties{PartitionDelimiter: "/"})
+
+	opts := f.server.opts
 	opts.Metrics = nil
 
 	synctest.Test(t, func(t *testing.T) {
@@ -144,9 +156,10 @@ func TestDeletePrefixStopsBeforeItsDeadline(t *testing.T) {
 			t.Fatal(err)
 		}
 
+		const target = "/v1/buckets/b/keys?prefix=k/&confirm=b&timeout=1s"
 		w := httptest.NewRecorder()
-		s.Handler().ServeHTTP(w, httptest.NewRequest("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b&timeout=1s", nil))
-		if want := `"count":4,"next":"kd","complete":false`; !strings.Contains(w.Body.String(), want) {
+		s.Handler().ServeHTTP(w, httptest.NewRequest("DELETE", target, nil))
+		if want := `"count":4,"cursor":`; !strings.Contains(w.Body.String(), want) {
 			t.Errorf("got %d %s, want %s", w.Code, w.Body, want)
 		}
 		time.Sleep(time.Hour) // The idle workers exit.
@@ -163,7 +176,7 @@ func TestDeletePrefixNeedsRightsOnTheWholePrefix(t *testing.T) {
 	s.ask("DELETE", target+"u/", "", bob).wantProblem(403, "forbidden", "list")
 	s.audited()
 
-	wantDeleted(t, s.ask("DELETE", target+"u/1/", "", alice), 3, "")
+	wantDeleted(t, s.ask("DELETE", target+"u/1/", "", alice), 3, true)
 	lines := s.audited()
 	if len(lines) != 1 ||
 		lines[0].User != "alice" ||
@@ -184,7 +197,7 @@ func TestDeletePrefixIsStrictForMapsAndCounters(t *testing.T) {
 		f := serve(t, store.install)
 		f.declare("b", bucket.Properties{Mode: mode, Sloppy: bucket.SloppyTrue})
 
-		wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 1, "")
+		wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 1, true)
 		if !store.wasStrict {
 			t.Errorf("the delete in a %s bucket was sloppy", mode)
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -49,7 +50,7 @@ func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 	var l listRequest
 	admit := func(q *keyRequest) *problem.Problem {
 		l.keyRequest = q
-		return s.admitListing(&l)
+		return s.admitListing(&l, "/keys")
 	}
 
 	execute := func(*keyRequest) *problem.Problem {
@@ -61,9 +62,10 @@ func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 	s.valueHandler(op.List, admit, execute)(w, r)
 }
 
-// admitListing authorizes and validates a list request, and assigns it to its tenant.
-func (s *Server) admitListing(q *listRequest) (p *problem.Problem) {
-	if q.bucket, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
+// admitListing authorizes and validates a listing or a scan, and assigns it to its tenant. suffix
+// is the end of its path.
+func (s *Server) admitListing(q *listRequest, suffix string) (p *problem.Problem) {
+	if q.bucket, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", suffix); p != nil {
 		return p
 	}
 	if _, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, "", false); err != nil {
@@ -77,15 +79,15 @@ func (s *Server) admitListing(q *listRequest) (p *problem.Problem) {
 	}
 
 	s.resolveBucket(q.keyRequest)
-	q.form = negotiate(q.r.Header["Accept"], ndjsonMedia)
-	if q.form == formatNone {
-		return problem.KindNotAcceptable.New(
-			"The Accept header must allow application/json or application/x-ndjson.")
-	}
-
 	q.want.limit = defaultListLimit
 	q.want.maxLimit = listing.MaxLimit
-	if q.form == formatOther {
+
+	if q.op == op.Scan { // A scan is meant to read many keys, and is never streamed.
+		q.want.limit = listing.MaxLimit
+	} else if q.form = negotiate(q.r.Header["Accept"], ndjsonMedia); q.form == formatNone {
+		return problem.KindNotAcceptable.New(
+			"The Accept header must allow application/json or application/x-ndjson.")
+	} else if q.form == formatOther {
 		q.want.limit, q.want.maxLimit = 0, maxStreamLimit
 	}
 
@@ -98,24 +100,25 @@ func (s *Server) admitListing(q *listRequest) (p *problem.Problem) {
 	return q.want.checkBounds()
 }
 
-// checkBounds rejects bounds that contradict each other or the prefix. It accepts every cursor that
-// a page can return, including a value of before that equals the prefix.
+// checkBounds rejects bounds that contradict each other or the prefix. A bound outside the prefix
+// would exclude either no key or all keys, and the caller can have meant neither.
 func (p *listParams) checkBounds() *problem.Problem {
+	isOutside := func(bound string) bool { return bound != "" && !strings.HasPrefix(bound, p.prefix) }
 	outsidePrefix := func(name, bound string) *problem.Problem {
 		return problem.BadParameter(name, fmt.Sprintf(
-			"No key with prefix=%q sorts %s %q. The bounds are whole keys, so they must include the prefix.",
-			problem.Truncate(p.prefix), name, problem.Truncate(bound)))
+			"The bounds are whole keys, so %s=%q must start with the prefix %q.",
+			name, problem.Truncate(bound), problem.Truncate(p.prefix)))
 	}
 
 	switch after, before := p.span.After, p.span.Before; {
+	case isOutside(after):
+		return outsidePrefix("after", after)
+	case isOutside(before):
+		return outsidePrefix("before", before)
 	case before != "" && after >= before:
 		return problem.BadParameter("before", fmt.Sprintf(
 			"No key sorts after %q and before %q. The parameter after must be less than before, "+
-				"even with reverse=true.", problem.Truncate(after), problem.Truncate(before)))
-	case before != "" && before < p.prefix:
-		return outsidePrefix("before", before)
-	case object.Span{After: after}.ExcludesPrefix(p.prefix):
-		return outsidePrefix("after", after)
+				"even in a reverse listing.", problem.Truncate(after), problem.Truncate(before)))
 	}
 
 	return nil
@@ -131,44 +134,55 @@ func (s *Server) fetchPage(
 
 	span := q.want.span.Past(cursor)
 	req := listing.Request{
-		After:              span.After,
-		Before:             span.Before,
-		Reverse:            span.Reverse,
-		Limit:              limit,
-		Values:             q.want.values,
-		IncludeHidden:      q.op == op.DeletePrefix,
-		IncludeUnconfirmed: q.op == op.DeletePrefix && !q.want.dryRun,
+		After:   span.After,
+		Before:  span.Before,
+		Reverse: span.Reverse,
+		Limit:   limit,
+		Values:  q.want.values,
 	}
-	if !q.want.values {
-		return s.fetchReserved(ctx, q, req, listBytes)
+	list := func(prefixes []string, req listing.Request) (listing.Page, error) {
+		return listing.Within(ctx, s.opts.Lists.List, prefixes, req)
 	}
 
 	// Applications send many range reads at once, and most are small. Reserving memory for a full
 	// page each time would leave none for other requests.
-	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange && limit <= defaultListLimit {
+	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange && req.Values && limit <= defaultListLimit {
 		small := req
 		small.MaxBytes = smallPageBytes
 
-		page, release, p := s.fetchReserved(ctx, q, small, 2*smallPageBytes)
-		if p != nil || !page.More || len(page.Entries) == limit || ctx.Err() != nil && !page.IsAbandoned {
+		page, release, p := s.fetchReserved(q, small, list)
+		if p != nil || !page.IsAbandoned {
 			return page, release, p
 		}
 		release()
 	}
 
-	return s.fetchReserved(ctx, q, req, listValueBytes)
+	return s.fetchReserved(q, req, list)
 }
 
-// fetchReserved implements fetchPage with a reservation of held bytes.
+// reservationFor returns the bytes to reserve for a page.
+func reservationFor(req listing.Request) int64 {
+	switch {
+	case req.MaxBytes > 0:
+		return 2 * int64(req.MaxBytes)
+	case req.Values:
+		return listValueBytes
+	}
+	return listBytes
+}
+
+// fetchReserved authorizes and admits one page, and reserves its memory. It then calls list with the
+// prefixes that the caller may list.
 func (s *Server) fetchReserved(
-	ctx context.Context, q *listRequest, req listing.Request, held int64,
-) (_ listing.Page, release func(), _ *problem.Problem) {
+	q *listRequest, req listing.Request, list func([]string, listing.Request) (listing.Page, error),
+) (page listing.Page, release func(), _ *problem.Problem) {
 	// Check permissions for every page, so that a revocation ends a running stream.
 	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.values)
 	if err != nil {
 		return listing.Page{}, nil, gate.AuthProblem(err)
 	}
 
+	held := reservationFor(req)
 	work := admit.Work{
 		Kind:  admit.Listing,
 		Keys:  req.Limit,
@@ -180,7 +194,7 @@ func (s *Server) fetchReserved(
 	if p := s.queue(q.keyRequest, work); p != nil {
 		return listing.Page{}, nil, p
 	}
-	defer q.ticket.EndScan()
+	defer func() { q.ticket.EndScan(page.DeadRows) }()
 
 	if !q.buffers.Overdraw(held) {
 		return listing.Page{}, nil, s.bytesOverloaded(q.keyRequest)
@@ -193,14 +207,9 @@ func (s *Server) fetchReserved(
 		q.ticket.Release()
 	}
 
-	list := func() (listing.Page, error) {
+	for isFirst := true; isFirst || s.retryAfterDrop(q.keyRequest, err); isFirst = false {
 		req.Bucket, req.Consistency = q.stored, q.consistency()
-		return listing.Within(ctx, s.opts.Lists.List, prefixes, req)
-	}
-
-	page, err := list()
-	for s.retryAfterDrop(q.keyRequest, err) {
-		page, err = list()
+		page, err = list(prefixes, req)
 	}
 
 	if err != nil {
@@ -218,18 +227,7 @@ func (s *Server) respondKeys(q *listRequest) *problem.Problem {
 	}
 	defer release()
 
-	doc := client.KeysDocument{
-		Bucket:   q.bucket,
-		Keys:     make([]client.KeyDocument, 0, len(page.Entries)),
-		Complete: !page.More,
-	}
-
-	for i := range page.Entries {
-		if key, ok := s.listedKey(q, &page.Entries[i]); ok {
-			doc.Keys = append(doc.Keys, key)
-		}
-	}
-
+	doc := client.KeysDocument{Bucket: q.bucket, Keys: s.listedKeys(q, page.Entries), Complete: !page.More}
 	doc.Next, doc.NextBase64 = splitTextOrBase64(page.Next)
 	s.setListHeaders(q.keyRequest)
 	wire.WriteJSON(q, http.StatusOK, doc)
@@ -339,8 +337,8 @@ const (
 	maxStreamLimit = 1_000_000_000
 )
 
-// listParams holds the query parameters that are specific to listings, deletes by prefix and change
-// feeds.
+// listParams holds the query parameters that are specific to listings, scans, deletes by prefix and
+// change feeds.
 type listParams struct {
 	prefix string
 	span   object.Span
@@ -349,6 +347,8 @@ type listParams struct {
 	// maxLimit is the largest limit that the request may specify.
 	maxLimit       int
 	values, dryRun bool
+	segment        listing.Segment
+	cursor         scanCursor
 	// since is the position from which a change feed starts.
 	since string
 }
@@ -365,11 +365,15 @@ func setKey(field *string, value string) error {
 }
 
 func setLimit(c *paramScope, _ *params, value string) error {
+	return setInt(&c.list.limit, value, 1, c.list.maxLimit)
+}
+
+func setInt(field *int, value string, lowest, highest int) error {
 	n, err := strconv.Atoi(value)
-	if err != nil || n < 1 || n > c.list.maxLimit || value[0] == '+' {
-		return fmt.Errorf("must be an integer from 1 to %d", c.list.maxLimit)
+	if err != nil || n < lowest || n > highest || value[0] == '+' {
+		return fmt.Errorf("must be an integer from %d to %d", lowest, highest)
 	}
-	c.list.limit = n
+	*field = n
 	return nil
 }
 
@@ -379,6 +383,17 @@ func setBool(field *bool, value string) error {
 	}
 	*field = value == "true"
 	return nil
+}
+
+// listedKeys returns the JSON representations of a page's keys.
+func (s *Server) listedKeys(q *listRequest, entries []object.Entry) []client.KeyDocument {
+	keys := make([]client.KeyDocument, 0, len(entries))
+	for i := range entries {
+		if key, ok := s.listedKey(q, &entries[i]); ok {
+			keys = append(keys, key)
+		}
+	}
+	return keys
 }
 
 // listedKey returns the JSON representation of a listed key. ok is false if the key's value has

@@ -18,6 +18,7 @@ import (
 	"starling/coordinator/admit"
 	"starling/coordinator/listing"
 	"starling/internal/rpc"
+	"starling/ring"
 	"starling/server/httpapi/internal/metrics"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
@@ -52,7 +53,7 @@ func (l *memoryLists) List(ctx context.Context, req listing.Request) (listing.Pa
 	span := object.Span{After: req.After, Before: req.Before, Reverse: req.Reverse}
 	var keys []string
 	for key := range l.objects {
-		if strings.HasPrefix(key, req.Prefix) && span.Contains(key) {
+		if isRequested(req, key) {
 			keys = append(keys, key)
 		}
 	}
@@ -62,6 +63,7 @@ func (l *memoryLists) List(ctx context.Context, req listing.Request) (listing.Pa
 	for _, key := range keys {
 		if len(page.Entries) == min(req.Limit, l.pageSize) {
 			page.More = true
+			page.IsAbandoned = req.MaxBytes > 0 && l.pageSize < req.Limit
 			break
 		}
 		page.Entries = append(page.Entries, object.Entry{Ref: object.Ref{Key: key}, Object: l.objects[key]})
@@ -72,6 +74,13 @@ func (l *memoryLists) List(ctx context.Context, req listing.Request) (listing.Pa
 		page.Next = ""
 	}
 	return page, nil
+}
+
+// isRequested reports whether a listing covers key.
+func isRequested(req listing.Request, key string) bool {
+	p := ring.Partition(req.Bucket, key, testPartitions)
+	return strings.HasPrefix(key, req.Prefix) && object.Span{After: req.After, Before: req.Before}.Contains(key) &&
+		(req.To == 0 || req.From <= p && p < req.To)
 }
 
 func (l *memoryLists) last() listing.Request {
@@ -383,7 +392,7 @@ func TestListingsWaitForEachOther(t *testing.T) {
 	}
 
 	f.list("/v1/buckets/b/keys?timeout=20ms", "").wantProblem(503, "overloaded", "saturated")
-	page.EndScan()
+	page.EndScan(0)
 	f.list("/v1/buckets/b/keys?timeout=20ms", "").want(200)
 
 	// A page with values reserves bytes regardless of its actual size.
@@ -473,15 +482,19 @@ func TestContradictoryBoundsAreRejected(t *testing.T) {
 	for query, want := range map[string]string{
 		"after=b&before=a&reverse=true": "must be less than before",
 		"after=a&before=a":              "must be less than before",
-		"prefix=ann/&before=2026":       "must include the prefix",
-		"prefix=ann/&after=order-1":     "must include the prefix",
+		"prefix=ann/&before=2026":       "must start with the prefix",
+		"prefix=ann/&after=order-1":     "must start with the prefix",
+		"prefix=17/&before=2026":        "must start with the prefix",
+		"prefix=ann/&after=2026":        "must start with the prefix",
 		"reverse=1":                     "true or false",
 	} {
 		f.do("GET", "/v1/buckets/b/keys?"+query, "").wantProblem(400, problem.KindParameter.Slug, want)
 	}
 
-	f.do("DELETE", "/v1/buckets/b/keys?confirm=b&prefix=ann/&after=2026", "").
-		wantProblem(400, problem.KindParameter.Slug, "must start with the prefix")
+	for _, bound := range []string{"after=2026", "before=2026", "before=z"} {
+		f.do("DELETE", "/v1/buckets/b/keys?confirm=b&prefix=ann/&"+bound, "").
+			wantProblem(400, problem.KindParameter.Slug, "must start with the prefix")
+	}
 
 	// A page returns this cursor if a key equals the prefix.
 	f.list("/v1/buckets/b/keys?prefix=ann/&before=ann/&reverse=true", "*/*").want(200)

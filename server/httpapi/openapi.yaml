@@ -335,7 +335,7 @@ paths:
 
         If `prefix` includes the bucket's `partition_delimiter`, the listing is a range read. It
         contacts only the owners of one partition, and needs only their quorum. Any other listing
-        queries all partitions for each page.
+        queries all partitions for each page, so `scanKeys` reads a whole bucket much faster.
 
         The work done for each page is limited, so a page may have fewer keys than `limit`, or
         none, if many keys were deleted. Until `complete` is true, pass `next` as `after` to get
@@ -375,7 +375,7 @@ paths:
       x-access: [list, delete]
       summary: Delete the keys that start with a prefix.
       description: |
-        The node lists the keys in byte order, and deletes each key as a DELETE without a
+        The node scans the keys as `scanKeys` does, and deletes each key as a DELETE without a
         context does, in every conflict mode. The caller needs `list` and `delete` on the whole
         prefix. The deletion is not atomic, and a key that is written concurrently may survive.
         The node also deletes and counts a key that reads as absent, but still stores the value
@@ -383,7 +383,7 @@ paths:
         `partition_delimiter`, the request needs only the owners of one partition.
 
         The node works until `timeout` is nearly over or a delete fails. Until `complete` is
-        true, repeat the request with `next` as `after`. The cursor never passes a key whose
+        true, repeat the request with the new `cursor`. The cursor never passes a key whose
         delete failed. If a request cannot advance the cursor, it returns the error instead. It
         may still have deleted later keys. Repeating a request is always safe.
 
@@ -403,12 +403,17 @@ paths:
           schema: {type: string}
         - name: dry_run
           in: query
-          description: Count the keys and return the first ten, without deleting any.
+          description: Count the keys and return ten of them, without deleting any.
           schema: {type: boolean, default: false}
         - name: after
           in: query
-          description: Skip the keys up to and including this one, which must start with `prefix`. Pass the `next` field of a response.
+          description: Delete only the keys that sort after this whole key, which must start with `prefix`.
           schema: {type: string, maxLength: 1024}
+        - name: before
+          in: query
+          description: Delete only the keys that sort before this whole key, which must start with `prefix`.
+          schema: {type: string, maxLength: 1024}
+        - $ref: '#/components/parameters/scanCursor'
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
         - $ref: '#/components/parameters/pr'
@@ -430,6 +435,57 @@ paths:
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
         '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/buckets/{bucket}/scan:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    get:
+      operationId: scanKeys
+      tags: [keys]
+      x-access: [list]
+      summary: Read a bucket's keys in no particular order, optionally in parallel.
+      description: |
+        A scan walks the bucket partition by partition, and is the fastest way to read many keys.
+        It has the quorum and the permissions of `listKeys`, and returns the same keys.
+
+        Until `complete` is true, repeat the request with the new `cursor`, at any node. A page
+        may have fewer keys than `limit`, or none. A key that exists throughout the scan appears
+        exactly once, even while members change. A key that is written or deleted during the scan
+        may or may not appear.
+
+        To scan in parallel, give every worker the same `segments` and its own `segment`.
+      parameters:
+        - $ref: '#/components/parameters/listPrefix'
+        - name: segments
+          in: query
+          description: |
+            The number of parts into which the partitions are divided. If it exceeds the number
+            of partitions, some segments are empty.
+          schema: {type: integer, minimum: 1, maximum: 65536, default: 1}
+        - name: segment
+          in: query
+          description: The part to scan, from 0 to `segments` minus 1.
+          schema: {type: integer, minimum: 0, maximum: 65535, default: 0}
+        - $ref: '#/components/parameters/scanCursor'
+        - name: limit
+          in: query
+          description: The maximum number of keys in a page.
+          schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}
+        - $ref: '#/components/parameters/listValues'
+        - $ref: '#/components/parameters/typed'
+        - $ref: '#/components/parameters/readConsistency'
+        - $ref: '#/components/parameters/r'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/traceParam'
+      responses:
+        '200': {$ref: '#/components/responses/ScanReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
 
   /v1/buckets/{bucket}/keys/{key}:
     parameters:
@@ -1612,7 +1668,7 @@ paths:
         - name: op
           in: query
           description: The kind of request to wait for; any by default.
-          schema: {type: string, enum: [get, head, put, delete, add, batch, list, delete_prefix, changes]}
+          schema: {type: string, enum: [get, head, put, delete, add, batch, list, scan, delete_prefix, changes]}
           example: put
       responses:
         '204': {description: The node is waiting for a request.}
@@ -2759,10 +2815,17 @@ components:
       description: |
         List only keys that sort before this value in byte order. At most 1024 bytes after
         percent-decoding. `after` and `before` are whole keys, including the prefix, and keep their
-        meaning if the order is reversed. The response is 400 unless `after` is less than `before`,
-        or if `before` is less than `prefix`, or if `after` follows all keys with that prefix.
+        meaning if the order is reversed. The response is 400 unless both start with `prefix`, and
+        `after` is less than `before`.
       schema: {type: string, maxLength: 1024}
       example: user/50
+    scanCursor:
+      name: cursor
+      in: query
+      description: |
+        The `cursor` field of the previous response. The bucket, the prefix and the segment must
+        not change. A cursor does not expire, but is rejected once the bucket has been dropped.
+      schema: {type: string}
     listReverse:
       name: reverse
       in: query
@@ -3150,7 +3213,24 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/DeletedKeys'}
-          example: {bucket: people, count: 12000, next: user/42/photo/11999, complete: false}
+          example: {bucket: people, count: 12000, cursor: p3kVx0aQm7GABAIAq1Zt9w, progress: 0.5, complete: false}
+    ScanReply:
+      description: A page of keys, and where to continue.
+      headers:
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Vary: {$ref: '#/components/headers/Vary'}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+        Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/ScanPage'}
+          example:
+            bucket: carts
+            keys: [{key: user/42}, {key: user/17}]
+            cursor: p3kVx0aQm7GABAIAq1Zt9w
+            progress: 0.5
+            complete: false
     KeysReply:
       description: A page of keys, or a stream of lines.
       headers:
@@ -4780,9 +4860,22 @@ components:
         next: {type: string, description: 'Pass this as `after` to get the next page, or as `before` if `reverse` is true.'}
         next_base64: {type: string, description: Replaces `next` if the key is not valid UTF-8.}
         complete: {type: boolean, description: True if there are no more keys. `next` is then omitted.}
+    ScanPage:
+      type: object
+      required: [bucket, keys, progress, complete]
+      additionalProperties: false
+      properties:
+        bucket: {type: string}
+        keys:
+          type: array
+          maxItems: 1000
+          items: {$ref: '#/components/schemas/ListedKey'}
+        cursor: {type: string, description: Pass this as `cursor` to get the next page. It is URL-safe.}
+        progress: {type: number, minimum: 0, maximum: 1, description: The share of the segment's partitions that have been covered.}
+        complete: {type: boolean, description: True if there are no more keys. `cursor` is then omitted.}
     DeletedKeys:
       type: object
-      required: [bucket, count, complete]
+      required: [bucket, count, progress, complete]
       additionalProperties: false
       properties:
         bucket: {type: string}
@@ -4790,12 +4883,12 @@ components:
         dry_run: {type: boolean}
         keys:
           type: array
-          description: The first keys that a dry run found.
+          description: Some of the keys that a dry run found.
           maxItems: 10
           items: {$ref: '#/components/schemas/ListedKey'}
-        next: {type: string, description: Pass this as `after` to continue.}
-        next_base64: {type: string, description: Replaces `next` if the key is not valid UTF-8.}
-        complete: {type: boolean, description: True if no keys remain. `next` is then omitted.}
+        cursor: {type: string, description: Pass this as `cursor` to continue. It is URL-safe.}
+        progress: {type: number, minimum: 0, maximum: 1, description: The share of the partitions that have been covered.}
+        complete: {type: boolean, description: True if no keys remain. `cursor` is then omitted.}
     ListedKey:
       type: object
       additionalProperties: false

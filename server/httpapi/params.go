@@ -81,31 +81,37 @@ var (
 	writeOps = ttlOps | op.SetOf(op.Delete, op.Batch, op.DeletePrefix)
 	// A listing accepts no parameters that concern fallbacks, because it does not use them.
 	listOp   = op.SetOf(op.List)
+	scanOp   = op.SetOf(op.Scan)
+	listOps  = listOp | scanOp
 	prefixOp = op.SetOf(op.DeletePrefix)
 	feedOp   = op.SetOf(op.Changes)
-	pagedOps = listOp | prefixOp
-	typedOps = op.SetOf(op.Batch, op.List, op.Changes)
+	spanOps  = listOp | prefixOp
+	rangeOps = listOps | prefixOp | feedOp
+	typedOps = op.SetOf(op.Batch, op.Changes) | listOps
 )
 
 var paramSpecs = []paramSpec{
-	{"prefix", pagedOps | feedOp, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.prefix, v) }},
-	{"after", pagedOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.After, v) }},
-	{"before", listOp, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.Before, v) }},
+	{"prefix", rangeOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.prefix, v) }},
+	{"after", spanOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.After, v) }},
+	{"before", spanOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.Before, v) }},
 	{"reverse", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.span.Reverse, v) }},
-	{"limit", listOp, setLimit},
-	{"values", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.values, v) }},
+	{"segment", scanOp, setSegment},
+	{"segments", scanOp, setSegments},
+	{"cursor", scanOp | prefixOp, setCursor},
+	{"limit", listOps, setLimit},
+	{"values", listOps, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.values, v) }},
 	{"confirm", prefixOp, func(*paramScope, *params, string) error { return nil }}, // See wire.CheckConfirm.
 	{"dry_run", prefixOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.dryRun, v) }},
 	{"since", feedOp, func(c *paramScope, _ *params, v string) error { c.list.since = v; return nil }},
 	{"typed", typedOps, func(_ *paramScope, p *params, v string) error { return setBool(&p.typed, v) }},
 
-	{"consistency", readOps | writeOps | listOp, setConsistency},
-	{"r", readOps | listOp, setReplicas(func(p *params) *int { return &p.consistency.R })},
+	{"consistency", readOps | writeOps | listOps, setConsistency},
+	{"r", readOps | listOps, setReplicas(func(p *params) *int { return &p.consistency.R })},
 	{"pr", readOps, setReplicas(func(p *params) *int { return &p.consistency.PR })},
 	{"w", writeOps, setReplicas(func(p *params) *int { return &p.consistency.W })},
 	{"pw", writeOps, setReplicas(func(p *params) *int { return &p.consistency.PW })},
 	{"sloppy", readOps | writeOps, setSloppy},
-	{"timeout", readOps | writeOps | listOp, setTimeout},
+	{"timeout", readOps | writeOps | listOps, setTimeout},
 	{"ttl", ttlOps, setTTL},
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},

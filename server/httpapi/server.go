@@ -87,6 +87,7 @@ func (s *Server) routes() {
 
 	s.router.Method(http.MethodGet, listRoute, http.HandlerFunc(s.listKeys))
 	s.router.Method(http.MethodDelete, listRoute, http.HandlerFunc(s.deleteKeys))
+	s.router.Method(http.MethodGet, "/v1/buckets/{bucket}/scan", http.HandlerFunc(s.scanKeys))
 	s.router.Method(http.MethodPost, "/v1/buckets/{bucket}/batch", s.valueHandler(op.Batch, s.admitBatch, s.batch))
 	s.router.Get(changesRoute, s.followChanges)
 	s.router.Post(changesRoute, s.followChanges)

@@ -1,9 +1,7 @@
 package resp
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -61,8 +59,8 @@ func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
 // partitions of one bucket.
 type cursor struct {
 	bucket int // index into layout.buckets
-	from   int // the next partition
-	width  int // the number of partitions expected to fill a page, or 0 for all
+	from   int // see [listing.Position.Partition]
+	width  int // see [listing.Position.Width]
 }
 
 const cursorBase = ring.MaxPartitions
@@ -109,37 +107,37 @@ func scan(c *conn, args [][]byte) error {
 	var found []string
 	at, ok := at.skipTo(c.db.buckets, wanted)
 	if ok {
+		if err := c.db.checkBucketModes(c.db.buckets[at.bucket]); err != nil {
+			return err
+		}
 		if found, at, err = c.db.scanPage(at, f); err != nil {
 			return err
 		}
 		at, _ = at.skipTo(c.db.buckets, wanted)
 	}
 
+	slices.Sort(found)
 	c.replyPage(at.encode(), found)
 	return nil
 }
 
-// scanPage returns the keys of as many partitions as fit in one page, but at least one partition.
+// scanPage returns the keys of one page of a scan, and the rest of the page's last partition.
 func (db *database) scanPage(at cursor, f filter) (found []string, next cursor, err error) {
-	bucket := db.buckets[at.bucket]
-	parts, err := db.c.listable(bucket, f.pattern.prefix())
-	if err != nil {
-		return nil, next, err
-	}
+	req := listing.Request{Prefix: f.pattern.prefix()}
 
-	for width := cmp.Or(at.width, db.partitions); ; width = max(1, width/4) {
-		pages := len(parts) // Each prefix needs at least one page.
-		if width == 1 {
-			pages = unlimited
+	for position := (listing.Position{Partition: at.from, Width: at.width}); ; {
+		var page listing.Page
+		if page, position, err = db.list(db.buckets[at.bucket], req, position); err == nil {
+			found, err = db.collect(found, page, f)
 		}
 
-		to := min(at.from+width, db.partitions)
-		switch found, err := db.collect([]string{bucket}, listing.Request{From: at.from, To: to}, f, pages); {
-		case errors.Is(err, errMorePages):
-		case to == db.partitions:
-			return found, cursor{bucket: at.bucket + 1}, err
-		default:
-			return found, cursor{at.bucket, to, width}, err
+		switch {
+		case err != nil:
+			return nil, next, err
+		case !page.More:
+			return found, cursor{bucket: at.bucket + 1}, nil
+		case position.After == "" && position.Partition > 0:
+			return found, cursor{at.bucket, position.Partition, position.Width}, nil
 		}
 	}
 }
@@ -161,8 +159,13 @@ func keys(c *conn, args [][]byte) error {
 		return err
 	}
 
-	found, err := c.db.collect(buckets, listing.Request{}, filter{pattern: pattern}, unlimited)
+	var found []string
+	err = c.db.walk(buckets, listing.Request{Prefix: pattern.prefix()}, func(page listing.Page) (err error) {
+		found, err = c.db.collect(found, page, filter{pattern: pattern})
+		return err
+	})
 	if err == nil {
+		slices.Sort(found)
 		c.out.texts(found)
 	}
 	return err
@@ -232,12 +235,14 @@ func flush(c *conn, args [][]byte) error {
 // pageBytes is the amount charged to the node's memory budget while a page is being read.
 const pageBytes = 512 << 10
 
-// list reads one page of the keys that the caller may list in a bucket. It resets db.deadline, so
-// each page and the work on it get their own timeout.
-func (db *database) list(bucket string, req listing.Request) (page listing.Page, err error) {
-	parts, err := db.c.listable(bucket, req.Prefix)
+// list reads the page of a scan that follows at, with the keys that the caller may list in a
+// bucket. It resets db.deadline, so each page and the work on it get their own timeout.
+func (db *database) list(
+	bucket string, req listing.Request, at listing.Position,
+) (page listing.Page, next listing.Position, err error) {
+	prefixes, err := db.c.listable(bucket, req.Prefix)
 	if err != nil {
-		return page, err
+		return page, at, err
 	}
 
 	opts, ticket := &db.c.opts, &db.c.socket.ticket
@@ -247,12 +252,12 @@ func (db *database) list(bucket string, req listing.Request) (page listing.Page,
 	rows := opts.Admission.BucketRowBytes(bucket, listing.ScanRows)
 	work := admit.Work{Kind: admit.Listing, Keys: listing.MaxLimit, Bytes: pageBytes + rows}
 	if err := db.c.queue(work); err != nil {
-		return page, err
+		return page, at, err
 	}
-	defer ticket.EndScan()
+	defer func() { ticket.EndScan(page.DeadRows) }()
 
 	if err := db.c.charge(pageBytes); err != nil {
-		return page, err
+		return page, at, err
 	}
 	defer db.c.refund(pageBytes)
 
@@ -262,8 +267,9 @@ func (db *database) list(bucket string, req listing.Request) (page listing.Page,
 
 	req.Bucket, req.Consistency = db.resolveBucket(bucket)
 	req.Limit = listing.MaxLimit
-	if page, err = listing.Within(ctx, opts.Lists.List, parts, req); err != nil {
-		return page, db.c.coordinatorError(err, false)
+	scan := listing.Scan{List: opts.Lists.List, Prefixes: prefixes, Partitions: db.partitions}
+	if page, next, err = scan.Next(ctx, req, at); err != nil {
+		return page, at, db.c.coordinatorError(err, false)
 	}
 
 	// Drop keys that do not belong here. They may belong to another database, or have been written
@@ -272,17 +278,17 @@ func (db *database) list(bucket string, req listing.Request) (page listing.Page,
 		return db.bucketOf(e.Ref.Key) != bucket
 	})
 
-	return page, nil
+	return page, next, nil
 }
 
-// walk visits all pages of a listing, bucket by bucket.
+// walk visits all pages of a scan, bucket by bucket.
 func (db *database) walk(buckets []string, req listing.Request, visit func(listing.Page) error) error {
 	if err := db.checkBucketModes(buckets...); err != nil {
 		return err
 	}
 
-	for len(buckets) > 0 {
-		page, err := db.list(buckets[0], req)
+	for at := (listing.Position{}); len(buckets) > 0; {
+		page, next, err := db.list(buckets[0], req, at)
 		if err != nil {
 			return err
 		}
@@ -290,9 +296,8 @@ func (db *database) walk(buckets []string, req listing.Request, visit func(listi
 			return err
 		}
 
-		req.After = page.Next
-		if !page.More {
-			buckets, req.After = buckets[1:], ""
+		if at = next; !page.More {
+			buckets, at = buckets[1:], listing.Position{}
 		}
 	}
 
@@ -302,30 +307,13 @@ func (db *database) walk(buckets []string, req listing.Request, visit func(listi
 // maxListedBytes keeps one KEYS from using up the node's budget.
 const maxListedBytes = 64 << 20
 
-var errMorePages = errors.New("resp: listing exceeds the page limit")
-
-// collect returns all keys of a listing that match f. It returns errMorePages if the listing needs
-// more than the given number of pages.
-func (db *database) collect(
-	buckets []string, req listing.Request, f filter, pages int,
-) (found []string, err error) {
-	req.Prefix = f.pattern.prefix()
-	err = db.walk(buckets, req, func(page listing.Page) (err error) {
-		pages--
-		switch {
-		case pages == 0 && page.More:
-			return errMorePages
-		case db.c.used.Load() > maxListedBytes:
-			return refuse("the matching keys exceed %d bytes; use SCAN or a narrower pattern",
-				maxListedBytes).
-				remediedBy("No setting allows a reply of this size. Use SCAN instead.")
-		}
-
-		found, err = db.appendMatching(found, page.Entries, f)
-		return err
-	})
-
-	return found, err
+// collect appends the keys of a page that match f to found, which will be sent as one reply.
+func (db *database) collect(found []string, page listing.Page, f filter) ([]string, error) {
+	if db.c.used.Load() > maxListedBytes {
+		return nil, refuse("the matching keys exceed %d bytes; use SCAN or a narrower pattern", maxListedBytes).
+			remediedBy("No setting allows a reply of this size. Use SCAN instead.")
+	}
+	return db.appendMatching(found, page.Entries, f)
 }
 
 // appendMatching appends the keys in entries that match f to found.

@@ -153,8 +153,8 @@ func TestDeleteByPrefixInEveryMode(t *testing.T) {
 		c.run("kill", "3")
 		for _, mode := range datatype.ModeNames() {
 			done, err := o.DeletePrefix(ctx, mode, "user/42/", &client.DeletePrefixOptions{DryRun: true})
-			if want := []string{"user/42/a", "user/42/\xff"}; err != nil || !slices.Equal(done.First, want) {
-				t.Errorf("%s: the dry run found %q, %v; want %q", mode, done.First, err, want)
+			if want := []string{"user/42/a", "user/42/\xff"}; err != nil || !slices.Equal(done.Sample, want) {
+				t.Errorf("%s: the dry run found %q, %v; want %q", mode, done.Sample, err, want)
 			}
 			if done, err = o.DeletePrefix(ctx, mode, "user/42/", nil); err != nil || done.Count != 2 {
 				t.Errorf("%s: deleted %d keys, %v; want 2", mode, done.Count, err)

@@ -129,7 +129,7 @@ func (o *operator) deletePrefix(i int, prefix string) error {
 		if err != nil || doc.Complete {
 			return err
 		}
-		query.Set("after", doc.Next)
+		query.Set("cursor", doc.Cursor)
 	}
 }
 

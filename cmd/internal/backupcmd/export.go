@@ -1,8 +1,8 @@
 package backupcmd
 
 import (
-	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -13,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -37,7 +38,7 @@ func partialExportSuffix(bucket, filter string) string {
 
 // exportOptions selects the keys and values to export.
 type exportOptions struct {
-	client.KeysOptions
+	client.ScanOptions
 	since time.Time // values written before this time are skipped
 }
 
@@ -55,17 +56,18 @@ func newExportCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export BUCKET [FILE]",
 		Short: "Export the keys and values of a bucket as JSON lines",
-		Long: `Export a bucket to FILE or standard output, as one line of JSON per key in byte
-order. "starling import" reads this format. Each line has key and value (or
+		Long: `Export a bucket to FILE or standard output, as one line of JSON per key, in no
+particular order. "starling import" reads this format. Each line has key and value (or
 key_base64 and value_base64 if they are not UTF-8), content_type, meta, and the
 remaining ttl if the value expires. A key with siblings has one line per sibling,
 newest last, and their number in siblings. A map is exported in its typed form, which
 lists the fields that are sets and counters. The bucket's properties are not exported.
 
 The export is written to FILE.BUCKET.part and renamed to FILE when it is complete.
-If it is interrupted, run the same command again to resume. If there are no keys to
-export and FILE is not empty, FILE is kept and the exit code is 1. If FILE is a pipe
-or a device, the lines are written directly to it.
+If it is interrupted, run the same command again to resume from the progress in
+FILE.BUCKET.part.state. If there are no keys to export and FILE is not empty, FILE is
+kept and the exit code is 1. If FILE is a pipe or a device, the lines are written
+directly to it.
 
 An export is not a snapshot: keys that are written or deleted while it runs may or
 may not be included.`,
@@ -93,8 +95,9 @@ may not be included.`,
 		o.Typed = true
 
 		if len(args) == 1 || args[1] == "-" {
-			keys, err := exportTo(cmd.Context(), a, args[0], &o, a.Out)
-			if err == nil && keys == 0 {
+			e := exporter{app: a, bucket: args[0], opts: &o, out: a.Out}
+			err := e.run(cmd.Context())
+			if err == nil && e.state.Keys == 0 {
 				a.Note("found no keys to export in bucket %s", args[0])
 			}
 			return err
@@ -139,135 +142,211 @@ func exportFile(ctx context.Context, a *cli.App, bucket string, o *exportOptions
 		return cli.AsUsageError(err)
 	}
 
+	e := exporter{app: a, bucket: bucket, opts: o, out: f}
 	if !f.IsStream() {
-		if o.After, err = resumeExport(f.File); err != nil {
+		e.partial = f.File
+		if e.state, err = resumeExport(f.File); err != nil {
 			return errors.Join(err, f.Close())
 		}
+
 		// Signals are not caught for a stream, because a write to it can block indefinitely.
 		ctx = cli.CancelOnSignal(ctx, func() {})
 	}
 
-	if o.After != "" {
-		a.Note("resuming after key %q; remove %s to start over", o.After, f.Name())
+	if e.state.Keys > 0 {
+		a.Note("resuming after %s; remove %s to start over", words.Count(e.state.Keys, "key"), f.Name())
 	}
 
-	keys, err := exportTo(ctx, a, bucket, o, f)
-	if err == nil && keys == 0 && f.ReplacesData() {
+	err = e.run(ctx)
+	if err == nil && e.state.Keys == 0 && f.ReplacesData() {
 		err = fmt.Errorf(
 			"found no keys to export in bucket %s, so %s was not replaced: check the bucket's name, or remove the file",
 			bucket, path)
 	}
 
+	// The state is removed first. It would otherwise outlive its file after a crash.
 	switch {
-	case err != nil && keys == 0 && o.After == "":
-		return errors.Join(err, f.Discard())
+	case err != nil && e.state.Keys == 0:
+		return errors.Join(err, e.removeState(), f.Discard())
 	case err != nil:
-		return errors.Join(err, f.Close())
+		return errors.Join(err, e.saveState(), f.Close())
 	}
 
+	if err := e.removeState(); err != nil {
+		return errors.Join(err, f.Close())
+	}
 	if err := f.Commit(); err != nil {
 		return err
 	}
 
-	a.Note("%s exported", words.Count(keys, "key"))
+	a.Note("%s exported", words.Count(e.state.Keys, "key"))
 	return nil
 }
 
-// resumeExport prepares a partial export file for appending, and returns the key after which to
-// continue. The last key in the file may be missing some of its siblings, so its lines are
-// truncated and exported again.
-func resumeExport(f *os.File) (after string, err error) {
-	const recordStart = `{"key`
-	r := newLineReader(f, 0, 0)
-	var last string // the last key before offset; its lines start at lastStart
-	var offset, lastStart int64
+// exportSaveInterval is how often an export saves its state.
+const exportSaveInterval = 2 * time.Second
 
-	for {
-		line, err := r.readLine()
-		start := line[:min(len(line), len(recordStart))]
-		if errors.Is(err, io.EOF) && strings.HasPrefix(recordStart, strings.TrimRight(string(start), "\x00")) {
-			break // ignore an incomplete final line, which a crash may have filled with zeros
-		}
-		if err != nil && !errors.Is(err, io.EOF) {
-			return "", fmt.Errorf("%s: %w", f.Name(), err)
-		}
+// An exporter scans the segments of a bucket concurrently, and writes their pages in turn.
+type exporter struct {
+	app    *cli.App
+	bucket string
+	opts   *exportOptions
+	out    io.Writer
+	// partial is the file behind out if the export can be resumed, and nil otherwise.
+	partial *os.File
 
-		op, _, err := parseRecord(bytes.TrimSpace(line))
-		if err != nil {
-			return "", fmt.Errorf("%s is not a partial export: %w", f.Name(), err)
-		}
-		if op.Key != last || offset == 0 {
-			after, last, lastStart = last, op.Key, offset
-		}
-		offset += int64(len(line))
-	}
-
-	if err := f.Truncate(lastStart); err != nil {
-		return "", err
-	}
-
-	_, err = f.Seek(lastStart, io.SeekStart)
-	return after, err
+	state        exportState
+	withSiblings int
 }
 
-// exportTo writes the selected keys of bucket to out, and returns their number.
-func exportTo(ctx context.Context, a *cli.App, bucket string, o *exportOptions, out io.Writer) (int, error) {
+// An exportPage holds the lines for one page of a scan, or the error that has ended the scan.
+type exportPage struct {
+	lines              []byte
+	keys, withSiblings int
+	end                client.ScanProgress
+	err                error
+}
+
+// run exports the keys that follow e.state, and advances it.
+func (e *exporter) run(ctx context.Context) error {
+	a := e.app
 	c, err := a.NewClient(client.Options{Endpoints: a.Endpoints(), Resolve: client.KeepSiblings})
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer c.Close()
 
-	w := bufio.NewWriterSize(out, 256<<10)
-	bar := a.NewProgressBar()
-	defer bar.Clear()
-
-	keys := 0
-	withSiblings := 0
-	lines := 0
-	last := ""
-	lastDrawn := time.Time{}
-
-	for key, listErr := range c.Keys(ctx, bucket, &o.KeysOptions) {
-		if err = listErr; err == nil {
-			err = context.Cause(ctx)
-		}
-		if err == nil {
-			lines, err = writeRecords(w, &key, o.since, time.Now())
-		}
-		if err != nil {
-			break
-		}
-
-		last = key.Name
-		keys += min(lines, 1)
-		if lines > 1 {
-			withSiblings++
-		}
-		if now := time.Now(); now.Sub(lastDrawn) >= cli.ListDrawInterval {
-			bar.Draw(cli.ListProgressLine(keys, last))
-			lastDrawn = now
-		}
-	}
-
-	err = errors.Join(err, w.Flush())
-	bar.Clear()
+	err = e.copySegments(ctx, c)
 	if err == nil {
-		noteProperties(ctx, a, c, bucket)
+		noteProperties(ctx, a, c, e.bucket)
 	}
 	if err == nil && a.HasCredentials() {
-		warnIfPartialAccess(ctx, a, c, bucket, o.Prefix, client.RightList, client.RightRead)
+		warnIfPartialAccess(ctx, a, c, e.bucket, e.opts.Prefix, client.RightList, client.RightRead)
 	}
-	if withSiblings > 0 {
+	if n := e.withSiblings; n > 0 {
 		a.Note("%s siblings; each sibling is on its own line, newest last",
-			words.Count(withSiblings, "key")+words.ChooseForm(withSiblings, " has", " have"))
+			words.Count(n, "key")+words.ChooseForm(n, " has", " have"))
 	}
 
-	if err != nil && keys > 0 {
-		err = fmt.Errorf("%w; %s written, up to %q",
-			err, words.Count(keys, "key")+words.ChooseForm(keys, " was", " were"), last)
+	if n := e.state.Keys; err != nil && n > 0 {
+		err = fmt.Errorf("%w; %s written", err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"))
 	}
-	return keys, err
+	return err
+}
+
+// copySegments writes the pages of the incomplete segments.
+func (e *exporter) copySegments(ctx context.Context, c *client.Client) error {
+	var scans sync.WaitGroup
+	defer scans.Wait()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	var pages [exportSegments]chan exportPage
+	for i, segment := range e.state.Segments {
+		pages[i] = make(chan exportPage)
+		if !segment.Complete {
+			scans.Go(func() { e.scanSegment(ctx, c, i, segment.Cursor, pages[i]) })
+		}
+	}
+
+	bar := e.app.NewProgressBar()
+	defer bar.Clear()
+
+	savedAt := time.Now()
+	for i := 0; !e.state.isComplete(); i = (i + 1) % exportSegments {
+		if e.state.Segments[i].Complete {
+			continue
+		}
+
+		select {
+		case page := <-pages[i]:
+			if err := cmp.Or(context.Cause(ctx), page.err); err != nil {
+				return err
+			}
+			if err := e.write(i, page); err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+
+		bar.Draw(cli.RenderBar(words.Count(e.state.Keys, "key"), e.state.progress()))
+		if time.Since(savedAt) >= exportSaveInterval {
+			if err := e.saveState(); err != nil {
+				return err
+			}
+			savedAt = time.Now()
+		}
+	}
+
+	return nil
+}
+
+// scanSegment sends the pages of a segment that follow cursor, until it fails or ctx ends.
+func (e *exporter) scanSegment(ctx context.Context, c *client.Client, segment int, cursor string, out chan<- exportPage) {
+	o := e.opts.ScanOptions
+	o.Segment, o.Segments, o.Cursor = segment, exportSegments, cursor
+
+	for scanned, err := range c.ScanPages(ctx, e.bucket, &o) {
+		page := exportPage{err: err}
+		if err == nil {
+			page = encodePage(scanned, e.opts.since)
+		}
+
+		select {
+		case out <- page:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func encodePage(scanned *client.ScanPage, since time.Time) exportPage {
+	page := exportPage{end: scanned.ScanProgress}
+
+	var b bytes.Buffer
+	for i := range scanned.Keys {
+		lines, err := writeRecords(&b, &scanned.Keys[i], since, time.Now())
+		if err != nil {
+			return exportPage{err: err}
+		}
+
+		page.keys += min(lines, 1)
+		if lines > 1 {
+			page.withSiblings++
+		}
+	}
+
+	page.lines = b.Bytes()
+	return page
+}
+
+// write appends a page of a segment to the output. The state advances only if all of it is written.
+func (e *exporter) write(segment int, page exportPage) error {
+	if _, err := e.out.Write(page.lines); err != nil {
+		return err
+	}
+
+	e.state.Offset += int64(len(page.lines))
+	e.state.Keys += page.keys
+	e.state.Segments[segment] = page.end
+	e.withSiblings += page.withSiblings
+	return nil
+}
+
+func (e *exporter) saveState() error {
+	if e.partial == nil {
+		return nil
+	}
+	return e.state.save(e.partial)
+}
+
+func (e *exporter) removeState() error {
+	if e.partial == nil {
+		return nil
+	}
+	return removeExportState(e.partial)
 }
 
 // noteProperties reminds the user of the properties that must be set before an import. With the

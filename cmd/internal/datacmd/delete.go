@@ -30,11 +30,11 @@ In a map or counter, only the concurrent edits survive: deleting a count of 10
 while another client adds 1 leaves 1. If a counter has had too many increments
 since --context was read, the delete fails. Subtract the amount read instead.
 
-With --prefix, the cluster deletes all keys that start with the prefix, in byte
-order. This requires the list and delete permissions on the whole prefix. If the
-command is interrupted, run it again to delete the remaining keys. Keys that are
-written while it runs may survive. To empty a whole bucket, use
-"starling bucket drop".
+With --prefix, the cluster deletes all keys that start with the prefix, in no
+particular order. --after and --before are whole keys that narrow the range. This
+requires the list and delete permissions on the whole prefix. If the command is
+interrupted, run it again to delete the remaining keys. Keys that are written while
+it runs may survive. To empty a whole bucket, use "starling bucket drop".
 
 Put -- before a key that starts with a dash. Use --base64 for a key that a command
 line cannot hold, such as one with a zero byte.
@@ -44,7 +44,8 @@ link only delays that.`,
 		Example: `  starling delete carts alice
   starling delete carts alice --consistency all
   starling delete carts alice --context "$(starling get carts alice -o json | jq -r .context)"
-  starling delete carts --prefix guest/ --yes`,
+  starling delete carts --prefix guest/ --yes
+  starling delete readings --prefix s7/ --before s7/2026-03-18 --yes`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("prefix") {
 				return cli.ExactArgs("BUCKET")(cmd, args)
@@ -70,7 +71,7 @@ link only delays that.`,
 			return deletePrefix(cmd.Context(), a, args[0], &bulk)
 		}
 
-		if err := cli.RejectFlags(cmd, "--prefix", "after", "yes", "dry-run"); err != nil {
+		if err := cli.RejectFlags(cmd, "--prefix", "after", "before", "yes", "dry-run"); err != nil {
 			return err
 		}
 		if err := checkContext(cmd, o.Context); err != nil {
@@ -117,16 +118,17 @@ link only delays that.`,
 	f.BoolVar(&isBase64, "base64", false, "decode KEY from base64")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	f.StringVar(&bulk.prefix, "prefix", "", "delete all keys that start with this `text`")
-	f.StringVar(&bulk.after, "after", "", "with --prefix: start after this `key`, to resume an earlier run")
+	f.StringVar(&bulk.after, "after", "", "with --prefix: delete only the keys that sort after this `key`")
+	f.StringVar(&bulk.before, "before", "", "with --prefix: delete only the keys that sort before this `key`")
 	f.BoolVar(&bulk.Yes, "yes", false, "with --prefix: do not prompt for confirmation; required without a terminal")
 	f.BoolVar(&bulk.DryRun, "dry-run", false,
-		"with --prefix: count the keys and show the first ten, without deleting them")
+		"with --prefix: count the keys and show ten of them, without deleting them")
 	return cmd
 }
 
 // prefixFlags holds the flags of "delete --prefix".
 type prefixFlags struct {
-	prefix, after string
+	prefix, after, before string
 	cli.ChangeFlags
 	consistency client.Consistency
 }
@@ -137,8 +139,8 @@ type deletedDoc struct {
 	Keys     int    `json:"count"`
 	DryRun   bool   `json:"dry_run"`
 	Complete bool   `json:"complete"`
-	// First holds the first keys that a dry run found.
-	First []listedDoc `json:"keys,omitempty"`
+	// Sample holds some of the keys that a dry run found.
+	Sample []listedDoc `json:"keys,omitempty"`
 }
 
 func deletePrefix(ctx context.Context, a *cli.App, bucket string, f *prefixFlags) error {
@@ -146,7 +148,15 @@ func deletePrefix(ctx context.Context, a *cli.App, bucket string, f *prefixFlags
 		return cli.Usagef("--prefix is empty: only if you mean to delete all keys, use starling bucket drop")
 	}
 
-	effect := fmt.Sprintf("all keys in bucket %s that start with %q will be deleted", bucket, f.prefix)
+	effect := fmt.Sprintf("all keys in bucket %s that start with %q", bucket, f.prefix)
+	if f.after != "" {
+		effect += fmt.Sprintf(" and sort after %q", f.after)
+	}
+	if f.before != "" {
+		effect += fmt.Sprintf(" and sort before %q", f.before)
+	}
+
+	effect += " will be deleted"
 	if err := a.ConfirmWrites(ctx, f.ChangeFlags, effect, bucket); err != nil {
 		return err
 	}
@@ -163,19 +173,19 @@ func deletePrefix(ctx context.Context, a *cli.App, bucket string, f *prefixFlags
 		Consistency: f.consistency,
 		Timeout:     batch.Timeout,
 		After:       f.after,
+		Before:      f.before,
 		DryRun:      f.DryRun,
-		Progress:    func(d client.DeletedKeys) { bar.Draw(cli.ListProgressLine(d.Count, d.Next)) },
+		Progress:    func(d client.DeletedKeys) { bar.Draw(cli.RenderBar(words.Count(d.Count, "key"), d.Progress)) },
 	})
 
 	bar.Clear()
-	if err != nil && done.Next != "" && done.Next == cli.Printable(done.Next) && !f.DryRun {
-		a.Note("run the command again to resume; add --after %s to skip the keys that are already deleted",
-			words.ShellQuote(done.Next))
+	if err != nil && done.Cursor != "" && !f.DryRun {
+		a.Note("run the command again to delete the remaining keys")
 	}
 
-	var first []listedDoc
-	for _, key := range done.First {
-		first = append(first, newListedDoc(&client.Key{Name: key}))
+	var sample []listedDoc
+	for _, key := range done.Sample {
+		sample = append(sample, newListedDoc(&client.Key{Name: key}))
 	}
 
 	return errors.Join(err, printDeleted(a, deletedDoc{
@@ -183,11 +193,11 @@ func deletePrefix(ctx context.Context, a *cli.App, bucket string, f *prefixFlags
 		Keys:     done.Count,
 		DryRun:   f.DryRun,
 		Complete: err == nil,
-		First:    first,
-	}, done.First))
+		Sample:   sample,
+	}, done.Sample))
 }
 
-func printDeleted(a *cli.App, d deletedDoc, firstKeys []string) error {
+func printDeleted(a *cli.App, d deletedDoc, sample []string) error {
 	switch keys := words.Count(d.Keys, "key"); {
 	case a.Output == cli.OutputJSON:
 		return a.PrintJSON(d)
@@ -196,13 +206,13 @@ func printDeleted(a *cli.App, d deletedDoc, firstKeys []string) error {
 	case !d.Complete:
 		return a.PrintLine(cli.Amber, "stopped after deleting at least %s", keys)
 	case d.DryRun:
-		for _, key := range firstKeys {
+		for _, key := range sample {
 			if err := a.PrintLine(cli.Plain, "%s", cli.Printable(key)); err != nil {
 				return err
 			}
 		}
-		if len(d.First) < d.Keys {
-			keys += fmt.Sprintf(", of which these are the first %d", len(d.First))
+		if len(d.Sample) < d.Keys {
+			keys += fmt.Sprintf(", of which %d are shown", len(d.Sample))
 		}
 		return a.PrintLine(cli.Plain, "would delete %s", keys)
 	default:

@@ -296,7 +296,7 @@ func (m *Metrics) Observe(o op.Kind, label, status int, elapsed time.Duration, p
 	if o != op.Admin {
 		m.Count(traffic.Request{
 			Write:    o.IsWrite(),
-			Bulk:     o == op.Batch || o == op.List || o == op.DeletePrefix || o == op.Changes,
+			Bulk:     o == op.Batch || o.IsPaged(),
 			Failed:   status >= http.StatusInternalServerError,
 			Duration: elapsed,
 		})

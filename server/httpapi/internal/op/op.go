@@ -17,6 +17,7 @@ const (
 	Patch
 	Batch
 	List
+	Scan
 	DeletePrefix
 	Changes
 	Admin // any request that does not access keys
@@ -25,7 +26,7 @@ const (
 
 // Names holds the name of each kind.
 var Names = [Count]string{
-	"get", "head", "put", "delete", "add", "patch", "batch", "list", "delete_prefix", "changes", "admin",
+	"get", "head", "put", "delete", "add", "patch", "batch", "list", "scan", "delete_prefix", "changes", "admin",
 }
 
 // String returns the op's metric label.
@@ -36,6 +37,9 @@ func (o Kind) IsWrite() bool {
 	return o == Put || o == Delete || o == Add || o == Patch || o == Batch || o == DeletePrefix
 }
 
+// IsPaged reports whether the op reads any number of keys, a page at a time.
+func (o Kind) IsPaged() bool { return o == List || o == Scan || o == DeletePrefix || o == Changes }
+
 // Description returns the operation's name for use in messages, such as "a GET".
 func (o Kind) Description() string {
 	switch o {
@@ -43,6 +47,8 @@ func (o Kind) Description() string {
 		return "an increment"
 	case List:
 		return "a listing"
+	case Scan:
+		return "a scan"
 	case DeletePrefix:
 		return "a delete by prefix"
 	case Changes:

@@ -1,0 +1,147 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/cespare/xxhash/v2"
+
+	"starling/client"
+	"starling/coordinator/listing"
+	"starling/ring"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
+	"starling/store/varint"
+)
+
+// scanKeys handles a request for a page of a scan.
+func (s *Server) scanKeys(w http.ResponseWriter, r *http.Request) {
+	var l listRequest
+	admit := func(q *keyRequest) *problem.Problem {
+		l.keyRequest = q
+		if p := s.admitListing(&l, "/scan"); p != nil {
+			return p
+		}
+
+		if segment := l.want.segment; segment.Index >= max(segment.Count, 1) {
+			return problem.BadParameter("segment", fmt.Sprintf(
+				"Segments are numbered from 0, so segment=%d needs segments=%d or more.", segment.Index, segment.Index+1))
+		}
+		return nil
+	}
+
+	s.valueHandler(op.Scan, admit, func(*keyRequest) *problem.Problem { return s.respondScan(&l) })(w, r)
+}
+
+func (s *Server) respondScan(q *listRequest) *problem.Problem {
+	req := listing.Request{Limit: q.want.limit, Values: q.want.values}
+	page, next, release, p := s.fetchScanPage(q, req, q.want.cursor.at)
+	if p != nil {
+		return p
+	}
+	defer release()
+
+	s.setListHeaders(q.keyRequest)
+	wire.WriteJSON(q, http.StatusOK, client.ScanDocument{
+		Bucket:       q.bucket,
+		Keys:         s.listedKeys(q, page.Entries),
+		ScanProgress: s.describeProgress(q, next, !page.More),
+	})
+	return nil
+}
+
+// fetchScanPage is like [Server.fetchPage] for the page of a scan that follows at. It also returns
+// the position after the page.
+func (s *Server) fetchScanPage(
+	q *listRequest, req listing.Request, at listing.Position,
+) (_ listing.Page, next listing.Position, release func(), _ *problem.Problem) {
+	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
+	defer cancel()
+
+	page, release, p := s.fetchReserved(q, req, func(prefixes []string, req listing.Request) (page listing.Page, err error) {
+		page, next, err = s.newScan(q, prefixes).Next(ctx, req, at)
+		return page, err
+	})
+	if p != nil {
+		return page, at, nil, p
+	}
+
+	// The scope is checked only now, because the owners may just have told this node that the bucket
+	// has a new stored name.
+	if q.want.cursor.scope == 0 {
+		q.want.cursor.scope = q.scanScope()
+	}
+	if q.want.cursor.scope != q.scanScope() {
+		release()
+		return page, at, nil, problem.BadParameter("cursor",
+			"The cursor belongs to another bucket, prefix or segment, or the bucket has been dropped since it was "+
+				"issued. Repeat the original parameters, or start again without a cursor.")
+	}
+
+	return page, next, release, nil
+}
+
+func (s *Server) newScan(q *listRequest, prefixes []string) listing.Scan {
+	return listing.Scan{
+		List:       s.opts.Lists.List,
+		Prefixes:   prefixes,
+		Partitions: int(q.cluster.Settings.Partitions),
+		Segment:    q.want.segment,
+	}
+}
+
+func (s *Server) describeProgress(q *listRequest, at listing.Position, isComplete bool) client.ScanProgress {
+	if isComplete {
+		return client.ScanProgress{Progress: 1, Complete: true}
+	}
+
+	return client.ScanProgress{
+		Cursor:   scanCursor{q.want.cursor.scope, at}.encode(),
+		Progress: s.newScan(q, nil).Progress(at),
+	}
+}
+
+// A scanCursor is the position of a scan, as clients store it. It needs no signature, because any
+// position is safe to use, and every page is authorized.
+type scanCursor struct {
+	// scope is the result of [listRequest.scanScope], or 0 at the start of a scan.
+	scope uint64
+	at    listing.Position
+}
+
+// scanScope returns a hash of everything that gives a position its meaning. It is never 0.
+func (q *listRequest) scanScope() uint64 {
+	segment := q.want.segment
+	text := fmt.Sprintf("%s %d %d %s", q.stored, segment.Index, max(segment.Count, 1), q.want.prefix)
+	return max(xxhash.Sum64String(text), 1)
+}
+
+// encode returns the scope, the position and a checksum in URL-safe base64.
+func (c scanCursor) encode() string {
+	b := c.at.Append(binary.BigEndian.AppendUint64(nil, c.scope))
+	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b))))
+}
+
+func setCursor(c *paramScope, _ *params, value string) error {
+	b, _ := base64.RawURLEncoding.DecodeString(value) // The comparison below detects every error.
+	r := varint.NewReader(b)
+
+	c.list.cursor = scanCursor{scope: r.Fixed64(), at: listing.ReadPosition(&r)}
+	if value != "" && c.list.cursor.encode() != value {
+		return errors.New("must be the cursor of an earlier response, unchanged")
+	}
+	return nil
+}
+
+func setSegment(c *paramScope, _ *params, value string) error {
+	return setInt(&c.list.segment.Index, value, 0, ring.MaxPartitions-1)
+}
+
+func setSegments(c *paramScope, _ *params, value string) error {
+	return setInt(&c.list.segment.Count, value, 1, ring.MaxPartitions)
+}
