@@ -24,9 +24,10 @@
 // buckets. [Client.Add] increments a key in a counter bucket, and [Client.Patch] edits a JSON
 // document in a map bucket.
 //
-// [Client.Keys] iterates over the keys of a bucket in byte order, and [Client.DeletePrefix] deletes
-// the keys with a prefix. [Client.Batch] executes many operations in one request. [Client.Watch]
-// iterates over the changes of a key, and [Client.Changes] over the changes of a bucket.
+// [Client.Keys] iterates over the keys of a bucket in byte order, [Client.Scan] does so faster in
+// any order, and [Client.DeletePrefix] deletes the keys with a prefix. [Client.Batch] executes many
+// operations in one request. [Client.Watch] iterates over the changes of a key, and
+// [Client.Changes] over the changes of a bucket.
 // [WatchJSON] follows a setting that has a default.
 //
 // # Cluster administration

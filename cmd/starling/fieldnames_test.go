@@ -16,7 +16,7 @@ import (
 var documentSources = map[string]struct{ api, own string }{
 	"bucketDoc":         {api: "bucketDocument"},
 	"counterDoc":        {api: "KeyName CountDocument ResultDocument"},
-	"deletedDoc":        {api: "DeletedKeysDocument"},
+	"deletedDoc":        {api: "DeletedKeysDocument ScanProgress"},
 	"doctorDoc":         {api: "Convergence", own: "checklist"},
 	"droppedDoc":        {api: "KeyName DroppedDocument"},
 	"feedEventDoc":      {api: "FeedEventDocument"},
@@ -42,6 +42,7 @@ var documentSources = map[string]struct{ api, own string }{
 	"certDoc":         {},
 	"checklistResult": {},
 	"diagDoc":         {},
+	"exportState":     {},
 	"importDoc":       {},
 	"importState":     {},
 	"noteDoc":         {},

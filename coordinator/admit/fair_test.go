@@ -187,6 +187,35 @@ func TestLongListingsTakeTurns(t *testing.T) {
 	})
 }
 
+func TestTenantIsChargedForItsDeadRows(t *testing.T) {
+	c := New(Options{})
+	readRange := func(tenant Tenant, deadRows int) (cost int64) {
+		ticket := c.Ticket(tenant)
+		defer ticket.Release()
+
+		if err := ticket.Wait(t.Context(), Work{Kind: RangeRead}, timeout); err != nil {
+			t.Fatal(err)
+		}
+		ticket.EndScan(deadRows)
+		return ticket.need[load]
+	}
+
+	heavy, light := Tenant{"ann", "inbox"}, Tenant{"bob", "inbox"}
+	for range 20 {
+		readRange(heavy, 100*deadRowsPerUnit)
+	}
+	if h, l := readRange(heavy, 0), readRange(light, 0); h < 90 || l != rangeReadCost {
+		t.Errorf("the costs are %d behind dead rows and %d for another user, want about 100 and %d", h, l, rangeReadCost)
+	}
+
+	for range 200 {
+		readRange(heavy, 0)
+	}
+	if cost := readRange(heavy, 0); cost != rangeReadCost {
+		t.Errorf("the cost is still %d after the rows have been purged", cost)
+	}
+}
+
 func TestNextPageIsServedWhileNewListingsAreRejected(t *testing.T) {
 	inModel(t, func(t *testing.T, m *model) {
 		page, ticket := Work{Kind: Listing}, m.c.Ticket(noisy)

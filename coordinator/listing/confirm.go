@@ -43,9 +43,9 @@ func (h *rowHasher) sum(isDone bool, upTo string) uint64 {
 	return max(h.digest.Sum64(), 1)
 }
 
-// checkMergeable aborts the round if a differs from the source, and either of them is abridged.
+// checkMergeable aborts the round if the source is abridged, and a differs from it.
 func (g *round) checkMergeable(a *scanReply) {
-	if g.req.OmitDead && g.source != nil && a.Hash != g.source.Hash && a.Dead+g.source.Dead > 0 {
+	if g.source != nil && g.source.isAbridged() && a.Hash != g.source.reply.Hash {
 		g.abortErr = cmp.Or(g.abortErr, errOwnersDiffer)
 	}
 }
@@ -60,7 +60,7 @@ func (g *round) checkHashes() {
 	}
 
 	for _, call := range g.hashes {
-		isConfirmed := g.source != nil && call.reply.Hash == g.source.Hash
+		isConfirmed := g.source != nil && call.reply.Hash == g.source.reply.Hash
 		g.checkMergeable(&call.reply)
 
 		for p := range g.currentParts(call) {

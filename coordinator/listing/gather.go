@@ -58,11 +58,12 @@ type round struct {
 	// deadRows is the sum of [scanReply.Dead] over all replies.
 	deadRows int
 
-	// allowsHashes is true for the first calls of a round that has one partition.
-	allowsHashes bool
-	// source is the first reply that is neither a hash nor a rejection. hashes holds the finished
-	// calls whose hashes have yet to be compared with it. The tally counts them as in flight.
-	source *scanReply
+	// allowsHashes is true for the first calls of a round that has one partition. If mayOmitDead is
+	// true too, those calls omit the dead rows.
+	allowsHashes, mayOmitDead bool
+	// source is the first call that has returned rows. hashes holds the finished calls whose hashes
+	// have yet to be compared with its reply. The tally counts them as in flight.
+	source *listCall
 	hashes []*listCall
 }
 
@@ -83,6 +84,7 @@ type listCall struct {
 	generations []int
 	began       time.Time
 	hashOnly    bool
+	omitDead    bool
 	slow        bool
 	reply       scanReply
 	err         error
@@ -94,6 +96,9 @@ type listCall struct {
 
 // hasOnlyHash reports whether the call's reply is a hash instead of rows.
 func (c *listCall) hasOnlyHash() bool { return c.hashOnly && c.reply.Hash != 0 }
+
+// isAbridged reports whether the call's reply lacks dead rows.
+func (c *listCall) isAbridged() bool { return c.omitDead && c.reply.Dead > 0 }
 
 // newRound prepares a round. Unless usesHashes is set, every owner sends all its rows.
 func (l *Lister) newRound(req scanRequest, of Request, usesHashes bool) (*round, error) {
@@ -124,7 +129,7 @@ func (l *Lister) newRound(req scanRequest, of Request, usesHashes bool) (*round,
 	}
 
 	g.allowsHashes = usesHashes && len(g.parts) == 1
-	g.req.OmitDead = g.allowsHashes && !of.includesDead()
+	g.mayOmitDead = !of.includesDead()
 	if clock := l.c.Options.Clock; clock == nil || clock.Check() == nil {
 		g.req.NowMS = max(l.c.NowMS(), 0)
 	}
@@ -237,6 +242,7 @@ func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 			if calls[id] == nil {
 				isNearest := len(calls) == 0
 				calls[id] = &listCall{node: id, hashOnly: g.allowsHashes && !isNearest}
+				calls[id].omitDead = g.allowsHashes && g.mayOmitDead
 			}
 
 			call := calls[id]
@@ -282,6 +288,7 @@ func (g *round) requestFor(call *listCall) scanRequest {
 	req := g.req
 	req.Partitions = call.partitions
 	req.HashOnly = call.hashOnly
+	req.OmitDead = call.omitDead
 
 	mean := part * float64(g.req.Limit)
 	req.Limit = min(g.req.Limit, uint32(math.Ceil(mean+2*math.Sqrt(mean)))+4)
@@ -299,7 +306,7 @@ func (g *round) execute(ctx context.Context, call *listCall, req scanRequest) {
 		return
 	}
 
-	span, timing := trace.From(ctx).Call("scan", call.node), c.Health.Begin(call.node, peers.OpList)
+	span, timing := trace.From(ctx).Call("list_rows", call.node), c.Health.Begin(call.node, peers.OpList)
 	call.reply, call.err = listMethod.Call(ctx, c.Options.Peers, call.node, req)
 	timing.End(call.err, ctx.Err() != nil)
 	coordinator.EndSpan(span, call.err)
@@ -407,7 +414,8 @@ func (g *round) report(call *listCall) {
 		g.causes = append(g.causes, coordinator.ReplicaError{Node: call.node, Err: call.err})
 	}
 
-	if responded && call.hasOnlyHash() {
+	// An abridged reply cannot be merged with the rows of a source, so only its hash is of use.
+	if responded && (call.hasOnlyHash() || call.isAbridged() && g.source != nil) {
 		g.hashes = append(g.hashes, call)
 		return
 	}
@@ -421,14 +429,15 @@ func (g *round) report(call *listCall) {
 	}
 
 	if responded {
-		g.addRows(&call.reply)
+		g.addRows(call)
 		g.reassignRejected(call)
 	}
 }
 
 // addRows adds the rows of a reply. They come from an owner, so they are valid even if their
 // partition already has its quorum.
-func (g *round) addRows(a *scanReply) {
+func (g *round) addRows(call *listCall) {
+	a := &call.reply
 	g.rows = append(g.rows, a.Rows...)
 	if !a.Done && (g.done || g.req.Span.Compare(a.UpTo, g.upTo) < 0) {
 		g.done, g.upTo = false, a.UpTo
@@ -436,7 +445,7 @@ func (g *round) addRows(a *scanReply) {
 
 	if len(a.Rejected) == 0 {
 		g.checkMergeable(a)
-		g.source = cmp.Or(g.source, a)
+		g.source = cmp.Or(g.source, call)
 	}
 
 	// The caller will repeat the request, so waiting for other zones would waste a round trip.

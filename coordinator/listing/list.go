@@ -22,10 +22,10 @@
 // for rows. A listing of several partitions uses no hashes, because each node merges a different
 // set of partitions.
 //
-// A reply for one partition omits the rows that are dead by the coordinator's clock. Such a reply
-// is abridged, and must never be merged with different rows, because a missing tombstone would let
-// the value of a stale owner return. If any other reply has a different hash, the round therefore
-// starts again, and every owner sends all its rows.
+// The nearest owner omits the rows that are dead by the coordinator's clock. Its reply is then
+// abridged, and must never be merged with different rows, because a missing tombstone would let the
+// value of a stale owner return. If a later reply has a different hash, the round therefore starts
+// again, and every owner sends all its rows.
 //
 // # Bounds
 //

@@ -171,8 +171,8 @@ func TestListKeysByPages(t *testing.T) {
 	}
 
 	var doc client.KeysDocument
-	f.list("/v1/buckets/b/keys?prefix=%7Etilde+%C3%A9&before=%FF", "").want(200).decode(&doc)
-	if len(doc.Keys) != 1 || !doc.Complete || l.last().Before != "\xff" || l.last().Prefix != "~tilde é" {
+	f.list("/v1/buckets/b/keys?prefix=%7Etilde+%C3%A9&before=%7Etilde+%C3%A9%FF", "").want(200).decode(&doc)
+	if len(doc.Keys) != 1 || !doc.Complete || l.last().Before != "~tilde é\xff" || l.last().Prefix != "~tilde é" {
 		t.Errorf("%+v of %+v", doc, l.last())
 	}
 

@@ -52,8 +52,8 @@ func TestDatabaseListsOnlyRoutedKeys(t *testing.T) {
 		w.objects[object.Ref{Bucket: "zero", Key: "s:old"}] = w.objects[object.Ref{Bucket: "zero", Key: "k"}]
 
 		u.talk(`
-			KEYS * => *3 k s:big:a s:a
-			KEYS s* => *2 s:big:a s:a
+			KEYS * => *3 k s:a s:big:a
+			KEYS s* => *2 s:a s:big:a
 			SCAN 0 MATCH s:a* => *2 0 *1 s:a
 			DBSIZE => :3
 			FLUSHDB => +OK

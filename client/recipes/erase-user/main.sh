@@ -9,7 +9,7 @@ curl -fsS --retry 3 -X DELETE "$buckets/carts/keys/$user"
 count=0 page='{}'
 until jq -e .complete <<<"$page" >/dev/null; do
   page=$(curl -fsS --retry 3 -X DELETE -G --data-urlencode "prefix=$user/" \
-    --data-urlencode "after=$(jq -r '.next // ""' <<<"$page")" "$buckets/users/keys?confirm=users")
+    --data-urlencode "cursor=$(jq -r '.cursor // ""' <<<"$page")" "$buckets/users/keys?confirm=users")
   count=$((count + $(jq .count <<<"$page")))
 done
 echo "erased the cart and $count other keys"

@@ -22,7 +22,7 @@ jq -r '"newer: " + ([.keys[].value] | reverse | join(" "))' <<<"$newer"
 count=0 page='{}'
 until jq -e .complete <<<"$page" >/dev/null; do
   page=$(curl -fsS --retry 3 -X DELETE -G "$orders?prefix=ada/&confirm=orders" \
-    --data-urlencode "after=$(jq -r '.next // ""' <<<"$page")")
+    --data-urlencode "cursor=$(jq -r '.cursor // ""' <<<"$page")")
   count=$((count + $(jq .count <<<"$page")))
 done
 echo "erased $count orders"
