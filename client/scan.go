@@ -138,7 +138,14 @@ func newScanCall(bucket string, o *ScanOptions) (*call, error) {
 		return nil, fmt.Errorf("%w: PageSize is %d, want 0 to %d", ErrInvalid, o.PageSize, keysPageSize)
 	}
 
-	listing := KeysOptions{Level: o.Level, R: o.R, Timeout: o.Timeout, Prefix: o.Prefix, Values: o.Values, Typed: o.Typed}
+	listing := KeysOptions{
+		Level:   o.Level,
+		R:       o.R,
+		Timeout: o.Timeout,
+		Prefix:  o.Prefix,
+		Values:  o.Values,
+		Typed:   o.Typed,
+	}
 	k, err := newKeysCall(bucket, &listing, cmp.Or(o.PageSize, keysPageSize))
 	if err != nil {
 		return nil, err

@@ -59,7 +59,8 @@ func TestDeletePrefix(t *testing.T) {
 	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, cli.ExitUsage)
 	c.run("delete", "b", "j", "--dry-run").want(t, cli.ExitUsage, "can only be used with --prefix")
 	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, cli.ExitDone, "would delete 10 keys")
-	c.run("delete", "b", "--prefix", "k", "--before", "k0007", "--dry-run").want(t, cli.ExitDone, "would delete 7 keys")
+	c.run("delete", "b", "--prefix", "k", "--before", "k0007", "--dry-run").
+		want(t, cli.ExitDone, "would delete 7 keys")
 	c.run("delete", "b", "--prefix", "k", "--dry-run").
 		want(t, cli.ExitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which 10 are shown")
 	if len(n.values) != 1102 {

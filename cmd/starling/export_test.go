@@ -77,10 +77,12 @@ func TestInterruptedExportHasEveryKeyOnce(t *testing.T) {
 		"lines after the saved state": {func(part string, text []byte) error {
 			return os.WriteFile(part, append(text, want[:len(want)/2]...), 0o600)
 		}, true},
-		"a shorter file": {func(part string, text []byte) error { return os.Truncate(part, int64(len(text)-1)) }, false},
-		"no file":        {func(part string, _ []byte) error { return os.Remove(part) }, false},
-		"no state":       {func(part string, _ []byte) error { return os.Remove(part + ".state") }, false},
-		"half a state":   {func(part string, _ []byte) error { return os.Truncate(part+".state", 40) }, false},
+		"a shorter file": {func(part string, text []byte) error {
+			return os.Truncate(part, int64(len(text)-1))
+		}, false},
+		"no file":      {func(part string, _ []byte) error { return os.Remove(part) }, false},
+		"no state":     {func(part string, _ []byte) error { return os.Remove(part + ".state") }, false},
+		"half a state": {func(part string, _ []byte) error { return os.Truncate(part+".state", 40) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -205,7 +205,8 @@ func TestTenantIsChargedForItsDeadRows(t *testing.T) {
 		readRange(heavy, 100*deadRowsPerUnit)
 	}
 	if h, l := readRange(heavy, 0), readRange(light, 0); h < 90 || l != rangeReadCost {
-		t.Errorf("the costs are %d behind dead rows and %d for another user, want about 100 and %d", h, l, rangeReadCost)
+		t.Errorf("the costs are %d behind dead rows and %d for another user, want about 100 and %d",
+			h, l, rangeReadCost)
 	}
 
 	for range 200 {

@@ -17,8 +17,8 @@ const (
 	riseShift, fallShift = 3, 5
 )
 
-// meanSize is a moving average of bytes or rows. Concurrent updates may be lost, which is acceptable for an
-// estimate.
+// meanSize is a moving average of bytes or rows. Concurrent updates may be lost, which is
+// acceptable for an estimate.
 type meanSize struct{ atomic.Int64 }
 
 func (m *meanSize) observe(size int64) {

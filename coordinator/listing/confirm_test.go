@@ -203,7 +203,8 @@ func TestEqualOwnersSendNoDeadRows(t *testing.T) {
 func TestOmittedTombstoneNeverRevivesAKey(t *testing.T) {
 	for stale := range 3 {
 		for down := range 4 {
-			inZones(t, fmt.Sprintf("owner %d is stale, and %d is down", stale, down), func(_ *testing.T, c *zoneCluster) {
+			name := fmt.Sprintf("owner %d is stale, and %d is down", stale, down)
+			inZones(t, name, func(_ *testing.T, c *zoneCluster) {
 				c.store("ann/1", written(2, "", true), (stale+1)%3, (stale+2)%3)
 				if owners := append([]ring.NodeID{c.owner}, c.remoteOwners...); down < len(owners) {
 					c.Net.SetFault(rpctest.Down, owners[down])

@@ -212,11 +212,12 @@ type scanRequest struct {
 	Values bool
 	// Durable asks the node to respond only once the returned rows are on disk.
 	Durable bool
-	// HashOnly asks the node to return no rows, and OmitDead to return only those that are not dead.
-	// Both require a single partition.
+	// HashOnly asks the node to return no rows, and OmitDead to return only those that are not
+	// dead. Both require a single partition.
 	HashOnly, OmitDead bool
 	// NowMS is the time, in Unix milliseconds, by which values have expired. All owners use the
-	// coordinator's time, so that equal rows have equal replies. It is 0 if that time is not trusted.
+	// coordinator's time, so that equal rows have equal replies. It is 0 if that time is not
+	// trusted.
 	NowMS int64
 }
 
@@ -229,7 +230,8 @@ const (
 // scanReply is the response to a [scanRequest].
 type scanReply struct {
 	// Rows are in the span's order, and only the Key field of their Refs is set. Unless the
-	// request omits them, they include the dead rows, because another owner may have missed a delete.
+	// request omits them, they include the dead rows, because another owner may have missed a
+	// delete.
 	Rows []object.Entry
 	// Done is true if there are no more rows. Otherwise, all accepted partitions were scanned up to
 	// and including the key UpTo. It is in the request's span, and no returned row follows it.

@@ -88,8 +88,8 @@ type Plan struct {
 	// removes.
 	Lost, AtRisk, Unreachable []int
 	// Shortage names the members that lack space because of this change, as a sentence without a
-	// final period. It is empty if there are none. Earlier changes do not count, because this change
-	// may be part of their remedy.
+	// final period. It is empty if there are none. Earlier changes do not count, because this
+	// change may be part of their remedy.
 	Shortage string
 	// Objections are the reasons to reject the change unless it is forced, as sentences without a
 	// final period. Data loss is not among them, because that check needs the peers' latest maps.

@@ -81,13 +81,15 @@ func (s *Server) admitListing(q *listRequest, suffix string) (p *problem.Problem
 	s.resolveBucket(q.keyRequest)
 	q.want.limit = defaultListLimit
 	q.want.maxLimit = listing.MaxLimit
+	q.form = negotiate(q.r.Header["Accept"], ndjsonMedia)
 
-	if q.op == op.Scan { // A scan is meant to read many keys, and is never streamed.
+	switch {
+	case q.op == op.Scan: // A scan is meant to read many keys, and is never streamed.
 		q.want.limit = listing.MaxLimit
-	} else if q.form = negotiate(q.r.Header["Accept"], ndjsonMedia); q.form == formatNone {
+	case q.form == formatNone:
 		return problem.KindNotAcceptable.New(
 			"The Accept header must allow application/json or application/x-ndjson.")
-	} else if q.form == formatOther {
+	case q.form == formatOther:
 		q.want.limit, q.want.maxLimit = 0, maxStreamLimit
 	}
 
@@ -171,8 +173,8 @@ func reservationFor(req listing.Request) int64 {
 	return listBytes
 }
 
-// fetchReserved authorizes and admits one page, and reserves its memory. It then calls list with the
-// prefixes that the caller may list.
+// fetchReserved authorizes and admits one page, and reserves its memory. It then calls list with
+// the prefixes that the caller may list.
 func (s *Server) fetchReserved(
 	q *listRequest, req listing.Request, list func([]string, listing.Request) (listing.Page, error),
 ) (page listing.Page, release func(), _ *problem.Problem) {

@@ -30,7 +30,8 @@ func (s *Server) scanKeys(w http.ResponseWriter, r *http.Request) {
 
 		if segment := l.want.segment; segment.Index >= max(segment.Count, 1) {
 			return problem.BadParameter("segment", fmt.Sprintf(
-				"Segments are numbered from 0, so segment=%d needs segments=%d or more.", segment.Index, segment.Index+1))
+				"Segments are numbered from 0, so segment=%d needs segments=%d or more.",
+				segment.Index, segment.Index+1))
 		}
 		return nil
 	}
@@ -63,16 +64,18 @@ func (s *Server) fetchScanPage(
 	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
 	defer cancel()
 
-	page, release, p := s.fetchReserved(q, req, func(prefixes []string, req listing.Request) (page listing.Page, err error) {
+	scan := func(prefixes []string, req listing.Request) (page listing.Page, err error) {
 		page, next, err = s.newScan(q, prefixes).Next(ctx, req, at)
 		return page, err
-	})
+	}
+
+	page, release, p := s.fetchReserved(q, req, scan)
 	if p != nil {
 		return page, at, nil, p
 	}
 
-	// The scope is checked only now, because the owners may just have told this node that the bucket
-	// has a new stored name.
+	// The scope is checked only now, because the owners may just have told this node that the
+	// bucket has a new stored name.
 	if q.want.cursor.scope == 0 {
 		q.want.cursor.scope = q.scanScope()
 	}

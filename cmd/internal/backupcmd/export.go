@@ -284,7 +284,9 @@ func (e *exporter) copySegments(ctx context.Context, c *client.Client) error {
 }
 
 // scanSegment sends the pages of a segment that follow cursor, until it fails or ctx ends.
-func (e *exporter) scanSegment(ctx context.Context, c *client.Client, segment int, cursor string, out chan<- exportPage) {
+func (e *exporter) scanSegment(
+	ctx context.Context, c *client.Client, segment int, cursor string, out chan<- exportPage,
+) {
 	o := e.opts.ScanOptions
 	o.Segment, o.Segments, o.Cursor = segment, exportSegments, cursor
 

@@ -21,8 +21,8 @@ const exportSegments = 4
 // is that the first Offset bytes of that file hold exactly the keys that precede the cursors.
 type exportState struct {
 	Offset int64 `json:"offset"`
-	// PrefixDigest is a digest of the bytes just before Offset. It detects that the partial file has
-	// been replaced or cut.
+	// PrefixDigest is a digest of the bytes just before Offset. It detects that the partial file
+	// has been replaced or cut.
 	PrefixDigest string                              `json:"before"`
 	Keys         int                                 `json:"keys"`
 	Segments     [exportSegments]client.ScanProgress `json:"segments"`
