@@ -68,7 +68,8 @@ func TestDeletePrefix(t *testing.T) {
 	}
 
 	n.putStatus = func(key string) int { return map[string]int{"k1050": http.StatusInsufficientStorage}[key] }
-	c.run("delete", "b", "--prefix", "k", "--yes").want(t, cli.ExitFailed, "at least 1050 keys", "run the command again")
+	c.run("delete", "b", "--prefix", "k", "--yes").
+		want(t, cli.ExitFailed, "at least 1050 keys", "run the command again")
 	n.putStatus = nil
 	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, cli.ExitDone, `"count": 50,`, `"complete": true`)
 	if got := fmt.Sprint(n.values); got != "map[j:[stays] l:[stays]]" {

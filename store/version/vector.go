@@ -2,9 +2,12 @@ package version
 
 import (
 	"cmp"
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 )
 
 // MaxEntries is the maximum number of dots, including exceptions, that a put may grow a vector to
@@ -43,7 +46,14 @@ func (d Dot) Compare(o Dot) int {
 }
 
 // String formats the dot as "actor:sequence".
-func (d Dot) String() string { return fmt.Sprintf("%s:%d", d.Actor, d.Seq) }
+func (d Dot) String() string {
+	// A scan formats millions of dots, for which package fmt is too slow.
+	var actor [8]byte
+	binary.BigEndian.PutUint64(actor[:], uint64(d.Actor))
+
+	text := append(hex.AppendEncode(make([]byte, 0, 40), actor[:]), ':')
+	return string(strconv.AppendUint(text, d.Seq, 10))
+}
 
 // Vector is a version vector with exceptions. It represents the exact set of writes to a key that a
 // replica or client has seen.
