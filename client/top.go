@@ -9,8 +9,8 @@ import (
 // MaxTopRows is the largest limit for [Client.Top].
 const MaxTopRows = 64
 
-// Top lists the busiest buckets, users and keys of a cluster. With more than [MaxTopRows] names of
-// one kind, the figures of a row may be too low. They are never too high.
+// Top lists the busiest buckets, users, keys and partition keys of a cluster. With more than
+// [MaxTopRows] names of one kind, the figures of a row may be too low. They are never too high.
 type Top struct {
 	// Seconds is the time that the figures cover, between 50 and 60.
 	Seconds int `json:"seconds"`
@@ -24,11 +24,16 @@ type Top struct {
 	// KeyMargin is the number of requests that the row of a key may lack. Keys that do not stand
 	// out by this margin may be omitted.
 	KeyMargin uint64 `json:"key_margin"`
+	// PartitionKeys and PartitionKeyMargin are like Keys and KeyMargin, for the buckets that have a
+	// partition delimiter. They include range reads. The Key of a row ends with the delimiter,
+	// unless the row is for a key that lacks the delimiter.
+	PartitionKeys      []TopRow `json:"partition_keys"`
+	PartitionKeyMargin uint64   `json:"partition_key_margin"`
 }
 
-// TopRow describes the requests for a bucket, a user or a key.
+// TopRow describes the requests for a bucket, a user, a key or a partition key.
 type TopRow struct {
-	// Bucket is set for buckets and keys. A caller without rights on the bucket gets its alias.
+	// Bucket is empty for users. A caller without rights on the bucket gets its alias.
 	Bucket string `json:"bucket,omitempty"`
 	// Alias is set for the buckets of a secure cluster. It begins with "#", and also replaces the
 	// name in findings and metrics.
@@ -56,8 +61,8 @@ type TopRow struct {
 	P99MS float64 `json:"p99_ms"`
 }
 
-// Top returns the busiest buckets, users and keys of the last minute, up to limit of each. A limit
-// of 0 means 10.
+// Top returns the busiest buckets, users, keys and partition keys of the last minute, up to limit
+// of each. A limit of 0 means 10.
 func (c *Client) Top(ctx context.Context, limit int) (*Top, error) {
 	request := &call{op: "top", method: http.MethodGet, path: "/v1/top"}
 	if limit != 0 {

@@ -53,3 +53,13 @@ func PartitionKey(stored, key string) (partitionKey string, isDelimited bool) {
 	partitionKey, _, isDelimited = strings.Cut(key, delimiter)
 	return partitionKey, isDelimited
 }
+
+// PartitionPrefix returns the partition key of key followed by the delimiter, or all of key if it
+// lacks the delimiter. Reports name a partition key in this form, because it is never empty and is
+// the prefix that lists its keys. The result is empty if the delimiter is empty.
+func PartitionPrefix(key, delimiter string) string {
+	if i := strings.Index(key, delimiter); i >= 0 {
+		return key[:i+len(delimiter)]
+	}
+	return key
+}

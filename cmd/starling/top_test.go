@@ -24,7 +24,9 @@ func TestTopGolden(t *testing.T) {
 			{Bucket: "carts", Key: "/wA=", KeyEncoding: "base64"},
 			{Bucket: "#77aa01bc"},
 		},
-		KeyMargin: 9,
+		KeyMargin:          9,
+		PartitionKeys:      []client.TopRow{{Bucket: "carts", Key: "user/", Requests: 800}, {Bucket: "#77aa01bc"}},
+		PartitionKeyMargin: 4,
 	}
 
 	clitest.Golden(t, "top.txt", newCLI(t, node.URL).run("top").out)

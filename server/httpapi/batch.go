@@ -19,6 +19,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/ring"
 	"starling/server/health/top"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/op"
@@ -691,12 +692,13 @@ func (b *batch) recordUsage(results []client.ResultDocument) {
 		}
 
 		b.s.opts.Top.Record(top.Request{
-			Tenant:   tenant,
-			Write:    o.op.IsWrite(),
-			Failed:   results[i].Status >= http.StatusInternalServerError,
-			BytesIn:  o.bytesIn,
-			BytesOut: o.bytesOut,
-			Duration: elapsed,
+			Tenant:       tenant,
+			PartitionKey: ring.PartitionPrefix(o.key, q.record.Properties.PartitionDelimiter),
+			Write:        o.op.IsWrite(),
+			Failed:       results[i].Status >= http.StatusInternalServerError,
+			BytesIn:      o.bytesIn,
+			BytesOut:     o.bytesOut,
+			Duration:     elapsed,
 		}, []byte(o.key))
 	}
 }

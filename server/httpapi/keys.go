@@ -16,6 +16,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/trace"
 	"starling/internal/workers"
+	"starling/ring"
 	"starling/server/auth"
 	"starling/server/health/top"
 	"starling/server/httpapi/gate"
@@ -427,7 +428,7 @@ func (q *keyRequest) endSpan() {
 	span.End(strconv.Itoa(q.Status), q.Status >= http.StatusInternalServerError)
 }
 
-// recordUsage attributes a finished request to its user, bucket and key.
+// recordUsage attributes a finished request to its user, bucket, key and partition key.
 func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
 	if q.bucket == "" || q.isRecorded {
 		return
@@ -445,12 +446,28 @@ func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
 	}
 
 	s.opts.Top.Record(top.Request{
-		Tenant:   tenant,
-		Write:    q.op.IsWrite(),
-		Listing:  q.ticket.Kind() == admit.Listing,
-		Failed:   q.Status >= http.StatusInternalServerError,
-		BytesIn:  q.bytesIn,
-		BytesOut: q.bytesOut,
-		Duration: elapsed - q.sending, // A slow reader puts no load on the cluster.
+		Tenant:       tenant,
+		PartitionKey: q.partitionPrefix(),
+		Write:        q.op.IsWrite(),
+		Listing:      q.ticket.Kind() == admit.Listing,
+		Failed:       q.Status >= http.StatusInternalServerError,
+		BytesIn:      q.bytesIn,
+		BytesOut:     q.bytesOut,
+		Duration:     elapsed - q.sending, // A slow reader puts no load on the cluster.
 	}, []byte(key))
+}
+
+// partitionPrefix returns the value of [top.Request.PartitionKey] for a finished request.
+func (q *keyRequest) partitionPrefix() string {
+	delimiter := q.record.Properties.PartitionDelimiter
+
+	key := q.key
+	switch {
+	case q.op == op.DeletePrefix && !strings.Contains(key, delimiter):
+		return ""
+	case q.op != op.DeletePrefix && q.ticket.Kind() == admit.RangeRead:
+		key = q.r.URL.Query().Get("prefix") // A range read is queued only if its prefix is authorized.
+	}
+
+	return ring.PartitionPrefix(key, delimiter)
 }

@@ -200,6 +200,13 @@ paths:
       x-access: [bucket]
       summary: Get a bucket's properties.
       description: A bucket that has never been declared has the default properties.
+      parameters:
+        - name: count
+          in: query
+          description: |
+            Adds `usage`, like the parameter of `GET /v1/buckets`. The caller must be allowed to
+            `list` all keys of the bucket.
+          schema: {type: string, enum: [estimate, exact]}
       responses:
         '200': {$ref: '#/components/responses/BucketReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -208,6 +215,7 @@ paths:
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
     head:
       operationId: headBucket
       tags: [buckets]
@@ -1601,7 +1609,7 @@ paths:
       operationId: getTop
       tags: [operations]
       x-access: [operate]
-      summary: List the busiest buckets, users and keys of the last minute.
+      summary: List the busiest buckets, users, keys and partition keys of the last minute.
       description: |
         The node waits up to 1.5 seconds for the other members. With more than 64 names of one kind,
         the figures of a row may be too low, but a key with 5% of the requests is always found.
@@ -3722,7 +3730,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Events'}
     TopReply:
-      description: The busiest buckets, users and keys.
+      description: The busiest buckets, users, keys and partition keys.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -4776,6 +4784,25 @@ components:
                 excluded.
             live_bytes: {type: integer, minimum: 0, description: 'The size of the keys and values that reads return, including siblings.'}
             estimated: {type: boolean, description: Whether the numbers were extrapolated from a sample.}
+            largest_partition_keys:
+              type: object
+              description: |
+                The ten largest partition keys by each measure, in descending order. Present only
+                for admins, with `count=exact`, if the bucket has a partition delimiter and data.
+              required: [by_bytes, by_keys]
+              additionalProperties: false
+              properties:
+                by_bytes: {type: array, items: {$ref: '#/components/schemas/PartitionKeyUsage'}}
+                by_keys: {type: array, items: {$ref: '#/components/schemas/PartitionKeyUsage'}}
+    PartitionKeyUsage:
+      type: object
+      required: [key, keys, bytes]
+      additionalProperties: false
+      properties:
+        key: {type: string, description: 'The partition key followed by the delimiter, or a whole key that lacks the delimiter.'}
+        key_encoding: {type: string, enum: [base64], description: Present if the key is not valid UTF-8.}
+        keys: {type: integer, minimum: 0, description: The number of keys that are neither deleted nor expired.}
+        bytes: {type: integer, minimum: 0, description: 'What its rows store, without idempotency records and the journal.'}
     BucketProperties:
       type: object
       description: A bucket's properties. Null selects the default.
@@ -5701,7 +5728,7 @@ components:
               text: {type: string, description: A human-readable explanation. Do not parse it.}
     Top:
       type: object
-      required: [seconds, missing, total, buckets, users, keys, key_margin]
+      required: [seconds, missing, total, buckets, users, keys, key_margin, partition_keys, partition_key_margin]
       additionalProperties: false
       properties:
         seconds: {type: integer, minimum: 50, maximum: 60, description: The time that the figures cover.}
@@ -5717,6 +5744,14 @@ components:
           type: integer
           format: int64
           description: The number of requests that a key's row may lack. Keys with fewer may be omitted.
+        partition_keys:
+          type: array
+          items: {$ref: '#/components/schemas/TopRow'}
+          description: |
+            The partition keys of buckets with a partition delimiter, ordered by requests, which
+            include range reads. `key` ends with the delimiter, unless the row is for a key that
+            lacks the delimiter.
+        partition_key_margin: {type: integer, format: int64, description: 'Like `key_margin`, for `partition_keys`.'}
     TopRow:
       type: object
       required: [load_percent, requests, writes, errors, slow, bytes_in, bytes_out, p50_ms, p99_ms]

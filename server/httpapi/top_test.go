@@ -21,6 +21,7 @@ import (
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/conns"
 	"starling/server/httpapi/internal/op"
+	"starling/store/bucket"
 )
 
 // awaitRecords is needed because a client can receive a response before it has been recorded.
@@ -97,13 +98,15 @@ func TestNamesOfBusyBucketsAndKeysNeedRights(t *testing.T) {
 	admin := s.user("root", time.Hour, "admin")
 	operator := s.user("operator", time.Hour, "operate")
 	reader := s.user("reader", time.Hour, "operate", "read payroll")
-	s.ask("PUT", "/v1/buckets/payroll/keys/salary", "v", admin).want(204)
+	s.declare("payroll", bucket.Properties{PartitionDelimiter: "/"})
+	s.ask("PUT", "/v1/buckets/payroll/keys/salary/ada", "v", admin).want(204)
 	awaitRecords(t, usage, 1)
 
 	var doc client.Top
 	s.ask("GET", "/v1/top", "", admin).want(200).decode(&doc)
 	alias := doc.Buckets[0].Alias
-	if doc.Keys[0].Key != "salary" || doc.Users[0].User != "root" || alias == "" {
+	if doc.Keys[0].Key != "salary/ada" || doc.PartitionKeys[0].Key != "salary/" ||
+		doc.Users[0].User != "root" || alias == "" {
 		t.Errorf("the admin sees %+v", doc)
 	}
 
@@ -162,6 +165,41 @@ func TestTopDoesNotListAPrefixAsAKey(t *testing.T) {
 	awaitRecords(t, usage, 1)
 
 	if got, want := describeRankings(t, usage), "b 1\n 1\n"; got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestTopCountsPartitionKeys(t *testing.T) {
+	usage := top.New(top.Options{})
+	s := secure(t, certs.Require, func(o *Options) {
+		empty := &sortedKeys{nil, func() {}}
+		o.Top, o.Lists, o.Batches = usage, empty, empty
+	})
+	s.declare("b", bucket.Properties{PartitionDelimiter: "::"})
+	user := s.user("app", time.Hour, "read b/a", "write b/a", "list b/a", "delete b/a", "write plain")
+
+	const keys = "/v1/buckets/b/keys"
+	s.ask("PUT", keys+"/ada::1::x", "v", user).want(204)
+	s.ask("GET", keys+"?prefix=ada%3A:2", "", user).want(200)
+	s.ask("DELETE", keys+"?prefix=ada::&confirm=b", "", user).want(200)
+	s.ask("PUT", keys+"/alone", "v", user).want(204)
+	s.ask("POST", "/v1/buckets/b/batch", `{"operations":[{"op":"get","key":"ada::3"},{"op":"get","key":"guess::1"}]}`,
+		user, "Content-Type: application/json").want(200)
+
+	// These requests are denied, or have no partition key.
+	s.ask("GET", keys+"/guess::1", "", user).want(403)
+	s.ask("GET", keys+"?prefix=guess::", "", user).want(403)
+	s.ask("DELETE", keys+"?prefix=guess::&confirm=b", "", user).want(403)
+	s.ask("GET", keys+"?prefix=ada", "", user).want(200)
+	s.ask("DELETE", keys+"?prefix=ada&confirm=b", "", user).want(200)
+	s.ask("PUT", "/v1/buckets/plain/keys/ada::1", "v", user).want(204)
+	awaitRecords(t, usage, 12)
+
+	got := ""
+	for _, row := range usage.Gather(t.Context()).Rankings[top.PartitionKeys].Rows {
+		got += fmt.Sprintln(row.Name, row.Requests())
+	}
+	if want := "b/ada:: 4\nb/alone 1\n"; got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

@@ -32,6 +32,8 @@ func fakeTop() client.Top {
 		Users:     []client.TopRow{busy, hidden},
 		Keys:      []client.TopRow{busy, hidden, long, {Bucket: "carts", Key: "/wA=", KeyEncoding: "base64"}},
 		KeyMargin: 90,
+
+		PartitionKeys: []client.TopRow{{Bucket: "carts", Key: "ada/", Requests: 700_000}, hidden, long},
 	}
 }
 
@@ -41,7 +43,10 @@ func testConsoleTop(b *browser) {
 	f.findings = []client.Finding{{Severity: client.Note, Since: fakeAgo(0), Summary: "n1 is saturated."}}
 	f.open(b, "top")
 
-	for _, shown := range []string{"<img src=x>U+202E", "/wA=base64", "A key in #77aa01bc", "n3 are not included"} {
+	for _, shown := range []string{
+		"<img src=x>U+202E", "/wA=base64", "A key in #77aa01bc", "n3 are not included",
+		"ada/", "A partition key in #77aa01bc",
+	} {
 		b.waitFor(shown, text("#top", shown))
 	}
 	b.waitFor("the health", text("#live", "updated"))

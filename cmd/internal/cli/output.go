@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -216,4 +217,17 @@ func FormatGrants(grants []client.Grant) string {
 	}
 
 	return cmp.Or(strings.TrimSuffix(b.String(), "; "), "none")
+}
+
+// FormatKey formats a key from a document of the API, whose encoding may be "base64". It quotes a
+// key with spaces or unprintable bytes, so that distinct keys look distinct.
+func FormatKey(key, encoding string) string {
+	if raw, err := base64.StdEncoding.DecodeString(key); encoding == "base64" && err == nil {
+		key = string(raw)
+	}
+
+	if quoted := strconv.Quote(key); quoted != `"`+key+`"` || strings.Contains(key, " ") {
+		return quoted
+	}
+	return key
 }

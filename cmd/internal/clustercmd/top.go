@@ -4,14 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/base64"
 	"fmt"
 	"io"
 	"math"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -28,6 +25,8 @@ const (
 	topInterval = 2 * time.Second
 	// topFrameLines is the number of lines on a terminal that are not available for rows.
 	topFrameLines = 11
+	// topSectionLines is the number of lines that the partition keys add to topFrameLines.
+	topSectionLines = 3
 	// topNameWidth is the most room that is made for names by omitting columns.
 	topNameWidth = 40
 	// topFrame clears the screen, and turns wrapping off so that a long key cannot scroll it.
@@ -37,8 +36,9 @@ const (
 func newTopCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "top",
-		Short: "Show the busiest buckets, users and keys",
-		Long: `Show the busiest buckets, users and keys of the whole cluster in the last minute:
+		Short: "Show the busiest buckets, users, keys and partition keys",
+		Long: `Show the busiest buckets, users, keys and partition keys of the whole cluster in the
+last minute:
 
   LOAD      the share of all requests, weighted by their cost and their duration
   REQUESTS  HTTP requests, operations in batches, and keys of Redis commands
@@ -53,8 +53,11 @@ A request, including a wait or a change feed, is counted when it ends, and while
 waits for a slow client. A request for a bucket or key on which its user has no
 rights counts only for that user.
 
-Only an admin sees the names of keys. A bucket on which you have no rights appears
-under an alias such as #1f0c9a2e, which an admin sees next to its name.
+Partition keys are listed like keys, for the buckets that have a partition delimiter.
+Their requests include range reads.
+
+Only an admin sees the names of keys and partition keys. A bucket on which you have no
+rights appears under an alias such as #1f0c9a2e, which an admin sees next to its name.
 
 On a terminal, the tables refresh until Ctrl-C or until --timeout expires, and omit
 the columns that do not fit. Otherwise they are printed once, with up to 10 rows each.
@@ -135,9 +138,18 @@ func terminalSize(w io.Writer) (width, height int) {
 
 // fitTop shortens the longest tables until they have the given total of rows, or one row each.
 func fitTop(doc *client.Top, rows int) {
-	for limit := client.MaxTopRows; limit > 0 && len(doc.Buckets)+len(doc.Users)+len(doc.Keys) > rows; limit-- {
-		for _, list := range []*[]client.TopRow{&doc.Buckets, &doc.Users, &doc.Keys} {
+	if len(doc.PartitionKeys) > 0 {
+		rows -= topSectionLines
+	}
+
+	for limit := client.MaxTopRows; limit > 0; limit-- {
+		total := 0
+		for _, list := range []*[]client.TopRow{&doc.Buckets, &doc.Users, &doc.Keys, &doc.PartitionKeys} {
 			*list = (*list)[:min(len(*list), limit)]
+			total += len(*list)
+		}
+		if total <= rows {
+			return
 		}
 	}
 }
@@ -162,6 +174,7 @@ func renderTop(doc *client.Top, width int, useColor bool) []byte {
 	addTopSection(t, "BUCKET", doc.Buckets, formatTopBucket)
 	addTopSection(t, "USER", doc.Users, formatTopUser)
 	addTopSection(t, "KEY", doc.Keys, formatTopKey)
+	addTopSection(t, "PARTITION KEY", doc.PartitionKeys, formatTopKey)
 	omitTopColumns(t, width)
 	_ = t.Print(&out, useColor) // Writing to a buffer cannot fail.
 
@@ -170,6 +183,10 @@ func renderTop(doc *client.Top, width int, useColor bool) []byte {
 		out.WriteString("\nNo key stands out.\n")
 	case doc.KeyMargin > 0:
 		fmt.Fprintf(&out, "Each key may have had up to %s.\n", words.Count(doc.KeyMargin, "more request"))
+	}
+	if len(doc.PartitionKeys) > 0 && doc.PartitionKeyMargin > 0 {
+		fmt.Fprintf(&out, "Each partition key may have had up to %s.\n",
+			words.Count(doc.PartitionKeyMargin, "more request"))
 	}
 	return out.Bytes()
 }
@@ -254,18 +271,9 @@ func formatTopBucket(r client.TopRow) string {
 	return r.Bucket + " " + r.Alias
 }
 
-// formatTopKey quotes a key with spaces or unprintable bytes, so that distinct keys look distinct.
 func formatTopKey(r client.TopRow) string {
-	key := r.Key
-	if key == "" {
+	if r.Key == "" {
 		return r.Bucket + " (key hidden)"
 	}
-	if raw, err := base64.StdEncoding.DecodeString(key); r.KeyEncoding == "base64" && err == nil {
-		key = string(raw)
-	}
-
-	if quoted := strconv.Quote(key); quoted != `"`+key+`"` || strings.Contains(key, " ") {
-		key = quoted
-	}
-	return r.Bucket + "/" + key
+	return r.Bucket + "/" + cli.FormatKey(r.Key, r.KeyEncoding)
 }

@@ -48,7 +48,7 @@ export function renderKeyLink(bucket, key) {
 
 // renderKey shows invisible characters and outer spaces as code points. Otherwise, different keys
 // would look alike, and a key could reverse the direction of its own text.
-function renderKey(key) {
+export function renderKey(key) {
   const text = toText(key);
   if (text === null) return [toBase64(key), h('span', { class: 'tag' }, 'base64')];
   return text.split(/([\p{Cc}\p{Cf}]|[^\S ]|^ | $)/u).map((part, i) => (

@@ -1,8 +1,8 @@
-// The Top view: the busiest buckets, users and keys of the last minute, from /v1/top.
+// The Top view: the busiest buckets, users, keys and partition keys of the last minute, from /v1/top.
 
-import { fromBase64, fromText } from './bytes.js';
+import { fromBase64, fromText, percentEncode } from './bytes.js';
 import { h, redraw, redrawEach } from './dom.js';
-import { isBrowsable, renderKeyLink } from './listing.js';
+import { isBrowsable, renderKey, renderKeyLink } from './listing.js';
 import { formatBytes, formatCount, formatList, formatMilliseconds, formatNumber, formatPercent } from './text.js';
 
 const columns = [
@@ -29,24 +29,42 @@ const rankings = [
     describe: () => 'Load is the share of all requests, weighted by their cost and their duration. Errors include the requests that an overloaded node rejected.',
   },
   { field: 'users', title: 'Users by load', column: 'User', renderName: (r) => r.user ?? quiet('(anonymous)'), describe: () => '' },
-  { field: 'keys', title: 'Keys by requests', column: 'Key', renderName: renderKeyName, describe: describeKeys },
+  {
+    field: 'keys',
+    title: 'Keys by requests',
+    column: 'Key',
+    renderName: (r) => renderKeyName(r, 'key', renderKeyLink),
+    describe: (doc) => describeKeys(doc.keys, doc.key_margin, 'key'),
+  },
+  {
+    field: 'partition_keys',
+    title: 'Partition keys by requests',
+    column: 'Partition key',
+    isOptional: true, // Most clusters have no bucket with a partition delimiter.
+    renderName: (r) => renderKeyName(r, 'partition key', renderPrefixLink),
+    describe: (doc) => describeKeys(doc.partition_keys, doc.partition_key_margin, 'partition key'),
+  },
 ];
 
-function renderKeyName(r) {
-  if (!r.key) return quiet(`A key in ${r.bucket}`);
-  return [renderKeyLink(r.bucket, r.key_encoding ? fromBase64(r.key) : fromText(r.key)), h('small', { class: 'quiet' }, `in ${r.bucket}`)];
+function renderPrefixLink(bucket, prefix) {
+  return h('a', { class: 'key-name', href: `#/buckets/${bucket}/${percentEncode(prefix)}` }, renderKey(prefix));
 }
 
-function describeKeys(doc) {
-  if (doc.keys.length === 0) return 'No key stands out.';
+function renderKeyName(r, noun, renderLink) {
+  if (!r.key) return quiet(`A ${noun} in ${r.bucket}`);
+  return [renderLink(r.bucket, r.key_encoding ? fromBase64(r.key) : fromText(r.key)), h('small', { class: 'quiet' }, `in ${r.bucket}`)];
+}
+
+function describeKeys(rows, margin, noun) {
+  if (rows.length === 0) return `No ${noun} stands out.`;
   return [
-    !doc.keys[0].key && 'Only an admin sees the names of keys.',
-    doc.key_margin > 0 && `Only keys that stand out are listed. Each may have had up to ${formatCount(doc.key_margin, 'more request', 'more requests')}.`,
+    !rows[0].key && `Only an admin sees the names of ${noun}s.`,
+    margin > 0 && `Only ${noun}s that stand out are listed. Each may have had up to ${formatCount(margin, 'more request', 'more requests')}.`,
   ].filter(Boolean).join(' ');
 }
 
 // mountRanking adds a card to the view, and returns a function that renders a document into it.
-function mountRanking(view, { field, title, column, renderName, describe }) {
+function mountRanking(view, { field, title, column, isOptional, renderName, describe }) {
   const body = h('tbody');
   const table = h('table', { class: 'stacks' },
     h('thead', null, h('tr', null, h('th', { scope: 'col' }, column), columns.map(([name]) => h('th', { scope: 'col', class: 'num' }, name)))), body);
@@ -55,13 +73,13 @@ function mountRanking(view, { field, title, column, renderName, describe }) {
   view.append(card);
 
   return (doc) => {
-    card.hidden = doc.total.requests === 0;
+    card.hidden = doc.total.requests === 0 || (isOptional === true && doc[field].length === 0);
     table.hidden = doc[field].length === 0;
     note.textContent = describe(doc);
     note.hidden = !note.textContent;
 
     // Only its position identifies a key whose name is hidden.
-    const identify = (r) => JSON.stringify([r.bucket, r.user, r.key_encoding, r.key ?? (field === 'keys' && doc.keys.indexOf(r))]);
+    const identify = (r) => JSON.stringify([r.bucket, r.user, r.key_encoding, r.key ?? (field.endsWith('keys') && doc[field].indexOf(r))]);
     redrawEach(body, doc[field], identify, (r) => r, (r) => h('tr', null,
       h('th', { scope: 'row' }, renderName(r)),
       columns.map(([name, render]) => h('td', { class: 'num', 'data-label': name }, render(r)))));

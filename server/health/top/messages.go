@@ -17,6 +17,7 @@ func codeSummary(c *rpc.Codec, s *Summary) {
 	rpc.One(c, 2, &s.Rankings[Buckets], codeRanking)
 	rpc.One(c, 3, &s.Rankings[Users], codeRanking)
 	rpc.One(c, 4, &s.Rankings[Keys], codeRanking)
+	rpc.One(c, 5, &s.Rankings[PartitionKeys], codeRanking)
 }
 
 func codeRanking(c *rpc.Codec, r *Ranking) {

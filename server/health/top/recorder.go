@@ -77,7 +77,10 @@ type Request struct {
 	// counts only for its user. Otherwise an operator could send a request for a guessed name, and
 	// see which alias or hidden key gains a request.
 	admit.Tenant
-	Write bool
+	// PartitionKey is the [ring.PartitionPrefix] of the request's key or range. It is empty if the
+	// bucket has no partition delimiter, or if the request is not confined to one partition key.
+	PartitionKey string
+	Write        bool
 	// Listing is true if the request scans all partitions.
 	Listing bool
 	// Failed is true after a server error, which includes a rejection by an overloaded node.
@@ -147,9 +150,15 @@ func (r *Recorder) recordInSketches(q *Request, key []byte) *series {
 	r.name = append(r.name[:0], q.Bucket...)
 	p.sketches[Buckets].add(r.name, load).record(q, latencyIndex, load)
 
+	r.name = append(r.name, '/')
+	keyStart := len(r.name)
 	if len(key) > 0 {
-		r.name = append(append(r.name, '/'), key...)
+		r.name = append(r.name, key...)
 		p.sketches[Keys].add(r.name, 1).record(q, latencyIndex, load)
+	}
+	if q.PartitionKey != "" {
+		r.name = append(r.name[:keyStart], q.PartitionKey...)
+		p.sketches[PartitionKeys].add(r.name, 1).record(q, latencyIndex, load)
 	}
 
 	return r.metrics.seriesOf(q.Bucket, now)
@@ -178,7 +187,7 @@ func (r *Recorder) visitPeriods(n int64, visit func(*period)) {
 
 // summarize returns the summary of this node, including the requests that slow clients hold up.
 func (r *Recorder) summarize() (s Summary) {
-	tallies := [numRankings]*tally{newTally(), newTally(), newTally()}
+	tallies := [numRankings]*tally{newTally(), newTally(), newTally(), newTally()}
 
 	r.visitPeriods(numPeriods, func(p *period) {
 		s.Total.merge(&p.total)

@@ -32,7 +32,8 @@ func (s *Stats) merge(o *Stats) {
 	s.Slow += o.Slow
 }
 
-// Row holds the statistics of a bucket, a user or a key. The name of a key is "BUCKET/KEY".
+// Row holds the statistics of a bucket, a user, a key or a partition key. The last two are named
+// "BUCKET/KEY".
 type Row struct {
 	Name string
 	Stats
@@ -50,12 +51,16 @@ const (
 	Buckets = iota
 	Users
 	Keys
+	PartitionKeys
 	numRankings
 )
 
+// ranksKeys reports whether a ranking lists keys or partition keys.
+func ranksKeys(ranking int) bool { return ranking == Keys || ranking == PartitionKeys }
+
 // weightIn returns the figure by which a ranking is ordered.
 func (s *Stats) weightIn(ranking int) uint64 {
-	if ranking == Keys {
+	if ranksKeys(ranking) {
 		return s.Requests()
 	}
 	return s.Load
@@ -120,7 +125,7 @@ func combine(summaries []Summary) (sum Summary) {
 		sum.Rankings[ranking] = t.rank(ranking)
 
 		// The sketches also hold whichever keys happened to arrive last. Those keys are not busy.
-		if r := &sum.Rankings[ranking]; ranking == Keys {
+		if r := &sum.Rankings[ranking]; ranksKeys(ranking) {
 			r.Rows = slices.DeleteFunc(r.Rows, func(row Row) bool { return row.Requests() <= t.maxError })
 		}
 	}

@@ -77,6 +77,24 @@ func TestFindsHotKeyAmongAMillion(t *testing.T) {
 	}
 }
 
+// No key is used twice, and only one partition key is.
+func TestFindsHotPartitionKey(t *testing.T) {
+	nodes, _ := newCluster(3)
+	for i := range 10_000 {
+		q := get("b")
+		if q.PartitionKey = fmt.Sprint(i, "/"); i%20 == 0 {
+			q.PartitionKey = "hot/"
+		}
+		nodes[i%len(nodes)].Record(q, fmt.Append(nil, q.PartitionKey, i))
+	}
+
+	rankings := nodes[0].Gather(t.Context()).Rankings
+	rows := rankings[PartitionKeys].Rows
+	if len(rows) != 1 || rows[0].Name != "b/hot/" || rows[0].Requests() != 500 || len(rankings[Keys].Rows) > 0 {
+		t.Errorf("the partition keys are %v, and the keys are %v", rows, rankings[Keys].Rows)
+	}
+}
+
 func TestListingsOutweighGetsUntilTheyExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(Options{})
@@ -140,7 +158,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		key := make([]byte, client.MaxKeyBytes)
 		for i := range 6000 {
 			name := fmt.Sprintf("%064d", i)
-			r.Record(Request{Tenant: admit.Tenant{User: name, Bucket: name}}, key)
+			r.Record(Request{Tenant: admit.Tenant{User: name, Bucket: name}, PartitionKey: string(key)}, key)
 			time.Sleep(20 * time.Millisecond)
 		}
 
@@ -153,11 +171,13 @@ func TestMemoryIsBounded(t *testing.T) {
 				}
 			}
 		}
-		if size > 3<<20 {
+		if size > 4<<20 {
 			t.Errorf("the sketches have %d bytes", size)
 		}
 
-		if allocs := testing.AllocsPerRun(1000, func() { key[0]++; r.Record(get("b"), key) }); allocs > 0 {
+		q := get("b")
+		q.PartitionKey = "ada/"
+		if allocs := testing.AllocsPerRun(1000, func() { key[0]++; r.Record(q, key) }); allocs > 0 {
 			t.Errorf("Record allocates %v times", allocs)
 		}
 	})
@@ -215,7 +235,7 @@ func messages() []rpctest.Message {
 	}
 
 	r := Ranking{Rows: []Row{{Name: "b/\xff", Stats: stats}}, MaxError: 4}
-	summary := Summary{Total: stats, Rankings: [numRankings]Ranking{r, r, r}}
+	summary := Summary{Total: stats, Rankings: [numRankings]Ranking{r, r, r, r}}
 	return []rpctest.Message{rpctest.Of("top-reply", summary, topMethod.Reply)}
 }
 

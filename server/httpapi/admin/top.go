@@ -37,10 +37,11 @@ func (s *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	}
 
 	doc := client.Top{
-		Seconds:   int(result.Span / time.Second),
-		Missing:   []string{},
-		Total:     topRow(&result.Total, result.Total.Load),
-		KeyMargin: result.Rankings[top.Keys].MaxError,
+		Seconds:            int(result.Span / time.Second),
+		Missing:            []string{},
+		Total:              topRow(&result.Total, result.Total.Load),
+		KeyMargin:          result.Rankings[top.Keys].MaxError,
+		PartitionKeyMargin: result.Rankings[top.PartitionKeys].MaxError,
 	}
 
 	doc.Users = rows(top.Users, func(row *client.TopRow, name string) { row.User = name })
@@ -50,14 +51,17 @@ func (s *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem {
 			row.Alias = names.aliasOf(name)
 		}
 	})
-	doc.Keys = rows(top.Keys, func(row *client.TopRow, name string) {
+
+	setKey := func(row *client.TopRow, name string) {
 		bucket, key, _ := strings.Cut(name, "/")
 		row.Bucket = names.redact(bucket)
 		if isAdmin {
 			encoded := wire.KeyName(bucket, key)
 			row.Key, row.KeyEncoding = encoded.Key, encoded.KeyEncoding
 		}
-	})
+	}
+	doc.Keys = rows(top.Keys, setKey)
+	doc.PartitionKeys = rows(top.PartitionKeys, setKey)
 
 	for _, id := range result.Missing {
 		doc.Missing = append(doc.Missing, problem.NodeName(s.node.Cluster.Map(), id))
