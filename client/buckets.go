@@ -54,6 +54,28 @@ type BucketUsage struct {
 	LiveBytes int64 `json:"live_bytes"`
 	// Estimated reports whether the numbers were extrapolated from a sample.
 	Estimated bool `json:"estimated"`
+	// Largest is set if an admin has counted a bucket with a partition delimiter exactly, and the
+	// bucket stores data.
+	Largest *LargestPartitionKeys `json:"largest_partition_keys,omitempty"`
+}
+
+// LargestPartitionKeys lists the ten largest partition keys of a bucket by each measure, in
+// descending order.
+type LargestPartitionKeys struct {
+	ByBytes []PartitionKeyUsage `json:"by_bytes"`
+	ByKeys  []PartitionKeyUsage `json:"by_keys"`
+}
+
+// PartitionKeyUsage is the amount of data in one replica of a partition key, before compression.
+type PartitionKeyUsage struct {
+	// Key is the partition key followed by the delimiter, or a whole key that lacks the delimiter.
+	// KeyEncoding is "base64" if it is not valid UTF-8.
+	Key         string `json:"key"`
+	KeyEncoding string `json:"key_encoding,omitempty"`
+	// Keys and Bytes are as in [BucketUsage], but Bytes excludes idempotency records and the
+	// journal.
+	Keys  int64 `json:"keys"`
+	Bytes int64 `json:"bytes"`
 }
 
 // BucketProperties are the settings of a bucket. The zero value of each field selects the default.
@@ -253,23 +275,9 @@ const countTimeout = time.Minute
 // which case the cluster reads all their values. At least one owner of every partition must be
 // available.
 func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ error) {
-	query := url.Values{"count": {"estimate"}}
-	timeout := countTimeout
-	if exact {
-		query.Set("count", "exact")
-	}
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = time.Until(deadline)
-	}
-
+	query := url.Values{}
 	for {
-		doc, err := callJSON[BucketsDocument](ctx, c, &call{
-			op:      "buckets",
-			method:  http.MethodGet,
-			path:    "/v1/buckets",
-			query:   query.Encode(),
-			timeout: timeout,
-		})
+		doc, err := callJSON[BucketsDocument](ctx, c, newCountCall(ctx, "buckets", "/v1/buckets", query, exact))
 		if err != nil {
 			return nil, err
 		}
@@ -284,6 +292,29 @@ func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ 
 		}
 		query.Set("after", doc.Next)
 	}
+}
+
+// CountBucket is like [Client.CountBuckets] for one bucket. The caller needs permission to list all
+// of its keys.
+func (c *Client) CountBucket(ctx context.Context, name string, exact bool) (*Bucket, error) {
+	if err := checkBucket(name); err != nil {
+		return nil, err
+	}
+	return callJSON[Bucket](ctx, c, newCountCall(ctx, "bucket", "/v1/buckets/"+name, url.Values{}, exact))
+}
+
+// newCountCall adds the parameter count to query, and returns a call that may last as long as ctx.
+func newCountCall(ctx context.Context, op, path string, query url.Values, exact bool) *call {
+	query.Set("count", "estimate")
+	if exact {
+		query.Set("count", "exact")
+	}
+
+	timeout := countTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline)
+	}
+	return &call{op: op, method: http.MethodGet, path: path, query: query.Encode(), timeout: timeout}
 }
 
 // ShowBucket returns the properties of a bucket. An undeclared bucket has the default properties,

@@ -70,6 +70,25 @@ func TestEmptyBucketListMentionsPermissions(t *testing.T) {
 	}
 }
 
+func TestLargestPartitionKeysAreListedOnce(t *testing.T) {
+	both := client.PartitionKeyUsage{Key: "ada/", Keys: 900, Bytes: 5 << 20}
+	largest := &client.LargestPartitionKeys{
+		ByBytes: []client.PartitionKeyUsage{both, {Key: "/y8=", KeyEncoding: "base64", Keys: 1, Bytes: 1 << 20}},
+		ByKeys:  []client.PartitionKeyUsage{{Key: "bob/", Keys: 1000, Bytes: 90_000}, both},
+	}
+
+	f := newFakeNode(t)
+	f.docs["/v1/buckets/orders"] = func(r *http.Request) any {
+		b := client.Bucket{Name: "orders", Properties: client.BucketProperties{Conflicts: "lww", Consistency: "quorum"}}
+		if r.URL.Query().Get("count") == "exact" {
+			b.Usage = &client.BucketUsage{Keys: 2000, Bytes: 7 << 20, LiveBytes: 6 << 20, Largest: largest}
+		}
+		return b
+	}
+
+	clitest.Golden(t, "bucket-largest.txt", newCLI(t, f.URL).run("bucket", "show", "orders", "--count", "exact").out)
+}
+
 func TestBucketCommands(t *testing.T) {
 	f := newFakeNode(t)
 	f.withBuckets()

@@ -6,6 +6,8 @@
 // partitions and extrapolates. A bucket with a partition delimiter may have most of its keys in one
 // partition, so its sample consists of a few Merkle leaves of every partition instead.
 // Partitions in which a bucket takes unusually much disk space are sampled separately.
+//
+// An exact count also finds the [Largest] partition keys of each bucket that has a delimiter.
 package census
 
 import (
@@ -34,8 +36,13 @@ type Census struct {
 	pageSize                int
 }
 
-// maxCensusPage is the maximum number of buckets on a page.
-const maxCensusPage = 10_000
+const (
+	// maxCensusPage is the maximum number of buckets on a page.
+	maxCensusPage = 10_000
+	// rankedPlaces is the number of places that a bucket takes on an owner's page if it has a list
+	// of partition keys, which can be that much larger than its counts.
+	rankedPlaces = 100
+)
 
 // New returns a Census that counts the rows in s and reaches other nodes through c.
 func New(c *coordinator.Coordinator, s *store.Store) *Census {
@@ -79,6 +86,8 @@ type BucketCount struct {
 	LiveBytes int64
 	// Estimated is true if the numbers were extrapolated from a sample.
 	Estimated bool
+	// Largest is set by an exact count of a bucket with a partition delimiter. It reveals keys.
+	Largest *Largest
 }
 
 func (b *BucketCount) add(other BucketCount) {
@@ -86,6 +95,11 @@ func (b *BucketCount) add(other BucketCount) {
 	b.Bytes += other.Bytes
 	b.LiveBytes += other.LiveBytes
 	b.Estimated = b.Estimated || other.Estimated
+
+	if other.Largest != nil {
+		b.Largest = cmp.Or(b.Largest, &Largest{})
+		b.Largest.merge(other.Largest)
+	}
 }
 
 // Page is a page of bucket counts, sorted by name. It omits buckets that store nothing.

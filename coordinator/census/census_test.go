@@ -78,9 +78,9 @@ func openCensusStore(t *testing.T, dir string, keys map[string]int) *store.Store
 	return s
 }
 
-// liveCount returns b without its stored size.
+// liveCount returns b without its stored sizes.
 func liveCount(b BucketCount) BucketCount {
-	b.Bytes = 0
+	b.Bytes, b.Largest = 0, nil
 	return b
 }
 
@@ -167,7 +167,8 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 	s.sampleRows = 400
 	req := Request{Patterns: []string{"l*", "small", "othe"}}
 	page, err := s.Count(t.Context(), req)
-	if err != nil || len(page.Buckets) != 2 || liveCount(page.Buckets[1]) != (BucketCount{"small", 3, 0, 30, false}) {
+	if err != nil || len(page.Buckets) != 2 ||
+		liveCount(page.Buckets[1]) != (BucketCount{"small", 3, 0, 30, false, nil}) {
 		t.Fatalf("%+v, %v", page, err)
 	}
 	if b := page.Buckets[0]; !b.Estimated || b.Keys < 900 || b.Keys > 1100 ||
@@ -177,7 +178,7 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 
 	req.Exact = true
 	page, err = s.Count(t.Context(), req)
-	if err != nil || liveCount(page.Buckets[0]) != (BucketCount{"large", 1000, 0, 10000, false}) {
+	if err != nil || liveCount(page.Buckets[0]) != (BucketCount{"large", 1000, 0, 10000, false, nil}) {
 		t.Errorf("exactly: %+v, %v", page, err)
 	}
 }
@@ -198,7 +199,8 @@ func TestCensusEstimatesUnevenPartitions(t *testing.T) {
 
 	req := Request{Patterns: []string{"*"}}
 	page, err := s.Count(t.Context(), req)
-	if err != nil || len(page.Buckets) != 3 || liveCount(page.Buckets[2]) != (BucketCount{"small", 3, 0, 30, false}) {
+	if err != nil || len(page.Buckets) != 3 ||
+		liveCount(page.Buckets[2]) != (BucketCount{"small", 3, 0, 30, false, nil}) {
 		t.Fatalf("%+v, %v", page, err)
 	}
 	for _, b := range page.Buckets[:2] {
@@ -209,7 +211,7 @@ func TestCensusEstimatesUnevenPartitions(t *testing.T) {
 
 	req.Exact = true
 	page, err = s.Count(t.Context(), req)
-	if err != nil || liveCount(page.Buckets[0]) != (BucketCount{"first", 2500, 0, 25000, false}) {
+	if err != nil || liveCount(page.Buckets[0]) != (BucketCount{"first", 2500, 0, 25000, false, nil}) {
 		t.Errorf("exactly: %+v, %v", page, err)
 	}
 }
@@ -241,16 +243,102 @@ func TestCensusIsPaginated(t *testing.T) {
 	}
 }
 
+// The result must equal a model, however the partitions are divided among owners.
+func TestCensusFindsTheLargestPartitionKeys(t *testing.T) {
+	const stored = "b~1!2f"
+	s := newCensus(t, map[string]int{"plain": 1})
+	random := rand.New(rand.NewPCG(1, 2))
+
+	var model []PartitionKeyCount
+	for i := range 200 {
+		// In byte order, the keys of "1/" lie between those of "1!/" and "10/".
+		count := PartitionKeyCount{Prefix: fmt.Sprint(i/2, []string{"/", "!/"}[i%2])}
+		valueBytes := random.IntN(2000)
+		for j := range 1 + random.IntN(8) {
+			key := fmt.Sprint(count.Prefix, j, "/x")
+			ref := object.Ref{Partition: uint32(ring.Partition(stored, key, testPartitions)), Bucket: stored, Key: key}
+
+			o := oneValue(string(make([]byte, valueBytes)))
+			if j == 2 {
+				o.Siblings[0].ExpiresMS = 1
+			} else {
+				count.Keys++
+			}
+			if _, err := s.store.Merge(ref, o); err != nil {
+				t.Fatal(err)
+			}
+			count.Bytes += s.store.StoredBytes(object.Entry{Ref: ref, Object: o})
+		}
+		model = append(model, count)
+	}
+
+	want := &Largest{
+		ByBytes: slices.SortedFunc(slices.Values(model), compareBytes)[:maxLargest],
+		ByKeys:  slices.SortedFunc(slices.Values(model), compareKeys)[:maxLargest],
+	}
+	for _, owners := range []int{1, 5} {
+		requests := make([]countRequest, owners)
+		for p := range testPartitions {
+			requests[p%owners].Partitions = append(requests[p%owners].Partitions, uint32(p))
+		}
+
+		var pages []Page
+		for _, req := range requests {
+			req.Request = Request{Patterns: []string{"*"}, Exact: true}
+			page, err := s.handleCount(t.Context(), req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			pages = append(pages, page)
+		}
+
+		got := addPages(pages, s.pageSize).Buckets
+		if !reflect.DeepEqual(got[0].Largest, want) || got[1].Largest != nil {
+			t.Errorf("%d owners: got %v and %v, want %v and nil", owners, got[0].Largest, got[1].Largest, want)
+		}
+	}
+
+	if got := countAllBuckets(t, s, false)["b"].Largest; got != nil {
+		t.Errorf("an estimate returns %v", got)
+	}
+}
+
+func TestListsOfPartitionKeysShortenThePage(t *testing.T) {
+	keys := map[string]int{}
+	for i := range 7 {
+		keys[fmt.Sprintf("b%d~1!2f", i)] = 20
+	}
+	s := newCensus(t, keys)
+	s.pageSize = 2 * rankedPlaces
+
+	got := ""
+	for req := (Request{Patterns: []string{"*"}, Exact: true}); got == "" || req.After != ""; {
+		page, err := s.Count(t.Context(), req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, b := range page.Buckets {
+			got += fmt.Sprint(b.Name, "=", b.Keys, " ")
+		}
+		got += "| "
+		req.After = page.Next
+	}
+
+	if want := "b0=20 b1=20 | b2=20 b3=20 | b4=20 b5=20 | b6=20 | "; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // A bucket is never reported with the counts of only some owners.
 func TestAddPages(t *testing.T) {
 	one := func(name string) BucketCount { return BucketCount{Name: name, Keys: 1, Bytes: 2, LiveBytes: 1} }
 	pages := []Page{
 		{Buckets: []BucketCount{one("a"), one("c")}, Next: "c"},
-		{Buckets: []BucketCount{{"a", 10, 20, 5, true}, one("d")}, Next: "d"},
+		{Buckets: []BucketCount{{"a", 10, 20, 5, true, nil}, one("d")}, Next: "d"},
 		{Buckets: []BucketCount{one("b")}},
 	}
 
-	sums := []BucketCount{{"a", 11, 22, 6, true}, one("b"), one("c")}
+	sums := []BucketCount{{"a", 11, 22, 6, true, nil}, one("b"), one("c")}
 	for size, want := range map[int]Page{9: {Buckets: sums, Next: "c"}, 2: {Buckets: sums[:2], Next: "b"}} {
 		if got := addPages(pages, size); !reflect.DeepEqual(got, want) {
 			t.Errorf("pages of %d: %v, want %v", size, got, want)

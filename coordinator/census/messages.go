@@ -5,6 +5,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store"
 )
 
 var countMethod = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
@@ -29,8 +30,20 @@ func codeCensusPage(c *rpc.Codec, a *Page) {
 		rpc.Number(c, 3, &b.Bytes, math.MaxInt64)
 		c.Flag(4, &b.Estimated)
 		rpc.Number(c, 5, &b.LiveBytes, math.MaxInt64)
+		rpc.Pointer(c, 6, &b.Largest, codeLargest)
 	})
 
 	c.Text(2, &a.Next, rpc.MaxName)
 	rpc.List(c, 3, &a.lagging, math.MaxUint16, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
+}
+
+func codeLargest(c *rpc.Codec, l *Largest) {
+	rpc.List(c, 1, &l.ByBytes, maxLargest, codePartitionKeyCount)
+	rpc.List(c, 2, &l.ByKeys, maxLargest, codePartitionKeyCount)
+}
+
+func codePartitionKeyCount(c *rpc.Codec, p *PartitionKeyCount) {
+	c.Text(1, &p.Prefix, store.MaxKeyBytes)
+	rpc.Number(c, 2, &p.Keys, math.MaxInt64)
+	rpc.Number(c, 3, &p.Bytes, math.MaxInt64)
 }

@@ -38,6 +38,14 @@ func (b *sample) isDelimited() bool {
 	return delimiter != ""
 }
 
+// places returns the number of places that the bucket takes on a page.
+func (b *sample) places() int {
+	if b.Largest != nil {
+		return rankedPlaces
+	}
+	return 1
+}
+
 // extrapolate scales a sample of covered partitions or leaves to their total number.
 func (b *sample) extrapolate(covered, total int) BucketCount {
 	count := b.BucketCount
@@ -62,6 +70,7 @@ type localCount struct {
 	req     countRequest
 	samples map[string]*sample // by bucket name
 	next    string             // see Page.Next
+	places  int                // the places on the page that samples take
 }
 
 func (s *Census) countLocal(ctx context.Context, req countRequest) (page Page, _ error) {
@@ -95,16 +104,23 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page Page, _
 // trim discards the buckets that do not fit on the page, and returns the remaining names in order.
 func (l *localCount) trim() []string {
 	names := slices.Sorted(maps.Keys(l.samples))
-	if len(names) > l.pageSize {
-		names, l.next = names[:l.pageSize], names[l.pageSize-1]
-		maps.DeleteFunc(l.samples, func(name string, _ *sample) bool { return name > l.next })
+
+	l.places = 0
+	for i, name := range names {
+		if l.places >= l.pageSize {
+			l.next = names[i-1]
+			maps.DeleteFunc(l.samples, func(name string, _ *sample) bool { return name > l.next })
+			return names[:i]
+		}
+		l.places += l.samples[name].places()
 	}
+
 	return names
 }
 
 // sampleOf returns the sample of a bucket, or nil if the bucket does not belong on the page.
 func (l *localCount) sampleOf(stored string) *sample {
-	if len(l.samples) > 2*l.pageSize {
+	if l.places > 2*l.pageSize {
 		l.trim()
 	}
 
@@ -114,7 +130,13 @@ func (l *localCount) sampleOf(stored string) *sample {
 	}
 
 	if l.samples[name] == nil {
-		l.samples[name] = &sample{BucketCount: BucketCount{Name: name}}
+		b := &sample{BucketCount: BucketCount{Name: name}, stored: stored}
+		if l.req.Exact && b.isDelimited() {
+			b.Largest = &Largest{}
+		}
+
+		l.samples[name] = b
+		l.places += b.places()
 	}
 	return l.samples[name]
 }
@@ -152,25 +174,49 @@ func (l *localCount) read(ctx context.Context, partition uint32, b *sample) erro
 	mode := l.c.Replica.Properties(b.stored).Mode
 	nowMS := l.c.NowMS()
 	mayStop := !l.req.Exact && b.isDelimited()
+	_, delimiter := ring.CutDelimiter(b.stored)
 
+	var current PartitionKeyCount
 	for e, err := range l.store.Scan(partition, object.Ref{Partition: partition, Bucket: b.stored}) {
-		if err = cmp.Or(err, ctx.Err()); err != nil || e.Ref.Bucket != b.stored {
+		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
+		}
+		if e.Ref.Bucket != b.stored {
+			break
 		}
 
 		if mayStop && l.isFull(b) {
 			b.Estimated = true
 			break
 		}
-		l.addRow(b, e, mode, nowMS)
+
+		row := l.countRow(e, mode, nowMS)
+		b.addRow(row)
+		if b.Largest == nil {
+			continue
+		}
+
+		if prefix := ring.PartitionPrefix(e.Ref.Key, delimiter); prefix != current.Prefix {
+			b.Largest.add(current)
+			current = PartitionKeyCount{Prefix: prefix}
+		}
+		current.Keys += row.Keys
+		current.Bytes += row.Bytes
 	}
 
+	if b.Largest != nil {
+		b.Largest.add(current)
+	}
 	return nil
 }
 
-func (l *localCount) addRow(b *sample, e object.Entry, mode datatype.Mode, nowMS int64) {
+func (b *sample) addRow(row BucketCount) {
 	b.rows++
-	b.Bytes += l.store.StoredBytes(e)
+	b.add(row)
+}
+
+func (l *localCount) countRow(e object.Entry, mode datatype.Mode, nowMS int64) BucketCount {
+	b := BucketCount{Bytes: l.store.StoredBytes(e)}
 
 	for i, value := range datatype.Read(mode, e.Object, nowMS).Live {
 		if i == 0 {
@@ -179,6 +225,8 @@ func (l *localCount) addRow(b *sample, e object.Entry, mode datatype.Mode, nowMS
 		}
 		b.LiveBytes += int64(len(value.Value))
 	}
+
+	return b
 }
 
 // countRecords counts the idempotency records in a partition.
@@ -275,7 +323,7 @@ func (l *localCount) sampleLeaves(ctx context.Context, stored string, partitions
 	mode := l.c.Replica.Properties(stored).Mode
 	nowMS := l.c.NowMS()
 	add := func(e object.Entry) bool {
-		l.addRow(b, e, mode, nowMS)
+		b.addRow(l.countRow(e, mode, nowMS))
 		return ctx.Err() == nil
 	}
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,6 +33,10 @@ func (c namedCensus) Count(_ context.Context, req census.Request) (page census.P
 				LiveBytes: 4,
 				Estimated: !req.Exact,
 			})
+			if name == "delimited" {
+				largest := []census.PartitionKeyCount{{Prefix: "\xff/", Keys: 1, Bytes: 9}}
+				page.Buckets[len(page.Buckets)-1].Largest = &census.Largest{ByBytes: largest, ByKeys: largest}
+			}
 		}
 	}
 
@@ -44,11 +49,11 @@ func TestCountsRespectGrants(t *testing.T) {
 	s.declare("b", bucket.Properties{})
 
 	for i, tc := range []struct{ grant, query, want string }{
-		{"admin", "count=exact", "a1&{1 9 4 false} a2&{0 0 0 false} a3&{1 9 4 false} a3"},
-		{"admin", "count=estimate&after=a3", "b&{1 9 4 true} c&{1 9 4 true} "},
+		{"admin", "count=exact", "a1&{1 9 4 false <nil>} a2&{0 0 0 false <nil>} a3&{1 9 4 false <nil>} a3"},
+		{"admin", "count=estimate&after=a3", "b&{1 9 4 true <nil>} c&{1 9 4 true <nil>} "},
 		{"admin", "", "a2<nil> b<nil> "},
-		{"list a*", "count=exact", "a1&{1 9 4 false} a2&{0 0 0 false} a3&{1 9 4 false} "},
-		{"list c", "count=exact", "c&{1 9 4 false} "},
+		{"list a*", "count=exact", "a1&{1 9 4 false <nil>} a2&{0 0 0 false <nil>} a3&{1 9 4 false <nil>} "},
+		{"list c", "count=exact", "c&{1 9 4 false <nil>} "},
 		{"list */mine", "count=exact", "a2<nil> b<nil> "},
 		{"read *", "count=exact", "a2<nil> b<nil> "},
 		{"operate", "count=exact", ""},
@@ -71,4 +76,24 @@ func TestCountsRespectGrants(t *testing.T) {
 	user := s.user("alice", time.Hour, "list *")
 	s.ask("GET", "/v1/buckets?count=yes", "", user).wantProblem(400, "bad-parameter", "estimate")
 	s.ask("GET", "/v1/buckets?after=a/b", "", user).wantProblem(400, "bad-parameter", "after")
+}
+
+func TestOnlyAdminsSeeTheLargestPartitionKeys(t *testing.T) {
+	s := secure(t, certs.Require, func(o *Options) { o.Admin.Census = namedCensus{"delimited"} })
+	admin := s.user("root", time.Hour, "admin")
+	lister := s.user("lister", time.Hour, "operate", "list *")
+
+	const one = "/v1/buckets/delimited?count=exact"
+	for _, path := range []string{"/v1/buckets?count=exact", one} {
+		for _, caller := range []string{admin, lister} {
+			body := string(s.ask("GET", path, "", caller).want(200).body)
+			isNamed := strings.Contains(body, `{"key":"/y8=","key_encoding":"base64","keys":1,"bytes":9}`)
+			if !strings.Contains(body, `"live_bytes":4`) || isNamed != (caller == admin) {
+				t.Errorf("%s, as an admin: %v: %s", path, caller == admin, body)
+			}
+		}
+	}
+
+	s.ask("GET", "/v1/buckets/empty?count=exact", "", lister).want(200)
+	s.ask("GET", one, "", s.user("partial", time.Hour, "list delimited/mine")).want(403)
 }

@@ -85,3 +85,23 @@ func TestCountsAvoidANodeThatIsCatchingUp(t *testing.T) {
 		}
 	})
 }
+
+func TestEveryNodeFindsTheLargestPartitionKeys(t *testing.T) {
+	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
+		c.do(200, "PUT", 1, "/v1/buckets/b", `{"conflicts":"lww","partition_delimiter":"/"}`)
+		for device := range 12 {
+			for i := range device + 1 {
+				value := strings.Repeat("v", 1+9000/(1+device*device*device))
+				c.do(204, "PUT", 1, fmt.Sprintf("/v1/buckets/b/keys/d%d/%d?consistency=all", device, i), value)
+			}
+		}
+
+		for node := 1; node <= 4; node++ {
+			body := string(c.do(200, "GET", node, "/v1/buckets/b?count=exact", "").body)
+			if !strings.Contains(body, `"by_bytes":[{"key":"d1/","keys":2,`) ||
+				!strings.Contains(body, `"by_keys":[{"key":"d11/","keys":12,`) || strings.Count(body, `"key"`) != 20 {
+				t.Errorf("n%d: %s", node, body)
+			}
+		}
+	})
+}

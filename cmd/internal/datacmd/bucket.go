@@ -45,28 +45,52 @@ All figures are for one replica, before compression.
 Figures for large buckets are estimated from a sample and marked with ~. Use
 --count exact to read all values instead. --count none works even while nodes are
 down, but lists only declared and dropped buckets. Counting a bucket requires
-permission to list all its keys.`,
+permission to list all its keys.
+
+With --count exact, an admin also sees the largest partition keys of each bucket that
+has a partition delimiter: the ten with the most bytes, and the ten with the most keys.`,
 		Example: `  starling bucket ls
   starling bucket ls --count exact -o json | jq '.buckets[] | {name, usage}'`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return listBuckets(cmd.Context(), a, count) },
 	}
 
-	cmd.Flags().StringVar(&count, "count", "estimate", "`method` for counting keys: "+strings.Join(countModes, ", "))
-	cli.CompleteFlag(cmd, "count", countModes...)
+	addCountFlag(cmd, &count, "estimate")
 	return cmd
 }
 
+func addCountFlag(cmd *cobra.Command, count *string, defaultMode string) {
+	cmd.Flags().StringVar(count, "count", defaultMode, "`method` for counting keys: "+strings.Join(countModes, ", "))
+	cli.CompleteFlag(cmd, "count", countModes...)
+}
+
+// prepareCount validates the value of --count, and allows a count the time that it needs.
+func prepareCount(a *cli.App, count string) error {
+	if !slices.Contains(countModes, count) {
+		return cli.Usagef("invalid --count %s: must be one of %s", count, strings.Join(countModes, ", "))
+	}
+
+	if count != "none" {
+		a.Timeout = cmp.Or(a.Timeout, time.Minute) // the nodes' default max_timeout
+	}
+	return nil
+}
+
 func newBucketShowCommand(a *cli.App) *cobra.Command {
+	var count string
 	cmd := &cobra.Command{
 		Use:   "show BUCKET",
 		Short: "Show the properties of a bucket",
 		Long: `Show the properties of a bucket. A bucket that has not been declared has the
-default properties.`,
-		Example: `  starling bucket show sessions`,
-		Args:    cli.ExactArgs("BUCKET"),
+default properties.
+
+--count adds the figures that "starling bucket ls" shows, but reads only this bucket.
+With --count exact, an admin also sees its largest partition keys.`,
+		Example: `  starling bucket show sessions
+  starling bucket show orders --count exact`,
+		Args: cli.ExactArgs("BUCKET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := a.FetchBucket(cmd.Context(), args[0])
+			b, err := countBucket(cmd.Context(), a, args[0], count)
 			if err != nil {
 				return err
 			}
@@ -74,8 +98,22 @@ default properties.`,
 		},
 	}
 
+	addCountFlag(cmd, &count, "none")
 	cmd.ValidArgsFunction = a.CompleteBucket
 	return cmd
+}
+
+func countBucket(ctx context.Context, a *cli.App, name, count string) (*client.Bucket, error) {
+	if err := prepareCount(a, count); err != nil {
+		return nil, err
+	}
+	if count == "none" {
+		return a.FetchBucket(ctx, name)
+	}
+
+	return cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
+		return c.CountBucket(ctx, name, count == "exact")
+	})
 }
 
 // isLinked reports whether a bucket has a link. It reports false if the links cannot be listed.
@@ -161,14 +199,13 @@ func printDropped(a *cli.App, d *droppedDoc) error {
 }
 
 func countBuckets(ctx context.Context, a *cli.App, count string) ([]client.Bucket, error) {
-	switch {
-	case !slices.Contains(countModes, count):
-		return nil, cli.Usagef("invalid --count %s: must be one of %s", count, strings.Join(countModes, ", "))
-	case count == "none":
+	if err := prepareCount(a, count); err != nil {
+		return nil, err
+	}
+	if count == "none" {
 		return cli.CallNode(ctx, a, (*client.Client).Buckets)
 	}
 
-	a.Timeout = cmp.Or(a.Timeout, time.Minute) // the nodes' default max_timeout
 	list, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) ([]client.Bucket, error) {
 		return c.CountBuckets(ctx, count == "exact")
 	})
@@ -319,6 +356,39 @@ func printBuckets(a *cli.App, list ...client.Bucket) error {
 		t.Add(cli.Plain, row...)
 	}
 
+	if err := a.PrintTable(t); err != nil {
+		return err
+	}
+	return printLargest(a, list)
+}
+
+// printLargest prints the largest partition keys of the buckets that have any, by size.
+func printLargest(a *cli.App, list []client.Bucket) error {
+	t := cli.NewTable("BUCKET", "KEYS", "SIZE", "LARGEST PARTITION KEYS")
+	isEmpty := true
+
+	for _, b := range list {
+		if b.Usage == nil || b.Usage.Largest == nil {
+			continue
+		}
+
+		rows := slices.Concat(b.Usage.Largest.ByBytes, b.Usage.Largest.ByKeys)
+		slices.SortStableFunc(rows, func(x, y client.PartitionKeyUsage) int { return cmp.Compare(y.Bytes, x.Bytes) })
+		for i, r := range rows {
+			if !slices.Contains(rows[:i], r) {
+				key := cli.FormatKey(r.Key, r.KeyEncoding)
+				t.Add(cli.Plain, b.Name, strconv.FormatInt(r.Keys, 10), words.Bytes(r.Bytes), key)
+				isEmpty = false
+			}
+		}
+	}
+
+	if isEmpty {
+		return nil
+	}
+	if _, err := fmt.Fprintln(a.Out); err != nil {
+		return err
+	}
 	return a.PrintTable(t)
 }
 

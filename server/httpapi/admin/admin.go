@@ -106,7 +106,7 @@ func New(o Options, g *gate.Gate, router *chi.Mux, document []byte) *API {
 
 func (s *API) routes() {
 	s.get("/v1/buckets", s.handler(forUsers, s.getBuckets, "count", "after"))
-	s.get(bucketRoute, s.handler(forUsers, s.getBucket))
+	s.get(bucketRoute, s.handler(forUsers, s.getBucket, "count"))
 	s.router.Put(bucketRoute, s.handler(forAdmins, s.declareBucket, "confirm"))
 	s.router.Patch(bucketRoute, s.handler(forAdmins, s.declareBucket, "confirm"))
 	s.router.Delete(bucketRoute, s.handler(forAdmins, s.dropBucket, "confirm"))

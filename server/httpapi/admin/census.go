@@ -10,7 +10,6 @@ import (
 	"starling/client"
 	"starling/coordinator/admit"
 	"starling/coordinator/census"
-	"starling/server/auth/registry"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
@@ -48,22 +47,17 @@ func (s *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Proble
 	var page census.Page
 	if counted {
 		var p *problem.Problem
-		if page, p = s.count(r, grants); p != nil {
+		if page, p = s.count(r, grants.WholeBuckets(client.RightList)); p != nil {
 			return p
 		}
 	}
 
 	known := s.node.Cluster.Map().Buckets
 	doc := client.BucketsDocument{Buckets: []client.Bucket{}, Next: page.Next}
-	listed := map[string]bool{}
+	listed, isAdmin := map[string]bool{}, s.isAdmin(r)
 	for _, count := range page.Buckets {
 		b := bucketDocument(known.Find(count.Name))
-		b.Usage = &client.BucketUsage{
-			Keys:      count.Keys,
-			Bytes:     count.Bytes,
-			LiveBytes: count.LiveBytes,
-			Estimated: count.Estimated,
-		}
+		b.Usage = usageDocument(count, isAdmin)
 		doc.Buckets = append(doc.Buckets, b)
 		listed[b.Name] = true
 	}
@@ -83,12 +77,60 @@ func (s *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Proble
 	return wire.RespondNoStore(w, doc)
 }
 
-// count counts the keys in each bucket that the caller has permission to list completely.
-func (s *API) count(r *http.Request, grants registry.Grants) (page census.Page, _ *problem.Problem) {
+// countBucket counts the keys in one bucket, if the caller has permission to list all of them.
+func (s *API) countBucket(r *http.Request, name string) (*client.BucketUsage, *problem.Problem) {
+	caller := &requestOf(r).Caller
+	if err := s.node.Guard.Check(caller, client.RightList, name, ""); err != nil {
+		return nil, gate.AuthProblem(err)
+	}
+
+	page, p := s.count(r, []string{name})
+	if p != nil || len(page.Buckets) == 0 {
+		return &client.BucketUsage{}, p
+	}
+	return usageDocument(page.Buckets[0], s.isAdmin(r)), nil
+}
+
+// usageDocument converts a count. Like the busiest keys, the largest partition keys are only for
+// admins.
+func usageDocument(count census.BucketCount, isAdmin bool) *client.BucketUsage {
+	usage := &client.BucketUsage{
+		Keys:      count.Keys,
+		Bytes:     count.Bytes,
+		LiveBytes: count.LiveBytes,
+		Estimated: count.Estimated,
+	}
+	if count.Largest == nil || !isAdmin {
+		return usage
+	}
+
+	convert := func(counts []census.PartitionKeyCount) []client.PartitionKeyUsage {
+		docs := make([]client.PartitionKeyUsage, len(counts))
+		for i, c := range counts {
+			name := wire.KeyName(count.Name, c.Prefix)
+			docs[i] = client.PartitionKeyUsage{
+				Key:         name.Key,
+				KeyEncoding: name.KeyEncoding,
+				Keys:        c.Keys,
+				Bytes:       c.Bytes,
+			}
+		}
+		return docs
+	}
+
+	usage.Largest = &client.LargestPartitionKeys{
+		ByBytes: convert(count.Largest.ByBytes),
+		ByKeys:  convert(count.Largest.ByKeys),
+	}
+	return usage
+}
+
+// count counts the keys in the buckets that match patterns; see [census.Request].
+func (s *API) count(r *http.Request, patterns []string) (page census.Page, _ *problem.Problem) {
 	query := r.URL.Query()
 	countMode := query.Get("count")
 	req := census.Request{
-		Patterns: grants.WholeBuckets(client.RightList),
+		Patterns: patterns,
 		After:    query.Get("after"),
 		Exact:    countMode == "exact",
 	}

@@ -333,7 +333,13 @@ func (s *API) getBucket(w http.ResponseWriter, r *http.Request) *problem.Problem
 		return s.gate.NotReady(op.Admin)
 	}
 
-	return wire.RespondNoStore(w, bucketDocument(s.node.Cluster.Map().Buckets.Find(name)))
+	doc := bucketDocument(s.node.Cluster.Map().Buckets.Find(name))
+	if r.URL.Query().Has("count") {
+		if doc.Usage, p = s.countBucket(r, name); p != nil {
+			return p
+		}
+	}
+	return wire.RespondNoStore(w, doc)
 }
 
 // dropBucket deletes all keys in a bucket and resets its properties. The response lists the members
