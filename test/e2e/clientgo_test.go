@@ -31,6 +31,9 @@ type goCall struct {
 	Op, Bucket, Handle, Context, Since string
 	Key, Value, Prefix, After, Before  []byte
 
+	Cursor            string
+	Segment, Segments int
+
 	Resolve, Strict bool
 	Reverse         bool
 	Limit           int
@@ -175,7 +178,14 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 		}
 		return describeResult(results, nil)
 	case "delete_prefix":
-		return describeResult(c.DeletePrefix(ctx, k.Bucket, string(k.Prefix), nil))
+		o := &client.DeletePrefixOptions{After: string(k.After), Before: string(k.Before)}
+		return describeResult(c.DeletePrefix(ctx, k.Bucket, string(k.Prefix), o))
+	case "scan_keys", "scan_values":
+		return scanSegments(ctx, c, k)
+	case "scan_pages":
+		for page, err := range c.ScanPages(ctx, k.Bucket, k.scanOptions()) {
+			return describeResult(page, err)
+		}
 	case "keys", "values":
 		return describeListing(c.Keys(ctx, k.Bucket, k.keysOptions()))
 	case "page":
@@ -218,6 +228,33 @@ func (k *goCall) keysOptions() *client.KeysOptions {
 		Limit:   k.Limit,
 		Values:  k.Op != "keys",
 	}
+}
+
+func (k *goCall) scanOptions() *client.ScanOptions {
+	return &client.ScanOptions{
+		Prefix:   string(k.Prefix),
+		Segment:  k.Segment,
+		Segments: k.Segments,
+		Cursor:   k.Cursor,
+		Values:   k.Op == "scan_values",
+	}
+}
+
+// scanSegments scans each segment in turn, and sorts the keys and the values.
+func scanSegments(ctx context.Context, c *client.Client, k *goCall) fields {
+	var keys, values [][]byte
+	for k.Segment = range max(k.Segments, 1) {
+		part := describeListing(c.Scan(ctx, k.Bucket, k.scanOptions()))
+		if part["error"] != nil {
+			return part
+		}
+		keys = append(keys, part["keys"].([][]byte)...)
+		values = append(values, part["values"].([][]byte)...)
+	}
+
+	slices.SortFunc(keys, bytes.Compare)
+	slices.SortFunc(values, bytes.Compare)
+	return fields{"keys": keys, "values": values}
 }
 
 // body returns the value of a put, or the document of a patch.
@@ -304,6 +341,12 @@ func describeResult(result any, err error) fields {
 			values = append(values, key.Value.Data)
 		}
 		return fields{"values": values, "next": []byte(r.Next)}
+	case *client.ScanPage:
+		var keys [][]byte
+		for _, key := range r.Keys {
+			keys = append(keys, []byte(key.Name))
+		}
+		return fields{"keys": keys, "cursor": r.Cursor}
 	case client.DeletedKeys:
 		return fields{"count": r.Count}
 	case *client.Lease:

@@ -81,6 +81,10 @@ var forgedProblems = map[string]fields{
 	"stopping": {"status": 503, "type": "/problems/feed-unavailable", "retryable": true},
 }
 
+// forgedCursor is the opaque cursor of a forged page. It stands for the start, so the proxy removes
+// it from the requests that it forwards.
+const forgedCursor = "forged"
+
 // setScript sets the faults of the next requests, and returns the faults that no request has used.
 func (p *faultProxy) setScript(script []string, meanwhile func()) (unused []string) {
 	p.mu.Lock()
@@ -223,6 +227,11 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set("Starling-Attempt", fmt.Sprintf(attemptFormat, sent, max(window, 60_000)))
 	}
 
+	if query := r.URL.Query(); query.Get("cursor") == forgedCursor {
+		query.Del("cursor")
+		r.URL.RawQuery = query.Encode()
+	}
+
 	node := nodeOfRequest(r)
 	isStrict := r.URL.Query().Get("sloppy") == "false"
 	switch fault {
@@ -297,7 +306,13 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	case "redirect":
 		http.Redirect(w, r, "/n1/healthz", http.StatusFound)
 	case "empty-page":
-		abortOn(out.Encode(fields{"keys": []any{}, "count": 0, "complete": false, "next": r.URL.Query().Get("prefix")}))
+		page := fields{"keys": []any{}, "count": 0, "complete": false}
+		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, "/keys") {
+			page["next"] = r.URL.Query().Get("prefix")
+		} else {
+			page["cursor"] = forgedCursor
+		}
+		abortOn(out.Encode(page))
 	case "feed-expired", "feed-stopping":
 		w.Header().Set("Content-Type", "application/x-ndjson")
 		abortOn(out.Encode(fields{"type": "of-a-later-release"}))

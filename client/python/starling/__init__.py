@@ -42,7 +42,7 @@ from ._operations import (
     remove_from_set,
     set_field,
 )
-from ._values import NO_CONTEXT, Data, Page, Resolver, Value, Written, latest
+from ._values import NO_CONTEXT, Data, Page, Resolver, ScanPage, Value, Written, latest
 
 __all__ = [
     "NO_CONTEXT",
@@ -72,6 +72,7 @@ __all__ = [
     "Patch",
     "Put",
     "Resolver",
+    "ScanPage",
     "SiblingsError",
     "SnapshotEnd",
     "SnapshotStart",

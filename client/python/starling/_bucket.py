@@ -25,6 +25,7 @@ from ._values import (
     Duration,
     Page,
     Resolver,
+    ScanPage,
     Value,
     Written,
     decode_key,
@@ -39,6 +40,7 @@ from ._values import (
 
 T = TypeVar("T")
 Consistency: TypeAlias = Literal["one", "two", "three", "quorum", "all"]
+MAX_SEGMENTS = 65536
 
 
 class AsyncBucket:
@@ -332,24 +334,67 @@ class AsyncBucket:
             values += part
         return Page([resolved(value, self._resolve) for value in values], cursor)
 
-    async def delete_prefix(self, prefix: str) -> int:
+    async def scan_keys(
+        self, prefix: str = "", *, segment: int = 0, segments: int = 1, cursor: str | None = None
+    ) -> AsyncGenerator[str, None]:
+        """Yield the keys that start with `prefix`, in no particular order.
+
+        Args:
+            segment: The part of the bucket to scan, from 0 to `segments` - 1.
+            segments: The number of parts, up to 65,536. Workers that scan all parts receive each key once.
+            cursor: Resumes a scan with the same prefix and segment; see `scan_pages`.
+
+        A scan is the fastest way to read a large bucket. A key that exists throughout appears exactly once.
+        The client's timeout applies as for `keys`.
+        """
+        async for page in self._scan(prefix, segment, segments, cursor, values=False):
+            for key in page.keys:
+                yield key
+
+    async def scan_values(
+        self, prefix: str = "", *, segment: int = 0, segments: int = 1, cursor: str | None = None
+    ) -> AsyncGenerator[Value, None]:
+        """Like `scan_keys`, but yield the values, each of which has its `key`."""
+        async for page in self._scan(prefix, segment, segments, cursor, values=True):
+            for value in page.values:
+                yield value
+
+    def scan_pages(
+        self,
+        prefix: str = "",
+        *,
+        segment: int = 0,
+        segments: int = 1,
+        cursor: str | None = None,
+        values: bool = False,
+    ) -> AsyncGenerator[ScanPage, None]:
+        """Like `scan_keys`, but yield pages with the cursor to resume from, and optionally with values."""
+        return self._scan(prefix, segment, segments, cursor, values)
+
+    async def delete_prefix(self, prefix: str, *, after: str | None = None, before: str | None = None) -> int:
         """Delete the keys that start with `prefix`, and return their number, which a retry can make too low.
 
         End the prefix with your separator, because "user/42" also matches "user/420". The deletion is not
         atomic, and is safe to repeat. It needs the list and delete permissions.
+
+        `after` and `before` restrict the deletion to the keys between them. They are exclusive, and are whole
+        keys that must start with the prefix.
         """
-        encode_key(prefix)
-        params = dict(self._routes.params, prefix=prefix, confirm=self._routes.path.rpartition("/")[2])
+        for key in (prefix, *(bound for bound in (after, before) if bound is not None)):
+            encode_key(key)  # An empty bound would be ignored, and too many keys would be deleted.
+
+        name = self._routes.path.rpartition("/")[2]
+        params = dict(self._routes.params, prefix=prefix, after=after, before=before, confirm=name)
         request = Request("DELETE", self._routes.path + "/keys", params, write=True)
         total = 0
         try:
             while True:
-                count, cursor = await self._fetch_page(request, lambda page: int(page["count"]))
+                count, cursor = await self._fetch_page(request, "cursor", lambda page: int(page["count"]))
                 total += count
                 if cursor is None:
                     return total
         except StarlingError as error:
-            error.maybe_applied |= "after" in request.params  # An earlier page is done.
+            error.maybe_applied |= "cursor" in request.params  # An earlier page is done.
             raise
 
     async def watch(self, key: str, *, wait: Duration = 30) -> AsyncGenerator[Value | None, None]:
@@ -449,15 +494,48 @@ class AsyncBucket:
 
         left = limit or math.inf
         request.small_range = bool(request.params["prefix"]) and left <= MAX_HEDGED_LISTING
+        bound = "before" if request.params["reverse"] else "after"
         while left > 0:
             request.params["limit"] = str(min(left, 100 if "values" in request.params else 1000))
-            items, cursor = await self._fetch_page(request, lambda page: list(map(decode, page["keys"])))
+            items, cursor = await self._fetch_page(request, bound, _decode_items(decode))
             yield items, cursor
             if cursor is None:
                 return
             left -= len(items)
 
-    async def _fetch_page(self, request: Request, decode: Callable[[Any], T]) -> tuple[T, str | None]:
+    async def _scan(
+        self, prefix: str, segment: int, segments: int, cursor: str | None, values: bool
+    ) -> AsyncGenerator[ScanPage, None]:
+        are_whole = isinstance(segment, int) and isinstance(segments, int)
+        if not (are_whole and 0 <= segment < segments <= MAX_SEGMENTS):
+            raise ValueError(
+                f"segment is {segment!r} and segments is {segments!r}; "
+                f"must be whole numbers with 0 <= segment < segments <= {MAX_SEGMENTS}"
+            )
+
+        params = {
+            "prefix": prefix or None,
+            "segment": str(segment),
+            "segments": str(segments),
+            "cursor": cursor or None,
+            "limit": "1000",
+            "values": "true" if values else None,
+            "consistency": self._routes.params["consistency"],
+        }
+        request = Request("GET", self._routes.path + "/scan", params)
+        while True:
+            if values:
+                found, cursor = await self._fetch_page(request, "cursor", _decode_items(_listed_value))
+                yield ScanPage([v.key for v in found], [resolved(v, self._resolve) for v in found], cursor)
+            else:
+                keys, cursor = await self._fetch_page(request, "cursor", _decode_items(decode_key))
+                yield ScanPage(keys, [], cursor)
+            if cursor is None:
+                return
+
+    async def _fetch_page(
+        self, request: Request, cursor_param: str, decode: Callable[[Any], T]
+    ) -> tuple[T, str | None]:
         """Return a page and its cursor, which is None at the end. Advance the request to that cursor."""
         response = await Call(self._cluster).send(request)
         with decoding(write=request.write):
@@ -465,11 +543,15 @@ class AsyncBucket:
             if page["complete"]:
                 return decode(page), None
 
-            bound = "before" if request.params.get("reverse") else "after"
-            if (cursor := decode_key(page, "next")) in ("", request.params.get(bound)):
+            cursor = page["cursor"] if cursor_param == "cursor" else decode_key(page, "next")
+            if not cursor or cursor == request.params.get(cursor_param):
                 raise ValueError("the cursor did not advance")
-            request.params[bound] = cursor
+            request.params[cursor_param] = cursor
             return decode(page), cursor
+
+
+def _decode_items(decode: Callable[[Any], T]) -> Callable[[Any], list[T]]:
+    return lambda page: [decode(doc) for doc in page["keys"]]
 
 
 def _listed_value(doc: Mapping[str, Any]) -> Value:

@@ -100,6 +100,20 @@ class Page:
     next: str | None
 
 
+@dataclass(frozen=True)
+class ScanPage:
+    """A part of a scan. It can be empty without being the last.
+
+    Attributes:
+        values: The values of `keys`, or an empty list if they were not requested.
+        cursor: Resumes the scan after this page, at any node. It is None once the scan is complete.
+    """
+
+    keys: list[str]
+    values: list[Value]
+    cursor: str | None
+
+
 Resolver: TypeAlias = Callable[[Sequence[Value]], Value | Data]
 """Merges siblings, which it receives oldest first. It returns one of them, or new content."""
 

@@ -22,6 +22,7 @@ import {
 } from "./values.js";
 
 const MAX_HEDGED_LISTING = 100;
+const MAX_SEGMENTS = 65536;
 
 export interface BucketOptions {
   /** Merges the siblings of every key that is read through the handle. */
@@ -62,6 +63,32 @@ export interface Page {
   next?: string;
 }
 
+export interface ScanOptions extends CallOptions {
+  prefix?: string;
+  /** The part of the bucket to scan, from 0 to `segments` - 1. */
+  segment?: number;
+  /** The number of parts, up to 65,536. Workers that scan all parts receive each key once. */
+  segments?: number;
+  /** Resumes a scan with the same prefix and segment; see `scanPages`. */
+  cursor?: string;
+}
+
+/** A part of a scan. It can be empty without being the last. */
+export interface ScanPage {
+  keys: string[];
+  /** The values of `keys`, or an empty array if they were not requested. */
+  values: Value[];
+  /** Resumes the scan after this page, at any node. It is undefined once the scan is complete. */
+  cursor?: string;
+}
+
+export interface DeletePrefixOptions extends CallOptions {
+  /** Delete only the keys after this one. It is a whole key, which must start with the prefix. */
+  after?: string;
+  /** Delete only the keys before this one. It is a whole key, which must start with the prefix. */
+  before?: string;
+}
+
 export interface WatchOptions extends CallOptions {
   /** How long a node holds each request: 30 s by default, and at most 55 s. A proxy's timeout shortens it. */
   waitMs?: number;
@@ -79,6 +106,7 @@ interface PageDocument {
   complete: boolean;
   next?: string;
   next_base64?: string;
+  cursor?: string;
 }
 
 /** The keys of one bucket. A key has 1 to 1,024 bytes of UTF-8. Every method can fail with a StarlingError. */
@@ -234,19 +262,40 @@ export class Bucket {
   }
 
   /**
+   * Yields keys in no particular order, which is the fastest way to read a large bucket. A key that exists
+   * throughout appears once. Each page must start within the timeout.
+   */
+  scanKeys(options: ScanOptions = {}): AsyncGenerator<string, void> {
+    return interruptible(options.signal, (signals) => flatten(this.#scan(options, signals, false), (p) => p.keys));
+  }
+
+  /** Like `scanKeys`, but yields the values, each of which has its `key`. */
+  scanValues(options: ScanOptions = {}): AsyncGenerator<Value, void> {
+    return interruptible(options.signal, (signals) => flatten(this.#scan(options, signals, true), (p) => p.values));
+  }
+
+  /** Like `scanKeys`, but yields pages with the cursor to resume from, and optionally with values. */
+  scanPages(options: ScanOptions & { values?: boolean } = {}): AsyncGenerator<ScanPage, void> {
+    return interruptible(options.signal, (signals) => this.#scan(options, signals, !!options.values));
+  }
+
+  /**
    * Deletes the keys that start with a prefix, and returns their number, which a retry can make too low.
    *
    * End the prefix with your separator, because "user/42" also matches "user/420". The deletion is not
    * atomic, and is safe to repeat. It needs the list and delete permissions.
    */
-  async deletePrefix(prefix: string, { signal }: CallOptions = {}): Promise<number> {
+  async deletePrefix(prefix: string, { after, before, signal }: DeletePrefixOptions = {}): Promise<number> {
     encodeKey(prefix);
-    const params = { ...this.#routes.params, prefix, confirm: this.name };
+    // An empty bound would be ignored, and too many keys would be deleted.
+    for (const bound of [after, before]) if (bound !== undefined) encodeKey(bound);
+
+    const params = { ...this.#routes.params, prefix, after, before, confirm: this.name };
     let total = 0;
     try {
-      for await (const { page } of this.#pages("DELETE", params, [signal])) total += page.count;
+      for await (const { page } of this.#pages("DELETE", "/keys", "cursor", params, [signal])) total += page.count;
     } catch (error) {
-      if (error instanceof StarlingError && "after" in params) error.maybeApplied = true; // An earlier page is done.
+      if (error instanceof StarlingError && "cursor" in params) error.maybeApplied = true; // An earlier page is done.
       throw error;
     }
     return total;
@@ -361,8 +410,9 @@ export class Bucket {
     if (withValues) params.values = "true";
 
     const isSmall = !!prefix && left <= MAX_HEDGED_LISTING;
-    for await (const { page, cursor } of this.#pages("GET", params, signals, isSmall)) {
-      const items = decoding(() => page.keys.map((doc) => decode(decodeKey(doc.key, doc.key_base64), doc)));
+    const bound = reverse ? "before" : "after";
+    for await (const { page, cursor } of this.#pages("GET", "/keys", bound, params, signals, isSmall)) {
+      const items = decodeItems(page, decode);
       yield { items, cursor };
 
       left -= items.length;
@@ -371,31 +421,67 @@ export class Bucket {
     }
   }
 
-  /** Yields all pages, and advances the bound in params. A page can be empty, but only the last has no cursor. */
+  async *#scan(options: ScanOptions, signals: Signals, withValues: boolean): AsyncGenerator<ScanPage> {
+    const { prefix, segment = 0, segments = 1 } = options;
+    if (![segment, segments].every(Number.isInteger) || segment < 0 || segment >= segments || segments > MAX_SEGMENTS) {
+      throw new RangeError(
+        `segment is ${segment} and segments is ${segments}; ` +
+          `must be whole numbers with 0 <= segment < segments <= ${MAX_SEGMENTS}`,
+      );
+    }
+
+    const params: Request["params"] = {
+      prefix,
+      segment: String(segment),
+      segments: String(segments),
+      cursor: options.cursor,
+      limit: "1000",
+      values: withValues ? "true" : undefined,
+      consistency: this.#routes.params.consistency,
+    };
+    for await (const { page, cursor } of this.#pages("GET", "/scan", "cursor", params, signals)) {
+      const keys = decodeItems(page, (key) => key);
+      const values = withValues ? decodeItems(page, valueFromDocument) : [];
+      yield { keys, values: values.map((value) => resolved(value, this.#resolve)), cursor };
+    }
+  }
+
+  /** Yields all pages, and advances cursorParam in params. A page can be empty, but only the last has no cursor. */
   async *#pages(
     method: string,
+    route: "/keys" | "/scan",
+    cursorParam: "after" | "before" | "cursor",
     params: Request["params"],
     signals: Signals,
     isSmall = false,
   ): AsyncGenerator<{ page: PageDocument; cursor?: string }> {
     const write = method === "DELETE";
-    const request = { method, path: this.#routes.path + "/keys", params, write, isPage: true, keys: isSmall ? 1 : 0 };
-    const bound = params.reverse ? "before" : "after";
+    const request = { method, path: this.#routes.path + route, params, write, isPage: true, keys: isSmall ? 1 : 0 };
+    const cursorOf = (page: PageDocument) =>
+      cursorParam === "cursor" ? page.cursor : decodeKey(page.next, page.next_base64);
     const scope: Scope = {};
 
     for (;;) {
       const { body } = await new Call(this.#cluster, signals, { scope }).send(request);
       const page: PageDocument = decoding(() => JSON.parse(fromUtf8(body)), write);
-      const cursor = decoding(() => (page.complete ? undefined : decodeKey(page.next, page.next_base64)), write);
-      if (!page.complete && (!cursor || cursor === params[bound])) {
+      const cursor = decoding(() => (page.complete ? undefined : cursorOf(page)), write);
+      if (!page.complete && (!cursor || cursor === params[cursorParam])) {
         throw new StarlingError("malformed response: the cursor did not advance", { maybeApplied: write });
       }
 
       yield { page, cursor };
       if (page.complete) return;
-      params[bound] = cursor;
+      params[cursorParam] = cursor;
     }
   }
+}
+
+function decodeItems<T>(page: PageDocument, decode: (key: string, doc: ValueDocument) => T): T[] {
+  return decoding(() => page.keys.map((doc) => decode(decodeKey(doc.key, doc.key_base64), doc)));
+}
+
+async function* flatten<T>(pages: AsyncIterable<ScanPage>, itemsOf: (page: ScanPage) => T[]): AsyncGenerator<T> {
+  for await (const page of pages) yield* itemsOf(page);
 }
 
 type MinimalResults = Omit<Results, "patch"> & { patch: undefined };

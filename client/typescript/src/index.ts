@@ -10,7 +10,18 @@
  * @module
  */
 
-export type { Bucket, BucketOptions, CallOptions, ChangesOptions, ListOptions, Page, WatchOptions } from "./bucket.js";
+export type {
+  Bucket,
+  BucketOptions,
+  CallOptions,
+  ChangesOptions,
+  DeletePrefixOptions,
+  ListOptions,
+  Page,
+  ScanOptions,
+  ScanPage,
+  WatchOptions,
+} from "./bucket.js";
 export { Client, type ClientOptions } from "./client.js";
 export {
   AccessError,

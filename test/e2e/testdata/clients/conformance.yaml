@@ -24,6 +24,7 @@
 #
 # `update` appends `value` to the current value. With `resolve`, siblings are sorted and joined by "+".
 # With `strict`, a get, patch or delete uses sloppy=false.
+# `scan_keys` and `scan_values` sort their results, and scan each segment in turn. `scan_pages` returns one page.
 # `cancel` cancels the running call that has the same handle. After `close`, the next step gets a new client.
 # The proxy itself runs `release`, which delivers the held requests, and `wait_idle`, which waits until the
 # client has no request open.
@@ -254,6 +255,10 @@
     - {op: batch, ops: [{op: put, key: p/1, value: a}, {op: put, key: !!binary cC/+, value: b}, {op: put, key: !!binary cC//, value: c}]}
     - {op: values, prefix: p/, faults: [empty-page, short-page, lose, short-page], want: {values: [a, b, c]}}
     - {op: keys, prefix: p/, faults: [empty-page...], want: {error: other}}
+    - {op: scan_values, prefix: p/, faults: [empty-page, short-page, lose, short-page, cut], want: {values: [a, b, c]}}
+    - {op: scan_keys, prefix: p/, faults: [empty-page...], want: {error: other}}
+    - {op: delete_prefix, prefix: p/, after: p/0, faults: [forbid], want: {error: access, maybe_applied: false}}
+    - {op: delete_prefix, prefix: p/, faults: [empty-page...], want: {error: other}}
     - {op: delete_prefix, prefix: p/, faults: [empty-page, forbid], want: {error: access, maybe_applied: true}}
     - {op: delete_prefix, prefix: p/, faults: [empty-page], want: {count: 3}}
 
@@ -285,6 +290,35 @@
     - {op: values, prefix: p/, reverse: true, faults: [short-page, lose, short-page, cut], want: {values: [c, b, a]}}
     - {op: values, prefix: p/, before: !!binary cC//, faults: [short-page, cut], want: {values: [a, b]}}
     - {op: keys, prefix: p/, reverse: true, faults: [empty-page...], want: {error: other}}
+
+- name: the segments of a scan return each key once
+  mode: lww
+  steps:
+    - {op: batch, ops: [{op: put, key: scan/1, value: a}, {op: put, key: scan/2, value: b}, {op: put, key: !!binary c2Nhbi//, value: c}, {op: put, key: scan0, value: d}]}
+    - {op: scan_keys, prefix: scan/, want: {keys: [scan/1, scan/2, !!binary c2Nhbi//]}}
+    - {op: scan_values, prefix: scan, segments: 3, want: {values: [a, b, c, d]}}
+    - {op: scan_pages, segment: 3, segments: 3, want: {error: invalid}}
+    - {op: scan_pages, segments: 65537, want: {error: invalid}}
+
+- name: a scan resumes from the cursor of a page
+  mode: lww
+  delimited: true
+  scripted: true
+  steps:
+    - {op: batch, ops: [{op: put, key: scan/1, value: a}, {op: put, key: scan/2, value: b}, {op: put, key: scan/3, value: c}]}
+    - {op: scan_pages, prefix: scan/, faults: [short-page], want: {keys: [scan/1]}, as: first}
+    - {op: scan_values, prefix: scan/, cursor: $first.cursor, want: {values: [b, c]}}
+    - {op: scan_pages, prefix: scan/, cursor: $first.cursor, want: {keys: [scan/2, scan/3], cursor: ""}}
+    - {op: scan_keys, prefix: other/, cursor: $first.cursor, want: {error: other, status: 400}}
+
+- name: deleting a prefix keeps its bounds on every page
+  mode: lww
+  scripted: true
+  steps:
+    - {op: batch, ops: [{op: put, key: bounds/1, value: x}, {op: put, key: bounds/2, value: x}, {op: put, key: bounds/3, value: x}]}
+    - {op: delete_prefix, prefix: bounds/, before: "3", want: {error: other, status: 400}}
+    - {op: delete_prefix, prefix: bounds/, after: bounds/1, before: bounds/3, faults: [empty-page], want: {count: 1}}
+    - {op: keys, prefix: bounds/, want: {keys: [bounds/1, bounds/3]}}
 
 - name: deleting a prefix leaves other keys
   mode: siblings

@@ -107,13 +107,27 @@ async function perform({ client, bucket: name, resolve, strict, op, handle, ...s
       return { results: (await bucket.batch(ops)).map((result, i) => describeRead(result, ops[i].key)) };
     }
     case "delete_prefix":
-      return describe(await bucket.deletePrefix(options.prefix));
+      return describe(await bucket.deletePrefix(options.prefix, options));
     case "keys":
     case "values": {
       const items = [];
       for await (const item of bucket[op](options)) items.push(base64(op === "keys" ? fromKey(item) : item.bytes()));
       return { [op]: items };
     }
+    case "scan_keys":
+    case "scan_values": {
+      const items = [];
+      for (let segment = 0; segment < (options.segments ?? 1); segment++) {
+        const scan = bucket[op === "scan_keys" ? "scanKeys" : "scanValues"]({ ...options, segment });
+        for await (const item of scan) items.push(op === "scan_keys" ? fromKey(item) : item.bytes());
+      }
+      return { [op.replace("scan_", "")]: items.sort(Buffer.compare).map(base64) };
+    }
+    case "scan_pages":
+      for await (const { keys, cursor = "" } of bucket.scanPages(options)) {
+        return { keys: keys.map(fromKey).map(base64), cursor };
+      }
+      throw new Error("the scan has no page");
     case "page": {
       const { values, next = "" } = await bucket.page(options);
       return { values: values.map((value) => base64(value.bytes())), next: base64(fromKey(next)) };

@@ -115,6 +115,14 @@ def describe(result):
     }
 
 
+async def collect(items):
+    return await call(list, items) if BLOCKING else [item async for item in items]
+
+
+def to_bytes(item):
+    return item.encode(errors="surrogateescape") if isinstance(item, str) else item.data
+
+
 async def perform(step):
     partial = set()
     bucket, args, handle = open_bucket(step, partial.add), arguments(step), step.get("handle")
@@ -139,9 +147,17 @@ async def perform(step):
             results = await call(bucket.batch, ops)
             return {"results": [{"partial": o.key in partial, **describe(r)} for o, r in zip(ops, results)]}
         case "keys" | "values":
-            items = getattr(bucket, op)(**args)
-            items = await call(list, items) if BLOCKING else [item async for item in items]
-            return {op: [i.encode(errors="surrogateescape") if op == "keys" else i.data for i in items]}
+            return {op: [to_bytes(item) for item in await collect(getattr(bucket, op)(**args))]}
+        case "scan_keys" | "scan_values":
+            items = []
+            for segment in range(args.get("segments", 1)):
+                items += await collect(getattr(bucket, op)(**args, segment=segment))
+            return {op.removeprefix("scan_"): sorted(map(to_bytes, items))}
+        case "scan_pages":
+            pages = bucket.scan_pages(**args)
+            page = await call(next if BLOCKING else anext, pages)
+            await call(pages.close if BLOCKING else pages.aclose)
+            return {"keys": list(map(to_bytes, page.keys)), "cursor": page.cursor or ""}
         case "watch" | "changes":
             if handle not in handles:
                 handles[handle] = getattr(bucket, op)(**args)
