@@ -56,6 +56,7 @@ func TestDeletePrefix(t *testing.T) {
 	c := n.cli(t)
 	c.run("delete", "b", "--prefix", "k").want(t, cli.ExitUsage, "--yes")
 	c.run("delete", "b", "--prefix", "", "--yes").want(t, cli.ExitUsage, "bucket drop")
+	c.run("delete", "b", "--prefix", "k", "--before", "", "--yes").want(t, cli.ExitUsage, "--before is empty")
 	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, cli.ExitUsage)
 	c.run("delete", "b", "j", "--dry-run").want(t, cli.ExitUsage, "can only be used with --prefix")
 	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, cli.ExitDone, "would delete 10 keys")

@@ -71,6 +71,7 @@ func TestDeletePrefixRejectsUnsafeRequests(t *testing.T) {
 		"prefix=k": "?confirm=b", "prefix=k&confirm=other": "?confirm=b", "prefix=k&dry_run=false": "?confirm=b",
 		"confirm=b": "must not be empty", "prefix=&confirm=b": "must not be empty",
 		"prefix=k&confirm=b&dryrun=true": "dry_run", "prefix=k&confirm=b&dry_run=1": "true or false",
+		"prefix=k&confirm=b&before=": "whole key", "prefix=k&confirm=b&after=": "whole key",
 		"prefix=x&prefix=k&confirm=b": "more than once", "prefix=k&confirm=b&conflicts=lww": "conflicts=siblings",
 	} {
 		f.do("DELETE", "/v1/buckets/b/keys?"+query, "").wantProblem(400, "bad-parameter", want)

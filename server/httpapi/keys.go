@@ -438,16 +438,23 @@ func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
 	if q.isAuthorized {
 		tenant.Bucket = q.bucket
 	}
-	if q.op == op.DeletePrefix {
-		key = "" // q.key holds the prefix.
+
+	delimiter := q.record.Properties.PartitionDelimiter
+	partitionKey := ring.PartitionPrefix(key, delimiter)
+	if q.op.IsPaged() { // q.key holds the prefix.
+		key = ""
+		if !strings.Contains(q.key, delimiter) {
+			partitionKey = ""
+		}
 	}
+
 	if q.IsEvicted { // The request held capacity that others needed.
 		elapsed += q.receiving
 	}
 
 	s.opts.Top.Record(top.Request{
 		Tenant:       tenant,
-		PartitionKey: q.partitionPrefix(),
+		PartitionKey: partitionKey,
 		Write:        q.op.IsWrite(),
 		Listing:      q.ticket.Kind() == admit.Listing,
 		Failed:       q.Status >= http.StatusInternalServerError,
@@ -455,19 +462,4 @@ func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
 		BytesOut:     q.bytesOut,
 		Duration:     elapsed - q.sending, // A slow reader puts no load on the cluster.
 	}, []byte(key))
-}
-
-// partitionPrefix returns the value of [top.Request.PartitionKey] for a finished request.
-func (q *keyRequest) partitionPrefix() string {
-	delimiter := q.record.Properties.PartitionDelimiter
-
-	key := q.key
-	switch {
-	case q.op == op.DeletePrefix && !strings.Contains(key, delimiter):
-		return ""
-	case q.op != op.DeletePrefix && q.ticket.Kind() == admit.RangeRead:
-		key = q.r.URL.Query().Get("prefix") // A range read is queued only if its prefix is authorized.
-	}
-
-	return ring.PartitionPrefix(key, delimiter)
 }

@@ -184,6 +184,7 @@ func (s *Server) fetchReserved(
 		return listing.Page{}, nil, gate.AuthProblem(err)
 	}
 
+	q.key = q.want.prefix // Only an authorized prefix may appear in the statistics.
 	held := reservationFor(req)
 	work := admit.Work{
 		Kind:  admit.Listing,
@@ -364,6 +365,15 @@ func setKey(field *string, value string) error {
 	}
 	*field = value
 	return nil
+}
+
+// setBound sets the parameter after or before. An empty bound is most likely an unset variable, and
+// ignoring it would widen a delete.
+func (c *paramScope) setBound(field *string, value string) error {
+	if value == "" && c.op == op.DeletePrefix {
+		return errors.New("must be a whole key, or be omitted")
+	}
+	return setKey(field, value)
 }
 
 func setLimit(c *paramScope, _ *params, value string) error {

@@ -416,11 +416,11 @@ paths:
         - name: after
           in: query
           description: Delete only the keys that sort after this whole key, which must start with `prefix`.
-          schema: {type: string, maxLength: 1024}
+          schema: {type: string, minLength: 1, maxLength: 1024}
         - name: before
           in: query
           description: Delete only the keys that sort before this whole key, which must start with `prefix`.
-          schema: {type: string, maxLength: 1024}
+          schema: {type: string, minLength: 1, maxLength: 1024}
         - $ref: '#/components/parameters/scanCursor'
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'

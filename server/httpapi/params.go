@@ -92,8 +92,8 @@ var (
 
 var paramSpecs = []paramSpec{
 	{"prefix", rangeOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.prefix, v) }},
-	{"after", spanOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.After, v) }},
-	{"before", spanOps, func(c *paramScope, _ *params, v string) error { return setKey(&c.list.span.Before, v) }},
+	{"after", spanOps, func(c *paramScope, _ *params, v string) error { return c.setBound(&c.list.span.After, v) }},
+	{"before", spanOps, func(c *paramScope, _ *params, v string) error { return c.setBound(&c.list.span.Before, v) }},
 	{"reverse", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.span.Reverse, v) }},
 	{"segment", scanOp, setSegment},
 	{"segments", scanOp, setSegments},

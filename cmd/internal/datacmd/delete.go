@@ -67,6 +67,12 @@ link only delays that.`,
 			if err != nil {
 				return err
 			}
+			for _, name := range []string{"after", "before"} { // An unset shell variable must not widen the range.
+				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
+					return cli.Usagef("--%s is empty: pass a whole key, or omit the flag", name)
+				}
+			}
+
 			bulk.consistency = o.Consistency
 			return deletePrefix(cmd.Context(), a, args[0], &bulk)
 		}
