@@ -249,8 +249,12 @@ func (s *Store) uncachedRows(refs []object.Ref) (misses []uncachedRow) {
 // isUncached reports whether uncachedRows includes a data row, and returns its stripe's generation.
 func (s *Store) isUncached(ref object.Ref, key []byte) (cache.Generation, bool) {
 	hash := keys.NameHash(key)
+	if s.filter.Excludes(hash) {
+		return 0, false
+	}
+
 	value, gen := s.stripes[hash%stripeCount].cache.Get(hash, key)
-	return gen, value == nil && !gen.IsChanging() && !s.filter.Excludes(hash) &&
+	return gen, value == nil && !gen.IsChanging() &&
 		s.engine.checkRef(ref) == nil && s.repairer.scans.check(ref, false) == nil
 }
 

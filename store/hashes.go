@@ -157,7 +157,7 @@ func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 			var key []byte
 			for i := 0; i < len(refs) && wanted; i++ {
 				key = keys.AppendData(key[:0], refs[i])
-				o, err := seekObject(it, key)
+				o, err := s.seekUnlessExcluded(it, key)
 				if err != nil {
 					return s.losses.partitionError("reading objects", refs[i].Partition, err)
 				}
@@ -208,6 +208,22 @@ func (s *Store) VisitLeaves(partition uint32, bucket string, from, to uint16, vi
 		return nil
 	}
 	return s.losses.partitionError("sampling objects", partition, err)
+}
+
+// seekUnlessExcluded is like seekObject, but first checks the key filter. A restore into an empty
+// bucket thus needs almost no lookups.
+func (s *Store) seekUnlessExcluded(it *pebble.Iterator, key []byte) (object.Object, error) {
+	hash := keys.NameHash(key)
+	_, gen := s.stripes[hash%stripeCount].cache.Get(hash, key)
+	if s.isExcluded(hash, gen) {
+		return object.Object{}, nil
+	}
+
+	o, err := seekObject(it, key)
+	if o.Absent() && !gen.IsChanging() {
+		s.filter.RecordMiss()
+	}
+	return o, err
 }
 
 func seekObject(it *pebble.Iterator, key []byte) (object.Object, error) {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"starling/internal/waittest"
 	"starling/store/internal/cache"
 	"starling/store/internal/keys"
+	"starling/store/object"
 )
 
 func excluded(s *Store, i int) bool {
@@ -42,6 +44,33 @@ func TestKeyFilterIsBuiltAfterManyMisses(t *testing.T) {
 		}
 		return excluded(s, 0)
 	})
+}
+
+func TestObjectsBuildsAndUsesKeyFilter(t *testing.T) {
+	s := openFor(t, Options{Dir: testDir, FS: vfs.NewMem(), CacheBytes: 1 << 20})
+	present, absent := testRef(1, key(0)), testRef(1, key(1))
+	mustPut(t, s, present, nil, "v")
+
+	read := func(refs ...object.Ref) (found int) {
+		for o, err := range s.Objects(refs) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			found += len(o.Siblings)
+		}
+		return found
+	}
+
+	read(slices.Repeat([]object.Ref{absent}, cache.FirstFilterMisses)...)
+	waittest.Eventually(t, "an absent key to be excluded", func() bool { return excluded(s, 1) })
+
+	// A lookup would fail on this row, which bypasses the filter.
+	if err := s.engine.db.Set(keys.AppendData(nil, absent), []byte{0xff}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if found := read(absent, present); found != 1 {
+		t.Errorf("found %d values, want 1", found)
+	}
 }
 
 func TestKeyFilterLosesNoKeyWrittenDuringABuild(t *testing.T) {

@@ -104,7 +104,7 @@ func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen cache.Gen
 	case value != nil:
 		o.size = len(value)
 		o.Object, err = decode(value)
-	case gen.IsChanging() || !s.filter.Excludes(hash): // a key is added to the filter only after its commit
+	case !s.isExcluded(hash, gen):
 		o, err = s.engine.load(key)
 		if o.size == 0 && !gen.IsChanging() {
 			s.filter.RecordMiss()
@@ -112,6 +112,12 @@ func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen cache.Gen
 	}
 
 	return o, gen, s.losses.reportIfCorrupt(keys.PartitionOf(key), err)
+}
+
+// isExcluded reports whether the key filter shows that a key is absent. gen is the current
+// generation of the key's stripe.
+func (s *Store) isExcluded(hash uint64, gen cache.Generation) bool {
+	return !gen.IsChanging() && s.filter.Excludes(hash) // a key is added to the filter only after its commit
 }
 
 // detach copies o's values out of Pebble's memory, closes o and returns the object.
