@@ -87,8 +87,8 @@ func TestStorageCosts(t *testing.T) {
 
 	fmt.Fprintln(
 		out,
-		"SETTINGS\tWRITTEN PER BYTE\tSPACE\tINDEX KiB\tCACHE KiB\tGET: READS\tBYTES\tALLOCATED\tCACHE KiB\tGET: "+
-			"READS\tBYTES\tALLOCATED\t",
+		"SETTINGS\tWRITTEN PER BYTE\tSPACE\tINDEX KiB\tRANGE: READS\tCACHE KiB\tGET: READS\tBYTES\tALLOCATED\t"+
+			"CACHE KiB\tGET: READS\tBYTES\tALLOCATED\t",
 	)
 
 	for _, variant := range []struct {
@@ -102,10 +102,9 @@ func TestStorageCosts(t *testing.T) {
 				o.Levels[i].IndexBlockSize = 256 << 10
 			}
 		}},
-		{"larger levels", func(o *pebble.Options) {
-			o.MemTableSize = 2 * o.MemTableSize
-			o.L0CompactionThreshold = 8
-			o.LBaseMaxBytes = 4 * o.LBaseMaxBytes
+		{"smaller levels", func(o *pebble.Options) {
+			o.L0CompactionThreshold /= 4
+			o.LBaseMaxBytes /= 8
 		}},
 	} {
 		m := &costModel{
@@ -124,7 +123,7 @@ func TestStorageCosts(t *testing.T) {
 		}
 
 		o.tuneEngine = func(o *pebble.Options) {
-			o.LBaseMaxBytes /= costScale
+			o.LBaseMaxBytes = baseLevelBytes(o.L0CompactionThreshold/2, costScale*int64(o.MemTableSize)) / costScale
 			for i := range o.TargetFileSizes {
 				o.TargetFileSizes[i] /= costScale
 			}
@@ -134,11 +133,13 @@ func TestStorageCosts(t *testing.T) {
 		m.s = mustOpen(t, o)
 		m.write(func(i int) int { return i })
 		before := m.fs.written.Load()
+		m.ranges, m.rangeReads = 0, 0
 		m.write(func(int) int { return m.rand.IntN(m.keys) })
 		userBytes := float64(m.keys * (*costValueBytes + costNameBytes))
 		tableBytes, indexBytes := m.tableSizes()
 		fmt.Fprintf(out, "%s\t%.1f\t%.2f\t%d\t",
 			variant.name, float64(m.fs.written.Load()-before)/userBytes, float64(tableBytes)/userBytes, indexBytes>>10)
+		fmt.Fprintf(out, "%.1f\t", float64(m.rangeReads)/float64(m.ranges))
 		fmt.Fprint(out, o.CacheBytes>>10, "\t", m.read())
 		mustClose(t, m.s)
 
@@ -160,6 +161,8 @@ type costModel struct {
 	fs   *countingFS
 	rand *rand.Rand
 	keys int
+	// ranges and rangeReads count the ranges that sampleRanges has read, and their disk reads.
+	ranges, rangeReads int64
 }
 
 func (m *costModel) ref(i int) object.Ref {
@@ -191,6 +194,7 @@ func (m *costModel) write(choose func(i int) int) {
 		}
 		if i%max(1, int(m.s.opts.MemtableBytes)/2/(*costValueBytes+300)) == 0 {
 			m.awaitCompactions()
+			m.sampleRanges()
 		}
 	}
 
@@ -198,6 +202,26 @@ func (m *costModel) write(choose func(i int) int) {
 		m.t.Fatal(err)
 	}
 	m.awaitCompactions()
+}
+
+// sampleRanges reads some ranges of ten keys. It runs between writes, because the cost of a range
+// depends on the current depth of level 0.
+func (m *costModel) sampleRanges() {
+	list, err := m.s.List("bench", "")
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	defer list.Close()
+
+	before := m.fs.reads.Load()
+	for range 20 {
+		ref := m.ref(m.rand.IntN(m.keys))
+		if _, err := list.Read(ref.Partition, object.Span{After: ref.Key}, 10); err != nil {
+			m.t.Fatal(err)
+		}
+		m.ranges++
+	}
+	m.rangeReads += m.fs.reads.Load() - before
 }
 
 func (m *costModel) awaitCompactions() {

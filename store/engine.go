@@ -186,6 +186,7 @@ const blockBytes = 4 << 10
 func (e *engine) pebbleOptions() *pebble.Options {
 	compactions := newScheduler()
 	e.compactions = compactions
+	depth := compactionDepth(e.opts.MaxSublevels)
 	o := &pebble.Options{
 		Cache:                       pebble.NewCache(cache.BlockCacheBytes(e.opts.CacheBytes)),
 		FS:                          e.opts.FS,
@@ -197,10 +198,10 @@ func (e *engine) pebbleOptions() *pebble.Options {
 		EventListener:               e.events(compactions),
 		MemTableSize:                uint64(e.opts.MemtableBytes),
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       4,
+		L0CompactionThreshold:       2 * depth, // Pebble counts each sublevel twice
 		L0CompactionFileThreshold:   500,
 		L0StopWritesThreshold:       math.MaxInt32, // see level0.go
-		LBaseMaxBytes:               64 << 20,
+		LBaseMaxBytes:               baseLevelBytes(depth, e.opts.MemtableBytes),
 		// Pebble's default is 128 MiB. It allows the manifest to grow to about twice its live size
 		// if that exceeds this limit.
 		MaxManifestFileSize:        64 << 10,
@@ -335,10 +336,10 @@ func (l engineLogger) Fatalf(format string, args ...any) {
 	l.e.fatal(fmt.Errorf("store: engine: "+format, args...))
 }
 
-// pauseRatioAt returns the ratio of pause time to work time for the given number of L0 sublevels.
-// Compactions start at two sublevels, and writes stall at 36.
-func pauseRatioAt(sublevels int32) int64 {
-	return 7 >> max(0, sublevels-2) // duty cycles of 1/8, 1/4, 1/2 and 1
+// pauseRatioAt returns the ratio of pause time to work time if level 0 has the given number of
+// sublevels beyond its compactionDepth.
+func pauseRatioAt(excess int) int64 {
+	return 7 >> max(0, excess) // duty cycles of 1/8, 1/4, 1/2 and 1
 }
 
 // pauseRatio returns the pause ratio for a store that is in use. It is 0 on a full disk, because
@@ -347,7 +348,7 @@ func (e *engine) pauseRatio() int64 {
 	if e.space.IsFull() {
 		return 0
 	}
-	return pauseRatioAt(e.db.Metrics().Levels[0].Sublevels)
+	return pauseRatioAt(int(e.db.Metrics().Levels[0].Sublevels) - compactionDepth(e.opts.MaxSublevels))
 }
 
 // reserveForHashes implements hashCache.reserve by shrinking the block cache.

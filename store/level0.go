@@ -20,6 +20,17 @@ import (
 // stallPollInterval is how often a stalled write checks whether it must still wait.
 const stallPollInterval = 10 * time.Millisecond
 
+// compactionDepth returns the number of sublevels at which level 0 is compacted, which is 8 by
+// default. Each compaction rewrites the base level, so a deeper level 0 saves writes, but a range
+// read visits every sublevel. The result is below the depth at which a writeDelay begins.
+func compactionDepth(maxSublevels int) int { return max(2, maxSublevels*2/9) }
+
+// baseLevelBytes returns the target size of the level below level 0, which is 512 MiB by default.
+// It is twice the size of level 0, so that a compaction rewrites about two bytes for each new one.
+func baseLevelBytes(depth int, memtableBytes int64) int64 {
+	return max(64<<20, 2*int64(depth)*memtableBytes)
+}
+
 // level0 holds the state of the limit on the depth of level 0.
 type level0 struct {
 	changed   chan struct{}

@@ -165,3 +165,12 @@ func TestStalledWrite(t *testing.T) {
 		})
 	}
 }
+
+func TestCompactionsBeginBeforeWritesAreDelayed(t *testing.T) {
+	for limit := 12; limit <= defaultMaxSublevels; limit++ { // A node never sets a limit below 12.
+		d := writeDelay{maxSublevels: limit}
+		if depth := compactionDepth(limit); d.rateAt(depth) != 0 {
+			t.Errorf("with a limit of %d sublevels, compactions begin only at %d", limit, depth)
+		}
+	}
+}

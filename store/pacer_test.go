@@ -14,9 +14,9 @@ import (
 )
 
 func TestPacerFollowsLevel0(t *testing.T) {
-	for sublevels, want := range map[int32]int64{0: 7, 2: 7, 3: 3, 4: 1, 5: 0, 100: 0} {
-		if got := pauseRatioAt(sublevels); got != want {
-			t.Errorf("with %d sublevels, the ratio of pause to work is %d, want %d", sublevels, got, want)
+	for excess, want := range map[int]int64{-2: 7, 0: 7, 1: 3, 2: 1, 3: 0, 100: 0} {
+		if got := pauseRatioAt(excess); got != want {
+			t.Errorf("with %d excess sublevels, the ratio of pause to work is %d, want %d", excess, got, want)
 		}
 	}
 }

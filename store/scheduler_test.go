@@ -119,7 +119,7 @@ func TestFailingCompactionBacksOff(t *testing.T) {
 			damage(t, fs, table, 10)
 		}
 
-		for i := range 6 { // Create tables that overlap the damaged table.
+		for i := range compactionDepth(defaultMaxSublevels) + 4 { // Create tables that overlap the damaged table.
 			mustPut(t, s, testRef(2, key(i)), nil, "v")
 			if err := s.flush(); err != nil {
 				t.Fatal(err)
