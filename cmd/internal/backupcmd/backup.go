@@ -396,17 +396,18 @@ func runJob(ctx context.Context, a *cli.App, target string, r client.BackupReque
 	}
 
 	bar := a.NewProgressBar()
-	last := *started
+	last, began := *started, time.Now()
 	job, err := c.AwaitBackupJob(interruptible, last, func(j client.BackupJob) {
 		if j.ID != last.ID {
 			bar.Clear()
 			a.Note("The job was interrupted on %s and has resumed on %s.", last.Node, j.Node)
+			began = time.Now()
 		} else if j.State == client.JobRunning && j.Error != "" && last.Error == "" {
 			bar.Clear()
 			a.Note("Waiting: %s", j.Error)
 		}
 		last = j
-		bar.Draw(jobProgressLine(j))
+		bar.Draw(jobProgressLine(j, time.Since(began)))
 	})
 
 	bar.Clear()
@@ -419,9 +420,11 @@ func runJob(ctx context.Context, a *cli.App, target string, r client.BackupReque
 	return errors.Join(printJob(a, job), err)
 }
 
-func jobProgressLine(j client.BackupJob) string {
-	return fmt.Sprintf("%s: %s, %s", cli.RenderBar(string(j.Request.Kind), float64(j.Done)/float64(max(j.Total, 1))),
-		words.Count(j.Keys, "key"), words.Bytes(j.SentBytes+j.FetchedBytes))
+func jobProgressLine(j client.BackupJob, elapsed time.Duration) string {
+	keys := j.TotalKeys - j.Unrestored() // includes the keys that a restore did not have to write
+	fraction := float64(j.Done) / float64(max(j.Total, 1))
+	return fmt.Sprintf("%s: %s, %s%s", cli.RenderBar(string(j.Request.Kind), fraction), words.Count(keys, "key"),
+		words.Bytes(j.SentBytes+j.FetchedBytes), cli.FormatRate(keys, "key", fraction, elapsed))
 }
 
 func printJob(a *cli.App, j client.BackupJob) error {

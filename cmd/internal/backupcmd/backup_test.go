@@ -2,6 +2,7 @@ package backupcmd
 
 import (
 	"testing"
+	"time"
 
 	"starling/client"
 )
@@ -13,8 +14,8 @@ func TestJobProgressLine(t *testing.T) {
 		Total:     4,
 		Keys:      7,
 		SentBytes: 2048,
-	})
-	if want := "[######------------------]  25% create: 7 keys, 2.0 KiB"; got != want {
+	}, 2*time.Second)
+	if want := "[######------------------]  25% create: 7 keys, 2.0 KiB, 3 keys/s, about 6 s left"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

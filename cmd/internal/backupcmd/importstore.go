@@ -165,8 +165,8 @@ func importStore(ctx context.Context, a *cli.App, o importOptions, s *storeFlags
 		keys++
 		if time.Since(lastDrawn) >= importDrawInterval {
 			lastDrawn = time.Now()
-			bar.Draw(fmt.Sprintf("%s, %.0f keys/s, reading %s",
-				words.Count(keys, "key"), float64(keys)/time.Since(start).Seconds(), cli.Printable(r.Bucket.Origin)))
+			bar.Draw(fmt.Sprintf("%s%s, reading %s", words.Count(keys, "key"),
+				cli.FormatRate(int64(keys), "key", 0, time.Since(start)), cli.Printable(r.Bucket.Origin)))
 		}
 		return writeNotes(notes, r)
 	}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -44,6 +45,23 @@ func RenderBar(label string, fraction float64) string {
 	done := int(min(1, max(0, fraction)) * barWidth)
 	return fmt.Sprintf("[%s%s] %3.0f%% %s",
 		strings.Repeat("#", done), strings.Repeat("-", barWidth-done), 100*fraction, label)
+}
+
+// FormatRate formats the rate of a job and the time that remains, to be appended to a progress
+// line: ", 1200 keys/s, about 90 s left". In the elapsed time, the job has processed count items
+// and done the given fraction of its work. Pass 0 if the fraction is unknown. The result is empty
+// during the first second.
+func FormatRate(count int64, noun string, fraction float64, elapsed time.Duration) string {
+	if elapsed < time.Second {
+		return ""
+	}
+
+	text := ", " + words.Count(int64(float64(count)/elapsed.Seconds()), noun) + "/s"
+	if 0 < fraction && fraction < 1 {
+		seconds := min(math.Ceil(elapsed.Seconds()*(1-fraction)/fraction), math.MaxInt32)
+		text += ", about " + words.Duration(time.Duration(seconds)*time.Second) + " left"
+	}
+	return text
 }
 
 // ListDrawInterval is how often the progress of a key listing is redrawn.

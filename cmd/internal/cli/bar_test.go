@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestProgressBarClearsLine(t *testing.T) {
@@ -28,6 +29,25 @@ func TestProgressBarClearsLine(t *testing.T) {
 	b.Clear()
 	if got := err.String(); !strings.HasSuffix(got, "\r") || strings.Count(got, "\r") != 4 {
 		t.Errorf("%q", got)
+	}
+}
+
+func TestFormatRate(t *testing.T) {
+	for _, tt := range []struct {
+		fraction float64
+		elapsed  time.Duration
+		want     string
+	}{
+		{0.25, 999 * time.Millisecond, ""},
+		{0.25, 10 * time.Second, ", 300 keys/s, about 30 s left"},
+		{0.9999, 10 * time.Second, ", 300 keys/s, about 1 s left"},
+		{1e-30, 10 * time.Second, ", 300 keys/s, about 24855 days left"},
+		{0, 10 * time.Second, ", 300 keys/s"},
+		{1, 10 * time.Second, ", 300 keys/s"},
+	} {
+		if got := FormatRate(3000, "key", tt.fraction, tt.elapsed); got != tt.want {
+			t.Errorf("%v done after %v: got %q, want %q", tt.fraction, tt.elapsed, got, tt.want)
+		}
 	}
 }
 
