@@ -286,12 +286,16 @@ func Hash(bucket, key string) uint64 {
 
 var separator [1]byte
 
-// Partition returns the partition of a key, in the range [0, partitions), using the top bits of the
-// [Hash] of its [PartitionKey]. bucket is the bucket's stored name. partitions must be a power of
-// two, which [Config.Validate] checks.
-func Partition(bucket, key string, partitions int) int {
+// Position returns the [Hash] of a key's [PartitionKey]. bucket is the bucket's stored name. Keys
+// that are sorted by position are also sorted by partition, for any number of partitions.
+func Position(bucket, key string) uint64 {
 	key, _ = PartitionKey(bucket, key)
+	return Hash(bucket, key)
+}
 
+// Partition returns the partition of a key, in the range [0, partitions), using the top bits of its
+// [Position]. partitions must be a power of two, which [Config.Validate] checks.
+func Partition(bucket, key string, partitions int) int {
 	// Shifting by 64 (one partition) gives 0 in Go.
-	return int(Hash(bucket, key) >> (64 - bits.TrailingZeros(uint(partitions))))
+	return int(Position(bucket, key) >> (64 - bits.TrailingZeros(uint(partitions))))
 }

@@ -28,6 +28,8 @@ type restoreRun struct {
 	used map[string]bool
 	// overflows counts the keys with the outcome overflowed.
 	overflows atomic.Int64
+	// window holds the keys that have been read but not restored. Receiving from it locks it.
+	window chan restoreWindow
 
 	failedMu sync.Mutex
 	// failed holds the destinations that the restore skips, by name.
@@ -52,6 +54,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 		destinations: map[string]*destination{},
 		used:         map[string]bool{},
 		failed:       map[string]*bucketError{},
+		window:       make(chan restoreWindow, 1),
 		restorer:     datatype.Restorer{NowMS: j.opts.Now().UnixMilli()},
 	}
 	_, _ = rand.Read(r.restorer.Salt[:]) // crypto/rand.Read never fails.
@@ -92,7 +95,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	})
 
 	// Restore all readable parts, even if others are damaged.
-	bad, err = j.eachPart(ctx, parts, r.restorePart)
+	bad, err = r.restoreParts(ctx, parts)
 	if err = cmp.Or(err, j.reportBadFiles(ctx, bad), r.overflowError()); err != nil {
 		return err
 	}
@@ -169,29 +172,6 @@ func (r *restoreRun) scanIndex(ctx context.Context, p archive.Part) (isNeeded bo
 		r.update(func(s *client.BackupJob) { s.TotalKeys += keys })
 	}
 	return isNeeded, err
-}
-
-func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
-	// Check the index first, to avoid downloading a part that has none of the selected keys.
-	if len(r.destinations) < len(r.manifest.Buckets) || r.request.Prefix != nil {
-		if isNeeded, err := r.scanIndex(ctx, p); !isNeeded {
-			return err
-		}
-	}
-
-	entries, err := r.archive.Objects(ctx, p)
-	if err := cmp.Or(err, r.limiter.wait(ctx, p.FileBytes)); err != nil {
-		return err
-	}
-
-	var keys []savedKey
-	for _, e := range entries {
-		if b := r.destinations[e.Ref.Bucket]; b != nil {
-			keys = append(keys, savedKey{b, e.Ref.Key, e.Object})
-		}
-	}
-
-	return r.restoreKeys(ctx, keys)
 }
 
 // maxNamesInMemory is the approximate number of key hashes, of 8 bytes each, that a rewind holds in
