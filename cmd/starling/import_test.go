@@ -169,6 +169,11 @@ func (n *bucketNode) list(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
+	if n.isWriteOnly {
+		clitest.WriteProblem(w, http.StatusForbidden, "forbidden", "")
+		return
+	}
+
 	keys := []map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(n.values)) {
 		if key <= r.URL.Query().Get("after") || !strings.HasPrefix(key, r.URL.Query().Get("prefix")) {
@@ -223,8 +228,8 @@ func TestImportAndExport(t *testing.T) {
 	c.run("import", "b", path, "--concurrency", "1").
 		want(t, 0, "imported 1200 lines", "wrote 1200 and left 0 unchanged")
 	n.wantLines(t, 1200)
-	if n.batches != 3 {
-		t.Errorf("%d batches", n.batches)
+	if n.batches != 3 || n.gets > 1 { // The filter of sent keys has rare false positives.
+		t.Errorf("an import into an empty bucket sent %d batches and %d gets", n.batches, n.gets)
 	}
 	if _, err := os.Stat(path + ".import-state"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state of a complete import: %v", err)
@@ -302,6 +307,29 @@ func TestImportKeepsLastDuplicateKey(t *testing.T) {
 	c.in = clitest.LinesOf(3) + `{"key":"k0001","value":"other"}` + "\n" + clitest.LinesOf(2)
 	c.run("import", "b").want(t, 0)
 	n.wantLines(t, 600)
+}
+
+// An import into an empty bucket still compares a key that it has written itself.
+func TestImportReadsRepeatedKeys(t *testing.T) {
+	c := newBucketNode().cli(t)
+	c.in = clitest.LinesOf(3) + clitest.LinesOf(2)
+	c.run("import", "b").want(t, 0, "wrote 3 and left 2 unchanged")
+}
+
+// Sorting by partition sends late lines first, but a failure must not leave earlier lines out.
+func TestImportWritesAllLinesBeforeAFailure(t *testing.T) {
+	n := newBucketNode()
+	n.putStatus = func(key string) int {
+		if key >= "k3000" {
+			return http.StatusInsufficientStorage
+		}
+		return 0
+	}
+
+	c := n.cli(t)
+	c.in = clitest.LinesOf(4000)
+	c.run("import", "b", "--concurrency", "1").want(t, 1, "line 3001:", "stopped after 1500 lines")
+	n.wantLines(t, 3000)
 }
 
 func TestImportResumes(t *testing.T) {

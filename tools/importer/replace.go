@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/ring"
 	"starling/store/bucket"
 	"starling/tools/importer/source"
 )
@@ -24,6 +25,10 @@ type Replacer struct {
 	// Journal, if not nil, lets an import of counters resume without undoing the increments that
 	// clients have made in between. Set it before the first call to Replace.
 	Journal Journal
+	// Position, unless it is nil, returns the position of a key on the ring. Calls to Replace cost
+	// the nodes less if their keys are close to each other. It is nil for counters, because a
+	// Journal that covered many calls would be slow to save.
+	Position func(key string) uint64
 
 	client *client.Client
 	bucket target
@@ -32,6 +37,9 @@ type Replacer struct {
 	// isWriteOnly is set once all reads of a batch were denied. Further attempts would only fill
 	// the audit log.
 	isWriteOnly atomic.Bool
+	// sent holds the keys of all calls to Replace. It is nil if the bucket was not empty at the
+	// start, or holds counters.
+	sent *sentKeys
 }
 
 // NewReplacer returns a Replacer for a bucket. Unless o asks for something else, it reads and
@@ -64,7 +72,28 @@ func NewReplacer(ctx context.Context, c *client.Client, name string, o client.Ba
 	}
 
 	enableWriteBack(&r.reads, o.Consistency)
+	if r.bucket.Mode == "counter" {
+		return r, nil
+	}
+
+	stored := ring.WithDelimiter(bucket.StoredName(name, b.Incarnation), b.Properties.PartitionDelimiter)
+	r.Position = func(key string) uint64 { return ring.Position(stored, key) }
+	if r.isBucketEmpty(ctx) {
+		r.sent = newSentKeys()
+	}
 	return r, nil
+}
+
+// isBucketEmpty reports whether a listing finds no keys. The listing only saves reads, so it may
+// fail, for example because the caller lacks the permission.
+func (r *Replacer) isBucketEmpty(ctx context.Context) bool {
+	page, err := r.client.Page(ctx, r.bucket.Name, &client.KeysOptions{
+		Level:   r.reads.Consistency.Level,
+		R:       r.reads.Consistency.R,
+		Timeout: r.reads.Timeout,
+		Limit:   1,
+	})
+	return err == nil && len(page.Keys) == 0
 }
 
 // replacement is the state of one key during a call to Replace.
@@ -105,7 +134,7 @@ func (r *Replacer) Replace(ctx context.Context, puts []client.Op, firstTry bool)
 		k.puts, keyOfPut[i] = append(k.puts, put), k
 	}
 
-	err := r.read(ctx, keys)
+	err := r.read(ctx, r.skipNewKeys(keys, firstTry))
 	switch {
 	case err != nil:
 	case r.bucket.Mode == "counter":
@@ -124,6 +153,21 @@ func (r *Replacer) Replace(ctx context.Context, puts []client.Op, firstTry bool)
 	}
 
 	return results, nil
+}
+
+// skipNewKeys returns the keys that must be read before they are written, and marks the others as
+// absent. If the bucket was empty, a key that the import has not sent yet can only hold a value
+// that a client has written during the import. A blind write replaces that value, with or without
+// a read.
+func (r *Replacer) skipNewKeys(keys []*replacement, firstTry bool) (toRead []*replacement) {
+	for _, k := range keys {
+		if r.sent != nil && r.sent.add(k.puts[0].Key) && firstTry && len(k.puts) == 1 {
+			k.stored = &client.Value{}
+		} else {
+			toRead = append(toRead, k)
+		}
+	}
+	return toRead
 }
 
 // isFinished reports whether k has failed, or held the right values when it was last read.

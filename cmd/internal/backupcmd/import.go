@@ -3,7 +3,6 @@ package backupcmd
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"time"
@@ -23,6 +22,10 @@ const (
 	maxImportConcurrency = 64
 )
 
+// maxUnsavedLines bounds how far an interrupted import may have run ahead of its saved state. One
+// more window allows for siblings, and for the delay in saving the progress of small windows.
+const maxUnsavedLines = (windowFactor + 1) * max(maxWindowBatches, maxImportConcurrency) * maxImportLines
+
 func newImportCommand(a *cli.App) *cobra.Command {
 	var o importOptions
 	var quorum cli.QuorumFlags
@@ -40,8 +43,8 @@ that already has the value is not written and its ttl is not renewed, so importi
 a file twice changes nothing. If several lines have the same key, the last one wins,
 unless their field siblings marks them as concurrent values. Create the bucket first
 if it needs a conflict mode. Counters are set to the imported count, which needs all
-nodes up. Lines are sent in concurrent batches of up to 500 lines or 1 MiB, with
-strict quorums unless you choose otherwise.
+nodes up. Lines are grouped by partition and sent in concurrent batches of up to 500
+lines or 1 MiB, with strict quorums unless you choose otherwise.
 
 If the import of a file is interrupted, run the same command again to resume it.
 Progress is saved in FILE.import-state (or --state), which is deleted at the end.
@@ -156,7 +159,7 @@ func importFrom(ctx context.Context, a *cli.App, o importOptions, input io.Reade
 			return err
 		}
 		if resuming {
-			imp.lastMaybeSent = imp.state.Lines + int64((windowFactor*maxImportConcurrency+1)*maxImportLines)
+			imp.lastMaybeSent = imp.state.Lines + maxUnsavedLines
 		}
 		if _, err = file.Seek(imp.state.Offset, io.SeekStart); err != nil {
 			return err
@@ -186,6 +189,7 @@ func importFrom(ctx context.Context, a *cli.App, o importOptions, input io.Reade
 			return err
 		}
 		imp.send = replacer.Replace
+		imp.position = replacer.Position
 		if file != nil {
 			replacer.Journal = imp
 		}
@@ -196,7 +200,9 @@ func importFrom(ctx context.Context, a *cli.App, o importOptions, input io.Reade
 
 	start := time.Now()
 	before := imp.state
-	imp.progress = func(s importState) { bar.Draw(importProgressLine(s, before, size, time.Since(start))) }
+	imp.progress = func(lines, bytes int64) {
+		bar.Draw(importProgressLine(before, lines, bytes, size, time.Since(start)))
+	}
 	err = imp.run(cli.CancelOnSignal(ctx, func() {}), input)
 	bar.Clear()
 
@@ -246,15 +252,14 @@ func printImport(a *cli.App, d importDoc) error {
 		d.Unchanged, d.Seconds, float64(d.Written+d.Unchanged)/max(d.Seconds, 1e-3))
 }
 
-// importProgressLine formats the progress of an import. size is the size of the input in bytes, or
-// 0 if it is unknown.
-func importProgressLine(now, before importState, size int64, elapsed time.Duration) string {
-	line := words.Count(now.Lines, "line") + ", " + words.Bytes(now.Offset)
-	if size > 0 {
-		line = cli.RenderBar("importing", float64(now.Offset)/float64(size)) + ": " + words.Count(now.Lines, "line")
+// importProgressLine formats the progress of a run that began at the state before, and has imported
+// the given lines and bytes. size is the size of the input in bytes, or 0 if it is unknown.
+func importProgressLine(before importState, lines, bytes, size int64, elapsed time.Duration) string {
+	count := words.Count(before.Lines+lines, "line")
+	if size <= before.Offset {
+		return count + ", " + words.Bytes(before.Offset+bytes) + cli.FormatRate(lines, "line", 0, elapsed)
 	}
-	if seconds := elapsed.Seconds(); seconds >= 1 {
-		line += fmt.Sprintf(", %.0f lines/s", float64(now.Lines-before.Lines)/seconds)
-	}
-	return line
+
+	return cli.RenderBar("importing", float64(before.Offset+bytes)/float64(size)) + ": " + count +
+		cli.FormatRate(lines, "line", float64(bytes)/float64(size-before.Offset), elapsed)
 }

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -28,7 +30,7 @@ func TestImportSavesIncrements(t *testing.T) {
 	imp := &lineImporter{
 		file:     f,
 		state:    newImportState("b"),
-		progress: func(importState) {},
+		progress: func(_, _ int64) {},
 		opts:     importOptions{bucket: "b", concurrency: 1, statePath: path + ".state"},
 	}
 
@@ -61,7 +63,7 @@ func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 	imp := &lineImporter{
 		file:     f,
 		state:    newImportState("b"),
-		progress: func(importState) {},
+		progress: func(_, _ int64) {},
 		opts:     importOptions{bucket: "b", concurrency: 4, statePath: path + ".state"},
 	}
 
@@ -102,7 +104,7 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 	imp := &lineImporter{
 		file:     f,
 		state:    newImportState("b"),
-		progress: func(importState) {},
+		progress: func(_, _ int64) {},
 		opts:     importOptions{bucket: "b", concurrency: 1, statePath: filepath.Join(dir, "state")},
 	}
 
@@ -115,6 +117,32 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 
 	if err := imp.run(t.Context(), f); !errors.Is(err, os.ErrNotExist) || imp.state.Lines == 3*maxImportLines {
 		t.Errorf("%v after %d lines", err, imp.state.Lines)
+	}
+}
+
+func TestWindowIsSplitByPosition(t *testing.T) {
+	// The last key of the first batch has a sibling. Positions descend as the input proceeds.
+	var w importWindow
+	for n := range maxImportLines + 3 {
+		key := strconv.Itoa(maxImportLines + 2 - n)
+		if n == 2 {
+			key = strconv.Itoa(maxImportLines - 1)
+		}
+		w.lines = append(w.lines, importLine{op: client.Op{Key: key}, number: int64(n)})
+	}
+
+	batches := w.split(func(key string) uint64 {
+		n, _ := strconv.ParseUint(key, 10, 64)
+		return n
+	})
+	if len(batches) != 2 || len(batches[1]) != 2 {
+		t.Fatalf("got %d batches, of which the first has %d lines", len(batches), len(batches[0]))
+	}
+
+	for n, line := range slices.Concat(batches[1], batches[0]) {
+		if line.number != int64(n) {
+			t.Fatalf("line %d is in the place of line %d", line.number, n)
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,13 +20,13 @@ const (
 	// often the progress is saved to disk.
 	importDrawInterval = 200 * time.Millisecond
 	importSaveInterval = time.Second
-	// windowFactor limits how far an import can run ahead of its oldest unacknowledged batch: by at
-	// most windowFactor times the concurrency, in batches.
+	// windowFactor limits how far an import can run ahead of its oldest unacknowledged window: by
+	// at most windowFactor windows, or that many times the concurrency if each window is one batch.
 	windowFactor = 4
 )
 
 // lineImporter sends the lines of an input in concurrent batches, and tracks the offset up to which
-// all lines have been acknowledged.
+// all lines have been acknowledged. It reads one window of lines at a time; see importwindow.go.
 //
 // If two lines have the same key, the second is sent only after the first has been acknowledged and
 // that progress has been saved to disk. The two lines are therefore never in flight together, and a
@@ -39,36 +40,35 @@ type lineImporter struct {
 	// sent.
 	lastMaybeSent int64
 	// send has the contract of [importer.Replacer.Replace].
-	send     func(ctx context.Context, ops []client.Op, first bool) ([]importer.Result, error)
-	progress func(importState)
+	send func(ctx context.Context, ops []client.Op, first bool) ([]importer.Result, error)
+	// position is [importer.Replacer.Position]. If it is nil, each window is one batch.
+	position func(key string) uint64
+	// progress receives the number and the size of the lines that this run has imported.
+	progress func(lines, bytes int64)
 
 	state importState // acknowledged progress; guarded by mu while batches are in flight
 
+	inFlight sync.WaitGroup
+	// Semaphores for the elements of windows, the window whose batches are being started, and the
+	// batches in flight.
+	windowSlots, startSlot, batchSlots chan struct{}
+
 	mu          sync.Mutex
-	batches     []*importBatch      // started batches in input order; removed from the front when done
+	windows     []*importWindow     // started windows in input order; removed from the front when done
 	unsavedKeys map[string]struct{} // keys of the lines that the saved state does not cover yet
 	acked       []string            // keys to remove from unsavedKeys at the next save
-	window      chan struct{}       // semaphore with one element for each entry in batches
 	lastDrawn   time.Time
 	lastSaved   time.Time
-	failure     error // error of the failed batch that comes first in the input
-	failedLine  int64 // number of the first line of that batch
+	failure     error // error of the failed line that comes first in the input
+	failedLine  int64 // number of that line
 	// written and unchanged count the lines of this run by whether their key had to be written.
 	written, unchanged int64
-}
-
-// importBatch is a group of lines that are sent in one request.
-type importBatch struct {
-	ops   []client.Op
-	lines []int64 // line number of each operation
-	bytes int
-	// endOffset and lastLine are the input position just past the last line of the batch.
-	endOffset, lastLine int64
-	done                bool
+	// ackedLines and ackedBytes measure the batches of this run that have succeeded.
+	ackedLines, ackedBytes int64
 }
 
 // run imports lines until the input ends, ctx is done, or a line cannot be written. After a failure
-// it starts no new batches, but waits for those in flight.
+// it sends only the lines that precede the failed line.
 func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 	stop, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -78,36 +78,26 @@ func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 		return err
 	}
 
-	var inFlight sync.WaitGroup
-	slots := make(chan struct{}, i.opts.concurrency)
-	i.window = make(chan struct{}, windowFactor*i.opts.concurrency)
-	startBatch := func(b *importBatch) {
-		if len(b.ops) == 0 {
+	i.startSlot = make(chan struct{}, 1)
+	i.batchSlots = make(chan struct{}, i.opts.concurrency)
+	i.windowSlots = make(chan struct{}, windowFactor)
+	if i.position == nil {
+		i.windowSlots = make(chan struct{}, windowFactor*i.opts.concurrency)
+	}
+
+	err := i.readWindows(stop, input, func(w *importWindow) {
+		if len(w.lines) == 0 {
 			return
 		}
 
 		select {
-		case i.window <- struct{}{}:
+		case i.windowSlots <- struct{}{}:
+			i.startWindow(ctx, w, cancel)
 		case <-stop.Done():
-			return
 		}
+	})
 
-		slots <- struct{}{} // cannot block forever: batches end when ctx is done
-		i.mu.Lock()
-		i.batches = append(i.batches, b)
-		i.mu.Unlock()
-
-		inFlight.Go(func() {
-			defer func() { <-slots }()
-			if err := i.sendBatch(ctx, b); err != nil {
-				i.recordFailure(b, err)
-				cancel()
-			}
-		})
-	}
-
-	err := i.readBatches(stop, input, startBatch, &inFlight)
-	inFlight.Wait()
+	i.inFlight.Wait()
 	switch {
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
@@ -118,65 +108,94 @@ func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 	return errors.Join(err, i.finish(err == nil))
 }
 
-// recordFailure records the error of a batch, unless an earlier batch in the input has also failed.
-func (i *lineImporter) recordFailure(b *importBatch, err error) {
+// startWindow sends the batches of w in the background, so that the next window can be read in the
+// meantime. It calls onFailure if a batch fails.
+func (i *lineImporter) startWindow(ctx context.Context, w *importWindow, onFailure func()) {
+	batches := w.split(i.position)
+	w.pending = len(batches)
+
+	i.startSlot <- struct{}{} // cannot block forever: batches end when ctx is done
+	i.mu.Lock()
+	i.windows = append(i.windows, w)
+	i.mu.Unlock()
+
+	i.inFlight.Go(func() {
+		defer func() { <-i.startSlot }()
+		for _, b := range batches {
+			i.batchSlots <- struct{}{}
+			i.inFlight.Go(func() {
+				defer func() { <-i.batchSlots }()
+				if line, err := i.sendBatch(ctx, w, b); err != nil {
+					i.recordFailure(line, err)
+					onFailure()
+				}
+			})
+		}
+	})
+}
+
+// recordFailure records the error of a line, unless an earlier line has also failed.
+func (i *lineImporter) recordFailure(line int64, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if first := b.lines[0]; i.failure == nil || first < i.failedLine {
-		i.failure, i.failedLine = err, first
+	if i.failure == nil || line < i.failedLine {
+		i.failure, i.failedLine = err, line
 	}
 }
 
-// readBatches groups the input lines into batches and calls startBatch for each. It returns nil
-// only if it reached the end of the input.
-func (i *lineImporter) readBatches(
-	ctx context.Context, input io.Reader, startBatch func(*importBatch), inFlight *sync.WaitGroup,
-) error {
+// readWindows groups the input lines into windows and calls start for each. It returns nil only if
+// it reached the end of the input.
+func (i *lineImporter) readWindows(ctx context.Context, input io.Reader, start func(*importWindow)) error {
 	lines := newLineReader(input, i.state.Offset, i.state.Lines)
-	b := &importBatch{}
+	w := &importWindow{maxBatches: 1}
 
 	// The siblings of a key must be written together. While some have yet to be read, missing is
-	// their number, and complete is the batch without that key.
+	// their number, and complete is the window without that key.
 	missing := 0
-	complete := importBatch{}
+	complete := importWindow{}
 	for ctx.Err() == nil {
-		op, siblings, line, err := lines.nextRecord()
+		offset := lines.offset
+		op, siblings, text, err := lines.nextRecord()
 		if errors.Is(err, io.EOF) {
-			startBatch(b)
+			start(w)
 			return nil
 		}
 
 		if err != nil {
 			if missing > 0 {
-				b = &complete
+				w = &complete
 			}
-			startBatch(b)
+			start(w)
 			return err
 		}
 
-		op.IdempotencyKey = i.state.idempotencyKey(lines.offset, line)
-		if missing > 0 && siblings > 1 && op.Key == b.ops[len(b.ops)-1].Key {
+		op.IdempotencyKey = i.state.idempotencyKey(lines.offset, text)
+		line := importLine{op: op, number: lines.lines, bytes: int(lines.offset - offset)}
+		if missing > 0 && siblings > 1 && op.Key == w.lines[len(w.lines)-1].op.Key {
 			missing--
-			i.add(b, op, lines, len(line))
+			i.add(w, line, lines.offset)
 			continue
 		}
 
 		if i.hasUnsavedLine(op.Key) {
-			startBatch(b)
-			b = &importBatch{}
-			inFlight.Wait()
+			start(w)
+			w = &importWindow{maxBatches: w.maxBatches}
+			i.inFlight.Wait()
 			if err := errors.Join(i.saveState(), ctx.Err()); err != nil {
 				return err
 			}
 		}
 
-		if len(b.ops) >= maxImportLines || len(b.ops) > 0 && b.bytes+len(line) > maxImportBytes {
-			startBatch(b)
-			b = &importBatch{}
+		if !w.hasRoomFor(line) {
+			start(w)
+			w = &importWindow{lines: make([]importLine, 0, len(w.lines)), maxBatches: w.maxBatches}
+			if i.position != nil {
+				w.maxBatches = min(2*w.maxBatches, maxWindowBatches)
+			}
 		}
 
-		missing, complete = max(siblings-1, 0), *b
-		i.add(b, op, lines, len(line))
+		missing, complete = max(siblings-1, 0), *w
+		i.add(w, line, lines.offset)
 	}
 
 	return ctx.Err()
@@ -191,32 +210,56 @@ func (i *lineImporter) hasUnsavedLine(key string) bool {
 	return ok
 }
 
-func (i *lineImporter) add(b *importBatch, op client.Op, lines *lineReader, bytes int) {
-	b.ops = append(b.ops, op)
-	b.lines = append(b.lines, lines.lines)
-	b.bytes += bytes
-	b.endOffset = lines.offset
-	b.lastLine = lines.lines
+// add appends to w a line that ends at the offset end.
+func (i *lineImporter) add(w *importWindow, line importLine, end int64) {
+	w.lines = append(w.lines, line)
+	w.bytes += line.bytes
+	w.endOffset = end
 
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.unsavedKeys[op.Key] = struct{}{}
+	i.unsavedKeys[line.op.Key] = struct{}{}
 }
 
-// sendBatch sends b. It returns nil if all its lines were acknowledged.
-func (i *lineImporter) sendBatch(ctx context.Context, b *importBatch) error {
-	results, err := i.send(ctx, b.ops, b.lines[0] > i.lastMaybeSent)
+// sendBatch sends a batch of w, except for the lines that follow a failed line. With an error, it
+// returns the number of the first line that may not have been written.
+func (i *lineImporter) sendBatch(ctx context.Context, w *importWindow, b []*importLine) (failedLine int64, _ error) {
+	ops := i.opsBeforeFailure(b)
+	if len(ops) == 0 {
+		return 0, nil
+	}
+
+	first, last := b[0].number, b[len(ops)-1].number
+	results, err := i.send(ctx, ops, first > i.lastMaybeSent)
 	if err != nil {
-		return fmt.Errorf("lines %d to %d: %w", b.lines[0], b.lines[len(b.lines)-1], err)
+		return first, fmt.Errorf("a batch from lines %d to %d: %w", first, last, err)
 	}
 
 	i.count(results)
 	for k, r := range results {
 		if r.Err != nil {
-			return fmt.Errorf("line %d: %w", b.lines[k], r.Err)
+			return b[k].number, fmt.Errorf("line %d: %w", b[k].number, r.Err)
 		}
 	}
-	return i.acknowledge(b)
+
+	if len(ops) < len(b) {
+		return 0, nil
+	}
+	return last + 1, i.acknowledge(w, b)
+}
+
+// opsBeforeFailure returns the operations of a batch, up to the first line that has failed.
+func (i *lineImporter) opsBeforeFailure(b []*importLine) []client.Op {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+
+	ops := make([]client.Op, 0, len(b))
+	for _, line := range b {
+		if i.failure == nil || line.number < i.failedLine {
+			ops = append(ops, line.op)
+		}
+	}
+	return ops
 }
 
 func (i *lineImporter) count(results []importer.Result) {
@@ -250,29 +293,37 @@ func (i *lineImporter) Record(byPutID map[string]importer.Increment) error {
 	return i.saveStateLocked()
 }
 
-// acknowledge marks b as done and advances the import's position past all leading batches that are
-// done.
-func (i *lineImporter) acknowledge(b *importBatch) error {
+// acknowledge marks the batch b of w as done, and advances the import's position past all leading
+// windows that are done.
+func (i *lineImporter) acknowledge(w *importWindow, b []*importLine) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 
-	b.done = true
-	for len(i.batches) > 0 && i.batches[0].done {
-		first := i.batches[0]
+	w.pending--
+	for _, line := range b {
+		i.ackedLines++
+		i.ackedBytes += int64(line.bytes)
+	}
+
+	for len(i.windows) > 0 && i.windows[0].pending == 0 {
+		first := i.windows[0]
 		i.state.Offset = first.endOffset
-		i.state.Lines = first.lastLine
-		for _, op := range first.ops {
-			i.acked = append(i.acked, op.Key)
-			delete(i.state.Increments, op.IdempotencyKey)
+		for _, line := range first.lines {
+			i.state.Lines = line.number
+			i.acked = append(i.acked, line.op.Key)
+			delete(i.state.Increments, line.op.IdempotencyKey)
 		}
-		i.batches = i.batches[1:]
-		<-i.window
+		if first.maxBatches > 1 {
+			i.lastSaved = time.Time{} // save at once; see maxUnsavedLines
+		}
+		i.windows = slices.Delete(i.windows, 0, 1)
+		<-i.windowSlots
 	}
 
 	now := time.Now()
 	if now.Sub(i.lastDrawn) >= importDrawInterval {
 		i.lastDrawn = now
-		i.progress(i.state)
+		i.progress(i.ackedLines, i.ackedBytes)
 	}
 	if i.file != nil && now.Sub(i.lastSaved) < importSaveInterval {
 		return nil

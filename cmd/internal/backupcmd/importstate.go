@@ -10,6 +10,9 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strconv"
+
+	"github.com/cespare/xxhash/v2"
 
 	"starling/cmd/internal/cli"
 	"starling/internal/safefile"
@@ -54,10 +57,7 @@ func newImportState(bucket string) importState {
 // part of the key because an identical line later in the input is a separate put: another line may
 // have changed the value in between.
 func (s *importState) idempotencyKey(end int64, line []byte) string {
-	h := sha256.New()
-	_, _ = fmt.Fprintf(h, "%s %d ", s.ID, end) // writing to a hash never fails
-	h.Write(line)
-	return "import-" + hex.EncodeToString(h.Sum(nil)[:16])
+	return "import-" + s.ID + "-" + strconv.FormatInt(end, 36) + "-" + strconv.FormatUint(xxhash.Sum64(line), 36)
 }
 
 // loadImportState reads the state file at path and checks that it matches bucket and input. If the
