@@ -382,6 +382,7 @@ bench.tail-latency: install-clients ## the 99.9th percentile of each client whil
 bench.grow: ## nodes join, leave, are replaced and removed under a checked load
 bench.converge: ## the time and cost of repair after a node was down
 bench.scrub: ## the duration of a scrub under full load, and its cost to clients
+bench.bulk: ## import, export, backup, join, restart, restore and delete a million keys
 bench.backup: ## full and incremental backups of a million keys, and a restore
 
 # These are Go tests. The large clusters run on one thread, so that idle threads that spin do not

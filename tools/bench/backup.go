@@ -229,12 +229,8 @@ func (r *backupRun) measure(ctx context.Context) error {
 
 	// Wait for the compactions caused by the initial load. They would lower the baseline throughput
 	// and so hide the cost of the backup.
-	for busy := true; busy; {
-		s, err := r.measureSpan(ctx, 3*time.Second)
-		if err != nil {
-			return err
-		}
-		busy = s.increase("process_cpu_seconds_total") > 0.6
+	if err := r.awaitCompactions(ctx); err != nil {
+		return err
 	}
 
 	const warmUp, counted = 4, 7 // rounds

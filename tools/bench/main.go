@@ -64,6 +64,7 @@ var scenarios = []scenario{
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "the time and cost of anti-entropy after a node was down", converge},
 	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
+	{"bulk", "the rates of import, export, backup, join, restart, restore and deletion by prefix", bulk},
 	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
 	{

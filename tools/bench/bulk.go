@@ -1,0 +1,196 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"starling/tools/lab"
+)
+
+// bulkRun holds a cluster with default settings, whose keys look like sessions.
+type bulkRun struct {
+	*bench
+	keys, valueBytes int
+	// exitedCPU is the CPU time of the processes that have exited during the current job.
+	exitedCPU time.Duration
+}
+
+// A bulkJob is a job whose cost grows with the data.
+type bulkJob struct {
+	name string
+	// needs names the jobs that must run first, apart from the import.
+	needs []string
+	keys  int
+	run   func(context.Context) error
+}
+
+// bulk measures the jobs whose cost grows with the data, on an otherwise idle cluster.
+func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
+	r := &bulkRun{bench: b}
+	f.IntVar(&r.keys, "keys", 1_000_000, "number of keys")
+	f.IntVar(&r.valueBytes, "value-bytes", 200, "size of a value in bytes")
+	var names []string
+	for _, job := range r.jobs() {
+		names = append(names, job.name)
+	}
+	chosen := f.String("jobs", strings.Join(names, ","), "the jobs to measure, besides those that they need")
+
+	return func(ctx context.Context) error {
+		if r.keys < 100 || r.valueBytes < 1 {
+			return errors.New("-keys must be at least 100, and -value-bytes at least 1")
+		}
+
+		selected := []string{"import"}
+		for name := range strings.SplitSeq(*chosen, ",") {
+			i := slices.Index(names, name)
+			if i < 0 {
+				return fmt.Errorf("unknown job %q in -jobs: must be one of %s", name, strings.Join(names, ", "))
+			}
+			selected = append(append(selected, name), r.jobs()[i].needs...)
+		}
+
+		if err := r.start(ctx); err != nil {
+			return err
+		}
+
+		r.row("JOB\tKEYS\tSECONDS\tCPU SECONDS\tKEYS/S\tPEAK MiB OF n1\t")
+		for _, job := range r.jobs() {
+			if !slices.Contains(selected, job.name) {
+				continue
+			}
+			if err := r.measure(ctx, job); err != nil {
+				return fmt.Errorf("%s: %w", job.name, err)
+			}
+		}
+
+		return nil
+	}
+}
+
+func (r *bulkRun) jobs() []bulkJob {
+	target := filepath.Join(r.home, "backups")
+	backUp := r.command("backup", "create", target)
+	return []bulkJob{
+		{"import", nil, r.keys, r.command("import", "sessions", "all.ndjson")},
+		{"export", nil, r.keys, r.command("export", "sessions")},
+		{"backup", nil, r.keys, backUp},
+		{"change", nil, r.keys / 100, r.command("import", "sessions", "some.ndjson")},
+		{"next-backup", []string{"backup", "change"}, r.keys, backUp},
+		{"join", nil, r.keys, r.join},
+		{"restart", nil, r.keys, r.restart},
+		{"restore", []string{"backup"}, r.keys, r.command("restore", target, "--bucket", "sessions=copy", "--yes")},
+		{"delete", nil, r.keys / 16, r.command("delete", "sessions", "--prefix", "session:0", "--yes")},
+	}
+}
+
+// start writes the input files and starts three nodes.
+func (r *bulkRun) start(ctx context.Context) error {
+	target := filepath.Join(r.home, "backups")
+	err := errors.Join(os.Mkdir(target, 0o700),
+		r.writeLines("all.ndjson", r.keys), r.writeLines("some.ndjson", r.keys/100))
+	if err != nil {
+		return err
+	}
+
+	if err := r.startNodes(ctx, 3, durability("sync"), "STARLING_BACKUP_TARGETS="+target); err != nil {
+		return err
+	}
+	return r.awaitSettled(ctx)
+}
+
+// writeLines writes an input file with new values for the first n keys of a fixed random sequence.
+func (r *bulkRun) writeLines(name string, n int) error {
+	f, err := os.Create(filepath.Join(r.home, name))
+	if err != nil {
+		return err
+	}
+
+	w := bufio.NewWriter(f)
+	keys, values := rand.NewChaCha8([32]byte{}), rand.NewChaCha8([32]byte([]byte(fmt.Sprintf("%32d", n))))
+	key, value := make([]byte, 12), make([]byte, (r.valueBytes+1)/2)
+	for range n {
+		_, _ = keys.Read(key) // ChaCha8 never fails, and Flush reports the errors of w.
+		_, _ = values.Read(value)
+		fmt.Fprintf(w, `{"key":"session:%x","value":"%x"}`+"\n", key, value)
+	}
+	return errors.Join(w.Flush(), f.Close())
+}
+
+// command returns a function that runs the starling command against n1, and discards its output.
+func (r *bulkRun) command(args ...string) func(context.Context) error {
+	return func(ctx context.Context) error {
+		binary, err := filepath.Abs("bin/starling")
+		if err != nil {
+			return err
+		}
+
+		cmd := exec.CommandContext(ctx, binary, append([]string{"--endpoint", r.endpoint(1)}, args...)...)
+		cmd.Dir, cmd.Stderr = r.home, os.Stderr
+		if err := cmd.Run(); err != nil {
+			return err
+		}
+
+		r.exitedCPU += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+		return nil
+	}
+}
+
+func (r *bulkRun) awaitSettled(ctx context.Context) error {
+	return r.command("status", "--watch", "--until-settled", "--timeout", "1h")(ctx)
+}
+
+func (r *bulkRun) join(ctx context.Context) error {
+	if _, err := r.Call(ctx, nil, "add"); err != nil {
+		return err
+	}
+	r.Endpoints = append(r.Endpoints, r.endpoint(4))
+	return r.awaitSettled(ctx)
+}
+
+func (r *bulkRun) restart(ctx context.Context) error {
+	// The node's counter of CPU time starts again from zero, so carry its value over.
+	before, err := r.scrape(ctx, r.endpoint(3))
+	if err != nil {
+		return err
+	}
+	r.exitedCPU += time.Duration(before.Sum("process_cpu_seconds_total") * float64(time.Second))
+
+	if err := errors.Join(r.Node(ctx, "kill", 3), r.Node(ctx, "start", 3)); err != nil {
+		return err
+	}
+	return r.awaitSettled(ctx)
+}
+
+// measure runs a job and reports its cost. The CPU time is summed over the nodes and the commands,
+// and includes the compactions that follow the job.
+func (r *bulkRun) measure(ctx context.Context, job bulkJob) error {
+	lab.Logf("%s", job.name)
+	r.exitedCPU = 0
+	var seconds float64
+	s, err := r.measureRequests(ctx, func() error {
+		began := time.Now()
+		if err := job.run(ctx); err != nil {
+			return err
+		}
+		seconds = time.Since(began).Seconds()
+		return r.awaitCompactions(ctx)
+	})
+	if err != nil {
+		return err
+	}
+
+	peak, _ := r.peakMiB(1)
+	r.row("%s\t%d\t%.1f\t%.1f\t%.0f\t%d\t", job.name, job.keys, seconds,
+		s.increase("process_cpu_seconds_total")+r.exitedCPU.Seconds(), float64(job.keys)/seconds, peak)
+	return nil
+}
