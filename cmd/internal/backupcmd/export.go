@@ -253,7 +253,7 @@ func (e *exporter) copySegments(ctx context.Context, c *client.Client) error {
 	bar := e.app.NewProgressBar()
 	defer bar.Clear()
 
-	savedAt := time.Now()
+	began, savedAt, before := time.Now(), time.Now(), e.state
 	for i := 0; !e.state.isComplete(); i = (i + 1) % exportSegments {
 		if e.state.Segments[i].Complete {
 			continue
@@ -271,7 +271,7 @@ func (e *exporter) copySegments(ctx context.Context, c *client.Client) error {
 			return context.Cause(ctx)
 		}
 
-		bar.Draw(cli.RenderBar(words.Count(e.state.Keys, "key"), e.state.progress()))
+		bar.Draw(exportProgressLine(&before, &e.state, time.Since(began)))
 		if time.Since(savedAt) >= exportSaveInterval {
 			if err := e.saveState(); err != nil {
 				return err
@@ -281,6 +281,13 @@ func (e *exporter) copySegments(ctx context.Context, c *client.Client) error {
 	}
 
 	return nil
+}
+
+// exportProgressLine formats the progress of a run that began at the state before.
+func exportProgressLine(before, now *exportState, elapsed time.Duration) string {
+	fraction := (now.progress() - before.progress()) / (1 - before.progress())
+	return cli.RenderBar("exporting", now.progress()) + ": " + words.Count(now.Keys, "key") +
+		cli.FormatRate(int64(now.Keys-before.Keys), "key", fraction, elapsed)
 }
 
 // scanSegment sends the pages of a segment that follow cursor, until it fails or ctx ends.

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -174,14 +175,19 @@ func deletePrefix(ctx context.Context, a *cli.App, bucket string, f *prefixFlags
 	defer c.Close()
 
 	ctx = cli.CancelOnSignal(ctx, func() {})
-	bar := a.NewProgressBar()
+	bar, began := a.NewProgressBar(), time.Now()
+	drawProgress := func(d client.DeletedKeys) {
+		bar.Draw(cli.RenderBar("scanning", d.Progress) + ": " + words.Count(d.Count, "key") +
+			cli.FormatRate(int64(d.Count), "key", d.Progress, time.Since(began)))
+	}
+
 	done, err := c.DeletePrefix(ctx, bucket, f.prefix, &client.DeletePrefixOptions{
 		Consistency: f.consistency,
 		Timeout:     batch.Timeout,
 		After:       f.after,
 		Before:      f.before,
 		DryRun:      f.DryRun,
-		Progress:    func(d client.DeletedKeys) { bar.Draw(cli.RenderBar(words.Count(d.Count, "key"), d.Progress)) },
+		Progress:    drawProgress,
 	})
 
 	bar.Clear()
