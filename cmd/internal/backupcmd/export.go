@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -215,6 +216,10 @@ func (e *exporter) run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
+
+	// An export allocates quickly but retains little, so the garbage collector would take a quarter
+	// of its CPU time. This ballast is never touched, and only makes the collections less frequent.
+	defer runtime.KeepAlive(make([]byte, 48<<20))
 
 	err = e.copySegments(ctx, c)
 	if err == nil {
