@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 11
-	MaxVersion = 11
+	MinVersion = 12
+	MaxVersion = 12
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake
