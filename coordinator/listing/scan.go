@@ -18,6 +18,8 @@ const (
 	// widthFactor is the factor by which a window shrinks if its keys do not fit on a page, and the
 	// largest factor by which it grows.
 	widthFactor = 16
+	// targetFill is the share of a page that a window is sized to fill. The rest allows for chance.
+	targetFill = 0.75
 	// maxWindows limits the windows that are read for one page.
 	maxWindows = 8
 )
@@ -29,7 +31,7 @@ type Position struct {
 	// including After.
 	Partition int
 	After     string
-	// Width is the number of partitions that are expected to fill half a page, or 0 if that is not
+	// Width is the number of partitions that are expected to fill most of a page, or 0 if that is not
 	// known. It affects only the speed.
 	Width int
 }
@@ -70,7 +72,7 @@ func (s Segment) Range(total int) (from, to int) {
 // A Scan walks the keys of a bucket partition by partition, like the Scan operation of DynamoDB. A
 // page of a listing seeks in every partition, whereas a scan seeks in each partition about once.
 //
-// A scan lists a window of consecutive partitions at a time, which it sizes to fill half a page. A
+// A scan lists a window of consecutive partitions at a time, which it sizes to fill most of a page. A
 // small bucket thus takes one round, and in a large bucket each window is a range read of one
 // partition. A scan has the same quorum as a listing, and keeps two invariants:
 //
@@ -136,7 +138,7 @@ func (s Scan) Next(ctx context.Context, req Request, at Position) (page Page, ne
 			next.Width = 1 // The rest of a partition says little about the next one.
 			break
 		}
-		if page.fill(req.Limit) > 0.25 {
+		if page.fill(req.Limit) > 1-targetFill {
 			break
 		}
 	}
@@ -200,10 +202,10 @@ func (s Scan) inScanOrder(req Request, entries []object.Entry) []object.Entry {
 	return entries
 }
 
-// nextWidth returns the number of partitions that should fill half a page, if the last width
+// nextWidth returns the number of partitions that should fill most of a page, if the last width
 // partitions have filled the given share of a page.
 func nextWidth(width int, fill float64) int {
-	return max(1, int(float64(width)/max(2*fill, 1.0/widthFactor)))
+	return max(1, int(float64(width)/max(fill/targetFill, 1.0/widthFactor)))
 }
 
 // fill returns the share that the page uses of its tightest limit.

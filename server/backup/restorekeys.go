@@ -237,7 +237,7 @@ func (r *restoreRun) restoreBatch(
 		return 0, 0, err
 	}
 
-	var writes []object.Entry
+	writes := make([]object.Entry, 0, len(present.objects))
 	var registers []int
 	for i, stored := range present.objects {
 		if keys[i].dest.Properties.Mode == datatype.Linearizable && !r.request.DryRun {
@@ -286,7 +286,7 @@ func (v *inventory) requireWriteQuorum(partition uint32) error {
 // write sends each entry to all of its available replicas. It fails unless they form a quorum.
 func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.Entry) (cost int, err error) {
 	requests := map[ring.NodeID]writeRequest{}
-	for _, e := range entries {
+	for i, e := range entries {
 		replicas := v.view.Placement(int(e.Ref.Partition)).Writers()
 		if err := v.requireWriteQuorum(e.Ref.Partition); err != nil {
 			return 0, err
@@ -294,6 +294,9 @@ func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.E
 
 		for _, id := range replicas {
 			if q := requests[id]; v.missed[id] == nil {
+				if q.Entries == nil {
+					q.Entries = make([]object.Entry, 0, len(entries)-i)
+				}
 				requests[id] = writeRequest{v.appendVersion(q.Partitions, e.Ref), append(q.Entries, e)}
 				cost += keyCost + e.Object.Size()
 			}

@@ -83,7 +83,7 @@ func (r *restoreRun) addToWindow(ctx context.Context, entries []object.Entry) er
 	}
 
 	full := w
-	w = restoreWindow{}
+	w = restoreWindow{keys: make([]savedKey, 0, len(full.keys))}
 	return r.restoreWindow(ctx, full)
 }
 
