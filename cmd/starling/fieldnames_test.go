@@ -43,6 +43,7 @@ var documentSources = map[string]struct{ api, own string }{
 	"checklistResult": {},
 	"diagDoc":         {},
 	"exportState":     {},
+	"importChange":    {},
 	"importDoc":       {},
 	"importState":     {},
 	"noteDoc":         {},

@@ -32,6 +32,7 @@ type bucketNode struct {
 	replaced    int
 	gets        int
 	isWriteOnly bool
+	session     string // the JSON of the caller's session, or "" for a caller without credentials
 	// putStatus, if not nil, returns the status for a put of the key, or 0 for success. It may
 	// block.
 	putStatus func(key string) int
@@ -64,6 +65,8 @@ func (n *bucketNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		n.list(w, r)
+	case "/v1/session":
+		_, _ = w.Write([]byte(cmp.Or(n.session, `{"security":"off"}`)))
 	case "/v1/buckets/b/scan":
 		n.scan(w, r)
 	default:
@@ -251,6 +254,30 @@ func TestImportAndExport(t *testing.T) {
 	c.in = clitest.LinesOf(3)
 	c.run("import", "b").want(t, 0, "imported 3 lines")
 	c.run("import", "b", "-", "--state", out).want(t, 2, "cannot be resumed")
+}
+
+// A listing omits the keys outside the caller's grants, so it cannot show that a bucket is empty.
+func TestImportReadsKeysThatItCannotList(t *testing.T) {
+	n := newBucketNode()
+	n.session = `{"user":"ann","grants":[{"rights":["list"],"bucket":"b","prefix":"public/"}]}`
+	c := n.cli(t)
+	c.in = clitest.LinesOf(10)
+
+	c.run("import", "b").want(t, 0)
+	if n.gets != 10 {
+		t.Errorf("the import read %d of its 10 keys", n.gets)
+	}
+}
+
+func TestResumedImportReportsRepeatedKeys(t *testing.T) {
+	n := newBucketNode()
+	n.putStatus = func(key string) int { return map[string]int{"last": http.StatusInsufficientStorage}[key] }
+	c := n.cli(t)
+	path := clitest.WriteFile(t, clitest.LinesOf(600)+clitest.LinesOf(2)+`{"key":"last","value":""}`)
+	c.run("import", "b", path).want(t, cli.ExitFailed)
+
+	n.putStatus = nil
+	c.run("import", "b", path).want(t, 0, "resuming after", "2 lines, starting with line 1", "601 distinct keys")
 }
 
 func TestImportWithoutPermissionToRead(t *testing.T) {

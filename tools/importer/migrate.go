@@ -245,7 +245,29 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 
 	t := &target{BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode}, b.Properties}
 	c.targets[b.Name], c.report.Buckets = t, append(c.report.Buckets, &t.BucketReport)
+
+	if notes := missingProperties(want, b.Properties); len(notes) > 0 {
+		return t, c.addToReport(source.Record{Bucket: want, Notes: notes}, nil)
+	}
 	return t, nil
+}
+
+// missingProperties returns a note for each property that the source needs, and that an existing
+// bucket lacks.
+func missingProperties(want source.Bucket, have client.BucketProperties) (notes []source.Note) {
+	add := func(format string, args ...any) {
+		notes = append(notes, source.Note{Outcome: source.Changed, Reason: fmt.Sprintf(format, args...)})
+	}
+
+	if have.Conflicts != want.Mode {
+		add("the bucket has conflicts=%s instead of %s, so concurrent writes behave differently",
+			have.Conflicts, want.Mode)
+	}
+	if want.PartitionDelimiter != "" && have.PartitionDelimiter != want.PartitionDelimiter {
+		add("the bucket lacks --partition-delimiter %q, so the keys of a partition key are not kept together",
+			want.PartitionDelimiter)
+	}
+	return notes
 }
 
 // declare sets the conflict mode and partition delimiter of a bucket, unless it contains keys.
@@ -254,7 +276,7 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, want source.Buck
 		return err
 	}
 
-	b.Properties.Conflicts = want.Mode
+	b.Properties.Conflicts, b.Properties.PartitionDelimiter = want.Mode, want.PartitionDelimiter
 	if c.DryRun {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	"starling/client"
 	"starling/ring"
+	"starling/server/auth/registry"
 	"starling/store/bucket"
 	"starling/tools/importer/source"
 )
@@ -87,6 +88,12 @@ func NewReplacer(ctx context.Context, c *client.Client, name string, o client.Ba
 // isBucketEmpty reports whether a listing finds no keys. The listing only saves reads, so it may
 // fail, for example because the caller lacks the permission.
 func (r *Replacer) isBucketEmpty(ctx context.Context) bool {
+	// A listing silently omits the keys outside the caller's grants.
+	s, err := r.client.Session(ctx)
+	if err != nil || s.User != "" && !registry.Grants(s.Grants).Allows(client.RightList, r.bucket.Name, "") {
+		return false
+	}
+
 	page, err := r.client.Page(ctx, r.bucket.Name, &client.KeysOptions{
 		Level:   r.reads.Consistency.Level,
 		R:       r.reads.Consistency.R,

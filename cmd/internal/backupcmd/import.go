@@ -51,7 +51,9 @@ Progress is saved in FILE.import-state (or --state), which is deleted at the end
 A line that is sent again does not undo newer writes. For counters whose requests
 got no response, that holds only if you resume within 20 minutes. The import stops
 at the first line that cannot be written; all earlier lines have then been written.
---dry-run only checks the syntax of the lines.
+
+The summary reports lines that replace each other, and lines that need a property
+which the bucket lacks. --dry-run checks the syntax and prints the same report.
 
 An import into a linked bucket also replaces the values at the other site.
 
@@ -91,10 +93,12 @@ kind of data is converted.`,
 		}
 
 		o.bucket = args[0]
-		if !o.dryRun {
-			if b, err := a.FetchBucket(cmd.Context(), o.bucket); err == nil && b.PeerCluster != "" {
-				a.Note("Warning: the import also replaces values at the other site (cluster %s).", b.PeerCluster)
-			}
+		o.destination, err = a.FetchBucket(cmd.Context(), o.bucket)
+		switch b := o.destination; {
+		case err != nil && o.dryRun:
+			a.Note("could not check the lines against the bucket's properties: %s", cli.ErrorText(err))
+		case err == nil && !o.dryRun && b.PeerCluster != "":
+			a.Note("Warning: the import also replaces values at the other site (cluster %s).", b.PeerCluster)
 		}
 
 		if len(args) == 1 || args[1] == "-" {
@@ -141,6 +145,7 @@ kind of data is converted.`,
 // importOptions holds the flags and arguments of "starling import".
 type importOptions struct {
 	bucket      string
+	destination *client.Bucket // nil if the bucket could not be fetched
 	consistency client.Consistency
 	concurrency int
 	dryRun      bool
@@ -150,7 +155,10 @@ type importOptions struct {
 // importFrom imports the JSON lines in input. file is the same input as a regular file, or nil if
 // the import is not resumable.
 func importFrom(ctx context.Context, a *cli.App, o importOptions, input io.Reader, file *os.File) error {
-	imp := &lineImporter{opts: o, state: newImportState(o.bucket), file: file}
+	review := &importReview{bucket: o.destination, keys: newKeyLog(keyLogLimit)}
+	defer review.keys.close()
+
+	imp := &lineImporter{opts: o, state: newImportState(o.bucket), file: file, review: review}
 	var size int64
 	if file != nil {
 		_, err := os.Stat(o.statePath)
@@ -159,7 +167,7 @@ func importFrom(ctx context.Context, a *cli.App, o importOptions, input io.Reade
 			return err
 		}
 		if resuming {
-			imp.lastMaybeSent = imp.state.Lines + maxUnsavedLines
+			imp.maybeSent = maxUnsavedLines
 		}
 		if _, err = file.Seek(imp.state.Offset, io.SeekStart); err != nil {
 			return err
@@ -173,6 +181,9 @@ func importFrom(ctx context.Context, a *cli.App, o importOptions, input io.Reade
 		size = info.Size()
 		if imp.state.Offset > 0 {
 			a.Note("resuming after line %d", imp.state.Lines)
+		}
+		if err := review.addEarlierLines(ctx, io.NewSectionReader(file, 0, imp.state.Offset)); err != nil {
+			return err
 		}
 	}
 
@@ -217,6 +228,10 @@ func importFrom(ctx context.Context, a *cli.App, o importOptions, input io.Reade
 		DryRun:    o.dryRun,
 	}
 
+	if err == nil {
+		done.Keys, done.Changes, err = review.finish()
+	}
+
 	return errors.Join(err, printImport(a, done))
 }
 
@@ -232,12 +247,23 @@ type importDoc struct {
 	Seconds   float64 `json:"seconds"`
 	Complete  bool    `json:"complete"`
 	DryRun    bool    `json:"dry_run,omitempty"`
+	// Keys counts the distinct keys of the whole input. Both fields are set only if Complete is
+	// true.
+	Keys    int64           `json:"keys"`
+	Changes []*importChange `json:"changes,omitempty"`
 }
 
 func printImport(a *cli.App, d importDoc) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(d)
 	}
+
+	for _, change := range d.Changes {
+		if err := a.PrintLine(cli.Amber, "%v", change); err != nil {
+			return err
+		}
+	}
+
 	if d.DryRun {
 		return a.PrintLine(cli.Plain, "checked %s; nothing was written", words.Count(d.Lines, "line"))
 	}

@@ -31,6 +31,7 @@ func TestImportSavesIncrements(t *testing.T) {
 		file:     f,
 		state:    newImportState("b"),
 		progress: func(_, _ int64) {},
+		review:   &importReview{keys: newKeyLog(keyLogLimit)},
 		opts:     importOptions{bucket: "b", concurrency: 1, statePath: path + ".state"},
 	}
 
@@ -64,6 +65,7 @@ func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 		file:     f,
 		state:    newImportState("b"),
 		progress: func(_, _ int64) {},
+		review:   &importReview{keys: newKeyLog(keyLogLimit)},
 		opts:     importOptions{bucket: "b", concurrency: 4, statePath: path + ".state"},
 	}
 
@@ -105,6 +107,7 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 		file:     f,
 		state:    newImportState("b"),
 		progress: func(_, _ int64) {},
+		review:   &importReview{keys: newKeyLog(keyLogLimit)},
 		opts:     importOptions{bucket: "b", concurrency: 1, statePath: filepath.Join(dir, "state")},
 	}
 

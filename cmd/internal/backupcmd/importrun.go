@@ -20,9 +20,10 @@ const (
 	// often the progress is saved to disk.
 	importDrawInterval = 200 * time.Millisecond
 	importSaveInterval = time.Second
-	// windowFactor limits how far an import can run ahead of its oldest unacknowledged window: by
-	// at most windowFactor windows, or that many times the concurrency if each window is one batch.
-	windowFactor = 4
+	// These limit how far an import can run ahead of its oldest unacknowledged window, and thus its
+	// memory: by maxSortedWindows, or by windowFactor times the concurrency if each is one batch.
+	maxSortedWindows = 2
+	windowFactor     = 4
 )
 
 // lineImporter sends the lines of an input in concurrent batches, and tracks the offset up to which
@@ -36,15 +37,16 @@ const (
 type lineImporter struct {
 	opts importOptions
 	file *os.File // the input if the import is resumable, otherwise nil
-	// lastMaybeSent is the number of the last line that an earlier run of this import may have
+	// maybeSent is the number of records at the start of this run that an earlier run may have
 	// sent.
-	lastMaybeSent int64
+	maybeSent int64
 	// send has the contract of [importer.Replacer.Replace].
 	send func(ctx context.Context, ops []client.Op, first bool) ([]importer.Result, error)
 	// position is [importer.Replacer.Position]. If it is nil, each window is one batch.
 	position func(key string) uint64
 	// progress receives the number and the size of the lines that this run has imported.
 	progress func(lines, bytes int64)
+	review   *importReview
 
 	state importState // acknowledged progress; guarded by mu while batches are in flight
 
@@ -80,7 +82,7 @@ func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 
 	i.startSlot = make(chan struct{}, 1)
 	i.batchSlots = make(chan struct{}, i.opts.concurrency)
-	i.windowSlots = make(chan struct{}, windowFactor)
+	i.windowSlots = make(chan struct{}, maxSortedWindows)
 	if i.position == nil {
 		i.windowSlots = make(chan struct{}, windowFactor*i.opts.concurrency)
 	}
@@ -153,7 +155,7 @@ func (i *lineImporter) readWindows(ctx context.Context, input io.Reader, start f
 	// their number, and complete is the window without that key.
 	missing := 0
 	complete := importWindow{}
-	for ctx.Err() == nil {
+	for index := int64(0); ctx.Err() == nil; index++ {
 		offset := lines.offset
 		op, siblings, text, err := lines.nextRecord()
 		if errors.Is(err, io.EOF) {
@@ -170,8 +172,13 @@ func (i *lineImporter) readWindows(ctx context.Context, input io.Reader, start f
 		}
 
 		op.IdempotencyKey = i.state.idempotencyKey(lines.offset, text)
-		line := importLine{op: op, number: lines.lines, bytes: int(lines.offset - offset)}
-		if missing > 0 && siblings > 1 && op.Key == w.lines[len(w.lines)-1].op.Key {
+		line := importLine{op: op, number: lines.lines, index: index, bytes: int(lines.offset - offset)}
+		isFurtherSibling := missing > 0 && siblings > 1 && op.Key == w.lines[len(w.lines)-1].op.Key
+		if err := i.review.add(op, line.number, isFurtherSibling); err != nil {
+			return err
+		}
+
+		if isFurtherSibling {
 			missing--
 			i.add(w, line, lines.offset)
 			continue
@@ -230,7 +237,7 @@ func (i *lineImporter) sendBatch(ctx context.Context, w *importWindow, b []*impo
 	}
 
 	first, last := b[0].number, b[len(ops)-1].number
-	results, err := i.send(ctx, ops, first > i.lastMaybeSent)
+	results, err := i.send(ctx, ops, b[0].index >= i.maybeSent)
 	if err != nil {
 		return first, fmt.Errorf("a batch from lines %d to %d: %w", first, last, err)
 	}

@@ -31,7 +31,7 @@ var formatFlags = []struct{ flags, formats []string }{
 	{[]string{"state", "r", "pr", "sloppy"}, []string{"ndjson"}},
 	{[]string{"report", "rename"}, importFormats[1:]},
 	{[]string{"skip-leased"}, []string{"etcd", "consul"}},
-	{[]string{"key", "ttl-attribute"}, []string{"dynamodb"}},
+	{[]string{"key", "ttl-attribute", "pad-sort-key"}, []string{"dynamodb"}},
 	{[]string{"riak-bucket", "riak-http"}, []string{"riak"}},
 }
 
@@ -54,6 +54,8 @@ func (s *storeFlags) add(cmd *cobra.Command) {
 	f.StringSliceVar(&s.dynamoDB.Key, "key", nil, "dynamodb: the table's key attributes, `PARTITION[,SORT]`")
 	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "",
 		"dynamodb: `name` of the attribute that holds an item's expiry time")
+	f.IntVar(&s.dynamoDB.SortKeyDigits, "pad-sort-key", 0,
+		"dynamodb: pad a numeric sort key with zeros to this many `digits`, so that it keeps its order")
 	f.StringArrayVar(&s.riak.Buckets, "riak-bucket", nil,
 		"riak: bucket type or bucket to import, `TYPE[/BUCKET]`; repeatable")
 	f.StringVar(&s.riak.HTTP, "riak-http", "",
@@ -74,7 +76,7 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 		}
 	}
 
-	switch {
+	switch isPadded := cmd.Flags().Changed("pad-sort-key"); {
 	case s.from == "riak" && len(s.riak.Buckets) == 0:
 		return cli.Usagef("--riak-bucket is required: Riak does not let clients list bucket types, " +
 			"so pass each type shown by riak admin bucket-type list, including default")
@@ -83,6 +85,10 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
 		return cli.Usagef(
 			"--key must name the table's partition key, and its sort key if it has one: --key id,created")
+	case isPadded && len(s.dynamoDB.Key) != 2:
+		return cli.Usagef("--pad-sort-key needs a sort key: --key PARTITION,SORT")
+	case isPadded && (s.dynamoDB.SortKeyDigits < 1 || s.dynamoDB.SortKeyDigits > source.MaxSortKeyDigits):
+		return cli.Usagef("--pad-sort-key must be from 1 to %d", source.MaxSortKeyDigits)
 	case s.from == "ndjson" && len(args) != 2:
 		return cli.ExactArgs("BUCKET")(cmd, args)
 	}

@@ -25,6 +25,7 @@ const (
 type importLine struct {
 	op     client.Op
 	number int64
+	index  int64 // among the records of this run, which excludes blank lines
 	bytes  int
 }
 

@@ -33,6 +33,9 @@ type DynamoDB struct {
 	Key []string
 	// TTLAttribute, if set, names the attribute that holds an item's expiry time.
 	TTLAttribute string
+	// SortKeyDigits, unless 0, pads a numeric sort key to this many digits, up to
+	// [MaxSortKeyDigits], so that the keys keep their order.
+	SortKeyDigits int
 }
 
 // Read implements [Source].
@@ -44,6 +47,7 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 
 	return withKeySet(func(seen *keySet) error {
 		items, sawTTL := 0, false
+		var order orderCheck
 		visit := func(it item) error {
 			items, sawTTL = items+1, sawTTL || it[t.TTLAttribute].N != ""
 			r, err := t.record(it)
@@ -55,6 +59,10 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 					fmt.Errorf("two items have the key %q: check that --key includes the table's sort key", r.Key))
 			}
 
+			n := it[t.Key[len(t.Key)-1]].N
+			if len(t.Key) > 1 && n != "" && t.SortKeyDigits == 0 && !order.keepsOrder(n) {
+				r.Note(Changed, "its numeric sort key sorts as text, so 10 comes before 9; use --pad-sort-key", "")
+			}
 			return emit(r)
 		}
 
@@ -250,8 +258,20 @@ func (t DynamoDB) record(it item) (Record, error) {
 				"an item has no string, number or binary named %q: --key must name the attributes of the table's key",
 				name)
 		}
-		if i < len(t.Key)-1 {
+
+		var err error
+		switch {
+		case i < len(t.Key)-1:
 			part = escapePartition.Replace(part) + r.Bucket.PartitionDelimiter
+		case t.SortKeyDigits == 0:
+		case a.N == "":
+			err = fmt.Errorf("the sort key %q is not a number: omit --pad-sort-key", name)
+		default:
+			part, err = padNumber(a.N, t.SortKeyDigits)
+		}
+
+		if err != nil {
+			return r, err
 		}
 		r.Key += part
 	}
