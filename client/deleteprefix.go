@@ -22,7 +22,7 @@ type DeletePrefixOptions struct {
 	// After and Before, unless empty, restrict the deletion to the keys between them in byte order.
 	// They are exclusive, and are whole keys that must start with the prefix.
 	After, Before string
-	// Cursor resumes an earlier call with the same bucket and prefix; see [DeletedKeys].
+	// Cursor resumes an earlier call with the same prefix, bounds and DryRun; see [DeletedKeys].
 	Cursor string
 	// DryRun counts the keys without deleting them.
 	DryRun bool

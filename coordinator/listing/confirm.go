@@ -15,6 +15,10 @@ import (
 // errOwnersDiffer ends a round in which an abridged reply differs from another reply.
 var errOwnersDiffer = errors.New("listing: owners have different rows")
 
+// fewDeadRows is the number of dead rows that are cheaper to send than to risk another round trip,
+// if the nearest owner has failed.
+const fewDeadRows = 100
+
 // A rowHasher hashes the rows that an owner reads from one partition. Replies with the same hash
 // make the same contribution to a page.
 type rowHasher struct {
@@ -61,7 +65,10 @@ func (g *round) checkHashes() {
 
 	for _, call := range g.hashes {
 		isConfirmed := g.source != nil && call.reply.Hash == g.source.reply.Hash
-		g.checkMergeable(&call.reply)
+		if !isConfirmed && (g.source != nil || call.reply.Dead <= fewDeadRows) {
+			g.omitsDead = false
+			g.checkMergeable(&call.reply)
+		}
 
 		for p := range g.currentParts(call) {
 			if !isConfirmed {

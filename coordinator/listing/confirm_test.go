@@ -177,6 +177,18 @@ func (c *zoneCluster) storeDead() {
 	}
 }
 
+func TestHedgedRangeReadSendsNoDeadRows(t *testing.T) {
+	inZones(t, "", func(t *testing.T, c *zoneCluster) {
+		c.storeDead()
+		c.Net.SetFault(rpctest.Hung, c.owner)
+
+		c.wantRange(c.neighbor, Request{Values: true}, "0", "1", "2")
+		if n := c.crossedRows.Load(); n > 8 {
+			t.Errorf("%d rows crossed zones, want at most 4 from each owner", n)
+		}
+	})
+}
+
 func TestEqualOwnersSendNoDeadRows(t *testing.T) {
 	inZones(t, "", func(t *testing.T, c *zoneCluster) {
 		c.storeDead()

@@ -58,9 +58,9 @@ type round struct {
 	// deadRows is the sum of [scanReply.Dead] over all replies.
 	deadRows int
 
-	// allowsHashes is true for the first calls of a round that has one partition. If mayOmitDead is
-	// true too, those calls omit the dead rows.
-	allowsHashes, mayOmitDead bool
+	// allowsHashes is true for the first calls of a round that has one partition. omitsDead is
+	// true for all its calls until a hash could not be confirmed.
+	allowsHashes, omitsDead bool
 	// source is the first call that has returned rows. hashes holds the finished calls whose hashes
 	// have yet to be compared with its reply. The tally counts them as in flight.
 	source *listCall
@@ -129,11 +129,20 @@ func (l *Lister) newRound(req scanRequest, of Request, usesHashes bool) (*round,
 	}
 
 	g.allowsHashes = usesHashes && len(g.parts) == 1
-	g.mayOmitDead = !of.includesDead()
+	g.omitsDead = g.allowsHashes && !of.includesDead()
 	if clock := l.c.Options.Clock; clock == nil || clock.Check() == nil {
 		g.req.NowMS = max(l.c.NowMS(), 0)
 	}
 	return g, nil
+}
+
+// demoteSlowNodes makes g query last the nodes that were slow in an earlier round.
+func (g *round) demoteSlowNodes(earlier *round) {
+	for _, call := range earlier.inFlight {
+		if call.slow {
+			g.rank[call.node] += len(g.rank)
+		}
+	}
 }
 
 // part returns the state of a partition that is being listed.
@@ -242,7 +251,7 @@ func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 			if calls[id] == nil {
 				isNearest := len(calls) == 0
 				calls[id] = &listCall{node: id, hashOnly: g.allowsHashes && !isNearest}
-				calls[id].omitDead = g.allowsHashes && g.mayOmitDead
+				calls[id].omitDead = g.omitsDead
 			}
 
 			call := calls[id]

@@ -350,10 +350,15 @@ func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
 // runRound adds one round of results to p. Like a get, it retries if the owners rejected the
 // placement.
 func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
-	for n, usesHashes := 1, true; ; {
+	var mismatched *round // the round in which the owners differed
+	for n := 1; ; {
 		before := l.c.Replica.ChangeCount()
-		g, err := l.newRound(p.nextScan(), p.req, usesHashes)
+		g, err := l.newRound(p.nextScan(), p.req, mismatched == nil)
 		if err == nil {
+			if mismatched != nil {
+				g.demoteSlowNodes(mismatched)
+			}
+
 			err = g.run(ctx)
 			p.deadRows += g.deadRows
 		}
@@ -362,7 +367,7 @@ func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
 		case err == nil:
 			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
 		case errors.Is(err, errOwnersDiffer):
-			usesHashes = false
+			mismatched = g
 		case l.c.WaitToRetry(ctx, err, n, before):
 			n++
 		default:

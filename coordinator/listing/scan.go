@@ -31,8 +31,8 @@ type Position struct {
 	// including After.
 	Partition int
 	After     string
-	// Width is the number of partitions that are expected to fill most of a page, or 0 if that is not
-	// known. It affects only the speed.
+	// Width is the number of partitions that are expected to fill most of a page, or 0 if that is
+	// not known. It affects only the speed.
 	Width int
 }
 
@@ -72,8 +72,8 @@ func (s Segment) Range(total int) (from, to int) {
 // A Scan walks the keys of a bucket partition by partition, like the Scan operation of DynamoDB. A
 // page of a listing seeks in every partition, whereas a scan seeks in each partition about once.
 //
-// A scan lists a window of consecutive partitions at a time, which it sizes to fill most of a page. A
-// small bucket thus takes one round, and in a large bucket each window is a range read of one
+// A scan lists a window of consecutive partitions at a time, which it sizes to fill most of a page.
+// A small bucket thus takes one round, and in a large bucket each window is a range read of one
 // partition. A scan has the same quorum as a listing, and keeps two invariants:
 //
 //  1. Keys are ordered by partition, and then by their bytes. This order never changes, so a key
@@ -98,7 +98,9 @@ type Scan struct {
 // errors of [Lister.List], unless it has already made progress.
 func (s Scan) Next(ctx context.Context, req Request, at Position) (page Page, next Position, _ error) {
 	from, to := s.partitionRange(req)
-	at.Partition = max(at.Partition, from)
+	if at.Partition < from {
+		at = Position{Partition: from}
+	}
 	next = at
 
 	for n := 0; next.Partition < to && n < maxWindows; n++ {

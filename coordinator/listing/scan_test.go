@@ -192,6 +192,19 @@ func TestScanCost(t *testing.T) {
 	})
 }
 
+// A caller's grants can narrow to one partition key between two pages.
+func TestScanStartsALaterPartitionAtItsFirstKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newOrdersCluster(t)
+		at := Position{Partition: ring.Partition(c.stored, "ann", testPartitions) - 1, After: "zoe"}
+
+		page, _, err := c.scanPage(c.IDs[0], Scan{Prefixes: []string{"ann/"}}, Request{Limit: MaxLimit}, at)
+		if err != nil || len(page.Entries) != 500 {
+			t.Errorf("got %d keys and the error %v, want 500", len(page.Entries), err)
+		}
+	})
+}
+
 func TestScanNeverSkipsAPartitionWithoutAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5)

@@ -100,6 +100,22 @@ func TestDeletePrefixKeepsTheKeysOutsideItsBounds(t *testing.T) {
 	store.want(t, "k1 k5 k6")
 }
 
+func TestDeletePrefixRejectsACursorWithOtherBounds(t *testing.T) {
+	store := newDeletableKeys("k/1 k/2 k/3 k/4")
+	store.failing = "k/2"
+	f := serve(t, store.install)
+	f.declare("b", bucket.Properties{PartitionDelimiter: "/"})
+
+	target := "/v1/buckets/b/keys?prefix=k/&confirm=b"
+	target += "&cursor=" + wantDeleted(t, f.doAndStay("DELETE", target+"&before=k/3", ""), 1, false).Cursor
+
+	store.failing = ""
+	for _, other := range []string{"", "&before=k/4", "&before=k/3&dry_run=true"} {
+		f.doAndStay("DELETE", target+other, "").wantProblem(400, "bad-parameter", "other parameters")
+	}
+	store.want(t, "k/2 k/3 k/4")
+}
+
 func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
 	store := newDeletableKeys("j k/1 k/2 k/3 k/4 k/5 k/6 l")
 	store.failing = "k/3"

@@ -472,7 +472,7 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 65536, default: 1}
         - name: segment
           in: query
-          description: The part to scan, from 0 to `segments` minus 1.
+          description: The part to scan, from 0 to `segments` minus 1. It is required if there are several.
           schema: {type: integer, minimum: 0, maximum: 65535, default: 0}
         - $ref: '#/components/parameters/scanCursor'
         - name: limit
@@ -2831,8 +2831,9 @@ components:
       name: cursor
       in: query
       description: |
-        The `cursor` field of the previous response. The bucket, the prefix and the segment must
-        not change. A cursor does not expire, but is rejected once the bucket has been dropped.
+        The `cursor` field of the previous response. The bucket, the prefix, the segment, the
+        bounds and `dry_run` must not change. A cursor does not expire, but is rejected once the
+        bucket has been dropped.
       schema: {type: string}
     listReverse:
       name: reverse

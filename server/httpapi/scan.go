@@ -28,6 +28,9 @@ func (s *Server) scanKeys(w http.ResponseWriter, r *http.Request) {
 			return p
 		}
 
+		if l.want.segment.Count > 1 && !r.URL.Query().Has("segment") { // Most keys would silently be missing.
+			return problem.BadParameter("segment", "The parameter segments requires segment, which counts from 0.")
+		}
 		if segment := l.want.segment; segment.Index >= max(segment.Count, 1) {
 			return problem.BadParameter("segment", fmt.Sprintf(
 				"Segments are numbered from 0, so segment=%d needs segments=%d or more.",
@@ -82,7 +85,7 @@ func (s *Server) fetchScanPage(
 	if q.want.cursor.scope != q.scanScope() {
 		release()
 		return page, at, nil, problem.BadParameter("cursor",
-			"The cursor belongs to another bucket, prefix or segment, or the bucket has been dropped since it was "+
+			"The cursor belongs to a request with other parameters, or the bucket has been dropped since it was "+
 				"issued. Repeat the original parameters, or start again without a cursor.")
 	}
 
@@ -117,10 +120,12 @@ type scanCursor struct {
 	at    listing.Position
 }
 
-// scanScope returns a hash of everything that gives a position its meaning. It is never 0.
+// scanScope returns a hash of everything that gives a position its meaning. It is never 0. A delete
+// that is resumed without its bounds, or from the cursor of a dry run, thus has another scope.
 func (q *listRequest) scanScope() uint64 {
-	segment := q.want.segment
-	text := fmt.Sprintf("%s %d %d %s", q.stored, segment.Index, max(segment.Count, 1), q.want.prefix)
+	w := &q.want
+	text := fmt.Sprintf("%s %d %d %t %t %q %q %q", q.stored, w.segment.Index, max(w.segment.Count, 1),
+		q.op.IsWrite(), w.dryRun, w.prefix, w.span.After, w.span.Before)
 	return max(xxhash.Sum64String(text), 1)
 }
 

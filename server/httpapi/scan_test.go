@@ -56,14 +56,15 @@ func TestScanRejectsBadParameters(t *testing.T) {
 	cursor := "cursor=" + first.Cursor
 
 	for query, want := range map[string]string{
-		"segment=1":            "needs segments=2",
-		"segment=4&segments=4": "needs segments=5",
-		"segments=0":           "from 1 to 65536",
-		"after=k":              "Unknown parameter",
-		"cursor=key-00005":     "earlier response",
-		cursor + "A":           "earlier response",
-		cursor + "&prefix=k":   "another bucket, prefix or segment",
-		cursor + "&segments=2": "another bucket, prefix or segment",
+		"segment=1":                      "needs segments=2",
+		"segment=4&segments=4":           "needs segments=5",
+		"segments=3":                     "requires segment",
+		"segments=0":                     "from 1 to 65536",
+		"after=k":                        "Unknown parameter",
+		"cursor=key-00005":               "earlier response",
+		cursor + "A":                     "earlier response",
+		cursor + "&prefix=k":             "other parameters",
+		cursor + "&segments=2&segment=0": "other parameters",
 	} {
 		f.list("/v1/buckets/b/scan?"+query, "").wantProblem(400, problem.KindParameter.Slug, want)
 	}

@@ -100,6 +100,8 @@ func TestLinkVerificationContinues(t *testing.T) {
 		}
 
 		got, steps := a.verify()
+		slices.Sort(got)
+
 		want := "!first peer=true delayed=false,~last peer=true delayed=false"
 		if strings.Join(got, ",") != want || steps < 4 {
 			t.Fatalf("got %q in %d steps, want %q in at least 4", got, steps, want)

@@ -335,12 +335,12 @@ class AsyncBucket:
         return Page([resolved(value, self._resolve) for value in values], cursor)
 
     async def scan_keys(
-        self, prefix: str = "", *, segment: int = 0, segments: int = 1, cursor: str | None = None
+        self, prefix: str = "", *, segment: int | None = None, segments: int = 1, cursor: str | None = None
     ) -> AsyncGenerator[str, None]:
         """Yield the keys that start with `prefix`, in no particular order.
 
         Args:
-            segment: The part of the bucket to scan, from 0 to `segments` - 1.
+            segment: The part of the bucket to scan, from 0 to `segments` - 1. It is required if there are several.
             segments: The number of parts, up to 65,536. Workers that scan all parts receive each key once.
             cursor: Resumes a scan with the same prefix and segment; see `scan_pages`.
 
@@ -352,7 +352,7 @@ class AsyncBucket:
                 yield key
 
     async def scan_values(
-        self, prefix: str = "", *, segment: int = 0, segments: int = 1, cursor: str | None = None
+        self, prefix: str = "", *, segment: int | None = None, segments: int = 1, cursor: str | None = None
     ) -> AsyncGenerator[Value, None]:
         """Like `scan_keys`, but yield the values, each of which has its `key`."""
         async for page in self._scan(prefix, segment, segments, cursor, values=True):
@@ -363,7 +363,7 @@ class AsyncBucket:
         self,
         prefix: str = "",
         *,
-        segment: int = 0,
+        segment: int | None = None,
         segments: int = 1,
         cursor: str | None = None,
         values: bool = False,
@@ -504,10 +504,11 @@ class AsyncBucket:
             left -= len(items)
 
     async def _scan(
-        self, prefix: str, segment: int, segments: int, cursor: str | None, values: bool
+        self, prefix: str, segment: int | None, segments: int, cursor: str | None, values: bool
     ) -> AsyncGenerator[ScanPage, None]:
-        are_whole = isinstance(segment, int) and isinstance(segments, int)
-        if not (are_whole and 0 <= segment < segments <= MAX_SEGMENTS):
+        if segment is None and segments == 1:
+            segment = 0
+        if not (isinstance(segment, int) and isinstance(segments, int) and 0 <= segment < segments <= MAX_SEGMENTS):
             raise ValueError(
                 f"segment is {segment!r} and segments is {segments!r}; "
                 f"must be whole numbers with 0 <= segment < segments <= {MAX_SEGMENTS}"

@@ -65,7 +65,7 @@ export interface Page {
 
 export interface ScanOptions extends CallOptions {
   prefix?: string;
-  /** The part of the bucket to scan, from 0 to `segments` - 1. */
+  /** The part of the bucket to scan, from 0 to `segments` - 1. It is required if there are several. */
   segment?: number;
   /** The number of parts, up to 65,536. Workers that scan all parts receive each key once. */
   segments?: number;
@@ -422,10 +422,10 @@ export class Bucket {
   }
 
   async *#scan(options: ScanOptions, signals: Signals, withValues: boolean): AsyncGenerator<ScanPage> {
-    const { prefix, segment = 0, segments = 1 } = options;
+    const { prefix, segments = 1, segment = segments === 1 ? 0 : NaN } = options;
     if (![segment, segments].every(Number.isInteger) || segment < 0 || segment >= segments || segments > MAX_SEGMENTS) {
       throw new RangeError(
-        `segment is ${segment} and segments is ${segments}; ` +
+        `segment is ${options.segment} and segments is ${segments}; ` +
           `must be whole numbers with 0 <= segment < segments <= ${MAX_SEGMENTS}`,
       );
     }

@@ -423,6 +423,10 @@ func runJob(ctx context.Context, a *cli.App, target string, r client.BackupReque
 func jobProgressLine(j client.BackupJob, elapsed time.Duration) string {
 	keys := j.TotalKeys - j.Unrestored() // includes the keys that a restore did not have to write
 	fraction := float64(j.Done) / float64(max(j.Total, 1))
+	if j.TotalKeys > 0 && j.Request.Prefix == nil { // Keys are finer than parts, if their total is known in advance.
+		fraction = max(fraction, float64(keys)/float64(j.TotalKeys))
+	}
+
 	return fmt.Sprintf("%s: %s, %s%s", cli.RenderBar(string(j.Request.Kind), fraction), words.Count(keys, "key"),
 		words.Bytes(j.SentBytes+j.FetchedBytes), cli.FormatRate(keys, "key", fraction, elapsed))
 }

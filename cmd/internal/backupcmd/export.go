@@ -65,10 +65,11 @@ newest last, and their number in siblings. A map is exported in its typed form, 
 lists the fields that are sets and counters. The bucket's properties are not exported.
 
 The export is written to FILE.BUCKET.part and renamed to FILE when it is complete.
-If it is interrupted, run the same command again to resume from the progress in
-FILE.BUCKET.part.state. If there are no keys to export and FILE is not empty, FILE is
-kept and the exit code is 1. If FILE is a pipe or a device, the lines are written
-directly to it.
+With --prefix or --since, that name also has a hash of them. If the export is
+interrupted, run the same command again to resume. It saves its progress every two
+seconds, in a file that ends in .part.state. If there are no keys to export and FILE
+is not empty, FILE is kept and the exit code is 1. If FILE is a pipe or a device, the
+lines are written directly to it.
 
 An export is not a snapshot: keys that are written or deleted while it runs may or
 may not be included.`,

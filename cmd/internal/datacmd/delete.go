@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -51,6 +52,9 @@ link only delays that.`,
 			if cmd.Flags().Changed("prefix") {
 				return cli.ExactArgs("BUCKET")(cmd, args)
 			}
+			if err := cli.RejectFlags(cmd, "--prefix", "after", "before", "yes", "dry-run"); err != nil {
+				return err
+			}
 			return cli.ExactArgs("BUCKET", "KEY")(cmd, args)
 		},
 	}
@@ -78,9 +82,6 @@ link only delays that.`,
 			return deletePrefix(cmd.Context(), a, args[0], &bulk)
 		}
 
-		if err := cli.RejectFlags(cmd, "--prefix", "after", "before", "yes", "dry-run"); err != nil {
-			return err
-		}
 		if err := checkContext(cmd, o.Context); err != nil {
 			return err
 		}
@@ -191,6 +192,9 @@ func deletePrefix(ctx context.Context, a *cli.App, bucket string, f *prefixFlags
 	})
 
 	bar.Clear()
+	if p, ok := errors.AsType[*client.Problem](err); ok && p.Status == http.StatusBadRequest && done.Cursor == "" {
+		return err // The request was rejected before it began.
+	}
 	if err != nil && done.Cursor != "" && !f.DryRun {
 		a.Note("run the command again to delete the remaining keys")
 	}
