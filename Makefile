@@ -314,7 +314,7 @@ $(addprefix check.,mirror linearizable membership backup-faults memory soak quie
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := 62fc7e4e87926f9e13a860f0889b0691aac7ccc3
+PREVIOUS := 748a32f181db9884faad21dce25350342de1ab04
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
