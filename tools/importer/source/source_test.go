@@ -255,7 +255,9 @@ func TestDynamoDB(t *testing.T) {
 				if r.Key == "sets/1" {
 					slices.Reverse(got["bytes"].([]any)) // the file sorts by base64
 				}
-				return reflect.DeepEqual(got, want.Value) && hasNote(r, Changed) == (r.Key == "sets/1") &&
+
+				isChanged := slices.Contains([]string{"sets/1", "order/-1", "order/10"}, r.Key)
+				return reflect.DeepEqual(got, want.Value) && hasNote(r, Changed) == isChanged &&
 					(r.Expires.Unix() == 4102444800) == (r.Key == "ends/1")
 			})
 	}
