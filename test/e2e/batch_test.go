@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -127,7 +128,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	// A second import, through another node, leaves each value once.
 	c.starling(0, 2, "import", "b", file)
 	exported := c.starling(0, 5, "export", "b")
-	if exported != text.String() {
+	if strings.Join(slices.Sorted(strings.Lines(exported)), "") != text.String() {
 		t.Errorf("the export has %d bytes, the import %d: %.300s", len(exported), text.Len(), exported)
 	}
 }

@@ -310,7 +310,7 @@ func TestDamagedFileHeals(t *testing.T) {
 	corruptLargestFile(t, tables)
 	c.run("start", "2")
 	waittest.Eventually(c.t, "the damage is repaired", func() bool {
-		for _, key := range all[:50] {
+		for _, key := range all {
 			_, _ = c.try("GET", 2, keys+key+"?consistency=one", "")
 		}
 		return strings.Contains(c.logOf(2), "repaired damaged tables")

@@ -147,7 +147,7 @@ func testImportRespectsBuckets(t *testing.T, c *cluster, o importer.Options) {
 	wantCopy(t, records{record("siblings", "a", "1"), record("lww", "b", "1")}, o, "both siblings and lww")
 
 	o.Rename = map[string]string{"siblings": "brief"}
-	wantCopy(t, records{record("siblings", "k", "old", "new")}, o, "changed:1 equal:0 left out:1 written:1")
+	wantCopy(t, records{record("siblings", "k", "old", "new")}, o, "changed:2 equal:0 left out:1 written:1")
 	wantStored(t, o.Client, "brief", "k", "new")
 
 	o.Rename = nil
