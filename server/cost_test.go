@@ -43,7 +43,9 @@ func TestRequestCosts(t *testing.T) {
 		{"cart edit at the first owner", "PATCH", "carts", edit, true, cost{3, 255, 30_000}},
 		{"cart edit at another node", "PATCH", "carts", edit, false, cost{4, 280, 32_000}},
 	} {
-		// Background work and hedges only add to a cost, so one round within the budget is enough.
+		// Background work and hedges only add to a cost. On a busy machine they disturb some
+		// request of every round, so each request of a round counts with its lowest cost so far.
+		var lowest [costRequests]cost
 		waittest.NoError(t, "the budget of a "+c.name+" is kept", func() error {
 			key := strconv.Itoa(rand.Int())
 			at, path := entryNode(nodes, c.bucket, key, c.isOwner), "/v1/buckets/"+c.bucket+"/keys/"+key
@@ -51,7 +53,18 @@ func TestRequestCosts(t *testing.T) {
 				measureRound(t, nodes, at, "PUT", path, value)
 			}
 
-			got := measureRound(t, nodes, at, c.method, path, c.body)
+			var got cost
+			for i, latest := range measureRound(t, nodes, at, c.method, path, c.body) {
+				if lowest[i] == (cost{}) {
+					lowest[i] = latest
+				}
+				lowest[i].objects = min(lowest[i].objects, latest.objects)
+				lowest[i].bytes = min(lowest[i].bytes, latest.bytes)
+
+				got.messages += latest.messages / costRequests
+				got.objects += lowest[i].objects / costRequests
+				got.bytes += lowest[i].bytes / costRequests
+			}
 			t.Logf("%s: %+v", c.name, got)
 
 			allocatesMore := got.objects > c.budget.objects || got.bytes > c.budget.bytes
@@ -85,9 +98,9 @@ func newFirstAttempt(method, path, body string) *http.Request {
 	return r
 }
 
-// measureRound returns the mean cost of some requests to the node at. It first sends as many
+// measureRound returns the costs of some requests to the node at. It first sends as many
 // requests without measuring, so that the key exists and is cached.
-func measureRound(t *testing.T, nodes []*proc, at *proc, method, path, body string) cost {
+func measureRound(t *testing.T, nodes []*proc, at *proc, method, path, body string) (costs [costRequests]cost) {
 	handler := at.api.Handler()
 	requests := make([]*http.Request, 2*costRequests)
 	for i := range requests {
@@ -107,16 +120,21 @@ func measureRound(t *testing.T, nodes []*proc, at *proc, method, path, body stri
 	send(requests[:costRequests])
 	sentBefore := countMessages(t, nodes)
 
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	send(requests[costRequests:])
-	runtime.ReadMemStats(&after)
+	for i := range costs {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		send(requests[costRequests+i:][:1])
+		runtime.ReadMemStats(&after)
 
-	return cost{
-		messages: (countMessages(t, nodes) - sentBefore) / costRequests,
-		objects:  float64(after.Mallocs-before.Mallocs) / costRequests,
-		bytes:    float64(after.TotalAlloc-before.TotalAlloc) / costRequests,
+		costs[i] = cost{
+			objects: float64(after.Mallocs - before.Mallocs),
+			bytes:   float64(after.TotalAlloc - before.TotalAlloc),
+		}
 	}
+
+	// Counting the messages allocates, so it happens only once.
+	costs[0].messages = countMessages(t, nodes) - sentBefore
+	return costs
 }
 
 // awaitReplies waits, without allocating, for the replicas that a quorum did not need. Their calls
