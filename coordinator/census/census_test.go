@@ -251,7 +251,7 @@ func TestCensusFindsTheLargestPartitionKeys(t *testing.T) {
 
 	var model []PartitionKeyCount
 	for i := range 200 {
-		// In byte order, the keys of "1/" lie between those of "1!/" and "10/".
+		// In byte order, the prefix "1/" sorts between the prefixes "1!/" and "10/".
 		count := PartitionKeyCount{Prefix: fmt.Sprint(i/2, []string{"/", "!/"}[i%2])}
 		valueBytes := random.IntN(2000)
 		for j := range 1 + random.IntN(8) {
