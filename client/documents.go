@@ -11,10 +11,11 @@ import (
 // Time is a timestamp that is encoded in RFC 3339 format, in UTC, always with milliseconds.
 type Time struct{ time.Time }
 
-const timeFormat = "2006-01-02T15:04:05.000Z"
+// TimeFormat is the layout of a [Time], which must first be converted to UTC.
+const TimeFormat = "2006-01-02T15:04:05.000Z"
 
 // String formats t as it appears in JSON documents and HTTP headers.
-func (t Time) String() string { return t.UTC().Format(timeFormat) }
+func (t Time) String() string { return t.UTC().Format(TimeFormat) }
 
 // MarshalJSON implements [encoding/json.Marshaler].
 func (t Time) MarshalJSON() ([]byte, error) { return []byte(`"` + t.String() + `"`), nil }

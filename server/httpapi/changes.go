@@ -269,9 +269,10 @@ func (s *Server) changeEvent(q *feedRequest, c *feed.Change) *client.FeedEventDo
 		v = s.typedView(&q.bucketInfo, c.Result.Object, true)
 	}
 
+	token := q.sealToken(c.Key, v.ContextWithDefaultExpiries(), v.basis)
 	doc := &client.FeedEventDocument{
 		Type:        client.FeedPut,
-		KeyDocument: q.keyDocument(c.Key, &v),
+		KeyDocument: newKeyDocument(c.Key, token, v.Live),
 		ETag:        v.etag(c.Result.LastWrite),
 		Fence:       uint64(c.Result.Fence),
 	}

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -21,7 +20,6 @@ import (
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
-	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -230,10 +228,9 @@ func (s *Server) respondKeys(q *listRequest) *problem.Problem {
 	}
 	defer release()
 
-	doc := client.KeysDocument{Bucket: q.bucket, Keys: s.listedKeys(q, page.Entries), Complete: !page.More}
+	doc := client.KeysDocument{Bucket: q.bucket, Complete: !page.More}
 	doc.Next, doc.NextBase64 = splitTextOrBase64(page.Next)
-	s.setListHeaders(q.keyRequest)
-	wire.WriteJSON(q, http.StatusOK, doc)
+	s.sendPage(q, doc, page.Entries)
 	return nil
 }
 
@@ -298,32 +295,6 @@ func (s *Server) stoppingProblem() *problem.Problem {
 	return problem.Rejection(problem.KindNotReady, op.List,
 		"This node is stopping. Resume the listing on another node, starting from the last key received.")
 }
-
-// sendLines writes a line for each key of a page.
-func (s *Server) sendLines(q *listRequest, page *listing.Page) error {
-	var b bytes.Buffer
-	for i := range page.Entries {
-		key, ok := s.listedKey(q, &page.Entries[i])
-		if !ok {
-			continue
-		}
-
-		b.Write(wire.MustJSON(key))
-		b.WriteByte('\n')
-		if b.Len() >= lineBufferBytes {
-			if _, err := q.Write(b.Bytes()); err != nil {
-				return err
-			}
-			b.Reset()
-		}
-	}
-
-	_, err := q.Write(b.Bytes())
-	return err
-}
-
-// lineBufferBytes is the amount of encoded output that sendLines buffers before writing it.
-const lineBufferBytes = 64 << 10
 
 // errorLine returns the last line of a stream that failed with p.
 func errorLine(p *problem.Problem) []byte {
@@ -395,46 +366,6 @@ func setBool(field *bool, value string) error {
 	}
 	*field = value == "true"
 	return nil
-}
-
-// listedKeys returns the JSON representations of a page's keys.
-func (s *Server) listedKeys(q *listRequest, entries []object.Entry) []client.KeyDocument {
-	keys := make([]client.KeyDocument, 0, len(entries))
-	for i := range entries {
-		if key, ok := s.listedKey(q, &entries[i]); ok {
-			keys = append(keys, key)
-		}
-	}
-	return keys
-}
-
-// listedKey returns the JSON representation of a listed key. ok is false if the key's value has
-// expired since the page was fetched.
-func (s *Server) listedKey(q *listRequest, e *object.Entry) (doc client.KeyDocument, ok bool) {
-	if !q.want.values {
-		doc.Key, doc.KeyBase64 = splitTextOrBase64(e.Ref.Key)
-		return doc, true
-	}
-
-	o := e.Object
-	if q.isLinearizable() {
-		o = register.VisibleValue(o)
-	}
-
-	view := s.typedView(&q.bucketInfo, o, q.params.typed)
-	return q.keyDocument(e.Ref.Key, &view), len(view.Live) > 0
-}
-
-// keyDocument returns the JSON representation of a key with the context and the values of v.
-func (q *keyRequest) keyDocument(key string, v *view) (doc client.KeyDocument) {
-	doc.Key, doc.KeyBase64 = splitTextOrBase64(key)
-	doc.Context = q.sealToken(key, v.ContextWithDefaultExpiries(), v.basis)
-	if live := siblingDocs(v.Live); len(live) == 1 {
-		doc.SiblingDocument = &live[0]
-	} else {
-		doc.Siblings = live
-	}
-	return doc
 }
 
 // splitTextOrBase64 returns s as text if it is valid UTF-8, and base64-encoded otherwise. The other

@@ -15,7 +15,6 @@ import (
 	"starling/ring"
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
-	"starling/server/httpapi/internal/wire"
 	"starling/store/varint"
 )
 
@@ -50,12 +49,8 @@ func (s *Server) respondScan(q *listRequest) *problem.Problem {
 	}
 	defer release()
 
-	s.setListHeaders(q.keyRequest)
-	wire.WriteJSON(q, http.StatusOK, client.ScanDocument{
-		Bucket:       q.bucket,
-		Keys:         s.listedKeys(q, page.Entries),
-		ScanProgress: s.describeProgress(q, next, !page.More),
-	})
+	doc := client.ScanDocument{Bucket: q.bucket, ScanProgress: s.describeProgress(q, next, !page.More)}
+	s.sendPage(q, doc, page.Entries)
 	return nil
 }
 
