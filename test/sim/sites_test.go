@@ -309,10 +309,20 @@ func (r *run) readAllSites() {
 }
 
 // readOwners makes the final reads of a key at this site, and reports whether they have succeeded.
+//
+// If a flipped bit has destroyed the only replica of the key, readOwners accepts the loss, as
+// docs/runbooks/KeysLost.md advises. The oracle makes no allowance for that, so it still reports
+// the loss of an acknowledged write.
 func (r *run) readOwners(key [2]string) bool {
 	return r.eventually("the owners of a key agree and answer", func() error {
 		ctx, cancel := context.WithTimeout(r.t.Context(), healTime)
 		defer cancel()
-		return r.ledger.ReadOwners(ctx, key, r.anyNodeInHistory(), min(3, len(r.remainingNodes())))
+
+		err := r.ledger.ReadOwners(ctx, key, r.anyNodeInHistory(), min(3, len(r.remainingNodes())))
+		if lost, ok := errors.AsType[*clients.OnlyReplicaError](err); ok && r.faultStates[lost.Node].flipped.Load() {
+			r.Notef("the operator accepts the loss of %v", lost)
+			return errors.Join(err, r.adminRequest("POST", "/v1/cluster/accept-loss", "")())
+		}
+		return err
 	})
 }

@@ -366,6 +366,27 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, at int, send send
 	l.Recorder.End(c, outcome)
 }
 
+// An OnlyReplicaError means that one node cannot read its replica of a key, and that all other
+// nodes have responded that they store nothing for the key.
+type OnlyReplicaError struct {
+	// Node is the number of that node within its site.
+	Node    int
+	Summary string
+}
+
+func (e *OnlyReplicaError) Error() string { return e.Summary }
+
+// onlyUnreadableReplica returns the node of an [OnlyReplicaError], if doc describes that state.
+func onlyUnreadableReplica(doc *client.Explanation) (node int, ok bool) {
+	others := slices.DeleteFunc(slices.Clone(doc.Replicas), func(r client.ExplainedReplica) bool {
+		return r.Error == "" && r.Hash == ""
+	})
+	if len(others) != 1 || !strings.Contains(doc.Summary, others[0].Node+" cannot read its replica") {
+		return 0, false
+	}
+	return int(others[0].Node[1] - '0'), true
+}
+
 // ReadOwners reads a key from each of its owners at the end of a run. It returns an error if the
 // explain endpoint on node via reports that the replicas differ, or lists fewer than want owners.
 func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) error {
@@ -374,6 +395,9 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 	a := Send(ctx, l.HTTP, Request{Method: "GET", URL: l.URL(via) + path})
 	if a.Status != http.StatusOK || json.Unmarshal(a.Body, &doc) != nil {
 		return fmt.Errorf("explain request to n%d for %s/%s failed: %v", via, key[0], key[1], a)
+	}
+	if node, ok := onlyUnreadableReplica(&doc); ok {
+		return &OnlyReplicaError{Node: node, Summary: key[0] + "/" + key[1] + ": " + doc.Summary}
 	}
 	if !doc.Agree && !l.History.HintsOnly {
 		return fmt.Errorf("%s/%s: %s", key[0], key[1], doc.Summary)
