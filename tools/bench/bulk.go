@@ -14,7 +14,9 @@ import (
 	"strings"
 	"time"
 
+	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // bulkRun holds a cluster with default settings, whose keys look like sessions.
@@ -23,7 +25,12 @@ type bulkRun struct {
 	keys, valueBytes int
 	// exitedCPU is the CPU time of the processes that have exited during the current job.
 	exitedCPU time.Duration
+	// sample holds up to bulkRequests keys, which are spread evenly over the input.
+	sample []string
 }
+
+// bulkRequests is the number of calls in a job that measures single requests.
+const bulkRequests = 50_000
 
 // A bulkJob is a job whose cost grows with the data.
 type bulkJob struct {
@@ -82,6 +89,8 @@ func (r *bulkRun) jobs() []bulkJob {
 	backUp := r.command("backup", "create", target)
 	return []bulkJob{
 		{"import", nil, r.keys, r.command("import", "sessions", "all.ndjson")},
+		{"get", nil, bulkRequests, r.requests(getSession)},
+		{"update", nil, bulkRequests, r.requests(updateSession)},
 		{"export", nil, r.keys, r.command("export", "sessions")},
 		{"backup", nil, r.keys, backUp},
 		{"change", nil, r.keys / 100, r.command("import", "sessions", "some.ndjson")},
@@ -118,12 +127,44 @@ func (r *bulkRun) writeLines(name string, n int) error {
 	w := bufio.NewWriter(f)
 	keys, values := rand.NewChaCha8([32]byte{}), rand.NewChaCha8([32]byte([]byte(fmt.Sprintf("%32d", n))))
 	key, value := make([]byte, 12), make([]byte, (r.valueBytes+1)/2)
-	for range n {
+	for i := range n {
 		_, _ = keys.Read(key) // ChaCha8 never fails, and Flush reports the errors of w.
 		_, _ = values.Read(value)
 		fmt.Fprintf(w, `{"key":"session:%x","value":"%x"}`+"\n", key, value)
+
+		if n == r.keys && i%max(n/bulkRequests, 1) == 0 {
+			r.sample = append(r.sample, fmt.Sprintf("session:%x", key))
+		}
 	}
 	return errors.Join(w.Flush(), f.Close())
+}
+
+// requests returns a function that makes bulkRequests calls for the sampled keys, 32 at a time.
+func (r *bulkRun) requests(call func(context.Context, *client.Client, string) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		c, err := r.dial()
+		if err != nil {
+			return err
+		}
+
+		return load.ForEach(ctx, bulkRequests, 32, func(ctx context.Context, i int) error {
+			return call(ctx, c, r.sample[i%len(r.sample)])
+		})
+	}
+}
+
+func getSession(ctx context.Context, c *client.Client, key string) error {
+	_, err := c.Get(ctx, "sessions", key, nil)
+	return err
+}
+
+// updateSession reads a value and writes it back with its context.
+func updateSession(ctx context.Context, c *client.Client, key string) error {
+	v, err := c.Get(ctx, "sessions", key, nil)
+	if err == nil {
+		_, err = c.Put(ctx, "sessions", key, v.Data, &client.PutOptions{Context: v.Context})
+	}
+	return err
 }
 
 // command returns a function that runs the starling command against n1, and discards its output.

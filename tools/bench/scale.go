@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"time"
@@ -11,24 +10,14 @@ import (
 	"starling/tools/lab"
 )
 
-// manyKeysGoal is the minimum throughput of a large store relative to a small one.
-const manyKeysGoal = 0.7
-
-// scale varies one parameter at a time: the number of keys, the number of connections, and the
-// value size.
+// scale varies one parameter at a time: the number of connections, and the value size. The
+// scenario bulk varies the number of keys.
 func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
-	keys := f.Int("keys", 5_000_000, "maximum number of keys")
-	valueBytes := f.Int("value-bytes", 1024, "size of a value in bytes; needs 5 × keys × value-bytes of disk space")
 	r := defineRounds(f, 5)
 	return func(ctx context.Context) error {
-		if *valueBytes < 1 {
-			return errors.New("-value-bytes must be at least 1")
-		}
-
 		t := standardTraffic(opUpdate)
-		t.valueBytes = *valueBytes
-		b.row("\t\t%sOF 10,000 KEYS (QUARTILES)\t", trialHeadings)
-		if err := b.scaleKeys(ctx, r, t, *keys); err != nil {
+		b.row("\t\t%s", trialHeadings)
+		if err := r.prepare(ctx, t, b); err != nil {
 			return err
 		}
 
@@ -61,52 +50,7 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// scaleKeys grows a second cluster in steps, and at each step compares it with the small cluster b
-// in alternating trials.
-func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, maxKeys int) error {
-	large := b.newSideCluster()
-	many := few
-	if err := r.prepare(ctx, few, b, large); err != nil {
-		return err
-	}
-
-	for many.keys < maxKeys {
-		many.keys = min(10*many.keys, maxKeys)
-		lab.Logf("filling up to %d keys", many.keys)
-		if err := large.fill(ctx, many); err != nil {
-			return err
-		}
-		if err := large.awaitCompactions(ctx); err != nil {
-			return err
-		}
-
-		lab.Logf("measuring %d keys", many.keys)
-		for _, op := range operations {
-			if op == opInsert && many.keys < maxKeys {
-				continue // inserts would grow the small cluster
-			}
-
-			few.op, many.op = op, op
-			trials, err := r.driveAlternately(ctx, contender{b, few}, contender{large, many})
-			if err != nil {
-				return err
-			}
-
-			ratio, text := speedup(trials[1], trials[0])
-			b.row("%s\tkeys: %d\t%v\t", op, few.keys, medianOf(trials[0]))
-			b.row("%s\tkeys: %d\t%v%s\t", op, many.keys, medianOf(trials[1]), text)
-			if ratio < manyKeysGoal {
-				b.recordMiss("%s with %d keys: %s, wanted %.1f", op, many.keys, text, manyKeysGoal)
-			}
-		}
-	}
-
-	_, err := large.Call(ctx, nil, "wipe")
-	return err
-}
-
-// awaitCompactions waits for the compactions caused by loading keys. They would also slow down the
-// small cluster, which shares the CPUs, and so inflate the large cluster's ratio.
+// awaitCompactions waits until no node has run a compaction for three seconds.
 func (b *bench) awaitCompactions(ctx context.Context) error {
 	began := time.Now()
 	for quiet := 0; quiet < 3; {
