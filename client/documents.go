@@ -154,6 +154,8 @@ type ResultDocument struct {
 	Context  string `json:"context,omitempty"`
 	ETag     string `json:"etag,omitempty"`
 	Replicas string `json:"replicas,omitempty"`
+	// Fence is the [Value.Fence] of a get or a put in a linearizable bucket.
+	Fence uint64 `json:"fence,omitempty,string"`
 	// PartialRead is the bucket's conflict mode if fewer than R replicas responded to a get.
 	PartialRead string `json:"partial_read,omitempty"`
 	// Coordinator is the node that coordinated a write.
@@ -162,6 +164,13 @@ type ResultDocument struct {
 	*SiblingDocument
 	Siblings []SiblingDocument `json:"siblings,omitempty"`
 	Problem  *Problem          `json:"problem,omitempty"`
+}
+
+// StreamedResult is one line of the response to a streamed batch.
+type StreamedResult struct {
+	// Index is the position of the operation in the batch, counted from 0.
+	Index int `json:"index"`
+	ResultDocument
 }
 
 // BucketsDocument lists buckets, sorted by name.

@@ -25,14 +25,14 @@ import (
 //
 // A message has a single response, so its entries wait for each other. To keep one slow entry from
 // making the others miss their deadline, a node that coordinates forwarded puts times each one out
-// shortly before the response is due.
+// shortly before the response is due. A streamed batch forwards each put in a message of its own.
 
 // ErrBatchFull is returned for a get or patch in a batch whose earlier gets and patches have
-// returned Options.BatchReadBytes. The operation was not executed, and can be sent in another
-// batch.
+// returned Options.BatchReadBytes, and for an operation that [Coordinator.StreamBatch] cannot start
+// at once. The operation was not executed, and can be sent in another batch.
 var ErrBatchFull = errors.New("coordinator: the batch exceeded its read limit")
 
-// BatchOp is one operation of a batch. Exactly one field must be set.
+// BatchOp is one operation of a batch. Exactly one of Get and Put must be set.
 type BatchOp struct {
 	Get *GetRequest
 	Put *Write
@@ -100,9 +100,34 @@ func newBatches(c *Coordinator) batches {
 // two puts to one key are concurrent writes. ctx must have a deadline, which applies to every
 // operation.
 func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
+	results := make([]BatchResult, len(ops))
+	c.executeBatch(ctx, ops, false, func(i int, r BatchResult) { results[i] = r })
+	return results
+}
+
+// MaxStreamedOps is the number of operations that a streamed batch can run at once.
+const MaxStreamedOps = maxGetsPerBatch
+
+// StreamBatch is like [Coordinator.Batch] for operations that have different callers, and so must
+// not wait for each other. It passes each result to report as soon as the result is known. report
+// is called once for each index of ops, from any goroutine, and must not block.
+//
+// A put is forwarded, and moved away from a slow owner, exactly as if it had been sent alone. If
+// there are more than [MaxStreamedOps] operations, or the rows are too large to be processed all at
+// once, the surplus operations fail with [ErrBatchFull] instead of waiting for their turn.
+func (c *Coordinator) StreamBatch(ctx context.Context, ops []BatchOp, report func(int, BatchResult)) {
+	n := min(len(ops), c.opts.Admission.Parallelism(MaxStreamedOps))
+	for i := n; i < len(ops); i++ {
+		report(i, BatchResult{Err: ErrBatchFull})
+	}
+	c.executeBatch(ctx, ops[:n], true, report)
+}
+
+func (c *Coordinator) executeBatch(
+	ctx context.Context, ops []BatchOp, isStreamed bool, report func(int, BatchResult),
+) {
 	trace.From(ctx).SetInt("operations", len(ops))
 	ctx = trace.With(ctx, nil) // Tracing each operation would create thousands of spans.
-	results := make([]BatchResult, len(ops))
 	reads := &batchReader{c: c, slots: make(chan struct{}, maxGetsPerBatch), rows: c.opts.Admission.Hold()}
 	defer reads.rows.Release()
 
@@ -110,8 +135,13 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 		reads.beginSlowStart()
 	}
 
+	put := func(ctx context.Context, req Write) (PutResult, error) {
+		req.isForwardedAlone = isStreamed
+		return c.Put(ctx, req)
+	}
+
 	c.RunBatch(ctx, len(ops), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
-		r := &results[i]
+		var r BatchResult
 		switch op := ops[i]; {
 		case err != nil:
 			r.Err = err
@@ -122,17 +152,17 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 			})
 		case op.returnsWrittenValue():
 			r.Err = reads.run(ctx, func() (size int, err error) {
-				r.Put, err = c.Put(ctx, *op.Put)
+				r.Put, err = put(ctx, *op.Put)
 				return len(r.Put.Document), err
 			})
 		case op.Put != nil:
-			r.Put, r.Err = c.Put(ctx, *op.Put)
+			r.Put, r.Err = put(ctx, *op.Put)
 		default:
 			r.Err = fmt.Errorf("%w: batch operation is neither a get nor a put", rpc.ErrInvalid)
 		}
-	})
 
-	return results
+		report(i, r)
+	})
 }
 
 // batchReader limits the concurrency and the total size of one batch's gets and patches.

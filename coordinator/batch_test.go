@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
@@ -567,6 +568,56 @@ func TestBatchDoesNotOverflowTheSendQueue(t *testing.T) {
 			if r.Err == nil {
 				t.Errorf("put %d succeeded without its second replica", i)
 			}
+		}
+	})
+}
+
+// streamBatch returns how long each operation of a streamed batch has taken, in virtual time.
+func (c *cluster) streamBatch(at ring.NodeID, ops []BatchOp) ([]BatchResult, []time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+
+	began, results, took := time.Now(), make([]BatchResult, len(ops)), make([]time.Duration, len(ops))
+	c.nodes[at].StreamBatch(ctx, ops, func(i int, r BatchResult) { results[i], took[i] = r, time.Since(began) })
+	return results, took
+}
+
+// A frozen node owns some of the keys. The puts that need it wait for their deadline, and all other
+// puts take no longer than they would alone.
+func TestStreamedPutsDoNotWaitForEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newBatchCluster(t, 5)
+		frozen := c.IDs[4]
+		c.reportAllAlive.Store(true)
+		c.setFault(frozen, hung)
+
+		ops, needsFrozen := make([]BatchOp, MaxStreamedOps), map[int]bool{}
+		for i := range ops {
+			put := firstAttempt("v", Consistency{})
+			put.Key, put.WindowEnd = fmt.Sprint("k", i), time.Time{}
+			if needsFrozen[i] = i%4 == 0 && slices.Contains(c.owners(put.Key), frozen); needsFrozen[i] {
+				put.Consistency = Consistency{Level: LevelAll, PW: 3}
+			}
+			ops[i].Put = &put
+		}
+
+		results, took := c.streamBatch(c.IDs[0], ops)
+		for i, r := range results {
+			if (r.Err != nil) != needsFrozen[i] || !needsFrozen[i] && took[i] > 2*peers.MinPatience {
+				t.Errorf("operation %d took %v, and returned %v", i, took[i], r.Err)
+			}
+		}
+	})
+}
+
+func TestStreamedOperationDoesNotWaitForItsTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newBatchCluster(t, 3)
+		results, _ := c.streamBatch(c.IDs[0], puts("k", MaxStreamedOps+1, Consistency{}))
+
+		wantDone(t, results[:MaxStreamedOps])
+		if err := results[MaxStreamedOps].Err; !errors.Is(err, ErrBatchFull) {
+			t.Errorf("the surplus operation returned %v", err)
 		}
 	})
 }

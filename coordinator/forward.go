@@ -75,6 +75,13 @@ func (c *Coordinator) forward(
 		req.Kind = object.AttemptFirst
 	}
 
+	if b := batchOf(ctx); b != nil && req.isForwardedAlone {
+		w := waiter{batch: b}
+		w.beginWait()
+		defer w.endWait()
+		ctx = withBatch(ctx, nil)
+	}
+
 	f := forwarder{
 		c:          c,
 		ref:        ref,

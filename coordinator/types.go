@@ -195,6 +195,8 @@ type Write struct {
 
 	// mayDecline lets an owner whose disk hangs return ErrDiskHangs.
 	mayDecline bool
+	// isForwardedAlone keeps a write of a batch out of the messages that carry other writes.
+	isForwardedAlone bool
 	// isPromptRetry marks a retry that this node has started within [forwardWindow].
 	isPromptRetry bool
 	// resumesBlind marks a blind write that a ring change has interrupted; see write_blind.go.

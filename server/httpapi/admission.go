@@ -254,6 +254,10 @@ func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
 // reject responds with p. If the request has a large unread body, the connection is closed after
 // the response, so that the response does not have to wait for the body.
 func (q *keyRequest) reject(p *problem.Problem) {
+	if q.op.IsWrite() {
+		markDirect(q, q.r)
+	}
+
 	size := q.r.ContentLength
 	if q.bodyRead || size >= 0 && size <= discardBytes {
 		wire.WriteProblem(q, p)

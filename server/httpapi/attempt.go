@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"fmt"
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -103,6 +104,20 @@ func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 	q.windowEnd = monotonic.Add(window - max(0, age))
 	q.isHedge = a.isHedge
 	return nil
+}
+
+// keepAliveDirect is the value of the header Keep-Alive that [markDirect] sets.
+var keepAliveDirect = []string{"direct"}
+
+// markDirect lets the client see whether a proxy stands between it and this node. A proxy may have
+// sent the same request to another node first, so a rejection by this node does not prove that a
+// write had no effect. Proxies must remove Keep-Alive from a response (RFC 9110, section 7.6.1),
+// and most of those that do not add one of the request headers below.
+func markDirect(w http.ResponseWriter, r *http.Request) {
+	h := r.Header
+	if r.ProtoMajor == 1 && h["Via"] == nil && h["Forwarded"] == nil && h["X-Forwarded-For"] == nil {
+		w.Header()["Keep-Alive"] = keepAliveDirect
+	}
 }
 
 func refuseAttempt(reason string) *problem.Problem {

@@ -280,6 +280,10 @@ func (l *sortedKeys) List(_ context.Context, req listing.Request) (page listing.
 	return page, nil
 }
 
+func (l *sortedKeys) StreamBatch(context.Context, []coordinator.BatchOp, func(int, coordinator.BatchResult)) {
+	panic("no test streams a batch to sortedKeys")
+}
+
 func (l *sortedKeys) Batch(_ context.Context, ops []coordinator.BatchOp) []coordinator.BatchResult {
 	return make([]coordinator.BatchResult, len(ops))
 }

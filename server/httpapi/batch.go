@@ -90,12 +90,22 @@ func (s *Server) batch(q *keyRequest) *problem.Problem {
 		return p
 	}
 
+	isStreamed := negotiate(q.r.Header["Accept"], ndjsonMedia) == formatOther
+	if isStreamed && len(raws) > coordinator.MaxStreamedOps {
+		return badBatch(fmt.Sprintf("The batch has %d operations, but a streamed batch may have at most %d.",
+			len(raws), coordinator.MaxStreamedOps))
+	}
+
 	rows := min(s.opts.Admission.BucketRowBytes(q.bucket, len(raws)), s.opts.BatchReadBytes)
-	if p := s.queue(q, admit.Work{Kind: admit.Write, Keys: len(raws), Bytes: batchCopies * rows}); p != nil {
+	if p := s.queue(q, admit.Work{Kind: kindOfBatch(raws), Keys: len(raws), Bytes: batchCopies * rows}); p != nil {
 		return p
 	}
 
 	b := batch{s: s, q: q, ops: make([]batchOp, len(raws)), minimal: prefersReturn(q.r.Header, "minimal")}
+	if isStreamed {
+		return b.stream(raws)
+	}
+
 	isDropped := func(o *batchOp) bool { return errors.Is(o.result.Err, replica.ErrGone) }
 	_, p = await(s, q, func(ctx context.Context) (none struct{}, err error) {
 		b.execute(ctx, raws, func(*batchOp) bool { return true })
@@ -111,10 +121,31 @@ func (s *Server) batch(q *keyRequest) *problem.Problem {
 	return b.respond()
 }
 
+// kindOfBatch returns the kind of work for which a batch queues. The operations are parsed only
+// after that, so it recognizes a get only in the form in which the libraries send it.
+func kindOfBatch(raws []json.RawMessage) admit.Kind {
+	for _, raw := range raws {
+		if !bytes.HasPrefix(raw, []byte(`{"op":"get"`)) {
+			return admit.Write
+		}
+	}
+	return admit.Read
+}
+
 // execute parses the operations selected by include and executes those that are valid.
 func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include func(*batchOp) bool) {
-	requests := make([]coordinator.BatchOp, 0, len(raws))
-	from := make([]*batchOp, 0, len(raws))
+	requests, indexes := b.parseAll(ctx, raws, include)
+	for i, r := range b.s.opts.Batches.Batch(ctx, requests) {
+		b.ops[indexes[i]].result = r
+	}
+}
+
+// parseAll parses the operations selected by include. It returns those that are valid, and their
+// indexes in b.ops.
+func (b *batch) parseAll(
+	ctx context.Context, raws []json.RawMessage, include func(*batchOp) bool,
+) (requests []coordinator.BatchOp, indexes []int) {
+	requests, indexes = make([]coordinator.BatchOp, 0, len(raws)), make([]int, 0, len(raws))
 	for i, raw := range raws {
 		o := &b.ops[i]
 		if !include(o) {
@@ -128,13 +159,11 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 		*o = batchOp{stored: b.q.stored, bytesIn: len(raw)}
 		o.problem = b.parse(ctx, o, raw)
 		if o.problem == nil {
-			requests, from = append(requests, o.request), append(from, o)
+			requests, indexes = append(requests, o.request), append(indexes, i)
 		}
 	}
 
-	for i, r := range b.s.opts.Batches.Batch(ctx, requests) {
-		from[i].result = r
-	}
+	return requests, indexes
 }
 
 // readBatch reads the body of a batch and splits it into unparsed operations.
@@ -243,18 +272,7 @@ type batchOp struct {
 func (b *batch) respond() *problem.Problem {
 	doc := client.ResultsDocument{Results: make([]client.ResultDocument, len(b.ops))}
 	for i := range b.ops {
-		a, o := &doc.Results[i], &b.ops[i]
-		switch {
-		case o.problem != nil:
-			setFailure(a, o.problem)
-		case o.result.Err != nil:
-			setFailure(a, b.s.gate.ProblemOf(o.result.Err, o.op.IsWrite()))
-		case o.op == op.Get:
-			b.setGetResult(a, o, &o.result.Get)
-		default:
-			b.setPutResult(a, o, &o.result.Put)
-		}
-		b.s.metrics.CountBatched(o.op, a.Status)
+		b.setResult(&doc.Results[i], &b.ops[i])
 	}
 
 	body := wire.MustJSON(doc)
@@ -262,18 +280,35 @@ func (b *batch) respond() *problem.Problem {
 		return b.s.batchResponseOverloaded(b.q)
 	}
 
-	b.s.metrics.CountBatchFailure(doc.Results)
 	b.recordUsage(doc.Results)
+	b.setHeaders()
+	wire.WriteBody(b.q, http.StatusOK, wire.JSONType, body)
+	return nil
+}
 
+func (b *batch) setHeaders() {
 	h := b.q.Header()
 	h.Set(hCoordinator, b.s.opts.Name)
 	h["Cache-Control"] = wire.NoStore
 	if b.minimal {
 		h["Preference-Applied"] = returnMinimal
 	}
+	markDirect(b.q, b.q.r)
+}
 
-	wire.WriteBody(b.q, http.StatusOK, wire.JSONType, body)
-	return nil
+// setResult fills in a with the outcome of o.
+func (b *batch) setResult(a *client.ResultDocument, o *batchOp) {
+	switch {
+	case o.problem != nil:
+		setFailure(a, o.problem)
+	case o.result.Err != nil:
+		setFailure(a, b.s.gate.ProblemOf(o.result.Err, o.op.IsWrite()))
+	case o.op == op.Get:
+		b.setGetResult(a, o, &o.result.Get)
+	default:
+		b.setPutResult(a, o, &o.result.Put)
+	}
+	b.s.metrics.CountBatched(o.op, a.Status)
 }
 
 // batchResponseOverloaded returns the problem for a batch whose response does not fit in
@@ -309,9 +344,9 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 
 	switch len(live) {
 	case 0:
-		setFailure(a, keyNotFound(""))
+		setFailure(a, keyNotFound(view.etag(res.LastWrite)))
 	case 1:
-		a.Status, a.ETag = http.StatusOK, view.etag(res.LastWrite)
+		a.Status, a.ETag, a.Fence = http.StatusOK, view.etag(res.LastWrite), uint64(res.Fence)
 		a.SiblingDocument = &siblingDocs(live)[0]
 	default:
 		a.Status = http.StatusMultipleChoices
@@ -324,7 +359,7 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 // value after an increment or a patch in the same way as the result of a get.
 func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
 	r := b.q.describeWrite(&o.write, o.stored, res)
-	a.Context, a.ETag = r.token, r.etag
+	a.Context, a.ETag, a.Fence = r.token, r.etag, uint64(res.Fence)
 	a.Replicas, a.Coordinator = r.replicas, r.coordinator
 
 	value := res.Document
@@ -647,13 +682,9 @@ func (d *opDocument) metaFields() ([]object.Field, *problem.Problem) {
 
 	h := make(http.Header, len(d.Meta))
 	for name, value := range d.Meta {
-		if !isToken(name) || !isValidHeaderValue(value) {
-			return nil, badOperation(fmt.Sprintf(
-				"Invalid meta entry %q: the name must be a valid HTTP header name, "+
-					"and the value must not contain control characters.",
-				problem.Truncate(name)))
+		if detail := addMeta(h, name, value); detail != "" {
+			return nil, badOperation(detail)
 		}
-		h.Add(hMetaPrefix+name, strings.Trim(value, " \t"))
 	}
 
 	return metaFields(h)
@@ -681,6 +712,8 @@ func withField(name string, p *problem.Problem) *problem.Problem {
 
 // recordUsage records the operations of a batch in place of the request that carried them.
 func (b *batch) recordUsage(results []client.ResultDocument) {
+	b.s.metrics.CountBatchFailure(results)
+
 	q := b.q
 	q.isRecorded = true
 	elapsed := time.Since(q.start) - q.receiving

@@ -36,6 +36,14 @@ func (kv *memoryKV) Batch(ctx context.Context, ops []coordinator.BatchOp) []coor
 	return results
 }
 
+func (kv *memoryKV) StreamBatch(
+	ctx context.Context, ops []coordinator.BatchOp, report func(int, coordinator.BatchResult),
+) {
+	for i, r := range kv.Batch(ctx, ops) {
+		report(i, r)
+	}
+}
+
 func serveBatches(t *testing.T, change ...func(*Options)) *fixture {
 	return serve(t, append([]func(*Options){func(o *Options) { o.Batches = o.KV.(*memoryKV) }}, change...)...)
 }

@@ -21,7 +21,8 @@ type clusterHeader struct {
 // withClusterID returns a handler that sets hCluster, and calls next unless the request is meant
 // for another cluster. A node that has not joined a cluster neither checks nor sets the header.
 func (s *Server) withClusterID(next http.Handler) http.Handler {
-	reject := s.Admin.Public(func(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	reject := s.Admin.Public(func(w http.ResponseWriter, r *http.Request) *problem.Problem {
+		markDirect(w, r)
 		return problem.KindWrongCluster.New("This node belongs to cluster " + w.Header().Get(hCluster) +
 			", but the client has been using another cluster. Give each client the endpoints of only one cluster.")
 	})

@@ -54,20 +54,15 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem.Proble
 
 	for item := range strings.SplitSeq(list, ",") {
 		// RFC 9110 requires strong comparison for If-Match, but a proxy that compresses a response
-		// marks its ETag as weak. The tag still names exactly one version of the key.
+		// marks its ETag as weak, or appends a suffix. The tag still names exactly one version.
 		tag := strings.TrimPrefix(strings.TrimSpace(item), "W/")
 		if len(tag) < 2 || tag[0] != '"' || tag[len(tag)-1] != '"' || len(m.Versions) == register.MaxVersions {
 			return m, problem.BadHeader(name, fmt.Sprintf(
 				`%s must be * or a list of up to %d quoted ETags, such as "4294967552".`,
 				name, register.MaxVersions))
 		}
-		if suffixed := wire.SuffixedTag.FindStringSubmatch(tag); suffixed != nil {
-			return m, problem.BadHeader(name, fmt.Sprintf(
-				`A proxy that compresses responses has appended %q to the ETag in %s, so it can never match. `+
-					`Send "%s" instead, or configure the proxy not to change ETags.`,
-				suffixed[2], name, suffixed[1]))
-		}
 
+		tag = wire.SuffixedTag.ReplaceAllString(tag, `"$1"`)
 		n, _ := strconv.ParseUint(tag[1:len(tag)-1], 10, 64)
 		if problem.VersionTag(register.Ballot(n)) != tag {
 			n = 0 // Version 0 never matches.

@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +25,7 @@ const (
 	hCoordinator    = "X-Starling-Coordinator"
 	hDot            = "X-Starling-Dot"
 	hMetaPrefix     = "X-Starling-Meta-"
+	hMetaForm       = "Starling-Meta"
 	hExpires        = "Starling-Expires-At"
 	hPartialRead    = "Starling-Partial-Read"
 	hIfMatch        = "If-Match"
@@ -126,6 +129,45 @@ func isToken(s string) bool {
 		}
 	}
 	return s != ""
+}
+
+// requestMeta returns the metadata of a put. Proxies such as nginx silently drop a header whose
+// name has an underscore or a dot, so such entries can be sent in the value of Starling-Meta
+// instead.
+func requestMeta(h http.Header) ([]object.Field, *problem.Problem) {
+	form, p := singleHeader(h, hMetaForm)
+	if p != nil || form == "" {
+		fields, other := metaFields(h)
+		return fields, cmp.Or(p, other)
+	}
+
+	entries, err := url.ParseQuery(form)
+	if err != nil {
+		return nil, problem.BadHeader(hMetaForm,
+			hMetaForm+" must have the form of a query string, such as user_id=42&a.b=c.")
+	}
+
+	h = h.Clone()
+	for name, values := range entries {
+		for _, value := range values {
+			if detail := addMeta(h, name, value); detail != "" {
+				return nil, problem.BadHeader(hMetaForm, detail)
+			}
+		}
+	}
+	return metaFields(h)
+}
+
+// addMeta adds the header for a metadata entry to h. It returns the detail of a problem if no
+// header could carry the entry.
+func addMeta(h http.Header, name, value string) (detail string) {
+	if !isToken(name) || !isValidHeaderValue(value) {
+		return fmt.Sprintf("Invalid meta entry %q: the name must be a valid HTTP header name, "+
+			"and the value must not contain control characters.", problem.Truncate(name))
+	}
+
+	h.Add(hMetaPrefix+name, strings.Trim(value, " \t"))
+	return ""
 }
 
 // metaFields returns the X-Starling-Meta-* headers as fields with lower-case names, sorted by name.

@@ -77,6 +77,10 @@ type keyRequest struct {
 	// isAuthorized is true once the caller is known to have rights on the bucket and key.
 	isAuthorized bool
 
+	// While the request's work is running, [await] calls flush whenever flushDue delivers a value.
+	flushDue <-chan time.Time
+	flush    func()
+
 	ticket   *admit.Ticket
 	buffers  admit.Buffers
 	reserved int64 // bytes in buffers
@@ -307,10 +311,14 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 		w.panicked = false
 	}))
 
-	select {
-	case <-done:
-		return w.res, w.problem(s, q)
-	case <-ctx.Done():
+	for ctx.Err() == nil {
+		select {
+		case <-done:
+			return w.res, w.problem(s, q)
+		case <-q.flushDue:
+			q.flush()
+		case <-ctx.Done():
+		}
 	}
 
 	grace := time.NewTimer(time.Until(deadline) + overdueGrace)

@@ -601,6 +601,14 @@ paths:
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/idempotencyAge'
         - $ref: '#/components/parameters/prefer'
+        - name: Starling-Meta
+          in: header
+          description: |
+            Further metadata, in the form of a query string. Use it for names with an underscore or
+            a dot, because proxies such as nginx drop such headers. A read returns these entries as
+            `X-Starling-Meta-*` headers too.
+          schema: {type: string}
+          example: user_id=42&app.version=7
       requestBody:
         description: |
           The value, which may be any bytes or empty, up to the node's limit (1 MiB by default).
@@ -850,6 +858,11 @@ paths:
         One batch reads at most about 16 MiB. That includes the documents that its patches return.
         Further gets and patches are not executed. They fail with 413,
         `batch-answer-too-large`, and can be repeated in another batch.
+
+        With `Accept: application/x-ndjson`, a batch of up to 64 operations is streamed, so that no
+        operation waits for another. The response has one line for each operation, in the order in
+        which they finish. A line is a result with the operation's position in `index`. An operation
+        that the node lacks the memory to start at once fails with `batch-answer-too-large`.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
@@ -2983,7 +2996,7 @@ components:
     ifMatch:
       name: If-Match
       in: header
-      description: With `conflicts=linearizable`, up to 64 entity tags of which the key must have one, or `*` for any value. A weak tag matches too, because compressing proxies weaken tags. A tag to which a proxy has appended a content coding is rejected with 400.
+      description: With `conflicts=linearizable`, up to 64 entity tags of which the key must have one, or `*` for any value. A tag also matches if a compressing proxy has weakened it, or has appended a content coding such as `-gzip`.
       schema: {type: string}
       example: '"4294967552"'
     writeIfNoneMatch:
@@ -3026,6 +3039,10 @@ components:
 
         Add `hedge` if you will still accept the result of an earlier attempt. The response header
         `Starling-Time` has the node's time.
+
+        A proxy may have sent the same request to another node first. Unless the response has
+        `Keep-Alive: direct`, which proxies remove, `attempt-refused` and the statuses 421, 429,
+        503 and 507 therefore do not prove that the write had no effect.
       schema: {type: string}
       example: sent=1798730000123, window=50, hedge
     prefer:
@@ -3405,8 +3422,9 @@ components:
               counters: {type: array, items: {type: string}, description: The JSON Pointers of the counters.}
           example: {value: {city: Berlin, tags: [new], visits: 3}, sets: [/tags], counters: [/visits]}
     BatchResultsReply:
-      description: The result of each operation, in request order.
+      description: The result of each operation, in request order, or as a stream of lines.
       headers:
+        X-Accel-Buffering: {description: Present in a stream that is sent in parts., schema: {type: string}}
         Preference-Applied: {$ref: '#/components/headers/MinimalApplied'}
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}
@@ -3416,6 +3434,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/BatchResults'}
+        application/x-ndjson: {}
     Deleted:
       description: The delete is on disk at the required replicas.
       headers:
@@ -5859,6 +5878,7 @@ components:
         context: {$ref: '#/components/schemas/Context'}
         etag: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
         replicas: {type: string, pattern: '^acked=[0-9]+ hinted=[0-9]+ required=[0-9]+$'}
+        fence: {type: string, pattern: '^[0-9]+$', description: Like the header `Starling-Fence`.}
         partial_read: {type: string, description: 'Like the header `Starling-Partial-Read`: present only if fewer than R replicas responded to a get, and then the conflict mode of the bucket.'}
         coordinator: {type: string, description: The node that coordinated the write.}
         dot: {$ref: '#/components/schemas/Dot'}

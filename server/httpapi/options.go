@@ -30,6 +30,7 @@ type KV interface {
 // same order. It is implemented by [coordinator.Coordinator].
 type Batches interface {
 	Batch(ctx context.Context, ops []coordinator.BatchOp) []coordinator.BatchResult
+	StreamBatch(ctx context.Context, ops []coordinator.BatchOp, report func(int, coordinator.BatchResult))
 }
 
 // Options configures a [Server]. The fields from KV to Feeds are required.

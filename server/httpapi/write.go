@@ -79,7 +79,7 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem.Pro
 	if sib.ContentType, p = contentType(q.r.Header); p != nil {
 		return p
 	}
-	if sib.Meta, p = metaFields(q.r.Header); p != nil {
+	if sib.Meta, p = requestMeta(q.r.Header); p != nil {
 		return p
 	}
 	if sib.Value, p = s.readBody(q, s.bodyLimit(q, sib.ContentType)); p != nil {

@@ -3,6 +3,7 @@ package clients
 import (
 	"context"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -16,10 +17,11 @@ import (
 )
 
 // RunBatches is like RunUser for users of one bucket and level, whose calls are sent together. The
-// first attempt of each call is an operation of a batch, and any retries are single requests.
+// first attempt of each call is an operation of a batch, and any retries are single requests. Every
+// second batch is streamed, as the libraries send it, and each of its calls ends with its own line.
 func (l *Ledger) RunBatches(ctx context.Context, users []*scenario.User, until time.Duration, node func() int) {
-	for sleep.For(ctx, users[0].Pause()) == nil && l.Recorder.Now() < until {
-		b := &batch{l: l, size: len(users), done: make(chan struct{})}
+	for n := 0; sleep.For(ctx, users[0].Pause()) == nil && l.Recorder.Now() < until; n++ {
+		b := &batch{l: l, size: len(users), isStreamed: n%2 == 1}
 		first := node()
 		var calls sync.WaitGroup
 		for _, u := range users {
@@ -31,19 +33,21 @@ func (l *Ledger) RunBatches(ctx context.Context, users []*scenario.User, until t
 		}
 
 		calls.Wait()
+		b.sender.Wait()
 		l.Recorder.Count("batches", 1)
 	}
 }
 
 // A batch collects single requests, and sends them as one once it has size of them.
 type batch struct {
-	l    *Ledger
-	size int
+	l          *Ledger
+	size       int
+	isStreamed bool
+	sender     sync.WaitGroup
 
 	mu      sync.Mutex
 	ops     []client.OpDocument
-	results []Response
-	done    chan struct{} // closed once results is set
+	results []chan Response
 }
 
 // send adds a request to the batch, and returns the equivalent of its response.
@@ -53,24 +57,79 @@ func (b *batch) send(ctx context.Context, r Request) Response {
 	query := target.Query()
 	op := batchOperation(r, key, query.Get("ttl"))
 
+	result := make(chan Response, 1)
 	b.mu.Lock()
-	i := len(b.ops)
-	b.ops = append(b.ops, op)
+	b.ops, b.results = append(b.ops, op), append(b.results, result)
+	isLast := len(b.ops) == b.size
 	b.mu.Unlock()
 
-	if i == b.size-1 {
+	if isLast {
 		query.Del("ttl")
 		target.Path, target.RawQuery = bucketPath+"/batch", query.Encode()
 		// It cannot fail for these types.
 		body, _ := json.Marshal(client.BatchDocument[client.OpDocument]{Operations: b.ops})
-		b.results = splitResponse(Send(ctx, b.l.HTTP, Request{
-			"POST", target.String(), string(body), []string{"Idempotency-Age", "0"},
-		}), b.size)
-		close(b.done)
+		whole := Request{"POST", target.String(), string(body), []string{"Idempotency-Age", "0"}}
+
+		if b.isStreamed {
+			b.sender.Go(func() { b.stream(ctx, whole) })
+		} else {
+			b.distribute(Send(ctx, b.l.HTTP, whole))
+		}
 	}
 
-	<-b.done
-	return b.results[i]
+	return <-result
+}
+
+// distribute passes the results in the response to a batch to their calls.
+func (b *batch) distribute(whole Response) {
+	var doc client.ResultsDocument
+	if whole.Status == http.StatusOK && (json.Unmarshal(whole.Body, &doc) != nil || len(doc.Results) != b.size) {
+		whole.Status = http.StatusBadGateway // The caller reports an unexpected status as a violation.
+	}
+
+	for i, result := range b.results {
+		if whole.Status == http.StatusOK {
+			result <- singleResponse(doc.Results[i])
+		} else {
+			result <- whole
+		}
+	}
+}
+
+// stream sends a streamed batch, and passes each result to its call as soon as it arrives.
+func (b *batch) stream(ctx context.Context, r Request) {
+	r.Header = append(r.Header, "Accept", "application/x-ndjson")
+	whole := sendReading(ctx, b.l.HTTP, r, func(resp *http.Response) ([]byte, error) {
+		if resp.StatusCode != http.StatusOK {
+			return io.ReadAll(resp.Body)
+		}
+
+		for lines := json.NewDecoder(resp.Body); ; {
+			var line client.StreamedResult
+			if err := lines.Decode(&line); err == io.EOF {
+				return nil, nil
+			} else if err != nil {
+				return nil, err
+			}
+
+			if b.results[line.Index] == nil {
+				b.l.Recorder.Violatef(oracle.Failed, "a streamed batch has two results for operation %d", line.Index)
+				continue
+			}
+			b.results[line.Index] <- singleResponse(line.ResultDocument)
+			b.results[line.Index] = nil
+		}
+	})
+
+	if whole.Status == http.StatusOK {
+		whole.Status = http.StatusBadGateway // A complete response must have a line for each operation.
+	}
+	for _, result := range b.results {
+		if result != nil {
+			result <- whole
+		}
+	}
+	b.l.Recorder.Count("batches streamed", 1)
 }
 
 // batchOperation returns the operation that is equivalent to a single request.
@@ -105,36 +164,20 @@ func batchOperation(r Request, key, ttl string) (op client.OpDocument) {
 	return op
 }
 
-// splitResponse returns the equivalents of single responses for the n operations of a batch.
-func splitResponse(whole Response, n int) []Response {
-	var doc client.ResultsDocument
-	if whole.Status == http.StatusOK && (json.Unmarshal(whole.Body, &doc) != nil || len(doc.Results) != n) {
-		whole.Status = http.StatusBadGateway // The caller reports an unexpected status as a violation.
+// singleResponse returns the equivalent of the response to a single request.
+func singleResponse(r client.ResultDocument) Response {
+	a := Response{Status: r.Status, Header: http.Header{"X-Starling-Context": {r.Context}}}
+	switch {
+	case r.SiblingDocument != nil:
+		a.Body = []byte(r.Value)
+	case r.Problem != nil:
+		a.Body, _ = json.Marshal(r.Problem) // It has just been decoded.
+		a.Header.Set("Content-Type", "application/problem+json")
+	case len(r.Siblings) > 0:
+		a.Body, _ = json.Marshal(r) // It has just been decoded.
+		a.Header.Set("Content-Type", "application/json")
 	}
-
-	responses := make([]Response, n)
-	for i := range responses {
-		responses[i] = whole
-		if whole.Status != http.StatusOK {
-			continue
-		}
-
-		r := doc.Results[i]
-		a := Response{Status: r.Status, Header: http.Header{"X-Starling-Context": {r.Context}}}
-		switch {
-		case r.SiblingDocument != nil:
-			a.Body = []byte(r.Value)
-		case r.Problem != nil:
-			a.Body, _ = json.Marshal(r.Problem) // It has just been decoded.
-			a.Header.Set("Content-Type", "application/problem+json")
-		case len(r.Siblings) > 0:
-			a.Body, _ = json.Marshal(r) // It has just been decoded.
-			a.Header.Set("Content-Type", "application/json")
-		}
-		responses[i] = a
-	}
-
-	return responses
+	return a
 }
 
 // A sender sends one attempt of a call.

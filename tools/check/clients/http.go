@@ -33,6 +33,11 @@ type Response struct {
 
 // Send sends a request. A write is never sent twice.
 func Send(ctx context.Context, via *http.Client, r Request) Response {
+	return sendReading(ctx, via, r, func(resp *http.Response) ([]byte, error) { return io.ReadAll(resp.Body) })
+}
+
+// sendReading is like Send, but lets read consume the body.
+func sendReading(ctx context.Context, via *http.Client, r Request, read func(*http.Response) ([]byte, error)) Response {
 	req, err := http.NewRequestWithContext(ctx, r.Method, r.URL, strings.NewReader(r.Body))
 	if err != nil {
 		return Response{Body: []byte(err.Error())}
@@ -54,7 +59,7 @@ func Send(ctx context.Context, via *http.Client, r Request) Response {
 	defer resp.Body.Close()
 
 	a := Response{Status: resp.StatusCode, Header: resp.Header}
-	if a.Body, err = io.ReadAll(resp.Body); err != nil {
+	if a.Body, err = read(resp); err != nil {
 		return Response{Body: []byte(err.Error())}
 	}
 	return a

@@ -48,13 +48,18 @@ func NewEventWriter(out http.ResponseWriter, sse bool) *EventWriter {
 // NewStreamWriter is like NewEventWriter for a stream in any format.
 func NewStreamWriter(out http.ResponseWriter, contentType string) *EventWriter {
 	w := &EventWriter{out: out, conn: http.NewResponseController(out)}
-	h := out.Header()
-	h["Cache-Control"] = NoStore
-	h.Set("X-Accel-Buffering", "no") // Otherwise nginx holds events back until its buffer is full.
-	h.Set("Content-Type", contentType)
-	out.WriteHeader(http.StatusOK)
+	BeginStream(out, contentType)
 	_ = w.conn.SetReadDeadline(time.Time{}) // This fails only if the writer has no connection.
 	return w
+}
+
+// BeginStream starts a response with status 200, whose parts a proxy should pass on as they arrive.
+func BeginStream(w http.ResponseWriter, contentType string) {
+	h := w.Header()
+	h["Cache-Control"] = NoStore
+	h.Set("X-Accel-Buffering", "no") // Otherwise nginx holds the parts back until its buffer is full.
+	h.Set("Content-Type", contentType)
+	w.WriteHeader(http.StatusOK)
 }
 
 // Send writes an event, or buffers it until the next flush.
