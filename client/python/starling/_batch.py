@@ -34,6 +34,8 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> t
             with decoding(write=request.write):
                 for i, doc in zip(pending, json.loads(response.body)["results"], strict=True):
                     results[i] = _decode_result(ops[i], doc)
+                    if isinstance(results[i], StarlingError) and not isinstance(ops[i], Get):
+                        results[i].maybe_applied = call.last.may_have_applied(results[i])
                     if "partial_read" in doc:
                         partial.append(ops[i].key)
             retry = [
@@ -73,5 +75,5 @@ def _decode_result(op: Operation, doc: Mapping[str, Any]) -> Any:
     if doc["status"] == 204 and isinstance(op, Patch):
         return None
     if isinstance(op, (Put, Delete)):
-        return Written(doc["context"], doc.get("etag", ""))
+        return Written(doc["context"], doc.get("etag", ""), int(doc.get("fence", 0)))
     return int(doc["value"]) if isinstance(op, Add) else value_from_document(op.key, doc)

@@ -254,7 +254,7 @@ class AsyncBucket:
             "POST",
             self._routes.path + "/batch",
             dict(self._routes.params),
-            {"content-type": "application/json", "prefer": "return=minimal" if minimal else None},
+            {"content-type": "application/json", **({"prefer": "return=minimal"} if minimal else {})},
             bucket=self._routes.path,
         )
         results, partial = await run_batch(Call(self._cluster), request, ops)

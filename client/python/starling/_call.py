@@ -7,11 +7,10 @@ import logging
 import math
 import random
 import time
+from collections.abc import Sequence
 
-import httpx
-
-from ._attempt import CLUSTER_HEADER, Attempt, Request, Response, probe_slow_endpoints
-from ._cluster import Cluster, Endpoint
+from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, Attempt, Request, Response
+from ._cluster import FIRST_HEDGE_DELAY, PROBE_HEDGE_DELAY, SLACK, Cluster, Endpoint
 from ._errors import (
     ATTEMPT_REFUSED,
     HEDGE_REFUSED,
@@ -23,6 +22,8 @@ from ._errors import (
     has_type,
 )
 from ._io import BlockingIO
+from ._members import maintain
+from ._sharing import SharedAttempt, Sharer, can_share
 from ._values import format_duration
 
 log = logging.getLogger("starling")
@@ -30,20 +31,20 @@ log = logging.getLogger("starling")
 # All times are in seconds.
 MAX_TIMEOUT = 29 * 60  # The cluster recognizes a retried increment for 30 minutes.
 MAX_BACKOFF = 2
-SLACK = 0.5  # An attempt outlasts the server's timeout, so that the server can report the outcome.
 STREAM_SILENCE = 20  # A node sends a checkpoint at least every 5 seconds.
 CLOSE_CHECK = 0.1  # A sleeping call notices within this time that the client was closed.
 MAX_WINDOW = 3600
 MAX_FIRST_WINDOW = 1  # A slow response from /healthz widens the first write's window up to this limit.
 MAX_REFUSALS = 8  # Further refused attempts are retried with a backoff.
 MAX_ABANDONED = 2
-SLOW_UPLOAD_RATE = 128 << 10  # The window of a large write assumes this many bytes per second.
+RECENT = 1  # An endpoint that has responded within this time is not frozen.
+SLOW_UPLOAD_RATE = 16 << 10  # The window of a large write assumes this many bytes per second.
 
 
 class Call:
     """A series of attempts with one deadline. It stays with an endpoint until that endpoint fails."""
 
-    _last: Attempt  # The attempt whose outcome was last returned or raised.
+    last: Attempt  # The attempt whose outcome was last returned or raised.
 
     def __init__(
         self,
@@ -58,7 +59,11 @@ class Call:
         self._attempt_timeout = attempt_timeout or cluster.attempt_timeout
         self._survives_close = survives_close
         self._created = time.time()
-        self._endpoints = random.sample(cluster.endpoints, len(cluster.endpoints))
+        self._may_share = cluster.sharing and timeout is None  # Locks and watches have their own timeouts.
+        self._known: Sequence[Endpoint] = ()  # The cluster's endpoints when `_endpoints` was last updated.
+        self._endpoints: list[Endpoint] = []
+        self._prefers_configured = False
+        self._authorization: dict[str, str] | None = None  # A header that no attempt has used yet.
         self._tried: set[Endpoint] = set()
         self._pauses = self._refusals = self._timeouts = 0
         self._retry_after = 0
@@ -73,17 +78,23 @@ class Call:
     async def send(self, request: Request) -> Response:
         """Return the response of the first attempt that succeeds. An absent key counts as success."""
         request.params["timeout"] = format_duration(self._attempt_timeout)
+        request.large = len(request.body) > self._cluster.hedged_bytes or request.operations > MAX_HEDGED_OPERATIONS
         self.maybe_applied = False
         if not self._has_time(0):  # For example, the callback of an update has used up the time.
             raise UnavailableError("the call timed out before its next request was sent")
 
         self._cluster.budget.record_call()
+        shared = await self._share(request) if self._may_share and can_share(request) else None
+        if isinstance(shared, Response):
+            return shared
+
         reported: StarlingError | None = None
         while True:
             try:
-                attempt = await self.open(request)
+                attempt = await self.open(request, shared)
                 break
             except StarlingError as error:
+                shared = None
                 retry = await self.wait_to_retry(error)
                 # An error response says more than a later connection failure.
                 informative = reported and reported.status and not has_type(reported, ATTEMPT_REFUSED)
@@ -99,22 +110,51 @@ class Call:
         assert attempt.response
         return attempt.response
 
-    async def open(self, request: Request) -> Attempt:
+    async def _share(self, request: Request) -> Response | SharedAttempt | None:
+        """Offer the first attempt to the other calls. Return its success, the attempt, or None if it goes alone."""
+        cluster = self._cluster
+        delay = (cluster.writes if request.write else cluster.reads).hedge_delay
+        lacks_time = request.write and cluster.latest_offset is None
+        if not delay or not cluster.id or lacks_time or not self._has_time(2 * delay) or self._is_closed():
+            return None
+
+        pool = cluster.io.pool()
+        pool.sharer = pool.sharer or Sharer(cluster, pool)
+        self._cluster_id, authorization = self._cluster_id or cluster.id, cluster.authorization()
+        share = pool.sharer.join(request, authorization.get("authorization"), self._cluster_id)
+        try:
+            await share.wakeup
+        except BaseException:
+            share.leave()
+            raise
+
+        if share.response and request.is_success(share.response):
+            return share.response
+        if share.carrier:
+            return SharedAttempt(share, self._deadline)
+
+        self._authorization = authorization
+        return None
+
+    async def open(self, request: Request, shared: SharedAttempt | None = None) -> Attempt:
         """Make one attempt, with its hedges, and return the winner. The caller must release a stream."""
         cluster = self._cluster
-        self._retry_after = 0
-        if self._is_closed():
+        self._retry_after, self._may_share = 0, False
+        if self._is_closed() and not shared:
             raise ClosedError("the client is closed")
-        if cluster.hedging and len(self._endpoints) > 1:
-            probe_slow_endpoints(cluster)
-        self._endpoints.sort(key=self._rank)
 
-        lacks_identity = not cluster.id or cluster.latest_offset is None
-        if request.write and lacks_identity and not self._endpoints[0].was_identified:
+        maintain(cluster)
+        self._order_endpoints(request.key)
+        if not shared and self._must_identify(request):
             await self._identify()
 
-        run = self._run_in_turn if isinstance(cluster.io, BlockingIO) else self._race
-        self._last = attempt = await run(request)
+        if isinstance(cluster.io, BlockingIO):
+            self.last = attempt = await self._run_in_turn(request)
+        else:
+            self.last = attempt = await self._race(request, shared)
+
+        # If a member's own address times out, a firewall may have closed all such addresses.
+        self._prefers_configured = attempt.timed_out and attempt.endpoint.is_discovered
         self._retry_after = attempt.retry_after
         self._endpoints.sort(key=lambda endpoint: endpoint is not attempt.endpoint)
         if request.wait:
@@ -122,6 +162,27 @@ class Call:
         if attempt.error:
             raise attempt.error
         return attempt
+
+    def _order_endpoints(self, key: str) -> None:
+        """Put the best endpoint first. A call stays with its endpoint when the members change."""
+        if self._known is not self._cluster.endpoints:
+            self._known = self._cluster.endpoints
+            kept = [endpoint for endpoint in self._endpoints[:1] if endpoint in self._known]
+            self._endpoints = kept + [endpoint for endpoint in self._cluster.order(key) if endpoint not in kept]
+
+        if self._prefers_configured:
+            self._endpoints.sort(key=lambda endpoint: endpoint.is_discovered)
+        self._endpoints.sort(key=self._rank)
+
+    def _must_identify(self, request: Request) -> bool:
+        cluster, endpoint = self._cluster, self._endpoints[0]
+        if request.write and (not cluster.id or cluster.latest_offset is None) and not endpoint.was_identified:
+            return True
+
+        # The first calls are hedged late, so a cheap request must first show that the endpoint is not frozen.
+        is_first = not (cluster.writes if request.write else cluster.reads).hedge_delay and not request.probe
+        is_unproven = len(self._endpoints) > 1 and time.monotonic() - endpoint.responded_at > RECENT
+        return is_first and is_unproven and self._can_hedge(request)
 
     async def _identify(self) -> None:
         """Learn the cluster's time, and its ID, which keeps a hedge or a retry from another cluster."""
@@ -169,14 +230,16 @@ class Call:
             self.record_unknown_outcome(attempt)
             raise
 
-    async def _race(self, request: Request) -> Attempt:
+    async def _race(self, request: Request, shared: SharedAttempt | None) -> Attempt:
         """Run an attempt, and a hedge beside it while it is slow. Return the winner, or the main failure."""
         race = _Race(self._cluster)
-        result = race.start(self._prepare(request, self._endpoints[0], []))
+        result = race.start(shared or self._prepare(request, self._endpoints[0], []))
         delay, hedgeable = result.window, self._can_hedge(request)
+        spent = min(time.monotonic() - result.start, delay)  # A shared attempt has been running already.
         try:
             while race.running:
-                attempt = await race.next_finished(delay + 0.001 if hedgeable else None)
+                attempt = await race.next_finished(delay - spent + 0.001 if hedgeable else None)
+                spent = 0
                 if not attempt:
                     if race.is_silent() and self._cluster.budget.allows_hedge() and self._has_time(0):
                         hedgeable = self._start_hedge(race, request, self._hedge_endpoint(race.endpoints))
@@ -239,8 +302,9 @@ class Call:
         return min(self._endpoints, key=lambda e: (self._is_foreign(e), self._rank(e)[1:]))
 
     def _window(self, request: Request) -> float:
-        latency = self._cluster.writes if request.write else self._cluster.reads
-        window = min(latency.hedge_delay, self._attempt_timeout)
+        is_hedged = self._can_hedge(request) and not request.probe
+        default = FIRST_HEDGE_DELAY if is_hedged else PROBE_HEDGE_DELAY
+        window = min(self._cluster.hedge_delay(write=request.write, default=default), self._attempt_timeout)
         if request.large:
             window = max(window, 1, min(len(request.body) / SLOW_UPLOAD_RATE, self._attempt_timeout))
         return max(window, self._min_window) if request.write else window
@@ -266,9 +330,9 @@ class Call:
             raise UnavailableError(message, maybe_applied=True)
 
     def _record_outcome(self, attempt: Attempt) -> None:
-        if attempt.error and attempt.error.maybe_applied:
+        if attempt.error and attempt.may_have_applied(attempt.error):
             self.record_unknown_outcome(attempt)
-        if attempt.error and isinstance(attempt.error.__cause__, httpx.ReadTimeout):
+        if attempt.timed_out and attempt.was_sent:
             self._timeouts += 1
 
     def record_unknown_outcome(self, attempt: Attempt) -> None:
@@ -286,7 +350,7 @@ class Call:
         for error in errors:
             self._cluster.budget.record_error(error)
         if any(error.maybe_applied for error in errors):
-            self.record_unknown_outcome(self._last)
+            self.record_unknown_outcome(self.last)
 
     def forget_write(self) -> None:
         """Prepare for a write with a new idempotency key."""
@@ -314,13 +378,13 @@ class Call:
             not attempt.error.problem
             and 0.5 < attempt.took < min(attempt.request.wait, self.max_wait) + SLACK
         ):
-            if not isinstance(attempt.error.__cause__, (httpx.TimeoutException, httpx.ConnectError)):
+            if not attempt.timed_out and (attempt.was_sent or attempt.response):
                 self.max_wait = attempt.took / 2
 
     async def wait_to_retry(self, error: StarlingError) -> bool:
         """Wait until the attempt that failed with `error` should be repeated, or return False."""
         endless = self._deadline == math.inf
-        if has_type(error, ATTEMPT_REFUSED) and self._widen_window(self._last):
+        if has_type(error, ATTEMPT_REFUSED) and self._widen_window(self.last):
             return True
         if error.status == 401 and callable(self._cluster.token) and not self._reauthenticated:
             self._reauthenticated = True  # The token may have been replaced since the attempt began.
@@ -365,13 +429,10 @@ class Call:
         self._endpoints.append(self._endpoints.pop(0))
 
     def _is_foreign(self, endpoint: Endpoint) -> bool:
-        return endpoint.cluster_id not in (None, self._cluster_id or self._cluster.id)
+        return self._cluster.rank(endpoint, self._cluster_id)[1]
 
     def _rank(self, endpoint: Endpoint) -> tuple[bool, bool, bool, bool, float]:
-        suspended = time.monotonic() < endpoint.suspended_until
-        avoided = endpoint.slow and self._cluster.hedging
-        staleness = -endpoint.responded_at if avoided else 0
-        return endpoint in self._tried, suspended, self._is_foreign(endpoint), avoided, staleness
+        return (endpoint in self._tried, *self._cluster.rank(endpoint, self._cluster_id))
 
     def _prepare(
         self,
@@ -406,16 +467,11 @@ class Call:
         )
 
     def _headers(self, request: Request, rival: Attempt | None) -> dict[str, str]:
-        headers = {name: value for name, value in request.headers.items() if value is not None}
+        authorization, self._authorization = self._authorization, None
+        headers = {**request.headers, **(authorization or self._cluster.authorization())}
         self._cluster_id = self._cluster_id or self._cluster.id
         if self._cluster_id:
             headers[CLUSTER_HEADER] = self._cluster_id
-
-        try:
-            if token := self._cluster.token:
-                headers["authorization"] = "Bearer " + (token() if callable(token) else token)
-        except Exception as cause:
-            raise AccessError(f"the token function failed: {cause!r}") from cause
 
         # A caller's idempotency key may be older than this call, so its age is unknown. For a
         # conditional write, an age that is too low is still safer than none.
@@ -429,10 +485,7 @@ class Call:
 
 
 class _Race:
-    """The attempts that run at once in an event loop.
-
-    Even a single attempt has its own task, because httpx can drop the cancellation of the task that calls it.
-    """
+    """The attempts that run at once in an event loop, each in its own task."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.running: dict[asyncio.Task[None], Attempt] = {}
@@ -465,6 +518,8 @@ class _Race:
                 attempt.endpoint.mark_slow()
 
     def abort_newest(self) -> Attempt:
-        _, attempt = self.running.popitem()
+        task, attempt = self.running.popitem()
         attempt.abort()
+        if task.done():
+            attempt.release()  # It may have opened a stream.
         return attempt

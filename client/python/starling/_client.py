@@ -3,22 +3,13 @@
 from __future__ import annotations
 
 import functools
-import ipaddress
 import math
+import os
 import re
 import ssl
-import urllib.request
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Sequence
-from contextlib import (
-    AbstractAsyncContextManager,
-    AbstractContextManager,
-    ExitStack,
-    contextmanager,
-    suppress,
-)
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager
 from typing import Any, Concatenate, ParamSpec, TypeVar
-
-import httpx
 
 from ._bucket import AsyncBucket, Consistency
 from ._call import MAX_TIMEOUT
@@ -43,6 +34,9 @@ class _BaseClient:
         timeout: float = 10,
         attempt_timeout: float = 3,
         hedging: bool = True,
+        sharing: bool = True,
+        discovery: bool = True,
+        zone: str | None = None,
     ) -> None:
         """Create a client, without connecting yet.
 
@@ -50,10 +44,13 @@ class _BaseClient:
             endpoints: The nodes or proxies to fail over between, as a list or separated by commas. Each
                 is a URL or "host:port". The latter uses HTTPS if `token` or `tls` is set.
             token: An access token, or a function that returns the current one before each attempt.
-            tls: The trusted CAs and an optional client certificate. The default trusts public CAs.
+            tls: The trusted CAs and an optional client certificate. The default trusts the system's CAs.
             timeout: The seconds for which a call keeps retrying, at most 1,740.
             attempt_timeout: The seconds for which a node may be silent during one attempt, at most 10.
             hedging: Whether a slow call is sent to another node, and slow nodes are avoided.
+            sharing: Whether the concurrent calls of an AsyncClient share requests.
+            discovery: Whether calls also go to the members that the cluster reports, if they can be reached.
+            zone: The zone whose members are preferred. The default is STARLING_ZONE.
 
         HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY apply to all endpoints but loopback addresses.
         """
@@ -61,19 +58,20 @@ class _BaseClient:
             raise ValueError(f"timeout is {timeout}; must be above 0 and at most {MAX_TIMEOUT} seconds")
         if not 0.001 <= attempt_timeout <= 10:
             raise ValueError(f"attempt_timeout is {attempt_timeout}; must be from 0.001 to 10 seconds")
-        if not isinstance(hedging, bool):
-            raise TypeError(f"hedging is {hedging!r}; must be True or False")
+        for name, flag in {"hedging": hedging, "sharing": sharing, "discovery": discovery}.items():
+            if not isinstance(flag, bool):
+                raise TypeError(f"{name} is {flag!r}; must be True or False")
         if not endpoints:
             raise ValueError("no endpoints given")
         addresses = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         parsed = [_parse_endpoint(address.strip(), secure=bool(token or tls)) for address in addresses]
         if all(endpoint.url.startswith("http:") for endpoint in parsed):
-            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the public CAs would only slow the start.
-        tls = tls or httpx.create_ssl_context()
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the CAs would only slow the start.
 
-        # The first transport imports much of httpx, which would make the first attempt look slow.
-        httpx.HTTPTransport(verify=tls).close()
-        self._cluster = Cluster(self._io(tls), parsed, token, timeout, attempt_timeout, hedging)
+        io = self._io(tls or ssl.create_default_context())
+        sharing = sharing and isinstance(io, AsyncIO)
+        zone = zone or os.environ.get("STARLING_ZONE") or None
+        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout, hedging, sharing, discovery, zone)
 
     def stats(self) -> Stats:
         """Return the numbers of calls and hedges that this process has sent."""
@@ -87,21 +85,7 @@ def _parse_endpoint(address: str, *, secure: bool) -> Endpoint:
         raise ValueError("an endpoint must have the form [http[s]://]host[:port][/path]")
     if secure and url.startswith("http:"):
         raise ValueError(f"endpoint {url} is plain HTTP, but token or tls is set; use https")
-    return Endpoint(url.rstrip("/"), _find_proxy(httpx.URL(url)))
-
-
-def _find_proxy(url: httpx.URL) -> httpx.Proxy | None:
-    """Return the proxy that the environment names. A proxy cannot reach this machine's loopback addresses."""
-    proxies = urllib.request.getproxies()
-    proxy = proxies.get(url.scheme) or proxies.get("all")
-    if not proxy or url.host == "localhost" or urllib.request.proxy_bypass(url.netloc.decode()):
-        return None
-
-    for network in ["127.0.0.0/8", "::1", *proxies.get("no", "").split(",")]:
-        with suppress(ValueError):  # The host or the entry is a name.
-            if ipaddress.ip_address(url.host) in ipaddress.ip_network(network.strip(), strict=False):
-                return None
-    return httpx.Proxy(proxy if "://" in proxy else "http://" + proxy)
+    return Endpoint(url.rstrip("/"))
 
 
 class AsyncClient(_BaseClient):

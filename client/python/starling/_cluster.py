@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import math
 import os
+import random
 import time
-from collections.abc import Callable
+import zlib
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-import httpx
-
-from ._errors import StarlingError, has_type
+from ._connection import Address, find_proxy
+from ._errors import AccessError, StarlingError, has_type
 from ._io import IO
+from ._values import check_header
 
 # All times are in seconds.
 MAX_SUSPENSION = 15
 MIN_HEDGE_DELAY = 0.05
-FIRST_HEDGE_DELAY = 0.1
+PROBE_HEDGE_DELAY = 0.1
+FIRST_HEDGE_DELAY = 1  # Without a measurement, a slow cluster looks like a slow node.
+SLACK = 0.5  # An attempt outlasts the server's timeout, so that the server can report the outcome.
+MIN_HEDGED_BYTES = 2 << 10
+MAX_HEDGED_BYTES = 64 << 10
 HEDGES_PER_CALL = 1 / 20
 HEDGE_BURST = 32
 MAX_SAMPLES = 20  # The limit applies to each endpoint.
@@ -42,7 +48,11 @@ class Stats:
 @dataclass(eq=False)
 class Endpoint:
     url: str
-    proxy: httpx.Proxy | None = None
+    is_discovered: bool = False  # Its address comes from the cluster, and not from the application.
+    is_confirmed: bool = False  # The cluster has responded at a discovered address.
+    confirmations: int = 0  # The tests of a discovered address since the last that succeeded.
+    confirm_at: float = 0
+    zone: str | None = None  # It is None unless the endpoint is known to be a member.
     failures: int = 0
     suspended_until: float = -math.inf
     cluster_id: str | None = None  # The cluster that last responded here.
@@ -55,8 +65,13 @@ class Endpoint:
     recovered_at: float = -math.inf
     relapses: int = 0
 
+    def __post_init__(self) -> None:
+        self.address = Address(self.url)
+        self.proxy = find_proxy(self.address)
+        self.seed = zlib.crc32(self.url.encode())
+
     def __str__(self) -> str:
-        return f"{self.url} through the proxy {self.proxy.url.netloc.decode()}" if self.proxy else self.url
+        return f"{self.url} through the proxy {self.proxy.host_and_port}" if self.proxy else self.url
 
     def suspend(self, seconds: float) -> None:
         self.suspended_until = time.monotonic() + min(seconds, MAX_SUSPENSION)
@@ -73,11 +88,22 @@ class Endpoint:
             self.mark_slow()
 
 
+def _weigher(key: str) -> Callable[[Endpoint], int]:
+    """Return the weights of rendezvous hashing (Thaler and Ravishankar, 1998). They are equal in all processes."""
+    hashed = zlib.crc32(key.encode(errors="surrogateescape")) if key else random.getrandbits(32)
+    return lambda endpoint: (hashed ^ endpoint.seed) * 0x9E3779B1 & 0xFFFFFFFF
+
+
+def choose(candidates: Sequence[Endpoint], key: str) -> Endpoint:
+    """Return the candidate that `Cluster.order` would put first."""
+    return min(candidates, key=_weigher(key))
+
+
 class Latency:
     """The recent latency of reads or of writes, and the hedge delay that follows from it."""
 
     def __init__(self) -> None:
-        self.hedge_delay = FIRST_HEDGE_DELAY
+        self.hedge_delay: float | None = None
         self._samples: dict[Endpoint, list[tuple[float, float]]] = {}
         self._percentiles: list[tuple[Endpoint, float]] = []
 
@@ -138,24 +164,107 @@ class Budget:
 @dataclass
 class Cluster:
     io: IO
-    endpoints: list[Endpoint]
+    configured: Sequence[Endpoint]
     token: str | Callable[[], str] | None
     timeout: float
     attempt_timeout: float
     hedging: bool
+    sharing: bool
+    discovery: bool
+    zone: str | None
     id: str | None = None
+    members: Sequence[Endpoint] = ()
+    ring_etag: str = ""
+    refresh_at: float | None = None
+    hedged_bytes: int = MIN_HEDGED_BYTES  # The size of a body that the network can send well within the hedge delay.
     reads: Latency = field(default_factory=Latency)
     writes: Latency = field(default_factory=Latency)
     budget: Budget = field(default_factory=Budget)
     accepts_hedges: dict[str, bool] = field(default_factory=dict)  # The keys are the paths of buckets.
     latest_offset: float | None = None
 
+    def __post_init__(self) -> None:
+        self.attempt_limit = self.attempt_timeout + SLACK
+        self.endpoints = self.configured  # The endpoints that calls may use. The sequence is never modified.
+
+    def authorization(self) -> dict[str, str]:
+        """Return the header with the current token, if there is one."""
+        if not self.token:
+            return {}
+        try:
+            value = "Bearer " + (self.token() if callable(self.token) else self.token)
+        except Exception as cause:
+            raise AccessError(f"the token function failed: {cause!r}") from cause
+        return {"authorization": check_header("authorization", value)}
+
+    def order(self, key: str) -> list[Endpoint]:
+        """Return the endpoints in the order in which the calls for a key try them. No key means any order."""
+        weigh = _weigher(key)
+        return sorted(self.endpoints, key=lambda endpoint: (self._tier(endpoint), weigh(endpoint)))
+
+    def rank(self, endpoint: Endpoint, cluster_id: str | None = None) -> tuple[bool, bool, bool, float]:
+        """Return the reasons to prefer another endpoint, the strongest first."""
+        suspended = time.monotonic() < endpoint.suspended_until
+        foreign = endpoint.cluster_id not in (None, cluster_id or self.id)
+        avoided = endpoint.slow and self.hedging
+        return suspended, foreign, avoided, -endpoint.responded_at if avoided else 0
+
+    def best_endpoints(self) -> list[Endpoint]:
+        """Return the healthy endpoints among which only the key decides."""
+        if len(self.endpoints) == 1:  # A balancer is not probed, so it may count as slow for a long time.
+            return list(self.endpoints)
+
+        healthy = [endpoint for endpoint in self.endpoints if not any(self.rank(endpoint)[:3])]
+        tier = min(map(self._tier, healthy), default=0)
+        return [endpoint for endpoint in healthy if self._tier(endpoint) == tier]
+
+    def _tier(self, endpoint: Endpoint) -> int:
+        """Prefer the members in the client's zone to other members, and those to balancers and former members."""
+        return 2 if endpoint.zone is None else int(endpoint.zone != self.zone)
+
+    def set_members(self, zones: Mapping[str, str], etag: str) -> None:
+        """Replace the members, which are given by their URLs. Known endpoints keep their history."""
+        known = {endpoint.url: endpoint for endpoint in (*self.members, *self.configured)}
+        self.members = [known.get(url) or Endpoint(url, is_discovered=True) for url in zones]
+        for endpoint in (*self.configured, *self.members):
+            endpoint.zone = zones.get(endpoint.url)
+
+        self.ring_etag = etag
+        self._update_endpoints()
+
+    def set_confirmed(self, endpoint: Endpoint, is_confirmed: bool) -> None:
+        if endpoint.is_discovered and endpoint.is_confirmed != is_confirmed:
+            endpoint.is_confirmed = is_confirmed
+            self._update_endpoints()
+
+    def _update_endpoints(self) -> None:
+        def usable() -> list[Endpoint]:
+            return [*self.configured, *(endpoint for endpoint in self.members if endpoint.is_confirmed)]
+
+        while self.endpoints != (current := usable()):  # Another thread may store an older list meanwhile.
+            self.endpoints = current
+
+    def hedge_delay(self, *, write: bool, default: float = PROBE_HEDGE_DELAY) -> float:
+        return min((self.writes if write else self.reads).hedge_delay or default, self.attempt_timeout)
+
+    def record_upload(self, size: int, took: float, *, write: bool) -> None:
+        """Adapt `hedged_bytes`. Buffers hide the progress of an upload, so only a response reveals its speed."""
+        delay = self.hedge_delay(write=write, default=FIRST_HEDGE_DELAY)
+        if took <= delay / 2:
+            self.hedged_bytes = min(max(self.hedged_bytes, 2 * size), MAX_HEDGED_BYTES)
+        elif took > delay and size > MIN_HEDGED_BYTES:
+            self.hedged_bytes = max(min(self.hedged_bytes, size // 2), MIN_HEDGED_BYTES)
+
     def record_id(self, endpoint: Endpoint, reported: str | None) -> None:
-        """Stay with the first cluster that responds, until one of its endpoints leads to another cluster."""
-        if reported:
+        """Stay with the first cluster that responds, until one of its configured endpoints leads to another."""
+        if endpoint.is_discovered:
+            if reported != self.id:
+                self.set_confirmed(endpoint, False)
+        elif reported:
             if self.id in (None, endpoint.cluster_id) and self.id != reported:
                 self.id = reported
                 self.accepts_hedges.clear()
+                self.set_members({}, "")
             endpoint.cluster_id = reported
 
     def record_bucket(self, path: str, *, accepts_hedges: bool) -> None:

@@ -1,172 +1,259 @@
-"""One HTTP connection, which can be aborted at any point.
+"""One HTTP/1.1 connection, which can be aborted at any point. httptools parses its responses.
 
-Each connection is an httpx transport of its own. A shared transport cannot interrupt a blocked thread, and
-its pool keeps the connections of some canceled requests forever.
+Every failure is an OSError, and a timeout is a TimeoutError. All times are in seconds.
 """
+
+# Older versions of httptools have no types.
+# mypy: disable-error-code="import"
 
 from __future__ import annotations
 
-import asyncio
+import ipaddress
 import os
-import socket
 import ssl
-import sys
-from collections.abc import AsyncIterator, Iterator
-from contextlib import nullcontext, suppress
-from typing import Any, TypeAlias
+import time
+import urllib.request
+import zlib
+from base64 import b64encode
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote, unquote, urlsplit
 
-import httpx
+import httptools
 
-CANCEL_INTERVAL = 0.1
+from ._sockets import CHUNK_BYTES, TLS, Socket, Stream
+
+MAX_HEAD_BYTES = 256 << 10
 
 
-class _BaseConnection:
+class Address:
+    """The parts of the URL of an endpoint or a forward proxy."""
+
     def __init__(self, url: str) -> None:
+        parts = urlsplit(url)
         self.url = url
+        self.is_secure = parts.scheme == "https"
+        self.host = (parts.hostname or "").encode("idna").decode()
+        self.port = parts.port or (443 if self.is_secure else 80)
+        self.path = quote(parts.path, safe="/%:@!$&'()*+,;=")
+
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        self.host_and_port = f"{host}:{self.port}"
+        self.authority = self.host_and_port if parts.port else host
+
+        user = f"{unquote(parts.username or '')}:{unquote(parts.password or '')}"
+        self.credentials = "Basic " + b64encode(user.encode()).decode() if parts.username else None
+
+
+def find_proxy(address: Address) -> Address | None:
+    """Return the proxy that the environment names. A proxy cannot reach this machine's loopback addresses."""
+    proxies = urllib.request.getproxies()
+    url = proxies.get("https" if address.is_secure else "http") or proxies.get("all")
+    if not url or address.host == "localhost" or urllib.request.proxy_bypass(address.authority):
+        return None
+
+    for network in ["127.0.0.0/8", "::1", *proxies.get("no", "").split(",")]:
+        with suppress(ValueError):  # The host or the entry is a name.
+            if ipaddress.ip_address(address.host) in ipaddress.ip_network(network.strip(), strict=False):
+                return None
+
+    scheme, has_scheme, _ = url.partition("://")
+    if has_scheme and scheme not in ("http", "https"):
+        raise ValueError(f"the proxy in the environment uses {scheme}; use http or https, or set NO_PROXY")
+    return Address(url if has_scheme else "http://" + url)
+
+
+class _Response:
+    """Collects the events of httptools for one response."""
+
+    def __init__(self) -> None:
+        self.status = 0  # It is set once all headers have arrived.
+        self.headers: dict[str, str] = {}
+        self.chunks: list[bytes] = []
+        self.is_complete = False
+        self.keeps_connection = False
+        self._parser: Any = httptools.HttpResponseParser(self)
+
+    def feed(self, data: bytes) -> None:
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as cause:
+            if not self.is_complete:
+                raise ConnectionError(f"the response is not valid HTTP: {cause}") from cause
+            self.keeps_connection = False
+
+        if self.is_complete:
+            self._parser = None  # The cycle would keep the response until the next garbage collection.
+
+    def on_message_begin(self) -> None:
+        if self.is_complete:
+            raise ValueError("a second response follows")  # httptools stops, and raises its own error.
+
+    def on_header(self, raw_name: bytes, raw_value: bytes | None) -> None:
+        name, value = raw_name.decode("latin-1").lower(), (raw_value or b"").decode(errors="replace").strip(" \t")
+        if not self.status:  # Trailers are ignored.
+            self.headers[name] = f"{self.headers[name]}, {value}" if name in self.headers else value
+
+    def on_headers_complete(self) -> None:
+        status = self._parser.get_status_code()
+        if status >= 200:
+            self.status = status
+        else:
+            self.headers = {}
+
+    def on_body(self, chunk: bytes) -> None:
+        self.chunks.append(chunk)
+
+    def on_message_complete(self) -> None:
+        self.is_complete, self.keeps_connection = bool(self.status), self._parser.should_keep_alive()
+
+
+class Connection:
+    """It carries one request at a time, and connects with the first."""
+
+    def __init__(self, address: Address, proxy: Address | None, tls: ssl.SSLContext, socket: Socket) -> None:
+        self.url = address.url
         self.aborted = False
         self.reusable = False  # Whether the last response was read to its end.
+        self.may_have_sent = False  # Whether any part of the last request may have left.
         self.survives_close = False  # Whether the request releases a lock.
         self.idle_since = 0.0
+
+        self._address, self._proxy, self._tls = address, proxy, tls
+        self._socket = socket
+        self._stream: Stream | None = None
         self._pid = os.getpid()
-        self._response: httpx.Response | None = None
-        self._stream: Any = None
-        self._socket: Any = None
+        self._decompressor: Any = None
 
-    @property
-    def inherited(self) -> bool:
-        """Whether the process has forked, so that the socket belongs to the parent."""
-        return self._pid != os.getpid()
+        # A proxy reads a plain request itself, and so needs its whole URL.
+        self._prefix, self._fixed_headers = address.path, f"host: {address.authority}\r\n"
+        if proxy and not address.is_secure:
+            self._prefix = f"http://{address.authority}{address.path}"
+            self._fixed_headers += _proxy_authorization(proxy)
 
-    def abort(self) -> None:
-        """Make the current request fail. Unlike closing a socket, shutting it down wakes its reader."""
-        self.aborted = True
-        self._shut_down()
-
-    def _shut_down(self) -> None:
-        if self._socket is None or self.inherited:
+    async def connect(self, timeout: float) -> None:
+        """Open the connection, unless it is open already."""
+        self.may_have_sent = False
+        if self._stream:
             return
 
-        # SSLSocket.shutdown would turn off encryption while another thread may be sending.
-        with suppress(OSError, ValueError):
-            if isinstance(self._socket, socket.SocketType):
-                socket.SocketType.shutdown(self._socket, socket.SHUT_RDWR)
-            else:  # Event loops and gevent wrap their sockets.
-                with socket.fromfd(self._socket.fileno(), socket.AF_INET, socket.SOCK_STREAM) as duplicate:
-                    duplicate.shutdown(socket.SHUT_RDWR)
+        first_hop = self._proxy or self._address
+        await self._socket.connect(first_hop.host, first_hop.port, timeout)
+        self._check_usable()  # A blocking socket cannot be aborted while it connects.
 
-    def _record_socket(self, event: str, info: dict[str, Any]) -> None:
-        """Receive the events of the "trace" extension of httpx."""
-        if event.endswith(("connect_tcp.complete", "start_tls.complete")):
-            self._stream = info["return_value"]
-            self._socket = self._stream.get_extra_info("socket")
-            # Older versions of httpx leave Nagle's algorithm on, which can use up 40 ms of a write's window.
-            with suppress(OSError, AttributeError):
-                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if self.aborted:
-                self._shut_down()
+        stream = await self._secure(self._socket, first_hop, timeout)
+        if self._proxy and self._address.is_secure:
+            await self._open_tunnel(stream, self._proxy, timeout)
+            stream = await self._secure(stream, self._address, timeout)
+        self._stream = stream
 
-    def _check_usable(self) -> None:
-        if self.inherited:
-            raise httpx.ReadError("the connection was opened before the process forked")
-        if self.aborted:
-            raise httpx.ReadError("the request was aborted")
-
-
-class BlockingConnection(_BaseConnection):
-    _chunks: Iterator[bytes]
-
-    def __init__(self, url: str, tls: ssl.SSLContext, proxy: httpx.Proxy | None) -> None:
-        super().__init__(url)
-        self._transport = httpx.HTTPTransport(verify=tls, proxy=proxy)
-
-        # If a KeyboardInterrupt arrives just as httpx has locked its pool, its cleanup deadlocks. Only one
-        # thread uses this transport at a time, so the mutex can go. Its private name depends on the version.
-        pool = getattr(self._transport, "_pool", None)
-        for name in ("_pool_lock", "_optional_thread_lock"):
-            if hasattr(pool, name):
-                setattr(pool, name, nullcontext())
-
-    async def open(self, request: httpx.Request) -> httpx.Response:
-        """Send a request, and return once the headers of its response have arrived."""
-        request.extensions = {**request.extensions, "trace": self._record_socket}
-        self._response = self._transport.handle_request(request)
-        self._chunks = self._response.iter_bytes()
-        return self._response
-
-    async def read(self) -> bytes:
-        """Return the next chunk of the body, or no bytes at its end."""
+    async def send(
+        self, method: str, target: str, headers: Mapping[str, str], body: bytes, timeout: float, deadline: float
+    ) -> None:
+        """Send a request. The timeout limits silence, and the monotonic deadline the whole upload."""
+        assert self._stream
         self._check_usable()
-        chunk = next(self._chunks, b"")
-        self._check_usable()  # An aborted body without a length would look complete.
-        self.reusable = not chunk
+
+        lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+        length = "" if method == "GET" else f"content-length: {len(body)}\r\n"
+        head = f"{method} {self._prefix}{target} HTTP/1.1\r\n{self._fixed_headers}{lines}{length}\r\n".encode()
+
+        self.may_have_sent = True
+        try:
+            await self._stream.send(head + body[:CHUNK_BYTES], timeout)
+            for offset in range(CHUNK_BYTES, len(body), CHUNK_BYTES):
+                if time.monotonic() > deadline:
+                    raise TimeoutError("the request is being sent too slowly")
+                await self._stream.send(body[offset : offset + CHUNK_BYTES], timeout)
+        except ConnectionError:
+            pass  # The server may have rejected the request early, and its response can still be read.
+
+    async def read_head(self, timeout: float) -> tuple[int, dict[str, str]]:
+        """Return the status and the headers of the response. The names are in lower case."""
+        assert self._stream
+        self._response = response = await self._receive_head(self._stream, timeout)
+
+        # The requests do not ask for compression, but a proxy may apply it anyway.
+        is_compressed = response.headers.get("content-encoding") in ("gzip", "deflate")
+        self._decompressor = zlib.decompressobj(32 + zlib.MAX_WBITS) if is_compressed else None
+        return response.status, response.headers
+
+    async def read(self, timeout: float) -> bytes:
+        """Return the next chunk of the body, or no bytes at its end."""
+        assert self._stream
+        response = self._response
+        while not (chunk := self._take_chunks()) and not response.is_complete:
+            self._check_usable()
+            if data := await self._stream.receive(timeout):
+                response.feed(data)
+                continue
+
+            self._check_usable()  # An aborted body without a length would look complete.
+            if "content-length" in response.headers or "transfer-encoding" in response.headers:
+                raise ConnectionError("the connection was closed in the middle of the response")
+            response.is_complete = True
+
+        self.reusable = not chunk and response.keeps_connection
         return chunk
+
+    def is_quiet(self) -> bool:
+        """Report whether an idle connection is still open."""
+        return self._socket.is_quiet()
+
+    def abort(self) -> None:
+        """Make the current request fail. Any thread may abort a blocking connection."""
+        self.aborted = True
+        if self._pid == os.getpid():
+            self._socket.abort()
 
     def close(self) -> None:
-        if sys.is_finalizing():  # httpx cannot close a response once imports have stopped working.
-            return
+        self.abort()
+        self._socket.close()
 
-        self.abort()  # A forked child may have a descriptor that would keep the connection open.
-        if self._socket is not None:
-            self._socket.close()
-        if self._response and not self.inherited:
-            self._response.close()
+    def _check_usable(self) -> None:
+        if self._pid != os.getpid():
+            raise ConnectionError("the connection was opened before the process forked")
+        if self.aborted:
+            raise ConnectionAbortedError("the request was aborted")
 
-
-class AsyncConnection(_BaseConnection):
-    _chunks: AsyncIterator[bytes]
-
-    def __init__(self, url: str, tls: ssl.SSLContext, proxy: httpx.Proxy | None) -> None:
-        super().__init__(url)
-        self._transport = httpx.AsyncHTTPTransport(verify=tls, proxy=proxy)
-        self._opener: asyncio.Task[Any] | None = None
-
-    async def open(self, request: httpx.Request) -> httpx.Response:
-        """Like `BlockingConnection.open`. It needs a task of its own, which `abort` may cancel."""
-        request.extensions = {**request.extensions, "trace": self._trace}
-        self._opener = asyncio.current_task()
+    def _take_chunks(self) -> bytes:
+        chunk = b"".join(self._response.chunks)
+        self._response.chunks.clear()
         try:
-            self._response = await self._transport.handle_async_request(request)
-        except (Exception, asyncio.CancelledError) as cause:
-            self._check_usable()
-            if type(cause).__module__.startswith("anyio"):  # Older versions of httpx let these through.
-                raise httpx.ReadError(repr(cause)) from cause
-            raise
-        finally:
-            self._opener = None
+            return bytes(self._decompressor.decompress(chunk)) if self._decompressor else chunk
+        except zlib.error as cause:
+            raise ConnectionError(f"the response cannot be decompressed: {cause}") from cause
 
-        self._chunks = self._response.aiter_bytes()
-        return self._response
+    async def _secure(self, stream: Stream, peer: Address, timeout: float) -> Stream:
+        if not peer.is_secure:
+            return stream
 
-    async def read(self) -> bytes:
-        self._check_usable()
-        chunk = await anext(self._chunks, b"")
-        self._check_usable()
-        self.reusable = not chunk
-        return chunk
+        # The caller's CAs and certificate are meant for the cluster, and not for a proxy.
+        secure = TLS(stream, self._tls if peer is self._address else ssl.create_default_context(), peer.host)
+        await secure.handshake(timeout)
+        return secure
 
-    def abort(self) -> None:
-        super().abort()
+    async def _open_tunnel(self, stream: Stream, proxy: Address, timeout: float) -> None:
+        target = self._address.host_and_port
+        request = f"CONNECT {target} HTTP/1.1\r\nhost: {target}\r\n{_proxy_authorization(proxy)}\r\n"
+        await stream.send(request.encode(), timeout)
 
-        # A task that is still connecting has no socket to shut down. Canceling it is the last resort,
-        # because anyio drops a cancellation, or leaks the socket, just as the connection is made.
-        if self._opener and not (loop := self._opener.get_loop()).is_closed():
-            loop.call_later(CANCEL_INTERVAL, self._cancel_opener)
+        if (status := (await self._receive_head(stream, timeout)).status) >= 300:
+            raise ConnectionRefusedError(f"the proxy responded to CONNECT with status {status}")
 
-    async def close(self) -> None:
-        with suppress(Exception):  # The connection may be broken in any way.
-            if self._response:
-                await self._response.aclose()
-        with suppress(Exception):
-            if self._stream:
-                await self._stream.aclose()
+    async def _receive_head(self, stream: Stream, timeout: float) -> _Response:
+        response, size = _Response(), 0
+        while not response.status:
+            if size > MAX_HEAD_BYTES:
+                raise ConnectionError(f"the headers of the response exceed {MAX_HEAD_BYTES} bytes")
+            if not (data := await stream.receive(timeout)):
+                raise ConnectionError("the connection was closed without a response")
 
-    def _cancel_opener(self) -> None:
-        if self._opener:
-            self._opener.cancel()
-            self.abort()
-
-    async def _trace(self, event: str, info: dict[str, Any]) -> None:
-        self._record_socket(event, info)
+            response.feed(data)
+            size += len(data)
+        return response
 
 
-Connection: TypeAlias = BlockingConnection | AsyncConnection
+def _proxy_authorization(proxy: Address) -> str:
+    return f"proxy-authorization: {proxy.credentials}\r\n" if proxy.credentials else ""

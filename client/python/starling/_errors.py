@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -113,10 +112,15 @@ def error_for(status: int, problem: Mapping[str, Any], *, write: bool = False) -
     )
 
 
-@contextmanager
-def decoding(*, write: bool = False) -> Iterator[None]:
+class decoding:
     """Report a malformed response as a StarlingError. A ValueError would mean that nothing was sent."""
-    try:
-        yield
-    except (ValueError, LookupError, TypeError, AttributeError) as cause:
-        raise StarlingError(f"malformed response: {cause!r}", maybe_applied=write) from cause
+
+    def __init__(self, *, write: bool = False) -> None:
+        self._write = write
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, cause: BaseException | None, traceback: object) -> None:
+        if isinstance(cause, (ValueError, LookupError, TypeError, AttributeError)):
+            raise StarlingError(f"malformed response: {cause!r}", maybe_applied=self._write) from cause

@@ -9,12 +9,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TypeAlias
 
-from ._attempt import MAX_RESPONSE_BYTES, Attempt, Request
+from ._attempt import NDJSON, Attempt, Request
 from ._call import MAX_BACKOFF, Call
 from ._errors import StarlingError, UnavailableError, decoding, error_for
 from ._values import Resolver, Value, decode_key, encode, parse_time, resolved, value_from_document
-
-NDJSON = "application/x-ndjson"
 
 
 @dataclass(frozen=True)
@@ -67,7 +65,7 @@ Event: TypeAlias = Change | Checkpoint | SnapshotStart | SnapshotEnd
 async def follow(
     call: Call, path: str, prefix: str, since: str | None, resolve: Resolver | None
 ) -> AsyncGenerator[Event, None]:
-    headers: dict[str, str | None] = {"accept": NDJSON, "content-type": "application/json"}
+    headers = {"accept": NDJSON, "content-type": "application/json"}
     while True:
         # The cursor is sent in the body, because it can be too long for a proxy's request line.
         body = encode({"since": since or ""})[0]
@@ -96,20 +94,10 @@ async def follow(
 
 
 async def _lines(stream: Attempt) -> AsyncIterator[bytes]:
-    """Yield complete lines. The iterator of httpx also splits at U+0085, and yields a cut-off last line."""
-    assert stream.response
-    if not stream.response.headers.get("content-type", "").startswith(NDJSON):
-        raise error_for(stream.response.status, {})
-    partial = bytearray()
-    while len(partial) <= MAX_RESPONSE_BYTES:
-        if not (chunk := await stream.read()):  # A feed has no regular end.
-            raise UnavailableError(f"{stream.endpoint}: the stream was cut off")
-        *ends, rest = chunk.split(b"\n")
-        for end in ends:
-            yield bytes(partial + end)
-            partial.clear()
-        partial += rest
-    raise StarlingError(f"an event exceeds {MAX_RESPONSE_BYTES} bytes")
+    async for lines in stream.read_lines():
+        for line in lines:
+            yield line
+    raise UnavailableError(f"{stream.endpoint}: the stream was cut off")  # A feed has no regular end.
 
 
 def _decode_event(line: bytes) -> Event | None:

@@ -1,6 +1,6 @@
 """The connections and background work of a client, in a blocking form and a form for asyncio.
 
-The rest of the package is written once, as coroutines that wait only through an `IO` or a `Connection`.
+The rest of the package is written once, as coroutines that wait only through an `IO` or a `Socket`.
 Their blocking forms block instead of suspending, so `run` can complete such a coroutine in the calling
 thread, without an event loop.
 
@@ -19,15 +19,17 @@ import time
 import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
-import httpx
+from ._connection import Address, Connection
+from ._sockets import AsyncSocket, BlockingSocket, Socket
 
-from ._connection import AsyncConnection, BlockingConnection, Connection
+if TYPE_CHECKING:
+    from ._sharing import Sharer
 
 T = TypeVar("T")
 
-MAX_IDLE_SECONDS = 5  # httpx does not reuse an older connection.
+MAX_IDLE_SECONDS = 4  # Proxies commonly close idle connections after 5 seconds or more.
 MAX_IDLE_CONNECTIONS = 100  # The limit applies to each endpoint.
 CLOSE_TIMEOUT = 3  # The seconds for which closing a client tries to release its locks.
 HOLDER_GRACE = 1  # Before that, their holders have this many seconds to notice and to stop.
@@ -55,6 +57,7 @@ class Pool:
         self.pid = os.getpid()
         self.closed = False
         self.leases: set[Callable[[float], Awaitable[object]]] = set()  # Each releases within a timeout.
+        self.sharer: Sharer | None = None
         self._tls, self._loop = tls, loop
         self._idle: dict[str, list[Connection]] = {}
         # A limit would let watches block other calls. The references are weak, because a KeyboardInterrupt
@@ -62,26 +65,26 @@ class Pool:
         self._busy: set[weakref.ref[Connection]] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    def acquire(self, url: str, proxy: httpx.Proxy | None, *, fresh: bool) -> Connection:
+    def acquire(self, address: Address, proxy: Address | None, *, fresh: bool) -> Connection:
         """Return a connection for one request. The caller must release it."""
-        connection: Connection | None = None
-        if not fresh:
-            with suppress(LookupError):
-                connection = self._idle[url].pop()
-        if connection is None and self._loop:
-            connection = AsyncConnection(url, self._tls, proxy)
-        elif connection is None:
-            connection = BlockingConnection(url, self._tls, proxy)
+        connection = None if fresh else self._take_idle(address.url)
+        if connection is None:
+            connection = Connection(address, proxy, self._tls, self._new_socket())
 
         connection.reusable = False
         self._busy.add(weakref.ref(connection, self._busy.discard))
         return connection
 
+    def _new_socket(self) -> Socket:
+        if self._loop:
+            return AsyncSocket(self._loop)
+        return BlockingSocket()
+
     def release(self, connection: Connection) -> None:
         """Keep or close a connection. It never suspends, so a cancellation cannot interrupt it."""
         self._busy.discard(weakref.ref(connection))
         if connection.aborted or not connection.reusable:
-            self._discard(connection)
+            connection.close()
             return
 
         connection.idle_since = time.monotonic()
@@ -130,15 +133,16 @@ class Pool:
         with suppress(IndexError):  # Another thread may take the last connection.
             for idle in self._idle.copy().values():
                 while idle and (len(idle) > limit or idle[0].idle_since < oldest):
-                    self._discard(idle.pop(0))
+                    idle.pop(0).close()
 
-    def _discard(self, connection: Connection) -> None:
-        if isinstance(connection, BlockingConnection):
-            connection.close()
-        elif not connection.inherited:
-            connection.abort()
-            if self._loop and not self._loop.is_closed():
-                self.start(connection.close())
+    def _take_idle(self, url: str) -> Connection | None:
+        with suppress(LookupError):
+            while True:
+                connection = self._idle[url].pop()
+                if time.monotonic() - connection.idle_since < MAX_IDLE_SECONDS and connection.is_quiet():
+                    return connection
+                connection.close()
+        return None
 
 
 class BlockingIO:

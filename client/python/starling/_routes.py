@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from ._attempt import Request, Response
 from ._call import Call
@@ -20,12 +21,16 @@ from ._values import (
     Duration,
     Value,
     Written,
+    check_header,
     encode,
     encode_key,
     format_duration,
     value_from_response,
     written_from_headers,
 )
+
+_PLAIN_KEY = re.compile(r"[\w-]{1,1024}", re.ASCII)
+_PORTABLE_NAME = re.compile(r"[A-Za-z0-9-]*")
 
 
 class State(NamedTuple):
@@ -46,7 +51,10 @@ class Routes:
         return Routes(self.path, {**self.params, "sloppy": "false"})
 
     def key_path(self, key: str) -> str:
-        # httpx and proxies would resolve "." and ".." as directory names.
+        if _PLAIN_KEY.fullmatch(key):
+            return f"{self.path}/keys/{key}"
+
+        # Proxies would resolve "." and ".." as directory names.
         parts = encode_key(key).split(b"/")
         return f"{self.path}/keys/" + "%2F".join(
             "%2E" * len(p) if p in (b".", b"..") else quote(p) for p in parts
@@ -56,8 +64,8 @@ class Routes:
         self, call: Call, key: str, *, context: str | None = None, after: State | None = None, wait: float = 0
     ) -> State:
         """Read a key. Given `after`, wait for another state, and return `after` itself if none comes."""
-        headers = {"x-starling-context": context}
-        request = Request("GET", self.key_path(key), dict(self.params), headers, bucket=self.path)
+        headers = {} if context is None else {"x-starling-context": check_header("x-starling-context", context)}
+        request = Request("GET", self.key_path(key), dict(self.params), headers, bucket=self.path, key=key)
         if after:
             request.wait = max(wait, 0.001)
             request.headers["if-none-match"] = after.etag
@@ -91,28 +99,40 @@ class Routes:
         if if_match == "":
             raise ValueError("if_match is empty; pass the etag of a get or a put")
         body, default_type = encode(data)
-        headers = {
-            "content-type": content_type or default_type,
-            "x-starling-context": context,
-            "if-match": if_match,
-            "if-none-match": "*" if if_absent else None,
-            "idempotency-key": idempotency_key or secrets.token_hex(16),
-            "prefer": "return=minimal" if minimal else None,
-        }
-        headers.update((META_HEADER + name, value) for name, value in (meta or {}).items())
+        headers = {"content-type": default_type, "idempotency-key": secrets.token_hex(16)}
+        for name, value in [
+            ("content-type", content_type or None),
+            ("x-starling-context", context),
+            ("if-match", if_match),
+            ("if-none-match", "*" if if_absent else None),
+            ("idempotency-key", idempotency_key or None),
+            ("prefer", "return=minimal" if minimal else None),
+        ]:
+            if value is not None:
+                headers[name] = check_header(name, value)
+        if meta:
+            headers.update(_meta_headers(meta))
+
         params = {
             **self.params,
             "ttl": format_duration(ttl),
             "expires_at": expires.isoformat() if expires else None,
         }
         path = self.key_path(key) + ("/add" if method == "POST" else "")
-        request = Request(
-            method, path, params, headers, body, write=True, fresh_keys=not idempotency_key, bucket=self.path
-        )
+        request = Request(method, path, params, headers, body, True, not idempotency_key, bucket=self.path, key=key)
         try:
             return await call.send(request)
         finally:
             call.forget_write()
+
+
+def _meta_headers(meta: Mapping[str, str]) -> dict[str, str]:
+    """Proxies such as nginx drop a header whose name has an underscore, so such entries share one header."""
+    entries = {name: check_header(META_HEADER + name, value) for name, value in meta.items()}
+    headers = {META_HEADER + name: value for name, value in entries.items() if _PORTABLE_NAME.fullmatch(name)}
+    if others := {name: value for name, value in entries.items() if META_HEADER + name not in headers}:
+        headers["starling-meta"] = urlencode(others)
+    return headers
 
 
 def written(response: Response) -> Written:

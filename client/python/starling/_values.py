@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from base64 import b64decode
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from email.utils import parsedate_to_datetime
 from typing import Any, TypeAlias
-
-import httpx
 
 from ._errors import SiblingsError
 
@@ -24,6 +23,10 @@ Duration: TypeAlias = float | timedelta
 META_HEADER = "x-starling-meta-"
 PARTIAL_HEADER = "starling-partial-read"
 
+_TOKEN = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+_INVALID_IN_HEADER = re.compile(r"[\0-\10\12-\37\177\ud800-\udfff]")
+_encode_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
+
 
 @dataclass(frozen=True)
 class Value:
@@ -35,7 +38,7 @@ class Value:
         modified: The time of the write by a node's clock, to within a second.
         expires: The expiry time, or None for a value without a TTL.
         etag: The version, for use as `if_match`. It is empty in a listing, and after a delete or a patch.
-        fence: The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings and batches.
+        fence: The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings.
         siblings: The concurrent values, oldest first, if there are several.
         partial: Whether fewer than R replicas responded, so that acknowledged writes may be missing.
     """
@@ -161,9 +164,7 @@ def _format_json(data: Any, literals: Mapping[int, str]) -> str:
         return "{" + ",".join(members) + "}"
     if literals and isinstance(data, (list, tuple)):
         return "[" + ",".join(_format_json(item, literals) for item in data) + "]"
-    return literals.get(id(data)) or json.dumps(
-        data, separators=(",", ":"), ensure_ascii=False, allow_nan=False
-    )
+    return literals.get(id(data)) or _encode_json(data)
 
 
 def seconds(duration: Duration, name: str = "a duration") -> float:
@@ -188,7 +189,18 @@ def decode_key(doc: Mapping[str, Any], name: str = "key") -> str:
 
 
 def parse_time(text: str | None) -> datetime | None:
-    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+    """Parse a time in the format of RFC 3339, or an HTTP date."""
+    if not text:
+        return None
+    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text[0].isdigit() else parsedate_to_datetime(text)
+
+
+def check_header(name: str, value: str) -> str:
+    """Return the value as a node would read it. An invalid header could change the rest of the request."""
+    value = value.strip()
+    if not _TOKEN.fullmatch(name) or _INVALID_IN_HEADER.search(value):
+        raise ValueError(f"header {name!r} has an invalid name, or a control character in its value")
+    return value
 
 
 def value_from_document(key: str, doc: Mapping[str, Any]) -> Value:
@@ -214,12 +226,12 @@ def value_from_document(key: str, doc: Mapping[str, Any]) -> Value:
     )
 
 
-def written_from_headers(headers: httpx.Headers) -> Written:
+def written_from_headers(headers: Mapping[str, str]) -> Written:
     fence = int(headers.get("starling-fence", 0))
     return Written(headers["x-starling-context"], headers.get("etag", ""), fence)
 
 
-def value_from_response(key: str, status: int, headers: httpx.Headers, body: bytes) -> Value:
+def value_from_response(key: str, status: int, headers: Mapping[str, str], body: bytes) -> Value:
     version = written_from_headers(headers)
     mode = headers.get(PARTIAL_HEADER)
     if status == 300:
@@ -230,7 +242,7 @@ def value_from_response(key: str, status: int, headers: httpx.Headers, body: byt
         version.context,
         content_type=headers.get("content-type", ""),
         meta={k.removeprefix(META_HEADER): v for k, v in headers.items() if k.startswith(META_HEADER)},
-        modified=parsedate_to_datetime(headers["last-modified"]) if "last-modified" in headers else None,
+        modified=parse_time(headers.get("last-modified")),
         expires=parse_time(headers.get("starling-expires-at")),
         etag=version.etag,
         fence=version.fence,

@@ -3,34 +3,70 @@
 import asyncio
 import inspect
 import itertools
+import json
 import pickle
 import threading
 import time
 import unittest
+from types import SimpleNamespace
 from unittest import mock
-
-import httpx
 
 import starling
 
 VERSION = {"x-starling-cluster": "east", "x-starling-context": "c", "etag": '"1"', "starling-fence": "1"}
 
 
+class Response:
+    def __init__(self, status, headers=None, *, chunks=(), document=None):
+        self.status, self.headers, self.is_closed = status, headers or {}, False
+        self.chunks = iter([json.dumps(document).encode()] if document else chunks)
+
+
+class FakeConnection:
+    """Passes its requests to `respond`, which a test sets."""
+
+    aborted = reusable = False
+    may_have_sent = True
+
+    def __init__(self, *_):
+        self.response = Response(0)
+
+    async def connect(self, _):
+        pass
+
+    async def send(self, method, target, headers, body, *_):
+        self.response = type(self).respond(SimpleNamespace(method=method, path=target, headers=headers, content=body))
+
+    async def read_head(self, _):
+        return self.response.status, self.response.headers
+
+    async def read(self, _):
+        return next(self.response.chunks, b"")
+
+    def close(self):
+        self.response.is_closed = True
+
+    abort = close
+
+
 class ClientTest(unittest.TestCase):
+    def serve(self, respond):
+        patch = mock.patch("starling._io.Connection", type("Fake", (FakeConnection,), {"respond": respond}))
+        patch.start()
+        self.addCleanup(patch.stop)
+
     def bucket(self, respond, resolve=None, **options):
         """Return a bucket whose requests go to `respond`, and are recorded in `self.requests`."""
         self.requests = []
 
-        def send(_, request):
-            if request.url.path == "/healthz":
-                return httpx.Response(200)
+        def record(request):
+            if request.path == "/healthz":
+                return Response(200)
             self.requests.append(request)
             return respond(request)
 
-        patch = mock.patch.object(httpx.HTTPTransport, "handle_request", send)
-        patch.start()
-        self.addCleanup(patch.stop)
-        return starling.Client("node", **options).bucket("b", resolve=resolve)
+        self.serve(record)
+        return starling.Client("node", discovery=False, **options).bucket("b", resolve=resolve)
 
     def test_both_buckets_have_the_same_methods(self):
         def methods(kind):
@@ -39,7 +75,7 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(methods(starling.Bucket), methods(starling.AsyncBucket))
 
     def test_values_are_encoded_by_type(self):
-        bucket = self.bucket(lambda _: httpx.Response(204, headers=VERSION))
+        bucket = self.bucket(lambda _: Response(204, headers=VERSION))
         for value in (None, {1}, float("nan")):
             self.assertRaises((TypeError, ValueError), bucket.put, "k", value)
         for value in (b"\xff", "1", {"a": [1]}):
@@ -60,31 +96,31 @@ class ClientTest(unittest.TestCase):
 
     def test_a_401_is_retried_once_with_a_new_token(self):
         tokens = map(str, itertools.count())
-        bucket = self.bucket(lambda _: httpx.Response(401), token=lambda: next(tokens), timeout=1)
+        bucket = self.bucket(lambda _: Response(401), token=lambda: next(tokens), timeout=1)
         self.assertRaises(starling.AccessError, bucket.get, "k")
         self.assertEqual(len({r.headers["authorization"] for r in self.requests}), 2)
 
     def test_a_failing_token_function_does_not_hide_an_earlier_attempt(self):
-        bucket = self.bucket(lambda _: httpx.Response(502), token=mock.Mock(side_effect=["t", "t", ValueError()]))
+        bucket = self.bucket(lambda _: Response(502), token=mock.Mock(side_effect=["t", "t", ValueError()]))
         with self.assertRaises(starling.AccessError) as raised:
             bucket.add("k")
         self.assertTrue(raised.exception.maybe_applied)
 
     def test_an_increment_is_not_retried_after_the_machine_slept(self):
-        bucket = self.bucket(lambda _: httpx.Response(502), timeout=1)
+        bucket = self.bucket(lambda _: Response(502), timeout=1)
         with mock.patch("time.time", lambda: 3600 * len(self.requests)):
             self.assertRaises(starling.UnavailableError, bucket.add, "k")
         self.assertEqual(len(self.requests), 1)
 
     def test_errors_survive_pickling(self):
         with self.assertRaises(starling.BatchError) as raised:
-            self.bucket(lambda _: httpx.Response(200, text="<html>")).batch([starling.Add("k")])
+            self.bucket(lambda _: Response(200, chunks=[b"<html>"])).batch([starling.Add("k")])
         error = pickle.loads(pickle.dumps(raised.exception))
         self.assertTrue(error.maybe_applied and error.results[0].maybe_applied)
 
     def test_an_iterator_outlives_the_event_loop_in_which_it_started(self):
         page = {"keys": [{"key": "a"}, {"key": "b"}], "complete": True}
-        keys = self.bucket(lambda _: httpx.Response(200, json=page)).keys()
+        keys = self.bucket(lambda _: Response(200, document=page)).keys()
 
         async def first():
             return next(keys)
@@ -93,18 +129,18 @@ class ClientTest(unittest.TestCase):
 
     def test_leaving_a_feed_closes_its_connection(self):
         lines = itertools.repeat(b'{"type":"snapshot_start"}\n')
-        response = httpx.Response(200, headers={"content-type": "application/x-ndjson"}, content=lines)
+        response = Response(200, headers={"content-type": "application/x-ndjson"}, chunks=lines)
         for _ in self.bucket(lambda _: response).changes():
             break
         self.assertTrue(response.is_closed)
 
     def test_a_watch_does_not_spin_on_an_unchanged_etag(self):
-        watch = self.bucket(lambda _: httpx.Response(200, headers=VERSION)).watch("k")
+        watch = self.bucket(lambda _: Response(200, headers=VERSION)).watch("k")
         next(watch)
         self.assertRaises(starling.StarlingError, next, watch)
 
     def test_a_lock_is_released_after_an_exception_and_lost_after_a_pause(self):
-        bucket = self.bucket(lambda r: httpx.Response(404 if r.method == "GET" else 204, headers=VERSION))
+        bucket = self.bucket(lambda r: Response(404 if r.method == "GET" else 204, headers=VERSION))
         with self.assertRaises(KeyError), bucket.lock("k"):
             raise KeyError
         self.assertEqual(self.requests[-1].method, "DELETE")
@@ -113,13 +149,13 @@ class ClientTest(unittest.TestCase):
                 self.assertFalse(lease.held)
 
     def test_a_lock_is_lost_after_the_machine_slept(self):
-        bucket = self.bucket(lambda r: httpx.Response(404 if r.method == "GET" else 204, headers=VERSION))
+        bucket = self.bucket(lambda r: Response(404 if r.method == "GET" else 204, headers=VERSION))
         with self.assertRaises(starling.LeaseLostError), bucket.lock("k") as lease:
             with mock.patch("time.time", return_value=time.time() + 3600):
                 self.assertFalse(lease.held)
 
     def test_a_wait_ends_after_the_machine_slept(self):
-        bucket = self.bucket(lambda r: httpx.Response(404 if r.method == "GET" else 204, headers=VERSION))
+        bucket = self.bucket(lambda r: Response(404 if r.method == "GET" else 204, headers=VERSION))
         waits, real_wait, real_time = [], threading.Event.wait, time.time
 
         def wait(event, seconds):  # The machine sleeps during the first wait.
@@ -135,7 +171,7 @@ class ClientTest(unittest.TestCase):
     def test_a_failing_resolver_does_not_hide_the_writes_of_a_batch(self):
         sibling = {"value": "not JSON", "encoding": "utf-8", "content_type": "", "modified": "", "dot": ""}
         results = [{"status": 300, "context": "c", "siblings": [sibling] * 2}, {"status": 204, "context": "c"}]
-        bucket = self.bucket(lambda _: httpx.Response(200, json={"results": results}), lambda s: s[0].json())
+        bucket = self.bucket(lambda _: Response(200, document={"results": results}), lambda s: s[0].json())
         with self.assertRaises(starling.BatchError) as raised:
             bucket.batch([starling.Get("a"), starling.Put("b", "1")])
         self.assertTrue(raised.exception.maybe_applied)
@@ -143,7 +179,7 @@ class ClientTest(unittest.TestCase):
 
     def test_a_minimal_batch_returns_no_maps(self):
         results = [{"status": 204}, {"status": 204, "context": "c"}]
-        bucket = self.bucket(lambda _: httpx.Response(200, json={"results": results}))
+        bucket = self.bucket(lambda _: Response(200, document={"results": results}))
         ops = [starling.Patch("a", {"n": 1}), starling.Put("b", "1")]
 
         patched, written = bucket.batch(ops, minimal=True)
@@ -156,18 +192,17 @@ class ClientTest(unittest.TestCase):
     def test_canceling_a_task_releases_its_lock(self):
         methods = []
 
-        async def send(_, request):
-            await asyncio.sleep(0)
+        def respond(request):
             methods.append(request.method)
-            return httpx.Response(404 if request.method == "GET" else 204, headers=VERSION)
+            return Response(404 if request.method == "GET" else 204, headers=VERSION)
 
         async def hold():
-            async with starling.AsyncClient("node") as db, db.bucket("b").lock("k") as lease:
+            async with starling.AsyncClient("node", discovery=False) as db, db.bucket("b").lock("k") as lease:
                 asyncio.current_task().cancel()
                 await lease.wait_lost()
 
-        with mock.patch.object(httpx.AsyncHTTPTransport, "handle_async_request", send):
-            self.assertRaises(asyncio.CancelledError, asyncio.run, hold())
+        self.serve(respond)
+        self.assertRaises(asyncio.CancelledError, asyncio.run, hold())
         self.assertEqual(methods, ["GET", "GET", "PUT", "DELETE"])  # Only the first write requests /healthz.
 
 

@@ -1,10 +1,13 @@
 """Tests of hedging and of the client's life cycle, against a fake node on real sockets."""
 
 import asyncio
+import gzip
 import http.server
+import itertools
 import json
 import os
 import re
+import secrets
 import signal
 import socket
 import subprocess
@@ -12,11 +15,13 @@ import sys
 import threading
 import time
 import unittest
+import urllib.parse
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from unittest import mock
 
 import anyio
-import httpx
 
 import starling
 from starling._cluster import HEDGE_BURST, Budget, Endpoint, Latency
@@ -72,11 +77,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.server.connections.discard(self)
 
     def do_GET(self):
-        node, self.url = self.server, httpx.URL(self.path)
+        node, self.url = self.server, urllib.parse.urlsplit(self.path)
         self.body = self.rfile.read(int(self.headers.get("content-length", 0)))
-        is_probe = self.url.path.endswith(("/healthz", "/readyz"))
+        is_probe = self.url.path.endswith(("/healthz", "/readyz", "/ring"))
         if not is_probe:
-            node.requests.append(httpx.Request(self.command, self.url, headers=self.headers.items()))
+            node.requests.append(SimpleNamespace(url=self.url, headers=self.headers))
 
         if self.path.startswith(node.frozen):
             self.hang()
@@ -191,11 +196,11 @@ class BlockingCallTest(NodeTest):
 
         def starts_at_a():
             self.node.requests = []
-            self.result(bucket.get("k"))
+            self.result(bucket.get(secrets.token_hex(4)))
             return self.node.requests[0].url.path.startswith("/a")
 
-        self.node.frozen = "/a"
         self.eventually(starts_at_a)
+        self.node.frozen = "/a"
         self.eventually(lambda: not any(starts_at_a() for _ in range(30)))
         self.node.frozen = ()
         self.eventually(starts_at_a)
@@ -295,6 +300,37 @@ class BlockingCallTest(NodeTest):
         self.result(self.connect(hedging=False).update("k", lambda value: {**value.json(), "b": 0.1}))
         self.assertEqual(written, [old.replace(b"1.10", b"0.1")])
 
+    def test_every_framing_of_a_response_is_read(self):
+        head, packed = b"HTTP/1.1 200 OK\r\nx-starling-context: c\r\n", gzip.compress(b"abc")
+        responses = [
+            b"HTTP/1.1 103 Early Hints\r\nx-starling-context: other\r\n\r\n" + head + b"content-length: 3\r\n\r\nabc",
+            head + b"transfer-encoding: chunked\r\n\r\n1\r\na\r\n2\r\nbc\r\n0\r\n\r\n",
+            head + b"content-encoding: gzip\r\ncontent-length: %d\r\n\r\n%s" % (len(packed), packed),
+            head + b"connection: close\r\n\r\nabc",
+        ]
+
+        bucket = self.connect(hedging=False)
+        for response in responses:
+            for pieces in [response], [bytes([byte]) for byte in response]:
+                self.node.script = [lambda h: (list(map(h.wfile.write, pieces)), h.disconnect())]
+                value = self.result(bucket.get("k"))
+                self.assertEqual((value.text, value.context), ("abc", "c"))
+
+    def test_a_response_that_is_cut_off_or_invalid_is_retried(self):
+        head = b"HTTP/1.1 200 OK\r\nx-starling-context: c\r\n"
+        for response in head + b"content-length: 3\r\n\r\na", head + b"transfer-encoding: chunked\r\n\r\n", b"+OK\r\n":
+            self.node.script = [lambda h: (h.wfile.write(response), h.disconnect())]
+            self.assertEqual(self.result(self.connect(hedging=False).get("k")).text, "k")
+
+    def test_a_connection_that_was_closed_while_idle_is_not_used(self):
+        bucket = self.connect(hedging=False)
+        self.node.script = [lambda h: (h.respond(200), h.connection.shutdown(socket.SHUT_WR), h.disconnect())]
+        self.result(bucket.put("k", "v"))
+        self.eventually(lambda: not self.node.connections)
+
+        self.result(bucket.put("k", "v"))
+        self.assertEqual(self.node.requests[-1].headers["idempotency-age"], "0")
+
     def test_a_proxy_is_used_and_named_but_not_for_loopback(self):
         with mock.patch.dict(os.environ, {"HTTP_PROXY": self.node.url}, clear=True):
             self.assertEqual(self.result(self.connect("node.invalid").get("k")).text, "k")
@@ -366,11 +402,11 @@ class LifeCycleTest(NodeTest):
             )
         self.addCleanup(server.wait)
         self.addCleanup(server.terminate)
-        owners = {}
+        owners, direct = {}, urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
         def visit(number):
-            response = httpx.get(f"{url}/{number}", timeout=60, trust_env=False, verify=False)
-            self.assertEqual(response.text, str(number))
+            with direct.open(f"{url}/{number}", timeout=60) as response:
+                self.assertEqual(response.read().decode(), str(number))
             worker = response.headers["worker"]
             self.assertEqual(owners.setdefault(response.headers["port"], worker), worker)
 
@@ -480,28 +516,27 @@ class LifeCycleTest(NodeTest):
         self.assertFalse(self.node.lock)
         self.eventually(lambda: len(self.node.connections) == 1)
 
-    def test_an_interrupt_does_not_deadlock_httpx(self):
-        bucket, interrupted = self.connect(hedging=False), []
+    def test_an_interrupt_at_any_point_leaves_the_client_usable(self):
+        bucket = self.connect(hedging=False, discovery=False)
 
-        def get(countdown):
-            def interrupt_after_locking(frame, event, _):
-                nonlocal countdown
-                in_mutex = frame.f_globals.get("__name__") == "httpcore._synchronization"
-                if in_mutex and event == "return" and (countdown := countdown - 1) == 0:
+        def interrupt(frame, event, _):
+            nonlocal countdown
+            if event == "return" and frame.f_globals["__name__"].startswith("starling."):
+                if (countdown := countdown - 1) == 0:
                     raise KeyboardInterrupt
 
-            sys.setprofile(interrupt_after_locking)
-            try:
-                bucket.get("k")
-            except KeyboardInterrupt:
-                interrupted.append(True)
-
-        for countdown in range(1, 30):
+        for steps in itertools.count(1):
             self.assertEqual(bucket.get("other").text, "other")
-            thread = threading.Thread(target=get, args=(countdown,), daemon=True)
-            thread.start()
-            self.eventually(lambda: not thread.is_alive())
-        self.assertTrue(interrupted)
+            countdown = steps
+            try:
+                sys.setprofile(interrupt)
+                bucket.get("k")
+                break
+            except (KeyboardInterrupt, starling.UnavailableError):
+                pass
+            finally:
+                sys.setprofile(None)
+        self.assertGreater(steps, 20)
 
     def test_a_watch_shortens_its_wait_after_the_timeout_of_a_proxy(self):
         watch = self.connect().watch("k")
@@ -509,7 +544,7 @@ class LifeCycleTest(NodeTest):
         self.node.script = [lambda h: (time.sleep(1), h.respond(504))]
         with self.assertLogs("starling"):
             next(watch)
-        self.assertLess(int(self.node.requests[-1].url.params["wait"].removesuffix("ms")), 5000)
+        self.assertLess(int(re.search(r"wait=(\d+)ms", self.node.requests[-1].url.query)[1]), 5000)
 
     def test_a_page_that_keeps_arriving_outlasts_the_timeout(self):
         page = json.dumps({"keys": [{"key": "a"}], "complete": True}).encode()
