@@ -4,21 +4,26 @@ import type { Cluster, Endpoint } from "./cluster.js";
 import { concat, fromUtf8, percentEncode } from "./encoding.js";
 import { ConditionFailedError, errorFor, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { now, onAbort, type Signals } from "./signals.js";
-import type { Exchange, Head } from "./transport.js";
+import type { Exchange, Fields, Head } from "./transport.js";
 
 export const MAX_RESPONSE_BYTES = 160 << 20; // This fits 100 siblings of 1 MiB in base64.
 // In a request, this header makes the nodes of other clusters respond with 421. They would not recognize a retry.
 export const CLUSTER_HEADER = "x-starling-cluster";
+export const NDJSON = "application/x-ndjson";
 const MAX_CLOCK_LEAD = 2000; // A node refuses an attempt that claims to come from further in its future.
 
-/** What every attempt sends. Undefined parameters and headers are omitted. */
+/** What every attempt sends. Undefined parameters are omitted, and the headers must be valid. */
 export interface Request {
   method: string;
   path: string;
   params: Record<string, string | undefined>;
-  headers?: Record<string, string | undefined>;
+  headers?: Fields;
   body?: Uint8Array;
   write?: boolean;
+  /** The path of the bucket, if the request names its keys. */
+  bucket?: string;
+  /** The key, if the request names only one. */
+  key?: string;
   /** The number of keys that the request names. A small range counts as one. Without keys, it is never hedged. */
   keys?: number;
   /** No earlier call has sent the request's idempotency keys. */
@@ -27,6 +32,8 @@ export interface Request {
   wait?: number;
   /** The response may outlast the call's timeout, as long as data keeps arriving. */
   isPage?: boolean;
+  /** No call waits for the response. */
+  isBackground?: boolean;
 }
 
 export interface Reply extends Head {
@@ -36,15 +43,17 @@ export interface Reply extends Head {
 interface AttemptOptions {
   signals: Signals;
   /** The attempt adds its own headers to these. */
-  headers: Headers;
+  headers: Fields;
   /** The time within which the node must order a write, or else refuse it. */
   window?: number;
   isHedge?: boolean;
+  /** The request has already been sent, as a part of the carrier. */
+  shared?: { carrier: Attempt; exchange: Exchange };
 }
 
 /** A request that has been sent. The caller must call `open`, and then read the whole body or call `close`. */
 export class Attempt {
-  readonly start = now();
+  readonly start: number;
   readonly isHedge: boolean;
   readonly window: number;
   head?: Head;
@@ -56,6 +65,7 @@ export class Attempt {
   readonly #unsubscribe: () => void;
   /** The start of the window by the node's clock. */
   readonly #sent: number;
+  readonly #isShared: boolean;
   #interrupt?: (reason: Error) => void;
   #closed = false;
 
@@ -63,22 +73,18 @@ export class Attempt {
     cluster: Cluster,
     readonly endpoint: Endpoint,
     request: Request,
-    { signals, headers, window = 0, isHedge = false }: AttemptOptions,
+    { signals, headers, window = 0, isHedge = false, shared }: AttemptOptions,
   ) {
     this.#cluster = cluster;
     this.#request = request;
     this.isHedge = isHedge;
 
-    this.window = Math.ceil(window);
-    this.#sent = Math.floor(this.start + this.#clockOffset());
-    if (window) {
-      headers.set("starling-attempt", `sent=${this.#sent}, window=${this.window}${isHedge ? ", hedge" : ""}`);
-    }
+    this.#isShared = !!shared;
+    this.start = shared?.carrier.start ?? now();
+    this.window = shared?.carrier.window ?? Math.ceil(window);
+    this.#sent = shared ? shared.carrier.#sent : Math.floor(this.start + this.#clockOffset());
 
-    const { method, path, params, body } = request;
-    const query = Object.entries(params).flatMap(([name, value]) => (value ? `${name}=${percentEncode(value)}` : []));
-    const url = endpoint.url + path + (query.length ? "?" : "") + query.join("&");
-    this.#exchange = cluster.transport.send(url, { method, headers, body });
+    this.#exchange = shared?.exchange ?? this.#send(headers);
     this.#unsubscribe = onAbort(signals, () => this.close());
   }
 
@@ -91,7 +97,40 @@ export class Attempt {
 
     const time = Number(headers.get("starling-time"));
     if (time > 0 && Number.isSafeInteger(time)) this.#cluster.clockOffset = endpoint.recordTime(time, this.start);
+    if (time > 0 && this.window && this.#request.bucket) {
+      this.#cluster.recordBucket(this.#request.bucket, headers.has("starling-hedge"));
+    }
     return (this.head = { status, headers });
+  }
+
+  /** Records how long the response has taken. Only a small request says how long to wait before a hedge. */
+  recordLatency(took: number, isSmall: boolean): void {
+    const { body, bucket, write = false } = this.#request;
+    if (this.#isShared) return; // The carrier has done so.
+    if (body && bucket) this.#cluster.recordUpload(body.length, took, write);
+    if (isSmall) (write ? this.#cluster.writes : this.#cluster.reads).record(this.endpoint, took);
+  }
+
+  /** Yields the complete lines of a stream as they arrive. */
+  async *readLines(limit: number): AsyncGenerator<string[]> {
+    const { status = 0, headers } = this.head ?? {};
+    const maybeApplied = !!this.#request.write;
+    if (!headers?.get("content-type")?.startsWith(NDJSON)) throw Object.assign(errorFor(status), { maybeApplied });
+
+    let partial: Uint8Array[] = [];
+    for (let size = 0, chunk; (chunk = await this.read(limit));) {
+      const end = chunk.lastIndexOf(10);
+      if (end >= 0) {
+        yield fromUtf8(concat([...partial, chunk.subarray(0, end)])).split("\n");
+        [partial, size] = [[], 0];
+      }
+
+      partial.push(chunk.subarray(end + 1));
+      size += chunk.length - end - 1;
+      if (size > MAX_RESPONSE_BYTES) {
+        throw new StarlingError(`a line of the response exceeds ${MAX_RESPONSE_BYTES} bytes`, { maybeApplied });
+      }
+    }
   }
 
   /** Returns the next chunk, or undefined at the end. Fails if nothing arrives within the limit. */
@@ -131,6 +170,15 @@ export class Attempt {
     return !!this.#request.write && (!!this.head || this.#exchange.maybeSent(reason));
   }
 
+  /** Reports whether the attempt may have written, although it or one of its operations has failed. */
+  mayHaveApplied(error: StarlingError): boolean {
+    if (error.maybeApplied || !this.#request.write || !error.problem) return error.maybeApplied;
+
+    // A proxy may have sent the request to another node first. Only these rejections depend on the node.
+    if (this.head?.headers.get("keep-alive") === "direct" || hasProblem(error, "hedge-refused")) return false;
+    return error instanceof UnavailableError || error.status === 421 || error.status === 507;
+  }
+
   /** Returns the monotonic time after which no node can order this attempt. */
   windowEnd(): number {
     if (!this.window) return 0;
@@ -142,10 +190,24 @@ export class Attempt {
 
   /** Returns the error for a response to this attempt, or for one operation in that response. */
   errorFor(status: number, problem?: Problem, write = this.#request.write): StarlingError {
-    const error = errorFor(status, problem, write);
+    let error = errorFor(status, problem, write);
+    if (status === 421 && this.endpoint.isDiscovered) {
+      error = new UnavailableError(`${this.endpoint.url}: ${error.message}`); // Another cluster has the address now.
+    }
     if (status === 429 || hasProblem(error, "overloaded")) this.#cluster.budget.recordOverload();
     if (write && this.#cluster.transport.resends && !rejectsEveryCopy(error)) error.maybeApplied = true;
     return error;
+  }
+
+  #send(headers: Fields): Exchange {
+    if (this.window) {
+      headers["starling-attempt"] = `sent=${this.#sent}, window=${this.window}${this.isHedge ? ", hedge" : ""}`;
+    }
+
+    const { method, path, params, body, isBackground } = this.#request;
+    let query = "";
+    for (const name in params) if (params[name]) query += `${query ? "&" : "?"}${name}=${percentEncode(params[name])}`;
+    return this.#cluster.transport.send(this.endpoint.url + path + query, { method, headers, body, isBackground });
   }
 
   #clockOffset(): number {
@@ -159,6 +221,7 @@ export class Attempt {
       this.#interrupt?.(new Error("timed out"));
     };
     const timer = setTimeout(expire, Math.max(limit, 1));
+    if (this.#request.isBackground) (timer as { unref?(): void }).unref?.();
 
     try {
       if (this.#closed) throw new Error("cancelled");
@@ -167,10 +230,13 @@ export class Attempt {
         next().then(resolve, reject);
       });
     } catch (cause) {
-      if (!this.#closed) this.endpoint.suspend(500 * 2 ** this.endpoint.failures++);
+      const reason = (cause as Error | undefined)?.cause ?? cause;
+      if (!this.#closed && !this.#isShared) {
+        this.endpoint.suspend(500 * 2 ** this.endpoint.failures++);
+        if (!this.#exchange.maybeSent(reason)) this.#cluster.setConfirmed(this.endpoint, false);
+      }
       this.close();
 
-      const reason = (cause as Error | undefined)?.cause ?? cause;
       const text = reason instanceof AggregateError ? reason.errors.join("; ") : reason;
       throw new UnavailableError(`${this.endpoint.url}: ${text}`, { cause, maybeApplied: this.maybeApplied(reason) });
     } finally {
@@ -186,33 +252,11 @@ function rejectsEveryCopy(error: StarlingError): boolean {
   return error instanceof ConditionFailedError || [400, 404, 405, 409, 413, 415, 422].includes(error.status);
 }
 
-export function parseProblem(headers: Headers, body: Uint8Array): Problem | undefined {
+export function parseProblem(headers: Head["headers"], body: Uint8Array): Problem | undefined {
   if (!headers.get("content-type")?.startsWith("application/problem+json")) return undefined;
   try {
     return JSON.parse(fromUtf8(body));
   } catch {
     return undefined; // The status is enough to report the error.
-  }
-}
-
-/** Probes the slow endpoints that are due. Calls trigger the probes, so that an idle client has no timers. */
-export function probeSlowEndpoints(cluster: Cluster, delay: number): void {
-  for (const endpoint of cluster.endpoints) {
-    if (endpoint.beginProbe()) void probe(cluster, endpoint, delay).then((succeeded) => endpoint.endProbe(succeeded));
-  }
-}
-
-async function probe(cluster: Cluster, endpoint: Endpoint, delay: number): Promise<boolean> {
-  // A handshake can take longer than the delay. The probe completes it, so that the next probe can succeed.
-  const limit = Math.min(4 * delay, cluster.attemptTimeoutMs);
-  const request = { method: "GET", path: "/readyz", params: {} };
-
-  try {
-    const attempt = new Attempt(cluster, endpoint, request, { signals: [cluster.closed], headers: new Headers() });
-    const { status } = await attempt.open(limit);
-    await attempt.readAll(limit, attempt.start + limit);
-    return status < 500 && now() - attempt.start <= delay; // A proxy may hide this path behind a 403 or a 404.
-  } catch {
-    return false;
   }
 }

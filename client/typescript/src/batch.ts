@@ -20,7 +20,8 @@ export async function runBatch(
     method: "POST",
     path: bucket.path + "/batch",
     params: { ...bucket.params },
-    headers: { "content-type": "application/json", prefer: minimal ? "return=minimal" : undefined },
+    headers: { "content-type": "application/json", ...(minimal && { prefer: "return=minimal" }) },
+    bucket: bucket.path,
     write,
     freshKeys: write && !ops.some((op) => op.idempotencyKey),
   };
@@ -92,10 +93,13 @@ function encodeOperation(op: Command): string {
 }
 
 function decodeResult(attempt: Attempt, { op, key }: Command, doc: ResultDocument): Outcome | StarlingError {
-  const version = { context: doc.context ?? "", etag: doc.etag ?? "", fence: 0n };
+  const version = { context: doc.context ?? "", etag: doc.etag ?? "", fence: BigInt(doc.fence ?? 0) };
   const partialMode = doc.partial_read;
   if (doc.status === 404 && op === "get") return { ...version, partialMode, result: undefined };
-  if (doc.status >= 400) return attempt.errorFor(doc.status, doc.problem, op !== "get");
+  if (doc.status >= 400) {
+    const error = attempt.errorFor(doc.status, doc.problem, op !== "get");
+    return Object.assign(error, { maybeApplied: op !== "get" && attempt.mayHaveApplied(error) });
+  }
   if (doc.status === 204 && op === "patch") return { ...version, result: undefined };
   if (op === "put" || op === "delete") return { ...version, result: version };
   return { ...version, partialMode, result: op === "add" ? Number(doc.value) : valueFromDocument(key, doc) };

@@ -1,9 +1,9 @@
 // Sending requests: the choice of endpoints, retries, and what is known about a write's outcome.
 // All times are in milliseconds.
 
-import { Attempt, CLUSTER_HEADER, parseProblem, probeSlowEndpoints, type Reply, type Request } from "./attempt.js";
-import type { Cluster, Endpoint } from "./cluster.js";
-import { formatDuration, toByteString, toUtf8 } from "./encoding.js";
+import { Attempt, CLUSTER_HEADER, parseProblem, type Reply, type Request } from "./attempt.js";
+import { type Cluster, type Endpoint, FIRST_HEDGE_DELAY, MAX_HEDGED_KEYS, SLACK, SLOW, SUSPENDED } from "./cluster.js";
+import { checkHeader, formatDuration } from "./encoding.js";
 import {
   AccessError,
   ClosedError,
@@ -12,25 +12,25 @@ import {
   StarlingError,
   UnavailableError,
 } from "./errors.js";
-import type { Latency } from "./hedging.js";
+import { maintain } from "./members.js";
 import { race } from "./race.js";
-import { checkSignal, now, type Signals, sleep, waitFor } from "./signals.js";
-import type { Head } from "./transport.js";
+import { canShare, type Share } from "./sharing.js";
+import { checkSignal, now, onAbort, type Signals, sleep, waitFor } from "./signals.js";
+import type { Fields, Head } from "./transport.js";
 
 export const MAX_TIMEOUT = 29 * 60_000; // The cluster recognizes a retried increment for 30 minutes.
 export const MAX_BACKOFF = 2000;
-const SLACK = 500; // An attempt outlasts the server's timeout, so that the server can report the outcome.
 
-const MAX_HEDGED_BYTES = 64 << 10;
-const MAX_HEDGED_KEYS = 32;
 const LARGE_WINDOW = 1000;
 const MAX_WINDOW = 3_600_000;
 const MAX_FIRST_WINDOW = 1000; // A slow response from /healthz widens the first write's window up to this limit.
 const MAX_REFUSALS = 8; // Further refused attempts are retried like any other failure.
 const MIN_PROXY_TIMEOUT = 900;
+const SLOW_UPLOAD_RATE = 16; // The window of a large write assumes this many bytes per millisecond.
+const RECENT = 1000; // An endpoint that has responded within this time is not frozen.
 
-/** The reasons to prefer another endpoint. Each outweighs the ones before it. */
-const [SLOW, SUSPENDED, TRIED] = [1, 2, 4];
+/** This outweighs all reasons of `Cluster.rank`. */
+const TRIED = 2 * SUSPENDED;
 
 const IDENTIFY: Request = { method: "GET", path: "/healthz", params: {} };
 
@@ -63,8 +63,13 @@ export class Call {
   readonly #created = Date.now();
 
   /** The endpoint of the last result is first. */
-  readonly #endpoints: Endpoint[] = [];
-  readonly #tried = new Set<Endpoint>();
+  #endpoints: Endpoint[] = [];
+  /** The cluster's endpoints when #endpoints was last updated. */
+  #known?: readonly Endpoint[];
+  #tried: Endpoint[] = [];
+  #mayShare: boolean;
+  /** Whether the duration of the current request depends mostly on the size of its body. */
+  #isUpload = false;
   #pauses = 0;
   #retryAfter = 0;
   #reauthenticated = false;
@@ -86,16 +91,13 @@ export class Call {
     this.#scope = options.scope ?? {};
     this.#deadline = now() + (options.timeout ?? cluster.timeoutMs);
     this.#attemptTimeout = options.attemptTimeout ?? cluster.attemptTimeoutMs;
-
-    // A random order spreads the calls of a slow endpoint over all the others.
-    cluster.endpoints.forEach((endpoint, i) =>
-      this.#endpoints.splice(Math.floor(Math.random() * (i + 1)), 0, endpoint),
-    );
+    this.#mayShare = !!cluster.sharer && options.timeout === undefined; // Locks and watches have their own.
   }
 
   /** Returns the first attempt that succeeds, with its response. An absent key counts as success. */
   async send(request: Request): Promise<Reply & { attempt: Attempt }> {
     request.params.timeout = formatDuration(this.#attemptTimeout);
+    this.#isUpload = !!request.body && request.body.length > this.#cluster.hedgedBytes;
     this.maybeApplied = false;
     this.throwIfAborted();
 
@@ -105,9 +107,7 @@ export class Call {
 
     for (let reported: StarlingError | undefined; ;) {
       try {
-        const headers = await this.#headers(request);
-        if (request.write && (!this.#cluster.id || this.#cluster.clockOffset === undefined)) await this.#identify();
-        const reply = await this.#race(request, headers);
+        const reply = await this.#attempt(request);
         this.#wrote ||= !!request.write;
         if (this.#unsettled.length) await this.#outlastWindows();
         return reply;
@@ -129,7 +129,7 @@ export class Call {
 
   /** Makes one attempt, whose response must start within the limit. The caller must close the attempt. */
   async openStream(request: Request, limit: number): Promise<Attempt> {
-    const attempt = this.#start(request, await this.#headers(request));
+    const attempt = this.#start(request, this.#headers(request, await this.#authorization()));
     await this.#open(attempt, request, limit);
     return attempt;
   }
@@ -153,7 +153,7 @@ export class Call {
     const took = now() - attempt.start;
     this.#refusals++;
     this.#minWindow = Math.min(2 * Math.max(attempt.window, took), MAX_WINDOW);
-    if (isSmall(request)) this.#cluster.writes.record(attempt.endpoint, took);
+    attempt.recordLatency(took, this.#isSmall(request));
   }
 
   /** Prepares for a write with a new idempotency key. */
@@ -165,7 +165,7 @@ export class Call {
   }
 
   resetBackoff(): void {
-    this.#tried.clear();
+    this.#tried = [];
     this.#reauthenticated = false;
     this.#pauses = 0;
   }
@@ -188,7 +188,7 @@ export class Call {
 
   /** Makes the next attempt prefer the other endpoints. */
   skipEndpoint(): void {
-    this.#tried.add(this.#endpoints[0]);
+    if (!this.#tried.includes(this.#endpoints[0])) this.#tried.push(this.#endpoints[0]);
     this.#endpoints.push(...this.#endpoints.splice(0, 1));
   }
 
@@ -210,8 +210,15 @@ export class Call {
   }
 
   #rank(endpoint: Endpoint): number {
-    const isSuspended = now() < endpoint.suspendedUntil;
-    return (this.#tried.has(endpoint) ? TRIED : 0) + (isSuspended ? SUSPENDED : 0) + (endpoint.isSlow ? SLOW : 0);
+    return (this.#tried.includes(endpoint) ? TRIED : 0) + this.#cluster.rank(endpoint);
+  }
+
+  /** Adopts the cluster's current endpoints. The call stays with its endpoint when the members change. */
+  #updateEndpoints({ key }: Request): void {
+    if (this.#known === this.#cluster.endpoints) return;
+    const known = (this.#known = this.#cluster.endpoints);
+    const kept = this.#endpoints.slice(0, 1).filter((endpoint) => known.includes(endpoint));
+    this.#endpoints = [...kept, ...this.#cluster.order(key).filter((endpoint) => endpoint !== kept[0])];
   }
 
   #sortEndpoints(): Endpoint[] {
@@ -224,10 +231,50 @@ export class Call {
     return this.#endpoints.sort((a, b) => this.#rank(a) - this.#rank(b) || byLastResponse(a, b))[0];
   }
 
+  /** Makes one attempt, with its hedges. The first attempt of a call may share a request with other calls. */
+  async #attempt(request: Request): Promise<Reply & { attempt: Attempt }> {
+    const { token, sharer, id } = this.#cluster;
+    const authorization = typeof token === "function" ? await this.#authorization() : bearer(token);
+
+    let share: Share | undefined;
+    if (sharer && id && this.#canShare(request)) {
+      share = sharer.join(request, authorization, (this.#scope.clusterId ??= id));
+      const unsubscribe = this.#signals[0] && onAbort([this.#signals[0]], () => share?.close());
+      await share.ready;
+      unsubscribe?.();
+
+      const { reply, carrier } = share;
+      if (reply && carrier && isSuccess(request, reply)) {
+        return { status: reply.status, headers: reply.headers, body: reply.body, attempt: carrier.attempt };
+      }
+    }
+
+    this.#mayShare = false;
+    this.#updateEndpoints(request);
+    if (share?.carrier) return this.#race(request, this.#headers(request, authorization), share);
+
+    if (this.#mustIdentify(request)) await this.#identify();
+    return this.#race(request, this.#headers(request, authorization));
+  }
+
+  #canShare(request: Request): boolean {
+    const { delay } = request.write ? this.#cluster.writes : this.#cluster.reads;
+    if (!this.#mayShare || !delay || (request.write && this.#cluster.clockOffset === undefined)) return false;
+    return this.#isSmall(request) && canShare(request) && this.#hasTime(2 * delay) && !this.#signals[0]?.aborted;
+  }
+
+  #mustIdentify(request: Request): boolean {
+    const { id, clockOffset, reads, writes } = this.#cluster;
+    if (request.write && (!id || clockOffset === undefined) && !this.#pickEndpoint().wasIdentified) return true;
+
+    // The first calls are hedged late, so a cheap request must first show that the endpoint is not frozen.
+    const isFirst = !(request.write ? writes : reads).delay && this.#endpoints.length > 1;
+    return isFirst && this.#canHedge(request) && now() - this.#pickEndpoint().respondedAt > RECENT;
+  }
+
   /** Learns the cluster's time, and its ID, which keeps a hedge or a retry from another cluster. */
   async #identify(): Promise<void> {
-    if (this.#pickEndpoint().wasIdentified) return;
-    const { attempt, status } = await this.#race(IDENTIFY, new Headers());
+    const { attempt, status } = await this.#race(IDENTIFY, {});
     attempt.endpoint.wasIdentified = status < 500;
 
     // The reported time may be as old as the whole request, which makes the write look that late.
@@ -246,11 +293,11 @@ export class Call {
   }
 
   /** Makes one attempt, and hedges it if it is slow. */
-  async #race(request: Request, headers: Headers): Promise<Reply & { attempt: Attempt }> {
+  async #race(request: Request, headers: Fields, share?: Share): Promise<Reply & { attempt: Attempt }> {
     if (request.wait) request = this.#limitWait(request);
-    const isTimed = this.#cluster.hedging && (isSmall(request) || request === IDENTIFY);
+    const isTimed = this.#cluster.hedging && (this.#isSmall(request) || request === IDENTIFY);
 
-    const result = await race(this.#start(request, headers), {
+    const result = await race(share ? this.#adopt(share) : this.#start(request, headers), {
       delay: () => (isTimed ? Math.max(this.#hedgeDelay(request), this.#minWindow) : Infinity),
       hedge: (running) => this.#hedge(request, headers, running),
       receive: (attempt) => this.#receive(attempt, request),
@@ -261,21 +308,41 @@ export class Call {
     });
 
     const { attempt } = result;
-    this.#endpoints.unshift(...this.#endpoints.splice(this.#endpoints.indexOf(attempt.endpoint), 1));
+    const others = this.#endpoints.filter((endpoint) => endpoint !== attempt.endpoint);
+
+    // If a member's own address times out, a firewall may have closed all such addresses.
+    if (attempt.timedOut && attempt.endpoint.isDiscovered) others.sort((a, b) => +a.isDiscovered - +b.isDiscovered);
+    this.#endpoints = [attempt.endpoint, ...others];
+
     if ("error" in result) throw result.error;
     if (attempt.isHedge) this.#cluster.budget.recordWin(now() - attempt.start, result.hedges);
     return { ...result.reply, attempt };
   }
 
-  #start(request: Request, headers: Headers): Attempt {
+  #start(request: Request, headers: Fields): Attempt {
     this.throwIfAborted();
     this.#retryAfter = 0;
-    if (!this.#cluster.closed.aborted) probeSlowEndpoints(this.#cluster, this.#hedgeDelay(request));
+    this.#updateEndpoints(request);
+    maintain(this.#cluster, this.#cluster.hedgeDelay(!!request.write), headers.authorization);
     return this.#newAttempt(this.#pickEndpoint(), request, headers);
   }
 
-  #hedge(request: Request, headers: Headers, running: Attempt): Attempt | undefined {
-    if (isConditional(request) || !this.#hasTime(0) || this.#signals.some((signal) => signal?.aborted)) return;
+  /** Returns the attempt that a share stands for. */
+  #adopt(share: Share): Attempt {
+    const { attempt: carrier } = share.carrier!;
+    const options = { signals: this.#signals, headers: {}, shared: { carrier, exchange: share } };
+    return new Attempt(this.#cluster, carrier.endpoint, share.request, options);
+  }
+
+  #canHedge(request: Request): boolean {
+    const { hedging, refusesHedges } = this.#cluster;
+    if (request === IDENTIFY) return hedging;
+    const isRefused = request.write && refusesHedges.has(request.bucket);
+    return hedging && this.#isSmall(request) && !isConditional(request) && !isRefused;
+  }
+
+  #hedge(request: Request, headers: Fields, running: Attempt): Attempt | undefined {
+    if (!this.#canHedge(request) || !this.#hasTime(0) || this.#signals.some((signal) => signal?.aborted)) return;
     if (request.write && !this.#scope.clusterId) return; // Nothing would keep the hedge from another cluster.
     if (!this.#cluster.budget.takeHedge()) return;
 
@@ -284,39 +351,42 @@ export class Call {
     const endpoint = this.#sortEndpoints().find((e) => e !== running.endpoint && !isForeign(e)) ?? running.endpoint;
 
     // A further hedge prefers a third endpoint.
-    this.#endpoints.push(...this.#endpoints.splice(this.#endpoints.indexOf(endpoint), 1));
-    return this.#newAttempt(endpoint, request, new Headers(headers), running);
+    this.#endpoints = [...this.#endpoints.filter((other) => other !== endpoint), endpoint];
+    return this.#newAttempt(endpoint, request, { ...headers }, running);
   }
 
-  #newAttempt(endpoint: Endpoint, request: Request, headers: Headers, rival?: Attempt): Attempt {
+  #newAttempt(endpoint: Endpoint, request: Request, headers: Fields, rival?: Attempt): Attempt {
     const clusterId = (this.#scope.clusterId ??= this.#cluster.id);
-    if (clusterId) headers.set(CLUSTER_HEADER, clusterId);
+    if (clusterId) headers[CLUSTER_HEADER] = clusterId;
 
     // A caller's idempotency key may be older than this call, so its age is unknown. For a conditional
     // write, an age that is too low is still safer than none.
     const began = Math.min(this.#began ?? Infinity, rival?.start ?? Infinity);
     const age = began === Infinity ? 0 : Math.max(1, Math.round(now() - began));
-    if (request.freshKeys || (age && isConditional(request))) headers.set("idempotency-age", String(age));
+    if (request.freshKeys || (age && isConditional(request))) headers["idempotency-age"] = String(age);
 
     const options = { signals: this.#signals, headers, window: this.#window(request), isHedge: !!rival };
     return new Attempt(this.#cluster, endpoint, request, options);
   }
 
-  #latency(request: Request): Latency {
-    return request.write ? this.#cluster.writes : this.#cluster.reads;
+  /** Reports whether a healthy node responds to the request in the usual time. */
+  #isSmall({ keys }: Request): boolean {
+    return !!keys && keys <= MAX_HEDGED_KEYS && !this.#isUpload;
   }
 
   #hedgeDelay(request: Request): number {
-    return Math.min(this.#latency(request).delay, this.#attemptTimeout);
+    const fallback = request !== IDENTIFY && this.#canHedge(request) ? FIRST_HEDGE_DELAY : undefined;
+    return Math.min(this.#cluster.hedgeDelay(!!request.write, fallback), this.#attemptTimeout);
   }
 
   #window(request: Request): number {
     if (!request.write || !request.keys) return 0;
-    if (isSmall(request)) return Math.max(this.#hedgeDelay(request), this.#minWindow);
+    if (this.#isSmall(request)) return Math.max(this.#hedgeDelay(request), this.#minWindow);
 
-    // A refusal would repeat the upload, so the window is as long as the call can afford to wait out.
+    // A refusal would repeat the upload, so the window allows for a thin line if the call can wait it out.
     const affordable = Math.min(this.#limit(request), 0.9 * (this.#deadline - now()));
-    return Math.max(LARGE_WINDOW, affordable, this.#minWindow);
+    const upload = (request.body?.length ?? 0) / SLOW_UPLOAD_RATE;
+    return Math.max(LARGE_WINDOW, Math.min(upload, affordable), this.#minWindow);
   }
 
   /** Returns how long an attempt waits for its response to start. */
@@ -339,8 +409,8 @@ export class Call {
       const took = now() - attempt.start;
       const body = await attempt.readAll(this.#attemptTimeout + SLACK, request.isPage ? Infinity : this.#deadline);
 
-      if (isSmall(request) && !isConditional(request)) this.#latency(request).record(attempt.endpoint, took);
-      return { ...head, body };
+      attempt.recordLatency(took, this.#isSmall(request) && !isConditional(request));
+      return { status: head.status, headers: head.headers, body };
     } catch (error) {
       if (error instanceof StarlingError) this.#recordFailure(attempt, request, error);
       throw error;
@@ -348,9 +418,9 @@ export class Call {
   }
 
   #recordFailure(attempt: Attempt, request: Request, error: StarlingError): void {
-    if (error.maybeApplied) this.recordUnknownOutcome(attempt);
+    if (attempt.mayHaveApplied(error)) this.recordUnknownOutcome(attempt);
     if (hasProblem(error, "attempt-refused")) this.recordRefusal(attempt, request);
-    if (attempt.timedOut && hasLargeBody(request)) this.#uploadTimeouts++;
+    if (attempt.timedOut && this.#isUpload) this.#uploadTimeouts++;
 
     // A wait that ends without a node's response has probably met a proxy's timeout. The limit expires, because
     // the cause may also have been a node that crashed.
@@ -362,7 +432,8 @@ export class Call {
   /** Waits for the response to start, and throws if it reports an error. */
   async #open(attempt: Attempt, request: Request, limit: number): Promise<Head> {
     const head = await attempt.open(limit);
-    this.#recordCluster(attempt, head.headers.get(CLUSTER_HEADER));
+    this.#scope.clusterId ??= this.#cluster.id ?? head.headers.get(CLUSTER_HEADER);
+    this.#cluster.recordId(attempt.endpoint, head.headers.get(CLUSTER_HEADER), attempt.isHedge);
     if (isSuccess(request, head)) return head;
 
     const body = await attempt.readAll(limit, attempt.start + limit);
@@ -374,22 +445,9 @@ export class Call {
     throw error;
   }
 
-  #recordCluster({ endpoint, isHedge }: Attempt, reported: string | null): void {
-    if (!reported) return;
-    const cluster = this.#cluster;
-    cluster.id ??= reported;
-    this.#scope.clusterId ??= cluster.id;
-
-    if (endpoint.clusterId === cluster.id) {
-      if (isHedge) return; // A slow node is no reason to move to another cluster.
-      cluster.id = reported;
-    }
-    endpoint.clusterId = reported;
-  }
-
   async #authorization(): Promise<string | undefined> {
     const { token } = this.#cluster;
-    if (typeof token !== "function") return token ? `Bearer ${token}`.trim() : undefined;
+    if (typeof token !== "function") return bearer(token);
 
     // The function may wait for another service, so the call's timeout and signal apply to it too.
     this.throwIfAborted();
@@ -398,33 +456,20 @@ export class Call {
       const pending = Promise.resolve(token()).then((text) => `Bearer ${text}`.trim());
       const authorization = await waitFor(pending, limit, this.#signals);
       if (!authorization) throw new Error("timed out");
-      return authorization;
+      return checkHeader("authorization", authorization);
     } catch (cause) {
       this.throwIfAborted();
       throw new AccessError(`the token function failed: ${cause}`, { cause });
     }
   }
 
-  async #headers(request: Request): Promise<Headers> {
-    const headers = new Headers();
-    const authorization = await this.#authorization();
-    for (const [name, value] of Object.entries({ ...request.headers, authorization })) {
-      if (value === undefined) continue;
-      // Node.js would report this mistake as a network error, whose outcome is unknown.
-      if (/[\0-\x08\n-\x1f\x7f]/.test(value)) throw new TypeError(`header ${name} has a control character`);
-      headers.set(name, toByteString(toUtf8(value)));
-    }
-    return headers;
+  #headers(request: Request, authorization: string | undefined): Fields {
+    return authorization ? { ...request.headers, authorization } : { ...request.headers };
   }
 }
 
-function hasLargeBody({ body }: Request): boolean {
-  return !!body && body.length > MAX_HEDGED_BYTES;
-}
-
-/** Reports whether a healthy node responds to the request in the usual time. */
-function isSmall(request: Request): boolean {
-  return !!request.keys && request.keys <= MAX_HEDGED_KEYS && !hasLargeBody(request);
+function bearer(token: string | undefined): string | undefined {
+  return token ? checkHeader("authorization", `Bearer ${token}`.trim()) : undefined;
 }
 
 function isConditional({ headers }: Request): boolean {

@@ -2,9 +2,10 @@
 
 import { Bucket, type BucketOptions } from "./bucket.js";
 import { MAX_TIMEOUT } from "./call.js";
-import { type Cluster, Endpoint } from "./cluster.js";
+import { Cluster, Endpoint } from "./cluster.js";
 import type { StarlingError } from "./errors.js";
-import { Budget, Latency, type Stats } from "./hedging.js";
+import type { Stats } from "./hedging.js";
+import { Sharer } from "./sharing.js";
 import { newTransport } from "./transport.js";
 
 export interface ClientOptions {
@@ -16,6 +17,15 @@ export interface ClientOptions {
   attemptTimeoutMs?: number;
   /** Whether a slow call is also sent to a second node, and the slow node is avoided. The default is true. */
   hedging?: boolean;
+  /** Whether concurrent calls share requests. The default is true. */
+  sharing?: boolean;
+  /**
+   * Whether calls also go to the members that the cluster reports, if they can be reached. The default is true on
+   * a server, and false in a browser.
+   */
+  discovery?: boolean;
+  /** The zone whose members are preferred. The default is the environment variable STARLING_ZONE. */
+  zone?: string;
   /** Receives each error that a retry may fix. For a watch or a feed, it is the only sign of an outage. */
   onRetry?: (error: StarlingError) => void;
   /**
@@ -35,28 +45,31 @@ export class Client {
    * URL or "host:port". The latter uses HTTPS if there is a token.
    */
   constructor(endpoints: string | readonly string[], options: ClientOptions = {}) {
-    const { token, timeoutMs = 10_000, attemptTimeoutMs = 3000, hedging = true, onRetry } = options;
+    const { token, timeoutMs = 10_000, attemptTimeoutMs = 3000, onRetry, zone = zoneFromEnvironment() } = options;
+    const { hedging = true, sharing = true, discovery = !!runtime.process?.versions?.node } = options;
     if (!(timeoutMs >= 1 && timeoutMs <= MAX_TIMEOUT))
       throw new RangeError(`timeoutMs is ${timeoutMs}; must be 1 to ${MAX_TIMEOUT}`);
     if (!(attemptTimeoutMs >= 1 && attemptTimeoutMs <= 10_000))
       throw new RangeError(`attemptTimeoutMs is ${attemptTimeoutMs}; must be 1 to 10000`);
-    if (typeof hedging !== "boolean") throw new TypeError(`hedging has type ${typeof hedging}; must be true or false`);
+    for (const [name, flag] of Object.entries({ hedging, sharing, discovery })) {
+      if (typeof flag !== "boolean") throw new TypeError(`${name} has type ${typeof flag}; must be true or false`);
+    }
     if (!endpoints?.length) throw new RangeError("no endpoints given");
     const addresses = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    this.#cluster = {
-      endpoints: addresses.map((address) => parseEndpoint(address.trim(), !!token)),
+
+    this.#cluster = new Cluster({
+      configured: addresses.map((address) => parseEndpoint(address.trim(), !!token)),
       token,
       transport: newTransport(options.fetch),
       timeoutMs,
       attemptTimeoutMs,
       onRetry,
       hedging,
-      budget: new Budget(),
-      reads: new Latency(),
-      writes: new Latency(),
+      discovery,
+      zone: zone || undefined,
       closed: this.#closed.signal,
-      locks: new Set(),
-    };
+    });
+    if (sharing) this.#cluster.sharer = new Sharer(this.#cluster);
   }
 
   /** Returns a handle for a bucket, without sending a request. */
@@ -83,6 +96,13 @@ export class Client {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
+
+const runtime = globalThis as { process?: { versions?: Record<string, unknown>; env?: Record<string, string> } };
+
+/** Deno would ask its user for permission. */
+function zoneFromEnvironment(): string | undefined {
+  return runtime.process?.versions?.deno ? undefined : runtime.process?.env?.STARLING_ZONE;
 }
 
 function parseEndpoint(address: string, secure: boolean): Endpoint {

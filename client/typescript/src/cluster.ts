@@ -1,7 +1,8 @@
 // The state that the calls of a client share. All times are in milliseconds.
 
 import type { StarlingError } from "./errors.js";
-import type { Budget, Latency } from "./hedging.js";
+import { Budget, Latency } from "./hedging.js";
+import type { Sharer } from "./sharing.js";
 import { now } from "./signals.js";
 import type { Transport } from "./transport.js";
 
@@ -9,27 +10,153 @@ const MAX_SUSPENSION = 15_000;
 const PROBE_INTERVAL = 250;
 const RELAPSE_PERIOD = 10_000;
 
-export interface Cluster {
-  /** The first cluster that responded. It changes only if one of its endpoints starts to lead to another cluster. */
-  id?: string;
-  endpoints: Endpoint[];
+/** An attempt outlasts the server's timeout, so that the server can report the outcome. */
+export const SLACK = 500;
+export const PROBE_HEDGE_DELAY = 100;
+/** Without a measurement, a slow cluster looks like a slow node. */
+export const FIRST_HEDGE_DELAY = 1000;
+
+export const MAX_HEDGED_KEYS = 32;
+export const MAX_HEDGED_BYTES = 64 << 10;
+const MIN_HEDGED_BYTES = 2 << 10;
+const MAX_KNOWN_BUCKETS = 1024;
+
+/** The reasons to prefer another endpoint. Each outweighs the ones before it. */
+export const [SLOW, SUSPENDED] = [1, 2];
+
+export interface Settings {
+  configured: readonly Endpoint[];
   token?: string | (() => string | Promise<string>);
   transport: Transport;
   onRetry?: (error: StarlingError) => void;
   timeoutMs: number;
   attemptTimeoutMs: number;
-
   hedging: boolean;
-  budget: Budget;
-  reads: Latency;
-  writes: Latency;
+  discovery: boolean;
+  zone?: string;
+  /** Aborts when the client is closed. */
+  closed: AbortSignal;
+}
+
+export interface Cluster extends Settings {}
+
+export class Cluster {
+  /** The first cluster that responded. It changes only if a configured endpoint starts to lead to another cluster. */
+  id?: string;
+  /** The endpoints that calls may use. The array is replaced, and never modified. */
+  endpoints: readonly Endpoint[];
+  members: readonly Endpoint[] = [];
+  ringEtag?: string;
+  refreshAt?: number;
+  /** It is undefined if calls do not share requests. */
+  sharer?: Sharer;
+
+  readonly budget = new Budget();
+  readonly reads = new Latency();
+  readonly writes = new Latency();
+  readonly attemptLimitMs: number;
+  /** The size of a body that the network can send well within the hedge delay. */
+  hedgedBytes = MIN_HEDGED_BYTES;
+  /** The paths of the buckets whose writes must not be hedged. */
+  readonly refusesHedges = new Set<string | undefined>();
   /** The clock offset of the endpoint that reported its time last. */
   clockOffset?: number;
 
-  /** Aborts when the client is closed. */
-  closed: AbortSignal;
   /** One promise for each lock that the client may hold, which resolves after its release. */
-  locks: Set<Promise<void>>;
+  readonly locks = new Set<Promise<void>>();
+
+  constructor(settings: Settings) {
+    Object.assign(this, settings);
+    this.endpoints = settings.configured;
+    this.attemptLimitMs = settings.attemptTimeoutMs + SLACK;
+  }
+
+  /** Returns the endpoints in the order in which the calls for a key try them. No key means any order. */
+  order(key?: string): Endpoint[] {
+    const keyHash = key ? hash(key) : Math.random() * 2 ** 32;
+    return [...this.endpoints].sort((a, b) => this.#tier(a) - this.#tier(b) || a.weight(keyHash) - b.weight(keyHash));
+  }
+
+  rank(endpoint: Endpoint): number {
+    return (now() < endpoint.suspendedUntil ? SUSPENDED : 0) + (endpoint.isSlow ? SLOW : 0);
+  }
+
+  /** Returns the healthy endpoints among which only the key decides. */
+  bestEndpoints(): Endpoint[] {
+    // A balancer is not probed, so it may count as slow for a long time.
+    if (this.endpoints.length === 1) return [...this.endpoints];
+
+    const healthy = this.endpoints.filter((endpoint) => !this.rank(endpoint));
+    const tier = Math.min(...healthy.map((endpoint) => this.#tier(endpoint)));
+    return healthy.filter((endpoint) => this.#tier(endpoint) === tier);
+  }
+
+  /** Replaces the members, which are given as the zone of each URL. Known endpoints keep their history. */
+  setMembers(zones: ReadonlyMap<string, string>, etag?: string): void {
+    const known = new Map([...this.members, ...this.configured].map((endpoint) => [endpoint.url, endpoint]));
+    this.members = [...zones.keys()].map((url) => known.get(url) ?? new Endpoint(url, true));
+    for (const endpoint of [...this.configured, ...this.members]) endpoint.zone = zones.get(endpoint.url);
+
+    this.ringEtag = etag;
+    this.#updateEndpoints();
+  }
+
+  setConfirmed(endpoint: Endpoint, isConfirmed: boolean): void {
+    if (!endpoint.isDiscovered || endpoint.isConfirmed === isConfirmed) return;
+    endpoint.isConfirmed = isConfirmed;
+    this.#updateEndpoints();
+  }
+
+  /** Records which cluster has responded at an endpoint. A slow node is no reason to move to another cluster. */
+  recordId(endpoint: Endpoint, reported: string | undefined, isHedge = false): void {
+    if (endpoint.isDiscovered && reported !== this.id) this.setConfirmed(endpoint, false);
+    if (endpoint.isDiscovered || !reported) return;
+
+    this.id ??= reported;
+    if (endpoint.clusterId === this.id && reported !== this.id) {
+      if (isHedge) return;
+      this.id = reported;
+      this.refusesHedges.clear();
+      this.setMembers(new Map());
+    }
+    endpoint.clusterId = reported;
+  }
+
+  recordBucket(path: string, refusesHedges: boolean): void {
+    if (this.refusesHedges.size >= MAX_KNOWN_BUCKETS) this.refusesHedges.clear();
+    if (refusesHedges) this.refusesHedges.add(path);
+    else this.refusesHedges.delete(path);
+  }
+
+  hedgeDelay(write: boolean, fallback = PROBE_HEDGE_DELAY): number {
+    return Math.min((write ? this.writes : this.reads).delay ?? fallback, this.attemptTimeoutMs);
+  }
+
+  /** Adapts hedgedBytes. Buffers hide the progress of an upload, so only a response reveals its speed. */
+  recordUpload(size: number, took: number, write: boolean): void {
+    const delay = this.hedgeDelay(write, FIRST_HEDGE_DELAY);
+    if (took <= delay / 2) {
+      this.hedgedBytes = Math.min(Math.max(this.hedgedBytes, 2 * size), MAX_HEDGED_BYTES);
+    } else if (took > delay && size > MIN_HEDGED_BYTES) {
+      this.hedgedBytes = Math.max(Math.min(this.hedgedBytes, size / 2), MIN_HEDGED_BYTES);
+    }
+  }
+
+  /** Prefers the members in the client's zone to other members, and those to balancers and former members. */
+  #tier({ zone }: Endpoint): number {
+    return zone === undefined ? 2 : Number(zone !== this.zone);
+  }
+
+  #updateEndpoints(): void {
+    this.endpoints = [...this.configured, ...this.members.filter((endpoint) => endpoint.isConfirmed)];
+  }
+}
+
+/** Returns the FNV-1a hash of a text. */
+export function hash(text: string): number {
+  let sum = 0x811c9dc5;
+  for (let i = 0; i < text.length; i++) sum = Math.imul(sum ^ text.charCodeAt(i), 0x01000193);
+  return sum;
 }
 
 /** The address of a node or a proxy, and what the client has observed there. */
@@ -50,7 +177,29 @@ export class Endpoint {
   #recoveredAt = -Infinity;
   #relapses = 0;
 
-  constructor(readonly url: string) {}
+  /** It is undefined unless the endpoint is known to be a member. */
+  zone?: string;
+  /** The cluster has responded at a discovered address. */
+  isConfirmed = false;
+  /** The tests of a discovered address since the last that succeeded, and the time of the next. */
+  confirmations = 0;
+  confirmAt = 0;
+
+  readonly #seed: number;
+
+  /** @param isDiscovered The address comes from the cluster, and not from the application. */
+  constructor(
+    readonly url: string,
+    readonly isDiscovered = false,
+  ) {
+    this.#seed = hash(url);
+  }
+
+  /** Returns the weight of rendezvous hashing (Thaler and Ravishankar, 1998). It is equal in all processes. */
+  weight(keyHash: number): number {
+    const mixed = Math.imul(keyHash ^ this.#seed, 0x85ebca6b);
+    return Math.imul(mixed ^ (mixed >>> 15), 0x9e3779b1) >>> 0;
+  }
 
   suspend(ms: number): void {
     this.suspendedUntil = now() + Math.min(ms, MAX_SUSPENSION);

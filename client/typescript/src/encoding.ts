@@ -2,9 +2,19 @@
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const strictDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
 
 export const toUtf8 = (text: string): Uint8Array => encoder.encode(text);
 export const fromUtf8 = (bytes: Uint8Array): string => decoder.decode(bytes);
+
+/** Returns undefined if the bytes are not valid UTF-8. */
+export function tryFromUtf8(bytes: Uint8Array): string | undefined {
+  try {
+    return strictDecoder.decode(bytes);
+  } catch {
+    return undefined;
+  }
+}
 
 // Headers, btoa and atob use strings with one character for each byte.
 export function toByteString(bytes: Uint8Array): string {
@@ -12,8 +22,22 @@ export function toByteString(bytes: Uint8Array): string {
   for (let i = 0; i < bytes.length; i += 8192) text += String.fromCharCode(...bytes.subarray(i, i + 8192));
   return text;
 }
-export const fromByteString = (text: string): Uint8Array =>
-  new Uint8Array(text.length).map((_, i) => text.charCodeAt(i));
+
+export function fromByteString(text: string): Uint8Array {
+  const bytes = new Uint8Array(text.length);
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
+  return bytes;
+}
+
+export const toHeaderValue = (text: string): string => (/^[ -~]*$/.test(text) ? text : toByteString(toUtf8(text)));
+
+/** Returns the value as a node would read it. Node.js would report a mistake as a network error. */
+export function checkHeader(name: string, value: string): string {
+  if (!/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[\0-\x08\n-\x1f\x7f]/.test(value)) {
+    throw new TypeError(`header ${JSON.stringify(name)} has an invalid name, or a control character in its value`);
+  }
+  return toHeaderValue(String(value).replace(/^[ \t]+|[ \t]+$/g, ""));
+}
 
 export function concat(chunks: Uint8Array[]): Uint8Array {
   const all = new Uint8Array(chunks.reduce((size, chunk) => size + chunk.length, 0));
@@ -27,7 +51,9 @@ export function concat(chunks: Uint8Array[]): Uint8Array {
 
 const hex = (byte: number) => byte.toString(16).padStart(2, "0");
 
-export const randomId = (): string => Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
+// randomUUID is much faster, but a page that is served without TLS lacks it.
+export const randomId = (): string =>
+  crypto.randomUUID?.() ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
 
 export const formatDuration = (ms?: number): string | undefined =>
   ms === undefined ? undefined : `${Math.round(ms)}ms`;
@@ -55,7 +81,9 @@ export function decodeKey(text?: string, base64?: string): string {
 
 /** Encodes a key or a parameter for a URL. Slashes are escaped, so that "a/../b" is not normalized. */
 export const percentEncode = (text: string): string =>
-  encodeKey(text).replace(/[^\w.~-]/g, (byte) => "%" + hex(byte.charCodeAt(0)).toUpperCase());
+  typeof text === "string" && /^[\w.~-]{1,1024}$/.test(text)
+    ? text
+    : encodeKey(text).replace(/[^\w.~-]/g, (byte) => "%" + hex(byte.charCodeAt(0)).toUpperCase());
 
 /** Like JSON.stringify, but rejects the values that it would silently store as {} or null. */
 export function toJson(data: unknown): string {

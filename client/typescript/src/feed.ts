@@ -1,4 +1,4 @@
-import { type Attempt, MAX_RESPONSE_BYTES } from "./attempt.js";
+import { type Attempt, NDJSON } from "./attempt.js";
 import { type Call, MAX_BACKOFF } from "./call.js";
 import { decodeKey } from "./encoding.js";
 import { decoding, errorFor, StarlingError, UnavailableError } from "./errors.js";
@@ -6,7 +6,6 @@ import { now } from "./signals.js";
 import { encode, parseTime, type Value, valueFromDocument } from "./values.js";
 
 const IDLE_TIMEOUT = 20_000; // A node sends a checkpoint at least every 5 seconds.
-const NDJSON = "application/x-ndjson";
 
 /** A position in a feed. */
 export interface Checkpoint {
@@ -62,18 +61,9 @@ export async function* follow(call: Call, path: string, prefix?: string, since?:
 
 /** Yields complete lines. A feed has no regular end, so the end of the stream is an error. */
 async function* readLines(stream: Attempt): AsyncGenerator<string> {
-  const decoder = new TextDecoder();
   try {
-    if (!stream.head?.headers.get("content-type")?.startsWith(NDJSON)) throw errorFor(stream.head?.status ?? 0);
-    for (let partial = ""; partial.length <= MAX_RESPONSE_BYTES;) {
-      const chunk = await stream.read(IDLE_TIMEOUT);
-      if (!chunk) throw new UnavailableError("the stream was cut off");
-      const lines = decoder.decode(chunk, { stream: true }).split("\n");
-      lines[0] = partial + lines[0];
-      partial = lines.pop() ?? "";
-      yield* lines;
-    }
-    throw new StarlingError(`an event exceeds ${MAX_RESPONSE_BYTES} bytes`);
+    for await (const lines of stream.readLines(IDLE_TIMEOUT)) yield* lines;
+    throw new UnavailableError("the stream was cut off");
   } finally {
     stream.close();
   }

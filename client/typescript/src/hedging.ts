@@ -2,7 +2,6 @@
 
 import { now } from "./signals.js";
 
-const INITIAL_DELAY = 100;
 const MIN_DELAY = 50;
 const HISTORY_SIZE = 32;
 const HISTORY_AGE = 750;
@@ -21,7 +20,8 @@ export interface Stats {
 
 /** Derives the hedge delay from recent latency. */
 export class Latency {
-  delay = INITIAL_DELAY;
+  /** It is undefined until there is a sample. */
+  delay?: number;
   readonly #histories = new Map<object, { samples: { at: number; took: number }[]; p90: number }>();
 
   record(endpoint: object, took: number): void {

@@ -42,7 +42,9 @@ class Race {
     );
 
     // Later hedges back off, so that a few calls to an unavailable key cannot use up the budget.
-    this.#schedule(this.rules.delay() * 2 ** Math.max(0, this.#entered++ - 1));
+    // A shared attempt has been running already.
+    const delay = this.rules.delay() * 2 ** Math.max(0, this.#entered++ - 1);
+    this.#schedule(Math.max(Math.ceil(attempt.start + delay - now()), 0));
   }
 
   #schedule(delay: number): void {

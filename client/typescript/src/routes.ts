@@ -1,9 +1,10 @@
 import type { Reply, Request } from "./attempt.js";
 import { runBatch } from "./batch.js";
 import type { Call } from "./call.js";
-import { formatDuration, fromUtf8, percentEncode, randomId } from "./encoding.js";
+import { checkHeader, formatDuration, fromUtf8, percentEncode, randomId } from "./encoding.js";
 import { decoding, StarlingError } from "./errors.js";
 import { checkDelta, type Command, type Outcome, patchDocument, type Results } from "./operations.js";
+import type { Fields } from "./transport.js";
 import { encode, META_HEADER, PARTIAL_HEADER, valueFromResponse, writtenFromHeaders } from "./values.js";
 
 /** No state of any key has this ETag, so a wait for another state returns at once. */
@@ -52,25 +53,46 @@ export class Routes {
     if (op.op === "put") content = encode(op.value);
     if (op.op === "patch") content = encode(patchDocument(op.edits));
     if (op.op === "add") content = encode({ delta: checkDelta(op.delta) });
+
+    const headers: Fields = op.meta ? metaHeaders(op.meta) : {};
+    const set = (name: string, value?: string) => value !== undefined && (headers[name] = checkHeader(name, value));
+    set("content-type", op.contentType || content?.type);
+    set("x-starling-context", op.context);
+    set("if-match", op.ifMatch);
+    if (op.ifAbsent) headers["if-none-match"] = "*";
+    if (op.minimal) headers.prefer = "return=minimal";
+    if (write) set("idempotency-key", op.idempotencyKey || randomId());
+
+    const { consistency, sloppy } = this.params;
     return {
       method: op.op === "add" ? "POST" : op.op.toUpperCase(),
       path: `${this.path}/keys/${percentEncode(op.key)}${op.op === "add" ? "/add" : ""}`,
-      params: { ...this.params, ttl: formatDuration(op.ttlMs), expires_at: op.expires?.toISOString() },
-      headers: {
-        "content-type": op.contentType || content?.type,
-        "x-starling-context": op.context,
-        "if-match": op.ifMatch,
-        "if-none-match": op.ifAbsent ? "*" : undefined,
-        "idempotency-key": write ? op.idempotencyKey || randomId() : undefined,
-        prefer: op.minimal ? "return=minimal" : undefined,
-        ...Object.fromEntries(Object.entries(op.meta ?? {}).map(([name, value]) => [META_HEADER + name, value])),
-      },
+      params: { consistency, sloppy, ttl: formatDuration(op.ttlMs), expires_at: op.expires?.toISOString() },
+      headers,
+      bucket: this.path,
+      key: op.key,
       body: content?.body,
       write,
       keys: 1,
       freshKeys: write && !op.idempotencyKey,
     };
   }
+}
+
+/** Proxies such as nginx drop a header whose name has an underscore, so such entries share one header. */
+function metaHeaders(meta: Readonly<Record<string, string>>): Fields {
+  const headers: Fields = {};
+  const others = new URLSearchParams();
+  for (const [name, value] of Object.entries(meta)) {
+    if (value === undefined) continue;
+
+    const checked = checkHeader(META_HEADER + name, value);
+    if (/^[a-z\d-]*$/i.test(name)) headers[META_HEADER + name.toLowerCase()] = checked;
+    else others.append(name, value);
+  }
+
+  if (String(others)) headers["starling-meta"] = String(others);
+  return headers;
 }
 
 function decode({ op, key, minimal }: Command, { status, headers, body }: Reply): Outcome {
@@ -82,9 +104,11 @@ function decode({ op, key, minimal }: Command, { status, headers, body }: Reply)
     }
 
     const version = writtenFromHeaders(headers);
-    if (op === "put" || op === "delete") return { ...version, result: version };
-    if (op === "add") return { ...version, result: JSON.parse(fromUtf8(body)).value };
+    const { context, etag, fence } = version;
+    if (op === "put" || op === "delete") return { context, etag, fence, result: version };
+    if (op === "add") return { context, etag, fence, result: JSON.parse(fromUtf8(body)).value };
+
     const result = status === 404 ? undefined : valueFromResponse(key, status, headers, body);
-    return { ...version, result, partialMode: headers.get(PARTIAL_HEADER) ?? undefined };
+    return { context, etag, fence, result, partialMode: headers.get(PARTIAL_HEADER) };
   }, op !== "get");
 }

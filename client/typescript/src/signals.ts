@@ -5,6 +5,12 @@ export type Signals = readonly (AbortSignal | undefined)[];
 
 export const now = (): number => performance.now();
 
+/** Calls back once the current turn of the event loop has ended. A browser has no cheap way to wait that long. */
+export function afterTurn(callback: () => void): void {
+  const { setImmediate = queueMicrotask } = globalThis as { setImmediate?: (callback: () => void) => void };
+  setImmediate(callback);
+}
+
 export function checkSignal(signal: AbortSignal | undefined): void {
   if (signal && typeof signal.addEventListener !== "function")
     throw new TypeError("signal must be an AbortSignal; for an AbortController, pass controller.signal");

@@ -6,15 +6,21 @@
 
 const IDLE_TIMEOUT = 4000; // Proxies commonly close idle connections after 5 seconds or more.
 
+/** Headers by their names in lower case. Their values have one character for each byte. */
+export type Fields = Record<string, string>;
+
 export interface Message {
   method: string;
-  headers: Headers;
+  headers: Fields;
+  /** Nobody waits for the response, so the request does not keep the process alive. */
+  isBackground?: boolean;
   body?: Uint8Array;
 }
 
 export interface Head {
   status: number;
-  headers: Headers;
+  /** The Headers class would take a tenth of a call's CPU time. */
+  headers: ReadonlyMap<string, string>;
 }
 
 /** One request and its response. The caller must close it. */
@@ -53,9 +59,11 @@ interface Emitter<Events> {
 
 interface Socket extends Emitter<{ connect: void; secureConnect: void }> {
   connecting: boolean;
+  unref(): void;
 }
 
-interface IncomingMessage extends Emitter<{ error: Error }>, AsyncIterable<Uint8Array> {
+interface IncomingMessage extends Emitter<{ error: Error; readable: void; end: void }> {
+  read(): Uint8Array | null;
   statusCode: number;
   rawHeaders: string[];
 }
@@ -95,9 +103,10 @@ function socketTransport(http: HttpModule, https: HttpModule): Transport {
 
   return {
     resends: false,
-    send(url, { method, headers, body }) {
+    send(url, message) {
+      const { method, headers } = message;
       const { module, agent } = url.startsWith("https:") ? secure : plain;
-      return socketExchange(module.request(url, { agent, method, headers: Object.fromEntries(headers) }), body);
+      return socketExchange(module.request(url, { agent, method, headers }), message);
     },
     close() {
       plain.agent.destroy();
@@ -106,12 +115,16 @@ function socketTransport(http: HttpModule, https: HttpModule): Transport {
   };
 }
 
-function socketExchange(request: ClientRequest, body?: Uint8Array): Exchange {
+function socketExchange(request: ClientRequest, { body, isBackground }: Message): Exchange {
   let connected = false;
   let complete = false;
-  let chunks: AsyncIterator<Uint8Array, undefined>;
+  let response: IncomingMessage;
+  let failure: Error | undefined;
+  let wake: (() => void) | undefined;
 
   request.on("socket", (socket) => {
+    if (isBackground) socket.unref();
+
     // Deno resends a request that fails on a reused socket, even a request that was destroyed on purpose.
     request.reusedSocket = false;
     connected ||= !socket.connecting;
@@ -120,26 +133,36 @@ function socketExchange(request: ClientRequest, body?: Uint8Array): Exchange {
     socket.on("secureConnect", () => (connected = true));
   });
 
-  const response = new Promise<IncomingMessage>((resolve, reject) => {
-    request.on("error", reject);
+  const head = new Promise<Head>((resolve, reject) => {
+    const fail = (error: Error) => {
+      failure ??= error;
+      reject(error);
+      wake?.();
+    };
+
+    request.on("error", fail);
     request.on("response", (message) => {
-      message.on("error", reject); // The next read reports the error. Without a listener, it could end the process.
-      chunks = message[Symbol.asyncIterator]();
-      resolve(message);
+      response = message;
+      message.on("error", fail);
+      message.on("readable", () => wake?.());
+      message.on("end", () => {
+        complete = true;
+        wake?.();
+      });
+      resolve({ status: message.statusCode, headers: collectHeaders(message.rawHeaders) });
     });
   });
   request.end(body);
 
   return {
-    head: response.then(({ statusCode, rawHeaders }) => {
-      const headers = new Headers();
-      for (let i = 0; i < rawHeaders.length; i += 2) headers.append(rawHeaders[i], rawHeaders[i + 1]);
-      return { status: statusCode, headers };
-    }),
+    head,
     async read() {
-      const { value } = await chunks.next();
-      complete = !value;
-      return value;
+      for (; !complete; await new Promise<void>((resolve) => (wake = resolve))) {
+        const chunk = response.read();
+        if (chunk) return chunk;
+        if (failure) throw failure;
+      }
+      return undefined;
     },
     maybeSent: () => connected,
     close() {
@@ -148,21 +171,32 @@ function socketExchange(request: ClientRequest, body?: Uint8Array): Exchange {
   };
 }
 
+function collectHeaders(raw: string[]): Map<string, string> {
+  const headers = new Map<string, string>();
+  for (let i = 0; i < raw.length; i += 2) {
+    const name = raw[i].toLowerCase();
+    headers.set(name, headers.has(name) ? `${headers.get(name)}, ${raw[i + 1]}` : raw[i + 1]);
+  }
+  return headers;
+}
+
 function fetchTransport(fetch: Fetch, resends: boolean): Transport {
-  const send = (url: string, message: Message): Exchange => {
+  const send = (url: string, { method, headers, body }: Message): Exchange => {
     const controller = new AbortController();
     let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
 
     const start = async () => {
       const response = await fetch(url, {
-        ...(message as RequestInit),
+        method,
+        headers: new Headers(headers),
+        body: body as RequestInit["body"],
         signal: controller.signal,
         cache: "no-store",
         credentials: "omit",
         redirect: "manual",
       });
       reader = response.body?.getReader();
-      return response;
+      return { status: response.status, headers: new Map(response.headers) };
     };
 
     return {

@@ -1,6 +1,7 @@
 import { fromByteString, fromUtf8, toJson, toUtf8 } from "./encoding.js";
 import { SiblingsError } from "./errors.js";
 import { restoreNumbers } from "./numbers.js";
+import type { Head } from "./transport.js";
 
 /** The context that covers no writes. A put with it becomes a sibling of any existing value. */
 export const NO_CONTEXT = "none";
@@ -16,7 +17,7 @@ export interface Written {
   readonly context: string;
   /** The version, for use as `ifMatch`. It is empty in a listing, and after a delete or a patch. */
   readonly etag: string;
-  /** The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings and batches. */
+  /** The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings. */
   readonly fence: bigint;
 }
 
@@ -136,23 +137,28 @@ export function valueFromDocument(key: string, doc: ValueDocument): Value {
   });
 }
 
-export function writtenFromHeaders(headers: Headers): Written {
+export function writtenFromHeaders(headers: Head["headers"]): Written {
   const context = headers.get("x-starling-context");
-  if (context === null) throw new TypeError("the header X-Starling-Context is missing");
+  if (context === undefined) throw new TypeError("the header X-Starling-Context is missing");
   return { context, etag: headers.get("etag") ?? "", fence: BigInt(headers.get("starling-fence") ?? 0) };
 }
 
-export function valueFromResponse(key: string, status: number, headers: Headers, body: Uint8Array): Value {
+export function valueFromResponse(key: string, status: number, headers: Head["headers"], body: Uint8Array): Value {
   const version = writtenFromHeaders(headers);
   const partial_read = headers.get(PARTIAL_HEADER);
   if (status === 300)
     return valueFromDocument(key, { ...JSON.parse(fromUtf8(body)), etag: version.etag, partial_read });
-  const meta = [...headers]
-    .filter(([name]) => name.startsWith(META_HEADER))
-    .map(([name, value]) => [name.slice(META_HEADER.length), fromUtf8(fromByteString(value))]);
+
+  const meta = [];
+  for (const [name, value] of headers) {
+    if (name.startsWith(META_HEADER)) meta.push([name.slice(META_HEADER.length), fromUtf8(fromByteString(value))]);
+  }
+
   return new Value(body, {
-    ...version,
     key,
+    context: version.context,
+    etag: version.etag,
+    fence: version.fence,
     partial: !!partial_read,
     contentType: headers.get("content-type") ?? "",
     meta: Object.fromEntries(meta),

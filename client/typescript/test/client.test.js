@@ -20,7 +20,7 @@ function open(respond, { resolve, ...options } = {}) {
     requests.push(request);
     return respond(request);
   };
-  return [new Client("node", { timeoutMs: 1000, ...options, fetch }).bucket("b", { resolve }), requests];
+  return [new Client("node", { timeoutMs: 1000, discovery: false, ...options, fetch }).bucket("b", { resolve }), requests];
 }
 
 test("values are encoded by type, and never stored as {}", async () => {
@@ -235,7 +235,7 @@ async function serve(t, respond, { paths = [""], health = (response) => response
 
   const db = new Client(
     paths.map((path) => `127.0.0.1:${server.address().port}${path}`),
-    options,
+    { discovery: false, ...options },
   );
   t.after(async () => {
     await db.close();
@@ -298,13 +298,13 @@ test("a slow endpoint gets no calls until a probe succeeds", async (t) => {
   const { bucket, requests } = await serve(t, respond, { paths: ["/a", "/b", "/c", "/d"] });
   const count = (prefix) => requests.filter(({ url }) => url.startsWith(prefix)).length;
 
-  while (!count("/a/readyz")) await bucket.get("k");
+  while (!count("/a/readyz")) await bucket.get(crypto.randomUUID());
   const before = count("/a/v1");
-  for (let i = 0; i < 100; i++) await bucket.get("k");
+  for (let i = 0; i < 100; i++) await bucket.get(crypto.randomUUID());
   assert.ok(count("/a/v1") - before < 10); // On a busy machine, the other endpoints can be slow too.
 
   frozen = false;
-  while (count("/a/v1") < before + 20) await bucket.get("k");
+  while (count("/a/v1") < before + 20) await bucket.get(crypto.randomUUID());
 });
 
 test("a call does not wait for an avoided endpoint", async (t) => {
@@ -321,7 +321,7 @@ test("a call does not wait for an avoided endpoint", async (t) => {
   const health = (response) => response.req.url.startsWith("/a/") || response.end();
   const { bucket, requests } = await serve(t, respond, { paths: ["/a", "/b"], health, attemptTimeoutMs: 10_000 });
 
-  while (!requests.some(({ url }) => url === "/a/readyz")) await bucket.get("k");
+  while (!requests.some(({ url }) => url === "/a/readyz")) await bucket.get(crypto.randomUUID());
   await bucket.put("k", "v");
 });
 
@@ -339,9 +339,10 @@ test("only the first write requests the node's time", async (t) => {
 });
 
 test("the budget limits hedges", async (t) => {
-  const { db, bucket } = await serve(t, () => {}, { timeoutMs: 3000 });
+  const { db, bucket } = await serve(t, (response, i) => i || response.end(), { timeoutMs: 3000 });
+  await bucket.get("k");
   await Promise.allSettled(Array.from({ length: 50 }, () => bucket.get("k")));
-  assert.deepEqual(db.stats(), { calls: 50, hedges: 32 });
+  assert.deepEqual(db.stats(), { calls: 51, hedges: 32 });
 });
 
 test("the runtime does not resend a write whose connection breaks", async (t) => {

@@ -1,0 +1,108 @@
+// The background requests that keep a client's list of endpoints current. All times are in milliseconds.
+//
+// Calls trigger them, so an idle client has no timers, and no call waits for them.
+
+import { Attempt, CLUSTER_HEADER, type Reply } from "./attempt.js";
+import type { Cluster, Endpoint } from "./cluster.js";
+import { fromUtf8 } from "./encoding.js";
+import { now } from "./signals.js";
+import type { Fields } from "./transport.js";
+
+const FIRST_REFRESH = 1000; // A short-lived client would gain nothing from the members.
+const REFRESH_INTERVAL = 5000;
+const REFRESH_TRIES = 3;
+const MAX_CONFIRM_DELAY = 60_000;
+const MAX_CONFIRMING = 32; // One refresh tests at most this many addresses.
+
+interface RingDocument {
+  members: { http: string; zone: string; state: string }[];
+}
+
+/** Starts the probes of slow endpoints and the refresh of the members, if they are due. */
+export function maintain(cluster: Cluster, delay: number, authorization: string | undefined): void {
+  if (cluster.closed.aborted) return;
+
+  for (const endpoint of cluster.endpoints) {
+    if (endpoint.beginProbe()) void probe(cluster, endpoint, delay).then((succeeded) => endpoint.endProbe(succeeded));
+  }
+
+  cluster.refreshAt ??= now() + FIRST_REFRESH;
+  if (cluster.discovery && now() >= cluster.refreshAt && (authorization || !cluster.token)) {
+    cluster.refreshAt = Infinity;
+    void refresh(cluster, authorization).finally(() => (cluster.refreshAt = now() + REFRESH_INTERVAL));
+  }
+}
+
+/** Returns undefined if there is no complete response within the limit. */
+async function get(
+  cluster: Cluster,
+  endpoint: Endpoint,
+  path: string,
+  limit: number,
+  headers: Fields = {},
+): Promise<Reply | undefined> {
+  try {
+    const request = { method: "GET", path, params: {}, isBackground: true };
+    const attempt = new Attempt(cluster, endpoint, request, { signals: [cluster.closed], headers });
+    return { ...(await attempt.open(limit)), body: await attempt.readAll(limit, attempt.start + limit) };
+  } catch {
+    return undefined;
+  }
+}
+
+async function probe(cluster: Cluster, endpoint: Endpoint, delay: number): Promise<boolean> {
+  // A handshake can take longer than the delay. The probe completes it, so that the next probe can succeed.
+  const start = now();
+  const reply = await get(cluster, endpoint, "/readyz", Math.min(4 * delay, cluster.attemptTimeoutMs));
+  return !!reply && reply.status < 500 && now() - start <= delay; // A proxy may hide this path behind a 403 or a 404.
+}
+
+/** Fetches the members, and tests the addresses at which none of them has responded yet. */
+async function refresh(cluster: Cluster, authorization: string | undefined): Promise<void> {
+  // A configured endpoint comes first, because it is there that an operator moves the client to another site.
+  const sources = cluster.order().sort((a, b) => cluster.rank(a) - cluster.rank(b));
+  const first = sources.find((endpoint) => !endpoint.isDiscovered && now() >= endpoint.suspendedUntil) ?? sources[0];
+  for (const source of [...new Set([first, ...sources])].slice(0, REFRESH_TRIES)) {
+    if (await fetchMembers(cluster, source, authorization)) break;
+  }
+
+  const due = cluster.members.filter((e) => e.isDiscovered && !e.isConfirmed && now() >= e.confirmAt);
+  due.sort((a, b) => Number(b.zone === cluster.zone) - Number(a.zone === cluster.zone));
+  await Promise.all(due.slice(0, MAX_CONFIRMING).map((endpoint) => confirm(cluster, endpoint)));
+}
+
+async function fetchMembers(cluster: Cluster, source: Endpoint, authorization: string | undefined): Promise<boolean> {
+  const headers: Fields = {};
+  if (authorization) headers.authorization = authorization;
+  if (cluster.ringEtag) headers["if-none-match"] = cluster.ringEtag;
+
+  const reply = await get(cluster, source, "/v1/ring", cluster.attemptTimeoutMs, headers);
+  if (!reply) return false;
+
+  const reported = reply.headers.get(CLUSTER_HEADER);
+  cluster.recordId(source, reported);
+  if (reported !== cluster.id) return false;
+  if (reply.status !== 200) return reply.status === 304;
+
+  // Members that are reported as down stay, because during a split each side reports the other.
+  try {
+    const { members }: RingDocument = JSON.parse(fromUtf8(reply.body));
+    const valid = members.filter(({ http, state }) => state !== "removed" && /^([\w.-]+|\[[\w:.]+\]):\d+$/.test(http));
+    const urlOf = (address: string) => new URL(`${new URL(source.url).protocol}//${address}`).origin;
+    cluster.setMembers(new Map(valid.map(({ http, zone }) => [urlOf(http), zone])), reply.headers.get("etag"));
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** From where the client runs, a member's address may lead nowhere, or to another cluster. */
+async function confirm(cluster: Cluster, endpoint: Endpoint): Promise<void> {
+  endpoint.confirmAt = now() + Math.min(1000 * 2 ** endpoint.confirmations++, MAX_CONFIRM_DELAY);
+
+  const reply = await get(cluster, endpoint, "/readyz", cluster.attemptTimeoutMs);
+  if (reply?.status === 200 && reply.headers.get(CLUSTER_HEADER) === cluster.id) {
+    endpoint.confirmations = 0;
+    cluster.setConfirmed(endpoint, true);
+  }
+}
