@@ -77,6 +77,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	}
 
 	c.maybeRefreshRing()
+	k.isUpload = len(k.body) > c.hedgedBytes()
 	if k.operations > 0 && k.wait == 0 {
 		c.budget.calls.Add(1)
 	}
@@ -90,10 +91,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 
 func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error) {
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
-	rotation := c.rotation.Add(1) - 1
-	if k.rotation != nil {
-		rotation = *k.rotation
-	}
+	rotation := c.rotationOf(k)
 
 	var tried []*endpoint
 	// An error response is more informative than a later connection failure, so it is kept.
@@ -155,6 +153,18 @@ func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error
 	return nil, fail
 }
 
+// rotationOf returns the rotation for [routes.pick]. All calls for one key have the same, so that
+// each of them sees the earlier ones even while the cluster is split.
+func (c *Client) rotationOf(k *call) uint64 {
+	if k.rotation != nil {
+		return *k.rotation
+	}
+	if _, ok := c.routes.Load().locate(k); ok {
+		return 0
+	}
+	return c.rotation.Add(1) - 1
+}
+
 // maxAttempts returns how many times k may be sent.
 func (c *Client) maxAttempts(k *call) int {
 	switch {
@@ -172,16 +182,14 @@ func (c *Client) maxAttempts(k *call) int {
 // pickEndpoint chooses the endpoint for the next attempt of k. If preferConfigured is set, it tries
 // Options.Endpoints before the members' own addresses.
 func (c *Client) pickEndpoint(k *call, rotation uint64, tried []*endpoint, preferConfigured bool) *endpoint {
+	candidates, hash := c.routesFor(k)
 	if k.pinned == nil && (preferConfigured || len(c.opts.Fallbacks) > 0) {
-		if given, fresh := (&routes{all: c.configured}).pick(0, rotation, false, tried, c.now()); fresh {
+		if given, fresh := (&routes{all: c.configured}).pick(hash, rotation, tried, c.now()); fresh {
 			return given
 		}
 	}
 
-	// Writes prefer the first owner, so that a single replica assigns the key's dots and the
-	// version vector stays short. Reads are spread over all owners.
-	candidates, hash := c.routesFor(k)
-	e, _ := candidates.pick(hash, rotation, !k.write, tried, c.now())
+	e, _ := candidates.pick(hash, rotation, tried, c.now())
 	return e
 }
 
@@ -205,7 +213,7 @@ func (c *Client) routesFor(k *call) (_ *routes, hash uint64) {
 	if hash, ok := r.locate(k); ok {
 		return r, hash
 	}
-	return &routes{all: r.all}, 0
+	return &routes{near: r.near, all: r.all}, 0
 }
 
 // waitToRetry waits for the backoff delay before the next attempt. It returns false if ctx ends
@@ -218,7 +226,7 @@ func (c *Client) waitToRetry(ctx context.Context, k *call, rotation uint64, trie
 	wait := c.backoff(len(tried))
 	if out.failover {
 		candidates, hash := c.routesFor(k)
-		if _, fresh := candidates.pick(hash, rotation, false, tried, c.now()); fresh {
+		if _, fresh := candidates.pick(hash, rotation, tried, c.now()); fresh {
 			return true
 		}
 	}
@@ -265,19 +273,22 @@ func (c *Client) runAttempt(ctx context.Context, k *call, t *attempt) {
 		return
 	}
 
-	switch a, err := c.send(k, t); {
+	switch a, err := c.sendOrShare(k, t); {
 	case errors.Is(err, ErrTooLarge):
 		// The node is healthy and executed the request. Any other node would send an equally large
 		// response.
 		t.out = outcome{err: err, maybeApplied: k.write}
 	case err != nil:
-		t.out = c.classifyTransportError(ctx, k, t, err, !c.traced || t.conn.Load() != nil)
+		t.out = c.classifyTransportError(ctx, k, t, err, !c.traced || t.wasShared || t.conn.Load() != nil)
 	default:
 		t.out = c.classifyResponse(k, t.endpoint, a)
 	}
 
-	if k.isShort() && (t.out.isResult() || t.out.refused) {
-		c.latenciesOf(k).record(t.endpoint, t.latency)
+	if t.out.isResult() || t.out.refused {
+		c.recordUpload(k, t.latency)
+		if k.isShort() {
+			c.latenciesOf(k).record(t.endpoint, t.latency)
+		}
 	}
 }
 
@@ -341,7 +352,7 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 	}
 
 	c.budget.recordProblem(p, c.now())
-	out := outcome{err: p, maybeApplied: k.write && *p.MaybeApplied}
+	out := outcome{err: p, maybeApplied: k.write && (*p.MaybeApplied || k.accessesKeys && a.mayHideResend(p))}
 	switch a.status {
 	case http.StatusConflict:
 		out.refused = p.Type == problemAttemptRefused
@@ -437,12 +448,25 @@ func (c *Client) newRequest(k *call, t *attempt) *http.Request {
 
 // send performs one HTTP round trip and reads the entire response.
 func (c *Client) send(k *call, t *attempt) (*response, error) {
-	generation := c.files.generation.Load()
-	resp, err := c.roundTrip(c.newRequest(k, t))
+	resp, generation, err := c.open(k, t)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
+	a, err := c.readResponse(resp, generation)
+	a.attempt = t
+	return a, err
+}
+
+// open sends a request, and waits for the headers of its response. The caller must close the body.
+// generation identifies the credentials of the request.
+func (c *Client) open(k *call, t *attempt) (_ *http.Response, generation uint64, _ error) {
+	generation = c.files.generation.Load()
+	resp, err := c.roundTrip(c.newRequest(k, t))
+	if err != nil {
+		return nil, 0, err
+	}
 
 	now := c.now()
 	t.latency = now - t.sentAt
@@ -456,9 +480,7 @@ func (c *Client) send(k *call, t *attempt) (*response, error) {
 	}
 
 	resp.Body = &progressReader{resp.Body, t}
-	a, err := c.readResponse(resp, generation)
-	a.attempt = t
-	return a, err
+	return resp, generation, nil
 }
 
 // readResponse reads the body of resp. generation identifies the credentials of the request.

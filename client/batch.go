@@ -392,11 +392,12 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 	case r.Status >= 400:
 		p := r.problem()
 		b.c.budget.recordProblem(p, b.c.now())
-		if op.Kind != OpGet && *p.MaybeApplied {
+		isUnknown := op.Kind != OpGet && (*p.MaybeApplied || a.mayHideResend(p))
+		if isUnknown {
 			b.call.recordUnknown(a.attempt)
 		}
 
-		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && (*p.MaybeApplied || a.repeated)
+		b.maybeApplied[i] = b.maybeApplied[i] || isUnknown || op.Kind != OpGet && a.repeated
 		res.Err = &Error{
 			Op:           string(op.Kind),
 			Bucket:       b.bucket,
@@ -415,6 +416,7 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 		}
 	default:
 		res.Written = &WriteResult{
+			Fence:       r.Fence,
 			Context:     r.Context,
 			ETag:        r.ETag,
 			Replicas:    r.Replicas,
@@ -473,6 +475,7 @@ const problemBatchFull = "/problems/batch-answer-too-large"
 // value decodes the result of a get.
 func (r *ResultDocument) value(a *response, resolve Resolver) (*Value, error) {
 	v := &Value{
+		Fence:       r.Fence,
 		Context:     r.Context,
 		ETag:        r.ETag,
 		Replicas:    r.Replicas,

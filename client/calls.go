@@ -172,6 +172,10 @@ type call struct {
 	// operations is 1 for a request for one key or a small range, the size of a batch, and
 	// otherwise 0.
 	operations int
+	// isUpload is set if the duration of the request depends mostly on the size of its body.
+	isUpload bool
+	// wasOffered is set once an attempt could have shared a request. Only the first may.
+	wasOffered bool
 	// refusals counts the attempts that missed their window, and minWindow is the window that the
 	// next attempt needs because of them.
 	refusals  int
@@ -305,16 +309,43 @@ func newIdempotencyKey() string {
 // an attempt with an unknown outcome.
 func (k *call) checkHeader() error {
 	for name, values := range k.header {
-		if !isToken(name) {
-			return fmt.Errorf("%w: %q is not a valid header name", ErrInvalid, name)
-		}
-		for _, v := range values {
-			if strings.ContainsFunc(v, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
-				return fmt.Errorf("%w: header %s contains a control character", ErrInvalid, name)
+		for _, value := range values {
+			if err := checkField(name, value); err != nil {
+				return err
 			}
 		}
 	}
 
+	return nil
+}
+
+func checkField(name, value string) error {
+	if !isToken(name) {
+		return fmt.Errorf("%w: %q is not a valid header name", ErrInvalid, name)
+	}
+	if strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
+		return fmt.Errorf("%w: header %s contains a control character", ErrInvalid, name)
+	}
+	return nil
+}
+
+// setMeta sets the headers for the metadata of a put. Proxies such as nginx drop a header whose
+// name has an underscore, so such entries share one header.
+func (k *call) setMeta(meta map[string]string) error {
+	others := url.Values{}
+	for name, value := range meta {
+		if err := checkField(headerMeta+name, value); err != nil {
+			return err
+		}
+
+		if strings.ContainsFunc(name, func(r rune) bool { return r != '-' && !isAlphanumeric(byte(r)) }) {
+			others.Set(name, value)
+		} else {
+			k.header.Set(headerMeta+name, value)
+		}
+	}
+
+	k.setHeader("Starling-Meta", others.Encode())
 	return nil
 }
 
@@ -404,8 +435,8 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	k.setHeader("If-None-Match", o.IfNoneMatch)
 	k.setHeader(headerContext, o.Context)
 	k.setIdempotencyKey(o.IdempotencyKey)
-	for name, value := range o.Meta {
-		k.header.Set(headerMeta+name, value)
+	if err := k.setMeta(o.Meta); err != nil {
+		return nil, err
 	}
 	if o.Receipt {
 		k.header.Set("Prefer", "return=representation")

@@ -35,7 +35,10 @@ type Client struct {
 	readLatencies  latencyHistory
 	writeLatencies latencyHistory
 	budget         hedgeBudget
+	sharer         sharer
 	nextProbes     atomic.Int64 // When to look for due probes again, by [Client.now].
+	// fastUploadBytes is the result of [Client.hedgedBytes], unless it is below the minimum.
+	fastUploadBytes atomic.Int64
 
 	// tasks counts the background work that Close waits for. closeMu keeps a task from starting
 	// while ctx is being canceled.

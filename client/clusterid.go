@@ -49,7 +49,7 @@ func (c *Client) identify(ctx context.Context, k *call, t *attempt) outcome {
 	e := t.endpoint
 	needsID := k.write && k.accessesKeys && c.cluster.get() == "" && !e.advertised
 	needsTime := t.window > 0 && c.clock.offset.Load() == 0
-	if !needsID && !needsTime || e.wasIdentified.Load() {
+	if !needsID && !needsTime && !c.needsSignOfLife(k, t) || e.wasIdentified.Load() {
 		return outcome{}
 	}
 
@@ -73,6 +73,14 @@ func (c *Client) identify(ctx context.Context, k *call, t *attempt) outcome {
 	t.minWindow = min(2*query.latency, maxFirstWindow)
 	e.wasIdentified.Store(a.status < http.StatusInternalServerError && a.status != http.StatusMisdirectedRequest)
 	return outcome{}
+}
+
+// needsSignOfLife reports whether a cheap request should first show that the endpoint of t is not
+// frozen; see [race.isTooEarly].
+func (c *Client) needsSignOfLife(k *call, t *attempt) bool {
+	isHedged := !c.opts.DisableHedging && k.isShort() && c.canHedge(k) && len(c.routes.Load().all) > 1
+	return isHedged && !c.hasLatencyOf(k) && !t.endpoint.advertised &&
+		!t.endpoint.hasRespondedSince(t.start-recentResponse)
 }
 
 // bindToCluster restricts k to the client's cluster, unless k already has a cluster.

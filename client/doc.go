@@ -59,6 +59,8 @@
 //   - A read or write of a key that takes unusually long is also sent to a second node, and the
 //     slow node is avoided until it responds to a probe. Once the call has succeeded, its losing
 //     attempt cannot undo a later write. See [Options.DisableHedging] and [Client.Stats].
+//   - Concurrent calls share requests, which changes no outcome. See [Options.DisableSharing].
+//   - The calls for one key go to the same node while it responds, preferably in [Options.Zone].
 //   - The error of a failed write reports whether the write may have been applied
 //     ([Error.MaybeApplied]). The flag is false only if no attempt can have been applied.
 //   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no

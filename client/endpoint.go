@@ -42,6 +42,10 @@ type endpoint struct {
 // member's address may lead nowhere, or to another cluster.
 func (e *endpoint) isUsable() bool { return !e.advertised || e.confirmed.Load() }
 
+func (e *endpoint) hasRespondedSince(since time.Duration) bool {
+	return e.respondedAt.Load() > int64(max(since, 0))
+}
+
 // address returns the host, port and path of the endpoint.
 func (e *endpoint) address() string { return e.url.Host + e.url.Path }
 
@@ -89,11 +93,13 @@ func (e *endpoint) recordResponse() {
 type routes struct {
 	// all holds the configured endpoints, followed by the other live members of the ring.
 	all []*endpoint
+	// near holds the members in Options.Zone.
+	near []*endpoint
 	// members is indexed like Ring.Members. An entry is nil if the member is down or has no usable
 	// address.
 	members []*endpoint
-	// owners holds, for each partition, the indexes of its owners in members. It is nil until a
-	// ring has been fetched.
+	// owners holds, for each partition, the indexes of its owners in members. An owner in
+	// Options.Zone comes first. It is nil until a ring has been fetched.
 	owners [][]uint16
 	// shift converts a key hash to a partition number. It is 64 if there is only one partition.
 	shift uint
@@ -126,28 +132,31 @@ func (r *routes) ownersOf(hash uint64) []uint16 {
 	return r.owners[hash>>r.shift]
 }
 
-// pick chooses the endpoint for an attempt. It prefers live owners of the key to other endpoints,
-// and untried endpoints to those in tried. A slow endpoint is chosen only if all others are tried
-// or suspended, and a suspended endpoint only as a last resort.
+// pick chooses the endpoint for an attempt. It prefers live owners of the key to other members in
+// the client's zone, those to other endpoints, and untried endpoints to those in tried. A slow
+// endpoint is chosen only if all others are tried or suspended, and a suspended endpoint only as a
+// last resort.
 //
-// rotation spreads requests over equally good candidates. If it is 0, the owners are tried in ring
-// order. fresh reports whether the chosen endpoint is neither tried nor suspended.
-func (r *routes) pick(
-	hash uint64, rotation uint64, rotateOwners bool, tried []*endpoint, now time.Duration,
-) (e *endpoint, fresh bool) {
+// hash and rotation choose among equally good candidates. If rotation is 0, the owners are tried in
+// ring order, so that a single replica assigns the key's dots and the version vector stays short.
+// fresh reports whether the chosen endpoint is neither tried nor suspended.
+func (r *routes) pick(hash, rotation uint64, tried []*endpoint, now time.Duration) (e *endpoint, fresh bool) {
 	owners := r.ownersOf(hash)
 	candidate := func(i int) *endpoint {
 		if i < len(owners) {
-			if rotateOwners {
-				i = int((uint64(i) + rotation) % uint64(len(owners)))
-			}
-			return r.members[owners[i]]
+			return r.members[owners[(uint64(i)+rotation)%uint64(len(owners))]]
 		}
-		return r.all[(uint64(i-len(owners))+rotation)%uint64(len(r.all))]
+
+		list := r.near
+		i -= len(owners)
+		if i >= len(list) {
+			list, i = r.all, i-len(list)
+		}
+		return list[(uint64(i)+hash>>1+rotation)%uint64(len(list))]
 	}
 
 	var slow, untried, available, last *endpoint
-	for i := range len(owners) + len(r.all) {
+	for i := range len(owners) + len(r.near) + len(r.all) {
 		e := candidate(i)
 		if e == nil || !e.isUsable() {
 			continue

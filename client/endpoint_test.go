@@ -158,14 +158,12 @@ func TestBusyNodeIsSuspended(t *testing.T) {
 		}
 
 		time.Sleep(7 * time.Second)
-		for range 2 {
-			if _, err := c.Get(context.Background(), "b", "k", nil); err != nil {
-				t.Fatal(err)
-			}
+		if _, err := c.Get(context.Background(), "b", "k", nil); err != nil {
+			t.Fatal(err)
 		}
 
-		if last := s.sent[len(s.sent)-2:]; last[0].host == last[1].host {
-			t.Errorf("after the pause: %v", last)
+		if last := s.sent[len(s.sent)-1]; last.host != s.sent[0].host {
+			t.Errorf("after the pause, the call went to %s", last.host)
 		}
 	})
 }

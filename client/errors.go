@@ -205,6 +205,15 @@ func (a *response) problem(now time.Time) *Problem {
 	return p
 }
 
+// mayHideResend reports whether a write may have been applied although a node has rejected it with
+// p. A proxy may have sent the request to another node first. Only some rejections depend on the
+// node, and a node marks the responses that pass no proxy.
+func (a *response) mayHideResend(p *Problem) bool {
+	dependsOnNode := p.Type == problemAttemptRefused || p.Status >= http.StatusInternalServerError ||
+		p.Status == http.StatusMisdirectedRequest || p.Status == http.StatusTooManyRequests
+	return dependsOnNode && p.Type != "" && a.header.Get("Keep-Alive") != "direct"
+}
+
 // inferMaybeApplied sets p.MaybeApplied from the status if the server omitted it. fromNode reports
 // whether the response was a problem document from a Starling node.
 func (p *Problem) inferMaybeApplied(fromNode bool) {

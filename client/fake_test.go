@@ -206,6 +206,7 @@ func fakeProblem(w http.ResponseWriter, status int, slug string, more map[string
 	}
 
 	w.Header().Set("Content-Type", "application/problem+json")
+	w.Header().Set("Keep-Alive", "direct")
 	w.WriteHeader(status)
 	_, _ = w.Write(b)
 }

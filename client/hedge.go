@@ -12,6 +12,8 @@ import (
 
 const (
 	// Larger requests are not hedged, because their duration depends mostly on their size.
+	// The limit on the size grows from minHedgedBytes as uploads turn out to be fast.
+	minHedgedBytes      = 2 << 10
 	maxHedgedBytes      = 64 << 10
 	maxHedgedOperations = 32
 	maxHedgedListing    = 100
@@ -80,7 +82,7 @@ func (b *hedgeBudget) recordProblem(p *Problem, now time.Duration) {
 
 // isShort reports whether a healthy node responds to k about as fast as to any other call.
 func (k *call) isShort() bool {
-	return k.operations > 0 && k.operations <= maxHedgedOperations && k.wait == 0 && len(k.body) <= maxHedgedBytes
+	return k.operations > 0 && k.operations <= maxHedgedOperations && k.wait == 0 && !k.isUpload
 }
 
 func (k *call) isConditional() bool {
@@ -202,6 +204,10 @@ func (r *race) run() {
 // handleDelay avoids the endpoints that have stopped responding, and starts or replaces the hedge.
 func (r *race) handleDelay() {
 	now := r.c.now()
+	if r.isTooEarly(now) {
+		return
+	}
+
 	for _, t := range []*attempt{r.first, r.hedge} {
 		if t != nil && now-t.start >= r.c.hedgeDelay(r.k) && t.isEndpointSilent() {
 			t.endpoint.markSlow(now)
@@ -219,6 +225,15 @@ func (r *race) handleDelay() {
 		return
 	}
 	r.maybeHedge(0)
+}
+
+// isTooEarly reports whether the client has no measurement yet, and so cannot tell a slow node from
+// a slow cluster. It then hedges early only to leave an endpoint that does not respond at all.
+func (r *race) isTooEarly(now time.Duration) bool {
+	if r.first == nil || r.c.hasLatencyOf(r.k) || now-r.first.start >= firstHedgeDelay {
+		return false
+	}
+	return len(r.c.routes.Load().all) == 1 || r.first.endpoint.hasRespondedSince(r.first.start-recentResponse)
 }
 
 // maybeHedge sends a hedge with at least the given window, if that is useful and within the budget.
@@ -284,7 +299,7 @@ func (r *race) pickEndpoint() *endpoint {
 		return usable[0] // It may be a balancer, which passes another connection to another node.
 	}
 
-	if e, fresh := candidates.pick(hash, r.rotation, !r.k.write, excluded, r.c.now()); fresh {
+	if e, fresh := candidates.pick(hash, r.rotation, excluded, r.c.now()); fresh {
 		return e
 	}
 	return nil

@@ -60,9 +60,16 @@ func (n *timedNodes) client(t *testing.T, o Options) *Client {
 	if o.Endpoints == nil {
 		o.Endpoints = []string{"a", "b", "c"}
 	}
+	o.Endpoints = inOrderForKey(o.Endpoints)
 	o.DisableRing = true
 	o.HTTPClient = &http.Client{Transport: n}
 	return newClient(t, o)
+}
+
+// inOrderForKey rotates endpoints, so that the calls for the key b/k try them in the given order.
+func inOrderForKey(endpoints []string) []string {
+	first := len(endpoints) - int(keyHash("b", "k")>>1%uint64(len(endpoints)))
+	return slices.Concat(endpoints[first:], endpoints[:first])
 }
 
 func delayByHost(delays map[string]time.Duration) func(*http.Request) time.Duration {
@@ -255,11 +262,48 @@ func TestFastHedgesAreRefunded(t *testing.T) {
 			return time.Duration(requests.Add(1)%3) * time.Hour // Only the second hedge succeeds.
 		}}
 		c := balancer.client(t, Options{Endpoints: []string{"a"}})
+		put(t, c, "k") // The client has no measurement yet, so it hedges late.
 
 		for i := range 2 * hedgeBurst {
 			start := time.Now()
 			if put(t, c, "k"); time.Since(start) > time.Second {
 				t.Fatalf("put %d took %v", i, time.Since(start))
+			}
+		}
+	})
+}
+
+func TestNewClientDoesNotHedgeBehindASlowBalancer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		balancer := &timedNodes{delay: func(*http.Request) time.Duration { return 3 * initialHedgeDelay }}
+		c := balancer.client(t, Options{Endpoints: []string{"a"}})
+
+		for range 5 {
+			if _, err := c.Get(t.Context(), "b", "k", nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if len(balancer.requests) != 5 {
+			t.Errorf("5 gets took %d requests", len(balancer.requests))
+		}
+	})
+}
+
+func TestUploadIsHedgedOnlyAfterAFastOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		delays := map[string]time.Duration{}
+		c := (&timedNodes{delay: delayByHost(delays)}).client(t, Options{})
+		put(t, c, "k")
+
+		// Each fast upload doubles the size that may be hedged.
+		for _, step := range []struct {
+			delay  time.Duration
+			hedges uint64
+		}{{500 * time.Millisecond, 0}, {0, 0}, {500 * time.Millisecond, 1}} {
+			delays["a"] = step.delay
+			_, err := c.Put(t.Context(), "b", "k", make([]byte, 16<<10), nil)
+			if err != nil || uint64(c.Stats().Hedges) != step.hedges {
+				t.Fatalf("%+v: %+v, %v", step, c.Stats(), err)
 			}
 		}
 	})
@@ -271,7 +315,9 @@ func TestFirstWriteUsesTheTimeOfTheNode(t *testing.T) {
 		c := n.client(t, Options{DisableHedging: true})
 		c.wallNow = func() time.Time { return time.Now().Add(-time.Hour) }
 		c.cluster.id.Store(new("east"))
-		c.configured[0].wasIdentified.Store(false)
+		for _, e := range c.configured {
+			e.wasIdentified.Store(false)
+		}
 
 		if put(t, c, "k"); len(n.requests) != 2 || n.requests[0].URL.Path != "/healthz" {
 			t.Errorf("the put took %d requests, the first for %s", len(n.requests), n.requests[0].URL)

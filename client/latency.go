@@ -19,6 +19,11 @@ const (
 	// samplesPerUpdate is how often the hedge delay is computed while no attempt exceeds it.
 	samplesPerUpdate = 16
 
+	// Until there is a sample, a call is hedged only after firstHedgeDelay if its endpoint has
+	// responded within recentResponse.
+	firstHedgeDelay = time.Second
+	recentResponse  = time.Second
+
 	// A slow endpoint is probed after minProbeDelay. The delay doubles, up to maxProbeDelay, after
 	// each failed probe, and if the endpoint is slow again within relapsePeriod of its recovery.
 	minProbeDelay = 100 * time.Millisecond
@@ -76,6 +81,24 @@ func (c *Client) latenciesOf(k *call) *latencyHistory {
 		return &c.writeLatencies
 	}
 	return &c.readLatencies
+}
+
+func (c *Client) hasLatencyOf(k *call) bool { return c.latenciesOf(k).delay.Load() != 0 }
+
+// hedgedBytes returns the size of a body that the network can send well within the hedge delay.
+func (c *Client) hedgedBytes() int { return max(int(c.fastUploadBytes.Load()), minHedgedBytes) }
+
+// recordUpload adapts [Client.hedgedBytes]. Buffers hide the progress of an upload, so only a
+// response reveals its speed.
+func (c *Client) recordUpload(k *call, latency time.Duration) {
+	size, delay := len(k.body), cmp.Or(time.Duration(c.latenciesOf(k).delay.Load()), firstHedgeDelay)
+	switch {
+	case k.operations == 0:
+	case latency <= delay/2 && 2*size > c.hedgedBytes():
+		c.fastUploadBytes.Store(int64(min(2*size, maxHedgedBytes)))
+	case latency > delay && size > minHedgedBytes && size/2 < c.hedgedBytes():
+		c.fastUploadBytes.Store(int64(size / 2))
+	}
 }
 
 // hedgeDelay returns the time after which an attempt of k counts as slow.

@@ -74,11 +74,17 @@ type Options struct {
 	// Resolve merges siblings into the single value that Get returns and Update passes to its
 	// callback. If it is nil, reading a key with siblings fails with a [*SiblingsError].
 	Resolve Resolver
-	// DisableRing sends requests to Endpoints in round-robin order. By default, the client fetches
-	// the ring and sends each request to an owner of the key, which saves a network hop inside the
-	// cluster. It uses a member's address only after the member has responded there, so a client
-	// that can reach only a proxy stays with the proxy.
+	// DisableRing sends requests only to Endpoints. By default, the client fetches the ring and
+	// sends each request to an owner of the key, which saves a network hop inside the cluster. It
+	// uses a member's address only after the member has responded there, so a client that can reach
+	// only a proxy stays with the proxy.
 	DisableRing bool
+	// Zone is the zone in which the client runs. Its members are preferred. It has no effect with
+	// DisableRing.
+	Zone string
+	// DisableSharing sends each call in a request of its own. By default, concurrent reads and
+	// writes of small values share requests, unless HTTPClient is set.
+	DisableSharing bool
 	// DisableHedging makes each call wait for its attempt to fail before it sends another. By
 	// default, a read or write of a key that takes unusually long is also sent to a second node.
 	DisableHedging bool
@@ -91,8 +97,8 @@ type Options struct {
 
 // OptionsFromEnv returns the endpoints and credentials in the environment variables that the
 // starling command also reads. STARLING_ENDPOINT is required, and holds addresses that are
-// separated by commas. STARLING_CERTS_DIR, STARLING_TOKEN, STARLING_USER and STARLING_PASSWORD are
-// optional.
+// separated by commas. STARLING_CERTS_DIR, STARLING_TOKEN, STARLING_USER, STARLING_PASSWORD and
+// STARLING_ZONE are optional.
 func OptionsFromEnv() (Options, error) {
 	o := Options{
 		Endpoints: strings.Fields(strings.ReplaceAll(os.Getenv("STARLING_ENDPOINT"), ",", " ")),
@@ -100,6 +106,7 @@ func OptionsFromEnv() (Options, error) {
 		Token:     strings.TrimSpace(os.Getenv("STARLING_TOKEN")),
 		User:      os.Getenv("STARLING_USER"),
 		Password:  os.Getenv("STARLING_PASSWORD"),
+		Zone:      os.Getenv("STARLING_ZONE"),
 	}
 	if len(o.Endpoints) == 0 {
 		return Options{}, errors.New(

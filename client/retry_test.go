@@ -39,8 +39,8 @@ func reply(status int, contentType, body string, headers ...string) *http.Respon
 }
 
 func problemReply(status int, members string, headers ...string) *http.Response {
-	return reply(status, "application/problem+json",
-		fmt.Sprintf(`{"type":"/problems/x","title":"x","detail":"y"%s}`, members), headers...)
+	body := fmt.Sprintf(`{"type":"/problems/x","title":"x","detail":"y"%s}`, members)
+	return reply(status, "application/problem+json", body, append([]string{"Keep-Alive", "direct"}, headers...)...)
 }
 
 // sent is one attempt as the scriptedTransport received it.
@@ -130,6 +130,11 @@ func TestOutcomes(t *testing.T) {
 		"deadline":              {outcomes: []any{status(504)}, attempts: 3, maybeApplied: true},
 		"a proxy's 503": {
 			outcomes:     []any{func() *http.Response { return reply(503, "text/html", "<h1>") }},
+			attempts:     3,
+			maybeApplied: true,
+		},
+		"overload behind a proxy that may have resent the write": {
+			outcomes:     []any{func() *http.Response { return problemReply(503, "", "Keep-Alive", "") }},
 			attempts:     3,
 			maybeApplied: true,
 		},

@@ -180,7 +180,7 @@ func (c *Client) fetchRing() error {
 	var tried []*endpoint
 	var err error
 	for range ringTries {
-		e, fresh := (&routes{all: c.routes.Load().all}).pick(0, c.rotation.Add(1), false, tried, c.now())
+		e, fresh := (&routes{all: c.routes.Load().all}).pick(0, c.rotation.Add(1), tried, c.now())
 		if len(tried) > 0 && !fresh {
 			break
 		}
@@ -311,11 +311,17 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 	}
 
 	for i, m := range doc.Members {
-		if host, _, err := net.SplitHostPort(m.HTTP); err != nil || host == "" || !m.Alive {
+		if host, _, err := net.SplitHostPort(m.HTTP); err != nil || host == "" {
 			continue
 		}
 
+		// During a split, each side reports the other as down. The calls for a key must not move
+		// while their node responds to this client.
 		e := known[m.HTTP]
+		if !m.Alive && (e == nil || !e.hasRespondedSince(0) || e.failures.Load() > 0 || e.isSlow.Load()) {
+			continue
+		}
+
 		if e == nil {
 			e = &endpoint{url: url.URL{Scheme: scheme, Host: m.HTTP}, advertised: true}
 			known[m.HTTP] = e
@@ -325,12 +331,22 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 		if !slices.Contains(r.all, e) {
 			r.all = append(r.all, e)
 		}
+		if c.opts.Zone != "" && m.Zone == c.opts.Zone {
+			r.near = append(r.near, e)
+		}
+	}
+
+	isNear := func(i uint16) bool { return slices.Contains(r.near, r.members[i]) }
+	for _, owners := range r.owners {
+		if i := slices.IndexFunc(owners, isNear); i > 0 {
+			owners[0], owners[i] = owners[i], owners[0]
+		}
 	}
 
 	c.routes.Store(r)
 	for _, owners := range doc.Owners {
 		for _, i := range owners {
-			if r.members[i] == nil {
+			if r.members[i] == nil || !doc.Members[i].Alive {
 				return false
 			}
 		}

@@ -159,7 +159,7 @@ func TestRequestsGoToOwners(t *testing.T) {
 			reads[f.takeRequestedHosts()[0]]++
 		}
 
-		want := map[string]int{f.owner("k", 0): 10, f.owner("k", 1): 10, f.owner("k", 2): 10}
+		want := map[string]int{f.owner("k", 0): 30}
 		if !maps.Equal(reads, want) {
 			t.Errorf("reads went to %v, want %v", reads, want)
 		}
@@ -330,8 +330,8 @@ func TestRingWithGaps(t *testing.T) {
 		defer c.Close()
 
 		warmUpRing(t, c, f)
-		for range 4 {
-			put(t, c, "k")
+		for i := range 16 {
+			put(t, c, fmt.Sprint("key", i))
 		}
 
 		if got := f.takeRequestedHosts(); !slices.Contains(got, "n3:1") || !slices.Contains(got, "n4:1") {
@@ -359,12 +359,21 @@ func TestDisableRing(t *testing.T) {
 		c := f.client(t, Options{Endpoints: []string{"n0:1", "n1:1"}, DisableRing: true})
 		defer c.Close()
 
-		for range 4 {
-			put(t, c, "k")
-			synctest.Wait()
+		var rounds [2][]string
+		for round := range rounds {
+			for i := range 16 {
+				put(t, c, fmt.Sprint("key", i))
+				synctest.Wait()
+			}
+			rounds[round] = f.takeRequestedHosts()
 		}
 
-		if got := strings.Join(f.takeRequestedHosts(), " "); f.rings != 0 || got != "n0:1 n1:1 n0:1 n1:1" {
+		if !slices.Equal(rounds[0], rounds[1]) {
+			t.Errorf("the same keys went to %v, and then to %v", rounds[0], rounds[1])
+		}
+
+		hosts := slices.Compact(slices.Sorted(slices.Values(rounds[0])))
+		if got := strings.Join(hosts, " "); f.rings != 0 || got != "n0:1 n1:1" {
 			t.Errorf("%d rings, asked %s", f.rings, got)
 		}
 	})

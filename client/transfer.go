@@ -32,6 +32,7 @@ type attempt struct {
 	latency   time.Duration // From sentAt to the arrival of the headers.
 	minWindow time.Duration // It widens the window after [Client.identify].
 	windowEnd windowEnd
+	wasShared bool // The attempt has failed after it was sent in a shared request.
 	out       outcome
 }
 

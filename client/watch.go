@@ -188,11 +188,10 @@ func (c *Client) newKeyWatch(bucket, key string, o WatchOptions) *keyWatch {
 		o.Resolve = c.opts.Resolve
 	}
 	return &keyWatch{
-		c:        c,
-		bucket:   bucket,
-		key:      key,
-		opts:     o,
-		rotation: c.rotation.Add(1) - 1,
+		c:      c,
+		bucket: bucket,
+		key:    key,
+		opts:   o,
 	}
 }
 

@@ -22,6 +22,8 @@ const (
 	// largeWriteWindow is the shortest window of a write that is too large to be hedged.
 	largeWriteWindow = time.Second
 	maxWindow        = time.Hour
+	// The window of a large write allows this much time for each byte, as on a thin line.
+	slowByteTime = time.Second / (16 << 10)
 	// maxFirstWindow limits how far a slow response from /healthz widens the first write's window.
 	maxFirstWindow = time.Second
 	// maxClockLead is how far ahead of a node's clock a window may start.
@@ -107,7 +109,9 @@ func (c *Client) windowOf(k *call) time.Duration {
 	case k.isShort():
 		return max(k.minWindow, c.hedgeDelay(k))
 	}
-	return max(k.minWindow, c.hedgeDelay(k), largeWriteWindow)
+
+	upload := min(time.Duration(len(k.body))*slowByteTime, c.opts.AttemptTimeout)
+	return max(k.minWindow, c.hedgeDelay(k), largeWriteWindow, upload)
 }
 
 // widerWindow returns the window with which to resend an attempt that has missed its window.
