@@ -138,7 +138,7 @@ test-watched:
 	"$$@" $(TESTFLAGS) $(WATCHED)
 
 # The tests use the packages as a user would, installed from dist/clients into fresh environments.
-# The Python environment takes httpx, mypy and pip from the installation of PYTHON.
+# The Python environment takes httptools, mypy and pip from the installation of PYTHON.
 .PHONY: test-clients install-clients
 test-clients: install-clients ## test the Python, TypeScript and Go clients and the recipes
 	$(E2ETEST) -tags clients -run '^TestClients' $(TESTFLAGS)
@@ -367,7 +367,7 @@ check.reproducible: release ## a second release, built from scratch, has the sam
 bench.compare: ## three nodes and a bare echo server: throughput, CPU time, latency
 bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'; needs redis-benchmark
 bench.layers: ## CPU time and allocations of a put and a get, layer by layer
-bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 GB
+bench.scale: ## up to 1,024 connections, and values of up to 1 MiB
 bench.maps: ## patches of maps against plain puts of the same size
 bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
@@ -379,10 +379,11 @@ bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.faults: ## what clients see during each fault of one node in five
 bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
 bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root
+bench.client-cost: install-redis-peers ## the rate and CPU time of each library, beside redis-py and ioredis; needs both languages
 bench.grow: ## nodes join, leave, are replaced and removed under a checked load
 bench.converge: ## the time and cost of repair after a node was down
 bench.scrub: ## the duration of a scrub under full load, and its cost to clients
-bench.bulk: ## import, export, backup, join, restart, restore and delete a million keys
+bench.bulk: ## import, read, update, export, back up, join, restart, restore and delete a million keys
 bench.backup: ## full and incremental backups of a million keys, and a restore
 
 # These are Go tests. The large clusters run on one thread, so that idle threads that spin do not
@@ -399,6 +400,11 @@ bench.ring-balance: ## the table of worst-case balance in ring/doc.go
 	$(MEASURE) ./ring -run '^TestSweep$$' $(TESTFLAGS)
 bench.storage: ## the bytes that a store writes for a put and reads for a cold get, with other engine settings
 	$(MEASURE) ./store -run '^TestStorageCosts$$' $(TESTFLAGS)
+
+# redis-py comes from the installation of PYTHON (Debian: python3-redis).
+.PHONY: install-redis-peers
+install-redis-peers: install-clients
+	cd $(CLIENTS)/app && $(NPM) install --ignore-scripts ioredis@5
 
 .PHONY: bin/bench
 bin/bench:

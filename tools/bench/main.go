@@ -38,7 +38,7 @@ var scenarios = []scenario{
 	{"compare", "three nodes against a bare echo server; cost per request, and latency at fixed rates", compare},
 	{"versus", "this tree against another commit, in alternating trials; needs redis-benchmark", versus},
 	{"layers", "CPU time and allocations of a request, layer by layer", layers},
-	{"scale", "more keys, more connections, larger values", scale},
+	{"scale", "more connections, larger values", scale},
 	{"maps", "patches of maps against plain puts of the same size, in alternating trials", mapCost},
 	{"wait", "the CPU time and memory of 5,000 waiting requests, and how soon a change ends them", wait},
 	{
@@ -60,11 +60,12 @@ var scenarios = []scenario{
 	{"faults", "the effect on clients of faults in one of five nodes", faults},
 	{"carts", "the share of writable carts and the 99.9th percentile while nodes fail", cartAvailability},
 	{"tail-latency", "the 99.9th percentile of each client while one of five nodes misbehaves", tailLatency},
+	{"client-cost", "the rate and the CPU time of calls through each library, beside Redis clients", clientCost},
 	{"membership", "carts and locks stay writable if a node or zone fails during a change", membershipFaults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "the time and cost of anti-entropy after a node was down", converge},
 	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
-	{"bulk", "the rates of import, export, backup, join, restart, restore and deletion by prefix", bulk},
+	{"bulk", "the rates of requests, and of jobs such as import, export and restore, in a large bucket", bulk},
 	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
 	{

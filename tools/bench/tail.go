@@ -42,6 +42,7 @@ type tailBench struct {
 	*bench
 	duration           time.Duration
 	rate, scriptRate   int
+	burst              int
 	turns, concurrency int
 }
 
@@ -56,12 +57,13 @@ func tailLatency(b *bench, f *flag.FlagSet) func(context.Context) error {
 	durationVar(f, &t.duration, "duration", 10*time.Second, "length of a measurement; its fault lasts half as long")
 	f.IntVar(&t.rate, "rate", 500, "calls per second")
 	f.IntVar(&t.scriptRate, "script-rate", 100, "calls per second from Python and TypeScript")
+	f.IntVar(&t.burst, "burst", 1, "the number of calls that start at the same time")
 	f.IntVar(&t.turns, "overload-turns", 3, "turns under overload with hedging, and as many without")
 	f.IntVar(&t.concurrency, "overload-calls", 1024, "concurrent calls under overload")
 
 	return func(ctx context.Context) error {
-		if t.duration < time.Second || min(t.rate, t.scriptRate, t.concurrency) < 1 {
-			return errors.New("-duration must be at least 1s, and the rates and -overload-calls at least 1")
+		if t.duration < time.Second || min(t.rate, t.scriptRate, t.burst, t.concurrency) < 1 {
+			return errors.New("-duration must be at least 1s, and the rates, -burst and -overload-calls at least 1")
 		}
 		if err := t.prepare(ctx); err != nil {
 			return err

@@ -88,7 +88,7 @@ func (t *tailBench) runSchedule(ctx context.Context, started func(), calls []tai
 	start := time.Now()
 
 	for i := range samples {
-		due := start.Add(time.Duration(i) * time.Second / time.Duration(t.rate))
+		due := start.Add(time.Duration(i-i%t.burst) * time.Second / time.Duration(t.rate))
 		if sleep.For(ctx, time.Until(due)) != nil {
 			break
 		}
@@ -171,7 +171,7 @@ func (t *tailBench) runRedis(ctx context.Context, started func()) tailResult {
 func (t *tailBench) runScript(ctx context.Context, started func(), args ...string) (result tailResult, _ error) {
 	count := int(t.duration.Seconds() * float64(t.scriptRate))
 	args = append(args, strings.Join(t.Endpoints, ","))
-	args = append(args, fmt.Sprint(t.scriptRate), fmt.Sprint(count), fmt.Sprint(tailKeys))
+	args = append(args, fmt.Sprint(t.scriptRate), fmt.Sprint(count), fmt.Sprint(tailKeys), fmt.Sprint(t.burst))
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir = filepath.Join("bin", ".clients", "app")
 	cmd.Stderr = os.Stderr

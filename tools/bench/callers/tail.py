@@ -1,4 +1,4 @@
-"""Makes the calls of the tail-latency benchmark. Arguments: python|asyncio ENDPOINTS RATE CALLS KEYS."""
+"""Makes the calls of the tail-latency benchmark. Arguments: python|asyncio ENDPOINTS RATE CALLS KEYS BURST."""
 
 import asyncio
 import json
@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import starling
 
 ENDPOINTS = sys.argv[2].split(",")
-RATE, CALLS, KEYS = map(int, sys.argv[3:])
+RATE, CALLS, KEYS, BURST = map(int, sys.argv[3:])
 samples = []
 
 
@@ -27,7 +27,7 @@ def call(db, name):
 def schedule():
     print("{}")
     start = time.monotonic()
-    return [(("put", "get", "edit")[i % 3], start + i / RATE) for i in range(CALLS)]
+    return [(("put", "get", "edit")[i % 3], start + (i - i % BURST) / RATE) for i in range(CALLS)]
 
 
 @contextmanager
@@ -62,7 +62,8 @@ async def run_asyncio():
         await call(db, "get")
         tasks = []
         for name, due in schedule():
-            await asyncio.sleep(due - time.monotonic())
+            if due > time.monotonic():
+                await asyncio.sleep(due - time.monotonic())
             tasks.append(asyncio.create_task(run(name, due)))
         await asyncio.gather(*tasks)
     return db

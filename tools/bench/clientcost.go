@@ -1,0 +1,188 @@
+package main
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"starling/client"
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+// These scripts do what [goCostCaller] does. For each line "CALL CALLERS SECONDS" of their input,
+// they print the calls per second and their own CPU time per call in microseconds.
+var (
+	//go:embed callers/cost.py
+	pythonCostCaller string
+	//go:embed callers/cost.js
+	typescriptCostCaller string
+)
+
+const costKeys = 1000
+
+// A costCaller makes one kind of call from several callers at once, for the duration d.
+type costCaller func(call string, callers int, d time.Duration) (perSecond, cpuMicros float64, _ error)
+
+// clientCost measures the rate and the CPU time of calls through each library. Python and
+// TypeScript are compared with redis-py and ioredis on the same nodes, and Go with itself without
+// shared requests.
+func clientCost(b *bench, f *flag.FlagSet) func(context.Context) error {
+	r := defineRounds(f, 3)
+	languages := choiceList(f, "clients", []string{"python", "typescript", "go"}, "the libraries")
+
+	return func(ctx context.Context) error {
+		if err := b.startNodes(ctx, 3, durability("sync"), "REDIS=1"); err != nil {
+			return err
+		}
+		for bucket, mode := range map[string]string{"sessions": "lww", "carts": "map", "redis": "redis"} {
+			if err := lab.Declare(ctx, b.endpoint(1), bucket, mode); err != nil {
+				return err
+			}
+		}
+
+		b.row("CLIENT\tAT ONCE\tCALL\tPER SECOND\tCLIENT µs\tNODES µs\tOF THE PEER\t")
+		for _, language := range *languages {
+			if err := b.measureClient(ctx, r, language); err != nil {
+				return fmt.Errorf("%s: %w", language, err)
+			}
+		}
+		return nil
+	}
+}
+
+func (b *bench) measureClient(ctx context.Context, r *rounds, language string) error {
+	ctx, cancel := context.WithCancel(ctx) // It ends the script.
+	defer cancel()
+
+	peers := map[string]string{"get": "peer-get", "put": "peer-put", "edit": "peer-put"}
+	calls := []string{"put", "peer-put", "get", "peer-get", "edit"}
+	if language == "go" {
+		peers["edit"], calls = "peer-edit", append(calls, "peer-edit")
+	}
+
+	caller, err := b.startCostCaller(ctx, language)
+	if err != nil {
+		return err
+	}
+
+	for _, callers := range []int{64, 1} {
+		rates, own, nodes := map[string][]float64{}, map[string][]float64{}, map[string][]float64{}
+		for round := range r.count + 1 { // The first round writes the keys, and warms up the compilers.
+			for _, call := range calls {
+				var rate, cpu float64
+				s, err := b.measureRequests(ctx, func() (err error) {
+					rate, cpu, err = caller(call, callers, r.length)
+					return err
+				})
+				if err != nil {
+					return err
+				}
+
+				if round > 0 {
+					perCall := s.increase("process_cpu_seconds_total") * 1e6 / (rate * r.length.Seconds())
+					rates[call], own[call] = append(rates[call], rate), append(own[call], cpu)
+					nodes[call] = append(nodes[call], perCall)
+				}
+			}
+		}
+
+		for _, call := range calls {
+			rate, ratio := load.Median(rates[call]), ""
+			if peer, ok := peers[call]; ok {
+				ratio = fmt.Sprintf("%.2f", rate/load.Median(rates[peer]))
+			}
+			b.row("%s\t%d\t%s\t%.0f\t%.0f\t%.0f\t%s\t",
+				language, callers, call, rate, load.Median(own[call]), load.Median(nodes[call]), ratio)
+		}
+	}
+
+	return nil
+}
+
+// startCostCaller returns a caller that lasts until ctx ends. The scripts use the packages that
+// `make install-clients` has installed.
+func (b *bench) startCostCaller(ctx context.Context, language string) (costCaller, error) {
+	args := []string{"../venv/bin/python", "-Buc", pythonCostCaller}
+	switch language {
+	case "go":
+		return b.goCostCaller(ctx)
+	case "typescript":
+		args = []string{"node", "--input-type=module", "--eval", typescriptCostCaller}
+	}
+
+	args = append(args, strings.Join(b.Endpoints, ","), fmt.Sprint(b.base+13), fmt.Sprint(costKeys))
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Dir, cmd.Stderr = filepath.Join("bin", ".clients", "app"), os.Stderr
+
+	stdin, inErr := cmd.StdinPipe()
+	stdout, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
+		return nil, fmt.Errorf("%w; run make install-clients first", err)
+	}
+
+	return func(call string, callers int, d time.Duration) (perSecond, cpuMicros float64, err error) {
+		if _, err = fmt.Fprintln(stdin, call, callers, d.Seconds()); err == nil {
+			_, err = fmt.Fscanln(stdout, &perSecond, &cpuMicros)
+		}
+		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			err = fmt.Errorf("the script has ended: %w", cmd.Wait())
+		}
+		return perSecond, cpuMicros, err
+	}, nil
+}
+
+func (b *bench) goCostCaller(ctx context.Context) (costCaller, error) {
+	calls := map[string]func(key string) error{}
+	value := []byte(strings.Repeat("x", 200))
+
+	for prefix, isAlone := range map[string]bool{"": false, "peer-": true} {
+		c, err := client.New(client.Options{Endpoints: b.Endpoints, DisableSharing: isAlone})
+		if err != nil {
+			return nil, err
+		}
+		context.AfterFunc(ctx, c.Close)
+
+		calls[prefix+"put"] = func(key string) error { return errorOf(c.Put(ctx, "sessions", key, value, nil)) }
+		calls[prefix+"edit"] = func(key string) error {
+			return errorOf(c.Patch(ctx, "carts", key, client.Increment("/milk", 1)))
+		}
+		calls[prefix+"get"] = func(key string) error {
+			if _, err := c.Get(ctx, "sessions", key, nil); !errors.Is(err, client.ErrNotFound) {
+				return err
+			}
+			return nil
+		}
+	}
+
+	return func(call string, callers int, d time.Duration) (perSecond, cpuMicros float64, _ error) {
+		var count atomic.Int64
+		var group errgroup.Group
+		began, cpuBefore := time.Now(), ownCPUSeconds()
+
+		for range callers {
+			group.Go(func() (err error) {
+				for ; err == nil && time.Since(began) < d; count.Add(1) {
+					err = calls[call](fmt.Sprint("k", rand.IntN(costKeys)))
+				}
+				return err
+			})
+		}
+
+		err := group.Wait()
+		n := float64(count.Load())
+		return n / time.Since(began).Seconds(), (ownCPUSeconds() - cpuBefore) * 1e6 / n, err
+	}, nil
+}
