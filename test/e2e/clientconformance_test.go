@@ -27,6 +27,7 @@ type conformanceCase struct {
 	Dropped    bool
 	Scripted   bool
 	Hedged     bool
+	Shared     bool
 	Steps      []conformanceStep
 }
 
@@ -34,6 +35,9 @@ type conformanceStep struct {
 	Want, Until, Never fields
 	As, Handle, Token  string
 	Observed           bool
+	Alone, Last        bool
+	Sharing            *bool
+	Together           []conformanceStep
 	Times              int
 	Faults, Endpoints  []string
 	Meanwhile          *conformanceStep
@@ -57,12 +61,17 @@ func TestClientsConform(t *testing.T) {
 
 	created := map[string]bool{}
 	for _, test := range cases {
+		test.Scripted = test.Scripted || test.Shared
 		for _, network := range []string{"pass", "lose", "delay", "repeat"} {
 			if test.Scripted && network != "pass" {
 				continue
 			}
 
 			for language, d := range drivers {
+				if test.Shared && language == "python" { // The blocking client shares no requests.
+					continue
+				}
+
 				bucket := language + "-" + network + "-" + test.Mode
 				if test.Delimited {
 					bucket += "-delimited"
@@ -99,6 +108,8 @@ func TestClientsConform(t *testing.T) {
 							hedged:     test.Hedged || !test.Scripted,
 							unanswered: map[string]int{},
 							overtaken:  map[string]bool{},
+							sentKeys:   map[string]bool{},
+							isShared:   test.Shared,
 						}
 						(&conformanceRun{
 							t:        t,
@@ -132,20 +143,59 @@ func (r *conformanceRun) run() {
 	defer server.Config.Close() // Close would wait for the feeds.
 
 	r.url = server.URL
+	r.saved.Store("$large", strings.Repeat("x", 9000))
 	for i, step := range r.test.Steps {
 		r.proxy.setScript(step.Faults, func() { r.check(*step.Meanwhile) })
-		var calls sync.WaitGroup
-		for range max(step.Times, 1) {
-			calls.Go(func() { r.check(step) })
+		if step.Together != nil {
+			r.checkTogether(step)
+		} else {
+			var calls sync.WaitGroup
+			for range max(step.Times, 1) {
+				calls.Go(func() { r.check(step) })
+			}
+			calls.Wait()
 		}
 
-		calls.Wait()
 		if unused := r.proxy.setScript(nil, nil); len(unused) > 0 && !strings.HasSuffix(unused[0], "...") {
 			r.t.Errorf("no request met the faults %v", unused)
 		}
 		if r.t.Failed() {
 			r.t.Fatalf("step %d failed", i+1)
 		}
+	}
+}
+
+// checkTogether starts the calls of a step in one turn of the client's event loop.
+func (r *conformanceRun) checkTogether(step conformanceStep) {
+	var calls []conformanceStep
+	for _, call := range step.Together {
+		for i := range max(call.Times, 1) {
+			number := func(_, s string) any { return strings.ReplaceAll(s, "#", strconv.Itoa(i)) }
+			numbered := call
+			numbered.Call = mapStrings("", call.Call, number).(fields)
+			numbered.Want = mapStrings("", call.Want, number).(fields)
+			calls = append(calls, numbered)
+		}
+	}
+
+	othersReturned := make(chan struct{})
+	r.proxy.mu.Lock()
+	r.proxy.othersReturned, r.proxy.sharedRequests = othersReturned, 0
+	r.proxy.mu.Unlock()
+
+	var others, last sync.WaitGroup
+	for _, call := range calls {
+		call.Call["together"] = len(calls)
+		map[bool]*sync.WaitGroup{false: &others, true: &last}[call.Last].Go(func() { r.check(call) })
+	}
+	others.Wait()
+	close(othersReturned)
+	last.Wait()
+
+	r.proxy.mu.Lock()
+	defer r.proxy.mu.Unlock()
+	if n := r.proxy.sharedRequests; (n == 0) != step.Alone {
+		r.t.Errorf("the calls have shared %d requests", n)
 	}
 }
 
@@ -189,6 +239,9 @@ func (r *conformanceRun) clientOptions(step conformanceStep) fields {
 	if step.Endpoints == nil {
 		step.Endpoints = []string{"n1", "n2", "n3"}
 	}
+	if r.test.Shared { // The calls for all keys can then share a request.
+		step.Endpoints = []string{"n1"}
+	}
 
 	var endpoints []string
 	for _, name := range step.Endpoints {
@@ -200,6 +253,9 @@ func (r *conformanceRun) clientOptions(step conformanceStep) fields {
 	}
 
 	options := fields{"endpoints": endpoints, "token": step.Token, "timeout_ms": cmp.Or(step.TimeoutMS, 30_000)}
+	if step.Sharing != nil {
+		options["sharing"] = *step.Sharing
+	}
 	if !r.proxy.hedged {
 		options["hedging"] = false
 	}

@@ -22,9 +22,9 @@ import (
 type goCall struct {
 	Client struct {
 		Endpoints        []string
-		Token, CA        string
+		Token, CA, Zone  string
 		Ring             bool
-		Hedging          json.RawMessage
+		Hedging, Sharing json.RawMessage
 		TimeoutMS        int `json:"timeout_ms"`
 		AttemptTimeoutMS int `json:"attempt_timeout_ms"`
 	}
@@ -86,6 +86,8 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 			Token:          k.Client.Token,
 			DisableRing:    !k.Client.Ring,
 			DisableHedging: string(k.Client.Hedging) == "false",
+			DisableSharing: string(k.Client.Sharing) == "false",
+			Zone:           k.Client.Zone,
 			Timeout:        milliseconds(k.Client.TimeoutMS),
 			AttemptTimeout: milliseconds(k.Client.AttemptTimeoutMS),
 		}

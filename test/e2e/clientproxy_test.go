@@ -41,20 +41,24 @@ import (
 //	partial       marks a sloppy read as partial, and rejects a strict read
 //	limit-2       fails the test unless the request has limit=2
 //	cut           ends a page in the middle of its body
+//	drop-headers  drops the headers whose names have an underscore or a dot, as nginx does
 //	short-page    limits a page to one key
 //	reject-first, forbid-first, omit-first, refuse-first
 //	              fail the first operation of a batch, and forward the others
 //
 // The faults in forgedProblems and [faultProxy.forge] do not. Of those, "freeze" also makes all
-// later requests for the same node hang.
+// later requests for the same node hang, and those that end in "-resent" look as if they had passed
+// a proxy. clientsharing_test.go has the faults for shared requests.
 type faultProxy struct {
 	t       *testing.T
 	cluster *cluster
 	other   *cluster
-	mode    string       // The conflict mode of the bucket.
-	network string       // The fault for requests without a scripted fault.
-	hedged  bool         // The client may hedge.
-	active  atomic.Int32 // The number of requests in progress.
+	mode    string // The conflict mode of the bucket.
+	network string // The fault for requests without a scripted fault.
+	hedged  bool   // The client may hedge.
+	// isShared is set if the faults of the script apply only to shared requests.
+	isShared bool
+	active   atomic.Int32 // The number of requests in progress.
 
 	mu        sync.Mutex
 	script    []string
@@ -67,6 +71,10 @@ type faultProxy struct {
 	held      []func() // Each function forwards one request.
 	// refusedWindow is the window of the previous request in milliseconds, if the proxy refused it.
 	refusedWindow int64
+
+	sentKeys       map[string]bool // The idempotency keys of all requests.
+	sharedRequests int
+	othersReturned chan struct{} // It is closed once only the `last` calls of a step are left.
 }
 
 // forgedProblems are the errors that the proxy sends in a node's name.
@@ -142,7 +150,12 @@ func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, mean
 		return "pass", nil
 	}
 
-	if _, window := attemptWindow(r); window < 2*p.refusedWindow {
+	p.checkSharingLocked(r, body)
+	if p.isShared && !isSharedRequest(r) {
+		return "single", nil
+	}
+
+	if _, window := attemptWindow(r); !p.isShared && window < 2*p.refusedWindow {
 		p.t.Errorf("a window of %d ms was refused, and the next one is %d ms", p.refusedWindow, window)
 	}
 	p.refusedWindow = 0
@@ -217,7 +230,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	abortOn(err)
 	fault, meanwhile := p.nextFault(r, body)
-	if p.forge(w, r, fault) {
+	if p.forge(w, r, fault) || fault == "single" && p.applyFaultOfKey(w, r) {
 		return
 	}
 
@@ -235,7 +248,9 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	node := nodeOfRequest(r)
 	isStrict := r.URL.Query().Get("sloppy") == "false"
 	switch fault {
-	case "pass", "lose", "delay", "gateway", "interrupt", "slow", "cut":
+	case "pass", "lose", "delay", "gateway", "interrupt", "slow", "cut", "single", "buffer":
+	case "drop-headers":
+		maps.DeleteFunc(r.Header, func(name string, _ []string) bool { return strings.ContainsAny(name, "_.") })
 	case "limit-2":
 		if r.URL.Query().Get("limit") != "2" {
 			p.t.Errorf("%s %s does not have limit=2", r.Method, r.URL)
@@ -273,7 +288,11 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	resp := p.forward(r, node, body)
 	defer resp.Body.Close()
 
-	switch isFeed := strings.Contains(resp.Header.Get("Content-Type"), "ndjson"); {
+	isStream := strings.Contains(resp.Header.Get("Content-Type"), "ndjson")
+	switch isFeed := isStream && !isSharedRequest(r); {
+	case fault == "buffer":
+		p.awaitOtherCalls(r)
+		relayLines(w, resp, false)
 	case fault == "partial":
 		p.relayAsPartial(w, resp)
 	case fault == "gateway":
@@ -289,6 +308,8 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fallthrough
 	case fault == "lose" && !isFeed:
 		panic(http.ErrAbortHandler)
+	case isStream && !isFeed:
+		p.relayShared(w, r, body, resp)
 	default:
 		relayLines(w, resp, fault == "lose" || fault == "cut")
 	}
@@ -324,14 +345,21 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 		w.Header().Set("Starling-Time", strconv.FormatInt(time.Now().UnixMilli(), 10))
 		fallthrough
 	case "reject", "forbid", "internal", "changed":
-		w.Header().Set("Content-Type", "application/problem+json")
-		w.WriteHeader(forgedProblems[fault]["status"].(int))
-		abortOn(out.Encode(forgedProblems[fault]))
+		w.Header().Set("Keep-Alive", "direct")
+		writeProblem(w, forgedProblems[fault])
+	case "refuse-resent", "reject-resent":
+		writeProblem(w, forgedProblems[strings.TrimSuffix(fault, "-resent")])
 	default:
 		return false
 	}
 
 	return true
+}
+
+func writeProblem(w http.ResponseWriter, problem fields) {
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.WriteHeader(problem["status"].(int))
+	abortOn(json.NewEncoder(w).Encode(problem))
 }
 
 // forward sends a request to a node of the cluster, or to the other cluster if node is 0.
@@ -359,6 +387,7 @@ func (p *faultProxy) failFirstOperation(w http.ResponseWriter, r *http.Request, 
 	defer resp.Body.Close()
 
 	abortOn(json.NewDecoder(resp.Body).Decode(&doc))
+	w.Header().Set("Keep-Alive", "direct")
 	first := fields{"status": problem["status"], "problem": problem}
 	abortOn(json.NewEncoder(w).Encode(fields{"results": append([]any{first}, doc.Results...)}))
 }

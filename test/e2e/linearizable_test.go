@@ -92,8 +92,9 @@ func testConditionsOverHTTP(t *testing.T, c *cluster) {
 	c.do(400, "PUT", 2, key, "bob", "If-Match", "")
 	c.do(400, "PUT", 2, key, "bob", "If-Match", tag, "X-Starling-Context", created.context())
 
-	// A proxy that compresses the response appends a suffix to the tag, or weakens it (nginx 1.22).
-	c.do(400, "PUT", 2, key, "bob", "If-Match", strings.TrimSuffix(tag, `"`)+`-gzip"`)
+	// A proxy that compresses the response appends a suffix to the tag (Caddy 2.11), or weakens it
+	// (nginx 1.22).
+	c.do(200, "GET", 2, key, "", "If-Match", strings.TrimSuffix(tag, `"`)+`-gzip"`)
 	changed := c.do(204, "PUT", 2, key, "bob", "If-Match", `"other", W/`+tag)
 	c.do(412, "PUT", 2, key, "eve", "If-Match", "W/"+tag)
 	c.do(412, "GET", 3, key, "", "If-Match", tag)

@@ -9,6 +9,8 @@
 # A hedge would use up a fault of a script, so the clients of a scripted case do not hedge unless it is also
 # `hedged`. The calls of such a case time out before their first attempt does.
 #
+# A case that is `shared` is scripted, has one endpoint, and does not apply to the blocking Python client.
+#
 # A step is a call with its arguments, which a driver passes to its client. These fields are for the runner:
 #
 #   want       Fields that the result must have. Without `error`, the call must succeed. The error "any"
@@ -20,6 +22,8 @@
 #   observed   The runner makes the call with its own Go client, so that a busy driver does not delay it.
 #   faults     What the proxy does to the next requests, in order; see faultProxy. A fault that ends in "..."
 #              lasts until the end of the step.
+#   together   Starts these calls in one turn of the event loop. In their strings, "#" counts up to `times`. Some
+#              must share a request, or none if the step is `alone`. The proxy can wait for those that are not `last`.
 #   meanwhile  The step that the fault "interleave" runs before it forwards its request, and "interrupt" after.
 #
 # `update` appends `value` to the current value. With `resolve`, siblings are sorted and joined by "+".
@@ -672,3 +676,174 @@
     - {op: put, key: followed, value: west, endpoints: [n0]}
     - {op: watch, key: followed, endpoints: [n1], want: {value: east}}
     - {op: watch, endpoints: [n1], faults: [other-cluster...], want: {value: west}}
+
+# Proxies
+
+- name: a rejection that has passed a proxy does not prove that a write had no effect
+  mode: lww
+  scripted: true
+  steps:
+    - {op: put, key: resent, value: a}
+    - {op: put, key: resent, value: b, faults: [refuse-resent, forbid], want: {error: access, maybe_applied: true}}
+    - {op: put, key: resent, value: b, faults: [reject-resent, forbid], want: {error: access, maybe_applied: true}}
+    - {op: put, key: resent, value: b, faults: [reject, forbid], want: {error: access, maybe_applied: false}}
+
+- name: metadata survives a proxy that drops unusual header names
+  mode: lww
+  scripted: true
+  steps:
+    - {op: put, key: meta, value: a, meta: &unusual {kind: a, user_id: 4&2=+é, a.b: c}, faults: [drop-headers...]}
+    - {op: update, key: meta, value: b, faults: [drop-headers...]}
+    - {op: get, key: meta, want: {value: ab, meta: *unusual}}
+
+# Sharing requests. A case starts with a write and a read, from which the client learns the cluster's time and
+# latency. The proxy checks the rules for what a shared request may contain in every case; see checkSharingLocked.
+
+- name: shared calls have the results of single calls
+  mode: siblings
+  shared: true
+  steps:
+    - &learn-writes {op: put, key: learn, value: "{}"}
+    - &learn-reads {op: get, key: learn}
+    - {op: put, key: same/siblings, value: a}
+    - {op: put, key: same/siblings, value: b, context: none}
+    - {op: put, key: same/meta, value: !!binary AP/+gA==, content_type: image/png, meta: {author: Zoë}, as: put}
+    - together:
+        - {op: put, key: "same/é/#", value: "<\"#\">\n", ttl_ms: 600000, times: 8, want: {fence: "0"}}
+        - {op: put, key: "same/binary/#", value: !!binary AP/+gA==, times: 8}
+    - together:
+        - {op: get, key: "same/é/#", times: 8, want: {value: "<\"#\">\n", expires: ">1", partial: false}}
+        - {op: get, key: "same/binary/#", times: 8, want: {value: !!binary AP/+gA==, expires: 0}}
+        - op: get
+          key: same/meta
+          context: $put.context
+          times: 4
+          want: {content_type: image/png, meta: {author: Zoë}, etag: $put.etag}
+        - {op: get, key: same/siblings, times: 4, want: {error: siblings, siblings: [a, b]}}
+        - {op: get, key: same/absent, times: 4, want: {absent: true}}
+        - {op: get, key: same/absent, context: invalid, times: 4, want: {error: other, status: 400}}
+    - together: [{op: update, key: "same/é/#", value: b, times: 8}]
+    - together: [{op: delete, key: "same/binary/#", times: 8}]
+    - {op: get, key: same/é/7, want: {value: "<\"7\">\nb", expires: ">1"}}
+    - {op: keys, prefix: same/binary/, want: {keys: []}}
+
+- name: only calls with equal options share a request
+  mode: map
+  shared: true
+  steps:
+    - *learn-writes
+    - together:
+        - {op: patch, key: "strict/#", merge: {n: 1}, strict: true, times: 8, want: {value: '{"n":1}'}}
+        - {op: patch, key: "sloppy/#", merge: {n: 2}, times: 8, want: {value: '{"n":2}'}}
+        - {op: patch_minimal, key: "minimal/#", merge: {n: 3}, times: 8, want: {absent: true}}
+
+- name: a caller's idempotency key goes alone
+  mode: counter
+  shared: true
+  steps:
+    - {op: add, key: learn, delta: 1}
+    - {alone: true, together: [{op: add, key: "own/#", delta: 1, idempotency_key: "order-#", times: 8}]}
+
+- name: conditions, large values and lone calls go alone
+  mode: linearizable
+  shared: true
+  steps:
+    - *learn-writes
+    - {alone: true, together: [{op: put, key: "condition/#", value: a, if_absent: true, times: 8}]}
+    - {alone: true, together: [{op: put, key: "large/#", value: $large, times: 8}]}
+    - {alone: true, together: [{op: put, key: lone, value: a}]}
+
+- name: an option turns sharing off
+  mode: lww
+  shared: true
+  steps:
+    - {op: put, key: learn, value: a, sharing: false}
+    - {alone: true, together: [{op: put, key: "off/#", value: a, sharing: false, times: 8}]}
+
+- name: the writes of a lost shared request are retried alone, and count once
+  mode: counter
+  shared: true
+  steps:
+    - {op: add, key: learn, delta: 1}
+    - {faults: [lose], together: [{op: add, key: lost, delta: 1, times: 12, want: {count: ">0"}}]}
+    - {faults: [gateway], together: [{op: add, key: lost, delta: 1, times: 12}]}
+    - {faults: [refuse], together: [{op: add, key: lost, delta: 1, times: 12}]}
+    - {op: get, key: lost, want: {value: "36"}}
+
+- name: a retry of a shared edit has the same ID
+  mode: map
+  shared: true
+  steps:
+    - *learn-writes
+    - {faults: [lose], together: [{op: patch, key: lost, edits: [[increment, ["<é>"], 1]], times: 12}]}
+    - {op: get, key: lost, want: {value: '{"<é>":12}'}}
+
+- name: calls go alone if a proxy does not allow batches
+  mode: lww
+  shared: true
+  steps:
+    - *learn-writes
+    - {faults: [not-found], together: [{op: put, key: "unshared/#", value: a, times: 8}]}
+    - {alone: true, together: [{op: put, key: "unshared/#", value: b, times: 8}]}
+
+- name: each shared call has its own error and deadline, and waits for no other key
+  mode: lww
+  shared: true
+  steps:
+    - {op: put, key: learn, value: a, timeout_ms: 8000}
+    - together:
+        - {op: put, key: "stalled/#", value: a, timeout_ms: 8000, times: 4, last: true}
+        - {op: put, key: "healthy/#", value: a, timeout_ms: 8000, times: 8}
+        - {op: put, key: "forbidden/#", value: a, timeout_ms: 8000, times: 4, want: {error: access, maybe_applied: false}}
+        - op: put
+          key: "no-quorum/#"
+          value: a
+          timeout_ms: 8000
+          times: 4
+          last: true
+          want: {error: unavailable, maybe_applied: true}
+
+- name: cancelling a shared call ends only its own wait
+  mode: lww
+  shared: true
+  steps:
+    - *learn-writes
+    - *learn-reads
+    - faults: [interleave]
+      meanwhile: {op: cancel, handle: cancelled}
+      together:
+        - {op: get, key: "kept/#", times: 8, want: {absent: true}}
+        - {op: get, key: stalled/cancelled, handle: cancelled, want: {error: any}}
+    - {op: wait_idle}
+
+- name: shared calls are hedged alone, also behind a buffering proxy
+  mode: map
+  shared: true
+  hedged: true
+  steps:
+    - *learn-writes
+    - *learn-reads
+    - {faults: [buffer], together: [{op: patch, key: buffered, edits: [[increment, [n], 1]], times: 6}]}
+    - {faults: [hang], together: [{op: get, key: buffered, times: 6, want: {value: '{"n":6}'}}]}
+    - {op: wait_idle}
+
+- name: a shared write that has lost to its hedge does not undo later writes
+  mode: lww
+  shared: true
+  hedged: true
+  steps:
+    - *learn-writes
+    - {faults: [hold], together: [{op: put, key: "late/#", value: a, times: 6}]}
+    - {together: [{op: delete, key: "late/#", times: 6}]}
+    - {op: release}
+    - {op: keys, prefix: late/, want: {keys: []}}
+
+- name: a shared linearizable write is not moved, and has its fence
+  mode: linearizable
+  shared: true
+  steps:
+    - *learn-writes
+    - *learn-reads
+    - {faults: [slow], together: [{op: put, key: "fenced/#", value: a, times: 8, want: {fence: ">0"}}]}
+    - together: [{op: get, key: "fenced/#", times: 8, want: {value: a, fence: ">0"}}]
+    - together: [{op: put, key: "fenced/#", value: b, context: none, times: 8, want: {error: condition-failed}}]

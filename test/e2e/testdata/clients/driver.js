@@ -75,7 +75,8 @@ function describe(result) {
 }
 
 async function perform({ client, bucket: name, resolve, strict, op, handle, ...step }) {
-  const db = (clients[JSON.stringify(client)] ??= new starling.Client(client.endpoints, toArguments(client)));
+  const settings = { ...toArguments(client), discovery: !!client.ring };
+  const db = (clients[JSON.stringify(client)] ??= new starling.Client(client.endpoints, settings));
   const partial = new Set();
   const onPartial = (key) => partial.add(key);
   const describeRead = (result, key) => ({ partial: partial.has(key), ...describe(result) });
@@ -155,10 +156,16 @@ async function perform({ client, bucket: name, resolve, strict, op, handle, ...s
   throw new Error(`unknown op ${op}`);
 }
 
+const groups = {};
 for await (const line of createInterface(process.stdin)) {
-  const { id, ...step } = JSON.parse(line);
-  perform(step)
-    .catch(describe)
-    .then((result) => console.log(JSON.stringify({ id, ...result })));
+  const { together, ...call } = JSON.parse(line);
+  const group = (groups[together ? JSON.stringify(call.client) : ""] ??= []);
+  if (group.push(call) < together) continue;
+
+  for (const { id, ...step } of group.splice(0)) {
+    perform(step)
+      .catch(describe)
+      .then((result) => console.log(JSON.stringify({ id, ...result })));
+  }
 }
 process.exit(); // The test has ended, and streams may still wait for events.

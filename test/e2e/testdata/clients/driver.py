@@ -43,6 +43,9 @@ def open_bucket(step, on_partial):
             token=options.get("token"),
             tls=ssl.create_default_context(cafile=options["ca"]) if options.get("ca") else None,
             hedging=options.get("hedging", True),
+            sharing=options.get("sharing", True),
+            discovery=options.get("ring", False),
+            zone=options.get("zone"),
             **{k: options[k + "_ms"] / 1000 for k in ("timeout", "attempt_timeout") if k + "_ms" in options},
         )
     return clients[name].bucket(
@@ -70,7 +73,7 @@ def arguments(step):
             args[name] = [EDITS[op](*rest) for op, *rest in value]
         elif name == "merge":
             args["edits"] = value
-        elif name not in ("id", "client", "bucket", "op", "handle", "resolve", "strict"):
+        elif name not in ("id", "client", "bucket", "op", "handle", "resolve", "strict", "together"):
             args[name] = value
     return args
 
@@ -188,10 +191,15 @@ async def respond(step):
 
 async def main():
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(500))
-    tasks = set()
+    tasks, groups = set(), {}
     while line := await asyncio.to_thread(sys.stdin.readline):
-        tasks.add(task := asyncio.create_task(respond(json.loads(line))))
-        task.add_done_callback(tasks.discard)
+        step = json.loads(line)
+        name = json.dumps(step["client"]) if "together" in step else ""
+        groups.setdefault(name, []).append(step)
+        if len(groups[name]) >= step.get("together", 1):
+            for step in groups.pop(name):
+                tasks.add(task := asyncio.create_task(respond(step)))
+                task.add_done_callback(tasks.discard)
     os._exit(0)  # The test has ended, and threads may still wait for events.
 
 
