@@ -9,6 +9,7 @@ import (
 
 	"starling/client"
 	"starling/internal/words"
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 )
 
@@ -20,8 +21,11 @@ type importReview struct {
 	keys   *keyLog
 	// changes counts the lines that are affected for each reason, in the order of their discovery.
 	changes []*importChange
-	// numberDigits is the length of the first number that followed a partition delimiter, or 0.
-	numberDigits int
+	// wholeDigits has an element for each part of a key after its partition key. It is the length
+	// of the whole part of the first number in that position, or 0.
+	wholeDigits []int
+	// previousLine is the number of the last line that was added.
+	previousLine int64
 }
 
 // importChange describes the lines of an import whose meaning changes for one reason.
@@ -39,7 +43,10 @@ func (c *importChange) String() string {
 func (r *importReview) add(op client.Op, line int64, isFurtherSibling bool) error {
 	if r.bucket != nil {
 		r.checkProperties(op, line, isFurtherSibling)
+		r.checkOrder(op.Key, line)
 	}
+
+	r.previousLine = line
 	if isFurtherSibling {
 		return nil
 	}
@@ -76,9 +83,11 @@ func (r *importReview) checkProperties(op client.Op, line int64, isFurtherSiblin
 	p := &r.bucket.Properties
 	switch {
 	case isFurtherSibling && p.Conflicts != "siblings":
-		r.note(line, "only the newest sibling is kept, because the bucket lacks --conflicts siblings")
-	case op.ContentType == client.TypedMapContentType && p.Conflicts != "map":
-		r.note(line, "a map becomes a plain value, because the bucket lacks --conflicts map")
+		r.note(r.previousLine, "only the newest sibling is kept, because the bucket lacks --conflicts siblings")
+	case datatype.IsTypedMap(op.ContentType): // IsDocument is true for a map too.
+		if p.Conflicts != "map" {
+			r.note(line, "a map becomes a plain value, because the bucket lacks --conflicts map")
+		}
 	case crdt.IsDocument(op.ContentType) && p.Conflicts != "redis":
 		r.note(line, "a Redis set or hash becomes a plain value, because the bucket lacks --conflicts redis")
 	}
@@ -86,17 +95,38 @@ func (r *importReview) checkProperties(op client.Op, line int64, isFurtherSiblin
 	if op.TTL == 0 && p.TTL > 0 {
 		r.note(line, "a value without a ttl will expire according to the bucket's ttl")
 	}
-	if p.PartitionDelimiter == "" {
+	if len(op.Meta) > 0 && p.Conflicts == "counter" {
+		r.note(line, "metadata is dropped, because a counter has none")
+	}
+}
+
+// checkOrder notes a key with a number that may sort differently from its value. It checks every
+// part after the partition key, because a table can have several clustering columns.
+func (r *importReview) checkOrder(key string, line int64) {
+	delimiter := r.bucket.Properties.PartitionDelimiter
+	if delimiter == "" {
 		return
 	}
 
-	_, rest, _ := strings.Cut(op.Key, p.PartitionDelimiter)
-	switch isNumber := rest != "" && strings.Trim(rest, "0123456789") == ""; {
-	case !isNumber:
-	case r.numberDigits == 0:
-		r.numberDigits = len(rest)
-	case len(rest) != r.numberDigits:
-		r.note(line, "numbers after the partition delimiter sort as text, so 10 comes before 9; pad them with zeros")
+	for i, part := range strings.Split(key, delimiter)[1:] {
+		if i == len(r.wholeDigits) {
+			r.wholeDigits = append(r.wholeDigits, 0)
+		}
+
+		unsigned, isNegative := strings.CutPrefix(part, "-")
+		whole, fraction, _ := strings.Cut(unsigned, ".")
+		switch {
+		case whole == "" || strings.Trim(whole+fraction, "0123456789") != "":
+		case isNegative:
+			r.note(line, "negative numbers after the partition delimiter sort as text, so -1 comes before -2")
+			return
+		case r.wholeDigits[i] == 0:
+			r.wholeDigits[i] = len(whole)
+		case len(whole) != r.wholeDigits[i]:
+			r.note(line, "numbers after the partition delimiter sort as text, so 10 comes before 9; "+
+				"pad them with zeros")
+			return
+		}
 	}
 }
 

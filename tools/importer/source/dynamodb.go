@@ -61,7 +61,9 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 
 			n := it[t.Key[len(t.Key)-1]].N
 			if len(t.Key) > 1 && n != "" && t.SortKeyDigits == 0 && !order.keepsOrder(n) {
-				r.Note(Changed, "its numeric sort key sorts as text, so 10 comes before 9; use --pad-sort-key", "")
+				// A second import into the same bucket would store each item under two keys.
+				r.Note(Changed, "its numeric sort key sorts as text, so 10 comes before 9; "+
+					"import into an empty bucket with --pad-sort-key", "")
 			}
 			return emit(r)
 		}
@@ -291,6 +293,9 @@ func (t DynamoDB) record(it item) (Record, error) {
 func (a attribute) toJSON(r *Record) any {
 	if a.SS != nil || a.NS != nil || a.BS != nil {
 		r.Note(Changed, "a set became a JSON array", "")
+	}
+	if a.B != nil || a.BS != nil {
+		r.Note(Changed, `a binary value became a JSON object with the field "base64"`, "")
 	}
 
 	list := []any{}

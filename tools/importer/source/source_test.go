@@ -256,7 +256,7 @@ func TestDynamoDB(t *testing.T) {
 					slices.Reverse(got["bytes"].([]any)) // the file sorts by base64
 				}
 
-				isChanged := slices.Contains([]string{"sets/1", "order/-1", "order/10"}, r.Key)
+				isChanged := slices.Contains([]string{"sets/1", "bytes/1", "empty/1", "order/-1", "order/10"}, r.Key)
 				return reflect.DeepEqual(got, want.Value) && hasNote(r, Changed) == isChanged &&
 					(r.Expires.Unix() == 4102444800) == (r.Key == "ends/1")
 			})
