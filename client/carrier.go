@@ -44,11 +44,10 @@ func (c *Client) newCarrier(kind shareKind, shares []*share) *carrier {
 	return r
 }
 
-// abandon records that one call has stopped waiting.
-func (r *carrier) abandon() {
-	if r.interested.Add(-1) <= 0 {
-		r.attempt.cancel(errLostRace)
-	}
+// endWait records that the call of s waits no longer, and reports whether it was the last to wait.
+// A call counts once, even if it is both cancelled and given its result.
+func (r *carrier) endWait(s *share) (wasLast bool) {
+	return !s.hasEndedWait.Swap(true) && r.interested.Add(-1) == 0
 }
 
 func (r *carrier) run() {
@@ -153,7 +152,7 @@ func (r *carrier) deliver(line []byte, shared http.Header, generation uint64) er
 	}
 
 	r.shares[result.Index] = nil
-	r.interested.Add(-1)
+	r.endWait(s)
 	close(s.done)
 	return nil
 }

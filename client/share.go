@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -45,6 +46,8 @@ type share struct {
 
 	// carrier is nil until the share has been sent. [sharer.mu] guards it.
 	carrier *carrier
+	// hasEndedWait is set once the share no longer counts in [carrier.interested].
+	hasEndedWait atomic.Bool
 	// done is closed once resp and err are final. If both are nil, the share had no effect, and the
 	// call is to go alone.
 	done chan struct{}
@@ -209,7 +212,9 @@ func (c *Client) withdraw(kind shareKind, s *share) (wasSent bool) {
 	defer c.sharer.mu.Unlock()
 
 	if s.carrier != nil {
-		s.carrier.abandon()
+		if s.carrier.endWait(s) {
+			s.carrier.attempt.cancel(errLostRace)
+		}
 	} else if q := c.sharer.queues[kind]; q != nil {
 		q.waiting = slices.DeleteFunc(q.waiting, func(other *share) bool { return other == s })
 	}
