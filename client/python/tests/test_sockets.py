@@ -1,6 +1,7 @@
 """Tests of hedging and of the client's life cycle, against a fake node on real sockets."""
 
 import asyncio
+import base64
 import gzip
 import http.server
 import itertools
@@ -8,10 +9,13 @@ import json
 import os
 import re
 import secrets
+import select
 import signal
 import socket
+import ssl
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import unittest
@@ -81,7 +85,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.body = self.rfile.read(int(self.headers.get("content-length", 0)))
         is_probe = self.url.path.endswith(("/healthz", "/readyz", "/ring"))
         if not is_probe:
-            node.requests.append(SimpleNamespace(url=self.url, headers=self.headers))
+            node.requests.append(SimpleNamespace(url=self.url, headers=self.headers, body=self.body))
 
         if self.path.startswith(node.frozen):
             self.hang()
@@ -98,6 +102,19 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.respond(200, self.url.path.rpartition("/")[2].encode())
 
     do_PUT = do_POST = do_DELETE = do_GET
+
+    def do_CONNECT(self):
+        """Act as a forward proxy, at which every name leads to the loopback address."""
+        self.server.requests.append(SimpleNamespace(url=self.path, headers=self.headers))
+        self.close_connection = True
+        if self.headers["proxy-authorization"] != "Basic " + base64.b64encode(b"user:p@ss").decode():
+            return self.respond(407)
+
+        with socket.create_connection(("127.0.0.1", self.path.rpartition(":")[2])) as target:
+            self.wfile.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
+            peers = {self.connection: target, target: self.connection}
+            while data := (source := select.select(peers, [], [])[0][0]).recv(1 << 16):
+                peers[source].sendall(data)
 
     def serve_lock(self):
         if self.command != "GET":
@@ -141,9 +158,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
 class Node(http.server.ThreadingHTTPServer):
     request_queue_size = 128
 
-    def __init__(self):
+    def __init__(self, tls=None):
         super().__init__(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
         self.connections, self.requests, self.script, self.headers = set(), [], [], {}
         self.frozen, self.lock, self.skew_ms = (), b"", 0
         self.on_probe = None
@@ -157,10 +176,28 @@ def window_of(request):
 
 class NodeTest(unittest.TestCase):
     def setUp(self):
-        self.node = Node()
-        threading.Thread(target=self.node.serve_forever, args=(0.01,), daemon=True).start()
-        self.addCleanup(self.node.server_close)
-        self.addCleanup(self.node.shutdown)
+        self.node = self.start_node()
+
+    def start_node(self, tls=None):
+        node = Node(tls)
+        threading.Thread(target=node.serve_forever, args=(0.01,), daemon=True).start()
+        self.addCleanup(node.server_close)
+        self.addCleanup(node.shutdown)
+        return node
+
+    def create_certificate(self):
+        """Return a server's context for node.invalid and 127.0.0.1, and the file that its clients must trust."""
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        command = (
+            "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert -subj /CN=test"
+            " -addext subjectAltName=DNS:node.invalid,IP:127.0.0.1 -addext keyUsage=digitalSignature,keyCertSign"
+        )
+        subprocess.run(command.split(), cwd=directory.name, check=True, capture_output=True)
+
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(f"{directory.name}/cert", f"{directory.name}/key")
+        return context, f"{directory.name}/cert"
 
     def connect(self, endpoints=None, **options):
         self.db = starling.Client(endpoints or self.node.url, **options)
@@ -339,6 +376,35 @@ class BlockingCallTest(NodeTest):
             self.assertEqual(self.result(self.connect().get("k")).text, "k")
             with self.assertRaisesRegex(starling.UnavailableError, "the proxy 127.0.0.1:1"):
                 self.result(self.connect("node.invalid", timeout=0.5).get("k"))
+
+    def test_https_passes_a_proxy_in_a_tunnel(self):
+        tls, trusted = self.create_certificate()
+        node, large = self.start_node(tls), secrets.token_bytes(1 << 20)
+        port, options = node.server_port, {"hedging": False, "discovery": False}
+
+        for proxy in self.node, self.start_node(tls):
+            url = proxy.url.replace("//", "//user:p%40ss@")
+            with mock.patch.dict(os.environ, {"HTTPS_PROXY": url, "SSL_CERT_FILE": trusted}, clear=True):
+                bucket = self.connect(f"node.invalid:{port}", token="secret", **options)
+                node.script = [lambda h: h.respond(200), lambda h: h.respond(200, node.requests[-2].body)]
+                self.result(bucket.put("k", large))
+                self.assertTrue(self.result(bucket.get("k")).data == large)
+
+                self.assertEqual([request.url for request in proxy.requests], [f"node.invalid:{port}"])
+                self.assertNotIn("authorization", proxy.requests[0].headers)
+                self.assertNotIn("proxy-authorization", node.requests[-1].headers)
+
+    def test_a_failed_tunnel_is_reported(self):
+        tls, trusted = self.create_certificate()
+        port = self.start_node(tls).server_port
+
+        for user, host, reason in ("", "node", "status 407"), ("user:p%40ss@", "other", "Hostname mismatch"):
+            url = self.node.url.replace("//", "//" + user)
+            with mock.patch.dict(os.environ, {"HTTPS_PROXY": url, "SSL_CERT_FILE": trusted}, clear=True):
+                with mock.patch("starling._call.Call.pause", mock.AsyncMock(return_value=False)):
+                    with self.assertRaisesRegex(starling.UnavailableError, reason) as raised:
+                        self.result(self.connect(f"https://{host}.invalid:{port}").put("k", "v"))
+            self.assertFalse(raised.exception.maybe_applied)
 
 
 class AsyncCallTest(BlockingCallTest):
