@@ -124,7 +124,8 @@ class Connection:
         self._socket = socket
         self._stream: Stream | None = None
         self._pid = os.getpid()
-        self._decompressor: Any = None
+        self._encoding = ""
+        self._decompressor: Any = None  # It is created with the first bytes of a compressed body.
 
         # A proxy reads a plain request itself, and so needs its whole URL.
         self._prefix, self._fixed_headers = address.path, f"host: {address.authority}\r\n"
@@ -175,8 +176,8 @@ class Connection:
         self._response = response = await self._receive_head(self._stream, timeout)
 
         # The requests do not ask for compression, but a proxy may apply it anyway.
-        is_compressed = response.headers.get("content-encoding") in ("gzip", "deflate")
-        self._decompressor = zlib.decompressobj(32 + zlib.MAX_WBITS) if is_compressed else None
+        self._encoding = response.headers.get("content-encoding", "").lower()
+        self._decompressor = None
         return response.status, response.headers
 
     async def read(self, timeout: float) -> bytes:
@@ -194,6 +195,8 @@ class Connection:
                 raise ConnectionError("the connection was closed in the middle of the response")
             response.is_complete = True
 
+        if not chunk and self._decompressor and not self._decompressor.eof:
+            raise ConnectionError("the compressed response was cut off")
         self.reusable = not chunk and response.keeps_connection
         return chunk
 
@@ -220,10 +223,15 @@ class Connection:
     def _take_chunks(self) -> bytes:
         chunk = b"".join(self._response.chunks)
         self._response.chunks.clear()
+        if not chunk or self._encoding in ("", "identity"):
+            return chunk
+
+        # zlib recognizes gzip and deflate by their headers, and rejects every other encoding.
+        self._decompressor = self._decompressor or zlib.decompressobj(32 + zlib.MAX_WBITS)
         try:
-            return bytes(self._decompressor.decompress(chunk)) if self._decompressor else chunk
+            return bytes(self._decompressor.decompress(chunk))
         except zlib.error as cause:
-            raise ConnectionError(f"the response cannot be decompressed: {cause}") from cause
+            raise ConnectionError(f"the response cannot be decompressed as {self._encoding}: {cause}") from cause
 
     async def _secure(self, stream: Stream, peer: Address, timeout: float) -> Stream:
         if not peer.is_secure:

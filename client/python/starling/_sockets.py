@@ -146,7 +146,9 @@ class AsyncSocket(asyncio.Protocol):
         self._wake()
 
     def eof_received(self) -> None:
+        assert self._transport
         self._end(None)
+        self._transport.abort()  # Closing it would wait until the peer has read the rest of an upload.
 
     def connection_lost(self, error: Exception | None) -> None:
         self._end(error)

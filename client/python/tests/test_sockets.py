@@ -29,6 +29,7 @@ import anyio
 
 import starling
 from starling._cluster import HEDGE_BURST, Budget, Endpoint, Latency
+from starling._sockets import AsyncSocket
 
 GEVENT_PROGRAM = """
 from gevent import monkey
@@ -355,7 +356,14 @@ class BlockingCallTest(NodeTest):
 
     def test_a_response_that_is_cut_off_or_invalid_is_retried(self):
         head = b"HTTP/1.1 200 OK\r\nx-starling-context: c\r\n"
-        for response in head + b"content-length: 3\r\n\r\na", head + b"transfer-encoding: chunked\r\n\r\n", b"+OK\r\n":
+        responses = [
+            head + b"content-length: 3\r\n\r\na",
+            head + b"transfer-encoding: chunked\r\n\r\n",
+            head + b"content-encoding: gzip\r\n\r\n" + gzip.compress(b"abc")[:-10],
+            head + b"content-encoding: br\r\ncontent-length: 1\r\n\r\na",
+            b"+OK\r\n",
+        ]
+        for response in responses:
             self.node.script = [lambda h: (h.wfile.write(response), h.disconnect())]
             self.assertEqual(self.result(self.connect(hedging=False).get("k")).text, "k")
 
@@ -410,7 +418,7 @@ class BlockingCallTest(NodeTest):
 class AsyncCallTest(BlockingCallTest):
     def setUp(self):
         super().setUp()
-        loop = asyncio.new_event_loop()
+        self.loop = loop = asyncio.new_event_loop()
         self.result = loop.run_until_complete
         self.addCleanup(loop.close)
         self.addCleanup(self.result, loop.shutdown_asyncgens())
@@ -418,6 +426,18 @@ class AsyncCallTest(BlockingCallTest):
     def connect(self, endpoints=None, **options):
         self.db = starling.AsyncClient(endpoints or self.node.url, **options)
         return self.db.bucket("b")
+
+    def test_an_upload_is_dropped_once_its_peer_has_closed_the_stream(self):
+        stream = AsyncSocket(self.loop)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            self.result(stream.connect(*listener.getsockname(), 20))
+            with listener.accept()[0] as peer:
+                peer.shutdown(socket.SHUT_WR)
+                self.assertRaises(ConnectionError, self.result, stream.send(bytes(32 << 20), 20))
+
+                stream.abort()
+                self.result(asyncio.sleep(0))
+                self.assertEqual(stream._transport.get_extra_info("socket").fileno(), -1)
 
     def test_a_refused_hedge_is_resent_only_within_the_budget(self):
         bucket = self.connect(attempt_timeout=1)
