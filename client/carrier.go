@@ -22,6 +22,8 @@ import (
 // requests, because such a result delays the others.
 const maxSharedResultBytes = 64 << 10
 
+const problemBadBody = "/problems/bad-body"
+
 // A carrier is a request that carries several calls. It is sent once, and never retried.
 type carrier struct {
 	c       *Client
@@ -142,8 +144,12 @@ func (r *carrier) deliver(line []byte, shared http.Header, generation uint64) er
 		r.c.pauseSharing(r.kind.bucketAccess)
 	}
 
+	// A batch reports an invalid argument, such as a TTL, with another problem than a single
+	// request does. Such a call goes alone too.
+	isInvalid := result.Problem != nil && result.Problem.Type == problemBadBody
+
 	s := r.shares[result.Index]
-	if !result.tooLarge() {
+	if !result.tooLarge() && !isInvalid {
 		a, err := result.asResponse(s.method, line, shared)
 		if err != nil {
 			return err

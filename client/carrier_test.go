@@ -29,3 +29,15 @@ func TestSharedRequestRunsWhileAnyCallWaits(t *testing.T) {
 		t.Error("the request continues although no call is waiting")
 	}
 }
+
+func TestOperationThatABatchCannotParseGoesAlone(t *testing.T) {
+	c := newClient(t, Options{Endpoints: []string{"a"}, DisableRing: true})
+	s := &share{method: http.MethodPut, limit: time.Hour, done: make(chan struct{})}
+	r := c.newCarrier(shareKind{}, []*share{s})
+	defer r.attempt.finish()
+
+	err := r.deliver([]byte(`{"index":0,"status":400,"problem":{"type":"/problems/bad-body"}}`), nil, 0)
+	if err != nil || s.resp != nil || s.err != nil {
+		t.Errorf("deliver returned %v, and gave the call the response %v and the error %v", err, s.resp, s.err)
+	}
+}

@@ -254,7 +254,7 @@ class Carrier:
             error = cause
         except StarlingError as cause:  # For example, a proxy does not allow batches.
             self._sharer.pause(self.kind)
-            error = UnavailableError(cause.args[0], maybe_applied=cause.maybe_applied)
+            error = UnavailableError(cause.args[0], maybe_applied=self.attempt.may_have_applied(cause))
         finally:
             self._timer.cancel()
             self.attempt.release()
@@ -277,12 +277,14 @@ class Carrier:
 
     def _deliver(self, share: Share, doc: Mapping[str, Any], line: bytes) -> None:
         assert self.attempt.response
-        was_omitted = doc["status"] == 413 and doc["problem"]["type"] == "/problems/batch-answer-too-large"
+        problem_type = doc["problem"].get("type") if "problem" in doc else None
+        was_omitted = problem_type == "/problems/batch-answer-too-large"
         if was_omitted or len(line) > MAX_SHARED_RESULT_BYTES:
             self._sharer.pause(self.kind)  # Large values would delay the others.
 
-        if was_omitted:
-            _fail(share, UnavailableError(doc["problem"]["detail"]), is_unknown=False)
+        # A batch reports an invalid argument, such as a TTL, with another problem than a single request does.
+        if was_omitted or problem_type == "/problems/bad-body":
+            _fail(share, UnavailableError(doc["problem"].get("detail", "")), is_unknown=False)
         else:
             share.response = _decode_result(share.request.method, doc, line, self.attempt.response.headers)
             share.wake()

@@ -138,7 +138,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.send_response_only(status)
         headers = {
             "content-length": len(body),
-            "content-type": "application/problem+json" if status == 409 else "application/json",
+            "content-type": "application/problem+json" if status in (409, 421) else "application/json",
             "etag": f'"{len(self.server.requests)}"',
             "starling-fence": 1,
             "starling-time": int(time.time() * 1000) + self.server.skew_ms,
@@ -426,6 +426,30 @@ class AsyncCallTest(BlockingCallTest):
     def connect(self, endpoints=None, **options):
         self.db = starling.AsyncClient(endpoints or self.node.url, **options)
         return self.db.bucket("b")
+
+    def put_together(self, respond_to_batch):
+        """Make two puts that share a request, and return the requests that follow it."""
+        bucket = self.connect(hedging=False, discovery=False)
+        self.result(bucket.put("k", "v"))
+        self.db._cluster.writes.hedge_delay = 0.2
+        self.node.requests, self.node.script = [], [respond_to_batch]
+
+        self.result(asyncio.gather(*[self.loop.create_task(bucket.put(key, "v")) for key in "ab"]))
+        self.assertEqual(self.node.requests[0].url.path, "/v1/buckets/b/batch")
+        return self.node.requests[1:]
+
+    def test_shared_writes_are_retries_after_a_proxy_has_relayed_a_421(self):
+        alone = self.put_together(lambda h: h.respond(421, b'{"type":"/problems/wrong-cluster"}'))
+        self.assertEqual([int(request.headers["idempotency-age"]) > 0 for request in alone], [True, True])
+
+    def test_an_operation_that_a_batch_cannot_parse_goes_alone(self):
+        def reject_first(handler):
+            lines = b'{"index":0,"status":400,"problem":{"type":"/problems/bad-body"}}\n'
+            lines += b'{"index":1,"status":204,"context":"c"}\n'
+            head = b"HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\ncontent-length: %d\r\n\r\n"
+            handler.wfile.write(head % len(lines) + lines)
+
+        self.assertEqual([request.url.path for request in self.put_together(reject_first)], ["/v1/buckets/b/keys/a"])
 
     def test_an_upload_is_dropped_once_its_peer_has_closed_the_stream(self):
         stream = AsyncSocket(self.loop)

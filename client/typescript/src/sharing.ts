@@ -286,7 +286,8 @@ export class Carrier {
     const wasOmitted = doc.problem?.type === "/problems/batch-answer-too-large";
     if (wasOmitted || line.length > MAX_RESULT_BYTES) this.pause(); // Large values would delay the others.
 
-    if (wasOmitted) share.fail(new Error(doc.problem?.detail), false);
+    // A batch reports an invalid argument, such as a TTL, with another problem than a single request does.
+    if (wasOmitted || doc.problem?.type === "/problems/bad-body") share.fail(new Error(doc.problem?.detail), false);
     else share.succeed(decodeResult(share.request.method, doc, line, headers));
     this.#waiting.delete(share);
   }

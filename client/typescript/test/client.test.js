@@ -62,6 +62,20 @@ test("a minimal batch returns no maps", async () => {
   );
 });
 
+test("an operation that a batch cannot parse goes alone", async () => {
+  const node = { "x-starling-cluster": "east" };
+  const lines = [0, 1].map((index) => JSON.stringify({ index, status: 400, problem: { type: "/problems/bad-body" } }));
+  const [bucket, requests] = open(({ method }) =>
+    method === "POST"
+      ? new Response(lines.join("\n") + "\n", { headers: { ...node, "content-type": "application/x-ndjson" } })
+      : new Response(null, { status: 404, headers: { ...node, ...version } }),
+  );
+
+  await bucket.get("k");
+  await Promise.all([bucket.get("a"), bucket.get("b")]);
+  assert.equal(requests.map(({ method }) => method).join(), "GET,POST,GET,GET");
+});
+
 test("an argument of the wrong type is named", async () => {
   const [bucket] = open(() => reply(204));
   const options = { signal: new AbortController() };
