@@ -8,6 +8,7 @@ Every failure is an OSError, and a timeout is a TimeoutError. All times are in s
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 import os
 import ssl
@@ -46,7 +47,19 @@ class Address:
         self.credentials = "Basic " + b64encode(user.encode()).decode() if parts.username else None
 
 
-def find_proxy(address: Address) -> Address | None:
+class Proxy(Address):
+    """A forward proxy. The caller's CAs and certificate are meant for the cluster, so it has its own context."""
+
+    def __init__(self, url: str) -> None:
+        super().__init__(url)
+        self.tls = ssl.create_default_context() if self.is_secure else None
+
+
+# Loading the CAs takes longer than the hedge delay, so all endpoints and connections share the result.
+_proxy_at = functools.lru_cache(Proxy)
+
+
+def find_proxy(address: Address) -> Proxy | None:
     """Return the proxy that the environment names. A proxy cannot reach this machine's loopback addresses."""
     proxies = urllib.request.getproxies()
     url = proxies.get("https" if address.is_secure else "http") or proxies.get("all")
@@ -61,7 +74,7 @@ def find_proxy(address: Address) -> Address | None:
     scheme, has_scheme, _ = url.partition("://")
     if has_scheme and scheme not in ("http", "https"):
         raise ValueError(f"the proxy in the environment uses {scheme}; use http or https, or set NO_PROXY")
-    return Address(url if has_scheme else "http://" + url)
+    return _proxy_at(url if has_scheme else "http://" + url)
 
 
 class _Response:
@@ -112,7 +125,7 @@ class _Response:
 class Connection:
     """It carries one request at a time, and connects with the first."""
 
-    def __init__(self, address: Address, proxy: Address | None, tls: ssl.SSLContext, socket: Socket) -> None:
+    def __init__(self, address: Address, proxy: Proxy | None, tls: ssl.SSLContext, socket: Socket) -> None:
         self.url = address.url
         self.aborted = False
         self.reusable = False  # Whether the last response was read to its end.
@@ -237,8 +250,7 @@ class Connection:
         if not peer.is_secure:
             return stream
 
-        # The caller's CAs and certificate are meant for the cluster, and not for a proxy.
-        secure = TLS(stream, self._tls if peer is self._address else ssl.create_default_context(), peer.host)
+        secure = TLS(stream, peer.tls if isinstance(peer, Proxy) and peer.tls else self._tls, peer.host)
         await secure.handshake(timeout)
         return secure
 

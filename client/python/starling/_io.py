@@ -21,7 +21,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
-from ._connection import Address, Connection
+from ._connection import Address, Connection, Proxy
 from ._sockets import AsyncSocket, BlockingSocket, Socket
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class Pool:
         self._busy: set[weakref.ref[Connection]] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    def acquire(self, address: Address, proxy: Address | None, *, fresh: bool) -> Connection:
+    def acquire(self, address: Address, proxy: Proxy | None, *, fresh: bool) -> Connection:
         """Return a connection for one request. The caller must release it."""
         connection = None if fresh else self._take_idle(address.url)
         if connection is None:

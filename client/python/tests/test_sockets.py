@@ -29,6 +29,7 @@ import anyio
 
 import starling
 from starling._cluster import HEDGE_BURST, Budget, Endpoint, Latency
+from starling._connection import _proxy_at
 from starling._sockets import AsyncSocket
 
 GEVENT_PROGRAM = """
@@ -190,6 +191,7 @@ class NodeTest(unittest.TestCase):
         """Return a server's context for node.invalid and 127.0.0.1, and the file that its clients must trust."""
         directory = tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
+        self.addCleanup(_proxy_at.cache_clear)  # A later proxy may have the same port and another certificate.
         command = (
             "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert -subj /CN=test"
             " -addext subjectAltName=DNS:node.invalid,IP:127.0.0.1 -addext keyUsage=digitalSignature,keyCertSign"
@@ -401,6 +403,16 @@ class BlockingCallTest(NodeTest):
                 self.assertEqual([request.url for request in proxy.requests], [f"node.invalid:{port}"])
                 self.assertNotIn("authorization", proxy.requests[0].headers)
                 self.assertNotIn("proxy-authorization", node.requests[-1].headers)
+
+    def test_the_cas_for_a_proxy_are_loaded_once(self):
+        tls, trusted = self.create_certificate()
+        proxy = self.start_node(tls)
+        proxy.headers = {"connection": "close"}
+
+        with mock.patch.dict(os.environ, {"HTTP_PROXY": proxy.url, "SSL_CERT_FILE": trusted}, clear=True):
+            bucket = self.connect("node.invalid")
+            with mock.patch("ssl.create_default_context", side_effect=AssertionError("a call loads the CAs")):
+                self.assertEqual([self.result(bucket.get(key)).text for key in "ab"], ["a", "b"])
 
     def test_a_failed_tunnel_is_reported(self):
         tls, trusted = self.create_certificate()
