@@ -28,7 +28,8 @@ type fakeNodes struct {
 }
 
 // startFakeNodes starts the named nodes. The first letter of a name is the node's zone. The nodes
-// of zone x belong to another cluster, and those of zone d are down.
+// of zone x belong to another cluster, and those of zone d are down. Those of zone s respond, but
+// are reported as down, as if they were on the other side of a split.
 func startFakeNodes(t *testing.T, names ...string) *fakeNodes {
 	f := &fakeNodes{servers: map[string]*httptest.Server{}}
 	f.ring = client.Ring{Partitions: 64, Hash: "xxh64", Owners: make([][]uint16, 64)}
@@ -41,7 +42,7 @@ func startFakeNodes(t *testing.T, names ...string) *fakeNodes {
 		f.servers[name] = server
 
 		f.ring.Members = append(f.ring.Members, client.RingMember{
-			ID: name, HTTP: server.Listener.Addr().String(), Zone: name[:1], State: "active", Alive: true,
+			ID: name, HTTP: server.Listener.Addr().String(), Zone: name[:1], State: "active", Alive: name[0] != 's',
 		})
 		for p := range f.ring.Owners {
 			f.ring.Owners[p] = append(f.ring.Owners[p], uint16((p+i)%len(names)))
@@ -150,6 +151,26 @@ func TestClientsFollowTheMembersAndPreferTheirZone(t *testing.T) {
 		nodes.servers["a1"].Close()
 		if used := usedNodes(); len(used) != 1 {
 			t.Errorf("the calls went to %v", used)
+		}
+	})
+}
+
+func TestClientsDoNotMoveKeysAcrossASplit(t *testing.T) {
+	t.Parallel()
+	forEachClient(t, func(t *testing.T, call func(options, call fields) string) {
+		nodes := startFakeNodes(t, "s1", "a1", "a2")
+		options := fields{"endpoints": nodes.urls("a1"), "hedging": false, "ring": true, "zone": "s"}
+
+		keys := map[string]int{}
+		waittest.Eventually(t, "the client to use a discovered member", func() bool {
+			for i := range 40 {
+				keys[call(options, fields{"op": "get", "key": fmt.Sprint("k", i)})]++
+			}
+			return keys["a2"]+keys["s1"] >= 40
+		})
+
+		if keys["s1"] > 0 {
+			t.Errorf("calls went to the other side: %v", keys)
 		}
 	})
 }

@@ -101,12 +101,18 @@ async def _fetch_members(cluster: Cluster, source: Endpoint, authorization: dict
     if response.status != 200:
         return response.status == 304
 
-    # Members that are reported as down stay, because during a split each side reports the other.
+    # During a split, each side reports the other as down. Neither dropping nor adding such a member is safe,
+    # because both move keys to the other side.
+    in_use = {endpoint.url for endpoint in cluster.endpoints}
     scheme = "https://" if source.address.is_secure else "http://"
     try:
         members = [m for m in json.loads(response.body)["members"] if m["state"] != "removed"]
         valid = [m for m in members if re.fullmatch(r"([\w.-]+|\[[\w:.]+\]):\d+", m["http"])]
-        cluster.set_members({scheme + m["http"]: m["zone"] for m in valid}, response.headers.get("etag", ""))
+        usable = [m for m in valid if m["alive"] or scheme + m["http"] in in_use]
+
+        # The ETag does not cover liveness, so it would hide the return of an omitted member.
+        etag = response.headers.get("etag", "") if len(usable) == len(valid) else ""
+        cluster.set_members({scheme + m["http"]: m["zone"] for m in usable}, etag)
     except (ValueError, LookupError, TypeError):
         return False
     return True

@@ -15,7 +15,7 @@ const MAX_CONFIRM_DELAY = 60_000;
 const MAX_CONFIRMING = 32; // One refresh tests at most this many addresses.
 
 interface RingDocument {
-  members: { http: string; zone: string; state: string }[];
+  members: { http: string; zone: string; state: string; alive: boolean }[];
 }
 
 /** Starts the probes of slow endpoints and the refresh of the members, if they are due. */
@@ -84,12 +84,18 @@ async function fetchMembers(cluster: Cluster, source: Endpoint, authorization: s
   if (reported !== cluster.id) return false;
   if (reply.status !== 200) return reply.status === 304;
 
-  // Members that are reported as down stay, because during a split each side reports the other.
+  // During a split, each side reports the other as down. Neither dropping nor adding such a member is safe,
+  // because both move keys to the other side.
+  const inUse = new Set(cluster.endpoints.map(({ url }) => url));
   try {
     const { members }: RingDocument = JSON.parse(fromUtf8(reply.body));
     const valid = members.filter(({ http, state }) => state !== "removed" && /^([\w.-]+|\[[\w:.]+\]):\d+$/.test(http));
     const urlOf = (address: string) => new URL(`${new URL(source.url).protocol}//${address}`).origin;
-    cluster.setMembers(new Map(valid.map(({ http, zone }) => [urlOf(http), zone])), reply.headers.get("etag"));
+    const usable = valid.filter(({ http, alive }) => alive || inUse.has(urlOf(http)));
+
+    // The ETag does not cover liveness, so it would hide the return of an omitted member.
+    const etag = usable.length === valid.length ? reply.headers.get("etag") : undefined;
+    cluster.setMembers(new Map(usable.map(({ http, zone }) => [urlOf(http), zone])), etag);
     return true;
   } catch {
     return false;
