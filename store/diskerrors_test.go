@@ -68,6 +68,22 @@ func (f *sectorFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Pebble reads the newest OPTIONS file that is left.
+func TestBadSectorInOptionsThatACrashHasBroughtBack(t *testing.T) {
+	intact, _, _ := crashedStore(t, "v")
+	synctest.Test(t, func(t *testing.T) {
+		fs := &sectorFS{FS: copyFS(intact)}
+		files := filesWith(t, fs, "")
+		options := files[slices.IndexFunc(files, func(name string) bool { return strings.Contains(name, "OPTIONS-") })]
+		mustSucceed(t, vfs.Copy(fs, options, fs.PathJoin(testDir, "OPTIONS-000001")))
+		markBadSectors(t, fs, []string{"OPTIONS-"})
+
+		s, err := Open(small(fs))
+		mustSucceed(t, err)
+		mustClose(t, s)
+	})
+}
+
 func TestBadSectorOutsideTheTables(t *testing.T) {
 	intact, _, _ := crashedStore(t, "v")
 	const all = flushedKeys + loggedKeys

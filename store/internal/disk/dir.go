@@ -159,7 +159,16 @@ func (d *Dir) checkOptionsFile(path string) error {
 	if errors.Is(err, errUnreadable) {
 		d.opts.Logger.Error("the engine's options cannot be read; the file holds no data, and is written again",
 			"err", err)
-		return base.Wrap("removing the engine's options", d.opts.FS.Remove(path))
+		if err := d.opts.FS.Remove(path); err != nil {
+			return base.Wrap("removing the engine's options", err)
+		}
+
+		// A crash can bring back an older file, which Pebble would read next.
+		engine, err := pebble.Peek(d.opts.Path, d.opts.FS)
+		if err != nil || engine.OptionsFilename == "" {
+			return base.Wrap("listing the engine's files", err)
+		}
+		return d.checkOptionsFile(engine.OptionsFilename)
 	}
 	if err != nil {
 		return base.Wrap("reading the engine's options", err)
