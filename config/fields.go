@@ -95,8 +95,8 @@ var fields = []field{
 	bind("redis", "", optional(listenAddress()), func(c *Config) *string { return &c.Redis },
 		"Listen address for Redis clients, usually on port 6379. If empty, the Redis protocol is disabled."),
 	repeatable(bind("redis_databases", "redis", bucketNames(), func(c *Config) *[]string { return &c.RedisDatabases },
-		"Buckets that store the Redis databases 0, 1 and so on. Each bucket must be declared with conflicts=redis. "+
-			"Use the same list on all nodes.")),
+		"Buckets that store the Redis databases 0, 1 and so on. Each bucket must be declared with "+
+			"conflicts=linearizable or conflicts=redis. Use the same list on all nodes.")),
 	repeatable(bind("redis_prefixes", "", redisPrefixes(), func(c *Config) *[]RedisPrefix { return &c.RedisPrefixes },
 		"Rules that store Redis keys with a given prefix in another bucket. For example, sessions/sess: "+
 			"applies to database 0, and 1=limits/rate: to database 1. Use the same list on all nodes.")),

@@ -77,7 +77,7 @@ func TestImportFromAnotherStore(t *testing.T) {
 
 	c.run("import", "--from", "dynamodb", "b", dumps+"dynamodb/scan.json", "--key", "id,n", "-o", "json").
 		want(t, cli.ExitDone, `"written": 13`)
-	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, cli.ExitFailed, "needs redis")
+	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, cli.ExitFailed, "needs linearizable")
 	c.run("import", "--from", "etcd", "b", dumps+"etcd/v3.7.snap", "--rename", "typo=c", "--dry-run").
 		want(t, cli.ExitFailed, "had no effect for typo")
 

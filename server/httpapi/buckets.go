@@ -133,13 +133,13 @@ func (s *Server) valueLimit(q *keyRequest) int {
 }
 
 // bodyLimit returns the maximum body size of a put in bytes. This is valueLimit, except for a set
-// or hash in a bucket with conflicts=redis. Redis clients can grow those up to the object size
+// or hash in a bucket that serves Redis. Redis clients can grow those up to the object size
 // limit, and it must be possible to import them again after an export. Their limit includes room
 // for base64, and the key's owner enforces the exact limit on the stored object. The same applies
 // to the typed form of a map.
 func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
 	mode := q.record.Properties.Mode
-	if (mode != datatype.Redis || !crdt.IsDocument(contentType)) &&
+	if (!mode.ServesRedis() || !crdt.IsDocument(contentType)) &&
 		(mode != datatype.Map || !datatype.IsTypedMap(contentType)) {
 		return s.valueLimit(q)
 	}
@@ -157,7 +157,10 @@ func (s *Server) checkValueSize(q *keyRequest, sib *object.Sibling) *problem.Pro
 	if maxBody := s.bodyLimit(q, sib.ContentType); len(sib.Value) > maxBody {
 		return tooLarge(maxBody)
 	}
-	if crdt.MaxValueSize(sib.ContentType, sib.Value) > limit {
+
+	// A linearizable bucket would store an invalid document as a plain value.
+	isPlain := q.record.Properties.Mode == datatype.Linearizable && crdt.Check(sib.ContentType, sib.Value) != nil
+	if isPlain || crdt.MaxValueSize(sib.ContentType, sib.Value) > limit {
 		return tooLarge(limit)
 	}
 	return nil

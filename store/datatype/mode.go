@@ -60,6 +60,10 @@ func Register(m Mode, name string, t Type) {
 	registry[m].name, registry[m].typ = name, t
 }
 
+// ServesRedis reports whether Redis commands work in buckets of mode m. Only these modes interpret
+// the documents of sets and hashes.
+func (m Mode) ServesRedis() bool { return m == Redis || m == Linearizable }
+
 // ModeNames returns the names of all registered modes, in the order of their numbers.
 func ModeNames() (names []string) {
 	for m := range registry {

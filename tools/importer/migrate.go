@@ -14,6 +14,7 @@ import (
 
 	"starling/client"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/tools/importer/source"
 )
 
@@ -231,16 +232,17 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 	}
 	if !b.Declared && want.Mode != b.Properties.Conflicts {
 		if err := c.declare(ctx, b, want); err != nil {
-			return nil, fmt.Errorf("declare bucket %s with --conflicts %s: %w", b.Name, want.Mode, err)
+			return nil, fmt.Errorf("declare bucket %s with --conflicts %s: %w",
+				b.Name, propertiesFor(want).Conflicts, err)
 		}
 	}
 
 	mode := b.Properties.Conflicts
-	if mode != want.Mode && (!preservesValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
+	if !suits(mode, want) && (!preservesValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
 		return nil, fmt.Errorf(
 			"bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), "+
 				"or drop this one",
-			b.Name, mode, want.Origin, want.Mode)
+			b.Name, mode, want.Origin, propertiesFor(want).Conflicts)
 	}
 
 	t := &target{BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode}, b.Properties}
@@ -259,7 +261,7 @@ func missingProperties(want source.Bucket, have client.BucketProperties) (notes 
 		notes = append(notes, source.Note{Outcome: source.Changed, Reason: fmt.Sprintf(format, args...)})
 	}
 
-	if have.Conflicts != want.Mode {
+	if !suits(have.Conflicts, want) {
 		add("the bucket has conflicts=%s instead of %s, so concurrent writes behave differently",
 			have.Conflicts, want.Mode)
 	}
@@ -276,18 +278,38 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, want source.Buck
 		return err
 	}
 
-	b.Properties.Conflicts, b.Properties.PartitionDelimiter = want.Mode, want.PartitionDelimiter
+	properties := propertiesFor(want)
+	b.Properties.Conflicts, b.Properties.PartitionDelimiter = properties.Conflicts, properties.PartitionDelimiter
 	if c.DryRun {
 		return nil
 	}
 
-	properties := client.BucketProperties{Conflicts: want.Mode, PartitionDelimiter: want.PartitionDelimiter}
 	declared, err := c.Client.CreateBucket(ctx, b.Name, properties)
 	if err == nil && len(declared.Pending) > 0 { // the pending members would store values in the wrong form
 		err = fmt.Errorf("%s did not confirm the declaration: check starling status, and run the import again",
 			strings.Join(declared.Pending, ", "))
 	}
 	return err
+}
+
+// propertiesFor returns the properties of a new bucket for the data of want. The data of Redis gets
+// the bucket that serves all commands, because a bucket's mode cannot be changed later.
+func propertiesFor(want source.Bucket) client.BucketProperties {
+	if want.Mode == "redis" {
+		return client.BucketProperties{Conflicts: "linearizable", Multi: "batch"}
+	}
+	return client.BucketProperties{Conflicts: want.Mode, PartitionDelimiter: want.PartitionDelimiter}
+}
+
+// suits reports whether the data of want keeps its meaning in a bucket of the given mode.
+func suits(mode string, want source.Bucket) bool {
+	return mode == want.Mode || want.Mode == "redis" && ServesRedis(mode)
+}
+
+// ServesRedis reports whether a bucket of the named mode holds the sets and hashes of Redis.
+func ServesRedis(mode string) bool {
+	m, err := datatype.ParseMode(mode)
+	return err == nil && m.ServesRedis()
 }
 
 // preservesValues reports whether a conflict mode accepts any value and returns it unchanged.

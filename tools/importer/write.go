@@ -363,7 +363,7 @@ func rejectionNote(op client.Op, err error) source.Note {
 func (c *copier) predictRejection(t *target, op client.Op) source.Note {
 	own := cmp.Or(int(t.properties.MaxValueBytes), c.MaxObjectBytes)
 	longest := len(op.Data)
-	if t.Mode == "redis" && crdt.IsDocument(op.ContentType) && longest > c.MaxValueBytes {
+	if ServesRedis(t.Mode) && crdt.IsDocument(op.ContentType) && longest > c.MaxValueBytes {
 		longest = crdt.MaxValueSize(op.ContentType, op.Data)
 	}
 	if longest > c.MaxValueBytes || len(op.Data) > min(own, c.MaxObjectBytes) {

@@ -11,6 +11,7 @@ import (
 	"starling/internal/words"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
+	"starling/tools/importer"
 )
 
 // An importReview finds the ways in which an import of JSON lines changes the meaning of its data.
@@ -88,8 +89,9 @@ func (r *importReview) checkProperties(op client.Op, line int64, isFurtherSiblin
 		if p.Conflicts != "map" {
 			r.note(line, "a map becomes a plain value, because the bucket lacks --conflicts map")
 		}
-	case crdt.IsDocument(op.ContentType) && p.Conflicts != "redis":
-		r.note(line, "a Redis set or hash becomes a plain value, because the bucket lacks --conflicts redis")
+	case crdt.IsDocument(op.ContentType) && !importer.ServesRedis(p.Conflicts):
+		r.note(line,
+			"a Redis set or hash becomes a plain value, because the bucket lacks --conflicts linearizable or redis")
 	}
 
 	if op.TTL == 0 && p.TTL > 0 {
