@@ -281,8 +281,8 @@ check.file-systems: ## the fscrypt guide, scrubs without O_DIRECT, and a stop on
 check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of Redis 7.0
 	$(E2ETEST) -tags redis -run '^TestRedisSuite$$' -timeout 1h -v $(TESTFLAGS) \
 		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
-check.redis-faults: ## INCR, Express, PHP and Django while nodes are killed and paused
-	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps)$$' -v $(TESTFLAGS)
+check.redis-faults: ## INCR, Express, PHP and Django while nodes are stopped, killed and paused
+	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps|PlannedStopsRepeatNothing)$$' -v $(TESTFLAGS)
 check.client-faults: install-clients ## every client edits carts and counters for two minutes while nodes are killed
 	$(E2ETEST) -tags clients -run '^TestEditsCountOnceWhileNodesAreKilled$$' -v $(TESTFLAGS)
 check.redis-libraries: ## lock, rate-limit and cache libraries, and scripts compared with a real Redis

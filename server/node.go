@@ -135,6 +135,7 @@ type Node struct {
 	placed        chan struct{}
 	participating atomic.Bool // whether node-to-node requests are enabled; see updateHandlers
 	draining      atomic.Bool
+	redisServing  sync.WaitGroup // done once the Redis port has closed its connections
 	congestion    *throttle.Congestion
 	// waitReason explains why the node has no cluster yet. committed is set once the node has a
 	// cluster or is about to create one. created is when this process created the cluster, if it
@@ -395,6 +396,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		Congestion:     n.congestion,
 		ShutdownGrace:  n.cfg.ShutdownGrace,
 		DrainDelay:     n.cfg.DrainDelay,
+		AfterDrain:     n.redisServing.Wait,
 		TTLStart:       n.clock.TTLStart,
 		Metrics:        n.registry,
 		Node: gate.Node{

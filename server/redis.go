@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"sync"
 
 	"starling/server/resp"
 	"starling/store/datatype/register"
@@ -29,6 +28,7 @@ func (n *Node) assembleRedis(connections int) (err error) {
 		OtherMembers:   n.otherMembers,
 		Databases:      n.cfg.RedisDatabases,
 		Routes:         routes,
+		Started:        n.placed,
 		Version:        n.version,
 		MaxValueBytes:  int(n.cfg.MaxValueBytes),
 		MaxConnections: connections,
@@ -53,8 +53,7 @@ func (n *Node) newInterpreter(ctx context.Context) (_ register.Interpreter, rele
 // serveClients serves HTTP and Redis clients until ctx is done and all in-flight requests have
 // finished.
 func (n *Node) serveClients(ctx context.Context) error {
-	var redis sync.WaitGroup
-	defer redis.Wait()
+	defer n.redisServing.Wait()
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -62,7 +61,7 @@ func (n *Node) serveClients(ctx context.Context) error {
 	if ln := n.listeners["redis"]; ln != nil {
 		n.log.Info("serving the Redis protocol",
 			"address", ln.Addr().String(), "databases", n.cfg.RedisDatabases)
-		redis.Go(func() { n.redis.Serve(ctx, ln) })
+		n.redisServing.Go(func() { n.redis.Serve(ctx, ln) })
 	}
 	return n.api.Serve(ctx, n.listeners["http"])
 }

@@ -9,14 +9,15 @@ type Tenant struct{ User, Bucket string }
 type resource int
 
 const (
-	entries     resource = iota // holders of an account, whether admitted or queued
-	load                        // cost of the admitted requests whose leases have not ended
-	slots                       // admitted requests
-	listings                    // admitted pages of listings
-	censuses                    // admitted counts of keys
-	windowBytes                 // estimated memory of the admitted requests
-	queued                      // queued requests
-	bufferBytes                 // bytes in [Buffers]
+	entries      resource = iota // holders of an account, whether admitted or queued
+	load                         // cost of the admitted requests whose leases have not ended
+	slots                        // admitted requests
+	listings                     // admitted pages of listings
+	censuses                     // admitted counts of keys
+	windowBytes                  // estimated memory of the admitted requests
+	queued                       // queued requests
+	bufferBytes                  // bytes in [Buffers]
+	backlogBytes                 // the part of bufferBytes that is in a [Backlog]
 	numResources
 )
 

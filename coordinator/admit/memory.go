@@ -209,9 +209,10 @@ func (b *Buffers) Reserve(n int64) bool { return b.reserve(n, b.c.opts.Bytes-n+1
 func (b *Buffers) Overdraw(n int64) bool { return b.reserve(n, b.c.opts.Bytes, true) }
 
 // ReserveSpare is like Reserve for memory that a request can do without, such as the buffers of a
-// Redis pipeline. It succeeds only while less than a quarter of the limit is in use.
+// Redis pipeline. It succeeds only while less than a quarter of the limit is in use, apart from
+// backlogs.
 func (b *Buffers) ReserveSpare(n int64) bool {
-	return b.reserve(n, min(b.c.opts.Bytes/4, b.c.opts.Bytes-n+1), false)
+	return b.reserve(n, b.c.opts.Bytes/4, false)
 }
 
 // reserve reserves n bytes if fewer than threshold are in use, or if the tenant gets the reserve.
@@ -229,8 +230,11 @@ func (b *Buffers) reserve(n, threshold int64, mayUseReserve bool) bool {
 	a, limit := b.account, c.opts.Bytes
 	isSmall := b.bytes+n <= smallBytes && a.isWithinShare(bufferBytes, n, limit/reserveDivisor)
 	fits := func() bool {
-		return c.buffers.root.used[bufferBytes] < threshold ||
-			mayUseReserve && (isSmall || c.buffers.fitsReserve(a, bufferBytes, n, limit))
+		used := c.buffers.root.used
+		if !mayUseReserve {
+			return used[bufferBytes]-used[backlogBytes] < threshold && used[bufferBytes]+n <= limit
+		}
+		return used[bufferBytes] < threshold || isSmall || c.buffers.fitsReserve(a, bufferBytes, n, limit)
 	}
 
 	ok := fits()
@@ -267,6 +271,60 @@ func (b *Buffers) Release(n int64) {
 func (b *Buffers) add(n int64) {
 	b.bytes += n
 	b.account.add(bufferBytes, n)
+	if b.bytes == 0 {
+		b.c.buffers.close(b.account)
+		b.account = nil
+	}
+}
+
+// A Backlog accounts for input that a connection has received long before it can process it. Its
+// bytes count against [Options.Bytes], but are never evicted. The backlogs of one user are
+// therefore limited to half of that user's share, and leave a quarter of the limit to requests. A
+// Backlog is not safe for concurrent use.
+type Backlog struct {
+	c       *Controller
+	account *account // nil while bytes is 0
+	bytes   int64
+}
+
+// Backlog returns an empty backlog. The caller must release all bytes that it reserves.
+func (c *Controller) Backlog() Backlog { return Backlog{c: c} }
+
+// Reserve reserves n bytes, and reports whether they were available. The user of the first
+// reservation is charged until b is empty again.
+func (b *Backlog) Reserve(user string, n int64) bool {
+	c := b.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if b.account == nil {
+		b.account = c.buffers.open(user, "")
+	}
+
+	limit := c.opts.Bytes
+	ok := b.account.parent.isWithinShare(backlogBytes, n, limit/2) &&
+		c.buffers.root.used[bufferBytes]+n <= limit-limit/4
+	if !ok {
+		n = 0
+	}
+
+	b.add(n)
+	return ok
+}
+
+// Release releases n reserved bytes.
+func (b *Backlog) Release(n int64) {
+	if n > 0 {
+		b.c.mu.Lock()
+		defer b.c.mu.Unlock()
+		b.add(-n)
+	}
+}
+
+func (b *Backlog) add(n int64) {
+	b.bytes += n
+	b.account.add(bufferBytes, n)
+	b.account.add(backlogBytes, n)
 	if b.bytes == 0 {
 		b.c.buffers.close(b.account)
 		b.account = nil

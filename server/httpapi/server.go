@@ -55,6 +55,7 @@ func New(o Options) (*Server, error) {
 		MaxTimeout:     o.MaxTimeout,
 		ShutdownGrace:  o.ShutdownGrace,
 		DrainDelay:     o.DrainDelay,
+		AfterDrain:     o.AfterDrain,
 	}, s.metrics)
 
 	s.metrics.Register(o.Metrics, o.Admission, s.conns.Len, o.MaxConnections)

@@ -295,5 +295,5 @@ func authErrorReply(err error) error {
 		return reject("NOAUTH %v", err)
 	}
 
-	return reject("TRYAGAIN %v", err)
+	return reject("UNAVAILABLE %v", err)
 }

@@ -32,6 +32,8 @@ type command struct {
 	isUnsupported bool
 	// public allows the command to run without authentication.
 	public bool
+	// worksWhileLoading allows the command before the node can serve keys.
+	worksWhileLoading bool
 	// action is the command's name in the audit log.
 	action string
 }
@@ -211,15 +213,15 @@ var commandTable = []command{
 	{name: "evalsha_ro", minArgs: 2, maxArgs: unlimited, rights: scripts, scope: scriptKeys, run: eval},
 	{name: "script", minArgs: 1, maxArgs: unlimited, run: scriptCommand},
 
-	{name: "hello", maxArgs: unlimited, public: true, run: hello},
-	{name: "auth", minArgs: 1, maxArgs: 2, public: true, run: authCommand},
-	{name: "select", minArgs: 1, maxArgs: 1, run: selectDatabase},
+	{name: "hello", maxArgs: unlimited, public: true, worksWhileLoading: true, run: hello},
+	{name: "auth", minArgs: 1, maxArgs: 2, public: true, worksWhileLoading: true, run: authCommand},
+	{name: "select", minArgs: 1, maxArgs: 1, worksWhileLoading: true, run: selectDatabase},
 	{name: "ping", maxArgs: 1, isStateless: true, run: ping},
 	{name: "echo", minArgs: 1, maxArgs: 1, isStateless: true, run: ping},
 	{name: "time", isStateless: true, run: serverTime},
-	{name: "info", maxArgs: unlimited, run: info},
-	{name: "client", minArgs: 1, maxArgs: unlimited, run: clientCommand},
-	{name: "quit", maxArgs: unlimited, inMulti: true, public: true, run: quit},
+	{name: "info", maxArgs: unlimited, worksWhileLoading: true, run: info},
+	{name: "client", minArgs: 1, maxArgs: unlimited, worksWhileLoading: true, run: clientCommand},
+	{name: "quit", maxArgs: unlimited, inMulti: true, public: true, worksWhileLoading: true, run: quit},
 	{name: "multi", inMulti: true, run: multi},
 	{name: "exec", inMulti: true, run: exec},
 	{name: "discard", inMulti: true, run: discard},

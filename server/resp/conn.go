@@ -32,8 +32,6 @@ const (
 	// probeTime is a read timeout just long enough to read the data that the kernel has already
 	// received.
 	probeTime = 20 * time.Millisecond
-	// evictionGrace is how long a write may block on a connection that has lost its place.
-	evictionGrace = 100 * time.Millisecond
 	// noDatabase is the selected database after a rejected SELECT.
 	noDatabase = -1
 )
@@ -55,6 +53,9 @@ type conn struct {
 	tx        *transaction // Set from MULTI, even if it was rejected, until EXEC or DISCARD.
 	sentWatch bool         // Set from a rejected WATCH until the next transaction ends, or UNWATCH.
 	closing   bool
+	// cancelLoading is set once the client has been sent errLoading. It ends the wait for the
+	// start.
+	cancelLoading context.CancelFunc
 	// maxWave limits the commands of the next wave of a pipeline; see adjustMaxWave.
 	maxWave int
 
@@ -91,6 +92,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 	c.unsent = bufio.NewWriterSize(c.socket, bufferBytes)
 	c.out = writer{replySink: c.unsent}
 	c.socket.flush = c.out.Flush
+	c.socket.backlog = backlog{budget: s.opts.Admission.Backlog(), user: c.chargeableUser}
 	return c
 }
 
@@ -105,18 +107,24 @@ func (c *conn) serve(accepting context.Context) {
 		if v := recover(); v != nil {
 			c.reportPanic(v)
 		}
+		if c.cancelLoading != nil {
+			c.cancelLoading()
+		}
 	}()
+	defer c.socket.backlog.release()
+	defer c.socket.linger()
 	defer c.out.Flush()
 
 	stopAbort := context.AfterFunc(accepting, c.disconnect)
 	if ok := c.handshake(); !stopAbort() || !ok {
 		return
 	}
-	defer context.AfterFunc(accepting, c.socket.stop)()
+	defer context.AfterFunc(accepting, func() { c.socket.stop(c.opts.ShutdownGrace / 2) })()
+	c.awaitStart()
 
 	argBuf := make([][]byte, 8) // Large enough for the arguments of most commands.
 	var tenant admit.Tenant
-	for !c.closing && c.awaitCommand() {
+	for !c.closing && !c.socket.isOverdue() && c.awaitCommand() {
 		if current := c.tenant(""); current != tenant {
 			tenant = current
 			c.buffers.SetTenant(tenant)
@@ -150,7 +158,8 @@ func (c *conn) flushDue() bool {
 	return c.in.Buffered() > 0 && c.tx == nil && time.Since(c.socket.lastWrite) > flushInterval
 }
 
-// awaitCommand waits for the first byte of the next command, and reports whether it arrived.
+// awaitCommand waits for the first byte of the next command, and reports whether it arrived. A
+// command that the backlog has dropped has arrived too.
 func (c *conn) awaitCommand() bool {
 	c.socket.readDeadline = time.Time{}
 	c.socket.commandAt.Store(int64(time.Since(c.started)))
@@ -162,7 +171,7 @@ func (c *conn) awaitCommand() bool {
 	_, err := c.in.Peek(1)
 	c.socket.idle.Store(false)
 	c.socket.readDeadline = time.Now().Add(transferTimeout)
-	return err == nil
+	return err == nil || err == errBacklogFull
 }
 
 // serveCommand reads one command and replies to it.
@@ -172,6 +181,10 @@ func (c *conn) serveCommand(argBuf [][]byte) {
 	args, err := c.in.command(argBuf)
 	if outcomeOf(err) == unavailable {
 		c.recordUnread()
+	}
+	if err == errBacklogFull {
+		c.socket.backlog.dropped--
+		c.endTransaction() // The dropped commands may include its EXEC.
 	}
 	c.execute(args, err)
 }
@@ -226,6 +239,9 @@ func (c *conn) dispatch(args [][]byte) error {
 	}
 
 	c.caller.Action = c.cmd.action
+	if err := c.checkLoading(); err != nil {
+		return err
+	}
 	if !c.cmd.public {
 		if err := c.authenticate(); err != nil {
 			return err
@@ -419,10 +435,10 @@ func (c *conn) reserve(i, count, n int) error {
 }
 
 var (
-	errNoSlot    = tryAgainError("this node has reached its limit of requests in progress")
-	errNoBytes   = tryAgainError("this node has reached its limit of bytes for requests in progress")
-	errNoMemory  = tryAgainError("this node has reached its memory limit")
-	errSaturated = tryAgainError("this node is saturated, and this user has a full share for this bucket")
+	errNoSlot    = unavailableError("this node has reached its limit of requests in progress")
+	errNoBytes   = unavailableError("this node has reached its limit of bytes for requests in progress")
+	errNoMemory  = unavailableError("this node has reached its memory limit")
+	errSaturated = unavailableError("this node is saturated, and this user has a full share for this bucket")
 )
 
 // hold charges n bytes to the current command until it completes.
@@ -479,78 +495,4 @@ func (c *conn) release() {
 func (c *conn) releaseBytes() {
 	c.used.Store(0)
 	c.refund(c.held.Swap(0))
-}
-
-// socket wraps the network connection beneath a conn's buffers. It applies deadlines, and flushes
-// pending replies before it blocks on a read.
-type socket struct {
-	net.Conn
-	flush                   func() error
-	readDeadline, lastWrite time.Time
-	written                 int          // The number of bytes sent so far.
-	idle, stopped           atomic.Bool  // idle is set between commands.
-	ticket                  admit.Ticket // It belongs to the current command.
-	client                  admit.Client
-
-	raw net.Conn // The connection beneath TLS.
-	// isBlocked is set during I/O, and isEvicted once the connection has lost its place.
-	isBlocked, isEvicted atomic.Bool
-	// commandAt is the time from the start of the server to the end of the last command.
-	commandAt atomic.Int64
-}
-
-func (s *socket) Read(b []byte) (n int, err error) {
-	flushErr := s.flush()
-	if err := errors.Join(flushErr, s.SetReadDeadline(s.readDeadline)); err != nil {
-		return 0, err
-	}
-
-	// Check this last, because SetReadDeadline above may have overwritten the deadline set by stop.
-	if s.stopped.Load() && s.idle.Load() || s.isEvicted.Load() {
-		return 0, io.EOF
-	}
-
-	s.isBlocked.Store(true)
-	defer s.isBlocked.Store(false)
-
-	if s.readDeadline.IsZero() { // The client holds only its connection.
-		return s.Conn.Read(b)
-	}
-	return s.client.Transfer(s.Conn.Read, b)
-}
-
-func (s *socket) Write(b []byte) (n int, err error) {
-	s.lastWrite = time.Now()
-	if err := s.SetWriteDeadline(s.lastWrite.Add(transferTimeout)); err != nil {
-		return 0, err
-	}
-	if s.isEvicted.Load() {
-		s.evict() // Restore its deadline.
-	}
-
-	s.isBlocked.Store(true)
-	defer s.isBlocked.Store(false)
-
-	n, err = s.client.Send(s.Conn.Write, b)
-	s.written += n
-	return n, err
-}
-
-// Interrupt implements [admit.Conn].
-func (s *socket) Interrupt(<-chan struct{}) { _ = s.raw.Close() }
-
-// evict ends the connection after the commands that have arrived. Unlike stop, it does not wait for
-// a slow client. The calls fail only if the connection is already closed.
-func (s *socket) evict() {
-	s.isEvicted.Store(true)
-	_ = s.raw.SetReadDeadline(time.Now())
-	_ = s.raw.SetWriteDeadline(time.Now().Add(evictionGrace))
-}
-
-// stop makes the connection report EOF once the current command has been read.
-func (s *socket) stop() {
-	s.stopped.Store(true)
-	if s.idle.Load() {
-		_ = s.SetReadDeadline(time.Now()) // This fails only if the connection is already closed.
-	}
 }

@@ -34,7 +34,7 @@ type database struct {
 func (c *conn) database(number int) (database, error) {
 	view := c.opts.Cluster.View()
 	if view == nil {
-		return database{}, tryAgainError(`this node is not serving clients yet; "starling status" shows why`)
+		return database{}, unavailableError(notServingText)
 	}
 
 	return database{
@@ -72,7 +72,7 @@ func (db *database) checkBucketModes(buckets ...string) error {
 				db.number, name).
 				refusing(strings.ToUpper(db.c.cmd.name),
 					"Use a bucket without a partition_delimiter instead of "+name+".")
-		case p.Mode != datatype.Redis && p.Mode != datatype.Linearizable:
+		case !p.Mode.ServesRedis():
 			return reject(
 				"NODB database %d uses bucket %s, which must have conflicts=redis or linearizable; "+
 					"run starling bucket create %[2]s --conflicts linearizable --multi batch",

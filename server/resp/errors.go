@@ -65,8 +65,12 @@ func reject(format string, args ...any) *errorReply {
 // which phpredis converts to false. A lock library would read that as "the key exists".
 func refuse(format string, args ...any) *errorReply { return reject("REFUSED "+format, args...) }
 
-func tryAgainError(reason string) *errorReply {
-	return &errorReply{outcome: unavailable, text: "TRYAGAIN nothing was written: " + reason}
+// unavailableError returns the reply to a command that had no effect, and may succeed later. It
+// must not begin with a word after which clients retry, such as Redis's TRYAGAIN. If that is the
+// first reply to a pipeline, go-redis 9.24 sends all its commands again, even those that have
+// succeeded.
+func unavailableError(reason string) *errorReply {
+	return &errorReply{outcome: unavailable, text: "UNAVAILABLE nothing was written: " + reason}
 }
 
 func maybeApplied(reason string) *errorReply {
@@ -123,7 +127,7 @@ func errorReplyFor(err error, write bool) *errorReply {
 		return maybeApplied(reason)
 	}
 
-	reply := tryAgainError(reason)
+	reply := unavailableError(reason)
 	reply.isOverload = errors.Is(err, rpc.ErrOverloaded)
 	return reply
 }

@@ -14,7 +14,7 @@ type outcome uint8
 const (
 	succeeded   outcome = iota
 	rejected            // a client error
-	unavailable         // TRYAGAIN
+	unavailable         // UNAVAILABLE
 	uncertain           // UNCERTAIN
 )
 

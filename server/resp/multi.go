@@ -238,7 +238,7 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 
 		parts, err := c.splitByKey(q.args)
 		if time.Until(c.db.deadline) <= 0 { // Each script may have to be compiled, or requested from all members.
-			return nil, tryAgainError("the transaction timed out before it could start")
+			return nil, unavailableError("the transaction timed out before it could start")
 		}
 
 		reply, ok := errors.AsType[*errorReply](err)

@@ -28,6 +28,8 @@ import (
 //     connection.
 //  5. A command that a node rejects as overloaded is repeated alone, because its wave may be the
 //     cause.
+//  6. Commands that are sent between taking and releasing a lock run inside the lock; see
+//     [ordering].
 
 const (
 	// maxPipeline and maxPipelineBytes limit the size of a pipeline. Further commands form the next
@@ -59,6 +61,7 @@ type pipelined struct {
 	cmd      *command
 	args     [][]byte // including the command's name
 	key      string
+	ordering ordering
 
 	// isDone is true once the command has its reply, which is err if that is not nil. mustRunAlone
 	// is true if the command had no effect, because its value or its reply did not fit in memory.
@@ -114,14 +117,23 @@ func (c *conn) awaitBufferedCommand(argBuf [][]byte) (args [][]byte, size int) {
 	}
 }
 
-// mayPipeline reports whether the state of the connection allows a pipeline. Only callers with
-// rights on the database may use the node's budget.
+// mayPipeline reports whether the state of the connection allows a pipeline.
 func (c *conn) mayPipeline() bool {
-	if c.tx != nil || c.selected == noDatabase || c.isUnauthenticated() {
+	if c.tx != nil || c.selected == noDatabase || c.isLoading() {
 		return false
 	}
+	_, ok := c.chargeableUser()
+	return ok
+}
+
+// chargeableUser returns the caller's name, and reports whether the connection may use the node's
+// budget. Only callers with rights on the database may.
+func (c *conn) chargeableUser() (user string, ok bool) {
+	if c.isUnauthenticated() {
+		return "", false
+	}
 	grants, err := c.opts.Guard.Grants(&c.caller)
-	return err == nil && slices.ContainsFunc(c.layouts[c.selected].buckets, grants.AllowsAny)
+	return c.caller.User, err == nil && slices.ContainsFunc(c.layouts[max(c.selected, 0)].buckets, grants.AllowsAny)
 }
 
 // add appends a copy of a command of size bytes. It returns false if the command is a barrier or
@@ -130,8 +142,13 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 	c := p.c
 	cmd := lookupCommand(args[0])
 	key, ok := cmd.soleKey(args[1:])
+	if !ok {
+		return false
+	}
+
+	order := cmd.ordering(args[1:], c.isLinearizable(key))
 	cost := int64(size + len(args)*argBytes + pipelinedBytes)
-	if !ok || cmd.returnsOldValue(args[1:]) || c.isLinearizable(key) ||
+	if order == barrier ||
 		len(p.commands) == maxPipeline || p.commandBytes+cost > maxPipelineBytes || !c.buffers.ReserveSpare(cost) {
 		return false
 	}
@@ -142,7 +159,7 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 		copied[i] = bytes.Clone(arg)
 	}
 
-	p.commands = append(p.commands, &pipelined{pipeline: p, cmd: cmd, args: copied, key: key})
+	p.commands = append(p.commands, &pipelined{pipeline: p, cmd: cmd, args: copied, key: key, ordering: order})
 	return true
 }
 
@@ -157,18 +174,44 @@ func (cmd *command) soleKey(args [][]byte) (key string, ok bool) {
 	return string(args[0]), true
 }
 
-// returnsOldValue reports whether the command is a write whose reply may be a whole value. Such a
-// reply could neither be discarded nor be kept within the limits of a pipeline.
-func (cmd *command) returnsOldValue(args [][]byte) bool {
+// ordering is the relation of a pipelined command to the commands on other keys.
+type ordering uint8
+
+const (
+	unordered ordering = iota
+	// afterEarlier waits for all earlier commands, but does not hold back later ones.
+	afterEarlier
+	// barrier waits for all earlier commands, and holds back all later ones.
+	barrier
+)
+
+// ordering classifies a command on one key. A key in a linearizable bucket may be a lock. A command
+// that could take it is a barrier, and a command that could release it waits for the earlier ones.
+//
+// A write that returns a whole value is never unordered, because its reply cannot be discarded. As
+// the first command of a pipeline, it has the only reply that does not wait for another.
+func (cmd *command) ordering(args [][]byte, mayBeLock bool) ordering {
 	switch cmd.name {
-	case "getset", "getdel", "getex", "set":
-		return cmd.rightsFor(args)&reads != 0
+	case "getset", "setnx", "msetnx":
+		return barrier
+	case "getdel", "getex":
+		return afterEarlier
+	case "set":
+		for _, arg := range args[2:] {
+			if option := keyword(arg); option == "GET" || mayBeLock && (option == "NX" || option == "XX") {
+				return barrier
+			}
+		}
+	case "del", "unlink", "expire", "pexpire", "expireat", "pexpireat", "persist":
+		if mayBeLock {
+			return afterEarlier
+		}
 	}
-	return false
+
+	return unordered
 }
 
-// isLinearizable reports whether a key of the selected database is in a linearizable bucket. Such
-// keys serve as locks, so the commands around them must not be reordered.
+// isLinearizable reports whether a key of the selected database is in a linearizable bucket.
 func (c *conn) isLinearizable(key string) bool {
 	buckets := c.opts.Cluster.Map().Buckets
 	name := c.layouts[c.selected].bucketOf(key)
@@ -202,13 +245,13 @@ func (p *pipeline) nextWave() []*pipelined {
 	limit := min(len(p.commands), p.c.opts.Admission.Parallelism(p.c.maxWave))
 	wave := make([]*pipelined, 0, limit)
 	busyKeys := make(map[string]bool, limit)
-	for _, q := range p.commands {
+	for i, q := range p.commands {
 		if q.isDone || busyKeys[q.key] {
 			continue
 		}
 
 		busyKeys[q.key] = true
-		if q.mustRunAlone {
+		if q.mustRunAlone || q.ordering == afterEarlier && i > 0 {
 			continue
 		}
 
@@ -358,7 +401,8 @@ func (q *pipelined) discardReply() {
 }
 
 // grow makes room for n more bytes of the reply. It returns false if the command is a read whose
-// reply does not fit in memory. The reply to a write is always small.
+// reply does not fit in memory. The reply to a write is kept even then. It is small, except for at
+// most one in each wave; see [command.ordering].
 func (q *pipelined) grow(n int) bool {
 	need := len(q.reply) + n
 	if q.mustRunAlone || need <= cap(q.reply) {
@@ -366,18 +410,30 @@ func (q *pipelined) grow(n int) bool {
 	}
 
 	size := max(need+len("\r\n"), 2*cap(q.reply), 32)
-	if more := int64(size-smallReplyBytes) - q.replyBytes; more > 0 && !q.cmd.isWrite() {
-		p := q.pipeline
-		if p.replyBytes.Add(more) > maxPipelineBytes || !p.c.buffers.ReserveSpare(more) {
-			p.replyBytes.Add(-more)
-			q.mustRunAlone = true
-			return false
-		}
-		q.replyBytes += more
+	if more := int64(size-smallReplyBytes) - q.replyBytes; more > 0 && !q.charge(more) && !q.cmd.isWrite() {
+		q.mustRunAlone = true
+		return false
 	}
 
 	q.reply = append(make([]byte, 0, size), q.reply...)
 	return true
+}
+
+// charge reserves n more bytes for the reply, and reports whether they were available.
+func (q *pipelined) charge(n int64) (ok bool) {
+	p := q.pipeline
+	if total := p.replyBytes.Add(n); q.cmd.isWrite() {
+		ok = p.c.buffers.Overdraw(n)
+	} else {
+		ok = total <= maxPipelineBytes && p.c.buffers.ReserveSpare(n)
+	}
+
+	if ok {
+		q.replyBytes += n
+	} else {
+		p.replyBytes.Add(-n)
+	}
+	return ok
 }
 
 // Write implements replySink.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"strconv"
@@ -68,8 +69,13 @@ func TestPipelineMatchesSequentialCommands(t *testing.T) {
 			commands[i] = randomCommand(rng, []int{2, 10, 100}[seed%3])
 		}
 
+		var set func(*Options)
+		if seed%2 == 1 {
+			set = withLinearizableDatabase
+		}
+
 		var want []string
-		inWorld(t, nil, func(w *world) {
+		inWorld(t, set, func(w *world) {
 			w.broken["1"] = store.ErrDiskFull
 			u := w.dial()
 			for _, command := range commands {
@@ -78,7 +84,7 @@ func TestPipelineMatchesSequentialCommands(t *testing.T) {
 			}
 		})
 
-		inWorld(t, nil, func(w *world) {
+		inWorld(t, set, func(w *world) {
 			w.broken["1"] = store.ErrDiskFull
 			u := w.dial()
 			go func() {
@@ -173,21 +179,76 @@ func TestPingOrdersPipelinedWrites(t *testing.T) {
 	}
 }
 
-func TestLinearizableKeyIsABarrier(t *testing.T) {
-	inWorld(t, func(o *Options) { o.Routes = []Route{{Prefix: "lock", Bucket: "batch"}} }, func(w *world) {
-		u := w.dial()
-		u.send(repeatCommand(7, "SET a%d v") + encode("DEL", "lock") + repeatCommand(7, "SET b%d v"))
-		for range 15 {
-			u.reply()
-		}
+func withLinearizableDatabase(o *Options) { o.Databases = []string{"batch"} }
 
-		for i, key := range w.written {
-			if key[0] != "aaaaaaalbbbbbbb"[i] || w.largestBatch.Load() != 7 {
-				t.Fatalf("the keys were written in the order %q, in batches of up to %d",
-					w.written, w.largestBatch.Load())
+// The first write is slow. The test observes how many writes start while it runs.
+func TestOrderOfLinearizableCommands(t *testing.T) {
+	for pipeline, wantOvertaking := range map[string]int64{
+		"SET a 1,INCR b,HSET c f v":      2,
+		"SET a 1,INCR a":                 0,
+		"SET a 1,SETNX lock me,SET b 1":  0,
+		"SET a 1,GETSET lock me,SET b 1": 0,
+		"SET a 1,SET lock me NX,SET b 1": 0,
+		"SET a 1,SET lock me xx,SET b 1": 0,
+		"SET a 1,SET lock v GET,SET b 1": 0,
+		"SET a 1,DEL lock,SET b 1":       1,
+		"SET a 1,DEL lock,SET lock 1":    0,
+		"SET a 1,UNLINK lock,SET b 1":    1,
+		"SET a 1,GETDEL lock,SET b 1":    1,
+		"SET a 1,GETEX lock EX 1,INCR b": 1,
+		"SET a 1,PEXPIRE lock 0,SET b 1": 1,
+		"SET a 1,PERSIST lock,SET b 1":   1,
+		"DEL a,DEL lock":                 0,
+		"GETDEL a,SET b 1":               1,
+	} {
+		inWorld(t, withLinearizableDatabase, func(w *world) {
+			var started atomic.Int64
+			w.beforePut = func() {
+				started.Add(1)
+				time.Sleep(100 * time.Millisecond)
 			}
-		}
-	})
+
+			u := w.dial()
+			commands := strings.Split(pipeline, ",")
+			u.send(encodeAll(commands...))
+			time.Sleep(50 * time.Millisecond)
+			if n := started.Load() - 1; n != wantOvertaking {
+				t.Errorf("%s: %d writes ran together with the first, want %d", pipeline, n, wantOvertaking)
+			}
+
+			for range commands {
+				u.reply()
+			}
+		})
+	}
+}
+
+func encodeAll(commands ...string) (raw string) {
+	for _, command := range commands {
+		raw += encode(strings.Fields(command)...)
+	}
+	return raw
+}
+
+func TestNextHolderOfALockSeesPipelinedWrites(t *testing.T) {
+	const script = "return(redis.call('del',KEYS[1]))"
+	for _, release := range []string{
+		"DEL lock", "UNLINK lock", "GETDEL lock", "PEXPIRE lock -1", "GETEX lock PXAT 1", "EVAL " + script + " 1 lock",
+	} {
+		inWorld(t, withLinearizableDatabase, func(w *world) {
+			w.beforePut = func() { time.Sleep(rand.N(20 * time.Millisecond)) }
+			holder, next := w.dial(), w.dial()
+
+			work := strings.Repeat(repeatCommand(4, "INCR %d"), 5)
+			holder.send(encodeAll("SET lock me NX") + work + encodeAll(release))
+			holder.expect("taking the lock", "+OK")
+			go func() { _, _ = io.Copy(io.Discard, holder.in) }()
+
+			for next.do("SET lock you NX") != "+OK" {
+			}
+			next.talk("MGET 0 1 2 3 => *4 5 5 5 5")
+		})
+	}
 }
 
 // A client that does not read its replies holds a bounded amount of memory, and no command fails

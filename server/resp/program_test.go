@@ -68,7 +68,7 @@ func TestExecRepeatsErrorForEachCommand(t *testing.T) {
 			u.talk("MULTI => +OK\nZCARD z => +QUEUED\nGET => -ERR…\nEXEC => -EXECABORT…")
 
 			w.isLowOnMemory.Store(true)
-			u.transact("SET a 1,SET b 1", "-TRYAGAIN…")
+			u.transact("SET a 1,SET b 1", "-UNAVAILABLE…")
 			u.do("SELECT 1")
 			u.transact("SET a 1,SET b 1", "-NODB…")
 
@@ -111,7 +111,7 @@ func TestAbortedProgramWritesNothing(t *testing.T) {
 		u.transact("HSET h g 1,HMGET h"+strings.Repeat(" f", 257), "-REFUSED the reply to a command…")
 		defer w.occupyAllBut(1 << 20)()
 		u.talk(
-			`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -TRYAGAIN…` +
+			`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -UNAVAILABLE…` +
 				"\nHLEN h => :1",
 		)
 	})
@@ -227,11 +227,11 @@ func TestProgramErrorsIndicateOutcome(t *testing.T) {
 		w.broken["full"], w.broken["busy"] = store.ErrDiskFull, register.ErrForgotten
 		u := w.dial()
 		u.talk(
-			"EVAL return 1 full => -TRYAGAIN…\nEVAL return 1 busy => -UNCERTAIN…\nEVAL_RO return 1 busy => -TRYAGAIN…",
+			"EVAL return 1 full => -UNAVAILABLE…\nEVAL return 1 busy => -UNCERTAIN…\nEVAL_RO return 1 busy => -UNAVAILABLE…",
 		)
-		u.transact("PING,INCR full", "-TRYAGAIN…")
+		u.transact("PING,INCR full", "-UNAVAILABLE…")
 		u.transact("INCR k,INCR full", "-UNCERTAIN…")
-		u.transact("GET k,GET busy", "-TRYAGAIN…")
+		u.transact("GET k,GET busy", "-UNAVAILABLE…")
 	})
 }
 
@@ -243,7 +243,7 @@ func TestSearchForScriptsCountsTowardsTimeoutOfExec(t *testing.T) {
 		u := w.dial()
 		u.transact(
 			"SET k 1"+strings.Repeat(",EVALSHA "+script.Digest("unknown")+" 1 k", 6),
-			"-TRYAGAIN nothing was written: the transaction timed out…",
+			"-UNAVAILABLE nothing was written: the transaction timed out…",
 		)
 		u.talk("EXISTS k => :0")
 	})
@@ -349,7 +349,7 @@ func TestScriptStoreIsBounded(t *testing.T) {
 		}
 
 		w.broken[scriptsRecord] = store.ErrDiskFull
-		u.talk("SCRIPT LOAD return => -TRYAGAIN…")
+		u.talk("SCRIPT LOAD return => -UNAVAILABLE…")
 		clear(w.broken)
 		loaded := u.do("SCRIPT LOAD return")
 		if !strings.Contains(string(w.record), "return") {

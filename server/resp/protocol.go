@@ -289,3 +289,67 @@ func (w writer) pairs(n int) {
 		w.array(2 * n)
 	}
 }
+
+// commandCounter finds the ends of commands in a stream, without keeping any of its bytes. It
+// agrees with [reader] on all input that is well-formed.
+type commandCounter struct {
+	args int // The number of arguments of the current command whose length has not been read.
+	skip int // The number of remaining bytes of the current argument, including its terminator.
+
+	// These describe the current line. kind is its first byte, and number the value of its digits.
+	kind       byte
+	number     int
+	isNegative bool
+	hasWord    bool
+}
+
+// count consumes b, and returns the number of commands that end in it.
+func (c *commandCounter) count(b []byte) (commands int) {
+	for len(b) > 0 {
+		n, isComplete := 1, false
+		switch {
+		case c.skip > 0:
+			n = min(c.skip, len(b))
+			c.skip -= n
+			isComplete = c.skip == 0 && c.args == 0
+		case b[0] == '\n':
+			isComplete = c.endLine()
+		default:
+			c.addToLine(b[0])
+		}
+
+		if b = b[n:]; isComplete {
+			commands++
+		}
+	}
+
+	return commands
+}
+
+func (c *commandCounter) addToLine(char byte) {
+	switch {
+	case c.kind == 0:
+		c.kind = char
+	case char == '-':
+		c.isNegative = true
+	case '0' <= char && char <= '9' && c.number <= maxLength/10:
+		c.number = 10*c.number + int(char-'0')
+	}
+	c.hasWord = c.hasWord || char != ' ' && char != '\r'
+}
+
+// endLine reports whether the current line is an inline command.
+func (c *commandCounter) endLine() (isCommand bool) {
+	line := *c
+	*c = commandCounter{}
+
+	switch {
+	case line.args > 0:
+		c.args, c.skip = line.args-1, line.number+len("\r\n")
+	case line.kind != '*':
+		return line.hasWord
+	case !line.isNegative:
+		c.args = line.number
+	}
+	return false
+}

@@ -30,7 +30,7 @@ func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 		if w.admitted().BufferBytes > 81_000 {
 			t.Errorf("%d bytes are held, want only the slow client's", w.admitted().BufferBytes)
 		}
-		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has reached its memory limit…")
+		u.expect("a second of waiting", "-UNAVAILABLE nothing was written: this node has reached its memory limit…")
 
 		time.Sleep(time.Second / 2)
 		u.send(set)
@@ -52,7 +52,7 @@ func TestAnotherDatabaseIsServedAtTheRequestLimit(t *testing.T) {
 		}
 
 		u := w.dial()
-		for _, want := range []string{"-TRYAGAIN…", "+OK"} {
+		for _, want := range []string{"-UNAVAILABLE…", "+OK"} {
 			u.talk("SET a v => " + want)
 			u.send(encode("SET", "a", "v") + encode("SET", "b", "v"))
 			u.expect("the first command of a pipeline", want)

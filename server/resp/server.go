@@ -83,6 +83,8 @@ type Options struct {
 	// overrides it for key prefixes. The prefixes of one database must be distinct.
 	Databases []string
 	Routes    []Route
+	// Started is closed once the node can serve keys. If it is nil, the node always can.
+	Started <-chan struct{}
 	// Version is the release of this program.
 	Version string
 
@@ -183,8 +185,8 @@ func New(o Options) (*Server, error) {
 const acceptPause = 100 * time.Millisecond
 
 // Serve accepts connections on ln until DrainDelay after ctx ends, and then closes ln. Each
-// connection is closed once the commands that it has already read are complete, or after
-// ShutdownGrace at the latest.
+// connection is closed once its client has paused and has all its replies. After half of
+// ShutdownGrace, it is closed between any two commands, and after ShutdownGrace at once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 	running, abortConns := context.WithCancel(context.WithoutCancel(ctx))
 	defer abortConns()

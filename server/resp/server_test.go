@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path"
@@ -85,7 +86,7 @@ func TestPatternsAreBounded(t *testing.T) {
 func TestPanicDoesNotEndTheProcess(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Logger = slog.New(slog.DiscardHandler) }, func(w *world) {
 		w.dial().talk(`
-			MGET k panic => -TRYAGAIN…
+			MGET k panic => -UNAVAILABLE…
 			DEL panic panic => -UNCERTAIN…
 			GET panic => closed`)
 		w.dial().talk("PING => +PONG")
@@ -95,9 +96,9 @@ func TestPanicDoesNotEndTheProcess(t *testing.T) {
 func TestErrorPrefixIndicatesWriteOutcome(t *testing.T) {
 	unreachable := []coordinator.ReplicaError{{Err: rpc.ErrUnreachable}}
 	for err, word := range map[error]string{
-		store.ErrDiskFull: "TRYAGAIN",
-		errors.Join(rpc.ErrNotReady, context.Canceled):                    "TRYAGAIN",
-		&coordinator.QuorumError{Causes: unreachable}:                     "TRYAGAIN",
+		store.ErrDiskFull: "UNAVAILABLE",
+		errors.Join(rpc.ErrNotReady, context.Canceled):                    "UNAVAILABLE",
+		&coordinator.QuorumError{Causes: unreachable}:                     "UNAVAILABLE",
 		&coordinator.QuorumError{Causes: unreachable, MaybeApplied: true}: "UNCERTAIN",
 		errors.Join(rpc.ErrUnknown, store.ErrClosed):                      "UNCERTAIN",
 		context.DeadlineExceeded:                                          "UNCERTAIN",
@@ -108,8 +109,8 @@ func TestErrorPrefixIndicatesWriteOutcome(t *testing.T) {
 			w.dial().talk(`
 				SET good v => +OK
 				INCR bad => -` + word + `…
-				GET bad => -TRYAGAIN…
-				MGET good bad => -TRYAGAIN…
+				GET bad => -UNAVAILABLE…
+				MGET good bad => -UNAVAILABLE…
 				DEL good bad => -UNCERTAIN…`)
 		})
 	}
@@ -162,8 +163,8 @@ func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 
 		w.isLowOnMemory.Store(true)
 		u.send(encode("ECHO", large))
-		u.expect("a large command", "-TRYAGAIN…")
-		u.talk("GET absent => -TRYAGAIN…\nPING => +PONG")
+		u.expect("a large command", "-UNAVAILABLE…")
+		u.talk("GET absent => -UNAVAILABLE…\nPING => +PONG")
 	})
 }
 
@@ -206,6 +207,84 @@ func TestShutdownCompletesStartedCommands(t *testing.T) {
 		busy.send(" v\r\n")
 		busy.expect("the rest of a command", "+OK")
 		busy.expect("the last command", "closed")
+	})
+}
+
+// Source: go-redis 9.24 sends a whole pipeline again if its connection closes before the last
+// reply.
+func TestShutdownWaitsForTheEndOfAPipeline(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.beforePut = func() { time.Sleep(100 * time.Millisecond) }
+		u := w.dial()
+		u.talk("PING => +PONG")
+
+		go func() {
+			for range 5 { // Each piece ends between two commands.
+				_, _ = io.WriteString(u, encode("INCR", "k"))
+				w.stop()
+			}
+		}()
+		for i := range 5 {
+			u.expect("INCR", fmt.Sprint(":", i+1))
+		}
+		u.talk("INCR k => closed")
+	})
+}
+
+func TestShutdownEndsAClientThatNeverPauses(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u := w.dial()
+		u.talk("PING => +PONG")
+		w.stop()
+
+		go func() {
+			for err := error(nil); err == nil; time.Sleep(time.Millisecond) {
+				_, err = io.WriteString(u, encode("INCR", "k"))
+			}
+		}()
+
+		start, replies := time.Now(), 0
+		for u.reply() != "closed" {
+			replies++
+		}
+		if elapsed := time.Since(start); replies != len(w.written) || elapsed >= w.server.opts.ShutdownGrace {
+			t.Errorf("after %v, %d of %d writes have a reply", elapsed, replies, len(w.written))
+		}
+		time.Sleep(time.Second)
+	})
+}
+
+func TestStartingNodeSaysThatItIsLoading(t *testing.T) {
+	var started chan struct{}
+	set := func(o *Options) {
+		started = make(chan struct{})
+		o.Started = started
+	}
+
+	inWorld(t, set, func(w *world) {
+		polling, impatient := w.dial(), w.dial()
+		polling.talk("SELECT 0 => +OK")
+		if info := polling.do("INFO"); !strings.Contains(info, "loading:1") {
+			t.Errorf("INFO returns %q", info)
+		}
+		impatient.talk("PING => -LOADING…\nINCR k => -LOADING…")
+
+		// A client that connects just before the start is not told anything.
+		punctual := w.dial()
+		punctual.send("INCR k\r\n")
+		close(started)
+		punctual.expect("the start", ":1")
+
+		// The client will send the pipeline again, so none of its remaining commands may run.
+		impatient.send(encodeAll("INCR k", "INCR other"))
+		impatient.expect("the rest of a pipeline", "-LOADING…")
+		impatient.expect("the rest of a pipeline", "-LOADING…")
+		impatient.expect("a pause", "closed")
+
+		if info := polling.do("INFO"); !strings.Contains(info, "loading:0") {
+			t.Errorf("INFO returns %q", info)
+		}
+		polling.talk("GET k => 1")
 	})
 }
 

@@ -113,9 +113,14 @@ func serverTime(c *conn, _ [][]byte) error {
 // info implements INFO. It returns only the fields that clients check before using a server.
 // Operators have other interfaces for inspecting the node's state.
 func info(c *conn, args [][]byte) error {
+	loading := "loading:0"
+	if !c.hasStarted() {
+		loading = "loading:1"
+	}
+
 	available := []struct{ name, lines string }{
 		{"Server", "redis_version:" + redisVersion + "\r\nredis_mode:standalone\r\nstarling_version:" + c.opts.Version},
-		{"Persistence", "loading:0"},
+		{"Persistence", loading},
 		{"Replication", "role:master\r\nconnected_slaves:0"},
 		{"Cluster", "cluster_enabled:0"},
 	}

@@ -273,7 +273,7 @@ func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 					switch reply, replied := errors.AsType[load.RedisError](err); {
 					case err == nil:
 						responded.Add(1)
-					case strings.HasPrefix(string(reply), "TRYAGAIN"):
+					case strings.HasPrefix(string(reply), "UNAVAILABLE"), strings.HasPrefix(string(reply), "LOADING"):
 						rejected.Add(1)
 					default:
 						unknown.Add(1)

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -260,5 +262,60 @@ func checkWindows(t *testing.T, admitted []interval) {
 	t.Logf("admitted in each window: %v", counts)
 	if slices.Max(counts) != limit {
 		t.Errorf("the fullest window admitted %d requests, want %d", slices.Max(counts), limit)
+	}
+}
+
+// Like ioredis and go-redis, each client sends a command again if its connection breaks. No
+// increment counts twice while a node restarts, and a frozen node loses its clients.
+func TestRedisPlannedStopsRepeatNothing(t *testing.T) {
+	c, proxy := startLinearizableRedis(t, "STARLING_DRAIN_DELAY=4s")
+
+	var counts [9]atomic.Int64
+	var mayRepeat, isDone atomic.Bool
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer isDone.Store(true)
+
+	// increment uses one connection until it breaks.
+	increment := func(i int) {
+		nc, err := net.Dial("tcp", proxy)
+		if err != nil {
+			return
+		}
+		conn := load.NewRedisConn(nc, time.Hour)
+		defer conn.Close()
+
+		for !isDone.Load() {
+			reply, err := conn.Do("INCR", fmt.Sprint("count:", i))
+			if err != nil {
+				return
+			}
+			if want := counts[i].Add(1); fmt.Sprint(reply) != fmt.Sprint(want) && !mayRepeat.Load() {
+				t.Errorf("increment %d of client %d returned %v", want, i, reply)
+				mayRepeat.Store(true)
+			}
+		}
+	}
+
+	for i := range counts {
+		clients.Go(func() {
+			for !isDone.Load() {
+				increment(i)
+			}
+		})
+	}
+
+	awaitProgress := func(phase string) {
+		for i := range counts {
+			goal := counts[i].Load() + 100
+			waittest.Eventually(t, "each client continues after "+phase, func() bool { return counts[i].Load() > goal })
+		}
+	}
+
+	awaitProgress("the start")
+	for _, phase := range []string{"stop 1", "start 1", "pause 2", "resume 2"} {
+		mayRepeat.Store(mayRepeat.Load() || phase == "pause 2")
+		c.run(strings.Fields(phase)...)
+		awaitProgress(phase)
 	}
 }

@@ -194,7 +194,7 @@ func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply,
 	response, err := l.send(ctx, args...)
 	value, found := response.(string)
 	switch word := firstWord(err); {
-	case word == "TRYAGAIN" || word == "UNCERTAIN":
+	case word == "UNAVAILABLE" || word == "LOADING" || word == "UNCERTAIN":
 		return reply{status: http.StatusServiceUnavailable}, nil
 	case err != nil:
 		return reply{}, err

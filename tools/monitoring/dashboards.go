@@ -366,7 +366,7 @@ func overview() Dashboard {
 					}).stacked(),
 				graph("Errors by code", "reqps",
 					"Requests that returned a 5xx status. 503: no quorum or overloaded; 504: timed out; 507: "+
-						"a disk is full. Redis clients see unavailable as TRYAGAIN, and uncertain as UNCERTAIN.",
+						"a disk is full. Redis clients see unavailable as UNAVAILABLE, and uncertain as UNCERTAIN.",
 					Query{
 						Expr:   `sum by (code) (rate(starling_http_requests_total{op!="admin",code=~"5..",@}[$r]))`,
 						Legend: "{{code}}",

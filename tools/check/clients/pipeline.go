@@ -249,7 +249,8 @@ func (p *Pipelines) record(c *command, reply string) {
 	case strings.HasPrefix(reply, "-UNCERTAIN"):
 		return
 	// A node that has just joined may not know the bucket yet.
-	case strings.HasPrefix(reply, "-TRYAGAIN"), strings.HasPrefix(reply, "-NODB"):
+	case strings.HasPrefix(reply, "-UNAVAILABLE"), strings.HasPrefix(reply, "-LOADING"),
+		strings.HasPrefix(reply, "-NODB"):
 		c.outcome = oracle.Rejected
 		return
 	case err != nil && reply != "+OK":

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/coordinator/admit"
+	"starling/internal/sleep"
 	"starling/server/auth"
 	"starling/server/httpapi/internal/metrics"
 	"starling/server/httpapi/internal/wire"
@@ -27,6 +28,7 @@ type Options struct {
 	Admission                             *admit.Controller
 	Logger                                *slog.Logger
 	Draining                              func() bool
+	AfterDrain                            func()
 	MaxConnections                        int
 	MaxTimeout, ShutdownGrace, DrainDelay time.Duration
 }
@@ -89,8 +91,9 @@ const (
 
 // Serve serves requests on ln until ctx is done, and then shuts down gracefully:
 //
-//  1. For DrainDelay, it keeps serving, but /readyz fails and every response has "Connection:
-//     close". Change feeds end with an error event, and new ones are rejected.
+//  1. For DrainDelay, and until AfterDrain returns, it keeps serving, but /readyz fails and every
+//     response has "Connection: close". Change feeds end with an error event, and new ones are
+//     rejected.
 //  2. For a short time, responses omit that header. Disconnected clients finish reconnecting, and
 //     no others have a reason to connect. This avoids resetting a connection that is being
 //     established when ln closes.
@@ -161,13 +164,14 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 	s.keepAlive.Store(s.opts.DrainDelay == 0)
 	s.stop()
 
-	for _, pause := range []time.Duration{s.opts.DrainDelay, reconnectTime} {
-		select {
-		case <-time.After(pause):
-			s.keepAlive.Store(true)
-		case <-serving.Done():
-			return nil
-		}
+	if sleep.For(serving, s.opts.DrainDelay) != nil {
+		return nil
+	}
+	s.opts.AfterDrain()
+
+	s.keepAlive.Store(true)
+	if sleep.For(serving, reconnectTime) != nil {
+		return nil
 	}
 
 	err := limited.closeWithBacklog()
