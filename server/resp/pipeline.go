@@ -383,7 +383,11 @@ func (p *pipeline) writeReplies() {
 			c.out.error(q.err)
 			c.refusals.count(refusalOf(q.cmd, q.err))
 		} else {
-			_, _ = c.out.Write(q.reply) // Flush returns the error.
+			// A large write bypasses the buffer, but [socket.readUnlessPaused] must be able to
+			// withhold the end of a reply. Flush returns any error.
+			end := len(q.reply) - len("\r\n")
+			_, _ = c.out.Write(q.reply[:end])
+			_, _ = c.out.Write(q.reply[end:])
 		}
 		q.recordUsage()
 		q.discardReply()

@@ -231,6 +231,24 @@ func TestShutdownWaitsForTheEndOfAPipeline(t *testing.T) {
 	})
 }
 
+// A client that has all its replies starts another pipeline, which the limit of the stop could cut.
+func TestShutdownWithholdsTheEndOfALargeReply(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u, large := w.dial(), strings.Repeat("x", 3*bufferBytes)
+		u.send(encode("SET", "large", large))
+		u.expect("SET", "+OK")
+
+		w.beforePut = func() {
+			w.stop()
+			time.Sleep(time.Millisecond)
+		}
+		u.send(encodeAll("INCR k", "GET large"))
+		u.expect("INCR", ":1")
+		u.expect("GET", large)
+		u.talk("INCR k => closed")
+	})
+}
+
 func TestShutdownEndsAClientThatNeverPauses(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		u := w.dial()
