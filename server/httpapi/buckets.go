@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
@@ -143,7 +144,13 @@ func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
 		(mode != datatype.Map || !datatype.IsTypedMap(contentType)) {
 		return s.valueLimit(q)
 	}
-	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.Admission.MaxBytes()))
+
+	limit := uint64(s.opts.MaxObjectBytes) * 3 / 2
+	if mode == datatype.Linearizable { // The document is stored as it is, and no owner checks its size.
+		limit = uint64(s.opts.MaxObjectBytes)
+		limit = min(limit, cmp.Or(q.record.Properties.MaxValueBytes, limit))
+	}
+	return int(min(limit, uint64(s.opts.Admission.MaxBytes())))
 }
 
 // checkValueSize rejects a value that exceeds bodyLimit, or a hash with a field that exceeds

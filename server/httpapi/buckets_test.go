@@ -600,6 +600,21 @@ func TestBucketDefaults(t *testing.T) {
 	}
 }
 
+// The owners of a linearizable key do not check the size of a put.
+func TestLinearizableDocumentIsLimitedAsAWhole(t *testing.T) {
+	f := serve(t, func(o *Options) { o.MaxValueBytes, o.MaxObjectBytes = 10, 100 })
+	put := func(size int) *answer {
+		return f.do("PUT", "/v1/buckets/b/keys/k", `["`+strings.Repeat("m", size-len(`[""]`))+`"]`,
+			"Content-Type: application/vnd.starling.set+json")
+	}
+
+	for bucketLimit, limit := range map[uint64]int{0: 100, 50: 50, 1000: 100} {
+		f.declare("b", bucket.Properties{Mode: datatype.Linearizable, MaxValueBytes: bucketLimit})
+		put(limit).want(204)
+		put(limit+1).wantProblem(413, "value-too-large", fmt.Sprint(limit, " bytes"))
+	}
+}
+
 func TestPatchHonorsReturnMinimal(t *testing.T) {
 	f, b := serveBuckets(t)
 	b.declare("b", bucket.Properties{Mode: datatype.Map})
