@@ -183,6 +183,9 @@ func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops [
 	}
 
 	ttl := r.TTL
+	if ttl == t.properties.TTL && ServesRedis(t.Mode) {
+		ttl = 0 // Redis commands renew only an expiry that comes from the bucket.
+	}
 	if !r.Expires.IsZero() {
 		ttl = max(time.Millisecond, r.Expires.Sub(now).Round(time.Millisecond))
 	}
