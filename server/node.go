@@ -135,7 +135,7 @@ type Node struct {
 	placed        chan struct{}
 	participating atomic.Bool // whether node-to-node requests are enabled; see updateHandlers
 	draining      atomic.Bool
-	redisServing  sync.WaitGroup // done once the Redis port has closed its connections
+	redisClosed   chan struct{} // closed once the Redis port has closed its connections
 	congestion    *throttle.Congestion
 	// waitReason explains why the node has no cluster yet. committed is set once the node has a
 	// cluster or is about to create one. created is when this process created the cluster, if it
@@ -163,18 +163,19 @@ func New(o Options) (*Node, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	n := &Node{
-		cfg:       o.Config,
-		machine:   o.Machine.withDefaults(),
-		version:   o.Version,
-		settleAt:  o.SettleAt,
-		started:   time.Now(),
-		log:       o.Logger,
-		listeners: map[string]net.Listener{},
-		quietTime: quietTime,
-		placed:    make(chan struct{}),
-		damage:    make(chan struct{}, 1),
-		abandoned: make(chan struct{}, 1),
-		preparing: make(chan struct{}, 1),
+		cfg:         o.Config,
+		machine:     o.Machine.withDefaults(),
+		version:     o.Version,
+		settleAt:    o.SettleAt,
+		started:     time.Now(),
+		log:         o.Logger,
+		listeners:   map[string]net.Listener{},
+		quietTime:   quietTime,
+		placed:      make(chan struct{}),
+		redisClosed: make(chan struct{}),
+		damage:      make(chan struct{}, 1),
+		abandoned:   make(chan struct{}, 1),
+		preparing:   make(chan struct{}, 1),
 	}
 
 	if err := n.open(); err != nil {
@@ -384,21 +385,21 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 	}
 
 	n.api, err = httpapi.New(httpapi.Options{
-		Watcher:        n.watcher,
-		Feeds:          httpFeeds{n.feeds},
-		KV:             n.coord,
-		Batches:        n.coord,
-		Draining:       n.draining.Load,
-		MaxValueBytes:  int(n.cfg.MaxValueBytes),
-		MaxObjectBytes: n.cfg.MaxObjectBytes(),
-		MaxConnections: connections,
-		BatchReadBytes: n.batchReadBytes(),
-		Congestion:     n.congestion,
-		ShutdownGrace:  n.cfg.ShutdownGrace,
-		DrainDelay:     n.cfg.DrainDelay,
-		AfterDrain:     n.redisServing.Wait,
-		TTLStart:       n.clock.TTLStart,
-		Metrics:        n.registry,
+		Watcher:          n.watcher,
+		Feeds:            httpFeeds{n.feeds},
+		KV:               n.coord,
+		Batches:          n.coord,
+		Draining:         n.draining.Load,
+		MaxValueBytes:    int(n.cfg.MaxValueBytes),
+		MaxObjectBytes:   n.cfg.MaxObjectBytes(),
+		MaxConnections:   connections,
+		BatchReadBytes:   n.batchReadBytes(),
+		Congestion:       n.congestion,
+		ShutdownGrace:    n.cfg.ShutdownGrace,
+		DrainDelay:       n.cfg.DrainDelay,
+		OtherPortsClosed: n.redisClosed,
+		TTLStart:         n.clock.TTLStart,
+		Metrics:          n.registry,
 		Node: gate.Node{
 			Lists:          n.lister,
 			Cluster:        cluster{n},

@@ -53,15 +53,20 @@ func (n *Node) newInterpreter(ctx context.Context) (_ register.Interpreter, rele
 // serveClients serves HTTP and Redis clients until ctx is done and all in-flight requests have
 // finished.
 func (n *Node) serveClients(ctx context.Context) error {
-	defer n.redisServing.Wait()
+	defer func() { <-n.redisClosed }()
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
-	if ln := n.listeners["redis"]; ln != nil {
+	if ln := n.listeners["redis"]; ln == nil {
+		close(n.redisClosed)
+	} else {
 		n.log.Info("serving the Redis protocol",
 			"address", ln.Addr().String(), "databases", n.cfg.RedisDatabases)
-		n.redisServing.Go(func() { n.redis.Serve(ctx, ln) })
+		go func() {
+			defer close(n.redisClosed)
+			n.redis.Serve(ctx, ln)
+		}()
 	}
 	return n.api.Serve(ctx, n.listeners["http"])
 }

@@ -68,9 +68,9 @@ type Options struct {
 	// DrainDelay is how long [Server.Serve] keeps serving, with /readyz failing, before it
 	// starts to shut down. The default is 0.
 	DrainDelay time.Duration
-	// AfterDrain, if set, is called after DrainDelay, and delays the shutdown until it returns. A
-	// proxy cuts the connections to a node's other ports once /readyz stops responding.
-	AfterDrain func()
+	// OtherPortsClosed, unless it is nil, extends DrainDelay until it is closed, by up to half of
+	// ShutdownGrace. A proxy cuts the connections to those ports once /readyz stops responding.
+	OtherPortsClosed <-chan struct{}
 
 	// TTLStart returns the time from which a new value's TTL is counted, or an error if the node
 	// cannot determine the current time. The default is Now.
@@ -128,9 +128,6 @@ func (o Options) withDefaults() (Options, error) {
 		o.Ready = func() error { return nil }
 	}
 
-	if o.AfterDrain == nil {
-		o.AfterDrain = func() {}
-	}
 	if o.Draining == nil {
 		o.Draining = func() bool { return false }
 	}

@@ -47,15 +47,15 @@ func New(o Options) (*Server, error) {
 
 	s := &Server{opts: o, router: chi.NewRouter(), metrics: metrics.New(o.Congestion)}
 	s.conns = conns.New(conns.Options{
-		Guard:          o.Guard,
-		Admission:      o.Admission,
-		Logger:         o.Logger,
-		Draining:       o.Draining,
-		MaxConnections: o.MaxConnections,
-		MaxTimeout:     o.MaxTimeout,
-		ShutdownGrace:  o.ShutdownGrace,
-		DrainDelay:     o.DrainDelay,
-		AfterDrain:     o.AfterDrain,
+		Guard:            o.Guard,
+		Admission:        o.Admission,
+		Logger:           o.Logger,
+		Draining:         o.Draining,
+		MaxConnections:   o.MaxConnections,
+		MaxTimeout:       o.MaxTimeout,
+		ShutdownGrace:    o.ShutdownGrace,
+		DrainDelay:       o.DrainDelay,
+		OtherPortsClosed: o.OtherPortsClosed,
 	}, s.metrics)
 
 	s.metrics.Register(o.Metrics, o.Admission, s.conns.Len, o.MaxConnections)

@@ -28,7 +28,7 @@ type Options struct {
 	Admission                             *admit.Controller
 	Logger                                *slog.Logger
 	Draining                              func() bool
-	AfterDrain                            func()
+	OtherPortsClosed                      <-chan struct{}
 	MaxConnections                        int
 	MaxTimeout, ShutdownGrace, DrainDelay time.Duration
 }
@@ -91,7 +91,7 @@ const (
 
 // Serve serves requests on ln until ctx is done, and then shuts down gracefully:
 //
-//  1. For DrainDelay, and until AfterDrain returns, it keeps serving, but /readyz fails and every
+//  1. For DrainDelay, and until OtherPortsClosed, it keeps serving, but /readyz fails and every
 //     response has "Connection: close". Change feeds end with an error event, and new ones are
 //     rejected.
 //  2. For a short time, responses omit that header. Disconnected clients finish reconnecting, and
@@ -167,7 +167,14 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 	if sleep.For(serving, s.opts.DrainDelay) != nil {
 		return nil
 	}
-	s.opts.AfterDrain()
+
+	graceEnd := time.Now().Add(s.opts.ShutdownGrace + reconnectTime)
+	if s.opts.OtherPortsClosed != nil {
+		select {
+		case <-s.opts.OtherPortsClosed:
+		case <-time.After(s.opts.ShutdownGrace / 2):
+		}
+	}
 
 	s.keepAlive.Store(true)
 	if sleep.For(serving, reconnectTime) != nil {
@@ -179,7 +186,7 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 
 	// Ending the waits any earlier would only make their clients wait at this node again.
 	close(s.listenerClosed)
-	if closeErr := s.awaitConns(srv); closeErr != nil {
+	if closeErr := s.awaitConns(srv, graceEnd); closeErr != nil {
 		err = closeErr
 	}
 	if err != nil {
@@ -189,13 +196,13 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 	return nil
 }
 
-// awaitConns waits until all connections are closed and the KV has finished all requests. After
-// ShutdownGrace, it closes the remaining connections.
-func (s *Server) awaitConns(srv *http.Server) error {
+// awaitConns waits until all connections are closed and the KV has finished all requests. At
+// graceEnd, it closes the remaining connections.
+func (s *Server) awaitConns(srv *http.Server, graceEnd time.Time) error {
 	poll := time.NewTicker(quietPoll)
 	defer poll.Stop()
 
-	grace := time.NewTimer(s.opts.ShutdownGrace)
+	grace := time.NewTimer(time.Until(graceEnd))
 	defer grace.Stop()
 
 	for s.open.closeQuiet(time.Now()) > 0 || s.opts.Admission.Stats().Requests > 0 {
