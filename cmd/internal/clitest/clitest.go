@@ -80,6 +80,7 @@ func Golden(t *testing.T, name, got string) {
 // WriteProblem sends an error response. members holds more JSON members, each after a comma.
 func WriteProblem(w http.ResponseWriter, status int, slug, members string) {
 	w.Header().Set("Content-Type", "application/problem+json")
+	w.Header().Set("Keep-Alive", "direct")
 	w.WriteHeader(status)
 	_, _ = fmt.Fprintf(w, `{"type":"/problems/%s","title":"Title of %s","detail":"The detail."%s}`, slug, slug, members)
 }
