@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"strconv"
 	"time"
 )
 
@@ -30,6 +29,15 @@ type AddOptions struct {
 	// counted once, provided that the second ends within 30 minutes of the start of the first. If
 	// it is empty, the client generates a random key and uses it for all attempts of this call.
 	IdempotencyKey string
+	Bounds
+}
+
+// Bounds limits the result of an increment in a linearizable bucket. A step that would pass a bound
+// changes nothing, and fails with [ErrConditionFailed]. A bound refuses only a step in its own
+// direction. Nil means no bound.
+type Bounds struct {
+	Min *int64 `json:"min,omitempty"`
+	Max *int64 `json:"max,omitempty"`
 }
 
 // AddResult is the result of a successful [Client.Add].
@@ -44,6 +52,8 @@ type AddResult struct {
 // exist starts at 0. An increment counts once, whichever nodes receive its attempts. On a busy
 // counter, an attempt that arrives late from a frozen or separated node may count again until the
 // owners have settled it.
+//
+// In a linearizable bucket, Add changes a plain integer atomically, and returns its exact value.
 //
 // Add retries only while the cluster is guaranteed to recognize the increment as a duplicate.
 // Regardless of the deadline of ctx, it starts no attempt that could end more than 30 minutes after
@@ -67,8 +77,11 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 	k.path = k.path + "/add"
 	k.rawPath = k.rawPath + "/add"
 	k.retryUntil = until
-	k.body = strconv.AppendInt([]byte(`{"delta":`), delta, 10)
-	k.body = append(k.body, '}')
+	k.hasEdits = true
+	k.body, _ = json.Marshal(struct { // Numbers cause no error.
+		Delta int64 `json:"delta"`
+		Bounds
+	}{delta, o.Bounds})
 	k.header.Set("Content-Type", "application/json")
 	k.setIdempotencyKey(o.IdempotencyKey)
 

@@ -69,6 +69,8 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		return nil, err
 	}
 
+	k.requireModeOf(ctx)
+
 	if _, ok := ctx.Deadline(); !ok {
 		timeout := max(c.opts.Timeout, k.timeout+deadlineSlack) + time.Duration(c.maxAttempts(k))*k.wait
 		var cancel context.CancelFunc
@@ -435,7 +437,7 @@ func (c *Client) newRequest(k *call, t *attempt) *http.Request {
 
 	// A caller-supplied idempotency key may be older than this call. For a conditional write, an
 	// underestimated age is still safer than no age.
-	if k.write && (k.freshKeys || t.began != 0 && k.isConditional()) {
+	if k.write && (k.freshKeys || t.began != 0 && (k.isConditional() || k.hasEdits)) {
 		age := time.Duration(0)
 		if t.began != 0 {
 			age = max(t.sentAt-t.began, time.Millisecond)

@@ -51,6 +51,7 @@ type Op struct {
 	IdempotencyKey string
 	// Delta is the amount that an add adds to the counter.
 	Delta int64
+	Bounds
 }
 
 // Result is the result of one operation in a batch.
@@ -192,7 +193,7 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	b.call.freshKeys = o.FirstTry || !slices.ContainsFunc(ops, func(op Op) bool { return op.IdempotencyKey != "" })
 	if slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpAdd || op.Kind == OpPatch }) {
 		timeout, until := c.addTimeouts(o.Timeout)
-		b.call.retryUntil = until
+		b.call.retryUntil, b.call.hasEdits = until, true
 		if err := b.call.setParams(o.Consistency, timeout, 0); err != nil {
 			return nil, err
 		}
@@ -233,7 +234,8 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	case op.Kind != OpGet && op.Kind != OpPut && op.Kind != OpDelete && !isAdd && !isPatch:
 		return fmt.Errorf("%w: unknown operation kind %q", ErrInvalid, op.Kind)
 	case hasValue && op.Kind != OpPut, op.IdempotencyKey != "" && op.Kind == OpGet,
-		op.TTL != 0 && op.Kind != OpPut && !isAdd && !isPatch, op.Delta != 0 && !isAdd, op.Context != "" && isAdd:
+		op.TTL != 0 && op.Kind != OpPut && !isAdd && !isPatch, op.Delta != 0 && !isAdd,
+		op.Bounds != Bounds{} && !isAdd, op.Context != "" && isAdd:
 		return fmt.Errorf("%w: %s operation sets fields that do not apply to it", ErrInvalid, op.Kind)
 	case isPatch && !json.Valid(op.Data):
 		return fmt.Errorf("%w: the Data of a patch is not valid JSON", ErrInvalid)
@@ -254,7 +256,7 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	case OpPut:
 		d.Value, d.ValueBase64 = textOrBase64(op.Data)
 	case OpAdd:
-		d.Delta = &op.Delta
+		d.Delta, d.Min, d.Max = &op.Delta, op.Min, op.Max
 	case OpPatch:
 		d.Patch = op.Data
 	}

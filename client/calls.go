@@ -172,6 +172,8 @@ type call struct {
 	// operations is 1 for a request for one key or a small range, the size of a batch, and
 	// otherwise 0.
 	operations int
+	// hasEdits is set if the request has a patch or an increment.
+	hasEdits bool
 	// isUpload is set if the duration of the request depends mostly on the size of its body.
 	isUpload bool
 	// wasOffered is set once an attempt could have shared a request. Only the first may.

@@ -22,7 +22,8 @@
 // [Client.CreateBucket] declares a bucket, and can select a different way to resolve concurrent
 // writes. [Client.Buckets], [Client.ShowBucket] and [Client.DropBucket] list, inspect and drop
 // buckets. [Client.Add] increments a key in a counter bucket, and [Client.Patch] edits a JSON
-// document in a map bucket.
+// document in a map bucket. In a linearizable bucket, both are atomic and can have conditions.
+// [Client.Bucket] returns a handle that requires a mode.
 //
 // [Client.Keys] iterates over the keys of a bucket in byte order, [Client.Scan] does so faster in
 // any order, and [Client.DeletePrefix] deletes the keys with a prefix. [Client.Batch] executes many

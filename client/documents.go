@@ -138,6 +138,8 @@ type OpDocument struct {
 	Context        *string           `json:"context,omitempty"`
 	IdempotencyKey *string           `json:"idempotency_key,omitempty"`
 	Delta          *int64            `json:"delta,omitempty"`
+	Min            *int64            `json:"min,omitempty"`
+	Max            *int64            `json:"max,omitempty"`
 	Patch          json.RawMessage   `json:"patch,omitempty"`
 }
 

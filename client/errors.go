@@ -145,8 +145,21 @@ type Problem struct {
 	// ETag and Fence describe the current value, if there is one, when a write condition fails.
 	ETag  string `json:"etag,omitempty"`
 	Fence uint64 `json:"fence,omitempty,string"`
+	// Condition is set if a test or a bound has stopped a patch or an increment. After a retry, it
+	// is nil if that condition holds again.
+	Condition *FailedCondition `json:"condition,omitempty"`
 	// RetryAfter is the delay requested by the Retry-After header, or 0 if there was none.
 	RetryAfter time.Duration `json:"-"`
+}
+
+// FailedCondition names the operation because of which a patch or an increment changed nothing.
+type FailedCondition struct {
+	// Index counts the operations of the patch from 0.
+	Index int `json:"index"`
+	// Kind is "test", "test-absent", "min" or "max".
+	Kind string `json:"kind"`
+	// Path is the operation's path. It is empty for [Client.Add].
+	Path string `json:"path"`
 }
 
 // QuorumFailure holds the details of a request that did not reach a quorum.

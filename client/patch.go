@@ -23,7 +23,7 @@ type TypedMap struct {
 }
 
 // A MapOp is one operation of [Client.Patch]. Create it with [SetField], [RemoveField], [AddToSet],
-// [RemoveFromSet] or [Increment].
+// [RemoveFromSet], [Increment], [Test] or [TestAbsent].
 type MapOp struct {
 	Op string
 	// Path is a JSON Pointer (RFC 6901), such as "/address/city". See [FieldPath].
@@ -31,6 +31,7 @@ type MapOp struct {
 	// Value is encoded with [json.Marshal].
 	Value any
 	Delta int64
+	Bounds
 }
 
 // SetField writes a field, and creates its parents if necessary.
@@ -55,6 +56,25 @@ func Increment(path string, delta int64) MapOp {
 	return MapOp{Op: "increment", Path: path, Delta: delta}
 }
 
+// AtLeast returns an increment that must not take its field below n; see [Bounds].
+func (op MapOp) AtLeast(n int64) MapOp {
+	op.Min = &n
+	return op
+}
+
+// AtMost returns an increment that must not take its field above n; see [Bounds].
+func (op MapOp) AtMost(n int64) MapOp {
+	op.Max = &n
+	return op
+}
+
+// Test makes a patch in a linearizable bucket fail with [ErrConditionFailed] unless a field equals
+// value (RFC 6902, section 4.6).
+func Test(path string, value any) MapOp { return MapOp{Op: "test", Path: path, Value: value} }
+
+// TestAbsent is like [Test], but requires that the field does not exist.
+func TestAbsent(path string) MapOp { return MapOp{Op: "test-absent", Path: path} }
+
 var escapeFieldName = strings.NewReplacer("~", "~0", "/", "~1")
 
 // FieldPath returns the path of a nested field. The names may contain any characters.
@@ -70,13 +90,19 @@ func FieldPath(names ...string) string {
 func (op MapOp) MarshalJSON() ([]byte, error) {
 	fields := map[string]any{"op": op.Op, "path": op.Path}
 	switch op.Op {
-	case "remove":
+	case "remove", "test-absent":
 	case "increment":
 		fields["delta"] = op.Delta
 	default:
 		fields["value"] = op.Value
 	}
 
+	if op.Min != nil {
+		fields["min"] = *op.Min
+	}
+	if op.Max != nil {
+		fields["max"] = *op.Max
+	}
 	return json.Marshal(fields)
 }
 
@@ -116,9 +142,10 @@ type PatchResult struct {
 // String returns the map after the patch, as JSON.
 func (r *PatchResult) String() string { return string(r.Data) }
 
-// Patch applies operations to a key in a bucket whose conflict mode is "map", in order and
-// atomically. It creates the key if necessary. Like [Client.Add], it retries at other nodes, and
-// takes effect once. If [MaybeApplied] is true for the returned error, the outcome is unknown.
+// Patch applies operations to a key in a bucket whose conflict mode is "map" or "linearizable", in
+// order and atomically. It creates the key if necessary. Like [Client.Add], it retries at other
+// nodes, and takes effect once. If [MaybeApplied] is true for the returned error, the outcome is
+// unknown.
 func (c *Client) Patch(ctx context.Context, bucket, key string, ops ...MapOp) (*PatchResult, error) {
 	return c.PatchWith(ctx, bucket, key, nil, ops...)
 }
@@ -156,7 +183,7 @@ func (c *Client) PatchJSON(
 		return nil, err
 	}
 
-	k.body = body
+	k.body, k.hasEdits = body, true
 	k.retryUntil = until
 	k.atMostOnce = o.SingleAttempt
 	k.header.Set("Content-Type", "application/json")

@@ -14,6 +14,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
@@ -68,7 +69,9 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 		p.MaxBytes = min(bucketLimit, cmp.Or(p.MaxBytes, bucketLimit))
 	}
 
-	if change.Program != nil {
+	if change.IsPatch() {
+		p.Patch = datatype.EvaluatePatch
+	} else if change.Program != nil {
 		if c.opts.NewInterpreter == nil {
 			return Decision{}, fmt.Errorf("%w: this node cannot evaluate programs", rpc.ErrInvalid)
 		}

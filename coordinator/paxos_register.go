@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"starling/coordinator/peers"
@@ -12,6 +13,7 @@ import (
 	"starling/internal/trace"
 	"starling/ring"
 	"starling/store"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
@@ -31,6 +33,8 @@ var ErrInDoubt = errors.New("coordinator: the key may have lost its latest write
 type ConditionError struct {
 	// Version and Fence describe the current value. They are 0 if the key has no value.
 	Version, Fence register.Ballot
+	// Failed is set if a condition on the value has stopped a patch or an increment.
+	Failed *datatype.FailedCondition
 }
 
 // Error implements error.
@@ -81,11 +85,7 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 		req.ID = newOperationID()
 	}
 
-	change, err := req.Change(req.If)
-	if err != nil {
-		return PutResult{}, fmt.Errorf("%w: %w", rpc.ErrInvalid, err)
-	}
-
+	change := req.Change(req.If)
 	if req.hasWindow() {
 		change.WindowEndMS = c.windowEndMS(&req)
 	}
@@ -95,7 +95,8 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	case err != nil:
 		return PutResult{}, err
 	case d.Rejected:
-		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence}
+		failed := datatype.ParseFailedCondition(d.Reply)
+		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence, Failed: failed}
 	}
 
 	res := PutResult{
@@ -117,7 +118,29 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 		res.Replicas = append(res.Replicas, Receipt{Node: id, Outcome: OutcomeAcked})
 	}
 
+	if change.IsPatch() {
+		return res, setPatchResult(&res, req.Op)
+	}
 	return res, nil
+}
+
+// setPatchResult moves the value that a patch or an increment has left from res.Reply to its own
+// field. Returning a later value instead of a lost one could give two increments the same result.
+func setPatchResult(res *PutResult, op datatype.Op) (err error) {
+	value := res.Reply
+	res.Reply = nil
+
+	patch, isPatch := op.(*datatype.Patch)
+	switch {
+	case isPatch && patch.Minimal:
+	case len(value) == 0:
+		err = register.ErrForgotten
+	case isPatch:
+		res.Document = value
+	default:
+		res.Count, err = strconv.ParseInt(string(value), 10, 64)
+	}
+	return err
 }
 
 // Decide reads or changes a key in a linearizable bucket, given by its stored name. ctx must have a

@@ -293,7 +293,7 @@ func incrementAt(ctx context.Context, owner *Coordinator, mode datatype.Mode) (i
 	}
 
 	req.ID = newOp()
-	change, _ := req.Change(req.If)
+	change := req.Change(req.If)
 	res, err := owner.propose(ctx, refOf("k"), change)
 	return res.Edited.N, err
 }

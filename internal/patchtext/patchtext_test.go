@@ -13,6 +13,9 @@ func TestParse(t *testing.T) {
 		`remove-from-set /zips "10115"`:    `[{"op":"remove-from-set","path":"/zips","value":"10115"}]`,
 		`set /a null increment /n 0`: `[{"op":"set","path":"/a","value":null},{"op":"increment","path":"/n",` +
 			`"delta":0}]`,
+		`test-absent /a increment /n -1 min 0 max 9 test /b 1`: `[{"op":"test-absent","path":"/a"},` +
+			`{"op":"increment","path":"/n","delta":-1,"min":0,"max":9},{"op":"test","path":"/b","value":1}]`,
+		`increment /n 1 max`:               "max must be followed by an integer",
 		`set /a {"b":1`:                    "not valid JSON",
 		"set /caf\xe9 1":                   "must be UTF-8",
 		`set city Berlin`:                  "must start with a slash",

@@ -489,8 +489,10 @@ func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem.Problem
 		p = b.parseSibling(&w.content, doc)
 	case op.Add:
 		w.delta, p = b.parseDelta(doc)
+		w.bounds = datatype.Bounds{Min: doc.Min, Max: doc.Max}
+		p = cmp.Or(p, b.q.checkBounds(w.bounds))
 	case op.Patch:
-		w.typed, w.minimal = b.q.params.typed, b.minimal
+		w.typed, w.minimal = b.q.params.typed && !b.q.isLinearizable(), b.minimal
 		w.content.Value, p = b.parsePatch(doc)
 	}
 
@@ -514,7 +516,7 @@ func (b *batch) parsePatch(doc *opDocument) ([]byte, *problem.Problem) {
 		return nil, tooLarge(limit)
 	}
 
-	if p := checkPatch(doc.Patch); p != nil {
+	if p := b.q.checkPatch(doc.Patch); p != nil {
 		return nil, withField("patch", p)
 	}
 	return doc.Patch, nil
@@ -610,6 +612,8 @@ func (d *opDocument) disallowedField(o op.Kind) string {
 		{"ttl", d.TTL != nil, ttlOps},
 		{"expires_at", d.ExpiresAt != nil, putOp},
 		{"delta", d.Delta != nil, op.SetOf(op.Add)},
+		{"min", d.Min != nil, op.SetOf(op.Add)},
+		{"max", d.Max != nil, op.SetOf(op.Add)},
 		{"patch", d.Patch != nil, op.SetOf(op.Patch)},
 		{"context", d.Context != nil, op.SetOf(op.Get, op.Put, op.Delete, op.Patch)},
 		{"idempotency_key", d.IdempotencyKey != nil, writeOps},

@@ -27,12 +27,17 @@ type bucketInfo struct {
 }
 
 // resolveBucket looks up the request's bucket in the current cluster map. It reports whether the
-// stored name has changed since the previous lookup.
+// stored name has changed since the previous lookup. A request that requires a mode does not move
+// to an incarnation with another mode.
 func (s *Server) resolveBucket(q *keyRequest) (changed bool) {
+	cluster := s.opts.Cluster.Map()
+	record := cluster.Buckets.Find(q.bucket)
+	if q.params.requiresMode && record.Properties.Mode != q.record.Properties.Mode {
+		return false
+	}
+
 	before := q.stored
-	q.cluster = s.opts.Cluster.Map()
-	q.record = q.cluster.Buckets.Find(q.bucket)
-	q.stored = q.record.StoredName()
+	q.cluster, q.record, q.stored = cluster, record, record.StoredName()
 	return q.stored != before
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"starling/coordinator"
 	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -30,7 +31,8 @@ type writeRequest struct {
 	// content has the value, content type and metadata of a put, or the body of a patch.
 	content object.Sibling
 	// delta is the amount of an increment.
-	delta int64
+	delta  int64
+	bounds datatype.Bounds
 	// typed and minimal select the result of a patch; see [datatype.Patch].
 	typed, minimal bool
 }
@@ -68,8 +70,10 @@ func (s *Server) buildWrite(ctx context.Context, q *keyRequest, w *writeRequest)
 		allowReadBeforeWrite(&write.Consistency)
 	}
 
-	write.ID = conditionalOpID(write.If, q.writeID(w))
-	write.Kind, write.Age = w.attempt(q.start)
+	if write.ID = q.writeID(w); !write.ID.IsZero() {
+		write.ID = conditionalOpID(write.If, write.ID)
+	}
+	write.Kind, write.Age = w.attempt(q.start, q.isLinearizable())
 	write.IsHedge = q.isHedge
 	return write, nil
 }
@@ -79,7 +83,12 @@ func (w *writeRequest) operation(expires expiry) datatype.Op {
 	case op.Delete:
 		return &datatype.Delete{}
 	case op.Add:
-		return &datatype.Add{Delta: w.delta, ExpiresMS: expires.ms}
+		return &datatype.Add{
+			Delta:           w.delta,
+			Bounds:          w.bounds,
+			ExpiresMS:       expires.ms,
+			IsExpiryDefault: expires.isDefault,
+		}
 	case op.Patch:
 		return &datatype.Patch{
 			Body:            w.content.Value,
@@ -119,11 +128,13 @@ func allowReadBeforeWrite(c *coordinator.Consistency) {
 // attempt reports whether a write that arrived at the given time may be a retry, and how long ago
 // its first attempt began. The age keeps a retried write without a context from overwriting values
 // that were written after its first attempt.
-func (w *writeRequest) attempt(arrived time.Time) (kind object.Attempt, age time.Duration) {
+func (w *writeRequest) attempt(arrived time.Time, isLinearizable bool) (kind object.Attempt, age time.Duration) {
 	switch {
-	case w.idempotencyKey == "" || w.op == op.Add: // The ID of an increment says that it may be retried.
+	case w.idempotencyKey == "":
 		return object.AttemptOnly, 0
-	case w.op == op.Patch || w.hasAge && w.age == 0:
+	case w.op == op.Add && !isLinearizable: // The ID of a counter's increment says that it may be retried.
+		return object.AttemptOnly, 0
+	case w.op == op.Patch && !isLinearizable || w.hasAge && w.age == 0:
 		return object.AttemptFirst, 0
 	case !w.hasAge:
 		return object.AttemptRetry, 0
@@ -146,6 +157,9 @@ func (q *keyRequest) writeID(w *writeRequest) (id object.OpID) {
 	switch w.op {
 	case op.Add:
 		content.Value = fmt.Append(nil, w.delta)
+		if w.bounds.IsSet() {
+			content.Value = append(content.Value, wire.MustJSON(w.bounds)...)
+		}
 		return operationID(q.scopeToCluster(w.idempotencyKey), q.bucket, w.key, nil, &content, w.expiry.expiryID())
 	case op.Patch:
 		content.ContentType = "patch" // A put with the same body must have a different ID.

@@ -240,9 +240,9 @@ func idempotencyKey(h http.Header) (string, *problem.Problem) {
 	return v, nil
 }
 
-// parseAge parses the Idempotency-Age header, if w is a put or delete with an idempotency key.
+// parseAge parses the Idempotency-Age header, if w has an idempotency key.
 func (w *writeRequest) parseAge(h http.Header) *problem.Problem {
-	if h[hIdempotencyAge] == nil || w.idempotencyKey == "" || w.op == op.Add || w.op == op.Patch {
+	if h[hIdempotencyAge] == nil || w.idempotencyKey == "" {
 		return nil
 	}
 

@@ -274,6 +274,25 @@ func TestAddAfterBucketDrop(t *testing.T) {
 	}
 }
 
+// A counter would ignore the bound, and does not have the required mode.
+func TestConditionsOutliveABucketDrop(t *testing.T) {
+	for query, body := range map[string]string{"": `{"delta":-1,"min":0}`, "?conflicts=linearizable": delta(-1)} {
+		f, b := serveBuckets(t)
+		b.declare("b", bucket.Properties{Mode: datatype.Linearizable})
+		f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
+			if req.Bucket != "b" {
+				return coordinator.PutResult{}, nil
+			}
+
+			b.drop("b")
+			b.declare("b", bucket.Properties{Mode: datatype.Counter})
+			return coordinator.PutResult{}, replica.ErrGone
+		}
+
+		f.do("POST", addPath+query, body).wantProblem(503, "bucket-dropping")
+	}
+}
+
 // A mode rejects values that it cannot merge, and gives the reason.
 func TestModeRejectsInvalidValues(t *testing.T) {
 	for m, values := range map[datatype.Mode]map[string]string{

@@ -363,6 +363,7 @@ paths:
         - $ref: '#/components/parameters/listLimit'
         - $ref: '#/components/parameters/listValues'
         - $ref: '#/components/parameters/typed'
+        - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/readConsistency'
         - $ref: '#/components/parameters/r'
         - $ref: '#/components/parameters/timeout'
@@ -481,6 +482,7 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}
         - $ref: '#/components/parameters/listValues'
         - $ref: '#/components/parameters/typed'
+        - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/readConsistency'
         - $ref: '#/components/parameters/r'
         - $ref: '#/components/parameters/timeout'
@@ -682,11 +684,19 @@ paths:
       operationId: patchKey
       tags: [keys]
       x-access: [read, write]
-      summary: Edit some fields of a map.
+      summary: Edit some fields of a map or of a linearizable key.
       description: |
-        Requires a bucket with `conflicts=map`; other buckets return 422. A map is a JSON object
+        Requires a bucket with `conflicts=map` or `linearizable`; others return 422. A map is a JSON object
         whose fields are plain values, sets, counters or objects. A patch creates the key and any
         missing parents, is applied atomically, and by default returns the new map.
+
+        **In a linearizable bucket,** the operations edit a plain JSON value of up to 1 MiB, whose
+        arrays serve as sets, and the patch may have conditions: `test`, `test-absent`, and the
+        `min` and `max` of an increment. They see the effects of the operations before them. If one
+        is not met, nothing changes, and the 412 names it in `condition`. A context, `If-Match` and
+        `If-None-Match` are conditions too. A retry is recognized for the key's last 64 writes. It
+        gets 409 if a later write has replaced its result, unless the patch is minimal. The rest of
+        this description, except for expiry, concerns maps.
 
         **Concurrency.** A patch, put or delete of a map removes what it has seen, and nothing
         else. With a context, it has seen what the read that returned the context saw. Without
@@ -742,6 +752,7 @@ paths:
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
+        - $ref: '#/components/parameters/idempotencyAge'
         - $ref: '#/components/parameters/preferMinimal'
       requestBody:
         required: true
@@ -781,7 +792,10 @@ paths:
       x-access: [read, write]
       summary: Add to a counter.
       description: |
-        Requires a bucket with `conflicts=counter`; other buckets return 422. A new counter
+        In a bucket with `conflicts=linearizable`, this is a patch that increments the whole value,
+        which must be a JSON integer. The result is exact, and `min` and `max` can refuse the step.
+
+        Any other bucket must have `conflicts=counter`, or it returns 422. A new counter
         starts at 0. An increment takes no context. Quorums are sloppy by default, so any W nodes
         accept an increment. While owners are down, the returned count may be stale or partial.
 
@@ -808,6 +822,7 @@ paths:
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
+        - $ref: '#/components/parameters/idempotencyAge'
       requestBody:
         required: true
         description: At most 1024 bytes.
@@ -819,6 +834,8 @@ paths:
               additionalProperties: false
               properties:
                 delta: {type: integer, format: int64, description: The amount to add. It may be negative.}
+                min: {type: integer, format: int64, description: 'In a linearizable bucket: a negative `delta` fails with 412 if the result would be lower.'}
+                max: {type: integer, format: int64, description: 'In a linearizable bucket: a positive `delta` fails with 412 if the result would be higher.'}
             example: {delta: 1}
       responses:
         '200': {$ref: '#/components/responses/Counted'}
@@ -826,6 +843,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
+        '412': {$ref: '#/components/responses/ConditionFailed'}
         '422': {$ref: '#/components/responses/Unfit'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
@@ -3024,7 +3042,9 @@ components:
         possible retry: it first queries all owners and, if one does not respond, keeps the
         values written in the last minute. The header is rejected without an `Idempotency-Key`.
         A retried delete removes the values that existed before its first request, and keeps
-        those written more than a second after it.
+        those written more than a second after it. In a linearizable bucket, the header keeps a
+        retry that the key has forgotten from being applied again. Patches and increments in other
+        buckets do not use it.
       schema: {type: integer, minimum: 0, maximum: 86400000}
     attempt:
       name: Starling-Attempt
@@ -4034,7 +4054,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Bucket'}
           example:
-            name: sessions
+            name: cache
             declared: true
             incarnation: 1
             properties: {conflicts: lww, consistency: one, r: null, w: null, sloppy: true, ttl: 24h, max_siblings: null, max_value_bytes: null}
@@ -5816,10 +5836,12 @@ components:
       required: [op, path]
       additionalProperties: false
       properties:
-        op: {type: string, enum: [set, remove, add-to-set, remove-from-set, increment]}
-        path: {type: string, description: 'A JSON Pointer (RFC 6901) to a field. It cannot lead into an array.'}
-        value: {description: 'The new value for `set`, or the member for `add-to-set` and `remove-from-set`.'}
+        op: {type: string, enum: [set, remove, add-to-set, remove-from-set, increment, test, test-absent]}
+        path: {type: string, description: 'A JSON Pointer (RFC 6901) to a field. Only the path of a test can lead into an array. In a linearizable bucket, a test or an increment can name the whole value with the empty path.'}
+        value: {description: 'The new value for `set`, the expected value for `test`, or the member for `add-to-set` and `remove-from-set`.'}
         delta: {type: integer, format: int64, description: The amount for `increment`.}
+        min: {type: integer, format: int64, description: 'In a linearizable bucket: a negative `delta` fails with 412 if the result would be lower.'}
+        max: {type: integer, format: int64, description: 'In a linearizable bucket: a positive `delta` fails with 412 if the result would be higher.'}
     Batch:
       type: object
       required: [operations]
@@ -5853,6 +5875,8 @@ components:
         ttl: {$ref: '#/components/schemas/Duration'}
         expires_at: {type: string, format: date-time}
         delta: {type: integer, format: int64, description: The amount to add to the counter.}
+        min: {type: integer, format: int64, description: 'In a linearizable bucket: a negative `delta` fails with 412 if the result would be lower.'}
+        max: {type: integer, format: int64, description: 'In a linearizable bucket: a positive `delta` fails with 412 if the result would be higher.'}
         patch: {description: 'For a patch: the body of a PATCH request, which is a merge patch or a list of operations.'}
         context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'Same as the X-Starling-Context header: a token, or `none` for an empty context.'}
         idempotency_key: {type: string, pattern: '^[ -~]{1,255}$', description: Same as the Idempotency-Key header. The batch's `Idempotency-Age` header applies to all of its operations.}
@@ -5982,6 +6006,14 @@ components:
         header: {type: string, description: The invalid header.}
         etag: {type: string, description: 'The ETag of the value that failed the condition, or of a key without a value.'}
         fence: {type: string, description: The fencing token of the value that failed the condition.}
+        condition:
+          type: object
+          description: The test or bound that has stopped a patch or an increment. A retry lacks it if it holds again.
+          required: [index, kind, path]
+          properties:
+            index: {type: integer, minimum: 0, description: 'The position of the operation in the patch, from 0.'}
+            kind: {type: string, enum: [test, test-absent, min, max]}
+            path: {type: string}
         maybe_applied: {type: boolean, description: Whether the write may have been applied despite the error.}
         required: {type: integer, minimum: 0, description: The number of replicas that had to respond.}
         received: {type: integer, minimum: 0, description: The number of replicas that responded.}

@@ -35,6 +35,9 @@ type params struct {
 	writeBack coordinator.Level
 	// hasCounts is true if r, w, pr or pw was specified.
 	hasCounts bool
+	// requiresMode is true if the request is valid only for the mode that the bucket had on
+	// arrival.
+	requiresMode bool
 }
 
 // label returns the request's consistency label for metrics. level is the effective consistency
@@ -116,7 +119,7 @@ var paramSpecs = []paramSpec{
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},
 	{"write_back", op.SetOf(op.Batch), setWriteBack},
-	{"conflicts", readOps | writeOps, setConflicts},
+	{"conflicts", readOps | writeOps | listOps, setConflicts},
 }
 
 // parseParams parses the query of q into q.params and list. list is nil unless the request is for a
@@ -277,7 +280,9 @@ func (p *params) checkOneExpiry() error {
 
 // setConflicts checks that the parameter matches the bucket's mode. Clients use it to assert that
 // the bucket is configured as they expect.
-func setConflicts(c *paramScope, _ *params, value string) error {
+func setConflicts(c *paramScope, p *params, value string) error {
+	p.requiresMode = true
+
 	m, err := datatype.ParseMode(value)
 	switch {
 	case errors.Is(err, datatype.ErrRetiredMode):
@@ -285,7 +290,8 @@ func setConflicts(c *paramScope, _ *params, value string) error {
 	case err != nil:
 		return fmt.Errorf("must match the bucket's mode, which is %s", c.mode)
 	case m != c.mode:
-		return fmt.Errorf("the bucket has conflicts=%s", c.mode)
+		return fmt.Errorf("the bucket has conflicts=%s, and nothing was read or written; "+
+			"if the bucket is new, declare it with \"starling bucket create NAME --conflicts %s\"", c.mode, m)
 	}
 	return nil
 }

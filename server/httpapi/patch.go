@@ -38,12 +38,12 @@ func (s *Server) readPatch(q *keyRequest) ([]byte, *problem.Problem) {
 				"Nothing was written.")
 	}
 
-	return body, checkPatch(body)
+	return body, q.checkPatch(body)
 }
 
 // checkPatch rejects a patch that is invalid for every document.
-func checkPatch(body []byte) *problem.Problem {
-	if err := datatype.CheckPatch(body); err != nil {
+func (b *bucketInfo) checkPatch(body []byte) *problem.Problem {
+	if err := datatype.CheckPatch(body, b.record.Properties.Mode); err != nil {
 		return problem.KindInvalidValue.New(
 			problem.ErrorSentence(err, datatype.ErrModeMismatch) + " Nothing was written.")
 	}

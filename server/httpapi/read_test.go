@@ -403,6 +403,27 @@ func TestIdempotencyAge(t *testing.T) {
 	}
 }
 
+// Without its age, a retry that a linearizable key has forgotten would be applied again.
+func TestLinearizableEditsHaveAnAge(t *testing.T) {
+	f := serve(t)
+	f.declare("b", bucket.Properties{Mode: datatype.Linearizable})
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
+		return coordinator.PutResult{}, errIdle
+	}
+
+	for method, path := range map[string]string{"POST": "/v1/buckets/b/keys/k/add", "PATCH": "/v1/buckets/b/keys/k"} {
+		f.do(method, path, `{"delta":1}`, "Idempotency-Key: k", "Idempotency-Age: 0").want(503)
+		if put := f.kv.lastPut(); put.Kind != object.AttemptFirst {
+			t.Errorf("the first %s has the kind %d", method, put.Kind)
+		}
+
+		f.do(method, path, `{"delta":1}`, "Idempotency-Key: k", "Idempotency-Age: 1500").want(503)
+		if put := f.kv.lastPut(); put.Kind != object.AttemptRetry || put.Age < 1500*time.Millisecond {
+			t.Errorf("the retried %s has the kind %d and the age %v", method, put.Kind, put.Age)
+		}
+	}
+}
+
 // At the sibling limit a write fails with 409, unless it has the context of a read.
 func TestSiblingCap(t *testing.T) {
 	f := serve(t)

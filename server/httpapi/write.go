@@ -35,7 +35,7 @@ func (s *Server) write(q *keyRequest) *problem.Problem {
 	// The write is built for each attempt, because retryAfterDrop may change the bucket's mode and
 	// empty the context. Its ID then equals the ID of a retry that the client sends after the drop.
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
-		if q.checkMode(q.op) != nil {
+		if q.checkMode(q.op) != nil || q.checkBounds(w.bounds) != nil {
 			return coordinator.PutResult{}, replica.ErrGone
 		}
 
@@ -64,9 +64,9 @@ func (s *Server) parseWrite(q *keyRequest, w *writeRequest) (p *problem.Problem)
 	case op.Put:
 		p = s.readSibling(q, &w.content)
 	case op.Add:
-		w.delta, p = q.readDelta()
+		p = q.readAdd(w)
 	case op.Patch:
-		w.typed, w.minimal = acceptsTypedMap(h), prefersReturn(h, "minimal")
+		w.typed, w.minimal = acceptsTypedMap(h) && !q.isLinearizable(), prefersReturn(h, "minimal")
 		w.content.Value, p = s.readPatch(q)
 	}
 
@@ -197,7 +197,7 @@ func (b *bodyReader) nextCapacity(capacity int) int {
 // A writeResult holds what a client learns about a write, from headers or from a batch's result.
 type writeResult struct {
 	replicas, coordinator string
-	// token is empty for a minimal patch, and etag unless a put has stored its value verbatim.
+	// token is empty for a minimal patch, and etag unless the client knows the stored value.
 	token, etag string
 }
 
@@ -211,7 +211,7 @@ func (q *keyRequest) describeWrite(w *writeRequest, stored string, res *coordina
 	if !w.minimal {
 		r.token = sealToken(q.cluster.Settings.Secret[:], stored, w.key, res.Context, res.Basis)
 	}
-	if w.op == op.Put && q.storesValuesVerbatim() {
+	if w.op == op.Put && q.storesValuesVerbatim() || q.isLinearizable() && res.Fence != 0 && !w.minimal {
 		r.etag = etagOf(res.Context, res.Dot)
 	}
 	return r
@@ -336,8 +336,12 @@ func (s *Server) admitAdd(q *keyRequest) *problem.Problem {
 	return s.admitKey(q, &u)
 }
 
-// checkMode rejects an increment outside a counter bucket, and a patch outside a map bucket.
+// checkMode rejects an increment or a patch in a bucket whose mode does not support it.
 func (b *bucketInfo) checkMode(o op.Kind) *problem.Problem {
+	if b.isLinearizable() {
+		return nil
+	}
+
 	switch o {
 	case op.Add:
 		return b.requireMode(datatype.Counter, "Increments", "added")
@@ -370,19 +374,19 @@ func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *pro
 	}
 
 	return problem.KindInvalidValue.Newf(
-		"%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.",
+		"%s require a bucket with conflicts=%s or linearizable, but this bucket %s. Nothing was %s.",
 		requests, want, advice, done)
 }
 
-// readDelta reads the body of an increment.
-func (q *keyRequest) readDelta() (int64, *problem.Problem) {
+// readAdd reads the body of an increment into w.
+func (q *keyRequest) readAdd(w *writeRequest) *problem.Problem {
 	body, err := io.ReadAll(http.MaxBytesReader(q.ResponseWriter, &q.Body, maxAddBytes))
 	var sizeErr *http.MaxBytesError
 	switch {
 	case errors.As(err, &sizeErr):
-		return 0, badAdd(fmt.Sprintf("This body exceeds the limit of %d bytes.", maxAddBytes))
+		return badAdd(fmt.Sprintf("This body exceeds the limit of %d bytes.", maxAddBytes))
 	case err != nil:
-		return 0, badAdd(fmt.Sprintf("This body was cut off or timed out after %s.",
+		return badAdd(fmt.Sprintf("This body was cut off or timed out after %s.",
 			words.Count(len(body), "byte")))
 	}
 
@@ -390,20 +394,38 @@ func (q *keyRequest) readDelta() (int64, *problem.Problem) {
 
 	var doc struct {
 		Delta json.RawMessage `json:"delta"`
+		Min   *int64          `json:"min"`
+		Max   *int64          `json:"max"`
 	}
 
 	if err := strictjson.Unmarshal(body, &doc); err != nil {
-		return 0, badAdd(fmt.Sprintf("This body is not valid: %v.", err))
+		return badAdd(fmt.Sprintf("This body is not valid: %v.", err))
 	}
 	if doc.Delta == nil {
-		return 0, badAdd("This body has no delta.")
+		return badAdd("This body has no delta.")
 	}
 
-	delta, ok := datatype.ParseDelta(doc.Delta)
-	if !ok {
-		return 0, badAdd(fmt.Sprintf("This body has the delta %.40s.", doc.Delta))
+	var ok bool
+	if w.delta, ok = datatype.ParseDelta(doc.Delta); !ok {
+		return badAdd(fmt.Sprintf("This body has the delta %.40s.", doc.Delta))
 	}
-	return delta, nil
+
+	w.bounds = datatype.Bounds{Min: doc.Min, Max: doc.Max}
+	return q.checkBounds(w.bounds)
+}
+
+// checkBounds rejects the bounds of an increment if they are invalid, or the bucket cannot check
+// them.
+func (b *bucketInfo) checkBounds(bounds datatype.Bounds) *problem.Problem {
+	err := bounds.Check()
+	if bounds.IsSet() && !b.isLinearizable() {
+		err = errors.New(datatype.NeedsLinearizable)
+	}
+
+	if err != nil {
+		return problem.KindInvalidValue.Newf("The bounds are not valid: %v. Nothing was added.", err)
+	}
+	return nil
 }
 
 func badAdd(detail string) *problem.Problem {

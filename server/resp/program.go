@@ -199,10 +199,7 @@ func (e *evaluation) write(m datatype.Mutation) (result crdt.Result, _ error) {
 		return result, errSlowProgram
 	}
 
-	change, err := m.Change(register.Condition{})
-	if err == nil {
-		result, err = e.draft.Apply(change)
-	}
+	result, err := e.draft.Apply(m.Change(register.Condition{}))
 	if err != nil {
 		return result, errorReplyFor(err, false)
 	}

@@ -237,7 +237,7 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 
 	if w.buckets.Find(req.Bucket).Properties.Mode == datatype.Linearizable {
 		binary.BigEndian.PutUint64(req.ID[:], w.seq)
-		change, _ := req.Change(req.If)
+		change := req.Change(req.If)
 		outcome, err := w.decide(ctx, ref, change)
 		return coordinator.PutResult{Edited: outcome.Edited, Reply: outcome.Reply}, err
 	}

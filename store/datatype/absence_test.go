@@ -96,12 +96,8 @@ func (k *expiringKey) write(r *replica) error {
 func (k *expiringKey) propose(r *replica, m Mutation) error {
 	k.logf(r, "accepts %T%v", m.Op, m.Op)
 	m.ID = opOf(len(k.log))
-	change, err := m.Change(register.Condition{})
-	if err != nil {
-		return err
-	}
 
-	proposer := register.Proposer{Change: change}
+	proposer := register.Proposer{Change: m.Change(register.Condition{})}
 	proposal, err := proposer.Propose(r.object, register.Ballot(k.nowMS*version.SeqStep), k.nowMS)
 	if err == nil {
 		r.object = object.Merge(r.object, register.Accept(proposal).Request.Merge)

@@ -309,7 +309,7 @@ func (s *storedMap) patch(editor *mapEditor, op *Patch) error {
 		return modeMismatchf("the key holds a value that is not a JSON object; replace or delete it first")
 	}
 
-	patch, err := parsePatch(op.Body)
+	patch, err := parsePatch(op.Body, Map)
 	if err != nil {
 		return err
 	}

@@ -348,6 +348,12 @@ var kindNames = [...]string{
 	entryObject:  "an object",
 }
 
+func errPathIntoArray(pointer string) error {
+	return modeMismatchf(
+		"a path cannot lead into the array at %.80q; use add-to-set or remove-from-set, or set the whole array",
+		pointer)
+}
+
 func (m *mapEditor) applyOp(op mapOp) error {
 	c := m.root()
 	for i, name := range op.path {
@@ -355,10 +361,7 @@ func (m *mapEditor) applyOp(op mapOp) error {
 			// The client probably means an element that exists, so a removal must not report
 			// success.
 			if kind == entrySet || c.newest().isArray() {
-				return modeMismatchf(
-					"a path cannot lead into the array at %.80q; use add-to-set or remove-from-set, "+
-						"or set the whole array",
-					c.pointer())
+				return errPathIntoArray(c.pointer())
 			}
 			if op.verb == opRemove || op.verb == opRemoveFromSet {
 				m.removeHidden(c, op.path[i:], op)

@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -115,6 +116,8 @@ const (
 	opAddToSet      = "add-to-set"
 	opRemoveFromSet = "remove-from-set"
 	opIncrement     = "increment"
+	opTest          = "test"
+	opTestAbsent    = "test-absent"
 )
 
 // operands maps each operation to the name of the field that it needs besides "op" and "path".
@@ -124,16 +127,21 @@ var operands = map[string]string{
 	opAddToSet:      "value",
 	opRemoveFromSet: "value",
 	opIncrement:     "delta",
+	opTest:          "value",
+	opTestAbsent:    "",
 }
 
 // A mapOp is one operation in a patch.
 type mapOp struct {
 	verb    string
-	path    []string // not empty
+	path    []string // It is empty only for the whole value of a linearizable key.
 	operand jsontree.Value
+	bounds  Bounds
 	// members replaces the operand of a set operation; see [groupSetOps].
 	members *memberChanges
 }
+
+func (op *mapOp) isTest() bool { return op.verb == opTest || op.verb == opTestAbsent }
 
 // overlaps reports whether the path of one operation is a prefix of the other's path.
 func (op *mapOp) overlaps(other *mapOp) bool {
@@ -203,14 +211,18 @@ type mapPatch struct {
 	ops   []mapOp
 }
 
-// CheckPatch returns an error that wraps [ErrModeMismatch] if body is a malformed [Patch.Body]. A
-// patch that passes may still fail on a particular map.
-func CheckPatch(body []byte) error {
-	_, err := parsePatch(body)
+// CheckPatch returns an error that wraps [ErrModeMismatch] if body is not a valid [Patch.Body] for
+// the mode. A patch that passes may still fail on a particular value.
+func CheckPatch(body []byte, m Mode) error {
+	_, err := parsePatch(body, m)
 	return err
 }
 
-func parsePatch(body []byte) (p mapPatch, err error) {
+// NeedsLinearizable explains why a mode other than [Linearizable] refuses conditions.
+const NeedsLinearizable = "a condition requires a bucket with conflicts=linearizable, " +
+	"because the replicas of other buckets accept writes independently"
+
+func parsePatch(body []byte, m Mode) (p mapPatch, err error) {
 	v, err := jsontree.Parse(body, MaxMapDepth+1)
 	switch {
 	case err != nil:
@@ -227,7 +239,7 @@ func parsePatch(body []byte) (p mapPatch, err error) {
 
 	p.ops = make([]mapOp, len(v.Items))
 	for i, item := range v.Items {
-		if p.ops[i], err = parseMapOp(item); err != nil {
+		if p.ops[i], err = parseMapOp(item, m); err != nil {
 			return p, modeMismatchf("operation %d: %w", i+1, err)
 		}
 
@@ -245,22 +257,37 @@ func parsePatch(body []byte) (p mapPatch, err error) {
 	return p, nil
 }
 
-func parseMapOp(v jsontree.Value) (op mapOp, err error) {
+func parseMapOp(v jsontree.Value, m Mode) (op mapOp, err error) {
 	verb, _ := v.Field("op")
 	pointer, _ := v.Field("path")
 	operand, known := operands[verb.Text]
 	if !known {
-		return op, fmt.Errorf(`"op" for %.64q must be one of %s`,
-			pointer.Text, strings.Join([]string{opSet, opRemove, opAddToSet, opRemoveFromSet, opIncrement}, ", "))
+		verbs := []string{opSet, opRemove, opAddToSet, opRemoveFromSet, opIncrement}
+		if m == Linearizable {
+			verbs = append(verbs, opTest, opTestAbsent)
+		}
+		return op, fmt.Errorf(`"op" for %.64q must be one of %s`, pointer.Text, strings.Join(verbs, ", "))
+	}
+
+	op.verb = verb.Text
+	fields := len(v.Items)
+	if op.verb == opIncrement {
+		if op.bounds, err = parseBounds(v, &fields); err != nil {
+			return op, fmt.Errorf("increment of %.64q: %w", pointer.Text, err)
+		}
+	}
+	if m != Linearizable && (op.isTest() || op.bounds.IsSet()) {
+		return op, errors.New(NeedsLinearizable)
 	}
 
 	var ok bool
-	if op.path, ok = jsontree.ParsePointer(pointer.Text); !ok {
+	isWhole := pointer.Kind == jsontree.String && pointer.Text == "" && m == Linearizable &&
+		(op.isTest() || op.verb == opIncrement)
+	if op.path, ok = jsontree.ParsePointer(pointer.Text); !ok && !isWhole {
 		return op, fmt.Errorf(`the path %.64q must be a JSON Pointer to a field, such as "/address/city"`,
 			pointer.Text)
 	}
 
-	op.verb = verb.Text
 	op.operand, ok = v.Field(operand)
 	depth := len(op.path) + op.operand.Depth()
 	if op.verb == opAddToSet {
@@ -269,9 +296,9 @@ func parseMapOp(v jsontree.Value) (op mapOp, err error) {
 
 	_, isInt := intOf(op.operand)
 	switch {
-	case operand == "" && len(v.Items) != 2:
+	case operand == "" && fields != 2:
 		return op, fmt.Errorf(`%s of %.64q must have only the fields "op" and "path"`, op.verb, pointer.Text)
-	case operand != "" && (!ok || len(v.Items) != 3):
+	case operand != "" && (!ok || fields != 3):
 		return op, fmt.Errorf(`%s of %.64q must have exactly the fields "op", "path" and %q`,
 			op.verb, pointer.Text, operand)
 	case op.verb == opIncrement && !isInt:
@@ -281,4 +308,24 @@ func parseMapOp(v jsontree.Value) (op mapOp, err error) {
 	}
 
 	return op, nil
+}
+
+// parseBounds returns the bounds of an increment, and subtracts their number from fields.
+func parseBounds(v jsontree.Value, fields *int) (b Bounds, _ error) {
+	for i, bound := range []**int64{&b.Min, &b.Max} {
+		name := [...]string{"min", "max"}[i]
+		text, exists := v.Field(name)
+		if !exists {
+			continue
+		}
+
+		n, ok := intOf(text)
+		if !ok {
+			return b, fmt.Errorf("%q must be a 64-bit integer", name)
+		}
+		*bound = &n
+		*fields--
+	}
+
+	return b, b.Check()
 }

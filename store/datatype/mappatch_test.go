@@ -120,7 +120,7 @@ func TestGroupedSetOperationsActInOrder(t *testing.T) {
 
 func TestOperationsOnOneSetAreGrouped(t *testing.T) {
 	ops := strings.Repeat(`add-to-set /a 1; add-to-set /b 1; remove-from-set /a 2; `, 100) + `increment /n 1`
-	patch, err := parsePatch(mutationOf(ops).Op.(*Patch).Body)
+	patch, err := parsePatch(mutationOf(ops).Op.(*Patch).Body, Map)
 	must(err)
 
 	if n := len(groupSetOps(patch.ops)); n != 3 {

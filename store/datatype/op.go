@@ -33,15 +33,18 @@ type Put struct {
 // Delete deletes a key.
 type Delete struct{}
 
-// Add increments a counter. Only mode [Counter] supports it.
+// Add increments a counter. Only the modes [Counter] and [Linearizable] support it.
 //
-// An Add with an [Attempt.ID] counts once, provided that all retries finish within [DedupWindowMS]
-// of the start of the first attempt. An Add without an ID is not idempotent, so it is never
-// retried.
+// In mode [Counter], an Add with an [Attempt.ID] counts once, provided that all retries finish
+// within [DedupWindowMS] of the start of the first attempt. An Add without an ID is not idempotent,
+// so it is never retried.
 type Add struct {
 	Delta int64
 	// ExpiresMS is when the counter expires, in Unix milliseconds. Zero means never.
 	ExpiresMS int64
+	// Only mode [Linearizable] supports these fields. IsExpiryDefault is as in [Patch].
+	Bounds
+	IsExpiryDefault bool
 }
 
 // Edit is a read-modify-write Redis command, such as INCR or SADD. Only the modes [Redis] and
@@ -54,9 +57,9 @@ type Program struct {
 	Code []byte
 }
 
-// Patch edits some fields of a map. Only mode [Map] supports it.
+// Patch edits some fields of a JSON value. Only the modes [Map] and [Linearizable] support it.
 //
-// Like a put or delete of a map, a Patch takes effect once if it has an [Attempt.ID] and its
+// Like a put or delete, a Patch takes effect once if it has an [Attempt.ID] and its
 // [Attempt.Kind] is not [object.AttemptOnly]. Otherwise it is never retried.
 type Patch struct {
 	// Body is a JSON Merge Patch (RFC 7396), or a JSON array of operations that are applied
@@ -182,20 +185,22 @@ func (m Mutation) mayBeRetried() bool {
 // NeedsID reports whether the mutation is invalid without an [Attempt.ID].
 func (m Mutation) NeedsID() bool { return m.Op.defaultMode() == Siblings }
 
-// Change returns the mutation as a conditional change of a linearizable register. The error wraps
-// [ErrModeMismatch] if registers do not support the operation.
-func (m Mutation) Change(condition register.Condition) (register.Change, error) {
+// Change returns the mutation as a conditional change of a linearizable register.
+func (m Mutation) Change(condition register.Condition) register.Change {
 	change := register.Change{Value: m.Sibling(), Age: m.Age, If: condition}
 	switch op := m.Op.(type) {
-	case *Add, *Patch:
-		return register.Change{}, unsupported(op)
+	case *Add:
+		change.Value.Value, change.Value.IsExpiryDefault = op.asPatch(), op.IsExpiryDefault
+		change.Program = []byte(register.PatchProgram)
+	case *Patch:
+		change.Program = []byte(register.PatchProgram)
 	case *Edit:
 		change.Edit = (*crdt.Edit)(op)
 	case *Program:
 		change.Program = op.Code
 	}
 
-	return change, nil
+	return change
 }
 
 // A Result describes a successful write to the client.

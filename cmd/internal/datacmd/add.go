@@ -14,13 +14,17 @@ func newAddCommand(a *cli.App) *cobra.Command {
 	var quorum cli.QuorumFlags
 	var o client.AddOptions
 	var asJSON bool
+	var lowest, highest int64
 
 	cmd := &cobra.Command{
 		Use:   "add BUCKET KEY DELTA",
 		Short: "Add to a counter",
-		Long: `Add an integer, which may be negative, to a counter and print the new value. The
-bucket must have been created with --conflicts counter. A new counter starts at 0.
-While owners of the key are down, the printed value may lack other increments.
+		Long: `Add an integer, which may be negative, to a counter and print the new value. A new
+counter starts at 0. In a bucket with --conflicts counter, the printed value may lack
+other increments while owners of the key are down.
+
+In a bucket with --conflicts linearizable, the value is exact, and --min and --max
+refuse a step that would pass them. An ID is recognized for the key's last 64 writes.
 
 If the outcome of an increment is unknown, the error message says so. You can then
 safely repeat the command with the same --idempotency-key for up to 30 minutes
@@ -29,7 +33,8 @@ briefly include a duplicate from a node that was unreachable.`,
 		Example: `  starling bucket create visits --conflicts counter
   starling add visits home 1
   starling add visits home -5 --consistency all
-  starling get visits home`,
+  starling get visits home
+  starling add stock tea -1 --min 0`,
 		Args: cli.ExactArgs("BUCKET", "KEY", "DELTA"),
 	}
 
@@ -44,6 +49,13 @@ briefly include a duplicate from a node that was unreachable.`,
 			return cli.Usagef("invalid DELTA %s: must be an integer that fits in 64 bits", args[2])
 		case o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0:
 			return cli.Usagef("invalid --ttl %v: must be positive", o.TTL)
+		}
+
+		if cmd.Flags().Changed("min") {
+			o.Min = &lowest
+		}
+		if cmd.Flags().Changed("max") {
+			o.Max = &highest
 		}
 
 		o.Timeout = a.Timeout
@@ -63,6 +75,8 @@ briefly include a duplicate from a node that was unreachable.`,
 		"expire the counter after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
 	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
 		"unique ID of this increment; a retry with the same ID and delta is counted once (default random)")
+	f.Int64Var(&lowest, "min", 0, "linearizable: fail instead of decreasing the value below this `number`")
+	f.Int64Var(&highest, "max", 0, "linearizable: fail instead of increasing the value above this `number`")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	cmd.ValidArgsFunction = a.CompleteBucket
 	return cmd

@@ -51,7 +51,7 @@ A reader can resume after a pause of up to that time.
 
 --multi batch lets Redis clients run MULTI over several keys, as cache libraries
 do. Such a transaction is atomic for each key, but not as a whole.`,
-		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
+		Example: `  starling bucket create cache --conflicts lww --ttl 24h
   starling bucket create carts --conflicts map --consistency quorum
   starling bucket create orders --conflicts lww --partition-delimiter /
   starling bucket create products --changes 7d`,

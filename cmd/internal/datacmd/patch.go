@@ -19,7 +19,7 @@ func newPatchCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "patch BUCKET KEY (OPERATION... | JSON|-|@FILE)",
 		Short: "Edit the fields of a map",
-		Long: `Edit a key in a bucket that was created with --conflicts map, and print the new
+		Long: `Edit a key in a bucket with --conflicts map or linearizable, and print the new
 document. The key and any missing parents of a field are created. The operations
 are applied in order, and if one is invalid, nothing is changed:
 
@@ -28,6 +28,13 @@ are applied in order, and if one is invalid, nothing is changed:
   add-to-set PATH VALUE       add a member to a set
   remove-from-set PATH VALUE  remove a member from a set
   increment PATH DELTA        add an integer, which may be negative, to a counter
+
+A bucket with --conflicts linearizable takes the same operations, and these conditions.
+If one is not met, nothing is changed:
+
+  test PATH VALUE             require that a field has a value
+  test-absent PATH            require that a field does not exist
+  increment ... min N, max N  require that the step does not pass a bound
 
 PATH is a JSON Pointer, such as /items/milk. In a field's name, write ~1 for a slash
 and ~0 for a tilde. VALUE is JSON, or else a string: 42 is a number, and both '"42"'
@@ -42,6 +49,7 @@ command with the same --idempotency-key for up to 30 minutes after the first att
 		Example: `  starling bucket create carts --conflicts map
   starling patch carts alice increment /items/milk 2 add-to-set /coupons SPRING
   starling patch carts alice remove /items/milk
+  starling patch stock tea test-absent /orders/17 increment /left -2 min 0 set /orders/17 2
   starling patch profiles alice '{"address": {"city": "Berlin"}, "nickname": null}'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			return cli.ExactArgs("BUCKET", "KEY", "OPERATION...")(cmd, args[:min(len(args), 3)])

@@ -222,13 +222,18 @@ func (p *parser) string() (text string, err error) {
 
 // Field returns the field of an object with the given name.
 func (v Value) Field(name string) (Value, bool) {
-	i, ok := slices.BinarySearchFunc(v.Items, name, func(f Value, name string) int {
+	if i, ok := v.Search(name); ok {
+		return v.Items[i], true
+	}
+	return Value{}, false
+}
+
+// Search returns the index in v.Items at which an object has the named field, or would have it.
+func (v Value) Search(name string) (i int, exists bool) {
+	i, exists = slices.BinarySearchFunc(v.Items, name, func(f Value, name string) int {
 		return strings.Compare(f.Name, name)
 	})
-	if !ok || v.Kind != Object {
-		return Value{}, false
-	}
-	return v.Items[i], true
+	return i, exists && v.Kind == Object
 }
 
 // IsNull reports whether v is null.

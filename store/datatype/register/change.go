@@ -67,7 +67,7 @@ type Change struct {
 	// Edit, if not nil, computes the new value from the old one. It must not be retried.
 	Edit *crdt.Edit
 	// Program, if not nil, is passed to the proposer's [Interpreter], which computes the new value.
-	// It must not be retried.
+	// It must not be retried, unless it is [PatchProgram].
 	Program []byte
 	// Inherited lists the ballots under which earlier proposers have sent this write, oldest first.
 	// It has at most [MaxVersions] elements. See [Proposer.Delegate].
@@ -76,6 +76,9 @@ type Change struct {
 
 // Reads reports whether c is a read.
 func (c *Change) Reads() bool { return c.Value.Op.IsZero() }
+
+// IsPatch reports whether c is evaluated by the proposer's [Patcher].
+func (c *Change) IsPatch() bool { return string(c.Program) == PatchProgram }
 
 // Outcome is the result of a [Change].
 type Outcome struct {
@@ -90,7 +93,8 @@ type Outcome struct {
 	// version.
 	Value  object.Object
 	Edited crdt.Result
-	// Reply is the result of a program.
+	// Reply is the result of a program. For a patch, it is the new value, or the failure from the
+	// [Patcher]. It is empty if an earlier attempt was applied, and that value has been replaced.
 	Reply []byte
 	// LastWrite is set by a read. It is the version of the key's last write, even if that write was
 	// a delete or has expired, and 0 if the key was never written or has been purged.
@@ -124,7 +128,8 @@ type Proposer struct {
 	BeganMS int64
 	// MaxBytes is the maximum size to which an edit may grow a value. Zero means no limit.
 	MaxBytes int
-	// Interpret must be set if the change has a program.
+	// Patch must be set if the change is a patch, and Interpret if it has another program.
+	Patch     Patcher
 	Interpret Interpreter
 
 	sent []Proposal // proposals that contain the write and may have reached a replica
@@ -215,11 +220,18 @@ func (p *Proposer) findEarlierAttempt(next *Proposal, nowMS int64) bool {
 	case i >= 0:
 		next.Outcome = s.writes[i].outcome()
 		hasResult := p.Complete(&next.Outcome) || slices.Contains(p.Inherited, next.Outcome.Version)
-		if p.Program != nil && !hasResult {
+		switch {
+		case hasResult:
+		case !p.IsPatch() && p.Program != nil:
 			next.Err = ErrForgotten
+		case p.IsPatch() && i == len(s.writes)-1 && !s.value.Tombstone:
+			next.Outcome.Reply = s.value.Value
 		}
 	case slices.Contains(s.rejections, op):
 		next.Outcome.Rejected = true
+		if p.IsPatch() { // The condition can be named only if it still fails.
+			_, next.Outcome.Reply, _ = p.Patch(p.Value, s.value, p.MaxBytes)
+		}
 	case len(s.writes) == MaxHistory && p.mayPrecede(s.writes[0]):
 		next.Err = ErrForgotten
 	case p.mayHaveLost(s, nowMS):
@@ -257,13 +269,22 @@ func (p *Proposer) mayHaveLost(s *state, nowMS int64) bool {
 	}
 
 	sinceMS := min(p.BeganMS, p.WindowEndMS) - clockSlackMS
-	return len(s.writes) == MaxHistory && s.writes[0].ms >= sinceMS || len(s.rejections) == MaxHistory && p.If.IsSet()
+	return len(s.writes) == MaxHistory && s.writes[0].ms >= sinceMS ||
+		len(s.rejections) == MaxHistory && (p.If.IsSet() || p.IsPatch())
 }
+
+var errRejected = errors.New("register: the condition does not hold")
 
 // apply applies the write to next, or rejects it if its condition does not hold.
 func (p *Proposer) apply(next *Proposal, nowMS int64) {
 	s, isRetry := &next.state, p.Value.Attempt == object.AttemptRetry
-	if !p.If.Holds(s.current().version) {
+	value, err := object.Sibling{}, errRejected
+	if p.If.Holds(s.current().version) {
+		value, err = p.evaluate(next, nowMS)
+	}
+
+	switch {
+	case err == errRejected:
 		next.Outcome.Rejected = true
 		// Record the rejection, so that the first attempt cannot succeed later if the condition
 		// holds again.
@@ -272,10 +293,6 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 			next.ChangesState = true
 		}
 		return
-	}
-
-	value, err := p.evaluate(next, nowMS)
-	switch {
 	case errors.Is(err, crdt.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !isRetry:
 		return
 	case err != nil:

@@ -11,6 +11,23 @@ import (
 // discarded. It is called for each attempt at consensus, so it must have no other effects.
 type Interpreter func(program []byte, d *Draft) (reply []byte, commit bool)
 
+// PatchProgram is the [Change].Program of a patch, whose Value holds the edits and the new expiry.
+// Unlike other programs, a patch may be retried.
+const PatchProgram = "\x00patch"
+
+// A Patcher returns the value that results from applying a patch to old, which may be a tombstone.
+// If a condition of the patch does not hold, it returns a description of that failure instead.
+// maxBytes is [Proposer.MaxBytes]. Like an [Interpreter], a Patcher must have no other effects.
+type Patcher func(patch, old object.Sibling, maxBytes int) (_ object.Sibling, failure []byte, _ error)
+
+// patchReply returns the reply to a patch that has left the value s.
+func patchReply(s object.Sibling) []byte {
+	if s.Tombstone {
+		return []byte("{}")
+	}
+	return s.Value
+}
+
 // A Draft is a private copy of a register's value. All changes to it are proposed as one write.
 type Draft struct {
 	// NowMS is the time of all reads and changes, in Unix milliseconds.
@@ -48,10 +65,21 @@ func (d *Draft) Apply(c Change) (crdt.Result, error) {
 }
 
 // evaluate returns the value that the change writes, and sets its results in next.Outcome. It
-// returns [crdt.ErrUnchanged] if there is nothing to write.
+// returns [crdt.ErrUnchanged] if there is nothing to write, and errRejected if a patch is rejected.
 func (p *Proposer) evaluate(next *Proposal, nowMS int64) (value object.Sibling, err error) {
 	if p.Program == nil {
 		value, next.Outcome.Edited, err = p.newValue(next.state.visible(), next.Ballot, nowMS)
+		return value, err
+	}
+
+	if p.IsPatch() {
+		var failure []byte
+		if value, failure, err = p.Patch(p.Value, next.state.value, p.MaxBytes); failure != nil {
+			next.Outcome.Reply = failure
+			return value, errRejected
+		}
+
+		next.Outcome.Reply = patchReply(value)
 		return value, err
 	}
 

@@ -516,6 +516,15 @@ func NodeName(m state.Map, id ring.NodeID) string {
 
 // ConditionFailed returns a 412 that reports the key's current version.
 func ConditionFailed(found *coordinator.ConditionError) *Problem {
+	if f := found.Failed; f != nil {
+		p := KindCondition.Newf("The condition %s was not met: %s. Nothing was written.", f.Kind, f.Reason)
+		p.condition = &client.FailedCondition{Index: f.Index, Kind: f.Kind, Path: f.Path}
+		if found.Version != 0 {
+			p.ETag, p.Fence = VersionTag(found.Version), found.Fence
+		}
+		return p
+	}
+
 	if found.Version == 0 {
 		return KindCondition.New("The condition was not met: the key has no value. Nothing was written.")
 	}

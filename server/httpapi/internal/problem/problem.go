@@ -38,6 +38,8 @@ type Problem struct {
 	// request failed. etag is also set if a read found no value.
 	ETag  string
 	Fence register.Ballot
+	// condition is set if a condition on the value has failed.
+	condition *client.FailedCondition
 	// Audited is true if the rejection has already been written to the audit log.
 	Audited bool
 }
@@ -66,6 +68,7 @@ func (p *Problem) Doc() *client.Problem {
 		AtRiskPartitions: p.AtRisk,
 		ETag:             p.ETag,
 		Fence:            uint64(p.Fence),
+		Condition:        p.condition,
 	}
 }
 

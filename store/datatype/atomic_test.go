@@ -1,0 +1,134 @@
+package datatype
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"starling/store/datatype/register"
+	"starling/store/object"
+)
+
+// patchOf returns a JSON text as it is. Otherwise text has operations such as "increment /n 1 max
+// 2", whose values are JSON or single words.
+func patchOf(text string) []byte {
+	if strings.IndexAny(text, "[{") == 0 {
+		return []byte(text)
+	}
+
+	var ops []string
+	for words := strings.Fields(text); len(words) > 0; {
+		op, operand := fmt.Sprintf(`{"op":%q,"path":%q`, words[0], words[1]), operands[words[0]]
+		if words = words[2:]; operand != "" {
+			words = append([]string{operand}, words...)
+		}
+
+		for ; len(words) > 0 && slices.Contains([]string{operand, "min", "max"}, words[0]); words = words[2:] {
+			if !json.Valid([]byte(words[1])) {
+				words[1] = strconv.Quote(words[1])
+			}
+			op += fmt.Sprintf(`,%q:%s`, words[0], words[1])
+		}
+		ops = append(ops, op+"}")
+	}
+	return []byte("[" + strings.Join(ops, ",") + "]")
+}
+
+func TestEvaluatePatch(t *testing.T) {
+	const maxInt = "9223372036854775807"
+	for _, test := range []struct{ old, patch, want string }{
+		{"", "set /a/b 1 increment /n 2 add-to-set /s x", `{"a":{"b":1},"n":2,"s":["x"]}`},
+		{"", "remove /a/b remove-from-set /s 1 test-absent /a", "absent"},
+		{`{"z": 1.50, "a": 1}`, "set /m 1 remove /a", `{"m":1,"z":1.50}`},
+		{`{"s":[2,"1",1.0]}`, "add-to-set /s 1 add-to-set /s 0 remove-from-set /s 2", `{"s":["1",1.0,0]}`},
+		{`{"a":{"b":1,"c":2},"d":3}`, `{"a":{"b":null,"x":{"y":null}},"b":1,"d":null}`, `{"a":{"c":2,"x":{}},"b":1}`},
+
+		{`{"a":[{"b":2e1}]}`, "test /a/0/b 20 test-absent /a/1 test-absent /a/00", `{"a":[{"b":2e1}]}`},
+		{`{"a":null}`, "set /b 1 test-absent /a", "1 test-absent /a"},
+		{`{"a":1}`, `test /a "1"`, "0 test /a"},
+		{`{}`, "test /a null", "0 test /a"},
+		{`{}`, "set /a 1 test /a 1 test-absent /a", "2 test-absent /a"},
+
+		{`{"n":2}`, "increment /n -2 min 0", `{"n":0}`},
+		{`{"n":2}`, "increment /n -3 min 0", "0 min /n"},
+		{`{"n":2}`, "increment /n 1 max 2", "0 max /n"},
+		{`{"n":-5}`, "increment /n 1 min 0", `{"n":-4}`},
+		{`{"n":9}`, "increment /n -1 max 2 increment /n 0 max 2", `{"n":8}`},
+		{`{"n":1}`, "increment /n " + maxInt + " max 5", "0 max /n"},
+		{`{"n":1}`, "increment /n " + maxInt, "it would be 9223372036854775808"},
+		{"41", `[{"op":"increment","path":"","delta":1}]`, "42"},
+
+		{`{"n":"1"}`, "increment /n 1", "needs a 64-bit integer"},
+		{`{"a":[1]}`, "remove /a/0", "cannot lead into the array"},
+		{`7`, "set /a 1", "needs an object"},
+		{strings.Repeat(" ", 1<<20) + "{}", strings.Repeat("add-to-set /s 1 ", 70), "the limit is 63"},
+		{`text`, "set /a 1", "cannot be edited"},
+		{`{}`, "set /a " + strings.Repeat("x", 100), "the limit is 100"},
+		{`{}`, "increment /n 1 min 2 max 1", "above the max"},
+	} {
+		old := object.Sibling{Value: []byte(test.old), Tombstone: test.old == ""}
+		next, failure, err := EvaluatePatch(object.Sibling{Value: patchOf(test.patch)}, old, 100)
+
+		got := string(next.Value)
+		switch f := ParseFailedCondition(failure); {
+		case err != nil && strings.Contains(err.Error(), test.want):
+			continue
+		case err != nil:
+			got = err.Error()
+		case f != nil:
+			got = fmt.Sprint(f.Index, " ", f.Kind, " ", f.Path)
+		case next.Tombstone:
+			got = "absent"
+		}
+
+		if got != test.want {
+			t.Errorf("%s on %s: got %s, want %s", test.patch, test.old, got, test.want)
+		}
+	}
+}
+
+func TestMapsRefuseConditions(t *testing.T) {
+	for _, patch := range []string{"test /a 1", "test-absent /a", "increment /n 1 max 3"} {
+		err := CheckPatch(patchOf(patch), Map)
+		if !errors.Is(err, ErrModeMismatch) || !strings.Contains(err.Error(), "conflicts=linearizable") {
+			t.Errorf("%s: %v", patch, err)
+		}
+	}
+}
+
+func TestAttemptsOfALinearizableIncrement(t *testing.T) {
+	var stored object.Object
+	var ballot register.Ballot
+
+	add := func(id int, delta int64, kind object.Attempt) string {
+		op := &Add{Delta: delta, Bounds: Bounds{Min: new(int64)}}
+		m := Mutation{Op: op, Attempt: Attempt{ID: opOf(id), Kind: kind}}
+		p := register.Proposer{Change: m.Change(register.Condition{}), Patch: EvaluatePatch}
+
+		ballot++
+		next, err := p.Propose(stored, ballot, 1)
+		must(errors.Join(err, next.Err))
+		if stored = register.Accept(next).Request.Merge; next.Outcome.Rejected {
+			return "rejected"
+		}
+		return string(next.Outcome.Reply)
+	}
+
+	for _, step := range []struct{ name, got, want string }{
+		{"a retry that overtakes its first attempt", add(1, -1, object.AttemptRetry), "rejected"},
+		{"a first attempt", add(2, 5, object.AttemptFirst), "5"},
+		{"its retry", add(2, 5, object.AttemptRetry), "5"},
+		{"the overtaken attempt", add(1, -1, object.AttemptFirst), "rejected"},
+		{"another increment", add(3, -1, object.AttemptFirst), "4"},
+		{"a retry whose result is gone", add(2, 5, object.AttemptRetry), ""},
+		{"the value", add(4, 0, object.AttemptOnly), "4"},
+	} {
+		if step.got != step.want {
+			t.Errorf("%s: got %q, want %q", step.name, step.got, step.want)
+		}
+	}
+}
