@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"context"
 	"math/rand/v2"
 	"net"
 	"sync"
 	"time"
 
 	"starling/tools/check/clients"
+	"starling/tools/check/linear"
 )
 
 // startBulkClients starts the scenario's clients that send batches and pipelines until the time
@@ -19,9 +21,35 @@ func (r *run) startBulkClients(all *sync.WaitGroup, end time.Duration) (finish f
 
 	finishPlain := r.startPipelines(all, end, r.s.Pipelines, false)
 	finishScripts := r.startPipelines(all, end, r.s.Scripts, true)
+	checkEdits := r.startEdits(all, end)
 	return func() {
 		finishPlain()
 		finishScripts()
+		checkEdits()
+	}
+}
+
+// startEdits starts a client of conditional edits for each client of scripts.
+func (r *run) startEdits(all *sync.WaitGroup, end time.Duration) (check func()) {
+	edits := &linear.Edits{Options: linear.Options{
+		Recorder: r.Recorder,
+		HTTP:     r.http,
+		Keys:     r.s.Keys,
+		AnyNode:  func() string { return r.URL(r.anyNode()) },
+	}}
+
+	for i := range r.s.Scripts {
+		all.Go(func() {
+			ctx, cancel := context.WithTimeout(r.t.Context(), end-r.now())
+			defer cancel()
+			edits.Run(ctx, rand.New(rand.NewPCG(r.s.Seed, uint64(3000+i))))
+		})
+	}
+
+	return func() {
+		for _, v := range edits.Check() {
+			r.Violatef(v.Rule, "%s", v.Text)
+		}
 	}
 }
 

@@ -108,20 +108,32 @@ func (h *History) Check() (violations []oracle.Violation) {
 func check(calls []*call, steps int) oracle.Rule {
 	ops := make([]porcupine.Operation, len(calls))
 	for i, c := range calls {
-		ops[i] = (porcupine.Operation{Input: c, Call: c.began, Return: c.ended})
-		if c.outcome == unknown {
-			ops[i].Return = math.MaxInt64
-		}
+		ops[i] = operation(c, c.began, c.ended, c.outcome)
 	}
+	return search(ops, steps, register.step)
+}
 
+// operation returns a call for porcupine. A call with an unknown outcome never ends.
+func operation(input any, began, ended int64, o outcome) porcupine.Operation {
+	if o == unknown {
+		ended = math.MaxInt64
+	}
+	return porcupine.Operation{Input: input, Call: began, Return: ended}
+}
+
+// search looks for an order of ops that the model accepts, starting from the zero State.
+func search[State comparable, Call any](
+	ops []porcupine.Operation, steps int, step func(State, Call) (bool, State),
+) oracle.Rule {
 	model := porcupine.Model{
-		Init: func() any { return register{} },
+		Init: func() any { return *new(State) },
 		Step: func(state, c, _ any) (bool, any) {
-			ok, next := state.(register).step(c.(*call))
+			ok, next := step(state.(State), c.(Call))
 			steps--
 			return ok && steps >= 0, next
 		},
 	}
+
 	switch {
 	case porcupine.CheckOperations(model, ops):
 		return ""

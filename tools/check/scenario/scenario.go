@@ -41,7 +41,8 @@ type Scenario struct {
 	// Redis pipelines. The simulator in test/sim/cores runs neither.
 	Batches   []Client
 	Pipelines int
-	// Scripts is the number of clients that send Redis scripts and transactions.
+	// Scripts is the number of clients that send Redis scripts and transactions. As many send
+	// conditional edits.
 	Scripts int
 	// Shoppers is the number of clients that update carts through the Go client, and change the
 	// TTLs of their buckets. The simulator in test/sim/cores does not run them.
