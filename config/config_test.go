@@ -156,7 +156,7 @@ func TestFlagForms(t *testing.T) {
 func TestUnknownSettingSuggestsNearestName(t *testing.T) {
 	path := file(t, "s.yaml", "data_dri: /x\nhints:\n  max_bytes: 1\nZone: a\nempty: {}\nauth: x\ncache: 1\n")
 	got := problems(t, flags(t, "--config", path), "STARLING_REPLICSA=3",
-		"STARLING_ENDPOINT=x", "STARLING_HOME=y", "STARLING_PORT_BASE=1")
+		"STARLING_ENDPOINT=x", "STARLING_HOME=y", "STARLING_PORT_BASE=1", "STARLING_BIN=z")
 
 	want := map[string]string{
 		"STARLING_REPLICSA": "STARLING_REPLICAS",

@@ -23,10 +23,10 @@ const (
 )
 
 // nonSettingVars lists the STARLING_ environment variables that are valid but are not node
-// settings. Most are read by client commands or by the local cluster scripts.
+// settings. Most are read by client commands, the local cluster scripts or the test fixtures.
 var nonSettingVars = []string{
 	fileEnv, "STARLING_ENDPOINT", "STARLING_TOKEN", "STARLING_USER",
-	"STARLING_PASSWORD", "STARLING_HOME", "STARLING_PORT_BASE",
+	"STARLING_PASSWORD", "STARLING_HOME", "STARLING_PORT_BASE", "STARLING_BIN",
 }
 
 // rawValue is the unparsed value of a setting together with its source.

@@ -160,9 +160,10 @@ func checkMetrics(page, text string, has func(name string) bool) []string {
 }
 
 func TestDocumentedMetrics(t *testing.T) {
+	pytestFixtures := []string{"starling_client", "starling_endpoint"} // They only look like metrics.
 	has := func(name string) bool {
 		m, ok := catalogue.Lookup(name)
-		return ok && m.Name == name
+		return ok && m.Name == name || slices.Contains(pytestFixtures, name)
 	}
 
 	for _, page := range pages(t) {

@@ -90,7 +90,7 @@ func checkImport(pkg string, inTest bool, path string) string {
 	isPure := !inTest && slices.Contains(pure, pkg)
 	inTest = inTest || strings.HasSuffix(pkg, "test") || under(pkg, "test")
 	switch {
-	case pkg == "client" && !isStandard && !under(own, "client"):
+	case under(pkg, "client") && !isStandard && !under(own, "client"):
 		return "the client and its tests depend only on the standard library"
 	case isOwn && slices.Contains(belowAllLayers, pkg) && own != pkg:
 		return "the tests of every layer use this package"

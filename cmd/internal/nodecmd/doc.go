@@ -6,5 +6,6 @@ import "starling/cmd/internal/cli"
 
 // Commands lists the top-level commands of this package.
 var Commands = cli.Commands{
+	cli.GroupStart:   {newTestNodeCommand},
 	cli.GroupCluster: {newServeCommand, newConfigCommand, newProbeCommand},
 }
