@@ -38,16 +38,18 @@ type goCall struct {
 	Reverse         bool
 	Limit           int
 	Delta           int64
-	Meta            map[string]string
-	Edits           [][]any
-	Merge           json.RawMessage
-	Ops             []goCall
-	ContentType     string `json:"content_type"`
-	IdempotencyKey  string `json:"idempotency_key"`
-	IfMatch         string `json:"if_match"`
-	IfAbsent        bool   `json:"if_absent"`
-	TTLMS           int    `json:"ttl_ms"`
-	WaitMS          int    `json:"wait_ms"`
+	Conflicts       string
+	client.Bounds
+	Meta           map[string]string
+	Edits          [][]any
+	Merge          json.RawMessage
+	Ops            []goCall
+	ContentType    string `json:"content_type"`
+	IdempotencyKey string `json:"idempotency_key"`
+	IfMatch        string `json:"if_match"`
+	IfAbsent       bool   `json:"if_absent"`
+	TTLMS          int    `json:"ttl_ms"`
+	WaitMS         int    `json:"wait_ms"`
 }
 
 func milliseconds(n int) time.Duration { return time.Duration(n) * time.Millisecond }
@@ -151,7 +153,11 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 			IfMatch:     k.IfMatch,
 		}))
 	case "add":
-		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, &client.AddOptions{IdempotencyKey: k.IdempotencyKey}))
+		o := &client.AddOptions{IdempotencyKey: k.IdempotencyKey, Bounds: k.Bounds}
+		if k.Conflicts != "" {
+			return describeResult(c.Bucket(k.Bucket, k.Conflicts).Add(ctx, key, k.Delta, o))
+		}
+		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, o))
 	case "patch", "patch_minimal":
 		o := &client.PatchOptions{Consistency: cons, TTL: ttl, Minimal: k.Op == "patch_minimal"}
 		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), o))
@@ -273,6 +279,9 @@ func (k *goCall) body() []byte {
 		}
 		delta, _ := op.Value.(float64)
 		op.Delta = int64(delta)
+		if op.Op == "take" {
+			op = client.Increment(op.Path, -op.Delta).AtLeast(0)
+		}
 		ops = append(ops, op)
 	}
 
@@ -385,9 +394,11 @@ func describeError(err error) fields {
 		return fields{"error": "siblings", "siblings": sortedData(v.Siblings)}
 	}
 
-	kind, status := "other", 0
+	kind, status, condition := "other", 0, ""
 	if p, ok := errors.AsType[*client.Problem](err); ok {
-		status = p.Status
+		if status = p.Status; p.Condition != nil {
+			condition = p.Condition.Kind
+		}
 	}
 
 	switch {
@@ -407,7 +418,10 @@ func describeError(err error) fields {
 		kind = "unavailable"
 	}
 
-	return fields{"error": kind, "status": status, "maybe_applied": client.MaybeApplied(err), "message": err.Error()}
+	return fields{
+		"error": kind, "status": status, "maybe_applied": client.MaybeApplied(err),
+		"condition": condition, "message": err.Error(),
+	}
 }
 
 func sortedData(siblings []client.Sibling) (data [][]byte) {

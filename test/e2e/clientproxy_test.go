@@ -215,8 +215,10 @@ func (p *faultProxy) nextNetworkFaultLocked(r *http.Request, body []byte) string
 		return "pass"
 	}
 
-	// A client cannot know the age of a key that its caller has chosen.
-	if age == "0" && !p.overtaken[id] || (age == "") != strings.HasPrefix(key, "order-") {
+	// A client cannot know the age of a key that its caller has chosen. An edit needs a lower
+	// bound nevertheless, or a linearizable key that has forgotten it would apply it again.
+	isEdit := r.Method == http.MethodPatch || strings.HasSuffix(r.URL.Path, "/add")
+	if age == "0" && !p.overtaken[id] || (age == "") != (strings.HasPrefix(key, "order-") && !isEdit) {
 		p.t.Errorf("the retry of %s has Idempotency-Age %q", id, age)
 	}
 	return "pass"

@@ -40,6 +40,8 @@ from ._operations import (
     increment,
     remove_field,
     remove_from_set,
+    require,
+    require_absent,
     set_field,
 )
 from ._values import NO_CONTEXT, Data, Page, Resolver, ScanPage, Value, Written, latest
@@ -86,5 +88,7 @@ __all__ = [
     "latest",
     "remove_field",
     "remove_from_set",
+    "require",
+    "require_absent",
     "set_field",
 ]

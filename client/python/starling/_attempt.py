@@ -42,6 +42,8 @@ class Request:
     operations: int = 1
     small_range: bool = False  # The request lists a few keys with a prefix.
     probe: bool = False  # Any response counts as success, except a 421 or a proxy's temporary error.
+    has_edits: bool = False  # The request has a patch or an increment.
+    is_admin: bool = False  # The route takes no timeout.
     stream: bool = False  # The caller reads the body.
     large: bool = False  # Its duration depends mostly on its size. `Call.send` sets this.
 

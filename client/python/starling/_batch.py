@@ -22,6 +22,7 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> t
     docs = [operation_document(op) for op in ops]
     request.write = not all(isinstance(op, Get) for op in ops)
     request.fresh_keys = request.write and all(isinstance(op, Get) or not op.idempotency_key for op in ops)
+    request.has_edits = any(isinstance(op, (Add, Patch)) for op in ops)
     results: list[Any] = [None] * len(ops)
     unknown: set[int] = set()  # The writes that may have been applied.
     partial: list[str] = []

@@ -18,7 +18,7 @@ from ._cluster import Cluster
 from ._errors import BatchError, ConditionFailedError, SiblingsError, StarlingError, decoding
 from ._feed import Event, follow
 from ._lease import AsyncLease
-from ._operations import Edits, Get, Operation, patch_document
+from ._operations import Edits, Get, Operation, patch_document, step
 from ._routes import Routes, State, written
 from ._values import (
     Data,
@@ -40,6 +40,8 @@ from ._values import (
 
 T = TypeVar("T")
 Consistency: TypeAlias = Literal["one", "two", "three", "quorum", "all"]
+Mode: TypeAlias = Literal["siblings", "lww", "counter", "map", "redis", "linearizable"]
+DECLARE_TIMEOUT = 30  # The seconds for which a declaration may wait for all members.
 MAX_SEGMENTS = 65536
 
 
@@ -55,6 +57,7 @@ class AsyncBucket:
         self,
         cluster: Cluster,
         name: str,
+        conflicts: Mode | None,
         resolve: Resolver | None,
         consistency: Consistency | None,
         sloppy: bool | None,
@@ -67,7 +70,33 @@ class AsyncBucket:
         self._cluster, self._resolve = cluster, resolve
         self._on_partial = on_partial or (lambda key: None)
         params = {"consistency": consistency, "sloppy": None if sloppy is None else json.dumps(sloppy)}
-        self._routes = Routes("/v1/buckets/" + name, params)
+        self._routes = Routes("/v1/buckets/" + name, {**params, "conflicts": conflicts})
+
+    async def properties(self) -> dict[str, Any] | None:
+        """Return the bucket's properties as the HTTP API names them, or None if it has not been declared."""
+        return await self._describe(Request("GET", self._routes.path, {}))
+
+    async def declare(self, /, **properties: Any) -> dict[str, Any]:
+        """Declare the bucket with the handle's mode, and return all its properties. It needs an admin.
+
+        `properties` are as in the HTTP API, such as ttl="30d". Those that are omitted keep their values, so an
+        application can call this at each start. Raises StarlingError if the bucket has a mode that cannot change.
+        """
+        if conflicts := self._routes.params["conflicts"]:
+            properties = {**properties, "conflicts": conflicts}
+
+        confirm = self._routes.path.rpartition("/")[2]
+        headers = {"content-type": "application/json"}
+        request = Request("PATCH", self._routes.path, {"confirm": confirm}, headers, encode(properties)[0], True)
+        return await self._describe(request) or {}
+
+    async def _describe(self, request: Request) -> dict[str, Any] | None:
+        request.is_admin = True
+        timeout = DECLARE_TIMEOUT if request.write else None
+        response = await Call(self._cluster, timeout, attempt_timeout=timeout).send(request)
+        with decoding(write=request.write):
+            doc = json.loads(response.body)
+            return dict(doc["properties"]) if doc["declared"] else None
 
     async def get(self, key: str, *, context: str | None = None) -> Value | None:
         """Return the value of a key, or None if it has none.
@@ -176,15 +205,25 @@ class AsyncBucket:
                     raise
 
     async def add(
-        self, key: str, delta: int = 1, *, ttl: Duration | None = None, idempotency_key: str | None = None
+        self,
+        key: str,
+        delta: int = 1,
+        *,
+        min: int | None = None,
+        max: int | None = None,
+        ttl: Duration | None = None,
+        idempotency_key: str | None = None,
     ) -> int:
-        """Add a 64-bit integer to a key in a counter bucket, and return the count.
+        """Add a 64-bit integer to a key in a counter or linearizable bucket, and return the count.
 
-        The count may not yet include increments at other nodes. Calls with the same `idempotency_key`
+        A counter may not yet include increments at other nodes. Calls with the same `idempotency_key`
         count once within 30 minutes, although a busy counter may briefly include a late duplicate.
+
+        In a linearizable bucket, the count is exact, and `min` and `max` work as for `increment`. A later call
+        with the same `idempotency_key` is recognized only for the key's last 64 writes.
         """
         response = await self._routes.write(
-            Call(self._cluster), "POST", key, {"delta": delta}, ttl=ttl, idempotency_key=idempotency_key
+            Call(self._cluster), "POST", key, step(delta, min, max), ttl=ttl, idempotency_key=idempotency_key
         )
         with decoding(write=True):
             return int(json.loads(response.body)["value"])
@@ -198,11 +237,12 @@ class AsyncBucket:
         context: str | None = None,
         idempotency_key: str | None = None,
     ) -> Value:
-        """Edit a key in a map bucket atomically, creating it if necessary, and return the new map.
+        """Edit a key in a map or linearizable bucket atomically, creating it if necessary, and return it.
 
         `edits` is an `Edit`, a list of them, or a dict of the fields to change, in which None removes a
         field. With `context`, removals apply only to what that context covers. Calls with the same
-        `idempotency_key` count once within 30 minutes.
+        `idempotency_key` count once within 30 minutes, or in a linearizable bucket for the key's last 64
+        writes. There, a condition that is not met raises ConditionFailedError, and changes nothing.
         """
         response = await self._routes.write(
             Call(self._cluster),
@@ -482,6 +522,7 @@ class AsyncBucket:
             before=before or None,
             reverse="true" if reverse else None,
             consistency=self._routes.params["consistency"],
+            conflicts=self._routes.params["conflicts"],
         )
         return Request("GET", self._routes.path + "/keys", params)
 
@@ -522,6 +563,7 @@ class AsyncBucket:
             "limit": "1000",
             "values": "true" if values else None,
             "consistency": self._routes.params["consistency"],
+            "conflicts": self._routes.params["conflicts"],
         }
         request = Request("GET", self._routes.path + "/scan", params)
         while True:

@@ -77,7 +77,7 @@ class Call:
 
     async def send(self, request: Request) -> Response:
         """Return the response of the first attempt that succeeds. An absent key counts as success."""
-        request.params["timeout"] = format_duration(self._attempt_timeout)
+        request.params["timeout"] = None if request.is_admin else format_duration(self._attempt_timeout)
         request.large = len(request.body) > self._cluster.hedged_bytes or request.operations > MAX_HEDGED_OPERATIONS
         self.maybe_applied = False
         if not self._has_time(0):  # For example, the callback of an update has used up the time.
@@ -292,6 +292,8 @@ class Call:
 
         # A node cannot refuse such a hedge, which looks like a retry. The bucket must be known to allow it.
         is_edit = request.method == "PATCH" or (request.method == "POST" and request.path.endswith("/add"))
+        if request.params.get("conflicts") == "linearizable":
+            is_edit = False  # The retry would fail if another write had replaced the first attempt's result.
         return not request.write or is_edit or request.bucket in self._cluster.accepts_hedges
 
     def _hedge_endpoint(self, used: list[Endpoint]) -> Endpoint:
@@ -474,12 +476,12 @@ class Call:
             headers[CLUSTER_HEADER] = self._cluster_id
 
         # A caller's idempotency key may be older than this call, so its age is unknown. For a
-        # conditional write, an age that is too low is still safer than none.
+        # conditional write or an edit, an age that is too low is still safer than none.
         began = min(rival.start, self._began or math.inf) if rival else self._began
         if began is None:
             if request.fresh_keys:
                 headers["idempotency-age"] = "0"
-        elif request.fresh_keys or request.conditional:
+        elif request.fresh_keys or request.conditional or request.has_edits:
             headers["idempotency-age"] = str(max(1, round((time.monotonic() - began) * 1000)))
         return headers
 

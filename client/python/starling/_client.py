@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iter
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from ._bucket import AsyncBucket, Consistency
+from ._bucket import AsyncBucket, Consistency, Mode
 from ._call import MAX_TIMEOUT
 from ._cluster import Cluster, Endpoint, Stats
 from ._io import IO, AsyncIO, BlockingIO, run
@@ -97,13 +97,14 @@ class AsyncClient(_BaseClient):
         self,
         name: str,
         *,
+        conflicts: Mode | None = None,
         resolve: Resolver | None = None,
         consistency: Consistency | None = None,
         sloppy: bool | None = None,
         on_partial: Callable[[str], object] | None = None,
     ) -> AsyncBucket:
         """Return a handle for a bucket. See `Client.bucket`."""
-        return AsyncBucket(self._cluster, name, resolve, consistency, sloppy, on_partial)
+        return AsyncBucket(self._cluster, name, conflicts, resolve, consistency, sloppy, on_partial)
 
     async def aclose(self) -> None:
         """Release the locks and close the connections. Running and later calls raise ClosedError."""
@@ -125,6 +126,7 @@ class Client(_BaseClient):
         self,
         name: str,
         *,
+        conflicts: Mode | None = None,
         resolve: Resolver | None = None,
         consistency: Consistency | None = None,
         sloppy: bool | None = None,
@@ -133,13 +135,14 @@ class Client(_BaseClient):
         """Return a handle for a bucket, without sending a request.
 
         Args:
+            conflicts: The mode that the bucket must have. Otherwise each call fails, and has no effect.
             resolve: Merges the siblings of every key that is read through the handle.
             consistency: How many replicas must respond. The default is the bucket's property.
             sloppy: Whether other nodes may stand in for owners that are down. The default is the bucket's.
             on_partial: Receives the key of each read to which fewer than R replicas responded, even if
                 the read found no value. It must not raise.
         """
-        return Bucket(AsyncBucket(self._cluster, name, resolve, consistency, sloppy, on_partial))
+        return Bucket(AsyncBucket(self._cluster, name, conflicts, resolve, consistency, sloppy, on_partial))
 
     def close(self) -> None:
         """Release the locks and close the connections. Running and later calls raise ClosedError."""
@@ -204,6 +207,8 @@ class Bucket:
     def __init__(self, bucket: AsyncBucket) -> None:
         self._bucket = bucket
 
+    properties = _blocking(AsyncBucket.properties)
+    declare = _blocking(AsyncBucket.declare)
     get = _blocking(AsyncBucket.get)
     put = _blocking(AsyncBucket.put)
     delete = _blocking(AsyncBucket.delete)

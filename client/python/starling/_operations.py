@@ -29,6 +29,8 @@ Edits: TypeAlias = Edit | Sequence[Edit] | Mapping[str, Any]
 
 def _edit(op: str, path: Path, **fields: Any) -> Edit:
     names = [path] if isinstance(path, str) else path
+    if not isinstance(names, Sequence) or not all(isinstance(name, str) for name in names):
+        raise TypeError(f"the path is {path!r}; must be a string or a list of strings")
     pointer = "".join("/" + name.replace("~", "~0").replace("/", "~1") for name in names)
     return Edit({"op": op, "path": pointer, **fields})
 
@@ -53,9 +55,31 @@ def remove_from_set(path: Path, member: Any) -> Edit:
     return _edit("remove-from-set", path, value=member)
 
 
-def increment(path: Path, delta: int = 1) -> Edit:
-    """Add a 64-bit integer to a counter, which starts at 0."""
-    return _edit("increment", path, delta=delta)
+def increment(path: Path, delta: int = 1, *, min: int | None = None, max: int | None = None) -> Edit:
+    """Add a 64-bit integer to a counter, which starts at 0.
+
+    In a linearizable bucket, the patch raises ConditionFailedError instead of stepping down past `min`, or up
+    past `max`.
+    """
+    return _edit("increment", path, **step(delta, min, max))
+
+
+def step(delta: int, min: int | None, max: int | None) -> dict[str, int]:
+    """Return the wire form of an increment."""
+    return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if n is not None}}
+
+
+def require(path: Path, value: Any) -> Edit:
+    """Make a patch in a linearizable bucket raise ConditionFailedError unless a field equals the value.
+
+    This is the `test` of RFC 6902. pytest would collect a function with that name.
+    """
+    return _edit("test", path, value=value)
+
+
+def require_absent(path: Path) -> Edit:
+    """Like `require`, but the field must not exist."""
+    return _edit("test-absent", path)
 
 
 def patch_document(edits: Edits) -> Data:
@@ -104,6 +128,8 @@ class Add:
     key: str
     delta: int = 1
     _: KW_ONLY
+    min: int | None = None
+    max: int | None = None
     ttl: Duration | None = None
     idempotency_key: str | None = None
 

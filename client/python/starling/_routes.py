@@ -120,6 +120,7 @@ class Routes:
         }
         path = self.key_path(key) + ("/add" if method == "POST" else "")
         request = Request(method, path, params, headers, body, True, not idempotency_key, bucket=self.path, key=key)
+        request.has_edits = method in ("PATCH", "POST")
         try:
             return await call.send(request)
         finally:

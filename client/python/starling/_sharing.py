@@ -33,6 +33,7 @@ PAUSE = 10  # The seconds for which a kind of call goes alone after sharing has 
 
 OPERATIONS = {"GET": "get", "PUT": "put", "DELETE": "delete", "PATCH": "patch", "POST": "add"}
 SHARED_HEADERS = frozenset(["content-type", "idempotency-key", "prefer", "x-starling-context"])
+SHARED_PARAMS = "consistency", "sloppy", "conflicts"
 RESULT_HEADERS = {
     "context": "x-starling-context",
     "etag": "etag",
@@ -47,8 +48,7 @@ class Kind(NamedTuple):
 
     bucket: str
     write: bool
-    consistency: str | None
-    sloppy: str | None
+    options: tuple[str | None, ...]  # The values of SHARED_PARAMS.
     prefer: str | None
     authorization: str | None
     cluster_id: str
@@ -111,10 +111,8 @@ class Sharer:
         self._paused_until: dict[tuple[str, bool], float] = {}
 
     def join(self, request: Request, authorization: str | None, cluster_id: str) -> Share:
-        params, prefer = request.params, request.headers.get("prefer")
-        kind = Kind(
-            request.bucket, request.write, params["consistency"], params["sloppy"], prefer, authorization, cluster_id
-        )
+        options = tuple(map(request.params.get, SHARED_PARAMS))
+        kind = Kind(request.bucket, request.write, options, request.headers.get("prefer"), authorization, cluster_id)
 
         share = Share(request, kind, self.loop.create_future())
         if not self._joined:
@@ -210,7 +208,7 @@ class Carrier:
         self._sharer = sharer
         self._waiting = dict(enumerate(shares))
 
-        params = {"consistency": kind.consistency, "sloppy": kind.sloppy}
+        params = dict(zip(SHARED_PARAMS, kind.options))
         params["timeout"] = shares[0].request.params["timeout"]
         body = ('{"operations":[' + ",".join(operations) + "]}").encode()
         request = Request("POST", kind.bucket + "/batch", params, {}, body, kind.write, bucket=kind.bucket)

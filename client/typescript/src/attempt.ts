@@ -28,6 +28,10 @@ export interface Request {
   keys?: number;
   /** No earlier call has sent the request's idempotency keys. */
   freshKeys?: boolean;
+  /** The request has a patch or an increment. */
+  hasEdits?: boolean;
+  /** The route takes no timeout. */
+  isAdmin?: boolean;
   /** How long the node may hold the request. */
   wait?: number;
   /** The response may outlast the call's timeout, as long as data keeps arriving. */

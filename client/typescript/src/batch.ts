@@ -2,7 +2,7 @@ import type { Attempt, Request } from "./attempt.js";
 import type { Call } from "./call.js";
 import { encodeKey, formatDuration, fromUtf8, randomId, toByteString, toJson, toUtf8 } from "./encoding.js";
 import { ConditionFailedError, decoding, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
-import { checkDelta, type Command, type Outcome, patchDocument } from "./operations.js";
+import { type Command, type Outcome, patchDocument, stepDocument } from "./operations.js";
 import { encode, type ValueDocument, valueFromDocument } from "./values.js";
 
 type ResultDocument = ValueDocument & { status: number; problem?: Problem };
@@ -23,6 +23,7 @@ export async function runBatch(
     headers: { "content-type": "application/json", ...(minimal && { prefer: "return=minimal" }) },
     bucket: bucket.path,
     write,
+    hasEdits: ops.some(({ op }) => op === "add" || op === "patch"),
     freshKeys: write && !ops.some((op) => op.idempotencyKey),
   };
   const results: (Outcome | StarlingError)[] = [];
@@ -83,7 +84,7 @@ function encodeOperation(op: Command): string {
     value_base64: value && btoa(toByteString(value.body)),
     content_type: op.contentType || value?.type,
     meta: op.meta,
-    delta: op.op === "add" ? checkDelta(op.delta) : undefined,
+    ...(op.op === "add" && stepDocument(op.delta, op)),
     patch: op.op === "patch" ? patchDocument(op.edits) : undefined,
     ttl: formatDuration(op.ttlMs),
     expires_at: op.expires?.toISOString(),

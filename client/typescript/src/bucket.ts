@@ -6,7 +6,7 @@ import { decodeKey, encodeKey, fromUtf8 } from "./encoding.js";
 import { BatchError, ConditionFailedError, decoding, hasProblem, SiblingsError, StarlingError } from "./errors.js";
 import { type FeedEvent, follow } from "./feed.js";
 import { type Lease, Lock, type LockOptions } from "./lease.js";
-import type { Command, Conditions, Edits, Operation, PutOptions, Results, WriteOptions } from "./operations.js";
+import type { Bounds, Command, Conditions, Edits, Operation, PutOptions, Results, WriteOptions } from "./operations.js";
 import { Routes, UNKNOWN_ETAG } from "./routes.js";
 import { interruptible, type Signals } from "./signals.js";
 import {
@@ -24,7 +24,23 @@ import {
 const MAX_HEDGED_LISTING = 100;
 const MAX_SEGMENTS = 65536;
 
+/** How long a declaration may wait for all members. */
+const DECLARE_TIMEOUT = 30_000;
+
+export type Mode = "siblings" | "lww" | "counter" | "map" | "redis" | "linearizable";
+
+/** The properties of a bucket, as the HTTP API names them. Null selects the default. */
+export interface BucketProperties {
+  conflicts?: Mode;
+  /** A duration, such as "30d". */
+  ttl?: string | null;
+  partition_delimiter?: string | null;
+  [name: string]: unknown;
+}
+
 export interface BucketOptions {
+  /** The mode that the bucket must have. Otherwise each call fails, and has no effect. */
+  conflicts?: Mode;
   /** Merges the siblings of every key that is read through the handle. */
   resolve?: Resolver;
   /** How many replicas must respond. The default is the bucket's property. */
@@ -118,15 +134,39 @@ export class Bucket {
   readonly #onPartial?: (key: string) => void;
 
   /** @internal */
-  constructor(cluster: Cluster, name: string, { resolve, consistency, sloppy, onPartial }: BucketOptions) {
+  constructor(cluster: Cluster, name: string, { conflicts, resolve, consistency, sloppy, onPartial }: BucketOptions) {
     if (!/^(?!\.\.?$)[\w.-]{1,64}$/.test(name ?? "")) {
       throw new RangeError(`bucket name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
     }
     this.name = name;
     this.#cluster = cluster;
-    this.#routes = new Routes(`/v1/buckets/${name}`, { consistency, sloppy: sloppy?.toString() });
+    this.#routes = new Routes(`/v1/buckets/${name}`, { conflicts, consistency, sloppy: sloppy?.toString() });
     this.#resolve = resolve;
     this.#onPartial = onPartial;
+  }
+
+  /** Returns the bucket's properties, or undefined if it has not been declared. */
+  properties({ signal }: CallOptions = {}): Promise<BucketProperties | undefined> {
+    return this.#describe(new Call(this.#cluster, [signal]), { method: "GET", path: this.#routes.path, params: {} });
+  }
+
+  /**
+   * Declares the bucket with the handle's mode, and returns all its properties. It needs an admin. Properties that
+   * are omitted keep their values, so an application can call this at each start. It fails if the bucket has a mode
+   * that cannot change.
+   */
+  async declare(properties: BucketProperties = {}, { signal }: CallOptions = {}): Promise<BucketProperties> {
+    const { path, params } = this.#routes;
+    const { body, type } = encode({ ...properties, conflicts: params.conflicts ?? properties.conflicts });
+    const call = new Call(this.#cluster, [signal], { timeout: DECLARE_TIMEOUT, attemptTimeout: DECLARE_TIMEOUT });
+    const request = { method: "PATCH", path, params: { confirm: this.name }, headers: { "content-type": type }, body };
+    return (await this.#describe(call, { ...request, write: true })) ?? {};
+  }
+
+  async #describe(call: Call, request: Request): Promise<BucketProperties | undefined> {
+    const { body } = await call.send({ ...request, isAdmin: true });
+    const { declared, properties } = decoding(() => JSON.parse(fromUtf8(body)), request.write);
+    return declared ? properties : undefined;
   }
 
   /**
@@ -151,14 +191,17 @@ export class Bucket {
   }
 
   /**
-   * Adds a safe integer to a key in a counter bucket. The returned count may not yet include increments at other
-   * nodes, and is rounded beyond 2^53.
+   * Adds a safe integer to a key in a counter or linearizable bucket. The returned count is rounded beyond 2^53. In a
+   * counter bucket, it may not yet include increments at other nodes.
    */
-  add(key: string, delta = 1, options?: CallOptions & Omit<WriteOptions, "context">): Promise<number> {
+  add(key: string, delta = 1, options?: CallOptions & Bounds & Omit<WriteOptions, "context">): Promise<number> {
     return this.#run({ ...options, op: "add", key, delta });
   }
 
-  /** Edits a key in a map bucket atomically, creating it if necessary, and returns the new map. */
+  /**
+   * Edits a key in a map or linearizable bucket atomically, creating it if necessary, and returns the new value. A
+   * condition that is not met causes a ConditionFailedError, and changes nothing.
+   */
   patch(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<Value> {
     return this.#run({ ...options, op: "patch", key, edits, minimal: false });
   }
@@ -404,8 +447,8 @@ export class Bucket {
 
     let left = limit ?? Infinity;
     const pageSize = () => String(Math.min(left, withValues ? 100 : 1000));
-    const { consistency } = this.#routes.params;
-    const params: Request["params"] = { prefix, after, before, consistency, limit: pageSize() };
+    const { consistency, conflicts } = this.#routes.params;
+    const params: Request["params"] = { prefix, after, before, consistency, conflicts, limit: pageSize() };
     if (reverse) params.reverse = "true";
     if (withValues) params.values = "true";
 
@@ -438,6 +481,7 @@ export class Bucket {
       limit: "1000",
       values: withValues ? "true" : undefined,
       consistency: this.#routes.params.consistency,
+      conflicts: this.#routes.params.conflicts,
     };
     for await (const { page, cursor } of this.#pages("GET", "/scan", "cursor", params, signals)) {
       const keys = decodeItems(page, (key) => key);

@@ -96,7 +96,7 @@ export class Call {
 
   /** Returns the first attempt that succeeds, with its response. An absent key counts as success. */
   async send(request: Request): Promise<Reply & { attempt: Attempt }> {
-    request.params.timeout = formatDuration(this.#attemptTimeout);
+    if (!request.isAdmin) request.params.timeout = formatDuration(this.#attemptTimeout);
     this.#isUpload = !!request.body && request.body.length > this.#cluster.hedgedBytes;
     this.maybeApplied = false;
     this.throwIfAborted();
@@ -360,10 +360,11 @@ export class Call {
     if (clusterId) headers[CLUSTER_HEADER] = clusterId;
 
     // A caller's idempotency key may be older than this call, so its age is unknown. For a conditional
-    // write, an age that is too low is still safer than none.
+    // write or an edit, an age that is too low is still safer than none.
     const began = Math.min(this.#began ?? Infinity, rival?.start ?? Infinity);
     const age = began === Infinity ? 0 : Math.max(1, Math.round(now() - began));
-    if (request.freshKeys || (age && isConditional(request))) headers["idempotency-age"] = String(age);
+    const needsAge = request.freshKeys || (age && (isConditional(request) || request.hasEdits));
+    if (needsAge) headers["idempotency-age"] = String(age);
 
     const options = { signals: this.#signals, headers, window: this.#window(request), isHedge: !!rival };
     return new Attempt(this.#cluster, endpoint, request, options);

@@ -12,6 +12,8 @@ export interface Problem {
   /** The ETag and the fencing token of the value that failed a condition. */
   etag?: string;
   fence?: string;
+  /** The test or bound that has stopped a patch or an increment. `index` counts the edits from 0. */
+  condition?: { index: number; kind: "test" | "test-absent" | "min" | "max"; path: string };
 }
 
 interface Details {

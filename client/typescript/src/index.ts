@@ -13,10 +13,12 @@
 export type {
   Bucket,
   BucketOptions,
+  BucketProperties,
   CallOptions,
   ChangesOptions,
   DeletePrefixOptions,
   ListOptions,
+  Mode,
   Page,
   ScanOptions,
   ScanPage,
@@ -39,6 +41,16 @@ export {
 export type { Checkpoint, FeedEvent } from "./feed.js";
 export type { Stats } from "./hedging.js";
 export type { Lease, LockOptions } from "./lease.js";
-export { addToSet, increment, removeField, removeFromSet, setField } from "./operations.js";
-export type { Conditions, Edit, Edits, Operation, Path, PutOptions, Results, WriteOptions } from "./operations.js";
+export { addToSet, increment, removeField, removeFromSet, requireAbsent, requireField, setField } from "./operations.js";
+export type {
+  Bounds,
+  Conditions,
+  Edit,
+  Edits,
+  Operation,
+  Path,
+  PutOptions,
+  Results,
+  WriteOptions,
+} from "./operations.js";
 export { type Data, latest, NO_CONTEXT, type Resolver, Value, type Written } from "./values.js";

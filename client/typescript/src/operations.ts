@@ -30,13 +30,29 @@ export const addToSet = (path: Path, member: unknown): Edit => new Edit("add-to-
 export const removeFromSet = (path: Path, member: unknown): Edit =>
   new Edit("remove-from-set", path, { value: member });
 /** Adds a safe integer to a counter, which starts at 0. */
-export const increment = (path: Path, delta = 1): Edit => new Edit("increment", path, { delta: checkDelta(delta) });
+export const increment = (path: Path, delta = 1, bounds: Bounds = {}): Edit =>
+  new Edit("increment", path, stepDocument(delta, bounds));
+/** Makes a patch in a linearizable bucket fail unless a field equals the value, like the `test` of RFC 6902. */
+export const requireField = (path: Path, value: unknown): Edit => new Edit("test", path, { value });
+/** Like `requireField`, but the field must not exist. */
+export const requireAbsent = (path: Path): Edit => new Edit("test-absent", path);
 
-/** Returns delta, unless JavaScript may have rounded it or would round it in JSON. */
-export function checkDelta(delta: number): number {
-  if (!Number.isSafeInteger(delta))
-    throw new RangeError(`delta is ${delta}; must be a whole number within ±(2^53 - 1)`);
-  return delta;
+/** In a linearizable bucket, a step down past `min`, or up past `max`, causes a ConditionFailedError. */
+export interface Bounds {
+  min?: number;
+  max?: number;
+}
+
+/** Returns the wire form of an increment. */
+export function stepDocument(delta: number, { min, max }: Bounds): Bounds & { delta: number } {
+  const check = (bound: number | undefined, name: string) => (bound === undefined ? bound : checkInteger(bound, name));
+  return { delta: checkInteger(delta, "delta"), min: check(min, "min"), max: check(max, "max") };
+}
+
+/** Returns n, unless JavaScript may have rounded it or would round it in JSON. */
+function checkInteger(n: number, name: string): number {
+  if (!Number.isSafeInteger(n)) throw new RangeError(`${name} is ${n}; must be a whole number within ±(2^53 - 1)`);
+  return n;
 }
 
 /** A single edit needs its list, or a node would store it as fields named "op" and "path". */
@@ -47,7 +63,7 @@ export interface WriteOptions {
   ttlMs?: number;
   /** Replace or remove only what this context covers. In a linearizable bucket, it is a condition. */
   context?: string;
-  /** Identifies the write across calls, for up to 30 minutes. Retries within a call need none. */
+  /** Identifies the write across calls, for 30 minutes or 64 linearizable writes. Retries need none. */
   idempotencyKey?: string;
 }
 
@@ -71,7 +87,7 @@ export type Operation = { key: string } & (
   | { op: "get"; context?: string }
   | ({ op: "put"; value: Data } & PutOptions)
   | ({ op: "delete" } & Omit<WriteOptions, "ttlMs">)
-  | ({ op: "add"; delta: number } & Omit<WriteOptions, "context">)
+  | ({ op: "add"; delta: number } & Bounds & Omit<WriteOptions, "context">)
   | ({ op: "patch"; edits: Edits } & WriteOptions)
 );
 

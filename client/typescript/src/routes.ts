@@ -3,7 +3,7 @@ import { runBatch } from "./batch.js";
 import type { Call } from "./call.js";
 import { checkHeader, formatDuration, fromUtf8, percentEncode, randomId } from "./encoding.js";
 import { decoding, StarlingError } from "./errors.js";
-import { checkDelta, type Command, type Outcome, patchDocument, type Results } from "./operations.js";
+import { type Command, type Outcome, patchDocument, type Results, stepDocument } from "./operations.js";
 import type { Fields } from "./transport.js";
 import { encode, META_HEADER, PARTIAL_HEADER, valueFromResponse, writtenFromHeaders } from "./values.js";
 
@@ -52,7 +52,7 @@ export class Routes {
     let content;
     if (op.op === "put") content = encode(op.value);
     if (op.op === "patch") content = encode(patchDocument(op.edits));
-    if (op.op === "add") content = encode({ delta: checkDelta(op.delta) });
+    if (op.op === "add") content = encode(stepDocument(op.delta, op));
 
     const headers: Fields = op.meta ? metaHeaders(op.meta) : {};
     const set = (name: string, value?: string) => value !== undefined && (headers[name] = checkHeader(name, value));
@@ -63,17 +63,18 @@ export class Routes {
     if (op.minimal) headers.prefer = "return=minimal";
     if (write) set("idempotency-key", op.idempotencyKey || randomId());
 
-    const { consistency, sloppy } = this.params;
+    const { consistency, sloppy, conflicts } = this.params;
     return {
       method: op.op === "add" ? "POST" : op.op.toUpperCase(),
       path: `${this.path}/keys/${percentEncode(op.key)}${op.op === "add" ? "/add" : ""}`,
-      params: { consistency, sloppy, ttl: formatDuration(op.ttlMs), expires_at: op.expires?.toISOString() },
+      params: { consistency, sloppy, conflicts, ttl: formatDuration(op.ttlMs), expires_at: op.expires?.toISOString() },
       headers,
       bucket: this.path,
       key: op.key,
       body: content?.body,
       write,
       keys: 1,
+      hasEdits: op.op === "add" || op.op === "patch",
       freshKeys: write && !op.idempotencyKey,
     };
   }

@@ -60,7 +60,7 @@ export class Share implements Exchange {
   /** What the calls in one request must have in common. */
   get kind(): string {
     const { bucket, write, params, headers } = this.request;
-    const options = `${bucket} ${write} ${params.consistency} ${params.sloppy} ${headers?.prefer}`;
+    const options = `${bucket} ${write} ${params.consistency} ${params.sloppy} ${params.conflicts} ${headers?.prefer}`;
     return `${options} ${this.clusterId} ${this.authorization}`;
   }
 
@@ -223,9 +223,9 @@ export class Carrier {
   ) {
     const { request, authorization, clusterId } = shares[0];
     const { bucket, write } = request;
-    const { consistency, sloppy, timeout } = request.params;
+    const { consistency, sloppy, conflicts, timeout } = request.params;
     const body = toUtf8(`{"operations":[${operations.join(",")}]}`);
-    const params = { consistency, sloppy, timeout };
+    const params = { consistency, sloppy, conflicts, timeout };
     this.#request = { method: "POST", path: `${bucket}/batch`, params, body, write, bucket, keys: shares.length };
 
     const headers: Fields = { accept: NDJSON, "content-type": "application/json", [CLUSTER_HEADER]: clusterId };

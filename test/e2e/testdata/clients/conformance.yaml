@@ -677,6 +677,35 @@
     - {op: watch, key: followed, endpoints: [n1], want: {value: east}}
     - {op: watch, endpoints: [n1], faults: [other-cluster...], want: {value: west}}
 
+# Conditional edits. The edit "take" subtracts, with the min 0.
+
+- name: an edit under conditions applies once, or names the condition that failed
+  mode: linearizable
+  steps:
+    - {op: add, key: bounded, delta: 2, max: 2, conflicts: linearizable, want: {count: 2}}
+    - {op: add, key: bounded, delta: 1, max: 2, want: {error: condition-failed, condition: max, maybe_applied: false}}
+    - {op: add, key: bounded, delta: -3, min: 0, want: {error: condition-failed, condition: min}}
+    - {op: patch, key: stock, merge: {left: 3}}
+    - op: patch
+      key: stock
+      edits: &sale [[test-absent, [o1]], [take, [left], 2], [set, [o1], 2]]
+      want: {value: '{"left":1,"o1":2}'}
+    - {op: patch, key: stock, edits: *sale, want: {error: condition-failed, condition: test-absent, maybe_applied: false}}
+    - {op: patch, key: stock, edits: [[set, [o2], 2], [take, [left], 2]], want: {error: condition-failed, condition: min}}
+    - {op: patch, key: stock, edits: [[test, [o1], 3]], want: {error: condition-failed, condition: test}}
+    - op: batch
+      ops: [{op: patch, key: stock, edits: *sale}, {op: add, key: bounded, delta: -1}]
+      want: {results: [{error: condition-failed, condition: test-absent}, {count: 1}]}
+    - {op: get, key: stock, want: {value: '{"left":1,"o1":2}'}}
+
+- name: other modes refuse a bound, and a handle refuses another mode
+  mode: counter
+  scripted: true
+  steps:
+    - {op: add, key: unbounded, delta: 1, max: 5, want: {error: other, status: 422, maybe_applied: false}}
+    - {op: add, key: unbounded, delta: 1, conflicts: linearizable, want: {error: other, status: 400, maybe_applied: false}}
+    - {op: get, key: unbounded, want: {absent: true}}
+
 # Proxies
 
 - name: a rejection that has passed a proxy does not prove that a write had no effect

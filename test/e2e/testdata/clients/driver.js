@@ -23,6 +23,9 @@ const edits = {
   "add-to-set": starling.addToSet,
   "remove-from-set": starling.removeFromSet,
   increment: starling.increment,
+  take: (path, delta) => starling.increment(path, -delta, { min: 0 }),
+  test: starling.requireField,
+  "test-absent": starling.requireAbsent,
 };
 const clients = {};
 const handles = {};
@@ -57,6 +60,7 @@ function describe(result) {
       error: errors[result.name] ?? "crash",
       status: result.status,
       maybe_applied: result.maybeApplied,
+      condition: result.problem?.condition?.kind ?? "",
       siblings,
       message: result.stack,
     };
@@ -74,13 +78,13 @@ function describe(result) {
   };
 }
 
-async function perform({ client, bucket: name, resolve, strict, op, handle, ...step }) {
+async function perform({ client, bucket: name, conflicts, resolve, strict, op, handle, ...step }) {
   const settings = { ...toArguments(client), discovery: !!client.ring };
   const db = (clients[JSON.stringify(client)] ??= new starling.Client(client.endpoints, settings));
   const partial = new Set();
   const onPartial = (key) => partial.add(key);
   const describeRead = (result, key) => ({ partial: partial.has(key), ...describe(result) });
-  const bucket = db.bucket(name, { resolve: resolve && join, sloppy: strict && false, onPartial });
+  const bucket = db.bucket(name, { conflicts, resolve: resolve && join, sloppy: strict && false, onPartial });
   const { key, value, delta, edits, ...options } = toArguments(step);
   options.signal = (controllers[handle] ??= new AbortController()).signal;
   switch (op) {

@@ -26,6 +26,9 @@ EDITS = {
     "add-to-set": starling.add_to_set,
     "remove-from-set": starling.remove_from_set,
     "increment": starling.increment,
+    "take": lambda path, delta: starling.increment(path, -delta, min=0),
+    "test": starling.require,
+    "test-absent": starling.require_absent,
 }
 clients, handles, latest_tasks = {}, {}, {}
 
@@ -50,6 +53,7 @@ def open_bucket(step, on_partial):
         )
     return clients[name].bucket(
         step["bucket"],
+        conflicts=step.get("conflicts"),
         resolve=join if step.get("resolve") else None,
         sloppy=False if step.get("strict") else None,
         on_partial=on_partial,
@@ -73,7 +77,7 @@ def arguments(step):
             args[name] = [EDITS[op](*rest) for op, *rest in value]
         elif name == "merge":
             args["edits"] = value
-        elif name not in ("id", "client", "bucket", "op", "handle", "resolve", "strict", "together"):
+        elif name not in ("id", "client", "bucket", "op", "handle", "resolve", "strict", "together", "conflicts"):
             args[name] = value
     return args
 
@@ -111,7 +115,8 @@ def describe(result):
             return {"error": "siblings", "siblings": sorted(s.data for s in result.siblings)}
         case starling.StarlingError(status=status, maybe_applied=maybe_applied):
             kind = ERRORS.get(type(result), "other")
-            return {"error": kind, "status": status, "maybe_applied": maybe_applied, "message": str(result)}
+            details = {"message": str(result), "condition": result.problem.get("condition", {}).get("kind", "")}
+            return {"error": kind, "status": status, "maybe_applied": maybe_applied, **details}
     return {
         "error": "invalid" if isinstance(result, ValueError) else "crash",
         "message": traceback.format_exc(),
