@@ -19,24 +19,29 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
-	must(db.Patch(ctx, "carts", "ada", client.Increment("/milk", 2), client.Increment("/tea", 1)))
-	must(db.Patch(ctx, "carts", "ada", client.RemoveField("/tea")))
+	carts := db.Bucket("carts", "map")
+	must(carts.Patch(ctx, "ada", nil, client.Increment("/milk", 2), client.Increment("/tea", 1)))
+	must(carts.Patch(ctx, "ada", nil, client.RemoveField("/tea")))
 
-	order := must(db.Get(ctx, "carts", "ada", &client.GetOptions{Consistency: strict}))
+	// The lock makes a second checkout wait, and then find that these items have left the cart.
+	// Closing the client releases it.
+	must(db.Lock(ctx, "locks", "checkout/ada", nil))
+
+	order := must(carts.Get(ctx, "ada", &client.GetOptions{Consistency: strict}))
 	fmt.Printf("ordered %s\n", order.Data)
 
 	// Another device adds milk while the order is being placed.
-	must(db.Patch(ctx, "carts", "ada", client.Increment("/milk", 1)))
+	must(carts.Patch(ctx, "ada", nil, client.Increment("/milk", 1)))
 
-	if err := removeOrdered(ctx, db, "ada", order); err != nil {
+	if err := removeOrdered(ctx, carts, "ada", order); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Printf("left %s\n", must(db.Get(ctx, "carts", "ada", nil)).Data)
+	fmt.Printf("left %s\n", must(carts.Get(ctx, "ada", nil)).Data)
 }
 
 // removeOrdered removes the items of order from a cart, and keeps the items that were added since.
-func removeOrdered(ctx context.Context, db *client.Client, key string, order *client.Value) error {
-	_, err := db.Delete(ctx, "carts", key, &client.DeleteOptions{Consistency: strict, Context: order.Context})
+func removeOrdered(ctx context.Context, carts client.Handle, key string, order *client.Value) error {
+	_, err := carts.Delete(ctx, key, &client.DeleteOptions{Consistency: strict, Context: order.Context})
 
 	problem, ok := errors.AsType[*client.Problem](err)
 	if !ok || problem.Status != http.StatusPreconditionFailed || client.MaybeApplied(err) {
@@ -53,7 +58,7 @@ func removeOrdered(ctx context.Context, db *client.Client, key string, order *cl
 		subtract = append(subtract, client.Increment(client.FieldPath(item), -count))
 	}
 
-	_, err = db.PatchWith(ctx, "carts", key, &client.PatchOptions{Consistency: strict}, subtract...)
+	_, err = carts.Patch(ctx, key, &client.PatchOptions{Consistency: strict}, subtract...)
 	return err
 }
 

@@ -12,6 +12,11 @@ edit() {
 edit '[{"op":"increment","path":"/milk","delta":2}, {"op":"increment","path":"/tea","delta":1}]'
 edit '[{"op":"remove","path":"/tea"}]'
 
+# The lock makes a second checkout fail with 412 while this one is running.
+lock="$buckets/locks/keys/checkout/ada?conflicts=linearizable"
+held=$(curl -fsS -X PUT -H 'If-None-Match: *' --data '' -w '%header{etag}' "$lock&ttl=60s")
+trap 'curl -fsS -X DELETE -H "If-Match: $held" "$lock"' EXIT
+
 response=$(curl -fsS --retry 3 -w '\n%header{x-starling-context}' "$cart?sloppy=false")
 order=$(head -n 1 <<<"$response")
 context=$(tail -n 1 <<<"$response")

@@ -14,10 +14,11 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
+	views := db.Bucket("views", "counter")
 	for _, event := range []string{"view-1", "view-2", "view-1"} {
-		must(db.Add(ctx, "views", "home", 1, &client.AddOptions{IdempotencyKey: event}))
+		must(views.Add(ctx, "home", 1, &client.AddOptions{IdempotencyKey: event}))
 	}
-	fmt.Printf("%s views\n", must(db.Get(ctx, "views", "home", nil)).Data)
+	fmt.Printf("%s views\n", must(views.Get(ctx, "home", nil)).Data)
 }
 
 func must[T any](result T, err error) T {

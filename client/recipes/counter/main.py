@@ -6,7 +6,7 @@ import starling
 
 async def main() -> None:
     async with starling.AsyncClient(os.environ["STARLING_ENDPOINT"]) as db:
-        views = db.bucket("views")
+        views = db.bucket("views", conflicts="counter")
         for event in ["view-1", "view-2", "view-1"]:
             await views.add("home", 1, idempotency_key=event)
         count = await views.get("home")

@@ -2,7 +2,7 @@ import os
 
 import starling
 
-orders = starling.Client(os.environ["STARLING_ENDPOINT"]).bucket("orders")
+orders = starling.Client(os.environ["STARLING_ENDPOINT"]).bucket("orders", conflicts="lww")
 for day, item in enumerate(["tea", "milk", "jam", "rice", "figs"], 1):
     orders.put(f"ada/2026-03-{day:02}T09:00:00Z/o{day}", item)
 

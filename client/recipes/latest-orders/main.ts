@@ -1,6 +1,6 @@
 import { Client } from "starling-client";
 
-const orders = new Client(process.env.STARLING_ENDPOINT!).bucket("orders");
+const orders = new Client(process.env.STARLING_ENDPOINT!).bucket("orders", { conflicts: "lww" });
 for (const [i, item] of ["tea", "milk", "jam", "rice", "figs"].entries()) {
   await orders.put(`ada/2026-03-0${i + 1}T09:00:00Z/o${i + 1}`, item);
 }

@@ -12,7 +12,7 @@ async function lead(lease: Lease): Promise<void> {
 
 while (true) {
   try {
-    await db.bucket("locks").lock("scheduler", lead, { ttlMs: 10_000 });
+    await db.bucket("locks", { conflicts: "linearizable" }).lock("scheduler", lead, { ttlMs: 10_000 });
   } catch (error) {
     if (!(error instanceof LeaseLostError)) throw error;
   }

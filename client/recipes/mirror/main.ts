@@ -21,7 +21,7 @@ function apply(event: FeedEvent): void {
 while (true) {
   try {
     const since = fs.existsSync("cursor") ? fs.readFileSync("cursor", "utf8") : undefined;
-    for await (const event of db.bucket("prices").changes({ since })) apply(event);
+    for await (const event of db.bucket("prices", { conflicts: "lww" }).changes({ since })) apply(event);
   } catch (error) {
     if (!(error instanceof CursorExpiredError)) throw error;
     fs.rmSync("cursor", { force: true });

@@ -3,7 +3,7 @@ import os
 import starling
 
 db = starling.Client(os.environ["STARLING_ENDPOINT"])
-users = db.bucket("users")
+users = db.bucket("users", conflicts="map")
 
 print("cart", users.patch("ada/cart", starling.increment("milk", 2)).text)
 users.patch("ada/photo", [starling.add_to_set("tags", "sea"), starling.add_to_set("tags", "sun")])
@@ -12,6 +12,6 @@ print("profile", users.patch("ada/profile", {"city": "Berlin"}).text)
 
 print("erased", users.delete_prefix("ada/"))
 
-for setting in db.bucket("config").watch("theme"):
+for setting in db.bucket("config", conflicts="map").watch("theme"):
     theme = setting.json() if setting else {}
     print("color", theme.get("color", "gray"))

@@ -1,7 +1,7 @@
 import { addToSet, Client, increment, removeFromSet } from "starling-client";
 
 const db = new Client(process.env.STARLING_ENDPOINT!);
-const users = db.bucket("users");
+const users = db.bucket("users", { conflicts: "map" });
 
 console.log("cart", (await users.patch("ada/cart", increment("milk", 2))).text());
 await users.patch("ada/photo", [addToSet("tags", "sea"), addToSet("tags", "sun")]);
@@ -10,6 +10,6 @@ console.log("profile", (await users.patch("ada/profile", { city: "Berlin" })).te
 
 console.log("erased", await users.deletePrefix("ada/"));
 
-for await (const setting of db.bucket("config").watch("theme")) {
+for await (const setting of db.bucket("config", { conflicts: "map" }).watch("theme")) {
   console.log("color", setting?.json<{ color?: string }>().color ?? "gray");
 }

@@ -17,17 +17,18 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
+	sessions := db.Bucket("sessions", "linearizable")
 	id := rand.Text()
-	must(db.Put(ctx, "sessions", id, []byte("ada"), &client.PutOptions{TTL: idle}))
-	fmt.Println(must(visit(ctx, db, id)))
-	must(db.Delete(ctx, "sessions", id, nil))
-	fmt.Println(must(visit(ctx, db, id)))
+	must(sessions.Put(ctx, id, []byte("ada"), &client.PutOptions{TTL: idle}))
+	fmt.Println(must(visit(ctx, sessions, id)))
+	must(sessions.Delete(ctx, id, nil))
+	fmt.Println(must(visit(ctx, sessions, id)))
 }
 
 const idle = 30 * time.Minute
 
-func visit(ctx context.Context, db *client.Client, id string) (string, error) {
-	session, err := db.Get(ctx, "sessions", id, nil)
+func visit(ctx context.Context, sessions client.Handle, id string) (string, error) {
+	session, err := sessions.Get(ctx, id, nil)
 	if errors.Is(err, client.ErrNotFound) {
 		return "signed out", nil
 	} else if err != nil {
@@ -35,7 +36,7 @@ func visit(ctx context.Context, db *client.Client, id string) (string, error) {
 	}
 
 	// The condition fails if another request has renewed or ended the session.
-	_, err = db.Put(ctx, "sessions", id, session.Data, &client.PutOptions{TTL: idle, IfMatch: session.ETag})
+	_, err = sessions.Put(ctx, id, session.Data, &client.PutOptions{TTL: idle, IfMatch: session.ETag})
 	if err != nil && !errors.Is(err, client.ErrConditionFailed) {
 		return "", err
 	}

@@ -6,7 +6,7 @@ from datetime import timedelta
 import starling
 
 db = starling.Client(os.environ["STARLING_ENDPOINT"])
-sessions = db.bucket("sessions")
+sessions = db.bucket("sessions", conflicts="linearizable")
 IDLE = timedelta(minutes=30)
 
 

@@ -1,7 +1,7 @@
 import { Client, ConditionFailedError } from "starling-client";
 
 const db = new Client(process.env.STARLING_ENDPOINT!);
-const sessions = db.bucket("sessions");
+const sessions = db.bucket("sessions", { conflicts: "linearizable" });
 const ttlMs = 30 * 60_000;
 
 async function visit(id: string): Promise<string> {

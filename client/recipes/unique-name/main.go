@@ -15,8 +15,9 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
+	names := db.Bucket("names", "linearizable")
 	for _, user := range []string{"user-1", "user-2"} {
-		_, err := db.Put(ctx, "names", "ada", []byte(user), &client.PutOptions{IfNoneMatch: "*"})
+		_, err := names.Put(ctx, "ada", []byte(user), &client.PutOptions{IfNoneMatch: "*"})
 		switch {
 		case err == nil:
 			fmt.Println(user, "has the name")
