@@ -48,6 +48,7 @@ func testConsoleBrowsesBuckets(b *browser, c *cluster) {
 		b.waitFor(shown, text("#key-page", shown))
 	}
 
+	b.waitFor("the size and expiry of a key", text("#key-page li:last-child .key-summary", "no expiry"))
 	b.inspect("bucket-keys")
 	b.click("#next-page")
 	b.waitFor("the last page", listedKeys(12, "user/44")+" && document.querySelector('#next-page').disabled")

@@ -5,7 +5,7 @@
 import { fetchJSON } from './api.js';
 import { fromText, percentDecode, percentEncode, toText } from './bytes.js';
 import { h } from './dom.js';
-import { fetchKeys, fetchPreviousCursor, isBrowsable, renderKeyLink } from './listing.js';
+import { fetchKeys, fetchPreviousCursor, isBrowsable, renderKeyList } from './listing.js';
 import { formatBytes, formatCount, formatNumber } from './text.js';
 
 const maxRows = 200;
@@ -154,7 +154,7 @@ function showKeys(root, bucket, range, grants, signal) {
     results.replaceChildren(renderEmpty('Listing keys …'));
     try {
       const { keys, next } = await fetchKeys(bucket, { ...range, signal });
-      results.replaceChildren(h('ul', null, keys.map((key) => h('li', null, renderKeyLink(bucket, key)))), renderPager(keys.length, next));
+      results.replaceChildren(renderKeyList(bucket, keys, signal), renderPager(keys.length, next));
       restoreFocus();
     } catch (error) {
       results.replaceChildren(renderFailure('The keys could not be listed', error, load));

@@ -3,9 +3,14 @@
 import { fetchJSON } from './api.js';
 import { fromBase64, fromText, isDotSegment, percentEncode, toBase64, toText } from './bytes.js';
 import { h } from './dom.js';
+import { formatBytes, formatCount, formatTime, truncate } from './text.js';
 
 const keysPerPage = 50;
 const maxRequestsPerPage = 20;
+// The summaries of a page stop once its values have had this many bytes.
+const maxSummarizedBytes = 16 << 20;
+const keysPerSummaryRequest = 10;
+const previewLength = 60;
 
 // isBrowsable reports whether name is a valid bucket name that a browser can put in a path.
 export function isBrowsable(name) {
@@ -39,6 +44,38 @@ export async function fetchPreviousCursor(bucket, range) {
 
 function decode(text, base64) {
   return base64 === undefined ? fromText(text) : fromBase64(base64);
+}
+
+// renderKeyList renders keys as links. It then adds the size, the expiry and the start of each value,
+// as far as the user may read them.
+export function renderKeyList(bucket, keys, signal) {
+  const summaries = keys.map(() => h('span', { class: 'key-summary' }));
+  summarize(bucket, keys, summaries, signal).catch(() => {}); // The links are useful without summaries.
+  return h('ul', null, keys.map((key, i) => h('li', null, renderKeyLink(bucket, key), summaries[i])));
+}
+
+async function summarize(bucket, keys, summaries, signal) {
+  let total = 0;
+  for (let start = 0; start < keys.length && total < maxSummarizedBytes; start += keysPerSummaryRequest) {
+    const operations = keys.slice(start, start + keysPerSummaryRequest).map((key) => ({ op: 'get', key_base64: toBase64(key) }));
+    const { results } = await fetchJSON(`v1/buckets/${bucket}/batch`, { method: 'POST', body: JSON.stringify({ operations }), signal });
+
+    for (const [i, result] of results.entries()) {
+      if (result.status >= 400) continue;
+      const values = (result.siblings ?? [result]).map((v) => (v.encoding === 'base64' ? fromBase64(v.value) : fromText(v.value)));
+      const size = values.reduce((sum, value) => sum + value.length, 0);
+      total += size;
+      summaries[start + i].replaceChildren(...renderSummary(size, result.expires_at, values));
+    }
+  }
+}
+
+function renderSummary(size, expiry, values) {
+  const text = values.length > 1 ? formatCount(values.length, 'sibling', 'siblings') : toText(values[0]) ?? 'binary data';
+  return [
+    h('span', null, formatBytes(size)),
+    h('span', null, expiry ? `expires ${formatTime(expiry)}` : 'no expiry'),
+    h('code', null, truncate(text.slice(0, 2 * previewLength).replace(/[\p{Cc}\p{Cf}\s]+/gu, ' '), previewLength))];
 }
 
 // renderKeyLink renders a key as a link to its page in the Keys view.
