@@ -145,6 +145,7 @@ func testConsoleSkipsEmptyPages(b *browser) {
 	b.waitFor("the notice that the listing is incomplete", text("#key-page", "More keys may follow"))
 	b.click("#next-page")
 	b.waitFor("the key after the empty pages", listedKeys(1, "survivor"))
+	b.waitFor("its size and value", text(".key-summary", "10 bytes")+" && "+text(".key-summary", "still here"))
 	b.click(`#buckets [href="#/keys/sparse"]`)
 	b.click(".key-browser:not([open]) summary, .key-browser[open] .key-list")
 	b.click(".key-list button")

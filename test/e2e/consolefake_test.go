@@ -167,6 +167,9 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		respond(client.Bucket{Name: "sparse", Declared: true})
 	case "/v1/buckets/sparse/keys":
 		respond(sparsePage(r.URL.Query().Get("after")))
+	case "/v1/buckets/sparse/batch":
+		value := &client.SiblingDocument{Encoding: "utf-8", Value: "still\nhere"}
+		respond(client.ResultsDocument{Results: []client.ResultDocument{{Status: 200, SiblingDocument: value}}})
 	default:
 		http.Error(w, "not here", http.StatusNotFound)
 	}
