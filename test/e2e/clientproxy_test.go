@@ -215,10 +215,12 @@ func (p *faultProxy) nextNetworkFaultLocked(r *http.Request, body []byte) string
 		return "pass"
 	}
 
-	// A client cannot know the age of a key that its caller has chosen. An edit needs a lower
-	// bound nevertheless, or a linearizable key that has forgotten it would apply it again.
+	// A client cannot know the age of a key that its caller has chosen. The retry of an edit has a
+	// lower bound of it, but a later call with the same key looks like a retry here.
+	isChosen := strings.HasPrefix(key, "order-")
 	isEdit := r.Method == http.MethodPatch || strings.HasSuffix(r.URL.Path, "/add")
-	if age == "0" && !p.overtaken[id] || (age == "") != (strings.HasPrefix(key, "order-") && !isEdit) {
+	mayHaveAge := !isChosen || isEdit
+	if age == "0" && (isChosen || !p.overtaken[id]) || age == "" && !isChosen || age != "" && !mayHaveAge {
 		p.t.Errorf("the retry of %s has Idempotency-Age %q", id, age)
 	}
 	return "pass"
