@@ -8,7 +8,7 @@ import (
 )
 
 // A Handle gives access to one bucket, provided that the bucket has a certain conflict mode. A call
-// to any other bucket, such as one that nobody has declared, fails with a [*Problem] of status 400
+// to any other bucket, such as an undeclared bucket, fails with a [*Problem] of status 400
 // before it reads or writes anything. Each method is like the method of [Client] with its name. A
 // Handle is safe for concurrent use.
 type Handle struct {

@@ -22,8 +22,8 @@ const (
 	sharePause = 10 * time.Second
 )
 
-// shareKind is what the calls in one request must have in common. All calls of a client have the
-// same credentials.
+// shareKind holds the settings that must be equal for all calls in a request. All calls of a client
+// have the same credentials.
 type shareKind struct {
 	bucketAccess
 	endpoint               *endpoint
@@ -69,7 +69,7 @@ type sharer struct {
 	pausedUntil map[bucketAccess]time.Duration // By [Client.now].
 }
 
-// sendOrShare is like [Client.send], but may combine the request with those of other calls.
+// sendOrShare is like [Client.send], but may send k in one batch with other calls.
 func (c *Client) sendOrShare(k *call, t *attempt) (*response, error) {
 	if t.isHedge || k.wasOffered || !c.canShare(k) {
 		return c.send(k, t)
@@ -102,7 +102,7 @@ func (c *Client) canShare(k *call) bool {
 	return isFirst && k.bucket != "" && k.isShort() && len(k.body) <= maxSharedValueBytes && isExpressible(k)
 }
 
-// splitQuery separates the parameters that apply to a whole batch from those of one operation.
+// splitQuery separates a batch's parameters from an operation's parameters.
 func splitQuery(query string) (shared string, own []string) {
 	if !strings.Contains(query, "ttl=") && !strings.Contains(query, "expires_at=") {
 		return query, nil

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -136,9 +135,11 @@ func isToken(s string) bool {
 // instead.
 func requestMeta(h http.Header) ([]object.Field, *problem.Problem) {
 	form, p := singleHeader(h, hMetaForm)
-	if p != nil || form == "" {
-		fields, other := metaFields(h)
-		return fields, cmp.Or(p, other)
+	if p != nil {
+		return nil, p
+	}
+	if form == "" {
+		return metaFields(h)
 	}
 
 	entries, err := url.ParseQuery(form)

@@ -117,8 +117,8 @@ func (b *backlog) pop() {
 	}
 }
 
-// release drops the backlog and all later input, and frees its memory.
-func (b *backlog) release() {
+// drop discards the backlog and all later input, and frees its memory.
+func (b *backlog) drop() {
 	b.isDropping = true
 	for len(b.chunks) > 0 {
 		b.pass(b.chunks[0][b.offset:])
@@ -182,7 +182,7 @@ func (s *socket) awaitRoom() bool {
 		case b.charge():
 			_ = s.extendWrite() // The client is making progress. The write returns any error.
 		case time.Since(start) >= deadlockTime:
-			b.release()
+			b.drop()
 			s.stop(transferTimeout) // A dropped SELECT or MULTI would change the meaning of later commands.
 		default:
 			select {

@@ -111,7 +111,7 @@ func (c *conn) serve(accepting context.Context) {
 			c.cancelLoading()
 		}
 	}()
-	defer c.socket.backlog.release()
+	defer c.socket.backlog.drop()
 	defer c.socket.linger()
 	defer c.out.Flush()
 

@@ -60,8 +60,8 @@ func (s *socket) Read(b []byte) (n int, err error) {
 	return n, err
 }
 
-// readUnlessPaused returns an error if the client sends nothing for probeTime. It withholds the
-// pending replies meanwhile. A client that waits for them has then sent its whole pipeline, and
+// readUnlessPaused returns an error if the client sends nothing for probeTime. Until then, it
+// withholds the pending replies. A client that waits for them has then sent its whole pipeline, and
 // cannot begin another, so closing the connection makes it repeat nothing that has been executed.
 func (s *socket) readUnlessPaused(b []byte) (int, error) {
 	n, err := s.receive(b)

@@ -9,7 +9,6 @@ import (
 
 	"starling/store/datatype/crdt"
 	"starling/store/datatype/jsontree"
-	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -21,7 +20,17 @@ import (
 type Bounds struct{ Min, Max *int64 }
 
 // IsSet reports whether b has any bound.
-func (b Bounds) IsSet() bool { return b.Min != nil || b.Max != nil }
+func (b Bounds) IsSet() bool { return b.count() > 0 }
+
+func (b Bounds) count() (n int) {
+	if b.Min != nil {
+		n++
+	}
+	if b.Max != nil {
+		n++
+	}
+	return n
+}
 
 // Check returns an error if no value is within b.
 func (b Bounds) Check() error {
@@ -113,10 +122,8 @@ func EvaluatePatch(patch, old object.Sibling, maxBytes int) (_ object.Sibling, f
 	return next, nil, checkPatchedSize(next.Value, len(old.Value), min(cmp.Or(maxBytes, MaxMapBytes), MaxMapBytes))
 }
 
-var _ register.Patcher = EvaluatePatch
-
 // maxSetWork limits the bytes that the set operations of one patch may have to compare, because the
-// key's other writes wait meanwhile.
+// key's other writes wait for the patch.
 const maxSetWork = 64 << 20
 
 // checkSetWork assumes that each set operation compares its member with size bytes.

@@ -270,9 +270,8 @@ func parseMapOp(v jsontree.Value, m Mode) (op mapOp, err error) {
 	}
 
 	op.verb = verb.Text
-	fields := len(v.Items)
 	if op.verb == opIncrement {
-		if op.bounds, err = parseBounds(v, &fields); err != nil {
+		if op.bounds, err = parseBounds(v); err != nil {
 			return op, fmt.Errorf("increment of %.64q: %w", pointer.Text, err)
 		}
 	}
@@ -294,6 +293,7 @@ func parseMapOp(v jsontree.Value, m Mode) (op mapOp, err error) {
 		depth++
 	}
 
+	fields := len(v.Items) - op.bounds.count()
 	_, isInt := intOf(op.operand)
 	switch {
 	case operand == "" && fields != 2:
@@ -310,22 +310,27 @@ func parseMapOp(v jsontree.Value, m Mode) (op mapOp, err error) {
 	return op, nil
 }
 
-// parseBounds returns the bounds of an increment, and subtracts their number from fields.
-func parseBounds(v jsontree.Value, fields *int) (b Bounds, _ error) {
-	for i, bound := range []**int64{&b.Min, &b.Max} {
-		name := [...]string{"min", "max"}[i]
-		text, exists := v.Field(name)
-		if !exists {
-			continue
-		}
+// parseBounds returns the bounds of the increment v.
+func parseBounds(v jsontree.Value) (b Bounds, err error) {
+	if b.Min, err = parseBound(v, "min"); err != nil {
+		return b, err
+	}
+	if b.Max, err = parseBound(v, "max"); err != nil {
+		return b, err
+	}
+	return b, b.Check()
+}
 
-		n, ok := intOf(text)
-		if !ok {
-			return b, fmt.Errorf("%q must be a 64-bit integer", name)
-		}
-		*bound = &n
-		*fields--
+// parseBound returns nil if v lacks the named field.
+func parseBound(v jsontree.Value, name string) (*int64, error) {
+	field, exists := v.Field(name)
+	if !exists {
+		return nil, nil
 	}
 
-	return b, b.Check()
+	n, ok := intOf(field)
+	if !ok {
+		return nil, fmt.Errorf("%q must be a 64-bit integer", name)
+	}
+	return new(n), nil
 }

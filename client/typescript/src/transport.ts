@@ -12,7 +12,7 @@ export type Fields = Record<string, string>;
 export interface Message {
   method: string;
   headers: Fields;
-  /** Nobody waits for the response, so the request does not keep the process alive. */
+  /** No call waits for the response, so the request does not keep the process alive. */
   isBackground?: boolean;
   body?: Uint8Array;
 }
