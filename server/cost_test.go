@@ -40,8 +40,8 @@ func TestRequestCosts(t *testing.T) {
 		{"put at another node", "PUT", "plain", value, false, cost{3, 168, 23_500}},
 		{"get at an owner", "GET", "plain", "", true, cost{1, 72, 11_300}},
 		{"get at another node", "GET", "plain", "", false, cost{2, 95, 17_000}},
-		{"cart edit at the first owner", "PATCH", "carts", edit, true, cost{3, 255, 31_000}},
-		{"cart edit at another node", "PATCH", "carts", edit, false, cost{4, 280, 33_000}},
+		{"cart edit at the first owner", "PATCH", "carts", edit, true, cost{3, 255, 30_000}},
+		{"cart edit at another node", "PATCH", "carts", edit, false, cost{4, 280, 32_000}},
 	} {
 		// Background work and hedges only add to a cost. On a busy machine they disturb some
 		// request of every round, so each request of a round counts with its lowest cost so far.

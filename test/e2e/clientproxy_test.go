@@ -40,6 +40,7 @@ import (
 //	minimal       fails the test unless the request prefers return=minimal
 //	partial       marks a sloppy read as partial, and rejects a strict read
 //	limit-2       fails the test unless the request has limit=2
+//	has-age       fails the test unless the request has an Idempotency-Age above 0
 //	cut           ends a page in the middle of its body
 //	drop-headers  drops the headers whose names have an underscore or a dot, as nginx does
 //	short-page    limits a page to one key
@@ -255,6 +256,10 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "pass", "lose", "delay", "gateway", "interrupt", "slow", "cut", "single", "buffer":
 	case "drop-headers":
 		maps.DeleteFunc(r.Header, func(name string, _ []string) bool { return strings.ContainsAny(name, "_.") })
+	case "has-age":
+		if age := r.Header.Get("Idempotency-Age"); age == "" || age == "0" {
+			p.t.Errorf("%s %s has the Idempotency-Age %q", r.Method, r.URL, age)
+		}
 	case "limit-2":
 		if r.URL.Query().Get("limit") != "2" {
 			p.t.Errorf("%s %s does not have limit=2", r.Method, r.URL)

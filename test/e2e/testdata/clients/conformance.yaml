@@ -698,6 +698,13 @@
       want: {results: [{error: condition-failed, condition: test-absent}, {count: 1}]}
     - {op: get, key: stock, want: {value: '{"left":1,"o1":2}'}}
 
+- name: the retry of an edit has an age, even under the caller's idempotency key
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: add, key: aged, delta: 1}
+    - {op: add, key: aged, delta: 1, idempotency_key: order-aged, faults: [lose, has-age], want: {count: 2}}
+
 - name: other modes refuse a bound, and a handle refuses another mode
   mode: counter
   scripted: true
