@@ -157,7 +157,7 @@ func (f *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
 	err = f.confirm(ctx, p)
 	f.failures.expire(time.Now())
 
-	c := f.newRound(p, int(f.opts.PageBytes), f.failures)
+	c := f.newRound(p, f.copyLimits(), f.failures)
 	more = c.run(ctx, c.learnGroup)
 	f.failures.record(c, time.Now())
 

@@ -43,7 +43,7 @@ func (f *Bootstrapper) handoverRound(ctx context.Context) (more bool, err error)
 
 	p := newPlan(f.opts.Replica.View(), f.opts.Replica.Self(), f.hasForcedRemoval())
 	err = f.confirm(ctx, p)
-	c := f.newRound(p, int(f.opts.PageBytes)/f.opts.Streams, nil) // A handover can avoid no owner.
+	c := f.newRound(p, f.handoverLimits(len(p.quorums)), nil) // A handover can avoid no owner.
 	more = c.run(ctx, c.finishGroup)
 
 	f.handovers.isComparing = more

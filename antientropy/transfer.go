@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -31,11 +32,10 @@ var errRoundTimeout = errors.New("bootstrap round ran out of time")
 
 // round is the state shared by the streams of one round of the copy stage or the handover stage.
 type round struct {
-	f     *Bootstrapper
-	parts []*part
-	until time.Time
-	// maxPageBytes limits the page that each stream holds.
-	maxPageBytes int
+	f      *Bootstrapper
+	parts  []*part
+	until  time.Time
+	limits roundLimits
 
 	mu          sync.Mutex // guards the fields below
 	queue       *queue
@@ -45,9 +45,42 @@ type round struct {
 	errs        []error
 }
 
+// roundLimits holds what differs between the rounds of the two stages.
+type roundLimits struct {
+	// pageBytes limits the page that each stream holds.
+	pageBytes int
+	// groupBytes and groupParts limit the partitions that a stream takes at once.
+	groupBytes int64
+	groupParts int
+	// pausesAfterFetch makes a stream yield to clients after it has merged fetched objects.
+	pausesAfterFetch bool
+}
+
+// copyLimits returns the limits of the copy stage, in which a group fills about one page.
+func (f *Bootstrapper) copyLimits() roundLimits {
+	return roundLimits{
+		pageBytes:        int(f.opts.PageBytes),
+		groupBytes:       int64(f.opts.PageBytes),
+		groupParts:       maxGroup,
+		pausesAfterFetch: true,
+	}
+}
+
+// handoverLimits returns the limits for a handover of the given number of partitions. A handover
+// moves little data, and spends its time on round trips, which are slow in an overloaded cluster.
+// The streams therefore share the partitions evenly, whatever their size. They do not pause after a
+// fetch, because a pause would keep the quorums raised and delay all later handovers.
+func (f *Bootstrapper) handoverLimits(partitions int) roundLimits {
+	return roundLimits{
+		pageBytes:  int(f.opts.PageBytes) / f.opts.Streams,
+		groupBytes: math.MaxInt64,
+		groupParts: min((partitions+f.opts.Streams-1)/f.opts.Streams, maxGroup),
+	}
+}
+
 // newRound assigns the ready partitions of p to their sources. failures may be nil.
-func (f *Bootstrapper) newRound(p *plan, maxPageBytes int, failures sourceFailures) *round {
-	c := &round{f: f, maxPageBytes: maxPageBytes, unreachable: map[ring.NodeID]bool{}}
+func (f *Bootstrapper) newRound(p *plan, limits roundLimits, failures sourceFailures) *round {
+	c := &round{f: f, limits: limits, unreachable: map[ring.NodeID]bool{}}
 	for _, n := range p.ready() {
 		part := &part{
 			PartitionVersion:  p.version(n),
@@ -157,7 +190,7 @@ func (c *round) take() (group, bool) {
 		c.more = true
 		return group{}, false
 	}
-	return c.queue.take(int64(c.f.opts.PageBytes))
+	return c.queue.take(c.limits.groupBytes, c.limits.groupParts)
 }
 
 // shouldStop reports whether the round has run out of time or transfers are paused.
@@ -410,10 +443,10 @@ func newQueue(parts []*part, rank func(ring.NodeID) int) *queue {
 	return q
 }
 
-// take returns the next group from the source with the fewest active streams. The group's total
-// size does not exceed the given number of bytes, unless it consists of a single partition. The
-// caller must release it.
-func (q *queue) take(bytes int64) (g group, ok bool) {
+// take returns the next group from the source with the fewest active streams. The group has at most
+// maxParts partitions. Its total size does not exceed maxBytes, unless it consists of a single
+// partition. The caller must release it.
+func (q *queue) take(maxBytes int64, maxParts int) (g group, ok bool) {
 	for _, id := range q.sources {
 		if len(q.waiting[id]) > 0 && (!ok || q.busy[id] < q.busy[g.source]) {
 			g.source, ok = id, true
@@ -426,9 +459,9 @@ func (q *queue) take(bytes int64) (g group, ok bool) {
 
 	waiting := q.waiting[g.source]
 	n := 1
-	for sum := waiting[0].size.Load(); n < min(len(waiting), maxGroup); n++ {
+	for sum := waiting[0].size.Load(); n < min(len(waiting), maxParts); n++ {
 		sum += waiting[n].size.Load()
-		if sum > bytes {
+		if sum > maxBytes {
 			break
 		}
 	}

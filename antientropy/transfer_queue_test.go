@@ -43,7 +43,7 @@ func TestQueueBalancesSources(t *testing.T) {
 	taken := map[uint32]bool{}
 	var groups []group
 	for range 6 {
-		g, ok := q.take(35)
+		g, ok := q.take(35, maxGroup)
 		if !ok {
 			t.Fatal("nothing to take")
 		}
@@ -76,7 +76,7 @@ func TestQueueBalancesSources(t *testing.T) {
 
 	q.removeSource(a)
 	for range 3 {
-		if g, _ := q.take(1); g.source != c || len(g.parts) != 1 { // however large it is
+		if g, _ := q.take(1, maxGroup); g.source != c || len(g.parts) != 1 { // however large it is
 			t.Errorf("%d parts from %v, although b is busy and a has failed", len(g.parts), g.source)
 		}
 		q.busy[c]--
@@ -169,5 +169,33 @@ func TestSizes(t *testing.T) {
 		t.Context(), SizesRequest{Partitions: []uint32{ref.Partition}},
 	); err != nil || got.Bytes[0] != 0 {
 		t.Errorf("an unreadable partition: %v, %v", got, err)
+	}
+}
+
+// A handover spends its time on round trips, so its partitions are spread over all streams, even if
+// they have one source, and are not split further if they are large.
+func TestHandoverUsesEachStreamOnce(t *testing.T) {
+	for _, size := range []int64{0, 100 << 20} {
+		parts := make([]*part, 10)
+		for i := range parts {
+			parts[i] = &part{confirmed: []ring.NodeID{nodeID(1)}, partitionProgress: &partitionProgress{}}
+			parts[i].size.Store(size)
+		}
+
+		f := &Bootstrapper{opts: BootstrapperOptions{Streams: 4, PageBytes: DefaultPageBytes}}
+		limits, q := f.handoverLimits(len(parts)), newQueue(parts, func(ring.NodeID) int { return 0 })
+
+		var groups []int
+		for {
+			g, ok := q.take(limits.groupBytes, limits.groupParts)
+			if !ok {
+				break
+			}
+			groups = append(groups, len(g.parts))
+		}
+
+		if want := []int{3, 3, 3, 1}; !slices.Equal(groups, want) {
+			t.Errorf("partitions of %d bytes form groups of %v, want %v", size, groups, want)
+		}
 	}
 }

@@ -72,7 +72,7 @@ func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page
 	req := PullRequest{
 		Partitions: make([]ring.PartitionVersion, len(run)),
 		After:      run[0].after,
-		MaxBytes:   uint32(pageBytes(c.f.limiter, c.maxPageBytes)),
+		MaxBytes:   uint32(pageBytes(c.f.limiter, c.limits.pageBytes)),
 	}
 
 	for i, p := range run {
@@ -262,7 +262,7 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 // fetch fetches objects and waits until they are durable locally.
 func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
 	for len(refs) > 0 {
-		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.limiter, c.maxPageBytes))
+		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.limiter, c.limits.pageBytes))
 		if err != nil {
 			return err
 		}
@@ -275,7 +275,12 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 
 		p.received.Add(int64(bytes))
 		c.f.metrics.fetched.add(len(page.Entries), bytes)
-		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
+
+		var worked time.Duration
+		if c.limits.pausesAfterFetch {
+			worked = time.Since(began)
+		}
+		if err := c.throttle(ctx, bytes, worked); err != nil {
 			return err
 		}
 

@@ -3,6 +3,8 @@ package server
 import (
 	"context"
 
+	"golang.org/x/sync/errgroup"
+
 	"starling/antientropy"
 	"starling/ring"
 )
@@ -68,13 +70,19 @@ func (n *Node) handOverPartition(ctx context.Context, partition ring.PartitionVe
 func (n *Node) copyPartitionState(
 	ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion,
 ) ([]ring.PartitionVersion, error) {
-	callCtx, cancel := context.WithTimeout(ctx, antientropy.DefaultCallTimeout)
-	defer cancel()
+	// The two calls run concurrently, because a handover waits for them with raised quorums.
+	var losses errgroup.Group
+	losses.Go(func() error {
+		ctx, cancel := context.WithTimeout(ctx, antientropy.DefaultCallTimeout)
+		defer cancel()
+		return n.healer.InheritLosses(ctx, owner, partitions)
+	})
 
-	if err := n.healer.InheritLosses(callCtx, owner, partitions); err != nil {
+	imported, err := n.coord.ImportRecords(ctx, owner, partitions)
+	if err := losses.Wait(); err != nil {
 		return nil, err
 	}
-	return n.coord.ImportRecords(ctx, owner, partitions)
+	return imported, err
 }
 
 // transferProgress returns the progress of bootstrapping this node's partitions, in bytes.
