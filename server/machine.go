@@ -37,6 +37,9 @@ type Machine struct {
 	LowMemory func() bool
 	// IsCPUBusy tells admission control whether the process is short of CPU time. It may be nil.
 	IsCPUBusy func() bool
+	// PeerSilence is how long a peer may send nothing while calls to it are pending, before its
+	// connection is closed. Zero selects one second.
+	PeerSilence time.Duration
 }
 
 func (m Machine) withDefaults() Machine {

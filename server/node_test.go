@@ -39,6 +39,11 @@ func launch(t testing.TB, dir, name string, env ...string) *proc {
 
 func launchOn(t testing.TB, machine Machine, cfg config.Config) *proc {
 	t.Helper()
+
+	// Under the race detector, the nodes of all parallel tests share one thread. On a busy machine a
+	// node may then not run for a second, which must not count as a failure of that node.
+	machine.PeerSilence = 10 * time.Second
+
 	n, err := New(Options{
 		Config:  cfg,
 		Machine: machine,

@@ -136,6 +136,7 @@ func (n *Node) rpcOptions() rpc.Options {
 		Resolve:                n.rpcAddress,
 		ZoneOf:                 n.zoneOf,
 		Dial:                   n.machine.Dial,
+		BusyLivenessTimeout:    n.machine.PeerSilence,
 		Logger:                 n.log,
 		Metrics:                n.registry,
 		Congestion:             n.congestion,
