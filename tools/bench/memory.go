@@ -34,7 +34,8 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 
 	clients := f.Int("clients", 600, "clients; half of them use HTTP and half Redis")
 	keys := f.Int("keys", 600, "keys, at least one for each client")
-	length := durationVar(f, new(time.Duration), "duration", 5*time.Minute, "length of the overload")
+	length := durationVar(f, new(time.Duration), "duration", 5*time.Minute,
+		"minimum length of the overload, which continues until the join and the backup are complete")
 	return func(ctx context.Context) (err error) {
 		r.keys = make([]load.Ledger, max(*keys, *clients))
 		defer func() { err = errors.Join(err, r.removeGroups(context.WithoutCancel(ctx))) }()
@@ -55,6 +56,10 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 
 // At least one request of each protocol must succeed in every interval of length memoryWindow.
 const memoryWindow = 10 * time.Second
+
+// maxOverloadFactor limits the overload to a multiple of its minimum length. The join and the backup
+// fail if they need longer.
+const maxOverloadFactor = 3
 
 type memoryRun struct {
 	*bench
@@ -185,10 +190,10 @@ func (r *memoryRun) url(node, key int) string {
 
 // overload runs the clients, and returns any error from the concurrent join and backup.
 func (r *memoryRun) overload(ctx context.Context, clients int, length time.Duration) error {
-	lab.Logf("overloading with %d clients for %v", clients, length)
+	lab.Logf("overloading with %d clients for at least %v", clients, length)
 	clients -= clients % 2
 	began := time.Now()
-	succeeded := make([][2]atomic.Int64, length/memoryWindow)
+	succeeded := make([][2]atomic.Int64, maxOverloadFactor*length/memoryWindow)
 
 	workers := make([]memoryClient, clients)
 	for i := range workers {
@@ -221,17 +226,18 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 		})
 	})
 
-	maintaining, cancel := context.WithTimeout(ctx, length)
+	maintaining, cancel := context.WithTimeout(ctx, maxOverloadFactor*length)
 	defer cancel()
 
 	err := r.maintain(maintaining, length/10)
-	<-maintaining.Done()
+	_ = sleep.For(ctx, length-time.Since(began)) // An interruption is reported by the later steps.
+	windows := min(max(1, int(time.Since(began)/memoryWindow)), len(succeeded))
 	stop()
 	running.Wait()
 
 	for p, protocol := range []string{"HTTP", "Redis"} {
 		var counts []float64
-		for w := range succeeded {
+		for w := range windows {
 			counts = append(counts, float64(succeeded[w][p].Load()))
 		}
 		r.checkGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s",
