@@ -304,7 +304,7 @@ check.mirror: ## a mirror behind nginx through a kill, a join, a leave and resta
 check.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
 check.membership: ## carts and locks stay writable if a node or zone fails during a join, replacement or leave
 check.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
-check.memory: ## nodes survive five minutes of overload with a memory limit of 256 MiB; needs root
+check.memory: ## nodes with a memory limit of 256 MiB survive an overload, a join and a backup; needs root
 check.soak: ## nothing leaks or is lost in an hour of mixed load while nodes come and go
 check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
@@ -376,6 +376,7 @@ bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of ea
 bench.processes: ## 3, 12 and 24 real nodes: idle costs, and the calls for a put and a batch; uses 250 ports
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
+bench.sales: ## 200 simultaneous buyers of one item: a bounded add against a compare-and-set loop
 bench.faults: ## what clients see during each fault of one node in five
 bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
 bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root

@@ -56,6 +56,7 @@ var scenarios = []scenario{
 	{"processes", "3, 12 and 24 nodes: idle CPU time and traffic, and the calls for a put and a batch", processes},
 	{"tls", "a secure cluster against an insecure one, in alternating trials", tlsCost},
 	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
+	{"sales", "200 simultaneous buyers of one item: a bounded add against a compare-and-set loop", sales},
 	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},
 	{"faults", "the effect on clients of faults in one of five nodes", faults},
 	{"carts", "the share of writable carts and the 99.9th percentile while nodes fail", cartAvailability},
