@@ -167,6 +167,7 @@ func (f *feedReader) run(ctx context.Context) error {
 			return err
 		}
 
+		k.requireModeOf(ctx)
 		k.reconnected.Store(reconnected)
 		c.maybeRefreshRing()
 		e := c.pickEndpoint(k, rotation, tried, membersMayBeUnreachable)

@@ -78,6 +78,21 @@ func (h Handle) Keys(ctx context.Context, o *KeysOptions) iter.Seq2[Key, error] 
 	return h.c.Keys(h.bind(ctx), h.name, o)
 }
 
+// Page is like [Client.Page].
+func (h Handle) Page(ctx context.Context, o *KeysOptions) (*Page, error) {
+	return h.c.Page(h.bind(ctx), h.name, o)
+}
+
+// Scan is like [Client.Scan].
+func (h Handle) Scan(ctx context.Context, o *ScanOptions) iter.Seq2[Key, error] {
+	return h.c.Scan(h.bind(ctx), h.name, o)
+}
+
+// Changes is like [Client.Changes].
+func (h Handle) Changes(ctx context.Context, o *ChangesOptions) iter.Seq2[FeedEvent, error] {
+	return h.c.Changes(h.bind(ctx), h.name, o)
+}
+
 // Watch is like [Client.Watch].
 func (h Handle) Watch(ctx context.Context, key string, o *WatchOptions) iter.Seq2[KeyChange, error] {
 	return h.c.Watch(h.bind(ctx), h.name, key, o)

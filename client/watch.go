@@ -122,15 +122,13 @@ func (c *Client) Watch(ctx context.Context, bucket, key string, o *WatchOptions)
 	}
 }
 
-// WatchJSON is like [Client.Watch], but yields each state of the key as a new T. It decodes the
+// WatchJSON is like [Handle.Watch], but yields each state of the key as a new T. It decodes the
 // JSON form of defaults, and then the key's value if there is one. Fields that the value lacks
 // therefore have their defaults, and a deleted key yields the defaults again.
 //
 // If the value cannot be decoded, WatchJSON yields an error that wraps [ErrDecode]. The caller may
 // continue to iterate, as after a [*SiblingsError]. Any other error ends the watch.
-func WatchJSON[T any](
-	ctx context.Context, c *Client, bucket, key string, defaults T, o *WatchOptions,
-) iter.Seq2[T, error] {
+func WatchJSON[T any](ctx context.Context, h Handle, key string, defaults T, o *WatchOptions) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
 		base, err := json.Marshal(defaults)
@@ -139,12 +137,12 @@ func WatchJSON[T any](
 			return
 		}
 
-		for change, err := range c.Watch(ctx, bucket, key, o) {
+		for change, err := range h.Watch(ctx, key, o) {
 			var state T
 			if err == nil {
 				if err = decodeOver(base, change.Value, &state); err != nil {
 					state = zero
-					err = fmt.Errorf("%w: %s/%q: %w", ErrDecode, bucket, key, err)
+					err = fmt.Errorf("%w: %s/%q: %w", ErrDecode, h.name, key, err)
 				}
 			}
 			if !yield(state, err) {

@@ -171,7 +171,8 @@ func TestWatchJSONFillsInDefaults(t *testing.T) {
 		}
 
 		var got []string
-		for state, err := range WatchJSON(t.Context(), nodes.client(t), "b", "k", map[string]int{"a": 1, "b": 2}, nil) {
+		b := nodes.client(t).Bucket("b", "map")
+		for state, err := range WatchJSON(t.Context(), b, "k", map[string]int{"a": 1, "b": 2}, nil) {
 			got = append(got, fmt.Sprint(state, err != nil, errors.Is(err, ErrDecode)))
 		}
 

@@ -14,6 +14,7 @@ import (
 	"starling/coordinator/feed"
 	"starling/gossip/state"
 	"starling/internal/trace"
+	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/conns"
 	"starling/server/httpapi/internal/metrics"
 	"starling/server/httpapi/internal/op"
@@ -88,6 +89,12 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem.Problem) {
 		return p
 	}
 
+	// The error for a wrong mode describes the bucket, so it is only for the bucket's users.
+	if err := s.opts.Guard.CheckBucket(&q.caller, q.bucket); err != nil {
+		return gate.AuthProblem(err)
+	}
+
+	s.resolveBucket(q.keyRequest)
 	if p = s.parseParams(q.keyRequest, &q.want); p != nil {
 		return p
 	}

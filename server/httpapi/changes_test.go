@@ -272,6 +272,8 @@ func TestFeedRequests(t *testing.T) {
 	}
 
 	f.follow("GET", "?after=k", "").wantProblem(400, "bad-parameter", "a change feed accepts prefix, since, typed")
+	f.follow("GET", "?conflicts=siblings", "").wantProblem(410, "cursor-expired")
+	f.follow("GET", "?conflicts=lww", "").wantProblem(400, "bad-parameter", "the bucket has conflicts=siblings")
 	f.follow("GET", "", "{}").wantProblem(400, "bad-body", "POST")
 	f.follow("POST", "", `{"prefix":"p"}`).wantProblem(400, "bad-body", "Valid fields: since")
 	f.follow("POST", "?since=a", `{"since":"b"}`).wantProblem(400, "bad-parameter", "only once")

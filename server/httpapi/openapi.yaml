@@ -932,6 +932,7 @@ paths:
   /v1/buckets/{bucket}/changes:
     parameters:
       - $ref: '#/components/parameters/bucketParam'
+      - $ref: '#/components/parameters/conflicts'
       - name: prefix
         in: query
         description: |

@@ -119,7 +119,7 @@ var paramSpecs = []paramSpec{
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},
 	{"write_back", op.SetOf(op.Batch), setWriteBack},
-	{"conflicts", readOps | writeOps | listOps, setConflicts},
+	{"conflicts", readOps | writeOps | listOps | feedOp, setConflicts},
 }
 
 // parseParams parses the query of q into q.params and list. list is nil unless the request is for a

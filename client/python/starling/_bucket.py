@@ -479,7 +479,8 @@ class AsyncBucket:
         if changes may have been missed.
         """
         call = Call(self._cluster, math.inf)
-        return follow(call, self._routes.path + "/changes", prefix, since, self._resolve)
+        params = {"prefix": prefix or None, "conflicts": self._routes.params["conflicts"]}
+        return follow(call, self._routes.path + "/changes", params, since, self._resolve)
 
     @asynccontextmanager
     async def lock(

@@ -63,13 +63,13 @@ Event: TypeAlias = Change | Checkpoint | SnapshotStart | SnapshotEnd
 
 
 async def follow(
-    call: Call, path: str, prefix: str, since: str | None, resolve: Resolver | None
+    call: Call, path: str, params: dict[str, str | None], since: str | None, resolve: Resolver | None
 ) -> AsyncGenerator[Event, None]:
     headers = {"accept": NDJSON, "content-type": "application/json"}
     while True:
         # The cursor is sent in the body, because it can be too long for a proxy's request line.
         body = encode({"since": since or ""})[0]
-        request = Request("POST", path, {"prefix": prefix or None}, headers, body, stream=True)
+        request = Request("POST", path, params, headers, body, stream=True)
         start, stream = time.monotonic(), None
         try:
             stream = await call.open(request)

@@ -16,8 +16,8 @@ func main() {
 
 	user := "42"
 
-	must(db.Delete(ctx, "carts", user, nil))
-	deleted := must(db.DeletePrefix(ctx, "users", user+"/", nil))
+	must(db.Bucket("carts", "map").Delete(ctx, user, nil))
+	deleted := must(db.Bucket("users", "map").DeletePrefix(ctx, user+"/", nil))
 	fmt.Printf("erased the cart and %d other keys\n", deleted.Count)
 }
 

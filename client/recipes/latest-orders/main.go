@@ -15,14 +15,15 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
+	orders := db.Bucket("orders", "lww")
 	for i, item := range []string{"tea", "milk", "jam", "rice", "figs"} {
 		key := fmt.Sprintf("ada/2026-03-%02dT09:00:00Z/o%d", i+1, i+1)
-		must(db.Put(ctx, "orders", key, []byte(item), nil))
+		must(orders.Put(ctx, key, []byte(item), nil))
 	}
 
 	list := func(o client.KeysOptions) *client.Page {
 		o.Prefix, o.Limit, o.Values = "ada/", 2, true
-		return must(db.Page(ctx, "orders", &o))
+		return must(orders.Page(ctx, &o))
 	}
 
 	latest := list(client.KeysOptions{Reverse: true})
@@ -35,7 +36,7 @@ func main() {
 	slices.Reverse(newer.Keys)
 	show("newer:", newer)
 
-	fmt.Println("erased", must(db.DeletePrefix(ctx, "orders", "ada/", nil)).Count, "orders")
+	fmt.Println("erased", must(orders.DeletePrefix(ctx, "ada/", nil)).Count, "orders")
 }
 
 func show(line string, page *client.Page) {

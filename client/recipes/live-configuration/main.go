@@ -15,7 +15,8 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
-	for config, err := range client.WatchJSON(ctx, db, "config", "shop", shopConfig{PageSize: 20}, nil) {
+	settings := db.Bucket("config", "map")
+	for config, err := range client.WatchJSON(ctx, settings, "shop", shopConfig{PageSize: 20}, nil) {
 		if errors.Is(err, client.ErrDecode) {
 			log.Printf("keeping the previous configuration: %v", err)
 			continue

@@ -16,9 +16,10 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
+	prices := db.Bucket("prices", "lww")
 	for {
 		since, _ := os.ReadFile("cursor") // Without the file, the feed starts with a snapshot.
-		for event, err := range db.Changes(ctx, "prices", &client.ChangesOptions{Since: string(since)}) {
+		for event, err := range prices.Changes(ctx, &client.ChangesOptions{Since: string(since)}) {
 			if err == nil {
 				err = apply(event)
 			} else if errors.Is(err, client.ErrCursorExpired) {

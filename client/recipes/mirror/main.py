@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 import starling
 
-db = starling.Client(os.environ["STARLING_ENDPOINT"])
+prices = starling.Client(os.environ["STARLING_ENDPOINT"]).bucket("prices", conflicts="lww")
 mirror, cursor = Path("mirror"), Path("cursor")
 
 
@@ -25,7 +25,7 @@ def apply(event: starling.Event) -> None:
 
 while True:
     try:
-        for event in db.bucket("prices", conflicts="lww").changes(since=cursor.read_text() if cursor.exists() else None):
+        for event in prices.changes(since=cursor.read_text() if cursor.exists() else None):
             apply(event)
     except starling.CursorExpiredError:
         cursor.unlink(missing_ok=True)

@@ -16,6 +16,6 @@ while true; do
       /problems/cursor-expired) : >cursor ;;
       /problems/*) echo "$event" >&2 ;;
     esac
-  done < <(curl -sSN --speed-time 20 -w '\n' "$buckets/prices/changes?since=$(cat cursor)")
+  done < <(curl -sSN --speed-time 20 -w '\n' "$buckets/prices/changes?conflicts=lww&since=$(cat cursor)")
   sleep 1
 done

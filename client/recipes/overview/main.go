@@ -9,17 +9,17 @@ import (
 )
 
 func main() {
-	ctx := context.Background()
-	db := must(client.FromEnv())
+	ctx, db := context.Background(), must(client.FromEnv())
+	users, config := db.Bucket("users", "map"), db.Bucket("config", "map")
 
-	fmt.Println("cart", must(db.Patch(ctx, "users", "ada/cart", client.Increment("/milk", 2))))
-	must(db.Patch(ctx, "users", "ada/photo", client.AddToSet("/tags", "sea"), client.AddToSet("/tags", "sun")))
-	fmt.Println("photo", must(db.Patch(ctx, "users", "ada/photo", client.RemoveFromSet("/tags", "sun"))))
-	fmt.Println("profile", must(db.Patch(ctx, "users", "ada/profile", client.SetField("/city", "Berlin"))))
+	fmt.Println("cart", must(users.Patch(ctx, "ada/cart", nil, client.Increment("/milk", 2))))
+	must(users.Patch(ctx, "ada/photo", nil, client.AddToSet("/tags", "sea"), client.AddToSet("/tags", "sun")))
+	fmt.Println("photo", must(users.Patch(ctx, "ada/photo", nil, client.RemoveFromSet("/tags", "sun"))))
+	fmt.Println("profile", must(users.Patch(ctx, "ada/profile", nil, client.SetField("/city", "Berlin"))))
 
-	fmt.Println("erased", must(db.DeletePrefix(ctx, "users", "ada/", nil)).Count)
+	fmt.Println("erased", must(users.DeletePrefix(ctx, "ada/", nil)).Count)
 
-	for theme, err := range client.WatchJSON(ctx, db, "config", "theme", map[string]string{"color": "gray"}, nil) {
+	for theme, err := range client.WatchJSON(ctx, config, "theme", map[string]string{"color": "gray"}, nil) {
 		fmt.Println("color", must(theme, err)["color"])
 	}
 }

@@ -408,7 +408,8 @@ export class Bucket {
 
   async *#changes({ prefix, since }: ChangesOptions, signals: Signals): AsyncGenerator<FeedEvent> {
     const call = new Call(this.#cluster, signals, { timeout: Infinity });
-    for await (const event of follow(call, this.#routes.path + "/changes", prefix, since)) {
+    const params = { prefix, conflicts: this.#routes.params.conflicts };
+    for await (const event of follow(call, this.#routes.path + "/changes", params, since)) {
       yield event.type === "put" ? { ...event, value: resolved(event.value, this.#resolve) } : event;
     }
   }

@@ -1,4 +1,4 @@
-import { type Attempt, NDJSON } from "./attempt.js";
+import { type Attempt, NDJSON, type Request } from "./attempt.js";
 import { type Call, MAX_BACKOFF } from "./call.js";
 import { decodeKey } from "./encoding.js";
 import { decoding, errorFor, StarlingError, UnavailableError } from "./errors.js";
@@ -36,11 +36,16 @@ export type FeedEvent =
   | Checkpoint;
 
 /** Follows a change feed over successive connections. */
-export async function* follow(call: Call, path: string, prefix?: string, since?: string): AsyncGenerator<FeedEvent> {
+export async function* follow(
+  call: Call,
+  path: string,
+  params: Request["params"],
+  since?: string,
+): AsyncGenerator<FeedEvent> {
   const headers = { accept: NDJSON, "content-type": "application/json" };
   for (;;) {
     // The cursor is sent in the body, because it can be too long for a proxy's request line.
-    const request = { method: "POST", path, params: { prefix }, headers, body: encode({ since }).body };
+    const request = { method: "POST", path, params, headers, body: encode({ since }).body };
     const start = now();
     try {
       for await (const line of readLines(await call.openStream(request, IDLE_TIMEOUT))) {

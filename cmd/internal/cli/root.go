@@ -88,8 +88,8 @@ func NewRootCommand(a *App, commands ...Commands) *cobra.Command {
 		Short: "A leaderless, eventually consistent key-value store",
 		Long: `Starling is a leaderless, eventually consistent key-value store modeled on Amazon's
 Dynamo. This program is its server, its client and its administration tool.`,
-		Example: `  starling put carts alice '2 apples'
-  starling get carts alice
+		Example: `  starling put notes alice '2 apples'
+  starling get notes alice
   starling --endpoint http://10.0.0.1:4700,http://10.0.0.2:4700 status`,
 		SilenceUsage:  true,
 		SilenceErrors: true,

@@ -42,10 +42,10 @@ document, use "starling patch".
 
 In a linearizable bucket, --if-absent, --if-match and --context are preconditions.
 If one fails, nothing is written and the exit code is 5.`,
-		Example: `  starling put carts alice '2 apples'
+		Example: `  starling put notes alice '2 apples'
   tar c photos | starling put backups photos - --content-type application/x-tar
   starling put carts alice @cart.json --consistency all --ttl 24h
-  starling put carts alice '3 apples' --context "$(starling get carts alice -o json | jq -r .context)"`,
+  starling put notes alice '3 apples' --context "$(starling get notes alice -o json | jq -r .context)"`,
 		Args: cli.ExactArgs("BUCKET", "KEY", "VALUE|-|@FILE"),
 	}
 
