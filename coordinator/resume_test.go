@@ -113,8 +113,8 @@ func (c *cluster) mustMerge(at ring.NodeID, o object.Object) {
 	}
 }
 
-// A value that was deleted and purged while its write was delayed must not return; see "Invariants
-// to preserve" in docs/design/deletes.md.
+// A value that was deleted and purged while its write was delayed must not return; see "Rules for
+// other packages" in antientropy/purge/doc.go.
 func TestResumedWriteDoesNotUndoAPurge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Redis})

@@ -7,6 +7,14 @@
 //   - When a scrub pass completes, every block has been verified or written since the pass began.
 //   - A damaged key is recovered if any other replica can read it.
 //
+// # Lost keys
+//
+// A recovered key is known to be current if the other owners have confirmed it (invariant 1), or if
+// its Merkle leaf has the same sum as before. Any other key is reported as lost. So is a key that
+// only the damaged replica had, unless it was deleted or had expired. Linearizable keys are another
+// exception: a write needs a majority, so if a read quorum of the other owners lacks the key, no
+// write was acknowledged.
+//
 // # Requirements
 //
 // Reading a damaged key must return an error, and never report the key as absent. The damaged
@@ -14,8 +22,8 @@
 //
 // # Invariants
 //
-//  1. A recovered key counts as current only if a read quorum of the other owners has supplied it,
-//     and no owner has been removed without a replacement.
+//  1. A recovered key counts as confirmed only if a read quorum of the other owners has supplied
+//     it, and no owner has been removed without a replacement.
 //  2. The Healer raises the epoch before it fetches a key, because the damage may have destroyed a
 //     Paxos promise.
 //  3. A node that bootstraps a partition inherits its list of lost keys; see

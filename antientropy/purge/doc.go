@@ -71,8 +71,21 @@
 //     see docs/design/links.md.
 //   - A round is used by one goroutine. A call that times out is reported as failed. Its reply, if
 //     it arrives later, is either dropped or reported late and ignored.
-//   - Every write of an object to a store is checked against the placement hash that was read
-//     before the object. The tests show what goes wrong otherwise.
+//
+// # Rules for other packages
+//
+// The proof also depends on the code that sends and stores objects:
+//
+//  1. A sender reads the placement hash before the object, and a retry uses a hash of the same
+//     epoch.
+//  2. Every merge into a data row or hint row holds the gate and checks that hash. This includes a
+//     coordinator's own hints and transfer pages.
+//  3. A node that reads a row for another member first compares placement hashes. For the replies
+//     of a round, which carry no objects, it compares the placement and the epoch.
+//  4. A hint is deleted only by its own delivery, or by its own move after the receivers have it on
+//     disk. An abandoned attempt ends before the next one begins.
+//  5. The epoch never decreases, and is saved before it is used for routing.
+//  6. A hint is counted before its writer receives a response, and before it can be deleted.
 //
 // # Invariants
 //

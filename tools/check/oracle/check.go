@@ -12,7 +12,7 @@ const (
 	// grace is how long after a request's timeout its response may still arrive.
 	grace = 250 * time.Millisecond
 	// trackedRetries is the number of retried writes per key for which the store can still detect a
-	// duplicate after they have been overwritten. See "Retries" in docs/design/consistency.md.
+	// duplicate after they have been overwritten. See "IDs" in docs/design/retries.md.
 	trackedRetries = 2
 	never          = time.Duration(math.MaxInt64 / 2)
 )
