@@ -247,10 +247,35 @@ func TestMentionedPagesExist(t *testing.T) {
 	}
 }
 
-func TestPerformancePageIsShort(t *testing.T) {
-	const page, limit = "docs/design/performance.md", 1500
-	if n := len(strings.Fields(read(t, page))); n > limit {
-		t.Errorf("%s has %d words, want at most %d: move details to the page of their feature", page, n, limit)
+// countWords returns the number of words in a page, as wc -w counts them.
+func countWords(t *testing.T, page string) int {
+	t.Helper()
+	return len(strings.Fields(read(t, page)))
+}
+
+func TestSummaryPagesAreShort(t *testing.T) {
+	for page, limit := range map[string]int{
+		"README.md":                  700,
+		"docs/guarantees.md":         2000,
+		"docs/design/performance.md": 1500,
+	} {
+		if n := countWords(t, page); n > limit {
+			t.Errorf("%s has %d words, want at most %d: move details to the page of their feature", page, n, limit)
+		}
+	}
+}
+
+func TestDocumentationIsShort(t *testing.T) {
+	const limit = 120_000
+
+	total := 0
+	for _, page := range pages(t) {
+		total += countWords(t, page)
+	}
+
+	if total > limit {
+		t.Errorf("the Markdown files have %d words, want at most %d: remove repetition, "+
+			"or move details to package comments", total, limit)
 	}
 }
 
