@@ -62,7 +62,11 @@ func (r *run) injectFault(f scenario.Fault) {
 	}
 
 	if f.Kind == fault.Join {
+		for !r.restoring.TryLock() { // on the ordinary runtime Lock would stop the clock
+			time.Sleep(100 * time.Millisecond)
+		}
 		f.Nodes = []int{r.addMachine()}
+		r.restoring.Unlock()
 	}
 
 	var all sync.WaitGroup
