@@ -305,7 +305,7 @@ check.linearizable: ## 20 histories under faults and membership changes, checked
 check.membership: ## carts and locks stay writable if a node or zone fails during a join, replacement or leave
 check.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
 check.memory: ## nodes with a memory limit of 256 MiB survive an overload, a join and a backup; needs root
-check.soak: ## nothing leaks or is lost in an hour of mixed load while nodes come and go
+check.soak: install-clients ## an hour of a shop on six secure nodes in three zones; needs Python and Node.js
 check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux

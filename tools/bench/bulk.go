@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -86,19 +85,19 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 
 func (r *bulkRun) jobs() []bulkJob {
 	target := filepath.Join(r.home, "backups")
-	backUp := r.command("backup", "create", target)
+	backUp := r.commandJob("backup", "create", target)
 	return []bulkJob{
-		{"import", nil, r.keys, r.command("import", "sessions", "all.ndjson")},
+		{"import", nil, r.keys, r.commandJob("import", "sessions", "all.ndjson")},
 		{"get", nil, bulkRequests, r.requests(getSession)},
 		{"update", nil, bulkRequests, r.requests(updateSession)},
-		{"export", nil, r.keys, r.command("export", "sessions")},
+		{"export", nil, r.keys, r.commandJob("export", "sessions")},
 		{"backup", nil, r.keys, backUp},
-		{"change", nil, r.keys / 100, r.command("import", "sessions", "some.ndjson")},
+		{"change", nil, r.keys / 100, r.commandJob("import", "sessions", "some.ndjson")},
 		{"next-backup", []string{"backup", "change"}, r.keys, backUp},
 		{"join", nil, r.keys, r.join},
 		{"restart", nil, r.keys, r.restart},
-		{"restore", []string{"backup"}, r.keys, r.command("restore", target, "--bucket", "sessions=copy", "--yes")},
-		{"delete", nil, r.keys / 16, r.command("delete", "sessions", "--prefix", "session:0", "--yes")},
+		{"restore", []string{"backup"}, r.keys, r.commandJob("restore", target, "--bucket", "sessions=copy", "--yes")},
+		{"delete", nil, r.keys / 16, r.commandJob("delete", "sessions", "--prefix", "session:0", "--yes")},
 	}
 }
 
@@ -167,16 +166,11 @@ func updateSession(ctx context.Context, c *client.Client, key string) error {
 	return err
 }
 
-// command returns a function that runs the starling command against n1, and discards its output.
-func (r *bulkRun) command(args ...string) func(context.Context) error {
+// commandJob returns a function that runs the starling command against n1, and discards its output.
+func (r *bulkRun) commandJob(args ...string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		binary, err := filepath.Abs("bin/starling")
-		if err != nil {
-			return err
-		}
-
-		cmd := exec.CommandContext(ctx, binary, append([]string{"--endpoint", r.endpoint(1)}, args...)...)
-		cmd.Dir, cmd.Stderr = r.home, os.Stderr
+		cmd := r.command(ctx, args...)
+		cmd.Dir = r.home
 		if err := cmd.Run(); err != nil {
 			return err
 		}
@@ -187,7 +181,7 @@ func (r *bulkRun) command(args ...string) func(context.Context) error {
 }
 
 func (r *bulkRun) awaitSettled(ctx context.Context) error {
-	return r.command("status", "--watch", "--until-settled", "--timeout", "1h")(ctx)
+	return r.commandJob("status", "--watch", "--until-settled", "--timeout", "1h")(ctx)
 }
 
 func (r *bulkRun) join(ctx context.Context) error {

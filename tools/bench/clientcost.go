@@ -8,9 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -112,20 +109,18 @@ func (b *bench) measureClient(ctx context.Context, r *rounds, language string) e
 	return nil
 }
 
-// startCostCaller returns a caller that lasts until ctx ends. The scripts use the packages that
-// `make install-clients` has installed.
+// startCostCaller returns a caller that lasts until ctx ends.
 func (b *bench) startCostCaller(ctx context.Context, language string) (costCaller, error) {
-	args := []string{"../venv/bin/python", "-Buc", pythonCostCaller}
+	args := pythonCommand(pythonCostCaller)
 	switch language {
 	case "go":
 		return b.goCostCaller(ctx)
 	case "typescript":
-		args = []string{"node", "--input-type=module", "--eval", typescriptCostCaller}
+		args = nodeCommand(typescriptCostCaller)
 	}
 
 	args = append(args, strings.Join(b.Endpoints, ","), fmt.Sprint(b.base+13), fmt.Sprint(costKeys))
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir, cmd.Stderr = filepath.Join("bin", ".clients", "app"), os.Stderr
+	cmd := callerCommand(ctx, args...)
 
 	stdin, inErr := cmd.StdinPipe()
 	stdout, outErr := cmd.StdoutPipe()

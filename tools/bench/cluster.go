@@ -3,17 +3,21 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"starling/client"
 	"starling/internal/sleep"
+	"starling/tools/fault"
 	"starling/tools/lab"
+	"starling/tools/lab/rig"
 	"starling/tools/load"
 )
 
@@ -52,9 +56,9 @@ func (b *bench) startNodes(ctx context.Context, n int, settings ...string) error
 // zoneSetting assigns the nodes to the zones a, b and c in turn.
 func zoneSetting(node int) string { return fmt.Sprintf("STARLING_ZONE=%c", 'a'+(node-1)%3) }
 
-// startInZones starts n nodes in three zones.
+// startInZones starts n nodes in three zones. The settings in b.Env override its defaults.
 func (b *bench) startInZones(ctx context.Context, n int) error {
-	b.Env = append(b.Env, durability("sync"), "STARLING_CACHE_BYTES=32MiB")
+	b.Env = append([]string{durability("sync"), "STARLING_CACHE_BYTES=32MiB"}, b.Env...)
 	for i := 1; i <= n; i++ {
 		lab.Logf("starting n%d", i)
 		if err := b.Node(ctx, "up", i, zoneSetting(i)); err != nil {
@@ -66,6 +70,21 @@ func (b *bench) startInZones(ctx context.Context, n int) error {
 	return nil
 }
 
+// separateZones delays the traffic between the zones of nodes 1 to n, which must run with
+// [lab.RigEnv].
+func (b *bench) separateZones(n int, roundTrip time.Duration) error {
+	var delays []rig.Fault
+	for i := 1; i <= n; i++ {
+		for k := 1; k <= n; k++ {
+			if zoneSetting(i) != zoneSetting(k) {
+				delays = append(delays, rig.Fault{Kind: fault.Slow, Node: i, Peer: k, By: roundTrip / 2})
+			}
+		}
+	}
+
+	return b.Inject(delays...)
+}
+
 // durability returns the STARLING_DURABILITY setting from the environment, or with the value
 // fallback if it is unset.
 func durability(fallback string) string {
@@ -73,16 +92,43 @@ func durability(fallback string) string {
 }
 
 // endpoint returns the URL of node i, whether or not the node exists.
-func (b *bench) endpoint(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", b.base+10*i) }
+func (b *bench) endpoint(i int) string {
+	scheme := "http"
+	if b.access.TLS != nil {
+		scheme = "https"
+	}
+	return fmt.Sprintf("%s://127.0.0.1:%d", scheme, b.base+10*i)
+}
+
+// command returns a starling command that is sent to n1, and whose output is discarded.
+func (b *bench) command(ctx context.Context, args ...string) *exec.Cmd {
+	flags := []string{"--endpoint", b.endpoint(1)}
+	if b.access.TLS != nil {
+		flags = append(flags, "--certs-dir", b.adminCerts())
+	}
+
+	binary := filepath.Join(filepath.Dir(b.Script), "..", "..", "bin", "starling")
+	cmd := exec.CommandContext(ctx, binary, append(flags, args...)...)
+	cmd.Stderr = os.Stderr
+	return cmd
+}
 
 // dialNode returns a client that sends each request once, and always to node i.
 func (b *bench) dialNode(i int) (*client.Client, error) {
 	return client.New(client.Options{Endpoints: []string{b.endpoint(i)}, DisableRing: true, Attempts: 1})
 }
 
+// dialTCP connects to an address of the cluster, with TLS if the cluster is secure.
+func (b *bench) dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	if b.access.TLS != nil {
+		return (&tls.Dialer{Config: b.access.TLS}).DialContext(ctx, "tcp", address)
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", address)
+}
+
 // dialRedis connects to the Redis port of node i.
 func (b *bench) dialRedis(ctx context.Context, i int) (*load.RedisConn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", b.base+10*i+3))
+	conn, err := b.dialTCP(ctx, fmt.Sprint("127.0.0.1:", b.base+10*i+3))
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	crand "crypto/rand"
-	"crypto/tls"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -164,16 +163,14 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialRes
 
 	callers := make([]*rawClient, t.connections)
 	value := t.values()
-	dial := new(net.Dialer).DialContext
 	head := t.query + " HTTP/1.1\r\nHost: bench\r\n"
 	if b.access.TLS != nil {
-		dial = (&tls.Dialer{Config: b.access.TLS}).DialContext
 		head += "Authorization: " + b.access.Authorization() + "\r\n"
 	}
 
 	for i := range callers {
 		_, addr, _ := strings.Cut(b.Endpoints[i%len(b.Endpoints)], "://")
-		conn, err := dial(ctx, "tcp", addr)
+		conn, err := b.dialTCP(ctx, addr)
 		if err != nil {
 			return trialResult{}, err
 		}

@@ -11,7 +11,6 @@ import (
 
 	"starling/client"
 	"starling/internal/sleep"
-	"starling/tools/lab"
 	"starling/tools/load"
 )
 
@@ -99,9 +98,16 @@ func randomBytes(n int) []byte {
 // prepare starts site b with the given settings, and creates and links the buckets. The caller must
 // call close, even after an error.
 func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string) (err error) {
-	b.newSideCluster() // skip the first port range, which nodes 4 to 6 use
+	b.newSideCluster() // Skip the first two port ranges, which nodes 4 to 9 use.
+	b.newSideCluster()
 	siteB := b.newSideCluster()
 	l.bench = b
+
+	if b.access.TLS != nil {
+		if err := siteB.issueCertificates(ctx); err != nil {
+			return err
+		}
+	}
 	if err := siteB.startNodes(ctx, 1, append(settings, "STARLING_REPLICAS=1")...); err != nil {
 		return err
 	}
@@ -109,6 +115,7 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 	for i, site := range []*bench{b, siteB} {
 		o := client.Options{
 			Endpoints:      site.Endpoints,
+			TLS:            site.access.TLS,
 			Timeout:        maxStall,
 			AttemptTimeout: operationTimeout,
 			Attempts:       attempts,
@@ -142,10 +149,9 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 		{name: "keys pulled by site b", workers: 1, step: countPulledKeys(siteB)},
 	}
 
-	return errors.Join(
-		lab.Declare(ctx, b.endpoint(1), redisBucket, "redis"),
-		lab.Declare(ctx, b.endpoint(1), limitBucket, "linearizable"),
-	)
+	_, redisErr := l.sites[0].CreateBucket(ctx, redisBucket, client.BucketProperties{Conflicts: "redis"})
+	_, limitErr := l.sites[0].CreateBucket(ctx, limitBucket, client.BucketProperties{Conflicts: "linearizable"})
+	return errors.Join(redisErr, limitErr)
 }
 
 // run runs all features until ctx is done.
@@ -311,7 +317,7 @@ func (l *featureLoad) sendCommands(ctx context.Context, record func(error), comm
 func countPulledKeys(site *bench) featureStep {
 	previous := make([]int, len(site.Endpoints)+1)
 	return func(ctx context.Context, node int, record func(error)) {
-		if metrics, err := lab.Scrape(ctx, site.endpoint(node+1)); err == nil {
+		if metrics, err := site.scrape(ctx, site.endpoint(node+1)); err == nil {
 			merged := int(metrics.Sum("starling_link_merged_keys_total"))
 			for range merged - previous[node] { // the difference is negative after a restart
 				record(nil)

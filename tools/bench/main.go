@@ -76,7 +76,7 @@ var scenarios = []scenario{
 	},
 	{"memory", "overload over HTTP and Redis under a real memory limit, with a join and a backup; needs root", memory},
 	{"large-partition", "one partition key through a repair, a join, backups and restores", largePartition},
-	{"soak", "resource use under a long mixed load while nodes restart, join and leave", soak},
+	{"soak", "an hour of a shop on six secure nodes in three zones, through maintenance and faults", soak},
 	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
 }
 

@@ -27,12 +27,14 @@ import (
 // Since nothing fails, there must be no alert, no fault finding, and no repeated log message
 // between maintenance operations.
 type quietDay struct {
-	soakBench
+	*soakBench
+	interval         time.Duration
 	polls, converged int
 }
 
 func quiet(b *bench, f *flag.FlagSet) func(context.Context) error {
-	q := quietDay{soakBench: soakBench{bench: b, counts: map[string]int{}}}
+	q := quietDay{soakBench: newSoakBench(b)}
+	q.shop.products = 1000
 	durationVar(f, &q.duration, "for", 2*time.Hour, "duration of the load")
 	durationVar(f, &q.interval, "every", 10*time.Minute, "pause between maintenance operations")
 	f.IntVar(&q.rate, "rate", 50, "approximate number of operations per second")
@@ -43,10 +45,15 @@ func (q *quietDay) run(ctx context.Context) error {
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		return err
 	}
-	if err := q.begin(ctx, "MONITORING=1"); err != nil {
+	if err := errors.Join(q.startNodes(ctx, 5, "MONITORING=1", earlyPurge), q.connect()); err != nil {
 		return err
 	}
 	defer q.client.Close()
+
+	q.libraries = []library{goLibrary{q.client}}
+	if err := q.shop.open(ctx); err != nil {
+		return err
+	}
 
 	loaded, stop := context.WithTimeout(ctx, q.duration)
 	defer stop()
@@ -59,7 +66,7 @@ func (q *quietDay) run(ctx context.Context) error {
 
 	stop()
 	running.Wait()
-	q.noteCounts()
+	q.note("steps: %v; failed: %v", q.currentResult().calls, q.currentResult().failures)
 	q.note("converged in %d of %d polls between maintenance operations", q.converged, q.polls)
 	return errors.Join(err, q.checkAlarms(ctx))
 }
@@ -85,17 +92,9 @@ func (q *quietDay) restart(ctx context.Context, i int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 
-	err := lab.Until(ctx, time.Second, func(ctx context.Context) error {
-		s, err := q.client.SafeToStop(ctx, fmt.Sprint("n", i+1))
-		if err == nil && !s.Safe {
-			err = fmt.Errorf("it is not safe to stop n%d: %v", i+1, s.Reasons)
-		}
-		return err
-	})
-	if err != nil {
+	if err := q.awaitSafeToStop(ctx, i+1); err != nil {
 		return err
 	}
-
 	return q.Hold(ctx, lab.Fault{Kind: fault.Restart, Nodes: []int{i + 1}}, downtime)
 }
 

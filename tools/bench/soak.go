@@ -6,8 +6,8 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,7 +17,6 @@ import (
 
 	"starling/client"
 	"starling/internal/sleep"
-	"starling/tools/fault"
 	"starling/tools/lab"
 	"starling/tools/load"
 )
@@ -27,43 +26,59 @@ const (
 	attempts         = 10
 	maxWrong         = 20 // maximum number of violations to record
 	downtime         = 15 * time.Second
-	opsPerWorker     = 25 // operations per second that one worker can sustain
 	settleTime       = 20 * time.Second
 	sampleInterval   = 20 * time.Second
 	maxRows          = 30 // maximum number of table rows
 	earlyPurge       = "STARLING_TOMBSTONES_MIN_AGE=1m"
+
+	soakNodes     = 6
+	soakRoundTrip = 2 * time.Millisecond
+	// soakCacheMiB is the size of each node's cache. It is small, so that it fills early and neither
+	// looks like a leak nor hides one.
+	soakCacheMiB = 16
 )
 
-// soakBench runs a cluster for a long time under typical application workloads: expiring sessions,
-// shopping carts, counters, a queue, and short-lived buckets, together with a [featureLoad]. During
-// the run, nodes are restarted, killed, paused and replaced. At the end all data is deleted. The
-// benchmark samples the nodes' resource use throughout. A goal is missed if a resource grows
-// without bound or is not released, if a client reads an incorrect value, if a feature stalls, or
-// if the linked sites differ.
+// soakBench runs a cluster as production would: six nodes in three zones, with TLS, users, a memory
+// limit and a million keys. A [shop] calls it through the three client libraries, beside a few other
+// applications and a [featureLoad]. Meanwhile the cluster goes through several phases of maintenance
+// and faults; see [soakBench.phases]. At the end the shop's data is audited, and all data is deleted.
+//
+// A goal is missed if a client reads an incorrect value, if too many cart edits fail, if a node
+// reports a false finding, if a resource grows without bound or is not released, if a feature
+// stalls, or if the linked sites differ.
 type soakBench struct {
 	*bench
-	duration, interval, idleTime time.Duration
-	rate                         int
+	duration, idleTime time.Duration
+	rate               int
 
-	client   *client.Client
-	began    time.Time
-	features featureLoad
+	client    *client.Client // has all permissions
+	libraries []library
+	began     time.Time
+	shop      shop
+	features  featureLoad
 
-	mu            sync.Mutex
-	samples       []sample
-	logs          float64 // total log size in bytes at the last sample
-	done, sampled int     // operation counts, now and at the last sample
-	counts        map[string]int
+	mu             sync.Mutex // guards the fields below, and the report
+	samples        []sample
+	logs           float64 // total log size in bytes at the last sample
+	steps, sampled int     // counts of the applications' steps, now and at the last sample
+	phase          phase
+	phaseBegan     time.Time
+	results        map[string]*phaseResult // by the name of the phase
+}
+
+func newSoakBench(b *bench) *soakBench {
+	s := &soakBench{bench: b, phase: steadyPhase, results: map[string]*phaseResult{}}
+	s.shop.soakBench = s
+	return s
 }
 
 func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
-	s := soakBench{bench: b, counts: map[string]int{}}
-	durationVar(f, &s.duration, "for", time.Hour, "duration of the load")
-	durationVar(f, &s.interval, "every", 3*time.Minute, "pause between node faults")
+	s := newSoakBench(b)
+	durationVar(f, &s.duration, "for", time.Hour, "minimum duration of the load")
 	durationVar(f, &s.idleTime, "rest", 15*time.Minute,
 		"how long to wait for resources to be released after all data is deleted")
-	f.IntVar(&s.rate, "rate", 200,
-		"approximate number of operations per second for sessions, carts, counters and the queue")
+	f.IntVar(&s.rate, "rate", 100, "approximate number of steps per second for all applications together")
+	f.IntVar(&s.shop.products, "keys", 1_000_000, "number of keys in the shop's catalog")
 
 	s.features = featureLoad{
 		writers:     2,
@@ -80,7 +95,11 @@ func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
 // run samples the cluster while it is empty, under load, and after all data is deleted. The last
 // phase ends when resource use is back at its initial level or the time is up.
 func (s *soakBench) run(ctx context.Context) error {
-	if err := s.begin(ctx, featureSettings...); err != nil {
+	if s.rate < 1 || s.shop.products < 1 {
+		return errors.New("-rate and -keys must be at least 1")
+	}
+
+	if err := errors.Join(s.startCluster(ctx), s.connect()); err != nil {
 		return err
 	}
 	defer s.client.Close()
@@ -90,22 +109,32 @@ func (s *soakBench) run(ctx context.Context) error {
 		return err
 	}
 
-	s.note("each value is the mean over the nodes that responded")
 	lab.Logf("measuring the empty cluster")
-	if err := sleep.For(ctx, settleTime); err != nil {
-		return err
-	}
-	if err := s.sample(ctx, "empty"); err != nil {
+	if err := errors.Join(sleep.For(ctx, settleTime), s.sample(ctx, "empty")); err != nil {
 		return err
 	}
 
-	lab.Logf("load for %v", s.duration)
-	if err := s.underLoad(ctx); err != nil {
+	if err := s.shop.open(ctx); err != nil {
+		return err
+	}
+	if err := errors.Join(s.separateZones(joiner, soakRoundTrip), s.awaitSettled(ctx)); err != nil {
 		return err
 	}
 
+	defer s.reportResources()
+	err := s.underLoad(ctx)
+	s.reportPhases()
+	if err != nil {
+		return err
+	}
+
+	s.checkPurges(ctx)
 	s.features.checkProgress()
 	s.features.compareSites(ctx)
+	if err := s.shop.audit(ctx); err != nil {
+		return err
+	}
+
 	lab.Logf("deleting everything")
 	if err := s.deleteAll(ctx); err != nil {
 		return err
@@ -119,23 +148,33 @@ func (s *soakBench) run(ctx context.Context) error {
 			return err
 		}
 		if len(s.findLeaks()) == 0 || time.Now().After(end) {
-			s.evaluate()
+			s.missed = slices.Concat(s.missed, s.findGrowth(), s.findLeaks())
 			return nil
 		}
 	}
 }
 
-// begin starts the cluster and its client.
-func (s *soakBench) begin(ctx context.Context, settings ...string) error {
-	// Use a small cache, so that it fills early and neither looks like a leak nor hides one.
-	err := s.startNodes(ctx, 5, append(settings, earlyPurge, "STARLING_CACHE_BYTES=8MiB")...)
-	if err != nil {
+func (s *soakBench) startCluster(ctx context.Context) error {
+	if err := errors.Join(os.Mkdir(s.backupTarget(), 0o700), s.issueCertificates(ctx)); err != nil {
 		return err
 	}
 
+	s.Env = slices.Concat(s.Env, featureSettings, []string{
+		lab.RigEnv,
+		earlyPurge,
+		"STARLING_MEMORY_LIMIT=256MiB",
+		"STARLING_BACKUP_TARGETS=" + s.backupTarget(),
+		fmt.Sprintf("STARLING_CACHE_BYTES=%dMiB", soakCacheMiB),
+	})
+	return s.startInZones(ctx, soakNodes)
+}
+
+// connect creates s.client, and starts the clock of the run.
+func (s *soakBench) connect() (err error) {
 	s.began = time.Now()
 	s.client, err = client.New(client.Options{
 		Endpoints: s.Endpoints,
+		TLS:       s.access.TLS,
 		Resolve:   union,
 		Timeout:   operationTimeout,
 		Attempts:  attempts,
@@ -143,18 +182,14 @@ func (s *soakBench) begin(ctx context.Context, settings ...string) error {
 	return err
 }
 
-func (s *soakBench) noteCounts() {
-	for _, name := range slices.Sorted(maps.Keys(s.counts)) {
-		s.note("%s: %d", name, s.counts[name])
+// checkPurges records a miss if the nodes have purged no keys.
+func (s *soakBench) checkPurges(ctx context.Context) {
+	metrics, err := s.read(ctx, 0)
+	if purged := metrics.sum("starling_store_purged_total"); purged > 0 {
+		s.note("the nodes have purged %.0f keys since they last started", purged)
+	} else {
+		s.recordMiss("no keys were purged (error: %v)", err)
 	}
-}
-
-// count adds n to the report's counter with the given name.
-func (s *soakBench) count(description string, n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.counts[description] += n
-	s.done += n
 }
 
 // recordViolation records incorrect behavior as a missed goal.
@@ -166,98 +201,65 @@ func (s *soakBench) recordViolation(format string, args ...any) {
 	}
 }
 
-// underLoad runs the applications while it injects node faults and takes samples.
-func (s *soakBench) underLoad(ctx context.Context) error {
-	loaded, stop := context.WithTimeout(ctx, s.duration)
-	defer stop()
+// underLoad runs the applications through all phases, and takes samples.
+func (s *soakBench) underLoad(ctx context.Context) (err error) {
+	defer func() { err = errors.Join(err, s.closeLibraries()) }()
+	if err := s.startLibraries(ctx); err != nil {
+		return err
+	}
 
 	var running sync.WaitGroup
-	err := s.startApplications(ctx, loaded, &running)
-	if err != nil {
+	loaded, stop := context.WithCancel(ctx)
+	defer running.Wait()
+	defer stop()
+
+	if err := s.startApplications(ctx, loaded, &running); err != nil {
 		return err
 	}
 
 	running.Go(func() { s.features.run(loaded) })
 	running.Go(func() { s.churnBuckets(ctx, loaded) })
-	running.Go(func() { err = s.injectFaults(ctx, loaded) })
-
-	for sleep.For(loaded, sampleInterval) == nil {
-		if err := s.sample(ctx, "load"); err != nil {
-			s.recordViolation("%v", err)
+	running.Go(func() { s.watchFindings(loaded) })
+	running.Go(func() {
+		for sleep.For(loaded, sampleInterval) == nil {
+			if err := s.sample(ctx, "load"); err != nil {
+				s.recordViolation("%v", err)
+			}
 		}
-	}
+	})
 
-	running.Wait()
-	return errors.Join(err, context.Cause(ctx))
+	defer s.enterPhase(steadyPhase)
+	return s.runPhases(ctx)
 }
 
-// startApplications starts workers that issue operations until loaded is done.
+// startApplications starts workers that take steps until loaded is done. Each worker takes about one
+// step a second, so that a slow step hardly reduces the load.
 func (s *soakBench) startApplications(ctx, loaded context.Context, running *sync.WaitGroup) error {
 	apps, err := s.applications(ctx)
 	if err != nil {
 		return err
 	}
 
-	workers := max(len(apps), s.rate/opsPerWorker)
-	pause := time.Second * time.Duration(workers) / time.Duration(s.rate)
-	rngs := make([]*rand.Rand, workers)
+	rngs := make([]*rand.Rand, max(len(apps), s.rate))
 	for i := range rngs {
 		rngs[i] = rand.New(rand.NewPCG(1, uint64(i)))
 	}
 
 	engine := load.Engine{
-		Workers:   workers,
-		ThinkTime: func(i int) time.Duration { return time.Duration(rngs[i].Int64N(int64(2 * pause))) },
+		Workers:   len(rngs),
+		ThinkTime: func(i int) time.Duration { return time.Duration(rngs[i].Int64N(int64(2 * time.Second))) },
 	}
 
+	s.phaseBegan = time.Now()
 	running.Go(func() {
 		_ = engine.Run(loaded, func(slot load.Slot) (load.Outcome, error) { // the callback never returns an error
-			app := apps[slot.Worker%len(apps)]
-			switch err := app.step(ctx, rngs[slot.Worker]); {
-			case err == nil:
-				s.count(app.name, 1)
-				return load.Succeeded, nil
-			case ctx.Err() == nil:
-				s.count(app.name+", failed", 1)
-				return load.Failed, nil
-			default:
-				return load.Skipped, nil
+			app, began := apps[slot.Worker%len(apps)], time.Now()
+			if err := app.step(ctx, rngs[slot.Worker]); ctx.Err() == nil {
+				s.recordStep(app.name, time.Since(began), err)
 			}
+			return load.Skipped, nil
 		})
 	})
-
-	return nil
-}
-
-// injectFaults injects one node fault at a time. Each fault ends when the node is back.
-func (s *soakBench) injectFaults(ctx, loaded context.Context) error {
-	steps := []struct {
-		description string
-		kind        fault.Kind
-		down        time.Duration
-	}{
-		{"restarted", fault.Restart, 0},
-		{"killed for a while", fault.Crash, downtime},
-		{"paused for a while", fault.Pause, downtime},
-		{"left, and a new one joined", fault.Leave, 0},
-	}
-
-	for round := 0; sleep.For(loaded, s.interval) == nil; round++ {
-		step := steps[round%len(steps)]
-		node := 1 + round%len(s.Endpoints)
-		began := time.Now()
-		if err := s.Hold(ctx, lab.Fault{Kind: step.kind, Nodes: []int{node}}, step.down); err != nil {
-			return err
-		}
-
-		note := fmt.Sprintf("after %v: n%d %s, in %v",
-			began.Sub(s.began).Round(time.Second), node, step.description, time.Since(began).Round(time.Second))
-		lab.Logf("%s", note)
-
-		s.mu.Lock()
-		s.note("%s", note)
-		s.mu.Unlock()
-	}
 
 	return nil
 }
@@ -272,18 +274,16 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 			ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(i), Data: make([]byte, 1024)}
 		}
 
+		began := time.Now()
 		_, err := s.client.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "lww"})
 		if err == nil {
 			_, err = s.client.Batch(ctx, name, ops, nil)
 		}
 
+		took := time.Since(began)
 		elapsed := sleep.For(loaded, every)
-		if _, derr := s.client.DropBucket(ctx, name); err != nil || derr != nil {
-			s.count("buckets, failed", 1)
-			lab.Logf("bucket %s: %v, %v", name, err, derr)
-		} else {
-			s.count("buckets", 1)
-		}
+		_, dropErr := s.client.DropBucket(ctx, name)
+		s.recordStep("buckets", took, errors.Join(err, dropErr))
 
 		if elapsed != nil {
 			return
@@ -291,10 +291,12 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 	}
 }
 
-// deleteAll deletes every key individually, and drops the counter bucket.
+// deleteAll deletes every key individually, apart from the catalog, and then drops the catalog and
+// the counters.
 func (s *soakBench) deleteAll(ctx context.Context) error {
 	buckets := []string{
-		sessionBucket, cartBucket, hitBucket, queueBucket, profileBucket, fileBucket, redisBucket, limitBucket,
+		sessionBucket, cartBucket, stockBucket, orderBucket, wishlistBucket, hitBucket, queueBucket,
+		profileBucket, fileBucket, redisBucket, limitBucket,
 	}
 	for _, bucket := range buckets {
 		names, err := s.names(ctx, bucket)
@@ -317,8 +319,9 @@ func (s *soakBench) deleteAll(ctx context.Context) error {
 		}
 	}
 
-	_, err := s.client.DropBucket(ctx, hitBucket)
-	return err
+	_, hitErr := s.client.DropBucket(ctx, hitBucket)
+	_, catalogErr := s.client.DropBucket(ctx, catalogBucket)
+	return errors.Join(hitErr, catalogErr)
 }
 
 func (s *soakBench) names(ctx context.Context, bucket string) (names []string, err error) {
@@ -389,7 +392,7 @@ func (s *soakBench) sample(ctx context.Context, phase string) error {
 		dir := s.Dir(i + 1)
 		size, _ := usage(filepath.Join(dir, "log"))
 		logs += size
-		metrics, err := lab.Scrape(ctx, endpoint)
+		metrics, err := s.scrape(ctx, endpoint)
 		if err != nil {
 			continue
 		}
@@ -417,10 +420,10 @@ func (s *soakBench) sample(ctx context.Context, phase string) error {
 	if len(s.samples) > 0 {
 		took := now.at - s.samples[len(s.samples)-1].at
 		now.log = (logs - s.logs) / float64(len(s.Endpoints)) / took.Minutes()
-		now.rate = float64(s.done-s.sampled) / took.Seconds()
+		now.rate = float64(s.steps-s.sampled) / took.Seconds()
 	}
 
-	s.logs, s.sampled = logs, s.done
+	s.logs, s.sampled = logs, s.steps
 	s.samples = append(s.samples, now)
 	return nil
 }
@@ -485,9 +488,10 @@ func (s *soakBench) findLeaks() (missed []string) {
 	return missed
 }
 
-// evaluate builds the table and checks the samples against the goals.
-func (s *soakBench) evaluate() {
-	row := func(cells []string) { s.row("%s\t", strings.Join(cells, "\t")) }
+// reportResources adds a table of the samples to the report.
+func (s *soakBench) reportResources() {
+	var table report
+	row := func(cells []string) { table.row("%s\t", strings.Join(cells, "\t")) }
 	heads := []string{"AFTER", "PHASE", "NODES", "OPS/S"}
 	for _, m := range resources {
 		heads = append(heads, m.name)
@@ -506,6 +510,7 @@ func (s *soakBench) evaluate() {
 		row(append(cells, fmt.Sprintf("%.1f", x.log/1024)))
 	}
 
-	s.noteCounts()
-	s.missed = slices.Concat(s.missed, s.findGrowth(), s.findLeaks())
+	var text strings.Builder
+	_ = table.print(&text, false) // The table has no goals.
+	s.note("\nthe mean resource use of the nodes that responded:\n%s", text.String())
 }

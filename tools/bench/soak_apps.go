@@ -10,21 +10,17 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"starling/client"
-	"starling/tools/load"
 )
 
 const (
-	sessionBucket, cartBucket, hitBucket, queueBucket = "sessions", "carts", "hits", "queue"
+	wishlistBucket, hitBucket, queueBucket = "wishlists", "hits", "queue"
 
-	sessionTTL = 2 * time.Minute
-	sessions   = 2000 // number of sessions tracked at a time
-	carts      = 20
-	cartItems  = 30 // a full cart is replaced by a new one
-	counters   = 10
-	jobs       = 20 // number of jobs dequeued at a time
+	wishlists     = 20
+	wishlistItems = 30 // a full list is replaced by a new one
+	counters      = 10
+	jobs          = 20 // number of jobs dequeued at a time
 )
 
 // strict guarantees that a read sees every write that was acknowledged before it.
@@ -37,102 +33,35 @@ type application struct {
 	step func(context.Context, *rand.Rand) error
 }
 
+// applications returns the workloads. Each entry gets the same number of workers.
 func (s *soakBench) applications(ctx context.Context) ([]application, error) {
 	if _, err := s.client.CreateBucket(ctx, hitBucket, client.BucketProperties{Conflicts: "counter"}); err != nil {
 		return nil, err
 	}
 
+	carts, sessions := application{cartBucket, s.shop.editCart}, application{sessionBucket, s.shop.useSession}
 	return []application{
-		{"sessions", (&sessionApp{soakBench: s, known: map[string]session{}}).step},
-		{"sessions", (&sessionApp{soakBench: s, known: map[string]session{}}).step},
-		{"carts", (&cartApp{soakBench: s, items: map[string][]string{}}).step},
-		{"counters", (&counterApp{soakBench: s}).step},
-		{"queue", (&queueApp{soakBench: s, pending: map[string]bool{}, dequeued: map[string]bool{}}).step},
+		carts, carts, carts, carts, sessions, sessions,
+		{orderBucket, s.shop.placeOrder},
+		{catalogBucket, s.shop.viewProduct},
+		{wishlistBucket, (&wishlistApp{soakBench: s, items: map[string][]string{}}).step},
+		{hitBucket, (&counterApp{soakBench: s}).step},
+		{queueBucket, (&queueApp{soakBench: s, pending: map[string]bool{}, dequeued: map[string]bool{}}).step},
 	}, nil
 }
 
-// sessionApp creates, renews and reads expiring sessions. It uses blind writes.
-type sessionApp struct {
-	*soakBench
-	mu    sync.Mutex
-	next  int
-	known map[string]session // excludes sessions that a worker is using
-}
-
-type session struct {
-	puts    load.Ledger
-	expires time.Time
-}
-
-func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
-	a.mu.Lock()
-	id := ""
-	previous := session{}
-	if len(a.known) > rng.IntN(sessions) {
-		for id, previous = range a.known { // pick an arbitrary session
-			break
-		}
-		delete(a.known, id)
-	}
-
-	a.next++
-	if id == "" {
-		id = fmt.Sprintf("%p/%d", a, a.next)
-	}
-	a.mu.Unlock()
-
-	updated := previous
-	if previous.puts.Acked() > 0 && rng.IntN(2) == 0 {
-		v, err := a.client.Get(ctx, sessionBucket, id, &client.GetOptions{Consistency: strict})
-		expires := time.Until(previous.expires) < sessionTTL/4 // clock skew or a slow request may have let it expire
-		switch {
-		case errors.Is(err, client.ErrNotFound) && expires:
-			return nil
-		case errors.Is(err, client.ErrNotFound):
-			a.recordViolation("session %s is missing", id)
-			return nil
-		case err != nil:
-			return err
-		}
-
-		// A damaged value gives 0, which Check rejects.
-		number, _ := strconv.Atoi(strings.TrimRight(string(v.Data), "."))
-		if err := previous.puts.Check([]int{number}); err != nil {
-			a.recordViolation("session %s is %.20s: it %v", id, v.Data, err)
-		}
-	} else {
-		number := updated.puts.Begin()
-		updated.expires = time.Now().Add(sessionTTL)
-		value := strconv.Itoa(number) + strings.Repeat(".", 200)
-		_, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{
-			Consistency: strict,
-			TTL:         sessionTTL,
-		})
-		if err != nil {
-			return err // the outcome is unknown, so stop tracking the session
-		}
-		updated.puts.Ack(number, "")
-	}
-
-	a.mu.Lock()
-	defer a.mu.Unlock()
-
-	a.known[id] = updated
-	return nil
-}
-
-// cartApp adds items to carts that all workers share. Each update reads the cart first, and
+// wishlistApp adds items to lists that all workers share. Each update reads the list first, and
 // siblings are merged by union.
-type cartApp struct {
+type wishlistApp struct {
 	*soakBench
 	mu    sync.Mutex
 	next  int
-	carts [carts]int          // current cart number for each slot
-	items map[string][]string // acknowledged items of each cart
+	lists [wishlists]int      // current list number for each slot
+	items map[string][]string // acknowledged items of each list
 }
 
-func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
-	kind := rng.IntN(carts)
+func (a *wishlistApp) step(ctx context.Context, rng *rand.Rand) error {
+	kind := rng.IntN(wishlists)
 	name := func(n int) string { return fmt.Sprintf("%d/%d", kind, n) }
 
 	a.mu.Lock()
@@ -140,31 +69,31 @@ func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
 	old := ""
 	item := strconv.Itoa(a.next)
 
-	if n := a.carts[kind]; len(a.items[name(n)]) >= cartItems {
-		a.carts[kind]++
-		old = name(n - 1) // no worker uses that cart any more
+	if n := a.lists[kind]; len(a.items[name(n)]) >= wishlistItems {
+		a.lists[kind]++
+		old = name(n - 1) // no worker uses that list any more
 		delete(a.items, old)
 	}
 
-	key := name(a.carts[kind])
+	key := name(a.lists[kind])
 	certain := slices.Clone(a.items[key])
 	a.mu.Unlock()
 
 	if old != "" {
-		if _, err := a.client.Delete(ctx, cartBucket, old, nil); err != nil {
+		if _, err := a.client.Delete(ctx, wishlistBucket, old, nil); err != nil {
 			return err
 		}
 	}
 
-	_, err := a.client.Update(ctx, cartBucket, key, func(cart *client.Value) ([]byte, error) {
+	_, err := a.client.Update(ctx, wishlistBucket, key, func(list *client.Value) ([]byte, error) {
 		var has []string
-		if cart != nil {
-			has = strings.Fields(string(cart.Data))
+		if list != nil {
+			has = strings.Fields(string(list.Data))
 		}
 
 		for _, c := range certain {
 			if !slices.Contains(has, c) {
-				a.recordViolation("item %s is not in cart %s, which has %v", c, key, has)
+				a.recordViolation("item %s is not in list %s, which has %v", c, key, has)
 			}
 		}
 		return []byte(strings.Join(append(has, item), " ")), nil

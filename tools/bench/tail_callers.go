@@ -55,9 +55,9 @@ func errorOf[T any](_ T, err error) error { return err }
 func (t *tailBench) runCaller(ctx context.Context, caller string, started func()) (tailResult, error) {
 	switch caller {
 	case "python", "asyncio":
-		return t.runScript(ctx, started, "../venv/bin/python", "-Buc", pythonCaller, caller)
+		return t.runScript(ctx, started, append(pythonCommand(pythonCaller), caller)...)
 	case "typescript":
-		return t.runScript(ctx, started, "node", "--input-type=module", "--eval", typescriptCaller)
+		return t.runScript(ctx, started, nodeCommand(typescriptCaller)...)
 	case "http":
 		return t.runSchedule(ctx, started, t.httpCalls("plain")), nil
 	case "redis":
@@ -167,14 +167,26 @@ func (t *tailBench) runRedis(ctx context.Context, started func()) tailResult {
 	})
 }
 
-// runScript runs a caller with the packages that `make install-clients` has installed.
+func pythonCommand(script string) []string { return []string{"../venv/bin/python", "-Buc", script} }
+
+func nodeCommand(script string) []string {
+	return []string{"node", "--input-type=module", "--eval", script}
+}
+
+// callerCommand returns a command that runs with the packages that `make install-clients` has
+// installed.
+func callerCommand(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Dir, cmd.Stderr = filepath.Join("bin", ".clients", "app"), os.Stderr
+	return cmd
+}
+
+// runScript runs a caller in Python or TypeScript.
 func (t *tailBench) runScript(ctx context.Context, started func(), args ...string) (result tailResult, _ error) {
 	count := int(t.duration.Seconds() * float64(t.scriptRate))
 	args = append(args, strings.Join(t.Endpoints, ","))
 	args = append(args, fmt.Sprint(t.scriptRate), fmt.Sprint(count), fmt.Sprint(tailKeys), fmt.Sprint(t.burst))
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir = filepath.Join("bin", ".clients", "app")
-	cmd.Stderr = os.Stderr
+	cmd := callerCommand(ctx, args...)
 
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {

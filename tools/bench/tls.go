@@ -6,9 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"starling/client"
@@ -22,9 +20,7 @@ func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		secure := b.newSideCluster()
 		warm := standardTraffic(opUpdate)
-		stop, err := secure.startSecureNodes(ctx)
-		defer stop()
-		if err != nil {
+		if err := secure.startSecureNodes(ctx); err != nil {
 			return err
 		}
 
@@ -59,82 +55,61 @@ func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// startSecureNodes starts three nodes with certificates and stores a token for them in b. The
-// caller must call stop, even after an error.
-func (b *bench) startSecureNodes(ctx context.Context) (stop func(), err error) {
-	var nodes []*exec.Cmd
-	stop = func() {
-		for _, n := range nodes {
-			_, _ = n.Process.Kill(), n.Wait() // its data is thrown away
-		}
+// startSecureNodes starts three nodes with certificates, and stores a token for them in b.
+func (b *bench) startSecureNodes(ctx context.Context) (err error) {
+	if err := b.issueCertificates(ctx); err != nil {
+		return err
+	}
+	if err := b.startNodes(ctx, 3, "STARLING_DURABILITY=sync"); err != nil {
+		return err
 	}
 
-	binary, err := filepath.Abs("bin/starling")
-	if err := errors.Join(err, os.Mkdir(b.home, 0o700)); err != nil {
-		return stop, err
-	}
-
-	starling := func(format string, args ...any) *exec.Cmd {
-		cmd := exec.CommandContext(ctx, binary, strings.Fields(fmt.Sprintf(format, args...))...)
-		cmd.Dir = b.home
-		return cmd
-	}
-
-	if err := errors.Join(starling("cert ca").Run(), starling("cert node n1 n2 n3").Run()); err != nil {
-		return stop, fmt.Errorf("making certificates: %w", err)
-	}
-
-	addr := func(node, port int) string { return fmt.Sprint("127.0.0.1:", b.base+10*node+port) }
-	for i := 1; i <= 3; i++ {
-		n := starling(
-			"serve --certs-dir certs/n%d --data-dir n%[1]d --durability sync --log-level error --http %s --rpc "+
-				"%s --gossip %s --join %s",
-			i, addr(i, 0), addr(i, 1), addr(i, 2), addr(1, 1))
-		n.Stderr = os.Stderr
-		if err := n.Start(); err != nil {
-			return stop, err
-		}
-		nodes, b.Endpoints = append(nodes, n), append(b.Endpoints, "https://"+addr(i, 0))
-	}
-
-	if b.access.TLS, err = client.LoadTLS(filepath.Join(b.home, "certs", client.FirstAdmin)); err != nil {
-		return stop, err
-	}
-	return stop, b.getToken(ctx)
+	b.access.Token, err = b.createUser(ctx, "bench",
+		client.ParseGrant("operate"), client.ParseGrant("read bytes-*"), client.ParseGrant("write bytes-*"))
+	return err
 }
 
-// getToken waits for the nodes to be ready, and creates a user and a token with the permissions
-// that the benchmark needs.
-func (b *bench) getToken(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
+// issueCertificates makes the cluster secure, and b its administrator. It must be called before the
+// first node starts.
+func (b *bench) issueCertificates(ctx context.Context) (err error) {
+	certs := filepath.Dir(b.adminCerts())
+	nodes := []string{"cert", "node", "--dir", certs}
+	for i := 1; i <= maxNodes; i++ {
+		nodes = append(nodes, fmt.Sprint("n", i))
+	}
 
+	err = errors.Join(
+		os.MkdirAll(filepath.Dir(certs), 0o700),
+		b.command(ctx, "cert", "ca", "--dir", certs).Run(),
+		b.command(ctx, nodes...).Run())
+	if err != nil {
+		return fmt.Errorf("issue certificates: %w", err)
+	}
+
+	b.access.TLS, err = client.LoadTLS(b.adminCerts())
+	return err
+}
+
+// adminCerts returns the directory of the first administrator's certificate.
+func (b *bench) adminCerts() string {
+	return filepath.Join(filepath.Dir(b.Dir(1)), lab.CertsDirName, client.FirstAdmin)
+}
+
+// createUser creates a user with the given grants, and returns a token for that user.
+func (b *bench) createUser(ctx context.Context, name string, grants ...client.Grant) (token string, err error) {
 	admin, err := b.dial()
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer admin.Close()
 
-	for _, e := range b.Endpoints {
-		err := lab.Until(ctx, time.Second/4, func(ctx context.Context) error {
-			_, err := admin.Ready(ctx, e)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-	}
-
-	_, userErr := admin.CreateUser(ctx, "bench")
-	_, grantErr := admin.Grant(ctx, "bench", client.ParseGrant("operate"),
-		client.ParseGrant("read bytes-*"), client.ParseGrant("write bytes-*"))
-	token, err := admin.CreateToken(ctx, "bench", 24*time.Hour, "")
+	_, userErr := admin.CreateUser(ctx, name)
+	_, grantErr := admin.Grant(ctx, name, grants...)
+	created, err := admin.CreateToken(ctx, name, 7*24*time.Hour, "")
 	if err := errors.Join(userErr, grantErr, err); err != nil {
-		return err
+		return "", err
 	}
-
-	b.access.Token = token.Secret
-	return nil
+	return created.Secret, nil
 }
 
 // dial returns a client that has the cluster's credentials, if any are needed.
@@ -155,6 +130,9 @@ func (b *bench) scrape(ctx context.Context, endpoint string) (lab.Metrics, error
 		return nil, err
 	}
 	defer c.Close()
+
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
 
 	text, err := c.Fetch(ctx, endpoint, "/metrics")
 	if err != nil {

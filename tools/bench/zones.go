@@ -12,9 +12,7 @@ import (
 
 	"starling/client"
 	"starling/internal/sleep"
-	"starling/tools/fault"
 	"starling/tools/lab"
-	"starling/tools/lab/rig"
 	"starling/tools/load"
 )
 
@@ -117,16 +115,7 @@ func (z *zoneBench) start(ctx context.Context) error {
 		}
 	}
 
-	var delays []rig.Fault
-	for i := 1; i <= zoneNodes; i++ {
-		for k := 1; k <= zoneNodes; k++ {
-			if zoneSetting(i) != zoneSetting(k) {
-				delays = append(delays, rig.Fault{Kind: fault.Slow, Node: i, Peer: k, By: zoneRoundTrip / 2})
-			}
-		}
-	}
-
-	if err := z.Inject(delays...); err != nil {
+	if err := z.separateZones(zoneNodes, zoneRoundTrip); err != nil {
 		return err
 	}
 	return sleep.For(ctx, 10*time.Second) // The nodes learn the new distances from their health rounds.

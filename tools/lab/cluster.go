@@ -96,6 +96,10 @@ var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64
 // Do sends a request and returns up to 16 MiB of the response body. It times out after ten seconds,
 // so that a hung node does not block the caller. A status of 300 or more is an error.
 func Do(ctx context.Context, method, target, body string) ([]byte, error) {
+	return send(ctx, httpClient, method, target, body)
+}
+
+func send(ctx context.Context, sender *http.Client, method, target, body string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
@@ -107,7 +111,7 @@ func Do(ctx context.Context, method, target, body string) ([]byte, error) {
 		req.Header.Set("Content-Type", "application/json")
 	}
 
-	resp, err := httpClient.Do(req)
+	resp, err := sender.Do(req)
 	if err != nil {
 		return nil, err
 	}

@@ -306,7 +306,8 @@ func (l Launcher) hasLeft(ctx context.Context, i int) bool {
 
 // command returns a starling command that is sent to node i.
 func (l Launcher) command(ctx context.Context, i int, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, l.Binary, append(args, "--endpoint", l.endpoint(i))...)
+	args = slices.Concat(args, l.certsFlags(client.FirstAdmin), []string{"--endpoint", l.endpoint(i)})
+	cmd := exec.CommandContext(ctx, l.Binary, args...)
 	cmd.Env = l.Env
 	return cmd
 }
@@ -316,7 +317,16 @@ func (l Launcher) probe(ctx context.Context, i int, path string) (body []byte, o
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
-	body, err := Do(ctx, http.MethodGet, l.endpoint(i)+path, "")
+	sender := httpClient
+	if dir := l.certs(client.FirstAdmin); dir != "" {
+		config, err := client.LoadTLS(dir)
+		if err != nil {
+			return nil, false
+		}
+		sender = &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+	}
+
+	body, err := send(ctx, sender, http.MethodGet, l.endpoint(i)+path, "")
 	return body, err == nil
 }
 

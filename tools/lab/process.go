@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"starling/client"
 )
 
 // The ports of node i start at Base + 10*i, in this order. "starling lab-node" relies on that
@@ -26,9 +28,36 @@ const (
 	redisPort
 )
 
-func (l Launcher) port(i, kind int) int  { return l.Base + 10*i + kind }
-func (l Launcher) endpoint(i int) string { return "http://" + loopback(l.port(i, httpPort)) }
-func (l Launcher) faultFile() string     { return filepath.Join(l.Dir, faultFileName) }
+// CertsDirName is the name of the directory, next to those of the nodes, in which "starling cert"
+// may have issued certificates for them. If it exists, the cluster is secure.
+const CertsDirName = "certs"
+
+func (l Launcher) port(i, kind int) int { return l.Base + 10*i + kind }
+func (l Launcher) faultFile() string    { return filepath.Join(l.Dir, faultFileName) }
+
+// certs returns the directory of the certificate with the given name, or "" if the cluster is not
+// secure.
+func (l Launcher) certs(name string) string {
+	if _, err := os.Stat(filepath.Join(l.Dir, CertsDirName)); err != nil {
+		return ""
+	}
+	return filepath.Join(l.Dir, CertsDirName, name)
+}
+
+// certsFlags returns the flags that make a command use the certificate with the given name.
+func (l Launcher) certsFlags(name string) []string {
+	if dir := l.certs(name); dir != "" {
+		return []string{"--certs-dir", dir}
+	}
+	return nil
+}
+
+func (l Launcher) endpoint(i int) string {
+	if l.certs(client.FirstAdmin) != "" {
+		return "https://" + loopback(l.port(i, httpPort))
+	}
+	return "http://" + loopback(l.port(i, httpPort))
+}
 
 func loopback(port int) string { return fmt.Sprint("127.0.0.1:", port) }
 
@@ -104,9 +133,11 @@ func (l Launcher) launch(i int, seeds []int, flags ...string) error {
 		return nil
 	}
 
-	args := []string{"--name", fmt.Sprint("n", i)}
+	name := fmt.Sprint("n", i)
+	args := append([]string{"--name", name}, l.certsFlags(name)...)
+
 	for kind, flag := range l.portFlags() {
-		if err := checkPortIsFree(fmt.Sprint("n", i), l.port(i, kind)); err != nil {
+		if err := checkPortIsFree(name, l.port(i, kind)); err != nil {
 			return err
 		}
 		args = append(args, flag, loopback(l.port(i, kind)))

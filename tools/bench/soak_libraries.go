@@ -1,0 +1,240 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"starling/client"
+)
+
+var (
+	//go:embed callers/soak.py
+	pythonSoakCaller string
+	//go:embed callers/soak.js
+	typescriptSoakCaller string
+)
+
+// The operations of a [libraryCall].
+const (
+	callGet       = "get"
+	callPut       = "put"       // writes Text
+	callIncrement = "increment" // adds Delta to the field Text of a map
+	callTake      = "take"      // adds Delta to a number, unless the result would be negative
+)
+
+// A libraryCall is one call that an application makes through a client library.
+type libraryCall struct {
+	ID     int    `json:"id"`
+	Op     string `json:"op"`
+	Bucket string `json:"bucket"`
+	Mode   string `json:"mode"`
+	Key    string `json:"key"`
+	Text   string `json:"text"`
+	Delta  int64  `json:"delta"`
+	// TTL is the lifetime of a put in seconds, or 0 for none.
+	TTL int `json:"ttl"`
+}
+
+// The outcomes of a [callResult].
+const (
+	outcomeOK      = "ok"
+	outcomeAbsent  = "absent"  // The key of a get has no value.
+	outcomeRefused = "refused" // A condition has failed.
+	outcomeFailed  = "failed"  // The call has failed without any effect.
+	outcomeUnknown = "unknown" // The call has failed, and may have taken effect.
+)
+
+// A callResult is the result of a [libraryCall]. Text is the value of a get, or an error message.
+type callResult struct {
+	ID            int
+	Outcome, Text string
+}
+
+// err returns an error if the cluster has not served the call.
+func (r callResult) err() error {
+	if r.Outcome == outcomeFailed || r.Outcome == outcomeUnknown {
+		return errors.New(r.Text)
+	}
+	return nil
+}
+
+// A library makes calls through a client library with its default settings. It is safe for
+// concurrent use.
+type library interface {
+	call(context.Context, libraryCall) callResult
+	close() error
+}
+
+// startLibraries creates a user for the shop, and starts the three libraries as that user.
+func (s *soakBench) startLibraries(ctx context.Context) error {
+	var grants []client.Grant
+	for bucket := range shopBuckets {
+		grants = append(grants, client.ParseGrant("read "+bucket), client.ParseGrant("write "+bucket))
+	}
+
+	token, err := s.createUser(ctx, "shop", grants...)
+	if err != nil {
+		return err
+	}
+
+	trust := &tls.Config{RootCAs: s.access.TLS.RootCAs}
+	c, err := client.New(client.Options{Endpoints: s.Endpoints, TLS: trust, Token: token})
+	if err != nil {
+		return err
+	}
+	s.libraries = []library{goLibrary{c}}
+
+	ca := filepath.Join(s.adminCerts(), "ca.crt")
+	env := []string{"STARLING_TOKEN=" + token, "CA_FILE=" + ca, "NODE_EXTRA_CA_CERTS=" + ca}
+
+	for _, args := range [][]string{pythonCommand(pythonSoakCaller), nodeCommand(typescriptSoakCaller)} {
+		l, err := startScriptLibrary(ctx, append(args, strings.Join(s.Endpoints, ",")), env)
+		if err != nil {
+			return err
+		}
+		s.libraries = append(s.libraries, l)
+	}
+
+	return nil
+}
+
+func (s *soakBench) closeLibraries() (err error) {
+	for _, l := range s.libraries {
+		err = errors.Join(err, l.close())
+	}
+
+	s.libraries = nil
+	return err
+}
+
+// goLibrary makes calls through the Go client.
+type goLibrary struct{ *client.Client }
+
+func (l goLibrary) close() error {
+	l.Close()
+	return nil
+}
+
+func (l goLibrary) call(ctx context.Context, c libraryCall) callResult {
+	text, err := perform(ctx, l.Bucket(c.Bucket, c.Mode), c)
+
+	switch {
+	case err == nil:
+		return callResult{Outcome: outcomeOK, Text: text}
+	case errors.Is(err, client.ErrNotFound):
+		return callResult{Outcome: outcomeAbsent}
+	case errors.Is(err, client.ErrConditionFailed):
+		return callResult{Outcome: outcomeRefused}
+	case client.MaybeApplied(err):
+		return callResult{Outcome: outcomeUnknown, Text: err.Error()}
+	default:
+		return callResult{Outcome: outcomeFailed, Text: err.Error()}
+	}
+}
+
+func perform(ctx context.Context, bucket client.Handle, c libraryCall) (text string, err error) {
+	switch c.Op {
+	case callPut:
+		_, err = bucket.Put(ctx, c.Key, []byte(c.Text), &client.PutOptions{TTL: time.Duration(c.TTL) * time.Second})
+	case callIncrement:
+		_, err = bucket.Patch(ctx, c.Key, nil, client.Increment("/"+c.Text, c.Delta))
+	case callTake:
+		_, err = bucket.Add(ctx, c.Key, c.Delta, &client.AddOptions{Bounds: client.Bounds{Min: new(int64)}})
+	case callGet:
+		var v *client.Value
+		if v, err = bucket.Get(ctx, c.Key, nil); err == nil {
+			text = string(v.Data)
+		}
+	}
+
+	return text, err
+}
+
+// A scriptLibrary makes calls through a process that runs one of the scripts callers/soak.*.
+type scriptLibrary struct {
+	cmd   *exec.Cmd
+	input io.WriteCloser
+	// exited is closed when the script's output has ended.
+	exited chan struct{}
+
+	mu      sync.Mutex // guards the fields below
+	lastID  int
+	waiting map[int]chan<- callResult
+}
+
+func startScriptLibrary(ctx context.Context, args, env []string) (*scriptLibrary, error) {
+	l := &scriptLibrary{
+		cmd:     callerCommand(ctx, args...),
+		exited:  make(chan struct{}),
+		waiting: map[int]chan<- callResult{},
+	}
+	l.cmd.Env = append(os.Environ(), env...)
+
+	input, inputErr := l.cmd.StdinPipe()
+	output, outputErr := l.cmd.StdoutPipe()
+	if err := errors.Join(inputErr, outputErr); err != nil {
+		return nil, err
+	}
+	if err := l.cmd.Start(); err != nil {
+		return nil, fmt.Errorf("%w; run make install-clients first", err)
+	}
+
+	l.input = input
+	go l.deliverResults(output)
+	return l, nil
+}
+
+func (l *scriptLibrary) deliverResults(output io.Reader) {
+	defer close(l.exited)
+
+	for lines := json.NewDecoder(output); ; {
+		var result callResult
+		if lines.Decode(&result) != nil {
+			return // The method close reports why the script has exited.
+		}
+
+		l.mu.Lock()
+		l.waiting[result.ID] <- result
+		delete(l.waiting, result.ID)
+		l.mu.Unlock()
+	}
+}
+
+// call does not watch ctx, because the library has its own timeout, and the script is killed when
+// the run is interrupted.
+func (l *scriptLibrary) call(_ context.Context, c libraryCall) callResult {
+	done := make(chan callResult, 1)
+
+	l.mu.Lock()
+	l.lastID++
+	c.ID = l.lastID
+	l.waiting[c.ID] = done
+	l.mu.Unlock()
+
+	// A pipe does not interleave such short writes. A write fails only if the script has exited.
+	_ = json.NewEncoder(l.input).Encode(c)
+
+	select {
+	case result := <-done:
+		return result
+	case <-l.exited:
+		return callResult{Outcome: outcomeUnknown, Text: l.cmd.Path + " has exited"}
+	}
+}
+
+func (l *scriptLibrary) close() error {
+	err := l.input.Close()
+	<-l.exited
+	return errors.Join(err, l.cmd.Wait())
+}

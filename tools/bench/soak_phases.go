@@ -1,0 +1,349 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"starling/client"
+	"starling/internal/sleep"
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+const (
+	// phaseTimeout limits a phase, including the cluster's recovery from it.
+	phaseTimeout = 30 * time.Minute
+	// zoneDowntime is how long a zone stays down.
+	zoneDowntime = time.Minute
+	// goalCartEdits is the lowest acceptable percentage of successful cart edits.
+	goalCartEdits = 99.99
+	// joiner is the node that joins and leaves.
+	joiner = soakNodes + 1
+)
+
+// A phase is something that operators do, or that happens to a cluster, while it serves its load.
+// It lasts until the cluster is healthy again.
+type phase struct {
+	name string
+	run  func(context.Context) error
+	// expected lists the faults that the nodes may report. Any other fault is a false finding.
+	expected []string
+}
+
+// steadyPhase covers the time between the other phases.
+var steadyPhase = phase{name: "steady"}
+
+// phaseResult holds what the clients saw in one phase.
+type phaseResult struct {
+	took time.Duration
+	// calls and failures count the steps of each application.
+	calls, failures map[string]int
+	// cartSeconds holds the latencies of the cart edits, and otherSeconds those of all other steps.
+	cartSeconds, otherSeconds []float64
+	findings                  map[string]bool
+}
+
+func (s *soakBench) phases() []phase {
+	// A node that dies is slow or unreachable for some peers before all of them count it as down.
+	death := []string{"NodeDown", "NodeSlow", "PeerUnreachable"}
+
+	return []phase{
+		{"backup", s.backUp, nil},
+		{"export", s.export, nil},
+		{"restart by zone", s.restartZones, nil},
+		{"crash and freeze", s.crashAndFreeze, append(slices.Clip(death), "ProcessPauses")},
+		{"replacement", s.replace, append(slices.Clip(death), "DataDirectoryLost")},
+		{"zone fails in a join", s.failZoneDuringJoin, append(slices.Clip(death), "ZoneDown")},
+		{"leave", func(ctx context.Context) error { return s.Node(ctx, "leave", joiner) }, nil},
+	}
+}
+
+// runPhases spreads the phases over the duration of the load. If they need longer, each begins as
+// soon as the previous one has ended, and the load continues.
+func (s *soakBench) runPhases(ctx context.Context) error {
+	began, phases := time.Now(), s.phases()
+	slot := s.duration / time.Duration(len(phases)+1)
+
+	for i, p := range phases {
+		due := began.Add(time.Duration(i+1)*slot - slot/2)
+		if err := sleep.For(ctx, time.Until(due)); err != nil {
+			return err
+		}
+
+		if err := s.runPhase(ctx, p); err != nil {
+			return fmt.Errorf("%s: %w", p.name, err)
+		}
+	}
+
+	return sleep.For(ctx, max(s.duration-time.Since(began), slot/2))
+}
+
+func (s *soakBench) runPhase(ctx context.Context, p phase) error {
+	ctx, cancel := context.WithTimeout(ctx, phaseTimeout)
+	defer cancel()
+
+	s.enterPhase(p)
+	defer s.enterPhase(steadyPhase)
+
+	if err := p.run(ctx); err != nil {
+		return err
+	}
+	return s.awaitSettled(ctx)
+}
+
+// awaitSettled waits until no data moves, and no node reports a fault or a planned change.
+func (s *soakBench) awaitSettled(ctx context.Context) error {
+	settle := s.command(ctx, "status", "--watch", "--until-settled", "--timeout", phaseTimeout.String())
+	if err := settle.Run(); err != nil {
+		return fmt.Errorf("wait until the cluster has settled: %w", err)
+	}
+
+	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
+		for _, endpoint := range s.Endpoints {
+			health, err := s.healthAt(ctx, endpoint)
+			if err != nil {
+				return err
+			}
+			if !health.Healthy {
+				return fmt.Errorf("%s reports: %s", health.Node, health.Findings[0].Summary)
+			}
+		}
+		return nil
+	})
+}
+
+func (s *soakBench) enterPhase(p phase) {
+	lab.Logf("after %v: %s", time.Since(s.began).Round(time.Second), p.name)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.currentResult().took += time.Since(s.phaseBegan)
+	s.phase, s.phaseBegan = p, time.Now()
+}
+
+// currentResult returns the result of the current phase. The caller must hold s.mu.
+func (s *soakBench) currentResult() *phaseResult {
+	if s.results[s.phase.name] == nil {
+		s.results[s.phase.name] = &phaseResult{
+			calls:    map[string]int{},
+			failures: map[string]int{},
+			findings: map[string]bool{},
+		}
+	}
+	return s.results[s.phase.name]
+}
+
+// recordStep records a step of an application in the current phase.
+func (s *soakBench) recordStep(application string, took time.Duration, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	r := s.currentResult()
+	r.calls[application]++
+	s.steps++
+
+	if application == cartBucket {
+		r.cartSeconds = append(r.cartSeconds, took.Seconds())
+	} else {
+		r.otherSeconds = append(r.otherSeconds, took.Seconds())
+	}
+
+	if err == nil {
+		return
+	}
+	if r.failures[application]++; r.failures[application] <= maxShown {
+		lab.Logf("after %v: %s: %.600v", time.Since(s.began).Round(time.Second), application, err)
+	}
+}
+
+// watchFindings polls the nodes in turn until ctx is done, and records each false finding.
+func (s *soakBench) watchFindings(ctx context.Context) {
+	for i := 0; sleep.For(ctx, time.Second) == nil; i++ {
+		health, err := s.healthAt(ctx, s.Endpoints[i%len(s.Endpoints)])
+		if err != nil {
+			continue // The node is down.
+		}
+
+		for _, f := range health.Findings {
+			if f.Severity == client.Warning || f.Severity == client.Critical {
+				s.recordFinding(health.Node, f)
+			}
+		}
+	}
+}
+
+func (s *soakBench) recordFinding(node string, f client.Finding) {
+	s.mu.Lock()
+	p, seen := s.phase, s.currentResult().findings
+	isNew := !seen[f.Name]
+	seen[f.Name] = true
+	s.mu.Unlock()
+
+	if isNew && !slices.Contains(p.expected, f.Name) {
+		s.recordViolation("%s reported %s in the phase %q: %s", node, f.Name, p.name, f.Summary)
+	}
+}
+
+func (s *soakBench) healthAt(ctx context.Context, endpoint string) (*client.Health, error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+
+	health := new(client.Health)
+	text, err := s.client.Fetch(ctx, endpoint, "/v1/health")
+	if err == nil {
+		err = json.Unmarshal(text, health)
+	}
+	return health, err
+}
+
+func (s *soakBench) backupTarget() string { return filepath.Join(s.home, "backups") }
+
+func (s *soakBench) backUp(ctx context.Context) error {
+	return s.command(ctx, "backup", "create", s.backupTarget()).Run()
+}
+
+func (s *soakBench) export(ctx context.Context) error {
+	file := filepath.Join(s.home, "catalog.ndjson")
+	if err := s.command(ctx, "export", catalogBucket, file).Run(); err != nil {
+		return err
+	}
+
+	text, err := os.ReadFile(file)
+	if lines := bytes.Count(text, []byte("\n")); err == nil && lines != s.shop.products {
+		s.recordViolation("the export has %d keys, wanted %d", lines, s.shop.products)
+	}
+	return errors.Join(err, os.Remove(file))
+}
+
+// onNodes runs a command of cluster.sh on several nodes at once.
+func (s *soakBench) onNodes(ctx context.Context, verb string, nodes ...int) error {
+	return load.ForEach(ctx, len(nodes), len(nodes), func(ctx context.Context, i int) error {
+		return s.Node(ctx, verb, nodes[i], zoneSetting(nodes[i]))
+	})
+}
+
+// interrupt runs the command begin on the nodes, and the command end after they were down for d.
+func (s *soakBench) interrupt(ctx context.Context, begin, end string, d time.Duration, nodes ...int) error {
+	if err := errors.Join(s.onNodes(ctx, begin, nodes...), sleep.For(ctx, d)); err != nil {
+		return err
+	}
+	return s.onNodes(ctx, end, nodes...)
+}
+
+func (s *soakBench) restartZones(ctx context.Context) error {
+	for first := 1; first <= 3; first++ {
+		if err := s.awaitSafeToStop(ctx, first, first+3); err != nil {
+			return err
+		}
+		if err := s.interrupt(ctx, "stop", "start", downtime, first, first+3); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (s *soakBench) awaitSafeToStop(ctx context.Context, nodes ...int) error {
+	var names []string
+	for _, i := range nodes {
+		names = append(names, fmt.Sprint("n", i))
+	}
+
+	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
+		safety, err := s.client.SafeToStop(ctx, names...)
+		if err == nil && !safety.Safe {
+			err = fmt.Errorf("it is not safe to stop %v: %v", names, safety.Reasons)
+		}
+		return err
+	})
+}
+
+func (s *soakBench) crashAndFreeze(ctx context.Context) error {
+	if err := s.interrupt(ctx, "kill", "start", downtime, 4); err != nil {
+		return err
+	}
+	if err := s.awaitSafeToStop(ctx, 5); err != nil {
+		return err
+	}
+	return s.interrupt(ctx, "pause", "resume", downtime, 5)
+}
+
+func (s *soakBench) replace(ctx context.Context) error {
+	if err := s.onNodes(ctx, "kill", 2); err != nil {
+		return err
+	}
+	return s.interrupt(ctx, "wipe", "replace", downtime, 2)
+}
+
+// failZoneDuringJoin kills both nodes of zone b once a node of zone a has taken over its first
+// partitions.
+func (s *soakBench) failZoneDuringJoin(ctx context.Context) error {
+	joined := make(chan struct{})
+	go func() {
+		defer close(joined)
+
+		// The command times out if the join pauses for a minute, which awaitSettled tolerates.
+		_, _ = s.Call(ctx, []string{zoneSetting(joiner)}, "add")
+	}()
+	defer func() { <-joined }()
+
+	err := lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
+		metrics, err := s.scrape(ctx, s.endpoint(joiner))
+		if err == nil && metrics.Sum("starling_transfer_settled_partitions") == 0 {
+			err = errors.New("the joining node has taken over no partition")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	return s.interrupt(ctx, "kill", "start", zoneDowntime, 2, 5)
+}
+
+// reportPhases adds a row for each phase, and checks the share of successful cart edits.
+func (s *soakBench) reportPhases() {
+	s.alignLeft = true
+	s.row("PHASE\tTOOK\tCART EDITS\tP50 MS\tP99.9 MS\tOTHER STEPS\tP99.9 MS\tFAILED\tFINDINGS\t")
+
+	var edits, failed int
+	for _, p := range append([]phase{steadyPhase}, s.phases()...) {
+		r := s.results[p.name]
+		if r == nil {
+			continue
+		}
+
+		edits, failed = edits+r.calls[cartBucket], failed+r.failures[cartBucket]
+		failures := strings.TrimPrefix(fmt.Sprint(r.failures), "map")
+		findings := strings.Join(slices.Sorted(maps.Keys(r.findings)), " ")
+
+		s.row("%s\t%v\t%d\t%.0f\t%.0f\t%d\t%.0f\t%s\t%s\t", p.name, r.took.Round(time.Second),
+			len(r.cartSeconds), percentileMillis(r.cartSeconds, 50), percentileMillis(r.cartSeconds, 99.9),
+			len(r.otherSeconds), percentileMillis(r.otherSeconds, 99.9), failures, cmp.Or(findings, "none"))
+	}
+
+	percent := 100 - 100*float64(failed)/float64(max(edits, 1))
+	s.note("%d of %d cart edits failed", failed, edits)
+	if percent < goalCartEdits {
+		s.recordMiss("%.3f %% of the cart edits succeeded, wanted %v", percent, goalCartEdits)
+	}
+}
+
+// percentileMillis returns a percentile of the given seconds in milliseconds, or 0 if there are none.
+func percentileMillis(seconds []float64, percent float64) float64 {
+	if len(seconds) == 0 {
+		return 0
+	}
+	return 1000 * slices.Sorted(slices.Values(seconds))[int(float64(len(seconds))*percent/100)]
+}

@@ -1,0 +1,328 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+const (
+	sessionBucket, cartBucket               = "sessions", "carts"
+	stockBucket, orderBucket, catalogBucket = "stock", "orders", "catalog"
+
+	sessionTTL = 2 * time.Minute
+	// expirySlack is how far a slow request may move the time at which a session expires.
+	expirySlack = sessionTTL / 4
+	sessions    = 4000 // number of sessions tracked at a time
+	shoppers    = 2000 // number of carts, and of customers
+	cartItems   = 5
+	// The shop sells stockedItems items. Item i begins with a stock of (i+1) × stockStep, so that the
+	// items sell out one after another.
+	stockedItems, stockStep = 50, 200
+)
+
+// shopBuckets lists the buckets of the shop, with the modes that the guide recommends.
+var shopBuckets = map[string]client.BucketProperties{
+	sessionBucket: {Conflicts: "linearizable"},
+	cartBucket:    {Conflicts: "map"},
+	stockBucket:   {Conflicts: "linearizable"},
+	orderBucket:   {Conflicts: "lww", PartitionDelimiter: "/"},
+	catalogBucket: {Conflicts: "lww"},
+}
+
+// A shop is the main application of the soak test. Each of its calls goes through a random library.
+type shop struct {
+	*soakBench
+	// products is the number of keys in the catalog.
+	products int
+
+	mu       sync.Mutex // guards the fields below
+	lastID   int
+	sessions map[string]session // excludes sessions that a worker is using
+	// quantities holds the increments of each item of each cart, and sold holds the sales of each item.
+	quantities [shoppers][cartItems]tally
+	sold       [stockedItems]tally
+	orders     []string // the keys of the acknowledged orders
+}
+
+// A tally sums the steps of a counter whose outcome is known or unknown.
+type tally struct{ acknowledged, unknown int64 }
+
+func (t *tally) record(r callResult, step int64) {
+	switch r.Outcome {
+	case outcomeOK:
+		t.acknowledged += step
+	case outcomeUnknown:
+		t.unknown += step
+	}
+}
+
+// allows reports whether sum counts each acknowledged step once, and each unknown step at most once.
+func (t tally) allows(sum int64) bool {
+	return sum >= t.acknowledged && sum <= t.acknowledged+t.unknown
+}
+
+type session struct {
+	puts    load.Ledger
+	expires time.Time
+}
+
+// productText returns the value of a key of the catalog. It has 192 bytes.
+func productText(key string) string {
+	hash := func(salt string) [sha256.Size]byte { return sha256.Sum256([]byte(key + salt)) }
+	return fmt.Sprintf("%x%x%x", hash("a"), hash("b"), hash("c"))
+}
+
+func initialStock(item int) int64 { return int64(item+1) * stockStep }
+
+// open creates the shop's buckets, and fills the stock and the catalog.
+func (s *shop) open(ctx context.Context) error {
+	s.sessions = map[string]session{}
+	for name, properties := range shopBuckets {
+		if _, err := s.client.CreateBucket(ctx, name, properties); err != nil {
+			return err
+		}
+	}
+
+	err := inBatches(ctx, s.client, stockBucket, stockedItems, func(i int) client.Op {
+		return client.Op{Kind: client.OpPut, Key: strconv.Itoa(i), Data: fmt.Append(nil, initialStock(i))}
+	})
+	if err != nil {
+		return err
+	}
+
+	// Large batches saturate the nodes, and need more patience than an application has.
+	loader, err := client.New(client.Options{
+		Endpoints:      s.Endpoints,
+		TLS:            s.access.TLS,
+		Attempts:       100,
+		AttemptTimeout: time.Minute,
+		Timeout:        10 * time.Minute,
+	})
+	if err != nil {
+		return err
+	}
+	defer loader.Close()
+
+	lab.Logf("writing %d keys", s.products)
+	return inBatches(ctx, loader, catalogBucket, s.products, func(i int) client.Op {
+		key := strconv.Itoa(i)
+		return client.Op{Kind: client.OpPut, Key: key, Data: []byte(productText(key))}
+	})
+}
+
+func (s *shop) call(ctx context.Context, rng *rand.Rand, c libraryCall) callResult {
+	c.Mode = shopBuckets[c.Bucket].Conflicts
+	return s.libraries[rng.IntN(len(s.libraries))].call(ctx, c)
+}
+
+func (s *shop) newID() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.lastID++
+	return s.lastID
+}
+
+func (s *shop) viewProduct(ctx context.Context, rng *rand.Rand) error {
+	key := strconv.Itoa(rng.IntN(s.products))
+	r := s.call(ctx, rng, libraryCall{Op: callGet, Bucket: catalogBucket, Key: key})
+	if r.err() == nil && r.Text != productText(key) {
+		s.recordViolation("product %s is %s %.20q", key, r.Outcome, r.Text)
+	}
+	return r.err()
+}
+
+func (s *shop) editCart(ctx context.Context, rng *rand.Rand) error {
+	cart, item, delta := rng.IntN(shoppers), rng.IntN(cartItems), 1+rng.Int64N(3)
+	r := s.call(ctx, rng, libraryCall{
+		Op:     callIncrement,
+		Bucket: cartBucket,
+		Key:    strconv.Itoa(cart),
+		Text:   fmt.Sprint("item", item),
+		Delta:  delta,
+	})
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.quantities[cart][item].record(r, delta)
+	return r.err()
+}
+
+// placeOrder takes an item from the stock, and records an order unless the item is sold out.
+func (s *shop) placeOrder(ctx context.Context, rng *rand.Rand) error {
+	item := rng.IntN(stockedItems)
+	r := s.call(ctx, rng, libraryCall{Op: callTake, Bucket: stockBucket, Key: strconv.Itoa(item), Delta: -1})
+
+	s.mu.Lock()
+	s.sold[item].record(r, 1)
+	s.mu.Unlock()
+
+	if r.Outcome != outcomeOK {
+		return r.err()
+	}
+
+	key := fmt.Sprintf("%d/%09d", rng.IntN(shoppers), s.newID())
+	r = s.call(ctx, rng, libraryCall{Op: callPut, Bucket: orderBucket, Key: key, Text: strconv.Itoa(item)})
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if r.Outcome == outcomeOK {
+		s.orders = append(s.orders, key)
+	}
+	return r.err()
+}
+
+// useSession creates, renews or reads a session.
+func (s *shop) useSession(ctx context.Context, rng *rand.Rand) error {
+	id, current := s.takeSession(rng)
+
+	var r callResult
+	if current.puts.Acked() > 0 && rng.IntN(2) == 0 {
+		r = s.readSession(ctx, rng, id, current)
+	} else {
+		number := current.puts.Begin()
+		current.expires = time.Now().Add(sessionTTL)
+		r = s.call(ctx, rng, libraryCall{
+			Op:     callPut,
+			Bucket: sessionBucket,
+			Key:    id,
+			Text:   strconv.Itoa(number) + strings.Repeat(".", 200),
+			TTL:    int(sessionTTL.Seconds()),
+		})
+		current.puts.Ack(number, "")
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// A session that has expired, or whose state is unknown, is not tracked any further.
+	if r.Outcome == outcomeOK {
+		s.sessions[id] = current
+	}
+	return r.err()
+}
+
+// takeSession removes an arbitrary session from s.sessions, or returns a new session.
+func (s *shop) takeSession(rng *rand.Rand) (string, session) {
+	fresh := strconv.Itoa(s.newID())
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if len(s.sessions) > rng.IntN(sessions) {
+		for id, known := range s.sessions {
+			delete(s.sessions, id)
+			return id, known
+		}
+	}
+	return fresh, session{}
+}
+
+func (s *shop) readSession(ctx context.Context, rng *rand.Rand, id string, want session) callResult {
+	isOverdue := time.Since(want.expires) > expirySlack
+	r := s.call(ctx, rng, libraryCall{Op: callGet, Bucket: sessionBucket, Key: id})
+
+	switch {
+	case r.Outcome == outcomeAbsent && time.Until(want.expires) > expirySlack:
+		s.recordViolation("session %s is missing", id)
+	case r.Outcome == outcomeOK && isOverdue:
+		s.recordViolation("session %s has not expired", id)
+	case r.Outcome == outcomeOK:
+		// A damaged value gives 0, which Check rejects.
+		number, _ := strconv.Atoi(strings.TrimRight(r.Text, "."))
+		if err := want.puts.Check([]int{number}); err != nil {
+			s.recordViolation("session %s is %.20s: it %v", id, r.Text, err)
+		}
+	}
+
+	return r
+}
+
+// audit compares all of the shop's data with the results of its calls, which must have ended.
+func (s *shop) audit(ctx context.Context) error {
+	lab.Logf("reading all keys")
+	carts, cartErr := s.readAll(ctx, cartBucket)
+	stock, stockErr := s.readAll(ctx, stockBucket)
+	orders, orderErr := s.readAll(ctx, orderBucket)
+	catalog, catalogErr := s.readAll(ctx, catalogBucket)
+	if err := errors.Join(cartErr, stockErr, orderErr, catalogErr); err != nil {
+		return err
+	}
+
+	s.auditCarts(carts)
+	s.auditStock(stock)
+
+	for _, key := range s.orders {
+		if orders[key] == "" {
+			s.recordViolation("order %s is lost", key)
+		}
+	}
+
+	for i := range s.products {
+		if key := strconv.Itoa(i); catalog[key] != productText(key) {
+			s.recordViolation("product %s is %.20q", key, catalog[key])
+		}
+	}
+
+	s.note("audited %d carts, %d items in stock, %d orders and %d products",
+		len(carts), len(stock), len(orders), len(catalog))
+	return nil
+}
+
+func (s *shop) auditCarts(carts map[string]string) {
+	for cart, items := range s.quantities {
+		text := carts[strconv.Itoa(cart)]
+
+		var got map[string]int64
+		_ = json.Unmarshal([]byte(text), &got) // A missing or damaged cart has no items.
+
+		for item, want := range items {
+			if !want.allows(got[fmt.Sprint("item", item)]) {
+				s.recordViolation("cart %d is %s, but the edits of item %d were %+v", cart, text, item, want)
+			}
+		}
+	}
+}
+
+func (s *shop) auditStock(stock map[string]string) {
+	for item, sold := range s.sold {
+		text := stock[strconv.Itoa(item)]
+		left, err := strconv.ParseInt(text, 10, 64)
+
+		if err != nil || left < 0 || !sold.allows(initialStock(item)-left) {
+			s.recordViolation("item %d has a stock of %q out of %d, but its sales were %+v",
+				item, text, initialStock(item), sold)
+		}
+	}
+}
+
+// readAll returns the values of a bucket.
+func (s *shop) readAll(ctx context.Context, bucket string) (map[string]string, error) {
+	values := map[string]string{}
+	for key, err := range s.client.Scan(ctx, bucket, &client.ScanOptions{Values: true}) {
+		if err != nil {
+			return nil, fmt.Errorf("scan bucket %s: %w", bucket, err)
+		}
+		if _, isRepeated := values[key.Name]; isRepeated {
+			s.recordViolation("a scan returned %s/%s twice", bucket, key.Name)
+		}
+
+		values[key.Name] = string(key.Value.Data)
+	}
+
+	return values, nil
+}
