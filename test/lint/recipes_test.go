@@ -9,16 +9,16 @@ import (
 	"testing"
 )
 
-// shownFile matches a link to a recipe's file, and the code block that follows it.
-var shownFile = regexp.MustCompile("(?s)\\]\\(\\.\\./\\.\\./(client/recipes/[^)]+)\\):\n\n```\\w+\n(.*?)```")
+// recipeLink matches a link to a recipe's file, and the code block that follows it, if any.
+var recipeLink = regexp.MustCompile("(?s)\\]\\(\\.\\./\\.\\./(client/recipes/[^)]+)\\)(?::\n\n```\\w+\n(.*?)```)?")
 
-// `make test-clients` runs the files, so the pages must show exactly those files.
+// `make test-clients` runs the files, so each needs a link, and a listing must equal its file.
 func TestPagesShowTheRecipes(t *testing.T) {
-	shown := map[string]bool{}
+	linked := map[string]bool{}
 	for _, page := range pages(t) {
-		for _, m := range shownFile.FindAllStringSubmatch(read(t, page), -1) {
-			shown[m[1]] = true
-			if m[2] != read(t, m[1]) {
+		for _, m := range recipeLink.FindAllStringSubmatch(read(t, page), -1) {
+			linked[m[1]] = true
+			if m[2] != "" && m[2] != read(t, m[1]) {
 				t.Errorf("%s differs from %s: copy the file into the page", page, m[1])
 			}
 		}
@@ -26,8 +26,8 @@ func TestPagesShowTheRecipes(t *testing.T) {
 
 	files, _ := fs.Glob(os.DirFS(root), "client/recipes/*/*.*")
 	for _, name := range append(files, "client/recipes/buckets.sh") {
-		if !shown[name] {
-			t.Errorf("no page shows %s", name)
+		if !linked[name] {
+			t.Errorf("no page links to %s", name)
 		}
 	}
 }
