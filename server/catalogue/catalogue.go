@@ -54,22 +54,6 @@ func Format(all []Metric) []byte {
 	return []byte(b.String())
 }
 
-// Unit returns the metric's unit, derived from its name suffix by the Prometheus naming convention.
-// It returns "1" for a dimensionless metric.
-func (m Metric) Unit() string {
-	name := strings.TrimSuffix(m.Name, "_total")
-	switch {
-	case strings.HasSuffix(name, "_bytes_per_second"):
-		return "bytes per second"
-	case strings.HasSuffix(name, "_seconds"):
-		return "seconds"
-	case strings.HasSuffix(name, "_bytes"):
-		return "bytes"
-	default:
-		return "1"
-	}
-}
-
 // runtimeMetrics are the Go runtime and process metrics that queries may use in addition to
 // Starling's own.
 var runtimeMetrics = []Metric{

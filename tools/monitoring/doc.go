@@ -9,7 +9,7 @@
 //     labels from the catalogue (package prometheus2 parses the queries). Renaming a metric
 //     therefore breaks a test instead of a dashboard.
 //  2. The files in the repository match the output of [Files].
-//  3. Every alert has a severity, a summary, and a runbook that quotes its rule correctly and names
+//  3. Every alert has a severity, a summary, and a runbook that repeats them correctly and names
 //     only existing panels. It also has one promtool test case in which it fires and one in which
 //     it does not.
 //  4. Every panel has a description and a unit, and counters are shown as rates.

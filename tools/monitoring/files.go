@@ -38,7 +38,7 @@ func runbookIndex() []byte {
 	b.WriteString(
 		"A critical alert means that clients are affected or that data may be lost, and should page the\n" +
 			"on-call engineer. A warning can wait for working hours. When several fire at once, start with the\n" +
-			"first finding of `starling doctor`.\n\n" +
+			"first finding of `starling doctor`. The alerts' expressions are in `deploy/monitoring/rules.yml`.\n\n" +
 			"| alert | severity | what it says |\n" +
 			"|---|---|---|\n")
 
@@ -76,17 +76,17 @@ shipped rules and panels work either way. In your own queries, select both kinds
 Failure counters are exposed at 0 before their first increment, so that a short outage has a rate. A
 node exposes 20 series for each peer, and one for each finding about it, until the peer is removed.
 
-The names, labels and help texts are part of the interface.
+The names, labels and help texts are part of the interface. A name includes the metric's unit.
 [deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and dashboards that use
 them; the last column says which.
 
-| name | type | unit | labels | what it is | used by |
-|---|---|---|---|---|---|
+| name | type | labels | what it is | used by |
+|---|---|---|---|---|
 `)
 
 	for _, m := range catalogue.All() {
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n",
-			m.Name, m.Type, m.Unit(), code(m.Labels),
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n",
+			m.Name, m.Type, code(m.Labels),
 			strings.ReplaceAll(m.Help, "|", "\\|"), strings.Join(used[m.Name], ", "))
 	}
 

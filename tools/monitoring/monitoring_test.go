@@ -111,7 +111,6 @@ func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels
 	for _, part := range []string{
 		fmt.Sprintf("# %s\n\n%s. Severity: **%s**; it fires %s.\n", a.Name, withoutLabels(a.Summary), a.Severity, wait),
 		"\n## What it means\n\n", "\n## What to do\n\n1. ", "\n2. ",
-		"\n## The rule\n\n```promql\n" + a.Expr + "\n```\n",
 	} {
 		// A line may be wrapped at any space.
 		if !regexp.MustCompile(strings.ReplaceAll(regexp.QuoteMeta(part), " ", `\s`)).MatchString(text) {
@@ -120,7 +119,6 @@ func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels
 	}
 
 	_, steps, _ := strings.Cut(text, "\n## What to do\n")
-	steps, _, _ = strings.Cut(steps, "\n## The rule\n")
 	for i, part := range strings.Split(strings.Join(strings.Fields(steps), " "), "*") {
 		if i%2 == 0 {
 			continue
@@ -140,19 +138,17 @@ func TestCheckRunbook(t *testing.T) {
 		Name:     "A",
 		Severity: Warning,
 		For:      time.Minute,
-		Expr:     "up == 0",
 		Summary:  "{{ $labels.instance }} is down",
 	}
 
 	const good = "# A\n\n*instance* is down. Severity: **warning**; it fires after 1m.\n\n## What it means\n\n" +
 		"It is.\n\n" +
-		"## What to do\n\n1. Look at *Hints\n   kept*.\n2. Start it.\n\n## The rule\n\n```promql\nup == 0\n```\n"
+		"## What to do\n\n1. Look at *Hints\n   kept*.\n2. Start it.\n"
 
 	for _, tt := range []struct{ old, new, want string }{
 		{"", "", ""},
 		{"it fires", "it\nfires", ""},
 		{"warning", "critical", "Severity: **warning**"},
-		{"up == 0", "up == 1", "up == 0"},
 		{"kept", "lost", `a panel "Hints lost"`},
 		{"2. Start it.\n", "", "2. "},
 	} {
