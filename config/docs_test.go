@@ -33,7 +33,10 @@ func settingsTable() string {
 		case def == "":
 			def = "empty"
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.name, def, f.allowed, f.description)
+
+		// The page explains the units of sizes once, above the table.
+		allowed := strings.TrimSuffix(f.allowed, ", as bytes or with a unit such as KiB or MB")
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.name, def, allowed, f.description)
 	}
 
 	return b.String()
