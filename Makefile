@@ -101,7 +101,7 @@ test: ## run the quick tests, or all tests with FULL=1
 	if [ -s "$$SKIPPED_TESTS" ]; then \
 		echo; echo "Skipped on this machine:"; sort -u "$$SKIPPED_TESTS" | sed 's/^/  /'; \
 	fi; \
-	$(if $(IS_FULL),,echo "make test FULL=1 adds the race detector, more tests on real processes, and the modules in tools.";) \
+	$(if $(IS_FULL),,echo "make test FULL=1 adds the slow tests, the race detector, more tests on real processes, and the modules in tools.";) \
 	exit $$status
 
 # Many tests wait most of the time, so more of them run at once than a small machine has cores, and
@@ -109,7 +109,7 @@ test: ## run the quick tests, or all tests with FULL=1
 # the same packages at the same time.
 test-unit test-e2e: export GOGC := 400
 test-unit: build
-	@$(GOTEST) -p 4 -parallel 4 $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES)
+	@$(GOTEST) -short -p 4 -parallel 4 $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES)
 
 # The first command runs the clusters in virtual time. The second drives one real cluster through the
 # command line, and checks the commands that the documentation mentions.

@@ -12,6 +12,7 @@ import (
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
@@ -23,6 +24,8 @@ import (
 // traffic until every replica is proven equal. The cluster has 5 nodes and 200,000 keys, of which
 // 1,000 have changed.
 func TestCatchUpTrafficIsProportionalToMissedData(t *testing.T) {
+	skiptest.Slow(t)
+
 	const changed = 1000
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 1024

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
+	"starling/internal/skiptest"
 	"starling/internal/throttle"
 	"starling/ring"
 	"starling/ring/ringtest"
@@ -121,6 +122,8 @@ func TestPeersDoNotWaitForEachOther(t *testing.T) {
 
 // Partitions with many differences do not delay other exchanges either.
 func TestLongExchangeRunsInTimeSlices(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, parts := range []int{8, 128} {
 		t.Run(fmt.Sprint(parts, " partitions"), func(t *testing.T) { longExchange(t, parts) })
 	}

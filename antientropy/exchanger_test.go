@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/clustertest"
+	"starling/internal/skiptest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
@@ -46,6 +47,8 @@ func (c *exCluster) scatter(rng *rand.Rand, keys int) {
 // Randomly different replicas converge to the merge of all their data, despite lost and delayed
 // messages, stale placements and restarts.
 func TestConvergesFromRandomDifferences(t *testing.T) {
+	skiptest.Slow(t)
+
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inExCluster(t, 5, 64, 3, ExchangerOptions{Enabled: true, PageBytes: MinPageBytes},

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -13,6 +14,8 @@ import (
 // A round ends on time even if snapshots or key listings are slow. The next round resumes without
 // sending anything twice.
 func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
+	skiptest.Slow(t)
+
 	for name, half := range map[string]bool{"by snapshot": false, "by key": true} {
 		keys := 3000
 		if half {

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
@@ -305,6 +306,8 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 // However long a member is down, the counter forgets its older operation IDs.
 // Retries of those operations are still recognized.
 func TestCounterPrunesOperationIDs(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, away := range []string{"owner", "other", "holder of a hint"} {
 		t.Run(away, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

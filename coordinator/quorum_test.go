@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/skiptest"
 	"starling/store/version"
 )
 
@@ -123,6 +124,8 @@ func TestRequestsFailAtDeadline(t *testing.T) {
 // At each step, any single owner may be down, hang or lose replies. A successful quorum read must
 // cover every write that was acknowledged at quorum.
 func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
+	skiptest.Slow(t)
+
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 9))

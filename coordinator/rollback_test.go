@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/skiptest"
 	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -77,6 +78,8 @@ func swapReq(from PutResult, value string) Write {
 // Bob's compare-and-swap must not get the ballot of Ada's, wherever and whenever her messages
 // arrive.
 func TestDelayedRequestFromARolledBackProposer(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, stuck := range []string{"prepare", "accept", "accept without prepare"} {
 		for _, arrives := range []string{"before bob's write", "between bob's rounds", "after bob's write"} {
 			for variant := range 3 * 2 * 2 {

@@ -16,6 +16,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/internal/skiptest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"
@@ -749,6 +750,8 @@ func (s *plainSearch) heal() {
 // With one faulty node at a time, sequential blind writes leave the last value. Concurrent blind
 // writes never remove each other mutually, and never remove a later write.
 func TestBlindWritesUnderFaults(t *testing.T) {
+	skiptest.Slow(t)
+
 	for seed := *plainSeed; seed < *plainSeed+*plainRuns; seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			s := &plainSearch{rng: rand.New(rand.NewPCG(seed, 0)), tries: 3}

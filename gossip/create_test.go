@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/skiptest"
 	"starling/internal/sleep"
 	"starling/internal/waittest"
 	"starling/ring"
@@ -234,6 +235,8 @@ func (w *freshNetwork) clusters() (ids [][16]byte, without int) {
 // halfway, with or without their disks. In half of the runs, the list has names with two addresses
 // each.
 func TestSharedJoinListFormsOneCluster(t *testing.T) {
+	skiptest.Slow(t)
+
 	for seed := range uint64(800) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newFreshNetwork(t, seed, 1+int(seed%5))

@@ -4,6 +4,8 @@ import (
 	"math/bits"
 	"slices"
 	"testing"
+
+	"starling/internal/skiptest"
 )
 
 // maxNodes bounds the nodes of an explorer.
@@ -468,6 +470,8 @@ func TestMajoritiesOverlap(t *testing.T) {
 // targets while the first is bootstrapping. The first node still becomes an owner if it finishes,
 // so it must receive every write until then.
 func TestOverlappingJoins(t *testing.T) {
+	skiptest.Slow(t)
+
 	// In the order of preference, the nodes are: the second to join, two owners, the first to join,
 	// the third owner.
 	const second, first, owners = 0, 3, 0b10110
@@ -498,6 +502,8 @@ func inOrderOfPreference(t *testing.T, n int) []Member {
 // release may omit one owner. A read does miss a write if one of those rules is relaxed further.
 // The nodes of each case are numbered in order of preference.
 func TestHandoversKeepQuorumsOverlapping(t *testing.T) {
+	skiptest.Slow(t)
+
 	// jointQuorum lets nodes 1 and 2 acknowledge alone. They are a majority both of the old and of
 	// the new owners.
 	jointQuorum := func(e *explorer) {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"starling/internal/skiptest"
 )
 
 // A change is a cluster whose members have copied all their new partitions as learners.
@@ -121,6 +123,8 @@ func TestHandoversStayWithinTheLimit(t *testing.T) {
 // While nodes join several zones at once, every partition keeps an owner in each zone, even if one
 // of those nodes is down.
 func TestOverlappingHandoversKeepEveryZone(t *testing.T) {
+	skiptest.Slow(t)
+
 	members := equals(1, 6)
 	for i := range members {
 		members[i].Zone = fmt.Sprint("z", i%3)

@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"slices"
 	"testing"
+
+	"starling/internal/skiptest"
 )
 
 // modelNodes is the size of the exhaustive model: all views that this many nodes can have of one
@@ -191,6 +193,8 @@ func eachSmallView(t *testing.T, check func(*View)) {
 // The quorum of each purpose agrees with plain arithmetic, for every set of nodes in every small
 // view.
 func TestQuorumsMatchArithmetic(t *testing.T) {
+	skiptest.Slow(t)
+
 	var bit [256]int // indexed by the first byte of an ID
 	for i, id := range names(1, modelNodes) {
 		bit[id[0]] = 1 << i

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/bucket"
@@ -37,6 +38,8 @@ func (p *proc) bucketNames() (names []string) {
 // A dropped bucket is immediately empty on all nodes, even before its keys are deleted. The
 // deletion does not affect the next incarnation or other buckets.
 func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	const keys = 200

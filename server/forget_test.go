@@ -12,6 +12,7 @@ import (
 
 	"starling/client"
 	"starling/gossip/state"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/store/bucket"
 )
@@ -32,6 +33,8 @@ func (p *proc) insist(method, path, body string) (status int, text string) {
 // The records of buckets that were dropped while a member was down are purged once it returns, and
 // their names can be reused. No old map brings back the old keys or removes new keys.
 func TestDroppedBucketRecordsArePurged(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	slices.SortFunc(nodes, func(a, b *proc) int { return a.id.Compare(b.id) })
@@ -106,6 +109,8 @@ func TestDroppedBucketRecordsArePurged(t *testing.T) {
 
 // A bucket that receives writes during its purge is kept, and no write is lost or rejected.
 func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	leader := slices.MinFunc(nodes, func(a, b *proc) int { return a.id.Compare(b.id) })

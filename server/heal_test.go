@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/antientropy"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store"
@@ -76,6 +77,8 @@ func (p *proc) metric(name string) float64 {
 // A damaged table is healed once: its keys are fetched again, and nothing reads
 // it any more.
 func TestDamagedTableHealsOnce(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	env := []string{"STARLING_PARTITIONS=16", "STARLING_ANTIENTROPY_INTERVAL=1s"}
 	nodes := form(t, 3, env...)

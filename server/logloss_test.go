@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/store"
 	"starling/store/object"
@@ -154,6 +155,8 @@ func TestLostLogs(t *testing.T) {
 // Two of five nodes lose their logs at once. They are a majority of the owners of some partitions,
 // where reads have to fail until the loss is accepted. No read may miss a write, before or after.
 func TestTwoOfFiveLoseTheirLogs(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	const keys = 64
 	path := func(k int) string { return fmt.Sprintf("/v1/buckets/b/keys/k%d?sloppy=false", k) }

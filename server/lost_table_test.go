@@ -5,12 +5,15 @@ import (
 	"path/filepath"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
 
 // A key that two of three owners acknowledged is gone if both lose their files. The third owner
 // can list all of its own keys, but it never had this one, so its list does not rule out a loss.
 func TestTableLossAtMajorityOfOwnersIsReported(t *testing.T) {
+	skiptest.Slow(t)
+
 	for name, patterns := range map[string][]string{
 		"tables at both owners":            {"*.sst"},
 		"tables at one, manifest at other": {"MANIFEST-*", "mirror-*"},

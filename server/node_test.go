@@ -19,6 +19,7 @@ import (
 	"starling/config"
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/ring"
 )
@@ -40,8 +41,8 @@ func launch(t testing.TB, dir, name string, env ...string) *proc {
 func launchOn(t testing.TB, machine Machine, cfg config.Config) *proc {
 	t.Helper()
 
-	// Under the race detector, the nodes of all parallel tests share one thread. On a busy machine a
-	// node may then not run for a second, which must not count as a failure of that node.
+	// Under the race detector, the nodes of all parallel tests share one thread. On a busy machine
+	// a node may then not run for a second, which must not count as a failure of that node.
 	machine.PeerSilence = 10 * time.Second
 
 	n, err := New(Options{
@@ -391,6 +392,8 @@ func TestStaleDataDirIsRejected(t *testing.T) {
 // An isolated stale copy serves requests. Once it reaches a member that detects the staleness, it
 // hands over the writes that it has accepted and stops.
 func TestStaleDataDirHandsOverItsWrites(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	t.Run("while it runs", func(t *testing.T) { testCopyAlone(t, false) })
 	t.Run("at its next start", func(t *testing.T) { testCopyAlone(t, true) })
@@ -548,6 +551,8 @@ func TestAllMembersRecordSavedEpoch(t *testing.T) {
 // After a clean restart that every member confirms, a node reuses its actors, so that vectors do
 // not grow. If a member does not respond, the node uses new actors.
 func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	nodes := form(t, 2, "STARLING_PARTITIONS=16")
 	dir := t.TempDir()

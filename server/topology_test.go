@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/gossip/state"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
 
@@ -109,6 +110,8 @@ func TestLeaveThatDoesNotFitNeedsForceAndPauses(t *testing.T) {
 }
 
 func TestJoinAndReplacementThatDoNotFitChangeNothing(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	nodes := form(t, 2, "STARLING_PARTITIONS=16", "STARLING_REPLICAS=2")
 	n1 := nodes[0]
@@ -160,6 +163,8 @@ func TestWeightThatFillsAnotherDiskNeedsForce(t *testing.T) {
 }
 
 func TestSeveralMembersAreRemovedTogetherOrNotAtAll(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=64", "STARLING_REPLICAS=2")
 	n1 := nodes[0]

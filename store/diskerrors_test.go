@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/internal/skiptest"
 	"starling/store/internal/disk"
 	"starling/store/object"
 )
@@ -352,6 +353,8 @@ func otherCauses(kind errorfs.OpKind) []syscall.Errno {
 // and keep all acknowledged writes. The test uses real time, because a store that has
 // called OnFatal blocks forever.
 func TestErrorInEveryFileOperation(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	live := vfs.NewCrashableMem()
 	s := mustOpen(t, faultOptions(live))

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/internal/skiptest"
 	"starling/store/internal/disk"
 )
 
@@ -45,6 +46,8 @@ func throttledStore(t *testing.T, memtableBytes int64, writes int, pause time.Du
 }
 
 func TestThrottledStoreKeepsUp(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, c := range []struct {
 		memtableBytes int64
 		writes        int

@@ -19,6 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/internal/skiptest"
 	"starling/store/internal/disk"
 	"starling/store/internal/keys"
 	"starling/store/object"
@@ -226,6 +227,8 @@ func TestPowerFailureDuringRecoveryKeepsTheLoss(t *testing.T) {
 }
 
 func TestPowerFailureIsNotReportedAsLogLoss(t *testing.T) {
+	skiptest.Slow(t)
+
 	for durability := range None + 1 {
 		moments := atEveryWrite(t, vfs.NewCrashableMem(), func(fs vfs.FS) {
 			for range 2 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/store/internal/keys"
 	"starling/store/object"
@@ -78,6 +79,8 @@ func healStore(t *testing.T) *vfs.MemFS {
 // Tables are corrupted at arbitrary positions. After a repair from an intact replica, the damage
 // must not recur and every key must be present.
 func TestRepairRestoresDamagedTables(t *testing.T) {
+	skiptest.Slow(t)
+
 	whole := healStore(t)
 	intact := openFor(t, healOptions(copyFS(whole)))
 	for seed := range uint64(*healSeeds) {

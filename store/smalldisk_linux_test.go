@@ -36,6 +36,8 @@ func smallDisk(t *testing.T, size string) (dir string) {
 // The store and another program fill a small file system completely. The test then follows the
 // DiskFull runbook.
 func TestRecoveryFromFullDisk(t *testing.T) {
+	skiptest.Slow(t)
+
 	disk := smallDisk(t, "64m")
 	o := Options{
 		Dir:            filepath.Join(disk, "data"),

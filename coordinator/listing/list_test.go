@@ -19,6 +19,7 @@ import (
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/internal/skiptest"
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/store"
@@ -241,6 +242,8 @@ func randomListing(rng *rand.Rand) Request {
 // For any bounds, direction, page size and budget, the pages together equal a sorted slice of the
 // latest writes.
 func TestListPagesMatchModel(t *testing.T) {
+	skiptest.Slow(t)
+
 	for seed := range uint64(15) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 6))

@@ -14,6 +14,7 @@ import (
 
 	"starling/internal/clustertest"
 	"starling/internal/rpc/rpctest"
+	"starling/internal/skiptest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/varint"
@@ -104,6 +105,8 @@ func (c *listCluster) movePartition(partition uint32, from, to ring.NodeID) {
 // writes exactly once. The replicas disagree, every page has another coordinator, the ring changes
 // between pages, and some pages are resumed from one of their keys.
 func TestScanMatchesModel(t *testing.T) {
+	skiptest.Slow(t)
+
 	for seed := range uint64(8) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 9))

@@ -38,6 +38,13 @@ func InShortMode(t testing.TB, reason string) {
 	}
 }
 
+// Slow skips a test that takes seconds of CPU time, if go test was run with -short. `make test`
+// therefore leaves it to `make test FULL=1`.
+func Slow(t testing.TB) {
+	t.Helper()
+	InShortMode(t, "it is slow")
+}
+
 // appendLine appends a line to a file with a single write, so that lines from concurrent test
 // binaries are not interleaved.
 func appendLine(path, line string) error {

@@ -19,6 +19,7 @@ import (
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/rpc"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/store/object"
 	"starling/store/version"
@@ -376,6 +377,8 @@ func TestResponseBytes(t *testing.T) {
 // With 20 times as many clients as are served at once, each of them writing 1 MiB, the heap stays
 // near max_inflight_bytes.
 func TestMemoryUnderOverload(t *testing.T) {
+	skiptest.Slow(t)
+
 	const (
 		inflight    = 64
 		clients     = 20 * inflight

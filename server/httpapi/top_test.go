@@ -134,7 +134,7 @@ func TestTopAttributesDeniedRequestsOnlyToTheirUser(t *testing.T) {
 	s.ask("GET", "/v1/buckets/guess/keys/k", "").want(401)
 	s.ask("GET", "/v1/buckets/guess/keys/k", "", user).want(403)
 	s.ask("GET", "/v1/buckets/guess/keys", "", user).want(403)
-	s.ask("GET", "/v1/buckets/guess/changes?unknown=1", "", user).want(400)
+	s.ask("GET", "/v1/buckets/guess/changes?unknown=1", "", user).want(403)
 	s.ask("GET", "/v1/buckets/b/keys/guess", "", user).want(403)
 	s.ask("POST", "/v1/buckets/b/batch", `{"operations":[{"op":"get","key":"own"},{"op":"get","key":"guess"}]}`,
 		user, "Content-Type: application/json").want(200)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -81,6 +82,8 @@ func outcomeOf(m Mutation, at Target) []any {
 }
 
 func TestBlocksDoNotAffectWrites(t *testing.T) {
+	skiptest.Slow(t)
+
 	defer func(n int) { MaxBlockFields = n }(MaxBlockFields)
 	MaxBlockFields = 2
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/object"
 )
 
@@ -216,6 +217,8 @@ func (m *restoreModel) check(c counterCopy) error {
 // It also checks each write at its own replica. An increment adds exactly its delta, a restore sets
 // the backed-up count, and a delete that has seen every write leaves nothing.
 func TestCounterUnderDeletesAndRestores(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, mode := range []Mode{Counter, Map} {
 		for _, withRestores := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v,restores=%v", mode, withRestores), func(t *testing.T) {

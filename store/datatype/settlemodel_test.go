@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/object"
 )
 
@@ -191,6 +192,8 @@ func (m *settleModel) check(c mapCopy) error {
 // one of its runs. docs/guarantees.md lists the two exceptions, both for duplicates of settled
 // calls.
 func TestCallsCountOnceUnderRemovalsAndSettling(t *testing.T) {
+	skiptest.Slow(t)
+
 	forSeeds(t, *runsFlag*2, func(seed uint64) (err error) {
 		base := newMapReplica(t)
 		m := settleModel{

@@ -13,6 +13,7 @@ import (
 	api "starling/client"
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
 
@@ -79,6 +80,8 @@ func (c *Cluster) awaitRecovery() {
 }
 
 func TestRunningNodesFollowTheirAddresses(t *testing.T) {
+	skiptest.Slow(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 3, Networks: 1})
 		defer c.StopAll()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/skiptest"
 )
 
 // These tests play the sequences of events that break simpler designs of a change feed. The tests
@@ -156,6 +157,8 @@ func TestFeedDeliversLateWritesWhateverTheClocks(t *testing.T) {
 }
 
 func TestFeedDoesNotReplayKeysThatMove(t *testing.T) {
+	skiptest.Slow(t)
+
 	withFeed(t, 4, func(c *Cluster) {
 		c.putKeys(sized(1000, 1_000_000), "idle")
 		r := c.follow(1, "b", "since=now")
@@ -275,6 +278,8 @@ func TestFeedExpiresIfAllOwnersOfAPurgedKeyAreReplaced(t *testing.T) {
 
 // The cursor has no position for any of the key's owners, because they joined after it was issued.
 func TestFeedExpiresIfOwnersThatJoinedLaterAreLost(t *testing.T) {
+	skiptest.Slow(t)
+
 	withFeed(t, 3, func(c *Cluster) {
 		r := c.takeCursor()
 		for range 3 {
@@ -297,6 +302,8 @@ func TestFeedExpiresIfOwnersThatJoinedLaterAreLost(t *testing.T) {
 }
 
 func TestFeedReportsPurgedKeysOrExpires(t *testing.T) {
+	skiptest.Slow(t)
+
 	withFeed(t, 5, func(c *Cluster) {
 		c.putKey(1, "k", "?consistency=all", "v")
 		first, second := c.takeCursor(), c.takeCursor()
@@ -377,6 +384,8 @@ func TestFeedCountsALostLogAsALostJournal(t *testing.T) {
 }
 
 func TestFeedReportsExpiry(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, mode := range []string{"siblings", "linearizable", "redis", "map"} {
 		withCluster(t, 3, func(c *Cluster) {
 			const value = `{"a":1}`

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/tools/check/clients"
 	"starling/tools/check/linear"
 )
@@ -107,6 +108,8 @@ func (c *Cluster) wantRejected(a clients.Response) {
 // With three replicas, each side of a 3|2 split lacks a majority for some partitions. With five,
 // the larger side has a majority for all of them.
 func TestDropBucketOnEachSideOfPartition(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, replicas := range []int{3, 5} {
 		withCluster(t, 5, func(c *Cluster) {
 			for _, wait := range []time.Duration{0, time.Minute} { // before and after the failure detector notices
@@ -140,6 +143,8 @@ func TestDropBucketOnEachSideOfPartition(t *testing.T) {
 // Whatever the outcome is, the strict writes that the majority acknowledges afterwards must
 // survive.
 func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCluster(t, 3, func(c *Cluster) {
 		seen := map[string]int{}
 		for step := 0; seen["done"] < 4; step++ {

@@ -15,6 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	api "starling/client"
+
+	"starling/internal/skiptest"
 )
 
 var normalOperationTime = flag.Duration("ordinary", 3*time.Minute,
@@ -54,6 +56,8 @@ func (c *Cluster) wantFindings(i int, want ...string) {
 
 // A fault is diagnosed within 15 s, even without client traffic or health requests.
 func TestFaultsAreDiagnosed(t *testing.T) {
+	skiptest.Slow(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 4})
 		defer c.StopAll()
@@ -163,6 +167,8 @@ func (m *messages) take() (times map[string]int) {
 // Keys are written, expire and are deleted, and each day all nodes are restarted, one joins
 // and one leaves. No node ever finds a fault, and so no alert can fire.
 func TestNormalOperationReportsNoFaults(t *testing.T) {
+	skiptest.Slow(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 3
 		day := min(*normalOperationTime, 24*time.Hour)

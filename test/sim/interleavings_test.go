@@ -11,6 +11,7 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 
+	"starling/internal/skiptest"
 	"starling/tools/check/clients"
 )
 
@@ -137,6 +138,8 @@ func TestRetriedPutStaysDeleted(t *testing.T) {
 // The ring changes while writes are in flight. The owners reject the old placement, so the sender
 // fetches the new ring from them and reroutes the writes.
 func TestWritesInFlightDuringRingChange(t *testing.T) {
+	skiptest.Slow(t)
+
 	withKeyFixture(t, func(s *keyFixture) {
 		const far, witness, keys = 2, 3, 100
 		before := s.reroutedRequests(far)

@@ -14,6 +14,7 @@ import (
 	"starling/client"
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
+	"starling/internal/skiptest"
 )
 
 func TestLinkIsRefused(t *testing.T) {
@@ -370,6 +371,8 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 
 // withSecureSites runs a test on two sites of one node each, which have different CAs.
 func withSecureSites(t *testing.T, level certs.Level, test func(*testing.T, [2]*secureCluster)) {
+	skiptest.Slow(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		var sites [2]*secureCluster
 		var beside *Cluster

@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 
 	"starling/client"
+	"starling/internal/skiptest"
 )
 
 // quickPurge makes a cluster purge a tombstone within a few seconds.
@@ -52,6 +53,8 @@ func withSites(t *testing.T, test func(t *testing.T, a, b *site), settings ...st
 }
 
 func withSitesOf(t *testing.T, first, second Options, test func(t *testing.T, a, b *site)) {
+	skiptest.Slow(t)
+
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		first.Seed = 1

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/skiptest"
 	"starling/store/datatype"
 )
 
@@ -16,6 +17,8 @@ func init() { datatype.MaxBlockFields = 4 }
 // Every unclean restart gives the coordinating owner a new actor, which the map's version vector
 // must keep. Nothing else may accumulate.
 func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
+	skiptest.Slow(t)
+
 	const path, bytesPerRestart = "/v1/buckets/b/keys/cart", 32
 	restarts, editsPerRestart := sized(10, 100), sized(20, 1000)
 

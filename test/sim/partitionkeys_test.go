@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/skiptest"
 )
 
 // delimitedBy returns the properties of a bucket with a partition delimiter.
@@ -122,6 +123,8 @@ func TestPartitionKeysAreRejectedWhileHintsExist(t *testing.T) {
 
 // Two nodes declare different delimiters, and a write arrives at every point of their race in turn.
 func TestPartitionKeysDeclaredConcurrentlyLoseNoWrite(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCluster(t, 3, func(c *Cluster) {
 		seen := map[int]int{}
 		for step := range 45 {

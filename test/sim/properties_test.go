@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"starling/internal/skiptest"
 )
 
 // updateBucket sets a property, which is given as a JSON member, and reports whether it succeeded.
@@ -41,6 +43,8 @@ func TestBucketUpdatesOnBothSidesOfASplitHold(t *testing.T) {
 
 // The second update starts at every point of the first, which may start a new incarnation.
 func TestSimultaneousBucketUpdatesHold(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCluster(t, 3, func(c *Cluster) {
 		for n, pair := range [][]string{
 			{`"w":1`, `"ttl":"2h"`},

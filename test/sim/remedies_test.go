@@ -8,6 +8,7 @@ import (
 
 	api "starling/client"
 	"starling/internal/certs"
+	"starling/internal/skiptest"
 	"starling/store/datatype"
 )
 
@@ -136,6 +137,8 @@ func (c *Cluster) wantCleanupOnlyAfter(remedy func()) {
 }
 
 func TestRemovingAMemberUnblocksCleanup(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCluster(t, 3, func(c *Cluster) {
 		c.declare("b", `{"conflicts":"counter"}`)
 		c.Stop(3)
@@ -157,6 +160,8 @@ func TestRemovingALinkUnblocksCleanup(t *testing.T) {
 
 // A strict bucket does not keep a revoked token out, because the caller chooses the consistency.
 func TestCutOffNodeAcceptsARevokedTokenUntilItExpires(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		const lifetime = 2 * time.Minute
 		ctx, admin := t.Context(), c.admin(1)

@@ -13,11 +13,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	api "starling/client"
+
+	"starling/internal/skiptest"
 )
 
 // Each of three replicas has damage in a different key, which no client reads. The background scrub
 // alone has to find and repair it within its interval.
 func TestScrubRepairsColdDamage(t *testing.T) {
+	skiptest.Slow(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, interval = 3, 140 * time.Second
 		began := time.Now()

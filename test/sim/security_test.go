@@ -24,6 +24,7 @@ import (
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
 	"starling/internal/rpc"
+	"starling/internal/skiptest"
 	"starling/ring"
 )
 
@@ -153,6 +154,8 @@ func status(_ any, err error) int {
 }
 
 func TestSecuringRunningCluster(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCA(t, certs.Off, func(t *testing.T, c *secureCluster) {
 		quorum := api.Consistency{Strict: true}
 		stop := c.load(quorum, c.client("", "", 1, 2, 3))
@@ -192,6 +195,8 @@ func TestSecuringRunningCluster(t *testing.T) {
 
 // No write may fail, though each needs all three owners and is sent only once.
 func TestRotationsUnderLoad(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx := t.Context()
 		token := c.token(1)
@@ -245,6 +250,8 @@ func TestRotationsUnderLoad(t *testing.T) {
 }
 
 func TestOfflineMembersCatchUp(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx, admin, third := t.Context(), c.admin(1), c.admin(3)
 		token := c.token(1)
@@ -310,6 +317,8 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 }
 
 func TestRevokedNodeIsRejected(t *testing.T) {
+	skiptest.Slow(t)
+
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx := t.Context()
 		admin := c.admin(1)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/skiptest"
 	"starling/tools/check/clients"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
@@ -21,6 +22,8 @@ import (
 // This file plays the scenarios that have two linked sites.
 
 func TestSitesOnStandardRuntime(t *testing.T) {
+	skiptest.Slow(t)
+
 	s, err := scenario.Parse(`
 		nodes 2
 		for 3s

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/store/datatype"
 )
 
@@ -51,6 +52,8 @@ func TestBusyCounterIsTrimmedAtBothSites(t *testing.T) {
 
 // The last of three nodes cannot settle. Health warns long before it has to reject edits.
 func TestHealthWarnsOfUnsettledEdits(t *testing.T) {
+	skiptest.Slow(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		s, stop := newSite(t, Options{Nodes: 3})
 		defer stop()

@@ -57,8 +57,8 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 // At least one request of each protocol must succeed in every interval of length memoryWindow.
 const memoryWindow = 10 * time.Second
 
-// maxOverloadFactor limits the overload to a multiple of its minimum length. The join and the backup
-// fail if they need longer.
+// maxOverloadFactor limits the overload to a multiple of its minimum length. The join and the
+// backup fail if they need longer.
 const maxOverloadFactor = 3
 
 type memoryRun struct {

@@ -33,15 +33,16 @@ const (
 
 	soakNodes     = 6
 	soakRoundTrip = 2 * time.Millisecond
-	// soakCacheMiB is the size of each node's cache. It is small, so that it fills early and neither
-	// looks like a leak nor hides one.
+	// soakCacheMiB is the size of each node's cache. It is small, so that it fills early and
+	// neither looks like a leak nor hides one.
 	soakCacheMiB = 16
 )
 
 // soakBench runs a cluster as production would: six nodes in three zones, with TLS, users, a memory
-// limit and a million keys. A [shop] calls it through the three client libraries, beside a few other
-// applications and a [featureLoad]. Meanwhile the cluster goes through several phases of maintenance
-// and faults; see [soakBench.phases]. At the end the shop's data is audited, and all data is deleted.
+// limit and a million keys. A [shop] calls it through the three client libraries, beside a few
+// other applications and a [featureLoad]. Meanwhile the cluster goes through several phases of
+// maintenance and faults; see [soakBench.phases]. At the end the shop's data is audited, and all
+// data is deleted.
 //
 // A goal is missed if a client reads an incorrect value, if too many cart edits fail, if a node
 // reports a false finding, if a resource grows without bound or is not released, if a feature
@@ -232,8 +233,8 @@ func (s *soakBench) underLoad(ctx context.Context) (err error) {
 	return s.runPhases(ctx)
 }
 
-// startApplications starts workers that take steps until loaded is done. Each worker takes about one
-// step a second, so that a slow step hardly reduces the load.
+// startApplications starts workers that take steps until loaded is done. Each worker takes about
+// one step a second, so that a slow step hardly reduces the load.
 func (s *soakBench) startApplications(ctx, loaded context.Context, running *sync.WaitGroup) error {
 	apps, err := s.applications(ctx)
 	if err != nil {

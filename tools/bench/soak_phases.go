@@ -340,7 +340,8 @@ func (s *soakBench) reportPhases() {
 	}
 }
 
-// percentileMillis returns a percentile of the given seconds in milliseconds, or 0 if there are none.
+// percentileMillis returns a percentile of the given seconds in milliseconds, or 0 if there are
+// none.
 func percentileMillis(seconds []float64, percent float64) float64 {
 	if len(seconds) == 0 {
 		return 0

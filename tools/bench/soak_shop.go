@@ -27,8 +27,8 @@ const (
 	sessions    = 4000 // number of sessions tracked at a time
 	shoppers    = 2000 // number of carts, and of customers
 	cartItems   = 5
-	// The shop sells stockedItems items. Item i begins with a stock of (i+1) × stockStep, so that the
-	// items sell out one after another.
+	// The shop sells stockedItems items. Item i begins with a stock of (i+1) × stockStep, so that
+	// the items sell out one after another.
 	stockedItems, stockStep = 50, 200
 )
 
@@ -50,7 +50,8 @@ type shop struct {
 	mu       sync.Mutex // guards the fields below
 	lastID   int
 	sessions map[string]session // excludes sessions that a worker is using
-	// quantities holds the increments of each item of each cart, and sold holds the sales of each item.
+	// quantities holds the increments of each item of each cart, and sold holds the sales of each
+	// item.
 	quantities [shoppers][cartItems]tally
 	sold       [stockedItems]tally
 	orders     []string // the keys of the acknowledged orders
@@ -68,7 +69,8 @@ func (t *tally) record(r callResult, step int64) {
 	}
 }
 
-// allows reports whether sum counts each acknowledged step once, and each unknown step at most once.
+// allows reports whether sum counts each acknowledged step once, and each unknown step at most
+// once.
 func (t tally) allows(sum int64) bool {
 	return sum >= t.acknowledged && sum <= t.acknowledged+t.unknown
 }

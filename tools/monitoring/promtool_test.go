@@ -90,6 +90,8 @@ func TestPromtoolChecks(t *testing.T) {
 
 // Every alert fires with the expected text in its firing case, and stays silent in its quiet case.
 func TestPromtoolTestsEveryAlert(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	dir := workdir(t)
 	if out, err := promtool(t, dir, "test", "rules", "rules_test.yml"); err != nil {
@@ -118,6 +120,8 @@ func TestPromtoolRejectsInvertedCases(t *testing.T) {
 
 // The rules work together during the outages in testdata/outages.yml.
 func TestPromtoolOutages(t *testing.T) {
+	skiptest.Slow(t)
+
 	t.Parallel()
 	if out, err := promtool(t, "testdata", "test", "rules", "outages.yml"); err != nil {
 		t.Errorf("promtool test rules: %v\n%s", err, out)
