@@ -21,6 +21,9 @@ const (
 	wishlistItems = 30 // a full list is replaced by a new one
 	counters      = 10
 	jobs          = 20 // number of jobs dequeued at a time
+
+	// jobPrefix is a partition key. Without it, each dequeue would read all partitions.
+	jobPrefix = "jobs/"
 )
 
 // strict guarantees that a read sees every write that was acknowledged before it.
@@ -35,7 +38,9 @@ type application struct {
 
 // applications returns the workloads. Each entry gets the same number of workers.
 func (s *soakBench) applications(ctx context.Context) ([]application, error) {
-	if _, err := s.client.CreateBucket(ctx, hitBucket, client.BucketProperties{Conflicts: "counter"}); err != nil {
+	_, hitErr := s.client.CreateBucket(ctx, hitBucket, client.BucketProperties{Conflicts: "counter"})
+	_, queueErr := s.client.CreateBucket(ctx, queueBucket, client.BucketProperties{PartitionDelimiter: "/"})
+	if err := errors.Join(hitErr, queueErr); err != nil {
 		return nil, err
 	}
 
@@ -193,7 +198,7 @@ func (a *queueApp) step(ctx context.Context, rng *rand.Rand) error {
 
 	a.mu.Lock()
 	a.next++
-	job := fmt.Sprintf("%012d", a.next)
+	job := fmt.Sprintf("%s%012d", jobPrefix, a.next)
 	a.mu.Unlock()
 
 	_, err := a.client.Put(ctx, queueBucket, job, []byte("do "+job), &client.PutOptions{Consistency: strict})
@@ -210,7 +215,7 @@ func (a *queueApp) take(ctx context.Context) error {
 	over := maps.Clone(a.dequeued)
 	a.mu.Unlock()
 
-	for key, err := range a.client.Keys(ctx, queueBucket, &client.KeysOptions{Limit: jobs}) {
+	for key, err := range a.client.Keys(ctx, queueBucket, &client.KeysOptions{Prefix: jobPrefix, Limit: jobs}) {
 		if err != nil {
 			return err
 		}
