@@ -11,12 +11,17 @@ import (
 	"starling/tools/check/linear"
 )
 
-// startBulkClients starts the scenario's clients that send batches and pipelines until the time
-// end. The returned function reads the keys of the pipelines, and must be called once the cluster
-// has healed.
+// startBulkClients starts the scenario's clients that send batches and Redis commands until the
+// time end. The returned function reads the keys of the pipelines, and must be called once the
+// cluster has healed.
 func (r *run) startBulkClients(all *sync.WaitGroup, end time.Duration) (finish func()) {
 	for _, users := range r.s.BatchUsers() {
 		all.Go(func() { r.ledger.RunBatches(r.t.Context(), users, end, r.anyNode) })
+	}
+
+	for i := range r.s.Pipelines {
+		rng := rand.New(rand.NewPCG(r.s.Seed, uint64(4000+i)))
+		all.Go(func() { r.ledger.RunSets(r.t.Context(), rng, end, r.anyNode, r.DialRedis) })
 	}
 
 	finishPlain := r.startPipelines(all, end, r.s.Pipelines, false)

@@ -25,7 +25,7 @@ const (
 
 // newMapCall returns the initial value of [oracle.Call.Map] for a call to the bucket.
 func newMapCall(bucket string) *oracle.MapCall {
-	if bucket != scenario.Maps && bucket != scenario.Counters {
+	if bucket != scenario.Maps && bucket != scenario.Counters && bucket != scenario.Redis {
 		return nil
 	}
 	return &oracle.MapCall{}

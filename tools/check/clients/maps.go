@@ -111,8 +111,12 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 		return
 	}
 
-	if c.Bucket == scenario.Counters {
+	switch c.Bucket {
+	case scenario.Counters:
 		l.decodeCounter(c, string(a.Body))
+		return
+	case scenario.Redis:
+		decodeSet(c, a.Body)
 		return
 	}
 

@@ -239,22 +239,28 @@ func formatReply(reply any) string {
 	return fmt.Sprint(reply)
 }
 
+// outcomeOfError returns the outcome of a command with the given error reply, which starts with
+// "-". It also reports whether a fault can cause that error.
+func outcomeOfError(reply string) (_ oracle.Outcome, isExpected bool) {
+	switch code, _, _ := strings.Cut(reply, " "); code {
+	case "-UNAVAILABLE", "-LOADING", "-NODB": // A node that has just joined may not know the bucket yet.
+		return oracle.Rejected, true
+	default:
+		return oracle.Unknown, code == "-UNCERTAIN"
+	}
+}
+
 // record sets the outcome of a command, and checks the value in its reply.
 func (p *Pipelines) record(c *command, reply string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	value, err := strconv.ParseUint(reply, 10, 64)
-	switch {
-	case strings.HasPrefix(reply, "-UNCERTAIN"):
-		return
-	// A node that has just joined may not know the bucket yet.
-	case strings.HasPrefix(reply, "-UNAVAILABLE"), strings.HasPrefix(reply, "-LOADING"),
-		strings.HasPrefix(reply, "-NODB"):
-		c.outcome = oracle.Rejected
-		return
-	case err != nil && reply != "+OK":
-		p.Recorder.Violatef(oracle.Failed, "%v returned %s", c, reply)
+	if err != nil && reply != "+OK" {
+		var isExpected bool
+		if c.outcome, isExpected = outcomeOfError(reply); !isExpected {
+			p.Recorder.Violatef(oracle.Failed, "%v returned %s", c, reply)
+		}
 		return
 	}
 

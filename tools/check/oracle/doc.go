@@ -19,9 +19,9 @@
 // Maps are checked in the same way, but for each [Element] instead of the whole value. A response
 // must have every element of the writes that it reflects, unless a removal may have seen the
 // element. It must not have an element that one of those writes has definitely seen and removed.
-// See maps.go. A counter is checked as a map with one field. The rules for retries are in
-// duplicates.go, those for TTLs in lifetimes.go, and those for backups, restores and deletes by
-// prefix in operations.go.
+// See maps.go. A counter is checked as a map with one field, and a Redis set as a map with only
+// members. The rules for retries are in duplicates.go, those for TTLs in lifetimes.go, and those
+// for backups, restores and deletes by prefix in operations.go.
 //
 // An event of a change feed is checked as a strict read, and later reads must not undo it. The
 // [Mirror] that the events build is checked as a strict read at each checkpoint, and as a final

@@ -14,7 +14,7 @@
 //	set hints_max_bytes=64KiB          # a setting for all nodes
 //	client careful strict a every 50ms # workload, level, bucket, mean pause
 //	batch own strict d every 250ms     # like a client, with six operations in each HTTP batch
-//	pipelines 2                        # clients that send pipelines to the Redis port
+//	pipelines 2                        # clients that send Redis pipelines; as many use sets
 //	scripts 3                          # clients that send Redis scripts and transactions
 //	shoppers 3                         # clients that call Update, and change their buckets' TTLs
 //	reader absent a from 2s            # habit, bucket, start; optionally since=now and prefix=k1

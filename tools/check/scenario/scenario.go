@@ -38,7 +38,7 @@ type Scenario struct {
 	// Readers follow change feeds. The simulator in test/sim/cores does not run them either.
 	Readers []Reader
 	// Batches are clients that send HTTP batches, and Pipelines is the number of clients that send
-	// Redis pipelines. The simulator in test/sim/cores runs neither.
+	// Redis pipelines. As many use Redis sets. The simulator in test/sim/cores runs none of them.
 	Batches   []Client
 	Pipelines int
 	// Scripts is the number of clients that send Redis scripts and transactions. As many send
