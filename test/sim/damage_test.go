@@ -13,7 +13,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/client"
 	"starling/ring"
+	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
 	"starling/tools/fault"
 )
@@ -79,6 +81,7 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	// off, and acknowledges nothing to a quorum, until it has had time to record its positions.
 	isolated := scenario.Fault{Kind: fault.Split, Nodes: []int{i}}
 	r.applyLinkEffects(isolated, +1)
+	r.faultStates[i].hidden.Store(r.s.MayLoseOnlyCopy()) // A single node is a quorum.
 
 	for stalled := true; stalled; {
 		since := r.now()
@@ -88,6 +91,7 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 
 	disk := r.powerOff(i)
 	r.applyLinkEffects(isolated, -1)
+	r.faultStates[i].hidden.Store(false)
 
 	files := ".log"
 	if f.Kind == fault.BadSector && rand.N(2) == 0 {
@@ -118,6 +122,58 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 		r.member(i).rescueAt.Store(&rescueAt)
 	}
 	r.restartWithPowerLoss(i, disk)
+}
+
+// isLossReported scrubs the disks, and reports whether health then asks the operator to accept a
+// loss. If it does not, every acknowledged write must have survived.
+func (r *run) isLossReported() (isReported bool) {
+	for _, i := range r.remainingNodes() {
+		r.member(i).drive.clearFaults()
+	}
+
+	r.eventually("a scrub has started", r.adminRequest("POST", "/v1/scrub", ""))
+	r.eventually("all damage is repaired or reported", func() error {
+		var scrub client.ScrubStatus
+		var health client.Health
+		at := r.anyNode()
+		if err := errors.Join(r.getJSON(at, "/v1/scrub", &scrub), r.getJSON(at, "/v1/health", &health)); err != nil {
+			return err
+		}
+
+		isReported = slices.ContainsFunc(health.Findings, func(f client.Finding) bool {
+			return f.Name == "WritesLost" || f.Name == "KeysLost"
+		})
+		for _, m := range scrub.Members {
+			if m.Running || !isReported && (m.Repairing || m.KeysLost) {
+				return fmt.Errorf("%+v", m)
+			}
+		}
+		return nil
+	})
+
+	return isReported
+}
+
+// checkAndAcceptLoss ends a run in which the cluster has reported a loss. Until the operator accepts
+// it, reads may fail, but all rules apply to those that succeed. Afterwards a key may have an older
+// value or none, but the cluster must heal and serve every key.
+func (r *run) checkAndAcceptLoss() {
+	r.Count("losses reported and accepted", 1)
+	for _, key := range r.ledger.Keys() {
+		r.ledger.Inspect(r.t.Context(), key, oracle.Strict, r.anyNode)
+	}
+	r.Report(r.ledger.History.Check()...)
+
+	r.eventually("the loss is accepted", r.adminRequest("POST", "/v1/cluster/accept-loss", ""))
+	if !r.eventually("the cluster has healed", r.checkHealed) {
+		return
+	}
+
+	for _, key := range r.ledger.Keys() {
+		if !r.readOwners(key) {
+			return
+		}
+	}
 }
 
 // corruptibleKeys returns the paths of the keys that the fault Rot damages. They are neighbours in

@@ -250,6 +250,12 @@ func (r *run) runScenario(s scenario.Scenario) {
 	r.startFaults(&all)
 	all.Wait()
 	r.awaitLastWrites()
+	if s.MayLoseOnlyCopy() && r.isLossReported() {
+		finishReaders(false)
+		r.checkAndAcceptLoss()
+		return
+	}
+
 	if s.Count(fault.Rot, fault.BadReads) > 0 {
 		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
 	}

@@ -72,6 +72,10 @@ func (n *node) applyFault(f scenario.Fault) {
 	case fault.Leave:
 		n.advance(n.id, state.Leaving)
 	case fault.Flip, fault.LoseLog, fault.CutLog, fault.BadSector:
+		if w.s.MayLoseOnlyCopy() {
+			return // This package does not simulate the operator who must accept such a loss.
+		}
+
 		for p := range partitions {
 			if n.owns(p) && w.oneIn(2) {
 				n.clearInSync(p)

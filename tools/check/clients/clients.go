@@ -409,20 +409,26 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 	}
 
 	for _, owner := range owners {
-		c := l.Begin(oracle.Call{
-			Client: "inspector",
-			Kind:   oracle.Get,
-			Level:  oracle.Final,
-			Bucket: key[0],
-			Key:    key[1],
-			Map:    newMapCall(key[0]),
-		})
-
-		l.Call(ctx, c, func() int { return via - via%SiteStride + int(owner.Node[1]-'0') })
+		c := l.Inspect(ctx, key, oracle.Final, func() int { return via - via%SiteStride + int(owner.Node[1]-'0') })
 		if c.Outcome != oracle.Acknowledged {
 			return errors.New(c.String())
 		}
 	}
 
 	return nil
+}
+
+// Inspect reads a key, given as its bucket and name, and returns the call once it has ended.
+func (l *Ledger) Inspect(ctx context.Context, key [2]string, level oracle.Level, node func() int) *oracle.Call {
+	c := l.Begin(oracle.Call{
+		Client: "inspector",
+		Kind:   oracle.Get,
+		Level:  level,
+		Bucket: key[0],
+		Key:    key[1],
+		Map:    newMapCall(key[0]),
+	})
+
+	l.Call(ctx, c, node)
+	return c
 }

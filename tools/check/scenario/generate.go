@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/tools/check/oracle"
 	"starling/tools/fault"
 )
 
@@ -22,6 +23,7 @@ var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool {
 // 2012).
 func Generate(seed uint64) Scenario {
 	s := generateSite(seed)
+	s.generateSmallClusterLoss()
 	s.generateDelimiter()
 	s.generateDrill()
 	s.generateZones()
@@ -76,7 +78,7 @@ func generateSite(seed uint64) Scenario {
 
 		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
 			s.Faults = append(s.Faults, s.generateFault(rng, pick(rng, swarm...)))
-			if s.Validate() != nil || s.History().HintsOnly && s.LosesDiskData() {
+			if s.Validate() != nil || s.hasSmallClusterLoss() || s.History().HintsOnly && s.LosesDiskData() {
 				s.Faults = s.Faults[:len(s.Faults)-1]
 			}
 		}
@@ -122,7 +124,7 @@ func GenerateRegisters(seed uint64) Scenario {
 		f := s.generateFault(rng, pick(rng, choices...))
 		f.For = min(f.For, 4*time.Second)
 		s.Faults = append(s.Faults, f)
-		if s.Validate() != nil || f.Kind == fault.Drop || f.Kind == fault.Rollback {
+		if s.Validate() != nil || s.hasSmallClusterLoss() || f.Kind == fault.Drop || f.Kind == fault.Rollback {
 			s.Faults = s.Faults[:len(s.Faults)-1]
 		}
 	}
@@ -179,9 +181,50 @@ func (s *Scenario) generateReadErrors(rng *rand.Rand) {
 	failing := *s
 	failing.Faults = append(slices.Clone(s.Faults), f)
 	slices.SortStableFunc(failing.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
-	if failing.Validate() == nil {
+	if failing.Validate() == nil && !failing.hasSmallClusterLoss() {
 		*s = failing
 	}
+}
+
+// hasSmallClusterLoss reports whether a fault destroys data on disk, and fewer than three nodes
+// remain. Only generateSmallClusterLoss generates such scenarios.
+func (s Scenario) hasSmallClusterLoss() bool { return s.LosesDiskData() && s.remainingNodes() < 3 }
+
+// generateSmallClusterLoss adds a loss to most of the scenarios in which fewer than three nodes
+// remain, if they allow it. The others keep their clients at level one.
+func (s *Scenario) generateSmallClusterLoss() {
+	rng := rand.New(rand.NewPCG(s.Seed, 9))
+	if rng.IntN(4) == 0 || s.History().HintsOnly {
+		return
+	}
+
+	choices := losses
+	if s.Nodes-s.Count(fault.Leave) < 2 {
+		choices = reportedLosses
+	}
+
+	losing := *s
+	losing.Faults = append(slices.Clone(s.Faults), s.generateFault(rng, pick(rng, choices...)))
+	slices.SortStableFunc(losing.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	if losing.MayLoseOnlyCopy() {
+		losing.Shoppers = 0
+	}
+
+	losing.Clients, losing.Batches = withoutLevelOne(s.Clients), withoutLevelOne(s.Batches)
+	if losing.hasSmallClusterLoss() && losing.Validate() == nil {
+		*s = losing
+	}
+}
+
+// withoutLevelOne returns a copy of clients in which those at level one are strict.
+func withoutLevelOne(clients []Client) []Client {
+	clients = slices.Clone(clients)
+	for i, c := range clients {
+		if c.Level == oracle.One {
+			clients[i].Level = oracle.Strict
+		}
+	}
+	return clients
 }
 
 // generateLongSkew makes the wrong clock jump by weeks, in most of the scenarios that allow it.

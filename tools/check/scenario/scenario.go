@@ -84,6 +84,8 @@ var (
 	losslessKinds = kindsThatLose(fault.Nothing)
 	// losses lists the faults that destroy data on disk.
 	losses = kindsThatLose(fault.Disk)
+	// reportedLosses lists the losses that a single node detects, and after which it still starts.
+	reportedLosses = []fault.Kind{fault.Flip, fault.LoseLog, fault.CutLog}
 )
 
 func kindsThatLose(loss fault.Loss) []fault.Kind {
@@ -110,6 +112,15 @@ func (s Scenario) Count(kinds ...fault.Kind) (n int) {
 // LosesDiskData reports whether any fault destroys data on disk.
 func (s Scenario) LosesDiskData() bool { return s.Count(losses...) > 0 }
 
+// MayLoseOnlyCopy reports whether a fault may destroy data on disk while the cluster has a single
+// member. Starling then promises only to report the loss, and to fail the affected reads.
+func (s Scenario) MayLoseOnlyCopy() bool {
+	return s.LosesDiskData() && s.Nodes-s.Count(fault.Leave) < 2
+}
+
+// remainingNodes returns the number of initial nodes that are members until the end.
+func (s Scenario) remainingNodes() int { return s.Nodes - s.Count(fault.Leave, fault.Remove) }
+
 const hintsOnly = "antientropy_enabled=false"
 
 const (
@@ -132,7 +143,7 @@ func (s Scenario) outvotesWrongClock() bool {
 			wrong[f.Nodes[0]] = true
 		}
 	}
-	return len(wrong) <= 1 && s.Nodes-s.Count(fault.Leave, fault.Remove) >= 3
+	return len(wrong) <= 1 && s.remainingNodes() >= 3
 }
 
 // CorrectedSkew returns how far each clock fault may shift a node's time after the other members
@@ -184,7 +195,7 @@ func (s Scenario) Allows(level oracle.Level) bool { return slices.Contains(s.lev
 
 // Validate rejects a scenario that cannot be run, or that exceeds Starling's guarantees.
 func (s Scenario) Validate() error {
-	staying := s.Nodes - s.Count(fault.Leave, fault.Remove)
+	staying := s.remainingNodes()
 	switch {
 	case s.For <= 0 || s.Keys <= 0:
 		return errors.New(`"for" and "keys" must be positive`)
@@ -195,8 +206,11 @@ func (s Scenario) Validate() error {
 	case s.Count(fault.Move) > 0 && (s.Networks == 0 || s.Count(fault.Wipe) > 0):
 		// A wiped node may keep its name only at the address of its predecessor.
 		return errors.New(`the fault move requires a line such as "networks 1", and excludes the fault wipe`)
-	case s.Count(losses...) > 1 || s.LosesDiskData() && staying < 3:
-		return fmt.Errorf("a quorum survives at most one of the faults %v, and only if three nodes remain", losses)
+	case s.Count(losses...) > 1:
+		return fmt.Errorf("a quorum survives at most one of the faults %v", losses)
+	case s.MayLoseOnlyCopy() && (s.Count(reportedLosses...) == 0 || s.Shoppers > 0):
+		// A shopper stays with its node, and so would write to the unrecorded end of the log.
+		return fmt.Errorf("a single node may lose data only to the faults %v, and only without shoppers", reportedLosses)
 	case s.Count(fault.BadReads) > 0 && s.LosesDiskData():
 		return fmt.Errorf("the fault badreads excludes the faults %v, which may destroy the only readable copy", losses)
 	case s.Count(fault.Restore) > 0 && staying < 2:

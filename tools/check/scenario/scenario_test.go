@@ -31,6 +31,28 @@ func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 	}
 }
 
+func TestSmallClustersHaveEveryLoss(t *testing.T) {
+	var single, others []fault.Kind
+	for seed := uint64(1); seed <= 2000; seed++ {
+		s := Generate(seed)
+		for _, f := range s.Faults {
+			switch {
+			case s.MayLoseOnlyCopy():
+				single = append(single, f.Kind)
+			case s.hasSmallClusterLoss():
+				others = append(others, f.Kind)
+			}
+		}
+	}
+
+	for _, kind := range losses {
+		if slices.Contains(single, kind) != slices.Contains(reportedLosses, kind) || !slices.Contains(others, kind) {
+			t.Errorf("%s occurs with one node: %v, and with two nodes: %v",
+				kind, slices.Contains(single, kind), slices.Contains(others, kind))
+		}
+	}
+}
+
 func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 	var words []string
 	for seed := uint64(1); seed <= 100; seed++ {
@@ -59,6 +81,7 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 func TestDelimiterChangesNothingElse(t *testing.T) {
 	for seed := uint64(1); seed <= 100; seed++ {
 		got, want := Generate(seed).WithoutDelimiter(), generateSite(seed)
+		want.generateSmallClusterLoss()
 		want.generateDrill()
 		want.generateZones()
 
@@ -92,7 +115,7 @@ func TestParseErrors(t *testing.T) {
 		"client own one a/b every 1s":                     "letters and digits",
 		"at 1s for 1s crash n4":                           "range n1 to n3",
 		"at 1s for 1s ahead n1":                           "skew",
-		"at 1s for 1s remove n1":                          "three nodes remain",
+		"nodes 1\nat 1s for 1s wipe n1":                   "a single node may lose data only",
 		"client lazy one a every 1s":                      "the workload must be",
 		"client own one maps every 1s":                    "in the bucket maps the workload",
 		"client edit one a every 1s":                      "requires the bucket maps",

@@ -81,6 +81,9 @@ func (s Scenario) validateLink() error {
 			return errors.New(
 				"linked sites need anti-entropy and fixed addresses, and may have only plain clients, listers and readers")
 		}
+		if site.MayLoseOnlyCopy() {
+			return errors.New("a linked site with a single node must not lose data")
+		}
 		if len(site.Readers) > 0 && l.Journal < longJournal {
 			return fmt.Errorf(
 				"readers require a journal of at least %v, because the oracle does not accept a trimmed "+
