@@ -51,7 +51,7 @@ func (l *Ledger) callSet(client redis.Conn, at int, rng *rand.Rand) {
 		n = rng.IntN(n + 1)
 	}
 
-	names := []string{"SADD", "SADD", "SADD", "SREM", "SREM", "SREM", "SMEMBERS", "SMEMBERS", "SISMEMBER"}
+	names := []string{"SADD", "SADD", "SADD", "SREM", "SREM", "SREM", "SMEMBERS", "SMEMBERS", "SMISMEMBER"}
 	name := names[rng.IntN(len(names))]
 	first := rng.IntN(len(setMembers))
 	members := setMembers[first : first+1+rng.IntN(len(setMembers)-first)]
@@ -70,7 +70,7 @@ func (l *Ledger) callSet(client redis.Conn, at int, rng *rand.Rand) {
 	switch name {
 	case "SMEMBERS":
 		found, err = redis.Strings(client.Do(name, c.Key))
-	case "SISMEMBER":
+	case "SMISMEMBER":
 		found, err = probeMembers(client, c.Key)
 	default:
 		l.recordSetEdit(c, members, name == "SADD")
@@ -124,25 +124,16 @@ func (l *Ledger) recordSetEdit(c *oracle.Call, members []string, isAdd bool) {
 	}
 }
 
-// probeMembers reads a set with a pipeline of one SISMEMBER for each possible member. The oracle
-// checks each member separately, so the replies need not come from the same state.
+// probeMembers reads a set with SMISMEMBER. The oracle requires that a read shows all members of an
+// addition or none, which separate SISMEMBER commands do not promise.
 func probeMembers(client redis.Conn, key string) (found []string, err error) {
-	for _, member := range setMembers {
-		_ = client.Send("SISMEMBER", key, member) // If a write fails, so does the first read.
-	}
-	_ = client.Flush()
-
-	for _, member := range setMembers {
-		isMember, err := redis.Bool(client.Receive())
-		if err != nil {
-			return nil, err
-		}
-		if isMember {
-			found = append(found, member)
+	replies, err := redis.Ints(client.Do("SMISMEMBER", redis.Args{key}.AddFlat(setMembers)...))
+	for i, isMember := range replies {
+		if isMember == 1 {
+			found = append(found, setMembers[i])
 		}
 	}
-
-	return found, nil
+	return found, err
 }
 
 // decodeSet records the members in the response to an HTTP get of a set.
