@@ -409,3 +409,43 @@ func TestLostKeyListOverflow(t *testing.T) {
 		t.Errorf("%s is still there", kept)
 	}
 }
+
+// A page that passed over a lost key would report that key as absent.
+func TestListingDoesNotPassOverLostKeys(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	for _, name := range []string{"a", "c", "e"} {
+		mustPut(t, s, testRef(0, name), nil, "v")
+	}
+
+	// The key c has a row, so it is served although it may be stale.
+	if err := s.lost.Add([]object.Ref{testRef(0, "c"), testRef(0, "d")}, []uint32{1}); err != nil {
+		t.Fatal(err)
+	}
+
+	list, err := s.List(testRef(0, "a").Bucket, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer list.Close()
+
+	for _, c := range []struct {
+		partition uint32
+		span      object.Span
+		limit     int
+		want      error
+	}{
+		{0, object.Span{}, 2, nil},
+		{0, object.Span{}, 3, ErrCorrupt},
+		{0, object.Span{}, 9, ErrCorrupt},
+		{0, object.Span{Reverse: true}, 1, nil},
+		{0, object.Span{Reverse: true}, 2, ErrCorrupt},
+		{0, object.Span{Before: "d"}, 9, nil},
+		{0, object.Span{After: "d"}, 9, nil},
+		{1, object.Span{}, 9, ErrCorrupt},
+		{2, object.Span{}, 9, nil},
+	} {
+		if _, err := list.Read(c.partition, c.span, c.limit); !errors.Is(err, c.want) {
+			t.Errorf("partition %d, %+v, limit %d: got %v, want %v", c.partition, c.span, c.limit, err, c.want)
+		}
+	}
+}

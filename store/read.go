@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -417,7 +418,8 @@ func (l *KeyList) KeepValues(maxBytes int) { l.keptBytes = maxBytes }
 // Read returns the first limit keys of a partition that are in span, in the span's order. Fewer
 // than limit results mean that there are no more keys. The siblings have no content (see
 // [object.Sibling.ClearContent]). A tombstone whose state can remove data from concurrent values
-// has [object.OmittedStateType].
+// has [object.OmittedStateType]. Like [Store.Get], Read returns [ErrCorrupt] instead of treating a
+// key of [LostKeys.List] as absent.
 func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, err
@@ -441,7 +443,32 @@ func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.
 		entries = append(entries, e)
 	}
 
-	return entries, l.store.losses.partitionError("listing", partition, l.it.Error())
+	if err := l.it.Error(); err != nil {
+		return nil, l.store.losses.partitionError("listing", partition, err)
+	}
+	if l.omitsLostKey(partition, entries, len(entries) == limit, span.Reverse) {
+		return nil, errLostKey
+	}
+	return entries, nil
+}
+
+// omitsLostKey reports whether a page that was read within the current bounds may pass over a lost
+// key. A full page says nothing about the keys beyond its last entry.
+func (l *KeyList) omitsLostKey(partition uint32, page []object.Entry, isFull, isReverse bool) bool {
+	lost := l.store.lost.all.Load()
+	if lost == nil {
+		return false
+	}
+
+	return lost.unnamed[partition] || slices.ContainsFunc(lost.sorted(), func(ref object.Ref) bool {
+		if ref.Partition != partition || isFull && (ref.Key < page[len(page)-1].Ref.Key) == isReverse {
+			return false
+		}
+
+		key := keys.AppendData(nil, ref)
+		return bytes.Compare(l.lower, key) <= 0 && bytes.Compare(key, l.upper) < 0 &&
+			!slices.ContainsFunc(page, func(e object.Entry) bool { return e.Ref == ref })
+	})
 }
 
 // setBounds limits the iterator to the keys of a partition that have the list's prefix and are in
