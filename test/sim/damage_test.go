@@ -154,9 +154,9 @@ func (r *run) isLossReported() (isReported bool) {
 	return isReported
 }
 
-// checkAndAcceptLoss ends a run in which the cluster has reported a loss. Until the operator accepts
-// it, reads may fail, but all rules apply to those that succeed. Afterwards a key may have an older
-// value or none, but the cluster must heal and serve every key.
+// checkAndAcceptLoss ends a run in which the cluster has reported a loss. Until the operator
+// accepts it, reads may fail, but all rules apply to those that succeed. Afterwards a key may have
+// an older value or none, but the cluster must heal and serve every key.
 func (r *run) checkAndAcceptLoss() {
 	r.Count("losses reported and accepted", 1)
 	for _, key := range r.ledger.Keys() {

@@ -210,7 +210,7 @@ func (s Scenario) Validate() error {
 		return fmt.Errorf("a quorum survives at most one of the faults %v", losses)
 	case s.MayLoseOnlyCopy() && (s.Count(reportedLosses...) == 0 || s.Shoppers > 0):
 		// A shopper stays with its node, and so would write to the unrecorded end of the log.
-		return fmt.Errorf("a single node may lose data only to the faults %v, and only without shoppers", reportedLosses)
+		return fmt.Errorf("a single node may lose data only to the faults %v, and without shoppers", reportedLosses)
 	case s.Count(fault.BadReads) > 0 && s.LosesDiskData():
 		return fmt.Errorf("the fault badreads excludes the faults %v, which may destroy the only readable copy", losses)
 	case s.Count(fault.Restore) > 0 && staying < 2:
