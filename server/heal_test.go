@@ -186,7 +186,12 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			if code, body := n.request("GET", path(lost), ""); code < 500 {
 				t.Errorf("the lost key reads %d %s", code, body)
 			}
-			n.eventuallyReads("/v1/buckets/b/keys", 200, "k11")
+
+			// A listing that omitted the lost key would make it look deleted.
+			n.eventuallyReads("/v1/buckets/b/keys?after=k09", 200, "k11")
+			if code, body := n.request("GET", "/v1/buckets/b/keys", ""); code < 500 {
+				t.Errorf("a listing across the lost key returns %d %s", code, body)
+			}
 
 			// The loss moves with the partition: after a leave, the new node is certain to be an
 			// owner.
@@ -218,6 +223,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.healer.LostKeys().Keys) > 0 })
 			})
 			n.eventuallyReads(path(lost), 404, "")
+			n.eventuallyReads("/v1/buckets/b/keys", 200, "k11")
 		})
 	}
 }
