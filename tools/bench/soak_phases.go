@@ -48,7 +48,7 @@ type phaseResult struct {
 	took time.Duration
 	// calls and failures count the steps of each application.
 	calls, failures map[string]int
-	// cartSeconds holds the latencies of the cart edits, and otherSeconds those of all other steps.
+	// cartSeconds holds the latencies of cart edits. otherSeconds holds all other latencies.
 	cartSeconds, otherSeconds []float64
 	findings                  map[string]bool
 }
