@@ -390,6 +390,27 @@ func TestRetryDoesNotUndoALaterWriteInModeLWW(t *testing.T) {
 	})
 }
 
+// A node sends a put again if the owner responds slowly. The client must not conclude from the
+// response that its put is later than the put that has won.
+func TestRetryOfASupersededPutReportsItsFirstTimestamp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW})
+
+		old := putReq("k", "old", atAll)
+		old.Kind, old.Scope = object.AttemptFirst, datatype.SupersedeStored
+		first := c.mustPut(c.IDs[0], old)
+		c.mustPut(c.IDs[0], putReq("k", "new", atAll))
+
+		old.Kind = object.AttemptRetry
+		for _, at := range c.IDs {
+			time.Sleep(50 * time.Millisecond)
+			if retry := c.mustPut(at, old); retry.ModifiedMS != first.ModifiedMS {
+				t.Errorf("the retry at %s has the timestamp %d, want %d", at, retry.ModifiedMS, first.ModifiedMS)
+			}
+		}
+	})
+}
+
 // Two owners apply the same two puts in opposite orders, and one clock is ahead. The context of an
 // lww put has no basis. If both puts were dropped as duplicates, an older value would win.
 func TestRetriedPutsDoNotEraseEachOtherInModeLWW(t *testing.T) {

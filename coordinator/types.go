@@ -213,7 +213,8 @@ type PutResult struct {
 	Basis   *object.Basis
 	// Dot is the version of the write; zero when a delete found nothing.
 	Dot version.Dot
-	// ModifiedMS is the stored timestamp, Unix milliseconds.
+	// ModifiedMS is the stored timestamp, in Unix milliseconds. For the retry of a superseded put,
+	// it is the retry's time if the key no longer lists the put in [object.Object.Replaced].
 	ModifiedMS int64
 	// Acked is the number of replicas that acknowledged the write, Hinted is the number for which a
 	// hint was stored instead, and Required is the size of the quorum.

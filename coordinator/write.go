@@ -290,8 +290,15 @@ func (a *attempt) describe(res *PutResult, w object.WriteResult) {
 		res.Basis = w.Object.Basis(res.Context)
 	}
 
+	// A retried put keeps the timestamp of its first attempt. The retry's own time would suggest
+	// that the put is later than the write that has superseded it.
+	for _, r := range w.Object.Replaced {
+		if r.Op == a.req.ID && !w.Changed {
+			res.ModifiedMS = r.ModifiedMS
+		}
+	}
 	for i := range w.Object.Siblings {
-		if s := &w.Object.Siblings[i]; s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.
+		if s := &w.Object.Siblings[i]; s.Dot == w.Dot {
 			res.ModifiedMS, res.rank = s.ModifiedMS, s.Rank
 		}
 	}
