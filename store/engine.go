@@ -75,6 +75,7 @@ func (e *engine) init(stop <-chan struct{}) {
 	e.pacer = disk.NewPacer(e.opts.MemtableBytes)
 	e.delay = e.newWriteDelay()
 	e.level0.changed = make(chan struct{}, 1)
+	e.removals.persisting = make(chan struct{}, 1)
 	e.syncer = newSyncer(e.syncLog, e.observeSyncWait)
 	e.syncWaits = newSyncWaits()
 

@@ -18,6 +18,9 @@ type removals struct {
 	mu        sync.RWMutex // held for reading from the commit of a removal until it is counted
 	committed atomic.Uint64
 	flushed   atomic.Uint64 // at least this many removals have been flushed to sstables
+	// persisting is a lock that lets concurrent calls of Persist share a flush. It is held during
+	// the flush, where waiting for a mutex would stop virtual time.
+	persisting chan struct{}
 }
 
 // commit runs apply, which commits a removal.
@@ -48,14 +51,24 @@ func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
 	}
 	defer s.engine.gate.leave()
 
-	committed := s.engine.removals.count()
-	if s.engine.removals.flushed.Load() == committed && s.engine.areFlushed(refs) {
-		return nil
+	// The purge rounds of all members begin at the same moment. A flush for each would use up the
+	// memtables, which stalls all writes, and would add as many sublevels to level 0.
+	required := s.engine.removals.count()
+	select {
+	case s.engine.removals.persisting <- struct{}{}:
+		defer func() { <-s.engine.removals.persisting }()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 
+	if s.engine.removals.flushed.Load() >= required && s.engine.areFlushed(refs) {
+		return nil
+	}
 	if err := s.engine.admitDelete(); err != nil {
 		return err
 	}
+
+	committed := s.engine.removals.count()
 	if err := s.engine.flushUntil(ctx); err != nil {
 		return err
 	}

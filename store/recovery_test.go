@@ -408,6 +408,31 @@ func TestPersist(t *testing.T) {
 	}
 }
 
+func TestConcurrentCallsOfPersistShareOneFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFor(t, small(vfs.NewMem()))
+		ref := testRef(1, "k")
+		mustPut(t, s, ref, nil, "v")
+
+		before := s.engine.db.Metrics().Flush.Count
+		var calls sync.WaitGroup
+		for range 20 {
+			calls.Go(func() {
+				if err := s.Persist(t.Context(), []object.Ref{ref}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		calls.Wait()
+
+		flushes := s.engine.db.Metrics().Flush.Count - before
+		stalls, _ := s.engine.counts.stallTotals()
+		if flushes != 1 || stalls != 0 {
+			t.Errorf("the calls caused %d flushes and %d write stalls, want 1 and 0", flushes, stalls)
+		}
+	})
+}
+
 // The engine deletes every table that its manifest does not list, so it must not be opened without
 // a manifest, or with the manifest of another store.
 func TestTablesOutliveAnUnknownManifest(t *testing.T) {
