@@ -48,22 +48,45 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 
 // Run periodically reclaims old replicas until ctx is done.
 func (p *Reclaimer) Run(ctx context.Context) error {
-	var lastRound time.Time
+	var lastRound, lastCount time.Time
 	for sleep.For(ctx, p.interval()) == nil {
-		if time.Since(lastRound) < transferInterval && p.expectsMoreOldReplicas() {
+		switch {
+		case time.Since(lastRound) >= transferInterval || !p.isAtRest() && !p.expectsMoreOldReplicas():
+			p.runRound(ctx)
+			lastRound = time.Now()
+		case !p.isAtRest() && time.Since(lastCount) >= countInterval:
 			p.metrics.due.Set(float64(p.Remaining()))
-			continue
+			lastCount = time.Now()
 		}
-		p.runRound(ctx)
-		lastRound = time.Now()
 	}
 
 	return nil
 }
 
-// transferInterval is the time between rounds while partitions are moving away from a node that
-// stays in the cluster. Many partitions share an sstable, so dropping them as they move would
-// rewrite the same sstables again and again, in competition with the transfer.
+// countInterval is the time between two counts of the old replicas that wait for a round. A count
+// seeks in every partition that this node does not own, which can take a tenth of a second.
+const countInterval = 10 * time.Second
+
+// isAtRest reports whether the members are the same as in a view in which no partition moved and
+// nothing was left to reclaim. The purge of tombstones changes the view every few seconds, and each
+// round seeks in every partition that this node does not own.
+func (p *Reclaimer) isAtRest() bool {
+	v := p.opts.Replica.View()
+	if p.cleanView == nil || v.Ring() != p.cleanView.Ring() || isLeaving(v, p.opts.Replica.Self()) {
+		return false
+	}
+
+	for pl := range p.cleanView.Placements() {
+		if pl.IsMoving() {
+			return false
+		}
+	}
+	return true
+}
+
+// transferInterval is the time between rounds at rest, and while partitions are moving away from a
+// node that stays in the cluster. Many partitions share an sstable, so dropping them as they move
+// would rewrite the same sstables again and again, in competition with the transfer.
 const transferInterval = time.Minute
 
 // expectsMoreOldReplicas reports whether this node owns a partition that another node is still

@@ -196,6 +196,27 @@ func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 	})
 }
 
+// A new epoch alone makes no replica old, so it does not start a round. The test adds rows behind
+// the reclaimer's back in order to observe the rounds.
+func TestRoundsAreRareAtRest(t *testing.T) {
+	inParted(t, nil, func(t *testing.T, w *parted) {
+		defer w.Run(w.p.Run)()
+		time.Sleep(3 * time.Second) // The first round finds nothing.
+		w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
+		w.everybody(w.restingView(1))
+
+		time.Sleep(transferInterval / 2)
+		if len(w.left()) != len(w.away) {
+			t.Errorf("only %v of %v are left, want no round yet", w.left(), w.away)
+		}
+
+		time.Sleep(transferInterval)
+		if len(w.left()) > 0 {
+			t.Errorf("%v are left, want none", w.left())
+		}
+	})
+}
+
 // If the placement changes after the last owner was compared, nothing is dropped, even if the
 // placement has changed back by then.
 func TestPlacementChangePreventsDrop(t *testing.T) {
