@@ -6,9 +6,11 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/sleep"
 	"starling/store/internal/keys"
 	"starling/store/object"
 )
@@ -19,9 +21,16 @@ type removals struct {
 	committed atomic.Uint64
 	flushed   atomic.Uint64 // at least this many removals have been flushed to sstables
 	// persisting is a lock that lets concurrent calls of Persist share a flush. It is held during
-	// the flush, where waiting for a mutex would stop virtual time.
+	// the flush, where waiting for a mutex would stop virtual time. It guards lastFlush.
 	persisting chan struct{}
+	lastFlush  time.Time
 }
+
+// persistInterval is the minimum time between two flushes by Persist. The purge rounds of all
+// members call Persist at about the same time. A flush for each call would fill level 0 with tiny
+// tables, whose compactions rewrite the base level and stall writes. Slow writes cause hints, and
+// deleting those makes the next call flush again.
+const persistInterval = 2 * time.Second
 
 // commit runs apply, which commits a removal.
 func (r *removals) commit(apply func()) {
@@ -43,37 +52,54 @@ func (r *removals) count() uint64 {
 // called before other replicas purge their tombstones for these keys. Otherwise deleted values
 // could reappear.
 //
-// Persist flushes the memtables only if necessary, which is rare for old tombstones. It fails with
-// [ErrClosed], [ErrDiskFull], or the error of ctx.
+// Persist flushes the memtables only if necessary, which is rare for old tombstones, and at most
+// every two seconds. It fails with [ErrClosed], [ErrDiskFull], or the error of ctx.
 func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
-	if !s.engine.gate.enter() {
+	return s.engine.persist(ctx, refs, s.engine.removals.count())
+}
+
+// PersistKeys is like [Store.Persist], but does not wait for the earlier deletions.
+func (s *Store) PersistKeys(ctx context.Context, refs []object.Ref) error {
+	return s.engine.persist(ctx, refs, 0)
+}
+
+// persist waits until refs and the given number of removals have been flushed.
+func (e *engine) persist(ctx context.Context, refs []object.Ref, numRemovals uint64) error {
+	if !e.gate.enter() {
 		return ErrClosed
 	}
-	defer s.engine.gate.leave()
+	defer e.gate.leave()
 
-	// The purge rounds of all members begin at the same moment. A flush for each would use up the
-	// memtables, which stalls all writes, and would add as many sublevels to level 0.
-	required := s.engine.removals.count()
+	r := &e.removals
+	isDone := func() bool { return r.flushed.Load() >= numRemovals && e.areFlushed(refs) }
+	if isDone() {
+		return nil
+	}
+
 	select {
-	case s.engine.removals.persisting <- struct{}{}:
-		defer func() { <-s.engine.removals.persisting }()
+	case r.persisting <- struct{}{}:
+		defer func() { <-r.persisting }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 
-	if s.engine.removals.flushed.Load() >= required && s.engine.areFlushed(refs) {
+	if isDone() {
 		return nil
 	}
-	if err := s.engine.admitDelete(); err != nil {
+	if sleep.For(ctx, persistInterval-time.Since(r.lastFlush)) != nil {
+		return ctx.Err()
+	}
+	if err := e.admitDelete(); err != nil {
 		return err
 	}
 
-	committed := s.engine.removals.count()
-	if err := s.engine.flushUntil(ctx); err != nil {
+	committed := r.count()
+	r.lastFlush = time.Now()
+	if err := e.flushUntil(ctx); err != nil {
 		return err
 	}
 
-	s.engine.removals.flushed.Store(committed)
+	r.flushed.Store(committed)
 	return nil
 }
 

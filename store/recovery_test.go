@@ -408,27 +408,31 @@ func TestPersist(t *testing.T) {
 	}
 }
 
-func TestConcurrentCallsOfPersistShareOneFlush(t *testing.T) {
+// Purge rounds keep arriving while the hints for a node that has returned are deleted.
+func TestCallsOfPersistShareFlushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := openFor(t, small(vfs.NewMem()))
-		ref := testRef(1, "k")
-		mustPut(t, s, ref, nil, "v")
-
+		s := openFor(t, hinting(vfs.NewMem()))
+		hint, hinted := hintName{testTarget(1), testRef(2, "k")}, foreign(9, 1, "v")
 		before := s.engine.db.Metrics().Flush.Count
+
 		var calls sync.WaitGroup
 		for range 20 {
+			mustMergeHint(t, s, hint, hinted)
+			if _, err := s.hints.Drop(hint.target, hint.ref, hinted.Hash(hint.ref.Bucket, hint.ref.Key)); err != nil {
+				t.Fatal(err)
+			}
+
 			calls.Go(func() {
-				if err := s.Persist(t.Context(), []object.Ref{ref}); err != nil {
+				if err := s.Persist(t.Context(), nil); err != nil {
 					t.Error(err)
 				}
 			})
+			time.Sleep(persistInterval / 40)
 		}
 		calls.Wait()
 
-		flushes := s.engine.db.Metrics().Flush.Count - before
-		stalls, _ := s.engine.counts.stallTotals()
-		if flushes != 1 || stalls != 0 {
-			t.Errorf("the calls caused %d flushes and %d write stalls, want 1 and 0", flushes, stalls)
+		if flushes := s.engine.db.Metrics().Flush.Count - before; flushes != 2 {
+			t.Errorf("the calls caused %d flushes, want one for the first call and one for the others", flushes)
 		}
 	})
 }

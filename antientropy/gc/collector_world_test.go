@@ -97,7 +97,7 @@ func (w *purgeWorld) collector(id ring.NodeID, change func(*CollectorOptions)) *
 		MemberList:  purgeRoster{w, id},
 		Peers:       w.Net.Caller(id),
 		Local:       w.nodes[id].server,
-		CallTimeout: time.Second,
+		CallTimeout: 5 * time.Second,
 	}
 
 	if change != nil {

@@ -221,6 +221,12 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	if err := s.opts.Replica.Sync(); err != nil {
 		return purge.Verification{}, err
 	}
+
+	// Only the proof in the new epoch relies on hints and old replicas staying deleted. The earlier
+	// steps must not flush for them, because hints are deleted all the time after a node returns.
+	if req.Epoch == 0 {
+		return reply, s.opts.Replica.PersistKeys(ctx, agreed)
+	}
 	return reply, s.opts.Replica.Persist(ctx, agreed)
 }
 

@@ -46,7 +46,8 @@ type Partition struct {
 
 // Request lists the partitions and keys that a member must verify or purge.
 type Request struct {
-	// Epoch is the minimum epoch that the member must have installed.
+	// Epoch is the minimum epoch that the member must have installed. It is 0 in [Polling] and
+	// [Verifying], and positive in all steps after [Bumping].
 	Epoch uint64
 	// Partitions is sorted by number, and includes the partition of every key.
 	Partitions []Partition
