@@ -256,9 +256,11 @@ func (s *Service) status(r bucket.Record) client.Link {
 			newest = p
 		}
 
-		// Without news from the other site, any write since the last frame may be missing.
+		// Without news from the other site, any write since the last frame may be missing. A node
+		// that has just started knows only its saved progress, although others may have pulled.
 		ageMS := nowMS - p.AdvancedMS
-		if p.AdvancedMS != 0 && (ageMS > freshFor.Milliseconds() || p.Error != "" || l.IsPaused) {
+		isSilent := ageMS > freshFor.Milliseconds() && time.Since(s.began) > freshFor
+		if p.AdvancedMS != 0 && (isSilent || p.Error != "" || l.IsPaused) {
 			p.LagMS += max(0, ageMS)
 		}
 

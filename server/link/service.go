@@ -119,6 +119,7 @@ var rateClass = throttle.Class{BusyShare: 0.2, Floor: 0.05}
 // safe for concurrent use.
 type Service struct {
 	opts     Options
+	began    time.Time
 	progress progressTable
 	clients  clientCache
 	merges   mergeCounts
@@ -154,6 +155,7 @@ func New(o Options) *Service {
 
 	s := &Service{
 		opts:          o,
+		began:         time.Now(),
 		clients:       clientCache{proxy: o.Proxy},
 		imports:       semaphore.NewWeighted(int64(o.MaxFetches)),
 		exports:       newSharedLimit(int64(o.MaxFetches), o.Admission),

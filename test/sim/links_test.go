@@ -535,3 +535,23 @@ func TestLinksAndClientsDoNotCompeteForStreams(t *testing.T) {
 		awaitValues(a.putKeys(5, "v"), b)
 	})
 }
+
+// The progress that a node has saved is old when the node returns, although others have pulled.
+func TestReturningNodeReportsNoLinkLag(t *testing.T) {
+	withSites(t, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		awaitValues(a.putKeys(10, "v"), b)
+		time.Sleep(time.Minute)
+
+		b.Stop(1)
+		time.Sleep(2 * time.Minute)
+		b.Start(1)
+
+		for range 30 {
+			if health := b.request(1, "GET", "/v1/health", ""); strings.Contains(string(health.Body), "LinkLagging") {
+				t.Fatalf("n1 reports %s", health.Body)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
