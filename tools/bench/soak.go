@@ -36,6 +36,8 @@ const (
 	// soakCache is the size in bytes of the cache of a node with the soak's memory limit. The empty
 	// cluster has not filled it yet.
 	soakCache = 32 * mib
+	// bucketSeries is the number of series that a node keeps for the buckets in use, 13 for each.
+	bucketSeries = 13 * 13
 )
 
 // soakBench runs a cluster as production would: six nodes in three zones, with TLS, users, a memory
@@ -342,9 +344,10 @@ type resource struct {
 	// phase may be at most growth times the usage in the second quarter. The final usage may exceed
 	// the initial usage by at most slack.
 	growth, slack float64
-	// cached is added to slack at the end, because a node does not empty its cache.
-	cached float64
-	of     func(m lab.Metrics, dir string) float64
+	// retained is added to slack at the end. It covers what a node keeps by design once it has
+	// served requests, such as its cache.
+	retained float64
+	of       func(m lab.Metrics, dir string) float64
 }
 
 const mib = 1 << 20
@@ -367,7 +370,7 @@ var resources = []resource{
 	{"FILES", 1, 1.25, 8, 0, func(_ lab.Metrics, dir string) float64 { _, files := usage(dir); return files }},
 	{"DESCRIPTORS", 1, 1.25, 16, 0, func(m lab.Metrics, _ string) float64 { return m.Sum("process_open_fds") }},
 	{"GOROUTINES", 1, 1.25, 32, 0, func(m lab.Metrics, _ string) float64 { return m.Sum("go_goroutines") }},
-	{"SERIES", 1, 1.1, 100, 0, func(m lab.Metrics, _ string) float64 { return float64(len(m)) }},
+	{"SERIES", 1, 1.1, 100, bucketSeries, func(m lab.Metrics, _ string) float64 { return float64(len(m)) }},
 }
 
 // Logs never shrink, so they are measured by their growth per minute.
@@ -478,7 +481,7 @@ func (s *soakBench) findGrowth() (missed []string) {
 func (s *soakBench) findLeaks() (missed []string) {
 	first, last := s.samples[0], s.samples[len(s.samples)-1]
 	for m, description := range resources {
-		if last.values[m] > first.values[m]+description.slack+description.cached {
+		if last.values[m] > first.values[m]+description.slack+description.retained {
 			missed = append(missed, fmt.Sprintf("%s is %.0f at the end, and was %.0f at first",
 				description.name, last.values[m]/description.unit, first.values[m]/description.unit))
 		}
