@@ -53,7 +53,7 @@ func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResu
 			err = c.AwaitTimeIf(ctx, c.replica.Properties(req.Bucket).Mode.Type().MayExpire(res.Object))
 		}
 		if err != nil {
-			return GetResult{}, c.RecordFailure("get", err)
+			return GetResult{}, c.RecordFailure(ctx, "get", err)
 		}
 		return res, nil
 	}

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -125,9 +126,9 @@ func (m *metrics) round(kind roundKind, err error) {
 	}
 }
 
-// RecordFailure counts a failed "get", "put" or "list" and returns err. It ignores nil and failed
-// conditions.
-func (c *Coordinator) RecordFailure(op string, err error) error {
+// RecordFailure counts a failed "get", "put" or "list" that ran under ctx, and returns err. It
+// ignores nil and failed conditions.
+func (c *Coordinator) RecordFailure(ctx context.Context, op string, err error) error {
 	if _, rejected := errors.AsType[*ConditionError](err); err == nil || rejected {
 		return err
 	}
@@ -143,6 +144,8 @@ func (c *Coordinator) RecordFailure(op string, err error) error {
 		reason = "too_few_owners"
 	case errors.Is(err, replica.ErrGone):
 		reason = "gone"
+	case errors.Is(ctx.Err(), context.Canceled): // The other attempt of a hedged call has won.
+		reason = peers.ResultCanceled.String()
 	case errors.As(err, &q) && q.Timeout:
 		reason = "timeout"
 	}

@@ -77,7 +77,7 @@ func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResul
 		Sources:    d.Voters,
 	}
 
-	return res, c.RecordFailure("get", err)
+	return res, c.RecordFailure(ctx, "get", err)
 }
 
 func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {

@@ -338,7 +338,7 @@ func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
 		case err != nil && p.rest != req.span() && !errors.Is(err, replica.ErrGone):
 			return p.page(), nil
 		case err != nil:
-			return Page{}, l.c.RecordFailure("list", err)
+			return Page{}, l.c.RecordFailure(ctx, "list", err)
 		case p.isFull():
 			return p.page(), nil
 		}

@@ -308,7 +308,7 @@ func (b *batch) setResult(a *client.ResultDocument, o *batchOp) {
 	default:
 		b.setPutResult(a, o, &o.result.Put)
 	}
-	b.s.metrics.CountBatched(o.op, a.Status)
+	b.s.metrics.CountBatched(o.op, b.q.statusToCount(a.Status))
 }
 
 // batchResponseOverloaded returns the problem for a batch whose response does not fit in
@@ -714,9 +714,21 @@ func withField(name string, p *problem.Problem) *problem.Problem {
 	return p
 }
 
+func (b *batch) countsAsFailure(result client.ResultDocument) bool {
+	return b.q.statusToCount(result.Status) >= http.StatusInternalServerError
+}
+
+// countFailure counts the batch as one failed request for the health findings if any of its
+// operations failed. The status of the batch itself is 200 even then.
+func (b *batch) countFailure(results []client.ResultDocument) {
+	if slices.ContainsFunc(results, b.countsAsFailure) {
+		b.s.metrics.CountFailure()
+	}
+}
+
 // recordUsage records the operations of a batch in place of the request that carried them.
 func (b *batch) recordUsage(results []client.ResultDocument) {
-	b.s.metrics.CountBatchFailure(results)
+	b.countFailure(results)
 
 	q := b.q
 	q.isRecorded = true
@@ -732,7 +744,7 @@ func (b *batch) recordUsage(results []client.ResultDocument) {
 			Tenant:       tenant,
 			PartitionKey: ring.PartitionPrefix(o.key, q.record.Properties.PartitionDelimiter),
 			Write:        o.op.IsWrite(),
-			Failed:       results[i].Status >= http.StatusInternalServerError,
+			Failed:       b.countsAsFailure(results[i]),
 			BytesIn:      o.bytesIn,
 			BytesOut:     o.bytesOut,
 			Duration:     elapsed,

@@ -148,7 +148,7 @@ func (r *resultStream) encodeFailure(lines *bytes.Buffer, p *problem.Problem) {
 			r.encode(lines, i)
 		}
 	}
-	r.s.metrics.CountBatchFailure(r.results)
+	r.countFailure(r.results)
 }
 
 func (r *resultStream) encode(lines *bytes.Buffer, index int) {

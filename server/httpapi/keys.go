@@ -19,6 +19,7 @@ import (
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/health/top"
+	"starling/server/health/traffic"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/conns"
 	"starling/server/httpapi/internal/metrics"
@@ -114,6 +115,7 @@ func (s *Server) valueHandler(o op.Kind, admit, execute func(*keyRequest) *probl
 		defer func() {
 			q.leave()
 			elapsed := time.Since(q.start) - q.receiving
+			q.Status = q.statusToCount(q.Status)
 			s.metrics.Observe(o, q.label, q.Status, elapsed, parent)
 			s.recordUsage(q, elapsed)
 			q.endSpan()
@@ -434,6 +436,24 @@ func (q *keyRequest) endSpan() {
 
 	span.Set("consistency", metrics.LabelName(q.label))
 	span.End(strconv.Itoa(q.Status), q.Status >= http.StatusInternalServerError)
+}
+
+// statusAbandoned is counted for a request that failed because its client closed it, as in nginx.
+// It is never sent.
+const statusAbandoned = 499
+
+// statusToCount returns the status under which the request, or one of its operations, is counted.
+//
+// A client cancels the slower attempt of each hedged call. That is no failure of the cluster, and
+// must not raise RequestErrors. A client that has waited for long may have timed out instead.
+func (q *keyRequest) statusToCount(status int) int {
+	if status < http.StatusInternalServerError || q.r.Context().Err() == nil || q.IsEvicted {
+		return status
+	}
+	if time.Since(q.start) < min(traffic.SlowAfter, q.params.timeout) {
+		return statusAbandoned
+	}
+	return status
 }
 
 // recordUsage attributes a finished request to its user, bucket, key and partition key.

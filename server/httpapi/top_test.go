@@ -14,10 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/client"
+	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/certs"
 	"starling/internal/waittest"
 	"starling/server/health/top"
+	"starling/server/health/traffic"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/conns"
 	"starling/server/httpapi/internal/op"
@@ -229,4 +231,29 @@ func TestSlowReaderOfAListingAddsNoLoad(t *testing.T) {
 			t.Errorf("the load is %d, want 1000 for the millisecond of work", got)
 		}
 	})
+}
+
+// The libraries cancel the slower attempt of each hedged call.
+func TestCancelledRequestIsNotCountedAsFailure(t *testing.T) {
+	usage := top.New(top.Options{})
+	f := serve(t, func(o *Options) { o.Top = usage })
+
+	began := make(chan struct{})
+	f.kv.onGet = func(ctx context.Context, _ coordinator.GetRequest) (coordinator.GetResult, error) {
+		close(began)
+		<-ctx.Done()
+		return coordinator.GetResult{}, &coordinator.QuorumError{Op: "get", Timeout: true}
+	}
+
+	conn, sent := f.dial(), time.Now()
+	fmt.Fprint(conn, "GET /v1/buckets/b/keys/k HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	<-began
+	_ = conn.Close() // The test needs no response.
+	awaitRecords(t, usage, 1)
+
+	total := usage.Gather(t.Context()).Total
+	failed := total.Counts[traffic.Failed] + f.server.metrics.Traffic()[traffic.Failed]
+	if failed > 0 && time.Since(sent) < traffic.SlowAfter { // A busy machine can delay the request beyond the limit.
+		t.Error("the request is counted as failed")
+	}
 }

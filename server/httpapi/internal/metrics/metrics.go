@@ -11,7 +11,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/throttle"
@@ -318,16 +317,8 @@ func (m *Metrics) CountBatched(o op.Kind, status int) {
 	m.batched.WithLabelValues(name, strconv.Itoa(status)).Inc()
 }
 
-// CountBatchFailure counts a batch as one failed request for the health findings if any of its
-// operations failed. The status of the batch itself is 200 even then.
-func (m *Metrics) CountBatchFailure(results []client.ResultDocument) {
-	for i := range results {
-		if results[i].Status >= http.StatusInternalServerError {
-			m.traffic[traffic.Failed].Add(1)
-			return
-		}
-	}
-}
+// CountFailure counts a request as failed for the health findings, although its status is 200.
+func (m *Metrics) CountFailure() { m.traffic[traffic.Failed].Add(1) }
 
 // Traffic returns the key request counters, accumulated since m was created.
 func (m *Metrics) Traffic() (c traffic.Counts) {
