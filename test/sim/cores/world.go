@@ -14,6 +14,7 @@ import (
 	"starling/store/version"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 const (
@@ -126,7 +127,11 @@ func (w *world) members() []*node {
 // heal waits for the cluster to converge, and then records a final read of every owner's replica.
 func (w *world) heal() {
 	w.run(maxMessageDelay) // let delayed messages arrive
-	for deadline := w.now + healTimeout; w.pendingWork() != ""; w.run(time.Second) {
+
+	// Overlapping clock faults add up, and can date a tombstone several minutes ahead. A real store
+	// counts the age of such a tombstone from its arrival, but this model waits for its timestamp.
+	postdated := w.s.CorrectedSkew() * time.Duration(w.s.Count(fault.Ahead))
+	for deadline := w.now + postdated + healTimeout; w.pendingWork() != ""; w.run(time.Second) {
 		if w.now > deadline {
 			w.Violatef(oracle.Stuck, "%v after the last fault %s", healTimeout, w.pendingWork())
 			break
