@@ -510,7 +510,8 @@ type ReclaimerOptions struct {
 	Replica *replica.Replica
 	// Peers sends the compare and push requests to the owners.
 	Peers rpc.Caller
-	// Interval is the delay between checks for old replicas.
+	// Interval is the delay between checks for old replicas after a membership change. At rest,
+	// there is one check a minute.
 	Interval time.Duration
 	// Streams is the number of partitions that are compared concurrently, from 1 to [MaxStreams]. A
 	// stream spends most of its time waiting for owners.

@@ -54,6 +54,7 @@ type engine struct {
 	syncer         *syncer
 	commits, syncs progress
 	removals       removals
+	persistFlushes persistFlushes
 	afterSync      func(func(error)) // syncer.after, stored to avoid an allocation per write
 	syncWaits      prometheus.Histogram
 	largeBatches   sync.Pool // see newBatch
@@ -75,7 +76,7 @@ func (e *engine) init(stop <-chan struct{}) {
 	e.pacer = disk.NewPacer(e.opts.MemtableBytes)
 	e.delay = e.newWriteDelay()
 	e.level0.changed = make(chan struct{}, 1)
-	e.removals.persisting = make(chan struct{}, 1)
+	e.persistFlushes.lock = make(chan struct{}, 1)
 	e.syncer = newSyncer(e.syncLog, e.observeSyncWait)
 	e.syncWaits = newSyncWaits()
 

@@ -20,17 +20,23 @@ type removals struct {
 	mu        sync.RWMutex // held for reading from the commit of a removal until it is counted
 	committed atomic.Uint64
 	flushed   atomic.Uint64 // at least this many removals have been flushed to sstables
-	// persisting is a lock that lets concurrent calls of Persist share a flush. It is held during
-	// the flush, where waiting for a mutex would stop virtual time. It guards lastFlush.
-	persisting chan struct{}
-	lastFlush  time.Time
 }
 
-// persistInterval is the minimum time between two flushes by Persist. The purge rounds of all
+// persistFlushes lets concurrent calls of Persist share their flushes. The purge rounds of all
 // members call Persist at about the same time. A flush for each call would fill level 0 with tiny
-// tables, whose compactions rewrite the base level and stall writes. Slow writes cause hints, and
+// tables, whose compactions rewrite the base level and stall writes.
+type persistFlushes struct {
+	// lock is held during a flush, where waiting for a mutex would stop virtual time.
+	lock chan struct{}
+	// started counts the flushes, and completed is the number of the last one that succeeded.
+	started, completed atomic.Uint64
+	lastStart          atomic.Pointer[time.Time]
+}
+
+// removalFlushInterval is the minimum time between a flush by Persist and another that only
+// removals require. Without it, an overload would sustain itself: slow writes cause hints, and
 // deleting those makes the next call flush again.
-const persistInterval = 2 * time.Second
+const removalFlushInterval = time.Second
 
 // commit runs apply, which commits a removal.
 func (r *removals) commit(apply func()) {
@@ -52,8 +58,9 @@ func (r *removals) count() uint64 {
 // called before other replicas purge their tombstones for these keys. Otherwise deleted values
 // could reappear.
 //
-// Persist flushes the memtables only if necessary, which is rare for old tombstones, and at most
-// every two seconds. It fails with [ErrClosed], [ErrDiskFull], or the error of ctx.
+// Persist flushes the memtables only if necessary, which is rare for old tombstones. If only the
+// deletions require a flush, it may wait for up to a second, so that other calls can share that
+// flush. It fails with [ErrClosed], [ErrDiskFull], or the error of ctx.
 func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
 	return s.engine.persist(ctx, refs, s.engine.removals.count())
 }
@@ -70,36 +77,41 @@ func (e *engine) persist(ctx context.Context, refs []object.Ref, numRemovals uin
 	}
 	defer e.gate.leave()
 
-	r := &e.removals
-	isDone := func() bool { return r.flushed.Load() >= numRemovals && e.areFlushed(refs) }
-	if isDone() {
-		return nil
+	f := &e.persistFlushes
+	startedBefore := f.started.Load()
+	if e.areFlushed(refs) {
+		if e.removals.flushed.Load() >= numRemovals {
+			return nil
+		}
+		if last := f.lastStart.Load(); last != nil && sleep.For(ctx, removalFlushInterval-time.Since(*last)) != nil {
+			return ctx.Err()
+		}
 	}
 
 	select {
-	case r.persisting <- struct{}{}:
-		defer func() { <-r.persisting }()
+	case f.lock <- struct{}{}:
+		defer func() { <-f.lock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 
-	if isDone() {
+	// A flush that started during this call covers everything that the caller has read, even if the
+	// keys have been written again.
+	if f.completed.Load() > startedBefore {
 		return nil
-	}
-	if sleep.For(ctx, persistInterval-time.Since(r.lastFlush)) != nil {
-		return ctx.Err()
 	}
 	if err := e.admitDelete(); err != nil {
 		return err
 	}
 
-	committed := r.count()
-	r.lastFlush = time.Now()
+	number, committed := f.started.Add(1), e.removals.count()
+	f.lastStart.Store(new(time.Now()))
 	if err := e.flushUntil(ctx); err != nil {
 		return err
 	}
 
-	r.flushed.Store(committed)
+	f.completed.Store(number)
+	e.removals.flushed.Store(committed)
 	return nil
 }
 

@@ -427,12 +427,43 @@ func TestCallsOfPersistShareFlushes(t *testing.T) {
 					t.Error(err)
 				}
 			})
-			time.Sleep(persistInterval / 40)
+			time.Sleep(removalFlushInterval / 40)
 		}
 		calls.Wait()
 
 		if flushes := s.engine.db.Metrics().Flush.Count - before; flushes != 2 {
 			t.Errorf("the calls caused %d flushes, want one for the first call and one for the others", flushes)
+		}
+	})
+}
+
+// The keys of busy counters are never all in sstables. A round for them must neither wait for a
+// timer nor flush for each of its calls.
+func TestPersistOfABusyKeyDoesNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+		before, began := s.engine.db.Metrics().Flush.Count, time.Now()
+
+		var calls sync.WaitGroup
+		for range 2 {
+			s.engine.persistFlushes.lock <- struct{}{}
+			for range 5 {
+				mustPut(t, s, ref, mustGet(t, s, ref).Vector, "v")
+				calls.Go(func() {
+					if err := s.Persist(t.Context(), []object.Ref{ref}); err != nil {
+						t.Error(err)
+					}
+				})
+				synctest.Wait()
+			}
+
+			<-s.engine.persistFlushes.lock
+			calls.Wait()
+		}
+
+		flushes, took := s.engine.db.Metrics().Flush.Count-before, time.Since(began)
+		if flushes != 2 || took >= removalFlushInterval {
+			t.Errorf("two waves of calls caused %d flushes and took %v", flushes, took)
 		}
 	})
 }

@@ -154,7 +154,8 @@ func (s *PurgeServer) candidatesIn(
 }
 
 // HandleVerify returns the local state of the requested partitions and keys, after making that
-// state durable. It rejects partitions for which this node's placement does not match the request
+// state durable. Only a request with an epoch also protects deleted hints against a loss of the
+// log. HandleVerify rejects partitions for which this node's placement does not match the request
 // or its epoch is too old.
 //
 // It is enough to check the ring view once at the start, because a view is installed only after all
