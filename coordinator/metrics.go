@@ -144,7 +144,7 @@ func (c *Coordinator) RecordFailure(ctx context.Context, op string, err error) e
 		reason = "too_few_owners"
 	case errors.Is(err, replica.ErrGone):
 		reason = "gone"
-	case errors.Is(ctx.Err(), context.Canceled): // The other attempt of a hedged call has won.
+	case errors.Is(ctx.Err(), context.Canceled): // For example, another attempt of a hedged call has won.
 		reason = peers.ResultCanceled.String()
 	case errors.As(err, &q) && q.Timeout:
 		reason = "timeout"

@@ -293,7 +293,7 @@ func (a *attempt) describe(res *PutResult, w object.WriteResult) {
 	// A retried put keeps the timestamp of its first attempt. The retry's own time would suggest
 	// that the put is later than the write that has superseded it.
 	for _, r := range w.Object.Replaced {
-		if r.Op == a.req.ID && !w.Changed {
+		if r.Op == a.req.ID {
 			res.ModifiedMS = r.ModifiedMS
 		}
 	}

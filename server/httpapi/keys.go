@@ -447,7 +447,8 @@ const statusAbandoned = 499
 // A client cancels the slower attempt of each hedged call. That is no failure of the cluster, and
 // must not raise RequestErrors. A client that has waited for long may have timed out instead.
 func (q *keyRequest) statusToCount(status int) int {
-	if status < http.StatusInternalServerError || q.r.Context().Err() == nil || q.IsEvicted {
+	mayBeCancelled := status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+	if !mayBeCancelled || q.r.Context().Err() == nil || q.IsEvicted {
 		return status
 	}
 	if time.Since(q.start) < min(traffic.SlowAfter, q.params.timeout) {

@@ -156,10 +156,10 @@ func (s *Service) saveProgress() {
 
 // shareProgress copies the progress of the pullers and saves it, until ctx is done.
 func (s *Service) shareProgress(ctx context.Context) {
-	for polls := 1; sleep.For(ctx, shareInterval) == nil; polls++ {
+	for sleep.For(ctx, shareInterval) == nil {
 		s.pollPullers(ctx)
 		s.progress.retain(pairedRecords(s.opts.Cluster.Map().Buckets))
-		if polls%pollsPerSave == 0 {
+		if s.polls.Add(1)%pollsPerSave == 0 {
 			s.saveProgress()
 		}
 	}
@@ -259,7 +259,7 @@ func (s *Service) status(r bucket.Record) client.Link {
 		// Without news from the other site, any write since the last frame may be missing. A node
 		// that has just started knows only its saved progress, although others may have pulled.
 		ageMS := nowMS - p.AdvancedMS
-		isSilent := ageMS > freshFor.Milliseconds() && time.Since(s.began) > freshFor
+		isSilent := ageMS > freshFor.Milliseconds() && s.polls.Load() >= int64(freshFor/shareInterval)
 		if p.AdvancedMS != 0 && (isSilent || p.Error != "" || l.IsPaused) {
 			p.LagMS += max(0, ageMS)
 		}

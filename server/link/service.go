@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -119,11 +120,12 @@ var rateClass = throttle.Class{BusyShare: 0.2, Floor: 0.05}
 // safe for concurrent use.
 type Service struct {
 	opts     Options
-	began    time.Time
 	progress progressTable
 	clients  clientCache
 	merges   mergeCounts
 	limiter  *throttle.Limiter
+	// polls counts how often this node has polled the pullers in the background.
+	polls atomic.Int64
 	// peerPressure holds the pressure that the nodes of other sites have reported.
 	peerPressure throttle.Peak
 	// imports and exports limit the fetches that this node sends and serves. They are separate,
@@ -155,7 +157,6 @@ func New(o Options) *Service {
 
 	s := &Service{
 		opts:          o,
-		began:         time.Now(),
 		clients:       clientCache{proxy: o.Proxy},
 		imports:       semaphore.NewWeighted(int64(o.MaxFetches)),
 		exports:       newSharedLimit(int64(o.MaxFetches), o.Admission),
