@@ -444,11 +444,11 @@ const statusAbandoned = 499
 
 // statusToCount returns the status under which the request, or one of its operations, is counted.
 //
-// A client cancels the slower attempt of each hedged call. That is no failure of the cluster, and
-// must not raise RequestErrors. A client that has waited for long may have timed out instead.
+// A client cancels the slower attempt of each hedged call, which then ends like a timeout. That is
+// no failure of the cluster, and must not raise RequestErrors. A client that has waited for long
+// may have timed out instead.
 func (q *keyRequest) statusToCount(status int) int {
-	mayBeCancelled := status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
-	if !mayBeCancelled || q.r.Context().Err() == nil || q.IsEvicted {
+	if status != http.StatusGatewayTimeout || q.r.Context().Err() == nil || q.IsEvicted {
 		return status
 	}
 	if time.Since(q.start) < min(traffic.SlowAfter, q.params.timeout) {
