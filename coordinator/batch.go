@@ -210,7 +210,6 @@ func (r *batchReader) run(ctx context.Context, read func() (int, error)) error {
 // commits. If a call cannot be started before ctx ends, do receives an error that wraps
 // [rpc.ErrOverloaded], and must perform none. ctx must have a deadline. do must not call RunBatch.
 func (c *Coordinator) RunBatch(ctx context.Context, n, limit int, do func(ctx context.Context, i int, err error)) {
-	c.metrics.batchedOwn.Add(float64(n))
 	c.runBatch(ctx, c.batches.own, n, limit, do)
 }
 
@@ -371,7 +370,6 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 	}
 
 	replies := make([]EntryResult[PutResult], len(reqs))
-	c.metrics.batchedForwarded.Add(float64(len(reqs)))
 	c.runBatch(ctx, c.batches.forwarded, len(reqs), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
 		if err == nil {
 			req := reqs[i]

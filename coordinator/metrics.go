@@ -32,7 +32,6 @@ type metrics struct {
 	rerouted, abandoned                            prometheus.Counter
 	hintsPlaced, hintsLost, fallbackPuts, extended prometheus.Counter
 	pauses, combined                               prometheus.Counter
-	batchedOwn, batchedForwarded                   prometheus.Counter
 	settled, duplicates                            prometheus.Counter
 	repairsDone, repairsFailed, repairsDropped     prometheus.Counter
 }
@@ -47,11 +46,6 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		Name: "starling_read_repairs_total",
 		Help: "Read repairs of stale owners, by result.",
 	}, []string{"result"})
-
-	batched := auto.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_batch_operations_total",
-		Help: "Operations received in batches, from clients or forwarded by other nodes.",
-	}, []string{"from"})
 
 	m := &metrics{
 		failures: auto.NewCounterVec(prometheus.CounterOpts{
@@ -80,11 +74,9 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			"Duplicates of retried edits of maps and counters that this node has removed while settling."),
 		pauses: counter("starling_process_pauses_total",
 			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
-		batchedOwn:       batched.WithLabelValues("client"),
-		batchedForwarded: batched.WithLabelValues("forwarded"),
-		repairsDone:      repairs.WithLabelValues("done"),
-		repairsFailed:    repairs.WithLabelValues("failed"),
-		repairsDropped:   repairs.WithLabelValues("dropped"),
+		repairsDone:    repairs.WithLabelValues("done"),
+		repairsFailed:  repairs.WithLabelValues("failed"),
+		repairsDropped: repairs.WithLabelValues("dropped"),
 	}
 
 	reasons := []string{"not_visible", "hints_full", "too_few_owners", "gone"}
