@@ -44,9 +44,6 @@ type Options struct {
 	ReadRepair bool
 	// HedgePerMille is the number of hedged requests allowed per 1000 gets. The default is 50.
 	HedgePerMille int
-	// RepairQueue limits the queued read repairs (default 1024). Further repairs are dropped and
-	// counted. RepairWorkers is the number that run concurrently (default 2).
-	RepairQueue, RepairWorkers int
 	// SettleAt is the number of unsettled writes of a map or counter at which the older half is
 	// settled. The default is [datatype.SettleAt]. Tests lower it.
 	SettleAt int
@@ -95,8 +92,6 @@ func (o Options) withDefaults() (Options, error) {
 
 	o.HedgePerMille = cmp.Or(o.HedgePerMille, 50)
 	o.SettleAt = cmp.Or(o.SettleAt, datatype.SettleAt)
-	o.RepairQueue = cmp.Or(o.RepairQueue, 1024)
-	o.RepairWorkers = cmp.Or(o.RepairWorkers, 2)
 	o.BatchReadBytes = cmp.Or(o.BatchReadBytes, MaxBatchReadBytes)
 
 	if o.Now == nil {
@@ -156,7 +151,7 @@ func New(o Options) (*Coordinator, error) {
 		self:          o.Replica.Self(),
 		replica:       o.Replica,
 		metrics:       newMetrics(o.Metrics),
-		repairs:       make(chan repair, o.RepairQueue),
+		repairs:       make(chan repair, maxQueuedRepairs),
 		pauses:        newPauseDetector(),
 		proposalLocks: newProposalLocks(),
 	}
@@ -185,7 +180,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	defer c.tasks.Pool.Close()
 
 	var loops sync.WaitGroup
-	for range c.opts.RepairWorkers {
+	for range repairWorkers {
 		loops.Go(func() { c.repairLoop(ctx) })
 	}
 	loops.Go(func() { c.tickLoop(ctx) })

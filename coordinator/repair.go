@@ -14,8 +14,15 @@ import (
 // repairTimeout limits the duration of one read repair.
 const repairTimeout = 5 * time.Second
 
-// maxRepairBytes limits the total size of the objects queued for read repair.
-const maxRepairBytes = 8 << 20
+// repairWorkers is the number of read repairs that run concurrently.
+const repairWorkers = 2
+
+// Limits on the number of queued read repairs, and on the total size of their objects. Further
+// repairs are dropped and counted.
+const (
+	maxQueuedRepairs = 1024
+	maxRepairBytes   = 8 << 20
+)
 
 // repair is a queued read repair, which sends the merged result of a get to the owners that
 // returned stale data.
