@@ -20,7 +20,7 @@ type talk struct {
 	probed time.Time
 }
 
-func newTalk() *talk { return &talk{peer: New(Config{}), began: map[string]time.Time{}} }
+func newTalk() *talk { return &talk{peer: New(), began: map[string]time.Time{}} }
 
 // say runs one command and returns its output, if any.
 func (k *talk) say(t *testing.T, now time.Time, words []string) string {

@@ -8,7 +8,7 @@ import (
 const far = 80 * time.Millisecond
 
 func newDistantPeer() *Peer {
-	p := New(Config{})
+	p := New()
 	p.RecordRoundTrip(epoch.Add(-time.Second), far)
 	p.RecordRoundTrip(epoch, far)
 	return p

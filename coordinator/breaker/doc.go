@@ -37,15 +37,15 @@
 //     failures count as one. Only a call started after the last successful probe can reopen it.
 //  3. A breaker leaves Open only through a successful probe, and goes from HalfOpen to Closed only
 //     through a response to a real call. A peer that responds to nothing but pings therefore gets
-//     one trial at a time, with a backoff that grows to [Config.MaxBackoff].
-//  4. The backoff resets to [Config.FirstProbe] only after the breaker has been continuously closed
-//     for [Config.BackoffResetAfter].
+//     one trial at a time, with a backoff that grows to maxBackoff.
+//  4. The backoff resets to firstProbe only after the breaker has been continuously closed for
+//     backoffResetAfter.
 //  5. At most one probe is in flight. An open breaker always has a probe in flight or due within
-//     MaxBackoff, so recovery is detected without client traffic.
+//     maxBackoff, so recovery is detected without client traffic.
 //  6. A call that the caller canceled or timed out never counts as a response. It can raise the
 //     latency estimates, but not lower them.
-//  7. An estimate that has had no sample for [Config.DecayAfter] decays towards the peer's
-//     distance, so that a formerly slow peer is eventually tried again.
+//  7. An estimate that has had no sample for decayAfter decays towards the peer's distance, so
+//     that a formerly slow peer is eventually tried again.
 //  8. A [Budget] never allows more hedges than its share of the reads plus its burst.
 //
 // The circuit breaker follows Nygard, "Release It!" (2007). Ranking peers by latency times load is

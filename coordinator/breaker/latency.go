@@ -7,7 +7,6 @@ import (
 
 // latency holds the latency statistics for one class of calls.
 type latency struct {
-	cfg *Config
 	// mean is the moving average in seconds, as of updatedAt.
 	mean      float64
 	updatedAt time.Time
@@ -15,15 +14,15 @@ type latency struct {
 }
 
 // estimate returns the moving average in seconds. It decays once there has been no sample for
-// Config.DecayAfter.
+// decayAfter.
 func (l *latency) estimate(now time.Time) float64 {
-	return l.mean * decayFactor(now.Sub(l.updatedAt)-l.cfg.DecayAfter, l.cfg.HalfLife)
+	return l.mean * decayFactor(now.Sub(l.updatedAt)-decayAfter, decayHalfLife)
 }
 
 // sample records the latency of a successful call.
 func (l *latency) sample(now time.Time, elapsed time.Duration) {
 	l.average(now, elapsed)
-	l.hist.add(now, elapsed, l.cfg.SampleHalfLife)
+	l.hist.add(now, elapsed)
 }
 
 // average adds a sample to the moving average.
@@ -31,7 +30,7 @@ func (l *latency) average(now time.Time, elapsed time.Duration) {
 	old := l.estimate(now)
 	// Increase the weight of the sample by the amount that the old estimate has decayed, so that a
 	// single response restores the estimate for a peer that has been idle.
-	weight := l.cfg.Weight
+	weight := sampleWeight
 	if l.mean > 0 {
 		weight = max(weight, 1-old/l.mean)
 	} else {
@@ -54,7 +53,7 @@ func (l *latency) sampleLowerBound(now time.Time, elapsed time.Duration) {
 	// the tail off the histogram, so each hedge would make the next one fire sooner. Recording them
 	// in their own bucket would let the percentile fall by chance but never rise, so they go in the
 	// next bucket up.
-	l.hist.add(now, time.Duration(min(float64(elapsed)*growth, float64(math.MaxInt64/2))), l.cfg.SampleHalfLife)
+	l.hist.add(now, time.Duration(min(float64(elapsed)*growth, float64(math.MaxInt64/2))))
 }
 
 // sampleRejection records an overload rejection. A fast rejection does not indicate a fast peer, so
@@ -99,18 +98,18 @@ type histogram struct {
 // samples to rounding, and eventually overflow.
 const maxRise = 30
 
-func (h *histogram) add(now time.Time, elapsed, halfLife time.Duration) {
-	if now.Sub(h.zero) > maxRise*halfLife {
-		h.rebase(now, halfLife)
+func (h *histogram) add(now time.Time, elapsed time.Duration) {
+	if now.Sub(h.zero) > maxRise*sampleHalfLife {
+		h.rebase(now)
 	}
-	w := 1 / decayFactor(now.Sub(h.zero), halfLife)
+	w := 1 / decayFactor(now.Sub(h.zero), sampleHalfLife)
 	h.counts[bucketOf(elapsed)] += w
 	h.sum += w
 }
 
 // rebase rescales the counts so that a sample taken now has weight 1.
-func (h *histogram) rebase(now time.Time, halfLife time.Duration) {
-	f := decayFactor(now.Sub(h.zero), halfLife)
+func (h *histogram) rebase(now time.Time) {
+	f := decayFactor(now.Sub(h.zero), sampleHalfLife)
 	h.zero, h.sum = now, 0
 	for i := range h.counts {
 		h.counts[i] *= f
@@ -119,8 +118,8 @@ func (h *histogram) rebase(now time.Time, halfLife time.Duration) {
 }
 
 // total returns the number of samples, weighted by age.
-func (h *histogram) total(now time.Time, halfLife time.Duration) float64 {
-	return h.sum * decayFactor(now.Sub(h.zero), halfLife)
+func (h *histogram) total(now time.Time) float64 {
+	return h.sum * decayFactor(now.Sub(h.zero), sampleHalfLife)
 }
 
 // quantile returns the midpoint of the bucket that contains the q-quantile, or 0 if there are no

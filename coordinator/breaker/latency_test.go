@@ -45,9 +45,9 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 	compared := 0
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		p := New(Config{})
+		p := New()
 		now := epoch
-		d := &exactLatencies{halving: p.cfg.SampleHalfLife}
+		d := &exactLatencies{halving: sampleHalfLife}
 		scale := math.Exp(r.Float64()*12) * 20 * float64(time.Microsecond)
 		pause := math.Exp(r.Float64()*9) * float64(time.Millisecond)
 
@@ -64,11 +64,11 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 
 			got := p.P95(now, Write)
 			want, total := d.p95(now)
-			if math.Abs(total-p.cfg.MinSamples) < 1e-6 {
+			if math.Abs(total-minSamples) < 1e-6 {
 				continue // Both results are valid.
 			}
 
-			if total < p.cfg.MinSamples {
+			if total < minSamples {
 				want = 0
 			} else {
 				compared++
@@ -92,7 +92,7 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 
 // Weights that grow for days must neither overflow nor lose precision.
 func TestP95AfterALongTime(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	now := epoch
 	for range 100_000 {
 		now = now.Add(time.Second)
@@ -103,7 +103,7 @@ func TestP95AfterALongTime(t *testing.T) {
 		t.Errorf("%v, want 1ms", got)
 	}
 
-	total := p.latency[Read].hist.total(now, p.cfg.SampleHalfLife)
+	total := p.latency[Read].hist.total(now)
 	if off(time.Duration(total*1e6), time.Duration(1e6/(1-math.Exp2(-0.1)))) > 0.01 {
 		t.Errorf("%v samples counted", total)
 	}
@@ -145,7 +145,7 @@ func TestBucketsCoverEveryLatency(t *testing.T) {
 }
 
 func TestCostOrdersPeers(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	cost := func() time.Duration { return p.Cost(epoch, Read) }
 	if cost() != 0 {
 		t.Errorf("an unknown peer costs %v", cost())
@@ -175,7 +175,7 @@ func TestCostOrdersPeers(t *testing.T) {
 }
 
 func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	answer(p, epoch, Read, 10*time.Millisecond)
 	refuse := func(n int) {
 		for range n {
@@ -203,7 +203,7 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 		t.Errorf("refusals make a percentile of %v", got)
 	}
 
-	fresh := New(Config{})
+	fresh := New()
 	fresh.Begin(epoch, 0)
 	fresh.End(epoch, Read, time.Millisecond, Busy)
 	if got := fresh.Cost(epoch, Read); got != 5*time.Millisecond {
@@ -212,7 +212,7 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 }
 
 func TestSlowPeerEstimateDecaysAndRecovers(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	for range 20 {
 		answer(p, epoch, Read, 500*time.Millisecond)
 	}
@@ -235,7 +235,7 @@ func TestSlowPeerEstimateDecaysAndRecovers(t *testing.T) {
 }
 
 func TestAbandonedCallIsLowerBound(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	giveUp := func(took time.Duration) time.Duration {
 		p.Begin(epoch, 0)
 		p.End(epoch, Read, took, Expired)
@@ -257,7 +257,7 @@ func TestAbandonedCallIsLowerBound(t *testing.T) {
 // percentile would keep falling.
 func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 4))
-	p := New(Config{})
+	p := New()
 	now := epoch
 	hedges := 0
 	const reads = 20_000
@@ -280,7 +280,7 @@ func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 }
 
 func TestNonMonotonicTimes(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	answer(p, epoch, Read, time.Millisecond)
 	answer(p, epoch.Add(-time.Millisecond), Read, time.Millisecond)
 	p.Begin(epoch, 0)
@@ -288,7 +288,7 @@ func TestNonMonotonicTimes(t *testing.T) {
 	if got := p.Cost(epoch, Read); got <= 0 || got > time.Millisecond {
 		t.Errorf("cost %v", got)
 	}
-	if got := p.latency[Read].hist.total(epoch, time.Second); got != 3 {
+	if got := p.latency[Read].hist.total(epoch); got != 3 {
 		t.Errorf("%v samples, want 3", got)
 	}
 
@@ -299,7 +299,7 @@ func TestNonMonotonicTimes(t *testing.T) {
 }
 
 func BenchmarkCall(b *testing.B) {
-	p := New(Config{})
+	p := New()
 	now := epoch
 	b.ReportAllocs()
 
@@ -311,7 +311,7 @@ func BenchmarkCall(b *testing.B) {
 }
 
 func BenchmarkP95(b *testing.B) {
-	p := New(Config{})
+	p := New()
 	for i := range 100 {
 		answer(p, epoch, Read, time.Duration(i)*time.Millisecond)
 	}
@@ -323,7 +323,7 @@ func BenchmarkP95(b *testing.B) {
 }
 
 func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	answer(p, epoch, Read, 10*time.Millisecond)
 	now := epoch.Add(time.Second)
 	alone := p.Cost(now, Read)
@@ -343,7 +343,7 @@ func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
 }
 
 func TestCompletedCallsDoNotHideOlderOnes(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	p.Begin(epoch.Add(-time.Second), 0)
 	p.Begin(epoch.Add(-burstTime/10), 0)
 	p.End(epoch, Read, burstTime/10, OK)

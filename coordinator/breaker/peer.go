@@ -16,7 +16,6 @@ const (
 
 // Peer tracks the health of one peer. Create one with [New]. It is not safe for concurrent use.
 type Peer struct {
-	cfg      Config
 	breaker  breaker
 	inFlight int
 	// burst counts the calls in flight that started within burstTime of burstAt.
@@ -34,14 +33,7 @@ type Peer struct {
 }
 
 // New returns a Peer with a closed breaker and a cost of 0.
-func New(cfg Config) *Peer {
-	p := &Peer{cfg: cfg.withDefaults()}
-	p.breaker.cfg = &p.cfg
-	for c := range p.latency {
-		p.latency[c].cfg = &p.cfg
-	}
-	return p
-}
+func New() *Peer { return &Peer{} }
 
 // Begin records the start of a call. If the breaker is half open, the call is its trial. onward is
 // the usual time for which the peer must wait for other nodes before it can respond.
@@ -82,7 +74,7 @@ func (p *Peer) End(now time.Time, c Class, elapsed time.Duration, o Outcome) {
 		p.latency[c].sample(now, elapsed)
 	case Busy:
 		p.latency[c].sampleRejection(now, elapsed)
-		p.busy = min(p.penalty(now)+p.cfg.BusyPenalty, p.cfg.MaxBusy)
+		p.busy = min(p.penalty(now)+busyPenalty, maxBusy)
 		p.busyAt = now
 	case Expired:
 		p.latency[c].sampleLowerBound(now, elapsed)
@@ -123,7 +115,7 @@ func (p *Peer) Breaker() State { return p.breaker.state }
 // Usable reports whether to send the peer a call now. alive is the failure detector's result.
 //
 // A closed breaker allows calls if alive is true or the peer has responded within
-// [Config.ResponseTrustPeriod]. A half-open breaker allows one call at a time, and an open breaker
+// responseTrustPeriod. A half-open breaker allows one call at a time, and an open breaker
 // allows none.
 func (p *Peer) Usable(now time.Time, alive bool) bool { return p.breaker.usable(now, alive) }
 
@@ -159,14 +151,14 @@ func (p *Peer) Cost(now time.Time, c Class) time.Duration {
 }
 
 func (p *Peer) penalty(now time.Time) float64 {
-	return p.busy * decayFactor(now.Sub(p.busyAt), p.cfg.BusyHalfLife)
+	return p.busy * decayFactor(now.Sub(p.busyAt), busyHalfLife)
 }
 
 // P95 returns the 95th percentile latency of recent calls of class c, accurate to within 10%. It
 // returns 0 if there are too few samples.
 func (p *Peer) P95(now time.Time, c Class) time.Duration {
 	h := &p.latency[c].hist
-	if h.total(now, p.cfg.SampleHalfLife) < p.cfg.MinSamples {
+	if h.total(now) < minSamples {
 		return 0
 	}
 	return h.quantile(0.95)
@@ -235,69 +227,47 @@ const (
 	Expired
 )
 
-// Config holds the thresholds of a [Peer]. Fields that are not positive take their default values.
-type Config struct {
-	// ResponseTrustPeriod is how long a response from the peer overrides the failure detector. The
-	// default is 2 s.
-	ResponseTrustPeriod time.Duration
-	// FirstProbe is the delay from the opening of a breaker to its first probe (default 50 ms). The
-	// delay doubles up to MaxBackoff (default 1 s).
-	FirstProbe, MaxBackoff time.Duration
-	// BackoffResetAfter is how long a breaker must stay closed for its backoff to reset to
-	// FirstProbe. The default is 5 s.
-	BackoffResetAfter time.Duration
-	// ExpiredTrials is the number of consecutive expired trial calls that reopen a half-open
-	// breaker (default 3). A trial abandoned in less than MinTrialTime (default 100 ms) does not
-	// count, because the quorum may simply have been reached without it.
-	ExpiredTrials int
-	MinTrialTime  time.Duration
-	// Weight is the weight of a new sample in the moving average of latency, in (0, 1]. The default
-	// is 0.2.
-	Weight float64
-	// After DecayAfter without a sample (default 2 s), a latency estimate starts to decay with the
-	// half-life HalfLife (default 1 s).
-	DecayAfter, HalfLife time.Duration
-	// BusyPenalty is the load that one Busy response adds, in units of calls in flight (default 4).
-	// The total penalty is capped at MaxBusy (default 64), and decays with the half-life
-	// BusyHalfLife (default 1 s).
-	BusyPenalty, MaxBusy float64
-	BusyHalfLife         time.Duration
-	// SampleHalfLife is the age at which a sample has half its weight in the percentiles (default
-	// 10 s). No percentile is reported while the total weight is below MinSamples (default 5).
-	SampleHalfLife time.Duration
-	MinSamples     float64
-}
+// The thresholds of a breaker.
+const (
+	// responseTrustPeriod is how long a response from the peer overrides the failure detector.
+	responseTrustPeriod = 2 * time.Second
 
-func (c Config) withDefaults() Config {
-	setDefault(&c.ResponseTrustPeriod, 2*time.Second)
-	setDefault(&c.FirstProbe, 50*time.Millisecond)
-	setDefault(&c.MaxBackoff, time.Second)
-	setDefault(&c.BackoffResetAfter, 5*time.Second)
-	setDefault(&c.ExpiredTrials, 3)
-	setDefault(&c.MinTrialTime, 100*time.Millisecond)
-	setDefault(&c.Weight, 0.2)
-	setDefault(&c.DecayAfter, 2*time.Second)
-	setDefault(&c.HalfLife, time.Second)
-	setDefault(&c.BusyPenalty, 4)
-	setDefault(&c.MaxBusy, 64)
-	setDefault(&c.BusyHalfLife, time.Second)
-	setDefault(&c.SampleHalfLife, 10*time.Second)
-	setDefault(&c.MinSamples, 5)
+	// firstProbe is the delay from the opening of a breaker to its first probe. The delay doubles
+	// up to maxBackoff, and is reset once the breaker has stayed closed for backoffResetAfter.
+	firstProbe        = 50 * time.Millisecond
+	maxBackoff        = time.Second
+	backoffResetAfter = 5 * time.Second
 
-	c.Weight = min(c.Weight, 1)
-	c.MaxBackoff = max(c.MaxBackoff, c.FirstProbe)
-	return c
-}
+	// expiredTrials is the number of consecutive expired trial calls that reopen a half-open
+	// breaker. A trial abandoned in less than minTrialTime does not count, because the quorum may
+	// simply have been reached without it.
+	expiredTrials = 3
+	minTrialTime  = 100 * time.Millisecond
+)
 
-func setDefault[T int | float64 | time.Duration](v *T, d T) {
-	if *v <= 0 {
-		*v = d
-	}
-}
+// The parameters of the estimates of latency and load.
+const (
+	// sampleWeight is the weight of a new sample in the moving average of latency.
+	sampleWeight = 0.2
+
+	// After decayAfter without a sample, a latency estimate starts to decay with decayHalfLife.
+	decayAfter    = 2 * time.Second
+	decayHalfLife = time.Second
+
+	// busyPenalty is the load that one Busy response adds, in units of calls in flight. The total
+	// penalty is capped at maxBusy, and decays with busyHalfLife.
+	busyPenalty  = 4
+	maxBusy      = 64
+	busyHalfLife = time.Second
+
+	// sampleHalfLife is the age at which a sample has half its weight in the percentiles. No
+	// percentile is reported while the total weight is below minSamples.
+	sampleHalfLife = 10 * time.Second
+	minSamples     = 5
+)
 
 // breaker is the state machine described in the package documentation.
 type breaker struct {
-	cfg   *Config
 	state State
 	// since is when the current state was entered, and halfOpened is when the breaker last became
 	// half open. Both are zero if it has never opened. Only calls started after halfOpened can open
@@ -330,7 +300,7 @@ func (b *breaker) usable(now time.Time, alive bool) bool {
 }
 
 func (b *breaker) respondedRecently(now time.Time) bool {
-	return !b.respondedAt.IsZero() && now.Sub(b.respondedAt) <= b.cfg.ResponseTrustPeriod
+	return !b.respondedAt.IsZero() && now.Sub(b.respondedAt) <= responseTrustPeriod
 }
 
 func (b *breaker) begin() {
@@ -362,7 +332,7 @@ func (b *breaker) end(now, began time.Time, o Outcome, inFlight int) {
 			b.open(now)
 		}
 	case Expired:
-		if b.state == HalfOpen && isCurrent && now.Sub(began) >= b.cfg.MinTrialTime {
+		if b.state == HalfOpen && isCurrent && now.Sub(began) >= minTrialTime {
 			b.trialExpired(now)
 		}
 	}
@@ -370,7 +340,7 @@ func (b *breaker) end(now, began time.Time, o Outcome, inFlight int) {
 
 func (b *breaker) trialExpired(now time.Time) {
 	b.expired++
-	if b.expired >= b.cfg.ExpiredTrials {
+	if b.expired >= expiredTrials {
 		b.open(now)
 	}
 }
@@ -410,7 +380,7 @@ func (b *breaker) recordProbe(now, sent time.Time, ok bool) {
 }
 
 func (b *breaker) open(now time.Time) {
-	if b.state == Closed && now.Sub(b.since) >= b.cfg.BackoffResetAfter {
+	if b.state == Closed && now.Sub(b.since) >= backoffResetAfter {
 		b.openings = 0
 	}
 	b.enter(now, Open)
@@ -419,7 +389,7 @@ func (b *breaker) open(now time.Time) {
 
 func (b *breaker) postpone(now time.Time) {
 	b.openings++
-	b.probeAt = now.Add(backoff.Exponential{First: b.cfg.FirstProbe, Max: b.cfg.MaxBackoff}.Delay(b.openings))
+	b.probeAt = now.Add(backoff.Exponential{First: firstProbe, Max: maxBackoff}.Delay(b.openings))
 }
 
 func (b *breaker) enter(now time.Time, s State) {

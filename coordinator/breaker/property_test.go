@@ -29,7 +29,7 @@ type call struct {
 }
 
 func newLife(t *testing.T, seed uint64) *life {
-	return &life{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 1)), peer: New(Config{}), now: epoch}
+	return &life{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 1)), peer: New(), now: epoch}
 }
 
 func (l *life) state() State { return l.peer.Breaker() }
@@ -64,11 +64,11 @@ func (l *life) end(i int, o Outcome) {
 		)
 		l.check(after != HalfOpen, "still half open after an answer")
 	case o == Expired && before == HalfOpen:
-		if news && l.now.Sub(c.began) >= l.peer.cfg.MinTrialTime {
+		if news && l.now.Sub(c.began) >= minTrialTime {
 			l.waited++
 		}
 		l.check(
-			(after == Open) == (l.waited == l.peer.cfg.ExpiredTrials),
+			(after == Open) == (l.waited == expiredTrials),
 			"wrong after trials that expired: "+after.String(),
 		)
 	case o == Expired:
@@ -106,7 +106,7 @@ func (l *life) askProbe(alive bool) {
 	l.check(l.probe.IsZero(), "a second probe")
 	l.check(l.state() != HalfOpen, "a probe of a half-open peer")
 	l.check(!wasUsable || l.peer.Silence(l.now) >= LongSilence, "a probe of a responsive peer")
-	l.check(l.state() == Closed || back || l.now.Sub(l.opened) >= l.peer.cfg.FirstProbe, "a probe too early")
+	l.check(l.state() == Closed || back || l.now.Sub(l.opened) >= firstProbe, "a probe too early")
 	l.probe = l.now
 }
 
@@ -184,7 +184,7 @@ func (l *life) recover() {
 		l.end(0, Lost)
 	}
 
-	l.now = l.now.Add(l.peer.cfg.MaxBackoff)
+	l.now = l.now.Add(maxBackoff)
 	if l.state() == Open {
 		l.askProbe(true)
 		l.check(!l.probe.IsZero(), "no probe of an open peer after the longest pause")
@@ -219,7 +219,7 @@ func TestRandomEventSequences(t *testing.T) {
 // A peer accepts connections and responds to pings, but loses every call. After the first second,
 // it receives only one call per second.
 func TestPeerThatRespondsOnlyToPings(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	trials := 0
 	late := 0
 	for now := epoch; now.Before(epoch.Add(time.Minute)); now = now.Add(time.Millisecond) {
@@ -246,7 +246,7 @@ func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 
 // A caller that overstates a call's duration must not leave a half-open peer unusable.
 func TestWrongDurationDoesNotBlockHalfOpenPeer(t *testing.T) {
-	p := New(Config{})
+	p := New()
 	p.Begin(epoch, 0)
 	p.End(epoch, Read, 0, Lost)
 	at := epoch.Add(time.Second)

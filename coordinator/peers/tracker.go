@@ -146,7 +146,7 @@ func (t *Tracker) peer(id ring.NodeID) *peer {
 		return p.(*peer)
 	}
 
-	p := &peer{peerMetrics: newPeerMetrics(t.opts.PeerName(id)), health: breaker.New(breaker.Config{})}
+	p := &peer{peerMetrics: newPeerMetrics(t.opts.PeerName(id)), health: breaker.New()}
 	if !t.IsInZone(id) {
 		// Otherwise a node that has just started would take the other zones for silent.
 		p.health.AssumeDistant()
