@@ -105,12 +105,17 @@ func (c *Clients) runFor(t *testing.T, enough func() bool) Trace {
 	return c.Trace()
 }
 
+// handled returns a condition that holds once the nodes have handled n more gets and puts. An
+// earlier run may have sent many more requests than it waited for.
 func (s *recorder) handled(n int) func() bool {
-	return func() bool {
+	count := func() int {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.methods[http.MethodGet]+s.methods[http.MethodPut] >= n
+		return s.methods[http.MethodGet] + s.methods[http.MethodPut]
 	}
+
+	before := count()
+	return func() bool { return count() >= before+n }
 }
 
 func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
