@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/rpc/rpctest"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store"
@@ -86,6 +87,8 @@ func TestEmptyPartitionsShareMessages(t *testing.T) {
 // After any interruption, a transfer resumes without resending data, and no incomplete partition is
 // marked in sync.
 func TestInterruptedTransferResumes(t *testing.T) {
+	skiptest.Slow(t)
+
 	type run struct {
 		w    *world
 		f    *Bootstrapper

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
 
@@ -194,6 +195,8 @@ func TestIdleClusterIsQuiet(t *testing.T) {
 }
 
 func TestLongPartitionHeals(t *testing.T) {
+	skiptest.Slow(t)
+
 	for _, tc := range []struct {
 		nodes, cut int
 		lasts      time.Duration

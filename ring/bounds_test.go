@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"testing"
+
+	"starling/internal/skiptest"
 )
 
 // least returns the smallest partition count for which the bounds are guaranteed.
@@ -59,6 +61,8 @@ func checkLoads(t *testing.T, r *Ring) {
 // TestLoadBounds checks invariant 4 for cluster sizes up to 200, mostly at the fewest partitions
 // for which it is guaranteed.
 func TestLoadBounds(t *testing.T) {
+	skiptest.Slow(t)
+
 	for nodes := 1; nodes <= 60; nodes += 1 + nodes/12 {
 		for set := range max(1, 12/nodes) {
 			checkLoads(t, mustNew(t, Config{least(nodes), 3}, equals(1000*nodes+set, nodes)))

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
 
@@ -23,6 +24,8 @@ type cost struct{ messages, objects, bytes float64 }
 // which the test logs. Lower a budget when a request gets cheaper, and raise it only for a reason.
 // The test must not be parallel, because it counts the allocations of the whole process.
 func TestRequestCosts(t *testing.T) {
+	skiptest.Slow(t)
+
 	nodes := form(t, 5, "STARLING_PARTITIONS=16")
 	if status, text := nodes[0].request("PUT", "/v1/buckets/carts", `{"conflicts":"map"}`); status >= 300 {
 		t.Fatalf("declaring the bucket returned %d: %s", status, text)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/datatype/jsontree"
 	"starling/store/object"
 	"starling/store/version"
@@ -620,6 +621,8 @@ func TestMapTypedFormRoundTrip(t *testing.T) {
 }
 
 func TestMapSizeDoesNotDependOnTheNumberOfEdits(t *testing.T) {
+	skiptest.Slow(t)
+
 	const edits, restarts, bytesPerRestart = 20_000, 100, 32
 	r := newMapReplica(t).do(`add-to-set /s "kept"`)
 	var first int

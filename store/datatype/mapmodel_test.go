@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -152,6 +153,8 @@ func (h modelHistory) check(t *testing.T) error {
 
 // Every history of three writes is checked, in every causal order, after a write of each type.
 func TestMapMatchesModelInAllSmallHistories(t *testing.T) {
+	skiptest.Slow(t)
+
 	base := modelHistory{}.extend(modelOps[0], 0).extend(modelOps[2], 1).extend(modelOps[5], 3)
 	var explore func(h modelHistory)
 	explore = func(h modelHistory) {

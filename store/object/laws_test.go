@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -186,6 +187,8 @@ func TestMergeLawsWithRetriedPuts(t *testing.T) {
 // This test visits every history of up to six blind attempts and merges, with three puts and three
 // replicas, apart from those that only rename the puts or the replicas.
 func TestMergeLawsInAllSmallHistories(t *testing.T) {
+	skiptest.Slow(t)
+
 	const size, steps = 3, 6
 	rng := rand.New(rand.NewPCG(1, 2))
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -202,6 +203,8 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 
 // Merge is associative if all attempts at a put have the same context and no record is trimmed.
 func TestMergeIsAssociativeWithoutBlindPuts(t *testing.T) {
+	skiptest.Slow(t)
+
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		r, err := playSeed(seed)
 		if err != nil {

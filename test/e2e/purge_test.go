@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
 
@@ -220,6 +221,8 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 // deleted later keep their tombstones, on the new owners too, because the lost member blocks
 // purging until it is replaced.
 func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
+	skiptest.Slow(t)
+
 	simulate(t, 5, fastPurgeSettings, func(t *testing.T, c *cluster) {
 		var purged, late, kept []string
 		for k := range 20 {

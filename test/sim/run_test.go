@@ -19,6 +19,7 @@ import (
 
 	"starling/client"
 	"starling/internal/backoff"
+	"starling/internal/skiptest"
 	"starling/tools/check/clients"
 	"starling/tools/check/linear"
 	"starling/tools/check/oracle"
@@ -28,6 +29,8 @@ import (
 
 // make sim builds without the race detector, so one scenario is played here.
 func TestScenarioOnStandardRuntime(t *testing.T) {
+	skiptest.Slow(t)
+
 	s, err := scenario.Parse(`
 		nodes 3
 		for 5s

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/skiptest"
 	"starling/store/version"
 )
 
@@ -72,6 +73,8 @@ func (h history) count(name string, revocations ...string) (n int) {
 
 // Three nodes with wrong clocks make random changes, and merge at random.
 func TestRevocationWinsAndMergeIsAJoin(t *testing.T) {
+	skiptest.Slow(t)
+
 	granted := 0
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/skiptest"
 	"starling/store/object"
 )
 
@@ -228,6 +229,8 @@ func (r *replica) dropGarbage(proven object.Object, beforeMS int64) bool {
 
 // Replicas recreate a counter hundreds of times, and rarely merge. One of them has a long TTL.
 func TestLateRenewalsMatchOracle(t *testing.T) {
+	skiptest.Slow(t)
+
 	numDropped := 0
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 0))
