@@ -50,11 +50,15 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 func (p *Reclaimer) Run(ctx context.Context) error {
 	var lastRound, lastCount time.Time
 	for sleep.For(ctx, p.interval()) == nil {
-		switch {
-		case time.Since(lastRound) >= transferInterval || !p.isAtRest() && !p.expectsMoreOldReplicas():
+		isDue := time.Since(lastRound) >= transferInterval
+		if !isDue && p.isAtRest() {
+			continue
+		}
+
+		if isDue || !p.expectsMoreOldReplicas() {
 			p.runRound(ctx)
 			lastRound = time.Now()
-		case !p.isAtRest() && time.Since(lastCount) >= countInterval:
+		} else if time.Since(lastCount) >= countInterval {
 			p.metrics.due.Set(float64(p.Remaining()))
 			lastCount = time.Now()
 		}

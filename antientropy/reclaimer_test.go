@@ -184,20 +184,27 @@ func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 			return slices.Contains(r.Targets(p), id) && (slices.Contains(w.away, p) || id == w.old.id)
 		}))
 
-		time.Sleep(transferInterval / 2)
-		if len(w.left()) != len(w.away) {
-			t.Errorf("only %v of %v are left, want no drops yet", w.left(), w.away)
-		}
-
-		time.Sleep(transferInterval)
-		if len(w.left()) > 0 {
-			t.Errorf("%v are left, want none", w.left())
-		}
+		w.wantDelayedDrops(t)
 	})
 }
 
-// A new epoch alone makes no replica old, so it does not start a round. The test adds rows behind
-// the reclaimer's back in order to observe the rounds.
+// wantDelayedDrops checks that the old replicas are dropped only after transferInterval.
+func (w *parted) wantDelayedDrops(t *testing.T) {
+	t.Helper()
+
+	time.Sleep(transferInterval / 2)
+	if len(w.left()) != len(w.away) {
+		t.Errorf("only %v of %v are left, want no drops yet", w.left(), w.away)
+	}
+
+	time.Sleep(transferInterval)
+	if len(w.left()) > 0 {
+		t.Errorf("%v are left, want none", w.left())
+	}
+}
+
+// A new epoch alone makes no replica old, so it does not start a round. The test writes rows
+// directly to the store in order to observe the rounds.
 func TestRoundsAreRareAtRest(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		defer w.Run(w.p.Run)()
@@ -205,15 +212,7 @@ func TestRoundsAreRareAtRest(t *testing.T) {
 		w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
 		w.everybody(w.restingView(1))
 
-		time.Sleep(transferInterval / 2)
-		if len(w.left()) != len(w.away) {
-			t.Errorf("only %v of %v are left, want no round yet", w.left(), w.away)
-		}
-
-		time.Sleep(transferInterval)
-		if len(w.left()) > 0 {
-			t.Errorf("%v are left, want none", w.left())
-		}
+		w.wantDelayedDrops(t)
 	})
 }
 
