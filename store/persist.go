@@ -15,7 +15,8 @@ import (
 	"starling/store/object"
 )
 
-// removals counts the commits that deleted hints, partitions or the keys of dropped buckets.
+// removals counts the commits that deleted hints, partitions, the keys of dropped buckets, or live
+// values that a tombstone on other nodes supersedes.
 type removals struct {
 	mu        sync.RWMutex // held for reading from the commit of a removal until it is counted
 	committed atomic.Uint64
@@ -53,10 +54,10 @@ func (r *removals) count() uint64 {
 	return r.committed.Load()
 }
 
-// Persist waits until the given keys and all earlier deletions of hints, partitions and buckets
-// have been flushed to sstables, so that a loss of the write-ahead log cannot undo them. It must be
-// called before other replicas purge their tombstones for these keys. Otherwise deleted values
-// could reappear.
+// Persist waits until the given keys and all earlier deletions of hints, partitions, buckets and
+// live values have been flushed to sstables, so that a loss of the write-ahead log cannot undo
+// them. It must be called before other replicas purge their tombstones for these keys. Otherwise
+// deleted values could reappear.
 //
 // Persist flushes the memtables only if necessary, which is rare for old tombstones. If only the
 // deletions require a flush, it may wait for up to a second, so that other calls can share that

@@ -52,9 +52,17 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() err
 	change := s.updateDerivedRows(b, r, object.Object{})
 	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
 	s.actors.RecordPurge(r.key, ref.Partition, r.old.Vector)
+
+	var seq uint64
 	s.beginCommit(r)
-	seq := s.engine.applyNoSync(b)
+	if r.old.DeadAtMS() > s.clock.nowMS() {
+		// Unlike a tombstone, a live value must not return after a loss of the log; see Persist.
+		s.engine.removals.commit(func() { seq = s.engine.applyNoSync(b) })
+	} else {
+		seq = s.engine.applyNoSync(b)
+	}
 	s.endCommit(r, seq, change)
+
 	s.garbage.add(ref.Partition, int64(r.old.size))
 	s.counts.purged.Add(1)
 	return true, s.engine.waitFor(seq), nil

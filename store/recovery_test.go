@@ -388,6 +388,12 @@ func TestPersist(t *testing.T) {
 		return openFor(t, hinting(after))
 	}
 
+	purge := func(ref object.Ref) {
+		if purged, _, err := s.Purge(ref, mustGet(t, s, ref).Hash(ref.Bucket, ref.Key)); !purged || err != nil {
+			t.Fatalf("Purge returned %v and %v", purged, err)
+		}
+	}
+
 	persist(ref)
 	mustDelete(t, s, ref, 1)
 	if o := mustGet(t, persist(ref), ref); !onlyTombstones(o) {
@@ -400,9 +406,25 @@ func TestPersist(t *testing.T) {
 		t.Errorf("the deleted hint is back: %v", hints)
 	}
 
+	// A node that no longer owns a key purges its value. If that request fails before its flush, the
+	// next round finds no key here that it could name.
+	stale := testRef(3, "k")
+	mustPut(t, s, stale, nil, "v")
+	persist(stale)
+	purge(stale)
+	if o := mustGet(t, persist(), stale); !o.Absent() {
+		t.Errorf("the purged value is back: %v", o)
+	}
+
+	// A tombstone may safely return after it was purged.
 	flushes := s.engine.db.Metrics().Flush.Count
+	purge(ref)
+	if persist(); s.engine.db.Metrics().Flush.Count != flushes {
+		t.Error("Persist flushed for a purged tombstone")
+	}
+
 	mustPut(t, s, testRef(1, "other"), nil, "v")
-	persist(ref)
+	persist(stale)
 	if s.engine.db.Metrics().Flush.Count != flushes {
 		t.Error("Persist flushed although the key was in a table already")
 	}
