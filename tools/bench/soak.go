@@ -46,7 +46,7 @@ const (
 // maintenance and faults; see [soakBench.phases]. At the end the shop's data is audited, and all
 // data is deleted.
 //
-// A goal is missed if a client reads an incorrect value, if too many cart edits fail, if a node
+// A goal is missed if a client reads an incorrect value, if too many calls fail, if a node
 // reports a false finding, if a resource grows without bound or is not released, if a feature
 // stalls, or if the linked sites differ.
 type soakBench struct {
@@ -58,6 +58,7 @@ type soakBench struct {
 	libraries []library
 	began     time.Time
 	shop      shop
+	queue     queueApp
 	features  featureLoad
 
 	mu             sync.Mutex // guards the fields below, and the report
@@ -71,7 +72,7 @@ type soakBench struct {
 
 func newSoakBench(b *bench) *soakBench {
 	s := &soakBench{bench: b, phase: steadyPhase, results: map[string]*phaseResult{}}
-	s.shop.soakBench = s
+	s.shop.soakBench, s.queue.soakBench = s, s
 	return s
 }
 
@@ -134,7 +135,7 @@ func (s *soakBench) run(ctx context.Context) error {
 	s.checkPurges(ctx)
 	s.features.checkProgress()
 	s.features.compareSites(ctx)
-	if err := s.shop.audit(ctx); err != nil {
+	if err := errors.Join(s.shop.audit(ctx), s.queue.audit(ctx)); err != nil {
 		return err
 	}
 

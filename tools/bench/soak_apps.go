@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"starling/client"
 )
@@ -51,7 +53,7 @@ func (s *soakBench) applications(ctx context.Context) ([]application, error) {
 		{catalogBucket, s.shop.viewProduct},
 		{wishlistBucket, (&wishlistApp{soakBench: s, items: map[string][]string{}}).step},
 		{hitBucket, (&counterApp{soakBench: s}).step},
-		{queueBucket, (&queueApp{soakBench: s, pending: map[string]bool{}, dequeued: map[string]bool{}}).step},
+		{queueBucket, s.queue.step},
 	}, nil
 }
 
@@ -185,10 +187,16 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 // queueApp enqueues jobs and dequeues the oldest ones.
 type queueApp struct {
 	*soakBench
-	mu       sync.Mutex
-	next     int
-	pending  map[string]bool // jobs that were enqueued and not yet dequeued
-	dequeued map[string]bool // recently dequeued jobs
+	mu   sync.Mutex
+	jobs []*job // indexed by the number in the job's key
+}
+
+// A job records what has happened to one key of the queue.
+type job struct {
+	key        string
+	isEnqueued bool      // The put was acknowledged.
+	isTaken    bool      // A delete was sent.
+	deleted    time.Time // when a delete was first acknowledged
 }
 
 func (a *queueApp) step(ctx context.Context, rng *rand.Rand) error {
@@ -197,44 +205,66 @@ func (a *queueApp) step(ctx context.Context, rng *rand.Rand) error {
 	}
 
 	a.mu.Lock()
-	a.next++
-	job := fmt.Sprintf("%s%012d", jobPrefix, a.next)
+	j := &job{key: fmt.Sprintf("%s%012d", jobPrefix, len(a.jobs))}
+	a.jobs = append(a.jobs, j)
 	a.mu.Unlock()
 
-	_, err := a.client.Put(ctx, queueBucket, job, []byte("do "+job), &client.PutOptions{Consistency: strict})
-	if err == nil {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.pending[job] = true
-	}
+	_, err := a.client.Put(ctx, queueBucket, j.key, []byte("do "+j.key), &client.PutOptions{Consistency: strict})
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	j.isEnqueued = err == nil
 	return err
 }
 
 func (a *queueApp) take(ctx context.Context) error {
-	a.mu.Lock()
-	over := maps.Clone(a.dequeued)
-	a.mu.Unlock()
+	began := time.Now()
 
 	for key, err := range a.client.Keys(ctx, queueBucket, &client.KeysOptions{Prefix: jobPrefix, Limit: jobs}) {
 		if err != nil {
 			return err
 		}
-		if over[key.Name] {
-			a.recordViolation("job %s reappeared after it was deleted", key.Name)
-		}
-		opts := &client.DeleteOptions{Consistency: strict}
-		if _, err := a.client.Delete(ctx, queueBucket, key.Name, opts); err != nil {
+		number, err := strconv.Atoi(strings.TrimPrefix(key.Name, jobPrefix))
+		if err != nil {
 			return err
 		}
 
 		a.mu.Lock()
-		delete(a.pending, key.Name)
-		if len(a.dequeued) >= 100*jobs {
-			clear(a.dequeued)
+		j := a.jobs[number]
+		j.isTaken = true
+		hasReappeared := !j.deleted.IsZero() && j.deleted.Before(began)
+		a.mu.Unlock()
+
+		if hasReappeared {
+			a.recordViolation("job %s reappeared after it was deleted", j.key)
+		}
+		if _, err := a.client.Delete(ctx, queueBucket, j.key, &client.DeleteOptions{Consistency: strict}); err != nil {
+			return err
 		}
 
-		a.dequeued[key.Name] = true
+		a.mu.Lock()
+		j.deleted = cmp.Or(j.deleted, time.Now())
 		a.mu.Unlock()
+	}
+
+	return nil
+}
+
+// audit compares the queue with the history of its jobs. The load must have ended.
+func (a *queueApp) audit(ctx context.Context) error {
+	queued, err := a.names(ctx, queueBucket)
+	if err != nil {
+		return err
+	}
+
+	for _, j := range a.jobs {
+		switch exists := slices.Contains(queued, j.key); {
+		case exists && !j.deleted.IsZero():
+			a.recordViolation("job %s reappeared after it was deleted", j.key)
+		case !exists && j.isEnqueued && !j.isTaken:
+			a.recordViolation("job %s is lost", j.key)
+		}
 	}
 
 	return nil

@@ -27,6 +27,9 @@ const (
 	zoneDowntime = time.Minute
 	// goalCartEdits is the lowest acceptable percentage of successful cart edits.
 	goalCartEdits = 99.99
+	// goalSteps is the lowest acceptable percentage of successful steps of one application in one
+	// phase. It does not apply while a zone is down during a handover, which rejects strict writes.
+	goalSteps = 99.9
 	// joiner is the node that joins and leaves.
 	joiner = soakNodes + 1
 )
@@ -324,6 +327,10 @@ func (s *soakBench) reportPhases() {
 			continue
 		}
 
+		if !slices.Contains(p.expected, "ZoneDown") {
+			s.checkFailures(p, r)
+		}
+
 		edits, failed = edits+r.calls[cartBucket], failed+r.failures[cartBucket]
 		failures := strings.TrimPrefix(fmt.Sprint(r.failures), "map")
 		findings := strings.Join(slices.Sorted(maps.Keys(r.findings)), " ")
@@ -337,6 +344,15 @@ func (s *soakBench) reportPhases() {
 	s.note("%d of %d cart edits failed", failed, edits)
 	if percent < goalCartEdits {
 		s.recordMiss("%.3f %% of the cart edits succeeded, wanted %v", percent, goalCartEdits)
+	}
+}
+
+// checkFailures records a miss for each application that has failed too often in a phase.
+func (s *soakBench) checkFailures(p phase, r *phaseResult) {
+	for application, failed := range r.failures {
+		if calls := r.calls[application]; 100-100*float64(failed)/float64(calls) < goalSteps {
+			s.recordMiss("%d of %d steps of %s failed in the phase %q", failed, calls, application, p.name)
+		}
 	}
 }
 

@@ -54,7 +54,8 @@ type shop struct {
 	// item.
 	quantities [shoppers][cartItems]tally
 	sold       [stockedItems]tally
-	orders     []string // the keys of the acknowledged orders
+	isSoldOut  [stockedItems]bool // An order for the item was refused.
+	orders     map[string]string  // the item of each acknowledged order
 }
 
 // A tally sums the steps of a counter whose outcome is known or unknown.
@@ -90,7 +91,7 @@ func initialStock(item int) int64 { return int64(item+1) * stockStep }
 
 // open creates the shop's buckets, and fills the stock and the catalog.
 func (s *shop) open(ctx context.Context) error {
-	s.sessions = map[string]session{}
+	s.sessions, s.orders = map[string]session{}, map[string]string{}
 	for name, properties := range shopBuckets {
 		if _, err := s.client.CreateBucket(ctx, name, properties); err != nil {
 			return err
@@ -126,7 +127,12 @@ func (s *shop) open(ctx context.Context) error {
 
 func (s *shop) call(ctx context.Context, rng *rand.Rand, c libraryCall) callResult {
 	c.Mode = shopBuckets[c.Bucket].Conflicts
-	return s.libraries[rng.IntN(len(s.libraries))].call(ctx, c)
+	r := s.libraries[rng.IntN(len(s.libraries))].call(ctx, c)
+
+	if r.Outcome == outcomeAbsent && c.Op != callGet || r.Outcome == outcomeRefused && c.Op != callTake {
+		s.recordViolation("the outcome of %+v is %s", c, r.Outcome)
+	}
+	return r
 }
 
 func (s *shop) newID() int {
@@ -170,6 +176,7 @@ func (s *shop) placeOrder(ctx context.Context, rng *rand.Rand) error {
 
 	s.mu.Lock()
 	s.sold[item].record(r, 1)
+	s.isSoldOut[item] = s.isSoldOut[item] || r.Outcome == outcomeRefused
 	s.mu.Unlock()
 
 	if r.Outcome != outcomeOK {
@@ -183,7 +190,7 @@ func (s *shop) placeOrder(ctx context.Context, rng *rand.Rand) error {
 	defer s.mu.Unlock()
 
 	if r.Outcome == outcomeOK {
-		s.orders = append(s.orders, key)
+		s.orders[key] = strconv.Itoa(item)
 	}
 	return r.err()
 }
@@ -268,9 +275,9 @@ func (s *shop) audit(ctx context.Context) error {
 	s.auditCarts(carts)
 	s.auditStock(stock)
 
-	for _, key := range s.orders {
-		if orders[key] == "" {
-			s.recordViolation("order %s is lost", key)
+	for key, item := range s.orders {
+		if orders[key] != item {
+			s.recordViolation("order %s is %q, wanted %q", key, orders[key], item)
 		}
 	}
 
@@ -308,6 +315,9 @@ func (s *shop) auditStock(stock map[string]string) {
 		if err != nil || left < 0 || !sold.allows(initialStock(item)-left) {
 			s.recordViolation("item %d has a stock of %q out of %d, but its sales were %+v",
 				item, text, initialStock(item), sold)
+		}
+		if s.isSoldOut[item] && left > 0 {
+			s.recordViolation("an order for item %d was refused, but %d are left", item, left)
 		}
 	}
 }
