@@ -78,9 +78,8 @@ func ResultOf(err error) Result {
 }
 
 type metrics struct {
-	// results and durations cover the requests to all peers.
-	results   [numOps][numResults]prometheus.Counter
-	durations [numOps]prometheus.Observer
+	// results counts the requests to all peers.
+	results [numOps][numResults]prometheus.Counter
 
 	hedges, hedgesDenied prometheus.Counter
 }
@@ -116,17 +115,7 @@ func (m *metrics) init(reg prometheus.Registerer, perPeer prometheus.Collector) 
 		Help: "Requests sent to other replicas, by operation and result.",
 	}, []string{"op", "result"})
 
-	durations := auto.NewHistogramVec(prometheus.HistogramOpts{
-		Name:                            "starling_replica_request_duration_seconds",
-		Help:                            "Latency of requests to other replicas, by operation.",
-		Buckets:                         prometheus.ExponentialBuckets(0.0001, 2, 16),
-		NativeHistogramBucketFactor:     1.1,
-		NativeHistogramMaxBucketNumber:  100,
-		NativeHistogramMinResetDuration: time.Hour,
-	}, []string{"op"})
-
 	for op := range numOps {
-		m.durations[op] = durations.WithLabelValues(opNames[op])
 		for r := range numResults {
 			m.results[op][r] = requests.WithLabelValues(opNames[op], resultNames[r])
 		}
@@ -173,7 +162,6 @@ func newPeerMetrics(name string) *peerMetrics {
 // recordCall records a completed request to the peer p.
 func (m *metrics) recordCall(p *peerMetrics, op Op, result Result, elapsed time.Duration) {
 	m.results[op][result].Inc()
-	m.durations[op].Observe(elapsed.Seconds())
 
 	p.requests.Inc()
 	if result != ResultOK && result != ResultCanceled && result != ResultStaleRing {
