@@ -25,6 +25,10 @@ const stallPollInterval = 10 * time.Millisecond
 // read visits every sublevel. The result is below the depth at which a writeDelay begins.
 func compactionDepth(maxSublevels int) int { return max(2, maxSublevels*2/9) }
 
+// earlyFlushDepth returns the depth of level 0 at which early flushes wait for compactions, which
+// is 16 by default. See [engine.mayFlushEarly].
+func earlyFlushDepth(maxSublevels int) int { return 2 * compactionDepth(maxSublevels) }
+
 // baseLevelBytes returns the target size of the level below level 0, which is 512 MiB by default.
 // It is twice the size of level 0, so that a compaction rewrites about two bytes for each new one.
 func baseLevelBytes(depth int, memtableBytes int64) int64 {
@@ -77,7 +81,7 @@ func (e *engine) watchLevel0(ctx context.Context) {
 	isCompacting := false
 
 	for {
-		key := e.findFullKey()
+		key := e.findKeyAtDepth(e.opts.MaxSublevels)
 		e.setLevel0Full(key != nil)
 
 		var tick <-chan time.Time
@@ -120,10 +124,17 @@ func (e *engine) setLevel0Full(isFull bool) {
 	}
 }
 
-// findFullKey returns a key that at least MaxSublevels sstables of level 0 span, or nil if there is
-// no such key. The number of sublevels is only an upper bound for that depth.
-func (e *engine) findFullKey() []byte {
-	limit := e.opts.MaxSublevels
+// mayFlushEarly reports whether a background task may flush the memtables before they are full. A
+// tiny sstable adds as much depth to level 0 as a large one, and costs as much compaction. Frequent
+// early flushes could therefore stall the writes of a nearly idle store.
+func (e *engine) mayFlushEarly() bool {
+	isWorthwhile := e.pacer.Backlog() >= e.opts.MemtableBytes/2
+	return isWorthwhile || e.findKeyAtDepth(earlyFlushDepth(e.opts.MaxSublevels)) == nil
+}
+
+// findKeyAtDepth returns a key that at least limit sstables of level 0 span, or nil if there is no
+// such key. The number of sublevels is only an upper bound for that depth.
+func (e *engine) findKeyAtDepth(limit int) []byte {
 	if int(e.db.Metrics().Levels[0].Sublevels) < limit {
 		return nil
 	}

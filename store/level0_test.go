@@ -1,6 +1,9 @@
 package store
 
 import (
+	"context"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -173,4 +176,43 @@ func TestCompactionsBeginBeforeWritesAreDelayed(t *testing.T) {
 			t.Errorf("with a limit of %d sublevels, compactions begin only at %d", limit, depth)
 		}
 	}
+}
+
+// After a node returns, purge rounds ask for a flush every few seconds. Each adds a tiny table, and
+// a compaction of those tables takes as long as any other.
+func TestPersistDoesNotFillLevel0(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := stuckCompactions{vfs.NewMem(), make(chan struct{})}
+		s := openFor(t, shallowOptions(fs))
+		resume := sync.OnceFunc(func() { close(fs.resume) })
+		defer resume()
+
+		persist := func(i int, value string) error {
+			ref := testRef(2, key(i))
+			mustMerge(t, s, ref, foreign(1, 1, value))
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			return s.Persist(ctx, []object.Ref{ref})
+		}
+
+		for i := range 2 * testSublevels {
+			err := persist(i, "v")
+			synctest.Wait()
+
+			if s.counts.isStalled() {
+				t.Fatalf("writes stall after %d calls of Persist, of which the last returned %v", i+1, err)
+			}
+		}
+
+		// A busy store must not wait, because its level 0 may never become shallow.
+		if err := persist(100, strings.Repeat("v", int(s.engine.opts.MemtableBytes/2))); err != nil {
+			t.Errorf("Persist of a large memtable returned %v", err)
+		}
+
+		time.AfterFunc(time.Second, resume)
+		if err := persist(101, "v"); err != nil {
+			t.Errorf("Persist returned %v although compactions have resumed", err)
+		}
+	})
 }

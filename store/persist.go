@@ -39,6 +39,9 @@ type persistFlushes struct {
 // deleting those makes the next call flush again.
 const removalFlushInterval = time.Second
 
+// earlyFlushPollInterval is how often Persist checks whether compactions have caught up.
+const earlyFlushPollInterval = 100 * time.Millisecond
+
 // commit runs apply, which commits a removal.
 func (r *removals) commit(apply func()) {
 	r.mu.RLock()
@@ -61,7 +64,8 @@ func (r *removals) count() uint64 {
 //
 // Persist flushes the memtables only if necessary, which is rare for old tombstones. If only the
 // deletions require a flush, it may wait for up to a second, so that other calls can share that
-// flush. It fails with [ErrClosed], [ErrDiskFull], or the error of ctx.
+// flush. It also waits while compactions are behind. It fails with [ErrClosed], [ErrDiskFull], or
+// the error of ctx.
 func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
 	return s.engine.persist(ctx, refs, s.engine.removals.count())
 }
@@ -101,7 +105,7 @@ func (e *engine) persist(ctx context.Context, refs []object.Ref, numRemovals uin
 	if f.completed.Load() > startedBefore {
 		return nil
 	}
-	if err := e.admitDelete(); err != nil {
+	if err := e.awaitEarlyFlush(ctx); err != nil {
 		return err
 	}
 
@@ -114,6 +118,20 @@ func (e *engine) persist(ctx context.Context, refs []object.Ref, numRemovals uin
 	f.completed.Store(number)
 	e.removals.flushed.Store(committed)
 	return nil
+}
+
+// awaitEarlyFlush waits until the disk and level 0 have room for a flush.
+func (e *engine) awaitEarlyFlush(ctx context.Context) error {
+	for !e.mayFlushEarly() {
+		if e.gate.isClosed() {
+			return ErrClosed
+		}
+		if err := sleep.For(ctx, earlyFlushPollInterval); err != nil {
+			return err
+		}
+	}
+
+	return e.admitDelete()
 }
 
 // areFlushed reports whether the current data rows of all refs have been flushed to sstables.

@@ -1,10 +1,12 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -33,9 +35,6 @@ const (
 	// quiet pauses after each compaction for busyPauseRatio times its duration.
 	idleBytes      = 4 << 20
 	busyPauseRatio = 9
-	// flushDepth is the number of L0 sublevels at which compact stops triggering flushes while it
-	// waits. It is half the number at which writes stall.
-	flushDepth = 18
 	// keptLogBytes is the total size of log files that an idle store may keep. fullLogBytes is the
 	// limit on a full disk.
 	keptLogBytes = 8 << 20
@@ -134,7 +133,7 @@ func (g *garbage) compact(ctx context.Context, start, end []byte) error {
 			return err
 		case <-g.engine.space.WhenLow():
 			dead := g.total()
-			if dead >= flushed+minReclaimBytes && g.engine.db.Metrics().Levels[0].Sublevels < flushDepth {
+			if dead >= flushed+minReclaimBytes && g.engine.mayFlushEarly() {
 				if err := g.engine.flushUntil(ctx); err != nil {
 					return errors.Join(err, <-done)
 				}
@@ -153,21 +152,22 @@ func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 		limit = min(limit, uint64(free)/2)
 	}
 
-	for n < len(parts) && (n == 0 || parts[n] != hintGarbage) {
-		start, end := garbageRange(parts[0], parts[n])
-		bytes, err := g.engine.db.EstimateDiskUsage(start, end)
-		if err != nil {
-			return 0, 0, base.Wrap("estimating the size of tables", err)
-		}
-		if n > 0 && bytes > limit { // a single partition may exceed the limit
-			break
-		}
-
-		n = n + 1
-		size = int64(bytes)
+	// The hints are not adjacent to any partition.
+	if i := slices.Index(parts, hintGarbage); i >= 0 {
+		parts = parts[:max(i, 1)]
 	}
 
-	return n, size, nil
+	sizeOfFirst := func(n int) uint64 {
+		bytes, failure := g.engine.db.EstimateDiskUsage(garbageRange(parts[0], parts[n-1]))
+		err = cmp.Or(err, failure)
+		return bytes
+	}
+
+	// Each estimate reads the indexes of sstables, so one for each partition would be expensive. A
+	// single partition may exceed the limit.
+	n = max(1, sort.Search(len(parts), func(i int) bool { return sizeOfFirst(i+1) > limit }))
+	size = int64(sizeOfFirst(n))
+	return n, size, base.Wrap("estimating the size of tables", err)
 }
 
 // garbageRange returns the key range of the data rows of partitions first through last, or of all

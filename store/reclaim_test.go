@@ -295,6 +295,8 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 		s := openFor(t, small(fs))
 		defer close(fs.resume)
 
+		flushDepth := int32(earlyFlushDepth(defaultMaxSublevels))
+
 		var seen version.Vector
 		for range flushDepth + 6 {
 			seen = mustPut(t, s, testRef(1, "k"), seen, "v").Object.Vector
