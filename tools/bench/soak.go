@@ -81,7 +81,9 @@ func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
 	durationVar(f, &s.duration, "for", time.Hour, "minimum duration of the load")
 	durationVar(f, &s.idleTime, "rest", 15*time.Minute,
 		"how long to wait for resources to be released after all data is deleted")
-	f.IntVar(&s.rate, "rate", 100, "approximate number of steps per second for all applications together")
+	// The default leaves two cores enough room to move data. On a saturated machine, the findings
+	// about slow nodes would be true.
+	f.IntVar(&s.rate, "rate", 40, "approximate number of steps per second for all applications together")
 	f.IntVar(&s.shop.products, "keys", 1_000_000, "number of keys in the shop's catalog")
 
 	s.features = featureLoad{

@@ -104,6 +104,12 @@ func (s *soakBench) startLibraries(ctx context.Context) error {
 			return err
 		}
 		s.libraries = append(s.libraries, l)
+
+		// An interpreter takes seconds to start, which must not count as the latency of a call.
+		first := libraryCall{Op: callGet, Bucket: catalogBucket, Mode: shopBuckets[catalogBucket].Conflicts, Key: "0"}
+		if err := l.call(ctx, first).err(); err != nil {
+			return err
+		}
 	}
 
 	return nil
