@@ -406,8 +406,8 @@ func TestPersist(t *testing.T) {
 		t.Errorf("the deleted hint is back: %v", hints)
 	}
 
-	// A node that no longer owns a key purges its value. If that request fails before its flush, the
-	// next round finds no key here that it could name.
+	// A node that no longer owns a key purges its value. If that request fails before its flush,
+	// the next round finds no key here that it could name.
 	stale := testRef(3, "k")
 	mustPut(t, s, stale, nil, "v")
 	persist(stale)
