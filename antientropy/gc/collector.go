@@ -174,6 +174,12 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 		return r.opts.Interval
 	}
 
+	if blockers := r.transferBlockers(); len(keys) > 0 && len(blockers) > 0 {
+		r.metrics.blocked.Inc()
+		r.recordStopped(blockers)
+		return r.opts.Interval
+	}
+
 	// The round must begin after the other sites have responded, so that its epoch is new to them
 	// too.
 	numCandidates := len(keys)
@@ -204,6 +210,13 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 
 	r.limit = r.opts.Keys
 	return r.recordResult(res, next)
+}
+
+// transferBlockers returns the nodes whose transfers prevent a new epoch. No round should begin
+// while there are any. It could not finish, and its first steps would make every member flush its
+// memtables, whose compactions compete with the transfers.
+func (r *Collector) transferBlockers() []purge.Blocker {
+	return transferBlockers(r.opts.Local.opts.Replica.View())
 }
 
 // ledPartitions returns the partitions whose purge this node leads, in ascending order.

@@ -291,6 +291,11 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 						w.traces(ref), w.bumped, b, want)
 				}
 
+				// Such a round cannot succeed, and its requests would make the members flush.
+				if len(w.calls) > 0 {
+					t.Errorf("the collectors have sent the requests %v", w.calls)
+				}
+
 				for _, x := range w.nodes {
 					x.replica.SetView(v)
 				}

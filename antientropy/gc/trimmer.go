@@ -124,6 +124,10 @@ func (t *Trimmer) round(ctx context.Context) error {
 // that passes, it returns a vector that covers the owners of both sites in the new epoch. The
 // caller may trim the key if the local replica has seen that vector.
 func (t *Trimmer) prove(ctx context.Context, refs []object.Ref) vectors {
+	if len(t.collector.transferBlockers()) > 0 {
+		return nil
+	}
+
 	keys := t.catchUp(ctx, refs)
 	linked := t.newLinkedRound()
 	linked.proposeAll(keys)
