@@ -128,8 +128,7 @@ func (e *engine) setLevel0Full(isFull bool) {
 // tiny sstable adds as much depth to level 0 as a large one, and costs as much compaction. Frequent
 // early flushes could therefore stall the writes of a nearly idle store.
 func (e *engine) mayFlushEarly() bool {
-	isWorthwhile := e.pacer.Backlog() >= e.opts.MemtableBytes/2
-	return isWorthwhile || e.findKeyAtDepth(earlyFlushDepth(e.opts.MaxSublevels)) == nil
+	return e.findKeyAtDepth(earlyFlushDepth(e.opts.MaxSublevels)) == nil
 }
 
 // findKeyAtDepth returns a key that at least limit sstables of level 0 span, or nil if there is no

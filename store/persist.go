@@ -120,9 +120,10 @@ func (e *engine) persist(ctx context.Context, refs []object.Ref, numRemovals uin
 	return nil
 }
 
-// awaitEarlyFlush waits until the disk and level 0 have room for a flush.
+// awaitEarlyFlush waits until the disk and level 0 have room for a flush. It stops waiting for
+// level 0 once half a memtable is unflushed, because a busy store may never have a shallow level 0.
 func (e *engine) awaitEarlyFlush(ctx context.Context) error {
-	for !e.mayFlushEarly() {
+	for !e.mayFlushEarly() && e.pacer.Backlog() < e.opts.MemtableBytes/2 {
 		if e.gate.isClosed() {
 			return ErrClosed
 		}
