@@ -176,7 +176,7 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 
 	if blockers := r.transferBlockers(); len(keys) > 0 && len(blockers) > 0 {
 		r.metrics.blocked.Inc()
-		r.recordStopped(blockers)
+		r.recordStopped(append(blockers, r.downBlockers()...))
 		return r.opts.Interval
 	}
 
@@ -217,6 +217,18 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 // memtables, whose compactions compete with the transfers.
 func (r *Collector) transferBlockers() []purge.Blocker {
 	return transferBlockers(r.opts.Local.opts.Replica.View())
+}
+
+// downBlockers returns the members that the failure detector considers to be down. They would block
+// a round too, and a transfer may be waiting for them.
+func (r *Collector) downBlockers() (blockers []purge.Blocker) {
+	members, _ := r.opts.MemberList.Members()
+	for _, id := range members {
+		if !r.opts.MemberList.Alive(id) {
+			blockers = append(blockers, purge.Blocker{Node: id, Reason: "is down"})
+		}
+	}
+	return blockers
 }
 
 // ledPartitions returns the partitions whose purge this node leads, in ascending order.

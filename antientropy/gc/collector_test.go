@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/antientropy/purge"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/ring/ringtest"
@@ -296,6 +297,14 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 					t.Errorf("the collectors have sent the requests %v", w.calls)
 				}
 
+				down := w.IDs[0]
+				w.Disconnect(down)
+				w.afterRounds(1)
+				if b := w.blockers(); !slices.Contains(b, purge.Blocker{Node: down, Reason: "is down"}) {
+					t.Errorf("the blockers %+v do not include %v, which is down", b, down)
+				}
+
+				w.Reconnect(down)
 				for _, x := range w.nodes {
 					x.replica.SetView(v)
 				}
