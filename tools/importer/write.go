@@ -128,10 +128,8 @@ func (t *target) read(
 		switch v := r.Value; {
 		case errors.As(r.Err, &absent):
 			held[i].Context = absent.Context
-		case r.Err != nil && t.Mode == "counter":
-			errs[i] = fmt.Errorf("%w (counters need all nodes up, and the permission to read)", r.Err)
 		case r.Err != nil:
-			errs[i] = r.Err
+			errs[i] = t.explainFailedRead(r.Err)
 		case v.Siblings == nil:
 			held[i] = client.Value{
 				Context: v.Context,
@@ -148,7 +146,19 @@ func (t *target) read(
 		}
 	}
 
+	// The batch fails as a whole if its deadline passes during a retry of the keys that failed.
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = t.explainFailedRead(err)
+	}
 	return held, errs, err
+}
+
+// explainFailedRead adds to err what the reads of a counter bucket require.
+func (t *target) explainFailedRead(err error) error {
+	if t.Mode != "counter" {
+		return err
+	}
+	return fmt.Errorf("%w (counters need all nodes up, and the permission to read)", err)
 }
 
 // adapt reduces a record to the data that the bucket can store, and adds a note for each change.
