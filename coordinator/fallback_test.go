@@ -414,6 +414,18 @@ func objectOf(value string) object.Object {
 	return o
 }
 
+func TestDamagedSoleOwnerReportsAMissingQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 1)
+		c.stores[c.IDs[0]].Fail(store.ErrCorrupt, store.CallWrite)
+
+		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{}))
+		if q, ok := errors.AsType[*QuorumError](err); !ok || q.MaybeApplied || !errors.Is(q, store.ErrCorrupt) {
+			t.Errorf("the put returned %v, want a quorum error without effect that names the damage", err)
+		}
+	})
+}
+
 // The damage matters only because no other owner is reachable, so the client must learn that the
 // write lacks a quorum, as it does if a peer is damaged.
 func TestDamagedCoordinatorWithoutOtherOwnersReportsAMissingQuorum(t *testing.T) {
