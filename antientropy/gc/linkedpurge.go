@@ -79,11 +79,16 @@ type Observation struct {
 var errLinkChanged = errors.New("the link was changed during the request")
 
 // HandleCheck reports which keys of a proposal all owners at this site hold on disk. It deletes
-// nothing, but an owner may rewrite a key; see [PurgeServer.verifyDelete].
+// nothing, but an owner may rewrite a key; see [PurgeServer.verifyDelete]. It agrees to no key
+// while partitions move at this site, because [Collector.HandleFinish] could not succeed.
 func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal) (Consent, error) {
 	core, err := r.newProposedRound(b, p)
 	if err != nil {
 		return Consent{}, err
+	}
+
+	if blockers := r.transferBlockers(); len(blockers) > 0 {
+		return Consent{Obstacle: r.describe(blockers)}, nil
 	}
 
 	r.runUntil(ctx, core, purge.Bumping)

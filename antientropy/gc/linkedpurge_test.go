@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
+	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/bucket"
 	"starling/store/object"
 )
@@ -145,6 +147,34 @@ func TestOnlyKeysThatAllOwnersHoldAreConfirmed(t *testing.T) {
 		w.mu.Lock()
 		if err != nil || !slices.Equal(consent.Agreed, []uint32{2}) || w.traces(ref) != 3 || w.bumped != 0 {
 			t.Errorf("got %+v and the error %v; %d copies, %d new epochs", consent, err, w.traces(ref), w.bumped)
+		}
+	})
+}
+
+// The round of the other site could not finish, and its check would make every owner flush.
+func TestNothingIsConfirmedWhileDataMoves(t *testing.T) {
+	inLinkedWorld(t, func(w *purgeWorld, _ *fakeSites, ref object.Ref) {
+		owners, _ := w.owners(ref)
+		tombstone := owners[0].MustGet(ref)
+
+		v := owners[0].replica.View()
+		moving := ringtest.NewViewAtEpoch(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
+			return slices.Contains(v.Placement(p).Owners, id) && uint32(p) != ref.Partition^1
+		})
+		for _, x := range w.nodes {
+			x.replica.SetView(moving)
+		}
+
+		p := Proposal{Keys: []ProposedKey{{Key: ref.Key, Action: purge.Delete, Object: tombstone}}}
+		w.mu.Unlock()
+		consent, err := w.collectors[w.IDs[0]].HandleCheck(context.Background(), linkedRegistry()[0], p)
+		w.mu.Lock()
+
+		if err != nil || len(consent.Agreed) > 0 || !strings.Contains(consent.Obstacle, "is bootstrapping") {
+			t.Errorf("got %+v and the error %v, want only an obstacle", consent, err)
+		}
+		if len(w.calls) > 0 {
+			t.Errorf("the check has sent the requests %v", w.calls)
 		}
 	})
 }
