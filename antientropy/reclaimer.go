@@ -129,7 +129,7 @@ func (p *Reclaimer) Remaining() int {
 			continue
 		}
 
-		held, err := p.opts.Replica.HasPartition(uint32(part))
+		held, err := p.hasRows(v, part)
 		if held || err != nil || p.opts.Replica.LostKeys().CheckDroppable(uint32(part)) != nil {
 			n++
 		}
@@ -287,7 +287,27 @@ func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	if err := p.opts.Replica.LostKeys().CheckDroppable(uint32(partition)); err != nil {
 		return false, err
 	}
-	return p.opts.Replica.HasPartition(uint32(partition))
+	return p.hasRows(v, partition)
+}
+
+// hasRows reports whether this node stores any rows of a partition.
+//
+// A leaving node looks for old replicas many times a second, and one search of all partitions can
+// take longer than that. It therefore counts an empty replica as handed over, under the same
+// conditions as any other replica, provided that no unreadable rows can reappear.
+func (p *Reclaimer) hasRows(v *ring.View, partition int) (bool, error) {
+	local := p.opts.Replica
+	mayGainRows := local.LostKeys().HasRereadable()
+	held, err := local.HasPartition(uint32(partition))
+	if held || err != nil || mayGainRows || local.LostKeys().HasRereadable() {
+		return held, err
+	}
+
+	pl := v.Placement(partition)
+	if isLeaving(v, local.Self()) && !pl.IsReplica(local.Self()) && !pl.IsMoving() && len(pl.Owners) > 0 {
+		p.handedOver.add(uint32(partition))
+	}
+	return false, nil
 }
 
 // reclaim pushes any missing data to each of the partition's owners, and then deletes the local

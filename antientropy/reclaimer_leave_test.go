@@ -201,3 +201,34 @@ func TestHandoverOfEmptyReplica(t *testing.T) {
 		}
 	})
 }
+
+// The leave and each request for the node's status count the remaining partitions.
+func TestLeavingNodeSearchesEmptyPartitionsOnce(t *testing.T) {
+	inLeaving(t, nil, func(t *testing.T, w *parted) {
+		if n := w.p.Remaining(); n != 0 {
+			t.Fatalf("%d partitions remain on an empty node", n)
+		}
+
+		before := w.old.Count(store.CallScan)
+		w.everybody(w.leaverView(1, slices.Contains[[]ring.NodeID]))
+		w.run(2 * leaveInterval)
+
+		if n, scans := w.p.Remaining(), w.old.Count(store.CallScan)-before; n != 0 || scans != 0 {
+			t.Errorf("%d partitions remain after %d further scans, want none of either", n, scans)
+		}
+	})
+}
+
+// A replica that still has a vote can receive writes after it was found empty.
+func TestEmptyReplicaWithAVoteIsNotHandedOver(t *testing.T) {
+	inLeaving(t, nil, func(t *testing.T, w *parted) {
+		w.everybody(w.leaverView(1, func(targets []ring.NodeID, id ring.NodeID) bool {
+			return id == w.old.id || slices.Contains(targets, id)
+		}))
+		w.p.Remaining()
+
+		if n := w.wantGiven(); n != 0 {
+			t.Errorf("%d partitions count as handed over", n)
+		}
+	})
+}
