@@ -127,6 +127,9 @@ func (e *engine) awaitEarlyFlush(ctx context.Context) error {
 		if e.gate.isClosed() {
 			return ErrClosed
 		}
+		if err := e.checkReserve(); err != nil {
+			return err // Compactions will not catch up on a full or damaged disk.
+		}
 		if err := sleep.For(ctx, earlyFlushPollInterval); err != nil {
 			return err
 		}
