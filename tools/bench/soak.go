@@ -36,6 +36,8 @@ const (
 	// soakCache is the size in bytes of the cache of a node with the soak's memory limit. The empty
 	// cluster has not filled it yet.
 	soakCache = 32 * mib
+	// keptLogs is the size in bytes of the write-ahead logs that an idle node keeps for reuse.
+	keptLogs = 8 * mib
 	// bucketSeries is the number of series that a node keeps for the buckets in use, 13 for each.
 	bucketSeries = 13 * 13
 )
@@ -155,7 +157,7 @@ func (s *soakBench) run(ctx context.Context) error {
 		}
 		if len(s.findLeaks()) == 0 || time.Now().After(end) {
 			s.missed = slices.Concat(s.missed, s.findGrowth(), s.findLeaks())
-			return nil
+			return s.checkEmpty(ctx, "after the purge")
 		}
 	}
 }
@@ -296,14 +298,15 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 	}
 }
 
-// deleteAll deletes every key individually, apart from the catalog, and then drops the catalog and
-// the counters.
+// emptiedBuckets lists the buckets whose keys are deleted individually at the end.
+var emptiedBuckets = []string{
+	sessionBucket, cartBucket, stockBucket, orderBucket, wishlistBucket, hitBucket, queueBucket,
+	profileBucket, fileBucket, redisBucket, limitBucket,
+}
+
+// deleteAll empties the buckets of emptiedBuckets, and then drops the catalog and the counters.
 func (s *soakBench) deleteAll(ctx context.Context) error {
-	buckets := []string{
-		sessionBucket, cartBucket, stockBucket, orderBucket, wishlistBucket, hitBucket, queueBucket,
-		profileBucket, fileBucket, redisBucket, limitBucket,
-	}
-	for _, bucket := range buckets {
+	for _, bucket := range emptiedBuckets {
 		names, err := s.names(ctx, bucket)
 		if err == nil {
 			err = inBatches(ctx, s.client, bucket, len(names), func(i int) client.Op {
@@ -313,20 +316,31 @@ func (s *soakBench) deleteAll(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+	}
 
+	if err := s.checkEmpty(ctx, "after it was deleted"); err != nil {
+		return err
+	}
+
+	_, hitErr := s.client.DropBucket(ctx, hitBucket)
+	_, catalogErr := s.client.DropBucket(ctx, catalogBucket)
+	return errors.Join(hitErr, catalogErr)
+}
+
+// checkEmpty records a violation for each key that exists in one of emptiedBuckets.
+func (s *soakBench) checkEmpty(ctx context.Context, when string) error {
+	for _, bucket := range emptiedBuckets {
 		left, err := s.names(ctx, bucket)
 		if err != nil {
 			return err
 		}
 
 		for _, name := range left {
-			s.recordViolation("%s/%s still exists after it was deleted", bucket, name)
+			s.recordViolation("%s/%s exists %s", bucket, name, when)
 		}
 	}
 
-	_, hitErr := s.client.DropBucket(ctx, hitBucket)
-	_, catalogErr := s.client.DropBucket(ctx, catalogBucket)
-	return errors.Join(hitErr, catalogErr)
+	return nil
 }
 
 func (s *soakBench) names(ctx context.Context, bucket string) (names []string, err error) {
@@ -363,7 +377,7 @@ var resources = []resource{
 	{"LIVE HEAP MIB", mib, 1.25, 16 * mib, soakCache, func(m lab.Metrics, _ string) float64 {
 		return m.Sum("go_gc_heap_live_bytes")
 	}},
-	{"DISK MIB", mib, 1.25, 8 * mib, 0, func(_ lab.Metrics, dir string) float64 {
+	{"DISK MIB", mib, 1.25, 8 * mib, keptLogs, func(_ lab.Metrics, dir string) float64 {
 		size, _ := usage(dir)
 		return size
 	}},
@@ -384,12 +398,13 @@ const (
 
 // sample holds the mean resource use of the nodes at one time.
 type sample struct {
-	phase  string
-	at     time.Duration
-	nodes  int
-	values []float64 // indexed like resources
-	log    float64   // log bytes per minute since the last sample
-	rate   float64   // operations a second since the last sample
+	phase    string
+	isSteady bool // no maintenance or fault is in progress
+	at       time.Duration
+	nodes    int
+	values   []float64 // indexed like resources
+	log      float64   // log bytes per minute since the last sample
+	rate     float64   // operations a second since the last sample
 }
 
 // sample scrapes all nodes and records their mean resource use. It skips nodes that are down.
@@ -431,6 +446,7 @@ func (s *soakBench) sample(ctx context.Context, phase string) error {
 		now.rate = float64(s.steps-s.sampled) / took.Seconds()
 	}
 
+	now.isSteady = s.phase.name == steadyPhase.name
 	s.logs, s.sampled = logs, s.steps
 	s.samples = append(s.samples, now)
 	return nil
@@ -452,25 +468,30 @@ func usage(dir string) (size, files float64) {
 	return size, files
 }
 
-// samplesBetween returns the samples of resource m between the fractions from and until of the load
-// phase.
-func (s *soakBench) samplesBetween(m int, from, until float64) []float64 {
-	var loaded []float64
-	for _, x := range s.samples {
-		if x.phase == "load" {
-			loaded = append(loaded, x.values[m])
+// samplesBetween returns the steady samples of resource m between the fractions from and until of
+// the load phase. The other samples are not comparable. For example, purging pauses while
+// partitions move.
+func (s *soakBench) samplesBetween(m int, from, until float64) (values []float64) {
+	loaded := slices.DeleteFunc(slices.Clone(s.samples), func(x sample) bool { return x.phase != "load" })
+	n := float64(len(loaded))
+	for _, x := range loaded[int(from*n):int(until*n)] {
+		if x.isSteady {
+			values = append(values, x.values[m])
 		}
 	}
 
-	n := float64(len(loaded))
-	return loaded[int(from*n):int(until*n)]
+	return values
 }
 
 // findGrowth describes each resource whose use kept growing under constant load.
 func (s *soakBench) findGrowth() (missed []string) {
 	for m, resource := range resources {
-		early := load.Median(s.samplesBetween(m, 0.25, 0.5))
-		late := load.Median(s.samplesBetween(m, 0.75, 1))
+		second, last := s.samplesBetween(m, 0.25, 0.5), s.samplesBetween(m, 0.75, 1)
+		if len(second) == 0 || len(last) == 0 {
+			return []string{"the load was too short to show whether resources grow; raise -for"}
+		}
+
+		early, late := load.Median(second), load.Median(last)
 		if late > early*resource.growth+resource.slack/2 {
 			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load",
 				resource.name, early/resource.unit, late/resource.unit))
@@ -490,6 +511,9 @@ func (s *soakBench) findLeaks() (missed []string) {
 		}
 	}
 
+	if last.nodes != soakNodes {
+		missed = append(missed, fmt.Sprintf("%d of %d nodes respond at the end", last.nodes, soakNodes))
+	}
 	if last.log > logIdle {
 		missed = append(missed, fmt.Sprintf("%s is %.0f although the cluster is idle", logName, last.log/1024))
 	}
