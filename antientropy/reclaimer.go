@@ -297,6 +297,8 @@ func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 // conditions as any other replica, provided that no unreadable rows can reappear.
 func (p *Reclaimer) hasRows(v *ring.View, partition int) (bool, error) {
 	local := p.opts.Replica
+
+	// Rows can become unreadable, or readable again, during the search. Check on both sides of it.
 	mayGainRows := local.LostKeys().HasRereadable()
 	held, err := local.HasPartition(uint32(partition))
 	if held || err != nil || mayGainRows || local.LostKeys().HasRereadable() {

@@ -369,6 +369,9 @@ type resource struct {
 
 const mib = 1 << 20
 
+// deadKeysName names the resource that counts the keys that wait for a purge.
+const deadKeysName = "DEAD KEYS"
+
 // resources lists the resources that are sampled. Samples are averaged over the nodes.
 var resources = []resource{
 	{"MEMORY MIB", mib, 1.25, 64 * mib, soakCache, func(m lab.Metrics, _ string) float64 {
@@ -381,7 +384,7 @@ var resources = []resource{
 		size, _ := usage(dir)
 		return size
 	}},
-	{"DEAD KEYS", 1, 1.25, 0, 0, func(m lab.Metrics, _ string) float64 {
+	{deadKeysName, 1, 1.25, 0, 0, func(m lab.Metrics, _ string) float64 {
 		return m.Sum("starling_store_purge_candidates")
 	}},
 	{"FILES", 1, 1.25, 8, 0, func(_ lab.Metrics, dir string) float64 { _, files := usage(dir); return files }},
@@ -468,14 +471,14 @@ func usage(dir string) (size, files float64) {
 	return size, files
 }
 
-// samplesBetween returns the steady samples of resource m between the fractions from and until of
-// the load phase. The other samples are not comparable. For example, purging pauses while
-// partitions move.
+// samplesBetween returns the samples of resource m between the fractions from and until of the load
+// phase. For dead keys it returns only steady samples, because purging pauses while a node is down
+// or partitions move.
 func (s *soakBench) samplesBetween(m int, from, until float64) (values []float64) {
 	loaded := slices.DeleteFunc(slices.Clone(s.samples), func(x sample) bool { return x.phase != "load" })
 	n := float64(len(loaded))
 	for _, x := range loaded[int(from*n):int(until*n)] {
-		if x.isSteady {
+		if x.isSteady || resources[m].name != deadKeysName {
 			values = append(values, x.values[m])
 		}
 	}
