@@ -10,6 +10,7 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/coordinator/breaker"
+	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -97,6 +98,8 @@ type get struct {
 	timedOut bool  // a node failed to respond before the deadline
 	abortErr error // set if the bucket was dropped or memory is exhausted
 	rows     admit.Hold
+	// writeDeadline is [GetRequest.writeDeadline].
+	writeDeadline time.Time
 	// marksFragments is true if the result must report [GetResult.mayBeFragment].
 	marksFragments bool
 	// via is the replica that stabilize has read in addition to the quorum, or zero.
@@ -139,6 +142,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	}
 	defer g.rows.Release()
 	g.marksFragments = c.mayBePartial(&req) && !req.bestEffort
+	g.writeDeadline = req.writeDeadline
 
 	g.span.SetInt("partition", pl.Partition)
 	g.span.SetInt("r", q.Needed)
@@ -288,6 +292,33 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		return false // The local replica was sufficient.
 	}
 
+	isDecided := g.await(ctx)
+	if !isDecided && ctx.Err() == context.DeadlineExceeded && g.needsBusyOwner() {
+		var cancel context.CancelFunc
+		ctx, cancel = rpc.DetachedContext(ctx, g.writeDeadline)
+		defer cancel()
+
+		// The budget for hedges may have kept the lookup from querying that owner.
+		for _, r := range g.reads {
+			g.markOverdue(r)
+		}
+		g.sendReads(ctx)
+		isDecided = g.await(ctx)
+	}
+	if !isDecided {
+		return true
+	}
+
+	timeout = isExpired(ctx) || g.timedOut
+	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
+		g.awaitStragglers(ctx)
+	}
+	return timeout
+}
+
+// await processes responses until the quorum is decided or the get is aborted. It returns false if
+// ctx ends first.
+func (g *get) await(ctx context.Context) bool {
 	slow := time.NewTimer(g.untilHedge())
 	defer slow.Stop()
 
@@ -296,7 +327,7 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		case ok:
 			g.report(e)
 		case ctx.Err() != nil:
-			return true
+			return false
 		default:
 			g.hedge()
 		}
@@ -309,11 +340,28 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		}
 	}
 
-	timeout = isExpired(ctx) || g.timedOut
-	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
-		g.awaitStragglers(ctx)
+	return true
+}
+
+// maxBusySilence is the silence up to which an owner counts as busy rather than frozen.
+const maxBusySilence = 4 * peers.MinPatience
+
+// needsBusyOwner reports whether a lookup lacks the records of an owner that still responds to
+// other requests. A sloppy write does without the records of a frozen owner, at the price that a
+// retry may count twice until it is settled. Overload does not justify that price, because the
+// write would have to wait for the same owner next.
+func (g *get) needsBusyOwner() bool {
+	if g.writeDeadline.IsZero() || time.Until(g.writeDeadline) <= 0 {
+		return false
 	}
-	return timeout
+
+	for i, id := range g.quorum.Voters {
+		silence, _ := g.c.peers.Responsiveness(id)
+		if g.core.MayRespond(i) && g.c.peers.IsUsable(id) && silence < maxBusySilence {
+			return true
+		}
+	}
+	return false
 }
 
 // awaitStragglers collects the outstanding responses of a get that has failed, because a sloppy

@@ -142,7 +142,10 @@ func (g *get) readRemote(ctx context.Context, i int, wantHash bool) {
 	r := &remoteRead{event: getEvent{node: i, object: g.known}, hedgeAt: time.Now().Add(g.hedgeDelay(i))}
 	r.method, r.kind, r.ref, r.placementHash = readMethod, remoteReads, &g.ref, g.pl.Hash
 	r.waiter = &g.waiter
-	r.deadline, _ = ctx.Deadline()
+	if r.deadline = g.writeDeadline; r.deadline.IsZero() {
+		r.deadline, _ = ctx.Deadline()
+	}
+
 	r.req = ReadRequest{
 		Ref:           g.ref,
 		PlacementHash: g.pl.Hash,
@@ -226,12 +229,17 @@ func (g *get) hedge() {
 	r := g.reads[i]
 	switch {
 	case !g.core.CanHedge() && r.wasSlow:
-		r.isOverdue = true // The owners that have returned a hash must supply the object instead.
-		g.core.Hedge(r.event.node)
+		g.markOverdue(r) // The owners that have returned a hash must supply the object instead.
 	case g.core.CanHedge() && g.c.peers.TryHedge(g.c.peers.CanBypassSilent(r.to, g.nodes)):
-		r.isOverdue, g.hedging = true, true
-		g.core.Hedge(r.event.node)
+		g.hedging = true
+		g.markOverdue(r)
 	default:
 		r.hedgeAt, r.wasSlow = now.Add(g.c.peers.UntilSilent(r.to)), true
 	}
+}
+
+// markOverdue makes the get stop relying on a request, whose response still counts.
+func (g *get) markOverdue(r *remoteRead) {
+	r.isOverdue = true
+	g.core.Hedge(r.event.node)
 }

@@ -196,9 +196,19 @@ func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetRes
 		return c.Get(ctx, req)
 	}
 
-	ctx, cancel := shareOfDeadline(ctx, 2)
+	readCtx, cancel := shareOfDeadline(ctx, 2)
 	defer cancel()
 
 	req.bestEffort = true
-	return c.Get(ctx, req)
+	if req.lookup != nil {
+		req.writeDeadline, _ = ctx.Deadline()
+	}
+
+	// A read that was cut short because the write has been abandoned says nothing about the owners.
+	// The write must not be applied, because it could miss the record of an earlier attempt.
+	res, err := c.Get(readCtx, req)
+	if err == nil && !res.hasOwnerMajority && isExpired(ctx) {
+		return GetResult{}, &QuorumError{Op: "get", Required: res.Required, Received: res.Received, Timeout: true}
+	}
+	return res, err
 }

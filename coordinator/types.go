@@ -144,6 +144,9 @@ type GetRequest struct {
 	atMost ring.Size
 	// lookup, unless nil, collects the replicas' records of an operation ID.
 	lookup *recordLookup
+	// writeDeadline is the deadline of the write for which a best-effort read looks up records, or
+	// zero. The read may use that time instead of its own deadline; see [get.needsBusyOwner].
+	writeDeadline time.Time
 	// stable and via are set by [Coordinator.GetStable].
 	stable bool
 	via    ring.NodeID
