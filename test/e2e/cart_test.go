@@ -81,15 +81,17 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 		}
 	}
 
-	wantCart := func(node int, consistency string) {
+	checkCart := func(node int, consistency string) error {
 		t.Helper()
 		a := c.doWithRetries(200, "GET", node, "cart", "?consistency="+consistency, "")
 		var got cart
 		noError(t, json.Unmarshal(a.body, &got))
+
 		slices.Sort(got.Coupons)
 		if !reflect.DeepEqual(got, want) {
-			t.Fatalf("n%d returned the cart\n%+v\nwant\n%+v\n%s", node, got, want, c.explain("b", "cart"))
+			return fmt.Errorf("n%d returned the cart\n%+v\nwant\n%+v\n%s", node, got, want, c.explain("b", "cart"))
 		}
+		return nil
 	}
 
 	// The pause interrupts the first edits at any stage. The others start during the pause, so that
@@ -110,19 +112,21 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 	}
 
 	for _, node := range c.others(owners[:1]) {
-		wantCart(node, "quorum")
+		noError(t, checkCart(node, "quorum"))
 	}
 
-	// Neither the attempts that only the killed node has stored, nor a repetition of every edit,
-	// may count again or bring back what has been removed since.
 	c.do(200, "PATCH", owners[1], path, `[{"op":"remove","path":"/coupons"}]`, "Idempotency-Key", "redeem")
 	want.Coupons = nil
-	c.run("start", victim)
-	wantCart(owners[0], "all")
 
+	// The attempts that only the killed node has stored are late duplicates from a frozen node. They
+	// count until they are settled, which must need no further write; see docs/guarantees.md.
+	c.run("start", victim)
+	waittest.NoError(t, "the late duplicates to be settled", func() error { return checkCart(owners[0], "all") })
+
+	// A repetition of every edit must neither count again nor bring back what has been removed.
 	start(1, edits)
 	running.Wait()
 	for _, node := range c.others(nil) {
-		wantCart(node, "all")
+		noError(t, checkCart(node, "all"))
 	}
 }
