@@ -432,6 +432,12 @@ func (f *fixture) send(head string, body []byte) int {
 		return 0
 	}
 
+	// A thousand full send buffers would exhaust the kernel's memory for TCP. It would then drop
+	// packets, including responses.
+	if err := conn.(*net.TCPConn).SetWriteBuffer(64 << 10); err != nil {
+		f.t.Error(err)
+	}
+
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
