@@ -15,7 +15,7 @@
 //   - Reads: get.go, get_send.go, partial.go, session.go, repair.go, writeback.go, and stable.go
 //     for feeds and links.
 //   - Both sides of the requests to a replica: replica.go.
-//   - Settling maps and counters: settle.go, settler.go, records.go, recordrecovery.go.
+//   - Settling maps and counters: settle.go, settler.go, lookup.go, records.go, recordrecovery.go.
 //   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go.
 //   - Batches: batch.go, batchqueue.go, batchshare.go.
 //   - Diagnostics: explain.go, metrics.go.

@@ -10,7 +10,6 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/coordinator/breaker"
-	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -98,8 +97,8 @@ type get struct {
 	timedOut bool  // a node failed to respond before the deadline
 	abortErr error // set if the bucket was dropped or memory is exhausted
 	rows     admit.Hold
-	// writeDeadline is [GetRequest.writeDeadline].
-	writeDeadline time.Time
+	// writeCtx is [GetRequest.writeCtx].
+	writeCtx context.Context
 	// marksFragments is true if the result must report [GetResult.mayBeFragment].
 	marksFragments bool
 	// via is the replica that stabilize has read in addition to the quorum, or zero.
@@ -142,7 +141,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	}
 	defer g.rows.Release()
 	g.marksFragments = c.mayBePartial(&req) && !req.bestEffort
-	g.writeDeadline = req.writeDeadline
+	g.writeCtx = req.writeCtx
 
 	g.span.SetInt("partition", pl.Partition)
 	g.span.SetInt("r", q.Needed)
@@ -201,7 +200,9 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		return res, err
 	default:
 		fail := &QuorumError{Op: "get", Timeout: timeout, Causes: g.causes}
-		return g.result(), fail.WithVotes(g.core.Progress())
+		res := g.result()
+		res.failsWrite = g.failsWrite()
+		return res, fail.WithVotes(g.core.Progress())
 	}
 }
 
@@ -292,20 +293,7 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		return false // The local replica was sufficient.
 	}
 
-	isDecided := g.await(ctx)
-	if !isDecided && ctx.Err() == context.DeadlineExceeded && g.needsBusyOwner() {
-		var cancel context.CancelFunc
-		ctx, cancel = rpc.DetachedContext(ctx, g.writeDeadline)
-		defer cancel()
-
-		// The budget for hedges may have kept the lookup from querying that owner.
-		for _, r := range g.reads {
-			g.markOverdue(r)
-		}
-		g.sendReads(ctx)
-		isDecided = g.await(ctx)
-	}
-	if !isDecided {
+	if !g.await(ctx) && !g.extendLookup() {
 		return true
 	}
 
@@ -341,27 +329,6 @@ func (g *get) await(ctx context.Context) bool {
 	}
 
 	return true
-}
-
-// maxBusySilence is the silence up to which an owner counts as busy rather than frozen.
-const maxBusySilence = 4 * peers.MinPatience
-
-// needsBusyOwner reports whether a lookup lacks the records of an owner that still responds to
-// other requests. A sloppy write does without the records of a frozen owner, at the price that a
-// retry may count twice until it is settled. Overload does not justify that price, because the
-// write would have to wait for the same owner next.
-func (g *get) needsBusyOwner() bool {
-	if g.writeDeadline.IsZero() || time.Until(g.writeDeadline) <= 0 {
-		return false
-	}
-
-	for i, id := range g.quorum.Voters {
-		silence, _ := g.c.peers.Responsiveness(id)
-		if g.core.MayRespond(i) && g.c.peers.IsUsable(id) && silence < maxBusySilence {
-			return true
-		}
-	}
-	return false
 }
 
 // awaitStragglers collects the outstanding responses of a get that has failed, because a sloppy

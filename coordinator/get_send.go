@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -142,10 +143,7 @@ func (g *get) readRemote(ctx context.Context, i int, wantHash bool) {
 	r := &remoteRead{event: getEvent{node: i, object: g.known}, hedgeAt: time.Now().Add(g.hedgeDelay(i))}
 	r.method, r.kind, r.ref, r.placementHash = readMethod, remoteReads, &g.ref, g.pl.Hash
 	r.waiter = &g.waiter
-	if r.deadline = g.writeDeadline; r.deadline.IsZero() {
-		r.deadline, _ = ctx.Deadline()
-	}
-
+	r.deadline, _ = cmp.Or(g.writeCtx, ctx).Deadline()
 	r.req = ReadRequest{
 		Ref:           g.ref,
 		PlacementHash: g.pl.Hash,

@@ -154,7 +154,7 @@ func (g *get) reachableError(ctx context.Context, live []int) error {
 // attempt. If too few replicas responded, it adds this node's data to their responses.
 func (c *Coordinator) finishBestEffort(req *GetRequest, res GetResult, err error) (GetResult, error) {
 	_, noQuorum := errors.AsType[*QuorumError](err)
-	if err != nil && (!noQuorum || errors.Is(err, errNoMemory)) {
+	if err != nil && (!noQuorum || res.failsWrite || errors.Is(err, errNoMemory)) {
 		return GetResult{}, err
 	}
 
@@ -190,25 +190,20 @@ func checkSession(res GetResult, session version.Vector) error {
 // reach a read quorum, readAvailable therefore merges the responses that it has received with this
 // node's data, and the write is concurrent with the writes that are missing. The result may be
 // empty. Its Received minus its Hinted is the number of owners that were read. If the result does
-// not cover req.Session, the error is [ErrNotVisible].
+// not cover req.Session, the error is [ErrNotVisible]. A lookup of records can also fail with a
+// [*QuorumError]; see lookup.go.
 func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetResult, error) {
 	if !c.isSloppy(req.Consistency) || req.Consistency.PR > 0 {
 		return c.Get(ctx, req)
 	}
 
-	readCtx, cancel := shareOfDeadline(ctx, 2)
+	if len(req.lookup.wantedTags()) > 0 {
+		req.writeCtx = ctx
+	}
+
+	ctx, cancel := shareOfDeadline(ctx, 2)
 	defer cancel()
 
 	req.bestEffort = true
-	if req.lookup != nil {
-		req.writeDeadline, _ = ctx.Deadline()
-	}
-
-	// A read that was cut short because the write has been abandoned says nothing about the owners.
-	// The write must not be applied, because it could miss the record of an earlier attempt.
-	res, err := c.Get(readCtx, req)
-	if err == nil && !res.hasOwnerMajority && isExpired(ctx) {
-		return GetResult{}, &QuorumError{Op: "get", Required: res.Required, Received: res.Received, Timeout: true}
-	}
-	return res, err
+	return c.Get(ctx, req)
 }

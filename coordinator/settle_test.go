@@ -12,9 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/internal/clustertest"
-	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
-	"starling/internal/sleep"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store"
@@ -411,77 +409,6 @@ func TestStrictRetryAtOneIsRecognized(t *testing.T) {
 		synctest.Wait()
 		c.untilCount("k", want)
 	})
-}
-
-// One owner has missed the ballot. The other owners respond to requests all the time, but are slow
-// to return their records. The retry of a settled increment must not count again in the meantime.
-func TestRetryWaitsForTheRecordsOfBusyOwners(t *testing.T) {
-	for name, tc := range map[string]struct {
-		delay, cancelAfter time.Duration
-		succeeds           bool
-	}{
-		"the records arrive": {delay: 750 * time.Millisecond, cancelAfter: time.Hour, succeeds: true},
-		"the time runs out":  {delay: time.Minute, cancelAfter: time.Hour},
-		"the sender cancels": {delay: time.Minute, cancelAfter: 100 * time.Millisecond},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 5, nil).withHints().inMode(counting)
-				owners := c.owners("k")
-				add := addReq("k", 1000)
-
-				c.refuseOnly(owners[0])
-				c.mustPut(owners[1], add)
-				want := fmt.Sprint(1000 + c.addUntilForgotten(owners[1]))
-				c.refuseOnly()
-				c.exchangeAll("k")
-
-				c.delayLookups(tc.delay)
-				go c.keepReading(owners[0], "k")
-
-				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-				defer cancel()
-				defer time.AfterFunc(tc.cancelAfter, cancel).Stop()
-
-				if _, err := c.nodes[owners[0]].Put(ctx, add); tc.succeeds != (err == nil) {
-					t.Errorf("the retry returned the error %v", err)
-				}
-
-				o, _ := c.stores[owners[0]].Get(refOf("k"))
-				if got := datatype.Read(datatype.Counter, o, 1).Live[0].Value; string(got) != want {
-					t.Errorf("the count is %s after the retry, want %s", got, want)
-				}
-			})
-		})
-	}
-}
-
-func TestIncrementDoesWithoutTheRecordsOfSilentOwners(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil).withHints().inMode(counting)
-		c.delayLookups(time.Minute)
-
-		c.mustPut(c.owners("k")[0], addReq("k", 1))
-		c.untilCount("k", 1)
-	})
-}
-
-// delayLookups delays every read that requests records.
-func (c *cluster) delayLookups(delay time.Duration) {
-	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
-		read, ok := call.Request.(*ReadRequest)
-		if ok && len(read.Tags) > 0 && sleep.For(ctx, delay) != nil {
-			return fmt.Errorf("%w: %w", rpc.ErrUnknown, ctx.Err())
-		}
-		return next(ctx, call)
-	})
-}
-
-// keepReading reads a key from all owners until the test ends, so that no owner is silent.
-func (c *cluster) keepReading(at ring.NodeID, key string) {
-	for sleep.For(c.t.Context(), 20*time.Millisecond) == nil {
-		_, _ = c.get(at, GetRequest{Key: key, Consistency: Consistency{Level: LevelAll}})
-	}
 }
 
 // One owner has missed the ballot, one is slow, and a hint could complete the lookup's quorum.

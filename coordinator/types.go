@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -144,9 +145,9 @@ type GetRequest struct {
 	atMost ring.Size
 	// lookup, unless nil, collects the replicas' records of an operation ID.
 	lookup *recordLookup
-	// writeDeadline is the deadline of the write for which a best-effort read looks up records, or
-	// zero. The read may use that time instead of its own deadline; see [get.needsBusyOwner].
-	writeDeadline time.Time
+	// writeCtx is the context of the sloppy write whose records the read looks up, or nil. It lasts
+	// longer than the read's own context; see lookup.go.
+	writeCtx context.Context
 	// stable and via are set by [Coordinator.GetStable].
 	stable bool
 	via    ring.NodeID
@@ -173,6 +174,8 @@ type GetResult struct {
 	onWriteQuorum bool
 	// hasOwnerMajority is true if a majority of the owners has responded.
 	hasOwnerMajority bool
+	// failsWrite is true if a sloppy write must not continue after this read has failed.
+	failsWrite bool
 	// mayBeFragment is true if a map or counter was read from hints, and from no owner that has a
 	// full copy. A fallback may hold only the edits that it has applied itself.
 	mayBeFragment bool

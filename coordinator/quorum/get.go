@@ -183,8 +183,11 @@ func (g *Get) HasResponded(id ring.NodeID) bool {
 	return i >= 0 && g.state[i] == acked
 }
 
-// MayRespond reports whether node i has neither responded nor failed.
-func (g *Get) MayRespond(i int) bool { return g.state[i] == notSent || g.isAwaited(i) }
+// MayRespond reports whether id is an owner that has neither responded nor failed.
+func (g *Get) MayRespond(id ring.NodeID) bool {
+	i := slices.Index(g.cfg.Quorum.Voters, id)
+	return i >= 0 && (g.state[i] == notSent || g.isAwaited(i))
+}
 
 // IsUpToDate reports whether id is an owner whose response equals the merged object.
 func (g *Get) IsUpToDate(id ring.NodeID) bool {

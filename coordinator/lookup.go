@@ -1,0 +1,62 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"starling/coordinator/peers"
+	"starling/internal/rpc"
+	"starling/ring"
+)
+
+// Before an edit of a map or counter is applied, a read looks up its idempotency key at a majority
+// of the owners. A sloppy edit does without that majority while owners are down or frozen. The
+// price is that a retry may count twice until it is settled. Overload does not justify that price,
+// so the edit then waits longer for its lookup, or fails.
+
+// maxBusySilence is the silence up to which an owner counts as busy rather than frozen.
+const maxBusySilence = 4 * peers.MinPatience
+
+// extendLookup continues a lookup that has used up its share of the write's time, for as long as
+// the missing owners are only busy. It reports whether the get has been decided.
+func (g *get) extendLookup() (isDecided bool) {
+	for !isDecided && g.writeCtx != nil && !isExpired(g.writeCtx) && g.awaitsBusyOwners() {
+		// The budget for hedges may have kept the lookup from querying every owner.
+		for _, r := range g.reads {
+			g.markOverdue(r)
+		}
+
+		ctx, cancel := context.WithTimeout(g.writeCtx, peers.MinPatience)
+		g.sendReads(ctx)
+		isDecided = g.await(ctx)
+		cancel()
+	}
+
+	return isDecided
+}
+
+// awaitsBusyOwners reports whether the owners that still respond to other requests can complete the
+// majority that a lookup lacks.
+func (g *get) awaitsBusyOwners() bool {
+	mayVote := func(id ring.NodeID) bool {
+		silence, _ := g.c.peers.Responsiveness(id)
+		return g.core.HasResponded(id) || g.core.MayRespond(id) && silence < maxBusySilence
+	}
+	return g.lacksMajority() && !g.isAnyOwnerDown() && g.pl.OwnerMajority().IsMetBy(mayVote)
+}
+
+// failsWrite reports whether a lookup has failed for a reason other than a fault of the owners.
+// Either the write has timed out or was abandoned by its sender, or an owner is overloaded.
+func (g *get) failsWrite() bool {
+	if g.writeCtx == nil || !g.lacksMajority() {
+		return false
+	}
+
+	isOverload := func(cause ReplicaError) bool { return errors.Is(cause.Err, rpc.ErrOverloaded) }
+	return isExpired(g.writeCtx) || !g.isAnyOwnerDown() && slices.ContainsFunc(g.causes, isOverload)
+}
+
+func (g *get) lacksMajority() bool { return !g.pl.OwnerMajority().IsMetBy(g.core.HasResponded) }
+
+func (g *get) isAnyOwnerDown() bool { return slices.ContainsFunc(g.pl.Owners, g.c.peers.IsDown) }
