@@ -153,7 +153,7 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 		}
 
 		for _, e := range previous {
-			if !slices.Contains(current, e) {
+			if !slices.Contains(current, e) && !k.hasGoneBack(d, e) {
 				transitions = append(transitions, transition{e, d, true})
 			}
 		}
@@ -187,6 +187,13 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 	}
 
 	return nil
+}
+
+// hasGoneBack accepts a delivery that lacks an element although no write could have removed it.
+// A delivery is sloppy only after a node has been restored from a snapshot of its disk. The key can
+// then go back, and the element must still be there at the end.
+func (k *mirroredKey) hasGoneBack(d *Call, e Element) bool {
+	return d.Level == Sloppy && !k.key.mayLack(d)(e)
 }
 
 // checkCheckpoints verifies that at each checkpoint, the mirror holds a valid result of a strict

@@ -54,6 +54,10 @@ func TestCheckMirrors(t *testing.T) {
 		"put, event 1, delete unknown @1, event, get 1":    Regressed,
 		"put repeated, event 1, delete @1, event, event 1": "",
 
+		// Events are sloppy after a node has been restored from a snapshot of its disk.
+		"put, event 1, event sloppy, get final 1":                    "",
+		"put, event 1, delete unknown @1, event sloppy, get final 1": Regressed,
+
 		"put, checkpoint":                     Premature,
 		"put sloppy, checkpoint":              "",
 		"put skewed, checkpoint":              "",
