@@ -201,7 +201,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	default:
 		fail := &QuorumError{Op: "get", Timeout: timeout, Causes: g.causes}
 		res := g.result()
-		res.failsWrite = g.failsWrite()
+		res.mustFailWrite = g.mustFailWrite()
 		return res, fail.WithVotes(g.core.Progress())
 	}
 }
@@ -234,10 +234,13 @@ func (g *get) result() GetResult {
 		Received: g.core.Received(),
 		Hinted:   g.core.FromHints(),
 
-		hasOwnerMajority: g.pl.OwnerMajority().IsMetBy(g.core.HasResponded),
+		hasOwnerMajority: g.hasOwnerMajority(),
 		mayBeFragment:    g.mayBeFragment(),
 	}
 }
+
+// hasOwnerMajority reports whether a majority of the owners has responded.
+func (g *get) hasOwnerMajority() bool { return g.pl.OwnerMajority().IsMetBy(g.core.HasResponded) }
 
 // isOnWriteQuorum reports whether the responses show that the merged object is as safe as an
 // acknowledged write at consistency cons. Only then may a write that would change nothing be

@@ -43,20 +43,18 @@ func (g *get) awaitsBusyOwners() bool {
 		silence, _ := g.c.peers.Responsiveness(id)
 		return g.core.HasResponded(id) || g.core.MayRespond(id) && silence < maxBusySilence
 	}
-	return g.lacksMajority() && !g.isAnyOwnerDown() && g.pl.OwnerMajority().IsMetBy(mayVote)
+	return !g.hasOwnerMajority() && !g.isAnyOwnerDown() && g.pl.OwnerMajority().IsMetBy(mayVote)
 }
 
-// failsWrite reports whether a lookup has failed for a reason other than a fault of the owners.
-// Either the write has timed out or was abandoned by its sender, or an owner is overloaded.
-func (g *get) failsWrite() bool {
-	if g.writeCtx == nil || !g.lacksMajority() {
+// mustFailWrite reports whether the write must fail because its lookup has failed. That is the case
+// if the write has timed out or was abandoned, or if an owner is overloaded and none is down.
+func (g *get) mustFailWrite() bool {
+	if g.writeCtx == nil || g.hasOwnerMajority() {
 		return false
 	}
 
 	isOverload := func(cause ReplicaError) bool { return errors.Is(cause.Err, rpc.ErrOverloaded) }
 	return isExpired(g.writeCtx) || !g.isAnyOwnerDown() && slices.ContainsFunc(g.causes, isOverload)
 }
-
-func (g *get) lacksMajority() bool { return !g.pl.OwnerMajority().IsMetBy(g.core.HasResponded) }
 
 func (g *get) isAnyOwnerDown() bool { return slices.ContainsFunc(g.pl.Owners, g.c.peers.IsDown) }

@@ -154,7 +154,7 @@ func (g *get) reachableError(ctx context.Context, live []int) error {
 // attempt. If too few replicas responded, it adds this node's data to their responses.
 func (c *Coordinator) finishBestEffort(req *GetRequest, res GetResult, err error) (GetResult, error) {
 	_, noQuorum := errors.AsType[*QuorumError](err)
-	if err != nil && (!noQuorum || res.failsWrite || errors.Is(err, errNoMemory)) {
+	if err != nil && (!noQuorum || res.mustFailWrite || errors.Is(err, errNoMemory)) {
 		return GetResult{}, err
 	}
 

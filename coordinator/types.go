@@ -174,8 +174,8 @@ type GetResult struct {
 	onWriteQuorum bool
 	// hasOwnerMajority is true if a majority of the owners has responded.
 	hasOwnerMajority bool
-	// failsWrite is true if a sloppy write must not continue after this read has failed.
-	failsWrite bool
+	// mustFailWrite is true if a sloppy write must not continue after this read has failed.
+	mustFailWrite bool
 	// mayBeFragment is true if a map or counter was read from hints, and from no owner that has a
 	// full copy. A fallback may hold only the edits that it has applied itself.
 	mayBeFragment bool

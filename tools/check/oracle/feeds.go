@@ -189,7 +189,7 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 	return nil
 }
 
-// hasGoneBack accepts a delivery that lacks an element although no write could have removed it.
+// hasGoneBack reports whether a sloppy delivery lacks an element that no write could have removed.
 // A delivery is sloppy only after a node has been restored from a snapshot of its disk. The key can
 // then go back, and the element must still be there at the end.
 func (k *mirroredKey) hasGoneBack(d *Call, e Element) bool {
