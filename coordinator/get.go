@@ -200,9 +200,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		return res, err
 	default:
 		fail := &QuorumError{Op: "get", Timeout: timeout, Causes: g.causes}
-		res := g.result()
-		res.mustFailWrite = g.mustFailWrite()
-		return res, fail.WithVotes(g.core.Progress())
+		return g.result(), fail.WithVotes(g.core.Progress())
 	}
 }
 
@@ -236,6 +234,7 @@ func (g *get) result() GetResult {
 
 		hasOwnerMajority: g.hasOwnerMajority(),
 		mayBeFragment:    g.mayBeFragment(),
+		mustFailWrite:    g.mustFailWrite(),
 	}
 }
 

@@ -53,8 +53,10 @@ func (g *get) mustFailWrite() bool {
 		return false
 	}
 
-	isOverload := func(cause ReplicaError) bool { return errors.Is(cause.Err, rpc.ErrOverloaded) }
-	return isExpired(g.writeCtx) || !g.isAnyOwnerDown() && slices.ContainsFunc(g.causes, isOverload)
+	isOverloadedOwner := func(cause ReplicaError) bool {
+		return errors.Is(cause.Err, rpc.ErrOverloaded) && slices.Contains(g.pl.Owners, cause.Node)
+	}
+	return isExpired(g.writeCtx) || !g.isAnyOwnerDown() && slices.ContainsFunc(g.causes, isOverloadedOwner)
 }
 
 func (g *get) isAnyOwnerDown() bool { return slices.ContainsFunc(g.pl.Owners, g.c.peers.IsDown) }

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,6 +36,16 @@ func (c *cluster) keepBusy(at ring.NodeID, duration time.Duration) {
 
 	for sleep.For(ctx, 20*time.Millisecond) == nil {
 		_, _ = c.get(at, GetRequest{Key: "k", Consistency: Consistency{Level: LevelAll}})
+	}
+}
+
+// wantStoredCount checks the count of the key "k" in the store of one node.
+func (c *cluster) wantStoredCount(at ring.NodeID, want string) {
+	c.t.Helper()
+
+	o, _ := c.stores[at].Get(refOf("k"))
+	if got := datatype.Read(datatype.Counter, o, 1).Live[0].Value; string(got) != want {
+		c.t.Errorf("the stored count is %s, want %s", got, want)
 	}
 }
 
@@ -75,10 +86,7 @@ func TestRetryNeedsTheRecordsOfBusyOwners(t *testing.T) {
 					t.Errorf("the retry returned the error %v", err)
 				}
 
-				o, _ := c.stores[owners[0]].Get(refOf("k"))
-				if got := datatype.Read(datatype.Counter, o, 1).Live[0].Value; string(got) != want {
-					t.Errorf("the count is %s after the retry, want %s", got, want)
-				}
+				c.wantStoredCount(owners[0], want)
 			})
 		})
 	}
@@ -109,4 +117,64 @@ func TestIncrementDoesWithoutRecordsDuringAFault(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With one owner down, a retry at consistency "all" reads every reachable node instead of a quorum.
+// If its sender cancels it before the last owner has responded, it must not count again.
+func TestAbandonedRetryFailsWhileAnOwnerIsDown(t *testing.T) {
+	for name, isFallbackSlow := range map[string]bool{"fallbacks are slow": true, "fallbacks respond": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 5, nil).withHints().inMode(counting)
+				owners := c.owners("k")
+				add := addReq("k", 1000)
+
+				c.refuseOnly(owners[0])
+				c.mustPut(owners[1], add)
+				want := fmt.Sprint(1000 + c.addUntilForgotten(owners[1]))
+				c.refuseOnly(owners[2])
+				c.exchangeAll("k")
+				c.untilUnusable(owners[0], owners[2])
+
+				c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+					isSlow := isFallbackSlow || call.To == owners[1]
+					if isSlow && sleep.For(ctx, 10*time.Millisecond) != nil {
+						return fmt.Errorf("%w: %w", rpc.ErrUnknown, ctx.Err())
+					}
+					return next(ctx, call)
+				})
+
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				defer time.AfterFunc(5*time.Millisecond, cancel).Stop()
+
+				add.Consistency = Consistency{Level: LevelAll}
+				if _, err := c.nodes[owners[0]].HandleForward(ctx, newForwardRequest(add, 0)); err == nil {
+					t.Error("the abandoned retry succeeded")
+				}
+				c.wantStoredCount(owners[0], want)
+			})
+		})
+	}
+}
+
+// Two owners are restarting, so they reject requests without counting as down. Fallbacks have no
+// records, so their overload is no reason to fail the edit.
+func TestOverloadedFallbackDoesNotFailALookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).withHints().inMode(counting)
+		owners := c.owners("k")
+
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if slices.Contains(owners, call.To) {
+				return rpc.ErrNotReady
+			}
+			if _, isRead := call.Request.(*ReadRequest); isRead {
+				return rpc.ErrOverloaded
+			}
+			return next(ctx, call)
+		})
+
+		c.mustPut(owners[0], addReq("k", 1))
+	})
 }

@@ -74,7 +74,7 @@ func (g *get) readReachable(ctx context.Context, req *GetRequest, live []int) (G
 	}
 
 	res := g.result()
-	if !g.isSufficient(len(live)) {
+	if res.mustFailWrite || !g.isSufficient(len(live)) {
 		return res, g.reachableError(ctx, live)
 	}
 
