@@ -16,6 +16,9 @@ import (
 const (
 	// handoverAfter is how long a puller fails before it passes its shard on to the next member.
 	handoverAfter = 30 * time.Second
+	// refusalValidity is how long a refusal from one of the other site's URLs outweighs the silence
+	// of its other URLs. It is below handoverAfter, because each new puller waits this long again.
+	refusalValidity = 20 * time.Second
 	// keyCost is what comparing a key counts against the rate limit, in bytes.
 	keyCost = 512
 )
@@ -36,6 +39,8 @@ type puller struct {
 	// first.
 	failures     int
 	failingSince time.Time
+	// refusedAt is the time of the other site's last refusal, or of this puller's start.
+	refusedAt time.Time
 
 	// mu guards backlog, and orders the updates of the published progress.
 	mu      sync.Mutex
@@ -54,6 +59,7 @@ func (p *puller) run(ctx context.Context) {
 	p.s.poll(ctx, p.s.liveMembers(p.s.opts.Cluster.Map()))
 	p.progress = p.s.progress.get(shardID{p.record.Link.ID, p.shard})
 	p.backlog.unsent = p.progress.Backlog
+	p.refusedAt = time.Now() // The previous puller may have just seen a refusal.
 	if p.progress.Basis != p.basis {
 		p.startOver()
 	}
@@ -249,12 +255,18 @@ func (p *puller) fail(ctx context.Context, err error) {
 		p.failingSince = time.Now()
 	}
 
+	if isRefusal(stateOf(err)) {
+		p.refusedAt = time.Now()
+	}
+
 	p.endpoint++
 	switch g := &p.progress; {
 	case errors.Is(err, errExpired):
 		log.Info("link: comparing all keys with the other site")
 		p.startOver()
 		g.State, g.Error = client.LinkCopying, ""
+	case errors.Is(err, ErrUnreachable) && isRefusal(g.State) && time.Since(p.refusedAt) < refusalValidity:
+		// Keep the state: this URL is dead, but the site responds at another one.
 	case p.failures > 1: // A single failure is routine, for example after a new epoch or a restart.
 		if g.Error == "" {
 			log.Warn("link: failed to pull changes from the other site; will retry")
@@ -283,6 +295,11 @@ func stateOf(err error) client.LinkState {
 	}
 
 	return client.LinkBlocked
+}
+
+// isRefusal reports whether the other site responds in this state, but sends no changes.
+func isRefusal(s client.LinkState) bool {
+	return s == client.LinkPeerPaused || s == client.LinkRejected
 }
 
 func (p *puller) publish() {

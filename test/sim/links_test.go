@@ -464,6 +464,28 @@ func TestPausedLink(t *testing.T) {
 	})
 }
 
+// Two of the pausing site's three URLs are dead, as after nodes have left. The other site tries all
+// of them in turn, but must not report the link as down while one of them responds.
+func TestPausedLinkWithDeadURLs(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
+		a.urls = append(a.urls, "http://"+clientIP+":1", "http://"+clientIP+":2")
+		a.putKey(1, "k", "", "v")
+		linkSites(a, b, "b")
+		must(a.api.PauseLink(t.Context(), "b"))
+		b.awaitLink("b", client.LinkPeerPaused)
+
+		for range 90 {
+			time.Sleep(time.Second)
+			if l := must(b.api.Links(t.Context()))[0]; l.State != client.LinkPeerPaused {
+				t.Fatalf("the link is %s: %s", l.State, l.Error)
+			}
+		}
+
+		setReachable(false, a)
+		b.awaitLink("b", client.LinkDisconnected)
+	})
+}
+
 func TestLinkIsRateLimited(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1, Settings: []string{"STARLING_LINK_BYTES_PER_SECOND=128KiB"}},
 		func(t *testing.T, a, b *site) {
