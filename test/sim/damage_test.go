@@ -124,6 +124,14 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	r.restartWithPowerLoss(i, disk)
 }
 
+func isLoss(f client.Finding) bool { return f.Name == "WritesLost" || f.Name == "KeysLost" }
+
+// hasLossFinding reports whether a node responds, and asks the operator to accept a loss.
+func (r *run) hasLossFinding() bool {
+	var health client.Health
+	return r.getJSON(r.anyNode(), "/v1/health", &health) == nil && slices.ContainsFunc(health.Findings, isLoss)
+}
+
 // isLossReported scrubs the disks, and reports whether health then asks the operator to accept a
 // loss. If it does not, every acknowledged write must have survived.
 func (r *run) isLossReported() (isReported bool) {
@@ -140,9 +148,7 @@ func (r *run) isLossReported() (isReported bool) {
 			return err
 		}
 
-		isReported = slices.ContainsFunc(health.Findings, func(f client.Finding) bool {
-			return f.Name == "WritesLost" || f.Name == "KeysLost"
-		})
+		isReported = slices.ContainsFunc(health.Findings, isLoss)
 		for _, m := range scrub.Members {
 			if m.Running || !isReported && (m.Repairing || m.KeysLost) {
 				return fmt.Errorf("%+v", m)
@@ -165,7 +171,7 @@ func (r *run) checkAndAcceptLoss() {
 	r.Report(r.ledger.History.Check()...)
 
 	r.eventually("the loss is accepted", r.adminRequest("POST", "/v1/cluster/accept-loss", ""))
-	if !r.eventually("the cluster has healed", r.checkHealed) {
+	if !r.awaitHealing() {
 		return
 	}
 

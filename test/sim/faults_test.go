@@ -353,8 +353,25 @@ func (r *run) remove(id ring.NodeID) {
 		r.adminRequest("POST", "/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, id)))
 }
 
-// leave makes a node leave, and restarts it if it exits before the leave is complete.
+// leave makes a node leave, and restarts it if it exits before the leave is complete. No node can
+// leave until a reported loss is accepted, so the wait then falls to [run.finishLeaves].
 func (r *run) leave(i int) {
+	r.leaveUnless(i, func() bool { return r.s.MayLoseOnlyCopy() && r.hasLossFinding() })
+}
+
+// finishLeaves waits for the nodes that are still leaving. All faults must have ended.
+func (r *run) finishLeaves() {
+	for _, i := range r.remainingNodes() {
+		if s := &r.faultStates[i]; s.leaving.Load() {
+			s.lifecycleMu.Lock()
+			r.leaveUnless(i, func() bool { return false })
+			s.lifecycleMu.Unlock()
+		}
+	}
+}
+
+// leaveUnless waits until node i has left, or until isBlocked returns true.
+func (r *run) leaveUnless(i int, isBlocked func() bool) {
 	s := &r.faultStates[i]
 	s.leaving.Store(true)
 	r.eventually("a node has left", func() (err error) {
@@ -365,6 +382,8 @@ func (r *run) leave(i int) {
 		})
 
 		switch m := r.member(i); {
+		case !m.hasExited() && isBlocked():
+			return nil
 		case !m.hasExited():
 			return errors.Join(err, fmt.Errorf("n%d runs: %v", i, m.node.Ready()))
 		case m.err == nil || errors.Is(m.err, gossip.ErrRemoved):

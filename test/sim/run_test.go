@@ -264,7 +264,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
 	}
 
-	isHealed := r.eventually("the cluster has healed", r.checkHealed) && r.awaitSettling()
+	isHealed := r.awaitHealing() && r.awaitSettling()
 	finishReaders(isHealed)
 	if isHealed {
 		registers.Finish(r.t.Context())
@@ -465,6 +465,20 @@ func (r *run) remainingNodes() (nodes []int) {
 		}
 	}
 	return nodes
+}
+
+// awaitHealing waits for [run.checkHealed] after the faults have ended, and reports whether the
+// cluster has healed.
+func (r *run) awaitHealing() bool {
+	r.finishLeaves()
+
+	// A single node cannot tell that its clock is ahead, and overlapping clock faults add up. The
+	// tombstones that it has dated in that time are not due before their timestamps.
+	limit := healTime
+	if len(r.remainingNodes()) == 1 {
+		limit += r.s.MaxClockLead()
+	}
+	return r.eventuallyWithin(limit, "the cluster has healed", r.checkHealed)
 }
 
 // checkHealed returns nil once every node sees all others, no transfers or hints remain, and all

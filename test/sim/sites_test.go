@@ -215,9 +215,20 @@ func (r *run) injectLinkFault(f scenario.LinkFault) {
 
 	// A restore waits for the link, so it cannot leave a failed attempt to resume to awaitSites.
 	if f.Kind == scenario.LinkPause && r.backupTarget != "" {
-		resume := r.second.adminRequest("POST", "/v1/links/"+scenario.Maps+"/resume", "")
-		r.eventuallyWithin(3*healTime, "the link of the maps is resumed", resume)
+		r.eventuallyWithin(3*healTime, "the link of the maps is resumed", r.second.resumeMapsEverywhere)
 	}
+}
+
+// resumeMapsEverywhere resumes the link of the maps at every node, because a pause that has failed
+// may be known only to a node that was cut off.
+func (r *run) resumeMapsEverywhere() error {
+	for _, i := range r.remainingNodes() {
+		a := r.requestWithin(scenario.RetryWindow, i, "POST", "/v1/links/"+scenario.Maps+"/resume", "")
+		if a.Status/100 != 2 {
+			return fmt.Errorf("n%d answers %v", i, a)
+		}
+	}
+	return nil
 }
 
 // postToLinks makes one attempt to pause or resume the links of the given buckets.

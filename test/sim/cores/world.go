@@ -14,7 +14,6 @@ import (
 	"starling/store/version"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
-	"starling/tools/fault"
 )
 
 const (
@@ -130,8 +129,7 @@ func (w *world) heal() {
 
 	// Overlapping clock faults add up, and can date a tombstone several minutes ahead. A real store
 	// counts the age of such a tombstone from its arrival, but this model waits for its timestamp.
-	postdated := w.s.CorrectedSkew() * time.Duration(w.s.Count(fault.Ahead))
-	for deadline := w.now + postdated + healTimeout; w.pendingWork() != ""; w.run(time.Second) {
+	for deadline := w.now + w.s.MaxClockLead() + healTimeout; w.pendingWork() != ""; w.run(time.Second) {
 		if w.now > deadline {
 			w.Violatef(oracle.Stuck, "%v after the last fault %s", healTimeout, w.pendingWork())
 			break

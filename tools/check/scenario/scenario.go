@@ -156,6 +156,11 @@ func (s Scenario) CorrectedSkew() time.Duration {
 	return s.Skew
 }
 
+// MaxClockLead returns how far ahead a node's corrected time can be if all clock faults overlap.
+func (s Scenario) MaxClockLead() time.Duration {
+	return s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead))
+}
+
 // History returns an empty history configured for this scenario.
 func (s Scenario) History() *oracle.History {
 	skew := s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead, fault.Behind))
