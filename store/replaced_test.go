@@ -99,3 +99,21 @@ func TestReplacedPutIsRememberedForAnHour(t *testing.T) {
 		}
 	}
 }
+
+// No owner is reachable, so a fallback replaces the put in its hint, and then overwrites the key
+// several times. An owner has applied a hedge of that put, and receives nothing but the hint.
+func TestHintCarriesTheRecordsOfReplacedPuts(t *testing.T) {
+	ref := testRef(1, "k")
+	fallback := openFor(t, hinting(vfs.NewMem()))
+
+	var hint object.Object
+	for n := range 10 {
+		sib := object.Sibling{Op: op(n), Attempt: object.AttemptFirst, ModifiedMS: startMS + int64(n)}
+		sib.Value = fmt.Append(nil, n)
+		hint = mustPutHint(t, fallback, hintName{testTarget(1), ref}, hint.Vector, sib).Object
+	}
+
+	owner := openFor(t, small(vfs.NewMem()))
+	mustMerge(t, owner, ref, lateAttempt(op(0), startMS+1))
+	wantValues(t, mustMerge(t, owner, ref, hint).Object, "9")
+}

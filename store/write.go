@@ -336,6 +336,11 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 	}
 
 	r.received.Replaced = unlistedRecords(r.old.Object, next, c, &sib)
+	if r.isHint() {
+		// The owners never see this node's rows of evicted records, so the hint must carry them.
+		next = next.RetainReplaced(r.received.Replaced)
+	}
+
 	w := object.WriteResult{Object: next, Dot: sib.Dot, Changed: true}
 	if isHashCacheable(r.old.Object) && canReplaceUnread(r.old.Object, next) {
 		w.Base = r.old.WithoutValues()

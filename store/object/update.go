@@ -117,6 +117,18 @@ func protectFromTrimming(added []Replaced) {
 	}
 }
 
+// RetainReplaced returns o with the further records, and with all its records counted as retries,
+// so that the newest 64 survive instead of the newest 2. It modifies neither list.
+func (o Object) RetainReplaced(further []Replaced) Object {
+	all := slices.Concat(o.Replaced, further)
+	for i := range all {
+		all[i].Retried = true
+	}
+
+	o.Replaced = trimReplaced(combineReplaced(all))
+	return o
+}
+
 // checkLimits returns an error if a put that changes o to p violates the limits.
 func (o Object) checkLimits(p Object, l Limits, nowMS int64) error {
 	if n := len(p.Vector); n > version.MaxEntries && n > len(o.Vector) {
