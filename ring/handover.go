@@ -3,7 +3,8 @@ package ring
 import "slices"
 
 // HandoverLimit returns the number of partitions that the learners of a cluster together keep in
-// their final handover: 1% of the partitions, but at least one.
+// their final handover: 1% of the partitions, but at least one. Each learner may begin one handover
+// without knowing of the others, so more learners than this can exceed it.
 func (c Config) HandoverLimit() int { return max(1, c.Partitions/100) }
 
 // NextHandovers returns the partitions that node id should have announced, in ascending order. The

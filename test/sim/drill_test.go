@@ -136,8 +136,10 @@ func (d *drill) interrupt(changing int) {
 	d.awaitRandomMoment(changing)
 
 	isZoneLost := rand.N(4) > 0
+	learners := 0
 	for _, i := range d.remainingNodes() {
 		if i == changing || isZoneLost && isSameZone(i, changing) {
+			learners += min(1, d.member(i).node.Pending())
 			d.crashNode(i)
 		}
 	}
@@ -146,7 +148,7 @@ func (d *drill) interrupt(changing int) {
 	// old and the new replica fail, and a replacement has no old replica.
 	mayFail := 0
 	if isZoneLost && d.s.Drill != scenario.DrillReplace {
-		mayFail = d.ringConfig().HandoverLimit()
+		mayFail = max(d.ringConfig().HandoverLimit(), learners)
 	}
 
 	time.Sleep(detectionTime)
