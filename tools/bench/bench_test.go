@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"os"
@@ -118,5 +119,16 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 				t.Errorf("%s -%s 1d12h: got %v, %v; want 36h", s.name, f.Name, f.Value, err)
 			}
 		})
+	}
+}
+
+// The carts benchmark has no flag for bursts, and leaves their size at zero.
+func TestScheduleWithoutBurstSize(t *testing.T) {
+	schedule := &tailBench{duration: 10 * time.Millisecond, rate: 1000}
+	calls := []tailCall{{"edit", func(context.Context, string) error { return nil }}}
+
+	samples := schedule.runSchedule(t.Context(), func() {}, calls).Samples
+	if len(samples) != 10 || samples[9].Call != "edit" {
+		t.Errorf("got %v, want 10 edits", samples)
 	}
 }

@@ -42,7 +42,7 @@ type tailBench struct {
 	*bench
 	duration           time.Duration
 	rate, scriptRate   int
-	burst              int
+	burst              int // The number of calls that start together. Zero means one.
 	turns, concurrency int
 }
 

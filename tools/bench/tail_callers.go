@@ -83,12 +83,14 @@ func (t *tailBench) runCaller(ctx context.Context, caller string, started func()
 // runSchedule starts the calls in turn at a fixed rate, however many are still running.
 func (t *tailBench) runSchedule(ctx context.Context, started func(), calls []tailCall) tailResult {
 	samples := make([]tailSample, int(t.duration.Seconds()*float64(t.rate)))
+	burst := max(t.burst, 1)
+
 	var running sync.WaitGroup
 	started()
 	start := time.Now()
 
 	for i := range samples {
-		due := start.Add(time.Duration(i-i%t.burst) * time.Second / time.Duration(t.rate))
+		due := start.Add(time.Duration(i-i%burst) * time.Second / time.Duration(t.rate))
 		if sleep.For(ctx, time.Until(due)) != nil {
 			break
 		}
