@@ -71,6 +71,7 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 type member struct {
 	Name, State string
 	Alive       bool
+	Usable      bool // It is false for the node that reports it.
 	Pending     int
 }
 
@@ -181,6 +182,11 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	c.awaitInSync(1)
 	if m := c.membersAt(1); m["n1"].State != "active" || m["n1-2"].Name != "" {
 		t.Errorf("after the replacement: %+v", m)
+	}
+
+	// A restarted node can be ready before the other nodes have redialled it.
+	for i := 2; i <= 4; i++ {
+		waittest.Eventually(t, fmt.Sprintf("n%d to reach n1", i), func() bool { return c.membersAt(i)["n1"].Usable })
 	}
 
 	for i := 1; i <= 4; i++ {
