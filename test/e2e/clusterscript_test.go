@@ -71,7 +71,7 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 type member struct {
 	Name, State string
 	Alive       bool
-	Usable      bool // It is false for the node that reports it.
+	Usable      bool // Whether the queried node sends requests to this member; false for itself.
 	Pending     int
 }
 
