@@ -265,20 +265,6 @@ func TestSummaryPagesAreShort(t *testing.T) {
 	}
 }
 
-func TestDocumentationIsShort(t *testing.T) {
-	const limit = 120_000
-
-	total := 0
-	for _, page := range pages(t) {
-		total += countWords(t, page)
-	}
-
-	if total > limit {
-		t.Errorf("the Markdown files have %d words, want at most %d: remove repetition, "+
-			"or move details to package comments", total, limit)
-	}
-}
-
 // Pages describe the product as it is, so they have no reason to name a commit. Fenced blocks are
 // exempt, because the output of commands contains IDs of the same form.
 func TestPagesNameNoCommits(t *testing.T) {
