@@ -47,10 +47,10 @@ type UpdateOptions struct {
 // In a map bucket, Update writes only what fn changed, so concurrent updates of different fields or
 // set members all apply. Of concurrent changes to one number or plain array, only one survives: two
 // updates that each add 1 may add 1 in total. Update never shortens a renewal that it has not read.
-// It starts over if the map has expired, if a map with more than 256 fields and array elements has
-// changed, or if fn changes a counter that has had many increments since the read. After a few such
-// rounds, it fails with a [*Problem] of status 412 and writes nothing. [Client.Patch] has none of
-// these limitations.
+// It starts over if the map was deleted or has expired, if a map with more than 256 fields and
+// array elements has changed, or if fn changes a counter that has had many increments since the
+// read. After a few such rounds, it fails with a [*Problem] of status 412 and writes nothing.
+// [Client.Patch] has none of these limitations.
 //
 // In other buckets, Update is not atomic. Two concurrent updates both succeed and create two
 // siblings, which the next read merges. The server may reject the write because the key has too

@@ -92,7 +92,7 @@ func init() {
 		40: datatype.ErrKeyReused,
 		41: datatype.ErrMapChanged,
 		42: datatype.ErrFolded,
-		60: datatype.ErrMapExpired,
+		60: datatype.ErrMapGone,
 	})
 
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)

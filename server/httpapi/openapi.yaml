@@ -4355,7 +4355,8 @@ components:
         `context-not-visible`: no reachable replica has all the writes covered by the read's
         context. `condition-failed`: the key in a linearizable bucket does not meet the
         request's condition, and no attempt with this `Idempotency-Key` was applied.
-        `map-changed`: the map of a put has expired since the read, or is large and has changed.
+        `map-changed`: the map of a put was deleted or has expired since the read, or is large and
+        has changed.
         Or a write cannot remove or set a counter, because the increments that its context covers
         have been folded into one sum with later increments. Or the context of a removal may cover
         only the discarded duplicate of a retried edit.

@@ -81,7 +81,7 @@ func (k *expiringKey) write(r *replica) error {
 
 	u, err := k.mode.Type().Apply(m, Target{Object: r.object, Dot: r.mint(), NowMS: k.nowMS})
 	switch {
-	case errors.Is(err, ErrUnchanged), errors.Is(err, ErrMapExpired),
+	case errors.Is(err, ErrUnchanged), errors.Is(err, ErrMapGone),
 		errors.Is(err, crdt.ErrWrongKind), errors.Is(err, crdt.ErrNotInteger):
 		return nil
 	case err != nil:

@@ -21,7 +21,7 @@ type reading struct {
 	// base describes the client's document.
 	base fingerprint
 	// clock is a time within the lifetime of the client's document. It shows whether that document
-	// has expired since.
+	// was deleted or has expired since.
 	clock timestamp
 	// since is the start of the lifetime that the client saw. The context covers the dots of older
 	// data too, but the client must not remove that data if a renewal brings it back.

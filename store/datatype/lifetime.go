@@ -246,19 +246,10 @@ func (s *mapState) unseenRenewals(p period, seen version.Vector) (unseen []perio
 	return unseen
 }
 
-// hasExpiredSince reports whether the key, which was alive at t, has expired at any time since. It
-// also returns true if the state no longer records how that lifetime ended, as after a purge.
-func (s *mapState) hasExpiredSince(t timestamp) bool {
-	for _, life := range slices.Backward(lifetimes(s.periods)) {
-		if life.from < s.life.from && !life.isDeleted {
-			return true
-		}
-		if life.from <= t {
-			return false
-		}
-	}
-
-	return true
+// hasEndedSince reports whether the key, which was alive at t, has expired or was deleted or purged
+// at any time since. The key may have been created again.
+func (s *storedMap) hasEndedSince(t timestamp) bool {
+	return !s.exists() || s.life.from > t
 }
 
 // hasGarbage reports whether s holds data that only [DropGarbage] may remove.

@@ -261,9 +261,12 @@ func TestContextOfAPutDoesNotCoverAnUnseenRenewal(t *testing.T) {
 }
 
 // A put writes only what its client has changed ("Contexts" in docs/design/maps.md), so it would
-// store a fragment of an expired map.
-func TestPutFailsIfTheMapHasExpiredSinceTheRead(t *testing.T) {
+// store a fragment of a map that was deleted or has expired.
+func TestPutFailsIfTheMapHasEndedSinceTheRead(t *testing.T) {
 	for name, afterRead := range map[string]func(*mapReplica){
+		"deleted":               func(r *mapReplica) { r.at(1500).do(`DELETE`) },
+		"deleted at once":       func(r *mapReplica) { r.do(`DELETE`) },
+		"deleted and recreated": func(r *mapReplica) { r.at(1500).do(`DELETE`).do(`set /c 1`) },
 		"expired":               func(r *mapReplica) { r.at(3000) },
 		"shortened":             func(r *mapReplica) { r.until(1200, `[]`).at(1500) },
 		"expired and recreated": func(r *mapReplica) { r.at(3000).do(`set /c 1`) },
@@ -280,8 +283,8 @@ func TestPutFailsIfTheMapHasExpiredSinceTheRead(t *testing.T) {
 			ofPut, ofGet := r.result().Context, r.read().Context
 			afterRead(r)
 
-			wantErr(t, r.try(withContext(ofGet, put)), ErrMapExpired)
-			wantErr(t, r.try(withContext(ofPut, put)), ErrMapExpired)
+			wantErr(t, r.try(withContext(ofGet, put)), ErrMapGone)
+			wantErr(t, r.try(withContext(ofPut, put)), ErrMapGone)
 
 			r.fork(1).apply(withContext(ofGet, `set /b 3`))
 			r.apply(withContext(r.read().Context, put)).want(`{"a":1,"b":3}`)
@@ -290,13 +293,20 @@ func TestPutFailsIfTheMapHasExpiredSinceTheRead(t *testing.T) {
 	}
 }
 
-func TestPutSucceedsIfTheMapWasRenewedOrDeleted(t *testing.T) {
+func TestPutSucceedsIfTheMapWasRenewed(t *testing.T) {
 	r := newMapReplica(t).until(2000, `PUT {"a":1,"b":2}`)
 	put := withContext(r.read().Context, `PUT {"a":1,"b":3}`)
-	renewed, deleted := r.fork(1).until(9000, `[]`), r.fork(2).do(`DELETE`)
 
-	renewed.at(3000).apply(put).want(`{"a":1,"b":3}`)
-	deleted.apply(put).want(`{"b":3}`)
+	r.until(9000, `[]`).at(3000).apply(put).want(`{"a":1,"b":3}`)
+}
+
+func TestPutMergesWithADeleteThatItCannotReach(t *testing.T) {
+	for put, want := range map[string]string{`PUT {"a":1,"b":3}`: `{"b":3}`, `PUT {"a":1,"b":2}`: ``} {
+		r := newMapReplica(t).do(`PUT {"a":1,"b":2}`)
+		deleted := r.fork(1).do(`DELETE`)
+
+		r.apply(withContext(r.read().Context, put)).merge(deleted).want(want)
+	}
 }
 
 // A patch has no expiry only if its bucket has no TTL; see "Expiring keys with a TTL" in

@@ -51,9 +51,9 @@ var (
 	// ErrMapChanged means that a put cannot be merged with the changes that others have made since
 	// its client's read, because the document has more than [MaxFingerprint] elements.
 	ErrMapChanged = errors.New("datatype: large map has changed since it was read")
-	// ErrMapExpired means that the map has expired since the client of a put read it. The put
-	// writes only what its client has changed, and would leave a fragment of the document.
-	ErrMapExpired = errors.New("datatype: map has expired since it was read")
+	// ErrMapGone means that the map was deleted or has expired since the client of a put read it.
+	// The put writes only what its client has changed, and would leave a fragment of the document.
+	ErrMapGone = errors.New("datatype: map was deleted or has expired since it was read")
 	// ErrFolded means that a write cannot remove exactly the data that its client has read. Either
 	// the increments that its context covers have been summed up together with later increments, or
 	// the context may cover only a run that has lost in settling.
@@ -286,8 +286,8 @@ func (s *storedMap) delete(editor *mapEditor) {
 }
 
 func (s *storedMap) put(editor *mapEditor, op *Put) error {
-	if readAt := readingOf(editor.context).clock; readAt != 0 && s.hasExpiredSince(readAt) {
-		return ErrMapExpired
+	if readAt := readingOf(editor.context).clock; readAt != 0 && s.hasEndedSince(readAt) {
+		return ErrMapGone
 	}
 
 	doc, err := parseMapDocument(op.ContentType, op.Value)

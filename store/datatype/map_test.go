@@ -330,8 +330,6 @@ func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {
 		{`set /name "Eve"`, `Ada Bob`, edit(`Ada Bob`)},
 		{`remove /o`, `"a":1 "a":1,"b":2`, edit(`"a":1 "b":2`)},
 		{`remove-from-set /list 1`, `Ada Eve`, edit(`Ada Eve "list":[1,2] "list":[2]`)},
-		{`DELETE`, `Ada Eve`, `{"name":"Eve"}`},
-		{`DELETE`, ``, ``},
 	} {
 		for _, ownerHasOther := range []bool{false, true} {
 			t.Run(fmt.Sprint(tc.other, " and ", tc.change, " ", ownerHasOther), func(t *testing.T) {

@@ -103,9 +103,9 @@ var errorTable = []errorMapping{
 		hideCause,
 	},
 	{
-		datatype.ErrMapExpired,
+		datatype.ErrMapGone,
 		KindMapChanged,
-		"The map has expired or has been purged since you read it, so a PUT with this context would store only the " +
+		"The map was deleted or has expired since you read it, so a PUT with this context would store only the " +
 			"fields that you changed. Nothing was written. Read the key again.",
 		hideCause,
 	},
