@@ -161,6 +161,7 @@ func New(o Options) (*Coordinator, error) {
 		Peers:         o.Peers,
 		Membership:    o.Membership,
 		Tasks:         &c.tasks,
+		Hints:         o.Hints,
 		HedgePerMille: o.HedgePerMille,
 		PeerName:      o.PeerName,
 		Logger:        o.Logger,

@@ -216,6 +216,10 @@ func forEach(n int, do func(i int)) {
 	wg.Wait()
 }
 
+// LacksWriteQuorum reports whether this node reaches too few members to accept any write at the
+// default consistency. It is cheap enough to be called for every request.
+func (c *Coordinator) LacksWriteQuorum() bool { return c.peers.LacksWriteQuorum() }
+
 // Peers returns this node's view of the health of the other members, in the order of the ring's
 // member list.
 func (c *Coordinator) Peers() (all []PeerStatus) {

@@ -51,6 +51,8 @@ type Options struct {
 	Membership Membership
 	// Tasks tracks the goroutines that send pings.
 	Tasks *workers.Group
+	// Hints is true if fallbacks may vote in place of the owners that are down.
+	Hints bool
 	// HedgePerMille is the number of hedged requests allowed per 1000 reads.
 	HedgePerMille int
 	// PeerName returns a peer's label in metrics and logs.
@@ -69,6 +71,7 @@ type Tracker struct {
 	suspects  sync.Map      // IDs of the peers that are checked on every tick; see pingSuspects
 	rotation  atomic.Uint32 // rotates among equally good peers
 	disk      diskMonitor
+	quorum    quorumState
 	roundTime atomic.Int64 // a time.Duration; see RoundTime
 
 	hedgeMu sync.Mutex
@@ -97,6 +100,7 @@ func (t *Tracker) Tick(ctx context.Context) {
 
 	t.disk.observe(t.opts.Replica.PendingWrites())
 	t.pingSuspects(ctx, t.others, t.ticks)
+	t.updateWriteQuorum()
 
 	if t.ticks%(1+len(t.others)/checksPerTick) == 0 { // once for each rotation of pingSuspects
 		t.updateRoundTime()
@@ -261,6 +265,9 @@ func (t *Tracker) onBreakerChange(id ring.NodeID, before, after breaker.State, e
 	if after == breaker.Open {
 		p.opened.Inc()
 		t.suspects.Store(id, nil)
+
+		// The client whose write has just failed may send a read before the next tick.
+		t.updateWriteQuorum()
 	}
 
 	level := slog.LevelDebug

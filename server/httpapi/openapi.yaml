@@ -57,6 +57,11 @@ info:
     that retries writes should send it, because a cluster does not recognize the retry of a write
     that another cluster has applied, even if the two are linked.
 
+    **Nodes without a quorum.** While a node reaches too few members to accept any write at the
+    default consistency, every response has `Starling-No-Quorum: true`. The node still serves reads,
+    but it lacks the writes that other nodes have accepted since. A client should repeat such a read
+    at another node, and use this node last until a response no longer has the header.
+
     **Browsers.** A page of another origin may call the API if the node's `cors_origins` setting
     lists that origin. Its preflights return 204, and every other response to it has
     `Access-Control-Allow-Origin` and exposes all headers. Such a page authenticates only with a
@@ -2717,9 +2722,11 @@ paths:
       security: []
       summary: Check that the node has joined and is not draining.
       description: |
-        Readiness does not depend on a quorum. A draining node is not ready, but still serves
-        requests, with `Connection: close`. The `readiness` setting determines whether a node is
-        ready while it is leaving, or before it has contacted another member.
+        By default, readiness does not depend on a quorum. A draining node is not ready, but still
+        serves requests, with `Connection: close`. The `readiness` setting determines whether a node
+        is ready while it is leaving, or before it has contacted another member.
+      parameters:
+        - $ref: '#/components/parameters/ReadyQuorum'
       responses:
         '200': {$ref: '#/components/responses/ProbeReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2733,6 +2740,8 @@ paths:
       x-access: [anyone]
       security: []
       summary: The headers of a GET, without the body.
+      parameters:
+        - $ref: '#/components/parameters/ReadyQuorum'
       responses:
         '200': {$ref: '#/components/responses/HeadersOnly'}
         default: {$ref: '#/components/responses/HeadersOnly'}
@@ -2793,6 +2802,13 @@ components:
     session: {type: apiKey, in: cookie, name: __Host-starling, description: From `POST /v1/session`.}
     certificate: {type: mutualTLS, description: The certificate's common name is the user name.}
   parameters:
+    ReadyQuorum:
+      name: quorum
+      in: query
+      description: |
+        If true, the node is also not ready while it sends `Starling-No-Quorum`. Use this in the
+        health check of a load balancer.
+      schema: {type: boolean, default: false}
     confirm:
       name: confirm
       in: query

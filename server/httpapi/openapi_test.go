@@ -223,7 +223,7 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 // variable name.
 func isGenericHeader(name string) bool {
 	return slices.Contains([]string{
-		"Connection", "Content-Length", "Content-Type", "Date", "Keep-Alive", hAccessAge, hCluster,
+		"Connection", "Content-Length", "Content-Type", "Date", "Keep-Alive", hAccessAge, hCluster, hNoQuorum,
 	}, name) ||
 		strings.HasPrefix(name, hMetaPrefix) || strings.HasPrefix(name, "Access-Control-")
 }

@@ -127,6 +127,9 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Ready == nil {
 		o.Ready = func() error { return nil }
 	}
+	if o.LacksWriteQuorum == nil {
+		o.LacksWriteQuorum = func() bool { return false }
+	}
 
 	if o.Draining == nil {
 		o.Draining = func() bool { return false }

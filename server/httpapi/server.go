@@ -100,7 +100,23 @@ func (s *Server) routes() {
 
 // Handler returns the handler for all routes. It must not be wrapped in anything that cleans paths,
 // such as [http.ServeMux], because that would change keys.
-func (s *Server) Handler() http.Handler { return s.gate.WithCORS(s.withClusterID(s.router)) }
+func (s *Server) Handler() http.Handler {
+	return s.gate.WithCORS(s.withClusterID(s.withQuorumWarning(s.router)))
+}
+
+// hNoQuorum is set in every response of a node that cannot accept a quorum write. The node lacks
+// the writes that clients have made elsewhere, so they use it last.
+const hNoQuorum = "Starling-No-Quorum"
+
+// withQuorumWarning returns a handler that sets hNoQuorum if it applies, and calls next.
+func (s *Server) withQuorumWarning(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if s.gate.LacksWriteQuorum() {
+			w.Header().Set(hNoQuorum, "true")
+		}
+		next.ServeHTTP(w, r)
+	})
+}
 
 // unrouted handles requests that match no route: OPTIONS requests, unknown paths and unsupported
 // methods.

@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,19 @@ func TestProbes(t *testing.T) {
 	f.do("GET", "/healthz", "").want(200)
 	f.do("GET", "/readyz", "").wantProblem(503, "not-ready", "draining")
 	f.do("HEAD", "/readyz", "").want(503)
+}
+
+func TestNodeWithoutAWriteQuorumSaysSo(t *testing.T) {
+	var isLacking atomic.Bool
+	f := serve(t, func(o *Options) { o.LacksWriteQuorum = isLacking.Load })
+
+	f.do("GET", "/readyz?quorum=true", "").want(200).wantHeader(hNoQuorum, "")
+	f.do("GET", "/readyz?quorum=yes", "").wantProblem(400, "bad-parameter", "true or false")
+
+	isLacking.Store(true)
+	f.do("GET", "/readyz", "").want(200).wantHeader(hNoQuorum, "true")
+	f.do("GET", "/readyz?quorum=true", "").wantProblem(503, "not-ready", "quorum write")
+	f.do("GET", "/v1/buckets/b/keys/k", "").want(404).wantHeader(hNoQuorum, "true")
 }
 
 // Beyond max_inflight, a request is rejected before its body is sent. Requests are accepted again

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -103,11 +104,13 @@ func startLoad(t *testing.T, w *httpClient, endpoint func() string) (finish func
 // startHAProxy runs HAProxy with the configuration of deploy/haproxy, and returns its URL. Each
 // server is an address, perhaps with options.
 func startHAProxy(t *testing.T, listen string, servers []string) string {
-	config, _, _ := strings.Cut(read(root+"/deploy/haproxy/haproxy.cfg"), "    server n1 ")
-	config = strings.Replace(config, "127.0.0.1:4600", listen, 1)
+	var lines string
 	for i, server := range servers {
-		config += fmt.Sprintf("    server n%d %s\n", i+1, server)
+		lines += fmt.Sprintf("    server n%d %s\n", i+1, server)
 	}
+
+	config := strings.Replace(read(root+"/deploy/haproxy/haproxy.cfg"), "127.0.0.1:4600", listen, 1)
+	config = regexp.MustCompile(`(?m)(^    server .*\n)+`).ReplaceAllLiteralString(config, lines)
 
 	start(t, "haproxy", exec.Command("haproxy", "-db", "-n", "200", "-f", write(t.TempDir()+"/haproxy.cfg", config)))
 	await(t, "ready", "curl", "-sSf", "http://"+listen+"/readyz")

@@ -44,7 +44,7 @@ func (j *evaluation) checkIsolation() bool {
 
 	j.addFinding(nodeIsolated, self.Name, "%s reaches no other member: either it is cut off, or they are all down.",
 		self.Name).
-		withImpact("Quorum requests sent to it fail.", j.failureSummary()).
+		withImpact("Quorum writes sent to it fail, and reads may return old data.", j.failureSummary()).
 		withStep("Check the cluster's health from another member. If that member is healthy, send clients there.", "").
 		withStep(fmt.Sprintf("Check the network and the firewall of %s.", self.Name), "")
 

@@ -152,7 +152,7 @@ func (s *API) routes() {
 	s.linkRoutes()
 
 	s.get("/healthz", s.handler(forAnyone, s.getLive))
-	s.get("/readyz", s.handler(forAnyone, s.getReady))
+	s.get("/readyz", s.handler(forAnyone, s.getReady, "quorum"))
 	s.get("/openapi.yaml", s.handler(forAnyone, s.getDocument))
 	s.get("/", s.handler(forAnyone, getConsole))
 	s.get(console.Prefix+"*", s.handler(forAnyone, getConsole))

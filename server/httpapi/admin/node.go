@@ -268,11 +268,19 @@ func (s *API) getLive(w http.ResponseWriter, _ *http.Request) *problem.Problem {
 }
 
 // getReady serves the readiness probe, which checks that the node has joined and is not draining.
-// Readiness does not depend on a quorum, because a node without a quorum must stay reachable in
-// order to report that to its clients.
-func (s *API) getReady(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+// By default, readiness does not depend on a quorum. An orchestrator would otherwise withdraw the
+// last node that can still serve reads.
+func (s *API) getReady(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	needsQuorum, p := boolParameter(r.URL.Query(), "quorum", false)
+	if p != nil {
+		return p
+	}
+
 	if err := s.gate.CheckReady(); err != nil {
 		return problem.KindNotReady.New(problem.ErrorTextWithin(err, problem.MaxReasonBytes))
+	}
+	if needsQuorum && s.gate.LacksWriteQuorum() {
+		return problem.KindNotReady.New("the node reaches too few members to accept a quorum write")
 	}
 	return s.respondProbe(w, "ready")
 }

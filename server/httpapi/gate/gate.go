@@ -54,6 +54,9 @@ type Node struct {
 	// Ready implements /readyz. A non-nil error fails the probe and is shown to the client. If
 	// Ready is nil, the probe fails only while the node is draining.
 	Ready func() error
+	// LacksWriteQuorum reports whether the node reaches too few members to accept any write at the
+	// default consistency. It is called for every request. The default returns false.
+	LacksWriteQuorum func() bool
 
 	// Admission limits and queues the requests that access keys. Its limit on bytes must be at
 	// least MaxValueBytes. The default is a controller with default options.
