@@ -12,7 +12,7 @@ while true; do
       snapshot_start) rm -rf mirror && mkdir mirror ;;
       put) field 'if .encoding == "base64" then .value else .value | @base64 end' | base64 -d >"$(file)" ;;
       delete) rm -f "$(file)" ;;
-      checkpoint) field .cursor >cursor ;;
+      checkpoint) field .cursor >cursor.new && mv cursor.new cursor ;;
       /problems/cursor-expired) : >cursor ;;
       /problems/*) echo "$event" >&2 ;;
     esac
