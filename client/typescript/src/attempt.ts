@@ -1,15 +1,20 @@
 // One request to one endpoint. All times are in milliseconds.
 
+import { clearTimeout, now, setTimeout, type Timer, wallNow, wasPaused } from "./clock.js";
 import type { Cluster, Endpoint } from "./cluster.js";
 import { concat, fromUtf8, percentEncode } from "./encoding.js";
 import { ConditionFailedError, errorFor, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
-import { now, onAbort, type Signals } from "./signals.js";
-import type { Exchange, Fields, Head } from "./transport.js";
+import { onAbort, type Signals } from "./signals.js";
+import { causesOf, type Exchange, type Fields, type Head } from "./transport.js";
 
 export const MAX_RESPONSE_BYTES = 160 << 20; // This fits 100 siblings of 1 MiB in base64.
 // In a request, this header makes the nodes of other clusters respond with 421. They would not recognize a retry.
 export const CLUSTER_HEADER = "x-starling-cluster";
+// A node sends this header while it cannot accept a quorum write. It then lacks the writes that were made elsewhere.
+export const NO_QUORUM_HEADER = "starling-no-quorum";
 export const NDJSON = "application/x-ndjson";
+const PORT_HINT = " (check that this is the node's HTTP port, 4700 by default, and not its RPC or gossip port)";
+const PAUSE_GRACE = 250; // After this process was paused, a node has this long to respond.
 const MAX_CLOCK_LEAD = 2000; // A node refuses an attempt that claims to come from further in its future.
 
 /** What every attempt sends. Undefined parameters are omitted, and the headers must be valid. */
@@ -98,6 +103,7 @@ export class Attempt {
     const { endpoint } = this;
     endpoint.respondedAt = now();
     if (endpoint.failures) endpoint.failures = endpoint.suspendedUntil = 0;
+    if (headers.has(CLUSTER_HEADER)) endpoint.recordQuorum(headers.has(NO_QUORUM_HEADER));
 
     const time = Number(headers.get("starling-time"));
     if (time > 0 && Number.isSafeInteger(time)) this.#cluster.clockOffset = endpoint.recordTime(time, this.start);
@@ -215,17 +221,23 @@ export class Attempt {
   }
 
   #clockOffset(): number {
-    return this.endpoint.clockOffset ?? this.#cluster.clockOffset ?? Date.now() - now();
+    return this.endpoint.clockOffset ?? this.#cluster.clockOffset ?? wallNow() - now();
   }
 
   /** The timer runs only while waiting for the node, and not while the caller processes an event. */
   async #receive<T>(limit: number, next: () => Promise<T>): Promise<T> {
+    let timer: Timer | undefined;
+    const schedule = (callback: () => void, ms: number) => {
+      timer = setTimeout(callback, Math.max(ms, 1));
+      if (this.#request.isBackground) timer.unref?.();
+    };
     const expire = () => {
       this.timedOut = true;
       this.#interrupt?.(new Error("timed out"));
     };
-    const timer = setTimeout(expire, Math.max(limit, 1));
-    if (this.#request.isBackground) (timer as { unref?(): void }).unref?.();
+
+    const due = now() + Math.max(limit, 0);
+    schedule(() => (wasPaused(due) ? schedule(expire, Math.min(limit, PAUSE_GRACE)) : expire()), limit);
 
     try {
       if (this.#closed) throw new Error("cancelled");
@@ -241,7 +253,9 @@ export class Attempt {
       }
       this.close();
 
-      const text = reason instanceof AggregateError ? reason.errors.join("; ") : reason;
+      const isHangUp = (reason as { code?: string } | undefined)?.code === "ECONNRESET";
+      const hint = isHangUp && this.endpoint.respondedAt === -Infinity ? PORT_HINT : "";
+      const text = causesOf(reason).join("; ") + hint;
       throw new UnavailableError(`${this.endpoint.url}: ${text}`, { cause, maybeApplied: this.maybeApplied(reason) });
     } finally {
       this.#interrupt = undefined;

@@ -37,9 +37,12 @@ export async function runBatch(
     try {
       const { body, attempt } = await call.send(request);
       lostAttempt = call.maybeApplied;
+      const stale = write && call.checkFreshness(attempt);
       decoding(() => {
         const received: ResultDocument[] = JSON.parse(fromUtf8(body)).results;
-        pending.forEach((i, position) => (results[i] = decodeResult(attempt, ops[i], received[position])));
+        pending.forEach((i, position) => {
+          results[i] = (ops[i].op === "get" && stale) || decodeResult(attempt, ops[i], received[position]);
+        });
       }, write);
 
       const errors = pending.map((i) => results[i]).filter((result) => result instanceof StarlingError);

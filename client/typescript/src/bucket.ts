@@ -6,7 +6,19 @@ import { decodeKey, encodeKey, fromUtf8 } from "./encoding.js";
 import { BatchError, ConditionFailedError, decoding, hasProblem, SiblingsError, StarlingError } from "./errors.js";
 import { type FeedEvent, follow } from "./feed.js";
 import { type Lease, Lock, type LockOptions } from "./lease.js";
-import type { Bounds, Command, Conditions, Edits, Operation, PutOptions, Results, WriteOptions } from "./operations.js";
+import {
+  type Bounds,
+  checkOperation,
+  type Command,
+  type Conditions,
+  type Edits,
+  type Operation,
+  OPTIONS_OF,
+  type PutOptions,
+  type Results,
+  type WriteOptions,
+} from "./operations.js";
+import { Options } from "./options.js";
 import { Routes, UNKNOWN_ETAG } from "./routes.js";
 import { interruptible, type Signals } from "./signals.js";
 import {
@@ -26,6 +38,25 @@ const MAX_SEGMENTS = 65536;
 
 /** How long a declaration may wait for all members. */
 const DECLARE_TIMEOUT = 30_000;
+
+const OPTIONS = {
+  bucket: new Options("bucket", "conflicts resolve consistency sloppy onPartial"),
+  call: new Options("this method", "signal"),
+  get: new Options("get", `${OPTIONS_OF.get} signal`),
+  put: new Options("put", `${OPTIONS_OF.put} ifMatch ifAbsent signal`, true),
+  delete: new Options("delete", `${OPTIONS_OF.delete} ifMatch signal`, true),
+  add: new Options("add", `${OPTIONS_OF.add} signal`, true),
+  patch: new Options("patch", `${OPTIONS_OF.patch} signal`, true),
+  update: new Options("update", "ttlMs signal"),
+  batch: new Options("batch", "minimal signal"),
+  list: new Options("a listing", "prefix after before reverse limit cursor signal"),
+  scan: new Options("a scan", "prefix segment segments cursor signal"),
+  scanPages: new Options("scanPages", "prefix segment segments cursor values signal"),
+  deletePrefix: new Options("deletePrefix", "after before signal", true),
+  watch: new Options("watch", "waitMs signal"),
+  changes: new Options("changes", "prefix since signal"),
+  lock: new Options("lock", "ttlMs waitMs owner signal"),
+};
 
 export type Mode = "siblings" | "lww" | "counter" | "map" | "redis" | "linearizable";
 
@@ -70,12 +101,14 @@ export interface ListOptions extends CallOptions {
   reverse?: boolean;
   /** The maximum number of keys. With a prefix, a listing of up to 100 is hedged like a get. */
   limit?: number;
+  /** Continues a listing with the same options after the page whose `next` this is, in either direction. */
+  cursor?: string;
 }
 
 /** A part of a listing. */
 export interface Page {
   values: Value[];
-  /** The `after` of the next page, or its `before` in a reverse listing. It is undefined at the end. */
+  /** The `cursor` of the next page. It is undefined at the end. */
   next?: string;
 }
 
@@ -134,7 +167,8 @@ export class Bucket {
   readonly #onPartial?: (key: string) => void;
 
   /** @internal */
-  constructor(cluster: Cluster, name: string, { conflicts, resolve, consistency, sloppy, onPartial }: BucketOptions) {
+  constructor(cluster: Cluster, name: string, options: BucketOptions) {
+    const { conflicts, resolve, consistency, sloppy, onPartial } = OPTIONS.bucket.check(options);
     if (!/^(?!\.\.?$)[\w.-]{1,64}$/.test(name ?? "")) {
       throw new RangeError(`bucket name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
     }
@@ -146,7 +180,8 @@ export class Bucket {
   }
 
   /** Returns the bucket's properties, or undefined if it has not been declared. */
-  properties({ signal }: CallOptions = {}): Promise<BucketProperties | undefined> {
+  async properties(options: CallOptions = {}): Promise<BucketProperties | undefined> {
+    const { signal } = OPTIONS.call.check(options);
     return this.#describe(new Call(this.#cluster, [signal]), { method: "GET", path: this.#routes.path, params: {} });
   }
 
@@ -155,7 +190,8 @@ export class Bucket {
    * are omitted keep their values, so an application can call this at each start. It fails if the bucket has a mode
    * that cannot change.
    */
-  async declare(properties: BucketProperties = {}, { signal }: CallOptions = {}): Promise<BucketProperties> {
+  async declare(properties: BucketProperties = {}, options: CallOptions = {}): Promise<BucketProperties> {
+    const { signal } = OPTIONS.call.check(options);
     const { path, params } = this.#routes;
     const { body, type } = encode({ ...properties, conflicts: params.conflicts ?? properties.conflicts });
     const call = new Call(this.#cluster, [signal], { timeout: DECLARE_TIMEOUT, attemptTimeout: DECLARE_TIMEOUT });
@@ -174,50 +210,51 @@ export class Bucket {
    * recent as the call that returned the context. Siblings without a resolver cause a SiblingsError.
    */
   async get(key: string, options?: CallOptions & { context?: string }): Promise<Value | undefined> {
-    return this.#single(await this.#run({ ...options, op: "get", key }));
+    return this.#single(await this.#run({ ...OPTIONS.get.check(options), op: "get", key }));
   }
 
   /** Writes bytes, text, or anything else as JSON. Nodes accept up to 1 MiB by default. */
-  put(key: string, value: Data, options?: CallOptions & PutOptions & Conditions): Promise<Written> {
-    return this.#run({ ...options, op: "put", key, value });
+  async put(key: string, value: Data, options?: CallOptions & PutOptions & Conditions): Promise<Written> {
+    return this.#run({ ...OPTIONS.put.check(options), op: "put", key, value });
   }
 
   /** Deletes a key, which need not exist. */
-  delete(
+  async delete(
     key: string,
     options?: CallOptions & Omit<WriteOptions, "ttlMs"> & Pick<Conditions, "ifMatch">,
   ): Promise<Written> {
-    return this.#run({ ...options, op: "delete", key });
+    return this.#run({ ...OPTIONS.delete.check(options), op: "delete", key });
   }
 
   /**
    * Adds a safe integer to a key in a counter or linearizable bucket. The returned count is rounded beyond 2^53. In a
    * counter bucket, it may not yet include increments at other nodes.
    */
-  add(key: string, delta = 1, options?: CallOptions & Bounds & Omit<WriteOptions, "context">): Promise<number> {
-    return this.#run({ ...options, op: "add", key, delta });
+  async add(key: string, delta = 1, options?: CallOptions & Bounds & Omit<WriteOptions, "context">): Promise<number> {
+    return this.#run({ ...OPTIONS.add.check(options), op: "add", key, delta });
   }
 
   /**
    * Edits a key in a map or linearizable bucket atomically, creating it if necessary, and returns the new value. A
    * condition that is not met causes a ConditionFailedError, and changes nothing.
    */
-  patch(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<Value> {
-    return this.#run({ ...options, op: "patch", key, edits, minimal: false });
+  async patch(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<Value> {
+    return this.#run({ ...OPTIONS.patch.check(options), op: "patch", key, edits, minimal: false });
   }
 
   /** Like `patch`, but returns nothing, which is much faster for a large map. */
   async patchMinimal(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<void> {
-    await this.#run({ ...options, op: "patch", key, edits, minimal: true });
+    await this.#run({ ...OPTIONS.patch.check(options), op: "patch", key, edits, minimal: true });
   }
 
   /**
    * Reads a key, and replaces what was read with the result of `change`, which may run several times.
    *
    * The value keeps its content type, metadata and, without `ttlMs`, its expiry time. In a linearizable bucket,
-   * this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In the default
-   * mode, concurrent updates become siblings, which the next read passes to the resolver. In an lww, redis
-   * or map bucket, it fails with an UnavailableError rather than use a partial read.
+   * this is an atomic compare-and-swap. In a map bucket, only the changed fields are written, and the update starts
+   * over if the map was deleted or has expired. In the default mode, concurrent updates become siblings, which the
+   * next read passes to the resolver. In an lww, redis or map bucket, it fails with an UnavailableError rather than
+   * use a partial read.
    *
    * Numbers that `json()` has rounded, such as 64-bit IDs, are written back with their original digits. If `change`
    * moves one of several numbers that round to the same value, the update fails with a RangeError.
@@ -225,8 +262,11 @@ export class Bucket {
   async update(
     key: string,
     change: (current: Value | undefined) => Data | Promise<Data>,
-    { ttlMs, signal }: CallOptions & Pick<WriteOptions, "ttlMs"> = {},
+    options: CallOptions & Pick<WriteOptions, "ttlMs"> = {},
   ): Promise<Written> {
+    const { ttlMs, signal } = OPTIONS.update.check(options);
+    if (typeof change !== "function") throw new TypeError("the second argument of update must be a function");
+
     const call = new Call(this.#cluster, [signal]);
     for (;;) {
       let read = await this.#routes.run(call, { op: "get", key });
@@ -260,9 +300,10 @@ export class Bucket {
    */
   async batch<const Ops extends readonly Operation[], Minimal extends boolean = false>(
     operations: Ops,
-    { signal, minimal }: CallOptions & { minimal?: Minimal } = {},
+    options: CallOptions & { minimal?: Minimal } = {},
   ): Promise<BatchResults<Ops, Minimal>> {
-    const ops = [...operations];
+    const { signal, minimal } = OPTIONS.batch.check(options);
+    const ops = [...operations].map(checkOperation);
     if (ops.length > 1000) throw new RangeError(`the batch has ${ops.length} operations; the limit is 1000`);
     const outcomes = await runBatch(new Call(this.#cluster, [signal]), this.#routes, ops, minimal);
     const results = outcomes.map((outcome, i) => {
@@ -309,17 +350,23 @@ export class Bucket {
    * throughout appears once. Each page must start within the timeout.
    */
   scanKeys(options: ScanOptions = {}): AsyncGenerator<string, void> {
-    return interruptible(options.signal, (signals) => flatten(this.#scan(options, signals, false), (p) => p.keys));
+    return interruptible(options.signal, (signals) =>
+      flatten(this.#scan(OPTIONS.scan.check(options), signals, false), (p) => p.keys),
+    );
   }
 
   /** Like `scanKeys`, but yields the values, each of which has its `key`. */
   scanValues(options: ScanOptions = {}): AsyncGenerator<Value, void> {
-    return interruptible(options.signal, (signals) => flatten(this.#scan(options, signals, true), (p) => p.values));
+    return interruptible(options.signal, (signals) =>
+      flatten(this.#scan(OPTIONS.scan.check(options), signals, true), (p) => p.values),
+    );
   }
 
   /** Like `scanKeys`, but yields pages with the cursor to resume from, and optionally with values. */
   scanPages(options: ScanOptions & { values?: boolean } = {}): AsyncGenerator<ScanPage, void> {
-    return interruptible(options.signal, (signals) => this.#scan(options, signals, !!options.values));
+    return interruptible(options.signal, (signals) =>
+      this.#scan(OPTIONS.scanPages.check(options), signals, !!options.values),
+    );
   }
 
   /**
@@ -328,7 +375,8 @@ export class Bucket {
    * End the prefix with your separator, because "user/42" also matches "user/420". The deletion is not
    * atomic, and is safe to repeat. It needs the list and delete permissions.
    */
-  async deletePrefix(prefix: string, { after, before, signal }: DeletePrefixOptions = {}): Promise<number> {
+  async deletePrefix(prefix: string, options: DeletePrefixOptions = {}): Promise<number> {
+    const { after, before, signal } = OPTIONS.deletePrefix.check(options);
     encodeKey(prefix);
     // An empty bound would be ignored, and too many keys would be deleted.
     for (const bound of [after, before]) if (bound !== undefined) encodeKey(bound);
@@ -349,8 +397,8 @@ export class Bucket {
    * but the latest state is always delivered. The watch keeps retrying while the cluster is unavailable.
    * If its endpoint starts to lead to another cluster, it continues with the value there, which may be older.
    */
-  watch(key: string, { waitMs = 30_000, signal }: WatchOptions = {}): AsyncGenerator<Value | undefined, void> {
-    return interruptible(signal, (signals) => this.#watch(key, waitMs, signals));
+  watch(key: string, options: WatchOptions = {}): AsyncGenerator<Value | undefined, void> {
+    return interruptible(options.signal, (signals) => this.#watch(key, options, signals));
   }
 
   /**
@@ -371,10 +419,11 @@ export class Bucket {
   async lock<T>(key: string, work: (lease: Lease) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
     if (typeof work !== "function")
       throw new TypeError("the second argument of lock must be a function, as in lock(key, work, options)");
-    return new Lock(this.#cluster, this.#routes, key, options).hold(work, options);
+    return new Lock(this.#cluster, this.#routes, key, OPTIONS.lock.check(options)).hold(work, options);
   }
 
-  async *#watch(key: string, waitMs: number, signals: Signals): AsyncGenerator<Value | undefined> {
+  async *#watch(key: string, options: WatchOptions, signals: Signals): AsyncGenerator<Value | undefined> {
+    const { waitMs = 30_000 } = OPTIONS.watch.check(options);
     if (!(waitMs >= 1 && waitMs <= 55_000)) throw new RangeError(`waitMs is ${waitMs}; must be 1 to 55000`);
     const cluster = this.#cluster;
     const scope: Scope = {};
@@ -406,7 +455,8 @@ export class Bucket {
     }
   }
 
-  async *#changes({ prefix, since }: ChangesOptions, signals: Signals): AsyncGenerator<FeedEvent> {
+  async *#changes(options: ChangesOptions, signals: Signals): AsyncGenerator<FeedEvent> {
+    const { prefix, since } = OPTIONS.changes.check(options);
     const call = new Call(this.#cluster, signals, { timeout: Infinity });
     const params = { prefix, conflicts: this.#routes.params.conflicts };
     for await (const event of follow(call, this.#routes.path + "/changes", params, since)) {
@@ -437,11 +487,12 @@ export class Bucket {
 
   /** Yields the items and the cursor of each page, up to the limit. */
   async *#list<T>(
-    { prefix, after, before, reverse, limit }: ListOptions,
+    options: ListOptions,
     signals: Signals,
     withValues: boolean,
     decode: (key: string, doc: ValueDocument) => T,
   ): AsyncGenerator<{ items: T[]; cursor?: string }> {
+    const { prefix, after, before, reverse, limit, cursor: start } = OPTIONS.list.check(options);
     if (limit !== undefined && !(Number.isInteger(limit) && limit >= 1)) {
       throw new RangeError(`limit is ${limit}; must be a whole number of at least 1`);
     }
@@ -455,6 +506,11 @@ export class Bucket {
 
     const isSmall = !!prefix && left <= MAX_HEDGED_LISTING;
     const bound = reverse ? "before" : "after";
+
+    // A cursor may come from a user of the application, so it must not widen the range.
+    const given = params[bound];
+    if (start && (!given || encodeKey(start) < encodeKey(given) === !!reverse)) params[bound] = start;
+
     for await (const { page, cursor } of this.#pages("GET", "/keys", bound, params, signals, isSmall)) {
       const items = decodeItems(page, decode);
       yield { items, cursor };

@@ -1,8 +1,18 @@
 // Sending requests: the choice of endpoints, retries, and what is known about a write's outcome.
 // All times are in milliseconds.
 
-import { Attempt, CLUSTER_HEADER, parseProblem, type Reply, type Request } from "./attempt.js";
-import { type Cluster, type Endpoint, FIRST_HEDGE_DELAY, MAX_HEDGED_KEYS, SLACK, SLOW, SUSPENDED } from "./cluster.js";
+import { Attempt, CLUSTER_HEADER, NO_QUORUM_HEADER, parseProblem, type Reply, type Request } from "./attempt.js";
+import { now, wallNow } from "./clock.js";
+import {
+  type Cluster,
+  type Endpoint,
+  FIRST_HEDGE_DELAY,
+  MAX_HEDGED_KEYS,
+  NO_QUORUM,
+  SLACK,
+  SLOW,
+  UNREACHABLE,
+} from "./cluster.js";
 import { checkHeader, formatDuration } from "./encoding.js";
 import {
   AccessError,
@@ -15,7 +25,7 @@ import {
 import { maintain } from "./members.js";
 import { race } from "./race.js";
 import { canShare, type Share } from "./sharing.js";
-import { checkSignal, now, onAbort, type Signals, sleep, waitFor } from "./signals.js";
+import { checkSignal, onAbort, type Signals, sleep, waitFor } from "./signals.js";
 import type { Fields, Head } from "./transport.js";
 
 export const MAX_TIMEOUT = 29 * 60_000; // The cluster recognizes a retried increment for 30 minutes.
@@ -30,7 +40,7 @@ const SLOW_UPLOAD_RATE = 16; // The window of a large write assumes this many by
 const RECENT = 1000; // An endpoint that has responded within this time is not frozen.
 
 /** This outweighs all reasons of `Cluster.rank`. */
-const TRIED = 2 * SUSPENDED;
+const TRIED = 2 * UNREACHABLE;
 
 const IDENTIFY: Request = { method: "GET", path: "/healthz", params: {} };
 
@@ -46,7 +56,7 @@ interface Options {
   timeout?: number;
   attemptTimeout?: number;
   scope?: Scope;
-  /** Closing the client does not end the call, because it is needed to free a lock. */
+  /** The call renews or frees a lock. It does not wait behind other calls, and closing the client does not end it. */
   outlivesClient?: boolean;
 }
 
@@ -60,7 +70,8 @@ export class Call {
   readonly #scope: Scope;
   readonly #deadline: number;
   readonly #attemptTimeout: number;
-  readonly #created = Date.now();
+  readonly #isUrgent: boolean;
+  readonly #created = wallNow();
 
   /** The endpoint of the last result is first. */
   #endpoints: Endpoint[] = [];
@@ -74,6 +85,8 @@ export class Call {
   #retryAfter = 0;
   #reauthenticated = false;
   #uploadTimeouts = 0;
+  /** The last result of `checkFreshness`. */
+  #stale?: UnavailableError;
 
   /** The start of the first attempt that may have been applied. */
   #began?: number;
@@ -91,6 +104,7 @@ export class Call {
     this.#scope = options.scope ?? {};
     this.#deadline = now() + (options.timeout ?? cluster.timeoutMs);
     this.#attemptTimeout = options.attemptTimeout ?? cluster.attemptTimeoutMs;
+    this.#isUrgent = !!options.outlivesClient;
     this.#mayShare = !!cluster.sharer && options.timeout === undefined; // Locks and watches have their own.
   }
 
@@ -156,6 +170,17 @@ export class Call {
     attempt.recordLatency(took, this.#isSmall(request));
   }
 
+  /**
+   * Returns an error if the response of a read comes from a node without a write quorum, and the call has yet to try
+   * an endpoint that may have the client's writes.
+   */
+  checkFreshness({ endpoint, head }: Attempt): UnavailableError | undefined {
+    if (!head?.headers.has(NO_QUORUM_HEADER) || !this.#endpoints.some((e) => this.#rank(e) < NO_QUORUM)) return;
+    return (this.#stale = new UnavailableError(
+      `${endpoint.url}: the node has no write quorum, so its data may be old`,
+    ));
+  }
+
   /** Prepares for a write with a new idempotency key. */
   forgetWrite(): void {
     this.#wrote = false;
@@ -181,6 +206,8 @@ export class Call {
     if (!(error instanceof UnavailableError || (this.#deadline === Infinity && error.status >= 500))) return false;
 
     this.#cluster.onRetry?.(error);
+    if (error === this.#stale) return this.#hasTime(0); // The endpoint remains the call's last resort.
+
     this.skipEndpoint();
     const canFailOver = this.#endpoints.some((endpoint) => this.#rank(endpoint) <= SLOW);
     return canFailOver && !(error.status && error.maybeApplied) ? this.#hasTime(0) : this.pause();
@@ -205,7 +232,7 @@ export class Call {
 
   #hasTime(delay: number): boolean {
     // The monotonic clock can stop while a device sleeps, but the cluster still forgets the write.
-    const forgotten = this.#began !== undefined && Date.now() - this.#created > MAX_TIMEOUT;
+    const forgotten = this.#began !== undefined && wallNow() - this.#created > MAX_TIMEOUT;
     return now() + delay < this.#deadline && !forgotten;
   }
 
@@ -238,13 +265,13 @@ export class Call {
 
     let share: Share | undefined;
     if (sharer && id && this.#canShare(request)) {
-      share = sharer.join(request, authorization, (this.#scope.clusterId ??= id));
+      share = sharer.join(request, authorization, (this.#scope.clusterId ??= id), this.#deadline);
       const unsubscribe = this.#signals[0] && onAbort([this.#signals[0]], () => share?.close());
       await share.ready;
       unsubscribe?.();
 
       const { reply, carrier } = share;
-      if (reply && carrier && isSuccess(request, reply)) {
+      if (reply && carrier && isSuccess(request, reply) && !reply.headers.has(NO_QUORUM_HEADER)) {
         return { status: reply.status, headers: reply.headers, body: reply.body, attempt: carrier.attempt };
       }
     }
@@ -253,8 +280,35 @@ export class Call {
     this.#updateEndpoints(request);
     if (share?.carrier) return this.#race(request, this.#headers(request, authorization), share);
 
-    if (this.#mustIdentify(request)) await this.#identify();
-    return this.#race(request, this.#headers(request, authorization));
+    // A watch holds its connection for as long as nothing changes, so it takes no slot.
+    const { slots } = this.#cluster;
+    let slot = request.wait ? undefined : this.#pickEndpoint();
+    if (slot && !slots.tryAcquire(slot)) slot = await this.#waitForSlot(request);
+
+    try {
+      if (this.#mustIdentify(request)) await this.#identify();
+      return await this.#race(request, this.#headers(request, authorization));
+    } finally {
+      if (slot) slots.release(slot);
+    }
+  }
+
+  async #waitForSlot(request: Request): Promise<Endpoint> {
+    const { slots, maxConnections } = this.#cluster;
+    const pick = () => {
+      this.#updateEndpoints(request);
+      return this.#pickEndpoint();
+    };
+
+    const deadline = this.#deadline;
+    const slot = await slots.acquire(pick, { deadline, signals: this.#signals, isUrgent: this.#isUrgent });
+    if (slot && this.#hasTime(0)) return slot;
+
+    if (slot) slots.release(slot);
+    throw new UnavailableError(
+      `the call timed out while it waited for a connection; make fewer calls at once, or raise timeoutMs or ` +
+        `maxConnections, which is ${maxConnections}`,
+    );
   }
 
   #canShare(request: Request): boolean {
@@ -426,7 +480,7 @@ export class Call {
     // A wait that ends without a node's response has probably met a proxy's timeout. The limit expires, because
     // the cause may also have been a node that crashed.
     const held = Math.min(now() - attempt.start, request.wait ?? 0);
-    if (held >= MIN_PROXY_TIMEOUT && !error.problem)
+    if (held >= MIN_PROXY_TIMEOUT && !error.problem && !attempt.head?.headers.has(NO_QUORUM_HEADER))
       this.#scope.maxWait = { length: held / 2, until: now() + 200 * held };
   }
 
@@ -435,7 +489,13 @@ export class Call {
     const head = await attempt.open(limit);
     this.#scope.clusterId ??= this.#cluster.id ?? head.headers.get(CLUSTER_HEADER);
     this.#cluster.recordId(attempt.endpoint, head.headers.get(CLUSTER_HEADER), attempt.isHedge);
-    if (isSuccess(request, head)) return head;
+    if (isSuccess(request, head)) {
+      const error = request.write || request === IDENTIFY ? undefined : this.checkFreshness(attempt);
+      if (!error) return head;
+
+      attempt.close();
+      throw error;
+    }
 
     const body = await attempt.readAll(limit, attempt.start + limit);
     const error = attempt.errorFor(head.status, parseProblem(head.headers, body));

@@ -3,10 +3,19 @@
 import { Bucket, type BucketOptions } from "./bucket.js";
 import { MAX_TIMEOUT } from "./call.js";
 import { Cluster, Endpoint } from "./cluster.js";
+import { DEFAULT_MAX_CONNECTIONS } from "./connections.js";
 import type { StarlingError } from "./errors.js";
 import type { Stats } from "./hedging.js";
+import { Options } from "./options.js";
+import { environment, isServer } from "./runtime.js";
 import { Sharer } from "./sharing.js";
 import { newTransport } from "./transport.js";
+
+const DEFAULT_PORT = 4700;
+const OPTIONS = new Options(
+  "Client",
+  "token timeoutMs attemptTimeoutMs maxConnections hedging sharing discovery zone onRetry fetch",
+);
 
 export interface ClientOptions {
   /** An access token, or a function that returns the current one before each attempt. */
@@ -15,13 +24,19 @@ export interface ClientOptions {
   timeoutMs?: number;
   /** How long one node may stay silent. The default is 3 seconds, and the limit is 10 seconds. */
   attemptTimeoutMs?: number;
+  /**
+   * How many requests may be in flight, not counting watches, feeds and hedges. Further calls wait, within their
+   * timeout. If there are several endpoints, each gets at most half. The default is 256.
+   */
+  maxConnections?: number;
   /** Whether a slow call is also sent to a second node, and the slow node is avoided. The default is true. */
   hedging?: boolean;
   /** Whether concurrent calls share requests. The default is true. */
   sharing?: boolean;
   /**
    * Whether calls also go to the members that the cluster reports, if they can be reached. The default is true on
-   * a server, and false in a browser.
+   * a server, and false in a browser. It is also false if `fetch` sends the requests and the environment names a
+   * forward proxy, because `fetch` might then take another route to a member than to the given endpoints.
    */
   discovery?: boolean;
   /** The zone whose members are preferred. The default is the environment variable STARLING_ZONE. */
@@ -42,27 +57,31 @@ export class Client {
 
   /**
    * @param endpoints The nodes or proxies to fail over between, as a list or separated by commas. Each is a
-   * URL or "host:port". The latter uses HTTPS if there is a token.
+   * URL or "host[:port]". The latter uses HTTPS if there is a token, and port 4700 by default.
    */
   constructor(endpoints: string | readonly string[], options: ClientOptions = {}) {
-    const { token, timeoutMs = 10_000, attemptTimeoutMs = 3000, onRetry, zone = zoneFromEnvironment() } = options;
-    const { hedging = true, sharing = true, discovery = !!runtime.process?.versions?.node } = options;
+    const { token, timeoutMs = 10_000, attemptTimeoutMs = 3000, onRetry, fetch } = OPTIONS.check(options);
+    const { hedging = true, sharing = true, maxConnections = DEFAULT_MAX_CONNECTIONS } = options;
+    const transport = newTransport(fetch);
+    const { discovery = isServer && (transport.isDirect || !hasForwardProxy()) } = options;
+    const { zone = environment("STARLING_ZONE") } = options;
+
     if (!(timeoutMs >= 1 && timeoutMs <= MAX_TIMEOUT))
       throw new RangeError(`timeoutMs is ${timeoutMs}; must be 1 to ${MAX_TIMEOUT}`);
     if (!(attemptTimeoutMs >= 1 && attemptTimeoutMs <= 10_000))
       throw new RangeError(`attemptTimeoutMs is ${attemptTimeoutMs}; must be 1 to 10000`);
-    for (const [name, flag] of Object.entries({ hedging, sharing, discovery })) {
-      if (typeof flag !== "boolean") throw new TypeError(`${name} has type ${typeof flag}; must be true or false`);
-    }
+    if (!(Number.isInteger(maxConnections) && maxConnections >= 2))
+      throw new RangeError(`maxConnections is ${maxConnections}; must be a whole number of at least 2`);
     if (!endpoints?.length) throw new RangeError("no endpoints given");
     const addresses = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
 
     this.#cluster = new Cluster({
       configured: addresses.map((address) => parseEndpoint(address.trim(), !!token)),
       token,
-      transport: newTransport(options.fetch),
+      transport,
       timeoutMs,
       attemptTimeoutMs,
+      maxConnections,
       onRetry,
       hedging,
       discovery,
@@ -98,15 +117,15 @@ export class Client {
   }
 }
 
-const runtime = globalThis as { process?: { versions?: Record<string, unknown>; env?: Record<string, string> } };
-
-/** Deno would ask its user for permission. */
-function zoneFromEnvironment(): string | undefined {
-  return runtime.process?.versions?.deno ? undefined : runtime.process?.env?.STARLING_ZONE;
+function hasForwardProxy(): boolean {
+  return ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"].some(
+    (name) => environment(name) || environment(name.toLowerCase()),
+  );
 }
 
 function parseEndpoint(address: string, secure: boolean): Endpoint {
-  const url = address.includes("://") ? address : `${secure ? "https" : "http"}://${address}`;
+  const withPort = address.replace(/^([\w.-]+|\[[\w:.]+\])(?=\/|$)/, `$1:${DEFAULT_PORT}`);
+  const url = address.includes("://") ? address : `${secure ? "https" : "http"}://${withPort}`;
   if (!/^https?:\/\/([\w.-]+|\[[\w:.]+\])(:\d+)?(\/[^@?#\s]*)?$/.test(url)) {
     // The message does not quote the address, which may contain a password.
     throw new RangeError("an endpoint must have the form [http[s]://]host[:port][/path]");

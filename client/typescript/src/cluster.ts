@@ -1,9 +1,10 @@
 // The state that the calls of a client share. All times are in milliseconds.
 
+import { now } from "./clock.js";
+import { Slots } from "./connections.js";
 import type { StarlingError } from "./errors.js";
 import { Budget, Latency } from "./hedging.js";
 import type { Sharer } from "./sharing.js";
-import { now } from "./signals.js";
 import type { Transport } from "./transport.js";
 
 const MAX_SUSPENSION = 15_000;
@@ -22,7 +23,7 @@ const MIN_HEDGED_BYTES = 2 << 10;
 const MAX_KNOWN_BUCKETS = 1024;
 
 /** The reasons to prefer another endpoint. Each outweighs the ones before it. */
-export const [SLOW, SUSPENDED] = [1, 2];
+export const [SLOW, OVERLOADED, NO_QUORUM, UNREACHABLE] = [1, 2, 4, 8];
 
 export interface Settings {
   configured: readonly Endpoint[];
@@ -31,6 +32,7 @@ export interface Settings {
   onRetry?: (error: StarlingError) => void;
   timeoutMs: number;
   attemptTimeoutMs: number;
+  maxConnections: number;
   hedging: boolean;
   discovery: boolean;
   zone?: string;
@@ -48,9 +50,11 @@ export class Cluster {
   members: readonly Endpoint[] = [];
   ringEtag?: string;
   refreshAt?: number;
+  hasWarnedOfZone = false;
   /** It is undefined if calls do not share requests. */
   sharer?: Sharer;
 
+  readonly slots: Slots;
   readonly budget = new Budget();
   readonly reads = new Latency();
   readonly writes = new Latency();
@@ -68,6 +72,7 @@ export class Cluster {
   constructor(settings: Settings) {
     Object.assign(this, settings);
     this.endpoints = settings.configured;
+    this.slots = new Slots(settings.maxConnections, () => this.endpoints.length > 1);
     this.attemptLimitMs = settings.attemptTimeoutMs + SLACK;
   }
 
@@ -78,7 +83,8 @@ export class Cluster {
   }
 
   rank(endpoint: Endpoint): number {
-    return (now() < endpoint.suspendedUntil ? SUSPENDED : 0) + (endpoint.isSlow ? SLOW : 0);
+    const suspension = now() >= endpoint.suspendedUntil ? 0 : endpoint.failures ? UNREACHABLE : OVERLOADED;
+    return suspension + (endpoint.lacksQuorum ? NO_QUORUM : 0) + (endpoint.isSlow ? SLOW : 0);
   }
 
   /** Returns the healthy endpoints among which only the key decides. */
@@ -172,8 +178,10 @@ export class Endpoint {
   clockOffset?: number;
   /** Calls prefer other endpoints until a probe succeeds. */
   isSlow = false;
+  /** The node's last response said that it cannot accept a quorum write. */
+  lacksQuorum = false;
 
-  #probeAt = Infinity;
+  #probeAt = 0;
   #recoveredAt = -Infinity;
   #relapses = 0;
 
@@ -212,6 +220,11 @@ export class Endpoint {
     return (this.clockOffset = offset < lower || offset > upper ? lower : offset);
   }
 
+  recordQuorum(lacksQuorum: boolean): void {
+    if (lacksQuorum && !this.lacksQuorum && !this.isSlow) this.#probeAt = now() + PROBE_INTERVAL;
+    this.lacksQuorum = lacksQuorum;
+  }
+
   markSlow(): void {
     if (this.isSlow) return;
     this.isSlow = true;
@@ -223,14 +236,14 @@ export class Endpoint {
 
   /** Reports whether a probe is due. If so, the caller must call endProbe. */
   beginProbe(): boolean {
-    if (!this.isSlow || now() < this.#probeAt) return false;
+    if (!(this.isSlow || this.lacksQuorum) || now() < this.#probeAt) return false;
     this.#probeAt = Infinity;
     return true;
   }
 
   endProbe(succeeded: boolean): void {
+    if (succeeded && this.isSlow) this.#recoveredAt = now();
     this.isSlow = !succeeded;
-    if (succeeded) this.#recoveredAt = now();
-    else this.#probeAt = now() + PROBE_INTERVAL;
+    this.#probeAt = now() + PROBE_INTERVAL;
   }
 }

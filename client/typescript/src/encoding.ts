@@ -1,8 +1,17 @@
 // Conversions between text, bytes and the forms that HTTP needs.
 
-const encoder = new TextEncoder();
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-const strictDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
+import { builtinModule } from "./runtime.js";
+
+// Jest's jsdom environment has no TextEncoder.
+const codecs = "TextEncoder" in globalThis ? globalThis : builtinModule<typeof globalThis>("node:util")!;
+
+const encoder = new codecs.TextEncoder();
+const decoder = new codecs.TextDecoder("utf-8", { ignoreBOM: true });
+const strictDecoder = new codecs.TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
+
+/** Unlike instanceof, this recognizes the arrays of another realm, such as a Buffer under jsdom. */
+export const isBytes = (data: unknown): data is Uint8Array =>
+  ArrayBuffer.isView(data) && (data as Uint8Array)[Symbol.toStringTag] === "Uint8Array";
 
 export const toUtf8 = (text: string): Uint8Array => encoder.encode(text);
 export const fromUtf8 = (bytes: Uint8Array): string => decoder.decode(bytes);
@@ -51,9 +60,13 @@ export function concat(chunks: Uint8Array[]): Uint8Array {
 
 const hex = (byte: number) => byte.toString(16).padStart(2, "0");
 
+// An application's tests may replace randomUUID with a constant, which would turn each write into a retry.
+const random = builtinModule<Crypto>("node:crypto") ?? crypto;
+const randomUUID = random.randomUUID?.bind(random);
+
 // randomUUID is much faster, but a page that is served without TLS lacks it.
 export const randomId = (): string =>
-  crypto.randomUUID?.() ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
+  randomUUID?.() ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
 
 export const formatDuration = (ms?: number): string | undefined =>
   ms === undefined ? undefined : `${Math.round(ms)}ms`;
@@ -64,6 +77,7 @@ const ESCAPE = 0xdc00;
 
 /** Returns the bytes of a key as a byte string. */
 export function encodeKey(key: string): string {
+  if (typeof key !== "string") throw new TypeError(`the key or prefix has type ${typeof key}; must be a string`);
   if (/[\u{d800}-\u{dc7f}\u{dd00}-\u{dfff}]/u.test(key)) throw new RangeError("the key has an unpaired surrogate");
   const bytes = key.replace(/([\u{dc80}-\u{dcff}])|[^\0-\x7f]/gu, (character, escaped) =>
     escaped ? String.fromCharCode(character.charCodeAt(0) - ESCAPE) : toByteString(toUtf8(character)),
@@ -85,13 +99,19 @@ export const percentEncode = (text: string): string =>
     ? text
     : encodeKey(text).replace(/[^\w.~-]/g, (byte) => "%" + hex(byte.charCodeAt(0)).toUpperCase());
 
-/** Like JSON.stringify, but rejects the values that it would silently store as {} or null. */
+/** An object of this package that must not become a part of a document has this property, which gives the reason. */
+export const NOT_DATA = Symbol.for("starling.notData");
+
+/** Like JSON.stringify, but rejects the values that it would silently store as something else. */
 export function toJson(data: unknown): string {
-  return JSON.stringify(data, (_, value) => {
+  return JSON.stringify(data, function (name, value) {
+    const original = this[name]; // The value is the result of its toJSON.
+    if (original?.[NOT_DATA]) throw new TypeError(original[NOT_DATA]);
+
     const isLossy =
       typeof value === "number" ? !Number.isFinite(value) : value?.[Symbol.toStringTag] || typeof value === "function";
-    if (isLossy) {
-      const kind = typeof value === "number" ? value : value.constructor.name;
+    if (isLossy || isBytes(original)) {
+      const kind = typeof value === "number" ? value : original.constructor.name;
       throw new TypeError(`cannot store ${kind} as JSON; pass plain data, a string or a Uint8Array`);
     }
     return value;

@@ -1,8 +1,8 @@
 import { type Attempt, NDJSON, type Request } from "./attempt.js";
 import { type Call, MAX_BACKOFF } from "./call.js";
+import { now } from "./clock.js";
 import { decodeKey } from "./encoding.js";
 import { decoding, errorFor, StarlingError, UnavailableError } from "./errors.js";
-import { now } from "./signals.js";
 import { encode, parseTime, type Value, valueFromDocument } from "./values.js";
 
 const IDLE_TIMEOUT = 20_000; // A node sends a checkpoint at least every 5 seconds.

@@ -1,6 +1,6 @@
 // When a slow call is sent to a second node. All times are in milliseconds.
 
-import { now } from "./signals.js";
+import { now } from "./clock.js";
 
 const MIN_DELAY = 50;
 const HISTORY_SIZE = 32;

@@ -1,6 +1,7 @@
 // Locks. They use the same protocol as the Go client and `starling lock`, so they exclude each other.
 
 import { Call, type Scope } from "./call.js";
+import { clearTimeout, now, setTimeout, type Timer, wallNow } from "./clock.js";
 import type { Cluster } from "./cluster.js";
 import { randomId, toJson } from "./encoding.js";
 import {
@@ -13,7 +14,7 @@ import {
   UnavailableError,
 } from "./errors.js";
 import type { Routes } from "./routes.js";
-import { now, sleep, waitFor } from "./signals.js";
+import { sleep, waitFor } from "./signals.js";
 
 declare const process: { pid?: number } | undefined;
 
@@ -65,7 +66,7 @@ export class Lock implements Lease {
   #etag = "";
   #deadline = -Infinity;
   #wallDeadline = -Infinity;
-  #timer?: ReturnType<typeof setTimeout>;
+  #timer?: Timer;
   #cause: unknown;
 
   constructor(cluster: Cluster, routes: Routes, key: string, { ttlMs = 20_000, owner }: LockOptions) {
@@ -83,7 +84,7 @@ export class Lock implements Lease {
 
   get held(): boolean {
     // The monotonic clock can stop while the machine sleeps, so the wall clock is checked too.
-    if (now() >= this.#deadline || Date.now() >= this.#wallDeadline) this.#end();
+    if (now() >= this.#deadline || wallNow() >= this.#wallDeadline) this.#end();
     return !this.signal.aborted;
   }
 
@@ -201,7 +202,7 @@ export class Lock implements Lease {
   }
 
   async #write(ifMatch: string | undefined, timeout: number): Promise<void> {
-    const [start, wallStart] = [now(), Date.now()]; // A node cannot start the TTL any earlier.
+    const [start, wallStart] = [now(), wallNow()]; // A node cannot start the TTL any earlier.
     const put = {
       op: "put",
       key: this.#key,

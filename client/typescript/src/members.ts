@@ -2,10 +2,10 @@
 //
 // Calls trigger them, so an idle client has no timers, and no call waits for them.
 
-import { Attempt, CLUSTER_HEADER, type Reply } from "./attempt.js";
+import { Attempt, CLUSTER_HEADER, NO_QUORUM_HEADER, type Reply } from "./attempt.js";
+import { now } from "./clock.js";
 import type { Cluster, Endpoint } from "./cluster.js";
 import { fromUtf8 } from "./encoding.js";
-import { now } from "./signals.js";
 import type { Fields } from "./transport.js";
 
 const FIRST_REFRESH = 1000; // A short-lived client would gain nothing from the members.
@@ -18,7 +18,7 @@ interface RingDocument {
   members: { http: string; zone: string; state: string; alive: boolean }[];
 }
 
-/** Starts the probes of slow endpoints and the refresh of the members, if they are due. */
+/** Starts the probes of avoided endpoints and the refresh of the members, if they are due. */
 export function maintain(cluster: Cluster, delay: number, authorization: string | undefined): void {
   if (cluster.closed.aborted) return;
 
@@ -85,21 +85,32 @@ async function fetchMembers(cluster: Cluster, source: Endpoint, authorization: s
   if (reply.status !== 200) return reply.status === 304;
 
   // During a split, each side reports the other as down. Neither dropping nor adding such a member is safe,
-  // because both move keys to the other side.
+  // because both move keys to the other side. A node without a quorum has no writes that the client could lose.
+  const isCutOff = reply.headers.has(NO_QUORUM_HEADER);
   const inUse = new Set(cluster.endpoints.map(({ url }) => url));
   try {
     const { members }: RingDocument = JSON.parse(fromUtf8(reply.body));
     const valid = members.filter(({ http, state }) => state !== "removed" && /^([\w.-]+|\[[\w:.]+\]):\d+$/.test(http));
     const urlOf = (address: string) => new URL(`${new URL(source.url).protocol}//${address}`).origin;
-    const usable = valid.filter(({ http, alive }) => alive || inUse.has(urlOf(http)));
+    const usable = valid.filter(({ http, alive }) => alive || isCutOff || inUse.has(urlOf(http)));
 
     // The ETag does not cover liveness, so it would hide the return of an omitted member.
     const etag = usable.length === valid.length ? reply.headers.get("etag") : undefined;
     cluster.setMembers(new Map(usable.map(({ http, zone }) => [urlOf(http), zone])), etag);
+    warnOfUnknownZone(cluster, new Set(valid.map(({ zone }) => zone)));
     return true;
   } catch {
     return false;
   }
+}
+
+function warnOfUnknownZone(cluster: Cluster, zones: Set<string>): void {
+  if (!cluster.zone || zones.has(cluster.zone) || cluster.hasWarnedOfZone) return;
+  cluster.hasWarnedOfZone = true;
+  console.warn(
+    `starling: no member is in the client's zone "${cluster.zone}", so calls go to all zones; ` +
+      `the members' zones are ${JSON.stringify([...zones].sort())}`,
+  );
 }
 
 /** From where the client runs, a member's address may lead nowhere, or to another cluster. */

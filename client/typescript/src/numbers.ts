@@ -9,7 +9,8 @@ const MAY_ROUND = /[\d.]{16}|\de-\d{3}/i;
 
 const isNumber = (text: string) => !text.startsWith('"');
 const round = (text: string) => (isNumber(text) ? String(Number(text)) : text);
-const isObject = (tree?: Tree): tree is Record<string, Tree> => tree instanceof Object && !Array.isArray(tree);
+const isObject = (tree?: Tree): tree is Record<string, Tree> =>
+  !!tree && typeof tree === "object" && !Array.isArray(tree);
 
 /**
  * Replaces the rounded numbers in a JSON text by the numbers in the originals from which it was derived.

@@ -1,24 +1,48 @@
-import type { Data, Value, Written } from "./values.js";
+import { NOT_DATA } from "./encoding.js";
+import { kindOf, Options } from "./options.js";
+import { type Data, Value, type Written } from "./values.js";
 
-/** The name of a field of a map, or a list of nested names. Names may contain any characters. */
+/**
+ * The name of a field of a map, or a list of nested names. Names may contain any characters, but a name that starts
+ * with a slash needs the list, because it looks like a JSON Pointer.
+ */
 export type Path = string | readonly string[];
 
 /** One edit of a map, for `Bucket.patch`. */
 export class Edit {
-  readonly #document: object;
+  /** @internal */
+  readonly document: object;
+  /** @internal This is an own property, so that a spread copies it. */
+  readonly [NOT_DATA] =
+    "an edit such as increment() cannot be a part of a value or of an object of fields; " +
+    'pass patch() a list of edits, as in [setField("title", "New"), increment("likes")]';
+  // A private member keeps a plain object from passing the type check as an Edit.
+  declare private readonly brand: never;
 
   constructor(op: string, path: Path, fields = {}) {
-    const names = [path].flat().map((name) => "/" + name.replaceAll("~", "~0").replaceAll("/", "~1"));
-    this.#document = { op, path: names.join(""), ...fields };
+    const names = splitPath(path).map((name) => "/" + name.replaceAll("~", "~0").replaceAll("/", "~1"));
+    this.document = { op, path: names.join(""), ...fields };
+  }
+}
+
+function splitPath(path: Path): readonly string[] {
+  if (typeof path === "string" && path.startsWith("/")) {
+    const names = JSON.stringify(path.slice(1).split("/"));
+    throw new RangeError(
+      `the path "${path}" starts with a slash, but is not a JSON Pointer; pass a list of names, as in ${names}, ` +
+        `or ["${path}"] if the slash belongs to the name`,
+    );
   }
 
-  toJSON(): object {
-    return this.#document;
-  }
+  const names = [path].flat();
+  if (names.every((name) => typeof name === "string")) return names;
+  throw new TypeError(`the path ${JSON.stringify(path)} must be the name of a field, or a list of such strings`);
 }
 
 /** An edit, a list of edits, or an object of the fields to change, in which null removes a field. */
 export type Edits = Edit | readonly Edit[] | Record<string, unknown>;
+
+const BOUNDS = new Options("increment", "min max", true);
 
 /** Writes a field, and creates its parents if necessary. */
 export const setField = (path: Path, value: unknown): Edit => new Edit("set", path, { value });
@@ -31,7 +55,7 @@ export const removeFromSet = (path: Path, member: unknown): Edit =>
   new Edit("remove-from-set", path, { value: member });
 /** Adds a safe integer to a counter, which starts at 0. */
 export const increment = (path: Path, delta = 1, bounds: Bounds = {}): Edit =>
-  new Edit("increment", path, stepDocument(delta, bounds));
+  new Edit("increment", path, stepDocument(delta, BOUNDS.check(bounds)));
 /** Makes a patch in a linearizable bucket fail unless a field equals the value, like the `test` of RFC 6902. */
 export const requireField = (path: Path, value: unknown): Edit => new Edit("test", path, { value });
 /** Like `requireField`, but the field must not exist. */
@@ -55,8 +79,18 @@ function checkInteger(n: number, name: string): number {
   return n;
 }
 
-/** A single edit needs its list, or a node would store it as fields named "op" and "path". */
-export const patchDocument = (edits: Edits): object => (edits instanceof Edit ? [edits] : edits);
+/** Returns the wire form of a patch: a list of operations, or a merge patch (RFC 7386). */
+export function patchDocument(edits: Edits): object {
+  if (edits instanceof Edit) return [edits.document];
+  if (kindOf(edits) === "object" && !(edits instanceof Value)) return edits;
+  if (Array.isArray(edits) && edits.every((edit) => edit instanceof Edit)) return edits.map((edit) => edit.document);
+
+  const found = Array.isArray(edits) ? "a list with something other than an edit" : `of type ${kindOf(edits)}`;
+  throw new TypeError(
+    `the patch is ${found}; pass an object of the fields to change, or a list of edits such as setField() and ` +
+      "increment(). To store a list in a field, use setField()",
+  );
+}
 
 export interface WriteOptions {
   /** The time until the key expires. The default is the bucket's. */
@@ -98,6 +132,35 @@ export interface Results {
   delete: Written;
   add: number;
   patch: Value;
+}
+
+/** The options of each kind of operation, apart from the conditions that a batch cannot express. */
+export const OPTIONS_OF = {
+  get: "context",
+  put: "ttlMs context idempotencyKey contentType meta",
+  delete: "context idempotencyKey",
+  add: "min max ttlMs idempotencyKey",
+  patch: "ttlMs context idempotencyKey",
+};
+
+const ARGUMENTS_OF = {
+  get: "op key",
+  put: "op key value",
+  delete: "op key",
+  add: "op key delta",
+  patch: "op key edits",
+};
+
+const BATCH_FIELDS = new Map<unknown, Options>();
+for (const op of ["get", "put", "delete", "add", "patch"] as const) {
+  BATCH_FIELDS.set(op, new Options(`a ${op} in a batch`, `${ARGUMENTS_OF[op]} ${OPTIONS_OF[op]}`, op !== "get"));
+}
+
+/** Returns an operation of a batch. Throws a TypeError if it has a field that its kind would ignore. */
+export function checkOperation(operation: Operation): Operation {
+  const fields = BATCH_FIELDS.get(operation?.op);
+  if (fields) return fields.check(operation);
+  throw new TypeError(`an operation has the op ${operation?.op}; must be ${[...BATCH_FIELDS.keys()].join(", ")}`);
 }
 
 /** An operation with the options of all kinds, as it is passed inside this package. */

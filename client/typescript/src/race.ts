@@ -1,8 +1,8 @@
 // An attempt and its hedges. All times are in milliseconds.
 
 import type { Attempt, Reply } from "./attempt.js";
+import { clearTimeout, now, setTimeout, type Timer, wasPaused } from "./clock.js";
 import { hasProblem, UnavailableError } from "./errors.js";
-import { now } from "./signals.js";
 
 /** What a race needs from its call. */
 export interface Rules {
@@ -24,7 +24,7 @@ export function race(first: Attempt, rules: Rules): Promise<Result> {
 
 class Race {
   readonly #running = new Set<Attempt>(); // The oldest attempt is first.
-  #timer?: ReturnType<typeof setTimeout>;
+  #timer?: Timer;
   #entered = 0;
   #mayHedge = true;
   #failure?: Result;
@@ -44,15 +44,17 @@ class Race {
     // Later hedges back off, so that a few calls to an unavailable key cannot use up the budget.
     // A shared attempt has been running already.
     const delay = this.rules.delay() * 2 ** Math.max(0, this.#entered++ - 1);
-    this.#schedule(Math.max(Math.ceil(attempt.start + delay - now()), 0));
+    this.#schedule(attempt.start + delay);
   }
 
-  #schedule(delay: number): void {
+  #schedule(due: number): void {
     clearTimeout(this.#timer);
-    if (delay === Infinity) return;
+    if (due === Infinity) return;
 
-    // After blocking code, timers run before sockets are read. The second timer lets a waiting response win.
-    this.#timer = setTimeout(() => (this.#timer = setTimeout(() => this.#hedge(), 1)), delay);
+    // After blocking code, timers run before sockets are read. The second timer lets a waiting response win. After
+    // a long pause, the request may not have left yet, so the node gets its whole delay again.
+    const wait = () => (this.#timer = setTimeout(() => this.#hedge(), wasPaused(due) ? this.rules.delay() : 1));
+    this.#timer = setTimeout(wait, Math.max(Math.ceil(due - now()), 0));
   }
 
   #hedge(): void {
@@ -64,7 +66,7 @@ class Race {
 
     const [oldest, replaced] = running;
     const hedge = this.#mayHedge && !running.some(({ head }) => head) && this.rules.hedge(oldest);
-    if (!hedge) return this.#schedule(delay);
+    if (!hedge) return this.#schedule(now() + delay);
 
     if (this.#running.delete(replaced)) this.rules.cancel(replaced);
     this.enter(hedge);

@@ -4,12 +4,20 @@
 // alone, or continues like any other call with the Share as the exchange of its first attempt. Retries, hedges and
 // deadlines therefore remain the business of each call. All times are in milliseconds.
 
-import { Attempt, CLUSTER_HEADER, NDJSON, parseProblem, type Reply, type Request } from "./attempt.js";
+import {
+  Attempt,
+  CLUSTER_HEADER,
+  NDJSON,
+  NO_QUORUM_HEADER,
+  parseProblem,
+  type Reply,
+  type Request,
+} from "./attempt.js";
+import { afterTurn, clearTimeout, now, setTimeout, type Timer } from "./clock.js";
 import { type Cluster, type Endpoint, hash, MAX_HEDGED_BYTES, MAX_HEDGED_KEYS } from "./cluster.js";
 import { encodeKey, fromByteString, toByteString, toHeaderValue, toUtf8, tryFromUtf8 } from "./encoding.js";
 import { decoding, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { maintain } from "./members.js";
-import { afterTurn, now } from "./signals.js";
 import type { Exchange, Fields, Head } from "./transport.js";
 import { META_HEADER, PARTIAL_HEADER, type ValueDocument } from "./values.js";
 
@@ -53,6 +61,7 @@ export class Share implements Exchange {
     readonly request: Request,
     readonly authorization: string | undefined,
     readonly clusterId: string,
+    readonly deadline: number,
   ) {
     this.ready = new Promise((resolve) => (this.wake = resolve));
   }
@@ -109,7 +118,7 @@ interface Queue {
   waiting: Share[];
   /** The request that was sent last, while it is running. */
   latest?: Carrier;
-  timer?: ReturnType<typeof setTimeout>;
+  timer?: Timer;
 }
 
 /** Combines the calls of one client. */
@@ -120,8 +129,8 @@ export class Sharer {
 
   constructor(private readonly cluster: Cluster) {}
 
-  join(request: Request, authorization: string | undefined, clusterId: string): Share {
-    const share = new Share(request, authorization, clusterId);
+  join(request: Request, authorization: string | undefined, clusterId: string, deadline: number): Share {
+    const share = new Share(request, authorization, clusterId, deadline);
     if (this.#joined.push(share) === 1) afterTurn(() => this.#distribute());
     return share;
   }
@@ -164,26 +173,42 @@ export class Sharer {
 
     const maxBytes = Math.min(2 * this.cluster.hedgedBytes, MAX_HEDGED_BYTES);
     for (const [shares, operations] of split(queue.waiting.splice(0), maxBytes)) {
-      if (shares.length > 1 && !this.cluster.closed.aborted) this.#send(queue, shares, operations);
+      if (shares.length > 1 && !this.cluster.closed.aborted) void this.#send(queue, shares, operations);
       else for (const share of shares) share.wake();
     }
     if (!queue.latest && this.#queues.get(queue.name) === queue) this.#queues.delete(queue.name);
   }
 
-  #send(queue: Queue, shares: Share[], operations: string[]): void {
+  async #send(queue: Queue, shares: Share[], operations: string[]): Promise<void> {
+    const { cluster } = this;
+    const { endpoint } = queue;
+    const sendAlone = () => shares.forEach((share) => share.wake());
+
+    if (!cluster.slots.tryAcquire(endpoint)) {
+      const deadline = Math.min(...shares.map((share) => share.deadline));
+      if (!(await cluster.slots.acquire(() => endpoint, { deadline, signals: [cluster.closed] }))) return sendAlone();
+
+      // The endpoint may have failed during the wait, and calls may have been cancelled.
+      if (!cluster.bestEndpoints().includes(endpoint) || shares.some((share) => share.hasEnded)) {
+        cluster.slots.release(endpoint);
+        return sendAlone();
+      }
+    }
+
     const pause = () => this.#pausedUntil.set(pauseName(shares[0].request), now() + PAUSE);
     let carrier: Carrier;
     try {
-      carrier = queue.latest = new Carrier(this.cluster, queue.endpoint, shares, operations, pause);
+      carrier = queue.latest = new Carrier(cluster, endpoint, shares, operations, pause);
+      await carrier.run();
     } catch {
-      return shares.forEach((share) => share.wake()); // Each call meets the same error, and reports it.
+      return sendAlone(); // The request could not be built. Each call meets the same error, and reports it.
+    } finally {
+      cluster.slots.release(endpoint);
     }
 
-    void carrier.run().then(() => {
-      if (queue.latest !== carrier) return;
-      queue.latest = undefined;
-      afterTurn(() => this.#flush(queue)); // Its callers run first, and may make further calls.
-    });
+    if (queue.latest !== carrier) return;
+    queue.latest = undefined;
+    afterTurn(() => this.#flush(queue)); // Its callers run first, and may make further calls.
   }
 }
 
@@ -321,6 +346,7 @@ function decodeResult(method: string, doc: ResultDocument, line: string, shared:
   const set = (name: string, value?: string) => value !== undefined && headers.set(name, value);
 
   set(CLUSTER_HEADER, shared.get(CLUSTER_HEADER));
+  set(NO_QUORUM_HEADER, shared.get(NO_QUORUM_HEADER));
   set("x-starling-context", doc.context);
   set("x-starling-replicas", doc.replicas);
   set("etag", doc.etag ?? problem?.etag);

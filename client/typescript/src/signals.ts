@@ -1,15 +1,9 @@
-// Time and cancellation. All times are in milliseconds.
+// Waiting and cancellation. All times are in milliseconds.
+
+import { clearTimeout, setTimeout, type Timer } from "./clock.js";
 
 /** Signals of which any one ends an operation. AbortSignal.any is not used, because it leaks on Node.js 20. */
 export type Signals = readonly (AbortSignal | undefined)[];
-
-export const now = (): number => performance.now();
-
-/** Calls back once the current turn of the event loop has ended. A browser has no cheap way to wait that long. */
-export function afterTurn(callback: () => void): void {
-  const { setImmediate = queueMicrotask } = globalThis as { setImmediate?: (callback: () => void) => void };
-  setImmediate(callback);
-}
 
 export function checkSignal(signal: AbortSignal | undefined): void {
   if (signal && typeof signal.addEventListener !== "function")
@@ -47,7 +41,7 @@ export function sleep(ms: number, ...signals: Signals): Promise<void> {
 
 /** Waits for a promise. Returns undefined if the time is up or a signal aborts first. */
 export function waitFor<T>(promise: Promise<T>, ms: number, signals: Signals = []): Promise<T | undefined> {
-  let timer: ReturnType<typeof setTimeout>;
+  let timer: Timer;
   let unsubscribe: () => void;
 
   return new Promise<T | undefined>((resolve, reject) => {

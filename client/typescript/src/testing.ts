@@ -57,3 +57,16 @@ export async function startNode(): Promise<TestNode> {
   };
   return { endpoint, client, close, [Symbol.asyncDispose]: close };
 }
+
+/**
+ * Starts one node for a whole run of tests, and puts its address in the environment variable STARLING_ENDPOINT, which
+ * the runner's workers inherit. It returns a function that stops the node. To use it, name "starling-client/testing"
+ * as the global setup of Vitest, or export it from the global setup of another runner.
+ */
+export async function globalSetup(): Promise<() => Promise<void>> {
+  const node = await startNode();
+  env.STARLING_ENDPOINT = node.endpoint;
+  return node.close;
+}
+
+export default globalSetup;

@@ -4,6 +4,7 @@
 // its connection, so retries and hedges would use a dead connection again. The fetch of Deno and Bun also
 // resends requests without reporting it.
 
+const MAX_IDLE = 128; // For each endpoint.
 const IDLE_TIMEOUT = 4000; // Proxies commonly close idle connections after 5 seconds or more.
 
 /** Headers by their names in lower case. Their values have one character for each byte. */
@@ -36,6 +37,8 @@ export interface Exchange {
 export interface Transport {
   /** Whether a response may belong to a second copy of the request, which the runtime sent by itself. */
   resends: boolean;
+  /** Whether every request goes straight to its address, and not through a forward proxy. */
+  isDirect: boolean;
   send(url: string, message: Message): Exchange;
   close(): void;
 }
@@ -79,7 +82,8 @@ interface ClientRequest extends Emitter<{ socket: Socket; response: IncomingMess
 export function newTransport(custom?: Fetch): Transport {
   const { process, navigator } = globalThis as { process?: Process; navigator?: Navigator };
   const { node, deno, bun } = process?.versions ?? {};
-  const isNode = !!node && !deno && !bun && (!navigator || /^Node\.js/.test(navigator.userAgent));
+  // The simulated browsers of test runners run in Node.js, and their fetch is missing or enforces CORS.
+  const isNode = !!node && !deno && !bun && (!navigator || /^Node\.js|jsdom\/|HappyDOM\//.test(navigator.userAgent));
 
   // Other runtimes, and earlier versions of these, emulate node:http on top of their fetch.
   const hasSockets = isNode || isAtLeast(deno, 2, 8) || isAtLeast(bun, 1, 5);
@@ -98,11 +102,12 @@ function socketTransport(http: HttpModule, https: HttpModule): Transport {
   // An agent's timeout closes only idle connections, and idle connections do not keep the process alive.
   const [plain, secure] = [http, https].map((module) => ({
     module,
-    agent: new module.Agent({ keepAlive: true, noDelay: true, timeout: IDLE_TIMEOUT }),
+    agent: new module.Agent({ keepAlive: true, noDelay: true, maxFreeSockets: MAX_IDLE, timeout: IDLE_TIMEOUT }),
   }));
 
   return {
     resends: false,
+    isDirect: true,
     send(url, message) {
       const { method, headers } = message;
       const { module, agent } = url.startsWith("https:") ? secure : plain;
@@ -203,15 +208,20 @@ function fetchTransport(fetch: Fetch, resends: boolean): Transport {
       head: start(),
       read: async () => (await reader?.read())?.value,
       // After a silent resend, a refused connection says nothing about the first copy of the request.
-      maybeSent: (reason) => resends || !failedToConnect(reason),
+      maybeSent: (reason) => resends || !causesOf(reason).every(failedToConnect),
       close: () => controller.abort(),
     };
   };
-  return { resends, send, close() {} };
+  return { resends, isDirect: false, send, close() {} };
+}
+
+/** Returns the errors of an AggregateError, which may come from another realm, or else the reason itself. */
+export function causesOf(reason: unknown): unknown[] {
+  const { errors } = (reason ?? {}) as { errors?: unknown };
+  return Array.isArray(errors) ? errors : [reason];
 }
 
 function failedToConnect(reason: unknown): boolean {
-  if (reason instanceof AggregateError) return reason.errors.every(failedToConnect);
   const { syscall, code } = (reason ?? {}) as { syscall?: string; code?: string };
   return syscall === "connect" || syscall === "getaddrinfo" || code === "UND_ERR_CONNECT_TIMEOUT";
 }

@@ -1,4 +1,4 @@
-import { fromByteString, fromUtf8, toJson, toUtf8 } from "./encoding.js";
+import { fromByteString, fromUtf8, isBytes, NOT_DATA, toByteString, toJson, toUtf8, tryFromUtf8 } from "./encoding.js";
 import { SiblingsError } from "./errors.js";
 import { restoreNumbers } from "./numbers.js";
 import type { Head } from "./transport.js";
@@ -40,7 +40,7 @@ export class Value implements Written {
   readonly partial: boolean = false;
   readonly #data?: Uint8Array;
 
-  constructor(data: Uint8Array | undefined, fields: Partial<Omit<Value, "bytes" | "text" | "json">>) {
+  constructor(data: Uint8Array | undefined, fields: Partial<Omit<Value, "bytes" | "text" | "json" | "toJSON">>) {
     this.#data = data;
     Object.assign(this, fields);
   }
@@ -59,6 +59,27 @@ export class Value implements Written {
   /** Returns the content, parsed as JSON. The type is not checked, and integers beyond 2^53 are rounded. */
   json<T = unknown>(): T {
     return JSON.parse(this.text());
+  }
+
+  /**
+   * Returns the form that JSON.stringify and console.log show: the fields, with `fence` as a string, and the content.
+   * That is in `text`, or in `base64` if it is not UTF-8. To send only the document, pass `json()` instead.
+   */
+  toJSON(): object {
+    const { key, fence, ...fields } = this;
+    const text = this.#data && tryFromUtf8(this.#data);
+    const content = this.#data && (text === undefined ? { base64: btoa(toByteString(this.#data)) } : { text });
+    return { key, ...content, ...fields, fence: String(fence) };
+  }
+
+  /** @internal */
+  [Symbol.for("nodejs.util.inspect.custom")](): object {
+    return this.toJSON();
+  }
+
+  /** @internal */
+  get [NOT_DATA](): string {
+    return "cannot store a Value inside a document; pass its json() or text()";
   }
 }
 
@@ -92,7 +113,7 @@ export function encode(data: Data, originals: readonly Value[] = []): { body: Ui
     throw new TypeError(`the value is ${data}; return the new value from the callback, or use delete()`);
   if (data instanceof Value) return { body: data.bytes(), type: data.contentType };
   // The bytes are copied, because all attempts must be equal even if the caller reuses its buffer.
-  if (data instanceof Uint8Array) return { body: new Uint8Array(data), type: "application/octet-stream" };
+  if (isBytes(data)) return { body: new Uint8Array(data), type: "application/octet-stream" };
   if (typeof data === "string") return { body: toUtf8(data), type: "text/plain; charset=utf-8" };
 
   const texts = originals.map((value) => value.text());

@@ -5,7 +5,20 @@ import { getEventListeners, once } from "node:events";
 import { createServer } from "node:http";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { AccessError, Client, increment, LeaseLostError, StarlingError, UnavailableError } from "starling-client";
+import { inspect } from "node:util";
+import { runInNewContext } from "node:vm";
+import {
+  AccessError,
+  Client,
+  increment,
+  LeaseLostError,
+  setField,
+  StarlingError,
+  UnavailableError,
+} from "starling-client";
+
+// The package does not export its clocks.
+const { clocks } = await import(new URL("clock.js", import.meta.resolve("starling-client")));
 
 const version = { "x-starling-context": "c", etag: '"1"', "starling-fence": "1" };
 const sibling = { value: "not JSON", encoding: "utf-8" };
@@ -20,7 +33,8 @@ function open(respond, { resolve, ...options } = {}) {
     requests.push(request);
     return respond(request);
   };
-  return [new Client("node", { timeoutMs: 1000, discovery: false, ...options, fetch }).bucket("b", { resolve }), requests];
+  const client = new Client("node", { timeoutMs: 1000, discovery: false, ...options, fetch });
+  return [client.bucket("b", { resolve }), requests];
 }
 
 test("values are encoded by type, and never stored as {}", async () => {
@@ -41,6 +55,91 @@ test("what the batch route cannot express is rejected, and not ignored", async (
   await assert.rejects(bucket.watch(".").next(), RangeError);
   await assert.rejects(bucket.get("😀".slice(0, 1)), RangeError);
   assert.equal(requests.length, 0);
+});
+
+test("a mistake in a call is an error, and nothing is sent", async () => {
+  const [bucket, requests] = open(() => reply(204));
+  for (const [call, message] of [
+    [() => bucket.patch("k", { title: "New", likes: increment("likes") }), /a list of edits/],
+    [() => bucket.patch("k", { title: "New", ...increment("likes") }), /a list of edits/],
+    [() => bucket.patch("k", setField("likes", increment("likes"))), /a list of edits/],
+    [() => bucket.put("k", [increment("likes")]), /a list of edits/],
+    [() => bucket.patch("k", [{ op: "remove", path: "/likes" }]), /other than an edit/],
+    [() => bucket.patch("k", '[{"op":"remove","path":"/likes"}]'), /of type string/],
+    [() => bucket.patch("k", increment("/likes")), /as in \["likes"\]/],
+    [() => bucket.patch("k", increment("left", -1, { minimum: 0 })), /no option "minimum"/],
+    [() => bucket.put("k", "v", { ifmatch: "1" }), /no option "ifmatch".* ifMatch/],
+    [() => bucket.put("k", "v", { ifMatch: undefined }), /ifMatch is undefined/],
+    [() => bucket.put("k", "v", { context: undefined }), /NO_CONTEXT/],
+    [() => bucket.put("k", "v", { ifAbsent: "false" }), /has type string/],
+    [() => bucket.delete("k", '"1"'), /must be an object/],
+    [() => bucket.add("k", -1, { min: undefined }), /min is undefined/],
+    [() => bucket.patch("k", {}, { ifMatch: "*" }), /no option "ifMatch"/],
+    [() => bucket.batch([{ op: "put", key: "k", value: "v", ttl: 1 }]), /no option "ttl"/],
+    [() => bucket.batch([{ key: "k" }]), /must be get, put/],
+    [() => bucket.deletePrefix("k", { before: undefined }), /before is undefined/],
+    [() => bucket.page({ limit: "20" }), /limit has type string/],
+    [() => bucket.get(undefined), /has type undefined; must be a string/],
+    [() => new Client("node", { timeout: 1 }), /no option "timeout"/],
+  ]) {
+    await assert.rejects(async () => call(), message);
+  }
+  assert.equal(requests.length, 0);
+});
+
+test("a value shows its content", async () => {
+  const [bucket] = open(() => new Response("milk", { headers: version }));
+  const value = await bucket.get("k");
+  assert.match(JSON.stringify(value), /^{"key":"k","text":"milk",.*"fence":"1"}$/);
+  assert.match(inspect(value), /text: 'milk'/);
+  await assert.rejects(bucket.put("k", { old: value }), /json\(\) or text\(\)/);
+});
+
+// Under jsdom, a Buffer belongs to another realm than the global Uint8Array: vitest-dev/vitest#5183.
+test("the bytes of another realm are stored as they are", async () => {
+  const [bucket, requests] = open(() => reply(204));
+  await bucket.put("k", runInNewContext("new Uint8Array([97])"));
+  assert.equal(`${Buffer.from(requests[0].body)}`, "a");
+});
+
+// Fake timers replace setImmediate too: vitest-dev/vitest#8302.
+test("calls complete and retry under fake timers", async (t) => {
+  const statuses = [204, 502, 204, 204];
+  const headers = { ...version, "x-starling-cluster": "east", "starling-time": String(Date.now()) };
+  const [bucket] = open(() => new Response(null, { status: statuses.shift(), headers }));
+
+  t.mock.timers.enable();
+  for (const key of "abc") await bucket.put(key, "v");
+  assert.equal(statuses.length, 0);
+});
+
+test("a pause of the application is not blamed on a node", async (t) => {
+  let late = 0;
+  t.mock.method(clocks, "monotonic", () => performance.now() + late);
+
+  // The process seems to have been paused for 5 s when the attempt's timer fires, and the response follows that.
+  const respond = async () => {
+    await sleep(1);
+    late += 5000;
+    await sleep(520);
+    return reply(404);
+  };
+  const [bucket, requests] = open(respond, { attemptTimeoutMs: 1, timeoutMs: 60_000, hedging: false });
+  assert.equal(await bucket.get("k"), undefined);
+  assert.equal(requests.length, 1);
+});
+
+test("a call waits for a connection only until its deadline", async () => {
+  const [bucket, requests] = open(() => new Promise(() => {}), { maxConnections: 2, timeoutMs: 100, hedging: false });
+
+  // A declaration has a longer timeout than other calls, so these two keep their connections.
+  const controller = new AbortController();
+  const held = Promise.allSettled([1, 2].map(() => bucket.declare({}, { signal: controller.signal })));
+  await assert.rejects(bucket.put("k", "v"), { message: /maxConnections, which is 2/, maybeApplied: false });
+
+  controller.abort();
+  await held;
+  assert.equal(requests.length, 2);
 });
 
 test("a minimal batch returns no maps", async () => {
@@ -106,7 +205,7 @@ test("a failing token function does not hide an earlier attempt", async () => {
 
 test("an increment is not retried after the device slept", async (t) => {
   const [bucket, requests] = open(() => reply(502));
-  t.mock.method(Date, "now", () => 3_600_000 * requests.length);
+  t.mock.method(clocks, "wall", () => 3_600_000 * requests.length);
   await assert.rejects(bucket.add("k"), UnavailableError);
   assert.equal(requests.length, 1);
 });
@@ -147,7 +246,7 @@ test("a lock is released after an exception, and lost after blocking code", asyn
   assert.equal(requests.at(-1).method, "DELETE");
   const block = () => {
     const later = performance.now() + 15_000;
-    t.mock.method(performance, "now", () => later);
+    t.mock.method(clocks, "monotonic", () => later);
   };
   await assert.rejects(bucket.lock("k", block), LeaseLostError);
 });
@@ -155,7 +254,7 @@ test("a lock is released after an exception, and lost after blocking code", asyn
 test("a lock is lost after the machine slept", async (t) => {
   const [bucket] = open(({ method }) => reply(method === "GET" ? 404 : 204));
   const later = Date.now() + 3_600_000;
-  const suspend = () => t.mock.method(Date, "now", () => later);
+  const suspend = () => t.mock.method(clocks, "wall", () => later);
   await assert.rejects(bucket.lock("k", suspend), LeaseLostError);
 });
 
@@ -163,7 +262,7 @@ test("a lock's signal aborts after the machine slept, long before the next renew
   const [bucket] = open(({ method }) => reply(method === "GET" ? 404 : 204));
   const later = Date.now() + 3_600_000;
   const suspend = ({ signal }) => {
-    t.mock.method(Date, "now", () => later);
+    t.mock.method(clocks, "wall", () => later);
     return once(signal, "abort");
   };
   await assert.rejects(bucket.lock("k", suspend, { ttlMs: 600_000 }), LeaseLostError);
