@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import json
 import math
-import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 from urllib.parse import quote_plus
 
+from ._clock import time
 from ._cluster import Cluster, Endpoint
 from ._connection import Connection
 from ._errors import ATTEMPT_REFUSED, ClosedError, StarlingError, UnavailableError, error_for, has_type
+from ._sockets import Watchdog
 
 MAX_RESPONSE_BYTES = 160 << 20  # This fits 100 siblings of 1 MiB in base64.
 MAX_HEDGED_OPERATIONS = 32
@@ -21,6 +22,9 @@ MAX_HEDGED_LISTING = 100
 MAX_CLOCK_LEAD = 2  # A node refuses an attempt that was sent more seconds than this in its future.
 # In a request, this header makes the nodes of other clusters respond with 421. They would not recognize a retry.
 CLUSTER_HEADER = "x-starling-cluster"
+# A node sends this header while it cannot accept a quorum write. It then lacks the writes that were made elsewhere.
+NO_QUORUM_HEADER = "starling-no-quorum"
+PORT_HINT = " (check that this is the node's HTTP port, 4700 by default, and not its RPC or gossip port)"
 DEFAULT_HEADERS = {"accept": "*/*", "user-agent": "starling-python"}
 NDJSON = "application/x-ndjson"
 
@@ -173,10 +177,6 @@ class Attempt:
         if connection:
             self._pool.release(connection)
 
-        # An attempt that was canceled early says nothing about its endpoint.
-        if time.monotonic() < self.endpoint.response_due == self.start + self.window:
-            self.endpoint.response_due = math.inf
-
     def _is_closed(self) -> bool:
         return self.cluster.io.closed and not self.survives_close
 
@@ -190,8 +190,7 @@ class Attempt:
             raise ClosedError("the client is closed")
 
         request, timeout = self.request, min(self.limit, self.abandon_after)
-        if request.quick:
-            endpoint.response_due = min(endpoint.response_due, self.start + self.window)
+        connection.set_watchdog(Watchdog(self.window, self._record_silence) if request.quick else None)
         try:
             await connection.connect(min(timeout, self.cluster.attempt_timeout))
             await connection.send(
@@ -200,6 +199,8 @@ class Attempt:
             response = Response(*await connection.read_head(timeout), b"")
         except OSError as cause:
             raise self._record_failure(cause) from cause
+        finally:
+            connection.set_watchdog(None)
 
         self.took = time.monotonic() - self.start
         self._record_response(response)
@@ -226,6 +227,10 @@ class Attempt:
                 raise StarlingError(message, maybe_applied=self.request.write)
         return b"".join(chunks)
 
+    def _record_silence(self) -> None:
+        if self.endpoint.responded_at < self.start:  # Otherwise only this key is slow.
+            self.endpoint.mark_slow()
+
     def _record_failure(self, cause: OSError) -> StarlingError:
         """Return the error for a network failure, and suspend the endpoint if it is at fault."""
         assert self._connection
@@ -241,14 +246,18 @@ class Attempt:
             self.endpoint.failures += 1
             if not self.was_sent:
                 self.cluster.set_confirmed(self.endpoint, False)
-        return UnavailableError(f"{self.endpoint}: {cause!r}", maybe_applied=unknown)
+
+        is_hang_up = self.was_sent and isinstance(cause, ConnectionError) and not self._aborted
+        hint = PORT_HINT if is_hang_up and self.endpoint.responded_at == -math.inf else ""
+        return UnavailableError(f"{self.endpoint}: {cause!r}{hint}", maybe_applied=unknown)
 
     def _record_response(self, response: Response) -> None:
         endpoint, headers = self.endpoint, response.headers
-        endpoint.check_overdue()
-        endpoint.response_due, endpoint.responded_at = math.inf, time.monotonic()
+        endpoint.responded_at = time.monotonic()
         if endpoint.failures:
             endpoint.failures, endpoint.suspended_until = 0, -math.inf
+        if CLUSTER_HEADER in headers:
+            endpoint.lacks_quorum = NO_QUORUM_HEADER in headers
 
         # A hedge that a balancer sends to another site must not move the client there.
         if endpoint.is_discovered or not (self.hedge and endpoint.cluster_id):

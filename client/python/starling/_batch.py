@@ -32,8 +32,13 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> t
         request.operations = len(pending)
         try:
             response = await call.send(request)
+            stale = request.write and call.check_freshness()
             with decoding(write=request.write):
                 for i, doc in zip(pending, json.loads(response.body)["results"], strict=True):
+                    if stale and isinstance(ops[i], Get):
+                        results[i] = stale
+                        continue
+
                     results[i] = _decode_result(ops[i], doc)
                     if isinstance(results[i], StarlingError) and not isinstance(ops[i], Get):
                         results[i].maybe_applied = call.last.may_have_applied(results[i])

@@ -18,7 +18,7 @@ from ._cluster import Cluster
 from ._errors import BatchError, ConditionFailedError, SiblingsError, StarlingError, decoding
 from ._feed import Event, follow
 from ._lease import AsyncLease
-from ._operations import Edits, Get, Operation, patch_document, step
+from ._operations import OMITTED, Edits, Get, Operation, guard, patch_document, step
 from ._routes import Routes, State, written
 from ._values import (
     Data,
@@ -115,8 +115,8 @@ class AsyncBucket:
         value: Data,
         *,
         ttl: Duration | None = None,
-        context: str | None = None,
-        if_match: str | None = None,
+        context: str = OMITTED,
+        if_match: str | None = OMITTED,
         if_absent: bool = False,
         content_type: str | None = None,
         meta: Mapping[str, str] | None = None,
@@ -134,7 +134,7 @@ class AsyncBucket:
             idempotency_key: Identifies the write across calls. Retries within a call need none.
 
         Conditions need a linearizable bucket, where `context` is also a condition. Raises
-        ConditionFailedError if one is not met.
+        ConditionFailedError if one is not met. `context` may not be None, and `if_match` only with `if_absent`.
         """
         response = await self._routes.write(
             Call(self._cluster),
@@ -155,8 +155,8 @@ class AsyncBucket:
         self,
         key: str,
         *,
-        context: str | None = None,
-        if_match: str | None = None,
+        context: str = OMITTED,
+        if_match: str = OMITTED,
         idempotency_key: str | None = None,
     ) -> Written:
         """Delete a key, which need not exist. The options are those of `put`."""
@@ -176,9 +176,10 @@ class AsyncBucket:
         """Read a key, and replace what was read with the result of `change`, which may run several times.
 
         The value keeps its content type, metadata and, without `ttl`, its expiry time. In a linearizable
-        bucket, this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In
-        the default mode, concurrent updates become siblings, which the next read passes to the resolver.
-        In an lww, redis or map bucket, it raises UnavailableError rather than use a partial read.
+        bucket, this is an atomic compare-and-swap. In a map bucket, only the changed fields are written, and
+        the update starts over if the map was deleted or has expired. In the default mode, concurrent updates
+        become siblings, which the next read passes to the resolver. In an lww, redis or map bucket, it raises
+        UnavailableError rather than use a partial read.
         """
         call = Call(self._cluster)
         while True:
@@ -209,8 +210,8 @@ class AsyncBucket:
         key: str,
         delta: int = 1,
         *,
-        min: int | None = None,
-        max: int | None = None,
+        min: int = OMITTED,
+        max: int = OMITTED,
         ttl: Duration | None = None,
         idempotency_key: str | None = None,
     ) -> int:
@@ -234,7 +235,7 @@ class AsyncBucket:
         edits: Edits,
         *,
         ttl: Duration | None = None,
-        context: str | None = None,
+        context: str = OMITTED,
         idempotency_key: str | None = None,
     ) -> Value:
         """Edit a key in a map or linearizable bucket atomically, creating it if necessary, and return it.
@@ -262,7 +263,7 @@ class AsyncBucket:
         edits: Edits,
         *,
         ttl: Duration | None = None,
-        context: str | None = None,
+        context: str = OMITTED,
         idempotency_key: str | None = None,
     ) -> None:
         """Like `patch`, but return nothing, which is much faster for a large map."""
@@ -326,6 +327,7 @@ class AsyncBucket:
         before: str | None = None,
         reverse: bool = False,
         limit: int | None = None,
+        cursor: str | None = None,
     ) -> AsyncGenerator[str, None]:
         """Yield the keys that start with `prefix`, in byte order.
 
@@ -335,11 +337,13 @@ class AsyncBucket:
             before: The exclusive upper bound.
             reverse: Yield the keys in descending order.
             limit: The maximum number of keys. With a prefix, a listing of up to 100 is hedged like a get.
+            cursor: Continues a listing with the same options after the page whose `next` this is.
 
         A key that exists throughout appears exactly once. The client's timeout applies to each page, but
         does not end a page that is still arriving.
         """
-        async for keys, _ in self._list(self._listing(prefix, after, before, reverse), limit, decode_key):
+        request = self._listing(prefix, after, before, reverse, cursor)
+        async for keys, _ in self._list(request, limit, decode_key):
             for key in keys:
                 yield key
 
@@ -351,9 +355,10 @@ class AsyncBucket:
         before: str | None = None,
         reverse: bool = False,
         limit: int | None = None,
+        cursor: str | None = None,
     ) -> AsyncGenerator[Value, None]:
         """Like `keys`, but yield the values, each of which has its `key`."""
-        request = self._listing(prefix, after, before, reverse, values="true")
+        request = self._listing(prefix, after, before, reverse, cursor, values="true")
         async for values, _ in self._list(request, limit, _listed_value):
             for value in values:
                 yield resolved(value, self._resolve)
@@ -366,9 +371,10 @@ class AsyncBucket:
         before: str | None = None,
         reverse: bool = False,
         limit: int,
+        cursor: str | None = None,
     ) -> Page:
         """Like `values`, but return `limit` values and a cursor for the rest. Only the last page has fewer."""
-        request = self._listing(prefix, after, before, reverse, values="true")
+        request = self._listing(prefix, after, before, reverse, cursor, values="true")
         values: list[Value] = []
         async for part, cursor in self._list(request, limit, _listed_value):
             values += part
@@ -411,7 +417,7 @@ class AsyncBucket:
         """Like `scan_keys`, but yield pages with the cursor to resume from, and optionally with values."""
         return self._scan(prefix, segment, segments, cursor, values)
 
-    async def delete_prefix(self, prefix: str, *, after: str | None = None, before: str | None = None) -> int:
+    async def delete_prefix(self, prefix: str, *, after: str = OMITTED, before: str = OMITTED) -> int:
         """Delete the keys that start with `prefix`, and return their number, which a retry can make too low.
 
         End the prefix with your separator, because "user/42" also matches "user/420". The deletion is not
@@ -420,11 +426,12 @@ class AsyncBucket:
         `after` and `before` restrict the deletion to the keys between them. They are exclusive, and are whole
         keys that must start with the prefix.
         """
-        for key in (prefix, *(bound for bound in (after, before) if bound is not None)):
+        bounds = {"after": guard("after", after), "before": guard("before", before)}
+        for key in (prefix, *(bound for bound in bounds.values() if bound is not None)):
             encode_key(key)  # An empty bound would be ignored, and too many keys would be deleted.
 
         name = self._routes.path.rpartition("/")[2]
-        params = dict(self._routes.params, prefix=prefix, after=after, before=before, confirm=name)
+        params = dict(self._routes.params, **bounds, prefix=prefix, confirm=name)
         request = Request("DELETE", self._routes.path + "/keys", params, write=True)
         total = 0
         try:
@@ -515,8 +522,20 @@ class AsyncBucket:
         return resolved(value, self._resolve) if value else None
 
     def _listing(
-        self, prefix: str, after: str | None, before: str | None, reverse: bool, **params: str | None
+        self,
+        prefix: str,
+        after: str | None,
+        before: str | None,
+        reverse: bool,
+        cursor: str | None,
+        **params: str | None,
     ) -> Request:
+        # A cursor may come from a user of the application, so it must not widen the range.
+        if cursor and reverse:
+            before = min(cursor, before or cursor, key=encode_key)
+        elif cursor:
+            after = max(cursor, after or cursor, key=encode_key)
+
         params.update(
             prefix=prefix or None,
             after=after or None,

@@ -6,11 +6,11 @@ import asyncio
 import logging
 import math
 import random
-import time
 from collections.abc import Sequence
 
-from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, Attempt, Request, Response
-from ._cluster import FIRST_HEDGE_DELAY, PROBE_HEDGE_DELAY, SLACK, Cluster, Endpoint
+from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, NO_QUORUM_HEADER, Attempt, Request, Response
+from ._clock import time, wait_first, was_paused
+from ._cluster import FIRST_HEDGE_DELAY, PROBE_HEDGE_DELAY, SLACK, Cluster, Endpoint, Rank
 from ._errors import (
     ATTEMPT_REFUSED,
     HEDGE_REFUSED,
@@ -22,11 +22,10 @@ from ._errors import (
     has_type,
 )
 from ._io import BlockingIO
-from ._members import maintain
+from ._members import log, maintain
 from ._sharing import SharedAttempt, Sharer, can_share
+from ._slots import Slot
 from ._values import format_duration
-
-log = logging.getLogger("starling")
 
 # All times are in seconds.
 MAX_TIMEOUT = 29 * 60  # The cluster recognizes a retried increment for 30 minutes.
@@ -60,6 +59,7 @@ class Call:
         self._survives_close = survives_close
         self._created = time.time()
         self._may_share = cluster.sharing and timeout is None  # Locks and watches have their own timeouts.
+        self._is_urgent = timeout is not None  # The renewal of a lock must not wait behind a burst of calls.
         self._known: Sequence[Endpoint] = ()  # The cluster's endpoints when `_endpoints` was last updated.
         self._endpoints: list[Endpoint] = []
         self._prefers_configured = False
@@ -68,6 +68,7 @@ class Call:
         self._pauses = self._refusals = self._timeouts = 0
         self._retry_after = 0
         self._reauthenticated = False
+        self._stale: UnavailableError | None = None  # The last result of `check_freshness`.
         self._min_window = 0.0
         self._cluster_id: str | None = None  # The only cluster that may execute this call.
         self._began: float | None = None  # The start of the first attempt that may have been applied.
@@ -121,15 +122,16 @@ class Call:
         pool = cluster.io.pool()
         pool.sharer = pool.sharer or Sharer(cluster, pool)
         self._cluster_id, authorization = self._cluster_id or cluster.id, cluster.authorization()
-        share = pool.sharer.join(request, authorization.get("authorization"), self._cluster_id)
+        share = pool.sharer.join(request, authorization.get("authorization"), self._cluster_id, self._deadline)
         try:
             await share.wakeup
         except BaseException:
             share.leave()
             raise
 
-        if share.response and request.is_success(share.response):
-            return share.response
+        response = share.response
+        if response and request.is_success(response) and NO_QUORUM_HEADER not in response.headers:
+            return response
         if share.carrier:
             return SharedAttempt(share, self._deadline)
 
@@ -145,13 +147,17 @@ class Call:
 
         maintain(cluster)
         self._order_endpoints(request.key)
-        if not shared and self._must_identify(request):
-            await self._identify()
-
-        if isinstance(cluster.io, BlockingIO):
-            self.last = attempt = await self._run_in_turn(request)
+        if shared or request.probe or request.wait or request.stream:
+            # The first two are covered by another slot. The others hold a connection for as long as they like.
+            attempt = await self._run(request, shared)
         else:
-            self.last = attempt = await self._race(request, shared)
+            slot = Slot(cluster)
+            try:
+                if not slot.try_acquire(self._endpoints[0]):
+                    await self._wait_for_slot(slot, request.key)
+                attempt = await self._run(request, None)
+            finally:
+                slot.release()
 
         # If a member's own address times out, a firewall may have closed all such addresses.
         self._prefers_configured = attempt.timed_out and attempt.endpoint.is_discovered
@@ -161,7 +167,49 @@ class Call:
             self._adapt_wait(attempt)
         if attempt.error:
             raise attempt.error
+        if not request.write and not request.probe and (stale := self.check_freshness()):
+            attempt.release()
+            raise stale
         return attempt
+
+    def check_freshness(self) -> UnavailableError | None:
+        """Return an error if the last response must not serve a read, because it may lack the client's writes.
+
+        That is the case if its node has no write quorum, and the call has yet to try a better endpoint.
+        """
+        if not self.last.response or NO_QUORUM_HEADER not in self.last.response.headers:
+            return None
+
+        ranks = [self._own_rank(endpoint) for endpoint in self._endpoints if endpoint not in self._tried]
+        if all(rank.is_unreachable or rank.is_foreign or rank.lacks_quorum for rank in ranks):
+            return None
+
+        self._stale = UnavailableError(f"{self.last.endpoint}: the node has no write quorum, so its data may be old")
+        return self._stale
+
+    async def _wait_for_slot(self, slot: Slot, key: str) -> None:
+        def pick() -> Endpoint | None:
+            self._order_endpoints(key)
+            return None if self._is_closed() else self._endpoints[0]
+
+        if await slot.acquire(pick, self._deadline, is_urgent=self._is_urgent) and self._has_time(0):
+            return
+        if self._is_closed():
+            raise ClosedError("the client is closed")
+        raise UnavailableError(
+            "the call timed out while it waited for a connection; make fewer calls at once, or raise timeout or "
+            f"max_connections, which is {self._cluster.max_connections}"
+        )
+
+    async def _run(self, request: Request, shared: SharedAttempt | None) -> Attempt:
+        if not shared and self._must_identify(request):
+            await self._identify()
+
+        if isinstance(self._cluster.io, BlockingIO):
+            self.last = await self._run_in_turn(request)
+        else:
+            self.last = await self._race(request, shared)
+        return self.last
 
     def _order_endpoints(self, key: str) -> None:
         """Put the best endpoint first. A call stays with its endpoint when the members change."""
@@ -235,15 +283,21 @@ class Call:
         race = _Race(self._cluster)
         result = race.start(shared or self._prepare(request, self._endpoints[0], []))
         delay, hedgeable = result.window, self._can_hedge(request)
-        spent = min(time.monotonic() - result.start, delay)  # A shared attempt has been running already.
+        due = result.start + delay  # A shared attempt has been running already.
+        is_excused = False
         try:
             while race.running:
-                attempt = await race.next_finished(delay - spent + 0.001 if hedgeable else None)
-                spent = 0
-                if not attempt:
+                attempt = await race.next_finished(max(due - time.monotonic(), 0) + 0.001 if hedgeable else None)
+
+                # After a pause of this process, the request may not have left yet, or its response be unread.
+                is_excused = not attempt and not is_excused and was_paused(due)
+                if not attempt and not is_excused:
                     if race.is_silent() and self._cluster.budget.allows_hedge() and self._has_time(0):
                         hedgeable = self._start_hedge(race, request, self._hedge_endpoint(race.endpoints))
                         delay *= 2  # If all nodes are slow, a hedge needs time to finish.
+
+                due = time.monotonic() + delay
+                if not attempt:
                     continue
 
                 if not attempt.error:
@@ -297,11 +351,11 @@ class Call:
         return not request.write or is_edit or request.bucket in self._cluster.accepts_hedges
 
     def _hedge_endpoint(self, used: list[Endpoint]) -> Endpoint:
-        return min(self._endpoints, key=lambda e: (self._is_foreign(e), used.count(e), self._rank(e)))
+        return min(self._endpoints, key=lambda e: (self._is_foreign(e), e.lacks_quorum, used.count(e), self._rank(e)))
 
     def _last_endpoint(self) -> Endpoint:
         """Return the endpoint that is most likely to respond, even if this call has already tried it."""
-        return min(self._endpoints, key=lambda e: (self._is_foreign(e), self._rank(e)[1:]))
+        return min(self._endpoints, key=lambda e: (self._is_foreign(e), self._own_rank(e)))
 
     def _window(self, request: Request) -> float:
         is_hedged = self._can_hedge(request) and not request.probe
@@ -396,8 +450,12 @@ class Call:
 
         # A stream never raises this error, so the log is the only place where an outage shows.
         log.log(logging.WARNING if endless else logging.DEBUG, "an attempt failed: %s", error)
+        if error is self._stale:  # The endpoint remains the call's last resort.
+            return self._has_time(0)
+
         self._move_on()
-        can_fail_over = any(self._rank(e)[:2] == (False, False) for e in self._endpoints)
+        now = time.monotonic()
+        can_fail_over = any(e not in self._tried and now >= e.suspended_until for e in self._endpoints)
         if can_fail_over and not (error.status and error.maybe_applied):
             return self._has_time(0)
         return await self.pause()
@@ -431,10 +489,13 @@ class Call:
         self._endpoints.append(self._endpoints.pop(0))
 
     def _is_foreign(self, endpoint: Endpoint) -> bool:
-        return self._cluster.rank(endpoint, self._cluster_id)[1]
+        return self._own_rank(endpoint).is_foreign
 
-    def _rank(self, endpoint: Endpoint) -> tuple[bool, bool, bool, bool, float]:
-        return (endpoint in self._tried, *self._cluster.rank(endpoint, self._cluster_id))
+    def _own_rank(self, endpoint: Endpoint) -> Rank:
+        return self._cluster.rank(endpoint, self._cluster_id)
+
+    def _rank(self, endpoint: Endpoint) -> tuple[bool, Rank]:
+        return endpoint in self._tried, self._own_rank(endpoint)
 
     def _prepare(
         self,
@@ -500,7 +561,7 @@ class _Race:
         return attempt
 
     async def next_finished(self, timeout: float | None) -> Attempt | None:
-        await asyncio.wait(self.running, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+        await wait_first(self.running, timeout)
         for task in self.running:
             if task.done():
                 task.result()

@@ -16,10 +16,12 @@ from ._call import MAX_TIMEOUT
 from ._cluster import Cluster, Endpoint, Stats
 from ._io import IO, AsyncIO, BlockingIO, run
 from ._lease import AsyncLease
+from ._slots import DEFAULT_MAX_CONNECTIONS
 from ._values import Resolver
 
 P = ParamSpec("P")
 T = TypeVar("T")
+DEFAULT_PORT = 4700
 
 
 class _BaseClient:
@@ -33,6 +35,7 @@ class _BaseClient:
         tls: ssl.SSLContext | None = None,
         timeout: float = 10,
         attempt_timeout: float = 3,
+        max_connections: int = DEFAULT_MAX_CONNECTIONS,
         hedging: bool = True,
         sharing: bool = True,
         discovery: bool = True,
@@ -42,22 +45,29 @@ class _BaseClient:
 
         Args:
             endpoints: The nodes or proxies to fail over between, as a list or separated by commas. Each
-                is a URL or "host:port". The latter uses HTTPS if `token` or `tls` is set.
+                is a URL or "host[:port]". The latter uses HTTPS if `token` or `tls` is set, and port 4700
+                by default.
             token: An access token, or a function that returns the current one before each attempt.
             tls: The trusted CAs and an optional client certificate. The default trusts the system's CAs.
             timeout: The seconds for which a call keeps retrying, at most 1,740.
             attempt_timeout: The seconds for which a node may be silent during one attempt, at most 10.
+            max_connections: How many requests a process or event loop may have in flight, not counting
+                watches, feeds and hedges. Further calls wait, within their timeout. If there are several
+                endpoints, each gets at most half.
             hedging: Whether a slow call is sent to another node, and slow nodes are avoided.
             sharing: Whether the concurrent calls of an AsyncClient share requests.
             discovery: Whether calls also go to the members that the cluster reports, if they can be reached.
             zone: The zone whose members are preferred. The default is STARLING_ZONE.
 
-        HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY apply to all endpoints but loopback addresses.
+        HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY apply to all endpoints but loopback addresses. A
+        member is used only if they give it the same route as one of `endpoints`.
         """
         if not 0 < timeout <= MAX_TIMEOUT:
             raise ValueError(f"timeout is {timeout}; must be above 0 and at most {MAX_TIMEOUT} seconds")
         if not 0.001 <= attempt_timeout <= 10:
             raise ValueError(f"attempt_timeout is {attempt_timeout}; must be from 0.001 to 10 seconds")
+        if not isinstance(max_connections, int) or max_connections < 2:
+            raise ValueError(f"max_connections is {max_connections!r}; must be a whole number of at least 2")
         for name, flag in {"hedging": hedging, "sharing": sharing, "discovery": discovery}.items():
             if not isinstance(flag, bool):
                 raise TypeError(f"{name} is {flag!r}; must be True or False")
@@ -71,7 +81,9 @@ class _BaseClient:
         io = self._io(tls or ssl.create_default_context())
         sharing = sharing and isinstance(io, AsyncIO)
         zone = zone or os.environ.get("STARLING_ZONE") or None
-        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout, hedging, sharing, discovery, zone)
+        self._cluster = Cluster(
+            io, parsed, token, timeout, attempt_timeout, max_connections, hedging, sharing, discovery, zone
+        )
 
     def stats(self) -> Stats:
         """Return the numbers of calls and hedges that this process has sent."""
@@ -79,7 +91,8 @@ class _BaseClient:
 
 
 def _parse_endpoint(address: str, *, secure: bool) -> Endpoint:
-    url = address if "://" in address else ("https://" if secure else "http://") + address
+    with_port = re.sub(r"^([\w.-]+|\[[\w:.]+\])(?=/|$)", rf"\1:{DEFAULT_PORT}", address)
+    url = address if "://" in address else ("https://" if secure else "http://") + with_port
     if not re.fullmatch(r"https?://([\w.-]+|\[[\w:.]+\])(:\d+)?(/[^@?#\s]*)?", url):
         # The message does not quote the address, which may contain a password.
         raise ValueError("an endpoint must have the form [http[s]://]host[:port][/path]")

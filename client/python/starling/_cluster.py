@@ -5,11 +5,13 @@ from __future__ import annotations
 import math
 import os
 import random
-import time
 import zlib
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
+from ._clock import time
 from ._connection import Address, find_proxy
 from ._errors import AccessError, StarlingError, has_type
 from ._io import IO
@@ -59,7 +61,7 @@ class Endpoint:
     was_identified: bool = False  # It has responded to /healthz, although perhaps without the headers.
     responded_at: float = -math.inf
     clock_offset: float | None = None  # A lower bound of the node's clock minus the monotonic clock.
-    response_due: float = math.inf  # The endpoint is slow unless it sends any response by this time.
+    lacks_quorum: bool = False  # The node's last response said that it cannot accept a quorum write.
     slow: bool = False  # Calls avoid the endpoint until a probe succeeds.
     probe_at: float = 0
     recovered_at: float = -math.inf
@@ -77,15 +79,21 @@ class Endpoint:
         self.suspended_until = time.monotonic() + min(seconds, MAX_SUSPENSION)
 
     def mark_slow(self) -> None:
-        self.response_due = math.inf
         if not self.slow:
             now = time.monotonic()
             self.relapses = min(self.relapses + 1, 5) if now - self.recovered_at < RELAPSE_PERIOD else 0
             self.slow, self.probe_at = True, now + PROBE_INTERVAL * 2**self.relapses
 
-    def check_overdue(self) -> None:
-        if time.monotonic() >= self.response_due:
-            self.mark_slow()
+
+class Rank(NamedTuple):
+    """The reasons to prefer another endpoint, the strongest first."""
+
+    is_unreachable: bool
+    is_foreign: bool  # It leads to another cluster.
+    lacks_quorum: bool
+    is_overloaded: bool
+    is_slow: bool
+    recency: float  # Among slow endpoints, the endpoint that responded last comes first.
 
 
 def _weigher(key: str) -> Callable[[Endpoint], int]:
@@ -168,6 +176,7 @@ class Cluster:
     token: str | Callable[[], str] | None
     timeout: float
     attempt_timeout: float
+    max_connections: int
     hedging: bool
     sharing: bool
     discovery: bool
@@ -176,6 +185,7 @@ class Cluster:
     members: Sequence[Endpoint] = ()
     ring_etag: str = ""
     refresh_at: float | None = None
+    has_warned_of_zone: bool = False
     hedged_bytes: int = MIN_HEDGED_BYTES  # The size of a body that the network can send well within the hedge delay.
     reads: Latency = field(default_factory=Latency)
     writes: Latency = field(default_factory=Latency)
@@ -202,19 +212,25 @@ class Cluster:
         weigh = _weigher(key)
         return sorted(self.endpoints, key=lambda endpoint: (self._tier(endpoint), weigh(endpoint)))
 
-    def rank(self, endpoint: Endpoint, cluster_id: str | None = None) -> tuple[bool, bool, bool, float]:
-        """Return the reasons to prefer another endpoint, the strongest first."""
-        suspended = time.monotonic() < endpoint.suspended_until
-        foreign = endpoint.cluster_id not in (None, cluster_id or self.id)
-        avoided = endpoint.slow and self.hedging
-        return suspended, foreign, avoided, -endpoint.responded_at if avoided else 0
+    def rank(self, endpoint: Endpoint, cluster_id: str | None = None) -> Rank:
+        is_suspended = time.monotonic() < endpoint.suspended_until
+        is_slow = endpoint.slow and self.hedging
+        return Rank(
+            # The probes of a slow endpoint show when it responds again, so no call needs to try it.
+            endpoint.failures > 0 and (is_suspended or is_slow),
+            endpoint.cluster_id not in (None, cluster_id or self.id),
+            endpoint.lacks_quorum,
+            is_suspended,
+            is_slow,
+            -endpoint.responded_at if is_slow else 0,
+        )
 
     def best_endpoints(self) -> list[Endpoint]:
         """Return the healthy endpoints among which only the key decides."""
         if len(self.endpoints) == 1:  # A balancer is not probed, so it may count as slow for a long time.
             return list(self.endpoints)
 
-        healthy = [endpoint for endpoint in self.endpoints if not any(self.rank(endpoint)[:3])]
+        healthy = [endpoint for endpoint in self.endpoints if not any(self.rank(endpoint))]
         tier = min(map(self._tier, healthy), default=0)
         return [endpoint for endpoint in healthy if self._tier(endpoint) == tier]
 
@@ -225,12 +241,23 @@ class Cluster:
     def set_members(self, zones: Mapping[str, str], etag: str) -> None:
         """Replace the members, which are given by their URLs. Known endpoints keep their history."""
         known = {endpoint.url: endpoint for endpoint in (*self.members, *self.configured)}
-        self.members = [known.get(url) or Endpoint(url, is_discovered=True) for url in zones]
+        self.members = [member for url in zones if (member := known.get(url) or self._discover(url))]
         for endpoint in (*self.configured, *self.members):
             endpoint.zone = zones.get(endpoint.url)
 
         self.ring_etag = etag
         self._update_endpoints()
+
+    def _discover(self, url: str) -> Endpoint | None:
+        """Return an endpoint for a member, unless its requests would take another route than the application chose.
+
+        For example, NO_PROXY often names the cluster's host name, but not the addresses of its members.
+        """
+        with suppress(ValueError):  # The proxy is of an unsupported kind, so no configured endpoint uses it.
+            member = Endpoint(url, is_discovered=True)
+            if any(member.proxy is endpoint.proxy for endpoint in self.configured):
+                return member
+        return None
 
     def set_confirmed(self, endpoint: Endpoint, is_confirmed: bool) -> None:
         if endpoint.is_discovered and endpoint.is_confirmed != is_confirmed:

@@ -12,7 +12,6 @@ import functools
 import ipaddress
 import os
 import ssl
-import time
 import urllib.request
 import zlib
 from base64 import b64encode
@@ -23,7 +22,8 @@ from urllib.parse import quote, unquote, urlsplit
 
 import httptools
 
-from ._sockets import CHUNK_BYTES, TLS, Socket, Stream
+from ._clock import time
+from ._sockets import CHUNK_BYTES, TLS, Socket, Stream, Watchdog
 
 MAX_HEAD_BYTES = 256 << 10
 
@@ -145,6 +145,9 @@ class Connection:
         if proxy and not address.is_secure:
             self._prefix = f"http://{address.authority}{address.path}"
             self._fixed_headers += _proxy_authorization(proxy)
+
+    def set_watchdog(self, watchdog: Watchdog | None) -> None:
+        self._socket.watchdog = watchdog
 
     async def connect(self, timeout: float) -> None:
         """Open the connection, unless it is open already."""

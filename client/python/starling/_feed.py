@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -11,6 +10,7 @@ from typing import TypeAlias
 
 from ._attempt import NDJSON, Attempt, Request
 from ._call import MAX_BACKOFF, Call
+from ._clock import time
 from ._errors import StarlingError, UnavailableError, decoding, error_for
 from ._values import Resolver, Value, decode_key, encode, parse_time, resolved, value_from_document
 

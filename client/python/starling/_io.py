@@ -15,13 +15,14 @@ import os
 import ssl
 import sys
 import threading
-import time
 import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
+from ._clock import sleep, time, wait_first
 from ._connection import Address, Connection, Proxy
+from ._slots import Slots
 from ._sockets import AsyncSocket, BlockingSocket, Socket
 
 if TYPE_CHECKING:
@@ -58,10 +59,11 @@ class Pool:
         self.closed = False
         self.leases: set[Callable[[float], Awaitable[object]]] = set()  # Each releases within a timeout.
         self.sharer: Sharer | None = None
+        self.slots = Slots()
         self._tls, self._loop = tls, loop
         self._idle: dict[str, list[Connection]] = {}
-        # A limit would let watches block other calls. The references are weak, because a KeyboardInterrupt
-        # can arrive before the caller is ready to release its connection.
+        # The references are weak, because a KeyboardInterrupt can arrive before the caller is ready to
+        # release its connection.
         self._busy: set[weakref.ref[Connection]] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -107,13 +109,17 @@ class Pool:
                 connection.abort()
         self._trim()
 
+        if self.pid == os.getpid():  # A forked child has none of the waiters.
+            with suppress(RuntimeError):  # The loop is closed.
+                self.slots.wake_all()
+
     async def close(self) -> None:
         self.abort()
 
         deadline = time.monotonic() + HOLDER_GRACE
         while self.leases and time.monotonic() < deadline:
             if self._loop:
-                await asyncio.sleep(0.01)
+                await sleep(0.01)
             else:
                 time.sleep(0.01)
 
@@ -125,7 +131,7 @@ class Pool:
 
     async def _join(self, deadline: float) -> None:
         while self._tasks and time.monotonic() < deadline:
-            await asyncio.wait(self._tasks, timeout=deadline - time.monotonic())
+            await wait_first(self._tasks, deadline - time.monotonic())
 
     def _trim(self) -> None:
         oldest = time.monotonic() - MAX_IDLE_SECONDS
@@ -208,7 +214,7 @@ class AsyncIO:
         return pool
 
     async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+        await sleep(seconds)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self.pool().start(work)
@@ -241,7 +247,7 @@ class AsyncIO:
             # Before Python 3.12, asyncio.wait_for drops a cancellation that coincides with the event.
             waiter = asyncio.create_task(self.wait())
             try:
-                await asyncio.wait([waiter], timeout=seconds)
+                await wait_first([waiter], seconds)
             finally:
                 waiter.cancel()
 
@@ -256,3 +262,4 @@ async def _close_with_loop(pool: Pool) -> AsyncGenerator[None, None]:
 
 
 IO: TypeAlias = BlockingIO | AsyncIO
+Event: TypeAlias = BlockingIO.Event | AsyncIO.Event

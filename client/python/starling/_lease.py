@@ -6,10 +6,10 @@ import math
 import os
 import random
 import secrets
-import time
 from collections.abc import Awaitable, Callable
 
-from ._call import Call, log
+from ._call import Call
+from ._clock import time
 from ._cluster import Cluster
 from ._errors import (
     AccessError,
@@ -20,6 +20,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._io import CLOSE_TIMEOUT, AsyncIO
+from ._members import log
 from ._routes import Routes, State, written
 from ._values import encode
 

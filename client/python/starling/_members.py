@@ -7,15 +7,18 @@ which it is due. Unlike a flag, that time also expires if a fork or the end of a
 from __future__ import annotations
 
 import json
+import logging
 import random
 import re
-import time
 from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any
 
-from ._attempt import CLUSTER_HEADER, Attempt, Request
+from ._attempt import CLUSTER_HEADER, NO_QUORUM_HEADER, Attempt, Request
+from ._clock import time
 from ._cluster import PROBE_INTERVAL, Cluster, Endpoint
+
+log = logging.getLogger("starling")
 
 # All times are in seconds.
 FIRST_REFRESH = 1  # A short-lived client would gain nothing from the members.
@@ -26,13 +29,11 @@ MAX_CONFIRMING = 32  # One refresh tests at most this many addresses.
 
 
 def maintain(cluster: Cluster) -> None:
-    """Start the probes of slow endpoints and the refresh of the members, if they are due."""
+    """Start the probes of avoided endpoints and the refresh of the members, if they are due."""
     now = time.monotonic()
-    if cluster.hedging and len(cluster.endpoints) > 1:
+    if len(cluster.endpoints) > 1:
         for endpoint in cluster.endpoints:
-            if now >= endpoint.response_due:
-                endpoint.mark_slow()
-            if endpoint.slow and now >= endpoint.probe_at:
+            if (endpoint.lacks_quorum or (endpoint.slow and cluster.hedging)) and now >= endpoint.probe_at:
                 endpoint.probe_at = now + cluster.attempt_timeout + PROBE_INTERVAL
                 _spawn(cluster, _probe(cluster, endpoint))
 
@@ -67,6 +68,8 @@ async def _probe(cluster: Cluster, endpoint: Endpoint) -> None:
     endpoint.probe_at = time.monotonic() + PROBE_INTERVAL
     if not attempt.response or attempt.response.status >= 500:  # A proxy may not forward this path.
         return
+    if not endpoint.slow:  # The response has shown whether the node still lacks a quorum.
+        return
     if attempt.took <= attempt.window:
         endpoint.slow, endpoint.recovered_at = False, time.monotonic()
     else:  # If the whole network has become slow, avoided endpoints provide no other samples.
@@ -78,7 +81,7 @@ async def _refresh(cluster: Cluster, authorization: dict[str, str]) -> None:
     """Fetch the members, and test the addresses at which none of them has responded yet."""
     # A configured endpoint comes first, because it is there that an operator moves the client to another site.
     sources = sorted(random.sample(cluster.endpoints, len(cluster.endpoints)), key=cluster.rank)
-    first = min(sources, key=lambda endpoint: (cluster.rank(endpoint)[0], endpoint.is_discovered))
+    first = min(sources, key=lambda endpoint: (time.monotonic() < endpoint.suspended_until, endpoint.is_discovered))
     for source in [first, *(endpoint for endpoint in sources if endpoint is not first)][:REFRESH_TRIES]:
         if await _fetch_members(cluster, source, authorization):
             break
@@ -102,20 +105,29 @@ async def _fetch_members(cluster: Cluster, source: Endpoint, authorization: dict
         return response.status == 304
 
     # During a split, each side reports the other as down. Neither dropping nor adding such a member is safe,
-    # because both move keys to the other side.
+    # because both move keys to the other side. A node without a quorum has no writes that the client could lose.
+    is_cut_off = NO_QUORUM_HEADER in response.headers
     in_use = {endpoint.url for endpoint in cluster.endpoints}
     scheme = "https://" if source.address.is_secure else "http://"
     try:
         members = [m for m in json.loads(response.body)["members"] if m["state"] != "removed"]
         valid = [m for m in members if re.fullmatch(r"([\w.-]+|\[[\w:.]+\]):\d+", m["http"])]
-        usable = [m for m in valid if m["alive"] or scheme + m["http"] in in_use]
+        usable = [m for m in valid if m["alive"] or is_cut_off or scheme + m["http"] in in_use]
 
         # The ETag does not cover liveness, so it would hide the return of an omitted member.
         etag = response.headers.get("etag", "") if len(usable) == len(valid) else ""
         cluster.set_members({scheme + m["http"]: m["zone"] for m in usable}, etag)
+        _warn_of_unknown_zone(cluster, {m["zone"] for m in valid})
     except (ValueError, LookupError, TypeError):
         return False
     return True
+
+
+def _warn_of_unknown_zone(cluster: Cluster, zones: set[str]) -> None:
+    if cluster.zone and cluster.zone not in zones and not cluster.has_warned_of_zone:
+        cluster.has_warned_of_zone = True
+        message = "no member is in the client's zone %r, so calls go to all zones; the members' zones are %s"
+        log.warning(message, cluster.zone, sorted(zones))
 
 
 async def _confirm(cluster: Cluster, endpoint: Endpoint) -> None:

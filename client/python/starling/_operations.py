@@ -2,15 +2,44 @@
 
 from __future__ import annotations
 
+import enum
 import secrets
 from base64 import b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
-from typing import Any, TypeAlias
+from typing import Any, ClassVar, TypeAlias, TypeVar
 
 from ._values import Data, Duration, encode, encode_key, format_duration
 
 Path: TypeAlias = str | Sequence[str]
+T = TypeVar("T")
+
+
+class _Omitted(enum.Enum):
+    OMITTED = enum.auto()
+
+    def __repr__(self) -> str:
+        return "OMITTED"
+
+
+OMITTED: Any = _Omitted.OMITTED
+"""The default of an option that restricts a write. None is rejected, because it would silently lift the restriction."""
+
+_REMEDIES = {
+    "if_match": "pass an ETag, or use if_absent=True for a key that had no value",
+    "context": "pass a context, or NO_CONTEXT for a key that had no value",
+    "min": "pass a number",
+    "max": "pass a number",
+    "after": "pass a key",
+    "before": "pass a key",
+}
+
+
+def guard(name: str, value: T) -> T | None:
+    """Return the value of an option that restricts a write, or None if the caller has omitted it."""
+    if value is None:
+        raise TypeError(f"{name} is None, so the write would ignore it; {_REMEDIES[name]}, or omit it")
+    return None if value is OMITTED else value
 
 
 @dataclass(frozen=True)
@@ -18,16 +47,28 @@ class Edit:
     """One edit of a map, for `Bucket.patch`.
 
     The functions that return one take a path, which is the name of a field or a list of nested names.
-    Names may contain any characters.
+    Names may contain any characters, but a name that starts with a slash needs the list, because it looks
+    like a JSON Pointer.
     """
 
     document: Mapping[str, Any]
+
+    _not_data: ClassVar = (
+        "an edit such as increment() cannot be a part of a value or of a dict of fields; "
+        'pass patch() a list of edits, as in [set_field("title", "New"), increment("likes")]'
+    )
 
 
 Edits: TypeAlias = Edit | Sequence[Edit] | Mapping[str, Any]
 
 
 def _edit(op: str, path: Path, **fields: Any) -> Edit:
+    if isinstance(path, str) and path.startswith("/"):
+        raise ValueError(
+            f"the path {path!r} starts with a slash, but is not a JSON Pointer; pass a list of names, as in "
+            f"{path[1:].split('/')}, or {[path]} if the slash belongs to the name"
+        )
+
     names = [path] if isinstance(path, str) else path
     if not isinstance(names, Sequence) or not all(isinstance(name, str) for name in names):
         raise TypeError(f"the path is {path!r}; must be a string or a list of strings")
@@ -55,7 +96,7 @@ def remove_from_set(path: Path, member: Any) -> Edit:
     return _edit("remove-from-set", path, value=member)
 
 
-def increment(path: Path, delta: int = 1, *, min: int | None = None, max: int | None = None) -> Edit:
+def increment(path: Path, delta: int = 1, *, min: int = OMITTED, max: int = OMITTED) -> Edit:
     """Add a 64-bit integer to a counter, which starts at 0.
 
     In a linearizable bucket, the patch raises ConditionFailedError instead of stepping down past `min`, or up
@@ -64,9 +105,9 @@ def increment(path: Path, delta: int = 1, *, min: int | None = None, max: int | 
     return _edit("increment", path, **step(delta, min, max))
 
 
-def step(delta: int, min: int | None, max: int | None) -> dict[str, int]:
+def step(delta: int, min: int, max: int) -> dict[str, int]:
     """Return the wire form of an increment."""
-    return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if n is not None}}
+    return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if guard(name, n) is not None}}
 
 
 def require(path: Path, value: Any) -> Edit:
@@ -85,7 +126,19 @@ def require_absent(path: Path) -> Edit:
 def patch_document(edits: Edits) -> Data:
     if isinstance(edits, Edit):
         return [edits.document]
-    return dict(edits) if isinstance(edits, Mapping) else [edit.document for edit in edits]
+    if isinstance(edits, Mapping):
+        return dict(edits)
+
+    is_list = isinstance(edits, Iterable) and not isinstance(edits, (str, bytes))
+    items = list(edits) if is_list else []
+    if is_list and all(isinstance(item, Edit) for item in items):
+        return [item.document for item in items]
+
+    found = "a list with something other than an edit" if is_list else f"of type {type(edits).__name__}"
+    raise TypeError(
+        f"the patch is {found}; pass a dict of the fields to change, or a list of edits such as set_field() and "
+        "increment(). To store a list in a field, use set_field()"
+    )
 
 
 @dataclass(frozen=True)
@@ -105,7 +158,7 @@ class Put:
     value: Data
     _: KW_ONLY
     ttl: Duration | None = None
-    context: str | None = None
+    context: str = OMITTED
     content_type: str | None = None
     meta: Mapping[str, str] | None = None
     idempotency_key: str | None = None
@@ -117,7 +170,7 @@ class Delete:
 
     key: str
     _: KW_ONLY
-    context: str | None = None
+    context: str = OMITTED
     idempotency_key: str | None = None
 
 
@@ -128,8 +181,8 @@ class Add:
     key: str
     delta: int = 1
     _: KW_ONLY
-    min: int | None = None
-    max: int | None = None
+    min: int = OMITTED
+    max: int = OMITTED
     ttl: Duration | None = None
     idempotency_key: str | None = None
 
@@ -142,7 +195,7 @@ class Patch:
     edits: Edits
     _: KW_ONLY
     ttl: Duration | None = None
-    context: str | None = None
+    context: str = OMITTED
     idempotency_key: str | None = None
 
 
@@ -151,10 +204,14 @@ Operation: TypeAlias = Get | Put | Delete | Add | Patch
 
 def operation_document(op: Operation) -> dict[str, Any]:
     """Return the wire form of `op`, and give a write an idempotency key if it has none."""
+    if not isinstance(op, (Get, Put, Delete, Add, Patch)):
+        raise TypeError(f"an operation has type {type(op).__name__}; must be a Get, Put, Delete, Add or Patch")
+
     doc: dict[str, Any] = {**vars(op), "op": type(op).__name__.lower()}
     doc["key_base64"] = b64encode(encode_key(doc.pop("key"))).decode()
     doc["ttl"] = format_duration(doc.get("ttl"))
     if not isinstance(op, Get):
+        doc.update({name: guard(name, doc[name]) for name in doc.keys() & _REMEDIES})
         doc["idempotency_key"] = op.idempotency_key or secrets.token_hex(16)
     if isinstance(op, Put):
         data, content_type = encode(doc.pop("value"))

@@ -13,6 +13,7 @@ from urllib.parse import quote, urlencode
 from ._attempt import Request, Response
 from ._call import Call
 from ._errors import decoding
+from ._operations import OMITTED, guard
 from ._values import (
     META_HEADER,
     NO_CONTEXT,
@@ -87,8 +88,8 @@ class Routes:
         *,
         ttl: Duration | None = None,
         expires: datetime | None = None,
-        context: str | None = None,
-        if_match: str | None = None,
+        context: str = OMITTED,
+        if_match: str | None = OMITTED,
         if_absent: bool = False,
         content_type: str | None = None,
         meta: Mapping[str, str] | None = None,
@@ -98,12 +99,15 @@ class Routes:
         """Send a PUT, DELETE or PATCH, or the POST of an increment."""
         if if_match == "":
             raise ValueError("if_match is empty; pass the etag of a get or a put")
+        if if_match is None and if_absent:  # The caller has read that the key has no value.
+            if_match = OMITTED
+
         body, default_type = encode(data)
         headers = {"content-type": default_type, "idempotency-key": secrets.token_hex(16)}
         for name, value in [
             ("content-type", content_type or None),
-            ("x-starling-context", context),
-            ("if-match", if_match),
+            ("x-starling-context", guard("context", context)),
+            ("if-match", guard("if_match", if_match)),
             ("if-none-match", "*" if if_absent else None),
             ("idempotency-key", idempotency_key or None),
             ("prefer", "return=minimal" if minimal else None),

@@ -11,17 +11,18 @@ import asyncio
 import copy
 import json
 import math
-import time
 from base64 import b64decode, b64encode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, NDJSON, Attempt, Request, Response
+from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, NDJSON, NO_QUORUM_HEADER, Attempt, Request, Response
+from ._clock import Timer, call_later, time, wait_first
 from ._cluster import MAX_HEDGED_BYTES, Cluster, Endpoint, choose
 from ._errors import ClosedError, StarlingError, UnavailableError, decoding
 from ._io import Pool
 from ._members import maintain
+from ._slots import Slot
 from ._values import META_HEADER, PARTIAL_HEADER
 
 MAX_SHARED_VALUE_BYTES = 8 << 10
@@ -74,8 +75,8 @@ class Share:
         error: Why the carrier has ended without that response.
     """
 
-    def __init__(self, request: Request, kind: Kind, wakeup: asyncio.Future[None]) -> None:
-        self.request, self.kind = request, kind
+    def __init__(self, request: Request, kind: Kind, deadline: float, wakeup: asyncio.Future[None]) -> None:
+        self.request, self.kind, self.deadline = request, kind, deadline
         self.wakeup = wakeup
         self.carrier: Carrier | None = None
         self.response: Response | None = None
@@ -97,7 +98,7 @@ class _Queue:
 
     waiting: list[Share] = field(default_factory=list)
     latest: Carrier | None = None  # The request that was sent last, while it is running.
-    timer: asyncio.TimerHandle | None = None
+    timer: Timer | None = None
 
 
 class Sharer:
@@ -110,11 +111,11 @@ class Sharer:
         self._queues: dict[tuple[Kind, Endpoint], _Queue] = {}
         self._paused_until: dict[tuple[str, bool], float] = {}
 
-    def join(self, request: Request, authorization: str | None, cluster_id: str) -> Share:
+    def join(self, request: Request, authorization: str | None, cluster_id: str, deadline: float) -> Share:
         options = tuple(map(request.params.get, SHARED_PARAMS))
         kind = Kind(request.bucket, request.write, options, request.headers.get("prefer"), authorization, cluster_id)
 
-        share = Share(request, kind, self.loop.create_future())
+        share = Share(request, kind, deadline, self.loop.create_future())
         if not self._joined:
             self.loop.call_soon(self._distribute)
         self._joined.append(share)
@@ -163,21 +164,49 @@ class Sharer:
 
         delay = queue.latest.attempt.start + LINGER - time.monotonic() if queue.latest else 0
         if queue.waiting and delay > 0 and len(queue.waiting) < MAX_HEDGED_OPERATIONS:
-            queue.timer = self.loop.call_later(delay, self._flush, key)
+            queue.timer = call_later(self.loop, delay, self._flush, key)
             return
 
         waiting, queue.waiting = queue.waiting, []
+        endpoint, deferred = key[1], set()
         try:
             for shares, operations in _split(waiting, min(2 * self.cluster.hedged_bytes, MAX_HEDGED_BYTES)):
-                if len(shares) > 1:
-                    queue.latest = Carrier(self, key[1], shares, operations)
+                if len(shares) < 2:
+                    continue
+
+                if (slot := Slot(self.cluster)).try_acquire(endpoint):
+                    queue.latest = Carrier(self, endpoint, shares, operations, slot)
+                else:
+                    self.pool.start(self._send_later(endpoint, shares, operations))
+                    deferred.update(shares)
         finally:
-            for share in waiting:
-                if not share.carrier:
-                    share.wake()
+            _send_alone(share for share in waiting if share not in deferred)
 
         if not queue.latest:
             del self._queues[key]
+
+    async def _send_later(self, endpoint: Endpoint, shares: list[Share], operations: list[str]) -> None:
+        """Send a request once there is a slot, unless the endpoint has failed or a call has ended by then."""
+
+        def pick() -> Endpoint | None:
+            is_wanted = not self.pool.closed and not any(share.wakeup.done() for share in shares)
+            return endpoint if is_wanted and endpoint in self.cluster.best_endpoints() else None
+
+        slot = Slot(self.cluster)
+        try:
+            if await slot.acquire(pick, min(share.deadline for share in shares)):
+                Carrier(self, endpoint, shares, operations, slot)
+        finally:
+            if not shares[0].carrier:
+                slot.release()
+            _send_alone(shares)
+
+
+def _send_alone(shares: Iterable[Share]) -> None:
+    """Wake the calls that no request carries."""
+    for share in shares:
+        if not share.carrier:
+            share.wake()
 
 
 def _split(waiting: list[Share], max_bytes: int) -> Iterator[tuple[list[Share], list[str]]]:
@@ -203,9 +232,11 @@ def _split(waiting: list[Share], max_bytes: int) -> Iterator[tuple[list[Share], 
 class Carrier:
     """A request that carries several calls. It is sent once, and never retried."""
 
-    def __init__(self, sharer: Sharer, endpoint: Endpoint, shares: list[Share], operations: list[str]) -> None:
+    def __init__(
+        self, sharer: Sharer, endpoint: Endpoint, shares: list[Share], operations: list[str], slot: Slot
+    ) -> None:
         self.kind = kind = shares[0].kind
-        self._sharer = sharer
+        self._sharer, self._slot = sharer, slot
         self._waiting = dict(enumerate(shares))
 
         params = dict(zip(SHARED_PARAMS, kind.options))
@@ -227,7 +258,7 @@ class Carrier:
         cluster = sharer.cluster
         limit, window = cluster.attempt_limit, cluster.hedge_delay(write=kind.write)
         self.attempt = Attempt(cluster, endpoint, request, given, limit, time.monotonic() + limit, window)
-        self._timer = sharer.loop.call_later(window, self._wake_all)
+        self._timer = call_later(sharer.loop, window, self._wake_all)
         sharer.pool.start(self._run())
         for share in shares:
             share.carrier = self
@@ -256,6 +287,7 @@ class Carrier:
         finally:
             self._timer.cancel()
             self.attempt.release()
+            self._slot.release()
             for share in self._waiting.values():
                 _fail(share, copy.copy(error), is_unknown=self.attempt.may_have_applied(error))
             self._waiting.clear()
@@ -265,6 +297,8 @@ class Carrier:
         await self.attempt.run()
         if self.attempt.error:
             raise self.attempt.error
+        if not self._waiting:  # All calls were canceled as the response arrived, so `run` has closed the stream.
+            return
 
         async for lines in self.attempt.read_lines():
             with decoding(write=self.kind.write):
@@ -311,7 +345,7 @@ class SharedAttempt(Attempt):
         share, loop = self._share, asyncio.get_running_loop()
         if not (share.response or share.error or self._aborted):
             share.wakeup = loop.create_future()
-            await asyncio.wait([share.wakeup], timeout=max(self.deadline - time.monotonic(), 0))
+            await wait_first([share.wakeup], max(self.deadline - time.monotonic(), 0))
 
         self.took, self.response = time.monotonic() - self.start, share.response
         if not share.response:
@@ -360,6 +394,9 @@ def _decode_result(method: str, doc: Mapping[str, Any], line: bytes, shared: Map
     """Return the response that a single request would have received."""
     status, body = doc["status"], b""
     headers = {header: doc[name] for name, header in RESULT_HEADERS.items() if name in doc}
+    if NO_QUORUM_HEADER in shared:
+        headers[NO_QUORUM_HEADER] = shared[NO_QUORUM_HEADER]
+
     if status == 404:
         headers["etag"] = doc["problem"].get("etag", "")
     elif status >= 400:

@@ -10,11 +10,24 @@ import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, NamedTuple, Protocol, TypeVar, cast
+
+from ._clock import call_later, time, was_paused
 
 T = TypeVar("T")
 
 CHUNK_BYTES = 64 << 10
+PAUSE_GRACE = 0.25  # After this process was paused, a peer has this long to respond.
+
+
+class Watchdog(NamedTuple):
+    """A socket calls `report` if one of its waits lasts for `delay`, and then continues to wait.
+
+    Only the socket can tell a silent peer from an application that was too busy to read the response.
+    """
+
+    delay: float
+    report: Callable[[], None]
 
 
 class Stream(Protocol):
@@ -25,6 +38,8 @@ class Stream(Protocol):
 
 
 class Socket(Stream, Protocol):
+    watchdog: Watchdog | None
+
     async def connect(self, host: str, port: int, timeout: float) -> None: ...
 
     def is_quiet(self) -> bool:
@@ -41,6 +56,7 @@ class BlockingSocket:
     """Its coroutines block instead of suspending. Another thread may call only `abort`."""
 
     def __init__(self) -> None:
+        self.watchdog: Watchdog | None = None
         self._socket: socket.socket | None = None
 
     async def connect(self, host: str, port: int, timeout: float) -> None:
@@ -51,6 +67,21 @@ class BlockingSocket:
         self._with_timeout(timeout).sendall(data)
 
     async def receive(self, timeout: float) -> bytes:
+        if (watchdog := self.watchdog) and watchdog.delay < timeout:
+            with suppress(TimeoutError):
+                return self._receive_within(watchdog.delay)
+            watchdog.report()
+            timeout -= watchdog.delay
+        return self._receive_within(timeout)
+
+    def _receive_within(self, timeout: float) -> bytes:
+        try:
+            return self._with_timeout(timeout).recv(CHUNK_BYTES)
+        except TimeoutError:
+            if self.is_quiet():
+                raise
+
+        # After blocking code, gevent may run its timers before it reads its sockets.
         return self._with_timeout(timeout).recv(CHUNK_BYTES)
 
     def is_quiet(self) -> bool:
@@ -80,6 +111,7 @@ class AsyncSocket(asyncio.Protocol):
     """It belongs to one event loop, and serves one task at a time."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.watchdog: Watchdog | None = None
         self._loop = loop
         self._connecting: asyncio.Task[Any] | None = None
         self._transport: asyncio.Transport | None = None
@@ -180,17 +212,30 @@ class AsyncSocket(asyncio.Protocol):
 
     async def _wait(self, is_ready: Callable[[], bool], timeout: float) -> None:
         """Wait until the condition holds or the connection has ended."""
-        deadline = self._loop.time() + timeout
+        if (watchdog := self.watchdog) and watchdog.delay < timeout:
+            if await self._wait_within(is_ready, watchdog.delay):
+                return
+            watchdog.report()
+            timeout -= watchdog.delay
+
+        if not await self._wait_within(is_ready, timeout):
+            raise TimeoutError("timed out")
+
+    async def _wait_within(self, is_ready: Callable[[], bool], timeout: float) -> bool:
+        deadline, grace = time.monotonic() + timeout, min(timeout, PAUSE_GRACE)
         while not is_ready() and not self._has_ended:
-            if self._loop.time() >= deadline:
-                raise TimeoutError("timed out")
+            if grace and was_paused(deadline):  # Connecting, for example, needs several turns of the loop.
+                deadline, grace = time.monotonic() + grace, 0
+            if (left := deadline - time.monotonic()) <= 0:
+                return False
 
             self._waiter = self._loop.create_future()
-            timer = self._loop.call_at(deadline, self._wake)
+            timer = call_later(self._loop, left, self._wake)
             try:
                 await self._waiter
             finally:
                 timer.cancel()
+        return True
 
 
 class TLS:

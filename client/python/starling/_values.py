@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from email.utils import parsedate_to_datetime
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from ._errors import SiblingsError
 
@@ -25,7 +25,16 @@ PARTIAL_HEADER = "starling-partial-read"
 
 _TOKEN = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _INVALID_IN_HEADER = re.compile(r"[\0-\10\12-\37\177\ud800-\udfff]")
-_encode_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
+
+
+def _reject_as_json(value: Any) -> NoReturn:
+    reason = getattr(value, "_not_data", f"cannot store {type(value).__name__} as JSON; pass plain data, text or bytes")
+    raise TypeError(reason)
+
+
+_encode_json = json.JSONEncoder(
+    separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_reject_as_json
+).encode
 
 
 @dataclass(frozen=True)
@@ -96,7 +105,7 @@ class Page:
     """A part of a listing.
 
     Attributes:
-        next: The `after` of the next page, or its `before` in a reverse listing. It is None at the end.
+        next: The `cursor` of the next page. It is None at the end.
     """
 
     values: list[Value]

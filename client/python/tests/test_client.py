@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import itertools
 import json
+import os
 import pickle
 import threading
 import time
@@ -30,6 +31,9 @@ class FakeConnection:
 
     def __init__(self, *_):
         self.response = Response(0)
+
+    def set_watchdog(self, _):
+        pass
 
     async def connect(self, _):
         pass
@@ -94,6 +98,31 @@ class ClientTest(unittest.TestCase):
         with self.assertRaisesRegex(TypeError, "wait is None"), self.bucket(None).lock("k", wait=None):
             pass
 
+    def test_a_mistake_in_a_call_is_an_error_and_nothing_is_sent(self):
+        bucket, increment = self.bucket(lambda _: Response(204, headers=VERSION)), starling.increment
+        for call, message in [
+            (lambda: bucket.patch("k", {"title": "New", "likes": increment("likes")}), "a list of edits"),
+            (lambda: bucket.patch("k", starling.set_field("likes", increment("likes"))), "a list of edits"),
+            (lambda: bucket.patch("k", [{"op": "remove", "path": "/likes"}]), "other than an edit"),
+            (lambda: bucket.patch("k", ""), "of type str"),
+            (lambda: bucket.patch("k", increment("/likes")), r"as in \['likes'\]"),
+            (lambda: bucket.put("k", "v", if_match=None), "if_match is None"),
+            (lambda: bucket.delete("k", context=None), "NO_CONTEXT"),
+            (lambda: bucket.add("k", -1, min=None), "min is None"),
+            (lambda: bucket.batch([starling.Add("k", -1, min=None)]), "min is None"),
+            (lambda: bucket.batch([{"op": "get", "key": "k"}]), "must be a Get"),
+            (lambda: bucket.delete_prefix("k", before=None), "before is None"),
+        ]:
+            self.assertRaisesRegex((TypeError, ValueError), message, call)
+        self.assertEqual(self.requests, [])
+
+    # See elastic/elasticsearch-py#250 for the same fault in another client.
+    def test_a_member_behind_another_forward_proxy_is_not_used(self):
+        with mock.patch.dict(os.environ, {"HTTP_PROXY": "proxy:3128", "NO_PROXY": "cluster,inside"}, clear=True):
+            cluster = starling.Client("cluster")._cluster
+            cluster.set_members({"http://outside:1": "", "http://inside:1": ""}, "")
+        self.assertEqual([member.url for member in cluster.members], ["http://inside:1"])
+
     def test_a_401_is_retried_once_with_a_new_token(self):
         tokens = map(str, itertools.count())
         bucket = self.bucket(lambda _: Response(401), token=lambda: next(tokens), timeout=1)
@@ -108,7 +137,7 @@ class ClientTest(unittest.TestCase):
 
     def test_an_increment_is_not_retried_after_the_machine_slept(self):
         bucket = self.bucket(lambda _: Response(502), timeout=1)
-        with mock.patch("time.time", lambda: 3600 * len(self.requests)):
+        with mock.patch("starling._clock.time.time", lambda: 3600 * len(self.requests)):
             self.assertRaises(starling.UnavailableError, bucket.add, "k")
         self.assertEqual(len(self.requests), 1)
 
@@ -145,13 +174,13 @@ class ClientTest(unittest.TestCase):
             raise KeyError
         self.assertEqual(self.requests[-1].method, "DELETE")
         with self.assertRaises(starling.LeaseLostError), bucket.lock("k", ttl=20) as lease:
-            with mock.patch("time.monotonic", return_value=time.monotonic() + 15):
+            with mock.patch("starling._clock.time.monotonic", return_value=time.monotonic() + 15):
                 self.assertFalse(lease.held)
 
     def test_a_lock_is_lost_after_the_machine_slept(self):
         bucket = self.bucket(lambda r: Response(404 if r.method == "GET" else 204, headers=VERSION))
         with self.assertRaises(starling.LeaseLostError), bucket.lock("k") as lease:
-            with mock.patch("time.time", return_value=time.time() + 3600):
+            with mock.patch("starling._clock.time.time", return_value=time.time() + 3600):
                 self.assertFalse(lease.held)
 
     def test_a_wait_ends_after_the_machine_slept(self):
@@ -163,7 +192,7 @@ class ClientTest(unittest.TestCase):
             return real_wait(event, 0)
 
         with self.assertRaises(starling.LeaseLostError), bucket.lock("k", ttl=600) as lease:
-            with mock.patch("time.time", lambda: real_time() + 3600 * len(waits)):
+            with mock.patch("starling._clock.time.time", lambda: real_time() + 3600 * len(waits)):
                 with mock.patch.object(threading.Event, "wait", wait):
                     self.assertTrue(lease.wait_lost())
         self.assertLessEqual(max(waits), 0.1)

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import gc
 import gzip
 import http.server
 import itertools
@@ -26,6 +27,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 import anyio
+import freezegun
 
 import starling
 from starling._cluster import HEDGE_BURST, Budget, Endpoint, Latency
@@ -103,7 +105,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         else:
             self.respond(200, self.url.path.rpartition("/")[2].encode())
 
-    do_PUT = do_POST = do_DELETE = do_GET
+    do_PUT = do_PATCH = do_POST = do_DELETE = do_GET
 
     def do_CONNECT(self):
         """Act as a forward proxy, at which every name leads to the loopback address."""
@@ -255,6 +257,13 @@ class BlockingCallTest(NodeTest):
             cluster.budget.tokens, cluster.writes.hedge_delay = tokens, 0.05
             self.node.script = [lambda h: (time.sleep(0.3), h.refuse())] * 2
             self.result(bucket.put("k", "v"))
+
+    # freezegun also stops the clock of asyncio's timers: spulec/freezegun#437.
+    def test_calls_retry_and_time_out_in_real_time_under_freezegun(self):
+        bucket = self.connect(attempt_timeout=0.1, hedging=False)
+        self.node.script = [Handler.hang]
+        with freezegun.freeze_time("2020-01-01"):
+            self.assertEqual(self.result(bucket.get("k")).text, "k")
 
     def test_a_fast_hedge_is_refunded(self):
         bucket = self.connect(attempt_timeout=10)
@@ -462,6 +471,68 @@ class AsyncCallTest(BlockingCallTest):
             handler.wfile.write(head % len(lines) + lines)
 
         self.assertEqual([request.url.path for request in self.put_together(reject_first)], ["/v1/buckets/b/keys/a"])
+
+    def test_a_blocked_event_loop_is_not_blamed_on_the_node(self):
+        bucket = self.connect(discovery=False)
+        self.result(bucket.get("k"))
+        self.db._cluster.reads.hedge_delay = 1
+        is_blocked, has_responded = threading.Event(), threading.Event()
+
+        def block():
+            is_blocked.set()
+            has_responded.wait()
+            time.sleep(1.1)  # This outlasts the hedge delay.
+
+        def respond_while_blocked(handler):
+            self.loop.call_soon_threadsafe(block)
+            is_blocked.wait()
+            handler.respond(200)
+            has_responded.set()
+
+        self.node.script = [respond_while_blocked]
+        self.result(bucket.get("k"))
+        self.assertEqual((self.db._cluster.endpoints[0].slow, self.db.stats().hedges), (False, 0))
+
+    def test_a_call_waits_for_a_connection_only_until_its_deadline(self):
+        bucket = self.connect(max_connections=2, timeout=0.1, hedging=False, discovery=False)
+        self.result(bucket.put("k", "v"))
+        self.node.frozen = "/"
+
+        async def put_behind_others():
+            # A declaration has a longer timeout than other calls, so these two keep their connections.
+            held = [asyncio.create_task(bucket.declare()) for _ in range(2)]
+            await asyncio.sleep(0)
+            try:
+                await bucket.put("k", "v", if_absent=True)
+            finally:
+                for task in held:
+                    task.cancel()
+
+        with self.assertRaisesRegex(starling.UnavailableError, "max_connections, which is 2") as raised:
+            self.result(put_behind_others())
+        self.assertFalse(raised.exception.maybe_applied)
+
+    def test_shared_calls_can_be_canceled_as_their_response_arrives(self):
+        bucket, failures = self.connect(hedging=False, discovery=False), []
+        self.result(bucket.get("k"))
+        self.db._cluster.reads.hedge_delay = 5
+        self.loop.set_exception_handler(lambda _, context: failures.append(context))
+
+        head = b"HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\ncontent-length: 0\r\n\r\n"
+        self.node.script = [lambda handler: handler.wfile.write(head)]
+        calls = [self.loop.create_task(bucket.get(key)) for key in "ab"]
+        data_received = AsyncSocket.data_received
+
+        def cancel_and_receive(socket, data):
+            for call in calls:
+                call.cancel()
+            data_received(socket, data)
+
+        with mock.patch.object(AsyncSocket, "data_received", cancel_and_receive):
+            self.result(asyncio.wait(calls))
+        self.result(self.db.aclose())
+        gc.collect()
+        self.assertEqual(failures, [])
 
     def test_an_upload_is_dropped_once_its_peer_has_closed_the_stream(self):
         stream = AsyncSocket(self.loop)
