@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -32,6 +33,8 @@ type response struct {
 	body       []byte
 	connClosed bool // The server closed the connection after this response.
 	repeated   bool // An earlier attempt of the same request may have been applied.
+	// isStale is set if the reads in a batch of writes should be repeated at another endpoint.
+	isStale bool
 	// generation is the generation of the credential files with which the request was sent.
 	generation uint64
 	attempt    *attempt
@@ -54,6 +57,8 @@ type outcome struct {
 	noResponse bool
 	// refused is set if the attempt missed its window, and should be resent with a longer one.
 	refused bool
+	// lacksQuorum is set if the response had headerNoQuorum.
+	lacksQuorum bool
 }
 
 // isResult reports whether the attempt has succeeded, or has found that the key has no value.
@@ -104,8 +109,22 @@ func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error
 
 	for {
 		e := c.pickEndpoint(k, rotation, tried, membersMayBeUnreachable)
+		if k.needsSlot() && !c.slots.tryAcquire(e) {
+			var err error
+			if e, err = c.waitForSlot(ctx, k, rotation, tried, membersMayBeUnreachable); err != nil {
+				fail.Err = errors.Join(err, fail.Err)
+				break
+			}
+		}
+
 		start := c.now()
 		out := c.attemptWithHedges(ctx, k, e, rotation, tried)
+
+		// The endpoint does not count as tried, so that the read can return to it as a last resort.
+		isStale := out.isResult() && out.lacksQuorum && c.hasFresherEndpoint(k, rotation, tried)
+		if isStale && !k.write {
+			continue
+		}
 
 		// A failed condition proves that the earlier attempts were not applied either.
 		fail.MaybeApplied = (fail.MaybeApplied || out.maybeApplied) && !errors.Is(out.err, ErrConditionFailed)
@@ -120,7 +139,7 @@ func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error
 			break
 		}
 		if out.err == nil {
-			out.resp.repeated = fail.MaybeApplied
+			out.resp.repeated, out.resp.isStale = fail.MaybeApplied, isStale
 			return out.resp, nil
 		}
 		if errors.Is(out.err, ErrNotFound) {
@@ -155,6 +174,27 @@ func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error
 	return nil, fail
 }
 
+// waitForSlot waits until the next attempt of k may start, and returns its endpoint. The other
+// arguments are those of [Client.pickEndpoint].
+func (c *Client) waitForSlot(
+	ctx context.Context, k *call, rotation uint64, tried []*endpoint, preferConfigured bool,
+) (*endpoint, error) {
+	e, err := c.slots.acquire(ctx, func() *endpoint { return c.pickEndpoint(k, rotation, tried, preferConfigured) })
+	if err == nil && c.pastRetryDeadline(k) {
+		c.slots.release(e)
+		return nil, errors.New("the call has waited for a connection for too long to be recognized as a retry")
+	}
+	return e, err
+}
+
+// hasFresherEndpoint reports whether k should be repeated after a response from a node without a
+// write quorum. It should if it has yet to try an endpoint that may have the client's writes.
+func (c *Client) hasFresherEndpoint(k *call, rotation uint64, tried []*endpoint) bool {
+	candidates, hash := c.routesFor(k)
+	_, rank := candidates.pick(hash, rotation, tried, c.now())
+	return rank < rankNoQuorum && k.accessesKeys && c.opts.Attempts != 1
+}
+
 // rotationOf returns the rotation for [routes.pick]. All calls for one key have the same, so that
 // each of them sees the earlier ones even while the cluster is split.
 func (c *Client) rotationOf(k *call) uint64 {
@@ -186,7 +226,8 @@ func (c *Client) maxAttempts(k *call) int {
 func (c *Client) pickEndpoint(k *call, rotation uint64, tried []*endpoint, preferConfigured bool) *endpoint {
 	candidates, hash := c.routesFor(k)
 	if k.pinned == nil && (preferConfigured || len(c.opts.Fallbacks) > 0) {
-		if given, fresh := (&routes{all: c.configured}).pick(hash, rotation, tried, c.now()); fresh {
+		given, rank := (&routes{all: c.configured}).pick(hash, rotation, tried, c.now())
+		if rank.isFresh() && (rank != rankNoQuorum || !k.accessesKeys) {
 			return given
 		}
 	}
@@ -228,7 +269,7 @@ func (c *Client) waitToRetry(ctx context.Context, k *call, rotation uint64, trie
 	wait := c.backoff(len(tried))
 	if out.failover {
 		candidates, hash := c.routesFor(k)
-		if _, fresh := candidates.pick(hash, rotation, tried, c.now()); fresh {
+		if _, rank := candidates.pick(hash, rotation, tried, c.now()); rank.isFresh() {
 			return true
 		}
 	}
@@ -284,6 +325,7 @@ func (c *Client) runAttempt(ctx context.Context, k *call, t *attempt) {
 		t.out = c.classifyTransportError(ctx, k, t, err, !c.traced || t.wasShared || t.conn.Load() != nil)
 	default:
 		t.out = c.classifyResponse(k, t.endpoint, a)
+		t.out.lacksQuorum = a.header[headerNoQuorum] != nil
 	}
 
 	if t.out.isResult() || t.out.refused {
@@ -325,9 +367,22 @@ func (c *Client) classifyTransportError(ctx context.Context, k *call, t *attempt
 		c.reloadCredentials() // The node may have a certificate from a CA that was just added.
 	}
 
+	if !e.advertised && !e.hasRespondedSince(0) {
+		err = withPortHint(err)
+	}
+
 	out.err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 	out.retryable, out.failover = true, true
 	return out
+}
+
+// withPortHint explains the error of an endpoint that accepts connections, but has never responded.
+func withPortHint(err error) error {
+	if !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		return err
+	}
+	return fmt.Errorf("%w (check that this is the node's HTTP port, %s by default, and not its RPC or gossip port)",
+		err, DefaultPort)
 }
 
 // classifyResponse returns the outcome of an attempt that received a response, including whether to
@@ -474,6 +529,7 @@ func (c *Client) open(k *call, t *attempt) (_ *http.Response, generation uint64,
 	t.latency = now - t.sentAt
 	t.hasResponse.Store(true)
 	t.endpoint.respondedAt.Store(int64(now))
+	t.endpoint.recordQuorum(resp.Header)
 	c.recordClock(t, resp.Header)
 
 	// A hedge that has reached another site must not move the client there.

@@ -38,8 +38,8 @@ type Op struct {
 	Kind OpKind
 	Key  string
 	// Data is the value that a put writes. ContentType, Meta and TTL are stored with it. TTL also
-	// applies to an add and a patch. For a patch, Data is a JSON merge patch or a JSON list of
-	// [MapOp].
+	// applies to an add and a patch. For a patch, Data is a JSON merge patch or the result of
+	// [EncodePatch].
 	Data        []byte
 	ContentType string
 	Meta        map[string]string
@@ -329,6 +329,10 @@ func (b *batch) recordResults(results []ResultDocument, a *response, round int) 
 	var omitted, refused int
 	for k, i := range b.pending {
 		r := &results[k]
+		if a.isStale && b.ops[i].Kind == OpGet {
+			const status, detail = http.StatusServiceUnavailable, "The node has no write quorum, so its data may be old."
+			*r = ResultDocument{Status: status, Problem: &Problem{Status: status, Detail: detail}}
+		}
 		if !b.recordResult(i, r, a, round) {
 			continue
 		}

@@ -37,11 +37,17 @@ type carrier struct {
 
 func (c *Client) newCarrier(kind shareKind, shares []*share) *carrier {
 	r := &carrier{c: c, kind: kind, shares: shares}
-	r.attempt = c.newAttempt(context.Background(), kind.endpoint, shares[0].limit)
+	r.attempt = c.newAttempt(context.Background(), kind.endpoint, shares[0].attempt.limit)
 	r.interested.Store(int32(len(shares)))
 
+	// The calls need only one connection, so the request keeps one of their slots.
 	for _, s := range shares {
 		s.carrier = r
+		if r.attempt.hasSlot.Load() {
+			c.releaseSlot(s.attempt)
+		} else {
+			r.attempt.hasSlot.Store(s.attempt.hasSlot.Swap(false))
+		}
 	}
 	return r
 }
@@ -57,6 +63,7 @@ func (r *carrier) run() {
 
 	maybeApplied, err := r.roundTrip()
 	r.attempt.finish()
+	r.c.releaseSlot(r.attempt)
 	if r.c.ctx.Err() != nil { // The request has outlasted Close.
 		r.c.closeIdleConnections()
 	}
@@ -231,6 +238,7 @@ func (r *ResultDocument) asResponse(method string, line []byte, shared http.Head
 	set(headerReplicas, r.Replicas)
 	set(headerPartialRead, r.PartialRead)
 	set(headerCoordinator, cmp.Or(r.Coordinator, shared.Get(headerCoordinator)))
+	set(headerNoQuorum, shared.Get(headerNoQuorum))
 	if r.Fence != 0 {
 		set(headerFence, strconv.FormatUint(r.Fence, 10))
 	}

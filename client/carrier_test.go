@@ -10,7 +10,7 @@ func TestSharedRequestRunsWhileAnyCallWaits(t *testing.T) {
 	c := newClient(t, Options{Endpoints: []string{"a"}, DisableRing: true})
 	shares := make([]*share, 3)
 	for i := range shares {
-		shares[i] = &share{method: http.MethodPut, limit: time.Hour, done: make(chan struct{})}
+		shares[i] = &share{method: http.MethodPut, attempt: &attempt{limit: time.Hour}, done: make(chan struct{})}
 	}
 	first, second, third := shares[0], shares[1], shares[2]
 	r := c.newCarrier(shareKind{}, shares)
@@ -32,7 +32,7 @@ func TestSharedRequestRunsWhileAnyCallWaits(t *testing.T) {
 
 func TestOperationThatABatchCannotParseGoesAlone(t *testing.T) {
 	c := newClient(t, Options{Endpoints: []string{"a"}, DisableRing: true})
-	s := &share{method: http.MethodPut, limit: time.Hour, done: make(chan struct{})}
+	s := &share{method: http.MethodPut, attempt: &attempt{limit: time.Hour}, done: make(chan struct{})}
 	r := c.newCarrier(shareKind{}, []*share{s})
 	defer r.attempt.finish()
 

@@ -264,6 +264,8 @@ func (f *feedReader) attempt(ctx context.Context, k *call, e *endpoint) outcome 
 	}
 	defer func() { _ = resp.Body.Close() }()
 
+	t.hasResponse.Store(true)
+	e.recordQuorum(resp.Header)
 	c.recordCluster(e, resp.Header)
 	if resp.StatusCode >= http.StatusBadRequest {
 		a, _ := c.readResponse(resp, generation) // It never fails for an error status.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"container/list"
 	"context"
 	"net/http"
 	"slices"
@@ -36,6 +37,7 @@ type Client struct {
 	writeLatencies latencyHistory
 	budget         hedgeBudget
 	sharer         sharer
+	slots          slots
 	nextProbes     atomic.Int64 // When to look for due probes again, by [Client.now].
 	// fastUploadBytes is the result of [Client.hedgedBytes], unless it is below the minimum.
 	fastUploadBytes atomic.Int64
@@ -85,7 +87,7 @@ func New(o Options) (*Client, error) {
 
 	h := o.HTTPClient
 	if h == nil {
-		h = newHTTPClient(o.TLS)
+		h = newHTTPClient(o.TLS, o.MaxConnections)
 	}
 	c.http.Store(h)
 	_, c.traced = h.Transport.(*http.Transport)
@@ -96,6 +98,13 @@ func New(o Options) (*Client, error) {
 	}
 
 	c.routes.Store(&routes{all: all})
+	c.slots = slots{
+		hasChoice: func() bool { return c.routes.Load().countUsable() > 1 },
+		free:      o.MaxConnections,
+		held:      map[*endpoint]int{},
+		queues:    map[*endpoint]*list.List{},
+	}
+
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.cleanupCtx, c.cancelCleanup = context.WithCancel(context.WithValue(context.Background(), cleanupKey{}, true))
 	return c, nil

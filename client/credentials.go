@@ -114,7 +114,7 @@ func (c *Client) loadCertsDirLocked() error {
 	}
 
 	c.files.certs = certs
-	c.http.Swap(newHTTPClient(config)).CloseIdleConnections()
+	c.http.Swap(newHTTPClient(config, c.opts.MaxConnections)).CloseIdleConnections()
 	c.files.generation.Add(1)
 	return nil
 }

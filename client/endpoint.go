@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"math"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -16,6 +17,10 @@ const (
 	minSuspension = 500 * time.Millisecond
 	maxSuspension = 15 * time.Second
 )
+
+// headerNoQuorum is sent by a node that cannot accept a quorum write. The node then lacks the writes
+// that were made elsewhere.
+const headerNoQuorum = "Starling-No-Quorum"
 
 // endpoint is a node's HTTP address together with its recent failure history. Times are durations
 // since the client was created, so wall clock steps do not affect them.
@@ -32,6 +37,8 @@ type endpoint struct {
 	// wasIdentified is set once the endpoint has responded to [Client.identify]. It is not queried
 	// again, even if a proxy has removed the headers.
 	wasIdentified atomic.Bool
+	// lacksQuorum is set if the node's last response had headerNoQuorum.
+	lacksQuorum atomic.Bool
 
 	respondedAt atomic.Int64 // When the headers of a response last arrived.
 	clock       nodeClock
@@ -88,6 +95,59 @@ func (e *endpoint) recordResponse() {
 	}
 }
 
+// recordQuorum notes whether the node has a write quorum, unless the response is from a proxy.
+func (e *endpoint) recordQuorum(header http.Header) {
+	if header[headerCluster] != nil {
+		e.lacksQuorum.Store(header[headerNoQuorum] != nil)
+	}
+}
+
+// A rank orders the endpoints for an attempt. The lowest rank is preferred.
+type rank int
+
+const (
+	rankHealthy rank = iota
+	rankSlow
+	rankOverloaded // It has asked the client to retry later.
+	rankNoQuorum
+	rankSilent // It has failed, and no probe has succeeded since.
+	rankUnreachable
+	rankTried
+	rankTriedNoQuorum
+	rankTriedSuspended
+)
+
+// isFresh reports whether an endpoint of this rank is neither tried nor suspended.
+func (r rank) isFresh() bool { return r < rankUnreachable && r != rankOverloaded }
+
+// rank returns the rank of the endpoint at time now, for a call that has tried the given endpoints.
+func (e *endpoint) rank(tried []*endpoint, now time.Duration) rank {
+	isSuspended, hasFailed := e.isSuspended(now), e.failures.Load() > 0
+	if slices.Contains(tried, e) {
+		switch {
+		case isSuspended:
+			return rankTriedSuspended
+		case e.lacksQuorum.Load():
+			return rankTriedNoQuorum
+		}
+		return rankTried
+	}
+
+	switch {
+	case isSuspended && (hasFailed || e.lacksQuorum.Load()):
+		return rankUnreachable
+	case hasFailed && e.isSlow.Load():
+		return rankSilent
+	case e.lacksQuorum.Load():
+		return rankNoQuorum
+	case isSuspended:
+		return rankOverloaded
+	case e.isSlow.Load():
+		return rankSlow
+	}
+	return rankHealthy
+}
+
 // routes is an immutable snapshot of the endpoints that requests can be sent to. It is replaced
 // whenever a new ring is fetched.
 type routes struct {
@@ -105,6 +165,15 @@ type routes struct {
 	shift uint
 	// buckets is [Ring.Buckets].
 	buckets map[string]RingBucket
+}
+
+func (r *routes) countUsable() (n int) {
+	for _, e := range r.all {
+		if e.isUsable() {
+			n++
+		}
+	}
+	return n
 }
 
 // locate returns the ring position of the keys that k accesses. ok is false if they may be in
@@ -132,15 +201,13 @@ func (r *routes) ownersOf(hash uint64) []uint16 {
 	return r.owners[hash>>r.shift]
 }
 
-// pick chooses the endpoint for an attempt. It prefers live owners of the key to other members in
-// the client's zone, those to other endpoints, and untried endpoints to those in tried. A slow
-// endpoint is chosen only if all others are tried or suspended, and a suspended endpoint only as a
-// last resort.
+// pick chooses the endpoint for an attempt. Among the endpoints with the best [rank], it prefers
+// live owners of the key to other members in the client's zone, and those to other endpoints. Among
+// slow endpoints, it prefers the endpoint that responded last.
 //
 // hash and rotation choose among equally good candidates. If rotation is 0, the owners are tried in
 // ring order, so that a single replica assigns the key's dots and the version vector stays short.
-// fresh reports whether the chosen endpoint is neither tried nor suspended.
-func (r *routes) pick(hash, rotation uint64, tried []*endpoint, now time.Duration) (e *endpoint, fresh bool) {
+func (r *routes) pick(hash, rotation uint64, tried []*endpoint, now time.Duration) (*endpoint, rank) {
 	owners := r.ownersOf(hash)
 	candidate := func(i int) *endpoint {
 		if i < len(owners) {
@@ -155,41 +222,25 @@ func (r *routes) pick(hash, rotation uint64, tried []*endpoint, now time.Duratio
 		return list[(uint64(i)+hash>>1+rotation)%uint64(len(list))]
 	}
 
-	var slow, untried, available, last *endpoint
+	var best *endpoint
+	bestRank := rankTriedSuspended
 	for i := range len(owners) + len(r.near) + len(r.all) {
 		e := candidate(i)
 		if e == nil || !e.isUsable() {
 			continue
 		}
 
-		seen := slices.Contains(tried, e)
-		suspended := e.isSuspended(now)
-		switch {
-		case !seen && !suspended && !e.isSlow.Load():
-			return e, true
-		case !seen && !suspended:
-			if slow == nil || e.respondedAt.Load() > slow.respondedAt.Load() {
-				slow = e
+		switch rank := e.rank(tried, now); {
+		case rank == rankHealthy:
+			return e, rank
+		case best == nil || rank < bestRank:
+			best, bestRank = e, rank
+		case rank == bestRank && (rank == rankSlow || rank == rankSilent):
+			if e.respondedAt.Load() > best.respondedAt.Load() {
+				best = e
 			}
-		case !seen && untried == nil:
-			untried = e
-		case !suspended && available == nil:
-			available = e
-		}
-
-		if last == nil {
-			last = e
 		}
 	}
 
-	if slow != nil {
-		return slow, true
-	}
-	for _, e := range []*endpoint{untried, available, last} {
-		if e != nil {
-			return e, false
-		}
-	}
-
-	return nil, false
+	return best, bestRank
 }

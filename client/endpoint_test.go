@@ -109,7 +109,7 @@ func TestDeadEndpointIsSkippedByLaterCalls(t *testing.T) {
 	defer srv.Close()
 
 	dials := 0
-	transport := newTransport(nil)
+	transport := newTransport(nil, DefaultMaxConnections)
 	dial := transport.DialContext
 	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr == dead {

@@ -122,10 +122,17 @@ type race struct {
 
 // attemptWithHedges sends k to an endpoint, and also to others if that endpoint is slow. It returns
 // the outcome of the winner, or else of the first attempt. No attempt is running when it returns.
+// It releases the slot that the caller has acquired for k.
 func (c *Client) attemptWithHedges(
 	ctx context.Context, k *call, e *endpoint, rotation uint64, tried []*endpoint,
 ) outcome {
 	first := c.newCallAttempt(ctx, k, e)
+	first.hasSlot.Store(k.needsSlot())
+	defer c.releaseSlot(first)
+
+	if k.accessesKeys {
+		c.maybeProbe(first.start, max(c.hedgeDelay(k), min(first.window, largeWriteWindow)))
+	}
 	if c.opts.DisableHedging || !k.isShort() {
 		c.runAttempt(ctx, k, first)
 		return k.recordAttempts(first, first)
@@ -143,7 +150,6 @@ func (c *Client) attemptWithHedges(
 		ended:    make(chan *attempt),
 		done:     make(chan struct{}),
 	}
-	c.maybeProbe(first.start, r.delay)
 
 	timer := time.AfterFunc(r.delay, r.run)
 	c.runAttempt(ctx, k, first)
@@ -187,7 +193,13 @@ func (r *race) run() {
 
 	r.began = cmp.Or(r.k.began, max(r.first.start, 1))
 	r.tried = append(slices.Clone(r.tried), r.first.endpoint)
-	timer := time.NewTimer(0)
+
+	// After a pause of this process, the request may not have left yet, or its response be unread.
+	var grace time.Duration
+	if r.c.wasPaused(r.first.start + r.delay) {
+		grace = r.delay
+	}
+	timer := time.NewTimer(grace)
 	defer timer.Stop()
 
 	for r.first != nil || r.hedge != nil {
@@ -299,7 +311,7 @@ func (r *race) pickEndpoint() *endpoint {
 		return usable[0] // It may be a balancer, which passes another connection to another node.
 	}
 
-	if e, fresh := candidates.pick(hash, r.rotation, excluded, r.c.now()); fresh {
+	if e, rank := candidates.pick(hash, r.rotation, excluded, r.c.now()); rank.isFresh() && rank != rankNoQuorum {
 		return e
 	}
 	return nil

@@ -73,17 +73,17 @@ func inOrderForKey(endpoints []string) []string {
 }
 
 func delayByHost(delays map[string]time.Duration) func(*http.Request) time.Duration {
-	return func(r *http.Request) time.Duration { return delays[r.URL.Host] }
+	return func(r *http.Request) time.Duration { return delays[r.URL.Hostname()] }
 }
 
 func TestHungNodeIsAvoidedUntilAProbeSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		thaw := time.Now().Add(2 * time.Second)
 		n := &timedNodes{delay: func(r *http.Request) time.Duration {
-			return map[string]time.Duration{"a": time.Until(thaw)}[r.URL.Host]
+			return map[string]time.Duration{"a": time.Until(thaw)}[r.URL.Hostname()]
 		}}
 		c := n.client(t, Options{})
-		isForA := func(r *http.Request) bool { return r.URL.Host == "a" }
+		isForA := func(r *http.Request) bool { return r.URL.Hostname() == "a" }
 
 		for time.Now().Before(thaw) {
 			start := time.Now()
@@ -235,7 +235,7 @@ func TestCallDoesNotWaitForAnAvoidedNode(t *testing.T) {
 			pause := time.Now().Add(10 * time.Second)
 			n := &timedNodes{delay: func(r *http.Request) time.Duration {
 				switch {
-				case r.URL.Host == "b":
+				case r.URL.Hostname() == "b":
 					return time.Hour
 				case time.Now().Before(pause):
 					return 0

@@ -36,6 +36,9 @@ type KeysOptions struct {
 	After, Before string
 	// Reverse lists the keys in descending order.
 	Reverse bool
+	// Cursor continues a listing with the same options after the page whose [Page.Next] it is, in
+	// either direction.
+	Cursor string
 	// Limit is the maximum number of keys to return. Zero means no limit. A listing with a Prefix
 	// and a Limit of up to 100 is hedged like a get.
 	Limit int
@@ -70,10 +73,9 @@ type Key struct {
 // large bucket much faster.
 //
 // Iteration stops at the first error, which is an [*Error], or wraps [ErrInvalid] or the resolver's
-// error. To resume, call Keys again with the last key as [KeysOptions.After], or as
-// [KeysOptions.Before] in a reverse listing. The exception is a [*SiblingsError] for a key that has
-// siblings and no resolver. It is yielded together with the key's name, and the caller may continue
-// to iterate.
+// error. To resume, call Keys again with the last key as [KeysOptions.Cursor]. The exception is a
+// [*SiblingsError] for a key that has siblings and no resolver. It is yielded together with the
+// key's name, and the caller may continue to iterate.
 func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) { c.listKeys(ctx, bucket, orZero(o), yield) }
 }
@@ -81,8 +83,8 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 // Page is a part of a listing.
 type Page struct {
 	Keys []Key
-	// Next is empty at the end of the listing. Otherwise, pass it as [KeysOptions.After] to get the
-	// next page, or as [KeysOptions.Before] in a reverse listing.
+	// Next is empty at the end of the listing. Otherwise, pass it as [KeysOptions.Cursor] to get the
+	// next page.
 	Next string
 }
 
@@ -111,6 +113,11 @@ func (c *Client) Page(ctx context.Context, bucket string, o *KeysOptions) (_ *Pa
 func (c *Client) listKeys(ctx context.Context, bucket string, o KeysOptions, yield func(Key, error) bool) string {
 	if o.Resolve == nil {
 		o.Resolve = c.opts.Resolve
+	}
+
+	// A cursor may come from a user of the application, so it must not widen the range.
+	if bound := o.cursor(); o.Cursor != "" && (*bound == "" || o.Cursor < *bound == o.Reverse) {
+		*bound = o.Cursor
 	}
 
 	for left := o.Limit; ; {

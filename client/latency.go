@@ -29,6 +29,13 @@ const (
 	minProbeDelay = 100 * time.Millisecond
 	maxProbeDelay = 3200 * time.Millisecond
 	relapsePeriod = 5 * time.Second
+	// quorumProbeDelay is the time between the probes of a node that has no write quorum.
+	quorumProbeDelay = 250 * time.Millisecond
+
+	// A timer that is more than maxTimerLag late shows that this process was paused. A node then
+	// has up to pauseGrace to respond before its attempt times out.
+	maxTimerLag = 25 * time.Millisecond
+	pauseGrace  = 250 * time.Millisecond
 )
 
 type latencySample struct {
@@ -107,6 +114,10 @@ func (c *Client) hedgeDelay(k *call) time.Duration {
 	return min(cmp.Or(delay, initialHedgeDelay), c.opts.AttemptTimeout, maxWindow)
 }
 
+// wasPaused reports whether a timer that was due at the given time is so late that this process
+// must have been paused, for example by the CPU limit of its container.
+func (c *Client) wasPaused(due time.Duration) bool { return c.now()-due > maxTimerLag }
+
 // slowness records whether an endpoint is avoided until a probe succeeds. It is safe for concurrent
 // use.
 type slowness struct {
@@ -137,7 +148,11 @@ func (s *slowness) beginProbe(now time.Duration, ignoreDelay bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.isProbing || !ignoreDelay && now < s.changedAt+s.probeDelay {
+	delay := s.probeDelay
+	if !s.isSlow.Load() {
+		delay, ignoreDelay = quorumProbeDelay, false
+	}
+	if s.isProbing || !ignoreDelay && now < s.changedAt+delay {
 		return false
 	}
 	s.isProbing = true
@@ -152,7 +167,7 @@ func (s *slowness) endProbe(now time.Duration, succeeded bool) {
 	s.changedAt = now
 	s.isSlow.Store(!succeeded)
 	if !succeeded {
-		s.probeDelay = min(2*s.probeDelay, maxProbeDelay)
+		s.probeDelay = min(max(2*s.probeDelay, minProbeDelay), maxProbeDelay)
 	}
 }
 
@@ -164,24 +179,27 @@ func (c *Client) maybeProbe(now, limit time.Duration) {
 		return
 	}
 
-	var slow []*endpoint
-	usable := 0
-	for _, e := range c.routes.Load().all {
-		if e.isUsable() {
-			usable++
-		}
-		if e.isSlow.Load() {
-			slow = append(slow, e)
-		}
-	}
+	r := c.routes.Load()
+	usable := r.countUsable()
 	if usable < 2 {
 		return // The only endpoint is used even if it is slow.
 	}
 
+	var avoided []*endpoint
+	slow := 0
+	for _, e := range r.all {
+		if e.isSlow.Load() {
+			slow++
+		}
+		if e.isSlow.Load() || e.lacksQuorum.Load() {
+			avoided = append(avoided, e)
+		}
+	}
+
 	// If most endpoints seem slow, the cause is probably an overload or a pause of this process.
 	// Avoiding them for long would overload the others.
-	areMostSlow := 2*len(slow) > usable
-	for _, e := range slow {
+	areMostSlow := 2*slow > usable
+	for _, e := range avoided {
 		if e.beginProbe(now, areMostSlow) && c.beginTask() {
 			go c.probe(e, limit)
 		}

@@ -306,7 +306,7 @@ func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
 	o.ContentType = "application/json"
 	began := time.Now()
 	wallBegan := l.c.wallNow()
-	w, err := l.c.Put(ctx, l.bucket, l.key, l.value, &o)
+	w, err := l.c.Put(withUrgency(ctx), l.bucket, l.key, l.value, &o)
 	if err == nil {
 		l.etag = w.ETag
 		if previous := l.term.Swap(&leaseTerm{began, wallBegan, make(chan struct{})}); previous != nil {
@@ -438,7 +438,7 @@ func (c *Client) BreakLease(ctx context.Context, bucket, key string, fence uint6
 
 func (c *Client) deleteLease(ctx context.Context, bucket, key string, fence uint64, etag string) error {
 	return writeIfFenceMatches(fence, etag, func(etag string) (*WriteResult, error) {
-		return c.Delete(ctx, bucket, key, &DeleteOptions{IfMatch: etag})
+		return c.Delete(withUrgency(ctx), bucket, key, &DeleteOptions{IfMatch: etag})
 	})
 }
 

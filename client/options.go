@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"crypto/tls"
 	"encoding/base64"
 	"errors"
@@ -21,17 +22,22 @@ const (
 	DefaultAttempts       = 5
 	DefaultBackoff        = 50 * time.Millisecond
 	DefaultRingRefresh    = 30 * time.Second
+	DefaultMaxConnections = 256
 	// DefaultMaxResponseBytes fits 100 base64-encoded siblings of 1 MiB each, which is the largest
 	// response from a cluster with default limits.
 	DefaultMaxResponseBytes = 160 << 20
 )
 
+// DefaultPort is the port of an endpoint that has neither a port nor a scheme.
+const DefaultPort = "4700"
+
 // Options configure a [Client]. Only Endpoints is required.
 type Options struct {
 	// Endpoints lists the addresses of nodes or proxies, as "http://host:port", "https://host:port"
-	// or "host:port". The last form uses https if TLS or credentials are set. An address may end in
-	// a path, under which a proxy serves the API. One endpoint is enough to discover the other
-	// nodes from the ring. With several, the client can start even if one is down.
+	// or "host[:port]". The last form uses https if TLS or credentials are set, and [DefaultPort]
+	// by default. An address may end in a path, under which a proxy serves the API. One endpoint is
+	// enough to discover the other nodes from the ring. With several, the client can start even if
+	// one is down.
 	Endpoints []string
 	// Fallbacks lists further addresses, which are used only while Endpoints fail. It requires
 	// DisableRing, because otherwise the ring provides them.
@@ -68,6 +74,10 @@ type Options struct {
 	// up to 2 s. The actual delay is chosen at random between half of the maximum and the maximum.
 	// The default is 50 ms.
 	Backoff time.Duration
+	// MaxConnections limits the reads and writes in flight, not counting watches, feeds and hedges.
+	// Calls that share a request count once. Further calls wait, within their deadlines. If there
+	// are several endpoints, each gets at most half. The default is 256, and the minimum is 2.
+	MaxConnections int
 	// MaxResponseBytes limits the size of a response body. A larger response fails with
 	// [ErrTooLarge]. The default is 160 MiB.
 	MaxResponseBytes int64
@@ -77,7 +87,8 @@ type Options struct {
 	// DisableRing sends requests only to Endpoints. By default, the client fetches the ring and
 	// sends each request to an owner of the key, which saves a network hop inside the cluster. It
 	// uses a member's address only after the member has responded there, so a client that can reach
-	// only a proxy stays with the proxy.
+	// only a proxy stays with the proxy. It does not use an address for which the transport would
+	// choose another forward proxy than for Endpoints.
 	DisableRing bool
 	// Zone is the zone in which the client runs. Its members are preferred. It has no effect with
 	// DisableRing.
@@ -90,8 +101,8 @@ type Options struct {
 	DisableHedging bool
 	// RingRefresh is the age at which the cached ring is fetched again. The default is 30 s.
 	RingRefresh time.Duration
-	// Logger receives debug messages about unreachable nodes and failed ring refreshes. If it is
-	// nil, nothing is logged.
+	// Logger receives debug messages about unreachable nodes and failed ring refreshes, and a
+	// warning if no member is in Zone. The default is [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -151,11 +162,14 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Attempts < 0 || o.MaxResponseBytes < 0 {
 		return o, errors.New("client: Options.Attempts and Options.MaxResponseBytes must not be negative")
 	}
+	if o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections); o.MaxConnections < 2 {
+		return o, fmt.Errorf("client: Options.MaxConnections is %d; it must be at least 2", o.MaxConnections)
+	}
 	if o.MaxResponseBytes == 0 {
 		o.MaxResponseBytes = DefaultMaxResponseBytes
 	}
 	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
+		o.Logger = slog.Default()
 	}
 
 	return o, nil
@@ -190,9 +204,9 @@ func (o Options) Endpoint(s string) (*url.URL, error) {
 	return u, err
 }
 
-// ParseEndpoint parses an endpoint of the form "http://host:port", "https://host" or "host:port",
-// optionally followed by a path. The returned URL has only a scheme, a host and a path, which does
-// not end in a slash.
+// ParseEndpoint parses an endpoint of the form "http://host:port", "https://host" or
+// "host[:port]", optionally followed by a path. The last form has [DefaultPort] by default. The
+// returned URL has only a scheme, a host and a path, which does not end in a slash.
 func ParseEndpoint(s string) (*url.URL, error) {
 	if strings.ContainsAny(s, "@?") { // The error does not quote s, which may contain a secret.
 		return nil, errors.New("client: endpoint must not contain credentials or a query; use http://host:port")
@@ -216,6 +230,10 @@ func ParseEndpoint(s string) (*url.URL, error) {
 			"client: endpoint %q must not have a fragment; use http://host:port or http://host:port/path", s)
 	}
 
+	if u.Port() == "" && !strings.Contains(s, "://") {
+		u.Host = net.JoinHostPort(u.Hostname(), DefaultPort)
+	}
+
 	return &url.URL{
 		Scheme:  u.Scheme,
 		Host:    u.Host,
@@ -226,23 +244,23 @@ func ParseEndpoint(s string) (*url.URL, error) {
 
 // newTransport returns the default transport. It keeps many idle connections, because a typical
 // client is one of a few processes that each send many requests.
-func newTransport(secure *tls.Config) *http.Transport {
+func newTransport(secure *tls.Config, maxConnections int) *http.Transport {
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		DialContext:         (&net.Dialer{Timeout: 2 * time.Second, KeepAlive: 15 * time.Second}).DialContext,
 		TLSClientConfig:     secure,
 		TLSHandshakeTimeout: 3 * time.Second,
-		MaxIdleConns:        1024,
-		MaxIdleConnsPerHost: 128,
+		MaxIdleConns:        maxConnections * 3 / 2,
+		MaxIdleConnsPerHost: maxConnections,
 		IdleConnTimeout:     90 * time.Second,
 		// Values are opaque bytes, so requesting gzip would only waste CPU time.
 		DisableCompression: true,
 	}
 }
 
-func newHTTPClient(secure *tls.Config) *http.Client {
+func newHTTPClient(secure *tls.Config, maxConnections int) *http.Client {
 	return &http.Client{
-		Transport:     newTransport(secure),
+		Transport:     newTransport(secure, maxConnections),
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }

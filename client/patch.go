@@ -86,8 +86,29 @@ func FieldPath(names ...string) string {
 	return path.String()
 }
 
-// MarshalJSON implements [json.Marshaler].
-func (op MapOp) MarshalJSON() ([]byte, error) {
+// MarshalJSON implements [json.Marshaler], and always fails. Inside a value or a merge patch, the
+// operation would be stored as an object instead of being applied. Use [EncodePatch].
+func (MapOp) MarshalJSON() ([]byte, error) {
+	return nil, fmt.Errorf("%w: an operation cannot be a part of a value or of a merge patch; "+
+		"pass a list of operations to Patch or EncodePatch", ErrInvalid)
+}
+
+// EncodePatch returns the JSON text of a list of operations, for a patch in a batch. The error
+// wraps [ErrInvalid] if a value cannot be encoded.
+func EncodePatch(ops ...MapOp) ([]byte, error) {
+	docs := make([]map[string]any, len(ops))
+	for i := range ops {
+		docs[i] = ops[i].document()
+	}
+
+	body, err := json.Marshal(docs)
+	if err != nil {
+		return nil, fmt.Errorf("%w: encode the operations: %w", ErrInvalid, err)
+	}
+	return body, nil
+}
+
+func (op *MapOp) document() map[string]any {
 	fields := map[string]any{"op": op.Op, "path": op.Path}
 	switch op.Op {
 	case "remove", "test-absent":
@@ -103,7 +124,7 @@ func (op MapOp) MarshalJSON() ([]byte, error) {
 	if op.Max != nil {
 		fields["max"] = *op.Max
 	}
-	return json.Marshal(fields)
+	return fields
 }
 
 // PatchOptions configures [Client.PatchWith] and [Client.PatchJSON]. Nil or the zero value selects
@@ -154,9 +175,9 @@ func (c *Client) Patch(ctx context.Context, bucket, key string, ops ...MapOp) (*
 func (c *Client) PatchWith(
 	ctx context.Context, bucket, key string, o *PatchOptions, ops ...MapOp,
 ) (*PatchResult, error) {
-	body, err := json.Marshal(append([]MapOp{}, ops...))
+	body, err := EncodePatch(ops...)
 	if err != nil {
-		return nil, fmt.Errorf("%w: encode the operations: %w", ErrInvalid, err)
+		return nil, err
 	}
 	return c.PatchJSON(ctx, bucket, key, body, o)
 }

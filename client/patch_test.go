@@ -1,6 +1,8 @@
 package client
 
 import (
+	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -41,5 +43,14 @@ func TestPatchIsRetriedOnlyWithAnIdempotencyKey(t *testing.T) {
 	}
 	if sent := patch(&PatchOptions{SingleAttempt: true}); !slices.Equal(sent, []string{""}) {
 		t.Errorf("sent the keys %q, want one request without a key", sent)
+	}
+}
+
+func TestOperationInsideAValueIsRejected(t *testing.T) {
+	if _, err := json.Marshal(map[string]any{"likes": Increment("/likes", 1)}); !errors.Is(err, ErrInvalid) {
+		t.Errorf("a merge patch with an operation was encoded: %v", err)
+	}
+	if _, err := EncodePatch(SetField("/likes", Increment("/likes", 1))); !errors.Is(err, ErrInvalid) {
+		t.Errorf("an operation was encoded as the value of another: %v", err)
 	}
 }

@@ -135,6 +135,7 @@ type refresher struct {
 	// allOwnersUsable is false if the last ring showed an owner as down. The ETag does not cover
 	// liveness, so only an unconditional request reveals that the owner has recovered.
 	allOwnersUsable bool
+	hasWarnedOfZone bool
 }
 
 // maybeRefreshRing starts a background refresh of the ring if one is due. It does not block.
@@ -180,8 +181,8 @@ func (c *Client) fetchRing() error {
 	var tried []*endpoint
 	var err error
 	for range ringTries {
-		e, fresh := (&routes{all: c.routes.Load().all}).pick(0, c.rotation.Add(1), tried, c.now())
-		if len(tried) > 0 && !fresh {
+		e, rank := (&routes{all: c.routes.Load().all}).pick(0, c.rotation.Add(1), tried, c.now())
+		if len(tried) > 0 && !rank.isFresh() {
 			break
 		}
 		tried = append(tried, e)
@@ -203,8 +204,42 @@ func (c *Client) fetchRingFrom(e *endpoint) error {
 	if doc != nil {
 		c.ring.etag, c.ring.members = etag, doc.Members
 		c.ring.allOwnersUsable = c.installRing(doc, e.url.Scheme)
+		c.warnOfUnknownZone(doc.Members)
 	}
 	return err
+}
+
+func (c *Client) warnOfUnknownZone(members []RingMember) {
+	var zones []string
+	for _, m := range members {
+		zones = append(zones, m.Zone)
+	}
+	if c.opts.Zone == "" || slices.Contains(zones, c.opts.Zone) || c.ring.hasWarnedOfZone {
+		return
+	}
+
+	c.ring.hasWarnedOfZone = true
+	slices.Sort(zones)
+	c.opts.Logger.Warn("starling: no member is in the client's zone, so calls go to all zones",
+		"zone", c.opts.Zone, "zones", slices.Compact(zones))
+}
+
+// hasConfiguredRoute reports whether requests to e take the same route as those to a configured
+// endpoint. For example, NO_PROXY often names the cluster's host name, but not the addresses of its
+// members.
+func (c *Client) hasConfiguredRoute(e *endpoint) bool {
+	proxyFor := http.ProxyFromEnvironment // Any other transport probably wraps the default transport.
+	if t, ok := c.http.Load().Transport.(*http.Transport); ok {
+		proxyFor = t.Proxy
+	}
+	if proxyFor == nil {
+		return true
+	}
+
+	routeOf := func(e *endpoint) string {
+		return fmt.Sprint(proxyFor(&http.Request{URL: e.resolve("/", "", ""), Host: e.url.Host, Header: http.Header{}}))
+	}
+	return slices.ContainsFunc(c.configured, func(given *endpoint) bool { return routeOf(given) == routeOf(e) })
 }
 
 // confirmMembers requests the ring from each advertised address that is not confirmed yet, and
@@ -268,6 +303,7 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 	defer func() { _ = resp.Body.Close() }()
 
 	e.recordResponse()
+	e.recordQuorum(resp.Header)
 	c.recordCluster(e, resp.Header)
 	switch resp.StatusCode {
 	case http.StatusNotModified:
@@ -288,6 +324,12 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 	}
 	if err := doc.check(); err != nil {
 		return nil, "", err
+	}
+
+	// A node that is cut off reports the others as down. It has no writes that the client could
+	// lose by moving to them.
+	for i := range doc.Members {
+		doc.Members[i].Alive = doc.Members[i].Alive || resp.Header[headerNoQuorum] != nil
 	}
 	return doc, resp.Header.Get("Etag"), nil
 }
@@ -324,6 +366,9 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 
 		if e == nil {
 			e = &endpoint{url: url.URL{Scheme: scheme, Host: m.HTTP}, advertised: true}
+			if !c.hasConfiguredRoute(e) {
+				continue
+			}
 			known[m.HTTP] = e
 		}
 

@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -481,4 +483,43 @@ func TestRoutingByPartitionKey(t *testing.T) {
 			t.Errorf("listings of all partitions went to %v, want every node", got)
 		}
 	})
+}
+
+// NO_PROXY often names a cluster's host name, but not the addresses of its members. See
+// elastic/elasticsearch-py#250 for the same fault in another client.
+func TestMemberBehindAnotherForwardProxyIsNotUsed(t *testing.T) {
+	proxy := func(r *http.Request) (*url.URL, error) {
+		if r.URL.Hostname() == "outside" {
+			return url.Parse("http://proxy:3128")
+		}
+		return nil, nil
+	}
+	c := newClient(t, Options{
+		Endpoints:  []string{"cluster"},
+		HTTPClient: &http.Client{Transport: &http.Transport{Proxy: proxy}},
+	})
+
+	members := []RingMember{{HTTP: "outside:1", Alive: true}, {HTTP: "inside:1", Alive: true}}
+	c.installRing(&Ring{Partitions: 1, Members: members, Owners: [][]uint16{{0, 1}}}, "http")
+
+	var hosts []string
+	for _, e := range c.routes.Load().all {
+		hosts = append(hosts, e.url.Host)
+	}
+	if want := []string{"cluster:4700", "inside:1"}; !slices.Equal(hosts, want) {
+		t.Errorf("the endpoints are %v, want %v", hosts, want)
+	}
+}
+
+func TestUnknownZoneIsReportedOnce(t *testing.T) {
+	var log strings.Builder
+	c := newClient(t, Options{Endpoints: []string{"n"}, Zone: "eu-1", Logger: slog.New(slog.NewTextHandler(&log, nil))})
+
+	c.warnOfUnknownZone([]RingMember{{Zone: "eu-1"}})
+	for range 2 {
+		c.warnOfUnknownZone([]RingMember{{Zone: "b"}, {Zone: "a"}, {Zone: "b"}})
+	}
+	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, `zone=eu-1 zones="[a b]"`) {
+		t.Errorf("the log is %q, want one warning with the zones", got)
+	}
 }

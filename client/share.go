@@ -39,7 +39,7 @@ type bucketAccess struct {
 type share struct {
 	method    string
 	operation []byte
-	limit     time.Duration // See [attempt].
+	attempt   *attempt // The call's own attempt.
 	// window is the value of headerAttempt, and windowEnd the end of that window by [Client.now].
 	window    string
 	windowEnd time.Duration
@@ -84,11 +84,25 @@ func (c *Client) sendOrShare(k *call, t *attempt) (*response, error) {
 		if a, err := c.awaitShare(kind, c.newShare(k, t, own), t); a != nil || err != nil {
 			return a, err
 		}
+		if err := c.reacquireSlot(t); err != nil {
+			return nil, err
+		}
 		c.beginAlone(kind, true)
 	}
 
 	defer c.endRequest(kind)
 	return c.send(k, t)
+}
+
+// reacquireSlot waits for a slot if t has given its own to a carrier.
+func (c *Client) reacquireSlot(t *attempt) error {
+	if t.hasSlot.Load() {
+		return nil
+	}
+
+	_, err := c.slots.acquire(withUrgency(t.ctx), func() *endpoint { return t.endpoint })
+	t.hasSlot.Store(err == nil)
+	return err
 }
 
 // canShare reports whether a batch can express k, and may carry its first attempt. A transport of
@@ -121,7 +135,7 @@ func splitQuery(query string) (shared string, own []string) {
 
 // newShare opens the window of t. params are the parameters of its operation.
 func (c *Client) newShare(k *call, t *attempt, params []string) *share {
-	s := &share{method: k.method, operation: encodeOperation(k, params), limit: t.limit, done: make(chan struct{})}
+	s := &share{method: k.method, operation: encodeOperation(k, params), attempt: t, done: make(chan struct{})}
 
 	t.sentAt = c.now()
 	if t.window > 0 {

@@ -27,6 +27,7 @@ type attempt struct {
 
 	conn        atomic.Pointer[net.Conn] // It is set only if the request is traced.
 	hasResponse atomic.Bool              // The headers of the response have arrived.
+	hasSlot     atomic.Bool              // The attempt holds one of the endpoint's [slots].
 
 	sentAt    time.Duration // By [Client.now].
 	latency   time.Duration // From sentAt to the arrival of the headers.
@@ -40,8 +41,23 @@ type attempt struct {
 func (c *Client) newAttempt(ctx context.Context, e *endpoint, limit time.Duration) *attempt {
 	t := &attempt{endpoint: e, start: c.now(), limit: limit}
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
-	t.timer = time.AfterFunc(limit, func() { t.cancel(context.DeadlineExceeded) })
+	t.timer = time.AfterFunc(limit, func() { c.expire(t) })
 	return t
+}
+
+// expire cancels an attempt whose time limit has passed. If this process was paused, the node first
+// gets a little more time to respond.
+func (c *Client) expire(t *attempt) {
+	if !t.hasResponse.Load() && c.wasPaused(t.start+t.limit) {
+		if !sleep(t.ctx, min(t.limit, pauseGrace)) {
+			return
+		}
+		if t.hasResponse.Load() {
+			t.timer.Reset(t.limit)
+			return
+		}
+	}
+	t.cancel(context.DeadlineExceeded)
 }
 
 // newCallAttempt returns the next attempt of k, which the caller must pass to [Client.runAttempt].

@@ -27,6 +27,7 @@ type goCall struct {
 		Hedging, Sharing json.RawMessage
 		TimeoutMS        int `json:"timeout_ms"`
 		AttemptTimeoutMS int `json:"attempt_timeout_ms"`
+		MaxConnections   int `json:"max_connections"`
 	}
 	Op, Bucket, Handle, Context, Since string
 	Key, Value, Prefix, After, Before  []byte
@@ -90,6 +91,7 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 			DisableHedging: string(k.Client.Hedging) == "false",
 			DisableSharing: string(k.Client.Sharing) == "false",
 			Zone:           k.Client.Zone,
+			MaxConnections: k.Client.MaxConnections,
 			Timeout:        milliseconds(k.Client.TimeoutMS),
 			AttemptTimeout: milliseconds(k.Client.AttemptTimeoutMS),
 		}
@@ -164,8 +166,8 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	case "update":
 		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl},
 			func(old *client.Value) ([]byte, error) {
-				if old == nil {
-					return k.Value, nil
+				if old == nil || k.Merge != nil {
+					return k.body(), nil
 				}
 				return slices.Concat(old.Data, k.Value), nil
 			}))
@@ -233,6 +235,7 @@ func (k *goCall) keysOptions() *client.KeysOptions {
 		After:   string(k.After),
 		Before:  string(k.Before),
 		Reverse: k.Reverse,
+		Cursor:  k.Cursor,
 		Limit:   k.Limit,
 		Values:  k.Op != "keys",
 	}
@@ -285,7 +288,7 @@ func (k *goCall) body() []byte {
 		ops = append(ops, op)
 	}
 
-	text, _ := json.Marshal(ops)
+	text, _ := client.EncodePatch(ops...)
 	return text
 }
 

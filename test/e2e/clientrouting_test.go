@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -25,6 +26,10 @@ type fakeNodes struct {
 	ring    client.Ring
 	// latency delays the requests for keys, which requests counts.
 	latency, requests atomic.Int64
+	// isolated holds the names of the nodes that have no write quorum.
+	isolated sync.Map
+	// intercept, unless nil, is called before a node responds to a request for a key.
+	intercept atomic.Pointer[func(name string, r *http.Request)]
 }
 
 // startFakeNodes starts the named nodes. The first letter of a name is the node's zone. The nodes
@@ -64,6 +69,9 @@ func (f *fakeNodes) serve(name string, w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Starling-Cluster", cluster)
 	w.Header().Set("X-Starling-Context", "c")
 	w.Header().Set("Starling-Time", fmt.Sprint(time.Now().UnixMilli()))
+	if _, isIsolated := f.isolated.Load(name); isIsolated {
+		w.Header().Set("Starling-No-Quorum", "true")
+	}
 
 	switch wanted := r.Header.Get("X-Starling-Cluster"); {
 	case wanted != "" && wanted != cluster:
@@ -72,6 +80,9 @@ func (f *fakeNodes) serve(name string, w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(f.ring)
 	case strings.Contains(r.URL.Path, "/keys/"):
 		f.requests.Add(1)
+		if intercept := f.intercept.Load(); intercept != nil {
+			(*intercept)(name, r)
+		}
 		_ = sleep.For(r.Context(), time.Duration(f.latency.Load()))
 		fmt.Fprint(w, name)
 	}
@@ -98,6 +109,15 @@ func forEachClient(t *testing.T, test func(t *testing.T, call func(options, call
 			})
 		})
 	}
+}
+
+// nodesUsedBy returns the fake nodes that serve 40 keys.
+func nodesUsedBy(call func(options, call fields) string, options fields) map[string]bool {
+	used := map[string]bool{}
+	for i := range 40 {
+		used[call(options, fields{"op": "get", "key": fmt.Sprint("k", i)})] = true
+	}
+	return used
 }
 
 func TestClientsSendAKeyToOneNode(t *testing.T) {
@@ -127,12 +147,8 @@ func TestClientsFollowTheMembersAndPreferTheirZone(t *testing.T) {
 		nodes := startFakeNodes(t, "a1", "b1", "b2", "c1", "d1", "x1")
 		options := fields{"endpoints": nodes.urls("a1"), "hedging": false, "ring": true, "zone": "b"}
 
-		// usedNodes returns the nodes that serve 40 keys.
 		usedNodes := func() map[string]bool {
-			used := map[string]bool{}
-			for i := range 40 {
-				used[call(options, fields{"op": "get", "key": fmt.Sprint("k", i)})] = true
-			}
+			used := nodesUsedBy(call, options)
 			if used["x1"] {
 				t.Fatal("a call went to another cluster")
 			}
@@ -173,6 +189,178 @@ func TestClientsDoNotMoveKeysAcrossASplit(t *testing.T) {
 			t.Errorf("calls went to the other side: %v", keys)
 		}
 	})
+}
+
+// The source is "Nodes without a quorum" in the OpenAPI document.
+func TestClientsUseANodeWithoutAQuorumLast(t *testing.T) {
+	t.Parallel()
+	forEachClient(t, func(t *testing.T, call func(options, call fields) string) {
+		nodes := startFakeNodes(t, "a1", "b1", "b2")
+		options := fields{"endpoints": nodes.urls("a1"), "hedging": false, "ring": true, "zone": "a"}
+		isOnlyAtHome := func() bool {
+			used := nodesUsedBy(call, options)
+			return len(used) == 1 && used["a1"]
+		}
+
+		nodes.isolated.Store("a1", nil)
+		waittest.Eventually(t, "the client to leave its only endpoint", func() bool {
+			return !nodesUsedBy(call, options)["a1"]
+		})
+
+		nodes.isolated.Clear()
+		waittest.Eventually(t, "the client to return to its zone", isOnlyAtHome)
+
+		nodes.isolated.Store("a1", nil)
+		if nodesUsedBy(call, options)["a1"] {
+			t.Error("a read returned the data of the isolated node")
+		}
+
+		nodes.servers["b1"].Close()
+		nodes.servers["b2"].Close()
+		if !isOnlyAtHome() {
+			t.Error("the isolated node was not used as the last resort")
+		}
+	})
+}
+
+func TestClientsReadTheirWritesWhileANodeIsIsolated(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3)
+	c.do(http.StatusOK, "PUT", 1, "/v1/buckets/b", `{"conflicts":"lww"}`)
+	endpoints := strings.Fields(c.run("endpoints"))
+	drivers := startDrivers(t)
+
+	// Each way of reading has its own client, so that it is the first to meet the isolated node.
+	const keys = 30
+	readers := map[string]func(key string) (call, want fields){
+		"get": func(key string) (_, _ fields) { return fields{"op": "get", "key": key}, fields{"value": "new"} },
+		"list": func(key string) (_, _ fields) {
+			return fields{"op": "values", "prefix": key}, fields{"values": []any{"new"}}
+		},
+		"batch": func(key string) (_, _ fields) {
+			ops := []any{fields{"op": "get", "key": key}, fields{"op": "put", "key": "other", "value": "v"}}
+			return fields{"op": "batch", "ops": ops}, fields{"results": []any{fields{"value": "new"}, fields{}}}
+		},
+	}
+
+	forEachKey := func(f func(key string)) {
+		var calls sync.WaitGroup
+		for i := range keys {
+			calls.Go(func() { f(fmt.Sprintf("k%02d", i)) })
+		}
+		calls.Wait()
+	}
+	check := func(language string, client int, call, want fields) {
+		call["client"] = fields{"endpoints": endpoints, "ring": true, "timeout_ms": 30_000 + client}
+		call["bucket"] = "b"
+		if got := drivers[language].do(t.Context(), call); !matchesResult(got, want) {
+			t.Errorf("%s: %v: got %v, want %v", language, call, got, want)
+		}
+	}
+
+	for language := range drivers {
+		forEachKey(func(key string) {
+			check(language, 0, fields{"op": "put", "key": language + key, "value": "old"}, fields{})
+			for client := range len(readers) {
+				check(language, 1+client, fields{"op": "get", "key": language + key}, fields{"value": "old"})
+			}
+		})
+	}
+
+	c.run("isolate", "3")
+	waittest.Eventually(t, "n3 to notice", func() bool {
+		a, err := c.try("GET", 3, "/readyz?quorum=true", "")
+		return err == nil && a.StatusCode == http.StatusServiceUnavailable
+	})
+	c.do(http.StatusOK, "GET", 3, "/readyz", "")
+	c.do(http.StatusOK, "GET", 1, "/readyz?quorum=true", "")
+
+	for language := range drivers {
+		forEachKey(func(key string) {
+			check(language, 0, fields{"op": "put", "key": language + key, "value": "new"}, fields{})
+			check(language, 0, fields{"op": "get", "key": language + key}, fields{"value": "new"})
+		})
+
+		client := 0
+		for _, reader := range readers {
+			client++
+			forEachKey(func(key string) {
+				call, want := reader(language + key)
+				check(language, client, call, want)
+			})
+		}
+	}
+}
+
+// The source is "Limiting connections" in docs/how-to/clients.md.
+func TestClientsLimitTheirConnections(t *testing.T) {
+	t.Parallel()
+	const limit, keys = 8, 90
+
+	for language, d := range startDrivers(t) {
+		t.Run(language, func(t *testing.T) {
+			nodes := startFakeNodes(t, "a1", "a2", "a3")
+			options := fields{
+				"endpoints": nodes.urls("a1", "a2", "a3"), "max_connections": limit,
+				"hedging": false, "sharing": false, "timeout_ms": 30_000, "attempt_timeout_ms": 10_000,
+			}
+			do := func(call fields) fields {
+				call["client"], call["bucket"] = options, "b"
+				return d.do(t.Context(), call)
+			}
+			get := func(i int) fields { return do(fields{"op": "get", "key": fmt.Sprint("k", i)}) }
+
+			var elsewhere int64 // The number of keys that are not served by a1.
+			for i := range keys {
+				if get(i)["value"] != "a1" {
+					elsewhere++
+				}
+			}
+
+			var watches, running, frozen, done atomic.Int64
+			thaw := make(chan struct{})
+			intercept := func(name string, r *http.Request) {
+				if r.URL.Query().Has("wait") {
+					watches.Add(1)
+					<-thaw
+					return
+				}
+
+				defer running.Add(-1)
+				if n := running.Add(1); n > limit {
+					t.Errorf("%d requests are in flight", n)
+				}
+				if name == "a1" {
+					frozen.Add(1)
+					<-thaw
+				}
+			}
+			nodes.intercept.Store(&intercept)
+
+			var calls sync.WaitGroup
+			defer calls.Wait()
+			defer close(thaw)
+
+			for i := range 2 * limit {
+				calls.Go(func() { do(fields{"op": "watch", "key": "w", "handle": fmt.Sprint("w", i)}) })
+			}
+			waittest.Eventually(t, "all watches to be open", func() bool { return watches.Load() >= 2*limit })
+
+			for i := range keys {
+				calls.Go(func() {
+					if got := get(i); got["error"] != nil {
+						t.Errorf("k%d: %v", i, got)
+					}
+					done.Add(1)
+				})
+			}
+			waittest.Eventually(t, "the calls for other nodes to end", func() bool { return done.Load() >= elsewhere })
+
+			if n := frozen.Load(); n > limit/2 {
+				t.Errorf("the frozen node holds %d connections", n)
+			}
+		})
+	}
 }
 
 // On a busy machine a call can be slow enough to be hedged, so one of many tries must not be.

@@ -29,7 +29,7 @@ func main() {
 	latest := list(client.KeysOptions{Reverse: true})
 	show("latest:", latest)
 
-	older := list(client.KeysOptions{Reverse: true, Before: latest.Next})
+	older := list(client.KeysOptions{Reverse: true, Cursor: latest.Next})
 	show("older:", older)
 
 	newer := list(client.KeysOptions{After: older.Keys[0].Name})

@@ -9,7 +9,7 @@ for day, item in enumerate(["tea", "milk", "jam", "rice", "figs"], 1):
 latest = orders.page("ada/", limit=2, reverse=True)
 print("latest:", *(order.text for order in latest.values))
 
-older = orders.page("ada/", limit=2, reverse=True, before=latest.next)
+older = orders.page("ada/", limit=2, reverse=True, cursor=latest.next)
 print("older:", *(order.text for order in older.values))
 
 newer = orders.page("ada/", limit=2, after=older.values[0].key)

@@ -8,7 +8,7 @@ for (const [i, item] of ["tea", "milk", "jam", "rice", "figs"].entries()) {
 const latest = await orders.page({ prefix: "ada/", limit: 2, reverse: true });
 console.log("latest:", ...latest.values.map((order) => order.text()));
 
-const older = await orders.page({ prefix: "ada/", limit: 2, reverse: true, before: latest.next });
+const older = await orders.page({ prefix: "ada/", limit: 2, reverse: true, cursor: latest.next });
 console.log("older:", ...older.values.map((order) => order.text()));
 
 const newer = await orders.page({ prefix: "ada/", limit: 2, after: older.values[0].key });

@@ -101,11 +101,11 @@ func (e *edit) request() (method, suffix, body string) {
 	}
 
 	marker := fmt.Sprint("/orders/", e.order)
-	encoded, _ := json.Marshal(map[editKind][]client.MapOp{ // These operations cause no error.
+	encoded, _ := client.EncodePatch(map[editKind][]client.MapOp{ // These operations cause no error.
 		take:    {client.TestAbsent(marker), client.SetField(marker, 1), client.Increment("/left", -1).AtLeast(0)},
 		release: {client.Test(marker, 1), client.RemoveField(marker), client.Increment("/left", 1)},
 		refill:  {client.Increment("/left", 2).AtMost(maxStock)},
-	}[e.kind])
+	}[e.kind]...)
 	return http.MethodPatch, "", string(encoded)
 }
 

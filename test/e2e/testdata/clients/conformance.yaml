@@ -26,7 +26,8 @@
 #              must share a request, or none if the step is `alone`. The proxy can wait for those that are not `last`.
 #   meanwhile  The step that the fault "interleave" runs before it forwards its request, and "interrupt" after.
 #
-# `update` appends `value` to the current value. With `resolve`, siblings are sorted and joined by "+".
+# `update` appends `value` to the current value, or replaces it by `merge`.
+# With `resolve`, siblings are sorted and joined by "+".
 # With `strict`, a get, patch or delete uses sloppy=false.
 # `scan_keys` and `scan_values` sort their results, and scan each segment in turn. `scan_pages` returns one page.
 # `cancel` cancels the running call that has the same handle. After `close`, the next step gets a new client.
@@ -156,6 +157,19 @@
     - {op: patch, key: cart, edits: [[increment, [tea], 1]]}
     - {op: delete, key: cart, context: $seen.context}
     - {op: get, key: cart, want: {value: '{"tea":1}'}}
+
+# A put with a context writes only the changed fields; see "Contexts" in docs/design/maps.md.
+- name: an update of a map that was deleted since its read starts over
+  mode: map
+  scripted: true
+  steps:
+    - {op: patch, key: article, merge: {body: old, title: One}}
+    - op: update
+      key: article
+      merge: {body: new, title: One}
+      faults: [pass, interleave]
+      meanwhile: {op: delete, key: article}
+    - {op: get, key: article, want: {value: '{"body":"new","title":"One"}'}}
 
 # Conditions and locks
 
@@ -331,6 +345,18 @@
     - {op: delete_prefix, prefix: "", want: {error: invalid}}
     - {op: delete_prefix, prefix: u/42/}
     - {op: keys, prefix: u/, want: {keys: [u/420]}}
+
+# The source is "Listing keys" in docs/how-to/buckets.md: `after` is the lower bound even in a reverse listing.
+- name: a cursor continues a page in either direction, and cannot widen the range
+  mode: lww
+  steps:
+    - {op: batch, ops: [{op: put, key: c/1, value: a}, {op: put, key: c/2, value: b}, {op: put, key: c/3, value: c}]}
+    - {op: page, prefix: c/, limit: 2, want: {values: [a, b]}, as: up}
+    - {op: page, prefix: c/, limit: 2, cursor: $up.next, want: {values: [c], next: ""}}
+    - {op: page, prefix: c/, reverse: true, limit: 2, want: {values: [c, b]}, as: down}
+    - {op: page, prefix: c/, reverse: true, limit: 2, cursor: $down.next, want: {values: [a], next: ""}}
+    - {op: keys, prefix: c/, after: c/2, cursor: c/0, want: {keys: [c/3]}}
+    - {op: keys, prefix: c/, reverse: true, before: c/2, cursor: c/9, want: {keys: [c/1]}}
 
 # Watches and feeds. The first step with a handle opens the stream, and each step returns its next event.
 

@@ -79,8 +79,8 @@ function describe(result) {
 }
 
 async function perform({ client, bucket: name, conflicts, resolve, strict, op, handle, ...step }) {
-  const settings = { ...toArguments(client), discovery: !!client.ring };
-  const db = (clients[JSON.stringify(client)] ??= new starling.Client(client.endpoints, settings));
+  const { endpoints, ring = false, ca, ...settings } = toArguments(client);
+  const db = (clients[JSON.stringify(client)] ??= new starling.Client(endpoints, { ...settings, discovery: ring }));
   const partial = new Set();
   const onPartial = (key) => partial.add(key);
   const describeRead = (result, key) => ({ partial: partial.has(key), ...describe(result) });
@@ -105,14 +105,18 @@ async function perform({ client, bucket: name, conflicts, resolve, strict, op, h
       return describe(await bucket[op](key, value ?? delta ?? edits, options));
     case "patch_minimal":
       return describe(await bucket.patchMinimal(key, edits, options));
-    case "update":
-      return describe(await bucket.update(key, (old) => (old ? Buffer.concat([old.bytes(), value]) : value), options));
+    case "update": {
+      const change = (old) => edits ?? (old ? Buffer.concat([old.bytes(), value]) : value);
+      return describe(await bucket.update(key, change, options));
+    }
     case "batch": {
       const ops = step.ops.map(toArguments);
       return { results: (await bucket.batch(ops)).map((result, i) => describeRead(result, ops[i].key)) };
     }
-    case "delete_prefix":
-      return describe(await bucket.deletePrefix(options.prefix, options));
+    case "delete_prefix": {
+      const { prefix, ...bounds } = options;
+      return describe(await bucket.deletePrefix(prefix, bounds));
+    }
     case "keys":
     case "values": {
       const items = [];

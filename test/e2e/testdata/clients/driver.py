@@ -49,6 +49,7 @@ def open_bucket(step, on_partial):
             sharing=options.get("sharing", True),
             discovery=options.get("ring", False),
             zone=options.get("zone"),
+            max_connections=options.get("max_connections", 256),
             **{k: options[k + "_ms"] / 1000 for k in ("timeout", "attempt_timeout") if k + "_ms" in options},
         )
     return clients[name].bucket(
@@ -147,7 +148,7 @@ async def perform(step):
             result = await call(
                 bucket.update,
                 args["key"],
-                lambda old: (old.data if old else b"") + args["value"],
+                lambda old: args.get("edits") or (old.data if old else b"") + args["value"],
                 ttl=args.get("ttl"),
             )
         case "batch":
