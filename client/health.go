@@ -135,7 +135,8 @@ type Traffic struct {
 	Reads  []*float64 `json:"reads"`
 	Writes []*float64 `json:"writes"`
 	Errors []*float64 `json:"errors"`
-	// P50MS and P99MS are percentiles of the latency of single-key requests, in milliseconds.
+	// P50MS and P99MS are percentiles of the latency in milliseconds. They leave out batches of
+	// more than 32 operations, and the listings that are not within one partition key.
 	P50MS []*float64 `json:"p50_ms"`
 	P99MS []*float64 `json:"p99_ms"`
 }

@@ -131,7 +131,8 @@ func (c *Coordinator) executeBatch(
 	reads := &batchReader{c: c, slots: make(chan struct{}, maxGetsPerBatch), rows: c.opts.Admission.Hold()}
 	defer reads.rows.Release()
 
-	if c.opts.Admission.LimitsMemory() && slices.ContainsFunc(ops, BatchOp.returnsWrittenValue) {
+	// A streamed batch starts all its operations at once, as their callers could have done alone.
+	if !isStreamed && c.opts.Admission.LimitsMemory() && slices.ContainsFunc(ops, BatchOp.returnsWrittenValue) {
 		reads.beginSlowStart()
 	}
 

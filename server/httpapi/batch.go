@@ -21,6 +21,7 @@ import (
 	"starling/coordinator/admit"
 	"starling/ring"
 	"starling/server/health/top"
+	"starling/server/health/traffic"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
@@ -61,6 +62,10 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem.Problem) {
 		return batchTooLarge(int(s.maxBatchBytes()))
 	}
 
+	// The request may be rejected before its body is read. The libraries send an age with writes.
+	q.isShared = negotiate(q.r.Header["Accept"], ndjsonMedia) == formatOther
+	q.isWrite = !q.isShared || q.r.Header[hIdempotencyAge] != nil
+
 	if p = s.enter(q); p != nil {
 		return p
 	}
@@ -90,19 +95,21 @@ func (s *Server) batch(q *keyRequest) *problem.Problem {
 		return p
 	}
 
-	isStreamed := negotiate(q.r.Header["Accept"], ndjsonMedia) == formatOther
-	if isStreamed && len(raws) > coordinator.MaxStreamedOps {
+	if q.isShared && len(raws) > coordinator.MaxStreamedOps {
 		return badBatch(fmt.Sprintf("The batch has %d operations, but a streamed batch may have at most %d.",
 			len(raws), coordinator.MaxStreamedOps))
 	}
 
+	kind := kindOfBatch(raws)
+	q.isWrite = kind == admit.Write
+
 	rows := min(s.opts.Admission.BucketRowBytes(q.bucket, len(raws)), s.opts.BatchReadBytes)
-	if p := s.queue(q, admit.Work{Kind: kindOfBatch(raws), Keys: len(raws), Bytes: batchCopies * rows}); p != nil {
+	if p := s.queue(q, admit.Work{Kind: kind, Keys: len(raws), Bytes: batchCopies * rows}); p != nil {
 		return p
 	}
 
 	b := batch{s: s, q: q, ops: make([]batchOp, len(raws)), minimal: prefersReturn(q.r.Header, "minimal")}
-	if isStreamed {
+	if q.isShared {
 		return b.stream(raws)
 	}
 
@@ -121,15 +128,25 @@ func (s *Server) batch(q *keyRequest) *problem.Problem {
 	return b.respond()
 }
 
-// kindOfBatch returns the kind of work for which a batch queues. The operations are parsed only
-// after that, so it recognizes a get only in the form in which the libraries send it.
+// kindOfBatch returns the kind of work for which a batch queues.
 func kindOfBatch(raws []json.RawMessage) admit.Kind {
 	for _, raw := range raws {
-		if !bytes.HasPrefix(raw, []byte(`{"op":"get"`)) {
+		if guessOp(raw) != op.Get {
 			return admit.Write
 		}
 	}
 	return admit.Read
+}
+
+// guessOp returns the kind of an operation that has not been parsed yet. It recognizes only the
+// form in which the libraries send operations, and otherwise returns [op.Batch].
+func guessOp(raw json.RawMessage) op.Kind {
+	rest, hasPrefix := bytes.CutPrefix(raw, []byte(`{"op":"`))
+	name, _, _ := bytes.Cut(rest, []byte(`"`))
+	if o, ok := batchOpNames[client.OpKind(name)]; ok && hasPrefix {
+		return o
+	}
+	return op.Batch
 }
 
 // execute parses the operations selected by include and executes those that are valid.
@@ -280,7 +297,11 @@ func (b *batch) respond() *problem.Problem {
 		return b.s.batchResponseOverloaded(b.q)
 	}
 
-	b.recordUsage(doc.Results)
+	elapsed := b.q.elapsed()
+	for i := range b.ops {
+		b.recordOperation(&b.ops[i], doc.Results[i].Status, elapsed)
+	}
+
 	b.setHeaders()
 	wire.WriteBody(b.q, http.StatusOK, wire.JSONType, body)
 	return nil
@@ -308,7 +329,6 @@ func (b *batch) setResult(a *client.ResultDocument, o *batchOp) {
 	default:
 		b.setPutResult(a, o, &o.result.Put)
 	}
-	b.s.metrics.CountBatched(o.op, b.q.statusToCount(a.Status))
 }
 
 // batchResponseOverloaded returns the problem for a batch whose response does not fit in
@@ -714,40 +734,45 @@ func withField(name string, p *problem.Problem) *problem.Problem {
 	return p
 }
 
-func (b *batch) countsAsFailure(result client.ResultDocument) bool {
-	return b.q.statusToCount(result.Status) >= http.StatusInternalServerError
-}
-
-// countFailure counts the batch as one failed request for the health findings if any of its
-// operations failed. The status of the batch itself is 200 even then.
-func (b *batch) countFailure(results []client.ResultDocument) {
-	if slices.ContainsFunc(results, b.countsAsFailure) {
-		b.s.metrics.CountFailure()
-	}
-}
-
-// recordUsage records the operations of a batch in place of the request that carried them.
-func (b *batch) recordUsage(results []client.ResultDocument) {
-	b.countFailure(results)
-
-	q := b.q
+// recordOperation counts an operation in place of the request that carried it, whose status is 200
+// even if all its operations fail. A call in a shared request counts exactly as if it had come
+// alone. For Prometheus, the other operations remain the parts of a batch.
+func (b *batch) recordOperation(o *batchOp, status int, elapsed time.Duration) {
+	q, metrics := b.q, b.s.metrics
 	q.isRecorded = true
-	elapsed := time.Since(q.start) - q.receiving
+	status = q.statusToCount(status)
 
-	for i := range b.ops {
-		o, tenant := &b.ops[i], q.ticket.Tenant
-		if o.problem != nil && o.problem.Audited { // Access was denied.
-			tenant.Bucket = ""
-		}
-
-		b.s.opts.Top.Record(top.Request{
-			Tenant:       tenant,
-			PartitionKey: ring.PartitionPrefix(o.key, q.record.Properties.PartitionDelimiter),
-			Write:        o.op.IsWrite(),
-			Failed:       b.countsAsFailure(results[i]),
-			BytesIn:      o.bytesIn,
-			BytesOut:     o.bytesOut,
-			Duration:     elapsed,
-		}, []byte(o.key))
+	switch {
+	case !q.isShared:
+		metrics.CountBatched(o.op, status)
+	case errors.Is(o.result.Err, coordinator.ErrBatchFull):
+		return // The call was not executed, and is counted when it arrives alone.
+	case o.op == op.Admin:
+		metrics.Observe(op.Batch, q.label, status, elapsed, q.parent)
+	default:
+		metrics.Observe(o.op, q.label, status, elapsed, q.parent)
 	}
+
+	isFailure := status >= http.StatusInternalServerError
+	metrics.CountTraffic(traffic.Request{
+		Write:    o.op.IsWrite(),
+		Bulk:     len(b.ops) > coordinator.MaxStreamedOps, // Its latency depends mostly on its size.
+		Failed:   isFailure,
+		Duration: elapsed,
+	})
+
+	tenant := q.ticket.Tenant
+	if o.problem != nil && o.problem.Audited { // Access was denied.
+		tenant.Bucket = ""
+	}
+
+	b.s.opts.Top.Record(top.Request{
+		Tenant:       tenant,
+		PartitionKey: ring.PartitionPrefix(o.key, q.record.Properties.PartitionDelimiter),
+		Write:        o.op.IsWrite(),
+		Failed:       isFailure,
+		BytesIn:      o.bytesIn,
+		BytesOut:     o.bytesOut,
+		Duration:     elapsed,
+	}, []byte(o.key))
 }

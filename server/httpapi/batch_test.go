@@ -401,8 +401,8 @@ func TestBatchFailures(t *testing.T) {
 		fields{"op": "put", "key": "boom", "value": ""},
 		fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "k", "value": ""})
 	wantStatuses(t, results, 503, 500, 413, 204)
-	if n := f.server.Traffic()[traffic.Failed]; n != 1 {
-		t.Errorf("the health findings count %d failed requests, want 1", n)
+	if n := f.server.Traffic()[traffic.Failed]; n != 2 {
+		t.Errorf("the health findings count %d failed operations, want 2", n)
 	}
 
 	if p := results[0]["problem"].(fields); p["maybe_applied"] != true || p["required"] != 2.0 {

@@ -54,10 +54,8 @@ func (b *batch) stream(raws []json.RawMessage) *problem.Problem {
 	})
 
 	lines := r.encodeFinished()
-	if p == nil && r.failure == nil {
-		b.recordUsage(r.results)
-	} else {
-		r.encodeFailure(lines, p)
+	if p != nil || r.failure != nil {
+		r.encodeFailure(lines, p, raws)
 	}
 
 	if b.q.Status == 0 {
@@ -126,6 +124,10 @@ func (r *resultStream) encodeFinished() *bytes.Buffer {
 		r.encode(&lines, i)
 	}
 	if r.s.reserveResponse(r.q, int64(lines.Len())) {
+		elapsed := r.q.elapsed()
+		for _, i := range finished {
+			r.recordOperation(&r.ops[i], r.results[i].Status, elapsed)
+		}
 		return &lines
 	}
 
@@ -137,7 +139,7 @@ func (r *resultStream) encodeFinished() *bytes.Buffer {
 }
 
 // encodeFailure appends a line with r.failure, or else with p, for each operation that has none.
-func (r *resultStream) encodeFailure(lines *bytes.Buffer, p *problem.Problem) {
+func (r *resultStream) encodeFailure(lines *bytes.Buffer, p *problem.Problem, raws []json.RawMessage) {
 	if r.failure != nil {
 		p = r.failure
 	}
@@ -146,9 +148,12 @@ func (r *resultStream) encodeFailure(lines *bytes.Buffer, p *problem.Problem) {
 		if r.results[i].Status == 0 {
 			setFailure(&r.results[i], p)
 			r.encode(lines, i)
+
+			// The worker may still be using r.ops[i].
+			unfinished := batchOp{keyOp: keyOp{op: guessOp(raws[i])}, bytesIn: len(raws[i])}
+			r.recordOperation(&unfinished, r.results[i].Status, r.q.elapsed())
 		}
 	}
-	r.countFailure(r.results)
 }
 
 func (r *resultStream) encode(lines *bytes.Buffer, index int) {

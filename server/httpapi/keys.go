@@ -68,11 +68,16 @@ type keyRequest struct {
 	receiving time.Duration
 	label     int  // consistency label for metrics
 	bodyRead  bool // the body has been read completely
+	parent    trace.Parent
+	// isWrite is false for a batch that is known to have only gets. isRange is true for a page of
+	// a listing within one partition key.
+	isWrite, isRange bool
 
-	// bytesIn and bytesOut are the sizes of the bodies. isRecorded is true once the operations of a
-	// batch have been recorded in [gate.Node.Top].
+	// bytesIn and bytesOut are the sizes of the bodies.
 	bytesIn, bytesOut int
-	isRecorded        bool
+	// isRecorded is true once the operations of a batch have been recorded in its place, and
+	// isShared if they are the calls of different callers; see [batch.recordOperation].
+	isRecorded, isShared bool
 	// sending is the time that a listing has spent writing its response.
 	sending time.Duration
 	// isAuthorized is true once the caller is known to have rights on the bucket and key.
@@ -106,18 +111,18 @@ func (s *Server) valueHandler(o op.Kind, admit, execute func(*keyRequest) *probl
 			keyOp:    keyOp{op: o},
 			start:    time.Now(),
 			label:    metrics.LabelNone,
+			isWrite:  o.IsWrite(),
+			parent:   wire.TraceParent(r),
 			ticket:   s.newTicket(),
 		}
-		parent := wire.TraceParent(r)
 
 		s.conns.Start(&q.Exchange, r)
 		defer s.conns.Finish(&q.Exchange, r)
 		defer func() {
 			q.leave()
-			elapsed := time.Since(q.start) - q.receiving
 			q.Status = q.statusToCount(q.Status)
-			s.metrics.Observe(o, q.label, q.Status, elapsed, parent)
-			s.recordUsage(q, elapsed)
+			s.recordMetrics(q)
+			s.recordUsage(q)
 			q.endSpan()
 		}()
 		defer s.gate.HandlePanic(&q.Exchange, r)
@@ -126,7 +131,7 @@ func (s *Server) valueHandler(o op.Kind, admit, execute func(*keyRequest) *probl
 		p := s.gate.Identify(w, r, &q.caller)
 		if p == nil {
 			q.Client.Tenant.User = q.caller.User
-			p = s.beginSpan(q, parent)
+			p = s.beginSpan(q, q.parent)
 		}
 		if p == nil {
 			p = admit(q)
@@ -457,12 +462,42 @@ func (q *keyRequest) statusToCount(status int) int {
 	return status
 }
 
+// elapsed returns the latency of the request so far.
+func (q *keyRequest) elapsed() time.Duration { return time.Since(q.start) - q.receiving }
+
+// recordMetrics counts a finished request for Prometheus, the console and the health findings.
+func (s *Server) recordMetrics(q *keyRequest) {
+	o, elapsed := q.op, q.elapsed()
+	counted := traffic.Request{
+		Write:    q.isWrite,
+		Bulk:     o == op.Batch || o.IsPaged() && !q.isRange,
+		Failed:   q.Status >= http.StatusInternalServerError,
+		Duration: elapsed,
+	}
+
+	switch {
+	case q.isRecorded:
+		s.metrics.ObserveBulkLoad(elapsed)
+	case q.isRange:
+		o = op.Range
+		s.metrics.CountTraffic(counted)
+		s.metrics.ObserveBulkLoad(elapsed)
+	default:
+		s.metrics.Count(counted)
+	}
+
+	if !q.isRecorded || !q.isShared {
+		s.metrics.Observe(o, q.label, q.Status, elapsed, q.parent)
+	}
+}
+
 // recordUsage attributes a finished request to its user, bucket, key and partition key.
-func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
+func (s *Server) recordUsage(q *keyRequest) {
 	if q.bucket == "" || q.isRecorded {
 		return
 	}
 
+	elapsed := q.elapsed()
 	tenant, key := admit.Tenant{User: q.caller.User}, q.key
 	if q.isAuthorized {
 		tenant.Bucket = q.bucket
@@ -484,7 +519,7 @@ func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
 	s.opts.Top.Record(top.Request{
 		Tenant:       tenant,
 		PartitionKey: partitionKey,
-		Write:        q.op.IsWrite(),
+		Write:        q.isWrite,
 		Listing:      q.ticket.Kind() == admit.Listing,
 		Failed:       q.Status >= http.StatusInternalServerError,
 		BytesIn:      q.bytesIn,

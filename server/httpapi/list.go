@@ -191,6 +191,7 @@ func (s *Server) fetchReserved(
 	}
 	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange {
 		work.Kind = admit.RangeRead
+		q.isRange = q.op == op.List && q.form != formatOther // A stream may have any length.
 	}
 	if p := s.queue(q.keyRequest, work); p != nil {
 		return listing.Page{}, nil, p

@@ -5755,7 +5755,8 @@ components:
       type: object
       description: |
         Reads, writes and errors (statuses of 500 or more) are requests per second.
-        The percentiles are of single-key requests, in milliseconds.
+        The percentiles are in milliseconds. They leave out batches of more than 32 operations, and
+        the listings that are not within one partition key.
       required: [reads, writes, errors, p50_ms, p99_ms]
       additionalProperties: false
       properties:

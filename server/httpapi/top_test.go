@@ -225,7 +225,8 @@ func TestSlowReaderOfAListingAddsNoLoad(t *testing.T) {
 		s.conns.Start(&q.Exchange, httptest.NewRequest("GET", "/", nil))
 
 		fmt.Fprint(q, "a page")
-		s.recordUsage(q, time.Second+time.Millisecond)
+		q.start = time.Now().Add(-time.Second - time.Millisecond)
+		s.recordUsage(q)
 
 		if got := s.opts.Top.Gather(t.Context()).Total.Load; got != 1000 {
 			t.Errorf("the load is %d, want 1000 for the millisecond of work", got)

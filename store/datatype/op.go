@@ -216,6 +216,6 @@ type Result struct {
 // ReturnsValue reports whether the result of m may contain the key's whole value, however small the
 // mutation is.
 func (m Mutation) ReturnsValue() bool {
-	_, isPatch := m.Op.(*Patch)
-	return isPatch
+	patch, isPatch := m.Op.(*Patch)
+	return isPatch && !patch.Minimal
 }

@@ -225,7 +225,7 @@ func TestClientsUseANodeWithoutAQuorumLast(t *testing.T) {
 
 func TestClientsReadTheirWritesWhileANodeIsIsolated(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
+	c := startCluster(t, 3, "LAB=1")
 	c.do(http.StatusOK, "PUT", 1, "/v1/buckets/b", `{"conflicts":"lww"}`)
 	endpoints := strings.Fields(c.run("endpoints"))
 	drivers := startDrivers(t)
@@ -267,7 +267,8 @@ func TestClientsReadTheirWritesWhileANodeIsIsolated(t *testing.T) {
 		})
 	}
 
-	c.run("isolate", "3")
+	c.run("cut", "1", "3")
+	c.run("cut", "2", "3")
 	waittest.Eventually(t, "n3 to notice", func() bool {
 		a, err := c.try("GET", 3, "/readyz?quorum=true", "")
 		return err == nil && a.StatusCode == http.StatusServiceUnavailable

@@ -306,7 +306,8 @@ func overview() Dashboard {
 					[]Step{{0.1, "orange"}, {0.5, "red"}},
 					Query{
 						Expr: `max by (cluster) ` +
-							`(cluster:starling_http_request_duration_seconds:p99_5m{op=~"get|head|put|delete|add",@}` +
+							`(cluster:starling_http_request_duration_seconds:p99_5m` +
+							`{op=~"get|head|put|delete|add|patch|range",@}` +
 							` or cluster:starling_redis_command_duration_seconds:p99_5m{op=~"read|write",@})`,
 						Legend: "{{cluster}}",
 					}),

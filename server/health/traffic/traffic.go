@@ -12,8 +12,8 @@ type Counts [firstBucket + buckets]uint64
 
 // Indexes into [Counts]. Their order is part of the wire format.
 const (
-	Reads            = iota // gets, heads and listings
-	Writes                  // puts, deletes, increments and batches
+	Reads            = iota // gets, heads and listings; a batch counts as its operations
+	Writes                  // puts, deletes, increments and patches
 	Failed                  // reads and writes that returned a 5xx status
 	Rejected                // requests and connections rejected by a limit
 	ManySiblingReads        // reads that returned more than ManySiblings siblings
@@ -32,7 +32,7 @@ const (
 	lastFastBucket = 26
 )
 
-// Bucket returns the index of the latency bucket for a single-key request that took the given time.
+// Bucket returns the index of the latency bucket for a request that took the given time.
 func Bucket(elapsed time.Duration) int {
 	b := lastFastBucket + int(math.Ceil(2*math.Log2(float64(max(elapsed, 1))/float64(SlowAfter))))
 	return firstBucket + min(max(b, 0), buckets-1)
@@ -56,11 +56,11 @@ func (c *Counts) Since(earlier *Counts) (d Counts) {
 // Requests returns the total number of reads and writes.
 func (c *Counts) Requests() uint64 { return c[Reads] + c[Writes] }
 
-// Slow counts the single-key requests that took longer than [SlowAfter].
+// Slow counts the requests that took longer than [SlowAfter], apart from bulk requests.
 func (c *Counts) Slow() uint64 { return sum(c[firstBucket+lastFastBucket+1:]) }
 
-// Quantile estimates the q-quantile of single-key request latency, for 0 < q <= 1. The error is
-// less than a factor of √2. It returns 0 if there were no requests.
+// Quantile estimates the q-quantile of the latency of requests that are not bulk requests, for
+// 0 < q <= 1. The error is less than a factor of √2. It returns 0 if there were no requests.
 func (c *Counts) Quantile(q float64) time.Duration {
 	rank := q * float64(sum(c[firstBucket:]))
 	for b, n := range c[firstBucket:] {
@@ -84,7 +84,7 @@ func sum(counts []uint64) (total uint64) {
 // Request describes one request for counting.
 type Request struct {
 	Write bool
-	// Bulk is true for a multi-key request, whose latency is not recorded.
+	// Bulk is true if the latency depends mostly on the number of keys, and so is not recorded.
 	Bulk bool
 	// Failed is true if the request failed with a server error.
 	Failed   bool

@@ -38,7 +38,7 @@ func (s *API) traceNextRequest(w http.ResponseWriter, r *http.Request) *problem.
 	}
 
 	query := r.URL.Query()
-	traced := op.Names[:op.Admin]
+	traced := op.Names[:op.Range]
 	wanted := query.Get("op")
 	if query.Has("op") && !slices.Contains(traced, wanted) {
 		return problem.BadParameter("op",

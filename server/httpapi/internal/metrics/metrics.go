@@ -4,7 +4,6 @@
 package metrics
 
 import (
-	"net/http"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -95,7 +94,8 @@ func New(congestion *throttle.Congestion) *Metrics {
 		congestion: congestion,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_http_requests_total",
-			Help: "HTTP requests served, by operation, requested consistency and status code.",
+			Help: "HTTP requests served, by operation, requested consistency and status code. " +
+				"Calls that share a request count separately.",
 		}, []string{"op", "consistency", "code"}),
 		Overdue: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "starling_http_overdue_total",
@@ -121,7 +121,7 @@ func New(congestion *throttle.Congestion) *Metrics {
 
 	m.batched = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_http_batch_operations_total",
-		Help: "Operations in batch requests, by operation and status code.",
+		Help: "Operations in batch requests, by operation and status code. Shared requests are excluded.",
 	}, []string{"op", "code"})
 
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
@@ -239,9 +239,22 @@ func (m *Metrics) initFailureCounters() {
 
 // Count records a request in the traffic counters and the congestion estimate.
 func (m *Metrics) Count(r traffic.Request) {
-	kind := throttle.Read
+	m.CountTraffic(r)
+
+	switch {
+	case r.Bulk:
+		m.ObserveBulkLoad(r.Duration)
+	case r.Write:
+		m.congestion.Observe(throttle.Write, r.Duration)
+	default:
+		m.congestion.Observe(throttle.Read, r.Duration)
+	}
+}
+
+// CountTraffic records a request, or one of its operations, in the counters from which the console
+// and the health findings are computed.
+func (m *Metrics) CountTraffic(r traffic.Request) {
 	if r.Write {
-		kind = throttle.Write
 		m.traffic[traffic.Writes].Add(1)
 	} else {
 		m.traffic[traffic.Reads].Add(1)
@@ -250,14 +263,14 @@ func (m *Metrics) Count(r traffic.Request) {
 	if r.Failed {
 		m.traffic[traffic.Failed].Add(1)
 	}
-
-	if r.Bulk {
-		kind = throttle.Bulk
-	} else {
+	if !r.Bulk {
 		m.traffic[traffic.Bucket(r.Duration)].Add(1)
 	}
-	m.congestion.Observe(kind, r.Duration)
 }
+
+// ObserveBulkLoad records a request for several keys in the congestion estimate. Its latency must
+// not be compared with the latency of a request for one key.
+func (m *Metrics) ObserveBulkLoad(elapsed time.Duration) { m.congestion.Observe(throttle.Bulk, elapsed) }
 
 // CountRejection records that a request or connection was rejected because of the given limit.
 func (m *Metrics) CountRejection(bound int) {
@@ -276,8 +289,8 @@ func (m *Metrics) ObserveSiblings(siblings int) {
 	}
 }
 
-// Observe records a completed request. If the request has a parent, its trace ID is attached
-// to the duration as an exemplar.
+// Observe records a completed request in the Prometheus metrics. If the request has a parent, its
+// trace ID is attached to the duration as an exemplar.
 func (m *Metrics) Observe(o op.Kind, label, status int, elapsed time.Duration, parent trace.Parent) {
 	if status < minStatus || status >= maxStatus {
 		status = 500
@@ -292,15 +305,6 @@ func (m *Metrics) Observe(o op.Kind, label, status int, elapsed time.Duration, p
 	}
 
 	(*c).Inc()
-	if o != op.Admin {
-		m.Count(traffic.Request{
-			Write:    o.IsWrite(),
-			Bulk:     o == op.Batch || o.IsPaged(),
-			Failed:   status >= http.StatusInternalServerError,
-			Duration: elapsed,
-		})
-	}
-
 	if parent.Span != 0 {
 		m.durations[o].ObserveWithExemplar(elapsed.Seconds(), prometheus.Labels{"trace_id": parent.Trace.String()})
 		return
@@ -316,9 +320,6 @@ func (m *Metrics) CountBatched(o op.Kind, status int) {
 	}
 	m.batched.WithLabelValues(name, strconv.Itoa(status)).Inc()
 }
-
-// CountFailure counts a request as failed for the health findings, although its status is 200.
-func (m *Metrics) CountFailure() { m.traffic[traffic.Failed].Add(1) }
 
 // Traffic returns the key request counters, accumulated since m was created.
 func (m *Metrics) Traffic() (c traffic.Counts) {

@@ -20,13 +20,15 @@ const (
 	Scan
 	DeletePrefix
 	Changes
+	Range // a page of a listing within one partition key; only metrics tell it from a List
 	Admin // any request that does not access keys
 	Count
 )
 
 // Names holds the name of each kind.
 var Names = [Count]string{
-	"get", "head", "put", "delete", "add", "patch", "batch", "list", "scan", "delete_prefix", "changes", "admin",
+	"get", "head", "put", "delete", "add", "patch", "batch", "list", "scan", "delete_prefix", "changes",
+	"range", "admin",
 }
 
 // String returns the op's metric label.
