@@ -55,6 +55,7 @@ func testConsoleOverview(b *browser) {
 
 	testConsoleResolvesSiblings(b, c)
 	testConsoleEditsMap(b, c)
+	testConsoleKeepsExpiryAndMetadata(b, c)
 	testConsoleBrowsesBuckets(b, c)
 	testConsoleBrowsesRanges(b, c)
 	testConsoleConvergenceMap(b)
@@ -179,6 +180,34 @@ func testConsoleEditsMap(b *browser, c *cluster) {
 }
 
 // testConsoleBinaryData writes a binary key and value, and then resets the form.
+func testConsoleKeepsExpiryAndMetadata(b *browser, c *cluster) {
+	for _, mode := range []string{"siblings", "lww", "linearizable", "map"} {
+		bucket := "console-kept-" + mode
+		c.declare(bucket, `{"conflicts":"`+mode+`","ttl":"30d"}`)
+
+		for name, escaped := range map[string]string{"session": "session", ".": "%2E"} {
+			key := "/v1/buckets/" + bucket + "/keys/" + escaped
+			c.do(204, "PUT", 1, key+"?ttl=1h", `{"name":"Adda"}`,
+				"Content-Type", "application/json", "Starling-Meta", "user_id=Zo%C3%AB")
+			expiry := c.do(200, "GET", 1, key, "").Header.Get("Starling-Expires-At")
+
+			b.eval("location.hash = '#/keys/"+bucket+"/"+name+"'", nil)
+			b.waitFor("the value", `document.querySelector('#value').value.includes('Adda')`)
+			b.waitFor("the note", text(".editor", "keeps its expiry time and metadata"))
+			b.fill("#value", `{"name":"Ada"}`)
+			b.click("#write")
+			b.waitFor("the write", text("#result", "Written"))
+
+			a := c.do(200, "GET", 1, key, "")
+			if string(a.body) != `{"name":"Ada"}` || a.Header.Get("Starling-Expires-At") != expiry ||
+				a.Header.Get("X-Starling-Meta-User_id") != "Zoë" {
+				b.t.Errorf("%s is %s with the headers %v, want the expiry %s and the metadata",
+					key, a.body, a.Header, expiry)
+			}
+		}
+	}
+}
+
 func testConsoleBinaryData(b *browser, c *cluster) {
 	b.t.Helper()
 	b.pick("#key-form", "base64")

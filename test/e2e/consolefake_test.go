@@ -71,6 +71,7 @@ func newUnhealthyNode() *fakeNode {
 			Since:    fakeAgo(2 * time.Hour),
 			Summary:  "n5 does not reach n8.",
 		},
+		{Name: "PeerUnreachable", Severity: client.Warning, Subject: "n9,n10", Summary: "n9 cannot reach n10."},
 		{Name: "DataMoving", Severity: client.Planned, Since: fakeAgo(time.Minute), Summary: "n11 is joining."},
 		{
 			Name:     "Insecure",
@@ -375,6 +376,7 @@ func testConsoleShowsFindings(b *browser) {
 		`[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`,
 	)
 
+	b.waitFor("one entry for findings of one kind", text("#findings .others", "The same applies to n9,n10"))
 	b.waitFor("the insecure warning", `document.querySelector("#insecure").checkVisibility()`)
 	b.waitFor("a runbook", text("#findings", "Open the NodeDown runbook"))
 	b.waitFor("an endpoint for clients only", fmt.Sprintf(
@@ -408,7 +410,7 @@ func testConsoleShowsFindings(b *browser) {
 	b.waitFor("one node's segments to be highlighted",
 		`document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
 	b.click("nav [data-view=nodes]")
-	b.waitFor("the notice that there are more entries", text("#more", "and 3 more findings"))
+	b.waitFor("the notice that there are more entries", text("#more", "and 4 more findings"))
 
 	for _, vital := range []string{"60 GiB of 100 GiB free", "5 min behind", "2 h", "v1.2.3"} {
 		b.waitFor(vital, text("#nodes tbody tr", vital))

@@ -2,20 +2,19 @@
 // they are sent in the body of a batch.
 
 import { parseJSON, sendRequest } from './api.js';
-import { fromBase64, fromText, toBase64, toText } from './bytes.js';
+import { fromBase64, fromText, toBase64 } from './bytes.js';
 
 // sendInBatch takes the options of sendRequest for a key's own route, and returns the response that
 // this route would have sent.
-export async function sendInBatch(bucket, key, parameters, { method = 'GET', headers, body, waitMS }) {
-  const fields = JSON.stringify({
+export async function sendInBatch(bucket, key, parameters, { method = 'GET', headers, body, expires, waitMS }) {
+  const meta = Object.fromEntries(new URLSearchParams(headers['Starling-Meta']));
+  const operation = JSON.stringify({
     op: method.toLowerCase(),
     key_base64: toBase64(key),
     context: headers['X-Starling-Context'],
     idempotency_key: headers['Idempotency-Key'],
-    ...(method === 'PUT' ? { value_base64: toBase64(body), content_type: headers['Content-Type'] } : {}),
+    ...(method === 'PUT' ? { value_base64: toBase64(body), content_type: headers['Content-Type'], meta, expires_at: expires ?? undefined } : {}),
   });
-  // A patch is inserted as text, because parsing it would round large numbers.
-  const operation = method === 'PATCH' ? `${fields.slice(0, -1)},"patch":${toText(body)}}` : fields;
   const response = await sendRequest(`v1/buckets/${bucket}/batch?${new URLSearchParams({ ...parameters, typed: true })}`, {
     method: 'POST', headers: { 'Content-Type': 'application/json' }, body: `{"operations":[${operation}]}`, waitMS,
   });
@@ -29,7 +28,7 @@ export async function sendInBatch(bucket, key, parameters, { method = 'GET', hea
     'X-Starling-Coordinator': result.coordinator,
     'X-Starling-Replicas': result.replicas,
   }).filter(([, value]) => value !== undefined);
-  return { status: result.status, headers: new Map(resultHeaders), bytes: decodeBody(result) };
+  return { status: result.status, headers: new Map(resultHeaders), bytes: decodeBody(result), meta: result.meta };
 }
 
 function decodeBody(result) {

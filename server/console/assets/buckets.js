@@ -74,7 +74,7 @@ function showBuckets(root, grants, signal) {
 }
 
 const approximate = (usage, text) => (usage?.estimated ? `about ${text}` : text);
-const trimDuration = (text) => text?.replace(/(?<=[hm])(0m)?0s$/, '');
+const trimDuration = (text) => text?.replace(/(?<=[hm])(0m)?0s$/, '').replace(/^(\d+)h$/, (all, hours) => (hours % 24 ? all : `${hours / 24}d`));
 
 // Each column has a heading, a function from a bucket to its text, and an optional class.
 const columns = [

@@ -74,7 +74,7 @@ function renderRow(r, names) {
     cell('Values', renderSiblings(r.siblings ?? [])),
     cell('Version', r.promised ? `accepted ${r.accepted}, promised ${r.promised}` : renderVersionVector(r.vector ?? {})),
     cell('Hints', r.hints > 0 ? h('ul', { class: 'plain' }, (r.held_for ?? []).map((f) => h('li', null, `for ${f.node}: `, renderReplicaBadge(f.hash, names)))) : '–'),
-    cell('Merkle leaf', r.leaf ? h('span', { title: `Sum of the leaf: ${r.leaf.sum}` }, `${formatNumber(r.leaf.number)}, ${formatCount(r.leaf.keys, 'key', 'keys')}`) : '–'));
+    cell('Merkle leaf', r.leaf ? h('span', { title: `Sum of the leaf: ${r.leaf.sum}` }, `leaf no. ${formatNumber(r.leaf.number)}, with ${formatCount(r.leaf.keys, 'key', 'keys')}`) : '–'));
 }
 
 function renderReplicaBadge(hash, names) {

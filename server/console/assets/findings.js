@@ -1,8 +1,9 @@
-// The banner above every view. It shows the findings of /v1/health, unchanged and in order.
+// The banner above every view. It shows the findings of /v1/health in order. Findings of the same
+// kind share one entry, so that a warning about every node does not fill the screen.
 
 import { h, icon, redraw, redrawEach } from './dom.js';
 import { findingLevel } from './model.js';
-import { formatShortTime, formatCount, formatDuration } from './text.js';
+import { formatShortTime, formatCount, formatDuration, formatList } from './text.js';
 
 const defaultEndpoint = '127.0.0.1:4700';
 
@@ -35,14 +36,20 @@ export function mount(root) {
 
 // renderFindings updates ages and counts in place, so that a selected command stays selected. It
 // omits the summary of headlineFinding, which is already shown.
-function renderFindings(list, findings, now, headlineFinding) {
-  redrawEach(list, findings, (f) => `${f.name} ${f.subject}`, (f) => [f.severity, f.steps, f === headlineFinding], (f) => renderFinding(f, f !== headlineFinding));
+function renderFindings(list, all, now, headlineFinding) {
+  const groups = new Map();
+  for (const f of all) groups.set(`${f.name} ${f.severity}`, [...groups.get(`${f.name} ${f.severity}`) ?? [], f]);
+  const findings = [...groups.values()].map(([first, ...others]) => ({ ...first, others, isHeadline: first === headlineFinding }));
+
+  const inputs = (f) => [f.steps, f.isHeadline, f.others.map((other) => [other.subject, other.steps])];
+  redrawEach(list, findings, (f) => `${f.name} ${f.severity}`, inputs, (f) => renderFinding(f, !f.isHeadline));
   findings.forEach((f, i) => {
     const since = `since ${formatShortTime(f.since)}, for ${formatDuration((Date.parse(now) - Date.parse(f.since)) / 1000)}`;
     for (const [part, text] of Object.entries({ summary: f.summary, impact: f.impact, since })) {
       const element = list.children[i].querySelector(`.${part}`);
       if (element) redraw(element, text, () => text);
     }
+    list.children[i].querySelectorAll('.other').forEach((element, k) => redraw(element, f.others[k].summary, () => f.others[k].summary));
   });
 }
 
@@ -55,7 +62,14 @@ function renderFinding(f, showTitle) {
       f.runbook && h('p', { class: 'runbook' }, h('a', { href: `#/${f.runbook}` }, `Open the ${f.name} runbook`))),
     f.steps?.length > 0 && h('div', { class: 'remedy' },
       h('p', { class: 'caption' }, 'What to do'),
-      h('ol', null, f.steps.map((s) => h('li', null, s.text, s.command && renderCommand(addEndpointFlag(s.command)))))));
+      renderSteps(f)),
+    f.others.length > 0 && h('details', { class: 'others' },
+      h('summary', null, `The same applies to ${formatList(f.others.map((other) => other.subject), 12)}`),
+      f.others.map((other) => [h('p', { class: 'other' }), renderSteps(other)])));
+}
+
+function renderSteps(f) {
+  return h('ol', null, (f.steps ?? []).map((s) => h('li', null, s.text, s.command && renderCommand(addEndpointFlag(s.command)))));
 }
 
 // addEndpointFlag points a client command at the node that serves this page.

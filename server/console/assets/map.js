@@ -22,38 +22,6 @@ export function indentJSON(text) {
   return format(parseTree(text), '');
 }
 
-// diffMap returns the body of a PATCH that turns map, a result of parseTypedMap, into the edited
-// text. It returns null if that text is not a JSON object. Unlike a PUT, the patch does not write
-// the unchanged fields, so it cannot undo what other clients have done to them.
-export function diffMap(map, edited) {
-  try {
-    JSON.parse(edited ?? '');
-  } catch {
-    return null;
-  }
-  const root = parseTree(edited);
-  if (!root.fields) return null;
-  const operations = [];
-  const add = (op, path, value) => operations.push(`{"op":"${op}","path":${JSON.stringify(path)}${value ? `,"value":${value}` : ''}}`);
-  const compare = (path, before, after) => {
-    if (!after) {
-      add('remove', path);
-    } else if (before?.fields && after.fields) {
-      for (const name of new Set([...before.fields.keys(), ...after.fields.keys()])) {
-        compare(`${path}/${name.replaceAll('~', '~0').replaceAll('/', '~1')}`, before.fields.get(name), after.fields.get(name));
-      }
-    } else if (before?.items && after.items && map.sets.includes(path)) {
-      const [had, has] = [before, after].map((node) => new Set(node.items.map((item) => item.text)));
-      for (const member of had) if (!has.has(member)) add('remove-from-set', path, member);
-      for (const member of has) if (!had.has(member)) add('add-to-set', path, member);
-    } else if (before?.text !== after.text) {
-      add('set', path, after.text);
-    }
-  };
-  compare('', parseTree(map.text), root);
-  return operations.length === 0 ? '{}' : `[${operations.join(',')}]`;
-}
-
 // parseTree parses valid JSON. Each node has its text without white space. An object also has
 // fields, and an array has items.
 function parseTree(text) {

@@ -1,11 +1,11 @@
 // Reads, writes and deletes the value of a key. Siblings are shown side by side, and a write
-// replaces the values that were read.
+// replaces the values that were read, but keeps their expiry time and metadata.
 
 import { fetchJSON, sendRequest, parseJSON, Problem, toProblem } from './api.js';
 import { sendInBatch } from './batch.js';
 import { isEditable, fromBase64, fromText, isDotSegment, percentEncode, toBase64, toText } from './bytes.js';
 import { h } from './dom.js';
-import { diffMap, indentJSON, parseTypedMap, typedMapType } from './map.js';
+import { indentJSON, parseTypedMap, typedMapType } from './map.js';
 import { formatBytes, truncate, formatCount, formatList, formatTime } from './text.js';
 
 const maxShownBytes = 256 * 1024; // bytes; more would make the page slow
@@ -23,8 +23,11 @@ export class ValueCard {
     this.inFlight = { read: null, write: null };
     this.failed = { fingerprint: '', id: '' };
     this.context = '';
-    // loadedMap is the map that the editor's content is based on, or null for other values.
-    this.loadedMap = null;
+    // mapContext is the context of the map that the editor's content is based on, or null for
+    // other values. A put with that context writes only what the operator has changed.
+    this.mapContext = null;
+    // kept holds the expiry time and the metadata of what was read, which an edit keeps.
+    this.kept = {};
     this.found = h('div', { id: 'found' });
     this.result = h('div', { id: 'result', role: 'status' });
     this.text = h('textarea', { id: 'value', rows: editorRows, spellcheck: 'false', autocapitalize: 'off' });
@@ -64,7 +67,8 @@ export class ValueCard {
     if (isOtherKey) {
       this.inFlight.write = null;
       this.isMap = false;
-      this.loadedMap = null;
+      this.mapContext = null;
+      this.kept = {};
       this.text.rows = editorRows;
       this.text.value = '';
       this.setEncoding('text');
@@ -83,8 +87,9 @@ export class ValueCard {
     return level ? { consistency: level } : {};
   }
 
-  path() {
-    const query = new URLSearchParams(this.parameters()).toString();
+  // path returns the URL of the key. expires, if set, is the expiry time of a put.
+  path(expires) {
+    const query = new URLSearchParams({ ...this.parameters(), ...(expires ? { expires_at: expires } : {}) }).toString();
     return `v1/buckets/${this.bucket}/keys/${percentEncode(this.key)}${query ? `?${query}` : ''}`;
   }
 
@@ -98,7 +103,7 @@ export class ValueCard {
     try {
       const response = await (isDotSegment(this.key)
         ? sendInBatch(this.bucket, this.key, this.parameters(), { waitMS, ...options })
-        : sendRequest(this.path(), { waitMS, ...options }));
+        : sendRequest(this.path(options.expires), { waitMS, ...options }));
       if (this.inFlight[kind] === requestToken) onResponse(response);
     } catch (error) {
       failed = error;
@@ -125,7 +130,8 @@ export class ValueCard {
         if (!token) throw toProblem(response);
         this.found.replaceChildren(h('p', { class: 'empty' }, 'The key has no value.'), renderReadReplicas(response));
         this.title.textContent = 'Write a value';
-        this.loadedMap = null;
+        this.mapContext = null;
+        this.kept = {};
         break;
       default: throw toProblem(response);
     }
@@ -138,10 +144,11 @@ export class ValueCard {
     const expires = response.headers.get('Starling-Expires-At');
     const facts = [formatBytes(response.bytes.length), type, modified ? `written ${formatTime(modified)}` : '', expires ? `expires ${formatTime(expires)}` : ''];
     this.isMap = type === typedMapType;
+    this.kept = { expires, meta: response.meta ?? parseMeta(response.headers) };
     if (response.bytes.length > maxShownBytes) {
       this.found.replaceChildren(h('p', null, `The value is ${formatBytes(response.bytes.length)}, which is too large to show here.`), h('p', { class: 'quiet' }, facts.filter(Boolean).join(' · ')), renderReadReplicas(response));
       this.title.textContent = 'Write another value';
-      this.loadedMap = null;
+      this.mapContext = null;
       return;
     }
     this.found.replaceChildren(h('p', { class: 'quiet' }, facts.filter(Boolean).join(' · ')), renderReadReplicas(response));
@@ -163,11 +170,15 @@ export class ValueCard {
     this.title.textContent = 'Current document';
     if (!isUnedited) return;
     this.loadIntoEditor(fromText(indentJSON(map.text)), 'application/json');
-    this.loadedMap = map;
+    this.mapContext = response.headers.get('X-Starling-Context');
     this.text.rows = Math.min(Math.max(this.text.value.split('\n').length, editorRows), 4 * editorRows);
   }
 
   showSiblings(siblings, response, isUnedited) {
+    // The merged value must not expire before any of its parts would have.
+    const latest = (field) => siblings.reduce((a, b) => (Date.parse(b[field]) > Date.parse(a[field]) ? b : a));
+    this.kept = { expires: siblings.every((s) => s.expires_at) ? latest('expires_at').expires_at : null, meta: latest('modified').meta };
+
     const shown = siblings.slice(0, 24).map((s) => ({ ...s, bytes: s.encoding === 'base64' ? fromBase64(s.value) : fromText(s.value) }));
     this.found.replaceChildren(
       h('p', { class: 'lead' }, h('span', { class: 'tag warn' }, `${siblings.length} values`), ` They were written concurrently, so ${siblings.length === 2 ? 'both' : 'all'} were kept. Choose one or write a merged value, which replaces ${siblings.length === 2 ? 'both' : 'all'}.`),
@@ -191,7 +202,14 @@ export class ValueCard {
       h('pre', null, truncate(body, 2000) || ' '),
       h('p', { class: 'quiet' }, `${s.content_type}, written ${formatTime(s.modified)}`),
       h('p', { class: 'quiet' }, 'dot ', h('code', null, s.dot)),
-      h('button', { type: 'button', onclick: () => { this.loadIntoEditor(s.bytes, s.content_type); this.text.focus(); } }, 'Use this one'));
+      h('button', { type: 'button', onclick: () => this.chooseSibling(s) }, 'Use this one'));
+  }
+
+  chooseSibling(s) {
+    this.loadIntoEditor(s.bytes, s.content_type);
+    this.kept.meta = s.meta;
+    this.updateReplaceNote();
+    this.text.focus();
   }
 
   // loadIntoEditor loads bytes into the editor, as text if that is lossless and otherwise as
@@ -237,7 +255,8 @@ export class ValueCard {
     const note = this.isMap
       ? 'The fields will be merged into the document, and nothing will be removed.'
       : 'The write will be stored as a sibling of any existing value. A linearizable bucket rejects it if the key has a value.';
-    this.replaceNote.textContent = this.replace.checked ? '' : note;
+    const kept = [this.kept.expires && 'expiry time', hasMeta(this.kept) && 'metadata'].filter(Boolean).join(' and ');
+    this.replaceNote.textContent = this.replace.checked ? kept && `The key keeps its ${kept}.` : note;
   }
 
   write() {
@@ -246,13 +265,10 @@ export class ValueCard {
       this.result.replaceChildren(renderError(new Problem('The value is not base64. Nothing was sent.')));
       return;
     }
-    const patch = this.loadedMap && this.replace.checked ? diffMap(this.loadedMap, toText(body)) : null;
-    if (patch) {
-      this.send('PATCH', { 'Content-Type': 'application/json' }, fromText(patch), 'Written');
-      return;
-    }
+    const kept = this.replace.checked ? this.kept : {};
     const headers = { Prefer: 'return=representation', 'Content-Type': this.type.value.trim() || 'application/octet-stream' };
-    this.send('PUT', headers, body, 'Written');
+    if (hasMeta(kept)) headers['Starling-Meta'] = new URLSearchParams(kept.meta).toString();
+    this.send('PUT', headers, body, 'Written', kept.expires);
   }
 
   // confirmDelete asks for confirmation in the button itself.
@@ -284,18 +300,20 @@ export class ValueCard {
 
   // send performs a write. Resending an unchanged write after a failure counts as a retry, so it is
   // applied at most once.
-  async send(method, headers, body, successLabel) {
-    const contextToken = this.replace.checked ? this.context : method === 'PUT' ? 'none' : null; // without a context, a delete removes all values
+  async send(method, headers, body, successLabel, expires) {
+    const seen = (method === 'PUT' && this.mapContext) || this.context;
+    const contextToken = this.replace.checked ? seen : method === 'PUT' ? 'none' : null; // without a context, a delete removes all values
     const context = contextToken === null ? {} : { 'X-Starling-Context': contextToken };
-    const fingerprint = JSON.stringify([method, this.path(), headers, context, body && toBase64(body)]);
+    const fingerprint = JSON.stringify([method, this.path(expires), headers, context, body && toBase64(body)]);
     const id = this.failed.fingerprint === fingerprint ? this.failed.id : crypto.getRandomValues(new Uint32Array(4)).join('-');
     this.failed = { fingerprint: '', id: '' };
     this.setSending(true);
     this.result.replaceChildren(h('p', { class: 'quiet' }, 'Sending …'));
-    const options = { method, headers: { ...headers, ...context, 'Idempotency-Key': id }, body };
+    const options = { method, headers: { ...headers, ...context, 'Idempotency-Key': id }, body, expires };
     const failed = await this.sendLatest('write', options, this.result, (response) => {
       if (response.status !== 200 && response.status !== 204) throw toProblem(response);
       this.setContext(response.headers.get('X-Starling-Context') ?? '');
+      this.mapContext &&= method === 'PUT' ? this.context : null;
       this.result.replaceChildren(renderWriteResult(successLabel, response));
       this.read();
       this.onChange();
@@ -311,6 +329,16 @@ export class ValueCard {
     this.deleteButton.disabled = isSending;
   }
 }
+
+// parseMeta returns the metadata in the headers of a response. A header has one character for each
+// byte.
+function parseMeta(headers) {
+  const prefix = 'x-starling-meta-';
+  const decode = (value) => new TextDecoder().decode(Uint8Array.from(value, (c) => c.charCodeAt(0)));
+  return Object.fromEntries([...headers].filter(([name]) => name.startsWith(prefix)).map(([name, value]) => [name.slice(prefix.length), decode(value)]));
+}
+
+const hasMeta = ({ meta }) => Object.keys(meta ?? {}).length > 0;
 
 // parseReplicaCounts parses the X-Starling-Replicas header.
 function parseReplicaCounts(response) {
