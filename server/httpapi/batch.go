@@ -429,6 +429,11 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 	}
 
 	o.op = known
+	if o.op == op.Add {
+		if name := findNullBound(raw); name != "" {
+			return withField(name, badOperation("The "+name+" is null. Omit it if there is no bound."))
+		}
+	}
 	if name := doc.disallowedField(o.op); name != "" {
 		return withField(name,
 			badOperation(fmt.Sprintf("The field %s is not allowed in %s.", name, o.op.Description())))

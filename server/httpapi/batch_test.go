@@ -244,6 +244,7 @@ func TestBadOperations(t *testing.T) {
 			fields{"op": "put", "key": "k", "value": "", "delta": 1}, 400, "bad-body", "delta",
 		},
 		"add without a delta": {fields{"op": "add", "key": "k"}, 400, "bad-body", "delta"},
+		"null bound":          {fields{"op": "add", "key": "k", "delta": 1, "min": nil}, 400, "bad-body", "min"},
 		"add of a fraction":   {fields{"op": "add", "key": "k", "delta": 0.5}, 400, "bad-body", nil},
 		"add with a value": {
 			fields{"op": "add", "key": "k", "delta": 1, "value": "1"}, 400, "bad-body", "value",

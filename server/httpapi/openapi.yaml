@@ -2880,8 +2880,8 @@ components:
       in: query
       description: |
         The `cursor` field of the previous response. The bucket, the prefix, the segment, the
-        bounds and `dry_run` must not change. A cursor does not expire, but is rejected once the
-        bucket has been dropped.
+        bounds and `dry_run` must not change. A cursor does not expire, but is rejected by any
+        other cluster, and once the bucket has been dropped.
       schema: {type: string}
     listReverse:
       name: reverse
@@ -4600,7 +4600,7 @@ components:
       additionalProperties: false
       properties:
         kind: {type: string, enum: [create, verify, prune, restore]}
-        target: {type: string, description: "Required for prune and restore. Otherwise the default is the first of the node's `backup_targets`."}
+        target: {type: string, description: "Required for prune. Otherwise the default is the first of the node's `backup_targets`."}
         backup: {type: string, description: 'The ID of the backup to restore (default: the latest), verify (default: all) or prune. For create, the ID of an interrupted backup, which must be in the target.'}
         at: {type: string, format: date-time, description: Restore the latest backup that had finished by this time.}
         buckets: {type: array, items: {type: string}, description: The buckets to back up or restore. `NAME=NEW` restores a bucket under another name.}
@@ -5845,7 +5845,9 @@ components:
         - $ref: '#/components/schemas/MergePatch'
     MergePatch:
       type: object
-      description: A JSON Merge Patch (RFC 7396).
+      description: |
+        A JSON Merge Patch (RFC 7396). It is rejected if one of its objects, outside an array, has the
+        `op` and the `path` of an operation. Use the operation `set` to store such an object.
     MapOperations:
       type: array
       maxItems: 1000

@@ -80,8 +80,8 @@ func (s *Server) fetchScanPage(
 	if q.want.cursor.scope != q.scanScope() {
 		release()
 		return page, at, nil, problem.BadParameter("cursor",
-			"The cursor belongs to a request with other parameters, or the bucket has been dropped since it was "+
-				"issued. Repeat the original parameters, or start again without a cursor.")
+			"The cursor belongs to another cluster or to a request with other parameters, or the bucket has been "+
+				"dropped since it was issued. Repeat the original request, or start again without a cursor.")
 	}
 
 	return page, next, release, nil
@@ -116,10 +116,12 @@ type scanCursor struct {
 }
 
 // scanScope returns a hash of everything that gives a position its meaning. It is never 0. A delete
-// that is resumed without its bounds, or from the cursor of a dry run, thus has another scope.
+// that is resumed without its bounds, or from the cursor of a dry run, thus has another scope. So
+// has a scan at another cluster, where the same partition number may stand for other keys.
 func (q *listRequest) scanScope() uint64 {
 	w := &q.want
-	text := fmt.Sprintf("%s %d %d %t %t %q %q %q", q.stored, w.segment.Index, max(w.segment.Count, 1),
+	text := fmt.Sprintf("%x %s %d %d %t %t %q %q %q",
+		q.cluster.Settings.Cluster, q.stored, w.segment.Index, max(w.segment.Count, 1),
 		q.op.IsWrite(), w.dryRun, w.prefix, w.span.After, w.span.Before)
 	return max(xxhash.Sum64String(text), 1)
 }

@@ -69,6 +69,13 @@ func TestScanRejectsBadParameters(t *testing.T) {
 		f.list("/v1/buckets/b/scan?"+query, "").wantProblem(400, problem.KindParameter.Slug, want)
 	}
 
+	// Another cluster may have another number of partitions. See aerospike/aerospike-client-c#2.
+	other, _ := serveLists(t, manyKeys(60))
+	m := other.cluster.Map()
+	m.Settings.Cluster[0]++
+	other.cluster.set(t, m)
+	other.list("/v1/buckets/b/scan?"+cursor, "").wantProblem(400, problem.KindParameter.Slug, "another cluster")
+
 	// The same key has another partition under a new stored name.
 	f.declare("b", bucket.Properties{PartitionDelimiter: "-"})
 	f.list("/v1/buckets/b/scan?"+cursor, "").wantProblem(400, problem.KindParameter.Slug, "has been dropped")

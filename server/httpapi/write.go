@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -410,8 +411,26 @@ func (q *keyRequest) readAdd(w *writeRequest) *problem.Problem {
 		return badAdd(fmt.Sprintf("This body has the delta %.40s.", doc.Delta))
 	}
 
+	if name := findNullBound(body); name != "" {
+		return badAdd("This body has the " + name + " null. Omit it if there is no bound.")
+	}
+
 	w.bounds = datatype.Bounds{Min: doc.Min, Max: doc.Max}
 	return q.checkBounds(w.bounds)
+}
+
+// findNullBound returns the name of a bound that is null in the JSON object of an increment, or "".
+// A null most likely stands for a value that the client has failed to look up.
+func findNullBound(object []byte) string {
+	var fields map[string]json.RawMessage
+	if bytes.Contains(object, []byte("null")) && json.Unmarshal(object, &fields) == nil {
+		for _, name := range [...]string{"min", "max"} {
+			if string(fields[name]) == "null" {
+				return name
+			}
+		}
+	}
+	return ""
 }
 
 // checkBounds rejects the bounds of an increment if they are invalid, or the bucket cannot check

@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -222,6 +223,28 @@ func CheckPatch(body []byte, m Mode) error {
 const NeedsLinearizable = "a condition requires a bucket with conflicts=linearizable, " +
 	"because the replicas of other buckets accept writes independently"
 
+// rejectOperations returns an error if the object at pointer in a merge patch is or contains an
+// operation. The client has then mixed up the two forms of a patch, and the operation would
+// overwrite the field that it was meant to edit.
+func rejectOperations(pointer string, v jsontree.Value) error {
+	verb, _ := v.Field("op")
+	if _, isVerb := operands[verb.Text]; isVerb {
+		if path, _ := v.Field("path"); strings.HasPrefix(path.Text, "/") {
+			return modeMismatchf("the merge patch has the operation %q at %.64q; send operations in a JSON array, "+
+				"and use the operation set to store such an object", verb.Text, pointer)
+		}
+	}
+
+	for _, field := range v.Items {
+		if field.Kind == jsontree.Object {
+			if err := rejectOperations(jsontree.ChildPointer(pointer, field.Name), field); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 func parsePatch(body []byte, m Mode) (p mapPatch, err error) {
 	v, err := jsontree.Parse(body, MaxMapDepth+1)
 	switch {
@@ -230,7 +253,7 @@ func parsePatch(body []byte, m Mode) (p mapPatch, err error) {
 	case v.Kind == jsontree.Object && v.Depth() > MaxMapDepth:
 		return p, modeMismatchf("the text is nested more than %d levels deep", MaxMapDepth)
 	case v.Kind == jsontree.Object:
-		return mapPatch{merge: &v}, checkPaths("", v)
+		return mapPatch{merge: &v}, cmp.Or(checkPaths("", v), rejectOperations("", v))
 	case v.Kind != jsontree.Array:
 		return p, modeMismatchf("a patch must be a JSON object (a merge patch) or a JSON array of operations")
 	case len(v.Items) > MaxPatchOps:

@@ -127,3 +127,18 @@ func TestOperationsOnOneSetAreGrouped(t *testing.T) {
 		t.Errorf("the patch takes %d steps, want one for each field", n)
 	}
 }
+
+func TestOperationInAMergePatchIsRejected(t *testing.T) {
+	const op = `{"op":"increment","path":"/likes","delta":1}`
+	for body, isValid := range map[string]bool{
+		op:                              false,
+		`{"post":{"likes":` + op + `}}`: false,
+		`{"history":[` + op + `]}`:      true,
+		`{"op":"set","path":"a.txt"}`:   true,
+		`[{"op":"set","path":"/last","value":` + op + `}]`: true,
+	} {
+		if err := CheckPatch([]byte(body), Map); (err == nil) != isValid {
+			t.Errorf("%s: got %v", body, err)
+		}
+	}
+}
