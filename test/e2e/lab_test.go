@@ -129,7 +129,7 @@ func TestLabPage(t *testing.T) {
 		input += m[1]
 	}
 	wantOutput(t, labCommand(t, t.TempDir(), input+"quit\n", "demo", "--sample", "--load", "20"),
-		`> copies carts/family.*milk, bread, eggs.*> heal`)
+		`> copies carts family.*milk, bread, eggs.*> heal`)
 	wantOutput(t, labCommand(t, t.TempDir(), "", "lab", "tour", "--list"), "(?i)siblings")
 }
 
@@ -187,7 +187,7 @@ func TestLabButtons(t *testing.T) {
 	press("kill n1", "#headline", "n1 is down") // as reported by another node
 	press("pause n4", ".lab-map", "paused")
 	press("cut n5", ".lab-map", "cut off")
-	press("put demo/hello world", ".lab-way", "client → n2")
+	press("put demo hello world", ".lab-way", "client → n2")
 	b.inspect("lab")
 	press("resume n4", "#lab pre", "n4 is running")
 	press("heal n5", "#lab pre", "Healed")

@@ -122,17 +122,17 @@ type command struct {
 
 // commands lists all commands, grouped as in the help text.
 var commands = [][]command{{
-	{"put", "BUCKET/KEY VALUE", "write a value", (*call).put},
-	{"get", "BUCKET/KEY", "read a value", (*call).get},
-	{"delete", "BUCKET/KEY", "delete a value", (*call).delete},
-	{"add", "BUCKET/KEY NUMBER", "add to a counter", (*call).add},
-	{"patch", "BUCKET/KEY EDIT", "edit a map, say with add-to-set /tags red", (*call).patch},
-	{"bucket", "BUCKET MODE", "set the conflict mode: map, counter, lww, …", (*call).bucket},
+	{"bucket", "create NAME --conflicts map|counter|lww|…", "", (*call).bucket},
+	{"put", "BUCKET KEY VALUE", "write a value", (*call).put},
+	{"get", "BUCKET KEY", "read a value", (*call).get},
+	{"delete", "BUCKET KEY", "delete a value", (*call).delete},
+	{"add", "BUCKET KEY NUMBER", "add to a counter", (*call).add},
+	{"patch", "BUCKET KEY EDIT", "edit a map, say with add-to-set /tags red", (*call).patch},
 	{"sample", "", "write some sample data", (*call).sample},
 	{"fill", "BUCKET COUNT", "write the keys 1 to COUNT", (*call).fill},
 	{"load", "RATE", "send RATE requests per second; 0 stops", (*call).setLoad},
 	{"flood", "COUNT", "send COUNT writes at once", (*call).flood},
-	{"app", "BUCKET/KEY COUNT", "add 1 and read, COUNT times, with the Go client", (*call).runApp},
+	{"app", "BUCKET KEY COUNT", "add 1 and read, COUNT times, with the Go client", (*call).runApp},
 }, {
 	{
 		"kill",
@@ -156,8 +156,8 @@ var commands = [][]command{{
 	{"repair", "", "compare all replicas now", (*call).repair},
 	{"wait", "", "wait until the cluster is healthy", (*call).wait},
 }, {
-	{"copies", "BUCKET/KEY", "show each node's replica of a key", (*call).showReplicas},
-	{"leaf", "BUCKET/KEY", "show its leaf in each owner's Merkle tree", (*call).leaf},
+	{"copies", "BUCKET KEY", "show each node's replica of a key", (*call).showReplicas},
+	{"leaf", "BUCKET KEY", "show its leaf in each owner's Merkle tree", (*call).leaf},
 	{"ls", "BUCKET", "list the keys of a bucket", (*call).list},
 	{"nodes", "", "list the members, as one node sees them", (*call).showNodes},
 	{"ring", "", "show partition owners and recent changes", (*call).ring},
@@ -212,7 +212,7 @@ func (d *Demo) Run(ctx context.Context, line string) (string, error) {
 }
 
 func (c *call) parse() (cmd command, err error) {
-	words := strings.Fields(c.line)
+	words := strings.Fields(strings.Replace(c.line, "--conflicts=", "--conflicts ", 1))
 	if len(words) == 0 || words[0] == "help" {
 		return command{run: (*call).help}, nil
 	}
@@ -233,6 +233,14 @@ func (c *call) parse() (cmd command, err error) {
 		}
 	}
 
+	// The output names a key as BUCKET/KEY, so that form is accepted too.
+	namesKey := strings.HasPrefix(cmd.args, "BUCKET KEY")
+	if namesKey && len(c.args) > 0 {
+		if bucket, key, _ := strings.Cut(c.args[0], "/"); key != "" {
+			c.args = slices.Replace(c.args, 0, 1, bucket, key)
+		}
+	}
+
 	maxArgs := len(strings.Fields(cmd.args))
 	// The last argument may contain spaces.
 	if (strings.HasSuffix(cmd.args, "VALUE") || strings.HasSuffix(cmd.args, "EDIT")) && len(c.args) > maxArgs {
@@ -241,8 +249,8 @@ func (c *call) parse() (cmd command, err error) {
 	if n := len(c.args); n > maxArgs || n < maxArgs-strings.Count(cmd.args, "[") {
 		return cmd, fmt.Errorf("usage: %s %s", cmd.name, cmd.args)
 	}
-	if strings.HasPrefix(cmd.args, "BUCKET/KEY") && !strings.Contains(strings.Trim(c.args[0], "/"), "/") {
-		return cmd, fmt.Errorf("%q is not a bucket and a key, such as carts/alice", c.args[0])
+	if namesKey { // The commands receive the key as one argument.
+		c.args = slices.Replace(c.args, 0, 2, c.args[0]+"/"+c.args[1])
 	}
 
 	if c.options.Has("via") {
@@ -298,7 +306,8 @@ func (c *call) duration(lo, hi time.Duration) (time.Duration, error) {
 func (c *call) help(context.Context) error {
 	for _, group := range commands {
 		for _, cmd := range group {
-			c.printf("%s %s\t%s", cmd.name, cmd.args, cmd.help)
+			// A line without help has no tab, so that it does not widen the first column.
+			c.printf("%s", strings.TrimSuffix(cmd.name+" "+cmd.args+"\t"+cmd.help, "\t"))
 		}
 		c.printf("\t")
 	}

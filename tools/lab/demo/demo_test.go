@@ -21,9 +21,9 @@ func TestInvalidCommandErrors(t *testing.T) {
 	for line, want := range map[string]string{
 		"pasue n1":        "did you mean pause?",
 		"xyzzy":           "try help",
-		"put a/b":         "usage: put BUCKET/KEY VALUE",
+		"put a b":         "usage: put BUCKET KEY VALUE",
 		"cut n1 n2 n3":    "usage: cut",
-		"get a/":          "such as carts/alice",
+		"get a/":          "usage: get BUCKET KEY",
 		"get a/b vai=n1":  `no option "vai"`,
 		"get a/b via=n3":  "choose from [n1 n2]",
 		"kill $(reboot)":  "there is no node",

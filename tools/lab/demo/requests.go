@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -57,10 +58,15 @@ func (c *call) patch(ctx context.Context) error {
 }
 
 func (c *call) bucket(ctx context.Context) error {
-	if err := lab.Declare(ctx, c.via.URL, c.args[0], c.args[1]); err != nil {
+	name, mode := c.args[1], c.args[3]
+	if c.args[0] != "create" || c.args[2] != "--conflicts" {
+		return errors.New("usage: bucket create NAME --conflicts MODE")
+	}
+
+	if err := lab.Declare(ctx, c.via.URL, name, mode); err != nil {
 		return err
 	}
-	c.printf("The bucket %s now has conflicts=%s.", c.args[0], c.args[1])
+	c.printf("The bucket %s now has conflicts=%s.", name, mode)
 	return nil
 }
 

@@ -19,7 +19,7 @@
 // A command of package demo, followed by assertions about its output. An assertion is a regular
 // expression in which ^ and $ match at each line, and a space matches one or more spaces:
 //
-//	$ get carts/ours
+//	$ get carts ours
 //	= ^200 OK        must match
 //	! milk           must not match
 //	~ eggs           must match eventually: the command is repeated until all assertions hold

@@ -42,7 +42,7 @@ function draw() {
   redraw(journeyPanel, journey, () => drawJourney(journey));
   redrawEach(rows, nodes, (node) => node.name, (node) => node, drawRow);
   redraw(actions, load, () => [
-    button('Send a put', 'put demo/hello world'), button('Send a get', 'get demo/hello'),
+    button('Send a put', 'put demo hello world'), button('Send a get', 'get demo hello'),
     load ? button('Stop the load', 'load 0') : button('Start a load', 'load 20'),
     button('Follow a live request', 'follow'), button('Heal', 'heal')]);
 }
