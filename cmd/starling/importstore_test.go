@@ -57,7 +57,8 @@ func TestImportDeclaresADelimiterForTwoPartKeys(t *testing.T) {
 			}
 		})
 
-		newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--key", key).want(t, cli.ExitDone, "lww")
+		newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--key", key).want(t, cli.ExitDone,
+			"linearizable")
 		if len(declared) == 0 {
 			t.Fatalf("--key %s: the bucket was not declared", key)
 		}

@@ -244,7 +244,7 @@ type attribute struct {
 var escapePartition = strings.NewReplacer("%", "%25", "/", "%2F")
 
 func (t DynamoDB) record(it item) (Record, error) {
-	r := Record{Bucket: Bucket{Origin: "DynamoDB", Name: t.Bucket, Mode: "lww"}}
+	r := Record{Bucket: Bucket{Origin: "DynamoDB", Name: t.Bucket, Mode: "linearizable"}}
 	if len(t.Key) > 1 {
 		r.Bucket.PartitionDelimiter = "/"
 	}
