@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -356,6 +357,11 @@ func (p Problem) String() string {
 	if p.Want == "" {
 		return fmt.Sprintf(`%s (%s): unknown setting; run "starling serve --help" to list all settings`,
 			p.Setting, p.Source)
+	}
+
+	lacksPort := func(address string) bool { return address != "" && !strings.Contains(address, ":") }
+	if strings.Contains(p.Want, "host:port") && slices.ContainsFunc(strings.Split(p.Value, ","), lacksPort) {
+		return fmt.Sprintf("%s = %q (%s): the port is missing; want %s", p.Setting, p.Value, p.Source, p.Want)
 	}
 	return fmt.Sprintf("%s = %q (%s): want %s", p.Setting, p.Value, p.Source, p.Want)
 }

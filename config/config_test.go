@@ -250,12 +250,12 @@ func TestLoadReportsAllProblems(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		`http = "nonsense" (flag --http): want host:port, for example 127.0.0.1:4700`,
+		`http = "nonsense" (flag --http): the port is missing; want host:port, for example 127.0.0.1:4700`,
 		`partitions = "1000" (file ` + path + `): want a power of two from 1 to 65536`,
 		`max_value_bytes = "5MiB" (file ` + path + `): want 1 to 4MiB, as bytes or with a unit such as KiB or MB`,
 		`durability = "always" (env STARLING_DURABILITY): want sync, interval or none`,
 		`replicas = "9" (env STARLING_REPLICAS): want 1 to 7`,
-		`join = "a:1,b" (env STARLING_JOIN): want at most 64 host:port pairs, separated by commas`,
+		`join = "a:1,b" (env STARLING_JOIN): the port is missing; want at most 64 host:port pairs, separated by commas`,
 		`wieght (file ` + path + `): unknown setting; did you mean weight?`,
 		`STARLING_NOPE (env STARLING_NOPE): unknown setting; did you mean STARLING_`,
 		`name = "bad host" (default): want an explicit name, because`,

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/client"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -87,7 +88,7 @@ func TestLs(t *testing.T) {
 func TestLsFlags(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
-	f.docs["/v1/buckets/carts/keys"] = listedKeys()
+	f.docs["/v1/buckets/carts/keys"] = listedKeys(map[string]any{"key": "user/5", "value": "v", "encoding": "utf-8"})
 	got := c.run("ls", "carts", "--prefix", "user/", "--after", "user/4&", "--limit", "7",
 		"--values", "--consistency", "all", "--r", "2", "--timeout", "750ms")
 
@@ -145,5 +146,24 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 
 	if got = c.run("ls", "carts", "--reverse"); !strings.Contains(got.err, `resume with --before alice`) {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestLsExplainsAnUnknownBucket(t *testing.T) {
+	f := newFakeNode(t)
+	f.docs["/v1/buckets"] = client.BucketsDocument{Buckets: []client.Bucket{{Name: "carts", Declared: true}}}
+
+	for bucket, want := range map[string]struct {
+		code int
+		text string
+	}{
+		"carts":  {0, ""},
+		"cartz":  {1, "starling: bucket cartz has no keys and is not declared; did you mean carts?\n"},
+		"orders": {0, "Bucket orders has no keys and is not declared.\n"},
+	} {
+		f.docs["/v1/buckets/"+bucket+"/keys"] = listedKeys()
+		if got := newCLI(t, f.URL).run("ls", bucket); got.code != want.code || got.err != want.text {
+			t.Errorf("ls %s: got %+v, want %+v", bucket, got, want)
+		}
 	}
 }

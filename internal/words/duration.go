@@ -50,8 +50,8 @@ func parseDuration(text string) (time.Duration, bool) {
 	return d, true
 }
 
-// DurationLimit formats a limit for an error message, in a form that [ParseDuration] accepts. Whole
-// days are written as "3650d" instead of "87600h0m0s".
+// DurationLimit formats a limit for a message or a table, in a form that [ParseDuration] accepts.
+// Whole days are written as "3650d" instead of "87600h0m0s".
 func DurationLimit(d time.Duration) string {
 	if d != 0 && d%day == 0 {
 		return fmt.Sprintf("%dd", d/day)

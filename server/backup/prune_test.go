@@ -214,7 +214,7 @@ func TestDefaultTarget(t *testing.T) {
 		for kind, hasDefault := range map[client.JobKind]bool{
 			client.JobVerify:  true,
 			client.JobPrune:   false,
-			client.JobRestore: false,
+			client.JobRestore: true,
 		} {
 			j, err := s.runner.start(s.t.Context(), client.BackupRequest{Kind: kind}, false)
 			if (err == nil) != hasDefault {

@@ -43,8 +43,8 @@ func validateRequest(r client.BackupRequest) error {
 	switch {
 	case !create && !prune && !restore && r.Kind != client.JobVerify:
 		return invalid("kind must be create, verify, prune or restore")
-	case r.Target == "" && (prune || restore):
-		return invalid("target is required for prune and restore")
+	case r.Target == "" && prune:
+		return invalid("target is required for prune")
 	case r.Full && !create:
 		return invalid("full applies only to create")
 	case (r.Undelete || r.Overwrite || r.Rewind || r.Users || r.Prefix != nil || !r.At.IsZero()) && !restore:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -37,9 +38,24 @@ See docs/how-to/backup.md.`,
 // targetArgs requires exactly one TARGET argument.
 var targetArgs = cobra.MatchAll(rejectEmptySelection, cli.ExactArgs("TARGET"))
 
-// optionalTargetArgs is for the commands that cannot destroy data, which may use the default
+// optionalTargetArgs is for the commands that cannot destroy a backup, which may use the default
 // target.
-var optionalTargetArgs = cobra.MatchAll(rejectEmptySelection, cli.OptionalArg("TARGET"))
+var optionalTargetArgs = cobra.MatchAll(rejectEmptySelection, cli.OptionalArg("TARGET"), selectBackupByArg)
+
+// backupID matches the ID of a backup. A target cannot match, because it is an absolute path or a
+// URL.
+var backupID = regexp.MustCompile(`^\d{8}T[\w.-]+$`)
+
+// selectBackupByArg treats an argument that is the ID of a backup like the flag --backup.
+func selectBackupByArg(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 || !backupID.MatchString(args[0]) {
+		return nil
+	}
+	if f := cmd.Flags().Lookup("backup"); f == nil || f.Changed {
+		return fmt.Errorf("%s is the ID of a backup, but TARGET is a directory or s3://BUCKET/PREFIX", args[0])
+	}
+	return cmd.Flags().Set("backup", args[0])
+}
 
 // rejectEmptySelection rejects an empty TARGET, --bucket, --backup or --cluster, because an unset
 // shell variable would otherwise select the default.
@@ -58,7 +74,7 @@ func rejectEmptySelection(cmd *cobra.Command, args []string) error {
 
 // targetOf returns the TARGET argument, or "" for the node's default target.
 func targetOf(args []string) string {
-	if len(args) == 0 {
+	if len(args) == 0 || backupID.MatchString(args[0]) {
 		return ""
 	}
 	return args[0]

@@ -18,11 +18,14 @@ func newRestoreCommand(a *cli.App) *cobra.Command {
 	r := client.BackupRequest{Kind: client.JobRestore}
 	var yes bool
 	cmd := &cobra.Command{
-		Use:   "restore TARGET",
+		Use:   "restore [TARGET | ID]",
 		Short: "Restore a backup into this cluster",
 		Long: `Restore the latest backup in TARGET, including siblings, counters, expiry times and
 bucket properties. The cluster may be serving requests, and may differ from the
 original in its number of nodes, replicas and partitions.
+
+The default TARGET is the first of the node's backup_targets. To restore an earlier
+backup from there, give its ID, which "starling backup ls" shows.
 
 By default, missing keys are written and a key that has a value keeps it. If the
 backup comes from another cluster or bucket, counters, maps, sets and hashes are
@@ -46,14 +49,14 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
   starling restore /mnt/backups --bucket carts=carts-monday --yes
   starling restore /mnt/backups --bucket orders --prefix ada/ --undelete
   starling restore /mnt/backups --bucket carts --at 2027-01-04T09:00:00Z --rewind`,
-		Args: targetArgs,
+		Args: optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			a.Note("%s", restoreWarning(r))
 			flags := cli.ChangeFlags{Yes: yes, DryRun: r.DryRun}
 			if err := a.ConfirmWrites(cmd.Context(), flags, restoreQuestion(r), restoredNames(r)...); err != nil {
 				return err
 			}
-			return runJob(cmd.Context(), a, args[0], r)
+			return runJob(cmd.Context(), a, targetOf(args), r)
 		},
 	}
 

@@ -111,7 +111,7 @@ func ExactArgs(names ...string) cobra.PositionalArgs {
 		usage := cmd.CommandPath() + " takes " + strings.Join(names, " ")
 		switch {
 		case len(args) > 0 && len(args) < len(names) && names[1] == "KEY" && strings.Contains(args[0], "/"):
-			bucket, key, _ := strings.Cut(args[0], "/") // the tour's prompt uses the form BUCKET/KEY
+			bucket, key, _ := strings.Cut(args[0], "/")
 			return fmt.Errorf("give %q and %q as two arguments: %s", bucket, key, usage)
 		case len(args) < len(names):
 			return fmt.Errorf("%s is missing: %s", names[len(args)], usage)

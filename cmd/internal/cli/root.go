@@ -170,14 +170,46 @@ func runGroup(cmd *cobra.Command, args []string) error {
 		cmd.SuggestionsMinimumDistance = 2
 	}
 
-	if args[0] == "tour" {
-		text += `; did you mean "starling lab tour"?`
-	} else if s := cmd.SuggestionsFor(args[0]); len(s) > 0 {
-		text += "; did you mean " + strings.Join(s, " or ") + "?"
-	} else if isSubcommand(cmd.Root(), args[0]) {
-		text += fmt.Sprintf(`; did you mean "starling %s"?`, args[0])
+	return Usagef("%s%s", text, suggestCommand(cmd, args[0]))
+}
+
+// synonyms lists the verbs that users confuse. Most groups of commands have one verb of each list.
+var synonyms = [][]string{
+	{"create", "add", "new", "make"},
+	{"drop", "remove", "delete", "rm", "revoke"},
+	{"ls", "list"},
+	{"show", "get", "describe", "info"},
+	{"update", "set", "edit"},
+}
+
+// suggestCommand returns the end of the error for an unknown subcommand of group.
+func suggestCommand(group *cobra.Command, name string) string {
+	switch {
+	case name == "tour":
+		return `; did you mean "starling lab tour"?`
+	case group.Name() == "cluster" && (name == "add" || name == "join"):
+		return `; to add a node, start it with "starling serve --join HOST:PORT"`
 	}
-	return Usagef("%s", text)
+
+	var similar []string
+	for _, verbs := range synonyms {
+		if slices.Contains(verbs, name) {
+			similar = slices.DeleteFunc(slices.Clone(verbs), func(v string) bool { return !isSubcommand(group, v) })
+		}
+	}
+	if len(similar) == 0 {
+		similar = group.SuggestionsFor(name)
+	}
+	if len(similar) > 0 {
+		return "; did you mean " + strings.Join(similar, " or ") + "?"
+	}
+
+	// A command that reads or writes keys is never what the user of another group had in mind.
+	if top, _, err := group.Root().Find([]string{name}); err == nil && top.HasParent() &&
+		top.GroupID != string(GroupData) {
+		return fmt.Sprintf(`; did you mean "starling %s"?`, name)
+	}
+	return ""
 }
 
 // isSubcommand reports whether parent has a subcommand with the given name.

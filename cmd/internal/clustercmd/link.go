@@ -419,8 +419,7 @@ link for a while, use "starling link pause".
 
 Withdrawing an invitation also counts as removing a link. To revoke an invitation and
 issue another, use "starling link add --renew" instead.`,
-		Example:    `  starling link remove carts --yes`,
-		SuggestFor: []string{"rm", "delete"},
+		Example: `  starling link remove carts --yes`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			effect := "bucket " + args[0] + " will stop replicating in both directions; both sites keep their keys, " +
 				"but this bucket can then be linked only with a new, empty bucket"

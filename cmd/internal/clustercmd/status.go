@@ -236,14 +236,21 @@ func printConvergenceSummary(a *cli.App, doc *client.Convergence, fetchErr error
 		return nil
 	}
 
-	color := cli.Green
-	if !doc.Converged {
-		color = cli.Amber
+	// The first scrub of a new cluster takes days. If it is overdue, a finding says so.
+	if doc.VerifiedSecondsAgo != nil {
+		if err := a.PrintLine(cli.Plain, "%s", formatLastScrub(doc)); err != nil {
+			return err
+		}
 	}
-	return errors.Join(
-		a.PrintLine(cli.Plain, "%s", formatLastScrub(doc)),
-		a.PrintLine(color, "%s", formatConvergence(doc)),
-	)
+
+	switch {
+	case doc.Converged:
+		return a.PrintLine(cli.Green, "%s", formatConvergence(doc))
+	case doc.Unproven > 0 && doc.Unproven == doc.Stale && len(convergenceBlockers(doc)) == 1:
+		return a.PrintLine(cli.Plain, "first comparison of the replicas: %d of %d pairs done",
+			doc.PairsTotal-doc.Unproven, doc.PairsTotal)
+	}
+	return a.PrintLine(cli.Amber, "%s", formatConvergence(doc))
 }
 
 // fetchStatus fetches the health report and the member list from a node.

@@ -436,7 +436,7 @@ func formatDurationOrDash(d time.Duration) string {
 	if d == 0 {
 		return "-"
 	}
-	return client.FormatDuration(d)
+	return words.DurationLimit(d)
 }
 
 func formatOrDash(n int64, format func(int64) string) string {

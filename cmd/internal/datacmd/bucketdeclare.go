@@ -83,7 +83,6 @@ first. A linked bucket keeps its feed, mode and delimiter. Its other properties 
 only at this site, so run the command at both sites.`,
 		Example: `  starling bucket update sessions --ttl 48h
   starling bucket update sessions --reset ttl`,
-		SuggestFor:        []string{"set", "edit"},
 		Args:              cli.ExactArgs("BUCKET"),
 		ValidArgsFunction: a.CompleteBucket,
 		RunE:              func(cmd *cobra.Command, args []string) error { return declareBucket(a, cmd, args[0], &o) },

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -135,7 +136,33 @@ func listKeys(ctx context.Context, a *cli.App, bucket string, o *client.KeysOpti
 			err = fmt.Errorf("%w, resume with %s %s", err, flag, words.ShellQuote(last))
 		}
 	}
+
+	if err == nil && n == 0 {
+		return checkBucketExists(ctx, a, c, bucket)
+	}
 	return err
+}
+
+// checkBucketExists explains an empty listing of a bucket that is not declared and has no keys.
+// Any name is a valid bucket, so it fails only if the name resembles a declared bucket's name.
+func checkBucketExists(ctx context.Context, a *cli.App, c *client.Client, bucket string) error {
+	declared, err := c.Buckets(ctx)
+	var names []string
+	for _, b := range declared {
+		names = append(names, b.Name)
+	}
+	if err != nil || slices.Contains(names, bucket) {
+		return nil // The listing itself has succeeded.
+	}
+	for range c.Keys(ctx, bucket, &client.KeysOptions{Limit: 1}) {
+		return nil
+	}
+
+	if nearest := words.Nearest(bucket, names); words.IsMisspelling(bucket, nearest) {
+		return fmt.Errorf("bucket %s has no keys and is not declared; did you mean %s?", bucket, nearest)
+	}
+	a.Note("Bucket %s has no keys and is not declared.", bucket)
+	return nil
 }
 
 // newListBar returns a progress bar that is disabled if the keys are printed to the terminal too.
