@@ -330,8 +330,9 @@ func (b *batch) recordResults(results []ResultDocument, a *response, round int) 
 	for k, i := range b.pending {
 		r := &results[k]
 		if a.isStale && b.ops[i].Kind == OpGet {
-			const status, detail = http.StatusServiceUnavailable, "The node has no write quorum, so its data may be old."
-			*r = ResultDocument{Status: status, Problem: &Problem{Status: status, Detail: detail}}
+			const detail = "The node has no write quorum, so its data may be old."
+			p := &Problem{Status: http.StatusServiceUnavailable, Detail: detail}
+			*r = ResultDocument{Status: p.Status, Problem: p}
 		}
 		if !b.recordResult(i, r, a, round) {
 			continue

@@ -18,8 +18,8 @@ const (
 	maxSuspension = 15 * time.Second
 )
 
-// headerNoQuorum is sent by a node that cannot accept a quorum write. The node then lacks the writes
-// that were made elsewhere.
+// headerNoQuorum is sent by a node that cannot accept a quorum write. The node then lacks the
+// writes that were made elsewhere.
 const headerNoQuorum = "Starling-No-Quorum"
 
 // endpoint is a node's HTTP address together with its recent failure history. Times are durations

@@ -83,8 +83,8 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 // Page is a part of a listing.
 type Page struct {
 	Keys []Key
-	// Next is empty at the end of the listing. Otherwise, pass it as [KeysOptions.Cursor] to get the
-	// next page.
+	// Next is empty at the end of the listing. Otherwise, pass it as [KeysOptions.Cursor] to get
+	// the next page.
 	Next string
 }
 

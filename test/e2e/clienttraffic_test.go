@@ -23,7 +23,7 @@ import (
 type kindOfCall struct {
 	op      string // The label in the metrics.
 	isWrite bool
-	// isBulk is true if the latency depends on the size of the bucket, and is left out of headlines.
+	// isBulk is true if the latency depends on the size of the bucket, so that headlines omit it.
 	isBulk bool
 	call   fields
 }

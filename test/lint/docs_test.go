@@ -160,7 +160,9 @@ func checkMetrics(page, text string, has func(name string) bool) []string {
 }
 
 func TestDocumentedMetrics(t *testing.T) {
-	pytestFixtures := []string{"starling_client", "starling_endpoint"} // They only look like metrics.
+	pytestFixtures := []string{ // They only look like metrics.
+		"starling_client", "starling_endpoint", "starling_session_client", "starling_session_endpoint",
+	}
 	has := func(name string) bool {
 		m, ok := catalogue.Lookup(name)
 		return ok && m.Name == name || slices.Contains(pytestFixtures, name)

@@ -270,7 +270,9 @@ func (m *Metrics) CountTraffic(r traffic.Request) {
 
 // ObserveBulkLoad records a request for several keys in the congestion estimate. Its latency must
 // not be compared with the latency of a request for one key.
-func (m *Metrics) ObserveBulkLoad(elapsed time.Duration) { m.congestion.Observe(throttle.Bulk, elapsed) }
+func (m *Metrics) ObserveBulkLoad(elapsed time.Duration) {
+	m.congestion.Observe(throttle.Bulk, elapsed)
+}
 
 // CountRejection records that a request or connection was rejected because of the given limit.
 func (m *Metrics) CountRejection(bound int) {
