@@ -225,6 +225,9 @@ func (r *race) handleDelay() {
 			t.endpoint.markSlow(now)
 		}
 	}
+	if r.canHedge { // The probes may show that only a node without a quorum is left for a hedge.
+		r.c.maybeProbe(now, r.delay)
+	}
 
 	// A hedge gets more time than the first attempt, because its node may itself have to wait for
 	// the slow node.
@@ -311,10 +314,11 @@ func (r *race) pickEndpoint() *endpoint {
 		return usable[0] // It may be a balancer, which passes another connection to another node.
 	}
 
-	if e, rank := candidates.pick(hash, r.rotation, excluded, r.c.now()); rank.isFresh() && rank != rankNoQuorum {
-		return e
+	e, rank := candidates.pick(hash, r.rotation, excluded, r.c.now())
+	if !rank.isFresh() || rank == rankNoQuorum && r.c.hasFresherEndpoint(r.k, r.rotation, nil) {
+		return nil
 	}
-	return nil
+	return e
 }
 
 func (r *race) handleEnd(t *attempt) {

@@ -218,5 +218,12 @@ func (c *Client) probe(e *endpoint, limit time.Duration) {
 	if err != nil && context.Cause(t.ctx) == context.DeadlineExceeded {
 		t.closeSilentConnection()
 	}
+
+	// Callers with short deadlines end their attempts before these count as failures.
+	if now := c.now(); err == nil {
+		e.recordResponse()
+	} else if c.ctx.Err() == nil && !e.hasRespondedSince(now-recentResponse) {
+		e.recordFailure(now)
+	}
 	e.endProbe(c.now(), err == nil && a.status < http.StatusInternalServerError)
 }

@@ -245,11 +245,16 @@ func ParseEndpoint(s string) (*url.URL, error) {
 // newTransport returns the default transport. It keeps many idle connections, because a typical
 // client is one of a few processes that each send many requests.
 func newTransport(secure *tls.Config, maxConnections int) *http.Transport {
+	const connectTimeout, handshakeTimeout = 2 * time.Second, 3 * time.Second
+	plain := &net.Dialer{KeepAlive: 15 * time.Second}
+	encrypted := &tls.Dialer{NetDialer: plain, Config: secure}
+
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: 2 * time.Second, KeepAlive: 15 * time.Second}).DialContext,
+		DialContext:         limitDials(plain.DialContext, connectTimeout),
+		DialTLSContext:      limitDials(encrypted.DialContext, handshakeTimeout),
 		TLSClientConfig:     secure,
-		TLSHandshakeTimeout: 3 * time.Second,
+		TLSHandshakeTimeout: handshakeTimeout,
 		MaxIdleConns:        maxConnections * 3 / 2,
 		MaxIdleConnsPerHost: maxConnections,
 		IdleConnTimeout:     90 * time.Second,

@@ -4,7 +4,10 @@ import (
 	"container/list"
 	"context"
 	"fmt"
+	"net"
+	"os"
 	"sync"
+	"time"
 )
 
 // slots limits the requests that a client has in flight. Each slot allows one request and its
@@ -154,5 +157,34 @@ func (k *call) needsSlot() bool { return k.accessesKeys && k.wait == 0 }
 func (c *Client) releaseSlot(t *attempt) {
 	if t.hasSlot.Swap(false) {
 		c.slots.release(t.endpoint)
+	}
+}
+
+// maxDials is the number of connections to one address that may be in the making at once.
+const maxDials = 32
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// limitDials returns a function that calls dial at most maxDials times at once for each address.
+// The timeout includes the wait.
+//
+// Slots alone do not limit these sockets. net/http continues to connect after a request has been
+// cancelled, so that a later request can use the connection.
+func limitDials(dial dialFunc, timeout time.Duration) dialFunc {
+	var semaphores sync.Map // address → chan struct{}
+
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+
+		stored, _ := semaphores.LoadOrStore(address, make(chan struct{}, maxDials))
+		running := stored.(chan struct{})
+		select {
+		case running <- struct{}{}:
+			defer func() { <-running }()
+			return dial(ctx, network, address)
+		case <-ctx.Done():
+			return nil, &net.OpError{Op: "dial", Net: network, Err: os.ErrDeadlineExceeded}
+		}
 	}
 }

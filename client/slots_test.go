@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,6 +67,28 @@ func TestWaitingCallsLeaveAFrozenNode(t *testing.T) {
 
 		if calls.Wait(); time.Since(start) >= DefaultAttemptTimeout {
 			t.Errorf("the calls took %v of simulated time, so some have waited for the frozen node", time.Since(start))
+		}
+	})
+}
+
+// net/http continues to connect after its request has been cancelled (Go 1.26).
+func TestHangingDialsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var running atomic.Int32
+		dial := limitDials(func(ctx context.Context, _, _ string) (net.Conn, error) {
+			running.Add(1)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}, time.Second)
+
+		var dials sync.WaitGroup
+		defer dials.Wait()
+		for i := range 4 * maxDials {
+			dials.Go(func() { _, _ = dial(t.Context(), "tcp", fmt.Sprint("host", i%2)) })
+		}
+
+		if synctest.Wait(); running.Load() != 2*maxDials {
+			t.Errorf("%d dials to two hosts are running, want %d", running.Load(), 2*maxDials)
 		}
 	})
 }

@@ -26,8 +26,9 @@ type fakeNodes struct {
 	ring    client.Ring
 	// latency delays the requests for keys, which requests counts.
 	latency, requests atomic.Int64
-	// isolated holds the names of the nodes that have no write quorum.
-	isolated sync.Map
+	// isolated holds the names of the nodes that have no write quorum, and frozen the names of
+	// those that never respond.
+	isolated, frozen sync.Map
 	// intercept, unless nil, is called before a node responds to a request for a key.
 	intercept atomic.Pointer[func(name string, r *http.Request)]
 }
@@ -64,6 +65,11 @@ func startFakeNodes(t *testing.T, names ...string) *fakeNodes {
 
 func (f *fakeNodes) serve(name string, w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body) // A client that has disconnected needs no response.
+
+	if _, isFrozen := f.frozen.Load(name); isFrozen {
+		<-r.Context().Done()
+		return
+	}
 
 	cluster := map[bool]string{false: "east", true: "west"}[name[0] == 'x']
 	w.Header().Set("X-Starling-Cluster", cluster)
@@ -221,6 +227,35 @@ func TestClientsUseANodeWithoutAQuorumLast(t *testing.T) {
 			t.Error("the isolated node was not used as the last resort")
 		}
 	})
+}
+
+// A client may be cut off together with a node. Its deadlines end before any attempt times out.
+func TestClientsFallBackToANodeWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	for language, d := range startDrivers(t) {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			nodes := startFakeNodes(t, "a1", "b1", "b2")
+			t.Cleanup(nodes.servers["b1"].CloseClientConnections)
+			t.Cleanup(nodes.servers["b2"].CloseClientConnections)
+
+			options := fields{"endpoints": nodes.urls("a1", "b1", "b2"), "timeout_ms": 800}
+			get := func(i int) any {
+				call := fields{"client": options, "bucket": "b", "op": "get", "key": fmt.Sprint("k", i)}
+				return d.do(t.Context(), call)["value"]
+			}
+			for i := range 20 {
+				get(i)
+			}
+
+			nodes.isolated.Store("a1", nil)
+			nodes.frozen.Store("b1", nil)
+			nodes.frozen.Store("b2", nil)
+			waittest.Eventually(t, "the reads to go to the only node that responds", func() bool {
+				return get(1) == "a1" && get(2) == "a1" && get(3) == "a1"
+			})
+		})
+	}
 }
 
 func TestClientsReadTheirWritesWhileANodeIsIsolated(t *testing.T) {

@@ -39,6 +39,10 @@ var kindsOfCall = []kindOfCall{
 	{op: "delete", isWrite: true, call: fields{"bucket": "docs", "op": "delete"}},
 	{op: "add", isWrite: true, call: fields{"bucket": "views", "op": "add", "delta": 1}},
 	{
+		op: "batch", isBulk: true,
+		call: fields{"bucket": "docs", "op": "batch", "ops": []any{fields{"op": "get", "key": "ada/0"}}},
+	},
+	{
 		op: "delete_prefix", isWrite: true, isBulk: true,
 		call: fields{"bucket": "docs", "op": "delete_prefix", "prefix": "none/"},
 	},
@@ -57,7 +61,7 @@ func (c *cluster) sendBurst(d driver, kind kindOfCall) {
 		for name, value := range kind.call {
 			call[name] = value
 		}
-		if call["prefix"] == nil && kind.op != "scan" {
+		if call["prefix"] == nil && kind.op != "scan" && kind.op != "batch" {
 			call["key"] = fmt.Sprint("ada/", i)
 		}
 
@@ -125,8 +129,8 @@ func TestClientsCallsAreCountedAsIfTheyCameAlone(t *testing.T) {
 			})
 		}
 
-		if n := c.metric(1, "starling_http_requests_total", `op="batch"`, `code="200"`); n > 0 {
-			t.Errorf("%s: %v shared requests were counted as batches", language, n)
+		if n := c.metric(1, "starling_http_requests_total", `op="batch"`, `code="200"`); n != 2*callsPerBurst {
+			t.Errorf("%s: %v batches were counted, want only the application's own", language, n)
 		}
 	}
 }
@@ -136,7 +140,11 @@ func TestClientsSlowCallsReachTheConsoleAndTheFindings(t *testing.T) {
 	t.Parallel()
 	d := startDrivers(t)["typescript"]
 
-	for _, kind := range []kindOfCall{kindsOfCall[0], kindsOfCall[1], kindsOfCall[5]} {
+	for _, kind := range kindsOfCall {
+		if kind.isBulk && kind.op != "batch" { // A small batch has a latency in the console.
+			continue
+		}
+
 		t.Run(kind.op, func(t *testing.T) {
 			t.Parallel()
 			c := startCluster(t, 2, "LAB=1")

@@ -69,6 +69,7 @@ class Call:
         self._retry_after = 0
         self._reauthenticated = False
         self._stale: UnavailableError | None = None  # The last result of `check_freshness`.
+        self._sent_at = math.inf  # When the current request was first sent, unless it is a watch.
         self._min_window = 0.0
         self._cluster_id: str | None = None  # The only cluster that may execute this call.
         self._began: float | None = None  # The start of the first attempt that may have been applied.
@@ -80,7 +81,7 @@ class Call:
         """Return the response of the first attempt that succeeds. An absent key counts as success."""
         request.params["timeout"] = None if request.is_admin else format_duration(self._attempt_timeout)
         request.large = len(request.body) > self._cluster.hedged_bytes or request.operations > MAX_HEDGED_OPERATIONS
-        self.maybe_applied = False
+        self.maybe_applied, self._sent_at = False, math.inf
         if not self._has_time(0):  # For example, the callback of an update has used up the time.
             raise UnavailableError("the call timed out before its next request was sent")
 
@@ -177,15 +178,16 @@ class Call:
 
         That is the case if its node has no write quorum, and the call has yet to try a better endpoint.
         """
-        if not self.last.response or NO_QUORUM_HEADER not in self.last.response.headers:
-            return None
-
-        ranks = [self._own_rank(endpoint) for endpoint in self._endpoints if endpoint not in self._tried]
-        if all(rank.is_unreachable or rank.is_foreign or rank.lacks_quorum for rank in ranks):
+        response = self.last.response
+        if not response or NO_QUORUM_HEADER not in response.headers or not self._has_fresher_endpoint():
             return None
 
         self._stale = UnavailableError(f"{self.last.endpoint}: the node has no write quorum, so its data may be old")
         return self._stale
+
+    def _has_fresher_endpoint(self) -> bool:
+        ranks = [self._own_rank(endpoint) for endpoint in self._endpoints if endpoint not in self._tried]
+        return not all(rank.is_unreachable or rank.is_foreign or rank.lacks_quorum for rank in ranks)
 
     async def _wait_for_slot(self, slot: Slot, key: str) -> None:
         def pick() -> Endpoint | None:
@@ -202,6 +204,8 @@ class Call:
         )
 
     async def _run(self, request: Request, shared: SharedAttempt | None) -> Attempt:
+        if not request.wait and not request.stream:
+            self._sent_at = min(self._sent_at, time.monotonic())
         if not shared and self._must_identify(request):
             await self._identify()
 
@@ -351,7 +355,11 @@ class Call:
         return not request.write or is_edit or request.bucket in self._cluster.accepts_hedges
 
     def _hedge_endpoint(self, used: list[Endpoint]) -> Endpoint:
-        return min(self._endpoints, key=lambda e: (self._is_foreign(e), e.lacks_quorum, used.count(e), self._rank(e)))
+        has_fresher = self._has_fresher_endpoint()
+        return min(
+            self._endpoints,
+            key=lambda e: (self._is_foreign(e), e.lacks_quorum and has_fresher, used.count(e), self._rank(e)),
+        )
 
     def _last_endpoint(self) -> Endpoint:
         """Return the endpoint that is most likely to respond, even if this call has already tried it."""
@@ -492,7 +500,12 @@ class Call:
         return self._own_rank(endpoint).is_foreign
 
     def _own_rank(self, endpoint: Endpoint) -> Rank:
-        return self._cluster.rank(endpoint, self._cluster_id)
+        rank = self._cluster.rank(endpoint, self._cluster_id)
+
+        # A read must be able to fall back to a node without a quorum before the attempts at frozen nodes time out.
+        if rank.is_slow and endpoint.responded_at < self._sent_at < time.monotonic() - RECENT:
+            return rank._replace(is_unreachable=True)
+        return rank
 
     def _rank(self, endpoint: Endpoint) -> tuple[bool, Rank]:
         return endpoint in self._tried, self._own_rank(endpoint)

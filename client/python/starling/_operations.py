@@ -27,7 +27,7 @@ OMITTED: Any = _Omitted.OMITTED
 
 _REMEDIES = {
     "if_match": "pass an ETag, or use if_absent=True for a key that had no value",
-    "context": "pass a context, or NO_CONTEXT for a key that had no value",
+    "context": "pass a context, or NO_CONTEXT to put a key that had no value",
     "min": "pass a number",
     "max": "pass a number",
     "after": "pass a key",

@@ -52,7 +52,7 @@ class Routes:
         return Routes(self.path, {**self.params, "sloppy": "false"})
 
     def key_path(self, key: str) -> str:
-        if _PLAIN_KEY.fullmatch(key):
+        if isinstance(key, str) and _PLAIN_KEY.fullmatch(key):
             return f"{self.path}/keys/{key}"
 
         # Proxies would resolve "." and ".." as directory names.
@@ -99,6 +99,8 @@ class Routes:
         """Send a PUT, DELETE or PATCH, or the POST of an increment."""
         if if_match == "":
             raise ValueError("if_match is empty; pass the etag of a get or a put")
+        if context == "" and method == "DELETE":
+            raise ValueError("context is empty, so the delete would remove any value; pass the context of a read")
         if if_match is None and if_absent:  # The caller has read that the key has no value.
             if_match = OMITTED
 

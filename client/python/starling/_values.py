@@ -187,6 +187,9 @@ def format_duration(duration: Duration | None) -> str | None:
 
 
 def encode_key(key: str) -> bytes:
+    if not isinstance(key, str):
+        raise TypeError(f"the key or prefix has type {type(key).__name__}; must be a string")
+
     raw = key.encode(errors="surrogateescape")
     if not 1 <= len(raw) <= 1024:
         raise ValueError(f"the key or prefix is {len(raw)} bytes long; must be 1 to 1024")
@@ -206,6 +209,9 @@ def parse_time(text: str | None) -> datetime | None:
 
 def check_header(name: str, value: str) -> str:
     """Return the value as a node would read it. An invalid header could change the rest of the request."""
+    if not isinstance(value, str):
+        raise TypeError(f"the value for the header {name} has type {type(value).__name__}; must be a string")
+
     value = value.strip()
     if not _TOKEN.fullmatch(name) or _INVALID_IN_HEADER.search(value):
         raise ValueError(f"header {name!r} has an invalid name, or a control character in its value")

@@ -3,7 +3,7 @@ import type { Call } from "./call.js";
 import { encodeKey, formatDuration, fromUtf8, randomId, toByteString, toJson, toUtf8 } from "./encoding.js";
 import { ConditionFailedError, decoding, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { type Command, type Outcome, patchDocument, stepDocument } from "./operations.js";
-import { encode, type ValueDocument, valueFromDocument } from "./values.js";
+import { encode, type ValueDocument, valueFromDocument, Version } from "./values.js";
 
 type ResultDocument = ValueDocument & { status: number; problem?: Problem };
 
@@ -97,7 +97,7 @@ function encodeOperation(op: Command): string {
 }
 
 function decodeResult(attempt: Attempt, { op, key }: Command, doc: ResultDocument): Outcome | StarlingError {
-  const version = { context: doc.context ?? "", etag: doc.etag ?? "", fence: BigInt(doc.fence ?? 0) };
+  const version = new Version(doc.context ?? "", doc.etag ?? "", BigInt(doc.fence ?? 0));
   const partialMode = doc.partial_read;
   if (doc.status === 404 && op === "get") return { ...version, partialMode, result: undefined };
   if (doc.status >= 400) {

@@ -102,7 +102,7 @@ export interface ListOptions extends CallOptions {
   /** The maximum number of keys. With a prefix, a listing of up to 100 is hedged like a get. */
   limit?: number;
   /** Continues a listing with the same options after the page whose `next` this is, in either direction. */
-  cursor?: string;
+  cursor?: string | null;
 }
 
 /** A part of a listing. */

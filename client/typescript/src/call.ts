@@ -85,6 +85,8 @@ export class Call {
   #retryAfter = 0;
   #reauthenticated = false;
   #uploadTimeouts = 0;
+  /** When the current request was first sent, unless it is a watch. */
+  #sendStart = Infinity;
   /** The last result of `checkFreshness`. */
   #stale?: UnavailableError;
 
@@ -113,6 +115,7 @@ export class Call {
     if (!request.isAdmin) request.params.timeout = formatDuration(this.#attemptTimeout);
     this.#isUpload = !!request.body && request.body.length > this.#cluster.hedgedBytes;
     this.maybeApplied = false;
+    this.#sendStart = Infinity;
     this.throwIfAborted();
 
     // For example, the callback of an update may have used up the time.
@@ -237,7 +240,11 @@ export class Call {
   }
 
   #rank(endpoint: Endpoint): number {
-    return (this.#tried.includes(endpoint) ? TRIED : 0) + this.#cluster.rank(endpoint);
+    const rank = this.#cluster.rank(endpoint);
+
+    // A read must be able to fall back to a node without a quorum before the attempts at frozen nodes time out.
+    const isSilent = endpoint.isSlow && endpoint.respondedAt < this.#sendStart && now() - this.#sendStart > RECENT;
+    return (this.#tried.includes(endpoint) ? TRIED : 0) + (isSilent ? rank | UNREACHABLE : rank);
   }
 
   /** Adopts the cluster's current endpoints. The call stays with its endpoint when the members change. */
@@ -349,6 +356,7 @@ export class Call {
   /** Makes one attempt, and hedges it if it is slow. */
   async #race(request: Request, headers: Fields, share?: Share): Promise<Reply & { attempt: Attempt }> {
     if (request.wait) request = this.#limitWait(request);
+    else this.#sendStart = Math.min(this.#sendStart, now());
     const isTimed = this.#cluster.hedging && (this.#isSmall(request) || request === IDENTIFY);
 
     const result = await race(share ? this.#adopt(share) : this.#start(request, headers), {

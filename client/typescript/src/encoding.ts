@@ -110,7 +110,7 @@ export function toJson(data: unknown): string {
 
     const isLossy =
       typeof value === "number" ? !Number.isFinite(value) : value?.[Symbol.toStringTag] || typeof value === "function";
-    if (isLossy || isBytes(original)) {
+    if (isLossy || isBytes(original) || value instanceof Error || value instanceof RegExp) {
       const kind = typeof value === "number" ? value : original.constructor.name;
       throw new TypeError(`cannot store ${kind} as JSON; pass plain data, a string or a Uint8Array`);
     }

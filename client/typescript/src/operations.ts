@@ -14,7 +14,7 @@ export class Edit {
   readonly document: object;
   /** @internal This is an own property, so that a spread copies it. */
   readonly [NOT_DATA] =
-    "an edit such as increment() cannot be a part of a value or of an object of fields; " +
+    "an edit such as increment() cannot be a value, an option, or a part of an object of fields; " +
     'pass patch() a list of edits, as in [setField("title", "New"), increment("likes")]';
   // A private member keeps a plain object from passing the type check as an Edit.
   declare private readonly brand: never;

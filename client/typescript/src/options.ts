@@ -1,5 +1,7 @@
 // Checks of the options of a call. JavaScript would ignore a misspelled condition, and so make another write.
 
+import { NOT_DATA } from "./encoding.js";
+
 /** The type of every option of this package, apart from those that have several. */
 const TYPES: Record<string, string> = {};
 for (const [type, names] of Object.entries({
@@ -16,7 +18,7 @@ for (const [type, names] of Object.entries({
 /** The options that restrict a write, with what the caller can pass if it has no value for one. */
 const GUARDS: Record<string, string> = {
   ifMatch: "pass an ETag, or use ifAbsent: true for a key that had no value",
-  context: "pass a context, or NO_CONTEXT for a key that had no value",
+  context: "pass a context, or NO_CONTEXT to put a key that had no value",
   min: "pass a number",
   max: "pass a number",
   after: "pass a key",
@@ -40,6 +42,7 @@ export class Options {
   check<T extends object | undefined>(options: T): T {
     // An AbortController has a signal, so it is a valid set of options.
     if (options === undefined || kindOf(options) === "AbortController") return options;
+    if (NOT_DATA in Object(options)) throw new TypeError((options as Record<symbol, string>)[NOT_DATA]);
     if (kindOf(options) !== "object") {
       throw new TypeError(`the options of ${this.method} must be an object, not ${kindOf(options)}; ${this.#list()}`);
     }
@@ -48,12 +51,12 @@ export class Options {
       const value: unknown = (options as Record<string, unknown>)[name];
       if (!this.#names.has(name)) throw new TypeError(`${this.method} has no option "${name}"; ${this.#list()}`);
 
-      if (value === undefined) {
+      if (value === undefined || (value === null && name === "cursor")) {
         if (!this.isWrite || !(name in GUARDS)) continue;
         if (name === "ifMatch" && (options as { ifAbsent?: unknown }).ifAbsent) continue;
         throw new TypeError(`${name} is undefined, so ${this.method} would ignore it; ${GUARDS[name]}, or omit it`);
       }
-      if (name in TYPES && (typeof value !== TYPES[name] || value === null)) {
+      if (name in TYPES && kindOf(value) !== TYPES[name]) {
         throw new TypeError(`the option ${name} has type ${kindOf(value)}; must be of type ${TYPES[name]}`);
       }
     }

@@ -48,6 +48,10 @@ export class Routes {
 
   #request(op: Command): Request {
     if (op.ifMatch === "") throw new RangeError("ifMatch is empty; pass the etag of a get or a put");
+    if (op.op === "delete" && op.context === "") {
+      throw new RangeError("context is empty, so the delete would remove any value; pass the context of a read");
+    }
+
     const write = op.op !== "get";
     let content;
     if (op.op === "put") content = encode(op.value);

@@ -21,6 +21,19 @@ export interface Written {
   readonly fence: bigint;
 }
 
+/** A Written that JSON.stringify accepts. It would throw at the bigint, although the write has succeeded. */
+export class Version implements Written {
+  constructor(
+    readonly context: string,
+    readonly etag: string,
+    readonly fence: bigint,
+  ) {}
+
+  toJSON(): object {
+    return { ...this, fence: String(this.fence) };
+  }
+}
+
 /** The result of reading a key. */
 export class Value implements Written {
   readonly key: string = "";
@@ -161,7 +174,7 @@ export function valueFromDocument(key: string, doc: ValueDocument): Value {
 export function writtenFromHeaders(headers: Head["headers"]): Written {
   const context = headers.get("x-starling-context");
   if (context === undefined) throw new TypeError("the header X-Starling-Context is missing");
-  return { context, etag: headers.get("etag") ?? "", fence: BigInt(headers.get("starling-fence") ?? 0) };
+  return new Version(context, headers.get("etag") ?? "", BigInt(headers.get("starling-fence") ?? 0));
 }
 
 export function valueFromResponse(key: string, status: number, headers: Head["headers"], body: Uint8Array): Value {

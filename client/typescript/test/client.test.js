@@ -73,6 +73,10 @@ test("a mistake in a call is an error, and nothing is sent", async () => {
     [() => bucket.put("k", "v", { context: undefined }), /NO_CONTEXT/],
     [() => bucket.put("k", "v", { ifAbsent: "false" }), /has type string/],
     [() => bucket.delete("k", '"1"'), /must be an object/],
+    [() => bucket.delete("k", { context: "" }), /context is empty/],
+    [() => bucket.patch("k", increment("a"), increment("b")), /a list of edits/],
+    [() => bucket.patch("k", { reason: new Error("lost") }), /cannot store Error/],
+    [() => bucket.put("k", "v", { meta: new Map() }), /has type Map/],
     [() => bucket.add("k", -1, { min: undefined }), /min is undefined/],
     [() => bucket.patch("k", {}, { ifMatch: "*" }), /no option "ifMatch"/],
     [() => bucket.batch([{ op: "put", key: "k", value: "v", ttl: 1 }]), /no option "ttl"/],
@@ -91,6 +95,7 @@ test("a value shows its content", async () => {
   const [bucket] = open(() => new Response("milk", { headers: version }));
   const value = await bucket.get("k");
   assert.match(JSON.stringify(value), /^{"key":"k","text":"milk",.*"fence":"1"}$/);
+  assert.match(JSON.stringify(await bucket.put("k", "v")), /"fence":"1"/);
   assert.match(inspect(value), /text: 'milk'/);
   await assert.rejects(bucket.put("k", { old: value }), /json\(\) or text\(\)/);
 });
