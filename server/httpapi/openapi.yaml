@@ -5846,8 +5846,8 @@ components:
     MergePatch:
       type: object
       description: |
-        A JSON Merge Patch (RFC 7396). It is rejected if one of its objects, outside an array, has the
-        `op` and the `path` of an operation. Use the operation `set` to store such an object.
+        A JSON Merge Patch (RFC 7396). It is rejected if one of its objects, outside an array, has
+        the form of an operation. Use the operation `set` to store such an object.
     MapOperations:
       type: array
       maxItems: 1000

@@ -228,7 +228,11 @@ const NeedsLinearizable = "a condition requires a bucket with conflicts=lineariz
 // overwrite the field that it was meant to edit.
 func rejectOperations(pointer string, v jsontree.Value) error {
 	verb, _ := v.Field("op")
-	if _, isVerb := operands[verb.Text]; isVerb {
+	isOtherField := func(f jsontree.Value) bool {
+		return !slices.Contains([]string{"op", "path", "value", "delta", "min", "max"}, f.Name)
+	}
+
+	if _, isVerb := operands[verb.Text]; isVerb && !slices.ContainsFunc(v.Items, isOtherField) {
 		if path, _ := v.Field("path"); strings.HasPrefix(path.Text, "/") {
 			return modeMismatchf("the merge patch has the operation %q at %.64q; send operations in a JSON array, "+
 				"and use the operation set to store such an object", verb.Text, pointer)

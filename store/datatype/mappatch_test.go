@@ -131,10 +131,11 @@ func TestOperationsOnOneSetAreGrouped(t *testing.T) {
 func TestOperationInAMergePatchIsRejected(t *testing.T) {
 	const op = `{"op":"increment","path":"/likes","delta":1}`
 	for body, isValid := range map[string]bool{
-		op:                              false,
-		`{"post":{"likes":` + op + `}}`: false,
-		`{"history":[` + op + `]}`:      true,
-		`{"op":"set","path":"a.txt"}`:   true,
+		op:                                       false,
+		`{"post":{"likes":` + op + `}}`:          false,
+		`{"op":"remove","path":"/a","by":"ada"}`: true,
+		`{"history":[` + op + `]}`:               true,
+		`{"op":"set","path":"a.txt"}`:            true,
 		`[{"op":"set","path":"/last","value":` + op + `}]`: true,
 	} {
 		if err := CheckPatch([]byte(body), Map); (err == nil) != isValid {

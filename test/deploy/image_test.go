@@ -154,7 +154,7 @@ func TestImageGuide(t *testing.T) {
 
 	guide, demo, _ := strings.Cut(script, "docker run --rm --interactive --tty")
 	shell(guide, "", `red.*/features/search.*diagnostics.tar.gz: \d+ files from 3 nodes.*"status":"ready"`)
-	shell("docker run --rm"+demo, "put demo/hello world\nkill n1\nget demo/hello\nquit\n", `> get demo/hello.*world`)
+	shell("docker run --rm"+demo, "put demo hello world\nkill n1\nget demo hello\nquit\n", `> get demo hello.*world`)
 
 	const admin = ` --network starling --user 0:0 --volume "$PWD:/work" --workdir /work --env ` +
 		`STARLING_CERTS_DIR=certs/admin --env STARLING_ENDPOINT=n1:4700 `

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,11 +37,11 @@ See docs/how-to/backup.md.`,
 }
 
 // targetArgs requires exactly one TARGET argument.
-var targetArgs = cobra.MatchAll(rejectEmptySelection, cli.ExactArgs("TARGET"))
+var targetArgs = cobra.MatchAll(rejectEmptySelection, cli.ExactArgs("TARGET"), rejectBackupID)
 
 // optionalTargetArgs is for the commands that cannot destroy a backup, which may use the default
 // target.
-var optionalTargetArgs = cobra.MatchAll(rejectEmptySelection, cli.OptionalArg("TARGET"), selectBackupByArg)
+var optionalTargetArgs = cobra.MatchAll(rejectEmptySelection, selectBackupByArg, cli.OptionalArg("TARGET"))
 
 // backupID matches the ID of a backup. A target cannot match, because it is an absolute path or a
 // URL.
@@ -48,13 +49,24 @@ var backupID = regexp.MustCompile(`^\d{8}T[\w.-]+$`)
 
 // selectBackupByArg treats an argument that is the ID of a backup like the flag --backup.
 func selectBackupByArg(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 || !backupID.MatchString(args[0]) {
-		return nil
-	}
-	if f := cmd.Flags().Lookup("backup"); f == nil || f.Changed {
-		return fmt.Errorf("%s is the ID of a backup, but TARGET is a directory or s3://BUCKET/PREFIX", args[0])
+	f := cmd.Flags().Lookup("backup")
+	if f == nil || f.Changed || len(args) != 1 || !backupID.MatchString(args[0]) {
+		return rejectBackupID(cmd, args)
 	}
 	return cmd.Flags().Set("backup", args[0])
+}
+
+func rejectBackupID(cmd *cobra.Command, args []string) error {
+	i := slices.IndexFunc(args, backupID.MatchString)
+	if i < 0 {
+		return nil
+	}
+
+	text := args[i] + " is the ID of a backup, but TARGET is a directory or s3://BUCKET/PREFIX"
+	if cmd.Flags().Lookup("backup") != nil {
+		text += "; to give both, use --backup ID"
+	}
+	return errors.New(text)
 }
 
 // rejectEmptySelection rejects an empty TARGET, --bucket, --backup or --cluster, because an unset

@@ -74,7 +74,7 @@ const demoWelcome = `
 The console, with buttons that break things: %s
 From another terminal: curl -X PUT -d world %s/v1/buckets/demo/keys/hello
 
-Or type here: "put demo/hello world", then "kill n1", then "get demo/hello".
+Or type here: "put demo hello world", then "kill n1", then "get demo hello".
 "help" lists the commands, and Ctrl-C ends the demo.
 
 `

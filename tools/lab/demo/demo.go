@@ -223,6 +223,8 @@ func (c *call) parse() (cmd command, err error) {
 	c.name = cmd.name
 	for _, word := range words[1:] {
 		switch name, value, isOption := strings.Cut(word, "="); {
+		case strings.HasPrefix(word, "--") && word != "--conflicts":
+			return cmd, fmt.Errorf("%s is not an option here: write options as in via=n2, and see help", word)
 		case !isOption, strings.Contains(word, `"`): // a word with quotes is an argument, such as a metric label
 			c.args = append(c.args, word)
 		case slices.Contains(options, name):
