@@ -364,19 +364,14 @@ check.reproducible: release ## a second release, built from scratch, has the sam
 # make bench
 
 # These are scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
-bench.compare: ## three nodes and a bare echo server: throughput, CPU time, latency
 bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'; needs redis-benchmark
-bench.layers: ## CPU time and allocations of a put and a get, layer by layer
 bench.scale: ## up to 1,024 connections, and values of up to 1 MiB
 bench.maps: ## patches of maps against plain puts of the same size
-bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
 bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
 bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of each kind of request
-bench.processes: ## 3, 12 and 24 real nodes: idle costs, and the calls for a put and a batch; uses 250 ports
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
-bench.sales: ## 200 simultaneous buyers of one item: a bounded add against a compare-and-set loop
 bench.faults: ## what clients see during each fault of one node in five
 bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
 bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root

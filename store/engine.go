@@ -246,7 +246,6 @@ func (e *engine) pebbleOptions() *pebble.Options {
 		Pacer:    e.pacer,
 		Serving:  &e.serving,
 		OnFatal:  e.fatal,
-		OnSlow:   e.onSlowDisk,
 		Attempts: e.opts.diskFullAttempts,
 	})
 	o.FS = e.files

@@ -310,7 +310,6 @@ func TestExitCodes(t *testing.T) {
 		{"bench --workload e", nil, 2, "a, b, c, d or f"},
 		{"bench --connections 0", nil, 2, "--connections 0"},
 		{"bench --duration 0s", nil, 2, "--duration"},
-		{"bench compare --echo x", nil, 2, "make bench NAME=compare"},
 	} {
 		f.respond = tc.response
 		got := newCLI(t, f.URL).run(strings.Fields(tc.args)...)

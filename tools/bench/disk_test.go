@@ -29,10 +29,10 @@ func TestDiskWritesWithoutADeviceAreUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	rows := []overviewRow{{results: [2]overviewResult{{diskKiB: written}, {diskKiB: written}}}}
+	rows := []overviewRow{{diskKiB: written}}
 	for _, text := range []string{overviewTable(rows), overviewChart(rows)} {
-		if strings.Count(text, "unknown") != 2 || strings.Contains(text, "NaN") {
-			t.Errorf("want two unknown figures in:\n%s", text)
+		if strings.Count(text, "unknown") != 1 || strings.Contains(text, "NaN") {
+			t.Errorf("want one unknown figure in:\n%s", text)
 		}
 	}
 }

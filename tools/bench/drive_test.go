@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"maps"
 	"strings"
 	"testing"
 )
@@ -22,22 +21,5 @@ func TestCallerCountsOnlySuccesses(t *testing.T) {
 		if first != nil || second != nil || third == nil {
 			t.Errorf("two answers, then %q: %v, %v, %v", bad, first, second, third)
 		}
-	}
-}
-
-func TestSamplesCountForTheInnermostLayer(t *testing.T) {
-	const traces = `Type: samples
------------+----
-     bytes:  16
-         7   runtime.mallocgc
-             starling/store.(*Store).Get (inline)
-             starling/coordinator.(*Coordinator).read
------------+----
-         2   runtime.schedule
------------+----
-`
-
-	if got := byLayer(traces); !maps.Equal(got, map[string]float64{"store": 7, "runtime": 2}) {
-		t.Error(got)
 	}
 }

@@ -34,13 +34,10 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
-	{"overview", "throughput, latency, memory and disk writes, with and without io_uring; needs Linux", overview},
-	{"compare", "three nodes against a bare echo server; cost per request, and latency at fixed rates", compare},
+	{"overview", "throughput, latency, memory and disk writes of the common requests; needs Linux", overview},
 	{"versus", "this tree against another commit, in alternating trials; needs redis-benchmark", versus},
-	{"layers", "CPU time and allocations of a request, layer by layer", layers},
 	{"scale", "more connections, larger values", scale},
 	{"maps", "patches of maps against plain puts of the same size, in alternating trials", mapCost},
-	{"wait", "the CPU time and memory of 5,000 waiting requests, and how soon a change ends them", wait},
 	{
 		"changes",
 		"puts with a change feed against puts without one, and the delay until a change is delivered",
@@ -53,10 +50,8 @@ var scenarios = []scenario{
 		links,
 	},
 	{"zones", "three zones 80 ms apart: the round trips, bytes and hedges of each kind of request", zoneCost},
-	{"processes", "3, 12 and 24 nodes: idle CPU time and traffic, and the calls for a put and a batch", processes},
 	{"tls", "a secure cluster against an insecure one, in alternating trials", tlsCost},
 	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
-	{"sales", "200 simultaneous buyers of one item: a bounded add against a compare-and-set loop", sales},
 	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},
 	{"faults", "the effect on clients of faults in one of five nodes", faults},
 	{"carts", "the share of writable carts and the 99.9th percentile while nodes fail", cartAvailability},
@@ -84,11 +79,6 @@ func main() {
 	name, args := "", os.Args[1:]
 	if len(args) > 0 {
 		name, args = args[0], args[1:]
-	}
-
-	if name == echoArgument {
-		serveEcho()
-		return
 	}
 
 	i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })

@@ -191,15 +191,6 @@ under the equivalent HTTP status.`,
 	b.add(cmd)
 	cli.CompleteFlag(cmd, "workload", "a", "b", "c", "d", "f", "get", "put")
 
-	cmd.AddCommand(&cobra.Command{
-		Use:                "compare",
-		Hidden:             true,
-		DisableFlagParsing: true,
-		RunE: func(*cobra.Command, []string) error {
-			return cli.Usagef(`"bench compare" was removed; run "make bench NAME=compare" in the source tree`)
-		},
-	})
-
 	return cmd
 }
 
