@@ -222,7 +222,7 @@ monitoring: ## generate the alert rules, dashboards and metrics reference
 	$(GO) test ./server -run TestCatalogueIsWhatANodeExposes -update
 	$(GO) test ./tools/monitoring -run TestFilesAreRendered -update
 
-# "Releases" in CONTRIBUTING.md lists what a release and its checks need. VERSION sets the version.
+# docs/contributing/releases.md lists what a release and its checks need. VERSION sets the version.
 RELEASE = release -version '$(VERSION)' -platforms '$(PLATFORMS)'
 .PHONY: release
 release: ## build dist/; PLATFORMS=linux/amd64 builds for one platform
