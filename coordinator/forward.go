@@ -111,7 +111,7 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 	var numUsable int
 	if f.plan.FirstOwner {
 		order, numUsable = c.peers.InRingOrder(owners)
-		if !isSerial(f.plan) {
+		if !f.plan.IsSerial() {
 			c.preferOwnZone(owners, order[:numUsable])
 		}
 	} else {
@@ -144,11 +144,8 @@ func (c *Coordinator) preferOwnZone(owners []ring.NodeID, order []int) {
 	moveToEnd(order, func(i int) bool { return !c.peers.IsNear(owners[i]) })
 }
 
-// isSerial reports whether the writes with this plan rely on the lock of one owner for their order.
-func isSerial(plan datatype.Plan) bool { return plan.FirstOwner && plan.Protocol != datatype.Logged }
-
 func scalePatience(patience time.Duration, plan datatype.Plan) time.Duration {
-	if isSerial(plan) {
+	if plan.IsSerial() {
 		return serialFactor * patience
 	}
 	return patience
@@ -157,7 +154,7 @@ func scalePatience(patience time.Duration, plan datatype.Plan) time.Duration {
 // avoids reports whether the other owners should be tried before a usable owner. An increment of a
 // serial key waits for its owner, which may otherwise return the same number when it resumes.
 func (f *forwarder) avoids(id ring.NodeID, patience time.Duration) bool {
-	if !isSerial(f.plan) {
+	if !f.plan.IsSerial() {
 		return f.c.peers.IsSlow(id, patience)
 	}
 
@@ -273,7 +270,7 @@ func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, e
 	}
 
 	f.fail.MaybeApplied = true
-	if f.plan.Protocol == datatype.Logged { // A late attempt finds the retry's note.
+	if f.plan.Protocol.ToleratesLateAttempts() {
 		return res, err
 	}
 
@@ -333,7 +330,7 @@ func (f *forwarder) send(ctx context.Context, to ring.NodeID, req Write) (res Pu
 
 		q := newForwardRequest(req, f.pl.Hash)
 		q.Trace = span.Propagate()
-		q.ResumesBlind = q.ResumesBlind || maybeApplied && f.plan.Protocol == datatype.Blind
+		q.ResumesBlind = q.ResumesBlind || maybeApplied && f.plan.Protocol.SupersedesStored()
 		if deadline, ok := ctx.Deadline(); ok && req.hasWindow() {
 			q.HasWindow, q.AfterWindow = true, max(0, deadline.Sub(req.WindowEnd))
 		}

@@ -58,7 +58,7 @@ func (w *Write) checkWindow() error {
 // being sent twice.
 func (c *Coordinator) orderAttempt(w *Write, protocol datatype.Protocol, o object.Object, nowMS int64) (int64, error) {
 	by, isLate := w.overdue()
-	if !isLate || protocol == datatype.Logged && by < LoggedGrace {
+	if !isLate || protocol.ToleratesLateAttempts() && by < LoggedGrace {
 		return nowMS, nil
 	}
 

@@ -106,10 +106,10 @@ func (c *Coordinator) ownerToHint(pl ring.Placement) int {
 // there, but must finish the protocol that they began: a blind write whose retry has read a
 // context, and an overwrite whose owner has not yet received the bucket's mode.
 func (a *attempt) protocol() protocol {
-	switch isCausal := a.plan.Protocol == datatype.Causal; {
-	case isCausal && a.req.resumesBlind:
+	switch hasOneRound := a.plan.Protocol.HasOneRound(); {
+	case hasOneRound && a.req.resumesBlind:
 		return blindProtocol{}
-	case isCausal && a.req.isOverwrite:
+	case hasOneRound && a.req.isOverwrite:
 		return overwriteProtocol{}
 	}
 	return protocols[a.plan.Protocol]
@@ -231,7 +231,7 @@ func (a *attempt) update(o object.Object, dot version.Dot) (_ version.Vector, _ 
 	// that its client sends only once is retried if the ring changes.
 	s := a.updated.Sibling
 	s.Basis = a.basis()
-	mayBeRetried := a.plan.Protocol == datatype.Blind || s.Attempt != object.AttemptOnly
+	mayBeRetried := a.plan.Protocol.SupersedesStored() || s.Attempt != object.AttemptOnly
 	if mayBeRetried && !a.plan.KeepsDuplicates && !a.updated.Supersedes.Equal(a.req.Context) {
 		s.Basis = o.BlindBasis(a.updated.Supersedes, s.Attempt)
 	}

@@ -49,7 +49,7 @@ func (blindProtocol) begin(ctx context.Context, c *Coordinator, w Write, _ datat
 // report.
 func (blindProtocol) runAtOwner(ctx context.Context, a *attempt) (PutResult, error) {
 	p := a.newPut()
-	p.wantsConcurrent = a.plan.Protocol == datatype.Blind
+	p.wantsConcurrent = a.plan.Protocol.SupersedesStored()
 
 	err := a.fillContextGaps(ctx)
 	if err == nil && a.req.resumesBlind {

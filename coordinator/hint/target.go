@@ -174,6 +174,8 @@ func (w *window) onSuccess(now time.Time, elapsed time.Duration) {
 // onOverload halves the window after the target rejected a delivery as overloaded. It returns false
 // if the window is already at its minimum, in which case the caller must back off.
 func (w *window) onOverload(now time.Time, elapsed time.Duration) bool {
+	// A delivery that began before the last halving belongs to the larger window. If all deliveries
+	// of that window are rejected, the window must still be halved only once.
 	if now.Add(-elapsed).Before(w.shrunkAt) {
 		return true
 	}

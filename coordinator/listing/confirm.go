@@ -79,7 +79,7 @@ func (g *round) checkHashes() {
 
 			p.tally.Ack(call.node)
 			if g.req.Durable {
-				g.addRows(g.source) // isOnWriteQuorum counts the rows of each owner.
+				g.addRows(g.source, call.node) // isOnWriteQuorum needs the rows of each owner.
 			}
 		}
 	}

@@ -44,7 +44,7 @@ type round struct {
 	ended    chan *listCall
 	// rows holds the rows of all replies. done is true if every reply reached the end. Otherwise
 	// upTo is the last key that all replies cover.
-	rows     []object.Entry
+	rows     []ownerRow
 	done     bool
 	upTo     string
 	causes   []coordinator.ReplicaError
@@ -438,16 +438,26 @@ func (g *round) report(call *listCall) {
 	}
 
 	if responded {
-		g.addRows(call)
+		g.addRows(call, call.node)
 		g.reassignRejected(call)
 	}
 }
 
+// An ownerRow is a row together with the owner that has sent or confirmed it.
+type ownerRow struct {
+	object.Entry
+	owner ring.NodeID
+}
+
 // addRows adds the rows of a reply. They come from an owner, so they are valid even if their
 // partition already has its quorum.
-func (g *round) addRows(call *listCall) {
+func (g *round) addRows(call *listCall, owner ring.NodeID) {
 	a := &call.reply
-	g.rows = append(g.rows, a.Rows...)
+	g.rows = slices.Grow(g.rows, len(a.Rows))
+	for _, e := range a.Rows {
+		g.rows = append(g.rows, ownerRow{e, owner})
+	}
+
 	if !a.Done && (g.done || g.req.Span.Compare(a.UpTo, g.upTo) < 0) {
 		g.done, g.upTo = false, a.UpTo
 	}
@@ -549,13 +559,13 @@ func checkReply(span object.Span, call *listCall) error {
 
 // merged iterates over the keys in order, up to the last key that all replies cover. For each key,
 // it yields the merged row and the rows that the owners returned.
-func (g *round) merged() iter.Seq2[object.Entry, []object.Entry] {
+func (g *round) merged() iter.Seq2[object.Entry, []ownerRow] {
 	compare := g.req.Span.Compare
-	slices.SortFunc(g.rows, func(a, b object.Entry) int { return compare(a.Ref.Key, b.Ref.Key) })
+	slices.SortFunc(g.rows, func(a, b ownerRow) int { return compare(a.Ref.Key, b.Ref.Key) })
 
-	return func(yield func(object.Entry, []object.Entry) bool) {
+	return func(yield func(object.Entry, []ownerRow) bool) {
 		for rows := g.rows; len(rows) > 0 && (g.done || compare(rows[0].Ref.Key, g.upTo) <= 0); {
-			e, n := rows[0], 1
+			e, n := rows[0].Entry, 1
 			for ; n < len(rows) && rows[n].Ref.Key == e.Ref.Key; n++ {
 				e.Object = object.Merge(e.Object, rows[n].Object)
 			}
@@ -569,7 +579,7 @@ func (g *round) merged() iter.Seq2[object.Entry, []object.Entry] {
 
 // isOnWriteQuorum reports whether a write quorum of owners returned exactly the merged row e.
 // responses holds the owners' rows for its key.
-func (g *round) isOnWriteQuorum(e object.Entry, responses []object.Entry) bool {
+func (g *round) isOnWriteQuorum(e object.Entry, responses []ownerRow) bool {
 	i := ring.Partition(g.req.Bucket, e.Ref.Key, g.total) - g.first
 	if i < 0 || i >= len(g.parts) {
 		return false // The reply has a key that was not requested.
@@ -577,14 +587,10 @@ func (g *round) isOnWriteQuorum(e object.Entry, responses []object.Entry) bool {
 
 	p := &g.parts[i]
 	if p.generation > 0 {
-		return false // The placement has changed, so an owner may have responded twice.
+		return false // The placement has changed, and votes do not carry over to a new placement.
 	}
 
-	equal := 0
-	for _, r := range responses {
-		if r.Object.Equal(e.Object) {
-			equal++
-		}
-	}
-	return equal >= p.pl.WriteQuorum(g.cons.WriteDemand()).Needed
+	return p.pl.WriteQuorum(g.cons.WriteDemand()).IsMetBy(func(id ring.NodeID) bool {
+		return slices.ContainsFunc(responses, func(r ownerRow) bool { return r.owner == id && r.Object.Equal(e.Object) })
+	})
 }

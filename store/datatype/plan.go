@@ -27,6 +27,18 @@ const (
 // ReadsAtOwner reports whether the node that applies the write also performs its read.
 func (p Protocol) ReadsAtOwner() bool { return p >= ReadFirst }
 
+// HasOneRound reports whether the owner only applies and replicates the write. It neither reads
+// before, nor examines the replies for other values.
+func (p Protocol) HasOneRound() bool { return p == Causal }
+
+// ToleratesLateAttempts reports whether an attempt that is applied after its retry recognizes that
+// retry. Its sender then need not wait for the end of the attempt's window.
+func (p Protocol) ToleratesLateAttempts() bool { return p == Logged }
+
+// SupersedesStored reports whether the write replaces the values that its replicas hold, instead of
+// the values that a client or a read has seen. Two attempts may thus replace different values.
+func (p Protocol) SupersedesStored() bool { return p == Blind }
+
 // A Plan describes how the coordinator must execute a mutation. Protocol selects the steps, and the
 // other fields are independent properties of the write.
 type Plan struct {
@@ -75,11 +87,14 @@ type Plan struct {
 	ClockUnderLock bool
 }
 
+// IsSerial reports whether the writes with this plan rely on the lock of one owner for their order.
+func (p Plan) IsSerial() bool { return p.FirstOwner && p.Protocol != Logged }
+
 // ScopeOf returns the scope with which m is sent to its owner. That owner may not have received the
 // bucket's mode yet, so the scope must not leave the choice to its type.
 func (p Plan) ScopeOf(m Mutation) Scope {
 	switch {
-	case p.Protocol == Blind:
+	case p.Protocol.SupersedesStored():
 		return SupersedeStored
 	case p.ObservedRemove && m.Scope != SupersedeSeen, m.Scope == SupersedeRead && m.Deletes():
 		return SupersedeRead

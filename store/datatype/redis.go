@@ -23,7 +23,7 @@ import (
 //     failed SET would remain on the isolated node. When the network partition healed, it would
 //     erase the increments that the majority had acknowledged in the meantime.
 //
-// A plain SET usually omits the read; see [Plan.Overwrites]. The third property then holds only
+// A plain SET usually omits the read; see [Overwrite]. The third property then holds only
 // from 100 ms after the owner was cut off.
 //
 // A sloppy SET or DEL stays available without a quorum, so the first and third properties do not

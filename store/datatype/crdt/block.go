@@ -127,6 +127,8 @@ func DropGarbage(o, proven object.Object, dot version.Dot, beforeMS int64) (obje
 	return c.sibling(dot, min(beforeMS, o.DeadAtMS())), true
 }
 
+// unpackedStateOf returns the state of o with the generations of its blocks decoded. Reads and edits
+// skip those generations, but [DropGarbage] must compare each of them with the proven state.
 func unpackedStateOf(o object.Object) state {
 	c := stateOf(o)
 	c.generations, c.blocks = c.unpacked(), nil
