@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
@@ -121,6 +122,7 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 		case !errors.Is(mergeErr, replica.ErrStaleRing):
 			err = cmp.Or(err, mergeErr)
 		case !p.abandoned:
+			invariant.Rare("transfer: the placement changes during a page")
 			c.abandon(p, mergeErr)
 		}
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator/quorum"
+	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/internal/words"
 	"starling/ring"
@@ -173,6 +174,7 @@ func (p *put) sendHint(ctx context.Context, to ring.NodeID, req ReplicateRequest
 
 	_, err := p.c.replicate(ctx, to, req)
 	if err != nil && ctx.Err() == context.Canceled {
+		invariant.Rare("hint: a silent fallback is abandoned")
 		p.fallbacks.putBack(to)
 	}
 	return err
@@ -189,6 +191,7 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Hash, o)
 	for n := 1; n < MaxAttempts && errors.Is(err, replica.ErrStaleRing); n++ {
+		invariant.Rare("hint: the placement changes before a local hint is stored")
 		var req ReplicateRequest
 		if req, err = p.rebuildRequest(); err == nil {
 			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.PlacementHash, req.Object)
@@ -419,6 +422,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 		default:
 			tally.Ack(id)
 			if tally.Status() == quorum.Done {
+				invariant.Rare("hint: a leaving node moves a hint")
 				// A declaration suspends the bucket, and then queries each member for hints. The
 				// receivers may have responded already, so this node must still report the hint.
 				return c.replica.CheckSuspended(ref.Bucket)

@@ -9,6 +9,7 @@ import (
 
 	"starling/coordinator/breaker"
 	"starling/coordinator/peers"
+	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/internal/trace"
@@ -222,6 +223,7 @@ func (f *forwarder) next(ctx context.Context) forwardAttempt {
 // window was short, the owner gets a second attempt with a long one.
 func (f *forwarder) retryLateAttempt(ctx context.Context, a forwardAttempt, err error) {
 	if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied {
+		invariant.Rare("forward: a late attempt may have been applied")
 		f.fail.MaybeApplied = true
 		f.req.isPromptRetry = time.Since(f.began) < forwardWindow
 		f.req = f.c.asRetryAfterRingChange(ctx, f.req, f.began)

@@ -11,6 +11,7 @@ import (
 	"starling/coordinator/breaker"
 	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
+	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
@@ -237,6 +238,10 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 
 // count adds a response to the tally and to fail, and reports whether it is a vote for the round.
 func (q *poll) count(v vote, r *register.Round, fail *QuorumError) bool {
+	if invariant.Enabled && !q.tally.IsAwaited(v.from) {
+		invariant.Failf("coordinator: %v responds twice in one round for %v", v.from, q.ref)
+	}
+
 	if v.err == nil && r.AddReply(v.reply) {
 		q.tally.Vote(v.from, v.reply.Provisional)
 		fail.Received++
@@ -299,6 +304,7 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 
 	for i, cause := range fail.Causes {
 		if isUp(cause.Node) && isTransient(cause.Err) {
+			invariant.Rare("paxos: a provisional vote stays uncorroborated")
 			fail.Causes[i].Err = fmt.Errorf("%w: %w", errUncorroborated, cause.Err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/internal/backoff"
+	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/ring"
@@ -88,6 +89,7 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 	if p.MaybeApplied() && !p.pl.IsWriter(c.self) {
 		// This node has handed over the partition during the request, so an owner must finish it.
 		if rest, ok := p.Delegate(c.NowMS()); ok {
+			invariant.Rare("paxos: a proposer delegates a write that may be chosen")
 			var d Decision
 			if d, err = c.Decide(ctx, ref.Bucket, ref.Key, rest); err == nil {
 				p.Complete(&d.Outcome)
@@ -178,6 +180,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 
 	ballot, ok := p.highest.NextTerm(p.epoch)
 	if !ok {
+		invariant.Rare("paxos: an epoch has no terms left")
 		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRingError(p.ref.Partition))
 	}
 	if p.ahead {
@@ -189,6 +192,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 		return next, err
 	}
 	if !prepare.VoterHasBase() {
+		invariant.Rare("paxos: no voter has the proposer's own value")
 		p.ahead = true
 		return next, ErrContended
 	}
@@ -220,6 +224,7 @@ func (p *proposer) confirm(ctx context.Context, b register.Ballot) error {
 	err := p.poll(ctx, roundConfirm, register.Confirm(b), nil)
 	if onDisk := slices.Contains(p.voters, p.c.self); onDisk && p.highest == b && errors.Is(err, ErrContended) {
 		// The other replicas are only lagging; there is no competing ballot.
+		invariant.Rare("paxos: a read resends its value to lagging replicas")
 		return p.poll(ctx, roundAccept, register.Repeat(p.own), nil)
 	}
 	return err

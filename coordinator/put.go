@@ -11,6 +11,7 @@ import (
 	"starling/coordinator/admit"
 	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
+	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
@@ -149,6 +150,7 @@ func (p *put) runRound(ctx context.Context, write localStep) (_ PutResult, writt
 	timeout := p.collect(ctx)
 	isDone, votes := p.core.Status() == quorum.Done, p.core.Progress()
 	if isDone && p.core.HasHintedVote() && !awaitSecondZone(ctx, p.c, p.quorum, p, p.events) {
+		invariant.Rare("put: no second zone stores a hinted put in time")
 		holders, _ := p.copies()
 		isDone, timeout = false, true
 		votes = p.quorum.Progress(ring.In(holders), 0)
@@ -423,6 +425,7 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 
 		e, ok := nextEvent(&p.waiter, p.events, ctx.Done(), slowDisk)
 		if !ok && ctx.Err() == nil {
+			invariant.Rare("put: the quorum completes without the slow local disk")
 			p.core.SkipSelf()
 			continue
 		}
@@ -472,6 +475,7 @@ func (p *put) report(e putEvent) {
 		// This failure may be the first sign that a writer is down; see
 		// [ring.Placement.LiveWriteQuorum].
 		if q := p.c.writeQuorum(p.pl, p.req.Consistency); q.Needed < p.quorum.Needed {
+			invariant.Rare("put: a failure lowers the quorum of a running put")
 			p.quorum = q
 			p.core.SetQuorum(q)
 		}
@@ -537,6 +541,32 @@ func (p *put) result(w object.WriteResult) PutResult {
 		res.Replicas[i] = r
 	}
 
+	if invariant.Enabled {
+		p.assertVotes(res.Replicas)
+	}
+
 	p.describe(&res, w)
 	return res
+}
+
+// assertVotes checks that the receipts of an acknowledged put meet its quorum, if every node counts
+// only once, and hints count only in a sloppy put.
+func (p *put) assertVotes(receipts []Receipt) {
+	var acked, holders []ring.NodeID
+	for _, r := range receipts {
+		if r.Outcome == OutcomeAcked {
+			acked = append(acked, r.Node)
+		}
+	}
+
+	for _, r := range receipts {
+		hasVoted := slices.Contains(acked, r.Holder) || slices.Contains(holders, r.Holder)
+		if r.Outcome == OutcomeHinted && !hasVoted && p.c.isSloppy(p.req.Consistency) {
+			holders = append(holders, r.Holder)
+		}
+	}
+
+	if votes := p.quorum.Progress(ring.In(acked), len(holders)); !votes.IsMet() {
+		invariant.Failf("coordinator: a put to %v is acknowledged with the votes %+v", p.ref, votes)
+	}
 }

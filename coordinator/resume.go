@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -39,6 +40,7 @@ func (p *put) resume(ctx context.Context, before *ring.View, written object.Writ
 
 		o := written.Object
 		if v.Epoch() != before.Epoch() {
+			invariant.Rare("put: a write resumes in a new epoch")
 			if o, err = p.reread(ctx, pl, o); err != nil {
 				continue
 			}
@@ -66,6 +68,7 @@ func (p *put) reread(ctx context.Context, pl ring.Placement, written object.Obje
 		return o, err
 	}
 	if o := p.searchReplicas(ctx); includesWrite(o) {
+		invariant.Rare("put: a resumed write is fetched from the new owners")
 		return o, nil
 	}
 	return object.Object{}, replica.StaleRingError(p.ref.Partition)

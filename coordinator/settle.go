@@ -11,6 +11,7 @@ import (
 
 	"starling/coordinator/peers"
 	"starling/coordinator/quorum"
+	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
@@ -255,6 +256,7 @@ func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []S
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-extraVoteDue:
+			invariant.Rare("settle: a provisional vote stays uncorroborated")
 			return votes, nil
 		case r := <-responses:
 			switch {
@@ -262,6 +264,7 @@ func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []S
 				tally.Fail(r.from)
 				err = r.err
 			case r.Promised != b.number:
+				invariant.Rare("settle: another owner preempts a ballot")
 				b.number = r.Promised
 				return nil, errPreempted
 			default:

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/internal/invariant"
 	"starling/store/datatype"
 	"starling/store/object"
 )
@@ -68,6 +69,7 @@ func (c *Coordinator) orderAttempt(w *Write, protocol datatype.Protocol, o objec
 		return 0, object.ErrLateAttempt
 	}
 
+	invariant.Rare("window: a late attempt is backdated")
 	return endMS, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/internal/invariant"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
@@ -140,6 +141,7 @@ func (a *attempt) supersedeConcurrent(
 	res, err := second.newPut().run(ctx, func(context.Context) (object.WriteResult, error) {
 		// The client of a hedge may keep the context of the first attempt, which lacks a rewrite.
 		if newer && !a.req.IsHedge {
+			invariant.Rare("blind write: a newer value forces a rewrite")
 			return second.rewrite(done.Dot, all, found.Basis(all))
 		}
 		return second.extend(done.Dot, older, floor)
@@ -165,6 +167,7 @@ func (a *attempt) extend(first version.Dot, older object.Object, floor uint64) (
 	update := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first })
 		if i >= 0 && floor > o.Siblings[i].Floor {
+			invariant.Rare("blind write: a higher floor needs a new dot")
 			s := o.Siblings[i]
 			s.Value = slices.Clone(s.Value)
 			s.Basis = &object.Basis{Floor: floor, Puts: older.Replaced}
@@ -174,6 +177,7 @@ func (a *attempt) extend(first version.Dot, older object.Object, floor uint64) (
 		outranks := func(r object.Replaced) bool { return r.Op == a.req.ID && r.Rank > floor }
 		mayBeDropped := i < 0 && a.req.Kind != object.AttemptOnly
 		if mayBeDropped && floor > 0 && !slices.ContainsFunc(o.Replaced, outranks) {
+			invariant.Rare("blind write: the second round finds its value dropped")
 			older = object.Object{} // These values may include the successor of another attempt.
 		}
 		return nil, object.Sibling{}, datatype.ErrUnchanged
@@ -263,6 +267,7 @@ func (a *attempt) findFirstAttempt(ctx context.Context) (concurrent []object.Obj
 		return nil, nil
 	}
 
+	invariant.Rare("blind write: a retry resumes the first attempt")
 	a.prior = seen.Object
 	if len(seen.Object.Live(a.c.NowMS())) > 1 {
 		concurrent = append(concurrent, seen.Object.WithoutValues())

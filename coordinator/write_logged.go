@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"starling/internal/invariant"
 	"starling/store/datatype"
 	"starling/store/object"
 )
@@ -125,6 +126,7 @@ func (a *attempt) readWithIDs(ctx context.Context, writes []*attempt) error {
 
 	read := a.prior
 	if err == nil && datatype.HasForgottenSince(read, checked) {
+		invariant.Rare("map: the lookup of an ID races with a ballot")
 		err = a.readPrior(ctx, lookup)
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -139,9 +140,11 @@ func (a *attempt) finishOverwrite(ctx context.Context, done PutResult, reported 
 	case crdt.OrderCorrect:
 		return done, nil
 	case crdt.OrderUnknown:
+		invariant.Rare("overwrite: the order of a missed write is unknown")
 		return PutResult{}, withMaybeApplied(errOrderUnknown, true, a.c.self)
 	}
 
+	invariant.Rare("overwrite: a missed write hides the value")
 	a.c.metrics.extended.Inc()
 	res, err := a.runSecondRound(ctx, done, missed)
 	return res, withMaybeApplied(err, err != nil, a.c.self)
@@ -179,6 +182,7 @@ func (a *attempt) runSecondRound(ctx context.Context, done PutResult, missed obj
 		return res, err
 	}
 
+	invariant.Rare("overwrite: a successor overtakes the second round")
 	if err := a.replicateSuccessor(ctx, done, read.Object, missed); err != nil {
 		return PutResult{}, err
 	}

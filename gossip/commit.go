@@ -7,6 +7,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/certs"
+	"starling/internal/invariant"
 	"starling/internal/sleep"
 	"starling/ring"
 )
@@ -375,6 +376,10 @@ func (g *Gossip) commitChange(m state.Map) error {
 // commit saves m and then publishes it as the current map. local is true if the change originated
 // on this node. The caller must hold commitMu.
 func (g *Gossip) commit(m state.Map, local bool) error {
+	if invariant.Enabled && g.current.Load() != nil {
+		assertAdvances(g.current.Load().Map, m)
+	}
+
 	if err := g.opt.Save(m); err != nil {
 		return fmt.Errorf("gossip: save the cluster map: %w", err)
 	}
@@ -392,6 +397,19 @@ func (g *Gossip) commit(m state.Map, local bool) error {
 		_ = g.fail(removedError(m, g.self))
 	}
 	return nil
+}
+
+// assertAdvances checks that the epoch and the members' states in next are no lower than in old.
+func assertAdvances(old, next state.Map) {
+	if next.Epoch() < old.Epoch() {
+		invariant.Failf("gossip: the epoch falls from %d to %d", old.Epoch(), next.Epoch())
+	}
+
+	for _, before := range old.Members {
+		if after, ok := next.Member(before.ID); !ok || after.State < before.State {
+			invariant.Failf("gossip: member %v goes back from %v to %v", before.ID, before.State, after.State)
+		}
+	}
 }
 
 // fail stops Run with err, unless an earlier failure has already stopped it. It returns err.

@@ -1,6 +1,10 @@
 package ring
 
-import "slices"
+import (
+	"slices"
+
+	"starling/internal/invariant"
+)
 
 // HandoverLimit returns the number of partitions that the learners of a cluster together keep in
 // their final handover: 1% of the partitions, but at least one. Each learner may begin one handover
@@ -117,6 +121,7 @@ func (v *View) predecessor(id NodeID, p int) (NodeID, bool) {
 
 	for _, other := range pl.Pending {
 		if addsZone(other) && v.mustBootstrap(other, pl) {
+			invariant.Rare("ring: a learner waits for a target in another zone")
 			return other, true
 		}
 	}

@@ -1,6 +1,10 @@
 package ring
 
-import "slices"
+import (
+	"slices"
+
+	"starling/internal/invariant"
+)
 
 // This file is the only place that decides which replicas are enough. Each purpose has a function
 // that returns a [Quorum]. "Why read and write quorums overlap" in doc.go has the proof.
@@ -60,6 +64,18 @@ func (q Quorum) Progress(has func(NodeID) bool, hints int) Progress {
 		return Progress{Required: q.OwnersNeeded, Received: owners}
 	}
 	return Progress{Required: needed, Received: votes + hints}
+}
+
+// assertOverlap checks that any two sets which meet q have a voter in common.
+func (q *Quorum) assertOverlap() {
+	smallest := q.Needed
+	if q.WaiverOwners > 0 {
+		smallest--
+	}
+
+	if 2*smallest <= len(q.Voters) {
+		invariant.Failf("ring: %d of %d voters count as a majority", smallest, len(q.Voters))
+	}
 }
 
 func (q Quorum) count(has func(NodeID) bool) (votes, owners int) {
@@ -158,14 +174,19 @@ func (p Placement) WriteQuorum(d Demand) Quorum {
 // cannot meet that quorum. The write then needs as many votes as there are such writers, but at
 // least as many as outside a handover, and reads can miss it until it is repaired. A demand for
 // [All], or for votes from owners, is never lowered.
-func (p Placement) LiveWriteQuorum(d Demand, isUp func(NodeID) bool) Quorum {
-	q := p.WriteQuorum(d)
+func (p Placement) LiveWriteQuorum(d Demand, isUp func(NodeID) bool) (q Quorum) {
+	if invariant.Enabled && d == (Demand{Size: Majority}) {
+		defer q.assertOverlap()
+	}
+
+	q = p.WriteQuorum(d)
 	mayBeLowered := d.IsSloppy && d.Size != All && d.Owners == 0
 	if !mayBeLowered || !p.IsInHandover() || q.IsMetBy(isUp) {
 		return q
 	}
 
 	if floor := d.of(q.Owners); floor <= q.Owners {
+		invariant.Rare("ring: a sloppy write lowers its quorum in a handover")
 		up, _ := q.count(isUp)
 		q.Needed, q.WaiverOwners = max(floor, up), 0
 	}
@@ -205,6 +226,7 @@ func (v *View) ReadQuorum(pl Placement, d Demand) Quorum {
 
 func (v *View) strictReaders(pl Placement) []NodeID {
 	if n := len(pl.Owners); len(pl.Outgoing) > 0 && n%2 == 1 && n < v.ring.cfg.Replicas-1 {
+		invariant.Rare("ring: a strict read counts an outgoing node")
 		return slices.Concat(pl.Owners, pl.Outgoing[:1])
 	}
 	return pl.Owners
@@ -225,15 +247,25 @@ func (v *View) afterLogLoss(pl Placement, q Quorum) Quorum {
 
 // ConsensusQuorum returns the quorum of every round of a linearizable register. A register cannot
 // tolerate a forgotten promise, so any loss beyond a single owner puts it in doubt.
-func (v *View) ConsensusQuorum(pl Placement) Quorum {
-	q := pl.MajorityWrite()
+func (v *View) ConsensusQuorum(pl Placement) (q Quorum) {
+	if invariant.Enabled {
+		defer q.assertOverlap()
+	}
+
+	q = pl.MajorityWrite()
 	q.InDoubt = v.MayHaveLostWrites(pl.Partition) || v.LogLoss(pl.Partition) != QuorumIntact
 	return q
 }
 
 // SettleQuorum returns the quorum of both phases of a ballot that settles a map or counter. Unlike
 // a register, such a key continues with the remaining data after owners have been removed.
-func (v *View) SettleQuorum(pl Placement) Quorum { return v.afterLogLoss(pl, pl.MajorityWrite()) }
+func (v *View) SettleQuorum(pl Placement) (q Quorum) {
+	if invariant.Enabled {
+		defer q.assertOverlap()
+	}
+
+	return v.afterLogLoss(pl, pl.MajorityWrite())
+}
 
 // BootstrapQuorum returns the owners that must confirm a pending node, and supply their data to it.
 func (v *View) BootstrapQuorum(pl Placement) Quorum { return v.afterLogLoss(pl, pl.OwnerMajority()) }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/invariant"
 	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
@@ -71,7 +72,7 @@ func TestRequestCosts(t *testing.T) {
 			t.Logf("%s: %+v", c.name, got)
 
 			allocatesMore := got.objects > c.budget.objects || got.bytes > c.budget.bytes
-			if got.messages > c.budget.messages || allocatesMore && !hasRaceDetector() {
+			if got.messages > c.budget.messages || allocatesMore && !hasRaceDetector() && !invariant.Enabled {
 				return fmt.Errorf("it costs %+v, but its budget is %+v", got, c.budget)
 			}
 			return nil

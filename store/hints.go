@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/invariant"
 	"starling/store/internal/base"
 	"starling/store/internal/keys"
 	"starling/store/merkle"
@@ -429,6 +430,10 @@ func (h *Hints) add(target [keys.TargetBytes]byte, d hintTotals) {
 func (h *Hints) addLocked(target [keys.TargetBytes]byte, d hintTotals) {
 	before := len(h.byTarget)
 	h.all = h.all.plus(d)
+	if invariant.Enabled && (h.all.hints < 0 || h.all.bytes < 0) {
+		invariant.Failf("store: the totals of the hints are negative: %+v", h.all)
+	}
+
 	if t := h.byTarget[target].plus(d); t.hints == 0 {
 		delete(h.byTarget, target)
 	} else {

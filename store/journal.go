@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/invariant"
 	"starling/store/datatype"
 	"starling/store/internal/keys"
 	"starling/store/object"
@@ -178,7 +179,11 @@ func (j *journal) publish(starts ...uint64) {
 
 	before := j.readableEnd()
 	for _, start := range starts {
-		i, _ := slices.BinarySearch(j.inFlight, start)
+		i, found := slices.BinarySearch(j.inFlight, start)
+		if invariant.Enabled && !found {
+			invariant.Failf("store: the journal entry at %d is published, but is not in flight", start)
+		}
+
 		j.inFlight = slices.Delete(j.inFlight, i, i+1)
 		j.lastCommitted = max(j.lastCommitted, start)
 	}

@@ -12,7 +12,6 @@ import (
 
 	"starling/internal/waittest"
 	"starling/store/internal/disk"
-	"starling/store/internal/keys"
 	"starling/store/object"
 )
 
@@ -47,8 +46,10 @@ func testMissingTable(t *testing.T) {
 	}
 
 	mustPut(t, s, overwritten, nil, "second")
-	// The newer table holds the Pebble tombstone that a purge would leave.
-	if err := errors.Join(s.engine.db.Delete(keys.AppendData(nil, purged), nil), s.flush()); err != nil {
+
+	// The newer table holds the Pebble tombstone that the purge leaves.
+	_, _, err := s.Purge(purged, mustGet(t, s, purged).Hash(purged.Bucket, purged.Key))
+	if err := errors.Join(err, s.flush()); err != nil {
 		t.Fatal(err)
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/invariant"
 	"starling/store/internal/base"
 	"starling/store/internal/keys"
 	"starling/store/merkle"
@@ -156,6 +157,10 @@ func (p *partitionState) end(change merkle.Node, hintWrites uint64) {
 func (p *partitionState) reset(root merkle.Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	if invariant.Enabled && p.writing != 0 {
+		invariant.Failf("store: a root is reset while %d batches are in flight", p.writing)
+	}
 	p.sum, p.known = root, true
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/invariant"
 	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -45,6 +46,7 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() err
 		return false, noWait, nil // see reread.go
 	}
 	if !r.hasHash(hash) {
+		invariant.Rare("store: a key changes just before its purge")
 		return r.old.size == 0, s.engine.waitFor(r.stripe.last), nil
 	}
 
@@ -223,11 +225,12 @@ func (s *Store) countsOf(partition uint32) (purgeCounts, error) {
 	return purgeCounts{int64(l.Sum), int64(l.Keys)}, s.losses.reportIfCorrupt(partition, err)
 }
 
-// value appends c to dst in the same format as a Merkle leaf, so that the same merge operator can
-// sum both.
-func (c purgeCounts) value(dst []byte) []byte {
-	return appendLeaf(dst, merkle.Node{Sum: uint64(c.tombstones), Keys: uint64(c.candidates)})
+// node returns c in the form of a Merkle leaf, so that the same merge operator can sum both.
+func (c purgeCounts) node() merkle.Node {
+	return merkle.Node{Sum: uint64(c.tombstones), Keys: uint64(c.candidates)}
 }
+
+func (c purgeCounts) value(dst []byte) []byte { return appendLeaf(dst, c.node()) }
 
 func (s purgeStatus) counts() (c purgeCounts) {
 	if s.tombstones {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"starling/internal/invariant"
 	"starling/store/internal/actors"
 	"starling/store/internal/base"
 	"starling/store/internal/cache"
@@ -284,6 +285,10 @@ func (s *Store) stop() error {
 		// Skip this on a full disk, where the flush would block. The log contains all writes, and
 		// without the clean marker the next boot uses new actors.
 		s.promises.listPromises()
+		if invariant.Enabled {
+			s.assertDerivedRows()
+		}
+
 		if err = s.engine.flushBeforeClose(); err == nil {
 			s.meta.markClean()
 		}

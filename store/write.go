@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/invariant"
 	"starling/store/internal/actors"
 	"starling/store/internal/cache"
 	"starling/store/internal/keys"
@@ -323,6 +324,7 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 		sib.Op = op
 	}
 	if s.isReplacedRetry(r, &sib) {
+		invariant.Rare("store: a retry arrives after its key has forgotten the put")
 		s.counts.retries.Add(1)
 		return s.unchangedResult(r, version.Dot{}), nil
 	}
@@ -371,6 +373,7 @@ func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibli
 			!actors.HasLostWrites(dot.Actor, remoteVector, seen) {
 			return seen, sib, nil
 		}
+		invariant.Rare("store: a context shows that an actor has lost writes")
 		remoteVector = version.Merge(remoteVector, seen)
 	}
 }
@@ -466,6 +469,10 @@ func (s *Store) merge(r *row, obj object.Object) (object.WriteResult, error) {
 
 // planMerge computes the result of a merge into a locked row, without writing it.
 func (s *Store) planMerge(r *row, obj object.Object) object.WriteResult {
+	if invariant.Enabled {
+		r.assertSameWrites(obj)
+	}
+
 	if !r.isHint() {
 		s.actors.Observe(r.key, r.ref.Partition, r.old.Vector, obj.Vector)
 	}
@@ -522,6 +529,9 @@ func (s *Store) commit(rows ...*row) {
 		}
 
 		next := r.result.Object
+		if invariant.Enabled {
+			r.assertChange()
+		}
 		if r.err = s.prepare(b, r, next); r.err != nil {
 			r.result = object.WriteResult{}
 			continue
@@ -624,7 +634,9 @@ func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 	return nil
 }
 
-// beginCommit must be called before committing a batch that changes r. The caller must call
+// beginCommit announces that a batch which changes r is about to be committed. Pebble makes the
+// batch visible before endCommit updates the state in memory. In between, the row cache must miss,
+// and Root must not adopt the leaves that it reads (invariants 12 and 14). The caller must call
 // endCommit afterwards.
 func (s *Store) beginCommit(r *row) {
 	s.states.get(r.ref.Partition).begin()
@@ -651,6 +663,9 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 			s.promises.remove(r.ref)
 		}
 		r.stripe.cache.End(r.hash, r.next, r.oldTag, r.nextTag)
+		if invariant.Enabled {
+			r.assertCacheUpdated()
+		}
 	}
 	s.states.get(r.ref.Partition).end(change, hintWrites)
 }

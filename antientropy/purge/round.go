@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -183,6 +184,7 @@ func (r *Round) KeptActors() []version.Actor {
 // Withdraw removes the keys of a bucket from the round. It may be called only after [Proving], and
 // before any of the current [Round.Calls] has been sent. It replaces those calls.
 func (r *Round) Withdraw(bucket string) {
+	invariant.Rare("purge: the other site does not confirm a linked bucket")
 	for _, p := range r.parts {
 		for _, i := range p.items {
 			i.excluded = i.excluded || i.Ref.Bucket == bucket
@@ -223,8 +225,10 @@ func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 		len(v.Vectors) != countObserved(items):
 		r.fail(from, "sent a malformed reply")
 	case s != Polling && v.Boot != r.boots[m]:
+		invariant.Rare("purge: a member restarts during a round")
 		r.fail(from, "restarted during the round")
 	case s == Proving && v.Epoch < r.view.Epoch:
+		invariant.Rare("purge: a member replies in the old epoch")
 		r.fail(from, "has not installed the new epoch")
 	case v.Links != r.links:
 		r.fail(from, "has a different list of links to other clusters")
@@ -256,6 +260,7 @@ func (r *Round) Purged(s Step, from ring.NodeID, done int) {
 
 	m, _ := r.member(from)
 	if _, queried := r.scope(s, m); done != len(queried) {
+		invariant.Rare("purge: a member deletes only some keys")
 		r.blockers.count(from, blockNotDeleted, max(1, len(queried)-done))
 		exclude(queried)
 	}
@@ -411,7 +416,21 @@ func (r *Round) startStep(s Step) {
 		}
 		r.addCall(Call{Step: s, To: id, Request: q})
 	}
+
+	if invariant.Enabled {
+		r.assertStep()
+	}
 	r.proceed()
+}
+
+// assertStep checks invariant 1 when the requests of a step have been created.
+func (r *Round) assertStep() {
+	if (r.step == Polling || r.step == Proving) && len(r.waiting) != len(r.view.Members) {
+		invariant.Failf("purge: step %v queries %d of %d members", r.step, len(r.waiting), len(r.view.Members))
+	}
+	if r.step > Bumping && r.view.Epoch <= r.epoch {
+		invariant.Failf("purge: step %v begins without an epoch above %d", r.step, r.epoch)
+	}
 }
 
 func countObserved(items []*item) (n int) {

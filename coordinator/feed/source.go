@@ -8,6 +8,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/backoff"
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store"
 )
@@ -215,6 +216,7 @@ func (st *Stream) selectShard(entries []store.JournalEntry) []store.JournalEntry
 func (st *Stream) checkPage(src *source, r *pollReply) error {
 	switch {
 	case r.Tail.Compare(src.Position) < 0:
+		invariant.Rare("feed: a journal has been rolled back")
 		return fmt.Errorf("%w: the data directory of %s has been rolled back to an earlier state",
 			ErrExpired, src.name)
 	case r.HasGap:
@@ -252,12 +254,16 @@ func (st *Stream) advance(src *source, n int) error {
 
 	m := st.s.opts.Cluster.Map()
 	if src.Boot < page.LogLossBoot && next.Boot >= page.LogLossBoot {
+		invariant.Rare("feed: a reader passes a lost log")
 		st.forgetRedundancy()
 		if err := st.cursor.loseJournal(m, src.name+" lost its write-ahead log"); err != nil {
 			return err
 		}
 	}
 
+	if invariant.Enabled && next.Compare(src.Position) < 0 {
+		invariant.Failf("feed: the position in the journal of %s falls from %v to %v", src.name, src.Position, next)
+	}
 	src.Position = next
 	for _, r := range []*sourceReply{src.goal, page} {
 		if r != nil && next.Compare(r.Tail) >= 0 {

@@ -46,6 +46,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"starling/coordinator"
+	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
@@ -456,6 +457,9 @@ func (p *pageBuilder) add(g *round, isVisible func(object.Entry) (bool, error)) 
 			p.unconfirmed = append(p.unconfirmed, e.Ref.Key)
 		}
 
+		if n := len(p.entries); invariant.Enabled && n > 0 && p.rest.Compare(p.entries[n-1].Ref.Key, e.Ref.Key) >= 0 {
+			invariant.Failf("listing: the key %q follows %q", e.Ref.Key, p.entries[n-1].Ref.Key)
+		}
 		p.entries = append(p.entries, e)
 		p.bytes += rowBytes(e)
 		p.rest = p.rest.Past(e.Ref.Key)

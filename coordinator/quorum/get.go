@@ -3,6 +3,7 @@ package quorum
 import (
 	"slices"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -151,6 +152,9 @@ func (g *Get) Status() Status {
 	case !g.Progress().IsMet():
 		return Waiting
 	case g.coversSession():
+		if invariant.Enabled && !g.merged.Vector.Descends(g.cfg.Session.WithDigests(nil)) {
+			invariant.Failf("quorum: a get returns %v to the session %v", g.merged.Vector, g.cfg.Session)
+		}
 		return Done
 	case remaining == 0:
 		return NotVisible

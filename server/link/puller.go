@@ -10,6 +10,7 @@ import (
 
 	"starling/client"
 	"starling/internal/backoff"
+	"starling/internal/invariant"
 	"starling/internal/sleep"
 )
 
@@ -262,6 +263,7 @@ func (p *puller) fail(ctx context.Context, err error) {
 	p.endpoint++
 	switch g := &p.progress; {
 	case errors.Is(err, errExpired):
+		invariant.Rare("link: an expired cursor restarts the comparison")
 		log.Info("link: comparing all keys with the other site")
 		p.startOver()
 		g.State, g.Error = client.LinkCopying, ""

@@ -3,6 +3,7 @@ package datatype
 import (
 	"slices"
 
+	"starling/internal/invariant"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -155,7 +156,20 @@ func (s *storedMap) store(dot version.Dot) object.Sibling {
 	}
 
 	sib.Value = s.encode()
+	if invariant.Enabled {
+		s.assertEncodedAs(sib.Value)
+	}
 	return sib
+}
+
+// assertEncodedAs checks that other nodes can read a state that is about to be stored, and that it
+// still records all writes that s has seen.
+func (s *storedMap) assertEncodedAs(value []byte) {
+	if decoded, err := decodePackedMap(value); err != nil {
+		invariant.Failf("datatype: a write has produced an invalid state: %v", err)
+	} else if !decoded.seen.Descends(s.seen) {
+		invariant.Failf("datatype: the stored state has seen %v instead of %v", decoded.seen, s.seen)
+	}
 }
 
 // supersedes returns a vector that covers all siblings of o except s.others.

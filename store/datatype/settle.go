@@ -3,6 +3,7 @@ package datatype
 import (
 	"slices"
 
+	"starling/internal/invariant"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -119,6 +120,7 @@ func Propose(o object.Object, found map[Tag]Record, ballot Ballot) map[Tag]Recor
 		// verdict was never chosen, or the key has been purged since.
 		v := chooseWinner(runs[n.op], removed[n.op])
 		if accepted := record.find(n.request); accepted != nil && s.seen.Covers(accepted.winner) {
+			invariant.Rare("settle: a ballot adopts an earlier verdict")
 			v = *accepted
 		}
 
@@ -157,6 +159,7 @@ func chooseWinner(runs []note, removed []exception) (v verdict) {
 	v = verdict{winner: runs[0].dot, time: runs[0].time, skips: runs[0].skips}
 	for _, e := range removed {
 		if e.winner != v.winner {
+			invariant.Rare("settle: a removed run wins over the earliest run")
 			v.exceptions = append(v.exceptions, e)
 		}
 	}

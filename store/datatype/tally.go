@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"starling/internal/invariant"
 	"starling/store/datatype/crdt"
 	"starling/store/version"
 )
@@ -76,6 +77,10 @@ func joinTallies(a, b tally) tally {
 func (t tally) fold(keep func(seq uint64) bool) tally {
 	for ; len(t.recent) > 0 && t.recent[0].op == 0 && !keep(t.recent[0].seq); t.recent = t.recent[1:] {
 		inc := t.recent[0]
+		if invariant.Enabled && inc.op != 0 {
+			invariant.Failf("datatype: the increment %d is folded before it is settled", inc.seq)
+		}
+
 		t.foldedSeq = inc.seq
 		t.foldedSum = t.foldedSum.plus(inc.delta)
 		if !inc.isLost {
@@ -241,6 +246,7 @@ func (s *share) seenBy(context version.Vector) (seen tally, ok bool) {
 	case last < s.dot.Seq || last <= s.removed.lastSeq():
 		return s.removed, true
 	case last < s.added.foldedSeq:
+		invariant.Rare("map: a context ends within a folded sum")
 		return tally{}, false
 	default:
 		seen = s.added

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"starling/internal/invariant"
 	"starling/store/version"
 )
 
@@ -64,6 +65,10 @@ func (o Object) Update(seen version.Vector, s Sibling, l Limits) (Object, error)
 	s.Meta = sortedMeta(s.Meta)
 
 	p := o.withSibling(v.With(s.Dot), s, records, func(t *Sibling) bool { return seen.Covers(t.Dot) })
+	if invariant.Enabled {
+		p.assertUpdateOf(o, seen)
+	}
+
 	err := o.checkLimits(p, l, s.ModifiedMS)
 	if err == nil {
 		return p, nil
@@ -111,6 +116,7 @@ func protectFromTrimming(added []Replaced) {
 	}
 
 	if first > maxReplacedFirst {
+		invariant.Rare("object: one write replaces more puts than the key records")
 		for i := range added {
 			added[i].Retried = true
 		}
@@ -179,7 +185,12 @@ func (o Object) ReplyContext(seen version.Vector, d version.Dot) version.Vector 
 			unseen = append(unseen, s.Dot)
 		}
 	}
-	return version.Merge(seen, o.Vector.Without(unseen...))
+
+	reply := version.Merge(seen, o.Vector.Without(unseen...))
+	if invariant.Enabled {
+		o.assertReplyContext(reply, seen, d, op)
+	}
+	return reply
 }
 
 // Merge returns the combined state of a and b. It keeps a sibling if both objects have it or if the
@@ -350,6 +361,7 @@ func (o *Object) dropReplaced(keepsOne bool) {
 
 	// Nothing survives only if clients have sent the same puts with different contexts.
 	if keepsOne && len(o.Siblings) > 0 && !slices.ContainsFunc(o.Siblings, survives) {
+		invariant.Rare("object: a merge would drop every sibling")
 		newest := slices.MaxFunc(o.Siblings, func(s, t Sibling) int { return cmp.Compare(s.ModifiedMS, t.ModifiedMS) })
 		o.Replaced = slices.DeleteFunc(o.Replaced, func(r Replaced) bool { return r.Op == newest.Op })
 	}

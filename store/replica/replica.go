@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
@@ -396,6 +397,7 @@ func (r *Replica) RetryIfDropped(read func() error) error {
 		if err := read(); err != nil || r.drops.Load() == drops {
 			return err
 		}
+		invariant.Rare("replica: a partition is dropped during a read")
 	}
 }
 

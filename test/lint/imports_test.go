@@ -15,9 +15,9 @@ var layers = []string{
 	"config", "internal", "store", "ring client deploy docs",
 }
 
-// belowAllLayers lists the test helpers that the tests of any layer may import. They must import
-// nothing from this module, so that no dependency on a higher layer can pass through them.
-var belowAllLayers = []string{"internal/skiptest", "internal/sleep", "internal/waittest"}
+// belowAllLayers lists the helpers that any layer may import. They must import nothing from this
+// module, so that no dependency on a higher layer can pass through them.
+var belowAllLayers = []string{"internal/invariant", "internal/skiptest", "internal/sleep", "internal/waittest"}
 
 // pure packages take events and the time as arguments, and return decisions. They import only each
 // other, the types of package client, and pureLibraries.

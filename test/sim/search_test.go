@@ -7,9 +7,12 @@ import (
 	"flag"
 	"io"
 	"os"
+	"slices"
 	"testing"
 
+	"starling/internal/invariant"
 	"starling/test/sim/cores"
+	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
 )
 
@@ -31,9 +34,16 @@ func TestPlay(t *testing.T) {
 		out = os.Stderr
 	}
 
-	// The reader reports a missing result.
-	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) }
 	for _, s := range scenarios {
+		recording := invariant.Record()
+		report := func(r scenario.Result) {
+			var failure string
+			if failure, r.RareBranches = recording.Stop(); failure != "" {
+				r.Violations = slices.Insert(r.Violations, 0, oracle.Violation{Rule: scenario.Assertion, Text: failure})
+			}
+			_ = json.NewEncoder(os.Stdout).Encode(r) // The reader reports a missing result.
+		}
+
 		if *layer == "cores" {
 			report(cores.Run(s, out))
 			continue

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/internal/invariant"
 	"starling/store/datatype/crdt"
 	"starling/store/object"
 )
@@ -228,13 +229,16 @@ func (p *Proposer) findEarlierAttempt(next *Proposal, nowMS int64) bool {
 			next.Outcome.Reply = s.value.Value
 		}
 	case slices.Contains(s.rejections, op):
+		invariant.Rare("register: a retry finds its rejection")
 		next.Outcome.Rejected = true
 		if p.IsPatch() { // The condition can be named only if it still fails.
 			_, next.Outcome.Reply, _ = p.Patch(p.Value, s.value, p.MaxBytes)
 		}
 	case len(s.writes) == MaxHistory && p.mayPrecede(s.writes[0]):
+		invariant.Rare("register: the history is too short for a retry")
 		next.Err = ErrForgotten
 	case p.mayHaveLost(s, nowMS):
+		invariant.Rare("register: the history is too short for a late attempt")
 		next.Err = object.ErrLateAttempt
 	default:
 		return false
@@ -310,6 +314,10 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 	value.ModifiedMS = nowMS
 	if value.Expired(nowMS) {
 		value = object.Sibling{Tombstone: true}
+	}
+
+	if invariant.Enabled {
+		s.assertNewWrite(w)
 	}
 
 	s.value, s.writes = value, appendHistory(s.writes, w)

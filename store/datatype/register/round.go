@@ -3,6 +3,7 @@ package register
 import (
 	"fmt"
 
+	"starling/internal/invariant"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -121,7 +122,11 @@ func Repeat(own object.Object) *Round {
 func Confirm(b Ballot) *Round { return &Round{ballot: b, Request: Request{Have: b}} }
 
 // AddReply records a reply and reports whether it counts as a vote.
-func (r *Round) AddReply(reply Reply) bool {
+func (r *Round) AddReply(reply Reply) (isVote bool) {
+	if invariant.Enabled {
+		defer func() { r.assertReply(reply, isVote) }()
+	}
+
 	r.Highest = max(r.Highest, reply.Promised)
 	if !r.Request.Fetch {
 		return reply.Backs(r.ballot)
@@ -135,6 +140,16 @@ func (r *Round) AddReply(reply Reply) bool {
 
 	r.latest = max(r.latest, reply.Accepted)
 	return true
+}
+
+// assertReply checks the two premises of invariant 3 after a reply has been added.
+func (r *Round) assertReply(reply Reply, isVote bool) {
+	if isVote && reply.Promised != r.ballot {
+		invariant.Failf("register: a replica that has promised %v votes for %v", reply.Promised, r.ballot)
+	}
+	if base := BallotsOf(r.Base.Vector).Accepted; isVote && r.Request.Fetch && base < reply.Accepted {
+		invariant.Failf("register: the base %v is older than a voter's proposal %v", base, reply.Accepted)
+	}
 }
 
 // VoterHasBase reports whether any replica that voted in this Prepare round has accepted r.Base. If

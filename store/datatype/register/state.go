@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"starling/internal/invariant"
 	"starling/store/object"
 	"starling/store/varint"
 	"starling/store/version"
@@ -44,6 +45,18 @@ func tag(op object.OpID) uint64 {
 
 // appendHistory appends to a list, and drops its oldest entry if it is full.
 func appendHistory[T any](list []T, x T) []T { return append(list[max(0, len(list)+1-MaxHistory):], x) }
+
+// assertNewWrite checks invariants 5 and 6 before w is added to the history.
+func (s *state) assertNewWrite(w write) {
+	for _, earlier := range s.writes {
+		if earlier.op == w.op {
+			invariant.Failf("register: the write of version %v is applied again as %v", earlier.version, w.version)
+		}
+		if earlier.version >= w.version {
+			invariant.Failf("register: the version %v follows %v", w.version, earlier.version)
+		}
+	}
+}
 
 // current returns the write that produced the value, or zero if there is no value.
 func (s *state) current() write {

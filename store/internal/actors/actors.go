@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"starling/internal/invariant"
 	"starling/store/internal/base"
 	"starling/store/version"
 )
@@ -122,6 +123,9 @@ func (a *Set) NextHintDot(
 		last.Actor = actor
 	}
 
+	if invariant.Enabled && last.Actor == a.byPartition[partition].actor {
+		invariant.Failf("actors: a hint shares the actor %v with its partition", last.Actor)
+	}
 	return version.Dot{Actor: last.Actor, Seq: a.nextSequence()}, nil
 }
 
@@ -184,6 +188,7 @@ func (a *Set) hasLostDataWrites(row []byte, actor version.Actor, storedVector, r
 	if !HasLostWrites(actor, storedVector, remoteVector) {
 		return false
 	}
+
 	last := a.purgedDots[a.rowID(row)]
 	return last.Actor != actor || remoteVector.Max(actor) > last.Seq
 }
@@ -194,6 +199,7 @@ func (a *Set) Observe(row []byte, partition uint32, storedVector, remoteVector v
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if t, ok := a.byPartition[partition]; ok && a.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
+		invariant.Rare("store: a merge shows that an actor has lost writes")
 		delete(a.byPartition, partition)
 	}
 }
@@ -252,6 +258,10 @@ func (a *Set) nextSequence() uint64 {
 	if a.next == a.limit {
 		a.reserve(a.limit + sequenceBlock)
 		a.limit += sequenceBlock
+	}
+
+	if invariant.Enabled && a.next >= a.limit {
+		invariant.Failf("actors: the sequence number %d is not reserved on disk", a.next)
 	}
 	a.next++
 	return (a.next - 1) * version.SeqStep

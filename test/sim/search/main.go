@@ -104,7 +104,7 @@ func build(ctx context.Context, withMutants bool) (binary string, err error) {
 	}
 
 	fmt.Fprintf(os.Stderr, "building %s (the first build takes several minutes)\n", binary)
-	return binary, o.build(ctx, t, binary, "test", "-c", "-tags", "seeded,search", "-vet=off", "./"+simDir)
+	return binary, o.build(ctx, t, binary, "test", "-c", "-tags", "assertions,seeded,search", "-vet=off", "./"+simDir)
 }
 
 // buildProduct builds the starling binary with the mutants, for use by the lab.
@@ -219,6 +219,11 @@ func searchAll(ctx context.Context) error {
 		return err
 	}
 
+	branches, err := findRareBranches(".")
+	if err != nil {
+		return err
+	}
+
 	binary, err := build(ctx, false)
 	if err != nil {
 		return err
@@ -236,6 +241,10 @@ func searchAll(ctx context.Context) error {
 		)
 	}
 
+	if len(runsByBranch) > 0 {
+		err = errors.Join(err, printRareBranches(os.Stdout, branches, runsByBranch))
+	}
+
 	if err == nil && len(mutants) > 0 {
 		if binary, err = build(ctx, true); err == nil {
 			err = detectAll(ctx, binary, mutants)
@@ -245,6 +254,9 @@ func searchAll(ctx context.Context) error {
 	fmt.Printf("\ntotal time: %v\n", time.Since(began).Round(time.Second))
 	return err
 }
+
+// runsByBranch counts the runs of all searches that have reached each rare branch.
+var runsByBranch = map[string]int{}
 
 // search runs scenarios and prints their event counts and violations.
 func search(ctx context.Context, title string, p runner, scenarios []scenario.Scenario) error {
@@ -265,6 +277,10 @@ func search(ctx context.Context, title string, p runner, scenarios []scenario.Sc
 			for event, n := range r.Counts {
 				counts[event] += n
 			}
+			for name := range r.RareBranches {
+				runsByBranch[name]++
+			}
+
 			results = append(results, r)
 			if len(r.Violations) > 0 {
 				errs = append(errs, report(ctx, p, chunk[i], r, len(errs) == 0 && *shouldShrink))
@@ -335,7 +351,11 @@ func replay(ctx context.Context) error {
 	}
 	if *seeds > 0 {
 		s.Seed += *firstSeed - 1
-		return search(ctx, *seed, p, withConsecutiveSeeds(s, int(*seeds)))
+		err := search(ctx, *seed, p, withConsecutiveSeeds(s, int(*seeds)))
+		for _, name := range slices.Sorted(maps.Keys(runsByBranch)) {
+			fmt.Printf("  %d reached %s\n", runsByBranch[name], name)
+		}
+		return err
 	}
 
 	fmt.Println(s)

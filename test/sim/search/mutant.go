@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,9 @@ type mutant struct {
 	needs []*regexp.Regexp
 	// saved is the name of the regression scenario that replaces the generated ones, if it exists.
 	saved string
-	edits []*edit
+	// isAsserted is true if an assertion must detect the bug too, and not only an oracle.
+	isAsserted bool
+	edits      []*edit
 }
 
 func allMutants() (list []mutant) {
@@ -38,9 +41,12 @@ func allMutants() (list []mutant) {
 		words := strings.Fields(lines[0])
 		m := mutant{name: words[0], layer: words[1], description: lines[1], saved: words[0] + ".scenario"}
 		for _, pattern := range words[2:] {
-			if strings.HasSuffix(pattern, ".scenario") {
+			switch {
+			case strings.HasSuffix(pattern, ".scenario"):
 				m.saved = pattern
-			} else {
+			case pattern == "+assertion":
+				m.isAsserted = true
+			default:
 				m.needs = append(m.needs, regexp.MustCompile(`\b(`+pattern+`)\b`))
 			}
 		}
@@ -130,28 +136,50 @@ func (m mutant) scenarios(n int) (list []scenario.Scenario) {
 	return list
 }
 
-// detect runs scenarios until one fails with the mutant and passes without it.
-func (m mutant) detect(ctx context.Context, binary string) (tried int, seed uint64, by oracle.Rule) {
+// A detection is the result of the search for one mutant.
+type detection struct {
+	tried int
+	// seed is the first seed for which an oracle has reported a violation, and rule is its rule.
+	seed uint64
+	rule oracle.Rule
+	// isAsserted is true if an assertion has failed, whatever the oracles have reported.
+	isAsserted bool
+}
+
+// detect runs scenarios until an oracle has detected the mutant, and an assertion too if it must.
+// Only scenarios that pass without the mutant count.
+func (m mutant) detect(ctx context.Context, binary string) (d detection) {
 	clean := runner{binary: binary, layer: m.layer}
 	mutated := runner{binary: binary, layer: m.layer, env: []string{"MUTANT=" + m.name}}
 	for batch := range slices.Chunk(m.scenarios(seedLimits[m.layer]), max(1, mutated.batchSize()/5)) {
 		for i, r := range mutated.runAll(ctx, batch...) {
-			tried++
-			if len(r.Violations) == 0 {
-				continue
-			}
+			d.tried++
 
-			rule := r.Violations[0].Rule
-			if rule == crashed || rule == linear.Undecided {
-				continue
+			next := d.with(batch[i].Seed, r.Violations)
+			if next != d && len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
+				d = next
 			}
-			if len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
-				return tried, batch[i].Seed, rule
+			if d.rule != "" && (d.isAsserted || !m.isAsserted) {
+				return d
 			}
 		}
 	}
 
-	return tried, 0, ""
+	return d
+}
+
+// with returns d after a run that had the given violations.
+func (d detection) with(seed uint64, violations []oracle.Violation) detection {
+	if len(violations) > 0 && violations[0].Rule == scenario.Assertion {
+		d.isAsserted, violations = true, violations[1:]
+	}
+
+	if len(violations) > 0 && d.rule == "" {
+		if rule := violations[0].Rule; rule != crashed && rule != linear.Undecided {
+			d.seed, d.rule = seed, rule
+		}
+	}
+	return d
 }
 
 // detectAll prints how many seeds it takes to detect each mutant in list.
@@ -161,13 +189,18 @@ func detectAll(ctx context.Context, binary string, list []mutant) error {
 	var all sync.WaitGroup
 	for i, m := range list {
 		all.Go(func() {
-			tried, seed, by := m.detect(ctx, binary)
-			if by == "" {
-				by = "ESCAPED"
-				escaped[i] = fmt.Errorf("mutant %s was not detected within %d seeds", m.name, tried)
+			d := m.detect(ctx, binary)
+			by := cmp.Or(d.rule, "ESCAPED")
+
+			switch {
+			case d.rule == "":
+				escaped[i] = fmt.Errorf("no oracle detected mutant %s within %d seeds", m.name, d.tried)
+			case d.isAsserted:
+				by += " + assertion"
+			case m.isAsserted:
+				escaped[i] = fmt.Errorf("no assertion detected mutant %s within %d seeds", m.name, d.tried)
 			}
-			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n",
-				m.name, m.layer, tried, seed, by, m.description)
+			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n", m.name, m.layer, d.tried, d.seed, by, m.description)
 		})
 	}
 

@@ -21,7 +21,13 @@ type Result struct {
 	// Counts maps event names to the number of occurrences. It shows which behavior the run
 	// actually exercised.
 	Counts map[string]int
+	// RareBranches holds the names of the marked branches that the nodes reached; see package
+	// invariant. Only the simulator's search sets it.
+	RareBranches map[string]bool
 }
+
+// Assertion is the rule of a violation that a node has found itself; see package invariant.
+const Assertion oracle.Rule = "assertion"
 
 // A Recorder writes the timeline of a run and collects its result. It is safe for concurrent use.
 type Recorder struct {
@@ -90,5 +96,9 @@ func (r *Recorder) Report(violations ...oracle.Violation) {
 func (r *Recorder) Result() Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return Result{slices.Clone(r.result.Violations), r.digest.Sum64(), maps.Clone(r.result.Counts)}
+	return Result{
+		Violations: slices.Clone(r.result.Violations),
+		Digest:     r.digest.Sum64(),
+		Counts:     maps.Clone(r.result.Counts),
+	}
 }

@@ -1,0 +1,150 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"starling/internal/invariant"
+	"starling/store/internal/keys"
+	"starling/store/merkle"
+	"starling/store/object"
+)
+
+// The functions in this file must be called only if [invariant.Enabled] is true.
+
+// assertChange checks the object that is about to replace the object of r.
+func (r *row) assertChange() {
+	next, dot := r.result.Object, r.result.Dot
+
+	next.AssertValid()
+	if !r.isPruned {
+		next.AssertSuccessorOf(r.old.Object)
+	}
+
+	if last := r.old.Vector.Max(dot.Actor); dot.Seq > 0 && dot.Seq <= last {
+		invariant.Failf("store: %v gets the dot %v, but its actor has reached %d", r.ref, dot, last)
+	}
+}
+
+// assertSameWrites checks that the dots which r shares with a received object name the same writes.
+// The rule that no dot is assigned twice spans all nodes, and only a merge can notice a violation.
+// For a register, this is the rule that a ballot has only one proposal.
+func (r *row) assertSameWrites(received object.Object) {
+	for _, s := range r.old.Siblings {
+		for _, t := range received.Siblings {
+			hasValues := !r.unread && len(s.Value) > 0 && len(t.Value) > 0
+			if s.Dot == t.Dot && (s.Op != t.Op || hasValues && !bytes.Equal(s.Value, t.Value)) {
+				invariant.Failf("store: two writes to %v have the dot %v", r.ref, s.Dot)
+			}
+		}
+	}
+}
+
+// assertCacheUpdated checks invariant 14 after a commit of the data row r.
+func (r *row) assertCacheUpdated() {
+	if cached, _ := r.stripe.cache.Get(r.hash, r.key); cached != nil && r.next.IsZero() {
+		invariant.Failf("store: the row cache has kept an old version of %v", r.ref)
+	}
+	if r.oldTag != r.nextTag && r.stripe.cache.Has(r.oldTag) {
+		invariant.Failf("store: the hash cache has kept an old version of %v", r.ref)
+	}
+}
+
+// derivedRows maps the keys of derived rows to their sums. A row that holds no sum maps to
+// presentRow. A sum of zero is the same as no row.
+type derivedRows map[string]merkle.Node
+
+var presentRow = merkle.Node{Keys: 1}
+
+func (d derivedRows) add(key []byte, n merkle.Node) {
+	if d[string(key)] = d[string(key)].Plus(n); d[string(key)] == (merkle.Node{}) {
+		delete(d, string(key))
+	}
+}
+
+// assertDerivedRows checks invariants 2, 11 and 12: the leaves, index rows, candidate rows, counts
+// and roots all follow from the data rows. No write may be in progress, and all promises must be
+// listed. A store with damage is not checked.
+func (s *Store) assertDerivedRows() {
+	if s.losses.any.Load() {
+		return
+	}
+
+	want, roots, err := s.engine.computeDerivedRows()
+	got, readErr := s.engine.readDerivedRows()
+	if errors.Join(err, readErr) != nil {
+		return
+	}
+
+	all := maps.Clone(got)
+	maps.Copy(all, want)
+	for key := range all {
+		if got[key] != want[key] {
+			invariant.Failf("store: the derived row %q is %v, but the data rows yield %v", key, got[key], want[key])
+		}
+	}
+
+	for partition, root := range roots {
+		if p := s.states.get(partition); p.known && p.sum != root {
+			invariant.Failf("store: the root of partition %d is %v, but its rows yield %v", partition, p.sum, root)
+		}
+	}
+}
+
+// computeDerivedRows returns the rows and the Merkle roots that follow from the data rows.
+func (e *engine) computeDerivedRows() (rows derivedRows, roots map[uint32]merkle.Node, err error) {
+	rows, roots = derivedRows{}, map[uint32]merkle.Node{}
+
+	return rows, roots, e.visitKind(keys.KindData, func(key, value []byte) error {
+		ref, keyErr := keys.ParseData(key)
+		o, err := decode(value)
+		if err := errors.Join(keyErr, err); err != nil {
+			return err
+		}
+
+		leaf := merkle.LeafOf(keys.NameHash(key))
+		node := merkle.Node{Sum: o.Hash(ref.Bucket, ref.Key), Keys: 1}
+		roots[ref.Partition] = roots[ref.Partition].Plus(node)
+		rows.add(keys.AppendLeaf(nil, ref.Partition, leaf), node)
+		rows.add(keys.AppendIndex(nil, ref.Partition, leaf, ref.Bucket, ref.Key), presentRow)
+
+		counts := purgeStatusOf(o).counts()
+		rows.add(keys.AppendPrefix(nil, keys.KindCounts, ref.Partition), counts.node())
+		if counts.candidates > 0 {
+			rows.add(append([]byte{keys.KindCandidate}, key[1:]...), presentRow)
+		}
+		return nil
+	})
+}
+
+// readDerivedRows returns the stored rows of the kinds that computeDerivedRows computes.
+func (e *engine) readDerivedRows() (derivedRows, error) {
+	rows := derivedRows{}
+
+	addSum := func(key, value []byte) error {
+		node, err := decodeLeaf(value)
+		rows.add(key, node)
+		return err
+	}
+	addPresent := func(key, _ []byte) error {
+		if len(key) < keys.PartitionBytes {
+			return ErrCorrupt
+		}
+		rows.add(key, presentRow)
+		return nil
+	}
+
+	return rows, errors.Join(
+		e.visitKind(keys.KindLeaf, addSum),
+		e.visitKind(keys.KindCounts, addSum),
+		e.visitKind(keys.KindIndex, addPresent),
+		e.visitKind(keys.KindCandidate, addPresent),
+	)
+}
+
+func (e *engine) visitKind(kind byte, visit func(key, value []byte) error) error {
+	return visitDB(e.db, &pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}}, visit)
+}
