@@ -12,13 +12,9 @@ import (
 	"unicode/utf8"
 )
 
-// bucketTimeout is the longest that a node takes to create, change or drop a bucket, as specified
-// by the HTTP API.
-const bucketTimeout = 6 * time.Second
-
-// declareTimeout adds the time in which a node checks the existing keys against a new conflict
-// mode.
-const declareTimeout = bucketTimeout + 20*time.Second
+// declareTimeout is the longest that a node takes to create or change a bucket, as specified by the
+// HTTP API. It includes 20 s in which the node checks existing keys against a new conflict mode.
+const declareTimeout = 26 * time.Second
 
 // Bucket describes a bucket and its properties.
 type Bucket struct {
@@ -26,7 +22,8 @@ type Bucket struct {
 	// Declared reports whether the bucket was created explicitly. An undeclared bucket has the
 	// default properties.
 	Declared bool
-	// RefusesWrites reports that the bucket was declared and then dropped. See [Client.DropBucket].
+	// RefusesWrites reports that the bucket was declared and then dropped. It rejects writes until
+	// it is declared or restored.
 	RefusesWrites bool
 	// Incarnation increases each time the bucket is dropped, becomes linearizable or changes its
 	// partition delimiter.
@@ -35,7 +32,7 @@ type Bucket struct {
 	// Pending is set after a change. It names the members that have not confirmed the change and
 	// will receive it later.
 	Pending []string
-	// Usage is set by [Client.CountBuckets], if the caller may list all keys of the bucket.
+	// Usage is set only by the methods of package admin that count buckets.
 	Usage *BucketUsage
 	// PeerCluster is the ID of the cluster that the bucket is linked with, if any. Writes and
 	// deletes also reach that cluster.
@@ -256,67 +253,6 @@ func FormatDuration(d time.Duration) string {
 	return text
 }
 
-// Buckets lists the buckets that are declared or have been dropped, sorted by name. Other buckets
-// are not listed even if they hold keys. They have the default properties.
-func (c *Client) Buckets(ctx context.Context) ([]Bucket, error) {
-	doc, err := callJSON[BucketsDocument](ctx, c, &call{op: "buckets", method: http.MethodGet, path: "/v1/buckets"})
-	if err != nil {
-		return nil, err
-	}
-	return doc.Buckets, nil
-}
-
-// countTimeout is the longest that a node takes to count one page of buckets. It equals the default
-// of the max_timeout setting.
-const countTimeout = time.Minute
-
-// CountBuckets is like [Client.Buckets], but also lists every bucket that stores data, and sets
-// [Bucket.Usage]. The usage of large buckets is estimated from a sample unless exact is set, in
-// which case the cluster reads all their values. At least one owner of every partition must be
-// available.
-func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ error) {
-	query := url.Values{}
-	for {
-		doc, err := callJSON[BucketsDocument](ctx, c, newCountCall(ctx, "buckets", "/v1/buckets", query, exact))
-		if err != nil {
-			return nil, err
-		}
-
-		all = append(all, doc.Buckets...)
-		if doc.Next == "" {
-			return all, nil
-		}
-		if doc.Next <= query.Get("after") {
-			return nil, fmt.Errorf("%w: bucket cursor did not advance: after=%q, next=%q",
-				errMalformedResponse, query.Get("after"), doc.Next)
-		}
-		query.Set("after", doc.Next)
-	}
-}
-
-// CountBucket is like [Client.CountBuckets] for one bucket. The caller needs permission to list all
-// of its keys.
-func (c *Client) CountBucket(ctx context.Context, name string, exact bool) (*Bucket, error) {
-	if err := checkBucket(name); err != nil {
-		return nil, err
-	}
-	return callJSON[Bucket](ctx, c, newCountCall(ctx, "bucket", "/v1/buckets/"+name, url.Values{}, exact))
-}
-
-// newCountCall adds the parameter count to query, and returns a call that may last as long as ctx.
-func newCountCall(ctx context.Context, op, path string, query url.Values, exact bool) *call {
-	query.Set("count", "estimate")
-	if exact {
-		query.Set("count", "exact")
-	}
-
-	timeout := countTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = time.Until(deadline)
-	}
-	return &call{op: op, method: http.MethodGet, path: path, query: query.Encode(), timeout: timeout}
-}
-
 // ShowBucket returns the properties of a bucket. An undeclared bucket has the default properties,
 // so any valid name succeeds.
 func (c *Client) ShowBucket(ctx context.Context, name string) (*Bucket, error) {
@@ -368,53 +304,9 @@ func (c *Client) declareBucket(ctx context.Context, k *call, name string, proper
 	}
 
 	k.path, k.write, k.timeout = "/v1/buckets/"+name, true, declareTimeout
+	k.query = url.Values{"confirm": {name}}.Encode()
 	k.body, _ = json.Marshal(properties) // Strings and numbers cause no error.
 
 	defer c.ring.isStale.Store(true) // The bucket may have a new stored name.
-	return callJSON[Bucket](ctx, c, k.confirm(name))
-}
-
-// DropBucket permanently deletes all keys in a bucket and resets its properties to the defaults.
-// When it returns, the old data can no longer be read, except on members that are partitioned from
-// all others. The result names the members that have not confirmed the drop, for example because
-// they are down. They apply it when they return.
-//
-// If the bucket was declared, writes then fail with a [*Problem] of status 422 until it is declared
-// or restored. That lasts for at least a week, unless the cluster reaches its limit of buckets.
-//
-// Dropping an empty bucket is allowed. If the request is retried because a response was lost, the
-// retry also drops any data that was written after the first attempt.
-//
-// A drop requires a majority of the owners of every partition. Otherwise it fails with a [*Problem]
-// of status 503, and never takes effect unless the problem's MaybeApplied field is true.
-func (c *Client) DropBucket(ctx context.Context, name string) (pending []string, err error) {
-	if err := checkBucket(name); err != nil {
-		return nil, err
-	}
-
-	k := &call{
-		op:      "drop-bucket",
-		method:  http.MethodDelete,
-		path:    "/v1/buckets/" + name,
-		write:   true,
-		timeout: bucketTimeout,
-		header:  make(http.Header),
-	}
-
-	a, err := c.do(ctx, k.confirm(name))
-	if err != nil || a.status == http.StatusNoContent {
-		return nil, err
-	}
-
-	var doc DroppedDocument
-	if err := json.Unmarshal(a.body, &doc); err != nil {
-		return nil, fmt.Errorf("client: %s: %w", k.op, err)
-	}
-	return doc.Pending, nil
-}
-
-// confirm adds the parameter that destructive routes require, and returns k.
-func (k *call) confirm(name string) *call {
-	k.query = url.Values{"confirm": {name}}.Encode()
-	return k
+	return callJSON[Bucket](ctx, c, k)
 }

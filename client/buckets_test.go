@@ -63,24 +63,8 @@ var sessions = Bucket{
 	},
 }
 
-func TestBuckets(t *testing.T) {
-	c, n := bucketClient(
-		t,
-		200,
-		`{"buckets":[`+sessionsDoc+
-			`,{"name":"x","declared":false,"incarnation":1,"properties":{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"ttl":null,"max_siblings":null,"max_value_bytes":null}}]}`,
-	)
-
-	got, err := c.Buckets(context.Background())
-	want := []Bucket{
-		sessions,
-		{Name: "x", Incarnation: 1, Properties: BucketProperties{Conflicts: "siblings", Consistency: Quorum}},
-	}
-	if err != nil || !reflect.DeepEqual(got, want) || n.method+n.path != "GET/v1/buckets" {
-		t.Errorf("%s %s: %+v, %v", n.method, n.path, got, err)
-	}
-
-	c, n = bucketClient(t, 200, sessionsDoc)
+func TestShowBucket(t *testing.T) {
+	c, n := bucketClient(t, 200, sessionsDoc)
 	one, err := c.ShowBucket(context.Background(), "sessions")
 	if err != nil || !reflect.DeepEqual(*one, sessions) || n.method+n.path != "GET/v1/buckets/sessions" {
 		t.Errorf("%s %s: %+v, %v", n.method, n.path, one, err)
@@ -125,23 +109,6 @@ func TestCreateBucket(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	if _, err := c.CreateBucket(context.Background(), "a/b", BucketProperties{}); !errors.Is(err, ErrInvalid) {
-		t.Errorf("error %v", err)
-	}
-}
-
-func TestDropBucket(t *testing.T) {
-	c, n := bucketClient(t, 204, "")
-	pending, err := c.DropBucket(context.Background(), "b")
-	if err != nil || pending != nil || n.method+n.path != "DELETE/v1/buckets/b" {
-		t.Errorf("%s %s: %v, %v", n.method, n.path, pending, err)
-	}
-
-	n.status, n.body = 200, `{"pending":["n2","n4"]}`
-	if pending, err := c.DropBucket(context.Background(), "b"); err != nil ||
-		!reflect.DeepEqual(pending, []string{"n2", "n4"}) {
-		t.Errorf("%v, %v", pending, err)
-	}
-	if _, err := c.DropBucket(context.Background(), ""); !errors.Is(err, ErrInvalid) {
 		t.Errorf("error %v", err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -484,4 +485,34 @@ func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOption
 		return nil, err
 	}
 	return a.writeResult(), nil
+}
+
+// doJSON executes a call whose body is JSON or nil, and returns the body of the response. It also
+// decodes that body into result, unless result is nil.
+func (c *Client) doJSON(ctx context.Context, k *call, result any) ([]byte, error) {
+	k.header = make(http.Header)
+	if k.body != nil {
+		k.header.Set("Content-Type", "application/json")
+	}
+
+	a, err := c.do(ctx, k)
+	if err != nil {
+		return nil, err
+	}
+
+	if result != nil {
+		if err := json.Unmarshal(a.body, result); err != nil {
+			return nil, fmt.Errorf("client: %s: response is not from a Starling node: %w", k.op, err)
+		}
+	}
+	return a.body, nil
+}
+
+// callJSON executes a call and decodes its JSON response.
+func callJSON[T any](ctx context.Context, c *Client, k *call) (*T, error) {
+	doc := new(T)
+	if _, err := c.doJSON(ctx, k, doc); err != nil {
+		return nil, err
+	}
+	return doc, nil
 }

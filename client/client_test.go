@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -353,5 +354,53 @@ func TestMalformedSiblings(t *testing.T) {
 		} else if _, ok := Siblings(err); ok {
 			t.Errorf("%s: %v", body, err)
 		}
+	}
+}
+
+func TestReceipt(t *testing.T) {
+	const body = `{"bucket":"b","key":"k","dot":"feed:2","context":"c","modified":"2026-03-01T12:00:00.125Z","acked":1,"hinted":1,"required":2,"coordinator":"n1",
+		"replicas":[{"node":"n1","outcome":"acked"},{"node":"n4","outcome":"hinted","holder":"n5"}]}`
+	var prefer string
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		prefer = r.Header.Get("Prefer")
+		if prefer == "" {
+			w.WriteHeader(http.StatusNoContent)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write([]byte(body))
+	}))
+	defer srv.Close()
+
+	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true})
+	w, err := c.Put(context.Background(), "b", "k", nil, &PutOptions{Receipt: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want := &Receipt{
+		KeyName:     KeyName{Bucket: "b", Key: "k"},
+		Dot:         "feed:2",
+		Context:     "c",
+		Modified:    Time{time.Date(2026, 3, 1, 12, 0, 0, 125e6, time.UTC)},
+		Acked:       1,
+		Hinted:      1,
+		Required:    2,
+		Coordinator: "n1",
+		Replicas:    []ReplicaReceipt{{Node: "n1", Outcome: "acked"}, {Node: "n4", Outcome: "hinted", Holder: "n5"}},
+	}
+	if prefer != "return=representation" || !reflect.DeepEqual(w.Receipt, want) {
+		t.Errorf("Prefer %q, receipt %+v", prefer, w.Receipt)
+	}
+
+	if w, err = c.Put(context.Background(), "b", "k", nil, nil); err != nil || w.Receipt != nil || prefer != "" {
+		t.Errorf("without asking: %+v, %v, Prefer %q", w, err, prefer)
+	}
+
+	// A server that ignores the Prefer header has still applied the put.
+	prefer204 := &scriptedTransport{outcomes: []any{okResponse}}
+	c = prefer204.client(t, Options{Endpoints: []string{"a:1"}})
+	if w, err = c.Put(context.Background(), "b", "k", nil, &PutOptions{Receipt: true}); err != nil || w.Receipt != nil {
+		t.Errorf("from a server that sends none: %+v, %v", w, err)
 	}
 }

@@ -1,8 +1,11 @@
 package client
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -117,4 +120,53 @@ func (c *Client) loadCertsDirLocked() error {
 	c.http.Swap(newHTTPClient(config, c.opts.MaxConnections)).CloseIdleConnections()
 	c.files.generation.Add(1)
 	return nil
+}
+
+// LoadTLS builds a TLS configuration from a directory in the layout that "starling cert client"
+// writes. The file ca.crt holds the trusted CAs. If tls.crt and tls.key exist, the client
+// authenticates with them. They are reloaded for each new connection, so they can be renewed
+// without a restart. The CAs are read only once; [Options.CertsDir] also picks up new CAs.
+func LoadTLS(dir string) (*tls.Config, error) {
+	caFile := filepath.Join(dir, "ca.crt")
+	certFile := filepath.Join(dir, "tls.crt")
+	cas, err := os.ReadFile(caFile)
+	if err != nil {
+		return nil, fmt.Errorf("client: %w", err)
+	}
+
+	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: x509.NewCertPool()}
+	if !config.RootCAs.AppendCertsFromPEM(cas) {
+		return nil, fmt.Errorf("client: %s contains no PEM certificate", caFile)
+	}
+	if _, err := os.Stat(certFile); errors.Is(err, fs.ErrNotExist) {
+		return config, nil
+	}
+
+	var last atomic.Pointer[tls.Certificate]
+	load := func() error {
+		pair, err := tls.LoadX509KeyPair(certFile, filepath.Join(dir, "tls.key"))
+		if err == nil {
+			last.Store(&pair)
+		}
+		return err
+	}
+
+	if err := load(); err != nil {
+		return nil, fmt.Errorf("client: load certificate from %s: %w", dir, err)
+	}
+
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		// The two files do not match halfway through a renewal. Keep using the last valid pair.
+		_ = load()
+		return last.Load(), nil
+	}
+
+	return config, nil
+}
+
+// SetToken replaces the token that the client authenticates with. Calls in progress are not
+// interrupted. The endpoints must use https.
+func (c *Client) SetToken(token string) {
+	header := "Bearer " + token
+	c.authorization.Store(&header)
 }

@@ -20,10 +20,10 @@
 // # Buckets and keys
 //
 // [Client.CreateBucket] declares a bucket, and can select a different way to resolve concurrent
-// writes. [Client.Buckets], [Client.ShowBucket] and [Client.DropBucket] list, inspect and drop
-// buckets. [Client.Add] increments a key in a counter bucket, and [Client.Patch] edits a JSON
-// document in a map bucket. In a linearizable bucket, both are atomic and can have conditions.
-// [Client.Bucket] returns a handle that requires a mode.
+// writes. [Client.UpdateBucket] and [Client.ShowBucket] change and inspect its properties.
+// [Client.Add] increments a key in a counter bucket, and [Client.Patch] edits a JSON document in a
+// map bucket. In a linearizable bucket, both are atomic and can have conditions. [Client.Bucket]
+// returns a handle that requires a mode.
 //
 // [Client.Keys] iterates over the keys of a bucket in byte order, [Client.Scan] does so faster in
 // any order, and [Client.DeletePrefix] deletes the keys with a prefix. [Client.Batch] executes many
@@ -33,26 +33,16 @@
 //
 // # Cluster administration
 //
-// [Client.Cluster], [Client.Ring], [Client.Where], [Client.Explain], [Client.Convergence],
-// [Client.Repair], [Client.Scrub] and the related status methods monitor and maintain the cluster.
-// Any node can serve them. [Client.Node], [Client.Ready], [Client.CheckConnectivity],
-// [Client.Hints], [Client.ReplayHints], [Client.TransferLimit] and [Client.SetTransferLimit]
-// address a specific node, as does [Client.Fetch], which reads routes that have no dedicated
-// method. [Client.Plan], [Client.SafeToStop], [Client.Leave], [Client.Remove] and [Client.Replace]
-// plan and make membership changes. [Client.InviteLink], [Client.AcceptLink] and [Client.Links]
-// manage the replication of buckets to other clusters.
-//
-// The server marshals the types of this package directly, so their comments also document the JSON
-// of the HTTP API.
+// Package [starling/client/admin] manages members, backups, users and links, and lists and drops
+// buckets.
 //
 // # Guarantees
 //
 //   - A Put or Add is applied once, however often it is sent. All of its attempts carry the same
 //     idempotency key, which is generated with crypto/rand.
 //   - A request is retried only when that is safe: it was never sent, the server rejected it, or it
-//     is idempotent. Requests with an idempotency key are idempotent, and so are membership
-//     changes, which name their member and take effect once. Increments are retried only for a
-//     limited time, because the cluster does not remember them forever.
+//     is idempotent. Requests with an idempotency key are idempotent. Increments are retried only
+//     for a limited time, because the cluster does not remember them forever.
 //   - If a request was never sent, or the server reports that it had no effect, the client retries
 //     on another endpoint immediately. Otherwise, or once all endpoints have been tried, it backs
 //     off and honors Retry-After. An endpoint that does not respond or that requests a delay is

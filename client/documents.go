@@ -174,22 +174,3 @@ type StreamedResult struct {
 	Index int `json:"index"`
 	ResultDocument
 }
-
-// BucketsDocument lists buckets, sorted by name.
-type BucketsDocument struct {
-	Buckets []Bucket `json:"buckets"`
-	// Next is the bucket name after which the next page starts. It is empty on the last page.
-	Next string `json:"next,omitempty"`
-}
-
-// DroppedDocument names the members that have not confirmed that a bucket was
-// dropped.
-type DroppedDocument struct {
-	Pending []string `json:"pending"`
-}
-
-// ReplayDocument is the response to a hint replay request. Pending is the number of hints still to
-// be delivered.
-type ReplayDocument struct {
-	Pending int64 `json:"pending"`
-}

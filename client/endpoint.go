@@ -155,16 +155,16 @@ type routes struct {
 	all []*endpoint
 	// near holds the members in Options.Zone.
 	near []*endpoint
-	// members is indexed like Ring.Members. An entry is nil if the member is down or has no usable
-	// address.
+	// members is indexed like ringDocument.Members. An entry is nil if the member is down or has no
+	// usable address.
 	members []*endpoint
 	// owners holds, for each partition, the indexes of its owners in members. An owner in
 	// Options.Zone comes first. It is nil until a ring has been fetched.
 	owners [][]uint16
 	// shift converts a key hash to a partition number. It is 64 if there is only one partition.
 	shift uint
-	// buckets is [Ring.Buckets].
-	buckets map[string]RingBucket
+	// buckets is [ringDocument.Buckets].
+	buckets map[string]ringBucket
 }
 
 func (r *routes) countUsable() (n int) {

@@ -194,10 +194,6 @@ func (p *Problem) Is(target error) bool {
 		target == ErrCursorExpired && p.Type == "/problems/cursor-expired"
 }
 
-// ProblemPrecondition is the [Problem.Type] of a membership change that was rejected because of the
-// state of the cluster. Nothing was changed.
-const ProblemPrecondition = "/problems/precondition"
-
 // problemKeyNotFound is the problem type for a missing key. It distinguishes that case from a 404
 // for an unknown path, which a server other than Starling might send.
 const problemKeyNotFound = "/problems/key-not-found"

@@ -1,6 +1,10 @@
 package client
 
 import (
+	"context"
+	"errors"
+	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 )
@@ -24,5 +28,19 @@ func TestErrorStatesOutcomeOnce(t *testing.T) {
 				t.Errorf("the error does not mention the unknown outcome: %v", e)
 			}
 		}
+	}
+}
+
+// A problem says which replicas failed, and why.
+func TestProblemReplicas(t *testing.T) {
+	s := &scriptedTransport{outcomes: []any{func() *http.Response {
+		return problemReply(503, `,"required":2,"received":1,"replicas":[{"node":"n4","error":"peer unreachable"}]`)
+	}}}
+
+	c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
+	_, err := c.Put(context.Background(), "b", "k", nil, nil)
+	var p *Problem
+	if !errors.As(err, &p) || !reflect.DeepEqual(p.Replicas, []ReplicaError{{"n4", "peer unreachable"}}) {
+		t.Errorf("%+v", p)
 	}
 }

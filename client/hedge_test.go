@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"starling/client/internal/bridge"
 )
 
 // timedNodes are three nodes, a to c, that respond after a delay and enforce attempt windows.
@@ -156,7 +158,7 @@ func TestSomeCallsAreNotHedged(t *testing.T) {
 		"conditional":  func(c *Client) { _, _ = c.Put(ctx, "b", "k", nil, &PutOptions{IfMatch: "*"}) },
 		"large":        func(c *Client) { _, _ = c.Put(ctx, "b", "k", make([]byte, maxHedgedBytes+1), nil) },
 		"at most once": func(c *Client) { _, _ = c.PatchWith(ctx, "b", "k", &PatchOptions{SingleAttempt: true}) },
-		"admin":        func(c *Client) { _, _ = c.Cluster(ctx) },
+		"admin":        func(c *Client) { _, _ = bridge.Send(ctx, c, &bridge.Call{Path: "/v1/cluster"}) },
 		"overload": func(c *Client) {
 			c.budget.recordProblem(&Problem{Type: problemOverloaded}, c.now())
 			_, _ = c.Get(ctx, "b", "k", nil)

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"starling/client/internal/bridge"
 )
 
 // throughProxy returns a client that is given only the endpoint proxy:1/prefix. If direct returns a
@@ -46,10 +48,10 @@ func TestClientStaysWithProxy(t *testing.T) {
 		"dropped packets": dropPackets,
 		"another server":  func(*http.Request) (*http.Response, error) { return reply(404, "text/html", ""), nil },
 		"another cluster": func(*http.Request) (*http.Response, error) {
-			b, err := json.Marshal(Ring{
+			b, err := json.Marshal(ringDocument{
 				Partitions: 1,
 				Hash:       ringHash,
-				Members:    []RingMember{{Name: "n0", ID: "other"}},
+				Members:    []ringMember{{ID: "other"}},
 				Owners:     [][]uint16{{0}},
 			})
 			return reply(200, "application/json", string(b)), err
@@ -133,7 +135,8 @@ func TestEndpointWithPath(t *testing.T) {
 	}
 
 	for address, want := range map[string]string{endpoint: "/team%20a/db/v1/node", srv.URL: "/v1/node"} {
-		if _, err := c.Node(t.Context(), address); err != nil || last.Load() != want {
+		_, err := bridge.Send(t.Context(), c, &bridge.Call{Path: "/v1/node", Address: &address})
+		if err != nil || last.Load() != want {
 			t.Errorf("node %s: %s, %v", address, last.Load(), err)
 		}
 	}

@@ -32,68 +32,30 @@ const (
 	ringHash       = "xxh64"
 )
 
-// Ring holds the information needed to find the owners of a key. See GET /v1/ring in the OpenAPI
-// document.
-type Ring struct {
-	// Partitions is a power of 2, up to 65536.
-	Partitions int `json:"partitions"`
-	// Replicas is the replication factor.
-	Replicas int `json:"replicas"`
-	// Hash is the name of the key hash function, "xxh64".
-	Hash    string       `json:"hash"`
-	MapHash string       `json:"map_hash"`
-	Members []RingMember `json:"members"`
-	// Owners and Pending are indexed by partition. They hold the indexes in Members of the nodes
-	// that own the partition and of the nodes that are bootstrapping it.
-	Owners  [][]uint16 `json:"owners"`
-	Pending [][]uint16 `json:"pending"`
-	// Buckets holds, by name, the caller's buckets that are stored under another name.
-	Buckets map[string]RingBucket `json:"buckets,omitempty"`
+// ringDocument holds the fields of GET /v1/ring that routing needs. The type Ring in package admin
+// describes the whole document.
+type ringDocument struct {
+	Partitions int                   `json:"partitions"`
+	Hash       string                `json:"hash"`
+	Members    []ringMember          `json:"members"`
+	Owners     [][]uint16            `json:"owners"`
+	Buckets    map[string]ringBucket `json:"buckets"`
 }
 
-// RingBucket describes how the keys of a bucket are hashed.
-type RingBucket struct {
-	// StoredName replaces the bucket's name in the hash.
-	StoredName string `json:"stored_name"`
-	// PartitionDelimiter is as in [BucketProperties].
-	PartitionDelimiter string `json:"partition_delimiter,omitempty"`
+type ringBucket struct {
+	StoredName         string `json:"stored_name"`
+	PartitionDelimiter string `json:"partition_delimiter"`
 }
 
-// RingMember is a node of a [Ring].
-type RingMember struct {
-	Name   string `json:"name"`
-	ID     string `json:"id"`
-	HTTP   string `json:"http"` // host:port
-	Zone   string `json:"zone"`
-	Weight int    `json:"weight"`
-	// State and Alive are as in [Member].
-	State string `json:"state"`
+type ringMember struct {
+	ID    string `json:"id"`
+	HTTP  string `json:"http"`
+	Zone  string `json:"zone"`
 	Alive bool   `json:"alive"`
-	// Owns is the number of partitions that the member owns.
-	Owns int `json:"owns"`
-}
-
-// PartitionKeyName names the part of a key that chooses its partition.
-type PartitionKeyName struct {
-	// PartitionKey is nil if the bucket has no partition delimiter. If it is not valid UTF-8, it is
-	// in base64, and PartitionKeyEncoding is "base64".
-	PartitionKey         *string `json:"partition_key,omitempty"`
-	PartitionKeyEncoding string  `json:"partition_key_encoding,omitempty"`
-}
-
-// Placement lists the names of the nodes that are responsible for a key.
-type Placement struct {
-	PartitionKeyName
-	Partition int      `json:"partition"`
-	Owners    []string `json:"owners"`
-	// Pending lists the nodes that are bootstrapping the key's partition.
-	Pending []string `json:"pending"`
-	// Fallbacks lists the nodes that substitute for unavailable owners, in order of preference.
-	Fallbacks []string `json:"fallbacks"`
 }
 
 // check returns an error if the ring is malformed or unsupported.
-func (d *Ring) check() error {
+func (d *ringDocument) check() error {
 	switch {
 	case d.Hash != ringHash:
 		return fmt.Errorf("client: ring uses hash %q, but this client supports only %s", d.Hash, ringHash)
@@ -131,7 +93,7 @@ type refresher struct {
 
 	// etag and members are from the last ring.
 	etag    string
-	members []RingMember
+	members []ringMember
 	// allOwnersUsable is false if the last ring showed an owner as down. The ETag does not cover
 	// liveness, so only an unconditional request reveals that the owner has recovered.
 	allOwnersUsable bool
@@ -209,7 +171,7 @@ func (c *Client) fetchRingFrom(e *endpoint) error {
 	return err
 }
 
-func (c *Client) warnOfUnknownZone(members []RingMember) {
+func (c *Client) warnOfUnknownZone(members []ringMember) {
 	var zones []string
 	for _, m := range members {
 		zones = append(zones, m.Zone)
@@ -273,14 +235,14 @@ func (c *Client) confirmMembers() {
 }
 
 // sharesMember reports whether the ring contains one of members.
-func (d *Ring) sharesMember(members []RingMember) bool {
-	return slices.ContainsFunc(d.Members, func(m RingMember) bool {
-		return slices.ContainsFunc(members, func(other RingMember) bool { return other.ID == m.ID })
+func (d *ringDocument) sharesMember(members []ringMember) bool {
+	return slices.ContainsFunc(d.Members, func(m ringMember) bool {
+		return slices.ContainsFunc(members, func(other ringMember) bool { return other.ID == m.ID })
 	})
 }
 
 // requestRing returns the ring of one endpoint and its ETag. The ring is nil if its ETag is known.
-func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string, err error) {
+func (c *Client) requestRing(e *endpoint, known string) (doc *ringDocument, etag string, err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.opts.AttemptTimeout)
 	defer cancel()
 
@@ -318,7 +280,7 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 		return nil, "", err
 	}
 
-	doc = new(Ring)
+	doc = new(ringDocument)
 	if err := json.Unmarshal(body, doc); err != nil {
 		return nil, "", fmt.Errorf("client: decode ring: %w", err)
 	}
@@ -337,7 +299,7 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 // installRing replaces the client's routes with routes built from doc. Known endpoints keep their
 // failure history, and endpoints that have left the ring are dropped. It reports whether every
 // owner is alive and has a usable address.
-func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
+func (c *Client) installRing(doc *ringDocument, scheme string) (allOwnersUsable bool) {
 	known := make(map[string]*endpoint)
 	old := c.routes.Load()
 	for _, e := range old.all {

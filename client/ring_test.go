@@ -459,7 +459,7 @@ func TestRoutingByPartitionKey(t *testing.T) {
 		warmUpRing(t, c, f)
 
 		// Only the hosts matter here. The fake's responses are not valid documents.
-		f.ring["buckets"] = map[string]RingBucket{"b": {StoredName: stored, PartitionDelimiter: "::"}}
+		f.ring["buckets"] = map[string]ringBucket{"b": {StoredName: stored, PartitionDelimiter: "::"}}
 		f.etag = `"2"`
 		_, _ = c.CreateBucket(t.Context(), "b", BucketProperties{PartitionDelimiter: "::"})
 		warmUpRing(t, c, f)
@@ -499,8 +499,8 @@ func TestMemberBehindAnotherForwardProxyIsNotUsed(t *testing.T) {
 		HTTPClient: &http.Client{Transport: &http.Transport{Proxy: proxy}},
 	})
 
-	members := []RingMember{{HTTP: "outside:1", Alive: true}, {HTTP: "inside:1", Alive: true}}
-	c.installRing(&Ring{Partitions: 1, Members: members, Owners: [][]uint16{{0, 1}}}, "http")
+	members := []ringMember{{HTTP: "outside:1", Alive: true}, {HTTP: "inside:1", Alive: true}}
+	c.installRing(&ringDocument{Partitions: 1, Members: members, Owners: [][]uint16{{0, 1}}}, "http")
 
 	var hosts []string
 	for _, e := range c.routes.Load().all {
@@ -515,9 +515,9 @@ func TestUnknownZoneIsReportedOnce(t *testing.T) {
 	var log strings.Builder
 	c := newClient(t, Options{Endpoints: []string{"n"}, Zone: "eu-1", Logger: slog.New(slog.NewTextHandler(&log, nil))})
 
-	c.warnOfUnknownZone([]RingMember{{Zone: "eu-1"}})
+	c.warnOfUnknownZone([]ringMember{{Zone: "eu-1"}})
 	for range 2 {
-		c.warnOfUnknownZone([]RingMember{{Zone: "b"}, {Zone: "a"}, {Zone: "b"}})
+		c.warnOfUnknownZone([]ringMember{{Zone: "b"}, {Zone: "a"}, {Zone: "b"}})
 	}
 	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, `zone=eu-1 zones="[a b]"`) {
 		t.Errorf("the log is %q, want one warning with the zones", got)

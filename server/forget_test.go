@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/internal/skiptest"
 	"starling/internal/waittest"
@@ -264,7 +265,7 @@ func TestOverriddenDeclarationStaysPurged(t *testing.T) {
 }
 
 // launchWithBackups starts a node, and returns a function that runs a backup job on it.
-func launchWithBackups(t *testing.T) (*proc, func(kind client.JobKind, buckets ...string)) {
+func launchWithBackups(t *testing.T) (*proc, func(kind admin.JobKind, buckets ...string)) {
 	target := t.TempDir()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16", "STARLING_BACKUP_TARGETS="+target)
 	waittest.Eventually(t, "the node to be ready", p.ready)
@@ -275,13 +276,14 @@ func launchWithBackups(t *testing.T) (*proc, func(kind client.JobKind, buckets .
 	}
 	t.Cleanup(func() { c.Close() })
 
-	return p, func(kind client.JobKind, buckets ...string) {
+	return p, func(kind admin.JobKind, buckets ...string) {
 		t.Helper()
-		job, err := c.StartBackupJob(t.Context(), client.BackupRequest{Kind: kind, Target: target, Buckets: buckets})
+		request := admin.BackupRequest{Kind: kind, Target: target, Buckets: buckets}
+		job, err := admin.New(c).StartBackupJob(t.Context(), request)
 		if err == nil {
-			*job, err = c.AwaitBackupJob(t.Context(), *job, func(client.BackupJob) {})
+			*job, err = admin.New(c).AwaitBackupJob(t.Context(), *job, func(admin.BackupJob) {})
 		}
-		if err != nil || job.State != client.JobDone {
+		if err != nil || job.State != admin.JobDone {
 			t.Fatalf("the job ended as %+v (error: %v)", job, err)
 		}
 	}
@@ -295,7 +297,7 @@ func TestRestoreMergesAfterAPurgedDrop(t *testing.T) {
 
 	p.mustPut("/v1/buckets/hits", `{"conflicts":"counter"}`)
 	p.insist("POST", "/v1/buckets/hits/keys/k/add", `{"delta":1000}`)
-	run(client.JobCreate)
+	run(admin.JobCreate)
 
 	p.insist("DELETE", "/v1/buckets/hits?confirm=hits", "")
 	waittest.Eventually(t, "the record is purged", func() bool {
@@ -304,7 +306,7 @@ func TestRestoreMergesAfterAPurgedDrop(t *testing.T) {
 
 	p.mustPut("/v1/buckets/hits", `{"conflicts":"counter"}`)
 	p.insist("POST", "/v1/buckets/hits/keys/k/add", `{"delta":1}`)
-	run(client.JobRestore, "hits")
+	run(admin.JobRestore, "hits")
 	p.eventuallyReads("/v1/buckets/hits/keys/k", 200, "1001")
 }
 
@@ -315,9 +317,9 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 
 	p.mustPut("/v1/buckets/locks", `{"conflicts":"linearizable"}`)
 	p.mustPut("/v1/buckets/locks/keys/k", "saved")
-	run(client.JobCreate)
+	run(admin.JobCreate)
 	p.overrideDeclarations("other")
-	run(client.JobRestore, "locks=copy")
+	run(admin.JobRestore, "locks=copy")
 	p.eventuallyReads("/v1/buckets/copy/keys/k", 200, "saved")
 }
 

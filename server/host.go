@@ -8,18 +8,19 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/internal/rpc"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 )
 
 // host exposes information about this process and its connectivity to the HTTP API.
 type host struct{ n *Node }
 
-// Report implements [admin.Host]. It includes all settings, since none is secret. The cluster's
+// Report implements [adminapi.Host]. It includes all settings, since none is secret. The cluster's
 // secrets are in the cluster map, which is not reported.
-func (h host) Report() client.Node {
-	r := client.Node{
+func (h host) Report() admin.Node {
+	r := admin.Node{
 		Version:  h.n.version,
 		Revision: revision(),
 		Go:       runtime.Version(),
@@ -30,23 +31,23 @@ func (h host) Report() client.Node {
 	}
 
 	for _, s := range h.n.cfg.Settings() {
-		r.Settings = append(r.Settings, client.Setting{Name: s.Name, Value: s.Value, Source: s.Source})
+		r.Settings = append(r.Settings, admin.Setting{Name: s.Name, Value: s.Value, Source: s.Source})
 	}
 	return r
 }
 
-// ProbeMembers implements [admin.Host]. It probes all members concurrently, with one UDP ping and
-// one RPC each.
-func (h host) ProbeMembers(ctx context.Context) []admin.Reachability {
+// ProbeMembers implements [adminapi.Host]. It probes all members concurrently, with one UDP ping
+// and one RPC each.
+func (h host) ProbeMembers(ctx context.Context) []adminapi.Reachability {
 	g := h.n.gossip.Load()
 	if g == nil {
 		return nil
 	}
 
-	var results []admin.Reachability
+	var results []adminapi.Reachability
 	for _, m := range g.Map().Members {
 		if m.ID != h.n.id && m.State != state.Removed {
-			results = append(results, admin.Reachability{Node: m.ID, Alive: g.Alive(m.ID)})
+			results = append(results, adminapi.Reachability{Node: m.ID, Alive: g.Alive(m.ID)})
 		}
 	}
 

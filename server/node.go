@@ -40,7 +40,7 @@ import (
 	"starling/server/health/observer"
 	"starling/server/health/top"
 	"starling/server/httpapi"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/gate"
 	"starling/server/link"
 	"starling/server/resp"
@@ -418,7 +418,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 			Tracer:           n.tracer,
 			Logger:           n.log,
 		},
-		Admin: admin.Options{
+		Admin: adminapi.Options{
 			Census:         n.census,
 			Diagnostics:    n.coord,
 			Hints:          n.drainer,

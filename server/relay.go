@@ -6,37 +6,37 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 )
 
 // relayMethod is the RPC that executes an operator's request at another member.
 var relayMethod = rpc.NewMethod(52, "relay", rpc.Bulk, rpc.Message(codeRelayRequest), rpc.Message(codeRelayResponse)).
-	WithReplyCheck(func(_ admin.RelayRequest, a admin.RelayResponse) error {
+	WithReplyCheck(func(_ adminapi.RelayRequest, a adminapi.RelayResponse) error {
 		if a.Status < http.StatusOK {
 			return rpc.Malformed("invalid HTTP status %d", a.Status)
 		}
 		return nil
 	})
 
-func codeRelayRequest(c *rpc.Codec, q *admin.RelayRequest) {
+func codeRelayRequest(c *rpc.Codec, q *adminapi.RelayRequest) {
 	c.Short(1, &q.Method)
-	c.Text(2, &q.Target, admin.MaxRelayRequestBytes)
-	c.Bytes(3, &q.Body, admin.MaxRelayRequestBytes)
-	c.Text(4, &q.User, admin.MaxRelayRequestBytes)
+	c.Text(2, &q.Target, adminapi.MaxRelayRequestBytes)
+	c.Bytes(3, &q.Body, adminapi.MaxRelayRequestBytes)
+	c.Text(4, &q.User, adminapi.MaxRelayRequestBytes)
 	c.Short(5, &q.From)
 }
 
-func codeRelayResponse(c *rpc.Codec, a *admin.RelayResponse) {
+func codeRelayResponse(c *rpc.Codec, a *adminapi.RelayResponse) {
 	rpc.Count(c, 1, &a.Status, 599)
 	c.Short(2, &a.ContentType)
-	c.Bytes(3, &a.Body, admin.MaxRelayResponseBytes)
+	c.Bytes(3, &a.Body, adminapi.MaxRelayResponseBytes)
 }
 
-// Relay implements [admin.Relay].
-func (h host) Relay(ctx context.Context, to ring.NodeID, q admin.RelayRequest) (admin.RelayResponse, error) {
+// Relay implements [adminapi.Relay].
+func (h host) Relay(ctx context.Context, to ring.NodeID, q adminapi.RelayRequest) (adminapi.RelayResponse, error) {
 	return relayMethod.Call(ctx, h.n.transport, to, q)
 }
 
-func (n *Node) handleRelay(ctx context.Context, q admin.RelayRequest) (admin.RelayResponse, error) {
+func (n *Node) handleRelay(ctx context.Context, q adminapi.RelayRequest) (adminapi.RelayResponse, error) {
 	return n.api.Admin.ServeRelayed(ctx, q), nil
 }

@@ -6,7 +6,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 )
 
 // scrubMethod is the RPC that returns a member's scrub status. If its argument is true, the member
@@ -14,7 +14,7 @@ import (
 var scrubMethod = rpc.NewMethod(83, "scrub", rpc.Interactive,
 	rpc.Message(func(c *rpc.Codec, start *bool) { c.Flag(1, start) }), rpc.Message(codeScrubStatus))
 
-func codeScrubStatus(c *rpc.Codec, s *admin.ScrubStatus) {
+func codeScrubStatus(c *rpc.Codec, s *adminapi.ScrubStatus) {
 	rpc.Number(c, 1, &s.Pass, math.MaxUint64)
 	c.Flag(2, &s.Running)
 	rpc.Count(c, 3, &s.BytesDone, math.MaxInt64)
@@ -26,7 +26,7 @@ func codeScrubStatus(c *rpc.Codec, s *admin.ScrubStatus) {
 	c.Flag(9, &s.KeysLost)
 }
 
-func (n *Node) handleScrub(_ context.Context, start bool) (admin.ScrubStatus, error) {
+func (n *Node) handleScrub(_ context.Context, start bool) (adminapi.ScrubStatus, error) {
 	if start {
 		n.scrubber.Request()
 	}
@@ -34,7 +34,7 @@ func (n *Node) handleScrub(_ context.Context, start bool) (admin.ScrubStatus, er
 	// Read the scrub status, the damaged tables and the lost keys in this order. Corruption moves
 	// through these states in the same order, so it cannot be missed by all three reads.
 	scrub := n.scrubber.Status()
-	status := admin.ScrubStatus{
+	status := adminapi.ScrubStatus{
 		Pass:         scrub.Pass,
 		Running:      scrub.Running,
 		BytesDone:    scrub.BytesDone,
@@ -49,9 +49,9 @@ func (n *Node) handleScrub(_ context.Context, start bool) (admin.ScrubStatus, er
 	return status, nil
 }
 
-// Scrub implements [admin.Scrubs].
-func (e allMembers) Scrub(ctx context.Context, start bool) map[ring.NodeID]admin.ScrubStatus {
-	statuses, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (admin.ScrubStatus, error) {
+// Scrub implements [adminapi.Scrubs].
+func (e allMembers) Scrub(ctx context.Context, start bool) map[ring.NodeID]adminapi.ScrubStatus {
+	statuses, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (adminapi.ScrubStatus, error) {
 		if id == e.n.id {
 			return e.n.handleScrub(ctx, start)
 		}

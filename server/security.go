@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/config"
 	"starling/gossip/state"
 	"starling/internal/certs"
@@ -314,13 +315,13 @@ func (r recovery) isValid(started, removed, now time.Time) bool {
 // Recover asks the node that owns dataDir to make user an admin, and returns a token for that user.
 // It waits for the node until ctx is done. If done is false, the node applies the request the next
 // time it runs with certificates.
-func Recover(ctx context.Context, dataDir, user string) (token *client.Token, done bool, err error) {
+func Recover(ctx context.Context, dataDir, user string) (token *admin.Token, done bool, err error) {
 	if _, err := os.Stat(filepath.Join(dataDir, "LOCK")); err != nil {
 		return nil, false, fmt.Errorf("--data-dir must be a node's data directory that you own: %w", err)
 	}
 
 	secret, credential := auth.NewSecret(recoveryLifetime)
-	token = &client.Token{
+	token = &admin.Token{
 		ID:      credential.ID,
 		User:    user,
 		Secret:  secret,

@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"starling/antientropy"
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip"
 	"starling/gossip/state"
 	"starling/gossip/topology"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/server/health/diagnosis"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 )
 
 // refreshTimeout bounds the map exchange before a member is removed. sampledPartitions is how many
@@ -30,11 +30,11 @@ const (
 // membership plans and applies membership changes.
 type membership struct{ n *Node }
 
-// Change implements [admin.Topology].
-func (t membership) Change(ctx context.Context, req admin.ChangeRequest, plan topology.Plan) error {
+// Change implements [adminapi.Topology].
+func (t membership) Change(ctx context.Context, req adminapi.ChangeRequest, plan topology.Plan) error {
 	g := t.n.gossip.Load()
 	if g == nil {
-		return &admin.PreconditionError{Reason: "this node has not found its cluster yet"}
+		return &adminapi.PreconditionError{Reason: "this node has not found its cluster yet"}
 	}
 	if err := t.check(ctx, req, plan); err != nil {
 		return err
@@ -42,11 +42,11 @@ func (t membership) Change(ctx context.Context, req admin.ChangeRequest, plan to
 
 	var err error
 	switch req.Kind {
-	case admin.ChangeLeave:
+	case adminapi.ChangeLeave:
 		err = g.AdvanceState(req.Nodes[0], state.Leaving)
-	case admin.ChangeRemove:
+	case adminapi.ChangeRemove:
 		err = g.Remove(req.Nodes, req.Force)
-	case admin.ChangeReplace:
+	case adminapi.ChangeReplace:
 		err = g.Replace(req.Nodes[0], req.Successor, req.Force)
 	}
 	if err != nil {
@@ -56,7 +56,7 @@ func (t membership) Change(ctx context.Context, req admin.ChangeRequest, plan to
 }
 
 // check returns an error if the change is impossible, or is unsafe and not forced.
-func (t membership) check(ctx context.Context, req admin.ChangeRequest, plan topology.Plan) error {
+func (t membership) check(ctx context.Context, req adminapi.ChangeRequest, plan topology.Plan) error {
 	g := t.n.gossip.Load()
 	remaining := req.Remaining(g.Map())
 	if len(remaining) == 0 {
@@ -64,7 +64,7 @@ func (t membership) check(ctx context.Context, req admin.ChangeRequest, plan top
 	}
 
 	// Force overrides every check, so report a possible loss of data before any lesser objection.
-	if req.Kind != admin.ChangeLeave && !req.Force {
+	if req.Kind != adminapi.ChangeLeave && !req.Force {
 		if err := t.checkRemovable(ctx, g, remaining); err != nil {
 			return err
 		}
@@ -76,7 +76,7 @@ func (t membership) check(ctx context.Context, req admin.ChangeRequest, plan top
 	}
 
 	if len(plan.Objections) > 0 && !req.Force {
-		return &admin.PreconditionError{
+		return &adminapi.PreconditionError{
 			Reason: strings.Join(plan.Objections, ". ") + `, or proceed anyway with --force ("force": true)`,
 		}
 	}
@@ -92,7 +92,7 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, ids []
 		member, _ := g.Map().Member(id)
 		names = append(names, member.Name)
 		if g.Alive(id) || t.n.observer.Link(id).Calling {
-			return &admin.PreconditionError{
+			return &adminapi.PreconditionError{
 				Reason: fmt.Sprintf(
 					"%[1]s is alive, or was a few seconds ago: "+
 						"use `starling cluster leave %[1]s`, or stop it and try again",
@@ -120,7 +120,7 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, ids []
 		return err
 	}
 
-	return &admin.PreconditionError{
+	return &adminapi.PreconditionError{
 		Reason: fmt.Sprintf("%s %s the last complete copy of %s",
 			words.List(names), words.ChooseForm(len(names), "has", "have"), words.Count(len(impact.Lost), "partition")),
 		Lost:   impact.Lost,
@@ -128,7 +128,7 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, ids []
 	}
 }
 
-// Plan implements [admin.Topology].
+// Plan implements [adminapi.Topology].
 func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan, error) {
 	before := cluster(t).Map()
 	after, err := topology.Apply(before, c)
@@ -150,8 +150,8 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 	})
 }
 
-// SafeToStop implements [admin.Topology].
-func (t membership) SafeToStop(ctx context.Context, ids []ring.NodeID) (topology.Safety, []client.Finding, error) {
+// SafeToStop implements [adminapi.Topology].
+func (t membership) SafeToStop(ctx context.Context, ids []ring.NodeID) (topology.Safety, []admin.Finding, error) {
 	health, err := t.n.observer.Health(ctx)
 	if err != nil {
 		return topology.Safety{}, nil, err

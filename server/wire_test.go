@@ -12,7 +12,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/resp"
 	"starling/store"
 	"starling/store/capacity"
@@ -163,7 +163,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 }
 
 func TestMessages(t *testing.T) {
-	status := admin.ScrubStatus{
+	status := adminapi.ScrubStatus{
 		Pass:         1,
 		Running:      true,
 		BytesDone:    2,

@@ -11,15 +11,16 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/clitest"
 )
 
 // TestBackupCommands checks the requests and the output of each command.
 func TestBackupCommands(t *testing.T) {
 	at := client.Time{Time: time.Date(2027, 1, 4, 3, 0, 0, 0, time.UTC)}
-	backup := client.Backup{
+	backup := admin.Backup{
 		ID:                "B1",
-		State:             client.BackupComplete,
+		State:             admin.BackupComplete,
 		Cluster:           "0123456789abcdef",
 		Node:              "n1",
 		Scheduled:         true,
@@ -33,16 +34,16 @@ func TestBackupCommands(t *testing.T) {
 		Keys:              12,
 		StoredBytes:       4096,
 		NewBytes:          1024,
-		Buckets:           []client.BackupBucket{{Name: "carts", Conflicts: "map", Keys: 12, Bytes: 9000}},
+		Buckets:           []admin.BackupBucket{{Name: "carts", Conflicts: "map", Keys: 12, Bytes: 9000}},
 	}
 
 	requests := make(chan []byte, 1)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		job := client.BackupJob{
+		job := admin.BackupJob{
 			ID:           "J1",
 			Node:         "n1",
-			Request:      client.BackupRequest{Kind: client.JobCreate, Target: "/b"},
-			State:        client.JobDone,
+			Request:      admin.BackupRequest{Kind: admin.JobCreate, Target: "/b"},
+			State:        admin.JobDone,
 			Backup:       "B1",
 			Done:         2,
 			Total:        2,
@@ -61,44 +62,44 @@ func TestBackupCommands(t *testing.T) {
 		var doc any = &job
 		switch r.Method + " " + r.URL.RequestURI() {
 		case "GET /v1/cluster":
-			doc = client.Cluster{}
+			doc = admin.Cluster{}
 		case "GET /v1/backups?target=%2Fb", "GET /v1/backups?target=":
-			damaged := client.Backup{
+			damaged := admin.Backup{
 				ID:       "B0",
-				State:    client.BackupDamaged,
+				State:    admin.BackupDamaged,
 				Cluster:  backup.Cluster,
 				Error:    "1 of its 2 parts is missing or damaged",
 				Unlisted: true,
 			}
 
-			doc = client.Backups{
-				Backups: []client.Backup{
-					damaged, backup, {ID: "B2", State: client.BackupUnfinished, Error: "it was canceled"},
+			doc = admin.Backups{
+				Backups: []admin.Backup{
+					damaged, backup, {ID: "B2", State: admin.BackupUnfinished, Error: "it was canceled"},
 				},
 			}
 		case "GET /v1/backups/latest?target=%2Fb":
 			doc = backup
 		case "GET /v1/backup-jobs":
-			doc = client.BackupJobs{Jobs: []client.BackupJob{job}, Unreachable: []string{"n3"}}
+			doc = admin.BackupJobs{Jobs: []admin.BackupJob{job}, Unreachable: []string{"n3"}}
 		case "POST /v1/backup-jobs":
 			body, _ := io.ReadAll(r.Body)
 			requests <- body
 			_ = json.Unmarshal(body, &job.Request)
 
 			if job.Request.Backup == "bad" {
-				job.State = client.JobFailed
+				job.State = admin.JobFailed
 				job.Error = "1 file is damaged"
 				job.Notes = []string{"parts/x.part is damaged."}
-			} else if job.Request.Kind == client.JobPrune {
+			} else if job.Request.Kind == admin.JobPrune {
 				job.Pruned = []string{"B0"}
 				job.FreedBytes = 2048
 			} else if job.Request.Users {
-				job.InDoubt, job.Users = 1, &client.RestoredUsers{
-					Added: []client.RestoredUser{{Name: "idle"}, {
+				job.InDoubt, job.Users = 1, &admin.RestoredUsers{
+					Added: []admin.RestoredUser{{Name: "idle"}, {
 						Name:     "shop",
 						Password: true,
 						Tokens:   []string{"T1"},
-						Grants:   []client.Grant{client.ParseGrant("read carts"), client.ParseGrant("write carts")},
+						Grants:   []admin.Grant{admin.ParseGrant("read carts"), admin.ParseGrant("write carts")},
 					}},
 					Existing:            []string{"admin"},
 					Removed:             []string{"eve"},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -162,7 +163,7 @@ func TestBucketWithChangeFeed(t *testing.T) {
 
 	// A linked bucket keeps its feed and its mode.
 	for linked, code := range map[string]int{"b": cli.ExitUsage, "other": cli.ExitDone} {
-		f.docs["/v1/links"] = client.LinksDocument{Links: []client.Link{{Bucket: linked}}}
+		f.docs["/v1/links"] = admin.LinksDocument{Links: []admin.Link{{Bucket: linked}}}
 		for _, flag := range []string{"--reset=changes", "--conflicts=lww"} {
 			if out := c.run("bucket", "update", "b", flag, "--yes"); out.code != code {
 				t.Errorf("%s with a link of bucket %s: code %d, want %d: %s", flag, linked, out.code, code, out.err)

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -105,8 +105,8 @@ func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
 func TestStatusBeforeJoining(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
-	f.docs["/v1/health"] = client.Health{
-		Findings: []client.Finding{{Severity: client.Planned, Summary: "n1 has not joined a cluster."}},
+	f.docs["/v1/health"] = admin.Health{
+		Findings: []admin.Finding{{Severity: admin.Planned, Summary: "n1 has not joined a cluster."}},
 	}
 
 	if got := newCLI(t, f.URL).run("status"); got.code != 4 || !strings.Contains(got.out, "not joined") {

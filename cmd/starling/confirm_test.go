@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -14,7 +15,7 @@ import (
 func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
 	f := newFakeNode(t)
 	buckets := []client.Bucket{{Name: "carts", PeerCluster: "c0ffee"}, {Name: "local"}}
-	f.docs["/v1/buckets"] = client.BucketsDocument{Buckets: buckets}
+	f.docs["/v1/buckets"] = admin.BucketsDocument{Buckets: buckets}
 	f.docs["/v1/buckets/carts"] = buckets[0]
 	f.respond = func(w http.ResponseWriter) { clitest.WriteProblem(w, http.StatusForbidden, "forbidden", "") }
 

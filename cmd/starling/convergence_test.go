@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -103,7 +103,7 @@ func TestStatusShowsConvergence(t *testing.T) {
 			t.Errorf("%s: asked %s", name, f.last.URL)
 		}
 
-		var doc struct{ Convergence *client.Convergence }
+		var doc struct{ Convergence *admin.Convergence }
 		err := json.Unmarshal([]byte(c.run("status", "-o", "json").out), &doc)
 		if err != nil || (doc.Convergence == nil) != (tc.doc == nil) {
 			t.Errorf("%s: %+v, %v", name, doc.Convergence, err)

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 )
 
@@ -111,7 +111,7 @@ func TestDiag(t *testing.T) {
 		t.Errorf("files are left behind: %v", left)
 	}
 
-	nodes[1].docs["/v1/node"] = client.Node{Name: "stranger", ID: "7"}
+	nodes[1].docs["/v1/node"] = admin.Node{Name: "stranger", ID: "7"}
 	if got := c.run("diag", path); got.code != cli.ExitPrecondition ||
 		!strings.Contains(got.out, "nodes/n2/node.json: another node responds") {
 		t.Errorf("another node at the address of n2: %+v", got)

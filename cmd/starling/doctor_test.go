@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 )
 
@@ -14,12 +14,12 @@ func fakeNodes(t *testing.T) []*fakeNode {
 	list := []*fakeNode{newFakeNode(t), newFakeNode(t), newFakeNode(t)}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		f := list[i]
-		f.docs["/v1/node"], f.docs["/v1/node/peers"] = client.Node{
+		f.docs["/v1/node"], f.docs["/v1/node/peers"] = admin.Node{
 			Name:    name,
 			ID:      strings.Repeat(name[1:], 32),
 			Version: "v1.2.0",
 		},
-			client.Connectivity{Node: name}
+			admin.Connectivity{Node: name}
 
 		f.docs["/readyz"], f.docs["/metrics"] = map[string]any{"status": "ready"}, map[string]any{}
 		f.cluster(func(m []map[string]any) {
@@ -40,8 +40,8 @@ func TestDoctor(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 
-	nodes[0].docs["/v1/node"] = client.Node{Name: "stranger"}
-	nodes[1].docs["/v1/health"].(*client.Health).Healthy = false
+	nodes[0].docs["/v1/node"] = admin.Node{Name: "stranger"}
+	nodes[1].docs["/v1/health"].(*admin.Health).Healthy = false
 	nodes[2].Close()
 	got := c.run("doctor", "-o", "json")
 	var doc struct{ Unreachable map[string]string }

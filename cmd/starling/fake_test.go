@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -124,11 +124,11 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // toNodeDocument gives a document the same fields, in the same order, as a real node would.
 func toNodeDocument(path string, doc any) any {
 	for prefix, typed := range map[string]any{
-		"/v1/convergence": &client.Convergence{},
-		"/v1/explain/":    &client.Explanation{},
-		"/v1/repair":      &client.RepairStatus{},
-		"/v1/scrub":       &client.ScrubStatus{},
-		"/v1/ring":        &client.Ring{},
+		"/v1/convergence": &admin.Convergence{},
+		"/v1/explain/":    &admin.Explanation{},
+		"/v1/repair":      &admin.RepairStatus{},
+		"/v1/scrub":       &admin.ScrubStatus{},
+		"/v1/ring":        &admin.Ring{},
 	} {
 		text, err := json.Marshal(doc)
 		if err == nil && (path == prefix || strings.HasSuffix(prefix, "/") && strings.HasPrefix(path, prefix)) &&

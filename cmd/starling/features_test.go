@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 	"starling/gossip/state"
@@ -15,19 +15,19 @@ var teleportation = state.DefineFeature(state.Definition{Number: 64, Name: "tele
 
 func TestNoFeatures(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/cluster"] = client.Cluster{ID: "c"}
+	f.docs["/v1/cluster"] = admin.Cluster{ID: "c"}
 	newCLI(t, f.URL).run("cluster", "features").want(t, cli.ExitDone, "No feature restricts")
 }
 
 func TestFeatures(t *testing.T) {
 	f := newFakeNode(t)
-	features := []client.Feature{
+	features := []admin.Feature{
 		{Name: teleportation.String(), Permanent: true, Required: true},
 		{Name: "alchemy", UnsupportedBy: []string{"n2", "n3"}},
 		{Name: "telepathy", Permanent: true},
 	}
 
-	f.docs["/v1/cluster"] = client.Cluster{ID: "c", Features: features}
+	f.docs["/v1/cluster"] = admin.Cluster{ID: "c", Features: features}
 	got := newCLI(t, f.URL).run("cluster", "features")
 	clitest.Golden(t, "features.txt", got.out)
 	if got.code != cli.ExitDone {

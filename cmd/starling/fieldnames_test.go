@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -11,7 +12,7 @@ import (
 	"testing"
 )
 
-// documentSources lists every JSON type of the commands. api names the types of package client
+// documentSources lists every JSON type of the commands. api names the types of the Go client
 // whose data it shows, and own names the fields for which those types have no equivalent.
 var documentSources = map[string]struct{ api, own string }{
 	"bucketDoc":         {api: "bucketDocument"},
@@ -54,6 +55,8 @@ var documentSources = map[string]struct{ api, own string }{
 // that finds no expires_at, for example, keeps the value forever.
 func TestJSONOutputUsesTheFieldNamesOfTheAPI(t *testing.T) {
 	apiFields := parseJSONFields(t, "../../client")
+	maps.Copy(apiFields, parseJSONFields(t, "../../client/admin"))
+
 	for name, fields := range parseJSONFields(t, "../internal/*") {
 		source, isListed := documentSources[name]
 		if !isListed {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -14,26 +15,26 @@ import (
 func TestLinkOutput(t *testing.T) {
 	f := newFakeNode(t)
 	urls := []string{"https://west.example:4700"}
-	links := []client.Link{
-		{ID: "1", Bucket: "carts", State: client.LinkFollowing, PeerURLs: urls, LagSeconds: 0.25, LagKeys: 12},
-		{ID: "2", Bucket: "logs", State: client.LinkCopying, PeerURLs: urls, ComparedKeys: 250, TotalKeys: 1000},
+	links := []admin.Link{
+		{ID: "1", Bucket: "carts", State: admin.LinkFollowing, PeerURLs: urls, LagSeconds: 0.25, LagKeys: 12},
+		{ID: "2", Bucket: "logs", State: admin.LinkCopying, PeerURLs: urls, ComparedKeys: 250, TotalKeys: 1000},
 		{
 			ID:         "3",
 			Bucket:     "tags",
-			State:      client.LinkDisconnected,
+			State:      admin.LinkDisconnected,
 			PeerURLs:   urls,
 			LagSeconds: 4000,
 			Error:      "no response\x1b[2J",
 			Inviting:   true,
 		},
-		{ID: "4", State: client.LinkWaiting, Inviting: true},
+		{ID: "4", State: admin.LinkWaiting, Inviting: true},
 	}
 
-	f.docs["/v1/links"] = client.LinksDocument{Links: links}
+	f.docs["/v1/links"] = admin.LinksDocument{Links: links}
 	f.docs["/v1/links/carts/verify"] = func(*http.Request) any {
 		if strings.Contains(string(f.body), "next") {
-			return client.LinkVerification{
-				Differences: []client.LinkDifference{{
+			return admin.LinkVerification{
+				Differences: []admin.LinkDifference{{
 					KeyName: client.KeyName{Key: "/w==", KeyEncoding: "base64"},
 					AtPeer:  true,
 					Delayed: true,
@@ -41,9 +42,9 @@ func TestLinkOutput(t *testing.T) {
 			}
 		}
 
-		return client.LinkVerification{
+		return admin.LinkVerification{
 			Cursor:      "next",
-			Differences: []client.LinkDifference{{KeyName: client.KeyName{Key: "alice"}}},
+			Differences: []admin.LinkDifference{{KeyName: client.KeyName{Key: "alice"}}},
 		}
 	}
 
@@ -61,7 +62,7 @@ func TestLinkOutput(t *testing.T) {
 
 func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/links/carts/resume"] = client.Link{Bucket: "carts", State: client.LinkPeerPaused}
+	f.docs["/v1/links/carts/resume"] = admin.Link{Bucket: "carts", State: admin.LinkPeerPaused}
 
 	if got := newCLI(t, f.URL).run("link", "resume", "carts"); !strings.Contains(got.out, "is still paused") {
 		t.Errorf("link resume printed %q and %q", got.out, got.err)
@@ -70,15 +71,15 @@ func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {
 
 func TestLinkAddWaitsForTheCopy(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/links/carts/accept"] = client.Link{ID: "1", State: client.LinkCopying}
-	states := []client.Link{
-		{ID: "1", State: client.LinkDisconnected, Error: "no route"},
-		{ID: "1", State: client.LinkFollowing},
+	f.docs["/v1/links/carts/accept"] = admin.Link{ID: "1", State: admin.LinkCopying}
+	states := []admin.Link{
+		{ID: "1", State: admin.LinkDisconnected, Error: "no route"},
+		{ID: "1", State: admin.LinkFollowing},
 	}
 
 	f.docs["/v1/links"] = func(*http.Request) any {
 		defer func() { states = states[1:] }()
-		return client.LinksDocument{Links: states[:1]}
+		return admin.LinksDocument{Links: states[:1]}
 	}
 
 	got := newCLI(t, f.URL).run("link", "add", "carts", "--invitation", "-")

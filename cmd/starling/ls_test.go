@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -151,7 +152,7 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 
 func TestLsExplainsAnUnknownBucket(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/buckets"] = client.BucketsDocument{Buckets: []client.Bucket{{Name: "carts", Declared: true}}}
+	f.docs["/v1/buckets"] = admin.BucketsDocument{Buckets: []client.Bucket{{Name: "carts", Declared: true}}}
 
 	for bucket, want := range map[string]struct {
 		code int

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -116,7 +116,7 @@ func TestRepairStartWaitFlag(t *testing.T) {
 	}
 
 	got := newCLI(t, f.URL).run("repair", "start", "--wait", "-o", "json")
-	var doc client.RepairStatus
+	var doc admin.RepairStatus
 	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || doc.PairsDone != 20 || requests != 1 {
 		t.Errorf("%+v, %v, asked %d times", got, err, requests)
 	}

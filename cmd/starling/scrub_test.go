@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -14,8 +14,8 @@ func TestScrubCommand(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	doc := clitest.MemberScrubDoc(
-		client.MemberScrub{Node: "n1", Pass: 2, BytesDone: 1 << 30, BytesTotal: 1 << 30, VerifiedSecondsAgo: new(17.0)},
-		client.MemberScrub{
+		admin.MemberScrub{Node: "n1", Pass: 2, BytesDone: 1 << 30, BytesTotal: 1 << 30, VerifiedSecondsAgo: new(17.0)},
+		admin.MemberScrub{
 			Node:               "n2",
 			Pass:               1,
 			BytesDone:          1 << 30,
@@ -30,7 +30,7 @@ func TestScrubCommand(t *testing.T) {
 		t.Errorf("%s: %+v", f.last.Method, got)
 	}
 
-	doc.Members = append(doc.Members, client.MemberScrub{
+	doc.Members = append(doc.Members, admin.MemberScrub{
 		Node:       "n3",
 		Pass:       1,
 		Running:    true,

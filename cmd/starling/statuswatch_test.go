@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 )
 
@@ -17,10 +17,10 @@ func newWatchedNode(t *testing.T, pending ...int) *fakeNode {
 	requests := 0
 	f.docs["/v1/health"] = func(*http.Request) any {
 		if pending[min(requests, len(pending)-1)] == 0 {
-			return client.Health{Healthy: true}
+			return admin.Health{Healthy: true}
 		}
-		return client.Health{
-			Findings: []client.Finding{{Name: "DataMoving", Severity: client.Planned, Summary: "Data moves."}},
+		return admin.Health{
+			Findings: []admin.Finding{{Name: "DataMoving", Severity: admin.Planned, Summary: "Data moves."}},
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -20,7 +21,7 @@ func throttledCluster(t *testing.T) []*fakeNode {
 	const setting = 64 << 20
 	expiry := time.Date(2026, 3, 1, 21, 0, 0, 0, time.UTC)
 	var nodes []*fakeNode
-	for _, doc := range []client.TransferLimit{
+	for _, doc := range []admin.TransferLimit{
 		{BytesPerSecond: setting, Setting: setting},
 		{Paused: true, Setting: setting, Until: client.Time{Time: expiry}},
 		{BytesPerSecond: 1 << 20, Setting: setting, Until: client.Time{Time: expiry.Add(250 * time.Millisecond)}},
@@ -43,7 +44,7 @@ func throttledCluster(t *testing.T) []*fakeNode {
 				doc.Paused = requested.Rate == 0
 				doc.Until = client.Time{Time: expiry.Add(time.Duration(requested.Seconds) * time.Second)}
 			case http.MethodDelete:
-				doc = client.TransferLimit{BytesPerSecond: setting, Setting: setting}
+				doc = admin.TransferLimit{BytesPerSecond: setting, Setting: setting}
 			}
 
 			return doc

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 // Line is one line of the audit log.
@@ -231,7 +232,7 @@ func (a *Audit) append(line string) error {
 // sanitize redacts any token that was pasted into text by mistake, and truncates the result to
 // limit bytes.
 func sanitize(text string, limit int) string {
-	if strings.Contains(text, client.TokenPrefix) {
+	if strings.Contains(text, admin.TokenPrefix) {
 		text = tokenPattern.ReplaceAllString(text, "[token]")
 	}
 	return text[:min(len(text), limit)]

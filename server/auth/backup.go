@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/ring"
 	"starling/server/auth/registry"
 )
@@ -23,7 +23,7 @@ func (g *Guard) BackUpUsers(ctx context.Context) (users, credentials []byte) {
 // error, or if dryRun is set, nothing has changed.
 func (g *Guard) RestoreUsers(
 	ctx context.Context, users, credentials []byte, dryRun bool,
-) (result client.RestoredUsers, pending []ring.NodeID, err error) {
+) (result admin.RestoredUsers, pending []ring.NodeID, err error) {
 	u, usersErr := savedMessage.Decode(users)
 	c, credentialsErr := savedMessage.Decode(credentials)
 	if err := errors.Join(usersErr, credentialsErr); err != nil {
@@ -41,7 +41,7 @@ func (g *Guard) RestoreUsers(
 	}
 
 	if pending, err = g.Change(ctx, restore); err != nil {
-		return client.RestoredUsers{}, nil, err
+		return admin.RestoredUsers{}, nil, err
 	}
 
 	for _, user := range result.Added {

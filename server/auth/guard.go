@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/rpc"
 	"starling/ring"
@@ -296,7 +296,7 @@ func (g *Guard) checkCertificate(reg *registry.Registry, c *Caller) *Rejection {
 			"The certificate of %s is a node certificate or has no common name. "+
 				"Use a certificate from starling cert client, or a token.",
 			cert)
-	case user.Name == client.FirstAdmin && cert.HasExternalCA():
+	case user.Name == admin.FirstAdmin && cert.HasExternalCA():
 		// This user is created automatically, and a corporate CA may have issued certificates named
 		// "admin" to unrelated people.
 		return unauthenticated("foreign certificate for the first admin",
@@ -328,7 +328,7 @@ func unauthenticated(reason, format string, args ...any) *Rejection {
 
 // anonymousGrants are the grants of a caller without credentials when the security level is below
 // "require".
-var anonymousGrants = registry.Grants{{Right: client.RightAdmin}}
+var anonymousGrants = registry.Grants{{Right: admin.RightAdmin}}
 
 // Grants returns the caller's current grants, or a [*Rejection] if its credential is no longer
 // valid. Use it to filter responses down to the items that the caller may see.
@@ -345,7 +345,7 @@ func (g *Guard) Grants(c *Caller) (registry.Grants, error) {
 
 // Check returns nil if the caller currently has the given right on a key, and a [*Rejection]
 // otherwise. For the operate, backup and admin rights, bucket and key must be empty.
-func (g *Guard) Check(c *Caller, right client.Right, bucket, key string) error {
+func (g *Guard) Check(c *Caller, right admin.Right, bucket, key string) error {
 	grants, err := g.Grants(c)
 	if err != nil || grants.Allows(right, bucket, key) {
 		return err
@@ -363,14 +363,14 @@ func (g *Guard) AuthorizeList(c *Caller, bucket, prefix string, values bool) ([]
 		return nil, err
 	}
 
-	parts := grants.Narrow(client.RightList, bucket, []string{prefix})
+	parts := grants.Narrow(admin.RightList, bucket, []string{prefix})
 	if len(parts) == 0 {
-		return nil, g.forbid(c, client.RightList, bucket)
+		return nil, g.forbid(c, admin.RightList, bucket)
 	}
 	if values {
-		parts = grants.Narrow(client.RightRead, bucket, parts)
+		parts = grants.Narrow(admin.RightRead, bucket, parts)
 		if len(parts) == 0 {
-			return nil, g.forbid(c, client.RightRead, bucket)
+			return nil, g.forbid(c, admin.RightRead, bucket)
 		}
 	}
 
@@ -393,15 +393,15 @@ func (g *Guard) CheckBucket(c *Caller, bucket string) error {
 	})
 }
 
-func (g *Guard) forbid(c *Caller, right client.Right, bucket string) error {
-	missing := client.Grant{Right: right, Bucket: bucket}
+func (g *Guard) forbid(c *Caller, right admin.Right, bucket string) error {
+	missing := admin.Grant{Right: right, Bucket: bucket}
 	detail := fmt.Sprintf(
 		"User %s does not have permission for this operation. An admin can grant it with: starling user grant %[1]s %s",
 		c.User, missing)
 
 	if bucket != "" {
 		detail += "[/PREFIX]"
-	} else if right == client.RightAdmin {
+	} else if right == admin.RightAdmin {
 		detail = fmt.Sprintf(
 			"This operation requires the admin right, which user %s does not have. "+
 				"If no admin is left, see starling user recover.",
@@ -436,6 +436,6 @@ func (g *Guard) RejectPeer(c Caller, peer *certs.Peer, cause error) {
 // AuditAction records an administrative action on subject in the audit log. failure is the reason
 // why the action failed, or empty if it succeeded.
 func (g *Guard) AuditAction(c *Caller, subject, failure string) {
-	trusted := g.Registry().Grants(c.User).Allows(client.RightOperate, "", "")
+	trusted := g.Registry().Grants(c.User).Allows(admin.RightOperate, "", "")
 	g.opts.Audit.recordAction(c, subject, failure, trusted && failure == "")
 }

@@ -17,7 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
 	"starling/internal/rpc"
@@ -73,7 +73,7 @@ func guarded(t *testing.T, test func(*testing.T, *fixture)) {
 
 func createAlice(c *registry.Change) {
 	c.CreateUser("alice")
-	c.Grant("alice", client.ParseGrant("read b"))
+	c.Grant("alice", admin.ParseGrant("read b"))
 }
 
 func (f *fixture) change(edit func(*registry.Change)) { must(f.Change(f.t.Context(), edit)) }
@@ -109,7 +109,7 @@ func (f *fixture) want(want error, with Credentials) *Caller {
 	if err := f.Identify(f.t.Context(), c, with); !errors.Is(err, want) {
 		f.t.Errorf("by %s: got %v, want %v", c.Method, err, want)
 	}
-	if err := f.Check(c, client.RightRead, "b", "k"); (err == nil) != (want == nil) {
+	if err := f.Check(c, admin.RightRead, "b", "k"); (err == nil) != (want == nil) {
 		f.t.Errorf("by %s, identified with %v: the check says %v", c.Method, want, err)
 	}
 
@@ -176,7 +176,7 @@ func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 				kept := f.want(nil, with)
 				stored := string(f.disk)
 				end()
-				if err := f.Check(kept, client.RightRead, "b", "k"); !errors.Is(err, ErrUnauthenticated) {
+				if err := f.Check(kept, admin.RightRead, "b", "k"); !errors.Is(err, ErrUnauthenticated) {
 					t.Errorf("the caller that was kept: %v", err)
 				}
 				f.want(ErrUnauthenticated, with)
@@ -212,14 +212,14 @@ func TestWrongCredentials(t *testing.T) {
 		if _, err := f.SignIn(t.Context(), f.want(nil, session)); err == nil {
 			t.Error("a session can prolong itself")
 		}
-		f.want(nil, f.certificate(client.FirstAdmin))
+		f.want(nil, f.certificate(admin.FirstAdmin))
 
 		f.opts.Certs = must(certs.Load(certs.Options{
 			Dir:       f.ca.Make(certs.Node, "n1"),
 			Level:     certs.Require,
 			NodeNames: []string{"n*"},
 		}))
-		f.want(ErrUnauthenticated, f.certificate(client.FirstAdmin))
+		f.want(ErrUnauthenticated, f.certificate(admin.FirstAdmin))
 	})
 }
 
@@ -305,7 +305,7 @@ func (p *peers) Call(ctx context.Context, _ ring.NodeID, method *rpc.Endpoint, r
 
 func TestNewNodeRejectsCallersBeforeSync(t *testing.T) {
 	guarded(t, func(t *testing.T, f *fixture) {
-		stolen := f.certificate(client.FirstAdmin)
+		stolen := f.certificate(admin.FirstAdmin)
 		f.change(func(c *registry.Change) { c.RevokeCertificate(stolen.Certificate.Fingerprint) })
 		member, network, o := f.Guard, &peers{}, f.opts
 		o.Peers = network

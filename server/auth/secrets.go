@@ -16,7 +16,7 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/sync/singleflight"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/auth/registry"
 )
 
@@ -28,18 +28,18 @@ const (
 )
 
 var tokenPattern = regexp.MustCompile(fmt.Sprintf(`%s[0-9a-f]{%d}_[0-9a-f]{%d}`,
-	client.TokenPrefix, 2*idBytes, 2*secretBytes))
+	admin.TokenPrefix, 2*idBytes, 2*secretBytes))
 
 // FindToken returns the ID of the first token in text, or "" if there is none.
 func FindToken(text string) (id string) {
-	if !strings.Contains(text, client.TokenPrefix) {
+	if !strings.Contains(text, admin.TokenPrefix) {
 		return ""
 	}
 	return tokenID(tokenPattern.FindString(text))
 }
 
 func tokenID(token string) string {
-	id, _, _ := strings.Cut(strings.TrimPrefix(token, client.TokenPrefix), "_")
+	id, _, _ := strings.Cut(strings.TrimPrefix(token, admin.TokenPrefix), "_")
 	return id
 }
 
@@ -54,7 +54,7 @@ func randomBytes(n int) []byte {
 // sufficient.
 func NewSecret(lifetime time.Duration) (string, registry.Credential) {
 	id := hex.EncodeToString(randomBytes(idBytes))
-	secret := client.TokenPrefix + id + "_" + hex.EncodeToString(randomBytes(secretBytes))
+	secret := admin.TokenPrefix + id + "_" + hex.EncodeToString(randomBytes(secretBytes))
 	sum := sha256.Sum256([]byte(secret))
 	return secret, registry.Credential{ID: id, Hash: string(sum[:]), Expires: time.Now().Add(lifetime)}
 }

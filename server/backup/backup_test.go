@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
@@ -138,8 +139,8 @@ func (noRegisters) EpochAbove(uint64) error { return nil }
 // Empty reports that every bucket has keys.
 func (noRegisters) Empty(context.Context, string) (bool, error) { return false, nil }
 
-func (w *world) run(kind client.JobKind) client.BackupJob {
-	j, err := w.runner.start(w.t.Context(), client.BackupRequest{
+func (w *world) run(kind admin.JobKind) admin.BackupJob {
+	j, err := w.runner.start(w.t.Context(), admin.BackupRequest{
 		Kind:   kind,
 		Target: w.runner.opts.Archive.Targets[0],
 	}, false)
@@ -250,14 +251,14 @@ func TestRestoreSkipsOnlyDurableKeys(t *testing.T) {
 	inWorld(t, func(w *world) {
 		ref := object.Ref{Bucket: "b", Key: "k"}
 		w.hold(ref, older, 0, 1, 2)
-		w.run(client.JobCreate)
+		w.run(admin.JobCreate)
 
 		for i := range 3 {
 			w.drop(i)
 			w.must(w.store(i).Merge(ref, older)) // The write is not synced, because nothing waits for it.
 		}
 
-		if job := w.run(client.JobRestore); job.State != client.JobDone || job.Equal != 1 {
+		if job := w.run(admin.JobRestore); job.State != admin.JobDone || job.Equal != 1 {
 			t.Fatalf("the restore ended as %+v", job)
 		}
 
@@ -275,7 +276,7 @@ func TestRestoreSkipsOnlyDurableKeys(t *testing.T) {
 		}
 
 		w.fails = map[ring.NodeID]error{w.id(2): store.ErrCorrupt, w.id(3): store.ErrCorrupt}
-		if job := w.run(client.JobRestore); job.State == client.JobDone {
+		if job := w.run(admin.JobRestore); job.State == admin.JobDone {
 			t.Error("the restore succeeded with two of four replicas")
 		}
 	})
@@ -389,7 +390,7 @@ func TestLargePartitionIsProcessedInRanges(t *testing.T) {
 		wantCopied(2 * n)
 
 		each("unsaved", func(ref object.Ref) { s.hold(ref, older, 0, 1, 2) })
-		job := s.succeeds(client.BackupRequest{Kind: client.JobRestore, Buckets: []string{"b"}, Rewind: true})
+		job := s.succeeds(admin.BackupRequest{Kind: admin.JobRestore, Buckets: []string{"b"}, Rewind: true})
 		if job.TotalKeys != 4*n || job.Equal != 4*n || job.Keys != 0 || job.Deleted != n {
 			s.t.Errorf("rewind: %+v", job)
 		}
@@ -478,12 +479,12 @@ func TestPagesAndQuorums(t *testing.T) {
 			w.hold(object.Ref{Bucket: "l", Key: fmt.Sprintf("%*d", store.MaxKeyBytes, i)}, newer, 0)
 		}
 
-		if job := w.run(client.JobCreate); job.State != client.JobDone || job.Keys != hints+large+long {
+		if job := w.run(admin.JobCreate); job.State != admin.JobDone || job.Keys != hints+large+long {
 			t.Errorf("backup: %+v", job)
 		}
 
 		w.drop(1)
-		if job := w.run(client.JobRestore); job.State != client.JobDone ||
+		if job := w.run(admin.JobRestore); job.State != admin.JobDone ||
 			job.Keys != large/2 || job.Keys+job.Equal != hints+large+long {
 			t.Errorf("restore: %+v", job)
 		}
@@ -502,8 +503,8 @@ func TestPagesAndQuorums(t *testing.T) {
 func TestKeysInDoubtAreMarked(t *testing.T) {
 	inWorld(t, func(w *world) {
 		ref := func(key string) object.Ref { return object.Ref{Bucket: "b", Key: key} }
-		latest := func() client.Backup {
-			b, err := w.runner.Show(w.t.Context(), w.runner.opts.Archive.Targets[0], w.run(client.JobCreate).Backup)
+		latest := func() admin.Backup {
+			b, err := w.runner.Show(w.t.Context(), w.runner.opts.Archive.Targets[0], w.run(admin.JobCreate).Backup)
 			w.must(b, err)
 			return b
 		}
@@ -523,8 +524,8 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 
 		w.hold(ref("missing"), newer, 0, 1, 2)
 		w.hold(ref("later"), newer, 0, 1, 2)
-		j, err := w.runner.start(w.t.Context(), client.BackupRequest{
-			Kind:   client.JobRestore,
+		j, err := w.runner.start(w.t.Context(), admin.BackupRequest{
+			Kind:   admin.JobRestore,
 			Target: w.runner.opts.Archive.Targets[0],
 			Rewind: true,
 		}, false)
@@ -602,34 +603,34 @@ func TestRateLimit(t *testing.T) {
 
 func TestBackupSelectionForRestore(t *testing.T) {
 	at := func(s int64) client.Time { return client.Time{Time: time.Unix(s, 0)} }
-	backup := func(id string, state client.BackupState, finished int64, only ...string) client.Backup {
-		return client.Backup{
+	backup := func(id string, state admin.BackupState, finished int64, only ...string) admin.Backup {
+		return admin.Backup{
 			ID:              id,
 			State:           state,
 			Cluster:         "c",
 			Updated:         at(finished),
 			SelectedBuckets: only,
-			Buckets:         []client.BackupBucket{{Name: "a"}, {Name: "b"}},
+			Buckets:         []admin.BackupBucket{{Name: "a"}, {Name: "b"}},
 		}
 	}
 
-	all := []client.Backup{
-		backup("running", client.BackupUnfinished, 40),
-		backup("of a", client.BackupComplete, 30, "a"),
-		backup("second", client.BackupComplete, 20),
-		backup("first", client.BackupComplete, 10),
+	all := []admin.Backup{
+		backup("running", admin.BackupUnfinished, 40),
+		backup("of a", admin.BackupComplete, 30, "a"),
+		backup("second", admin.BackupComplete, 20),
+		backup("first", admin.BackupComplete, 10),
 	}
 
 	for _, c := range []struct {
-		request client.BackupRequest
+		request admin.BackupRequest
 		want    string
 	}{
-		{client.BackupRequest{}, "second"},
-		{client.BackupRequest{Buckets: []string{"a=x"}}, "of a"},
-		{client.BackupRequest{Buckets: []string{"a", "b"}}, "second"},
-		{client.BackupRequest{At: at(19)}, "first"},
-		{client.BackupRequest{At: at(9)}, ""},
-		{client.BackupRequest{Backup: "running"}, ""},
+		{admin.BackupRequest{}, "second"},
+		{admin.BackupRequest{Buckets: []string{"a=x"}}, "of a"},
+		{admin.BackupRequest{Buckets: []string{"a", "b"}}, "second"},
+		{admin.BackupRequest{At: at(19)}, "first"},
+		{admin.BackupRequest{At: at(9)}, ""},
+		{admin.BackupRequest{Backup: "running"}, ""},
 	} {
 		got, err := selectForRestore(all, c.request)
 		if (err != nil) != (c.want == "") || err == nil && got.ID != c.want {
@@ -639,30 +640,30 @@ func TestBackupSelectionForRestore(t *testing.T) {
 
 	// Bucket b was dropped after the first backup.
 	all[1].Buckets, all[2].Buckets = all[1].Buckets[:1], all[2].Buckets[:1]
-	_, err := selectForRestore(all, client.BackupRequest{Buckets: []string{"b"}})
+	_, err := selectForRestore(all, admin.BackupRequest{Buckets: []string{"b"}})
 	if err == nil || !strings.Contains(err.Error(), "--backup first") {
 		t.Errorf("got %v, want an error that names the last backup of the dropped bucket", err)
 	}
 
 	for _, c := range []struct{ damage, want string }{{"second", "first"}, {"first", "second"}} {
-		all[indexOf(all, c.damage)].State = client.BackupDamaged
-		if got, err := selectForRestore(all, client.BackupRequest{}); err != nil || got.ID != c.want {
+		all[indexOf(all, c.damage)].State = admin.BackupDamaged
+		if got, err := selectForRestore(all, admin.BackupRequest{}); err != nil || got.ID != c.want {
 			t.Errorf("after damage to the %s backup: got %q, %v; want %q", c.damage, got.ID, err, c.want)
 		}
 	}
 
-	all[0] = client.Backup{State: client.BackupUnreadable}
-	if got, err := selectForRestore(all, client.BackupRequest{}); err == nil {
+	all[0] = admin.Backup{State: admin.BackupUnreadable}
+	if got, err := selectForRestore(all, admin.BackupRequest{}); err == nil {
 		t.Errorf("%q was taken in place of a later one that is damaged", got.ID)
 	}
 }
 
 func TestInvalidRequests(t *testing.T) {
-	for _, r := range []client.BackupRequest{
-		{}, {Kind: client.JobCreate, DryRun: true},
-		{Kind: client.JobCreate, Buckets: []string{"a=b"}}, {Kind: client.JobVerify, Rewind: true},
-		{Kind: client.JobPrune, Buckets: []string{"a"}}, {Kind: client.JobRestore, Buckets: []string{"a=b", "b"}},
-		{Kind: client.JobRestore, Buckets: []string{"a=b~1"}},
+	for _, r := range []admin.BackupRequest{
+		{}, {Kind: admin.JobCreate, DryRun: true},
+		{Kind: admin.JobCreate, Buckets: []string{"a=b"}}, {Kind: admin.JobVerify, Rewind: true},
+		{Kind: admin.JobPrune, Buckets: []string{"a"}}, {Kind: admin.JobRestore, Buckets: []string{"a=b", "b"}},
+		{Kind: admin.JobRestore, Buckets: []string{"a=b~1"}},
 	} {
 		r.Target = "/backups"
 		if err := validateRequest(r); !errors.Is(err, ErrInvalid) {

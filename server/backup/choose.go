@@ -6,13 +6,13 @@ import (
 	"context"
 	"slices"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 )
 
 // selectForRestore returns the backup that a restore request refers to. all must be sorted newest
 // first.
-func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Backup, err error) {
+func selectForRestore(all []admin.Backup, r admin.BackupRequest) (b admin.Backup, err error) {
 	if r.Backup != "" {
 		b, err = findBackup(all, r.Backup)
 	} else {
@@ -22,7 +22,7 @@ func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Bac
 	switch {
 	case err != nil:
 		return b, err
-	case b.State == client.BackupUnfinished:
+	case b.State == admin.BackupUnfinished:
 		return b, invalid("backup %s is unfinished", b.ID)
 	case b.Cluster == "": // The manifest cannot be read.
 		return b, reject(ErrTarget, "%s; to restore a different backup, specify its ID", b.Error)
@@ -37,15 +37,15 @@ func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Bac
 	return b, nil
 }
 
-func hasBucket(b client.Backup, name string) bool {
-	return slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == name })
+func hasBucket(b admin.Backup, name string) bool {
+	return slices.ContainsFunc(b.Buckets, func(in admin.BackupBucket) bool { return in.Name == name })
 }
 
 // missingBucketError reports that b lacks a bucket. A scheduled backup often follows the drop of a
 // bucket, so the error names the latest backup that has the bucket.
-func missingBucketError(all []client.Backup, b client.Backup, name string) error {
+func missingBucketError(all []admin.Backup, b admin.Backup, name string) error {
 	for _, other := range all {
-		if other.State == client.BackupComplete && other.Cluster == b.Cluster && hasBucket(other, name) {
+		if other.State == admin.BackupComplete && other.Cluster == b.Cluster && hasBucket(other, name) {
 			return reject(ErrNotFound,
 				"backup %s has no bucket %s; choose the latest backup that does with --backup %s",
 				b.ID, name, other.ID)
@@ -57,14 +57,14 @@ func missingBucketError(all []client.Backup, b client.Backup, name string) error
 
 // matchingBackups returns the backups that finished by r.At and whose scope includes the requested
 // buckets. If r names no buckets, backups of the whole cluster take precedence.
-func matchingBackups(all []client.Backup, r client.BackupRequest) []client.Backup {
-	partial := func(b client.Backup) bool { return len(b.SelectedBuckets) > 0 }
-	all = slices.DeleteFunc(slices.Clone(all), func(b client.Backup) bool {
+func matchingBackups(all []admin.Backup, r admin.BackupRequest) []admin.Backup {
+	partial := func(b admin.Backup) bool { return len(b.SelectedBuckets) > 0 }
+	all = slices.DeleteFunc(slices.Clone(all), func(b admin.Backup) bool {
 		lacks := func(name string) bool {
 			from, _ := parseRename(name)
 			return partial(b) && !slices.Contains(b.SelectedBuckets, from)
 		}
-		return b.State == client.BackupUnfinished ||
+		return b.State == admin.BackupUnfinished ||
 			!r.At.IsZero() && b.Updated.After(r.At.Time) || slices.ContainsFunc(r.Buckets, lacks)
 	})
 
@@ -80,19 +80,19 @@ func matchingBackups(all []client.Backup, r client.BackupRequest) []client.Backu
 // It does not skip unreadable backups, which may only need another key. It also does not choose
 // between backups of different clusters, because the newest may be a backup of the empty cluster
 // that is about to be restored into.
-func latestBackup(all []client.Backup, r client.BackupRequest) (client.Backup, error) {
+func latestBackup(all []admin.Backup, r admin.BackupRequest) (admin.Backup, error) {
 	all = matchingBackups(all, r)
 	if len(all) == 0 {
-		return client.Backup{}, reject(ErrNotFound,
+		return admin.Backup{}, reject(ErrNotFound,
 			"no complete backup in the target matches the request; list backups with starling backup ls")
 	}
 
-	readable := slices.DeleteFunc(slices.Clone(all), func(b client.Backup) bool { return b.Cluster == "" })
-	if slices.ContainsFunc(readable, func(b client.Backup) bool { return b.Cluster != readable[0].Cluster }) {
-		return client.Backup{}, invalid("the target contains backups of several clusters; specify a backup ID")
+	readable := slices.DeleteFunc(slices.Clone(all), func(b admin.Backup) bool { return b.Cluster == "" })
+	if slices.ContainsFunc(readable, func(b admin.Backup) bool { return b.Cluster != readable[0].Cluster }) {
+		return admin.Backup{}, invalid("the target contains backups of several clusters; specify a backup ID")
 	}
 
-	if i := slices.IndexFunc(all, func(b client.Backup) bool { return b.State != client.BackupDamaged }); i >= 0 {
+	if i := slices.IndexFunc(all, func(b admin.Backup) bool { return b.State != admin.BackupDamaged }); i >= 0 {
 		return all[i], nil
 	}
 	return append(readable, all[0])[0], nil
@@ -100,7 +100,7 @@ func latestBackup(all []client.Backup, r client.BackupRequest) (client.Backup, e
 
 // chooseBackup returns the ID of the backup to restore. Unless the request names a backup,
 // chooseBackup skips backups with missing files, even if no verification has found them yet.
-func (j *job) chooseBackup(ctx context.Context, all []client.Backup) (string, error) {
+func (j *job) chooseBackup(ctx context.Context, all []admin.Backup) (string, error) {
 	b, err := selectForRestore(all, j.request)
 	if err == nil && j.request.Backup == "" {
 		b, err = j.selectIntact(ctx, all)
@@ -109,26 +109,26 @@ func (j *job) chooseBackup(ctx context.Context, all []client.Backup) (string, er
 		return "", err
 	}
 
-	j.update(func(s *client.BackupJob) { s.Backup = b.ID })
+	j.update(func(s *admin.BackupJob) { s.Backup = b.ID })
 	j.noteChoice(all, b)
 	return b.ID, nil
 }
 
 // selectIntact repeats [selectForRestore] until the selected backup passes [job.checkFiles] or is
 // the best of only damaged backups. It updates the states in all.
-func (j *job) selectIntact(ctx context.Context, all []client.Backup) (client.Backup, error) {
+func (j *job) selectIntact(ctx context.Context, all []admin.Backup) (admin.Backup, error) {
 	inventory, err := j.archive.Inventory(ctx)
 	if err != nil {
-		return client.Backup{}, err
+		return admin.Backup{}, err
 	}
 
 	for {
 		b, err := selectForRestore(all, j.request)
-		if err != nil || b.State != client.BackupComplete {
+		if err != nil || b.State != admin.BackupComplete {
 			return b, err
 		}
 		checked := &all[indexOf(all, b.ID)]
-		if err := j.checkFiles(ctx, inventory, checked); err != nil || checked.State == client.BackupComplete {
+		if err := j.checkFiles(ctx, inventory, checked); err != nil || checked.State == admin.BackupComplete {
 			return b, err
 		}
 	}
@@ -136,8 +136,8 @@ func (j *job) selectIntact(ctx context.Context, all []client.Backup) (client.Bac
 
 // noteChoice warns the operator if the chosen backup is damaged, or does not have the latest data
 // of every bucket.
-func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
-	if chosen.State == client.BackupDamaged {
+func (j *job) noteChoice(all []admin.Backup, chosen admin.Backup) {
+	if chosen.State == admin.BackupDamaged {
 		j.addNote("Backup %s is damaged: %s.", chosen.ID, chosen.Error)
 	}
 	if j.request.Backup != "" {
@@ -159,7 +159,7 @@ func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
 	}
 
 	for _, newer := range all[:indexOf(all, chosen.ID)] {
-		if newer.State == client.BackupComplete && len(newer.SelectedBuckets) > 0 && j.request.At.IsZero() {
+		if newer.State == admin.BackupComplete && len(newer.SelectedBuckets) > 0 && j.request.At.IsZero() {
 			j.addNote("A newer backup contains only %s. Use --bucket to restore from it.",
 				words.List(newer.SelectedBuckets))
 		}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/server/backup/archive"
@@ -52,10 +53,10 @@ type backupRun struct {
 }
 
 // totals counts keys and bytes by the stored name of their bucket.
-type totals map[string]client.BackupBucket
+type totals map[string]admin.BackupBucket
 
 func (t totals) add(stored string, keys, bytes int64) {
-	t[stored] = client.BackupBucket{Keys: t[stored].Keys + keys, Bytes: t[stored].Bytes + bytes}
+	t[stored] = admin.BackupBucket{Keys: t[stored].Keys + keys, Bytes: t[stored].Bytes + bytes}
 }
 
 func (t totals) count(it archive.Item) {
@@ -82,7 +83,7 @@ func (j *job) create(ctx context.Context) (err error) {
 
 	c.manifest = archive.Manifest{
 		Registry: c.registry,
-		Backup: client.Backup{
+		Backup: admin.Backup{
 			ID:              c.runID,
 			Cluster:         j.opts.Cluster(),
 			Node:            j.selfName(),
@@ -168,7 +169,7 @@ func (c *backupRun) run(ctx context.Context) error {
 		c.due = selectDueParts(slices.Concat(base...), c.opts.Now(), c.opts.Schedule.Every)
 	}
 
-	c.update(func(s *client.BackupJob) { s.Backup, s.Total = c.runID, len(base) })
+	c.update(func(s *admin.BackupJob) { s.Backup, s.Total = c.runID, len(base) })
 
 	g, ctx := errgroup.WithContext(ctx)
 	saved := make(chan struct{})
@@ -270,7 +271,7 @@ func (c *backupRun) finalizeManifest() {
 		m.Keys = m.Keys + b.Keys
 	}
 
-	slices.SortFunc(m.Buckets, func(a, b client.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(m.Buckets, func(a, b admin.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
 	m.Epoch = c.opts.Replica.View().Epoch()
 	m.Unavailable = c.missedNames()
 	m.MaxUnavailable = c.maxMissed
@@ -567,7 +568,7 @@ func (d *partitionBackup) fetch(
 			}
 		}
 
-		d.update(func(s *client.BackupJob) { s.Keys += addedKeys })
+		d.update(func(s *admin.BackupJob) { s.Keys += addedKeys })
 		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
 			return err
 		}

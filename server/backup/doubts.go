@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/server/backup/archive"
@@ -101,7 +101,7 @@ func (c *backupRun) markInDoubt(ctx context.Context) error {
 }
 
 // noteInDoubt adds a note if the backup has keys in doubt, followed by advice.
-func (j *job) noteInDoubt(b client.Backup, advice string) {
+func (j *job) noteInDoubt(b admin.Backup, advice string) {
 	if b.HasKeysInDoubt() {
 		j.addNote(
 			"The backup has keys in doubt (%s and %s). The cluster may have lost their latest writes, "+
@@ -118,7 +118,7 @@ func (r *restoreRun) countInDoubt(keys []savedKey, outcomes []outcome) {
 		}
 
 		var n int64
-		r.update(func(s *client.BackupJob) { s.InDoubt++; n = s.InDoubt })
+		r.update(func(s *admin.BackupJob) { s.InDoubt++; n = s.InDoubt })
 		if name, _, _ := bucket.ParseStoredName(k.dest.saved); n <= maxNamedLosses {
 			r.addNote("The key %.200q of bucket %s was in doubt when it was backed up.", k.key, name)
 		} else {

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/server/backup/archive"
 )
@@ -94,7 +94,7 @@ func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items 
 // recordSuspects records which of the suspect parts are damaged, so that the earlier backups that
 // need them are no longer listed as complete. It is called after all partitions have been saved.
 func (c *backupRun) recordSuspects(ctx context.Context) error {
-	c.update(func(s *client.BackupJob) { s.Total += len(c.suspects) })
+	c.update(func(s *admin.BackupJob) { s.Total += len(c.suspects) })
 	bad, err := c.eachPart(ctx, c.suspects, func(ctx context.Context, p archive.Part) error {
 		_, err := c.verifyPart(ctx, p)
 		return err

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/backoff"
 	"starling/internal/sleep"
 	"starling/server/backup/archive"
@@ -44,20 +44,20 @@ var (
 // job is a running or finished backup request.
 type job struct {
 	*Service
-	request   client.BackupRequest
+	request   admin.BackupRequest
 	scheduled bool
 	cancel    context.CancelCauseFunc
 	ended     chan struct{}
 	readBytes atomic.Int64
 
 	statusMu sync.Mutex // Guards status and the clearing of archive.
-	status   client.BackupJob
+	status   admin.BackupJob
 	archive  *archive.Archive // nil once the job has ended
 }
 
 // plan validates the request against all, the backups in the target, and returns the function that
 // executes it.
-func (j *job) plan(all []client.Backup) (work func(context.Context) error, err error) {
+func (j *job) plan(all []admin.Backup) (work func(context.Context) error, err error) {
 	if j.request.Backup != "" {
 		if _, err := findBackup(all, j.request.Backup); err != nil {
 			return nil, err
@@ -65,13 +65,13 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 	}
 
 	switch j.request.Kind {
-	case client.JobVerify:
+	case admin.JobVerify:
 		selected, err := selectForVerify(all, j.request)
 		return func(ctx context.Context) error { return j.verify(ctx, selected) }, err
-	case client.JobPrune:
+	case admin.JobPrune:
 		keep, err := j.retention(all)
 		return func(ctx context.Context) error { return j.prune(ctx, keep, all) }, err
-	case client.JobRestore:
+	case admin.JobRestore:
 		b, err := selectForRestore(all, j.request)
 		j.status.Backup = b.ID
 		return func(ctx context.Context) error {
@@ -99,32 +99,32 @@ func (j *job) perform(ctx context.Context, work func(context.Context) error) {
 	s := j.report()
 	switch cause := context.Cause(ctx); {
 	case err == nil:
-		s.State, s.Error = client.JobDone, ""
+		s.State, s.Error = admin.JobDone, ""
 		log.Info("backup job done",
 			"backup", s.Backup, "keys", s.Keys, "sent_bytes", s.SentBytes, "notes", s.Notes)
 	case cause == nil:
-		s.State, s.Error = client.JobFailed, err.Error()
+		s.State, s.Error = admin.JobFailed, err.Error()
 		log.Warn("backup job failed", "err", err, "notes", s.Notes)
 	default:
-		s.State, s.Error = client.JobInterrupted, cause.Error()
+		s.State, s.Error = admin.JobInterrupted, cause.Error()
 		if cause == errCanceled {
-			s.State = client.JobCanceled
+			s.State = admin.JobCanceled
 		}
 		log.Info("backup job ended early", "why", cause)
 	}
 
 	j.archive.Close()
-	j.update(func(status *client.BackupJob) { *status, j.archive = s, nil })
+	j.update(func(status *admin.BackupJob) { *status, j.archive = s, nil })
 }
 
-func (j *job) update(change func(*client.BackupJob)) {
+func (j *job) update(change func(*admin.BackupJob)) {
 	j.statusMu.Lock()
 	defer j.statusMu.Unlock()
 	change(&j.status)
 }
 
 // report returns the job's current status.
-func (j *job) report() client.BackupJob {
+func (j *job) report() admin.BackupJob {
 	j.statusMu.Lock()
 	defer j.statusMu.Unlock()
 
@@ -136,11 +136,11 @@ func (j *job) report() client.BackupJob {
 	return s
 }
 
-func (j *job) isRunning() bool { return j.report().State == client.JobRunning }
+func (j *job) isRunning() bool { return j.report().State == admin.JobRunning }
 
 // addNote adds a message for the operator to the job's status. Duplicates are dropped.
 func (j *job) addNote(format string, args ...any) {
-	j.update(func(s *client.BackupJob) {
+	j.update(func(s *admin.BackupJob) {
 		if text := fmt.Sprintf(format, args...); len(s.Notes) < maxNotes && !slices.Contains(s.Notes, text) {
 			s.Notes = append(s.Notes, text)
 		}
@@ -157,7 +157,7 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 		transient := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) ||
 			errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
 		if pause == maxRetryDelay { // Only report errors that have persisted for several attempts.
-			j.update(func(s *client.BackupJob) {
+			j.update(func(s *admin.BackupJob) {
 				s.Error = ""
 				if transient {
 					s.Error = err.Error()
@@ -184,7 +184,7 @@ func (j *job) runStepsLimited(ctx context.Context, limit, n int, do func(ctx con
 	return runConcurrentlyLimited(ctx, limit, n, func(ctx context.Context, i int) error {
 		err := do(ctx, i)
 		if err == nil {
-			j.update(func(s *client.BackupJob) { s.Done++ })
+			j.update(func(s *admin.BackupJob) { s.Done++ })
 		}
 		return err
 	})

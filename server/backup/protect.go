@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/backup/archive"
 )
 
@@ -45,7 +45,7 @@ func (c *backupRun) protect(ctx context.Context, parts []archive.Part) error {
 	// Truncate the time to whole seconds, because S3 implementations store it with different
 	// precision.
 	p.Lock.Until = p.Lock.Until.Add(lockMargin).Truncate(time.Second)
-	c.update(func(s *client.BackupJob) { s.Total += len(parts) })
+	c.update(func(s *admin.BackupJob) { s.Total += len(parts) })
 
 	err = c.runSteps(ctx, len(parts), func(ctx context.Context, i int) error {
 		return c.archive.ExtendLock(ctx, parts[i], p.Lock, i == 0)

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 func TestObjectLockCoversInheritedParts(t *testing.T) {
@@ -123,7 +123,7 @@ func TestPrivateCertificateAuthority(t *testing.T) {
 	} {
 		s.config.S3CAFile = c.setting
 		t.Setenv("AWS_CA_BUNDLE", c.variable)
-		job := s.try(client.BackupRequest{Kind: client.JobPrune}, false)
+		job := s.try(admin.BackupRequest{Kind: admin.JobPrune}, false)
 		if (job.Error == "") != (c.want == "") || !strings.Contains(job.Error, c.want) {
 			t.Errorf("%+v: got %+v", c, job)
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/server/backup/archive"
 )
@@ -18,7 +18,7 @@ import (
 const shortClusterID = 8
 
 // retention returns the policy that a prune request specifies for all, the backups in the target.
-func (j *job) retention(all []client.Backup) (archive.Retention, error) {
+func (j *job) retention(all []admin.Backup) (archive.Retention, error) {
 	r := j.request
 	keep := archive.Retention{
 		Cluster:   j.opts.Cluster(),
@@ -56,7 +56,7 @@ func (j *job) retention(all []client.Backup) (archive.Retention, error) {
 
 // prune removes the backups in all that keep does not retain, and deletes the parts that are no
 // longer needed.
-func (j *job) prune(ctx context.Context, keep archive.Retention, all []client.Backup) error {
+func (j *job) prune(ctx context.Context, keep archive.Retention, all []admin.Backup) error {
 	expired, err := j.selectExpired(ctx, keep, all)
 	if err != nil {
 		return err
@@ -78,8 +78,8 @@ func (j *job) prune(ctx context.Context, keep archive.Retention, all []client.Ba
 // selectExpired returns the backups to remove. Before a backup may displace an older one,
 // selectExpired checks that its files are present.
 func (j *job) selectExpired(
-	ctx context.Context, keep archive.Retention, all []client.Backup,
-) (expired []client.Backup, err error) {
+	ctx context.Context, keep archive.Retention, all []admin.Backup,
+) (expired []admin.Backup, err error) {
 	// A backup that is named explicitly is always removed, so it must not count toward the retained
 	// backups.
 	if i := indexOf(all, j.request.Backup); i >= 0 {
@@ -105,7 +105,7 @@ func (j *job) selectExpired(
 				return nil, err
 			}
 		}
-		if b.State == client.BackupDamaged {
+		if b.State == admin.BackupDamaged {
 			j.addNote(
 				"Backup %s is damaged, so it does not count toward the backups to keep: %s. "+
 					"To remove it now, prune it with --backup %[1]s.",
@@ -117,8 +117,8 @@ func (j *job) selectExpired(
 }
 
 // remove removes the given backups, and then deletes all files that no backup needs.
-func (j *job) remove(ctx context.Context, expired []client.Backup) error {
-	report := func(b client.Backup) { j.update(func(s *client.BackupJob) { s.Pruned = append(s.Pruned, b.ID) }) }
+func (j *job) remove(ctx context.Context, expired []admin.Backup) error {
+	report := func(b admin.Backup) { j.update(func(s *admin.BackupJob) { s.Pruned = append(s.Pruned, b.ID) }) }
 	if j.request.DryRun {
 		for _, b := range expired {
 			report(b)
@@ -138,15 +138,15 @@ func (j *job) remove(ctx context.Context, expired []client.Backup) error {
 		garbage.Files = nil
 	}
 
-	j.update(func(s *client.BackupJob) { s.Total += len(garbage.Files) })
+	j.update(func(s *admin.BackupJob) { s.Total += len(garbage.Files) })
 	discard := func(ctx context.Context, i int) error { return j.archive.Discard(ctx, garbage.Files[i]) }
 	if err := j.runSteps(ctx, len(garbage.Files), discard); err != nil {
 		return err
 	}
 
-	j.update(func(s *client.BackupJob) { s.FreedBytes = garbage.Bytes })
+	j.update(func(s *admin.BackupJob) { s.FreedBytes = garbage.Bytes })
 	if garbage.Bytes > 0 && j.archive.KeepsVersions(ctx) {
-		j.update(func(s *client.BackupJob) { s.FreedBytes = 0 })
+		j.update(func(s *admin.BackupJob) { s.FreedBytes = 0 })
 		j.addNote(
 			"The bucket keeps old versions, so the %s of deleted files still use space. "+
 				"A lifecycle rule that expires noncurrent versions and delete markers frees it.",

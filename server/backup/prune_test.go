@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/backup/archive"
 )
 
@@ -27,7 +27,7 @@ func denyDeletes(r *http.Request, _ string) *http.Response {
 func (s *site) expectPruneRejected(phrase string) {
 	s.t.Helper()
 	before := s.s3.keys("")
-	s.fails(client.BackupRequest{Kind: client.JobPrune, Keep: 1, DryRun: true}, phrase)
+	s.fails(admin.BackupRequest{Kind: admin.JobPrune, Keep: 1, DryRun: true}, phrase)
 	s.fails(keepOne, phrase)
 	if after := s.s3.keys(""); !slices.Equal(before, after) {
 		s.t.Fatalf("the prune changed the files from %v to %v", before, after)
@@ -56,7 +56,7 @@ func TestIncompleteListings(t *testing.T) {
 	withFakeS3(t, "a backup of unchanged data is not listed", func(s *site) {
 		first := s.backUp(incremental)
 		second := s.succeeds(incremental).Backup
-		s.succeeds(client.BackupRequest{Kind: client.JobPrune, Backup: first})
+		s.succeeds(admin.BackupRequest{Kind: admin.JobPrune, Backup: first})
 		s.backUp(full)
 		s.s3.hide(second)
 		s.expectPruneRejected(incomplete)
@@ -78,7 +78,7 @@ func TestIncompleteListings(t *testing.T) {
 	})
 
 	withFakeS3(t, "the last backup is removed on purpose", func(s *site) {
-		s.succeeds(client.BackupRequest{Kind: client.JobPrune, Backup: s.backUp(full)})
+		s.succeeds(admin.BackupRequest{Kind: admin.JobPrune, Backup: s.backUp(full)})
 		if left := s.s3.keys("parts/"); len(left) > 0 {
 			s.t.Errorf("the prune left %v", left)
 		}
@@ -170,10 +170,10 @@ func TestCredentialsWithoutDeletePermission(t *testing.T) {
 		s.s3.fault = nil
 		s.runner.opts.Cluster = func() string { return "other" }
 		s.succeeds(keepOne, "other clusters (01234567)")
-		s.fails(client.BackupRequest{Kind: client.JobPrune, Keep: 1, Cluster: "0"}, "does not identify")
+		s.fails(admin.BackupRequest{Kind: admin.JobPrune, Keep: 1, Cluster: "0"}, "does not identify")
 		s.expectStates("complete complete")
 
-		s.succeeds(client.BackupRequest{Kind: client.JobPrune, Keep: 1, Cluster: "01234567"})
+		s.succeeds(admin.BackupRequest{Kind: admin.JobPrune, Keep: 1, Cluster: "01234567"})
 		s.expectStates("complete")
 		if left := s.s3.keys(".running"); len(left) > 0 {
 			s.t.Errorf("the prune left %v", left)
@@ -211,17 +211,17 @@ func TestDefaultTarget(t *testing.T) {
 			s.t.Errorf("got %+v, %v", list, err)
 		}
 
-		for kind, hasDefault := range map[client.JobKind]bool{
-			client.JobVerify:  true,
-			client.JobPrune:   false,
-			client.JobRestore: true,
+		for kind, hasDefault := range map[admin.JobKind]bool{
+			admin.JobVerify:  true,
+			admin.JobPrune:   false,
+			admin.JobRestore: true,
 		} {
-			j, err := s.runner.start(s.t.Context(), client.BackupRequest{Kind: kind}, false)
+			j, err := s.runner.start(s.t.Context(), admin.BackupRequest{Kind: kind}, false)
 			if (err == nil) != hasDefault {
 				s.t.Fatalf("%s without a target: got %v", kind, err)
 			} else if hasDefault {
 				<-j.ended
-				s.expect(j.report(), client.JobDone)
+				s.expect(j.report(), admin.JobDone)
 			}
 		}
 	})

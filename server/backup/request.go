@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/store/bucket"
 )
 
@@ -36,12 +37,12 @@ func reject(kind error, format string, args ...any) error {
 func invalid(format string, args ...any) error { return reject(ErrInvalid, format, args...) }
 
 // validateRequest performs the checks that do not depend on the contents of the target.
-func validateRequest(r client.BackupRequest) error {
-	create := r.Kind == client.JobCreate
-	prune := r.Kind == client.JobPrune
-	restore := r.Kind == client.JobRestore
+func validateRequest(r admin.BackupRequest) error {
+	create := r.Kind == admin.JobCreate
+	prune := r.Kind == admin.JobPrune
+	restore := r.Kind == admin.JobRestore
 	switch {
-	case !create && !prune && !restore && r.Kind != client.JobVerify:
+	case !create && !prune && !restore && r.Kind != admin.JobVerify:
 		return invalid("kind must be create, verify, prune or restore")
 	case r.Target == "" && prune:
 		return invalid("target is required for prune")
@@ -78,23 +79,23 @@ func validateRequest(r client.BackupRequest) error {
 	return nil
 }
 
-func indexOf(all []client.Backup, id string) int {
-	return slices.IndexFunc(all, func(b client.Backup) bool { return b.ID == id })
+func indexOf(all []admin.Backup, id string) int {
+	return slices.IndexFunc(all, func(b admin.Backup) bool { return b.ID == id })
 }
 
 // findBackup returns the backup with the given ID, or ErrNotFound.
-func findBackup(all []client.Backup, id string) (client.Backup, error) {
+func findBackup(all []admin.Backup, id string) (admin.Backup, error) {
 	if i := indexOf(all, id); i >= 0 {
 		return all[i], nil
 	}
-	return client.Backup{}, reject(ErrNotFound,
+	return admin.Backup{}, reject(ErrNotFound,
 		"backup %q was not found in the target; list backups with starling backup ls", id)
 }
 
 // selectForVerify returns the backups that a verify request refers to.
-func selectForVerify(all []client.Backup, r client.BackupRequest) ([]client.Backup, error) {
-	all = slices.DeleteFunc(all, func(b client.Backup) bool {
-		return b.State == client.BackupUnfinished || r.Backup != "" && b.ID != r.Backup
+func selectForVerify(all []admin.Backup, r admin.BackupRequest) ([]admin.Backup, error) {
+	all = slices.DeleteFunc(all, func(b admin.Backup) bool {
+		return b.State == admin.BackupUnfinished || r.Backup != "" && b.ID != r.Backup
 	})
 	if len(all) == 0 {
 		return nil, reject(ErrNotFound, "there is no finished backup to verify")

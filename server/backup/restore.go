@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/ring"
 	"starling/server/backup/archive"
 	"starling/store/datatype"
@@ -83,11 +83,11 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	// The users come last, so that the applications find their data when their tokens start to
 	// work. They are restored even if some keys are not.
 	defer func() { err = errors.Join(err, r.failedBucketsError(), r.restoreUsers(ctx)) }()
-	defer j.update(func(s *client.BackupJob) { s.Failed = s.Unrestored() })
+	defer j.update(func(s *admin.BackupJob) { s.Failed = s.Unrestored() })
 	defer r.noteMissed("Anti-entropy will bring them up to date.")
 
 	parts := m.Parts()
-	j.update(func(s *client.BackupJob) {
+	j.update(func(s *admin.BackupJob) {
 		s.Total = len(parts)
 		if j.request.Rewind {
 			s.Total += j.partitions()
@@ -116,7 +116,7 @@ func (r *restoreRun) beginSummary() {
 		return // Only the indexes show which keys match; see scanIndex.
 	}
 
-	r.update(func(s *client.BackupJob) {
+	r.update(func(s *admin.BackupJob) {
 		for _, b := range r.manifest.Buckets {
 			if r.destinations[r.manifest.Registry.Find(b.Name).StoredName()] != nil {
 				s.TotalKeys += b.Keys
@@ -169,7 +169,7 @@ func (r *restoreRun) scanIndex(ctx context.Context, p archive.Part) (isNeeded bo
 	}
 
 	if r.request.Prefix != nil {
-		r.update(func(s *client.BackupJob) { s.TotalKeys += keys })
+		r.update(func(s *admin.BackupJob) { s.TotalKeys += keys })
 	}
 	return isNeeded, err
 }

@@ -10,7 +10,7 @@ import (
 	"maps"
 	"slices"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
@@ -162,7 +162,7 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 
 // count adds keys, whose writes have been acknowledged, to the job's summary.
 func (r *restoreRun) count(keys []savedKey, outcomes []outcome) {
-	r.update(func(s *client.BackupJob) {
+	r.update(func(s *admin.BackupJob) {
 		counts := [...]*int64{
 			equal:          &s.Equal,
 			kept:           &s.Kept,

@@ -11,7 +11,7 @@ import (
 	"context"
 	"slices"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/ring"
 	"starling/server/backup/archive"
 	"starling/store/object"
@@ -40,13 +40,13 @@ func (r *restoreRun) restoreParts(ctx context.Context, parts []archive.Part) (ba
 		case err != nil:
 			return err
 		case len(entries) == 0:
-			r.update(func(s *client.BackupJob) { s.Done++ })
+			r.update(func(s *admin.BackupJob) { s.Done++ })
 			return nil
 		}
 		return r.addToWindow(ctx, entries)
 	})
 
-	r.update(func(s *client.BackupJob) { s.Done += len(bad) })
+	r.update(func(s *admin.BackupJob) { s.Done += len(bad) })
 	if err != nil {
 		return bad, err
 	}
@@ -105,7 +105,7 @@ func (r *restoreRun) restoreWindow(ctx context.Context, w restoreWindow) error {
 		}
 
 		// Each share stands for an equal fraction of the parts.
-		r.update(func(s *client.BackupJob) { s.Done += w.parts*(i+1)/len(shares) - w.parts*i/len(shares) })
+		r.update(func(s *admin.BackupJob) { s.Done += w.parts*(i+1)/len(shares) - w.parts*i/len(shares) })
 		return nil
 	})
 }

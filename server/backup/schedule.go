@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
@@ -127,7 +127,7 @@ func (k *scheduler) tick(ctx context.Context) error {
 }
 
 func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
-	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, admin.BackupTimeout)
 	defer cancel()
 
 	a, err := archive.Open(k.opts.Archive, k.opts.Archive.Targets[0])
@@ -158,10 +158,10 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 		case err != nil:
 			return s, err
 		case b.Cluster != k.opts.Cluster() || len(b.SelectedBuckets) > 0 || b.Began.Sub(now) > maxClockAhead:
-		case b.State == client.BackupComplete:
+		case b.State == admin.BackupComplete:
 			s.last = b.Began.Time
 			return s, nil
-		case b.State == client.BackupUnfinished && b.Error == "" &&
+		case b.State == admin.BackupUnfinished && b.Error == "" &&
 			up[b.Node] && now.Sub(b.Updated.Time) < runStaleAfter:
 			s.running = true
 		}
@@ -173,9 +173,9 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 // backUp takes a backup and, if it succeeds, prunes expired backups.
 func (k *scheduler) backUp(ctx context.Context) error {
 	target, s := k.opts.Archive.Targets[0], k.opts.Schedule
-	requests := []client.BackupRequest{
-		{Kind: client.JobCreate, Target: target},
-		{Kind: client.JobPrune, Target: target, Keep: int64(s.Keep), KeepSeconds: int64(s.KeepFor.Seconds())},
+	requests := []admin.BackupRequest{
+		{Kind: admin.JobCreate, Target: target},
+		{Kind: admin.JobPrune, Target: target, Keep: int64(s.Keep), KeepSeconds: int64(s.KeepFor.Seconds())},
 	}
 
 	for _, r := range requests {
@@ -194,7 +194,7 @@ func (k *scheduler) backUp(ctx context.Context) error {
 		case <-j.ended:
 		}
 
-		if report := j.report(); report.State != client.JobDone {
+		if report := j.report(); report.State != admin.JobDone {
 			return errors.New(string(r.Kind) + " failed: " + report.Error)
 		}
 	}

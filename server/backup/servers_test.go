@@ -19,7 +19,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
@@ -325,6 +325,6 @@ func (r runningServer) testDeleteMarkers(s *site, bucket string) {
 	if _, err := r.StatObject(ctx, bucket, "prefix/"+partOf(first), minio.StatObjectOptions{}); err == nil {
 		s.t.Error("the prune has not deleted the first part")
 	}
-	s.expectStates(string(client.BackupComplete))
+	s.expectStates(string(admin.BackupComplete))
 	s.expectRestores(2)
 }

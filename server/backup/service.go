@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/ring"
@@ -139,8 +139,8 @@ func (s *Service) resolveTarget(target string) string {
 
 // openTarget opens a target and lists its backups, newest first. If the storage is unavailable,
 // it retries only briefly, because a client is waiting.
-func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Archive, all []client.Backup, err error) {
-	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
+func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Archive, all []admin.Backup, err error) {
+	ctx, cancel := context.WithTimeout(ctx, admin.BackupTimeout)
 	defer cancel()
 
 	if a, err = archive.Open(s.opts.Archive, s.resolveTarget(target)); err == nil {
@@ -169,10 +169,10 @@ func retryBriefly(ctx context.Context, call func() error) error {
 }
 
 // List describes the backups in a target, oldest first and without their buckets.
-func (s *Service) List(ctx context.Context, target string) (client.Backups, error) {
+func (s *Service) List(ctx context.Context, target string) (admin.Backups, error) {
 	a, all, err := s.openTarget(ctx, target)
 	if err != nil {
-		return client.Backups{}, err
+		return admin.Backups{}, err
 	}
 	defer a.Close()
 
@@ -180,20 +180,20 @@ func (s *Service) List(ctx context.Context, target string) (client.Backups, erro
 	for i := range all {
 		all[i].Buckets = nil
 	}
-	return client.Backups{Backups: all}, nil
+	return admin.Backups{Backups: all}, nil
 }
 
 // Show describes the backup with the given ID. The ID "latest" selects the backup that a restore
 // would use by default.
-func (s *Service) Show(ctx context.Context, target, id string) (client.Backup, error) {
+func (s *Service) Show(ctx context.Context, target, id string) (admin.Backup, error) {
 	a, all, err := s.openTarget(ctx, target)
 	if err != nil {
-		return client.Backup{}, err
+		return admin.Backup{}, err
 	}
 	defer a.Close()
 
 	if id == "latest" {
-		return latestBackup(all, client.BackupRequest{})
+		return latestBackup(all, admin.BackupRequest{})
 	}
 	return findBackup(all, id)
 }
@@ -201,15 +201,15 @@ func (s *Service) Show(ctx context.Context, target, id string) (client.Backup, e
 // Start starts a job that keeps running after ctx ends. If an identical verify, prune or restore
 // job is already running, Start returns that job instead. In addition to this package's errors, it
 // can return [rpc.ErrNotReady] and [rpc.ErrOverloaded].
-func (s *Service) Start(ctx context.Context, r client.BackupRequest) (client.BackupJob, error) {
+func (s *Service) Start(ctx context.Context, r admin.BackupRequest) (admin.BackupJob, error) {
 	j, err := s.start(ctx, r, false)
 	if err != nil {
-		return client.BackupJob{}, err
+		return admin.BackupJob{}, err
 	}
 	return j.report(), nil
 }
 
-func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled bool) (started *job, err error) {
+func (s *Service) start(ctx context.Context, r admin.BackupRequest, scheduled bool) (started *job, err error) {
 	if err := validateRequest(r); err != nil {
 		return nil, err
 	}
@@ -237,11 +237,11 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 		scheduled: scheduled,
 		archive:   a,
 		ended:     make(chan struct{}),
-		status: client.BackupJob{
+		status: admin.BackupJob{
 			ID:        archive.NewID(s.opts.Now()),
 			Node:      s.selfName(),
 			Request:   r,
-			State:     client.JobRunning,
+			State:     admin.JobRunning,
 			Scheduled: scheduled,
 		},
 	}
@@ -265,7 +265,7 @@ func (s *Service) launch(j *job, work func(context.Context) error) (*job, error)
 	for _, other := range running {
 		// Never reuse a running backup, because it may miss writes that the caller made after it
 		// started.
-		if j.request.Kind != client.JobCreate && other.scheduled == j.scheduled &&
+		if j.request.Kind != admin.JobCreate && other.scheduled == j.scheduled &&
 			reflect.DeepEqual(other.request, j.request) {
 			return other, nil
 		}
@@ -289,30 +289,30 @@ func (s *Service) launch(j *job, work func(context.Context) error) (*job, error)
 
 // Jobs returns the jobs of the named member, or of all members if node is empty. The node must have
 // a ring.
-func (s *Service) Jobs(ctx context.Context, node string) client.BackupJobs {
+func (s *Service) Jobs(ctx context.Context, node string) admin.BackupJobs {
 	return s.collectJobs(ctx, node, "")
 }
 
 // Cancel cancels the job with the given ID on whichever member is running it.
-func (s *Service) Cancel(ctx context.Context, id string) (client.BackupJob, error) {
+func (s *Service) Cancel(ctx context.Context, id string) (admin.BackupJob, error) {
 	for _, j := range s.collectJobs(ctx, "", id).Jobs {
 		if j.ID == id {
 			return j, nil
 		}
 	}
-	return client.BackupJob{}, reject(ErrNotFound,
+	return admin.BackupJob{}, reject(ErrNotFound,
 		"the job was not found on any reachable member; list jobs with starling backup status")
 }
 
-func (s *Service) collectJobs(ctx context.Context, node, toCancel string) client.BackupJobs {
+func (s *Service) collectJobs(ctx context.Context, node, toCancel string) admin.BackupJobs {
 	ctx, cancel := context.WithTimeout(ctx, jobsTimeout)
 	defer cancel()
 
 	ids := s.members(func(id ring.NodeID) bool { return node == "" || s.opts.PeerName(id) == node })
 	responses, errs := callMembers(ctx, s, jobsMethod, ids, func(ring.NodeID) string { return toCancel })
-	all := client.BackupJobs{Jobs: []client.BackupJob{}}
+	all := admin.BackupJobs{Jobs: []admin.BackupJob{}}
 	for i, id := range ids {
-		var jobs []client.BackupJob
+		var jobs []admin.BackupJob
 		if errs[i] != nil || json.Unmarshal([]byte(responses[i]), &jobs) != nil {
 			all.Unreachable = append(all.Unreachable, s.opts.PeerName(id))
 		}
@@ -320,7 +320,7 @@ func (s *Service) collectJobs(ctx context.Context, node, toCancel string) client
 	}
 
 	slices.Sort(all.Unreachable)
-	slices.SortFunc(all.Jobs, func(a, b client.BackupJob) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(all.Jobs, func(a, b admin.BackupJob) int { return cmp.Compare(a.ID, b.ID) })
 	return all
 }
 
@@ -336,7 +336,7 @@ func (s *Service) members(match func(ring.NodeID) bool) (ids []ring.NodeID) {
 }
 
 func (s *Service) handleJobs(_ context.Context, toCancel string) (string, error) {
-	var reports []client.BackupJob
+	var reports []admin.BackupJob
 	for _, j := range s.ownJobs() {
 		report := j.report()
 		reports = append(reports, report)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/backup/archive"
 	"starling/store/object"
 )
@@ -55,18 +55,18 @@ func withFakeS3(t *testing.T, name string, test func(s *site)) {
 }
 
 // try runs a job to its end. A rejected request is reported as a failed job.
-func (s *site) try(r client.BackupRequest, scheduled bool) client.BackupJob {
+func (s *site) try(r admin.BackupRequest, scheduled bool) admin.BackupJob {
 	r.Target = s.config.Targets[0]
 	j, err := s.runner.start(s.t.Context(), r, scheduled)
 	if err != nil {
-		return client.BackupJob{State: client.JobFailed, Error: err.Error()}
+		return admin.BackupJob{State: admin.JobFailed, Error: err.Error()}
 	}
 	<-j.ended
 	return j.report()
 }
 
 // expect checks a job's state, and that its error or notes contain each of the phrases.
-func (s *site) expect(job client.BackupJob, state client.JobState, phrases ...string) client.BackupJob {
+func (s *site) expect(job admin.BackupJob, state admin.JobState, phrases ...string) admin.BackupJob {
 	s.t.Helper()
 	for _, phrase := range append(phrases, "") {
 		if job.State != state || !strings.Contains(fmt.Sprint(job.Error, job.Notes), phrase) {
@@ -76,21 +76,21 @@ func (s *site) expect(job client.BackupJob, state client.JobState, phrases ...st
 	return job
 }
 
-func (s *site) succeeds(r client.BackupRequest, phrases ...string) client.BackupJob {
+func (s *site) succeeds(r admin.BackupRequest, phrases ...string) admin.BackupJob {
 	s.t.Helper()
-	return s.expect(s.try(r, false), client.JobDone, phrases...)
+	return s.expect(s.try(r, false), admin.JobDone, phrases...)
 }
 
-func (s *site) fails(r client.BackupRequest, phrases ...string) client.BackupJob {
+func (s *site) fails(r admin.BackupRequest, phrases ...string) admin.BackupJob {
 	s.t.Helper()
-	return s.expect(s.try(r, false), client.JobFailed, phrases...)
+	return s.expect(s.try(r, false), admin.JobFailed, phrases...)
 }
 
 var (
-	incremental = client.BackupRequest{Kind: client.JobCreate, Buckets: []string{"b"}}
-	full        = client.BackupRequest{Kind: client.JobCreate, Buckets: []string{"b"}, Full: true}
-	verifyAll   = client.BackupRequest{Kind: client.JobVerify}
-	keepOne     = client.BackupRequest{Kind: client.JobPrune, Keep: 1}
+	incremental = admin.BackupRequest{Kind: admin.JobCreate, Buckets: []string{"b"}}
+	full        = admin.BackupRequest{Kind: admin.JobCreate, Buckets: []string{"b"}, Full: true}
+	verifyAll   = admin.BackupRequest{Kind: admin.JobVerify}
+	keepOne     = admin.BackupRequest{Kind: admin.JobPrune, Keep: 1}
 )
 
 func (s *site) addKey(value string) {
@@ -99,16 +99,16 @@ func (s *site) addKey(value string) {
 }
 
 // backUp adds a key and takes a backup, which has one new part. It returns the backup's ID.
-func (s *site) backUp(r client.BackupRequest, phrases ...string) string {
+func (s *site) backUp(r admin.BackupRequest, phrases ...string) string {
 	s.t.Helper()
 	s.addKey("value")
 	return s.succeeds(r, phrases...).Backup
 }
 
 // restoreCopy returns a request to restore the chosen backup into a new bucket.
-func (s *site) restoreCopy() client.BackupRequest {
+func (s *site) restoreCopy() admin.BackupRequest {
 	s.copies++
-	return client.BackupRequest{Kind: client.JobRestore, Buckets: []string{fmt.Sprint("b=copy", s.copies)}}
+	return admin.BackupRequest{Kind: admin.JobRestore, Buckets: []string{fmt.Sprint("b=copy", s.copies)}}
 }
 
 func (s *site) expectRestores(keys int, phrases ...string) {

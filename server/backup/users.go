@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/ring"
 )
@@ -19,7 +19,7 @@ type Users interface {
 	// returns the members that have not confirmed the change.
 	RestoreUsers(
 		ctx context.Context, users, credentials []byte, dryRun bool,
-	) (_ client.RestoredUsers, pending []ring.NodeID, _ error)
+	) (_ admin.RestoredUsers, pending []ring.NodeID, _ error)
 }
 
 // saveUsers adds the users to the manifest. A backup of selected buckets has no users, because it
@@ -67,7 +67,7 @@ func (r *restoreRun) restoreUsers(ctx context.Context) error {
 		return fmt.Errorf("restore users: %w", err)
 	}
 
-	r.update(func(s *client.BackupJob) { s.Users = &users })
+	r.update(func(s *admin.BackupJob) { s.Users = &users })
 	if r.manifest.KeyID == "" && len(users.Added) > 0 {
 		r.addNote(
 			"The backup is not encrypted, so it has no tokens or passwords. " +

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/server/backup/archive"
@@ -89,12 +89,12 @@ func (j *job) eachPart(
 	bad, err := eachFile(ctx, partNames(parts), func(ctx context.Context, i int) error {
 		err := read(ctx, parts[i])
 		if err == nil {
-			j.update(func(s *client.BackupJob) { s.Done++ })
+			j.update(func(s *admin.BackupJob) { s.Done++ })
 		}
 		return err
 	})
 
-	j.update(func(s *client.BackupJob) { s.Done += len(bad) })
+	j.update(func(s *admin.BackupJob) { s.Done += len(bad) })
 	return bad, err
 }
 
@@ -143,7 +143,7 @@ func (j *job) markDamaged(ctx context.Context, names []string, bad badFiles) err
 // the reason is in bad.
 func (j *job) readManifest(ctx context.Context, id string) (m *archive.Manifest, bad badFiles, err error) {
 	bad, err = eachFile(ctx, []string{id}, func(ctx context.Context, _ int) (err error) {
-		m, err = j.archive.Manifest(ctx, id, client.BackupComplete)
+		m, err = j.archive.Manifest(ctx, id, admin.BackupComplete)
 		return err
 	})
 	return m, bad, err
@@ -151,8 +151,8 @@ func (j *job) readManifest(ctx context.Context, id string) (m *archive.Manifest,
 
 // checkFiles checks that the manifest of a complete backup is intact and that its parts are present
 // with the right sizes, without downloading them. If not, it records the damage and updates b.
-func (j *job) checkFiles(ctx context.Context, inventory *archive.Inventory, b *client.Backup) error {
-	if b.State != client.BackupComplete {
+func (j *job) checkFiles(ctx context.Context, inventory *archive.Inventory, b *admin.Backup) error {
+	if b.State != admin.BackupComplete {
 		return nil
 	}
 
@@ -165,7 +165,7 @@ func (j *job) checkFiles(ctx context.Context, inventory *archive.Inventory, b *c
 	}
 
 	if err == nil && j.reportBadFiles(ctx, bad) != nil {
-		b.State, b.Error = client.BackupDamaged, reason
+		b.State, b.Error = admin.BackupDamaged, reason
 	}
 	return err
 }
@@ -193,7 +193,7 @@ func (j *job) verifyPart(ctx context.Context, p archive.Part) (objects int, err 
 
 // verify reads and checks every file of the given backups, and records the results in the target.
 // Parts that are shared by several backups are read once.
-func (j *job) verify(ctx context.Context, backups []client.Backup) error {
+func (j *job) verify(ctx context.Context, backups []admin.Backup) error {
 	marked, err := j.archive.Damaged(ctx)
 	if err != nil {
 		return err
@@ -223,10 +223,10 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 		}
 	}
 
-	j.update(func(s *client.BackupJob) { s.Total = len(parts) })
+	j.update(func(s *admin.BackupJob) { s.Total = len(parts) })
 	badParts, err := j.eachPart(ctx, parts, func(ctx context.Context, p archive.Part) error {
 		objects, err := j.verifyPart(ctx, p)
-		j.update(func(s *client.BackupJob) { s.Keys += int64(objects) })
+		j.update(func(s *admin.BackupJob) { s.Keys += int64(objects) })
 		return err
 	})
 

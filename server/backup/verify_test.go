@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/server/backup/archive"
 )
@@ -63,7 +63,7 @@ func TestAllJobsRespectVerification(t *testing.T) {
 			s.backUp(incremental)
 			damage(s.s3, partOf(second))
 			began := time.Now()
-			s.fails(client.BackupRequest{Kind: client.JobVerify, Backup: second}, partOf(second))
+			s.fails(admin.BackupRequest{Kind: admin.JobVerify, Backup: second}, partOf(second))
 			if took := time.Since(began); took > 10*time.Second {
 				s.t.Errorf("verify took %v", took)
 			}
@@ -105,7 +105,7 @@ func TestDamagedManifest(t *testing.T) {
 			}
 			s.expectRestores(1, "was skipped")
 
-			s.succeeds(client.BackupRequest{Kind: client.JobPrune, Backup: second})
+			s.succeeds(admin.BackupRequest{Kind: admin.JobPrune, Backup: second})
 			s.expectRestores(1)
 		})
 	}
@@ -131,7 +131,7 @@ func TestDamageWithoutVerification(t *testing.T) {
 		s.backUp(full)
 		damages["deleted"](s.s3, partOf(s.backUp(full)))
 		before := maps.Clone(s.s3.objects)
-		job := s.succeeds(client.BackupRequest{Kind: client.JobPrune, Keep: 1, DryRun: true})
+		job := s.succeeds(admin.BackupRequest{Kind: admin.JobPrune, Keep: 1, DryRun: true})
 		if len(job.Pruned) > 0 || !maps.Equal(before, s.s3.objects) {
 			s.t.Errorf("the dry run changed the target, or would remove the intact backup: %+v", job)
 		}
@@ -152,7 +152,7 @@ func TestScheduleReplacesInheritedParts(t *testing.T) {
 
 	withFakeS3(t, "a damaged backup does not count for its period", func(s *site) {
 		s.addKey("value")
-		damages["changed"](s.s3, partOf(s.succeeds(client.BackupRequest{Kind: client.JobCreate}).Backup))
+		damages["changed"](s.s3, partOf(s.succeeds(admin.BackupRequest{Kind: admin.JobCreate}).Backup))
 		s.fails(verifyAll)
 		seen, err := (&scheduler{Service: s.runner}).poll(s.t.Context())
 		if err != nil || !seen.last.IsZero() || seen.running {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator"
 	"starling/coordinator/listing"
 	"starling/internal/certs"
@@ -87,7 +88,7 @@ func (s *secured) user(name string, lifetime time.Duration, grants ...string) st
 		c.CreateUser(name)
 		c.AddToken(name, token, "")
 		for _, g := range grants {
-			c.Grant(name, client.ParseGrant(g))
+			c.Grant(name, admin.ParseGrant(g))
 		}
 	})
 
@@ -354,7 +355,7 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 
 	s.declare("b", bucket.Properties{})
 	s.declare("hidden", bucket.Properties{})
-	var buckets client.BucketsDocument
+	var buckets admin.BucketsDocument
 	s.ask("GET", "/v1/buckets", "", alice).want(200).decode(&buckets)
 	if len(buckets.Buckets) != 1 || buckets.Buckets[0].Name != "b" {
 		t.Errorf("buckets %+v", buckets)
@@ -401,7 +402,7 @@ func TestUsersAndSessions(t *testing.T) {
 	s.ask("POST", "/v1/tokens", `{"user": "alice@example.com"}`, root).want(200)
 
 	tokens := s.ask("GET", "/v1/tokens", "", root).want(200).body
-	if bytes.Contains(tokens, []byte(client.TokenPrefix)) {
+	if bytes.Contains(tokens, []byte(admin.TokenPrefix)) {
 		t.Errorf("a token is shown twice: %s", tokens)
 	}
 
@@ -587,7 +588,7 @@ func TestRingNamesOnlyTheCallersBuckets(t *testing.T) {
 	s.declare("b", bucket.Properties{PartitionDelimiter: "/"})
 	s.declare("hidden", bucket.Properties{PartitionDelimiter: "/"})
 
-	var doc client.Ring
+	var doc admin.Ring
 	a := s.ask("GET", "/v1/ring", "", alice).want(200)
 	a.decode(&doc)
 	if b := doc.Buckets["b"]; len(doc.Buckets) != 1 || b.PartitionDelimiter != "/" ||
@@ -599,7 +600,7 @@ func TestRingNamesOnlyTheCallersBuckets(t *testing.T) {
 	s.ask("GET", "/v1/ring", "", alice, condition).want(304)
 	s.ask("GET", "/v1/ring", "", bob, condition).want(200)
 
-	var shown, hidden client.Placement
+	var shown, hidden admin.Placement
 	s.ask("GET", "/v1/ring/b/%FF/1", "", alice).want(200).decode(&shown)
 	s.ask("GET", "/v1/ring/b/%FF/1", "", bob).want(200).decode(&hidden)
 	if shown.PartitionKeyEncoding != "base64" || *shown.PartitionKey != "/w==" || hidden.PartitionKey != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 // The routes themselves are tested with whole clusters, in test/e2e.
@@ -13,11 +14,11 @@ func TestBackupDocuments(t *testing.T) {
 	at := client.Time{Time: time.Unix(1e9, 0)}
 	some := []string{"x"}
 	for schema, doc := range map[string]any{
-		"Backups": client.Backups{
-			Backups: []client.Backup{
-				{State: client.BackupUnreadable}, {State: client.BackupDamaged, Unlisted: true},
+		"Backups": admin.Backups{
+			Backups: []admin.Backup{
+				{State: admin.BackupUnreadable}, {State: admin.BackupDamaged, Unlisted: true},
 				{
-					State:             client.BackupComplete,
+					State:             admin.BackupComplete,
 					Error:             "e",
 					Began:             at,
 					Updated:           at,
@@ -26,16 +27,16 @@ func TestBackupDocuments(t *testing.T) {
 					Unavailable:       some,
 					PartitionsInDoubt: 1,
 					KeysInDoubt:       1,
-					Buckets:           []client.BackupBucket{{}},
+					Buckets:           []admin.BackupBucket{{}},
 				},
 			},
 		},
-		"BackupJobs": client.BackupJobs{
+		"BackupJobs": admin.BackupJobs{
 			Unreachable: some,
-			Jobs: []client.BackupJob{
-				{State: client.JobRunning, Request: client.BackupRequest{Kind: client.JobCreate}},
+			Jobs: []admin.BackupJob{
+				{State: admin.JobRunning, Request: admin.BackupRequest{Kind: admin.JobCreate}},
 				{
-					State:       client.JobDone,
+					State:       admin.JobDone,
 					Error:       "e",
 					Backup:      "b",
 					TotalKeys:   1,
@@ -51,19 +52,19 @@ func TestBackupDocuments(t *testing.T) {
 					Notes:       some,
 					Scheduled:   true,
 					InDoubt:     1,
-					Users: &client.RestoredUsers{
+					Users: &admin.RestoredUsers{
 						Existing:            some,
 						Removed:             some,
 						RevokedUsers:        some,
 						RevokedCertificates: some,
-						Added: []client.RestoredUser{{
-							Grants:   []client.Grant{{Right: client.RightBackup}},
+						Added: []admin.RestoredUser{{
+							Grants:   []admin.Grant{{Right: admin.RightBackup}},
 							Password: true,
 							Tokens:   some,
 						}},
 					},
-					Request: client.BackupRequest{
-						Kind:        client.JobRestore,
+					Request: admin.BackupRequest{
+						Kind:        admin.JobRestore,
 						Backup:      "b",
 						At:          at,
 						Buckets:     some,

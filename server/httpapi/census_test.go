@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator/census"
 	"starling/internal/certs"
 	"starling/store/bucket"
@@ -58,7 +58,7 @@ func TestCountsRespectGrants(t *testing.T) {
 		{"read *", "count=exact", "a2<nil> b<nil> "},
 		{"operate", "count=exact", ""},
 	} {
-		var doc client.BucketsDocument
+		var doc admin.BucketsDocument
 		s.ask("GET", "/v1/buckets?"+tc.query, "", s.user(fmt.Sprint("u", i), time.Hour, tc.grant)).want(200).
 			decode(&doc)
 

@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/coordinator/feed"
@@ -303,7 +304,7 @@ func TestFeedGrants(t *testing.T) {
 	}
 
 	revokeGrant := func(user, grant string) {
-		s.change(func(c *registry.Change) { c.Revoke(user, client.ParseGrant(grant)) })
+		s.change(func(c *registry.Change) { c.Revoke(user, admin.ParseGrant(grant)) })
 	}
 
 	// The permission is lost while a batch is read. Neither its changes nor its checkpoint may be

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/ring"
@@ -25,7 +25,7 @@ func TestRing(t *testing.T) {
 	f.cluster.set(t, m.With(joining))
 
 	a := f.do("GET", "/v1/ring", "").want(200)
-	var doc client.Ring
+	var doc admin.Ring
 	a.decode(&doc)
 	if doc.Partitions != testPartitions || doc.Replicas != 3 || doc.Hash != "xxh64" || len(doc.Members) != 5 ||
 		len(doc.Owners) != testPartitions || len(doc.Pending) != testPartitions {
@@ -60,7 +60,7 @@ func TestRing(t *testing.T) {
 			path = "%00"
 		}
 
-		var one client.Placement
+		var one admin.Placement
 		f.do("GET", "/v1/ring/b/"+path, "").want(200).decode(&one)
 		names := func(indices []uint16) (names []string) {
 			for _, i := range indices {
@@ -85,7 +85,7 @@ func TestRingETag(t *testing.T) {
 	f := serve(t)
 	a := f.do("GET", "/v1/ring", "").want(200)
 	tag := a.header.Get("Etag")
-	var doc client.Ring
+	var doc admin.Ring
 	a.decode(&doc)
 	if tag != `W/"`+doc.MapHash+`"` {
 		t.Errorf("tag %s of the map %s", tag, doc.MapHash)
@@ -116,7 +116,7 @@ func TestCluster(t *testing.T) {
 	m = m.With(joining)
 	f.cluster.set(t, m)
 	f.cluster.dead[nodeID(2)] = true
-	var doc client.Cluster
+	var doc admin.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
 	if doc.ID != "c1000000000000000000000000000000" ||
 		doc.MapHash != fmt.Sprintf("%016x", m.Hash()) || doc.Partitions != testPartitions ||
@@ -160,12 +160,12 @@ func TestClusterTransfers(t *testing.T) {
 	}}
 
 	f := serve(t, func(o *Options) { o.Admin.Diagnostics = d })
-	var doc client.Cluster
+	var doc admin.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
 
-	for i, want := range []client.Member{
-		{}, {Transfer: &client.Transfer{Pending: 5, BytesDone: 300, BytesTotal: 900}},
-		{Transfer: &client.Transfer{Pending: 1}}, {Leaving: "3 hints for n5"}, {},
+	for i, want := range []admin.Member{
+		{}, {Transfer: &admin.Transfer{Pending: 5, BytesDone: 300, BytesTotal: 900}},
+		{Transfer: &admin.Transfer{Pending: 1}}, {Leaving: "3 hints for n5"}, {},
 	} {
 		if got := doc.Members[i]; !reflect.DeepEqual(got.Transfer, want.Transfer) || got.Leaving != want.Leaving {
 			t.Errorf("%s: %+v, leaving %q", got.Name, got.Transfer, got.Leaving)
@@ -193,7 +193,7 @@ func TestBeforeJoin(t *testing.T) {
 	f.do("GET", "/v1/ring/b/k", "").wantProblem(503, "not-ready")
 	f.do("GET", "/readyz", "").wantProblem(503, "not-ready", "3 join addresses asked")
 	f.do("GET", "/healthz", "").want(200)
-	var doc client.Cluster
+	var doc admin.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
 	if doc.ID != "" || len(doc.Members) != 0 || !strings.Contains(doc.WaitingFor, "3 join addresses asked") {
 		t.Errorf("%+v", doc)

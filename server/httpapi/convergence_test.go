@@ -13,6 +13,7 @@ import (
 	"starling/antientropy"
 	"starling/antientropy/purge"
 	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/ring"
 )
@@ -115,20 +116,20 @@ func TestConvergenceOrder(t *testing.T) {
 	}
 
 	f.cluster.set(t, m)
-	var doc client.Convergence
+	var doc admin.Convergence
 	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)
 	if len(doc.Pairs) != 3*testPartitions || doc.Unproven != len(doc.Pairs) ||
 		doc.Stale != len(doc.Pairs) || len(doc.Unreachable) != 5 {
 		t.Fatalf("%+v", doc)
 	}
 
-	sorted := slices.IsSortedFunc(doc.Pairs, func(x, y client.ConvergencePair) int {
+	sorted := slices.IsSortedFunc(doc.Pairs, func(x, y admin.ConvergencePair) int {
 		if x.Partition != y.Partition {
 			return x.Partition - y.Partition
 		}
 		return strings.Compare(x.A+x.B, y.A+y.B)
 	})
-	if !sorted || slices.ContainsFunc(doc.Pairs, func(p client.ConvergencePair) bool { return p.A >= p.B }) {
+	if !sorted || slices.ContainsFunc(doc.Pairs, func(p admin.ConvergencePair) bool { return p.A >= p.B }) {
 		t.Errorf("%+v", doc.Pairs)
 	}
 	if !slices.IsSorted(doc.Unreachable) {
@@ -248,22 +249,22 @@ func TestRepairStatus(t *testing.T) {
 	gone, _ := f.cluster.Map().Member(nodeID(5))
 	gone.State = state.Removed
 	f.cluster.set(t, f.cluster.Map().With(gone))
-	var doc client.RepairStatus
+	var doc admin.RepairStatus
 	f.do("GET", "/v1/repair", "").want(200).decode(&doc)
 
 	none := []string{}
-	want := client.RepairStatus{
+	want := admin.RepairStatus{
 		Node:        "n1",
 		Running:     true,
-		RepairCount: client.RepairCount{PairsDone: 45, PairsTotal: 70, KeysShipped: 4, BytesShipped: 400},
+		RepairCount: admin.RepairCount{PairsDone: 45, PairsTotal: 70, KeysShipped: 4, BytesShipped: 400},
 		Unreachable: []string{"n4"},
-		Members: []client.MemberRepair{
+		Members: []admin.MemberRepair{
 			{Node: "n1", Unreachable: none},
 			{
 				Node:        "n2",
 				ID:          7,
 				Started:     client.Time{Time: f.now.Now().UTC()},
-				RepairCount: client.RepairCount{PairsDone: 40, PairsTotal: 40, KeysShipped: 3, BytesShipped: 300},
+				RepairCount: admin.RepairCount{PairsDone: 40, PairsTotal: 40, KeysShipped: 3, BytesShipped: 300},
 				Unreachable: none,
 			},
 			{
@@ -271,7 +272,7 @@ func TestRepairStatus(t *testing.T) {
 				ID:          1,
 				Running:     true,
 				Started:     client.Time{Time: f.now.Now().UTC().Add(time.Second)},
-				RepairCount: client.RepairCount{PairsDone: 5, PairsTotal: 30, KeysShipped: 1, BytesShipped: 100},
+				RepairCount: admin.RepairCount{PairsDone: 5, PairsTotal: 30, KeysShipped: 1, BytesShipped: 100},
 				Unreachable: []string{nodeID(9).String(), "n4"},
 			},
 		},
@@ -310,7 +311,7 @@ func TestRepairStart(t *testing.T) {
 		},
 	} {
 		c.asked, c.local = nil, nil
-		var doc client.RepairStatus
+		var doc admin.RepairStatus
 		f.do("POST", "/v1/repair"+query, "").want(202).wantHeader("Cache-Control", "no-store").decode(&doc)
 		if !reflect.DeepEqual(c.asked, []antientropy.RepairRequest{want.req}) || c.local[0] != want.local {
 			t.Errorf("%q asked for %+v, local %v", query, c.asked, c.local)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"starling/antientropy"
-	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/gossip/topology"
@@ -19,7 +19,7 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/server/backup"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/gate"
 	"starling/server/link"
 	"starling/store/bucket"
@@ -32,18 +32,18 @@ func withDependencies(t testing.TB, o Options) Options {
 	o.Batches = cmp.Or[Batches](o.Batches, &memoryKV{objects: map[string]object.Object{}, now: time.Now})
 	o.Feeds = cmp.Or[Feeds](o.Feeds, &fakeFeed{openErr: errIdle})
 	o.Lists = cmp.Or[gate.Lists](o.Lists, &memoryLists{})
-	o.Admin.Census = cmp.Or[admin.Census](o.Admin.Census, namedCensus{})
-	o.Admin.Buckets = cmp.Or[admin.Buckets](o.Admin.Buckets, idle)
-	o.Admin.Diagnostics = cmp.Or[admin.Diagnostics](o.Admin.Diagnostics, idle)
-	o.Admin.Hints = cmp.Or[admin.Hints](o.Admin.Hints, &fakeHints{})
-	o.Admin.Convergence = cmp.Or[admin.Convergence](o.Admin.Convergence, idle)
-	o.Admin.Scrubs = cmp.Or[admin.Scrubs](o.Admin.Scrubs, &fakeScrubs{})
-	o.Admin.Topology = cmp.Or[admin.Topology](o.Admin.Topology, idle)
-	o.Admin.Host = cmp.Or[admin.Host](o.Admin.Host, &fakeHost{})
-	o.Admin.Observer = cmp.Or[admin.Observer](o.Admin.Observer, idle)
-	o.Admin.TransferLimit = cmp.Or[admin.TransferLimit](o.Admin.TransferLimit,
+	o.Admin.Census = cmp.Or[adminapi.Census](o.Admin.Census, namedCensus{})
+	o.Admin.Buckets = cmp.Or[adminapi.Buckets](o.Admin.Buckets, idle)
+	o.Admin.Diagnostics = cmp.Or[adminapi.Diagnostics](o.Admin.Diagnostics, idle)
+	o.Admin.Hints = cmp.Or[adminapi.Hints](o.Admin.Hints, &fakeHints{})
+	o.Admin.Convergence = cmp.Or[adminapi.Convergence](o.Admin.Convergence, idle)
+	o.Admin.Scrubs = cmp.Or[adminapi.Scrubs](o.Admin.Scrubs, &fakeScrubs{})
+	o.Admin.Topology = cmp.Or[adminapi.Topology](o.Admin.Topology, idle)
+	o.Admin.Host = cmp.Or[adminapi.Host](o.Admin.Host, &fakeHost{})
+	o.Admin.Observer = cmp.Or[adminapi.Observer](o.Admin.Observer, idle)
+	o.Admin.TransferLimit = cmp.Or[adminapi.TransferLimit](o.Admin.TransferLimit,
 		&fakeTransferLimit{rate: 1 << 20, setting: 1 << 20})
-	o.Admin.Relay = cmp.Or[admin.Relay](o.Admin.Relay, idle)
+	o.Admin.Relay = cmp.Or[adminapi.Relay](o.Admin.Relay, idle)
 
 	// The remaining dependencies are concrete types. They run on a separate cluster with one node.
 	c := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4})
@@ -112,21 +112,21 @@ func (idleNode) Repair(
 
 func (idleNode) RepairStatuses(context.Context) map[ring.NodeID]antientropy.RepairStatus { return nil }
 
-func (idleNode) Change(context.Context, admin.ChangeRequest, topology.Plan) error { return errIdle }
+func (idleNode) Change(context.Context, adminapi.ChangeRequest, topology.Plan) error { return errIdle }
 
 func (idleNode) Plan(context.Context, topology.Change) (topology.Plan, error) {
 	return topology.Plan{}, errIdle
 }
 
-func (idleNode) SafeToStop(context.Context, []ring.NodeID) (topology.Safety, []client.Finding, error) {
+func (idleNode) SafeToStop(context.Context, []ring.NodeID) (topology.Safety, []admin.Finding, error) {
 	return topology.Safety{}, nil, errIdle
 }
 
-func (idleNode) Health(ctx context.Context) (client.Health, error) {
+func (idleNode) Health(ctx context.Context) (admin.Health, error) {
 	if hold, ok := ctx.Value(holdKey{}).(func()); ok {
 		hold()
 	}
-	return client.Health{}, errIdle
+	return admin.Health{}, errIdle
 }
 
 type holdKey struct{}
@@ -152,18 +152,18 @@ func (f *fixture) holdFanOuts() (release func()) {
 	}
 }
 
-func (idleNode) History() client.History {
+func (idleNode) History() admin.History {
 	none := []*float64{}
-	return client.History{
-		Cluster: client.Traffic{Reads: none, Writes: none, Errors: none, P50MS: none, P99MS: none},
-		Nodes:   map[string]client.Traffic{},
+	return admin.History{
+		Cluster: admin.Traffic{Reads: none, Writes: none, Errors: none, P50MS: none, P99MS: none},
+		Nodes:   map[string]admin.Traffic{},
 	}
 }
 
-func (idleNode) Events() client.Events { return client.Events{Events: []client.Event{}} }
+func (idleNode) Events() admin.Events { return admin.Events{Events: []admin.Event{}} }
 
 func (idleNode) RecordAction(string) {}
 
-func (idleNode) Relay(context.Context, ring.NodeID, admin.RelayRequest) (admin.RelayResponse, error) {
-	return admin.RelayResponse{}, errIdle
+func (idleNode) Relay(context.Context, ring.NodeID, adminapi.RelayRequest) (adminapi.RelayResponse, error) {
+	return adminapi.RelayResponse{}, errIdle
 }

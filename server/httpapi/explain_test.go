@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator"
 	"starling/coordinator/breaker"
 	"starling/internal/rpc"
@@ -120,39 +121,39 @@ func TestExplain(t *testing.T) {
 	}
 
 	f.do("HEAD", "/v1/explain/b/k", "").want(200)
-	var binary client.Explanation
+	var binary admin.Explanation
 	f.do("GET", "/v1/explain/b/%ff", "").want(200).decode(&binary)
 	if binary.KeyEncoding != "base64" || binary.Key != "/w==" {
 		t.Errorf("a key of bytes: %+v", binary.KeyName)
 	}
 
-	var doc client.Explanation
+	var doc admin.Explanation
 	f.do("GET", "/v1/explain/carts/a/b", "").want(200).wantHeader("Cache-Control", "no-store").decode(&doc)
-	leaf := &client.Leaf{Number: 7, Keys: 3, Sum: "0000000000000abc"}
-	none := []client.ExplainedSibling{}
-	nobody := []client.HeldFor{}
+	leaf := &admin.Leaf{Number: 7, Keys: 3, Sum: "0000000000000abc"}
+	none := []admin.ExplainedSibling{}
+	nobody := []admin.HeldFor{}
 	at := func(ms int64) client.Time {
 		return client.Time{Time: time.Date(2027, 1, 15, 8, 0, 0, 0, time.UTC).Add(time.Duration(ms) * time.Millisecond)}
 	}
 
-	want := client.Explanation{
+	want := admin.Explanation{
 		KeyName:   client.KeyName{Bucket: "carts", Key: "a/b"},
 		Node:      "n1",
 		Partition: 9,
 		Summary:   doc.Summary,
-		Replicas: []client.ExplainedReplica{
+		Replicas: []admin.ExplainedReplica{
 			{
 				Node:   "n1",
 				Role:   "owner",
 				Hash:   "0000000000000022",
 				Vector: map[string]uint64{"000000000000feed": 2},
-				Siblings: []client.ExplainedSibling{
+				Siblings: []admin.ExplainedSibling{
 					{Dot: "000000000000beef:7", Modified: at(0), Deleted: true},
 					{Dot: "000000000000beef:8", Modified: at(0), Expires: at(1000)},
 					{Dot: "000000000000feed:2", Bytes: 12, Modified: at(125)},
 				},
 				Hints:   1,
-				HeldFor: []client.HeldFor{{Node: "n4", Hash: "0000000000000011"}},
+				HeldFor: []admin.HeldFor{{Node: "n4", Hash: "0000000000000011"}},
 				Leaf:    leaf,
 			},
 			{
@@ -169,9 +170,9 @@ func TestExplain(t *testing.T) {
 				Hash:     "0000000000000011",
 				Hinted:   true,
 				Vector:   map[string]uint64{"000000000000feed": 1},
-				Siblings: []client.ExplainedSibling{{Dot: "000000000000feed:1", Bytes: 12, Modified: at(125)}},
+				Siblings: []admin.ExplainedSibling{{Dot: "000000000000feed:1", Bytes: 12, Modified: at(125)}},
 				Hints:    2,
-				HeldFor: []client.HeldFor{
+				HeldFor: []admin.HeldFor{
 					{Node: "n4", Hash: "0000000000000011"},
 					{Node: nodeID(9).String(), Hash: "0000000000000022"},
 				},
@@ -207,7 +208,7 @@ func TestSummarizeByMode(t *testing.T) {
 			return coordinator.Explanation{Replicas: []coordinator.ExplainedReplica{owner}}, nil
 		}}
 
-		var doc client.Explanation
+		var doc admin.Explanation
 		serveMode(t, tt.mode, func(o *Options) { o.Admin.Diagnostics = d }).do("GET", "/v1/explain/b/k", "").want(200).
 			decode(&doc)
 		if !strings.HasSuffix(doc.Summary, tt.want) {

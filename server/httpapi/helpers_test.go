@@ -21,7 +21,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/ring"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/gate"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -153,7 +153,7 @@ func serve(t *testing.T, change ...func(*Options)) *fixture {
 			Now:     clock.Now,
 			Logger:  slog.New(slog.DiscardHandler),
 		},
-		Admin: admin.Options{Version: "test"},
+		Admin: adminapi.Options{Version: "test"},
 	}
 
 	for _, c := range change {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/internal/trace"
@@ -374,15 +374,15 @@ func (w *workResult[T]) problem(s *Server, q *keyRequest) *problem.Problem {
 
 // opRights lists the permissions that each operation requires on its key. An increment or a
 // patch also requires read permission, because it returns the new value.
-var opRights = [op.Count][]client.Right{
-	op.Get:          {client.RightRead},
-	op.Head:         {client.RightRead},
-	op.Put:          {client.RightWrite},
-	op.Delete:       {client.RightDelete},
-	op.Add:          {client.RightWrite, client.RightRead},
-	op.Patch:        {client.RightWrite, client.RightRead},
-	op.DeletePrefix: {client.RightList, client.RightDelete},
-	op.Changes:      {client.RightList, client.RightRead},
+var opRights = [op.Count][]admin.Right{
+	op.Get:          {admin.RightRead},
+	op.Head:         {admin.RightRead},
+	op.Put:          {admin.RightWrite},
+	op.Delete:       {admin.RightDelete},
+	op.Add:          {admin.RightWrite, admin.RightRead},
+	op.Patch:        {admin.RightWrite, admin.RightRead},
+	op.DeletePrefix: {admin.RightList, admin.RightDelete},
+	op.Changes:      {admin.RightList, admin.RightRead},
 }
 
 // checkRights checks that the caller may perform o on key. It is used for both single requests and
@@ -418,7 +418,7 @@ func (s *Server) beginSpan(q *keyRequest, parent trace.Parent) *problem.Problem 
 		return problem.BadHeader(wire.TraceHeader, wire.TraceNameRule)
 	}
 	if name != "" {
-		if err := s.opts.Guard.Check(&q.caller, client.RightOperate, "", ""); err != nil {
+		if err := s.opts.Guard.Check(&q.caller, admin.RightOperate, "", ""); err != nil {
 			return gate.AuthProblem(err)
 		}
 	}

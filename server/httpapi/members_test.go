@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/gossip/topology"
 	"starling/internal/rpc"
 	"starling/ring"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/internal/wire"
 )
 
@@ -30,7 +30,7 @@ type fakeTopology struct {
 	refuse  error // returned by Change
 
 	planned []topology.Change
-	changed []admin.ChangeRequest
+	changed []adminapi.ChangeRequest
 	asked   []ring.NodeID
 	// alive is the error of the last call's context. It is nil unless the context had ended.
 	alive error
@@ -42,7 +42,7 @@ func (f *fakeTopology) Plan(ctx context.Context, c topology.Change) (topology.Pl
 	return f.plan, f.err
 }
 
-func (f *fakeTopology) SafeToStop(ctx context.Context, ids []ring.NodeID) (topology.Safety, []client.Finding, error) {
+func (f *fakeTopology) SafeToStop(ctx context.Context, ids []ring.NodeID) (topology.Safety, []admin.Finding, error) {
 	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > safetyTimeout {
 		f.t.Errorf("deadline %v", deadline)
 	}
@@ -50,7 +50,7 @@ func (f *fakeTopology) SafeToStop(ctx context.Context, ids []ring.NodeID) (topol
 	return f.safety, nil, f.err
 }
 
-func (f *fakeTopology) Change(ctx context.Context, req admin.ChangeRequest, _ topology.Plan) error {
+func (f *fakeTopology) Change(ctx context.Context, req adminapi.ChangeRequest, _ topology.Plan) error {
 	wantDeadline(f.t, ctx)
 	f.changed = append(f.changed, req)
 	f.alive = ctx.Err()
@@ -61,7 +61,7 @@ func (f *fakeTopology) Change(ctx context.Context, req admin.ChangeRequest, _ to
 	mem, _ := f.cluster.Map().Member(req.Nodes[0])
 	mem.State = state.Removed
 	mem.Successor = req.Successor
-	if req.Kind == admin.ChangeLeave {
+	if req.Kind == adminapi.ChangeLeave {
 		mem.State = state.Leaving
 	}
 
@@ -94,19 +94,19 @@ func TestChange(t *testing.T) {
 	leave := topology.Change{Leave: []ring.NodeID{nodeID(3)}}
 	for _, tc := range []struct {
 		name, path, body string
-		req              admin.ChangeRequest
+		req              adminapi.ChangeRequest
 		plan             topology.Change
 		state            string
 	}{
 		{
 			"leave by name", "leave", `{"node":"n3"}`,
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}}, leave, "leaving",
+			adminapi.ChangeRequest{Kind: adminapi.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}}, leave, "leaving",
 		},
 		{
 			"leave by ID",
 			"leave",
 			fmt.Sprintf(" {\n\"node\" : %q } ", nodeID(3)),
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}},
+			adminapi.ChangeRequest{Kind: adminapi.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}},
 			leave,
 			"leaving",
 		},
@@ -114,7 +114,7 @@ func TestChange(t *testing.T) {
 			"leave oneself",
 			"leave",
 			``,
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(1)}},
+			adminapi.ChangeRequest{Kind: adminapi.ChangeLeave, Nodes: []ring.NodeID{nodeID(1)}},
 			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
 			"leaving",
 		},
@@ -122,7 +122,7 @@ func TestChange(t *testing.T) {
 			"leave oneself, without fields",
 			"leave",
 			`{}`,
-			admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(1)}},
+			adminapi.ChangeRequest{Kind: adminapi.ChangeLeave, Nodes: []ring.NodeID{nodeID(1)}},
 			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
 			"leaving",
 		},
@@ -130,7 +130,7 @@ func TestChange(t *testing.T) {
 			"remove",
 			"remove",
 			`{"node":"n3"}`,
-			admin.ChangeRequest{Kind: admin.ChangeRemove, Nodes: []ring.NodeID{nodeID(3)}},
+			adminapi.ChangeRequest{Kind: adminapi.ChangeRemove, Nodes: []ring.NodeID{nodeID(3)}},
 			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
 			"removed",
 		},
@@ -138,7 +138,7 @@ func TestChange(t *testing.T) {
 			"remove by force",
 			"remove",
 			`{"force":true,"node":"n3"}`,
-			admin.ChangeRequest{Kind: admin.ChangeRemove, Nodes: []ring.NodeID{nodeID(3)}, Force: true},
+			adminapi.ChangeRequest{Kind: adminapi.ChangeRemove, Nodes: []ring.NodeID{nodeID(3)}, Force: true},
 			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
 			"removed",
 		},
@@ -146,7 +146,7 @@ func TestChange(t *testing.T) {
 			"replace",
 			"replace",
 			`{"node":"n3","by":"n5","force":false}`,
-			admin.ChangeRequest{Kind: admin.ChangeReplace, Nodes: []ring.NodeID{nodeID(3)}, Successor: nodeID(5)},
+			adminapi.ChangeRequest{Kind: adminapi.ChangeReplace, Nodes: []ring.NodeID{nodeID(3)}, Successor: nodeID(5)},
 			topology.Change{
 				Replace: []topology.Replacement{{Dead: nodeID(3), Successor: topology.NewMember{Name: "n5"}}},
 			},
@@ -165,7 +165,7 @@ func TestChange(t *testing.T) {
 			}
 
 			post()
-			if !reflect.DeepEqual(top.changed, []admin.ChangeRequest{tc.req}) ||
+			if !reflect.DeepEqual(top.changed, []adminapi.ChangeRequest{tc.req}) ||
 				!reflect.DeepEqual(top.planned, []topology.Change{tc.plan}) {
 				t.Errorf("changed %+v, planned %+v", top.changed, top.planned)
 			}
@@ -339,19 +339,19 @@ func TestPrecondition(t *testing.T) {
 	}
 
 	for _, tc := range []struct {
-		err          *admin.PreconditionError
+		err          *adminapi.PreconditionError
 		lost, atRisk int
 		detail       string
 	}{
 		{
-			&admin.PreconditionError{Reason: "n3 is alive: have it leave"},
+			&adminapi.PreconditionError{Reason: "n3 is alive: have it leave"},
 			0,
 			0,
 			"n3 is alive: have it leave. Nothing changed.",
 		},
-		{&admin.PreconditionError{Reason: nodeID(4).String() + " is down too", Lost: []int{3}}, 1, 0,
+		{&adminapi.PreconditionError{Reason: nodeID(4).String() + " is down too", Lost: []int{3}}, 1, 0,
 			`n4 is down too. 1 partition would be left without an in-sync replica. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.`},
-		{&admin.PreconditionError{Reason: "n4 is down too", Lost: many, AtRisk: []int{7, 9}}, 1000, 2,
+		{&adminapi.PreconditionError{Reason: "n4 is down too", Lost: many, AtRisk: []int{7, 9}}, 1000, 2,
 			`n4 is down too. 1200 partitions would be left without an in-sync replica. 2 partitions would have fewer in-sync replicas than a quorum. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.`},
 	} {
 		top.refuse = fmt.Errorf("node: %w", tc.err)
@@ -416,12 +416,12 @@ func TestChangeOutlivesItsCaller(t *testing.T) {
 	f, top := serveTopology(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	req := admin.ChangeRequest{Kind: admin.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}}
+	req := adminapi.ChangeRequest{Kind: adminapi.ChangeLeave, Nodes: []ring.NodeID{nodeID(3)}}
 
 	w := httptest.NewRecorder()
 	f.server.Handler().ServeHTTP(w,
 		httptest.NewRequestWithContext(ctx, "POST", "/v1/cluster/leave", strings.NewReader(`{"node":"n3"}`)))
-	if w.Code != 202 || !reflect.DeepEqual(top.changed, []admin.ChangeRequest{req}) || top.alive != nil {
+	if w.Code != 202 || !reflect.DeepEqual(top.changed, []adminapi.ChangeRequest{req}) || top.alive != nil {
 		t.Errorf("%s, changed %+v under %v", w.Body, top.changed, top.alive)
 	}
 }

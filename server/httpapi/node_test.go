@@ -13,17 +13,18 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator/hint"
 	"starling/ring"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/internal/wire"
 )
 
 // fakeHost is a node whose connectivity the test controls.
-type fakeHost struct{ ways []admin.Reachability }
+type fakeHost struct{ ways []adminapi.Reachability }
 
-func (h *fakeHost) Report() client.Node {
-	return client.Node{
+func (h *fakeHost) Report() admin.Node {
+	return admin.Node{
 		Version:  "v1",
 		Revision: "abc",
 		Go:       "go1",
@@ -31,11 +32,11 @@ func (h *fakeHost) Report() client.Node {
 		Arch:     "amd64",
 		CPUs:     2,
 		Started:  wire.TimeOf(1000),
-		Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}},
+		Settings: []admin.Setting{{Name: "zone", Value: "z", Source: "default"}},
 	}
 }
 
-func (h *fakeHost) ProbeMembers(ctx context.Context) []admin.Reachability {
+func (h *fakeHost) ProbeMembers(ctx context.Context) []adminapi.Reachability {
 	if _, ok := ctx.Deadline(); !ok {
 		panic("no deadline")
 	}
@@ -45,11 +46,11 @@ func (h *fakeHost) ProbeMembers(ctx context.Context) []admin.Reachability {
 func TestHost(t *testing.T) {
 	now := time.UnixMilli(5678)
 	f := serve(t, func(o *Options) { o.Admin.Host, o.Now = &fakeHost{}, func() time.Time { return now } })
-	var doc client.Node
+	var doc admin.Node
 	a := f.do("GET", "/v1/node", "").want(200).wantHeader("Cache-Control", "no-store")
 	a.decode(&doc)
 
-	want := client.Node{
+	want := admin.Node{
 		Name:      "n1",
 		ID:        nodeID(1).String(),
 		ClusterID: doc.ClusterID,
@@ -61,7 +62,7 @@ func TestHost(t *testing.T) {
 		CPUs:      2,
 		Started:   client.Time{Time: time.UnixMilli(1000).UTC()},
 		Now:       client.Time{Time: now.UTC()},
-		Settings:  []client.Setting{{Name: "zone", Value: "z", Source: "default"}},
+		Settings:  []admin.Setting{{Name: "zone", Value: "z", Source: "default"}},
 	}
 	if !reflect.DeepEqual(doc, want) ||
 		len(doc.ClusterID) != 32 ||
@@ -76,23 +77,23 @@ func TestReach(t *testing.T) {
 	f := serve(t, func(o *Options) { o.Admin.Host = h })
 	f.do("GET", "/v1/node/peers", "").want(200).wantBody(`{"node":"n1","peers":[]}`)
 
-	h.ways = []admin.Reachability{{
+	h.ways = []adminapi.Reachability{{
 		Node:  nodeID(4),
 		Alive: true,
-		UDP:   admin.ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))},
-		RPC:   admin.ProbeResult{RTT: 420 * time.Microsecond},
+		UDP:   adminapi.ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))},
+		RPC:   adminapi.ProbeResult{RTT: 420 * time.Microsecond},
 	}}
 
-	var doc client.Connectivity
+	var doc admin.Connectivity
 	f.do("GET", "/v1/node/peers", "").want(200).decode(&doc)
-	want := client.Connectivity{
+	want := admin.Connectivity{
 		Node: "n1",
-		Peers: []client.PeerConnectivity{{
+		Peers: []admin.PeerConnectivity{{
 			Name:  "n4",
 			ID:    nodeID(4).String(),
 			Alive: true,
-			UDP:   client.PingResult{Error: doc.Peers[0].UDP.Error},
-			RPC:   client.PingResult{OK: true, RoundTripMS: 0.42},
+			UDP:   admin.PingResult{Error: doc.Peers[0].UDP.Error},
+			RPC:   admin.PingResult{OK: true, RoundTripMS: 0.42},
 		}},
 	}
 	if !reflect.DeepEqual(doc, want) || !strings.Contains(doc.Peers[0].UDP.Error, "no answer") {
@@ -281,13 +282,13 @@ func TestHints(t *testing.T) {
 		{Node: nodeID(9), Hints: 2, Bytes: 50, State: hint.Draining, Delivered: 40},
 	}
 
-	var doc client.Hints
+	var doc admin.Hints
 	f.do("GET", "/v1/hints", "").want(200).wantHeader("Cache-Control", "no-store").decode(&doc)
-	want := client.Hints{
+	want := admin.Hints{
 		Node:  "n1",
 		Hints: 5,
 		Bytes: 350,
-		Targets: []client.HintTarget{
+		Targets: []admin.HintTarget{
 			{
 				Target:    "n4",
 				ID:        nodeID(4).String(),

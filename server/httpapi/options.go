@@ -16,7 +16,7 @@ import (
 	"starling/internal/throttle"
 	"starling/server/auth"
 	"starling/server/health/top"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/gate"
 )
 
@@ -36,7 +36,7 @@ type Batches interface {
 // Options configures a [Server]. The fields from KV to Feeds are required.
 type Options struct {
 	gate.Node
-	Admin admin.Options
+	Admin adminapi.Options
 
 	KV      KV
 	Batches Batches

@@ -7,17 +7,17 @@ import (
 	"time"
 
 	"starling/antientropy"
-	"starling/client"
+	"starling/client/admin"
 	"starling/ring"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 )
 
 // fakeScrubs records whether each call asked for a pass.
 type fakeScrubs struct{ starts []bool }
 
-func (f *fakeScrubs) Scrub(_ context.Context, start bool) map[ring.NodeID]admin.ScrubStatus {
+func (f *fakeScrubs) Scrub(_ context.Context, start bool) map[ring.NodeID]adminapi.ScrubStatus {
 	f.starts = append(f.starts, start)
-	return map[ring.NodeID]admin.ScrubStatus{
+	return map[ring.NodeID]adminapi.ScrubStatus{
 		nodeID(1): {Pass: 1, Running: true, BytesDone: 2, BytesTotal: 3},
 		nodeID(3): {Pass: 4, DamagedFiles: 1, Error: "denied", Age: time.Minute, Repairing: true, KeysLost: true},
 	}
@@ -51,7 +51,7 @@ func TestConvergenceReportsTheOldestScrub(t *testing.T) {
 
 	f := serve(t, func(o *Options) { o.Admin.Convergence = c })
 	f.cluster.m, f.cluster.view = trio(t)
-	var doc client.Convergence
+	var doc admin.Convergence
 	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)
 	if doc.VerifiedSecondsAgo == nil || *doc.VerifiedSecondsAgo != 3600 {
 		t.Errorf("got %+v, want an hour", doc)

@@ -14,7 +14,7 @@ import (
 	"starling/internal/memory"
 	"starling/internal/workers"
 	"starling/server/health/traffic"
-	"starling/server/httpapi/admin"
+	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/conns"
 	"starling/server/httpapi/internal/metrics"
@@ -25,7 +25,7 @@ import (
 // Server serves the HTTP API of one node. Create it with [New]. It is safe for concurrent use.
 type Server struct {
 	// Admin serves the routes that do not access values.
-	Admin *admin.API
+	Admin *adminapi.API
 
 	opts    Options
 	router  *chi.Mux
@@ -61,7 +61,7 @@ func New(o Options) (*Server, error) {
 	s.metrics.Register(o.Metrics, o.Admission, s.conns.Len, o.MaxConnections)
 
 	s.gate = &gate.Gate{Node: o.Node, Conns: s.conns, Metrics: s.metrics}
-	s.Admin = admin.New(o.Admin, s.gate, s.router, document)
+	s.Admin = adminapi.New(o.Admin, s.gate, s.router, document)
 	s.routes()
 	return s, nil
 }

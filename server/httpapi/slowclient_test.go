@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator/admit"
 	"starling/internal/certs"
 	"starling/internal/waittest"
@@ -134,7 +134,7 @@ func TestTopNamesTheUserOfUnreadResponses(t *testing.T) {
 	s.leaveUnread(3, testKey, s.user("eve", time.Hour, "read b"))
 
 	waittest.Eventually(t, "top names the user", func() bool {
-		var doc client.Top
+		var doc admin.Top
 		s.ask("GET", "/v1/top", "", operator).want(200).decode(&doc)
 		return len(doc.Users) > 0 && doc.Users[0].User == "eve" && doc.Users[0].Slow == 3
 	})

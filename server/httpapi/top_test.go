@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/certs"
@@ -52,7 +53,7 @@ func TestTopCountsBatchesListingsAndRejections(t *testing.T) {
 	rejected := f.do("GET", "/v1/buckets/b/keys/late", "").want(503)
 	awaitRecords(t, usage, 7)
 
-	var doc client.Top
+	var doc admin.Top
 	f.do("GET", "/v1/top", "").want(200).decode(&doc)
 
 	var got string
@@ -72,10 +73,10 @@ func TestTopCountsBatchesListingsAndRejections(t *testing.T) {
 
 type fixedHealth struct {
 	idleNode
-	doc client.Health
+	doc admin.Health
 }
 
-func (o fixedHealth) Health(context.Context) (client.Health, error) { return o.doc, nil }
+func (o fixedHealth) Health(context.Context) (admin.Health, error) { return o.doc, nil }
 
 func TestNamesOfBusyBucketsAndKeysNeedRights(t *testing.T) {
 	usage := top.New(top.Options{IsDeclared: func(string) bool { return true }})
@@ -83,29 +84,29 @@ func TestNamesOfBusyBucketsAndKeysNeedRights(t *testing.T) {
 	metrics.MustRegister(usage)
 
 	now := client.Time{Time: time.Now()}
-	health := client.Health{At: now, Nodes: []client.NodeHealth{}, Findings: []client.Finding{
+	health := admin.Health{At: now, Nodes: []admin.NodeHealth{}, Findings: []admin.Finding{
 		{
 			Name:     "RequestsQueued",
-			Severity: client.Note,
+			Severity: admin.Note,
 			Since:    now,
 			Bucket:   "payroll",
 			Impact:   "Requests wait.",
-			Steps:    []client.Step{{Text: "Add nodes."}},
+			Steps:    []admin.Step{{Text: "Add nodes."}},
 		},
 	}}
 	s := secure(t, certs.Require, func(o *Options) {
 		o.Top, o.Admin.Gatherer, o.Admin.Observer = usage, metrics, fixedHealth{doc: health}
 	})
 
-	admin := s.user("root", time.Hour, "admin")
+	root := s.user("root", time.Hour, "admin")
 	operator := s.user("operator", time.Hour, "operate")
 	reader := s.user("reader", time.Hour, "operate", "read payroll")
 	s.declare("payroll", bucket.Properties{PartitionDelimiter: "/"})
-	s.ask("PUT", "/v1/buckets/payroll/keys/salary/ada", "v", admin).want(204)
+	s.ask("PUT", "/v1/buckets/payroll/keys/salary/ada", "v", root).want(204)
 	awaitRecords(t, usage, 1)
 
-	var doc client.Top
-	s.ask("GET", "/v1/top", "", admin).want(200).decode(&doc)
+	var doc admin.Top
+	s.ask("GET", "/v1/top", "", root).want(200).decode(&doc)
 	alias := doc.Buckets[0].Alias
 	if doc.Keys[0].Key != "salary/ada" || doc.PartitionKeys[0].Key != "salary/" ||
 		doc.Users[0].User != "root" || alias == "" {

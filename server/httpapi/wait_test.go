@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/coordinator/watch"
@@ -176,7 +177,7 @@ func TestRevokedWaiterSeesNoValue(t *testing.T) {
 
 	s.awaitWaiters(2)
 	s.revoke(byToken)
-	s.change(func(c *registry.Change) { c.Revoke("bob", client.ParseGrant("read b")) })
+	s.change(func(c *registry.Change) { c.Revoke("bob", admin.ParseGrant("read b")) })
 	s.ask("PUT", testKey, "secret", writer).want(204)
 	if a, b := <-statuses, <-statuses; min(a, b) != 401 || max(a, b) != 403 {
 		t.Errorf("the waits ended in %d and %d, want 401 and 403", a, b)

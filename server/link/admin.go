@@ -14,7 +14,7 @@ import (
 	"slices"
 	"strings"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/internal/certs"
 	"starling/internal/words"
@@ -52,7 +52,7 @@ func PeerCluster(r bucket.Record) string {
 //
 // Until the invitation is accepted, Invite may be repeated. After that it fails unless renew is
 // set. A renewal replaces this site's credential, which interrupts the link until the new
-// invitation is accepted. The invitation expires [client.InvitationLifetime] after the last call.
+// invitation is accepted. The invitation expires [admin.InvitationLifetime] after the last call.
 func (s *Service) Invite(ctx context.Context, name string, urls []string, renew bool) (string, error) {
 	urls, err := s.ownURLs(urls)
 	if err != nil {
@@ -105,13 +105,13 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 // Accept links a bucket with the bucket for which another site has issued an invitation, or renews
 // that link. urls is as for [Service.Invite]. If Accept fails, it may be repeated with the same
 // invitation.
-func (s *Service) Accept(ctx context.Context, name, invitationText string, urls []string) (client.Link, error) {
+func (s *Service) Accept(ctx context.Context, name, invitationText string, urls []string) (admin.Link, error) {
 	x, err := parseInvitation(invitationText, name)
 	if err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 	if urls, err = s.ownURLs(urls); err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 
 	g := s.opts.Cluster.Map().Buckets
@@ -126,28 +126,28 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 	}
 
 	if err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 	if r.Link.Peer != x.Offer.Peer {
 		r.Link.IsAnonymous = s.hasAnonymousCallers()
 	}
 	if r.Link, err = s.pair(r, x.Offer); err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 	if err := s.checkEmptyIfRequired(ctx, before, x.Offer, "accepting", "inviting"); err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 
 	req := pairRequest{DryRun: true}
 	if req.Offer, err = s.offerOf(r, urls); err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 
 	// The dry run avoids a link that could never be paired, and that would still count as the
 	// bucket's first.
 	reply, err := s.sendPair(ctx, r, x.Secret, req)
 	if err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 
 	// This site records the link first. In the opposite order, a failure would leave the other site

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/rpc"
 	"starling/store/bucket"
@@ -45,7 +45,7 @@ func (s *Service) hasExpiredInvitation(l *bucket.Link) bool {
 	// The absolute value also ends an invitation that was issued while the clock was far ahead.
 	age := s.opts.Now().Sub(time.UnixMilli(l.Invitation.IssuedMS)).Abs()
 	return l.IsInviting &&
-		(age >= client.InvitationLifetime || l.Invitation.IsAnonymous && s.opts.Certs.Level() == certs.Require)
+		(age >= admin.InvitationLifetime || l.Invitation.IsAnonymous && s.opts.Certs.Level() == certs.Require)
 }
 
 // Authenticate returns the record of the request's bucket, if the request has the credential that

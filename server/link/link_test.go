@@ -10,7 +10,7 @@ import (
 
 	"starling/antientropy/gc"
 	"starling/antientropy/purge"
-	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/internal/clustertest"
@@ -75,7 +75,7 @@ func messages() []rpctest.Message {
 			UpdatedMS:      5,
 			Cursor:         "c",
 			Basis:          6,
-			State:          client.LinkBlocked,
+			State:          admin.LinkBlocked,
 			Error:          "e",
 			LagMS:          7,
 			Backlog:        8,
@@ -94,7 +94,7 @@ func FuzzMessages(f *testing.F) { rpctest.Fuzz(f, messages()) }
 func TestAnObjectThatIsTooLargeIsReported(t *testing.T) {
 	s := &Service{opts: Options{MaxObjectBytes: 100}}
 	_, _, err := s.compare(t.Context(), "b", []keyVersion{{Key: "small", Size: 1}, {Key: "large", Size: 401}}, 1)
-	if err == nil || stateOf(err) != client.LinkBlocked || !strings.Contains(err.Error(), `key "large" has 401 bytes`) {
+	if err == nil || stateOf(err) != admin.LinkBlocked || !strings.Contains(err.Error(), `key "large" has 401 bytes`) {
 		t.Errorf("got the error %v", err)
 	}
 }

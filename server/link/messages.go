@@ -5,7 +5,7 @@ import (
 
 	"starling/antientropy/gc"
 	"starling/antientropy/purge"
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/rpc"
 	"starling/store"
 	"starling/store/bucket"
@@ -270,7 +270,7 @@ func codeProgress(c *rpc.Codec, p *progress) {
 	state := string(p.State)
 	c.Short(8, &state)
 	if c.Reading() {
-		p.State = client.LinkState(state)
+		p.State = admin.LinkState(state)
 	}
 
 	c.Short(9, &p.Error)

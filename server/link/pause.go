@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -29,7 +29,7 @@ var errPausedHere = errors.New("the link is paused at this site")
 //
 // A pause succeeds once every member of this site has stopped pulling. Otherwise the link stays
 // paused, and the error names the members that have not confirmed.
-func (s *Service) SetPaused(ctx context.Context, name string, paused bool) (client.Link, error) {
+func (s *Service) SetPaused(ctx context.Context, name string, paused bool) (admin.Link, error) {
 	r, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (bucket.Link, error) {
 		if !r.Link.Exists() {
 			return r.Link, noLink(name)
@@ -38,7 +38,7 @@ func (s *Service) SetPaused(ctx context.Context, name string, paused bool) (clie
 		return r.Link, nil
 	})
 	if err != nil {
-		return client.Link{}, err
+		return admin.Link{}, err
 	}
 
 	if paused {

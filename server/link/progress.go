@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/ring"
@@ -48,8 +49,8 @@ type progress struct {
 	Cursor string
 	Basis  uint64
 
-	// The remaining fields are only reported; see [client.Link]. LagMS is as of AdvancedMS.
-	State                     client.LinkState
+	// The remaining fields are only reported; see [admin.Link]. LagMS is as of AdvancedMS.
+	State                     admin.LinkState
 	Error                     string
 	LagMS, Backlog, ThroughMS int64
 	ComparedKeys, TotalKeys   int64
@@ -197,14 +198,14 @@ func (s *Service) poll(ctx context.Context, members []ring.NodeID) {
 
 // List returns the status of all links, sorted by bucket. It polls the pullers, which takes at most
 // a second.
-func (s *Service) List(ctx context.Context) []client.Link {
+func (s *Service) List(ctx context.Context) []admin.Link {
 	s.pollPullers(ctx)
 	return s.Snapshot()
 }
 
 // Snapshot is like [Service.List], but does not block. The progress may be five seconds old.
-func (s *Service) Snapshot() []client.Link {
-	links := []client.Link{}
+func (s *Service) Snapshot() []admin.Link {
+	links := []admin.Link{}
 	m := s.opts.Cluster.Map()
 	for i := range m.Buckets {
 		if m.Buckets[i].Link.Exists() {
@@ -215,20 +216,20 @@ func (s *Service) Snapshot() []client.Link {
 }
 
 // statesBySeverity orders the states of a shard. A link has the most severe state of its shards.
-var statesBySeverity = []client.LinkState{
-	client.LinkFollowing, client.LinkCopying, client.LinkBlocked,
-	client.LinkDisconnected, client.LinkPeerPaused, client.LinkRejected,
+var statesBySeverity = []admin.LinkState{
+	admin.LinkFollowing, admin.LinkCopying, admin.LinkBlocked,
+	admin.LinkDisconnected, admin.LinkPeerPaused, admin.LinkRejected,
 }
 
-func (s *Service) status(r bucket.Record) client.Link {
+func (s *Service) status(r bucket.Record) admin.Link {
 	l := &r.Link
-	doc := client.Link{ID: l.Name(), Bucket: r.Name, State: client.LinkWaiting, Inviting: l.IsInviting}
+	doc := admin.Link{ID: l.Name(), Bucket: r.Name, State: admin.LinkWaiting, Inviting: l.IsInviting}
 	doc.InvitationExpired = s.hasExpiredInvitation(l)
 	if !l.IsPaired() {
 		return doc
 	}
 
-	doc.State = client.LinkFollowing
+	doc.State = admin.LinkFollowing
 	doc.NeedsRenewal = (l.IsAnonymous || strings.Contains(l.Peer.URLs, "http://")) && !s.hasAnonymousCallers()
 	doc.PeerCluster = clusterName(l.Peer.Cluster)
 	doc.PeerURLs = strings.Fields(l.Peer.URLs)
@@ -246,7 +247,7 @@ func (s *Service) status(r bucket.Record) client.Link {
 	for shard := range int(l.Shards) {
 		p := s.progress.get(shardID{l.ID, shard})
 		if p.State == "" || p.Error == "" && p.Basis != basisOf(m, r) {
-			p.State = client.LinkCopying
+			p.State = admin.LinkCopying
 		}
 		if slices.Index(statesBySeverity, p.State) > slices.Index(statesBySeverity, doc.State) {
 			doc.State, doc.Error = p.State, p.Error
@@ -278,7 +279,7 @@ func (s *Service) status(r bucket.Record) client.Link {
 		doc.Through = client.Time{Time: time.UnixMilli(throughMS)}
 	}
 	if l.IsPaused {
-		doc.State, doc.Error = client.LinkPaused, ""
+		doc.State, doc.Error = admin.LinkPaused, ""
 	}
 	return doc
 }

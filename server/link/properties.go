@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/store/bucket"
 )
 
@@ -40,7 +41,7 @@ func encodeProperties(p bucket.Properties) string { return describeProperties(p)
 
 // compareProperties returns the properties that differ between the sites, sorted by name. It
 // returns nil until the other site has reported its properties.
-func compareProperties(own bucket.Properties, encodedPeer string) (differences []client.LinkProperty) {
+func compareProperties(own bucket.Properties, encodedPeer string) (differences []admin.LinkProperty) {
 	there, err := url.ParseQuery(encodedPeer)
 	if err != nil || len(there) == 0 {
 		return nil
@@ -52,7 +53,7 @@ func compareProperties(own bucket.Properties, encodedPeer string) (differences [
 
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if here.Get(name) != there.Get(name) {
-			differences = append(differences, client.LinkProperty{
+			differences = append(differences, admin.LinkProperty{
 				Name:      name,
 				Value:     cmp.Or(here.Get(name), "unset"),
 				PeerValue: cmp.Or(there.Get(name), "unset"),

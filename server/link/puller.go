@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/backoff"
 	"starling/internal/invariant"
 	"starling/internal/sleep"
@@ -217,14 +217,14 @@ func (p *puller) advance(f changesFrame) {
 		g.Cursor = f.Cursor
 	}
 
-	g.State, g.Error = client.LinkFollowing, ""
+	g.State, g.Error = admin.LinkFollowing, ""
 	g.ComparedKeys = g.ComparedKeys + f.SnapshotKeys
 	g.TotalKeys = max(g.TotalKeys, f.TotalKeys)
 	if f.InSnapshot {
-		g.State = client.LinkCopying
+		g.State = admin.LinkCopying
 	}
 	if f.Blocked != "" {
-		g.State = client.LinkBlocked
+		g.State = admin.LinkBlocked
 		g.Error = "the other site " + f.Blocked
 	}
 
@@ -266,7 +266,7 @@ func (p *puller) fail(ctx context.Context, err error) {
 		invariant.Rare("link: an expired cursor restarts the comparison")
 		log.Info("link: comparing all keys with the other site")
 		p.startOver()
-		g.State, g.Error = client.LinkCopying, ""
+		g.State, g.Error = admin.LinkCopying, ""
 	case errors.Is(err, ErrUnreachable) && isRefusal(g.State) && time.Since(p.refusedAt) < refusalValidity:
 		// Keep the state: this URL is dead, but the site responds at another one.
 	case p.failures > 1: // A single failure is routine, for example after a new epoch or a restart.
@@ -286,22 +286,22 @@ func (p *puller) fail(ctx context.Context, err error) {
 }
 
 // stateOf returns the state of a shard whose puller fails with err.
-func stateOf(err error) client.LinkState {
+func stateOf(err error) admin.LinkState {
 	switch {
 	case errors.Is(err, ErrRejected):
-		return client.LinkRejected
+		return admin.LinkRejected
 	case errors.Is(err, ErrPaused):
-		return client.LinkPeerPaused
+		return admin.LinkPeerPaused
 	case errors.Is(err, ErrUnreachable):
-		return client.LinkDisconnected
+		return admin.LinkDisconnected
 	}
 
-	return client.LinkBlocked
+	return admin.LinkBlocked
 }
 
 // isRefusal reports whether the other site responds in this state, but sends no changes.
-func isRefusal(s client.LinkState) bool {
-	return s == client.LinkPeerPaused || s == client.LinkRejected
+func isRefusal(s admin.LinkState) bool {
+	return s == admin.LinkPeerPaused || s == admin.LinkRejected
 }
 
 func (p *puller) publish() {

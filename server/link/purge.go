@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 
 	"starling/antientropy/gc"
-	"starling/client"
+	"starling/client/admin"
 	"starling/store/bucket"
 )
 
@@ -19,11 +19,11 @@ func (s *Service) CheckConnected(r bucket.Record) error {
 		return ErrPaused
 	}
 
-	var state client.LinkState
+	var state admin.LinkState
 	for shard := range int(r.Link.Shards) {
 		state = s.progress.get(shardID{r.Link.ID, shard}).State
 		switch state {
-		case client.LinkDisconnected, client.LinkRejected, client.LinkPeerPaused:
+		case admin.LinkDisconnected, admin.LinkRejected, admin.LinkPeerPaused:
 		default:
 			return nil
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/store/bucket"
 	"starling/store/object"
@@ -43,7 +43,7 @@ type Verification struct {
 	// site.
 	IsAtPeer bool
 	// DifferingProperties is set in the last step.
-	DifferingProperties []client.LinkProperty
+	DifferingProperties []admin.LinkProperty
 }
 
 // verifyStep is the result of checking that one site has some of the keys of the other.
@@ -59,7 +59,7 @@ type verifyStep struct {
 }
 
 // Verify performs one step of comparing a bucket at the two sites, which takes less than
-// [client.VerifyTimeout]. The first step has an empty cursor. Any node can continue a verification.
+// [admin.VerifyTimeout]. The first step has an empty cursor. Any node can continue a verification.
 func (s *Service) Verify(ctx context.Context, name, cursor string) (v Verification, err error) {
 	r := s.opts.Cluster.Map().Buckets.Find(name)
 	switch {
@@ -163,7 +163,7 @@ func (s *Service) findLacking(ctx context.Context, r bucket.Record, cursor strin
 		}
 	}
 
-	if err == nil && len(lacking) > 0 && s.status(r).State == client.LinkCopying {
+	if err == nil && len(lacking) > 0 && s.status(r).State == admin.LinkCopying {
 		err = fmt.Errorf(
 			"%w: bucket %s is still being copied; verify it when both sites report the state following",
 			ErrConflict, r.Name)

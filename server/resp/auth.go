@@ -8,7 +8,7 @@ import (
 	"net"
 	"slices"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/coordinator/admit"
 	"starling/internal/certs"
 	"starling/server/auth"
@@ -217,12 +217,12 @@ func (cmd *command) rightsFor(args [][]byte) rights {
 }
 
 // rightByBit maps each bit position of [rights] to the corresponding right.
-var rightByBit = [...]client.Right{
-	client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightScript,
+var rightByBit = [...]admin.Right{
+	admin.RightRead, admin.RightWrite, admin.RightDelete, admin.RightList, admin.RightScript,
 }
 
 // first returns one of the rights in a non-empty set.
-func (r rights) first() client.Right { return rightByBit[bits.TrailingZeros8(uint8(r))] }
+func (r rights) first() admin.Right { return rightByBit[bits.TrailingZeros8(uint8(r))] }
 
 func (c *conn) require(needed rights, bucket, key string) error {
 	for bit, right := range rightByBit {
@@ -242,7 +242,7 @@ func (c *conn) require(needed rights, bucket, key string) error {
 
 const anyGrantRemedy = "The audit log names the user, and the right that must be granted."
 
-func grantRemedy(right client.Right, bucket string) string {
+func grantRemedy(right admin.Right, bucket string) string {
 	return "Grant the right " + string(right) + " on bucket " + bucket + " to the user that the audit log names."
 }
 
@@ -265,7 +265,7 @@ func (c *conn) listableBuckets(prefix string) (buckets []string, err error) {
 
 	l := c.layouts[c.selected]
 	for _, bucket := range l.buckets {
-		if l.mayHold(bucket, prefix) && len(grants.Narrow(client.RightList, bucket, []string{prefix})) > 0 {
+		if l.mayHold(bucket, prefix) && len(grants.Narrow(admin.RightList, bucket, []string{prefix})) > 0 {
 			buckets = append(buckets, bucket)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
 	"starling/ring"
@@ -81,7 +81,7 @@ func (s *secured) addUser(name string, grants ...string) string {
 		for _, g := range grants {
 			right, scope, _ := strings.Cut(g, " ")
 			bucket, prefix, _ := strings.Cut(scope, "/")
-			c.Grant(name, client.Grant{Right: client.Right(right), Bucket: bucket, Prefix: prefix})
+			c.Grant(name, admin.Grant{Right: admin.Right(right), Bucket: bucket, Prefix: prefix})
 		}
 	})
 
@@ -127,7 +127,7 @@ var examples = map[string]string{
 
 func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
-		allBut := func(right client.Right, scope string) (grants []string) {
+		allBut := func(right admin.Right, scope string) (grants []string) {
 			for _, r := range rightByBit {
 				if r != right {
 					grants = append(grants, string(r)+" "+scope)
@@ -146,7 +146,7 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 			}
 		}
 
-		lacking := map[client.Right]*user{}
+		lacking := map[admin.Right]*user{}
 		for _, r := range rightByBit {
 			lacking[r] = s.as("no-"+string(r), allBut(r, "*")...)
 		}
@@ -281,7 +281,7 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 			s.dialTLS(s.ca.Client("alice")).talk("AUTH " + wrong + " => -WRONGPASS…\nGET k => -NOAUTH…")
 		}
 
-		s.change(func(c *registry.Change) { c.Revoke("alice", client.Grant{Right: client.RightRead, Bucket: "zero"}) })
+		s.change(func(c *registry.Change) { c.Revoke("alice", admin.Grant{Right: admin.RightRead, Bucket: "zero"}) })
 		all("GET k => -NOPERM…")
 		s.change(func(c *registry.Change) { c.RemoveUser("alice") })
 		all("GET k => -NOAUTH…")

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/resp/script"
 	"starling/store/datatype/crdt"
 )
@@ -198,7 +198,7 @@ func scriptCommand(c *conn, args [][]byte) error {
 		return nil
 	case sub == "FLUSH" &&
 		(len(args) == 1 || len(args) == 2 && slices.Contains([]string{"SYNC", "ASYNC"}, keyword(args[1]))):
-		if err := c.opts.Guard.Check(&c.caller, client.RightAdmin, "", ""); err != nil {
+		if err := c.opts.Guard.Check(&c.caller, admin.RightAdmin, "", ""); err != nil {
 			return authErrorReply(err)
 		}
 		return c.replyOK(c.scripts.flush(c.ctx))
@@ -232,7 +232,7 @@ func (c *conn) loadScript(source []byte) error {
 func (c *conn) requireScriptRight() error {
 	buckets := c.layouts[max(c.selected, 0)].buckets
 	grants, err := c.opts.Guard.Grants(&c.caller)
-	mayRunScripts := func(b string) bool { return len(grants.Narrow(client.RightScript, b, []string{""})) > 0 }
+	mayRunScripts := func(b string) bool { return len(grants.Narrow(admin.RightScript, b, []string{""})) > 0 }
 	if err != nil || slices.ContainsFunc(buckets, mayRunScripts) {
 		return authErrorReply(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
@@ -327,7 +327,7 @@ func TestGrantsApplyToEachCommandOfAProgram(t *testing.T) {
 			MULTI => +OK
 			SET k 4 => +QUEUED`)
 
-		s.change(func(c *registry.Change) { c.Revoke("app", client.Grant{Right: client.RightWrite, Bucket: "batch"}) })
+		s.change(func(c *registry.Change) { c.Revoke("app", admin.Grant{Right: admin.RightWrite, Bucket: "batch"}) })
 		u.wantExecError(1, "-NOPERM…")
 		s.as("boss", "admin").talk("GET k => 1\nSCRIPT FLUSH => +OK")
 		if !s.audited(`"action":"redis eval","reason":"lacks delete batch"`) {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/health/top"
 )
 
@@ -85,7 +85,7 @@ func (c *conn) hasAnyRight(bucket string, key []byte) bool {
 	if key == nil {
 		return grants.AllowsAny(bucket)
 	}
-	return slices.ContainsFunc(rightByBit[:], func(r client.Right) bool {
+	return slices.ContainsFunc(rightByBit[:], func(r admin.Right) bool {
 		return grants.Allows(r, bucket, string(key))
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 	"starling/test/sim"
 )
@@ -23,8 +24,9 @@ import (
 // operator works with the backups of a cluster in one directory.
 type operator struct {
 	*client.Client
-	t   *testing.T
-	dir string
+	admin *admin.Client
+	t     *testing.T
+	dir   string
 }
 
 func newOperator(t *testing.T, c *sim.Cluster, nodes int, dir string) *operator {
@@ -38,7 +40,7 @@ func newOperator(t *testing.T, c *sim.Cluster, nodes int, dir string) *operator 
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { cl.Close() })
-	return &operator{cl, t, dir}
+	return &operator{cl, admin.New(cl), t, dir}
 }
 
 func (o *operator) mustSucceed(_ any, err error) {
@@ -49,27 +51,27 @@ func (o *operator) mustSucceed(_ any, err error) {
 }
 
 func (o *operator) try(
-	kind client.JobKind, r client.BackupRequest, progress func(client.BackupJob),
-) (client.BackupJob, error) {
+	kind admin.JobKind, r admin.BackupRequest, progress func(admin.BackupJob),
+) (admin.BackupJob, error) {
 	r.Kind, r.Target = kind, o.dir
-	job, err := o.StartBackupJob(o.t.Context(), r)
+	job, err := o.admin.StartBackupJob(o.t.Context(), r)
 	if err != nil {
-		return client.BackupJob{}, err
+		return admin.BackupJob{}, err
 	}
-	return o.AwaitBackupJob(o.t.Context(), *job, progress)
+	return o.admin.AwaitBackupJob(o.t.Context(), *job, progress)
 }
 
-func (o *operator) job(kind client.JobKind, r client.BackupRequest) client.BackupJob {
+func (o *operator) job(kind admin.JobKind, r admin.BackupRequest) admin.BackupJob {
 	o.t.Helper()
-	job, err := o.try(kind, r, func(client.BackupJob) {})
+	job, err := o.try(kind, r, func(admin.BackupJob) {})
 	o.mustSucceed(job, err)
 	return job
 }
 
 // wantFailure checks that the job fails, and that its error or notes contain the given words.
-func (o *operator) wantFailure(kind client.JobKind, r client.BackupRequest, words string) {
+func (o *operator) wantFailure(kind admin.JobKind, r admin.BackupRequest, words string) {
 	o.t.Helper()
-	job, err := o.try(kind, r, func(client.BackupJob) {})
+	job, err := o.try(kind, r, func(admin.BackupJob) {})
 	if err == nil || !strings.Contains(fmt.Sprint(err, job.Notes), words) {
 		o.t.Errorf("%s %+v: got %v %v, want %q", kind, r, err, job.Notes, words)
 	}
@@ -129,16 +131,16 @@ func (o *operator) wantContents(bucket, want string) {
 	}
 }
 
-func (o *operator) completeBackups() []client.Backup {
-	list, err := o.Backups(o.t.Context(), o.dir)
+func (o *operator) completeBackups() []admin.Backup {
+	list, err := o.admin.Backups(o.t.Context(), o.dir)
 	o.mustSucceed(list, err)
-	return slices.DeleteFunc(list.Backups, func(b client.Backup) bool { return b.State != client.BackupComplete })
+	return slices.DeleteFunc(list.Backups, func(b admin.Backup) bool { return b.State != admin.BackupComplete })
 }
 
 func (o *operator) hasFinding(name string) bool {
-	h, err := o.Health(o.t.Context())
+	h, err := o.admin.Health(o.t.Context())
 	o.mustSucceed(h, err)
-	return slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name })
+	return slices.ContainsFunc(h.Findings, func(f admin.Finding) bool { return f.Name == name })
 }
 
 func backupSettings(dir string, more ...string) []string {
@@ -156,7 +158,7 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		old := newOperator(t, c.sim.Cluster, 3, dir)
-		all := client.BackupRequest{}
+		all := admin.BackupRequest{}
 
 		for _, mode := range []string{"lww", "map", "counter", "redis"} {
 			old.mustSucceed(old.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
@@ -170,7 +172,7 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		}))
 
 		old.put("b", "of an earlier incarnation", "x", "")
-		old.mustSucceed(old.DropBucket(ctx, "b"))
+		old.mustSucceed(old.admin.DropBucket(ctx, "b"))
 		seen := old.put("b", "siblings", "first", "")
 		old.put("b", "siblings", "left", seen)
 		old.put("b", "siblings", "right", seen)
@@ -192,17 +194,17 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		}
 
 		old.fill(200)
-		first := old.job(client.JobCreate, all)
+		first := old.job(admin.JobCreate, all)
 		old.put("bulk", "7", "changed", "")
 		old.mustSucceed(old.Delete(ctx, "bulk", "8", nil))
 
-		second := old.job(client.JobCreate, all)
+		second := old.job(admin.JobCreate, all)
 		if first.Keys != 206 || first.SentBytes > first.ReadBytes/4 ||
 			second.Keys != 2 || second.ReadBytes > first.ReadBytes/100 {
 			t.Errorf("want a compressed full backup and a backup of two keys:\n%+v\n%+v", first, second)
 		}
 
-		pruned := old.job(client.JobPrune, client.BackupRequest{Keep: 1}).Pruned
+		pruned := old.job(admin.JobPrune, admin.BackupRequest{Keep: 1}).Pruned
 		if !slices.Equal(pruned, []string{first.Backup}) {
 			t.Errorf("pruned %v", pruned)
 		}
@@ -214,20 +216,20 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		defer other.StopAll()
 
 		fresh := newOperator(t, other, 2, dir)
-		fresh.job(client.JobCreate, all) // A schedule would also back up the empty cluster.
-		fresh.wantFailure(client.JobRestore, all, "several clusters")
+		fresh.job(admin.JobCreate, all) // A schedule would also back up the empty cluster.
+		fresh.wantFailure(admin.JobRestore, all, "several clusters")
 
-		job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup, DryRun: true})
+		job := fresh.job(admin.JobRestore, admin.BackupRequest{Backup: second.Backup, DryRun: true})
 		if job.Keys != 205 {
 			t.Errorf("dry run: %+v", job)
 		}
 
-		if buckets, err := fresh.Buckets(ctx); err != nil || len(buckets) > 0 {
+		if buckets, err := fresh.admin.Buckets(ctx); err != nil || len(buckets) > 0 {
 			t.Errorf("buckets after a dry run: %v, %v", buckets, err)
 		}
 
 		for _, want := range []int64{205, 0} {
-			job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup})
+			job := fresh.job(admin.JobRestore, admin.BackupRequest{Backup: second.Backup})
 			if job.Keys != want || job.Equal != 205-want {
 				t.Errorf("want %d keys restored: %+v", want, job)
 			}
@@ -264,11 +266,11 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 
 		parts, _ := filepath.Glob(filepath.Join(dir, "parts", second.Backup+"*"))
 		old.mustSucceed(nil, os.Truncate(parts[0], 10))
-		old.wantFailure(client.JobVerify, all, filepath.Base(parts[0])+" is damaged")
-		old.wantFailure(client.JobRestore, client.BackupRequest{Backup: second.Backup}, filepath.Base(parts[0]))
+		old.wantFailure(admin.JobVerify, all, filepath.Base(parts[0])+" is damaged")
+		old.wantFailure(admin.JobRestore, admin.BackupRequest{Backup: second.Backup}, filepath.Base(parts[0]))
 
-		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
-		if job := old.job(client.JobCreate, client.BackupRequest{Full: true}); job.Keys != first.Keys {
+		old.job(admin.JobVerify, admin.BackupRequest{Backup: old.job(admin.JobCreate, all).Backup})
+		if job := old.job(admin.JobCreate, admin.BackupRequest{Full: true}); job.Keys != first.Keys {
 			t.Errorf("a full backup: %+v", job)
 		}
 
@@ -283,23 +285,23 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		}
 
 		damage(func(b []byte) []byte { return b[:len(b)-1] })
-		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
+		old.job(admin.JobVerify, admin.BackupRequest{Backup: old.job(admin.JobCreate, all).Backup})
 		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		old.wantFailure(client.JobVerify, all, "Take a new backup")
+		old.wantFailure(admin.JobVerify, all, "Take a new backup")
 
-		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
-		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
+		old.job(admin.JobPrune, admin.BackupRequest{Keep: 1})
+		old.job(admin.JobVerify, admin.BackupRequest{Backup: old.job(admin.JobCreate, all).Backup})
 
 		before, _ := filepath.Glob(filepath.Join(dir, "*", "*"))
-		old.wantFailure(client.JobCreate, client.BackupRequest{Buckets: []string{"typo"}}, "bucket typo does not exist")
+		old.wantFailure(admin.JobCreate, admin.BackupRequest{Buckets: []string{"typo"}}, "bucket typo does not exist")
 		if after, _ := filepath.Glob(filepath.Join(dir, "*", "*")); len(after) != len(before) {
 			t.Errorf("the rejected backup changed the number of files from %d to %d", len(before), len(after))
 		}
-		old.wantFailure(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}},
+		old.wantFailure(admin.JobCreate, admin.BackupRequest{Buckets: []string{"b", "typo"}},
 			"bucket typo does not exist")
 
 		old.dir = filepath.Dir(key)
-		old.wantFailure(client.JobCreate, all, "target is not allowed")
+		old.wantFailure(admin.JobCreate, all, "target is not allowed")
 	})
 }
 
@@ -314,7 +316,7 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 			}
 
 			o.put("dropped", "k", "old", "")
-			o.job(client.JobCreate, client.BackupRequest{})
+			o.job(admin.JobCreate, admin.BackupRequest{})
 			then := client.Time{Time: time.Now()}
 			sawDelete, err := o.Delete(ctx, "b", "purged", nil)
 			o.mustSucceed(sawDelete, err)
@@ -323,15 +325,15 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 			sawChange := o.put("b", "changed", "new", "")
 			o.put("b", "later", "new", "")
 			o.mustSucceed(o.Delete(ctx, "b", "deleted", nil))
-			o.mustSucceed(o.DropBucket(ctx, "dropped"))
+			o.mustSucceed(o.admin.DropBucket(ctx, "dropped"))
 			o.put("dropped", "later", "new", "")
-			if job := o.job(client.JobCreate, client.BackupRequest{Buckets: []string{"b"}}); job.Keys != 4 {
+			if job := o.job(admin.JobCreate, admin.BackupRequest{Buckets: []string{"b"}}); job.Keys != 4 {
 				t.Errorf("a backup of one bucket: %+v", job)
 			}
 
 			c.sim.Kill(3)
 
-			if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 ||
+			if job := o.job(admin.JobRestore, admin.BackupRequest{}); job.Keys != 1 ||
 				job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 2 ||
 				!strings.Contains(fmt.Sprint(job.Notes), "newer backup contains only b") {
 				t.Errorf("restoring only the missing keys: %+v", job)
@@ -339,37 +341,37 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 			o.wantContents("b", "changed:new later:new purged:old same:old")
 			o.wantContents("dropped", "later:new")
 
-			o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b=copy", "dropped"}})
+			o.job(admin.JobRestore, admin.BackupRequest{At: then, Buckets: []string{"b=copy", "dropped"}})
 			o.wantContents("copy", "changed:old deleted:old purged:old same:old")
 			o.wantContents("dropped", "k:old later:new")
 
-			o.job(client.JobRestore, client.BackupRequest{Overwrite: true})
+			o.job(admin.JobRestore, admin.BackupRequest{Overwrite: true})
 			o.wantContents("b", "changed:old later:new purged:old same:old")
 
 			// These clients have not seen the restored values, so they must not replace them.
 			o.put("b", "changed", "mine", sawChange)
 			o.put("b", "purged", "mine", sawDelete.Context)
-			o.job(client.JobRestore, client.BackupRequest{Undelete: true})
+			o.job(admin.JobRestore, admin.BackupRequest{Undelete: true})
 			o.wantContents("b", "changed:mine|old deleted:old later:new purged:mine|old same:old")
 
 			c.sim.Start(3)
-			o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b"}, Rewind: true})
+			o.job(admin.JobRestore, admin.BackupRequest{At: then, Buckets: []string{"b"}, Rewind: true})
 			o.wantContents("b", "changed:old deleted:old purged:old same:old")
 
-			o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, Rewind: true})
+			o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{"b=copy"}, Rewind: true})
 			o.wantContents("copy", "changed:new later:new same:old")
 			o.wantContents("dropped", "k:old later:new")
 
 			o.mustSucceed(o.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"}))
-			o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
-			o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
+			o.wantFailure(admin.JobRestore, admin.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
+			o.wantFailure(admin.JobRestore, admin.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
 
 			// A bucket with keys counts as declared.
 			o.mustSucceed(o.CreateBucket(ctx, "brief", client.BucketProperties{TTL: time.Hour}))
-			o.job(client.JobCreate, client.BackupRequest{})
-			o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
+			o.job(admin.JobCreate, admin.BackupRequest{})
+			o.wantFailure(admin.JobRestore, admin.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
 
-			o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"brief=copy"}})
+			o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{"brief=copy"}})
 			if b, err := o.ShowBucket(ctx, "copy"); err != nil || b.Properties.TTL != 0 {
 				t.Errorf("a bucket in use has become %+v, %v", b, err)
 			}
@@ -378,9 +380,9 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 			defer other.StopAll()
 
 			fresh := newOperator(t, other, 1, dir)
-			fresh.mustSucceed(fresh.DropBucket(ctx, "b"))
+			fresh.mustSucceed(fresh.admin.DropBucket(ctx, "b"))
 			fresh.put("b", "own", "new", "")
-			fresh.job(client.JobRestore, client.BackupRequest{})
+			fresh.job(admin.JobRestore, admin.BackupRequest{})
 			fresh.wantContents("b", "own:new")
 		})
 }
@@ -414,13 +416,13 @@ func TestBackupWhileNodesDie(t *testing.T) {
 
 		var before [len(acknowledged)]int64
 		faults := 0
-		job, err := o.try(client.JobCreate, client.BackupRequest{}, func(j client.BackupJob) {
+		job, err := o.try(admin.JobCreate, admin.BackupRequest{}, func(j admin.BackupJob) {
 			switch {
 			case faults == 0:
 				c.sim.Start(4)
 			case faults == 1 && j.Done >= j.Total/4:
 				c.sim.Kill(int(j.Node[1] - '0'))
-			case faults == 2 && j.State == client.JobInterrupted: // The backup to be verified starts next.
+			case faults == 2 && j.State == admin.JobInterrupted: // The backup to be verified starts next.
 				for i := range before {
 					before[i] = acknowledged[i].Load()
 				}
@@ -439,9 +441,9 @@ func TestBackupWhileNodesDie(t *testing.T) {
 				faults, job, err, b)
 		}
 
-		o.job(client.JobPrune, client.BackupRequest{})
-		o.job(client.JobVerify, client.BackupRequest{})
-		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=restored"}})
+		o.job(admin.JobPrune, admin.BackupRequest{})
+		o.job(admin.JobVerify, admin.BackupRequest{})
+		o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{"b=restored"}})
 
 		restored := o.contents("restored", dataOf)
 		for i, n := range before {
@@ -450,10 +452,10 @@ func TestBackupWhileNodesDie(t *testing.T) {
 			}
 		}
 
-		job, _ = o.try(client.JobCreate, client.BackupRequest{Full: true}, func(j client.BackupJob) {
-			o.mustSucceed(o.CancelBackupJob(t.Context(), j.ID))
+		job, _ = o.try(admin.JobCreate, admin.BackupRequest{Full: true}, func(j admin.BackupJob) {
+			o.mustSucceed(o.admin.CancelBackupJob(t.Context(), j.ID))
 		})
-		if job.State != client.JobCanceled || len(o.completeBackups()) != 1 {
+		if job.State != admin.JobCanceled || len(o.completeBackups()) != 1 {
 			t.Errorf("want it canceled: %+v", job)
 		}
 	})
@@ -465,9 +467,9 @@ func TestBackupSchedule(t *testing.T) {
 		func(t *testing.T, c *cluster) {
 			o := newOperator(t, c.sim.Cluster, 3, dir)
 			o.put("b", "k", "v", "")
-			manual := o.job(client.JobCreate, client.BackupRequest{}).Backup
+			manual := o.job(admin.JobCreate, admin.BackupRequest{}).Backup
 
-			next := func() (b client.Backup) {
+			next := func() (b admin.Backup) {
 				since := time.Now()
 				waittest.Eventually(t, "a scheduled backup", func() bool {
 					all := o.completeBackups()

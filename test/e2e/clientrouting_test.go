@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/internal/waittest"
 )
@@ -23,7 +23,7 @@ import (
 // of the node that responds.
 type fakeNodes struct {
 	servers map[string]*httptest.Server
-	ring    client.Ring
+	ring    admin.Ring
 	// latency delays the requests for keys, which requests counts.
 	latency, requests atomic.Int64
 	// isolated holds the names of the nodes that have no write quorum, and frozen the names of
@@ -38,7 +38,7 @@ type fakeNodes struct {
 // are reported as down, as if they were on the other side of a split.
 func startFakeNodes(t *testing.T, names ...string) *fakeNodes {
 	f := &fakeNodes{servers: map[string]*httptest.Server{}}
-	f.ring = client.Ring{Partitions: 64, Hash: "xxh64", Owners: make([][]uint16, 64)}
+	f.ring = admin.Ring{Partitions: 64, Hash: "xxh64", Owners: make([][]uint16, 64)}
 
 	for i, name := range names {
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +47,7 @@ func startFakeNodes(t *testing.T, names ...string) *fakeNodes {
 		t.Cleanup(server.Close)
 		f.servers[name] = server
 
-		f.ring.Members = append(f.ring.Members, client.RingMember{
+		f.ring.Members = append(f.ring.Members, admin.RingMember{
 			ID: name, HTTP: server.Listener.Addr().String(), Zone: name[:1], State: "active", Alive: name[0] != 's',
 		})
 		for p := range f.ring.Owners {

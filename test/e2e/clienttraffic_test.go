@@ -15,7 +15,7 @@ import (
 	"sync"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 )
 
@@ -105,7 +105,7 @@ func TestClientsCallsAreCountedAsIfTheyCameAlone(t *testing.T) {
 		for _, kind := range kindsOfCall {
 			// count returns the calls that the metrics and top have counted.
 			count := func() [3]float64 {
-				label, total := fmt.Sprintf(`op="%s"`, kind.op), getDocument[client.Top](c, "/v1/top").Total
+				label, total := fmt.Sprintf(`op="%s"`, kind.op), getDocument[admin.Top](c, "/v1/top").Total
 				inTop := map[bool]uint64{false: total.Requests - total.Writes, true: total.Writes}[kind.isWrite]
 				return [3]float64{
 					c.metric(1, "starling_http_requests_total", label) -
@@ -156,7 +156,7 @@ func TestClientsSlowCallsReachTheConsoleAndTheFindings(t *testing.T) {
 			waittest.NoError(t, "the slow calls to be reported", func() error {
 				c.sendBurst(d, kind)
 
-				traffic := getDocument[client.History](c, "/v1/history").Cluster
+				traffic := getDocument[admin.History](c, "/v1/history").Cluster
 				counted, other := traffic.Reads, traffic.Writes
 				if kind.isWrite {
 					counted, other = other, counted
@@ -171,8 +171,8 @@ func TestClientsSlowCallsReachTheConsoleAndTheFindings(t *testing.T) {
 					return errors.New("the chart lacks the calls or their latency")
 				}
 
-				isSlow := func(f client.Finding) bool { return f.Name == "RequestsSlow" }
-				if !slices.ContainsFunc(getDocument[client.Health](c, "/v1/health").Findings, isSlow) {
+				isSlow := func(f admin.Finding) bool { return f.Name == "RequestsSlow" }
+				if !slices.ContainsFunc(getDocument[admin.Health](c, "/v1/health").Findings, isSlow) {
 					return errors.New("RequestsSlow is not reported")
 				}
 				return nil

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 )
 
@@ -123,7 +123,7 @@ func (c *cluster) awaitInSync(i int, down ...string) {
 // seen by node i.
 func (c *cluster) partitionsOf(i int, name string) (owned, pending []int) {
 	c.t.Helper()
-	var r client.Ring
+	var r admin.Ring
 	if err := json.Unmarshal(c.do(200, "GET", i, "/v1/ring", "").body, &r); err != nil {
 		c.t.Fatal(err)
 	}

@@ -11,16 +11,17 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/server/console"
 )
 
 // fakeNode serves the console with canned responses, for clusters that a test could not start.
 type fakeNode struct {
-	links               []client.Link
+	links               []admin.Link
 	members, partitions int
 	names               []string
 	down                []string
-	findings            []client.Finding
+	findings            []admin.Finding
 	fails               atomic.Bool // makes /v1/health fail
 	// blocked holds the paths whose responses are delayed until their channel is closed.
 	blocked map[string]chan struct{}
@@ -41,22 +42,22 @@ func newUnhealthyNode() *fakeNode {
 	}
 
 	f.down = []string{"n2"}
-	f.findings = []client.Finding{
+	f.findings = []admin.Finding{
 		{
 			Name:     "RequestErrors",
-			Severity: client.Critical,
+			Severity: admin.Critical,
 			Since:    fakeAgo(5 * time.Minute),
 			Summary:  "4 % of all requests are failing.",
 			Impact:   "Clients of " + f.name(0) + " get errors.",
 		},
 		{
 			Name:     "NodeDown",
-			Severity: client.Warning,
+			Severity: admin.Warning,
 			Subject:  "n2",
 			Since:    fakeAgo(30 * time.Minute),
 			Summary:  "n2 is down.",
 			Runbook:  "docs/runbooks/NodeDown.md",
-			Steps: []client.Step{
+			Steps: []admin.Step{
 				{Text: "Watch it:", Command: "starling status --watch"},
 				{
 					Text:    "Replace it:",
@@ -66,20 +67,20 @@ func newUnhealthyNode() *fakeNode {
 		},
 		{
 			Name:     "PeerUnreachable",
-			Severity: client.Warning,
+			Severity: admin.Warning,
 			Subject:  "n5,n8",
 			Since:    fakeAgo(2 * time.Hour),
 			Summary:  "n5 does not reach n8.",
 		},
-		{Name: "PeerUnreachable", Severity: client.Warning, Subject: "n9,n10", Summary: "n9 cannot reach n10."},
-		{Name: "DataMoving", Severity: client.Planned, Since: fakeAgo(time.Minute), Summary: "n11 is joining."},
+		{Name: "PeerUnreachable", Severity: admin.Warning, Subject: "n9,n10", Summary: "n9 cannot reach n10."},
+		{Name: "DataMoving", Severity: admin.Planned, Since: fakeAgo(time.Minute), Summary: "n11 is joining."},
 		{
 			Name:     "Insecure",
-			Severity: client.Note,
+			Severity: admin.Note,
 			Since:    fakeAgo(time.Minute),
 			Summary:  "Insecure: n2 requires neither TLS nor credentials.",
 		},
-		{Name: "VersionsDiffer", Severity: client.Note, Since: fakeAgo(time.Minute), Summary: "Versions differ."},
+		{Name: "VersionsDiffer", Severity: admin.Note, Since: fakeAgo(time.Minute), Summary: "Versions differ."},
 	}
 
 	return f
@@ -125,22 +126,22 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		respond(f.health())
 	case "/v1/history":
-		respond(client.History{
+		respond(admin.History{
 			Start:       fakeAgo(time.Hour),
 			StepSeconds: 10,
 			Cluster:     fakeTraffic(12_000),
-			Nodes:       map[string]client.Traffic{"n5": fakeTraffic(700)},
+			Nodes:       map[string]admin.Traffic{"n5": fakeTraffic(700)},
 		})
 	case "/v1/top":
 		respond(fakeTop())
 	case "/v1/session":
-		respond(client.Session{Security: "off", Grants: []client.Grant{{Right: client.RightAdmin}}})
+		respond(admin.Session{Security: "off", Grants: []admin.Grant{{Right: admin.RightAdmin}}})
 	case "/v1/events":
-		respond(client.Events{Events: []client.Event{
-			{At: fakeAgo(time.Minute), Kind: client.EventMember, Text: f.name(0) + " started."},
-			{At: fakeAgo(40 * time.Minute), Kind: client.EventRepair, Text: "Over after 5 min: n5 is slow."},
-			{At: fakeAgo(45 * time.Minute), Kind: client.EventFault, Text: "n5 is slow."},
-			{At: fakeAgo(48 * time.Hour), Kind: client.EventOperator, Text: "Somebody began a repair."},
+		respond(admin.Events{Events: []admin.Event{
+			{At: fakeAgo(time.Minute), Kind: admin.EventMember, Text: f.name(0) + " started."},
+			{At: fakeAgo(40 * time.Minute), Kind: admin.EventRepair, Text: "Over after 5 min: n5 is slow."},
+			{At: fakeAgo(45 * time.Minute), Kind: admin.EventFault, Text: "n5 is slow."},
+			{At: fakeAgo(48 * time.Hour), Kind: admin.EventOperator, Text: "Somebody began a repair."},
 		}})
 	case "/v1/cluster":
 		respond(f.cluster())
@@ -163,7 +164,7 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "too few owners", http.StatusServiceUnavailable)
 			return
 		}
-		respond(client.BucketsDocument{Buckets: []client.Bucket{{Name: "sparse", Declared: true}}})
+		respond(admin.BucketsDocument{Buckets: []client.Bucket{{Name: "sparse", Declared: true}}})
 	case "/v1/buckets/sparse":
 		respond(client.Bucket{Name: "sparse", Declared: true})
 	case "/v1/buckets/sparse/keys":
@@ -188,23 +189,23 @@ func (f *fakeNode) owners(p int) []int {
 
 type jsonObject = map[string]any
 
-func (f *fakeNode) health() client.Health {
-	doc := client.Health{
+func (f *fakeNode) health() admin.Health {
+	doc := admin.Health{
 		Node:     f.name(0),
 		At:       fakeAgo(0),
 		Findings: f.findings,
-		Healthy:  f.findings[0].Severity == client.Note,
+		Healthy:  f.findings[0].Severity == admin.Note,
 	}
 
 	doc.Links = f.links
 	for i := range f.members {
-		n := client.NodeHealth{
+		n := admin.NodeHealth{
 			Name: f.name(i),
 			HTTP: fmt.Sprintf("10.0.0.%d:4700", i+1),
 			Up:   !slices.Contains(f.down, f.name(i)),
 		}
 		if n.Up {
-			n.Vitals = &client.Vitals{
+			n.Vitals = &admin.Vitals{
 				Version:            "v1.2.3",
 				UptimeSeconds:      7200,
 				ClockOffsetSeconds: -300,
@@ -221,7 +222,7 @@ func (f *fakeNode) health() client.Health {
 }
 
 // fakeTraffic returns an hour of traffic that has a gap and ends at the given read rate.
-func fakeTraffic(reads float64) client.Traffic {
+func fakeTraffic(reads float64) admin.Traffic {
 	wave := func(last float64) []*float64 {
 		values := make([]*float64, 360)
 		for i := range values {
@@ -232,7 +233,7 @@ func fakeTraffic(reads float64) client.Traffic {
 		return values
 	}
 
-	return client.Traffic{
+	return admin.Traffic{
 		Reads:  wave(reads),
 		Writes: wave(reads / 3),
 		Errors: wave(reads / 20),
@@ -440,9 +441,9 @@ func testConsoleWithoutResponses(b *browser) {
 		members:    1,
 		partitions: 16,
 		names:      []string{"n"},
-		findings: []client.Finding{{
+		findings: []admin.Finding{{
 			Name:     "FewCopies",
-			Severity: client.Note,
+			Severity: admin.Note,
 			Since:    fakeAgo(time.Hour),
 			Summary:  "There is one copy.",
 		}},
@@ -469,11 +470,11 @@ func testConsoleWithoutResponses(b *browser) {
 
 func testConsoleShowsLinks(b *browser) {
 	f := newUnhealthyNode()
-	f.links = []client.Link{
+	f.links = []admin.Link{
 		{
 			ID:          "6c1f0e5b9a27d3e4",
 			Bucket:      "carts",
-			State:       client.LinkFollowing,
+			State:       admin.LinkFollowing,
 			LagSeconds:  12,
 			LagKeys:     3400,
 			PeerCluster: "101112131415",
@@ -481,11 +482,11 @@ func testConsoleShowsLinks(b *browser) {
 		{
 			ID:         "7d2a1f6c0b38e4f5",
 			Bucket:     "tags",
-			State:      client.LinkDisconnected,
+			State:      admin.LinkDisconnected,
 			LagSeconds: 300,
 			Error:      "no response from <i>",
 		},
-		{ID: "8e3b2a7d1c49f5a6", State: client.LinkCopying, ComparedKeys: 250, TotalKeys: 1000},
+		{ID: "8e3b2a7d1c49f5a6", State: admin.LinkCopying, ComparedKeys: 250, TotalKeys: 1000},
 	}
 
 	f.open(b, "convergence")

@@ -3,11 +3,11 @@ package e2e
 import (
 	"strings"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
-func fakeTop() client.Top {
-	busy := client.TopRow{
+func fakeTop() admin.Top {
+	busy := admin.TopRow{
 		Bucket:      "carts",
 		Alias:       "#1f0c9a2e",
 		User:        "shop",
@@ -21,26 +21,26 @@ func fakeTop() client.Top {
 		P50MS:       84,
 		P99MS:       1250,
 	}
-	hidden := client.TopRow{Bucket: "#77aa01bc", Alias: "#77aa01bc", LoadPercent: 6.6, Requests: 9000, P50MS: 0.8}
-	long := client.TopRow{Bucket: strings.Repeat("b", 64), Key: strings.Repeat("long", 40)}
+	hidden := admin.TopRow{Bucket: "#77aa01bc", Alias: "#77aa01bc", LoadPercent: 6.6, Requests: 9000, P50MS: 0.8}
+	long := admin.TopRow{Bucket: strings.Repeat("b", 64), Key: strings.Repeat("long", 40)}
 
-	return client.Top{
+	return admin.Top{
 		Seconds:   55,
 		Missing:   []string{"n3"},
 		Total:     busy,
-		Buckets:   []client.TopRow{busy, hidden, long},
-		Users:     []client.TopRow{busy, hidden},
-		Keys:      []client.TopRow{busy, hidden, long, {Bucket: "carts", Key: "/wA=", KeyEncoding: "base64"}},
+		Buckets:   []admin.TopRow{busy, hidden, long},
+		Users:     []admin.TopRow{busy, hidden},
+		Keys:      []admin.TopRow{busy, hidden, long, {Bucket: "carts", Key: "/wA=", KeyEncoding: "base64"}},
 		KeyMargin: 90,
 
-		PartitionKeys: []client.TopRow{{Bucket: "carts", Key: "ada/", Requests: 700_000}, hidden, long},
+		PartitionKeys: []admin.TopRow{{Bucket: "carts", Key: "ada/", Requests: 700_000}, hidden, long},
 	}
 }
 
 // testConsoleTop checks that hostile, hidden and long names are shown as text, and fit on a phone.
 func testConsoleTop(b *browser) {
 	f := &fakeNode{members: 3, partitions: 16, names: []string{"n"}}
-	f.findings = []client.Finding{{Severity: client.Note, Since: fakeAgo(0), Summary: "n1 is saturated."}}
+	f.findings = []admin.Finding{{Severity: admin.Note, Since: fakeAgo(0), Summary: "n1 is saturated."}}
 	f.open(b, "top")
 
 	for _, shown := range []string{

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 	"starling/store/datatype"
 	"starling/tools/importer"
@@ -204,10 +205,10 @@ func (k count) plantLateDuplicate() int {
 	// A strict add looks up its ID at two owners while they are usable. A peer stays usable for a
 	// moment after its last response, even if it has left.
 	waittest.Eventually(c.t, "n3 to suspend its requests to both peers", func() bool {
-		var doc client.Cluster
+		var doc admin.Cluster
 		noError(c.t, json.Unmarshal(c.do(200, "GET", 3, "/v1/cluster", "").body, &doc))
 
-		return !slices.ContainsFunc(doc.Members, func(m client.Member) bool {
+		return !slices.ContainsFunc(doc.Members, func(m admin.Member) bool {
 			return m.Name != "n3" && (m.Peer == nil || m.Usable)
 		})
 	})

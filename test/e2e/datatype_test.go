@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/store/datatype"
 	"starling/store/object"
 )
@@ -54,9 +55,9 @@ func TestANewModeIsWrittenReadRepairedAndRestored(t *testing.T) {
 		c.awaitConvergence(1, nil)
 		c.wantAtOwners("k", "starling", 3)
 
-		backup := o.job(client.JobCreate, client.BackupRequest{})
-		o.mustSucceed(o.DropBucket(ctx, "b"))
-		o.job(client.JobRestore, client.BackupRequest{Backup: backup.Backup, Buckets: []string{"b"}})
+		backup := o.job(admin.JobCreate, admin.BackupRequest{})
+		o.mustSucceed(o.admin.DropBucket(ctx, "b"))
+		o.job(admin.JobRestore, admin.BackupRequest{Backup: backup.Backup, Buckets: []string{"b"}})
 		o.put("b", "k", "owl", "")
 		o.wantContents("b", "k:starling")
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 // goClient returns a client that talks to node 1. The caller closes it.
@@ -44,7 +45,7 @@ func TestBucketKeyCounts(t *testing.T) {
 		write("PUT", "dropped", "k", "")
 
 		for _, victim := range []string{"2", "3", "4"} {
-			list, err := cl.CountBuckets(t.Context(), false)
+			list, err := admin.New(cl).CountBuckets(t.Context(), false)
 			got := ""
 			for _, b := range list {
 				u := b.Usage

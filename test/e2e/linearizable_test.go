@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 	"starling/test/sim"
 )
@@ -174,23 +175,23 @@ func testRegistersOverRedis(t *testing.T, c *cluster) {
 func testRegistersAreRestored(t *testing.T, c *cluster, o *operator) {
 	o.put("b", "changed", "old", "")
 	o.put("b", "deleted", "old", "")
-	o.job(client.JobCreate, client.BackupRequest{})
+	o.job(admin.JobCreate, admin.BackupRequest{})
 	later := c.do(204, "PUT", 1, keys+"changed", "new")
 	o.put("b", "added", "new", "")
 	c.do(204, "DELETE", 1, keys+"deleted", "")
-	o.job(client.JobRestore, client.BackupRequest{})
+	o.job(admin.JobRestore, admin.BackupRequest{})
 	o.wantContents("b", "added:new changed:new")
 
-	o.job(client.JobRestore, client.BackupRequest{Rewind: true})
+	o.job(admin.JobRestore, admin.BackupRequest{Rewind: true})
 	o.wantContents("b", "changed:old deleted:old")
 	if restored := c.do(200, "GET", 2, keys+"changed", ""); restored.fence() <= later.fence() {
 		t.Errorf("the fencing number went from %d to %d", later.fence(), restored.fence())
 	}
 
 	o.put("used", "k", "v", "")
-	o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "conflicts=siblings")
+	o.wantFailure(admin.JobRestore, admin.BackupRequest{Buckets: []string{"b=used"}}, "conflicts=siblings")
 	for _, dry := range []bool{true, false} {
-		job := o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry})
+		job := o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry})
 		if job.Keys != 2 {
 			t.Errorf("%+v", job)
 		}
@@ -208,7 +209,7 @@ func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
 		stale := c.do(204, "PUT", 1, keys+"k", "first").etag()
 		c.do(204, "PUT", 1, keys+"k", "second")
-		old.job(client.JobCreate, client.BackupRequest{})
+		old.job(admin.JobCreate, admin.BackupRequest{})
 		c.do(200, "PUT", 1, "/v1/buckets/later", linearizable) // in a new epoch
 
 		last := c.do(204, "PUT", 1, keys+"lock", "after the backup").fence()
@@ -219,12 +220,12 @@ func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 
 			fresh := newOperator(t, other, 2, dir)
 			backups := fresh.completeBackups()
-			fresh.job(client.JobRestore, client.BackupRequest{Backup: backups[len(backups)-1].ID})
+			fresh.job(admin.JobRestore, admin.BackupRequest{Backup: backups[len(backups)-1].ID})
 			if _, err := fresh.Put(ctx, "b", "k", []byte("third"), &client.PutOptions{IfMatch: stale}); err == nil {
 				t.Errorf("%s, the ETag of a value that was replaced, matches the restored one", stale)
 			}
 
-			fresh.job(client.JobCreate, client.BackupRequest{})
+			fresh.job(admin.JobCreate, admin.BackupRequest{})
 			lease, err := fresh.Lock(ctx, "b", "lock", nil)
 			noError(t, err)
 			noError(t, lease.Unlock(ctx))
@@ -260,9 +261,9 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 
 			c.do(204, "PUT", 2, "/v1/buckets/other/keys/k", "v")
 			o := newOperator(t, c.sim.Cluster, 2, dir)
-			inDoubt := o.job(client.JobCreate, client.BackupRequest{}).Backup
+			inDoubt := o.job(admin.JobCreate, admin.BackupRequest{}).Backup
 
-			if accepted, err := c.dial(1).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
+			if accepted, err := admin.New(c.dial(1)).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
 				t.Fatalf("%+v, %v", accepted, err)
 			}
 			wantIn(t, c.do(200, "GET", 2, key, ""), "old")
@@ -270,12 +271,12 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 				t.Errorf("the fencing number went from %d to %d", lost.fence(), next.fence())
 			}
 
-			o.job(client.JobCreate, client.BackupRequest{})
+			o.job(admin.JobCreate, admin.BackupRequest{})
 			if all := o.completeBackups(); all[0].PartitionsInDoubt != 4 || all[1].PartitionsInDoubt != 0 {
 				t.Errorf("want only the first backup marked: %+v", all)
 			}
 
-			job := o.job(client.JobRestore, client.BackupRequest{
+			job := o.job(admin.JobRestore, admin.BackupRequest{
 				Backup:  inDoubt,
 				Buckets: []string{"b=b2", "other=other2"},
 			})

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 )
 
@@ -174,12 +174,12 @@ func TestCopiesOnLearnersSurviveLossOfOnlyOwner(t *testing.T) {
 // keysCopiedBy returns the keys in names that a node stores as a pending replica.
 func (c *cluster) keysCopiedBy(node string, names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(key string) bool {
-		var doc client.Explanation
+		var doc admin.Explanation
 		if err := json.Unmarshal(c.do(200, "GET", 1, "/v1/explain/b/"+key, "").body, &doc); err != nil {
 			c.t.Fatal(err)
 		}
 
-		return !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool {
+		return !slices.ContainsFunc(doc.Replicas, func(r admin.ExplainedReplica) bool {
 			return r.Node == node && r.Role == "pending" && r.Hash != ""
 		})
 	})

@@ -83,7 +83,7 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 			&client.DeleteOptions{Consistency: client.Consistency{Level: client.All}}))
 		o.wantContents("m", "")
 
-		e, err := o.Explain(ctx, "m", "k")
+		e, err := o.admin.Explain(ctx, "m", "k")
 		noError(t, err)
 		if !strings.HasSuffix(e.Summary, "the same version, a delete") || !e.Replicas[0].Siblings[0].Deleted {
 			text, _ := json.Marshal(e)

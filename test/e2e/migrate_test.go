@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/tools/importer"
@@ -119,7 +120,7 @@ func testImportIsIdempotent(t *testing.T, c *cluster, o importer.Options) {
 	dry := o
 	dry.DryRun = true
 	wantCopy(t, from, dry, "equal:0 left out:4 skipped:1 written:7")
-	if list, err := o.Client.CountBuckets(t.Context(), true); err != nil || len(list) > 0 {
+	if list, err := admin.New(o.Client).CountBuckets(t.Context(), true); err != nil || len(list) > 0 {
 		t.Errorf("after a dry run: %v, %v", list, err)
 	}
 	wantCopy(t, from, o, "equal:0 left out:4 skipped:1 written:7")

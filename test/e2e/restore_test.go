@@ -13,12 +13,13 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 	"starling/test/sim"
 )
 
 // wantSummary checks the counts of a restore, and that they cover every key.
-func wantSummary(t *testing.T, j client.BackupJob, want string) {
+func wantSummary(t *testing.T, j admin.BackupJob, want string) {
 	t.Helper()
 	got := fmt.Sprintf("%d restored, %d merged, %d equal, %d kept, %d left deleted, %d expired, %d failed",
 		j.Keys, j.Merged, j.Equal, j.Kept, j.LeftDeleted, j.Expired, j.Failed)
@@ -33,7 +34,7 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 	simulate(t, 1, settings, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		old := newOperator(t, c.sim.Cluster, 1, dir)
-		all := client.BackupRequest{}
+		all := admin.BackupRequest{}
 
 		declare := func(o *operator) {
 			for _, mode := range []string{"counter", "map", "linearizable"} {
@@ -49,11 +50,11 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 		old.mustSucceed(old.Patch(ctx, "map", "k", client.AddToSet("/set", 1), client.Increment("/count", 1000)))
 		old.put("linearizable", "k", "old", "")
 		old.mustSucceed(old.Put(ctx, "brief", "k", []byte("v"), &client.PutOptions{TTL: 2 * time.Second}))
-		old.job(client.JobCreate, all)
+		old.job(admin.JobCreate, all)
 		waittest.Eventually(t, "the value expires", func() bool { return len(old.contents("brief", dataOf)) == 0 })
 
 		old.mustSucceed(old.Add(ctx, "counter", "hit", 5, nil))
-		wantSummary(t, old.job(client.JobRestore, all),
+		wantSummary(t, old.job(admin.JobRestore, all),
 			"0 restored, 0 merged, 4 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
 		old.wantContents("counter", "hit:1005 reset:1000 untouched:1000")
 
@@ -66,14 +67,14 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 		fresh.mustSucceed(fresh.Patch(ctx, "map", "k", client.AddToSet("/set", 2), client.Increment("/count", 1)))
 		fresh.put("linearizable", "k", "new", "")
 
-		for _, r := range []client.BackupRequest{{DryRun: true}, all} {
-			wantSummary(t, fresh.job(client.JobRestore, r),
+		for _, r := range []admin.BackupRequest{{DryRun: true}, all} {
+			wantSummary(t, fresh.job(admin.JobRestore, r),
 				"2 restored, 2 merged, 0 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
 		}
 
 		fresh.mustSucceed(fresh.Delete(ctx, "counter", "reset", nil))
 		fresh.mustSucceed(fresh.Add(ctx, "counter", "reset", 1, nil))
-		wantSummary(t, fresh.job(client.JobRestore, all),
+		wantSummary(t, fresh.job(admin.JobRestore, all),
 			"0 restored, 0 merged, 4 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
 		fresh.wantContents("counter", "hit:1001 reset:1 untouched:1000")
 		wantTyped(t, fresh.Client, "map", "k",
@@ -82,8 +83,8 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 
 		fresh.mustSucceed(fresh.CreateBucket(ctx, "full", client.BucketProperties{Conflicts: "counter"}))
 		fresh.mustSucceed(fresh.Add(ctx, "full", "hit", math.MaxInt64, nil))
-		intoFull := client.BackupRequest{Buckets: []string{"counter=full"}}
-		job, err := fresh.try(client.JobRestore, intoFull, func(client.BackupJob) {})
+		intoFull := admin.BackupRequest{Buckets: []string{"counter=full"}}
+		job, err := fresh.try(admin.JobRestore, intoFull, func(admin.BackupJob) {})
 		if err == nil || !strings.Contains(fmt.Sprint(job.Notes), `"hit" of bucket full keeps its value`) {
 			t.Errorf("with an overflow: %+v, %v", job, err)
 		}
@@ -91,22 +92,22 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 		fresh.wantContents("full", "hit:9223372036854775807 reset:1000 untouched:1000")
 
 		intoFull.Overwrite = true
-		fresh.job(client.JobRestore, intoFull)
+		fresh.job(admin.JobRestore, intoFull)
 		fresh.wantContents("full", "hit:1000 reset:1000 untouched:1000")
 
 		// A dropped bucket is another bucket.
-		old.mustSucceed(old.DropBucket(ctx, "counter"))
-		wantSummary(t, old.job(client.JobRestore, all),
+		old.mustSucceed(old.admin.DropBucket(ctx, "counter"))
+		wantSummary(t, old.job(admin.JobRestore, all),
 			"0 restored, 0 merged, 2 equal, 0 kept, 3 left deleted, 1 expired, 0 failed")
 
 		declare(old)
 		old.mustSucceed(old.Add(ctx, "counter", "hit", 1, nil))
-		old.job(client.JobRestore, client.BackupRequest{Buckets: []string{"counter"}})
+		old.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{"counter"}})
 		old.wantContents("counter", "hit:1001 reset:1000 untouched:1000")
 
 		parts, _ := filepath.Glob(filepath.Join(dir, "parts", "*.part"))
 		old.mustSucceed(nil, os.Truncate(parts[0], 10))
-		if job, err := fresh.try(client.JobRestore, all, func(client.BackupJob) {}); err == nil ||
+		if job, err := fresh.try(admin.JobRestore, all, func(admin.BackupJob) {}); err == nil ||
 			job.Failed == 0 || job.Failed != job.Unrestored() {
 			t.Errorf("with a damaged file: %+v, %v", job, err)
 		}
@@ -129,7 +130,7 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 			o.mustSucceed(o.Add(ctx, "old", strconv.Itoa(i), 1000, nil))
 		}
 
-		o.job(client.JobCreate, client.BackupRequest{})
+		o.job(admin.JobCreate, admin.BackupRequest{})
 
 		const rounds = 3
 		var work sync.WaitGroup
@@ -142,20 +143,21 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 			}
 		})
 
-		request := client.BackupRequest{Buckets: []string{"old=new"}}
-		job, _ := o.try(client.JobRestore, request, func(j client.BackupJob) {
+		request := admin.BackupRequest{Buckets: []string{"old=new"}}
+		job, _ := o.try(admin.JobRestore, request, func(j admin.BackupJob) {
 			if j.Keys+j.Merged > 0 {
-				o.mustSucceed(o.CancelBackupJob(ctx, j.ID))
+				o.mustSucceed(o.admin.CancelBackupJob(ctx, j.ID))
 			}
 		})
-		if job.State != client.JobCanceled || job.Failed == 0 || job.Failed == keys {
+		if job.State != admin.JobCanceled || job.Failed == 0 || job.Failed == keys {
 			t.Errorf("want a restore that was canceled halfway: %+v", job)
 		}
 
 		for node := range 2 {
-			through := &operator{c.dial(node + 1), t, dir}
+			cl := c.dial(node + 1)
+			through := &operator{cl, admin.New(cl), t, dir}
 			work.Go(func() {
-				job, err := through.try(client.JobRestore, request, func(client.BackupJob) {})
+				job, err := through.try(admin.JobRestore, request, func(admin.BackupJob) {})
 				if err != nil || job.Failed > 0 {
 					t.Errorf("%+v, %v", job, err)
 				}
@@ -165,7 +167,7 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 		c.sim.Kill(3)
 		work.Wait()
 		c.sim.Start(3)
-		wantSummary(t, o.job(client.JobRestore, request),
+		wantSummary(t, o.job(admin.JobRestore, request),
 			fmt.Sprintf("0 restored, 0 merged, %d equal, 0 kept, 0 left deleted, 0 expired, 0 failed", keys))
 		if got := fmt.Sprint(o.contents("new", dataOf)); strings.Count(got, fmt.Sprint(":", 1000+rounds)) != keys {
 			t.Errorf("want %d everywhere: %s", 1000+rounds, got)
@@ -224,7 +226,7 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 			old.mustSucceed(old.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "linearizable"}))
 		}
 
-		last := lockAndUnlock(old, func() { old.job(client.JobCreate, client.BackupRequest{}) })
+		last := lockAndUnlock(old, func() { old.job(admin.JobCreate, admin.BackupRequest{}) })
 
 		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
 		defer other.StopAll()
@@ -232,7 +234,7 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 		fresh := newOperator(t, other, 1, dir)
 		fresh.mustSucceed(fresh.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
 		restoreAndWantLeases := func(want int) {
-			job := fresh.job(client.JobRestore, client.BackupRequest{})
+			job := fresh.job(admin.JobRestore, admin.BackupRequest{})
 			wantSummary(t, job, "0 restored, 0 merged, 0 equal, 1 kept, 0 left deleted, 0 expired, 0 failed")
 			notes := fmt.Sprint(job.Notes)
 			if strings.Count(notes, "was acquired before the restore") != want ||
@@ -268,13 +270,13 @@ func TestFencingNumbersGrowIfTheBackupHasNoLeases(t *testing.T) {
 
 		last := firstFence(old)
 		old.put("orders", "k", "v", "")
-		old.job(client.JobCreate, client.BackupRequest{Buckets: []string{"orders"}})
+		old.job(admin.JobCreate, admin.BackupRequest{Buckets: []string{"orders"}})
 
 		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
 		defer other.StopAll()
 
 		fresh := newOperator(t, other, 1, dir)
-		fresh.job(client.JobRestore, client.BackupRequest{})
+		fresh.job(admin.JobRestore, admin.BackupRequest{})
 		if next := firstFence(fresh); next <= last {
 			t.Errorf("the fencing number went from %d to %d", last, next)
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 func withOperator(t *testing.T, nodes int, test func(t *testing.T, c *cluster, o *operator), settings ...string) {
@@ -23,21 +24,21 @@ func TestRestoreOfAPrefixTouchesNoOtherKey(t *testing.T) {
 		ctx := t.Context()
 		for _, mode := range []string{"siblings", "lww", "linearizable"} {
 			for i, tc := range []struct {
-				request client.BackupRequest
+				request admin.BackupRequest
 				want    string
 			}{
-				{client.BackupRequest{}, "a/changed:new a/later:new"},
-				{client.BackupRequest{Rewind: true, DryRun: true}, "a/changed:new a/later:new"},
-				{client.BackupRequest{Undelete: true}, "a/changed:new a/deleted:old a/later:new"},
-				{client.BackupRequest{Overwrite: true}, "a/changed:old a/later:new"},
-				{client.BackupRequest{Rewind: true}, "a/changed:old a/deleted:old"},
+				{admin.BackupRequest{}, "a/changed:new a/later:new"},
+				{admin.BackupRequest{Rewind: true, DryRun: true}, "a/changed:new a/later:new"},
+				{admin.BackupRequest{Undelete: true}, "a/changed:new a/deleted:old a/later:new"},
+				{admin.BackupRequest{Overwrite: true}, "a/changed:old a/later:new"},
+				{admin.BackupRequest{Rewind: true}, "a/changed:old a/deleted:old"},
 			} {
 				name := fmt.Sprint(mode, i)
 				o.mustSucceed(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: mode}))
 				for _, key := range []string{"a/changed", "a/deleted", "ab/changed", "ab/deleted"} {
 					o.put(name, key, "old", "")
 				}
-				o.job(client.JobCreate, client.BackupRequest{})
+				o.job(admin.JobCreate, admin.BackupRequest{})
 
 				o.mustSucceed(o.UpdateBucket(ctx, name, client.BucketProperties{TTL: time.Hour}))
 				for _, user := range []string{"a/", "ab/"} {
@@ -47,7 +48,7 @@ func TestRestoreOfAPrefixTouchesNoOtherKey(t *testing.T) {
 				}
 
 				tc.request.Buckets, tc.request.Prefix = []string{name}, new("a/")
-				if job := o.job(client.JobRestore, tc.request); job.TotalKeys != 2 || job.Failed != 0 {
+				if job := o.job(admin.JobRestore, tc.request); job.TotalKeys != 2 || job.Failed != 0 {
 					t.Errorf("%s: the summary is %+v", name, job)
 				}
 				o.wantContents(name, tc.want+" ab/changed:new ab/later:new")
@@ -57,9 +58,9 @@ func TestRestoreOfAPrefixTouchesNoOtherKey(t *testing.T) {
 			}
 		}
 
-		o.wantFailure(client.JobRestore, client.BackupRequest{Prefix: new("")}, "must have 1 to")
-		o.wantFailure(client.JobRestore, client.BackupRequest{Prefix: new("\xff")}, "UTF-8")
-		o.wantFailure(client.JobCreate, client.BackupRequest{Prefix: new("a")}, "only to restore")
+		o.wantFailure(admin.JobRestore, admin.BackupRequest{Prefix: new("")}, "must have 1 to")
+		o.wantFailure(admin.JobRestore, admin.BackupRequest{Prefix: new("\xff")}, "UTF-8")
+		o.wantFailure(admin.JobCreate, admin.BackupRequest{Prefix: new("a")}, "only to restore")
 	})
 }
 
@@ -70,11 +71,11 @@ func TestRestoreOfADroppedBucketWhileClientsWrite(t *testing.T) {
 		o.mustSucceed(o.CreateBucket(ctx, "orders", client.BucketProperties{Conflicts: "lww", PartitionDelimiter: "/"}))
 		o.put("orders", "old", "v", "")
 		o.put("late", "old", "v", "")
-		o.job(client.JobCreate, client.BackupRequest{})
+		o.job(admin.JobCreate, admin.BackupRequest{})
 		o.mustSucceed(o.CreateBucket(ctx, "late", client.BucketProperties{})) // The backup has it as undeclared.
 
 		for _, name := range []string{"orders", "late"} {
-			o.mustSucceed(o.DropBucket(ctx, name))
+			o.mustSucceed(o.admin.DropBucket(ctx, name))
 
 			var shop sync.WaitGroup
 			shop.Go(func() {
@@ -86,7 +87,7 @@ func TestRestoreOfADroppedBucketWhileClientsWrite(t *testing.T) {
 				}
 			})
 
-			o.job(client.JobRestore, client.BackupRequest{Buckets: []string{name}})
+			o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{name}})
 			shop.Wait()
 			o.wantContents(name, "new:v old:v")
 		}
@@ -105,13 +106,13 @@ func TestFailedBucketsDoNotHoldUpARestore(t *testing.T) {
 			o.mustSucceed(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: mode}))
 			o.put(name, "old", "v", "")
 		}
-		o.job(client.JobCreate, client.BackupRequest{})
+		o.job(admin.JobCreate, admin.BackupRequest{})
 
 		o.put("used", "new", "v", "")
 		c.sim.Kill(3) // No bucket can become linearizable now.
 
-		r := client.BackupRequest{Buckets: []string{"a=used", "b=locks", "c=fine"}, Rewind: true}
-		job, err := o.try(client.JobRestore, r, func(client.BackupJob) {})
+		r := admin.BackupRequest{Buckets: []string{"a=used", "b=locks", "c=fine"}, Rewind: true}
+		job, err := o.try(admin.JobRestore, r, func(admin.BackupJob) {})
 		for _, want := range []string{"starling bucket create used --conflicts lww", "bucket locks could not"} {
 			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("got the error %v, want %q", err, want)
@@ -124,7 +125,7 @@ func TestFailedBucketsDoNotHoldUpARestore(t *testing.T) {
 		o.wantContents("fine", "old:v")
 
 		o.mustSucceed(o.UpdateBucket(ctx, "used", client.BucketProperties{Conflicts: "lww"}))
-		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"a=used"}})
+		o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{"a=used"}})
 		o.wantContents("used", "new:v old:v")
 	})
 }
@@ -133,11 +134,11 @@ func TestDropDuringARestoreFailsOnlyThatBucket(t *testing.T) {
 	withOperator(t, 1, func(t *testing.T, _ *cluster, o *operator) {
 		o.fill(300)
 		o.put("other", "old", "v", "")
-		o.job(client.JobCreate, client.BackupRequest{})
+		o.job(admin.JobCreate, admin.BackupRequest{})
 		o.put("other", "new", "v", "")
 
-		drop := sync.OnceFunc(func() { o.mustSucceed(o.DropBucket(t.Context(), "bulk")) })
-		_, err := o.try(client.JobRestore, client.BackupRequest{Rewind: true}, func(client.BackupJob) { drop() })
+		drop := sync.OnceFunc(func() { o.mustSucceed(o.admin.DropBucket(t.Context(), "bulk")) })
+		_, err := o.try(admin.JobRestore, admin.BackupRequest{Rewind: true}, func(admin.BackupJob) { drop() })
 		if !strings.Contains(fmt.Sprint(err), "bucket bulk was dropped during the restore") {
 			t.Errorf("got the error %v", err)
 		}
@@ -156,10 +157,10 @@ func TestRewindExplainsHowToReplay(t *testing.T) {
 
 		o.mustSucceed(o.CreateBucket(t.Context(), "views", client.BucketProperties{Conflicts: "counter"}))
 		add(100, "view-1")
-		o.job(client.JobCreate, client.BackupRequest{})
+		o.job(admin.JobCreate, admin.BackupRequest{})
 		add(1, "view-2")
 
-		job := o.job(client.JobRestore, client.BackupRequest{Rewind: true})
+		job := o.job(admin.JobRestore, admin.BackupRequest{Rewind: true})
 		if !strings.Contains(fmt.Sprint(job.Notes), `new idempotency keys, for example by appending "-replay1"`) {
 			t.Errorf("the notes are %q", job.Notes)
 		}

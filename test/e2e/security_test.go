@@ -17,6 +17,7 @@ import (
 	"github.com/chromedp/cdproto/security"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 )
 
@@ -221,7 +222,7 @@ func testClientCertificateRenewal(s *shell, addr string) {
 	defer c.Close()
 
 	for range 2 {
-		if _, err := c.Session(s.t.Context()); err != nil {
+		if _, err := admin.New(c).Session(s.t.Context()); err != nil {
 			s.t.Error(err)
 		}
 		s.want(0, "starling cert client --renew shop; starling cert revoke --old shop")

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 )
 
@@ -51,14 +51,14 @@ func TestTraces(t *testing.T) {
 // span is a line: parent/name peer outcome attributes [failed] [late].
 func (c *cluster) wantSpans(node int, patterns ...string) {
 	c.t.Helper()
-	var doc client.Trace
+	var doc admin.Trace
 	waittest.Eventually(c.t, "the trace is complete", func() bool {
 		body := c.do(200, "GET", node, "/v1/trace/t", "").body
 		if strings.Contains(string(body), "secret") {
 			c.t.Fatalf("a key or a value in %s", body)
 		}
-		doc = client.Trace{}
-		return json.Unmarshal(body, &doc) == nil && doc.State == client.TraceComplete
+		doc = admin.Trace{}
+		return json.Unmarshal(body, &doc) == nil && doc.State == admin.TraceComplete
 	})
 
 	text := ""

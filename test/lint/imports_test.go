@@ -20,7 +20,7 @@ var layers = []string{
 var belowAllLayers = []string{"internal/invariant", "internal/skiptest", "internal/sleep", "internal/waittest"}
 
 // pure packages take events and the time as arguments, and return decisions. They import only each
-// other, the types of package client, and pureLibraries.
+// other, the types of packages client and admin, and pureLibraries.
 var pure = strings.Fields(`
 	ring
 	store/bucket store/capacity store/datatype store/datatype/crdt store/datatype/jsontree store/datatype/register store/merkle store/object store/protofield store/strictjson store/varint store/version
@@ -51,7 +51,7 @@ var owners = map[string]string{
 	"github.com/hashicorp/memberlist":   "gossip",
 	"github.com/spf13/viper":            "config",
 	"github.com/spf13/cobra":            "cmd/...",
-	"github.com/go-chi/chi":             "server/httpapi, server/httpapi/admin",
+	"github.com/go-chi/chi":             "server/httpapi, server/httpapi/adminapi",
 	"github.com/gomodule/redigo":        "tools/load, tools/check/clients",
 	"github.com/prometheus/common":      "tools/lab",
 	"go.etcd.io/bbolt":                  "tools/importer/source",
@@ -100,7 +100,7 @@ func checkImport(pkg string, inTest bool, path string) string {
 		return ""
 	case isOwn && folderOf(own) != folderOf(pkg) && layerOf(own) <= layerOf(pkg):
 		return "it is not in a lower layer"
-	case isOwn && isPure && own != "client" && !slices.Contains(pure, own),
+	case isOwn && isPure && own != "client" && own != "client/admin" && !slices.Contains(pure, own),
 		isStandard && isPure && under(path, impure...),
 		!isOwn && !isStandard && isPure && !slices.Contains(pureLibraries, path):
 		return "it is not pure"

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	api "starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
 	"starling/internal/skiptest"
@@ -21,7 +22,7 @@ import (
 // with prefix(i) for the member i.
 func (c *Cluster) checkAdvertised(prefix func(i int) string) error {
 	for i := 1; i <= c.size(); i++ {
-		var doc api.Cluster
+		var doc admin.Cluster
 		if err := c.getJSON(i, "/v1/cluster", &doc); err != nil {
 			return err
 		}
@@ -57,7 +58,7 @@ func TestHealthSaysWhyNodesWait(t *testing.T) {
 		defer c.StopAll()
 		c.Join("STARLING_JOIN=host1:4701,host2:4701,host3:4701")
 		time.Sleep(time.Minute)
-		summary := getDocument[api.Health](c, 1, "/v1/health").Findings[0].Summary
+		summary := getDocument[admin.Health](c, 1, "/v1/health").Findings[0].Summary
 		if !strings.Contains(summary, "start the missing nodes, or correct the join list (host2:4701: ") ||
 			strings.Contains(summary, "\n") {
 			t.Errorf("the finding is %q", summary)
@@ -143,7 +144,7 @@ func TestConfiguredAddressIsKeptAndReported(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.wantFindings(1, "AddressLost n3")
 
-		f := getDocument[api.Health](c, 3, "/v1/health").Findings[0]
+		f := getDocument[admin.Health](c, 3, "/v1/health").Findings[0]
 		if !strings.HasSuffix(f.Summary, ": advertise_rpc=10.1.0.3:4701, advertise_gossip=10.1.0.3:4702.") {
 			t.Errorf("n3 reports %+v", f)
 		}
@@ -194,24 +195,24 @@ func TestSecureNodeFollowsItsAddress(t *testing.T) {
 		}
 		defer c.StopAll()
 
-		c.ca.Make(certs.Client, api.FirstAdmin)
+		c.ca.Make(certs.Client, admin.FirstAdmin)
 		for i := 1; i <= 3; i++ {
 			c.ca.Make(certs.Node, fmt.Sprint("n", i), hostName(i))
 		}
 
 		c.Join(c.settingsAt(1, certs.Require)...)
 		transport := c.http.Transport.(*http.Transport).Clone()
-		transport.TLSClientConfig = must(api.LoadTLS(c.dir(api.FirstAdmin)))
+		transport.TLSClientConfig = must(api.LoadTLS(c.dir(admin.FirstAdmin)))
 		transport.TLSClientConfig.ServerName = hostName(1)
 
-		admin := must(api.New(api.Options{
+		root := must(api.New(api.Options{
 			Endpoints:   []string{"https://" + ip(1) + ":4700"},
 			HTTPClient:  &http.Client{Transport: transport},
 			DisableRing: true,
 		}))
 
 		isHealthy := func() error {
-			h, err := admin.Health(t.Context())
+			h, err := admin.New(root).Health(t.Context())
 			if err == nil && (!h.Healthy || len(h.Nodes) != 3 || h.Nodes[2].HTTP != "host3:4700") {
 				err = fmt.Errorf("%+v", h)
 			}
@@ -247,7 +248,7 @@ func TestRunningMemberIsNeverDeclaredLost(t *testing.T) {
 		for range 90 {
 			time.Sleep(time.Second)
 			for i := 1; i <= 3; i++ {
-				text := fmt.Sprint(getDocument[api.Health](c, i, "/v1/health").Findings)
+				text := fmt.Sprint(getDocument[admin.Health](c, i, "/v1/health").Findings)
 				if strings.Contains(text, "replace") || strings.Contains(text, "DataDirectoryLost") ||
 					strings.Contains(text, "although requests do") {
 					t.Fatalf("n%d finds %s", i, text)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 )
 
@@ -129,7 +130,7 @@ func (c *Cluster) loseNode(i, lost int) {
 func (c *Cluster) keyOwnedBy(isWanted func(owners []int) bool) string {
 	c.t.Helper()
 	for n := 0; ; n++ {
-		var doc client.Explanation
+		var doc admin.Explanation
 		if err := c.getJSON(1, fmt.Sprint("/v1/explain/b/k", n), &doc); err != nil || n == 1000 {
 			c.t.Fatalf("no suitable key: %v", err)
 		}

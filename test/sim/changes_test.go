@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 )
 
@@ -219,11 +220,11 @@ func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
 			r.connect(1)
 			var copied []string
 			for i := range 40 {
-				var doc client.Explanation
+				var doc admin.Explanation
 				if err := c.getJSON(1, fmt.Sprint("/v1/explain/b/old-", i), &doc); err != nil {
 					c.t.Fatal(err)
 				}
-				if slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool {
+				if slices.ContainsFunc(doc.Replicas, func(r admin.ExplainedReplica) bool {
 					return r.Node == "n4" && r.Role == "owner" && r.Hash != ""
 				}) {
 					copied = append(copied, fmt.Sprint("old-", i))
@@ -242,10 +243,10 @@ func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
 func (c *Cluster) awaitKeyPurged(key string) {
 	c.t.Helper()
 	c.await("the tombstone to be purged", func() error {
-		var doc client.Explanation
+		var doc admin.Explanation
 		err := c.getJSON(1, "/v1/explain/b/"+key, &doc)
 		if err != nil ||
-			!slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
+			!slices.ContainsFunc(doc.Replicas, func(r admin.ExplainedReplica) bool { return r.Hash != "" }) {
 			return err
 		}
 		return fmt.Errorf("%+v", doc)
@@ -496,27 +497,27 @@ func TestFeedReportsPrefixDeleteAndRestoreToANarrowerReader(t *testing.T) {
 		}
 		defer cl.Close()
 
-		runJob := func(req client.BackupRequest) {
+		runJob := func(req admin.BackupRequest) {
 			c.t.Helper()
-			job, err := cl.StartBackupJob(c.t.Context(), req)
+			job, err := admin.New(cl).StartBackupJob(c.t.Context(), req)
 			if err == nil {
-				*job, err = cl.AwaitBackupJob(c.t.Context(), *job, func(client.BackupJob) {})
+				*job, err = admin.New(cl).AwaitBackupJob(c.t.Context(), *job, func(admin.BackupJob) {})
 			}
-			if err != nil || job.State != client.JobDone {
+			if err != nil || job.State != admin.JobDone {
 				c.t.Fatalf("%+v, %v", job, err)
 			}
 		}
 
 		c.putKeys(20, "v")
 		r := c.follow(2, "b", "prefix=key-19")
-		runJob(client.BackupRequest{Kind: client.JobCreate, Target: dir})
+		runJob(admin.BackupRequest{Kind: admin.JobCreate, Target: dir})
 		r.wantEvents("key-19=v")
 		if _, err := cl.DeletePrefix(c.t.Context(), "b", "key-", nil); err != nil {
 			c.t.Fatal(err)
 		}
 		r.wantEvents("key-19=v", "key-19")
 
-		runJob(client.BackupRequest{Kind: client.JobRestore, Target: dir, Undelete: true})
+		runJob(admin.BackupRequest{Kind: admin.JobRestore, Target: dir, Undelete: true})
 		r.wantEvents("key-19=v", "key-19", "key-19=v")
 	}, "STARLING_BACKUP_TARGETS="+dir)
 }

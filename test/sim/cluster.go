@@ -17,7 +17,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/config"
 	"starling/internal/waittest"
 	"starling/server"
@@ -431,7 +431,7 @@ func (c *Cluster) checkNoTransfers() error {
 // and no pending or outgoing replica. A test that killed an outgoing node too early would see an
 // extra replica and a larger write quorum.
 func (c *Cluster) checkNoTransfersAt(i int) error {
-	var doc client.Cluster
+	var doc admin.Cluster
 	if err := c.getJSON(i, "/v1/cluster", &doc); err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/ring"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
@@ -124,11 +124,11 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	r.restartWithPowerLoss(i, disk)
 }
 
-func isLoss(f client.Finding) bool { return f.Name == "WritesLost" || f.Name == "KeysLost" }
+func isLoss(f admin.Finding) bool { return f.Name == "WritesLost" || f.Name == "KeysLost" }
 
 // hasLossFinding reports whether a node responds, and asks the operator to accept a loss.
 func (r *run) hasLossFinding() bool {
-	var health client.Health
+	var health admin.Health
 	return r.getJSON(r.anyNode(), "/v1/health", &health) == nil && slices.ContainsFunc(health.Findings, isLoss)
 }
 
@@ -141,8 +141,8 @@ func (r *run) isLossReported() (isReported bool) {
 
 	r.eventually("a scrub has started", r.adminRequest("POST", "/v1/scrub", ""))
 	r.eventually("all damage is repaired or reported", func() error {
-		var scrub client.ScrubStatus
-		var health client.Health
+		var scrub admin.ScrubStatus
+		var health admin.Health
 		at := r.anyNode()
 		if err := errors.Join(r.getJSON(at, "/v1/scrub", &scrub), r.getJSON(at, "/v1/health", &health)); err != nil {
 			return err

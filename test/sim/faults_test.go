@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip"
 	"starling/ring"
 	"starling/store"
@@ -405,11 +405,11 @@ func (r *run) checkRestartPropagated(i int) error {
 	}
 
 	for _, other := range r.remainingNodes() {
-		var doc client.Cluster
+		var doc admin.Cluster
 		if err := r.getJSON(other, "/v1/cluster", &doc); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(doc.Members, func(x client.Member) bool {
+		if !slices.ContainsFunc(doc.Members, func(x admin.Member) bool {
 			return x.ID == m.node.ID().String() && x.Boot == m.node.Boot()
 		}) {
 			return fmt.Errorf("n%d does not know this start of n%d", other, i)

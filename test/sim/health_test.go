@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	api "starling/client"
+	"starling/client/admin"
 
 	"starling/internal/skiptest"
 )
@@ -43,8 +43,8 @@ func (c *Cluster) wantFindings(i int, want ...string) {
 		exposed = append(exposed, strings.TrimSpace(m[1]+" "+m[2]))
 	}
 
-	for _, f := range getDocument[api.Health](c, i, "/v1/health").Findings {
-		if f.Severity != api.Note {
+	for _, f := range getDocument[admin.Health](c, i, "/v1/health").Findings {
+		if f.Severity != admin.Note {
 			responded = append(responded, strings.TrimSpace(f.Name+" "+f.Subject))
 		}
 	}
@@ -101,7 +101,7 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			},
 			{[]string{"NodeDown n3"}, func() { cut(1, 2, 4) }, func() {
 				c.wantFindings(3, "NodeIsolated n3")
-				if s := getDocument[api.Safety](c, 3, "/v1/cluster/safe-to-stop?node=n2"); s.Safe {
+				if s := getDocument[admin.Safety](c, 3, "/v1/cluster/safe-to-stop?node=n2"); s.Safe {
 					t.Errorf("n3 reports n2 as down, although n2 is serving: %+v", s)
 				}
 				c.net.heal()
@@ -131,7 +131,7 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			c.wantFindings(1, f.want...)
 			c.wantFindings(2, f.want...)
 
-			s := getDocument[api.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2")
+			s := getDocument[admin.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2")
 			if s.Safe != f.safe || len(s.Findings) < len(f.want) {
 				t.Errorf("%q: %+v", f.want, s)
 			}
@@ -201,7 +201,7 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 		for range *normalOperationTime / day {
 			for i := 1; i <= nodes; i++ {
 				c.await("it is safe to stop the node", func() error {
-					if s := getDocument[api.Safety](c, i, "/v1/cluster/safe-to-stop"); !s.Safe {
+					if s := getDocument[admin.Safety](c, i, "/v1/cluster/safe-to-stop"); !s.Safe {
 						return fmt.Errorf("%+v", s)
 					}
 					return nil
@@ -223,7 +223,7 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 			log.take()
 
 			work(day/2, func() {
-				if doc := getDocument[api.Convergence](c, 1, "/v1/convergence?pairs=false"); !doc.Converged {
+				if doc := getDocument[admin.Convergence](c, 1, "/v1/convergence?pairs=false"); !doc.Converged {
 					t.Fatalf("not converged while keys are purged: %+v", doc)
 				}
 			})
@@ -246,12 +246,12 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 func (c *Cluster) wantNoFaultEvents(i int, left string) {
 	c.t.Helper()
 	c.wantFindings(i)
-	notes := fmt.Sprint(getDocument[api.Health](c, i, "/v1/health").Findings)
+	notes := fmt.Sprint(getDocument[admin.Health](c, i, "/v1/health").Findings)
 	if strings.Contains(notes, "SettingsDiffer") {
 		c.t.Errorf("the nodes differ only in their addresses, but n%d finds %s", i, notes)
 	}
 
-	events := fmt.Sprint(getDocument[api.Events](c, i, "/v1/events"))
+	events := fmt.Sprint(getDocument[admin.Events](c, i, "/v1/events"))
 	for text, want := range map[string]bool{
 		" fault ":                    false,
 		"n1 was stopped":             true,
@@ -276,7 +276,7 @@ func (c *Cluster) wantNoFaultEvents(i int, left string) {
 		}
 	}
 
-	writes := getDocument[api.History](c, i, "/v1/history").Cluster.Writes
+	writes := getDocument[admin.History](c, i, "/v1/history").Cluster.Writes
 	if !slices.ContainsFunc(writes, func(w *float64) bool { return w != nil && *w > 0 }) {
 		c.t.Errorf("the history of n%d has no writes", i)
 	}

@@ -78,7 +78,7 @@ func hideValue(a, b *site, mode, key string) {
 func awaitPurgeOfKey(bucket, key string, sites ...*site) {
 	for _, s := range sites {
 		s.await("the purge in bucket "+bucket, func() error {
-			for _, r := range must(s.api.Explain(s.t.Context(), bucket, key)).Replicas {
+			for _, r := range must(s.admin.Explain(s.t.Context(), bucket, key)).Replicas {
 				if len(r.Vector) > 0 {
 					return fmt.Errorf("a replica has the version vector %v", r.Vector)
 				}

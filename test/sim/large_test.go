@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	api "starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store"
@@ -80,12 +80,12 @@ func TestLargeCluster(t *testing.T) {
 			})
 		})
 
-		events := fmt.Sprint(getDocument[api.Events](c, 2, "/v1/events"))
+		events := fmt.Sprint(getDocument[admin.Events](c, 2, "/v1/events"))
 		if strings.Contains(events, "do not get through") {
 			t.Errorf("a link was wrongly reported as broken: %s", events)
 		}
 
-		reads := getDocument[api.History](c, 1, "/v1/history").Nodes["n2"].Reads
+		reads := getDocument[admin.History](c, 1, "/v1/history").Nodes["n2"].Reads
 		if len(reads) == 0 || slices.Contains(reads[len(reads)-8:][:4], nil) {
 			t.Error("the history has gaps")
 		}

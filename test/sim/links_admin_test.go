@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/certs/certstest"
 	"starling/internal/skiptest"
@@ -26,22 +27,22 @@ func TestLinkIsRefused(t *testing.T) {
 		a.declare("carts", `{"conflicts":"map"}`)
 		wantError(t, tryLink(a, b, "carts"), "conflicts=siblings here and conflicts=map at the other site")
 		wantError(t, tryLink(a, a, "b"), "issued by this cluster")
-		wantError(t, a.api.RemoveLink(ctx, "none"), "has no link")
+		wantError(t, a.admin.RemoveLink(ctx, "none"), "has no link")
 
-		_, err := a.api.InviteLink(ctx, "b", &client.InviteOptions{URLs: []string{"http://a.example/path"}})
+		_, err := a.admin.InviteLink(ctx, "b", &admin.InviteOptions{URLs: []string{"http://a.example/path"}})
 		wantError(t, err, "URL must consist")
 
-		invitation := must(a.api.InviteLink(ctx, "b", &client.InviteOptions{URLs: a.urls}))
+		invitation := must(a.admin.InviteLink(ctx, "b", &admin.InviteOptions{URLs: a.urls}))
 		accept := func(bucket, invitation string) error {
-			_, err := b.api.AcceptLink(ctx, bucket, invitation, b.urls)
+			_, err := b.admin.AcceptLink(ctx, bucket, invitation, b.urls)
 			return err
 		}
 		wantError(t, accept("b", invitation[:len(invitation)-4]), "damaged or incomplete")
 		wantError(t, accept("c", invitation), "is for bucket b")
 
-		_, err = b.api.AcceptLink(ctx, "b", invitation, a.urls)
+		_, err = b.admin.AcceptLink(ctx, "b", invitation, a.urls)
 		wantError(t, err, "leads to another cluster")
-		_, err = b.api.AcceptLink(ctx, "b", invitation, []string{"http://127.0.0.1:1"})
+		_, err = b.admin.AcceptLink(ctx, "b", invitation, []string{"http://127.0.0.1:1"})
 		wantError(t, err, "cannot reach the accepting site")
 
 		setReachable(false, a)
@@ -49,7 +50,7 @@ func TestLinkIsRefused(t *testing.T) {
 		setReachable(true, a)
 		b.Kill(3)
 		wantError(t, accept("b", invitation), "needs every member")
-		if links := must(b.api.Links(ctx)); len(links) > 0 {
+		if links := must(b.admin.Links(ctx)); len(links) > 0 {
 			t.Fatalf("the failed requests have left %+v", links)
 		}
 
@@ -61,7 +62,7 @@ func TestLinkIsRefused(t *testing.T) {
 			}
 		}
 
-		b.awaitLink("b", client.LinkFollowing)
+		b.awaitLink("b", admin.LinkFollowing)
 		wantError(t, tryLink(a, b, "b"), "can have only one link")
 
 		// An application may still declare the bucket, but cannot change its mode.
@@ -93,8 +94,8 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 			a.awaitStatus(204, 1, "PUT", "/v1/buckets/"+bucket+"/keys/k?consistency=all", "v")
 			var invitations [2]string
 			for i := range invitations {
-				invitations[i] = must(a.api.InviteLink(t.Context(), bucket,
-					&client.InviteOptions{URLs: a.urls[i : i+1]}))
+				invitations[i] = must(a.admin.InviteLink(t.Context(), bucket,
+					&admin.InviteOptions{URLs: a.urls[i : i+1]}))
 			}
 
 			if isSplit {
@@ -105,7 +106,7 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 			var all sync.WaitGroup
 			for i, s := range []*site{b, c} {
 				all.Go(func() {
-					if _, err := s.api.AcceptLink(t.Context(), bucket, invitations[i], s.urls); err == nil {
+					if _, err := s.admin.AcceptLink(t.Context(), bucket, invitations[i], s.urls); err == nil {
 						accepted.Add(1)
 					}
 				})
@@ -129,16 +130,16 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 }
 
 // runBackupJob runs a job on the target dir, and waits until it has ended.
-func (s *site) runBackupJob(dir string, r client.BackupRequest) client.BackupJob {
+func (s *site) runBackupJob(dir string, r admin.BackupRequest) admin.BackupJob {
 	r.Target = dir
-	job := *must(s.api.StartBackupJob(s.t.Context(), r))
+	job := *must(s.admin.StartBackupJob(s.t.Context(), r))
 	s.await("the job to end", func() error {
-		for _, j := range must(s.api.BackupJobs(s.t.Context(), "")).Jobs {
+		for _, j := range must(s.admin.BackupJobs(s.t.Context(), "")).Jobs {
 			if j.ID == job.ID {
 				job = j
 			}
 		}
-		return errorUnless(job.State != client.JobRunning)
+		return errorUnless(job.State != admin.JobRunning)
 	})
 
 	return job
@@ -152,17 +153,17 @@ func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 	withSitesOf(t, single, single, func(t *testing.T, a, b *site) {
 		drop := func() { b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "") }
 		b.putKey(1, "deleted", "", "v")
-		id := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup
+		id := b.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate}).Backup
 		linkSites(a, b, "b")
 		a.putKey(1, "kept", "", "v")
 		a.deleteKey("deleted")
 		drop()
-		if err := a.api.RemoveLink(t.Context(), "b"); err != nil {
+		if err := a.admin.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
 
-		job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}})
-		if job.State != client.JobDone {
+		job := b.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobRestore, Backup: id, Buckets: []string{"b"}})
+		if job.State != admin.JobDone {
 			t.Fatalf("restoring the dropped bucket: %+v", job)
 		}
 		wantError(t, tryLink(a, b, "b"), "must be empty")
@@ -175,8 +176,8 @@ func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 		linkSites(a, b, "b")
 
 		// The bucket is no longer empty, but its link can be renewed.
-		invitation := must(a.api.InviteLink(t.Context(), "b", &client.InviteOptions{URLs: a.urls, Renew: true}))
-		must(b.api.AcceptLink(t.Context(), "b", invitation, b.urls))
+		invitation := must(a.admin.InviteLink(t.Context(), "b", &admin.InviteOptions{URLs: a.urls, Renew: true}))
+		must(b.admin.AcceptLink(t.Context(), "b", invitation, b.urls))
 		wantValues(map[string]string{"deleted": "", "kept": "v"}, a, b)
 	})
 }
@@ -186,22 +187,22 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 	withSites(t, func(t *testing.T, a, b *site) {
 		a.putKey(1, "saved", "", "v")
 		linkSites(a, b, "b")
-		id := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup
+		id := a.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate}).Backup
 		a.deleteKey("saved")
 		b.putKey(1, "later", "", "v")
 		awaitValues(map[string]string{"saved": "", "later": "v"}, a, b)
 		awaitPurge(a, b)
 
-		job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id})
+		job := b.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobRestore, Backup: id})
 		if !strings.Contains(job.Error, "accepts only its own backups") {
 			t.Fatalf("restoring the other site's backup: %+v", job)
 		}
 
-		if job := a.runBackupJob(dir, client.BackupRequest{
-			Kind:   client.JobRestore,
+		if job := a.runBackupJob(dir, admin.BackupRequest{
+			Kind:   admin.JobRestore,
 			Backup: id,
 			Rewind: true,
-		}); job.State != client.JobDone {
+		}); job.State != admin.JobDone {
 			t.Fatalf("restoring the site's own backup: %+v", job)
 		}
 
@@ -209,17 +210,17 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 
 		// A bucket that is rebuilt from a backup must not be joined with the surviving site.
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
-		if job := a.runBackupJob(dir, client.BackupRequest{
-			Kind:    client.JobRestore,
+		if job := a.runBackupJob(dir, admin.BackupRequest{
+			Kind:    admin.JobRestore,
 			Backup:  id,
 			Buckets: []string{"b"},
-		}); job.State != client.JobDone {
+		}); job.State != admin.JobDone {
 			t.Fatalf("restoring the dropped bucket: %+v", job)
 		} else if !strings.Contains(fmt.Sprint(job.Notes), "The link is not restored") {
 			t.Errorf("the notes are %q", job.Notes)
 		}
 
-		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
+		if err := b.admin.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
 		wantError(t, tryLink(a, b, "b"), "must be empty")
@@ -236,10 +237,10 @@ func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
 			a.declare("hits", `{"conflicts":"counter"}`)
 			a.increment("hits", 10)
 			want := a.putKeys(2, "v")
-			a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+			a.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate})
 			a.deleteKey("key-0")
 			want["key-0"] = ""
-			if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore}); job.State != client.JobDone {
+			if job := b.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobRestore}); job.State != admin.JobDone {
 				t.Fatalf("filling the new site: %+v", job)
 			}
 
@@ -265,8 +266,8 @@ func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
 			linkSites(a, b, "hits")
 
 			// Both buckets have keys now, but their link can be renewed.
-			invitation := must(a.api.InviteLink(t.Context(), "b", &client.InviteOptions{URLs: a.urls, Renew: true}))
-			must(b.api.AcceptLink(t.Context(), "b", invitation, b.urls))
+			invitation := must(a.admin.InviteLink(t.Context(), "b", &admin.InviteOptions{URLs: a.urls, Renew: true}))
+			must(b.admin.AcceptLink(t.Context(), "b", invitation, b.urls))
 		})
 }
 
@@ -288,12 +289,12 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 		a.increment("b", 100)
 		linkSites(a, b, "b")
 
-		rewinds := map[*site]client.BackupRequest{}
+		rewinds := map[*site]admin.BackupRequest{}
 		for _, s := range []*site{a, b} {
-			rewinds[s] = client.BackupRequest{
-				Kind:   client.JobRestore,
+			rewinds[s] = admin.BackupRequest{
+				Kind:   admin.JobRestore,
 				Rewind: true,
-				Backup: s.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup,
+				Backup: s.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate}).Backup,
 			}
 		}
 
@@ -314,7 +315,7 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 		// Both sites restore at once over a slow link.
 		var restores sync.WaitGroup
 		for s := range rewinds {
-			s.awaitLink("b", client.LinkFollowing)
+			s.awaitLink("b", admin.LinkFollowing)
 			s.awaitStatus(200, 1, "POST", "/v1/links/b/verify", "{}")
 		}
 
@@ -327,7 +328,7 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 			})
 
 			restores.Go(func() {
-				if job := s.runBackupJob(dir, rewind); job.State != client.JobDone {
+				if job := s.runBackupJob(dir, rewind); job.State != admin.JobDone {
 					t.Errorf("restoring at both sites: %+v", job)
 				}
 			})
@@ -362,9 +363,9 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 
 		a.rejoin()
 		a.await("the member that was cut off to adopt both changes", func() error {
-			var doc client.LinksDocument
+			var doc admin.LinksDocument
 			err := a.getJSON(3, "/v1/links", &doc)
-			return errorUnless(err == nil && doc.Links[0].State == client.LinkPaused && doc.Links[0].Inviting)
+			return errorUnless(err == nil && doc.Links[0].State == admin.LinkPaused && doc.Links[0].Inviting)
 		})
 	})
 }
@@ -386,7 +387,7 @@ func withSecureSites(t *testing.T, level certs.Level, test func(*testing.T, [2]*
 			}
 			defer c.StopAll()
 
-			c.ca.Make(certs.Client, client.FirstAdmin)
+			c.ca.Make(certs.Client, admin.FirstAdmin)
 			c.renew(1)
 			c.Add(c.settingsAt(1, level)...)
 			sites[i], beside = c, c.Cluster
@@ -429,31 +430,31 @@ func TestLinksWhileSecurityIsEnabled(t *testing.T) {
 	withSecureSites(t, certs.Off, func(t *testing.T, sites [2]*secureCluster) {
 		ctx := t.Context()
 		a, b := sites[0].client("", "", 1), sites[1].client("", "", 1)
-		must(b.AcceptLink(ctx, "b", must(a.InviteLink(ctx, "b", nil)), nil))
+		must(admin.New(b).AcceptLink(ctx, "b", must(admin.New(a).InviteLink(ctx, "b", nil)), nil))
 
-		must(a.InviteLink(ctx, "unused", nil))
-		replaced := must(a.InviteLink(ctx, "replaced", nil))
+		must(admin.New(a).InviteLink(ctx, "unused", nil))
+		replaced := must(admin.New(a).InviteLink(ctx, "replaced", nil))
 
 		restartSites(sites, 0, certs.Prefer)
 		awaitReplication(t, sites)
 		a, b = sites[0].admin(1), sites[1].admin(1)
 
-		authenticated := must(a.InviteLink(ctx, "replaced", nil))
-		_, err := b.AcceptLink(ctx, "replaced", replaced, nil)
+		authenticated := must(admin.New(a).InviteLink(ctx, "replaced", nil))
+		_, err := admin.New(b).AcceptLink(ctx, "replaced", replaced, nil)
 		wantError(t, err, "no longer accepts this invitation")
 
-		renewal := must(a.InviteLink(ctx, "b", &client.InviteOptions{Renew: true}))
-		if !must(a.Links(ctx))[0].NeedsRenewal || !must(b.Links(ctx))[0].NeedsRenewal {
+		renewal := must(admin.New(a).InviteLink(ctx, "b", &admin.InviteOptions{Renew: true}))
+		if !must(admin.New(a).Links(ctx))[0].NeedsRenewal || !must(admin.New(b).Links(ctx))[0].NeedsRenewal {
 			t.Error("a site does not report the link, although the renewal has not been accepted")
 		}
-		must(b.AcceptLink(ctx, "b", renewal, nil))
+		must(admin.New(b).AcceptLink(ctx, "b", renewal, nil))
 
 		restartSites(sites, 0, certs.Require)
 		awaitReplication(t, sites)
 		a, b = sites[0].admin(1), sites[1].admin(1)
-		must(b.AcceptLink(ctx, "replaced", authenticated, nil))
+		must(admin.New(b).AcceptLink(ctx, "replaced", authenticated, nil))
 
-		for _, l := range append(must(a.Links(ctx)), must(b.Links(ctx))...) {
+		for _, l := range append(must(admin.New(a).Links(ctx)), must(admin.New(b).Links(ctx))...) {
 			if l.NeedsRenewal || l.InvitationExpired != (l.Bucket == "unused") {
 				t.Errorf("the link is reported as %+v", l)
 			}
@@ -469,9 +470,9 @@ func TestPlainLinkNeedsRenewal(t *testing.T) {
 		sites[1].Start(1, sites[1].settingsAt(1, certs.Prefer)...)
 
 		a, b := sites[0].client("", "", 1), sites[1].admin(1)
-		must(b.AcceptLink(ctx, "b", must(a.InviteLink(ctx, "b", nil)), nil))
+		must(admin.New(b).AcceptLink(ctx, "b", must(admin.New(a).InviteLink(ctx, "b", nil)), nil))
 
-		if l := must(b.Links(ctx))[0]; !l.NeedsRenewal {
+		if l := must(admin.New(b).Links(ctx))[0]; !l.NeedsRenewal {
 			t.Errorf("the link is reported as %+v", l)
 		}
 	})
@@ -482,18 +483,18 @@ func TestExpiredInvitationStaysInvalid(t *testing.T) {
 	withSecureSites(t, certs.Require, func(t *testing.T, sites [2]*secureCluster) {
 		ctx := t.Context()
 		a, b := sites[0].admin(1), sites[1].admin(1)
-		must(b.AcceptLink(ctx, "b", must(a.InviteLink(ctx, "b", nil)), nil))
-		expired := must(a.InviteLink(ctx, "late", nil))
+		must(admin.New(b).AcceptLink(ctx, "b", must(admin.New(a).InviteLink(ctx, "b", nil)), nil))
+		expired := must(admin.New(a).InviteLink(ctx, "late", nil))
 
-		restartSites(sites, client.InvitationLifetime, certs.Require)
+		restartSites(sites, admin.InvitationLifetime, certs.Require)
 		awaitReplication(t, sites)
-		_, err := b.AcceptLink(ctx, "late", expired, nil)
+		_, err := admin.New(b).AcceptLink(ctx, "late", expired, nil)
 		wantError(t, err, "it has expired")
 
-		fresh := must(a.InviteLink(ctx, "late", nil))
-		_, err = b.AcceptLink(ctx, "late", expired, nil)
+		fresh := must(admin.New(a).InviteLink(ctx, "late", nil))
+		_, err = admin.New(b).AcceptLink(ctx, "late", expired, nil)
 		wantError(t, err, "it has expired")
-		must(b.AcceptLink(ctx, "late", fresh, nil))
+		must(admin.New(b).AcceptLink(ctx, "late", fresh, nil))
 	})
 }
 
@@ -504,27 +505,27 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 		b := sites[1].admin(1)
 		ctx := t.Context()
 
-		_, err := a.InviteLink(ctx, "b", &client.InviteOptions{URLs: []string{"http://a.example"}})
+		_, err := admin.New(a).InviteLink(ctx, "b", &admin.InviteOptions{URLs: []string{"http://a.example"}})
 		wantError(t, err, "must use https://")
-		first := must(a.InviteLink(ctx, "b", nil))
-		must(b.AcceptLink(ctx, "b", first, nil))
+		first := must(admin.New(a).InviteLink(ctx, "b", nil))
+		must(admin.New(b).AcceptLink(ctx, "b", first, nil))
 		awaitReplication(t, sites)
 
-		second := must(a.InviteLink(ctx, "b", &client.InviteOptions{Renew: true}))
+		second := must(admin.New(a).InviteLink(ctx, "b", &admin.InviteOptions{Renew: true}))
 		sites[0].await("the old credential to be rejected", func() error {
-			return errorUnless(must(a.Links(ctx))[0].State == client.LinkRejected)
+			return errorUnless(must(admin.New(a).Links(ctx))[0].State == admin.LinkRejected)
 		})
 
-		_, err = b.AcceptLink(ctx, "b", first, nil)
+		_, err = admin.New(b).AcceptLink(ctx, "b", first, nil)
 		wantError(t, err, "no longer accepts this invitation")
-		must(b.AcceptLink(ctx, "b", second, nil))
+		must(admin.New(b).AcceptLink(ctx, "b", second, nil))
 		awaitReplication(t, sites)
 
-		must(a.CreateUser(ctx, "ops"))
-		must(a.Grant(ctx, "ops", client.ParseGrant("operate")))
-		operator := sites[0].client(sites[0].dir(client.FirstAdmin),
-			must(a.CreateToken(ctx, "ops", time.Hour, "")).Secret, 1)
-		if l := must(operator.Links(ctx))[0]; l.Bucket != "" || l.ID == "" {
+		must(admin.New(a).CreateUser(ctx, "ops"))
+		must(admin.New(a).Grant(ctx, "ops", admin.ParseGrant("operate")))
+		operator := sites[0].client(sites[0].dir(admin.FirstAdmin),
+			must(admin.New(a).CreateToken(ctx, "ops", time.Hour, "")).Secret, 1)
+		if l := must(admin.New(operator).Links(ctx))[0]; l.Bucket != "" || l.ID == "" {
 			t.Errorf("an operator sees %+v", l)
 		}
 	})
@@ -539,12 +540,12 @@ func TestLinkedBucketAcceptsItsBackupFromBeforeItWasDeclared(t *testing.T) {
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/unrelated?confirm=unrelated", "")
 		time.Sleep(12 * time.Minute) // The record of a drop is purged after 10 minutes of virtual time.
 		want := a.putKeys(1, "v")
-		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+		a.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate})
 		linkSites(a, b, "b")
 		a.deleteKey("key-0")
 
-		job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Rewind: true})
-		if job.State != client.JobDone {
+		job := a.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobRestore, Rewind: true})
+		if job.State != admin.JobDone {
 			t.Fatal(job.Error)
 		}
 		awaitValues(want, a, b)
@@ -559,7 +560,7 @@ func TestRestoreInFlightDoesNotReachALinkedBucket(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings},
 		func(t *testing.T, a, b *site) {
 			a.putKey(1, "k", "", "v")
-			a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+			a.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate})
 			b.net.add(linkFaults{latency: distantDelay}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
 
 			b.api = must(client.New(client.Options{
@@ -567,16 +568,17 @@ func TestRestoreInFlightDoesNotReachALinkedBucket(t *testing.T) {
 				HTTPClient:  b.http,
 				DisableRing: true,
 			}))
+			b.admin = admin.New(b.api)
 
 			for attempt := range 12 {
 				name := fmt.Sprint("b", attempt)
 				a.request(1, "PUT", "/v1/buckets/"+name+"/keys/other", "v")
-				invitation := must(a.api.InviteLink(t.Context(), name, &client.InviteOptions{URLs: a.urls}))
+				invitation := must(a.admin.InviteLink(t.Context(), name, &admin.InviteOptions{URLs: a.urls}))
 
-				jobs := make(chan client.BackupJob, 1)
+				jobs := make(chan admin.BackupJob, 1)
 				go func() {
-					jobs <- b.runBackupJob(dir, client.BackupRequest{
-						Kind:    client.JobRestore,
+					jobs <- b.runBackupJob(dir, admin.BackupRequest{
+						Kind:    admin.JobRestore,
 						Buckets: []string{"b=" + name},
 					})
 				}()

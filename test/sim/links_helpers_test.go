@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 )
 
@@ -31,7 +32,8 @@ var quickPurge = []string{"STARLING_TOMBSTONES_MIN_AGE=2s", "STARLING_ANTIENTROP
 // A site is a cluster that other sites reach only through its proxy.
 type site struct {
 	*Cluster
-	api *client.Client
+	api   *client.Client
+	admin *admin.Client
 	// urls holds the proxy's URL for each initial node.
 	urls []string
 	// isDown makes the proxy reject all requests. sentBytes counts the bytes of its response
@@ -84,6 +86,7 @@ func newSite(t *testing.T, o Options) (s *site, stop func()) {
 	}
 
 	s.api = must(client.New(client.Options{Endpoints: endpoints, HTTPClient: s.http, DisableRing: true}))
+	s.admin = admin.New(s.api)
 	return s, func() {
 		for _, server := range servers {
 			_ = server.Close()
@@ -165,9 +168,9 @@ func (s *site) setIntercept(f func(op string, body []byte) []byte) { s.intercept
 
 // tryLink invites at a and accepts at b.
 func tryLink(a, b *site, bucket string) error {
-	invitation, err := a.api.InviteLink(a.t.Context(), bucket, &client.InviteOptions{URLs: a.urls})
+	invitation, err := a.admin.InviteLink(a.t.Context(), bucket, &admin.InviteOptions{URLs: a.urls})
 	if err == nil {
-		_, err = b.api.AcceptLink(a.t.Context(), bucket, invitation, b.urls)
+		_, err = b.admin.AcceptLink(a.t.Context(), bucket, invitation, b.urls)
 	}
 	return err
 }
@@ -178,15 +181,15 @@ func linkSites(a, b *site, bucket string) {
 	if err := tryLink(a, b, bucket); err != nil {
 		a.t.Fatal(err)
 	}
-	a.awaitLink(bucket, client.LinkFollowing)
-	b.awaitLink(bucket, client.LinkFollowing)
+	a.awaitLink(bucket, admin.LinkFollowing)
+	b.awaitLink(bucket, admin.LinkFollowing)
 }
 
 // awaitLink waits until the link of a bucket has the given state, and returns it.
-func (s *site) awaitLink(bucket string, state client.LinkState) (found client.Link) {
+func (s *site) awaitLink(bucket string, state admin.LinkState) (found admin.Link) {
 	s.t.Helper()
 	s.await(fmt.Sprint("the link to be ", state), func() error {
-		links, err := s.api.Links(s.t.Context())
+		links, err := s.admin.Links(s.t.Context())
 		for _, found = range links {
 			if found.Bucket == bucket && found.State == state {
 				return nil
@@ -255,7 +258,7 @@ func (s *site) deleteKey(key string) {
 	s.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/"+key, "")
 }
 
-func (s *site) convergence() (doc client.Convergence, err error) {
+func (s *site) convergence() (doc admin.Convergence, err error) {
 	err = s.getJSON(1, "/v1/convergence?pairs=false", &doc)
 	return doc, err
 }

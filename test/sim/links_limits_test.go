@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	links "starling/server/link"
 )
 
@@ -54,8 +54,8 @@ func TestAllLinksCanBeVerifiedAndRenewedWithLittleMemory(t *testing.T) {
 			}
 		}
 
-		invitation := must(a.api.InviteLink(t.Context(), "b0", &client.InviteOptions{URLs: a.urls, Renew: true}))
-		if _, err := b.api.AcceptLink(t.Context(), "b0", invitation, b.urls); err != nil {
+		invitation := must(a.admin.InviteLink(t.Context(), "b0", &admin.InviteOptions{URLs: a.urls, Renew: true}))
+		if _, err := b.admin.AcceptLink(t.Context(), "b0", invitation, b.urls); err != nil {
 			t.Error(err)
 		}
 	})

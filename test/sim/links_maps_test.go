@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // These tests take a linked map bucket with a feed and a TTL through restores and deletes by
@@ -119,18 +119,18 @@ func (m *cartModel) deletePrefix(s *site, prefix string) {
 
 // backUp backs up a site that has all carts, and returns a function that restores the backup at
 // that site. Unless the restore undeletes or rewinds, all tombstones must have been purged.
-func (m *cartModel) backUp(s *site) (restore func(client.BackupRequest)) {
-	run := func(r client.BackupRequest) string {
+func (m *cartModel) backUp(s *site) (restore func(admin.BackupRequest)) {
+	run := func(r admin.BackupRequest) string {
 		job := s.runBackupJob(m.dir, r)
-		if job.State != client.JobDone {
+		if job.State != admin.JobDone {
 			m.t.Fatalf("the job has failed: %+v", job)
 		}
 		return job.Backup
 	}
 
-	id := run(client.BackupRequest{Kind: client.JobCreate})
+	id := run(admin.BackupRequest{Kind: admin.JobCreate})
 	saved := maps.Clone(m.carts)
-	return func(r client.BackupRequest) {
+	return func(r admin.BackupRequest) {
 		m.carts = liveCarts(m.carts)
 		if r.Rewind {
 			clear(m.carts)
@@ -142,7 +142,7 @@ func (m *cartModel) backUp(s *site) (restore func(client.BackupRequest)) {
 			}
 		}
 
-		r.Kind, r.Backup = client.JobRestore, id
+		r.Kind, r.Backup = admin.JobRestore, id
 		run(r)
 	}
 }
@@ -184,7 +184,7 @@ func (m *cartModel) check(event string) {
 	since := time.Now()
 	for _, s := range m.sites {
 		s.poll(time.Second, "the link to catch up after "+event, func() error {
-			return errorUnless(s.awaitLink("b", client.LinkFollowing).Through.After(since))
+			return errorUnless(s.awaitLink("b", admin.LinkFollowing).Through.After(since))
 		})
 	}
 
@@ -255,10 +255,10 @@ func TestLinkedMapsThroughRestoresAndRingChanges(t *testing.T) {
 		m.check("a delete by prefix during a cut and two joins")
 
 		a.changeMember(1, "leave", 2)
-		restoreA(client.BackupRequest{Undelete: true})
+		restoreA(admin.BackupRequest{Undelete: true})
 		m.check("a restore during a leave")
 
-		restoreB(client.BackupRequest{Rewind: true})
+		restoreB(admin.BackupRequest{Rewind: true})
 		setReachable(false, a, b)
 		m.add(b, cartTTL, "jam", keys...)
 		b.loseNode(1, 3)
@@ -270,7 +270,7 @@ func TestLinkedMapsThroughRestoresAndRingChanges(t *testing.T) {
 			m.deletePrefix(b, "bob-")
 			m.check("a delete by prefix")
 			awaitPurge(a, b)
-			restoreA(client.BackupRequest{})
+			restoreA(admin.BackupRequest{})
 			m.check("a restore of purged keys")
 		}
 		m.deletePrefix(a, "ada-")
@@ -299,7 +299,7 @@ func TestLinkedMapsThroughDiskDamage(t *testing.T) {
 		m.add(a, cartTTL, "tea", "bob-2")
 
 		b.await("the key to be lost", func() error {
-			members := getDocument[client.ScrubStatus](b.Cluster, 1, "/v1/scrub").Members
+			members := getDocument[admin.ScrubStatus](b.Cluster, 1, "/v1/scrub").Members
 			for _, member := range members {
 				if member.Repairing || !member.KeysLost {
 					return fmt.Errorf("%+v", members)
@@ -313,7 +313,7 @@ func TestLinkedMapsThroughDiskDamage(t *testing.T) {
 		m.check("an accepted loss")
 
 		b.Join()
-		restore(client.BackupRequest{Rewind: true})
+		restore(admin.BackupRequest{Rewind: true})
 		m.check("a rewind while a node joins the other site")
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // These tests check that what a link tells its operator is true.
@@ -26,7 +26,7 @@ func (s *site) holdFetches() (release func()) {
 func (s *site) awaitLagKeys(want int64) {
 	s.t.Helper()
 	s.await("the backlog to be reported", func() error {
-		if l := must(s.api.Links(s.t.Context()))[0]; l.LagKeys != want {
+		if l := must(s.admin.Links(s.t.Context()))[0]; l.LagKeys != want {
 			return fmt.Errorf("the link is %+v, want a backlog of %d", l, want)
 		}
 		return nil
@@ -44,19 +44,19 @@ func TestNothingCrossesAConfirmedPause(t *testing.T) {
 		a.deleteKey("key-0")
 		b.awaitLagKeys(1)
 
-		must(b.api.PauseLink(t.Context(), "b"))
+		must(b.admin.PauseLink(t.Context(), "b"))
 		release()
 		a.deleteKey("key-1")
-		a.awaitLink("b", client.LinkPeerPaused)
+		a.awaitLink("b", admin.LinkPeerPaused)
 		wantValues(want, b)
 
-		must(b.api.ResumeLink(t.Context(), "b"))
+		must(b.admin.ResumeLink(t.Context(), "b"))
 		awaitValues(map[string]string{"key-0": "", "key-1": ""}, b)
 
 		b.Kill(3)
-		_, err := b.api.PauseLink(t.Context(), "b")
+		_, err := b.admin.PauseLink(t.Context(), "b")
 		wantError(t, err, "stays paused, but n3 did not confirm")
-		b.awaitLink("b", client.LinkPaused)
+		b.awaitLink("b", admin.LinkPaused)
 	})
 }
 
@@ -83,7 +83,7 @@ func TestLinkReportsPropertiesThatDiffer(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
 		awaitReport := func(s *site, want string) {
 			s.await("the report "+want, func() error {
-				return errorUnless(fmt.Sprint(s.awaitLink("b", client.LinkFollowing).DifferingProperties) == want)
+				return errorUnless(fmt.Sprint(s.awaitLink("b", admin.LinkFollowing).DifferingProperties) == want)
 			})
 		}
 
@@ -102,8 +102,8 @@ func TestLinkReportsPropertiesThatDiffer(t *testing.T) {
 func TestAdviceAfterAWithdrawnInvitationKeepsTheKeys(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, full, empty *site) {
 		want := full.putKeys(2, "v")
-		must(empty.api.InviteLink(t.Context(), "b", nil))
-		if err := empty.api.RemoveLink(t.Context(), "b"); err != nil {
+		must(empty.admin.InviteLink(t.Context(), "b", nil))
+		if err := empty.admin.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	links "starling/server/link"
 )
 
@@ -30,7 +30,7 @@ func TestLinkCopiesAndFollows(t *testing.T) {
 		want["from-b"] = "x"
 		wantValues(want, a, b)
 
-		l := b.awaitLink("b", client.LinkFollowing)
+		l := b.awaitLink("b", admin.LinkFollowing)
 		if l.ComparedKeys < 250 || l.TotalKeys < 300 || len(l.Pullers) != 2 || l.Pullers[0] == l.Pullers[1] {
 			t.Errorf("after the copy, the link is %+v", l)
 		}
@@ -48,7 +48,7 @@ func TestLinkCopiesAndFollows(t *testing.T) {
 		if idle := a.sentBytes.Load() + b.sentBytes.Load() - before; idle > 10<<10 {
 			t.Errorf("an idle link sent %d bytes in a minute", idle)
 		}
-		if l := a.awaitLink("b", client.LinkFollowing); l.LagSeconds > 1 ||
+		if l := a.awaitLink("b", admin.LinkFollowing); l.LagSeconds > 1 ||
 			l.LagKeys > 0 || time.Since(l.Through.Time) > 15*time.Second {
 			t.Errorf("an idle link is %+v", l)
 		}
@@ -99,7 +99,7 @@ func TestLinkCatchesUpAfterALongOutage(t *testing.T) {
 			t.Errorf("%d tombstones remain, want only the one in the linked bucket", doc.Tombstones)
 		}
 
-		if l := b.awaitLink("b", client.LinkDisconnected); l.LagSeconds < 115 {
+		if l := b.awaitLink("b", admin.LinkDisconnected); l.LagSeconds < 115 {
 			t.Errorf("during the outage, the link is %+v", l)
 		}
 
@@ -107,7 +107,7 @@ func TestLinkCatchesUpAfterALongOutage(t *testing.T) {
 		setReachable(true, a, b)
 		maps.Copy(want, map[string]string{"key-1": "", "key-2": "a b"})
 		awaitValues(want, a, b)
-		b.awaitLink("b", client.LinkFollowing)
+		b.awaitLink("b", admin.LinkFollowing)
 		if n := a.sentBytes.Load(); n < 100*30 || n > 100*400 {
 			t.Errorf("catching up took %d bytes, want the versions of all keys but not their values", n)
 		}
@@ -230,7 +230,9 @@ func TestLinkKeepsTombstonesWhileAMemberOfTheOtherSiteIsDown(t *testing.T) {
 
 func TestLinkPrunesOnlyWhatBothSitesHaveSuperseded(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
-		actors := func(s *site) int { return len(must(s.api.Explain(t.Context(), "b", "k")).Replicas[0].Vector) }
+		actors := func(s *site) int {
+			return len(must(s.admin.Explain(t.Context(), "b", "k")).Replicas[0].Vector)
+		}
 		linkSites(a, b, "b")
 		a.putKey(1, "k", "", "first")
 		awaitValues(map[string]string{"k": "first"}, b)
@@ -283,7 +285,7 @@ func TestRetryAtTheOtherSite(t *testing.T) {
 				)
 			})
 			s.await("both attempts of the put", func() error {
-				return errorUnless(len(must(s.api.Explain(t.Context(), "b", "k")).Replicas[0].Vector) == 2)
+				return errorUnless(len(must(s.admin.Explain(t.Context(), "b", "k")).Replicas[0].Vector) == 2)
 			})
 		}
 		wantValues(map[string]string{"k": "v"}, a, b)
@@ -296,7 +298,7 @@ func TestDropEndsALink(t *testing.T) {
 		linkSites(a, b, "b")
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
 		a.declareDefaults(1, "b")
-		b.awaitLink("b", client.LinkRejected)
+		b.awaitLink("b", admin.LinkRejected)
 		b.deleteKey("key-0")
 		want["key-0"] = ""
 		b.awaitBlocker("rejected")
@@ -305,7 +307,7 @@ func TestDropEndsALink(t *testing.T) {
 
 		// The new incarnation must not take the place of the old one.
 		wantError(t, tryLink(a, b, "b"), "already has a different link")
-		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
+		if err := b.admin.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
 
@@ -324,7 +326,7 @@ func TestUnlinkedBucketsCannotBeLinkedAgain(t *testing.T) {
 		a.awaitBlocker("disconnected")
 
 		for _, s := range []*site{a, b} {
-			if err := s.api.RemoveLink(t.Context(), "b"); err != nil {
+			if err := s.admin.RemoveLink(t.Context(), "b"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -381,7 +383,7 @@ func TestLinkSurvivesTheLossOfAnyNode(t *testing.T) {
 			}
 		}
 
-		if l := b.awaitLink("b", client.LinkFollowing); a.sentBytes.Load() > 20_000 {
+		if l := b.awaitLink("b", admin.LinkFollowing); a.sentBytes.Load() > 20_000 {
 			t.Errorf("the other site sent %d bytes, so a new puller did not use the cursor: %+v", a.sentBytes.Load(), l)
 		}
 	})
@@ -402,7 +404,7 @@ func TestLinkNeverSkipsAnObject(t *testing.T) {
 		})
 
 		a.putKey(1, "k", "", "future")
-		if l := b.awaitLink("b", client.LinkBlocked); !strings.Contains(l.Error, "newer release") {
+		if l := b.awaitLink("b", admin.LinkBlocked); !strings.Contains(l.Error, "newer release") {
 			t.Errorf("the link is %+v", l)
 		}
 
@@ -433,8 +435,8 @@ func TestLinkAdvancesAtASlowSite(t *testing.T) {
 			setReachable(true, a)
 			written := time.Now()
 			b.poll(5*time.Second, "the link to catch up", func() error {
-				l := must(b.api.Links(t.Context()))[0]
-				if l.State == client.LinkBlocked {
+				l := must(b.admin.Links(t.Context()))[0]
+				if l.State == admin.LinkBlocked {
 					t.Fatalf("the link is blocked: %s", l.Error)
 				}
 				return errorUnless(l.Through.After(written))
@@ -449,8 +451,8 @@ func TestPausedLink(t *testing.T) {
 	withSites(t, func(t *testing.T, a, b *site) {
 		a.putKey(1, "old", "", "v")
 		linkSites(a, b, "b")
-		must(a.api.PauseLink(t.Context(), "b"))
-		b.awaitLink("b", client.LinkPeerPaused)
+		must(a.admin.PauseLink(t.Context(), "b"))
+		b.awaitLink("b", admin.LinkPeerPaused)
 		a.putKey(1, "from-a", "", "v")
 		b.putKey(1, "from-b", "", "v")
 		b.deleteKey("old")
@@ -459,7 +461,7 @@ func TestPausedLink(t *testing.T) {
 		wantValues(map[string]string{"from-a": ""}, b)
 		wantValues(map[string]string{"from-b": "", "old": "v"}, a)
 
-		must(a.api.ResumeLink(t.Context(), "b"))
+		must(a.admin.ResumeLink(t.Context(), "b"))
 		awaitValues(map[string]string{"from-a": "v", "from-b": "v", "old": ""}, a, b)
 	})
 }
@@ -471,18 +473,18 @@ func TestPausedLinkWithDeadURLs(t *testing.T) {
 		a.urls = append(a.urls, "http://"+clientIP+":1", "http://"+clientIP+":2")
 		a.putKey(1, "k", "", "v")
 		linkSites(a, b, "b")
-		must(a.api.PauseLink(t.Context(), "b"))
-		b.awaitLink("b", client.LinkPeerPaused)
+		must(a.admin.PauseLink(t.Context(), "b"))
+		b.awaitLink("b", admin.LinkPeerPaused)
 
 		for range 90 {
 			time.Sleep(time.Second)
-			if l := must(b.api.Links(t.Context()))[0]; l.State != client.LinkPeerPaused {
+			if l := must(b.admin.Links(t.Context()))[0]; l.State != admin.LinkPeerPaused {
 				t.Fatalf("the link is %s: %s", l.State, l.Error)
 			}
 		}
 
 		setReachable(false, a)
-		b.awaitLink("b", client.LinkDisconnected)
+		b.awaitLink("b", admin.LinkDisconnected)
 	})
 }
 
@@ -542,7 +544,7 @@ func TestLinksAndClientsDoNotCompeteForStreams(t *testing.T) {
 		}
 
 		for n := range links.MaxLinks - 1 {
-			b.awaitLink(fmt.Sprint("b", n), client.LinkFollowing)
+			b.awaitLink(fmt.Sprint("b", n), admin.LinkFollowing)
 		}
 
 		for _, want := range []int{200, 200, 200, 200, 503} {

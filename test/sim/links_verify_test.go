@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 // Forged replies to a fetch. The first has one absent object, so the puller passes the key without
@@ -25,8 +26,8 @@ func (s *site) forgeFetches(reply []byte) {
 
 // verify compares bucket b at both sites, and describes the differences.
 func (s *site) verify() (differences []string, steps int) {
-	for v := new(client.LinkVerification); steps == 0 || v.Cursor != ""; steps++ {
-		v = must(s.api.VerifyLink(s.t.Context(), "b", v.Cursor))
+	for v := new(admin.LinkVerification); steps == 0 || v.Cursor != ""; steps++ {
+		v = must(s.admin.VerifyLink(s.t.Context(), "b", v.Cursor))
 		for _, d := range v.Differences {
 			differences = append(differences, fmt.Sprintf("%s peer=%v delayed=%v", d.Key, d.AtPeer, d.Delayed))
 		}
@@ -45,13 +46,13 @@ func TestLinkVerification(t *testing.T) {
 			}
 		}
 
-		_, err := a.api.VerifyLink(ctx, "b", "")
+		_, err := a.admin.VerifyLink(ctx, "b", "")
 		wantError(t, err, "has no link")
 		put(a, "deleted")
 		put(a, "kept")
 		linkSites(a, b, "b")
 
-		_, err = a.api.VerifyLink(ctx, "b", "x")
+		_, err = a.admin.VerifyLink(ctx, "b", "x")
 		wantError(t, err, "does not come from a verification")
 
 		// Writes that are on their way are not differences.
@@ -72,8 +73,8 @@ func TestLinkVerification(t *testing.T) {
 		put(a, "skipped")
 		want(b)
 
-		must(b.api.PauseLink(ctx, "b"))
-		_, err = a.api.VerifyLink(ctx, "b", "")
+		must(b.admin.PauseLink(ctx, "b"))
+		_, err = a.admin.VerifyLink(ctx, "b", "")
 		wantError(t, err, "paused at the other site")
 	})
 }
@@ -140,7 +141,7 @@ func TestLinkIsVerifiedWhileANodeOfTheOtherSiteIsCutOff(t *testing.T) {
 func TestVerificationReportsARemovalWhileANodeIsDown(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 3}, func(t *testing.T, a, b *site) {
 		linkSites(a, b, "b")
-		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
+		if err := b.admin.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
 
@@ -165,7 +166,7 @@ func TestLinkIsVerifiedAtASlowSite(t *testing.T) {
 
 			a.putKey(1, "large", "", strings.Repeat("v", 600<<10))
 			b.net.add(linkFaults{latency: distantDelay}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
-			if v, err := b.api.VerifyLink(t.Context(), "b", ""); err != nil || len(v.Differences) != 401 {
+			if v, err := b.admin.VerifyLink(t.Context(), "b", ""); err != nil || len(v.Differences) != 401 {
 				t.Fatalf("got %+v and the error %v, want 401 differences", v, err)
 			}
 		})

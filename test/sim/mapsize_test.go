@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 	"starling/store/datatype"
 )
@@ -40,8 +40,8 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 			time.Sleep(settleTime)
 		}
 
-		firstOwner := func() client.ExplainedReplica {
-			var doc client.Explanation
+		firstOwner := func() admin.ExplainedReplica {
+			var doc admin.Explanation
 			if err := c.getJSON(1, "/v1/explain/b/cart", &doc); err != nil {
 				c.t.Fatal(err)
 			}

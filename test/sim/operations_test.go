@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/server/backup/archive"
 	"starling/store/datatype"
 	"starling/tools/check/oracle"
@@ -68,21 +69,21 @@ func (o *operator) attempt(op scenario.Operation) (err error) {
 		Key:    op.Prefix,
 	})
 
-	request := client.BackupRequest{
-		Kind:    client.JobCreate,
+	request := admin.BackupRequest{
+		Kind:    admin.JobCreate,
 		Target:  fmt.Sprint(o.backupTarget, "/", o.site),
 		Buckets: []string{c.Bucket},
 	}
 
 	if op.Kind.IsRestore() {
-		request.Kind = client.JobRestore
+		request.Kind = admin.JobRestore
 		request.Backup = o.backup
 		c.Saved = o.saved
 		request.Undelete = op.Kind == oracle.Undelete
 		request.Rewind = op.Kind == oracle.Rewind
 	}
 
-	var job client.BackupJob
+	var job admin.BackupJob
 	if op.Kind == oracle.DeletePrefix {
 		c.Retried, err = true, o.deletePrefix(i, op.Prefix) // The node may retry the delete of any key.
 	} else {
@@ -134,30 +135,30 @@ func (o *operator) deletePrefix(i int, prefix string) error {
 }
 
 // runJob starts a job at node i, and waits until the job or the node has ended.
-func (o *operator) runJob(i int, request client.BackupRequest) (job client.BackupJob, err error) {
+func (o *operator) runJob(i int, request admin.BackupRequest) (job admin.BackupJob, err error) {
 	if err := o.send(i, "POST", "/v1/backup-jobs", string(must(json.Marshal(request))), &job); err != nil {
 		return job, err
 	}
 
 	m := o.member(i)
 	o.eventuallyWithin(3*healTime, "a backup job has ended", func() error {
-		var doc client.BackupJobs
+		var doc admin.BackupJobs
 		err := o.send(i, "GET", "/v1/backup-jobs?node="+job.Node, "", &doc)
 		if (err != nil || len(doc.Unreachable) > 0) && !m.hasExited() {
 			return fmt.Errorf("n%d does not list its jobs (error: %v)", i, err)
 		}
 
-		n := slices.IndexFunc(doc.Jobs, func(j client.BackupJob) bool { return j.ID == job.ID })
+		n := slices.IndexFunc(doc.Jobs, func(j admin.BackupJob) bool { return j.ID == job.ID })
 		if n < 0 {
-			job.State = client.JobInterrupted
+			job.State = admin.JobInterrupted
 			return nil
 		}
 
 		job = doc.Jobs[n]
-		return errorUnless(job.State != client.JobRunning)
+		return errorUnless(job.State != admin.JobRunning)
 	})
 
-	if job.State != client.JobDone {
+	if job.State != admin.JobDone {
 		return job, fmt.Errorf("%s: %s", job.State, job.Error)
 	}
 	return job, nil
@@ -165,11 +166,11 @@ func (o *operator) runJob(i int, request client.BackupRequest) (job client.Backu
 
 // readBackup reads the files that a job has written, and makes them the backup that later restores
 // use.
-func (o *operator) readBackup(c *oracle.Call, job client.BackupJob) error {
+func (o *operator) readBackup(c *oracle.Call, job admin.BackupJob) error {
 	a := must(archive.Open(archive.Config{Targets: []string{o.backupTarget}}, job.Request.Target))
 	defer a.Close()
 
-	manifest := must(a.Manifest(o.t.Context(), job.Backup, client.BackupComplete))
+	manifest := must(a.Manifest(o.t.Context(), job.Backup, admin.BackupComplete))
 	if manifest.HasKeysInDoubt() {
 		return errors.New("the backup has keys in doubt")
 	}

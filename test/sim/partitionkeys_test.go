@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 )
 
@@ -181,7 +182,7 @@ func TestPartitionKeysInTransferPlans(t *testing.T) {
 			c.putKey(1, fmt.Sprint("a:", i), "", strings.Repeat("v", 10_000))
 		}
 
-		plan := must(c.clientOfNode(1).Plan(c.t.Context(), client.Proposal{Join: []string{"n2"}}))
+		plan := must(admin.New(c.clientOfNode(1)).Plan(c.t.Context(), admin.Proposal{Join: []string{"n2"}}))
 		if plan.Bytes < 200_000 || plan.Bytes > 220_000 || plan.BusySeconds == 0 {
 			c.t.Errorf("the plan for 200 kB in one partition is %+v", plan)
 		}
@@ -233,7 +234,7 @@ func TestPartitionKeysAcrossALink(t *testing.T) {
 					t.Fatalf("the sites differ: %q", differences)
 				}
 			}
-			if got := a.awaitLink("b", client.LinkFollowing).DifferingProperties; (len(got) == 0) != (other == ":") {
+			if got := a.awaitLink("b", admin.LinkFollowing).DifferingProperties; (len(got) == 0) != (other == ":") {
 				t.Errorf("with delimiter %q, the differing properties are %v", other, got)
 			}
 
@@ -265,7 +266,7 @@ func TestPartitionKeysInRestores(t *testing.T) {
 				must(a.api.Put(t.Context(), bucket, key, []byte("v"), nil))
 			}
 		}
-		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+		a.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate})
 
 		for i, r := range []delimitedRestore{
 			{from: "delimited", want: ":"},
@@ -310,10 +311,10 @@ func (r delimitedRestore) check(s *site, dir, to string, rewind bool) {
 		}
 	}
 
-	q := client.BackupRequest{Kind: client.JobRestore, Buckets: []string{r.from + "=" + to}, Rewind: rewind}
+	q := admin.BackupRequest{Kind: admin.JobRestore, Buckets: []string{r.from + "=" + to}, Rewind: rewind}
 	for _, q.DryRun = range []bool{true, false} {
 		s.wantListing(to, "", before)
-		if job := s.runBackupJob(dir, q); job.State != client.JobDone || job.Keys != 3 || job.Deleted != deleted {
+		if job := s.runBackupJob(dir, q); job.State != admin.JobDone || job.Keys != 3 || job.Deleted != deleted {
 			s.t.Fatalf("%+v: %+v", q, job)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	api "starling/client"
+	"starling/client/admin"
 	"starling/internal/certs"
 	"starling/internal/skiptest"
 	"starling/store/datatype"
@@ -102,9 +103,9 @@ var slowRounds = []string{"STARLING_PARTITIONS=8", "STARLING_ANTIENTROPY_INTERVA
 func (c *Cluster) awaitCleanupBlocked(want bool) {
 	c.t.Helper()
 	c.poll(time.Minute, fmt.Sprint("blocked cleanup to be ", want), func() error {
-		findings := getDocument[api.Health](c, 1, "/v1/health").Findings
-		blockers := getDocument[api.Convergence](c, 1, "/v1/convergence").PurgeBlockers
-		isLow := slices.ContainsFunc(findings, func(f api.Finding) bool { return f.Name == "RecordSpaceLow" })
+		findings := getDocument[admin.Health](c, 1, "/v1/health").Findings
+		blockers := getDocument[admin.Convergence](c, 1, "/v1/convergence").PurgeBlockers
+		isLow := slices.ContainsFunc(findings, func(f admin.Finding) bool { return f.Name == "RecordSpaceLow" })
 		if isLow != want || (len(blockers) > 0) != want {
 			return fmt.Errorf("the findings are %+v, and the blockers %+v", findings, blockers)
 		}
@@ -154,7 +155,7 @@ func TestRemovingALinkUnblocksCleanup(t *testing.T) {
 		linkSites(a, b, "b")
 
 		b.Kill(1)
-		a.wantCleanupOnlyAfter(func() { must(0, a.api.RemoveLink(t.Context(), "b")) })
+		a.wantCleanupOnlyAfter(func() { must(0, admin.New(a.api).RemoveLink(t.Context(), "b")) })
 	})
 }
 
@@ -164,19 +165,19 @@ func TestCutOffNodeAcceptsARevokedTokenUntilItExpires(t *testing.T) {
 
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		const lifetime = 2 * time.Minute
-		ctx, admin := t.Context(), c.admin(1)
+		ctx, root := t.Context(), c.admin(1)
 		time.Sleep(time.Minute) // The new nodes take over their partitions.
 
-		must(admin.CreateBucket(ctx, "b", api.BucketProperties{Sloppy: new(false)}))
-		must(admin.CreateUser(ctx, "app"))
-		must(admin.Grant(ctx, "app", api.ParseGrant("read b"), api.ParseGrant("write b")))
-		token := must(admin.CreateToken(ctx, "app", lifetime, ""))
-		lasting := must(admin.CreateToken(ctx, "app", time.Hour, ""))
+		must(root.CreateBucket(ctx, "b", api.BucketProperties{Sloppy: new(false)}))
+		must(admin.New(root).CreateUser(ctx, "app"))
+		must(admin.New(root).Grant(ctx, "app", admin.ParseGrant("read b"), admin.ParseGrant("write b")))
+		token := must(admin.New(root).CreateToken(ctx, "app", lifetime, ""))
+		lasting := must(admin.New(root).CreateToken(ctx, "app", time.Hour, ""))
 		app := c.client(c.ca.Dir, token.Secret, 3)
 		must(app.Put(ctx, "b", "k", []byte("v"), &api.PutOptions{Consistency: api.Consistency{Level: "all"}}))
 
 		c.split(3)
-		must(admin.RevokeToken(ctx, token.ID))
+		must(admin.New(root).RevokeToken(ctx, token.ID))
 		time.Sleep(lifetime / 2)
 
 		wantStatus := func(want int, level api.Consistency) {
@@ -196,7 +197,7 @@ func TestCutOffNodeAcceptsARevokedTokenUntilItExpires(t *testing.T) {
 		// A revocation at the node itself needs no other member.
 		app.SetToken(lasting.Secret)
 		wantStatus(200, api.Consistency{Level: "one"})
-		must(c.admin(3).RevokeToken(ctx, lasting.ID))
+		must(admin.New(c.admin(3)).RevokeToken(ctx, lasting.ID))
 		wantStatus(401, api.Consistency{Level: "one"})
 	})
 }

@@ -17,7 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/backoff"
 	"starling/internal/skiptest"
 	"starling/tools/check/clients"
@@ -490,12 +490,12 @@ func (r *run) checkHealed() error {
 			return fmt.Errorf("n%d has ended: %v", i, m.err)
 		}
 
-		var doc client.Cluster
+		var doc admin.Cluster
 		if err := errors.Join(r.member(i).node.Ready(), r.getJSON(i, "/v1/cluster", &doc)); err != nil {
 			return fmt.Errorf("n%d: %w", i, err)
 		}
 
-		doc.Members = slices.DeleteFunc(doc.Members, func(m client.Member) bool { return m.State == "removed" })
+		doc.Members = slices.DeleteFunc(doc.Members, func(m admin.Member) bool { return m.State == "removed" })
 		for _, m := range doc.Members {
 			if m.State != "active" || !m.Alive || !m.Responded || m.Hints > 0 {
 				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints",
@@ -515,7 +515,7 @@ func (r *run) checkHealed() error {
 		return nil
 	}
 
-	var doc client.Convergence
+	var doc admin.Convergence
 	if err := r.getJSON(nodes[0], "/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 func (c *Cluster) wantRedis(node int, command, prefix string) {
@@ -52,7 +52,7 @@ func TestRefusalIsReportedByOtherNodes(t *testing.T) {
 		c.declare("redis", `{"conflicts":"redis"}`)
 		c.wantRedis(1, "EVAL return 1 k", "REFUSED")
 		time.Sleep(30 * time.Second)
-		var health struct{ Findings []client.Finding }
+		var health struct{ Findings []admin.Finding }
 		err := c.getJSON(2, "/v1/health", &health)
 		text := fmt.Sprint(health)
 		if !strings.Contains(text, "EVAL (1)") || !strings.Contains(text, "conflicts=linearizable") {

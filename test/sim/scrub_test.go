@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	api "starling/client"
+	"starling/client/admin"
 
 	"starling/internal/skiptest"
 )
@@ -54,27 +54,27 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 			}
 		}
 
-		if doc := getDocument[api.Convergence](c, 1, "/v1/convergence"); doc.VerifiedSecondsAgo != nil {
+		if doc := getDocument[admin.Convergence](c, 1, "/v1/convergence"); doc.VerifiedSecondsAgo != nil {
 			t.Errorf("a new cluster was verified %v s ago", *doc.VerifiedSecondsAgo)
 		}
 
 		time.Sleep(time.Until(began.Add(interval)))
 
-		for i, m := range getDocument[api.ScrubStatus](c, 1, "/v1/scrub").Members {
+		for i, m := range getDocument[admin.ScrubStatus](c, 1, "/v1/scrub").Members {
 			healed := c.counter(i+1, "starling_store_damage_healed_total")
 			if healed != "1" || m.Repairing || m.KeysLost {
 				t.Errorf("%s has repaired damage %s times: %+v", m.Node, healed, m)
 			}
 		}
 
-		age := getDocument[api.Convergence](c, 1, "/v1/convergence").VerifiedSecondsAgo
+		age := getDocument[admin.Convergence](c, 1, "/v1/convergence").VerifiedSecondsAgo
 		if age == nil || *age > interval.Seconds() {
 			t.Errorf("the data was not verified within the interval: %v", age)
 		}
 
 		c.request(2, "POST", "/v1/scrub", "")
 		time.Sleep(time.Second)
-		for _, m := range getDocument[api.ScrubStatus](c, 3, "/v1/scrub").Members {
+		for _, m := range getDocument[admin.ScrubStatus](c, 3, "/v1/scrub").Members {
 			if m.Running || m.DamagedFiles > 0 || m.VerifiedSecondsAgo == nil || *m.VerifiedSecondsAgo > 2 {
 				t.Errorf("after a requested scrub: %+v", m)
 			}

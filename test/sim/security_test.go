@@ -19,6 +19,7 @@ import (
 	"time"
 
 	api "starling/client"
+	"starling/client/admin"
 	"starling/gossip"
 	"starling/gossip/state"
 	"starling/internal/certs"
@@ -48,7 +49,7 @@ func withCA(t *testing.T, level certs.Level, test func(*testing.T, *secureCluste
 		c := &secureCluster{ca: certstest.New(t), audit: filepath.Join(t.TempDir(), "audit")}
 		c.Cluster = New(t, Options{Settings: []string{"STARLING_AUDIT_LOG=" + c.audit, "STARLING_PARTITIONS=16"}})
 		defer c.StopAll()
-		c.ca.Make(certs.Client, api.FirstAdmin)
+		c.ca.Make(certs.Client, admin.FirstAdmin)
 		for i := 1; i <= 3; i++ {
 			c.renew(i)
 			c.Add(c.settingsAt(i, level)...)
@@ -90,15 +91,15 @@ func (c *secureCluster) client(dir, token string, nodes ...int) *api.Client {
 	return must(api.New(o))
 }
 
-func (c *secureCluster) admin(i int) *api.Client { return c.client(c.dir(api.FirstAdmin), "", i) }
+func (c *secureCluster) admin(i int) *api.Client { return c.client(c.dir(admin.FirstAdmin), "", i) }
 
 // token creates a token for the user app, who may write the bucket b.
-func (c *secureCluster) token(i int) *api.Token {
-	admin := c.admin(i)
+func (c *secureCluster) token(i int) *admin.Token {
+	root := c.admin(i)
 	ctx := c.t.Context()
-	must(admin.CreateUser(ctx, "app"))
-	must(admin.Grant(ctx, "app", api.ParseGrant("write b")))
-	return must(admin.CreateToken(ctx, "app", time.Hour, ""))
+	must(admin.New(root).CreateUser(ctx, "app"))
+	must(admin.New(root).Grant(ctx, "app", admin.ParseGrant("write b")))
+	return must(admin.New(root).CreateToken(ctx, "app", time.Hour, ""))
 }
 
 // load has clients write until stop is called, and fails the test for any error.
@@ -124,7 +125,7 @@ func (c *secureCluster) load(consistency api.Consistency, clients ...*api.Client
 
 // checkConnected returns nil if node i reaches both other nodes, by RPC and by gossip.
 func (c *secureCluster) checkConnected(cl *api.Client, i int) error {
-	reach, err := cl.CheckConnectivity(c.t.Context(), net.JoinHostPort(ip(i), "4700"))
+	reach, err := admin.New(cl).CheckConnectivity(c.t.Context(), net.JoinHostPort(ip(i), "4700"))
 	if err != nil {
 		return err
 	}
@@ -165,11 +166,11 @@ func TestSecuringRunningCluster(t *testing.T) {
 			for i := 1; i <= 3; i++ {
 				c.Stop(i)
 				c.Start(i, c.settingsAt(i, level)...)
-				admin := c.admin(i)
-				c.await("neighbouring levels work together", func() error { return c.checkConnected(admin, i) })
+				root := c.admin(i)
+				c.await("neighbouring levels work together", func() error { return c.checkConnected(root, i) })
 
 				c.await("the next node may stop", func() error {
-					if safety := must(admin.SafeToStop(t.Context(), fmt.Sprint("n", i%3+1))); !safety.Safe {
+					if safety := must(admin.New(root).SafeToStop(t.Context(), fmt.Sprint("n", i%3+1))); !safety.Safe {
 						return fmt.Errorf("%+v", safety)
 					}
 					return nil
@@ -181,7 +182,8 @@ func TestSecuringRunningCluster(t *testing.T) {
 				stop = c.load(quorum, c.client(c.ca.Dir, c.token(1).Secret, 1, 2, 3))
 			}
 
-			open := slices.ContainsFunc(must(c.admin(1).Health(t.Context())).Findings, func(f api.Finding) bool {
+			health := must(admin.New(c.admin(1)).Health(t.Context()))
+			open := slices.ContainsFunc(health.Findings, func(f admin.Finding) bool {
 				return f.Name == "Insecure"
 			})
 
@@ -219,19 +221,19 @@ func TestRotationsUnderLoad(t *testing.T) {
 		}
 
 		step(func() { must(0, c.ca.Rotate(certstest.Lifetime)) })
-		step(func() { c.renew(1); c.renew(2); c.renew(3); c.ca.Make(certs.Client, api.FirstAdmin) })
+		step(func() { c.renew(1); c.renew(2); c.renew(3); c.ca.Make(certs.Client, admin.FirstAdmin) })
 		step(func() { must(0, c.ca.DropOld()) })
 		old := certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n2"), certs.CertFile)))[0])
 		step(func() { c.renew(2) })
-		step(func() { must(c.admin(1).RevokeCertificate(ctx, old)) })
+		step(func() { must(admin.New(c.admin(1)).RevokeCertificate(ctx, old)) })
 
 		if log := string(must(os.ReadFile(c.audit))); strings.Contains(log, "refused") {
 			t.Errorf("a connection has outlived its certificate:\n%s", log)
 		}
 
-		before := must(c.admin(3).GossipKeys(ctx)).Keys[0].ID
-		step(func() { must(c.admin(2).RotateGossipKey(ctx)) })
-		if keys := must(c.admin(3).GossipKeys(ctx)).Keys; len(keys) != 1 || keys[0].ID == before {
+		before := must(admin.New(c.admin(3)).GossipKeys(ctx)).Keys[0].ID
+		step(func() { must(admin.New(c.admin(2)).RotateGossipKey(ctx)) })
+		if keys := must(admin.New(c.admin(3)).GossipKeys(ctx)).Keys; len(keys) != 1 || keys[0].ID == before {
 			t.Errorf("after a rotation from %s the keys are %+v", before, keys)
 		}
 
@@ -242,8 +244,8 @@ func TestRotationsUnderLoad(t *testing.T) {
 			}
 		})
 
-		step(func() { must(c.admin(2).RevokeToken(ctx, token.Secret)) })
-		if got := status(c.client(c.ca.Dir, token.Secret, 1).Session(ctx)); got != 401 {
+		step(func() { must(admin.New(c.admin(2)).RevokeToken(ctx, token.Secret)) })
+		if got := status(admin.New(c.client(c.ca.Dir, token.Secret, 1)).Session(ctx)); got != 401 {
 			t.Errorf("the old token gets %d", got)
 		}
 	})
@@ -253,30 +255,30 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 	skiptest.Slow(t)
 
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
-		ctx, admin, third := t.Context(), c.admin(1), c.admin(3)
+		ctx, root, third := t.Context(), c.admin(1), c.admin(3)
 		token := c.token(1)
 		c.Kill(3)
-		must(admin.RotateGossipKey(ctx))
-		must(admin.RotateGossipKey(ctx))
-		if spread := must(admin.RevokeToken(ctx, token.ID)); !slices.Equal(spread.Pending, []string{"n3"}) {
+		must(admin.New(root).RotateGossipKey(ctx))
+		must(admin.New(root).RotateGossipKey(ctx))
+		if spread := must(admin.New(root).RevokeToken(ctx, token.ID)); !slices.Equal(spread.Pending, []string{"n3"}) {
 			t.Errorf("pending: %q", spread.Pending)
 		}
 
 		c.Start(3, c.settingsAt(3, certs.Require)...)
-		if got := status(c.client(c.ca.Dir, token.Secret, 3).Session(ctx)); got != 401 {
+		if got := status(admin.New(c.client(c.ca.Dir, token.Secret, 3)).Session(ctx)); got != 401 {
 			t.Errorf("a token that was revoked while n3 was down gets %d there", got)
 		}
 
 		c.await("n3 gossips again", func() error { return c.checkConnected(third, 3) })
 
 		c.net.cut(link{ip(3), ip(1)}, link{ip(1), ip(3)}, link{ip(3), ip(2)}, link{ip(2), ip(3)})
-		must(admin.RotateGossipKey(ctx))
-		must(admin.RemoveUser(ctx, "app"))
+		must(admin.New(root).RotateGossipKey(ctx))
+		must(admin.New(root).RemoveUser(ctx, "app"))
 		later := c.token(3).Secret  // n3 has not received that change.
 		time.Sleep(2 * time.Minute) // Each side now considers the other dead.
-		apart := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds
+		apart := must(admin.New(c.client(c.ca.Dir, later, 3)).Session(ctx)).AgeSeconds
 
-		together := must(admin.Session(ctx)).AgeSeconds
+		together := must(admin.New(root).Session(ctx)).AgeSeconds
 		if apart < 120 || together > 3 {
 			t.Errorf("the node that is cut off says that its knowledge is %d s old, and another %d s", apart, together)
 		}
@@ -295,7 +297,7 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		c.net.heal()
 		time.Sleep(5 * time.Second)
 		for i := 1; i <= 3; i++ {
-			if got := status(c.client(c.ca.Dir, later, i).Session(ctx)); got != 401 {
+			if got := status(admin.New(c.client(c.ca.Dir, later, i)).Session(ctx)); got != 401 {
 				t.Errorf("a token made concurrently with its user's removal gets %d at n%d", got, i)
 			}
 		}
@@ -321,19 +323,19 @@ func TestRevokedNodeIsRejected(t *testing.T) {
 
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx := t.Context()
-		admin := c.admin(1)
+		root := c.admin(1)
 		c.Stop(2)
-		must(admin.RevokeCertificate(ctx,
+		must(admin.New(root).RevokeCertificate(ctx,
 			certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n3"), certs.CertFile)))[0])))
 		injected := c.token(3).Secret
 		c.Start(2, c.settingsAt(2, certs.Require)...) // n2 has missed the revocation.
 		time.Sleep(10 * time.Second)
-		if got := status(c.client(c.ca.Dir, injected, 1).Session(ctx)); got != 401 {
+		if got := status(admin.New(c.client(c.ca.Dir, injected, 1)).Session(ctx)); got != 401 {
 			t.Errorf("a token that the revoked node has made gets %d at another", got)
 		}
 
 		for _, i := range []int{1, 3} {
-			f := must(c.admin(i).Health(ctx)).Findings[0]
+			f := must(admin.New(c.admin(i)).Health(ctx)).Findings[0]
 			if f.Subject != "n3" || !strings.Contains(f.Summary, "its certificate is rejected") {
 				t.Errorf("n%d finds: %s", i, f.Summary)
 			}
@@ -410,7 +412,7 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		victim.Version = victim.Version + 1
 		rejected(newcomer, m.With(victim), "names cannot change")
 
-		must(c.admin(2).RevokeCertificate(ctx, certs.Fingerprint(n9.Certificate())))
+		must(admin.New(c.admin(2)).RevokeCertificate(ctx, certs.Fingerprint(n9.Certificate())))
 		c.wantAudited("was revoked") // on the connection that was open
 		rejected(newcomer, state.Map{}, "this node's certificate is revoked")
 	})

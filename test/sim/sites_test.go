@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 	"starling/tools/check/clients"
 	"starling/tools/check/oracle"
@@ -118,7 +118,7 @@ func (r *run) addLinks(s scenario.Scenario) {
 	}
 
 	post := func(site *run, path string, fields map[string]any, into any) error {
-		a := site.requestWithin(client.LinkTimeout, site.anyNode(), "POST", path, string(must(json.Marshal(fields))))
+		a := site.requestWithin(admin.LinkTimeout, site.anyNode(), "POST", path, string(must(json.Marshal(fields))))
 		if a.Status != http.StatusOK {
 			return fmt.Errorf("POST %s: %d %s", path, a.Status, a.Body)
 		}
@@ -126,13 +126,13 @@ func (r *run) addLinks(s scenario.Scenario) {
 	}
 
 	for _, bucket := range linkedBuckets(s) {
-		var doc client.InvitationDocument
+		var doc admin.InvitationDocument
 		r.eventuallyWithin(3*healTime, "an invitation is issued", func() error {
 			return post(r, "/v1/links/"+bucket+"/invite", map[string]any{"urls": urls(r, s)}, &doc)
 		})
 		r.eventuallyWithin(3*healTime, "an invitation is accepted", func() error {
 			return post(r.second, "/v1/links/"+bucket+"/accept",
-				map[string]any{"invitation": doc.Invitation, "urls": urls(r.second, s.SecondSite())}, new(client.Link))
+				map[string]any{"invitation": doc.Invitation, "urls": urls(r.second, s.SecondSite())}, new(admin.Link))
 		})
 	}
 }
@@ -274,16 +274,16 @@ const clockError = 3 * time.Second
 // checkCaughtUp returns nil once the site has pulled all that the other site wrote before the given
 // time.
 func (r *run) checkCaughtUp(since time.Time, buckets []string) error {
-	var doc client.LinksDocument
+	var doc admin.LinksDocument
 	if err := r.getJSON(r.anyNode(), "/v1/links", &doc); err != nil || len(doc.Links) != len(buckets) {
 		return fmt.Errorf("the links are %+v (error: %v)", doc.Links, err)
 	}
 
 	for _, l := range doc.Links {
-		if l.State == client.LinkPaused {
+		if l.State == admin.LinkPaused {
 			r.postToLinks("resume", []string{l.Bucket})
 		}
-		if l.State != client.LinkFollowing || l.Through.Before(since) || time.Until(l.Through.Time) > clockError {
+		if l.State != admin.LinkFollowing || l.Through.Before(since) || time.Until(l.Through.Time) > clockError {
 			return fmt.Errorf("a link of n%d is %+v", r.nodeBase+1, l)
 		}
 	}

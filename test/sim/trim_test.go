@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/client/admin"
 	"starling/internal/skiptest"
 	"starling/store/datatype"
 )
@@ -28,7 +29,7 @@ func TestBusyCounterIsTrimmedAtBothSites(t *testing.T) {
 			}
 
 			for _, s := range []*site{a, b} {
-				for _, r := range must(s.api.Explain(t.Context(), "b", "k")).Replicas {
+				for _, r := range must(admin.New(s.api).Explain(t.Context(), "b", "k")).Replicas {
 					for _, sibling := range r.Siblings {
 						bytes = max(bytes, sibling.Bytes)
 					}

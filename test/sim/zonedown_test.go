@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // withLargeZone runs a test on four nodes. n3 and n4, which are half of the members, form zone c.
@@ -49,18 +49,18 @@ func TestZoneOfADeadMemberIsSafeToStop(t *testing.T) {
 		c.Kill(4)
 		c.putKey(1, key, "", "v")
 		c.await("n4 to be reported as down", func() error {
-			isAlive := func(m client.Member) bool { return m.Name == "n4" && m.Alive }
-			if slices.ContainsFunc(getDocument[client.Cluster](c, 1, "/v1/cluster").Members, isAlive) {
+			isAlive := func(m admin.Member) bool { return m.Name == "n4" && m.Alive }
+			if slices.ContainsFunc(getDocument[admin.Cluster](c, 1, "/v1/cluster").Members, isAlive) {
 				return errors.New("n4 is alive")
 			}
 			return nil
 		})
 
-		s := getDocument[client.Safety](c, 1, "/v1/cluster/safe-to-stop?zone=c&node=n3")
+		s := getDocument[admin.Safety](c, 1, "/v1/cluster/safe-to-stop?zone=c&node=n3")
 		if !s.Safe || !slices.Equal(s.Nodes, []string{"n3", "n4"}) {
 			c.t.Errorf("got %+v, want n3 and n4 to be safe to stop", s)
 		}
-		if s := getDocument[client.Safety](c, 1, "/v1/cluster/safe-to-stop?zone=b"); s.Safe {
+		if s := getDocument[admin.Safety](c, 1, "/v1/cluster/safe-to-stop?zone=b"); s.Safe {
 			c.t.Errorf("a second zone is safe to stop: %+v", s)
 		}
 	})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/tools/lab"
 	"starling/tools/load"
 )
@@ -52,7 +53,7 @@ func backup(b *bench, f *flag.FlagSet) func(context.Context) error {
 
 		// Take a final backup without load, so that the restored data can be compared with the
 		// source.
-		if _, err := r.runJob(ctx, r.client, client.BackupRequest{Kind: client.JobCreate}); err != nil {
+		if _, err := r.runJob(ctx, r.client, admin.BackupRequest{Kind: admin.JobCreate}); err != nil {
 			return err
 		}
 		return r.restoreElsewhere(ctx)
@@ -120,14 +121,14 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 }
 
 // runJob starts a backup job and waits for it to finish.
-func (r *backupRun) runJob(ctx context.Context, c *client.Client, q client.BackupRequest) (client.BackupJob, error) {
+func (r *backupRun) runJob(ctx context.Context, c *client.Client, q admin.BackupRequest) (admin.BackupJob, error) {
 	lab.Logf("%s", q.Kind)
 	q.Target = r.target
-	begun, err := c.StartBackupJob(ctx, q)
+	begun, err := admin.New(c).StartBackupJob(ctx, q)
 	if err != nil {
-		return client.BackupJob{}, err
+		return admin.BackupJob{}, err
 	}
-	return c.AwaitBackupJob(ctx, *begun, func(client.BackupJob) {})
+	return admin.New(c).AwaitBackupJob(ctx, *begun, func(admin.BackupJob) {})
 }
 
 // rounds alternates trials of updates and gets for as long as more returns true.
@@ -163,8 +164,8 @@ func (r *backupRun) interleave(ctx context.Context) error {
 			return err
 		}
 
-		job, err := r.client.StartBackupJob(ctx, client.BackupRequest{
-			Kind:   client.JobCreate,
+		job, err := admin.New(r.client).StartBackupJob(ctx, admin.BackupRequest{
+			Kind:   admin.JobCreate,
 			Target: r.target,
 			Full:   true,
 		})
@@ -176,7 +177,7 @@ func (r *backupRun) interleave(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if job, err = r.client.CancelBackupJob(ctx, job.ID); err != nil {
+		if job, err = admin.New(r.client).CancelBackupJob(ctx, job.ID); err != nil {
 			return err
 		}
 		if job.Keys == 0 || job.Done == job.Total {
@@ -202,13 +203,13 @@ func (r *backupRun) interleave(ctx context.Context) error {
 // createUnderLoad takes a backup while clients send requests at the maximum rate.
 func (r *backupRun) createUnderLoad(
 	ctx context.Context, description string, full bool,
-) (job client.BackupJob, trials map[operation][]trialResult, err error) {
+) (job admin.BackupJob, trials map[operation][]trialResult, err error) {
 	ended := make(chan error, 1)
 	began := time.Now()
 	var took time.Duration
 	go func() {
 		var err error
-		job, err = r.runJob(ctx, r.client, client.BackupRequest{Kind: client.JobCreate, Full: full})
+		job, err = r.runJob(ctx, r.client, admin.BackupRequest{Kind: admin.JobCreate, Full: full})
 		took = time.Since(began)
 		ended <- err
 	}()
@@ -295,7 +296,7 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	defer c.Close()
 
 	began := time.Now()
-	job, err := r.runJob(ctx, c, client.BackupRequest{Kind: client.JobRestore})
+	job, err := r.runJob(ctx, c, admin.BackupRequest{Kind: admin.JobRestore})
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
@@ -64,7 +64,7 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 
 		prune := []string{"backup", "prune", r.target, "--keep", "1", "--yes"}
-		if err := r.starling(ctx, new(client.BackupJob), prune...); err != nil {
+		if err := r.starling(ctx, new(admin.BackupJob), prune...); err != nil {
 			return err
 		}
 
@@ -79,7 +79,7 @@ type faultyRun struct {
 }
 
 // starling runs a CLI command with n1 as its only endpoint, and decodes the output into job.
-func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ...string) error {
+func (r *faultyRun) starling(ctx context.Context, job *admin.BackupJob, args ...string) error {
 	lab.Logf("starling %s", strings.Join(args, " "))
 	cmd := exec.CommandContext(ctx, "bin/starling", append(args, "--endpoint", r.endpoint(1), "-o", "json")...)
 	cmd.Stderr = os.Stderr
@@ -92,7 +92,7 @@ func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ..
 func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 	description := map[int]string{0: "the storage server", 1: "the node running the backup", 3: "an owner"}[victim]
 	bucket := fmt.Sprint("load", victim)
-	var job client.BackupJob
+	var job admin.BackupJob
 	var createErr error
 
 	acknowledged := map[string]time.Time{}
@@ -134,9 +134,9 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		return err
 	}
 
-	backup, err := r.client.ShowBackup(ctx, r.target, job.Backup)
-	verifyErr := r.starling(ctx, new(client.BackupJob), "backup", "verify", r.target, "--backup", job.Backup)
-	restoreErr := r.starling(ctx, new(client.BackupJob), "restore", r.target, "--backup", job.Backup,
+	backup, err := admin.New(r.client).ShowBackup(ctx, r.target, job.Backup)
+	verifyErr := r.starling(ctx, new(admin.BackupJob), "backup", "verify", r.target, "--backup", job.Backup)
+	restoreErr := r.starling(ctx, new(admin.BackupJob), "restore", r.target, "--backup", job.Backup,
 		"--bucket", bucket+"="+bucket+"-restored", "--yes")
 	if err := errors.Join(err, verifyErr, restoreErr); err != nil {
 		return err
@@ -160,9 +160,9 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 
 func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
-		list, err := r.client.BackupJobs(ctx, "n1")
-		isHalfDone := func(j client.BackupJob) bool {
-			return j.State == client.JobRunning && 2*j.Done > j.Total
+		list, err := admin.New(r.client).BackupJobs(ctx, "n1")
+		isHalfDone := func(j admin.BackupJob) bool {
+			return j.State == admin.JobRunning && 2*j.Done > j.Total
 		}
 		if err == nil && !slices.ContainsFunc(list.Jobs, isHalfDone) {
 			err = errors.New("the backup is not half done")
@@ -196,7 +196,7 @@ func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 		return err
 	}
 
-	var job client.BackupJob
+	var job admin.BackupJob
 	failed := r.starling(ctx, &job, "backup", "verify", r.target) != nil
 
 	// Keep only the notes about the corrupt file. The job may also include general advice.

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
@@ -187,7 +188,7 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 		}
 	}
 
-	meter, err := c.client.Convergence(ctx, client.NoPairs)
+	meter, err := admin.New(c.client).Convergence(ctx, admin.NoPairs)
 	if err != nil {
 		return err
 	}
@@ -359,7 +360,7 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 	}
 
 	err := lab.Until(ctx, time.Second, func(ctx context.Context) error {
-		var meter client.Convergence
+		var meter admin.Convergence
 		err := lab.GetJSON(ctx, c.endpoint(1)+"/v1/convergence?pairs=false", &meter)
 		if err == nil && len(meter.Unreachable) > 0 {
 			err = fmt.Errorf("n1 cannot reach %v", meter.Unreachable)
@@ -451,7 +452,7 @@ func (c *convergeBench) window(ctx context.Context, compare bool) (span, error) 
 	if err != nil {
 		return span{}, err
 	}
-	if _, err := c.client.Repair(ctx, nil); err != nil {
+	if _, err := admin.New(c.client).Repair(ctx, nil); err != nil {
 		return span{}, err
 	}
 	return c.finishSpan(ctx, before, c.interval)

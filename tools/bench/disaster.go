@@ -17,6 +17,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/tools/lab"
 )
 
@@ -264,7 +265,7 @@ starling user create shop; starling user grant shop read,write,delete,list '*'; 
 
 // loseCluster keeps the application writing until the schedule has taken three more backups. It
 // then kills all nodes, deletes their data and certificates, and returns the newest backup.
-func (d *drill) loseCluster(ctx context.Context, app *recordingApp) (newest client.Backup, err error) {
+func (d *drill) loseCluster(ctx context.Context, app *recordingApp) (newest admin.Backup, err error) {
 	writing, stop := context.WithCancel(ctx)
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); app.writeRandomly(writing) }()
@@ -276,13 +277,13 @@ func (d *drill) loseCluster(ctx context.Context, app *recordingApp) (newest clie
 
 	began := time.Now()
 	err = lab.Until(waiting, 250*time.Millisecond, func(ctx context.Context) error {
-		list, err := d.admin.Backups(ctx, drillTarget)
+		list, err := admin.New(d.admin).Backups(ctx, drillTarget)
 		if err != nil {
 			return err
 		}
 
-		underLoad := slices.DeleteFunc(list.Backups, func(b client.Backup) bool {
-			return b.State != client.BackupComplete || b.Began.Before(began)
+		underLoad := slices.DeleteFunc(list.Backups, func(b admin.Backup) bool {
+			return b.State != admin.BackupComplete || b.Began.Before(began)
 		})
 		if len(underLoad) < 3 {
 			return fmt.Errorf("%d backups are complete", len(underLoad))
@@ -303,7 +304,7 @@ func (d *drill) loseCluster(ctx context.Context, app *recordingApp) (newest clie
 }
 
 // loseFile deletes one of the parts that backup b wrote.
-func (d *drill) loseFile(ctx context.Context, b client.Backup) error {
+func (d *drill) loseFile(ctx context.Context, b admin.Backup) error {
 	for o := range d.s3.ListObjectsIter(ctx, s3Bucket, minio.ListObjectsOptions{Prefix: s3Prefix + "/parts/" + b.ID}) {
 		lab.Logf("deleting %s", o.Key)
 		return errors.Join(o.Err, d.s3.RemoveObject(ctx, s3Bucket, o.Key, minio.RemoveObjectOptions{}))
@@ -313,22 +314,22 @@ func (d *drill) loseFile(ctx context.Context, b client.Backup) error {
 
 // checkRecovery checks the backup that the restore chose, and then uses the application's old
 // client to compare every key and to write every key again.
-func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged client.Backup) error {
+func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged admin.Backup) error {
 	defer d.admin.Close()
-	list, err := d.admin.BackupJobs(ctx, "")
+	list, err := admin.New(d.admin).BackupJobs(ctx, "")
 	if err != nil {
 		return err
 	}
 
-	jobs := slices.DeleteFunc(list.Jobs, func(j client.BackupJob) bool {
-		return j.Request.Kind != client.JobRestore || j.Request.DryRun
+	jobs := slices.DeleteFunc(list.Jobs, func(j admin.BackupJob) bool {
+		return j.Request.Kind != admin.JobRestore || j.Request.DryRun
 	})
 	if len(jobs) != 1 {
 		return fmt.Errorf("the page's commands ran %d restores, not one", len(jobs))
 	}
 
 	job := jobs[0]
-	chosen, err := d.admin.ShowBackup(ctx, drillTarget, job.Backup)
+	chosen, err := admin.New(d.admin).ShowBackup(ctx, drillTarget, job.Backup)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/load"
 )
@@ -194,7 +195,7 @@ func (l *featureLoad) checkProgress() {
 // differs between the sites.
 func (l *featureLoad) compareSites(ctx context.Context) {
 	ended := time.Now()
-	err := l.awaitLinks(ctx, "up to date", func(link client.Link) bool { return link.Through.After(ended) })
+	err := l.awaitLinks(ctx, "up to date", func(link admin.Link) bool { return link.Through.After(ended) })
 	if err != nil {
 		l.recordMiss("%v", err)
 	} else {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/tools/lab"
 )
 
@@ -35,9 +36,9 @@ func largePartition(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		defer r.client.Close()
 
-		backUp := client.BackupRequest{Kind: client.JobCreate}
-		restore := client.BackupRequest{Kind: client.JobRestore, Buckets: []string{largeBucket + "=copy"}}
-		rewind := client.BackupRequest{Kind: client.JobRestore, Rewind: true}
+		backUp := admin.BackupRequest{Kind: admin.JobCreate}
+		restore := admin.BackupRequest{Kind: admin.JobRestore, Buckets: []string{largeBucket + "=copy"}}
+		rewind := admin.BackupRequest{Kind: admin.JobRestore, Rewind: true}
 		for _, step := range []struct {
 			name string
 			run  func(context.Context) error
@@ -155,7 +156,7 @@ func (r *largePartitionRun) awaitCopied(ctx context.Context, metric string, labe
 }
 
 // jobStep returns a step that runs a job, and checks how many keys it has copied and found equal.
-func (r *largePartitionRun) jobStep(q client.BackupRequest, copied, equal int) func(context.Context) error {
+func (r *largePartitionRun) jobStep(q admin.BackupRequest, copied, equal int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		job, err := r.runJob(ctx, r.client, q)
 		if err == nil && (int(job.Keys) != copied || int(job.Equal) != equal || job.Deleted > 0) {
@@ -166,7 +167,7 @@ func (r *largePartitionRun) jobStep(q client.BackupRequest, copied, equal int) f
 }
 
 func (r *largePartitionRun) estimate(ctx context.Context) error {
-	buckets, err := r.client.CountBuckets(ctx, false)
+	buckets, err := admin.New(r.client).CountBuckets(ctx, false)
 	for _, b := range buckets {
 		ratio := float64(b.Usage.Keys) / float64(r.keys)
 		r.checkGoal(0.98 < ratio && ratio < 1.02, "estimated keys in "+b.Name, "within 2 %", "%d", b.Usage.Keys)

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/tools/lab"
 	"starling/tools/load"
 )
@@ -70,7 +71,7 @@ func links(b *bench, f *flag.FlagSet) func(context.Context) error {
 			b.Endpoints = append(b.Endpoints, endpoints...)
 		}
 
-		if err := p.awaitState(ctx, client.LinkFollowing); err != nil {
+		if err := p.awaitState(ctx, admin.LinkFollowing); err != nil {
 			return err
 		}
 		if err := p.measureLoad(ctx, *length); err != nil {
@@ -108,20 +109,20 @@ func (p *sitePair) createBucket(ctx context.Context, bucket string, properties c
 
 // link links a bucket, and waits until each site follows the other.
 func (p *sitePair) link(ctx context.Context, bucket string) error {
-	invitation, err := p.sites[0].InviteLink(ctx, bucket, nil)
+	invitation, err := admin.New(p.sites[0]).InviteLink(ctx, bucket, nil)
 	if err == nil {
-		_, err = p.sites[1].AcceptLink(ctx, bucket, invitation, nil)
+		_, err = admin.New(p.sites[1]).AcceptLink(ctx, bucket, invitation, nil)
 	}
 	if err != nil {
 		return err
 	}
-	return p.awaitState(ctx, client.LinkFollowing)
+	return p.awaitState(ctx, admin.LinkFollowing)
 }
 
 // countDifferences verifies the link of a bucket, and returns the number of keys that differ.
 func (p *sitePair) countDifferences(ctx context.Context, bucket string) (differences int, err error) {
-	for v := new(client.LinkVerification); ; {
-		if v, err = p.sites[0].VerifyLink(ctx, bucket, v.Cursor); err != nil {
+	for v := new(admin.LinkVerification); ; {
+		if v, err = admin.New(p.sites[0]).VerifyLink(ctx, bucket, v.Cursor); err != nil {
 			return 0, fmt.Errorf("verify the link of bucket %s: %w", bucket, err)
 		}
 		differences += len(v.Differences)
@@ -132,19 +133,19 @@ func (p *sitePair) countDifferences(ctx context.Context, bucket string) (differe
 }
 
 // awaitState waits until all links of both sites are in the given state.
-func (p *sitePair) awaitState(ctx context.Context, state client.LinkState) error {
-	return p.awaitLinks(ctx, string(state), func(l client.Link) bool { return l.State == state })
+func (p *sitePair) awaitState(ctx context.Context, state admin.LinkState) error {
+	return p.awaitLinks(ctx, string(state), func(l admin.Link) bool { return l.State == state })
 }
 
 // awaitLinks waits until all links of both sites satisfy a condition.
-func (p *sitePair) awaitLinks(ctx context.Context, description string, condition func(client.Link) bool) error {
+func (p *sitePair) awaitLinks(ctx context.Context, description string, condition func(admin.Link) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
 	return lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
 		for _, c := range p.sites {
-			links, err := c.Links(ctx)
-			if err != nil || slices.ContainsFunc(links, func(l client.Link) bool { return !condition(l) }) {
+			links, err := admin.New(c).Links(ctx)
+			if err != nil || slices.ContainsFunc(links, func(l admin.Link) bool { return !condition(l) }) {
 				return errors.Join(err, fmt.Errorf("not all links are %s: %+v", description, links))
 			}
 		}
@@ -363,7 +364,7 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 		return load.Succeeded, nil
 	})
 	if err == nil {
-		err = p.awaitState(ctx, client.LinkDisconnected)
+		err = p.awaitState(ctx, admin.LinkDisconnected)
 	}
 	if err == nil {
 		_, err = p.Call(ctx, nil, "heal")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/tools/lab"
@@ -316,7 +317,7 @@ func (m *membershipCheck) whileDown(ctx context.Context, victims []int, do func(
 
 // awaitAlive waits until each of the nodes considers exactly want members to be alive.
 func (m *membershipCheck) awaitAlive(ctx context.Context, nodes []int, want int) error {
-	isGone := func(member client.Member) bool { return !member.Alive || member.State == "removed" }
+	isGone := func(member admin.Member) bool { return !member.Alive || member.State == "removed" }
 
 	return m.retryUntilOK(ctx, func() error {
 		for _, i := range nodes {

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
@@ -275,8 +276,8 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 
 	began = time.Now()
 	job, err := (&backupRun{target: filepath.Join(r.home, "backups")}).runJob(ctx,
-		c, client.BackupRequest{Kind: client.JobCreate})
-	if err == nil && job.State != client.JobDone {
+		c, admin.BackupRequest{Kind: admin.JobCreate})
+	if err == nil && job.State != admin.JobDone {
 		err = fmt.Errorf("the backup is %s", job.State)
 	}
 

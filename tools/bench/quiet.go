@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/fault"
 	"starling/tools/lab"
@@ -118,7 +118,7 @@ func (q *quietDay) observeIdle(ctx context.Context) bool {
 	}
 
 	for sleep.For(idleCtx, 7*time.Second) == nil {
-		if doc, err := q.client.Convergence(idleCtx, client.NoPairs); err == nil {
+		if doc, err := admin.New(q.client).Convergence(idleCtx, admin.NoPairs); err == nil {
 			q.polls++
 			if doc.Converged {
 				q.converged++
@@ -166,12 +166,12 @@ func (q *quietDay) checkAlarms(ctx context.Context) error {
 			"%v", doc.Data.Result)
 	}
 
-	doc, err := q.client.Events(ctx)
+	doc, err := admin.New(q.client).Events(ctx)
 	if err != nil {
 		return err
 	}
 
-	faults := slices.DeleteFunc(doc.Events, func(e client.Event) bool { return e.Kind != client.EventFault })
+	faults := slices.DeleteFunc(doc.Events, func(e admin.Event) bool { return e.Kind != admin.EventFault })
 	q.checkGoal(len(faults) == 0, "faults among the events", "none", "%v", faults)
 	return nil
 }

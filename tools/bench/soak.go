@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
@@ -289,7 +290,7 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 
 		took := time.Since(began)
 		elapsed := sleep.For(loaded, every)
-		_, dropErr := s.client.DropBucket(ctx, name)
+		_, dropErr := admin.New(s.client).DropBucket(ctx, name)
 		s.recordStep("buckets", took, errors.Join(err, dropErr))
 
 		if elapsed != nil {
@@ -322,8 +323,8 @@ func (s *soakBench) deleteAll(ctx context.Context) error {
 		return err
 	}
 
-	_, hitErr := s.client.DropBucket(ctx, hitBucket)
-	_, catalogErr := s.client.DropBucket(ctx, catalogBucket)
+	_, hitErr := admin.New(s.client).DropBucket(ctx, hitBucket)
+	_, catalogErr := admin.New(s.client).DropBucket(ctx, catalogBucket)
 	return errors.Join(hitErr, catalogErr)
 }
 

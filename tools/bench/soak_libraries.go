@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 var (
@@ -78,9 +79,9 @@ type library interface {
 
 // startLibraries creates a user for the shop, and starts the three libraries as that user.
 func (s *soakBench) startLibraries(ctx context.Context) error {
-	var grants []client.Grant
+	var grants []admin.Grant
 	for bucket := range shopBuckets {
-		grants = append(grants, client.ParseGrant("read "+bucket), client.ParseGrant("write "+bucket))
+		grants = append(grants, admin.ParseGrant("read "+bucket), admin.ParseGrant("write "+bucket))
 	}
 
 	token, err := s.createUser(ctx, "shop", grants...)

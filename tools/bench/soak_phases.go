@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
@@ -179,14 +179,14 @@ func (s *soakBench) watchFindings(ctx context.Context) {
 		}
 
 		for _, f := range health.Findings {
-			if f.Severity == client.Warning || f.Severity == client.Critical {
+			if f.Severity == admin.Warning || f.Severity == admin.Critical {
 				s.recordFinding(health.Node, f)
 			}
 		}
 	}
 }
 
-func (s *soakBench) recordFinding(node string, f client.Finding) {
+func (s *soakBench) recordFinding(node string, f admin.Finding) {
 	s.mu.Lock()
 	p, seen := s.phase, s.currentResult().findings
 	isNew := !seen[f.Name]
@@ -198,12 +198,12 @@ func (s *soakBench) recordFinding(node string, f client.Finding) {
 	}
 }
 
-func (s *soakBench) healthAt(ctx context.Context, endpoint string) (*client.Health, error) {
+func (s *soakBench) healthAt(ctx context.Context, endpoint string) (*admin.Health, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 
-	health := new(client.Health)
-	text, err := s.client.Fetch(ctx, endpoint, "/v1/health")
+	health := new(admin.Health)
+	text, err := admin.New(s.client).Fetch(ctx, endpoint, "/v1/health")
 	if err == nil {
 		err = json.Unmarshal(text, health)
 	}
@@ -264,7 +264,7 @@ func (s *soakBench) awaitSafeToStop(ctx context.Context, nodes ...int) error {
 	}
 
 	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
-		safety, err := s.client.SafeToStop(ctx, names...)
+		safety, err := admin.New(s.client).SafeToStop(ctx, names...)
 		if err == nil && !safety.Safe {
 			err = fmt.Errorf("it is not safe to stop %v: %v", names, safety.Reasons)
 		}

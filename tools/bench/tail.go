@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/fault"
 	"starling/tools/lab"
@@ -127,7 +128,7 @@ func (t *tailBench) awaitRecovery(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if slices.ContainsFunc(view.Members, func(m client.Member) bool { return !m.Alive }) {
+			if slices.ContainsFunc(view.Members, func(m admin.Member) bool { return !m.Alive }) {
 				return fmt.Errorf("%s still reports a member as down", endpoint)
 			}
 		}

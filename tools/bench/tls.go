@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/tools/lab"
 )
 
@@ -65,7 +66,7 @@ func (b *bench) startSecureNodes(ctx context.Context) (err error) {
 	}
 
 	b.access.Token, err = b.createUser(ctx, "bench",
-		client.ParseGrant("operate"), client.ParseGrant("read bytes-*"), client.ParseGrant("write bytes-*"))
+		admin.ParseGrant("operate"), admin.ParseGrant("read bytes-*"), admin.ParseGrant("write bytes-*"))
 	return err
 }
 
@@ -92,20 +93,20 @@ func (b *bench) issueCertificates(ctx context.Context) (err error) {
 
 // adminCerts returns the directory of the first administrator's certificate.
 func (b *bench) adminCerts() string {
-	return filepath.Join(filepath.Dir(b.Dir(1)), lab.CertsDirName, client.FirstAdmin)
+	return filepath.Join(filepath.Dir(b.Dir(1)), lab.CertsDirName, admin.FirstAdmin)
 }
 
 // createUser creates a user with the given grants, and returns a token for that user.
-func (b *bench) createUser(ctx context.Context, name string, grants ...client.Grant) (token string, err error) {
-	admin, err := b.dial()
+func (b *bench) createUser(ctx context.Context, name string, grants ...admin.Grant) (token string, err error) {
+	c, err := b.dial()
 	if err != nil {
 		return "", err
 	}
-	defer admin.Close()
+	defer c.Close()
 
-	_, userErr := admin.CreateUser(ctx, name)
-	_, grantErr := admin.Grant(ctx, name, grants...)
-	created, err := admin.CreateToken(ctx, name, 7*24*time.Hour, "")
+	_, userErr := admin.New(c).CreateUser(ctx, name)
+	_, grantErr := admin.New(c).Grant(ctx, name, grants...)
+	created, err := admin.New(c).CreateToken(ctx, name, 7*24*time.Hour, "")
 	if err := errors.Join(userErr, grantErr, err); err != nil {
 		return "", err
 	}
@@ -134,7 +135,7 @@ func (b *bench) scrape(ctx context.Context, endpoint string) (lab.Metrics, error
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
-	text, err := c.Fetch(ctx, endpoint, "/metrics")
+	text, err := admin.New(c).Fetch(ctx, endpoint, "/metrics")
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
@@ -164,7 +165,7 @@ func (z *zoneBench) measure(ctx context.Context, r zoneRequest, atOwner bool) er
 func (z *zoneBench) findKeys(ctx context.Context, bucket string, atOwner bool) (calls []zoneCall, _ error) {
 	for len(calls) < zoneRequests {
 		key := rand.Text()[:12] + "/"
-		p, err := z.client.Where(ctx, bucket, key)
+		p, err := admin.New(z.client).Where(ctx, bucket, key)
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/ring"
 	"starling/server/auth/registry"
 	"starling/store/bucket"
@@ -89,8 +90,8 @@ func NewReplacer(ctx context.Context, c *client.Client, name string, o client.Ba
 // fail, for example because the caller lacks the permission.
 func (r *Replacer) isBucketEmpty(ctx context.Context) bool {
 	// A listing silently omits the keys outside the caller's grants.
-	s, err := r.client.Session(ctx)
-	if err != nil || s.User != "" && !registry.Grants(s.Grants).Allows(client.RightList, r.bucket.Name, "") {
+	s, err := admin.New(r.client).Session(ctx)
+	if err != nil || s.User != "" && !registry.Grants(s.Grants).Allows(admin.RightList, r.bucket.Name, "") {
 		return false
 	}
 

@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 )
 
@@ -137,7 +138,7 @@ func GetJSON(ctx context.Context, target string, doc any) error {
 }
 
 // View returns the cluster state as seen by the node at endpoint.
-func View(ctx context.Context, endpoint string) (doc client.Cluster, err error) {
+func View(ctx context.Context, endpoint string) (doc admin.Cluster, err error) {
 	return doc, GetJSON(ctx, endpoint+"/v1/cluster", &doc)
 }
 

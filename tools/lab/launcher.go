@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 )
 
@@ -289,7 +290,7 @@ func (l Launcher) leave(ctx context.Context, i int) error {
 // hasLeft reports whether a running node lists the address of node i only for removed members.
 func (l Launcher) hasLeft(ctx context.Context, i int) bool {
 	return slices.ContainsFunc(l.nodes(l.isRunning), func(witness int) bool {
-		var doc client.Cluster
+		var doc admin.Cluster
 		body, _ := l.probe(ctx, witness, "/v1/cluster")
 		_ = json.Unmarshal(body, &doc) // A node that does not respond lists no members.
 
@@ -306,7 +307,7 @@ func (l Launcher) hasLeft(ctx context.Context, i int) bool {
 
 // command returns a starling command that is sent to node i.
 func (l Launcher) command(ctx context.Context, i int, args ...string) *exec.Cmd {
-	args = slices.Concat(args, l.certsFlags(client.FirstAdmin), []string{"--endpoint", l.endpoint(i)})
+	args = slices.Concat(args, l.certsFlags(admin.FirstAdmin), []string{"--endpoint", l.endpoint(i)})
 	cmd := exec.CommandContext(ctx, l.Binary, args...)
 	cmd.Env = l.Env
 	return cmd
@@ -318,7 +319,7 @@ func (l Launcher) probe(ctx context.Context, i int, path string) (body []byte, o
 	defer cancel()
 
 	sender := httpClient
-	if dir := l.certs(client.FirstAdmin); dir != "" {
+	if dir := l.certs(admin.FirstAdmin); dir != "" {
 		config, err := client.LoadTLS(dir)
 		if err != nil {
 			return nil, false

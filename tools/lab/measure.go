@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/fault"
 	"starling/tools/load"
@@ -234,11 +234,11 @@ func awaitFinding(ctx context.Context, endpoints []string, name, node string) er
 
 	return Until(ctx, 500*time.Millisecond, func(ctx context.Context) error {
 		for _, endpoint := range endpoints {
-			var h client.Health
+			var h admin.Health
 			if err := GetJSON(ctx, endpoint+"/v1/health", &h); err != nil {
 				return err
 			}
-			matches := func(f client.Finding) bool { return f.Name == name && f.Concerns(node) }
+			matches := func(f admin.Finding) bool { return f.Name == name && f.Concerns(node) }
 			if !slices.ContainsFunc(h.Findings, matches) {
 				return fmt.Errorf("%s does not report %s for %s; its findings are %v",
 					h.Node, name, node, h.Findings)

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // The ports of node i start at Base + 10*i, in this order. "starling lab-node" relies on that
@@ -53,7 +53,7 @@ func (l Launcher) certsFlags(name string) []string {
 }
 
 func (l Launcher) endpoint(i int) string {
-	if l.certs(client.FirstAdmin) != "" {
+	if l.certs(admin.FirstAdmin) != "" {
 		return "https://" + loopback(l.port(i, httpPort))
 	}
 	return "http://" + loopback(l.port(i, httpPort))

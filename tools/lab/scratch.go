@@ -16,7 +16,7 @@ import (
 	"strings"
 	"sync"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/safefile"
 )
 
@@ -110,7 +110,7 @@ func (c *Cluster) checkPlacementIsFinal(ctx context.Context) error {
 		}
 
 		allInSync := inSync == doc.Partitions*min(n, doc.Replicas)
-		isInactive := func(m client.Member) bool { return m.State != "active" }
+		isInactive := func(m admin.Member) bool { return m.State != "active" }
 		if len(doc.Members) < n || !allInSync || slices.ContainsFunc(doc.Members, isInactive) {
 			return fmt.Errorf("%s reports that nodes are still joining", doc.Node)
 		}

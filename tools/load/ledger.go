@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	starling "starling/client"
+	"starling/client/admin"
 )
 
 // A Ledger records the puts of a key that has a single writer, and checks that no acknowledged put
@@ -163,7 +163,7 @@ type verifier struct {
 }
 
 func (v *verifier) fetchAddresses() error {
-	var doc starling.Cluster
+	var doc admin.Cluster
 	var err error
 	for v.live = range v.all.endpoints {
 		if err = getJSON(v.ctx, v.transport, v.all.endpoints[v.live]+"/v1/cluster", &doc); err == nil {

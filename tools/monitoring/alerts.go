@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/health/diagnosis"
 )
 
@@ -89,7 +89,7 @@ func findingAlert(k *diagnosis.Kind) Alert {
 		},
 	}
 
-	if k.Severity == client.Critical {
+	if k.Severity == admin.Critical {
 		a.Severity = Critical
 	}
 	return a

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/certs"
 	"starling/internal/words"
@@ -142,14 +143,14 @@ func createCA(a *cli.App, dir string, validity time.Duration) error {
 		return fmt.Errorf("%s already contains a CA: choose another --dir, or replace the CA with --rotate", dir)
 	}
 	if err == nil {
-		_, err = ca.Issue(certs.Request{Role: certs.Client, Name: client.FirstAdmin, Lifetime: year})
+		_, err = ca.Issue(certs.Request{Role: certs.Client, Name: admin.FirstAdmin, Lifetime: year})
 	}
 	if err != nil {
 		return err
 	}
 	defer a.Note("Keep %s secret and do not copy it to the nodes. Next: starling cert node NAME=HOST ...",
 		filepath.Join(dir, certs.CAKeyFile))
-	return printCerts(a, filepath.Join(dir, certs.CAFile), filepath.Join(dir, client.FirstAdmin, certs.CertFile))
+	return printCerts(a, filepath.Join(dir, certs.CAFile), filepath.Join(dir, admin.FirstAdmin, certs.CertFile))
 }
 
 func newCertNodeCommand(a *cli.App, dir *string) *cobra.Command {
@@ -406,7 +407,7 @@ func findCerts(dir, arg string, onlyOld bool) ([]*x509.Certificate, error) {
 
 func revokeCerts(ctx context.Context, a *cli.App, fingerprints []string) error {
 	for _, f := range fingerprints {
-		if err := revoke(ctx, a, (*client.Client).RevokeCertificate, f, "revoked the certificate "+f); err != nil {
+		if err := revoke(ctx, a, (*admin.Client).RevokeCertificate, f, "revoked the certificate "+f); err != nil {
 			return err
 		}
 	}
@@ -420,7 +421,7 @@ func newCertRevokedCommand(a *cli.App) *cobra.Command {
 		Example: "  starling --certs-dir certs/admin cert revoked",
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).Revocations)
+			doc, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Revocations)
 			if err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/server"
 )
@@ -28,7 +29,7 @@ token"), a password, or a certificate ("starling cert client").`,
 
 	cmd.AddCommand(newUserListCommand(a), newUserCreateCommand(a),
 		newUserRemoveCommand(a), newPasswordCommand(a), newRecoverCommand(a),
-		newGrantCommand(a, (*client.Client).Grant, &cobra.Command{
+		newGrantCommand(a, (*admin.Client).Grant, &cobra.Command{
 			Use:   "grant NAME RIGHT[,RIGHT...] [BUCKET[/PREFIX]]",
 			Short: "Grant rights to a user",
 			Long: `Grant rights to a user. admin includes all other rights; otherwise no right implies
@@ -45,7 +46,7 @@ another.
   starling user grant shipper write 'logs-*'
   starling user grant prometheus operate`,
 		}),
-		newGrantCommand(a, (*client.Client).Revoke, &cobra.Command{
+		newGrantCommand(a, (*admin.Client).Revoke, &cobra.Command{
 			Use:   "revoke NAME RIGHT[,RIGHT...] [BUCKET[/PREFIX]]",
 			Short: "Revoke rights from a user",
 			Long: `Revoke grants, which must be specified exactly as they were granted. The remaining
@@ -60,10 +61,10 @@ grants are shown, because one of them may still cover the same keys.`,
 func revoke(
 	ctx context.Context,
 	a *cli.App,
-	call func(*client.Client, context.Context, string) (*client.Propagation, error),
+	call func(*admin.Client, context.Context, string) (*admin.Propagation, error),
 	id, message string,
 ) error {
-	propagation, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Propagation, error) {
+	propagation, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Propagation, error) {
 		return call(c, ctx, id)
 	})
 	if err != nil {
@@ -77,7 +78,7 @@ func revoke(
 	return a.PrintLine(cli.Plain, "%s", message)
 }
 
-func userTable(users ...client.User) *cli.Table {
+func userTable(users ...admin.User) *cli.Table {
 	t := cli.NewTable("USER", "PASSWORD", "GRANTS")
 	for _, u := range users {
 		password := "no"
@@ -92,9 +93,9 @@ func userTable(users ...client.User) *cli.Table {
 
 // changeUser invokes call and prints the updated user.
 func changeUser(
-	ctx context.Context, a *cli.App, call func(*client.Client, context.Context) (*client.User, error),
+	ctx context.Context, a *cli.App, call func(*admin.Client, context.Context) (*admin.User, error),
 ) error {
-	user, err := cli.CallNode(ctx, a, call)
+	user, err := cli.CallAdmin(ctx, a, call)
 	if err != nil {
 		return err
 	}
@@ -110,7 +111,7 @@ func newUserListCommand(a *cli.App) *cobra.Command {
 		Example: "  starling user ls",
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).Users)
+			doc, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Users)
 			if err != nil {
 				return err
 			}
@@ -127,7 +128,7 @@ func newUserCreateCommand(a *cli.App) *cobra.Command {
 		Example: "  starling user create alice",
 		Args:    cli.ExactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return changeUser(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.User, error) {
+			return changeUser(cmd.Context(), a, func(c *admin.Client, ctx context.Context) (*admin.User, error) {
 				return c.CreateUser(ctx, args[0])
 			})
 		},
@@ -142,7 +143,7 @@ func newUserRemoveCommand(a *cli.App) *cobra.Command {
 		Example: "  starling user remove alice",
 		Args:    cli.ExactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return revoke(cmd.Context(), a, (*client.Client).RemoveUser, args[0], "removed the user "+args[0])
+			return revoke(cmd.Context(), a, (*admin.Client).RemoveUser, args[0], "removed the user "+args[0])
 		},
 	}
 }
@@ -163,7 +164,7 @@ with it.`,
 	remove := cmd.Flags().Bool("remove", false, "remove the password instead")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *remove {
-			return changeUser(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.User, error) {
+			return changeUser(cmd.Context(), a, func(c *admin.Client, ctx context.Context) (*admin.User, error) {
 				return c.RemovePassword(ctx, args[0])
 			})
 		}
@@ -178,7 +179,7 @@ with it.`,
 			return err
 		}
 
-		return changeUser(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.User, error) {
+		return changeUser(cmd.Context(), a, func(c *admin.Client, ctx context.Context) (*admin.User, error) {
 			return c.SetPassword(ctx, args[0], password)
 		})
 	}
@@ -190,7 +191,7 @@ with it.`,
 // rights by invoking call.
 func newGrantCommand(
 	a *cli.App,
-	call func(*client.Client, context.Context, string, ...client.Grant) (*client.User, error),
+	call func(*admin.Client, context.Context, string, ...admin.Grant) (*admin.User, error),
 	cmd *cobra.Command,
 ) *cobra.Command {
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -201,16 +202,16 @@ func newGrantCommand(
 	}
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var grants []client.Grant
+		var grants []admin.Grant
 		bucket, prefix, _ := strings.Cut(strings.Join(args[2:], ""), "/")
 		for right := range strings.SplitSeq(args[1], ",") {
-			grants = append(grants, client.Grant{
-				Right:  client.Right(right),
+			grants = append(grants, admin.Grant{
+				Right:  admin.Right(right),
 				Bucket: bucket,
 				Prefix: prefix,
 			})
 		}
-		return changeUser(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.User, error) {
+		return changeUser(cmd.Context(), a, func(c *admin.Client, ctx context.Context) (*admin.User, error) {
 			return call(c, ctx, args[0], grants...)
 		})
 	}
@@ -261,7 +262,7 @@ whose certificates come from another CA.`,
 
 // printToken prints only the token to standard output, so that it can be captured in a variable or
 // a file. The details go to standard error.
-func printToken(a *cli.App, token *client.Token) error {
+func printToken(a *cli.App, token *admin.Token) error {
 	defer a.NotePending(token.Propagation)
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(token)
@@ -291,7 +292,7 @@ token ls" shows the IDs. You can also pass the token itself; only its ID is sent
 		Example: "  starling token revoke 3f9c2a7e51d04b86",
 		Args:    cli.ExactArgs("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return revoke(cmd.Context(), a, (*client.Client).RevokeToken, args[0], "revoked the token")
+			return revoke(cmd.Context(), a, (*admin.Client).RevokeToken, args[0], "revoked the token")
 		},
 	})
 
@@ -309,8 +310,8 @@ func newTokenCreateCommand(a *cli.App) *cobra.Command {
 	validity := lifetimeFlag(cmd, 90*day)
 	note := cmd.Flags().String("note", "", "description of the token's purpose")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		token, err := cli.CallNode(cmd.Context(), a,
-			func(c *client.Client, ctx context.Context) (*client.Token, error) {
+		token, err := cli.CallAdmin(cmd.Context(), a,
+			func(c *admin.Client, ctx context.Context) (*admin.Token, error) {
 				return c.CreateToken(ctx, args[0], *validity, *note)
 			})
 		if err != nil {
@@ -330,7 +331,7 @@ func newTokenListCommand(a *cli.App) *cobra.Command {
 		Example: "  starling token ls",
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).Tokens)
+			doc, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Tokens)
 			if err != nil {
 				return err
 			}
@@ -354,7 +355,7 @@ node last synchronized its users and revocations with a majority of the members.
 		Example: "  starling --certs-dir certs/admin whoami",
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := cli.CallNode(cmd.Context(), a, (*client.Client).Session)
+			s, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Session)
 			if err != nil {
 				return err
 			}

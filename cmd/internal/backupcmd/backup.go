@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -93,7 +94,7 @@ func targetOf(args []string) string {
 }
 
 func newBackupCreateCommand(a *cli.App) *cobra.Command {
-	r := client.BackupRequest{Kind: client.JobCreate}
+	r := admin.BackupRequest{Kind: admin.JobCreate}
 	cmd := &cobra.Command{
 		Use:   "create [TARGET]",
 		Short: "Back up a running cluster",
@@ -128,8 +129,8 @@ A backup is "damaged" if a job has found one of its files missing or damaged.`,
 		Args:    optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			list, err := callBackupTarget(cmd.Context(), a, func(
-				c *client.Client, ctx context.Context,
-			) (*client.Backups, error) {
+				c *admin.Client, ctx context.Context,
+			) (*admin.Backups, error) {
 				return c.Backups(ctx, targetOf(args))
 			})
 			if err != nil {
@@ -144,7 +145,7 @@ A backup is "damaged" if a job has found one of its files missing or damaged.`,
 				}
 
 				color := cli.Plain
-				if b.State == client.BackupDamaged {
+				if b.State == admin.BackupDamaged {
 					color = cli.Red
 				}
 
@@ -159,9 +160,9 @@ A backup is "damaged" if a job has found one of its files missing or damaged.`,
 }
 
 // hasContents reports whether b has finished and its manifest's summary could be read.
-func hasContents(b client.Backup) bool { return b.State != client.BackupUnfinished && b.Cluster != "" }
+func hasContents(b admin.Backup) bool { return b.State != admin.BackupUnfinished && b.Cluster != "" }
 
-func backupRemarks(b client.Backup) string {
+func backupRemarks(b admin.Backup) string {
 	var remarks []string
 	if b.Error != "" {
 		remarks = append(remarks, b.Error)
@@ -201,8 +202,8 @@ each bucket.`,
 		Args:    optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b, err := callBackupTarget(cmd.Context(), a, func(
-				c *client.Client, ctx context.Context,
-			) (*client.Backup, error) {
+				c *admin.Client, ctx context.Context,
+			) (*admin.Backup, error) {
 				return c.ShowBackup(ctx, targetOf(args), id)
 			})
 			if err != nil {
@@ -216,7 +217,7 @@ each bucket.`,
 	return cmd
 }
 
-func printBackup(a *cli.App, b client.Backup) error {
+func printBackup(a *cli.App, b admin.Backup) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(b)
 	}
@@ -243,7 +244,7 @@ func printBackup(a *cli.App, b client.Backup) error {
 }
 
 func newBackupVerifyCommand(a *cli.App) *cobra.Command {
-	r := client.BackupRequest{Kind: client.JobVerify}
+	r := admin.BackupRequest{Kind: admin.JobVerify}
 	cmd := &cobra.Command{
 		Use:   "verify [TARGET]",
 		Short: "Check backups for missing or damaged files",
@@ -266,7 +267,7 @@ and the next backup replaces the file. If you repair a file, verify again.`,
 }
 
 func newBackupPruneCommand(a *cli.App) *cobra.Command {
-	r := client.BackupRequest{Kind: client.JobPrune}
+	r := admin.BackupRequest{Kind: admin.JobPrune}
 	var keepFor time.Duration
 	var yes bool
 	cmd := &cobra.Command{
@@ -313,10 +314,10 @@ members, including scheduled jobs. A node's job list is cleared when it restarts
 		Example: `  starling backup status`,
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			list, err := cli.CallNode(
+			list, err := cli.CallAdmin(
 				cmd.Context(),
 				a,
-				func(c *client.Client, ctx context.Context) (*client.BackupJobs, error) {
+				func(c *admin.Client, ctx context.Context) (*admin.BackupJobs, error) {
 					return c.BackupJobs(ctx, "")
 				},
 			)
@@ -349,9 +350,9 @@ done is not rolled back.`,
 		Example: `  starling backup cancel 20270104T030000.000-k3v7q2xa`,
 		Args:    cli.ExactArgs("JOB"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			job, err := cli.CallNode(cmd.Context(), a, func(
-				c *client.Client, ctx context.Context,
-			) (*client.BackupJob, error) {
+			job, err := cli.CallAdmin(cmd.Context(), a, func(
+				c *admin.Client, ctx context.Context,
+			) (*admin.BackupJob, error) {
 				return c.CancelBackupJob(ctx, args[0])
 			})
 			switch {
@@ -359,7 +360,7 @@ done is not rolled back.`,
 				return err
 			case a.Output == cli.OutputJSON:
 				return a.PrintJSON(job)
-			case job.State != client.JobRunning:
+			case job.State != admin.JobRunning:
 				return a.PrintLine(cli.Plain, "The job has already ended (state: %s).", job.State)
 			}
 
@@ -368,18 +369,18 @@ done is not rolled back.`,
 	}
 }
 
-// callBackupTarget is like cli.CallNode, but with a longer default timeout, because the node has to
-// access the backup storage.
+// callBackupTarget is like cli.CallAdmin, but with a longer default timeout, because the node has
+// to access the backup storage.
 func callBackupTarget[T any](
-	ctx context.Context, a *cli.App, call func(*client.Client, context.Context) (T, error),
+	ctx context.Context, a *cli.App, call func(*admin.Client, context.Context) (T, error),
 ) (T, error) {
 	defer func(given time.Duration) { a.Timeout = given }(a.Timeout)
-	a.Timeout = cmp.Or(a.Timeout, client.BackupTimeout)
-	return cli.CallNode(ctx, a, call)
+	a.Timeout = cmp.Or(a.Timeout, admin.BackupTimeout)
+	return cli.CallAdmin(ctx, a, call)
 }
 
 // pruneEffect describes which backups a prune removes.
-func pruneEffect(target string, r client.BackupRequest) string {
+func pruneEffect(target string, r admin.BackupRequest) string {
 	if r.Backup != "" {
 		return fmt.Sprintf("backup %s in %s will be removed permanently", r.Backup, target)
 	}
@@ -393,11 +394,11 @@ func pruneEffect(target string, r client.BackupRequest) string {
 
 // runJob starts a backup job on the first endpoint, polls its progress through any member, and
 // prints the result.
-func runJob(ctx context.Context, a *cli.App, target string, r client.BackupRequest) error {
+func runJob(ctx context.Context, a *cli.App, target string, r admin.BackupRequest) error {
 	r.Target = target
-	cluster, err := cli.CallNode(ctx, a, (*client.Client).Cluster)
+	cluster, err := cli.CallAdmin(ctx, a, (*admin.Client).Cluster)
 	if p, ok := errors.AsType[*client.Problem](err); ok && p.Status == http.StatusForbidden {
-		cluster = &client.Cluster{} // starting the job will report the missing permission
+		cluster = &admin.Cluster{} // starting the job will report the missing permission
 	} else if err != nil {
 		return err
 	}
@@ -409,14 +410,14 @@ func runJob(ctx context.Context, a *cli.App, target string, r client.BackupReque
 		}
 	}
 
-	c, err := a.Dial(o)
+	c, err := a.DialAdmin(o)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 
 	interruptible := cli.CancelOnSignal(ctx, func() {})
-	started, err := callBackupTarget(ctx, a, func(c *client.Client, ctx context.Context) (*client.BackupJob, error) {
+	started, err := callBackupTarget(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.BackupJob, error) {
 		return c.StartBackupJob(ctx, r)
 	})
 	if err != nil {
@@ -425,12 +426,12 @@ func runJob(ctx context.Context, a *cli.App, target string, r client.BackupReque
 
 	bar := a.NewProgressBar()
 	last, began := *started, time.Now()
-	job, err := c.AwaitBackupJob(interruptible, last, func(j client.BackupJob) {
+	job, err := c.AwaitBackupJob(interruptible, last, func(j admin.BackupJob) {
 		if j.ID != last.ID {
 			bar.Clear()
 			a.Note("The job was interrupted on %s and has resumed on %s.", last.Node, j.Node)
 			began = time.Now()
-		} else if j.State == client.JobRunning && j.Error != "" && last.Error == "" {
+		} else if j.State == admin.JobRunning && j.Error != "" && last.Error == "" {
 			bar.Clear()
 			a.Note("Waiting: %s", j.Error)
 		}
@@ -448,7 +449,7 @@ func runJob(ctx context.Context, a *cli.App, target string, r client.BackupReque
 	return errors.Join(printJob(a, job), err)
 }
 
-func jobProgressLine(j client.BackupJob, elapsed time.Duration) string {
+func jobProgressLine(j admin.BackupJob, elapsed time.Duration) string {
 	keys := j.TotalKeys - j.Unrestored() // includes the keys that a restore did not have to write
 	fraction := float64(j.Done) / float64(max(j.Total, 1))
 	if j.TotalKeys > 0 && j.Request.Prefix == nil { // Keys are finer than parts, if their total is known in advance.
@@ -459,7 +460,7 @@ func jobProgressLine(j client.BackupJob, elapsed time.Duration) string {
 		words.Bytes(j.SentBytes+j.FetchedBytes), cli.FormatRate(keys, "key", fraction, elapsed))
 }
 
-func printJob(a *cli.App, j client.BackupJob) error {
+func printJob(a *cli.App, j admin.BackupJob) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(j)
 	}
@@ -474,16 +475,16 @@ func printJob(a *cli.App, j client.BackupJob) error {
 	}
 
 	switch kind := j.Request.Kind; {
-	case kind == client.JobRestore:
+	case kind == admin.JobRestore:
 		l = append(l, restoreLines(j)...)
-	case j.State != client.JobDone:
-	case kind == client.JobCreate:
+	case j.State != admin.JobDone:
+	case kind == admin.JobCreate:
 		l.Add(cli.Green, "Backup %s is complete: %s read %s and uploaded %s (keys and tombstones), %s in total.",
 			j.Backup, j.Node, words.Bytes(j.ReadBytes), words.Count(j.Keys, "object"), words.Bytes(j.SentBytes))
-	case kind == client.JobVerify:
+	case kind == admin.JobVerify:
 		l.Add(cli.Green, "No damage found: verified %s with %s, %s in total.",
 			words.Count(j.Total, "part"), words.Count(j.Keys, "object"), words.Bytes(j.FetchedBytes))
-	case kind == client.JobPrune:
+	case kind == admin.JobPrune:
 		l.Add(cli.Plain, "Freed %s.", words.Bytes(j.FreedBytes))
 	}
 

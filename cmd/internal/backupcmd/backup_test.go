@@ -4,12 +4,12 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 func TestJobProgressLine(t *testing.T) {
-	got := jobProgressLine(client.BackupJob{
-		Request:   client.BackupRequest{Kind: client.JobCreate},
+	got := jobProgressLine(admin.BackupJob{
+		Request:   admin.BackupRequest{Kind: admin.JobCreate},
 		Done:      1,
 		Total:     4,
 		Keys:      7,

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/safefile"
 	"starling/internal/words"
@@ -227,7 +228,7 @@ func (e *exporter) run(ctx context.Context) error {
 		noteProperties(ctx, a, c, e.bucket)
 	}
 	if err == nil && a.HasCredentials() {
-		warnIfPartialAccess(ctx, a, c, e.bucket, e.opts.Prefix, client.RightList, client.RightRead)
+		warnIfPartialAccess(ctx, a, c, e.bucket, e.opts.Prefix, admin.RightList, admin.RightRead)
 	}
 	if n := e.withSiblings; n > 0 {
 		a.Note("%s siblings; each sibling is on its own line, newest last",
@@ -388,15 +389,15 @@ func noteProperties(ctx context.Context, a *cli.App, c *client.Client, bucket st
 // warnIfPartialAccess prints a warning if the caller's grants may have hidden some keys. Without
 // it, a partial export could be mistaken for a full backup.
 func warnIfPartialAccess(
-	ctx context.Context, a *cli.App, c *client.Client, bucket, prefix string, rights ...client.Right,
+	ctx context.Context, a *cli.App, c *client.Client, bucket, prefix string, rights ...admin.Right,
 ) {
-	s, err := c.Session(ctx)
+	s, err := admin.New(c).Session(ctx)
 	if err != nil {
 		a.Note("could not check whether your grants cover all these keys: %s", cli.ErrorText(err))
 		return
 	}
 
-	isDenied := func(r client.Right) bool { return !registry.Grants(s.Grants).Allows(r, bucket, prefix) }
+	isDenied := func(r admin.Right) bool { return !registry.Grants(s.Grants).Allows(r, bucket, prefix) }
 	if slices.ContainsFunc(rights, isDenied) {
 		a.Note("this covers only the keys in %s that %s may %s", bucket, s.User, words.List(rights))
 	}

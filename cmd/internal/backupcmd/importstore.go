@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/config"
 	"starling/internal/safefile"
@@ -190,7 +190,7 @@ func importStore(ctx context.Context, a *cli.App, o importOptions, s *storeFlags
 // maxValueBytes fetches a node's max_value_bytes setting, which requires the operate permission. If
 // that fails, it returns the default.
 func maxValueBytes(ctx context.Context, a *cli.App) int64 {
-	node, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Node, error) {
+	node, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Node, error) {
 		return c.Node(ctx, a.Endpoints()[0])
 	})
 	if err == nil {

@@ -9,13 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
 
 func newRestoreCommand(a *cli.App) *cobra.Command {
-	r := client.BackupRequest{Kind: client.JobRestore}
+	r := admin.BackupRequest{Kind: admin.JobRestore}
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "restore [TARGET | ID]",
@@ -95,7 +95,7 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 }
 
 // restoredNames returns the buckets that a restore writes to, or nil if it may write to any.
-func restoredNames(r client.BackupRequest) (names []string) {
+func restoredNames(r admin.BackupRequest) (names []string) {
 	for _, selection := range r.Buckets {
 		from, to, _ := strings.Cut(selection, "=")
 		names = append(names, cmp.Or(to, from))
@@ -104,7 +104,7 @@ func restoredNames(r client.BackupRequest) (names []string) {
 }
 
 // restoreWarning is printed before every restore, also if --yes skips the question.
-func restoreWarning(r client.BackupRequest) string {
+func restoreWarning(r admin.BackupRequest) string {
 	keys := "keys"
 	if r.Prefix != nil {
 		keys = fmt.Sprintf("keys with the prefix %q", *r.Prefix)
@@ -117,7 +117,7 @@ func restoreWarning(r client.BackupRequest) string {
 	return warning + ", unless this cluster still has their tombstones."
 }
 
-func restoreQuestion(r client.BackupRequest) string {
+func restoreQuestion(r admin.BackupRequest) string {
 	effects := []string{"missing keys will be written"}
 	if r.Undelete || r.Rewind {
 		effects = append(effects, "deleted keys will be restored")
@@ -140,8 +140,8 @@ func restoreQuestion(r client.BackupRequest) string {
 	return question
 }
 
-func restoreLines(j client.BackupJob) (l cli.Lines) {
-	if j.State != client.JobDone && j.TotalKeys == 0 { // The job ended before it read any key.
+func restoreLines(j admin.BackupJob) (l cli.Lines) {
+	if j.State != admin.JobDone && j.TotalKeys == 0 { // The job ended before it read any key.
 		return nil
 	}
 
@@ -168,7 +168,7 @@ func restoreLines(j client.BackupJob) (l cli.Lines) {
 	return l
 }
 
-func restoredUsersLines(users client.RestoredUsers, dryRun bool) (l cli.Lines) {
+func restoredUsersLines(users admin.RestoredUsers, dryRun bool) (l cli.Lines) {
 	verb := "Added"
 	if dryRun {
 		verb = "Would add"

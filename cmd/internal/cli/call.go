@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 const (
@@ -113,6 +114,15 @@ func (a *App) Dial(o client.Options) (*client.Client, error) {
 	return a.NewClient(o)
 }
 
+// DialAdmin is like [App.Dial] for a command that manages the cluster.
+func (a *App) DialAdmin(o client.Options) (*admin.Client, error) {
+	c, err := a.Dial(o)
+	if err != nil {
+		return nil, err
+	}
+	return admin.New(c), nil
+}
+
 // DialBulk creates a client and batch options for a command that sends many batches. The client
 // retries for long enough to survive a node failure.
 func (a *App) DialBulk(consistency client.Consistency) (*client.Client, client.BatchOptions, error) {
@@ -135,8 +145,7 @@ func (a *App) WithTimeout(ctx context.Context) (context.Context, context.CancelF
 	return context.WithTimeout(ctx, defaultTimeout)
 }
 
-// CallNode creates a client, runs call with the command's timeout, and closes the client. The
-// signature of call matches method expressions such as (*client.Client).Cluster.
+// CallNode creates a client, runs call with the command's timeout, and closes the client.
 func CallNode[T any](
 	ctx context.Context, a *App, call func(*client.Client, context.Context) (T, error),
 ) (result T, err error) {
@@ -149,6 +158,12 @@ func CallNode[T any](
 	ctx, cancel := a.WithTimeout(ctx)
 	defer cancel()
 	return call(c, ctx)
+}
+
+// CallAdmin is like [CallNode] for a call that manages the cluster. The signature of call matches
+// method expressions such as (*admin.Client).Cluster.
+func CallAdmin[T any](ctx context.Context, a *App, call func(*admin.Client, context.Context) (T, error)) (T, error) {
+	return CallNode(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return call(admin.New(c), ctx) })
 }
 
 // FetchBucket returns the properties of a bucket.
@@ -164,7 +179,7 @@ func (a *App) CompleteBucket(cmd *cobra.Command, args []string, _ string) (names
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 
-	list, err := CallNode(cmd.Context(), a, (*client.Client).Buckets)
+	list, err := CallAdmin(cmd.Context(), a, (*admin.Client).Buckets)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/store/bucket"
 )
@@ -54,7 +54,7 @@ func (a *App) OtherSites(ctx context.Context, names ...string) string {
 		return "" // The command will reject the name.
 	}
 
-	buckets, err := CallNode(ctx, a, (*client.Client).Buckets)
+	buckets, err := CallAdmin(ctx, a, (*admin.Client).Buckets)
 	if err != nil {
 		return "any linked site"
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/term"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 // Secrets are passed in environment variables and never in flags, because every user of a machine
@@ -57,7 +58,7 @@ func (a *App) readCredentials() (o client.Options, err error) {
 	switch {
 	case a.auth.tokenFile != "" && a.auth.user != "":
 		return o, errors.New("--token-file and --user cannot be used together")
-	case strings.Contains(a.auth.tokenFile, client.TokenPrefix) && !FileExists(a.auth.tokenFile):
+	case strings.Contains(a.auth.tokenFile, admin.TokenPrefix) && !FileExists(a.auth.tokenFile):
 		return o, errors.New("--token-file expects a file path; to pass the token itself, set $" + tokenEnv)
 	case a.auth.tokenFile != "":
 		// A pipe can be read only once.

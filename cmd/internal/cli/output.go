@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/term"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 )
 
@@ -196,7 +196,7 @@ func OrDash(s string) string {
 }
 
 // NotePending prints a note about the members that have not confirmed a change.
-func (a *App) NotePending(s client.Propagation) {
+func (a *App) NotePending(s admin.Propagation) {
 	if len(s.Pending) > 0 {
 		a.Note(
 			"Not yet in effect on %s, which did not confirm the change. "+
@@ -206,7 +206,7 @@ func (a *App) NotePending(s client.Propagation) {
 }
 
 // FormatGrants formats grants in the syntax of the command line. They must be sorted by scope.
-func FormatGrants(grants []client.Grant) string {
+func FormatGrants(grants []admin.Grant) string {
 	var b strings.Builder
 	for i, g := range grants {
 		if i+1 < len(grants) && grants[i+1].Scope() == g.Scope() {

@@ -13,21 +13,22 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
 var testTime = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
 // HealthOf returns a health report that matches the members of a fake node.
-func HealthOf(members []map[string]any) *client.Health {
-	h := &client.Health{Node: "n1", At: client.Time{Time: testTime}, Healthy: true, Findings: []client.Finding{}}
+func HealthOf(members []map[string]any) *admin.Health {
+	h := &admin.Health{Node: "n1", At: client.Time{Time: testTime}, Healthy: true, Findings: []admin.Finding{}}
 	for _, m := range members {
 		if m["state"] == "removed" {
 			continue
 		}
 
-		n := client.NodeHealth{Name: m["name"].(string), HTTP: m["http"].(string), Up: m["alive"].(bool)}
+		n := admin.NodeHealth{Name: m["name"].(string), HTTP: m["http"].(string), Up: m["alive"].(bool)}
 		if n.Up {
-			n.Vitals = &client.Vitals{
+			n.Vitals = &admin.Vitals{
 				Version:            "v1.2.0",
 				UptimeSeconds:      5400,
 				ClockOffsetSeconds: -0.002,
@@ -36,15 +37,15 @@ func HealthOf(members []map[string]any) *client.Health {
 				DiskTotalBytes:     64 << 30,
 			}
 		} else {
-			h.Healthy, h.Findings = false, append(h.Findings, client.Finding{
+			h.Healthy, h.Findings = false, append(h.Findings, admin.Finding{
 				Name:     "NodeDown",
-				Severity: client.Warning,
+				Severity: admin.Warning,
 				Subject:  n.Name,
 				Since:    client.Time{Time: testTime.Add(-3 * time.Minute)},
 				Summary:  n.Name + " is down.\x1b[2J",
 				Impact:   "Its clients must use another node.",
 				Runbook:  "docs/runbooks/NodeDown.md",
-				Steps: []client.Step{
+				Steps: []admin.Step{
 					{Text: "Read its log."},
 					{Text: "Start it, and watch:", Command: "starling status --watch"},
 				},
@@ -153,6 +154,6 @@ func RepairStatusDoc(unreachable []string, members ...map[string]any) map[string
 }
 
 // MemberScrubDoc returns the scrub status of a cluster in which all members responded.
-func MemberScrubDoc(members ...client.MemberScrub) *client.ScrubStatus {
-	return &client.ScrubStatus{Node: "n1", Members: members, Unreachable: []string{}}
+func MemberScrubDoc(members ...admin.MemberScrub) *admin.ScrubStatus {
+	return &admin.ScrubStatus{Node: "n1", Members: members, Unreachable: []string{}}
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -81,14 +81,14 @@ type checklistResult struct {
 
 // clusterState holds the data that the checklist is evaluated against.
 type clusterState struct {
-	health  *client.Health
-	cluster *client.Cluster
-	nodes   map[string]*client.Node // by name; only members that responded
+	health  *admin.Health
+	cluster *admin.Cluster
+	nodes   map[string]*admin.Node // by name; only members that responded
 }
 
 // evaluateChecklist evaluates every item. An item that cannot be checked counts as not met.
 func (e *clusterState) evaluateChecklist() (results []checklistResult) {
-	unreported := e.memberNames(func(n client.NodeHealth) bool { return n.Vitals == nil })
+	unreported := e.memberNames(func(n admin.NodeHealth) bool { return n.Vitals == nil })
 	for _, item := range checklist {
 		var reasons []string
 		if item.check != nil {
@@ -118,7 +118,7 @@ func (e *clusterState) evaluateChecklist() (results []checklistResult) {
 	return results
 }
 
-func (e *clusterState) memberNames(match func(client.NodeHealth) bool) (names []string) {
+func (e *clusterState) memberNames(match func(admin.NodeHealth) bool) (names []string) {
 	for _, n := range e.health.Nodes {
 		if match(n) {
 			names = append(names, n.Name)
@@ -160,12 +160,12 @@ func (e *clusterState) checkZones() string {
 // also fails for a member whose release does not have the setting.
 func settingIsNot(name, bad string) func(*clusterState) string {
 	return func(e *clusterState) string {
-		unreachable := e.memberNames(func(n client.NodeHealth) bool { return e.nodes[n.Name] == nil })
+		unreachable := e.memberNames(func(n admin.NodeHealth) bool { return e.nodes[n.Name] == nil })
 		if unreachable != nil {
 			return "The settings of " + words.List(unreachable) + " could not be fetched."
 		}
 
-		offenders := e.memberNames(func(n client.NodeHealth) bool {
+		offenders := e.memberNames(func(n admin.NodeHealth) bool {
 			value := e.nodes[n.Name].Setting(name)
 			return value == bad || value == ""
 		})

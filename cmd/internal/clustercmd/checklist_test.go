@@ -6,23 +6,23 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/health/diagnosis"
 )
 
 // productionReadyState returns a cluster that meets every item of the checklist.
 func productionReadyState() *clusterState {
 	e := &clusterState{
-		health:  &client.Health{Healthy: true},
-		nodes:   map[string]*client.Node{},
-		cluster: &client.Cluster{Replicas: 3, Members: []client.Member{{Name: "gone", State: stateRemoved}}},
+		health:  &admin.Health{Healthy: true},
+		nodes:   map[string]*admin.Node{},
+		cluster: &admin.Cluster{Replicas: 3, Members: []admin.Member{{Name: "gone", State: stateRemoved}}},
 	}
 
 	for _, name := range []string{"n1", "n2", "n3"} {
-		e.health.Nodes = append(e.health.Nodes, client.NodeHealth{Name: name, Up: true, Vitals: &client.Vitals{}})
-		e.cluster.Members = append(e.cluster.Members, client.Member{Name: name, Zone: name})
-		e.nodes[name] = &client.Node{
-			Settings: []client.Setting{
+		e.health.Nodes = append(e.health.Nodes, admin.NodeHealth{Name: name, Up: true, Vitals: &admin.Vitals{}})
+		e.cluster.Members = append(e.cluster.Members, admin.Member{Name: name, Zone: name})
+		e.nodes[name] = &admin.Node{
+			Settings: []admin.Setting{
 				{Name: "security", Value: "require"}, {Name: "drain_delay", Value: "5s"},
 				{Name: "backup_every", Value: "24h"},
 			},
@@ -45,7 +45,7 @@ func TestChecklist(t *testing.T) {
 		{"security", func(e *clusterState) { e.nodes["n2"].Settings[0].Value = "off" }},
 		{"draining", func(e *clusterState) { e.nodes["n2"].Settings[1].Value = "0s" }},
 		{"backups", func(e *clusterState) { e.nodes["n2"].Settings = e.nodes["n2"].Settings[:2] }},
-		{"durability", func(e *clusterState) { e.health.Findings = []client.Finding{{Name: "UnsafeSettings"}} }},
+		{"durability", func(e *clusterState) { e.health.Findings = []admin.Finding{{Name: "UnsafeSettings"}} }},
 		{"security backups draining", func(e *clusterState) { delete(e.nodes, "n3") }},
 		{"copies durability security certificates backups disks clocks descriptors uniformity", func(e *clusterState) {
 			e.health.Nodes[0].Vitals = nil

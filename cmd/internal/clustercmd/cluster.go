@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -26,7 +27,7 @@ func newClusterCommand(a *cli.App) *cobra.Command {
 }
 
 func newPlanCommand(a *cli.App) *cobra.Command {
-	var p client.Proposal
+	var p admin.Proposal
 	cmd := &cobra.Command{
 		Use:   "plan",
 		Short: "Preview a membership change without applying it",
@@ -100,9 +101,9 @@ repeat the command.`,
 		}
 
 		return changeMembership(ctx, a, memberChange{
-			proposal: client.Proposal{Leave: []string{node}},
+			proposal: admin.Proposal{Leave: []string{node}},
 			question: node + " will transfer its data, leave the cluster permanently and stop",
-			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
+			apply: func(c *admin.Client, ctx context.Context) (*admin.Change, error) {
 				return c.Leave(ctx, node, force)
 			},
 			wait: wait,
@@ -145,9 +146,9 @@ to older values, and its linearizable keys become unavailable. See
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return changeMembership(cmd.Context(), a, memberChange{
-			proposal: client.Proposal{Remove: args},
+			proposal: admin.Proposal{Remove: args},
 			question: words.List(args) + " will be removed permanently, and any data stored only there will be lost",
-			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
+			apply: func(c *admin.Client, ctx context.Context) (*admin.Change, error) {
 				return c.Remove(ctx, args, force)
 			},
 		}, &o)
@@ -188,7 +189,7 @@ If you removed or replaced nodes, first make sure that they are stopped, and wai
 			return err
 		}
 
-		switch doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).AcceptLoss); {
+		switch doc, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).AcceptLoss); {
 		case err != nil:
 			return err
 		case a.Output == cli.OutputJSON:
@@ -237,10 +238,10 @@ overrides them in the same way.`,
 		}
 
 		return changeMembership(cmd.Context(), a, memberChange{
-			proposal: client.Proposal{Replace: []string{dead + ":" + by}},
+			proposal: admin.Proposal{Replace: []string{dead + ":" + by}},
 			question: by + " will replace " + dead + ", which will be removed from the cluster permanently, " +
 				"and any data stored only there will be lost",
-			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
+			apply: func(c *admin.Client, ctx context.Context) (*admin.Change, error) {
 				return c.Replace(ctx, dead, by, force)
 			},
 		}, &o)
@@ -251,9 +252,9 @@ overrides them in the same way.`,
 
 // memberChange describes a membership change: how to preview, confirm and apply it.
 type memberChange struct {
-	proposal client.Proposal
+	proposal admin.Proposal
 	question string // confirmation prompt, without final punctuation
-	apply    func(*client.Client, context.Context) (*client.Change, error)
+	apply    func(*admin.Client, context.Context) (*admin.Change, error)
 	wait     bool
 }
 
@@ -274,7 +275,7 @@ func changeMembership(ctx context.Context, a *cli.App, c memberChange, o *cli.Ch
 		}
 	}
 
-	result, err := cli.CallNode(ctx, a, c.apply)
+	result, err := cli.CallAdmin(ctx, a, c.apply)
 	if err != nil {
 		return addLossDetails(err)
 	}
@@ -292,7 +293,7 @@ func changeMembership(ctx context.Context, a *cli.App, c memberChange, o *cli.Ch
 // change would lose or put at risk.
 func addLossDetails(err error) error {
 	var p *client.Problem
-	if errors.As(err, &p) && p.Type == client.ProblemPrecondition {
+	if errors.As(err, &p) && p.Type == admin.ProblemPrecondition {
 		for _, line := range describeLoss(p.LostPartitions, p.AtRiskPartitions) {
 			err = fmt.Errorf("%w\n  %s", err, line)
 		}
@@ -320,7 +321,7 @@ func confirmChange(ctx context.Context, a *cli.App, c memberChange, yes bool) er
 }
 
 // printChange prints the state and plan of a membership change that has started.
-func printChange(a *cli.App, change *client.Change) error {
+func printChange(a *cli.App, change *admin.Change) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(change)
 	}
@@ -353,7 +354,7 @@ func targetNode(ctx context.Context, a *cli.App, args []string) (string, error) 
 		return "", cli.Usagef("NODE is required when several endpoints are given")
 	}
 
-	doc, err := cli.CallNode(ctx, a, (*client.Client).Cluster)
+	doc, err := cli.CallAdmin(ctx, a, (*admin.Client).Cluster)
 	if err != nil {
 		return "", err
 	}
@@ -364,7 +365,7 @@ func targetNode(ctx context.Context, a *cli.App, args []string) (string, error) 
 }
 
 // notReadyError returns the error for a node whose response has no cluster ID.
-func notReadyError(doc *client.Cluster) error {
+func notReadyError(doc *admin.Cluster) error {
 	if doc.WaitingFor == "" {
 		return errors.New("the node has not joined a cluster")
 	}
@@ -391,10 +392,10 @@ func completeMembers(a *cli.App) cobra.CompletionFunc {
 
 func newKeysCommand(a *cli.App) *cobra.Command {
 	show := func(
-		call func(*client.Client, context.Context) (*client.Keyring, error),
+		call func(*admin.Client, context.Context) (*admin.Keyring, error),
 	) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, call)
+			doc, err := cli.CallAdmin(cmd.Context(), a, call)
 			if err != nil {
 				return err
 			}
@@ -419,7 +420,7 @@ func newKeysCommand(a *cli.App) *cobra.Command {
 over mutual TLS, so you never need to see or copy one.`,
 		Example: "  starling cluster keys\n  starling cluster keys rotate",
 		Args:    cli.ExactArgs(),
-		RunE:    show((*client.Client).GossipKeys),
+		RunE:    show((*admin.Client).GossipKeys),
 	}
 
 	cmd.AddCommand(&cobra.Command{
@@ -430,7 +431,7 @@ encrypt with it, and then reject the old key. A member that is down fetches the
 new key when it returns. If the command is interrupted, run it again.`,
 		Example: "  starling cluster keys rotate",
 		Args:    cli.ExactArgs(),
-		RunE:    show((*client.Client).RotateGossipKey),
+		RunE:    show((*admin.Client).RotateGossipKey),
 	})
 
 	return cmd

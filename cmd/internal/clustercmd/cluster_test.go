@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 	"starling/internal/words"
@@ -81,16 +81,16 @@ func TestAwaitRemoval(t *testing.T) {
 
 func TestPlanFormatting(t *testing.T) {
 	for want, got := range map[string]string{
-		"no data needs to be transferred": formatTransfers(&client.Plan{}),
-		"transfers 1 replica of 1 partition, 7 B in total": formatTransfers(&client.Plan{
+		"no data needs to be transferred": formatTransfers(&admin.Plan{}),
+		"transfers 1 replica of 1 partition, 7 B in total": formatTransfers(&admin.Plan{
 			Partitions: 1,
 			Replicas:   1,
 			Bytes:      7,
 		}),
 		"none (a partition has no quorum)": formatTolerance(
-			client.FaultTolerance{Nodes: -1, Zones: -1},
+			admin.FaultTolerance{Nodes: -1, Zones: -1},
 		),
-		"0 nodes or 2 zones":                              formatTolerance(client.FaultTolerance{Zones: 2}),
+		"0 nodes or 2 zones":                              formatTolerance(admin.FaultTolerance{Zones: 2}),
 		"3 partitions (4, 2, 9)":                          formatPartitions([]int{4, 2, 9}),
 		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)": formatPartitions(make([]int, 11)),
 		"0 B":         words.Bytes(0),

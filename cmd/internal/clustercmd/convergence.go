@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -58,13 +58,13 @@ The exit code is 4 if the cluster has not converged.`,
 	}
 }
 
-func fetchStalePairs(ctx context.Context, a *cli.App) (*client.Convergence, error) {
-	return cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Convergence, error) {
-		return c.Convergence(ctx, client.StalePairs)
+func fetchStalePairs(ctx context.Context, a *cli.App) (*admin.Convergence, error) {
+	return cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Convergence, error) {
+		return c.Convergence(ctx, admin.StalePairs)
 	})
 }
 
-func printConvergence(a *cli.App, doc *client.Convergence) error {
+func printConvergence(a *cli.App, doc *admin.Convergence) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(doc)
 	}
@@ -109,7 +109,7 @@ func printConvergence(a *cli.App, doc *client.Convergence) error {
 
 // formatConvergence returns a one-line summary: the age of the oldest proof if the cluster has
 // converged, or else the reasons why it has not.
-func formatConvergence(doc *client.Convergence) string {
+func formatConvergence(doc *admin.Convergence) string {
 	if !doc.Converged {
 		return "not converged: " + strings.Join(convergenceBlockers(doc), ", ")
 	}
@@ -120,7 +120,7 @@ func formatConvergence(doc *client.Convergence) string {
 }
 
 // convergenceBlockers lists the reasons why the cluster has not converged.
-func convergenceBlockers(doc *client.Convergence) []string {
+func convergenceBlockers(doc *admin.Convergence) []string {
 	var list []string
 	if doc.Stale > 0 {
 		list = append(list, words.Count(doc.Stale, "unverified replica pair"))
@@ -168,7 +168,7 @@ func (g *staleGroup) oldest() string {
 }
 
 // staleGroups groups the pairs without a valid proof by their two nodes, largest group first.
-func staleGroups(pairs []client.ConvergencePair) []*staleGroup {
+func staleGroups(pairs []admin.ConvergencePair) []*staleGroup {
 	groups := make(map[[2]string]*staleGroup)
 	for _, p := range pairs {
 		if p.Valid {

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 func TestFormatConvergence(t *testing.T) {
 	age := func(seconds float64) *float64 { return &seconds }
-	for want, doc := range map[string]client.Convergence{
+	for want, doc := range map[string]admin.Convergence{
 		"converged, oldest proof 0.0 s ago": {
 			Converged:          true,
 			PairsTotal:         1,
@@ -47,9 +47,9 @@ func TestFormatConvergence(t *testing.T) {
 
 // Groups are sorted by how many pairs they have, then by name.
 func TestStaleGroups(t *testing.T) {
-	var pairs []client.ConvergencePair
+	var pairs []admin.ConvergencePair
 	for i, names := range []string{"ac", "ab", "bc", "bc"} {
-		pairs = append(pairs, client.ConvergencePair{Partition: i, A: names[:1], B: names[1:]})
+		pairs = append(pairs, admin.ConvergencePair{Partition: i, A: names[:1], B: names[1:]})
 	}
 
 	var got []string

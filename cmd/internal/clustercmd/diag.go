@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/safefile"
 	"starling/internal/words"
@@ -120,13 +121,13 @@ func writeDiagArchive(ctx context.Context, a *cli.App, o diagOptions) (err error
 	}
 
 	if len(members) == 0 { // The node has no cluster yet, and is the only source.
-		self, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Node, error) {
+		self, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Node, error) {
 			return c.Node(ctx, a.Endpoints()[0])
 		})
 		if err != nil {
 			return err
 		}
-		members = []client.Member{{Name: self.Name, HTTP: a.Endpoints()[0]}}
+		members = []admin.Member{{Name: self.Name, HTTP: a.Endpoints()[0]}}
 	}
 
 	limit := diagTimeout
@@ -134,7 +135,7 @@ func writeDiagArchive(ctx context.Context, a *cli.App, o diagOptions) (err error
 		limit += o.cpu
 	}
 
-	c, err := a.Dial(client.Options{Attempts: len(a.Endpoints()), AttemptTimeout: limit, Timeout: 2 * limit})
+	c, err := a.DialAdmin(client.Options{Attempts: len(a.Endpoints()), AttemptTimeout: limit, Timeout: 2 * limit})
 	if err != nil {
 		return err
 	}
@@ -207,11 +208,11 @@ func (c *countingWriter) Write(b []byte) (int, error) {
 
 // fetchDiagnostics adds the cluster-wide documents and every member's files to d.
 func fetchDiagnostics(
-	ctx context.Context, a *cli.App, d *diagArchive, c *client.Client, members []client.Member, o diagOptions,
+	ctx context.Context, a *cli.App, d *diagArchive, c *admin.Client, members []admin.Member, o diagOptions,
 ) {
 	convergence, err := fetchStalePairs(ctx, a)
 	d.addJSON("convergence.json", convergence, err)
-	plan, err := fetchPlan(ctx, a, client.Proposal{})
+	plan, err := fetchPlan(ctx, a, admin.Proposal{})
 	d.addJSON("plan.json", plan, err)
 
 	doctor, err := diagnose(ctx, a)
@@ -220,7 +221,7 @@ func fetchDiagnostics(
 
 	folders := assignFolders(members)
 	responded := make([]bool, len(members))
-	forEachMember(members, func(i int, m client.Member) {
+	forEachMember(members, func(i int, m admin.Member) {
 		files := diagFiles
 		if o.profiles {
 			files = slices.Concat(files, diagProfiles, []diagFile{{
@@ -251,7 +252,7 @@ func fetchDiagnostics(
 }
 
 // fetchMemberFile fetches a path from a member, or from a node without a cluster if m has no ID.
-func fetchMemberFile(ctx context.Context, c *client.Client, m client.Member, path string) ([]byte, error) {
+func fetchMemberFile(ctx context.Context, c *admin.Client, m admin.Member, path string) ([]byte, error) {
 	if m.ID == "" {
 		return c.Fetch(ctx, m.HTTP, path)
 	}
@@ -280,7 +281,7 @@ func newDiagArchive(w io.Writer) *diagArchive {
 }
 
 // assignFolders returns a distinct folder name for each member.
-func assignFolders(members []client.Member) (folders []string) {
+func assignFolders(members []admin.Member) (folders []string) {
 	taken := map[string]bool{}
 	for _, m := range members {
 		folder := nodeFolder(m.Name)

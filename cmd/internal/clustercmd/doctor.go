@@ -11,20 +11,21 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
 
 // doctorDoc is the JSON output of "starling doctor".
 type doctorDoc struct {
-	*client.Health
+	*admin.Health
 	// Unreachable maps each member that is up, but whose HTTP address cannot be reached from this
 	// machine, to the reason. The nodes cannot detect this themselves.
 	Unreachable map[string]string `json:"unreachable"`
 	// Checklist is set only with --production.
 	Checklist []checklistResult `json:"checklist,omitempty"`
 
-	nodeInfo map[string]*client.Node // by member name
+	nodeInfo map[string]*admin.Node // by member name
 }
 
 func newDoctorCommand(a *cli.App) *cobra.Command {
@@ -67,7 +68,7 @@ func doctor(ctx context.Context, a *cli.App, production bool) error {
 	}
 
 	if production && len(doc.Nodes) > 0 {
-		cluster, err := cli.CallNode(ctx, a, (*client.Client).Cluster)
+		cluster, err := cli.CallAdmin(ctx, a, (*admin.Client).Cluster)
 		if err != nil {
 			return err
 		}
@@ -89,25 +90,25 @@ func doctor(ctx context.Context, a *cli.App, production bool) error {
 // diagnose fetches the health findings from one member, and then checks that every live member is
 // reachable from this machine. It fetches the settings of the other members through an endpoint.
 func diagnose(ctx context.Context, a *cli.App) (*doctorDoc, error) {
-	health, err := cli.CallNode(ctx, a, (*client.Client).Health)
+	health, err := cli.CallAdmin(ctx, a, (*admin.Client).Health)
 	if err != nil {
 		return nil, err
 	}
 
-	c, err := a.Dial(client.Options{Attempts: len(a.Endpoints())})
+	c, err := a.DialAdmin(client.Options{Attempts: len(a.Endpoints())})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
 
-	var up []client.Member
+	var up []admin.Member
 	for _, n := range health.Nodes {
 		if n.Up {
-			up = append(up, client.Member{Name: n.Name, HTTP: n.HTTP})
+			up = append(up, admin.Member{Name: n.Name, HTTP: n.HTTP})
 		}
 	}
 
-	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}, nodeInfo: map[string]*client.Node{}}
+	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}, nodeInfo: map[string]*admin.Node{}}
 	var mu sync.Mutex
 	ctx, cancel := a.WithTimeout(ctx)
 	defer cancel()
@@ -115,14 +116,14 @@ func diagnose(ctx context.Context, a *cli.App) (*doctorDoc, error) {
 	direct, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
-	forEachMember(up, func(_ int, m client.Member) {
+	forEachMember(up, func(_ int, m admin.Member) {
 		info, err := c.Node(direct, m.HTTP)
 		// A member's name may have a numeric suffix, as in n3-2.
 		if err == nil && !strings.HasPrefix(m.Name+"-", info.Name+"-") {
 			err = fmt.Errorf("%s responds at that address; check advertise_http", info.Name)
 		}
 		if err != nil {
-			info, _ = c.Node(ctx, client.Relayed(m.Name)) // The checklist reports a member without settings.
+			info, _ = c.Node(ctx, admin.Relayed(m.Name)) // The checklist reports a member without settings.
 		}
 
 		mu.Lock()
@@ -183,15 +184,15 @@ func printDoctor(a *cli.App, doc *doctorDoc) error {
 	return a.PrintLines(text)
 }
 
-var severityStyles = map[client.Severity]cli.Style{
-	client.Critical: cli.Red,
-	client.Warning:  cli.Amber,
-	client.Planned:  cli.Bold,
+var severityStyles = map[admin.Severity]cli.Style{
+	admin.Critical: cli.Red,
+	admin.Warning:  cli.Amber,
+	admin.Planned:  cli.Bold,
 }
 
 // nodeStyle returns the style for the most severe finding about the named node. findings must be
 // sorted by severity, worst first.
-func nodeStyle(findings []client.Finding, name string) cli.Style {
+func nodeStyle(findings []admin.Finding, name string) cli.Style {
 	for _, f := range findings {
 		if f.Concerns(name) {
 			return severityStyles[f.Severity]
@@ -201,8 +202,8 @@ func nodeStyle(findings []client.Finding, name string) cli.Style {
 }
 
 // addFinding appends a line with the finding's summary and the time at which it started.
-func addFinding(l *cli.Lines, f client.Finding, now time.Time) {
-	if f.Severity == client.Note {
+func addFinding(l *cli.Lines, f admin.Finding, now time.Time) {
+	if f.Severity == admin.Note {
 		l.Add(cli.Plain, "%s: %s (%s)", f.Severity, f.Summary, f.Name)
 		return
 	}
@@ -212,7 +213,7 @@ func addFinding(l *cli.Lines, f client.Finding, now time.Time) {
 
 // addAdvice appends a finding's impact and the steps to resolve it. If endpoints were given as
 // flags, they are added to the suggested commands that contact a node.
-func addAdvice(l *cli.Lines, f client.Finding, endpoints []string) {
+func addAdvice(l *cli.Lines, f admin.Finding, endpoints []string) {
 	l.Add(cli.Plain, "  %s", f.Impact)
 	for _, step := range f.Steps {
 		l.Add(cli.Plain, "  - %s", step.Text)

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -19,13 +19,13 @@ func TestDoctorGolden(t *testing.T) {
 			}),
 		}
 
-		doc.Findings = append(doc.Findings, client.Finding{
+		doc.Findings = append(doc.Findings, admin.Finding{
 			Name:     "FewCopies",
-			Severity: client.Note,
+			Severity: admin.Note,
 			Since:    doc.At,
 			Summary:  "There are few copies.",
 			Impact:   "It survives less.",
-			Steps:    []client.Step{{Text: "Add nodes."}},
+			Steps:    []admin.Step{{Text: "Add nodes."}},
 		})
 
 		for format, ext := range map[string]string{cli.OutputTable: ".txt", cli.OutputJSON: ".json"} {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 )
 
@@ -31,9 +31,9 @@ response of GET /v1/explain.`,
   starling explain carts alice -o json | jq '.replicas[] | {node, vector, siblings}'`,
 		Args: cli.ExactArgs("BUCKET", "KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, func(
-				c *client.Client, ctx context.Context,
-			) (*client.Explanation, error) {
+			doc, err := cli.CallAdmin(cmd.Context(), a, func(
+				c *admin.Client, ctx context.Context,
+			) (*admin.Explanation, error) {
 				return c.Explain(ctx, args[0], args[1])
 			})
 			if err != nil {
@@ -48,7 +48,7 @@ response of GET /v1/explain.`,
 	}
 }
 
-func printExplanation(a *cli.App, doc *client.Explanation) error {
+func printExplanation(a *cli.App, doc *admin.Explanation) error {
 	t := cli.NewTable("NODE", "ROLE", "HASH", "STORED", "HINTS", "ERROR")
 	for _, r := range doc.Replicas {
 		if r.Error != "" {
@@ -74,7 +74,7 @@ func printExplanation(a *cli.App, doc *client.Explanation) error {
 	return a.PrintLine(color, "partition %s: %s", partition, doc.Summary)
 }
 
-func hashCell(r client.ExplainedReplica) string {
+func hashCell(r admin.ExplainedReplica) string {
 	if r.Hinted {
 		return "(" + r.Hash + ")"
 	}
@@ -82,7 +82,7 @@ func hashCell(r client.ExplainedReplica) string {
 }
 
 // storedCell formats the number of siblings and how many of them are tombstones.
-func storedCell(siblings []client.ExplainedSibling) string {
+func storedCell(siblings []admin.ExplainedSibling) string {
 	deleted := 0
 	for _, s := range siblings {
 		if s.Deleted {
@@ -98,7 +98,7 @@ func storedCell(siblings []client.ExplainedSibling) string {
 }
 
 // hintsCell formats the number of hints that a replica holds and their target nodes.
-func hintsCell(r client.ExplainedReplica) string {
+func hintsCell(r admin.ExplainedReplica) string {
 	if r.Hints == 0 {
 		return "0"
 	}

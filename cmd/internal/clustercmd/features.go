@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/gossip/state"
 	"starling/internal/words"
@@ -26,7 +26,7 @@ that binary lacks a feature that the cluster requires.`,
 		Example: "  starling cluster features",
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).Cluster)
+			doc, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Cluster)
 			if err != nil {
 				return err
 			}
@@ -42,9 +42,9 @@ that binary lacks a feature that the cluster requires.`,
 	}
 }
 
-func printFeatures(a *cli.App, features []client.Feature) error {
+func printFeatures(a *cli.App, features []admin.Feature) error {
 	if a.Output == cli.OutputJSON {
-		return a.PrintJSON(append([]client.Feature{}, features...))
+		return a.PrintJSON(append([]admin.Feature{}, features...))
 	}
 	if len(features) == 0 {
 		_, err := fmt.Fprintln(a.Out, "No feature restricts which releases can run in this cluster.")
@@ -71,7 +71,7 @@ func printFeatures(a *cli.App, features []client.Feature) error {
 }
 
 // checkSupported returns an error if this binary lacks a feature that the cluster requires.
-func checkSupported(features []client.Feature) error {
+func checkSupported(features []admin.Feature) error {
 	var supported []string
 	for f := range state.Supported().All() {
 		supported = append(supported, f.String())

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -68,7 +69,7 @@ func completeMemberFlag(a *cli.App, cmd *cobra.Command, flag string) {
 
 // memberNames returns the member names for shell completion, or nil if no node responds.
 func memberNames(ctx context.Context, a *cli.App) (names []string) {
-	doc, err := cli.CallNode(ctx, a, (*client.Client).Cluster)
+	doc, err := cli.CallAdmin(ctx, a, (*admin.Client).Cluster)
 	if err != nil {
 		return nil
 	}
@@ -122,7 +123,7 @@ type memberFailure struct {
 type hintsDoc struct {
 	Hints       int64           `json:"hints"`
 	Bytes       int64           `json:"bytes"`
-	Holders     []client.Hints  `json:"holders"`
+	Holders     []admin.Hints   `json:"holders"`
 	Unreachable []memberFailure `json:"unreachable"`
 }
 
@@ -132,12 +133,12 @@ func listHints(ctx context.Context, a *cli.App) error {
 		return err
 	}
 
-	responses, err := callMembers(ctx, a, members, (*client.Client).Hints)
+	responses, err := callMembers(ctx, a, members, (*admin.Client).Hints)
 	if err != nil {
 		return err
 	}
 
-	doc := hintsDoc{Holders: []client.Hints{}}
+	doc := hintsDoc{Holders: []admin.Hints{}}
 	var failed error
 	doc.Unreachable, failed = checkResponses(a, responses)
 
@@ -201,7 +202,7 @@ func replayHints(ctx context.Context, a *cli.App, target string) error {
 		return err
 	}
 
-	replay := func(c *client.Client, ctx context.Context, address string) (*int64, error) {
+	replay := func(c *admin.Client, ctx context.Context, address string) (*int64, error) {
 		pending, err := c.ReplayHints(ctx, address, target)
 		return &pending, err
 	}

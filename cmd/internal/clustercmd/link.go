@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/sleep"
 	"starling/internal/words"
@@ -51,7 +51,7 @@ become siblings or are merged, as they are within one cluster.`,
 }
 
 func newLinkAddCommand(a *cli.App) *cobra.Command {
-	var o client.InviteOptions
+	var o admin.InviteOptions
 	var file string
 	var wait bool
 
@@ -106,24 +106,24 @@ The nodes use the proxy in their own HTTP_PROXY, HTTPS_PROXY and NO_PROXY.`,
 	return cmd
 }
 
-// callLink is like cli.CallNode, but by default allows the time that a change to a link may take.
+// callLink is like cli.CallAdmin, but by default allows the time that a change to a link may take.
 func callLink[T any](
-	ctx context.Context, a *cli.App, call func(*client.Client, context.Context) (T, error),
+	ctx context.Context, a *cli.App, call func(*admin.Client, context.Context) (T, error),
 ) (T, error) {
 	defer func(given time.Duration) { a.Timeout = given }(a.Timeout)
-	a.Timeout = cmp.Or(a.Timeout, client.LinkTimeout)
-	return cli.CallNode(ctx, a, call)
+	a.Timeout = cmp.Or(a.Timeout, admin.LinkTimeout)
+	return cli.CallAdmin(ctx, a, call)
 }
 
-func inviteLink(ctx context.Context, a *cli.App, bucket string, o *client.InviteOptions) error {
-	invitation, err := callLink(ctx, a, func(c *client.Client, ctx context.Context) (string, error) {
+func inviteLink(ctx context.Context, a *cli.App, bucket string, o *admin.InviteOptions) error {
+	invitation, err := callLink(ctx, a, func(c *admin.Client, ctx context.Context) (string, error) {
 		return c.InviteLink(ctx, bucket, o)
 	})
 	if err != nil {
 		return err
 	}
 	if a.Output == cli.OutputJSON {
-		return a.PrintJSON(client.InvitationDocument{Invitation: invitation})
+		return a.PrintJSON(admin.InvitationDocument{Invitation: invitation})
 	}
 
 	defer a.Note(
@@ -161,7 +161,7 @@ func acceptLink(ctx context.Context, a *cli.App, bucket, file string, urls []str
 		return err
 	}
 
-	l, err := callLink(ctx, a, func(c *client.Client, ctx context.Context) (*client.Link, error) {
+	l, err := callLink(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Link, error) {
 		return c.AcceptLink(ctx, bucket, invitation, urls)
 	})
 	if err == nil && wait {
@@ -177,7 +177,7 @@ func acceptLink(ctx context.Context, a *cli.App, bucket, file string, urls []str
 
 // awaitCopy shows the progress of a link until it follows the other site. The link retries after
 // every failure, so awaitCopy only reports failures and keeps waiting.
-func awaitCopy(ctx context.Context, a *cli.App, l *client.Link) (*client.Link, error) {
+func awaitCopy(ctx context.Context, a *cli.App, l *admin.Link) (*admin.Link, error) {
 	ctx, cancel := a.WaitContext(ctx)
 	defer cancel()
 
@@ -185,7 +185,7 @@ func awaitCopy(ctx context.Context, a *cli.App, l *client.Link) (*client.Link, e
 	reported := ""
 	defer bar.Clear()
 
-	for l.State != client.LinkFollowing {
+	for l.State != admin.LinkFollowing {
 		bar.Draw(copyProgressLine(*l))
 		if sleep.For(ctx, copyPollInterval) != nil {
 			return nil, fmt.Errorf(
@@ -194,15 +194,15 @@ func awaitCopy(ctx context.Context, a *cli.App, l *client.Link) (*client.Link, e
 				l.State)
 		}
 
-		links, err := cli.CallNode(ctx, a, (*client.Client).Links)
-		i := slices.IndexFunc(links, func(other client.Link) bool { return other.ID == l.ID })
+		links, err := cli.CallAdmin(ctx, a, (*admin.Client).Links)
+		i := slices.IndexFunc(links, func(other admin.Link) bool { return other.ID == l.ID })
 		var failure string
 		switch {
 		case err != nil:
 			failure = cli.ErrorText(err)
 		case i < 0: // This node may not have learned of the link yet.
 			failure = "the link has been removed, or the node does not know of it yet"
-		case links[i].State == client.LinkPaused:
+		case links[i].State == admin.LinkPaused:
 			return &links[i], nil
 		default:
 			l, failure = &links[i], links[i].Error
@@ -220,14 +220,14 @@ func awaitCopy(ctx context.Context, a *cli.App, l *client.Link) (*client.Link, e
 
 // copyProgressLine formats the progress of a copy. The total is an estimate, so the bar never
 // reaches 100%.
-func copyProgressLine(l client.Link) string {
+func copyProgressLine(l admin.Link) string {
 	if l.TotalKeys == 0 {
 		return formatCopied(l)
 	}
 	return cli.RenderBar(formatCopied(l), min(0.99, float64(l.ComparedKeys)/float64(l.TotalKeys)))
 }
 
-func formatCopied(l client.Link) string {
+func formatCopied(l admin.Link) string {
 	if l.TotalKeys < max(1, l.ComparedKeys) {
 		return words.Count(l.ComparedKeys, "key") + " compared"
 	}
@@ -256,12 +256,12 @@ buckets and the errors. Properties that differ between the sites follow the tabl
   starling link ls -o json | jq '.links[] | {bucket, lag_seconds}'`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			links, err := cli.CallNode(cmd.Context(), a, (*client.Client).Links)
+			links, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Links)
 			switch {
 			case err != nil:
 				return err
 			case a.Output == cli.OutputJSON:
-				return a.PrintJSON(client.LinksDocument{Links: links})
+				return a.PrintJSON(admin.LinksDocument{Links: links})
 			case len(links) == 0:
 				a.Note("No bucket is linked. See starling link add --help.")
 				return nil
@@ -272,14 +272,14 @@ buckets and the errors. Properties that differ between the sites follow the tabl
 	}
 }
 
-func printLink(a *cli.App, l *client.Link) error {
+func printLink(a *cli.App, l *admin.Link) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(l)
 	}
 	return printLinks(a, *l)
 }
 
-func printLinks(a *cli.App, links ...client.Link) error {
+func printLinks(a *cli.App, links ...admin.Link) error {
 	t := cli.NewTable("BUCKET", "STATE", "LAG", "KEYS", "ID", "OTHER SITE")
 	var details cli.Lines
 	for _, l := range links {
@@ -289,18 +289,18 @@ func printLinks(a *cli.App, links ...client.Link) error {
 
 		if isConnected(l) {
 			keys = strconv.FormatInt(l.LagKeys, 10)
-		} else if l.State == client.LinkWaiting {
+		} else if l.State == admin.LinkWaiting {
 			lag, keys = "-", "-"
 		}
 
 		t.Add(linkStyle(l), cli.OrDash(l.Bucket), string(l.State), lag, keys, l.ID,
 			cli.OrDash(strings.Join(l.PeerURLs, ",")))
-		if l.State == client.LinkCopying {
+		if l.State == admin.LinkCopying {
 			details.Add(cli.Plain, "%s: %s", name, copyProgressLine(l))
 		}
 		if l.InvitationExpired {
 			details.Add(cli.Amber, "%s: %s", name, summarizeLink(l))
-		} else if l.Inviting && l.State != client.LinkWaiting {
+		} else if l.Inviting && l.State != admin.LinkWaiting {
 			details.Add(cli.Amber, "%s: the other site has not accepted the renewal yet", name)
 		}
 		for _, p := range l.DifferingProperties {
@@ -319,32 +319,32 @@ func printLinks(a *cli.App, links ...client.Link) error {
 
 // isConnected reports whether the other site is responding, so that the number of waiting keys is
 // known.
-func isConnected(l client.Link) bool {
-	return l.State == client.LinkFollowing || l.State == client.LinkCopying || l.State == client.LinkBlocked
+func isConnected(l admin.Link) bool {
+	return l.State == admin.LinkFollowing || l.State == admin.LinkCopying || l.State == admin.LinkBlocked
 }
 
-func formatLag(l client.Link) string {
+func formatLag(l admin.Link) string {
 	if l.LagSeconds < 100 {
 		return fmt.Sprintf("%.1f s", l.LagSeconds)
 	}
 	return words.Duration(time.Duration(l.LagSeconds * float64(time.Second)))
 }
 
-func linkStyle(l client.Link) cli.Style {
-	if l.State == client.LinkFollowing {
+func linkStyle(l admin.Link) cli.Style {
+	if l.State == admin.LinkFollowing {
 		return cli.Green
 	}
 	return cli.Amber
 }
 
 // summarizeLink describes a link for "starling status".
-func summarizeLink(l client.Link) string {
+func summarizeLink(l admin.Link) string {
 	switch {
 	case l.InvitationExpired:
 		return "the invitation has expired"
-	case l.State == client.LinkWaiting:
+	case l.State == admin.LinkWaiting:
 		return "waiting for the other site to accept the invitation"
-	case l.State == client.LinkCopying:
+	case l.State == admin.LinkCopying:
 		return "copying, " + formatCopied(l)
 	case isConnected(l):
 		return fmt.Sprintf("%s, %s and %s behind", l.State, formatLag(l), words.Count(l.LagKeys, "key"))
@@ -365,7 +365,7 @@ The command succeeds once every member of this site has stopped pulling. Otherwi
 names the members that have not confirmed, and fails. The link stays paused, and it is
 safe to repeat the command.`,
 		Example: `  starling link pause carts`,
-		RunE:    changeLink(a, (*client.Client).PauseLink),
+		RunE:    changeLink(a, (*admin.Client).PauseLink),
 	}
 }
 
@@ -374,22 +374,22 @@ func newLinkResumeCommand(a *cli.App) *cobra.Command {
 		Use:     "resume BUCKET",
 		Short:   "Resume a link that was paused at this site",
 		Example: `  starling link resume carts`,
-		RunE:    changeLink(a, (*client.Client).ResumeLink),
+		RunE:    changeLink(a, (*admin.Client).ResumeLink),
 	}
 }
 
 // changeLink returns the RunE of a command that applies change to the link of its argument.
 func changeLink(
-	a *cli.App, change func(*client.Client, context.Context, string) (*client.Link, error),
+	a *cli.App, change func(*admin.Client, context.Context, string) (*admin.Link, error),
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		l, err := callLink(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Link, error) {
+		l, err := callLink(cmd.Context(), a, func(c *admin.Client, ctx context.Context) (*admin.Link, error) {
 			return change(c, ctx, args[0])
 		})
 		if err != nil {
 			return err
 		}
-		if l.State == client.LinkPeerPaused {
+		if l.State == admin.LinkPeerPaused {
 			defer a.Note(
 				"The other site has paused this link, and it stays paused until it is resumed there.")
 		}
@@ -397,7 +397,7 @@ func changeLink(
 			return a.PrintJSON(l)
 		}
 
-		if l.State == client.LinkPeerPaused {
+		if l.State == admin.LinkPeerPaused {
 			return a.PrintLine(cli.Amber, "the link of bucket %s is still paused", args[0])
 		}
 		return a.PrintLine(cli.Plain, "%sd the link of bucket %s", cmd.Name(), args[0])
@@ -428,7 +428,7 @@ issue another, use "starling link add --renew" instead.`,
 			}
 
 			doc, err := callLink(cmd.Context(), a, func(
-				c *client.Client, ctx context.Context,
+				c *admin.Client, ctx context.Context,
 			) (map[string]string, error) {
 				return map[string]string{"bucket": args[0]}, c.RemoveLink(ctx, args[0])
 			})

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -44,11 +45,11 @@ Properties of the bucket that differ between the sites cause only a warning.`,
 }
 
 // verifyLink returns the sum of the steps of a verification. It has a cursor if it stopped early.
-func verifyLink(ctx context.Context, a *cli.App, bucket string) (*client.LinkVerification, error) {
+func verifyLink(ctx context.Context, a *cli.App, bucket string) (*admin.LinkVerification, error) {
 	ctx, cancel := a.WaitContext(ctx)
 	defer cancel()
 
-	c, err := a.Dial(client.Options{})
+	c, err := a.DialAdmin(client.Options{})
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +58,7 @@ func verifyLink(ctx context.Context, a *cli.App, bucket string) (*client.LinkVer
 	bar := a.NewProgressBar()
 	defer bar.Clear()
 
-	sum := &client.LinkVerification{Differences: []client.LinkDifference{}}
+	sum := &admin.LinkVerification{Differences: []admin.LinkDifference{}}
 	for isDone := false; !isDone; isDone = sum.Cursor == "" || len(sum.Differences) >= maxDifferences {
 		bar.Draw(fmt.Sprintf("%s, %s",
 			words.Count(sum.ComparedKeys, "comparison"), words.Count(len(sum.Differences), "difference")))
@@ -74,7 +75,7 @@ func verifyLink(ctx context.Context, a *cli.App, bucket string) (*client.LinkVer
 	return sum, nil
 }
 
-func printVerification(a *cli.App, v *client.LinkVerification) error {
+func printVerification(a *cli.App, v *admin.LinkVerification) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(v)
 	}

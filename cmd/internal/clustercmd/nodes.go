@@ -9,12 +9,13 @@ import (
 	"sync"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 )
 
 // forEachMember calls fn for every member, with up to maxConcurrentCalls calls running
 // concurrently, and waits for them to return.
-func forEachMember(members []client.Member, fn func(i int, m client.Member)) {
+func forEachMember(members []admin.Member, fn func(i int, m admin.Member)) {
 	slots := make(chan struct{}, maxConcurrentCalls)
 	var wg sync.WaitGroup
 	for i, m := range members {
@@ -29,8 +30,8 @@ func forEachMember(members []client.Member, fn func(i int, m client.Member)) {
 
 // fetchMembers returns the members that have not been removed. Their Alive field comes from the
 // health report, which detects a failure several seconds before the failure detector does.
-func fetchMembers(ctx context.Context, a *cli.App) ([]client.Member, error) {
-	s, err := cli.CallNode(ctx, a, fetchStatus)
+func fetchMembers(ctx context.Context, a *cli.App) ([]admin.Member, error) {
+	s, err := cli.CallAdmin(ctx, a, fetchStatus)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +44,7 @@ func fetchMembers(ctx context.Context, a *cli.App) ([]client.Member, error) {
 }
 
 // currentMembers returns the members that have not been removed, sorted by name.
-func currentMembers(members []client.Member) (list []client.Member) {
+func currentMembers(members []admin.Member) (list []admin.Member) {
 	for _, m := range sortedByName(members) {
 		if m.State != stateRemoved {
 			list = append(list, m)
@@ -54,7 +55,7 @@ func currentMembers(members []client.Member) (list []client.Member) {
 
 // memberResponse holds one member's response to a request, or the error if the request failed.
 type memberResponse[T any] struct {
-	member client.Member
+	member admin.Member
 	doc    *T
 	err    error
 }
@@ -64,10 +65,10 @@ type memberResponse[T any] struct {
 func callMembers[T any](
 	ctx context.Context,
 	a *cli.App,
-	members []client.Member,
-	call func(*client.Client, context.Context, string) (*T, error),
+	members []admin.Member,
+	call func(*admin.Client, context.Context, string) (*T, error),
 ) ([]memberResponse[T], error) {
-	c, err := a.Dial(client.Options{Attempts: len(a.Endpoints())})
+	c, err := a.DialAdmin(client.Options{Attempts: len(a.Endpoints())})
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +78,7 @@ func callMembers[T any](
 	defer cancel()
 
 	responses := make([]memberResponse[T], len(members))
-	forEachMember(members, func(i int, m client.Member) {
+	forEachMember(members, func(i int, m admin.Member) {
 		responses[i].member = m
 		responses[i].doc, responses[i].err = callMember(ctx, c, m, func(address string) (*T, error) {
 			return call(c, ctx, address)
@@ -92,9 +93,9 @@ func callMembers[T any](
 // callMember tries the member's own address, after checking that the member is the node that
 // responds there.
 func callMember[T any](
-	ctx context.Context, c *client.Client, m client.Member, call func(address string) (T, error),
+	ctx context.Context, c *admin.Client, m admin.Member, call func(address string) (T, error),
 ) (T, error) {
-	doc, relayErr := call(client.Relayed(m.ID))
+	doc, relayErr := call(admin.Relayed(m.ID))
 	if relayErr == nil || !isRelayFailure(relayErr) {
 		return doc, relayErr
 	}
@@ -113,7 +114,7 @@ var errWrongNode = errors.New("another node responds at the member's HTTP addres
 
 // checkAddress returns nil if m is the node at its HTTP address. Another node may have taken that
 // address, or the address may be meant for another network and lead elsewhere from this machine.
-func checkAddress(ctx context.Context, c *client.Client, m client.Member) error {
+func checkAddress(ctx context.Context, c *admin.Client, m admin.Member) error {
 	node, err := c.Node(ctx, m.HTTP)
 	if err == nil && node.ID != m.ID {
 		return errWrongNode

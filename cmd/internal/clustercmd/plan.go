@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -16,13 +16,13 @@ import (
 // maxPartitionsShown is the maximum number of partition numbers to list on one line.
 const maxPartitionsShown = 10
 
-func fetchPlan(ctx context.Context, a *cli.App, p client.Proposal) (*client.Plan, error) {
-	return cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Plan, error) {
+func fetchPlan(ctx context.Context, a *cli.App, p admin.Proposal) (*admin.Plan, error) {
+	return cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Plan, error) {
 		return c.Plan(ctx, p)
 	})
 }
 
-func showPlan(ctx context.Context, a *cli.App, p client.Proposal) error {
+func showPlan(ctx context.Context, a *cli.App, p admin.Proposal) error {
 	plan, err := fetchPlan(ctx, a, p)
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func showPlan(ctx context.Context, a *cli.App, p client.Proposal) error {
 	return printPlan(a, plan)
 }
 
-func printPlan(a *cli.App, p *client.Plan) error {
+func printPlan(a *cli.App, p *admin.Plan) error {
 	t := cli.NewTable("NODE", "STATE", "BEFORE", "AFTER", "IN", "OUT", "RECEIVES", "SENDS", "DISK AFTER")
 	for _, n := range p.Nodes {
 		color, state := cli.Plain, n.State
@@ -81,7 +81,7 @@ func printPlan(a *cli.App, p *client.Plan) error {
 }
 
 // formatDisk formats the use of a disk after a change. d may be nil.
-func formatDisk(d *client.DiskPlan) string {
+func formatDisk(d *admin.DiskPlan) string {
 	if d == nil {
 		return "-"
 	}
@@ -92,7 +92,7 @@ func formatDisk(d *client.DiskPlan) string {
 
 // formatTransfers returns a one-line summary of the data that a plan transfers and the estimated
 // time.
-func formatTransfers(p *client.Plan) string {
+func formatTransfers(p *admin.Plan) string {
 	if p.Replicas == 0 {
 		return "no data needs to be transferred"
 	}
@@ -110,7 +110,7 @@ func formatTransfers(p *client.Plan) string {
 }
 
 // formatTolerance formats the number of nodes or zones that may fail at once in the worst case.
-func formatTolerance(f client.FaultTolerance) string {
+func formatTolerance(f admin.FaultTolerance) string {
 	if f.Nodes < 0 {
 		return "none (a partition has no quorum)"
 	}

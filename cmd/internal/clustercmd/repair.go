@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/sleep"
 	"starling/internal/words"
@@ -60,7 +61,7 @@ then 1 if a member could not be reached or compared.`,
 	completeMemberFlag(a, cmd, "node")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		o := client.RepairOptions{Bucket: bucket, Node: node}
+		o := admin.RepairOptions{Bucket: bucket, Node: node}
 		if f.Changed("partition") {
 			if partition < 0 {
 				return cli.Usagef("invalid --partition %d: must not be negative", partition)
@@ -93,7 +94,7 @@ once. A node's repair status is cleared when it restarts.`,
   starling repair status -o json | jq .running`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r, err := cli.CallNode(cmd.Context(), a, (*client.Client).RepairStatus)
+			r, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).RepairStatus)
 			if err != nil {
 				return err
 			}
@@ -103,8 +104,8 @@ once. A node's repair status is cleared when it restarts.`,
 	}
 }
 
-func startRepair(ctx context.Context, a *cli.App, o *client.RepairOptions, wait bool) error {
-	r, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.RepairStatus, error) {
+func startRepair(ctx context.Context, a *cli.App, o *admin.RepairOptions, wait bool) error {
+	r, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.RepairStatus, error) {
 		return c.Repair(ctx, o)
 	})
 	if err != nil {
@@ -130,15 +131,15 @@ const (
 
 // awaitRepair polls until the started repair has finished, and returns the last status received.
 func awaitRepair(
-	ctx context.Context, a *cli.App, started *client.RepairStatus, interval time.Duration,
-) (*client.RepairStatus, error) {
+	ctx context.Context, a *cli.App, started *admin.RepairStatus, interval time.Duration,
+) (*admin.RepairStatus, error) {
 	w := watchRepair(started)
 	last := started
 	progress := func() (string, bool) { return repairProgressLine(w.totals()), w.done() }
-	err := pollWithBar(ctx, a, interval, progress, func(ctx context.Context, c *client.Client) {
+	err := pollWithBar(ctx, a, interval, progress, func(ctx context.Context, c *admin.Client) {
 		r, err := c.RepairStatus(ctx)
 		if err != nil { // treat this as no response from any member
-			w.update(&client.RepairStatus{}, cli.ErrorText(err))
+			w.update(&admin.RepairStatus{}, cli.ErrorText(err))
 			return
 		}
 		last = r
@@ -159,9 +160,9 @@ func pollWithBar(
 	a *cli.App,
 	interval time.Duration,
 	progress func() (line string, done bool),
-	poll func(context.Context, *client.Client),
+	poll func(context.Context, *admin.Client),
 ) error {
-	c, err := a.Dial(client.Options{Attempts: len(a.Endpoints())}) // the next poll is a retry anyway
+	c, err := a.DialAdmin(client.Options{Attempts: len(a.Endpoints())}) // the next poll is a retry anyway
 	if err != nil {
 		return err
 	}
@@ -190,7 +191,7 @@ func pollWithBar(
 	return nil
 }
 
-func repairProgressLine(c client.RepairCount) string {
+func repairProgressLine(c admin.RepairCount) string {
 	fraction := 1.0
 	if c.PairsTotal > 0 {
 		fraction = float64(c.PairsDone) / float64(c.PairsTotal)
@@ -207,14 +208,14 @@ type repairWatch struct {
 }
 
 type repairRun struct {
-	last client.MemberRepair
+	last admin.MemberRepair
 	// missedPolls counts the consecutive polls that the member did not respond to. lostReason is
 	// set once the member is no longer tracked, and explains why.
 	missedPolls int
 	lostReason  string
 }
 
-func watchRepair(started *client.RepairStatus) *repairWatch {
+func watchRepair(started *admin.RepairStatus) *repairWatch {
 	w := &repairWatch{notStarted: started.Unreachable}
 	for _, m := range started.Members {
 		w.runs = append(w.runs, repairRun{last: m})
@@ -224,14 +225,14 @@ func watchRepair(started *client.RepairStatus) *repairWatch {
 
 // update applies the result of a poll. missingReason is recorded for a member that has been missing
 // from too many consecutive results.
-func (w *repairWatch) update(doc *client.RepairStatus, missingReason string) {
+func (w *repairWatch) update(doc *admin.RepairStatus, missingReason string) {
 	for i := range w.runs {
 		r := &w.runs[i]
 		if r.lostReason != "" || !r.last.Running {
 			continue
 		}
 
-		at := slices.IndexFunc(doc.Members, func(m client.MemberRepair) bool { return m.Node == r.last.Node })
+		at := slices.IndexFunc(doc.Members, func(m admin.MemberRepair) bool { return m.Node == r.last.Node })
 		switch {
 		case at < 0:
 			r.missedPolls++
@@ -252,7 +253,7 @@ func (w *repairWatch) done() bool {
 }
 
 // totals returns the combined progress of all members.
-func (w *repairWatch) totals() (sum client.RepairCount) {
+func (w *repairWatch) totals() (sum admin.RepairCount) {
 	for i := range w.runs {
 		m := &w.runs[i].last
 		sum.PairsDone += m.PairsDone
@@ -289,7 +290,7 @@ func (w *repairWatch) result() error {
 	return fmt.Errorf("repair incomplete: %s", strings.Join(failed, "; "))
 }
 
-func printRepair(a *cli.App, r *client.RepairStatus) error {
+func printRepair(a *cli.App, r *admin.RepairStatus) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(r)
 	}
@@ -324,7 +325,7 @@ func printRepair(a *cli.App, r *client.RepairStatus) error {
 	switch {
 	case r.Running:
 		state = "repair running"
-	case !slices.ContainsFunc(r.Members, func(m client.MemberRepair) bool { return m.ID != 0 }):
+	case !slices.ContainsFunc(r.Members, func(m admin.MemberRepair) bool { return m.ID != 0 }):
 		return a.PrintLine(cli.Plain, "no repair to report; start one with starling repair start")
 	case r.PairsDone < r.PairsTotal:
 		state = "repair incomplete"

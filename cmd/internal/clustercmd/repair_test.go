@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/cmd/internal/clitest"
 )
@@ -19,7 +19,7 @@ import (
 // repeats the last. It also returns the progress output.
 func runAwaitRepair(
 	t *testing.T, timeout time.Duration, begun map[string]any, responses ...any,
-) (last *client.RepairStatus, progress string, failed error) {
+) (last *admin.RepairStatus, progress string, failed error) {
 	t.Helper()
 	requests := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -40,7 +40,7 @@ func runAwaitRepair(
 		t.Fatal(err)
 	}
 
-	first := &client.RepairStatus{}
+	first := &admin.RepairStatus{}
 	if err := json.Unmarshal(raw, first); err != nil {
 		t.Fatal(err)
 	}
@@ -123,11 +123,11 @@ func TestRepairWait(t *testing.T) {
 
 // The command stops waiting for a member after one long outage, but not after many short ones.
 func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
-	begun := client.RepairStatus{Members: []client.MemberRepair{{Node: "n1", ID: 1, Running: true}}}
+	begun := admin.RepairStatus{Members: []admin.MemberRepair{{Node: "n1", ID: 1, Running: true}}}
 	w := watchRepair(&begun)
 	silence := func(polls int) {
 		for range polls {
-			w.update(&client.RepairStatus{}, "silence")
+			w.update(&admin.RepairStatus{}, "silence")
 		}
 	}
 
@@ -146,7 +146,7 @@ func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 }
 
 func TestRepairProgressLine(t *testing.T) {
-	for want, c := range map[string]client.RepairCount{
+	for want, c := range map[string]admin.RepairCount{
 		"[------------------------]   0% repairing: 0 of 34 pairs, 0 keys transferred": {PairsTotal: 34},
 		"[############------------]  50% repairing: " +
 			"17 of 34 pairs, 7 keys transferred": {PairsDone: 17, PairsTotal: 34, KeysShipped: 7},

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -27,7 +27,7 @@ indexes into the list of members.`,
   starling ring -o json`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ring, err := cli.CallNode(cmd.Context(), a, (*client.Client).Ring)
+			ring, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Ring)
 			switch {
 			case err != nil:
 				return err
@@ -45,14 +45,14 @@ indexes into the list of members.`,
 	return cmd
 }
 
-func printRing(a *cli.App, doc *client.Ring) error {
+func printRing(a *cli.App, doc *admin.Ring) error {
 	total := 0
 	for _, m := range doc.Members {
 		total += m.Owns
 	}
 
 	t := cli.NewTable("NAME", "STATE", "ALIVE", "WEIGHT", "OWNS", "OWNS%", "ZONE", "HTTP")
-	byName := func(a, b client.RingMember) int { return strings.Compare(a.Name, b.Name) }
+	byName := func(a, b admin.RingMember) int { return strings.Compare(a.Name, b.Name) }
 	for _, m := range slices.SortedFunc(slices.Values(doc.Members), byName) {
 		share := 0.0
 		if total > 0 {
@@ -83,7 +83,7 @@ func printRing(a *cli.App, doc *client.Ring) error {
 		words.Count(doc.Partitions, "partition"), words.Count(doc.Replicas, "replica"), pending, doc.Hash, doc.MapHash)
 }
 
-func printPartitions(a *cli.App, doc *client.Ring) error {
+func printPartitions(a *cli.App, doc *admin.Ring) error {
 	names := func(indexes [][]uint16, p int) string {
 		if p >= len(indexes) {
 			return "-"
@@ -111,7 +111,7 @@ func printPartitions(a *cli.App, doc *client.Ring) error {
 type whereDoc struct {
 	Bucket string `json:"bucket"`
 	Key    string `json:"key"`
-	*client.Placement
+	*admin.Placement
 }
 
 func newWhereCommand(a *cli.App) *cobra.Command {
@@ -126,9 +126,9 @@ includes the partition key, which alone chooses the partition.`,
   starling where carts alice -o json | jq -r '.owners[]'`,
 		Args: cli.ExactArgs("BUCKET", "KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, func(
-				c *client.Client, ctx context.Context,
-			) (*client.Placement, error) {
+			doc, err := cli.CallAdmin(cmd.Context(), a, func(
+				c *admin.Client, ctx context.Context,
+			) (*admin.Placement, error) {
 				return c.Where(ctx, args[0], args[1])
 			})
 			if err != nil {
@@ -143,7 +143,7 @@ includes the partition key, which alone chooses the partition.`,
 	}
 }
 
-func printPlacement(a *cli.App, doc *client.Placement) error {
+func printPlacement(a *cli.App, doc *admin.Placement) error {
 	header := []string{"PARTITION", "OWNERS", "PENDING", "FALLBACKS"}
 	row := []string{
 		strconv.Itoa(doc.Partition), joinOrDash(doc.Owners), joinOrDash(doc.Pending), joinOrDash(doc.Fallbacks),
@@ -159,7 +159,7 @@ func printPlacement(a *cli.App, doc *client.Placement) error {
 }
 
 // formatPartitionKey quotes a partition key, which may be empty but must not be nil.
-func formatPartitionKey(name client.PartitionKeyName) string {
+func formatPartitionKey(name admin.PartitionKeyName) string {
 	text := strconv.Quote(*name.PartitionKey)
 	if name.PartitionKeyEncoding != "" {
 		text += " in " + name.PartitionKeyEncoding

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -54,7 +54,7 @@ func safeToStop(ctx context.Context, a *cli.App, nodes, zones []string) error {
 		nodes = []string{node}
 	}
 
-	s, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Safety, error) {
+	s, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Safety, error) {
 		if len(zones) > 0 {
 			return c.SafeToStopZone(ctx, zones...)
 		}
@@ -73,14 +73,14 @@ func safeToStop(ctx context.Context, a *cli.App, nodes, zones []string) error {
 	return nil
 }
 
-func printSafety(a *cli.App, s *client.Safety) error {
+func printSafety(a *cli.App, s *admin.Safety) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(s)
 	}
 
 	var text cli.Lines
 	for _, f := range s.Findings {
-		if f.Severity != client.Note {
+		if f.Severity != admin.Note {
 			addFinding(&text, f, time.Now())
 		}
 	}

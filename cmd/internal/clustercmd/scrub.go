@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -42,7 +42,7 @@ damage could not be repaired. Repaired damage is reported, but is not an error.`
   starling scrub --wait --timeout 1h -o json`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).Scrub)
+			doc, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Scrub)
 			if err != nil {
 				return err
 			}
@@ -65,7 +65,7 @@ the last complete scrub began.`,
   starling scrub status -o json | jq '.members[].verified_seconds_ago'`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := cli.CallNode(cmd.Context(), a, (*client.Client).ScrubStatus)
+			doc, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).ScrubStatus)
 			if err != nil {
 				return err
 			}
@@ -79,10 +79,10 @@ the last complete scrub began.`,
 // awaitScrub polls until every member has finished or failed. It returns an error if it is
 // interrupted.
 func awaitScrub(ctx context.Context, a *cli.App, w *scrubWatch, interval time.Duration) error {
-	err := pollWithBar(ctx, a, interval, w.progress, func(ctx context.Context, c *client.Client) {
+	err := pollWithBar(ctx, a, interval, w.progress, func(ctx context.Context, c *admin.Client) {
 		doc, err := c.ScrubStatus(ctx)
 		if err != nil {
-			doc = &client.ScrubStatus{}
+			doc = &admin.ScrubStatus{}
 		}
 		w.update(doc)
 	})
@@ -96,7 +96,7 @@ func awaitScrub(ctx context.Context, a *cli.App, w *scrubWatch, interval time.Du
 // scrubWatch tracks the scrub passes that were started by one request. The embedded ScrubStatus
 // holds their latest state.
 type scrubWatch struct {
-	client.ScrubStatus
+	admin.ScrubStatus
 	// missedPolls and repairPolls count, by member name, the consecutive polls in which the member
 	// did not respond or was still repairing.
 	missedPolls, repairPolls map[string]int
@@ -104,7 +104,7 @@ type scrubWatch struct {
 	failures map[string]string
 }
 
-func watchScrub(started *client.ScrubStatus) *scrubWatch {
+func watchScrub(started *admin.ScrubStatus) *scrubWatch {
 	return &scrubWatch{
 		ScrubStatus: *started,
 		missedPolls: map[string]int{},
@@ -113,19 +113,19 @@ func watchScrub(started *client.ScrubStatus) *scrubWatch {
 	}
 }
 
-func (w *scrubWatch) isWaitingFor(m client.MemberScrub) bool {
+func (w *scrubWatch) isWaitingFor(m admin.MemberScrub) bool {
 	return w.failures[m.Node] == "" && (m.Running || m.Repairing)
 }
 
 // update applies the result of a poll.
-func (w *scrubWatch) update(doc *client.ScrubStatus) {
+func (w *scrubWatch) update(doc *admin.ScrubStatus) {
 	for i, last := range w.Members {
 		if !w.isWaitingFor(last) {
 			continue
 		}
 
 		name := last.Node
-		at := slices.IndexFunc(doc.Members, func(m client.MemberScrub) bool { return m.Node == name })
+		at := slices.IndexFunc(doc.Members, func(m admin.MemberScrub) bool { return m.Node == name })
 		if at < 0 {
 			w.missedPolls[name]++
 			if w.missedPolls[name] >= maxFailedPolls {
@@ -194,7 +194,7 @@ func (w *scrubWatch) result() error {
 	return fmt.Errorf(`scrub failed: %s; run "starling doctor" for advice`, strings.Join(failed, "; "))
 }
 
-func printScrub(a *cli.App, doc *client.ScrubStatus) error {
+func printScrub(a *cli.App, doc *admin.ScrubStatus) error {
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(doc)
 	}
@@ -242,7 +242,7 @@ func formatAge(seconds *float64) string {
 }
 
 // formatLastScrub returns a line that shows when the data on the members' disks was last verified.
-func formatLastScrub(doc *client.Convergence) string {
+func formatLastScrub(doc *admin.Convergence) string {
 	if doc.VerifiedSecondsAgo == nil {
 		return `at least one member has not verified its data on disk yet ("starling scrub" verifies it now)`
 	}

@@ -4,27 +4,27 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/clitest"
 )
 
 func TestScrubWatch(t *testing.T) {
 	for name, c := range map[string]struct {
 		// state is the result of every poll. A member without a name does not respond.
-		state   client.MemberScrub
+		state   admin.MemberScrub
 		polls   int
 		failure string
 	}{
-		"done":          {client.MemberScrub{Node: "n1", Pass: 2}, 1, ""},
-		"later pass":    {client.MemberScrub{Node: "n1", Pass: 3}, 1, ""},
-		"repaired":      {client.MemberScrub{Node: "n1", Pass: 2, DamagedFiles: 1}, 1, ""},
-		"forgotten":     {client.MemberScrub{Node: "n1", Pass: 1}, 1, "n1 restarted"},
-		"error":         {client.MemberScrub{Node: "n1", Pass: 2, Error: "permission denied"}, 1, "permission denied"},
-		"lost keys":     {client.MemberScrub{Node: "n1", Pass: 2, KeysLost: true}, 1, "no replica could restore"},
-		"repair stalls": {client.MemberScrub{Node: "n1", Pass: 2, Repairing: true}, maxRepairPolls, "has not repaired"},
-		"silent":        {client.MemberScrub{}, maxFailedPolls, "n1 stopped responding"},
+		"done":          {admin.MemberScrub{Node: "n1", Pass: 2}, 1, ""},
+		"later pass":    {admin.MemberScrub{Node: "n1", Pass: 3}, 1, ""},
+		"repaired":      {admin.MemberScrub{Node: "n1", Pass: 2, DamagedFiles: 1}, 1, ""},
+		"forgotten":     {admin.MemberScrub{Node: "n1", Pass: 1}, 1, "n1 restarted"},
+		"error":         {admin.MemberScrub{Node: "n1", Pass: 2, Error: "permission denied"}, 1, "permission denied"},
+		"lost keys":     {admin.MemberScrub{Node: "n1", Pass: 2, KeysLost: true}, 1, "no replica could restore"},
+		"repair stalls": {admin.MemberScrub{Node: "n1", Pass: 2, Repairing: true}, maxRepairPolls, "has not repaired"},
+		"silent":        {admin.MemberScrub{}, maxFailedPolls, "n1 stopped responding"},
 	} {
-		w := watchScrub(clitest.MemberScrubDoc(client.MemberScrub{
+		w := watchScrub(clitest.MemberScrubDoc(admin.MemberScrub{
 			Node:       "n1",
 			Pass:       2,
 			Running:    true,

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -27,52 +28,52 @@ const (
 
 // statusDoc is the JSON output of "starling status".
 type statusDoc struct {
-	ClusterID  string           `json:"cluster_id"`
-	MapHash    string           `json:"map_hash"`
-	Partitions int              `json:"partitions"`
-	Replicas   int              `json:"replicas"`
-	SeenBy     string           `json:"node"`
-	Healthy    bool             `json:"healthy"`
-	At         client.Time      `json:"at"`
-	Findings   []client.Finding `json:"findings"`
+	ClusterID  string          `json:"cluster_id"`
+	MapHash    string          `json:"map_hash"`
+	Partitions int             `json:"partitions"`
+	Replicas   int             `json:"replicas"`
+	SeenBy     string          `json:"node"`
+	Healthy    bool            `json:"healthy"`
+	At         client.Time     `json:"at"`
+	Findings   []admin.Finding `json:"findings"`
 	// InSync is true if no data is being transferred and the queried node can send requests to
 	// every member.
 	InSync bool `json:"settled"`
 	// Convergence is the convergence summary, without the list of pairs. It is nil if the node
 	// could not provide one.
-	Convergence *client.Convergence `json:"convergence,omitempty"`
-	Members     []statusMember      `json:"members"`
-	Links       []client.Link       `json:"links,omitempty"`
+	Convergence *admin.Convergence `json:"convergence,omitempty"`
+	Members     []statusMember     `json:"members"`
+	Links       []admin.Link       `json:"links,omitempty"`
 
-	cluster *client.Cluster
+	cluster *admin.Cluster
 }
 
 // statusMember is one member in a statusDoc. Fields whose value is unknown are zero.
 type statusMember struct {
-	Name      string           `json:"name"`
-	ID        string           `json:"id"`
-	State     string           `json:"state"`
-	Alive     bool             `json:"alive"`
-	HTTP      string           `json:"http"`
-	RPC       string           `json:"rpc"`
-	Gossip    string           `json:"gossip"`
-	Zone      string           `json:"zone"`
-	Weight    int              `json:"weight"`
-	InSync    int              `json:"settled"`
-	Pending   int              `json:"pending"`
-	Responded bool             `json:"answered"`
-	Hints     int64            `json:"hints"`
-	HintBytes int64            `json:"hint_bytes"`
-	Draining  bool             `json:"draining"`
-	Transfer  *client.Transfer `json:"transfer"`
-	Leaving   string           `json:"leaving"`
-	*client.Peer
+	Name      string          `json:"name"`
+	ID        string          `json:"id"`
+	State     string          `json:"state"`
+	Alive     bool            `json:"alive"`
+	HTTP      string          `json:"http"`
+	RPC       string          `json:"rpc"`
+	Gossip    string          `json:"gossip"`
+	Zone      string          `json:"zone"`
+	Weight    int             `json:"weight"`
+	InSync    int             `json:"settled"`
+	Pending   int             `json:"pending"`
+	Responded bool            `json:"answered"`
+	Hints     int64           `json:"hints"`
+	HintBytes int64           `json:"hint_bytes"`
+	Draining  bool            `json:"draining"`
+	Transfer  *admin.Transfer `json:"transfer"`
+	Leaving   string          `json:"leaving"`
+	*admin.Peer
 	// OwnedPercent is the member's share of all partition replicas. The shares of all members add
 	// up to 100.
 	OwnedPercent float64 `json:"owned_percent"`
 }
 
-func newStatusMember(m *client.Member) statusMember {
+func newStatusMember(m *admin.Member) statusMember {
 	s := statusMember{
 		Name:      m.Name,
 		ID:        m.ID,
@@ -167,7 +168,7 @@ Without a terminal, the table is printed again whenever something changes. With
 }
 
 func showStatus(ctx context.Context, a *cli.App, removed bool) error {
-	s, err := cli.CallNode(ctx, a, fetchStatus)
+	s, err := cli.CallAdmin(ctx, a, fetchStatus)
 	if err != nil {
 		return err
 	}
@@ -197,12 +198,12 @@ func showStatus(ctx context.Context, a *cli.App, removed bool) error {
 }
 
 // fetchConvergence returns the convergence summary, or nil if the node has not joined a cluster.
-func fetchConvergence(ctx context.Context, a *cli.App, cluster *client.Cluster) (*client.Convergence, error) {
+func fetchConvergence(ctx context.Context, a *cli.App, cluster *admin.Cluster) (*admin.Convergence, error) {
 	if cluster.ID == "" {
 		return nil, nil
 	}
-	return cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Convergence, error) {
-		return c.Convergence(ctx, client.NoPairs)
+	return cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Convergence, error) {
+		return c.Convergence(ctx, admin.NoPairs)
 	})
 }
 
@@ -226,7 +227,7 @@ func printLeaving(a *cli.App, s *statusDoc) error {
 
 // printConvergenceSummary prints the last lines of the status: the age of the last scrub and
 // whether the replicas are in sync. If fetchErr is not nil, it prints that error instead.
-func printConvergenceSummary(a *cli.App, doc *client.Convergence, fetchErr error) error {
+func printConvergenceSummary(a *cli.App, doc *admin.Convergence, fetchErr error) error {
 	switch {
 	case a.Output == cli.OutputJSON:
 		return nil
@@ -254,7 +255,7 @@ func printConvergenceSummary(a *cli.App, doc *client.Convergence, fetchErr error
 }
 
 // fetchStatus fetches the health report and the member list from a node.
-func fetchStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
+func fetchStatus(c *admin.Client, ctx context.Context) (statusDoc, error) {
 	health, err := c.Health(ctx)
 	if err != nil {
 		return statusDoc{}, err
@@ -267,7 +268,7 @@ func fetchStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
 	return newStatusDoc(doc, health), nil
 }
 
-func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
+func newStatusDoc(doc *admin.Cluster, health *admin.Health) statusDoc {
 	members := currentMembers(doc.Members)
 	s := statusDoc{
 		ClusterID:  doc.ID,
@@ -309,15 +310,15 @@ func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
 func perMille(n, total int) int { return (2000*n + total) / (2 * total) }
 
 // sortedByName returns a copy of members sorted by name.
-func sortedByName(members []client.Member) []client.Member {
-	return slices.SortedFunc(slices.Values(members), func(a, b client.Member) int {
+func sortedByName(members []admin.Member) []admin.Member {
+	return slices.SortedFunc(slices.Values(members), func(a, b admin.Member) int {
 		return strings.Compare(a.Name, b.Name)
 	})
 }
 
 // breakerState returns the state of the queried node's circuit breaker for a member. It returns ""
 // for the queried node itself, for which p is nil.
-func breakerState(p *client.Peer) string {
+func breakerState(p *admin.Peer) string {
 	if p == nil {
 		return ""
 	}
@@ -376,7 +377,7 @@ func printStatus(a *cli.App, s *statusDoc) error {
 
 	for _, f := range s.Findings {
 		addFinding(&text, f, s.At.Time)
-		if f.Severity != client.Note {
+		if f.Severity != admin.Note {
 			addAdvice(&text, f, a.EndpointFlag)
 		}
 	}

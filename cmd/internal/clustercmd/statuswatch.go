@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/sleep"
 	"starling/internal/words"
@@ -42,7 +43,7 @@ func watchStatus(ctx context.Context, a *cli.App, o watchOptions) error {
 	ctx, cancel := a.WaitContext(ctx)
 	defer cancel()
 
-	c, err := a.Dial(client.Options{Attempts: len(a.Endpoints())}) // the next poll is a retry anyway
+	c, err := a.DialAdmin(client.Options{Attempts: len(a.Endpoints())}) // the next poll is a retry anyway
 	if err != nil {
 		return err
 	}
@@ -85,8 +86,8 @@ func watchInterrupted(ctx context.Context, o watchOptions) error {
 }
 
 // isSettled reports whether no member is joining, leaving or receiving partitions.
-func isSettled(doc *client.Cluster) bool {
-	return doc.ID != "" && !slices.ContainsFunc(doc.Members, func(m client.Member) bool {
+func isSettled(doc *admin.Cluster) bool {
+	return doc.ID != "" && !slices.ContainsFunc(doc.Members, func(m admin.Member) bool {
 		return m.State != stateRemoved && (m.State != stateActive || m.Pending > 0)
 	})
 }
@@ -152,7 +153,7 @@ func (w *watch) recordChanges(s *statusDoc, timestamp string) (text cli.Lines) {
 	}
 
 	for _, m := range sortedByName(s.cluster.Members) {
-		isUnchanged := func(previous client.Member) bool {
+		isUnchanged := func(previous admin.Member) bool {
 			return previous.ID == m.ID && previous.State == m.State
 		}
 		if !slices.ContainsFunc(last.cluster.Members, isUnchanged) {
@@ -181,7 +182,7 @@ func newWatch() *watch { return &watch{transfers: make(map[string]*transferProgr
 
 // update applies the result of a poll. It returns a progress line for each member that is
 // transferring data, sorted by name.
-func (w *watch) update(members []client.Member, now time.Time) (lines []string) {
+func (w *watch) update(members []admin.Member, now time.Time) (lines []string) {
 	w.polls++
 	moving := make(map[string]*transferProgress)
 	for _, m := range sortedByName(members) {
@@ -200,12 +201,12 @@ func (w *watch) update(members []client.Member, now time.Time) (lines []string) 
 	return lines
 }
 
-func isTransferring(m client.Member) bool {
+func isTransferring(m admin.Member) bool {
 	return m.State == stateJoining || m.State == stateLeaving || m.State != stateRemoved && m.Pending > 0
 }
 
 // update records the member's current state and returns its progress line.
-func (o *transferProgress) update(m client.Member, now time.Time) string {
+func (o *transferProgress) update(m admin.Member, now time.Time) string {
 	if m.State == stateLeaving {
 		return o.updateLeaving(m)
 	}
@@ -233,7 +234,7 @@ func (o *transferProgress) update(m client.Member, now time.Time) string {
 
 // updateLeaving returns the progress line for a leaving member. Once the member has handed off all
 // its partitions, the remaining work cannot be measured and the line has no bar.
-func (o *transferProgress) updateLeaving(m client.Member) string {
+func (o *transferProgress) updateLeaving(m admin.Member) string {
 	o.peak = max(o.peak, m.InSync)
 	text := formatLeaving(m.Leaving, m.InSync)
 	if !m.Alive {
@@ -290,7 +291,7 @@ func (o *transferProgress) rate() float64 {
 
 // memberAddresses returns the HTTP addresses of all members that have not been removed.
 func memberAddresses(ctx context.Context, a *cli.App) ([]string, error) {
-	doc, err := cli.CallNode(ctx, a, (*client.Client).Cluster)
+	doc, err := cli.CallAdmin(ctx, a, (*admin.Client).Cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -310,7 +311,7 @@ func awaitRemoval(ctx context.Context, a *cli.App, id string, others []string, i
 	ctx, cancel := a.WaitContext(ctx)
 	defer cancel()
 
-	c, err := a.Dial(client.Options{Endpoints: others, Attempts: len(a.Endpoints()) + len(others)})
+	c, err := a.DialAdmin(client.Options{Endpoints: others, Attempts: len(a.Endpoints()) + len(others)})
 	if err != nil {
 		return err
 	}
@@ -336,7 +337,7 @@ func awaitRemoval(ctx context.Context, a *cli.App, id string, others []string, i
 			return nil
 		default:
 			failedPolls = 0
-			for _, line := range w.update([]client.Member{m}, time.Now()) {
+			for _, line := range w.update([]admin.Member{m}, time.Now()) {
 				bar.Draw(line)
 			}
 			if !m.Alive && !reportedDown {
@@ -360,15 +361,15 @@ func awaitRemoval(ctx context.Context, a *cli.App, id string, others []string, i
 
 // fetchMember returns the member with the given ID, and the names of the other members that are
 // down.
-func fetchMember(ctx context.Context, c *client.Client, id string) (_ client.Member, othersDown []string, _ error) {
+func fetchMember(ctx context.Context, c *admin.Client, id string) (_ admin.Member, othersDown []string, _ error) {
 	doc, err := c.Cluster(ctx)
 	if err != nil {
-		return client.Member{}, nil, err
+		return admin.Member{}, nil, err
 	}
 
-	at := slices.IndexFunc(doc.Members, func(m client.Member) bool { return m.ID == id })
+	at := slices.IndexFunc(doc.Members, func(m admin.Member) bool { return m.ID == id })
 	if at < 0 {
-		return client.Member{}, nil, errors.New("the leaving node is not in the queried node's member list")
+		return admin.Member{}, nil, errors.New("the leaving node is not in the queried node's member list")
 	}
 
 	for _, m := range sortedByName(doc.Members) {

@@ -5,15 +5,15 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/clitest"
 )
 
 // bootstrappingMember returns a member that is receiving partitions.
-func bootstrappingMember(pending int, done, total int64) client.Member {
-	m := client.Member{Name: "n6", ID: "06", State: stateJoining, Alive: true, Pending: pending}
+func bootstrappingMember(pending int, done, total int64) admin.Member {
+	m := admin.Member{Name: "n6", ID: "06", State: stateJoining, Alive: true, Pending: pending}
 	if total > 0 {
-		m.Transfer = &client.Transfer{Pending: pending, BytesDone: done, BytesTotal: total}
+		m.Transfer = &admin.Transfer{Pending: pending, BytesDone: done, BytesTotal: total}
 	}
 	return m
 }
@@ -26,7 +26,7 @@ func TestWatchBootstrappingMember(t *testing.T) {
 	stopped.Alive = false
 
 	for _, step := range []struct {
-		member client.Member
+		member admin.Member
 		want   string
 	}{
 		{bootstrappingMember(40, 0, 0), "[------------------------]   0% n6 is bootstrapping: 40 partitions to go"},
@@ -56,7 +56,7 @@ func TestWatchBootstrappingMember(t *testing.T) {
 		},
 	} {
 		now = now.Add(time.Second)
-		if got := w.update([]client.Member{step.member}, now); len(got) != 1 || got[0] != step.want {
+		if got := w.update([]admin.Member{step.member}, now); len(got) != 1 || got[0] != step.want {
 			t.Errorf("%q, want %q", got, step.want)
 		}
 	}
@@ -64,7 +64,7 @@ func TestWatchBootstrappingMember(t *testing.T) {
 	done := bootstrappingMember(0, 0, 0)
 	removed := bootstrappingMember(1, 0, 0)
 	done.State, removed.State = stateActive, stateRemoved
-	if got := w.update([]client.Member{done, removed}, now); len(got) != 0 || len(w.transfers) != 0 {
+	if got := w.update([]admin.Member{done, removed}, now); len(got) != 0 || len(w.transfers) != 0 {
 		t.Errorf("when all is done: %q, %d followed", got, len(w.transfers))
 	}
 }
@@ -84,7 +84,7 @@ func TestWatchDiscardsOldRateSamples(t *testing.T) {
 
 func TestWatchLeavingMember(t *testing.T) {
 	w := newWatch()
-	m := client.Member{Name: "n3", ID: "03", State: stateLeaving, Alive: true, InSync: 40}
+	m := admin.Member{Name: "n3", ID: "03", State: stateLeaving, Alive: true, InSync: 40}
 	for _, step := range []struct {
 		settled int
 		alive   bool
@@ -110,30 +110,30 @@ func TestWatchLeavingMember(t *testing.T) {
 		m.InSync = step.settled
 		m.Alive = step.alive
 		m.Leaving = step.leaving
-		if got := w.update([]client.Member{m}, time.Now()); len(got) != 1 || got[0] != step.want {
+		if got := w.update([]admin.Member{m}, time.Now()); len(got) != 1 || got[0] != step.want {
 			t.Errorf("%q, want %q", got, step.want)
 		}
 	}
 }
 
 func TestIsSettled(t *testing.T) {
-	member := func(state string, pending int) client.Member { return client.Member{State: state, Pending: pending} }
+	member := func(state string, pending int) admin.Member { return admin.Member{State: state, Pending: pending} }
 	for name, tc := range map[string]struct {
-		members []client.Member
+		members []admin.Member
 		want    bool
 	}{
-		"all is well":               {[]client.Member{member(stateActive, 0), member(stateRemoved, 0)}, true},
-		"a member joins":            {[]client.Member{member(stateActive, 0), member(stateJoining, 0)}, false},
-		"a member leaves":           {[]client.Member{member(stateLeaving, 0)}, false},
-		"a member is bootstrapping": {[]client.Member{member(stateActive, 1)}, false},
-		"a member is removed":       {[]client.Member{member(stateRemoved, 1)}, true},
+		"all is well":               {[]admin.Member{member(stateActive, 0), member(stateRemoved, 0)}, true},
+		"a member joins":            {[]admin.Member{member(stateActive, 0), member(stateJoining, 0)}, false},
+		"a member leaves":           {[]admin.Member{member(stateLeaving, 0)}, false},
+		"a member is bootstrapping": {[]admin.Member{member(stateActive, 1)}, false},
+		"a member is removed":       {[]admin.Member{member(stateRemoved, 1)}, true},
 	} {
-		if got := isSettled(&client.Cluster{ID: "ab", Members: tc.members}); got != tc.want {
+		if got := isSettled(&admin.Cluster{ID: "ab", Members: tc.members}); got != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
 
-	if isSettled(&client.Cluster{}) {
+	if isSettled(&admin.Cluster{}) {
 		t.Error("a node without a cluster has settled")
 	}
 }
@@ -141,8 +141,8 @@ func TestIsSettled(t *testing.T) {
 func TestWatchReportsChanges(t *testing.T) {
 	statusWith := func(state string, alive bool) *statusDoc {
 		health := clitest.HealthOf([]map[string]any{{"name": "n3", "http": "", "state": state, "alive": alive}})
-		return new(newStatusDoc(&client.Cluster{
-			Members: []client.Member{{Name: "n3", ID: "03", State: state}},
+		return new(newStatusDoc(&admin.Cluster{
+			Members: []admin.Member{{Name: "n3", ID: "03", State: state}},
 		}, health))
 	}
 

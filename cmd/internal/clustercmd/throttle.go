@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/config"
 	"starling/internal/words"
@@ -22,7 +22,7 @@ const throttleHold, throttleDefault = "hold", "default"
 const defaultThrottleDuration = time.Hour
 
 // formatTransferLimit formats a member's current transfer rate limit.
-func formatTransferLimit(p *client.TransferLimit) string {
+func formatTransferLimit(p *admin.TransferLimit) string {
 	if p.Paused {
 		return "held"
 	}
@@ -30,7 +30,7 @@ func formatTransferLimit(p *client.TransferLimit) string {
 }
 
 // throttleCall is a request that reads or changes the transfer rate limit of one member.
-type throttleCall func(*client.Client, context.Context, string) (*client.TransferLimit, error)
+type throttleCall func(*admin.Client, context.Context, string) (*admin.TransferLimit, error)
 
 func newThrottleCommand(a *cli.App) *cobra.Command {
 	var nodes []string
@@ -92,10 +92,10 @@ rejects the change. It is safe to repeat the command.`,
 func parseThrottleArgs(args []string, duration time.Duration) (throttleCall, error) {
 	switch {
 	case len(args) == 0:
-		return (*client.Client).TransferLimit, nil
+		return (*admin.Client).TransferLimit, nil
 	case args[0] == throttleDefault:
-		return (*client.Client).ResetTransferLimit, nil
-	case duration < time.Second || duration > client.MaxTransferLimitDuration:
+		return (*admin.Client).ResetTransferLimit, nil
+	case duration < time.Second || duration > admin.MaxTransferLimitDuration:
 		return nil, cli.Usagef("invalid --for %v: must be between 1s and 24h", duration)
 	}
 
@@ -104,7 +104,7 @@ func parseThrottleArgs(args []string, duration time.Duration) (throttleCall, err
 		return nil, err
 	}
 
-	return func(c *client.Client, ctx context.Context, address string) (*client.TransferLimit, error) {
+	return func(c *admin.Client, ctx context.Context, address string) (*admin.TransferLimit, error) {
 		return c.SetTransferLimit(ctx, address, rate, duration)
 	}, nil
 }
@@ -116,7 +116,7 @@ func parseRate(text string) (int64, error) {
 	}
 
 	rate, ok := config.ParseSize(text)
-	if !ok || rate < client.MinTransferRate || rate > client.MaxTransferRate {
+	if !ok || rate < admin.MinTransferRate || rate > admin.MaxTransferRate {
 		return 0, cli.Usagef(
 			"invalid RATE %s: must be hold, default, or between 64KiB and 64GiB per second, "+
 				"in bytes or with a unit such as KiB or MB",
@@ -127,8 +127,8 @@ func parseRate(text string) (int64, error) {
 
 // transferLimitsDoc is the JSON output of "cluster throttle".
 type transferLimitsDoc struct {
-	Nodes       []client.TransferLimit `json:"nodes"`
-	Unreachable []memberFailure        `json:"unreachable"`
+	Nodes       []admin.TransferLimit `json:"nodes"`
+	Unreachable []memberFailure       `json:"unreachable"`
 }
 
 func runThrottle(ctx context.Context, a *cli.App, call throttleCall, isUpdate bool, names []string) error {
@@ -137,7 +137,7 @@ func runThrottle(ctx context.Context, a *cli.App, call throttleCall, isUpdate bo
 		return err
 	}
 
-	doc := transferLimitsDoc{Nodes: []client.TransferLimit{}}
+	doc := transferLimitsDoc{Nodes: []admin.TransferLimit{}}
 	var failed error
 	if isUpdate {
 		doc.Unreachable, failed = checkThrottleUpdates(responses)
@@ -161,8 +161,8 @@ func runThrottle(ctx context.Context, a *cli.App, call throttleCall, isUpdate bo
 // sendThrottleCall sends call to the named members, or to all current members if names is empty.
 func sendThrottleCall(
 	ctx context.Context, a *cli.App, call throttleCall, names []string,
-) ([]memberResponse[client.TransferLimit], error) {
-	cluster, err := cli.CallNode(ctx, a, (*client.Client).Cluster)
+) ([]memberResponse[admin.TransferLimit], error) {
+	cluster, err := cli.CallAdmin(ctx, a, (*admin.Client).Cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func sendThrottleCall(
 }
 
 // selectMembers returns the members whose name or ID is in names, or all members if names is empty.
-func selectMembers(members []client.Member, names []string) ([]client.Member, error) {
+func selectMembers(members []admin.Member, names []string) ([]admin.Member, error) {
 	if len(names) == 0 {
 		return members, nil
 	}
@@ -207,13 +207,13 @@ func selectMembers(members []client.Member, names []string) ([]client.Member, er
 		}
 	}
 
-	return slices.DeleteFunc(members, func(m client.Member) bool { return !selected[m.ID] }), nil
+	return slices.DeleteFunc(members, func(m admin.Member) bool { return !selected[m.ID] }), nil
 }
 
 // checkThrottleUpdates returns the members that did not apply a rate limit change, and an error if
 // there are any. Members that appear to be down count too, because they may in fact still be
 // transferring data.
-func checkThrottleUpdates(responses []memberResponse[client.TransferLimit]) ([]memberFailure, error) {
+func checkThrottleUpdates(responses []memberResponse[admin.TransferLimit]) ([]memberFailure, error) {
 	failures := []memberFailure{}
 	var all []error
 	var texts []string
@@ -240,7 +240,7 @@ func checkThrottleUpdates(responses []memberResponse[client.TransferLimit]) ([]m
 	}
 }
 
-func printTransferLimits(a *cli.App, responses []memberResponse[client.TransferLimit]) error {
+func printTransferLimits(a *cli.App, responses []memberResponse[admin.TransferLimit]) error {
 	t := cli.NewTable("NODE", "LIMIT", "SETTING", "UNTIL")
 	for _, r := range responses {
 		color := cli.Plain

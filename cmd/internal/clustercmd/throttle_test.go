@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // Two members may have the same name.
 func TestSelectMembers(t *testing.T) {
-	members := []client.Member{{Name: "n1", ID: "a"}, {Name: "n1", ID: "b"}, {Name: "b", ID: "c"}}
+	members := []admin.Member{{Name: "n1", ID: "a"}, {Name: "n1", ID: "b"}, {Name: "b", ID: "c"}}
 	for names, want := range map[string]string{
 		"":     "abc",
 		"a":    "a",
@@ -25,7 +25,7 @@ func TestSelectMembers(t *testing.T) {
 			list = strings.Split(names, ",")
 		}
 
-		got, err := selectMembers(append([]client.Member{}, members...), list)
+		got, err := selectMembers(append([]admin.Member{}, members...), list)
 		var text string
 		for _, m := range got {
 			text += m.ID

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/sleep"
 	"starling/internal/words"
@@ -72,12 +73,12 @@ the columns that do not fit. Otherwise they are printed once, with up to 10 rows
 func runTop(ctx context.Context, a *cli.App) error {
 	limit := 0
 	if a.Output == cli.OutputJSON {
-		limit = client.MaxTopRows
+		limit = admin.MaxTopRows
 	} else if cli.IsTerminal(a.Out) && a.Env("TERM") != "dumb" {
 		return watchTop(ctx, a)
 	}
 
-	doc, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Top, error) {
+	doc, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Top, error) {
 		return c.Top(ctx, limit)
 	})
 	switch {
@@ -96,14 +97,14 @@ func watchTop(ctx context.Context, a *cli.App) error {
 	ctx, cancel := a.WaitContext(ctx)
 	defer cancel()
 
-	c, err := a.Dial(client.Options{Attempts: len(a.Endpoints())}) // The next poll is a retry anyway.
+	c, err := a.DialAdmin(client.Options{Attempts: len(a.Endpoints())}) // The next poll is a retry anyway.
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 
 	for first := true; ; first = false {
-		doc, err := c.Top(ctx, client.MaxTopRows)
+		doc, err := c.Top(ctx, admin.MaxTopRows)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -137,14 +138,14 @@ func terminalSize(w io.Writer) (width, height int) {
 }
 
 // fitTop shortens the longest tables until they have the given total of rows, or one row each.
-func fitTop(doc *client.Top, rows int) {
+func fitTop(doc *admin.Top, rows int) {
 	if len(doc.PartitionKeys) > 0 {
 		rows -= topSectionLines
 	}
 
-	for limit := client.MaxTopRows; limit > 0; limit-- {
+	for limit := admin.MaxTopRows; limit > 0; limit-- {
 		total := 0
-		for _, list := range []*[]client.TopRow{&doc.Buckets, &doc.Users, &doc.Keys, &doc.PartitionKeys} {
+		for _, list := range []*[]admin.TopRow{&doc.Buckets, &doc.Users, &doc.Keys, &doc.PartitionKeys} {
 			*list = (*list)[:min(len(*list), limit)]
 			total += len(*list)
 		}
@@ -154,7 +155,7 @@ func fitTop(doc *client.Top, rows int) {
 	}
 }
 
-func renderTop(doc *client.Top, width int, useColor bool) []byte {
+func renderTop(doc *admin.Top, width int, useColor bool) []byte {
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "%s and %s in the last %d s.\n",
 		words.Count(doc.Total.Requests, "request"), words.Count(doc.Total.Errors, "error"), doc.Seconds)
@@ -218,7 +219,7 @@ func measureTopWidth(t *cli.Table) (total int) {
 	return total + gap*(len(t.Rows[0])-1)
 }
 
-func addTopSection(t *cli.Table, title string, rows []client.TopRow, formatName func(client.TopRow) string) {
+func addTopSection(t *cli.Table, title string, rows []admin.TopRow, formatName func(admin.TopRow) string) {
 	if len(rows) == 0 {
 		return
 	}
@@ -247,10 +248,10 @@ func formatTopLatency(ms float64) string {
 	return fmt.Sprintf("%.0f ms", ms)
 }
 
-func formatTopUser(r client.TopRow) string { return cmp.Or(r.User, "(anonymous)") }
+func formatTopUser(r admin.TopRow) string { return cmp.Or(r.User, "(anonymous)") }
 
 // formatHolders names the users who have slow requests, as in ": 3 of ada and 1 of bob".
-func formatHolders(users []client.TopRow) string {
+func formatHolders(users []admin.TopRow) string {
 	var holders []string
 	for _, r := range users {
 		if r.Slow > 0 {
@@ -264,14 +265,14 @@ func formatHolders(users []client.TopRow) string {
 	return ": " + cli.Printable(words.List(holders))
 }
 
-func formatTopBucket(r client.TopRow) string {
+func formatTopBucket(r admin.TopRow) string {
 	if r.Alias == "" || r.Alias == r.Bucket {
 		return r.Bucket
 	}
 	return r.Bucket + " " + r.Alias
 }
 
-func formatTopKey(r client.TopRow) string {
+func formatTopKey(r admin.TopRow) string {
 	if r.Key == "" {
 		return r.Bucket + " (key hidden)"
 	}

@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 func TestTopKeepsNamesOnANarrowTerminal(t *testing.T) {
-	row := client.TopRow{Bucket: "carts", Key: "user000000000002", Requests: 1, BytesIn: 600 << 10, BytesOut: 600 << 10}
-	doc := &client.Top{Total: row, Keys: []client.TopRow{row}}
+	row := admin.TopRow{Bucket: "carts", Key: "user000000000002", Requests: 1, BytesIn: 600 << 10, BytesOut: 600 << 10}
+	doc := &admin.Top{Total: row, Keys: []admin.TopRow{row}}
 
 	for width, want := range map[int]string{
 		92: "LOAD REQUESTS WRITES ERRORS IN OUT P50 P99 KEY",
@@ -26,8 +26,8 @@ func TestTopKeepsNamesOnANarrowTerminal(t *testing.T) {
 
 func TestTopFitsTheTerminal(t *testing.T) {
 	for rows, want := range map[int][3]int{200: {3, 1, 64}, 14: {3, 1, 10}, 5: {2, 1, 2}, -1: {1, 1, 1}} {
-		all := make([]client.TopRow, client.MaxTopRows)
-		doc := &client.Top{Buckets: all[:3], Users: all[:1], Keys: all}
+		all := make([]admin.TopRow, admin.MaxTopRows)
+		doc := &admin.Top{Buckets: all[:3], Users: all[:1], Keys: all}
 
 		fitTop(doc, rows)
 		if got := [3]int{len(doc.Buckets), len(doc.Users), len(doc.Keys)}; got != want {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -111,15 +112,15 @@ func countBucket(ctx context.Context, a *cli.App, name, count string) (*client.B
 		return a.FetchBucket(ctx, name)
 	}
 
-	return cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
+	return cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*client.Bucket, error) {
 		return c.CountBucket(ctx, name, count == "exact")
 	})
 }
 
 // isLinked reports whether a bucket has a link. It reports false if the links cannot be listed.
 func isLinked(ctx context.Context, a *cli.App, bucket string) bool {
-	links, err := cli.CallNode(ctx, a, (*client.Client).Links)
-	return err == nil && slices.ContainsFunc(links, func(l client.Link) bool { return l.Bucket == bucket })
+	links, err := cli.CallAdmin(ctx, a, (*admin.Client).Links)
+	return err == nil && slices.ContainsFunc(links, func(l admin.Link) bool { return l.Bucket == bucket })
 }
 
 func newBucketDropCommand(a *cli.App) *cobra.Command {
@@ -168,7 +169,7 @@ the writes that have not crossed the link yet.`,
 			return err
 		}
 
-		done, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*droppedDoc, error) {
+		done, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*droppedDoc, error) {
 			pending, err := c.DropBucket(ctx, name)
 			return &droppedDoc{Bucket: name, Pending: append([]string{}, pending...)}, err
 		})
@@ -203,10 +204,10 @@ func countBuckets(ctx context.Context, a *cli.App, count string) ([]client.Bucke
 		return nil, err
 	}
 	if count == "none" {
-		return cli.CallNode(ctx, a, (*client.Client).Buckets)
+		return cli.CallAdmin(ctx, a, (*admin.Client).Buckets)
 	}
 
-	list, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) ([]client.Bucket, error) {
+	list, err := cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) ([]client.Bucket, error) {
 		return c.CountBuckets(ctx, count == "exact")
 	})
 	if cli.ExitCode(err) == cli.ExitFailed {

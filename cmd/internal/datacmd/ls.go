@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
 )
@@ -146,7 +147,7 @@ func listKeys(ctx context.Context, a *cli.App, bucket string, o *client.KeysOpti
 // checkBucketExists explains an empty listing of a bucket that is not declared and has no keys.
 // Any name is a valid bucket, so it fails only if the name resembles a declared bucket's name.
 func checkBucketExists(ctx context.Context, a *cli.App, c *client.Client, bucket string) error {
-	declared, err := c.Buckets(ctx)
+	declared, err := admin.New(c).Buckets(ctx)
 	var names []string
 	for _, b := range declared {
 		names = append(names, b.Name)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/cmd/internal/cli"
 	"starling/config"
 	"starling/internal/certs"
@@ -52,7 +53,7 @@ The exit code is 0 if the node is ready, 1 if it is not, and 3 if it does not re
 	return cmd
 }
 
-func probe(ctx context.Context, a *cli.App, cfg config.Config, wait time.Duration) (*client.Probe, error) {
+func probe(ctx context.Context, a *cli.App, cfg config.Config, wait time.Duration) (*admin.Probe, error) {
 	host, port, _ := net.SplitHostPort(cfg.HTTP) // already validated by config.Load
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
@@ -73,7 +74,8 @@ func probe(ctx context.Context, a *cli.App, cfg config.Config, wait time.Duratio
 	defer c.Close()
 
 	for deadline := time.Now().Add(wait); ; time.Sleep(probeInterval) {
-		if doc, err := c.Ready(ctx, address); err == nil || ctx.Err() != nil || !time.Now().Before(deadline) {
+		doc, err := admin.New(c).Ready(ctx, address)
+		if err == nil || ctx.Err() != nil || !time.Now().Before(deadline) {
 			return doc, err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/store/version"
 )
 
@@ -104,12 +104,12 @@ func (c *Change) Done() (*Registry, []Record, error) {
 // to operate the cluster.
 func (r *Registry) mayExceedLimit(record Record) bool {
 	return !record.IsSet() || record.Kind == GossipKey ||
-		record.Kind == Session && r.Grants(r.Owner(record)).Allows(client.RightAdmin, "", "")
+		record.Kind == Session && r.Grants(r.Owner(record)).Allows(admin.RightAdmin, "", "")
 }
 
 func (r *Registry) hasAdmin() bool {
 	for user := range r.grants {
-		if r.Grants(user).Allows(client.RightAdmin, "", "") {
+		if r.Grants(user).Allows(admin.RightAdmin, "", "") {
 			return true
 		}
 	}
@@ -189,14 +189,14 @@ func (c *Change) RemoveUser(name string) {
 }
 
 // Grant gives a user a right.
-func (c *Change) Grant(user string, g client.Grant) {
+func (c *Change) Grant(user string, g admin.Grant) {
 	c.err = cmp.Or(c.err, checkGrant(g))
 	c.set(c.child(user, Grant, g.String()), "", g.String())
 }
 
 // Revoke removes a grant from a user. Revoking a grant that was never given is an error, so that an
 // operator who mistypes it does not assume that the right is gone.
-func (c *Change) Revoke(user string, g client.Grant) {
+func (c *Change) Revoke(user string, g admin.Grant) {
 	c.err = cmp.Or(c.err, checkGrant(g))
 	r := c.child(user, Grant, g.String())
 	if !c.before.Has(r.Key) {
@@ -237,7 +237,7 @@ func (c *Change) AddToken(user string, token Credential, note string) {
 func (c *Change) RecoverAdmin(user string, token Credential) {
 	c.isRecovery = true
 	c.CreateUser(user)
-	c.Grant(user, client.Grant{Right: client.RightAdmin})
+	c.Grant(user, admin.Grant{Right: admin.RightAdmin})
 	c.AddToken(user, token, "recovery")
 }
 
@@ -246,7 +246,7 @@ func (c *Change) RecoverAdmin(user string, token Credential) {
 func (c *Change) AddSession(parent Record, session Credential) {
 	user := parent.Parent.Name
 	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool { return r.Expired(c.now) })
-	isLimited := len(others) >= manySessions && !c.before.Grants(user).Allows(client.RightAdmin, "", "")
+	isLimited := len(others) >= manySessions && !c.before.Grants(user).Allows(admin.RightAdmin, "", "")
 
 	others = slices.DeleteFunc(others, func(r Record) bool { return c.before.Owner(r) != user })
 	if isLimited && len(others) >= fewSessions {

@@ -7,38 +7,39 @@ import (
 	"strings"
 
 	"starling/client"
+	"starling/client/admin"
 )
 
-var rights = []client.Right{
-	client.RightRead, client.RightWrite, client.RightDelete, client.RightList,
-	client.RightScript, client.RightOperate, client.RightBackup, client.RightAdmin,
+var rights = []admin.Right{
+	admin.RightRead, admin.RightWrite, admin.RightDelete, admin.RightList,
+	admin.RightScript, admin.RightOperate, admin.RightBackup, admin.RightAdmin,
 }
 
 // Grants is the set of one user's grants. Any operation that no grant covers is denied.
-type Grants []client.Grant
+type Grants []admin.Grant
 
 // Grants returns the grants of a user, sorted by scope. The caller must not modify the result.
 func (r *Registry) Grants(user string) Grants { return r.grants[user] }
 
 // Allows reports whether a right is granted on a key. For operate, backup and admin, bucket and key
 // are empty.
-func (gs Grants) Allows(right client.Right, bucket, key string) bool {
-	return slices.ContainsFunc(gs, func(g client.Grant) bool {
+func (gs Grants) Allows(right admin.Right, bucket, key string) bool {
+	return slices.ContainsFunc(gs, func(g admin.Grant) bool {
 		return covers(g, right, bucket) && strings.HasPrefix(key, g.Prefix)
 	})
 }
 
 // AllowsAny reports whether any right is granted on any key of a bucket.
 func (gs Grants) AllowsAny(bucket string) bool {
-	return slices.ContainsFunc(gs, func(g client.Grant) bool { return covers(g, g.Right, bucket) })
+	return slices.ContainsFunc(gs, func(g admin.Grant) bool { return covers(g, g.Right, bucket) })
 }
 
 // WholeBuckets returns the buckets in which right is granted on all keys. Each entry is a bucket
 // name, or a name prefix followed by "*".
-func (gs Grants) WholeBuckets(right client.Right) (patterns []string) {
+func (gs Grants) WholeBuckets(right admin.Right) (patterns []string) {
 	for _, g := range gs {
 		switch {
-		case g.Right == client.RightAdmin:
+		case g.Right == admin.RightAdmin:
 			return []string{"*"}
 		case g.Right == right && g.Prefix == "":
 			patterns = append(patterns, g.Bucket)
@@ -50,7 +51,7 @@ func (gs Grants) WholeBuckets(right client.Right) (patterns []string) {
 
 // Narrow intersects the given key prefixes with the prefixes on which right is granted in a bucket.
 // The result is sorted, and its prefixes do not overlap.
-func (gs Grants) Narrow(right client.Right, bucket string, prefixes []string) (narrowed []string) {
+func (gs Grants) Narrow(right admin.Right, bucket string, prefixes []string) (narrowed []string) {
 	var parts []string
 	for _, g := range gs {
 		for _, prefix := range prefixes {
@@ -72,9 +73,9 @@ func (gs Grants) Narrow(right client.Right, bucket string, prefixes []string) (n
 }
 
 // covers reports whether a grant gives a right on at least some keys of a bucket.
-func covers(g client.Grant, right client.Right, bucket string) bool {
-	if g.Right != right || right == client.RightAdmin {
-		return g.Right == client.RightAdmin
+func covers(g admin.Grant, right admin.Right, bucket string) bool {
+	if g.Right != right || right == admin.RightAdmin {
+		return g.Right == admin.RightAdmin
 	}
 	start, isPrefix := strings.CutSuffix(g.Bucket, "*")
 	return g.Bucket == bucket || isPrefix && strings.HasPrefix(bucket, start)
@@ -85,8 +86,8 @@ const maxPrefixBytes = 256
 
 var validBuckets = regexp.MustCompile(fmt.Sprintf(`^[A-Za-z0-9._-]{0,%d}\*?$`, client.MaxBucketBytes))
 
-func checkGrant(g client.Grant) error {
-	global := g.Right == client.RightOperate || g.Right == client.RightBackup || g.Right == client.RightAdmin
+func checkGrant(g admin.Grant) error {
+	global := g.Right == admin.RightOperate || g.Right == admin.RightBackup || g.Right == admin.RightAdmin
 	switch {
 	case !slices.Contains(rights, g.Right):
 		return newChangeError(ErrInvalid,

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/store/version"
 )
 
@@ -131,7 +131,7 @@ const (
 // Registry is an immutable set of records.
 type Registry struct {
 	records map[Key]entry
-	grants  map[string][]client.Grant // Each user's grants, sorted.
+	grants  map[string][]admin.Grant // Each user's grants, sorted.
 	digest  uint64
 }
 
@@ -143,8 +143,8 @@ type entry struct {
 // New returns the initial registry, which contains only the first admin.
 func New() *Registry {
 	c := (&Registry{}).Change(0, time.UnixMilli(1))
-	c.CreateUser(client.FirstAdmin)
-	c.Grant(client.FirstAdmin, client.Grant{Right: client.RightAdmin})
+	c.CreateUser(admin.FirstAdmin)
+	c.Grant(admin.FirstAdmin, admin.Grant{Right: admin.RightAdmin})
 	return c.before.Merge(c.records, c.now)
 }
 
@@ -159,7 +159,7 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 
 // merge implements Merge. Once the registry has limit records, only revocations are added.
 func (r *Registry) merge(records []Record, now time.Time, limit int) *Registry {
-	next := &Registry{records: make(map[Key]entry, len(r.records)), grants: map[string][]client.Grant{}}
+	next := &Registry{records: make(map[Key]entry, len(r.records)), grants: map[string][]admin.Grant{}}
 	maps.Copy(next.records, r.records)
 	for _, record := range records {
 		if old, known := next.records[record.Key]; known {
@@ -187,7 +187,7 @@ func (r *Registry) merge(records []Record, now time.Time, limit int) *Registry {
 	for _, e := range next.records {
 		next.digest += e.sum
 		if e.Kind == Grant && next.InForce(e.Record) {
-			next.grants[e.Parent.Name] = append(next.grants[e.Parent.Name], client.ParseGrant(e.Text))
+			next.grants[e.Parent.Name] = append(next.grants[e.Parent.Name], admin.ParseGrant(e.Text))
 		}
 	}
 
@@ -196,7 +196,7 @@ func (r *Registry) merge(records []Record, now time.Time, limit int) *Registry {
 	}
 
 	for _, grants := range next.grants {
-		slices.SortFunc(grants, func(a, b client.Grant) int {
+		slices.SortFunc(grants, func(a, b admin.Grant) int {
 			return cmp.Or(cmp.Compare(a.Scope(), b.Scope()),
 				slices.Index(rights, a.Right)-slices.Index(rights, b.Right))
 		})

@@ -10,14 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/skiptest"
 	"starling/store/version"
 )
 
 var (
 	now    = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	photos = client.ParseGrant("read photos")
+	photos = admin.ParseGrant("read photos")
 )
 
 func try(r *Registry, by version.Actor, at time.Time, edit func(*Change)) (*Registry, error) {
@@ -202,7 +202,7 @@ func fillWithTokens(r *Registry, size int) *Registry {
 	for i := range tokens {
 		tokens[i] = Record{
 			Key:       Key{Token, fmt.Sprint(i)},
-			Parent:    Key{User, client.FirstAdmin},
+			Parent:    Key{User, admin.FirstAdmin},
 			ExpiresMS: now.Add(time.Minute).UnixMilli(),
 			Value:     Value{SetMS: now.UnixMilli()},
 		}
@@ -214,7 +214,7 @@ func fillWithTokens(r *Registry, size int) *Registry {
 func TestExpiredTokensMakeRoom(t *testing.T) {
 	revoked := Key{Token, "0"}
 	full := change(t, fillWithTokens(New(), MaxRecords), 1, func(c *Change) { c.RevokeCredential(revoked) })
-	add := func(c *Change) { c.AddToken(client.FirstAdmin, credential("new"), "") }
+	add := func(c *Change) { c.AddToken(admin.FirstAdmin, credential("new"), "") }
 	if _, err := try(full, 1, now, add); !errors.Is(err, ErrConflict) {
 		t.Errorf("adding a token while all others are valid returned %v", err)
 	}
@@ -238,8 +238,8 @@ func TestExpiredTokensMakeRoom(t *testing.T) {
 
 // Sessions count towards their limit only until they expire (docs/how-to/security.md).
 func TestExpiredSessionsMakeRoom(t *testing.T) {
-	r := change(t, New(), 1, func(c *Change) { c.SetPassword(client.FirstAdmin, "hash") })
-	password := r.Password(client.FirstAdmin)
+	r := change(t, New(), 1, func(c *Change) { c.SetPassword(admin.FirstAdmin, "hash") })
+	password := r.Password(admin.FirstAdmin)
 	r = change(t, r, 1, func(c *Change) {
 		for i := range maxSessions {
 			c.AddSession(password, credential(fmt.Sprint(i)))
@@ -287,14 +287,14 @@ func TestRecoveryIgnoresLimits(t *testing.T) {
 	base := change(t, New(), 1, func(c *Change) {
 		c.CreateUser("u")
 		for i := range maxGrants {
-			c.Grant("u", client.ParseGrant(fmt.Sprint("read b", i)))
+			c.Grant("u", admin.ParseGrant(fmt.Sprint("read b", i)))
 		}
 	})
 
 	for _, size := range []int{MaxRecords, maxUnreserved} {
 		r := change(t, fillWithTokens(base, size), 1, func(c *Change) { c.RecoverAdmin("u", credential("t")) })
 		token := r.Get(Key{Token, "t"})
-		if !r.InForce(token) || !r.Grants("u").Allows(client.RightAdmin, "", "") {
+		if !r.InForce(token) || !r.Grants("u").Allows(admin.RightAdmin, "", "") {
 			t.Errorf("with %d records, the admin was not recovered", size)
 		}
 		if Load(r.Except(nil), now).Digest() != r.Digest() {
@@ -310,8 +310,8 @@ func TestRecoveryIgnoresLimits(t *testing.T) {
 func TestRejectedChanges(t *testing.T) {
 	grant := func(text string) func(*Change) {
 		return func(c *Change) {
-			c.Grant(client.FirstAdmin, photos)
-			c.Grant(client.FirstAdmin, client.ParseGrant(text))
+			c.Grant(admin.FirstAdmin, photos)
+			c.Grant(admin.FirstAdmin, admin.ParseGrant(text))
 		}
 	}
 
@@ -322,13 +322,13 @@ func TestRejectedChanges(t *testing.T) {
 		"* at the end":      grant("read a*b"),
 		"not end in *":      grant("read b/p*"),
 		"does not exist":    func(c *Change) { c.Grant("nobody", photos) },
-		"has no grant":      func(c *Change) { c.Revoke(client.FirstAdmin, photos) },
-		"without an admin":  func(c *Change) { c.RemoveUser(client.FirstAdmin) },
+		"has no grant":      func(c *Change) { c.Revoke(admin.FirstAdmin, photos) },
+		"without an admin":  func(c *Change) { c.RemoveUser(admin.FirstAdmin) },
 		"user name must":    func(c *Change) { c.CreateUser("a b") },
 		"no token":          func(c *Change) { c.RevokeCredential(Key{Token, "x"}) },
 		"at most 256": func(c *Change) {
 			for i := range maxGrants {
-				c.Grant(client.FirstAdmin, client.ParseGrant(fmt.Sprint("read b", i)))
+				c.Grant(admin.FirstAdmin, admin.ParseGrant(fmt.Sprint("read b", i)))
 			}
 		},
 	} {
@@ -341,7 +341,7 @@ func TestRejectedChanges(t *testing.T) {
 func TestGrants(t *testing.T) {
 	var gs Grants
 	for _, text := range []string{"read b/p/", "write logs-*", "list b/c", "list b/a", "list */ab", "operate"} {
-		gs = append(gs, client.ParseGrant(text))
+		gs = append(gs, admin.ParseGrant(text))
 	}
 
 	for ask, want := range map[string]bool{
@@ -349,13 +349,13 @@ func TestGrants(t *testing.T) {
 		"write b/p/1": false, "write logs-1/k": true, "write logs/k": false,
 		"read logs-1/k": false, "operate": true, "admin": false,
 	} {
-		if g := client.ParseGrant(ask); gs.Allows(g.Right, g.Bucket, g.Prefix) != want {
+		if g := admin.ParseGrant(ask); gs.Allows(g.Right, g.Bucket, g.Prefix) != want {
 			t.Errorf("%s: want %v", ask, want)
 		}
 	}
 
 	for prefix, want := range map[string][]string{"": {"a", "c"}, "abc": {"abc"}, "b": nil} {
-		if got := gs.Narrow(client.RightList, "b", []string{prefix}); !slices.Equal(got, want) {
+		if got := gs.Narrow(admin.RightList, "b", []string{prefix}); !slices.Equal(got, want) {
 			t.Errorf("of %q it may list %q, want %q", prefix, got, want)
 		}
 	}

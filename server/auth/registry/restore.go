@@ -3,7 +3,7 @@ package registry
 import (
 	"slices"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // Backup returns the records that belong in a backup. users holds the users, their grants, and the
@@ -21,7 +21,7 @@ func (r *Registry) Backup() (users, credentials []Record) {
 // The arguments are the results of [Registry.Backup]. Credentials are accepted only in credentials,
 // because users may come from a file that is not authenticated. The records keep their revocation
 // vectors, so a revocation that this node has not yet received still wins when it arrives.
-func (c *Change) Restore(users, credentials []Record) (result client.RestoredUsers) {
+func (c *Change) Restore(users, credentials []Record) (result admin.RestoredUsers) {
 	added := map[Key]int{} // The index of each added user in result.Added.
 	for _, r := range users {
 		switch {
@@ -32,7 +32,7 @@ func (c *Change) Restore(users, credentials []Record) (result client.RestoredUse
 			c.records = append(c.records, r)
 			if r.IsSet() {
 				added[r.Key] = len(result.Added)
-				result.Added = append(result.Added, client.RestoredUser{Name: r.Name})
+				result.Added = append(result.Added, admin.RestoredUser{Name: r.Name})
 			} else if r.Kind == User {
 				result.RevokedUsers = append(result.RevokedUsers, r.Name)
 			} else {
@@ -63,7 +63,7 @@ func (c *Change) Restore(users, credentials []Record) (result client.RestoredUse
 		switch {
 		case !parents.InForce(r):
 			continue
-		case r.Key == childKey(parent, Grant, r.Text) && checkGrant(client.ParseGrant(r.Text)) == nil:
+		case r.Key == childKey(parent, Grant, r.Text) && checkGrant(admin.ParseGrant(r.Text)) == nil:
 		case r.Key == childKey(parent, Password, "") && isCredential:
 			user.Password = true
 		case r.Kind == Token && isCredential:

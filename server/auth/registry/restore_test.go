@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
-func restore(t *testing.T, into *Registry, users, credentials []Record) (next *Registry, result client.RestoredUsers) {
+func restore(t *testing.T, into *Registry, users, credentials []Record) (next *Registry, result admin.RestoredUsers) {
 	t.Helper()
 	return change(t, into, 7, func(c *Change) { result = c.Restore(users, credentials) }), result
 }
@@ -31,7 +31,7 @@ func hasToken(r *Registry, id string) bool { return r.InForce(r.Get(Key{Token, i
 
 func TestRestoreAddsOnlyUnknownUsers(t *testing.T) {
 	fingerprint := strings.Repeat("ab", 32)
-	old := change(t, backedUp(t, client.FirstAdmin, "shop", "taken", "fired", "former"), 1, func(c *Change) {
+	old := change(t, backedUp(t, admin.FirstAdmin, "shop", "taken", "fired", "former"), 1, func(c *Change) {
 		c.RemoveUser("former")
 		c.RevokeCertificate(fingerprint)
 		c.AddToken("shop", Credential{ID: "expired", Hash: "hash", Expires: now.Add(-time.Second)}, "")
@@ -43,14 +43,14 @@ func TestRestoreAddsOnlyUnknownUsers(t *testing.T) {
 
 	users, credentials := old.Backup()
 	after, result := restore(t, fresh, users, credentials)
-	want := client.RestoredUsers{
-		Added: []client.RestoredUser{{
+	want := admin.RestoredUsers{
+		Added: []admin.RestoredUser{{
 			Name:     "shop",
-			Grants:   []client.Grant{photos},
+			Grants:   []admin.Grant{photos},
 			Password: true,
 			Tokens:   []string{"shop"},
 		}},
-		Existing:            []string{client.FirstAdmin, "taken"},
+		Existing:            []string{admin.FirstAdmin, "taken"},
 		Removed:             []string{"fired"},
 		RevokedUsers:        []string{"former"},
 		RevokedCertificates: []string{fingerprint},
@@ -74,11 +74,11 @@ func TestRestoreAddsOnlyUnknownUsers(t *testing.T) {
 
 // Every cluster starts with the first admin, so its old certificate works again after a disaster.
 func TestRestoreReportsRemovedUserThatExists(t *testing.T) {
-	old := change(t, backedUp(t, "ada"), 1, func(c *Change) { c.Grant("ada", client.Grant{Right: client.RightAdmin}) })
-	users, credentials := change(t, old, 1, func(c *Change) { c.RemoveUser(client.FirstAdmin) }).Backup()
+	old := change(t, backedUp(t, "ada"), 1, func(c *Change) { c.Grant("ada", admin.Grant{Right: admin.RightAdmin}) })
+	users, credentials := change(t, old, 1, func(c *Change) { c.RemoveUser(admin.FirstAdmin) }).Backup()
 	after, result := restore(t, New(), users, credentials)
-	if !reflect.DeepEqual(result.NotRevoked, []string{client.FirstAdmin}) ||
-		!after.Get(Key{User, client.FirstAdmin}).IsSet() {
+	if !reflect.DeepEqual(result.NotRevoked, []string{admin.FirstAdmin}) ||
+		!after.Get(Key{User, admin.FirstAdmin}).IsSet() {
 		t.Errorf("want the first admin reported and kept: %+v", result)
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -105,7 +106,7 @@ func backUp(a *Archive, n int) error {
 	ctx := context.Background()
 	began := client.Time{Time: epoch.Add(time.Duration(n) * time.Second)}
 	m := Manifest{
-		Backup: client.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
+		Backup: admin.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
 		Registry: bucket.Registry{{
 			Name:       "b",
 			Declared:   true,
@@ -140,9 +141,9 @@ func TestCredentialsAreStoredOnlyEncrypted(t *testing.T) {
 	credentials := []byte("hashes")
 	for keys, want := range map[string]string{oldKey: "hashes", "none": "", "none " + oldKey: ""} {
 		a := inMemory(t, map[string][]byte{}, keys)
-		m := Manifest{Backup: client.Backup{ID: NewID(epoch)}, Users: []byte("users"), Credentials: credentials}
+		m := Manifest{Backup: admin.Backup{ID: NewID(epoch)}, Users: []byte("users"), Credentials: credentials}
 		must(t, a.Finish(ctx, m))
-		got, err := a.Manifest(ctx, m.ID, client.BackupComplete)
+		got, err := a.Manifest(ctx, m.ID, admin.BackupComplete)
 		must(t, err)
 		if string(got.Users) != "users" || string(got.Credentials) != want {
 			t.Errorf("with the keys %q: got %q and %q", keys, got.Users, got.Credentials)
@@ -160,11 +161,11 @@ func contents(a *Archive) (text string, err error) {
 	ctx := context.Background()
 	all, err := a.List(ctx)
 	for _, b := range all {
-		if b.State == client.BackupUnfinished {
+		if b.State == admin.BackupUnfinished {
 			continue
 		}
 
-		m, err := a.Manifest(ctx, b.ID, client.BackupComplete)
+		m, err := a.Manifest(ctx, b.ID, admin.BackupComplete)
 		if err != nil {
 			return "", err
 		}
@@ -186,11 +187,11 @@ func contents(a *Archive) (text string, err error) {
 }
 
 // prune removes the backups that are selected for deletion, and all garbage.
-func prune(a *Archive, doomed func(client.Backup) bool) {
+func prune(a *Archive, doomed func(admin.Backup) bool) {
 	ctx := context.Background()
 	all, _ := a.List(ctx)
-	all = slices.DeleteFunc(all, func(b client.Backup) bool { return !doomed(b) })
-	_ = a.Remove(ctx, all, func(client.Backup) {})
+	all = slices.DeleteFunc(all, func(b admin.Backup) bool { return !doomed(b) })
+	_ = a.Remove(ctx, all, func(admin.Backup) {})
 
 	g, _ := a.FindGarbage(ctx, false, all)
 	for _, file := range g.Files {
@@ -217,7 +218,7 @@ func TestOlderFormatIsRejected(t *testing.T) {
 	}
 
 	const want = "it has format 1, but this release requires format 7"
-	if b := all[0]; b.State != client.BackupUnreadable || !strings.Contains(b.Error, want) {
+	if b := all[0]; b.State != admin.BackupUnreadable || !strings.Contains(b.Error, want) {
 		t.Errorf("the backup is %s with the error %q, want unreadable with %q", b.State, b.Error, want)
 	}
 	if _, err := contents(a); !errors.Is(err, ErrUnreadable) {
@@ -361,12 +362,12 @@ func TestS3Errors(t *testing.T) {
 }
 
 func TestRetention(t *testing.T) {
-	var all []client.Backup
+	var all []admin.Backup
 	for i, id := range "FraxbpcOd" { // an hour apart, the first in the future
 		at := client.Time{Time: epoch.Add(time.Duration(1-i) * time.Hour)}
-		b := client.Backup{
+		b := admin.Backup{
 			ID:        string(id),
-			State:     client.BackupComplete,
+			State:     admin.BackupComplete,
 			Cluster:   "c",
 			Began:     at,
 			Updated:   at,
@@ -374,7 +375,7 @@ func TestRetention(t *testing.T) {
 		}
 		switch id {
 		case 'r', 'x':
-			b.State = client.BackupUnfinished
+			b.State = admin.BackupUnfinished
 		case 'p':
 			b.SelectedBuckets = []string{"bucket"}
 		case 'O':
@@ -399,10 +400,10 @@ func TestRetention(t *testing.T) {
 }
 
 func TestInDoubtBackupDoesNotExpireOthers(t *testing.T) {
-	backup := func(keysInDoubt int) client.Backup {
-		return client.Backup{State: client.BackupComplete, Began: client.Time{Time: epoch}, KeysInDoubt: keysInDoubt}
+	backup := func(keysInDoubt int) admin.Backup {
+		return admin.Backup{State: admin.BackupComplete, Began: client.Time{Time: epoch}, KeysInDoubt: keysInDoubt}
 	}
-	expired := (Retention{Keep: 1}).Expired([]client.Backup{backup(1), backup(0), backup(2)}, epoch)
+	expired := (Retention{Keep: 1}).Expired([]admin.Backup{backup(1), backup(0), backup(2)}, epoch)
 	if len(expired) != 1 || expired[0].KeysInDoubt != 2 {
 		t.Errorf("got %+v, want only the oldest backup", expired)
 	}
@@ -444,8 +445,8 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 		for _, act := range []func(){
 			func() { _ = backUp(a, 1) },
 			func() { _ = backUp(a, 2) },
-			func() { prune(a, func(client.Backup) bool { return false }) },
-			func() { prune(a, func(b client.Backup) bool { return b.Began.Second() <= int(seed%2) }) },
+			func() { prune(a, func(admin.Backup) bool { return false }) },
+			func() { prune(a, func(b admin.Backup) bool { return b.Began.Second() <= int(seed%2) }) },
 		} {
 			step, _ := iter.Pull(func(yield func(struct{}) bool) { current = yield; act() })
 			steps = append(steps, step)
@@ -467,7 +468,7 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 		}
 
 		must(t, backUp(a, 3)) // A prune deletes no parts unless it sees a backup.
-		prune(a, func(client.Backup) bool { return true })
+		prune(a, func(admin.Backup) bool { return true })
 		for name := range files {
 			if !strings.HasSuffix(name, abandoned.suffix) && name != indexFile {
 				t.Fatalf("seed %d: %s is left when all is pruned", seed, name)
@@ -489,10 +490,10 @@ func TestBaseRemovedDuringPrune(t *testing.T) {
 		pruner.storage = memory{files, func() {
 			left--
 			if left == 0 {
-				_, err := other.Begin(t.Context(), client.Backup{ID: NewID(epoch), Cluster: "c"},
+				_, err := other.Begin(t.Context(), admin.Backup{ID: NewID(epoch), Cluster: "c"},
 					func(string) bool { return true })
 				must(t, err)
-				prune(other, func(b client.Backup) bool { return b.State == client.BackupComplete })
+				prune(other, func(b admin.Backup) bool { return b.State == admin.BackupComplete })
 			}
 		}}
 

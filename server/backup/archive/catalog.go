@@ -14,7 +14,7 @@ import (
 	"slices"
 	"strings"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // indexFile holds the IDs of the backups and runs in the target, one per line and newest first. It
@@ -37,7 +37,7 @@ var idPrefix = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}-[a-z2-7]{8}`)
 type catalog struct {
 	// states maps the ID of each backup that has not been abandoned to its state, which is either
 	// complete or unfinished.
-	states map[string]client.BackupState
+	states map[string]admin.BackupState
 	// leftovers lists the files of abandoned runs, and the files that finished runs failed to
 	// remove.
 	leftovers []string
@@ -97,7 +97,7 @@ func (a *Archive) catalog(ctx context.Context, lookups int, written ...string) (
 
 // newCatalog interprets the names and sizes of the files in the runs and backups folders.
 func newCatalog(files map[string]int64) catalog {
-	c := catalog{states: map[string]client.BackupState{}, damaged: map[string]bool{}}
+	c := catalog{states: map[string]admin.BackupState{}, damaged: map[string]bool{}}
 	isListed := func(file string) bool { _, ok := files[file]; return ok }
 	for file, size := range files {
 		_, name, _ := strings.Cut(file, "/")
@@ -111,12 +111,12 @@ func newCatalog(files map[string]int64) catalog {
 		case isListed(abandoned.file(id)):
 			c.leftovers = append(c.leftovers, file)
 		case file == manifests.file(id):
-			c.states[id] = client.BackupComplete
+			c.states[id] = admin.BackupComplete
 		case file != running.file(id):
 		case isListed(manifests.file(id)):
 			c.leftovers = append(c.leftovers, file)
 		default:
-			c.states[id] = client.BackupUnfinished
+			c.states[id] = admin.BackupUnfinished
 		}
 	}
 
@@ -128,7 +128,7 @@ func newCatalog(files map[string]int64) catalog {
 // look like a run that has timed out.
 func (a *Archive) findFinishedRuns(ctx context.Context, c *catalog) error {
 	for _, id := range c.ids() {
-		if c.states[id] != client.BackupUnfinished {
+		if c.states[id] != admin.BackupUnfinished {
 			continue
 		}
 
@@ -144,7 +144,7 @@ func (a *Archive) findFinishedRuns(ctx context.Context, c *catalog) error {
 			return err
 		}
 		if _, isListed := sizes[id+manifests.suffix]; isListed {
-			c.states[id] = client.BackupComplete
+			c.states[id] = admin.BackupComplete
 			continue
 		}
 
@@ -160,9 +160,9 @@ func (a *Archive) findFinishedRuns(ctx context.Context, c *catalog) error {
 // lookUp requests the files of a run that is not in c by name, and adds the run to c if it exists
 // and has not been abandoned. The run must have begun before c was listed.
 func (a *Archive) lookUp(ctx context.Context, c *catalog, id string) error {
-	var state client.BackupState
+	var state admin.BackupState
 	// Follow the order in which a run writes its files, so that a finishing run is not missed.
-	for _, s := range []client.BackupState{client.BackupUnfinished, client.BackupComplete} {
+	for _, s := range []admin.BackupState{admin.BackupUnfinished, admin.BackupComplete} {
 		if found, err := a.exists(ctx, fileOf(id, s)); err != nil {
 			return err
 		} else if found {
@@ -205,7 +205,7 @@ func (c catalog) checkListing() error {
 	}
 
 	folder := manifests.folder
-	if c.states[c.unlisted[0]] == client.BackupUnfinished {
+	if c.states[c.unlisted[0]] == admin.BackupUnfinished {
 		folder = running.folder
 	}
 

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 )
 
@@ -132,7 +132,7 @@ func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (st
 		return "", nil
 	}
 
-	m, err := a.Manifest(ctx, id, client.BackupComplete)
+	m, err := a.Manifest(ctx, id, admin.BackupComplete)
 	if err != nil {
 		return "", err
 	}

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/store/bucket"
 )
 
 // Manifest describes the contents of a complete backup, or the progress of an unfinished one.
 type Manifest struct {
-	client.Backup
+	admin.Backup
 	// Registry has the properties and incarnations of the buckets.
 	Registry bucket.Registry
 	// Partitions holds the parts of each partition of the cluster.
@@ -34,7 +34,7 @@ type Manifest struct {
 // Parts returns the parts of all partitions.
 func (m *Manifest) Parts() []Part { return slices.Concat(m.Partitions...) }
 
-// manifestBody is the second section of a manifest. The first is its [client.Backup].
+// manifestBody is the second section of a manifest. The first is its [admin.Backup].
 type manifestBody struct {
 	Registry   []byte   `json:"registry"`
 	Partitions [][]Part `json:"partitions"`
@@ -56,8 +56,8 @@ func NewID(now time.Time) string {
 	return now.UTC().Format(idTime) + "-" + strings.ToLower(rand.Text()[:8])
 }
 
-func fileOf(id string, state client.BackupState) string {
-	if state == client.BackupUnfinished {
+func fileOf(id string, state admin.BackupState) string {
+	if state == admin.BackupUnfinished {
 		return running.file(id)
 	}
 	return manifests.file(id)
@@ -67,11 +67,11 @@ func fileOf(id string, state client.BackupState) string {
 // reported as damaged if one of its files is marked, and otherwise as unreadable if its manifest
 // fails with an [IsBadFile] error. An unfinished backup with such an error is reported with only
 // its ID and state. Any other error stops the iteration.
-func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
-	return func(yield func(client.Backup, error) bool) {
+func (a *Archive) Backups(ctx context.Context) iter.Seq2[admin.Backup, error] {
+	return func(yield func(admin.Backup, error) bool) {
 		c, err := a.catalog(ctx, limitedLookups)
 		if err != nil {
-			yield(client.Backup{}, err)
+			yield(admin.Backup{}, err)
 			return
 		}
 
@@ -89,22 +89,22 @@ func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 }
 
 // inspect describes one backup in c. Of the [IsBadFile] errors, it returns only ErrMissing.
-func (a *Archive) inspect(ctx context.Context, c catalog, id string) (client.Backup, error) {
-	if c.states[id] == client.BackupUnfinished {
-		switch b, err := a.describe(ctx, id, client.BackupUnfinished); {
+func (a *Archive) inspect(ctx context.Context, c catalog, id string) (admin.Backup, error) {
+	if c.states[id] == admin.BackupUnfinished {
+		switch b, err := a.describe(ctx, id, admin.BackupUnfinished); {
 		case errors.Is(err, ErrMissing): // The run may have just finished.
 		case IsBadFile(err):
-			return client.Backup{ID: id, State: client.BackupUnfinished}, nil
+			return admin.Backup{ID: id, State: admin.BackupUnfinished}, nil
 		default:
 			return b, err
 		}
 	}
 
-	b, err := a.describe(ctx, id, client.BackupComplete)
+	b, err := a.describe(ctx, id, admin.BackupComplete)
 	if err == nil {
 		b.Error, err = a.findMarkedFiles(ctx, c, id)
 		if b.Error != "" {
-			b.State = client.BackupDamaged
+			b.State = admin.BackupDamaged
 		}
 	}
 
@@ -112,15 +112,15 @@ func (a *Archive) inspect(ctx context.Context, c catalog, id string) (client.Bac
 	case !IsBadFile(err) || errors.Is(err, ErrMissing):
 		return b, err
 	case c.damaged[id]:
-		return client.Backup{ID: id, State: client.BackupDamaged, Error: err.Error()}, nil
+		return admin.Backup{ID: id, State: admin.BackupDamaged, Error: err.Error()}, nil
 	}
 
-	return client.Backup{ID: id, State: client.BackupUnreadable, Error: err.Error()}, nil
+	return admin.Backup{ID: id, State: admin.BackupUnreadable, Error: err.Error()}, nil
 }
 
 // List returns the results of [Archive.Backups] as a slice.
-func (a *Archive) List(ctx context.Context) ([]client.Backup, error) {
-	all := []client.Backup{}
+func (a *Archive) List(ctx context.Context) ([]admin.Backup, error) {
+	all := []admin.Backup{}
 	for b, err := range a.Backups(ctx) {
 		if err != nil {
 			return nil, err
@@ -130,7 +130,7 @@ func (a *Archive) List(ctx context.Context) ([]client.Backup, error) {
 	return all, nil
 }
 
-func (a *Archive) describe(ctx context.Context, id string, state client.BackupState) (b client.Backup, err error) {
+func (a *Archive) describe(ctx context.Context, id string, state admin.BackupState) (b admin.Backup, err error) {
 	name := fileOf(id, state)
 	text, err := a.readHead(ctx, name, usualHeadBytes)
 	if err != nil {
@@ -144,7 +144,7 @@ func (a *Archive) describe(ctx context.Context, id string, state client.BackupSt
 }
 
 // Manifest reads the manifest of a complete or unfinished backup.
-func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupState) (*Manifest, error) {
+func (a *Archive) Manifest(ctx context.Context, id string, state admin.BackupState) (*Manifest, error) {
 	name := fileOf(id, state)
 	first, second, err := a.read(ctx, name)
 	if err != nil {
@@ -174,7 +174,7 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	return &m, nil
 }
 
-func (a *Archive) writeManifest(ctx context.Context, m Manifest, state client.BackupState) error {
+func (a *Archive) writeManifest(ctx context.Context, m Manifest, state admin.BackupState) error {
 	m.State, m.KeyID = state, a.keys[0].String()
 	first, err := json.Marshal(m.Backup)
 	if err != nil {
@@ -202,7 +202,7 @@ func (a *Archive) writeManifest(ctx context.Context, m Manifest, state client.Ba
 // returns true. The result is nil if there is no such manifest. The parts are not deleted until the
 // run is finished or abandoned, but they may be damaged; see [Inventory.Check]. Begin fails with
 // [ErrIncompleteListing] if a prune would not see this run or another backup.
-func (a *Archive) Begin(ctx context.Context, run client.Backup, canReuse func(id string) bool) ([][]Part, error) {
+func (a *Archive) Begin(ctx context.Context, run admin.Backup, canReuse func(id string) bool) ([][]Part, error) {
 	if err := a.Checkpoint(ctx, Manifest{Backup: run}); err != nil {
 		return nil, err
 	}
@@ -229,19 +229,19 @@ func (a *Archive) Begin(ctx context.Context, run client.Backup, canReuse func(id
 }
 
 // seriesKey returns a key that is equal for backups of the same cluster and set of buckets.
-func seriesKey(b client.Backup) string { return fmt.Sprint(b.Cluster, b.SelectedBuckets) }
+func seriesKey(b admin.Backup) string { return fmt.Sprint(b.Cluster, b.SelectedBuckets) }
 
 // Checkpoint saves the progress of a run, so that a later run can reuse it. If m.Error is set, it
 // also records that the run has ended.
 func (a *Archive) Checkpoint(ctx context.Context, m Manifest) error {
-	return a.writeManifest(ctx, m, client.BackupUnfinished)
+	return a.writeManifest(ctx, m, admin.BackupUnfinished)
 }
 
 // Finish marks a run as a complete backup. It fails if a prune has abandoned the run, if the
 // storage does not list the manifest or return it intact, or if one of the parts has been marked as
 // damaged.
 func (a *Archive) Finish(ctx context.Context, m Manifest) error {
-	if err := a.writeManifest(ctx, m, client.BackupComplete); err != nil {
+	if err := a.writeManifest(ctx, m, admin.BackupComplete); err != nil {
 		return err
 	}
 
@@ -253,11 +253,11 @@ func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 	if err != nil {
 		return err
 	}
-	if c.states[m.ID] != client.BackupComplete {
+	if c.states[m.ID] != admin.BackupComplete {
 		return errors.New("this backup was pruned before it finished; take another backup")
 	}
 
-	if _, err := a.Manifest(ctx, m.ID, client.BackupComplete); err != nil {
+	if _, err := a.Manifest(ctx, m.ID, admin.BackupComplete); err != nil {
 		if errors.Is(err, ErrDamaged) {
 			err = errors.Join(err, a.MarkDamaged(ctx, m.ID, err))
 		}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"starling/client"
+	"starling/client/admin"
 )
 
 // Lock is the object lock on a file. The zero value means that the file is not locked.
@@ -41,7 +41,7 @@ func (a *Archive) Protection(ctx context.Context, id string) (p Protection, err 
 		return p, nil
 	}
 
-	name := fileOf(id, client.BackupUnfinished)
+	name := fileOf(id, admin.BackupUnfinished)
 	err = a.call(ctx, "reading", name, func(ctx context.Context) error {
 		h, err := s.readHeader(ctx, name)
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 )
 
@@ -22,7 +22,7 @@ const AbandonAfter = 10 * time.Minute
 const unreadableGrace = 24 * time.Hour
 
 // shouldAbandon reports whether an unfinished run has failed or timed out.
-func shouldAbandon(run client.Backup, now time.Time) bool {
+func shouldAbandon(run admin.Backup, now time.Time) bool {
 	if run.Updated.IsZero() {
 		began, _, _ := strings.Cut(run.ID, "-")
 		at, err := time.Parse(idTime, began)
@@ -47,11 +47,11 @@ type Retention struct {
 
 // Expired returns the backups that the policy does not keep, and all runs that should be abandoned.
 // all must be sorted newest first.
-func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client.Backup) {
+func (r Retention) Expired(all []admin.Backup, now time.Time) (expired []admin.Backup) {
 	kept := map[string]int{}
 	for _, b := range all {
 		switch {
-		case b.State == client.BackupUnfinished:
+		case b.State == admin.BackupUnfinished:
 			if shouldAbandon(b, now) {
 				expired = append(expired, b)
 			}
@@ -60,7 +60,7 @@ func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client
 		case b.Began.After(now):
 		case kept[seriesKey(b)] >= max(r.Keep, 1) && now.Sub(b.Began.Time) >= r.MaxAge:
 			expired = append(expired, b)
-		case b.State == client.BackupComplete && !b.HasKeysInDoubt():
+		case b.State == admin.BackupComplete && !b.HasKeysInDoubt():
 			kept[seriesKey(b)]++
 		}
 	}
@@ -71,7 +71,7 @@ func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client
 // Remove deletes the manifests of finished backups, and abandons unfinished backups. It calls
 // removed after each, and does not delete any parts. If it fails with [ErrIncompleteListing], it
 // has removed nothing.
-func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed func(client.Backup)) error {
+func (a *Archive) Remove(ctx context.Context, backups []admin.Backup, removed func(admin.Backup)) error {
 	if len(backups) == 0 {
 		return nil
 	}
@@ -85,8 +85,8 @@ func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed f
 	}
 
 	for _, b := range backups {
-		if b.State == client.BackupUnfinished {
-			if c.states[b.ID] == client.BackupComplete { // The run has finished after all.
+		if b.State == admin.BackupUnfinished {
+			if c.states[b.ID] == admin.BackupComplete { // The run has finished after all.
 				continue
 			}
 			if err := a.put(ctx, abandoned.file(b.ID), nil); err != nil {
@@ -117,7 +117,7 @@ type Garbage struct {
 // FindGarbage returns the files that can be deleted. removed holds the backups that the caller has
 // just removed, or would remove in a dry run. It fails with [ErrIncompleteListing] if a backup
 // exists without being listed.
-func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client.Backup) (Garbage, error) {
+func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []admin.Backup) (Garbage, error) {
 	sizes, err := a.list(ctx, parts.folder)
 	if err != nil {
 		return Garbage{}, err
@@ -134,10 +134,10 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 	markers := maps.Clone(before.damaged)
 	omitsParts := false
 	for id, state := range before.states {
-		if dryRun && slices.ContainsFunc(removed, func(b client.Backup) bool { return b.ID == id }) {
+		if dryRun && slices.ContainsFunc(removed, func(b admin.Backup) bool { return b.ID == id }) {
 			continue
 		}
-		if state == client.BackupUnfinished {
+		if state == admin.BackupUnfinished {
 			return Garbage{Postponed: fmt.Sprintf("backup %s may still be running", id)}, nil
 		}
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/server/health/traffic"
@@ -26,7 +26,7 @@ type world struct {
 	// probes overrides the result of probes from the first node to the second.
 	probes   map[[2]int]Probe
 	noGossip int
-	links    []client.Link
+	links    []admin.Link
 	// gossiping is a node that the failure detector considers alive although it is down.
 	gossiping int
 }
@@ -36,7 +36,7 @@ type machine struct {
 	tracker *Tracker
 	away    LinkState
 	ahead   time.Duration
-	health  client.Health
+	health  admin.Health
 }
 
 func id(i int) ring.NodeID { return ring.NodeID{byte(i)} }
@@ -192,7 +192,7 @@ func (w *world) link(p Probe, others ...int) {
 	}
 }
 
-func brief(h client.Health) string {
+func brief(h admin.Health) string {
 	var list []string
 	for _, f := range h.Findings {
 		list = append(list, strings.TrimSpace(f.Name+" "+f.Subject))
@@ -550,26 +550,26 @@ var situations = []struct {
 			n.Settings = "durability=none\nmax_connections=90000\n"
 		},
 	},
-	{"a link follows", soon, "", linkIn(client.LinkFollowing, 2, 40)},
-	{"a link lags", soon, "LinkLagging 5e1f", linkIn(client.LinkFollowing, 200, 90_000)},
-	{"a site is away", soon, "LinkDown 5e1f", linkIn(client.LinkDisconnected, 200, 0)},
-	{"a link is rejected", soon, "LinkDown 5e1f", linkIn(client.LinkRejected, 200, 0)},
-	{"a link is blocked", soon, "LinkDown 5e1f", linkIn(client.LinkBlocked, 200, 7)},
-	{"a link is paused", soon, "LinkPaused 5e1f", linkIn(client.LinkPaused, 30, 0)},
-	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f", linkIn(client.LinkPeerPaused, 7200, 0)},
-	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f", linkIn(client.LinkCopying, 0, 0)},
-	{"an invitation is open", soon, "LinkWaiting 5e1f", linkIn(client.LinkWaiting, 0, 0)},
+	{"a link follows", soon, "", linkIn(admin.LinkFollowing, 2, 40)},
+	{"a link lags", soon, "LinkLagging 5e1f", linkIn(admin.LinkFollowing, 200, 90_000)},
+	{"a site is away", soon, "LinkDown 5e1f", linkIn(admin.LinkDisconnected, 200, 0)},
+	{"a link is rejected", soon, "LinkDown 5e1f", linkIn(admin.LinkRejected, 200, 0)},
+	{"a link is blocked", soon, "LinkDown 5e1f", linkIn(admin.LinkBlocked, 200, 7)},
+	{"a link is paused", soon, "LinkPaused 5e1f", linkIn(admin.LinkPaused, 30, 0)},
+	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f", linkIn(admin.LinkPeerPaused, 7200, 0)},
+	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f", linkIn(admin.LinkCopying, 0, 0)},
+	{"an invitation is open", soon, "LinkWaiting 5e1f", linkIn(admin.LinkWaiting, 0, 0)},
 	{"an invitation has expired", soon, "LinkNeedsRenewal 5e1f", func(w *world, n *machine) {
-		linkIn(client.LinkWaiting, 0, 0)(w, n)
+		linkIn(admin.LinkWaiting, 0, 0)(w, n)
 		w.links[0].InvitationExpired = true
 	}},
 	{"a link was added without credentials", soon, "LinkNeedsRenewal 5e1f", func(w *world, n *machine) {
-		linkIn(client.LinkFollowing, 0, 0)(w, n)
+		linkIn(admin.LinkFollowing, 0, 0)(w, n)
 		w.links[0].NeedsRenewal = true
 	}},
 	{"one site has a TTL", soon, "LinkPropertiesDiffer 5e1f", func(w *world, n *machine) {
-		linkIn(client.LinkFollowing, 0, 0)(w, n)
-		w.links[0].DifferingProperties = []client.LinkProperty{{Name: "ttl", Value: "5s", PeerValue: "unset"}}
+		linkIn(admin.LinkFollowing, 0, 0)(w, n)
+		w.links[0].DifferingProperties = []admin.LinkProperty{{Name: "ttl", Value: "5s", PeerValue: "unset"}}
 	}},
 	{"a leave waits for a dead member", soon, "NodeDown n3; DataMoving", func(w *world, n *machine) {
 		w.edit(2, func(m *state.Member) { m.State = state.Leaving })
@@ -622,9 +622,9 @@ var situations = []struct {
 	}},
 }
 
-func linkIn(state client.LinkState, lagSeconds float64, lagKeys int64) func(*world, *machine) {
+func linkIn(state admin.LinkState, lagSeconds float64, lagKeys int64) func(*world, *machine) {
 	return func(w *world, _ *machine) {
-		w.links = []client.Link{{
+		w.links = []admin.Link{{
 			ID:           "5e1f",
 			Bucket:       "confidential",
 			Error:        "confidential",
@@ -687,7 +687,7 @@ func TestGoldenFindings(t *testing.T) {
 			}
 
 			if f.Impact == "" || len(f.Steps) == 0 ||
-				h.Findings[0].Severity == client.Critical && strings.Contains(f.Impact, "go on") {
+				h.Findings[0].Severity == admin.Critical && strings.Contains(f.Impact, "go on") {
 				t.Errorf("%s: %+v", s.what, f)
 			}
 		}

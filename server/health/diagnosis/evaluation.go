@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/gossip/topology"
 	"starling/internal/words"
@@ -16,11 +16,11 @@ import (
 )
 
 // Severities lists all severities, worst first.
-var Severities = []client.Severity{client.Critical, client.Warning, client.Planned, client.Note}
+var Severities = []admin.Severity{admin.Critical, admin.Warning, admin.Planned, admin.Note}
 
-// finding is a [client.Finding] with the state needed to build and track it.
+// finding is a [admin.Finding] with the state needed to build and track it.
 type finding struct {
-	client.Finding
+	admin.Finding
 	kind *Kind
 	// hold is how long the condition must last before the finding is shown.
 	hold  time.Duration
@@ -40,7 +40,7 @@ func (f *finding) withImpact(sentences ...string) *finding {
 
 // withStep appends a remediation step. The command may be empty.
 func (f *finding) withStep(text, command string) *finding {
-	f.Steps = append(f.Steps, client.Step{Text: text, Command: command})
+	f.Steps = append(f.Steps, admin.Step{Text: text, Command: command})
 	return f
 }
 
@@ -79,10 +79,10 @@ type node struct {
 func (n *node) isUp() bool       { return n.link == Reachable }
 func (n *node) isWritable() bool { return n.isUp() && (n.report == nil || !n.report.DiskFull) }
 
-func (n *node) health() client.NodeHealth {
-	h := client.NodeHealth{Name: n.Name, HTTP: n.HTTP, Up: n.isUp()}
+func (n *node) health() admin.NodeHealth {
+	h := admin.NodeHealth{Name: n.Name, HTTP: n.HTTP, Up: n.isUp()}
 	if r := n.report; r != nil {
-		h.Vitals = &client.Vitals{
+		h.Vitals = &admin.Vitals{
 			Version:            r.Version,
 			UptimeSeconds:      r.Uptime.Round(time.Second).Seconds(),
 			ClockOffsetSeconds: r.ClockOffset.Round(time.Millisecond).Seconds(),
@@ -222,7 +222,7 @@ func (j *evaluation) addFinding(k *Kind, subject, format string, args ...any) *f
 	summary := strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ")
 	f := &finding{
 		kind: k,
-		Finding: client.Finding{
+		Finding: admin.Finding{
 			Name:     k.Name,
 			Severity: k.Severity,
 			Subject:  subject,
@@ -244,7 +244,7 @@ func (j *evaluation) has(n *node, kinds ...*Kind) bool {
 
 // hasCritical reports whether there is a critical finding, which means that clients are affected.
 func (j *evaluation) hasCritical() bool {
-	return slices.ContainsFunc(j.findings, func(f *finding) bool { return f.Severity == client.Critical })
+	return slices.ContainsFunc(j.findings, func(f *finding) bool { return f.Severity == admin.Critical })
 }
 
 // unlessCritical returns sentence, which describes what still works, or "" if there is a critical
@@ -308,8 +308,8 @@ var impairingKinds = []*Kind{
 
 // Impaired reports whether the node called name is too unreliable for a quorum to depend on while
 // the stopped nodes are down. Faults that also involve a stopped node are ignored.
-func Impaired(findings []client.Finding, name string, stopped ...string) bool {
-	return slices.ContainsFunc(findings, func(f client.Finding) bool {
+func Impaired(findings []admin.Finding, name string, stopped ...string) bool {
+	return slices.ContainsFunc(findings, func(f admin.Finding) bool {
 		return f.IsFault() && f.Concerns(name) && !slices.ContainsFunc(stopped, f.Concerns) &&
 			slices.ContainsFunc(impairingKinds, func(k *Kind) bool { return k.Name == f.Name })
 	})

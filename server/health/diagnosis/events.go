@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/internal/words"
 	"starling/ring"
@@ -26,12 +27,12 @@ const (
 
 type event struct {
 	at   time.Time
-	kind client.EventKind
+	kind admin.EventKind
 	text string
 }
 
 // addEvent inserts an event into the list, which is ordered oldest first.
-func (t *Tracker) addEvent(at time.Time, kind client.EventKind, format string, args ...any) {
+func (t *Tracker) addEvent(at time.Time, kind admin.EventKind, format string, args ...any) {
 	i := len(t.events)
 	for i > 0 && t.events[i-1].at.After(at) {
 		i--
@@ -79,32 +80,32 @@ func (t *Tracker) addReportEvents(now time.Time, name string, before, r *Report)
 			verb = "started after an unclean stop"
 		}
 
-		t.addEventOnce(now.Add(-r.Uptime), client.EventMember,
+		t.addEventOnce(now.Add(-r.Uptime), admin.EventMember,
 			fmt.Sprintf("%s %s, with version %s.", name, verb, r.Version))
 		for _, a := range r.Actions {
-			t.addEventOnce(now.Add(-a.Age), client.EventOperator, a.Text)
+			t.addEventOnce(now.Add(-a.Age), admin.EventOperator, a.Text)
 		}
 		return
 	}
 
 	for _, a := range r.Actions {
 		if n := len(before.Actions); n == 0 || a.Number > before.Actions[n-1].Number {
-			t.addEvent(now.Add(-a.Age), client.EventOperator, "%s", a.Text)
+			t.addEvent(now.Add(-a.Age), admin.EventOperator, "%s", a.Text)
 		}
 	}
 
 	if before.Hints > 0 && r.Hints == 0 {
-		t.addEvent(now, client.EventRepair, "%s has delivered all its hints.", name)
+		t.addEvent(now, admin.EventRepair, "%s has delivered all its hints.", name)
 	}
 	if r.Repair > before.Repair {
-		t.addEvent(now, client.EventRepair, "%s has finished a repair, which copied %s.",
+		t.addEvent(now, admin.EventRepair, "%s has finished a repair, which copied %s.",
 			name, words.Count(r.RepairedKeys, "key"))
 	}
 }
 
 // addEventOnce adds an event unless the list already has the same text at nearly the same time. An
 // event can arrive from several sources.
-func (t *Tracker) addEventOnce(at time.Time, kind client.EventKind, text string) {
+func (t *Tracker) addEventOnce(at time.Time, kind admin.EventKind, text string) {
 	isDuplicate := func(e event) bool { return e.text == text && e.at.Sub(at).Abs() < 2*time.Second }
 	if !slices.ContainsFunc(t.events, isDuplicate) {
 		t.addEvent(at, kind, "%s", text)
@@ -124,13 +125,13 @@ func (t *Tracker) addMemberEvents(now time.Time, members []state.Member) {
 		switch {
 		case known && old.State == m.State:
 		case m.State == state.Active:
-			t.addEvent(now, client.EventMember, "%s has joined, and holds all its partitions.", m.Name)
+			t.addEvent(now, admin.EventMember, "%s has joined, and holds all its partitions.", m.Name)
 		case m.State != state.Removed:
-			t.addEvent(now, client.EventMember, "%s is %v.", m.Name, m.State)
+			t.addEvent(now, admin.EventMember, "%s is %v.", m.Name, m.State)
 		case !m.Successor.IsZero():
-			t.addEvent(now, client.EventMember, "%s was replaced by a new node.", m.Name)
+			t.addEvent(now, admin.EventMember, "%s was replaced by a new node.", m.Name)
 		default:
-			t.addEvent(now, client.EventMember, "%s is no longer a member.", m.Name)
+			t.addEvent(now, admin.EventMember, "%s is no longer a member.", m.Name)
 		}
 	}
 }
@@ -146,11 +147,11 @@ func (t *Tracker) addFindingEvents(now time.Time, shown []*finding) {
 		// is still full after its node goes down.
 		superseded := slices.ContainsFunc(shown, func(o *finding) bool {
 			return o.kind == nodeIsolated ||
-				f.Severity == client.Critical && o.Severity == client.Critical && o.kind != requestErrors ||
+				f.Severity == admin.Critical && o.Severity == admin.Critical && o.kind != requestErrors ||
 				(o.Subject == f.Subject || o.Concerns(f.Subject)) && slices.Contains(downKinds, o.kind)
 		})
 		if f.IsFault() && !among(shown, f) && !superseded {
-			t.addEvent(now, client.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
+			t.addEvent(now, admin.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
 		}
 	}
 
@@ -158,12 +159,12 @@ func (t *Tracker) addFindingEvents(now time.Time, shown []*finding) {
 		switch {
 		case among(t.shown, f):
 		case f.onset.Add(f.hold).Before(t.inherited): // already among the inherited events
-		case f.IsFault() && f.kind.Severity == client.Planned:
-			t.addEventOnce(f.onset.Add(f.kind.For), client.EventFault, "Overdue: "+f.Summary)
+		case f.IsFault() && f.kind.Severity == admin.Planned:
+			t.addEventOnce(f.onset.Add(f.kind.For), admin.EventFault, "Overdue: "+f.Summary)
 		case f.IsFault():
-			t.addEventOnce(f.onset, client.EventFault, f.Summary)
+			t.addEventOnce(f.onset, admin.EventFault, f.Summary)
 		case f.kind == nodeStopped:
-			t.addEventOnce(f.onset, client.EventMember, f.Summary)
+			t.addEventOnce(f.onset, admin.EventMember, f.Summary)
 		}
 	}
 	t.shown = shown
@@ -174,10 +175,10 @@ var downKinds = []*Kind{zoneDown, nodeDown, nodeStopped, dataDirectoryOutdated, 
 
 // Events returns the latest events, newest first. wall is the wall clock time that corresponds to
 // now.
-func (t *Tracker) Events(now, wall time.Time) client.Events {
-	doc := client.Events{Events: make([]client.Event, 0, len(t.events))}
+func (t *Tracker) Events(now, wall time.Time) admin.Events {
+	doc := admin.Events{Events: make([]admin.Event, 0, len(t.events))}
 	for _, e := range slices.Backward(t.events) {
-		doc.Events = append(doc.Events, client.Event{
+		doc.Events = append(doc.Events, admin.Event{
 			At:   client.Time{Time: wall.Add(e.at.Sub(now))},
 			Kind: e.kind,
 			Text: e.text,
@@ -191,9 +192,9 @@ func (t *Tracker) Events(now, wall time.Time) client.Events {
 // survive a rolling restart.
 type Past struct {
 	// Now is the sender's current time. All other times in Past use the same clock.
-	Now     time.Time      `json:"now"`
-	History client.History `json:"history"`
-	client.Events
+	Now     time.Time     `json:"now"`
+	History admin.History `json:"history"`
+	admin.Events
 }
 
 // Past returns the history and events for another node to inherit.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 )
 
@@ -166,9 +166,9 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 		}
 	}
 
-	severity, candidates := client.Warning, warnings
+	severity, candidates := admin.Warning, warnings
 	if len(warnings) == 0 {
-		severity, candidates = client.Note, notes
+		severity, candidates = admin.Note, notes
 	}
 
 	e := slices.MinFunc(candidates, compareUrgency)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/server/health/traffic"
 )
 
@@ -48,7 +49,7 @@ type point struct {
 
 const firstLatency = 3 // index of the first latency column
 
-func columns(t *client.Traffic) [5]*[]*float64 {
+func columns(t *admin.Traffic) [5]*[]*float64 {
 	return [...]*[]*float64{&t.Reads, &t.Writes, &t.Errors, &t.P50MS, &t.P99MS}
 }
 
@@ -132,19 +133,19 @@ func (h *history) set(name string, p point) {
 
 // History returns the traffic of the last hour. wall is the wall clock time that corresponds to
 // now.
-func (t *Tracker) History(now, wall time.Time) client.History {
+func (t *Tracker) History(now, wall time.Time) admin.History {
 	return t.history.document(now, wall, true)
 }
 
-func (h *history) document(now, wall time.Time, withNodes bool) client.History {
+func (h *history) document(now, wall time.Time, withNodes bool) admin.History {
 	h.advance(now)
 	first := h.open - steps
 	start := h.origin.Add(time.Duration(first) * step)
-	doc := client.History{
+	doc := admin.History{
 		Start:       client.Time{Time: wall.Add(start.Sub(now))},
 		StepSeconds: step.Seconds(),
 		Cluster:     h.series[""].from(first),
-		Nodes:       map[string]client.Traffic{},
+		Nodes:       map[string]admin.Traffic{},
 	}
 
 	for name, s := range h.series {
@@ -157,7 +158,7 @@ func (h *history) document(now, wall time.Time, withNodes bool) client.History {
 }
 
 // from returns one hour of points starting at step first. The receiver may be nil.
-func (s *series) from(first int) (doc client.Traffic) {
+func (s *series) from(first int) (doc admin.Traffic) {
 	for c, column := range columns(&doc) {
 		*column = make([]*float64, steps)
 		for i := 0; s != nil && i < steps; i++ {
@@ -171,7 +172,7 @@ func (s *series) from(first int) (doc client.Traffic) {
 }
 
 // inherit fills in missing steps from a peer's history, which begins at start.
-func (h *history) inherit(start time.Time, name string, doc client.Traffic) {
+func (h *history) inherit(start time.Time, name string, doc admin.Traffic) {
 	first := int(start.Sub(h.origin).Round(step) / step)
 	for i, known := range doc.Reads {
 		p := point{step: first + i}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/internal/words"
 	"starling/ring"
@@ -338,7 +338,7 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).
 			withImpact(impact)
 		if r.DamageAge >= minVisible {
-			f.Severity = client.Note
+			f.Severity = admin.Note
 		}
 	default:
 		return

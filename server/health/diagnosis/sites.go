@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 )
 
@@ -32,7 +32,7 @@ func (j *evaluation) checkSiteLinks() {
 		}
 
 		switch l.State {
-		case client.LinkDisconnected:
+		case admin.LinkDisconnected:
 			j.addFinding(linkDown, l.ID, "Link %s cannot reach the other site, and is %s.", l.ID, behind).
 				withImpact(stale, held).
 				withStep(
@@ -40,33 +40,33 @@ func (j *evaluation) checkSiteLinks() {
 						"To see its bucket and its error:",
 					"starling link ls").
 				withStep(remove, command)
-		case client.LinkRejected:
+		case admin.LinkRejected:
 			j.addFinding(linkDown, l.ID, "Link %s is rejected by the other site, and is %s.", l.ID, behind).
 				withImpact(stale, held).
 				withStep("If the other site is renewing the link, accept its invitation. To see the link's bucket:",
 					"starling link ls").
 				withStep("Only if the other site no longer lists the link, remove it here too. This cannot be undone:",
 					command)
-		case client.LinkBlocked:
+		case admin.LinkBlocked:
 			j.addFinding(linkDown, l.ID, "Link %s is blocked by a key that it cannot copy, and is %s.", l.ID, behind).
 				withImpact(stale).
 				withStep("Resolve the other findings at both sites first. To see the key and the error:",
 					"starling link ls")
-		case client.LinkPaused, client.LinkPeerPaused:
+		case admin.LinkPaused, admin.LinkPeerPaused:
 			site := "this site"
-			if l.State == client.LinkPeerPaused {
+			if l.State == admin.LinkPeerPaused {
 				site = "the other site"
 			}
 			j.addFinding(linkPaused, l.ID, "Link %s is paused at %s, and is %s.", l.ID, site, behind).
 				withImpact(stale, held).
 				withStep("To continue, run this at "+site+":", "starling link resume BUCKET")
-		case client.LinkCopying:
+		case admin.LinkCopying:
 			j.addFinding(linkCopying, l.ID, "Link %s is copying the keys of the other site, and has compared %s.",
 				l.ID, words.Count(l.ComparedKeys, "key")).
 				withImpact("Reads here may miss keys that only the other site has.",
 					"Client requests take priority over the copy.").
 				withStep("No action is needed. To see the progress:", "starling link ls")
-		case client.LinkWaiting:
+		case admin.LinkWaiting:
 			if l.InvitationExpired {
 				continue // checkLinkRenewal has reported the link.
 			}
@@ -75,7 +75,7 @@ func (j *evaluation) checkSiteLinks() {
 				withStep("Accept the invitation at the other site. To revoke it and issue another:",
 					"starling link add BUCKET --renew").
 				withStep("If you withdraw it instead, the bucket can be linked only with an empty bucket:", command)
-		case client.LinkFollowing:
+		case admin.LinkFollowing:
 			if lag > maxLinkLag {
 				j.addFinding(linkLagging, l.ID, "Link %s is %s.", l.ID, behind).withImpact(stale).
 					withStep(
@@ -88,7 +88,7 @@ func (j *evaluation) checkSiteLinks() {
 }
 
 // checkLinkRenewal reports a link for which an admin must issue a new invitation.
-func (j *evaluation) checkLinkRenewal(l client.Link) {
+func (j *evaluation) checkLinkRenewal(l admin.Link) {
 	const renew = "starling link add BUCKET --renew"
 
 	switch {
@@ -107,7 +107,7 @@ func (j *evaluation) checkLinkRenewal(l client.Link) {
 }
 
 // checkLinkProperties reports a bucket whose properties differ between the sites.
-func (j *evaluation) checkLinkProperties(l client.Link) {
+func (j *evaluation) checkLinkProperties(l admin.Link) {
 	if len(l.DifferingProperties) == 0 {
 		return
 	}

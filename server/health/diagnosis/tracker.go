@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/server/health/traffic"
@@ -402,14 +403,14 @@ type Cluster struct {
 	// Alive reports whether the failure detector considers a member alive. It may be nil.
 	Alive func(ring.NodeID) bool
 	// SiteLinks lists the links to other clusters. Their buckets and errors are confidential.
-	SiteLinks []client.Link
+	SiteLinks []admin.Link
 	// WaitReason explains why the node has no cluster yet. If it is set, View is nil.
 	WaitReason string
 }
 
 // Evaluate ends a round and evaluates the reports received since it began, including this node's
 // own. name is this node's name, and wall is the wall clock time that corresponds to now.
-func (t *Tracker) Evaluate(now, wall time.Time, name string, c Cluster) client.Health {
+func (t *Tracker) Evaluate(now, wall time.Time, name string, c Cluster) admin.Health {
 	maps.DeleteFunc(t.peers, func(id ring.NodeID, _ *peer) bool {
 		m, ok := c.Map.Member(id)
 		return id != t.self && (!ok || m.State == state.Removed)
@@ -427,18 +428,18 @@ func (t *Tracker) Evaluate(now, wall time.Time, name string, c Cluster) client.H
 	t.addMemberEvents(now, c.Map.Members)
 	t.addFindingEvents(now, shown)
 
-	h := client.Health{
+	h := admin.Health{
 		Node:     name,
 		At:       client.Time{Time: wall},
 		Healthy:  true,
-		Findings: []client.Finding{},
-		Nodes:    []client.NodeHealth{},
+		Findings: []admin.Finding{},
+		Nodes:    []admin.NodeHealth{},
 	}
 
 	for _, f := range shown {
 		f.Since.Time = wall.Add(f.onset.Sub(now))
 		h.Findings = append(h.Findings, f.Finding)
-		h.Healthy = h.Healthy && f.Severity == client.Note
+		h.Healthy = h.Healthy && f.Severity == admin.Note
 	}
 
 	for _, n := range j.nodes {
@@ -479,8 +480,8 @@ func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*findin
 	for _, f := range found {
 		f.onset = onsets[f.identity()]
 		age := now.Sub(f.onset)
-		if f.Severity == client.Planned && f.kind.For > 0 && age >= f.kind.For {
-			f.Severity = client.Warning
+		if f.Severity == admin.Planned && f.kind.For > 0 && age >= f.kind.For {
+			f.Severity = admin.Warning
 		}
 		if age >= f.hold {
 			shown = append(shown, f)

@@ -3,7 +3,7 @@ package observer
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/health/diagnosis"
 )
 
@@ -24,7 +24,7 @@ func (o *Observer) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements [prometheus.Collector]. It reports the last evaluation, so a scrape never
 // waits for other nodes.
 func (o *Observer) Collect(ch chan<- prometheus.Metric) {
-	counts := map[client.Severity]float64{}
+	counts := map[admin.Severity]float64{}
 	for _, f := range o.last().Findings {
 		counts[f.Severity]++
 		ch <- prometheus.MustNewConstMetric(findingDesc, prometheus.GaugeValue,

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -67,7 +67,7 @@ type Observer struct {
 
 	mu      sync.Mutex
 	tracker *diagnosis.Tracker
-	health  client.Health // result of the last round; immutable
+	health  admin.Health  // result of the last round; immutable
 	next    chan struct{} // closed when the next round to start has finished
 }
 
@@ -176,7 +176,7 @@ func (o *Observer) runRound(ctx context.Context, c diagnosis.Cluster, peers []st
 		name = self.Name // has a numeric suffix if the configured name was taken
 	}
 
-	var before, after client.Health
+	var before, after admin.Health
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
 		t.RecordReport(now, name, &local)
 		before, after = o.health, t.Evaluate(now, o.opts.Now(), name, c)
@@ -346,7 +346,7 @@ func (o *Observer) inherit(ctx context.Context) {
 }
 
 // logChanges logs the faults that began or ended between two evaluations.
-func (o *Observer) logChanges(before, after []client.Finding) {
+func (o *Observer) logChanges(before, after []admin.Finding) {
 	for _, f := range after {
 		if f.IsFault() && !slices.ContainsFunc(before, f.Matches) {
 			o.opts.Logger.Warn("finding", "name", f.Name, "subject", f.Subject, "summary", f.Summary)
@@ -364,7 +364,7 @@ func (o *Observer) logChanges(before, after []client.Finding) {
 // usually takes milliseconds, or up to four seconds if a node has just stopped responding. If a
 // round has just run, rate limiting adds 3ms per member. Health returns ctx.Err() if ctx is done,
 // and [rpc.ErrNotReady] if Run has returned.
-func (o *Observer) Health(ctx context.Context) (client.Health, error) {
+func (o *Observer) Health(ctx context.Context) (admin.Health, error) {
 	o.mu.Lock()
 	done := o.next
 	o.mu.Unlock()
@@ -374,26 +374,26 @@ func (o *Observer) Health(ctx context.Context) (client.Health, error) {
 	case <-done:
 		return o.last(), nil
 	case <-o.ended:
-		return client.Health{}, rpc.ErrNotReady
+		return admin.Health{}, rpc.ErrNotReady
 	case <-ctx.Done():
-		return client.Health{}, ctx.Err()
+		return admin.Health{}, ctx.Err()
 	}
 }
 
-func (o *Observer) last() client.Health {
+func (o *Observer) last() admin.Health {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.health
 }
 
 // History returns the cluster's traffic for the last hour without contacting other nodes.
-func (o *Observer) History() (h client.History) {
+func (o *Observer) History() (h admin.History) {
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { h = t.History(now, o.opts.Now()) })
 	return h
 }
 
 // Events returns the cluster's latest events without contacting other nodes.
-func (o *Observer) Events() (e client.Events) {
+func (o *Observer) Events() (e admin.Events) {
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { e = t.Events(now, o.opts.Now()) })
 	return e
 }

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/server/health/traffic"
 )
 
 // MaxRows is the number of rows that a [Ranking] has at most.
-const MaxRows = client.MaxTopRows
+const MaxRows = admin.MaxTopRows
 
 // Stats describes a set of requests.
 type Stats struct {

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
@@ -377,8 +377,8 @@ type OnlyReplicaError struct {
 func (e *OnlyReplicaError) Error() string { return e.Summary }
 
 // onlyUnreadableReplica returns the node of an [OnlyReplicaError], if doc describes that state.
-func onlyUnreadableReplica(doc *client.Explanation) (node int, ok bool) {
-	others := slices.DeleteFunc(slices.Clone(doc.Replicas), func(r client.ExplainedReplica) bool {
+func onlyUnreadableReplica(doc *admin.Explanation) (node int, ok bool) {
+	others := slices.DeleteFunc(slices.Clone(doc.Replicas), func(r admin.ExplainedReplica) bool {
 		return r.Error == "" && r.Hash == ""
 	})
 	if len(others) != 1 || !strings.Contains(doc.Summary, others[0].Node+" cannot read its replica") {
@@ -390,7 +390,7 @@ func onlyUnreadableReplica(doc *client.Explanation) (node int, ok bool) {
 // ReadOwners reads a key from each of its owners at the end of a run. It returns an error if the
 // explain endpoint on node via reports that the replicas differ, or lists fewer than want owners.
 func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) error {
-	var doc client.Explanation
+	var doc admin.Explanation
 	path := "/v1/explain/" + key[0] + "/" + url.PathEscape(key[1])
 	a := Send(ctx, l.HTTP, Request{Method: "GET", URL: l.URL(via) + path})
 	if a.Status != http.StatusOK || json.Unmarshal(a.Body, &doc) != nil {
@@ -403,7 +403,7 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 		return fmt.Errorf("%s/%s: %s", key[0], key[1], doc.Summary)
 	}
 
-	owners := slices.DeleteFunc(doc.Replicas, func(x client.ExplainedReplica) bool { return x.Role != "owner" })
+	owners := slices.DeleteFunc(doc.Replicas, func(x admin.ExplainedReplica) bool { return x.Role != "owner" })
 	if len(owners) < want {
 		return fmt.Errorf("%s/%s has %d owners", key[0], key[1], len(owners))
 	}

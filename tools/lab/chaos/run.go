@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/check/clients"
 	"starling/tools/check/oracle"
@@ -160,7 +160,7 @@ func (r *run) checkHealed(ctx context.Context) error {
 		return err
 	}
 
-	var doc client.Convergence
+	var doc admin.Convergence
 	if err := lab.GetJSON(ctx, r.cluster.Endpoints[0]+"/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/tools/fault"
 	"starling/tools/lab"
@@ -328,7 +328,7 @@ func (c *call) repair(ctx context.Context) error {
 	}
 
 	return lab.Until(ctx, pollInterval, func(ctx context.Context) error {
-		var doc client.RepairStatus
+		var doc admin.RepairStatus
 		if err := c.getJSON(ctx, "/v1/repair", &doc); err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/tools/check/clients"
 	"starling/tools/lab"
@@ -23,7 +23,7 @@ func (c *call) getJSON(ctx context.Context, path string, doc any) error {
 
 // eachReplica prints a row for each member. It queries each member directly, so that it works
 // during a partition.
-func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedReplica) string) {
+func (c *call) eachReplica(ctx context.Context, row func(node, admin.ExplainedReplica) string) {
 	bucket, key := escape(c.args[0])
 	members := c.members()
 	rows := make([]string, len(members))
@@ -36,7 +36,7 @@ func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedR
 		}
 
 		all.Go(func() {
-			var doc client.Explanation
+			var doc admin.Explanation
 			rows[i] = "fallback\tnothing"
 			if lab.GetJSON(ctx, n.URL+"/v1/explain/"+bucket+"/"+key, &doc) != nil {
 				rows[i] = "no response"
@@ -58,7 +58,7 @@ func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedR
 
 func (c *call) showReplicas(ctx context.Context) error {
 	c.printf("NODE\tROLE\tHOLDS\tVERSION VECTOR")
-	c.eachReplica(ctx, func(n node, r client.ExplainedReplica) string {
+	c.eachReplica(ctx, func(n node, r admin.ExplainedReplica) string {
 		var vector []string
 		for actor, event := range r.Vector {
 			vector = append(vector, c.versionName(actor, "", event))
@@ -70,7 +70,7 @@ func (c *call) showReplicas(ctx context.Context) error {
 	return nil
 }
 
-func (c *call) describeReplica(ctx context.Context, n node, r client.ExplainedReplica) string {
+func (c *call) describeReplica(ctx context.Context, n node, r admin.ExplainedReplica) string {
 	switch {
 	case r.Error != "":
 		return r.Error
@@ -82,7 +82,7 @@ func (c *call) describeReplica(ctx context.Context, n node, r client.ExplainedRe
 		return "a hint for " + words.List(absent)
 	case len(r.Siblings) == 0:
 		return "nothing"
-	case !slices.ContainsFunc(r.Siblings, func(s client.ExplainedSibling) bool { return !s.Deleted }):
+	case !slices.ContainsFunc(r.Siblings, func(s admin.ExplainedSibling) bool { return !s.Deleted }):
 		return "a tombstone"
 	// An owner serves a read with r=1 from its local replica, unless the key is linearizable.
 	case r.Role == "owner" && len(r.Vector) > 0:
@@ -103,7 +103,7 @@ func (c *call) leaf(ctx context.Context) error {
 	sums := map[string]bool{}
 	c.printf("NODE\tROLE\tLEAF\tHASH")
 
-	c.eachReplica(ctx, func(_ node, r client.ExplainedReplica) string {
+	c.eachReplica(ctx, func(_ node, r admin.ExplainedReplica) string {
 		if r.Leaf == nil {
 			return ""
 		}
@@ -150,7 +150,7 @@ func (c *call) showNodes(ctx context.Context) error {
 		return err
 	}
 
-	slices.SortFunc(doc.Members, func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(doc.Members, func(a, b admin.Member) int { return strings.Compare(a.Name, b.Name) })
 	c.printf("As %v sees it:\nNODE\tMEMBERSHIP\tLIVENESS\tREQUESTS", c.via)
 	for _, m := range doc.Members {
 		liveness, requests := "down", ""
@@ -168,7 +168,7 @@ func (c *call) showNodes(ctx context.Context) error {
 
 // ring prints a row for each node and a column for each partition.
 func (c *call) ring(ctx context.Context) error {
-	var doc client.Ring
+	var doc admin.Ring
 	if err := c.getJSON(ctx, "/v1/ring", &doc); err != nil {
 		return err
 	}
@@ -213,12 +213,12 @@ func (c *call) ring(ctx context.Context) error {
 }
 
 func (c *call) status(ctx context.Context) error {
-	var health client.Health
+	var health admin.Health
 	if err := c.getJSON(ctx, "/v1/health", &health); err != nil {
 		return err
 	}
 
-	findings := slices.DeleteFunc(health.Findings, func(f client.Finding) bool { return f.Severity == client.Note })
+	findings := slices.DeleteFunc(health.Findings, func(f admin.Finding) bool { return f.Severity == admin.Note })
 	if len(findings) == 0 {
 		c.printf("All is well.")
 	}
@@ -227,7 +227,7 @@ func (c *call) status(ctx context.Context) error {
 		c.printf("%s: %s", f.Name, f.Summary)
 	}
 
-	var doc client.Convergence
+	var doc admin.Convergence
 	if err := c.getJSON(ctx, "/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (c *call) status(ctx context.Context) error {
 }
 
 func (c *call) top(ctx context.Context) error {
-	var doc client.Top
+	var doc admin.Top
 	if err := c.getJSON(ctx, "/v1/top", &doc); err != nil {
 		return err
 	}

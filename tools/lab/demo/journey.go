@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 )
@@ -38,17 +38,17 @@ type hop struct {
 
 // awaitTrace polls a trace until it is complete or six seconds have passed, and returns the latest
 // version.
-func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
+func (c *call) awaitTrace(ctx context.Context, name string) (t admin.Trace) {
 	ctx, cancel := context.WithTimeout(ctx, 6*time.Second)
 	defer cancel()
 
 	for {
-		var now client.Trace
+		var now admin.Trace
 		if c.getJSON(ctx, "/v1/trace/"+name, &now) != nil { // a request that the HTTP front end rejects has no trace
 			return t
 		}
 		t = now
-		if t.State == client.TraceComplete || sleep.For(ctx, 50*time.Millisecond) != nil {
+		if t.State == admin.TraceComplete || sleep.For(ctx, 50*time.Millisecond) != nil {
 			return t
 		}
 	}
@@ -61,7 +61,7 @@ var notes = map[string]string{
 	"canceled": "no longer needed",
 }
 
-func traceHops(t client.Trace, caller string) []hop {
+func traceHops(t admin.Trace, caller string) []hop {
 	if len(t.Spans) == 0 {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/client"
+	"starling/client/admin"
 	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/lab/demo"
@@ -189,7 +189,7 @@ func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
 func (l Lesson) findKey(ctx context.Context, d *demo.Demo) (found string, _ error) {
 	for n := 1; n < 1000; n++ {
 		key := fmt.Sprint(l.keyPrefix, n)
-		var p client.Placement
+		var p admin.Placement
 		if err := lab.GetJSON(ctx, d.Endpoints()[0]+"/v1/ring/"+key, &p); err != nil {
 			return "", err
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/words"
 	"starling/server/httpapi/internal/problem"
 	"starling/store/strictjson"
@@ -20,7 +21,7 @@ import (
 const MaxFieldsBytes = 4 << 10
 
 // ReadFields decodes a JSON object from the request body into fields, and returns the set of fields
-// that were present. Each value in fields is a pointer, such as a *string, *bool, *[]client.Grant
+// that were present. Each value in fields is a pointer, such as a *string, *bool, *[]admin.Grant
 // or *[BoundedField]. An empty body is treated as an empty object. Unknown, duplicate and null
 // fields are rejected, so that a mistake cannot cause an unintended change.
 func ReadFields(
@@ -96,7 +97,7 @@ func decodeField(fields map[string]any, name string, value json.RawMessage) *pro
 		expected = "a list of strings"
 	case *client.Time:
 		expected = "an RFC 3339 timestamp"
-	case *[]client.Grant:
+	case *[]admin.Grant:
 		expected = `a list of objects with the string fields "right", "bucket" and "prefix"`
 	case *BoundedField:
 		expected = field.Allowed

@@ -1,0 +1,327 @@
+// Package adminapi serves the routes of the HTTP API that do not read or write values: membership,
+// bucket properties, users, backups, links, repairs, diagnostics and the console.
+//
+// [Diagnostics], [Hints], [Convergence] and [Topology] must return by the context's deadline.
+// Methods without a context, including all methods of [TransferLimit], must not block.
+//
+// Every route states who may use it, and changes are recorded in the audit log. A membership change
+// is submitted once, and only after it has been planned successfully. A change that has already
+// been made is reported as successful and is not submitted again.
+package adminapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-chi/chi/v5"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"starling/server/backup"
+	"starling/server/console"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/conns"
+	"starling/server/httpapi/internal/metrics"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
+	"starling/server/link"
+)
+
+// Options configures an [API]. The fields from Census to Backups are required.
+type Options struct {
+	Census        Census
+	Buckets       Buckets
+	Diagnostics   Diagnostics
+	Hints         Hints
+	Convergence   Convergence
+	Scrubs        Scrubs
+	Topology      Topology
+	Host          Host
+	Observer      Observer
+	TransferLimit TransferLimit
+	Relay         Relay
+	Links         *link.Service
+	Backups       *backup.Service
+
+	// Profiles enables the profiling routes under /debug/pprof/.
+	Profiles bool
+	// Version is the release of this program, shown by /healthz.
+	Version string
+	// WaitAfterPause, if set, is called before an administrative change, to avoid applying a
+	// request whose client timed out while this process was paused (for example, by a VM
+	// migration). After a recent pause, WaitAfterPause must block long enough for the server to
+	// notice a closed connection and cancel ctx. If WaitAfterPause returns an error, the change is
+	// not made.
+	WaitAfterPause func(ctx context.Context) (delay time.Duration, err error)
+	// Wall reads the machine's uncorrected clock, which /v1/node reports. The default is the node's
+	// Now.
+	Wall func() time.Time
+	// If Gatherer is nil, /metrics is empty.
+	Gatherer prometheus.Gatherer
+}
+
+// API serves the administrative routes of one node. It is safe for concurrent use.
+type API struct {
+	opts     Options
+	node     *gate.Node
+	gate     *gate.Gate
+	conns    *conns.Server
+	router   *chi.Mux
+	document []byte
+	layouts  layoutCache
+	// fanOuts and explanations are semaphores; see maxFanOuts.
+	fanOuts, explanations chan struct{}
+}
+
+// New adds the administrative routes to router. document is served at /openapi.yaml.
+func New(o Options, g *gate.Gate, router *chi.Mux, document []byte) *API {
+	if o.WaitAfterPause == nil {
+		o.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, nil }
+	}
+	if o.Wall == nil {
+		o.Wall = g.Now
+	}
+	if o.Gatherer == nil {
+		o.Gatherer = prometheus.NewRegistry()
+	}
+
+	s := &API{
+		opts:         o,
+		node:         &g.Node,
+		gate:         g,
+		conns:        g.Conns,
+		router:       router,
+		document:     document,
+		fanOuts:      make(chan struct{}, maxFanOuts),
+		explanations: make(chan struct{}, maxFanOuts),
+	}
+	s.routes()
+	return s
+}
+
+func (s *API) routes() {
+	s.get("/v1/buckets", s.handler(forUsers, s.getBuckets, "count", "after"))
+	s.get(bucketRoute, s.handler(forUsers, s.getBucket, "count"))
+	s.router.Put(bucketRoute, s.handler(forAdmins, s.declareBucket, "confirm"))
+	s.router.Patch(bucketRoute, s.handler(forAdmins, s.declareBucket, "confirm"))
+	s.router.Delete(bucketRoute, s.handler(forAdmins, s.dropBucket, "confirm"))
+
+	s.get("/v1/ring", s.handler(forUsers, s.getRing))
+	s.get("/v1/ring/{bucket}/*", s.handler(forUsers, s.getKeyRing))
+	s.get("/v1/explain/{bucket}/*", s.handler(forUsers, s.getExplanation))
+
+	s.get("/v1/cluster", s.handler(forOperators, s.getCluster))
+	s.get("/v1/cluster/plan", s.repeatedHandler(forOperators, s.getPlan, planParams...))
+	s.get("/v1/cluster/safe-to-stop", s.repeatedHandler(forOperators, s.getSafety, "node", "zone"))
+	for _, kind := range []ChangeKind{ChangeLeave, ChangeRemove, ChangeReplace} {
+		s.router.Post("/v1/cluster/"+string(kind), s.handler(forAdmins, s.changeMembers(kind)))
+	}
+	s.router.Post("/v1/cluster/accept-loss", s.handler(forAdmins, s.acceptLoss))
+	s.router.Post("/v1/cluster/relay", s.handler(forOperators, s.relay, "node", "method", "path"))
+
+	s.get("/v1/node", s.handler(forOperators, s.getHost))
+	s.get("/v1/node/peers", s.handler(forOperators, s.getReach))
+	s.get(transferLimitRoute, s.handler(forOperators, s.getTransferLimit))
+	s.router.Put(transferLimitRoute, s.handler(forOperators, s.putTransferLimit))
+	s.router.Delete(transferLimitRoute, s.handler(forOperators, s.deleteTransferLimit))
+
+	s.get("/v1/hints", s.handler(forOperators, s.getHints))
+	s.router.Post("/v1/hints/replay", s.handler(forOperators, s.replayHints, "target"))
+	s.get("/v1/convergence", s.handler(forOperators, s.getConvergence, "pairs", "stale"))
+	s.get("/v1/repair", s.handler(forOperators, s.getRepair))
+	s.router.Post("/v1/repair", s.handler(forOperators, s.startRepair, "partition", "bucket", "node", "local"))
+	s.get("/v1/scrub", s.handler(forOperators, s.scrub))
+	s.router.Post("/v1/scrub", s.handler(forAdmins, s.scrub))
+
+	s.get("/v1/health", s.handler(forOperators, s.getHealth))
+	s.get("/v1/history", s.handler(forOperators, observerHandler(s.opts.Observer, Observer.History)))
+	s.get("/v1/events", s.handler(forOperators, observerHandler(s.opts.Observer, Observer.Events)))
+	s.get("/v1/top", s.handler(forOperators, s.getTop, "limit"))
+	s.get(traceRoute, s.handler(forOperators, s.getTrace))
+	s.router.Put(traceRoute, s.handler(forOperators, s.traceNextRequest, "op"))
+	s.get("/metrics", s.handler(forOperators, s.getMetrics))
+	s.get("/debug/pprof/{profile}", s.handler(forOperators, s.getProfile, "seconds", "debug"))
+
+	s.accessRoutes()
+	s.backupRoutes()
+	s.linkRoutes()
+
+	s.get("/healthz", s.handler(forAnyone, s.getLive))
+	s.get("/readyz", s.handler(forAnyone, s.getReady, "quorum"))
+	s.get("/openapi.yaml", s.handler(forAnyone, s.getDocument))
+	s.get("/", s.handler(forAnyone, getConsole))
+	s.get(console.Prefix+"*", s.handler(forAnyone, getConsole))
+}
+
+// get registers h for both GET and HEAD requests to path.
+func (s *API) get(path string, h http.HandlerFunc) {
+	s.router.Method(http.MethodGet, path, h)
+	s.router.Method(http.MethodHead, path, h)
+}
+
+// Handler handles a request that does not access values. It either writes a response or
+// returns a problem, which is then sent as the response.
+type Handler func(w http.ResponseWriter, r *http.Request) *problem.Problem
+
+// handler returns the handler for an admin route. The route accepts only the query parameters in
+// params, each at most once.
+func (s *API) handler(rule accessRule, h Handler, params ...string) http.HandlerFunc {
+	return s.wrap(rule, h, func(query string) *problem.Problem { return checkParams(query, params, false) })
+}
+
+// Public returns a handler that calls h for any caller and with any query.
+func (s *API) Public(h Handler) http.HandlerFunc {
+	return s.wrap(forAnyone, h, func(string) *problem.Problem { return nil })
+}
+
+// repeatedHandler is like handler, but allows parameters to be repeated.
+func (s *API) repeatedHandler(rule accessRule, h Handler, params ...string) http.HandlerFunc {
+	return s.wrap(rule, h, func(query string) *problem.Problem { return checkParams(query, params, true) })
+}
+
+// wrap wraps h with the steps that all admin routes share: authorization, query validation,
+// audit logging, error responses, panic recovery and metrics.
+func (s *API) wrap(rule accessRule, h Handler, check func(query string) *problem.Problem) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		start := time.Now()
+		rec := &conns.Exchange{ResponseWriter: w}
+		s.conns.Start(rec, r)
+		defer s.conns.Finish(rec, r)
+		defer func() {
+			s.gate.Metrics.Observe(op.Admin, metrics.LabelNone, rec.Status, time.Since(start), wire.TraceParent(r))
+		}()
+		defer s.gate.HandlePanic(rec, r)
+
+		r = withRequest(rec, r)
+		p := s.authorize(w, r, rule)
+		if rule.public || p != nil {
+			s.conns.LimitAnonymous(rec, r)
+		}
+		if p == nil {
+			p = check(r.URL.RawQuery)
+		}
+		if p == nil {
+			// The handler may hold a slot for a fan-out, so it must not wait for the client.
+			rec.IsDeferring = !rule.public
+			p = h(rec, r)
+		}
+		p = s.conns.ExplainEviction(rec, op.Admin, p)
+
+		if !rule.public {
+			s.audit(r, p)
+		}
+
+		rec.SendDeferred()
+		if p != nil {
+			reject(rec, r, p)
+		}
+	}
+}
+
+// reject responds with p. It closes the connection of a chunked request. To keep that connection
+// open, net/http would read up to 256 KiB of the body before it sends the response. Since Go 1.27
+// it then closes the body, and drain could not read the rest.
+func reject(w http.ResponseWriter, r *http.Request, p *problem.Problem) {
+	if len(r.TransferEncoding) > 0 {
+		w.Header()["Connection"] = wire.CloseConnection
+	}
+	wire.WriteProblem(w, p)
+}
+
+// checkParams rejects query parameters that are not in known. It also rejects repeated parameters
+// unless allowRepeats is true.
+func checkParams(query string, known []string, allowRepeats bool) *problem.Problem {
+	var seen []string
+	for pair := range strings.SplitSeq(query, "&") {
+		if pair == "" {
+			continue
+		}
+
+		name, _, p := wire.SplitPair(pair)
+		switch {
+		case p != nil:
+			return p
+		case slices.Contains(seen, name):
+			return problem.BadParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
+		case len(known) == 0:
+			return problem.BadParameter(name,
+				fmt.Sprintf("Unknown parameter %q: this resource accepts no parameters.", name))
+		case !slices.Contains(known, name):
+			return problem.BadParameter(name,
+				fmt.Sprintf("Unknown parameter %q: this resource accepts %s.",
+					name, strings.Join(known, ", ")))
+		}
+
+		if !allowRepeats {
+			seen = append(seen, name)
+		}
+	}
+
+	return nil
+}
+
+// Many HTTP clients and proxies resolve "." and ".." in a path before they send it. A request for
+// the key ".." then arrives as a request for its bucket, and a key with unescaped slashes can
+// arrive at any route. Destructive admin requests therefore require a "confirm" query parameter,
+// which key requests never have.
+
+// requireConfirm wraps h so that it runs only if the "confirm" query parameter equals the path
+// parameter pathName.
+func requireConfirm(pathName string, h Handler) Handler {
+	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
+		if p := wire.CheckConfirm(r, pathParam(r, pathName), "This request cannot be undone"); p != nil {
+			return p
+		}
+		return h(w, r)
+	}
+}
+
+// getConsole serves the web console and its assets.
+func getConsole(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if !console.Serve(w, r) {
+		return problem.NoSuchRoute()
+	}
+	return nil
+}
+
+const (
+	// maxFanOuts limits the number of concurrent admin requests that contact other members. Each of
+	// them causes many RPCs. Explanations have separate slots, so that ordinary users cannot block
+	// operators.
+	maxFanOuts = 64
+	// statusTimeout bounds the wait for the members' statuses.
+	statusTimeout = time.Second
+)
+
+// acquireFanOut acquires one of the maxFanOuts slots. On success, the caller must call done to
+// release it.
+func (s *API) acquireFanOut() (done func(), p *problem.Problem) { return s.acquire(s.fanOuts) }
+
+func (s *API) acquire(slots chan struct{}) (done func(), p *problem.Problem) {
+	select {
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
+	default:
+		s.gate.Metrics.CountRejection(metrics.LimitRequests)
+		return nil, problem.Rejection(
+			problem.KindOverloaded,
+			op.Admin,
+			fmt.Sprintf(
+				"This node has reached its limit of %d concurrent requests that query other members.",
+				cap(slots)),
+		)
+	}
+}
+
+// problemOf converts the error of an administrative request to a problem.
+func (s *API) problemOf(err error) *problem.Problem {
+	if precondition, ok := errors.AsType[*PreconditionError](err); ok {
+		return preconditionProblem(precondition, s.node.Cluster.Map())
+	}
+	return s.gate.ProblemOf(err, false)
+}

@@ -1,0 +1,161 @@
+package adminapi
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"starling/client"
+	"starling/client/admin"
+	"starling/coordinator/admit"
+	"starling/coordinator/census"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
+)
+
+// Census counts the keys in buckets. It is implemented by [census.Census].
+type Census interface {
+	// Count returns one page of per-bucket key counts. It must return when ctx is done.
+	Count(ctx context.Context, req census.Request) (census.Page, error)
+}
+
+// getBuckets lists the buckets that have been declared or dropped. With the count parameter, it
+// also lists all buckets that store data. Buckets in which the caller has no permissions are
+// omitted. A count, and even the name of an undeclared bucket, reveals information about all keys
+// in the bucket, so both require permission to list the whole bucket.
+func (s *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	grants, err := s.node.Guard.Grants(&requestOf(r).Caller)
+	if err != nil {
+		return gate.AuthProblem(err)
+	}
+	if s.node.Cluster.View() == nil {
+		return s.gate.NotReady(op.Admin)
+	}
+
+	query := r.URL.Query()
+	after := query.Get("after")
+	counted := query.Has("count")
+	if after != "" && !wire.ValidBucket(after) {
+		return problem.BadParameter("after", fmt.Sprintf(
+			"Invalid after=%q: must be a bucket name, normally the next field of the previous page.",
+			problem.Truncate(after)))
+	}
+
+	var page census.Page
+	if counted {
+		var p *problem.Problem
+		if page, p = s.count(r, grants.WholeBuckets(admin.RightList)); p != nil {
+			return p
+		}
+	}
+
+	known := s.node.Cluster.Map().Buckets
+	doc := admin.BucketsDocument{Buckets: []client.Bucket{}, Next: page.Next}
+	listed, isAdmin := map[string]bool{}, s.isAdmin(r)
+	for _, count := range page.Buckets {
+		b := bucketDocument(known.Find(count.Name))
+		b.Usage = usageDocument(count, isAdmin)
+		doc.Buckets = append(doc.Buckets, b)
+		listed[b.Name] = true
+	}
+
+	for _, record := range known.Buckets() {
+		b := bucketDocument(record)
+		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.AllowsAny(b.Name) {
+			continue
+		}
+		if counted && grants.Allows(admin.RightList, b.Name, "") {
+			b.Usage = &client.BucketUsage{}
+		}
+		doc.Buckets = append(doc.Buckets, b)
+	}
+
+	slices.SortFunc(doc.Buckets, func(a, b client.Bucket) int { return strings.Compare(a.Name, b.Name) })
+	return wire.RespondNoStore(w, doc)
+}
+
+// countBucket counts the keys in one bucket, if the caller has permission to list all of them.
+func (s *API) countBucket(r *http.Request, name string) (*client.BucketUsage, *problem.Problem) {
+	caller := &requestOf(r).Caller
+	if err := s.node.Guard.Check(caller, admin.RightList, name, ""); err != nil {
+		return nil, gate.AuthProblem(err)
+	}
+
+	page, p := s.count(r, []string{name})
+	if p != nil || len(page.Buckets) == 0 {
+		return &client.BucketUsage{}, p
+	}
+	return usageDocument(page.Buckets[0], s.isAdmin(r)), nil
+}
+
+// usageDocument converts a count. Like the busiest keys, the largest partition keys are only for
+// admins.
+func usageDocument(count census.BucketCount, isAdmin bool) *client.BucketUsage {
+	usage := &client.BucketUsage{
+		Keys:      count.Keys,
+		Bytes:     count.Bytes,
+		LiveBytes: count.LiveBytes,
+		Estimated: count.Estimated,
+	}
+	if count.Largest == nil || !isAdmin {
+		return usage
+	}
+
+	convert := func(counts []census.PartitionKeyCount) []client.PartitionKeyUsage {
+		docs := make([]client.PartitionKeyUsage, len(counts))
+		for i, c := range counts {
+			name := wire.KeyName(count.Name, c.Prefix)
+			docs[i] = client.PartitionKeyUsage{
+				Key:         name.Key,
+				KeyEncoding: name.KeyEncoding,
+				Keys:        c.Keys,
+				Bytes:       c.Bytes,
+			}
+		}
+		return docs
+	}
+
+	usage.Largest = &client.LargestPartitionKeys{
+		ByBytes: convert(count.Largest.ByBytes),
+		ByKeys:  convert(count.Largest.ByKeys),
+	}
+	return usage
+}
+
+// count counts the keys in the buckets that match patterns; see [census.Request].
+func (s *API) count(r *http.Request, patterns []string) (page census.Page, _ *problem.Problem) {
+	query := r.URL.Query()
+	countMode := query.Get("count")
+	req := census.Request{
+		Patterns: patterns,
+		After:    query.Get("after"),
+		Exact:    countMode == "exact",
+	}
+	switch {
+	case countMode != "estimate" && countMode != "exact":
+		return page, problem.BadParameter("count",
+			fmt.Sprintf("Invalid count=%q: must be estimate or exact.", problem.Truncate(countMode)))
+	case len(req.Patterns) == 0:
+		return page, nil
+	}
+
+	ticket := s.node.Admission.Ticket(admit.Tenant{User: requestOf(r).Caller.User})
+	defer ticket.Release()
+
+	if err := ticket.Wait(r.Context(), admit.Work{Kind: admit.Census}, s.node.MaxTimeout); err != nil {
+		return page, s.gate.AdmissionProblem(op.Admin, err)
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), s.node.MaxTimeout-ticket.Waited)
+	defer cancel()
+
+	page, err := s.opts.Census.Count(ctx, req)
+	if err != nil {
+		return page, s.problemOf(err)
+	}
+	return page, nil
+}

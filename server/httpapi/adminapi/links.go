@@ -1,0 +1,336 @@
+package adminapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"starling/client/admin"
+	"starling/internal/rpc"
+	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/conns"
+	"starling/server/httpapi/internal/op"
+	"starling/server/httpapi/internal/problem"
+	"starling/server/httpapi/internal/wire"
+	"starling/server/link"
+	"starling/store/bucket"
+)
+
+// linkErrors maps the errors of package link to problems. Their text becomes the detail.
+var linkErrors = []struct {
+	err  error
+	kind *problem.Kind
+}{
+	{link.ErrInvalid, problem.KindInvalid},
+	{link.ErrNotFound, problem.KindNoLink},
+	{link.ErrConflict, problem.KindLinkConflict},
+	{link.ErrPaused, problem.KindLinkPaused},
+	{link.ErrUnreachable, problem.KindLinkUnavailable},
+}
+
+const (
+	linkRoute = "/v1/links/{bucket}"
+	// maxLinkFieldsBytes limits the body of a request that may contain an invitation.
+	maxLinkFieldsBytes = 64 << 10
+)
+
+func (s *API) linkRoutes() {
+	s.get("/v1/links", s.handler(forOperators, s.getLinks))
+	s.router.Post(linkRoute+"/invite",
+		s.handler(forLinkingAdmins, s.changeLink("/invite", "issued an invitation to link", s.inviteLink)))
+	s.router.Post(linkRoute+"/accept", s.handler(forLinkingAdmins, s.changeLink("/accept", "linked", s.acceptLink)))
+	s.router.Post(linkRoute+"/pause",
+		s.handler(forAdmins, s.changeLink("/pause", "paused the link of", s.pauseLink(true))))
+	s.router.Post(linkRoute+"/resume",
+		s.handler(forAdmins, s.changeLink("/resume", "resumed the link of", s.pauseLink(false))))
+	s.router.Post(linkRoute+"/verify", s.handler(forAdmins, s.verifyLink))
+	s.router.Delete(linkRoute,
+		s.handler(forAdmins, requireConfirm("bucket", s.changeLink("", "removed the link of", s.removeLink)),
+			"confirm"))
+	s.router.Post(gate.PeerRoute, s.servePeer)
+}
+
+// checkCanManageLinks returns a problem if this node cannot manage links now.
+func (s *API) checkCanManageLinks() *problem.Problem {
+	if s.node.Cluster.View() == nil {
+		return s.gate.NotReady(op.Admin)
+	}
+	return nil
+}
+
+func (s *API) getLinks(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if p := s.checkCanManageLinks(); p != nil {
+		return p
+	}
+
+	done, p := s.acquireFanOut()
+	if p != nil {
+		return p
+	}
+	defer done()
+	return wire.RespondNoStore(w, admin.LinksDocument{Links: s.redactLinks(r, s.opts.Links.List(r.Context()))})
+}
+
+// redactLinks removes the names of buckets and keys from links, unless the caller is an admin.
+func (s *API) redactLinks(r *http.Request, links []admin.Link) []admin.Link {
+	if !s.isAdmin(r) {
+		for i := range links {
+			links[i].Bucket, links[i].Error = "", ""
+		}
+	}
+	return links
+}
+
+func (s *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	var cursor string
+	name, p := wire.ParseBucketPath(r.URL, "/v1/links/", "/verify")
+	if p == nil {
+		p = s.checkCanManageLinks()
+	}
+	if p == nil {
+		p = s.readLinkFields(w, r, map[string]any{"cursor": &cursor})
+	}
+	if p != nil {
+		return p
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), admin.VerifyTimeout)
+	defer cancel()
+	defer context.AfterFunc(s.conns.Stopping(), cancel)()
+
+	v, err := s.opts.Links.Verify(ctx, name, cursor)
+	if err != nil {
+		return s.peerProblem(r, err)
+	}
+
+	doc := admin.LinkVerification{
+		Cursor:              v.Cursor,
+		ComparedKeys:        v.ComparedKeys,
+		Differences:         []admin.LinkDifference{},
+		DifferingProperties: v.DifferingProperties,
+	}
+
+	for _, key := range v.Lacking {
+		doc.Differences = append(doc.Differences, admin.LinkDifference{
+			KeyName: wire.KeyName(name, key),
+			AtPeer:  v.IsAtPeer,
+			Delayed: v.IsDelayed,
+		})
+	}
+
+	return wire.RespondNoStore(w, doc)
+}
+
+// A linkChange reads the body of a request, and changes the link of the named bucket. It returns
+// the document to respond with, or nil for status 204.
+type linkChange func(ctx context.Context, w http.ResponseWriter, r *http.Request, name string) (any, *problem.Problem)
+
+// changeLink returns the handler for the route linkRoute+suffix. verb describes the change in the
+// event log. The change continues even if the client disconnects.
+func (s *API) changeLink(suffix, verb string, change linkChange) Handler {
+	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
+		name, p := wire.ParseBucketPath(r.URL, "/v1/links/", suffix)
+		if p == nil {
+			p = s.checkCanManageLinks()
+		}
+		if p == nil { // A slow body must not hold a slot for a fan-out.
+			p = prefetchBody(r, maxLinkFieldsBytes)
+		}
+		if p != nil {
+			return p
+		}
+
+		done, p := s.acquireFanOut()
+		if p != nil {
+			return p
+		}
+		defer done()
+
+		if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
+			return s.linkProblem(err)
+		}
+
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), admin.LinkTimeout-2*changeTimeout)
+		defer cancel()
+
+		doc, p := change(ctx, w, r, name)
+		if p != nil {
+			return p
+		}
+
+		s.node.Logger.Info(verb+" a bucket", "bucket", name, "from", r.RemoteAddr)
+		s.recordBucketAction(r, verb, name)
+		if doc != nil {
+			return wire.RespondNoStore(w, doc)
+		}
+
+		w.Header()["Cache-Control"] = wire.NoStore
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+	}
+}
+
+// readLinkFields is like wire.ReadFields for a body that may exceed the part that [API.authorize]
+// has read. It therefore checks the caller's right again.
+func (s *API) readLinkFields(w http.ResponseWriter, r *http.Request, fields map[string]any) *problem.Problem {
+	if _, p := wire.ReadFieldsWithin(w, r, maxLinkFieldsBytes, fields); p != nil {
+		return p
+	}
+	return s.requireAdmin(r)
+}
+
+func (s *API) inviteLink(
+	ctx context.Context, w http.ResponseWriter, r *http.Request, name string,
+) (any, *problem.Problem) {
+	var o admin.InviteOptions
+	if p := s.readLinkFields(w, r, map[string]any{"urls": &o.URLs, "renew": &o.Renew}); p != nil {
+		return nil, p
+	}
+	invitation, err := s.opts.Links.Invite(ctx, name, o.URLs, o.Renew)
+	return admin.InvitationDocument{Invitation: invitation}, s.linkProblem(err)
+}
+
+func (s *API) acceptLink(
+	ctx context.Context, w http.ResponseWriter, r *http.Request, name string,
+) (any, *problem.Problem) {
+	var invitation string
+	var urls []string
+	if p := s.readLinkFields(w, r, map[string]any{"invitation": &invitation, "urls": &urls}); p != nil {
+		return nil, p
+	}
+	doc, err := s.opts.Links.Accept(ctx, name, invitation, urls)
+	return doc, s.linkProblem(err)
+}
+
+func (s *API) pauseLink(paused bool) linkChange {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, name string) (any, *problem.Problem) {
+		if _, p := wire.ReadFields(w, r, nil); p != nil {
+			return nil, p
+		}
+		doc, err := s.opts.Links.SetPaused(ctx, name, paused)
+		if err != nil && doc.State == admin.LinkPaused { // An unconfirmed pause is kept.
+			s.recordBucketAction(r, "paused the link of", name)
+		}
+		return doc, s.linkProblem(err)
+	}
+}
+
+func (s *API) removeLink(
+	ctx context.Context, _ http.ResponseWriter, r *http.Request, name string,
+) (any, *problem.Problem) {
+	if r.ContentLength != 0 {
+		return nil, problem.BadBody("A DELETE request must not have a body.")
+	}
+	return nil, s.linkProblem(s.opts.Links.Remove(ctx, name))
+}
+
+// linkProblem converts the error of an administrator's change to a problem. It returns nil if err
+// is nil.
+func (s *API) linkProblem(err error) *problem.Problem {
+	if p := explainedLinkProblem(err); p != nil || err == nil {
+		return p
+	}
+	return s.changeProblem(err, "GET /v1/links to check.")
+}
+
+// explainedLinkProblem returns the problem for one of linkErrors, and nil for any other error.
+func explainedLinkProblem(err error) *problem.Problem {
+	for _, row := range linkErrors {
+		if errors.Is(err, row.err) {
+			return &problem.Problem{
+				Kind:   row.kind,
+				Detail: problem.ErrorSentence(err, link.ErrInvalid, link.ErrNotFound, link.ErrConflict),
+			}
+		}
+	}
+
+	return nil
+}
+
+// servePeer handles a request of the other site of a link. Only the link's own credential is
+// accepted, at every security level. The requests are too frequent for the audit log, unless they
+// are rejected.
+func (s *API) servePeer(w http.ResponseWriter, r *http.Request) {
+	rec := &conns.Exchange{ResponseWriter: w}
+	s.conns.Start(rec, r)
+	defer s.conns.Finish(rec, r)
+	defer s.gate.HandlePanic(rec, r)
+
+	r = withRequest(rec, r)
+	req := link.Request{
+		Bucket:        pathParam(r, "bucket"),
+		Operation:     pathParam(r, "operation"),
+		Authorization: r.Header.Get("Authorization"),
+		Body:          r.Body,
+		BodyBytes:     r.ContentLength,
+	}
+
+	p := s.authenticatePeer(rec, r, req)
+	if p != nil {
+		s.conns.LimitAnonymous(rec, r)
+	} else {
+		rec.Client.Tenant = req.Tenant()
+		p = s.conns.ExplainEviction(rec, op.Admin, s.respondToPeer(rec, r, req))
+	}
+
+	if p != nil {
+		reject(rec, r, p)
+	}
+}
+
+func (s *API) authenticatePeer(w http.ResponseWriter, r *http.Request, req link.Request) *problem.Problem {
+	if p := s.gate.CheckTransport(r, &requestOf(r).Caller); p != nil {
+		return p
+	}
+
+	err := link.ErrRejected
+	if bucket.ValidName(req.Bucket) && gate.HasLinkCredential(r) {
+		_, err = s.opts.Links.Authenticate(req)
+	}
+
+	s.conns.RecordAuthResult(w, r, "", err == nil)
+	return s.peerProblem(r, err)
+}
+
+func (s *API) respondToPeer(w *conns.Exchange, r *http.Request, req link.Request) *problem.Problem {
+	if p := checkParams(r.URL.RawQuery, nil, false); p != nil {
+		return p
+	}
+
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(s.conns.Stopping(), cancel)()
+
+	var out *wire.EventWriter
+	stop := func() bool { return false }
+	err := s.opts.Links.Serve(ctx, req, func(b []byte) error {
+		if out == nil {
+			out = wire.NewStreamWriter(w, wire.DefaultContentType)
+			stop = context.AfterFunc(s.conns.Stopping(), out.ShortenDeadline)
+		}
+		return out.SendNow(b)
+	})
+
+	stop()
+	if out != nil {
+		out.Close()
+		return nil
+	}
+	return s.peerProblem(r, err)
+}
+
+// peerProblem converts the error of a verification, or of another site's request, to a problem. It
+// returns nil if err is nil.
+func (s *API) peerProblem(r *http.Request, err error) *problem.Problem {
+	switch p := explainedLinkProblem(err); {
+	case errors.Is(err, link.ErrRejected):
+		return s.gate.Deny(&requestOf(r).Caller, problem.KindUnauthenticated, "no valid link credential",
+			"Only the other site of a bucket's link may use this route.")
+	case p != nil || err == nil:
+		return p
+	case errors.Is(err, rpc.ErrNotReady):
+		return problem.KindNotReady.New("This node is starting or stopping.")
+	}
+
+	return problem.KindLinkUnavailable.New(problem.ReplaceNodeIDs(s.node.Cluster.Map(), problem.ErrorSentence(err)))
+}
