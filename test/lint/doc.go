@@ -9,6 +9,7 @@
 //  6. The Makefile covers every module and build tag, and no test is skipped unnoticed.
 //  7. Go code fits in 120 columns, and comments and Markdown prose fit in 100.
 //  8. The summary pages stay within their limits on words.
+//  9. The modules of the Python and TypeScript clients have no import cycles.
 //
 // A new package needs no change here, unless it is pure.
 package lint

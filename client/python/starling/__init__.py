@@ -22,7 +22,6 @@ from ._errors import (
     CursorExpiredError,
     LeaseLostError,
     LockedError,
-    SiblingsError,
     StarlingError,
     UnavailableError,
 )
@@ -44,7 +43,7 @@ from ._operations import (
     require_absent,
     set_field,
 )
-from ._values import NO_CONTEXT, Data, Page, Resolver, ScanPage, Value, Written, latest
+from ._values import NO_CONTEXT, Data, Page, Resolver, ScanPage, SiblingsError, Value, Written, latest
 
 __all__ = [
     "NO_CONTEXT",

@@ -11,8 +11,9 @@ from typing import Any, NamedTuple
 from urllib.parse import quote_plus
 
 from ._clock import time
-from ._cluster import Cluster, Endpoint
+from ._cluster import Cluster
 from ._connection import Connection
+from ._endpoint import Endpoint
 from ._errors import ATTEMPT_REFUSED, ClosedError, StarlingError, UnavailableError, error_for, has_type
 from ._sockets import Watchdog
 

@@ -15,7 +15,7 @@ from ._attempt import MAX_HEDGED_LISTING, Request
 from ._batch import run_batch
 from ._call import Call
 from ._cluster import Cluster
-from ._errors import BatchError, ConditionFailedError, SiblingsError, StarlingError, decoding
+from ._errors import BatchError, ConditionFailedError, StarlingError, decoding
 from ._feed import Event, follow
 from ._lease import AsyncLease
 from ._operations import OMITTED, Edits, Get, Operation, guard, patch_document, step
@@ -26,6 +26,7 @@ from ._values import (
     Page,
     Resolver,
     ScanPage,
+    SiblingsError,
     Value,
     Written,
     decode_key,

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 
 from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, NO_QUORUM_HEADER, Attempt, Request, Response
 from ._clock import time, wait_first, was_paused
-from ._cluster import FIRST_HEDGE_DELAY, PROBE_HEDGE_DELAY, SLACK, Cluster, Endpoint, Rank
+from ._cluster import FIRST_HEDGE_DELAY, PROBE_HEDGE_DELAY, SLACK, Cluster, Rank
+from ._endpoint import Endpoint
 from ._errors import (
     ATTEMPT_REFUSED,
     HEDGE_REFUSED,
@@ -121,7 +122,9 @@ class Call:
             return None
 
         pool = cluster.io.pool()
-        pool.sharer = pool.sharer or Sharer(cluster, pool)
+        if not isinstance(pool.sharer, Sharer):
+            pool.sharer = Sharer(cluster, pool)
+
         self._cluster_id, authorization = self._cluster_id or cluster.id, cluster.authorization()
         share = pool.sharer.join(request, authorization.get("authorization"), self._cluster_id, self._deadline)
         try:

@@ -13,7 +13,8 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from ._bucket import AsyncBucket, Consistency, Mode
 from ._call import MAX_TIMEOUT
-from ._cluster import Cluster, Endpoint, Stats
+from ._cluster import Cluster, Stats
+from ._endpoint import Endpoint
 from ._io import IO, AsyncIO, BlockingIO, run
 from ._lease import AsyncLease
 from ._slots import DEFAULT_MAX_CONNECTIONS

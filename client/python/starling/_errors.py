@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from ._values import Value
+from typing import Any
 
 ATTEMPT_REFUSED = "/problems/attempt-refused"  # The attempt missed its window, and had no effect.
 HEDGE_REFUSED = "/problems/hedge-refused"
@@ -65,18 +62,6 @@ class LockedError(StarlingError):
 
 class LeaseLostError(StarlingError):
     """A lease expired, was broken, or could not be renewed in time."""
-
-
-class SiblingsError(StarlingError):
-    """A key has concurrent values, and the bucket handle has no resolver.
-
-    A put with `context` replaces all of `siblings`.
-    """
-
-    def __init__(self, message: str, siblings: Sequence[Value] = (), context: str = "") -> None:
-        super().__init__(message)
-        self.siblings = siblings
-        self.context = context
 
 
 class BatchError(StarlingError):

@@ -16,17 +16,15 @@ import ssl
 import sys
 import threading
 import weakref
+from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
+from typing import Any, TypeAlias, TypeVar, cast
 
 from ._clock import sleep, time, wait_first
 from ._connection import Address, Connection, Proxy
-from ._slots import Slots
+from ._endpoint import Endpoint
 from ._sockets import AsyncSocket, BlockingSocket, Socket
-
-if TYPE_CHECKING:
-    from ._sharing import Sharer
 
 T = TypeVar("T")
 
@@ -51,6 +49,31 @@ def run(awaitable: Awaitable[T]) -> T:
     raise RuntimeError("a blocking call tried to suspend")
 
 
+class Slots:
+    """The slots of one process or event loop. The class `Slot` takes and releases them."""
+
+    def __init__(self) -> None:
+        # The references are weak, because a KeyboardInterrupt can arrive before a release.
+        self.taken: set[weakref.ref[Any]] = set()
+        self.taken_by: dict[Endpoint, set[weakref.ref[Any]]] = {}
+        self.queues: dict[Endpoint, deque[Event]] = {}
+
+    def wake_all(self) -> None:
+        for queue in self.queues.copy().values():
+            while wake_first(queue):
+                pass
+
+
+def wake_first(queue: deque[Event]) -> bool:
+    """Wake the first waiter that has not left, and report whether there was one."""
+    with suppress(IndexError):
+        while (turn := queue.popleft()).is_set():
+            pass
+        turn.set()
+        return True
+    return False
+
+
 class Pool:
     """The connections, tasks and leases that a client has in one process or event loop."""
 
@@ -58,7 +81,7 @@ class Pool:
         self.pid = os.getpid()
         self.closed = False
         self.leases: set[Callable[[float], Awaitable[object]]] = set()  # Each releases within a timeout.
-        self.sharer: Sharer | None = None
+        self.sharer: object = None  # The calls keep their `Sharer` here, so that it ends with the pool.
         self.slots = Slots()
         self._tls, self._loop = tls, loop
         self._idle: dict[str, list[Connection]] = {}

@@ -16,7 +16,8 @@ from typing import Any
 
 from ._attempt import CLUSTER_HEADER, NO_QUORUM_HEADER, Attempt, Request
 from ._clock import time
-from ._cluster import PROBE_INTERVAL, Cluster, Endpoint
+from ._cluster import Cluster
+from ._endpoint import PROBE_INTERVAL, Endpoint
 
 log = logging.getLogger("starling")
 

@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 
 from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, NDJSON, NO_QUORUM_HEADER, Attempt, Request, Response
 from ._clock import Timer, call_later, time, wait_first
-from ._cluster import MAX_HEDGED_BYTES, Cluster, Endpoint, choose
+from ._cluster import MAX_HEDGED_BYTES, Cluster, choose
+from ._endpoint import Endpoint
 from ._errors import ClosedError, StarlingError, UnavailableError, decoding
 from ._io import Pool
 from ._members import maintain

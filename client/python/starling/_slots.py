@@ -9,40 +9,22 @@ from __future__ import annotations
 import weakref
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from ._clock import time
-
-if TYPE_CHECKING:
-    from ._cluster import Cluster, Endpoint
-    from ._io import Event
+from ._cluster import Cluster
+from ._endpoint import Endpoint
+from ._io import wake_first
 
 DEFAULT_MAX_CONNECTIONS = 256
 
 
-class Slots:
-    """The slots of one process or event loop. Each allows one request and its hedge.
+class Slot:
+    """The claim of one request and its hedge. Its owner must call `release`, even without a slot.
 
     An endpoint may take a slot only while it holds fewer slots than are free. Frozen nodes therefore always
     leave some for the others, however many are frozen. See Choudhury and Hahne, "Dynamic Queue Length
     Thresholds for Shared-Memory Packet Switches" (1998).
     """
-
-    def __init__(self) -> None:
-        # The references are weak, because a KeyboardInterrupt can arrive before a release.
-        self.taken: set[weakref.ref[Slot]] = set()
-        self.taken_by: dict[Endpoint, set[weakref.ref[Slot]]] = {}
-        self.queues: dict[Endpoint, deque[Event]] = {}
-
-    def wake_all(self) -> None:
-        for queue in self.queues.copy().values():
-            while _wake_first(queue):
-                pass
-
-
-class Slot:
-    """The claim of one request. Its owner must call `release`, even if it has not acquired the slot."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -67,7 +49,7 @@ class Slot:
                 self._wake_waiters()  # A slot may have been released before this waiter was in the queue.
                 await turn.wait_for(min(deadline - time.monotonic(), 3600))
             finally:
-                turn.set()  # `_wake_first` skips a waiter that has left.
+                turn.set()  # `wake_first` skips a waiter that has left.
 
             previous, endpoint = endpoint, pick()
             if endpoint and self._take(endpoint):
@@ -112,17 +94,7 @@ class Slot:
         """Wake the first waiter of each endpoint that has room, and if it `may_move`, of each avoided endpoint."""
         for endpoint, queue in self._slots.queues.copy().items():
             if queue and (self._has_room(endpoint) or (may_move and self._is_avoided(endpoint))):
-                _wake_first(queue)
+                wake_first(queue)
 
     def _is_avoided(self, endpoint: Endpoint) -> bool:
         return any(self._cluster.rank(endpoint))
-
-
-def _wake_first(queue: deque[Event]) -> bool:
-    """Wake the first waiter that has not left, and report whether there was one."""
-    with suppress(IndexError):
-        while (turn := queue.popleft()).is_set():
-            pass
-        turn.set()
-        return True
-    return False

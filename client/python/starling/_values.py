@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from email.utils import parsedate_to_datetime
 from typing import Any, NoReturn, TypeAlias
 
-from ._errors import SiblingsError
+from ._errors import StarlingError
 
 NO_CONTEXT = "none"
 """The context that covers no writes. A put with it becomes a sibling of any existing value."""
@@ -133,6 +133,18 @@ Resolver: TypeAlias = Callable[[Sequence[Value]], Value | Data]
 def latest(siblings: Sequence[Value]) -> Value:
     """A resolver that keeps the sibling written last by the nodes' clocks, and loses the others."""
     return siblings[-1]
+
+
+class SiblingsError(StarlingError):
+    """A key has concurrent values, and the bucket handle has no resolver.
+
+    A put with `context` replaces all of `siblings`.
+    """
+
+    def __init__(self, message: str, siblings: Sequence[Value] = (), context: str = "") -> None:
+        super().__init__(message)
+        self.siblings = siblings
+        self.context = context
 
 
 def siblings_error(value: Value) -> SiblingsError:

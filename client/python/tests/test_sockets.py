@@ -30,8 +30,9 @@ import anyio
 import freezegun
 
 import starling
-from starling._cluster import HEDGE_BURST, Budget, Endpoint, Latency
+from starling._cluster import HEDGE_BURST, Budget, Latency
 from starling._connection import _proxy_at
+from starling._endpoint import Endpoint
 from starling._sockets import AsyncSocket
 
 GEVENT_PROGRAM = """

@@ -1,8 +1,9 @@
 // One request to one endpoint. All times are in milliseconds.
 
 import { clearTimeout, now, setTimeout, type Timer, wallNow, wasPaused } from "./clock.js";
-import type { Cluster, Endpoint } from "./cluster.js";
+import type { Cluster } from "./cluster.js";
 import { concat, fromUtf8, percentEncode } from "./encoding.js";
+import type { Endpoint } from "./endpoint.js";
 import { ConditionFailedError, errorFor, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { onAbort, type Signals } from "./signals.js";
 import { causesOf, type Exchange, type Fields, type Head } from "./transport.js";

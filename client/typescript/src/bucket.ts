@@ -3,7 +3,7 @@ import { runBatch } from "./batch.js";
 import { Call, type Scope } from "./call.js";
 import type { Cluster } from "./cluster.js";
 import { decodeKey, encodeKey, fromUtf8 } from "./encoding.js";
-import { BatchError, ConditionFailedError, decoding, hasProblem, SiblingsError, StarlingError } from "./errors.js";
+import { BatchError, ConditionFailedError, decoding, hasProblem, StarlingError } from "./errors.js";
 import { type FeedEvent, follow } from "./feed.js";
 import { type Lease, Lock, type LockOptions } from "./lease.js";
 import {
@@ -20,6 +20,7 @@ import {
 } from "./operations.js";
 import { Options } from "./options.js";
 import { Routes, UNKNOWN_ETAG } from "./routes.js";
+import type { Sharer } from "./sharing.js";
 import { interruptible, type Signals } from "./signals.js";
 import {
   type Data,
@@ -27,6 +28,7 @@ import {
   NO_CONTEXT,
   resolved,
   type Resolver,
+  SiblingsError,
   Value,
   type ValueDocument,
   valueFromDocument,
@@ -162,18 +164,20 @@ interface PageDocument {
 export class Bucket {
   readonly name: string;
   readonly #cluster: Cluster;
+  readonly #sharer?: Sharer;
   readonly #routes: Routes;
   readonly #resolve?: Resolver;
   readonly #onPartial?: (key: string) => void;
 
   /** @internal */
-  constructor(cluster: Cluster, name: string, options: BucketOptions) {
+  constructor(cluster: Cluster, sharer: Sharer | undefined, name: string, options: BucketOptions) {
     const { conflicts, resolve, consistency, sloppy, onPartial } = OPTIONS.bucket.check(options);
     if (!/^(?!\.\.?$)[\w.-]{1,64}$/.test(name ?? "")) {
       throw new RangeError(`bucket name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
     }
     this.name = name;
     this.#cluster = cluster;
+    this.#sharer = sharer;
     this.#routes = new Routes(`/v1/buckets/${name}`, { conflicts, consistency, sloppy: sloppy?.toString() });
     this.#resolve = resolve;
     this.#onPartial = onPartial;
@@ -182,7 +186,7 @@ export class Bucket {
   /** Returns the bucket's properties, or undefined if it has not been declared. */
   async properties(options: CallOptions = {}): Promise<BucketProperties | undefined> {
     const { signal } = OPTIONS.call.check(options);
-    return this.#describe(new Call(this.#cluster, [signal]), { method: "GET", path: this.#routes.path, params: {} });
+    return this.#describe(this.#newCall([signal]), { method: "GET", path: this.#routes.path, params: {} });
   }
 
   /**
@@ -267,7 +271,7 @@ export class Bucket {
     const { ttlMs, signal } = OPTIONS.update.check(options);
     if (typeof change !== "function") throw new TypeError("the second argument of update must be a function");
 
-    const call = new Call(this.#cluster, [signal]);
+    const call = this.#newCall([signal]);
     for (;;) {
       let read = await this.#routes.run(call, { op: "get", key });
       if (["lww", "redis", "map"].includes(read.partialMode ?? "")) {
@@ -305,7 +309,7 @@ export class Bucket {
     const { signal, minimal } = OPTIONS.batch.check(options);
     const ops = [...operations].map(checkOperation);
     if (ops.length > 1000) throw new RangeError(`the batch has ${ops.length} operations; the limit is 1000`);
-    const outcomes = await runBatch(new Call(this.#cluster, [signal]), this.#routes, ops, minimal);
+    const outcomes = await runBatch(this.#newCall([signal]), this.#routes, ops, minimal);
     const results = outcomes.map((outcome, i) => {
       if (outcome instanceof StarlingError) return outcome;
       const { result, partialMode } = outcome;
@@ -474,8 +478,13 @@ export class Bucket {
     }
   }
 
+  /** Returns a call with the client's default timeouts, which may therefore share a request. */
+  #newCall(signals: Signals, scope?: Scope): Call {
+    return new Call(this.#cluster, signals, { scope, sharer: this.#sharer });
+  }
+
   async #run<C extends Command & CallOptions>(op: C): Promise<Results[C["op"]]> {
-    const { result, partialMode } = await this.#routes.run(new Call(this.#cluster, [op.signal]), op);
+    const { result, partialMode } = await this.#routes.run(this.#newCall([op.signal]), op);
     if (partialMode) this.#onPartial?.(op.key);
     return result;
   }
@@ -563,7 +572,7 @@ export class Bucket {
     const scope: Scope = {};
 
     for (;;) {
-      const { body } = await new Call(this.#cluster, signals, { scope }).send(request);
+      const { body } = await this.#newCall(signals, scope).send(request);
       const page: PageDocument = decoding(() => JSON.parse(fromUtf8(body)), write);
       const cursor = decoding(() => (page.complete ? undefined : cursorOf(page)), write);
       if (!page.complete && (!cursor || cursor === params[cursorParam])) {

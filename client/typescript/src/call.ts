@@ -3,17 +3,9 @@
 
 import { Attempt, CLUSTER_HEADER, NO_QUORUM_HEADER, parseProblem, type Reply, type Request } from "./attempt.js";
 import { now, wallNow } from "./clock.js";
-import {
-  type Cluster,
-  type Endpoint,
-  FIRST_HEDGE_DELAY,
-  MAX_HEDGED_KEYS,
-  NO_QUORUM,
-  SLACK,
-  SLOW,
-  UNREACHABLE,
-} from "./cluster.js";
+import { type Cluster, FIRST_HEDGE_DELAY, MAX_HEDGED_KEYS, NO_QUORUM, SLACK, SLOW, UNREACHABLE } from "./cluster.js";
 import { checkHeader, formatDuration } from "./encoding.js";
+import type { Endpoint } from "./endpoint.js";
 import {
   AccessError,
   ClosedError,
@@ -24,7 +16,7 @@ import {
 } from "./errors.js";
 import { maintain } from "./members.js";
 import { race } from "./race.js";
-import { canShare, type Share } from "./sharing.js";
+import { canShare, type Share, type Sharer } from "./sharing.js";
 import { checkSignal, onAbort, type Signals, sleep, waitFor } from "./signals.js";
 import type { Fields, Head } from "./transport.js";
 
@@ -56,6 +48,8 @@ interface Options {
   timeout?: number;
   attemptTimeout?: number;
   scope?: Scope;
+  /** Lets the first attempt share a request with other calls. That needs the client's default timeouts. */
+  sharer?: Sharer;
   /** The call renews or frees a lock. It does not wait behind other calls, and closing the client does not end it. */
   outlivesClient?: boolean;
 }
@@ -78,7 +72,8 @@ export class Call {
   /** The cluster's endpoints when #endpoints was last updated. */
   #known?: readonly Endpoint[];
   #tried: Endpoint[] = [];
-  #mayShare: boolean;
+  /** It is undefined if the call may not share a request, or may no longer. */
+  #sharer?: Sharer;
   /** Whether the duration of the current request depends mostly on the size of its body. */
   #isUpload = false;
   #pauses = 0;
@@ -107,7 +102,7 @@ export class Call {
     this.#deadline = now() + (options.timeout ?? cluster.timeoutMs);
     this.#attemptTimeout = options.attemptTimeout ?? cluster.attemptTimeoutMs;
     this.#isUrgent = !!options.outlivesClient;
-    this.#mayShare = !!cluster.sharer && options.timeout === undefined; // Locks and watches have their own.
+    this.#sharer = options.sharer;
   }
 
   /** Returns the first attempt that succeeds, with its response. An absent key counts as success. */
@@ -267,12 +262,12 @@ export class Call {
 
   /** Makes one attempt, with its hedges. The first attempt of a call may share a request with other calls. */
   async #attempt(request: Request): Promise<Reply & { attempt: Attempt }> {
-    const { token, sharer, id } = this.#cluster;
+    const { token, id } = this.#cluster;
     const authorization = typeof token === "function" ? await this.#authorization() : bearer(token);
 
     let share: Share | undefined;
-    if (sharer && id && this.#canShare(request)) {
-      share = sharer.join(request, authorization, (this.#scope.clusterId ??= id), this.#deadline);
+    if (this.#sharer && id && this.#canShare(request)) {
+      share = this.#sharer.join(request, authorization, (this.#scope.clusterId ??= id), this.#deadline);
       const unsubscribe = this.#signals[0] && onAbort([this.#signals[0]], () => share?.close());
       await share.ready;
       unsubscribe?.();
@@ -283,7 +278,7 @@ export class Call {
       }
     }
 
-    this.#mayShare = false;
+    this.#sharer = undefined;
     this.#updateEndpoints(request);
     if (share?.carrier) return this.#race(request, this.#headers(request, authorization), share);
 
@@ -320,7 +315,7 @@ export class Call {
 
   #canShare(request: Request): boolean {
     const { delay } = request.write ? this.#cluster.writes : this.#cluster.reads;
-    if (!this.#mayShare || !delay || (request.write && this.#cluster.clockOffset === undefined)) return false;
+    if (!delay || (request.write && this.#cluster.clockOffset === undefined)) return false;
     return this.#isSmall(request) && canShare(request) && this.#hasTime(2 * delay) && !this.#signals[0]?.aborted;
   }
 

@@ -2,8 +2,9 @@
 
 import { Bucket, type BucketOptions } from "./bucket.js";
 import { MAX_TIMEOUT } from "./call.js";
-import { Cluster, Endpoint } from "./cluster.js";
+import { Cluster } from "./cluster.js";
 import { DEFAULT_MAX_CONNECTIONS } from "./connections.js";
+import { Endpoint } from "./endpoint.js";
 import type { StarlingError } from "./errors.js";
 import type { Stats } from "./hedging.js";
 import { Options } from "./options.js";
@@ -53,6 +54,8 @@ export interface ClientOptions {
 /** A client for one cluster. An idle client does not keep the process alive. */
 export class Client {
   readonly #cluster: Cluster;
+  /** It is undefined if calls do not share requests. */
+  readonly #sharer?: Sharer;
   readonly #closed = new AbortController();
 
   /**
@@ -88,12 +91,12 @@ export class Client {
       zone: zone || undefined,
       closed: this.#closed.signal,
     });
-    if (sharing) this.#cluster.sharer = new Sharer(this.#cluster);
+    if (sharing) this.#sharer = new Sharer(this.#cluster);
   }
 
   /** Returns a handle for a bucket, without sending a request. */
   bucket(name: string, options: BucketOptions = {}): Bucket {
-    return new Bucket(this.#cluster, name, options);
+    return new Bucket(this.#cluster, this.#sharer, name, options);
   }
 
   /** Returns how many calls and hedges the client has sent. */

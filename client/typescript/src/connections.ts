@@ -1,7 +1,7 @@
 // The limit on the requests that a client has in flight. See "Limiting connections" in docs/how-to/clients.md.
 
 import { now } from "./clock.js";
-import type { Endpoint } from "./cluster.js";
+import type { Endpoint } from "./endpoint.js";
 import { type Signals, waitFor } from "./signals.js";
 
 export const DEFAULT_MAX_CONNECTIONS = 256;

@@ -1,5 +1,3 @@
-import type { Value } from "./values.js";
-
 /** An error response from a node, in the format of RFC 9457. */
 export interface Problem {
   /** A stable identifier, such as "/problems/value-too-large". */
@@ -73,20 +71,6 @@ export class LockedError extends StarlingError {
 /** A lease expired, was broken, or could not be renewed in time. */
 export class LeaseLostError extends StarlingError {
   override name = "LeaseLostError" as const;
-}
-
-/** A key has concurrent values, and the bucket handle has no resolver. */
-export class SiblingsError extends StarlingError {
-  override name = "SiblingsError" as const;
-  readonly siblings: readonly Value[];
-  /** A put with this context replaces all of the siblings. */
-  readonly context: string;
-
-  constructor({ key, siblings, context }: Value) {
-    super(`key ${JSON.stringify(key)} has ${siblings.length} siblings; pass resolve to bucket() to merge them`);
-    this.siblings = siblings;
-    this.context = context;
-  }
 }
 
 /** Some operations of a batch failed. */

@@ -34,14 +34,21 @@ export {
   LeaseLostError,
   LockedError,
   type Problem,
-  SiblingsError,
   StarlingError,
   UnavailableError,
 } from "./errors.js";
 export type { Checkpoint, FeedEvent } from "./feed.js";
 export type { Stats } from "./hedging.js";
 export type { Lease, LockOptions } from "./lease.js";
-export { addToSet, increment, removeField, removeFromSet, requireAbsent, requireField, setField } from "./operations.js";
+export {
+  addToSet,
+  increment,
+  removeField,
+  removeFromSet,
+  requireAbsent,
+  requireField,
+  setField,
+} from "./operations.js";
 export type {
   Bounds,
   Conditions,
@@ -53,4 +60,4 @@ export type {
   Results,
   WriteOptions,
 } from "./operations.js";
-export { type Data, latest, NO_CONTEXT, type Resolver, Value, type Written } from "./values.js";
+export { type Data, latest, NO_CONTEXT, type Resolver, SiblingsError, Value, type Written } from "./values.js";

@@ -4,8 +4,9 @@
 
 import { Attempt, CLUSTER_HEADER, NO_QUORUM_HEADER, type Reply } from "./attempt.js";
 import { now } from "./clock.js";
-import type { Cluster, Endpoint } from "./cluster.js";
+import type { Cluster } from "./cluster.js";
 import { fromUtf8 } from "./encoding.js";
+import type { Endpoint } from "./endpoint.js";
 import type { Fields } from "./transport.js";
 
 const FIRST_REFRESH = 1000; // A short-lived client would gain nothing from the members.

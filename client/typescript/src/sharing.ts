@@ -14,8 +14,9 @@ import {
   type Request,
 } from "./attempt.js";
 import { afterTurn, clearTimeout, now, setTimeout, type Timer } from "./clock.js";
-import { type Cluster, type Endpoint, hash, MAX_HEDGED_BYTES, MAX_HEDGED_KEYS } from "./cluster.js";
+import { type Cluster, MAX_HEDGED_BYTES, MAX_HEDGED_KEYS } from "./cluster.js";
 import { encodeKey, fromByteString, toByteString, toHeaderValue, toUtf8, tryFromUtf8 } from "./encoding.js";
+import { type Endpoint, hash } from "./endpoint.js";
 import { decoding, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { maintain } from "./members.js";
 import type { Exchange, Fields, Head } from "./transport.js";

@@ -1,5 +1,5 @@
 import { fromByteString, fromUtf8, isBytes, NOT_DATA, toByteString, toJson, toUtf8, tryFromUtf8 } from "./encoding.js";
-import { SiblingsError } from "./errors.js";
+import { StarlingError } from "./errors.js";
 import { restoreNumbers } from "./numbers.js";
 import type { Head } from "./transport.js";
 
@@ -93,6 +93,20 @@ export class Value implements Written {
   /** @internal */
   get [NOT_DATA](): string {
     return "cannot store a Value inside a document; pass its json() or text()";
+  }
+}
+
+/** A key has concurrent values, and the bucket handle has no resolver. */
+export class SiblingsError extends StarlingError {
+  override name = "SiblingsError" as const;
+  readonly siblings: readonly Value[];
+  /** A put with this context replaces all of the siblings. */
+  readonly context: string;
+
+  constructor({ key, siblings, context }: Value) {
+    super(`key ${JSON.stringify(key)} has ${siblings.length} siblings; pass resolve to bucket() to merge them`);
+    this.siblings = siblings;
+    this.context = context;
   }
 }
 
