@@ -62,3 +62,22 @@ func TestClientExampleAsSeparateModule(t *testing.T) {
 		t.Errorf("go doc starling/client: %v\n%s", err, out)
 	}
 }
+
+// The client's own tests skip most examples if they find no binary. This test gives them one.
+func TestGoExamplesRunAgainstANode(t *testing.T) {
+	t.Parallel()
+	binary, err := filepath.Abs(filepath.Join(root, "bin", "starling"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	run := exec.Command("go", "test", "-count=1", "-vet=off", "-v", "-run=^Example", ".", "./admin")
+	run.Dir = filepath.Join(root, "client")
+	run.Env = append(os.Environ(), "STARLING_BIN="+binary)
+
+	out, err := run.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS: ExampleClient_Lock") ||
+		!strings.Contains(string(out), "--- PASS: ExampleClient_DropBucket") {
+		t.Errorf("error %v; the examples print\n%s", err, out)
+	}
+}
