@@ -63,19 +63,19 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 }
 
 // Kick starts a round of each stage without blocking. Call it after every change of the ring view.
-func (f *Bootstrapper) Kick() {
-	sleep.Wake(f.kickCopy)
-	sleep.Wake(f.kickHandover)
-	sleep.Wake(f.kickRelease)
+func (bs *Bootstrapper) Kick() {
+	sleep.Wake(bs.kickCopy)
+	sleep.Wake(bs.kickHandover)
+	sleep.Wake(bs.kickRelease)
 }
 
 // Run moves partitions to and from this node until ctx is done. The three stages run concurrently,
 // so that a slow snapshot does not prolong a handover, during which quorums are raised.
-func (f *Bootstrapper) Run(ctx context.Context) error {
+func (bs *Bootstrapper) Run(ctx context.Context) error {
 	var stages sync.WaitGroup
-	stages.Go(func() { f.repeat(ctx, f.copyRound, f.pending, f.kickCopy) })
-	stages.Go(func() { f.repeat(ctx, f.handoverRound, f.pending, f.kickHandover) })
-	stages.Go(func() { f.repeat(ctx, f.releaseRound, f.outgoing, f.kickRelease) })
+	stages.Go(func() { bs.repeat(ctx, bs.copyRound, bs.pending, bs.kickCopy) })
+	stages.Go(func() { bs.repeat(ctx, bs.handoverRound, bs.pending, bs.kickHandover) })
+	stages.Go(func() { bs.repeat(ctx, bs.releaseRound, bs.outgoing, bs.kickRelease) })
 
 	stages.Wait()
 	return nil
@@ -85,7 +85,7 @@ func (f *Bootstrapper) Run(ctx context.Context) error {
 type stage func(context.Context) (more bool, err error)
 
 // repeat runs a stage after each kick, and again for as long as any of its partitions remains.
-func (f *Bootstrapper) repeat(ctx context.Context, run stage, remaining func() []int, kick <-chan struct{}) {
+func (bs *Bootstrapper) repeat(ctx context.Context, run stage, remaining func() []int, kick <-chan struct{}) {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 
@@ -97,17 +97,17 @@ func (f *Bootstrapper) repeat(ctx context.Context, run stage, remaining func() [
 		case <-retry.C:
 		}
 
-		if f.opts.Replica.View() == nil {
+		if bs.opts.Replica.View() == nil {
 			continue
 		}
 
 		more, err := run(ctx)
 		if err != nil && ctx.Err() == nil {
-			f.opts.Logger.Debug("bootstrap round failed", "remaining", len(remaining()), "err", err)
+			bs.opts.Logger.Debug("bootstrap round failed", "remaining", len(remaining()), "err", err)
 		}
 
 		switch {
-		case more && !f.limiter.Paused():
+		case more && !bs.limiter.Paused():
 			retry.Reset(0)
 		case len(remaining()) > 0:
 			retry.Reset(bootstrapRetryInterval)
@@ -115,51 +115,53 @@ func (f *Bootstrapper) repeat(ctx context.Context, run stage, remaining func() [
 	}
 }
 
-func (f *Bootstrapper) pending() []int {
-	v := f.opts.Replica.View()
+func (bs *Bootstrapper) pending() []int {
+	v := bs.opts.Replica.View()
 	if v == nil {
 		return nil
 	}
-	return v.PendingFor(f.opts.Replica.Self())
+	return v.PendingFor(bs.opts.Replica.Self())
 }
 
-func (f *Bootstrapper) outgoing() []int { return f.opts.Replica.View().Outgoing(f.opts.Replica.Self()) }
+func (bs *Bootstrapper) outgoing() []int {
+	return bs.opts.Replica.View().Outgoing(bs.opts.Replica.Self())
+}
 
 // copyRound copies the partitions in which this node is a learner, and queues them for their
 // handover.
-func (f *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
-	self := f.opts.Replica.Self()
-	v, pending := f.trackPending()
+func (bs *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
+	self := bs.opts.Replica.Self()
+	v, pending := bs.trackPending()
 
 	isUnfinished := func(part int) bool {
-		return f.tracker.needsCopy(uint32(part)) || !v.AwaitsDownMember(self, part, f.opts.Membership.Alive)
+		return bs.tracker.needsCopy(uint32(part)) || !v.AwaitsDownMember(self, part, bs.opts.Membership.Alive)
 	}
-	if f.opts.OnInSync != nil && !slices.ContainsFunc(pending, isUnfinished) {
-		f.opts.OnInSync()
+	if bs.opts.OnInSync != nil && !slices.ContainsFunc(pending, isUnfinished) {
+		bs.opts.OnInSync()
 	}
 
 	p := emptyPlan()
 	for _, part := range pending {
 		switch pl := v.Placement(part); {
-		case !f.tracker.needsCopy(uint32(part)) || v.BootstrapQuorum(pl).InDoubt:
+		case !bs.tracker.needsCopy(uint32(part)) || v.BootstrapQuorum(pl).InDoubt:
 		case pl.IsLearner(self):
 			p.add(pl, v.BootstrapQuorum(pl))
-		case len(pl.Owners) == 0 && v.CanMarkInSync(self, part) && f.hasForcedRemoval():
+		case len(pl.Owners) == 0 && v.CanMarkInSync(self, part) && bs.hasForcedRemoval():
 			// The partition serves no requests, so its handover may take as long as the copy.
-			f.queueForHandover(uint32(part))
+			bs.queueForHandover(uint32(part))
 		}
 	}
 
-	if len(p.quorums) == 0 || f.limiter.Paused() {
+	if len(p.quorums) == 0 || bs.limiter.Paused() {
 		return false, nil
 	}
 
-	err = f.confirm(ctx, p)
-	f.failures.expire(time.Now())
+	err = bs.confirm(ctx, p)
+	bs.failures.expire(time.Now())
 
-	c := f.newRound(p, f.copyLimits(), f.failures)
+	c := bs.newRound(p, bs.copyLimits(), bs.failures)
 	more = c.run(ctx, c.learnGroup)
-	f.failures.record(c, time.Now())
+	bs.failures.record(c, time.Now())
 
 	if errors.Is(c.err(), store.ErrDiskFull) {
 		_ = sleep.For(ctx, diskFullPause) // The caller checks ctx.
@@ -168,24 +170,24 @@ func (f *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
 }
 
 // trackPending returns the current view and this node's pending partitions, and tracks those.
-func (f *Bootstrapper) trackPending() (*ring.View, []int) {
-	f.markMu.Lock()
-	defer f.markMu.Unlock()
+func (bs *Bootstrapper) trackPending() (*ring.View, []int) {
+	bs.markMu.Lock()
+	defer bs.markMu.Unlock()
 
-	v := f.opts.Replica.View()
-	pending := v.PendingFor(f.opts.Replica.Self())
-	f.tracker.setPending(pending)
+	v := bs.opts.Replica.View()
+	pending := v.PendingFor(bs.opts.Replica.Self())
+	bs.tracker.setPending(pending)
 	return v, pending
 }
 
 // queueForHandover passes a partition from the copy stage to the handover stage.
-func (f *Bootstrapper) queueForHandover(partition uint32) {
-	f.tracker.recordCopied(partition)
-	sleep.Wake(f.kickHandover)
+func (bs *Bootstrapper) queueForHandover(partition uint32) {
+	bs.tracker.recordCopied(partition)
+	sleep.Wake(bs.kickHandover)
 }
 
-func (f *Bootstrapper) hasForcedRemoval() bool {
-	return f.opts.HasForcedRemoval != nil && f.opts.HasForcedRemoval()
+func (bs *Bootstrapper) hasForcedRemoval() bool {
+	return bs.opts.HasForcedRemoval != nil && bs.opts.HasForcedRemoval()
 }
 
 // Default values for BootstrapperOptions and ReclaimerOptions.

@@ -36,59 +36,59 @@ type handoverState struct {
 
 // handoverRound announces some of the copied partitions, compares them with their owners, and marks
 // them in sync.
-func (f *Bootstrapper) handoverRound(ctx context.Context) (more bool, err error) {
-	if err := f.updateAnnouncement(); err != nil {
+func (bs *Bootstrapper) handoverRound(ctx context.Context) (more bool, err error) {
+	if err := bs.updateAnnouncement(); err != nil {
 		return false, err
 	}
 
-	p := newPlan(f.opts.Replica.View(), f.opts.Replica.Self(), f.hasForcedRemoval())
-	err = f.confirm(ctx, p)
-	c := f.newRound(p, f.handoverLimits(len(p.quorums)), nil) // A handover can avoid no owner.
+	p := newPlan(bs.opts.Replica.View(), bs.opts.Replica.Self(), bs.hasForcedRemoval())
+	err = bs.confirm(ctx, p)
+	c := bs.newRound(p, bs.handoverLimits(len(p.quorums)), nil) // A handover can avoid no owner.
 	more = c.run(ctx, c.finishGroup)
 
-	f.handovers.isComparing = more
+	bs.handovers.isComparing = more
 	for _, p := range c.parts {
 		if more && !p.abandoned && !slices.ContainsFunc(p.confirmed, c.isUnreachable) {
-			f.handovers.advancedAt[int(p.Partition)] = time.Now()
+			bs.handovers.advancedAt[int(p.Partition)] = time.Now()
 		}
 	}
 
 	if len(c.complete) > 0 {
-		err = errors.Join(err, f.markInSync(c.complete))
-		f.notifyWriters(ctx, c.complete)
+		err = errors.Join(err, bs.markInSync(c.complete))
+		bs.notifyWriters(ctx, c.complete)
 	}
 	return more, errors.Join(err, c.err())
 }
 
 // updateAnnouncement announces the next partitions, and withdraws those that cannot be finished.
-func (f *Bootstrapper) updateAnnouncement() error {
-	h, v, self := &f.handovers, f.opts.Replica.View(), f.opts.Replica.Self()
+func (bs *Bootstrapper) updateAnnouncement() error {
+	h, v, self := &bs.handovers, bs.opts.Replica.View(), bs.opts.Replica.Self()
 	isUnannounced := func(p int) bool { return !v.IsBootstrapping(self, p) }
 
 	for p, at := range h.advancedAt {
 		if time.Since(at) > handoverPatience && !isUnannounced(p) {
-			f.tracker.copyAgain(uint32(p))
+			bs.tracker.copyAgain(uint32(p))
 		}
 	}
 	h.finished = slices.DeleteFunc(h.finished, func(p int) bool { return len(v.Placement(p).Outgoing) == 0 })
 
-	pending, copied := v.PendingFor(self), f.tracker.copiedPartitions()
+	pending, copied := v.PendingFor(self), bs.tracker.copiedPartitions()
 	isBatchFull := len(copied) >= min(len(pending), v.Ring().Config().HandoverLimit())
 
 	switch {
-	case f.limiter.Paused():
+	case bs.limiter.Paused():
 		copied = nil
 	case h.isComparing, !isBatchFull && time.Since(h.announcedAt) < announceInterval:
 		copied = slices.DeleteFunc(copied, isUnannounced)
 	}
 
-	next := v.NextHandovers(self, copied, f.tracker.emptyPartitions(), h.finished, f.opts.Membership.Alive)
+	next := v.NextHandovers(self, copied, bs.tracker.emptyPartitions(), h.finished, bs.opts.Membership.Alive)
 	h.recordAnnounced(next)
 
 	if slices.Equal(next, slices.DeleteFunc(pending, isUnannounced)) {
 		return nil
 	}
-	return f.opts.Membership.AnnounceBootstrap(next)
+	return bs.opts.Membership.AnnounceBootstrap(next)
 }
 
 // recordAnnounced replaces the set of announced partitions.
@@ -108,22 +108,22 @@ func (h *handoverState) recordAnnounced(partitions []int) {
 
 // markInSync announces that this node has finished bootstrapping the given partitions. It skips any
 // whose placement has changed since the owners confirmed it.
-func (f *Bootstrapper) markInSync(bootstrapped []ring.PartitionVersion) error {
-	f.markMu.Lock()
-	defer f.markMu.Unlock()
+func (bs *Bootstrapper) markInSync(bootstrapped []ring.PartitionVersion) error {
+	bs.markMu.Lock()
+	defer bs.markMu.Unlock()
 
-	v := f.opts.Replica.View()
-	done, err := f.opts.Membership.SetInSync(bootstrapped, true)
-	f.tracker.recordInSync(done)
+	v := bs.opts.Replica.View()
+	done, err := bs.opts.Membership.SetInSync(bootstrapped, true)
+	bs.tracker.recordInSync(done)
 	for _, c := range done {
-		f.handovers.finished = append(f.handovers.finished, int(c.Partition))
+		bs.handovers.finished = append(bs.handovers.finished, int(c.Partition))
 	}
 
 	ownerless := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool {
 		return len(v.Placement(int(c.Partition)).Owners) > 0
 	})
 	if len(ownerless) > 0 {
-		f.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained",
+		bs.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained",
 			"partitions", len(ownerless))
 	}
 
@@ -132,21 +132,21 @@ func (f *Bootstrapper) markInSync(bootstrapped []ring.PartitionVersion) error {
 
 // notifyWriters sends this node's cluster map to the other writers of the given partitions, so that
 // the next step of the handover does not wait for gossip.
-func (f *Bootstrapper) notifyWriters(ctx context.Context, versions []ring.PartitionVersion) {
+func (bs *Bootstrapper) notifyWriters(ctx context.Context, versions []ring.PartitionVersion) {
 	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
 
 	var calls sync.WaitGroup
 	defer calls.Wait()
 
-	v := f.opts.Replica.View()
-	notified := map[ring.NodeID]bool{f.opts.Replica.Self(): true}
+	v := bs.opts.Replica.View()
+	notified := map[ring.NodeID]bool{bs.opts.Replica.Self(): true}
 
 	for _, c := range versions {
 		for _, id := range v.Placement(int(c.Partition)).Writers() {
-			if !notified[id] && f.opts.Membership.Alive(id) {
+			if !notified[id] && bs.opts.Membership.Alive(id) {
 				notified[id] = true
-				calls.Go(func() { _ = f.opts.Membership.Refresh(ctx, id) }) // Gossip makes up for a failure.
+				calls.Go(func() { _ = bs.opts.Membership.Refresh(ctx, id) }) // Gossip makes up for a failure.
 			}
 		}
 	}

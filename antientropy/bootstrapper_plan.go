@@ -149,17 +149,17 @@ func (p *plan) ready() []uint32 {
 
 // confirm sends a request to each live node in p, concurrently, to confirm the placement of its
 // partitions.
-func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
+func (bs *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 	var mu sync.Mutex // guards errs and p
 	var errs []error
 	var calls errgroup.Group
 	for owner, versions := range p.versions {
-		if !f.opts.Membership.Alive(owner) {
+		if !bs.opts.Membership.Alive(owner) {
 			continue
 		}
 
 		calls.Go(func() error {
-			agreed, err := f.confirmAt(ctx, owner, versions)
+			agreed, err := bs.confirmAt(ctx, owner, versions)
 
 			mu.Lock()
 			defer mu.Unlock()
@@ -176,19 +176,19 @@ func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 
 // confirmAt returns the versions that one node confirms. If that node has a different placement, as
 // it usually does just after an announcement, confirmAt exchanges cluster maps and tries once more.
-func (f *Bootstrapper) confirmAt(
+func (bs *Bootstrapper) confirmAt(
 	ctx context.Context, id ring.NodeID, versions []ring.PartitionVersion,
 ) ([]ring.PartitionVersion, error) {
-	ctx, cancel := context.WithTimeout(ctx, f.opts.CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, bs.opts.CallTimeout)
 	defer cancel()
 
-	agreed, err := ConfirmMethod.Call(ctx, f.opts.Peers, id, versions)
+	agreed, err := ConfirmMethod.Call(ctx, bs.opts.Peers, id, versions)
 	if err == nil && len(agreed) == len(versions) {
 		return agreed, nil
 	}
 
-	if err := errors.Join(err, f.opts.Membership.Refresh(ctx, id)); err != nil {
+	if err := errors.Join(err, bs.opts.Membership.Refresh(ctx, id)); err != nil {
 		return agreed, err
 	}
-	return ConfirmMethod.Call(ctx, f.opts.Peers, id, versions)
+	return ConfirmMethod.Call(ctx, bs.opts.Peers, id, versions)
 }

@@ -26,7 +26,7 @@ type Progress struct {
 }
 
 // Progress returns the progress of the current bootstrap.
-func (f *Bootstrapper) Progress() Progress { return f.tracker.progress() }
+func (bs *Bootstrapper) Progress() Progress { return bs.tracker.progress() }
 
 // partitionProgress is the bootstrap state of one partition. It outlives a round, so that an
 // interrupted transfer can resume. Except for the atomic fields, it is used by one goroutine at a
@@ -65,11 +65,11 @@ type comparisonProgress struct {
 }
 
 // setPlacement discards the comparisons that were made under a different placement hash.
-func (f *partitionProgress) setPlacement(hash uint64) {
-	if f.placementHash != hash || f.caughtUp == nil {
-		f.placementHash = hash
-		f.caughtUp = map[ring.NodeID]bool{}
-		f.comparison = comparisonProgress{}
+func (p *partitionProgress) setPlacement(hash uint64) {
+	if p.placementHash != hash || p.caughtUp == nil {
+		p.placementHash = hash
+		p.caughtUp = map[ring.NodeID]bool{}
+		p.comparison = comparisonProgress{}
 	}
 }
 
@@ -88,57 +88,57 @@ type bootstrapTracker struct {
 }
 
 // setPending replaces the set of pending partitions, and keeps the progress of those that remain.
-func (f *bootstrapTracker) setPending(pending []int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (t *bootstrapTracker) setPending(pending []int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
 	switch {
 	case len(pending) == 0: // The bootstrap has ended.
-		f.since, f.done, f.doneBytes = time.Time{}, 0, 0
-	case f.since.IsZero():
-		f.since = time.Now()
+		t.since, t.done, t.doneBytes = time.Time{}, 0, 0
+	case t.since.IsZero():
+		t.since = time.Now()
 	}
 
 	remaining := make(map[uint32]*partitionProgress, len(pending))
 	for _, p := range pending {
-		remaining[uint32(p)] = f.parts[uint32(p)]
+		remaining[uint32(p)] = t.parts[uint32(p)]
 		if remaining[uint32(p)] == nil {
 			remaining[uint32(p)] = &partitionProgress{}
 		}
 	}
 
-	f.parts = remaining
-	f.pruneCopied()
+	t.parts = remaining
+	t.pruneCopied()
 }
 
-// pruneCopied removes the partitions that are no longer pending from f.copied. The caller must hold
+// pruneCopied removes the partitions that are no longer pending from t.copied. The caller must hold
 // mu.
-func (f *bootstrapTracker) pruneCopied() {
-	f.copied = slices.DeleteFunc(f.copied, func(p int) bool { return f.parts[uint32(p)] == nil })
+func (t *bootstrapTracker) pruneCopied() {
+	t.copied = slices.DeleteFunc(t.copied, func(p int) bool { return t.parts[uint32(p)] == nil })
 }
 
 // needsCopy reports whether a partition is pending and belongs to the copy stage.
-func (f *bootstrapTracker) needsCopy(partition uint32) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.parts[partition] != nil && !slices.Contains(f.copied, int(partition))
+func (t *bootstrapTracker) needsCopy(partition uint32) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.parts[partition] != nil && !slices.Contains(t.copied, int(partition))
 }
 
 // recordCopied passes a partition to the handover stage.
-func (f *bootstrapTracker) recordCopied(partition uint32) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.copied = append(f.copied, int(partition))
+func (t *bootstrapTracker) recordCopied(partition uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.copied = append(t.copied, int(partition))
 }
 
 // copyAgain returns a partition from the handover stage to the copy stage.
-func (f *bootstrapTracker) copyAgain(partition uint32) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (t *bootstrapTracker) copyAgain(partition uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	if i := slices.Index(f.copied, int(partition)); i >= 0 {
-		f.parts[partition].isStale = true
-		f.copied = slices.Delete(f.copied, i, i+1)
+	if i := slices.Index(t.copied, int(partition)); i >= 0 {
+		t.parts[partition].isStale = true
+		t.copied = slices.Delete(t.copied, i, i+1)
 	}
 }
 
@@ -147,60 +147,60 @@ func (f *bootstrapTracker) copyAgain(partition uint32) {
 const emptyTrustPeriod = time.Minute
 
 // emptyPartitions returns the copied partitions that recently had no data.
-func (f *bootstrapTracker) emptyPartitions() []int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (t *bootstrapTracker) emptyPartitions() []int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	return slices.DeleteFunc(slices.Clone(f.copied), func(p int) bool {
-		part := f.parts[uint32(p)]
+	return slices.DeleteFunc(slices.Clone(t.copied), func(p int) bool {
+		part := t.parts[uint32(p)]
 		return part == nil || part.isStale || part.received.Load() > 0 || time.Since(part.startedAt) > emptyTrustPeriod
 	})
 }
 
 // copiedPartitions returns the partitions that await their handover, the earliest first.
-func (f *bootstrapTracker) copiedPartitions() []int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return slices.Clone(f.copied)
+func (t *bootstrapTracker) copiedPartitions() []int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clone(t.copied)
 }
 
 // get returns the progress of a partition, or nil if it is no longer pending.
-func (f *bootstrapTracker) get(partition uint32) *partitionProgress {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.parts[partition]
+func (t *bootstrapTracker) get(partition uint32) *partitionProgress {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.parts[partition]
 }
 
 // recordInSync records that the given partitions have been marked in sync.
-func (f *bootstrapTracker) recordInSync(versions []ring.PartitionVersion) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (t *bootstrapTracker) recordInSync(versions []ring.PartitionVersion) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
 	for _, c := range versions {
-		part := f.parts[c.Partition]
+		part := t.parts[c.Partition]
 		if part == nil {
 			continue
 		}
-		f.done++
-		f.doneBytes += part.size.Load()
-		delete(f.parts, c.Partition)
+		t.done++
+		t.doneBytes += part.size.Load()
+		delete(t.parts, c.Partition)
 	}
-	f.pruneCopied()
+	t.pruneCopied()
 }
 
-func (f *bootstrapTracker) progress() Progress {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (t *bootstrapTracker) progress() Progress {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
 	p := Progress{
-		Partitions: f.done + len(f.parts),
-		InSync:     f.done,
-		BytesDone:  f.doneBytes,
-		BytesTotal: f.doneBytes,
-		Since:      f.since,
+		Partitions: t.done + len(t.parts),
+		InSync:     t.done,
+		BytesDone:  t.doneBytes,
+		BytesTotal: t.doneBytes,
+		Since:      t.since,
 	}
 
-	for _, part := range f.parts {
+	for _, part := range t.parts {
 		size := part.size.Load()
 		p.BytesDone += min(part.received.Load(), size)
 		p.BytesTotal += size

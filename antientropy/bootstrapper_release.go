@@ -23,24 +23,24 @@ const (
 // Every live owner, and at least a [ring.View.ReleaseQuorum], must first confirm the placement
 // hash. Otherwise nodes with different cluster maps could each release a partition and leave it
 // without an owner.
-func (f *Bootstrapper) releaseRound(ctx context.Context) (more bool, err error) {
-	v, p := f.opts.Replica.View(), emptyPlan()
-	for _, part := range v.Outgoing(f.opts.Replica.Self()) {
+func (bs *Bootstrapper) releaseRound(ctx context.Context) (more bool, err error) {
+	v, p := bs.opts.Replica.View(), emptyPlan()
+	for _, part := range v.Outgoing(bs.opts.Replica.Self()) {
 		pl := v.Placement(part)
 		p.add(pl, v.ReleaseQuorum(pl))
 	}
 
-	err = f.confirm(ctx, p)
+	err = bs.confirm(ctx, p)
 	for partitions := range slices.Chunk(p.ready(), releaseBatch) {
-		batch := f.prepareRelease(ctx, v.Ring().Config(), p, partitions)
+		batch := bs.prepareRelease(ctx, v.Ring().Config(), p, partitions)
 		if len(batch) == 0 {
 			continue
 		}
 
-		if _, err := f.opts.Membership.SetInSync(batch, false); err != nil {
+		if _, err := bs.opts.Membership.SetInSync(batch, false); err != nil {
 			return false, err
 		}
-		f.notifyWriters(ctx, batch)
+		bs.notifyWriters(ctx, batch)
 	}
 
 	return false, err
@@ -48,7 +48,7 @@ func (f *Bootstrapper) releaseRound(ctx context.Context) (more bool, err error) 
 
 // prepareRelease pushes confirmed partitions to their owners where that is necessary, and returns
 // the partitions that may be released.
-func (f *Bootstrapper) prepareRelease(
+func (bs *Bootstrapper) prepareRelease(
 	ctx context.Context, cfg ring.Config, p *plan, partitions []uint32,
 ) (prepared []ring.PartitionVersion) {
 	var mu sync.Mutex // guards prepared
@@ -58,7 +58,7 @@ func (f *Bootstrapper) prepareRelease(
 	for _, part := range partitions {
 		streams.Go(func() error {
 			version, owners := p.version(part), p.confirmed[part]
-			if cfg.MustPushBeforeRelease(len(owners)) && !f.push(ctx, version, owners) {
+			if cfg.MustPushBeforeRelease(len(owners)) && !bs.push(ctx, version, owners) {
 				return nil
 			}
 
@@ -74,14 +74,14 @@ func (f *Bootstrapper) prepareRelease(
 }
 
 // push sends the owners any data of a partition that they lack, and reports whether it succeeded.
-func (f *Bootstrapper) push(ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID) bool {
-	if f.opts.HandOver == nil {
+func (bs *Bootstrapper) push(ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID) bool {
+	if bs.opts.HandOver == nil {
 		return false
 	}
 
-	err := f.opts.HandOver(ctx, version, owners)
+	err := bs.opts.HandOver(ctx, version, owners)
 	if err != nil {
-		f.opts.Logger.Debug("failed to hand over partition", "partition", version.Partition, "err", err)
+		bs.opts.Logger.Debug("failed to hand over partition", "partition", version.Partition, "err", err)
 	}
 	return err == nil
 }

@@ -47,19 +47,19 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 }
 
 // Run periodically reclaims old replicas until ctx is done.
-func (p *Reclaimer) Run(ctx context.Context) error {
+func (r *Reclaimer) Run(ctx context.Context) error {
 	var lastRound, lastCount time.Time
-	for sleep.For(ctx, p.interval()) == nil {
+	for sleep.For(ctx, r.interval()) == nil {
 		isDue := time.Since(lastRound) >= transferInterval
-		if !isDue && p.isAtRest() {
+		if !isDue && r.isAtRest() {
 			continue
 		}
 
-		if isDue || !p.expectsMoreOldReplicas() {
-			p.runRound(ctx)
+		if isDue || !r.expectsMoreOldReplicas() {
+			r.runRound(ctx)
 			lastRound = time.Now()
 		} else if time.Since(lastCount) >= countInterval {
-			p.metrics.due.Set(float64(p.Remaining()))
+			r.metrics.due.Set(float64(r.Remaining()))
 			lastCount = time.Now()
 		}
 	}
@@ -74,13 +74,13 @@ const countInterval = 10 * time.Second
 // isAtRest reports whether the members are the same as in a view in which no partition moved and
 // nothing was left to reclaim. The purge of tombstones changes the view every few seconds, and each
 // round seeks in every partition that this node does not own.
-func (p *Reclaimer) isAtRest() bool {
-	v := p.opts.Replica.View()
-	if p.cleanView == nil || v.Ring() != p.cleanView.Ring() || isLeaving(v, p.opts.Replica.Self()) {
+func (r *Reclaimer) isAtRest() bool {
+	v := r.opts.Replica.View()
+	if r.cleanView == nil || v.Ring() != r.cleanView.Ring() || isLeaving(v, r.opts.Replica.Self()) {
 		return false
 	}
 
-	for pl := range p.cleanView.Placements() {
+	for pl := range r.cleanView.Placements() {
 		if pl.IsMoving() {
 			return false
 		}
@@ -96,9 +96,9 @@ const transferInterval = time.Minute
 // expectsMoreOldReplicas reports whether this node owns a partition that another node is still
 // receiving. It returns false on a leaving node, which drops nothing and must not delay its
 // handover.
-func (p *Reclaimer) expectsMoreOldReplicas() bool {
-	v := p.opts.Replica.View()
-	self := p.opts.Replica.Self()
+func (r *Reclaimer) expectsMoreOldReplicas() bool {
+	v := r.opts.Replica.View()
+	self := r.opts.Replica.Self()
 	if v == nil || isLeaving(v, self) {
 		return false
 	}
@@ -115,8 +115,8 @@ func (p *Reclaimer) expectsMoreOldReplicas() bool {
 // this node. It includes partitions that cannot be read. If this node is leaving, it excludes
 // partitions whose data the new owners have already received. It returns 0 if the ring is not known
 // yet.
-func (p *Reclaimer) Remaining() int {
-	v := p.opts.Replica.View()
+func (r *Reclaimer) Remaining() int {
+	v := r.opts.Replica.View()
 	if v == nil {
 		return 0
 	}
@@ -124,13 +124,13 @@ func (p *Reclaimer) Remaining() int {
 	n := 0
 	for part := range v.Ring().Config().Partitions {
 		pl := v.Placement(part)
-		if slices.Contains(pl.Owners, p.opts.Replica.Self()) ||
-			slices.Contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.presence(uint32(part)) {
+		if slices.Contains(pl.Owners, r.opts.Replica.Self()) ||
+			slices.Contains(pl.Pending, r.opts.Replica.Self()) || r.handedOver.presence(uint32(part)) {
 			continue
 		}
 
-		held, err := p.hasRows(v, part)
-		if held || err != nil || p.opts.Replica.LostKeys().CheckDroppable(uint32(part)) != nil {
+		held, err := r.hasRows(v, part)
+		if held || err != nil || r.opts.Replica.LostKeys().CheckDroppable(uint32(part)) != nil {
 			n++
 		}
 	}
@@ -140,19 +140,19 @@ func (p *Reclaimer) Remaining() int {
 
 // runRound makes one attempt to delete each old replica. If this node is leaving, it only sends the
 // replicas' data to the new owners.
-func (p *Reclaimer) runRound(ctx context.Context) {
-	v := p.opts.Replica.View()
-	if v == nil || v == p.cleanView {
+func (r *Reclaimer) runRound(ctx context.Context) {
+	v := r.opts.Replica.View()
+	if v == nil || v == r.cleanView {
 		return // A replica can become old only when the view changes.
 	}
 
 	// Rereading may restore rows of a partition that is empty at present.
-	mayGainRows := p.opts.Replica.LostKeys().HasRereadable()
+	mayGainRows := r.opts.Replica.LostKeys().HasRereadable()
 
-	l := newReclaimRound(p)
+	l := newReclaimRound(r)
 	unreadable := 0
 	for n := range v.Ring().Config().Partitions {
-		if old, err := p.hasOldReplica(n); err != nil {
+		if old, err := r.hasOldReplica(n); err != nil {
 			l.recordResult(uint32(n), err) // A replica that cannot be read is kept for a later round.
 			unreadable++
 		} else if old {
@@ -160,13 +160,13 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 		}
 	}
 
-	p.metrics.due.Set(float64(len(l.remaining) + unreadable))
+	r.metrics.due.Set(float64(len(l.remaining) + unreadable))
 	if len(l.remaining)+unreadable == 0 && !mayGainRows {
-		p.cleanView = v
+		r.cleanView = v
 	}
 
 	var workers sync.WaitGroup
-	for range min(p.opts.Streams, len(l.remaining)) {
+	for range min(r.opts.Streams, len(l.remaining)) {
 		workers.Go(func() { l.work(ctx) })
 	}
 
@@ -181,15 +181,15 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 	}
 
 	for w, n := range l.kept {
-		p.metrics.kept[w].Set(float64(n))
+		r.metrics.kept[w].Set(float64(n))
 	}
 
 	if l.completed > 0 {
 		message := "dropped replicas of partitions that moved to other nodes"
-		if isLeaving(v, p.opts.Replica.Self()) {
+		if isLeaving(v, r.opts.Replica.Self()) {
 			message = "handed over partitions before leaving the cluster"
 		}
-		p.opts.Logger.Info(message, "partitions", l.completed)
+		r.opts.Logger.Info(message, "partitions", l.completed)
 	}
 }
 
@@ -218,41 +218,41 @@ func newReclaimRound(p *Reclaimer) *reclaimRound {
 
 // work reclaims partitions until the channel is closed. Once ctx is done, it only drains the
 // channel.
-func (l *reclaimRound) work(ctx context.Context) {
-	for n := range l.partitions {
+func (r *reclaimRound) work(ctx context.Context) {
+	for n := range r.partitions {
 		if ctx.Err() != nil {
 			continue
 		}
-		l.recordResult(n, l.p.reclaim(ctx, n, l))
+		r.recordResult(n, r.p.reclaim(ctx, n, r))
 	}
 }
 
 // recordResult records the result of reclaiming a partition.
-func (l *reclaimRound) recordResult(partition uint32, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (r *reclaimRound) recordResult(partition uint32, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
 	if err == nil {
-		l.completed++
-		l.p.metrics.due.Dec()
+		r.completed++
+		r.p.metrics.due.Dec()
 		return
 	}
 
-	l.kept[reasonFor(err)]++
-	l.p.opts.Logger.Debug("cannot drop old replica yet", "partition", partition, "err", err)
+	r.kept[reasonFor(err)]++
+	r.p.opts.Logger.Debug("cannot drop old replica yet", "partition", partition, "err", err)
 }
 
 // markUnreachable records that an owner did not respond.
-func (l *reclaimRound) markUnreachable(id ring.NodeID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lost[id] = true
+func (r *reclaimRound) markUnreachable(id ring.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lost[id] = true
 }
 
-func (l *reclaimRound) isUnreachable(id ring.NodeID) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.lost[id]
+func (r *reclaimRound) isUnreachable(id ring.NodeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lost[id]
 }
 
 // errMoving means that a partition still has pending or outgoing nodes, or has no owner.
@@ -276,18 +276,18 @@ func reasonFor(err error) waitReason {
 
 // hasOldReplica reports whether this node still stores rows of a partition that has moved to other
 // nodes. On a leaving node, it returns false once the new owners have received those rows.
-func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
-	v := p.opts.Replica.View()
+func (r *Reclaimer) hasOldReplica(partition int) (bool, error) {
+	v := r.opts.Replica.View()
 	if v == nil || partition >= v.Ring().Config().Partitions {
 		return false, nil
 	}
-	if v.Placement(partition).IsReplica(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
+	if v.Placement(partition).IsReplica(r.opts.Replica.Self()) || r.handedOver.presence(uint32(partition)) {
 		return false, nil
 	}
-	if err := p.opts.Replica.LostKeys().CheckDroppable(uint32(partition)); err != nil {
+	if err := r.opts.Replica.LostKeys().CheckDroppable(uint32(partition)); err != nil {
 		return false, err
 	}
-	return p.hasRows(v, partition)
+	return r.hasRows(v, partition)
 }
 
 // hasRows reports whether this node stores any rows of a partition.
@@ -295,8 +295,8 @@ func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 // A leaving node looks for old replicas many times a second, and one search of all partitions can
 // take longer than that. It therefore counts an empty replica as handed over, under the same
 // conditions as any other replica, provided that no unreadable rows can reappear.
-func (p *Reclaimer) hasRows(v *ring.View, partition int) (bool, error) {
-	local := p.opts.Replica
+func (r *Reclaimer) hasRows(v *ring.View, partition int) (bool, error) {
+	local := r.opts.Replica
 
 	// Rows can become unreadable, or readable again, during the search. Check on both sides of it.
 	mayGainRows := local.LostKeys().HasRereadable()
@@ -307,7 +307,7 @@ func (p *Reclaimer) hasRows(v *ring.View, partition int) (bool, error) {
 
 	pl := v.Placement(partition)
 	if isLeaving(v, local.Self()) && !pl.IsReplica(local.Self()) && !pl.IsMoving() && len(pl.Owners) > 0 {
-		p.handedOver.add(uint32(partition))
+		r.handedOver.add(uint32(partition))
 	}
 	return false, nil
 }
@@ -315,15 +315,15 @@ func (p *Reclaimer) hasRows(v *ring.View, partition int) (bool, error) {
 // reclaim pushes any missing data to each of the partition's owners, and then deletes the local
 // replica unless this node is leaving. The replica is kept if the placement changes in the
 // meantime. An owner that does not respond is not contacted again in this round.
-func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRound) error {
-	v := p.opts.Replica.View()
+func (r *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRound) error {
+	v := r.opts.Replica.View()
 	pl, ok := v.LookupPlacement(partition)
 	switch {
-	case !ok || pl.IsReplica(p.opts.Replica.Self()):
+	case !ok || pl.IsReplica(r.opts.Replica.Self()):
 		return replica.ErrStaleRing
 	case pl.IsMoving() || len(pl.Owners) == 0:
 		return errMoving
-	case p.limiter.Paused():
+	case r.limiter.Paused():
 		return throttle.ErrPaused
 	}
 
@@ -332,72 +332,72 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 	}
 
 	version := ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}
-	if owner, err := p.handOver(ctx, version, pl.Owners); err != nil {
+	if owner, err := r.handOver(ctx, version, pl.Owners); err != nil {
 		if errors.Is(err, errPeer) {
 			l.markUnreachable(owner)
 		}
 		return err
 	}
-	if isLeaving(v, p.opts.Replica.Self()) {
-		p.handedOver.add(partition)
+	if isLeaving(v, r.opts.Replica.Self()) {
+		r.handedOver.add(partition)
 		return nil
 	}
 
-	return p.drop(ctx, v, version, l)
+	return r.drop(ctx, v, version, l)
 }
 
 // drop deletes the local replica of a partition, unless the ring view has changed since v, the view
 // in which its data was sent to the owners.
-func (p *Reclaimer) drop(ctx context.Context, v *ring.View, version ring.PartitionVersion, l *reclaimRound) error {
+func (r *Reclaimer) drop(ctx context.Context, v *ring.View, version ring.PartitionVersion, l *reclaimRound) error {
 	l.dropping <- struct{}{}
 	defer func() { <-l.dropping }()
 
 	// Compare views rather than placement hashes. If the placement changed and then changed back,
 	// the replica may have received writes that were not compared.
-	if p.opts.Replica.View() != v {
+	if r.opts.Replica.View() != v {
 		return replica.ErrStaleRing
 	}
-	if err := p.opts.Replica.DropPartition(version.Partition, version.PlacementHash); err != nil {
+	if err := r.opts.Replica.DropPartition(version.Partition, version.PlacementHash); err != nil {
 		return err
 	}
 
-	p.metrics.dropped.Inc()
-	p.pause(ctx)
+	r.metrics.dropped.Inc()
+	r.pause(ctx)
 	return nil
 }
 
 // HandOver pushes a partition's local data to each of its owners, until a comparison finds that
 // nothing is missing. The owners store the data durably, and reject it if their placement does not
 // match version. Writes that arrive during the call may be left out.
-func (p *Reclaimer) HandOver(ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID) error {
-	if held, err := p.opts.Replica.HasPartition(version.Partition); err != nil || !held {
+func (r *Reclaimer) HandOver(ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID) error {
+	if held, err := r.opts.Replica.HasPartition(version.Partition); err != nil || !held {
 		return err // An empty replica has nothing to hand over.
 	}
-	if p.limiter.Paused() {
+	if r.limiter.Paused() {
 		return throttle.ErrPaused
 	}
 
-	_, err := p.handOver(ctx, version, owners)
+	_, err := r.handOver(ctx, version, owners)
 	return err
 }
 
 // handOver syncs each owner in turn. On failure it returns the owner that failed.
-func (p *Reclaimer) handOver(
+func (r *Reclaimer) handOver(
 	ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID,
 ) (ring.NodeID, error) {
-	index := newCachingReader(p.opts.Replica)
+	index := newCachingReader(r.opts.Replica)
 	for _, owner := range owners {
 		s := &session{
-			replica: p.opts.Replica,
+			replica: r.opts.Replica,
 			index:   index,
-			peers:   p.opts.Peers,
+			peers:   r.opts.Peers,
 			peer:    owner,
-			timeout: p.opts.CallTimeout,
-			yield:   p.throttle,
+			timeout: r.opts.CallTimeout,
+			yield:   r.throttle,
 		}
 
-		if err := p.syncOwner(ctx, s, version); err != nil {
-			return owner, fmt.Errorf("%s: %w", p.opts.PeerName(owner), err)
+		if err := r.syncOwner(ctx, s, version); err != nil {
+			return owner, fmt.Errorf("%s: %w", r.opts.PeerName(owner), err)
 		}
 	}
 
@@ -413,7 +413,7 @@ var errOwnerIncomplete = errors.New("owner still lacks objects that were pushed 
 
 // syncOwner compares keys with an owner and pushes the objects that it lacks, until consecutive
 // passes under different salts find nothing missing.
-func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.PartitionVersion) error {
+func (r *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.PartitionVersion) error {
 	// Equal Merkle roots prove that the owner has every object, and are much cheaper to compare
 	// than keys. The roots are normally equal unless the partition has been written to since it
 	// moved.
@@ -425,12 +425,12 @@ func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.Part
 	for pass := range maxPasses {
 		changed := 0
 		err := s.walkAll(ctx, version, func(ctx context.Context, plan *keyPlan) error {
-			n, err := p.push(ctx, s, version, append(plan.push, plan.concurrent...))
+			n, err := r.push(ctx, s, version, append(plan.push, plan.concurrent...))
 			changed += n
 			if err != nil || pass > 0 {
 				return err
 			}
-			return p.dropLateAttempts(ctx, s, version, slices.Concat(plan.fetch, plan.concurrent))
+			return r.dropLateAttempts(ctx, s, version, slices.Concat(plan.fetch, plan.concurrent))
 		})
 		if err != nil {
 			return err
@@ -451,11 +451,11 @@ func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.Part
 
 // push reads objects and sends them to an owner, page by page. It returns the number of objects
 // that changed the owner's replica.
-func (p *Reclaimer) push(
+func (r *Reclaimer) push(
 	ctx context.Context, s *session, version ring.PartitionVersion, refs []object.Ref,
 ) (changed int, err error) {
 	for len(refs) > 0 {
-		page, bytes, err := s.readPage(refs, pageBytes(p.limiter, p.opts.PageBytes))
+		page, bytes, err := s.readPage(refs, pageBytes(r.limiter, r.opts.PageBytes))
 		if err != nil {
 			return changed, err
 		}
@@ -464,7 +464,7 @@ func (p *Reclaimer) push(
 		if len(page.Entries) == 0 {
 			continue
 		}
-		if err := p.limiter.Wait(ctx, bytes); err != nil {
+		if err := r.limiter.Wait(ctx, bytes); err != nil {
 			return changed, err
 		}
 
@@ -474,7 +474,7 @@ func (p *Reclaimer) push(
 		}
 
 		changed += n
-		p.metrics.pushed.add(len(page.Entries), bytes)
+		r.metrics.pushed.add(len(page.Entries), bytes)
 	}
 
 	return changed, nil
@@ -483,7 +483,7 @@ func (p *Reclaimer) push(
 // dropLateAttempts removes from an owner the attempts at puts that this replica has replaced. Only
 // this replica may have the records of those puts, and it no longer receives the owner's writes.
 // refs lists the keys for which the owner has such writes.
-func (p *Reclaimer) dropLateAttempts(
+func (r *Reclaimer) dropLateAttempts(
 	ctx context.Context, s *session, version ring.PartitionVersion, refs []object.Ref,
 ) error {
 	refs = slices.DeleteFunc(refs, func(ref object.Ref) bool {
@@ -492,7 +492,7 @@ func (p *Reclaimer) dropLateAttempts(
 	})
 
 	for len(refs) > 0 {
-		page, err := s.fetchPage(ctx, version, refs, pageBytes(p.limiter, p.opts.PageBytes))
+		page, err := s.fetchPage(ctx, version, refs, pageBytes(r.limiter, r.opts.PageBytes))
 		if err != nil {
 			return err
 		}
@@ -503,7 +503,7 @@ func (p *Reclaimer) dropLateAttempts(
 			if err == nil && !kept.Equal(e.Object) {
 				_, err = s.send(ctx, version, []object.Entry{{Ref: e.Ref, Object: kept}})
 			}
-			if err := cmp.Or(err, p.limiter.Wait(ctx, sizeOf(e.Ref, e.Object))); err != nil {
+			if err := cmp.Or(err, r.limiter.Wait(ctx, sizeOf(e.Ref, e.Object))); err != nil {
 				return err
 			}
 		}
@@ -513,14 +513,14 @@ func (p *Reclaimer) dropLateAttempts(
 }
 
 // throttle throttles the reclaimer after it has compared a page of keys.
-func (p *Reclaimer) throttle(ctx context.Context, worked time.Duration) error {
-	return sleep.For(ctx, reclaimPause(worked, p.opts.Pressure(), p.opts.Streams))
+func (r *Reclaimer) throttle(ctx context.Context, worked time.Duration) error {
+	return sleep.For(ctx, reclaimPause(worked, r.opts.Pressure(), r.opts.Streams))
 }
 
 // pause sleeps between two drops. It returns early if ctx is done.
-func (p *Reclaimer) pause(ctx context.Context) {
-	f := throttle.YieldFactor(p.opts.Pressure())
-	_ = sleep.For(ctx, time.Duration(float64(p.opts.DropPause)/(f*f)))
+func (r *Reclaimer) pause(ctx context.Context) {
+	f := throttle.YieldFactor(r.opts.Pressure())
+	_ = sleep.For(ctx, time.Duration(float64(r.opts.DropPause)/(f*f)))
 }
 
 // Default values for ReclaimerOptions.
@@ -600,11 +600,11 @@ const leaveInterval = 250 * time.Millisecond
 func isLeaving(v *ring.View, id ring.NodeID) bool { return v.IsDraining(id) }
 
 // interval returns the delay before the next round.
-func (p *Reclaimer) interval() time.Duration {
-	if v := p.opts.Replica.View(); v != nil && isLeaving(v, p.opts.Replica.Self()) {
-		return min(p.opts.Interval, leaveInterval)
+func (r *Reclaimer) interval() time.Duration {
+	if v := r.opts.Replica.View(); v != nil && isLeaving(v, r.opts.Replica.Self()) {
+		return min(r.opts.Interval, leaveInterval)
 	}
-	return p.opts.Interval
+	return r.opts.Interval
 }
 
 // partitionSet records the partitions that a leaving node has handed over. An entry stays valid in
@@ -614,19 +614,19 @@ type partitionSet struct {
 	partitions map[uint32]bool
 }
 
-func (g *partitionSet) add(partition uint32) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.partitions == nil {
-		g.partitions = map[uint32]bool{}
+func (s *partitionSet) add(partition uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.partitions == nil {
+		s.partitions = map[uint32]bool{}
 	}
-	g.partitions[partition] = true
+	s.partitions[partition] = true
 }
 
-func (g *partitionSet) presence(partition uint32) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.partitions[partition]
+func (s *partitionSet) presence(partition uint32) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.partitions[partition]
 }
 
 // maxCachedKeys is the maximum number of keys in a cachingReader.

@@ -57,10 +57,10 @@ type roundLimits struct {
 }
 
 // copyLimits returns the limits of the copy stage, in which a group fills about one page.
-func (f *Bootstrapper) copyLimits() roundLimits {
+func (bs *Bootstrapper) copyLimits() roundLimits {
 	return roundLimits{
-		pageBytes:        int(f.opts.PageBytes),
-		groupBytes:       int64(f.opts.PageBytes),
+		pageBytes:        int(bs.opts.PageBytes),
+		groupBytes:       int64(bs.opts.PageBytes),
 		groupParts:       maxGroup,
 		pausesAfterFetch: true,
 	}
@@ -70,22 +70,22 @@ func (f *Bootstrapper) copyLimits() roundLimits {
 // moves little data, and spends its time on round trips, which are slow in an overloaded cluster.
 // The streams therefore share the partitions evenly, whatever their size. They do not pause after a
 // fetch, because a pause would keep the quorums raised and delay all later handovers.
-func (f *Bootstrapper) handoverLimits(partitions int) roundLimits {
+func (bs *Bootstrapper) handoverLimits(partitions int) roundLimits {
 	return roundLimits{
-		pageBytes:  int(f.opts.PageBytes) / f.opts.Streams,
+		pageBytes:  int(bs.opts.PageBytes) / bs.opts.Streams,
 		groupBytes: math.MaxInt64,
-		groupParts: min((partitions+f.opts.Streams-1)/f.opts.Streams, maxGroup),
+		groupParts: min((partitions+bs.opts.Streams-1)/bs.opts.Streams, maxGroup),
 	}
 }
 
 // newRound assigns the ready partitions of p to their sources. failures may be nil.
-func (f *Bootstrapper) newRound(p *plan, limits roundLimits, failures sourceFailures) *round {
-	c := &round{f: f, limits: limits, unreachable: map[ring.NodeID]bool{}}
+func (bs *Bootstrapper) newRound(p *plan, limits roundLimits, failures sourceFailures) *round {
+	c := &round{f: bs, limits: limits, unreachable: map[ring.NodeID]bool{}}
 	for _, n := range p.ready() {
 		part := &part{
 			PartitionVersion:  p.version(n),
 			confirmed:         p.confirmed[n],
-			partitionProgress: f.tracker.get(n),
+			partitionProgress: bs.tracker.get(n),
 		}
 		if part.partitionProgress == nil {
 			continue
@@ -102,17 +102,17 @@ func (f *Bootstrapper) newRound(p *plan, limits roundLimits, failures sourceFail
 	// The partitions with the fewest live owners are the most urgent.
 	slices.SortStableFunc(c.parts, func(a, b *part) int { return len(a.confirmed) - len(b.confirmed) })
 
-	v, self := f.opts.Replica.View(), f.opts.Replica.Self()
+	v, self := bs.opts.Replica.View(), bs.opts.Replica.Self()
 	c.queue = newQueue(c.parts, func(owner ring.NodeID) int { return failures.rank(v, self, owner) })
 	return c
 }
 
 // fetchSizes requests the sizes of the partitions whose size is not known yet. The sizes are used
 // only to report progress and to decide whether to stream, so a failure is harmless.
-func (c *round) fetchSizes(ctx context.Context) {
-	for _, source := range c.queue.sources {
+func (r *round) fetchSizes(ctx context.Context) {
+	for _, source := range r.queue.sources {
 		var unsized []*part
-		for _, p := range c.queue.waiting[source] {
+		for _, p := range r.queue.waiting[source] {
 			if !p.hasSize.Load() && len(unsized) < MaxSizes {
 				unsized = append(unsized, p)
 			}
@@ -127,9 +127,9 @@ func (c *round) fetchSizes(ctx context.Context) {
 			req.Partitions[i] = p.Partition
 		}
 
-		reply, err := call(ctx, c.session(source), SizesMethod, req)
+		reply, err := call(ctx, r.session(source), SizesMethod, req)
 		if err != nil || len(reply.Bytes) != len(unsized) {
-			c.f.opts.Logger.Debug("failed to fetch partition sizes", "owner", source, "err", err)
+			r.f.opts.Logger.Debug("failed to fetch partition sizes", "owner", source, "err", err)
 			continue
 		}
 
@@ -142,146 +142,146 @@ func (c *round) fetchSizes(ctx context.Context) {
 
 // run passes groups of partitions to process until all are finished or the round runs out of time.
 // It reports whether work remains.
-func (c *round) run(ctx context.Context, process func(context.Context, group)) (more bool) {
-	c.fetchSizes(ctx)
-	c.until = time.Now().Add(roundTime)
+func (r *round) run(ctx context.Context, process func(context.Context, group)) (more bool) {
+	r.fetchSizes(ctx)
+	r.until = time.Now().Add(roundTime)
 
 	var streams sync.WaitGroup
-	for range min(c.f.opts.Streams, len(c.parts)) {
-		streams.Go(func() { c.work(ctx, process) })
+	for range min(r.f.opts.Streams, len(r.parts)) {
+		streams.Go(func() { r.work(ctx, process) })
 	}
 
 	streams.Wait()
-	return c.more
+	return r.more
 }
 
 // err returns the errors that occurred in the round.
-func (c *round) err() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return errors.Join(c.errs...)
+func (r *round) err() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return errors.Join(r.errs...)
 }
 
 // work is the main loop of a transfer goroutine. It copies groups of partitions until none remains
 // or the round runs out of time.
-func (c *round) work(ctx context.Context, process func(context.Context, group)) {
-	c.f.streams.Add(1)
-	defer c.f.streams.Add(-1)
+func (r *round) work(ctx context.Context, process func(context.Context, group)) {
+	r.f.streams.Add(1)
+	defer r.f.streams.Add(-1)
 
 	for ctx.Err() == nil {
-		g, ok := c.take()
+		g, ok := r.take()
 		if !ok {
 			return
 		}
 
 		process(ctx, g)
-		c.mu.Lock()
-		c.queue.release(g)
-		c.mu.Unlock()
+		r.mu.Lock()
+		r.queue.release(g)
+		r.mu.Unlock()
 	}
 }
 
-func (c *round) take() (group, bool) {
-	shouldStop := c.shouldStop()
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (r *round) take() (group, bool) {
+	shouldStop := r.shouldStop()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
 	if shouldStop {
-		c.more = true
+		r.more = true
 		return group{}, false
 	}
-	return c.queue.take(c.limits.groupBytes, c.limits.groupParts)
+	return r.queue.take(r.limits.groupBytes, r.limits.groupParts)
 }
 
 // shouldStop reports whether the round has run out of time or transfers are paused.
-func (c *round) shouldStop() bool { return c.f.limiter.Paused() || !time.Now().Before(c.until) }
+func (r *round) shouldStop() bool { return r.f.limiter.Paused() || !time.Now().Before(r.until) }
 
 // learnGroup copies a group of partitions from one owner, and queues them for their handover. It
 // stops early if the round runs out of time.
-func (c *round) learnGroup(ctx context.Context, g group) {
-	c.copySnapshots(ctx, g)
+func (r *round) learnGroup(ctx context.Context, g group) {
+	r.copySnapshots(ctx, g)
 
 	// Stale data is brought up to date now, because doing so would prolong the handover.
 	stale := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return !p.isStale })
-	current, err := c.catchUp(ctx, g.source, stale)
+	current, err := r.catchUp(ctx, g.source, stale)
 	if err != nil {
-		c.handleFailure(ctx, g.source, nil, err)
+		r.handleFailure(ctx, g.source, nil, err)
 	}
 
 	for _, p := range g.parts {
 		if p.streamed && !p.abandoned && (!p.isStale || slices.Contains(current, p)) {
-			c.f.queueForHandover(p.Partition)
+			r.f.queueForHandover(p.Partition)
 		}
 	}
 }
 
 // copySnapshots streams the snapshots that a group of partitions still needs.
-func (c *round) copySnapshots(ctx context.Context, g group) {
+func (r *round) copySnapshots(ctx context.Context, g group) {
 	for _, p := range g.parts {
-		if err := c.begin(p); err != nil {
-			c.abandon(p, err)
+		if err := r.begin(p); err != nil {
+			r.abandon(p, err)
 		}
 	}
 
-	if err := c.stream(ctx, g); err != nil {
-		c.handleFailure(ctx, g.source, g.parts, err)
+	if err := r.stream(ctx, g); err != nil {
+		r.handleFailure(ctx, g.source, g.parts, err)
 	}
 }
 
 // finishGroup catches up with every confirming owner of a group of announced partitions, and adds
-// the partitions to c.complete. It stops early if the round runs out of time.
-func (c *round) finishGroup(ctx context.Context, g group) {
-	c.copySnapshots(ctx, g) // A partition without an owner has skipped the copy stage.
+// the partitions to r.complete. It stops early if the round runs out of time.
+func (r *round) finishGroup(ctx context.Context, g group) {
+	r.copySnapshots(ctx, g) // A partition without an owner has skipped the copy stage.
 
 	for _, owner := range g.owners() {
-		if c.shouldStop() {
-			c.requestNextRound()
+		if r.shouldStop() {
+			r.requestNextRound()
 			break
 		}
 
-		current, err := c.catchUp(ctx, owner, g.parts)
+		current, err := r.catchUp(ctx, owner, g.parts)
 		if err == nil {
-			err = c.fetchMetadata(ctx, owner, current)
+			err = r.fetchMetadata(ctx, owner, current)
 		}
 		if err != nil {
-			c.handleFailure(ctx, owner, nil, err)
+			r.handleFailure(ctx, owner, nil, err)
 		}
 	}
 
 	for _, p := range g.parts {
 		// If an owner is down, it is unknown which of the copied versions it lacks.
-		owners := c.f.opts.Replica.View().Placement(int(p.Partition)).Owners
+		owners := r.f.opts.Replica.View().Placement(int(p.Partition)).Owners
 		if p.complete() && len(p.confirmed) < len(owners) {
-			if err := c.f.opts.Replica.Journals().AddPartition(p.Partition); err != nil {
-				c.abandon(p, err)
+			if err := r.f.opts.Replica.Journals().AddPartition(p.Partition); err != nil {
+				r.abandon(p, err)
 			}
 		}
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
 	for _, p := range g.parts {
 		if p.complete() {
-			c.complete = append(c.complete, p.PartitionVersion)
+			r.complete = append(r.complete, p.PartitionVersion)
 		}
 	}
 }
 
 // begin decides, once per partition, whether to stream a snapshot. If much of the partition is
 // already present, as after a restart, comparing keys is enough to find the rest.
-func (c *round) begin(p *part) error {
+func (r *round) begin(p *part) error {
 	if !p.startedAt.IsZero() {
 		return nil
 	}
 
-	held, err := c.f.opts.Replica.HasPartition(p.Partition)
+	held, err := r.f.opts.Replica.HasPartition(p.Partition)
 	if err != nil {
 		return err
 	}
 
 	if held {
-		localBytes, err := c.f.opts.Replica.PartitionBytes(p.Partition)
+		localBytes, err := r.f.opts.Replica.PartitionBytes(p.Partition)
 		if err != nil {
 			return err
 		}
@@ -295,13 +295,13 @@ func (c *round) begin(p *part) error {
 }
 
 // abandon postpones a partition to a later round.
-func (c *round) abandon(p *part, err error) {
+func (r *round) abandon(p *part, err error) {
 	p.abandoned = true
-	c.f.metrics.interrupted.Inc()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !errors.Is(err, replica.ErrStaleRing) && len(c.errs) < maxErrors {
-		c.errs = append(c.errs, fmt.Errorf("antientropy: partition %d: %w", p.Partition, err))
+	r.f.metrics.interrupted.Inc()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !errors.Is(err, replica.ErrStaleRing) && len(r.errs) < maxErrors {
+		r.errs = append(r.errs, fmt.Errorf("antientropy: partition %d: %w", p.Partition, err))
 	}
 }
 
@@ -310,10 +310,10 @@ const maxErrors = 16
 
 // handleFailure postpones the partitions whose transfer from an owner was interrupted. If the owner
 // caused the failure, it is not contacted again in this round.
-func (c *round) handleFailure(ctx context.Context, owner ring.NodeID, parts []*part, err error) {
+func (r *round) handleFailure(ctx context.Context, owner ring.NodeID, parts []*part, err error) {
 	for _, p := range parts {
 		if !p.abandoned && !p.streamed {
-			c.abandon(p, err)
+			r.abandon(p, err)
 		}
 	}
 
@@ -321,59 +321,59 @@ func (c *round) handleFailure(ctx context.Context, owner ring.NodeID, parts []*p
 		return
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	if !c.unreachable[owner] {
-		c.f.opts.Logger.Info("partition transfer was interrupted and will resume later",
+	if !r.unreachable[owner] {
+		r.f.opts.Logger.Info("partition transfer was interrupted and will resume later",
 			"owner", owner, "err", err)
 	}
 
-	c.unreachable[owner] = true
-	c.queue.removeSource(owner)
-	if len(c.errs) < maxErrors {
-		c.errs = append(c.errs, err)
+	r.unreachable[owner] = true
+	r.queue.removeSource(owner)
+	if len(r.errs) < maxErrors {
+		r.errs = append(r.errs, err)
 	}
 }
 
-func (c *round) isUnreachable(owner ring.NodeID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.unreachable[owner]
+func (r *round) isUnreachable(owner ring.NodeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unreachable[owner]
 }
 
 // session returns a session with an owner.
-func (c *round) session(owner ring.NodeID) *session {
+func (r *round) session(owner ring.NodeID) *session {
 	return &session{
-		replica: c.f.opts.Replica,
-		index:   c.f.opts.Replica,
-		peers:   c.f.opts.Peers,
+		replica: r.f.opts.Replica,
+		index:   r.f.opts.Replica,
+		peers:   r.f.opts.Peers,
 		peer:    owner,
-		timeout: c.f.opts.CallTimeout,
-		yield:   c.pauseAfterWork,
+		timeout: r.f.opts.CallTimeout,
+		yield:   r.pauseAfterWork,
 	}
 }
 
 // throttle throttles a stream after a page, for both the bytes received and the time worked.
-func (c *round) throttle(ctx context.Context, bytes int, worked time.Duration) error {
+func (r *round) throttle(ctx context.Context, bytes int, worked time.Duration) error {
 	// If transfers are paused, shouldStop ends the round.
-	if err := c.f.limiter.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) {
+	if err := r.f.limiter.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) {
 		return err
 	}
-	return c.pauseAfterWork(ctx, worked)
+	return r.pauseAfterWork(ctx, worked)
 }
 
 // pauseAfterWork sleeps in proportion to the time worked.
-func (c *round) pauseAfterWork(ctx context.Context, worked time.Duration) error {
-	streams := max(c.f.opts.Streams, int(c.f.streams.Load()))
-	return sleep.For(ctx, transferPause(worked, c.f.opts.Pressure(), streams))
+func (r *round) pauseAfterWork(ctx context.Context, worked time.Duration) error {
+	streams := max(r.f.opts.Streams, int(r.f.streams.Load()))
+	return sleep.For(ctx, transferPause(worked, r.f.opts.Pressure(), streams))
 }
 
 // requestNextRound makes another round start immediately after this one.
-func (c *round) requestNextRound() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.more = true
+func (r *round) requestNextRound() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.more = true
 }
 
 // part is the state of one partition during a round. Only one worker uses it at a time.

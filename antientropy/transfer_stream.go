@@ -17,18 +17,18 @@ import (
 
 // stream copies the partitions of g from g.source, page by page. It skips partitions that were
 // already copied or whose placement has changed on either node.
-func (c *round) stream(ctx context.Context, g group) error {
+func (r *round) stream(ctx context.Context, g group) error {
 	remaining := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.abandoned || p.streamed })
 	for len(remaining) > 0 {
-		if c.shouldStop() {
-			c.requestNextRound()
+		if r.shouldStop() {
+			r.requestNextRound()
 			return nil
 		}
 
 		run := remaining[:runLength(remaining)]
-		page, err := c.page(ctx, g.source, run)
+		page, err := r.page(ctx, g.source, run)
 		if errors.Is(err, replica.ErrStaleRing) { // The error refers to the first partition; see HandlePull.
-			c.abandon(remaining[0], err)
+			r.abandon(remaining[0], err)
 			remaining = remaining[1:]
 			continue
 		}
@@ -38,7 +38,7 @@ func (c *round) stream(ctx context.Context, g group) error {
 		}
 
 		began := time.Now()
-		bytes, err := c.merge(page, run)
+		bytes, err := r.merge(page, run)
 		if err != nil {
 			return err
 		}
@@ -49,7 +49,7 @@ func (c *round) stream(ctx context.Context, g group) error {
 			remaining = remaining[1:]
 		}
 
-		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
+		if err := r.throttle(ctx, bytes, time.Since(began)); err != nil {
 			return err
 		}
 	}
@@ -69,18 +69,18 @@ func runLength(parts []*part) int {
 }
 
 // page requests one page. The owner sends nothing more until the next request.
-func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page PullPage, err error) {
+func (r *round) page(ctx context.Context, source ring.NodeID, run []*part) (page PullPage, err error) {
 	req := PullRequest{
 		Partitions: make([]ring.PartitionVersion, len(run)),
 		After:      run[0].after,
-		MaxBytes:   uint32(pageBytes(c.f.limiter, c.limits.pageBytes)),
+		MaxBytes:   uint32(pageBytes(r.f.limiter, r.limits.pageBytes)),
 	}
 
 	for i, p := range run {
 		req.Partitions[i] = p.PartitionVersion
 	}
 
-	page, err = call(ctx, c.session(source), pullMethod, req)
+	page, err = call(ctx, r.session(source), pullMethod, req)
 	if err == nil && (int64(page.Done) > int64(len(run)) || page.Done == 0 && len(page.Entries) == 0) {
 		err = fmt.Errorf("%w: %w: page makes no progress (%d of %d partitions done)",
 			errPeer, errBadReply, page.Done, len(run))
@@ -90,7 +90,7 @@ func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page
 
 // merge merges the objects of a page into the local replica and waits until they are durable. It
 // skips any partition whose placement has changed since the page was requested.
-func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
+func (r *round) merge(page PullPage, run []*part) (bytes int, err error) {
 	writes := make([]replica.Write, 0, len(page.Entries))
 	parts := make([]*part, 0, len(page.Entries)) // the partition of each write
 	for _, e := range page.Entries {
@@ -112,7 +112,7 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 		}
 	}
 
-	c.f.opts.Replica.Apply(writes)
+	r.f.opts.Replica.Apply(writes)
 	stored := 0
 	for i, p := range parts {
 		w := &writes[i]
@@ -123,7 +123,7 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 			err = cmp.Or(err, mergeErr)
 		case !p.abandoned:
 			invariant.Rare("transfer: the placement changes during a page")
-			c.abandon(p, mergeErr)
+			r.abandon(p, mergeErr)
 		}
 
 		if w.Err == nil {
@@ -131,7 +131,7 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 		}
 	}
 
-	c.f.metrics.streamed.add(stored, bytes)
+	r.f.metrics.streamed.add(stored, bytes)
 	return bytes, err
 }
 
@@ -156,11 +156,11 @@ func advance(page PullPage, run []*part) {
 // catchUp compares the given partitions with an owner's replicas and fetches the objects that are
 // missing locally. It skips partitions whose placement that owner has not confirmed, and returns
 // the partitions that it has finished.
-func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (current []*part, _ error) {
+func (r *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (current []*part, _ error) {
 	open := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
 		return p.abandoned || !p.streamed || p.caughtUp[owner] || !slices.Contains(p.confirmed, owner)
 	})
-	if len(open) == 0 || c.isUnreachable(owner) {
+	if len(open) == 0 || r.isUnreachable(owner) {
 		return nil, nil
 	}
 
@@ -169,7 +169,7 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (
 		versions[i] = p.PartitionVersion
 	}
 
-	s := c.session(owner)
+	s := r.session(owner)
 	same, err := s.equal(ctx, versions)
 	if err != nil {
 		return nil, err
@@ -178,18 +178,18 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (
 	for _, p := range open {
 		err := error(nil)
 		if !same[p.Partition] {
-			err = c.compare(ctx, s, p)
+			err = r.compare(ctx, s, p)
 		}
 
 		switch {
 		case err == nil:
 			current = append(current, p)
 		case errors.Is(err, errRoundTimeout):
-			c.requestNextRound()
+			r.requestNextRound()
 		case errors.Is(err, errPeer) || ctx.Err() != nil:
 			return nil, err
 		default:
-			c.abandon(p, err)
+			r.abandon(p, err)
 		}
 	}
 
@@ -198,15 +198,15 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (
 
 // fetchMetadata copies the partitions' metadata from an owner, and then marks the partitions as
 // caught up with that owner.
-func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*part) error {
+func (r *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*part) error {
 	versions := make([]ring.PartitionVersion, len(parts))
 	for i, p := range parts {
 		versions[i] = p.PartitionVersion
 	}
 
-	if c.f.opts.FetchMetadata != nil && len(versions) > 0 {
+	if r.f.opts.FetchMetadata != nil && len(versions) > 0 {
 		var err error
-		if versions, err = c.f.opts.FetchMetadata(ctx, owner, versions); err != nil {
+		if versions, err = r.f.opts.FetchMetadata(ctx, owner, versions); err != nil {
 			return peerError(err)
 		}
 	}
@@ -226,7 +226,7 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 // docs/design/changes.md. The snapshot and the versions from the first owner get no entries,
 // because the comparisons with the other owners follow. Each of those journals every difference
 // that it finds.
-func (c *round) compare(ctx context.Context, s *session, p *part) error {
+func (r *round) compare(ctx context.Context, s *session, p *part) error {
 	s.isTransfer = !slices.ContainsFunc(p.confirmed, func(id ring.NodeID) bool { return p.caughtUp[id] })
 
 	// Only the latest comparison can resume. An earlier one would skip the versions that have since
@@ -238,15 +238,15 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 
 	for ; at.passes < salts; at.passes++ {
 		err := s.walkAfter(ctx, p.PartitionVersion, at.after, func(ctx context.Context, plan *keyPlan) error {
-			if err := c.f.opts.Replica.Journals().AddKeys(slices.Concat(plan.push, plan.concurrent)); err != nil {
+			if err := r.f.opts.Replica.Journals().AddKeys(slices.Concat(plan.push, plan.concurrent)); err != nil {
 				return err
 			}
-			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.concurrent...)); err != nil {
+			if err := r.fetch(ctx, s, p, append(plan.fetch, plan.concurrent...)); err != nil {
 				return err
 			}
 
 			at.after = plan.upTo // The last page resets the position.
-			if plan.more && c.shouldStop() {
+			if plan.more && r.shouldStop() {
 				return errRoundTimeout
 			}
 
@@ -262,9 +262,9 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 }
 
 // fetch fetches objects and waits until they are durable locally.
-func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
+func (r *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
 	for len(refs) > 0 {
-		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.limiter, c.limits.pageBytes))
+		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(r.f.limiter, r.limits.pageBytes))
 		if err != nil {
 			return err
 		}
@@ -276,18 +276,18 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 		}
 
 		p.received.Add(int64(bytes))
-		c.f.metrics.fetched.add(len(page.Entries), bytes)
+		r.f.metrics.fetched.add(len(page.Entries), bytes)
 
 		var worked time.Duration
-		if c.limits.pausesAfterFetch {
+		if r.limits.pausesAfterFetch {
 			worked = time.Since(began)
 		}
-		if err := c.throttle(ctx, bytes, worked); err != nil {
+		if err := r.throttle(ctx, bytes, worked); err != nil {
 			return err
 		}
 
 		refs = refs[page.Done:]
-		if len(refs) > 0 && c.shouldStop() {
+		if len(refs) > 0 && r.shouldStop() {
 			return errRoundTimeout // The objects fetched so far are durable, so no progress is lost.
 		}
 	}

@@ -378,17 +378,17 @@ func (w *world) bootstrapper(change ...func(*BootstrapperOptions)) *Bootstrapper
 }
 
 // round runs the stages in sequence, and repeats the handover stage while it finishes partitions.
-func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
+func (bs *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 	run := func(s stage) {
 		stageHasMore, stageErr := s(ctx)
 		more, err = more || stageHasMore, errors.Join(err, stageErr)
 	}
 
-	run(f.releaseRound)
-	run(f.copyRound)
-	for before := -1; before != len(f.pending()); {
-		before = len(f.pending())
-		run(f.handoverRound)
+	run(bs.releaseRound)
+	run(bs.copyRound)
+	for before := -1; before != len(bs.pending()); {
+		before = len(bs.pending())
+		run(bs.handoverRound)
 	}
 
 	return more, err

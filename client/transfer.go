@@ -76,26 +76,26 @@ func (c *Client) newCallAttempt(ctx context.Context, k *call, e *endpoint) *atte
 	return t
 }
 
-func (t *attempt) finish() {
-	t.timer.Stop()
-	t.cancel(nil)
+func (a *attempt) finish() {
+	a.timer.Stop()
+	a.cancel(nil)
 }
 
-// tracedContext returns a context for a request that records its connection in t.conn.
-func (t *attempt) tracedContext() context.Context {
-	return httptrace.WithClientTrace(t.ctx, &httptrace.ClientTrace{
-		GotConn: func(info httptrace.GotConnInfo) { t.conn.Store(&info.Conn) },
+// tracedContext returns a context for a request that records its connection in a.conn.
+func (a *attempt) tracedContext() context.Context {
+	return httptrace.WithClientTrace(a.ctx, &httptrace.ClientTrace{
+		GotConn: func(info httptrace.GotConnInfo) { a.conn.Store(&info.Conn) },
 	})
 }
 
-// isEndpointSilent reports whether the endpoint has responded to no request since t started.
-func (t *attempt) isEndpointSilent() bool { return t.endpoint.respondedAt.Load() <= int64(t.start) }
+// isEndpointSilent reports whether the endpoint has responded to no request since a started.
+func (a *attempt) isEndpointSilent() bool { return a.endpoint.respondedAt.Load() <= int64(a.start) }
 
 // closeSilentConnection closes the connection of an attempt that has timed out, unless its endpoint
 // has responded lately. With HTTP/2, a timeout ends only the stream, and later requests would use
 // the same dead connection.
-func (t *attempt) closeSilentConnection() {
-	if conn := t.conn.Load(); conn != nil && t.isEndpointSilent() {
+func (a *attempt) closeSilentConnection() {
+	if conn := a.conn.Load(); conn != nil && a.isEndpointSilent() {
 		raw := *conn
 		if secure, ok := raw.(interface{ NetConn() net.Conn }); ok {
 			raw = secure.NetConn() // Closing a TLS connection writes to it, which may block.

@@ -115,8 +115,8 @@ func (c *Client) windowOf(k *call) time.Duration {
 }
 
 // widerWindow returns the window with which to resend an attempt that has missed its window.
-func (t *attempt) widerWindow() time.Duration {
-	return min(2*max(t.window, t.minWindow, t.latency), maxWindow)
+func (a *attempt) widerWindow() time.Duration {
+	return min(2*max(a.window, a.minWindow, a.latency), maxWindow)
 }
 
 // waitForWindows waits until no attempt of k with an unknown outcome can be ordered after a later

@@ -62,54 +62,54 @@ func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint b
 // next removes and returns the best fallback for a hint for target, or returns false if none is
 // left. first is a node that has the write already. mayAbandon is true if further nodes have not
 // been tried yet.
-func (s *fallbackNodes) next(target, first ring.NodeID) (id ring.NodeID, mayAbandon, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (n *fallbackNodes) next(target, first ring.NodeID) (id ring.NodeID, mayAbandon, ok bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 
-	switch s.load(); {
-	case len(s.nodes) > 0:
-		id, s.nodes = s.c.takeFallback(s.nodes, target, first)
-	case len(s.abandoned) > 0:
-		id, s.abandoned = s.c.takeFallback(s.abandoned, target, first)
+	switch n.load(); {
+	case len(n.nodes) > 0:
+		id, n.nodes = n.c.takeFallback(n.nodes, target, first)
+	case len(n.abandoned) > 0:
+		id, n.abandoned = n.c.takeFallback(n.abandoned, target, first)
 	default:
 		return id, false, false
 	}
-	return id, len(s.nodes) > 0, true
+	return id, len(n.nodes) > 0, true
 }
 
 // putBack makes a fallback that has not voted available again, after all others.
-func (s *fallbackNodes) putBack(id ring.NodeID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.abandoned = append(s.abandoned, id)
+func (n *fallbackNodes) putBack(id ring.NodeID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.abandoned = append(n.abandoned, id)
 }
 
 // cancelIfSilent calls cancel if a fallback falls silent while it is sent o. The transfer of a
 // large object looks like silence, so the fallback must then also miss a ping.
-func (s *fallbackNodes) cancelIfSilent(
+func (n *fallbackNodes) cancelIfSilent(
 	ctx context.Context, cancel context.CancelFunc, id ring.NodeID, o object.Object,
 ) (stop func() bool) {
-	patience, isLarge := s.c.peers.Patience(s.pl.Owners), o.Size() > maxAbandonedBytes
+	patience, isLarge := n.c.peers.Patience(n.pl.Owners), o.Size() > maxAbandonedBytes
 
-	return s.c.peers.AfterSilence(ctx, id, patience, func() {
-		if !isLarge || !s.c.peers.RespondsToPing(ctx, id, patience) {
+	return n.c.peers.AfterSilence(ctx, id, patience, func() {
+		if !isLarge || !n.c.peers.RespondsToPing(ctx, id, patience) {
 			cancel()
 		}
 	})
 }
 
 // count returns the number of fallbacks left.
-func (s *fallbackNodes) count() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.load()
-	return len(s.nodes) + len(s.abandoned)
+func (n *fallbackNodes) count() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.load()
+	return len(n.nodes) + len(n.abandoned)
 }
 
-func (s *fallbackNodes) load() {
-	if !s.loaded {
-		s.nodes = s.c.selectFallbacks(s.c.replica.View(), *s.pl, true)
-		s.loaded = true
+func (n *fallbackNodes) load() {
+	if !n.loaded {
+		n.nodes = n.c.selectFallbacks(n.c.replica.View(), *n.pl, true)
+		n.loaded = true
 	}
 }
 

@@ -111,41 +111,41 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuoru
 	return q, hasQuorum
 }
 
-// castLocalVote applies req to this node's replica and stores the vote in q.
-func (q *poll) castLocalVote(req register.Request) (err error) {
-	q.reply, q.merged, err = q.c.castVote(voteRequest{
-		Ref:           q.req.Ref,
-		PlacementHash: q.req.PlacementHash,
+// castLocalVote applies req to this node's replica and stores the vote in p.
+func (p *poll) castLocalVote(req register.Request) (err error) {
+	p.reply, p.merged, err = p.c.castVote(voteRequest{
+		Ref:           p.req.Ref,
+		PlacementHash: p.req.PlacementHash,
 		Request:       req,
 	})
 	return err
 }
 
 // syncLocalVote starts a task that submits this node's vote once it is durable.
-func (q *poll) syncLocalVote(ctx context.Context, step string) {
-	if !q.c.tasks.Start(1) {
-		q.votes <- vote{from: q.c.self, err: rpc.ErrNotReady}
+func (p *poll) syncLocalVote(ctx context.Context, step string) {
+	if !p.c.tasks.Start(1) {
+		p.votes <- vote{from: p.c.self, err: rpc.ErrNotReady}
 		return
 	}
 
-	span := trace.From(ctx).Call(step, q.c.self)
-	reply := q.reply
-	q.c.afterDurable(q.merged, func(err error) {
-		defer q.c.tasks.Done(1)
+	span := trace.From(ctx).Call(step, p.c.self)
+	reply := p.reply
+	p.c.afterDurable(p.merged, func(err error) {
+		defer p.c.tasks.Done(1)
 		EndSpan(span, err)
-		q.votes <- vote{q.c.self, reply, err}
+		p.votes <- vote{p.c.self, reply, err}
 	})
 }
 
-// requestVotes sends the request to the next n replicas in q.spare. The calls continue after the
+// requestVotes sends the request to the next n replicas in p.spare. The calls continue after the
 // round is decided. They run until the deadline of ctx, and for at least corroborationWait so that
 // slow replicas can be detected.
-func (q *poll) requestVotes(ctx context.Context, n int) {
-	voters := q.spare[:n]
-	q.spare = q.spare[n:]
-	if n == 0 || !q.c.tasks.Start(n) {
+func (p *poll) requestVotes(ctx context.Context, n int) {
+	voters := p.spare[:n]
+	p.spare = p.spare[n:]
+	if n == 0 || !p.c.tasks.Start(n) {
 		for _, id := range voters {
-			q.votes <- vote{from: id, err: rpc.ErrNotReady}
+			p.votes <- vote{from: id, err: rpc.ErrNotReady}
 		}
 		return
 	}
@@ -154,101 +154,101 @@ func (q *poll) requestVotes(ctx context.Context, n int) {
 	began := time.Now()
 	deadline = began.Add(max(deadline.Sub(began), corroborationWait))
 	for _, id := range voters {
-		span := trace.From(ctx).Call(roundNames[q.kind], id)
+		span := trace.From(ctx).Call(roundNames[p.kind], id)
 		d := &dispatch[voteRequest, register.Reply]{
 			method:        voteMethod,
-			ref:           &q.req.Ref,
-			placementHash: q.req.PlacementHash,
+			ref:           &p.req.Ref,
+			placementHash: p.req.PlacementHash,
 		}
 
-		d.req, d.deadline = q.req, deadline
+		d.req, d.deadline = p.req, deadline
 		d.onDone = func(reply register.Reply, err error) {
-			defer q.c.tasks.Done(1)
+			defer p.c.tasks.Done(1)
 			EndSpan(span, err)
 			if late := time.Since(began) >= corroborationWait; late || err == nil {
-				q.c.peers.SetSlowVoter(id, late)
+				p.c.peers.SetSlowVoter(id, late)
 			}
-			q.votes <- vote{id, reply, err}
+			p.votes <- vote{id, reply, err}
 		}
-		d.start(q.c, id, peers.OpReplicate)
+		d.start(p.c, id, peers.OpReplicate)
 	}
 }
 
 // requestAllVotes sends the request to all remaining replicas, including those that appear to be
 // down.
-func (q *poll) requestAllVotes(ctx context.Context) {
-	q.spare = append(q.spare, q.down...)
-	q.down = nil
-	q.requestVotes(ctx, len(q.spare))
+func (p *poll) requestAllVotes(ctx context.Context) {
+	p.spare = append(p.spare, p.down...)
+	p.down = nil
+	p.requestVotes(ctx, len(p.spare))
 }
 
 // awaitQuorum waits for a quorum of votes. It contacts the spare replicas if a replica fails,
 // rejects the request or is slow.
-func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
-	fail := &QuorumError{Op: opOf(&q.Change), Required: q.quorum.Needed}
-	q.voters = make([]ring.NodeID, 0, q.quorum.Needed)
+func (p *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
+	fail := &QuorumError{Op: opOf(&p.Change), Required: p.quorum.Needed}
+	p.voters = make([]ring.NodeID, 0, p.quorum.Needed)
 
-	patience := q.c.peers.RoundTime() + StragglersWait
+	patience := p.c.peers.RoundTime() + StragglersWait
 	slow := time.NewTimer(patience)
 	defer slow.Stop()
 
-	for q.tally.Status() != quorum.Done {
-		if !q.tally.IsPossibleWithout(q.down) {
-			if q.tally.Status() == quorum.Impossible || q.mayWinLater(fail) {
+	for p.tally.Status() != quorum.Done {
+		if !p.tally.IsPossibleWithout(p.down) {
+			if p.tally.Status() == quorum.Impossible || p.mayWinLater(fail) {
 				return fail
 			}
-			q.requestAllVotes(ctx)
+			p.requestAllVotes(ctx)
 		}
 
 		select {
-		case v := <-q.votes:
+		case v := <-p.votes:
 			if errors.Is(v.err, replica.ErrGone) {
 				return v.err
 			}
 
-			if q.count(v, r, fail) {
-				q.voters = append(q.voters, v.from)
+			if p.count(v, r, fail) {
+				p.voters = append(p.voters, v.from)
 				continue
 			}
 
 			fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
-			if !q.hasLock && !v.reply.Object.Absent() {
-				q.missed = v.reply.Object
+			if !p.hasLock && !v.reply.Object.Absent() {
+				p.missed = v.reply.Object
 				return fail
 			}
 			slow.Reset(patience)
 		case <-slow.C:
-			if q.mayWinLater(fail) { // Retrying is better than waiting for a replica that may hang.
+			if p.mayWinLater(fail) { // Retrying is better than waiting for a replica that may hang.
 				return fail
 			}
-			q.requestAllVotes(ctx)
+			p.requestAllVotes(ctx)
 		case <-ctx.Done():
 			fail.Timeout = true
 			return fail
 		}
 
-		q.requestVotes(ctx, len(q.spare))
+		p.requestVotes(ctx, len(p.spare))
 	}
 
-	if q.tally.NeedsExtraVote() {
-		return q.corroborate(ctx, r, fail)
+	if p.tally.NeedsExtraVote() {
+		return p.corroborate(ctx, r, fail)
 	}
 	return nil
 }
 
 // count adds a response to the tally and to fail, and reports whether it is a vote for the round.
-func (q *poll) count(v vote, r *register.Round, fail *QuorumError) bool {
-	if invariant.Enabled && !q.tally.IsAwaited(v.from) {
-		invariant.Failf("coordinator: %v responds twice in one round for %v", v.from, q.ref)
+func (p *poll) count(v vote, r *register.Round, fail *QuorumError) bool {
+	if invariant.Enabled && !p.tally.IsAwaited(v.from) {
+		invariant.Failf("coordinator: %v responds twice in one round for %v", v.from, p.ref)
 	}
 
 	if v.err == nil && r.AddReply(v.reply) {
-		q.tally.Vote(v.from, v.reply.Provisional)
+		p.tally.Vote(v.from, v.reply.Provisional)
 		fail.Received++
 		return true
 	}
 
-	q.tally.Fail(v.from)
+	p.tally.Fail(v.from)
 	fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 	return false
 }
@@ -273,23 +273,23 @@ var errUncorroborated = errors.New("coordinator: an owner has restarted, and ano
 // the additional vote only if the remaining replicas are down, unreachable or unable to use their
 // disks. This exception is necessary because a majority must remain available after a crash, and a
 // crash is indistinguishable from a restored snapshot.
-func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumError) error {
-	q.requestAllVotes(ctx)
+func (p *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumError) error {
+	p.requestAllVotes(ctx)
 	fail.Required++
 	began := time.Now()
-	isUp := func(id ring.NodeID) bool { return id == q.c.self || q.c.opts.Membership.Alive(id) }
+	isUp := func(id ring.NodeID) bool { return id == p.c.self || p.c.opts.Membership.Alive(id) }
 	isAwaited := func(id ring.NodeID) bool {
-		mayBeUp := isUp(id) || time.Since(began) < corroborationWait && !q.c.peers.IsSlowVoter(id)
-		return mayBeUp && q.tally.IsAwaited(id)
+		mayBeUp := isUp(id) || time.Since(began) < corroborationWait && !p.c.peers.IsSlowVoter(id)
+		return mayBeUp && p.tally.IsAwaited(id)
 	}
 
 	recheck := time.NewTicker(StragglersWait)
 	defer recheck.Stop()
 
-	for len(q.votes) > 0 || slices.ContainsFunc(q.quorum.Voters, isAwaited) {
+	for len(p.votes) > 0 || slices.ContainsFunc(p.quorum.Voters, isAwaited) {
 		select {
-		case v := <-q.votes:
-			if q.count(v, r, fail) && !q.tally.NeedsExtraVote() {
+		case v := <-p.votes:
+			if p.count(v, r, fail) && !p.tally.NeedsExtraVote() {
 				return nil
 			}
 		case <-recheck.C:
@@ -309,7 +309,7 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 		}
 	}
 
-	if q.mayWinLater(fail) || errors.Is(fail, replica.ErrGone) {
+	if p.mayWinLater(fail) || errors.Is(fail, replica.ErrGone) {
 		return fail
 	}
 	return nil

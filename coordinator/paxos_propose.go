@@ -282,63 +282,63 @@ func newProposalLocks() *proposalLocks {
 
 // lock acquires the lock for ref, or returns false if ctx ends first. On success the caller must
 // call unlock.
-func (t *proposalLocks) lock(ctx context.Context, ref object.Ref) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (l *proposalLocks) lock(ctx context.Context, ref object.Ref) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	if _, taken := t.waiting[ref]; !taken {
-		t.waiting[ref] = nil
+	if _, taken := l.waiting[ref]; !taken {
+		l.waiting[ref] = nil
 		return true
 	}
 
 	granted := make(chan struct{})
-	t.waiting[ref] = append(t.waiting[ref], granted)
-	t.mu.Unlock()
+	l.waiting[ref] = append(l.waiting[ref], granted)
+	l.mu.Unlock()
 
 	select {
 	case <-granted:
 	case <-ctx.Done():
 	}
 
-	t.mu.Lock()
-	i := slices.Index(t.waiting[ref], granted)
+	l.mu.Lock()
+	i := slices.Index(l.waiting[ref], granted)
 	if i >= 0 {
-		t.waiting[ref] = slices.Delete(t.waiting[ref], i, i+1)
+		l.waiting[ref] = slices.Delete(l.waiting[ref], i, i+1)
 	}
 	return i < 0
 }
 
-func (t *proposalLocks) unlock(ref object.Ref) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (l *proposalLocks) unlock(ref object.Ref) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	if queue := t.waiting[ref]; len(queue) > 0 {
+	if queue := l.waiting[ref]; len(queue) > 0 {
 		close(queue[0])
-		t.waiting[ref] = queue[1:]
+		l.waiting[ref] = queue[1:]
 	} else {
-		delete(t.waiting, ref)
+		delete(l.waiting, ref)
 	}
 }
 
-func (t *proposalLocks) saveTerm(ref object.Ref, won term) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (l *proposalLocks) saveTerm(ref object.Ref, won term) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	if len(t.terms) >= maxTerms {
-		for other := range t.terms {
-			delete(t.terms, other)
+	if len(l.terms) >= maxTerms {
+		for other := range l.terms {
+			delete(l.terms, other)
 			break
 		}
 	}
-	t.terms[ref] = won
+	l.terms[ref] = won
 }
 
 // resumeTerm reports whether last is the saved term for ref, in which case this node may propose
 // the next step without a prepare round. It consumes the saved term.
-func (t *proposalLocks) resumeTerm(ref object.Ref, last term) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	won := t.terms[ref]
-	delete(t.terms, ref)
+func (l *proposalLocks) resumeTerm(ref object.Ref, last term) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	won := l.terms[ref]
+	delete(l.terms, ref)
 	return won == last
 }

@@ -51,24 +51,24 @@ type deltaExchanger struct {
 
 // exchange returns the map of the node at addr. Unless fetchOnly is set, that node merges local
 // first.
-func (c deltaExchanger) exchange(
+func (e deltaExchanger) exchange(
 	ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool,
 ) (state.Map, error) {
-	if c.offer != nil && isLarge(local.Map) {
-		if remote, ok, err := c.exchangeDeltas(ctx, node, addr, local, fetchOnly); ok || err != nil {
+	if e.offer != nil && isLarge(local.Map) {
+		if remote, ok, err := e.exchangeDeltas(ctx, node, addr, local, fetchOnly); ok || err != nil {
 			return remote, err
 		}
 	}
 	if fetchOnly {
-		return c.full.Exchange(ctx, node, addr, state.Map{Settings: local.Map.Settings})
+		return e.full.Exchange(ctx, node, addr, state.Map{Settings: local.Map.Settings})
 	}
 
-	return c.full.Exchange(ctx, node, addr, local.Map)
+	return e.full.Exchange(ctx, node, addr, local.Map)
 }
 
 // exchangeDeltas performs an exchange using offers. It returns ok == false and no error if the
 // caller must fall back to sending the full map.
-func (c deltaExchanger) exchangeDeltas(
+func (e deltaExchanger) exchangeDeltas(
 	ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool,
 ) (remote state.Map, ok bool, err error) {
 	o := Offer{Map: local.HashOnly(), FetchOnly: fetchOnly}
@@ -78,7 +78,7 @@ func (c deltaExchanger) exchangeDeltas(
 	}
 
 	for range maxOffers {
-		r, err := c.offer(ctx, node, addr, o)
+		r, err := e.offer(ctx, node, addr, o)
 		switch {
 		case err != nil:
 			return state.Map{}, false, err

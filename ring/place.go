@@ -296,14 +296,14 @@ type candidate struct {
 	member uint16
 }
 
-func (a candidate) compare(b candidate) int {
-	if a.score != b.score {
-		return cmp.Compare(a.score, b.score)
+func (c candidate) compare(b candidate) int {
+	if c.score != b.score {
+		return cmp.Compare(c.score, b.score)
 	}
-	if a.tie != b.tie {
-		return cmp.Compare(a.tie, b.tie)
+	if c.tie != b.tie {
+		return cmp.Compare(c.tie, b.tie)
 	}
-	return cmp.Compare(a.member, b.member)
+	return cmp.Compare(c.member, b.member)
 }
 
 // rankMembers sorts all members for each partition, best first. It uses the exponential score

@@ -110,10 +110,10 @@ type MemberPartitions struct {
 	Behind []byte
 }
 
-func (h *MemberPartitions) isInSync(p int) bool { return bitset(h.InSync).get(p) }
+func (m *MemberPartitions) isInSync(p int) bool { return bitset(m.InSync).get(p) }
 
-func (h *MemberPartitions) isBootstrapping(p int) bool {
-	return bitset(h.Bootstrapping).get(p) && !h.isInSync(p)
+func (m *MemberPartitions) isBootstrapping(p int) bool {
+	return bitset(m.Bootstrapping).get(p) && !m.isInSync(p)
 }
 
 func isEquallyBehind(a, b MemberPartitions) bool { return bytes.Equal(a.Behind, b.Behind) }

@@ -70,10 +70,10 @@ func (n *Node) purgeBlockers() []purge.Blocker { return n.collector.Blockers() }
 // memberList provides the member list that the purge protocol needs.
 type memberList struct{ n *Node }
 
-func (r memberList) Alive(id ring.NodeID) bool { return members(r).Alive(id) }
+func (l memberList) Alive(id ring.NodeID) bool { return members(l).Alive(id) }
 
-func (r memberList) Members() (all []ring.NodeID, bumper ring.NodeID) {
-	g := r.n.gossip.Load()
+func (l memberList) Members() (all []ring.NodeID, bumper ring.NodeID) {
+	g := l.n.gossip.Load()
 	if g == nil {
 		return nil, bumper
 	}
@@ -98,21 +98,21 @@ type epoch struct{ n *Node }
 // it has saved and applied the merged map. A second exchange then records at every member that all
 // of them have saved the epoch. From then on, every member rejects a stale copy of a data
 // directory, which could hold keys that are about to be purged.
-func (f epoch) Bump(ctx context.Context) (uint64, error) {
-	g := f.n.gossip.Load()
+func (e epoch) Bump(ctx context.Context) (uint64, error) {
+	g := e.n.gossip.Load()
 	bumped := g.Map().Epoch() + 1
-	if err := f.n.nextEpoch(bumped - 1); err != nil {
+	if err := e.n.nextEpoch(bumped - 1); err != nil {
 		return 0, err
 	}
 
-	saved, err := f.broadcast(ctx)
+	saved, err := e.broadcast(ctx)
 	if err != nil {
 		return 0, err
 	}
 	if err := g.RecordSavedEpoch(bumped, saved); err != nil {
 		return 0, err
 	}
-	if _, err := f.broadcast(ctx); err != nil {
+	if _, err := e.broadcast(ctx); err != nil {
 		return 0, err
 	}
 
@@ -129,12 +129,12 @@ func (n *Node) nextEpoch(above uint64) error {
 
 // broadcast exchanges maps with every member and returns their IDs. It fails if any member does not
 // respond.
-func (f epoch) broadcast(ctx context.Context) ([]ring.NodeID, error) {
-	done, missing := callAll(ctx, f.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
-		if id == f.n.id {
+func (e epoch) broadcast(ctx context.Context) ([]ring.NodeID, error) {
+	done, missing := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
+		if id == e.n.id {
 			return struct{}{}, nil
 		}
-		return struct{}{}, members(f).Refresh(ctx, id)
+		return struct{}{}, members(e).Refresh(ctx, id)
 	})
 	if len(missing) > 0 {
 		return nil, &gc.EpochError{Missing: missing, Err: errors.New("failed to exchange cluster maps")}

@@ -82,45 +82,45 @@ func callAll[T any](
 	return rpc.Gather(ctx, all, call)
 }
 
-func (e allMembers) Reports(ctx context.Context) (reports map[ring.NodeID]antientropy.Report, missing []ring.NodeID) {
-	return callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.Report, error) {
-		if id == e.n.id {
-			return e.n.exchanger.HandleReport(ctx)
+func (m allMembers) Reports(ctx context.Context) (reports map[ring.NodeID]antientropy.Report, missing []ring.NodeID) {
+	return callAll(ctx, m.n, func(ctx context.Context, id ring.NodeID) (antientropy.Report, error) {
+		if id == m.n.id {
+			return m.n.exchanger.HandleReport(ctx)
 		}
-		return antientropy.ReportMethod.Call(ctx, e.n.transport, id, struct{}{})
+		return antientropy.ReportMethod.Call(ctx, m.n.transport, id, struct{}{})
 	})
 }
 
-func (e allMembers) Repair(
+func (m allMembers) Repair(
 	ctx context.Context, req antientropy.RepairRequest, local bool,
 ) (map[ring.NodeID]antientropy.RepairStatus, error) {
-	localStatus, err := e.n.exchanger.Repair(req)
+	localStatus, err := m.n.exchanger.Repair(req)
 	if err != nil {
 		return nil, err
 	}
 	if local {
-		return map[ring.NodeID]antientropy.RepairStatus{e.n.id: localStatus}, nil
+		return map[ring.NodeID]antientropy.RepairStatus{m.n.id: localStatus}, nil
 	}
 
-	started := e.repairs(ctx, &req)
-	started[e.n.id] = localStatus
+	started := m.repairs(ctx, &req)
+	started[m.n.id] = localStatus
 	return started, nil
 }
 
-func (e allMembers) RepairStatuses(ctx context.Context) map[ring.NodeID]antientropy.RepairStatus {
-	return e.repairs(ctx, nil)
+func (m allMembers) RepairStatuses(ctx context.Context) map[ring.NodeID]antientropy.RepairStatus {
+	return m.repairs(ctx, nil)
 }
 
 // repairs sends a repair request to all other members and returns each member's status. The local
 // node only reports its status.
-func (e allMembers) repairs(
+func (m allMembers) repairs(
 	ctx context.Context, start *antientropy.RepairRequest,
 ) map[ring.NodeID]antientropy.RepairStatus {
-	replies, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.RepairStatus, error) {
-		if id == e.n.id {
-			return e.n.exchanger.RepairStatus(), nil
+	replies, _ := callAll(ctx, m.n, func(ctx context.Context, id ring.NodeID) (antientropy.RepairStatus, error) {
+		if id == m.n.id {
+			return m.n.exchanger.RepairStatus(), nil
 		}
-		return antientropy.RepairMethod.Call(ctx, e.n.transport, id, start)
+		return antientropy.RepairMethod.Call(ctx, m.n.transport, id, start)
 	})
 	return replies
 }

@@ -50,12 +50,12 @@ func (n *Node) handleScrub(_ context.Context, start bool) (adminapi.ScrubStatus,
 }
 
 // Scrub implements [adminapi.Scrubs].
-func (e allMembers) Scrub(ctx context.Context, start bool) map[ring.NodeID]adminapi.ScrubStatus {
-	statuses, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (adminapi.ScrubStatus, error) {
-		if id == e.n.id {
-			return e.n.handleScrub(ctx, start)
+func (m allMembers) Scrub(ctx context.Context, start bool) map[ring.NodeID]adminapi.ScrubStatus {
+	statuses, _ := callAll(ctx, m.n, func(ctx context.Context, id ring.NodeID) (adminapi.ScrubStatus, error) {
+		if id == m.n.id {
+			return m.n.handleScrub(ctx, start)
 		}
-		return scrubMethod.Call(ctx, e.n.transport, id, start)
+		return scrubMethod.Call(ctx, m.n.transport, id, start)
 	})
 	return statuses
 }

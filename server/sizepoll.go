@@ -38,27 +38,27 @@ func (n *Node) newSizePoll(m state.Map, v *ring.View, mayQuery func(state.Member
 }
 
 // disks returns the reports of the members that respond in time.
-func (t sizePoll) disks(ctx context.Context) map[ring.NodeID]topology.Disk {
-	if t.view == nil {
+func (s sizePoll) disks(ctx context.Context) map[ring.NodeID]topology.Disk {
+	if s.view == nil {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
 	defer cancel()
 
-	ids := slices.SortedFunc(maps.Keys(t.addrs), ring.NodeID.Compare)
+	ids := slices.SortedFunc(maps.Keys(s.addrs), ring.NodeID.Compare)
 	disks, _ := rpc.Gather(ctx, ids, func(ctx context.Context, id ring.NodeID) (topology.Disk, error) {
-		return t.diskAt(ctx, id, t.view.PartitionsToBootstrap(id))
+		return s.diskAt(ctx, id, s.view.PartitionsToBootstrap(id))
 	})
 	return disks
 }
 
 // diskAt measures the disk of one member, and its partial replicas of the pending partitions.
-func (t sizePoll) diskAt(ctx context.Context, id ring.NodeID, pending []int) (d topology.Disk, err error) {
-	if id == t.n.id {
-		d.Space, err = t.n.store.MeasureSpace()
+func (s sizePoll) diskAt(ctx context.Context, id ring.NodeID, pending []int) (d topology.Disk, err error) {
+	if id == s.n.id {
+		d.Space, err = s.n.store.MeasureSpace()
 	} else {
-		d.Space, err = spaceMethod.CallAt(ctx, t.n.transport, t.addrs[id], id, struct{}{})
+		d.Space, err = spaceMethod.CallAt(ctx, s.n.transport, s.addrs[id], id, struct{}{})
 	}
 	if err != nil || len(pending) == 0 {
 		return d, err
@@ -69,7 +69,7 @@ func (t sizePoll) diskAt(ctx context.Context, id ring.NodeID, pending []int) (d 
 		req.Partitions = append(req.Partitions, uint32(p))
 	}
 
-	reply, err := t.sizesAt(ctx, id, req)
+	reply, err := s.sizesAt(ctx, id, req)
 	for _, bytes := range reply.Bytes {
 		d.Copied += int64(bytes)
 	}
@@ -78,12 +78,12 @@ func (t sizePoll) diskAt(ctx context.Context, id ring.NodeID, pending []int) (d 
 
 // sizes returns the size of each partition in bytes, as reported by one live owner. If that owner
 // does not respond, the partition is assumed to have the average size.
-func (t sizePoll) sizes(ctx context.Context) []int64 {
-	if t.view == nil {
+func (s sizePoll) sizes(ctx context.Context) []int64 {
+	if s.view == nil {
 		return nil
 	}
 
-	sizes := make([]int64, t.view.Ring().Config().Partitions)
+	sizes := make([]int64, s.view.Ring().Config().Partitions)
 	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
 	defer cancel()
 
@@ -91,16 +91,16 @@ func (t sizePoll) sizes(ctx context.Context) []int64 {
 	var reported, total int64
 	var mu sync.Mutex
 	var requests sync.WaitGroup
-	for owner, partitions := range t.assignToOwners() {
+	for owner, partitions := range s.assignToOwners() {
 		requests.Go(func() {
-			reply, err := t.sizesAt(ctx, owner, antientropy.SizesRequest{Partitions: partitions})
+			reply, err := s.sizesAt(ctx, owner, antientropy.SizesRequest{Partitions: partitions})
 			mu.Lock()
 			defer mu.Unlock()
 
 			if err != nil || len(reply.Bytes) != len(partitions) {
 				unknown = append(unknown, partitions...)
-				t.n.log.Debug("failed to fetch partition sizes",
-					"peer", t.n.peerName(owner), "err", err)
+				s.n.log.Debug("failed to fetch partition sizes",
+					"peer", s.n.peerName(owner), "err", err)
 				return
 			}
 
@@ -121,12 +121,12 @@ func (t sizePoll) sizes(ctx context.Context) []int64 {
 
 // assignToOwners picks one live owner for each partition and groups the partitions by owner. It
 // rotates through the owner positions to spread the load.
-func (t sizePoll) assignToOwners() map[ring.NodeID][]uint32 {
+func (s sizePoll) assignToOwners() map[ring.NodeID][]uint32 {
 	byOwner := map[ring.NodeID][]uint32{}
-	for p := range t.view.Ring().Config().Partitions {
-		owners := t.view.Placement(p).Owners
+	for p := range s.view.Ring().Config().Partitions {
+		owners := s.view.Placement(p).Owners
 		for i := range owners {
-			if o := owners[(p+i)%len(owners)]; t.addrs[o] != "" {
+			if o := owners[(p+i)%len(owners)]; s.addrs[o] != "" {
 				byOwner[o] = append(byOwner[o], uint32(p))
 				break
 			}
@@ -136,11 +136,11 @@ func (t sizePoll) assignToOwners() map[ring.NodeID][]uint32 {
 	return byOwner
 }
 
-func (t sizePoll) sizesAt(
+func (s sizePoll) sizesAt(
 	ctx context.Context, id ring.NodeID, req antientropy.SizesRequest,
 ) (antientropy.SizesReply, error) {
-	if id == t.n.id {
-		return t.n.transferServer.HandleSizes(ctx, req)
+	if id == s.n.id {
+		return s.n.transferServer.HandleSizes(ctx, req)
 	}
-	return antientropy.SizesMethod.CallAt(ctx, t.n.transport, t.addrs[id], id, req)
+	return antientropy.SizesMethod.CallAt(ctx, s.n.transport, s.addrs[id], id, req)
 }

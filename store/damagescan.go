@@ -44,15 +44,15 @@ type damageScans struct {
 
 // with passes the scan of a partition to the callback while holding the lock. It reports whether
 // the partition has a scan.
-func (v *damageScans) with(partition uint32, use func(*damageScan)) bool {
-	if !v.any.Load() {
+func (s *damageScans) with(partition uint32, use func(*damageScan)) bool {
+	if !s.any.Load() {
 		return false
 	}
 
-	v.mu.Lock()
-	defer v.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	scan := v.byPartition[partition]
+	scan := s.byPartition[partition]
 	if scan != nil {
 		use(scan)
 	}
@@ -61,25 +61,25 @@ func (v *damageScans) with(partition uint32, use func(*damageScan)) bool {
 
 // set starts the scan of a partition, or ends it if the scan is nil. The caller must hold all
 // stripe locks.
-func (v *damageScans) set(partition uint32, scan *damageScan) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (s *damageScans) set(partition uint32, scan *damageScan) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	if v.byPartition == nil {
-		v.byPartition = make(map[uint32]*damageScan)
+	if s.byPartition == nil {
+		s.byPartition = make(map[uint32]*damageScan)
 	}
 
-	v.byPartition[partition] = scan
+	s.byPartition[partition] = scan
 	if scan == nil {
-		delete(v.byPartition, partition)
+		delete(s.byPartition, partition)
 	}
-	v.any.Store(len(v.byPartition) > 0)
+	s.any.Store(len(s.byPartition) > 0)
 }
 
 // check returns ErrCorrupt for a key that is known to be unreadable. If the caller may write the
 // key, check adds it to the scan of its partition, so that the repair keeps it.
-func (v *damageScans) check(ref object.Ref, writes bool) (err error) {
-	v.with(ref.Partition, func(scan *damageScan) {
+func (s *damageScans) check(ref object.Ref, writes bool) (err error) {
+	s.with(ref.Partition, func(scan *damageScan) {
 		if scan.keys[ref] {
 			err = fmt.Errorf("%w: the key is in a damaged block, which has not been repaired yet",
 				ErrCorrupt)

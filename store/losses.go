@@ -87,8 +87,8 @@ func (l *losses) covers(kind byte, partition uint32) bool {
 	return slices.ContainsFunc(l.list, func(n loss) bool { return n.covers(kind, partition) })
 }
 
-func (n loss) covers(kind byte, partition uint32) bool {
-	return slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kind, partition) })
+func (l loss) covers(kind byte, partition uint32) bool {
+	return slices.ContainsFunc(l.gaps, func(g gap) bool { return g.covers(kind, partition) })
 }
 
 // insideGap reports whether [start, end) lies strictly inside a gap, in which case nothing in the
@@ -124,21 +124,21 @@ func (l *losses) add(n loss) {
 
 // overlaps reports whether two losses share a partition or have touching gaps, and so must be
 // repaired together.
-func (n loss) overlaps(o loss) bool {
-	return slices.ContainsFunc(n.partitions, func(p uint32) bool {
+func (l loss) overlaps(o loss) bool {
+	return slices.ContainsFunc(l.partitions, func(p uint32) bool {
 		_, found := slices.BinarySearch(o.partitions, p)
 		return found
-	}) || slices.ContainsFunc(n.gaps, func(g gap) bool { return slices.ContainsFunc(o.gaps, g.touches) })
+	}) || slices.ContainsFunc(l.gaps, func(g gap) bool { return slices.ContainsFunc(o.gaps, g.touches) })
 }
 
-func (n loss) union(o loss) loss {
-	n.partitions = slices.Concat(n.partitions, o.partitions)
-	slices.Sort(n.partitions)
-	n.partitions = slices.Compact(n.partitions)
-	n.tables = slices.Concat(n.tables, o.tables)
-	n.gaps = mergeGaps(slices.Concat(n.gaps, o.gaps))
-	n.hasReadErrors = n.hasReadErrors || o.hasReadErrors
-	return n
+func (l loss) union(o loss) loss {
+	l.partitions = slices.Concat(l.partitions, o.partitions)
+	slices.Sort(l.partitions)
+	l.partitions = slices.Compact(l.partitions)
+	l.tables = slices.Concat(l.tables, o.tables)
+	l.gaps = mergeGaps(slices.Concat(l.gaps, o.gaps))
+	l.hasReadErrors = l.hasReadErrors || o.hasReadErrors
+	return l
 }
 
 // queueInspection queues an sstable for inspection, unless it was inspected recently or the queue

@@ -350,20 +350,20 @@ type sizeSample struct {
 
 // add adds the data row that indexKey refers to. Once the sample is large enough, it returns
 // errStop at the next leaf boundary.
-func (p *sizeSample) add(s *Store, indexKey []byte) error {
+func (ss *sizeSample) add(s *Store, indexKey []byte) error {
 	if len(indexKey) < keys.LeafBytes {
 		return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, indexKey)
 	}
 
 	leaf := binary.BigEndian.Uint16(indexKey[keys.PartitionBytes:])
-	if p.keys >= sampleKeys && leaf != p.leaf {
+	if ss.keys >= sampleKeys && leaf != ss.leaf {
 		return errStop
 	}
 
-	p.leaf = leaf
-	p.dataKey = keys.AppendPrefix(p.dataKey[:0], keys.KindData, keys.PartitionOf(indexKey))
-	p.dataKey = append(p.dataKey, indexKey[keys.LeafBytes:]...)
-	value, closer, err := s.engine.db.Get(p.dataKey)
+	ss.leaf = leaf
+	ss.dataKey = keys.AppendPrefix(ss.dataKey[:0], keys.KindData, keys.PartitionOf(indexKey))
+	ss.dataKey = append(ss.dataKey, indexKey[keys.LeafBytes:]...)
+	value, closer, err := s.engine.db.Get(ss.dataKey)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil // purged since the scan began
 	}
@@ -371,7 +371,7 @@ func (p *sizeSample) add(s *Store, indexKey []byte) error {
 		return err
 	}
 
-	p.keys++
-	p.bytes += int64(len(value) + len(indexKey) - keys.LeafBytes)
+	ss.keys++
+	ss.bytes += int64(len(value) + len(indexKey) - keys.LeafBytes)
 	return closer.Close()
 }

@@ -47,51 +47,51 @@ func isBarePromise(o object.Object) bool { return len(o.Siblings) == 0 && o.IsRe
 
 // add assigns the lowest free slot to a key, because Pebble is fastest at rewriting recently
 // written keys. ok is false if all slots are taken.
-func (u *promiseTracker) add(ref object.Ref) (slot byte, ok bool) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
+func (t *promiseTracker) add(ref object.Ref) (slot byte, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	i := slices.Index(u.taken[:], false)
+	i := slices.Index(t.taken[:], false)
 	if i >= 0 {
-		u.slots[ref] = byte(i)
-		u.taken[i] = true
+		t.slots[ref] = byte(i)
+		t.taken[i] = true
 	}
 	return byte(i), i >= 0
 }
 
-func (u *promiseTracker) has(ref object.Ref) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	_, ok := u.slots[ref]
+func (t *promiseTracker) has(ref object.Ref) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, ok := t.slots[ref]
 	return ok
 }
 
 // remove frees a key's slot. The batch that makes the slot unnecessary must already be in the log.
-func (u *promiseTracker) remove(ref object.Ref) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if slot, ok := u.slots[ref]; ok {
-		delete(u.slots, ref)
-		u.taken[slot] = false
+func (t *promiseTracker) remove(ref object.Ref) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slot, ok := t.slots[ref]; ok {
+		delete(t.slots, ref)
+		t.taken[slot] = false
 	}
 }
 
-func (u *promiseTracker) readKeys() []object.Ref {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return slices.SortedFunc(maps.Keys(u.slots), func(a, b object.Ref) int {
-		return int(u.slots[a]) - int(u.slots[b])
+func (t *promiseTracker) readKeys() []object.Ref {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(t.slots), func(a, b object.Ref) int {
+		return int(t.slots[a]) - int(t.slots[b])
 	})
 }
 
 // recordPromise records next in a promise slot if it is a bare promise for a new key and a slot is
 // free. It reports whether it added the slot's row to the batch.
-func (u *promiseTracker) recordPromise(b *pebble.Batch, r *row, next object.Object) bool {
+func (t *promiseTracker) recordPromise(b *pebble.Batch, r *row, next object.Object) bool {
 	if r.old.size > 0 || !isBarePromise(next) {
 		return false
 	}
 
-	slot, ok := u.add(r.ref)
+	slot, ok := t.add(r.ref)
 	if ok {
 		_ = b.Set([]byte{keys.KindPromise, slot}, r.key, nil) // can fail only for an indexed batch
 	}
@@ -99,7 +99,7 @@ func (u *promiseTracker) recordPromise(b *pebble.Batch, r *row, next object.Obje
 }
 
 // listPromisesLoop calls listPromises periodically until ctx is done.
-func (u *promiseTracker) listPromisesLoop(ctx context.Context) {
+func (t *promiseTracker) listPromisesLoop(ctx context.Context) {
 	tick := time.NewTicker(promiseListInterval)
 	defer tick.Stop()
 
@@ -109,52 +109,52 @@ func (u *promiseTracker) listPromisesLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if u.engine.gate.enter() {
-			u.listPromises()
-			u.engine.gate.leave()
+		if t.engine.gate.enter() {
+			t.listPromises()
+			t.engine.gate.leave()
 		}
 	}
 }
 
 // listPromises adds the keys in all promise slots to the purge candidates, unless the disk is too
 // full.
-func (u *promiseTracker) listPromises() {
-	for _, ref := range u.readKeys() {
-		if u.engine.checkReserve() == nil {
-			u.listPromise(ref)
+func (t *promiseTracker) listPromises() {
+	for _, ref := range t.readKeys() {
+		if t.engine.checkReserve() == nil {
+			t.listPromise(ref)
 		}
 	}
 }
 
-func (u *promiseTracker) listPromise(ref object.Ref) {
+func (t *promiseTracker) listPromise(ref object.Ref) {
 	r := row{ref: ref, key: keys.AppendData(nil, ref)}
-	stripe := &u.stripes[keys.NameHash(r.key)%stripeCount]
+	stripe := &t.stripes[keys.NameHash(r.key)%stripeCount]
 
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
 
-	if u.has(ref) {
-		b := u.engine.db.NewBatch()
+	if t.has(ref) {
+		b := t.engine.db.NewBatch()
 		updatePurgeRows(b, &r, purgeStatus{tombstones: true, deleteMS: minTimeMS, pruneMS: maxTimeMS})
-		u.engine.applyNoSync(b)
-		u.remove(ref)
+		t.engine.applyNoSync(b)
+		t.remove(ref)
 	}
 }
 
 // loadPromises loads the promises that were still unlisted at the time of a crash. It ignores
 // corruption, which other code detects. At worst, an affected promise is never purged.
-func (u *promiseTracker) loadPromises() error {
+func (t *promiseTracker) loadPromises() error {
 	start, end := []byte{keys.KindPromise}, []byte{keys.KindPromise + 1}
-	err := u.engine.visitRange(start, end, func(key, dataKey []byte) (err error) {
+	err := t.engine.visitRange(start, end, func(key, dataKey []byte) (err error) {
 		r := row{key: dataKey}
 		if r.ref, err = keys.ParseData(dataKey); err != nil || len(key) != 2 {
 			return fmt.Errorf("%w: malformed promise slot %x", ErrCorrupt, key)
 		}
-		if r.old.Object, _, err = u.engine.read(dataKey); err == nil {
-			r.unlisted, err = u.isUnlisted(&r)
+		if r.old.Object, _, err = t.engine.read(dataKey); err == nil {
+			r.unlisted, err = t.isUnlisted(&r)
 		}
-		if r.unlisted && !u.has(r.ref) {
-			u.slots[r.ref], u.taken[key[1]] = key[1], true
+		if r.unlisted && !t.has(r.ref) {
+			t.slots[r.ref], t.taken[key[1]] = key[1], true
 		}
 
 		return ignoreCorrupt(err)
@@ -166,19 +166,19 @@ func (u *promiseTracker) loadPromises() error {
 // isUnlisted reports whether r's key holds only a Paxos promise and has not been added to the purge
 // candidates. Such a key is normally in a promise slot. Corruption can destroy a slot, so for a key
 // without a slot, isUnlisted checks the purge candidates on disk.
-func (u *promiseTracker) isUnlisted(r *row) (bool, error) {
-	if bare := isBarePromise(r.old.Object); !bare || u.has(r.ref) {
+func (t *promiseTracker) isUnlisted(r *row) (bool, error) {
+	if bare := isBarePromise(r.old.Object); !bare || t.has(r.ref) {
 		return bare, nil
 	}
 
-	_, closer, err := u.engine.db.Get(append([]byte{keys.KindCandidate}, r.key[1:]...))
+	_, closer, err := t.engine.db.Get(append([]byte{keys.KindCandidate}, r.key[1:]...))
 	if err == nil {
 		return false, closer.Close()
 	}
 	if errors.Is(err, pebble.ErrNotFound) {
 		return true, nil
 	}
-	return false, u.engine.losses.partitionError("reading a candidate", r.ref.Partition, err)
+	return false, t.engine.losses.partitionError("reading a candidate", r.ref.Partition, err)
 }
 
 func ignoreCorrupt(err error) error {

@@ -122,8 +122,8 @@ func NewCollector(o CollectorOptions) (*Collector, error) {
 }
 
 // Run runs purge rounds, one at a time, until ctx is done.
-func (r *Collector) Run(ctx context.Context) error {
-	pause := time.NewTimer(untilNextMultiple(r.opts.Interval))
+func (c *Collector) Run(ctx context.Context) error {
+	pause := time.NewTimer(untilNextMultiple(c.opts.Interval))
 	defer pause.Stop()
 
 	for {
@@ -132,7 +132,7 @@ func (r *Collector) Run(ctx context.Context) error {
 			return nil
 		case <-pause.C:
 		}
-		pause.Reset(untilNextMultiple(r.round(ctx)))
+		pause.Reset(untilNextMultiple(c.round(ctx)))
 	}
 }
 
@@ -148,36 +148,36 @@ func untilNextMultiple(pause time.Duration) time.Duration {
 
 // Blockers returns the nodes that blocked the latest purge attempts in the partitions that this
 // node leads, sorted by node ID.
-func (r *Collector) Blockers() []purge.Blocker {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Clone(r.blockers)
+func (c *Collector) Blockers() []purge.Blocker {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.blockers)
 }
 
 // round runs one purge round and returns the delay before the next.
-func (r *Collector) round(ctx context.Context) (pause time.Duration) {
-	if _, ok := r.view(); !ok {
-		return r.opts.Interval
+func (c *Collector) round(ctx context.Context) (pause time.Duration) {
+	if _, ok := c.view(); !ok {
+		return c.opts.Interval
 	}
 
-	linked := &linkedRound{r: r, buckets: r.opts.Local.opts.Replica.Buckets()}
-	keys, next, err := r.opts.Local.candidates(ctx, r.ledPartitions(), r.after, r.limit, roundBytes, linked.weight)
+	linked := &linkedRound{r: c, buckets: c.opts.Local.opts.Replica.Buckets()}
+	keys, next, err := c.opts.Local.candidates(ctx, c.ledPartitions(), c.after, c.limit, roundBytes, linked.weight)
 	if ctx.Err() != nil {
-		return r.opts.Interval
+		return c.opts.Interval
 	}
 
 	if err != nil {
-		r.recordStopped([]purge.Blocker{{
-			Node:   r.opts.Local.opts.Replica.Self(),
+		c.recordStopped([]purge.Blocker{{
+			Node:   c.opts.Local.opts.Replica.Self(),
 			Reason: "failed to read purge candidates: " + err.Error(),
 		}})
-		return r.opts.Interval
+		return c.opts.Interval
 	}
 
-	if blockers := r.transferBlockers(); len(keys) > 0 && len(blockers) > 0 {
-		r.metrics.blocked.Inc()
-		r.recordStopped(append(blockers, r.downBlockers()...))
-		return r.opts.Interval
+	if blockers := c.transferBlockers(); len(keys) > 0 && len(blockers) > 0 {
+		c.metrics.blocked.Inc()
+		c.recordStopped(append(blockers, c.downBlockers()...))
+		return c.opts.Interval
 	}
 
 	// The round must begin after the other sites have responded, so that its epoch is new to them
@@ -185,46 +185,46 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 	numCandidates := len(keys)
 	linked.proposeAll(keys)
 	keys, keep := linked.check(ctx, keys)
-	v, _ := r.view()
+	v, _ := c.view()
 	v.Links = linked.buckets.LinkDigest()
 	v.Keep = keep
 	core := purge.New(v, keys)
-	r.runUntil(ctx, core, purge.Clearing)
+	c.runUntil(ctx, core, purge.Clearing)
 	linked.finish(ctx, core)
-	r.runUntil(ctx, core, purge.Done)
+	c.runUntil(ctx, core, purge.Done)
 	if ctx.Err() != nil {
 		// The round was cancelled, so its failures are not the fault of other nodes.
-		return r.opts.Interval
+		return c.opts.Interval
 	}
 
 	res := core.Result()
 	res.Blockers = linked.addBlockers(res.Blockers)
-	r.metrics.count(numCandidates, res)
+	c.metrics.count(numCandidates, res)
 	if res.Purged+res.Pruned > 0 {
-		r.opts.Logger.Debug("purged keys", "deleted", res.Purged, "pruned", res.Pruned)
+		c.opts.Logger.Debug("purged keys", "deleted", res.Purged, "pruned", res.Pruned)
 	}
 	if res.Stopped {
-		r.recordStopped(res.Blockers)
-		return r.opts.Interval
+		c.recordStopped(res.Blockers)
+		return c.opts.Interval
 	}
 
-	r.limit = r.opts.Keys
-	return r.recordResult(res, next)
+	c.limit = c.opts.Keys
+	return c.recordResult(res, next)
 }
 
 // transferBlockers returns the nodes whose transfers prevent a new epoch. No round should begin
 // while there are any. It could not finish, and its first steps would make every member flush its
 // memtables, whose compactions compete with the transfers.
-func (r *Collector) transferBlockers() []purge.Blocker {
-	return transferBlockers(r.opts.Local.opts.Replica.View())
+func (c *Collector) transferBlockers() []purge.Blocker {
+	return transferBlockers(c.opts.Local.opts.Replica.View())
 }
 
 // downBlockers returns the members that the failure detector considers to be down. They would block
 // a round too, and a transfer may be waiting for them.
-func (r *Collector) downBlockers() (blockers []purge.Blocker) {
-	members, _ := r.opts.MemberList.Members()
+func (c *Collector) downBlockers() (blockers []purge.Blocker) {
+	members, _ := c.opts.MemberList.Members()
 	for _, id := range members {
-		if !r.opts.MemberList.Alive(id) {
+		if !c.opts.MemberList.Alive(id) {
 			blockers = append(blockers, purge.Blocker{Node: id, Reason: "is down"})
 		}
 	}
@@ -232,10 +232,10 @@ func (r *Collector) downBlockers() (blockers []purge.Blocker) {
 }
 
 // ledPartitions returns the partitions whose purge this node leads, in ascending order.
-func (r *Collector) ledPartitions() (partitions []uint32) {
-	v := r.opts.Local.opts.Replica.View()
+func (c *Collector) ledPartitions() (partitions []uint32) {
+	v := c.opts.Local.opts.Replica.View()
 	for p := range v.Ring().Config().Partitions {
-		if isLeader(v.Placement(p), r.opts.Local.opts.Replica.Self(), r.opts.MemberList.Alive) {
+		if isLeader(v.Placement(p), c.opts.Local.opts.Replica.Self(), c.opts.MemberList.Alive) {
 			partitions = append(partitions, uint32(p))
 		}
 	}
@@ -251,13 +251,13 @@ func isLeader(pl ring.Placement, self ring.NodeID, isAlive func(ring.NodeID) boo
 
 // view returns this node's current view of the cluster. It reads the ring before the member list,
 // so that the member list is at least as recent as the ring.
-func (r *Collector) view() (purge.View, bool) {
-	v := r.opts.Local.opts.Replica.View()
+func (c *Collector) view() (purge.View, bool) {
+	v := c.opts.Local.opts.Replica.View()
 	if v == nil {
 		return purge.View{}, false
 	}
 
-	members, _ := r.opts.MemberList.Members()
+	members, _ := c.opts.MemberList.Members()
 	return purge.View{
 		Epoch:   v.Epoch(),
 		Members: members,
@@ -269,36 +269,36 @@ func (r *Collector) view() (purge.View, bool) {
 
 // recordStopped records the nodes that caused a round to abort. The next round retries from the
 // same position with only a few keys.
-func (r *Collector) recordStopped(blockers []purge.Blocker) {
-	r.limit = min(probeKeys, r.opts.Keys)
-	r.publish(r.last, r.sweep, reasons(blockers))
+func (c *Collector) recordStopped(blockers []purge.Blocker) {
+	c.limit = min(probeKeys, c.opts.Keys)
+	c.publish(c.last, c.sweep, reasons(blockers))
 }
 
 // recordResult records the result of a round that ran to completion, and returns the delay before
 // the next round.
-func (r *Collector) recordResult(res purge.Result, next object.Ref) time.Duration {
+func (c *Collector) recordResult(res purge.Result, next object.Ref) time.Duration {
 	for _, b := range res.Blockers {
-		r.sweep[b.Node] = b.Reason
+		c.sweep[b.Node] = b.Reason
 	}
 
-	r.after = next
+	c.after = next
 	if next != (object.Ref{}) {
 		// The scan is not finished. Keep reporting the blockers of the previous scan, which may
 		// apply to the remaining keys.
-		r.publish(r.last, r.sweep)
+		c.publish(c.last, c.sweep)
 		if res.Purged+res.Pruned > 0 {
 			return 0
 		}
-		return r.opts.Interval
+		return c.opts.Interval
 	}
 
-	r.publish(r.sweep)
-	r.last = r.sweep
-	r.sweep = map[ring.NodeID]string{}
-	if len(r.last) > 0 {
-		return r.opts.Interval
+	c.publish(c.sweep)
+	c.last = c.sweep
+	c.sweep = map[ring.NodeID]string{}
+	if len(c.last) > 0 {
+		return c.opts.Interval
 	}
-	return max(r.opts.Interval, r.opts.SweepPause)
+	return max(c.opts.Interval, c.opts.SweepPause)
 }
 
 func reasons(blockers []purge.Blocker) map[ring.NodeID]string {
@@ -311,7 +311,7 @@ func reasons(blockers []purge.Blocker) map[ring.NodeID]string {
 
 // publish sets the reported blockers to the union of the maps. If a node occurs in several maps,
 // the last reason wins.
-func (r *Collector) publish(maps ...map[ring.NodeID]string) {
+func (c *Collector) publish(maps ...map[ring.NodeID]string) {
 	all := map[ring.NodeID]string{}
 	for _, m := range maps {
 		for id, reason := range m {
@@ -325,17 +325,17 @@ func (r *Collector) publish(maps ...map[ring.NodeID]string) {
 	}
 
 	slices.SortFunc(list, func(a, b purge.Blocker) int { return a.Node.Compare(b.Node) })
-	r.mu.Lock()
-	before := r.blockers
-	r.blockers = list
-	r.mu.Unlock()
+	c.mu.Lock()
+	before := c.blockers
+	c.blockers = list
+	c.mu.Unlock()
 
 	if sameNodes(before, list) {
 		return
 	}
 
 	for _, b := range list {
-		r.opts.Logger.Debug("purge is blocked", "peer", r.opts.PeerName(b.Node), "reason", b.Reason)
+		c.opts.Logger.Debug("purge is blocked", "peer", c.opts.PeerName(b.Node), "reason", b.Reason)
 	}
 }
 
@@ -351,17 +351,17 @@ const purgeCalls = 16
 const purgeBytes = 256 << 10
 
 // runUntil runs the steps of a round that precede the given step.
-func (r *Collector) runUntil(ctx context.Context, core *purge.Round, step purge.Step) {
+func (c *Collector) runUntil(ctx context.Context, core *purge.Round, step purge.Step) {
 	for core.Step() < step {
-		r.runStep(ctx, core)
+		c.runStep(ctx, core)
 	}
 }
 
 // runStep sends the requests of the current step concurrently, and reports the replies to core.
-func (r *Collector) runStep(ctx context.Context, core *purge.Round) {
+func (c *Collector) runStep(ctx context.Context, core *purge.Round) {
 	requests := core.Calls()
 	if requests[0].Step == purge.Bumping {
-		r.bump(ctx, core, requests[0].Epoch)
+		c.bump(ctx, core, requests[0].Epoch)
 		return
 	}
 
@@ -371,7 +371,7 @@ func (r *Collector) runStep(ctx context.Context, core *purge.Round) {
 
 	for i, a := range requests {
 		calls.Go(func() error {
-			reports[i] = r.send(ctx, core, a)
+			reports[i] = c.send(ctx, core, a)
 			return nil
 		})
 	}
@@ -384,7 +384,7 @@ func (r *Collector) runStep(ctx context.Context, core *purge.Round) {
 
 // send sends a request to one member, split into as many messages as needed. It returns a function
 // that reports the outcome to core.
-func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (report func()) {
+func (c *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (report func()) {
 	failed := func(reason string) func() {
 		return func() { core.Failed(a.Step, a.To, reason) }
 	}
@@ -393,7 +393,7 @@ func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (
 	if a.Step == purge.Clearing || a.Step == purge.Purging {
 		done := 0
 		for _, req := range parts {
-			n, err := r.purge(ctx, a.To, req)
+			n, err := c.purge(ctx, a.To, req)
 			if err != nil {
 				return failed("request failed: " + err.Error())
 			}
@@ -405,7 +405,7 @@ func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (
 	replies := make([]purge.Verification, len(parts))
 	for i, req := range parts {
 		var err error
-		if replies[i], err = r.verify(ctx, a.To, req); err != nil {
+		if replies[i], err = c.verify(ctx, a.To, req); err != nil {
 			return failed("request failed: " + err.Error())
 		}
 	}
@@ -417,31 +417,31 @@ func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (
 	return func() { core.Verified(a.Step, a.To, all) }
 }
 
-func (r *Collector) verify(ctx context.Context, to ring.NodeID, req purge.Request) (purge.Verification, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout)
+func (c *Collector) verify(ctx context.Context, to ring.NodeID, req purge.Request) (purge.Verification, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.opts.CallTimeout)
 	defer cancel()
-	if to == r.opts.Local.opts.Replica.Self() {
-		return r.opts.Local.HandleVerify(ctx, req)
+	if to == c.opts.Local.opts.Replica.Self() {
+		return c.opts.Local.HandleVerify(ctx, req)
 	}
-	return verifyMethod.Call(ctx, r.opts.Peers, to, req)
+	return verifyMethod.Call(ctx, c.opts.Peers, to, req)
 }
 
-func (r *Collector) purge(ctx context.Context, to ring.NodeID, req purge.Request) (done uint32, err error) {
-	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout)
+func (c *Collector) purge(ctx context.Context, to ring.NodeID, req purge.Request) (done uint32, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.opts.CallTimeout)
 	defer cancel()
-	if to == r.opts.Local.opts.Replica.Self() {
-		return r.opts.Local.HandlePurge(ctx, req)
+	if to == c.opts.Local.opts.Replica.Self() {
+		return c.opts.Local.HandlePurge(ctx, req)
 	}
-	return purgeMethod.Call(ctx, r.opts.Peers, to, req)
+	return purgeMethod.Call(ctx, c.opts.Peers, to, req)
 }
 
 // bump requests a new epoch from the member that is responsible for incrementing it, and reports
 // the result to core. The new epoch must exceed the argument above.
-func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
-	_, bumper := r.opts.MemberList.Members()
+func (c *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
+	_, bumper := c.opts.MemberList.Members()
 	if bumper.IsZero() {
 		core.BumpFailed([]purge.Blocker{{
-			Node:   r.opts.Local.opts.Replica.Self(),
+			Node:   c.opts.Local.opts.Replica.Self(),
 			Reason: "found no active member that can raise the epoch",
 		}})
 		return
@@ -449,18 +449,18 @@ func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 
 	// Extend the timeout, because the member rate-limits epoch increments and may wait up to
 	// Interval before it starts.
-	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout+r.opts.Interval)
+	ctx, cancel := context.WithTimeout(ctx, c.opts.CallTimeout+c.opts.Interval)
 	defer cancel()
 
 	var bumped BumpReply
 	var err error
-	if bumper == r.opts.Local.opts.Replica.Self() {
-		bumped, err = r.opts.Local.HandleBump(ctx, above)
+	if bumper == c.opts.Local.opts.Replica.Self() {
+		bumped, err = c.opts.Local.HandleBump(ctx, above)
 	} else {
-		bumped, err = bumpMethod.Call(ctx, r.opts.Peers, bumper, above)
+		bumped, err = bumpMethod.Call(ctx, c.opts.Peers, bumper, above)
 	}
 
-	v, ok := r.view()
+	v, ok := c.view()
 	switch {
 	case err != nil:
 		core.BumpFailed([]purge.Blocker{{Node: bumper, Reason: "failed to raise the epoch: " + err.Error()}})
@@ -468,7 +468,7 @@ func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 		core.BumpFailed(bumped.Blockers)
 	case !ok || v.Epoch < bumped.Epoch:
 		core.BumpFailed([]purge.Blocker{{
-			Node:   r.opts.Local.opts.Replica.Self(),
+			Node:   c.opts.Local.opts.Replica.Self(),
 			Reason: "has not installed the new epoch",
 		}})
 	default:

@@ -53,21 +53,21 @@ func newBumper(f Epoch, r *replica.Replica, interval time.Duration) *bumper {
 
 // bump returns an epoch that exceeds the argument above and that every member has installed. If
 // there is no such epoch, the reply lists the nodes that prevent an increment.
-func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
+func (b *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	select {
-	case r.sem <- struct{}{}:
-		defer func() { <-r.sem }()
+	case b.sem <- struct{}{}:
+		defer func() { <-b.sem }()
 	case <-ctx.Done():
 		return BumpReply{}, ctx.Err()
 	}
 
-	if r.reached > above {
-		return BumpReply{Epoch: r.reached}, nil
+	if b.reached > above {
+		return BumpReply{Epoch: b.reached}, nil
 	}
 
 	// All members start their purge rounds at the same time. Wait briefly, so that one increment
 	// serves all their requests.
-	pause := time.NewTimer(max(time.Until(r.last.Add(r.interval)), r.interval/8))
+	pause := time.NewTimer(max(time.Until(b.last.Add(b.interval)), b.interval/8))
 	defer pause.Stop()
 
 	select {
@@ -77,12 +77,12 @@ func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	}
 
 	// A new epoch interrupts every transfer, and a transfer that keeps restarting may never finish.
-	if nodes := transferBlockers(r.replica.View()); len(nodes) > 0 {
+	if nodes := transferBlockers(b.replica.View()); len(nodes) > 0 {
 		return BumpReply{Blockers: nodes}, nil
 	}
 
-	r.last = time.Now()
-	epoch, err := r.epoch.Bump(ctx)
+	b.last = time.Now()
+	epoch, err := b.epoch.Bump(ctx)
 	var missing *EpochError
 	switch {
 	case errors.As(err, &missing) && len(missing.Missing) > 0:
@@ -91,7 +91,7 @@ func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 		return BumpReply{}, err
 	}
 
-	r.reached = epoch
+	b.reached = epoch
 	return BumpReply{Epoch: epoch}, nil
 }
 

@@ -28,8 +28,8 @@ const (
 
 // RunHiddenScan erases hidden values in the partitions that this node leads, until ctx is done. The
 // node must have a ring. pressure returns the node's load from 0 to 1; see package throttle.
-func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) error {
-	partitions := r.opts.Local.opts.Replica.View().Ring().Config().Partitions
+func (c *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) error {
+	partitions := c.opts.Local.opts.Replica.View().Ring().Config().Partitions
 	interval := hiddenScanPeriod / time.Duration(partitions)
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -44,8 +44,8 @@ func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) 
 		}
 
 		partition := uint32(i % partitions)
-		if err := r.scanForHidden(ctx, partition, pressure); err != nil && ctx.Err() == nil {
-			r.opts.Logger.Warn("failed to erase the hidden values of deleted keys; will retry in a day",
+		if err := c.scanForHidden(ctx, partition, pressure); err != nil && ctx.Err() == nil {
+			c.opts.Logger.Warn("failed to erase the hidden values of deleted keys; will retry in a day",
 				"partition", partition, "err", err)
 		}
 	}
@@ -54,15 +54,15 @@ func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) 
 // scanForHidden erases the hidden values of one partition if this node leads it. It does nothing
 // while a member is down, and skips the buckets whose link is down, because no purge could follow.
 // An error in one bucket does not keep it from scanning the others. It returns the first error.
-func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressure func() float64) error {
-	members, _ := r.opts.MemberList.Members()
-	local := r.opts.Local.opts.Replica
-	isDown := func(id ring.NodeID) bool { return id != local.Self() && !r.opts.MemberList.Alive(id) }
-	if slices.ContainsFunc(members, isDown) || !slices.Contains(r.ledPartitions(), partition) {
+func (c *Collector) scanForHidden(ctx context.Context, partition uint32, pressure func() float64) error {
+	members, _ := c.opts.MemberList.Members()
+	local := c.opts.Local.opts.Replica
+	isDown := func(id ring.NodeID) bool { return id != local.Self() && !c.opts.MemberList.Alive(id) }
+	if slices.ContainsFunc(members, isDown) || !slices.Contains(c.ledPartitions(), partition) {
 		return nil
 	}
 
-	linked := &linkedRound{r: r, buckets: local.Buckets()}
+	linked := &linkedRound{r: c, buckets: local.Buckets()}
 	var firstErr error
 	for _, b := range linked.buckets.Buckets() {
 		if !b.Properties.Mode.CanHideValues() || linked.weight(b.StoredName()) == 0 {
@@ -72,7 +72,7 @@ func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressur
 		for after := (object.Ref{Partition: partition, Bucket: b.StoredName()}); after != (object.Ref{}); {
 			start := time.Now()
 			var err error
-			if after, err = r.opts.Local.eraseHiddenAfter(b.Name, after); err != nil {
+			if after, err = c.opts.Local.eraseHiddenAfter(b.Name, after); err != nil {
 				firstErr = cmp.Or(firstErr, fmt.Errorf("bucket %s: %w", b.Name, err))
 				break
 			}

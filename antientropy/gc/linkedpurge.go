@@ -81,18 +81,18 @@ var errLinkChanged = errors.New("the link was changed during the request")
 // HandleCheck reports which keys of a proposal all owners at this site hold on disk. It deletes
 // nothing, but an owner may rewrite a key; see [PurgeServer.verifyDelete]. It agrees to no key
 // while partitions move at this site, because [Collector.HandleFinish] could not succeed.
-func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal) (Consent, error) {
-	core, err := r.newProposedRound(b, p)
+func (c *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal) (Consent, error) {
+	core, err := c.newProposedRound(b, p)
 	if err != nil {
 		return Consent{}, err
 	}
 
-	if blockers := r.transferBlockers(); len(blockers) > 0 {
-		return Consent{Obstacle: r.describe(blockers)}, nil
+	if blockers := c.transferBlockers(); len(blockers) > 0 {
+		return Consent{Obstacle: c.describe(blockers)}, nil
 	}
 
-	r.runUntil(ctx, core, purge.Bumping)
-	consent := Consent{Keep: core.KeptActors(), Obstacle: r.describe(core.Blockers())}
+	c.runUntil(ctx, core, purge.Bumping)
+	consent := Consent{Keep: core.KeptActors(), Obstacle: c.describe(core.Blockers())}
 	agreed := keysOf(core, b)
 	for i, k := range p.Keys {
 		if agreed[k.Key] {
@@ -106,23 +106,23 @@ func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal
 // HandleFinish runs a complete round for the keys of a proposal. All owners at the proposing site
 // must have confirmed them. It returns an error if the round was aborted, but not if single keys
 // were blocked.
-func (r *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposal) ([]Observation, error) {
-	core, err := r.newProposedRound(b, p)
+func (c *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposal) ([]Observation, error) {
+	core, err := c.newProposedRound(b, p)
 	if err != nil {
 		return nil, err
 	}
 
-	r.runUntil(ctx, core, purge.Done)
+	c.runUntil(ctx, core, purge.Done)
 	res := core.Result()
-	r.metrics.count(len(p.Keys), res)
+	c.metrics.count(len(p.Keys), res)
 	if res.Stopped {
-		return nil, errors.New(cmp.Or(r.describe(res.Blockers), "the round was aborted"))
+		return nil, errors.New(cmp.Or(c.describe(res.Blockers), "the round was aborted"))
 	}
 
 	var observations []Observation
 	stored := b.StoredName()
 	for i, k := range p.Keys {
-		if v, ok := core.Observed()[r.refOf(stored, k.Key)]; ok {
+		if v, ok := core.Observed()[c.refOf(stored, k.Key)]; ok {
 			observations = append(observations, Observation{Index: i, Vector: v})
 		}
 	}
@@ -130,17 +130,17 @@ func (r *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposa
 }
 
 // refOf returns the Ref of a key at this site. The node must have a ring.
-func (r *Collector) refOf(stored, key string) object.Ref {
-	partitions := r.opts.Local.opts.Replica.View().Ring().Config().Partitions
+func (c *Collector) refOf(stored, key string) object.Ref {
+	partitions := c.opts.Local.opts.Replica.View().Ring().Config().Partitions
 	return object.Ref{Partition: uint32(ring.Partition(stored, key, partitions)), Bucket: stored, Key: key}
 }
 
 // newProposedRound starts a round for the keys that the other site of bucket b has proposed.
-func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round, error) {
-	local := r.opts.Local.opts.Replica
+func (c *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round, error) {
+	local := c.opts.Local.opts.Replica
 	stored := b.StoredName()
 	buckets := local.Buckets()
-	v, ok := r.view()
+	v, ok := c.view()
 	if current := buckets.Find(b.Name); !ok || current.Link.ID != b.Link.ID || current.Link.Peer.ID != b.Link.Peer.ID {
 		return nil, errLinkChanged
 	}
@@ -153,7 +153,7 @@ func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round,
 			return nil, errors.New("a proposed key has no object or no valid action")
 		}
 		keys[i] = purge.Key{
-			Ref:    r.refOf(stored, k.Key),
+			Ref:    c.refOf(stored, k.Key),
 			Hash:   k.Object.Hash(stored, k.Key),
 			Action: k.Action,
 			Vector: k.Object.Vector,
@@ -164,10 +164,10 @@ func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round,
 	return purge.New(v, keys), nil
 }
 
-func (r *Collector) describe(blockers []purge.Blocker) string {
+func (c *Collector) describe(blockers []purge.Blocker) string {
 	var texts []string
 	for _, b := range blockers {
-		texts = append(texts, r.opts.PeerName(b.Node)+" "+b.Reason)
+		texts = append(texts, c.opts.PeerName(b.Node)+" "+b.Reason)
 	}
 	return strings.Join(texts, "; ")
 }

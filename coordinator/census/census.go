@@ -120,20 +120,20 @@ type countRequest struct {
 
 // Count returns a page of counts, or a [*coordinator.QuorumError] if no owner of some partition
 // responds. ctx must have a deadline.
-func (s *Census) Count(ctx context.Context, req Request) (Page, error) {
-	page, err := s.gather(ctx, req, nil)
+func (c *Census) Count(ctx context.Context, req Request) (Page, error) {
+	page, err := c.gather(ctx, req, nil)
 	// A node that has just recovered is missing the writes that are still stored as hints, so its
 	// counts may be too low. If the replies show that such a node is up, count again using other
 	// owners.
-	if slices.ContainsFunc(page.lagging, s.c.Health.IsUsable) {
-		return s.gather(ctx, req, page.lagging)
+	if slices.ContainsFunc(page.lagging, c.c.Health.IsUsable) {
+		return c.gather(ctx, req, page.lagging)
 	}
 	return page, err
 }
 
 // gather counts each partition once, avoiding the owners in lagging where possible.
-func (s *Census) gather(ctx context.Context, req Request, lagging []ring.NodeID) (Page, error) {
-	v := s.c.Replica.View()
+func (c *Census) gather(ctx context.Context, req Request, lagging []ring.NodeID) (Page, error) {
+	v := c.c.Replica.View()
 	if v == nil {
 		return Page{}, rpc.ErrNotReady
 	}
@@ -150,7 +150,7 @@ func (s *Census) gather(ctx context.Context, req Request, lagging []ring.NodeID)
 	}
 
 	for len(pending) > 0 {
-		shares, ok := s.assignPartitions(pending, failed, lagging)
+		shares, ok := c.assignPartitions(pending, failed, lagging)
 		if !ok || ctx.Err() != nil {
 			return Page{}, &coordinator.QuorumError{
 				Op:       "list",
@@ -164,7 +164,7 @@ func (s *Census) gather(ctx context.Context, req Request, lagging []ring.NodeID)
 		var calls sync.WaitGroup
 		for node, partitions := range shares {
 			calls.Go(func() {
-				page, err := s.countAt(ctx, node, countRequest{req, partitions})
+				page, err := c.countAt(ctx, node, countRequest{req, partitions})
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
@@ -178,15 +178,15 @@ func (s *Census) gather(ctx context.Context, req Request, lagging []ring.NodeID)
 		calls.Wait()
 	}
 
-	return addPages(pages, s.pageSize), nil
+	return addPages(pages, c.pageSize), nil
 }
 
 // assignPartitions assigns each partition to an owner that has not failed, preferring one that is
 // usable and not lagging. ok is false if all owners of a partition have failed.
-func (s *Census) assignPartitions(
+func (c *Census) assignPartitions(
 	partitions []uint32, failed []coordinator.ReplicaError, lagging []ring.NodeID,
 ) (shares map[ring.NodeID][]uint32, ok bool) {
-	v := s.c.Replica.View()
+	v := c.c.Replica.View()
 	shares = map[ring.NodeID][]uint32{}
 	for _, p := range partitions {
 		owners := slices.DeleteFunc(slices.Clone(v.Placement(int(p)).Owners), func(id ring.NodeID) bool {
@@ -197,10 +197,10 @@ func (s *Census) assignPartitions(
 		}
 
 		best := slices.IndexFunc(owners, func(id ring.NodeID) bool {
-			return s.c.Health.IsUsable(id) && !slices.Contains(lagging, id)
+			return c.c.Health.IsUsable(id) && !slices.Contains(lagging, id)
 		})
 		if best < 0 {
-			best = max(0, slices.IndexFunc(owners, s.c.Health.IsUsable))
+			best = max(0, slices.IndexFunc(owners, c.c.Health.IsUsable))
 		}
 
 		owner := owners[best]
@@ -212,11 +212,11 @@ func (s *Census) assignPartitions(
 
 // countAt sends req to node. It does not record the latency, because a count is slow even on a
 // healthy node.
-func (s *Census) countAt(ctx context.Context, node ring.NodeID, req countRequest) (Page, error) {
-	if node == s.c.Replica.Self() {
-		return s.handleCount(ctx, req)
+func (c *Census) countAt(ctx context.Context, node ring.NodeID, req countRequest) (Page, error) {
+	if node == c.c.Replica.Self() {
+		return c.handleCount(ctx, req)
 	}
-	return countMethod.Call(ctx, s.c.Options.Peers, node, req)
+	return countMethod.Call(ctx, c.c.Options.Peers, node, req)
 }
 
 // addPages sums the pages of several owners. The result has at most size buckets, and ends at the
@@ -249,35 +249,35 @@ func addPages(pages []Page, size int) (sum Page) {
 
 // handleCount counts the requested partitions. This node must own them for the whole count, because
 // a partition that is bootstrapping or was handed off lacks keys.
-func (s *Census) handleCount(ctx context.Context, req countRequest) (Page, error) {
+func (c *Census) handleCount(ctx context.Context, req countRequest) (Page, error) {
 	select {
-	case s.running <- struct{}{}:
-		defer func() { <-s.running }()
+	case c.running <- struct{}{}:
+		defer func() { <-c.running }()
 	case <-ctx.Done():
 		return Page{}, ctx.Err()
 	}
 
-	if err := s.checkOwner(req.Partitions); err != nil {
+	if err := c.checkOwner(req.Partitions); err != nil {
 		return Page{}, err
 	}
 
-	hints := s.store.Hints().Totals() // Read these first, because hints may be delivered during the count.
-	page, err := s.countLocal(ctx, req)
+	hints := c.store.Hints().Totals() // Read these first, because hints may be delivered during the count.
+	page, err := c.countLocal(ctx, req)
 	for _, h := range hints {
 		page.lagging = append(page.lagging, h.Target)
 	}
 
-	return page, cmp.Or(err, s.checkOwner(req.Partitions))
+	return page, cmp.Or(err, c.checkOwner(req.Partitions))
 }
 
-func (s *Census) checkOwner(partitions []uint32) error {
-	v := s.c.Replica.View()
+func (c *Census) checkOwner(partitions []uint32) error {
+	v := c.c.Replica.View()
 	if v == nil {
 		return rpc.ErrNotReady
 	}
 
 	for _, p := range partitions {
-		if int(p) >= v.Ring().Config().Partitions || !slices.Contains(v.Placement(int(p)).Owners, s.c.Replica.Self()) {
+		if int(p) >= v.Ring().Config().Partitions || !slices.Contains(v.Placement(int(p)).Owners, c.c.Replica.Self()) {
 			return fmt.Errorf("%w: not an owner of partition %d", replica.ErrStaleRing, p)
 		}
 	}

@@ -14,7 +14,7 @@ var countMethod = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequ
 const maxPatterns = 1 << 16
 
 // Handlers returns the RPC handler that counts keys for other nodes.
-func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Handle(s.handleCount)} }
+func (c *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Handle(c.handleCount)} }
 
 func codeCountRequest(c *rpc.Codec, q *countRequest) {
 	c.Texts(1, &q.Patterns, maxPatterns)

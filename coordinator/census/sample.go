@@ -33,25 +33,25 @@ type sample struct {
 	records BucketCount
 }
 
-func (b *sample) isDelimited() bool {
-	_, delimiter := ring.CutDelimiter(b.stored)
+func (s *sample) isDelimited() bool {
+	_, delimiter := ring.CutDelimiter(s.stored)
 	return delimiter != ""
 }
 
 // places returns the number of places that the bucket takes on a page.
-func (b *sample) places() int {
-	if b.Largest != nil {
+func (s *sample) places() int {
+	if s.Largest != nil {
 		return rankedPlaces
 	}
 	return 1
 }
 
 // extrapolate scales a sample of covered partitions or leaves to their total number.
-func (b *sample) extrapolate(covered, total int) BucketCount {
-	count := b.BucketCount
-	count.Keys = scaleCount(b.Keys, covered, total)
-	count.Bytes = scaleCount(b.Bytes, covered, total)
-	count.LiveBytes = scaleCount(b.LiveBytes, covered, total)
+func (s *sample) extrapolate(covered, total int) BucketCount {
+	count := s.BucketCount
+	count.Keys = scaleCount(s.Keys, covered, total)
+	count.Bytes = scaleCount(s.Bytes, covered, total)
+	count.LiveBytes = scaleCount(s.LiveBytes, covered, total)
 	return count
 }
 
@@ -60,8 +60,8 @@ func scaleCount(n int64, from, to int) int64 {
 	return int64(math.Round(float64(n) * float64(to) / float64(from)))
 }
 
-func (s *Census) isFull(b *sample) bool {
-	return b.rows >= s.sampleRows || b.Bytes >= int64(s.sampleBytes)
+func (c *Census) isFull(b *sample) bool {
+	return b.rows >= c.sampleRows || b.Bytes >= int64(c.sampleBytes)
 }
 
 // localCount is the state of one countRequest on an owner.
@@ -73,8 +73,8 @@ type localCount struct {
 	places  int                // the places on the page that samples take
 }
 
-func (s *Census) countLocal(ctx context.Context, req countRequest) (page Page, _ error) {
-	l := localCount{Census: s, req: req, samples: map[string]*sample{}}
+func (c *Census) countLocal(ctx context.Context, req countRequest) (page Page, _ error) {
+	l := localCount{Census: c, req: req, samples: map[string]*sample{}}
 	for i, partition := range req.Partitions {
 		if err := l.countKeys(ctx, i); err != nil {
 			return page, err
@@ -210,9 +210,9 @@ func (l *localCount) read(ctx context.Context, partition uint32, b *sample) erro
 	return nil
 }
 
-func (b *sample) addRow(row BucketCount) {
-	b.rows++
-	b.add(row)
+func (s *sample) addRow(row BucketCount) {
+	s.rows++
+	s.add(row)
 }
 
 func (l *localCount) countRow(e object.Entry, mode datatype.Mode, nowMS int64) BucketCount {

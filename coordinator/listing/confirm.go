@@ -48,29 +48,29 @@ func (h *rowHasher) sum(isDone bool, upTo string) uint64 {
 }
 
 // checkMergeable aborts the round if the source is abridged, and a differs from it.
-func (g *round) checkMergeable(a *scanReply) {
-	if g.source != nil && g.source.isAbridged() && a.Hash != g.source.reply.Hash {
-		g.abortErr = cmp.Or(g.abortErr, errOwnersDiffer)
+func (rd *round) checkMergeable(a *scanReply) {
+	if rd.source != nil && rd.source.isAbridged() && a.Hash != rd.source.reply.Hash {
+		rd.abortErr = cmp.Or(rd.abortErr, errOwnersDiffer)
 	}
 }
 
 // checkHashes compares the hashes that have arrived with the rows of the source. An owner whose
 // hash matches votes as if it had sent those rows. Any other owner may be queried again, for its
 // rows. The hashes are kept for as long as a source can be expected in time.
-func (g *round) checkHashes() {
+func (rd *round) checkHashes() {
 	isTimelySource := func(call *listCall) bool { return !call.hashOnly && !call.slow }
-	if len(g.hashes) == 0 || g.source == nil && slices.ContainsFunc(g.inFlight, isTimelySource) {
+	if len(rd.hashes) == 0 || rd.source == nil && slices.ContainsFunc(rd.inFlight, isTimelySource) {
 		return
 	}
 
-	for _, call := range g.hashes {
-		isConfirmed := g.source != nil && call.reply.Hash == g.source.reply.Hash
-		if !isConfirmed && (g.source != nil || call.reply.Dead <= fewDeadRows) {
-			g.omitsDead = false
-			g.checkMergeable(&call.reply)
+	for _, call := range rd.hashes {
+		isConfirmed := rd.source != nil && call.reply.Hash == rd.source.reply.Hash
+		if !isConfirmed && (rd.source != nil || call.reply.Dead <= fewDeadRows) {
+			rd.omitsDead = false
+			rd.checkMergeable(&call.reply)
 		}
 
-		for p := range g.currentParts(call) {
+		for p := range rd.currentParts(call) {
 			if !isConfirmed {
 				p.tally.Fail(call.node)
 				p.tally.Retry(call.node)
@@ -78,11 +78,11 @@ func (g *round) checkHashes() {
 			}
 
 			p.tally.Ack(call.node)
-			if g.req.Durable {
-				g.addRows(g.source, call.node) // isOnWriteQuorum needs the rows of each owner.
+			if rd.req.Durable {
+				rd.addRows(rd.source, call.node) // isOnWriteQuorum needs the rows of each owner.
 			}
 		}
 	}
 
-	g.hashes = nil
+	rd.hashes = nil
 }

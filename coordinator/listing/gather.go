@@ -136,34 +136,34 @@ func (l *Lister) newRound(req scanRequest, of Request, usesHashes bool) (*round,
 	return g, nil
 }
 
-// demoteSlowNodes makes g query last the nodes that were slow in an earlier round.
-func (g *round) demoteSlowNodes(earlier *round) {
+// demoteSlowNodes makes rd query last the nodes that were slow in an earlier round.
+func (rd *round) demoteSlowNodes(earlier *round) {
 	for _, call := range earlier.inFlight {
 		if call.slow {
-			g.rank[call.node] += len(g.rank)
+			rd.rank[call.node] += len(rd.rank)
 		}
 	}
 }
 
 // part returns the state of a partition that is being listed.
-func (g *round) part(partition uint32) *listPart { return &g.parts[int(partition)-g.first] }
+func (rd *round) part(partition uint32) *listPart { return &rd.parts[int(partition)-rd.first] }
 
 // place starts a partition's tally under the view v. It aborts the round if the partition may have
 // lost acknowledged writes, or has too few owners.
-func (g *round) place(p *listPart, v *ring.View, partition int) {
+func (rd *round) place(p *listPart, v *ring.View, partition int) {
 	p.pl = v.Placement(partition)
-	q := v.ReadQuorum(p.pl, g.cons.ReadDemand())
+	q := v.ReadQuorum(p.pl, rd.cons.ReadDemand())
 	p.tally = quorum.NewTally(q)
 
 	switch {
-	case q.InDoubt, g.cons.NeedsConsensus() && v.ConsensusQuorum(p.pl).InDoubt:
-		g.abortErr = coordinator.ErrInDoubt
-	case g.abortErr == nil && p.tally.Status() == quorum.Impossible:
-		g.causes = append(g.causes, coordinator.ReplicaError{
-			Node: g.l.c.Replica.Self(),
+	case q.InDoubt, rd.cons.NeedsConsensus() && v.ConsensusQuorum(p.pl).InDoubt:
+		rd.abortErr = coordinator.ErrInDoubt
+	case rd.abortErr == nil && p.tally.Status() == quorum.Impossible:
+		rd.causes = append(rd.causes, coordinator.ReplicaError{
+			Node: rd.l.c.Replica.Self(),
 			Err:  fmt.Errorf("%w: %d in partition %d", coordinator.ErrTooFewOwners, len(q.Voters), partition),
 		})
-		g.abortErr = g.failure(p, g.timedOut)
+		rd.abortErr = rd.failure(p, rd.timedOut)
 	}
 }
 
@@ -185,73 +185,73 @@ func (l *Lister) rankMembers(v *ring.View) map[ring.NodeID]int {
 
 // run queries nodes until every partition has its quorum, some partition can no longer reach it, or
 // ctx ends.
-func (g *round) run(ctx context.Context) error {
+func (rd *round) run(ctx context.Context) error {
 	callerCtx := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // Cancel the calls that are no longer needed.
 
-	g.l.c.Health.EarnHedge()
+	rd.l.c.Health.EarnHedge()
 	slow := time.NewTicker(peers.MinPatience)
 	defer slow.Stop()
 
-	hasOutstanding := func() bool { return len(g.inFlight) > 0 && g.abortErr == nil }
-	for g.checkHashes(); g.abortErr == nil; g.checkHashes() {
-		if unsatisfiable := g.sendScans(ctx); unsatisfiable != nil {
-			coordinator.Drain(ctx, coordinator.StragglersWait, g.ended, hasOutstanding, g.report)
-			g.checkHashes() // The error reports the votes.
-			return cmp.Or(g.abortErr, g.failure(unsatisfiable, g.timedOut))
+	hasOutstanding := func() bool { return len(rd.inFlight) > 0 && rd.abortErr == nil }
+	for rd.checkHashes(); rd.abortErr == nil; rd.checkHashes() {
+		if unsatisfiable := rd.sendScans(ctx); unsatisfiable != nil {
+			coordinator.Drain(ctx, coordinator.StragglersWait, rd.ended, hasOutstanding, rd.report)
+			rd.checkHashes() // The error reports the votes.
+			return cmp.Or(rd.abortErr, rd.failure(unsatisfiable, rd.timedOut))
 		}
 
-		if g.firstIncomplete() == nil {
+		if rd.firstIncomplete() == nil {
 			return nil
 		}
-		if len(g.inFlight) == 0 {
+		if len(rd.inFlight) == 0 {
 			continue // This node is shutting down, so the calls failed to start.
 		}
 
 		select {
-		case call := <-g.ended:
-			g.report(call)
+		case call := <-rd.ended:
+			rd.report(call)
 		case now := <-slow.C:
-			g.hedge(ctx, now)
+			rd.hedge(ctx, now)
 		case <-callerCtx.Done():
-			return g.failure(g.firstIncomplete(), true)
+			return rd.failure(rd.firstIncomplete(), true)
 		}
 	}
 
-	return g.abortErr
+	return rd.abortErr
 }
 
 // firstIncomplete returns the first partition that lacks its quorum, or nil if all quorums are met.
-func (g *round) firstIncomplete() *listPart {
-	for i := range g.parts {
-		if p := &g.parts[i]; !p.tally.Progress().IsMet() {
+func (rd *round) firstIncomplete() *listPart {
+	for i := range rd.parts {
+		if p := &rd.parts[i]; !p.tally.Progress().IsMet() {
 			return p
 		}
 	}
 	return nil
 }
 
-func (g *round) failure(p *listPart, timeout bool) error {
-	fail := &coordinator.QuorumError{Op: "list", Timeout: timeout, Causes: g.causes}
+func (rd *round) failure(p *listPart, timeout bool) error {
+	fail := &coordinator.QuorumError{Op: "list", Timeout: timeout, Causes: rd.causes}
 	return fail.WithVotes(p.tally.Progress())
 }
 
 // sendScans requests every partition that needs more replies, with one call per node. It returns a
 // partition that can no longer reach its quorum, or nil.
-func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
+func (rd *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 	calls := make(map[ring.NodeID]*listCall)
-	for i := range g.parts {
-		p := &g.parts[i]
+	for i := range rd.parts {
+		p := &rd.parts[i]
 		if p.tally.Status() == quorum.Impossible {
 			return p
 		}
 
-		for id, ok := p.tally.Next(g.rank); ok; id, ok = p.tally.Next(g.rank) {
+		for id, ok := p.tally.Next(rd.rank); ok; id, ok = p.tally.Next(rd.rank) {
 			if calls[id] == nil {
 				isNearest := len(calls) == 0
-				calls[id] = &listCall{node: id, hashOnly: g.allowsHashes && !isNearest}
-				calls[id].omitDead = g.omitsDead
+				calls[id] = &listCall{node: id, hashOnly: rd.allowsHashes && !isNearest}
+				calls[id].omitDead = rd.omitsDead
 			}
 
 			call := calls[id]
@@ -260,31 +260,31 @@ func (g *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 		}
 	}
 
-	g.allowsHashes = false
+	rd.allowsHashes = false
 	for _, call := range calls {
-		g.start(ctx, call)
+		rd.start(ctx, call)
 	}
 
 	return nil
 }
 
 // start runs call on another goroutine.
-func (g *round) start(ctx context.Context, call *listCall) {
+func (rd *round) start(ctx context.Context, call *listCall) {
 	call.began = time.Now()
-	g.inFlight = append(g.inFlight, call)
-	req := g.requestFor(call)
+	rd.inFlight = append(rd.inFlight, call)
+	req := rd.requestFor(call)
 
-	if !g.l.c.Tasks.Start(1) {
+	if !rd.l.c.Tasks.Start(1) {
 		call.err = rpc.ErrNotReady
-		g.report(call)
+		rd.report(call)
 		return
 	}
 
-	g.l.c.Tasks.Spawn(func() {
-		defer g.l.c.Tasks.Done(1)
-		g.execute(ctx, call, req)
+	rd.l.c.Tasks.Spawn(func() {
+		defer rd.l.c.Tasks.Done(1)
+		rd.execute(ctx, call, req)
 		select {
-		case g.ended <- call:
+		case rd.ended <- call:
 		case <-ctx.Done():
 		}
 	})
@@ -292,25 +292,25 @@ func (g *round) start(ctx context.Context, call *listCall) {
 
 // requestFor returns one node's part of the round's request. The limits are scaled by its share of
 // the partitions, with some headroom on the number of keys.
-func (g *round) requestFor(call *listCall) scanRequest {
-	part := float64(len(call.partitions)) / float64(len(g.parts))
-	req := g.req
+func (rd *round) requestFor(call *listCall) scanRequest {
+	part := float64(len(call.partitions)) / float64(len(rd.parts))
+	req := rd.req
 	req.Partitions = call.partitions
 	req.HashOnly = call.hashOnly
 	req.OmitDead = call.omitDead
 
-	mean := part * float64(g.req.Limit)
-	req.Limit = min(g.req.Limit, uint32(math.Ceil(mean+2*math.Sqrt(mean)))+4)
-	req.MaxRows = max(uint32(2*len(call.partitions)), uint32(part*float64(g.req.MaxRows)), 1)
-	req.MaxBytes = max(uint32(part*float64(g.req.MaxBytes)), 1)
+	mean := part * float64(rd.req.Limit)
+	req.Limit = min(rd.req.Limit, uint32(math.Ceil(mean+2*math.Sqrt(mean)))+4)
+	req.MaxRows = max(uint32(2*len(call.partitions)), uint32(part*float64(rd.req.MaxRows)), 1)
+	req.MaxBytes = max(uint32(part*float64(rd.req.MaxBytes)), 1)
 	return req
 }
 
 // execute performs call, and exchanges cluster maps with the node if it rejected any partition.
-func (g *round) execute(ctx context.Context, call *listCall, req scanRequest) {
-	c := g.l.c
+func (rd *round) execute(ctx context.Context, call *listCall, req scanRequest) {
+	c := rd.l.c
 	if call.node == c.Replica.Self() {
-		call.reply, call.err = g.l.handleScan(ctx, req)
+		call.reply, call.err = rd.l.handleScan(ctx, req)
 		call.refreshed = true
 		return
 	}
@@ -327,49 +327,49 @@ func (g *round) execute(ctx context.Context, call *listCall, req scanRequest) {
 }
 
 // scanTime returns how long call has taken beyond the round trip to its node. It may be negative.
-func (g *round) scanTime(call *listCall, now time.Time) time.Duration {
-	return now.Sub(call.began) - g.l.c.Health.Distance(call.node)
+func (rd *round) scanTime(call *listCall, now time.Time) time.Duration {
+	return now.Sub(call.began) - rd.l.c.Health.Distance(call.node)
 }
 
 // isOverdue reports whether call has taken listSlowAfter, or whether its node is silent and has
 // taken much longer than the others. A scan of one partition is short, so either sign suffices for
 // it.
-func (g *round) isOverdue(call *listCall, now time.Time) bool {
-	elapsed := g.scanTime(call, now)
-	isLate, isSilent := g.patience > 0 && elapsed >= g.patience, g.l.c.Health.IsSilent(call.node)
-	if len(g.parts) == 1 && (isLate || isSilent) {
+func (rd *round) isOverdue(call *listCall, now time.Time) bool {
+	elapsed := rd.scanTime(call, now)
+	isLate, isSilent := rd.patience > 0 && elapsed >= rd.patience, rd.l.c.Health.IsSilent(call.node)
+	if len(rd.parts) == 1 && (isLate || isSilent) {
 		return true
 	}
 	return elapsed >= listSlowAfter || isLate && isSilent
 }
 
 // hedge marks overdue calls as slow, so that their partitions are also requested from other owners.
-func (g *round) hedge(ctx context.Context, now time.Time) {
-	for _, call := range g.inFlight {
-		if call.slow || !g.isOverdue(call, now) {
+func (rd *round) hedge(ctx context.Context, now time.Time) {
+	for _, call := range rd.inFlight {
+		if call.slow || !rd.isOverdue(call, now) {
 			continue
 		}
 
 		// A long scan makes an otherwise idle node look silent. The hedge is therefore exempt from
 		// the budget only after the node has also missed a ping.
-		canBypass := g.canBypass(call)
-		if !g.l.c.Health.TryHedge(canBypass && call.missedPing.Load()) {
+		canBypass := rd.canBypass(call)
+		if !rd.l.c.Health.TryHedge(canBypass && call.missedPing.Load()) {
 			if canBypass {
-				g.ping(ctx, call)
+				rd.ping(ctx, call)
 			}
 			continue
 		}
 
 		call.slow = true
-		for p := range g.currentParts(call) {
+		for p := range rd.currentParts(call) {
 			p.tally.Hedge(call.node)
 		}
 	}
 }
 
 // ping sets call.missedPing on another goroutine.
-func (g *round) ping(ctx context.Context, call *listCall) {
-	c := g.l.c
+func (rd *round) ping(ctx context.Context, call *listCall) {
+	c := rd.l.c
 	if !c.Tasks.Start(1) {
 		return
 	}
@@ -381,9 +381,9 @@ func (g *round) ping(ctx context.Context, call *listCall) {
 }
 
 // canBypass reports whether the node of call is silent, and a responsive owner could replace it.
-func (g *round) canBypass(call *listCall) bool {
-	for p := range g.currentParts(call) {
-		if g.l.c.Health.CanBypassSilent(call.node, p.tally.Unqueried()) {
+func (rd *round) canBypass(call *listCall) bool {
+	for p := range rd.currentParts(call) {
+		if rd.l.c.Health.CanBypassSilent(call.node, p.tally.Unqueried()) {
 			return true
 		}
 	}
@@ -392,10 +392,10 @@ func (g *round) canBypass(call *listCall) bool {
 
 // currentParts iterates over the partitions of call whose placement has not changed since the call
 // was made.
-func (g *round) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
+func (rd *round) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
 	return func(yield func(*listPart, ring.PartitionVersion) bool) {
 		for i, pv := range call.partitions {
-			if p := g.part(pv.Partition); p.generation == call.generations[i] && !yield(p, pv) {
+			if p := rd.part(pv.Partition); p.generation == call.generations[i] && !yield(p, pv) {
 				return
 			}
 		}
@@ -403,33 +403,33 @@ func (g *round) currentParts(call *listCall) func(yield func(*listPart, ring.Par
 }
 
 // report records the result of a finished call.
-func (g *round) report(call *listCall) {
-	g.inFlight = slices.DeleteFunc(g.inFlight, func(c *listCall) bool { return c == call })
+func (rd *round) report(call *listCall) {
+	rd.inFlight = slices.DeleteFunc(rd.inFlight, func(c *listCall) bool { return c == call })
 	if call.err == nil {
-		call.err = checkReply(g.req.Span, call)
+		call.err = checkReply(rd.req.Span, call)
 	}
 	if errors.Is(call.err, replica.ErrGone) {
-		g.abortErr = call.err
+		rd.abortErr = call.err
 		return
 	}
 
 	rejected := call.reply.Rejected
 	responded := call.err == nil
 	if responded {
-		g.deadRows += int(call.reply.Dead)
-		g.patience = max(g.patience, peers.MinPatience, peers.SlowFactor*g.scanTime(call, time.Now()))
+		rd.deadRows += int(call.reply.Dead)
+		rd.patience = max(rd.patience, peers.MinPatience, peers.SlowFactor*rd.scanTime(call, time.Now()))
 	} else {
-		g.timedOut = g.timedOut || errors.Is(call.err, context.DeadlineExceeded)
-		g.causes = append(g.causes, coordinator.ReplicaError{Node: call.node, Err: call.err})
+		rd.timedOut = rd.timedOut || errors.Is(call.err, context.DeadlineExceeded)
+		rd.causes = append(rd.causes, coordinator.ReplicaError{Node: call.node, Err: call.err})
 	}
 
 	// An abridged reply cannot be merged with the rows of a source, so only its hash is of use.
-	if responded && (call.hasOnlyHash() || call.isAbridged() && g.source != nil) {
-		g.hashes = append(g.hashes, call)
+	if responded && (call.hasOnlyHash() || call.isAbridged() && rd.source != nil) {
+		rd.hashes = append(rd.hashes, call)
 		return
 	}
 
-	for p, pv := range g.currentParts(call) {
+	for p, pv := range rd.currentParts(call) {
 		if _, no := slices.BinarySearch(rejected, pv.Partition); responded && !no {
 			p.tally.Ack(call.node)
 		} else {
@@ -438,8 +438,8 @@ func (g *round) report(call *listCall) {
 	}
 
 	if responded {
-		g.addRows(call, call.node)
-		g.reassignRejected(call)
+		rd.addRows(call, call.node)
+		rd.reassignRejected(call)
 	}
 }
 
@@ -451,30 +451,30 @@ type ownerRow struct {
 
 // addRows adds the rows of a reply. They come from an owner, so they are valid even if their
 // partition already has its quorum.
-func (g *round) addRows(call *listCall, owner ring.NodeID) {
+func (rd *round) addRows(call *listCall, owner ring.NodeID) {
 	a := &call.reply
-	g.rows = slices.Grow(g.rows, len(a.Rows))
+	rd.rows = slices.Grow(rd.rows, len(a.Rows))
 	for _, e := range a.Rows {
-		g.rows = append(g.rows, ownerRow{e, owner})
+		rd.rows = append(rd.rows, ownerRow{e, owner})
 	}
 
-	if !a.Done && (g.done || g.req.Span.Compare(a.UpTo, g.upTo) < 0) {
-		g.done, g.upTo = false, a.UpTo
+	if !a.Done && (rd.done || rd.req.Span.Compare(a.UpTo, rd.upTo) < 0) {
+		rd.done, rd.upTo = false, a.UpTo
 	}
 
 	if len(a.Rejected) == 0 {
-		g.checkMergeable(a)
-		g.source = cmp.Or(g.source, call)
+		rd.checkMergeable(a)
+		rd.source = cmp.Or(rd.source, call)
 	}
 
 	// The caller will repeat the request, so waiting for other zones would waste a round trip.
-	if g.mustFit && g.isCutShort(a) {
-		g.abortErr = cmp.Or(g.abortErr, errPageTooLarge)
+	if rd.mustFit && rd.isCutShort(a) {
+		rd.abortErr = cmp.Or(rd.abortErr, errPageTooLarge)
 	}
 }
 
 // isCutShort reports whether a reply has reached the byte limit with too few rows for the page.
-func (g *round) isCutShort(a *scanReply) bool {
+func (rd *round) isCutShort(a *scanReply) bool {
 	bytes, values := 0, uint32(0)
 	for _, row := range a.Rows {
 		bytes += rowBytes(row)
@@ -483,21 +483,21 @@ func (g *round) isCutShort(a *scanReply) bool {
 		}
 	}
 
-	return bytes >= int(g.req.MaxBytes) && values < g.req.Limit-1 // See nextScan for the extra key.
+	return bytes >= int(rd.req.MaxBytes) && values < rd.req.Limit-1 // See nextScan for the extra key.
 }
 
 // reassignRejected looks up the placement of each partition that call's node rejected. If the
 // placement has changed, the replies received under the old one no longer count. If it has not, the
 // exchange of cluster maps has updated the node, which may be queried again.
-func (g *round) reassignRejected(call *listCall) {
+func (rd *round) reassignRejected(call *listCall) {
 	if len(call.reply.Rejected) == 0 {
 		return
 	}
 
-	v := g.l.c.Replica.View()
+	v := rd.l.c.Replica.View()
 	failed := false
 	for _, n := range call.reply.Rejected {
-		p := g.part(n)
+		p := rd.part(n)
 		pl := v.Placement(int(n))
 		switch {
 		case p.lookups == coordinator.MaxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
@@ -508,12 +508,12 @@ func (g *round) reassignRejected(call *listCall) {
 		default:
 			p.lookups++
 			p.generation++
-			g.place(p, v, int(n))
+			rd.place(p, v, int(n))
 		}
 	}
 
 	if failed {
-		g.causes = append(g.causes, coordinator.ReplicaError{
+		rd.causes = append(rd.causes, coordinator.ReplicaError{
 			Node: call.node,
 			Err:  fmt.Errorf("%w: %d partitions", replica.ErrStaleRing, len(call.reply.Rejected)),
 		})
@@ -559,12 +559,12 @@ func checkReply(span object.Span, call *listCall) error {
 
 // merged iterates over the keys in order, up to the last key that all replies cover. For each key,
 // it yields the merged row and the rows that the owners returned.
-func (g *round) merged() iter.Seq2[object.Entry, []ownerRow] {
-	compare := g.req.Span.Compare
-	slices.SortFunc(g.rows, func(a, b ownerRow) int { return compare(a.Ref.Key, b.Ref.Key) })
+func (rd *round) merged() iter.Seq2[object.Entry, []ownerRow] {
+	compare := rd.req.Span.Compare
+	slices.SortFunc(rd.rows, func(a, b ownerRow) int { return compare(a.Ref.Key, b.Ref.Key) })
 
 	return func(yield func(object.Entry, []ownerRow) bool) {
-		for rows := g.rows; len(rows) > 0 && (g.done || compare(rows[0].Ref.Key, g.upTo) <= 0); {
+		for rows := rd.rows; len(rows) > 0 && (rd.done || compare(rows[0].Ref.Key, rd.upTo) <= 0); {
 			e, n := rows[0].Entry, 1
 			for ; n < len(rows) && rows[n].Ref.Key == e.Ref.Key; n++ {
 				e.Object = object.Merge(e.Object, rows[n].Object)
@@ -579,18 +579,19 @@ func (g *round) merged() iter.Seq2[object.Entry, []ownerRow] {
 
 // isOnWriteQuorum reports whether a write quorum of owners returned exactly the merged row e.
 // responses holds the owners' rows for its key.
-func (g *round) isOnWriteQuorum(e object.Entry, responses []ownerRow) bool {
-	i := ring.Partition(g.req.Bucket, e.Ref.Key, g.total) - g.first
-	if i < 0 || i >= len(g.parts) {
+func (rd *round) isOnWriteQuorum(e object.Entry, responses []ownerRow) bool {
+	i := ring.Partition(rd.req.Bucket, e.Ref.Key, rd.total) - rd.first
+	if i < 0 || i >= len(rd.parts) {
 		return false // The reply has a key that was not requested.
 	}
 
-	p := &g.parts[i]
+	p := &rd.parts[i]
 	if p.generation > 0 {
 		return false // The placement has changed, and votes do not carry over to a new placement.
 	}
 
-	return p.pl.WriteQuorum(g.cons.WriteDemand()).IsMetBy(func(id ring.NodeID) bool {
-		return slices.ContainsFunc(responses, func(r ownerRow) bool { return r.owner == id && r.Object.Equal(e.Object) })
+	return p.pl.WriteQuorum(rd.cons.WriteDemand()).IsMetBy(func(id ring.NodeID) bool {
+		isEqual := func(r ownerRow) bool { return r.owner == id && r.Object.Equal(e.Object) }
+		return slices.ContainsFunc(responses, isEqual)
 	})
 }

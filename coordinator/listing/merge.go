@@ -73,154 +73,154 @@ func (h *heads) Pop() any {
 
 // run merges the partitions until the reply is full, the budget is spent, or no rows are left. It
 // reads at least one row per partition, and consumes at least one row if any exists.
-func (s *merger) run(ctx context.Context, partitions []uint32) (scanReply, error) {
-	if err := s.merge(ctx, partitions); err != nil {
+func (m *merger) run(ctx context.Context, partitions []uint32) (scanReply, error) {
+	if err := m.merge(ctx, partitions); err != nil {
 		return scanReply{}, err
 	}
 
-	if s.hasher != nil && (len(s.reply.Rows) > 0 || s.reply.Dead > 0 || !s.reply.Done) {
-		s.reply.Hash = s.hasher.sum(s.reply.Done, s.reply.UpTo)
+	if m.hasher != nil && (len(m.reply.Rows) > 0 || m.reply.Dead > 0 || !m.reply.Done) {
+		m.reply.Hash = m.hasher.sum(m.reply.Done, m.reply.UpTo)
 	}
-	return s.reply, nil
+	return m.reply, nil
 }
 
-func (s *merger) merge(ctx context.Context, partitions []uint32) error {
-	s.budget = max(int(s.req.MaxRows), len(partitions))
-	if err := s.begin(ctx, partitions); err != nil {
+func (m *merger) merge(ctx context.Context, partitions []uint32) error {
+	m.budget = max(int(m.req.MaxRows), len(partitions))
+	if err := m.begin(ctx, partitions); err != nil {
 		return err
 	}
 
-	s.reply.Rows = slices.Grow(s.reply.Rows, min(s.read, int(s.req.Limit)))
-	for len(s.heads) > 0 {
-		top := s.heads[0]
+	m.reply.Rows = slices.Grow(m.reply.Rows, min(m.read, int(m.req.Limit)))
+	for len(m.heads) > 0 {
+		top := m.heads[0]
 		row := top.rows[0]
 		top.rows = top.rows[1:]
-		if err := s.addRow(row); err != nil {
+		if err := m.addRow(row); err != nil {
 			return err
 		}
-		if s.isFull() {
-			s.reply.UpTo = row.Ref.Key
+		if m.isFull() {
+			m.reply.UpTo = row.Ref.Key
 			return nil
 		}
 
 		if len(top.rows) == 0 && !top.ended {
-			if s.budget == 0 {
-				s.reply.UpTo = row.Ref.Key
+			if m.budget == 0 {
+				m.reply.UpTo = row.Ref.Key
 				return nil
 			}
-			if err := s.refill(ctx, top, s.budget); err != nil {
+			if err := m.refill(ctx, top, m.budget); err != nil {
 				return err
 			}
 		}
 
 		if len(top.rows) == 0 {
-			heap.Pop(&s.heads)
+			heap.Pop(&m.heads)
 		} else {
-			heap.Fix(&s.heads, 0)
+			heap.Fix(&m.heads, 0)
 		}
 	}
 
-	s.reply.Done = true
+	m.reply.Done = true
 	return nil
 }
 
 // begin reads the first chunk of every partition. The chunk is about twice the number of rows that
 // a partition contributes when few keys are deleted. In total begin spends at most half of the
 // budget, but it reads at least one row per partition.
-func (s *merger) begin(ctx context.Context, partitions []uint32) error {
+func (m *merger) begin(ctx context.Context, partitions []uint32) error {
 	if len(partitions) == 0 {
 		return nil
 	}
 
-	limit := int(s.req.Limit)
-	chunk := max(1, min(limit, 1+2*limit/len(partitions), s.budget/(2*len(partitions)), maxChunk))
-	s.largestChunk = max(chunk, grownChunk, maxChunk/len(partitions))
-	if s.fetch != nil { // The rows that wait in the heads must not outgrow a page.
-		s.reader.KeepValues(min(maxKeptBytes, MaxBytes/(s.largestChunk*len(partitions))))
+	limit := int(m.req.Limit)
+	chunk := max(1, min(limit, 1+2*limit/len(partitions), m.budget/(2*len(partitions)), maxChunk))
+	m.largestChunk = max(chunk, grownChunk, maxChunk/len(partitions))
+	if m.fetch != nil { // The rows that wait in the heads must not outgrow a page.
+		m.reader.KeepValues(min(maxKeptBytes, MaxBytes/(m.largestChunk*len(partitions))))
 	}
 
 	all := make([]head, len(partitions))
 	for i, p := range partitions {
 		h := &all[i]
-		*h = head{partition: p, rest: s.req.Span, chunk: chunk}
+		*h = head{partition: p, rest: m.req.Span, chunk: chunk}
 		remaining := len(partitions) - i - 1 // Reserve one row for each remaining partition.
-		if err := s.refill(ctx, h, s.budget-remaining); err != nil {
+		if err := m.refill(ctx, h, m.budget-remaining); err != nil {
 			return err
 		}
 		if len(h.rows) > 0 {
-			s.heads = append(s.heads, h)
+			m.heads = append(m.heads, h)
 		}
 	}
 
-	heap.Init(&s.heads)
+	heap.Init(&m.heads)
 	return nil
 }
 
 // refill reads the next chunk of a partition, up to limit rows.
-func (s *merger) refill(ctx context.Context, h *head, limit int) error {
+func (m *merger) refill(ctx context.Context, h *head, limit int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 
 	n := min(h.chunk, limit)
-	rows, err := s.reader.Read(h.partition, h.rest, n)
+	rows, err := m.reader.Read(h.partition, h.rest, n)
 	if err != nil {
 		return err
 	}
 
-	s.budget -= len(rows)
-	s.read += len(rows)
+	m.budget -= len(rows)
+	m.read += len(rows)
 	if len(rows) > 0 {
 		h.rest = h.rest.Past(rows[len(rows)-1].Ref.Key)
 	}
 
 	h.rows = rows
 	h.ended = len(rows) < n
-	h.chunk = min(2*h.chunk, s.largestChunk)
+	h.chunk = min(2*h.chunk, m.largestChunk)
 	return nil
 }
 
 // addRow appends row to the reply, unless the request omits it, or its object has been purged since
 // it was read.
-func (s *merger) addRow(row object.Entry) error {
-	isVisible, isDead := s.classify(row.Object)
-	isOmitted := isDead && s.req.OmitDead
+func (m *merger) addRow(row object.Entry) error {
+	isVisible, isDead := m.classify(row.Object)
+	isOmitted := isDead && m.req.OmitDead
 
 	lacksContent := slices.ContainsFunc(row.Object.Siblings, mayLackContent) && !isComplete(row.Object)
-	if s.fetch != nil && lacksContent && !isOmitted {
-		o, err := s.fetch(row.Ref)
+	if m.fetch != nil && lacksContent && !isOmitted {
+		o, err := m.fetch(row.Ref)
 		if err != nil {
 			return err
 		}
 
 		row.Object = o
-		isVisible, isDead = s.classify(o)
+		isVisible, isDead = m.classify(o)
 	}
 
 	if row.Object.Absent() {
 		return nil
 	}
-	if s.hasher != nil {
-		s.hasher.add(row, isDead, s.req.NowMS)
+	if m.hasher != nil {
+		m.hasher.add(row, isDead, m.req.NowMS)
 	}
 
 	if isDead {
-		s.reply.Dead++
+		m.reply.Dead++
 	} else if isVisible {
-		s.liveRows++
+		m.liveRows++
 	}
 
 	if !isOmitted {
 		row.Ref = object.Ref{Key: row.Ref.Key}
-		s.reply.Rows = append(s.reply.Rows, row)
-		s.bytes += rowBytes(row)
+		m.reply.Rows = append(m.reply.Rows, row)
+		m.bytes += rowBytes(row)
 	}
 	return nil
 }
 
 // classify reports whether o probably has a live value, and whether it certainly has none.
-func (s *merger) classify(o object.Object) (isVisible, isDead bool) {
-	isVisible, isCertain := s.mode.Type().Visible(o, s.req.NowMS)
+func (m *merger) classify(o object.Object) (isVisible, isDead bool) {
+	isVisible, isCertain := m.mode.Type().Visible(o, m.req.NowMS)
 	return isVisible, !isVisible && isCertain
 }
 
@@ -237,4 +237,4 @@ func mayLackContent(s object.Sibling) bool {
 	return !s.Tombstone || s.ContentType == object.OmittedStateType
 }
 
-func (s *merger) isFull() bool { return s.liveRows >= s.req.Limit || s.bytes >= int(s.req.MaxBytes) }
+func (m *merger) isFull() bool { return m.liveRows >= m.req.Limit || m.bytes >= int(m.req.MaxBytes) }

@@ -20,8 +20,8 @@ const (
 )
 
 // String returns the name of the status.
-func (v Status) String() string {
-	return [...]string{"waiting", "done", "impossible", "not visible"}[v]
+func (s Status) String() string {
+	return [...]string{"waiting", "done", "impossible", "not visible"}[s]
 }
 
 // replicaState is the state of the request to one replica. The states are ordered by how likely

@@ -97,58 +97,58 @@ func (s Settings) append(dst []byte) []byte {
 	return append(dst, s.extra...)
 }
 
-func (r Member) append(dst []byte) []byte {
-	dst = protofield.AppendBytes(dst, memberID, r.ID[:])
-	dst = protofield.AppendText(dst, memberName, r.Name)
-	dst = protofield.AppendText(dst, memberRPC, r.RPC)
-	dst = protofield.AppendText(dst, memberHTTP, r.HTTP)
-	dst = protofield.AppendText(dst, memberGossip, r.Gossip)
-	dst = protofield.AppendText(dst, memberZone, r.Zone)
-	dst = protofield.AppendNumber(dst, memberWeight, uint64(r.Weight))
-	dst = protofield.AppendNumber(dst, memberState, uint64(r.State))
-	dst = protofield.AppendNumber(dst, memberBoot, r.Boot)
-	dst = protofield.AppendNumber(dst, memberVersion, r.Version)
-	if len(r.InSync) > 0 {
-		dst = protofield.AppendBytes(dst, memberInSync, r.InSync)
+func (m Member) append(dst []byte) []byte {
+	dst = protofield.AppendBytes(dst, memberID, m.ID[:])
+	dst = protofield.AppendText(dst, memberName, m.Name)
+	dst = protofield.AppendText(dst, memberRPC, m.RPC)
+	dst = protofield.AppendText(dst, memberHTTP, m.HTTP)
+	dst = protofield.AppendText(dst, memberGossip, m.Gossip)
+	dst = protofield.AppendText(dst, memberZone, m.Zone)
+	dst = protofield.AppendNumber(dst, memberWeight, uint64(m.Weight))
+	dst = protofield.AppendNumber(dst, memberState, uint64(m.State))
+	dst = protofield.AppendNumber(dst, memberBoot, m.Boot)
+	dst = protofield.AppendNumber(dst, memberVersion, m.Version)
+	if len(m.InSync) > 0 {
+		dst = protofield.AppendBytes(dst, memberInSync, m.InSync)
 	}
 
-	dst = protofield.AppendNumber(dst, memberEpoch, r.Epoch)
-	if !r.Successor.IsZero() {
-		dst = protofield.AppendBytes(dst, memberSuccessor, r.Successor[:])
+	dst = protofield.AppendNumber(dst, memberEpoch, m.Epoch)
+	if !m.Successor.IsZero() {
+		dst = protofield.AppendBytes(dst, memberSuccessor, m.Successor[:])
 	}
-	if r.Forced {
+	if m.Forced {
 		dst = protofield.AppendNumber(dst, memberForced, 1)
 	}
-	if len(r.Starts) > 0 {
-		dst = protofield.AppendBytes(dst, memberStarts, appendStarts(nil, r.Starts))
+	if len(m.Starts) > 0 {
+		dst = protofield.AppendBytes(dst, memberStarts, appendStarts(nil, m.Starts))
 	}
 
-	dst = protofield.AppendNumber(dst, memberSavedEpoch, r.SavedEpoch)
-	dst = protofield.AppendNumber(dst, memberFeatures, uint64(r.Features))
-	dst = protofield.AppendNumber(dst, memberLost, r.Losses.Lost)
-	dst = protofield.AppendNumber(dst, memberAccepted, r.Losses.Accepted)
-	if len(r.Losses.InDoubt) > 0 {
-		dst = protofield.AppendBytes(dst, memberInDoubt, r.Losses.InDoubt)
+	dst = protofield.AppendNumber(dst, memberSavedEpoch, m.SavedEpoch)
+	dst = protofield.AppendNumber(dst, memberFeatures, uint64(m.Features))
+	dst = protofield.AppendNumber(dst, memberLost, m.Losses.Lost)
+	dst = protofield.AppendNumber(dst, memberAccepted, m.Losses.Accepted)
+	if len(m.Losses.InDoubt) > 0 {
+		dst = protofield.AppendBytes(dst, memberInDoubt, m.Losses.InDoubt)
 	}
 
-	dst = protofield.AppendNumber(dst, memberInDoubtAt, r.Losses.InDoubtAt)
-	if len(r.Prepared) > 0 {
-		dst = protofield.AppendBytes(dst, memberPrepared, r.Prepared.Append(nil))
+	dst = protofield.AppendNumber(dst, memberInDoubtAt, m.Losses.InDoubtAt)
+	if len(m.Prepared) > 0 {
+		dst = protofield.AppendBytes(dst, memberPrepared, m.Prepared.Append(nil))
 	}
-	if len(r.Losses.Behind) > 0 {
-		dst = protofield.AppendBytes(dst, memberBehind, r.Losses.Behind)
-	}
-
-	dst = protofield.AppendNumber(dst, memberBehindAt, r.Losses.BehindAt)
-	dst = protofield.AppendNumber(dst, memberBehindAccepted, r.Losses.BehindAccepted)
-	if len(r.Bootstrapping) > 0 {
-		dst = protofield.AppendBytes(dst, memberBootstrapping, r.Bootstrapping)
+	if len(m.Losses.Behind) > 0 {
+		dst = protofield.AppendBytes(dst, memberBehind, m.Losses.Behind)
 	}
 
-	dst = protofield.AppendNumber(dst, memberBootstrapVersion, r.BootstrapVersion)
-	dst = protofield.AppendText(dst, memberRestored, r.Restored)
-	dst = protofield.AppendNumber(dst, memberLastBucketChange, r.LastBucketChange)
-	return append(dst, r.extra...)
+	dst = protofield.AppendNumber(dst, memberBehindAt, m.Losses.BehindAt)
+	dst = protofield.AppendNumber(dst, memberBehindAccepted, m.Losses.BehindAccepted)
+	if len(m.Bootstrapping) > 0 {
+		dst = protofield.AppendBytes(dst, memberBootstrapping, m.Bootstrapping)
+	}
+
+	dst = protofield.AppendNumber(dst, memberBootstrapVersion, m.BootstrapVersion)
+	dst = protofield.AppendText(dst, memberRestored, m.Restored)
+	dst = protofield.AppendNumber(dst, memberLastBucketChange, m.LastBucketChange)
+	return append(dst, m.extra...)
 }
 
 // Decode is the inverse of [Map.Append]. It returns [ErrMalformed] if b is not a canonical encoding
@@ -256,89 +256,89 @@ func (s *Settings) decode(b []byte) error {
 	return err
 }
 
-func (r *Member) decode(b []byte) error {
+func (m *Member) decode(b []byte) error {
 	extra, err := protofield.ForEach(b, func(f protofield.Field) error {
 		switch f.Number {
 		case memberID:
-			return f.Fixed(r.ID[:])
+			return f.Fixed(m.ID[:])
 		case memberName:
-			return f.Text(&r.Name)
+			return f.Text(&m.Name)
 		case memberRPC:
-			return f.Text(&r.RPC)
+			return f.Text(&m.RPC)
 		case memberHTTP:
-			return f.Text(&r.HTTP)
+			return f.Text(&m.HTTP)
 		case memberGossip:
-			return f.Text(&r.Gossip)
+			return f.Text(&m.Gossip)
 		case memberZone:
-			return f.Text(&r.Zone)
+			return f.Text(&m.Zone)
 		case memberWeight:
-			return f.Uint32(&r.Weight)
+			return f.Uint32(&m.Weight)
 		case memberState:
 			// Clamp to 255 so that a large value cannot wrap to a valid state. Validate rejects it.
-			r.State = Lifecycle(min(f.Value, 255))
+			m.State = Lifecycle(min(f.Value, 255))
 			return f.CheckKind(protowire.VarintType)
 		case memberBoot:
-			r.Boot = f.Value
+			m.Boot = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberVersion:
-			r.Version = f.Value
+			m.Version = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberInSync:
-			r.InSync = bytes.Clone(f.Bytes)
+			m.InSync = bytes.Clone(f.Bytes)
 			return f.CheckKind(protowire.BytesType)
 		case memberEpoch:
-			r.Epoch = f.Value
+			m.Epoch = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberSuccessor:
-			return f.Fixed(r.Successor[:])
+			return f.Fixed(m.Successor[:])
 		case memberForced:
-			r.Forced = f.Value != 0 // decode's canonical encoding check rejects values above 1
+			m.Forced = f.Value != 0 // decode's canonical encoding check rejects values above 1
 			return f.CheckKind(protowire.VarintType)
 		case memberStarts:
 			var err error
-			r.Starts, err = decodeStarts(f.Bytes)
+			m.Starts, err = decodeStarts(f.Bytes)
 			return err
 		case memberSavedEpoch:
-			r.SavedEpoch = f.Value
+			m.SavedEpoch = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberLost:
-			r.Losses.Lost = f.Value
+			m.Losses.Lost = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberAccepted:
-			r.Losses.Accepted = f.Value
+			m.Losses.Accepted = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberInDoubtAt:
-			r.Losses.InDoubtAt = f.Value
+			m.Losses.InDoubtAt = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberInDoubt:
-			r.Losses.InDoubt = bytes.Clone(f.Bytes)
+			m.Losses.InDoubt = bytes.Clone(f.Bytes)
 			return f.CheckKind(protowire.BytesType)
 		case memberPrepared:
 			var err error
-			r.Prepared, err = bucket.Decode(f.Bytes)
+			m.Prepared, err = bucket.Decode(f.Bytes)
 			return err
 		case memberBehind:
-			r.Losses.Behind = bytes.Clone(f.Bytes)
+			m.Losses.Behind = bytes.Clone(f.Bytes)
 			return f.CheckKind(protowire.BytesType)
 		case memberBehindAt:
-			r.Losses.BehindAt = f.Value
+			m.Losses.BehindAt = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberBehindAccepted:
-			r.Losses.BehindAccepted = f.Value
+			m.Losses.BehindAccepted = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberBootstrapping:
-			r.Bootstrapping = bytes.Clone(f.Bytes)
+			m.Bootstrapping = bytes.Clone(f.Bytes)
 			return f.CheckKind(protowire.BytesType)
 		case memberBootstrapVersion:
-			r.BootstrapVersion = f.Value
+			m.BootstrapVersion = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberRestored:
-			return f.Text(&r.Restored)
+			return f.Text(&m.Restored)
 		case memberLastBucketChange:
-			r.LastBucketChange = f.Value
+			m.LastBucketChange = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberFeatures:
-			r.Features = Features(f.Value)
+			m.Features = Features(f.Value)
 			return f.CheckKind(protowire.VarintType)
 		}
 
@@ -348,6 +348,6 @@ func (r *Member) decode(b []byte) error {
 		return err
 	}
 
-	r.extra = extra
-	return r.Validate()
+	m.extra = extra
+	return m.Validate()
 }

@@ -48,49 +48,49 @@ func (m Map) Summarize() *Summarized {
 
 // HashOnly returns a delta that contains only the map's hash. It suffices for a receiver that has
 // the same map.
-func (o *Summarized) HashOnly() Delta { return Delta{Hash: o.Hash} }
+func (s *Summarized) HashOnly() Delta { return Delta{Hash: s.Hash} }
 
 // DeltaFor returns a delta that omits the parts listed in the receiver's summary.
-func (o *Summarized) DeltaFor(remote Summary) Delta {
-	a := Delta{Hash: o.Hash, Summary: o.Summary, SavedEpochs: make([]uint64, len(o.Map.Members)), Rest: o.Map}
+func (s *Summarized) DeltaFor(remote Summary) Delta {
+	a := Delta{Hash: s.Hash, Summary: s.Summary, SavedEpochs: make([]uint64, len(s.Map.Members)), Rest: s.Map}
 	a.Rest.Members = nil
 	known := remote.positions()
-	for i, r := range o.Map.Members {
+	for i, r := range s.Map.Members {
 		a.SavedEpochs[i] = r.SavedEpoch
-		if _, ok := known[o.Summary.Members[i]]; !ok {
+		if _, ok := known[s.Summary.Members[i]]; !ok {
 			a.Rest.Members = append(a.Rest.Members, r)
 		}
 	}
 
-	if remote.Buckets == o.Summary.Buckets {
+	if remote.Buckets == s.Summary.Buckets {
 		a.Rest.Buckets = nil
 	}
 	return a
 }
 
-// Expand reconstructs the sender's exact map from a delta. It returns false if o lacks a part that
+// Expand reconstructs the sender's exact map from a delta. It returns false if s lacks a part that
 // the delta omits. If a.Rest is valid, the result passes the same checks as a map from [Decode].
-// The result shares memory with o and a.
-func (o *Summarized) Expand(a Delta) (Map, bool) {
-	if a.Hash == o.Hash {
-		return o.Map, true
+// The result shares memory with s and a.
+func (s *Summarized) Expand(a Delta) (Map, bool) {
+	if a.Hash == s.Hash {
+		return s.Map, true
 	}
 	if len(a.SavedEpochs) == 0 || len(a.SavedEpochs) != len(a.Summary.Members) {
 		return Map{}, false
 	}
 
 	m := a.Rest
-	if a.Summary.Buckets == o.Summary.Buckets {
-		m.Buckets = o.Map.Buckets
+	if a.Summary.Buckets == s.Summary.Buckets {
+		m.Buckets = s.Map.Buckets
 	}
 
 	m.Members = make([]Member, 0, len(a.SavedEpochs))
-	local := o.Summary.positions()
+	local := s.Summary.positions()
 	sent := a.Rest.Summarize().Summary.positions()
 	for i, hash := range a.Summary.Members {
 		var r Member
 		if at, ok := local[hash]; ok {
-			r = o.Map.Members[at]
+			r = s.Map.Members[at]
 		} else if at, ok := sent[hash]; ok {
 			r = a.Rest.Members[at]
 		} else {
@@ -112,9 +112,9 @@ func (o *Summarized) Expand(a Delta) (Map, bool) {
 }
 
 // positions returns a map from each record's hash to its index.
-func (o Summary) positions() map[uint64]int {
-	at := make(map[uint64]int, len(o.Members))
-	for i, hash := range o.Members {
+func (s Summary) positions() map[uint64]int {
+	at := make(map[uint64]int, len(s.Members))
+	for i, hash := range s.Members {
 		at[hash] = i
 	}
 	return at

@@ -44,23 +44,23 @@ type Losses struct {
 // RecordDataLoss records that the member's replicas may be lost. For a removed member this applies
 // to all of its replicas. Otherwise it applies to the replicas that the member is discarding in the
 // pending change to its record.
-func (r *Member) RecordDataLoss() {
-	r.Losses.Lost = r.Version + 1
-	if r.State == Removed {
-		r.Losses.Lost = math.MaxUint64
+func (m *Member) RecordDataLoss() {
+	m.Losses.Lost = m.Version + 1
+	if m.State == Removed {
+		m.Losses.Lost = math.MaxUint64
 	}
 }
 
 // MarkInSync records that the member has finished bootstrapping the given partitions under view v.
 // A member may call it only while changing its own record.
-func (r *Member) MarkInSync(v *ring.View, partitions ...int) {
-	r.InSync = r.InSync.With(partitions...)
-	r.Losses.Behind = r.Losses.Behind.Without(partitions...)
-	r.Bootstrapping = r.Bootstrapping.Without(partitions...)
+func (m *Member) MarkInSync(v *ring.View, partitions ...int) {
+	m.InSync = m.InSync.With(partitions...)
+	m.Losses.Behind = m.Losses.Behind.Without(partitions...)
+	m.Bootstrapping = m.Bootstrapping.Without(partitions...)
 	for _, p := range partitions {
 		if _, inDoubt := slices.BinarySearch(v.PartitionsInDoubt(), p); inDoubt {
-			r.Losses.InDoubt = r.Losses.unacceptedInDoubt().With(p)
-			r.Losses.InDoubtAt = r.Version + 1
+			m.Losses.InDoubt = m.Losses.unacceptedInDoubt().With(p)
+			m.Losses.InDoubtAt = m.Version + 1
 		}
 	}
 }

@@ -342,25 +342,25 @@ func (m Map) LayoutHash() uint64 {
 // bootstrap under view v, which withdraws all others. A member may call it only while changing its
 // own record. "Why read and write quorums overlap" in package ring explains why a member must
 // announce a partition before marking it in sync.
-func (r *Member) AnnounceBootstrap(v *ring.View, chosen []int) {
+func (m *Member) AnnounceBootstrap(v *ring.View, chosen []int) {
 	isChosen := Bits{}.With(chosen...)
-	partitions := slices.DeleteFunc(v.PartitionsToBootstrap(r.ID), func(p int) bool { return !isChosen.Get(p) })
+	partitions := slices.DeleteFunc(v.PartitionsToBootstrap(m.ID), func(p int) bool { return !isChosen.Get(p) })
 
-	if slices.ContainsFunc(partitions, func(p int) bool { return !r.Bootstrapping.Get(p) }) {
-		r.BootstrapVersion = r.Version + 1
+	if slices.ContainsFunc(partitions, func(p int) bool { return !m.Bootstrapping.Get(p) }) {
+		m.BootstrapVersion = m.Version + 1
 	}
-	r.Bootstrapping = Bits{}.With(partitions...)
+	m.Bootstrapping = Bits{}.With(partitions...)
 }
 
-// normalized returns a copy of r. If the member is removed, the copy has InSync, Starts and
+// normalized returns a copy of m. If the member is removed, the copy has InSync, Starts and
 // SavedEpoch cleared.
-func (r Member) normalized() Member {
-	if r.State == Removed {
-		r.InSync = nil
-		r.Starts = nil
-		r.SavedEpoch = 0
+func (m Member) normalized() Member {
+	if m.State == Removed {
+		m.InSync = nil
+		m.Starts = nil
+		m.SavedEpoch = 0
 	}
-	return r
+	return m
 }
 
 // Find returns the member identified by nameOrID, which is a hexadecimal node ID or a member name.

@@ -212,27 +212,27 @@ func (s Settings) Validate() error {
 }
 
 // Validate returns [ErrInvalid] if any field of the record is invalid.
-func (r Member) Validate() error {
-	if r.ID.IsZero() {
+func (m Member) Validate() error {
+	if m.ID.IsZero() {
 		return fmt.Errorf("%w: member record has no node ID", ErrInvalid)
 	}
-	if err := r.check(); err != nil {
-		return fmt.Errorf("%w: record of %v: %w", ErrInvalid, r.ID, err)
+	if err := m.check(); err != nil {
+		return fmt.Errorf("%w: record of %v: %w", ErrInvalid, m.ID, err)
 	}
 	return nil
 }
 
-func (r Member) check() error {
+func (m Member) check() error {
 	for _, f := range []struct {
 		field, text string
 		maxBytes    int
 	}{
-		{"name", r.Name, MaxNameBytes},
-		{"zone", r.Zone, MaxNameBytes},
-		{"RPC address", r.RPC, MaxAddressBytes},
-		{"HTTP address", r.HTTP, MaxAddressBytes},
-		{"gossip address", r.Gossip, MaxAddressBytes},
-		{"list of restored buckets", r.Restored, maxRestoredBytes},
+		{"name", m.Name, MaxNameBytes},
+		{"zone", m.Zone, MaxNameBytes},
+		{"RPC address", m.RPC, MaxAddressBytes},
+		{"HTTP address", m.HTTP, MaxAddressBytes},
+		{"gossip address", m.Gossip, MaxAddressBytes},
+		{"list of restored buckets", m.Restored, maxRestoredBytes},
 	} {
 		if err := checkText(f.text, f.maxBytes); err != nil {
 			return fmt.Errorf("%s %w", f.field, err)
@@ -240,39 +240,39 @@ func (r Member) check() error {
 	}
 
 	switch {
-	case r.Weight < 1 || r.Weight > ring.MaxWeight:
-		return fmt.Errorf("weight %d: must be from 1 to %d", r.Weight, ring.MaxWeight)
-	case !r.State.Valid():
-		return fmt.Errorf("unknown state %d", r.State)
-	case r.LastBucketChange > bucket.MaxCount:
+	case m.Weight < 1 || m.Weight > ring.MaxWeight:
+		return fmt.Errorf("weight %d: must be from 1 to %d", m.Weight, ring.MaxWeight)
+	case !m.State.Valid():
+		return fmt.Errorf("unknown state %d", m.State)
+	case m.LastBucketChange > bucket.MaxCount:
 		return fmt.Errorf("bucket change number %d exceeds the limit of %d",
-			r.LastBucketChange, uint64(bucket.MaxCount))
-	case r.Boot > MaxBoot:
-		return fmt.Errorf("boot counter %d exceeds the limit of %d", r.Boot, uint64(MaxBoot))
-	case len(r.extra) > MaxExtraBytes:
-		return fmt.Errorf("%d bytes of unknown fields exceed the limit of %d", len(r.extra), MaxExtraBytes)
-	case r.InSync.end() > ring.MaxPartitions:
+			m.LastBucketChange, uint64(bucket.MaxCount))
+	case m.Boot > MaxBoot:
+		return fmt.Errorf("boot counter %d exceeds the limit of %d", m.Boot, uint64(MaxBoot))
+	case len(m.extra) > MaxExtraBytes:
+		return fmt.Errorf("%d bytes of unknown fields exceed the limit of %d", len(m.extra), MaxExtraBytes)
+	case m.InSync.end() > ring.MaxPartitions:
 		return fmt.Errorf("in-sync partition %d is out of range: the limit is %d partitions",
-			r.InSync.end()-1, ring.MaxPartitions)
-	case len(r.Bootstrapping) > ring.MaxPartitions/8:
+			m.InSync.end()-1, ring.MaxPartitions)
+	case len(m.Bootstrapping) > ring.MaxPartitions/8:
 		return fmt.Errorf("bootstrap bitmap is longer than %d partitions", ring.MaxPartitions)
-	case max(len(r.Losses.InDoubt), len(r.Losses.Behind)) > ring.MaxPartitions/8:
+	case max(len(m.Losses.InDoubt), len(m.Losses.Behind)) > ring.MaxPartitions/8:
 		return fmt.Errorf("data loss bitmap is longer than %d partitions", ring.MaxPartitions)
-	case len(r.InSync) != len(r.InSync.trim()):
+	case len(m.InSync) != len(m.InSync.trim()):
 		return fmt.Errorf("in-sync bitmap has trailing zero bytes")
-	case r.State == Removed && len(r.InSync) > 0:
+	case m.State == Removed && len(m.InSync) > 0:
 		return fmt.Errorf("removed member has in-sync partitions")
-	case r.State == Removed && (len(r.Starts) > 0 || r.SavedEpoch > 0):
+	case m.State == Removed && (len(m.Starts) > 0 || m.SavedEpoch > 0):
 		return fmt.Errorf("removed member has starts or a saved epoch")
-	case r.State != Removed && !r.Successor.IsZero():
-		return fmt.Errorf("member has successor %v but is not removed", r.Successor)
-	case r.State != Removed && r.Forced:
+	case m.State != Removed && !m.Successor.IsZero():
+		return fmt.Errorf("member has successor %v but is not removed", m.Successor)
+	case m.State != Removed && m.Forced:
 		return fmt.Errorf("member is marked as removed by force but is not removed")
-	case r.Successor == r.ID:
+	case m.Successor == m.ID:
 		return fmt.Errorf("member is its own successor")
 	}
 
-	return cmp.Or(r.Prepared.Validate(), checkStarts(r.Starts))
+	return cmp.Or(m.Prepared.Validate(), checkStarts(m.Starts))
 }
 
 func checkText(s string, maxBytes int) error {
@@ -351,17 +351,17 @@ func mergeStarts(a, b []Start) []Start {
 	return all[:min(len(all), MaxStarts)]
 }
 
-// WithStart returns r with its current Version recorded in Starts under the start identified by
+// WithStart returns m with its current Version recorded in Starts under the start identified by
 // token. A member must record the start, and each later Version, before publishing it.
-func (r Member) WithStart(token uint32) Member {
-	r.Starts = mergeStarts(r.Starts, []Start{{Version: r.Version, Token: token}})
-	return r
+func (m Member) WithStart(token uint32) Member {
+	m.Starts = mergeStarts(m.Starts, []Start{{Version: m.Version, Token: token}})
+	return m
 }
 
 // HasStart reports whether Starts contains the start with the given token and the record's current
 // boot counter.
-func (r Member) HasStart(token uint32) bool {
-	return slices.ContainsFunc(r.Starts, func(s Start) bool { return s.Token == token && s.Version>>32 == r.Boot })
+func (m Member) HasStart(token uint32) bool {
+	return slices.ContainsFunc(m.Starts, func(s Start) bool { return s.Token == token && s.Version>>32 == m.Boot })
 }
 
 // DetectRollback checks whether member id's data directory is stale. local is the map from that
@@ -394,13 +394,13 @@ func DetectRollback(local, remote Map, id ring.NodeID) string {
 	return ""
 }
 
-// includesStart reports whether r.Starts contains the process run s with at least s.Version. If
-// r.Starts is full and s is older than all of its entries, s is assumed to have been evicted and
+// includesStart reports whether m.Starts contains the process run s with at least s.Version. If
+// m.Starts is full and s is older than all of its entries, s is assumed to have been evicted and
 // the result is true.
-func (r Member) includesStart(s Start) bool {
-	i, found := slices.BinarySearchFunc(r.Starts, s, Start.compare)
+func (m Member) includesStart(s Start) bool {
+	i, found := slices.BinarySearchFunc(m.Starts, s, Start.compare)
 	if found {
-		return s.Version <= r.Starts[i].Version
+		return s.Version <= m.Starts[i].Version
 	}
 	return i == MaxStarts
 }

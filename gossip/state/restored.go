@@ -14,12 +14,12 @@ const (
 )
 
 // MarkRestored adds bucket names to [Member.Restored].
-func (r *Member) MarkRestored(names []string) {
-	names = append(strings.Fields(r.Restored), names...)
+func (m *Member) MarkRestored(names []string) {
+	names = append(strings.Fields(m.Restored), names...)
 	slices.Sort(names)
-	r.Restored = strings.Join(slices.Compact(names), " ")
-	if len(r.Restored) > maxRestoredBytes || slices.Contains(names, allBuckets) {
-		r.Restored = allBuckets
+	m.Restored = strings.Join(slices.Compact(names), " ")
+	if len(m.Restored) > maxRestoredBytes || slices.Contains(names, allBuckets) {
+		m.Restored = allBuckets
 	}
 }
 

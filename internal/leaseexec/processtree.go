@@ -28,14 +28,14 @@ type processTree struct {
 // end sends SIGTERM to the members of the process tree, and SIGKILL to any that are still running
 // at killAt, which is a reading of monotonicNow. It returns when all members have exited. reap must
 // collect the children of this process that have exited.
-func (f processTree) end(killAt time.Duration, reap func()) {
+func (t processTree) end(killAt time.Duration, reap func()) {
 	for pause, isFirst := minPoll, true; ; pause, isFirst = min(2*pause, maxPoll), false {
 		// Reap children only between searches for members. If a process forks and exits during a
 		// search, the search may miss the new child, but it still finds the parent as a zombie, and
 		// so the loop continues.
 		reap()
 
-		members := f.members()
+		members := t.members()
 		if len(members) == 0 {
 			return
 		}

@@ -35,15 +35,15 @@ func commandAttributes() *syscall.SysProcAttr {
 
 // members returns the process IDs of the process tree, including zombies, with parents before their
 // children.
-func (f processTree) members() []int {
+func (t processTree) members() []int {
 	children := map[int][]int{}
 	entries, _ := os.ReadDir("/proc") // adoptOrphans has checked it
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
-		if err != nil || slices.Contains(f.excluded, pid) {
+		if err != nil || slices.Contains(t.excluded, pid) {
 			continue
 		}
-		if parent, session, ok := readStat(pid); ok && (!f.excludesDaemons || session == f.session) {
+		if parent, session, ok := readStat(pid); ok && (!t.excludesDaemons || session == t.session) {
 			children[parent] = append(children[parent], pid)
 		}
 	}

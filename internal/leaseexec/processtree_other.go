@@ -25,8 +25,8 @@ func commandAttributes() *syscall.SysProcAttr {
 // members returns the ID to pass to kill(2): the negated ID of the command's process group, or the
 // command's process ID if it has no group of its own. The result is empty if the processes have
 // exited.
-func (f processTree) members() []int {
-	for _, target := range []int{-f.command, f.command} {
+func (t processTree) members() []int {
+	for _, target := range []int{-t.command, t.command} {
 		if target != 0 && syscall.Kill(target, 0) == nil {
 			return []int{target}
 		}

@@ -98,12 +98,12 @@ type asyncCall[Q, A any] struct {
 }
 
 // Receive implements [wire.Receiver].
-func (s *asyncCall[Q, A]) Receive(payload []byte, err error) {
+func (c *asyncCall[Q, A]) Receive(payload []byte, err error) {
 	var reply A
-	err = s.transport.decode(context.Background(), s.to, s.method.Endpoint, payload, err, func(b []byte) (err error) {
-		reply, err = s.method.read(b, s.request)
+	err = c.transport.decode(context.Background(), c.to, c.method.Endpoint, payload, err, func(b []byte) (err error) {
+		reply, err = c.method.read(b, c.request)
 		return err
 	})
-	s.transport.clientRequests.count(s.method.Number, clientResult(err))
-	s.receiver.Receive(reply, err)
+	c.transport.clientRequests.count(c.method.Number, clientResult(err))
+	c.receiver.Receive(reply, err)
 }

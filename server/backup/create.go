@@ -136,8 +136,8 @@ func (j *job) create(ctx context.Context) (err error) {
 
 // bucketMayExist reports whether a bucket is declared or has keys. It also returns true if the keys
 // cannot be listed, because a failed check must not prevent a backup.
-func (c *backupRun) bucketMayExist(ctx context.Context, name string) bool {
-	b := c.registry.Find(name)
+func (br *backupRun) bucketMayExist(ctx context.Context, name string) bool {
+	b := br.registry.Find(name)
 	if b.Declared {
 		return true
 	}
@@ -145,55 +145,55 @@ func (c *backupRun) bucketMayExist(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
-	empty, err := c.opts.Registers.Empty(ctx, b.StoredName())
+	empty, err := br.opts.Registers.Empty(ctx, b.StoredName())
 	return err != nil || !empty
 }
 
 // run saves all partitions, and records its progress in the target.
-func (c *backupRun) run(ctx context.Context) error {
-	base, err := c.archive.Begin(ctx, c.snapshot().Backup, func(id string) bool {
-		return !c.request.Full || id == c.request.Backup
+func (br *backupRun) run(ctx context.Context) error {
+	base, err := br.archive.Begin(ctx, br.snapshot().Backup, func(id string) bool {
+		return !br.request.Full || id == br.request.Backup
 	})
 	if err != nil {
 		return err
 	}
-	if c.inventory, err = c.archive.Inventory(ctx); err != nil {
+	if br.inventory, err = br.archive.Inventory(ctx); err != nil {
 		return err
 	}
-	if len(base) != c.partitions() {
-		base = make([][]archive.Part, c.partitions())
+	if len(base) != br.partitions() {
+		base = make([][]archive.Part, br.partitions())
 	}
 
-	c.manifest.Partitions = slices.Clone(base)
-	if c.scheduled {
-		c.due = selectDueParts(slices.Concat(base...), c.opts.Now(), c.opts.Schedule.Every)
+	br.manifest.Partitions = slices.Clone(base)
+	if br.scheduled {
+		br.due = selectDueParts(slices.Concat(base...), br.opts.Now(), br.opts.Schedule.Every)
 	}
 
-	c.update(func(s *admin.BackupJob) { s.Backup, s.Total = c.runID, len(base) })
+	br.update(func(s *admin.BackupJob) { s.Backup, s.Total = br.runID, len(base) })
 
 	g, ctx := errgroup.WithContext(ctx)
 	saved := make(chan struct{})
 	g.Go(func() error {
 		defer close(saved)
-		err := c.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error {
-			return c.save(ctx, uint32(p), base[p])
+		err := br.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error {
+			return br.save(ctx, uint32(p), base[p])
 		})
 		if err != nil {
 			return err
 		}
 
-		if err := c.markInDoubt(ctx); err != nil {
+		if err := br.markInDoubt(ctx); err != nil {
 			return err
 		}
-		if err := c.recordSuspects(ctx); err != nil {
+		if err := br.recordSuspects(ctx); err != nil {
 			return err
 		}
 
-		m := c.snapshot()
-		if err := c.checkStored(ctx, m.Parts()); err != nil {
+		m := br.snapshot()
+		if err := br.checkStored(ctx, m.Parts()); err != nil {
 			return err
 		}
-		return c.protect(ctx, m.Parts())
+		return br.protect(ctx, m.Parts())
 	})
 
 	g.Go(func() error {
@@ -203,7 +203,7 @@ func (c *backupRun) run(ctx context.Context) error {
 				return nil
 			case <-time.After(checkpointInterval):
 			}
-			if err := c.archive.Checkpoint(ctx, c.snapshot()); err != nil {
+			if err := br.archive.Checkpoint(ctx, br.snapshot()); err != nil {
 				return err
 			}
 		}
@@ -213,12 +213,12 @@ func (c *backupRun) run(ctx context.Context) error {
 }
 
 // snapshot returns a copy of the current manifest with updated sizes and timestamp.
-func (c *backupRun) snapshot() archive.Manifest {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (br *backupRun) snapshot() archive.Manifest {
+	br.mu.Lock()
+	defer br.mu.Unlock()
 
-	m := c.manifest
-	m.Updated = client.Time{Time: c.opts.Now()}
+	m := br.manifest
+	m.Updated = client.Time{Time: br.opts.Now()}
 	m.Partitions = slices.Clone(m.Partitions)
 
 	for _, p := range m.Parts() {
@@ -231,27 +231,27 @@ func (c *backupRun) snapshot() archive.Manifest {
 }
 
 // includesBucket reports whether the bucket with this stored name belongs in the backup.
-func (c *backupRun) includesBucket(stored string) bool {
+func (br *backupRun) includesBucket(stored string) bool {
 	name, incarnation, _ := bucket.ParseStoredName(stored)
-	return incarnation == c.registry.Find(name).Incarnation &&
-		(len(c.onlyBuckets) == 0 || slices.Contains(c.onlyBuckets, stored))
+	return incarnation == br.registry.Find(name).Incarnation &&
+		(len(br.onlyBuckets) == 0 || slices.Contains(br.onlyBuckets, stored))
 }
 
 // finalizeManifest records the buckets and the missed members in the manifest. It is called after
 // all partitions have been saved.
-func (c *backupRun) finalizeManifest() {
-	m := &c.manifest
+func (br *backupRun) finalizeManifest() {
+	m := &br.manifest
 	// Include buckets that were declared during the run, because restoring their objects requires
 	// their conflict mode.
 	records := map[string]bucket.Record{}
-	for _, r := range slices.Concat(c.registry.Buckets(), c.opts.Replica.Buckets().Buckets()) {
-		if c.includesBucket(r.StoredName()) {
+	for _, r := range slices.Concat(br.registry.Buckets(), br.opts.Replica.Buckets().Buckets()) {
+		if br.includesBucket(r.StoredName()) {
 			if r.Link.Exists() {
 				r.Link = r.Link.Removed() // A restore needs to know only that there was a link.
 			}
 			records[r.Name] = r
 			if r.Declared {
-				c.totals.add(r.StoredName(), 0, 0)
+				br.totals.add(r.StoredName(), 0, 0)
 			}
 		}
 	}
@@ -260,10 +260,10 @@ func (c *backupRun) finalizeManifest() {
 		return cmp.Compare(a.Name, b.Name)
 	})
 
-	for stored, b := range c.totals {
+	for stored, b := range br.totals {
 		b.Name, _, _ = bucket.ParseStoredName(stored)
-		if c.dropped[stored] {
-			c.addNote("Bucket %s was dropped during the backup and is not included.", b.Name)
+		if br.dropped[stored] {
+			br.addNote("Bucket %s was dropped during the backup and is not included.", b.Name)
 			continue
 		}
 		b.Conflicts = m.Registry.Find(b.Name).Properties.Mode.String()
@@ -272,16 +272,16 @@ func (c *backupRun) finalizeManifest() {
 	}
 
 	slices.SortFunc(m.Buckets, func(a, b admin.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
-	m.Epoch = c.opts.Replica.View().Epoch()
-	m.Unavailable = c.missedNames()
-	m.MaxUnavailable = c.maxMissed
-	c.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.",
-		words.Count(c.maxMissed, "node")))
+	m.Epoch = br.opts.Replica.View().Epoch()
+	m.Unavailable = br.missedNames()
+	m.MaxUnavailable = br.maxMissed
+	br.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.",
+		words.Count(br.maxMissed, "node")))
 }
 
 // save backs up one partition, reusing the parts in base where possible.
-func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.Part) error {
-	d := &partitionBackup{backupRun: c, partition: partition, totals: totals{}}
+func (br *backupRun) save(ctx context.Context, partition uint32, base []archive.Part) error {
+	d := &partitionBackup{backupRun: br, partition: partition, totals: totals{}}
 	defer d.releaseCopySlot()
 
 	sizes, err := d.inherit(ctx, base)
@@ -290,7 +290,7 @@ func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.P
 	}
 
 	for leaves := allLeaves(); !leaves.isEmpty(); leaves.advance() {
-		leaves.shrink(sizes, c.rangeBytes())
+		leaves.shrink(sizes, br.rangeBytes())
 		if err := d.saveRange(ctx, leaves); err != nil {
 			return err
 		}
@@ -301,16 +301,16 @@ func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.P
 
 	parts := append(d.liveParts(), d.written...)
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	br.mu.Lock()
+	defer br.mu.Unlock()
 
-	c.manifest.Partitions[partition] = parts
+	br.manifest.Partitions[partition] = parts
 	for stored, b := range d.totals {
-		c.totals.add(stored, b.Keys, b.Bytes)
+		br.totals.add(stored, b.Keys, b.Bytes)
 	}
 
-	for stored := range c.totals {
-		c.dropped[stored] = c.dropped[stored] || c.opts.Replica.IsDropped(stored)
+	for stored := range br.totals {
+		br.dropped[stored] = br.dropped[stored] || br.opts.Replica.IsDropped(stored)
 	}
 
 	return nil
@@ -357,21 +357,21 @@ func partWeight(keys, bytes int) int { return max(bytes, keys*keyCost) }
 
 func (p oldPart) weight() int { return partWeight(p.keys, p.bytes) }
 
-func (d *partitionBackup) ref(it archive.Item) object.Ref {
-	return object.Ref{Partition: d.partition, Bucket: it.Bucket, Key: it.Key}
+func (b *partitionBackup) ref(it archive.Item) object.Ref {
+	return object.Ref{Partition: b.partition, Bucket: it.Bucket, Key: it.Key}
 }
 
 // inherit reads the indexes of the parts in base, selects the parts to reuse, and returns the sizes
 // of the live keys.
-func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*leafSizes, error) {
+func (b *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*leafSizes, error) {
 	sizes := new(leafSizes)
 	indexBytes := 0
 	for _, p := range base {
-		items, err := d.checkInherited(ctx, &p)
+		items, err := b.checkInherited(ctx, &p)
 		if archive.IsBadFile(err) {
 			continue
 		}
-		if err := cmp.Or(err, d.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
+		if err := cmp.Or(err, b.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
 			return nil, err
 		}
 
@@ -381,41 +381,41 @@ func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*le
 			indexBytes += keyCost + len(it.Key)
 			old.bytes += it.Size()
 			if p.IsLive(i) {
-				leaf := leafOf(d.ref(it))
+				leaf := leafOf(b.ref(it))
 				sizes.add(leaf, it.Key)
 				old.leaves = leafRange{min(old.leaves.from, leaf), max(old.leaves.to, leaf+1)}
 				old.used += it.Size()
 			}
 		}
 
-		if indexBytes <= d.rangeBytes() {
+		if indexBytes <= b.rangeBytes() {
 			old.items = items
 		}
-		d.old = append(d.old, old)
+		b.old = append(b.old, old)
 	}
 
-	d.old = selectReusable(d.old)
+	b.old = selectReusable(b.old)
 	return sizes, nil
 }
 
 // oldItems returns the live items of the reused parts that are in a range of leaves.
-func (d *partitionBackup) oldItems(ctx context.Context, leaves *leafRange) (found []oldItem, err error) {
-	for n := range d.old {
-		p := &d.old[n]
+func (b *partitionBackup) oldItems(ctx context.Context, leaves *leafRange) (found []oldItem, err error) {
+	for n := range b.old {
+		p := &b.old[n]
 		if p.leaves.to <= leaves.from || p.leaves.from >= leaves.to {
 			continue
 		}
 
 		items := p.items
 		if items == nil {
-			items, err = d.archive.Index(ctx, p.Part)
-			if err := cmp.Or(err, d.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
+			items, err = b.archive.Index(ctx, p.Part)
+			if err := cmp.Or(err, b.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
 				return nil, err
 			}
 		}
 
 		for i, it := range items {
-			if leaf := leafOf(d.ref(it)); p.IsLive(i) && leaves.contains(leaf) {
+			if leaf := leafOf(b.ref(it)); p.IsLive(i) && leaves.contains(leaf) {
 				found = append(found, oldItem{it, p, i, leaf})
 			}
 		}
@@ -426,34 +426,34 @@ func (d *partitionBackup) oldItems(ctx context.Context, leaves *leafRange) (foun
 
 // saveRange copies the changed objects in a range of leaves, which it may shrink, and marks their
 // items in the old parts as dead.
-func (d *partitionBackup) saveRange(ctx context.Context, leaves *leafRange) error {
-	items, err := d.oldItems(ctx, leaves)
+func (b *partitionBackup) saveRange(ctx context.Context, leaves *leafRange) error {
+	items, err := b.oldItems(ctx, leaves)
 	if err != nil {
 		return err
 	}
 
 	known := new(listing)
-	d.inherited = make(map[object.Ref]uint64, len(items))
+	b.inherited = make(map[object.Ref]uint64, len(items))
 	for _, it := range items {
-		d.inherited[d.ref(it.Item)] = it.Hash
-		known.add(d.ref(it.Item), it.Hash)
+		b.inherited[b.ref(it.Item)] = it.Hash
+		known.add(b.ref(it.Item), it.Hash)
 	}
 
-	keys, err := d.list(ctx, d.partition, leaves, known, d.onlyBuckets)
+	keys, err := b.list(ctx, b.partition, leaves, known, b.onlyBuckets)
 	if err != nil {
 		return err
 	}
 
-	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !d.includesBucket(ref.Bucket) })
-	if err := d.copyObjects(ctx, keys); err != nil {
+	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !b.includesBucket(ref.Bucket) })
+	if err := b.copyObjects(ctx, keys); err != nil {
 		return err
 	}
 
 	for _, it := range items {
 		switch {
 		case !leaves.contains(it.leaf): // The item belongs to a later range.
-		case keys[d.ref(it.Item)] == it.Hash:
-			d.totals.count(it.Item)
+		case keys[b.ref(it.Item)] == it.Hash:
+			b.totals.count(it.Item)
 			it.part.isNeeded = true
 		default:
 			it.part.MarkDead(it.position)
@@ -475,40 +475,40 @@ func selectReusable(parts []oldPart) []oldPart {
 	return parts
 }
 
-// copyObjects waits for a free slot in d.copySlots, and copies the changed objects. The partition
+// copyObjects waits for a free slot in b.copySlots, and copies the changed objects. The partition
 // keeps the slot until its last part has been written.
-func (d *partitionBackup) copyObjects(ctx context.Context, keys map[object.Ref]uint64) error {
-	if len(keys) > 0 && !d.hasCopySlot {
+func (b *partitionBackup) copyObjects(ctx context.Context, keys map[object.Ref]uint64) error {
+	if len(keys) > 0 && !b.hasCopySlot {
 		select {
-		case d.copySlots <- struct{}{}:
-			d.hasCopySlot = true
+		case b.copySlots <- struct{}{}:
+			b.hasCopySlot = true
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 
-	return d.copyChanged(ctx, keys)
+	return b.copyChanged(ctx, keys)
 }
 
-func (d *partitionBackup) releaseCopySlot() {
-	if d.hasCopySlot {
-		<-d.copySlots
+func (b *partitionBackup) releaseCopySlot() {
+	if b.hasCopySlot {
+		<-b.copySlots
 	}
 }
 
 // copyChanged writes the keys that are new or have changed to new parts. It updates keys to hold
 // each key's hash in the backup, or 0 if the key no longer exists.
-func (d *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]uint64) error {
+func (b *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]uint64) error {
 	var agreed, disputedRefs []object.Ref
 	for ref, hash := range keys {
 		if hash == disputed {
 			disputedRefs = append(disputedRefs, ref)
-		} else if hash != d.inherited[ref] {
+		} else if hash != b.inherited[ref] {
 			agreed = append(agreed, ref)
 		}
 	}
 
-	err := d.fetch(ctx, agreed, d.singleOwner, func(ref object.Ref, hash uint64) bool {
+	err := b.fetch(ctx, agreed, b.singleOwner, func(ref object.Ref, hash uint64) bool {
 		if hash != keys[ref] {
 			disputedRefs = append(disputedRefs, ref)
 		}
@@ -518,22 +518,22 @@ func (d *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]u
 		return err
 	}
 
-	return d.fetch(ctx, disputedRefs, (*inventory).locate, func(ref object.Ref, hash uint64) bool {
+	return b.fetch(ctx, disputedRefs, (*inventory).locate, func(ref object.Ref, hash uint64) bool {
 		keys[ref] = hash
-		return hash != 0 && hash != d.inherited[ref]
+		return hash != 0 && hash != b.inherited[ref]
 	})
 }
 
 // singleOwner selects one owner to read from, preferring this node. One replica is enough for an
 // object whose hash all replicas agree on.
-func (c *backupRun) singleOwner(v *inventory, partition uint32) (locations, error) {
+func (br *backupRun) singleOwner(v *inventory, partition uint32) (locations, error) {
 	at, err := v.locate(partition)
 	if err != nil {
 		return at, err
 	}
 
 	owner := at[replicaRows][0]
-	if self := c.opts.Replica.Self(); slices.Contains(at[replicaRows], self) {
+	if self := br.opts.Replica.Self(); slices.Contains(at[replicaRows], self) {
 		owner = self
 	}
 	return locations{replicaRows: []ring.NodeID{owner}}, nil
@@ -541,7 +541,7 @@ func (c *backupRun) singleOwner(v *inventory, partition uint32) (locations, erro
 
 // fetch reads refs from the members that from selects, and adds each object for which accept
 // returns true.
-func (d *partitionBackup) fetch(
+func (b *partitionBackup) fetch(
 	ctx context.Context,
 	refs []object.Ref,
 	from func(*inventory, uint32) (locations, error),
@@ -550,8 +550,8 @@ func (d *partitionBackup) fetch(
 	slices.SortFunc(refs, object.Ref.Compare)
 	for len(refs) > 0 {
 		var r readResult
-		err := d.step(ctx, func(v *inventory) (err error) {
-			r, err = d.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (locations, error) {
+		err := b.step(ctx, func(v *inventory) (err error) {
+			r, err = b.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (locations, error) {
 				return from(v, p)
 			})
 			return err
@@ -563,13 +563,13 @@ func (d *partitionBackup) fetch(
 		addedKeys := int64(0)
 		for i, o := range r.objects {
 			if ref := refs[i]; accept(ref, o.Hash(ref.Bucket, ref.Key)) {
-				d.totals.count(d.builder.Add(ref, o))
+				b.totals.count(b.builder.Add(ref, o))
 				addedKeys++
 			}
 		}
 
-		d.update(func(s *admin.BackupJob) { s.Keys += addedKeys })
-		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
+		b.update(func(s *admin.BackupJob) { s.Keys += addedKeys })
+		if err := cmp.Or(b.flush(ctx, archive.PartBytes), b.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
 			return err
 		}
 		refs = refs[len(r.objects):]
@@ -579,19 +579,19 @@ func (d *partitionBackup) fetch(
 }
 
 // flush writes the buffered objects as a part if their [partWeight] is at least minBytes.
-func (d *partitionBackup) flush(ctx context.Context, minBytes int) error {
-	if partWeight(d.builder.Len(), d.builder.Bytes()) < minBytes {
+func (b *partitionBackup) flush(ctx context.Context, minBytes int) error {
+	if partWeight(b.builder.Len(), b.builder.Bytes()) < minBytes {
 		return nil
 	}
-	p, err := d.archive.WritePart(ctx, d.runID, &d.builder)
-	p.Verified = d.opts.Now().Unix()
-	d.written = append(d.written, p)
+	p, err := b.archive.WritePart(ctx, b.runID, &b.builder)
+	p.Verified = b.opts.Now().Unix()
+	b.written = append(b.written, p)
 	return err
 }
 
 // liveParts returns the old parts that still have live keys.
-func (d *partitionBackup) liveParts() (parts []archive.Part) {
-	for _, p := range d.old {
+func (b *partitionBackup) liveParts() (parts []archive.Part) {
+	for _, p := range b.old {
 		if p.isNeeded {
 			parts = append(parts, p.Part)
 		}

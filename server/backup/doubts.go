@@ -28,25 +28,25 @@ func newLossTracker() lossTracker {
 	return lossTracker{partitions: map[uint32]bool{}, linearizable: map[uint32]bool{}, keys: map[object.Ref]bool{}}
 }
 
-func (d lossTracker) add(v *inventory) {
+func (t lossTracker) add(v *inventory) {
 	for p := range v.view.Ring().Config().Partitions {
 		pl := v.view.Placement(p)
 		needsAll := v.view.ReadQuorum(pl, ring.Demand{Size: ring.Majority}).IsRaised
 
 		switch {
 		case v.view.BackupQuorum(pl).InDoubt, needsAll && len(v.missed) > 0:
-			d.partitions[uint32(p)] = true
+			t.partitions[uint32(p)] = true
 		case v.view.ConsensusQuorum(pl).InDoubt:
-			d.linearizable[uint32(p)] = true
+			t.linearizable[uint32(p)] = true
 		}
 	}
 
 	for _, h := range v.members {
 		for _, p := range h.LostPartitions {
-			d.partitions[p] = true
+			t.partitions[p] = true
 		}
 		for _, ref := range h.LostKeys {
-			d.keys[ref] = true
+			t.keys[ref] = true
 		}
 	}
 }
@@ -66,18 +66,18 @@ func (s *Service) lostKeys() (named []object.Ref, partitions []uint32) {
 
 // markInDoubt records in the manifest which keys were in doubt at any time during the run. It is
 // called after all partitions have been saved.
-func (c *backupRun) markInDoubt(ctx context.Context) error {
+func (br *backupRun) markInDoubt(ctx context.Context) error {
 	// Take another inventory, because the loss of a key does not invalidate the previous one.
-	c.latest = nil
-	if err := c.step(ctx, func(*inventory) error { return nil }); err != nil {
+	br.latest = nil
+	if err := br.step(ctx, func(*inventory) error { return nil }); err != nil {
 		return err
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	br.mu.Lock()
+	defer br.mu.Unlock()
 
-	d, m := c.losses, &c.manifest
-	if !slices.ContainsFunc(c.opts.Replica.Buckets().Linearizable(), c.includesBucket) {
+	d, m := br.losses, &br.manifest
+	if !slices.ContainsFunc(br.opts.Replica.Buckets().Linearizable(), br.includesBucket) {
 		clear(d.linearizable)
 	}
 
@@ -88,7 +88,7 @@ func (c *backupRun) markInDoubt(ctx context.Context) error {
 	}
 
 	for ref := range d.keys {
-		if c.includesBucket(ref.Bucket) {
+		if br.includesBucket(ref.Bucket) {
 			m.Doubts.Keys = append(m.Doubts.Keys, archive.InDoubtKey(ref.Bucket, ref.Key))
 		}
 	}
@@ -96,7 +96,7 @@ func (c *backupRun) markInDoubt(ctx context.Context) error {
 	slices.SortFunc(m.Doubts.Keys, slices.Compare)
 	m.PartitionsInDoubt = len(d.partitions) + len(d.linearizable)
 	m.KeysInDoubt = len(m.Doubts.Keys)
-	c.noteInDoubt(m.Backup, "See starling doctor.")
+	br.noteInDoubt(m.Backup, "See starling doctor.")
 	return nil
 }
 

@@ -60,31 +60,31 @@ func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) m
 
 // checkInherited returns the index of an inherited part, or an [archive.IsBadFile] error if the
 // part must not be reused. If the part is due, checkInherited verifies it and updates p.Verified.
-func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items []archive.Item, err error) {
+func (br *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items []archive.Item, err error) {
 	ctx = archive.WithStallLimit(ctx, inheritedStallLimit)
-	if err = c.inventory.Check(ctx, *p); err == nil {
-		items, err = c.archive.Index(ctx, *p)
+	if err = br.inventory.Check(ctx, *p); err == nil {
+		items, err = br.archive.Index(ctx, *p)
 	}
 
-	if err == nil && c.due[p.Name] {
+	if err == nil && br.due[p.Name] {
 		select { // Whole parts are in memory, so share the limit of the partitions that copy objects.
-		case c.copySlots <- struct{}{}:
+		case br.copySlots <- struct{}{}:
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
-		_, err = c.verifyPart(ctx, archive.Part{Name: p.Name})
-		<-c.copySlots
-		p.Verified = c.opts.Now().Unix()
+		_, err = br.verifyPart(ctx, archive.Part{Name: p.Name})
+		<-br.copySlots
+		p.Verified = br.opts.Now().Unix()
 	}
 
 	if archive.IsBadFile(err) {
-		c.addNote(
+		br.addNote(
 			"Some parts of the previous backup are missing, damaged or too slow to read. " +
 				"Their keys were backed up again.")
-		if !c.inventory.IsMarked(*p) {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.suspects = append(c.suspects, *p)
+		if !br.inventory.IsMarked(*p) {
+			br.mu.Lock()
+			defer br.mu.Unlock()
+			br.suspects = append(br.suspects, *p)
 		}
 	}
 
@@ -93,14 +93,14 @@ func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items 
 
 // recordSuspects records which of the suspect parts are damaged, so that the earlier backups that
 // need them are no longer listed as complete. It is called after all partitions have been saved.
-func (c *backupRun) recordSuspects(ctx context.Context) error {
-	c.update(func(s *admin.BackupJob) { s.Total += len(c.suspects) })
-	bad, err := c.eachPart(ctx, c.suspects, func(ctx context.Context, p archive.Part) error {
-		_, err := c.verifyPart(ctx, p)
+func (br *backupRun) recordSuspects(ctx context.Context) error {
+	br.update(func(s *admin.BackupJob) { s.Total += len(br.suspects) })
+	bad, err := br.eachPart(ctx, br.suspects, func(ctx context.Context, p archive.Part) error {
+		_, err := br.verifyPart(ctx, p)
 		return err
 	})
 	if err == nil {
-		_ = c.reportBadFiles(ctx, bad) // This backup does not need the bad files, so they do not make it fail.
+		_ = br.reportBadFiles(ctx, bad) // This backup does not need the bad files, so they do not make it fail.
 	}
 
 	return err
@@ -108,8 +108,8 @@ func (c *backupRun) recordSuspects(ctx context.Context) error {
 
 // checkStored checks that the storage still has all parts of the backup. It may have lost a part
 // that it acknowledged, and a lifecycle rule may have deleted an inherited part.
-func (c *backupRun) checkStored(ctx context.Context, parts []archive.Part) error {
-	inventory, err := c.archive.Inventory(ctx)
+func (br *backupRun) checkStored(ctx context.Context, parts []archive.Part) error {
+	inventory, err := br.archive.Inventory(ctx)
 	if err != nil {
 		return err
 	}
@@ -118,11 +118,11 @@ func (c *backupRun) checkStored(ctx context.Context, parts []archive.Part) error
 	if err != nil {
 		return err
 	}
-	if err := c.reportBadFiles(ctx, bad); err != nil {
+	if err := br.reportBadFiles(ctx, bad); err != nil {
 		return fmt.Errorf("%w; take another backup, which will resume this one", err)
 	}
 	if n := inventory.Unlisted(); n > 0 {
-		c.addNote("The storage's listing omits %s that can be read by name. This backup is not affected.",
+		br.addNote("The storage's listing omits %s that can be read by name. This backup is not affected.",
 			words.Count(n, "part"))
 	}
 

@@ -99,15 +99,15 @@ type locations [formerRows + 1][]ring.NodeID
 
 // locate returns the members that may store data of a partition. It returns errNoQuorum if so many
 // owners are unavailable that a quorum write could exist only on them.
-func (v *inventory) locate(partition uint32) (at locations, err error) {
-	pl := v.view.Placement(int(partition))
+func (i *inventory) locate(partition uint32) (at locations, err error) {
+	pl := i.view.Placement(int(partition))
 	leaving := false
-	for id := range v.members {
-		leaving = leaving || v.view.IsDraining(id)
+	for id := range i.members {
+		leaving = leaving || i.view.IsDraining(id)
 	}
 
-	for id, h := range v.members {
-		if _, hinted := slices.BinarySearch(h.Hints, partition); v.view.IsDraining(id) {
+	for id, h := range i.members {
+		if _, hinted := slices.BinarySearch(h.Hints, partition); i.view.IsDraining(id) {
 			at[leavingHints] = append(at[leavingHints], id)
 		} else if hinted || leaving {
 			at[otherHints] = append(at[otherHints], id)
@@ -117,22 +117,22 @@ func (v *inventory) locate(partition uint32) (at locations, err error) {
 		}
 	}
 
-	at[replicaRows] = slices.DeleteFunc(pl.Replicas(), func(id ring.NodeID) bool { return v.missed[id] != nil })
-	return at, v.require(partition, v.view.BackupQuorum(pl))
+	at[replicaRows] = slices.DeleteFunc(pl.Replicas(), func(id ring.NodeID) bool { return i.missed[id] != nil })
+	return at, i.require(partition, i.view.BackupQuorum(pl))
 }
 
-func (v *inventory) isAvailable(id ring.NodeID) bool { return v.missed[id] == nil }
+func (i *inventory) isAvailable(id ring.NodeID) bool { return i.missed[id] == nil }
 
 // require returns errNoQuorum unless the available members meet a quorum of the partition.
-func (v *inventory) require(partition uint32, q ring.Quorum) error {
-	votes := q.Progress(v.isAvailable, 0)
+func (i *inventory) require(partition uint32, q ring.Quorum) error {
+	votes := q.Progress(i.isAvailable, 0)
 	if votes.IsMet() {
 		return nil
 	}
 
 	var missed []error
 	for _, id := range q.Voters {
-		if err := v.missed[id]; err != nil {
+		if err := i.missed[id]; err != nil {
 			missed = append(missed, err)
 		}
 	}

@@ -20,8 +20,8 @@ const lockMargin = time.Hour
 //
 // A backup that is less protected than intended is better than none, so protect reports what it
 // cannot do as a note. It fails only if the storage is unavailable or the job ends.
-func (c *backupRun) protect(ctx context.Context, parts []archive.Part) error {
-	p, err := c.archive.Protection(ctx, c.runID)
+func (br *backupRun) protect(ctx context.Context, parts []archive.Part) error {
+	p, err := br.archive.Protection(ctx, br.runID)
 	if errors.Is(err, fs.ErrNotExist) { // A prune has abandoned the run, which Finish reports.
 		return nil
 	} else if err != nil {
@@ -29,12 +29,12 @@ func (c *backupRun) protect(ctx context.Context, parts []archive.Part) error {
 	}
 
 	if p.IsEncryptionIgnored {
-		c.addNote(
+		br.addNote(
 			"The server did not confirm the encryption that backup_s3_sse requests, and may have ignored it. " +
 				"Use backup_key_file to encrypt backups on any server.")
 	}
 	if p.IsLockHidden {
-		c.addNote(
+		br.addNote(
 			"The bucket has a default retention, but the object lock of its files cannot be read. Reused files may " +
 				"be unlocked before this backup is. Allow s3:GetObjectRetention and s3:PutObjectRetention.")
 	}
@@ -45,13 +45,13 @@ func (c *backupRun) protect(ctx context.Context, parts []archive.Part) error {
 	// Truncate the time to whole seconds, because S3 implementations store it with different
 	// precision.
 	p.Lock.Until = p.Lock.Until.Add(lockMargin).Truncate(time.Second)
-	c.update(func(s *admin.BackupJob) { s.Total += len(parts) })
+	br.update(func(s *admin.BackupJob) { s.Total += len(parts) })
 
-	err = c.runSteps(ctx, len(parts), func(ctx context.Context, i int) error {
-		return c.archive.ExtendLock(ctx, parts[i], p.Lock, i == 0)
+	err = br.runSteps(ctx, len(parts), func(ctx context.Context, i int) error {
+		return br.archive.ExtendLock(ctx, parts[i], p.Lock, i == 0)
 	})
 	if err != nil && ctx.Err() == nil && !errors.Is(err, archive.ErrUnavailable) {
-		c.addNote(
+		br.addNote(
 			"The object lock of reused files could not be extended, so they may be unlocked before this backup is "+
 				"(%v). Allow s3:PutObjectRetention, or take backups with --full.",
 			err)

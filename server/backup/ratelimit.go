@@ -43,17 +43,17 @@ func newRateLimiter(bytesPerSecond int64, cores int, pressure func() float64) *r
 }
 
 // wait blocks until the rate limit allows the given number of bytes.
-func (p *rateLimiter) wait(ctx context.Context, bytes int) error { return p.waitBulk(ctx, bytes, 0) }
+func (l *rateLimiter) wait(ctx context.Context, bytes int) error { return l.waitBulk(ctx, bytes, 0) }
 
 // waitBulk is like [rateLimiter.wait]. bulk is the part of bytes that lies after the first
 // bulkThreshold bytes of each object. It is charged at a discount while clients are delayed.
-func (p *rateLimiter) waitBulk(ctx context.Context, bytes, bulk int) error {
+func (l *rateLimiter) waitBulk(ctx context.Context, bytes, bulk int) error {
 	// A cost below the job's current share would let the job exceed its configured rate.
-	cost := max(bulkCost, p.class.Share(p.pressure()))
+	cost := max(bulkCost, l.class.Share(l.pressure()))
 	bytes -= int(float64(bulk) * (1 - cost))
-	err := p.limiter.Wait(ctx, bytes)
+	err := l.limiter.Wait(ctx, bytes)
 	return cmp.Or(context.Cause(ctx), err)
 }
 
 // pressure returns the highest pressure of this node and the members.
-func (p *rateLimiter) pressure() float64 { return max(p.ownPressure(), p.reported.Value()) }
+func (l *rateLimiter) pressure() float64 { return max(l.ownPressure(), l.reported.Value()) }

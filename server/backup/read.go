@@ -339,11 +339,11 @@ func (r readRound) members(at locations, self ring.NodeID) []ring.NodeID {
 
 // appendVersion appends the version of ref's partition to versions, unless the last entry is
 // already for that partition.
-func (v *inventory) appendVersion(versions []ring.PartitionVersion, ref object.Ref) []ring.PartitionVersion {
+func (i *inventory) appendVersion(versions []ring.PartitionVersion, ref object.Ref) []ring.PartitionVersion {
 	if n := len(versions); n > 0 && versions[n-1].Partition == ref.Partition {
 		return versions
 	}
-	return append(versions, v.view.Placement(int(ref.Partition)).PartitionVersion())
+	return append(versions, i.view.Placement(int(ref.Partition)).PartitionVersion())
 }
 
 // recordPage records the size and pressure of a page, and returns its cost for the rate limiter.

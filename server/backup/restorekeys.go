@@ -279,8 +279,8 @@ func (r *restoreRun) restoreBatch(
 
 // requireWriteQuorum returns errNoQuorum unless enough replicas of a partition are available for a
 // write.
-func (v *inventory) requireWriteQuorum(partition uint32) error {
-	return v.require(partition, v.view.Placement(int(partition)).MajorityWrite())
+func (i *inventory) requireWriteQuorum(partition uint32) error {
+	return i.require(partition, i.view.Placement(int(partition)).MajorityWrite())
 }
 
 // write sends each entry to all of its available replicas. It fails unless they form a quorum.

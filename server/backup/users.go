@@ -24,9 +24,9 @@ type Users interface {
 
 // saveUsers adds the users to the manifest. A backup of selected buckets has no users, because it
 // is often meant for someone who may see only those buckets.
-func (c *backupRun) saveUsers(ctx context.Context) {
-	if c.opts.Users != nil && len(c.onlyBuckets) == 0 {
-		c.manifest.Users, c.manifest.Credentials = c.opts.Users.BackUpUsers(ctx)
+func (br *backupRun) saveUsers(ctx context.Context) {
+	if br.opts.Users != nil && len(br.onlyBuckets) == 0 {
+		br.manifest.Users, br.manifest.Credentials = br.opts.Users.BackUpUsers(ctx)
 	}
 }
 

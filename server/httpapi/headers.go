@@ -351,20 +351,20 @@ type weightedType struct {
 	q            float64
 }
 
-func (a *weightedType) applyRange(mediaRange string, q float64) {
+func (t *weightedType) applyRange(mediaRange string, q float64) {
 	typ, subtype, _ := strings.Cut(mediaRange, "/")
 	precision := precisionNone
 	switch {
 	case typ == "*" && subtype == "*":
 		precision = precisionAny
-	case strings.EqualFold(typ, a.typ) && subtype == "*":
+	case strings.EqualFold(typ, t.typ) && subtype == "*":
 		precision = precisionType
-	case strings.EqualFold(typ, a.typ) && strings.EqualFold(subtype, a.subtype):
+	case strings.EqualFold(typ, t.typ) && strings.EqualFold(subtype, t.subtype):
 		precision = precisionFull
 	}
 
-	if precision > a.precision || (precision != precisionNone && precision == a.precision && q > a.q) {
-		a.precision, a.q = precision, q
+	if precision > t.precision || (precision != precisionNone && precision == t.precision && q > t.q) {
+		t.precision, t.q = precision, q
 	}
 }
 

@@ -341,8 +341,8 @@ func setKey(field *string, value string) error {
 
 // setBound sets the parameter after or before. An empty bound is most likely an unset variable, and
 // ignoring it would widen a delete.
-func (c *paramScope) setBound(field *string, value string) error {
-	if value == "" && c.op == op.DeletePrefix {
+func (s *paramScope) setBound(field *string, value string) error {
+	if value == "" && s.op == op.DeletePrefix {
 		return errors.New("must be a whole key, or be omitted")
 	}
 	return setKey(field, value)

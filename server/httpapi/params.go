@@ -179,17 +179,17 @@ func (s *Server) parseParams(q *keyRequest, list *listParams) *problem.Problem {
 	return nil
 }
 
-func (c *paramScope) accepts(spec *paramSpec) bool {
-	if (spec.name == "r" || spec.name == "pr") && c.op == op.Delete && !c.readsFirst {
+func (s *paramScope) accepts(spec *paramSpec) bool {
+	if (spec.name == "r" || spec.name == "pr") && s.op == op.Delete && !s.readsFirst {
 		return false
 	}
-	return spec.ops.Has(c.op)
+	return spec.ops.Has(s.op)
 }
 
-func (c *paramScope) allowed() string {
+func (s *paramScope) allowed() string {
 	var names []string
 	for i := range paramSpecs {
-		if c.accepts(&paramSpecs[i]) {
+		if s.accepts(&paramSpecs[i]) {
 			names = append(names, paramSpecs[i].name)
 		}
 	}

@@ -27,25 +27,25 @@ type errorReply struct {
 }
 
 // refusing marks a new reply as a [refusal], and returns it.
-func (f *errorReply) refusing(command, remedy string) *errorReply {
-	f.refusal = refusal{command, remedy}
-	return f
+func (r *errorReply) refusing(command, remedy string) *errorReply {
+	r.refusal = refusal{command, remedy}
+	return r
 }
 
 // remediedBy is like refusing for code that serves several commands. [refusalOf] adds the name.
-func (f *errorReply) remediedBy(remedy string) *errorReply { return f.refusing("", remedy) }
+func (r *errorReply) remediedBy(remedy string) *errorReply { return r.refusing("", remedy) }
 
 // aborting sets abortsProgram in a new reply, and returns it.
-func (f *errorReply) aborting() *errorReply {
-	f.abortsProgram = true
-	return f
+func (r *errorReply) aborting() *errorReply {
+	r.abortsProgram = true
+	return r
 }
 
-func (f *errorReply) Error() string { return f.text }
+func (r *errorReply) Error() string { return r.text }
 
 // preventsQueuing reports whether Redis has the same error, and returns it instead of QUEUED.
-func (f *errorReply) preventsQueuing() bool {
-	word, _, _ := strings.Cut(f.text, " ")
+func (r *errorReply) preventsQueuing() bool {
+	word, _, _ := strings.Cut(r.text, " ")
 	return word == "ERR" || word == "NOAUTH" || word == "NOPERM"
 }
 

@@ -27,28 +27,28 @@ type unauthSet struct {
 
 // add tracks a connection until remove is called. It calls disconnect if authTimeout elapses or the
 // connection is evicted first.
-func (l *unauthSet) add(disconnect func()) (remove func()) {
-	l.mu.Lock()
-	elem := l.conns.PushBack(disconnect)
-	l.mu.Unlock()
+func (s *unauthSet) add(disconnect func()) (remove func()) {
+	s.mu.Lock()
+	elem := s.conns.PushBack(disconnect)
+	s.mu.Unlock()
 
-	l.evictBeyond(maxUnauthConns)
+	s.evictBeyond(maxUnauthConns)
 	timer := time.AfterFunc(authTimeout, disconnect)
 	return func() {
 		timer.Stop()
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.conns.Remove(elem)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.conns.Remove(elem)
 	}
 }
 
 // evictBeyond closes the oldest connection if the set has more than n, and reports whether it did.
-func (l *unauthSet) evictBeyond(n int) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.conns.Len() <= n {
+func (s *unauthSet) evictBeyond(n int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conns.Len() <= n {
 		return false
 	}
-	l.conns.Remove(l.conns.Front()).(func())()
+	s.conns.Remove(s.conns.Front()).(func())()
 	return true
 }

@@ -54,9 +54,9 @@ const (
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
-func (g Registry) Append(dst []byte) []byte {
+func (reg Registry) Append(dst []byte) []byte {
 	var scratch []byte
-	for _, r := range g {
+	for _, r := range reg {
 		scratch = r.append(scratch[:0])
 		dst = protofield.AppendBytes(dst, registryRecord, scratch)
 	}

@@ -123,12 +123,12 @@ func (r *Record) validateLink() error {
 
 // DeclareLink returns the record that results when writer sets the named bucket's link to l. It
 // declares the bucket and turns on its change feed if necessary.
-func (g Registry) DeclareLink(name string, l Link, writer [16]byte) Record {
-	old := g.Find(name)
+func (reg Registry) DeclareLink(name string, l Link, writer [16]byte) Record {
+	old := reg.Find(name)
 	p := old.Properties
 	p.Changes = cmp.Or(p.Changes, defaultLinkRetention)
 
-	r := g.Declare(name, p, writer)
+	r := reg.Declare(name, p, writer)
 	r.Link = l
 	r.versions = old.versions // The default retention must not win over a concurrently chosen retention.
 	return r
@@ -146,10 +146,10 @@ func (r Record) KeepingFeed(p Properties) Properties {
 
 // LinkDigest returns a hash of the links that have been added, paired and removed. It is 0 if there
 // are none. Registries with equal digests agree on which buckets are linked, and with which peers.
-func (g Registry) LinkDigest() uint64 {
+func (reg Registry) LinkDigest() uint64 {
 	var b []byte
-	for i := range g {
-		if r := &g[i]; r.Link.Number != 0 {
+	for i := range reg {
+		if r := &reg[i]; r.Link.Number != 0 {
 			b = append(append(b, r.StoredName()...), 0)
 			for _, n := range [...]uint64{r.Link.stage(), r.Link.ID, r.Link.Peer.ID} {
 				b = binary.BigEndian.AppendUint64(b, n)

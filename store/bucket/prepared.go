@@ -21,10 +21,10 @@ var (
 	ErrNotEmpty = errors.New("bucket: only an empty bucket can become linearizable or change its partition_delimiter")
 )
 
-// NewIncarnations returns the records of next that have a later incarnation than in g.
-func (g Registry) NewIncarnations(next Registry) (started Registry) {
+// NewIncarnations returns the records of next that have a later incarnation than in reg.
+func (reg Registry) NewIncarnations(next Registry) (started Registry) {
 	for _, r := range next.Buckets() {
-		if r.Incarnation > g.Find(r.Name).Incarnation {
+		if r.Incarnation > reg.Find(r.Name).Incarnation {
 			started = append(started, r)
 		}
 	}

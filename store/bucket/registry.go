@@ -169,103 +169,103 @@ type Registry []Record
 
 // Find returns the record for name. If the bucket was never declared or dropped, it returns a
 // record with default properties.
-func (g Registry) Find(name string) Record {
-	if i, ok := g.index(name); ok {
-		return g[i]
+func (reg Registry) Find(name string) Record {
+	if i, ok := reg.index(name); ok {
+		return reg[i]
 	}
 	return Record{Name: name}
 }
 
 // index does not use [slices.BinarySearchFunc], which would copy each record that it compares. A
 // request looks up its bucket about ten times.
-func (g Registry) index(name string) (int, bool) {
-	return sort.Find(len(g), func(i int) int { return strings.Compare(name, g[i].Name) })
+func (reg Registry) index(name string) (int, bool) {
+	return sort.Find(len(reg), func(i int) int { return strings.Compare(name, reg[i].Name) })
 }
 
 // IsDropped reports whether a stored name belongs to an incarnation that has been dropped.
-func (g Registry) IsDropped(stored string) bool {
-	if len(g) == 0 {
+func (reg Registry) IsDropped(stored string) bool {
+	if len(reg) == 0 {
 		return false
 	}
 
 	name, incarnation, ok := ParseStoredName(stored)
-	i, known := g.index(name)
+	i, known := reg.index(name)
 	switch {
 	case !ok:
 		return false
 	case !known:
-		return incarnation > 0 && incarnation <= g.purgeWatermark()
+		return incarnation > 0 && incarnation <= reg.purgeWatermark()
 	default:
-		return incarnation < g[i].Incarnation && !g[i].isClosed()
+		return incarnation < reg[i].Incarnation && !reg[i].isClosed()
 	}
 }
 
-// IsAhead reports whether a stored name belongs to an incarnation that g has not received yet.
-func (g Registry) IsAhead(stored string) bool {
+// IsAhead reports whether a stored name belongs to an incarnation that reg has not received yet.
+func (reg Registry) IsAhead(stored string) bool {
 	name, incarnation, ok := ParseStoredName(stored)
-	return ok && incarnation > max(g.Find(name).Incarnation, g.purgeWatermark())
+	return ok && incarnation > max(reg.Find(name).Incarnation, reg.purgeWatermark())
 }
 
 // Linearizable returns the stored names of all linearizable buckets.
-func (g Registry) Linearizable() (stored []string) {
-	for i := range g {
-		if g[i].Properties.Mode == datatype.Linearizable {
-			stored = append(stored, g[i].StoredName())
+func (reg Registry) Linearizable() (stored []string) {
+	for i := range reg {
+		if reg[i].Properties.Mode == datatype.Linearizable {
+			stored = append(stored, reg[i].StoredName())
 		}
 	}
 	return stored
 }
 
-// With returns g with r merged in. It returns an error wrapping [ErrInvalid] if r is invalid, or
+// With returns reg with r merged in. It returns an error wrapping [ErrInvalid] if r is invalid, or
 // changes the mode or delimiter of a linked bucket, [ErrFull] if the registry would grow beyond
 // [MaxRecords], or [ErrClosing] if the bucket is being purged.
-func (g Registry) With(r Record) (Registry, error) {
+func (reg Registry) With(r Record) (Registry, error) {
 	if err := r.Validate(); err != nil {
-		return g, err
+		return reg, err
 	}
-	if g.Find(r.Name).isClosed() {
-		return g, fmt.Errorf("%w: %s", ErrClosing, r.Name)
+	if reg.Find(r.Name).isClosed() {
+		return reg, fmt.Errorf("%w: %s", ErrClosing, r.Name)
 	}
-	if old := g.Find(r.Name); old.Link.Exists() && r.Declared && r.Properties.Mode != old.Properties.Mode {
-		return g, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep conflicts=%s",
+	if old := reg.Find(r.Name); old.Link.Exists() && r.Declared && r.Properties.Mode != old.Properties.Mode {
+		return reg, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep conflicts=%s",
 			ErrInvalid, r.Name, old.Properties.Mode)
 	}
-	if old := g.Find(r.Name); old.Link.Exists() && r.Declared && r.Incarnation != old.Incarnation {
-		return g, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep its partition_delimiter",
+	if old := reg.Find(r.Name); old.Link.Exists() && r.Declared && r.Incarnation != old.Incarnation {
+		return reg, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep its partition_delimiter",
 			ErrInvalid, r.Name)
 	}
 
-	merged := Merge(g, Registry{r})
-	if err := g.checkGrowth(merged); err != nil {
-		return g, err
+	merged := Merge(reg, Registry{r})
+	if err := reg.checkGrowth(merged); err != nil {
+		return reg, err
 	}
 	return merged, nil
 }
 
 // checkGrowth rejects a change that grows the registry beyond MaxRecords. A registry that already
 // exceeds the limit because of a merge can still be changed, but cannot grow.
-func (g Registry) checkGrowth(next Registry) error {
-	if len(next) > MaxRecords && len(next) > len(g) {
+func (reg Registry) checkGrowth(next Registry) error {
+	if len(next) > MaxRecords && len(next) > len(reg) {
 		return fmt.Errorf("%w: limit of %d buckets reached, including dropped buckets",
-			ErrFull, max(len(g), MaxRecords))
+			ErrFull, max(len(reg), MaxRecords))
 	}
 	return nil
 }
 
 // Validate returns an error wrapping [ErrInvalid] if the records are unsorted, contain a duplicate
 // name or an invalid record, or number more than [MaxMerged].
-func (g Registry) Validate() error {
-	if len(g) > MaxMerged {
-		return fmt.Errorf("%w: %d records exceed the limit of %d", ErrInvalid, len(g), MaxMerged)
+func (reg Registry) Validate() error {
+	if len(reg) > MaxMerged {
+		return fmt.Errorf("%w: %d records exceed the limit of %d", ErrInvalid, len(reg), MaxMerged)
 	}
 
-	for i, r := range g {
+	for i, r := range reg {
 		if err := r.Validate(); err != nil {
 			return err
 		}
-		if i > 0 && g[i-1].Name >= r.Name {
+		if i > 0 && reg[i-1].Name >= r.Name {
 			return fmt.Errorf("%w: bucket %s follows %s: records must be sorted and unique",
-				ErrInvalid, r.Name, g[i-1].Name)
+				ErrInvalid, r.Name, reg[i-1].Name)
 		}
 	}
 
@@ -439,23 +439,23 @@ var (
 
 func watermarkRecord(change uint64) Record { return Record{Incarnation: change, Version: 1} }
 
-// purgeWatermark returns the change number at or below which any record that is missing from g has
-// been purged.
-func (g Registry) purgeWatermark() uint64 {
-	if len(g) == 0 || g[0].Name != "" {
+// purgeWatermark returns the change number at or below which any record that is missing from reg
+// has been purged.
+func (reg Registry) purgeWatermark() uint64 {
+	if len(reg) == 0 || reg[0].Name != "" {
 		return 0
 	}
-	return g[0].Incarnation
+	return reg[0].Incarnation
 }
 
 func (r Record) isClosed() bool { return r.ClosedBy != [16]byte{} }
 
-// Buckets returns the records of g without the purge watermark.
-func (g Registry) Buckets() Registry {
-	if g.purgeWatermark() > 0 {
-		return g[1:]
+// Buckets returns the records of reg without the purge watermark.
+func (reg Registry) Buckets() Registry {
+	if reg.purgeWatermark() > 0 {
+		return reg[1:]
 	}
-	return g
+	return reg
 }
 
 // changeNumber returns the number of the latest change to r. Closing a bucket does not count as a
@@ -473,23 +473,23 @@ func (r Record) sameChange(o Record) bool {
 // LastChange returns the highest change number in the registry. A merge can lower the result,
 // because a drop, or a change to a link or mode, wins against a concurrent declaration with a
 // higher number. The cluster map remembers such numbers; see state.Map.LastBucketChange.
-func (g Registry) LastChange() (last uint64) {
-	for i := range g {
-		last = max(last, g[i].changeNumber())
+func (reg Registry) LastChange() (last uint64) {
+	for i := range reg {
+		last = max(last, reg[i].changeNumber())
 	}
 	return last
 }
 
-// Renumber returns next, the result of a local change to g, with the versions of the changed
+// Renumber returns next, the result of a local change to reg, with the versions of the changed
 // records raised above used, the highest number of any earlier change. A feed that the change
 // starts or restarts gets the new version as its ID. Drops and the purge watermark are not
 // renumbered, because their numbers are incarnations, which the other members have already
 // received. Closing a bucket does not count as a change.
-func (g Registry) Renumber(next Registry, used uint64) Registry {
+func (reg Registry) Renumber(next Registry, used uint64) Registry {
 	next = slices.Clone(next)
 	for i := range next {
 		r := &next[i]
-		old := g.Find(next[i].Name)
+		old := reg.Find(next[i].Name)
 		isDropOrWatermark := !r.Declared && r.Incarnation != old.Incarnation
 		if isDropOrWatermark || r.Version > used || r.sameChange(old) {
 			continue
@@ -514,36 +514,36 @@ func (g Registry) Renumber(next Registry, used uint64) Registry {
 // Declare returns the record that results when writer sets the named bucket's properties to p. A
 // bucket is dropped first if [Properties.NeedsNewIncarnation]. The caller must have checked that
 // such a bucket is empty.
-func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
-	r := g.Find(name)
+func (reg Registry) Declare(name string, p Properties, writer [16]byte) Record {
+	r := reg.Find(name)
 	if r.Properties.NeedsNewIncarnation(p) {
 		// Two members can start the same incarnation, so only the changed properties get a version.
 		old := r
-		r = g.Drop(name, writer)
+		r = reg.Drop(name, writer)
 		r.Properties, r.versions = old.Properties, old.versions
 	}
 	if !r.Declared {
-		r.Era = g.purgeWatermark()
+		r.Era = reg.purgeWatermark()
 	}
 
-	r.Version = g.LastChange()
+	r.Version = reg.LastChange()
 	return r.Declare(p, writer)
 }
 
 // Drop returns the record that results when writer drops the named bucket.
-func (g Registry) Drop(name string, writer [16]byte) Record {
-	r := g.Find(name)
-	r.Incarnation = g.LastChange()
+func (reg Registry) Drop(name string, writer [16]byte) Record {
+	r := reg.Find(name)
+	r.Incarnation = reg.LastChange()
 	return r.Drop(writer)
 }
 
 // RestartFeeds returns a registry in which writer has restarted the change feeds of all buckets, so
 // that their readers must start over.
-func (g Registry) RestartFeeds(writer [16]byte) Registry {
-	g = slices.Clone(g)
-	next := g.LastChange() + 1
-	for i := range g {
-		if r := &g[i]; r.Feed != 0 {
+func (reg Registry) RestartFeeds(writer [16]byte) Registry {
+	reg = slices.Clone(reg)
+	next := reg.LastChange() + 1
+	for i := range reg {
+		if r := &reg[i]; r.Feed != 0 {
 			r.Feed = next
 			r.FeedRestart = next
 			r.Version = next
@@ -551,18 +551,18 @@ func (g Registry) RestartFeeds(writer [16]byte) Registry {
 		}
 	}
 
-	return g
+	return reg
 }
 
 // IsClosed reports whether writes under a stored name must be rejected because the bucket is being
 // purged.
-func (g Registry) IsClosed(stored string) bool {
-	if len(g) == 0 {
+func (reg Registry) IsClosed(stored string) bool {
+	if len(reg) == 0 {
 		return false
 	}
 	name, _, ok := ParseStoredName(stored)
-	i, known := g.index(name)
-	return ok && known && g[i].isClosed()
+	i, known := reg.index(name)
+	return ok && known && reg[i].isClosed()
 }
 
 // IsUnused reports whether the bucket was dropped, has not been declared since, and is not being
@@ -571,47 +571,47 @@ func (r Record) IsUnused() bool { return r.Name != "" && !r.Declared && !r.isClo
 
 // Close returns a registry in which the named buckets are closed by the given member. It skips
 // buckets that are not [Record.IsUnused].
-func (g Registry) Close(names map[string]bool, by [16]byte) Registry {
-	g = slices.Clone(g)
-	for i := range g {
-		if names[g[i].Name] && g[i].IsUnused() {
-			g[i].ClosedBy = by
+func (reg Registry) Close(names map[string]bool, by [16]byte) Registry {
+	reg = slices.Clone(reg)
+	for i := range reg {
+		if names[reg[i].Name] && reg[i].IsUnused() {
+			reg[i].ClosedBy = by
 		}
 	}
-	return g
+	return reg
 }
 
 // Purge returns a registry without the buckets that the given member closed. Buckets for which
 // hasData returns true are reopened instead. last must be the highest change number that had been
 // used when all members had received the closing. Since that time, every member must have sent its
 // full registry and must have received the number last.
-func (g Registry) Purge(by [16]byte, last uint64, hasData func(name string) bool) Registry {
-	next := make(Registry, 0, len(g)+1)
-	next = append(next, watermarkRecord(max(last, g.purgeWatermark())))
-	for _, r := range g.Buckets() {
+func (reg Registry) Purge(by [16]byte, last uint64, hasData func(name string) bool) Registry {
+	next := make(Registry, 0, len(reg)+1)
+	next = append(next, watermarkRecord(max(last, reg.purgeWatermark())))
+	for _, r := range reg.Buckets() {
 		if r.ClosedBy != by || hasData(r.Name) {
 			next = append(next, r)
 		}
 	}
 
-	if len(next) == len(g.Buckets())+1 { // nothing was purged
-		next = slices.Clone(g)
+	if len(next) == len(reg.Buckets())+1 { // nothing was purged
+		next = slices.Clone(reg)
 	}
 	return next.Reopen(by, by)
 }
 
 // Reopen returns a registry in which the buckets that the given member closed are open again. The
 // change is attributed to writer.
-func (g Registry) Reopen(by, writer [16]byte) Registry {
-	g = slices.Clone(g)
-	next := g.LastChange() + 1
-	for i := range g {
-		if r := &g[i]; r.isClosed() && r.ClosedBy == by {
+func (reg Registry) Reopen(by, writer [16]byte) Registry {
+	reg = slices.Clone(reg)
+	next := reg.LastChange() + 1
+	for i := range reg {
+		if r := &reg[i]; r.isClosed() && r.ClosedBy == by {
 			r.ClosedBy = [16]byte{}
 			r.Version = next
 			r.Writer = writer
 		}
 	}
 
-	return g
+	return reg
 }

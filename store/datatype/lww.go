@@ -17,12 +17,12 @@ type lastWriteWins struct{ Base }
 
 func (lastWriteWins) MergesValues() bool { return false }
 
-func (t lastWriteWins) Visible(o object.Object, nowMS int64) (visible, certain bool) {
-	return len(t.Read(o, nowMS).Live) > 0, true
+func (w lastWriteWins) Visible(o object.Object, nowMS int64) (visible, certain bool) {
+	return len(w.Read(o, nowMS).Live) > 0, true
 }
 
-func (t lastWriteWins) Plan(m Mutation) (Plan, error) {
-	plan, err := t.Base.Plan(m)
+func (w lastWriteWins) Plan(m Mutation) (Plan, error) {
+	plan, err := w.Base.Plan(m)
 	plan.KeepsDuplicates = true
 
 	if plan.SkipIfAbsent {
@@ -35,13 +35,13 @@ func (t lastWriteWins) Plan(m Mutation) (Plan, error) {
 }
 
 // Restore gives the restored siblings later timestamps than all stored siblings, so that they win.
-func (t lastWriteWins) Restore(r Restoration) []object.Sibling {
+func (w lastWriteWins) Restore(r Restoration) []object.Sibling {
 	earliestMS := r.EarliestMS
 	for i := range r.Stored.Siblings {
 		earliestMS = max(earliestMS, r.Stored.Siblings[i].ModifiedMS+1)
 	}
 
-	restored := t.Base.Restore(r)
+	restored := w.Base.Restore(r)
 	for i := range restored {
 		restored[i].ModifiedMS = max(restored[i].ModifiedMS, earliestMS)
 	}

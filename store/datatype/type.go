@@ -219,8 +219,8 @@ type siblings struct{ Base }
 
 func (siblings) MergesValues() bool { return false }
 
-func (t siblings) Plan(m Mutation) (Plan, error) {
-	plan, err := t.Base.Plan(m)
+func (s siblings) Plan(m Mutation) (Plan, error) {
+	plan, err := s.Base.Plan(m)
 	plan.KeepsSiblings, plan.UsesClock = true, false
 	if m.Scope != SupersedeSeen && !m.Deletes() {
 		// No read is needed, because the replicas report their other versions when they acknowledge

@@ -62,8 +62,8 @@ func (s *Sketch) Diff(o *Sketch) (leaves []uint16, ok bool) {
 type polynomial [2*SketchLeaves + 1]uint64
 
 // eval returns the sum of c[j]·x^(n-j) for j from 0 to n.
-func (c *polynomial) eval(n int, x uint64) (y uint64) {
-	for _, a := range c[:n+1] {
+func (p *polynomial) eval(n int, x uint64) (y uint64) {
+	for _, a := range p[:n+1] {
 		y = (y*x + a) % prime
 	}
 	return y

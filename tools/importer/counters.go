@@ -152,21 +152,21 @@ func (r *Replacer) record(increments map[string]Increment) error {
 }
 
 // id returns the idempotency key of a counter's put.
-func (k *replacement) id() string { return k.puts[0].IdempotencyKey }
+func (r *replacement) id() string { return r.puts[0].IdempotencyKey }
 
 // stateID returns an idempotency key that is derived from the state that was last read. Two imports
 // that read the same state therefore add the difference once, even if one is a killed process whose
 // request is still under way.
-func (k *replacement) stateID() string {
-	return fmt.Sprintf("import-%.16x", sha256.Sum256([]byte(k.stored.Context)))
+func (r *replacement) stateID() string {
+	return fmt.Sprintf("import-%.16x", sha256.Sum256([]byte(r.stored.Context)))
 }
 
 // newIncrement returns the increment that changes the count that was last read into the put's
 // count.
-func (k *replacement) newIncrement(id string) Increment {
+func (r *replacement) newIncrement(id string) Increment {
 	return Increment{
 		ID:        id,
-		Delta:     counterOp(k.puts[0], k.stored.Siblings).Delta,
+		Delta:     counterOp(r.puts[0], r.stored.Siblings).Delta,
 		PlannedMS: time.Now().UnixMilli(),
 	}
 }

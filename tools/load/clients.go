@@ -384,29 +384,29 @@ type response struct {
 }
 
 // asError returns an error that describes an unexpected response.
-func (a *response) asError() error {
-	return fmt.Errorf("status %d: %s", a.status, bytes.TrimSpace(a.body[:min(len(a.body), 500)]))
+func (r *response) asError() error {
+	return fmt.Errorf("status %d: %s", r.status, bytes.TrimSpace(r.body[:min(len(r.body), 500)]))
 }
 
 // isNotApplied reports whether the response guarantees that the put had no effect.
-func (a *response) isNotApplied() bool {
+func (r *response) isNotApplied() bool {
 	var p struct {
 		MaybeApplied *bool `json:"maybe_applied"`
 	}
-	return json.Unmarshal(a.body, &p) == nil && p.MaybeApplied != nil && !*p.MaybeApplied
+	return json.Unmarshal(r.body, &p) == nil && p.MaybeApplied != nil && !*p.MaybeApplied
 }
 
 // values returns the values in the response to a get: none, one, or several siblings.
-func (a *response) values() ([]string, error) {
-	switch a.status {
+func (r *response) values() ([]string, error) {
+	switch r.status {
 	case http.StatusOK:
-		return []string{string(a.body)}, nil
+		return []string{string(r.body)}, nil
 	case http.StatusMultipleChoices:
 		var doc struct {
 			Siblings []struct{ Value string }
 		}
 
-		if err := json.Unmarshal(a.body, &doc); err != nil {
+		if err := json.Unmarshal(r.body, &doc); err != nil {
 			return nil, fmt.Errorf("siblings: %w", err)
 		}
 

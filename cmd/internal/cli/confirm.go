@@ -93,7 +93,7 @@ func (a *App) ConfirmWrites(ctx context.Context, o ChangeFlags, effect string, b
 type ChangeFlags struct{ Yes, DryRun bool }
 
 // Add registers --yes and --dry-run on cmd.
-func (o *ChangeFlags) Add(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.Yes, "yes", false, "do not prompt for confirmation; required without a terminal")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show the plan without applying it")
+func (f *ChangeFlags) Add(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.Yes, "yes", false, "do not prompt for confirmation; required without a terminal")
+	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "show the plan without applying it")
 }

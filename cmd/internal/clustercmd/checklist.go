@@ -87,17 +87,17 @@ type clusterState struct {
 }
 
 // evaluateChecklist evaluates every item. An item that cannot be checked counts as not met.
-func (e *clusterState) evaluateChecklist() (results []checklistResult) {
-	unreported := e.memberNames(func(n admin.NodeHealth) bool { return n.Vitals == nil })
+func (s *clusterState) evaluateChecklist() (results []checklistResult) {
+	unreported := s.memberNames(func(n admin.NodeHealth) bool { return n.Vitals == nil })
 	for _, item := range checklist {
 		var reasons []string
 		if item.check != nil {
-			if problem := item.check(e); problem != "" {
+			if problem := item.check(s); problem != "" {
 				reasons = append(reasons, problem)
 			}
 		}
 
-		for _, f := range e.health.Findings {
+		for _, f := range s.health.Findings {
 			if slices.Contains(item.findings, f.Name) {
 				reasons = append(reasons, f.Summary)
 			}
@@ -118,8 +118,8 @@ func (e *clusterState) evaluateChecklist() (results []checklistResult) {
 	return results
 }
 
-func (e *clusterState) memberNames(match func(admin.NodeHealth) bool) (names []string) {
-	for _, n := range e.health.Nodes {
+func (s *clusterState) memberNames(match func(admin.NodeHealth) bool) (names []string) {
+	for _, n := range s.health.Nodes {
 		if match(n) {
 			names = append(names, n.Name)
 		}
@@ -127,23 +127,23 @@ func (e *clusterState) memberNames(match func(admin.NodeHealth) bool) (names []s
 	return names
 }
 
-func (e *clusterState) checkHealth() string {
-	if e.health.Healthy {
+func (s *clusterState) checkHealth() string {
+	if s.health.Healthy {
 		return ""
 	}
 	return "See the findings above."
 }
 
-func (e *clusterState) checkReplicas() string {
-	if e.cluster.Replicas >= 3 {
+func (s *clusterState) checkReplicas() string {
+	if s.cluster.Replicas >= 3 {
 		return ""
 	}
-	return fmt.Sprintf("replicas is %d; it can only be raised by creating a new cluster.", e.cluster.Replicas)
+	return fmt.Sprintf("replicas is %d; it can only be raised by creating a new cluster.", s.cluster.Replicas)
 }
 
-func (e *clusterState) checkZones() string {
+func (s *clusterState) checkZones() string {
 	zones := map[string][]string{}
-	for _, m := range currentMembers(e.cluster.Members) {
+	for _, m := range currentMembers(s.cluster.Members) {
 		zones[m.Zone] = append(zones[m.Zone], m.Name)
 	}
 

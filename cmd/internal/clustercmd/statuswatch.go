@@ -206,19 +206,19 @@ func isTransferring(m admin.Member) bool {
 }
 
 // update records the member's current state and returns its progress line.
-func (o *transferProgress) update(m admin.Member, now time.Time) string {
+func (p *transferProgress) update(m admin.Member, now time.Time) string {
 	if m.State == stateLeaving {
-		return o.updateLeaving(m)
+		return p.updateLeaving(m)
 	}
 
-	o.peak = max(o.peak, m.Pending)
-	fraction := fractionDone(int64(o.peak-m.Pending), int64(o.peak))
+	p.peak = max(p.peak, m.Pending)
+	fraction := fractionDone(int64(p.peak-m.Pending), int64(p.peak))
 	text := fmt.Sprintf("%s to go", words.Count(m.Pending, "partition"))
 	if t := m.Transfer; t != nil && t.BytesTotal > 0 {
-		o.addSample(now, t.BytesDone)
+		p.addSample(now, t.BytesDone)
 		fraction = fractionDone(t.BytesDone, t.BytesTotal)
 		text = words.Bytes(t.BytesDone) + " of " + words.Bytes(t.BytesTotal) + ", " + text
-		if rate := o.rate(); rate > 0 {
+		if rate := p.rate(); rate > 0 {
 			text += ", " + words.Bytes(int64(rate)) + "/s"
 			if left := t.BytesTotal - t.BytesDone; left > 0 {
 				text += ", about " + formatDuration(float64(left)/rate) + " left"
@@ -234,8 +234,8 @@ func (o *transferProgress) update(m admin.Member, now time.Time) string {
 
 // updateLeaving returns the progress line for a leaving member. Once the member has handed off all
 // its partitions, the remaining work cannot be measured and the line has no bar.
-func (o *transferProgress) updateLeaving(m admin.Member) string {
-	o.peak = max(o.peak, m.InSync)
+func (p *transferProgress) updateLeaving(m admin.Member) string {
+	p.peak = max(p.peak, m.InSync)
 	text := formatLeaving(m.Leaving, m.InSync)
 	if !m.Alive {
 		text += ", not alive; it will resume when restarted"
@@ -244,7 +244,7 @@ func (o *transferProgress) updateLeaving(m admin.Member) string {
 		return m.Name + " is leaving: " + text
 	}
 
-	return cli.RenderBar(m.Name+" is leaving", fractionDone(int64(o.peak-m.InSync), int64(o.peak))) + ": " + text
+	return cli.RenderBar(m.Name+" is leaving", fractionDone(int64(p.peak-m.InSync), int64(p.peak))) + ": " + text
 }
 
 // formatLeaving describes what a leaving member is waiting for.
@@ -265,23 +265,23 @@ func fractionDone(done, total int64) float64 {
 
 // addSample records the number of bytes transferred so far. A decrease means that a new transfer
 // has started, so the earlier samples are discarded.
-func (o *transferProgress) addSample(at time.Time, bytes int64) {
-	if n := len(o.samples); n > 0 && bytes < o.samples[n-1].bytes {
-		o.samples = nil
+func (p *transferProgress) addSample(at time.Time, bytes int64) {
+	if n := len(p.samples); n > 0 && bytes < p.samples[n-1].bytes {
+		p.samples = nil
 	}
-	o.samples = append(o.samples, sample{at, bytes})
-	if len(o.samples) > rateSamples {
-		o.samples = o.samples[1:]
+	p.samples = append(p.samples, sample{at, bytes})
+	if len(p.samples) > rateSamples {
+		p.samples = p.samples[1:]
 	}
 }
 
 // rate returns the transfer rate in bytes per second, or 0 if it is unknown.
-func (o *transferProgress) rate() float64 {
-	if len(o.samples) < 2 {
+func (p *transferProgress) rate() float64 {
+	if len(p.samples) < 2 {
 		return 0
 	}
 
-	first, last := o.samples[0], o.samples[len(o.samples)-1]
+	first, last := p.samples[0], p.samples[len(p.samples)-1]
 	seconds := last.at.Sub(first.at).Seconds()
 	if seconds <= 0 {
 		return 0

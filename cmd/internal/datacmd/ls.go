@@ -176,11 +176,11 @@ func newListBar(a *cli.App) *cli.ProgressBar {
 // keyLines prints one key per line.
 type keyLines struct{ *cli.App }
 
-func (p *keyLines) begin() error { return nil }
+func (l *keyLines) begin() error { return nil }
 
-func (p *keyLines) add(k *client.Key) error { return p.PrintLine(cli.Plain, "%s", k.Name) }
+func (l *keyLines) add(k *client.Key) error { return l.PrintLine(cli.Plain, "%s", k.Name) }
 
-func (p *keyLines) end() error { return nil }
+func (l *keyLines) end() error { return nil }
 
 // keysTable prints keys with a preview of their values. It buffers up to tableRows rows at a time
 // to align the columns.
@@ -193,37 +193,37 @@ type keysTable struct {
 // tableRows is the number of rows that keysTable aligns together.
 const tableRows = 100
 
-func (p *keysTable) begin() error {
-	p.rows = cli.NewTable("KEY", "BYTES", "TYPE", "MODIFIED", "VALUE")
+func (t *keysTable) begin() error {
+	t.rows = cli.NewTable("KEY", "BYTES", "TYPE", "MODIFIED", "VALUE")
 	return nil
 }
 
-func (p *keysTable) add(k *client.Key) error {
+func (t *keysTable) add(k *client.Key) error {
 	v := k.Value
 	if n := len(v.Siblings); n > 0 {
-		p.rows.Add(cli.Amber, k.Name, "-", "-", "-", fmt.Sprintf("%d concurrent values", n))
+		t.rows.Add(cli.Amber, k.Name, "-", "-", "-", fmt.Sprintf("%d concurrent values", n))
 	} else {
-		p.rows.Add(cli.Plain, k.Name, strconv.Itoa(len(v.Data)), cli.OrDash(v.ContentType),
+		t.rows.Add(cli.Plain, k.Name, strconv.Itoa(len(v.Data)), cli.OrDash(v.ContentType),
 			cli.OrDash(cli.FormatTime(v.Modified)), preview(v.Data))
 	}
 
-	if len(p.rows.Rows) < tableRows {
+	if len(t.rows.Rows) < tableRows {
 		return nil
 	}
-	return p.flush()
+	return t.flush()
 }
 
-func (p *keysTable) end() error {
-	if p.flushed && len(p.rows.Rows) == 0 {
+func (t *keysTable) end() error {
+	if t.flushed && len(t.rows.Rows) == 0 {
 		return nil
 	}
-	return p.flush()
+	return t.flush()
 }
 
-func (p *keysTable) flush() error {
-	full := p.rows
-	p.rows, p.flushed = &cli.Table{}, true
-	return p.PrintTable(full)
+func (t *keysTable) flush() error {
+	full := t.rows
+	t.rows, t.flushed = &cli.Table{}, true
+	return t.PrintTable(full)
 }
 
 // keysJSON streams the keys as a single JSON document.
@@ -248,26 +248,26 @@ type listedDoc struct {
 	Siblings    []siblingDoc      `json:"siblings,omitempty"`
 }
 
-func (p *keysJSON) begin() error {
-	name, err := json.Marshal(p.bucket)
+func (j *keysJSON) begin() error {
+	name, err := json.Marshal(j.bucket)
 	if err == nil {
-		_, err = fmt.Fprintf(p.Out, "{\n  \"bucket\": %s,\n  \"keys\": [", name)
+		_, err = fmt.Fprintf(j.Out, "{\n  \"bucket\": %s,\n  \"keys\": [", name)
 	}
 	return err
 }
 
-func (p *keysJSON) add(k *client.Key) error {
+func (j *keysJSON) add(k *client.Key) error {
 	line, err := json.Marshal(newListedDoc(k))
 	if err != nil {
 		return err
 	}
 
 	separator := ",\n    "
-	if !p.hasKeys {
-		p.hasKeys, separator = true, "\n    "
+	if !j.hasKeys {
+		j.hasKeys, separator = true, "\n    "
 	}
 
-	_, err = fmt.Fprintf(p.Out, "%s%s", separator, line)
+	_, err = fmt.Fprintf(j.Out, "%s%s", separator, line)
 	return err
 }
 
@@ -297,11 +297,11 @@ func newListedDoc(k *client.Key) (d listedDoc) {
 	return d
 }
 
-func (p *keysJSON) end() error {
-	if p.hasKeys {
-		_, err := fmt.Fprint(p.Out, "\n  ]\n}\n")
+func (j *keysJSON) end() error {
+	if j.hasKeys {
+		_, err := fmt.Fprint(j.Out, "\n  ]\n}\n")
 		return err
 	}
-	_, err := fmt.Fprint(p.Out, "]\n}\n")
+	_, err := fmt.Fprint(j.Out, "]\n}\n")
 	return err
 }

@@ -52,25 +52,25 @@ func groupByValue(reporters []*node, value func(*Report) string) (texts []string
 	return texts
 }
 
-func (j *evaluation) checkConfiguration() {
-	if have, want := len(j.nodes), j.View.Ring().Config().Replicas; have < want {
-		j.addFinding(fewReplicas, "", "With %s, every value has %s instead of %d.",
+func (ev *evaluation) checkConfiguration() {
+	if have, want := len(ev.nodes), ev.View.Ring().Config().Replicas; have < want {
+		ev.addFinding(fewReplicas, "", "With %s, every value has %s instead of %d.",
 			words.Count(have, "node"), words.Count(have, "copy"), want).
 			withImpact("The cluster tolerates fewer failures than it was configured for.").
 			withStep("Add nodes before you store important data.", "")
 	}
-	if versions := groupByValue(j.reporters, func(r *Report) string { return r.Version }); len(versions) > 1 {
-		j.addFinding(versionsDiffer, "", "The nodes run different versions: %s.", strings.Join(versions, "; ")).
+	if versions := groupByValue(ev.reporters, func(r *Report) string { return r.Version }); len(versions) > 1 {
+		ev.addFinding(versionsDiffer, "", "The nodes run different versions: %s.", strings.Join(versions, "; ")).
 			withImpact("New features may not work until all nodes have them.").
 			withStep("Finish the upgrade one node at a time, and run starling safe-to-stop before each restart.", "")
 	}
 
-	j.checkSettingsMatch(j.checkUnsafeSettings())
-	for _, n := range j.reporters {
+	ev.checkSettingsMatch(ev.checkUnsafeSettings())
+	for _, n := range ev.reporters {
 		r := n.report
 		wanted, _ := strconv.Atoi(r.setting("max_connections"))
-		if r.ConnectionLimit < wanted && !j.has(n, fileDescriptorsLow) {
-			j.addFinding(connectionsLimited, n.Name,
+		if r.ConnectionLimit < wanted && !ev.has(n, fileDescriptorsLow) {
+			ev.addFinding(connectionsLimited, n.Name,
 				"%s has file descriptors for %d client connections, but max_connections is %d.",
 				n.Name, r.ConnectionLimit, wanted).
 				withImpact("Above that limit it closes idle connections or rejects new ones.").
@@ -78,7 +78,7 @@ func (j *evaluation) checkConfiguration() {
 		}
 	}
 
-	throttled := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool {
+	throttled := slices.DeleteFunc(slices.Clone(ev.reporters), func(n *node) bool {
 		return n.report.TransferLimitRemaining <= 0
 	})
 	if len(throttled) > 0 {
@@ -93,7 +93,7 @@ func (j *evaluation) checkConfiguration() {
 			return "limited to " + words.Bytes(r.TransferLimit) + "/s"
 		})
 
-		j.addFinding(transfersThrottled, "", "Transfers are %s, for another %s.",
+		ev.addFinding(transfersThrottled, "", "Transfers are %s, for another %s.",
 			strings.Join(limits, "; "), words.Duration(longest.report.TransferLimitRemaining)).
 			withImpact("This determines how long joins, leaves and replacements take.").
 			withStep("The limit expires automatically. To remove it now:", "starling cluster throttle default")
@@ -101,11 +101,11 @@ func (j *evaluation) checkConfiguration() {
 }
 
 // checkUnsafeSettings reports settings that have unsafe values, and returns their names.
-func (j *evaluation) checkUnsafeSettings() (named []string) {
+func (ev *evaluation) checkUnsafeSettings() (named []string) {
 	var facts, impacts, fixes []string
 	for _, u := range safetySettings {
 		value := func(r *Report) string { return cmp.Or(r.setting(u.name), u.safe) }
-		at := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool {
+		at := slices.DeleteFunc(slices.Clone(ev.reporters), func(n *node) bool {
 			return value(n.report) == u.safe
 		})
 		if len(at) > 0 {
@@ -116,7 +116,7 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 	}
 
 	var inMemory []string
-	for _, n := range j.reporters {
+	for _, n := range ev.reporters {
 		if n.report.InMemory {
 			inMemory = append(inMemory, n.Name)
 		}
@@ -129,30 +129,30 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 	}
 
 	if len(facts) > 0 {
-		j.addFinding(unsafeSettings, "", "Not for production: %s.", strings.Join(facts, "; ")).
+		ev.addFinding(unsafeSettings, "", "Not for production: %s.", strings.Join(facts, "; ")).
 			withImpact(impacts...).
 			withStep(fmt.Sprintf("Unless that is intended, set %s.", words.List(fixes)), "")
 	}
 	return named
 }
 
-func (j *evaluation) checkSettingsMatch(except []string) {
-	differs := func(n *node) bool { return n.report.Settings != j.reporters[0].report.Settings }
-	if !slices.ContainsFunc(j.reporters, differs) {
+func (ev *evaluation) checkSettingsMatch(except []string) {
+	differs := func(n *node) bool { return n.report.Settings != ev.reporters[0].report.Settings }
+	if !slices.ContainsFunc(ev.reporters, differs) {
 		return
 	}
 
 	var facts []string
-	for line := range strings.Lines(j.reporters[0].report.Settings) {
+	for line := range strings.Lines(ev.reporters[0].report.Settings) {
 		name, _, _ := strings.Cut(line, "=")
-		values := groupByValue(j.reporters, func(r *Report) string { return r.setting(name) })
+		values := groupByValue(ev.reporters, func(r *Report) string { return r.setting(name) })
 		if len(values) > 1 && !slices.Contains(except, name) {
 			facts = append(facts, name+" is "+strings.Join(values, ", "))
 		}
 	}
 
 	if len(facts) > 0 {
-		j.addFinding(settingsDiffer, "", "Settings differ: %s.", strings.Join(facts, "; ")).
+		ev.addFinding(settingsDiffer, "", "Settings differ: %s.", strings.Join(facts, "; ")).
 			withImpact("A request may behave differently depending on which node receives it.").
 			withStep("Use the same values on all nodes, unless their hardware differs.", "")
 	}

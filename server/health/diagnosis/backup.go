@@ -7,12 +7,12 @@ import (
 	"starling/internal/words"
 )
 
-func (j *evaluation) checkBackups() {
+func (ev *evaluation) checkBackups() {
 	var age, wanted, uptime time.Duration
-	for _, n := range j.reporters {
+	for _, n := range ev.reporters {
 		r := n.report
 		if r.BackupError != "" {
-			j.addFinding(backupFailing, n.Name, "%s cannot run scheduled backups: %s.", n.Name, r.BackupError).
+			ev.addFinding(backupFailing, n.Name, "%s cannot run scheduled backups: %s.", n.Name, r.BackupError).
 				withImpact("Clients are not affected. Other members take the backups if they can.").
 				withStep("Give all nodes the same backup_* settings, key and storage. To see which jobs failed:",
 					"starling backup status")
@@ -34,7 +34,7 @@ func (j *evaluation) checkBackups() {
 		last = "The last complete backup began " + words.Duration(age) + " ago"
 	}
 
-	j.addFinding(backupOverdue, "", "%s, and backup_max_age is %s.", last, words.Duration(wanted)).
+	ev.addFinding(backupOverdue, "", "%s, and backup_max_age is %s.", last, words.Duration(wanted)).
 		withImpact("Data written since the last backup cannot be restored.").
 		withStep("Check whether a backup is running, and why recent ones failed:", "starling backup status")
 }

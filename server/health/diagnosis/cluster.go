@@ -15,8 +15,8 @@ import (
 	"starling/server/health/traffic"
 )
 
-func (j *evaluation) reportNotJoined(name string) {
-	j.addFinding(nodeNotReady, name, "%s is not serving clients yet: %s.", name, j.WaitReason).
+func (ev *evaluation) reportNotJoined(name string) {
+	ev.addFinding(nodeNotReady, name, "%s is not serving clients yet: %s.", name, ev.WaitReason).
 		withImpact("It responds to all key requests with 503.").
 		withStep("If this persists, check its join addresses, its log, and the logs of the nodes at those addresses.",
 			"")
@@ -25,26 +25,26 @@ func (j *evaluation) reportNotJoined(name string) {
 // checkIsolation reports whether this node cannot reach any other member, and adds a finding if so.
 // An isolated node cannot determine whether the others are down, so it does not report them as
 // down.
-func (j *evaluation) checkIsolation() bool {
-	by := names(j.nodes, func(n *node) bool { return n.link == Rejecting })
-	if len(by) > 0 && len(names(j.nodes, (*node).isUp)) == 1 {
-		j.addFinding(nodeIsolated, j.selfName(), "%s reaches no other member: its certificate is rejected by %s.",
-			j.selfName(), words.List(by)).
+func (ev *evaluation) checkIsolation() bool {
+	by := names(ev.nodes, func(n *node) bool { return n.link == Rejecting })
+	if len(by) > 0 && len(names(ev.nodes, (*node).isUp)) == 1 {
+		ev.addFinding(nodeIsolated, ev.selfName(), "%s reaches no other member: its certificate is rejected by %s.",
+			ev.selfName(), words.List(by)).
 			withImpact("Quorum requests sent to it fail, and it does not receive revocations.").
 			withStep("Their audit logs give the reason. If the certificate is revoked or has expired, issue a new one:",
-				"starling cert node --renew "+words.ShellQuote(j.selfName()))
+				"starling cert node --renew "+words.ShellQuote(ev.selfName()))
 		return true
 	}
 
-	unresponsive := names(j.nodes, func(n *node) bool { return n.link == Unresponsive })
-	self := j.byID[j.self]
-	if self == nil || len(unresponsive) < 2 || len(names(j.nodes, (*node).isUp)) > 1 {
+	unresponsive := names(ev.nodes, func(n *node) bool { return n.link == Unresponsive })
+	self := ev.byID[ev.self]
+	if self == nil || len(unresponsive) < 2 || len(names(ev.nodes, (*node).isUp)) > 1 {
 		return false
 	}
 
-	j.addFinding(nodeIsolated, self.Name, "%s reaches no other member: either it is cut off, or they are all down.",
+	ev.addFinding(nodeIsolated, self.Name, "%s reaches no other member: either it is cut off, or they are all down.",
 		self.Name).
-		withImpact("Quorum writes sent to it fail, and reads may return old data.", j.failureSummary()).
+		withImpact("Quorum writes sent to it fail, and reads may return old data.", ev.failureSummary()).
 		withStep("Check the cluster's health from another member. If that member is healthy, send clients there.", "").
 		withStep(fmt.Sprintf("Check the network and the firewall of %s.", self.Name), "")
 
@@ -52,24 +52,24 @@ func (j *evaluation) checkIsolation() bool {
 }
 
 // checkQuorums reports partitions that lack a read or write quorum.
-func (j *evaluation) checkQuorums() {
-	writable := len(names(j.nodes, (*node).isWritable))
+func (ev *evaluation) checkQuorums() {
+	writable := len(names(ev.nodes, (*node).isWritable))
 	// Partitions that lack a quorum only because of lost logs are reported by checkDataLoss.
-	if writable == len(j.nodes) && len(j.Map.LostPartitions()) <= j.View.CountLogLosses(ring.MajorityLost) {
+	if writable == len(ev.nodes) && len(ev.Map.LostPartitions()) <= ev.View.CountLogLosses(ring.MajorityLost) {
 		return
 	}
 
-	all := j.View.Ring().Config().Partitions
-	down := names(j.nodes, func(n *node) bool { return !n.isUp() })
-	full := names(j.nodes, func(n *node) bool { return n.isUp() && !n.isWritable() })
+	all := ev.View.Ring().Config().Partitions
+	down := names(ev.nodes, func(n *node) bool { return !n.isUp() })
+	full := names(ev.nodes, func(n *node) bool { return n.isUp() && !n.isWritable() })
 
-	fallbacks := j.acceptsMostSloppyWrites() &&
-		!slices.ContainsFunc(j.reporters, func(n *node) bool {
+	fallbacks := ev.acceptsMostSloppyWrites() &&
+		!slices.ContainsFunc(ev.reporters, func(n *node) bool {
 			return n.report.setting("hints_enabled") == "false"
 		})
 
-	minority, ownerless := j.countUnavailable((*node).isUp)
-	if stuck := j.checkHandovers(); minority > stuck {
+	minority, ownerless := ev.countUnavailable((*node).isUp)
+	if stuck := ev.checkHandovers(); minority > stuck {
 		impact := "Quorum writes of these keys fail, and quorum reads may fail. " +
 			"Reads with consistency=one succeed if an owner is up."
 		if fallbacks {
@@ -82,8 +82,8 @@ func (j *evaluation) checkQuorums() {
 				percent(ownerless, all))
 		}
 
-		f := j.addFinding(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.",
-			percent(minority-stuck, all)).withImpact(impact, j.failureSummary())
+		f := ev.addFinding(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.",
+			percent(minority-stuck, all)).withImpact(impact, ev.failureSummary())
 		if len(down) > 0 {
 			bringBack := fmt.Sprintf(
 				"Bring back %s. Do not remove a node whose disk still exists: "+
@@ -95,16 +95,16 @@ func (j *evaluation) checkQuorums() {
 		}
 	}
 
-	if unwritable, _ := j.countUnavailable((*node).isWritable); unwritable > minority {
+	if unwritable, _ := ev.countUnavailable((*node).isWritable); unwritable > minority {
 		impact := "Quorum writes of these keys fail."
 		if fallbacks {
 			impact = "Fallback nodes store most writes of these keys as hints, which reads may miss until space is " +
 				"freed. Writes with sloppy=false fail."
 		}
 
-		f := j.addFinding(writesRejected, "", "For %s of the keys, most owners are down or have a full disk.",
+		f := ev.addFinding(writesRejected, "", "For %s of the keys, most owners are down or have a full disk.",
 			percent(unwritable, all)).
-			withImpact(impact, j.failureSummary()).
+			withImpact(impact, ev.failureSummary()).
 			withStep(fmt.Sprintf("Free disk space on %s.", words.List(full)), "")
 
 		if len(down) > 0 {
@@ -115,14 +115,14 @@ func (j *evaluation) checkQuorums() {
 
 // acceptsMostSloppyWrites reports whether most of the partitions that lack a strict write quorum
 // have a sloppy quorum.
-func (j *evaluation) acceptsMostSloppyWrites() bool {
-	isWritable := func(id ring.NodeID) bool { return j.byID[id] != nil && j.byID[id].isWritable() }
+func (ev *evaluation) acceptsMostSloppyWrites() bool {
+	isWritable := func(id ring.NodeID) bool { return ev.byID[id] != nil && ev.byID[id].isWritable() }
 
 	lacking, accepting := 0, 0
-	for p := range j.View.Ring().Config().Partitions {
-		if pl := j.View.Placement(p); !pl.MajorityWrite().IsMetBy(isWritable) {
+	for p := range ev.View.Ring().Config().Partitions {
+		if pl := ev.View.Placement(p); !pl.MajorityWrite().IsMetBy(isWritable) {
 			lacking++
-			if j.View.HasSloppyQuorum(pl, isWritable) {
+			if ev.View.HasSloppyQuorum(pl, isWritable) {
 				accepting++
 			}
 		}
@@ -131,20 +131,20 @@ func (j *evaluation) acceptsMostSloppyWrites() bool {
 	return 2*accepting > lacking
 }
 
-func (j *evaluation) checkDataLoss() {
-	if n := j.View.CountLogLosses(ring.MajorityLost); n > 0 {
-		behind := names(j.nodes, func(n *node) bool { return len(n.Losses.Behind) > 0 })
-		j.addFinding(writesLost, "",
+func (ev *evaluation) checkDataLoss() {
+	if n := ev.View.CountLogLosses(ring.MajorityLost); n > 0 {
+		behind := names(ev.nodes, func(n *node) bool { return len(n.Losses.Behind) > 0 })
+		ev.addFinding(writesLost, "",
 			"The write-ahead log of %s was missing or damaged, and %s of the keys may have lost acknowledged writes.",
-			words.List(behind), percent(n, j.View.Ring().Config().Partitions)).
+			words.List(behind), percent(n, ev.View.Ring().Config().Partitions)).
 			withImpact("Too few owners are intact to restore these writes, so reads of these keys fail.").
 			withStep("To continue with the remaining data, in which keys may be stale or missing:",
 				"starling cluster accept-loss")
 	}
 
-	if n := len(j.View.PartitionsInDoubt()); n > 0 {
-		j.addFinding(keysInDoubt, "", "%s of the keys may have lost their latest write when their owners were lost.",
-			percent(n, j.View.Ring().Config().Partitions)).
+	if n := len(ev.View.PartitionsInDoubt()); n > 0 {
+		ev.addFinding(keysInDoubt, "", "%s of the keys may have lost their latest write when their owners were lost.",
+			percent(n, ev.View.Ring().Config().Partitions)).
 			withImpact("Reads may return an older value or none. In linearizable buckets, these keys are unavailable.").
 			withStep("Wait for transfers to finish and warn users that older values may reappear. Then run:",
 				"starling cluster accept-loss")
@@ -153,12 +153,12 @@ func (j *evaluation) checkDataLoss() {
 
 // countUnavailable counts the partitions that lack a quorum of usable nodes, and those that have no
 // usable owner at all.
-func (j *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwner int) {
+func (ev *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwner int) {
 	// The view may briefly lag behind the map and contain a node that was removed.
-	isUsable := func(id ring.NodeID) bool { return j.byID[id] == nil || usable(j.byID[id]) }
+	isUsable := func(id ring.NodeID) bool { return ev.byID[id] == nil || usable(ev.byID[id]) }
 
-	for p := range j.View.Ring().Config().Partitions {
-		pl := j.View.Placement(p)
+	for p := range ev.View.Ring().Config().Partitions {
+		pl := ev.View.Placement(p)
 		if !pl.MajorityWrite().IsMetBy(isUsable) {
 			noQuorum++
 		}
@@ -174,11 +174,11 @@ func (j *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwne
 func isSignificant(part, total uint64) bool { return part >= 5 && 100*part > total }
 
 // failureSummary returns a sentence about failed requests, or "" if their number is insignificant.
-func (j *evaluation) failureSummary() string {
-	if !isSignificant(j.traffic[traffic.Failed], j.traffic.Requests()) {
+func (ev *evaluation) failureSummary() string {
+	if !isSignificant(ev.traffic[traffic.Failed], ev.traffic.Requests()) {
 		return ""
 	}
-	failed, all := j.traffic[traffic.Failed], j.traffic.Requests()
+	failed, all := ev.traffic[traffic.Failed], ev.traffic.Requests()
 	return fmt.Sprintf("In the last %s, %d of %d requests failed (%s).",
 		words.Duration(window), failed, all, percent(failed, all))
 }
@@ -205,11 +205,11 @@ func (f *finding) withHeaviestBucket(nodes ...*node) *finding {
 }
 
 // checkRequests reports rejected, queued, failed and slow requests, and reads with many siblings.
-func (j *evaluation) checkRequests() {
-	for _, n := range j.reporters {
+func (ev *evaluation) checkRequests() {
+	for _, n := range ev.reporters {
 		r := n.report
 		if rejected := r.Recent.Traffic[traffic.Rejected]; rejected > uint64(window/time.Second) {
-			j.addFinding(requestsRejected, n.Name, "%s is overloaded: it rejected %d requests in the last %s.",
+			ev.addFinding(requestsRejected, n.Name, "%s is overloaded: it rejected %d requests in the last %s.",
 				n.Name, rejected, words.Duration(r.Span)).
 				withHeaviestBucket(n).
 				withImpact(
@@ -219,16 +219,16 @@ func (j *evaluation) checkRequests() {
 						"max_inflight_bytes or max_connections.",
 					"")
 		} else if r.Recent.QueuedMicros > uint64(saturatedQueue*max(r.Span, window).Microseconds()) {
-			j.addFinding(requestsQueued, n.Name, "%s is saturated, and queues requests.", n.Name).
+			ev.addFinding(requestsQueued, n.Name, "%s is saturated, and queues requests.", n.Name).
 				withHeaviestBucket(n).
 				withImpact("The heaviest applications wait, while the others keep their share of the node.").
 				withStep("Lower the concurrency of the heaviest application, or spread it over more nodes.", "")
 		}
 	}
 
-	if failures := j.failureSummary(); failures != "" && !j.hasCritical() {
-		at := names(j.reporters, func(n *node) bool { return n.report.Recent.Traffic[traffic.Failed] > 0 })
-		j.addFinding(requestErrors, "", "%s", failures).
+	if failures := ev.failureSummary(); failures != "" && !ev.hasCritical() {
+		at := names(ev.reporters, func(n *node) bool { return n.report.Recent.Traffic[traffic.Failed] > 0 })
+		ev.addFinding(requestErrors, "", "%s", failures).
 			withImpact(fmt.Sprintf(
 				"Clients of %s received 5xx errors. A write that failed may still have been applied.",
 				words.List(at))).
@@ -238,10 +238,10 @@ func (j *evaluation) checkRequests() {
 				"")
 	}
 
-	if isSignificant(j.traffic.Slow(), j.traffic.Requests()) {
-		j.addFinding(requestsSlow, "", "%s of the requests take over half a second.",
-			percent(j.traffic.Slow(), j.traffic.Requests())).withDelay(sustainedDelay).
-			withHeaviestBucket(j.reporters...).
+	if isSignificant(ev.traffic.Slow(), ev.traffic.Requests()) {
+		ev.addFinding(requestsSlow, "", "%s of the requests take over half a second.",
+			percent(ev.traffic.Slow(), ev.traffic.Requests())).withDelay(sustainedDelay).
+			withHeaviestBucket(ev.reporters...).
 			withImpact("Clients see high latency, and those with short timeouts get errors.").
 			withStep(
 				"Resolve the other findings first. If there are none, the nodes lack the CPU or disk capacity "+
@@ -249,10 +249,10 @@ func (j *evaluation) checkRequests() {
 				"")
 	}
 
-	manySiblingReads := j.traffic[traffic.ManySiblingReads]
-	if isSignificant(manySiblingReads, j.traffic[traffic.Reads]) {
-		j.addFinding(manySiblings, "", "%s of the reads find more than %d siblings.",
-			percent(manySiblingReads, j.traffic[traffic.Reads]), traffic.ManySiblings).withDelay(sustainedDelay).
+	manySiblingReads := ev.traffic[traffic.ManySiblingReads]
+	if isSignificant(manySiblingReads, ev.traffic[traffic.Reads]) {
+		ev.addFinding(manySiblings, "", "%s of the reads find more than %d siblings.",
+			percent(manySiblingReads, ev.traffic[traffic.Reads]), traffic.ManySiblings).withDelay(sustainedDelay).
 			withImpact("These keys become slower, and writes to them are rejected once they reach max_siblings.").
 			withStep(
 				"Make the application write with the context from its last read, or give the bucket a mode "+
@@ -262,10 +262,10 @@ func (j *evaluation) checkRequests() {
 }
 
 // checkTransfers reports joins, leaves and other partition transfers in progress.
-func (j *evaluation) checkTransfers() {
+func (ev *evaluation) checkTransfers() {
 	var parts []string
 	for _, s := range []state.Lifecycle{state.Joining, state.Leaving} {
-		if members := names(j.nodes, func(n *node) bool { return n.State == s }); len(members) > 0 {
+		if members := names(ev.nodes, func(n *node) bool { return n.State == s }); len(members) > 0 {
 			parts = append(parts,
 				fmt.Sprintf("%s %s %v",
 					words.List(members), words.ChooseForm(len(members), "is", "are"), s))
@@ -274,7 +274,7 @@ func (j *evaluation) checkTransfers() {
 
 	var receivers []string
 	pending := 0
-	for _, n := range j.nodes {
+	for _, n := range ev.nodes {
 		if n.pending > 0 && !n.isRecovering() {
 			receivers = append(receivers, n.Name)
 			pending = pending + n.pending
@@ -286,7 +286,7 @@ func (j *evaluation) checkTransfers() {
 			words.Count(pending, "partition"), words.ChooseForm(pending, "is", "are"), words.List(receivers)))
 	}
 
-	waits := j.describeWaits()
+	waits := ev.describeWaits()
 	if len(parts)+len(waits) == 0 {
 		return
 	}
@@ -294,13 +294,13 @@ func (j *evaluation) checkTransfers() {
 		parts = []string{"All data has been copied, but some handovers have not ended"}
 	}
 
-	f := j.addFinding(dataMoving, "", "%s.", strings.Join(parts, "; ")).
-		withImpact(j.unlessCritical("Reads and writes continue."), "Client requests take priority over transfers.")
+	f := ev.addFinding(dataMoving, "", "%s.", strings.Join(parts, "; ")).
+		withImpact(ev.unlessCritical("Reads and writes continue."), "Client requests take priority over transfers.")
 
 	if len(waits) > 0 {
 		waits = append(waits, "Start the nodes that are down, or remove those that are permanently lost.")
 	}
-	if obstacles := j.transferObstacles(); len(obstacles) > 0 {
+	if obstacles := ev.transferObstacles(); len(obstacles) > 0 {
 		waits = append(waits, fmt.Sprintf("This may not finish while %s. Resolve that first.", words.List(obstacles)))
 	}
 
@@ -310,9 +310,9 @@ func (j *evaluation) checkTransfers() {
 
 // transferObstacles describes the conditions that can block a join or a leave, other than members
 // that are down.
-func (j *evaluation) transferObstacles() (obstacles []string) {
+func (ev *evaluation) transferObstacles() (obstacles []string) {
 	add := func(condition string, applies func(*node) bool) {
-		if members := names(j.nodes, applies); len(members) > 0 {
+		if members := names(ev.nodes, applies); len(members) > 0 {
 			verb := words.ChooseForm(len(members), "is", "are")
 			obstacles = append(obstacles, fmt.Sprintf("%s %s %s", words.List(members), verb, condition))
 		}
@@ -323,10 +323,10 @@ func (j *evaluation) transferObstacles() (obstacles []string) {
 		return n.isWritable() && n.report != nil && n.report.LacksTransferSpace
 	})
 
-	if slices.ContainsFunc(j.findings, func(f *finding) bool { return f.kind == peerUnreachable }) {
+	if slices.ContainsFunc(ev.findings, func(f *finding) bool { return f.kind == peerUnreachable }) {
 		obstacles = append(obstacles, "some members cannot reach each other")
 	}
-	if slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.TransferLimit == 0 }) {
+	if slices.ContainsFunc(ev.reporters, func(n *node) bool { return n.report.TransferLimit == 0 }) {
 		obstacles = append(obstacles, "transfers are paused")
 	}
 	return obstacles
@@ -334,21 +334,21 @@ func (j *evaluation) transferObstacles() (obstacles []string) {
 
 // checkBackgroundWork reports stalled purges, hint deliveries, transfers and anti-entropy, and
 // disagreement about the ring.
-func (j *evaluation) checkBackgroundWork() {
-	if slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.PurgeBlocked }) {
-		j.addFinding(purgeBlocked, "", "Deleted keys are not being purged.").withDelay(2*time.Hour).
+func (ev *evaluation) checkBackgroundWork() {
+	if slices.ContainsFunc(ev.reporters, func(n *node) bool { return n.report.PurgeBlocked }) {
+		ev.addFinding(purgeBlocked, "", "Deleted keys are not being purged.").withDelay(2*time.Hour).
 			withImpact("They stay deleted, but their tombstones take disk space and slow down listings.").
 			withStep("To see which node or link blocks the purge:", "starling convergence")
 	}
 
 	// Ignore nodes whose map changed recently, because the change may still be propagating.
-	steady := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool {
+	steady := slices.DeleteFunc(slices.Clone(ev.reporters), func(n *node) bool {
 		return n.report.LayoutAge < time.Minute
 	})
 
 	layouts := groupByValue(steady, func(r *Report) string { return fmt.Sprintf("%016x", r.Layout) })
 	if len(layouts) > 1 {
-		j.addFinding(ringDisagreement, "", "The nodes disagree on partition ownership: map %s.",
+		ev.addFinding(ringDisagreement, "", "The nodes disagree on partition ownership: map %s.",
 			strings.Join(layouts, "; ")).
 			withImpact("Requests that involve nodes with different maps are slower, or fail.").
 			withStep("Check their logs for errors in exchanging or saving the cluster map.", "")
@@ -358,23 +358,24 @@ func (j *evaluation) checkBackgroundWork() {
 	// cause is already reported.
 	isUnwritable := func(n *node) bool { return !n.isWritable() }
 	isBrokenLink := func(f *finding) bool { return f.kind == peerUnreachable }
-	if slices.ContainsFunc(j.nodes, isUnwritable) || slices.ContainsFunc(j.findings, isBrokenLink) {
+	if slices.ContainsFunc(ev.nodes, isUnwritable) || slices.ContainsFunc(ev.findings, isBrokenLink) {
 		return
 	}
 
-	paused := slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.TransferLimit == 0 })
+	paused := slices.ContainsFunc(ev.reporters, func(n *node) bool { return n.report.TransferLimit == 0 })
 	oldest := time.Duration(0)
-	for _, n := range j.reporters {
+	for _, n := range ev.reporters {
 		r := n.report
 		oldest = max(oldest, r.ComparisonOverdue)
 		if r.Hints > 0 && r.Recent.HintsDelivered == 0 {
-			j.addFinding(hintsNotDelivered, n.Name, "%s holds %s but is not delivering any, although all nodes are up.",
+			ev.addFinding(hintsNotDelivered, n.Name,
+				"%s holds %s but is not delivering any, although all nodes are up.",
 				n.Name, words.Count(r.Hints, "hint")).withDelay(5*time.Minute).
 				withImpact("Reads with consistency=one may miss these writes until anti-entropy has copied them.").
 				withStep("To see why the last delivery failed:", "starling hints ls")
 		}
 		if n.pending > 0 && r.Recent.Transferred == 0 && !r.LacksTransferSpace && !paused {
-			j.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.",
+			ev.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.",
 				n.Name, words.Count(n.pending, "partition")).withDelay(10*time.Minute).
 				withImpact("These partitions stay with their current owners, and their deleted keys are not purged.").
 				withStep("Check its log, and see which nodes the transfer depends on:", "starling cluster plan")
@@ -384,7 +385,7 @@ func (j *evaluation) checkBackgroundWork() {
 	// The delay allows for replica pairs that a join has just created, which have never been
 	// compared.
 	if oldest > time.Hour {
-		j.addFinding(convergenceStale, "", "Some replicas have not been verified as in sync for %s.",
+		ev.addFinding(convergenceStale, "", "Some replicas have not been verified as in sync for %s.",
 			words.Duration(oldest)).withDelay(10*time.Minute).
 			withImpact("Reads with consistency=one may return old values.").
 			withStep("To see which replicas, and why:", "starling convergence").

@@ -163,62 +163,62 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 }
 
 // runChecks runs all checks. The order matters, because a check may depend on earlier findings.
-func (j *evaluation) runChecks() {
-	for p := range j.View.Ring().Config().Partitions {
-		for _, id := range j.View.Placement(p).Pending {
-			if n := j.byID[id]; n != nil {
+func (ev *evaluation) runChecks() {
+	for p := range ev.View.Ring().Config().Partitions {
+		for _, id := range ev.View.Placement(p).Pending {
+			if n := ev.byID[id]; n != nil {
 				n.pending++
 			}
 		}
 	}
 
-	isolated := j.checkIsolation()
+	isolated := ev.checkIsolation()
 	if !isolated {
-		j.checkQuorums()
+		ev.checkQuorums()
 	}
 
-	j.checkDataLoss()
-	j.checkRequests()
+	ev.checkDataLoss()
+	ev.checkRequests()
 	if !isolated {
-		j.checkZonesDown()
+		ev.checkZonesDown()
 	}
 
-	for _, n := range j.nodes {
+	for _, n := range ev.nodes {
 		switch {
 		case n.lostAddresses != "":
-			j.reportLostAddresses(n)
+			ev.reportLostAddresses(n)
 		case n.report != nil && n.report.pausesRepeatedly():
-			j.reportPauses(n, n.report)
+			ev.reportPauses(n, n.report)
 		case n.isUp():
-			j.checkPeerReports(n)
-		case !isolated && !j.has(n, zoneDown, nodeStopped):
-			j.reportUnreachable(n)
+			ev.checkPeerReports(n)
+		case !isolated && !ev.has(n, zoneDown, nodeStopped):
+			ev.reportUnreachable(n)
 		}
 	}
 
-	for _, n := range j.reporters {
-		j.checkDisk(n, n.report)
-		j.checkRetryState(n, n.report)
-		j.checkCorruption(n, n.report)
-		j.checkScrub(n, n.report)
-		j.checkProcess(n, n.report)
-		j.checkClock(n, n.report)
+	for _, n := range ev.reporters {
+		ev.checkDisk(n, n.report)
+		ev.checkRetryState(n, n.report)
+		ev.checkCorruption(n, n.report)
+		ev.checkScrub(n, n.report)
+		ev.checkProcess(n, n.report)
+		ev.checkClock(n, n.report)
 	}
 
-	j.checkLinks()
-	j.checkTransfers()
-	j.checkBackgroundWork()
-	j.checkSecurity()
-	j.checkBackups()
-	j.checkSiteLinks()
-	j.checkZoneLayout()
-	j.checkConfiguration()
-	j.checkRefusals()
+	ev.checkLinks()
+	ev.checkTransfers()
+	ev.checkBackgroundWork()
+	ev.checkSecurity()
+	ev.checkBackups()
+	ev.checkSiteLinks()
+	ev.checkZoneLayout()
+	ev.checkConfiguration()
+	ev.checkRefusals()
 }
 
 // addFinding adds a finding whose summary is formatted from format and args. The summary is one
 // line, even if it quotes joined errors.
-func (j *evaluation) addFinding(k *Kind, subject, format string, args ...any) *finding {
+func (ev *evaluation) addFinding(k *Kind, subject, format string, args ...any) *finding {
 	summary := strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ")
 	f := &finding{
 		kind: k,
@@ -231,26 +231,26 @@ func (j *evaluation) addFinding(k *Kind, subject, format string, args ...any) *f
 		},
 	}
 
-	j.findings = append(j.findings, f)
+	ev.findings = append(ev.findings, f)
 	return f
 }
 
 // has reports whether a node has a finding of one of these kinds.
-func (j *evaluation) has(n *node, kinds ...*Kind) bool {
-	return slices.ContainsFunc(j.findings, func(f *finding) bool {
+func (ev *evaluation) has(n *node, kinds ...*Kind) bool {
+	return slices.ContainsFunc(ev.findings, func(f *finding) bool {
 		return f.Concerns(n.Name) && slices.Contains(kinds, f.kind)
 	})
 }
 
 // hasCritical reports whether there is a critical finding, which means that clients are affected.
-func (j *evaluation) hasCritical() bool {
-	return slices.ContainsFunc(j.findings, func(f *finding) bool { return f.Severity == admin.Critical })
+func (ev *evaluation) hasCritical() bool {
+	return slices.ContainsFunc(ev.findings, func(f *finding) bool { return f.Severity == admin.Critical })
 }
 
 // unlessCritical returns sentence, which describes what still works, or "" if there is a critical
 // finding.
-func (j *evaluation) unlessCritical(sentence string) string {
-	if j.hasCritical() {
+func (ev *evaluation) unlessCritical(sentence string) string {
+	if ev.hasCritical() {
 		return ""
 	}
 	return sentence
@@ -276,8 +276,8 @@ func percent[N ~int | ~int64 | ~uint64](part, total N) string {
 }
 
 // replaceCommand returns the command line that starts an empty node as a replacement for n.
-func (j *evaluation) replaceCommand(n *node) string {
-	self, _ := j.Map.Member(j.self)
+func (ev *evaluation) replaceCommand(n *node) string {
+	self, _ := ev.Map.Member(ev.self)
 	flags := ""
 	if n.Zone != "" {
 		flags += " --zone " + words.ShellQuote(n.Zone)
@@ -286,11 +286,11 @@ func (j *evaluation) replaceCommand(n *node) string {
 		flags += fmt.Sprintf(" --weight %d", n.Weight)
 	}
 
-	if j.localSetting("insecure") == "true" {
+	if ev.localSetting("insecure") == "true" {
 		flags += " --insecure"
 	}
-	if j.isSecure() {
-		flags += " --certs-dir CERTS_DIR --security " + j.localSetting("security")
+	if ev.isSecure() {
+		flags += " --certs-dir CERTS_DIR --security " + ev.localSetting("security")
 	}
 
 	return fmt.Sprintf(

@@ -83,9 +83,9 @@ func MostUrgent(all []Expiry) []Expiry {
 }
 
 // checkExpiries reports the most urgent expiry of each node and of each user.
-func (j *evaluation) checkExpiries() {
+func (ev *evaluation) checkExpiries() {
 	byUser := map[string][]Expiry{}
-	for _, n := range j.reporters {
+	for _, n := range ev.reporters {
 		var own []Expiry
 		for _, e := range n.report.Expiries {
 			if e.User != "" {
@@ -96,12 +96,12 @@ func (j *evaluation) checkExpiries() {
 		}
 
 		if len(own) > 0 {
-			j.reportNodeExpiry(n, slices.MinFunc(own, compareUrgency))
+			ev.reportNodeExpiry(n, slices.MinFunc(own, compareUrgency))
 		}
 	}
 
 	for _, all := range byUser {
-		j.reportUserExpiry(all)
+		ev.reportUserExpiry(all)
 	}
 }
 
@@ -120,9 +120,9 @@ func (e Expiry) describe(name string) string {
 const rotateCA = `Renewing certificates does not help. Replace the CA as described under "Rotating certificates and ` +
 	`secrets" in docs/how-to/security.md.`
 
-func (j *evaluation) reportNodeExpiry(n *node, e Expiry) {
+func (ev *evaluation) reportNodeExpiry(n *node, e Expiry) {
 	if e.Kind == PublicCertificate {
-		j.addFinding(certificateExpiring, n.Name, "%s", e.describe("public certificate of "+n.Name)).
+		ev.addFinding(certificateExpiring, n.Name, "%s", e.describe("public certificate of "+n.Name)).
 			withImpact("Without a valid certificate, clients cannot connect to the node by its public names.").
 			withStep(
 				"Put a new certificate with a current chain into the node's public_certs_dir. No restart is needed.",
@@ -130,7 +130,7 @@ func (j *evaluation) reportNodeExpiry(n *node, e Expiry) {
 		return
 	}
 
-	f := j.addFinding(certificateExpiring, n.Name, "%s", e.describe("certificate of "+n.Name)).
+	f := ev.addFinding(certificateExpiring, n.Name, "%s", e.describe("certificate of "+n.Name)).
 		withImpact("Without a valid certificate, neither clients nor members can connect to the node.")
 	if e.CA != "" {
 		f.withStep(rotateCA, "")
@@ -144,7 +144,7 @@ func (j *evaluation) reportNodeExpiry(n *node, e Expiry) {
 
 // reportUserExpiry reports the most urgent of a user's credentials, given the entries of all nodes.
 // The finding is only a note until the credential is due, or if it was short-lived and is idle.
-func (j *evaluation) reportUserExpiry(all []Expiry) {
+func (ev *evaluation) reportUserExpiry(all []Expiry) {
 	// Several nodes may report the same credential. Keep the report with the most recent use,
 	// because the credential looks idle to a node that the client no longer contacts.
 	slices.SortStableFunc(all, func(a, b Expiry) int {
@@ -177,7 +177,7 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 		name = fmt.Sprintf("token %s of user %s", e.ID, e.User)
 	}
 
-	f := j.addFinding(credentialExpiring, e.User, "%s", e.describe(name)).
+	f := ev.addFinding(credentialExpiring, e.User, "%s", e.describe(name)).
 		withImpact(fmt.Sprintf(
 			"A client used it %s ago. Once it has expired, that client's requests are rejected.",
 			words.Duration(max(e.Idle, time.Second))))

@@ -14,7 +14,7 @@ import (
 
 // isUp reports whether a member is up. The view may briefly lag behind the map and contain a node
 // that was removed. Such a node counts as up, so that it causes no finding.
-func (j *evaluation) isUp(id ring.NodeID) bool { return j.byID[id] == nil || j.byID[id].isUp() }
+func (ev *evaluation) isUp(id ring.NodeID) bool { return ev.byID[id] == nil || ev.byID[id].isUp() }
 
 // A blockage is a number of partitions that wait for members that are down.
 type blockage struct {
@@ -26,11 +26,11 @@ type blockage struct {
 func (b blockage) names() string { return words.List(names(b.down, func(*node) bool { return true })) }
 
 // findBlockage collects the partitions for which awaited returns a member that is down.
-func (j *evaluation) findBlockage(awaited func(ring.Placement) []ring.NodeID) (b blockage) {
-	isDown := func(id ring.NodeID) bool { return !j.isUp(id) }
+func (ev *evaluation) findBlockage(awaited func(ring.Placement) []ring.NodeID) (b blockage) {
+	isDown := func(id ring.NodeID) bool { return !ev.isUp(id) }
 	isAwaited := map[ring.NodeID]bool{}
 
-	for pl := range j.View.Placements() {
+	for pl := range ev.View.Placements() {
 		if ids := awaited(pl); slices.ContainsFunc(ids, isDown) {
 			b.partitions++
 			for _, id := range ids {
@@ -39,20 +39,20 @@ func (j *evaluation) findBlockage(awaited func(ring.Placement) []ring.NodeID) (b
 		}
 	}
 
-	b.down = slices.DeleteFunc(slices.Clone(j.nodes), func(n *node) bool { return n.isUp() || !isAwaited[n.ID] })
+	b.down = slices.DeleteFunc(slices.Clone(ev.nodes), func(n *node) bool { return n.isUp() || !isAwaited[n.ID] })
 	return b
 }
 
 // isStuck reports whether a partition lacks a quorum only because it is in its final handover.
-func (j *evaluation) isStuck(pl ring.Placement) bool {
-	return pl.OwnerMajority().IsMetBy(j.isUp) && !pl.MajorityWrite().IsMetBy(j.isUp)
+func (ev *evaluation) isStuck(pl ring.Placement) bool {
+	return pl.OwnerMajority().IsMetBy(ev.isUp) && !pl.MajorityWrite().IsMetBy(ev.isUp)
 }
 
 // checkHandovers reports the partitions that are stuck in their final handover, and returns their
 // number.
-func (j *evaluation) checkHandovers() int {
-	stuck := j.findBlockage(func(pl ring.Placement) []ring.NodeID {
-		if j.isStuck(pl) {
+func (ev *evaluation) checkHandovers() int {
+	stuck := ev.findBlockage(func(pl ring.Placement) []ring.NodeID {
+		if ev.isStuck(pl) {
 			return pl.Writers()
 		}
 		return nil
@@ -61,14 +61,14 @@ func (j *evaluation) checkHandovers() int {
 		return 0
 	}
 
-	f := j.addFinding(handoverStuck, "", "The final handover of %d of the %d partitions is stuck, because %s %s down.",
-		stuck.partitions, j.View.Ring().Config().Partitions,
+	f := ev.addFinding(handoverStuck, "", "The final handover of %d of the %d partitions is stuck, because %s %s down.",
+		stuck.partitions, ev.View.Ring().Config().Partitions,
 		stuck.names(), words.ChooseForm(len(stuck.down), "is", "are")).
 		withImpact("For their keys, writes with sloppy=false and linearizable requests fail, "+
-			"and watches and change feeds wait.", j.failureSummary()).
+			"and watches and change feeds wait.", ev.failureSummary()).
 		withStep("Start "+stuck.names()+". To watch the handover end:", "starling status --watch")
 
-	if command := j.findRemovalCommand(stuck.down); command != "" {
+	if command := ev.findRemovalCommand(stuck.down); command != "" {
 		f.withStep("If that is not possible, this removal restores the quorum. "+
 			"A removed node can return only with an empty data directory:", command)
 	}
@@ -78,10 +78,10 @@ func (j *evaluation) checkHandovers() int {
 // findRemovalCommand returns a command that ends all stuck handovers by removing some of the given
 // nodes, or "" if it finds no such removal that is safe. It prefers the nodes that are joining or
 // leaving anyway.
-func (j *evaluation) findRemovalCommand(down []*node) string {
+func (ev *evaluation) findRemovalCommand(down []*node) string {
 	var extraVoters []ring.NodeID
-	for pl := range j.View.Placements() {
-		if j.isStuck(pl) {
+	for pl := range ev.View.Placements() {
+		if ev.isStuck(pl) {
 			extraVoters = append(extraVoters, pl.Writers()[len(pl.Owners):]...)
 		}
 	}
@@ -100,7 +100,7 @@ func (j *evaluation) findRemovalCommand(down []*node) string {
 			}
 		}
 
-		if len(ids) > 0 && j.isRemovalARemedy(ids) {
+		if len(ids) > 0 && ev.isRemovalARemedy(ids) {
 			return command
 		}
 	}
@@ -110,8 +110,8 @@ func (j *evaluation) findRemovalCommand(down []*node) string {
 
 // isRemovalARemedy reports whether removing the given members endangers no acknowledged write, and
 // leaves a quorum in every partition that now has a majority of its owners.
-func (j *evaluation) isRemovalARemedy(ids []ring.NodeID) bool {
-	after, err := topology.Apply(j.Map, topology.Change{Remove: ids})
+func (ev *evaluation) isRemovalARemedy(ids []ring.NodeID) bool {
+	after, err := topology.Apply(ev.Map, topology.Change{Remove: ids})
 	if err != nil {
 		return false
 	}
@@ -121,12 +121,12 @@ func (j *evaluation) isRemovalARemedy(ids []ring.NodeID) bool {
 		return false
 	}
 
-	for pl := range j.View.Placements() {
+	for pl := range ev.View.Placements() {
 		next := v.Placement(pl.Partition)
 		if len(next.Owners) < len(pl.Owners) && !v.Ring().Config().KeepsMajority(len(next.Owners)) {
 			return false
 		}
-		if pl.OwnerMajority().IsMetBy(j.isUp) && !next.MajorityWrite().IsMetBy(j.isUp) {
+		if pl.OwnerMajority().IsMetBy(ev.isUp) && !next.MajorityWrite().IsMetBy(ev.isUp) {
 			return false
 		}
 	}
@@ -136,9 +136,9 @@ func (j *evaluation) isRemovalARemedy(ids []ring.NodeID) bool {
 
 // describeWaits returns one sentence for each way in which the current moves wait for members that
 // are down.
-func (j *evaluation) describeWaits() (waits []string) {
+func (ev *evaluation) describeWaits() (waits []string) {
 	add := func(reason string, awaited func(ring.Placement) []ring.NodeID) {
-		if b := j.findBlockage(awaited); b.partitions > 0 {
+		if b := ev.findBlockage(awaited); b.partitions > 0 {
 			waits = append(waits, fmt.Sprintf("The move of %s waits for %s, because %s.",
 				words.Count(b.partitions, "partition"), b.names(), reason))
 		}
@@ -152,16 +152,16 @@ func (j *evaluation) describeWaits() (waits []string) {
 		return pl.Outgoing
 	})
 	add("too few owners are up to confirm the handover", func(pl ring.Placement) []ring.NodeID {
-		if len(pl.Pending) > 0 && !j.View.BootstrapQuorum(pl).IsMetBy(j.isUp) ||
-			len(pl.Outgoing) > 0 && !j.View.ReleaseQuorum(pl).IsMetBy(j.isUp) {
+		if len(pl.Pending) > 0 && !ev.View.BootstrapQuorum(pl).IsMetBy(ev.isUp) ||
+			len(pl.Outgoing) > 0 && !ev.View.ReleaseQuorum(pl).IsMetBy(ev.isUp) {
 			return pl.Owners
 		}
 		return nil
 	})
 
 	// The view does not show which partitions a leaving node has released, or which hints it holds.
-	down := names(j.nodes, func(n *node) bool { return !n.isUp() })
-	for _, n := range j.nodes {
+	down := names(ev.nodes, func(n *node) bool { return !n.isUp() })
+	for _, n := range ev.nodes {
 		switch {
 		case n.State != state.Active && !n.isUp():
 			waits = append(waits, fmt.Sprintf("%s cannot finish %v while it is down.", n.Name, n.State))

@@ -24,31 +24,31 @@ const (
 
 // reportUnreachable adds a finding for a node that is not up, with the most specific known cause.
 // It advises replacing or removing the node only if there is no sign of life from the node's ID.
-func (j *evaluation) reportUnreachable(n *node) {
+func (ev *evaluation) reportUnreachable(n *node) {
 	var f *finding
 	switch n.link {
 	case InboundOnly:
-		f = j.addFinding(peerUnreachable, n.Name, "%s is running, but no member reaches it at %s.", n.Name, n.RPC).
+		f = ev.addFinding(peerUnreachable, n.Name, "%s is running, but no member reaches it at %s.", n.Name, n.RPC).
 			withStep("Check its advertise_rpc setting and the firewall rules for that address.", "")
 	case Starting:
-		f = j.addFinding(nodeNotReady, n.Name, "%s is running, but is not ready to serve requests yet.", n.Name).
-			withStep("If this lasts more than a few seconds, check what it is waiting for:", j.curl(n, "/readyz"))
+		f = ev.addFinding(nodeNotReady, n.Name, "%s is running, but is not ready to serve requests yet.", n.Name).
+			withStep("If this lasts more than a few seconds, check what it is waiting for:", ev.curl(n, "/readyz"))
 	case Stopped:
-		f = j.addFinding(nodeStopped, n.Name, "%s was stopped.", n.Name).
+		f = ev.addFinding(nodeStopped, n.Name, "%s was stopped.", n.Name).
 			withStep("Restart it before you stop another node. To watch it rejoin:", "starling status --watch")
 	case Outdated:
-		f = j.addFinding(dataDirectoryOutdated, n.Name, "%s cannot start: its data directory is an older copy.",
+		f = ev.addFinding(dataDirectoryOutdated, n.Name, "%s cannot start: its data directory is an older copy.",
 			n.Name).
 			withStep("If you still have its current data directory, start it with that directory.", "")
 		if !n.showsLife {
 			f.withStep(
 				"Otherwise start it empty, and it will copy its data from the other owners. "+
 					"Add its other settings to this command:",
-				j.replaceCommand(n))
+				ev.replaceCommand(n))
 		}
 	case WrongNode:
 		if n.showsLife {
-			f = j.addFinding(peerUnreachable, n.Name,
+			f = ev.addFinding(peerUnreachable, n.Name,
 				"%s was still running a moment ago, but a different node responds at its address %s.",
 				n.Name, n.RPC).
 				withStep(
@@ -58,12 +58,12 @@ func (j *evaluation) reportUnreachable(n *node) {
 			break
 		}
 
-		f = j.addFinding(dataDirectoryLost, n.Name,
+		f = ev.addFinding(dataDirectoryLost, n.Name,
 			"%s shows no sign of life, and a node without its data is running at %s.", n.Name, n.RPC).
 			withStep("If its machine now has another address, start or reconnect the node there.", "").
 			withStep("If its disk is just not mounted, stop that node, mount the disk and restart it.", "")
 
-		successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.isUp() })
+		successors := names(ev.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.isUp() })
 		if len(successors) > 0 {
 			f.withStep("If the disk is lost, let the new member take over:",
 				fmt.Sprintf("starling cluster replace %s --by %s",
@@ -71,10 +71,10 @@ func (j *evaluation) reportUnreachable(n *node) {
 		} else {
 			f.withStep(
 				"If the disk is lost, restart that node as its replacement. Add its other settings to this command:",
-				j.replaceCommand(n))
+				ev.replaceCommand(n))
 		}
 	case Untrusted:
-		f = j.addFinding(certificateRejected, n.Name,
+		f = ev.addFinding(certificateRejected, n.Name,
 			"%s is running, but its certificate is rejected: it is revoked, has expired, or is from another CA.",
 			n.Name).
 			withStep("If you still trust the machine, issue a new certificate. No restart is needed.",
@@ -82,8 +82,8 @@ func (j *evaluation) reportUnreachable(n *node) {
 			withStep("If not, shut it down and remove it, and then rotate the gossip key:",
 				"starling cluster remove "+words.ShellQuote(n.Name))
 	case Rejecting:
-		f = j.addFinding(certificateRejected, n.Name, "%s is running, but does not accept the certificate of %s.",
-			n.Name, j.selfName()).
+		f = ev.addFinding(certificateRejected, n.Name, "%s is running, but does not accept the certificate of %s.",
+			n.Name, ev.selfName()).
 			withStep(
 				fmt.Sprintf(
 					"The audit log of %s gives the reason. Compare ca.crt, the clocks, "+
@@ -92,27 +92,27 @@ func (j *evaluation) reportUnreachable(n *node) {
 				"",
 			)
 	case Refused:
-		f = j.addFinding(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
+		f = ev.addFinding(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
 			withStep(
 				"Restart it. Its log shows why it exited, unless it was killed (for example, "+
 					"by the out-of-memory killer). To watch it rejoin:",
 				"starling status --watch")
 	default:
-		f = j.addFinding(nodeDown, n.Name, "%s is down: it does not respond to any member.", n.Name).
+		f = ev.addFinding(nodeDown, n.Name, "%s is down: it does not respond to any member.", n.Name).
 			withStep("Check its machine and network, and restart the process if it hangs. To watch it rejoin:",
 				"starling status --watch")
 	}
 
 	if f.kind == nodeDown {
-		j.adviseOnPermanentLoss(f, n)
+		ev.adviseOnPermanentLoss(f, n)
 	}
 
-	f.withImpact(j.unlessCritical("Quorum reads and writes continue on the other nodes."),
-		"Clients of "+n.Name+" must use another node.", j.hintSummary())
+	f.withImpact(ev.unlessCritical("Quorum reads and writes continue on the other nodes."),
+		"Clients of "+n.Name+" must use another node.", ev.hintSummary())
 }
 
 // adviseOnPermanentLoss adds the step to take if a node that is down will not return.
-func (j *evaluation) adviseOnPermanentLoss(f *finding, n *node) {
+func (ev *evaluation) adviseOnPermanentLoss(f *finding, n *node) {
 	switch {
 	case n.showsLife:
 	case n.State != state.Active:
@@ -121,12 +121,12 @@ func (j *evaluation) adviseOnPermanentLoss(f *finding, n *node) {
 		f.withStep(
 			"Only if the disk of "+n.Name+" is permanently lost, start a replacement node. "+
 				"Add its other settings to this command:",
-			j.replaceCommand(n))
+			ev.replaceCommand(n))
 	}
 }
 
-func (j *evaluation) reportLostAddresses(n *node) {
-	j.addFinding(addressLost, n.Name,
+func (ev *evaluation) reportLostAddresses(n *node) {
+	ev.addFinding(addressLost, n.Name,
 		"%s is running, but it is configured with an address that its machine does not have: %s.",
 		n.Name, n.lostAddresses).
 		withImpact("Nothing reaches it at that address. Its data is not affected.").
@@ -146,17 +146,17 @@ func (j *evaluation) reportLostAddresses(n *node) {
 
 // hintSummary returns a sentence with the number of undelivered hints. It returns "" if there are
 // none, or if an earlier finding already mentions them.
-func (j *evaluation) hintSummary() string {
+func (ev *evaluation) hintSummary() string {
 	var count int64
-	for _, n := range j.reporters {
+	for _, n := range ev.reporters {
 		count += n.report.Hints
 	}
 
-	if count == 0 || j.hintsMentioned {
+	if count == 0 || ev.hintsMentioned {
 		return ""
 	}
 
-	j.hintsMentioned = true
+	ev.hintsMentioned = true
 	return fmt.Sprintf("Other nodes store missed writes as hints, %d so far.", count)
 }
 
@@ -166,8 +166,8 @@ func (r *Report) pausesRepeatedly() bool {
 	return r.Recent.Pauses >= 2 && r.Recent.PauseTime >= window/5
 }
 
-func (j *evaluation) reportPauses(n *node, r *Report) {
-	j.addFinding(processPauses, n.Name, "%s keeps freezing: its process was paused for %s of the last %s.",
+func (ev *evaluation) reportPauses(n *node, r *Report) {
+	ev.addFinding(processPauses, n.Name, "%s keeps freezing: its process was paused for %s of the last %s.",
 		n.Name, words.Duration(r.Recent.PauseTime), words.Duration(r.Span)).
 		withImpact("Requests that are sent to it or depend on it are slow or time out.").
 		withStep("Check its machine for CPU throttling, swapping, or anything else that suspends the process.", "").
@@ -177,9 +177,9 @@ func (j *evaluation) reportPauses(n *node, r *Report) {
 
 // checkPeerReports reports faults of a running node that only its peers can observe: slow responses
 // and repeated crashes.
-func (j *evaluation) checkPeerReports(n *node) {
+func (ev *evaluation) checkPeerReports(n *node) {
 	var delays []time.Duration
-	witnesses := len(j.reporters)
+	witnesses := len(ev.reporters)
 	crashes := 0
 	if n.report != nil {
 		witnesses--
@@ -198,10 +198,10 @@ func (j *evaluation) checkPeerReports(n *node) {
 
 	// Require a majority, because all peers look slow to a node whose own network is slow.
 	if len(delays) > witnesses/2 {
-		j.addFinding(nodeSlow, n.Name, "%s is slow: it takes %s or more to respond to other nodes.",
+		ev.addFinding(nodeSlow, n.Name, "%s is slow: it takes %s or more to respond to other nodes.",
 			n.Name, words.Duration(min(slices.Min(delays), time.Second))).withDelay(2*time.Second).
 			withImpact(
-				j.unlessCritical("Most quorum requests do not wait for it."),
+				ev.unlessCritical("Most quorum requests do not wait for it."),
 				"Requests with consistency=all wait for it.",
 			).
 			withStep("Check the CPU load and the network of its machine.", "").
@@ -210,14 +210,14 @@ func (j *evaluation) checkPeerReports(n *node) {
 	}
 
 	if r := n.report; crashes > 0 && r != nil && r.Crashed && r.Uptime < minVisible {
-		j.addFinding(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.",
+		ev.addFinding(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.",
 			n.Name, crashes).
 			withImpact("Each crash fails the requests in flight on that node.").
 			withStep("Check its log, and check the kernel log for the out-of-memory killer.", "")
 	}
 }
 
-func (j *evaluation) checkDisk(n *node, r *Report) {
+func (ev *evaluation) checkDisk(n *node, r *Report) {
 	const freeSpaceAdvice = "Free space on its disk, enlarge the disk, or delete keys that you no longer need " +
 		"(deletes reach all nodes and any linked site)."
 	// Compactions and transfers need free space in proportion to the stored data.
@@ -231,23 +231,23 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 			cause = fmt.Sprintf("writes fail although it has %s free, so check its quotas and inodes", free)
 		}
 
-		j.addFinding(diskFull, n.Name, "The disk of %s is full: %s.", n.Name, cause).
+		ev.addFinding(diskFull, n.Name, "The disk of %s is full: %s.", n.Name, cause).
 			withImpact(
 				"It rejects new values.",
-				j.unlessCritical("Quorum writes continue on the other nodes."),
-				j.hintSummary(),
+				ev.unlessCritical("Quorum writes continue on the other nodes."),
+				ev.hintSummary(),
 			).
 			withStep(freeSpaceAdvice+" Writes then resume automatically. The floor is set by free_floor_bytes.", "")
 		return
 	case r.DiskFree >= 0 && available < needed:
-		j.addFinding(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.",
+		ev.addFinding(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.",
 			n.Name, words.Bytes(max(available, 0))).
 			withImpact("Once the disk is full, the node rejects new values.").
 			withStep(freeSpaceAdvice+" Or add a node to take over part of the data.", "")
 	}
 
 	if r.LacksTransferSpace && n.pending > 0 {
-		j.addFinding(transferLacksSpace, n.Name,
+		ev.addFinding(transferLacksSpace, n.Name,
 			"Transfers to %s are paused for lack of disk space, with %s still to be copied.",
 			n.Name, words.Count(n.pending, "partition")).
 			withImpact("The remaining space is left to client writes. The membership change cannot finish.").
@@ -256,7 +256,7 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 	}
 
 	if r.DroppedHints > 0 {
-		j.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.",
+		ev.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.",
 			n.Name, words.Count(int(r.DroppedHints), "hint")).
 			withImpact(
 				"Some owners lack these writes until anti-entropy repairs their replicas. "+
@@ -266,7 +266,7 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 				"Bring back the nodes that the hints are for, or raise hints_max_bytes and hints_max_target_bytes:",
 				"starling hints ls")
 	} else if r.HintBytes > r.HintLimitBytes/10*7 {
-		j.addFinding(hintSpaceLow, n.Name, "%s has used %s of its space for hints.",
+		ev.addFinding(hintSpaceLow, n.Name, "%s has used %s of its space for hints.",
 			n.Name, percent(r.HintBytes, r.HintLimitBytes)).
 			withImpact(
 				"Once all nodes run out of hint space, new hints are dropped, "+
@@ -280,14 +280,14 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 	switch c := &r.Recent; {
 	case c.PauseTime >= time.Second: // a process pause makes disk operations look slow too
 	case c.DiskHangs > 0:
-		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).
+		ev.addFinding(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).
 			withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.SlowSyncs >= 5 && c.SlowSyncs > c.Syncs/10:
-		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.",
+		ev.addFinding(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.",
 			n.Name, percent(c.SlowSyncs, c.Syncs)).withDelay(sustainedDelay).
 			withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.Stalled > window/20:
-		j.addFinding(writeStalls, n.Name,
+		ev.addFinding(writeStalls, n.Name,
 			"The store of %s stalls writes %s of the time: compactions are falling behind.",
 			n.Name, percent(c.Stalled, r.Span)).withDelay(sustainedDelay).
 			withImpact(slowWrites).withStep("Reduce the write load, use a faster disk, or add nodes.", "")
@@ -300,32 +300,32 @@ func (n *node) isRecovering() bool {
 	return n.pending > 0 && len(n.Losses.Behind) > 0
 }
 
-func (j *evaluation) checkCorruption(n *node, r *Report) {
+func (ev *evaluation) checkCorruption(n *node, r *Report) {
 	lost := r.LostKeys+r.UnknownKeyPartitions > 0
 	if lost {
-		j.reportLostKeys(n, r)
+		ev.reportLostKeys(n, r)
 	} else if r.SetAsidePartitions > 0 {
 		lost = true
-		j.reportSetAsideData(n, r)
+		ev.reportSetAsideData(n, r)
 	}
 
 	var f *finding
 	switch {
 	case r.Damaged > 0:
-		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.",
+		f = ev.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.",
 			n.Name, words.Count(r.Damaged, "partition")).
 			withImpact("It cannot read some keys, and is restoring them from the other owners, which must be up.")
 	case n.isRecovering():
-		f = j.addFinding(corruptionDetected, n.Name,
+		f = ev.addFinding(corruptionDetected, n.Name,
 			"%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.",
 			n.Name, words.Count(n.pending, "partition")).
-			withImpact(j.unlessCritical("Reads and writes continue."),
+			withImpact(ev.unlessCritical("Reads and writes continue."),
 				"Until it is done, it does not count towards read quorums.")
 	case r.DiskError != "":
-		f = j.addFinding(corruptionDetected, n.Name, "The disk of %s has returned an error: %s.", n.Name, r.DiskError).
+		f = ev.addFinding(corruptionDetected, n.Name, "The disk of %s has returned an error: %s.", n.Name, r.DiskError).
 			withImpact("While such errors last, requests that need its replicas may fail.")
 	case r.Unrepaired:
-		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and has not repaired it yet.",
+		f = ev.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and has not repaired it yet.",
 			n.Name).withImpact("It may be unable to read some keys.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
 		outcome := "has replaced the damaged files"
@@ -335,7 +335,7 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 			impact = "A disk that has damaged data once may do so again."
 		}
 
-		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).
+		f = ev.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).
 			withImpact(impact)
 		if r.DamageAge >= minVisible {
 			f.Severity = admin.Note
@@ -351,7 +351,7 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 }
 
 // reportLostKeys reports the damage that a node could not repair from any replica.
-func (j *evaluation) reportLostKeys(n *node, r *Report) {
+func (ev *evaluation) reportLostKeys(n *node, r *Report) {
 	var losses []string
 	if r.LostKeys > 0 {
 		losses = append(losses, words.Count(r.LostKeys, "key"))
@@ -369,7 +369,7 @@ func (j *evaluation) reportLostKeys(n *node, r *Report) {
 		names = "They include" + r.LostKeyNames + ". " + names
 	}
 
-	j.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.",
+	ev.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.",
 		n.Name, words.List(losses)).
 		withImpact("Reads of these keys fail, or return an older value if one is left. All other keys are served.",
 			names).
@@ -379,8 +379,8 @@ func (j *evaluation) reportLostKeys(n *node, r *Report) {
 }
 
 // reportSetAsideData reports the data that a node keeps until a read error passes.
-func (j *evaluation) reportSetAsideData(n *node, r *Report) {
-	j.addFinding(keysLost, n.Name, "The disk of %s cannot read data of %s that no other node is known to have.",
+func (ev *evaluation) reportSetAsideData(n *node, r *Report) {
+	ev.addFinding(keysLost, n.Name, "The disk of %s cannot read data of %s that no other node is known to have.",
 		n.Name, words.Count(r.SetAsidePartitions, "partition")).
 		withImpact("Hints, writes below a quorum, idempotency records or entries of change feeds may be missing.",
 			"The tombstones of the affected keys are not purged.").
@@ -390,7 +390,7 @@ func (j *evaluation) reportSetAsideData(n *node, r *Report) {
 
 // checkScrub reports a node whose data has not been verified for too long. A node that was down for
 // days is overdue when it returns, so the finding is delayed to let it catch up.
-func (j *evaluation) checkScrub(n *node, r *Report) {
+func (ev *evaluation) checkScrub(n *node, r *Report) {
 	if r.ScrubOverdue == 0 {
 		return
 	}
@@ -400,7 +400,7 @@ func (j *evaluation) checkScrub(n *node, r *Report) {
 		last = fmt.Sprintf("The last complete one began %s ago.", words.Duration(r.ScrubAge))
 	}
 
-	f := j.addFinding(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s",
+	f := ev.addFinding(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s",
 		n.Name, words.Duration(r.ScrubOverdue), last).withDelay(10 * time.Minute).
 		withImpact("Clients are not affected now, but damage to rarely read data goes undetected and unrepaired.")
 
@@ -416,7 +416,7 @@ func (j *evaluation) checkScrub(n *node, r *Report) {
 		"starling scrub status")
 }
 
-func (j *evaluation) checkProcess(n *node, r *Report) {
+func (ev *evaluation) checkProcess(n *node, r *Report) {
 	// Client connections have their own limit. The store and peer connections need the remaining
 	// descriptors.
 	used := r.Descriptors - r.Connections
@@ -427,7 +427,7 @@ func (j *evaluation) checkProcess(n *node, r *Report) {
 			state = "has run"
 		}
 
-		j.addFinding(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.",
+		ev.addFinding(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.",
 			n.Name, state, r.Descriptors, r.DescriptorLimit).
 			withImpact("Without free descriptors, the node accepts no new connections and its store may stop.").
 			withStep(
@@ -437,25 +437,25 @@ func (j *evaluation) checkProcess(n *node, r *Report) {
 	}
 
 	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < minVisible {
-		j.addFinding(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
+		ev.addFinding(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
 			withImpact("That request failed with status 500. The node is still serving.").
 			withStep("This is a bug. Please report it with the stack trace from the log and the archive created by:",
 				"starling diag")
 	}
 }
 
-func (j *evaluation) checkClock(n *node, r *Report) {
+func (ev *evaluation) checkClock(n *node, r *Report) {
 	var f *finding
 	switch offset := words.Duration(r.ClockOffset.Abs()); {
-	case r.ClockOffset.Abs() <= maxSkew, len(j.reporters) == 2 && n == j.reporters[1]:
+	case r.ClockOffset.Abs() <= maxSkew, len(ev.reporters) == 2 && n == ev.reporters[1]:
 		return
-	case len(j.reporters) == 2: // there is no third clock to decide which is right
-		other := j.reporters[1].Name
-		f = j.addFinding(clockSkew, n.Name+","+other, "The clocks of %s and %s differ by %s.", n.Name, other, offset)
+	case len(ev.reporters) == 2: // there is no third clock to decide which is right
+		other := ev.reporters[1].Name
+		f = ev.addFinding(clockSkew, n.Name+","+other, "The clocks of %s and %s differ by %s.", n.Name, other, offset)
 	case r.ClockOffset > 0:
-		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s ahead of the others.", n.Name, offset)
+		f = ev.addFinding(clockSkew, n.Name, "The clock of %s is %s ahead of the others.", n.Name, offset)
 	default:
-		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, offset)
+		f = ev.addFinding(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, offset)
 	}
 
 	f.withImpact(
@@ -475,27 +475,27 @@ func linkHold(members int) time.Duration {
 }
 
 // checkLinks reports broken links between nodes that are both up.
-func (j *evaluation) checkLinks() {
+func (ev *evaluation) checkLinks() {
 	requestsFail := func(_ *node, l Link) bool { return l.State != Reachable }
-	j.forEachBrokenLink(requestsFail, func(at *node, subject, endpoints string) {
-		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.",
-			endpoints).withDelay(linkHold(len(j.nodes))).
-			withImpact(j.unlessCritical("Quorum requests continue through the other nodes."),
+	ev.forEachBrokenLink(requestsFail, func(at *node, subject, endpoints string) {
+		ev.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.",
+			endpoints).withDelay(linkHold(len(ev.nodes))).
+			withImpact(ev.unlessCritical("Quorum requests continue through the other nodes."),
 				"Requests with consistency=all and sloppy=false can fail.").
 			withStep(
 				"Check the routes and firewalls between their RPC addresses, in both directions. "+
 					"To test the connections of one node:",
-				j.curl(at, "/v1/node/peers"))
+				ev.curl(at, "/v1/node/peers"))
 	})
 
 	// A link on which requests fail in the other direction has been reported above.
 	onlyGossipFails := func(from *node, l Link) bool {
-		return l.NoGossip && !slices.ContainsFunc(j.linksOf(l.Peer), func(back Link) bool {
+		return l.NoGossip && !slices.ContainsFunc(ev.linksOf(l.Peer), func(back Link) bool {
 			return back.Peer == from.ID && back.State != Reachable
 		})
 	}
-	j.forEachBrokenLink(onlyGossipFails, func(_ *node, subject, endpoints string) {
-		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.",
+	ev.forEachBrokenLink(onlyGossipFails, func(_ *node, subject, endpoints string) {
+		ev.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.",
 			endpoints).withDelay(sustainedDelay).
 			withImpact("Failures are detected late, and live nodes may be marked as dead.").
 			withStep("Open the gossip port for UDP and TCP, in both directions.", "")
@@ -503,8 +503,8 @@ func (j *evaluation) checkLinks() {
 }
 
 // linksOf returns the unhealthy links that a member has reported.
-func (j *evaluation) linksOf(id ring.NodeID) []Link {
-	if n := j.byID[id]; n != nil && n.report != nil {
+func (ev *evaluation) linksOf(id ring.NodeID) []Link {
+	if n := ev.byID[id]; n != nil && n.report != nil {
 		return n.report.Links
 	}
 	return nil
@@ -512,27 +512,27 @@ func (j *evaluation) linksOf(id ring.NodeID) []Link {
 
 // forEachBrokenLink calls report for the links that satisfy broken. It reports both directions of a
 // link once, and groups all broken links of one node into a single call.
-func (j *evaluation) forEachBrokenLink(
+func (ev *evaluation) forEachBrokenLink(
 	broken func(from *node, l Link) bool, report func(at *node, subject, endpoints string),
 ) {
 	healthy := func(n *node) bool {
-		return n != nil && n.isUp() && !j.has(n, processPauses, fileDescriptorsLow, addressLost)
+		return n != nil && n.isUp() && !ev.has(n, processPauses, fileDescriptorsLow, addressLost)
 	}
 
 	brokenLinks := map[*node][]*node{}
-	for _, a := range j.reporters {
+	for _, a := range ev.reporters {
 		for _, l := range a.report.Links {
-			if b := j.byID[l.Peer]; broken(a, l) && healthy(b) && healthy(a) && !slices.Contains(brokenLinks[a], b) {
+			if b := ev.byID[l.Peer]; broken(a, l) && healthy(b) && healthy(a) && !slices.Contains(brokenLinks[a], b) {
 				brokenLinks[a], brokenLinks[b] = append(brokenLinks[a], b), append(brokenLinks[b], a)
 			}
 		}
 	}
 
 	for len(brokenLinks) > 0 {
-		worst := slices.MaxFunc(j.nodes, func(a, b *node) int {
+		worst := slices.MaxFunc(ev.nodes, func(a, b *node) int {
 			return len(brokenLinks[a]) - len(brokenLinks[b])
 		})
-		others := names(j.nodes, func(n *node) bool { return slices.Contains(brokenLinks[worst], n) })
+		others := names(ev.nodes, func(n *node) bool { return slices.Contains(brokenLinks[worst], n) })
 		switch len(others) {
 		case 0:
 			return

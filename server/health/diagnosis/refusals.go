@@ -23,11 +23,11 @@ type Refusal struct {
 }
 
 // checkRefusals reports the refusals of all nodes as one finding, with one step for each remedy.
-func (j *evaluation) checkRefusals() {
+func (ev *evaluation) checkRefusals() {
 	counts := map[string]uint64{}
 	commandsByRemedy := map[string][]string{}
 	var ages []time.Duration
-	for _, n := range j.reporters {
+	for _, n := range ev.reporters {
 		for _, r := range n.report.Refusals {
 			counts[r.Command] += r.Count
 			commandsByRemedy[r.Remedy] = append(commandsByRemedy[r.Remedy], r.Command)
@@ -44,7 +44,7 @@ func (j *evaluation) checkRefusals() {
 		facts = append(facts, fmt.Sprintf("%s (%d)", command, counts[command]))
 	}
 
-	f := j.addFinding(redisCommandsRefused, "", "Redis commands were refused, most recently %s ago: %s.",
+	f := ev.addFinding(redisCommandsRefused, "", "Redis commands were refused, most recently %s ago: %s.",
 		words.Duration(slices.Min(ages)), strings.Join(facts, ", ")).
 		withImpact(
 			"Many libraries hide these errors, so an application may serve stale values, miscount or keep locks.",

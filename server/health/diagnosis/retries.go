@@ -6,14 +6,14 @@ import (
 )
 
 // checkRetryState reports notes, expired data and idempotency records that approach their limits.
-func (j *evaluation) checkRetryState(n *node, r *Report) {
+func (ev *evaluation) checkRetryState(n *node, r *Report) {
 	if r.UnsettledNotes > 0 {
 		key := "A map or counter"
 		if r.UnsettledBucket != "" {
 			key = "A key of bucket " + r.UnsettledBucket
 		}
 
-		j.addFinding(editsUnsettled, n.Name, "%s on %s has used %s of its space for unsettled edits.",
+		ev.addFinding(editsUnsettled, n.Name, "%s on %s has used %s of its space for unsettled edits.",
 			key, n.Name, percent(int64(r.UnsettledNotes), datatype.MaxNotes)).
 			withImpact("Once that space is full, edits of the key fail with 503 until it has been settled.").
 			withStep("Settling needs a majority of the key's owners. Bring back the nodes that are down or cut off:",
@@ -21,7 +21,7 @@ func (j *evaluation) checkRetryState(n *node, r *Report) {
 	}
 
 	if r.ExpiredPercent >= 50 {
-		j.addFinding(expiredDataLarge, n.Name, "A key with expired data on %s has reached %s of the size limit.",
+		ev.addFinding(expiredDataLarge, n.Name, "A key with expired data on %s has reached %s of the size limit.",
 			n.Name, percent(int64(r.ExpiredPercent), 100)).
 			withImpact("At the limit, writes that add to the key fail until its expired data has been dropped.").
 			withStep("Dropping expired data needs every member and every link. Bring back those that are down:",
@@ -32,12 +32,12 @@ func (j *evaluation) checkRetryState(n *node, r *Report) {
 		"Bring back those that are down, or remove them if they are permanently lost."
 	switch {
 	case r.RecordBytes > r.RecordLimitBytes:
-		j.addFinding(recordSpaceLow, n.Name, "%s drops old idempotency records, because they exceed %s.",
+		ev.addFinding(recordSpaceLow, n.Name, "%s drops old idempotency records, because they exceed %s.",
 			n.Name, words.Bytes(r.RecordLimitBytes)).
 			withImpact("If a missing node or site has a duplicate of one of these edits, the edit will count twice.").
 			withStep(unblock, "")
 	case r.RecordBytes > r.RecordLimitBytes/2:
-		j.addFinding(recordSpaceLow, n.Name, "%s has used %s of its space for old idempotency records.",
+		ev.addFinding(recordSpaceLow, n.Name, "%s has used %s of its space for old idempotency records.",
 			n.Name, percent(r.RecordBytes, r.RecordLimitBytes)).
 			withImpact("Once that space is full, records are dropped, "+
 				"and a retried edit of a map or counter may count twice.").

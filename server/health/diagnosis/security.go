@@ -6,13 +6,13 @@ import (
 	"starling/internal/words"
 )
 
-func (j *evaluation) checkSecurity() {
-	open := names(j.reporters, func(n *node) bool {
+func (ev *evaluation) checkSecurity() {
+	open := names(ev.reporters, func(n *node) bool {
 		level := n.report.setting("security")
 		return n.report.setting("insecure") == "true" || level == "accept" || level == "prefer"
 	})
 	if len(open) > 0 {
-		j.addFinding(insecure, "", "Insecure: %s %s neither TLS nor credentials.",
+		ev.addFinding(insecure, "", "Insecure: %s %s neither TLS nor credentials.",
 			words.List(open), words.ChooseForm(len(open), "requires", "require")).
 			withImpact("Anyone who can reach these ports can read and change all data.").
 			withStep(
@@ -20,18 +20,18 @@ func (j *evaluation) checkSecurity() {
 				"")
 	}
 
-	j.checkExpiries()
-	for _, n := range j.reporters {
+	ev.checkExpiries()
+	for _, n := range ev.reporters {
 		r := n.report
-		j.checkCertificate(n, r)
+		ev.checkCertificate(n, r)
 		if r.AuditError != "" {
-			j.addFinding(auditFailing, n.Name, "%s cannot write its audit log: %s.", n.Name, r.AuditError).
+			ev.addFinding(auditFailing, n.Name, "%s cannot write its audit log: %s.", n.Name, r.AuditError).
 				withImpact("Requests are served as usual, and audit records go to the node's log instead.").
 				withStep("Free space for the file or repair its disk. Then send SIGHUP to the node.", "")
 		}
 
 		if r.AccessAge > 0 {
-			j.addFinding(accessStale, n.Name,
+			ev.addFinding(accessStale, n.Name,
 				"%s last synchronized users and revocations with a majority of the members %s ago.",
 				n.Name, words.Duration(r.AccessAge)).
 				withImpact("It still accepts credentials that were revoked elsewhere since then.").
@@ -42,16 +42,16 @@ func (j *evaluation) checkSecurity() {
 	}
 }
 
-func (j *evaluation) checkCertificate(n *node, r *Report) {
+func (ev *evaluation) checkCertificate(n *node, r *Report) {
 	if r.CertificateError != "" {
-		j.addFinding(certificateUnusable, n.Name, "%s cannot use its certificate files: %s.",
+		ev.addFinding(certificateUnusable, n.Name, "%s cannot use its certificate files: %s.",
 			n.Name, r.CertificateError).
 			withImpact("It keeps using its previous certificate, but would fail to restart.").
 			withStep("Put matching files into that directory.", "")
 	}
 
 	if r.UncertifiedHost != "" {
-		j.addFinding(certificateMismatch, n.Name, "The certificate of %s is not valid for its address %s.",
+		ev.addFinding(certificateMismatch, n.Name, "The certificate of %s is not valid for its address %s.",
 			n.Name, r.UncertifiedHost).
 			withImpact(
 				"Clients cannot connect to the node at that address, and send their requests through other nodes.").
@@ -62,24 +62,24 @@ func (j *evaluation) checkCertificate(n *node, r *Report) {
 	}
 }
 
-func (j *evaluation) selfName() string {
-	self, _ := j.Map.Member(j.self)
+func (ev *evaluation) selfName() string {
+	self, _ := ev.Map.Member(ev.self)
 	return self.Name
 }
 
 // localSetting returns the value of a setting on the evaluating node.
-func (j *evaluation) localSetting(setting string) string {
-	if n := j.byID[j.self]; n != nil && n.report != nil {
+func (ev *evaluation) localSetting(setting string) string {
+	if n := ev.byID[ev.self]; n != nil && n.report != nil {
 		return n.report.setting(setting)
 	}
 	return ""
 }
 
-func (j *evaluation) isSecure() bool { return cmp.Or(j.localSetting("security"), "off") != "off" }
+func (ev *evaluation) isSecure() bool { return cmp.Or(ev.localSetting("security"), "off") != "off" }
 
 // curl returns a curl command line that requests path from node n.
-func (j *evaluation) curl(n *node, path string) string {
-	if j.isSecure() {
+func (ev *evaluation) curl(n *node, path string) string {
+	if ev.isSecure() {
 		return `curl --cacert "$STARLING_CERTS_DIR/ca.crt" -H "Authorization: Bearer $STARLING_TOKEN" ` +
 			words.ShellQuote("https://"+n.HTTP+path)
 	}

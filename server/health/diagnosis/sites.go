@@ -13,7 +13,7 @@ import (
 const maxLinkLag = time.Minute
 
 // checkSiteLinks reports the links to other clusters that do not deliver current changes.
-func (j *evaluation) checkSiteLinks() {
+func (ev *evaluation) checkSiteLinks() {
 	const (
 		stale   = "Reads here miss the other site's recent writes, which would be lost with that site."
 		held    = "The bucket's deleted keys are not purged."
@@ -21,9 +21,9 @@ func (j *evaluation) checkSiteLinks() {
 		command = "starling link remove BUCKET"
 	)
 
-	for _, l := range j.SiteLinks {
-		j.checkLinkProperties(l)
-		j.checkLinkRenewal(l)
+	for _, l := range ev.SiteLinks {
+		ev.checkLinkProperties(l)
+		ev.checkLinkRenewal(l)
 
 		lag := time.Duration(l.LagSeconds * float64(time.Second))
 		behind := fmt.Sprintf("%s and at least %s behind", words.Duration(lag), words.Count(l.LagKeys, "key"))
@@ -33,7 +33,7 @@ func (j *evaluation) checkSiteLinks() {
 
 		switch l.State {
 		case admin.LinkDisconnected:
-			j.addFinding(linkDown, l.ID, "Link %s cannot reach the other site, and is %s.", l.ID, behind).
+			ev.addFinding(linkDown, l.ID, "Link %s cannot reach the other site, and is %s.", l.ID, behind).
 				withImpact(stale, held).
 				withStep(
 					"Check the other site and the network. The link catches up by itself. "+
@@ -41,14 +41,14 @@ func (j *evaluation) checkSiteLinks() {
 					"starling link ls").
 				withStep(remove, command)
 		case admin.LinkRejected:
-			j.addFinding(linkDown, l.ID, "Link %s is rejected by the other site, and is %s.", l.ID, behind).
+			ev.addFinding(linkDown, l.ID, "Link %s is rejected by the other site, and is %s.", l.ID, behind).
 				withImpact(stale, held).
 				withStep("If the other site is renewing the link, accept its invitation. To see the link's bucket:",
 					"starling link ls").
 				withStep("Only if the other site no longer lists the link, remove it here too. This cannot be undone:",
 					command)
 		case admin.LinkBlocked:
-			j.addFinding(linkDown, l.ID, "Link %s is blocked by a key that it cannot copy, and is %s.", l.ID, behind).
+			ev.addFinding(linkDown, l.ID, "Link %s is blocked by a key that it cannot copy, and is %s.", l.ID, behind).
 				withImpact(stale).
 				withStep("Resolve the other findings at both sites first. To see the key and the error:",
 					"starling link ls")
@@ -57,11 +57,11 @@ func (j *evaluation) checkSiteLinks() {
 			if l.State == admin.LinkPeerPaused {
 				site = "the other site"
 			}
-			j.addFinding(linkPaused, l.ID, "Link %s is paused at %s, and is %s.", l.ID, site, behind).
+			ev.addFinding(linkPaused, l.ID, "Link %s is paused at %s, and is %s.", l.ID, site, behind).
 				withImpact(stale, held).
 				withStep("To continue, run this at "+site+":", "starling link resume BUCKET")
 		case admin.LinkCopying:
-			j.addFinding(linkCopying, l.ID, "Link %s is copying the keys of the other site, and has compared %s.",
+			ev.addFinding(linkCopying, l.ID, "Link %s is copying the keys of the other site, and has compared %s.",
 				l.ID, words.Count(l.ComparedKeys, "key")).
 				withImpact("Reads here may miss keys that only the other site has.",
 					"Client requests take priority over the copy.").
@@ -70,14 +70,14 @@ func (j *evaluation) checkSiteLinks() {
 			if l.InvitationExpired {
 				continue // checkLinkRenewal has reported the link.
 			}
-			j.addFinding(linkWaiting, l.ID, "The invitation for link %s has not been accepted.", l.ID).
+			ev.addFinding(linkWaiting, l.ID, "The invitation for link %s has not been accepted.", l.ID).
 				withImpact("Nothing is replicated yet.").
 				withStep("Accept the invitation at the other site. To revoke it and issue another:",
 					"starling link add BUCKET --renew").
 				withStep("If you withdraw it instead, the bucket can be linked only with an empty bucket:", command)
 		case admin.LinkFollowing:
 			if lag > maxLinkLag {
-				j.addFinding(linkLagging, l.ID, "Link %s is %s.", l.ID, behind).withImpact(stale).
+				ev.addFinding(linkLagging, l.ID, "Link %s is %s.", l.ID, behind).withImpact(stale).
 					withStep(
 						"If the lag does not fall, compare link_bytes_per_second and the network's capacity with the "+
 							"other site's writes, and check both sites' clocks.",
@@ -88,26 +88,26 @@ func (j *evaluation) checkSiteLinks() {
 }
 
 // checkLinkRenewal reports a link for which an admin must issue a new invitation.
-func (j *evaluation) checkLinkRenewal(l admin.Link) {
+func (ev *evaluation) checkLinkRenewal(l admin.Link) {
 	const renew = "starling link add BUCKET --renew"
 
 	switch {
 	case l.NeedsRenewal:
-		j.addFinding(linkNeedsRenewal, l.ID, "Link %s was established without credentials or without TLS.", l.ID).
+		ev.addFinding(linkNeedsRenewal, l.ID, "Link %s was established without credentials or without TLS.", l.ID).
 			withImpact("Anyone could have added or intercepted it, and the other site can read and write its bucket.",
 				"A link that uses plain HTTP is interrupted once security is set to require.").
 			withStep("Check the link's bucket and its other site:", "starling link ls").
 			withStep("If you trust that site, renew the link, and accept the invitation there:", renew).
 			withStep("Otherwise remove the link. This cannot be undone:", "starling link remove BUCKET")
 	case l.InvitationExpired:
-		j.addFinding(linkNeedsRenewal, l.ID, "The invitation for link %s has expired.", l.ID).
+		ev.addFinding(linkNeedsRenewal, l.ID, "The invitation for link %s has expired.", l.ID).
 			withImpact("This site receives no changes through the link.").
 			withStep("Issue a new invitation, and accept it at the other site:", renew)
 	}
 }
 
 // checkLinkProperties reports a bucket whose properties differ between the sites.
-func (j *evaluation) checkLinkProperties(l admin.Link) {
+func (ev *evaluation) checkLinkProperties(l admin.Link) {
 	if len(l.DifferingProperties) == 0 {
 		return
 	}
@@ -117,7 +117,7 @@ func (j *evaluation) checkLinkProperties(l admin.Link) {
 		facts = append(facts, p.String())
 	}
 
-	j.addFinding(linkPropertiesDiffer, l.ID, "The bucket of link %s differs between the sites: %s.",
+	ev.addFinding(linkPropertiesDiffer, l.ID, "The bucket of link %s differs between the sites: %s.",
 		l.ID, strings.Join(facts, "; ")).
 		withImpact("A write follows the properties of the site that accepts it.",
 			"If it gets a TTL there, the key expires at both sites.").

@@ -11,9 +11,9 @@ import (
 )
 
 // nodesByZone groups the nodes by zone. The nodes without a zone are under "".
-func (j *evaluation) nodesByZone() map[string][]*node {
+func (ev *evaluation) nodesByZone() map[string][]*node {
 	zones := map[string][]*node{}
-	for _, n := range j.nodes {
+	for _, n := range ev.nodes {
 		zones[n.Zone] = append(zones[n.Zone], n)
 	}
 	return zones
@@ -21,11 +21,11 @@ func (j *evaluation) nodesByZone() map[string][]*node {
 
 // checkZonesDown adds one finding for each zone whose nodes are all down or stopped. A zone of one
 // node is left to the finding about that node, which has more specific advice.
-func (j *evaluation) checkZonesDown() {
+func (ev *evaluation) checkZonesDown() {
 	isStopped := func(n *node) bool { return n.link == Stopped }
 	isDown := func(n *node) bool { return n.link == Unresponsive || n.link == Refused || isStopped(n) }
 
-	zones := j.nodesByZone()
+	zones := ev.nodesByZone()
 	for _, zone := range slices.Sorted(maps.Keys(zones)) {
 		down := names(zones[zone], isDown)
 		if zone == "" || len(down) < max(2, len(zones[zone])) {
@@ -34,22 +34,22 @@ func (j *evaluation) checkZonesDown() {
 
 		var f *finding
 		if len(names(zones[zone], isStopped)) == len(down) {
-			f = j.addFinding(nodeStopped, "zone "+zone, "Zone %s was stopped: %s.", zone, words.List(down)).
+			f = ev.addFinding(nodeStopped, "zone "+zone, "Zone %s was stopped: %s.", zone, words.List(down)).
 				withStep("Restart its nodes before you stop another node. To watch them rejoin:",
 					"starling status --watch")
 		} else {
-			f = j.addFinding(zoneDown, "zone "+zone, "Zone %s is down: no member reaches %s.", zone, words.List(down)).
+			f = ev.addFinding(zoneDown, "zone "+zone, "Zone %s is down: no member reaches %s.", zone, words.List(down)).
 				withStep("Check the zone's power and network, and restart its nodes. To watch them rejoin:",
 					"starling status --watch")
 		}
 
 		f.Nodes = down
-		f.withImpact(j.unlessCritical("Quorum reads and writes continue in the other zones."),
-			"Clients of these nodes must use another zone.", j.hintSummary())
+		f.withImpact(ev.unlessCritical("Quorum reads and writes continue in the other zones."),
+			"Clients of these nodes must use another zone.", ev.hintSummary())
 
 		for _, n := range zones[zone] {
 			if !isStopped(n) {
-				j.adviseOnPermanentLoss(f, n)
+				ev.adviseOnPermanentLoss(f, n)
 			}
 		}
 	}
@@ -57,14 +57,14 @@ func (j *evaluation) checkZonesDown() {
 
 // checkZoneLayout reports the zones without which some partitions would have no quorum. It reports
 // nothing if the cluster does not use zones, or is so small that it has another finding.
-func (j *evaluation) checkZoneLayout() {
-	cfg := j.View.Ring().Config()
-	zones := j.nodesByZone()
-	if len(zones[""]) == len(j.nodes) || len(j.nodes) < cfg.Replicas {
+func (ev *evaluation) checkZoneLayout() {
+	cfg := ev.View.Ring().Config()
+	zones := ev.nodesByZone()
+	if len(zones[""]) == len(ev.nodes) || len(ev.nodes) < cfg.Replicas {
 		return
 	}
 
-	exposed := j.countExposedPartitions()
+	exposed := ev.countExposedPartitions()
 	if len(exposed) == 0 {
 		return
 	}
@@ -81,27 +81,27 @@ func (j *evaluation) checkZoneLayout() {
 	advice := "Spread the nodes evenly over at least three zones, and let the transfers finish."
 	if !cfg.KeepsMajority(cfg.Replicas - 1) {
 		advice = "Only a cluster that was created with at least three replicas can do without a zone."
-	} else if unzoned := names(j.nodes, func(n *node) bool { return n.Zone == "" }); len(unzoned) > 0 {
+	} else if unzoned := names(ev.nodes, func(n *node) bool { return n.Zone == "" }); len(unzoned) > 0 {
 		advice = "Set the zone of " + words.List(unzoned) + ". " + advice
 	}
 
-	j.addFinding(zoneLayoutUnsafe, "", "The cluster would not survive the loss of a zone: %s.", words.List(losses)).
+	ev.addFinding(zoneLayoutUnsafe, "", "The cluster would not survive the loss of a zone: %s.", words.List(losses)).
 		withImpact("While such a zone is down, strict and linearizable requests for these keys fail.").
 		withStep(advice, "")
 }
 
 // countExposedPartitions returns, for each zone, the number of partitions that have no majority of
 // their owners outside it. Zones without such partitions are omitted.
-func (j *evaluation) countExposedPartitions() map[string]int {
+func (ev *evaluation) countExposedPartitions() map[string]int {
 	zoneOf := map[ring.NodeID]string{}
-	for _, m := range j.View.Ring().Members() {
+	for _, m := range ev.View.Ring().Members() {
 		zoneOf[m.ID] = m.Zone
 	}
 
 	exposed := map[string]int{}
-	for pl := range j.View.Placements() {
-		if j.View.IsUnderReplicated(pl.Partition) { // A replica that is being rebuilt is not a fault of the layout.
-			pl.Owners = j.View.Ring().Targets(pl.Partition)
+	for pl := range ev.View.Placements() {
+		if ev.View.IsUnderReplicated(pl.Partition) { // A replica that is being rebuilt is not a fault of the layout.
+			pl.Owners = ev.View.Ring().Targets(pl.Partition)
 		}
 
 		for i, owner := range pl.Owners {

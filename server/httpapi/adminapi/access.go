@@ -67,16 +67,16 @@ func requestOf(r *http.Request) *request {
 }
 
 // authorize authenticates the caller and checks it against the route's access rule.
-func (s *API) authorize(w http.ResponseWriter, r *http.Request, rule accessRule) *problem.Problem {
-	guard, c := s.node.Guard, &requestOf(r).Caller
+func (api *API) authorize(w http.ResponseWriter, r *http.Request, rule accessRule) *problem.Problem {
+	guard, c := api.node.Guard, &requestOf(r).Caller
 	switch user, isRelayed := r.Context().Value(relayedCallerKey{}).(string); {
 	case isRelayed:
-		return s.authorizeRelayed(c, user, rule)
+		return api.authorizeRelayed(c, user, rule)
 	case rule.public:
-		return s.gate.CheckTransport(r, c)
+		return api.gate.CheckTransport(r, c)
 	}
 
-	switch p := s.gate.Identify(w, r, c); {
+	switch p := api.gate.Identify(w, r, c); {
 	case p != nil:
 		return p
 	case guard.Certs() == nil && rule.needsSecurity:
@@ -84,7 +84,7 @@ func (s *API) authorize(w http.ResponseWriter, r *http.Request, rule accessRule)
 	case guard.Certs() == nil:
 		return nil
 	case rule.needsCredentials && c.Method == "":
-		return s.denyAnonymous(c)
+		return api.denyAnonymous(c)
 	}
 
 	// Read the body before checking permissions. Otherwise a client could pass the check, delay the
@@ -103,8 +103,8 @@ func (s *API) authorize(w http.ResponseWriter, r *http.Request, rule accessRule)
 
 // denyAnonymous rejects a caller without credentials for a request that requires them at every
 // security level.
-func (s *API) denyAnonymous(c *auth.Caller) *problem.Problem {
-	return s.gate.Deny(c, problem.KindUnauthenticated, "no credentials",
+func (api *API) denyAnonymous(c *auth.Caller) *problem.Problem {
+	return api.gate.Deny(c, problem.KindUnauthenticated, "no credentials",
 		"This request requires credentials sent over HTTPS, even if the cluster allows other "+
 			"requests without credentials.")
 }
@@ -116,14 +116,14 @@ func securityOff() *problem.Problem {
 }
 
 // audit records the outcome of a mutating request in the audit log.
-func (s *API) audit(r *http.Request, p *problem.Problem) {
+func (api *API) audit(r *http.Request, p *problem.Problem) {
 	switch v := requestOf(r); {
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
 	case p == nil:
-		s.node.Guard.AuditAction(&v.Caller, v.auditSubject(r), "")
+		api.node.Guard.AuditAction(&v.Caller, v.auditSubject(r), "")
 	case !p.Audited:
 		// Log only the slug, because the detail may quote the request.
-		s.node.Guard.AuditAction(&v.Caller, v.auditSubject(r), p.Kind.Slug)
+		api.node.Guard.AuditAction(&v.Caller, v.auditSubject(r), p.Kind.Slug)
 	}
 }
 

@@ -104,64 +104,64 @@ func New(o Options, g *gate.Gate, router *chi.Mux, document []byte) *API {
 	return s
 }
 
-func (s *API) routes() {
-	s.get("/v1/buckets", s.handler(forUsers, s.getBuckets, "count", "after"))
-	s.get(bucketRoute, s.handler(forUsers, s.getBucket, "count"))
-	s.router.Put(bucketRoute, s.handler(forAdmins, s.declareBucket, "confirm"))
-	s.router.Patch(bucketRoute, s.handler(forAdmins, s.declareBucket, "confirm"))
-	s.router.Delete(bucketRoute, s.handler(forAdmins, s.dropBucket, "confirm"))
+func (api *API) routes() {
+	api.get("/v1/buckets", api.handler(forUsers, api.getBuckets, "count", "after"))
+	api.get(bucketRoute, api.handler(forUsers, api.getBucket, "count"))
+	api.router.Put(bucketRoute, api.handler(forAdmins, api.declareBucket, "confirm"))
+	api.router.Patch(bucketRoute, api.handler(forAdmins, api.declareBucket, "confirm"))
+	api.router.Delete(bucketRoute, api.handler(forAdmins, api.dropBucket, "confirm"))
 
-	s.get("/v1/ring", s.handler(forUsers, s.getRing))
-	s.get("/v1/ring/{bucket}/*", s.handler(forUsers, s.getKeyRing))
-	s.get("/v1/explain/{bucket}/*", s.handler(forUsers, s.getExplanation))
+	api.get("/v1/ring", api.handler(forUsers, api.getRing))
+	api.get("/v1/ring/{bucket}/*", api.handler(forUsers, api.getKeyRing))
+	api.get("/v1/explain/{bucket}/*", api.handler(forUsers, api.getExplanation))
 
-	s.get("/v1/cluster", s.handler(forOperators, s.getCluster))
-	s.get("/v1/cluster/plan", s.repeatedHandler(forOperators, s.getPlan, planParams...))
-	s.get("/v1/cluster/safe-to-stop", s.repeatedHandler(forOperators, s.getSafety, "node", "zone"))
+	api.get("/v1/cluster", api.handler(forOperators, api.getCluster))
+	api.get("/v1/cluster/plan", api.repeatedHandler(forOperators, api.getPlan, planParams...))
+	api.get("/v1/cluster/safe-to-stop", api.repeatedHandler(forOperators, api.getSafety, "node", "zone"))
 	for _, kind := range []ChangeKind{ChangeLeave, ChangeRemove, ChangeReplace} {
-		s.router.Post("/v1/cluster/"+string(kind), s.handler(forAdmins, s.changeMembers(kind)))
+		api.router.Post("/v1/cluster/"+string(kind), api.handler(forAdmins, api.changeMembers(kind)))
 	}
-	s.router.Post("/v1/cluster/accept-loss", s.handler(forAdmins, s.acceptLoss))
-	s.router.Post("/v1/cluster/relay", s.handler(forOperators, s.relay, "node", "method", "path"))
+	api.router.Post("/v1/cluster/accept-loss", api.handler(forAdmins, api.acceptLoss))
+	api.router.Post("/v1/cluster/relay", api.handler(forOperators, api.relay, "node", "method", "path"))
 
-	s.get("/v1/node", s.handler(forOperators, s.getHost))
-	s.get("/v1/node/peers", s.handler(forOperators, s.getReach))
-	s.get(transferLimitRoute, s.handler(forOperators, s.getTransferLimit))
-	s.router.Put(transferLimitRoute, s.handler(forOperators, s.putTransferLimit))
-	s.router.Delete(transferLimitRoute, s.handler(forOperators, s.deleteTransferLimit))
+	api.get("/v1/node", api.handler(forOperators, api.getHost))
+	api.get("/v1/node/peers", api.handler(forOperators, api.getReach))
+	api.get(transferLimitRoute, api.handler(forOperators, api.getTransferLimit))
+	api.router.Put(transferLimitRoute, api.handler(forOperators, api.putTransferLimit))
+	api.router.Delete(transferLimitRoute, api.handler(forOperators, api.deleteTransferLimit))
 
-	s.get("/v1/hints", s.handler(forOperators, s.getHints))
-	s.router.Post("/v1/hints/replay", s.handler(forOperators, s.replayHints, "target"))
-	s.get("/v1/convergence", s.handler(forOperators, s.getConvergence, "pairs", "stale"))
-	s.get("/v1/repair", s.handler(forOperators, s.getRepair))
-	s.router.Post("/v1/repair", s.handler(forOperators, s.startRepair, "partition", "bucket", "node", "local"))
-	s.get("/v1/scrub", s.handler(forOperators, s.scrub))
-	s.router.Post("/v1/scrub", s.handler(forAdmins, s.scrub))
+	api.get("/v1/hints", api.handler(forOperators, api.getHints))
+	api.router.Post("/v1/hints/replay", api.handler(forOperators, api.replayHints, "target"))
+	api.get("/v1/convergence", api.handler(forOperators, api.getConvergence, "pairs", "stale"))
+	api.get("/v1/repair", api.handler(forOperators, api.getRepair))
+	api.router.Post("/v1/repair", api.handler(forOperators, api.startRepair, "partition", "bucket", "node", "local"))
+	api.get("/v1/scrub", api.handler(forOperators, api.scrub))
+	api.router.Post("/v1/scrub", api.handler(forAdmins, api.scrub))
 
-	s.get("/v1/health", s.handler(forOperators, s.getHealth))
-	s.get("/v1/history", s.handler(forOperators, observerHandler(s.opts.Observer, Observer.History)))
-	s.get("/v1/events", s.handler(forOperators, observerHandler(s.opts.Observer, Observer.Events)))
-	s.get("/v1/top", s.handler(forOperators, s.getTop, "limit"))
-	s.get(traceRoute, s.handler(forOperators, s.getTrace))
-	s.router.Put(traceRoute, s.handler(forOperators, s.traceNextRequest, "op"))
-	s.get("/metrics", s.handler(forOperators, s.getMetrics))
-	s.get("/debug/pprof/{profile}", s.handler(forOperators, s.getProfile, "seconds", "debug"))
+	api.get("/v1/health", api.handler(forOperators, api.getHealth))
+	api.get("/v1/history", api.handler(forOperators, observerHandler(api.opts.Observer, Observer.History)))
+	api.get("/v1/events", api.handler(forOperators, observerHandler(api.opts.Observer, Observer.Events)))
+	api.get("/v1/top", api.handler(forOperators, api.getTop, "limit"))
+	api.get(traceRoute, api.handler(forOperators, api.getTrace))
+	api.router.Put(traceRoute, api.handler(forOperators, api.traceNextRequest, "op"))
+	api.get("/metrics", api.handler(forOperators, api.getMetrics))
+	api.get("/debug/pprof/{profile}", api.handler(forOperators, api.getProfile, "seconds", "debug"))
 
-	s.accessRoutes()
-	s.backupRoutes()
-	s.linkRoutes()
+	api.accessRoutes()
+	api.backupRoutes()
+	api.linkRoutes()
 
-	s.get("/healthz", s.handler(forAnyone, s.getLive))
-	s.get("/readyz", s.handler(forAnyone, s.getReady, "quorum"))
-	s.get("/openapi.yaml", s.handler(forAnyone, s.getDocument))
-	s.get("/", s.handler(forAnyone, getConsole))
-	s.get(console.Prefix+"*", s.handler(forAnyone, getConsole))
+	api.get("/healthz", api.handler(forAnyone, api.getLive))
+	api.get("/readyz", api.handler(forAnyone, api.getReady, "quorum"))
+	api.get("/openapi.yaml", api.handler(forAnyone, api.getDocument))
+	api.get("/", api.handler(forAnyone, getConsole))
+	api.get(console.Prefix+"*", api.handler(forAnyone, getConsole))
 }
 
 // get registers h for both GET and HEAD requests to path.
-func (s *API) get(path string, h http.HandlerFunc) {
-	s.router.Method(http.MethodGet, path, h)
-	s.router.Method(http.MethodHead, path, h)
+func (api *API) get(path string, h http.HandlerFunc) {
+	api.router.Method(http.MethodGet, path, h)
+	api.router.Method(http.MethodHead, path, h)
 }
 
 // Handler handles a request that does not access values. It either writes a response or
@@ -170,37 +170,37 @@ type Handler func(w http.ResponseWriter, r *http.Request) *problem.Problem
 
 // handler returns the handler for an admin route. The route accepts only the query parameters in
 // params, each at most once.
-func (s *API) handler(rule accessRule, h Handler, params ...string) http.HandlerFunc {
-	return s.wrap(rule, h, func(query string) *problem.Problem { return checkParams(query, params, false) })
+func (api *API) handler(rule accessRule, h Handler, params ...string) http.HandlerFunc {
+	return api.wrap(rule, h, func(query string) *problem.Problem { return checkParams(query, params, false) })
 }
 
 // Public returns a handler that calls h for any caller and with any query.
-func (s *API) Public(h Handler) http.HandlerFunc {
-	return s.wrap(forAnyone, h, func(string) *problem.Problem { return nil })
+func (api *API) Public(h Handler) http.HandlerFunc {
+	return api.wrap(forAnyone, h, func(string) *problem.Problem { return nil })
 }
 
 // repeatedHandler is like handler, but allows parameters to be repeated.
-func (s *API) repeatedHandler(rule accessRule, h Handler, params ...string) http.HandlerFunc {
-	return s.wrap(rule, h, func(query string) *problem.Problem { return checkParams(query, params, true) })
+func (api *API) repeatedHandler(rule accessRule, h Handler, params ...string) http.HandlerFunc {
+	return api.wrap(rule, h, func(query string) *problem.Problem { return checkParams(query, params, true) })
 }
 
 // wrap wraps h with the steps that all admin routes share: authorization, query validation,
 // audit logging, error responses, panic recovery and metrics.
-func (s *API) wrap(rule accessRule, h Handler, check func(query string) *problem.Problem) http.HandlerFunc {
+func (api *API) wrap(rule accessRule, h Handler, check func(query string) *problem.Problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		rec := &conns.Exchange{ResponseWriter: w}
-		s.conns.Start(rec, r)
-		defer s.conns.Finish(rec, r)
+		api.conns.Start(rec, r)
+		defer api.conns.Finish(rec, r)
 		defer func() {
-			s.gate.Metrics.Observe(op.Admin, metrics.LabelNone, rec.Status, time.Since(start), wire.TraceParent(r))
+			api.gate.Metrics.Observe(op.Admin, metrics.LabelNone, rec.Status, time.Since(start), wire.TraceParent(r))
 		}()
-		defer s.gate.HandlePanic(rec, r)
+		defer api.gate.HandlePanic(rec, r)
 
 		r = withRequest(rec, r)
-		p := s.authorize(w, r, rule)
+		p := api.authorize(w, r, rule)
 		if rule.public || p != nil {
-			s.conns.LimitAnonymous(rec, r)
+			api.conns.LimitAnonymous(rec, r)
 		}
 		if p == nil {
 			p = check(r.URL.RawQuery)
@@ -210,10 +210,10 @@ func (s *API) wrap(rule accessRule, h Handler, check func(query string) *problem
 			rec.IsDeferring = !rule.public
 			p = h(rec, r)
 		}
-		p = s.conns.ExplainEviction(rec, op.Admin, p)
+		p = api.conns.ExplainEviction(rec, op.Admin, p)
 
 		if !rule.public {
-			s.audit(r, p)
+			api.audit(r, p)
 		}
 
 		rec.SendDeferred()
@@ -300,14 +300,14 @@ const (
 
 // acquireFanOut acquires one of the maxFanOuts slots. On success, the caller must call done to
 // release it.
-func (s *API) acquireFanOut() (done func(), p *problem.Problem) { return s.acquire(s.fanOuts) }
+func (api *API) acquireFanOut() (done func(), p *problem.Problem) { return api.acquire(api.fanOuts) }
 
-func (s *API) acquire(slots chan struct{}) (done func(), p *problem.Problem) {
+func (api *API) acquire(slots chan struct{}) (done func(), p *problem.Problem) {
 	select {
 	case slots <- struct{}{}:
 		return func() { <-slots }, nil
 	default:
-		s.gate.Metrics.CountRejection(metrics.LimitRequests)
+		api.gate.Metrics.CountRejection(metrics.LimitRequests)
 		return nil, problem.Rejection(
 			problem.KindOverloaded,
 			op.Admin,
@@ -319,9 +319,9 @@ func (s *API) acquire(slots chan struct{}) (done func(), p *problem.Problem) {
 }
 
 // problemOf converts the error of an administrative request to a problem.
-func (s *API) problemOf(err error) *problem.Problem {
+func (api *API) problemOf(err error) *problem.Problem {
 	if precondition, ok := errors.AsType[*PreconditionError](err); ok {
-		return preconditionProblem(precondition, s.node.Cluster.Map())
+		return preconditionProblem(precondition, api.node.Cluster.Map())
 	}
-	return s.gate.ProblemOf(err, false)
+	return api.gate.ProblemOf(err, false)
 }

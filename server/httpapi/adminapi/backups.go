@@ -18,26 +18,26 @@ import (
 
 // backupRoutes registers the backup routes. The backup right suffices to list backups and to
 // take them. The handlers require an admin for every other kind of job.
-func (s *API) backupRoutes() {
-	s.get("/v1/backups", s.handler(forBackupUsers, s.backups(s.listBackups), "target"))
-	s.get("/v1/backups/{id}", s.handler(forBackupUsers, s.backups(s.showBackup), "target"))
-	s.get("/v1/backup-jobs", s.handler(forBackupUsers, s.backups(s.listJobs), "node"))
-	s.router.Post("/v1/backup-jobs", s.handler(forBackupUsers, s.backups(s.startJob)))
-	s.router.Delete("/v1/backup-jobs/{id}",
-		s.handler(forBackupUsers, requireConfirm("id", s.backups(s.cancelJob)), "confirm"))
+func (api *API) backupRoutes() {
+	api.get("/v1/backups", api.handler(forBackupUsers, api.backups(api.listBackups), "target"))
+	api.get("/v1/backups/{id}", api.handler(forBackupUsers, api.backups(api.showBackup), "target"))
+	api.get("/v1/backup-jobs", api.handler(forBackupUsers, api.backups(api.listJobs), "node"))
+	api.router.Post("/v1/backup-jobs", api.handler(forBackupUsers, api.backups(api.startJob)))
+	api.router.Delete("/v1/backup-jobs/{id}",
+		api.handler(forBackupUsers, requireConfirm("id", api.backups(api.cancelJob)), "confirm"))
 }
 
 // backups wraps h with the checks that all backup routes share.
-func (s *API) backups(h Handler) Handler {
+func (api *API) backups(h Handler) Handler {
 	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
-		if s.node.Cluster.View() == nil {
-			return s.gate.NotReady(op.Admin)
+		if api.node.Cluster.View() == nil {
+			return api.gate.NotReady(op.Admin)
 		}
 		if p := prefetchBody(r, wire.MaxFieldsBytes); p != nil { // A slow body must not hold a slot.
 			return p
 		}
 
-		done, p := s.acquireFanOut()
+		done, p := api.acquireFanOut()
 		if p != nil {
 			return p
 		}
@@ -47,7 +47,7 @@ func (s *API) backups(h Handler) Handler {
 }
 
 // respondBackup responds with doc, or returns the problem for err if err is not nil.
-func (s *API) respondBackup(w http.ResponseWriter, doc any, err error) *problem.Problem {
+func (api *API) respondBackup(w http.ResponseWriter, doc any, err error) *problem.Problem {
 	var k *problem.Kind
 	switch {
 	case err == nil:
@@ -61,25 +61,25 @@ func (s *API) respondBackup(w http.ResponseWriter, doc any, err error) *problem.
 	case errors.Is(err, backup.ErrTarget):
 		k = problem.KindTargetUnusable
 	default:
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
 	return k.New(problem.ErrorSentence(err, backup.ErrInvalid, backup.ErrNotFound))
 }
 
-func (s *API) listBackups(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	doc, err := s.opts.Backups.List(r.Context(), r.URL.Query().Get("target"))
-	return s.respondBackup(w, doc, err)
+func (api *API) listBackups(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	doc, err := api.opts.Backups.List(r.Context(), r.URL.Query().Get("target"))
+	return api.respondBackup(w, doc, err)
 }
 
-func (s *API) showBackup(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	doc, err := s.opts.Backups.Show(r.Context(), r.URL.Query().Get("target"), pathParam(r, "id"))
-	return s.respondBackup(w, doc, err)
+func (api *API) showBackup(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	doc, err := api.opts.Backups.Show(r.Context(), r.URL.Query().Get("target"), pathParam(r, "id"))
+	return api.respondBackup(w, doc, err)
 }
 
-func (s *API) listJobs(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	list := s.opts.Backups.Jobs(r.Context(), r.URL.Query().Get("node"))
-	if !s.isAdmin(r) { // The status of a restore can name keys and users.
+func (api *API) listJobs(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	list := api.opts.Backups.Jobs(r.Context(), r.URL.Query().Get("node"))
+	if !api.isAdmin(r) { // The status of a restore can name keys and users.
 		list.Jobs = slices.DeleteFunc(list.Jobs, func(j admin.BackupJob) bool {
 			return j.Request.Kind != admin.JobCreate
 		})
@@ -88,28 +88,28 @@ func (s *API) listJobs(w http.ResponseWriter, r *http.Request) *problem.Problem 
 }
 
 // isAdmin reports whether the caller has the admin right, without recording a rejection if not.
-func (s *API) isAdmin(r *http.Request) bool {
-	grants, err := s.node.Guard.Grants(&requestOf(r).Caller)
+func (api *API) isAdmin(r *http.Request) bool {
+	grants, err := api.node.Guard.Grants(&requestOf(r).Caller)
 	return err == nil && grants.Allows(admin.RightAdmin, "", "")
 }
 
 // requireAdmin rejects a caller that lacks the admin right.
-func (s *API) requireAdmin(r *http.Request) *problem.Problem {
-	return gate.AuthProblem(s.node.Guard.Check(&requestOf(r).Caller, admin.RightAdmin, "", ""))
+func (api *API) requireAdmin(r *http.Request) *problem.Problem {
+	return gate.AuthProblem(api.node.Guard.Check(&requestOf(r).Caller, admin.RightAdmin, "", ""))
 }
 
 // authorizeJob checks what a job requires beyond the backup right.
-func (s *API) authorizeJob(r *http.Request, q admin.BackupRequest) *problem.Problem {
-	if c := &requestOf(r).Caller; q.Users && c.Method == "" && s.node.Guard.Certs() != nil {
-		return s.denyAnonymous(c)
+func (api *API) authorizeJob(r *http.Request, q admin.BackupRequest) *problem.Problem {
+	if c := &requestOf(r).Caller; q.Users && c.Method == "" && api.node.Guard.Certs() != nil {
+		return api.denyAnonymous(c)
 	}
 	if q.Kind == admin.JobCreate {
 		return nil
 	}
-	return s.requireAdmin(r)
+	return api.requireAdmin(r)
 }
 
-func (s *API) startJob(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) startJob(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	var q admin.BackupRequest
 	keep := wire.BoundedField{
 		Allowed: "a whole number from 0 to 2147483647",
@@ -124,7 +124,7 @@ func (s *API) startJob(w http.ResponseWriter, r *http.Request) *problem.Problem 
 		"users": &q.Users, "cluster": &q.Cluster, "prefix": &q.Prefix,
 	})
 	if p == nil {
-		p = s.authorizeJob(r, q)
+		p = api.authorizeJob(r, q)
 	}
 	if p != nil {
 		return p
@@ -132,40 +132,40 @@ func (s *API) startJob(w http.ResponseWriter, r *http.Request) *problem.Problem 
 
 	// If the process was paused while the request sat in its socket, the client may have already
 	// retried the request on another node.
-	if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
-		return s.respondBackup(w, nil, err)
+	if _, err := api.opts.WaitAfterPause(r.Context()); err != nil {
+		return api.respondBackup(w, nil, err)
 	}
 
 	q.Keep = keep.Value
 	q.KeepSeconds = keepSeconds.Value
-	job, err := s.opts.Backups.Start(r.Context(), q)
+	job, err := api.opts.Backups.Start(r.Context(), q)
 	if err == nil {
 		if !q.DryRun {
-			s.recordAction(r, "started a backup job: %s", q.Kind)
+			api.recordAction(r, "started a backup job: %s", q.Kind)
 		}
 		// Only the audit log gets the full request, because it contains bucket names.
 		request, _ := json.Marshal(job.Request)
 		requestOf(r).subject = "started the job " + job.ID + " " + string(request)
 	}
 
-	return s.respondBackup(w, job, err)
+	return api.respondBackup(w, job, err)
 }
 
-func (s *API) cancelJob(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) cancelJob(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	id := pathParam(r, "id")
 	// The backup right covers canceling a manual backup, which the command does on Ctrl-C.
 	isManualBackup := func(j admin.BackupJob) bool {
 		return j.ID == id && j.Request.Kind == admin.JobCreate && !j.Scheduled
 	}
-	if !s.isAdmin(r) && !slices.ContainsFunc(s.opts.Backups.Jobs(r.Context(), "").Jobs, isManualBackup) {
-		if p := s.requireAdmin(r); p != nil {
+	if !api.isAdmin(r) && !slices.ContainsFunc(api.opts.Backups.Jobs(r.Context(), "").Jobs, isManualBackup) {
+		if p := api.requireAdmin(r); p != nil {
 			return p
 		}
 	}
 
-	job, err := s.opts.Backups.Cancel(r.Context(), id)
+	job, err := api.opts.Backups.Cancel(r.Context(), id)
 	if err == nil {
-		s.recordAction(r, "canceled the backup job %s", job.ID)
+		api.recordAction(r, "canceled the backup job %s", job.ID)
 	}
-	return s.respondBackup(w, job, err)
+	return api.respondBackup(w, job, err)
 }

@@ -22,9 +22,9 @@ type bucketNames struct {
 	secret []byte
 }
 
-func (s *API) bucketNamesFor(r *http.Request) bucketNames {
-	grants, _ := s.node.Guard.Grants(&requestOf(r).Caller) // Without grants, all names are hidden.
-	secret := s.node.Cluster.Map().Settings.Secret
+func (api *API) bucketNamesFor(r *http.Request) bucketNames {
+	grants, _ := api.node.Guard.Grants(&requestOf(r).Caller) // Without grants, all names are hidden.
+	secret := api.node.Cluster.Map().Settings.Secret
 	return bucketNames{grants: grants, secret: secret[:]}
 }
 

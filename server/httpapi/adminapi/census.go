@@ -27,13 +27,13 @@ type Census interface {
 // also lists all buckets that store data. Buckets in which the caller has no permissions are
 // omitted. A count, and even the name of an undeclared bucket, reveals information about all keys
 // in the bucket, so both require permission to list the whole bucket.
-func (s *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	grants, err := s.node.Guard.Grants(&requestOf(r).Caller)
+func (api *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	grants, err := api.node.Guard.Grants(&requestOf(r).Caller)
 	if err != nil {
 		return gate.AuthProblem(err)
 	}
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 
 	query := r.URL.Query()
@@ -48,14 +48,14 @@ func (s *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Proble
 	var page census.Page
 	if counted {
 		var p *problem.Problem
-		if page, p = s.count(r, grants.WholeBuckets(admin.RightList)); p != nil {
+		if page, p = api.count(r, grants.WholeBuckets(admin.RightList)); p != nil {
 			return p
 		}
 	}
 
-	known := s.node.Cluster.Map().Buckets
+	known := api.node.Cluster.Map().Buckets
 	doc := admin.BucketsDocument{Buckets: []client.Bucket{}, Next: page.Next}
-	listed, isAdmin := map[string]bool{}, s.isAdmin(r)
+	listed, isAdmin := map[string]bool{}, api.isAdmin(r)
 	for _, count := range page.Buckets {
 		b := bucketDocument(known.Find(count.Name))
 		b.Usage = usageDocument(count, isAdmin)
@@ -79,17 +79,17 @@ func (s *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Proble
 }
 
 // countBucket counts the keys in one bucket, if the caller has permission to list all of them.
-func (s *API) countBucket(r *http.Request, name string) (*client.BucketUsage, *problem.Problem) {
+func (api *API) countBucket(r *http.Request, name string) (*client.BucketUsage, *problem.Problem) {
 	caller := &requestOf(r).Caller
-	if err := s.node.Guard.Check(caller, admin.RightList, name, ""); err != nil {
+	if err := api.node.Guard.Check(caller, admin.RightList, name, ""); err != nil {
 		return nil, gate.AuthProblem(err)
 	}
 
-	page, p := s.count(r, []string{name})
+	page, p := api.count(r, []string{name})
 	if p != nil || len(page.Buckets) == 0 {
 		return &client.BucketUsage{}, p
 	}
-	return usageDocument(page.Buckets[0], s.isAdmin(r)), nil
+	return usageDocument(page.Buckets[0], api.isAdmin(r)), nil
 }
 
 // usageDocument converts a count. Like the busiest keys, the largest partition keys are only for
@@ -127,7 +127,7 @@ func usageDocument(count census.BucketCount, isAdmin bool) *client.BucketUsage {
 }
 
 // count counts the keys in the buckets that match patterns; see [census.Request].
-func (s *API) count(r *http.Request, patterns []string) (page census.Page, _ *problem.Problem) {
+func (api *API) count(r *http.Request, patterns []string) (page census.Page, _ *problem.Problem) {
 	query := r.URL.Query()
 	countMode := query.Get("count")
 	req := census.Request{
@@ -143,19 +143,19 @@ func (s *API) count(r *http.Request, patterns []string) (page census.Page, _ *pr
 		return page, nil
 	}
 
-	ticket := s.node.Admission.Ticket(admit.Tenant{User: requestOf(r).Caller.User})
+	ticket := api.node.Admission.Ticket(admit.Tenant{User: requestOf(r).Caller.User})
 	defer ticket.Release()
 
-	if err := ticket.Wait(r.Context(), admit.Work{Kind: admit.Census}, s.node.MaxTimeout); err != nil {
-		return page, s.gate.AdmissionProblem(op.Admin, err)
+	if err := ticket.Wait(r.Context(), admit.Work{Kind: admit.Census}, api.node.MaxTimeout); err != nil {
+		return page, api.gate.AdmissionProblem(op.Admin, err)
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), s.node.MaxTimeout-ticket.Waited)
+	ctx, cancel := context.WithTimeout(r.Context(), api.node.MaxTimeout-ticket.Waited)
 	defer cancel()
 
-	page, err := s.opts.Census.Count(ctx, req)
+	page, err := api.opts.Census.Count(ctx, req)
 	if err != nil {
-		return page, s.problemOf(err)
+		return page, api.problemOf(err)
 	}
 	return page, nil
 }

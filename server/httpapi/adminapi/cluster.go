@@ -98,19 +98,19 @@ func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
 // hashName is the name of the hash function used by [ring.Hash], as reported to clients.
 const hashName = "xxh64"
 
-func (s *API) getRing(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	grants, err := s.node.Guard.Grants(&requestOf(r).Caller)
+func (api *API) getRing(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	grants, err := api.node.Guard.Grants(&requestOf(r).Caller)
 	if err != nil {
 		return gate.AuthProblem(err)
 	}
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 
-	m := s.node.Cluster.Map()
-	l, err := s.layouts.get(m)
+	m := api.node.Cluster.Map()
+	l, err := api.layouts.get(m)
 	if err != nil {
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
 	doc := admin.Ring{
@@ -132,7 +132,7 @@ func (s *API) getRing(w http.ResponseWriter, r *http.Request) *problem.Problem {
 			Zone:   mem.Zone,
 			Weight: int(mem.Weight),
 			State:  mem.State.String(),
-			Alive:  s.node.Cluster.Alive(mem.ID),
+			Alive:  api.node.Cluster.Alive(mem.ID),
 			Owns:   l.ownedCount[i],
 		}
 	}
@@ -184,24 +184,24 @@ func partitionKeyName(stored, key string) admin.PartitionKeyName {
 	return admin.PartitionKeyName{PartitionKey: &name.Key, PartitionKeyEncoding: name.KeyEncoding}
 }
 
-func (s *API) getKeyRing(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) getKeyRing(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	bucket, key, p := wire.ParseKeyPath(r.URL, "/v1/ring/", "/")
 	if p != nil {
 		return p
 	}
 
-	grants, err := s.node.Guard.Grants(&requestOf(r).Caller)
+	grants, err := api.node.Guard.Grants(&requestOf(r).Caller)
 	if err != nil {
 		return gate.AuthProblem(err)
 	}
 
 	// Read the view before the map, so that the map contains every member of the view.
-	view := s.node.Cluster.View()
+	view := api.node.Cluster.View()
 	if view == nil {
-		return s.gate.NotReady(op.Admin)
+		return api.gate.NotReady(op.Admin)
 	}
 
-	m := s.node.Cluster.Map()
+	m := api.node.Cluster.Map()
 	stored := m.Buckets.Find(bucket).StoredName()
 	partition := ring.Partition(stored, key, view.Ring().Config().Partitions)
 	pl := view.Placement(partition)
@@ -236,26 +236,26 @@ func nodeNames(m state.Map, ids []ring.NodeID) []string {
 	return names
 }
 
-func (s *API) getCluster(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	statuses, peers, p := s.pollMembers(r.Context())
+func (api *API) getCluster(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	statuses, peers, p := api.pollMembers(r.Context())
 	if p != nil {
 		return p
 	}
 
-	m := s.node.Cluster.Map()
-	doc := admin.Cluster{Node: s.node.Name, Members: make([]admin.Member, len(m.Members))}
+	m := api.node.Cluster.Map()
+	doc := admin.Cluster{Node: api.node.Name, Members: make([]admin.Member, len(m.Members))}
 	owned := make([]int, len(m.Members))
 	pending := make([]int, len(m.Members))
 
 	if m.Settings.IsZero() {
 		doc.MapHash = hexHash(m.Hash())
-		if err := s.node.Ready(); err != nil {
+		if err := api.node.Ready(); err != nil {
 			doc.WaitingFor = problem.ErrorTextWithin(err, problem.MaxReasonBytes)
 		}
 	} else {
-		l, err := s.layouts.get(m)
+		l, err := api.layouts.get(m)
 		if err != nil {
-			return s.problemOf(err)
+			return api.problemOf(err)
 		}
 
 		doc.ID = hex.EncodeToString(m.Settings.Cluster[:])
@@ -280,7 +280,7 @@ func (s *API) getCluster(w http.ResponseWriter, r *http.Request) *problem.Proble
 			Name:      mem.Name,
 			ID:        mem.ID.String(),
 			State:     mem.State.String(),
-			Alive:     s.node.Cluster.Alive(mem.ID),
+			Alive:     api.node.Cluster.Alive(mem.ID),
 			HTTP:      mem.HTTP,
 			RPC:       mem.RPC,
 			Gossip:    mem.Gossip,
@@ -321,10 +321,10 @@ func addMemberStatus(d *admin.Member, status *coordinator.NodeStatus, m state.Ma
 
 // pollMembers collects the status that each member reports, and this node's connection statistics
 // for each peer.
-func (s *API) pollMembers(
+func (api *API) pollMembers(
 	ctx context.Context,
 ) (map[ring.NodeID]coordinator.NodeStatus, map[ring.NodeID]*admin.Peer, *problem.Problem) {
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return nil, nil, p
 	}
@@ -333,9 +333,9 @@ func (s *API) pollMembers(
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 
-	statuses := s.opts.Diagnostics.Statuses(ctx)
+	statuses := api.opts.Diagnostics.Statuses(ctx)
 	peers := make(map[ring.NodeID]*admin.Peer)
-	for _, p := range s.opts.Diagnostics.Peers() {
+	for _, p := range api.opts.Diagnostics.Peers() {
 		peers[p.Node] = &admin.Peer{
 			Usable:     p.Usable,
 			Breaker:    p.Breaker.String(),
@@ -345,7 +345,7 @@ func (s *API) pollMembers(
 		}
 	}
 
-	delete(peers, s.node.Self)
+	delete(peers, api.node.Self)
 	return statuses, peers, nil
 }
 

@@ -29,7 +29,7 @@ const reportTimeout = 2 * time.Second
 // pairFilter selects which replica pairs a response lists.
 type pairFilter struct{ none, staleOnly bool }
 
-func (s *API) getConvergence(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) getConvergence(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	query := r.URL.Query()
 	pairs, p := boolParameter(query, "pairs", true)
 	if p != nil {
@@ -42,12 +42,12 @@ func (s *API) getConvergence(w http.ResponseWriter, r *http.Request) *problem.Pr
 	}
 
 	// Read the view before the map, so that the map contains every member of the view.
-	view := s.node.Cluster.View()
+	view := api.node.Cluster.View()
 	if view == nil {
-		return s.gate.NotReady(op.Admin)
+		return api.gate.NotReady(op.Admin)
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -56,14 +56,14 @@ func (s *API) getConvergence(w http.ResponseWriter, r *http.Request) *problem.Pr
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
 
-	reports, missing := s.opts.Convergence.Reports(ctx)
+	reports, missing := api.opts.Convergence.Reports(ctx)
 	table := newConvergenceTable(view)
 	for node, report := range reports {
 		table.add(node, &report)
 	}
 
-	doc := newConvergenceDoc(table, s.node.Cluster.Map(), missing, pairFilter{none: !pairs, staleOnly: stale})
-	doc.Node = s.node.Name
+	doc := newConvergenceDoc(table, api.node.Cluster.Map(), missing, pairFilter{none: !pairs, staleOnly: stale})
+	doc.Node = api.node.Name
 	return wire.RespondNoStore(w, doc)
 }
 
@@ -107,11 +107,11 @@ func newConvergenceDoc(
 }
 
 // list returns the pairs with member names, sorted by partition and then by name.
-func (m *convergenceTable) list(members state.Map, staleOnly bool) []admin.ConvergencePair {
+func (t *convergenceTable) list(members state.Map, staleOnly bool) []admin.ConvergencePair {
 	list := []admin.ConvergencePair{}
-	for p := range len(m.first) - 1 {
+	for p := range len(t.first) - 1 {
 		from := len(list)
-		for _, pair := range m.pairs[m.first[p]:m.first[p+1]] {
+		for _, pair := range t.pairs[t.first[p]:t.first[p+1]] {
 			if staleOnly && pair.hasValidProof() {
 				continue
 			}
@@ -226,37 +226,37 @@ func newConvergenceTable(view *ring.View) *convergenceTable {
 // add merges one member's report. It ignores pairs that do not exist in this node's view. A
 // disagreement about the ring is still detected, because the pairs that do exist in this view
 // remain unconfirmed.
-func (m *convergenceTable) add(node ring.NodeID, r *antientropy.Report) {
-	m.responded[node] = true
+func (t *convergenceTable) add(node ring.NodeID, r *antientropy.Report) {
+	t.responded[node] = true
 	for i := range r.Pairs {
 		reported := &r.Pairs[i]
-		if p, side := m.find(int(reported.Partition), node, reported.Peer); p != nil {
+		if p, side := t.find(int(reported.Partition), node, reported.Peer); p != nil {
 			p.merge(side, reported)
 		}
 	}
 
-	m.blockers = append(m.blockers, r.Blockers...)
-	m.tombstones += r.Tombstones
-	m.hints += r.Hints
-	m.bootstrapping += r.Bootstrapping
-	m.scrubAge = max(m.scrubAge, r.ScrubAge)
-	m.neverScrubbed = m.neverScrubbed || r.ScrubAge == 0
+	t.blockers = append(t.blockers, r.Blockers...)
+	t.tombstones += r.Tombstones
+	t.hints += r.Hints
+	t.bootstrapping += r.Bootstrapping
+	t.scrubAge = max(t.scrubAge, r.ScrubAge)
+	t.neverScrubbed = t.neverScrubbed || r.ScrubAge == 0
 }
 
 // find returns the pair of node and peer in a partition, or nil if there is no such pair. side is 0
 // if node is the pair's a, and 1 if it is b.
-func (m *convergenceTable) find(partition int, node, peer ring.NodeID) (p *replicaPair, side int) {
+func (t *convergenceTable) find(partition int, node, peer ring.NodeID) (p *replicaPair, side int) {
 	a, b := node, peer
 	if node.Compare(peer) > 0 {
 		a, b, side = peer, node, 1
 	}
-	if partition >= len(m.first)-1 {
+	if partition >= len(t.first)-1 {
 		return nil, 0
 	}
 
-	for i := m.first[partition]; i < m.first[partition+1]; i++ {
-		if m.pairs[i].a == a && m.pairs[i].b == b {
-			return &m.pairs[i], side
+	for i := t.first[partition]; i < t.first[partition+1]; i++ {
+		if t.pairs[i].a == a && t.pairs[i].b == b {
+			return &t.pairs[i], side
 		}
 	}
 	return nil, 0
@@ -273,7 +273,7 @@ func (p *replicaPair) merge(side int, report *antientropy.Pair) {
 
 // unresponsive returns the members that have not sent a report, sorted by ID. It considers both the
 // nodes in missing and all members of the map, and excludes removed members.
-func (m *convergenceTable) unresponsive(members state.Map, missing []ring.NodeID) []ring.NodeID {
+func (t *convergenceTable) unresponsive(members state.Map, missing []ring.NodeID) []ring.NodeID {
 	unresponsive := slices.Clone(missing)
 	for _, mem := range members.Members {
 		unresponsive = append(unresponsive, mem.ID)
@@ -281,7 +281,7 @@ func (m *convergenceTable) unresponsive(members state.Map, missing []ring.NodeID
 
 	unresponsive = slices.DeleteFunc(unresponsive, func(id ring.NodeID) bool {
 		mem, _ := members.Member(id)
-		return m.responded[id] || mem.State == state.Removed
+		return t.responded[id] || mem.State == state.Removed
 	})
 
 	slices.SortFunc(unresponsive, ring.NodeID.Compare)
@@ -291,9 +291,9 @@ func (m *convergenceTable) unresponsive(members state.Map, missing []ring.NodeID
 // count returns the number of replica pairs that are not currently known to be equal (stale), the
 // number that have never been found equal (unproven), and the longest time since any pair was last
 // found equal.
-func (m *convergenceTable) count() (stale, unproven int, oldest time.Duration) {
-	for i := range m.pairs {
-		p := &m.pairs[i]
+func (t *convergenceTable) count() (stale, unproven int, oldest time.Duration) {
+	for i := range t.pairs {
+		p := &t.pairs[i]
 		if !p.hasValidProof() {
 			stale++
 		}
@@ -308,15 +308,15 @@ func (m *convergenceTable) count() (stale, unproven int, oldest time.Duration) {
 
 // purgeBlockers returns the nodes that block tombstone purging, sorted by ID, with one reason per
 // node. It removes duplicates, because several members may report the same node.
-func (m *convergenceTable) purgeBlockers() []purge.Blocker {
-	sorted := slices.SortedFunc(slices.Values(m.blockers), func(a, b purge.Blocker) int {
+func (t *convergenceTable) purgeBlockers() []purge.Blocker {
+	sorted := slices.SortedFunc(slices.Values(t.blockers), func(a, b purge.Blocker) int {
 		return cmp.Or(a.Node.Compare(b.Node), cmp.Compare(a.Reason, b.Reason))
 	})
 	return slices.CompactFunc(sorted, func(a, b purge.Blocker) bool { return a.Node == b.Node })
 }
 
-func (s *API) getRepair(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	done, p := s.beginRepairRequest()
+func (api *API) getRepair(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	done, p := api.beginRepairRequest()
 	if p != nil {
 		return p
 	}
@@ -325,28 +325,28 @@ func (s *API) getRepair(w http.ResponseWriter, r *http.Request) *problem.Problem
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
 
-	statuses := s.opts.Convergence.RepairStatuses(ctx)
-	m := s.node.Cluster.Map()
-	s.writeRepair(w, http.StatusOK, repairStatus(statuses, m, currentMembers(m)))
+	statuses := api.opts.Convergence.RepairStatuses(ctx)
+	m := api.node.Cluster.Map()
+	api.writeRepair(w, http.StatusOK, repairStatus(statuses, m, currentMembers(m)))
 	return nil
 }
 
 // startRepair starts comparing the replica pairs selected by the query. The repair runs on all
 // members, or only on this node if local=true.
-func (s *API) startRepair(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) startRepair(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	query := r.URL.Query()
 	local, p := boolParameter(query, "local", false)
 	if p != nil {
 		return p
 	}
 
-	done, p := s.beginRepairRequest()
+	done, p := api.beginRepairRequest()
 	if p != nil {
 		return p
 	}
 	defer done()
 
-	m := s.node.Cluster.Map()
+	m := api.node.Cluster.Map()
 	req, p := repairRequest(m, query)
 	if p != nil {
 		return p
@@ -355,29 +355,29 @@ func (s *API) startRepair(w http.ResponseWriter, r *http.Request) *problem.Probl
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
 
-	statuses, err := s.opts.Convergence.Repair(ctx, req, local)
-	m = s.node.Cluster.Map()
+	statuses, err := api.opts.Convergence.Repair(ctx, req, local)
+	m = api.node.Cluster.Map()
 	if err != nil {
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
-	s.recordAction(r, "started a repair")
+	api.recordAction(r, "started a repair")
 	wanted := currentMembers(m)
 	if local {
-		wanted = []ring.NodeID{s.node.Self}
+		wanted = []ring.NodeID{api.node.Self}
 	}
 
-	s.writeRepair(w, http.StatusAccepted, repairStatus(statuses, m, wanted))
+	api.writeRepair(w, http.StatusAccepted, repairStatus(statuses, m, wanted))
 	return nil
 }
 
 // beginRepairRequest checks that repairs are available and acquires a fan-out slot. The caller must
 // call done to release the slot.
-func (s *API) beginRepairRequest() (done func(), p *problem.Problem) {
-	if s.node.Cluster.View() == nil {
-		return nil, s.gate.NotReady(op.Admin)
+func (api *API) beginRepairRequest() (done func(), p *problem.Problem) {
+	if api.node.Cluster.View() == nil {
+		return nil, api.gate.NotReady(op.Admin)
 	}
-	return s.acquireFanOut()
+	return api.acquireFanOut()
 }
 
 // repairRequest parses the query of a repair. An empty query selects all pairs.
@@ -476,8 +476,8 @@ func newMemberRepair(status *antientropy.RepairStatus, m state.Map) admin.Member
 	return d
 }
 
-func (s *API) writeRepair(w http.ResponseWriter, status int, doc *admin.RepairStatus) {
-	doc.Node = s.node.Name
+func (api *API) writeRepair(w http.ResponseWriter, status int, doc *admin.RepairStatus) {
+	doc.Node = api.node.Name
 	w.Header()["Cache-Control"] = wire.NoStore
 	wire.WriteJSON(w, status, doc)
 }

@@ -72,31 +72,31 @@ func checkModeChange(old bucket.Record, to datatype.Mode) *problem.Problem {
 }
 
 // declareBucket handles a PUT or PATCH of a bucket.
-func (s *API) declareBucket(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	name, p := s.bucketToChange(r)
+func (api *API) declareBucket(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	name, p := api.bucketToChange(r)
 	if p != nil {
 		return p
 	}
 
-	cluster := s.node.Cluster.Map()
+	cluster := api.node.Cluster.Map()
 	d := declaration{keepsOthers: r.Method == http.MethodPatch, replicas: uint32(cluster.Settings.Replicas)}
 	hint := "Valid properties: " + strings.Join(propertyNames(), ", ") + "."
 	if d.values, p = wire.ReadObject(w, r, wire.MaxFieldsBytes, hint); p != nil {
 		return p
 	}
-	if p := s.checkDeclaration(r, &d, cluster.Buckets.Find(name)); p != nil {
+	if p := api.checkDeclaration(r, &d, cluster.Buckets.Find(name)); p != nil {
 		return p
 	}
 
 	// The declaration is applied again, because another request may have changed the bucket since.
 	changed := false
-	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, *problem.Problem) {
+	known, pending, p := api.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, *problem.Problem) {
 		old := g.Find(name)
 		next, p := d.applyTo(old)
 		if changed = !old.Declared || old.Properties != next; !changed {
 			return old, p
 		}
-		return g.Declare(name, next, s.node.Self), p
+		return g.Declare(name, next, api.node.Self), p
 	})
 	if p != nil {
 		return p
@@ -104,8 +104,8 @@ func (s *API) declareBucket(w http.ResponseWriter, r *http.Request) *problem.Pro
 
 	// Applications may declare their buckets on every start, so log only real changes.
 	if changed {
-		s.node.Logger.Info("declared bucket", "bucket", name, "from", r.RemoteAddr)
-		s.recordBucketAction(r, "declared", name)
+		api.node.Logger.Info("declared bucket", "bucket", name, "from", r.RemoteAddr)
+		api.recordBucketAction(r, "declared", name)
 	}
 
 	doc := bucketDocument(known)
@@ -114,7 +114,7 @@ func (s *API) declareBucket(w http.ResponseWriter, r *http.Request) *problem.Pro
 }
 
 // checkDeclaration validates a declaration, and performs the checks that read the bucket's keys.
-func (s *API) checkDeclaration(r *http.Request, d *declaration, old bucket.Record) *problem.Problem {
+func (api *API) checkDeclaration(r *http.Request, d *declaration, old bucket.Record) *problem.Problem {
 	next, p := d.applyTo(old)
 	if p != nil {
 		return p
@@ -133,9 +133,9 @@ func (s *API) checkDeclaration(r *http.Request, d *declaration, old bucket.Recor
 			return p
 		}
 
-		switch isHarmless, err := s.isHarmlessDeclaration(r.Context(), old, next); {
+		switch isHarmless, err := api.isHarmlessDeclaration(r.Context(), old, next); {
 		case err != nil:
-			p = s.problemOf(err)
+			p = api.problemOf(err)
 			p.Detail = fmt.Sprintf("The node could not list the bucket %s to check that it is unused. "+
 				"Try again, or add ?confirm=%[1]s to skip this check. Nothing changed.", old.Name)
 			return p
@@ -146,17 +146,17 @@ func (s *API) checkDeclaration(r *http.Request, d *declaration, old bucket.Recor
 
 	switch {
 	case old.Properties.NeedsNewIncarnation(next):
-		return s.checkEmpty(r.Context(), old, next)
+		return api.checkEmpty(r.Context(), old, next)
 	case old.Declared:
 	case next.Mode.Type().MergesValues():
-		return s.checkNoExpiredSiblings(r.Context(), old, next.Mode)
+		return api.checkNoExpiredSiblings(r.Context(), old, next.Mode)
 	}
 	return nil
 }
 
 // isHarmlessDeclaration reports whether a bucket already has the properties next, or is undeclared
 // and has no keys. It returns an error if the keys cannot be listed.
-func (s *API) isHarmlessDeclaration(ctx context.Context, old bucket.Record, next bucket.Properties) (bool, error) {
+func (api *API) isHarmlessDeclaration(ctx context.Context, old bucket.Record, next bucket.Properties) (bool, error) {
 	switch {
 	case old.Declared:
 		return old.Properties == next, nil
@@ -167,10 +167,10 @@ func (s *API) isHarmlessDeclaration(ctx context.Context, old bucket.Record, next
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	empty, err := listing.IsBucketEmpty(ctx, s.node.Lists.List, old.StoredName(), coordinator.LevelQuorum)
+	empty, err := listing.IsBucketEmpty(ctx, api.node.Lists.List, old.StoredName(), coordinator.LevelQuorum)
 
 	// Another client may have declared the same properties and written a key during the listing.
-	if current := s.node.Cluster.Map().Buckets.Find(old.Name); current.Declared && current.Properties == next {
+	if current := api.node.Cluster.Map().Buckets.Find(old.Name); current.Declared && current.Properties == next {
 		return true, nil
 	}
 	return empty, err
@@ -178,20 +178,20 @@ func (s *API) isHarmlessDeclaration(ctx context.Context, old bucket.Record, next
 
 // checkEmpty rejects a declaration that needs a new incarnation if the bucket has keys. The commit
 // repeats the check, but suspends the bucket's writes for it.
-func (s *API) checkEmpty(ctx context.Context, old bucket.Record, next bucket.Properties) *problem.Problem {
+func (api *API) checkEmpty(ctx context.Context, old bucket.Record, next bucket.Properties) *problem.Problem {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	empty, err := listing.IsBucketEmpty(ctx, s.node.Lists.List, old.StoredName(), coordinator.LevelQuorum)
-	current := s.node.Cluster.Map()
+	empty, err := listing.IsBucketEmpty(ctx, api.node.Lists.List, old.StoredName(), coordinator.LevelQuorum)
+	current := api.node.Cluster.Map()
 	switch r := current.Buckets.Find(old.Name); {
 	case empty, r.Declared && r != old: // A concurrent request may have made the same declaration.
 		return nil
 	case errors.As(err, new(*coordinator.QuorumError)):
 		err = fmt.Errorf("%w: this declaration needs every member", bucket.ErrNoQuorum)
-		return s.problemOf(err)
+		return api.problemOf(err)
 	case err != nil:
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
 	change := "become linearizable"
@@ -214,18 +214,18 @@ const siblingScanTimeout = 20 * time.Second
 
 // checkNoExpiredSiblings rejects a merging mode for a bucket in which a key has both an expired and
 // a live value. A merged value expires as a whole, so the expired part would be visible again.
-func (s *API) checkNoExpiredSiblings(ctx context.Context, old bucket.Record, to datatype.Mode) *problem.Problem {
+func (api *API) checkNoExpiredSiblings(ctx context.Context, old bucket.Record, to datatype.Mode) *problem.Problem {
 	ctx, cancel := context.WithTimeout(ctx, siblingScanTimeout)
 	defer cancel()
 
-	key, checked, err := s.findExpiredSibling(ctx, old.StoredName())
+	key, checked, err := api.findExpiredSibling(ctx, old.StoredName())
 
 	var detail string
-	switch current := s.node.Cluster.Map(); {
+	switch current := api.node.Cluster.Map(); {
 	case current.Buckets.Find(old.Name).Declared: // A concurrent request has declared the bucket.
 		return nil
 	case err != nil && (checked == 0 || ctx.Err() == nil):
-		return s.problemOf(err)
+		return api.problemOf(err)
 	case err != nil:
 		detail = fmt.Sprintf("The bucket %s is too large to check that conflicts=%s would reveal no expired value. "+
 			"Export the keys and import them into another bucket.", old.Name, to)
@@ -241,16 +241,16 @@ func (s *API) checkNoExpiredSiblings(ctx context.Context, old bucket.Record, to 
 
 // findExpiredSibling returns the first live key that still holds an expired value, or "" if there
 // is none, and the number of keys that it has checked. Without a quorum, it reads single replicas.
-func (s *API) findExpiredSibling(ctx context.Context, stored string) (key string, checked int, _ error) {
-	isExpired := func(v object.Sibling) bool { return !v.Tombstone && v.Expired(s.node.Now().UnixMilli()) }
+func (api *API) findExpiredSibling(ctx context.Context, stored string) (key string, checked int, _ error) {
+	isExpired := func(v object.Sibling) bool { return !v.Tombstone && v.Expired(api.node.Now().UnixMilli()) }
 	req := listing.Request{Bucket: stored, Limit: listing.MaxLimit}
 	req.Consistency.Level = coordinator.LevelQuorum
 
 	for {
-		page, err := s.node.Lists.List(ctx, req)
+		page, err := api.node.Lists.List(ctx, req)
 		if _, lacksQuorum := errors.AsType[*coordinator.QuorumError](err); lacksQuorum {
 			req.Consistency.Level = coordinator.LevelOne
-			page, err = s.node.Lists.List(ctx, req)
+			page, err = api.node.Lists.List(ctx, req)
 		}
 
 		for _, e := range page.Entries {
@@ -322,21 +322,21 @@ func bucketDocument(r bucket.Record) client.Bucket {
 
 // getBucket returns a bucket's properties. It succeeds for any valid name, because an undeclared
 // bucket has the default properties.
-func (s *API) getBucket(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) getBucket(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	name, p := wire.ParseBucketPath(r.URL, "/v1/buckets/", "")
 	if p != nil {
 		return p
 	}
-	if err := s.node.Guard.CheckBucket(&requestOf(r).Caller, name); err != nil {
+	if err := api.node.Guard.CheckBucket(&requestOf(r).Caller, name); err != nil {
 		return gate.AuthProblem(err)
 	}
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 
-	doc := bucketDocument(s.node.Cluster.Map().Buckets.Find(name))
+	doc := bucketDocument(api.node.Cluster.Map().Buckets.Find(name))
 	if r.URL.Query().Has("count") {
-		if doc.Usage, p = s.countBucket(r, name); p != nil {
+		if doc.Usage, p = api.countBucket(r, name); p != nil {
 			return p
 		}
 	}
@@ -345,13 +345,13 @@ func (s *API) getBucket(w http.ResponseWriter, r *http.Request) *problem.Problem
 
 // dropBucket deletes all keys in a bucket and resets its properties. The response lists the members
 // that have not confirmed the drop yet.
-func (s *API) dropBucket(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	name, p := s.bucketToChange(r)
+func (api *API) dropBucket(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	name, p := api.bucketToChange(r)
 	if p != nil {
 		return p
 	}
 
-	record := s.node.Cluster.Map().Buckets.Find(name)
+	record := api.node.Cluster.Map().Buckets.Find(name)
 	reason := "This request cannot be undone" + wire.IfLinked(record, "ends the link with")
 	if p := wire.CheckConfirm(r, name, reason); p != nil {
 		return p
@@ -360,16 +360,16 @@ func (s *API) dropBucket(w http.ResponseWriter, r *http.Request) *problem.Proble
 		return problem.BadBody("A DELETE request must not have a body.")
 	}
 
-	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, *problem.Problem) {
-		return g.Drop(name, s.node.Self), nil
+	known, pending, p := api.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, *problem.Problem) {
+		return g.Drop(name, api.node.Self), nil
 	})
 	if p != nil {
 		return p
 	}
 
-	s.node.Logger.Info("dropped bucket",
+	api.node.Logger.Info("dropped bucket",
 		"bucket", name, "incarnation", known.Incarnation, "pending", pending, "from", r.RemoteAddr)
-	s.recordBucketAction(r, "dropped", name)
+	api.recordBucketAction(r, "dropped", name)
 	w.Header()["Cache-Control"] = wire.NoStore
 	if len(pending) == 0 {
 		w.WriteHeader(http.StatusNoContent)
@@ -381,13 +381,13 @@ func (s *API) dropBucket(w http.ResponseWriter, r *http.Request) *problem.Proble
 }
 
 // bucketToChange checks that the request can modify a bucket, and returns the bucket's name.
-func (s *API) bucketToChange(r *http.Request) (string, *problem.Problem) {
+func (api *API) bucketToChange(r *http.Request) (string, *problem.Problem) {
 	name, p := wire.ParseBucketPath(r.URL, "/v1/buckets/", "")
 	switch {
 	case p != nil:
 		return "", p
-	case s.node.Cluster.View() == nil:
-		return "", s.gate.NotReady(op.Admin)
+	case api.node.Cluster.View() == nil:
+		return "", api.gate.NotReady(op.Admin)
 	}
 	return name, nil
 }
@@ -396,17 +396,17 @@ var errChangeRefused = errors.New("httpapi: the change of the bucket was refused
 
 // changeBucket applies change to one bucket. It returns the new record and the names of the members
 // that did not confirm it in time. The change continues even if the client disconnects.
-func (s *API) changeBucket(
+func (api *API) changeBucket(
 	r *http.Request, name string, change func(g bucket.Registry) (bucket.Record, *problem.Problem),
 ) (known bucket.Record, pending []string, _ *problem.Problem) {
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return known, nil, p
 	}
 	defer done()
 
-	if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
-		return known, nil, s.gate.ProblemOf(err, true)
+	if _, err := api.opts.WaitAfterPause(r.Context()); err != nil {
+		return known, nil, api.gate.ProblemOf(err, true)
 	}
 
 	// The probe phase and the prepare phase each get one timeout.
@@ -414,7 +414,7 @@ func (s *API) changeBucket(
 	defer cancel()
 
 	var refusal *problem.Problem
-	all, missing, err := s.opts.Buckets.ChangeBuckets(ctx, func(g bucket.Registry) (bucket.Registry, error) {
+	all, missing, err := api.opts.Buckets.ChangeBuckets(ctx, func(g bucket.Registry) (bucket.Registry, error) {
 		var next bucket.Record
 		switch next, refusal = change(g); {
 		case refusal != nil:
@@ -429,8 +429,8 @@ func (s *API) changeBucket(
 	case errors.Is(err, errChangeRefused):
 		return known, nil, refusal
 	case err != nil:
-		return known, nil, s.changeProblem(err, "GET the bucket to check.")
+		return known, nil, api.changeProblem(err, "GET the bucket to check.")
 	}
 
-	return all.Find(name), nodeNames(s.node.Cluster.Map(), missing), nil
+	return all.Find(name), nodeNames(api.node.Cluster.Map(), missing), nil
 }

@@ -29,47 +29,47 @@ func notEnabled() *problem.Problem {
 	return problem.Rejection(problem.KindNotReady, op.Admin, "This feature is not enabled on this node.")
 }
 
-func (s *API) getExplanation(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) getExplanation(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	bucket, key, p := wire.ParseKeyPath(r.URL, "/v1/explain/", "/")
 	if p != nil {
 		return p
 	}
-	if err := s.node.Guard.Check(&requestOf(r).Caller, admin.RightList, bucket, key); err != nil {
+	if err := api.node.Guard.Check(&requestOf(r).Caller, admin.RightList, bucket, key); err != nil {
 		return gate.AuthProblem(err)
 	}
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 
 	// An explanation reads the key from every replica.
-	replicas := int(s.node.Cluster.Map().Settings.Replicas)
-	ticket := s.node.Admission.Ticket(admit.Tenant{User: requestOf(r).Caller.User, Bucket: bucket})
+	replicas := int(api.node.Cluster.Map().Settings.Replicas)
+	ticket := api.node.Admission.Ticket(admit.Tenant{User: requestOf(r).Caller.User, Bucket: bucket})
 	defer ticket.Release()
 
-	if err := ticket.Wait(r.Context(), admit.Work{Keys: replicas}, s.node.DefaultTimeout); err != nil {
-		return s.gate.AdmissionProblem(op.Admin, err)
+	if err := ticket.Wait(r.Context(), admit.Work{Keys: replicas}, api.node.DefaultTimeout); err != nil {
+		return api.gate.AdmissionProblem(op.Admin, err)
 	}
 
-	done, p := s.acquire(s.explanations)
+	done, p := api.acquire(api.explanations)
 	if p != nil {
 		return p
 	}
 	defer done()
 
-	ctx, cancel := context.WithTimeout(r.Context(), s.node.DefaultTimeout-ticket.Waited)
+	ctx, cancel := context.WithTimeout(r.Context(), api.node.DefaultTimeout-ticket.Waited)
 	defer cancel()
 
-	record := s.node.Cluster.Map().Buckets.Find(bucket)
-	e, err := s.opts.Diagnostics.Explain(ctx, record.StoredName(), key)
-	m := s.node.Cluster.Map()
+	record := api.node.Cluster.Map().Buckets.Find(bucket)
+	e, err := api.opts.Diagnostics.Explain(ctx, record.StoredName(), key)
+	m := api.node.Cluster.Map()
 	if err != nil {
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
 	doc := admin.Explanation{
 		KeyName:          wire.KeyName(bucket, key),
 		PartitionKeyName: partitionKeyName(record.StoredName(), key),
-		Node:             s.node.Name,
+		Node:             api.node.Name,
 		Partition:        e.Partition,
 		Agree:            e.Agree,
 		Summary:          summarize(&e, record.Properties.Mode, m),
@@ -175,16 +175,16 @@ type summaryBuilder struct {
 	newest *coordinator.ObjectInfo
 }
 
-func (v *summaryBuilder) addClause(format string, args ...any) {
-	v.clauses = append(v.clauses, fmt.Sprintf(format, args...))
+func (b *summaryBuilder) addClause(format string, args ...any) {
+	b.clauses = append(b.clauses, fmt.Sprintf(format, args...))
 }
 
 // compareOwners finds the newest version of the key among its owners, and adds a phrase to the
 // summary that states how many owners have that version.
-func (v *summaryBuilder) compareOwners() {
+func (b *summaryBuilder) compareOwners() {
 	var owners, responded, same int
-	for i := range v.e.Replicas {
-		r := &v.e.Replicas[i]
+	for i := range b.e.Replicas {
+		r := &b.e.Replicas[i]
 		if r.Role != coordinator.RoleOwner {
 			continue
 		}
@@ -196,25 +196,25 @@ func (v *summaryBuilder) compareOwners() {
 
 		responded++
 		switch c := &r.Reply.Object; {
-		case v.newest == nil || c.Hash != v.newest.Hash && c.Vector.Descends(v.newest.Vector):
-			v.newest, same = c, 1
-		case c.Hash == v.newest.Hash:
+		case b.newest == nil || c.Hash != b.newest.Hash && c.Vector.Descends(b.newest.Vector):
+			b.newest, same = c, 1
+		case c.Hash == b.newest.Hash:
 			same++
 		}
 	}
 
 	switch {
 	case responded == 0:
-		v.addClause("none of %d owners responded", owners)
-	case v.newest.Hash == 0:
-		v.addClause("%d of %d owners %s no version", same, owners, words.ChooseForm(same, "holds", "hold"))
+		b.addClause("none of %d owners responded", owners)
+	case b.newest.Hash == 0:
+		b.addClause("%d of %d owners %s no version", same, owners, words.ChooseForm(same, "holds", "hold"))
 	case same == responded:
-		v.addClause("%d of %d owners %s the same version%s",
-			same, owners, words.ChooseForm(same, "holds", "hold"), describeVersion(v.newest.Siblings, v.mode))
+		b.addClause("%d of %d owners %s the same version%s",
+			same, owners, words.ChooseForm(same, "holds", "hold"), describeVersion(b.newest.Siblings, b.mode))
 	default:
-		v.addClause("%d of %d owners %s version %s%s",
+		b.addClause("%d of %d owners %s version %s%s",
 			same, owners, words.ChooseForm(same, "holds", "hold"),
-			replicaHash(v.newest.Hash), describeVersion(v.newest.Siblings, v.mode))
+			replicaHash(b.newest.Hash), describeVersion(b.newest.Siblings, b.mode))
 	}
 }
 
@@ -257,44 +257,44 @@ func describeVersion(stored []coordinator.SiblingInfo, mode datatype.Mode) strin
 // compareOthers adds a phrase to the summary for each replica that did not respond or that differs
 // from the newest version. An unresponsive node is not described as down, because other members may
 // still be able to reach it.
-func (v *summaryBuilder) compareOthers() {
-	for i := range v.e.Replicas {
-		r := &v.e.Replicas[i]
+func (b *summaryBuilder) compareOthers() {
+	for i := range b.e.Replicas {
+		r := &b.e.Replicas[i]
 		if r.Role == coordinator.RoleFallback {
 			continue
 		}
 
-		name := problem.NodeName(v.m, r.Node)
+		name := problem.NodeName(b.m, r.Node)
 		if r.Role != coordinator.RoleOwner {
 			name = r.Role.String() + " " + name
 		}
 
 		switch c := &r.Reply.Object; {
 		case errors.Is(r.Err, store.ErrCorrupt):
-			v.addClause("%s cannot read its replica", name)
+			b.addClause("%s cannot read its replica", name)
 		case r.Err != nil:
-			v.addClause("%s did not respond", name)
-		case v.newest == nil || c.Hash == v.newest.Hash:
+			b.addClause("%s did not respond", name)
+		case b.newest == nil || c.Hash == b.newest.Hash:
 		case c.Hash == 0:
-			v.addClause("%s holds no version", name)
-		case v.newest.Vector.Descends(c.Vector):
-			v.addClause("%s holds an older version", name)
+			b.addClause("%s holds no version", name)
+		case b.newest.Vector.Descends(c.Vector):
+			b.addClause("%s holds an older version", name)
 		default:
-			v.addClause("%s holds a concurrent version", name)
+			b.addClause("%s holds a concurrent version", name)
 		}
 	}
 }
 
 // describeBallot adds a phrase to the summary that states whether the latest Paxos proposal for a
 // linearizable key is known to have been accepted by a majority.
-func (v *summaryBuilder) describeBallot() {
+func (b *summaryBuilder) describeBallot() {
 	var latest register.Ballot
-	for _, r := range v.e.Replicas {
+	for _, r := range b.e.Replicas {
 		latest = max(latest, register.BallotsOf(r.Reply.Object.Vector).Accepted)
 	}
 
 	var backers []ring.NodeID
-	for _, r := range v.e.Replicas {
+	for _, r := range b.e.Replicas {
 		if register.BallotsOf(r.Reply.Object.Vector).Backs(latest) {
 			backers = append(backers, r.Node)
 		}
@@ -302,20 +302,20 @@ func (v *summaryBuilder) describeBallot() {
 
 	switch {
 	case latest == 0:
-	case v.e.Quorum.IsMetBy(ring.In(backers)):
-		v.addClause("ballot %v is chosen", latest)
+	case b.e.Quorum.IsMetBy(ring.In(backers)):
+		b.addClause("ballot %v is chosen", latest)
 	default:
-		v.addClause("ballot %v may not be chosen yet: the next request for the key will decide it", latest)
+		b.addClause("ballot %v may not be chosen yet: the next request for the key will decide it", latest)
 	}
 }
 
 // describeHints adds a phrase to the summary for each node that has undelivered hints for the key.
 // The phrase names the nodes that store the hints.
-func (v *summaryBuilder) describeHints() {
+func (b *summaryBuilder) describeHints() {
 	holders := map[ring.NodeID][]string{}
 	var targets []ring.NodeID // in ring order
-	for i := range v.e.Replicas {
-		r := &v.e.Replicas[i]
+	for i := range b.e.Replicas {
+		r := &b.e.Replicas[i]
 		if r.Err != nil {
 			continue
 		}
@@ -324,14 +324,14 @@ func (v *summaryBuilder) describeHints() {
 			if holders[h.Target] == nil {
 				targets = append(targets, h.Target)
 			}
-			holders[h.Target] = append(holders[h.Target], problem.NodeName(v.m, r.Node))
+			holders[h.Target] = append(holders[h.Target], problem.NodeName(b.m, r.Node))
 		}
 	}
 
 	for _, id := range targets {
 		names := holders[id]
-		v.addClause("%s %s a hint for %s",
-			strings.Join(names, ", "), words.ChooseForm(len(names), "holds", "hold"), problem.NodeName(v.m, id))
+		b.addClause("%s %s a hint for %s",
+			strings.Join(names, ", "), words.ChooseForm(len(names), "holds", "hold"), problem.NodeName(b.m, id))
 	}
 }
 

@@ -22,20 +22,20 @@ type Observer interface {
 	RecordAction(text string)
 }
 
-func (s *API) getHealth(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	done, p := s.acquireFanOut()
+func (api *API) getHealth(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
 
-	doc, err := s.opts.Observer.Health(r.Context())
+	doc, err := api.opts.Observer.Health(r.Context())
 	if err != nil {
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
-	doc.Findings = s.bucketNamesFor(r).nameInFindings(doc.Findings)
-	doc.Links = s.redactLinks(r, s.opts.Links.Snapshot())
+	doc.Findings = api.bucketNamesFor(r).nameInFindings(doc.Findings)
+	doc.Links = api.redactLinks(r, api.opts.Links.Snapshot())
 	return wire.RespondNoStore(w, doc)
 }
 
@@ -49,21 +49,21 @@ func observerHandler[T any](o Observer, doc func(Observer) T) Handler {
 // recordAction adds an event for a change made by r, and sets the request's subject in the audit
 // log. The formatted text is a verb phrase, such as "started a repair", that follows the user's
 // name.
-func (s *API) recordAction(r *http.Request, format string, args ...any) {
+func (api *API) recordAction(r *http.Request, format string, args ...any) {
 	v := requestOf(r)
 	v.subject = fmt.Sprintf(format, args...)
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	s.opts.Observer.RecordAction(fmt.Sprintf("%s at %s %s.", cmp.Or(v.User, "An anonymous user"), host, v.subject))
+	api.opts.Observer.RecordAction(fmt.Sprintf("%s at %s %s.", cmp.Or(v.User, "An anonymous user"), host, v.subject))
 }
 
 // recordBucketAction is like recordAction for a change to a bucket. If security is enabled, only
 // the audit log includes the bucket's name, because events are visible to operators who may have no
 // access to the bucket.
-func (s *API) recordBucketAction(r *http.Request, verb, name string) {
-	if s.node.Guard.Certs() == nil {
-		s.recordAction(r, "%s the bucket %s", verb, name)
+func (api *API) recordBucketAction(r *http.Request, verb, name string) {
+	if api.node.Guard.Certs() == nil {
+		api.recordAction(r, "%s the bucket %s", verb, name)
 		return
 	}
-	s.recordAction(r, "%s a bucket", verb)
+	api.recordAction(r, "%s a bucket", verb)
 	requestOf(r).subject = verb + " the bucket " + name
 }

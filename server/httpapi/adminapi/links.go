@@ -34,46 +34,47 @@ const (
 	maxLinkFieldsBytes = 64 << 10
 )
 
-func (s *API) linkRoutes() {
-	s.get("/v1/links", s.handler(forOperators, s.getLinks))
-	s.router.Post(linkRoute+"/invite",
-		s.handler(forLinkingAdmins, s.changeLink("/invite", "issued an invitation to link", s.inviteLink)))
-	s.router.Post(linkRoute+"/accept", s.handler(forLinkingAdmins, s.changeLink("/accept", "linked", s.acceptLink)))
-	s.router.Post(linkRoute+"/pause",
-		s.handler(forAdmins, s.changeLink("/pause", "paused the link of", s.pauseLink(true))))
-	s.router.Post(linkRoute+"/resume",
-		s.handler(forAdmins, s.changeLink("/resume", "resumed the link of", s.pauseLink(false))))
-	s.router.Post(linkRoute+"/verify", s.handler(forAdmins, s.verifyLink))
-	s.router.Delete(linkRoute,
-		s.handler(forAdmins, requireConfirm("bucket", s.changeLink("", "removed the link of", s.removeLink)),
+func (api *API) linkRoutes() {
+	api.get("/v1/links", api.handler(forOperators, api.getLinks))
+	api.router.Post(linkRoute+"/invite",
+		api.handler(forLinkingAdmins, api.changeLink("/invite", "issued an invitation to link", api.inviteLink)))
+	api.router.Post(linkRoute+"/accept",
+		api.handler(forLinkingAdmins, api.changeLink("/accept", "linked", api.acceptLink)))
+	api.router.Post(linkRoute+"/pause",
+		api.handler(forAdmins, api.changeLink("/pause", "paused the link of", api.pauseLink(true))))
+	api.router.Post(linkRoute+"/resume",
+		api.handler(forAdmins, api.changeLink("/resume", "resumed the link of", api.pauseLink(false))))
+	api.router.Post(linkRoute+"/verify", api.handler(forAdmins, api.verifyLink))
+	api.router.Delete(linkRoute,
+		api.handler(forAdmins, requireConfirm("bucket", api.changeLink("", "removed the link of", api.removeLink)),
 			"confirm"))
-	s.router.Post(gate.PeerRoute, s.servePeer)
+	api.router.Post(gate.PeerRoute, api.servePeer)
 }
 
 // checkCanManageLinks returns a problem if this node cannot manage links now.
-func (s *API) checkCanManageLinks() *problem.Problem {
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+func (api *API) checkCanManageLinks() *problem.Problem {
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 	return nil
 }
 
-func (s *API) getLinks(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if p := s.checkCanManageLinks(); p != nil {
+func (api *API) getLinks(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if p := api.checkCanManageLinks(); p != nil {
 		return p
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
-	return wire.RespondNoStore(w, admin.LinksDocument{Links: s.redactLinks(r, s.opts.Links.List(r.Context()))})
+	return wire.RespondNoStore(w, admin.LinksDocument{Links: api.redactLinks(r, api.opts.Links.List(r.Context()))})
 }
 
 // redactLinks removes the names of buckets and keys from links, unless the caller is an admin.
-func (s *API) redactLinks(r *http.Request, links []admin.Link) []admin.Link {
-	if !s.isAdmin(r) {
+func (api *API) redactLinks(r *http.Request, links []admin.Link) []admin.Link {
+	if !api.isAdmin(r) {
 		for i := range links {
 			links[i].Bucket, links[i].Error = "", ""
 		}
@@ -81,14 +82,14 @@ func (s *API) redactLinks(r *http.Request, links []admin.Link) []admin.Link {
 	return links
 }
 
-func (s *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	var cursor string
 	name, p := wire.ParseBucketPath(r.URL, "/v1/links/", "/verify")
 	if p == nil {
-		p = s.checkCanManageLinks()
+		p = api.checkCanManageLinks()
 	}
 	if p == nil {
-		p = s.readLinkFields(w, r, map[string]any{"cursor": &cursor})
+		p = api.readLinkFields(w, r, map[string]any{"cursor": &cursor})
 	}
 	if p != nil {
 		return p
@@ -96,11 +97,11 @@ func (s *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Proble
 
 	ctx, cancel := context.WithTimeout(r.Context(), admin.VerifyTimeout)
 	defer cancel()
-	defer context.AfterFunc(s.conns.Stopping(), cancel)()
+	defer context.AfterFunc(api.conns.Stopping(), cancel)()
 
-	v, err := s.opts.Links.Verify(ctx, name, cursor)
+	v, err := api.opts.Links.Verify(ctx, name, cursor)
 	if err != nil {
-		return s.peerProblem(r, err)
+		return api.peerProblem(r, err)
 	}
 
 	doc := admin.LinkVerification{
@@ -127,11 +128,11 @@ type linkChange func(ctx context.Context, w http.ResponseWriter, r *http.Request
 
 // changeLink returns the handler for the route linkRoute+suffix. verb describes the change in the
 // event log. The change continues even if the client disconnects.
-func (s *API) changeLink(suffix, verb string, change linkChange) Handler {
+func (api *API) changeLink(suffix, verb string, change linkChange) Handler {
 	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
 		name, p := wire.ParseBucketPath(r.URL, "/v1/links/", suffix)
 		if p == nil {
-			p = s.checkCanManageLinks()
+			p = api.checkCanManageLinks()
 		}
 		if p == nil { // A slow body must not hold a slot for a fan-out.
 			p = prefetchBody(r, maxLinkFieldsBytes)
@@ -140,14 +141,14 @@ func (s *API) changeLink(suffix, verb string, change linkChange) Handler {
 			return p
 		}
 
-		done, p := s.acquireFanOut()
+		done, p := api.acquireFanOut()
 		if p != nil {
 			return p
 		}
 		defer done()
 
-		if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
-			return s.linkProblem(err)
+		if _, err := api.opts.WaitAfterPause(r.Context()); err != nil {
+			return api.linkProblem(err)
 		}
 
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), admin.LinkTimeout-2*changeTimeout)
@@ -158,8 +159,8 @@ func (s *API) changeLink(suffix, verb string, change linkChange) Handler {
 			return p
 		}
 
-		s.node.Logger.Info(verb+" a bucket", "bucket", name, "from", r.RemoteAddr)
-		s.recordBucketAction(r, verb, name)
+		api.node.Logger.Info(verb+" a bucket", "bucket", name, "from", r.RemoteAddr)
+		api.recordBucketAction(r, verb, name)
 		if doc != nil {
 			return wire.RespondNoStore(w, doc)
 		}
@@ -172,65 +173,65 @@ func (s *API) changeLink(suffix, verb string, change linkChange) Handler {
 
 // readLinkFields is like wire.ReadFields for a body that may exceed the part that [API.authorize]
 // has read. It therefore checks the caller's right again.
-func (s *API) readLinkFields(w http.ResponseWriter, r *http.Request, fields map[string]any) *problem.Problem {
+func (api *API) readLinkFields(w http.ResponseWriter, r *http.Request, fields map[string]any) *problem.Problem {
 	if _, p := wire.ReadFieldsWithin(w, r, maxLinkFieldsBytes, fields); p != nil {
 		return p
 	}
-	return s.requireAdmin(r)
+	return api.requireAdmin(r)
 }
 
-func (s *API) inviteLink(
+func (api *API) inviteLink(
 	ctx context.Context, w http.ResponseWriter, r *http.Request, name string,
 ) (any, *problem.Problem) {
 	var o admin.InviteOptions
-	if p := s.readLinkFields(w, r, map[string]any{"urls": &o.URLs, "renew": &o.Renew}); p != nil {
+	if p := api.readLinkFields(w, r, map[string]any{"urls": &o.URLs, "renew": &o.Renew}); p != nil {
 		return nil, p
 	}
-	invitation, err := s.opts.Links.Invite(ctx, name, o.URLs, o.Renew)
-	return admin.InvitationDocument{Invitation: invitation}, s.linkProblem(err)
+	invitation, err := api.opts.Links.Invite(ctx, name, o.URLs, o.Renew)
+	return admin.InvitationDocument{Invitation: invitation}, api.linkProblem(err)
 }
 
-func (s *API) acceptLink(
+func (api *API) acceptLink(
 	ctx context.Context, w http.ResponseWriter, r *http.Request, name string,
 ) (any, *problem.Problem) {
 	var invitation string
 	var urls []string
-	if p := s.readLinkFields(w, r, map[string]any{"invitation": &invitation, "urls": &urls}); p != nil {
+	if p := api.readLinkFields(w, r, map[string]any{"invitation": &invitation, "urls": &urls}); p != nil {
 		return nil, p
 	}
-	doc, err := s.opts.Links.Accept(ctx, name, invitation, urls)
-	return doc, s.linkProblem(err)
+	doc, err := api.opts.Links.Accept(ctx, name, invitation, urls)
+	return doc, api.linkProblem(err)
 }
 
-func (s *API) pauseLink(paused bool) linkChange {
+func (api *API) pauseLink(paused bool) linkChange {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, name string) (any, *problem.Problem) {
 		if _, p := wire.ReadFields(w, r, nil); p != nil {
 			return nil, p
 		}
-		doc, err := s.opts.Links.SetPaused(ctx, name, paused)
+		doc, err := api.opts.Links.SetPaused(ctx, name, paused)
 		if err != nil && doc.State == admin.LinkPaused { // An unconfirmed pause is kept.
-			s.recordBucketAction(r, "paused the link of", name)
+			api.recordBucketAction(r, "paused the link of", name)
 		}
-		return doc, s.linkProblem(err)
+		return doc, api.linkProblem(err)
 	}
 }
 
-func (s *API) removeLink(
+func (api *API) removeLink(
 	ctx context.Context, _ http.ResponseWriter, r *http.Request, name string,
 ) (any, *problem.Problem) {
 	if r.ContentLength != 0 {
 		return nil, problem.BadBody("A DELETE request must not have a body.")
 	}
-	return nil, s.linkProblem(s.opts.Links.Remove(ctx, name))
+	return nil, api.linkProblem(api.opts.Links.Remove(ctx, name))
 }
 
 // linkProblem converts the error of an administrator's change to a problem. It returns nil if err
 // is nil.
-func (s *API) linkProblem(err error) *problem.Problem {
+func (api *API) linkProblem(err error) *problem.Problem {
 	if p := explainedLinkProblem(err); p != nil || err == nil {
 		return p
 	}
-	return s.changeProblem(err, "GET /v1/links to check.")
+	return api.changeProblem(err, "GET /v1/links to check.")
 }
 
 // explainedLinkProblem returns the problem for one of linkErrors, and nil for any other error.
@@ -250,11 +251,11 @@ func explainedLinkProblem(err error) *problem.Problem {
 // servePeer handles a request of the other site of a link. Only the link's own credential is
 // accepted, at every security level. The requests are too frequent for the audit log, unless they
 // are rejected.
-func (s *API) servePeer(w http.ResponseWriter, r *http.Request) {
+func (api *API) servePeer(w http.ResponseWriter, r *http.Request) {
 	rec := &conns.Exchange{ResponseWriter: w}
-	s.conns.Start(rec, r)
-	defer s.conns.Finish(rec, r)
-	defer s.gate.HandlePanic(rec, r)
+	api.conns.Start(rec, r)
+	defer api.conns.Finish(rec, r)
+	defer api.gate.HandlePanic(rec, r)
 
 	r = withRequest(rec, r)
 	req := link.Request{
@@ -265,12 +266,12 @@ func (s *API) servePeer(w http.ResponseWriter, r *http.Request) {
 		BodyBytes:     r.ContentLength,
 	}
 
-	p := s.authenticatePeer(rec, r, req)
+	p := api.authenticatePeer(rec, r, req)
 	if p != nil {
-		s.conns.LimitAnonymous(rec, r)
+		api.conns.LimitAnonymous(rec, r)
 	} else {
 		rec.Client.Tenant = req.Tenant()
-		p = s.conns.ExplainEviction(rec, op.Admin, s.respondToPeer(rec, r, req))
+		p = api.conns.ExplainEviction(rec, op.Admin, api.respondToPeer(rec, r, req))
 	}
 
 	if p != nil {
@@ -278,35 +279,35 @@ func (s *API) servePeer(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *API) authenticatePeer(w http.ResponseWriter, r *http.Request, req link.Request) *problem.Problem {
-	if p := s.gate.CheckTransport(r, &requestOf(r).Caller); p != nil {
+func (api *API) authenticatePeer(w http.ResponseWriter, r *http.Request, req link.Request) *problem.Problem {
+	if p := api.gate.CheckTransport(r, &requestOf(r).Caller); p != nil {
 		return p
 	}
 
 	err := link.ErrRejected
 	if bucket.ValidName(req.Bucket) && gate.HasLinkCredential(r) {
-		_, err = s.opts.Links.Authenticate(req)
+		_, err = api.opts.Links.Authenticate(req)
 	}
 
-	s.conns.RecordAuthResult(w, r, "", err == nil)
-	return s.peerProblem(r, err)
+	api.conns.RecordAuthResult(w, r, "", err == nil)
+	return api.peerProblem(r, err)
 }
 
-func (s *API) respondToPeer(w *conns.Exchange, r *http.Request, req link.Request) *problem.Problem {
+func (api *API) respondToPeer(w *conns.Exchange, r *http.Request, req link.Request) *problem.Problem {
 	if p := checkParams(r.URL.RawQuery, nil, false); p != nil {
 		return p
 	}
 
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	defer context.AfterFunc(s.conns.Stopping(), cancel)()
+	defer context.AfterFunc(api.conns.Stopping(), cancel)()
 
 	var out *wire.EventWriter
 	stop := func() bool { return false }
-	err := s.opts.Links.Serve(ctx, req, func(b []byte) error {
+	err := api.opts.Links.Serve(ctx, req, func(b []byte) error {
 		if out == nil {
 			out = wire.NewStreamWriter(w, wire.DefaultContentType)
-			stop = context.AfterFunc(s.conns.Stopping(), out.ShortenDeadline)
+			stop = context.AfterFunc(api.conns.Stopping(), out.ShortenDeadline)
 		}
 		return out.SendNow(b)
 	})
@@ -316,15 +317,15 @@ func (s *API) respondToPeer(w *conns.Exchange, r *http.Request, req link.Request
 		out.Close()
 		return nil
 	}
-	return s.peerProblem(r, err)
+	return api.peerProblem(r, err)
 }
 
 // peerProblem converts the error of a verification, or of another site's request, to a problem. It
 // returns nil if err is nil.
-func (s *API) peerProblem(r *http.Request, err error) *problem.Problem {
+func (api *API) peerProblem(r *http.Request, err error) *problem.Problem {
 	switch p := explainedLinkProblem(err); {
 	case errors.Is(err, link.ErrRejected):
-		return s.gate.Deny(&requestOf(r).Caller, problem.KindUnauthenticated, "no valid link credential",
+		return api.gate.Deny(&requestOf(r).Caller, problem.KindUnauthenticated, "no valid link credential",
 			"Only the other site of a bucket's link may use this route.")
 	case p != nil || err == nil:
 		return p
@@ -332,5 +333,5 @@ func (s *API) peerProblem(r *http.Request, err error) *problem.Problem {
 		return problem.KindNotReady.New("This node is starting or stopping.")
 	}
 
-	return problem.KindLinkUnavailable.New(problem.ReplaceNodeIDs(s.node.Cluster.Map(), problem.ErrorSentence(err)))
+	return problem.KindLinkUnavailable.New(problem.ReplaceNodeIDs(api.node.Cluster.Map(), problem.ErrorSentence(err)))
 }

@@ -30,34 +30,34 @@ const (
 )
 
 // changeMembers returns the handler for a leave, remove or replace request.
-func (s *API) changeMembers(kind ChangeKind) Handler {
+func (api *API) changeMembers(kind ChangeKind) Handler {
 	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
-		if p := s.checkTopologyAvailable(); p != nil {
+		if p := api.checkTopologyAvailable(); p != nil {
 			return p
 		}
 
-		m := s.node.Cluster.Map()
-		req, p := s.changeRequest(w, r, kind, m)
+		m := api.node.Cluster.Map()
+		req, p := api.changeRequest(w, r, kind, m)
 		if p != nil {
 			return p
 		}
 
 		requestOf(r).subject = req.describe(m) // Set this early, so that failed requests are audited with it too.
-		done, p := s.acquireFanOut()
+		done, p := api.acquireFanOut()
 		if p != nil {
 			return p
 		}
 		defer done()
 
-		plan, p := s.change(r.Context(), req, m)
+		plan, p := api.change(r.Context(), req, m)
 		if p != nil {
 			return p
 		}
 
-		s.node.Logger.Info("changed cluster membership",
+		api.node.Logger.Info("changed cluster membership",
 			"kind", kind, "nodes", req.Nodes, "by", req.Successor, "force", req.Force, "from", r.RemoteAddr)
-		s.recordAction(r, "%s", req.describe(m))
-		m = s.node.Cluster.Map()
+		api.recordAction(r, "%s", req.describe(m))
+		m = api.node.Cluster.Map()
 		mem, _ := m.Member(req.Nodes[0]) // Member records are never deleted.
 		w.Header()["Cache-Control"] = wire.NoStore
 
@@ -89,19 +89,19 @@ func (req ChangeRequest) describe(m state.Map) (text string) {
 }
 
 // checkTopologyAvailable returns a problem if this node cannot serve membership requests.
-func (s *API) checkTopologyAvailable() *problem.Problem {
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+func (api *API) checkTopologyAvailable() *problem.Problem {
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 	return nil
 }
 
 // changeRequest parses the body of a membership change. For a leave, the member defaults to this
 // node.
-func (s *API) changeRequest(
+func (api *API) changeRequest(
 	w http.ResponseWriter, r *http.Request, kind ChangeKind, m state.Map,
 ) (req ChangeRequest, p *problem.Problem) {
-	req = ChangeRequest{Kind: kind, Nodes: []ring.NodeID{s.node.Self}}
+	req = ChangeRequest{Kind: kind, Nodes: []ring.NodeID{api.node.Self}}
 	var node, by string
 	var nodes []string
 	fields := map[string]any{"node": &node, "force": &req.Force}
@@ -184,26 +184,26 @@ func findMember(m state.Map, name string) (ring.NodeID, *problem.Problem) {
 // applied again. This is safe even if m is stale, because member states only move forward. The
 // exception is repeating a removal with force, which lets an operator accept the loss of partitions
 // that was discovered after the first removal.
-func (s *API) change(ctx context.Context, req ChangeRequest, m state.Map) (*admin.Plan, *problem.Problem) {
-	plan, p := s.plan(ctx, req.Change(m))
+func (api *API) change(ctx context.Context, req ChangeRequest, m state.Map) (*admin.Plan, *problem.Problem) {
+	plan, p := api.plan(ctx, req.Change(m))
 	if p != nil {
 		return nil, p
 	}
 
-	doc := newPlanDoc(&plan, s.node.Cluster.Map())
+	doc := newPlanDoc(&plan, api.node.Cluster.Map())
 	if len(req.Remaining(m)) == 0 && !abandonsLostPartitions(req, m) {
 		return doc, nil
 	}
 
-	if _, err := s.opts.WaitAfterPause(ctx); err != nil {
-		return nil, s.gate.ProblemOf(err, true)
+	if _, err := api.opts.WaitAfterPause(ctx); err != nil {
+		return nil, api.gate.ProblemOf(err, true)
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 
-	if err := s.opts.Topology.Change(ctx, req, plan); err != nil {
-		return nil, s.changeProblem(err, "check /v1/cluster. It is safe to repeat the request.")
+	if err := api.opts.Topology.Change(ctx, req, plan); err != nil {
+		return nil, api.changeProblem(err, "check /v1/cluster. It is safe to repeat the request.")
 	}
 	return doc, nil
 }
@@ -247,8 +247,8 @@ func (req ChangeRequest) Change(m state.Map) topology.Change {
 
 // changeProblem converts an error from a cluster map change to a problem. If the change may have
 // been applied, advice is appended to tell the client what to do next.
-func (s *API) changeProblem(err error, advice string) *problem.Problem {
-	p := s.problemOf(err)
+func (api *API) changeProblem(err error, advice string) *problem.Problem {
+	p := api.problemOf(err)
 	if p.Kind.Status < 500 {
 		return p
 	}
@@ -293,37 +293,37 @@ func preconditionProblem(precondition *PreconditionError, m state.Map) *problem.
 // planParams lists the query parameters of a plan request. Each may be repeated.
 var planParams = []string{"leave", "remove", "join", "replace", "weight", "zone"}
 
-func (s *API) getPlan(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if p := s.checkTopologyAvailable(); p != nil {
+func (api *API) getPlan(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if p := api.checkTopologyAvailable(); p != nil {
 		return p
 	}
 
-	c, p := parseChange(s.node.Cluster.Map(), r.URL.Query())
+	c, p := parseChange(api.node.Cluster.Map(), r.URL.Query())
 	if p != nil {
 		return p
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
 
-	plan, p := s.plan(r.Context(), c)
+	plan, p := api.plan(r.Context(), c)
 	if p != nil {
 		return p
 	}
-	return wire.RespondNoStore(w, newPlanDoc(&plan, s.node.Cluster.Map()))
+	return wire.RespondNoStore(w, newPlanDoc(&plan, api.node.Cluster.Map()))
 }
 
 // plan computes the data movement that c would cause, without applying c.
-func (s *API) plan(ctx context.Context, c topology.Change) (topology.Plan, *problem.Problem) {
+func (api *API) plan(ctx context.Context, c topology.Change) (topology.Plan, *problem.Problem) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 
-	plan, err := s.opts.Topology.Plan(ctx, c)
+	plan, err := api.opts.Topology.Plan(ctx, c)
 	if err != nil {
-		p := s.problemOf(err)
+		p := api.problemOf(err)
 		p.Detail += " Nothing changed."
 		return plan, p
 	}
@@ -513,7 +513,7 @@ func badFormat(param, value, form string) *problem.Problem {
 
 // membersToStop returns the members that the node and zone parameters select, sorted by name and
 // without duplicates. The default is this node.
-func (s *API) membersToStop(m state.Map, query map[string][]string) (ids []ring.NodeID, _ *problem.Problem) {
+func (api *API) membersToStop(m state.Map, query map[string][]string) (ids []ring.NodeID, _ *problem.Problem) {
 	for _, name := range query["node"] {
 		id, p := memberParameter(m, "node", name, name)
 		if p != nil {
@@ -538,7 +538,7 @@ func (s *API) membersToStop(m state.Map, query map[string][]string) (ids []ring.
 	}
 
 	if len(ids) == 0 {
-		return []ring.NodeID{s.node.Self}, nil
+		return []ring.NodeID{api.node.Self}, nil
 	}
 
 	slices.SortFunc(ids, func(a, b ring.NodeID) int {
@@ -547,18 +547,18 @@ func (s *API) membersToStop(m state.Map, query map[string][]string) (ids []ring.
 	return slices.Compact(ids), nil
 }
 
-func (s *API) getSafety(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if p := s.checkTopologyAvailable(); p != nil {
+func (api *API) getSafety(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if p := api.checkTopologyAvailable(); p != nil {
 		return p
 	}
 
-	m := s.node.Cluster.Map()
-	ids, p := s.membersToStop(m, r.URL.Query())
+	m := api.node.Cluster.Map()
+	ids, p := api.membersToStop(m, r.URL.Query())
 	if p != nil {
 		return p
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -567,16 +567,16 @@ func (s *API) getSafety(w http.ResponseWriter, r *http.Request) *problem.Problem
 	ctx, cancel := context.WithTimeout(r.Context(), safetyTimeout)
 	defer cancel()
 
-	safety, findings, err := s.opts.Topology.SafeToStop(ctx, ids)
-	m = s.node.Cluster.Map()
+	safety, findings, err := api.opts.Topology.SafeToStop(ctx, ids)
+	m = api.node.Cluster.Map()
 	if err != nil {
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
 	doc := admin.Safety{
 		Safe:     safety.Safe,
 		Reasons:  []admin.SafetyReason{},
-		Findings: append([]admin.Finding{}, s.bucketNamesFor(r).nameInFindings(findings)...),
+		Findings: append([]admin.Finding{}, api.bucketNamesFor(r).nameInFindings(findings)...),
 	}
 
 	for _, id := range ids {
@@ -647,12 +647,12 @@ type PreconditionError struct {
 // Error implements error.
 func (e *PreconditionError) Error() string { return "precondition not met: " + e.Reason }
 
-func (s *API) acceptLoss(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+func (api *API) acceptLoss(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -661,18 +661,18 @@ func (s *API) acceptLoss(w http.ResponseWriter, r *http.Request) *problem.Proble
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
 	defer cancel()
 
-	partitions, pending, err := s.opts.Buckets.AcceptLoss(ctx)
+	partitions, pending, err := api.opts.Buckets.AcceptLoss(ctx)
 	if err != nil {
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 	if partitions > 0 {
-		s.node.Logger.Warn("data loss was accepted by an administrator",
+		api.node.Logger.Warn("data loss was accepted by an administrator",
 			"partitions", partitions, "from", r.RemoteAddr)
-		s.recordAction(r, "accepted the loss in %s", words.Count(partitions, "partition"))
+		api.recordAction(r, "accepted the loss in %s", words.Count(partitions, "partition"))
 	}
 
 	return wire.RespondNoStore(w, admin.AcceptedLoss{
 		Partitions: partitions,
-		Pending:    nodeNames(s.node.Cluster.Map(), pending),
+		Pending:    nodeNames(api.node.Cluster.Map(), pending),
 	})
 }

@@ -52,20 +52,20 @@ type ProbeResult struct {
 	Err error
 }
 
-func (s *API) getHost(w http.ResponseWriter, _ *http.Request) *problem.Problem {
-	doc := s.opts.Host.Report()
-	doc.Name = s.node.Name
-	doc.ID = s.node.Self.String()
-	doc.ClusterID = wire.ClusterID(s.node.Cluster.Map().Settings)
-	doc.Now = client.Time{Time: s.opts.Wall()}
+func (api *API) getHost(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	doc := api.opts.Host.Report()
+	doc.Name = api.node.Name
+	doc.ID = api.node.Self.String()
+	doc.ClusterID = wire.ClusterID(api.node.Cluster.Map().Settings)
+	doc.Now = client.Time{Time: api.opts.Wall()}
 	return wire.RespondNoStore(w, doc)
 }
 
 // reachTimeout limits the time spent probing other members.
 const reachTimeout = 2 * time.Second
 
-func (s *API) getReach(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	done, p := s.acquireFanOut()
+func (api *API) getReach(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -74,9 +74,9 @@ func (s *API) getReach(w http.ResponseWriter, r *http.Request) *problem.Problem 
 	ctx, cancel := context.WithTimeout(r.Context(), reachTimeout)
 	defer cancel()
 
-	results := s.opts.Host.ProbeMembers(ctx)
-	m := s.node.Cluster.Map()
-	doc := admin.Connectivity{Node: s.node.Name, Peers: make([]admin.PeerConnectivity, len(results))}
+	results := api.opts.Host.ProbeMembers(ctx)
+	m := api.node.Cluster.Map()
+	doc := admin.Connectivity{Node: api.node.Name, Peers: make([]admin.PeerConnectivity, len(results))}
 	for i, result := range results {
 		doc.Peers[i] = admin.PeerConnectivity{
 			Name:  problem.NodeName(m, result.Node),
@@ -122,30 +122,30 @@ type TransferLimit interface {
 }
 
 // putTransferLimit temporarily overrides the transfer rate limit.
-func (s *API) putTransferLimit(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) putTransferLimit(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	rate, seconds, p := readTransferLimit(w, r)
 	if p != nil {
 		return p
 	}
 
-	until := s.node.Now().Add(time.Duration(seconds) * time.Second)
-	s.opts.TransferLimit.Change(rate, until)
-	s.node.Logger.Info("changed transfer rate limit",
+	until := api.node.Now().Add(time.Duration(seconds) * time.Second)
+	api.opts.TransferLimit.Change(rate, until)
+	api.node.Logger.Info("changed transfer rate limit",
 		"bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
-	s.recordAction(r, "limited the transfers of %s to %s/s for %s",
-		s.node.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
-	return s.getTransferLimit(w, r)
+	api.recordAction(r, "limited the transfers of %s to %s/s for %s",
+		api.node.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
+	return api.getTransferLimit(w, r)
 }
 
 // deleteTransferLimit restores the configured transfer rate limit.
-func (s *API) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	if r.ContentLength != 0 {
 		return problem.BadBody("A DELETE request must not have a body.")
 	}
-	s.opts.TransferLimit.Reset()
-	s.node.Logger.Info("reset transfer rate limit to the configured value", "from", r.RemoteAddr)
-	s.recordAction(r, "reset the transfer rate limit of %s", s.node.Name)
-	return s.getTransferLimit(w, r)
+	api.opts.TransferLimit.Reset()
+	api.node.Logger.Info("reset transfer rate limit to the configured value", "from", r.RemoteAddr)
+	api.recordAction(r, "reset the transfer rate limit of %s", api.node.Name)
+	return api.getTransferLimit(w, r)
 }
 
 // readTransferLimit parses the rate, in bytes per second, and the duration of an override from the
@@ -178,21 +178,21 @@ func readTransferLimit(w http.ResponseWriter, r *http.Request) (rate, seconds in
 }
 
 // getTransferLimit responds with the current transfer rate limit.
-func (s *API) getTransferLimit(w http.ResponseWriter, _ *http.Request) *problem.Problem {
-	rate, until := s.opts.TransferLimit.Current()
+func (api *API) getTransferLimit(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	rate, until := api.opts.TransferLimit.Current()
 	return wire.RespondNoStore(w, admin.TransferLimit{
-		Node:           s.node.Name,
+		Node:           api.node.Name,
 		BytesPerSecond: rate,
-		Setting:        s.opts.TransferLimit.Setting(),
+		Setting:        api.opts.TransferLimit.Setting(),
 		Paused:         rate == 0,
 		Until:          client.Time{Time: until},
 	})
 }
 
-func (s *API) getHints(w http.ResponseWriter, _ *http.Request) *problem.Problem {
-	m := s.node.Cluster.Map()
-	doc := admin.Hints{Node: s.node.Name, Targets: []admin.HintTarget{}}
-	for _, t := range s.opts.Hints.Targets() {
+func (api *API) getHints(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	m := api.node.Cluster.Map()
+	doc := admin.Hints{Node: api.node.Name, Targets: []admin.HintTarget{}}
+	for _, t := range api.opts.Hints.Targets() {
 		doc.Hints += t.Hints
 		doc.Bytes += t.Bytes
 		doc.Targets = append(doc.Targets, admin.HintTarget{
@@ -210,16 +210,16 @@ func (s *API) getHints(w http.ResponseWriter, _ *http.Request) *problem.Problem 
 }
 
 // replayHints starts delivering the hints for one target, or for all targets.
-func (s *API) replayHints(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	m := s.node.Cluster.Map()
-	target, p := s.hintTarget(m, r.URL.Query())
+func (api *API) replayHints(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	m := api.node.Cluster.Map()
+	target, p := api.hintTarget(m, r.URL.Query())
 	if p != nil {
 		return p
 	}
 
-	pending, err := s.opts.Hints.Replay(target)
+	pending, err := api.opts.Hints.Replay(target)
 	if err != nil {
-		return s.problemOf(err)
+		return api.problemOf(err)
 	}
 
 	w.Header()["Cache-Control"] = wire.NoStore
@@ -229,7 +229,7 @@ func (s *API) replayHints(w http.ResponseWriter, r *http.Request) *problem.Probl
 
 // hintTarget resolves the target parameter, which is the name or ID of a member or of another node
 // for which hints are stored. It returns the zero ID if the parameter is absent.
-func (s *API) hintTarget(m state.Map, query map[string][]string) (ring.NodeID, *problem.Problem) {
+func (api *API) hintTarget(m state.Map, query map[string][]string) (ring.NodeID, *problem.Problem) {
 	if len(query["target"]) == 0 {
 		return ring.NodeID{}, nil
 	}
@@ -241,7 +241,7 @@ func (s *API) hintTarget(m state.Map, query map[string][]string) (ring.NodeID, *
 		}
 	}
 
-	for _, t := range s.opts.Hints.Targets() {
+	for _, t := range api.opts.Hints.Targets() {
 		if problem.NodeName(m, t.Node) == name {
 			return t.Node, nil
 		}
@@ -252,48 +252,48 @@ func (s *API) hintTarget(m state.Map, query map[string][]string) (ring.NodeID, *
 		problem.Truncate(name))
 }
 
-func (s *API) getDocument(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+func (api *API) getDocument(w http.ResponseWriter, _ *http.Request) *problem.Problem {
 	h := w.Header()
 	h.Set("Content-Type", "application/yaml")
-	h.Set("Content-Length", strconv.Itoa(len(s.document)))
+	h.Set("Content-Length", strconv.Itoa(len(api.document)))
 	h["Cache-Control"] = wire.NoCache
-	_, _ = w.Write(s.document)
+	_, _ = w.Write(api.document)
 	return nil
 }
 
 // getLive serves the liveness probe, which succeeds whenever the process can respond. Clients
 // also use it to learn the node's time before their first write.
-func (s *API) getLive(w http.ResponseWriter, _ *http.Request) *problem.Problem {
-	w.Header().Set(wire.TimeHeader, fmt.Sprint(s.node.Now().UnixMilli()))
-	return s.respondProbe(w, "ok")
+func (api *API) getLive(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	w.Header().Set(wire.TimeHeader, fmt.Sprint(api.node.Now().UnixMilli()))
+	return api.respondProbe(w, "ok")
 }
 
 // getReady serves the readiness probe, which checks that the node has joined and is not draining.
 // By default, readiness does not depend on a quorum. An orchestrator would otherwise withdraw the
 // last node that can still serve reads.
-func (s *API) getReady(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) getReady(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	needsQuorum, p := boolParameter(r.URL.Query(), "quorum", false)
 	if p != nil {
 		return p
 	}
 
-	if err := s.gate.CheckReady(); err != nil {
+	if err := api.gate.CheckReady(); err != nil {
 		return problem.KindNotReady.New(problem.ErrorTextWithin(err, problem.MaxReasonBytes))
 	}
-	if needsQuorum && s.gate.LacksWriteQuorum() {
+	if needsQuorum && api.gate.LacksWriteQuorum() {
 		return problem.KindNotReady.New("the node reaches too few members to accept a quorum write")
 	}
-	return s.respondProbe(w, "ready")
+	return api.respondProbe(w, "ready")
 }
 
-func (s *API) respondProbe(w http.ResponseWriter, status string) *problem.Problem {
-	return wire.RespondNoStore(w, admin.Probe{Status: status, Node: s.node.Name, Version: s.opts.Version})
+func (api *API) respondProbe(w http.ResponseWriter, status string) *problem.Problem {
+	return wire.RespondNoStore(w, admin.Probe{Status: status, Node: api.node.Name, Version: api.opts.Version})
 }
 
-func (s *API) getMetrics(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	names := s.bucketNamesFor(r)
+func (api *API) getMetrics(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	names := api.bucketNamesFor(r)
 	redacted := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		families, err := s.opts.Gatherer.Gather()
+		families, err := api.opts.Gatherer.Gather()
 		for _, family := range families {
 			names.redactMetrics(family)
 		}
@@ -316,8 +316,8 @@ const cpuProfile = "profile"
 
 // getProfile responds with a profile in pprof format. debug=1 or debug=2 selects a text format, for
 // profiles that have one.
-func (s *API) getProfile(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if !s.opts.Profiles {
+func (api *API) getProfile(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if !api.opts.Profiles {
 		return notEnabled()
 	}
 
@@ -335,7 +335,7 @@ func (s *API) getProfile(w http.ResponseWriter, r *http.Request) *problem.Proble
 
 	w.Header()["Cache-Control"] = wire.NoStore
 	if name == cpuProfile {
-		return s.sampleCPU(w, r, time.Duration(seconds)*time.Second)
+		return api.sampleCPU(w, r, time.Duration(seconds)*time.Second)
 	}
 
 	profile := pprof.Lookup(name)
@@ -360,7 +360,7 @@ func profileType(debug int) string {
 
 // sampleCPU records a CPU profile for the duration d, or until the client disconnects. Only one CPU
 // profile can run at a time.
-func (s *API) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Duration) *problem.Problem {
+func (api *API) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Duration) *problem.Problem {
 	var b bytes.Buffer
 	if err := pprof.StartCPUProfile(&b); err != nil {
 		return problem.Rejection(problem.KindOverloaded, op.Admin,

@@ -83,10 +83,10 @@ func checkRelayed(method, target string) *problem.Problem {
 }
 
 // relay passes a request to another member, for callers that can reach only this node.
-func (s *API) relay(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) relay(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	v := requestOf(r)
 	query := r.URL.Query()
-	m := s.node.Cluster.Map()
+	m := api.node.Cluster.Map()
 	v.subject = "an invalid request" // The URL must not be audited yet, because its path may contain a key.
 
 	q := RelayRequest{
@@ -112,7 +112,7 @@ func (s *API) relay(w http.ResponseWriter, r *http.Request) *problem.Problem {
 		return problem.BadBody(fmt.Sprintf("The body was cut off, or is longer than %d bytes.", MaxRelayRequestBytes))
 	}
 
-	a, p := s.sendRelayed(r.Context(), m, to, q)
+	a, p := api.sendRelayed(r.Context(), m, to, q)
 	if p != nil {
 		return p
 	}
@@ -127,10 +127,10 @@ func (s *API) relay(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	return nil
 }
 
-func (s *API) sendRelayed(
+func (api *API) sendRelayed(
 	ctx context.Context, m state.Map, to state.Member, q RelayRequest,
 ) (RelayResponse, *problem.Problem) {
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return RelayResponse{}, p
 	}
@@ -139,14 +139,14 @@ func (s *API) sendRelayed(
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 
-	if to.ID == s.node.Self {
-		return s.ServeRelayed(ctx, q), nil
+	if to.ID == api.node.Self {
+		return api.ServeRelayed(ctx, q), nil
 	}
 
-	a, err := s.opts.Relay.Relay(ctx, to.ID, q)
+	a, err := api.opts.Relay.Relay(ctx, to.ID, q)
 	if err != nil {
 		return a, problem.KindUnreachable.Newf("%s did not respond to %s: %s.",
-			to.Name, s.node.Name, problem.ReplaceNodeIDs(m, problem.ErrorText(err)))
+			to.Name, api.node.Name, problem.ReplaceNodeIDs(m, problem.ErrorText(err)))
 	}
 
 	return a, nil
@@ -157,9 +157,9 @@ type relayedCallerKey struct{}
 // ServeRelayed executes a request that a member has relayed. It trusts that member to have
 // authenticated the user, but checks the user's permissions against this node's own registry. A
 // response of more than [MaxRelayResponseBytes] is replaced by an error response.
-func (s *API) ServeRelayed(ctx context.Context, q RelayRequest) RelayResponse {
+func (api *API) ServeRelayed(ctx context.Context, q RelayRequest) RelayResponse {
 	w := &responseBuffer{header: http.Header{}}
-	if p := s.serveRelayed(ctx, w, q); p != nil {
+	if p := api.serveRelayed(ctx, w, q); p != nil {
 		w = &responseBuffer{header: http.Header{}}
 		wire.WriteProblem(w, p)
 	}
@@ -171,12 +171,12 @@ func (s *API) ServeRelayed(ctx context.Context, q RelayRequest) RelayResponse {
 	}
 }
 
-func (s *API) serveRelayed(ctx context.Context, w *responseBuffer, q RelayRequest) *problem.Problem {
+func (api *API) serveRelayed(ctx context.Context, w *responseBuffer, q RelayRequest) *problem.Problem {
 	if p := checkRelayed(q.Method, q.Target); p != nil {
 		return p
 	}
-	if s.node.Admission.IsLowOnMemory() {
-		return problem.Rejection(problem.KindOverloaded, op.Admin, s.node.Name+" is close to its memory limit.")
+	if api.node.Admission.IsLowOnMemory() {
+		return problem.Rejection(problem.KindOverloaded, op.Admin, api.node.Name+" is close to its memory limit.")
 	}
 
 	ctx = conns.Detach(ctx)
@@ -193,19 +193,19 @@ func (s *API) serveRelayed(ctx context.Context, w *responseBuffer, q RelayReques
 		r.Header.Set("Content-Type", "application/json")
 	}
 
-	s.router.ServeHTTP(w, r)
+	api.router.ServeHTTP(w, r)
 	if w.overflowed {
 		return problem.KindPrecondition.Newf(
 			"The response is larger than %d MiB, and cannot be relayed. Request it from %s directly.",
-			MaxRelayResponseBytes>>20, s.node.Name)
+			MaxRelayResponseBytes>>20, api.node.Name)
 	}
 
 	return nil
 }
 
 // authorizeRelayed is like [API.authorize] for a request that a member has relayed for user.
-func (s *API) authorizeRelayed(c *auth.Caller, user string, rule accessRule) *problem.Problem {
-	guard := s.node.Guard
+func (api *API) authorizeRelayed(c *auth.Caller, user string, rule accessRule) *problem.Problem {
+	guard := api.node.Guard
 	guard.IdentifyRelayed(c, user)
 	if err := guard.Check(c, admin.RightOperate, "", ""); err != nil || rule.right == "" {
 		return gate.AuthProblem(err)
@@ -221,14 +221,14 @@ type responseBuffer struct {
 	overflowed bool
 }
 
-func (w *responseBuffer) Header() http.Header { return w.header }
+func (r *responseBuffer) Header() http.Header { return r.header }
 
-func (w *responseBuffer) WriteHeader(status int) { w.status = cmp.Or(w.status, status) }
+func (r *responseBuffer) WriteHeader(status int) { r.status = cmp.Or(r.status, status) }
 
-func (w *responseBuffer) Write(b []byte) (int, error) {
-	w.overflowed = w.overflowed || w.body.Len()+len(b) > MaxRelayResponseBytes
-	if w.overflowed {
+func (r *responseBuffer) Write(b []byte) (int, error) {
+	r.overflowed = r.overflowed || r.body.Len()+len(b) > MaxRelayResponseBytes
+	if r.overflowed {
 		return 0, errors.New("httpapi: the response is too large to relay")
 	}
-	return w.body.Write(b)
+	return r.body.Write(b)
 }

@@ -37,12 +37,12 @@ type ScrubStatus struct {
 
 // scrub responds with the scrub status of all members. For a POST request, it first starts a scrub
 // on each member.
-func (s *API) scrub(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if s.node.Cluster.View() == nil {
-		return s.gate.NotReady(op.Admin)
+func (api *API) scrub(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -52,9 +52,9 @@ func (s *API) scrub(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	defer cancel()
 
 	start := r.Method == http.MethodPost
-	statuses := s.opts.Scrubs.Scrub(ctx, start)
-	m := s.node.Cluster.Map()
-	doc := &admin.ScrubStatus{Node: s.node.Name, Members: []admin.MemberScrub{}, Unreachable: []string{}}
+	statuses := api.opts.Scrubs.Scrub(ctx, start)
+	m := api.node.Cluster.Map()
+	doc := &admin.ScrubStatus{Node: api.node.Name, Members: []admin.MemberScrub{}, Unreachable: []string{}}
 	for _, id := range currentMembers(m) {
 		st, ok := statuses[id]
 		if !ok {
@@ -86,7 +86,7 @@ func (s *API) scrub(w http.ResponseWriter, r *http.Request) *problem.Problem {
 		return wire.RespondNoStore(w, doc)
 	}
 
-	s.recordAction(r, "started a scrub")
+	api.recordAction(r, "started a scrub")
 	w.Header()["Cache-Control"] = wire.NoStore
 	wire.WriteJSON(w, http.StatusAccepted, doc)
 	return nil

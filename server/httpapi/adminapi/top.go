@@ -16,15 +16,15 @@ import (
 
 const defaultTopRows = 10
 
-func (s *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	limit, p := intParam(r.URL.Query().Get("limit"), "limit", defaultTopRows, 1, admin.MaxTopRows)
 	if p != nil {
 		return p
 	}
 
 	// Concurrent requests share one poll of the members, so they need no slot for a fan-out.
-	result := s.node.Top.Gather(r.Context())
-	names, isAdmin := s.bucketNamesFor(r), s.isAdmin(r)
+	result := api.node.Top.Gather(r.Context())
+	names, isAdmin := api.bucketNamesFor(r), api.isAdmin(r)
 
 	rows := func(ranking int, setName func(row *admin.TopRow, name string)) []admin.TopRow {
 		all := result.Rankings[ranking].Rows
@@ -47,7 +47,7 @@ func (s *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	doc.Users = rows(top.Users, func(row *admin.TopRow, name string) { row.User = name })
 	doc.Buckets = rows(top.Buckets, func(row *admin.TopRow, name string) {
 		row.Bucket = names.redact(name)
-		if s.node.Guard.Certs() != nil {
+		if api.node.Guard.Certs() != nil {
 			row.Alias = names.aliasOf(name)
 		}
 	})
@@ -64,7 +64,7 @@ func (s *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	doc.PartitionKeys = rows(top.PartitionKeys, setKey)
 
 	for _, id := range result.Missing {
-		doc.Missing = append(doc.Missing, problem.NodeName(s.node.Cluster.Map(), id))
+		doc.Missing = append(doc.Missing, problem.NodeName(api.node.Cluster.Map(), id))
 	}
 	slices.Sort(doc.Missing)
 

@@ -19,20 +19,20 @@ import (
 
 const traceRoute = "/v1/trace/{name}"
 
-func (s *API) traceName(r *http.Request) (string, *problem.Problem) {
+func (api *API) traceName(r *http.Request) (string, *problem.Problem) {
 	name := chi.URLParam(r, "name")
 	switch {
 	case !wire.ValidBucket(name):
 		return "", problem.BadParameter("name", wire.TraceNameRule)
-	case s.node.Tracer == nil:
+	case api.node.Tracer == nil:
 		return "", notEnabled()
 	}
 	return name, nil
 }
 
 // traceNextRequest arranges for the next matching request to be traced.
-func (s *API) traceNextRequest(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	name, p := s.traceName(r)
+func (api *API) traceNextRequest(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	name, p := api.traceName(r)
 	if p != nil {
 		return p
 	}
@@ -45,24 +45,24 @@ func (s *API) traceNextRequest(w http.ResponseWriter, r *http.Request) *problem.
 			fmt.Sprintf("Invalid op=%q: must be one of %s.", problem.Truncate(wanted), strings.Join(traced, ", ")))
 	}
 
-	s.node.Tracer.Capture(name, wanted)
+	api.node.Tracer.Capture(name, wanted)
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-func (s *API) getTrace(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	name, p := s.traceName(r)
+func (api *API) getTrace(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	name, p := api.traceName(r)
 	if p != nil {
 		return p
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := api.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
 
-	t, ok := s.node.Tracer.Gather(r.Context(), name)
+	t, ok := api.node.Tracer.Gather(r.Context(), name)
 	if !ok {
 		return problem.KindNoRoute.Newf(
 			"This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to "+
@@ -70,7 +70,7 @@ func (s *API) getTrace(w http.ResponseWriter, r *http.Request) *problem.Problem 
 			name, trace.MaxKept, trace.CaptureTimeout.Seconds(), wire.TraceHeader)
 	}
 
-	grants, err := s.node.Guard.Grants(&requestOf(r).Caller)
+	grants, err := api.node.Guard.Grants(&requestOf(r).Caller)
 	if err != nil {
 		return gate.AuthProblem(err)
 	}

@@ -32,33 +32,34 @@ const (
 	maxTokenLifetime     = 3650 * 24 * time.Hour
 )
 
-func (s *API) accessRoutes() {
-	s.get("/v1/session", s.handler(forUsers, s.getSession))
-	s.router.Post("/v1/session", s.handler(forAuthenticatedUsers, s.signIn))
-	s.router.Delete("/v1/session", s.handler(forAuthenticatedUsers, s.signOut))
+func (api *API) accessRoutes() {
+	api.get("/v1/session", api.handler(forUsers, api.getSession))
+	api.router.Post("/v1/session", api.handler(forAuthenticatedUsers, api.signIn))
+	api.router.Delete("/v1/session", api.handler(forAuthenticatedUsers, api.signOut))
 
-	s.get("/v1/users", s.handler(forAuthenticatedAdmins, s.getUsers))
-	s.router.Put("/v1/users/{user}", s.handler(forAuthenticatedAdmins, s.createUser))
-	s.router.Delete("/v1/users/{user}",
-		s.handler(forAuthenticatedAdmins, requireConfirm("user", s.removeUser), "confirm"))
-	s.router.Put("/v1/users/{user}/password", s.handler(forAuthenticatedUsers, s.setPassword))
-	s.router.Delete("/v1/users/{user}/password",
-		s.handler(forAuthenticatedAdmins, requireConfirm("user", s.removePassword), "confirm"))
-	s.router.Post("/v1/users/{user}/grant", s.handler(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Grant)))
-	s.router.Post("/v1/users/{user}/revoke",
-		s.handler(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Revoke)))
+	api.get("/v1/users", api.handler(forAuthenticatedAdmins, api.getUsers))
+	api.router.Put("/v1/users/{user}", api.handler(forAuthenticatedAdmins, api.createUser))
+	api.router.Delete("/v1/users/{user}",
+		api.handler(forAuthenticatedAdmins, requireConfirm("user", api.removeUser), "confirm"))
+	api.router.Put("/v1/users/{user}/password", api.handler(forAuthenticatedUsers, api.setPassword))
+	api.router.Delete("/v1/users/{user}/password",
+		api.handler(forAuthenticatedAdmins, requireConfirm("user", api.removePassword), "confirm"))
+	api.router.Post("/v1/users/{user}/grant",
+		api.handler(forAuthenticatedAdmins, api.changeGrants((*registry.Change).Grant)))
+	api.router.Post("/v1/users/{user}/revoke",
+		api.handler(forAuthenticatedAdmins, api.changeGrants((*registry.Change).Revoke)))
 
-	s.get("/v1/tokens", s.handler(forAuthenticatedAdmins, s.getTokens))
-	s.router.Post("/v1/tokens", s.handler(forAuthenticatedAdmins, s.createToken))
-	s.router.Delete("/v1/tokens/{id}",
-		s.handler(forAuthenticatedAdmins, requireConfirm("id", s.revokeToken), "confirm"))
+	api.get("/v1/tokens", api.handler(forAuthenticatedAdmins, api.getTokens))
+	api.router.Post("/v1/tokens", api.handler(forAuthenticatedAdmins, api.createToken))
+	api.router.Delete("/v1/tokens/{id}",
+		api.handler(forAuthenticatedAdmins, requireConfirm("id", api.revokeToken), "confirm"))
 
-	s.get("/v1/revocations", s.handler(forAuthenticatedAdmins, s.getRevocations))
-	s.router.Put("/v1/revocations/{fingerprint}",
-		s.handler(forAuthenticatedAdmins, requireConfirm("fingerprint", s.revokeCertificate), "confirm"))
+	api.get("/v1/revocations", api.handler(forAuthenticatedAdmins, api.getRevocations))
+	api.router.Put("/v1/revocations/{fingerprint}",
+		api.handler(forAuthenticatedAdmins, requireConfirm("fingerprint", api.revokeCertificate), "confirm"))
 
-	s.get("/v1/cluster/keys", s.handler(forOperators, s.getKeyring))
-	s.router.Post("/v1/cluster/keys", s.handler(forAuthenticatedAdmins, s.rotateKeyring))
+	api.get("/v1/cluster/keys", api.handler(forOperators, api.getKeyring))
+	api.router.Post("/v1/cluster/keys", api.handler(forAuthenticatedAdmins, api.rotateKeyring))
 }
 
 // pathParam returns the named path parameter, percent-decoded.
@@ -72,11 +73,11 @@ func pathParam(r *http.Request, name string) string {
 
 // changeResult converts the result of an access registry change to a response document or a
 // problem.
-func (s *API) changeResult(pending []ring.NodeID, err error) (admin.Propagation, *problem.Problem) {
+func (api *API) changeResult(pending []ring.NodeID, err error) (admin.Propagation, *problem.Problem) {
 	var k *problem.Kind
 	switch {
 	case err == nil:
-		return admin.Propagation{Pending: nodeNames(s.node.Cluster.Map(), pending)}, nil
+		return admin.Propagation{Pending: nodeNames(api.node.Cluster.Map(), pending)}, nil
 	case errors.As(err, new(*auth.Rejection)):
 		return admin.Propagation{}, gate.AuthProblem(err)
 	case errors.Is(err, registry.ErrInvalid):
@@ -86,7 +87,7 @@ func (s *API) changeResult(pending []ring.NodeID, err error) (admin.Propagation,
 	case errors.Is(err, registry.ErrConflict):
 		k = problem.KindPrecondition
 	default:
-		return admin.Propagation{}, s.changeProblem(err, "it is safe to repeat the request on another node.")
+		return admin.Propagation{}, api.changeProblem(err, "it is safe to repeat the request on another node.")
 	}
 
 	return admin.Propagation{}, k.New(
@@ -96,16 +97,16 @@ func (s *API) changeResult(pending []ring.NodeID, err error) (admin.Propagation,
 
 // revoke applies edit to the access registry and responds with the members that have not confirmed
 // it yet.
-func (s *API) revoke(w http.ResponseWriter, r *http.Request, edit func(*registry.Change)) *problem.Problem {
-	propagation, p := s.changeResult(s.node.Guard.Change(r.Context(), edit))
+func (api *API) revoke(w http.ResponseWriter, r *http.Request, edit func(*registry.Change)) *problem.Problem {
+	propagation, p := api.changeResult(api.node.Guard.Change(r.Context(), edit))
 	if p != nil {
 		return p
 	}
 	return wire.RespondNoStore(w, propagation)
 }
 
-func (s *API) getSession(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	guard, c := s.node.Guard, &requestOf(r).Caller
+func (api *API) getSession(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	guard, c := api.node.Guard, &requestOf(r).Caller
 	grants, err := guard.Grants(c)
 	if err != nil {
 		return gate.AuthProblem(err)
@@ -121,27 +122,27 @@ func (s *API) getSession(w http.ResponseWriter, r *http.Request) *problem.Proble
 	})
 }
 
-func (s *API) signIn(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) signIn(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	v := requestOf(r)
-	if s.gate.IsFromAllowedPage(r) {
-		return s.gate.Deny(&v.Caller, problem.KindOrigin, "cross-origin sign-in",
+	if api.gate.IsFromAllowedPage(r) {
+		return api.gate.Deny(&v.Caller, problem.KindOrigin, "cross-origin sign-in",
 			"A page of another origin cannot start a session. Send the token with every request instead.")
 	}
 
 	v.subject = "signed in by " + string(v.Method)
-	secret, err := s.node.Guard.SignIn(r.Context(), &v.Caller)
-	if _, p := s.changeResult(nil, err); p != nil {
+	secret, err := api.node.Guard.SignIn(r.Context(), &v.Caller)
+	if _, p := api.changeResult(nil, err); p != nil {
 		return p
 	}
 
 	setSession(w, secret, time.Until(v.Expires())+time.Second)
-	return s.getSession(w, r)
+	return api.getSession(w, r)
 }
 
-func (s *API) signOut(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) signOut(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	v := requestOf(r)
 	v.subject = "signed out"
-	propagation, p := s.changeResult(s.node.Guard.SignOut(r.Context(), &v.Caller))
+	propagation, p := api.changeResult(api.node.Guard.SignOut(r.Context(), &v.Caller))
 	if p != nil {
 		return p
 	}
@@ -171,8 +172,8 @@ func userDocument(known *registry.Registry, name string) admin.User {
 	}
 }
 
-func (s *API) getUsers(w http.ResponseWriter, _ *http.Request) *problem.Problem {
-	known := s.node.Guard.Registry()
+func (api *API) getUsers(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	known := api.node.Guard.Registry()
 	doc := admin.UsersDocument{Users: []admin.User{}}
 	for _, user := range known.Live(registry.User) {
 		doc.Users = append(doc.Users, userDocument(known, user.Name))
@@ -181,37 +182,37 @@ func (s *API) getUsers(w http.ResponseWriter, _ *http.Request) *problem.Problem 
 }
 
 // changeUser applies edit to the user named in the path and responds with the updated user.
-func (s *API) changeUser(
+func (api *API) changeUser(
 	w http.ResponseWriter, r *http.Request, edit func(c *registry.Change, user string),
 ) *problem.Problem {
 	name := pathParam(r, "user")
-	propagation, p := s.changeResult(s.node.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
+	propagation, p := api.changeResult(api.node.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
 	if p != nil {
 		return p
 	}
 
-	doc := userDocument(s.node.Guard.Registry(), name)
+	doc := userDocument(api.node.Guard.Registry(), name)
 	doc.Propagation = propagation
 	return wire.RespondNoStore(w, doc)
 }
 
-func (s *API) createUser(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) createUser(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	if _, p := wire.ReadFields(w, r, nil); p != nil {
 		return problem.BadBody(
 			"A request to create a user must not have a body. Set the password and grants afterwards, " +
 				"with /v1/users/{user}/password and /v1/users/{user}/grant.")
 	}
-	return s.changeUser(w, r, (*registry.Change).CreateUser)
+	return api.changeUser(w, r, (*registry.Change).CreateUser)
 }
 
-func (s *API) removeUser(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	return s.revoke(w, r, func(c *registry.Change) { c.RemoveUser(pathParam(r, "user")) })
+func (api *API) removeUser(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	return api.revoke(w, r, func(c *registry.Change) { c.RemoveUser(pathParam(r, "user")) })
 }
 
-func (s *API) setPassword(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) setPassword(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	// Users must authenticate with their current password to change it. Otherwise a stolen token or
 	// session could be used to set a password.
-	guard, c := s.node.Guard, &requestOf(r).Caller
+	guard, c := api.node.Guard, &requestOf(r).Caller
 	if c.Method != auth.ByPassword || c.User != pathParam(r, "user") {
 		if err := guard.Check(c, admin.RightAdmin, "", ""); err != nil {
 			return gate.AuthProblem(err)
@@ -235,14 +236,14 @@ func (s *API) setPassword(w http.ResponseWriter, r *http.Request) *problem.Probl
 	if _, err := guard.Grants(c); err != nil { // An admin may have reset the password while it was being hashed.
 		return gate.AuthProblem(err)
 	}
-	return s.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, hash) })
+	return api.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, hash) })
 }
 
-func (s *API) removePassword(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	return s.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, "") })
+func (api *API) removePassword(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	return api.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, "") })
 }
 
-func (s *API) changeGrants(edit func(*registry.Change, string, admin.Grant)) Handler {
+func (api *API) changeGrants(edit func(*registry.Change, string, admin.Grant)) Handler {
 	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
 		// wire.ReadFields also rejects unknown fields inside a grant. Otherwise, misspelling
 		// "prefix" would grant access to the whole bucket.
@@ -257,7 +258,7 @@ func (s *API) changeGrants(edit func(*registry.Change, string, admin.Grant)) Han
 		}
 
 		requestOf(r).subject = fmt.Sprintf("%s %q", problem.Truncate(pathParam(r, "user")), grants)
-		return s.changeUser(w, r, func(c *registry.Change, user string) {
+		return api.changeUser(w, r, func(c *registry.Change, user string) {
 			for _, g := range grants {
 				edit(c, user, g)
 			}
@@ -275,8 +276,8 @@ func tokenDocument(r registry.Record) admin.Token {
 	}
 }
 
-func (s *API) getTokens(w http.ResponseWriter, _ *http.Request) *problem.Problem {
-	tokens := s.node.Guard.Registry().Live(registry.Token)
+func (api *API) getTokens(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	tokens := api.node.Guard.Registry().Live(registry.Token)
 	doc := admin.TokensDocument{Tokens: []admin.Token{}}
 	slices.SortStableFunc(tokens, func(a, b registry.Record) int { return cmp.Compare(a.SetMS, b.SetMS) })
 	for _, token := range tokens {
@@ -285,7 +286,7 @@ func (s *API) getTokens(w http.ResponseWriter, _ *http.Request) *problem.Problem
 	return wire.RespondNoStore(w, doc)
 }
 
-func (s *API) createToken(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) createToken(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	const maxSeconds = int64(maxTokenLifetime / time.Second)
 	var user, note string
 	seconds := wire.BoundedField{
@@ -303,27 +304,27 @@ func (s *API) createToken(w http.ResponseWriter, r *http.Request) *problem.Probl
 
 	secret, token := auth.NewSecret(time.Duration(seconds.Value) * time.Second)
 	requestOf(r).subject = fmt.Sprintf("token %s for %s", token.ID, user)
-	propagation, p := s.changeResult(s.node.Guard.Change(r.Context(), func(c *registry.Change) {
+	propagation, p := api.changeResult(api.node.Guard.Change(r.Context(), func(c *registry.Change) {
 		c.AddToken(user, token, note)
 	}))
 	if p != nil {
 		return p
 	}
 
-	doc := tokenDocument(s.node.Guard.Registry().Get(registry.Key{Kind: registry.Token, Name: token.ID}))
+	doc := tokenDocument(api.node.Guard.Registry().Get(registry.Key{Kind: registry.Token, Name: token.ID}))
 	doc.Secret, doc.Propagation = secret, propagation
 	return wire.RespondNoStore(w, doc)
 }
 
-func (s *API) revokeToken(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	return s.revoke(w, r, func(c *registry.Change) {
+func (api *API) revokeToken(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	return api.revoke(w, r, func(c *registry.Change) {
 		c.RevokeCredential(registry.Key{Kind: registry.Token, Name: pathParam(r, "id")})
 	})
 }
 
-func (s *API) getRevocations(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+func (api *API) getRevocations(w http.ResponseWriter, _ *http.Request) *problem.Problem {
 	doc := admin.RevocationsDocument{Revocations: []admin.Revocation{}}
-	for _, r := range s.node.Guard.Registry().All(registry.Certificate) {
+	for _, r := range api.node.Guard.Registry().All(registry.Certificate) {
 		doc.Revocations = append(doc.Revocations, admin.Revocation{
 			Fingerprint: r.Name,
 			Revoked:     client.Time{Time: r.RevokedAt()},
@@ -332,9 +333,9 @@ func (s *API) getRevocations(w http.ResponseWriter, _ *http.Request) *problem.Pr
 	return wire.RespondNoStore(w, doc)
 }
 
-func (s *API) revokeCertificate(w http.ResponseWriter, r *http.Request) *problem.Problem {
+func (api *API) revokeCertificate(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	fingerprint := pathParam(r, "fingerprint")
-	if fingerprint == certs.Fingerprint(s.node.Guard.Certs().Certificate()) {
+	if fingerprint == certs.Fingerprint(api.node.Guard.Certs().Certificate()) {
 		return problem.KindPrecondition.New(
 			"This certificate belongs to the node that received the request. Give the node a new certificate " +
 				"first or, to cut the node off, send the request to another node. Nothing changed.")
@@ -346,29 +347,29 @@ func (s *API) revokeCertificate(w http.ResponseWriter, r *http.Request) *problem
 				"Renew it, then revoke the old one. Nothing changed.")
 	}
 
-	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
+	return api.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
 }
 
-func (s *API) keyring(propagation admin.Propagation) admin.Keyring {
+func (api *API) keyring(propagation admin.Propagation) admin.Keyring {
 	doc := admin.Keyring{Keys: []admin.GossipKey{}, Propagation: propagation}
-	for i, key := range s.node.Guard.Registry().GossipKeys() {
+	for i, key := range api.node.Guard.Registry().GossipKeys() {
 		doc.Keys = append(doc.Keys, admin.GossipKey{ID: key.Name, Created: wire.TimeOf(key.SetMS), Primary: i == 0})
 	}
 	return doc
 }
 
-func (s *API) getKeyring(w http.ResponseWriter, _ *http.Request) *problem.Problem {
-	if s.node.Guard.Certs() == nil {
+func (api *API) getKeyring(w http.ResponseWriter, _ *http.Request) *problem.Problem {
+	if api.node.Guard.Certs() == nil {
 		return securityOff()
 	}
-	return wire.RespondNoStore(w, s.keyring(admin.Propagation{}))
+	return wire.RespondNoStore(w, api.keyring(admin.Propagation{}))
 }
 
-func (s *API) rotateKeyring(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	propagation, p := s.changeResult(s.node.Guard.RotateGossipKey(r.Context()))
+func (api *API) rotateKeyring(w http.ResponseWriter, r *http.Request) *problem.Problem {
+	propagation, p := api.changeResult(api.node.Guard.RotateGossipKey(r.Context()))
 	if p != nil {
 		return p
 	}
-	s.recordAction(r, "rotated the gossip key")
-	return wire.RespondNoStore(w, s.keyring(propagation))
+	api.recordAction(r, "rotated the gossip key")
+	return wire.RespondNoStore(w, api.keyring(propagation))
 }

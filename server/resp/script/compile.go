@@ -124,45 +124,45 @@ type rewriter struct {
 
 // search counts the worst case of n lookups, each of which visits all enclosing blocks, all
 // variables in scope and all constants. Each node of the syntax tree causes only a few lookups.
-func (w *rewriter) search(n int) {
-	w.searches += n * (w.depth + w.locals + w.constants)
-	if w.searches > maxSearches {
+func (r *rewriter) search(n int) {
+	r.searches += n * (r.depth + r.locals + r.constants)
+	if r.searches > maxSearches {
 		panic(limitError("%d steps of compilation; use fewer variables and constants", maxSearches))
 	}
 }
 
 // addConstant counts a literal or an identifier, which is a constant if it names a global variable.
-func (w *rewriter) addConstant(name string) {
-	if !w.names[name] {
-		w.names[name] = true
-		w.constants++
+func (r *rewriter) addConstant(name string) {
+	if !r.names[name] {
+		r.names[name] = true
+		r.constants++
 	}
 }
 
 // declare adds n variables to the scope, and returns a function that restores the previous scope.
-func (w *rewriter) declare(n int) (restore func()) {
-	before := w.locals
-	w.locals += n
-	return func() { w.locals = before }
+func (r *rewriter) declare(n int) (restore func()) {
+	before := r.locals
+	r.locals += n
+	return func() { r.locals = before }
 }
 
-func (w *rewriter) descend() (ascend func()) {
-	w.depth++
-	if w.depth > maxNesting {
+func (r *rewriter) descend() (ascend func()) {
+	r.depth++
+	if r.depth > maxNesting {
 		panic(limitError("%d nested blocks and expressions", maxNesting))
 	}
-	w.search(1)
-	return func() { w.depth-- }
+	r.search(1)
+	return func() { r.depth-- }
 }
 
-func (w *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
-	defer w.descend()()
-	defer w.declare(0)()
+func (r *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
+	defer r.descend()()
+	defer r.declare(0)()
 
 	for _, s := range stmts {
-		w.search(1)
+		r.search(1)
 		if local, ok := s.(*ast.LocalAssignStmt); ok {
-			w.locals += len(local.Names)
+			r.locals += len(local.Names)
 		}
 
 		// A "local function" can refer to itself. The parser sets the last line only for that form.
@@ -170,16 +170,16 @@ func (w *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 			rewritten = append(rewritten, at(s, &ast.LocalAssignStmt{Names: local.Names}))
 			s = at(s, &ast.AssignStmt{Lhs: []ast.Expr{variable(s, local.Names[0])}, Rhs: local.Exprs})
 		}
-		rewritten = append(rewritten, w.statement(s))
+		rewritten = append(rewritten, r.statement(s))
 	}
 
 	return rewritten
 }
 
-func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
+func (r *rewriter) statement(s ast.Stmt) ast.Stmt {
 	switch s := s.(type) {
 	case *ast.AssignStmt:
-		return w.assignment(s, s.Lhs, s.Rhs)
+		return r.assignment(s, s.Lhs, s.Rhs)
 	case *ast.FuncDefStmt:
 		target := s.Name.Func
 		if target == nil {
@@ -189,48 +189,48 @@ func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
 			})
 			s.Func.ParList.Names = slices.Insert(s.Func.ParList.Names, 0, "self")
 		}
-		return w.assignment(s, []ast.Expr{target}, []ast.Expr{s.Func})
+		return r.assignment(s, []ast.Expr{target}, []ast.Expr{s.Func})
 	case *ast.LocalAssignStmt:
-		w.list(s.Exprs)
+		r.list(s.Exprs)
 	case *ast.ReturnStmt:
-		w.list(s.Exprs)
+		r.list(s.Exprs)
 	case *ast.FuncCallStmt:
-		s.Expr = w.expression(s.Expr)
+		s.Expr = r.expression(s.Expr)
 	case *ast.DoBlockStmt:
-		s.Stmts = w.block(s.Stmts)
+		s.Stmts = r.block(s.Stmts)
 	case *ast.WhileStmt: // The condition moves into the body, because it may start with a jump; see loopBody.
 		body := at(s, &ast.IfStmt{Condition: s.Condition, Then: s.Stmts, Else: []ast.Stmt{&ast.BreakStmt{}}})
-		s.Condition, s.Stmts = &ast.TrueExpr{}, w.loopBody(s, []ast.Stmt{body})
+		s.Condition, s.Stmts = &ast.TrueExpr{}, r.loopBody(s, []ast.Stmt{body})
 	case *ast.RepeatStmt:
 		for _, inner := range s.Stmts { // The variables of the body are in scope in the condition.
 			if local, ok := inner.(*ast.LocalAssignStmt); ok {
-				defer w.declare(len(local.Names))()
+				defer r.declare(len(local.Names))()
 			}
 		}
-		s.Condition, s.Stmts = w.expression(s.Condition), w.loopBody(s, s.Stmts)
+		s.Condition, s.Stmts = r.expression(s.Condition), r.loopBody(s, s.Stmts)
 	case *ast.IfStmt:
-		s.Condition = w.expression(s.Condition)
-		s.Then = w.block(s.Then)
-		s.Else = w.block(s.Else)
+		s.Condition = r.expression(s.Condition)
+		s.Then = r.block(s.Then)
+		s.Else = r.block(s.Else)
 	case *ast.NumberForStmt:
 		for _, bound := range []*ast.Expr{&s.Init, &s.Limit, &s.Step} {
 			if *bound != nil {
-				*bound = callOperator(s, opNumber, w.expression(*bound))
+				*bound = callOperator(s, opNumber, r.expression(*bound))
 			}
 		}
-		s.Stmts = w.loopBody(s, s.Stmts)
+		s.Stmts = r.loopBody(s, s.Stmts)
 	case *ast.GenericForStmt:
-		defer w.declare(len(s.Names))()
+		defer r.declare(len(s.Names))()
 		// The compiler leaves stale values in the loop's state if it gets fewer than three
 		// expressions.
 		names := []string{"(iterator)", "(state)", "(control)"}
-		first := at(s, &ast.LocalAssignStmt{Names: names, Exprs: w.list(s.Exprs)})
+		first := at(s, &ast.LocalAssignStmt{Names: names, Exprs: r.list(s.Exprs)})
 		s.Exprs, s.Stmts = []ast.Expr{
 			variable(s, names[0]), variable(s, names[1]), variable(s, names[2]),
-		}, w.loopBody(s, s.Stmts)
+		}, r.loopBody(s, s.Stmts)
 		return at(s, &ast.DoBlockStmt{Stmts: []ast.Stmt{first, s}})
 	case *ast.BreakStmt:
-		w.breaks++
+		r.breaks++
 	default:
 		panic(fmt.Sprintf("line %d: Lua 5.1 has no goto or labels", s.Line()))
 	}
@@ -244,26 +244,26 @@ const loopVariables = 8
 // loopBody rewrites the body of a loop, and starts it with a new variable. The compiler would
 // misdirect the jump back to the start if the first instruction were also a jump. In addition, a
 // break closes the upvalues of inner blocks only if the body itself has a captured variable.
-func (w *rewriter) loopBody(loop ast.Stmt, body []ast.Stmt) []ast.Stmt {
-	defer w.declare(loopVariables)()
-	before := *w
+func (r *rewriter) loopBody(loop ast.Stmt, body []ast.Stmt) []ast.Stmt {
+	defer r.declare(loopVariables)()
+	before := *r
 	names := []string{"(loop)"}
 	start := []ast.Stmt{&ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{&ast.TrueExpr{}}}}
-	body = w.block(body)
+	body = r.block(body)
 
-	if w.functions > before.functions && w.breaks > before.breaks {
+	if r.functions > before.functions && r.breaks > before.breaks {
 		closure := &ast.FunctionExpr{
 			ParList: &ast.ParList{},
 			Stmts:   []ast.Stmt{&ast.ReturnStmt{Exprs: []ast.Expr{variable(loop, names[0])}}},
 		}
-		start = append(start, &ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{w.expression(closure)}})
+		start = append(start, &ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{r.expression(closure)}})
 	}
 	return append(start, body...)
 }
 
 // assignment evaluates all operands into new local variables before it assigns any of them.
 // gopher-lua would otherwise compile "a, b = b, a" and "v = f() and x" incorrectly.
-func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
+func (r *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 	operands := at(s, &ast.LocalAssignStmt{})
 	newLocal := func() ast.Expr {
 		name := fmt.Sprintf("(%d)", len(operands.Names))
@@ -276,11 +276,11 @@ func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 			operands.Exprs = append(operands.Exprs, field.Object, field.Key)
 			field.Object, field.Key = newLocal(), newLocal()
 		} else {
-			w.expression(target)
+			r.expression(target)
 		}
 	}
 
-	operands.Exprs = w.list(append(operands.Exprs, values...))
+	operands.Exprs = r.list(append(operands.Exprs, values...))
 	stmts := []ast.Stmt{operands}
 	for _, target := range targets {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
@@ -300,100 +300,100 @@ func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 }
 
 // list rewrites expressions in place, and returns them.
-func (w *rewriter) list(exprs []ast.Expr) []ast.Expr {
+func (r *rewriter) list(exprs []ast.Expr) []ast.Expr {
 	for i, e := range exprs {
-		exprs[i] = w.expression(e)
+		exprs[i] = r.expression(e)
 	}
 	return exprs
 }
 
-func (w *rewriter) expression(e ast.Expr) ast.Expr {
-	defer w.descend()()
+func (r *rewriter) expression(e ast.Expr) ast.Expr {
+	defer r.descend()()
 	switch e := e.(type) {
 	case *ast.IdentExpr:
-		w.addConstant(e.Value)
+		r.addConstant(e.Value)
 	case *ast.StringExpr:
-		w.addConstant(e.Value)
+		r.addConstant(e.Value)
 	case *ast.NumberExpr: // The compiler would read 010 as an octal number.
 		n, ok := parseNumber(e.Value)
 		if !ok {
 			panic(fmt.Sprintf("line %d: malformed number %.32s", e.Line(), e.Value))
 		}
 		e.Value = strconv.FormatFloat(n, 'e', -1, 64)
-		w.addConstant("#" + e.Value)
+		r.addConstant("#" + e.Value)
 	case *ast.StringConcatOpExpr:
 		operands := []ast.Expr{e.Lhs, e.Rhs}
 		for rest, ok := e.Rhs.(*ast.StringConcatOpExpr); ok; rest, ok = rest.Rhs.(*ast.StringConcatOpExpr) {
 			operands = append(operands[:len(operands)-1], rest.Lhs, rest.Rhs)
 		}
-		return callOperator(e, opConcat, w.list(operands)...)
+		return callOperator(e, opConcat, r.list(operands)...)
 	case *ast.TableExpr:
-		return w.table(e)
+		return r.table(e)
 	case *ast.FunctionExpr:
-		w.functions++
-		if w.functions > maxFunctions {
+		r.functions++
+		if r.functions > maxFunctions {
 			panic(limitError("%d functions", maxFunctions))
 		}
-		w.search(w.locals) // The function may capture each variable in scope.
-		defer w.declare(len(e.ParList.Names))()
-		e.Stmts = w.block(e.Stmts)
+		r.search(r.locals) // The function may capture each variable in scope.
+		defer r.declare(len(e.ParList.Names))()
+		e.Stmts = r.block(e.Stmts)
 		return callOperator(e, opClosure, e)
 	case *ast.FuncCallExpr:
-		w.addConstant(e.Method)
-		e.Func = w.expression(e.Func)
-		e.Receiver = w.expression(e.Receiver)
-		e.Args = w.list(e.Args)
+		r.addConstant(e.Method)
+		e.Func = r.expression(e.Func)
+		e.Receiver = r.expression(e.Receiver)
+		e.Args = r.list(e.Args)
 	case *ast.AttrGetExpr:
-		e.Object, e.Key = w.expression(e.Object), w.expression(e.Key)
+		e.Object, e.Key = r.expression(e.Object), r.expression(e.Key)
 	case *ast.LogicalOpExpr:
-		e.Lhs, e.Rhs = w.expression(e.Lhs), w.expression(e.Rhs)
+		e.Lhs, e.Rhs = r.expression(e.Lhs), r.expression(e.Rhs)
 	case *ast.RelationalOpExpr:
-		e.Lhs, e.Rhs = w.expression(e.Lhs), w.expression(e.Rhs)
+		e.Lhs, e.Rhs = r.expression(e.Lhs), r.expression(e.Rhs)
 	case *ast.ArithmeticOpExpr:
-		w.arithmetic(&e.Lhs, &e.Rhs)
+		r.arithmetic(&e.Lhs, &e.Rhs)
 	case *ast.UnaryMinusOpExpr:
-		w.arithmetic(&e.Expr)
+		r.arithmetic(&e.Expr)
 	case *ast.UnaryNotOpExpr:
-		e.Expr = w.expression(e.Expr)
+		e.Expr = r.expression(e.Expr)
 	case *ast.UnaryLenOpExpr:
-		e.Expr = w.expression(e.Expr)
+		e.Expr = r.expression(e.Expr)
 	}
 
 	return e
 }
 
 // arithmetic rewrites the operands of an arithmetic operator in place.
-func (w *rewriter) arithmetic(operands ...*ast.Expr) {
-	w.arithmeticDepth++
-	w.constants++ // The result may be folded into a new constant.
-	w.folds += w.arithmeticDepth
-	if w.folds > maxFolds {
+func (r *rewriter) arithmetic(operands ...*ast.Expr) {
+	r.arithmeticDepth++
+	r.constants++ // The result may be folded into a new constant.
+	r.folds += r.arithmeticDepth
+	if r.folds > maxFolds {
 		panic(LimitError("nested arithmetic operators; split long expressions with local variables"))
 	}
 
 	for _, operand := range operands {
-		*operand = w.expression(*operand)
+		*operand = r.expression(*operand)
 	}
-	w.arithmeticDepth--
+	r.arithmeticDepth--
 }
 
 // table rewrites a table constructor. The compiler stores list items in groups of
 // lua.FieldsPerFlush, and overwrites a full group if a named field or a call follows it. Later
 // items therefore get explicit keys, and opTable appends the last item, which may expand to any
 // number of values.
-func (w *rewriter) table(e *ast.TableExpr) ast.Expr {
+func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 	var last []ast.Expr
 	if n := len(e.Fields); n > 0 && e.Fields[n-1].Key == nil {
-		last = []ast.Expr{w.expression(e.Fields[n-1].Value)}
+		last = []ast.Expr{r.expression(e.Fields[n-1].Value)}
 		e.Fields = e.Fields[:n-1]
 	}
 
 	items := 0
-	itemCount := func() ast.Expr { return w.expression(at(e, &ast.NumberExpr{Value: strconv.Itoa(items)})) }
+	itemCount := func() ast.Expr { return r.expression(at(e, &ast.NumberExpr{Value: strconv.Itoa(items)})) }
 	for _, f := range e.Fields {
-		f.Value = firstValue(w.expression(f.Value))
+		f.Value = firstValue(r.expression(f.Value))
 		if f.Key != nil {
-			f.Key = callOperator(e, opKey, w.expression(f.Key))
+			f.Key = callOperator(e, opKey, r.expression(f.Key))
 		} else if items++; items >= lua.FieldsPerFlush {
 			f.Key = itemCount()
 		}

@@ -70,7 +70,7 @@ func (e MissingError) Error() string {
 type Failure string
 
 // Error implements error.
-func (e Failure) Error() string { return string(e) }
+func (f Failure) Error() string { return string(f) }
 
 // Env holds everything that a run can observe or affect. All functions must be set. An error from
 // one of them aborts the run.

@@ -21,23 +21,23 @@ const (
 
 // countClosed returns how many of the oldest generations, up to limit, have ended and cannot be
 // renewed through any of the remaining generations.
-func (c state) countClosed(limit int) (n int) {
-	for n < limit && c.generations[n].isEnded {
+func (st state) countClosed(limit int) (n int) {
+	for n < limit && st.generations[n].isEnded {
 		n++
 	}
 
 	for i := n - 1; i >= 0; i-- {
-		if c.generations[i].mayBeRenewedBy(c.generations[n:]) {
+		if st.generations[i].mayBeRenewedBy(st.generations[n:]) {
 			n = i
 		}
 	}
 	return n
 }
 
-// mayBeRenewedBy reports whether a new expiry for one of the later generations could extend to l.
-func (l *generation) mayBeRenewedBy(later []generation) bool {
-	for i := 0; i < len(later) && later[i].created.ms < l.expiresMS; i++ {
-		if later[i].lapsedMS < l.expiresMS && !later[i].follows.Covers(l.expirySet.dot) {
+// mayBeRenewedBy reports whether a new expiry for one of the later generations could extend to g.
+func (g *generation) mayBeRenewedBy(later []generation) bool {
+	for i := 0; i < len(later) && later[i].created.ms < g.expiresMS; i++ {
+		if later[i].lapsedMS < g.expiresMS && !later[i].follows.Covers(g.expirySet.dot) {
 			return true
 		}
 	}
@@ -45,38 +45,38 @@ func (l *generation) mayBeRenewedBy(later []generation) bool {
 }
 
 // pack moves the closed generations into blocks, as far as they fill them.
-func (c *state) pack() {
+func (st *state) pack() {
 	start, size := 0, 0
-	for i := range c.countClosed(len(c.generations)) {
-		if size += c.generations[i].size(); i+1-start == blockGenerations || size >= blockBytes {
-			c.blocks = append(c.blocks, encodeBlock(c.generations[start:i+1]))
+	for i := range st.countClosed(len(st.generations)) {
+		if size += st.generations[i].size(); i+1-start == blockGenerations || size >= blockBytes {
+			st.blocks = append(st.blocks, encodeBlock(st.generations[start:i+1]))
 			start, size = i+1, 0
 		}
 	}
 
-	c.generations = c.generations[start:]
+	st.generations = st.generations[start:]
 }
 
 // unpacked returns all generations, including those in blocks.
-func (c state) unpacked() []generation {
-	if len(c.blocks) == 0 {
-		return c.generations
+func (st state) unpacked() []generation {
+	if len(st.blocks) == 0 {
+		return st.generations
 	}
 
-	all := make([]generation, 0, len(c.blocks)*blockGenerations+len(c.generations))
-	for _, b := range c.blocks {
+	all := make([]generation, 0, len(st.blocks)*blockGenerations+len(st.generations))
+	for _, b := range st.blocks {
 		all = append(all, decodeBlock(b)...)
 	}
-	return append(all, c.generations...)
+	return append(all, st.generations...)
 }
 
 // removePacked removes the fields with these names from the blocks.
-func (c state) removePacked(kind Kind, fields map[string][]byte) {
-	for i, b := range c.blocks {
+func (st state) removePacked(kind Kind, fields map[string][]byte) {
+	for i, b := range st.blocks {
 		if mayHaveAny(b, fields) {
 			packed := state{generations: decodeBlock(b)}
 			packed.remove(kind, fields, math.MaxInt64)
-			c.blocks[i] = encodeBlock(packed.generations)
+			st.blocks[i] = encodeBlock(packed.generations)
 		}
 	}
 }
@@ -127,8 +127,8 @@ func DropGarbage(o, proven object.Object, dot version.Dot, beforeMS int64) (obje
 	return c.sibling(dot, min(beforeMS, o.DeadAtMS())), true
 }
 
-// unpackedStateOf returns the state of o with the generations of its blocks decoded. Reads and edits
-// skip those generations, but [DropGarbage] must compare each of them with the proven state.
+// unpackedStateOf returns the state of o with the generations of its blocks decoded. Reads and
+// edits skip those generations, but [DropGarbage] must compare each with the proven state.
 func unpackedStateOf(o object.Object) state {
 	c := stateOf(o)
 	c.generations, c.blocks = c.unpacked(), nil

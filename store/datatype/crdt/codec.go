@@ -16,14 +16,14 @@ func isEncoded(s *object.Sibling) bool {
 	return s.ContentType == stringStateType || s.ContentType == object.RedisStateType
 }
 
-// contentType returns the content type for c, which tells the store whether it may drop the value
+// contentType returns the content type for st, which tells the store whether it may drop the value
 // once it has expired. A plain string may be dropped, because a renewal holds all of it.
-func (c state) contentType() string {
-	if len(c.blocks) > 0 {
+func (st state) contentType() string {
+	if len(st.blocks) > 0 {
 		return object.RedisStateType
 	}
 
-	for _, l := range c.generations {
+	for _, l := range st.generations {
 		if !l.isPlainString() {
 			return object.RedisStateType
 		}
@@ -41,7 +41,7 @@ const defaultExpiryBit Kind = 1 << 4
 // expiresBit is set in the encoded kind of a generation that expires.
 const expiresBit Kind = 1 << 3
 
-// encode returns the encoding of c. Times and dots are encoded with [Deltas], which are reset for
+// encode returns the encoding of st. Times and dots are encoded with [Deltas], which are reset for
 // each block. Other numbers are zigzag varints, and lists and byte strings are prefixed with their
 // length:
 //
@@ -51,22 +51,22 @@ const expiresBit Kind = 1 << 3
 //	            seen:dots, entries, [expiresMS]
 //	entry       name, written:timestamp, then 0 and the value, or 1 and the sum
 //	timestamp   ms, dot
-func (c state) encode() []byte {
+func (st state) encode() []byte {
 	const typicalGenerationBytes = 48
-	size := (1 + len(c.generations)) * typicalGenerationBytes
-	for _, block := range c.blocks {
+	size := (1 + len(st.generations)) * typicalGenerationBytes
+	for _, block := range st.blocks {
 		size += len(block) + binary.MaxVarintLen32
 	}
 
 	b := make([]byte, 1, size)
-	if len(c.blocks) > 0 {
+	if len(st.blocks) > 0 {
 		b[0] = object.GarbageFlag
 	}
 
 	var d Deltas
-	b = d.appendGenerations(d.appendTimestamp(b, c.floor), c.generations)
-	b = appendInt(b, len(c.blocks))
-	for _, block := range c.blocks {
+	b = d.appendGenerations(d.appendTimestamp(b, st.floor), st.generations)
+	b = appendInt(b, len(st.blocks))
+	for _, block := range st.blocks {
 		b = appendBytes(b, block)
 	}
 	return b

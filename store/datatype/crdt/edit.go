@@ -225,9 +225,9 @@ func (e *Edit) byName() map[string][]byte {
 
 // keepOnly clears the unexpired generations that are not of the given kind. Reads already
 // ignore them, and a later edit must not make them visible.
-func (c *state) keepOnly(kind Kind, nowMS int64) {
-	for i := range c.generations {
-		if l := &c.generations[i]; l.kind != kind && !l.expired(nowMS) {
+func (st *state) keepOnly(kind Kind, nowMS int64) {
+	for i := range st.generations {
+		if l := &st.generations[i]; l.kind != kind && !l.expired(nowMS) {
 			l.entries = nil
 		}
 	}
@@ -235,29 +235,29 @@ func (c *state) keepOnly(kind Kind, nowMS int64) {
 
 // longestLived returns the visible generation that expires last, or nil if the key is absent. It
 // returns a restored generation only if there is no other, because any SET or DEL ends it.
-func (c *state) longestLived(nowMS int64) (best *generation) {
-	for i, l := range slices.Backward(c.generations) {
+func (st *state) longestLived(nowMS int64) (best *generation) {
+	for i, l := range slices.Backward(st.generations) {
 		if len(l.entries) == 0 || l.expired(nowMS) {
 			continue
 		}
 
 		if best == nil || !l.isRestored() && object.LaterExpiry(best.expiresMS, l.expiresMS) != best.expiresMS {
-			best = &c.generations[i]
+			best = &st.generations[i]
 		}
 	}
 	return best
 }
 
 // openGeneration returns the generation to which e should add its entries. It starts a new
-// generation if the key is absent. seen is the vector of the object that holds c.
-func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS int64) *generation {
-	if l := c.longestLived(nowMS); l != nil {
+// generation if the key is absent. seen is the vector of the object that holds st.
+func (st *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS int64) *generation {
+	if l := st.longestLived(nowMS); l != nil {
 		return l
 	}
 
 	var follows version.Vector
-	if len(c.generations) > 0 {
-		last := &c.generations[len(c.generations)-1]
+	if len(st.generations) > 0 {
+		last := &st.generations[len(st.generations)-1]
 		if last.kind == e.Kind && !last.expired(nowMS) {
 			// The key is empty only because all its fields were removed. Reuse the generation,
 			// because replacing it would discard concurrent additions.
@@ -270,7 +270,7 @@ func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS
 		follows = seen
 	}
 
-	c.generations = append(c.generations, generation{
+	st.generations = append(st.generations, generation{
 		created:         at,
 		kind:            e.Kind,
 		expiresMS:       e.ExpiresMS,
@@ -279,21 +279,21 @@ func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS
 		follows:         follows,
 	})
 
-	return &c.generations[len(c.generations)-1]
+	return &st.generations[len(st.generations)-1]
 }
 
 // remove removes the fields with these names, and returns how many were visible. It includes the
 // expired generations, so that a renewal does not bring back a removed or overwritten field.
-func (c *state) remove(kind Kind, fields map[string][]byte, nowMS int64) int {
-	c.removePacked(kind, fields)
+func (st *state) remove(kind Kind, fields map[string][]byte, nowMS int64) int {
+	st.removePacked(kind, fields)
 
 	found := map[string]bool{}
-	for i, l := range c.generations {
+	for i, l := range st.generations {
 		if l.kind != kind {
 			continue
 		}
 
-		c.generations[i].entries = slices.DeleteFunc(l.entries, func(e entry) bool {
+		st.generations[i].entries = slices.DeleteFunc(l.entries, func(e entry) bool {
 			_, named := fields[e.name]
 			if named && !l.expired(nowMS) {
 				found[e.name] = true
@@ -305,37 +305,37 @@ func (c *state) remove(kind Kind, fields map[string][]byte, nowMS int64) int {
 	return len(found)
 }
 
-func (l *generation) expire(e *Edit, at timestamp) {
+func (g *generation) expire(e *Edit, at timestamp) {
 	if e.IsExpiryDefault { // Within one millisecond, the old expiry could win; see compareExpiry.
-		at.ms = max(at.ms, l.expirySet.ms+1)
+		at.ms = max(at.ms, g.expirySet.ms+1)
 	}
 
-	l.expiresMS = e.ExpiresMS
-	l.isExpiryDefault = e.IsExpiryDefault
-	l.expirySet = l.expirySet.next(at.dot, at.ms)
+	g.expiresMS = e.ExpiresMS
+	g.isExpiryDefault = e.IsExpiryDefault
+	g.expirySet = g.expirySet.next(at.dot, at.ms)
 }
 
-func (l *generation) add(fields map[string][]byte, at timestamp) {
+func (g *generation) add(fields map[string][]byte, at timestamp) {
 	for name, value := range fields {
-		l.entries = append(l.entries, entry{name: name, written: at, value: value})
+		g.entries = append(g.entries, entry{name: name, written: at, value: value})
 	}
-	l.recordWrite(at)
+	g.recordWrite(at)
 }
 
 // increment adds delta to the actor's own sum, which no other actor modifies.
-func (l *generation) increment(name string, delta int64, at timestamp) {
+func (g *generation) increment(name string, delta int64, at timestamp) {
 	isOwn := func(e entry) bool { return e.isCounter && e.name == name && e.written.dot.Actor == at.dot.Actor }
-	if i := slices.IndexFunc(l.entries, isOwn); i >= 0 {
-		l.entries[i].written = at
-		l.entries[i].sum += delta
+	if i := slices.IndexFunc(g.entries, isOwn); i >= 0 {
+		g.entries[i].written = at
+		g.entries[i].sum += delta
 	} else {
-		l.entries = append(l.entries, entry{name: name, written: at, isCounter: true, sum: delta})
+		g.entries = append(g.entries, entry{name: name, written: at, isCounter: true, sum: delta})
 	}
-	l.recordWrite(at)
+	g.recordWrite(at)
 }
 
 // recordWrite restores the invariants of a generation after entries were added.
-func (l *generation) recordWrite(at timestamp) {
-	l.seen = l.seen.With(at.dot)
-	slices.SortFunc(l.entries, byField)
+func (g *generation) recordWrite(at timestamp) {
+	g.seen = g.seen.With(at.dot)
+	slices.SortFunc(g.entries, byField)
 }

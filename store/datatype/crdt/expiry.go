@@ -10,8 +10,8 @@ import (
 	"starling/store/version"
 )
 
-func (l *generation) expired(nowMS int64) bool {
-	return l.isEnded || l.expiresMS != 0 && l.expiresMS <= nowMS
+func (g *generation) expired(nowMS int64) bool {
+	return g.isEnded || g.expiresMS != 0 && g.expiresMS <= nowMS
 }
 
 // compareExpiryTimes orders two expiry times, of which 0 means never.
@@ -22,14 +22,14 @@ func compareExpiryTimes(aMS, bMS int64) int {
 // compareExpiry orders two expiries, of which the greater wins in a join. Renewals of a default
 // expiry share the millisecond in which it was first set. They are ordered by their expiry times,
 // and lose to any expiry that a client has set since.
-func (l *generation) compareExpiry(other *generation) int {
-	order := l.expirySet.compare(other.expirySet)
+func (g *generation) compareExpiry(other *generation) int {
+	order := g.expirySet.compare(other.expirySet)
 	switch {
-	case l.expirySet.ms != other.expirySet.ms || l.expirySet.isRestored():
+	case g.expirySet.ms != other.expirySet.ms || g.expirySet.isRestored():
 		return order
-	case l.isExpiryDefault && other.isExpiryDefault:
-		return cmp.Or(compareExpiryTimes(l.expiresMS, other.expiresMS), order)
-	case l.isExpiryDefault:
+	case g.isExpiryDefault && other.isExpiryDefault:
+		return cmp.Or(compareExpiryTimes(g.expiresMS, other.expiresMS), order)
+	case g.isExpiryDefault:
 		return -1
 	case other.isExpiryDefault:
 		return +1
@@ -40,25 +40,25 @@ func (l *generation) compareExpiry(other *generation) int {
 
 // renewDefault extends a default expiry on behalf of the write dot. Recording the dot keeps
 // markEnded from ending the generation if another replica has missed the renewal.
-func (l *generation) renewDefault(expiresMS int64, dot version.Dot) {
-	if l.isExpiryDefault && compareExpiryTimes(expiresMS, l.expiresMS) > 0 {
-		l.expiresMS = expiresMS
-		l.expirySet = timestamp{max(l.expirySet.ms, 0), dot} // The expiry no longer counts as restored.
+func (g *generation) renewDefault(expiresMS int64, dot version.Dot) {
+	if g.isExpiryDefault && compareExpiryTimes(expiresMS, g.expiresMS) > 0 {
+		g.expiresMS = expiresMS
+		g.expirySet = timestamp{max(g.expirySet.ms, 0), dot} // The expiry no longer counts as restored.
 	}
 }
 
 // setExpiry applies the expiry of an [Expire] edit, or the default expiry of any other edit, to the
 // generations that have not expired.
-func (c state) setExpiry(e *Edit, at timestamp, nowMS int64) {
+func (st state) setExpiry(e *Edit, at timestamp, nowMS int64) {
 	var lapsedMS int64
-	for _, l := range c.generations {
+	for _, l := range st.generations {
 		if l.expiresMS <= nowMS {
 			lapsedMS = max(lapsedMS, l.expiresMS)
 		}
 	}
 
-	for i := range c.generations {
-		if l := &c.generations[i]; !l.expired(nowMS) {
+	for i := range st.generations {
+		if l := &st.generations[i]; !l.expired(nowMS) {
 			if e.Verb == Expire {
 				l.expire(e, at)
 			} else {
@@ -72,39 +72,39 @@ func (c state) setExpiry(e *Edit, at timestamp, nowMS int64) {
 	}
 }
 
-// renews reports whether the expiry of l extends to other, which expires during the lifetime of l.
-// A later command must have given l a longer lifetime.
-func (l *generation) renews(other *generation) bool {
+// renews reports whether the expiry of g extends to other, which expires during the lifetime of g.
+// A later command must have given g a longer lifetime.
+func (g *generation) renews(other *generation) bool {
 	switch {
-	case l.kind != other.kind || len(l.entries) == 0:
+	case g.kind != other.kind || len(g.entries) == 0:
 		return false
-	case l.isRestored() || other.isRestored(): // See AdoptExpiry.
+	case g.isRestored() || other.isRestored(): // See AdoptExpiry.
 		return false
-	case other.follows.Covers(l.expirySet.dot): // l had ended when other was created.
+	case other.follows.Covers(g.expirySet.dot): // g had ended when other was created.
 		return false
-	case other.isPlainString() || l.follows.Covers(other.expirySet.dot):
+	case other.isPlainString() || g.follows.Covers(other.expirySet.dot):
 		return false
-	case l.isExpiryDefault:
-		return other.isExpiryDefault && compareExpiryTimes(l.expiresMS, other.expiresMS) > 0
+	case g.isExpiryDefault:
+		return other.isExpiryDefault && compareExpiryTimes(g.expiresMS, other.expiresMS) > 0
 	}
 
-	return l.expirySet != l.created && l.compareExpiry(other) > 0 &&
-		object.LaterExpiry(l.expiresMS, other.expiresMS) != other.expiresMS
+	return g.expirySet != g.created && g.compareExpiry(other) > 0 &&
+		object.LaterExpiry(g.expiresMS, other.expiresMS) != other.expiresMS
 }
 
 // spreadRenewals applies each renewal to the generations that its replica had not received, because
 // EXPIRE applies to the whole key. A renewed generation can in turn renew an older generation.
-func (c state) spreadRenewals() {
-	for changed := c.hasOverlap(); changed; {
-		changed = c.spreadOnce()
+func (st state) spreadRenewals() {
+	for changed := st.hasOverlap(); changed; {
+		changed = st.spreadOnce()
 	}
 }
 
 // hasOverlap reports whether any generation may renew another. Usually each generation has expired
 // before the next was created.
-func (c state) hasOverlap() bool {
-	for i := 1; i < len(c.generations); i++ {
-		l, next := &c.generations[i-1], &c.generations[i]
+func (st state) hasOverlap() bool {
+	for i := 1; i < len(st.generations); i++ {
+		l, next := &st.generations[i-1], &st.generations[i]
 		if l.expiresMS == 0 || l.expiresMS > next.created.ms ||
 			next.expiresMS != 0 && next.expiresMS < next.created.ms {
 			return true
@@ -115,10 +115,10 @@ func (c state) hasOverlap() bool {
 
 // spreadOnce renews each generation at most once, and reports whether it has renewed any. A long
 // partition can leave thousands of generations, so it must not compare all pairs.
-func (c state) spreadOnce() (changed bool) {
-	waiting := make([]*generation, len(c.generations))
+func (st state) spreadOnce() (changed bool) {
+	waiting := make([]*generation, len(st.generations))
 	for i := range waiting {
-		waiting[i] = &c.generations[i]
+		waiting[i] = &st.generations[i]
 	}
 	slices.SortStableFunc(waiting, func(a, b *generation) int { return cmp.Compare(a.expiresMS, b.expiresMS) })
 
@@ -126,7 +126,7 @@ func (c state) spreadOnce() (changed bool) {
 		return sort.Search(len(waiting), func(i int) bool { return waiting[i].expiresMS > ms })
 	}
 
-	for _, l := range slices.Backward(c.generations) {
+	for _, l := range slices.Backward(st.generations) {
 		start := expiringAfter(max(l.created.ms, l.lapsedMS))
 		end := max(start, expiringAfter(cmp.Or(l.expiresMS, math.MaxInt64)-1))
 
@@ -145,31 +145,31 @@ func (c state) spreadOnce() (changed bool) {
 	return changed
 }
 
-// inheritExpiry gives l the expiry of a generation that renews it.
-func (l *generation) inheritExpiry(from *generation) {
+// inheritExpiry gives g the expiry of a generation that renews it.
+func (g *generation) inheritExpiry(from *generation) {
 	if from.isExpiryDefault {
-		l.renewDefault(from.expiresMS, from.expirySet.dot)
+		g.renewDefault(from.expiresMS, from.expirySet.dot)
 		return
 	}
 
-	l.expiresMS = from.expiresMS
-	l.isExpiryDefault = false
-	l.expirySet = from.expirySet
+	g.expiresMS = from.expiresMS
+	g.isExpiryDefault = false
+	g.expirySet = from.expirySet
 }
 
 // markEnded sets isEnded in every generation.
-func (c state) markEnded() {
+func (st state) markEnded() {
 	var followed version.Vector
-	for i := len(c.generations) - 1; i >= 0; i-- {
-		l := &c.generations[i]
+	for i := len(st.generations) - 1; i >= 0; i-- {
+		l := &st.generations[i]
 		l.isEnded = followed.Covers(l.expirySet.dot)
 		followed = version.Merge(followed, l.follows)
 	}
 }
 
 // size returns the approximate size of the entries in bytes.
-func (l *generation) size() (n int) {
-	for _, e := range l.entries {
+func (g *generation) size() (n int) {
+	for _, e := range g.entries {
 		n += minEntryBytes + len(e.name) + len(e.value)
 	}
 	return n

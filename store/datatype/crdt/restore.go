@@ -13,14 +13,14 @@ import (
 // that a client made in this bucket, whatever the two clusters' clocks said.
 const restoredOffsetMS = 1 << 48
 
-func (s timestamp) isRestored() bool { return s.ms < 0 }
+func (ts timestamp) isRestored() bool { return ts.ms < 0 }
 
 // wallMS returns the time of the write in Unix milliseconds.
-func (s timestamp) wallMS() int64 {
-	if s.isRestored() {
-		return s.ms + restoredOffsetMS
+func (ts timestamp) wallMS() int64 {
+	if ts.isRestored() {
+		return ts.ms + restoredOffsetMS
 	}
-	return s.ms
+	return ts.ms
 }
 
 // restoredGeneration returns the timestamp of the generation that all contributions of one kind
@@ -142,8 +142,8 @@ func fieldOverflows(entries []entry) bool {
 }
 
 // liveEntries returns the entries of the unexpired generations of one kind, sorted by byField.
-func (c state) liveEntries(kind Kind, nowMS int64) (entries []entry) {
-	for _, l := range c.generations {
+func (st state) liveEntries(kind Kind, nowMS int64) (entries []entry) {
+	for _, l := range st.generations {
 		if l.kind == kind && !l.expired(nowMS) {
 			entries = append(entries, l.entries...)
 		}

@@ -13,14 +13,14 @@ type timestamp struct {
 	dot version.Dot
 }
 
-func (s timestamp) compare(t timestamp) int {
-	return cmp.Or(cmp.Compare(s.ms, t.ms), s.dot.Compare(t.dot))
+func (ts timestamp) compare(t timestamp) int {
+	return cmp.Or(cmp.Compare(ts.ms, t.ms), ts.dot.Compare(t.dot))
 }
 
-// next returns the timestamp for a write that must be ordered after s.
-func (s timestamp) next(dot version.Dot, nowMS int64) timestamp {
-	t := timestamp{max(s.ms, nowMS), dot}
-	if t.compare(s) <= 0 {
+// next returns the timestamp for a write that must be ordered after ts.
+func (ts timestamp) next(dot version.Dot, nowMS int64) timestamp {
+	t := timestamp{max(ts.ms, nowMS), dot}
+	if t.compare(ts) <= 0 {
 		t.ms++
 	}
 	return t
@@ -64,12 +64,12 @@ type entry struct {
 	sum       int64
 }
 
-// isPlainString reports whether l holds the value of a SET without any increments.
-func (l *generation) isPlainString() bool {
-	return l.kind == String && len(l.entries) == 1 && !l.entries[0].isCounter
+// isPlainString reports whether g holds the value of a SET without any increments.
+func (g *generation) isPlainString() bool {
+	return g.kind == String && len(g.entries) == 1 && !g.entries[0].isCounter
 }
 
-func (l *generation) isRestored() bool { return l.created == restoredGeneration(l.kind) }
+func (g *generation) isRestored() bool { return g.created == restoredGeneration(g.kind) }
 
 func byField(a, b entry) int {
 	return cmp.Or(cmp.Compare(a.name, b.name), a.written.compare(b.written))
@@ -77,12 +77,12 @@ func byField(a, b entry) int {
 
 func byCreation(a, b generation) int { return a.created.compare(b.created) }
 
-// newest returns the timestamp that a write must exceed to replace all of c.
-func (c state) newest() timestamp {
-	if len(c.generations) == 0 {
-		return c.floor
+// newest returns the timestamp that a write must exceed to replace all of st.
+func (st state) newest() timestamp {
+	if len(st.generations) == 0 {
+		return st.floor
 	}
-	return c.generations[len(c.generations)-1].created
+	return st.generations[len(st.generations)-1].created
 }
 
 // stateOf returns the state of an object, with all renewals applied. Only the bytes of values share
@@ -135,21 +135,21 @@ func siblingState(s *object.Sibling) state {
 }
 
 // sibling is the inverse of siblingState.
-func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
-	c.markEnded()
-	c.pack()
+func (st state) sibling(dot version.Dot, nowMS int64) object.Sibling {
+	st.markEnded()
+	st.pack()
 
 	// Use the floor as the modification time, because only that time remains when the store drops
 	// the value. An empty state expires immediately, so that its key is purged.
 	s := object.Sibling{
 		Dot:         dot,
-		ModifiedMS:  c.floor.ms,
+		ModifiedMS:  st.floor.ms,
 		ExpiresMS:   nowMS,
-		ContentType: c.contentType(),
-		Value:       c.encode(),
+		ContentType: st.contentType(),
+		Value:       st.encode(),
 	}
 
-	for _, l := range c.generations {
+	for _, l := range st.generations {
 		if len(l.entries) > 0 && !l.isEnded {
 			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, l.expiresMS)
 		}

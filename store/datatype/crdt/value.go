@@ -93,10 +93,10 @@ func ExpiryTimes(o object.Object) (times []int64) {
 	return times
 }
 
-func (c state) read(nowMS int64) (v Value) {
+func (st state) read(nowMS int64) (v Value) {
 	var entries []entry
 	isSorted := true
-	for _, l := range slices.Backward(c.generations) {
+	for _, l := range slices.Backward(st.generations) {
 		switch {
 		case len(l.entries) == 0 || l.expired(nowMS):
 		case v.Kind == None:

@@ -70,36 +70,36 @@ func New(rand io.Reader, reserve func(next uint64)) *Set {
 
 // StartAt sets the first sequence number of this boot. Before any dot is assigned, the caller must
 // durably reserve all numbers below limit.
-func (a *Set) StartAt(next uint64) (limit uint64) {
-	a.next, a.limit = next, next+sequenceBlock
-	return a.limit
+func (s *Set) StartAt(next uint64) (limit uint64) {
+	s.next, s.limit = next, next+sequenceBlock
+	return s.limit
 }
 
 // CreatedCount returns the number of actors that have been created in this boot.
-func (a *Set) CreatedCount() uint64 { return a.created.Load() }
+func (s *Set) CreatedCount() uint64 { return s.created.Load() }
 
 // NextDot returns a new dot for a data row of the partition. storedVector is the version vector of
 // the stored object, and remoteVector is the causal context that the writer sent. The caller may
 // also use the given number of extra dots that follow the result.
-func (a *Set) NextDot(
+func (s *Set) NextDot(
 	row []byte, partition uint32, storedVector, remoteVector version.Vector, extra int,
 ) (version.Dot, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	t, ok := a.byPartition[partition]
-	if !ok || (t.inherited && !a.confirmed) || a.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
-		actor, err := a.newActor(storedVector, remoteVector)
+	t, ok := s.byPartition[partition]
+	if !ok || (t.inherited && !s.confirmed) || s.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
+		actor, err := s.newActor(storedVector, remoteVector)
 		if err != nil {
 			return version.Dot{}, err
 		}
 		t = partitionActor{actor: actor}
-		a.byPartition[partition] = t
+		s.byPartition[partition] = t
 	}
 
-	dot := version.Dot{Actor: t.actor, Seq: a.nextSequence()}
+	dot := version.Dot{Actor: t.actor, Seq: s.nextSequence()}
 	for range extra {
-		a.nextSequence()
+		s.nextSequence()
 	}
 	return dot, nil
 }
@@ -107,33 +107,33 @@ func (a *Set) NextDot(
 // NextHintDot returns a new dot for a hint row. It reuses the row's previous actor only if the row
 // still contains the last dot of that actor, which proves that none of the actor's writes were
 // lost. The caller must call RecordHintDot after it has written the dot to the row.
-func (a *Set) NextHintDot(
+func (s *Set) NextHintDot(
 	row []byte, partition uint32, storedVector, remoteVector version.Vector,
 ) (version.Dot, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	last, ok := a.hintDots[a.rowID(row)]
+	last, ok := s.hintDots[s.rowID(row)]
 	if !ok || storedVector.Max(last.Actor) != last.Seq || HasLostWrites(last.Actor, storedVector, remoteVector) {
-		data := version.Vector{{Actor: a.byPartition[partition].actor, Seq: 1}}
-		actor, err := a.newActor(storedVector, remoteVector, data)
+		data := version.Vector{{Actor: s.byPartition[partition].actor, Seq: 1}}
+		actor, err := s.newActor(storedVector, remoteVector, data)
 		if err != nil {
 			return version.Dot{}, err
 		}
 		last.Actor = actor
 	}
 
-	if invariant.Enabled && last.Actor == a.byPartition[partition].actor {
+	if invariant.Enabled && last.Actor == s.byPartition[partition].actor {
 		invariant.Failf("actors: a hint shares the actor %v with its partition", last.Actor)
 	}
-	return version.Dot{Actor: last.Actor, Seq: a.nextSequence()}, nil
+	return version.Dot{Actor: last.Actor, Seq: s.nextSequence()}, nil
 }
 
 // RecordHintDot records d as the last dot assigned in a hint row.
-func (a *Set) RecordHintDot(row []byte, d version.Dot) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	recordDot(a.hintDots, maxHintActors, a.rowID(row), d)
+func (s *Set) RecordHintDot(row []byte, d version.Dot) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	recordDot(s.hintDots, maxHintActors, s.rowID(row), d)
 }
 
 // recordDot sets dots[id] to d. If dots already has limit entries, it evicts an arbitrary one.
@@ -150,30 +150,30 @@ func recordDot(dots map[uint64]version.Dot, limit int, id uint64, d version.Dot)
 
 // RecordPurge records that a data row is being purged, so that the missing writes are not later
 // mistaken for data loss. storedVector is the version vector of the purged object.
-func (a *Set) RecordPurge(row []byte, partition uint32, storedVector version.Vector) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (s *Set) RecordPurge(row []byte, partition uint32, storedVector version.Vector) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	t := a.byPartition[partition]
+	t := s.byPartition[partition]
 	d := version.Dot{Actor: t.actor, Seq: storedVector.Max(t.actor)}
-	id := a.rowID(row)
-	if last := a.purgedDots[id]; d.Seq > 0 && (last.Actor != d.Actor || last.Seq < d.Seq) {
-		recordDot(a.purgedDots, maxPurged, id, d)
+	id := s.rowID(row)
+	if last := s.purgedDots[id]; d.Seq > 0 && (last.Actor != d.Actor || last.Seq < d.Seq) {
+		recordDot(s.purgedDots, maxPurged, id, d)
 	}
 }
 
 // DropHint retires the actor of a hint row.
-func (a *Set) DropHint(row []byte) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.hintDots, a.rowID(row))
+func (s *Set) DropHint(row []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.hintDots, s.rowID(row))
 }
 
 // rowID returns a hash that identifies a row. The hash is seeded, so clients cannot force
 // collisions. If two hint rows collide by chance, they only keep replacing each other's actors. If
 // a data row collides with a purged one, hasLostDataWrites could miss a lost write. The probability
 // is at most 2^-48 per loss.
-func (a *Set) rowID(row []byte) uint64 { return maphash.Bytes(a.seed, row) }
+func (s *Set) rowID(row []byte) uint64 { return maphash.Bytes(s.seed, row) }
 
 // HasLostWrites reports whether remoteVector includes a write by actor that is missing from
 // storedVector, the version vector of the stored object.
@@ -184,69 +184,69 @@ func HasLostWrites(actor version.Actor, storedVector, remoteVector version.Vecto
 // hasLostDataWrites is like HasLostWrites, but for a data row, which may have been purged. Writes
 // from before the purge do not count as lost, because they were deleted or superseded, and any
 // object that still covers them records that.
-func (a *Set) hasLostDataWrites(row []byte, actor version.Actor, storedVector, remoteVector version.Vector) bool {
+func (s *Set) hasLostDataWrites(row []byte, actor version.Actor, storedVector, remoteVector version.Vector) bool {
 	if !HasLostWrites(actor, storedVector, remoteVector) {
 		return false
 	}
 
-	last := a.purgedDots[a.rowID(row)]
+	last := s.purgedDots[s.rowID(row)]
 	return last.Actor != actor || remoteVector.Max(actor) > last.Seq
 }
 
 // Observe checks remoteVector, the version vector of an object from another replica. If it includes
 // a write by the partition's actor that this store has lost, Observe retires the actor.
-func (a *Set) Observe(row []byte, partition uint32, storedVector, remoteVector version.Vector) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if t, ok := a.byPartition[partition]; ok && a.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
+func (s *Set) Observe(row []byte, partition uint32, storedVector, remoteVector version.Vector) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t, ok := s.byPartition[partition]; ok && s.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
 		invariant.Rare("store: a merge shows that an actor has lost writes")
-		delete(a.byPartition, partition)
+		delete(s.byPartition, partition)
 	}
 }
 
 // Drop retires the actor of a partition.
-func (a *Set) Drop(partition uint32) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.byPartition, partition)
+func (s *Set) Drop(partition uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.byPartition, partition)
 }
 
 // ListActive returns the actors that may assign dots to keys of the partition, in no particular
 // order.
-func (a *Set) ListActive(partition uint32) []version.Actor {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (s *Set) ListActive(partition uint32) []version.Actor {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	list := make([]version.Actor, 0, 1+len(a.hintDots))
-	if t, ok := a.byPartition[partition]; ok {
+	list := make([]version.Actor, 0, 1+len(s.hintDots))
+	if t, ok := s.byPartition[partition]; ok {
 		list = append(list, t.actor)
 	}
 
-	for _, d := range a.hintDots {
+	for _, d := range s.hintDots {
 		list = append(list, d.Actor)
 	}
 	return list
 }
 
 // Confirm allows inherited actors to assign dots.
-func (a *Set) Confirm() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.confirmed = true
+func (s *Set) Confirm() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.confirmed = true
 }
 
 // newActor generates a random actor that occurs in none of the vectors. A chance collision is
 // negligible. The check protects against a random source that repeats itself.
-func (a *Set) newActor(vectors ...version.Vector) (version.Actor, error) {
+func (s *Set) newActor(vectors ...version.Vector) (version.Actor, error) {
 	var b [8]byte
 	for {
-		if _, err := io.ReadFull(a.rand, b[:]); err != nil {
+		if _, err := io.ReadFull(s.rand, b[:]); err != nil {
 			return 0, fmt.Errorf("store: generating an actor ID: %w", err)
 		}
 		actor := version.Actor(binary.BigEndian.Uint64(b[:]))
 		known := slices.ContainsFunc(vectors, func(v version.Vector) bool { return v.Max(actor) > 0 })
 		if actor != 0 && !known {
-			a.created.Add(1)
+			s.created.Add(1)
 			return actor, nil
 		}
 	}
@@ -254,37 +254,37 @@ func (a *Set) newActor(vectors ...version.Vector) (version.Actor, error) {
 
 // nextSequence returns the next sequence number, which is an internal counter multiplied by
 // [version.SeqStep]. When the reserved block is used up, it durably reserves another block first.
-func (a *Set) nextSequence() uint64 {
-	if a.next == a.limit {
-		a.reserve(a.limit + sequenceBlock)
-		a.limit += sequenceBlock
+func (s *Set) nextSequence() uint64 {
+	if s.next == s.limit {
+		s.reserve(s.limit + sequenceBlock)
+		s.limit += sequenceBlock
 	}
 
-	if invariant.Enabled && a.next >= a.limit {
-		invariant.Failf("actors: the sequence number %d is not reserved on disk", a.next)
+	if invariant.Enabled && s.next >= s.limit {
+		invariant.Failf("actors: the sequence number %d is not reserved on disk", s.next)
 	}
-	a.next++
-	return (a.next - 1) * version.SeqStep
+	s.next++
+	return (s.next - 1) * version.SeqStep
 }
 
 // ReservedLimit returns the first sequence number that is not reserved.
-func (a *Set) ReservedLimit() uint64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.limit
+func (s *Set) ReservedLimit() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.limit
 }
 
 const partitionActorBytes = 4 + 8
 
 // Encode serializes the actors that may be reused after a clean shutdown. It omits inherited actors
 // that were never confirmed, because another copy of the data directory may have used them since.
-func (a *Set) Encode() []byte {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (s *Set) Encode() []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	b := make([]byte, 0, len(a.byPartition)*partitionActorBytes)
-	for p, t := range a.byPartition {
-		if t.inherited && !a.confirmed {
+	b := make([]byte, 0, len(s.byPartition)*partitionActorBytes)
+	for p, t := range s.byPartition {
+		if t.inherited && !s.confirmed {
 			continue
 		}
 		b = binary.BigEndian.AppendUint32(b, p)
@@ -295,14 +295,14 @@ func (a *Set) Encode() []byte {
 }
 
 // Inherit loads the actors that the last clean shutdown saved.
-func (a *Set) Inherit(b []byte) error {
+func (s *Set) Inherit(b []byte) error {
 	if len(b)%partitionActorBytes != 0 {
 		return fmt.Errorf("%w: saved actor list has an invalid length of %d bytes", base.ErrCorrupt, len(b))
 	}
 
 	for ; len(b) > 0; b = b[partitionActorBytes:] {
 		actor := version.Actor(binary.BigEndian.Uint64(b[4:]))
-		a.byPartition[binary.BigEndian.Uint32(b)] = partitionActor{actor: actor, inherited: true}
+		s.byPartition[binary.BigEndian.Uint32(b)] = partitionActor{actor: actor, inherited: true}
 	}
 	return nil
 }

@@ -42,9 +42,9 @@ type Stripe struct {
 
 // Init sizes an empty cache for a stripe whose share of all cache memory is the given number of
 // bytes. The cache calls reserve to take the memory for its tags from Pebble's block cache.
-func (c *Stripe) Init(bytes int64, reserve func(bytes int) (release func())) {
-	c.limit = int(bytes / rowCacheShare)
-	c.hashes = hashCache{maxSets: int(bytes / hashCacheShare / setBytes), reserve: reserve}
+func (s *Stripe) Init(bytes int64, reserve func(bytes int) (release func())) {
+	s.limit = int(bytes / rowCacheShare)
+	s.hashes = hashCache{maxSets: int(bytes / hashCacheShare / setBytes), reserve: reserve}
 }
 
 // Generation is incremented at the start and at the end of each change to a stripe, so it is odd
@@ -68,18 +68,18 @@ func (r Row) value() []byte { return r.data[r.keyBytes:] }
 func (r Row) cost() int     { return cap(r.data) + cachedRowOverhead }
 
 // CopyOf copies a row, unless it is too large for the cache.
-func (c *Stripe) CopyOf(key, value []byte) Row {
-	if len(key)+len(value)+cachedRowOverhead > c.limit/minCachedRows {
+func (s *Stripe) CopyOf(key, value []byte) Row {
+	if len(key)+len(value)+cachedRowOverhead > s.limit/minCachedRows {
 		return Row{}
 	}
 	return Row{bytes.Join([][]byte{key, value}, nil), len(key)}
 }
 
 // Get returns the value of a row, or nil, and the generation to pass to Fill.
-func (c *Stripe) Get(hash uint64, key []byte) ([]byte, Generation) {
-	c.mu.Lock()
-	r, gen := c.rows[hash], c.gen
-	c.mu.Unlock()
+func (s *Stripe) Get(hash uint64, key []byte) ([]byte, Generation) {
+	s.mu.Lock()
+	r, gen := s.rows[hash], s.gen
+	s.mu.Unlock()
 	if gen.IsChanging() || !bytes.Equal(r.data[:r.keyBytes], key) {
 		return nil, gen
 	}
@@ -87,106 +87,106 @@ func (c *Stripe) Get(hash uint64, key []byte) ([]byte, Generation) {
 }
 
 // Has reports whether the cache contains the tag t. It returns false during a change.
-func (c *Stripe) Has(t Tag) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return !c.gen.IsChanging() && c.hashes.has(t)
+func (s *Stripe) Has(t Tag) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.gen.IsChanging() && s.hashes.has(t)
 }
 
 // Fill caches a row that was read from Pebble, and its tag. gen is the generation that Get returned
 // before the read. If the stripe may have changed since then, Fill does nothing.
-func (c *Stripe) Fill(hash uint64, r Row, t Tag, gen Generation) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if gen == c.gen && !gen.IsChanging() {
-		c.set(hash, r)
-		c.hashes.add(t)
+func (s *Stripe) Fill(hash uint64, r Row, t Tag, gen Generation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if gen == s.gen && !gen.IsChanging() {
+		s.set(hash, r)
+		s.hashes.add(t)
 	}
 }
 
 // Begin marks the start of a change. Lookups miss until End or EndBulkChange is called.
-func (c *Stripe) Begin() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.gen++
+func (s *Stripe) Begin() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.gen++
 }
 
 // End completes a change to one row. It caches r, and replaces the row's old tag (from) with its
 // new tag (to). If r is zero, the row is evicted.
-func (c *Stripe) End(hash uint64, r Row, from, to Tag) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.gen++
-	c.set(hash, r)
-	c.hashes.remove(from)
-	c.hashes.add(to)
+func (s *Stripe) End(hash uint64, r Row, from, to Tag) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.gen++
+	s.set(hash, r)
+	s.hashes.remove(from)
+	s.hashes.add(to)
 }
 
 // EndBulkChange completes a change to any number of rows. The caller must have evicted all of them
 // since calling Begin.
-func (c *Stripe) EndBulkChange() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.gen++
+func (s *Stripe) EndBulkChange() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.gen++
 }
 
 // Evict evicts a row and its tag.
-func (c *Stripe) Evict(hash uint64, t Tag) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.remove(hash)
-	c.hashes.remove(t)
+func (s *Stripe) Evict(hash uint64, t Tag) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.remove(hash)
+	s.hashes.remove(t)
 }
 
 // EvictRows evicts all rows, but keeps the tags.
-func (c *Stripe) EvictRows() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.rows, c.bytes = nil, 0
+func (s *Stripe) EvictRows() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rows, s.bytes = nil, 0
 }
 
 // EvictAll empties the cache.
-func (c *Stripe) EvictAll() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.rows, c.bytes = nil, 0
-	c.hashes.clear()
+func (s *Stripe) EvictAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rows, s.bytes = nil, 0
+	s.hashes.clear()
 }
 
-func (c *Stripe) set(hash uint64, r Row) {
-	c.remove(hash)
+func (s *Stripe) set(hash uint64, r Row) {
+	s.remove(hash)
 	if r.data == nil {
 		return
 	}
 
-	c.bytes += r.cost()
-	if c.bytes > c.limit {
+	s.bytes += r.cost()
+	if s.bytes > s.limit {
 		// Evict random rows. This needs no bookkeeping on a cache hit, and an evicted hot row costs
 		// only one miss.
-		for victim := range c.rows {
-			c.remove(victim)
-			if c.bytes <= c.limit {
+		for victim := range s.rows {
+			s.remove(victim)
+			if s.bytes <= s.limit {
 				break
 			}
 		}
 	}
 
-	if c.rows == nil {
-		c.rows = make(map[uint64]Row)
+	if s.rows == nil {
+		s.rows = make(map[uint64]Row)
 	}
-	c.rows[hash] = r
+	s.rows[hash] = r
 }
 
-func (c *Stripe) remove(hash uint64) {
-	if r, ok := c.rows[hash]; ok {
-		c.bytes -= r.cost()
-		delete(c.rows, hash)
+func (s *Stripe) remove(hash uint64) {
+	if r, ok := s.rows[hash]; ok {
+		s.bytes -= r.cost()
+		delete(s.rows, hash)
 	}
 }
 
 // DataBytes returns the size of the cached keys and values.
-func (c *Stripe) DataBytes() int64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return int64(c.bytes - len(c.rows)*cachedRowOverhead)
+func (s *Stripe) DataBytes() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return int64(s.bytes - len(s.rows)*cachedRowOverhead)
 }

@@ -54,42 +54,42 @@ func IsSystemError(err error) bool { return errors.As(err, new(syscall.Errno)) }
 
 // Record remembers err if it indicates a faulty disk. A lack of space or of file descriptors is
 // reported separately, and a file may be missing because a compaction has just deleted it.
-func (d *Errors) Record(err error) {
+func (e *Errors) Record(err error) {
 	if err == nil || !IsSystemError(err) || IsDiskFull(err) || errors.Is(err, fs.ErrNotExist) ||
 		errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
 		return
 	}
-	d.last.Store(&timedError{err, time.Now()})
+	e.last.Store(&timedError{err, time.Now()})
 }
 
 // Recent returns the last recorded error, or nil if there was none within ErrorLifetime.
-func (d *Errors) Recent() error {
-	if last := d.last.Load(); last != nil && time.Since(last.at) < ErrorLifetime {
+func (e *Errors) Recent() error {
+	if last := e.last.Load(); last != nil && time.Since(last.at) < ErrorLifetime {
 		return last.err
 	}
 	return nil
 }
 
 // ClearRecent forgets the last recorded error, after a repair.
-func (d *Errors) ClearRecent() { d.last.Store(nil) }
+func (e *Errors) ClearRecent() { e.last.Store(nil) }
 
 // FailedReads returns the number of reads that have failed with EIO at every attempt.
-func (d *Errors) FailedReads() uint64 { return d.reads.Load() }
+func (e *Errors) FailedReads() uint64 { return e.reads.Load() }
 
 // FailedFlushes returns the number of consecutive flushes that have failed.
-func (d *Errors) FailedFlushes() int64 { return d.flushes.Load() }
+func (e *Errors) FailedFlushes() int64 { return e.flushes.Load() }
 
 // CountFailedFlush increments FailedFlushes, and returns the new number.
-func (d *Errors) CountFailedFlush() int64 { return d.flushes.Add(1) }
+func (e *Errors) CountFailedFlush() int64 { return e.flushes.Add(1) }
 
 // ResetFailedFlushes records that a flush has succeeded.
-func (d *Errors) ResetFailedFlushes() { d.flushes.Store(0) }
+func (e *Errors) ResetFailedFlushes() { e.flushes.Store(0) }
 
 // ShouldLog limits the log to one background error per second.
-func (d *Errors) ShouldLog(err error) bool {
-	last := d.lastLogged.Load()
+func (e *Errors) ShouldLog(err error) bool {
+	last := e.lastLogged.Load()
 	isDue := last == nil || time.Since(last.at) >= time.Second
-	return isDue && d.lastLogged.CompareAndSwap(last, &timedError{err, time.Now()})
+	return isDue && e.lastLogged.CompareAndSwap(last, &timedError{err, time.Now()})
 }
 
 // retryingFS retries and records failed reads. In sstables, it reports EIO as corruption.

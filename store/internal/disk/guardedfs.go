@@ -332,32 +332,32 @@ func (g *GuardedFS) newTable(f vfs.File) *tableWriter {
 }
 
 // Write implements vfs.File.
-func (f *tableWriter) Write(p []byte) (int, error) {
-	f.since = f.pacer.step(f.since)
-	return f.bufferedFile.Write(p)
+func (w *tableWriter) Write(p []byte) (int, error) {
+	w.since = w.pacer.step(w.since)
+	return w.bufferedFile.Write(p)
 }
 
 // Sync implements vfs.File.
-func (f *tableWriter) Sync() error { return f.syncOrClose(f.bufferedFile.Sync) }
+func (w *tableWriter) Sync() error { return w.syncOrClose(w.bufferedFile.Sync) }
 
 // SyncData implements vfs.File.
-func (f *tableWriter) SyncData() error { return f.syncOrClose(f.bufferedFile.SyncData) }
+func (w *tableWriter) SyncData() error { return w.syncOrClose(w.bufferedFile.SyncData) }
 
-func (f *tableWriter) syncOrClose(sync func() error) error {
-	if f.failed == nil {
-		if f.failed = sync(); f.failed != nil {
-			_ = f.File.Close() // Pebble abandons the sstable without closing it
+func (w *tableWriter) syncOrClose(sync func() error) error {
+	if w.failed == nil {
+		if w.failed = sync(); w.failed != nil {
+			_ = w.File.Close() // Pebble abandons the sstable without closing it
 		}
 	}
-	return f.failed
+	return w.failed
 }
 
 // Close implements vfs.File.
-func (f *tableWriter) Close() error {
-	if f.failed != nil {
-		return f.failed
+func (w *tableWriter) Close() error {
+	if w.failed != nil {
+		return w.failed
 	}
-	return f.bufferedFile.Close()
+	return w.bufferedFile.Close()
 }
 
 // compactedTable is an sstable file written by a compaction. Its writes fail if less than half of
@@ -369,18 +369,18 @@ type compactedTable struct {
 }
 
 // Write implements vfs.File.
-func (f *compactedTable) Write(p []byte) (int, error) {
-	f.unchecked += len(p)
-	if f.unchecked >= compactionStep {
-		f.unchecked = 0
-		headroom := f.fs.opts.Space.reserve / 2
-		usage, err := f.fs.GetDiskUsage(f.fs.dir)
+func (t *compactedTable) Write(p []byte) (int, error) {
+	t.unchecked += len(p)
+	if t.unchecked >= compactionStep {
+		t.unchecked = 0
+		headroom := t.fs.opts.Space.reserve / 2
+		usage, err := t.fs.GetDiskUsage(t.fs.dir)
 		if err == nil && usage.AvailBytes < uint64(headroom) {
 			return 0, fmt.Errorf("%w: compaction aborted to keep %d bytes free", syscall.ENOSPC, headroom)
 		}
 	}
 
-	return f.File.Write(p)
+	return t.File.Write(p)
 }
 
 // bufferedFile buffers writes until the buffer is full or the file is synced. Pebble otherwise

@@ -29,39 +29,39 @@ type guardedLog struct {
 }
 
 // Preallocate implements vfs.File. It does nothing, because Write preallocates incrementally.
-func (f *guardedLog) Preallocate(int64, int64) error { return nil }
+func (l *guardedLog) Preallocate(int64, int64) error { return nil }
 
 // Write implements vfs.File.
-func (f *guardedLog) Write(p []byte) (int, error) {
+func (l *guardedLog) Write(p []byte) (int, error) {
 	// Preallocation makes syncs cheaper, and leaves room for writes in flight when the disk fills
 	// up.
-	for ; f.preallocated < f.written+int64(len(p))+logStep; f.preallocated += logStep {
-		_ = f.File.Preallocate(f.preallocated, logStep)
+	for ; l.preallocated < l.written+int64(len(p))+logStep; l.preallocated += logStep {
+		_ = l.File.Preallocate(l.preallocated, logStep)
 	}
 
-	f.written += int64(len(p))
-	n, err := f.File.Write(p)
-	f.fs.fail("writing", err)
+	l.written += int64(len(p))
+	n, err := l.File.Write(p)
+	l.fs.fail("writing", err)
 	return n, err
 }
 
 // Sync implements vfs.File.
-func (f *guardedLog) Sync() error {
-	err := f.File.Sync()
-	f.fs.fail("syncing", err)
+func (l *guardedLog) Sync() error {
+	err := l.File.Sync()
+	l.fs.fail("syncing", err)
 	return err
 }
 
 // SyncData implements vfs.File.
-func (f *guardedLog) SyncData() error {
-	if n := f.zeroFillBytes(); n > 0 {
-		_, _ = f.WriteAt(zeros[:n], f.written) // best effort: the zeros are only an optimization
-		f.size = f.written + n
+func (l *guardedLog) SyncData() error {
+	if n := l.zeroFillBytes(); n > 0 {
+		_, _ = l.WriteAt(zeros[:n], l.written) // best effort: the zeros are only an optimization
+		l.size = l.written + n
 	}
 
-	err := f.File.SyncData()
-	f.fs.fail("syncing", err)
-	f.synced = f.written
+	err := l.File.SyncData()
+	l.fs.fail("syncing", err)
+	l.synced = l.written
 	return err
 }
 
@@ -71,20 +71,20 @@ var zeros [ZeroStep]byte
 // of its file. A sync that extends a file must also write the inode, even if the space was
 // preallocated, so it takes twice as long as a sync that overwrites. Pebble treats the zeros like
 // the stale tail of a recycled log.
-func (f *guardedLog) zeroFillBytes() int64 {
-	if f.written < max(f.size, ZeroStep) || f.written-f.synced > smallSync {
+func (l *guardedLog) zeroFillBytes() int64 {
+	if l.written < max(l.size, ZeroStep) || l.written-l.synced > smallSync {
 		return 0
 	}
-	if info, err := f.Stat(); err == nil && info.Size() > f.written {
-		f.size = info.Size() // the log is recycled
+	if info, err := l.Stat(); err == nil && info.Size() > l.written {
+		l.size = info.Size() // the log is recycled
 		return 0
 	}
 	return ZeroStep
 }
 
 // SyncTo implements vfs.File.
-func (f *guardedLog) SyncTo(length int64) (bool, error) {
-	full, err := f.File.SyncTo(length)
-	f.fs.fail("syncing", err)
+func (l *guardedLog) SyncTo(length int64) (bool, error) {
+	full, err := l.File.SyncTo(length)
+	l.fs.fail("syncing", err)
 	return full, err
 }

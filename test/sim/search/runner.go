@@ -50,8 +50,8 @@ type runner struct {
 }
 
 // runAll returns the result of each scenario.
-func (p runner) runAll(ctx context.Context, scenarios ...scenario.Scenario) []scenario.Result {
-	batches := slices.Collect(slices.Chunk(scenarios, p.batchSize()))
+func (rn runner) runAll(ctx context.Context, scenarios ...scenario.Scenario) []scenario.Result {
+	batches := slices.Collect(slices.Chunk(scenarios, rn.batchSize()))
 	results := make([][]scenario.Result, len(batches))
 	var all sync.WaitGroup
 	for i, batch := range batches {
@@ -59,7 +59,7 @@ func (p runner) runAll(ctx context.Context, scenarios ...scenario.Scenario) []sc
 		all.Go(func() {
 			defer func() { <-processSlots }()
 			for len(results[i]) < len(batch) {
-				results[i] = append(results[i], p.runProcess(ctx, batch[len(results[i]):])...)
+				results[i] = append(results[i], rn.runProcess(ctx, batch[len(results[i]):])...)
 			}
 		})
 	}
@@ -68,8 +68,8 @@ func (p runner) runAll(ctx context.Context, scenarios ...scenario.Scenario) []sc
 	return slices.Concat(results...)
 }
 
-func (p runner) batchSize() int {
-	if p.layer == cores {
+func (rn runner) batchSize() int {
+	if rn.layer == cores {
 		return coresBatchSize
 	}
 	return 1
@@ -77,17 +77,17 @@ func (p runner) batchSize() int {
 
 // runProcess runs scenarios in one process. If a scenario crashes the process, the remaining
 // scenarios get no result.
-func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (results []scenario.Result) {
+func (rn runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (results []scenario.Result) {
 	ctx, cancel := context.WithTimeout(ctx, watchdog)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, p.binary, "-test.run=^TestPlay$",
-		"-layer="+p.layer, fmt.Sprint("-timeline=", p.timeline != nil))
+	cmd := exec.CommandContext(ctx, rn.binary, "-test.run=^TestPlay$",
+		"-layer="+rn.layer, fmt.Sprint("-timeline=", rn.timeline != nil))
 
 	// SIGQUIT makes the process dump its goroutines
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
-	cmd.Env = append([]string{"GOMAXPROCS=1", "TZ=UTC", "GOGC=off", "GOMEMLIMIT=4GiB"}, p.env...)
-	if p.layer == cores {
+	cmd.Env = append([]string{"GOMAXPROCS=1", "TZ=UTC", "GOGC=off", "GOMEMLIMIT=4GiB"}, rn.env...)
+	if rn.layer == cores {
 		cmd.Env = append(cmd.Env, "GOGC=800")
 	}
 
@@ -96,8 +96,8 @@ func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (
 	cmd.Stdin = bytes.NewReader(in)
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
-	if p.timeline != nil {
-		cmd.Stderr = p.timeline
+	if rn.timeline != nil {
+		cmd.Stderr = rn.timeline
 	}
 
 	err := cmd.Run()
@@ -132,10 +132,10 @@ func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (
 const shrinkSeeds = 4
 
 // shrink returns a simplified version of s that still violates rule.
-func (p runner) shrink(ctx context.Context, s scenario.Scenario, rule oracle.Rule) scenario.Scenario {
+func (rn runner) shrink(ctx context.Context, s scenario.Scenario, rule oracle.Rule) scenario.Scenario {
 	return scenario.Shrink(s, func(s scenario.Scenario) (scenario.Scenario, bool) {
 		for tries := range slices.Chunk(withConsecutiveSeeds(s, shrinkSeeds), cap(processSlots)) {
-			for i, r := range p.runAll(ctx, tries...) {
+			for i, r := range rn.runAll(ctx, tries...) {
 				if slices.ContainsFunc(r.Violations, func(v oracle.Violation) bool { return v.Rule == rule }) {
 					return tries[i], true
 				}

@@ -39,8 +39,8 @@ type DynamoDB struct {
 }
 
 // Read implements [Source].
-func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
-	files, err := t.files(ctx)
+func (dd DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
+	files, err := dd.files(ctx)
 	if err != nil {
 		return err
 	}
@@ -49,8 +49,8 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 		items, sawTTL := 0, false
 		var order orderCheck
 		visit := func(it item) error {
-			items, sawTTL = items+1, sawTTL || it[t.TTLAttribute].N != ""
-			r, err := t.record(it)
+			items, sawTTL = items+1, sawTTL || it[dd.TTLAttribute].N != ""
+			r, err := dd.record(it)
 			if err != nil {
 				return err
 			}
@@ -59,8 +59,8 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 					fmt.Errorf("two items have the key %q: check that --key includes the table's sort key", r.Key))
 			}
 
-			n := it[t.Key[len(t.Key)-1]].N
-			if len(t.Key) > 1 && n != "" && t.SortKeyDigits == 0 && !order.keepsOrder(n) {
+			n := it[dd.Key[len(dd.Key)-1]].N
+			if len(dd.Key) > 1 && n != "" && dd.SortKeyDigits == 0 && !order.keepsOrder(n) {
 				// A second import into the same bucket would store each item under two keys.
 				r.Note(Changed, "its numeric sort key sorts as text, so 10 comes before 9; "+
 					"import into an empty bucket with --pad-sort-key", "")
@@ -74,20 +74,20 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 			}
 		}
 
-		if t.TTLAttribute != "" && items > 0 && !sawTTL {
+		if dd.TTLAttribute != "" && items > 0 && !sawTTL {
 			return fmt.Errorf(
 				"no item has a numeric attribute %q, so no item will expire: correct or omit --ttl-attribute, "+
 					"and import again",
-				t.TTLAttribute)
+				dd.TTLAttribute)
 		}
-		return t.checkCount(items)
+		return dd.checkCount(items)
 	})
 }
 
 // checkCount compares the number of items read with the count in the export's summary, if there is
 // a summary.
-func (t DynamoDB) checkCount(items int) error {
-	text, err := os.ReadFile(filepath.Join(t.Path, "manifest-summary.json"))
+func (dd DynamoDB) checkCount(items int) error {
+	text, err := os.ReadFile(filepath.Join(dd.Path, "manifest-summary.json"))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil
 	}
@@ -105,12 +105,12 @@ func (t DynamoDB) checkCount(items int) error {
 }
 
 // files returns the data files. For an export, it verifies them against the export's manifest.
-func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
-	if info, err := os.Stat(t.Path); err != nil || !info.IsDir() {
-		return []string{t.Path}, err
+func (dd DynamoDB) files(ctx context.Context) (files []string, _ error) {
+	if info, err := os.Stat(dd.Path); err != nil || !info.IsDir() {
+		return []string{dd.Path}, err
 	}
 
-	manifest, err := os.ReadFile(filepath.Join(t.Path, "manifest-files.json"))
+	manifest, err := os.ReadFile(filepath.Join(dd.Path, "manifest-files.json"))
 	if err != nil {
 		return nil, fmt.Errorf("%w: specify the directory AWSDynamoDB/EXPORT-ID", err)
 	}
@@ -133,7 +133,7 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 				"the export is not in DynamoDB JSON: export with --export-format DYNAMODB_JSON")
 		}
 
-		file := filepath.Join(t.Path, "data", path.Base(entry.DataFileS3Key))
+		file := filepath.Join(dd.Path, "data", path.Base(entry.DataFileS3Key))
 		err := withFile(file, func(f *io.SectionReader) error {
 			h := md5.New()
 			if _, err := hashBody(ctx, h, f, 0); err != nil || bytes.Equal(h.Sum(nil), entry.MD5Checksum) {
@@ -243,13 +243,13 @@ type attribute struct {
 // never produce the same joined key.
 var escapePartition = strings.NewReplacer("%", "%25", "/", "%2F")
 
-func (t DynamoDB) record(it item) (Record, error) {
-	r := Record{Bucket: Bucket{Origin: "DynamoDB", Name: t.Bucket, Mode: "linearizable"}}
-	if len(t.Key) > 1 {
+func (dd DynamoDB) record(it item) (Record, error) {
+	r := Record{Bucket: Bucket{Origin: "DynamoDB", Name: dd.Bucket, Mode: "linearizable"}}
+	if len(dd.Key) > 1 {
 		r.Bucket.PartitionDelimiter = "/"
 	}
 
-	for i, name := range t.Key {
+	for i, name := range dd.Key {
 		a := it[name]
 		part := string(a.N) + string(a.B)
 		if a.S != nil {
@@ -263,13 +263,13 @@ func (t DynamoDB) record(it item) (Record, error) {
 
 		var err error
 		switch {
-		case i < len(t.Key)-1:
+		case i < len(dd.Key)-1:
 			part = escapePartition.Replace(part) + r.Bucket.PartitionDelimiter
-		case t.SortKeyDigits == 0:
+		case dd.SortKeyDigits == 0:
 		case a.N == "":
 			err = fmt.Errorf("the sort key %q is not a number: omit --pad-sort-key", name)
 		default:
-			part, err = padNumber(a.N, t.SortKeyDigits)
+			part, err = padNumber(a.N, dd.SortKeyDigits)
 		}
 
 		if err != nil {
@@ -279,7 +279,7 @@ func (t DynamoDB) record(it item) (Record, error) {
 	}
 
 	r.Values = jsonValue(attribute{M: it}.toJSON(&r))
-	if seconds, err := strconv.ParseFloat(string(it[t.TTLAttribute].N), 64); err == nil && seconds > 0 {
+	if seconds, err := strconv.ParseFloat(string(it[dd.TTLAttribute].N), 64); err == nil && seconds > 0 {
 		// DynamoDB never expires an item whose time is more than five years ago.
 		if at := time.Unix(int64(min(seconds, 1<<40)), 0); at.After(time.Now().AddDate(-5, 0, 0)) {
 			r.Expires = at

@@ -35,124 +35,124 @@ type rdbReader struct {
 
 func newRDBReader(r io.Reader) *rdbReader { return &rdbReader{r: bufio.NewReaderSize(r, 64<<10)} }
 
-func (d *rdbReader) fail(err error) {
+func (r *rdbReader) fail(err error) {
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
-	if d.err == nil {
-		d.err = err
+	if r.err == nil {
+		r.err = err
 	}
 }
 
-func (d *rdbReader) tooLarge() bool { return d.keyBytes > maxRedisBytes || d.items > maxRedisItems }
+func (r *rdbReader) tooLarge() bool { return r.keyBytes > maxRedisBytes || r.items > maxRedisItems }
 
 // reserve counts a string against the limits of the current key, and reports whether it fits.
-func (d *rdbReader) reserve(size uint64) bool {
-	if !d.tooLarge() {
-		d.keyBytes += int(min(size, maxRedisBytes+1))
-		d.items++
+func (r *rdbReader) reserve(size uint64) bool {
+	if !r.tooLarge() {
+		r.keyBytes += int(min(size, maxRedisBytes+1))
+		r.items++
 	}
-	return !d.tooLarge() && d.err == nil
+	return !r.tooLarge() && r.err == nil
 }
 
-func (d *rdbReader) fill(b []byte) []byte {
-	if d.err == nil {
-		_, err := io.ReadFull(d.r, b)
-		d.fail(err)
+func (r *rdbReader) fill(b []byte) []byte {
+	if r.err == nil {
+		_, err := io.ReadFull(r.r, b)
+		r.fail(err)
 	}
 	return b
 }
 
-func (d *rdbReader) skip(n uint64) {
-	if d.err == nil {
-		_, err := io.CopyN(io.Discard, d.r, int64(min(n, 1<<62)))
-		d.fail(err)
+func (r *rdbReader) skip(n uint64) {
+	if r.err == nil {
+		_, err := io.CopyN(io.Discard, r.r, int64(min(n, 1<<62)))
+		r.fail(err)
 	}
 }
 
-func (d *rdbReader) bytes(n uint64) []byte {
-	if !d.reserve(n) {
-		d.skip(n)
+func (r *rdbReader) bytes(n uint64) []byte {
+	if !r.reserve(n) {
+		r.skip(n)
 		return nil
 	}
-	return d.fill(make([]byte, n))
+	return r.fill(make([]byte, n))
 }
 
-func (d *rdbReader) byte() byte { return byte(d.int(1)) }
+func (r *rdbReader) byte() byte { return byte(r.int(1)) }
 
 // int reads a signed little-endian number of up to eight bytes.
-func (d *rdbReader) int(size int) int64 {
-	clear(d.scratch[:])
-	d.fill(d.scratch[8-size:])
-	return int64(binary.LittleEndian.Uint64(d.scratch[:])) >> (64 - 8*size)
+func (r *rdbReader) int(size int) int64 {
+	clear(r.scratch[:])
+	r.fill(r.scratch[8-size:])
+	return int64(binary.LittleEndian.Uint64(r.scratch[:])) >> (64 - 8*size)
 }
 
-func (d *rdbReader) bigEndian(size int) uint64 {
-	clear(d.scratch[:])
-	d.fill(d.scratch[8-size:])
-	return binary.BigEndian.Uint64(d.scratch[:])
+func (r *rdbReader) bigEndian(size int) uint64 {
+	clear(r.scratch[:])
+	r.fill(r.scratch[8-size:])
+	return binary.BigEndian.Uint64(r.scratch[:])
 }
 
 // decimal returns the text of a string that Redis stored as an integer.
-func (d *rdbReader) decimal(n int64) []byte {
+func (r *rdbReader) decimal(n int64) []byte {
 	b := strconv.AppendInt(nil, n, 10)
-	d.reserve(uint64(len(b)))
+	r.reserve(uint64(len(b)))
 	return b
 }
 
-func (d *rdbReader) length() uint64 { return d.lengthFrom(d.byte()) }
+func (r *rdbReader) length() uint64 { return r.lengthFrom(r.byte()) }
 
-func (d *rdbReader) lengthFrom(first byte) uint64 {
+func (r *rdbReader) lengthFrom(first byte) uint64 {
 	switch {
 	case first < 0x40:
 		return uint64(first)
 	case first < 0x80:
-		return uint64(first&0x3f)<<8 | d.bigEndian(1)
+		return uint64(first&0x3f)<<8 | r.bigEndian(1)
 	case first == 0x80:
-		return d.bigEndian(4)
+		return r.bigEndian(4)
 	case first == 0x81:
-		return d.bigEndian(8)
+		return r.bigEndian(8)
 	}
 
-	d.fail(errMalformed)
+	r.fail(errMalformed)
 	return 0
 }
 
-func (d *rdbReader) skipLengths(n int) {
+func (r *rdbReader) skipLengths(n int) {
 	for range n {
-		d.length()
+		r.length()
 	}
 }
 
 // times loops n times, or until an error.
-func (d *rdbReader) times(n uint64) iter.Seq[uint64] {
+func (r *rdbReader) times(n uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		for i := range n {
-			if d.err != nil || !yield(i) {
+			if r.err != nil || !yield(i) {
 				return
 			}
 		}
 	}
 }
 
-func (d *rdbReader) string() []byte {
-	switch first := d.byte(); first {
+func (r *rdbReader) string() []byte {
+	switch first := r.byte(); first {
 	case 0xc0, 0xc1, 0xc2:
-		return d.decimal(d.int(1 << (first & 3)))
+		return r.decimal(r.int(1 << (first & 3)))
 	case 0xc3:
-		packed, size := d.length(), d.length()
-		if !d.reserve(max(packed, size)) {
-			d.skip(packed)
+		packed, size := r.length(), r.length()
+		if !r.reserve(max(packed, size)) {
+			r.skip(packed)
 			return nil
 		}
 
-		b, ok := unLZF(d.fill(make([]byte, packed)), int(size))
+		b, ok := unLZF(r.fill(make([]byte, packed)), int(size))
 		if !ok {
-			d.fail(errMalformed)
+			r.fail(errMalformed)
 		}
 		return b
 	default:
-		return d.bytes(d.lengthFrom(first))
+		return r.bytes(r.lengthFrom(first))
 	}
 }
 
@@ -192,31 +192,31 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 }
 
 // appendWithinLimit appends more to list. It returns nil if the current key is too large.
-func (d *rdbReader) appendWithinLimit(list [][]byte, more ...[]byte) [][]byte {
-	if d.tooLarge() {
+func (r *rdbReader) appendWithinLimit(list [][]byte, more ...[]byte) [][]byte {
+	if r.tooLarge() {
 		return nil
 	}
 	return append(list, more...)
 }
 
 // packed reads a string that contains a packed list, and decodes the list with unpack.
-func (d *rdbReader) packed(unpack func(*rdbReader) [][]byte) [][]byte {
-	inner := rdbReader{keyBytes: d.keyBytes, items: d.items}
-	inner.r = bytes.NewReader(d.string())
-	if d.tooLarge() {
+func (r *rdbReader) packed(unpack func(*rdbReader) [][]byte) [][]byte {
+	inner := rdbReader{keyBytes: r.keyBytes, items: r.items}
+	inner.r = bytes.NewReader(r.string())
+	if r.tooLarge() {
 		return nil
 	}
 
 	list := unpack(&inner)
-	d.keyBytes, d.items = inner.keyBytes, inner.items
-	d.fail(inner.err)
+	r.keyBytes, r.items = inner.keyBytes, inner.items
+	r.fail(inner.err)
 	return list
 }
 
 // groups splits a list into groups of n.
-func (d *rdbReader) groups(list [][]byte, n int) iter.Seq[[][]byte] {
+func (r *rdbReader) groups(list [][]byte, n int) iter.Seq[[][]byte] {
 	if len(list)%n != 0 {
-		d.fail(errMalformed)
+		r.fail(errMalformed)
 		list = nil
 	}
 	return slices.Chunk(list, n)

@@ -129,9 +129,9 @@ type interruptible struct {
 	r   io.Reader
 }
 
-func (r interruptible) Read(b []byte) (int, error) {
-	if err := context.Cause(r.ctx); err != nil {
+func (i interruptible) Read(b []byte) (int, error) {
+	if err := context.Cause(i.ctx); err != nil {
 		return 0, err
 	}
-	return r.r.Read(b)
+	return i.r.Read(b)
 }

@@ -29,12 +29,12 @@ var errAppendOnly = errors.New(
 	"append-only files cannot be imported, and their base file lacks the latest writes: " + dumpAdvice)
 
 // Read implements [Source].
-func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
-	if info, err := os.Stat(s.Path); err == nil && info.IsDir() {
-		return fmt.Errorf("%s is a directory; %w", s.Path, errAppendOnly)
+func (r Redis) Read(ctx context.Context, emit func(Record) error) error {
+	if info, err := os.Stat(r.Path); err == nil && info.IsDir() {
+		return fmt.Errorf("%s is a directory; %w", r.Path, errAppendOnly)
 	}
 
-	return withFile(s.Path, func(f *io.SectionReader) error {
+	return withFile(r.Path, func(f *io.SectionReader) error {
 		d, err := openRDB(interruptible{ctx, f})
 		if err != nil {
 			return err
@@ -57,7 +57,7 @@ func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
 				"the checksum is wrong: the file is corrupt, truncated or an append-only file; " + dumpAdvice)
 		}
 
-		return d.records(s.Bucket, emit)
+		return d.records(r.Bucket, emit)
 	})
 }
 
@@ -109,29 +109,29 @@ const (
 	rdbEnd           = 255
 )
 
-func (d *rdbFile) records(bucket string, emit func(Record) error) error {
+func (rf *rdbFile) records(bucket string, emit func(Record) error) error {
 	r := Record{Bucket: database(bucket, 0)}
 	for {
-		d.keyBytes, d.items = 0, 0
-		switch mark := d.byte(); {
-		case d.err != nil:
+		rf.keyBytes, rf.items = 0, 0
+		switch mark := rf.byte(); {
+		case rf.err != nil:
 		case mark == rdbEnd:
 			return nil
 		case mark == rdbSelect:
-			r.Bucket = database(bucket, d.length())
+			r.Bucket = database(bucket, rf.length())
 		case mark >= rdbFirstOpcode:
-			d.readOpcode(mark, &r)
+			rf.readOpcode(mark, &r)
 		default:
-			r.Key = string(d.string())
-			d.value(mark, &r)
-			if d.err != nil {
-				return fmt.Errorf("key %.100q of %s: %w", r.Key, r.Bucket.Origin, d.err)
+			r.Key = string(rf.string())
+			rf.value(mark, &r)
+			if rf.err != nil {
+				return fmt.Errorf("key %.100q of %s: %w", r.Key, r.Bucket.Origin, rf.err)
 			}
-			d.skipIfIncoming(&r)
+			rf.skipIfIncoming(&r)
 		}
 
-		if d.err != nil {
-			return d.err
+		if rf.err != nil {
+			return rf.err
 		}
 		if r.Values != nil || r.Notes != nil {
 			if err := emit(r); err != nil {
@@ -150,69 +150,69 @@ func database(bucket string, n uint64) Bucket {
 }
 
 // readOpcode reads an entry that is not a key. The entry may apply to the next key, r.
-func (d *rdbFile) readOpcode(mark byte, r *Record) {
+func (rf *rdbFile) readOpcode(mark byte, r *Record) {
 	switch mark {
 	case rdbExpiresMS:
-		r.Expires = time.UnixMilli(d.int(8))
+		r.Expires = time.UnixMilli(rf.int(8))
 	case rdbExpires:
-		r.Expires = time.Unix(d.int(4), 0)
+		r.Expires = time.Unix(rf.int(4), 0)
 	case rdbFrequency:
-		d.byte()
+		rf.byte()
 	case rdbIdle:
-		d.length()
+		rf.length()
 	case rdbResize:
-		d.skipLengths(2)
+		rf.skipLengths(2)
 	case rdbSlotInfo:
-		d.skipLengths(3)
+		rf.skipLengths(3)
 	case rdbAux:
-		switch name, value := string(d.string()), string(d.string()); {
+		switch name, value := string(rf.string()), string(rf.string()); {
 		case value == "1" && (name == "aof-base" || name == "aof-preamble"):
-			d.fail(errAppendOnly)
+			rf.fail(errAppendOnly)
 		case name == "cluster-asm-task":
-			d.readImportTask(value)
+			rf.readImportTask(value)
 		}
 	case valkeySlotImport:
-		if !d.valkey {
-			d.unknown(mark)
+		if !rf.valkey {
+			rf.unknown(mark)
 		}
-		d.readImportJob()
+		rf.readImportJob()
 	case rdbFunction:
-		shebang, _, _ := bytes.Cut(d.string(), []byte("\n"))
+		shebang, _, _ := bytes.Cut(rf.string(), []byte("\n"))
 		r.Note(LeftOut, "a library of functions", string(shebang))
 	case rdbModuleAux:
-		r.Note(Skipped, "the state of a module", d.skipModule())
+		r.Note(Skipped, "the state of a module", rf.skipModule())
 	default:
-		d.unknown(mark)
+		rf.unknown(mark)
 	}
 }
 
-func (d *rdbFile) unknown(typ byte) {
-	d.fail(fmt.Errorf("type %d of format %q is unknown to this build, so the rest of the file cannot be read",
-		typ, d.header))
+func (rf *rdbFile) unknown(typ byte) {
+	rf.fail(fmt.Errorf("type %d of format %q is unknown to this build, so the rest of the file cannot be read",
+		typ, rf.header))
 }
 
 // skipModule skips the data of a module, and returns the name of its type.
-func (d *rdbFile) skipModule() string {
+func (rf *rdbFile) skipModule() string {
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	const end, signed, unsigned, float, double, text = 0, 1, 2, 3, 4, 5
-	id := d.length()
+	id := rf.length()
 	name := make([]byte, 9)
 	for i := range name {
 		name[i] = alphabet[id>>(58-6*i)&63]
 	}
 
-	for kind := d.length(); kind != end; kind = d.length() {
+	for kind := rf.length(); kind != end; kind = rf.length() {
 		switch kind {
 		case signed, unsigned:
-			d.length()
+			rf.length()
 		case float:
-			d.skip(4)
+			rf.skip(4)
 		case double:
-			d.skip(8)
+			rf.skip(8)
 		case text:
-			d.string()
+			rf.string()
 		default:
-			d.fail(errMalformed)
+			rf.fail(errMalformed)
 		}
 	}
 

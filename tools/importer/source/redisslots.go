@@ -13,52 +13,52 @@ const redisSlots = 16384
 
 // readImportTask reads Redis's field cluster-asm-task. The field is empty, or has the form
 // "ID:SOURCE:TARGET:import:STATE:FIRST-LAST FIRST-LAST".
-func (d *rdbFile) readImportTask(task string) {
+func (rf *rdbFile) readImportTask(task string) {
 	const operation, state, ranges = 3, 4, 5
 	fields := strings.Split(task, ":")
 	switch {
 	case task == "":
 	case len(fields) <= ranges:
-		d.fail(fmt.Errorf("%w: cannot tell which slots the node was receiving from %.200q", errMalformed, task))
+		rf.fail(fmt.Errorf("%w: cannot tell which slots the node was receiving from %.200q", errMalformed, task))
 	case fields[operation] == "import" && fields[state] != "completed":
 		for text := range strings.FieldsSeq(fields[ranges]) {
 			var first, last uint64
 			if _, err := fmt.Sscanf(text+"\n", "%d-%d\n", &first, &last); err != nil {
-				d.fail(fmt.Errorf("%w: slot range %.40q", errMalformed, text))
+				rf.fail(fmt.Errorf("%w: slot range %.40q", errMalformed, text))
 			}
-			d.markIncoming(first, last)
+			rf.markIncoming(first, last)
 		}
 	}
 }
 
 // readImportJob reads Valkey's record of a job that imports slots.
-func (d *rdbFile) readImportJob() {
-	d.string() // the job's name
-	for range d.times(d.length()) {
-		d.markIncoming(d.length(), d.length())
+func (rf *rdbFile) readImportJob() {
+	rf.string() // the job's name
+	for range rf.times(rf.length()) {
+		rf.markIncoming(rf.length(), rf.length())
 	}
 }
 
-func (d *rdbFile) markIncoming(first, last uint64) {
+func (rf *rdbFile) markIncoming(first, last uint64) {
 	if first > last || last >= redisSlots {
-		d.fail(fmt.Errorf("%w: slot range %d-%d", errMalformed, first, last))
+		rf.fail(fmt.Errorf("%w: slot range %d-%d", errMalformed, first, last))
 		return
 	}
-	if d.incoming == nil {
-		d.incoming = make([]bool, redisSlots)
+	if rf.incoming == nil {
+		rf.incoming = make([]bool, redisSlots)
 	}
 
 	for slot := first; slot <= last; slot++ {
-		d.incoming[slot] = true
+		rf.incoming[slot] = true
 	}
 }
 
 // skipIfIncoming drops r if the node did not own its slot yet.
-func (d *rdbFile) skipIfIncoming(r *Record) {
-	if d.incoming == nil {
+func (rf *rdbFile) skipIfIncoming(r *Record) {
+	if rf.incoming == nil {
 		return
 	}
-	if slot := keySlot(r.Key); d.incoming[slot] {
+	if slot := keySlot(r.Key); rf.incoming[slot] {
 		r.Drop(Skipped, "the node was still receiving its slot; import the dump of the slot's owner",
 			fmt.Sprint("slot ", slot))
 	}

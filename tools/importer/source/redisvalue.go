@@ -44,9 +44,9 @@ const (
 )
 
 // value reads the value of r.
-func (d *rdbFile) value(typ byte, r *Record) {
-	if typ > rdbStream3 && d.valkey != (typ == valkeyHashExpiring) {
-		d.unknown(typ)
+func (rf *rdbFile) value(typ byte, r *Record) {
+	if typ > rdbStream3 && rf.valkey != (typ == valkeyHashExpiring) {
+		rf.unknown(typ)
 		return
 	}
 
@@ -56,109 +56,111 @@ func (d *rdbFile) value(typ byte, r *Record) {
 	}
 	switch typ {
 	case rdbString:
-		r.Values = []Value{{Data: d.string()}}
+		r.Values = []Value{{Data: rf.string()}}
 	case rdbSet, rdbSetInts, rdbSetListpack:
-		d.fields(r, crdt.Set, d.strings(typ))
+		rf.fields(r, crdt.Set, rf.strings(typ))
 	case rdbHash, rdbHashZiplist, rdbHashListpack:
-		d.fields(r, crdt.Hash, d.strings(typ))
+		rf.fields(r, crdt.Hash, rf.strings(typ))
 	case rdbHashExpiring, rdbHashListpackExpiry, valkeyHashExpiring:
-		d.fields(r, crdt.Hash, d.unexpired(r, d.strings(typ)))
+		rf.fields(r, crdt.Hash, rf.unexpired(r, rf.strings(typ)))
 	case rdbList, rdbListZiplist, rdbListZiplists, rdbListListpacks:
-		document("a list", jsonTexts(d.strings(typ)))
+		document("a list", jsonTexts(rf.strings(typ)))
 	case rdbZSetText, rdbZSet, rdbZSetZiplist, rdbZSetListpack:
-		document("a sorted set", d.byScore(d.strings(typ)))
+		document("a sorted set", rf.byScore(rf.strings(typ)))
 	case rdbStream1, rdbStream2, rdbStream3, rdbStream4, rdbStream5:
-		document("a stream", d.stream(typ, r))
+		document("a stream", rf.stream(typ, r))
 	case rdbArray:
-		document("an array", d.array())
+		document("an array", rf.array())
 	case rdbModule:
-		r.Drop(LeftOut, "the value of a module", d.skipModule())
+		r.Drop(LeftOut, "the value of a module", rf.skipModule())
 		return
 	default:
-		d.unknown(typ)
+		rf.unknown(typ)
 	}
 
-	if d.tooLarge() {
+	if rf.tooLarge() {
 		r.Drop(LeftOut, TooLarge, "regardless of max_value_bytes")
 	}
 }
 
 // strings reads a collection as a flat list. A hash has a name, a value and possibly an expiry time
 // for each field. A sorted set has a member and a score for each element.
-func (d *rdbFile) strings(typ byte) (list [][]byte) {
+func (rf *rdbFile) strings(typ byte) (list [][]byte) {
 	var earliest int64
 	if typ == rdbHashExpiring || typ == rdbHashListpackExpiry {
-		earliest = d.int(8)
+		earliest = rf.int(8)
 	}
 
 	switch typ {
 	case rdbSetInts:
-		return d.packed(intset)
+		return rf.packed(intset)
 	case rdbListZiplist, rdbZSetZiplist, rdbHashZiplist:
-		return d.packed(ziplist)
+		return rf.packed(ziplist)
 	case rdbSetListpack, rdbZSetListpack, rdbHashListpack, rdbHashListpackExpiry:
-		return d.packed(listpack)
+		return rf.packed(listpack)
 	}
 
-	for range d.times(d.length()) {
-		list = d.appendWithinLimit(list, d.element(typ, earliest)...)
+	for range rf.times(rf.length()) {
+		list = rf.appendWithinLimit(list, rf.element(typ, earliest)...)
 	}
 
 	return list
 }
 
 // element reads the next part of a collection that is not packed as a whole.
-func (d *rdbFile) element(typ byte, earliest int64) [][]byte {
+func (rf *rdbFile) element(typ byte, earliest int64) [][]byte {
 	switch typ {
 	case rdbHash:
-		return [][]byte{d.string(), d.string()}
+		return [][]byte{rf.string(), rf.string()}
 	case valkeyHashExpiring:
-		return [][]byte{d.string(), d.string(), d.decimal(d.int(8))}
+		return [][]byte{rf.string(), rf.string(), rf.decimal(rf.int(8))}
 	case rdbHashExpiring:
-		at := int64(d.length())
+		at := int64(rf.length())
 		if at > 0 {
 			at += earliest - 1
 		}
-		return [][]byte{d.string(), d.string(), d.decimal(at)}
+		return [][]byte{rf.string(), rf.string(), rf.decimal(at)}
 	case rdbZSet:
-		return [][]byte{d.string(), d.double()}
+		return [][]byte{rf.string(), rf.double()}
 	case rdbZSetText:
-		member := d.string()
-		size := d.byte()
+		member := rf.string()
+		size := rf.byte()
 		if size >= 254 {
 			return [][]byte{member, []byte([]string{"inf", "-inf"}[size-254])}
 		}
-		return [][]byte{member, d.bytes(uint64(size))}
+		return [][]byte{member, rf.bytes(uint64(size))}
 	case rdbListZiplists:
-		return d.packed(ziplist)
+		return rf.packed(ziplist)
 	case rdbListListpacks:
-		if plain := d.length() == 1; !plain {
-			return d.packed(listpack)
+		if plain := rf.length() == 1; !plain {
+			return rf.packed(listpack)
 		}
 	}
 
-	return [][]byte{d.string()}
+	return [][]byte{rf.string()}
 }
 
-func (d *rdbFile) double() []byte { return []byte(doubleText(math.Float64frombits(uint64(d.int(8))))) }
+func (rf *rdbFile) double() []byte {
+	return []byte(doubleText(math.Float64frombits(uint64(rf.int(8)))))
+}
 
-func (d *rdbFile) number(b []byte) int64 {
+func (rf *rdbFile) number(b []byte) int64 {
 	n, err := strconv.ParseInt(string(b), 10, 64)
 	if err != nil {
-		d.fail(errMalformed)
+		rf.fail(errMalformed)
 	}
 	return n
 }
 
 // fields stores list in r as a set or a hash.
-func (d *rdbFile) fields(r *Record, kind crdt.Kind, list [][]byte) {
+func (rf *rdbFile) fields(r *Record, kind crdt.Kind, list [][]byte) {
 	v := crdt.Value{Kind: kind}
 	if kind == crdt.Set {
 		for _, member := range list {
 			v.Fields = append(v.Fields, crdt.Field{Name: string(member)})
 		}
 	} else {
-		for f := range d.groups(list, 2) {
+		for f := range rf.groups(list, 2) {
 			v.Fields = append(v.Fields, crdt.Field{Name: string(f[0]), Value: f[1]})
 		}
 	}
@@ -177,11 +179,11 @@ func (d *rdbFile) fields(r *Record, kind crdt.Kind, list [][]byte) {
 
 // unexpired returns the names and values of the fields that have not expired. If every field has an
 // expiry time, r expires no later than the last field.
-func (d *rdbFile) unexpired(r *Record, list [][]byte) (live [][]byte) {
+func (rf *rdbFile) unexpired(r *Record, list [][]byte) (live [][]byte) {
 	var last time.Time
 	forever := false
-	for f := range d.groups(list, 3) {
-		ms := d.number(f[2])
+	for f := range rf.groups(list, 3) {
+		ms := rf.number(f[2])
 		switch at := time.UnixMilli(ms); {
 		case ms <= 0:
 			forever = true
@@ -201,16 +203,16 @@ func (d *rdbFile) unexpired(r *Record, list [][]byte) (live [][]byte) {
 }
 
 // byScore returns pairs of member and score, in the order of ZRANGE.
-func (d *rdbFile) byScore(list [][]byte) [][2]any {
+func (rf *rdbFile) byScore(list [][]byte) [][2]any {
 	type member struct {
 		name  []byte
 		score float64
 	}
 
 	var members []member
-	for m := range d.groups(list, 2) {
+	for m := range rf.groups(list, 2) {
 		score, err := strconv.ParseFloat(string(m[1]), 64)
-		d.fail(err)
+		rf.fail(err)
 		members = append(members, member{m[0], score})
 	}
 
@@ -227,34 +229,34 @@ func (d *rdbFile) byScore(list [][]byte) [][2]any {
 }
 
 // array returns pairs of index and element.
-func (d *rdbFile) array() [][2]any {
+func (rf *rdbFile) array() [][2]any {
 	const text, integer, double, shortText = 0, 1, 2, 3
 	pairs := [][2]any{}
-	n := d.length()
-	if hasCursor := d.length() != 0; hasCursor {
-		d.length()
+	n := rf.length()
+	if hasCursor := rf.length() != 0; hasCursor {
+		rf.length()
 	}
 
-	for range d.times(n) {
+	for range rf.times(n) {
 		var element []byte
-		index := d.length()
-		switch d.length() {
+		index := rf.length()
+		switch rf.length() {
 		case text, shortText:
-			element = d.string()
+			element = rf.string()
 		case integer:
-			element = d.decimal(d.int(8))
+			element = rf.decimal(rf.int(8))
 		case double:
 			// Redis stores an element as a double only if this gives back its text. Without the
 			// point, it would have stored an integer.
-			element = d.double()
+			element = rf.double()
 			if !bytes.ContainsAny(element, ".en") {
 				element = append(element, ".0"...)
 			}
 		default:
-			d.fail(errMalformed)
+			rf.fail(errMalformed)
 		}
 
-		if d.reserve(0) {
+		if rf.reserve(0) {
 			pairs = append(pairs, [2]any{index, jsonText(element)})
 		}
 	}
@@ -265,36 +267,36 @@ func (d *rdbFile) array() [][2]any {
 const streamIDBytes = 16
 
 // stream returns pairs of ID and fields, as XRANGE does.
-func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
+func (rf *rdbFile) stream(typ byte, r *Record) [][2]any {
 	entries := [][2]any{}
-	for range d.times(d.length()) {
-		if base, node := d.string(), d.packed(listpack); !d.tooLarge() {
-			entries = append(entries, d.streamNode(base, node)...)
+	for range rf.times(rf.length()) {
+		if base, node := rf.string(), rf.packed(listpack); !rf.tooLarge() {
+			entries = append(entries, rf.streamNode(base, node)...)
 		}
 	}
 
-	d.skipLengths(3) // the stream's length and last ID
+	rf.skipLengths(3) // the stream's length and last ID
 	if typ >= rdbStream2 {
 		// Skip the first ID, the last deleted ID, and the total number of entries added.
-		d.skipLengths(5)
+		rf.skipLengths(5)
 	}
 
-	for range d.times(d.length()) {
+	for range rf.times(rf.length()) {
 		r.Note(LeftOut, "the consumer groups of a stream", "")
-		d.skipConsumerGroup(typ)
+		rf.skipConsumerGroup(typ)
 	}
 
 	// Skip the deduplication state: two settings, the IDs of each producer, and two counts.
 	if typ >= rdbStream4 {
-		d.skipLengths(2)
-		for range d.times(d.length()) {
-			d.string()
-			for range d.times(d.length()) {
-				d.string()
-				d.skipLengths(2)
+		rf.skipLengths(2)
+		for range rf.times(rf.length()) {
+			rf.string()
+			for range rf.times(rf.length()) {
+				rf.string()
+				rf.skipLengths(2)
 			}
 		}
-		d.skipLengths(2)
+		rf.skipLengths(2)
 	}
 
 	return entries
@@ -302,26 +304,26 @@ func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
 
 // streamNode decodes the entries of one stream node. Their IDs are relative to base, and they may
 // share the field names stored at the start of the node.
-func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
+func (rf *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 	const deleted, sharedNames = 1, 2
 	next := func() (b []byte) {
 		if len(node) == 0 || len(base) != streamIDBytes {
-			d.fail(errMalformed)
+			rf.fail(errMalformed)
 			return nil
 		}
 		b, node = node[0], node[1:]
 		return b
 	}
 
-	number := func() uint64 { return uint64(d.number(next())) }
+	number := func() uint64 { return uint64(rf.number(next())) }
 	count := number() + number() // live and deleted
 	var names [][]byte
-	for range d.times(number()) {
+	for range rf.times(number()) {
 		names = append(names, next())
 	}
 
 	next() // each entry ends with its length
-	for range d.times(count) {
+	for range rf.times(count) {
 		var fields [][]byte
 		flags := number()
 		id := fmt.Sprintf("%d-%d",
@@ -329,17 +331,17 @@ func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 
 		if flags&sharedNames != 0 {
 			for _, name := range names {
-				d.reserve(uint64(len(name)))
+				rf.reserve(uint64(len(name)))
 				fields = append(fields, name, next())
 			}
 		} else {
-			for range d.times(2 * number()) {
+			for range rf.times(2 * number()) {
 				fields = append(fields, next())
 			}
 		}
 
 		next()
-		if flags&deleted == 0 && !d.tooLarge() {
+		if flags&deleted == 0 && !rf.tooLarge() {
 			entries = append(entries, [2]any{id, jsonTexts(fields)})
 		}
 	}
@@ -347,28 +349,28 @@ func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 	return entries
 }
 
-func (d *rdbFile) skipConsumerGroup(typ byte) {
-	d.string()
-	d.skipLengths(2) // the last ID delivered
+func (rf *rdbFile) skipConsumerGroup(typ byte) {
+	rf.string()
+	rf.skipLengths(2) // the last ID delivered
 	if typ >= rdbStream2 {
-		d.length() // entries read
+		rf.length() // entries read
 	}
 
-	for range d.times(d.length()) { // pending entries: ID, time and count of deliveries
-		d.skip(streamIDBytes + 8)
-		d.length()
+	for range rf.times(rf.length()) { // pending entries: ID, time and count of deliveries
+		rf.skip(streamIDBytes + 8)
+		rf.length()
 	}
 
-	for range d.times(d.length()) { // consumers: name, when seen, when active, pending IDs
-		d.string()
-		d.skip(8)
+	for range rf.times(rf.length()) { // consumers: name, when seen, when active, pending IDs
+		rf.string()
+		rf.skip(8)
 		if typ >= rdbStream3 {
-			d.skip(8)
+			rf.skip(8)
 		}
-		d.skip(streamIDBytes * d.length())
+		rf.skip(streamIDBytes * rf.length())
 	}
 
 	if typ >= rdbStream5 {
-		d.skip(streamIDBytes * d.length()) // entries that consumers released
+		rf.skip(streamIDBytes * rf.length()) // entries that consumers released
 	}
 }

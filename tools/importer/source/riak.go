@@ -48,13 +48,13 @@ type riakBucket struct {
 }
 
 // Read implements [Source].
-func (s Riak) Read(ctx context.Context, emit func(Record) error) error {
-	for _, wanted := range slices.Compact(slices.Sorted(slices.Values(s.Buckets))) {
+func (r Riak) Read(ctx context.Context, emit func(Record) error) error {
+	for _, wanted := range slices.Compact(slices.Sorted(slices.Values(r.Buckets))) {
 		var err error
 		if typ, name, one := strings.Cut(wanted, "/"); !one {
-			err = s.readType(ctx, typ, emit)
-		} else if !slices.Contains(s.Buckets, typ) {
-			err = s.readBucket(ctx, &riakBucket{typ: typ, name: name}, emit)
+			err = r.readType(ctx, typ, emit)
+		} else if !slices.Contains(r.Buckets, typ) {
+			err = r.readBucket(ctx, &riakBucket{typ: typ, name: name}, emit)
 		}
 		if err != nil {
 			return err
@@ -64,11 +64,11 @@ func (s Riak) Read(ctx context.Context, emit func(Record) error) error {
 	return nil
 }
 
-func (s Riak) readType(ctx context.Context, typ string, emit func(Record) error) error {
+func (r Riak) readType(ctx context.Context, typ string, emit func(Record) error) error {
 	return withKeySet(func(names *keySet) error {
 		const timeout, stream, bucketType = 1, 2, 3
 		req := request{}.uint(timeout, uint64(riakListTimeout.Milliseconds())).uint(stream, 1).text(bucketType, typ)
-		notes, err := s.list(ctx, riakListBuckets, req, names)
+		notes, err := r.list(ctx, riakListBuckets, req, names)
 		if err == nil && notes != nil {
 			err = emit(Record{Bucket: Bucket{Origin: typ}, Notes: notes})
 		}
@@ -77,13 +77,13 @@ func (s Riak) readType(ctx context.Context, typ string, emit func(Record) error)
 		}
 
 		return names.each(func(name string) error {
-			return s.readBucket(ctx, &riakBucket{typ: typ, name: name}, emit)
+			return r.readBucket(ctx, &riakBucket{typ: typ, name: name}, emit)
 		})
 	})
 }
 
-func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) error) error {
-	if err := s.properties(ctx, b); err != nil {
+func (r Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) error) error {
+	if err := r.properties(ctx, b); err != nil {
 		return fmt.Errorf("read properties of %s/%s: %w", b.typ, b.name, err)
 	}
 
@@ -91,7 +91,7 @@ func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) e
 		const bucket, timeout, bucketType = 1, 2, 3
 		req := request{}.text(bucket, b.name).uint(timeout, uint64(riakListTimeout.Milliseconds())).
 			text(bucketType, b.typ)
-		notes, err := s.list(ctx, riakListKeys, req, keys)
+		notes, err := r.list(ctx, riakListKeys, req, keys)
 		bucketRecord := Record{Bucket: b.destination(b.Props.Datatype), Notes: notes}
 		if len(b.Props.Precommit)+len(b.Props.Postcommit) > 0 {
 			bucketRecord.Note(Changed, "the bucket's commit hooks no longer run", "")
@@ -106,17 +106,17 @@ func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) e
 			return err
 		}
 
-		return s.readKeys(ctx, b, keys, emit)
+		return r.readKeys(ctx, b, keys, emit)
 	})
 }
 
 // list adds the union of several listings to names, because each listing covers only one replica of
 // each key. It cycles through the nodes until all have been queried and the last few listings have
 // found nothing new.
-func (s Riak) list(ctx context.Context, code byte, req request, names *keySet) ([]Note, error) {
+func (r Riak) list(ctx context.Context, code byte, req request, names *keySet) ([]Note, error) {
 	const stableListings, maxExtraListings = 2, 8
-	for i, quiet := 0, 0; i < len(s.Nodes) || quiet < stableListings; i++ {
-		if i == len(s.Nodes)+maxExtraListings {
+	for i, quiet := 0, 0; i < len(r.Nodes) || quiet < stableListings; i++ {
+		if i == len(r.Nodes)+maxExtraListings {
 			return []Note{{
 				Outcome: LeftOut,
 				Reason: "keys may be missing because listings kept growing: " +
@@ -125,7 +125,7 @@ func (s Riak) list(ctx context.Context, code byte, req request, names *keySet) (
 		}
 
 		before := names.len
-		c := riakConn{address: s.Nodes[i%len(s.Nodes)]}
+		c := riakConn{address: r.Nodes[i%len(r.Nodes)]}
 		err := c.list(ctx, code, req, names)
 		c.close()
 		if err != nil {
@@ -144,13 +144,13 @@ func (s Riak) list(ctx context.Context, code byte, req request, names *keySet) (
 	return nil, nil
 }
 
-func (s Riak) readKeys(ctx context.Context, b *riakBucket, keys *keySet, emit func(Record) error) error {
+func (r Riak) readKeys(ctx context.Context, b *riakBucket, keys *keySet, emit func(Record) error) error {
 	readers, ctx := errgroup.WithContext(ctx)
 	var emitting sync.Mutex
 	queue := make(chan string)
-	for i := range s.Readers {
+	for i := range r.Readers {
 		readers.Go(func() error {
-			c := riakConn{address: s.Nodes[i%len(s.Nodes)]}
+			c := riakConn{address: r.Nodes[i%len(r.Nodes)]}
 			defer c.close()
 
 			for key := range queue {
@@ -182,14 +182,14 @@ func (s Riak) readKeys(ctx context.Context, b *riakBucket, keys *keySet, emit fu
 	return cmp.Or(readers.Wait(), err)
 }
 
-func (s Riak) properties(ctx context.Context, b *riakBucket) error {
+func (r Riak) properties(ctx context.Context, b *riakBucket) error {
 	ctx, cancel := context.WithTimeout(ctx, riakReadTimeout)
 	defer cancel()
 
 	escape := func(name string) string { return strings.ReplaceAll(url.QueryEscape(name), "+", "%20") }
-	where := strings.TrimSuffix(s.HTTP, "/") + "/types/" + escape(b.typ) + "/buckets/" + escape(b.name) + "/props"
+	where := strings.TrimSuffix(r.HTTP, "/") + "/types/" + escape(b.typ) + "/buckets/" + escape(b.name) + "/props"
 	if !utf8.ValidString(b.name) { // Riak cannot encode this name as JSON
-		where = strings.TrimSuffix(s.HTTP, "/") + "/types/" + escape(b.typ) + "/props"
+		where = strings.TrimSuffix(r.HTTP, "/") + "/types/" + escape(b.typ) + "/props"
 		defer func() { b.Props.AllowMult, b.Props.LastWriteWins = true, false }() // keeping siblings loses no data
 	}
 

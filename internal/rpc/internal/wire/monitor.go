@@ -57,40 +57,40 @@ const maxFullRateConns = 128
 
 // interval returns the time until the next check. For idle connections it grows with the number of
 // connections, so that their total cost does not exceed the cost of maxFullRateConns connections.
-func (w *livenessMonitor) interval() time.Duration {
-	if w.busy || w.conns <= maxFullRateConns {
-		return w.step()
+func (m *livenessMonitor) interval() time.Duration {
+	if m.busy || m.conns <= maxFullRateConns {
+		return m.step()
 	}
-	return w.step() * time.Duration(w.conns) / maxFullRateConns
+	return m.step() * time.Duration(m.conns) / maxFullRateConns
 }
 
 // step returns the maximum time that one check adds to the timers.
-func (w *livenessMonitor) step() time.Duration {
-	if w.busy {
-		return w.busyPingInterval / 2
+func (m *livenessMonitor) step() time.Duration {
+	if m.busy {
+		return m.busyPingInterval / 2
 	}
-	return w.pingInterval / 4
+	return m.pingInterval / 4
 }
 
 // check records a new sample and returns the action to take.
-func (w *livenessMonitor) check(now time.Time, s activity) action {
-	elapsed := now.Sub(w.lastCheck)
-	last := w.lastSample
-	w.lastCheck, w.lastSample = now, s
+func (m *livenessMonitor) check(now time.Time, s activity) action {
+	elapsed := now.Sub(m.lastCheck)
+	last := m.lastSample
+	m.lastCheck, m.lastSample = now, s
 
-	if elapsed > w.interval()+w.busyLivenessTimeout/2 {
-		w.silence = 0
-		w.busySilence = 0
-		w.stalled = 0
+	if elapsed > m.interval()+m.busyLivenessTimeout/2 {
+		m.silence = 0
+		m.busySilence = 0
+		m.stalled = 0
 		return actionNone
 	}
 
-	step := min(elapsed, w.step())
-	w.advance(step, last)
+	step := min(elapsed, m.step())
+	m.advance(step, last)
 	switch {
-	case w.silence >= w.livenessTimeout, w.stalled >= w.livenessTimeout, w.busySilence >= w.busyLivenessTimeout:
+	case m.silence >= m.livenessTimeout, m.stalled >= m.livenessTimeout, m.busySilence >= m.busyLivenessTimeout:
 		return actionClose
-	case crossedMultiple(w.silence, step, w.pingInterval), crossedMultiple(w.busySilence, step, w.busyPingInterval):
+	case crossedMultiple(m.silence, step, m.pingInterval), crossedMultiple(m.busySilence, step, m.busyPingInterval):
 		return actionPing
 	default:
 		return actionNone
@@ -99,25 +99,25 @@ func (w *livenessMonitor) check(now time.Time, s activity) action {
 
 // advance adds step to each timer, and resets the timers for which the latest sample shows
 // progress.
-func (w *livenessMonitor) advance(step time.Duration, last activity) {
-	s := w.lastSample
-	w.silence += step
-	if w.busy {
-		w.busySilence += step
+func (m *livenessMonitor) advance(step time.Duration, last activity) {
+	s := m.lastSample
+	m.silence += step
+	if m.busy {
+		m.busySilence += step
 	}
 	if s.reads != last.reads {
-		w.silence, w.busySilence = 0, 0
+		m.silence, m.busySilence = 0, 0
 	}
 
-	w.stalled += step
+	m.stalled += step
 	if !s.flushing || s.writes != last.writes {
-		w.stalled = 0
+		m.stalled = 0
 	}
 	if s.flushing && last.flushing && s.flushers == last.flushers && s.writes != last.writes {
 		// The same flusher has been running since the previous check and is making progress, so a
 		// large batch is being sent over a slow link. Our ping may be queued behind that batch, so
 		// the peer cannot be expected to respond.
-		w.busySilence = 0
+		m.busySilence = 0
 	}
 }
 

@@ -34,30 +34,30 @@ type Exchange struct {
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (w *Exchange) WriteHeader(status int) {
-	w.begin(status)
-	w.ResponseWriter.WriteHeader(status)
+func (e *Exchange) WriteHeader(status int) {
+	e.begin(status)
+	e.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements [http.ResponseWriter].
-func (w *Exchange) Write(b []byte) (int, error) {
-	w.begin(http.StatusOK)
-	if w.IsDeferring {
-		w.deferred = append(w.deferred, b...)
+func (e *Exchange) Write(b []byte) (int, error) {
+	e.begin(http.StatusOK)
+	if e.IsDeferring {
+		e.deferred = append(e.deferred, b...)
 		return len(b), nil
 	}
-	return w.send(b)
+	return e.send(b)
 }
 
 // begin records the start of the response, unless it has already started.
-func (w *Exchange) begin(status int) {
-	if w.Status != 0 {
+func (e *Exchange) begin(status int) {
+	if e.Status != 0 {
 		return
 	}
 
-	w.Status = status
-	if w.Clock != nil {
-		w.Header()[wire.TimeHeader] = []string{strconv.FormatInt(w.Clock().UnixMilli(), 10)}
+	e.Status = status
+	if e.Clock != nil {
+		e.Header()[wire.TimeHeader] = []string{strconv.FormatInt(e.Clock().UnixMilli(), 10)}
 	}
 }
 
@@ -165,63 +165,63 @@ func (s *Server) Finish(w *Exchange, r *http.Request) {
 }
 
 // Interrupt implements [admit.Conn]. The calls fail only if the connection is already closed.
-func (w *Exchange) Interrupt(returned <-chan struct{}) {
+func (e *Exchange) Interrupt(returned <-chan struct{}) {
 	past := time.Unix(1, 0)
 	switch {
-	case w.conn == nil:
+	case e.conn == nil:
 		return
-	case w.phase == phaseBody:
-		_ = http.NewResponseController(w).SetReadDeadline(past)
+	case e.phase == phaseBody:
+		_ = http.NewResponseController(e).SetReadDeadline(past)
 		return
-	case !w.conn.multiplexed:
-		_ = w.conn.Close()
+	case !e.conn.multiplexed:
+		_ = e.conn.Close()
 		return
 	}
 
-	defer time.AfterFunc(resetTime, func() { _ = w.conn.Close() }).Stop()
-	if w.phase == phaseResponse {
-		_ = http.NewResponseController(w).SetWriteDeadline(past)
+	defer time.AfterFunc(resetTime, func() { _ = e.conn.Close() }).Stop()
+	if e.phase == phaseResponse {
+		_ = http.NewResponseController(e).SetWriteDeadline(past)
 	}
 	<-returned
 }
 
 // beginOutput enters a phase of the response, during which an unread body stays in memory.
-func (w *Exchange) beginOutput(phase ioPhase) {
-	w.phase = phase
-	w.Client.Overhead += min(w.Body.unread, receiveWindowBytes)
-	w.Body.unread = 0
+func (e *Exchange) beginOutput(phase ioPhase) {
+	e.phase = phase
+	e.Client.Overhead += min(e.Body.unread, receiveWindowBytes)
+	e.Body.unread = 0
 }
 
 // send writes b to the client.
-func (w *Exchange) send(b []byte) (int, error) {
-	w.beginOutput(phaseResponse)
-	return w.Client.Send(w.ResponseWriter.Write, b)
+func (e *Exchange) send(b []byte) (int, error) {
+	e.beginOutput(phaseResponse)
+	return e.Client.Send(e.ResponseWriter.Write, b)
 }
 
-// SendDeferred sends the part of the response that was written while w.IsDeferring was set.
-func (w *Exchange) SendDeferred() {
-	body := w.deferred
-	w.IsDeferring, w.deferred = false, nil
+// SendDeferred sends the part of the response that was written while e.IsDeferring was set.
+func (e *Exchange) SendDeferred() {
+	body := e.deferred
+	e.IsDeferring, e.deferred = false, nil
 	if len(body) == 0 {
 		return
 	}
 
-	w.Client.Overhead += int64(cap(body))
-	_, _ = w.send(body) // The client may have disconnected.
-	w.Client.Overhead -= int64(cap(body))
+	e.Client.Overhead += int64(cap(body))
+	_, _ = e.send(body) // The client may have disconnected.
+	e.Client.Overhead -= int64(cap(body))
 }
 
 // FlushError sends the buffered part of the response, for [http.ResponseController].
-func (w *Exchange) FlushError() error {
-	w.beginOutput(phaseResponse)
-	_, err := w.Client.Transfer(func([]byte) (int, error) {
-		return 0, http.NewResponseController(w.ResponseWriter).Flush()
+func (e *Exchange) FlushError() error {
+	e.beginOutput(phaseResponse)
+	_, err := e.Client.Transfer(func([]byte) (int, error) {
+		return 0, http.NewResponseController(e.ResponseWriter).Flush()
 	}, nil)
 	return err
 }
 
 // Unwrap lets an [http.ResponseController] set deadlines.
-func (w *Exchange) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (e *Exchange) Unwrap() http.ResponseWriter { return e.ResponseWriter }
 
 // requestBody is the body of a request. It may replace the Body only in a copy of the request,
 // because net/http inspects the original to decide whether it can reuse the connection.
@@ -305,13 +305,13 @@ type drainReader struct {
 }
 
 // Read implements [io.Reader].
-func (b *drainReader) Read(p []byte) (int, error) {
+func (r *drainReader) Read(p []byte) (int, error) {
 	now := time.Now()
-	if !now.Before(b.until) {
+	if !now.Before(r.until) {
 		return 0, io.EOF
 	}
-	if err := b.conn.SetReadDeadline(now.Add(b.pause)); err != nil {
+	if err := r.conn.SetReadDeadline(now.Add(r.pause)); err != nil {
 		return 0, err // Without a deadline, the read could block forever.
 	}
-	return b.body.Read(p)
+	return r.body.Read(p)
 }

@@ -32,19 +32,19 @@ var Names = [Count]string{
 }
 
 // String returns the op's metric label.
-func (o Kind) String() string { return Names[o] }
+func (k Kind) String() string { return Names[k] }
 
 // IsWrite reports whether the op can modify keys.
-func (o Kind) IsWrite() bool {
-	return o == Put || o == Delete || o == Add || o == Patch || o == Batch || o == DeletePrefix
+func (k Kind) IsWrite() bool {
+	return k == Put || k == Delete || k == Add || k == Patch || k == Batch || k == DeletePrefix
 }
 
 // IsPaged reports whether the op reads any number of keys, a page at a time.
-func (o Kind) IsPaged() bool { return o == List || o == Scan || o == DeletePrefix || o == Changes }
+func (k Kind) IsPaged() bool { return k == List || k == Scan || k == DeletePrefix || k == Changes }
 
 // Description returns the operation's name for use in messages, such as "a GET".
-func (o Kind) Description() string {
-	switch o {
+func (k Kind) Description() string {
+	switch k {
 	case Add:
 		return "an increment"
 	case List:
@@ -57,7 +57,7 @@ func (o Kind) Description() string {
 		return "a change feed"
 	}
 
-	return "a " + strings.ToUpper(o.String())
+	return "a " + strings.ToUpper(k.String())
 }
 
 // Set is a set of request types.
