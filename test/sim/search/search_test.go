@@ -5,6 +5,9 @@ import (
 	"go/token"
 	"strings"
 	"testing"
+
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
 )
 
 // A change to a line that a mutant edits therefore fails make test.
@@ -53,5 +56,44 @@ func TestEdits(t *testing.T) {
 		if o["f"] != want {
 			t.Errorf("%q makes %q, want %q", edits, o["f"], want)
 		}
+	}
+}
+
+func TestRareBranchesAreReported(t *testing.T) {
+	places, err := findRareBranches("../../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name := range unreachableBranches() {
+		if places[name] == "" {
+			t.Errorf("unreachable.txt explains the branch %q, which is not marked", name)
+		}
+	}
+
+	const reached, missed = "window: a late attempt is backdated", "paxos: an epoch has no terms left"
+	var report strings.Builder
+	if err := printRareBranches(&report, places, map[string]int{reached: 7}); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, want := range []string{"7     " + reached, missed + " (coordinator/paxos_propose.go:", "unreachable: "} {
+		if !strings.Contains(report.String(), want) {
+			t.Errorf("the report lacks %q:\n%s", want, &report)
+		}
+	}
+}
+
+func TestAssertionsDoNotStandInForOracles(t *testing.T) {
+	assertion := oracle.Violation{Rule: scenario.Assertion}
+
+	d := detection{}.with(1, []oracle.Violation{assertion})
+	if want := (detection{isAsserted: true}); d != want {
+		t.Errorf("after only an assertion, the detection is %+v, want %+v", d, want)
+	}
+
+	d = d.with(2, []oracle.Violation{assertion, {Rule: "lost"}})
+	if want := (detection{seed: 2, rule: "lost", isAsserted: true}); d != want {
+		t.Errorf("after an oracle's violation, the detection is %+v, want %+v", d, want)
 	}
 }
