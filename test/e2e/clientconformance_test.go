@@ -224,7 +224,8 @@ func (r *conformanceRun) check(step conformanceStep) {
 
 	got := d.do(ctx, call)
 	for ; !matchesResult(got, want); got = d.do(ctx, call) {
-		if step.Until == nil || got["error"] != nil || step.Never != nil && matchesResult(got, step.Never) {
+		hasFailed := got["error"] != nil && got["maybe_applied"] != true
+		if step.Until == nil || hasFailed || step.Never != nil && matchesResult(got, step.Never) {
 			r.t.Errorf("%v\n got %v\nwant %v", step.Call, got, want)
 			return
 		}

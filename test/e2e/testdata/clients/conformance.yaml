@@ -15,7 +15,8 @@
 #
 #   want       Fields that the result must have. Without `error`, the call must succeed. The error "any"
 #              matches every error.
-#   until      Like want, but the call is repeated until it matches. No result may match `never`.
+#   until      Like want, but the call is repeated until it matches. No result may match `never`, and only a
+#              write that may have been applied may fail.
 #   as         Names the result. In later steps, "$name.field" is one of its fields, and ">$name.field" matches
 #              a higher number.
 #   times      Makes this many calls at once.
@@ -169,6 +170,7 @@
       merge: {body: new, title: One}
       faults: [pass, interleave]
       meanwhile: {op: delete, key: article}
+      until: {} # If a node abandons a slow owner, the put may have been applied, and the update must not start over.
     - {op: get, key: article, want: {value: '{"body":"new","title":"One"}'}}
 
 # Conditions and locks
