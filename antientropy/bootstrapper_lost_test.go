@@ -247,7 +247,7 @@ func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 
 		for method, err := range ask(claim) {
 			if (method == "push") != errors.Is(err, replica.ErrStaleRing) || method != "push" && err != nil {
-				t.Errorf("%s: %v", method, err)
+				t.Errorf("the %s request returned %v, want ErrStaleRing for a push and no error otherwise", method, err)
 			}
 		}
 

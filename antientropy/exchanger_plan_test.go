@@ -223,7 +223,7 @@ func TestPagesAreCheckedAgainstTheirRequest(t *testing.T) {
 		}},
 	} {
 		if _, err := req.list(&KeysPage{Leaves: leaves}); !errors.Is(err, errBadReply) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: checking the page returned %v, want errBadReply", name, err)
 		}
 	}
 

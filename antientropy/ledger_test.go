@@ -175,7 +175,7 @@ func TestProofOutlastsAPostponedComparison(t *testing.T) {
 		}
 
 		if got := l.report(time.Minute)[0]; got.StillEqual != tt.holds || got.Age != time.Minute {
-			t.Errorf("%+v: %+v", tt, got)
+			t.Errorf("after %+v, the report is %+v, want StillEqual=%v and an age of 1m", tt, got, tt.holds)
 		}
 	}
 }

@@ -150,7 +150,7 @@ func TestSizes(t *testing.T) {
 	})
 	if err != nil || len(got.Bytes) != 3 || got.Bytes[0] < 1000 ||
 		got.Bytes[0] > 2000 || got.Bytes[1] != 0 || got.Bytes[2] != 0 {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("HandleSizes returned %v, %v, want 1000 to 2000 bytes and two empty partitions", got, err)
 	}
 	if _, err := w.server(w.IDs[0]).HandleSizes(
 		t.Context(), SizesRequest{Partitions: make([]uint32, MaxSizes+1)},

@@ -46,12 +46,14 @@ func TestAdd(t *testing.T) {
 		got.Header.Get("Body") != `{"delta":-9223372036854775808}` ||
 		got.URL.RawQuery != "consistency=all&pw=1&sloppy=false&timeout=3s&ttl=1h0m0s&w=2" ||
 		got.Header.Get("Idempotency-Key") != "click 7" || got.Header.Get("Content-Type") != "application/json" {
-		t.Errorf("%s %s %v", got.Method, got.URL, got.Header)
+		t.Errorf("Add sent %s %s with the headers %v, want a POST of the delta with every option",
+			got.Method, got.URL, got.Header)
 	}
 
 	if _, err := c.Add(t.Context(), "b", "k", 1, &AddOptions{Timeout: time.Second}); err != nil ||
 		got.URL.RawQuery != "timeout=1s" || got.Header.Get("Idempotency-Key") == "" {
-		t.Errorf("%v, %s, %v", err, got.URL, got.Header)
+		t.Errorf("Add returned %v and sent %s with %v, want only timeout=1s and a generated idempotency key",
+			err, got.URL, got.Header)
 	}
 
 	body = "{}"
@@ -65,7 +67,7 @@ func TestAdd(t *testing.T) {
 		errorOf(c.Add(t.Context(), "b", "k", 1, &AddOptions{Consistency: Consistency{W: -1}})),
 	} {
 		if !errors.Is(bad, ErrInvalid) {
-			t.Errorf("%v", bad)
+			t.Errorf("Add with an invalid argument returned %v, want ErrInvalid", bad)
 		}
 	}
 }
@@ -98,7 +100,7 @@ func TestAddRetriesWithinDedupWindow(t *testing.T) {
 
 			_, err := c.Add(t.Context(), "b", "k", 1, &AddOptions{Timeout: tt.timeout})
 			if err == nil || !MaybeApplied(err) || !strings.Contains(err.Error(), "may have been applied") {
-				t.Errorf("%v", err)
+				t.Errorf("Add returned %v, want an error that says it may have been applied", err)
 			}
 
 			first, last := s.sent[0], s.sent[len(s.sent)-1]
@@ -108,7 +110,7 @@ func TestAddRetriesWithinDedupWindow(t *testing.T) {
 
 			for _, a := range s.sent {
 				if a.idempotency == "" || a.idempotency != first.idempotency || a.body != `{"delta":1}` {
-					t.Errorf("%+v", a)
+					t.Errorf("Add sent the attempt %+v, want a delta of 1 and the first attempt's idempotency key", a)
 				}
 			}
 		})
@@ -120,7 +122,7 @@ func TestAddRetriesWithinDedupWindow(t *testing.T) {
 		}
 		_, err := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 2}).Add(t.Context(), "b", "k", 1, nil)
 		if err == nil || MaybeApplied(err) || !strings.Contains(err.Error(), "(nothing was added)") {
-			t.Errorf("%v", err)
+			t.Errorf("Add returned %v, want an error that says nothing was added", err)
 		}
 	})
 }
@@ -150,12 +152,13 @@ func TestBatchOfAdds(t *testing.T) {
 	}, nil)
 	if err != nil || r[0].Err != nil || r[0].Count != -3 ||
 		r[0].Written == nil || r[0].Value != nil || r[1].Err != nil {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("Batch returned %+v, %v, want a successful add with the count -3 and a successful put", r, err)
 	}
 	if len(s.requests) != 2 ||
 		s.queries[0] != "timeout=3s" ||
 		!strings.Contains(s.requests[1], `{"op":"add","key":"k","ttl":"1h0m0s","idempotency_key":"i","delta":0}`) {
-		t.Errorf("%q %q", s.queries, s.requests)
+		t.Errorf("Batch sent the queries %q and the bodies %q, want timeout=3s and one retry of the add",
+			s.queries, s.requests)
 	}
 
 	for _, op := range []Op{
@@ -164,7 +167,7 @@ func TestBatchOfAdds(t *testing.T) {
 		{Kind: OpAdd},
 	} {
 		if _, err := c.Batch(t.Context(), "b", []Op{op}, nil); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%+v: %v", op, err)
+			t.Errorf("Batch with the operation %+v returned %v, want ErrInvalid", op, err)
 		}
 	}
 }

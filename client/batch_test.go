@@ -221,7 +221,7 @@ func TestBatchRetries(t *testing.T) {
 	put := func(key string) Op { return Op{Kind: OpPut, Key: key} }
 	rs, err := c.Batch(t.Context(), "b", []Op{put("now"), put("never"), put("soon"), put("wrong")}, nil)
 	if err != nil || rs[0].Err != nil || rs[2].Err != nil || rs[2].Written == nil {
-		t.Fatalf("%+v, %v", rs, err)
+		t.Fatalf("Batch returned %+v, %v, want the puts of now and soon to succeed", rs, err)
 	}
 
 	var e *Error
@@ -257,7 +257,7 @@ func TestBatchResumesTruncatedResponse(t *testing.T) {
 
 	for i, r := range rs {
 		if r.Err != nil || string(r.Value.Data) != ops[i].Key {
-			t.Fatalf("%s: %+v", ops[i].Key, r)
+			t.Fatalf("the result for %s is %+v, want the key as its value", ops[i].Key, r)
 		}
 	}
 
@@ -289,7 +289,8 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 		s.fail = func(w http.ResponseWriter, _ int) bool { _, _ = w.Write([]byte(body)); return true }
 		rs, err := c.Batch(t.Context(), "b", put, nil)
 		if err == nil || rs != nil || MaybeApplied(err) != maybeApplied {
-			t.Errorf("%s: %+v, %v", body, rs, err)
+			t.Errorf("Batch with the response %s returned %+v, %v, want only an error that may have been applied",
+				body, rs, err)
 		}
 	}
 
@@ -314,7 +315,7 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 		"too many":      make([]Op, MaxBatch+1),
 	} {
 		if _, err := c.Batch(t.Context(), "b", ops, nil); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Batch returned %v, want ErrInvalid", name, err)
 		}
 	}
 

@@ -67,13 +67,14 @@ func TestShowBucket(t *testing.T) {
 	c, n := bucketClient(t, 200, sessionsDoc)
 	one, err := c.ShowBucket(context.Background(), "sessions")
 	if err != nil || !reflect.DeepEqual(*one, sessions) || n.method+n.path != "GET/v1/buckets/sessions" {
-		t.Errorf("%s %s: %+v, %v", n.method, n.path, one, err)
+		t.Errorf("ShowBucket sent %s %s and returned %+v, %v, want GET /v1/buckets/sessions and %+v",
+			n.method, n.path, one, err, sessions)
 	}
 
 	text, err := json.Marshal(sessions)
 	var second Bucket
 	if err != nil || json.Unmarshal(text, &second) != nil || !reflect.DeepEqual(second, sessions) {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf("the bucket is encoded as %s, %v, want JSON that decodes to the same bucket", text, err)
 	}
 }
 
@@ -94,7 +95,8 @@ func TestCreateBucket(t *testing.T) {
 		"max_value_bytes": 1000.0,
 	}
 	if !reflect.DeepEqual(n.sent, want) || n.method+n.path != "PUT/v1/buckets/sessions" {
-		t.Errorf("%s %s %v", n.method, n.path, n.sent)
+		t.Errorf("CreateBucket sent %s %s with %v, want PUT /v1/buckets/sessions with %v",
+			n.method, n.path, n.sent, want)
 	}
 
 	_, err := c.CreateBucket(context.Background(), "sessions", BucketProperties{})

@@ -148,7 +148,7 @@ func TestBadArgumentsAreNotSent(t *testing.T) {
 		},
 	} {
 		if err := f(); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("the call returned %v, want an ErrInvalid that mentions %q", err, name)
 		}
 	}
 }
@@ -352,7 +352,7 @@ func TestMalformedSiblings(t *testing.T) {
 		if _, err := c.Get(context.Background(), "b", "k", nil); err == nil {
 			t.Errorf("%s was believed", body)
 		} else if _, ok := Siblings(err); ok {
-			t.Errorf("%s: %v", body, err)
+			t.Errorf("Get with the malformed response %s returned %v, want an error without siblings", body, err)
 		}
 	}
 }

@@ -15,12 +15,12 @@ func TestTime(t *testing.T) {
 		{time.Date(2026, 3, 1, 12, 0, 0, 120999999, time.UTC)},
 	})
 	if err != nil || string(text) != `["2026-03-01T12:00:00.000Z","2026-03-01T12:00:00.120Z"]` {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf("the times are encoded as %s, %v, want UTC with three decimal places", text, err)
 	}
 
 	var back []Time
 	if err := json.Unmarshal(text, &back); err != nil || !back[0].Equal(time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)) ||
 		!strings.HasSuffix(back[1].String(), ".120Z") {
-		t.Errorf("%v, %v", back, err)
+		t.Errorf("the times are decoded as %v, %v, want 12:00:00.000 and 12:00:00.120 UTC", back, err)
 	}
 }

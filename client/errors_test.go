@@ -41,6 +41,6 @@ func TestProblemReplicas(t *testing.T) {
 	_, err := c.Put(context.Background(), "b", "k", nil, nil)
 	var p *Problem
 	if !errors.As(err, &p) || !reflect.DeepEqual(p.Replicas, []ReplicaError{{"n4", "peer unreachable"}}) {
-		t.Errorf("%+v", p)
+		t.Errorf("Put returned the problem %+v, want one that lists n4 as unreachable", p)
 	}
 }

@@ -305,7 +305,8 @@ func TestUploadIsHedgedOnlyAfterAFastOne(t *testing.T) {
 			delays["a"] = step.delay
 			_, err := c.Put(t.Context(), "b", "k", make([]byte, 16<<10), nil)
 			if err != nil || uint64(c.Stats().Hedges) != step.hedges {
-				t.Fatalf("%+v: %+v, %v", step, c.Stats(), err)
+				t.Fatalf("Put with a delay of %v returned %v with the stats %+v, want %d hedges",
+					step.delay, err, c.Stats(), step.hedges)
 			}
 		}
 	})

@@ -150,11 +150,11 @@ func TestKeysWithValues(t *testing.T) {
 	v := keys[0].Value
 	if string(v.Data) != "of k" || v.Context != "seen" ||
 		v.ContentType != "text/plain" || v.Modified.IsZero() || v.Siblings != nil {
-		t.Errorf("%+v", v)
+		t.Errorf("the listed value of k is %+v, want its data, context, type and time, and no siblings", v)
 	}
 	if v := keys[1].Value; len(v.Siblings) != 2 ||
 		string(v.Siblings[1].Data) != "of siblings" || v.Data != nil || v.Context != "seen" {
-		t.Errorf("%+v", v)
+		t.Errorf("the listed value with siblings is %+v, want two siblings, the context and no data", v)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestKeysRetriesFailedPages(t *testing.T) {
 
 	c := keysClient(t, f)
 	if _, got := collect(t, c, nil); !slices.Equal(got, f.names) {
-		t.Errorf("%q", got)
+		t.Errorf("Keys listed %q, want %q", got, f.names)
 	}
 
 	f.queries = nil
@@ -232,7 +232,7 @@ func TestKeysRejectsInvalidArguments(t *testing.T) {
 	} {
 		for _, err := range c.Keys(context.Background(), "b", o) {
 			if !errors.Is(err, ErrInvalid) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("Keys with an invalid %s returned %v, want ErrInvalid", name, err)
 			}
 		}
 	}

@@ -154,7 +154,7 @@ func TestOutcomes(t *testing.T) {
 
 			var e *Error
 			if err != nil && (!errors.As(err, &e) || e.Attempts != tc.attempts) {
-				t.Errorf("%s: %#v", name, err)
+				t.Errorf("%s: Put returned %#v, want an *Error with %d attempts", name, err, tc.attempts)
 			}
 
 			for _, a := range s.sent {
@@ -186,7 +186,7 @@ func TestErrorResponseIsPreferredToConnectionError(t *testing.T) {
 			_, err := c.Put(context.Background(), "b", "k", []byte("v"), nil)
 			var p *Problem
 			if !errors.As(err, &p) || p.Status != 503 || errors.Is(err, ErrUnreachable) || len(s.sent) != 3 {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: Put returned %v after %d attempts, want the 503 after 3", name, err, len(s.sent))
 			}
 		})
 	}
@@ -238,7 +238,7 @@ func TestRetryAfter(t *testing.T) {
 			s := &scriptedTransport{outcomes: tc.outcomes}
 			c := s.client(t, Options{Endpoints: tc.endpoints})
 			if _, err := c.Put(context.Background(), "b", "k", nil, nil); err != nil {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s: Put returned %v, want a retry to succeed", name, err)
 			}
 
 			last := s.sent[len(s.sent)-2:]
@@ -370,7 +370,8 @@ func TestOutcomesOverSockets(t *testing.T) {
 
 		_, err := c.Put(context.Background(), "b", "k", []byte("v"), nil)
 		if !errors.Is(err, ErrUnreachable) || MaybeApplied(err) != tc.maybeApplied {
-			t.Errorf("%s: %v", tc.endpoint, err)
+			t.Errorf("Put to %s returned %v, want ErrUnreachable with MaybeApplied=%v",
+				tc.endpoint, err, tc.maybeApplied)
 		}
 	}
 
@@ -420,7 +421,7 @@ func TestForeign404IsNotKeyNotFound(t *testing.T) {
 	_, err := c.Get(context.Background(), "b", "k", nil)
 	var p *Problem
 	if errors.Is(err, ErrNotFound) || !errors.As(err, &p) || p.Status != 404 {
-		t.Errorf("%v", err)
+		t.Errorf("Get with a plain 404 returned %v, want a 404 problem that is not ErrNotFound", err)
 	}
 
 	s.outcomes = []any{func() *http.Response {
@@ -428,7 +429,7 @@ func TestForeign404IsNotKeyNotFound(t *testing.T) {
 	}}
 
 	if _, err := c.Get(context.Background(), "b", "k", nil); !errors.Is(err, ErrNotFound) {
-		t.Errorf("%v", err)
+		t.Errorf("Get with a key-not-found problem returned %v, want ErrNotFound", err)
 	}
 }
 

@@ -125,7 +125,7 @@ func TestPrecedence(t *testing.T) {
 		}
 		if c.Zone != "flag" || c.Weight != 30 || c.Replicas != 2 ||
 			!slices.Equal(c.Join, []string{"a:1", "b:2"}) || c.ReadRepairEnabled {
-			t.Errorf("%s: %+v", path, c)
+			t.Errorf("the configuration loaded with %s is %+v, want the values of %v", path, c, want)
 		}
 	}
 }
@@ -317,7 +317,7 @@ func TestBounds(t *testing.T) {
 		env := envPrefix + strings.ToUpper(tc.name) + "="
 		for _, v := range tc.good {
 			if _, err := load(nil, []string{env + v}, host("h", "10.0.0.7/24")); err != nil {
-				t.Errorf("%s = %q: %v", tc.name, v, err)
+				t.Errorf("loading the valid setting %s=%q returned %v", tc.name, v, err)
 			}
 		}
 

@@ -26,7 +26,7 @@ func TestBadOriginsAreRejected(t *testing.T) {
 	) {
 		_, err := Load(nil, []string{"STARLING_CORS_ORIGINS=" + text})
 		if err == nil || !strings.Contains(err.Error(), "without paths or wildcards") {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("Load with the origins %s returned %v, want an error about paths or wildcards", text, err)
 		}
 	}
 }

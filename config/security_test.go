@@ -42,7 +42,7 @@ func TestURLWithSecretIsRejectedAndRedacted(t *testing.T) {
 	for _, url := range []string{"http://u:hunter2@c", "http://c?token=hunter2"} {
 		_, err := Load(nil, []string{"STARLING_TRACE_ENDPOINT=" + url})
 		if err == nil || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s: %v", url, err)
+			t.Errorf("Load with the endpoint %s returned %v, want an error without the secret", url, err)
 		}
 	}
 }

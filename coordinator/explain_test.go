@@ -37,7 +37,7 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 
 		s := e.Replicas[0].Reply.Object.Siblings[0]
 		if s.Bytes != 1 || s.Tombstone || e.Replicas[0].Reply.Object.Hash == 0 {
-			t.Fatalf("%+v", e.Replicas[0])
+			t.Fatalf("the first replica is explained as %+v, want a live value of 1 byte and a hash", e.Replicas[0])
 		}
 
 		c.setFault(owners[1], refused)
@@ -73,7 +73,7 @@ func TestStatusesOmitsUnresponsiveMembers(t *testing.T) {
 		c.setFault(c.IDs[2], hung)
 		all := c.nodes[c.IDs[0]].Statuses(t.Context())
 		if len(all) != 2 || all[c.IDs[0]].Draining || !all[c.IDs[1]].Draining {
-			t.Fatalf("%+v", all)
+			t.Fatalf("Statuses returned %+v, want the first two nodes, with only the second draining", all)
 		}
 	})
 }

@@ -44,7 +44,7 @@ func TestFallbackReplacesUnreachableOwner(t *testing.T) {
 			t.Fatalf("it waited %v", time.Since(start))
 		}
 		if got := outcomes(res); got != "acked 2 hinted 1 failed 0 unknown 0" || res.Hinted != 1 || res.Acked != 2 {
-			t.Fatalf("%s (%+v)", got, res)
+			t.Fatalf("the put has the outcomes %s (%+v), want 2 acknowledgements and 1 hint", got, res)
 		}
 
 		holder := res.Replicas[slices.IndexFunc(res.Replicas, func(r Receipt) bool {
@@ -125,12 +125,12 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 
 		res := c.mustPut(others[0], putReq("k", "v", Consistency{Level: LevelAny}))
 		if res.Acked != 0 || res.Hinted < 1 || res.Required != 1 {
-			t.Fatalf("%+v", res)
+			t.Fatalf("the put at level any returned %+v, want only hints, with 1 required", res)
 		}
 
 		res = c.mustPut(others[1], putReq("k", "w", Consistency{}))
 		if res.Acked != 0 || res.Hinted < 2 || res.Required != 2 {
-			t.Fatalf("%+v", res)
+			t.Fatalf("the put at the default level returned %+v, want only hints, with 2 required", res)
 		}
 
 		for _, at := range others {
@@ -176,7 +176,7 @@ func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 		c.setFault(c.IDs[1], refused)
 		res := c.mustPut(c.IDs[0], putReq("k", "v", Consistency{}))
 		if res.Acked != 2 || res.Hinted != 1 {
-			t.Fatalf("%+v", res)
+			t.Fatalf("the put returned %+v, want 2 acknowledgements and 1 hint", res)
 		}
 
 		_, err := c.put(c.IDs[0], putReq("k", "v", all))
@@ -394,7 +394,7 @@ func TestDrainingNodeRejectsForwardedPuts(t *testing.T) {
 		c.nodes[owners[2]].Drain()
 		res = c.mustPut(at, putReq("k", "w", all))
 		if res.Coordinator != at || res.Required != 3 {
-			t.Fatalf("%+v", res)
+			t.Fatalf("the put returned %+v, want %s as the coordinator and 3 required replicas", res, at)
 		}
 
 		synctest.Wait()

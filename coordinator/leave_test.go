@@ -133,7 +133,7 @@ func TestLeavingNodeServesReadsFromHints(t *testing.T) {
 		c.setFault(pl.Owners[1], refused)
 		res := c.wantValues(pl.Owners[2], GetRequest{Key: key}, "v")
 		if res.Hinted != 1 {
-			t.Fatalf("%+v", res)
+			t.Fatalf("the get returned %+v, want 1 response from hints", res)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 
 		pl := c.placement("k")
 		if ownerIndex(pl, leaver) < 0 || !slices.Contains(pl.Pending, newcomer) {
-			t.Fatalf("%+v", pl)
+			t.Fatalf("the placement is %+v, want the leaving node as an owner and the new node as pending", pl)
 		}
 
 		down := pl.Owners[0]

@@ -301,7 +301,7 @@ func TestLosingValuesDoNotCountAsSiblings(t *testing.T) {
 			c.mustPut(c.IDs[i%3], putReq("k", fmt.Sprint(i), atAll))
 		}
 		if got, _ := c.show(c.IDs[0], datatype.LWW, GetRequest{Key: "k"}); got != "5" {
-			t.Errorf("%s", got)
+			t.Errorf("the get returned %q, want the last value, 5", got)
 		}
 	})
 }

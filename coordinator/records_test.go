@@ -108,7 +108,7 @@ func TestOperationsArePaginated(t *testing.T) {
 		node.opts.Peers = &pages{bad}
 		_, err := node.ImportRecords(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
 		if !errors.Is(err, rpc.ErrInvalid) {
-			t.Errorf("%+v: %v", bad, err)
+			t.Errorf("ImportRecords with the malformed page %+v returned %v, want ErrInvalid", bad, err)
 		}
 	}
 }

@@ -66,7 +66,8 @@ func TestUpdateBucketsRules(t *testing.T) {
 		} {
 			got, err := d.g.UpdateBuckets(tc.change)
 			if !errors.Is(err, tc.want) || err == nil && !reflect.DeepEqual(got, had) {
-				t.Errorf("%s: %+v, %v", tc.what, got, err)
+				t.Errorf("%s: UpdateBuckets returned %+v, %v, want no change and the error %v",
+					tc.what, got, err, tc.want)
 			}
 			if d.g.MapHash() != hash || d.saves != saves {
 				t.Errorf("%s: the map was changed or saved", tc.what)

@@ -54,7 +54,7 @@ func TestJoinFindsTheRightPort(t *testing.T) {
 			start := time.Now()
 			m, err := Join(t.Context(), fresh.joinOptions("10.0.0.99", addr))
 			if err != nil || m.Settings != testSettings() {
-				t.Fatalf("%s: %+v, %v", addr, m, err)
+				t.Fatalf("Join through %s returned %+v, %v, want a map with the cluster's settings", addr, m, err)
 			}
 			if took := time.Since(start); took > 50*time.Millisecond {
 				t.Errorf("%s: waited %v for the address that does not answer", addr, took)

@@ -107,7 +107,7 @@ func (d *node) options() Options {
 func (d *node) start() {
 	d.t.Helper()
 	if err := d.tryStart(); err != nil {
-		d.t.Fatalf("%s: %v", d.self.Name, err)
+		d.t.Fatalf("starting the node %s: %v", d.self.Name, err)
 	}
 }
 

@@ -19,7 +19,7 @@ func TestConfigValidate(t *testing.T) {
 		{Config{131072, 3}, false}, {Config{1024, 0}, false}, {Config{1024, 8}, false}, {Config{1024, -1}, false},
 	} {
 		if err := c.cfg.Validate(); (err == nil) != c.ok || err != nil && !errors.Is(err, ErrConfig) {
-			t.Errorf("%+v: %v", c.cfg, err)
+			t.Errorf("Validate of %+v returned %v, want valid=%v, and ErrConfig if invalid", c.cfg, err, c.ok)
 		}
 	}
 }

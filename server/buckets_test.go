@@ -100,7 +100,7 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 		for b, want := range map[string]string{"b": "new", "other": "old"} {
 			status, text := nodes[i%3].request("GET", fmt.Sprintf("/v1/buckets/%s/keys/k%d", b, i), "")
 			if status != 200 || text != want {
-				t.Fatalf("%s/k%d: %d %s", b, i, status, text)
+				t.Fatalf("GET %s/k%d returned %d %s, want 200 %s", b, i, status, text, want)
 			}
 		}
 	}
@@ -113,7 +113,7 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 
 	for _, p := range nodes {
 		if status, text := p.request("PUT", "/v1/buckets/b/keys/k", "four"); status != 413 {
-			t.Errorf("%s: %d %s", p.cfg.Name, status, text)
+			t.Errorf("a PUT of 4 bytes through %s returned %d %s, want 413", p.cfg.Name, status, text)
 		}
 	}
 }

@@ -126,7 +126,7 @@ func gatherTypes(t *testing.T, n *proc) map[string]string {
 	}
 
 	for _, p := range problems {
-		t.Errorf("%s: %s", p.Metric, p.Text)
+		t.Errorf("promlint rejects the metric %s: %s", p.Metric, p.Text)
 	}
 
 	return types

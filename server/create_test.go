@@ -25,7 +25,7 @@ func launchWith(t *testing.T, dir, name string, change func(*Node), env ...strin
 		Logger:  slog.New(slog.NewTextHandler(testWriter{t}, nil)),
 	})
 	if err != nil {
-		t.Fatalf("%s: %v", name, err)
+		t.Fatalf("creating the node %s: %v", name, err)
 	}
 
 	change(n)
@@ -108,7 +108,7 @@ func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 		code, body := empty.request(method, path, "x")
 		if code != 503 || !strings.Contains(body, "/problems/not-ready") ||
 			!strings.Contains(body, nodes[0].id.String()) {
-			t.Errorf("%s: %d %s", method, code, body)
+			t.Errorf("%s returned %d %s, want 503 not-ready with the ID of the old member", method, code, body)
 		}
 	}
 

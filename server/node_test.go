@@ -52,7 +52,7 @@ func launchOn(t testing.TB, machine Machine, cfg config.Config) *proc {
 		Logger:  slog.New(slog.NewTextHandler(testWriter{t}, nil)),
 	})
 	if err != nil {
-		t.Fatalf("%s: %v", cfg.Name, err)
+		t.Fatalf("creating the node %s: %v", cfg.Name, err)
 	}
 
 	ctx, stop := context.WithCancel(context.Background())

@@ -194,7 +194,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 	n := 0
 	for c, err := range s.Candidates(2, object.Ref{}, maxTimeMS) {
 		if err != nil || c.Ref.Key == key(1) {
-			t.Errorf("%+v, %v", c, err)
+			t.Errorf("Candidates yielded %+v, %v, want no error and the changed key to be skipped", c, err)
 		}
 		n++
 		if n == 1 {

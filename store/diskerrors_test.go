@@ -392,7 +392,7 @@ func TestErrorInEveryFileOperation(t *testing.T) {
 		all.Go(func() {
 			defer func() { <-slots }()
 			if err := runWithFault(copyFS(start), f.cause, f.inject); err != nil {
-				t.Errorf("%+v: %v", f, err)
+				t.Errorf("the run with the fault %+v failed: %v", f, err)
 			}
 		})
 	}

@@ -102,13 +102,13 @@ func TestListOmitsValues(t *testing.T) {
 	mustPut(t, s, testRef(1, "later"), nil, "v") // invisible to the listing
 	entries, err := l.Read(1, object.Span{}, 10)
 	if err != nil || len(entries) != 1 {
-		t.Fatalf("%v, %v", entries, err)
+		t.Fatalf("Read returned %v, %v, want only the entry that was written before the listing began", entries, err)
 	}
 
 	o := entries[0].Object
 	if got := o.Siblings[0]; len(o.Vector) != 1 || got.Value != nil || got.ContentType != "" || got.Meta != nil ||
 		got.Dot != d || got.Op != op(1) || got.ModifiedMS != 5 || got.ExpiresMS != 7 || got.Tombstone {
-		t.Errorf("%+v", got)
+		t.Errorf("the listed sibling is %+v, want its dot, operation and times without its value or metadata", got)
 	}
 
 	if got := mustGet(t, s, testRef(1, "k")); string(got.Siblings[0].Value) != "value" {

@@ -384,7 +384,7 @@ func TestPurgingAClosedStore(t *testing.T) {
 		},
 	} {
 		if err := call(); !errors.Is(err, ErrClosed) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s on a closed store returned %v, want ErrClosed", name, err)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func TestRecords(t *testing.T) {
 		return nil
 	})
 	if err != nil || wait() != nil || !slices.Equal(seen, []string{"0:x", "1:", "2:x"}) {
-		t.Fatalf("%q, %v", seen, err)
+		t.Fatalf("Update visited %q and returned %v, want [0:x 1: 2:x] and a successful sync", seen, err)
 	}
 
 	all := []string{"a/1=x", "a/1152921504606846976=changed", "a\x00/2=y"}
@@ -74,7 +74,7 @@ func TestRecords(t *testing.T) {
 	}{{object.Ref{Partition: 1, Key: "a"}, 1}, {a, datatype.MaxRecordBytes + 1}} {
 		_, err := s.records.Update(bad.ref, []uint64{1}, func(int, []byte) []byte { return make([]byte, bad.record) })
 		if !errors.Is(err, ErrInvalid) {
-			t.Errorf("%+v: %v", bad, err)
+			t.Errorf("Update with the invalid arguments %+v returned %v, want ErrInvalid", bad, err)
 		}
 	}
 

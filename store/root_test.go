@@ -389,7 +389,7 @@ func TestKeyDigests(t *testing.T) {
 	n := 0
 	for d, err := range s.KeyDigests(1, leaf, object.Ref{}) {
 		if err != nil || d.Ref == refs[5] {
-			t.Errorf("%+v, %v", d, err)
+			t.Errorf("KeyDigests yielded %+v, %v, want no error and the removed key to be skipped", d, err)
 		}
 		n++
 		if n == 1 {

@@ -52,7 +52,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 		}
 
 		if err := change(); err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("%s: changing the cached row: %v", name, err)
 		}
 		if s.HasCachedHash(ref, hash) {
 			t.Errorf("after %s the old hash is still cached", name)

@@ -129,7 +129,8 @@ func TestLargestPurgeFitsMessageLimits(t *testing.T) {
 	} {
 		b := m.Append(nil, m.Full)
 		if got, err := m.Decode(b); err != nil || !reflect.DeepEqual(got, m.Full) {
-			t.Errorf("%s: %v", m.Name, err)
+			t.Errorf("decoding the largest %s returned the error %v, want the original message and no error",
+				m.Name, err)
 		}
 		if len(b) > rpctest.MaxPayload {
 			t.Errorf("%s: %d bytes", m.Name, len(b))

@@ -26,7 +26,7 @@ func TestBuckets(t *testing.T) {
 		{Name: "x", Incarnation: 1, Properties: client.BucketProperties{Conflicts: "siblings"}},
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Buckets returned %+v, %v, want %+v", got, err, want)
 	}
 }
 

@@ -145,7 +145,7 @@ func TestHintsOfANode(t *testing.T) {
 
 	want := &Hints{Node: "n2", Hints: 3, Bytes: 30, Targets: []HintTarget{{"n4", "04", 3, 30, "waiting", 2, "refused"}}}
 	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Hints returned %+v, %v, want %+v", got, err, want)
 	}
 
 	for _, target := range []string{"", "n 4"} {

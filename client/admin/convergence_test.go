@@ -52,7 +52,7 @@ func TestConvergence(t *testing.T) {
 	d.responses["GET /v1/convergence"] = `{"converged":true,"oldest_proof_seconds":null}`
 	got, err = c.Convergence(context.Background(), StalePairs)
 	if err != nil || !got.Converged || got.OldestProofSeconds != nil {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Convergence returned %+v, %v, want a converged cluster without an oldest proof", got, err)
 	}
 }
 
@@ -86,12 +86,12 @@ func TestRepair(t *testing.T) {
 	first := 0
 	for _, o := range []*RepairOptions{nil, {}, {Partition: &first}, {Bucket: "b", Node: "n 4"}} {
 		if got, err := c.Repair(ctx, o); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%+v: %+v, %v", o, got, err)
+			t.Errorf("Repair(%+v) returned %+v, %v, want %+v", o, got, err, want)
 		}
 	}
 
 	if got, err := c.RepairStatus(ctx); err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("RepairStatus returned %+v, %v, want %+v", got, err, want)
 	}
 
 	got := strings.Join(d.requests, " ")

@@ -127,7 +127,7 @@ func TestRingAndWhere(t *testing.T) {
 		}},
 	}
 	if err != nil || !reflect.DeepEqual(ring, want) {
-		t.Errorf("%+v, %v", ring, err)
+		t.Errorf("Ring returned %+v, %v, want %+v", ring, err, want)
 	}
 
 	place, err := c.Where(context.Background(), "b", "a/..")
@@ -137,6 +137,6 @@ func TestRingAndWhere(t *testing.T) {
 		Pending:   []string{},
 		Fallbacks: []string{"n2"},
 	}) {
-		t.Errorf("%+v, %v", place, err)
+		t.Errorf("Where returned %+v, %v, want partition 1 with the owner n1 and the fallback n2", place, err)
 	}
 }

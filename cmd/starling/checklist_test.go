@@ -13,6 +13,6 @@ func TestDoctorProductionChecklist(t *testing.T) {
 	_, items, _ := strings.Cut(got.out, "Production checklist\n")
 	clitest.Golden(t, "doctor-production.txt", items)
 	if got.code != cli.ExitUnhealthy {
-		t.Errorf("%+v", got)
+		t.Errorf("doctor --production returned %+v, want ExitUnhealthy", got)
 	}
 }

@@ -84,7 +84,7 @@ func TestStatusNotSettledWithOpenBreaker(t *testing.T) {
 	for breaker, want := range map[string]string{"open": `"settled": false`, "half_open": `"settled": true`} {
 		f.cluster(func(m []map[string]any) { m[1]["breaker"] = breaker })
 		if got := newCLI(t, f.URL).run("status", "-o", "json"); !strings.Contains(got.out, want) {
-			t.Errorf("%s: %+v", breaker, got)
+			t.Errorf("status with the breaker %s returned %+v, want %s in the output", breaker, got, want)
 		}
 	}
 }
@@ -93,12 +93,12 @@ func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["alive"] = "removed", false })
 	if got := newCLI(t, f.URL).run("status"); got.code != cli.ExitDone || strings.Contains(got.out, "n3") {
-		t.Errorf("%+v", got)
+		t.Errorf("status returned %+v, want success without the removed member n3", got)
 	}
 
 	got := newCLI(t, f.URL).run("status", "--removed")
 	if got.code != cli.ExitDone || !strings.Contains(got.out, "n3    removed") {
-		t.Errorf("%+v", got)
+		t.Errorf("status --removed returned %+v, want success with n3 listed as removed", got)
 	}
 }
 
@@ -332,7 +332,7 @@ func TestServeFailsWhenPortInUse(t *testing.T) {
 
 	got := newCLI(t).run("serve", "--data-dir", t.TempDir(), "--rpc", "127.0.0.1:0", "--http", l.Addr().String())
 	if got.code != cli.ExitFailed || !strings.Contains(got.err, "set --http to a free address") {
-		t.Errorf("%+v", got)
+		t.Errorf("serve on a port in use returned %+v, want ExitFailed and advice to set --http", got)
 	}
 }
 
@@ -413,7 +413,7 @@ func TestFlagsAreSentInRequests(t *testing.T) {
 		},
 	} {
 		if got := c.run(tc.args...); got.code != 0 {
-			t.Fatalf("%v: %+v", tc.args, got)
+			t.Fatalf("the command %v returned %+v, want success", tc.args, got)
 		}
 		if got := f.last.Method + " " + f.last.URL.EscapedPath(); got != tc.request {
 			t.Errorf("%v: %s, want %s", tc.args, got, tc.request)
@@ -441,12 +441,12 @@ func TestGetBinaryValue(t *testing.T) {
 	c := newCLI(t, f.URL)
 	f.respond = func(w http.ResponseWriter) { _, _ = w.Write([]byte("\x1b[31m\xff\x00\n")) }
 	if got := c.run("get", "b", "k"); got.out != "\x1b[31m\xff\x00\n" || got.code != 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("get returned %+v, want success and the unchanged bytes of the value", got)
 	}
 
 	got := c.run("get", "b", "k", "--json")
 	if !strings.Contains(got.out, `"encoding": "base64"`) || !strings.Contains(got.out, `"value": "G1szMW3/AAo="`) {
-		t.Errorf("%+v", got)
+		t.Errorf("get --json returned %+v, want the value in base64", got)
 	}
 
 	f.respond = func(http.ResponseWriter) {}
@@ -458,13 +458,13 @@ func TestGetBinaryValue(t *testing.T) {
 func TestVersion(t *testing.T) {
 	c := newCLI(t)
 	if got := c.run("version"); !regexp.MustCompile(`^starling \S+.* go1\S* \w+/\w+\n$`).MatchString(got.out) {
-		t.Errorf("%+v", got)
+		t.Errorf("version returned %+v, want one line with the release, the Go version and the platform", got)
 	}
 
 	var doc map[string]any
 	err := json.Unmarshal([]byte(c.run("version", "-o", "json").out), &doc)
 	if err != nil || doc["go"] == "" || doc["version"] == "" {
-		t.Errorf("%v, %v", doc, err)
+		t.Errorf("version -o json printed %v, %v, want the fields go and version", doc, err)
 	}
 }
 

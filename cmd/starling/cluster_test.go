@@ -139,11 +139,11 @@ func TestClusterRequests(t *testing.T) {
 		"replace n3 --by=n4 --dry-run --yes": {"GET /v1/cluster/plan", url.Values{"replace": {"n3:n4"}}, ""},
 	} {
 		if got := c.run(append([]string{"cluster"}, strings.Fields(args)...)...); got.code != cli.ExitDone {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("cluster %s returned %+v, want success", args, got)
 			continue
 		}
 		if got := f.last.Method + " " + f.last.URL.EscapedPath(); got != want.request {
-			t.Errorf("%s: %s", args, got)
+			t.Errorf("cluster %s sent %s, want %s", args, got, want.request)
 		}
 		if !maps.EqualFunc(f.last.URL.Query(), want.query, slices.Equal[[]string]) || string(f.body) != want.body {
 			t.Errorf("%s: %s with %q", args, f.last.URL, f.body)
@@ -162,7 +162,7 @@ func TestMembershipChangesRequireConfirmation(t *testing.T) {
 	} {
 		got := c.run(strings.Fields(args)...)
 		if got.code != cli.ExitUsage || !strings.Contains(got.err, "--yes is required") || got.out != "" {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("%s returned %+v, want only a usage error that asks for --yes", args, got)
 		}
 	}
 
@@ -234,7 +234,7 @@ func TestLeaveWaitFlag(t *testing.T) {
 
 	got := newCLI(t, f.URL).run("cluster", "leave", "n3", "--yes", "--wait")
 	if got.code != cli.ExitDone || !strings.HasPrefix(got.out, "n3 is removed\n") {
-		t.Errorf("%+v", got)
+		t.Errorf("cluster leave --wait returned %+v, want success and a report that n3 is removed", got)
 	}
 }
 
@@ -283,6 +283,6 @@ func TestSafeToStop(t *testing.T) {
 	f.docs["/v1/cluster/safe-to-stop"] = notes
 	got := c.run("safe-to-stop", "n3")
 	if got.code != cli.ExitDone || !strings.Contains(got.out, "it is down already") {
-		t.Errorf("%+v", got)
+		t.Errorf("safe-to-stop returned %+v, want success and a note that n3 is down already", got)
 	}
 }

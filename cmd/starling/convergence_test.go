@@ -97,7 +97,8 @@ func TestStatusShowsConvergence(t *testing.T) {
 		got := c.run("status")
 		lines := strings.Split(strings.TrimSuffix(got.out, "\n"), "\n")
 		if got.code != cli.ExitDone || got.err != "" || !strings.HasPrefix(lines[len(lines)-1]+"\n", tc.wantText) {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: status returned %+v, want success and a last line that starts with %q",
+				name, got, tc.wantText)
 		}
 		if f.last.URL.String() != "/v1/convergence?pairs=false" {
 			t.Errorf("%s: asked %s", name, f.last.URL)
@@ -106,7 +107,8 @@ func TestStatusShowsConvergence(t *testing.T) {
 		var doc struct{ Convergence *admin.Convergence }
 		err := json.Unmarshal([]byte(c.run("status", "-o", "json").out), &doc)
 		if err != nil || (doc.Convergence == nil) != (tc.doc == nil) {
-			t.Errorf("%s: %+v, %v", name, doc.Convergence, err)
+			t.Errorf("%s: status -o json shows the convergence %+v, %v, want it exactly if the node reports it",
+				name, doc.Convergence, err)
 		}
 	}
 }
@@ -121,6 +123,6 @@ func TestStatusSkipsConvergenceBeforeJoining(t *testing.T) {
 	}
 
 	if got := newCLI(t, f.URL).run("status"); strings.Contains(got.out, "onverge") {
-		t.Errorf("%+v", got)
+		t.Errorf("status before joining returned %+v, want no mention of convergence", got)
 	}
 }

@@ -68,7 +68,7 @@ func TestDiag(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "d.tar.gz")
 	if got := c.run("diag", path); got.code != cli.ExitDone ||
 		!strings.Contains(got.out, "from 3 nodes") || strings.Contains(got.out, "missing") {
-		t.Errorf("%+v", got)
+		t.Errorf("diag returned %+v, want success with all files from 3 nodes", got)
 	}
 
 	const filesPerNode = 13
@@ -94,7 +94,7 @@ func TestDiag(t *testing.T) {
 	err := json.Unmarshal([]byte(got.out), &doc)
 	if err != nil || got.code != cli.ExitPrecondition || doc.File != path ||
 		doc.Bytes == 0 || len(doc.Nodes) != 2 || len(doc.Failed) != 2 {
-		t.Fatalf("%v: %+v", err, got)
+		t.Fatalf("diag returned %+v (decoding: %v), want ExitPrecondition, the file, 2 nodes and 2 failures", got, err)
 	}
 
 	files = untar(t, path)
@@ -105,7 +105,7 @@ func TestDiag(t *testing.T) {
 	}
 	if !strings.Contains(files["starling-diag/errors.txt"], "nodes/n3/node.json") ||
 		files["starling-diag/nodes/n1/cpu.pprof"] != "\"/debug/pprof/profile?seconds=3\"\n" {
-		t.Errorf("%v", files)
+		t.Errorf("the archive contains %v, want n3 in errors.txt and a 3-second CPU profile of n1", files)
 	}
 	if left, _ := filepath.Glob(path + "*"); len(left) != 1 {
 		t.Errorf("files are left behind: %v", left)
@@ -119,7 +119,7 @@ func TestDiag(t *testing.T) {
 
 	for _, args := range [][]string{{"diag", "--cpu", "31s"}, {"diag", "a", "b"}, {"diag", filepath.Join(path, "x")}} {
 		if got := c.run(args...); got.code != cli.ExitUsage {
-			t.Errorf("%v: %+v", args, got)
+			t.Errorf("the command %v returned %+v, want ExitUsage", args, got)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestDoctor(t *testing.T) {
 	c := newCLI(t, nodes[1].URL)
 	if got := c.run("doctor"); got.code != cli.ExitDone ||
 		!strings.Contains(got.out, "healthy: 3 nodes up") || strings.Contains(got.out, "from here") {
-		t.Errorf("%+v", got)
+		t.Errorf("doctor returned %+v, want success with 3 healthy and reachable nodes", got)
 	}
 
 	nodes[0].docs["/v1/node"] = admin.Node{Name: "stranger"}
@@ -46,7 +46,7 @@ func TestDoctor(t *testing.T) {
 	got := c.run("doctor", "-o", "json")
 	var doc struct{ Unreachable map[string]string }
 	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != cli.ExitUnhealthy {
-		t.Fatalf("%+v, %v", got, err)
+		t.Fatalf("doctor -o json returned %+v (decoding: %v), want JSON and ExitUnhealthy", got, err)
 	}
 	if u := doc.Unreachable; len(u) != 2 || !strings.Contains(u["n1"], "stranger") || u["n3"] == "" {
 		t.Errorf("unreachable: %q", u)
@@ -61,6 +61,6 @@ func TestAdviceIncludesEndpointFlag(t *testing.T) {
 	f.cluster(func(m []map[string]any) { m[1]["alive"] = false })
 	got := newCLI(t).run("status", "--endpoint", f.URL)
 	if !strings.Contains(got.out, "starling status --watch --endpoint "+f.URL+"\n") {
-		t.Errorf("%+v", got)
+		t.Errorf("status returned %+v, want advice that repeats the --endpoint flag", got)
 	}
 }

@@ -31,7 +31,7 @@ func TestFeatures(t *testing.T) {
 	got := newCLI(t, f.URL).run("cluster", "features")
 	clitest.Golden(t, "features.txt", got.out)
 	if got.code != cli.ExitDone {
-		t.Errorf("%+v", got)
+		t.Errorf("cluster features returned %+v, want success", got)
 	}
 
 	features[2].Required = true

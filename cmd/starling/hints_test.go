@@ -75,7 +75,8 @@ func TestHintsGolden(t *testing.T) {
 			for _, format := range []string{cli.OutputTable, cli.OutputJSON} {
 				got := c.run(append(args, "-o", format)...)
 				if got.code != 0 || strings.Contains(got.err, "skipped n2, which is down") != unhealthy {
-					t.Errorf("%s: %+v", name, got)
+					t.Errorf("%s: the command returned %+v, want success, and a note about n2 exactly if it is down",
+						name, got)
 				}
 				extension := map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"}[format]
 				clitest.Golden(t, name+"."+extension,
@@ -124,7 +125,7 @@ func TestHintsReplayToTarget(t *testing.T) {
 	nodes := hintedCluster(t)
 	c := newCLI(t, nodes[0].URL)
 	if got := c.run("hints", "replay", "--target", "n 4"); got.code != 0 {
-		t.Fatalf("%+v", got)
+		t.Fatalf("hints replay --target returned %+v, want success", got)
 	}
 
 	for i, f := range nodes {
@@ -144,7 +145,7 @@ func TestHintsReplayToTarget(t *testing.T) {
 
 	err := json.Unmarshal([]byte(got.out), &doc)
 	if err != nil || got.code != 0 || doc.Pending != 6 || len(doc.Holders) != 3 || len(doc.Unreachable) != 0 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("hints replay returned %+v (decoding: %v), want 6 pending hints and 3 reachable holders", got, err)
 	}
 
 	for _, f := range nodes {

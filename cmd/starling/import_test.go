@@ -399,7 +399,7 @@ func TestImportResumes(t *testing.T) {
 
 	var s struct{ Offset int }
 	if err := json.Unmarshal(state, &s); err != nil || s.Offset < 20_000 {
-		t.Fatalf("%v: %s", err, state)
+		t.Fatalf("the state file contains %s (decoding: %v), want an offset of at least 20000", state, err)
 	}
 
 	at := s.Offset - 10
@@ -422,7 +422,7 @@ func TestImportRejectsInvalidLines(t *testing.T) {
 		c.in = clitest.LinesOf(2) + line + "\n" + clitest.LinesOf(5)
 		o := c.run("import", "b")
 		if o.code == 0 || !strings.Contains(o.err, "line 3") {
-			t.Errorf("%s: %+v", name, o)
+			t.Errorf("%s: import returned %+v, want a failure that names line 3", name, o)
 		}
 		n.wantLines(t, 2)
 	}
@@ -449,7 +449,7 @@ func TestImportRemovesStateFiles(t *testing.T) {
 	n.cli(t).run("import", "b", path).want(t, 0)
 	names, err := filepath.Glob(filepath.Join(filepath.Dir(path), "*"))
 	if err != nil || len(names) != 1 {
-		t.Errorf("%v, %v", names, err)
+		t.Errorf("after the import, the directory contains %v, %v, want only the input file", names, err)
 	}
 }
 

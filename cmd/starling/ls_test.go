@@ -123,7 +123,7 @@ func TestLsFlags(t *testing.T) {
 		"ls a/b":                     "A-Z a-z 0-9",
 	} {
 		if got := c.run(strings.Fields(line)...); got.code != cli.ExitUsage || !strings.Contains(got.err, wantText) {
-			t.Errorf("%s: %+v", line, got)
+			t.Errorf("%s returned %+v, want a usage error that contains %q", line, got, wantText)
 		}
 	}
 }
@@ -142,11 +142,11 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 	got := c.run("ls", "carts", "-o", "json")
 	if got.code != cli.ExitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after alice`) ||
 		!json.Valid([]byte(got.out)) {
-		t.Errorf("%+v", got)
+		t.Errorf("ls returned %+v, want ExitFailed, valid JSON and advice to resume with --after alice", got)
 	}
 
 	if got = c.run("ls", "carts", "--reverse"); !strings.Contains(got.err, `resume with --before alice`) {
-		t.Errorf("%+v", got)
+		t.Errorf("ls --reverse returned %+v, want advice to resume with --before alice", got)
 	}
 }
 

@@ -51,7 +51,8 @@ func TestRepairGolden(t *testing.T) {
 				got := c.run(append(args, "-o", format)...)
 				if got.code != cli.ExitDone || !strings.HasSuffix(got.err, tc.wantText) ||
 					(got.err == "") != (tc.wantText == "") || strings.Contains(got.err, "\x1b") {
-					t.Errorf("%s: %+v", name, got)
+					t.Errorf("%s: %v returned %+v, want success and plain stderr that ends in %q",
+						name, args, got, tc.wantText)
 				}
 				extension := map[string]string{cli.OutputTable: "txt", cli.OutputJSON: "json"}[format]
 				clitest.Golden(t, name+"."+extension, got.out)
@@ -80,10 +81,11 @@ func TestRepairRequests(t *testing.T) {
 		"repair status":       {http.MethodGet, url.Values{}},
 	} {
 		if got := c.run(strings.Fields(args)...); got.code != cli.ExitDone {
-			t.Fatalf("%s: %+v", args, got)
+			t.Fatalf("%s returned %+v, want success", args, got)
 		}
 		if f.last.Method != want.method || !maps.EqualFunc(f.last.URL.Query(), want.query, slices.Equal[[]string]) {
-			t.Errorf("%s: %s %s", args, f.last.Method, f.last.URL)
+			t.Errorf("%s sent %s %s, want %s with the query %v",
+				args, f.last.Method, f.last.URL, want.method, want.query)
 		}
 	}
 }
@@ -97,7 +99,7 @@ func TestRejectedRepairExitCode(t *testing.T) {
 		}))
 		got := newCLI(t, srv.URL).run("repair", "start", "--wait")
 		if got.code != want || !strings.Contains(got.err, "The detail.") {
-			t.Errorf("%d: %+v", status, got)
+			t.Errorf("repair start returned %+v after HTTP %d, want the exit code %d and the detail", got, status, want)
 		}
 		srv.Close()
 	}
@@ -121,6 +123,6 @@ func TestRepairStartWaitFlag(t *testing.T) {
 		t.Errorf("%+v, %v, asked %d times", got, err, requests)
 	}
 	if got.code != cli.ExitFailed || got.err != "starling: repair incomplete: n1 could not reach n4\n" {
-		t.Errorf("%+v", got)
+		t.Errorf("repair start --wait returned %+v, want ExitFailed because n1 could not reach n4", got)
 	}
 }

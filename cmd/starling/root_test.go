@@ -40,7 +40,7 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 				return
 			}
 			if err := f.Value.Set("1d12h"); err != nil {
-				t.Errorf("%s --%s: %v", cmd.CommandPath(), f.Name, err)
+				t.Errorf("%s --%s rejects the duration 1d12h: %v", cmd.CommandPath(), f.Name, err)
 			}
 		})
 
@@ -53,7 +53,7 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 
 	f := newFakeNode(t)
 	if got := newCLI(t, f.URL).run("put", "b", "k", "v", "--ttl", "1d12h"); got.code != cli.ExitDone {
-		t.Fatalf("%+v", got)
+		t.Fatalf("put --ttl 1d12h returned %+v, want success", got)
 	}
 	if got := f.last.URL.Query().Get("ttl"); got != "36h0m0s" {
 		t.Errorf("ttl = %q, want 36h0m0s", got)

@@ -70,7 +70,7 @@ func TestJSONShapes(t *testing.T) {
 		var doc any
 		// The fake nodes lack some of its files.
 		if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != cli.ExitDone && tc.name != "diag" {
-			t.Errorf("%s: %+v, %v", tc.name, got, err)
+			t.Errorf("%s -o json returned %+v (decoding: %v), want success and valid JSON", tc.name, got, err)
 		}
 		collectJSONShape(tc.name, doc, text)
 	}

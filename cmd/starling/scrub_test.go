@@ -27,7 +27,7 @@ func TestScrubCommand(t *testing.T) {
 
 	f.docs["/v1/scrub"] = doc
 	if got := c.run("scrub", "--wait"); got.code != cli.ExitDone || f.last.Method != http.MethodPost {
-		t.Errorf("%s: %+v", f.last.Method, got)
+		t.Errorf("scrub --wait sent a %s and returned %+v, want a POST and success", f.last.Method, got)
 	}
 
 	doc.Members = append(doc.Members, admin.MemberScrub{
@@ -50,6 +50,6 @@ func TestScrubCommand(t *testing.T) {
 	got := c.run("scrub", "status")
 	clitest.Golden(t, "scrub.txt", got.out)
 	if got.code != cli.ExitDone || f.last.Method != http.MethodGet {
-		t.Errorf("%s: %+v", f.last.Method, got)
+		t.Errorf("scrub status sent a %s and returned %+v, want a GET and success", f.last.Method, got)
 	}
 }

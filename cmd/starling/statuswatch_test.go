@@ -58,7 +58,7 @@ func TestStatusWatch(t *testing.T) {
 	blocks := strings.Split(got.out, "\n\n")
 	if got.code != cli.ExitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") ||
 		!strings.Contains(got.err, "response is not from a Starling node") {
-		t.Fatalf("%+v", got)
+		t.Fatalf("status --watch returned %+v, want success, 3 plain blocks and a warning about the bad response", got)
 	}
 
 	for i, want := range []string{
@@ -81,7 +81,7 @@ func TestStatusWatch(t *testing.T) {
 	}
 
 	if got.code != cli.ExitDone || docs.More() {
-		t.Errorf("%+v", got)
+		t.Errorf("status --watch -o json returned %+v, want success after exactly two documents", got)
 	}
 }
 
@@ -103,6 +103,6 @@ func TestStatusShowsLeavingMember(t *testing.T) {
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["leaving"] = "leaving", "3 hints for n2\x1b[2J" })
 	got := newCLI(t, f.URL).run("status")
 	if got.code != cli.ExitDone || !strings.Contains(got.out, "n3 is leaving: waiting for 3 hints for n2\uFFFD[2J\n") {
-		t.Errorf("%+v", got)
+		t.Errorf("status returned %+v, want success and what n3 is waiting for, without the escape", got)
 	}
 }

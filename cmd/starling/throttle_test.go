@@ -71,7 +71,7 @@ func TestThrottleGolden(t *testing.T) {
 		got := c.run("cluster", "throttle", "hold", "-o", format)
 		if got.code != cli.ExitFailed || !strings.Contains(got.err, "failed to change the rate limit on n2: ") ||
 			!strings.Contains(got.err, "The detail.") {
-			t.Errorf("%+v", got)
+			t.Errorf("cluster throttle hold returned %+v, want ExitFailed with the error from n2", got)
 		}
 		clitest.Golden(t, "throttle-ill."+suffix, strings.ReplaceAll(got.out, at, "ADDRESS"))
 	}

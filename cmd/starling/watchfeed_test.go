@@ -96,7 +96,7 @@ func TestWatchFeedCursorFile(t *testing.T) {
 	got := c.run(args...)
 	if got.code != cli.ExitCursorExpired || got.out != "put later \"\"\n" ||
 		!strings.Contains(got.err, "delete "+path) {
-		t.Errorf("%+v", got)
+		t.Errorf("watch returned %+v, want one event, ExitCursorExpired and advice to delete the cursor file", got)
 	}
 	wantCursor("c3")
 
@@ -122,7 +122,7 @@ func TestWatchUsage(t *testing.T) {
 	} {
 		got := c.run(append([]string{"watch"}, args...)...)
 		if got.code != cli.ExitUsage || !strings.Contains(got.err, want) {
-			t.Errorf("%v: %+v", args, got)
+			t.Errorf("watch %v returned %+v, want a usage error that contains %q", args, got, want)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestWatchFeedErrorsSayWhatToDo(t *testing.T) {
 		}))
 		t.Cleanup(node.Close)
 		if got := newCLI(t, node.URL).run(args...); got.code == cli.ExitDone || !strings.Contains(got.err, tc.want) {
-			t.Errorf("%s: %+v", tc.kind, got)
+			t.Errorf("watch returned %+v after the problem %s, want a failure that contains %q", got, tc.kind, tc.want)
 		}
 	}
 }

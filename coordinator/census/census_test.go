@@ -169,7 +169,7 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 	page, err := s.Count(t.Context(), req)
 	if err != nil || len(page.Buckets) != 2 ||
 		liveCount(page.Buckets[1]) != (BucketCount{"small", 3, 0, 30, false, nil}) {
-		t.Fatalf("%+v, %v", page, err)
+		t.Fatalf("Count returned %+v, %v, want 2 buckets, with an exact count of 3 keys for small", page, err)
 	}
 	if b := page.Buckets[0]; !b.Estimated || b.Keys < 900 || b.Keys > 1100 ||
 		b.LiveBytes < 9000 || b.LiveBytes > 11000 {
@@ -201,7 +201,7 @@ func TestCensusEstimatesUnevenPartitions(t *testing.T) {
 	page, err := s.Count(t.Context(), req)
 	if err != nil || len(page.Buckets) != 3 ||
 		liveCount(page.Buckets[2]) != (BucketCount{"small", 3, 0, 30, false, nil}) {
-		t.Fatalf("%+v, %v", page, err)
+		t.Fatalf("Count returned %+v, %v, want 3 buckets, with an exact count of 3 keys for small", page, err)
 	}
 	for _, b := range page.Buckets[:2] {
 		if !b.Estimated || b.Keys < 2100 || b.Keys > 2900 || b.LiveBytes < 21000 || b.LiveBytes > 29000 {
@@ -230,7 +230,7 @@ func TestCensusIsPaginated(t *testing.T) {
 	for req := (Request{Patterns: []string{"*"}}); got == nil || req.After != ""; {
 		page, err := s.Count(t.Context(), req)
 		if err != nil || len(page.Buckets) == 0 || len(page.Buckets) > 2 {
-			t.Fatalf("%+v, %v", page, err)
+			t.Fatalf("Count returned %+v, %v, want a page of 1 or 2 buckets", page, err)
 		}
 		for _, b := range page.Buckets {
 			got = append(got, liveCount(b))

@@ -21,7 +21,7 @@ func TestOptions(t *testing.T) {
 		o := good
 		change(&o)
 		if _, err := New(o); !errors.Is(err, ErrOptions) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("New with an invalid option (%s) returned %v, want ErrOptions", name, err)
 		}
 	}
 

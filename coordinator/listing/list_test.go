@@ -420,7 +420,8 @@ func TestListRespectsRowBudget(t *testing.T) {
 		l.bounds.rows = 300
 		page, err := c.list(c.IDs[0], Request{Limit: 100})
 		if err != nil || len(page.Entries) != 0 || !page.More || page.Next < "key-000300" {
-			t.Fatalf("%+v, %v", page, err)
+			t.Fatalf("the listing returned %+v, %v, want an empty page that continues at key-000300 or later",
+				page, err)
 		}
 
 		total := int64(0)
@@ -499,7 +500,7 @@ func TestListNeedsEnoughOwners(t *testing.T) {
 		c := newListCluster(t, 2)
 		_, err := c.list(c.IDs[0], Request{Limit: 1, Consistency: coordinator.Consistency{R: 3}})
 		if !errors.Is(err, coordinator.ErrTooFewOwners) {
-			t.Errorf("%v", err)
+			t.Errorf("a listing with R=3 on 2 nodes returned %v, want ErrTooFewOwners", err)
 		}
 
 		for _, req := range []Request{{}, {Limit: MaxLimit + 1}, {Limit: -1}} {
@@ -617,14 +618,14 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 			q := good
 			change(&q)
 			if _, err := l.handleScan(t.Context(), q); !errors.Is(err, rpc.ErrInvalid) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: handleScan returned %v, want ErrInvalid", name, err)
 			}
 		}
 
 		good.Partitions[1].PlacementHash++
 		a, err := l.handleScan(t.Context(), good)
 		if err != nil || !a.Done || !slices.Equal(a.Rejected, []uint32{2}) {
-			t.Errorf("%+v, %v", a, err)
+			t.Errorf("handleScan returned %+v, %v, want a finished scan that rejects only partition 2", a, err)
 		}
 
 		for range maxScans {
@@ -664,7 +665,7 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 			partitions: claims,
 			reply:      a,
 		}); !errors.Is(err, rpc.ErrInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: checkReply returned %v, want ErrInvalid", name, err)
 		}
 	}
 

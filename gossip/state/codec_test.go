@@ -61,7 +61,7 @@ func TestCodecRoundTrip(t *testing.T) {
 		m := randomMap(r)
 		got, err := Decode(m.Append(nil))
 		if err != nil {
-			t.Fatalf("%+v: %v", m, err)
+			t.Fatalf("decoding the encoded map %+v: %v", m, err)
 		}
 		wantEqual(t, "round trip", got, m)
 	}

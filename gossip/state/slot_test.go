@@ -73,7 +73,7 @@ func TestSlotsAreUnique(t *testing.T) {
 
 		v, err := m.View()
 		if err != nil {
-			t.Fatalf("%+v: %v", m, err)
+			t.Fatalf("building the view of %+v: %v", m, err)
 		}
 		if slices.ContainsFunc(v.Ring().Members(), func(r ring.Member) bool { return !r.Slot.IsZero() }) {
 			shared++
@@ -154,7 +154,7 @@ func TestReplaceRejectsInvalidMembers(t *testing.T) {
 			t.Errorf("%s: %v, want %v", tc.what, err, tc.want)
 		}
 		if r, _ := after.Member(id(tc.dead)); err == nil && (r.State != Removed || r.Successor != id(tc.successor)) {
-			t.Errorf("%s: %+v", tc.what, r)
+			t.Errorf("%s: the replaced member is %+v, want it removed, with its successor recorded", tc.what, r)
 		}
 	}
 }
@@ -213,6 +213,6 @@ func TestFind(t *testing.T) {
 	}
 
 	if _, err := many.Find("x"); !strings.Contains(err.Error(), "and 5 more") {
-		t.Errorf("%q", err)
+		t.Errorf(`Find returned %q, want a list of members that ends with "and 5 more"`, err)
 	}
 }

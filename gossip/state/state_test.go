@@ -88,7 +88,7 @@ func mustMerge(t *testing.T, a, b Map) Map {
 func wantEqual(t *testing.T, what string, a, b Map) {
 	t.Helper()
 	if a.Hash() != b.Hash() || !reflect.DeepEqual(a, b) {
-		t.Fatalf("%s:\n%+v\n%+v", what, a, b)
+		t.Fatalf("%s: the maps differ:\n%+v\n%+v", what, a, b)
 	}
 }
 
@@ -279,7 +279,7 @@ func TestDetectRollback(t *testing.T) {
 		other.Epoch = 7
 		got := DetectRollback(Map{}.With(other).With(tc.mine), Map{}.With(theirs), theirs.ID)
 		if (got != "") != tc.lost {
-			t.Errorf("%s: %q", tc.what, got)
+			t.Errorf("%s: DetectRollback returned %q, want a rollback: %v", tc.what, got, tc.lost)
 		}
 	}
 

@@ -25,7 +25,8 @@ func TestExplainAccess(t *testing.T) {
 		if strings.Count(text, fmt.Sprintf("(%s is owned by user %d and group ", dir, os.Geteuid())) != 1 ||
 			!errors.Is(err, fs.ErrPermission) ||
 			!strings.Contains(text, fmt.Sprintf("mode 0750, and this process runs as user %d", os.Geteuid())) {
-			t.Errorf("%s: %s", path, text)
+			t.Errorf("ExplainAccess for %s returned %q, want a permission error that gives the owner and mode once",
+				path, text)
 		}
 	}
 

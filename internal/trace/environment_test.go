@@ -202,7 +202,7 @@ func TestCertificatesFromEnvironment(t *testing.T) {
 
 		endSampledSpans(tr, 1)
 		if err := tr.exporter.Shutdown(t.Context()); err != nil || resultsOf(tr).exported != 1 {
-			t.Errorf("%s: %+v, %v", url, resultsOf(tr), err)
+			t.Errorf("exporting to %s has the results %+v, %v, want 1 exported span", url, resultsOf(tr), err)
 		}
 	}
 }

@@ -162,6 +162,6 @@ func TestJoin(t *testing.T) {
 	got.join(Record{StartNS: 100, Duration: 50}, Part{Spans: []Record{{StartNS: 9000, Duration: 30}, {StartNS: 9005}}})
 	got.join(Record{Peer: "n2"}, Part{})
 	if got.Spans[0].StartNS != 110 || got.Spans[1].StartNS != 115 || fmt.Sprint(got.Missing) != "[n2]" {
-		t.Errorf("%+v", got)
+		t.Errorf("the joined trace is %+v, want spans that start at 110 and 115, and n2 as missing", got)
 	}
 }

@@ -123,7 +123,7 @@ func (s *secured) ask(method, target, body string, headers ...string) *answer {
 
 	a := &answer{t: s.t, status: resp.StatusCode, header: resp.Header}
 	if a.body, err = io.ReadAll(resp.Body); err != nil || resp.ProtoMajor != 2 {
-		s.t.Fatalf("%s: %v", resp.Proto, err)
+		s.t.Fatalf("reading the %s response returned %v, want HTTP/2 and no error", resp.Proto, err)
 	}
 	checkExchange(s.t, req.Clone(s.t.Context()), a)
 	return a
@@ -247,7 +247,8 @@ func TestDenialDoesNotRevealKeyExistence(t *testing.T) {
 		gone := s.ask("GET", "/v1/buckets/b/keys/gone", "", who)
 		here.header["Date"] = gone.header["Date"]
 		if fmt.Sprint(here) != fmt.Sprint(gone) {
-			t.Errorf("%v %s\n%v %s", here.header, here.body, gone.header, gone.body)
+			t.Errorf("the denials of an existing and a missing key differ:\n%v %s\n%v %s",
+				here.header, here.body, gone.header, gone.body)
 		}
 	}
 
@@ -379,7 +380,7 @@ func TestDelayedBodyCannotBypassRevocation(t *testing.T) {
 
 		answers := bufio.NewReader(conn)
 		if resp, err := http.ReadResponse(answers, nil); err != nil || resp.StatusCode != 100 {
-			t.Fatalf("%v, %v", resp, err)
+			t.Fatalf("the response to the headers is %v, %v, want 100 Continue", resp, err)
 		}
 
 		s.revoke(who)
@@ -477,7 +478,7 @@ func TestKeysAreNotMistakenForCredentials(t *testing.T) {
 	} {
 		method, target, _ := strings.Cut(request, " ")
 		if a := s.ask(method, target+key, "", root); a.status == 401 {
-			t.Errorf("%s: %s", request, a.body)
+			t.Errorf("%s returned 401, as if the key were a credential: %s", request, a.body)
 		}
 		s.ask(method, target+key, "").want(401)
 	}

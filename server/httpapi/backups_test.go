@@ -88,7 +88,7 @@ func TestBackupDocuments(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := openapi(t).Components.Schemas[schema].Value.VisitJSON(value); err != nil {
-			t.Errorf("%s: %v", schema, err)
+			t.Errorf("the document does not match the schema %s: %v", schema, err)
 		}
 	}
 }

@@ -302,7 +302,8 @@ func TestBadOperations(t *testing.T) {
 
 		p, _ := results[1]["problem"].(fields)
 		if p["type"] != "/problems/"+bad.slug || p["parameter"] != bad.field {
-			t.Errorf("%s: %v", name, results[1])
+			t.Errorf("%s: the result is %v, want the problem %s with the parameter %v",
+				name, results[1], bad.slug, bad.field)
 		}
 		if detail, _ := p["detail"].(string); strings.Contains(detail, "Go ") {
 			t.Errorf("%s: %q exposes Go type names", name, detail)

@@ -216,7 +216,7 @@ func TestFeedEvents(t *testing.T) {
 		len(docs[4].Siblings) != 2 ||
 		docs[5].ETag == "" ||
 		!strings.Contains(docs[8].Error.Detail, "n3 was removed") {
-		t.Errorf("%s", a.body)
+		t.Errorf("the events lack an encoding, fence, snapshot flag, sibling, ETag or error detail:\n%s", a.body)
 	}
 
 	const checkpoint = `{"type":"checkpoint","cursor":"c2","through":"2026-11-02T10:00:00.125Z","lag_seconds":1.5,` +

@@ -29,7 +29,7 @@ func TestRing(t *testing.T) {
 	a.decode(&doc)
 	if doc.Partitions != testPartitions || doc.Replicas != 3 || doc.Hash != "xxh64" || len(doc.Members) != 5 ||
 		len(doc.Owners) != testPartitions || len(doc.Pending) != testPartitions {
-		t.Fatalf("%s", a.body)
+		t.Fatalf("GET /v1/ring returned %s, want every partition, 3 replicas, xxh64 and 5 members", a.body)
 	}
 
 	owns := make([]int, 5)
@@ -121,7 +121,7 @@ func TestCluster(t *testing.T) {
 	if doc.ID != "c1000000000000000000000000000000" ||
 		doc.MapHash != fmt.Sprintf("%016x", m.Hash()) || doc.Partitions != testPartitions ||
 		doc.Replicas != 3 || doc.Node != "n1" || len(doc.Members) != 5 {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("GET /v1/cluster returned %+v, want the map's ID, hash and settings, and 5 members as seen by n1", doc)
 	}
 
 	settled := 0
@@ -137,7 +137,7 @@ func TestCluster(t *testing.T) {
 		}
 		if mem.Name != "n5" && (mem.Pending != 0 || mem.InSync == 0) ||
 			mem.Alive != (mem.Name != "n2") || mem.Version != "3.1" || mem.Boot != 3 || mem.RPC == "" {
-			t.Errorf("%+v", mem)
+			t.Errorf("the member is %+v, want its version, boot and address, only n5 pending and only n2 down", mem)
 		}
 		settled += mem.InSync
 	}
@@ -184,7 +184,7 @@ func TestBeforeJoin(t *testing.T) {
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
 		doc := f.do(method, testKey, "").wantProblem(503, "not-ready", "not joined", "3 join addresses asked")
 		if doc["maybe_applied"] != false || doc["retryable"] != true {
-			t.Errorf("%s: %v", method, doc)
+			t.Errorf("%s returned the problem %v, want it retryable and not applied", method, doc)
 		}
 	}
 
@@ -196,7 +196,7 @@ func TestBeforeJoin(t *testing.T) {
 	var doc admin.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
 	if doc.ID != "" || len(doc.Members) != 0 || !strings.Contains(doc.WaitingFor, "3 join addresses asked") {
-		t.Errorf("%+v", doc)
+		t.Errorf("GET /v1/cluster returned %+v, want no ID, no members and the reason for waiting", doc)
 	}
 	if n := f.kv.calls(); n != 0 {
 		t.Errorf("the KV was called %d times", n)

@@ -120,7 +120,7 @@ func TestConvergenceOrder(t *testing.T) {
 	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)
 	if len(doc.Pairs) != 3*testPartitions || doc.Unproven != len(doc.Pairs) ||
 		doc.Stale != len(doc.Pairs) || len(doc.Unreachable) != 5 {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("the convergence is %+v, want 3 unproven, stale pairs per partition and 5 unreachable nodes", doc)
 	}
 
 	sorted := slices.IsSortedFunc(doc.Pairs, func(x, y admin.ConvergencePair) int {
@@ -130,10 +130,10 @@ func TestConvergenceOrder(t *testing.T) {
 		return strings.Compare(x.A+x.B, y.A+y.B)
 	})
 	if !sorted || slices.ContainsFunc(doc.Pairs, func(p admin.ConvergencePair) bool { return p.A >= p.B }) {
-		t.Errorf("%+v", doc.Pairs)
+		t.Errorf("the pairs are %+v, want them sorted by partition and name, with A before B", doc.Pairs)
 	}
 	if !slices.IsSorted(doc.Unreachable) {
-		t.Errorf("%v", doc.Unreachable)
+		t.Errorf("the unreachable nodes are %v, want them sorted", doc.Unreachable)
 	}
 }
 
@@ -322,7 +322,8 @@ func TestRepairStart(t *testing.T) {
 			members, silent = 1, 0
 		}
 		if len(doc.Members) != members || len(doc.Unreachable) != silent || !doc.Running {
-			t.Errorf("%q: %+v", query, doc)
+			t.Errorf("the repair with %q is %+v, want it running with %d members and %d unreachable",
+				query, doc, members, silent)
 		}
 	}
 }

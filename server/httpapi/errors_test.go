@@ -236,7 +236,8 @@ func TestErrors(t *testing.T) {
 				var q *coordinator.QuorumError
 				if errors.As(tt.err, &q) != (doc["required"] != nil &&
 					doc["received"] != nil && doc["replicas"] != nil) {
-					t.Errorf("%s", a.body)
+					t.Errorf("the problem is %s, want required, received and replicas exactly for a quorum error",
+						a.body)
 				}
 			}
 

@@ -48,7 +48,7 @@ func FuzzKeyPath(f *testing.F) {
 		raw := "GET /v1/buckets/b/keys/" + path.String() + " HTTP/1.1\r\nHost: x\r\n\r\n"
 		req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
 		if err != nil {
-			t.Fatalf("%q: %v", raw, err)
+			t.Fatalf("parsing the request %q: %v", raw, err)
 		}
 
 		bucket, got, p := wire.ParseKeyPath(req.URL, "/v1/buckets/", "/keys/")
@@ -137,7 +137,7 @@ func FuzzRequest(f *testing.F) {
 		switch {
 		case req.Context().Err() != nil && w.Code != 500:
 		case w.Code >= 500 && !strings.Contains(w.Body.String(), "is not enabled"):
-			t.Fatalf("%q: %d %s", raw, w.Code, w.Body)
+			t.Fatalf("the request %q caused a server error: %d %s", raw, w.Code, w.Body)
 		case w.Code >= 400:
 			var doc client.Problem
 			err := json.Unmarshal(bytes.TrimSpace(w.Body.Bytes()), &doc)

@@ -401,7 +401,7 @@ func TestRequestsRejectedByNetHTTP(t *testing.T) {
 		go func() { _, _ = io.WriteString(conn, request) }()
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
-			t.Fatalf("%.60q: %v", request, err)
+			t.Fatalf("reading the response to %.60q: %v", request, err)
 		}
 		if resp.StatusCode != status {
 			t.Errorf("%.60q: %d, want %d", request, resp.StatusCode, status)

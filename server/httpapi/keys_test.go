@@ -20,7 +20,7 @@ func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 		took := time.Since(start)
 		doc := a.wantProblem(504, "deadline-exceeded", "timed out")
 		if write := method != "GET"; doc["maybe_applied"] != write {
-			t.Errorf("%s: %v", method, doc)
+			t.Errorf("%s returned the problem %v, want maybe_applied=%v", method, doc, write)
 		}
 		if took < 150*time.Millisecond {
 			t.Errorf("%s: answered after %v, before the deadline", method, took)
@@ -58,7 +58,7 @@ func TestSingleResponseAtDeadline(t *testing.T) {
 	f := serve(t, func(o *Options) { o.KV = lateKV{kv} })
 	for range 20 {
 		if a := f.do("GET", testKey+"?timeout=1ms", ""); a.status != 504 && a.status != 404 {
-			t.Fatalf("%d: %s", a.status, a.body)
+			t.Fatalf("a GET at its deadline returned %d %s, want 504 or 404", a.status, a.body)
 		}
 	}
 

@@ -200,7 +200,7 @@ func TestListWithNonUTF8Cursor(t *testing.T) {
 	f.list("/v1/buckets/b/keys", "").want(200).decode(&doc)
 	if doc.Next != "" || doc.NextBase64 != "Yf8=" || doc.Complete ||
 		doc.Keys[0].KeyBase64 != "Yf8=" || doc.Keys[0].Key != "" {
-		t.Errorf("%+v", doc)
+		t.Errorf("the page is %+v, want it incomplete, with the key and the cursor only in base64", doc)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestListValues(t *testing.T) {
 	a := f.list("/v1/buckets/b/keys?values=true", "").want(200)
 	a.decode(&doc)
 	if len(doc.Keys) != 4 {
-		t.Fatalf("%s", a.body)
+		t.Fatalf("the listing is %s, want 4 keys", a.body)
 	}
 
 	for i, want := range []string{"", "/w==", "short-lived"} {
@@ -242,16 +242,16 @@ func TestListValues(t *testing.T) {
 	k := doc.Keys[0]
 	if k.Meta["owner"] != "Al" || k.ContentType != "text/plain" ||
 		k.Modified.String() != "2023-11-14T22:13:20.000Z" || !k.ExpiresAt.IsZero() {
-		t.Errorf("%+v", k)
+		t.Errorf("the first key is %+v, want its metadata, content type and time, and no expiry", k)
 	}
 	if doc.Keys[1].Encoding != "base64" || doc.Keys[2].ExpiresAt.String() != "2026-11-02T11:00:00.000Z" {
-		t.Errorf("%s", a.body)
+		t.Errorf("the listing is %s, want the second key in base64 and the third to expire at 11:00", a.body)
 	}
 
 	siblings := doc.Keys[3]
 	if siblings.Dot != "" || len(siblings.Siblings) != 2 ||
 		siblings.Siblings[0].Value != "one" || siblings.Siblings[1].Encoding != "base64" {
-		t.Errorf("%+v", siblings)
+		t.Errorf(`the key with siblings is %+v, want no dot, the sibling "one" and a sibling in base64`, siblings)
 	}
 
 	// The context equals the context that a GET of the key returns.

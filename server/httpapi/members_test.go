@@ -359,12 +359,13 @@ func TestPrecondition(t *testing.T) {
 		lost, _ := doc["lost_partitions"].([]any)
 		atRisk, _ := doc["at_risk_partitions"].([]any)
 		if doc["detail"] != tc.detail || len(lost) != tc.lost || len(atRisk) != tc.atRisk || doc["retryable"] != true {
-			t.Errorf("%v", doc)
+			t.Errorf("the problem is %v, want it retryable, with %d lost, %d at risk and the detail %q",
+				doc, tc.lost, tc.atRisk, tc.detail)
 		}
 
 		for name, list := range map[string][]any{"lost_partitions": lost, "at_risk_partitions": atRisk} {
 			if _, shown := doc[name]; shown != (len(list) > 0) {
-				t.Errorf("%s: %v", name, doc[name])
+				t.Errorf("the field %s is %v, want an empty list to be omitted", name, doc[name])
 			}
 		}
 	}
@@ -395,7 +396,7 @@ func TestChangeFails(t *testing.T) {
 		}
 		doc := f.do("POST", "/v1/cluster/remove", `{"node":"n3"}`).wantProblem(tc.status, tc.slug, says)
 		if doc["maybe_applied"] != tc.maybe {
-			t.Errorf("%v: %v", tc.err, doc)
+			t.Errorf("the error %v became the problem %v, want maybe_applied=%v", tc.err, doc, tc.maybe)
 		}
 	}
 

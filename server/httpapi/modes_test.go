@@ -65,7 +65,7 @@ func TestAdd(t *testing.T) {
 	put := f.kv.lastPut()
 	if !addsDelta(put, 5) || put.Bucket != "b" || put.Key != "k" || !put.ID.IsZero() ||
 		put.Sibling().Value != nil || put.Scope == datatype.SupersedeRead {
-		t.Errorf("%+v", put)
+		t.Errorf("the coordinator received %+v, want an add of 5 to b/k without an ID, a value or a read", put)
 	}
 
 	for _, d := range []int64{-7, 0, math.MaxInt64, -1} {
@@ -75,7 +75,7 @@ func TestAdd(t *testing.T) {
 	const count = "9223372036854775804"
 	a = f.do("POST", addPath, delta(0)).want(200)
 	if !strings.Contains(string(a.body), `"value":`+count+",") {
-		t.Errorf("%s", a.body)
+		t.Errorf("the add returned %s, want the value %s", a.body, count)
 	}
 
 	read := f.do("GET", testKey, "").want(200).wantBody(count).wantHeader("Content-Type", "application/json")
@@ -184,7 +184,7 @@ func TestInvalidIncrements(t *testing.T) {
 	want := coordinator.Consistency{Level: coordinator.LevelAll, W: 3, PW: 1, Strict: true}
 	put := f.kv.lastPut()
 	if put.Consistency != want || put.Sibling().ExpiresMS != f.now.Now().Add(time.Hour).UnixMilli() {
-		t.Errorf("%+v", put)
+		t.Errorf("the coordinator received %+v, want the consistency %+v and a TTL of 1h", put, want)
 	}
 
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
@@ -306,7 +306,7 @@ func TestModeRejectsInvalidValues(t *testing.T) {
 			r := f.batch("", fields{"op": "put", "key": "k", "value": strings.ToValidUTF8(value, "\ufffd")})
 			wantStatuses(t, r, 422)
 			if p := r[0]["problem"].(fields); p["parameter"] != "value" {
-				t.Errorf("%v", p)
+				t.Errorf(`the problem in the batch is %v, want it to name the parameter "value"`, p)
 			}
 		}
 
@@ -368,7 +368,7 @@ func TestLastWriteWins(t *testing.T) {
 	r := f.batch("?conflicts=lww", fields{"op": "get", "key": "k"})
 	wantStatuses(t, r, 200)
 	if r[0]["value"] != "three" || r[0]["etag"] != a.header.Get("Etag") {
-		t.Errorf("%v", r)
+		t.Errorf(`the get in a batch returned %v, want "three" with the ETag of a single get`, r)
 	}
 
 	f.do("POST", "/v1/buckets/b/batch?conflicts=siblings", batchOf(t, fields{"op": "get", "key": "k"})).
@@ -403,19 +403,19 @@ func TestBatchOfCounters(t *testing.T) {
 		r[1]["replicas"] != "acked=2 hinted=0 required=2" ||
 		r[1]["coordinator"] != "n2" ||
 		r[1]["etag"] != nil {
-		t.Errorf("%v", r[1])
+		t.Errorf("the result of the add is %v, want the JSON value 4 from n2, 2 acknowledgements and no ETag", r[1])
 	}
 
 	p := r[2]["problem"].(fields)
 	if p["type"] != "/problems/value-does-not-fit" || !strings.Contains(p["detail"].(string), "takes increments") {
-		t.Errorf("%v", p)
+		t.Errorf("the problem is %v, want value-does-not-fit because the bucket takes increments", p)
 	}
 	if r[3]["value"] != "3" || r[3]["expires_at"] != "2026-11-02T11:00:00.125Z" ||
 		r[4]["value"] != "3" || r[4]["expires_at"] != r[3]["expires_at"] {
 		t.Errorf("%v and %v", r[3], r[4])
 	}
 	if put := f.kv.lastPut(); !addsDelta(put, -1) {
-		t.Errorf("%+v", put)
+		t.Errorf("the last write is %+v, want an add of -1", put)
 	}
 
 	f.do("POST", addPath, delta(4), "Idempotency-Key: row 1").want(200) // a retry
@@ -425,7 +425,7 @@ func TestBatchOfCounters(t *testing.T) {
 	long := f.batch("?timeout=11s", add, fields{"op": "get", "key": "k"})
 	wantStatuses(t, long, 400, 200)
 	if long[0]["problem"].(fields)["parameter"] != "timeout" {
-		t.Errorf("%v", long)
+		t.Errorf("the batch with a timeout of 11s returned %v, want the add to be rejected for its timeout", long)
 	}
 
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
@@ -453,12 +453,12 @@ func TestListMatchesGetInEveryMode(t *testing.T) {
 		l.objects["k"] = f.kv.objects["b/k"]
 		a := f.list("/v1/buckets/b/keys?values=true", "").want(200)
 		if !strings.Contains(string(a.body), want) {
-			t.Errorf("%s: %s", m, a.body)
+			t.Errorf("the listing in mode %s is %s, want it to contain %s", m, a.body, want)
 		}
 		if m != datatype.Siblings {
 			line := f.list("/v1/buckets/b/keys?values=true", "application/x-ndjson").want(200)
 			if !strings.Contains(string(line.body), want) {
-				t.Errorf("%s: %s", m, line.body)
+				t.Errorf("the NDJSON listing in mode %s is %s, want it to contain %s", m, line.body, want)
 			}
 		}
 	}

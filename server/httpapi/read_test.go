@@ -186,7 +186,7 @@ func TestSession(t *testing.T) {
 	delete(f.kv.objects, "b/k") // a replica that lags
 	doc := f.do("GET", testKey, "", withContext(token)).wantProblem(412, "context-not-visible", "Try again later")
 	if doc["retryable"] != true {
-		t.Errorf("%v", doc)
+		t.Errorf("the context-not-visible problem is %v, want it to be retryable", doc)
 	}
 	f.do("GET", testKey, "").want(404)
 }
@@ -264,7 +264,7 @@ func TestSiblingLifecycle(t *testing.T) {
 	var doc client.SiblingsDocument
 	two.decode(&doc)
 	if doc.Context != two.context() || len(doc.Siblings) != 2 {
-		t.Fatalf("%s", two.body)
+		t.Fatalf("the get returned %s, want 2 siblings and the same context as in the header", two.body)
 	}
 
 	a, b := doc.Siblings[0], doc.Siblings[1]
@@ -433,7 +433,7 @@ func TestSiblingCap(t *testing.T) {
 
 	doc := f.do("PUT", testKey, "v", unseen).wantProblem(409, "too-many-siblings", "nothing was written", "context")
 	if doc["retryable"] != false {
-		t.Errorf("%v", doc)
+		t.Errorf("the too-many-siblings problem is %v, want retryable=false", doc)
 	}
 
 	f.do("PUT", testKey, "one", withContext(f.do("GET", testKey, "").want(300).context())).want(204)
@@ -450,11 +450,11 @@ func TestMetadataOfSiblings(t *testing.T) {
 
 	a, b := doc.Siblings[0], doc.Siblings[1]
 	if !maps.Equal(a.Meta, map[string]string{"author": "Zoë"}) || !a.ExpiresAt.IsZero() {
-		t.Errorf("%+v", a)
+		t.Errorf("the first sibling is %+v, want only the author Zoë and no expiry", a)
 	}
 	if !maps.Equal(b.Meta, map[string]string{"author": "Bob", "x_y": "z"}) ||
 		b.ExpiresAt.String() != "2026-11-02T11:00:00.125Z" {
-		t.Errorf("%+v", b)
+		t.Errorf("the second sibling is %+v, want the author Bob, x_y=z and an expiry in 1h", b)
 	}
 
 	answer := f.do("GET", testKey, "", "Accept: multipart/*").want(300)
@@ -466,13 +466,13 @@ func TestMetadataOfSiblings(t *testing.T) {
 	r := multipart.NewReader(bytes.NewReader(answer.body), params["boundary"])
 	first, err := r.NextPart()
 	if err != nil || first.Header.Get("X-Starling-Meta-Author") != "Zoë" || first.Header.Get(hDot) != a.Dot {
-		t.Errorf("%v %v", first, err)
+		t.Errorf("the first part is %v, %v, want the first sibling's author and dot", first, err)
 	}
 
 	second, err := r.NextPart()
 	if err != nil || second.Header.Get(hExpires) != b.ExpiresAt.String() ||
 		second.Header.Get("X-Starling-Meta-X_y") != "z" {
-		t.Errorf("%v %v", second, err)
+		t.Errorf("the second part is %v, %v, want the second sibling's expiry and metadata", second, err)
 	}
 }
 

@@ -186,7 +186,7 @@ func (k kept) ask(rest string, last bool) {
 func (k kept) end() time.Time {
 	k.t.Helper()
 	if b, err := k.r.ReadByte(); err != io.EOF {
-		k.t.Errorf("%q, %v", b, err)
+		k.t.Errorf("reading from the connection returned %q, %v, want EOF", b, err)
 	}
 	return time.Now()
 }

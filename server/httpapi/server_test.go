@@ -94,7 +94,7 @@ func TestOverload(t *testing.T) {
 	a := f.receive(bufio.NewReader(conn), request)
 	doc := a.wantProblem(503, "overloaded", "2 concurrent requests", "Nothing was written")
 	if doc["maybe_applied"] != false {
-		t.Errorf("%v", doc)
+		t.Errorf("the overloaded problem is %v, want maybe_applied=false", doc)
 	}
 	a.wantHeader("Retry-After", "1")
 

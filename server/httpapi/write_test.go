@@ -99,7 +99,7 @@ func TestIdempotency(t *testing.T) {
 	op := func(method, target, body string, headers ...string) object.OpID {
 		t.Helper()
 		if a := f.do(method, target, body, headers...); a.status != 204 {
-			t.Fatalf("%d %s", a.status, a.body)
+			t.Fatalf("%s %s returned %d %s, want 204", method, target, a.status, a.body)
 		}
 		return f.kv.lastPut().ID
 	}
@@ -246,7 +246,7 @@ func TestExpectContinue(t *testing.T) {
 
 			resp, err := http.ReadResponse(r, nil)
 			if err != nil || resp.StatusCode != 204 {
-				t.Fatalf("%v %v", resp, err)
+				t.Fatalf("the response after the body is %v, %v, want 204", resp, err)
 			}
 		}
 		conn.Close()

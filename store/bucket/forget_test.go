@@ -175,7 +175,7 @@ func TestClosedBuckets(t *testing.T) {
 
 	g, err = g.With(g.Drop("c", writer(1)))
 	if err != nil || g.Find("c").Incarnation != 2 {
-		t.Fatalf("%+v, %v", g, err)
+		t.Fatalf("dropping a second bucket returned %+v, %v, want incarnation 2 for it", g, err)
 	}
 
 	g = g.Close(map[string]bool{"b": true}, writer(2))

@@ -68,7 +68,7 @@ func TestMergeLaws(t *testing.T) {
 	same := func(what string, a, b Registry) {
 		t.Helper()
 		if !reflect.DeepEqual(a, b) {
-			t.Fatalf("%s:\n%+v\n%+v", what, a, b)
+			t.Fatalf("%s: the registries differ:\n%+v\n%+v", what, a, b)
 		}
 	}
 
@@ -239,7 +239,7 @@ func TestIsDropped(t *testing.T) {
 		"b~": false, "b~01": false, "": false,
 	} {
 		if got := g.IsDropped(stored); got != want {
-			t.Errorf("%q: %v", stored, got)
+			t.Errorf("IsDropped(%q) returned %v, want %v", stored, got, want)
 		}
 	}
 
@@ -252,7 +252,7 @@ func TestWith(t *testing.T) {
 	b := Record{Name: "b"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
 	g, err := Registry{b}.With(Record{Name: "a"}.Drop(writer(1)))
 	if err != nil || len(g) != 2 || g[0].Name != "a" || g.Find("b") != b {
-		t.Fatalf("%+v, %v", g, err)
+		t.Fatalf("With returned %+v, %v, want the record a, followed by the unchanged record b", g, err)
 	}
 	if same, err := g.With(Record{Name: "b", Version: 1, Declared: true}); err != nil || !reflect.DeepEqual(same, g) {
 		t.Errorf("a record that is not newer: %+v, %v", same, err)
@@ -263,7 +263,7 @@ func TestWith(t *testing.T) {
 		b.Declare(Properties{R: MaxReplicas + 1}, writer(1)),
 	} {
 		if same, err := g.With(bad); !errors.Is(err, ErrInvalid) || !reflect.DeepEqual(same, g) {
-			t.Errorf("%+v: %+v, %v", bad, same, err)
+			t.Errorf("With(%+v) returned %+v, %v, want the unchanged registry and ErrInvalid", bad, same, err)
 		}
 	}
 }
@@ -328,7 +328,7 @@ func TestCheckTransition(t *testing.T) {
 		{"out of bounds", Registry{a, b.Declare(Properties{TTL: 1}, writer(1))}, false},
 	} {
 		if err := CheckTransition(from, tc.to); (err == nil) != tc.ok || err != nil && !errors.Is(err, ErrInvalid) {
-			t.Errorf("%s: %v", tc.what, err)
+			t.Errorf("%s: CheckTransition returned %v, want valid=%v, and ErrInvalid if invalid", tc.what, err, tc.ok)
 		}
 	}
 

@@ -95,7 +95,8 @@ func TestMapsRefuseConditions(t *testing.T) {
 	for _, patch := range []string{"test /a 1", "test-absent /a", "increment /n 1 max 3"} {
 		err := CheckPatch(patchOf(patch), Map)
 		if !errors.Is(err, ErrModeMismatch) || !strings.Contains(err.Error(), "conflicts=linearizable") {
-			t.Errorf("%s: %v", patch, err)
+			t.Errorf("CheckPatch(%q) returned %v, want an ErrModeMismatch that suggests conflicts=linearizable",
+				patch, err)
 		}
 	}
 }

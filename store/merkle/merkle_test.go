@@ -154,7 +154,7 @@ func TestWrongNodeCountIsRejected(t *testing.T) {
 	tree := modelTree{}.tree(t)
 	for name, digests := range map[string]int{"none": 0, "one short": 2*Fanout - 1, "one too many": 2*Fanout + 1} {
 		if _, err := tree.DiffLeaves(1, 1<<31|1, make([]Digest, digests)); !errors.Is(err, ErrShape) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: DiffLeaves returned %v, want ErrShape", name, err)
 		}
 	}
 }

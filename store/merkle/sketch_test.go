@@ -73,7 +73,7 @@ func TestDiffHandlesArbitrarySketches(t *testing.T) {
 	for _, o := range []Sketch{{}, {1}, {2*SketchLeaves - 1: 1}, last} {
 		for _, s := range []Sketch{{}, mine} {
 			if leaves, ok := s.Diff(&o); ok && len(leaves) > SketchLeaves {
-				t.Errorf("%v: %v", o, leaves)
+				t.Errorf("Diff with the sketch %v returned the leaves %v, want at most %d", o, leaves, SketchLeaves)
 			}
 		}
 	}

@@ -213,7 +213,7 @@ func TestRegisterIsDurableBeforeItIsReturned(t *testing.T) {
 			go func() {
 				defer close(done)
 				if o, err := read(New(nodeID(0), s.Store)); err != nil || !o.Equal(promise) {
-					t.Errorf("%s: %v, %v", name, o, err)
+					t.Errorf("%s returned %v, %v, want the promise %v", name, o, err, promise)
 				}
 			}()
 

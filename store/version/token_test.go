@@ -137,7 +137,7 @@ func TestSealTruncatesOversizedVector(t *testing.T) {
 		token := sealer.Seal("b", "k", c)
 		got, _, err := sealer.Open("b", "k", token)
 		if err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: opening the sealed token: %v", name, err)
 			continue
 		}
 		checkVector(t, got)

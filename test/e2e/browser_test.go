@@ -144,7 +144,7 @@ func call[P, R any](b *browser, command cdp.Command[P, R], params P) R {
 
 	result, err := chromedp.Call(ctx, command, params)
 	if err != nil {
-		b.t.Fatalf("%s: %v", command.Method, err)
+		b.t.Fatalf("sending %s to the browser: %v", command.Method, err)
 	}
 	return result
 }
@@ -160,7 +160,7 @@ func (b *browser) eval(expression string, result any) {
 		err = json.Unmarshal(value, result)
 	}
 	if err != nil {
-		b.t.Fatalf("%s: %v", expression, err)
+		b.t.Fatalf("evaluating %s in the browser: %v", expression, err)
 	}
 }
 

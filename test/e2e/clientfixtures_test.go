@@ -75,7 +75,7 @@ func TestClientsHaveTestFixtures(t *testing.T) {
 					"STARLING_CONFIG=missing.yaml", "STARLING_CERTS_DIR=missing", "STARLING_JOIN=127.0.0.1:1",
 					"STARLING_ENDPOINT=127.0.0.1:1", "STARLING_TOKEN=wrong", "STARLING_ZONE=elsewhere")
 				if err != nil {
-					t.Errorf("%v\n%s", err, out)
+					t.Errorf("the fixture failed with STARLING_ settings in its environment: %v\n%s", err, out)
 				}
 			})
 

@@ -21,7 +21,7 @@ import (
 func mustSucceed(t *testing.T, cmd *exec.Cmd) {
 	t.Helper()
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", cmd.Path, err, out)
+		t.Fatalf("running %s: %v\n%s", cmd.Path, err, out)
 	}
 }
 

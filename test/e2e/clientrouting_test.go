@@ -109,7 +109,7 @@ func forEachClient(t *testing.T, test func(t *testing.T, call func(options, call
 				call["client"], call["bucket"] = options, "b"
 				got := d.do(t.Context(), call)
 				if got["error"] != nil {
-					t.Fatalf("%v: %v", call["op"], got)
+					t.Fatalf("the client's %v returned %v, want no error", call["op"], got)
 				}
 				return fmt.Sprint(got["value"])
 			})
@@ -385,7 +385,7 @@ func TestClientsLimitTheirConnections(t *testing.T) {
 			for i := range keys {
 				calls.Go(func() {
 					if got := get(i); got["error"] != nil {
-						t.Errorf("k%d: %v", i, got)
+						t.Errorf("the get of k%d returned %v, want no error", i, got)
 					}
 					done.Add(1)
 				})

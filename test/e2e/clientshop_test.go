@@ -96,7 +96,7 @@ func TestClientsSellEachItemOnce(t *testing.T) {
 				case "condition-failed":
 					refusals++
 				default:
-					t.Errorf("%s: %v", language, got)
+					t.Errorf("the %s client's add returned %v, want a count or condition-failed", language, got)
 				}
 			})
 		}

@@ -67,7 +67,7 @@ func (c *cluster) sendBurst(d driver, kind kindOfCall) {
 
 		calls.Go(func() {
 			if got := d.do(c.t.Context(), call); got["error"] != nil {
-				c.t.Errorf("%v: %v", kind.call, got)
+				c.t.Errorf("the call %v returned %v, want no error", kind.call, got)
 			}
 		})
 	}

@@ -33,7 +33,7 @@ func TestGeneratedClients(t *testing.T) {
 			run := exec.CommandContext(t.Context(), "bash", "-ec", script)
 			run.Dir, run.Env = dir, append(os.Environ(), "NODE_URL="+c.url(1, ""))
 			if out, err := run.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("generating and running the client: %v\n%s", err, out)
 			}
 		})
 	}

@@ -146,7 +146,7 @@ func TestHintHolderKilled(t *testing.T) {
 		c.awaitNoHints()
 		for _, key := range some[:3] {
 			if a := c.doKey(200, "GET", holder, key, "?consistency=all", ""); string(a.body) != value(key) {
-				t.Errorf("%s: %s", key, a.text())
+				t.Errorf("the get of %s returned %s, want %q", key, a.text(), value(key))
 			}
 		}
 	})

@@ -26,13 +26,13 @@ func (c *cluster) raw(method, target string, body io.Reader, header ...string) r
 
 	resp, err := c.http.Do(req)
 	if err != nil {
-		c.t.Fatalf("%s %.80s: %v", method, target, err)
+		c.t.Fatalf("sending %s %.80s: %v", method, target, err)
 	}
 	defer resp.Body.Close()
 
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
-		c.t.Fatalf("%s %.80s: %v", method, target, err)
+		c.t.Fatalf("reading the response to %s %.80s: %v", method, target, err)
 	}
 	return response{resp, b}
 }

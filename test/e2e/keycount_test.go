@@ -101,7 +101,7 @@ func TestEveryNodeFindsTheLargestPartitionKeys(t *testing.T) {
 			body := string(c.do(200, "GET", node, "/v1/buckets/b?count=exact", "").body)
 			if !strings.Contains(body, `"by_bytes":[{"key":"d1/","keys":2,`) ||
 				!strings.Contains(body, `"by_keys":[{"key":"d11/","keys":12,`) || strings.Count(body, `"key"`) != 20 {
-				t.Errorf("n%d: %s", node, body)
+				t.Errorf("n%d reports %s, want two lists of 10, led by d1/ for bytes and d11/ for keys", node, body)
 			}
 		}
 	})

@@ -119,7 +119,7 @@ func testRegistersInBatchesAndListings(t *testing.T, c *cluster) {
 	}, nil)
 	if err != nil || !errors.Is(results[0].Err, client.ErrConditionFailed) ||
 		results[1].Err != nil || string(results[2].Value.Data) != "v" {
-		t.Fatalf("%+v, %v", results, err)
+		t.Fatalf(`Batch returned %+v, %v, want a failed condition, a successful put and the value "v"`, results, err)
 	}
 	wantIn(t, c.do(200, "GET", 2, "/v1/buckets/b/keys", ""), `[{"key":"early"},{"key":"fresh"}]`)
 
@@ -193,7 +193,7 @@ func testRegistersAreRestored(t *testing.T, c *cluster, o *operator) {
 	for _, dry := range []bool{true, false} {
 		job := o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry})
 		if job.Keys != 2 {
-			t.Errorf("%+v", job)
+			t.Errorf("the restore with DryRun=%v is %+v, want 2 keys", dry, job)
 		}
 	}
 	c.do(412, "PUT", 1, "/v1/buckets/copy/keys/changed", "v", "If-None-Match", "*")
@@ -264,7 +264,7 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 			inDoubt := o.job(admin.JobCreate, admin.BackupRequest{}).Backup
 
 			if accepted, err := admin.New(c.dial(1)).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
-				t.Fatalf("%+v, %v", accepted, err)
+				t.Fatalf("AcceptLoss returned %+v, %v, want 4 partitions", accepted, err)
 			}
 			wantIn(t, c.do(200, "GET", 2, key, ""), "old")
 			if next := c.do(204, "PUT", 2, key, "next"); next.fence() <= lost.fence() {

@@ -53,7 +53,7 @@ func TestRecordTheTour(t *testing.T) {
 
 			markdown += section
 			if err != nil {
-				t.Fatalf("%v\n%s", err, section)
+				t.Fatalf("recording the lesson: %v\n%s", err, section)
 			}
 		})
 		if !recorded {

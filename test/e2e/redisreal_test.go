@@ -92,7 +92,7 @@ func TestRedisSuite(t *testing.T) {
 				case strings.Contains(page, `"`+name+`"`):
 					documented++
 				default:
-					t.Errorf("%s: %s", name, reason)
+					t.Errorf("the Redis test %q failed, and the difference is not documented: %s", name, reason)
 				}
 			}
 

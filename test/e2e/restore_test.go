@@ -159,7 +159,7 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 			work.Go(func() {
 				job, err := through.try(admin.JobRestore, request, func(admin.BackupJob) {})
 				if err != nil || job.Failed > 0 {
-					t.Errorf("%+v, %v", job, err)
+					t.Errorf("the concurrent restore returned %+v, %v, want no failed keys", job, err)
 				}
 			})
 		}

@@ -48,7 +48,7 @@ func TestSingleFaults(t *testing.T) {
 				}
 
 				for _, missed := range r.MissedGoals {
-					t.Errorf("%s\n%s", missed, strings.Join(r.Failures, "\n"))
+					t.Errorf("the experiment missed a goal: %s\n%s", missed, strings.Join(r.Failures, "\n"))
 				}
 			}
 		})

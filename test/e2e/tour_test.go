@@ -18,7 +18,7 @@ func TestTour(t *testing.T) {
 			t.Parallel()
 			d := startDemo(t, l.Cluster)
 			if page, err := l.Record(t.Context(), d, func(string) {}); err != nil {
-				t.Errorf("%v\n\n…%s", err, tail([]byte(page), 1500))
+				t.Errorf("running the lesson: %v\n\n…%s", err, tail([]byte(page), 1500))
 				logProcessPauses(t, d)
 			}
 		})

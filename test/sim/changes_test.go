@@ -504,7 +504,7 @@ func TestFeedReportsPrefixDeleteAndRestoreToANarrowerReader(t *testing.T) {
 				*job, err = admin.New(cl).AwaitBackupJob(c.t.Context(), *job, func(admin.BackupJob) {})
 			}
 			if err != nil || job.State != admin.JobDone {
-				c.t.Fatalf("%+v, %v", job, err)
+				c.t.Fatalf("the job ended as %+v, %v, want it to be done", job, err)
 			}
 		}
 

@@ -294,7 +294,7 @@ func TestDroppedBucketRefusesEveryWrite(t *testing.T) {
 		} {
 			body := string(c.request(3, r[0], b+r[1], r[2]).Body)
 			if !strings.Contains(body, "/problems/bucket-dropped") || !strings.Contains(body, "bucket create b") {
-				c.t.Errorf("%v: %s", r, body)
+				c.t.Errorf("the request %v returned %s, want bucket-dropped and advice to create the bucket", r, body)
 			}
 		}
 

@@ -133,7 +133,8 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 
 			s := getDocument[admin.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2")
 			if s.Safe != f.safe || len(s.Findings) < len(f.want) {
-				t.Errorf("%q: %+v", f.want, s)
+				t.Errorf("with the findings %q, safe-to-stop returned %+v, want those findings and safe=%v",
+					f.want, s, f.safe)
 			}
 
 			f.repair()
@@ -189,7 +190,7 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 					{"PUT", "sessions/keys/%d?ttl=10s", "x"},
 				} {
 					if a := c.request(1+key%nodes, r[0], "/v1/buckets/"+fmt.Sprintf(r[1], key), r[2]); a.Status != 204 {
-						t.Fatalf("%s: %d %s", r, a.Status, a.Body)
+						t.Fatalf("the request %s returned %d %s, want 204", r, a.Status, a.Body)
 					}
 				}
 
@@ -293,7 +294,7 @@ func TestHintSpaceWarnsBeforeHintsAreDropped(t *testing.T) {
 		for key := range 8 {
 			a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10))
 			if a.Status != 204 {
-				t.Fatalf("%d %s", a.Status, a.Body)
+				t.Fatalf("the put of key %d returned %d %s, want 204", key, a.Status, a.Body)
 			}
 		}
 

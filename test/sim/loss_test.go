@@ -41,7 +41,7 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 		})
 
 		if a := c.request(3, "POST", "/v1/cluster/accept-loss", ""); a.Status != http.StatusOK {
-			t.Fatalf("%d %s", a.Status, a.Body)
+			t.Fatalf("accept-loss returned %d %s, want 200", a.Status, a.Body)
 		}
 
 		c.await("no partition moves", c.checkNoTransfers)

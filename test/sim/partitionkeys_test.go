@@ -315,7 +315,7 @@ func (r delimitedRestore) check(s *site, dir, to string, rewind bool) {
 	for _, q.DryRun = range []bool{true, false} {
 		s.wantListing(to, "", before)
 		if job := s.runBackupJob(dir, q); job.State != admin.JobDone || job.Keys != 3 || job.Deleted != deleted {
-			s.t.Fatalf("%+v: %+v", q, job)
+			s.t.Fatalf("the restore %+v ended as %+v, want it done with 3 keys and %d deleted", q, job, deleted)
 		}
 	}
 

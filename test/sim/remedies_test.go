@@ -124,7 +124,7 @@ func (c *Cluster) wantCleanupOnlyAfter(remedy func()) {
 	for i := range datatype.SettleAt {
 		a := c.request(1, "POST", fixtureKeyPath+"/add", `{"delta":1}`, "Idempotency-Key", fmt.Sprint("edit-", i))
 		if a.Status != 200 {
-			c.t.Fatalf("%d %s", a.Status, a.Body)
+			c.t.Fatalf("add number %d returned %d %s, want 200", i, a.Status, a.Body)
 		}
 	}
 

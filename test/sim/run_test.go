@@ -62,7 +62,7 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 		r.runScenario(s)
 		r.end()
 		if result := r.Result(); len(result.Violations) > 0 || result.Counts["calls answered"] < 100 {
-			t.Errorf("%+v", result)
+			t.Errorf("the scenario's result is %+v, want no violations and at least 100 answered calls", result)
 		}
 	})
 }

@@ -48,7 +48,7 @@ func TestSitesOnStandardRuntime(t *testing.T) {
 		r.runScenario(s)
 		r.end()
 		if result := r.Result(); len(result.Violations) > 0 || result.Counts["keys compared between sites"] < 5 {
-			t.Errorf("%+v", result)
+			t.Errorf("the scenario's result is %+v, want no violations and at least 5 compared keys", result)
 		}
 	})
 }

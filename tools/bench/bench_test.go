@@ -60,7 +60,7 @@ func TestRequestsAboveIdleBaseline(t *testing.T) {
 	busy := span{requested(0, 0), requested(12, 20), 10 * time.Second}
 	idle := span{requested(12, 20), requested(12, 30), 5 * time.Second}
 	if got := formatExtraRequests(busy, idle); got != "keys 12" {
-		t.Errorf("%q", got)
+		t.Errorf(`formatExtraRequests returned %q, want "keys 12"`, got)
 	}
 }
 
@@ -73,7 +73,7 @@ ok  	starling/server	60.1s
 
 	got := benchmarkMetrics(text, "BenchmarkExchangeCost")
 	if len(got) != 3 || got["throughput-ratio"] != 0.9912 || got["req/s"] != 8123 {
-		t.Errorf("%v", got)
+		t.Errorf("benchmarkMetrics returned %v, want 3 metrics, with throughput-ratio=0.9912 and req/s=8123", got)
 	}
 }
 

@@ -11,7 +11,7 @@ func TestMetrics(t *testing.T) {
 		"a_total_more 100\nb{le=\"+Inf\"} 7\nc 3\n"
 	m, err := ParseMetrics(text)
 	if err != nil || len(m) != 5 {
-		t.Fatalf("%v, %v", m, err)
+		t.Fatalf("ParseMetrics returned %v, %v, want 5 series", m, err)
 	}
 
 	for _, tt := range []struct {

@@ -31,7 +31,7 @@ func TestMissedGoals(t *testing.T) {
 
 		got := strings.Join(r.missedGoals(), "; ")
 		if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
-			t.Errorf("%+v: %q", tt, got)
+			t.Errorf("the missed goals for %+v are %q, want %q", tt, got, tt.want)
 		}
 	}
 }

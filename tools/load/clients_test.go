@@ -135,7 +135,7 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 		kind[r.Endpoint]++
 		at[r.Endpoint]++
 		if r.Failed || r.Stale || r.FailedOver || r.Took <= 0 {
-			t.Fatalf("%+v", r)
+			t.Fatalf("the request is %+v, want a fresh, successful response with a duration and no failover", r)
 		}
 	}
 
@@ -151,7 +151,7 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 
 	check, err := c.Verify(t.Context())
 	if err != nil || len(check.Findings) > 0 || check.Keys != len(all.values) || check.Replicas != 3*30 {
-		t.Errorf("%+v, %v", check, err)
+		t.Errorf("Verify returned %+v, %v, want no findings, %d keys and 90 replicas", check, err, len(all.values))
 	}
 
 	for path, value := range all.values {
@@ -440,7 +440,7 @@ func TestValuesEncodePutNumber(t *testing.T) {
 	value := func(n int) string { return string(valueOf("k", n, 100)) }
 	numbers, err := numbersOf("k", []string{value(12), value(7)}, 100)
 	if err != nil || !slices.Equal(numbers, []int{7, 12}) {
-		t.Errorf("%v, %v", numbers, err)
+		t.Errorf("numbersOf returned %v, %v, want [7 12]", numbers, err)
 	}
 
 	for _, v := range []string{
@@ -486,6 +486,6 @@ func TestWindows(t *testing.T) {
 	}
 
 	if s := trace.Summarize(Window{From: epoch, Until: at(1000)}); s.PerSecond != 100 || s.SuccessPercent() != 98 {
-		t.Errorf("%+v", s)
+		t.Errorf("the summary of the first second is %+v, want 100 requests per second and 98%% success", s)
 	}
 }

@@ -69,7 +69,7 @@ func TestFillFailsAfterRetries(t *testing.T) {
 
 	err := l.Fill(context.Background(), nil)
 	if err == nil || !strings.Contains(err.Error(), "filling store") || !strings.Contains(err.Error(), "503") {
-		t.Errorf("%v", err)
+		t.Errorf("Fill returned %v, want an error that names the target and the status 503", err)
 	}
 }
 
@@ -268,7 +268,7 @@ func TestErrorsByStatus(t *testing.T) {
 	}
 	if part.Ops != part.Statuses["200"]+part.Statuses["300"] ||
 		part.Errors != part.Statuses["503"]+part.Statuses["transport"] || r.Errors != part.Errors {
-		t.Errorf("%+v", part)
+		t.Errorf("the updates are %+v, want 200 and 300 counted as operations, and the rest as errors", part)
 	}
 	if r.FirstError == "" {
 		t.Error("the transport's error is not reported")
@@ -325,7 +325,7 @@ func TestEndpoints(t *testing.T) {
 		t.Errorf("filling with one endpoint down: %v", err)
 	}
 	if r := runUntil(t, l, Gets, func(r Result) bool { return r.Ops+r.Errors > 0 }); r.Errors != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("the gets with one endpoint down have the result %+v, want no errors", r)
 	}
 }
 
@@ -405,10 +405,11 @@ func TestTallyMerge(t *testing.T) {
 	r := a.result(2 * time.Second)
 	if r.Ops != 2 || r.OpsPerSecond != 1 || r.Errors != 2 ||
 		!maps.Equal(r.Statuses, map[string]int64{"200": 2, "503": 1, "transport": 1}) {
-		t.Errorf("%+v", r)
+		t.Errorf("the merged result is %+v, want 2 operations at 1 per second, one 503 and one transport error", r)
 	}
 	if r.Latency.P50 != 3001 || r.Latency.Max < longestLatency.Microseconds() {
-		t.Errorf("%+v", r.Latency)
+		t.Errorf("the merged latency is %+v, want a median of 3001 µs and a maximum of at least %v",
+			r.Latency, longestLatency)
 	}
 }
 
@@ -453,7 +454,7 @@ func TestResponseBeforeBodyIsRead(t *testing.T) {
 	})
 
 	if r := mustRun(t, l, Puts); r.Errors == 0 || r.Ops != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("the rejected puts have the result %+v, want only errors", r)
 	}
 }
 
@@ -470,7 +471,7 @@ func TestOptions(t *testing.T) {
 		o := good
 		change(&o)
 		if _, err := New(o); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("New returned %v, want an error that contains %q", err, want)
 		}
 	}
 

@@ -131,7 +131,7 @@ func TestWorkloads(t *testing.T) {
 	}
 
 	if w, err := ParseWorkload("F"); err != nil || w.Name != "f" {
-		t.Errorf("F: %+v, %v", w, err)
+		t.Errorf(`ParseWorkload("F") returned %+v, %v, want the workload f`, w, err)
 	}
 	if _, err := ParseWorkload("e"); err == nil {
 		t.Error("workload e was found")

@@ -26,7 +26,7 @@ func TestGrafanaSchema(t *testing.T) {
 			err = validateDashboard(schema, text)
 		}
 		if err != nil {
-			t.Fatalf("%s: %v", d.Name, err)
+			t.Fatalf("encoding and validating the dashboard %s: %v", d.Name, err)
 		}
 
 		for _, word := range []string{"gridPos", "absolute", "displayMode", "bottom", "lineWidth", "timeseries"} {

@@ -90,7 +90,7 @@ func TestRunbooks(t *testing.T) {
 
 		wrong, panels := checkRunbook(a, string(text), titles)
 		for _, w := range wrong {
-			t.Errorf("%s %s", a.Runbook(), w)
+			t.Errorf("the runbook %s %s", a.Runbook(), w)
 		}
 		named += panels
 	}

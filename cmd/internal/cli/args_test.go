@@ -43,6 +43,6 @@ func TestEscapeNegativeArgs(t *testing.T) {
 	root := cli.NewRootCommand(&cli.App{}, datacmd.Commands, clustercmd.Commands)
 	got := cli.EscapeNegativeArgs(root, []string{"put", "b", "k", "-5 apples"})
 	if !slices.Equal(got, []string{"put", "--", "b", "k", "-5 apples"}) {
-		t.Errorf("%q", got)
+		t.Errorf("EscapeNegativeArgs returned %q, want -- inserted after put", got)
 	}
 }

@@ -28,7 +28,7 @@ func TestProgressBarClearsLine(t *testing.T) {
 	b.Clear()
 	b.Clear()
 	if got := err.String(); !strings.HasSuffix(got, "\r") || strings.Count(got, "\r") != 4 {
-		t.Errorf("%q", got)
+		t.Errorf("the progress bar wrote %q, want four carriage returns, with one at the end", got)
 	}
 }
 
@@ -54,6 +54,6 @@ func TestFormatRate(t *testing.T) {
 func TestListProgressLine(t *testing.T) {
 	got := ListProgressLine(3, "é\x1b"+strings.Repeat("x", 50))
 	if got != "3 keys, up to é\uFFFD"+strings.Repeat("x", 38)+"…" {
-		t.Errorf("%q", got)
+		t.Errorf("ListProgressLine returned %q, want the key without its escape and cut to 40 characters", got)
 	}
 }

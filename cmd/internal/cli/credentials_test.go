@@ -31,7 +31,8 @@ func TestCredentialFilesArePassedToTheClient(t *testing.T) {
 		a := &App{Env: func(string) string { return "" }, auth: credentialFlags{certsDir: dir, tokenFile: path}}
 		o, err := a.WithCredentials(client.Options{})
 		if err != nil || o.Token != "secret" || o.TokenFile != reloaded || o.CertsDir != dir {
-			t.Errorf("%s: %+v, %v", path, o, err)
+			t.Errorf("WithCredentials for %s returned %+v, %v, want the token, CertsDir and TokenFile=%q",
+				path, o, err, reloaded)
 		}
 	}
 }

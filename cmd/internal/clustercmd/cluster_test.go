@@ -69,7 +69,8 @@ func TestAwaitRemoval(t *testing.T) {
 		output, err := runAwaitRemoval(t, 0, tc.responses...)
 		if output != tc.output || (err == nil) != (tc.wantText == "") ||
 			err != nil && !strings.Contains(err.Error(), tc.wantText) {
-			t.Errorf("%s: %q, %v", name, output, err)
+			t.Errorf("%s: waiting for the removal printed %q and returned %v, want %q and the error text %q",
+				name, output, err, tc.output, tc.wantText)
 		}
 	}
 

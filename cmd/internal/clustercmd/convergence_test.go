@@ -58,6 +58,6 @@ func TestStaleGroups(t *testing.T) {
 	}
 
 	if fmt.Sprint(got) != "[bc2 ab1 ac1]" {
-		t.Errorf("%v", got)
+		t.Errorf("staleGroups returned %v, want [bc2 ab1 ac1]", got)
 	}
 }

@@ -108,7 +108,7 @@ func TestRepairWait(t *testing.T) {
 		last, progress, err := runAwaitRepair(t, 0, tc.begun, tc.responses...)
 		if (err == nil) != (tc.wantText == "") ||
 			err != nil && (!strings.Contains(err.Error(), tc.wantText) || cli.ExitCode(err) != cli.ExitFailed) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: waiting for the repair returned %v, want the failure text %q", name, err, tc.wantText)
 		}
 		if last.PairsDone != tc.pairs || progress != "" {
 			t.Errorf("%s: last %+v, printed %q where there is no terminal", name, last, progress)

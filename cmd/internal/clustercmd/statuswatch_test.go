@@ -129,7 +129,7 @@ func TestIsSettled(t *testing.T) {
 		"a member is removed":       {[]admin.Member{member(stateRemoved, 1)}, true},
 	} {
 		if got := isSettled(&admin.Cluster{ID: "ab", Members: tc.members}); got != tc.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: isSettled returned %v, want %v", name, got, tc.want)
 		}
 	}
 

@@ -688,7 +688,7 @@ func TestGoldenFindings(t *testing.T) {
 
 			if f.Impact == "" || len(f.Steps) == 0 ||
 				h.Findings[0].Severity == admin.Critical && strings.Contains(f.Impact, "go on") {
-				t.Errorf("%s: %+v", s.what, f)
+				t.Errorf(`%s: the finding %+v lacks an impact or steps, or says "go on" in a critical state`, s.what, f)
 			}
 		}
 	}

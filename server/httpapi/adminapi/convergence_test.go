@@ -309,7 +309,7 @@ func TestConvergenceTableWithSingleNode(t *testing.T) {
 	doc := newConvergenceDoc(meter, m, nil, pairFilter{})
 	if !doc.Converged || doc.OldestProofSeconds == nil || *doc.OldestProofSeconds != 0 ||
 		doc.Pairs == nil || len(doc.Pairs) != 0 || doc.Partitions != 4 {
-		t.Errorf("%+v", doc)
+		t.Errorf("the document is %+v, want 4 converged partitions, a proof age of 0 and an empty list of pairs", doc)
 	}
 }
 

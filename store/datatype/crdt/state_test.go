@@ -48,7 +48,7 @@ func (r *replica) do(t testing.TB, edits ...Edit) {
 	t.Helper()
 	for _, e := range edits {
 		if _, err := r.apply(e); err != nil {
-			t.Fatalf("%+v: %v", e, err)
+			t.Fatalf("applying the edit %+v: %v", e, err)
 		}
 	}
 }

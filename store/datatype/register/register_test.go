@@ -310,7 +310,7 @@ func TestFormat(t *testing.T) {
 
 	o, err := object.Decode(s.object(257).Append(nil))
 	if err != nil || !o.IsRegister() || hex.EncodeToString(o.Siblings[0].Value) != frozen {
-		t.Errorf("%+v, %v", o, err)
+		t.Errorf("the encoded state decodes to %+v, %v, want a register with the value %s", o, err, frozen)
 	}
 }
 

@@ -48,7 +48,7 @@ func TestEveryFaultIsImplemented(t *testing.T) {
 		s := scenario.Scenario{Nodes: 4, For: time.Second, Keys: time.Second, Skew: time.Second}
 		s.Faults = []scenario.Fault{{Kind: kind, For: time.Second, Nodes: []int{1, 2}[:kind.Spec().Nodes.Min]}}
 		for _, v := range Run(s, io.Discard).Violations {
-			t.Errorf("%s: %v", kind, v)
+			t.Errorf("the fault %s caused a violation: %v", kind, v)
 		}
 	}
 }

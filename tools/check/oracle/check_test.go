@@ -166,7 +166,7 @@ func TestCheckGrowth(t *testing.T) {
 		{[]int64{10, 11, 12, 13, 14, 15, 16, 17, 18}, true},
 	} {
 		if found := CheckGrowth("things", tc.samples, 2); len(found) > 0 != tc.leaks {
-			t.Errorf("%v: %v", tc.samples, found)
+			t.Errorf("CheckGrowth(%v) returned %v, want a leak: %v", tc.samples, found, tc.leaks)
 		}
 	}
 }

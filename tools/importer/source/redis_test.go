@@ -186,7 +186,7 @@ func TestRedisSkipsHugeKeys(t *testing.T) {
 	must(0, d.records("b", func(r Record) error { got = append(got, r); return nil }))
 	runtime.ReadMemStats(&after)
 	if len(got) != 2 || got[0].Values != nil || got[0].Notes[0].Reason != TooLarge || !hasValue(got[1], "v") {
-		t.Errorf("%.20v", got)
+		t.Errorf(`the records are %.20v, want one that is skipped as too large, and then the value "v"`, got)
 	}
 	if n := after.TotalAlloc - before.TotalAlloc; n > 2*maxRedisBytes {
 		t.Errorf("%d bytes were allocated", n)
@@ -207,7 +207,7 @@ func FuzzRDB(f *testing.F) {
 		_ = d.records("b", func(r Record) error {
 			for _, v := range r.Values {
 				if err := crdt.Check(v.ContentType, v.Data); err != nil {
-					t.Errorf("%q: %v", v.Data, err)
+					t.Errorf("the imported value %q is invalid: %v", v.Data, err)
 				}
 			}
 			return nil

@@ -93,7 +93,7 @@ func TestAssertions(t *testing.T) {
 		"n1 milk\nn2 eggs":    false,
 	} {
 		if err := l.steps[0].check(output); (err == nil) != check {
-			t.Errorf("%q: %v", output, err)
+			t.Errorf("checking the output %q returned %v, want it to pass: %v", output, err, check)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestQueriesMatchCatalogue(t *testing.T) {
 	check := func(owner, expr string) {
 		n++
 		for _, bad := range checkQuery(expr) {
-			t.Errorf("%s: %s", owner, bad)
+			t.Errorf("the query of %s is invalid: %s", owner, bad)
 		}
 	}
 
@@ -42,7 +42,7 @@ func TestQueriesMatchCatalogue(t *testing.T) {
 			for _, q := range p.Queries {
 				check(d.Name+", "+p.Title, d.ExpandPlain(q.Expr, "5m"))
 				for _, bad := range checkLegend(q.Legend, d.ExpandPlain(q.Expr, "5m")) {
-					t.Errorf("%s, %s: %s", d.Name, p.Title, bad)
+					t.Errorf("the legend of %s, %s is invalid: %s", d.Name, p.Title, bad)
 				}
 			}
 		}

@@ -50,11 +50,11 @@ func load(t *testing.T, series []string) func(query string, at time.Duration) pr
 	return func(query string, at time.Duration) promql.Vector {
 		q, err := engine.NewInstantQuery(t.Context(), db, nil, query, time.Unix(0, 0).Add(at))
 		if err != nil {
-			t.Fatalf("%s: %v", query, err)
+			t.Fatalf("parsing the query %s: %v", query, err)
 		}
 		v, err := q.Exec(t.Context()).Vector()
 		if err != nil {
-			t.Fatalf("%s: %v", query, err)
+			t.Fatalf("executing the query %s: %v", query, err)
 		}
 		return v
 	}

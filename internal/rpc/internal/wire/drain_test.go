@@ -97,13 +97,13 @@ func TestRequestAfterGoAwayIsRejected(t *testing.T) {
 		go r.stop()
 		in := newFrameReader(nc, MaxPayload)
 		if h, _, err := in.next(); err != nil || h.kind != kindGoAway {
-			t.Fatalf("%+v, %v", h, err)
+			t.Fatalf("the first frame after the stop is %+v, %v, want a go-away frame", h, err)
 		}
 
 		nc.Write(frame(header{id: 1, kind: kindRequest, method: 1}, "x"))
 		h, payload, err := in.next()
 		if err != nil || h.kind != kindError || h.id != 1 || string(payload) != ErrGoingAway.Error() {
-			t.Fatalf("%+v, %q, %v", h, payload, err)
+			t.Fatalf("the response is %+v, %q, %v, want ErrGoingAway for request 1", h, payload, err)
 		}
 
 		start := time.Now()

@@ -129,7 +129,7 @@ func TestSlowHandlerIsNotDead(t *testing.T) {
 		conn := r.get(t.Context())
 		got, err := callConn(t.Context(), conn, "slow")
 		if got != "slow" || err != nil {
-			t.Fatalf("%q, %v", got, err)
+			t.Fatalf(`the call to a slow handler returned %q, %v, want "slow"`, got, err)
 		}
 		if r.get(t.Context()) != conn || r.net.dialled() != 1 {
 			t.Fatal("another connection")
@@ -304,7 +304,7 @@ func TestIdleConnectionStaysOpen(t *testing.T) {
 			t.Fatal("another connection")
 		}
 		if got, err := callConn(t.Context(), conn, "x"); got != "x" || err != nil {
-			t.Fatalf("%q, %v", got, err)
+			t.Fatalf(`the call after an idle hour returned %q, %v, want "x"`, got, err)
 		}
 	})
 }
@@ -325,7 +325,7 @@ func TestSlowFrameIsNotDead(t *testing.T) {
 
 		got, err := r.call(t.Context(), "")
 		if got != "slow answer" || err != nil {
-			t.Fatalf("%q, %v", got, err)
+			t.Fatalf(`the call with a slow response returned %q, %v, want "slow answer"`, got, err)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func TestOneDialForAllCalls(t *testing.T) {
 		for range 20 {
 			wg.Go(func() {
 				if got, err := r.call(t.Context(), "x"); got != "x" || err != nil {
-					t.Errorf("%q, %v", got, err)
+					t.Errorf(`a concurrent call returned %q, %v, want "x"`, got, err)
 				}
 			})
 		}
@@ -70,7 +70,7 @@ func TestAdjacentProtocolVersions(t *testing.T) {
 			r.opts.Features, r.srv.Features = 1, 6
 			r.start()
 			if got, err := r.call(t.Context(), "x"); got != "x" || err != nil {
-				t.Fatalf("%v: %q, %v", c, got, err)
+				t.Fatalf(`the call with the versions %v returned %q, %v, want "x"`, c, got, err)
 			}
 
 			conn := r.get(t.Context())

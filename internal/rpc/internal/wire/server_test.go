@@ -77,7 +77,7 @@ func TestOptionsAreChecked(t *testing.T) {
 		}
 		breakIt(&o)
 		if _, err := NewPool(o); err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("NewPool with an invalid %s returned %v, want an error that names the option", name, err)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestNoGoroutineLeak(t *testing.T) {
 
 			for n := range 20 {
 				if got, err := callConn(context.Background(), conn, numbered(n)); err != nil || got != numbered(n) {
-					t.Errorf("%q, %v", got, err)
+					t.Errorf("the call returned %q, %v, want %q", got, err, numbered(n))
 				}
 			}
 		})

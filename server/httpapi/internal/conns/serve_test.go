@@ -95,7 +95,7 @@ func TestBacklogIsAccepted(t *testing.T) {
 		defer conn.Close()
 		b := make([]byte, 1)
 		if _, err := io.ReadFull(conn, b); err != nil || b[0] != 'x' {
-			t.Errorf("%q, %v", b, err)
+			t.Errorf(`reading from the accepted connection returned %q, %v, want "x"`, b, err)
 		}
 	}
 
