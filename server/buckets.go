@@ -34,7 +34,7 @@ const exchangeTimeout = 2 * time.Second
 // registryChange computes the next registry from the current one, which it must not modify.
 type registryChange = func(bucket.Registry) (bucket.Registry, error)
 
-// ChangeBuckets implements [admin.Buckets]. The change takes effect on every member that
+// ChangeBuckets implements [adminapi.Buckets]. The change takes effect on every member that
 // exchanges maps with this node. Members that appear to be down are skipped. They receive the
 // change when they return, before they serve requests.
 //
@@ -106,7 +106,7 @@ func (b bucketChanges) tryChange(
 	return next, started, err
 }
 
-// AcceptLoss implements [admin.Buckets].
+// AcceptLoss implements [adminapi.Buckets].
 func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending []ring.NodeID, err error) {
 	if b.n.local.View() == nil {
 		return 0, nil, rpc.ErrNotReady

@@ -251,6 +251,6 @@ func (c *Client) safeToStop(ctx context.Context, param string, names []string) (
 	return callJSON[Safety](ctx, c, k)
 }
 
-// ProblemPrecondition is the [Problem.Type] of a membership change that was rejected because of the
-// state of the cluster. Nothing was changed.
+// ProblemPrecondition is the [client.Problem.Type] of a membership change that was rejected because
+// of the state of the cluster. Nothing was changed.
 const ProblemPrecondition = "/problems/precondition"
