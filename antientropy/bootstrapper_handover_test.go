@@ -52,7 +52,7 @@ func TestOnlyCopiedPartitionsAreAnnounced(t *testing.T) {
 func TestHandoverWaitsOnlyForLiveOutgoingNodes(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.neverReleases = true
-		w.fill(3)
+		w.runBootstrap(3)
 
 		parts := w.inHandover()
 		if len(parts) != 1 {
@@ -60,7 +60,7 @@ func TestHandoverWaitsOnlyForLiveOutgoingNodes(t *testing.T) {
 		}
 
 		w.Disconnect(w.current().Placement(parts[0]).Outgoing[0])
-		w.fill(1)
+		w.runBootstrap(1)
 		if len(w.inHandover()) < 2 {
 			t.Error("an outgoing node that is down holds up the other partitions")
 		}

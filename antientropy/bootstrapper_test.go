@@ -35,7 +35,7 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 			}))
 		}
 
-		w.fill(1)
+		w.runBootstrap(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
 		}
@@ -80,7 +80,7 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		if p := newPlan(w.current(), w.self(), false); len(p.quorums) > 0 {
-			t.Fatalf("%d partitions would be filled without an announcement", len(p.quorums))
+			t.Fatalf("%d partitions would be bootstrapped without an announcement", len(p.quorums))
 		}
 
 		w.onSettle = func(partitions []int) {
@@ -93,7 +93,7 @@ func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 			}
 		}
 
-		w.fill(2)
+		w.runBootstrap(2)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
 		}
@@ -131,7 +131,7 @@ func TestMinorityOfOwnersCannotCompleteABootstrap(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		before := w.pending()
 		w.Disconnect(w.IDs[0], w.IDs[1])
-		w.fill(3)
+		w.runBootstrap(3)
 		if n := w.pending(); n != before {
 			t.Fatalf("%d of %d partitions are in sync with only one of three owners", before-n, before)
 		}
@@ -146,7 +146,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 		old := ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
 		w.views[1].set(old)
 		w.keepsView = w.IDs[1]
-		w.fill(1)
+		w.runBootstrap(1)
 
 		if w.seen.calls["pull"] != 0 && w.pending() < before {
 			for p := range w.settled {
@@ -161,7 +161,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 		}
 
 		w.keepsView = ring.NodeID{}
-		w.fill(1)
+		w.runBootstrap(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
 		}
@@ -171,7 +171,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 func TestFailedPullMarksNothingInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.Net.SetFault(rpctest.Down, w.IDs[1])
-		w.fill(2)
+		w.runBootstrap(2)
 		for p := range w.settled {
 			if slices.Contains(w.current().Placement(p).Owners, w.IDs[1]) {
 				t.Fatalf("partition %d is in sync without one owner's pages", p)
@@ -181,7 +181,7 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 		w.Reconnect(w.IDs[1])
 		w.stores[3].SetDiskFull(true)
 		w.stores[0].add(t, "k", 1, version.Dot{Actor: 1, Seq: 1})
-		w.fill(1)
+		w.runBootstrap(1)
 
 		p := ring.Partition("b", "k", partitions)
 		if w.settled[p] && slices.Contains(w.current().Placement(p).Owners, w.IDs[0]) {
@@ -189,7 +189,7 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 		}
 
 		w.stores[3].SetDiskFull(false)
-		w.fill(1)
+		w.runBootstrap(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
 		}
@@ -201,7 +201,7 @@ func TestOnlyPendingPartitionsAreMarkedInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		without := ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
 		w.forge = func(*PullPage) { w.views[3].set(without) } // The new node drops out of the ring during the pull.
-		w.fill(1)
+		w.runBootstrap(1)
 		if len(w.settled) > 0 {
 			t.Fatalf("%d partitions were marked in sync although they were no longer pending", len(w.settled))
 		}
@@ -215,7 +215,7 @@ func TestPullWithoutProgressEnds(t *testing.T) {
 			"more done than left": func(p *PullPage) { p.Done = 1 << 30 },
 		} {
 			w.forge = forge
-			w.fill(1)
+			w.runBootstrap(1)
 			if len(w.settled) > 0 {
 				t.Fatalf("%s: partitions settled", name)
 			}

@@ -406,7 +406,7 @@ func TestReport(t *testing.T) {
 		n.setView(v)
 		r, _ = n.x.HandleReport(t.Context())
 		if len(r.Pairs) != 0 || r.Bootstrapping != want/2 {
-			t.Errorf("%d pairs and %d partitions to fill, want 0 and %d", len(r.Pairs), r.Bootstrapping, want/2)
+			t.Errorf("%d pairs and %d partitions to bootstrap, want 0 and %d", len(r.Pairs), r.Bootstrapping, want/2)
 		}
 
 		_ = n.store.Close() // The cleanup reports its error.

@@ -433,7 +433,7 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("too many tombstones", report, rpctest.Uint(nil, 2, math.MaxInt64+1), "limit is")
 	refuses("too many blockers", report, bytes.Repeat(text(4, nil), maxBlockers+1), "more than 4096 times")
 	refuses("reason too long", report, text(4, text(2, digest(rpc.MaxShort+1))), "limit is 1024")
-	refuses("filling too much", report, rpctest.Uint(nil, 5, 65537), "limit is 65536")
+	refuses("too many bootstrapping partitions", report, rpctest.Uint(nil, 5, 65537), "limit is 65536")
 
 	sizes := rpctest.DecodeError(SizesMethod.Request)
 	sized := rpctest.DecodeError(SizesMethod.Reply)

@@ -18,17 +18,17 @@ import (
 
 // leaverView returns a view in which the first node is leaving. settled selects the nodes that are
 // in sync.
-func (w *parted) leaverView(epoch uint64, settled func(targets []ring.NodeID, id ring.NodeID) bool) *ring.View {
+func (w *reclaimWorld) leaverView(epoch uint64, settled func(targets []ring.NodeID, id ring.NodeID) bool) *ring.View {
 	w.t.Helper()
 	r := clustertest.NewRing(w.t, w.Ring.Config(), len(w.IDs), w.old.id)
 	return ringtest.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) })
 }
 
-// inLeaving is like inParted, but the first node is leaving and has released its votes, so the
-// other nodes own everything.
-func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testing.T, w *parted)) {
+// inLeaving is like withFormerOwner, but the first node is leaving and has released its votes, so
+// the other nodes own everything.
+func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testing.T, w *reclaimWorld)) {
 	t.Helper()
-	inParted(t, change, func(t *testing.T, w *parted) {
+	withFormerOwner(t, change, func(t *testing.T, w *reclaimWorld) {
 		w.everybody(w.leaverView(0, slices.Contains[[]ring.NodeID]))
 		w.old.beforeDrop(func(p uint32) error { t.Errorf("partition %d was dropped", p); return nil })
 		test(t, w)
@@ -36,7 +36,7 @@ func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testin
 }
 
 // wantGiven checks that the owners have all data that counts as handed over.
-func (w *parted) wantGiven() (given int) {
+func (w *reclaimWorld) wantGiven() (given int) {
 	w.t.Helper()
 	for p := range uint32(partitions) {
 		if !w.p.handedOver.presence(p) {
@@ -61,7 +61,7 @@ func (w *parted) wantGiven() (given int) {
 func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			inLeaving(t, nil, func(t *testing.T, w *parted) {
+			inLeaving(t, nil, func(t *testing.T, w *reclaimWorld) {
 				rng := rand.New(rand.NewPCG(seed, 5))
 				w.scatter(rng, 400)
 				if n := w.p.Remaining(); n != partitions {
@@ -118,21 +118,21 @@ func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 // Nothing counts as handed over while this node has a vote, other nodes are pending or outgoing, or
 // an owner is unreachable.
 func TestLeavingNodeWaitsForOwners(t *testing.T) {
-	for name, settled := range map[string]func(w *parted, targets []ring.NodeID, id ring.NodeID) bool{
-		"for its vote to be released": func(w *parted, targets []ring.NodeID, id ring.NodeID) bool {
+	for name, settled := range map[string]func(w *reclaimWorld, targets []ring.NodeID, id ring.NodeID) bool{
+		"for its vote to be released": func(w *reclaimWorld, targets []ring.NodeID, id ring.NodeID) bool {
 			return slices.Contains(targets, id) || id == w.old.id
 		},
-		"for pending nodes": func(_ *parted, targets []ring.NodeID, id ring.NodeID) bool {
+		"for pending nodes": func(_ *reclaimWorld, targets []ring.NodeID, id ring.NodeID) bool {
 			return slices.Contains(targets[:2], id)
 		},
-		"for outgoing nodes": func(w *parted, _ []ring.NodeID, id ring.NodeID) bool { return id != w.old.id },
-		"for an owner": func(w *parted, targets []ring.NodeID, id ring.NodeID) bool {
+		"for outgoing nodes": func(w *reclaimWorld, _ []ring.NodeID, id ring.NodeID) bool { return id != w.old.id },
+		"for an owner": func(w *reclaimWorld, targets []ring.NodeID, id ring.NodeID) bool {
 			w.Disconnect(targets[2])
 			return slices.Contains(targets, id)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inLeaving(t, nil, func(t *testing.T, w *parted) {
+			inLeaving(t, nil, func(t *testing.T, w *reclaimWorld) {
 				w.scatter(rand.New(rand.NewPCG(1, 6)), 200)
 				w.everybody(w.leaverView(0, func(targets []ring.NodeID, id ring.NodeID) bool {
 					return settled(w, targets, id)
@@ -156,7 +156,7 @@ func TestLeavingNodeWaitsForOwners(t *testing.T) {
 
 // Handover progress is not persisted, so a restarted node repeats the handover.
 func TestHandoverRepeatsAfterRestart(t *testing.T) {
-	inLeaving(t, nil, func(t *testing.T, w *parted) {
+	inLeaving(t, nil, func(t *testing.T, w *reclaimWorld) {
 		w.scatter(rand.New(rand.NewPCG(1, 8)), 100)
 		w.run(5 * time.Second)
 		o := w.p.opts
@@ -181,7 +181,7 @@ func TestHandoverRepeatsAfterRestart(t *testing.T) {
 
 // An empty replica releases its vote without a comparison. An unreadable replica keeps its vote.
 func TestHandoverOfEmptyReplica(t *testing.T) {
-	inLeaving(t, nil, func(t *testing.T, w *parted) {
+	inLeaving(t, nil, func(t *testing.T, w *reclaimWorld) {
 		p := uint32(3)
 		pl := w.old.view.View().Placement(int(p))
 		claim := ring.PartitionVersion{Partition: p, PlacementHash: pl.Hash}
@@ -204,7 +204,7 @@ func TestHandoverOfEmptyReplica(t *testing.T) {
 
 // The leave and each request for the node's status count the remaining partitions.
 func TestLeavingNodeSearchesEmptyPartitionsOnce(t *testing.T) {
-	inLeaving(t, nil, func(t *testing.T, w *parted) {
+	inLeaving(t, nil, func(t *testing.T, w *reclaimWorld) {
 		if n := w.p.Remaining(); n != 0 {
 			t.Fatalf("%d partitions remain on an empty node", n)
 		}
@@ -221,7 +221,7 @@ func TestLeavingNodeSearchesEmptyPartitionsOnce(t *testing.T) {
 
 // A replica that still has a vote can receive writes after it was found empty.
 func TestEmptyReplicaWithAVoteIsNotHandedOver(t *testing.T) {
-	inLeaving(t, nil, func(t *testing.T, w *parted) {
+	inLeaving(t, nil, func(t *testing.T, w *reclaimWorld) {
 		w.everybody(w.leaverView(1, func(targets []ring.NodeID, id ring.NodeID) bool {
 			return id == w.old.id || slices.Contains(targets, id)
 		}))

@@ -26,7 +26,7 @@ import (
 func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			inParted(t, nil, func(t *testing.T, w *parted) {
+			withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 				rng := rand.New(rand.NewPCG(seed, 3))
 				w.scatter(rng, 400)
 				w.nothingIsLost()
@@ -89,7 +89,7 @@ func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 
 // A digest collision must not hide keys that an owner lacks.
 func TestDigestCollisionDoesNotHideMissingKeys(t *testing.T) {
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		w.scatter(rand.New(rand.NewPCG(1, 1)), 100)
 		w.nothingIsLost()
 		times := map[ring.NodeID]int{}
@@ -108,12 +108,13 @@ func TestDigestCollisionDoesNotHideMissingKeys(t *testing.T) {
 }
 
 func TestUnreachableOwnerPreventsDrop(t *testing.T) {
-	for name, fail := range map[string]func(w *parted, id ring.NodeID){
-		"down": func(w *parted, id ring.NodeID) { w.Disconnect(id) },
-		"hung": func(w *parted, id ring.NodeID) { w.Net.SetFault(rpctest.Hung, id) },
+	for name, fail := range map[string]func(w *reclaimWorld, id ring.NodeID){
+		"down": func(w *reclaimWorld, id ring.NodeID) { w.Disconnect(id) },
+		"hung": func(w *reclaimWorld, id ring.NodeID) { w.Net.SetFault(rpctest.Hung, id) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inParted(t, func(o *ReclaimerOptions) { o.CallTimeout = time.Second }, func(t *testing.T, w *parted) {
+			shortTimeout := func(o *ReclaimerOptions) { o.CallTimeout = time.Second }
+			withFormerOwner(t, shortTimeout, func(t *testing.T, w *reclaimWorld) {
 				w.scatter(rand.New(rand.NewPCG(1, 2)), 200)
 				w.nothingIsLost()
 				away := w.IDs[4]
@@ -156,7 +157,7 @@ func TestNoDropDuringTransfer(t *testing.T) {
 		"no owner": func([]ring.NodeID, ring.NodeID) bool { return false },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inParted(t, nil, func(t *testing.T, w *parted) {
+			withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 				w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
 				r := w.ringOf(5)
 				w.everybody(ringtest.NewView(r, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) }))
@@ -175,7 +176,7 @@ func TestNoDropDuringTransfer(t *testing.T) {
 // Old replicas are dropped together while a transfer continues, but a stalled transfer does not
 // keep them forever.
 func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		defer w.Run(w.p.Run)()
 		time.Sleep(3 * time.Second) // The first round finds nothing.
 		w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
@@ -189,7 +190,7 @@ func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 }
 
 // wantDelayedDrops checks that the old replicas are dropped only after transferInterval.
-func (w *parted) wantDelayedDrops(t *testing.T) {
+func (w *reclaimWorld) wantDelayedDrops(t *testing.T) {
 	t.Helper()
 
 	time.Sleep(transferInterval / 2)
@@ -206,7 +207,7 @@ func (w *parted) wantDelayedDrops(t *testing.T) {
 // A new epoch alone makes no replica old, so it does not start a round. The test writes rows
 // directly to the store in order to observe the rounds.
 func TestRoundsAreRareAtRest(t *testing.T) {
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		defer w.Run(w.p.Run)()
 		time.Sleep(3 * time.Second) // The first round finds nothing.
 		w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
@@ -219,15 +220,15 @@ func TestRoundsAreRareAtRest(t *testing.T) {
 // If the placement changes after the last owner was compared, nothing is dropped, even if the
 // placement has changed back by then.
 func TestPlacementChangePreventsDrop(t *testing.T) {
-	for name, change := range map[string]func(w *parted){
-		"another": func(w *parted) { w.old.view.set(w.restingView(1)) },
-		"changed and changed back": func(w *parted) {
+	for name, change := range map[string]func(w *reclaimWorld){
+		"another": func(w *reclaimWorld) { w.old.view.set(w.restingView(1)) },
+		"changed and changed back": func(w *reclaimWorld) {
 			w.old.view.set(w.restingView(1))
 			w.old.view.set(w.restingView(0))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inParted(t, nil, func(t *testing.T, w *parted) {
+			withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 				w.scatter(rand.New(rand.NewPCG(1, 4)), 200)
 				p := uint32(w.away[0])
 				last := w.old.view.View().Placement(int(p)).Owners[2]
@@ -255,7 +256,7 @@ func TestPlacementChangePreventsDrop(t *testing.T) {
 }
 
 func TestDropUnderStalePlacementIsRejected(t *testing.T) {
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		w.scatter(rand.New(rand.NewPCG(1, 5)), 200)
 		// The placement changed after the last check.
 		w.old.beforeDrop(func(uint32) error { return replica.ErrStaleRing })
@@ -271,7 +272,7 @@ func TestDropUnderStalePlacementIsRejected(t *testing.T) {
 func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 	for _, when := range []string{"before the keys are listed", "after"} {
 		t.Run(when, func(t *testing.T) {
-			inParted(t, nil, func(t *testing.T, w *parted) {
+			withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 				p := uint32(w.away[0])
 				var ref object.Ref
 				for k := 0; ref.Key == "" || ref.Partition != p; k++ {
@@ -320,8 +321,8 @@ func TestDropsAreRateLimited(t *testing.T) {
 		1: {180 * time.Millisecond, 220 * time.Millisecond},
 	} {
 		t.Run(fmt.Sprint("pressure ", pressure), func(t *testing.T) {
-			inParted(t, func(o *ReclaimerOptions) { o.Pressure = func() float64 { return pressure } },
-				func(t *testing.T, w *parted) {
+			withFormerOwner(t, func(o *ReclaimerOptions) { o.Pressure = func() float64 { return pressure } },
+				func(t *testing.T, w *reclaimWorld) {
 					w.scatter(rand.New(rand.NewPCG(1, 6)), 50)
 					var drops []time.Time
 					w.old.beforeDrop(func(uint32) error { drops = append(drops, time.Now()); return nil })
@@ -342,7 +343,7 @@ func TestDropsAreRateLimited(t *testing.T) {
 
 // An old replica is kept as long as an owner keeps reporting the pushed objects as new.
 func TestOwnerThatLosesPushesPreventsDrop(t *testing.T) {
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		w.scatter(rand.New(rand.NewPCG(1, 7)), 100)
 		for _, r := range w.stores[1:] {
 			for p := range uint32(partitions) {
@@ -373,7 +374,7 @@ func TestReclaimerOptions(t *testing.T) {
 		t.Error("no error without options")
 	}
 
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		o := w.p.opts
 		o.Metrics = nil
 		o.DropPause = -1
@@ -385,7 +386,7 @@ func TestReclaimerOptions(t *testing.T) {
 
 // Old replicas are compared concurrently and dropped sequentially.
 func TestOldReplicasAreComparedConcurrently(t *testing.T) {
-	inParted(t, func(o *ReclaimerOptions) { o.Streams = 3 }, func(t *testing.T, w *parted) {
+	withFormerOwner(t, func(o *ReclaimerOptions) { o.Streams = 3 }, func(t *testing.T, w *reclaimWorld) {
 		w.scatter(rand.New(rand.NewPCG(1, 9)), 300)
 		w.nothingIsLost()
 		w.run(30 * time.Second)
@@ -397,7 +398,7 @@ func TestOldReplicasAreComparedConcurrently(t *testing.T) {
 
 // A damaged table can make partitions unreadable whose Merkle roots equal those of their owners.
 func TestReadErrorIsNoReasonToDrop(t *testing.T) {
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		for _, p := range w.away {
 			if _, err := w.old.Root(uint32(p)); err != nil { // The store keeps the root in memory.
 				t.Fatal(err)
@@ -414,7 +415,7 @@ func TestReadErrorIsNoReasonToDrop(t *testing.T) {
 
 // Only the old replica knows that the put was replaced, and only the owners hold its other attempt.
 func TestHandOverDropsLateAttempts(t *testing.T) {
-	inParted(t, nil, func(t *testing.T, w *parted) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
 		ref := object.Ref{Bucket: "b"}
 		for ref.Key == "" || int(ref.Partition) != w.away[0] {
 			ref.Key += "k"

@@ -17,9 +17,9 @@ import (
 	"starling/store/version"
 )
 
-// parted is a world of five nodes in which the first node still has partitions from an earlier
-// ring. All current owners are in sync.
-type parted struct {
+// reclaimWorld is a world of five nodes in which the first node still has partitions from an
+// earlier ring. All current owners are in sync.
+type reclaimWorld struct {
 	*world
 	old  *member
 	away []int // the partitions that the first node no longer owns
@@ -31,10 +31,10 @@ func (w *world) restingView(epoch uint64) *ring.View {
 	return clustertest.StableView(w.Ring, epoch)
 }
 
-func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing.T, w *parted)) {
+func withFormerOwner(t *testing.T, change func(*ReclaimerOptions), test func(t *testing.T, w *reclaimWorld)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &parted{world: newWorld(t, 5), reg: prometheus.NewRegistry()}
+		w := &reclaimWorld{world: newWorld(t, 5), reg: prometheus.NewRegistry()}
 		w.everybody(w.restingView(0))
 		w.old = w.stores[0]
 		for p := range partitions {
@@ -67,16 +67,16 @@ func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing
 	})
 }
 
-func (w *parted) everybody(v *ring.View) {
+func (w *reclaimWorld) everybody(v *ring.View) {
 	for _, view := range w.views {
 		view.set(v)
 	}
 }
 
 // ownersNow returns the nodes that own a partition in the view of the first node.
-func (w *parted) ownersNow(p uint32) []*member { return w.ownersIn(w.old.view.View(), p) }
+func (w *reclaimWorld) ownersNow(p uint32) []*member { return w.ownersIn(w.old.view.View(), p) }
 
-func (w *parted) ownersIn(v *ring.View, p uint32) (owners []*member) {
+func (w *reclaimWorld) ownersIn(v *ring.View, p uint32) (owners []*member) {
 	for _, id := range v.Placement(int(p)).Owners {
 		owners = append(owners, w.stores[w.index(id)])
 	}
@@ -85,7 +85,7 @@ func (w *parted) ownersIn(v *ring.View, p uint32) (owners []*member) {
 
 // scatter gives the old node and the owners some version of some keys each, from
 // histories with forks.
-func (w *parted) scatter(rng *rand.Rand, keys int) {
+func (w *reclaimWorld) scatter(rng *rand.Rand, keys int) {
 	for k := range keys {
 		name := fmt.Sprintf("key-%04d", k)
 		ref := object.Ref{Partition: uint32(ring.Partition("b", name, partitions)), Bucket: "b", Key: name}
@@ -114,7 +114,7 @@ func (w *parted) scatter(rng *rand.Rand, keys int) {
 }
 
 // nothingIsLost fails the test if a dropped replica has data that an owner lacks.
-func (w *parted) nothingIsLost() {
+func (w *reclaimWorld) nothingIsLost() {
 	w.old.beforeDrop(func(p uint32) error {
 		for _, e := range w.old.Entries(p) {
 			for _, owner := range w.ownersIn(w.old.view.View(), p) {
@@ -128,7 +128,7 @@ func (w *parted) nothingIsLost() {
 	})
 }
 
-func (w *parted) left() (parts []int) {
+func (w *reclaimWorld) left() (parts []int) {
 	for _, p := range w.away {
 		if held, _ := w.old.HasPartition(uint32(p)); held {
 			parts = append(parts, p)
@@ -138,11 +138,11 @@ func (w *parted) left() (parts []int) {
 }
 
 // run runs the reclaimer for a while.
-func (w *parted) run(d time.Duration) {
+func (w *reclaimWorld) run(d time.Duration) {
 	defer w.Run(w.p.Run)()
 	time.Sleep(d)
 }
 
-func (w *parted) kept(reason waitReason) int {
+func (w *reclaimWorld) kept(reason waitReason) int {
 	return int(testutil.ToFloat64(w.p.metrics.kept[reason]))
 }

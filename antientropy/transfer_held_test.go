@@ -120,7 +120,7 @@ func TestPausedOwnerSendsOneObjectPerPage(t *testing.T) {
 
 func TestOldReplicasStayWhilePaused(t *testing.T) {
 	limit := NewLimit(1 << 20)
-	inParted(t, func(o *ReclaimerOptions) { o.RateLimit = limit }, func(t *testing.T, w *parted) {
+	withFormerOwner(t, func(o *ReclaimerOptions) { o.RateLimit = limit }, func(t *testing.T, w *reclaimWorld) {
 		w.scatter(rand.New(rand.NewPCG(1, 2)), 200)
 		w.nothingIsLost()
 		all := len(w.left())

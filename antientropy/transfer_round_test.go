@@ -119,7 +119,7 @@ func TestPlacementChangeSkipsOnlyAffectedPartition(t *testing.T) {
 		w.load(200, 10)
 		for _, p := range w.current().PendingFor(w.self()) {
 			w.newcomer().refuse(p, 1000)
-			w.fill(1)
+			w.runBootstrap(1)
 			if n := w.pending(); n != 1 || w.settled[p] {
 				t.Fatalf("%d partitions are pending, of which one refuses", n)
 			}
@@ -148,7 +148,7 @@ func TestHangingOwnerIsSkipped(t *testing.T) {
 			return errLost
 		}
 
-		w.fill(1)
+		w.runBootstrap(1)
 		if calls < 1 || calls > 1+DefaultStreams { // plus one call for the sizes
 			t.Errorf("the hung owner was called %d times", calls)
 		}

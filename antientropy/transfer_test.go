@@ -50,7 +50,7 @@ func TestSnapshotComesFromOneOwner(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		refs, _ := w.load(400, 500)
 		w.settlesWithEverything()
-		w.fill(1)
+		w.runBootstrap(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are pending", n)
 		}
@@ -76,7 +76,7 @@ func TestSnapshotComesFromOneOwner(t *testing.T) {
 // Joining an empty cluster of two nodes takes few messages.
 func TestEmptyPartitionsShareMessages(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
-		w.fill(1)
+		w.runBootstrap(1)
 		c := w.seen.calls
 		if w.pending() != 0 || c["pull"] > 2*3 || c["compare"] > 4*3 || c["keys"] > 0 || len(w.seen.settles) > 2 {
 			t.Errorf("%d partitions are pending after %v, %d settles", w.pending(), c, len(w.seen.settles))
@@ -181,7 +181,7 @@ func TestExistingDataIsNotStreamedAgain(t *testing.T) {
 		}
 
 		w.settlesWithEverything()
-		w.fill(2)
+		w.runBootstrap(2)
 		if w.pending() != 0 || w.seen.calls["pull"] != 0 || len(w.seen.fetched) != len(lacking) {
 			t.Fatalf("%d pending, %d pulls, %d of %d objects fetched",
 				w.pending(), w.seen.calls["pull"], len(w.seen.fetched), len(lacking))
@@ -240,7 +240,7 @@ func TestEarlyWritesDoNotPreventSnapshot(t *testing.T) {
 		for i := 0; i < len(refs); i += 40 {
 			w.newcomer().MustMerge(refs[i], written(t, 10, version.Dot{Actor: 9, Seq: uint64(i + 1)}))
 		}
-		w.fill(1)
+		w.runBootstrap(1)
 		if w.pending() != 0 || len(w.seen.streamed) < len(refs)*9/10 {
 			t.Errorf("%d pending, %d of %d objects streamed", w.pending(), len(w.seen.streamed), len(refs))
 		}

@@ -394,8 +394,8 @@ func (bs *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 	return more, err
 }
 
-// fill runs at most n rounds, as Run would.
-func (w *world) fill(n int) {
+// runBootstrap runs at most n rounds, as Run would.
+func (w *world) runBootstrap(n int) {
 	f := w.bootstrapper()
 	for range n {
 		_, _ = f.round(w.t.Context())

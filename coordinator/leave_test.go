@@ -146,10 +146,10 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 		c := newLeavingCluster(t, 4, leaver)
 		newcomer := c.owners("k")[0] // holds nothing yet
 		r := c.latest.Ring()
-		filling := ringtest.NewView(r, func(id ring.NodeID, _ int) bool { return id != newcomer })
+		bootstrapping := ringtest.NewView(r, func(id ring.NodeID, _ int) bool { return id != newcomer })
 		done := c.latest
-		c.latest = filling
-		c.SetView(filling)
+		c.latest = bootstrapping
+		c.SetView(bootstrapping)
 
 		pl := c.placement("k")
 		if ownerIndex(pl, leaver) < 0 || !slices.Contains(pl.Pending, newcomer) {

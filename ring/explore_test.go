@@ -57,7 +57,7 @@ const (
 type outlook struct {
 	owners, pending, outgoing uint8
 	turn                      uint8 // the pending nodes that may become owners next
-	filling                   uint8 // the pending nodes that have announced their bootstrap
+	bootstrapping             uint8 // the pending nodes that have announced their bootstrap
 	short                     bool
 	stamp                     uint64
 
@@ -68,7 +68,7 @@ type outlook struct {
 func (o outlook) replicas() uint8 { return o.owners | o.pending | o.outgoing }
 
 // announced returns the pending nodes that are not learners.
-func (o outlook) announced() uint8 { return o.pending & o.filling }
+func (o outlook) announced() uint8 { return o.pending & o.bootstrapping }
 
 func (o outlook) writers() uint8 { return o.owners | o.announced() | o.outgoing }
 
@@ -164,7 +164,7 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 	}).WithLostData(removed != 0)
 
 	pl := v.Placement(0)
-	o := outlook{filling: ^idle, short: v.IsUnderReplicated(0), stamp: pl.Hash}
+	o := outlook{bootstrapping: ^idle, short: v.IsUnderReplicated(0), stamp: pl.Hash}
 	o.writes, o.bootstraps = setsThatMeet(pl.MajorityWrite(), node), setsThatMeet(v.BootstrapQuorum(pl), node)
 	o.releases = setsThatMeet(v.ReleaseQuorum(pl), node)
 	o.repairs = setsThatMeet(v.RepairQuorum(pl), node)
@@ -284,7 +284,7 @@ func (e *explorer) change(s scene, node int) {
 	o := e.of(&s, node)
 	me := uint8(1) << node
 	kind := clears
-	if o.pending&me != 0 && (e.outOfTurn || o.turn&me != 0) && (e.settlesUnannounced || o.filling&me != 0) {
+	if o.pending&me != 0 && (e.outOfTurn || o.turn&me != 0) && (e.settlesUnannounced || o.bootstrapping&me != 0) {
 		kind = settles
 	} else if o.outgoing&me == 0 {
 		return

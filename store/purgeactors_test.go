@@ -94,7 +94,7 @@ func TestActorsAfterPurge(t *testing.T) {
 		"another key written": func(r *restartableStore) {
 			r.dots.put(r.t, r.s, testRef(1, "other"), nil)
 		},
-		"partition dropped and filled": func(r *restartableStore) { r.drop() },
+		"partition dropped and bootstrapped": func(r *restartableStore) { r.drop() },
 	}
 
 	keeps := map[string]bool{"nothing": true, "another key written": true}

@@ -179,7 +179,7 @@ func TestRetryOfPutWithTwoDots(t *testing.T) {
 
 	mustPut(t, s, ref, mustMerge(t, s, ref, stamped(7)).Object.Vector, "next")
 	if w := putOp(t, s, ref, nil, 1); w.Changed || w.Dot.Actor != 7 {
-		t.Errorf("retry after the partition was filled again is %v, changed %v", w.Dot, w.Changed)
+		t.Errorf("retry after the partition was bootstrapped again is %v, changed %v", w.Dot, w.Changed)
 	}
 }
 

@@ -256,7 +256,7 @@ func TestPurgeWhenMembersMissEpoch(t *testing.T) {
 // outgoing nodes are reported as blockers.
 func TestNoBumpWhileDataMoves(t *testing.T) {
 	for name, settled := range map[string]func(owner bool, id ring.NodeID, p int) bool{
-		"filled":         func(owner bool, _ ring.NodeID, p int) bool { return owner && p != 3 },
+		"bootstrapping":  func(owner bool, _ ring.NodeID, p int) bool { return owner && p != 3 },
 		"being released": func(owner bool, _ ring.NodeID, p int) bool { return owner || p == 3 },
 	} {
 		t.Run(name, func(t *testing.T) {

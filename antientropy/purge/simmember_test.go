@@ -26,13 +26,13 @@ type member struct {
 	undo  []func() // reverts the unsynced writes, listed oldest first
 
 	// The fields below are lost in a crash.
-	pl         ring.Placement
-	actor      version.Actor
-	hintWrites map[object.Ref]uint64 // each key is a partition of its own
-	tasks      []func()
-	delivering map[hintKey]*int // the delivery attempt in flight
-	filling    bool
-	round      *simRound
+	pl            ring.Placement
+	actor         version.Actor
+	hintWrites    map[object.Ref]uint64 // each key is a partition of its own
+	tasks         []func()
+	delivering    map[hintKey]*int // the delivery attempt in flight
+	bootstrapping bool
+	round         *simRound
 }
 
 // start boots the node.
@@ -41,7 +41,7 @@ func (x *member) start() {
 	x.actor = x.w.newActor()
 	x.hintWrites = map[object.Ref]uint64{}
 	x.tasks = nil
-	x.filling = false
+	x.bootstrapping = false
 	x.round = nil
 	x.delivering = map[hintKey]*int{}
 

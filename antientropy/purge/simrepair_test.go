@@ -135,9 +135,9 @@ func (x *member) settle() {
 	switch {
 	case slices.Contains(x.pl.Outgoing, x.self()) && x.w.oneMap():
 		x.write(func(r *record) { r.settled = false })
-	case slices.Contains(x.pl.Pending, x.self()) && !x.filling:
-		x.filling = true
-		x.fill()
+	case slices.Contains(x.pl.Pending, x.self()) && !x.bootstrapping:
+		x.bootstrapping = true
+		x.bootstrap()
 	}
 }
 
@@ -145,11 +145,11 @@ func (w *world) oneMap() bool {
 	return !slices.ContainsFunc(w.members, func(x *member) bool { return x.saved != w.members[0].saved })
 }
 
-// fill pulls all keys from all owners and then marks the member as in sync.
-func (x *member) fill() {
+// bootstrap pulls all keys from all owners and then marks the member as in sync.
+func (x *member) bootstrap() {
 	pl := x.pl
 	heard := map[ring.NodeID]bool{}
-	x.later(func() { x.filling = false })
+	x.later(func() { x.bootstrapping = false })
 
 	for _, id := range pl.Owners {
 		x.w.call(x, simIndex(id), func(y *member) func() {

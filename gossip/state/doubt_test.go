@@ -38,7 +38,7 @@ func TestPartitionsInDoubt(t *testing.T) {
 		return change(m, n, func(r *Member) { r.InSync = r.InSync.Without(p); r.RecordDataLoss() })
 	}
 
-	refill := func(m Map, n byte, p int) Map { return change(m, n, func(r *Member) { r.MarkInSync(view, p) }) }
+	bootstrap := func(m Map, n byte, p int) Map { return change(m, n, func(r *Member) { r.MarkInSync(view, p) }) }
 
 	want("two have left", remove(whole, 2, 3))
 	removed := change(whole, 3, func(r *Member) { r.State = Removed; r.RecordDataLoss() })
@@ -46,18 +46,18 @@ func TestPartitionsInDoubt(t *testing.T) {
 
 	damaged := damage(whole, 2, 5)
 	want("one is damaged", damaged)
-	want("one after the other", mustMerge(t, refill(damaged, 2, 5), removed))
+	want("one after the other", mustMerge(t, bootstrap(damaged, 2, 5), removed))
 
 	both := mustMerge(t, damaged, removed)
 	want("both at once", both, 5)
-	refilled := refill(both, 2, 5)
-	want("filled from the last owner", refilled, 5)
+	bootstrapped := bootstrap(both, 2, 5)
+	want("bootstrapped from the last owner", bootstrapped, 5)
 
-	accepted := mustMerge(t, refilled, refilled.AcceptLosses())
+	accepted := mustMerge(t, bootstrapped, bootstrapped.AcceptLosses())
 	want("accepted", accepted)
-	again := mustMerge(t, accepted, damage(refilled, 2, 7))
+	again := mustMerge(t, accepted, damage(bootstrapped, 2, 7))
 	want("a loss that the administrator did not know of", again, 7)
-	want("filled once more", refill(again, 2, 7), 7)
+	want("bootstrapped once more", bootstrap(again, 2, 7), 7)
 }
 
 // clusterAfterRemovals returns a map with members that are in sync, followed by lost members.

@@ -165,7 +165,7 @@ func zoned(t *testing.T) state.Map {
 // An outgoing member keeps its vote in a partition until the owners have confirmed the release.
 func TestSafeToStopOutgoingMember(t *testing.T) {
 	m := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
-	m = fill(t, m, PlaceholderID("n4"))
+	m = bootstrap(t, m, PlaceholderID("n4"))
 	reasons := SafeToStop(m, []ring.NodeID{id(1)}, Facts{HintTargets: hintsFor(m)}).Reasons
 	if len(reasons) != 1 || reasons[0].Kind != KindTransfer ||
 		reasons[0].Partitions != len(view(t, m).Outgoing(id(1))) {
@@ -173,8 +173,8 @@ func TestSafeToStopOutgoingMember(t *testing.T) {
 	}
 }
 
-// fill marks the member's pending partitions as in sync.
-func fill(t *testing.T, m state.Map, id ring.NodeID) state.Map {
+// bootstrap marks the member's pending partitions as in sync.
+func bootstrap(t *testing.T, m state.Map, id ring.NodeID) state.Map {
 	r, _ := m.Member(id)
 	r.InSync = r.InSync.With(view(t, m).PendingFor(id)...)
 	return m.With(r)

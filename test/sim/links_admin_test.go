@@ -229,7 +229,7 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 
 // A restore gives the values new versions, so a link with the source of the backup would count
 // increments twice, and bring back the keys that the source has deleted since.
-func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
+func TestSiteRestoredFromABackupIsNotLinked(t *testing.T) {
 	dir := t.TempDir()
 	settings := []string{"STARLING_BACKUP_TARGETS=" + dir}
 	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings},
@@ -241,7 +241,7 @@ func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
 			a.deleteKey("key-0")
 			want["key-0"] = ""
 			if job := b.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobRestore}); job.State != admin.JobDone {
-				t.Fatalf("filling the new site: %+v", job)
+				t.Fatalf("restoring the new site: %+v", job)
 			}
 
 			for i := 1; i <= 3; i++ {

@@ -269,7 +269,7 @@ var situations = []struct {
 		n.away, w.nodes[4].away = Refused, Refused
 		w.nodes[1].Total.Traffic[traffic.Failed] += 100
 	}},
-	{"filled from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
+	{"bootstrapped from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
 		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{InDoubt: state.FullBits(4), InDoubtAt: 1} })
 	}},
 	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {
