@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -12,9 +11,9 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/coordinator/coordinatortest"
 	"starling/coordinator/peers"
 	"starling/internal/clustertest"
-	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
 	"starling/ring"
@@ -23,77 +22,52 @@ import (
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 	"starling/store/object"
-	"starling/store/storetest"
 )
 
-const testPartitions = 64
+const testPartitions = coordinatortest.Partitions
 
 var agreed = coordinator.Consistency{}.WithBucketDefaults(bucket.Properties{Mode: datatype.Linearizable})
 
-// cluster runs a coordinator on every node.
+// cluster runs coordinators whose clocks and failure detectors the test can distort.
 type cluster struct {
-	*clustertest.Cluster
-	t      *testing.T
-	nodes  map[ring.NodeID]coordinator.Node
-	stores map[ring.NodeID]*storetest.Store
-	latest *ring.View // the view that Refresh installs
-
+	*coordinatortest.Cluster
 	clockOffsets   map[ring.NodeID]*atomic.Int64 // in nanoseconds
 	reportAllAlive atomic.Bool                   // makes the failure detector report every node as alive
 }
 
 func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
-	c := &cluster{
-		Cluster:      clustertest.New(t, clustertest.Options{Nodes: n, Partitions: testPartitions}),
-		t:            t,
-		nodes:        map[ring.NodeID]coordinator.Node{},
-		stores:       map[ring.NodeID]*storetest.Store{},
-		clockOffsets: map[ring.NodeID]*atomic.Int64{},
-	}
-	c.latest = c.Nodes[0].Replica.View()
-
-	for _, node := range c.Nodes {
+	c := &cluster{clockOffsets: map[ring.NodeID]*atomic.Int64{}}
+	c.Cluster = coordinatortest.New(t, n, func(id ring.NodeID, o *coordinator.Options) {
 		offset := new(atomic.Int64)
-		c.clockOffsets[node.ID] = offset
-
-		coord, err := coordinator.New(coordinator.Options{
-			Now:        func() time.Time { return time.Now().Add(time.Duration(offset.Load())) },
-			Replica:    node.Replica,
-			Peers:      node.Peers,
-			Membership: members{c, node.ID},
-			Logger:     slog.New(slog.DiscardHandler),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		c.nodes[node.ID], c.stores[node.ID] = coord.Node(), node.Store
-		c.Net.Serve(node.ID, coord.Handlers()...)
-		c.Run(coord.Run)
-	}
+		c.clockOffsets[id] = offset
+		o.Now = func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
+		o.Membership = members{o.Membership, &c.reportAllAlive}
+	})
 
 	return c
 }
 
-// members is the membership of the node self.
+// members reports every node as alive while allAlive is set.
 type members struct {
-	c    *cluster
-	self ring.NodeID
+	peers.Membership
+	allAlive *atomic.Bool
 }
 
-func (m members) Alive(id ring.NodeID) bool {
-	return m.c.reportAllAlive.Load() || m.c.Net.Fault(id) == rpctest.Healthy
+func (m members) Alive(id ring.NodeID) bool { return m.allAlive.Load() || m.Membership.Alive(id) }
+
+func (c *cluster) owners(key string) []ring.NodeID { return c.Placement(key).Owners }
+
+var refOf = coordinatortest.Ref
+
+func putReq(key, value string, cons coordinator.Consistency) coordinator.Write {
+	put := mutation(&datatype.Put{Value: []byte(value)})
+	return coordinator.Write{Bucket: "b", Key: key, Consistency: cons, Mutation: put}
 }
 
-func (m members) Refresh(_ context.Context, id ring.NodeID) error {
-	if m.c.Net.Fault(id) != rpctest.Healthy {
-		return rpc.ErrUnreachable
-	}
-
-	m.c.nodes[m.self].Replica.SetView(m.c.latest)
-	m.c.nodes[id].Replica.SetView(m.c.latest)
-	return nil
+// mutation returns op with a new ID.
+func mutation(op datatype.Op) datatype.Mutation {
+	return datatype.Mutation{Op: op, Attempt: datatype.Attempt{ID: newOp()}}
 }
 
 func newOp() (id object.OpID) {
@@ -106,58 +80,19 @@ var all = coordinator.Consistency{Level: coordinator.LevelAll}
 // lostCopies is a fault that loses only the writes to a replica; see newListCluster.
 const lostCopies = rpctest.Held + 1
 
-// placement returns the placement of a key in bucket "b".
-func (c *cluster) placement(key string) ring.Placement {
-	return c.latest.Placement(ring.Partition("b", key, testPartitions))
-}
-
-// owners returns the nodes that own a key. others returns the remaining nodes.
-func (c *cluster) owners(key string) []ring.NodeID { return c.placement(key).Owners }
-
-func (c *cluster) others(key string) (ids []ring.NodeID) {
-	pl := c.placement(key)
-	for _, id := range c.IDs {
-		if !pl.IsReplica(id) {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
-
-func putReq(key, value string, cons coordinator.Consistency) coordinator.Write {
-	put := mutation(&datatype.Put{Value: []byte(value)})
-	return coordinator.Write{Bucket: "b", Key: key, Consistency: cons, Mutation: put}
-}
-
-// mutation returns op with a new ID.
-func mutation(op datatype.Op) datatype.Mutation {
-	return datatype.Mutation{Op: op, Attempt: datatype.Attempt{ID: newOp()}}
-}
-
 func (c *cluster) put(at ring.NodeID, req coordinator.Write) (coordinator.PutResult, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	return c.nodes[at].Put(ctx, req)
-}
-
-func (c *cluster) get(at ring.NodeID, req coordinator.GetRequest) (coordinator.GetResult, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	req.Bucket = "b"
-	return c.nodes[at].Get(ctx, req)
+	return c.Coordinators[at].Put(ctx, req)
 }
 
 func (c *cluster) mustPut(at ring.NodeID, req coordinator.Write) coordinator.PutResult {
-	c.t.Helper()
+	c.T.Helper()
 	res, err := c.put(at, req)
 	if err != nil {
-		c.t.Fatalf("put %q at %s: %v", req.Key, at, err)
+		c.T.Fatalf("put %q at %s: %v", req.Key, at, err)
 	}
 	return res
-}
-
-func refOf(key string) object.Ref {
-	return object.Ref{Partition: uint32(ring.Partition("b", key, testPartitions)), Bucket: "b", Key: key}
 }
 
 func ringOf(t *testing.T, n int) *ring.Ring {
@@ -206,7 +141,7 @@ func (c *cluster) isolate(side ...ring.NodeID) (heal func()) {
 // putOnSide performs a write at the first of the given nodes, while only those nodes are reachable.
 // The next write has a later timestamp.
 func (c *cluster) putOnSide(req coordinator.Write, side ...ring.NodeID) coordinator.PutResult {
-	c.t.Helper()
+	c.T.Helper()
 	defer time.Sleep(time.Millisecond)
 	defer c.isolate(side...)()
 	return c.mustPut(side[0], req)
@@ -220,7 +155,7 @@ func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 
 	r := bucket.Record{Name: "b"}.Declare(p, [16]byte{1})
 	for _, id := range at {
-		c.nodes[id].Replica.SetBuckets(bucket.Registry{r})
+		c.Coordinators[id].Replica.SetBuckets(bucket.Registry{r})
 	}
 	return c
 }
@@ -229,22 +164,22 @@ func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 // new node is pending or, if copied is true, has become an owner while the old node is outgoing.
 func (c *cluster) startMove(key string, copied bool) (from, to ring.NodeID) {
 	owners := c.owners(key)
-	from = c.others(key)[0]
+	from = c.Others(key)[0]
 	to = owners[0]
-	c.latest = ringtest.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool {
+	c.Latest = ringtest.NewView(c.Latest.Ring(), func(id ring.NodeID, _ int) bool {
 		return id == from || slices.Contains(owners[1:], id) || id == to && copied
 	})
 
-	c.SetView(c.latest)
+	c.SetView(c.Latest)
 	return from, to
 }
 
 // untilUsable waits until a node sends requests to all others again.
 func (c *cluster) untilUsable(at ring.NodeID) {
-	c.t.Helper()
-	waittest.NoError(c.t, "the healthy nodes are usable", func() error {
+	c.T.Helper()
+	waittest.NoError(c.T, "the healthy nodes are usable", func() error {
 		synctest.Wait()
-		for _, p := range c.nodes[at].Peers() {
+		for _, p := range c.Coordinators[at].Peers() {
 			if !p.Usable {
 				return fmt.Errorf("%s reports %+v", at, p)
 			}
@@ -265,12 +200,14 @@ func wantDelay(t *testing.T, limit time.Duration, f func()) {
 
 // show returns the value of the key "k", or fails the test if the key does not have exactly one.
 func (c *cluster) show(at ring.NodeID, m datatype.Mode, cons coordinator.Consistency) string {
-	c.t.Helper()
-	res, err := c.get(at, coordinator.GetRequest{Key: "k", Consistency: cons})
+	c.T.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
 
+	res, err := c.Coordinators[at].Get(ctx, coordinator.GetRequest{Bucket: "b", Key: "k", Consistency: cons})
 	live := datatype.Read(m, res.Object, time.Now().UnixMilli()).Live
 	if err != nil || len(live) != 1 {
-		c.t.Fatalf("the get returned %d values and the error %v", len(live), err)
+		c.T.Fatalf("the get returned %d values and the error %v", len(live), err)
 	}
 	return string(live[0].Value)
 }

@@ -27,8 +27,8 @@ const zoneTrip = 30 * time.Millisecond
 
 // useZones spreads the nodes of an empty cluster over n zones.
 func (c *listCluster) useZones(n int) {
-	c.latest = clustertest.StableView(clustertest.WithZones(c.t, c.Ring, n), 0)
-	c.SetView(c.latest)
+	c.Latest = clustertest.StableView(clustertest.WithZones(c.T, c.Ring, n), 0)
+	c.SetView(c.Latest)
 	time.Sleep(2 * peers.TickInterval)
 }
 
@@ -60,11 +60,11 @@ func newZoneCluster(t *testing.T) *zoneCluster {
 		c.store(fmt.Sprint("ann/", i), written(1, "v", false), 0, 1, 2)
 	}
 
-	_, pl, _ := c.nodes[c.IDs[0]].Place(c.stored, "ann")
+	_, pl, _ := c.Coordinators[c.IDs[0]].Place(c.stored, "ann")
 	c.owner, c.remoteOwners = pl.Owners[0], pl.Owners[1:]
 	c.neighbor = c.IDs[(slices.Index(c.IDs, c.owner)+3)%6]
 
-	zoneOf := c.latest.ZoneOf
+	zoneOf := c.Latest.ZoneOf
 	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 		err := next(ctx, call)
 		if zoneOf(call.From) == zoneOf(call.To) {
@@ -83,20 +83,20 @@ func newZoneCluster(t *testing.T) *zoneCluster {
 
 // wantRange reads three keys, and checks the parts of their names after the prefix.
 func (c *zoneCluster) wantRange(at ring.NodeID, req Request, want ...string) {
-	c.t.Helper()
+	c.T.Helper()
 	req.Prefix, req.Limit = "ann/", 3
 
 	page, err := c.list(at, req)
 	got := names(page.Entries)
 	if err != nil || !slices.EqualFunc(got, want, func(key, name string) bool { return key == req.Prefix+name }) {
-		c.t.Fatalf("got the keys %q and the error %v, want %q", got, err, want)
+		c.T.Fatalf("got the keys %q and the error %v, want %q", got, err, want)
 	}
 }
 
 // spendHedges exhausts a node's budget for hedged reads.
 func (c *zoneCluster) spendHedges(at ring.NodeID) {
 	for range peers.HedgeBurst {
-		c.nodes[at].Health.TryHedge(false)
+		c.Coordinators[at].Health.TryHedge(false)
 	}
 }
 
@@ -258,10 +258,10 @@ func TestRangeReadInZonesFollowsARingChange(t *testing.T) {
 	for i := range 3 {
 		inZones(t, fmt.Sprint("known at owner ", i), func(t *testing.T, c *zoneCluster) {
 			c.store("ann/1", written(2, "", true), 1, 2)
-			c.latest = clustertest.StableView(c.latest.Ring(), 1)
+			c.Latest = clustertest.StableView(c.Latest.Ring(), 1)
 
 			informed := append([]ring.NodeID{c.owner}, c.remoteOwners...)[i]
-			c.nodes[informed].Replica.SetView(c.latest)
+			c.Coordinators[informed].Replica.SetView(c.Latest)
 			c.wantRange(c.neighbor, Request{}, "0", "2", "3")
 		})
 	}
@@ -275,7 +275,7 @@ func TestHashConfirmsOnlyDurableDeletes(t *testing.T) {
 
 	inZones(t, "not synced", func(t *testing.T, c *zoneCluster) {
 		for _, id := range c.remoteOwners {
-			c.stores[id].Fail(errors.New("sync failed"), store.CallSync)
+			c.Stores[id].Fail(errors.New("sync failed"), store.CallSync)
 		}
 
 		if _, err := c.list(c.owner, Request{Prefix: "ann/", Limit: 3, IncludeUnconfirmed: true}); err == nil {
@@ -311,7 +311,7 @@ func TestScanOfAHealthyOwnerIsNotHedged(t *testing.T) {
 	inZones(t, "distant", func(t *testing.T, c *zoneCluster) {
 		c.trip = 4 * peers.MinPatience
 		for _, id := range slices.Repeat(c.remoteOwners, 5) {
-			c.nodes[c.neighbor].Health.RecordRoundTrip(id, c.trip)
+			c.Coordinators[c.neighbor].Health.RecordRoundTrip(id, c.trip)
 			time.Sleep(time.Second)
 		}
 

@@ -63,10 +63,10 @@ func newListCluster(t *testing.T, n int) *listCluster {
 	for _, id := range c.IDs {
 		c.reads[id] = &readCount{}
 		l, err := New(Options{
-			Coordinator: c.nodes[id].Coordinator,
+			Coordinator: c.Coordinators[id].Coordinator,
 			Store: func(bucket, prefix string) (Reader, error) {
 				c.reads[id].calls.Add(1)
-				list, err := c.stores[id].List(bucket, prefix)
+				list, err := c.Stores[id].List(bucket, prefix)
 				return &countingReader{list, c, id}, err
 			},
 		})
@@ -93,7 +93,7 @@ func (r *countingReader) Read(partition uint32, span object.Span, limit int) ([]
 		(*hook)(r.at)
 		// A list is a snapshot. Take a new one, as if the hook had run just before the list was
 		// opened.
-		list, err := r.c.stores[r.at].List("b", "")
+		list, err := r.c.Stores[r.at].List("b", "")
 		if err != nil {
 			return nil, err
 		}
@@ -117,21 +117,21 @@ func (c *listCluster) list(at ring.NodeID, req Request) (Page, error) {
 
 // listAll pages through all keys and checks each page against its request.
 func (c *listCluster) listAll(at ring.NodeID, req Request) (entries []object.Entry, pages int) {
-	c.t.Helper()
+	c.T.Helper()
 	for {
 		page, err := c.list(at, req)
 		if err != nil {
-			c.t.Fatalf("page after %q: %v", req.After, err)
+			c.T.Fatalf("page after %q: %v", req.After, err)
 		}
 
 		pages++
 		if len(page.Entries) > req.Limit {
-			c.t.Fatalf("got %d keys, want at most %d", len(page.Entries), req.Limit)
+			c.T.Fatalf("got %d keys, want at most %d", len(page.Entries), req.Limit)
 		}
 
 		for _, e := range page.Entries {
 			if !req.span().Contains(e.Ref.Key) || page.More && req.span().Compare(e.Ref.Key, page.Next) > 0 {
-				c.t.Fatalf("key %q of a page from %q to %q", e.Ref.Key, req.After, page.Next)
+				c.T.Fatalf("key %q of a page from %q to %q", e.Ref.Key, req.After, page.Next)
 			}
 		}
 
@@ -140,7 +140,7 @@ func (c *listCluster) listAll(at ring.NodeID, req Request) (entries []object.Ent
 			return entries, pages
 		}
 		if !req.span().Contains(page.Next) {
-			c.t.Fatalf("a page after %q has the cursor %q", req.After, page.Next)
+			c.T.Fatalf("a page after %q has the cursor %q", req.After, page.Next)
 		}
 
 		rest := req.span().Past(page.Next)
@@ -150,11 +150,11 @@ func (c *listCluster) listAll(at ring.NodeID, req Request) (entries []object.Ent
 
 // store writes an object to some owners of its key.
 func (c *listCluster) store(key string, o object.Object, owners ...int) {
-	c.t.Helper()
-	ref, pl, _ := c.nodes[c.IDs[0]].Place(c.stored, key)
+	c.T.Helper()
+	ref, pl, _ := c.Coordinators[c.IDs[0]].Place(c.stored, key)
 	for _, i := range owners {
-		if _, err := c.stores[pl.Owners[i]].Merge(ref, o); err != nil {
-			c.t.Fatal(err)
+		if _, err := c.Stores[pl.Owners[i]].Merge(ref, o); err != nil {
+			c.T.Fatal(err)
 		}
 	}
 }
@@ -302,16 +302,16 @@ func newOrdersCluster(t *testing.T) (*listCluster, []ring.NodeID) {
 		c.store(fmt.Sprintf("ann/%03d", i), written(1, "v", false), 0, 1, 2)
 	}
 
-	_, pl, _ := c.nodes[c.IDs[0]].Place(c.stored, "ann")
+	_, pl, _ := c.Coordinators[c.IDs[0]].Place(c.stored, "ann")
 	return c, pl.Owners
 }
 
 // wantNewestOrders reads the last ten keys of newOrdersCluster.
 func (c *listCluster) wantNewestOrders(at ring.NodeID) {
-	c.t.Helper()
+	c.T.Helper()
 	page, err := c.list(at, Request{Prefix: "ann/", Reverse: true, Limit: 10, Values: true})
 	if err != nil || len(page.Entries) != 10 || page.Next != "ann/490" {
-		c.t.Fatalf("got the keys %q, the cursor %q and the error %v", names(page.Entries), page.Next, err)
+		c.T.Fatalf("got the keys %q, the cursor %q and the error %v", names(page.Entries), page.Next, err)
 	}
 }
 
@@ -528,18 +528,18 @@ func TestListRetriesAfterStaleRing(t *testing.T) {
 		})
 
 		for _, id := range c.IDs[1:] {
-			c.nodes[id].Replica.SetView(next)
+			c.Coordinators[id].Replica.SetView(next)
 		}
 
-		c.latest = next
+		c.Latest = next
 		got, _ := c.listAll(c.IDs[0], Request{Limit: 1000})
-		if len(got) != 200 || c.nodes[c.IDs[0]].Replica.View() != next {
+		if len(got) != 200 || c.Coordinators[c.IDs[0]].Replica.View() != next {
 			t.Errorf("%d keys", len(got))
 		}
 
 		// A replica is queried under a ring that it has not received yet.
-		c.latest = clustertest.StableView(ringOf(t, 5), 0)
-		c.nodes[c.IDs[0]].Replica.SetView(c.latest)
+		c.Latest = clustertest.StableView(ringOf(t, 5), 0)
+		c.Coordinators[c.IDs[0]].Replica.SetView(c.Latest)
 		if got, _ := c.listAll(c.IDs[0], Request{Limit: 1000}); len(got) != 200 {
 			t.Errorf("%d keys by the newer ring", len(got))
 		}
@@ -559,11 +559,11 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 		hook := func(at ring.NodeID) {
 			once.Do(func() {
 				gone := clustertest.StableView(clustertest.NewRing(t, c.Ring.Config(), 4, at), 0)
-				c.latest = gone
-				c.nodes[at].Replica.SetView(gone)
+				c.Latest = gone
+				c.Coordinators[at].Replica.SetView(gone)
 
 				for p := range uint32(testPartitions) {
-					if err := c.nodes[at].Replica.DropPartition(p, gone.Placement(int(p)).Hash); err != nil {
+					if err := c.Coordinators[at].Replica.DropPartition(p, gone.Placement(int(p)).Hash); err != nil {
 						t.Error(err)
 					}
 				}
@@ -572,7 +572,7 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 				for i := range 200 {
 					key := fmt.Sprintf("key-%03d", i)
 					for _, id := range gone.Placement(int(refOf(key).Partition)).Owners {
-						if _, err := c.stores[id].Merge(refOf(key), written(1, "v", false)); err != nil {
+						if _, err := c.Stores[id].Merge(refOf(key), written(1, "v", false)); err != nil {
 							t.Error(err)
 						}
 					}
@@ -593,7 +593,7 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 		c := newListCluster(t, 3)
 		l := c.listers[c.IDs[0]]
 		claim := func(p uint32) ring.PartitionVersion {
-			return ring.PartitionVersion{Partition: p, PlacementHash: c.latest.Placement(int(p)).Hash}
+			return ring.PartitionVersion{Partition: p, PlacementHash: c.Latest.Placement(int(p)).Hash}
 		}
 
 		good := scanRequest{
@@ -753,7 +753,7 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				wantUnconfirmed("k")
 
 				for _, id := range owners[1:] {
-					c.stores[id].Fail(errors.New("sync failed"), store.CallSync)
+					c.Stores[id].Fail(errors.New("sync failed"), store.CallSync)
 				}
 
 				if _, err := c.list(owners[0], list); err == nil {
@@ -888,11 +888,11 @@ func TestListingLeavesASilentOwner(t *testing.T) {
 func TestListAfterLostLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 3)
-		pl := c.placement("k")
+		pl := c.Placement("k")
 		c.store("k", written(2, "v", false), 2)
 		req := Request{Limit: 10, Consistency: coordinator.Consistency{R: 1}}
 
-		c.SetView(c.latest.WithLogLosses(map[int]ring.LogLoss{pl.Partition: ring.MinorityLost}))
+		c.SetView(c.Latest.WithLogLosses(map[int]ring.LogLoss{pl.Partition: ring.MinorityLost}))
 		if got, _ := c.listAll(pl.Owners[0], req); len(got) != 1 {
 			t.Errorf("the listing has the keys %q, want one key", names(got))
 		}
@@ -900,7 +900,7 @@ func TestListAfterLostLogs(t *testing.T) {
 			t.Errorf("the listing of a linearizable bucket returned the error %v", err)
 		}
 
-		c.SetView(c.latest.WithLogLosses(map[int]ring.LogLoss{pl.Partition: ring.MajorityLost}))
+		c.SetView(c.Latest.WithLogLosses(map[int]ring.LogLoss{pl.Partition: ring.MajorityLost}))
 		if _, err := c.list(pl.Owners[0], req); err != coordinator.ErrInDoubt {
 			t.Errorf("after a majority has lost its logs, the listing returned the error %v", err)
 		}

@@ -35,11 +35,11 @@ func (c *listCluster) scanPage(node ring.NodeID, s Scan, req Request, at Positio
 
 // scanAll returns all keys of a scan through the first node.
 func (c *listCluster) scanAll(req Request) (entries []object.Entry) {
-	c.t.Helper()
+	c.T.Helper()
 	for at, hasMore := (Position{}), true; hasMore; {
 		page, next, err := c.scanPage(c.IDs[0], Scan{Prefixes: []string{""}}, req, at)
 		if err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 
 		entries = append(entries, page.Entries...)
@@ -59,10 +59,10 @@ func (c *listCluster) changeRing(rng *rand.Rand, epoch uint64) {
 
 	r, err := ring.New(c.Ring.Config(), members)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 
-	before, after := c.latest, clustertest.StableView(r, epoch)
+	before, after := c.Latest, clustertest.StableView(r, epoch)
 	for p := range testPartitions {
 		old, current := before.Placement(p).Owners, after.Placement(p).Owners
 		leaving := slices.DeleteFunc(slices.Clone(old), ring.In(current))
@@ -73,31 +73,31 @@ func (c *listCluster) changeRing(rng *rand.Rand, epoch uint64) {
 	}
 
 	// An owner installs the new view before it drops a partition, but another node may lag behind.
-	c.latest = after
+	c.Latest = after
 	stale := c.IDs[rng.IntN(len(c.IDs))]
 	for _, id := range c.IDs {
 		if id != stale || before.Ring().Load(id) > 0 {
-			c.nodes[id].Replica.SetView(after)
+			c.Coordinators[id].Replica.SetView(after)
 		}
 	}
 }
 
 func (c *listCluster) movePartition(partition uint32, from, to ring.NodeID) {
-	list, err := c.stores[from].List(c.stored, "")
+	list, err := c.Stores[from].List(c.stored, "")
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 
 	list.KeepValues(MaxBytes)
 	rows, err := list.Read(partition, object.Span{}, MaxRows)
-	err = cmp.Or(err, list.Close(), c.stores[from].DropPartition(partition))
+	err = cmp.Or(err, list.Close(), c.Stores[from].DropPartition(partition))
 
 	for _, row := range rows {
-		_, mergeErr := c.stores[to].Merge(row.Ref, row.Object)
+		_, mergeErr := c.Stores[to].Merge(row.Ref, row.Object)
 		err = cmp.Or(err, mergeErr)
 	}
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 }
 
@@ -223,7 +223,7 @@ func TestScanNeverSkipsAPartitionWithoutAQuorum(t *testing.T) {
 		}
 
 		for p := range at.Partition {
-			if owners := ring.In(c.latest.Placement(p).Owners); owners(c.IDs[3]) && owners(c.IDs[4]) {
+			if owners := ring.In(c.Latest.Placement(p).Owners); owners(c.IDs[3]) && owners(c.IDs[4]) {
 				t.Errorf("the scan has passed partition %d", p)
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/coordinator"
+	"starling/coordinator/coordinatortest"
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
@@ -35,7 +36,7 @@ const promptly = 3 * watchReadGap
 
 // watchCluster runs a watcher on each of five nodes. The node at is not a replica of the key "k".
 type watchCluster struct {
-	*cluster
+	*coordinatortest.Cluster
 	watchers map[ring.NodeID]*Watcher
 	stop     map[ring.NodeID]func()
 	at       ring.NodeID
@@ -44,9 +45,9 @@ type watchCluster struct {
 
 func withWatchers(t *testing.T, maxKeys int, test func(t *testing.T, c *watchCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		base := newCluster(t, 5)
+		base := coordinatortest.New(t, 5, nil)
 		c := &watchCluster{
-			base, map[ring.NodeID]*Watcher{}, map[ring.NodeID]func(){}, base.others("k")[0], base.owners("k"),
+			base, map[ring.NodeID]*Watcher{}, map[ring.NodeID]func(){}, base.Others("k")[0], base.Placement("k").Owners,
 		}
 		for _, id := range c.IDs {
 			c.startWatcher(id, maxKeys)
@@ -57,16 +58,16 @@ func withWatchers(t *testing.T, maxKeys int, test func(t *testing.T, c *watchClu
 
 // startWatcher gives a node a watcher that has no sessions, as after a restart.
 func (c *watchCluster) startWatcher(id ring.NodeID, maxKeys int) {
-	w, err := New(Options{Coordinator: c.nodes[id].Coordinator, MaxKeys: maxKeys})
+	w, err := New(Options{Coordinator: c.Coordinators[id].Coordinator, MaxKeys: maxKeys})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	c.watchers[id], c.stop[id] = w, c.Run(w.Run)
-	c.Net.Serve(id, append(c.nodes[id].Handlers(), w.Handlers()...)...)
+	c.Net.Serve(id, append(c.Coordinators[id].Handlers(), w.Handlers()...)...)
 }
 
 func (c *watchCluster) declare(r bucket.Record) {
-	for id, n := range c.nodes {
+	for id, n := range c.Coordinators {
 		n.Replica.SetBuckets(bucket.Registry{r})
 		c.watchers[id].Kick()
 	}
@@ -74,19 +75,19 @@ func (c *watchCluster) declare(r bucket.Record) {
 
 // open starts a watch at c.at that lasts until the end of the test.
 func (c *watchCluster) open(key string, cons coordinator.Consistency) *Watch {
-	c.t.Helper()
+	c.T.Helper()
 	w, err := c.watchers[c.at].Watch(coordinator.GetRequest{Bucket: "b", Key: key, Consistency: cons}, 2*time.Second)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	c.t.Cleanup(w.Close)
+	c.T.Cleanup(w.Close)
 	return w
 }
 
 // watch is like open for the key "k", but checks the first reading and lets the subscription
 // settle.
 func (c *watchCluster) watch(cons coordinator.Consistency, want string) *Watch {
-	c.t.Helper()
+	c.T.Helper()
 	w := c.open("k", cons)
 	c.wantNext(w, promptly, want)
 	time.Sleep(promptly)
@@ -108,15 +109,15 @@ func valuesOf(r *Result) string {
 
 // wantNext checks that the next reading arrives in time and has the given values.
 func (c *watchCluster) wantNext(w *Watch, within time.Duration, want string) *Result {
-	c.t.Helper()
+	c.T.Helper()
 	select {
 	case r := <-w.C:
 		if got := valuesOf(r); got != want {
-			c.t.Fatalf("the watch read %q, want %q", got, want)
+			c.T.Fatalf("the watch read %q, want %q", got, want)
 		}
 		return r
 	case <-time.After(within):
-		c.t.Fatalf("the watch did not read %q within %v", want, within)
+		c.T.Fatalf("the watch did not read %q within %v", want, within)
 		return nil
 	}
 }
@@ -125,19 +126,19 @@ func (c *watchCluster) reads() int { return int(testutil.ToFloat64(c.watchers[c.
 
 // wantIdle checks that the watcher reads nothing for longer than any of its timers.
 func (c *watchCluster) wantIdle() {
-	c.t.Helper()
+	c.T.Helper()
 	time.Sleep(promptly)
 	synctest.Wait() // A read that is due at this instant must be counted first.
 	before := c.reads()
 	time.Sleep(sessionExpiry + time.Second)
 	if c.reads() != before {
-		c.t.Fatalf("%d reads while nothing changed", c.reads()-before)
+		c.T.Fatalf("%d reads while nothing changed", c.reads()-before)
 	}
 }
 
 // storeAt merges version n of the key "k" into some replicas, as hint delivery and repair do.
 func (c *watchCluster) storeAt(n uint64, ids ...ring.NodeID) {
-	c.t.Helper()
+	c.T.Helper()
 	dot := version.Dot{Actor: 7, Seq: n}
 	o := object.Object{
 		Vector:   version.Vector{dot},
@@ -145,8 +146,8 @@ func (c *watchCluster) storeAt(n uint64, ids ...ring.NodeID) {
 	}
 
 	for _, id := range ids {
-		if _, err := c.nodes[id].Replica.Store.Merge(refOf("k"), o); err != nil {
-			c.t.Fatal(err)
+		if _, err := c.Coordinators[id].Replica.Store.Merge(refOf("k"), o); err != nil {
+			c.T.Fatal(err)
 		}
 	}
 }
@@ -227,7 +228,7 @@ func TestWatchSeesDeliveredHint(t *testing.T) {
 		w := c.watch(coordinator.Consistency{}, "")
 		failing := c.failCalls("replicate", false, c.owners...)
 		c.failCalls("forward", false, c.owners...)
-		c.mustPut(c.others("k")[1], putReq("k", "hinted", coordinator.Consistency{Level: coordinator.LevelAny}))
+		c.mustPut(c.Others("k")[1], putReq("k", "hinted", coordinator.Consistency{Level: coordinator.LevelAny}))
 		time.Sleep(time.Second)
 		if len(w.C) > 0 {
 			t.Fatal("the write has reached an owner without a hint")
@@ -314,9 +315,9 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 func TestWatchFollowsMovedPartition(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		w := c.watch(coordinator.Consistency{}, "")
-		moved := c.others("k")
-		c.latest = clustertest.StableView(clustertest.NewRing(t, c.Ring.Config(), 5, c.owners[:2]...), 1)
-		c.SetView(c.latest)
+		moved := c.Others("k")
+		c.Latest = clustertest.StableView(clustertest.NewRing(t, c.Ring.Config(), 5, c.owners[:2]...), 1)
+		c.SetView(c.Latest)
 		c.storeAt(1, moved...)
 		c.watchers[c.at].Kick()
 		c.wantNext(w, promptly, "v1")
@@ -361,12 +362,12 @@ func TestWatchWritesBack(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		c.at = c.owners[0]
 		c.storeAt(1, c.at)
-		c.stores[c.owners[1]].Fail(store.ErrDiskFull, store.CallWrite)
+		c.Stores[c.owners[1]].Fail(store.ErrDiskFull, store.CallWrite)
 		c.watch(coordinator.Consistency{}, "v1")
 		c.Net.SetFault(rpctest.Down, c.at)
 		c.wantValues(c.owners[1], coordinator.GetRequest{Key: "k"}, "v1")
 
-		c.stores[c.owners[2]].Fail(store.ErrDiskFull, store.CallWrite)
+		c.Stores[c.owners[2]].Fail(store.ErrDiskFull, store.CallWrite)
 		c.storeAt(2, c.at)
 		if r := <-c.open("k", coordinator.Consistency{}).C; !errors.Is(r.Err, store.ErrDiskFull) {
 			t.Errorf("the watch read %q, which no other owner could store", valuesOf(r))
@@ -379,17 +380,17 @@ func TestWatchWritesBack(t *testing.T) {
 func TestWatchWritesBackForPendingReplica(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		r := clustertest.NewRing(t, c.Ring.Config(), 5)
-		c.latest = ringtest.NewView(r, func(id ring.NodeID, p int) bool {
+		c.Latest = ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return id != c.owners[0] && (slices.Contains(r.Targets(p), id) || id == c.at)
 		})
 
-		c.SetView(c.latest)
-		pl := c.placement("k")
+		c.SetView(c.Latest)
+		pl := c.Placement("k")
 		c.storeAt(1, pl.Owners[:2]...)
 		c.Net.SetFault(rpctest.Down, pl.Owners[2])
 		c.at = pl.Owners[0]
 		c.watch(coordinator.Consistency{}, "v1")
-		if c.stores[pl.Pending[0]].MustGet(refOf("k")).Absent() {
+		if c.Stores[pl.Pending[0]].MustGet(refOf("k")).Absent() {
 			t.Error("the watch returned a value that only two of four replicas have")
 		}
 	})
@@ -497,7 +498,7 @@ func TestWatchIgnoresPromises(t *testing.T) {
 		before := c.reads()
 
 		for _, id := range c.owners {
-			w, err := c.nodes[id].Replica.Store.Merge(refOf("k"),
+			w, err := c.Coordinators[id].Replica.Store.Merge(refOf("k"),
 				register.Prepare(1<<40, object.Object{}).Request.Merge)
 			if err != nil || !w.Changed {
 				t.Fatalf("the promise was not stored: %v", err)
@@ -516,7 +517,7 @@ func TestUnwatchedWritesDoNotAllocate(t *testing.T) {
 	c, err := coordinator.New(coordinator.Options{
 		Replica:    replica.New(ring.NodeID{1}, storetest.Open(t).Store),
 		Peers:      rpctest.NewNetwork().Caller(ring.NodeID{1}),
-		Membership: members{},
+		Membership: coordinatortest.Membership{},
 	})
 	if err != nil {
 		t.Fatal(err)
