@@ -16,6 +16,7 @@ import (
 	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/ring"
+	"starling/server/httpapi/internal/apitest"
 )
 
 // fakeConvergence returns canned results and records its calls.
@@ -59,10 +60,9 @@ func (c *fakeConvergence) wantDeadline(ctx context.Context) {
 func TestConvergence(t *testing.T) {
 	c := &fakeConvergence{t: t, reports: map[ring.NodeID]antientropy.Report{}}
 	f := serve(t, func(o *Options) { o.Admin.Convergence = c })
-	members, view := trio(t)
-	f.cluster.m, f.cluster.view = members, view
+	f.cluster.set(t, apitest.Map(3, 1))
 
-	for n, r := range convergedReports() {
+	for n, r := range apitest.ConvergedReports() {
 		c.reports[nodeID(n)] = *r
 	}
 
@@ -85,7 +85,7 @@ func TestConvergence(t *testing.T) {
 
 	delete(c.reports, nodeID(3))
 	c.reports[nodeID(2)] = antientropy.Report{
-		Pairs:      []antientropy.Pair{said(0, 1, 5250*time.Millisecond, true), said(0, 3, -1, false)},
+		Pairs:      []antientropy.Pair{apitest.Pair(0, 1, 5250*time.Millisecond, true), apitest.Pair(0, 3, -1, false)},
 		Tombstones: 4,
 		Hints:      1,
 		Blockers:   []purge.Blocker{{Node: nodeID(3), Reason: "coordinator: peer unreachable"}},
@@ -95,7 +95,7 @@ func TestConvergence(t *testing.T) {
 	r := c.reports[nodeID(1)]
 	r.Pairs[0].Age = time.Minute
 	r.Tombstones = 3
-	r.Pairs[1] = said(0, 3, -1, false)
+	r.Pairs[1] = apitest.Pair(0, 3, -1, false)
 	c.reports[nodeID(1)] = r
 
 	f.do("GET", "/v1/convergence?stale=true", "").want(200).wantBody(
@@ -179,47 +179,6 @@ func TestConvergenceErrors(t *testing.T) {
 	f.cluster.m = state.Map{}
 	f.cluster.view = nil
 	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "not serving clients yet")
-}
-
-// said returns a member's report for a pair. A negative age means that the pair is not proven
-// equal.
-func said(partition uint32, peer byte, age time.Duration, holds bool) antientropy.Pair {
-	return antientropy.Pair{
-		Partition:  partition,
-		Peer:       nodeID(peer),
-		Proven:     age >= 0,
-		Age:        max(0, age),
-		StillEqual: holds,
-	}
-}
-
-// trio returns a cluster of three members that all own its one partition.
-func trio(t *testing.T) (state.Map, *ring.View) {
-	t.Helper()
-	m := state.Map{
-		Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 1, Replicas: 3, HashVersion: state.HashVersion},
-	}
-
-	for n := byte(1); n <= 3; n++ {
-		mem, _ := testMap().Member(nodeID(n))
-		mem.InSync = state.FullBits(1)
-		m = m.With(mem)
-	}
-
-	view, err := m.View()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m, view
-}
-
-// convergedReports returns the reports of the three members when they have converged.
-func convergedReports() map[byte]*antientropy.Report {
-	return map[byte]*antientropy.Report{
-		1: {Pairs: []antientropy.Pair{said(0, 2, 4*time.Second, true), said(0, 3, 9*time.Second, true)}},
-		2: {Pairs: []antientropy.Pair{said(0, 1, 5*time.Second, true), said(0, 3, 7*time.Second, true)}},
-		3: {Pairs: []antientropy.Pair{said(0, 1, 8*time.Second, true), said(0, 2, 6*time.Second, true)}},
-	}
 }
 
 func TestRepairStatus(t *testing.T) {

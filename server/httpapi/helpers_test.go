@@ -23,6 +23,7 @@ import (
 	"starling/ring"
 	"starling/server/httpapi/adminapi"
 	"starling/server/httpapi/gate"
+	"starling/server/httpapi/internal/apitest"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -67,37 +68,12 @@ func (c *staticCluster) set(t testing.TB, m state.Map) {
 	c.m, c.view = m, view
 }
 
-func nodeID(n byte) ring.NodeID { return ring.NodeID{0: n, 15: n} }
+var nodeID = apitest.NodeID
 
 const testPartitions = 16
 
 // testMap returns a cluster of five active members n1..n5 that keeps three replicas.
-func testMap() state.Map {
-	m := state.Map{Settings: state.Settings{
-		Cluster:     [16]byte{0xc1},
-		Partitions:  testPartitions,
-		Replicas:    3,
-		HashVersion: state.HashVersion,
-		Secret:      [32]byte{7: 9},
-	}}
-
-	for n := byte(1); n <= 5; n++ {
-		m = m.With(state.Member{
-			ID:      nodeID(n),
-			Name:    fmt.Sprintf("n%d", n),
-			Weight:  100,
-			State:   state.Active,
-			Boot:    3,
-			Version: state.FirstVersion(3),
-			HTTP:    fmt.Sprintf("127.0.0.1:47%d0", n),
-			RPC:     fmt.Sprintf("127.0.0.1:47%d1", n),
-			Gossip:  fmt.Sprintf("127.0.0.1:47%d2", n),
-			InSync:  state.FullBits(testPartitions),
-		})
-	}
-
-	return m
-}
+func testMap() state.Map { return apitest.Map(5, testPartitions) }
 
 // fixture is a server on a loopback socket.
 type fixture struct {

@@ -10,6 +10,7 @@ import (
 	"starling/client/admin"
 	"starling/ring"
 	"starling/server/httpapi/adminapi"
+	"starling/server/httpapi/internal/apitest"
 )
 
 // fakeScrubs records whether each call asked for a pass.
@@ -26,7 +27,7 @@ func (f *fakeScrubs) Scrub(_ context.Context, start bool) map[ring.NodeID]admina
 func TestScrub(t *testing.T) {
 	scrubs := &fakeScrubs{}
 	f := serve(t, func(o *Options) { o.Admin.Scrubs = scrubs })
-	f.cluster.m, f.cluster.view = trio(t)
+	f.cluster.set(t, apitest.Map(3, 1))
 	const body = `{"node":"n1","members":[` +
 		`{"node":"n1","pass":1,"running":true,"bytes_done":2,"bytes_total":3,"damaged_files":0,"repairing":false,"keys_lost":false,"verified_seconds_ago":null},` +
 		`{"node":"n3","pass":4,"running":false,"bytes_done":0,"bytes_total":0,"damaged_files":1,"error":"denied","repairing":true,"keys_lost":true,"verified_seconds_ago":60}],` +
@@ -50,7 +51,7 @@ func TestConvergenceReportsTheOldestScrub(t *testing.T) {
 	}
 
 	f := serve(t, func(o *Options) { o.Admin.Convergence = c })
-	f.cluster.m, f.cluster.view = trio(t)
+	f.cluster.set(t, apitest.Map(3, 1))
 	var doc admin.Convergence
 	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)
 	if doc.VerifiedSecondsAgo == nil || *doc.VerifiedSecondsAgo != 3600 {

@@ -1,7 +1,6 @@
 package adminapi
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -13,48 +12,8 @@ import (
 	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/ring"
+	"starling/server/httpapi/internal/apitest"
 )
-
-// said returns a member's report for a pair. A negative age means that the pair is not proven
-// equal.
-func said(partition uint32, peer byte, age time.Duration, holds bool) antientropy.Pair {
-	return antientropy.Pair{
-		Partition:  partition,
-		Peer:       nodeID(peer),
-		Proven:     age >= 0,
-		Age:        max(0, age),
-		StillEqual: holds,
-	}
-}
-
-// trio returns a cluster of three members that all own its one partition.
-func trio(t *testing.T) (state.Map, *ring.View) {
-	t.Helper()
-	m := state.Map{
-		Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 1, Replicas: 3, HashVersion: state.HashVersion},
-	}
-
-	for n := byte(1); n <= 3; n++ {
-		mem, _ := testMap().Member(nodeID(n))
-		mem.InSync = state.FullBits(1)
-		m = m.With(mem)
-	}
-
-	view, err := m.View()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m, view
-}
-
-// convergedReports returns the reports of the three members when they have converged.
-func convergedReports() map[byte]*antientropy.Report {
-	return map[byte]*antientropy.Report{
-		1: {Pairs: []antientropy.Pair{said(0, 2, 4*time.Second, true), said(0, 3, 9*time.Second, true)}},
-		2: {Pairs: []antientropy.Pair{said(0, 1, 5*time.Second, true), said(0, 3, 7*time.Second, true)}},
-		3: {Pairs: []antientropy.Pair{said(0, 1, 8*time.Second, true), said(0, 2, 6*time.Second, true)}},
-	}
-}
 
 // pairText summarizes the listed pairs by names and age. A "!" marks a pair that is not proven
 // equal.
@@ -85,7 +44,8 @@ func randomReports(rng *rand.Rand) map[ring.NodeID]*antientropy.Report {
 		for p := range uint32(testPartitions + 1) {
 			for peer := byte(1); peer <= 5; peer++ {
 				if rng.IntN(8) > 0 {
-					r.Pairs = append(r.Pairs, said(p, peer, time.Duration(rng.IntN(6)-1)*time.Second, rng.IntN(4) > 0))
+					age := time.Duration(rng.IntN(6)-1) * time.Second
+					r.Pairs = append(r.Pairs, apitest.Pair(p, peer, age, rng.IntN(4) > 0))
 				}
 			}
 		}
@@ -125,37 +85,9 @@ func slowly(
 	return holds && says == 2, age, proven
 }
 
-func nodeID(n byte) ring.NodeID { return ring.NodeID{0: n, 15: n} }
+var nodeID = apitest.NodeID
 
 const testPartitions = 16
-
-// testMap returns a cluster of five active members n1..n5 that keeps three replicas.
-func testMap() state.Map {
-	m := state.Map{Settings: state.Settings{
-		Cluster:     [16]byte{0xc1},
-		Partitions:  testPartitions,
-		Replicas:    3,
-		HashVersion: state.HashVersion,
-		Secret:      [32]byte{7: 9},
-	}}
-
-	for n := byte(1); n <= 5; n++ {
-		m = m.With(state.Member{
-			ID:      nodeID(n),
-			Name:    fmt.Sprintf("n%d", n),
-			Weight:  100,
-			State:   state.Active,
-			Boot:    3,
-			Version: state.FirstVersion(3),
-			HTTP:    fmt.Sprintf("127.0.0.1:47%d0", n),
-			RPC:     fmt.Sprintf("127.0.0.1:47%d1", n),
-			Gossip:  fmt.Sprintf("127.0.0.1:47%d2", n),
-			InSync:  state.FullBits(testPartitions),
-		})
-	}
-
-	return m
-}
 
 func TestConvergenceTable(t *testing.T) {
 	const second = time.Second
@@ -173,10 +105,12 @@ func TestConvergenceTable(t *testing.T) {
 			[]string{"n1n2 5s", "n1n3 8s", "n2n3 6s"}, admin.Convergence{Converged: true}},
 		"one side does not confirm": {func(r reports) { r[1].Pairs[0].StillEqual = false }, nil,
 			[]string{"n1n2 4s !", "n1n3 8s", "n2n3 6s"}, admin.Convergence{Stale: 1}},
-		"one side has no proof": {func(r reports) { r[1].Pairs[0] = said(0, 2, -1, true) }, nil,
+		"one side has no proof": {func(r reports) { r[1].Pairs[0] = apitest.Pair(0, 2, -1, true) }, nil,
 			[]string{"n1n2 5s !", "n1n3 8s", "n2n3 6s"}, admin.Convergence{Stale: 1}},
 		"neither side has a proof": {
-			func(r reports) { r[1].Pairs[0], r[2].Pairs[0] = said(0, 2, -1, false), said(0, 1, -1, false) },
+			func(r reports) {
+				r[1].Pairs[0], r[2].Pairs[0] = apitest.Pair(0, 2, -1, false), apitest.Pair(0, 1, -1, false)
+			},
 			nil,
 			[]string{"n1n2 !", "n1n3 8s", "n2n3 6s"},
 			admin.Convergence{Stale: 1, Unproven: 1},
@@ -222,15 +156,20 @@ func TestConvergenceTable(t *testing.T) {
 				},
 			}},
 		"pairs that are not in this view": {func(r reports) {
-			r[1].Pairs = append(r[1].Pairs, said(1, 2, -1, false),
-				said(1<<32-1, 2, -1, false), said(0, 9, -1, false), said(0, 1, -1, false))
-			r[9] = &antientropy.Report{Pairs: []antientropy.Pair{said(0, 1, second, false)}}
+			r[1].Pairs = append(r[1].Pairs, apitest.Pair(1, 2, -1, false),
+				apitest.Pair(1<<32-1, 2, -1, false), apitest.Pair(0, 9, -1, false), apitest.Pair(0, 1, -1, false))
+			r[9] = &antientropy.Report{Pairs: []antientropy.Pair{apitest.Pair(0, 1, second, false)}}
 		}, nil, well, admin.Convergence{Converged: true}},
 		"a clock that went back": {func(r reports) { r[1].Pairs[0].Age = -second }, nil,
 			[]string{"n1n2 0s", "n1n3 8s", "n2n3 6s"}, admin.Convergence{Converged: true}},
 	} {
-		members, view := trio(t)
-		r := convergedReports()
+		members := apitest.Map(3, 1)
+		view, err := members.View()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		r := apitest.ConvergedReports()
 		tc.change(r)
 
 		m := newConvergenceTable(view)
@@ -274,7 +213,7 @@ func TestConvergenceTable(t *testing.T) {
 
 // No report is expected from a removed member.
 func TestConvergenceTableIgnoresRemovedMembers(t *testing.T) {
-	members := testMap()
+	members := apitest.Map(5, testPartitions)
 	gone, _ := members.Member(nodeID(5))
 	gone.State = state.Removed
 	members = members.With(gone)
@@ -292,13 +231,7 @@ func TestConvergenceTableIgnoresRemovedMembers(t *testing.T) {
 
 // A single node has no pairs, so nothing can differ.
 func TestConvergenceTableWithSingleNode(t *testing.T) {
-	m := state.Map{
-		Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 4, Replicas: 3, HashVersion: state.HashVersion},
-	}
-
-	mem, _ := testMap().Member(nodeID(1))
-	mem.InSync = state.FullBits(4)
-	m = m.With(mem)
+	m := apitest.Map(1, 4)
 	view, err := m.View()
 	if err != nil {
 		t.Fatal(err)
@@ -316,7 +249,7 @@ func TestConvergenceTableWithSingleNode(t *testing.T) {
 // The table matches the reference implementation, regardless of the order of the reports and of
 // their pairs and reasons.
 func TestConvergenceTableOrder(t *testing.T) {
-	members := testMap()
+	members := apitest.Map(5, testPartitions)
 	view, err := members.View()
 	if err != nil {
 		t.Fatal(err)
