@@ -65,13 +65,15 @@ func TestIncrementCountsOnceWhileThePlacementChanges(t *testing.T) {
 		name   string
 		epochs []uint64
 		// If handsOver is true, the coordinator stops being a replica. If isCopied is true, another
-		// owner receives its write before that.
-		handsOver, isCopied bool
+		// owner receives its write before that. If isDropped is true, the coordinator then deletes
+		// its replica.
+		handsOver, isCopied, isDropped bool
 	}{
 		{name: "a purge", epochs: []uint64{1}},
 		{name: "a series of changes", epochs: []uint64{1, 2, 3, 4, 5, 6, 7}},
 		{name: "a handover without the write", epochs: []uint64{0}, handsOver: true},
 		{name: "a handover and a purge", epochs: []uint64{1}, handsOver: true, isCopied: true},
+		{name: "a handover, a purge and a drop", epochs: []uint64{1}, handsOver: true, isCopied: true, isDropped: true},
 	} {
 		for _, mode := range []datatype.Mode{datatype.Redis, datatype.Linearizable} {
 			t.Run(tt.name+"/"+mode.String(), func(t *testing.T) {
@@ -92,6 +94,11 @@ func TestIncrementCountsOnceWhileThePlacementChanges(t *testing.T) {
 					c.interruptWrites(views, func(o object.Object) {
 						if tt.isCopied {
 							c.mustMerge(owners[1], o)
+						}
+						if tt.isDropped {
+							if err := c.stores[owners[0]].DropPartition(refOf("k").Partition); err != nil {
+								t.Error(err)
+							}
 						}
 					})
 

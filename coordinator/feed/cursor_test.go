@@ -200,3 +200,16 @@ func TestCursorOfAnOverriddenDeclarationExpires(t *testing.T) {
 		}
 	}
 }
+
+// A machine that resumes from a snapshot with its memory keeps its boot number, and would assign
+// the offsets that the reader has passed to other entries.
+func TestRolledBackJournalExpiresTheCursor(t *testing.T) {
+	src := &source{name: "n1", position: &position{Position: store.Position{Boot: 3, Offset: 500}}}
+
+	for offset, want := range map[uint64]error{499: ErrExpired, 500: nil} {
+		page := &pollReply{JournalPage: store.JournalPage{Tail: store.Position{Boot: 3, Offset: offset}}}
+		if err := new(Stream).checkPage(src, page); !errors.Is(err, want) {
+			t.Errorf("a journal that ends at %d causes the error %v, want %v", offset, err, want)
+		}
+	}
+}
