@@ -1,7 +1,7 @@
 // Package client is the Go client for the HTTP API of a Starling cluster.
 //
 // It depends only on the standard library, so applications do not inherit the dependencies of the
-// server.
+// server. [New] or [FromEnv] creates a client.
 //
 // # Values, contexts and siblings
 //
@@ -19,11 +19,11 @@
 //
 // # Buckets and keys
 //
-// [Client.CreateBucket] declares a bucket, and can select a different way to resolve concurrent
-// writes. [Client.UpdateBucket] and [Client.ShowBucket] change and inspect its properties.
+// [Client.UpdateBucket] declares a bucket or changes some of its properties, such as its conflict
+// mode. [Client.CreateBucket] replaces them all, and [Client.ShowBucket] returns them.
 // [Client.Add] increments a key in a counter bucket, and [Client.Patch] edits a JSON document in a
 // map bucket. In a linearizable bucket, both are atomic and can have conditions. [Client.Bucket]
-// returns a handle that requires a mode.
+// returns a handle that requires a mode. [Client.Lock] and [Client.Elect] take a lease on a key.
 //
 // [Client.Keys] iterates over the keys of a bucket in byte order, [Client.Scan] does so faster in
 // any order, and [Client.DeletePrefix] deletes the keys with a prefix. [Client.Batch] executes many

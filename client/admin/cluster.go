@@ -73,7 +73,7 @@ type Member struct {
 	// for other members.
 	Leaving string `json:"leaving,omitempty"`
 	// Peer describes the responding node's connection to the member. It is nil for the responding
-	// node itself.
+	// node itself, so check it before you read Usable or another of its fields.
 	*Peer
 }
 

@@ -10,7 +10,7 @@ import (
 
 // This example lists the members of a cluster that has one node.
 func Example() {
-	c := admin.New(connect())
+	c := admin.New(connect()) // An application calls client.New or client.FromEnv instead.
 	defer c.Close()
 
 	cluster, err := c.Cluster(context.Background())
