@@ -299,7 +299,7 @@ check.full-size: ## feeds with a million keys and a day's outage, and a map with
 check.quiet-week: ## no node reports a fault in a simulated week of ordinary load
 	$(GOTEST) ./test/sim -run '^TestNormalOperationReportsNoFaults$$' -timeout 0 -v -ordinary 168h $(TESTFLAGS)
 
-# These checks are scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
+# These checks are scenarios of tools/check. BENCHFLAGS=-help lists the flags of each.
 check.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
 check.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
 check.membership: ## carts and locks stay writable if a node or zone fails during a join, replacement or leave
@@ -309,8 +309,8 @@ check.soak: install-clients ## an hour of a shop on six secure nodes in three zo
 check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
-$(addprefix check.,mirror linearizable membership backup-faults memory soak quiet-day disaster large-partition): build bin/bench
-	bin/bench $(@:check.%=%) $(BENCHFLAGS)
+$(addprefix check.,mirror linearizable membership backup-faults memory soak quiet-day disaster large-partition): build bin/check
+	bin/check $(@:check.%=%) $(BENCHFLAGS)
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
@@ -402,9 +402,9 @@ bench.storage: ## the bytes that a store writes for a put and reads for a cold g
 install-redis-peers: install-clients
 	cd $(CLIENTS)/app && $(NPM) install --ignore-scripts ioredis@5
 
-.PHONY: bin/bench
-bin/bench:
-	$(GO) build -o $@ ./tools/bench
+.PHONY: bin/bench bin/check
+bin/bench bin/check:
+	$(GO) build -o $@ ./tools/$(@F)
 $(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build bin/bench
 	bin/bench $(@:bench.%=%) $(BENCHFLAGS)
 

@@ -15,12 +15,13 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 // bulkRun holds a cluster with default settings, whose keys look like sessions.
 type bulkRun struct {
-	*bench
+	*harness.Bench
 	keys, valueBytes int
 	// exitedCPU is the CPU time of the processes that have exited during the current job.
 	exitedCPU time.Duration
@@ -41,8 +42,8 @@ type bulkJob struct {
 }
 
 // bulk measures the jobs whose cost grows with the data, on an otherwise idle cluster.
-func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
-	r := &bulkRun{bench: b}
+func bulk(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	r := &bulkRun{Bench: b}
 	f.IntVar(&r.keys, "keys", 1_000_000, "number of keys")
 	f.IntVar(&r.valueBytes, "value-bytes", 200, "size of a value in bytes")
 	var names []string
@@ -69,7 +70,7 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		r.row("JOB\tKEYS\tSECONDS\tCPU SECONDS\tKEYS/S\tPEAK MiB OF n1\t")
+		r.Row("JOB\tKEYS\tSECONDS\tCPU SECONDS\tKEYS/S\tPEAK MiB OF n1\t")
 		for _, job := range r.jobs() {
 			if !slices.Contains(selected, job.name) {
 				continue
@@ -84,7 +85,7 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 }
 
 func (r *bulkRun) jobs() []bulkJob {
-	target := filepath.Join(r.home, "backups")
+	target := filepath.Join(r.Home, "backups")
 	backUp := r.commandJob("backup", "create", target)
 	return []bulkJob{
 		{"import", nil, r.keys, r.commandJob("import", "sessions", "all.ndjson")},
@@ -103,14 +104,14 @@ func (r *bulkRun) jobs() []bulkJob {
 
 // start writes the input files and starts three nodes.
 func (r *bulkRun) start(ctx context.Context) error {
-	target := filepath.Join(r.home, "backups")
+	target := filepath.Join(r.Home, "backups")
 	err := errors.Join(os.Mkdir(target, 0o700),
 		r.writeLines("all.ndjson", r.keys), r.writeLines("some.ndjson", r.keys/100))
 	if err != nil {
 		return err
 	}
 
-	if err := r.startNodes(ctx, 3, durability("sync"), "STARLING_BACKUP_TARGETS="+target); err != nil {
+	if err := r.StartNodes(ctx, 3, harness.Durability("sync"), "STARLING_BACKUP_TARGETS="+target); err != nil {
 		return err
 	}
 	return r.awaitSettled(ctx)
@@ -118,7 +119,7 @@ func (r *bulkRun) start(ctx context.Context) error {
 
 // writeLines writes an input file with new values for the first n keys of a fixed random sequence.
 func (r *bulkRun) writeLines(name string, n int) error {
-	f, err := os.Create(filepath.Join(r.home, name))
+	f, err := os.Create(filepath.Join(r.Home, name))
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,7 @@ func (r *bulkRun) writeLines(name string, n int) error {
 // requests returns a function that makes bulkRequests calls for the sampled keys, 32 at a time.
 func (r *bulkRun) requests(call func(context.Context, *client.Client, string) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		c, err := r.dial()
+		c, err := r.Dial()
 		if err != nil {
 			return err
 		}
@@ -169,8 +170,8 @@ func updateSession(ctx context.Context, c *client.Client, key string) error {
 // commandJob returns a function that runs the starling command against n1, and discards its output.
 func (r *bulkRun) commandJob(args ...string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		cmd := r.command(ctx, args...)
-		cmd.Dir = r.home
+		cmd := r.Command(ctx, args...)
+		cmd.Dir = r.Home
 		if err := cmd.Run(); err != nil {
 			return err
 		}
@@ -188,13 +189,13 @@ func (r *bulkRun) join(ctx context.Context) error {
 	if _, err := r.Call(ctx, nil, "add"); err != nil {
 		return err
 	}
-	r.Endpoints = append(r.Endpoints, r.endpoint(4))
+	r.Endpoints = append(r.Endpoints, r.Endpoint(4))
 	return r.awaitSettled(ctx)
 }
 
 func (r *bulkRun) restart(ctx context.Context) error {
 	// The node's counter of CPU time starts again from zero, so carry its value over.
-	before, err := r.scrape(ctx, r.endpoint(3))
+	before, err := r.Scrape(ctx, r.Endpoint(3))
 	if err != nil {
 		return err
 	}
@@ -212,20 +213,20 @@ func (r *bulkRun) measure(ctx context.Context, job bulkJob) error {
 	lab.Logf("%s", job.name)
 	r.exitedCPU = 0
 	var seconds float64
-	s, err := r.measureRequests(ctx, func() error {
+	s, err := r.MeasureRequests(ctx, func() error {
 		began := time.Now()
 		if err := job.run(ctx); err != nil {
 			return err
 		}
 		seconds = time.Since(began).Seconds()
-		return r.awaitCompactions(ctx)
+		return r.AwaitCompactions(ctx)
 	})
 	if err != nil {
 		return err
 	}
 
-	peak, _ := r.peakMiB(1)
-	r.row("%s\t%d\t%.1f\t%.1f\t%.0f\t%d\t", job.name, job.keys, seconds,
-		s.increase("process_cpu_seconds_total")+r.exitedCPU.Seconds(), float64(job.keys)/seconds, peak)
+	peak, _ := r.PeakMiB(1)
+	r.Row("%s\t%d\t%.1f\t%.1f\t%.0f\t%d\t", job.name, job.keys, seconds,
+		s.Increase("process_cpu_seconds_total")+r.exitedCPU.Seconds(), float64(job.keys)/seconds, peak)
 	return nil
 }

@@ -2,12 +2,10 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -16,6 +14,7 @@ import (
 	"starling/internal/sleep"
 	"starling/tools/fault"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -37,16 +36,16 @@ var cartFaults = []cartFault{
 
 // cartAvailability measures the share of carts that stay writable, and the latency of their edits,
 // while several of five nodes fail. It uses the Go client with its default settings.
-func cartAvailability(b *bench, f *flag.FlagSet) func(context.Context) error {
+func cartAvailability(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	var names []string
 	for _, c := range cartFaults {
 		names = append(names, c.name)
 	}
 
-	t := &tailBench{bench: b}
+	t := &tailBench{Bench: b}
 	chosen := choiceList(f, "faults", names, "the faults")
 	rounds := f.Int("rounds", 3, "measurements of each fault")
-	durationVar(f, &t.duration, "duration", 10*time.Second,
+	harness.DurationVar(f, &t.duration, "duration", 10*time.Second,
 		"length of a measurement; its fault begins after a tenth of that time")
 	f.IntVar(&t.rate, "rate", 300, "edits per second")
 
@@ -54,10 +53,10 @@ func cartAvailability(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if t.duration < time.Second || min(t.rate, *rounds) < 1 {
 			return errors.New("-duration must be at least 1s, and -rate and -rounds at least 1")
 		}
-		if err := t.startNodes(ctx, tailNodes, durability("sync"), lab.RigEnv); err != nil {
+		if err := t.StartNodes(ctx, tailNodes, harness.Durability("sync"), lab.RigEnv); err != nil {
 			return err
 		}
-		if err := lab.Declare(ctx, t.endpoint(1), cartBucket, "map"); err != nil {
+		if err := lab.Declare(ctx, t.Endpoint(1), harness.CartBucket, "map"); err != nil {
 			return err
 		}
 
@@ -65,19 +64,19 @@ func cartAvailability(b *bench, f *flag.FlagSet) func(context.Context) error {
 		for round := range *rounds {
 			for _, name := range *chosen {
 				lab.Logf("round %d: %s", round+1, name)
-				trial := &cartTrial{tailBench: t, prefix: fmt.Sprint(name, "-", round, "-")}
-				if err := trial.run(ctx, cartFaults[slices.Index(names, name)]); err != nil {
+				trial := &cartTrial{tailBench: t}
+				if err := trial.run(ctx, cartFaults[slices.Index(names, name)], round); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}
 				trials[name] = append(trials[name], trial)
 			}
 		}
 
-		b.row("FAULT\tEDITS\tCARTS WRITABLE %%\tCARTS WRONG\tP50 MS\tP99.9 MS\tWORST P99.9 MS\t")
+		b.Row("FAULT\tEDITS\tCARTS WRITABLE %%\tCARTS WRONG\tP50 MS\tP99.9 MS\tWORST P99.9 MS\t")
 		for _, name := range *chosen {
-			reportCarts(&b.report, name, trials[name])
+			reportCarts(&b.Report, name, trials[name])
 		}
-		b.note("A cart is writable if none of its edits failed. Latencies are the medians of the rounds.")
+		b.Note("A cart is writable if none of its edits failed. Latencies are the medians of the rounds.")
 		return nil
 	}
 }
@@ -85,23 +84,18 @@ func cartAvailability(b *bench, f *flag.FlagSet) func(context.Context) error {
 // cartTrial is one measurement, whose carts have a key prefix of their own.
 type cartTrial struct {
 	*tailBench
-	prefix string
-	client *client.Client
-
-	mu sync.Mutex
-	// acknowledged and failed count the edits of each cart. They have no entries of zero.
-	acknowledged, failed map[string]int
-
+	*harness.Carts
 	seconds []float64 // The sorted latencies of all edits.
-	wrong   int       // The number of carts with a wrong quantity after the fault.
 }
 
-func (t *cartTrial) run(ctx context.Context, c cartFault) (err error) {
-	if t.client, err = client.New(client.Options{Endpoints: t.Endpoints}); err != nil {
+func (t *cartTrial) run(ctx context.Context, c cartFault, round int) error {
+	shopper, err := client.New(client.Options{Endpoints: t.Endpoints})
+	if err != nil {
 		return err
 	}
-	defer t.client.Close()
+	defer shopper.Close()
 
+	t.Carts = t.NewCarts(shopper, fmt.Sprint(c.name, "-", round, "-"))
 	if err := t.createCarts(ctx); err != nil {
 		return err
 	}
@@ -112,7 +106,7 @@ func (t *cartTrial) run(ctx context.Context, c cartFault) (err error) {
 		if len(f.Nodes) > 0 {
 			injector.Go(func() error { return errors.Join(sleep.For(ctx, t.duration/10), t.Begin(ctx, f)) })
 		}
-	}, []tailCall{{"edit", t.addItem}})
+	}, []tailCall{{"edit", t.AddItem}})
 
 	// The fault ends only after the last edit has returned, so no edit succeeds by outlasting it.
 	if err = injector.Wait(); err == nil && len(f.Nodes) > 0 {
@@ -127,95 +121,33 @@ func (t *cartTrial) run(ctx context.Context, c cartFault) (err error) {
 	}
 	slices.Sort(t.seconds)
 
-	return t.checkQuantities(ctx)
+	return t.CheckQuantities(ctx)
 }
 
 func (t *cartTrial) createCarts(ctx context.Context) error {
-	t.acknowledged, t.failed = map[string]int{}, map[string]int{}
 	return load.ForEach(ctx, tailKeys, 4, func(ctx context.Context, i int) error {
-		return t.addItem(ctx, fmt.Sprint("k", i))
+		return t.AddItem(ctx, fmt.Sprint("k", i))
 	})
-}
-
-func (t *cartTrial) addItem(ctx context.Context, key string) error {
-	_, err := t.client.Patch(ctx, cartBucket, t.prefix+key, client.Increment("/milk", 1))
-
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	if err == nil {
-		t.acknowledged[key]++
-		return nil
-	}
-
-	if len(t.failed) == 0 {
-		t.note("%s: the first edit that failed: %v", t.prefix+key, err)
-	}
-	t.failed[key]++
-	return err
-}
-
-var errWrongQuantity = errors.New("a cart has a wrong quantity")
-
-// checkQuantities sets t.wrong. It gives the nodes a minute to deliver their hints. Each
-// acknowledged edit must then count once, and each failed edit at most once.
-func (t *cartTrial) checkQuantities(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-
-	err := lab.Until(limited, time.Second, func(context.Context) error {
-		t.wrong = 0
-		for key, want := range t.acknowledged {
-			got, err := t.readQuantity(ctx, key)
-			if err != nil {
-				return err
-			}
-			if got < want || got > want+t.failed[key] {
-				t.wrong++
-			}
-		}
-
-		if t.wrong > 0 {
-			return errWrongQuantity
-		}
-		return nil
-	})
-
-	if errors.Is(err, errWrongQuantity) {
-		return ctx.Err()
-	}
-	return err
-}
-
-func (t *cartTrial) readQuantity(ctx context.Context, key string) (int, error) {
-	v, err := t.client.Get(ctx, cartBucket, t.prefix+key, nil)
-	if err != nil {
-		return 0, err
-	}
-
-	var cart struct{ Milk int }
-	err = json.Unmarshal(v.Data, &cart)
-	return cart.Milk, err
 }
 
 // reportCarts adds the row of one fault.
-func reportCarts(r *report, name string, trials []*cartTrial) {
+func reportCarts(r *harness.Report, name string, trials []*cartTrial) {
 	var edits, unwritable, wrong int
 	var medians, tails []float64
 	for _, t := range trials {
 		n := len(t.seconds)
 		edits += n
-		unwritable += len(t.failed)
-		wrong += t.wrong
+		unwritable += len(t.Failed)
+		wrong += t.Wrong
 		medians = append(medians, 1000*t.seconds[n/2])
 		tails = append(tails, 1000*t.seconds[n*999/1000])
 	}
 
 	writable := 100 - 100*float64(unwritable)/float64(len(trials)*tailKeys)
-	r.row("%s\t%d\t%.1f\t%d\t%.1f\t%.0f\t%.0f\t",
+	r.Row("%s\t%d\t%.1f\t%d\t%.1f\t%.0f\t%.0f\t",
 		name, edits, writable, wrong, load.Median(medians), load.Median(tails), slices.Max(tails))
 
 	if unwritable+wrong > 0 {
-		r.recordMiss("%s: %d carts had a failed edit and %d a wrong quantity, wanted none", name, unwritable, wrong)
+		r.RecordMiss("%s: %d carts had a failed edit and %d a wrong quantity, wanted none", name, unwritable, wrong)
 	}
 }

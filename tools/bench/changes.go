@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -24,62 +25,62 @@ const (
 
 // feedCost compares puts to a bucket with a change feed, with and without a reader, to puts to an
 // ordinary bucket of the same cluster. It then measures how soon a reader receives a change.
-func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
+func feedCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 15)
 	return func(ctx context.Context) error {
-		plain := standardTraffic(opUpdate)
-		journaled := standardTraffic(opUpdate)
-		journaled.hasFeed = true
+		plain := harness.StandardTraffic(harness.OpUpdate)
+		journaled := harness.StandardTraffic(harness.OpUpdate)
+		journaled.HasFeed = true
 		if err := r.prepare(ctx, plain, b); err != nil {
 			return err
 		}
 
-		c, err := b.dial()
+		c, err := b.Dial()
 		if err != nil {
 			return err
 		}
 		defer c.Close()
 
-		if _, err := c.CreateBucket(ctx, journaled.bucket(), client.BucketProperties{Changes: time.Hour}); err != nil {
+		if _, err := c.CreateBucket(ctx, journaled.Bucket(), client.BucketProperties{Changes: time.Hour}); err != nil {
 			return err
 		}
-		if err := b.fill(ctx, journaled); err != nil {
+		if err := b.Fill(ctx, journaled); err != nil {
 			return err
 		}
 
 		var maxLag float64
-		trials, err := alternate(r, 3, func(i int) (trialResult, error) {
+		trials, err := alternate(r, 3, func(i int) (harness.TrialResult, error) {
 			if i == 2 {
-				stop, err := followFromNow(ctx, c, journaled.bucket(), func(e client.FeedEvent) {
+				stop, err := followFromNow(ctx, c, journaled.Bucket(), func(e client.FeedEvent) {
 					if e.Type == client.FeedCheckpoint {
 						maxLag = max(maxLag, e.Checkpoint.LagSeconds)
 					}
 				})
 				if err != nil {
-					return trialResult{}, err
+					return harness.TrialResult{}, err
 				}
 				defer stop()
 			}
 
-			return b.drive(ctx, []traffic{plain, journaled, journaled}[i], r.length)
+			return b.Drive(ctx, []harness.Traffic{plain, journaled, journaled}[i], r.length)
 		})
 		if err != nil {
 			return err
 		}
 
-		b.row("PUTS\t%sOVER NO FEED (QUARTILES)\t", trialHeadings)
-		b.row("no feed\t%v\t", medianOf(trials[0]))
+		b.Row("PUTS\t%sOVER NO FEED (QUARTILES)\t", harness.TrialHeadings)
+		b.Row("no feed\t%v\t", harness.MedianOf(trials[0]))
 		ratio, text := speedup(trials[1], trials[0])
-		b.row("a feed without a reader\t%v%s\t", medianOf(trials[1]), text)
+		b.Row("a feed without a reader\t%v%s\t", harness.MedianOf(trials[1]), text)
 		_, text = speedup(trials[2], trials[0])
-		b.row("a feed with one reader\t%v%s\t", medianOf(trials[2]), text)
-		b.note("During the trials, the reader was at most %.2f s behind.", maxLag)
+		b.Row("a feed with one reader\t%v%s\t", harness.MedianOf(trials[2]), text)
+		b.Note("During the trials, the reader was at most %.2f s behind.", maxLag)
 		if ratio < goalJournalRatio {
-			b.recordMiss("a bucket with a journal has %.2f of the rate of puts, wanted %.2f",
+			b.RecordMiss("a bucket with a journal has %.2f of the rate of puts, wanted %.2f",
 				ratio, goalJournalRatio)
 		}
 
-		return b.measureFeedDelay(ctx, c, journaled)
+		return measureFeedDelay(ctx, b, c, journaled)
 	}
 }
 
@@ -115,13 +116,13 @@ func followFromNow(
 // measureFeedDelay writes new keys at a fixed rate, and reports how long after its acknowledgement
 // each reaches a reader. A change that is delivered before its writer has the response counts as no
 // delay.
-func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffic) error {
+func measureFeedDelay(ctx context.Context, b *harness.Bench, c *client.Client, t harness.Traffic) error {
 	var mu sync.Mutex
 	acknowledged := map[string]time.Time{}
 	delivered := map[string]time.Time{}
 	throughs := make(chan time.Time, 1)
 
-	stop, err := followFromNow(ctx, c, t.bucket(), func(e client.FeedEvent) {
+	stop, err := followFromNow(ctx, c, t.Bucket(), func(e client.FeedEvent) {
 		mu.Lock()
 		defer mu.Unlock()
 		if e.Type == client.FeedCheckpoint && len(throughs) == 0 {
@@ -135,11 +136,11 @@ func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffi
 	}
 	defer stop()
 
-	value := t.values()
-	engine := load.Engine{Workers: t.connections, Rate: delayRate, Duration: 20 * time.Second}
+	value := t.Values()
+	engine := load.Engine{Workers: t.Connections, Rate: delayRate, Duration: 20 * time.Second}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 		key := "timed-" + strconv.FormatInt(s.Start.UnixNano(), 36)
-		_, err := c.Put(ctx, t.bucket(), key, value(), nil)
+		_, err := c.Put(ctx, t.Bucket(), key, value(), nil)
 		mu.Lock()
 		defer mu.Unlock()
 		acknowledged[key] = time.Now()
@@ -171,13 +172,13 @@ func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffi
 
 	slices.Sort(delays)
 	p50 := delays[len(delays)/2]
-	b.note(
+	b.Note(
 		"At %d puts a second, %d changes were delivered %s ms after their acknowledgement in the median, "+
 			"and %s ms at the 99th percentile.",
 		delayRate, len(delays), ms(p50), ms(delays[len(delays)*99/100]))
 
 	if p50 >= goalFeedDelay {
-		b.recordMiss("the median delay of a change is %s ms, wanted less than %s", ms(p50), ms(goalFeedDelay))
+		b.RecordMiss("the median delay of a change is %s ms, wanted less than %s", ms(p50), ms(goalFeedDelay))
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -36,23 +37,23 @@ type costCaller func(call string, callers int, d time.Duration) (perSecond, cpuM
 // clientCost measures the rate and the CPU time of calls through each library. Python and
 // TypeScript are compared with redis-py and ioredis on the same nodes, and Go with itself without
 // shared requests.
-func clientCost(b *bench, f *flag.FlagSet) func(context.Context) error {
+func clientCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 3)
 	languages := choiceList(f, "clients", []string{"python", "typescript", "go"}, "the libraries")
 
 	return func(ctx context.Context) error {
-		if err := b.startNodes(ctx, 3, durability("sync"), "REDIS=1"); err != nil {
+		if err := b.StartNodes(ctx, 3, harness.Durability("sync"), "REDIS=1"); err != nil {
 			return err
 		}
 		for bucket, mode := range map[string]string{"sessions": "lww", "carts": "map", "redis": "redis"} {
-			if err := lab.Declare(ctx, b.endpoint(1), bucket, mode); err != nil {
+			if err := lab.Declare(ctx, b.Endpoint(1), bucket, mode); err != nil {
 				return err
 			}
 		}
 
-		b.row("CLIENT\tAT ONCE\tCALL\tPER SECOND\tCLIENT µs\tNODES µs\tOF THE PEER\t")
+		b.Row("CLIENT\tAT ONCE\tCALL\tPER SECOND\tCLIENT µs\tNODES µs\tOF THE PEER\t")
 		for _, language := range *languages {
-			if err := b.measureClient(ctx, r, language); err != nil {
+			if err := measureClient(ctx, b, r, language); err != nil {
 				return fmt.Errorf("%s: %w", language, err)
 			}
 		}
@@ -60,7 +61,7 @@ func clientCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-func (b *bench) measureClient(ctx context.Context, r *rounds, language string) error {
+func measureClient(ctx context.Context, b *harness.Bench, r *rounds, language string) error {
 	ctx, cancel := context.WithCancel(ctx) // It ends the script.
 	defer cancel()
 
@@ -70,7 +71,7 @@ func (b *bench) measureClient(ctx context.Context, r *rounds, language string) e
 		peers["edit"], calls = "peer-edit", append(calls, "peer-edit")
 	}
 
-	caller, err := b.startCostCaller(ctx, language)
+	caller, err := startCostCaller(ctx, b, language)
 	if err != nil {
 		return err
 	}
@@ -80,7 +81,7 @@ func (b *bench) measureClient(ctx context.Context, r *rounds, language string) e
 		for round := range r.count + 1 { // The first round writes the keys, and warms up the compilers.
 			for _, call := range calls {
 				var rate, cpu float64
-				s, err := b.measureRequests(ctx, func() (err error) {
+				s, err := b.MeasureRequests(ctx, func() (err error) {
 					rate, cpu, err = caller(call, callers, r.length)
 					return err
 				})
@@ -89,7 +90,7 @@ func (b *bench) measureClient(ctx context.Context, r *rounds, language string) e
 				}
 
 				if round > 0 {
-					perCall := s.increase("process_cpu_seconds_total") * 1e6 / (rate * r.length.Seconds())
+					perCall := s.Increase("process_cpu_seconds_total") * 1e6 / (rate * r.length.Seconds())
 					rates[call], own[call] = append(rates[call], rate), append(own[call], cpu)
 					nodes[call] = append(nodes[call], perCall)
 				}
@@ -101,7 +102,7 @@ func (b *bench) measureClient(ctx context.Context, r *rounds, language string) e
 			if peer, ok := peers[call]; ok {
 				ratio = fmt.Sprintf("%.2f", rate/load.Median(rates[peer]))
 			}
-			b.row("%s\t%d\t%s\t%.0f\t%.0f\t%.0f\t%s\t",
+			b.Row("%s\t%d\t%s\t%.0f\t%.0f\t%.0f\t%s\t",
 				language, callers, call, rate, load.Median(own[call]), load.Median(nodes[call]), ratio)
 		}
 	}
@@ -110,17 +111,17 @@ func (b *bench) measureClient(ctx context.Context, r *rounds, language string) e
 }
 
 // startCostCaller returns a caller that lasts until ctx ends.
-func (b *bench) startCostCaller(ctx context.Context, language string) (costCaller, error) {
-	args := pythonCommand(pythonCostCaller)
+func startCostCaller(ctx context.Context, b *harness.Bench, language string) (costCaller, error) {
+	args := harness.PythonCommand(pythonCostCaller)
 	switch language {
 	case "go":
-		return b.goCostCaller(ctx)
+		return goCostCaller(ctx, b)
 	case "typescript":
-		args = nodeCommand(typescriptCostCaller)
+		args = harness.NodeCommand(typescriptCostCaller)
 	}
 
-	args = append(args, strings.Join(b.Endpoints, ","), fmt.Sprint(b.base+13), fmt.Sprint(costKeys))
-	cmd := callerCommand(ctx, args...)
+	args = append(args, strings.Join(b.Endpoints, ","), fmt.Sprint(b.Base+13), fmt.Sprint(costKeys))
+	cmd := harness.CallerCommand(ctx, args...)
 
 	stdin, inErr := cmd.StdinPipe()
 	stdout, outErr := cmd.StdoutPipe()
@@ -139,7 +140,7 @@ func (b *bench) startCostCaller(ctx context.Context, language string) (costCalle
 	}, nil
 }
 
-func (b *bench) goCostCaller(ctx context.Context) (costCaller, error) {
+func goCostCaller(ctx context.Context, b *harness.Bench) (costCaller, error) {
 	calls := map[string]func(key string) error{}
 	value := []byte(strings.Repeat("x", 200))
 

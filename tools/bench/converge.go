@@ -18,6 +18,7 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -30,6 +31,9 @@ const (
 	goalThroughput = 0.95  // throughput relative to a cluster without anti-entropy
 )
 
+// outgoingLabel is the metric label that selects outgoing traffic.
+const outgoingLabel = `direction="out"`
+
 const (
 	convergeBucket  = "converge"
 	convergeTimeout = 5 * time.Minute // maximum wait for convergence
@@ -39,7 +43,6 @@ const (
 
 // The metrics that this scenario reads.
 const (
-	shippedKeys  = "starling_antientropy_shipped_keys_total" // counts only exchanges that the node initiated
 	shippedBytes = "starling_antientropy_shipped_bytes_total"
 	sentBytes    = "starling_rpc_bytes_total" // with `direction="out"`
 	cpuSeconds   = "process_cpu_seconds_total"
@@ -55,7 +58,7 @@ const (
 // The byte counts include all traffic between nodes: comparisons, objects, cluster maps and pings.
 // Each mode therefore also measures an idle period and subtracts it.
 type convergeBench struct {
-	*bench
+	*harness.Bench
 	keys, valueBytes, changed int
 	quiet, idle               time.Duration
 	million                   bool
@@ -66,16 +69,16 @@ type convergeBench struct {
 	client *client.Client
 }
 
-func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
-	c := convergeBench{bench: b}
+func converge(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	c := convergeBench{Bench: b}
 	f.IntVar(&c.keys, "keys", 200_000, "total number of keys")
 	f.IntVar(&c.valueBytes, "value-bytes", 100, "size of a value in bytes")
 	f.IntVar(&c.changed, "changed", 1000, "number of the stopped node's keys that change while it is down")
-	durationVar(f, &c.quiet, "quiet", 30*time.Second, "time without client requests after the node returns")
-	durationVar(f, &c.idle, "idle", time.Minute, "length of the idle period measured after convergence")
+	harness.DurationVar(f, &c.quiet, "quiet", 30*time.Second, "time without client requests after the node returns")
+	harness.DurationVar(f, &c.idle, "idle", time.Minute, "length of the idle period measured after convergence")
 	f.BoolVar(&c.million, "million", false, "measure the repair of one key among many instead")
 	f.IntVar(&c.millionKeys, "million-keys", 1_000_000, "with -million: number of keys")
-	durationVar(f, &c.interval, "interval", 10*time.Second, "with -million: length of each measurement window")
+	harness.DurationVar(f, &c.interval, "interval", 10*time.Second, "with -million: length of each measurement window")
 	f.IntVar(&c.pairs, "pairs", 0,
 		"instead, measure this many pairs of windows with and without exchanges (at least 20)")
 
@@ -95,9 +98,9 @@ func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
 // anti-entropy can repair differences. Writes are not synced individually by default, because that
 // would only slow down the initial load.
 func (c *convergeBench) begin(ctx context.Context, nodes, keys int, settings ...string) (err error) {
-	settings = append(settings, durability("interval"), "STARLING_REPLICAS=3",
+	settings = append(settings, harness.Durability("interval"), "STARLING_REPLICAS=3",
 		"STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false")
-	if err := c.startNodes(ctx, nodes, settings...); err != nil {
+	if err := c.StartNodes(ctx, nodes, settings...); err != nil {
 		return err
 	}
 	if c.client, err = client.New(client.Options{Endpoints: c.Endpoints, Timeout: time.Minute}); err != nil {
@@ -105,12 +108,10 @@ func (c *convergeBench) begin(ctx context.Context, nodes, keys int, settings ...
 	}
 
 	lab.Logf("putting %d keys of %d bytes", keys, c.valueBytes)
-	return inBatches(ctx, c.client, convergeBucket, keys, func(i int) client.Op {
-		return client.Op{Kind: client.OpPut, Key: keyName(i), Data: c.value(keyName(i), "old")}
+	return harness.InBatches(ctx, c.client, convergeBucket, keys, func(i int) client.Op {
+		return client.Op{Kind: client.OpPut, Key: harness.KeyName(i), Data: c.value(harness.KeyName(i), "old")}
 	})
 }
-
-func keyName(i int) string { return fmt.Sprintf("key%08d", i) }
 
 // value returns a value that is unique to key and text.
 func (c *convergeBench) value(key, text string) []byte {
@@ -167,19 +168,19 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 	}
 
 	var equal time.Time // when all replica pairs were first reported equal
-	var repair span
+	var repair harness.Span
 	for equal.IsZero() || time.Since(back) < c.quiet {
 		if time.Since(back) > convergeTimeout {
 			return fmt.Errorf("replicas still differ %v after the node returned", convergeTimeout)
 		}
 
-		now, err := c.read(ctx, 0)
+		now, err := c.ScrapeAll(ctx, 0)
 		if err != nil {
 			return err
 		}
 
-		repair = span{before, now, time.Since(back)}
-		if now.sum(openPairs) == 0 && equal.IsZero() {
+		repair = harness.Span{Before: before, After: now, Took: time.Since(back)}
+		if now.Sum(openPairs) == 0 && equal.IsZero() {
 			equal = time.Now()
 		}
 		if err := sleep.For(ctx, time.Second); err != nil {
@@ -193,7 +194,7 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 	}
 
 	lab.Logf("replicas are equal; measuring an idle period of %v", c.idle)
-	idle, err := c.measureSpan(ctx, c.idle)
+	idle, err := c.MeasureSpan(ctx, c.idle)
 	if err != nil {
 		return err
 	}
@@ -203,40 +204,40 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 		return err
 	}
 
-	c.addMeasurement("keys, bytes of a value, changed", "%d, %d, %d", c.keys, c.valueBytes, len(changed))
-	c.checkGoal(meter.Converged, "all pairs proven", "all", "%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
+	c.AddMeasurement("keys, bytes of a value, changed", "%d, %d, %d", c.keys, c.valueBytes, len(changed))
+	c.CheckGoal(meter.Converged, "all pairs proven", "all", "%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
 	took := equal.Sub(back).Seconds()
-	c.checkGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds),
+	c.CheckGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds),
 		"%.1f", took)
-	c.checkGoal(int(repair.increase(shippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d",
+	c.CheckGoal(int(repair.Increase(harness.ShippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d",
 		len(changed)),
-		"%.0f", repair.increase(shippedKeys))
-	c.checkGoal(wrong == 0, "changed keys missing on the node", "0", "%d", wrong)
+		"%.0f", repair.Increase(harness.ShippedKeys))
+	c.CheckGoal(wrong == 0, "changed keys missing on the node", "0", "%d", wrong)
 	c.reportCost(repair, idle)
 	return nil
 }
 
 // reportCost compares the bytes sent during a repair with the size of the repaired objects.
-func (c *convergeBench) reportCost(repair, idle span) {
-	objects := repair.increase(shippedBytes)
-	sent := repair.increase(sentBytes, outgoingLabel)
-	idleRate := idle.increase(sentBytes, outgoingLabel) / idle.took.Seconds()
-	extra := sent - idleRate*repair.took.Seconds()
+func (c *convergeBench) reportCost(repair, idle harness.Span) {
+	objects := repair.Increase(shippedBytes)
+	sent := repair.Increase(sentBytes, outgoingLabel)
+	idleRate := idle.Increase(sentBytes, outgoingLabel) / idle.Took.Seconds()
+	extra := sent - idleRate*repair.Took.Seconds()
 	ratio := extra / max(objects, 1)
-	c.addMeasurement("size of shipped objects, with keys and vectors", "%s", kib(objects))
-	c.addMeasurement("bytes sent by all nodes during the repair", "%s in %.1f s", kib(sent), repair.took.Seconds())
-	c.addMeasurement("bytes above the idle baseline", "%s", kib(extra))
-	c.checkGoal(ratio < goalRatio, "ratio of those bytes to the object size",
+	c.AddMeasurement("size of shipped objects, with keys and vectors", "%s", kib(objects))
+	c.AddMeasurement("bytes sent by all nodes during the repair", "%s in %.1f s", kib(sent), repair.Took.Seconds())
+	c.AddMeasurement("bytes above the idle baseline", "%s", kib(extra))
+	c.CheckGoal(ratio < goalRatio, "ratio of those bytes to the object size",
 		fmt.Sprintf("< %.0f", goalRatio), "%.2f", ratio)
-	c.addMeasurement("RPCs above the idle baseline", "%s", formatExtraRequests(repair, idle))
-	c.addMeasurement("idle: bytes per second sent by all nodes", "%s", kib(idleRate))
-	c.checkGoal(idle.increase(shippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v",
-		idle.increase(shippedKeys), c.idle)
+	c.AddMeasurement("RPCs above the idle baseline", "%s", formatExtraRequests(repair, idle))
+	c.AddMeasurement("idle: bytes per second sent by all nodes", "%s", kib(idleRate))
+	c.CheckGoal(idle.Increase(harness.ShippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v",
+		idle.Increase(harness.ShippedKeys), c.idle)
 
-	for i := range idle.after {
-		alone := span{idle.before[i : i+1], idle.after[i : i+1], idle.took}
-		c.addMeasurement(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core",
-			100*alone.increase(cpuSeconds)/idle.took.Seconds())
+	for i := range idle.After {
+		alone := harness.Span{Before: idle.Before[i : i+1], After: idle.After[i : i+1]}
+		c.AddMeasurement(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core",
+			100*alone.Increase(cpuSeconds)/idle.Took.Seconds())
 	}
 }
 
@@ -244,11 +245,12 @@ func (c *convergeBench) reportCost(repair, idle span) {
 func (c *convergeBench) ownedBy(ctx context.Context, node int) (keys []string, err error) {
 	for i := 0; i < c.keys && len(keys) < c.changed; i++ {
 		var placement struct{ Owners []string }
-		if err := lab.GetJSON(ctx, c.endpoint(node)+"/v1/ring/"+convergeBucket+"/"+keyName(i), &placement); err != nil {
+		url := c.Endpoint(node) + "/v1/ring/" + convergeBucket + "/" + harness.KeyName(i)
+		if err := lab.GetJSON(ctx, url, &placement); err != nil {
 			return nil, err
 		}
 		if slices.Contains(placement.Owners, fmt.Sprint("n", node)) {
-			keys = append(keys, keyName(i))
+			keys = append(keys, harness.KeyName(i))
 		}
 	}
 
@@ -268,7 +270,7 @@ func (c *convergeBench) awaitProven(ctx context.Context) error {
 	since := time.Now()
 	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		until := time.Since(since).Seconds()
-		all, err := c.read(ctx, 0)
+		all, err := c.ScrapeAll(ctx, 0)
 		if err != nil {
 			return err
 		}
@@ -285,12 +287,12 @@ func (c *convergeBench) awaitProven(ctx context.Context) error {
 
 // awaitDetectedDown waits until the other nodes have detected that the given node is down. Until
 // then, they still report its replicas as equal to their own, based on earlier comparisons.
-func (c *convergeBench) awaitDetectedDown(ctx context.Context, down int) (live snapshot, err error) {
+func (c *convergeBench) awaitDetectedDown(ctx context.Context, down int) (live harness.Snapshot, err error) {
 	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
 
 	err = lab.Until(ctx, time.Second, func(ctx context.Context) error {
-		if live, err = c.read(ctx, down); err != nil {
+		if live, err = c.ScrapeAll(ctx, down); err != nil {
 			return err
 		}
 		for i, m := range live {
@@ -309,7 +311,7 @@ func (c *convergeBench) countWrong(ctx context.Context, node int, keys []string)
 	var wrong atomic.Int64
 	err := load.ForEach(ctx, len(keys), 32, func(ctx context.Context, i int) error {
 		got, err := lab.Do(ctx, http.MethodGet,
-			c.endpoint(node)+"/v1/buckets/"+convergeBucket+"/keys/"+keys[i]+"?consistency=one", "")
+			c.Endpoint(node)+"/v1/buckets/"+convergeBucket+"/keys/"+keys[i]+"?consistency=one", "")
 		if errors.Is(err, context.Canceled) {
 			return err
 		}
@@ -338,8 +340,8 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 			return err
 		}
 
-		lab.Logf("initial round: %.0f objects shipped", measured.increase(shippedKeys))
-		if measured.increase(shippedKeys) == 0 {
+		lab.Logf("initial round: %.0f objects shipped", measured.Increase(harness.ShippedKeys))
+		if measured.Increase(harness.ShippedKeys) == 0 {
 			break
 		}
 		if round == firstRounds {
@@ -351,7 +353,7 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 	if err := c.Node(ctx, "stop", node); err != nil {
 		return err
 	}
-	if err := c.overwrite(ctx, keyName(c.millionKeys/2)); err != nil {
+	if err := c.overwrite(ctx, harness.KeyName(c.millionKeys/2)); err != nil {
 		return err
 	}
 	if err := c.Node(ctx, "start", node); err != nil {
@@ -360,7 +362,7 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 
 	err := lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		var meter client.Convergence
-		err := lab.GetJSON(ctx, c.endpoint(1)+"/v1/convergence?pairs=false", &meter)
+		err := lab.GetJSON(ctx, c.Endpoint(1)+"/v1/convergence?pairs=false", &meter)
 		if err == nil && len(meter.Unreachable) > 0 {
 			err = fmt.Errorf("n1 cannot reach %v", meter.Unreachable)
 		}
@@ -396,28 +398,28 @@ func (c *convergeBench) measureWindows(ctx context.Context) error {
 	}
 
 	repair := costOf(one)
-	c.addMeasurement("keys, bytes of a value", "%d, %d", c.millionKeys, c.valueBytes)
-	c.checkGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair",
+	c.AddMeasurement("keys, bytes of a value", "%d, %d", c.millionKeys, c.valueBytes)
+	c.CheckGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair",
 		"1, 0", "%.0f, %.0f", repair.shipped, idle.shipped)
 
 	within := func(description string, extra cost) {
 		sent, cpu := repair.sent-extra.sent, repair.cpu-extra.cpu
-		c.checkGoal(sent < goalBytes, "bytes of "+description, "< "+kib(goalBytes), "%s", kib(sent))
-		c.checkGoal(cpu < goalCPU, "CPU seconds of "+description, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
+		c.CheckGoal(sent < goalBytes, "bytes of "+description, "< "+kib(goalBytes), "%s", kib(sent))
+		c.CheckGoal(cpu < goalCPU, "CPU seconds of "+description, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
 	}
 
 	within("the repair, relative to comparing equal replicas", idle)
 	within("comparison and repair, relative to no comparison", quiet)
-	c.addMeasurement("interval with all compared and equal", "%s, %.2f CPU seconds", kib(idle.sent), idle.cpu)
-	c.addMeasurement("interval with nothing compared", "%s, %.2f CPU seconds", kib(quiet.sent), quiet.cpu)
+	c.AddMeasurement("interval with all compared and equal", "%s, %.2f CPU seconds", kib(idle.sent), idle.cpu)
+	c.AddMeasurement("interval with nothing compared", "%s, %.2f CPU seconds", kib(quiet.sent), quiet.cpu)
 	return nil
 }
 
 // cost is the resource use of all nodes during one window.
 type cost struct{ shipped, sent, cpu float64 }
 
-func costOf(s span) cost {
-	return cost{s.increase(shippedKeys), s.increase(sentBytes, outgoingLabel), s.increase(cpuSeconds)}
+func costOf(s harness.Span) cost {
+	return cost{s.Increase(harness.ShippedKeys), s.Increase(sentBytes, outgoingLabel), s.Increase(cpuSeconds)}
 }
 
 // baseline measures several windows. It returns the median bytes and CPU time, and the total number
@@ -442,19 +444,19 @@ func (c *convergeBench) baseline(ctx context.Context, compare bool) (cost, error
 
 // window measures one interval. If compare is set, it first requests a comparison of every replica
 // pair.
-func (c *convergeBench) window(ctx context.Context, compare bool) (span, error) {
+func (c *convergeBench) window(ctx context.Context, compare bool) (harness.Span, error) {
 	if !compare {
-		return c.measureSpan(ctx, c.interval)
+		return c.MeasureSpan(ctx, c.interval)
 	}
 
-	before, err := c.read(ctx, 0)
+	before, err := c.ScrapeAll(ctx, 0)
 	if err != nil {
-		return span{}, err
+		return harness.Span{}, err
 	}
 	if _, err := c.client.Repair(ctx, nil); err != nil {
-		return span{}, err
+		return harness.Span{}, err
 	}
-	return c.finishSpan(ctx, before, c.interval)
+	return c.FinishSpan(ctx, before, c.interval)
 }
 
 // measurePairs runs BenchmarkExchangeCost, which alternates windows with and without exchanges on
@@ -478,13 +480,13 @@ func (c *convergeBench) measurePairs(ctx context.Context) error {
 		return fmt.Errorf("benchmark output has no throughput-ratio: %s", text)
 	}
 
-	c.checkGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges",
+	c.CheckGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges",
 		fmt.Sprintf(">= %.2f", goalThroughput),
 		"%.4f", ratio)
 
-	c.addMeasurement("interquartile range of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
-	c.addMeasurement("requests per second without exchanges", "%.0f", found["req/s"])
-	c.addMeasurement("comparisons per second with exchanges", "%.0f", found["comparisons/s"])
+	c.AddMeasurement("interquartile range of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
+	c.AddMeasurement("requests per second without exchanges", "%.0f", found["req/s"])
+	c.AddMeasurement("comparisons per second with exchanges", "%.0f", found["comparisons/s"])
 	return nil
 }
 
@@ -509,9 +511,9 @@ func benchmarkMetrics(text, name string) map[string]float64 {
 
 // formatExtraRequests returns the number of extra RPCs, by method, that the nodes sent during the
 // busy interval compared with the idle interval.
-func formatExtraRequests(busy, idle span) string {
+func formatExtraRequests(busy, idle harness.Span) string {
 	methods := make(map[string]bool)
-	for _, m := range busy.after {
+	for _, m := range busy.After {
 		for series := range m {
 			if lab.MatchesSeries(series, rpcRequests) {
 				_, rest, _ := strings.Cut(series, `method="`)
@@ -524,8 +526,8 @@ func formatExtraRequests(busy, idle span) string {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(methods)) {
 		labels := []string{`method="` + name + `"`, `side="client"`, `result="ok"`}
-		n := busy.increase(rpcRequests, labels...) -
-			idle.increase(rpcRequests, labels...)*busy.took.Seconds()/idle.took.Seconds()
+		n := busy.Increase(rpcRequests, labels...) -
+			idle.Increase(rpcRequests, labels...)*busy.Took.Seconds()/idle.Took.Seconds()
 		if n >= 1 {
 			list = append(list, fmt.Sprintf("%s %.0f", name, n))
 		}

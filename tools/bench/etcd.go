@@ -18,58 +18,59 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 // compareEtcd compares a linearizable bucket with strict quorums and with etcd, in alternating
 // trials.
-func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
+func compareEtcd(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 9)
 	program := f.String("etcd", "etcd", "path of the etcd `executable`")
 	return func(ctx context.Context) error {
-		members, stop, err := b.startEtcd(ctx, *program)
+		members, stop, err := startEtcd(ctx, b, *program)
 		defer stop()
 		if err != nil {
 			return err
 		}
 
-		strict, agreed := standardTraffic(opUpdate), standardTraffic(opUpdate)
-		strict.query = "?sloppy=false"
-		agreed.mode = "linearizable"
+		strict, agreed := harness.StandardTraffic(harness.OpUpdate), harness.StandardTraffic(harness.OpUpdate)
+		strict.Query = "?sloppy=false"
+		agreed.Mode = "linearizable"
 		if err := r.prepare(ctx, strict, b); err != nil {
 			return err
 		}
 
-		declareErr := lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode)
-		if err := errors.Join(declareErr, b.fill(ctx, agreed)); err != nil {
+		declareErr := lab.Declare(ctx, b.Endpoints[0], agreed.Bucket(), agreed.Mode)
+		if err := errors.Join(declareErr, b.Fill(ctx, agreed)); err != nil {
 			return err
 		}
 
 		// After this warm-up, most updates arrive at the node that last wrote the key.
-		if _, err := b.drive(ctx, agreed, r.warmUp); err != nil {
+		if _, err := b.Drive(ctx, agreed, r.warmUp); err != nil {
 			return err
 		}
 
-		b.row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", trialHeadings)
-		for _, op := range operations {
+		b.Row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", harness.TrialHeadings)
+		for _, op := range harness.Operations {
 			lab.Logf("measuring: %s", op)
-			strict.op, agreed.op = op, op
+			strict.Op, agreed.Op = op, op
 			trials, err := r.driveAlternately(ctx, contender{b, agreed}, contender{b, strict})
 			if err != nil {
 				return err
 			}
 
 			ratio, text := speedup(trials[0], trials[1])
-			b.row("%s\tstrict\t%v\t", op, medianOf(trials[1]))
-			b.row("%s\tlinearizable\t%v%s\t", op, medianOf(trials[0]), text)
-			if ratio < 0.5 && op != opGet {
-				b.recordMiss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
+			b.Row("%s\tstrict\t%v\t", op, harness.MedianOf(trials[1]))
+			b.Row("%s\tlinearizable\t%v%s\t", op, harness.MedianOf(trials[0]), text)
+			if ratio < 0.5 && op != harness.OpGet {
+				b.RecordMiss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
 			}
 		}
 
 		return errors.Join(
-			b.measureAgainstEtcd(ctx, r, members, agreed, opUpdate),
-			b.measureAgainstEtcd(ctx, r, members, agreed, opInsert),
+			measureAgainstEtcd(ctx, b, r, members, agreed, harness.OpUpdate),
+			measureAgainstEtcd(ctx, b, r, members, agreed, harness.OpInsert),
 		)
 	}
 }
@@ -77,19 +78,21 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 // measureAgainstEtcd drives both stores with net/http's client, which gRPC requires. Clients are
 // spread over the three nodes of each store. etcd is also measured in its best case, with all puts
 // sent to its leader, members[0].
-func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []string, t traffic, op operation) error {
+func measureAgainstEtcd(
+	ctx context.Context, b *harness.Bench, r *rounds, members []string, t harness.Traffic, op harness.Operation,
+) error {
 	lab.Logf("measuring against etcd: %s", op)
 	var h2c http.Protocols
 	h2c.SetUnencryptedHTTP2(true)
-	http1 := &http.Transport{MaxIdleConnsPerHost: t.connections}
+	http1 := &http.Transport{MaxIdleConnsPerHost: t.Connections}
 	grpc := &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
-	value := t.values()
-	share := t.keys / t.connections
+	value := t.Values()
+	share := t.Keys / t.Connections
 
 	transports := []func(ctx context.Context, client int, key string) error{
 		func(ctx context.Context, i int, key string) error {
 			_, err := roundTrip(ctx, http1, http.MethodPut,
-				b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
+				b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.Bucket()+"/keys/"+key, value())
 			return err
 		},
 		func(ctx context.Context, i int, key string) error {
@@ -100,19 +103,19 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 		},
 	}
 
-	trials, err := alternate(r, len(transports), func(transport int) (trialResult, error) {
-		engine := load.Engine{Workers: t.connections, Duration: r.length}
+	trials, err := alternate(r, len(transports), func(transport int) (harness.TrialResult, error) {
+		engine := load.Engine{Workers: t.Connections, Duration: r.length}
 		began := time.Now()
 		err := engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
-			key := fmt.Sprint(s.Worker*t.keys/t.connections + rand.N(share))
-			if op == opInsert {
+			key := fmt.Sprint(s.Worker*t.Keys/t.Connections + rand.N(share))
+			if op == harness.OpInsert {
 				key = fmt.Sprint(rand.Uint64())
 			}
 			return load.Succeeded, transports[transport](ctx, s.Worker, key)
 		})
 
-		return trialResult{
-			perSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds(),
+		return harness.TrialResult{
+			PerSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds(),
 		}, cmp.Or(context.Cause(ctx), err)
 	})
 	if err != nil {
@@ -121,12 +124,13 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 
 	ratio, text := speedup(trials[0], trials[1])
 	leaderRatio, overLeader := speedup(trials[0], trials[2])
-	b.note("%s via net/http: %.0f per second; etcd %.0f, ratio %s; etcd leader only %.0f, ratio %s", op,
-		medianOf(trials[0]).perSecond, medianOf(trials[1]).perSecond, text, medianOf(trials[2]).perSecond, overLeader)
+	b.Note("%s via net/http: %.0f per second; etcd %.0f, ratio %s; etcd leader only %.0f, ratio %s", op,
+		harness.MedianOf(trials[0]).PerSecond, harness.MedianOf(trials[1]).PerSecond, text,
+		harness.MedianOf(trials[2]).PerSecond, overLeader)
 
 	ratio = min(ratio, leaderRatio)
 	if ratio <= 1 {
-		b.recordMiss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
+		b.RecordMiss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
 	}
 	return nil
 }
@@ -170,7 +174,7 @@ func putEtcd(ctx context.Context, via *http.Transport, endpoint, key string, val
 
 // startEtcd starts three etcd members with default settings and returns their URLs, leader first.
 // The caller must call stop, even after an error.
-func (b *bench) startEtcd(ctx context.Context, program string) (urls []string, stop func(), err error) {
+func startEtcd(ctx context.Context, b *harness.Bench, program string) (urls []string, stop func(), err error) {
 	var members []*exec.Cmd
 	stop = func() {
 		for _, m := range members {
@@ -178,10 +182,10 @@ func (b *bench) startEtcd(ctx context.Context, program string) (urls []string, s
 		}
 	}
 
-	url := func(member, port int) string { return fmt.Sprint("http://127.0.0.1:", b.base+50+10*member+port) }
+	url := func(member, port int) string { return fmt.Sprint("http://127.0.0.1:", b.Base+50+10*member+port) }
 	for i := range 3 {
 		name := fmt.Sprint("etcd", i)
-		m := exec.CommandContext(ctx, program, "--name", name, "--data-dir", filepath.Join(b.home, name),
+		m := exec.CommandContext(ctx, program, "--name", name, "--data-dir", filepath.Join(b.Home, name),
 			"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0),
 			"--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
 			"--initial-cluster", fmt.Sprintf("etcd0=%s,etcd1=%s,etcd2=%s", url(0, 1), url(1, 1), url(2, 1)))

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 // faults measures the cluster's maximum throughput, and then injects one fault at a time under a
 // third of that load. It prints a row for each time window, and checks that all owners have every
 // acknowledged write.
-func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
+func faults(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	var o lab.FaultOptions
 	var names []string
 	help := "the faults to inject, in this order:\n"
@@ -25,17 +26,17 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 
 	only := f.String("faults", strings.Join(names, ","), help)
-	capacity := durationVar(f, new(time.Duration), "capacity", 10*time.Second,
+	capacity := harness.DurationVar(f, new(time.Duration), "capacity", 10*time.Second,
 		"how long the cluster's capacity is measured")
 	f.IntVar(&o.Node, "node", 3, "the node that fails")
 	f.Float64Var(&o.Load.Rate, "rate", 0, "requests per second; 0 uses a third of the measured capacity")
 	f.IntVar(&o.Load.Clients, "connections", 64, "maximum number of concurrent requests")
 	f.IntVar(&o.Load.KeysPerClient, "keys", 16, "keys for each connection")
 	f.IntVar(&o.Load.ValueBytes, "value-bytes", 1024, "size of a value in bytes")
-	durationVar(f, &o.Onset, "onset", 2*time.Second, "time after each fault in which requests may fail")
-	durationVar(f, &o.Healthy, "healthy", 10*time.Second, "time measured before each fault")
-	durationVar(f, &o.During, "during", 15*time.Second, "time measured during each fault, after the onset")
-	durationVar(f, &o.After, "after", 5*time.Second, "time measured after each fault has ended")
+	harness.DurationVar(f, &o.Onset, "onset", 2*time.Second, "time after each fault in which requests may fail")
+	harness.DurationVar(f, &o.Healthy, "healthy", 10*time.Second, "time measured before each fault")
+	harness.DurationVar(f, &o.During, "during", 15*time.Second, "time measured during each fault, after the onset")
+	harness.DurationVar(f, &o.After, "after", 5*time.Second, "time measured after each fault has ended")
 
 	return func(ctx context.Context) error {
 		var chosen []lab.Experiment
@@ -53,7 +54,7 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 
 		// Disable the other repair mechanisms, so that the final check tests only hinted handoff.
-		err := b.startNodes(ctx, nodes, durability("sync"), "STARLING_REPLICAS=3",
+		err := b.StartNodes(ctx, nodes, harness.Durability("sync"), "STARLING_REPLICAS=3",
 			"STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false")
 		if err != nil {
 			return err
@@ -66,19 +67,19 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 				return err
 			}
 			o.Load.Rate = all / 3
-			b.note(
+			b.Note(
 				"capacity: %.0f requests per second, half of them puts; faults are measured at a third of that, %.0f",
 				all, o.Load.Rate)
 		}
 
-		return b.runExperiments(ctx, chosen, o)
+		return runExperiments(ctx, b, chosen, o)
 	}
 }
 
 // runExperiments injects each fault and reports the results. If one experiment fails, the others
 // still run.
-func (b *bench) runExperiments(ctx context.Context, chosen []lab.Experiment, o lab.FaultOptions) (failed error) {
-	b.row("FAULT\tWINDOW\tSECONDS\tREQ/S\tOK %%\tFAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
+func runExperiments(ctx context.Context, b *harness.Bench, chosen []lab.Experiment, o lab.FaultOptions) (failed error) {
+	b.Row("FAULT\tWINDOW\tSECONDS\tREQ/S\tOK %%\tFAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
 	for _, e := range chosen {
 		lab.Logf("%s: n%d %s", e.Kind, o.Node, e.Description)
 		r, err := lab.Measure(ctx, b.Cluster, e, o)
@@ -93,23 +94,23 @@ func (b *bench) runExperiments(ctx context.Context, chosen []lab.Experiment, o l
 		}
 
 		for _, s := range r.Windows {
-			b.row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", e.Kind, s.Name, s.Until.Sub(s.From).Seconds(),
+			b.Row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", e.Kind, s.Name, s.Until.Sub(s.From).Seconds(),
 				s.PerSecond, s.SuccessPercent(), s.Failed, s.Stale, ms(s.P50), ms(s.P99), ms(s.Max))
 		}
 
-		b.note(
+		b.Note(
 			"%s: %d keys with acknowledged puts, %d replicas read, %d with siblings, %d incorrect, "+
 				"%.1f s after the load",
 			e.Kind, r.Check.Keys, r.Check.Replicas, r.Check.Siblings, len(r.Check.Findings), r.VerifyTime.Seconds())
 
-		b.note("%s: all other nodes reported %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
+		b.Note("%s: all other nodes reported %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
 		if r.Detected > 15*time.Second {
-			b.recordMiss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
+			b.RecordMiss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
 		}
 
-		b.missed = append(b.missed, r.MissedGoals...)
+		b.Missed = append(b.Missed, r.MissedGoals...)
 		if len(r.MissedGoals) > 0 {
-			b.noteFailures(r.Failures)
+			b.NoteFailures(r.Failures)
 		}
 	}
 

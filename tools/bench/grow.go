@@ -15,16 +15,15 @@ import (
 
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 // The goals that this scenario checks.
 const (
-	goalRejected     = 0.1 // maximum percentage of 503 responses
 	goalTransferring = 0.7 // minimum throughput during transfers, relative to the baseline
 	minShare         = 0.7 // the ring's balance bounds, relative to an even share
 	maxShare         = 1.1
-	checkTimeout     = 30 * time.Second
 )
 
 // growBench changes a cluster's membership under a constant load of gets and puts, and reports the
@@ -34,37 +33,22 @@ const (
 // (sloppy=false). Each get can therefore be checked against the writes that were acknowledged
 // before it began. At the end, every acknowledged write is checked at its owners.
 type growBench struct {
-	*bench
+	harness.ChangeRun
 	phases                        string
-	steadyTime, changeTimeout     time.Duration
+	steadyTime                    time.Duration
 	trialCount                    int
 	connections, keys, valueBytes int
 
-	clients *load.Clients
-	windows []window
-	nodes   int // current number of nodes
+	// paired holds the measurements with transfers alternately running and paused.
+	paired pairs
+	nodes  int // current number of nodes
 }
 
-// window is a measured period. Its throughput is compared with the most recent steady window.
-type window struct {
-	load.Window
-	steady bool
-	// hasKills is set if processes were killed during the window, so requests may fail with errors
-	// other than 503.
-	hasKills bool
-	// isTrial is set if the window is one of several repeated trials. Only the median of these
-	// trials is checked against the goal.
-	isTrial bool
-	// paired, if not nil, holds measurements taken during this window with transfers alternately
-	// running and paused.
-	paired *pairs
-}
-
-func grow(b *bench, f *flag.FlagSet) func(context.Context) error {
-	g := growBench{bench: b}
+func grow(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	g := growBench{ChangeRun: harness.ChangeRun{Bench: b}}
 	f.StringVar(&g.phases, "phases", "grow,turns,shrink,replace,three", "comma-separated phases to run, in order")
-	durationVar(f, &g.steadyTime, "steady", 10*time.Second, "time measured while nothing changes")
-	durationVar(f, &g.changeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
+	harness.DurationVar(f, &g.steadyTime, "steady", 10*time.Second, "time measured while nothing changes")
+	harness.DurationVar(f, &g.ChangeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
 	f.IntVar(&g.trialCount, "turns", 5,
 		"number of trials, or pairs of windows, with and without a transfer; 0 skips them")
 	f.IntVar(&g.connections, "connections", 16, "number of concurrent requests")
@@ -86,18 +70,18 @@ func (g *growBench) run(ctx context.Context) error {
 	}
 
 	g.nodes = 3
-	if err := g.startNodes(ctx, g.nodes, durability("sync"), "STARLING_REPLICAS=3"); err != nil {
+	if err := g.StartNodes(ctx, g.nodes, harness.Durability("sync"), "STARLING_REPLICAS=3"); err != nil {
 		return err
 	}
 
 	// Clients skip nodes that do not exist yet, because those refuse connections.
 	var all []string
-	for i := range maxNodes {
-		all = append(all, g.endpoint(i+1))
+	for i := range harness.MaxNodes {
+		all = append(all, g.Endpoint(i+1))
 	}
 
 	var err error
-	g.clients, err = load.NewClients(load.ClientOptions{
+	g.Clients, err = load.NewClients(load.ClientOptions{
 		Endpoints:     all,
 		Bucket:        "grow",
 		Clients:       g.connections,
@@ -110,19 +94,19 @@ func (g *growBench) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer g.clients.Close()
+	defer g.Clients.Close()
 
 	lab.Logf("writing %d keys of %d bytes", g.keys, g.valueBytes)
-	if err := g.clients.Fill(ctx); err != nil {
+	if err := g.Clients.Fill(ctx); err != nil {
 		return err
 	}
 	defer g.evaluate()
 
 	for _, name := range names {
-		if err := g.clients.RunDuring(ctx, func() error { return known[name](ctx) }); err != nil {
+		if err := g.Clients.RunDuring(ctx, func() error { return known[name](ctx) }); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		if err := g.check(ctx, name); err != nil {
+		if err := g.CheckWrites(ctx, name); err != nil {
 			return err
 		}
 	}
@@ -132,7 +116,7 @@ func (g *growBench) run(ctx context.Context) error {
 
 // steady measures a window without membership changes.
 func (g *growBench) steady(ctx context.Context, name string) error {
-	g.clients.ResetEndpoints()
+	g.Clients.ResetEndpoints()
 	if err := sleep.For(ctx, 2*time.Second); err != nil {
 		return err
 	}
@@ -143,46 +127,10 @@ func (g *growBench) steady(ctx context.Context, name string) error {
 		return err
 	}
 
-	g.windows = append(g.windows, window{
-		Window: load.Window{Name: name, From: from, Until: time.Now()},
-		steady: true,
-	})
-	return nil
-}
-
-// change runs the membership change f and records its duration as a window.
-func (g *growBench) change(ctx context.Context, name string, hasKills bool, f func(context.Context) error) error {
-	lab.Logf("%s", name)
-	from := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, g.changeTimeout)
-	defer cancel()
-
-	err := f(ctx)
-	g.windows = append(g.windows, window{
+	g.Windows = append(g.Windows, harness.Window{
 		Window:   load.Window{Name: name, From: from, Until: time.Now()},
-		hasKills: hasKills,
+		IsSteady: true,
 	})
-	if err != nil {
-		return err
-	}
-
-	g.note("%s: %.1f s", name, time.Since(from).Seconds())
-	return nil
-}
-
-// check verifies that all owners have every acknowledged write.
-func (g *growBench) check(ctx context.Context, when string) error {
-	lab.Logf("checking every acknowledged write at all its owners")
-	found, err := lab.AwaitWrites(ctx, g.clients, checkTimeout, time.Second)
-	if err != nil {
-		return err
-	}
-
-	g.note("after %s: %d keys with acknowledged writes, %d replicas read, %d incorrect",
-		when, found.Keys, found.Replicas, len(found.Findings))
-	for _, f := range found.Findings[:min(len(found.Findings), maxShown)] {
-		g.recordMiss("after %s: %s", when, f)
-	}
 	return nil
 }
 
@@ -193,16 +141,15 @@ func (g *growBench) grow(ctx context.Context) error {
 	}
 
 	const name = "n4 and n5 join"
-	var paired pairs
-	err := g.change(ctx, name, false, func(ctx context.Context) error {
+	err := g.Change(ctx, name, false, func(ctx context.Context) error {
 		joined, end := context.WithCancel(ctx)
 		defer end()
 
 		var measuring sync.WaitGroup
 		measuring.Go(func() {
 			var err error
-			if paired, err = g.measurePairs(joined, name, 5); err != nil && joined.Err() == nil {
-				g.recordMiss("%s: measuring with and without transfers: %v", name, err)
+			if g.paired, err = g.measurePairs(joined, name, 5); err != nil && joined.Err() == nil {
+				g.RecordMiss("%s: measuring with and without transfers: %v", name, err)
 			}
 		})
 		defer measuring.Wait()
@@ -211,7 +158,7 @@ func (g *growBench) grow(ctx context.Context) error {
 			return err
 		}
 
-		err := g.awaitInSync(ctx, 1, 5)
+		err := g.AwaitInSync(ctx, 1, 5)
 		end()
 		return err
 	})
@@ -219,9 +166,8 @@ func (g *growBench) grow(ctx context.Context) error {
 		return err
 	}
 
-	g.windows[len(g.windows)-1].paired = &paired
 	g.nodes = 5
-	if err := g.change(ctx, "old replicas are deleted", false, g.awaitNoOldReplicas); err != nil {
+	if err := g.Change(ctx, "old replicas are deleted", false, g.awaitNoOldReplicas); err != nil {
 		return err
 	}
 	if err := g.checkBalance(ctx); err != nil {
@@ -233,7 +179,7 @@ func (g *growBench) grow(ctx context.Context) error {
 
 // checkBalance checks each member's share of the partitions against the ring's balance bounds.
 func (g *growBench) checkBalance(ctx context.Context) error {
-	doc, err := lab.View(ctx, g.endpoint(1))
+	doc, err := lab.View(ctx, g.Endpoint(1))
 	if err != nil {
 		return err
 	}
@@ -255,9 +201,9 @@ func (g *growBench) checkBalance(ctx context.Context) error {
 	even := float64(sum) / float64(len(shares))
 	smallest := float64(shares[0]) / even
 	largest := float64(shares[len(shares)-1]) / even
-	g.note("balance of %d nodes: %.2f to %.2f of an even share of the partitions", len(shares), smallest, largest)
+	g.Note("balance of %d nodes: %.2f to %.2f of an even share of the partitions", len(shares), smallest, largest)
 	if smallest < minShare || largest > maxShare {
-		g.recordMiss("shares of %.2f to %.2f, wanted %.2f to %.2f", smallest, largest, minShare, maxShare)
+		g.RecordMiss("shares of %.2f to %.2f, wanted %.2f to %.2f", smallest, largest, minShare, maxShare)
 	}
 
 	return nil
@@ -267,10 +213,10 @@ func (g *growBench) checkBalance(ctx context.Context) error {
 // leaving after a restart.
 func (g *growBench) shrink(ctx context.Context) error {
 	g.nodes = 3
-	return g.change(ctx, "n4 and n5 leave, n4 is killed half-way", true, func(ctx context.Context) error {
+	return g.Change(ctx, "n4 and n5 leave, n4 is killed half-way", true, func(ctx context.Context) error {
 		errs := make(chan error, 2)
 		for _, i := range []int{4, 5} {
-			_, err := lab.Do(ctx, http.MethodPost, g.endpoint(1)+"/v1/cluster/leave", fmt.Sprintf(`{"node":"n%d"}`, i))
+			_, err := lab.Do(ctx, http.MethodPost, g.Endpoint(1)+"/v1/cluster/leave", fmt.Sprintf(`{"node":"n%d"}`, i))
 			if err != nil {
 				return err
 			}
@@ -289,7 +235,7 @@ func (g *growBench) shrink(ctx context.Context) error {
 			go func() { errs <- g.Node(ctx, "leave", i) }()
 		}
 
-		return errors.Join(<-errs, <-errs, g.awaitInSync(ctx, 1, 3))
+		return errors.Join(<-errs, <-errs, g.AwaitInSync(ctx, 1, 3))
 	})
 }
 
@@ -302,7 +248,7 @@ func (g *growBench) runTrials(ctx context.Context) error {
 			return err
 		}
 
-		err := g.change(ctx, fmt.Sprintf("n%d bootstraps again", g.nodes), true, func(ctx context.Context) error {
+		err := g.Change(ctx, fmt.Sprintf("n%d bootstraps again", g.nodes), true, func(ctx context.Context) error {
 			if err := g.Node(ctx, "kill", g.nodes); err != nil {
 				return err
 			}
@@ -313,12 +259,12 @@ func (g *growBench) runTrials(ctx context.Context) error {
 				return err
 			}
 
-			return g.awaitInSync(ctx, 1, g.nodes)
+			return g.AwaitInSync(ctx, 1, g.nodes)
 		})
 		if err != nil {
 			return err
 		}
-		g.windows[len(g.windows)-1].isTrial = true
+		g.Windows[len(g.Windows)-1].IsTrial = true
 	}
 
 	return nil
@@ -329,7 +275,7 @@ func (g *growBench) runTrials(ctx context.Context) error {
 func (g *growBench) replace(ctx context.Context) error {
 	data := filepath.Join(g.Dir(3), "data")
 	old := data + ".old"
-	err := g.change(ctx, "n3 dies and is replaced", true, func(ctx context.Context) error {
+	err := g.Change(ctx, "n3 dies and is replaced", true, func(ctx context.Context) error {
 		if err := g.Node(ctx, "kill", 3); err != nil {
 			return err
 		}
@@ -340,13 +286,13 @@ func (g *growBench) replace(ctx context.Context) error {
 			return err
 		}
 
-		return g.awaitInSync(ctx, 1, 3)
+		return g.AwaitInSync(ctx, 1, 3)
 	})
 	if err != nil {
 		return err
 	}
 
-	return g.change(ctx, "the old disk of n3 comes back", true, func(ctx context.Context) error {
+	return g.Change(ctx, "the old disk of n3 comes back", true, func(ctx context.Context) error {
 		fresh := data + ".fresh"
 		if err := errors.Join(g.Node(ctx, "stop", 3), os.Rename(data, fresh), os.Rename(old, data)); err != nil {
 			return err
@@ -354,21 +300,21 @@ func (g *growBench) replace(ctx context.Context) error {
 
 		err := g.Node(ctx, "start", 3)
 		if err == nil {
-			g.recordMiss("a node that was replaced started from its old disk")
+			g.RecordMiss("a node that was replaced started from its old disk")
 		} else {
 			lines := strings.Split(err.Error(), "\n")
-			g.note("starting n3 from its old disk failed as expected: %s", lines[len(lines)-1])
+			g.Note("starting n3 from its old disk failed as expected: %s", lines[len(lines)-1])
 		}
 
 		_ = g.Node(ctx, "kill", 3)
 		return errors.Join(os.Rename(data, old), os.Rename(fresh, data),
-			g.Node(ctx, "start", 3), g.awaitInSync(ctx, 1, 3))
+			g.Node(ctx, "start", 3), g.AwaitInSync(ctx, 1, 3))
 	})
 }
 
 // joinThree adds three nodes at the same time. One of them is killed halfway and then removed.
 func (g *growBench) joinThree(ctx context.Context) error {
-	return g.change(ctx, "three join, one dies and is removed", true, func(ctx context.Context) error {
+	return g.Change(ctx, "three join, one dies and is removed", true, func(ctx context.Context) error {
 		up, stop := context.WithCancel(ctx)
 		defer stop()
 
@@ -388,47 +334,12 @@ func (g *growBench) joinThree(ctx context.Context) error {
 		if err := g.awaitDead(ctx, "n6"); err != nil {
 			return err
 		}
-		if _, err := lab.Do(ctx, http.MethodPost, g.endpoint(2)+"/v1/cluster/remove", `{"node":"n6"}`); err != nil {
+		if _, err := lab.Do(ctx, http.MethodPost, g.Endpoint(2)+"/v1/cluster/remove", `{"node":"n6"}`); err != nil {
 			return err
 		}
 
 		g.nodes = 5
-		return g.awaitInSync(ctx, 1, 5)
-	})
-}
-
-// awaitInSync waits until the nodes first to last are active, have no pending partitions, and share
-// a cluster map without other members.
-func (g *growBench) awaitInSync(ctx context.Context, first, last int) error {
-	return g.retryUntilOK(ctx, func() error {
-		var hash string
-		for i := first; i <= last; i++ {
-			doc, err := lab.View(ctx, g.endpoint(i))
-			if err != nil {
-				return err
-			}
-			if hash != "" && doc.MapHash != hash {
-				return fmt.Errorf("n%d has a different cluster map", i)
-			}
-
-			hash = doc.MapHash
-			present := 0
-			for _, m := range doc.Members {
-				if m.State == "removed" {
-					continue
-				}
-				present++
-				if m.State != "active" || m.Pending > 0 || !m.Alive {
-					return fmt.Errorf("%s is %s, %d partitions pending", m.Name, m.State, m.Pending)
-				}
-			}
-
-			if present != last-first+1 {
-				return fmt.Errorf("%d members", present)
-			}
-		}
-
-		return nil
+		return g.AwaitInSync(ctx, 1, 5)
 	})
 }
 
@@ -436,8 +347,8 @@ func (g *growBench) awaitInSync(ctx context.Context, first, last int) error {
 // leaving node holds at most that fraction of its original partitions.
 func (g *growBench) awaitMoved(ctx context.Context, name string, part float64) error {
 	maxInSync := 0
-	return g.retryUntilOK(ctx, func() error {
-		doc, err := lab.View(ctx, g.endpoint(1))
+	return g.RetryUntilOK(ctx, func() error {
+		doc, err := lab.View(ctx, g.Endpoint(1))
 		if err != nil {
 			return err
 		}
@@ -460,8 +371,8 @@ func (g *growBench) awaitMoved(ctx context.Context, name string, part float64) e
 }
 
 func (g *growBench) awaitDead(ctx context.Context, name string) error {
-	return g.retryUntilOK(ctx, func() error {
-		doc, err := lab.View(ctx, g.endpoint(2))
+	return g.RetryUntilOK(ctx, func() error {
+		doc, err := lab.View(ctx, g.Endpoint(2))
 		for _, m := range doc.Members {
 			if m.Name == name && m.Alive {
 				err = errors.Join(err, fmt.Errorf("%s is still considered alive", name))
@@ -473,9 +384,9 @@ func (g *growBench) awaitDead(ctx context.Context, name string) error {
 
 // awaitNoOldReplicas waits until no node stores data for partitions that it does not own.
 func (g *growBench) awaitNoOldReplicas(ctx context.Context) error {
-	return g.retryUntilOK(ctx, func() error {
+	return g.RetryUntilOK(ctx, func() error {
 		for i := 1; i <= g.nodes; i++ {
-			m, err := lab.Scrape(ctx, g.endpoint(i))
+			m, err := lab.Scrape(ctx, g.Endpoint(i))
 			if err != nil {
 				return err
 			}
@@ -486,11 +397,6 @@ func (g *growBench) awaitNoOldReplicas(ctx context.Context) error {
 
 		return nil
 	})
-}
-
-// retryUntilOK retries f until it succeeds.
-func (g *growBench) retryUntilOK(ctx context.Context, f func() error) error {
-	return lab.Until(ctx, 250*time.Millisecond, func(context.Context) error { return f() })
 }
 
 const (
@@ -519,12 +425,12 @@ func (g *growBench) measurePairs(ctx context.Context, name string, nodes int) (p
 	}
 
 	defer func() {
-		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkTimeout)
+		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxPauseTime)
 		defer cancel()
 		err = errors.Join(err, g.setPaused(release, nodes, false))
 	}()
 
-	if err := g.retryUntilOK(ctx, func() error { return g.checkTransferring(ctx, nodes) }); err != nil {
+	if err := g.RetryUntilOK(ctx, func() error { return g.checkTransferring(ctx, nodes) }); err != nil {
 		return p, err
 	}
 
@@ -552,7 +458,7 @@ func (g *growBench) measurePairs(ctx context.Context, name string, nodes int) (p
 // checkTransferring returns nil if the given number of nodes are alive and some partitions are
 // pending.
 func (g *growBench) checkTransferring(ctx context.Context, nodes int) error {
-	doc, err := lab.View(ctx, g.endpoint(1))
+	doc, err := lab.View(ctx, g.Endpoint(1))
 	if err != nil {
 		return err
 	}
@@ -597,7 +503,7 @@ func (g *growBench) setPaused(ctx context.Context, nodes int, held bool) error {
 	errs := make([]error, nodes)
 	var calls sync.WaitGroup
 	for i := range nodes {
-		calls.Go(func() { _, errs[i] = lab.Do(ctx, method, g.endpoint(i+1)+"/v1/node/pace", doc) })
+		calls.Go(func() { _, errs[i] = lab.Do(ctx, method, g.Endpoint(i+1)+"/v1/node/pace", doc) })
 	}
 
 	calls.Wait()
@@ -612,7 +518,7 @@ func (g *growBench) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 	case g.trialCount == 0:
 		return
 	case len(p.moving) == 0:
-		g.note("%s: finished too quickly to measure windows with and without transfers", p.name)
+		g.Note("%s: finished too quickly to measure windows with and without transfers", p.name)
 		return
 	}
 
@@ -628,47 +534,47 @@ func (g *growBench) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 
 	slices.Sort(ratios)
 	middle := load.Median(ratios)
-	g.note(
+	g.Note(
 		"%s: throughput with transfers running: median %.2f of that with transfers paused (%.2f to %.2f, %d pairs); "+
 			"with transfers paused: %.2f of the steady baseline",
 		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), load.Median(held)/max(steady, 1))
 
 	if middle < goalTransferring {
-		g.recordMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f",
+		g.RecordMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f",
 			p.name, middle, goalTransferring)
 	}
 }
 
 // evaluate checks every window against the goals and adds a table row for each.
 func (g *growBench) evaluate() {
-	trace := g.clients.Trace()
-	g.row("WINDOW\tSECONDS\tREQ/S\tOF STEADY\t503\tOTHERWISE FAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
+	trace := g.Clients.Trace()
+	g.Row("WINDOW\tSECONDS\tREQ/S\tOF STEADY\t503\tOTHERWISE FAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
 	steady := 0.0
 	var ratios []float64
-	for _, w := range g.windows {
+	for _, w := range g.Windows {
 		all := trace.Summarize(w.Window)
 		w.Filter = func(q load.Request) bool { return q.Failed && q.Status == http.StatusServiceUnavailable }
 		rejected := trace.Summarize(w.Window).Requests
-		if w.steady {
+		if w.IsSteady {
 			steady = all.PerSecond
 		}
 
 		ratio := all.PerSecond / max(steady, 1)
-		g.row("%s\t%.1f\t%.0f\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\t",
+		g.Row("%s\t%.1f\t%.0f\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\t",
 			w.Name, w.Until.Sub(w.From).Seconds(), all.PerSecond, ratio,
 			rejected, all.Failed-rejected, all.Stale, ms(all.P50), ms(all.P99), ms(all.Max))
 
-		g.evaluateWindow(w, all, rejected)
-		if w.paired != nil {
-			g.evaluatePairs(trace, *w.paired, steady)
+		g.EvaluateWindow(w, all, rejected)
+		if w.Name == g.paired.name {
+			g.evaluatePairs(trace, g.paired, steady)
 		}
-		if w.isTrial {
+		if w.IsTrial {
 			ratios = append(ratios, ratio)
 		}
 	}
 
 	g.evaluateTrials(ratios)
-	g.noteFailures(g.clients.Failures())
+	g.NoteFailures(g.Clients.Failures())
 }
 
 // evaluateTrials compares the throughput during each bootstrap of a replacement node with the
@@ -681,26 +587,10 @@ func (g *growBench) evaluateTrials(ratios []float64) {
 
 	slices.Sort(ratios)
 	middle := load.Median(ratios)
-	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)",
+	g.Note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)",
 		middle, ratios[0], ratios[len(ratios)-1], len(ratios))
 	if middle < goalTransferring {
-		g.recordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f",
+		g.RecordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f",
 			middle, goalTransferring)
-	}
-}
-
-// evaluateWindow checks one window against the goals.
-func (g *growBench) evaluateWindow(w window, all load.Summary, rejected int) {
-	if all.Stale > 0 {
-		g.recordMiss("%s: %d gets missed a previously acknowledged write", w.Name, all.Stale)
-	}
-	if w.hasKills {
-		return
-	}
-	if failed := all.Failed - rejected; failed > 0 {
-		g.recordMiss("%s: %d requests failed with an error other than 503", w.Name, failed)
-	}
-	if part := 100 * float64(rejected) / float64(max(all.Requests, 1)); part > goalRejected {
-		g.recordMiss("%s: %.3f %% of requests got status 503, wanted at most %.1f", w.Name, part, goalRejected)
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -40,116 +41,52 @@ const (
 	linkedCarts      = 50
 )
 
-// sitePair is two linked clusters. Operations alternate between them.
-type sitePair struct {
-	*bench
-	sites [2]*client.Client
-}
+// linkBench measures the link between two sites.
+type linkBench struct{ harness.SitePair }
 
 // links measures two linked sites of three nodes: under load, idle, and while the link is cut.
-func links(b *bench, f *flag.FlagSet) func(context.Context) error {
-	roundTrip := durationVar(f, new(time.Duration), "round-trip",
+func links(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	roundTrip := harness.DurationVar(f, new(time.Duration), "round-trip",
 		80*time.Millisecond, "round-trip time between the sites")
-	length := durationVar(f, new(time.Duration), "length", 30*time.Second, "length of the load, and of the cut")
+	length := harness.DurationVar(f, new(time.Duration), "length", 30*time.Second, "length of the load, and of the cut")
 	return func(ctx context.Context) error {
 		lab.Logf("starting two sites that are %v apart", *roundTrip)
-		out, err := b.Call(ctx, []string{durability("sync")}, "sites", strconv.FormatInt(roundTrip.Milliseconds(), 10))
+		out, err := b.Call(ctx, []string{harness.Durability("sync")}, "sites", fmt.Sprint(roundTrip.Milliseconds()))
 		if err != nil {
 			return err
 		}
 
-		p := &sitePair{bench: b}
-		defer p.close()
+		p := &linkBench{harness.SitePair{Bench: b}}
+		defer p.Close()
 
 		for i, line := range strings.Fields(out) {
 			endpoints := strings.Split(line, ",")
 			// A single attempt makes every failure visible.
-			if p.sites[i], err = client.New(client.Options{Endpoints: endpoints, Attempts: 1}); err != nil {
+			if p.Sites[i], err = client.New(client.Options{Endpoints: endpoints, Attempts: 1}); err != nil {
 				return err
 			}
 			b.Endpoints = append(b.Endpoints, endpoints...)
 		}
 
-		if err := p.awaitState(ctx, client.LinkFollowing); err != nil {
+		if err := p.AwaitState(ctx, client.LinkFollowing); err != nil {
 			return err
 		}
 		if err := p.measureLoad(ctx, *length); err != nil {
 			return err
 		}
 
-		idle, err := b.measureSpan(ctx, 15*time.Second)
+		idle, err := b.MeasureSpan(ctx, 15*time.Second)
 		if err != nil {
 			return err
 		}
 
-		rate := idle.increase(linkBytesMetric) / idle.took.Seconds()
-		b.checkGoal(rate <= goalIdleLinkBytes, "traffic after the writes have stopped",
+		rate := idle.Increase(linkBytesMetric) / idle.Took.Seconds()
+		b.CheckGoal(rate <= goalIdleLinkBytes, "traffic after the writes have stopped",
 			fmt.Sprintf("at most %d B/s", goalIdleLinkBytes),
 			"%.0f B/s", rate)
 
 		return p.measureCut(ctx, *length)
 	}
-}
-
-func (p *sitePair) close() {
-	for _, c := range p.sites {
-		if c != nil {
-			c.Close()
-		}
-	}
-}
-
-// createBucket creates a bucket at both sites.
-func (p *sitePair) createBucket(ctx context.Context, bucket string, properties client.BucketProperties) error {
-	_, errA := p.sites[0].CreateBucket(ctx, bucket, properties)
-	_, errB := p.sites[1].CreateBucket(ctx, bucket, properties)
-	return errors.Join(errA, errB)
-}
-
-// link links a bucket, and waits until each site follows the other.
-func (p *sitePair) link(ctx context.Context, bucket string) error {
-	invitation, err := p.sites[0].InviteLink(ctx, bucket, nil)
-	if err == nil {
-		_, err = p.sites[1].AcceptLink(ctx, bucket, invitation, nil)
-	}
-	if err != nil {
-		return err
-	}
-	return p.awaitState(ctx, client.LinkFollowing)
-}
-
-// countDifferences verifies the link of a bucket, and returns the number of keys that differ.
-func (p *sitePair) countDifferences(ctx context.Context, bucket string) (differences int, err error) {
-	for v := new(client.LinkVerification); ; {
-		if v, err = p.sites[0].VerifyLink(ctx, bucket, v.Cursor); err != nil {
-			return 0, fmt.Errorf("verify the link of bucket %s: %w", bucket, err)
-		}
-		differences += len(v.Differences)
-		if v.Cursor == "" {
-			return differences, nil
-		}
-	}
-}
-
-// awaitState waits until all links of both sites are in the given state.
-func (p *sitePair) awaitState(ctx context.Context, state client.LinkState) error {
-	return p.awaitLinks(ctx, string(state), func(l client.Link) bool { return l.State == state })
-}
-
-// awaitLinks waits until all links of both sites satisfy a condition.
-func (p *sitePair) awaitLinks(ctx context.Context, description string, condition func(client.Link) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-
-	return lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
-		for _, c := range p.sites {
-			links, err := c.Links(ctx)
-			if err != nil || slices.ContainsFunc(links, func(l client.Link) bool { return !condition(l) }) {
-				return errors.Join(err, fmt.Errorf("not all links are %s: %+v", description, links))
-			}
-		}
-		return nil
-	})
 }
 
 // timedWrite holds the times of one key. readable is when the other site's feed delivered it.
@@ -159,14 +96,14 @@ type timedWrite struct {
 }
 
 // measureLoad puts new keys with random values at both sites, and reads each key back at its site.
-func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error {
+func (p *linkBench) measureLoad(ctx context.Context, length time.Duration) error {
 	lab.Logf("writing %d keys a second for %v", linkRate, length)
 	var mu sync.Mutex
 	writes := make([]timedWrite, int(linkRate*length.Seconds()))
 	remaining := len(writes)
 	allReadable := make(chan struct{})
 
-	for site, c := range p.sites {
+	for site, c := range p.Sites {
 		stop, err := followFromNow(ctx, c, linkedBucket, func(e client.FeedEvent) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -186,14 +123,14 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 		defer stop()
 	}
 
-	before, err := p.read(ctx, 0)
+	before, err := p.ScrapeAll(ctx, 0)
 	if err != nil {
 		return err
 	}
 
 	engine := load.Engine{Workers: 64, Rate: linkRate, Limit: len(writes)}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
-		c := p.sites[s.Index%2]
+		c := p.Sites[s.Index%2]
 		key := fmt.Sprintf("key-%08d", s.Index)
 		value := make([]byte, linkValueBytes)
 		_, _ = rand.Read(value) // rand.Read never fails.
@@ -220,7 +157,7 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 	}
 
 	// The traffic includes the notices that each site sends back for the keys that it has merged.
-	traffic, err := p.finishSpan(ctx, before, 2*time.Second)
+	traffic, err := p.FinishSpan(ctx, before, 2*time.Second)
 	if err != nil {
 		return err
 	}
@@ -231,14 +168,14 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 		return w.readable.Sub(w.acknowledged)
 	})
 
-	ratio := traffic.increase(linkBytesMetric) / float64(len(writes)*linkValueBytes)
-	p.checkGoal(ratio <= goalLinkBytes, "bytes in both directions, per byte written",
+	ratio := traffic.Increase(linkBytesMetric) / float64(len(writes)*linkValueBytes)
+	p.CheckGoal(ratio <= goalLinkBytes, "bytes in both directions, per byte written",
 		fmt.Sprint("at most ", goalLinkBytes), "%.2f", ratio)
 	return nil
 }
 
 // checkMedian reports the distribution of a duration, whose median must be below goal.
-func (p *sitePair) checkMedian(
+func (p *linkBench) checkMedian(
 	description string, goal time.Duration, writes []timedWrite, of func(timedWrite) time.Duration,
 ) {
 	all := make([]time.Duration, len(writes))
@@ -247,7 +184,7 @@ func (p *sitePair) checkMedian(
 	}
 	slices.Sort(all)
 	p50, p99 := all[len(all)/2], all[len(all)*99/100]
-	p.checkGoal(p50 < goal, description, fmt.Sprint("median under ", goal), "median %s ms, p99 %s ms", ms(p50), ms(p99))
+	p.CheckGoal(p50 < goal, description, fmt.Sprint("median under ", goal), "median %s ms, p99 %s ms", ms(p50), ms(p99))
 }
 
 // linkedCart is the document in linkedCartBucket.
@@ -313,8 +250,8 @@ func (m *cartModel) countWrong(ctx context.Context, c *client.Client) (wrong int
 
 // linkCarts fills carts at the first site and links their bucket. Either site may remove the
 // initial items.
-func (p *sitePair) linkCarts(ctx context.Context) (*cartModel, error) {
-	if err := p.createBucket(ctx, linkedCartBucket, client.BucketProperties{Conflicts: "map"}); err != nil {
+func (p *linkBench) linkCarts(ctx context.Context) (*cartModel, error) {
+	if err := p.CreateBucket(ctx, linkedCartBucket, client.BucketProperties{Conflicts: "map"}); err != nil {
 		return nil, err
 	}
 
@@ -322,7 +259,7 @@ func (p *sitePair) linkCarts(ctx context.Context) (*cartModel, error) {
 	for cart := range linkedCarts {
 		m.items[cart] = map[string]bool{}
 		for i := range 6 {
-			if err := m.edit(ctx, p.sites[0], 0, cart, fmt.Sprint("initial-", i)); err != nil {
+			if err := m.edit(ctx, p.Sites[0], 0, cart, fmt.Sprint("initial-", i)); err != nil {
 				return nil, err
 			}
 		}
@@ -330,12 +267,12 @@ func (p *sitePair) linkCarts(ctx context.Context) (*cartModel, error) {
 		slices.Reverse(m.removable[cart][1])
 	}
 
-	return m, p.link(ctx, linkedCartBucket)
+	return m, p.Link(ctx, linkedCartBucket)
 }
 
 // measureCut edits and reads the same carts at both sites while the link is cut, and checks them
 // afterwards.
-func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
+func (p *linkBench) measureCut(ctx context.Context, length time.Duration) error {
 	m, err := p.linkCarts(ctx)
 	if err != nil {
 		return err
@@ -349,7 +286,7 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 	var requests, failures atomic.Int64
 	count := func(err error) {
 		requests.Add(1)
-		if err != nil && failures.Add(1) <= maxShown {
+		if err != nil && failures.Add(1) <= harness.MaxShown {
 			lab.Logf("%v", err)
 		}
 	}
@@ -357,13 +294,13 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 	engine := load.Engine{Workers: 64, Rate: linkRate, Duration: length}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 		site, cart := s.Index%2, s.Index/2%linkedCarts
-		count(m.edit(ctx, p.sites[site], site, cart, fmt.Sprint("item-", s.Index)))
-		_, err := p.sites[site].Get(ctx, linkedCartBucket, strconv.Itoa(cart), nil)
+		count(m.edit(ctx, p.Sites[site], site, cart, fmt.Sprint("item-", s.Index)))
+		_, err := p.Sites[site].Get(ctx, linkedCartBucket, strconv.Itoa(cart), nil)
 		count(err)
 		return load.Succeeded, nil
 	})
 	if err == nil {
-		err = p.awaitState(ctx, client.LinkDisconnected)
+		err = p.AwaitState(ctx, client.LinkDisconnected)
 	}
 	if err == nil {
 		_, err = p.Call(ctx, nil, "heal")
@@ -373,28 +310,28 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 		return err
 	}
 
-	p.checkGoal(failures.Load() == 0, "requests that failed during the cut", "none", "%d of %d",
+	p.CheckGoal(failures.Load() == 0, "requests that failed during the cut", "none", "%d of %d",
 		failures.Load(), requests.Load())
 	return p.checkCarts(ctx, m)
 }
 
 // checkCarts verifies the link, which waits for it to catch up, and then compares both sites with
 // the model.
-func (p *sitePair) checkCarts(ctx context.Context, m *cartModel) error {
+func (p *linkBench) checkCarts(ctx context.Context, m *cartModel) error {
 	healed := time.Now()
-	differences, err := p.countDifferences(ctx, linkedCartBucket)
+	differences, err := p.CountDifferences(ctx, linkedCartBucket)
 	if err != nil {
 		return err
 	}
 
-	p.checkGoal(differences == 0, "keys that differ after healing", "none", "%d, verified after %.1f s",
+	p.CheckGoal(differences == 0, "keys that differ after healing", "none", "%d, verified after %.1f s",
 		differences, time.Since(healed).Seconds())
-	for site, c := range p.sites {
+	for site, c := range p.Sites {
 		wrong, err := m.countWrong(ctx, c)
 		if err != nil {
 			return err
 		}
-		p.checkGoal(wrong == 0, fmt.Sprintf("wrong carts at site %c", 'a'+site), "none", "%d of %d", wrong, linkedCarts)
+		p.CheckGoal(wrong == 0, fmt.Sprintf("wrong carts at site %c", 'a'+site), "none", "%d of %d", wrong, linkedCarts)
 	}
 
 	return nil

@@ -11,43 +11,44 @@ import (
 	"syscall"
 
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 )
 
 // An overviewRow holds the results of one workload.
 type overviewRow struct {
-	name        string
-	trialResult         // the medians of the trials
-	throughput  string  // the median and quartiles of perSecond
-	memoryMiB   float64 // mean resident memory of a node after the last trial
-	diskKiB     float64 // written to the device for each operation, or NaN if unknown
+	name                string
+	harness.TrialResult         // the medians of the trials
+	throughput          string  // the median and quartiles of perSecond
+	memoryMiB           float64 // mean resident memory of a node after the last trial
+	diskKiB             float64 // written to the device for each operation, or NaN if unknown
 }
 
 // overview runs the workloads for the table and the chart at the top of docs/design/performance.md.
-func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
+func overview(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	page := f.String("page", "", "Markdown file whose generated table is replaced; the chart is saved beside it")
 	r := defineRounds(f, 9)
 	return func(ctx context.Context) error {
-		if err := b.startNodes(ctx, 3, "STARLING_DURABILITY=sync", "REDIS=1"); err != nil {
+		if err := b.StartNodes(ctx, 3, "STARLING_DURABILITY=sync", "REDIS=1"); err != nil {
 			return err
 		}
-		if err := r.loadAndWarmUp(ctx, standardTraffic(opUpdate), b); err != nil {
+		if err := r.loadAndWarmUp(ctx, harness.StandardTraffic(harness.OpUpdate), b); err != nil {
 			return err
 		}
-		if _, err := b.fillRedis(ctx, standardTraffic(opUpdate)); err != nil {
+		if _, err := fillRedis(ctx, b, harness.StandardTraffic(harness.OpUpdate)); err != nil {
 			return err
 		}
 
 		var rows []overviewRow
 		workloads := []workload{
-			{name: "HTTP get", measure: overHTTP(ctx, r.length, opGet, 32, 0)},
+			{name: "HTTP get", measure: overHTTP(ctx, r.length, harness.OpGet, 32, 0)},
 			{name: "Redis GET, pipelines of 16", measure: overRedis(ctx, r.length, "get", 32, 16)},
-			{name: "HTTP update", measure: overHTTP(ctx, r.length, opUpdate, 32, 0)},
-			{name: "HTTP batches of 64 puts", measure: overHTTP(ctx, r.length, opBatch, 8, 0)},
+			{name: "HTTP update", measure: overHTTP(ctx, r.length, harness.OpUpdate, 32, 0)},
+			{name: "HTTP batches of 64 puts", measure: overHTTP(ctx, r.length, harness.OpBatch, 8, 0)},
 			{name: "Redis SET, pipelines of 16", measure: overRedis(ctx, r.length, "set", 32, 16)},
-			{name: "HTTP put of a new key", measure: overHTTP(ctx, r.length, opInsert, 32, 0)},
+			{name: "HTTP put of a new key", measure: overHTTP(ctx, r.length, harness.OpInsert, 32, 0)},
 		}
 		for _, w := range workloads {
-			row, err := b.measureOverviewRow(ctx, r, w)
+			row, err := measureOverviewRow(ctx, b, r, w)
 			if err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)
 			}
@@ -62,7 +63,7 @@ func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-func (b *bench) measureOverviewRow(ctx context.Context, r *rounds, w workload) (row overviewRow, err error) {
+func measureOverviewRow(ctx context.Context, b *harness.Bench, r *rounds, w workload) (row overviewRow, err error) {
 	lab.Logf("measuring: %s", w.name)
 	disk, err := findBlockDevice(b.Dir(1))
 	if err != nil {
@@ -71,7 +72,7 @@ func (b *bench) measureOverviewRow(ctx context.Context, r *rounds, w workload) (
 
 	// The writes of one trial must end before the next trial begins.
 	settle := func() (float64, error) {
-		if err := b.awaitCompactions(ctx); err != nil {
+		if err := b.AwaitCompactions(ctx); err != nil {
 			return 0, err
 		}
 		syscall.Sync()
@@ -84,7 +85,7 @@ func (b *bench) measureOverviewRow(ctx context.Context, r *rounds, w workload) (
 	}
 
 	var after float64
-	trials, err := alternate(r, 1, func(int) (trialResult, error) {
+	trials, err := alternate(r, 1, func(int) (harness.TrialResult, error) {
 		trial, err := w.measure(b)
 		if err == nil {
 			after, err = settle()
@@ -95,7 +96,7 @@ func (b *bench) measureOverviewRow(ctx context.Context, r *rounds, w workload) (
 		return row, err
 	}
 
-	metrics, err := b.read(ctx, 0)
+	metrics, err := b.ScrapeAll(ctx, 0)
 	if err != nil {
 		return row, err
 	}
@@ -103,15 +104,15 @@ func (b *bench) measureOverviewRow(ctx context.Context, r *rounds, w workload) (
 	var rates []float64
 	var count float64
 	for _, t := range trials[0] {
-		rates = append(rates, t.perSecond)
-		count += t.operations
+		rates = append(rates, t.PerSecond)
+		count += t.Operations
 	}
 
 	return overviewRow{
 		name:        w.name,
-		trialResult: medianOf(trials[0]),
+		TrialResult: harness.MedianOf(trials[0]),
 		throughput:  formatQuartiles(rates, 0),
-		memoryMiB:   metrics.sum("process_resident_memory_bytes") / float64(len(metrics)) / (1 << 20),
+		memoryMiB:   metrics.Sum("process_resident_memory_bytes") / float64(len(metrics)) / (1 << 20),
 		diskKiB:     (after - before) / count / (1 << 10),
 	}, nil
 }
@@ -152,7 +153,7 @@ func overviewTable(rows []overviewRow) string {
 
 	for _, r := range rows {
 		fmt.Fprintf(&t, "| %s | %s | %.1f | %.1f | %.0f | %s |\n",
-			r.name, r.throughput, r.p50, r.p99, r.memoryMiB, formatFigure(r.diskKiB, 1))
+			r.name, r.throughput, r.P50, r.P99, r.memoryMiB, formatFigure(r.diskKiB, 1))
 	}
 	return t.String()
 }
@@ -165,8 +166,8 @@ func overviewChart(rows []overviewRow) string {
 		decimals int
 		value    func(overviewRow) float64
 	}{
-		{"Operations per second", 0, func(r overviewRow) float64 { return r.perSecond }},
-		{"p99 latency, ms", 1, func(r overviewRow) float64 { return r.p99 }},
+		{"Operations per second", 0, func(r overviewRow) float64 { return r.PerSecond }},
+		{"p99 latency, ms", 1, func(r overviewRow) float64 { return r.P99 }},
 		{"Memory per node, MiB", 0, func(r overviewRow) float64 { return r.memoryMiB }},
 		{"Disk KiB per operation", 1, func(r overviewRow) float64 { return r.diskKiB }},
 	}

@@ -4,90 +4,68 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"time"
 
-	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 )
 
 // scale varies one parameter at a time: the number of connections, and the value size. The
 // scenario bulk varies the number of keys.
-func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
+func scale(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 5)
 	return func(ctx context.Context) error {
-		t := standardTraffic(opUpdate)
-		b.row("\t\t%s", trialHeadings)
+		t := harness.StandardTraffic(harness.OpUpdate)
+		b.Row("\t\t%s", harness.TrialHeadings)
 		if err := r.prepare(ctx, t, b); err != nil {
 			return err
 		}
 
-		var byConnections, bySize []traffic
+		var byConnections, bySize []harness.Traffic
 		for _, n := range []int{1, 4, 32, 256, 1024} {
-			byConnections = append(byConnections, traffic{
-				keys:        t.keys,
-				connections: n,
-				valueBytes:  t.valueBytes,
+			byConnections = append(byConnections, harness.Traffic{
+				Keys:        t.Keys,
+				Connections: n,
+				ValueBytes:  t.ValueBytes,
 			})
 		}
 
 		for _, n := range []int{16, 1 << 10, 32 << 10, 1 << 20} {
-			bySize = append(bySize, traffic{
-				keys:        min(t.keys, 128<<20/n),
-				connections: t.connections,
-				valueBytes:  n,
+			bySize = append(bySize, harness.Traffic{
+				Keys:        min(t.Keys, 128<<20/n),
+				Connections: t.Connections,
+				ValueBytes:  n,
 			})
 		}
 
-		err := b.measureEach(ctx, r, byConnections, func(t traffic) string {
-			return fmt.Sprint("connections: ", t.connections)
+		err := measureEach(ctx, b, r, byConnections, func(t harness.Traffic) string {
+			return fmt.Sprint("connections: ", t.Connections)
 		})
 		if err != nil {
 			return err
 		}
-		return b.measureEach(ctx, r, bySize, func(t traffic) string {
-			return fmt.Sprint("bytes: ", t.valueBytes)
+		return measureEach(ctx, b, r, bySize, func(t harness.Traffic) string {
+			return fmt.Sprint("bytes: ", t.ValueBytes)
 		})
 	}
-}
-
-// awaitCompactions waits until no node has run a compaction for three seconds.
-func (b *bench) awaitCompactions(ctx context.Context) error {
-	began := time.Now()
-	for quiet := 0; quiet < 3; {
-		if err := sleep.For(ctx, time.Second); err != nil {
-			return err
-		}
-
-		r, err := b.read(ctx, 0)
-		if err != nil {
-			return err
-		}
-
-		quiet++
-		if r.sum("starling_store_compactions_running") > 0 {
-			quiet = 0
-		}
-	}
-
-	lab.Logf("compactions finished after %.0f s", time.Since(began).Seconds())
-	return nil
 }
 
 // measureEach measures gets and updates for each kind of traffic. The kinds do not alternate,
 // because compactions caused by large values would slow down the trials with small values.
-func (b *bench) measureEach(ctx context.Context, r *rounds, kinds []traffic, name func(traffic) string) error {
+func measureEach(
+	ctx context.Context, b *harness.Bench, r *rounds, kinds []harness.Traffic, name func(harness.Traffic) string,
+) error {
 	for _, t := range kinds {
 		lab.Logf("measuring %s", name(t))
-		if err := b.fill(ctx, t); err != nil {
+		if err := b.Fill(ctx, t); err != nil {
 			return err
 		}
 
-		for _, t.op = range []operation{opGet, opUpdate} {
+		for _, t.Op = range []harness.Operation{harness.OpGet, harness.OpUpdate} {
 			trials, err := r.driveAlternately(ctx, contender{b, t})
 			if err != nil {
 				return err
 			}
-			b.row("%s\t%s\t%v\t", t.op, name(t), medianOf(trials[0]))
+			b.Row("%s\t%s\t%v\t", t.Op, name(t), harness.MedianOf(trials[0]))
 		}
 	}
 

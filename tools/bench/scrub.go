@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 )
 
 const (
@@ -20,36 +21,36 @@ const (
 // scrubBench measures "starling scrub --wait" while clients send as many requests as the cluster
 // can serve. The throughput during each scrub is compared with that just before and after it.
 type scrubBench struct {
-	*bench
+	*harness.Bench
 	megabytes    int
 	baselineTime time.Duration
 }
 
-func scrub(b *bench, f *flag.FlagSet) func(context.Context) error {
-	s := scrubBench{bench: b}
+func scrub(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	s := scrubBench{Bench: b}
 	f.IntVar(&s.megabytes, "megabytes", 1000, "data that the scrub has to read on each node, in MB")
-	durationVar(f, &s.baselineTime, "rest", 30*time.Second, "time under load before and after each scrub")
+	harness.DurationVar(f, &s.baselineTime, "rest", 30*time.Second, "time under load before and after each scrub")
 	return s.run
 }
 
 func (s *scrubBench) run(ctx context.Context) error {
-	if err := s.startNodes(ctx, 3, durability("sync")); err != nil {
+	if err := s.StartNodes(ctx, 3, harness.Durability("sync")); err != nil {
 		return err
 	}
 
 	// Write 25% extra, because the scrub skips data that is in memtables or is compacted while it
 	// runs.
-	cold := traffic{keys: s.megabytes * 1e6 / 4096 * 5 / 4, valueBytes: 4096}
-	lab.Logf("putting %d keys of %d bytes", cold.keys, cold.valueBytes)
+	cold := harness.Traffic{Keys: s.megabytes * 1e6 / 4096 * 5 / 4, ValueBytes: 4096}
+	lab.Logf("putting %d keys of %d bytes", cold.Keys, cold.ValueBytes)
 
-	for _, t := range []traffic{cold, standardTraffic(opGet)} {
-		if err := s.fill(ctx, t); err != nil {
+	for _, t := range []harness.Traffic{cold, harness.StandardTraffic(harness.OpGet)} {
+		if err := s.Fill(ctx, t); err != nil {
 			return err
 		}
 	}
 
-	for _, op := range []operation{opGet, opUpdate} {
-		if err := s.measure(ctx, standardTraffic(op)); err != nil {
+	for _, op := range []harness.Operation{harness.OpGet, harness.OpUpdate} {
+		if err := s.measure(ctx, harness.StandardTraffic(op)); err != nil {
 			return err
 		}
 	}
@@ -58,19 +59,19 @@ func (s *scrubBench) run(ctx context.Context) error {
 }
 
 // measure runs one scrub under one kind of traffic.
-func (s *scrubBench) measure(ctx context.Context, t traffic) error {
+func (s *scrubBench) measure(ctx context.Context, t harness.Traffic) error {
 	lab.Logf("%s: warming up, then %v without a scrub, a scrub, and %v without",
-		t.op, s.baselineTime, s.baselineTime)
-	if _, err := s.drive(ctx, t, s.baselineTime); err != nil {
+		t.Op, s.baselineTime, s.baselineTime)
+	if _, err := s.Drive(ctx, t, s.baselineTime); err != nil {
 		return err
 	}
 
-	before, err := s.drive(ctx, t, s.baselineTime)
+	before, err := s.Drive(ctx, t, s.baselineTime)
 	if err != nil {
 		return err
 	}
 
-	start, err := s.read(ctx, 0)
+	start, err := s.ScrapeAll(ctx, 0)
 	if err != nil {
 		return err
 	}
@@ -80,31 +81,32 @@ func (s *scrubBench) measure(ctx context.Context, t traffic) error {
 		return err
 	}
 
-	end, err := s.read(ctx, 0)
+	end, err := s.ScrapeAll(ctx, 0)
 	if err != nil {
 		return err
 	}
 
-	after, err := s.drive(ctx, t, s.baselineTime)
+	after, err := s.Drive(ctx, t, s.baselineTime)
 	if err != nil {
 		return err
 	}
 
 	for i := range end {
-		read := span{before: start[i : i+1], after: end[i : i+1]}.increase("starling_scrub_read_bytes_total") / 1e6
-		s.checkGoal(read >= float64(s.megabytes),
-			fmt.Sprintf("%s: MB verified on n%d", t.op, i+1), fmt.Sprint(">= ", s.megabytes),
+		alone := harness.Span{Before: start[i : i+1], After: end[i : i+1]}
+		read := alone.Increase("starling_scrub_read_bytes_total") / 1e6
+		s.CheckGoal(read >= float64(s.megabytes),
+			fmt.Sprintf("%s: MB verified on n%d", t.Op, i+1), fmt.Sprint(">= ", s.megabytes),
 			"%.0f", read)
 	}
 
-	s.checkGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.op),
+	s.CheckGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.Op),
 		fmt.Sprint("<= ", goalScrubTime.Seconds()),
 		"%.0f", took.Seconds())
 
-	s.addMeasurement(fmt.Sprintf("%s: requests a second before, during, after", t.op), "%.0f, %.0f, %.0f",
-		before.perSecond, during, after.perSecond)
-	ratio := during / ((before.perSecond + after.perSecond) / 2)
-	s.checkGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.op),
+	s.AddMeasurement(fmt.Sprintf("%s: requests a second before, during, after", t.Op), "%.0f, %.0f, %.0f",
+		before.PerSecond, during, after.PerSecond)
+	ratio := during / ((before.PerSecond + after.PerSecond) / 2)
+	s.CheckGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.Op),
 		fmt.Sprint(">= ", goalScrubThroughput),
 		"%.2f", ratio)
 
@@ -114,7 +116,7 @@ func (s *scrubBench) measure(ctx context.Context, t traffic) error {
 // driveDuringScrub sends traffic until "starling scrub --wait" exits, and returns the mean
 // throughput of the trials that ran entirely during the scrub.
 func (s *scrubBench) driveDuringScrub(
-	ctx context.Context, t traffic,
+	ctx context.Context, t harness.Traffic,
 ) (perSecond float64, took time.Duration, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -128,7 +130,7 @@ func (s *scrubBench) driveDuringScrub(
 	go func() {
 		began := time.Now()
 		out, err := exec.CommandContext(
-			ctx, "bin/starling", "scrub", "--wait", "--endpoint", s.endpoint(1),
+			ctx, "bin/starling", "scrub", "--wait", "--endpoint", s.Endpoint(1),
 		).CombinedOutput()
 		if err != nil {
 			err = fmt.Errorf("starling scrub --wait: %w: %s", err, out)
@@ -137,7 +139,7 @@ func (s *scrubBench) driveDuringScrub(
 	}()
 
 	for sum, trials := 0.0, 0.0; ; trials++ {
-		one, err := s.drive(ctx, t, scrubTrialTime)
+		one, err := s.Drive(ctx, t, scrubTrialTime)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -145,11 +147,11 @@ func (s *scrubBench) driveDuringScrub(
 		select {
 		case r := <-ended:
 			if trials == 0 {
-				return one.perSecond, r.took, r.err
+				return one.PerSecond, r.took, r.err
 			}
 			return sum / trials, r.took, r.err
 		default:
-			sum += one.perSecond
+			sum += one.PerSecond
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"starling/internal/sleep"
 	"starling/tools/fault"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -39,7 +40,7 @@ var (
 )
 
 type tailBench struct {
-	*bench
+	*harness.Bench
 	duration           time.Duration
 	rate, scriptRate   int
 	burst              int // The number of calls that start together. Zero means one.
@@ -48,13 +49,14 @@ type tailBench struct {
 
 // tailLatency measures the latency of calls on a fixed schedule while one node misbehaves, and the
 // cost of hedging under overload.
-func tailLatency(b *bench, f *flag.FlagSet) func(context.Context) error {
-	t := &tailBench{bench: b}
+func tailLatency(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	t := &tailBench{Bench: b}
 	callers := choiceList(f, "callers", tailCallers, "the callers; http and redis use one healthy node")
 	faults := choiceList(f, "faults", tailFaults,
 		"the faults; split drops a node's packets from other nodes, and drop also those from clients, "+
 			"which needs Linux and root")
-	durationVar(f, &t.duration, "duration", 10*time.Second, "length of a measurement; its fault lasts half as long")
+	harness.DurationVar(f, &t.duration, "duration", 10*time.Second,
+		"length of a measurement; its fault lasts half as long")
 	f.IntVar(&t.rate, "rate", 500, "calls per second")
 	f.IntVar(&t.scriptRate, "script-rate", 100, "calls per second from Python and TypeScript")
 	f.IntVar(&t.burst, "burst", 1, "the number of calls that start at the same time")
@@ -69,7 +71,7 @@ func tailLatency(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		b.row("CALLER\tFAULT\tCALL\tCALLS\tP50 MS\tP99.9 MS\tSLOW\tFAILED\tHEDGED %%\t")
+		b.Row("CALLER\tFAULT\tCALL\tCALLS\tP50 MS\tP99.9 MS\tSLOW\tFAILED\tHEDGED %%\t")
 		for _, caller := range *callers {
 			for _, name := range *faults {
 				if err := t.measure(ctx, caller, name); err != nil {
@@ -99,13 +101,13 @@ func choiceList(f *flag.FlagSet, name string, choices []string, usage string) *[
 }
 
 func (t *tailBench) prepare(ctx context.Context) error {
-	if err := t.startNodes(ctx, tailNodes, durability("sync"), lab.RigEnv, "REDIS=1"); err != nil {
+	if err := t.StartNodes(ctx, tailNodes, harness.Durability("sync"), lab.RigEnv, "REDIS=1"); err != nil {
 		return err
 	}
 
 	modes := map[string]string{"plain": "lww", "carts": "map", "registers": "linearizable", "redis": "redis"}
 	for bucket, mode := range modes {
-		if err := lab.Declare(ctx, t.endpoint(1), bucket, mode); err != nil {
+		if err := lab.Declare(ctx, t.Endpoint(1), bucket, mode); err != nil {
 			return err
 		}
 	}
@@ -212,7 +214,7 @@ func (t *tailBench) addRows(caller, name string, r tailResult) {
 	hasGoals := caller != "http" && caller != "redis" && caller != "linearizable"
 	hedged := 100 * float64(r.Hedges) / float64(len(r.Samples))
 	if hasGoals && name == "none" && hedged >= 2 {
-		t.recordMiss("%s: %.1f%% of the calls were hedged without a fault, wanted under 2%%", caller, hedged)
+		t.RecordMiss("%s: %.1f%% of the calls were hedged without a fault, wanted under 2%%", caller, hedged)
 	}
 
 	latencies := map[string][]time.Duration{}
@@ -229,14 +231,14 @@ func (t *tailBench) addRows(caller, name string, r tailResult) {
 		slices.Sort(all)
 		tail := all[len(all)*999/1000]
 		fast, _ := slices.BinarySearch(all, tailLimit)
-		t.row("%s\t%s\t%s\t%d\t%s\t%s\t%d\t%d\t%.2f\t",
+		t.Row("%s\t%s\t%s\t%d\t%s\t%s\t%d\t%d\t%.2f\t",
 			caller, name, call, len(all), ms(all[len(all)/2]), ms(tail), len(all)-fast, len(failed), hedged)
 
 		if len(failed) > 0 {
-			t.note("%s, %s: the first %s that failed: %s", caller, name, call, failed[0])
+			t.Note("%s, %s: the first %s that failed: %s", caller, name, call, failed[0])
 		}
 		if hasGoals && (tail > tailLimit || len(failed) > 0) {
-			t.recordMiss("%s, %s, %s: p99.9 of %s ms and %d failures, wanted %v and none",
+			t.RecordMiss("%s, %s, %s: p99.9 of %s ms and %d failures, wanted %v and none",
 				caller, name, call, ms(tail), len(failed), tailLimit)
 		}
 	}
@@ -259,9 +261,9 @@ func (t *tailBench) compareUnderOverload(ctx context.Context) error {
 	}
 
 	ratio := sums[true] / sums[false]
-	t.note("overload: hedging keeps %.2f of the successful calls per second", ratio)
+	t.Note("overload: hedging keeps %.2f of the successful calls per second", ratio)
 	if !(ratio >= 0.9) { // The ratio is NaN if no call has succeeded.
-		t.recordMiss("overload: hedging keeps %.2f of the successful calls per second, wanted 0.9", ratio)
+		t.RecordMiss("overload: hedging keeps %.2f of the successful calls per second, wanted 0.9", ratio)
 	}
 	return nil
 }
@@ -296,6 +298,6 @@ func (t *tailBench) overload(ctx context.Context, hedging bool) (float64, error)
 	callers.Wait()
 
 	rate := float64(succeeded.Load()) / t.duration.Seconds()
-	t.note("overload, hedging=%t: %.0f successful calls per second, %d hedges", hedging, rate, c.Stats().Hedges)
+	t.Note("overload, hedging=%t: %.0f successful calls per second, %d hedges", hedging, rate, c.Stats().Hedges)
 	return rate, ctx.Err()
 }

@@ -8,9 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -18,6 +15,7 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -55,9 +53,9 @@ func errorOf[T any](_ T, err error) error { return err }
 func (t *tailBench) runCaller(ctx context.Context, caller string, started func()) (tailResult, error) {
 	switch caller {
 	case "python", "asyncio":
-		return t.runScript(ctx, started, append(pythonCommand(pythonCaller), caller)...)
+		return t.runScript(ctx, started, append(harness.PythonCommand(pythonCaller), caller)...)
 	case "typescript":
-		return t.runScript(ctx, started, nodeCommand(typescriptCaller)...)
+		return t.runScript(ctx, started, harness.NodeCommand(typescriptCaller)...)
 	case "http":
 		return t.runSchedule(ctx, started, t.httpCalls("plain")), nil
 	case "redis":
@@ -122,7 +120,7 @@ func clientCalls(c *client.Client, bucket string) []tailCall {
 func (t *tailBench) httpCalls(bucket string) []tailCall {
 	request := func(method, bucket, body string) func(context.Context, string) error {
 		return func(ctx context.Context, key string) error {
-			return errorOf(lab.Do(ctx, method, t.endpoint(1)+"/v1/buckets/"+bucket+"/keys/"+key, body))
+			return errorOf(lab.Do(ctx, method, t.Endpoint(1)+"/v1/buckets/"+bucket+"/keys/"+key, body))
 		}
 	}
 
@@ -147,7 +145,7 @@ func (t *tailBench) runRedis(ctx context.Context, started func()) tailResult {
 		select {
 		case conn = <-idle:
 		default:
-			if conn, err = t.dialRedis(ctx, 1); err != nil {
+			if conn, err = t.DialRedis(ctx, 1); err != nil {
 				return err
 			}
 		}
@@ -169,26 +167,12 @@ func (t *tailBench) runRedis(ctx context.Context, started func()) tailResult {
 	})
 }
 
-func pythonCommand(script string) []string { return []string{"../venv/bin/python", "-Buc", script} }
-
-func nodeCommand(script string) []string {
-	return []string{"node", "--input-type=module", "--eval", script}
-}
-
-// callerCommand returns a command that runs with the packages that `make install-clients` has
-// installed.
-func callerCommand(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir, cmd.Stderr = filepath.Join("bin", ".clients", "app"), os.Stderr
-	return cmd
-}
-
 // runScript runs a caller in Python or TypeScript.
 func (t *tailBench) runScript(ctx context.Context, started func(), args ...string) (result tailResult, _ error) {
 	count := int(t.duration.Seconds() * float64(t.scriptRate))
 	args = append(args, strings.Join(t.Endpoints, ","))
 	args = append(args, fmt.Sprint(t.scriptRate), fmt.Sprint(count), fmt.Sprint(tailKeys), fmt.Sprint(t.burst))
-	cmd := callerCommand(ctx, args...)
+	cmd := harness.CallerCommand(ctx, args...)
 
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -61,17 +62,17 @@ var zoneBuckets = map[string]client.BucketProperties{
 
 // zoneBench sends requests to n1 of six nodes in three distant zones.
 type zoneBench struct {
-	*bench
+	*harness.Bench
 	client *client.Client
 	// idleRate is the traffic between the zones without any requests, in bytes per second.
 	idleRate float64
 }
 
 // zoneCost measures the round trips and the bytes between zones that each kind of request takes.
-func zoneCost(b *bench, _ *flag.FlagSet) func(context.Context) error {
+func zoneCost(b *harness.Bench, _ *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) (err error) {
-		z := &zoneBench{bench: b}
-		if z.client, err = b.dialNode(1); err != nil {
+		z := &zoneBench{Bench: b}
+		if z.client, err = b.DialNode(1); err != nil {
 			return err
 		}
 		defer z.client.Close()
@@ -80,15 +81,15 @@ func zoneCost(b *bench, _ *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		idle, err := b.measureSpan(ctx, 15*time.Second)
+		idle, err := b.MeasureSpan(ctx, 15*time.Second)
 		if err != nil {
 			return err
 		}
-		z.idleRate = idle.increase(crossZoneBytes) / idle.took.Seconds()
-		b.note("the bytes exclude %.1f kB/s of idle traffic between the zones", z.idleRate/1e3)
+		z.idleRate = idle.Increase(crossZoneBytes) / idle.Took.Seconds()
+		b.Note("the bytes exclude %.1f kB/s of idle traffic between the zones", z.idleRate/1e3)
 
-		b.alignLeft = true
-		b.row("REQUEST\tSENT TO\tROUND TRIPS\tBYTES PER BYTE\tHEDGES PER 100\t")
+		b.AlignLeft = true
+		b.Row("REQUEST\tSENT TO\tROUND TRIPS\tBYTES PER BYTE\tHEDGES PER 100\t")
 		for _, r := range zoneRequestKinds {
 			lab.Logf("measuring %s", r.name)
 			for _, atOwner := range []bool{true, false} {
@@ -105,7 +106,7 @@ func zoneCost(b *bench, _ *flag.FlagSet) func(context.Context) error {
 // start starts the nodes, declares the buckets, and delays the traffic between the zones.
 func (z *zoneBench) start(ctx context.Context) error {
 	z.Env = append(z.Env, lab.RigEnv, "REDIS=1", "STARLING_PARTITIONS=64")
-	if err := z.startInZones(ctx, zoneNodes); err != nil {
+	if err := z.StartInZones(ctx, zoneNodes); err != nil {
 		return err
 	}
 
@@ -115,7 +116,7 @@ func (z *zoneBench) start(ctx context.Context) error {
 		}
 	}
 
-	if err := z.separateZones(zoneNodes, zoneRoundTrip); err != nil {
+	if err := z.SeparateZones(zoneNodes, zoneRoundTrip); err != nil {
 		return err
 	}
 	return sleep.For(ctx, 10*time.Second) // The nodes learn the new distances from their health rounds.
@@ -146,14 +147,14 @@ func (z *zoneBench) measure(ctx context.Context, r zoneRequest, atOwner bool) er
 			return "-"
 		}
 		if measured > limit {
-			z.recordMiss("%s at %s: %.2f %s, wanted at most %g", r.name, place, measured, unit, limit)
+			z.RecordMiss("%s at %s: %.2f %s, wanted at most %g", r.name, place, measured, unit, limit)
 		}
 		return fmt.Sprintf("%.2f", measured)
 	}
 
-	crossed := max(0, s.increase(crossZoneBytes)-z.idleRate*s.took.Seconds())
-	hedges := s.increase("starling_hedged_reads_total") + s.increase("starling_forwards_abandoned_total")
-	z.row("%s\t%s\t%s\t%s\t%s\t", r.name, place,
+	crossed := max(0, s.Increase(crossZoneBytes)-z.idleRate*s.Took.Seconds())
+	hedges := s.Increase("starling_hedged_reads_total") + s.Increase("starling_forwards_abandoned_total")
+	z.Row("%s\t%s\t%s\t%s\t%s\t", r.name, place,
 		cell("round trips", trips, r.maxTrips),
 		cell("bytes per byte", crossed/zoneRequests/zoneValueBytes, r.maxBytes),
 		cell("hedges per 100 requests", 100*hedges/zoneRequests, goalZoneHedges))
@@ -181,11 +182,11 @@ func (z *zoneBench) findKeys(ctx context.Context, bucket string, atOwner bool) (
 // each latency down to whole round trips, because the remainder is the time of CPUs and disks.
 func (z *zoneBench) sendAll(
 	ctx context.Context, calls []zoneCall, send func(zoneCall, context.Context) error,
-) (float64, span, error) {
+) (float64, harness.Span, error) {
 	var trips atomic.Int64
 	engine := load.Engine{Workers: zoneRate, Rate: zoneRate, Limit: len(calls)}
 
-	s, err := z.measureRequests(ctx, func() error {
+	s, err := z.MeasureRequests(ctx, func() error {
 		return engine.Run(ctx, func(slot load.Slot) (load.Outcome, error) {
 			err := send(calls[slot.Index], ctx)
 			trips.Add(int64(time.Since(slot.Start) / zoneRoundTrip))
@@ -229,14 +230,14 @@ func (c zoneCall) add(ctx context.Context) error {
 }
 
 func (c zoneCall) putParts(ctx context.Context) error {
-	return inBatches(ctx, c.client, c.bucket, zoneParts, func(i int) client.Op {
+	return harness.InBatches(ctx, c.client, c.bucket, zoneParts, func(i int) client.Op {
 		value := incompressibleValue(zoneValueBytes / zoneParts)
 		return client.Op{Kind: client.OpPut, Key: fmt.Sprint(c.key, i), Data: value}
 	})
 }
 
 func (c zoneCall) getParts(ctx context.Context) error {
-	return inBatches(ctx, c.client, c.bucket, zoneParts, func(i int) client.Op {
+	return harness.InBatches(ctx, c.client, c.bucket, zoneParts, func(i int) client.Op {
 		return client.Op{Kind: client.OpGet, Key: fmt.Sprint(c.key, i)}
 	})
 }
@@ -256,7 +257,7 @@ func (c zoneCall) redisSet(ctx context.Context) error {
 }
 
 func (c zoneCall) sendRedis(ctx context.Context, command ...string) error {
-	conn, err := c.dialRedis(ctx, 1)
+	conn, err := c.DialRedis(ctx, 1)
 	if err != nil {
 		return err
 	}

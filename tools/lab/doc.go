@@ -1,5 +1,5 @@
 // Package lab runs local clusters of real processes, and injects each kind of single-node failure.
-// [Launcher] starts and stops the nodes. tools/bench and test/e2e reach it through
+// [Launcher] starts and stops the nodes. tools/lab/harness and test/e2e reach it through
 // deploy/local/cluster.sh, which lets a benchmark run another commit with that commit's launcher.
 // The "starling lab" commands reach it through [Start], which needs no shell.
 //

@@ -1,5 +1,5 @@
 // Package load generates load on a key-value server over HTTP or the Redis protocol, and measures
-// the responses. It is used by "starling bench" and tools/bench.
+// the responses. It is used by "starling bench", tools/bench and tools/check.
 //
 // [Engine] runs the workers of every load generator in this repository. It schedules operations,
 // backs off after failures, stops the workers and counts outcomes. [Load] uses it to measure

@@ -22,25 +22,26 @@ import (
 	simulated "starling/tools/check/scenario"
 	"starling/tools/fault"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/lab/rig"
 	"starling/tools/load"
 )
 
 // linearizable checks histories of a linearizable bucket on real processes. Each run uses a new
 // cluster.
-func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
+func linearizable(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	runs := f.Int("runs", 20, "number of ten-client histories to check")
 	names := f.Int("names", 20, "number of keys that 100 clients race to create")
 	return func(ctx context.Context) error {
-		b.row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
+		b.Row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
 		for run := 1; run <= *runs; run++ {
 			lab.Logf("run %d of %d", run, *runs)
-			err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.report) })
+			err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.Report) })
 			if err != nil {
 				return err
 			}
 		}
-		return withTrial(ctx, 0, func(t *trial) error { return t.races(ctx, *names, &b.report) })
+		return withTrial(ctx, 0, func(t *trial) error { return t.races(ctx, *names, &b.Report) })
 	}
 }
 
@@ -89,7 +90,7 @@ func (t *trial) anyNode() string {
 
 // history runs ten clients during membership changes and faults, and checks their history for
 // linearizability.
-func (t *trial) history(ctx context.Context, r *report) error {
+func (t *trial) history(ctx context.Context, r *harness.Report) error {
 	began := time.Now()
 	recorder := simulated.NewRecorder(io.Discard, func() time.Duration { return time.Since(began) })
 	h := linear.New(linear.Options{
@@ -113,12 +114,12 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	recorder.Report(h.Check()...)
 	result := recorder.Result()
 	n := result.Counts
-	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
+	r.Row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
 		n["calls done"], n["calls refused"], n["calls settled by a retry"],
 		n["calls unknown"], n["calls failed"], len(result.Violations))
 
 	for _, v := range result.Violations {
-		r.recordMiss("run %d: %v", t.seed, v)
+		r.RecordMiss("run %d: %v", t.seed, v)
 	}
 
 	return nil
@@ -191,7 +192,7 @@ const racingClients = 100
 
 // races makes many clients create the same key concurrently while two nodes are killed, and checks
 // that exactly one client succeeds. It repeats this for the given number of keys.
-func (t *trial) races(ctx context.Context, names int, r *report) error {
+func (t *trial) races(ctx context.Context, names int, r *harness.Report) error {
 	var unknown atomic.Int64
 	single := 0
 	for name := range names {
@@ -234,11 +235,11 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 		if n := len(winners); n == 1 && <-winners == string(value) {
 			single++
 		} else {
-			r.recordMiss("%s has %d winners, and the value %q (%v)", path, n, value, err)
+			r.RecordMiss("%s has %d winners, and the value %q (%v)", path, n, value, err)
 		}
 	}
 
-	r.note(
+	r.Note(
 		"%d of %d keys had exactly one winner among %d clients and held its value; "+
 			"retries resolved %d unknown outcomes",
 		single, names, racingClients, unknown.Load())

@@ -16,6 +16,7 @@ import (
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -36,7 +37,8 @@ const (
 // random moments it kills the changing node or its zone, and then writes a cart and a linearizable
 // key in every partition. A checked load of strict requests runs throughout.
 type membershipCheck struct {
-	growBench
+	harness.ChangeRun
+	keys       int
 	rng        *rand.Rand
 	client     *client.Client
 	partitions int
@@ -46,7 +48,7 @@ type membershipCheck struct {
 	// because a busy sender uses just a small fraction of its rate limit.
 	receivers []int
 
-	carts    cartTrial
+	carts    *harness.Carts
 	cartKeys []string
 	faults   int
 	// locks lists the linearizable keys whose write was acknowledged. No key is written twice, so a
@@ -63,10 +65,10 @@ type membershipChange struct {
 	begin         func(context.Context) error
 }
 
-func membershipFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
-	m := &membershipCheck{growBench: growBench{bench: b}}
+func membershipFaults(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	m := &membershipCheck{ChangeRun: harness.ChangeRun{Bench: b}}
 	f.IntVar(&m.keys, "keys", 100_000, "number of keys to load")
-	durationVar(f, &m.changeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
+	harness.DurationVar(f, &m.ChangeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
 	seed := f.Uint64("seed", 0, "selects the faults and their moments; 0 picks a seed")
 
 	return func(ctx context.Context) error {
@@ -74,7 +76,7 @@ func membershipFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 			*seed = rand.Uint64()
 		}
 
-		m.note("seed %d", *seed)
+		m.Note("seed %d", *seed)
 		m.rng = rand.New(rand.NewPCG(*seed, 0))
 		return m.run(ctx)
 	}
@@ -84,7 +86,7 @@ func (m *membershipCheck) run(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	if err := m.startInZones(ctx, 6); err != nil {
+	if err := m.StartInZones(ctx, 6); err != nil {
 		return err
 	}
 
@@ -93,32 +95,32 @@ func (m *membershipCheck) run(ctx context.Context) (err error) {
 	}
 	defer m.client.Close()
 
-	m.clients, err = load.NewClients(load.ClientOptions{Endpoints: m.Endpoints, Rate: 100, Strict: true})
+	m.Clients, err = load.NewClients(load.ClientOptions{Endpoints: m.Endpoints, Rate: 100, Strict: true})
 	if err != nil {
 		return err
 	}
-	defer m.clients.Close()
+	defer m.Clients.Close()
 
 	if err := m.fillBuckets(ctx); err != nil {
 		return err
 	}
 
-	m.row("CHANGE\tPARTITIONS PENDING\tKILLED\tCARTS WRITABLE %%\tLINEARIZABLE KEYS WRITABLE %%\t")
+	m.Row("CHANGE\tPARTITIONS PENDING\tKILLED\tCARTS WRITABLE %%\tLINEARIZABLE KEYS WRITABLE %%\t")
 	for _, c := range []membershipChange{
 		{name: "n7 joins", zone: []int{7, 1, 4}, faults: 4, nodes: 7, begin: m.beginJoin},
 		{name: "n2 is replaced", zone: []int{2, 5}, faults: 3, nodes: 7, begin: m.beginReplacement},
 		{name: "n7 leaves", zone: []int{7, 1, 4}, faults: 3, nodes: 6, begin: m.beginLeave},
 	} {
-		err := m.change(ctx, c.name, true, func(ctx context.Context) error {
-			return m.clients.RunDuring(ctx, func() error { return m.runChange(ctx, c) })
+		err := m.Change(ctx, c.name, true, func(ctx context.Context) error {
+			return m.Clients.RunDuring(ctx, func() error { return m.runChange(ctx, c) })
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 
-		w := m.windows[len(m.windows)-1]
-		m.evaluateWindow(w, m.clients.Trace().Summarize(w.Window), 0)
-		m.clients.RotateKeys()
+		w := m.Windows[len(m.Windows)-1]
+		m.EvaluateWindow(w, m.Clients.Trace().Summarize(w.Window), 0)
+		m.Clients.RotateKeys()
 	}
 
 	return m.checkNothingIsLost(ctx)
@@ -127,24 +129,23 @@ func (m *membershipCheck) run(ctx context.Context) (err error) {
 func paddedKey(key string) []byte { return fmt.Appendf(nil, "%512s", key) }
 
 func (m *membershipCheck) fillBuckets(ctx context.Context) error {
-	doc, err := lab.View(ctx, m.endpoint(witness))
+	doc, err := lab.View(ctx, m.Endpoint(witness))
 	err = errors.Join(err,
-		lab.Declare(ctx, m.endpoint(witness), cartBucket, "map"),
-		lab.Declare(ctx, m.endpoint(witness), lockBucket, "linearizable"))
+		lab.Declare(ctx, m.Endpoint(witness), harness.CartBucket, "map"),
+		lab.Declare(ctx, m.Endpoint(witness), lockBucket, "linearizable"))
 	if err != nil {
 		return err
 	}
 
 	m.partitions = doc.Partitions
-	m.carts.tailBench, m.carts.client = &tailBench{bench: m.bench}, m.client
-	m.carts.acknowledged, m.carts.failed = map[string]int{}, map[string]int{}
-	if m.cartKeys, err = m.keyPerPartition(ctx, cartBucket); err != nil {
+	m.carts = m.NewCarts(m.client, "")
+	if m.cartKeys, err = m.keyPerPartition(ctx, harness.CartBucket); err != nil {
 		return err
 	}
 
 	lab.Logf("writing %d keys", m.keys)
-	return inBatches(ctx, m.client, bulkBucket, m.keys, func(i int) client.Op {
-		return client.Op{Kind: client.OpPut, Key: keyName(i), Data: paddedKey(keyName(i))}
+	return harness.InBatches(ctx, m.client, bulkBucket, m.keys, func(i int) client.Op {
+		return client.Op{Kind: client.OpPut, Key: harness.KeyName(i), Data: paddedKey(harness.KeyName(i))}
 	})
 }
 
@@ -166,7 +167,7 @@ func (m *membershipCheck) keyPerPartition(ctx context.Context, name string) ([]s
 // launch runs a command that starts a node, without waiting for the node's bootstrap. The command
 // is expected to fail if the node is killed first.
 func (m *membershipCheck) launch(ctx context.Context, node int, args ...string) {
-	settings := []string{zoneSetting(node)}
+	settings := []string{harness.ZoneSetting(node)}
 	if slices.Contains(m.receivers, node) {
 		settings = append(settings, fmt.Sprint("STARLING_TRANSFER_BYTES_PER_SECOND=", m.receiveRate()))
 	}
@@ -180,7 +181,7 @@ func (m *membershipCheck) receiveRate() int { return max(10*m.keys/len(m.receive
 func (m *membershipCheck) throttle(ctx context.Context, nodes []int, rate int) error {
 	doc := fmt.Sprintf(`{"bytes_per_second":%d,"seconds":3600}`, rate)
 	return load.ForEach(ctx, len(nodes), len(nodes), func(ctx context.Context, i int) error {
-		_, err := lab.Do(ctx, http.MethodPut, m.endpoint(nodes[i])+"/v1/node/pace", doc)
+		_, err := lab.Do(ctx, http.MethodPut, m.Endpoint(nodes[i])+"/v1/node/pace", doc)
 		return err
 	})
 }
@@ -207,7 +208,7 @@ func (m *membershipCheck) beginLeave(ctx context.Context) error {
 		return err
 	}
 
-	_, err := lab.Do(ctx, http.MethodPost, m.endpoint(witness)+"/v1/cluster/leave", `{"node":"n7"}`)
+	_, err := lab.Do(ctx, http.MethodPost, m.Endpoint(witness)+"/v1/cluster/leave", `{"node":"n7"}`)
 	return err
 }
 
@@ -237,7 +238,7 @@ func (m *membershipCheck) runChange(ctx context.Context, c membershipChange) err
 			return err
 		}
 		if pending == 0 {
-			m.recordMiss("%s: the data had moved after %d of %d faults; use more keys", c.name, i, c.faults)
+			m.RecordMiss("%s: the data had moved after %d of %d faults; use more keys", c.name, i, c.faults)
 			break
 		}
 
@@ -252,18 +253,18 @@ func (m *membershipCheck) runChange(ctx context.Context, c membershipChange) err
 		}
 	}
 
-	if err := m.retryUntilOK(ctx, func() error { return m.throttle(ctx, m.receivers, fullTransferRate) }); err != nil {
+	if err := m.RetryUntilOK(ctx, func() error { return m.throttle(ctx, m.receivers, fullTransferRate) }); err != nil {
 		return err
 	}
 
 	m.starting.Wait()
-	return m.awaitInSync(ctx, 1, c.nodes)
+	return m.AwaitInSync(ctx, 1, c.nodes)
 }
 
 // awaitPending returns the number of pending partitions once isDue accepts it.
 func (m *membershipCheck) awaitPending(ctx context.Context, isDue func(int) bool) (pending int, err error) {
-	err = m.retryUntilOK(ctx, func() error {
-		doc, err := lab.View(ctx, m.endpoint(witness))
+	err = m.RetryUntilOK(ctx, func() error {
+		doc, err := lab.View(ctx, m.Endpoint(witness))
 		pending = 0
 		for _, member := range doc.Members {
 			pending += member.Pending
@@ -318,9 +319,9 @@ func (m *membershipCheck) whileDown(ctx context.Context, victims []int, do func(
 func (m *membershipCheck) awaitAlive(ctx context.Context, nodes []int, want int) error {
 	isGone := func(member client.Member) bool { return !member.Alive || member.State == "removed" }
 
-	return m.retryUntilOK(ctx, func() error {
+	return m.RetryUntilOK(ctx, func() error {
 		for _, i := range nodes {
-			doc, err := lab.View(ctx, m.endpoint(i))
+			doc, err := lab.View(ctx, m.Endpoint(i))
 			if err != nil {
 				return err
 			}
@@ -341,7 +342,7 @@ func (m *membershipCheck) probe(ctx context.Context, change string, pending int,
 		return err
 	}
 
-	carts := writeEach(ctx, m.cartKeys, m.carts.addItem)
+	carts := writeEach(ctx, m.cartKeys, m.carts.AddItem)
 	locks := writeEach(ctx, lockKeys, func(ctx context.Context, key string) error {
 		_, err := m.client.Put(ctx, lockBucket, key, paddedKey(key), nil)
 		return err
@@ -349,13 +350,13 @@ func (m *membershipCheck) probe(ctx context.Context, change string, pending int,
 	m.locks = append(m.locks, locks...)
 
 	percent := func(keys []string) float64 { return 100 * float64(len(keys)) / float64(m.partitions) }
-	m.row("%s\t%d\t%v\t%.1f\t%.1f\t", change, pending, victims, percent(carts), percent(locks))
+	m.Row("%s\t%d\t%v\t%.1f\t%.1f\t", change, pending, victims, percent(carts), percent(locks))
 
 	summary := fmt.Sprintf("%s, nodes %v killed: %.1f %% of carts and %.1f %% of linearizable keys are writable",
 		change, victims, percent(carts), percent(locks))
 	lab.Logf("%s", summary)
 	if percent(carts) < 100 || percent(locks) < goalLocksWritable {
-		m.recordMiss("%s, wanted 100 and %d", summary, goalLocksWritable)
+		m.RecordMiss("%s, wanted 100 and %d", summary, goalLocksWritable)
 	}
 
 	return ctx.Err()
@@ -381,18 +382,18 @@ func writeEach(ctx context.Context, keys []string, write func(context.Context, s
 func (m *membershipCheck) checkNothingIsLost(ctx context.Context) error {
 	bulk := make([]string, m.keys)
 	for i := range bulk {
-		bulk[i] = keyName(i)
+		bulk[i] = harness.KeyName(i)
 	}
 
 	err := errors.Join(
 		m.checkValues(ctx, bulkBucket, bulk),
 		m.checkValues(ctx, lockBucket, m.locks),
-		m.carts.checkQuantities(ctx),
-		m.check(ctx, "all changes"))
+		m.carts.CheckQuantities(ctx),
+		m.CheckWrites(ctx, "all changes"))
 
-	m.note("%s: %d keys read, %d incorrect", cartBucket, len(m.carts.acknowledged), m.carts.wrong)
-	if m.carts.wrong > 0 {
-		m.recordMiss("%d carts have a wrong quantity", m.carts.wrong)
+	m.Note("%s: %d keys read, %d incorrect", harness.CartBucket, len(m.carts.Acknowledged), m.carts.Wrong)
+	if m.carts.Wrong > 0 {
+		m.RecordMiss("%d carts have a wrong quantity", m.carts.Wrong)
 	}
 	return err
 }
@@ -411,16 +412,16 @@ func (m *membershipCheck) checkValues(ctx context.Context, name string, keys []s
 		results, err := m.client.Batch(ctx, name, ops, nil)
 		for k, r := range results {
 			isWrong := r.Err != nil || !slices.Equal(r.Value.Data, paddedKey(ops[k].Key))
-			if isWrong && wrong.Add(1) <= maxShown {
+			if isWrong && wrong.Add(1) <= harness.MaxShown {
 				lab.Logf("%s/%s does not have its value (error: %v)", name, ops[k].Key, r.Err)
 			}
 		}
 		return err
 	})
 
-	m.note("%s: %d keys read, %d incorrect", name, len(keys), wrong.Load())
+	m.Note("%s: %d keys read, %d incorrect", name, len(keys), wrong.Load())
 	if wrong.Load() > 0 {
-		m.recordMiss("%s: %d acknowledged writes cannot be read", name, wrong.Load())
+		m.RecordMiss("%s: %d acknowledged writes cannot be read", name, wrong.Load())
 	}
 	return err
 }

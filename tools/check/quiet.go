@@ -19,6 +19,7 @@ import (
 	"starling/internal/sleep"
 	"starling/tools/fault"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -32,11 +33,11 @@ type quietDay struct {
 	polls, converged int
 }
 
-func quiet(b *bench, f *flag.FlagSet) func(context.Context) error {
+func quiet(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	q := quietDay{soakBench: newSoakBench(b)}
 	q.shop.products = 1000
-	durationVar(f, &q.duration, "for", 2*time.Hour, "duration of the load")
-	durationVar(f, &q.interval, "every", 10*time.Minute, "pause between maintenance operations")
+	harness.DurationVar(f, &q.duration, "for", 2*time.Hour, "duration of the load")
+	harness.DurationVar(f, &q.interval, "every", 10*time.Minute, "pause between maintenance operations")
 	f.IntVar(&q.rate, "rate", 50, "approximate number of operations per second")
 	return q.run
 }
@@ -45,7 +46,7 @@ func (q *quietDay) run(ctx context.Context) error {
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		return err
 	}
-	if err := errors.Join(q.startNodes(ctx, 5, "MONITORING=1", earlyPurge), q.connect()); err != nil {
+	if err := errors.Join(q.StartNodes(ctx, 5, "MONITORING=1", earlyPurge), q.connect()); err != nil {
 		return err
 	}
 	defer q.client.Close()
@@ -66,8 +67,8 @@ func (q *quietDay) run(ctx context.Context) error {
 
 	stop()
 	running.Wait()
-	q.note("steps: %v; failed: %v", q.currentResult().calls, q.currentResult().failures)
-	q.note("converged in %d of %d polls between maintenance operations", q.converged, q.polls)
+	q.Note("steps: %v; failed: %v", q.currentResult().calls, q.currentResult().failures)
+	q.Note("converged in %d of %d polls between maintenance operations", q.converged, q.polls)
 	return errors.Join(err, q.checkAlarms(ctx))
 }
 
@@ -156,12 +157,12 @@ func (q *quietDay) checkAlarms(ctx context.Context) error {
 		query := fmt.Sprintf("sum by (alertname, finding, subject) (count_over_time(%s[%.0fs]))",
 			c.series, time.Since(q.began).Seconds())
 		err := lab.GetJSON(ctx,
-			fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc)
+			fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.Base+99, url.QueryEscape(query)), &doc)
 		if err != nil {
 			return err
 		}
 
-		q.checkGoal(len(doc.Data.Result) > 0 == c.wanted, c.description,
+		q.CheckGoal(len(doc.Data.Result) > 0 == c.wanted, c.description,
 			map[bool]string{true: "some", false: "none"}[c.wanted],
 			"%v", doc.Data.Result)
 	}
@@ -172,6 +173,6 @@ func (q *quietDay) checkAlarms(ctx context.Context) error {
 	}
 
 	faults := slices.DeleteFunc(doc.Events, func(e client.Event) bool { return e.Kind != client.EventFault })
-	q.checkGoal(len(faults) == 0, "faults among the events", "none", "%v", faults)
+	q.CheckGoal(len(faults) == 0, "faults among the events", "none", "%v", faults)
 	return nil
 }

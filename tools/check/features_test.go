@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"starling/tools/lab/harness"
 )
 
 func TestFeatureThatStallsMissesItsGoal(t *testing.T) {
@@ -31,7 +33,7 @@ func TestFeatureThatStallsMissesItsGoal(t *testing.T) {
 
 			l := featureLoad{
 				pause:    time.Second,
-				sitePair: sitePair{bench: new(bench)},
+				SitePair: harness.SitePair{Bench: new(harness.Bench)},
 				features: []*feature{{workers: 2, step: step}},
 			}
 
@@ -40,8 +42,8 @@ func TestFeatureThatStallsMissesItsGoal(t *testing.T) {
 
 			l.run(ctx)
 			l.checkProgress()
-			if len(l.missed) != tc.misses {
-				t.Errorf("a feature that fails %s: got the misses %q, want %d", tc.name, l.missed, tc.misses)
+			if len(l.Missed) != tc.misses {
+				t.Errorf("a feature that fails %s: got the misses %q, want %d", tc.name, l.Missed, tc.misses)
 			}
 		})
 	}

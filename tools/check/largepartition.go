@@ -10,6 +10,7 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 )
 
 const (
@@ -19,13 +20,13 @@ const (
 
 // largePartitionRun holds a cluster in which all keys have the same partition key.
 type largePartitionRun struct {
-	backupRun
+	harness.BackupRun
 	keys, valueBytes int
 }
 
 // largePartition checks that nothing needs memory in proportion to the size of a partition.
-func largePartition(b *bench, f *flag.FlagSet) func(context.Context) error {
-	r := &largePartitionRun{backupRun: backupRun{bench: b}}
+func largePartition(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	r := &largePartitionRun{BackupRun: harness.BackupRun{Bench: b}}
 	f.IntVar(&r.keys, "keys", 200_000, "number of keys")
 	f.IntVar(&r.valueBytes, "value-bytes", 100, "size of a value in bytes")
 
@@ -33,7 +34,7 @@ func largePartition(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.start(ctx); err != nil {
 			return err
 		}
-		defer r.client.Close()
+		defer r.Client.Close()
 
 		backUp := client.BackupRequest{Kind: client.JobCreate}
 		restore := client.BackupRequest{Kind: client.JobRestore, Buckets: []string{largeBucket + "=copy"}}
@@ -62,19 +63,19 @@ func largePartition(b *bench, f *flag.FlagSet) func(context.Context) error {
 // start starts two nodes, so that a third must receive every partition. Without hints, only
 // anti-entropy can repair a node.
 func (r *largePartitionRun) start(ctx context.Context) error {
-	r.target = filepath.Join(r.home, "backups")
-	if err := os.Mkdir(r.target, 0o700); err != nil {
+	r.Target = filepath.Join(r.Home, "backups")
+	if err := os.Mkdir(r.Target, 0o700); err != nil {
 		return err
 	}
 
-	err := r.startNodes(ctx, 2, durability("interval"), "STARLING_REPLICAS=3", "STARLING_HINTS_ENABLED=false",
+	err := r.StartNodes(ctx, 2, harness.Durability("interval"), "STARLING_REPLICAS=3", "STARLING_HINTS_ENABLED=false",
 		fmt.Sprintf("STARLING_MEMORY_LIMIT=%dMiB", largeLimitMiB),
-		"STARLING_BACKUP_TARGETS="+r.target, "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")
+		"STARLING_BACKUP_TARGETS="+r.Target, "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")
 	if err != nil {
 		return err
 	}
 
-	r.client, err = client.New(client.Options{
+	r.Client, err = client.New(client.Options{
 		Endpoints:      r.Endpoints[:1],
 		DisableRing:    true,
 		Timeout:        time.Minute,
@@ -97,12 +98,12 @@ func (r *largePartitionRun) runStep(ctx context.Context, name string, run func(c
 	var peaks []int
 	fits := true
 	for i := range r.Endpoints {
-		peak, isRunning := r.peakMiB(i + 1)
+		peak, isRunning := r.PeakMiB(i + 1)
 		peaks = append(peaks, peak)
 		fits = fits && isRunning && peak < largeLimitMiB
 	}
 
-	r.checkGoal(fits, name, fmt.Sprintf("under %d MiB", largeLimitMiB), "%.0f s, peak resident memory %v MiB",
+	r.CheckGoal(fits, name, fmt.Sprintf("under %d MiB", largeLimitMiB), "%.0f s, peak resident memory %v MiB",
 		time.Since(began).Seconds(), peaks)
 	return nil
 }
@@ -110,7 +111,7 @@ func (r *largePartitionRun) runStep(ctx context.Context, name string, run func(c
 // loadAndRepair writes all keys while n2 is down, and waits until anti-entropy has copied them.
 func (r *largePartitionRun) loadAndRepair(ctx context.Context) error {
 	properties := client.BucketProperties{PartitionDelimiter: "/", R: 1, W: 1}
-	if _, err := r.client.CreateBucket(ctx, largeBucket, properties); err != nil {
+	if _, err := r.Client.CreateBucket(ctx, largeBucket, properties); err != nil {
 		return err
 	}
 	if err := r.Node(ctx, "stop", 2); err != nil {
@@ -118,8 +119,9 @@ func (r *largePartitionRun) loadAndRepair(ctx context.Context) error {
 	}
 
 	lab.Logf("writing %d keys", r.keys)
-	err := inBatches(ctx, r.client, largeBucket, r.keys, func(i int) client.Op {
-		return client.Op{Kind: client.OpPut, Key: "user/" + keyName(i), Data: fmt.Appendf(nil, "%*d", r.valueBytes, i)}
+	err := harness.InBatches(ctx, r.Client, largeBucket, r.keys, func(i int) client.Op {
+		value := fmt.Appendf(nil, "%*d", r.valueBytes, i)
+		return client.Op{Kind: client.OpPut, Key: "user/" + harness.KeyName(i), Data: value}
 	})
 	if err != nil {
 		return err
@@ -129,7 +131,7 @@ func (r *largePartitionRun) loadAndRepair(ctx context.Context) error {
 	if err := r.Node(ctx, "start", 2); err != nil {
 		return err
 	}
-	return r.awaitCopied(ctx, shippedKeys)
+	return r.awaitCopied(ctx, harness.ShippedKeys)
 }
 
 func (r *largePartitionRun) join(ctx context.Context) error {
@@ -138,16 +140,16 @@ func (r *largePartitionRun) join(ctx context.Context) error {
 		return err
 	}
 
-	r.Endpoints = append(r.Endpoints, r.endpoint(3))
+	r.Endpoints = append(r.Endpoints, r.Endpoint(3))
 	return r.awaitCopied(ctx, "starling_transfer_received_total", `unit="objects"`)
 }
 
 // awaitCopied waits until a metric has counted all keys, and no partition is pending.
 func (r *largePartitionRun) awaitCopied(ctx context.Context, metric string, labels ...string) error {
 	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
-		all, err := r.read(ctx, 0)
-		copied := int(all.sum(metric, labels...))
-		if pending := all.sum("starling_pending_partitions"); err == nil && (copied < r.keys || pending > 0) {
+		all, err := r.ScrapeAll(ctx, 0)
+		copied := int(all.Sum(metric, labels...))
+		if pending := all.Sum("starling_pending_partitions"); err == nil && (copied < r.keys || pending > 0) {
 			err = fmt.Errorf("%d of %d keys are copied, and %.0f partitions are pending", copied, r.keys, pending)
 		}
 		return err
@@ -157,7 +159,7 @@ func (r *largePartitionRun) awaitCopied(ctx context.Context, metric string, labe
 // jobStep returns a step that runs a job, and checks how many keys it has copied and found equal.
 func (r *largePartitionRun) jobStep(q client.BackupRequest, copied, equal int) func(context.Context) error {
 	return func(ctx context.Context) error {
-		job, err := r.runJob(ctx, r.client, q)
+		job, err := r.RunJob(ctx, r.Client, q)
 		if err == nil && (int(job.Keys) != copied || int(job.Equal) != equal || job.Deleted > 0) {
 			err = fmt.Errorf("got %+v, want %d copied and %d equal keys", job, copied, equal)
 		}
@@ -166,10 +168,10 @@ func (r *largePartitionRun) jobStep(q client.BackupRequest, copied, equal int) f
 }
 
 func (r *largePartitionRun) estimate(ctx context.Context) error {
-	buckets, err := r.client.CountBuckets(ctx, false)
+	buckets, err := r.Client.CountBuckets(ctx, false)
 	for _, b := range buckets {
 		ratio := float64(b.Usage.Keys) / float64(r.keys)
-		r.checkGoal(0.98 < ratio && ratio < 1.02, "estimated keys in "+b.Name, "within 2 %", "%d", b.Usage.Keys)
+		r.CheckGoal(0.98 < ratio && ratio < 1.02, "estimated keys in "+b.Name, "within 2 %", "%d", b.Usage.Keys)
 	}
 	return err
 }

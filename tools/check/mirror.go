@@ -21,6 +21,7 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -54,7 +55,7 @@ var mirrorSteps = []struct {
 // mirrorBench keeps a copy of a bucket through its change feed, behind nginx, while the cluster
 // changes.
 type mirrorBench struct {
-	*bench
+	*harness.Bench
 	idleKeys  int
 	thinkTime time.Duration
 	// writing is held for reading during each write, so that a check can pause the writers.
@@ -70,20 +71,20 @@ type mirrorBench struct {
 	events, idleEvents, reconnects int
 }
 
-func mirrorScenario(b *bench, f *flag.FlagSet) func(context.Context) error {
-	m := &mirrorBench{bench: b, values: map[string]int64{}, newest: map[string]int64{}}
+func mirrorScenario(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	m := &mirrorBench{Bench: b, values: map[string]int64{}, newest: map[string]int64{}}
 	f.IntVar(&m.idleKeys, "keys", 100_000, "number of keys that are not written after the start")
-	durationVar(f, &m.thinkTime, "think", 10*time.Millisecond,
+	harness.DurationVar(f, &m.thinkTime, "think", 10*time.Millisecond,
 		"how long each of the eight writers waits between two writes")
 	return m.run
 }
 
 func (m *mirrorBench) run(ctx context.Context) error {
-	if err := m.startNodes(ctx, 5, durability("sync")); err != nil {
+	if err := m.StartNodes(ctx, 5, harness.Durability("sync")); err != nil {
 		return err
 	}
 
-	direct, err := m.dial()
+	direct, err := m.Dial()
 	if err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func (m *mirrorBench) run(ctx context.Context) error {
 		return client.Op{Kind: client.OpPut, Key: fmt.Sprint("idle-", i), Data: []byte("0")}
 	}
 
-	if err := inBatches(ctx, direct, mirrorBucket, m.idleKeys, idle); err != nil {
+	if err := harness.InBatches(ctx, direct, mirrorBucket, m.idleKeys, idle); err != nil {
 		return err
 	}
 
@@ -112,7 +113,7 @@ func (m *mirrorBench) run(ctx context.Context) error {
 	tasks.Go(func() { fail(m.follow(ctx)) })
 	tasks.Go(func() { fail(m.write(ctx, direct)) })
 
-	m.row("STEP\tSECONDS\tKEYS\tMISMATCHES\tEVENTS\tSPURIOUS EVENTS\tRECONNECTS\t")
+	m.Row("STEP\tSECONDS\tKEYS\tMISMATCHES\tEVENTS\tSPURIOUS EVENTS\tRECONNECTS\t")
 	var reader string
 	if err = m.check(ctx, direct, "snapshot", time.Now()); err == nil {
 		reader, err = m.findStream(ctx)
@@ -138,7 +139,7 @@ func (m *mirrorBench) run(ctx context.Context) error {
 // findStream returns the number of the node to which nginx has connected the reader.
 func (m *mirrorBench) findStream(ctx context.Context) (string, error) {
 	for i, endpoint := range m.Endpoints {
-		metrics, err := m.scrape(ctx, endpoint)
+		metrics, err := m.Scrape(ctx, endpoint)
 		if err != nil || metrics.Sum("starling_changes_streams") > 0 {
 			return strconv.Itoa(i + 1), err
 		}
@@ -151,22 +152,22 @@ func (m *mirrorBench) findStream(ctx context.Context) (string, error) {
 func (m *mirrorBench) runNginx(ctx context.Context) error {
 	var upstreams strings.Builder
 	for i := 1; i <= 6; i++ {
-		fmt.Fprintf(&upstreams, "server %s; ", strings.TrimPrefix(m.endpoint(i), "http://"))
+		fmt.Fprintf(&upstreams, "server %s; ", strings.TrimPrefix(m.Endpoint(i), "http://"))
 	}
 
-	config := filepath.Join(m.home, "nginx.conf")
+	config := filepath.Join(m.Home, "nginx.conf")
 	err := os.WriteFile(config,
 		fmt.Appendf(nil, `daemon off; master_process off; pid nginx.pid; error_log nginx.log; events {}
 http {
 	access_log off; client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path unused; uwsgi_temp_path unused; scgi_temp_path unused;
 	upstream starling { %s}
 	server { listen 127.0.0.1:%d; location / { proxy_pass http://starling; } }
-}`, upstreams.String(), m.base+mirrorPortOffset), 0o600)
+}`, upstreams.String(), m.Base+mirrorPortOffset), 0o600)
 	if err != nil {
 		return err
 	}
 
-	cmd := exec.CommandContext(ctx, "nginx", "-p", m.home, "-c", config)
+	cmd := exec.CommandContext(ctx, "nginx", "-p", m.Home, "-c", config)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	out, err := cmd.CombinedOutput()
 	return fmt.Errorf("nginx (Debian: apt-get install nginx-light) has ended: %w: %s", err, out)
@@ -176,7 +177,7 @@ http {
 // key that goes back to an older version.
 func (m *mirrorBench) follow(ctx context.Context) error {
 	c, err := client.New(client.Options{
-		Endpoints:   []string{fmt.Sprint("127.0.0.1:", m.base+mirrorPortOffset)},
+		Endpoints:   []string{fmt.Sprint("127.0.0.1:", m.Base+mirrorPortOffset)},
 		DisableRing: true,
 	})
 	if err != nil {
@@ -307,14 +308,14 @@ func (m *mirrorBench) check(ctx context.Context, c *client.Client, step string, 
 	}
 
 	if step != "snapshot" && idleEvents > 0 {
-		m.recordMiss("%s: %d keys were delivered although they have not changed", step, idleEvents)
+		m.RecordMiss("%s: %d keys were delivered although they have not changed", step, idleEvents)
 	}
 
 	different += len(mirror)
 	if different > 0 {
-		m.recordMiss("%s: %d keys differ between the mirror and the bucket", step, different)
+		m.RecordMiss("%s: %d keys differ between the mirror and the bucket", step, different)
 	}
 
-	m.row("%s\t%.0f\t%d\t%d\t%d\t%d\t%d\t", step, took.Seconds(), keys, different, events, idleEvents, reconnects)
+	m.Row("%s\t%.0f\t%d\t%d\t%d\t%d\t%d\t", step, took.Seconds(), keys, different, events, idleEvents, reconnects)
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -106,7 +107,7 @@ func (s *soakBench) runPhase(ctx context.Context, p phase) error {
 
 // awaitSettled waits until no data moves, and no node reports a fault or a planned change.
 func (s *soakBench) awaitSettled(ctx context.Context) error {
-	settle := s.command(ctx, "status", "--watch", "--until-settled", "--timeout", phaseTimeout.String())
+	settle := s.Command(ctx, "status", "--watch", "--until-settled", "--timeout", phaseTimeout.String())
 	if err := settle.Run(); err != nil {
 		return fmt.Errorf("wait until the cluster has settled: %w", err)
 	}
@@ -156,7 +157,7 @@ func (s *soakBench) recordStep(application string, took time.Duration, err error
 	r.calls[application]++
 	s.steps++
 
-	if application == cartBucket {
+	if application == harness.CartBucket {
 		r.cartSeconds = append(r.cartSeconds, took.Seconds())
 	} else {
 		r.otherSeconds = append(r.otherSeconds, took.Seconds())
@@ -165,7 +166,7 @@ func (s *soakBench) recordStep(application string, took time.Duration, err error
 	if err == nil {
 		return
 	}
-	if r.failures[application]++; r.failures[application] <= maxShown {
+	if r.failures[application]++; r.failures[application] <= harness.MaxShown {
 		lab.Logf("after %v: %s: %.600v", time.Since(s.began).Round(time.Second), application, err)
 	}
 }
@@ -210,15 +211,15 @@ func (s *soakBench) healthAt(ctx context.Context, endpoint string) (*client.Heal
 	return health, err
 }
 
-func (s *soakBench) backupTarget() string { return filepath.Join(s.home, "backups") }
+func (s *soakBench) backupTarget() string { return filepath.Join(s.Home, "backups") }
 
 func (s *soakBench) backUp(ctx context.Context) error {
-	return s.command(ctx, "backup", "create", s.backupTarget()).Run()
+	return s.Command(ctx, "backup", "create", s.backupTarget()).Run()
 }
 
 func (s *soakBench) export(ctx context.Context) error {
-	file := filepath.Join(s.home, "catalog.ndjson")
-	if err := s.command(ctx, "export", catalogBucket, file).Run(); err != nil {
+	file := filepath.Join(s.Home, "catalog.ndjson")
+	if err := s.Command(ctx, "export", catalogBucket, file).Run(); err != nil {
 		return err
 	}
 
@@ -232,7 +233,7 @@ func (s *soakBench) export(ctx context.Context) error {
 // onNodes runs a command of cluster.sh on several nodes at once.
 func (s *soakBench) onNodes(ctx context.Context, verb string, nodes ...int) error {
 	return load.ForEach(ctx, len(nodes), len(nodes), func(ctx context.Context, i int) error {
-		return s.Node(ctx, verb, nodes[i], zoneSetting(nodes[i]))
+		return s.Node(ctx, verb, nodes[i], harness.ZoneSetting(nodes[i]))
 	})
 }
 
@@ -297,12 +298,12 @@ func (s *soakBench) failZoneDuringJoin(ctx context.Context) error {
 		defer close(joined)
 
 		// The command times out if the join pauses for a minute, which awaitSettled tolerates.
-		_, _ = s.Call(ctx, []string{zoneSetting(joiner)}, "add")
+		_, _ = s.Call(ctx, []string{harness.ZoneSetting(joiner)}, "add")
 	}()
 	defer func() { <-joined }()
 
 	err := lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
-		metrics, err := s.scrape(ctx, s.endpoint(joiner))
+		metrics, err := s.Scrape(ctx, s.Endpoint(joiner))
 		if err == nil && metrics.Sum("starling_transfer_settled_partitions") == 0 {
 			err = errors.New("the joining node has taken over no partition")
 		}
@@ -317,8 +318,8 @@ func (s *soakBench) failZoneDuringJoin(ctx context.Context) error {
 
 // reportPhases adds a row for each phase, and checks the share of successful cart edits.
 func (s *soakBench) reportPhases() {
-	s.alignLeft = true
-	s.row("PHASE\tTOOK\tCART EDITS\tP50 MS\tP99.9 MS\tOTHER STEPS\tP99.9 MS\tFAILED\tFINDINGS\t")
+	s.AlignLeft = true
+	s.Row("PHASE\tTOOK\tCART EDITS\tP50 MS\tP99.9 MS\tOTHER STEPS\tP99.9 MS\tFAILED\tFINDINGS\t")
 
 	var edits, failed int
 	for _, p := range append([]phase{steadyPhase}, s.phases()...) {
@@ -331,19 +332,19 @@ func (s *soakBench) reportPhases() {
 			s.checkFailures(p, r)
 		}
 
-		edits, failed = edits+r.calls[cartBucket], failed+r.failures[cartBucket]
+		edits, failed = edits+r.calls[harness.CartBucket], failed+r.failures[harness.CartBucket]
 		failures := strings.TrimPrefix(fmt.Sprint(r.failures), "map")
 		findings := strings.Join(slices.Sorted(maps.Keys(r.findings)), " ")
 
-		s.row("%s\t%v\t%d\t%.0f\t%.0f\t%d\t%.0f\t%s\t%s\t", p.name, r.took.Round(time.Second),
+		s.Row("%s\t%v\t%d\t%.0f\t%.0f\t%d\t%.0f\t%s\t%s\t", p.name, r.took.Round(time.Second),
 			len(r.cartSeconds), percentileMillis(r.cartSeconds, 50), percentileMillis(r.cartSeconds, 99.9),
 			len(r.otherSeconds), percentileMillis(r.otherSeconds, 99.9), failures, cmp.Or(findings, "none"))
 	}
 
 	percent := 100 - 100*float64(failed)/float64(max(edits, 1))
-	s.note("%d of %d cart edits failed", failed, edits)
+	s.Note("%d of %d cart edits failed", failed, edits)
 	if percent < goalCartEdits {
-		s.recordMiss("%.3f %% of the cart edits succeeded, wanted %v", percent, goalCartEdits)
+		s.RecordMiss("%.3f %% of the cart edits succeeded, wanted %v", percent, goalCartEdits)
 	}
 }
 
@@ -351,7 +352,7 @@ func (s *soakBench) reportPhases() {
 func (s *soakBench) checkFailures(p phase, r *phaseResult) {
 	for application, failed := range r.failures {
 		if calls := r.calls[application]; 100-100*float64(failed)/float64(calls) < goalSteps {
-			s.recordMiss("%d of %d steps of %s failed in the phase %q", failed, calls, application, p.name)
+			s.RecordMiss("%d of %d steps of %s failed in the phase %q", failed, calls, application, p.name)
 		}
 	}
 }

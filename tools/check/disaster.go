@@ -18,6 +18,7 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 )
 
 const (
@@ -30,16 +31,16 @@ const (
 
 // disaster destroys a secure cluster under load and one file of its newest backup, recovers with
 // the commands of the how-to page, and compares the result with the applications' own record.
-func disaster(b *bench, f *flag.FlagSet) func(context.Context) error {
+func disaster(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 2000, "keys in each of the five buckets")
 	weed := f.String("weed", "weed", "path of the SeaweedFS executable")
 	return func(ctx context.Context) error {
 		d := &drill{
-			bench: b,
+			Bench: b,
 			s3: &s3Server{
 				program: *weed,
-				dir:     filepath.Join(b.home, "s3"),
-				port:    b.base + 100,
+				dir:     filepath.Join(b.Home, "s3"),
+				port:    b.Base + 100,
 				secret:  rand.Text(),
 			},
 		}
@@ -105,7 +106,7 @@ func parseDrillPage(text string) (p drillPage, err error) {
 
 // drill runs the page's commands in the directory home, which stands for all machines.
 type drill struct {
-	*bench
+	*harness.Bench
 	s3    *s3Server
 	page  drillPage
 	env   []string
@@ -119,9 +120,9 @@ func (d *drill) setUp(ctx context.Context) error {
 		return err
 	}
 
-	// The page's servers become loopback addresses, and its ports those from d.base on.
+	// The page's servers become loopback addresses, and its ports those from d.Base on.
 	local := strings.NewReplacer(pageTarget, drillTarget, "10.0.0.", "127.0.0.",
-		":4700", fmt.Sprint(":", d.base), ":4701", fmt.Sprint(":", d.base+1), ":4702", fmt.Sprint(":", d.base+2))
+		":4700", fmt.Sprint(":", d.Base), ":4701", fmt.Sprint(":", d.Base+1), ":4702", fmt.Sprint(":", d.Base+2))
 	if d.page, err = parseDrillPage(local.Replace(string(text))); err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func (d *drill) setUp(ctx context.Context) error {
 
 	bin, err := filepath.Abs("bin")
 	d.env = append(s3Settings, "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"), "STARLING_PARTITIONS=64")
-	writeErr := os.WriteFile(filepath.Join(d.home, "starling.yaml"), []byte(d.page.settings), 0o600)
+	writeErr := os.WriteFile(filepath.Join(d.Home, "starling.yaml"), []byte(d.page.settings), 0o600)
 	if err := errors.Join(err, writeErr); err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func (d *drill) setUp(ctx context.Context) error {
 
 func (d *drill) command(ctx context.Context, script string, env ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script)
-	cmd.Dir = d.home
+	cmd.Dir = d.Home
 	cmd.Env = slices.Concat(d.env, env)
 	cmd.Stdout = os.Stderr
 	cmd.Stderr = os.Stderr
@@ -221,14 +222,14 @@ func (d *drill) killNodes() {
 
 // dialAs returns a client with the TLS files in certs/dir, and with a token unless that is empty.
 func (d *drill) dialAs(dir, token string) (*client.Client, error) {
-	config, err := client.LoadTLS(filepath.Join(d.home, "certs", dir))
+	config, err := client.LoadTLS(filepath.Join(d.Home, "certs", dir))
 	if err != nil {
 		return nil, err
 	}
 
 	o := client.Options{TLS: config, Token: token}
 	for i := 1; i <= drillNodes; i++ {
-		o.Endpoints = append(o.Endpoints, fmt.Sprintf("https://127.0.0.%d:%d", i, d.base))
+		o.Endpoints = append(o.Endpoints, fmt.Sprintf("https://127.0.0.%d:%d", i, d.Base))
 	}
 	return client.New(o)
 }
@@ -247,7 +248,7 @@ starling user create shop; starling user grant shop read,write,delete,list '*'; 
 		return nil, err
 	}
 
-	token, err := os.ReadFile(filepath.Join(d.home, "token"))
+	token, err := os.ReadFile(filepath.Join(d.Home, "token"))
 	if err != nil {
 		return nil, err
 	}
@@ -296,7 +297,7 @@ func (d *drill) loseCluster(ctx context.Context, app *recordingApp) (newest clie
 	d.killNodes()
 	for i := 1; i <= drillNodes; i++ {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(d.Dir(i), "data")),
-			os.RemoveAll(filepath.Join(d.home, "certs", fmt.Sprint("n", i))))
+			os.RemoveAll(filepath.Join(d.Home, "certs", fmt.Sprint("n", i))))
 	}
 
 	return newest, err
@@ -333,11 +334,11 @@ func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged cl
 		return err
 	}
 
-	d.checkGoal(chosen.ID != damaged.ID && chosen.Scheduled && chosen.KeyID != "",
+	d.CheckGoal(chosen.ID != damaged.ID && chosen.Scheduled && chosen.KeyID != "",
 		"the chosen backup", "intact, scheduled, encrypted",
 		"%s, begun %v before the damaged one", chosen.ID, damaged.Began.Sub(chosen.Began.Time).Round(time.Second))
 
-	d.checkGoal(job.TotalKeys == chosen.Keys && job.Keys+job.Expired == chosen.Keys,
+	d.CheckGoal(job.TotalKeys == chosen.Keys && job.Keys+job.Expired == chosen.Keys,
 		"the summary", "every key of the backup",
 		"%d restored, %d expired, %d failed of %d", job.Keys, job.Expired, job.Failed, chosen.Keys)
 
@@ -350,7 +351,7 @@ func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged cl
 		lab.Logf("%s", problem)
 	}
 
-	d.checkGoal(len(c.problems) == 0 && c.found == job.Keys && c.writes > c.found,
+	d.CheckGoal(len(c.problems) == 0 && c.found == job.Keys && c.writes > c.found,
 		"the application's record", "no key differs",
 		"%d keys found, %d differ, after %d acknowledged writes", c.found, len(c.problems), c.writes)
 
@@ -358,6 +359,6 @@ func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged cl
 		return fmt.Errorf("write with the old token: %w", err)
 	}
 
-	d.checkGoal(true, "writes with the old token", "all succeed", "%d succeeded", len(app.keys))
+	d.CheckGoal(true, "writes with the old token", "all succeed", "%d succeeded", len(app.keys))
 	return nil
 }

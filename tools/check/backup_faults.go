@@ -26,19 +26,20 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 // backupFaults takes three backups to a real S3 server, and kills a different process halfway
 // through each.
-func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
+func backupFaults(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 100_000, "keys of 1 KB")
 	weed := f.String("weed", "weed", "path of the SeaweedFS executable")
 	return func(ctx context.Context) error {
 		s3 := &s3Server{
 			program: *weed,
-			dir:     filepath.Join(b.home, "s3"),
-			port:    b.base + 100,
+			dir:     filepath.Join(b.Home, "s3"),
+			port:    b.Base + 100,
 			secret:  rand.Text(),
 		}
 		defer s3.kill()
@@ -51,11 +52,12 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 		// With this rate limit a backup under load takes about 40s, long enough to write
 		// checkpoints to resume from.
 		settings = append(settings, fmt.Sprint("STARLING_BACKUP_BYTES_PER_SECOND=", *keys*200))
-		r := &faultyRun{backupRun{bench: b, target: "s3://" + s3Bucket + "/" + s3Prefix, settings: settings}, s3}
-		if err := r.prepare(ctx, *keys); err != nil {
+		target := "s3://" + s3Bucket + "/" + s3Prefix
+		r := &faultyRun{harness.BackupRun{Bench: b, Target: target, Settings: settings}, s3}
+		if err := r.Prepare(ctx, *keys); err != nil {
 			return err
 		}
-		defer r.client.Close()
+		defer r.Client.Close()
 
 		for _, victim := range []int{1, 3, 0} {
 			if err := r.backupWithKill(ctx, victim); err != nil {
@@ -63,25 +65,25 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 		}
 
-		prune := []string{"backup", "prune", r.target, "--keep", "1", "--yes"}
+		prune := []string{"backup", "prune", r.Target, "--keep", "1", "--yes"}
 		if err := r.starling(ctx, new(client.BackupJob), prune...); err != nil {
 			return err
 		}
 
-		return errors.Join(r.restoreElsewhere(ctx),
+		return errors.Join(r.RestoreElsewhere(ctx),
 			r.corruptAndVerify(ctx, "parts"), r.corruptAndVerify(ctx, "backups"))
 	}
 }
 
 type faultyRun struct {
-	backupRun
+	harness.BackupRun
 	s3 *s3Server
 }
 
 // starling runs a CLI command with n1 as its only endpoint, and decodes the output into job.
 func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ...string) error {
 	lab.Logf("starling %s", strings.Join(args, " "))
-	cmd := exec.CommandContext(ctx, "bin/starling", append(args, "--endpoint", r.endpoint(1), "-o", "json")...)
+	cmd := exec.CommandContext(ctx, "bin/starling", append(args, "--endpoint", r.Endpoint(1), "-o", "json")...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	return errors.Join(err, json.Unmarshal(out, job))
@@ -104,7 +106,7 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		_ = writer.Run(running, func(load.Slot) (load.Outcome, error) { // the callback never returns an error
 			key := strconv.Itoa(next)
 			next++
-			if _, err := r.client.Put(running, bucket, key, []byte("v"), nil); err != nil {
+			if _, err := r.Client.Put(running, bucket, key, []byte("v"), nil); err != nil {
 				return load.Failed, nil
 			}
 			acknowledged[key] = time.Now()
@@ -115,7 +117,7 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 	working.Go(func() {
 		defer stop()
 		createErr = errors.Join(sleep.For(ctx, 3*time.Second),
-			r.starling(ctx, &job, "backup", "create", r.target, "--full"))
+			r.starling(ctx, &job, "backup", "create", r.Target, "--full"))
 	})
 
 	err := r.awaitHalfDone(running)
@@ -134,9 +136,9 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		return err
 	}
 
-	backup, err := r.client.ShowBackup(ctx, r.target, job.Backup)
-	verifyErr := r.starling(ctx, new(client.BackupJob), "backup", "verify", r.target, "--backup", job.Backup)
-	restoreErr := r.starling(ctx, new(client.BackupJob), "restore", r.target, "--backup", job.Backup,
+	backup, err := r.Client.ShowBackup(ctx, r.Target, job.Backup)
+	verifyErr := r.starling(ctx, new(client.BackupJob), "backup", "verify", r.Target, "--backup", job.Backup)
+	restoreErr := r.starling(ctx, new(client.BackupJob), "restore", r.Target, "--backup", job.Backup,
 		"--bucket", bucket+"="+bucket+"-restored", "--yes")
 	if err := errors.Join(err, verifyErr, restoreErr); err != nil {
 		return err
@@ -144,14 +146,14 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 
 	maps.DeleteFunc(acknowledged, func(_ string, at time.Time) bool { return at.After(backup.Began.Time) })
 	due := len(acknowledged)
-	for key, err := range r.client.Keys(ctx, bucket+"-restored", nil) {
+	for key, err := range r.Client.Keys(ctx, bucket+"-restored", nil) {
 		if err != nil {
 			return err
 		}
 		delete(acknowledged, key.Name)
 	}
 
-	r.checkGoal(due > 0 && len(acknowledged) == 0, "kill -9 of "+description, "none missing",
+	r.CheckGoal(due > 0 && len(acknowledged) == 0, "kill -9 of "+description, "none missing",
 		"%s sent %d of %d keys, without %v; verified; missing %d of %d earlier puts",
 		job.Node, job.Keys, backup.Keys, backup.Unavailable, len(acknowledged), due)
 
@@ -160,7 +162,7 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 
 func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
-		list, err := r.client.BackupJobs(ctx, "n1")
+		list, err := r.Client.BackupJobs(ctx, "n1")
 		isHalfDone := func(j client.BackupJob) bool {
 			return j.State == client.JobRunning && 2*j.Done > j.Total
 		}
@@ -197,7 +199,7 @@ func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 	}
 
 	var job client.BackupJob
-	failed := r.starling(ctx, &job, "backup", "verify", r.target) != nil
+	failed := r.starling(ctx, &job, "backup", "verify", r.Target) != nil
 
 	// Keep only the notes about the corrupt file. The job may also include general advice.
 	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool {
@@ -205,7 +207,7 @@ func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 	})
 
 	named := len(job.Notes) == 1 && strings.Contains(job.Notes[0], filepath.Base(name)+" is damaged")
-	r.checkGoal(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))
+	r.CheckGoal(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))
 	return nil
 }
 

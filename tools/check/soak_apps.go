@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/tools/lab/harness"
 )
 
 const (
@@ -46,7 +47,7 @@ func (s *soakBench) applications(ctx context.Context) ([]application, error) {
 		return nil, err
 	}
 
-	carts, sessions := application{cartBucket, s.shop.editCart}, application{sessionBucket, s.shop.useSession}
+	carts, sessions := application{harness.CartBucket, s.shop.editCart}, application{sessionBucket, s.shop.useSession}
 	return []application{
 		carts, carts, carts, carts, sessions, sessions,
 		{orderBucket, s.shop.placeOrder},

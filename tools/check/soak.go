@@ -18,6 +18,7 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -52,7 +53,7 @@ const (
 // reports a false finding, if a resource grows without bound or is not released, if a feature
 // stalls, or if the linked sites differ.
 type soakBench struct {
-	*bench
+	*harness.Bench
 	duration, idleTime time.Duration
 	rate               int
 
@@ -72,16 +73,16 @@ type soakBench struct {
 	results        map[string]*phaseResult // by the name of the phase
 }
 
-func newSoakBench(b *bench) *soakBench {
-	s := &soakBench{bench: b, phase: steadyPhase, results: map[string]*phaseResult{}}
+func newSoakBench(b *harness.Bench) *soakBench {
+	s := &soakBench{Bench: b, phase: steadyPhase, results: map[string]*phaseResult{}}
 	s.shop.soakBench, s.queue.soakBench = s, s
 	return s
 }
 
-func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
+func soak(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	s := newSoakBench(b)
-	durationVar(f, &s.duration, "for", time.Hour, "minimum duration of the load")
-	durationVar(f, &s.idleTime, "rest", 15*time.Minute,
+	harness.DurationVar(f, &s.duration, "for", time.Hour, "minimum duration of the load")
+	harness.DurationVar(f, &s.idleTime, "rest", 15*time.Minute,
 		"how long to wait for resources to be released after all data is deleted")
 	// The default leaves two cores enough room to move data. On a saturated machine, the findings
 	// about slow nodes would be true.
@@ -111,9 +112,9 @@ func (s *soakBench) run(ctx context.Context) error {
 		return err
 	}
 	defer s.client.Close()
-	defer s.features.close()
+	defer s.features.Close()
 
-	if err := s.features.prepare(ctx, s.bench, earlyPurge); err != nil {
+	if err := s.features.prepare(ctx, s.Bench, earlyPurge); err != nil {
 		return err
 	}
 
@@ -125,7 +126,7 @@ func (s *soakBench) run(ctx context.Context) error {
 	if err := s.shop.open(ctx); err != nil {
 		return err
 	}
-	if err := errors.Join(s.separateZones(joiner, soakRoundTrip), s.awaitSettled(ctx)); err != nil {
+	if err := errors.Join(s.SeparateZones(joiner, soakRoundTrip), s.awaitSettled(ctx)); err != nil {
 		return err
 	}
 
@@ -156,14 +157,14 @@ func (s *soakBench) run(ctx context.Context) error {
 			return err
 		}
 		if len(s.findLeaks()) == 0 || time.Now().After(end) {
-			s.missed = slices.Concat(s.missed, s.findGrowth(), s.findLeaks())
+			s.Missed = slices.Concat(s.Missed, s.findGrowth(), s.findLeaks())
 			return s.checkEmpty(ctx, "after the purge")
 		}
 	}
 }
 
 func (s *soakBench) startCluster(ctx context.Context) error {
-	if err := errors.Join(os.Mkdir(s.backupTarget(), 0o700), s.issueCertificates(ctx)); err != nil {
+	if err := errors.Join(os.Mkdir(s.backupTarget(), 0o700), s.IssueCertificates(ctx)); err != nil {
 		return err
 	}
 
@@ -173,7 +174,7 @@ func (s *soakBench) startCluster(ctx context.Context) error {
 		"STARLING_MEMORY_LIMIT=256MiB",
 		"STARLING_BACKUP_TARGETS=" + s.backupTarget(),
 	})
-	return s.startInZones(ctx, soakNodes)
+	return s.StartInZones(ctx, soakNodes)
 }
 
 // connect creates s.client, and starts the clock of the run.
@@ -181,7 +182,7 @@ func (s *soakBench) connect() (err error) {
 	s.began = time.Now()
 	s.client, err = client.New(client.Options{
 		Endpoints: s.Endpoints,
-		TLS:       s.access.TLS,
+		TLS:       s.Access.TLS,
 		Resolve:   union,
 		Timeout:   operationTimeout,
 		Attempts:  attempts,
@@ -191,11 +192,11 @@ func (s *soakBench) connect() (err error) {
 
 // checkPurges records a miss if the nodes have purged no keys.
 func (s *soakBench) checkPurges(ctx context.Context) {
-	metrics, err := s.read(ctx, 0)
-	if purged := metrics.sum("starling_store_purged_total"); purged > 0 {
-		s.note("the nodes have purged %.0f keys since they last started", purged)
+	metrics, err := s.ScrapeAll(ctx, 0)
+	if purged := metrics.Sum("starling_store_purged_total"); purged > 0 {
+		s.Note("the nodes have purged %.0f keys since they last started", purged)
 	} else {
-		s.recordMiss("no keys were purged (error: %v)", err)
+		s.RecordMiss("no keys were purged (error: %v)", err)
 	}
 }
 
@@ -203,8 +204,8 @@ func (s *soakBench) checkPurges(ctx context.Context) {
 func (s *soakBench) recordViolation(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.missed) < maxWrong {
-		s.recordMiss("after %v: %s", time.Since(s.began).Round(time.Second), fmt.Sprintf(format, args...))
+	if len(s.Missed) < maxWrong {
+		s.RecordMiss("after %v: %s", time.Since(s.began).Round(time.Second), fmt.Sprintf(format, args...))
 	}
 }
 
@@ -300,7 +301,7 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 
 // emptiedBuckets lists the buckets whose keys are deleted individually at the end.
 var emptiedBuckets = []string{
-	sessionBucket, cartBucket, stockBucket, orderBucket, wishlistBucket, hitBucket, queueBucket,
+	sessionBucket, harness.CartBucket, stockBucket, orderBucket, wishlistBucket, hitBucket, queueBucket,
 	profileBucket, fileBucket, redisBucket, limitBucket,
 }
 
@@ -309,7 +310,7 @@ func (s *soakBench) deleteAll(ctx context.Context) error {
 	for _, bucket := range emptiedBuckets {
 		names, err := s.names(ctx, bucket)
 		if err == nil {
-			err = inBatches(ctx, s.client, bucket, len(names), func(i int) client.Op {
+			err = harness.InBatches(ctx, s.client, bucket, len(names), func(i int) client.Op {
 				return client.Op{Kind: client.OpDelete, Key: names[i]}
 			})
 		}
@@ -418,7 +419,7 @@ func (s *soakBench) sample(ctx context.Context, phase string) error {
 		dir := s.Dir(i + 1)
 		size, _ := usage(filepath.Join(dir, "log"))
 		logs += size
-		metrics, err := s.scrape(ctx, endpoint)
+		metrics, err := s.Scrape(ctx, endpoint)
 		if err != nil {
 			continue
 		}
@@ -525,8 +526,8 @@ func (s *soakBench) findLeaks() (missed []string) {
 
 // reportResources adds a table of the samples to the report.
 func (s *soakBench) reportResources() {
-	var table report
-	row := func(cells []string) { table.row("%s\t", strings.Join(cells, "\t")) }
+	var table harness.Report
+	row := func(cells []string) { table.Row("%s\t", strings.Join(cells, "\t")) }
 	heads := []string{"AFTER", "PHASE", "NODES", "OPS/S"}
 	for _, m := range resources {
 		heads = append(heads, m.name)
@@ -546,6 +547,6 @@ func (s *soakBench) reportResources() {
 	}
 
 	var text strings.Builder
-	_ = table.print(&text, false) // The table has no goals.
-	s.note("\nthe mean resource use of the nodes that responded:\n%s", text.String())
+	_ = table.Print(&text, false) // The table has no goals.
+	s.Note("\nthe mean resource use of the nodes that responded:\n%s", text.String())
 }

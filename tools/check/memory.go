@@ -22,31 +22,32 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 // memory overloads three nodes that each run in a cgroup with a memory limit. During the overload
 // it runs a [featureLoad], adds a fourth node and takes a backup.
-func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
-	r := &memoryRun{bench: b}
+func memory(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	r := &memoryRun{Bench: b}
 	f.IntVar(&r.limitMiB, "limit", 256, "memory limit of each node, in MiB")
 	f.IntVar(&r.valueMiB, "value", 1, "largest value, in MiB")
 
 	clients := f.Int("clients", 600, "clients; half of them use HTTP and half Redis")
 	keys := f.Int("keys", 600, "keys, at least one for each client")
-	length := durationVar(f, new(time.Duration), "duration", 5*time.Minute,
+	length := harness.DurationVar(f, new(time.Duration), "duration", 5*time.Minute,
 		"minimum length of the overload, which continues until the join and the backup are complete")
 	return func(ctx context.Context) (err error) {
 		r.keys = make([]load.Ledger, max(*keys, *clients))
 		defer func() { err = errors.Join(err, r.removeGroups(context.WithoutCancel(ctx))) }()
-		defer r.features.close()
+		defer r.features.Close()
 
 		if err := r.start(ctx); err != nil {
 			return err
 		}
 
 		maintained := r.overload(ctx, *clients, *length)
-		r.checkGoal(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
+		r.CheckGoal(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
 		r.features.checkProgress()
 		r.features.compareSites(ctx)
 		r.checkNotKilled()
@@ -62,7 +63,7 @@ const memoryWindow = 10 * time.Second
 const maxOverloadFactor = 3
 
 type memoryRun struct {
-	*bench
+	*harness.Bench
 	limitMiB, valueMiB int
 	groups             []controlGroup
 	http               *http.Client
@@ -114,7 +115,7 @@ func (r *memoryRun) startNode(ctx context.Context, verb string) error {
 	}
 
 	r.groups = append(r.groups, g)
-	wrapper := filepath.Join(r.home, fmt.Sprint("in-group-", len(r.groups)))
+	wrapper := filepath.Join(r.Home, fmt.Sprint("in-group-", len(r.groups)))
 	text := fmt.Sprintf("echo $$ >'%s/cgroup.procs' && exec bash '%s' \"$@\"\n", g.dir, r.Script)
 	if err := os.WriteFile(wrapper, []byte(text), 0o600); err != nil {
 		return err
@@ -139,14 +140,14 @@ func (r *memoryRun) removeGroups(ctx context.Context) error {
 }
 
 func (r *memoryRun) start(ctx context.Context) error {
-	target := filepath.Join(r.home, "backups")
+	target := filepath.Join(r.Home, "backups")
 	if err := os.Mkdir(target, 0o700); err != nil {
 		return err
 	}
 
 	maxValue := fmt.Sprintf("STARLING_MAX_VALUE_BYTES=%dMiB", r.valueMiB)
 	r.Env = slices.Concat(r.Env, featureSettings, []string{
-		durability("sync"), maxValue, "STARLING_BACKUP_TARGETS=" + target,
+		harness.Durability("sync"), maxValue, "STARLING_BACKUP_TARGETS=" + target,
 	})
 
 	lab.Logf("starting 3 nodes with %d MiB each", r.limitMiB)
@@ -154,7 +155,7 @@ func (r *memoryRun) start(ctx context.Context) error {
 		if err := r.startNode(ctx, verb); err != nil {
 			return err
 		}
-		r.Endpoints = append(r.Endpoints, r.endpoint(i+1))
+		r.Endpoints = append(r.Endpoints, r.Endpoint(i+1))
 	}
 
 	r.noise = randomBytes(r.valueMiB << 20)
@@ -169,7 +170,7 @@ func (r *memoryRun) start(ctx context.Context) error {
 	}
 
 	r.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: len(r.keys)}}
-	return errors.Join(r.features.prepare(ctx, r.bench, maxValue), lab.Declare(ctx, r.endpoint(1), "http", "lww"))
+	return errors.Join(r.features.prepare(ctx, r.Bench, maxValue), lab.Declare(ctx, r.Endpoint(1), "http", "lww"))
 }
 
 // value returns the two parts of a value: a header that encodes seq, and random data. Half of all
@@ -185,7 +186,7 @@ func (r *memoryRun) value(seq int) (header, rest []byte) {
 // url returns the URL of a key. Even keys are written over HTTP and odd keys over Redis, in
 // separate buckets.
 func (r *memoryRun) url(node, key int) string {
-	return fmt.Sprintf("%s/v1/buckets/%s/keys/%d", r.endpoint(node), []string{"http", redisBucket}[key%2], key)
+	return fmt.Sprintf("%s/v1/buckets/%s/keys/%d", r.Endpoint(node), []string{"http", redisBucket}[key%2], key)
 }
 
 // overload runs the clients, and returns any error from the concurrent join and backup.
@@ -240,12 +241,12 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 		for w := range windows {
 			counts = append(counts, float64(succeeded[w][p].Load()))
 		}
-		r.checkGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s",
+		r.CheckGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s",
 			"some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), load.Median(counts))
 	}
 
 	rejected := engine.Counts().Errors
-	r.checkGoal(rejected > 0, "requests that failed", "some, which shows overload", "%d", rejected)
+	r.CheckGoal(rejected > 0, "requests that failed", "some, which shows overload", "%d", rejected)
 	return err
 }
 
@@ -260,9 +261,9 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 		return err
 	}
 
-	r.addMeasurement("join", "%v", time.Since(began).Round(time.Second))
+	r.AddMeasurement("join", "%v", time.Since(began).Round(time.Second))
 	c, err := client.New(client.Options{
-		Endpoints:      []string{r.endpoint(1)},
+		Endpoints:      []string{r.Endpoint(1)},
 		DisableRing:    true,
 		Attempts:       20,
 		AttemptTimeout: time.Minute,
@@ -274,13 +275,13 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	defer c.Close()
 
 	began = time.Now()
-	job, err := (&backupRun{target: filepath.Join(r.home, "backups")}).runJob(ctx,
+	job, err := (&harness.BackupRun{Target: filepath.Join(r.Home, "backups")}).RunJob(ctx,
 		c, client.BackupRequest{Kind: client.JobCreate})
 	if err == nil && job.State != client.JobDone {
 		err = fmt.Errorf("the backup is %s", job.State)
 	}
 
-	r.addMeasurement("backup", "%v, %d MiB read for %d MiB saved",
+	r.AddMeasurement("backup", "%v, %d MiB read for %d MiB saved",
 		time.Since(began).Round(time.Second), job.ReadBytes>>20, job.SentBytes>>20)
 	return err
 }
@@ -288,20 +289,11 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 func (r *memoryRun) checkNotKilled() {
 	for i, g := range r.groups {
 		events, _ := os.ReadFile(filepath.Join(g.dir, g.eventsFile))
-		peak, running := r.peakMiB(i + 1)
+		peak, running := r.PeakMiB(i + 1)
 		alive := running && strings.Contains(string(events), "oom_kill 0")
-		r.checkGoal(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB",
+		r.CheckGoal(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB",
 			alive, peak)
 	}
-}
-
-// peakMiB returns the peak resident memory of node i. It needs Linux.
-func (b *bench) peakMiB(i int) (mib int, isRunning bool) {
-	pid, _ := os.ReadFile(filepath.Join(b.Dir(i), "pid"))
-	status, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
-	_, peak, isRunning := strings.Cut(string(status), "VmHWM:")
-	kib, _ := strconv.Atoi(strings.Fields(peak + " 0")[0])
-	return kib >> 10, isRunning
 }
 
 // verify checks that every key holds its last acknowledged write, or a later one that was sent.
@@ -329,7 +321,7 @@ func (r *memoryRun) verify(ctx context.Context) error {
 		})
 	})
 
-	r.checkGoal(lost.Load() == 0 && err == nil, "keys that lost an acknowledged write", "0", "%d of %d",
+	r.CheckGoal(lost.Load() == 0 && err == nil, "keys that lost an acknowledged write", "0", "%d of %d",
 		lost.Load(), written.Load())
 	return err
 }
@@ -400,7 +392,7 @@ func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byt
 
 func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest []byte) error {
 	if c.redis == nil {
-		conn, err := c.run.dialRedis(ctx, c.node)
+		conn, err := c.run.DialRedis(ctx, c.node)
 		if err != nil {
 			return err
 		}

@@ -14,11 +14,12 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 const (
-	sessionBucket, cartBucket               = "sessions", "carts"
+	sessionBucket                           = "sessions"
 	stockBucket, orderBucket, catalogBucket = "stock", "orders", "catalog"
 
 	sessionTTL = 2 * time.Minute
@@ -34,11 +35,11 @@ const (
 
 // shopBuckets lists the buckets of the shop, with the modes that the guide recommends.
 var shopBuckets = map[string]client.BucketProperties{
-	sessionBucket: {Conflicts: "linearizable"},
-	cartBucket:    {Conflicts: "map"},
-	stockBucket:   {Conflicts: "linearizable"},
-	orderBucket:   {Conflicts: "lww", PartitionDelimiter: "/"},
-	catalogBucket: {Conflicts: "lww"},
+	sessionBucket:      {Conflicts: "linearizable"},
+	harness.CartBucket: {Conflicts: "map"},
+	stockBucket:        {Conflicts: "linearizable"},
+	orderBucket:        {Conflicts: "lww", PartitionDelimiter: "/"},
+	catalogBucket:      {Conflicts: "lww"},
 }
 
 // A shop is the main application of the soak test. Each of its calls goes through a random library.
@@ -98,7 +99,7 @@ func (s *shop) open(ctx context.Context) error {
 		}
 	}
 
-	err := inBatches(ctx, s.client, stockBucket, stockedItems, func(i int) client.Op {
+	err := harness.InBatches(ctx, s.client, stockBucket, stockedItems, func(i int) client.Op {
 		return client.Op{Kind: client.OpPut, Key: strconv.Itoa(i), Data: fmt.Append(nil, initialStock(i))}
 	})
 	if err != nil {
@@ -108,7 +109,7 @@ func (s *shop) open(ctx context.Context) error {
 	// Large batches saturate the nodes, and need more patience than an application has.
 	loader, err := client.New(client.Options{
 		Endpoints:      s.Endpoints,
-		TLS:            s.access.TLS,
+		TLS:            s.Access.TLS,
 		Attempts:       100,
 		AttemptTimeout: time.Minute,
 		Timeout:        10 * time.Minute,
@@ -119,7 +120,7 @@ func (s *shop) open(ctx context.Context) error {
 	defer loader.Close()
 
 	lab.Logf("writing %d keys", s.products)
-	return inBatches(ctx, loader, catalogBucket, s.products, func(i int) client.Op {
+	return harness.InBatches(ctx, loader, catalogBucket, s.products, func(i int) client.Op {
 		key := strconv.Itoa(i)
 		return client.Op{Kind: client.OpPut, Key: key, Data: []byte(productText(key))}
 	})
@@ -156,7 +157,7 @@ func (s *shop) editCart(ctx context.Context, rng *rand.Rand) error {
 	cart, item, delta := rng.IntN(shoppers), rng.IntN(cartItems), 1+rng.Int64N(3)
 	r := s.call(ctx, rng, libraryCall{
 		Op:     callIncrement,
-		Bucket: cartBucket,
+		Bucket: harness.CartBucket,
 		Key:    strconv.Itoa(cart),
 		Text:   fmt.Sprint("item", item),
 		Delta:  delta,
@@ -264,7 +265,7 @@ func (s *shop) readSession(ctx context.Context, rng *rand.Rand, id string, want 
 // audit compares all of the shop's data with the results of its calls, which must have ended.
 func (s *shop) audit(ctx context.Context) error {
 	lab.Logf("reading all keys")
-	carts, cartErr := s.readAll(ctx, cartBucket)
+	carts, cartErr := s.readAll(ctx, harness.CartBucket)
 	stock, stockErr := s.readAll(ctx, stockBucket)
 	orders, orderErr := s.readAll(ctx, orderBucket)
 	catalog, catalogErr := s.readAll(ctx, catalogBucket)
@@ -287,7 +288,7 @@ func (s *shop) audit(ctx context.Context) error {
 		}
 	}
 
-	s.note("audited %d carts, %d items in stock, %d orders and %d products",
+	s.Note("audited %d carts, %d items in stock, %d orders and %d products",
 		len(carts), len(stock), len(orders), len(catalog))
 	return nil
 }

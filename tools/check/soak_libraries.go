@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/tools/lab/harness"
 )
 
 var (
@@ -83,22 +84,23 @@ func (s *soakBench) startLibraries(ctx context.Context) error {
 		grants = append(grants, client.ParseGrant("read "+bucket), client.ParseGrant("write "+bucket))
 	}
 
-	token, err := s.createUser(ctx, "shop", grants...)
+	token, err := s.CreateUser(ctx, "shop", grants...)
 	if err != nil {
 		return err
 	}
 
-	trust := &tls.Config{RootCAs: s.access.TLS.RootCAs}
+	trust := &tls.Config{RootCAs: s.Access.TLS.RootCAs}
 	c, err := client.New(client.Options{Endpoints: s.Endpoints, TLS: trust, Token: token})
 	if err != nil {
 		return err
 	}
 	s.libraries = []library{goLibrary{c}}
 
-	ca := filepath.Join(s.adminCerts(), "ca.crt")
+	ca := filepath.Join(s.AdminCerts(), "ca.crt")
 	env := []string{"STARLING_TOKEN=" + token, "CA_FILE=" + ca, "NODE_EXTRA_CA_CERTS=" + ca}
 
-	for _, args := range [][]string{pythonCommand(pythonSoakCaller), nodeCommand(typescriptSoakCaller)} {
+	scripts := [][]string{harness.PythonCommand(pythonSoakCaller), harness.NodeCommand(typescriptSoakCaller)}
+	for _, args := range scripts {
 		l, err := startScriptLibrary(ctx, append(args, strings.Join(s.Endpoints, ",")), env)
 		if err != nil {
 			return err
@@ -181,7 +183,7 @@ type scriptLibrary struct {
 
 func startScriptLibrary(ctx context.Context, args, env []string) (*scriptLibrary, error) {
 	l := &scriptLibrary{
-		cmd:     callerCommand(ctx, args...),
+		cmd:     harness.CallerCommand(ctx, args...),
 		exited:  make(chan struct{}),
 		waiting: map[int]chan<- callResult{},
 	}

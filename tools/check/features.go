@@ -11,6 +11,7 @@ import (
 
 	"starling/client"
 	"starling/internal/sleep"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
@@ -49,7 +50,7 @@ type featureLoad struct {
 	streams, waiters int
 	noise            []byte // values are prefixes of it
 
-	sitePair
+	harness.SitePair
 	features []*feature
 }
 
@@ -97,30 +98,30 @@ func randomBytes(n int) []byte {
 
 // prepare starts site b with the given settings, and creates and links the buckets. The caller must
 // call close, even after an error.
-func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string) (err error) {
-	b.newSideCluster() // Skip the first two port ranges, which nodes 4 to 9 use.
-	b.newSideCluster()
-	siteB := b.newSideCluster()
-	l.bench = b
+func (l *featureLoad) prepare(ctx context.Context, b *harness.Bench, settings ...string) (err error) {
+	b.NewSideCluster() // Skip the first two port ranges, which nodes 4 to 9 use.
+	b.NewSideCluster()
+	siteB := b.NewSideCluster()
+	l.Bench = b
 
-	if b.access.TLS != nil {
-		if err := siteB.issueCertificates(ctx); err != nil {
+	if b.Access.TLS != nil {
+		if err := siteB.IssueCertificates(ctx); err != nil {
 			return err
 		}
 	}
-	if err := siteB.startNodes(ctx, 1, append(settings, "STARLING_REPLICAS=1")...); err != nil {
+	if err := siteB.StartNodes(ctx, 1, append(settings, "STARLING_REPLICAS=1")...); err != nil {
 		return err
 	}
 
-	for i, site := range []*bench{b, siteB} {
+	for i, site := range []*harness.Bench{b, siteB} {
 		o := client.Options{
 			Endpoints:      site.Endpoints,
-			TLS:            site.access.TLS,
+			TLS:            site.Access.TLS,
 			Timeout:        maxStall,
 			AttemptTimeout: operationTimeout,
 			Attempts:       attempts,
 		}
-		if l.sites[i], err = client.New(o); err != nil {
+		if l.Sites[i], err = client.New(o); err != nil {
 			return err
 		}
 	}
@@ -128,10 +129,10 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 	for bucket, mode := range map[string]string{profileBucket: "map", fileBucket: "lww"} {
 		// With a short retention, the journals stop growing early and do not look like a leak.
 		properties := client.BucketProperties{Conflicts: mode, Changes: 5 * time.Minute}
-		if err := l.createBucket(ctx, bucket, properties); err != nil {
+		if err := l.CreateBucket(ctx, bucket, properties); err != nil {
 			return err
 		}
-		if err := l.link(ctx, bucket); err != nil {
+		if err := l.Link(ctx, bucket); err != nil {
 			return err
 		}
 	}
@@ -149,8 +150,8 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 		{name: "keys pulled by site b", workers: 1, step: countPulledKeys(siteB)},
 	}
 
-	_, redisErr := l.sites[0].CreateBucket(ctx, redisBucket, client.BucketProperties{Conflicts: "redis"})
-	_, limitErr := l.sites[0].CreateBucket(ctx, limitBucket, client.BucketProperties{Conflicts: "linearizable"})
+	_, redisErr := l.Sites[0].CreateBucket(ctx, redisBucket, client.BucketProperties{Conflicts: "redis"})
+	_, limitErr := l.Sites[0].CreateBucket(ctx, limitBucket, client.BucketProperties{Conflicts: "linearizable"})
 	return errors.Join(redisErr, limitErr)
 }
 
@@ -183,9 +184,9 @@ func (l *featureLoad) run(ctx context.Context) {
 func (l *featureLoad) checkProgress() {
 	for _, f := range l.features {
 		stall := f.longestStall.Round(time.Second)
-		l.note("%s: %d, with %d failures and at most %v without progress", f.name, f.succeeded, f.failed, stall)
+		l.Note("%s: %d, with %d failures and at most %v without progress", f.name, f.succeeded, f.failed, stall)
 		if f.succeeded == 0 || f.longestStall > maxStall {
-			l.recordMiss("%s made no progress for %v; last error: %v", f.name, stall, f.lastError)
+			l.RecordMiss("%s made no progress for %v; last error: %v", f.name, stall, f.lastError)
 		}
 	}
 }
@@ -194,21 +195,21 @@ func (l *featureLoad) checkProgress() {
 // differs between the sites.
 func (l *featureLoad) compareSites(ctx context.Context) {
 	ended := time.Now()
-	err := l.awaitLinks(ctx, "up to date", func(link client.Link) bool { return link.Through.After(ended) })
+	err := l.AwaitLinks(ctx, "up to date", func(link client.Link) bool { return link.Through.After(ended) })
 	if err != nil {
-		l.recordMiss("%v", err)
+		l.RecordMiss("%v", err)
 	} else {
-		l.note("the links caught up in %v", time.Since(ended).Round(time.Second))
+		l.Note("the links caught up in %v", time.Since(ended).Round(time.Second))
 	}
 
 	for _, bucket := range linkedBuckets {
-		switch differences, err := l.countDifferences(ctx, bucket); {
+		switch differences, err := l.CountDifferences(ctx, bucket); {
 		case err != nil:
-			l.recordMiss("%v", err)
+			l.RecordMiss("%v", err)
 		case differences > 0:
-			l.recordMiss("%d keys of bucket %s differ between the sites", differences, bucket)
+			l.RecordMiss("%d keys of bucket %s differ between the sites", differences, bucket)
 		default:
-			l.note("bucket %s is equal at both sites", bucket)
+			l.Note("bucket %s is equal at both sites", bucket)
 		}
 	}
 }
@@ -222,7 +223,7 @@ func (l *featureLoad) followChanges(ctx context.Context, worker int, record func
 	defer cancel()
 
 	opts := &client.ChangesOptions{Since: client.SinceNow, OnRetry: record}
-	for e, err := range l.sites[0].Changes(ctx, linkedBuckets[worker%2], opts) {
+	for e, err := range l.Sites[0].Changes(ctx, linkedBuckets[worker%2], opts) {
 		if ctx.Err() == nil && (err != nil || e.Type != client.FeedCheckpoint) {
 			record(err)
 		}
@@ -235,7 +236,7 @@ func (l *featureLoad) watchKey(ctx context.Context, worker int, record func(erro
 
 	hasWaited := false // the first state comes from an ordinary read
 	opts := &client.WatchOptions{OnRetry: record}
-	for _, err := range l.sites[0].Watch(ctx, linkedBuckets[worker%2], randomFeatureKey(), opts) {
+	for _, err := range l.Sites[0].Watch(ctx, linkedBuckets[worker%2], randomFeatureKey(), opts) {
 		if ctx.Err() == nil && (err != nil || hasWaited) {
 			record(err)
 		}
@@ -248,7 +249,7 @@ func (l *featureLoad) watchKey(ctx context.Context, worker int, record func(erro
 func (l *featureLoad) patchAt(site int) featureStep {
 	return func(ctx context.Context, _ int, record func(error)) {
 		tag := func() string { return fmt.Sprint("tag-", rand.N(20)) }
-		_, err := l.sites[site].Patch(ctx, profileBucket, randomFeatureKey(),
+		_, err := l.Sites[site].Patch(ctx, profileBucket, randomFeatureKey(),
 			client.RemoveFromSet("/tags", tag()), client.AddToSet("/tags", tag()), client.Increment("/edits", 1))
 		record(err)
 	}
@@ -267,7 +268,7 @@ func (l *featureLoad) batchAt(site int) featureStep {
 			ops = append(ops, op)
 		}
 
-		results, err := l.sites[site].Batch(ctx, fileBucket, ops, nil)
+		results, err := l.Sites[site].Batch(ctx, fileBucket, ops, nil)
 		if results == nil {
 			record(err)
 		}
@@ -299,7 +300,7 @@ func (l *featureLoad) sendCommands(ctx context.Context, record func(error), comm
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 
-	conn, err := l.dialRedis(ctx, 1+rand.N(len(l.Endpoints)))
+	conn, err := l.DialRedis(ctx, 1+rand.N(len(l.Endpoints)))
 	if err != nil {
 		record(err)
 		return
@@ -314,10 +315,10 @@ func (l *featureLoad) sendCommands(ctx context.Context, record func(error), comm
 // countPulledKeys records a success for each key that a site merges from the other site. Each
 // worker polls the metrics of one node. An additional worker may poll the next node to join, which
 // can take over all shards.
-func countPulledKeys(site *bench) featureStep {
+func countPulledKeys(site *harness.Bench) featureStep {
 	previous := make([]int, len(site.Endpoints)+1)
 	return func(ctx context.Context, node int, record func(error)) {
-		if metrics, err := site.scrape(ctx, site.endpoint(node+1)); err == nil {
+		if metrics, err := site.Scrape(ctx, site.Endpoint(node+1)); err == nil {
 			merged := int(metrics.Sum("starling_link_merged_keys_total"))
 			for range merged - previous[node] { // the difference is negative after a restart
 				record(nil)
