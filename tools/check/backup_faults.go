@@ -201,9 +201,9 @@ func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 	var job client.BackupJob
 	failed := r.starling(ctx, &job, "backup", "verify", r.Target) != nil
 
-	// Keep only the notes about the corrupt file. The job may also include general advice.
+	// Keep only the notes about corrupt files. The job may also include general advice.
 	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool {
-		return strings.HasPrefix(note, "Future backups")
+		return !strings.Contains(note, " is damaged") && !strings.Contains(note, " is missing")
 	})
 
 	named := len(job.Notes) == 1 && strings.Contains(job.Notes[0], filepath.Base(name)+" is damaged")

@@ -316,6 +316,13 @@ func (d *drill) loseFile(ctx context.Context, b client.Backup) error {
 // client to compare every key and to write every key again.
 func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged client.Backup) error {
 	defer d.admin.Close()
+
+	// The endpoints now lead to a cluster with another ID. The first call of each client therefore
+	// fails with status 421, and later calls use the new cluster.
+	for _, c := range []*client.Client{d.admin, app.client} {
+		_, _ = c.Get(ctx, applicationBuckets[0].name, "absent", nil)
+	}
+
 	list, err := d.admin.BackupJobs(ctx, "")
 	if err != nil {
 		return err
