@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -36,7 +35,7 @@ func backup(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		r := &backupBench{
 			BackupRun: harness.BackupRun{Bench: b, Target: filepath.Join(b.Home, "backups")},
-			hot:       *keys / 100,
+			hot:       max(*keys/100, harness.StandardTraffic(harness.OpGet).Connections),
 			length:    *length,
 			pairs:     *pairs,
 		}
@@ -114,8 +113,7 @@ func (r *backupBench) interleave(ctx context.Context) error {
 			return err
 		}
 		if job.Keys == 0 || job.Done == job.Total {
-			return fmt.Errorf("the backup did not run for the whole trial (%d keys): increase -keys",
-				job.Keys)
+			r.RecordSpeedMiss("the backup did not run for the whole trial (%d keys): increase -keys", job.Keys)
 		}
 
 		for op := range busy {
@@ -126,7 +124,7 @@ func (r *backupBench) interleave(ctx context.Context) error {
 
 	for _, op := range slices.Sorted(maps.Keys(with)) {
 		ratio, text := speedup(with[op], without[op])
-		r.CheckGoal(ratio >= 0.8, string(op)+"s per second, alternating", "0.8 of before", "%s of %.0f",
+		r.CheckSpeedGoal(ratio >= 0.8, string(op)+"s per second, alternating", "0.8 of before", "%s of %.0f",
 			text, harness.MedianOf(without[op]).PerSecond)
 	}
 
@@ -147,7 +145,7 @@ func (r *backupBench) createUnderLoad(
 		ended <- err
 	}()
 
-	trials, err = r.rounds(ctx, func(int) bool { return len(ended) == 0 })
+	trials, err = r.rounds(ctx, func(round int) bool { return round == 0 || len(ended) == 0 })
 	err = errors.Join(err, <-ended)
 	r.AddMeasurement(description, "%d keys in %.0f s: read %.1f MB, sent %.1f MB, fetched %.1f MB",
 		job.Keys, took.Seconds(),
@@ -194,7 +192,7 @@ func (r *backupBench) measure(ctx context.Context) error {
 	for _, op := range slices.Sorted(maps.Keys(before)) {
 		rateBefore := harness.MedianOf(before[op]).PerSecond
 		rateDuring := harness.MedianOf(during[op]).PerSecond
-		r.CheckGoal(rateDuring >= 0.8*rateBefore, string(op)+"s per second during the backup", "0.8 of before",
+		r.CheckSpeedGoal(rateDuring >= 0.8*rateBefore, string(op)+"s per second during the backup", "0.8 of before",
 			"%.2f: %.0f; before %.0f, after %.0f",
 			rateDuring/rateBefore, rateDuring, rateBefore, harness.MedianOf(after[op]).PerSecond)
 	}
@@ -206,7 +204,7 @@ func (r *backupBench) measure(ctx context.Context) error {
 
 	read := 100 * float64(next.ReadBytes) / float64(full.ReadBytes)
 	sent := 100 * float64(next.SentBytes) / float64(full.SentBytes)
-	r.CheckGoal(read < 3 && sent < 3, "incremental as a share of full", "under 3 %", "read %.2f %%, sent %.2f %%",
+	r.CheckSpeedGoal(read < 3 && sent < 3, "incremental as a share of full", "under 3 %", "read %.2f %%, sent %.2f %%",
 		read, sent)
 	return nil
 }

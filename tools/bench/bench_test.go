@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"flag"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,5 +47,18 @@ func TestScheduleWithoutBurstSize(t *testing.T) {
 	samples := schedule.runSchedule(t.Context(), func() {}, calls).Samples
 	if len(samples) != 10 || samples[9].Call != "edit" {
 		t.Errorf("got %v, want 10 edits", samples)
+	}
+}
+
+// CI runs the short form of each benchmark.
+func TestEveryBenchmarkHasAShortForm(t *testing.T) {
+	for _, s := range scenarios {
+		flags := flag.NewFlagSet(s.Name, flag.ContinueOnError)
+		s.Define(new(harness.Bench), flags)
+
+		if err := flags.Parse(strings.Fields(s.Short)); err != nil || flags.NFlag() == 0 || flags.NArg() > 0 {
+			t.Errorf("%s: Short is %q, want flags that make the scenario take seconds (error: %v)",
+				s.Name, s.Short, err)
+		}
 	}
 }

@@ -23,14 +23,13 @@ import (
 type bulkRun struct {
 	*harness.Bench
 	keys, valueBytes int
+	// calls is the number of calls in a job that measures single requests.
+	calls int
 	// exitedCPU is the CPU time of the processes that have exited during the current job.
 	exitedCPU time.Duration
-	// sample holds up to bulkRequests keys, which are spread evenly over the input.
+	// sample holds a key for each call. The keys are spread evenly over the input.
 	sample []string
 }
-
-// bulkRequests is the number of calls in a job that measures single requests.
-const bulkRequests = 50_000
 
 // A bulkJob is a job whose cost grows with the data.
 type bulkJob struct {
@@ -46,6 +45,8 @@ func bulk(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	r := &bulkRun{Bench: b}
 	f.IntVar(&r.keys, "keys", 1_000_000, "number of keys")
 	f.IntVar(&r.valueBytes, "value-bytes", 200, "size of a value in bytes")
+	f.IntVar(&r.calls, "calls", 50_000, "number of calls in the jobs get and update")
+
 	var names []string
 	for _, job := range r.jobs() {
 		names = append(names, job.name)
@@ -53,8 +54,8 @@ func bulk(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	chosen := f.String("jobs", strings.Join(names, ","), "the jobs to measure, besides those that they need")
 
 	return func(ctx context.Context) error {
-		if r.keys < 100 || r.valueBytes < 1 {
-			return errors.New("-keys must be at least 100, and -value-bytes at least 1")
+		if r.keys < 100 || min(r.valueBytes, r.calls) < 1 {
+			return errors.New("-keys must be at least 100, and -value-bytes and -calls at least 1")
 		}
 
 		selected := []string{"import"}
@@ -89,8 +90,8 @@ func (r *bulkRun) jobs() []bulkJob {
 	backUp := r.commandJob("backup", "create", target)
 	return []bulkJob{
 		{"import", nil, r.keys, r.commandJob("import", "sessions", "all.ndjson")},
-		{"get", nil, bulkRequests, r.requests(getSession)},
-		{"update", nil, bulkRequests, r.requests(updateSession)},
+		{"get", nil, r.calls, r.requests(getSession)},
+		{"update", nil, r.calls, r.requests(updateSession)},
 		{"export", nil, r.keys, r.commandJob("export", "sessions")},
 		{"backup", nil, r.keys, backUp},
 		{"change", nil, r.keys / 100, r.commandJob("import", "sessions", "some.ndjson")},
@@ -132,14 +133,14 @@ func (r *bulkRun) writeLines(name string, n int) error {
 		_, _ = values.Read(value)
 		fmt.Fprintf(w, `{"key":"session:%x","value":"%x"}`+"\n", key, value)
 
-		if n == r.keys && i%max(n/bulkRequests, 1) == 0 {
+		if n == r.keys && i%max(n/r.calls, 1) == 0 {
 			r.sample = append(r.sample, fmt.Sprintf("session:%x", key))
 		}
 	}
 	return errors.Join(w.Flush(), f.Close())
 }
 
-// requests returns a function that makes bulkRequests calls for the sampled keys, 32 at a time.
+// requests returns a function that makes r.calls calls for the sampled keys, 32 at a time.
 func (r *bulkRun) requests(call func(context.Context, *client.Client, string) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		c, err := r.Dial()
@@ -147,7 +148,7 @@ func (r *bulkRun) requests(call func(context.Context, *client.Client, string) er
 			return err
 		}
 
-		return load.ForEach(ctx, bulkRequests, 32, func(ctx context.Context, i int) error {
+		return load.ForEach(ctx, r.calls, 32, func(ctx context.Context, i int) error {
 			return call(ctx, c, r.sample[i%len(r.sample)])
 		})
 	}

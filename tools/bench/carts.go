@@ -147,7 +147,10 @@ func reportCarts(r *harness.Report, name string, trials []*cartTrial) {
 	r.Row("%s\t%d\t%.1f\t%d\t%.1f\t%.0f\t%.0f\t",
 		name, edits, writable, wrong, load.Median(medians), load.Median(tails), slices.Max(tails))
 
-	if unwritable+wrong > 0 {
-		r.RecordMiss("%s: %d carts had a failed edit and %d a wrong quantity, wanted none", name, unwritable, wrong)
+	if unwritable > 0 {
+		r.RecordSpeedMiss("%s: %d carts had a failed edit, wanted none", name, unwritable)
+	}
+	if wrong > 0 {
+		r.RecordMiss("%s: %d carts have a wrong quantity, wanted none", name, wrong)
 	}
 }

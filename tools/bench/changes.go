@@ -76,7 +76,7 @@ func feedCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		b.Row("a feed with one reader\t%v%s\t", harness.MedianOf(trials[2]), text)
 		b.Note("During the trials, the reader was at most %.2f s behind.", maxLag)
 		if ratio < goalJournalRatio {
-			b.RecordMiss("a bucket with a journal has %.2f of the rate of puts, wanted %.2f",
+			b.RecordSpeedMiss("a bucket with a journal has %.2f of the rate of puts, wanted %.2f",
 				ratio, goalJournalRatio)
 		}
 
@@ -137,7 +137,7 @@ func measureFeedDelay(ctx context.Context, b *harness.Bench, c *client.Client, t
 	defer stop()
 
 	value := t.Values()
-	engine := load.Engine{Workers: t.Connections, Rate: delayRate, Duration: 20 * time.Second}
+	engine := load.Engine{Workers: t.Connections, Rate: delayRate, Duration: b.Shorten(20 * time.Second)}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 		key := "timed-" + strconv.FormatInt(s.Start.UnixNano(), 36)
 		_, err := c.Put(ctx, t.Bucket(), key, value(), nil)
@@ -178,7 +178,7 @@ func measureFeedDelay(ctx context.Context, b *harness.Bench, c *client.Client, t
 		delayRate, len(delays), ms(p50), ms(delays[len(delays)*99/100]))
 
 	if p50 >= goalFeedDelay {
-		b.RecordMiss("the median delay of a change is %s ms, wanted less than %s", ms(p50), ms(goalFeedDelay))
+		b.RecordSpeedMiss("the median delay of a change is %s ms, wanted less than %s", ms(p50), ms(goalFeedDelay))
 	}
 	return nil
 }

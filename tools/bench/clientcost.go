@@ -170,7 +170,7 @@ func goCostCaller(ctx context.Context, b *harness.Bench) (costCaller, error) {
 
 		for range callers {
 			group.Go(func() (err error) {
-				for ; err == nil && time.Since(began) < d; count.Add(1) {
+				for ; err == nil && (count.Load() == 0 || time.Since(began) < d); count.Add(1) {
 					err = calls[call](fmt.Sprint("k", rand.IntN(costKeys)))
 				}
 				return err

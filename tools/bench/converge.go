@@ -205,13 +205,13 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 	}
 
 	c.AddMeasurement("keys, bytes of a value, changed", "%d, %d, %d", c.keys, c.valueBytes, len(changed))
-	c.CheckGoal(meter.Converged, "all pairs proven", "all", "%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
+	c.CheckSpeedGoal(meter.Converged, "all pairs proven", "all",
+		"%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
 	took := equal.Sub(back).Seconds()
-	c.CheckGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds),
+	c.CheckSpeedGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds),
 		"%.1f", took)
-	c.CheckGoal(int(repair.Increase(harness.ShippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d",
-		len(changed)),
-		"%.0f", repair.Increase(harness.ShippedKeys))
+	c.CheckSpeedGoal(int(repair.Increase(harness.ShippedKeys)) == len(changed), "objects shipped",
+		fmt.Sprint("= ", len(changed)), "%.0f", repair.Increase(harness.ShippedKeys))
 	c.CheckGoal(wrong == 0, "changed keys missing on the node", "0", "%d", wrong)
 	c.reportCost(repair, idle)
 	return nil
@@ -227,11 +227,11 @@ func (c *convergeBench) reportCost(repair, idle harness.Span) {
 	c.AddMeasurement("size of shipped objects, with keys and vectors", "%s", kib(objects))
 	c.AddMeasurement("bytes sent by all nodes during the repair", "%s in %.1f s", kib(sent), repair.Took.Seconds())
 	c.AddMeasurement("bytes above the idle baseline", "%s", kib(extra))
-	c.CheckGoal(ratio < goalRatio, "ratio of those bytes to the object size",
+	c.CheckSpeedGoal(ratio < goalRatio, "ratio of those bytes to the object size",
 		fmt.Sprintf("< %.0f", goalRatio), "%.2f", ratio)
 	c.AddMeasurement("RPCs above the idle baseline", "%s", formatExtraRequests(repair, idle))
 	c.AddMeasurement("idle: bytes per second sent by all nodes", "%s", kib(idleRate))
-	c.CheckGoal(idle.Increase(harness.ShippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v",
+	c.CheckSpeedGoal(idle.Increase(harness.ShippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v",
 		idle.Increase(harness.ShippedKeys), c.idle)
 
 	for i := range idle.After {
@@ -399,13 +399,13 @@ func (c *convergeBench) measureWindows(ctx context.Context) error {
 
 	repair := costOf(one)
 	c.AddMeasurement("keys, bytes of a value", "%d, %d", c.millionKeys, c.valueBytes)
-	c.CheckGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair",
+	c.CheckSpeedGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair",
 		"1, 0", "%.0f, %.0f", repair.shipped, idle.shipped)
 
 	within := func(description string, extra cost) {
 		sent, cpu := repair.sent-extra.sent, repair.cpu-extra.cpu
-		c.CheckGoal(sent < goalBytes, "bytes of "+description, "< "+kib(goalBytes), "%s", kib(sent))
-		c.CheckGoal(cpu < goalCPU, "CPU seconds of "+description, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
+		c.CheckSpeedGoal(sent < goalBytes, "bytes of "+description, "< "+kib(goalBytes), "%s", kib(sent))
+		c.CheckSpeedGoal(cpu < goalCPU, "CPU seconds of "+description, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
 	}
 
 	within("the repair, relative to comparing equal replicas", idle)
@@ -480,7 +480,7 @@ func (c *convergeBench) measurePairs(ctx context.Context) error {
 		return fmt.Errorf("benchmark output has no throughput-ratio: %s", text)
 	}
 
-	c.CheckGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges",
+	c.CheckSpeedGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges",
 		fmt.Sprintf(">= %.2f", goalThroughput),
 		"%.4f", ratio)
 

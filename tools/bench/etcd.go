@@ -64,7 +64,7 @@ func compareEtcd(b *harness.Bench, f *flag.FlagSet) func(context.Context) error 
 			b.Row("%s\tstrict\t%v\t", op, harness.MedianOf(trials[1]))
 			b.Row("%s\tlinearizable\t%v%s\t", op, harness.MedianOf(trials[0]), text)
 			if ratio < 0.5 && op != harness.OpGet {
-				b.RecordMiss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
+				b.RecordSpeedMiss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
 			}
 		}
 
@@ -130,7 +130,7 @@ func measureAgainstEtcd(
 
 	ratio = min(ratio, leaderRatio)
 	if ratio <= 1 {
-		b.RecordMiss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
+		b.RecordSpeedMiss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
 	}
 	return nil
 }

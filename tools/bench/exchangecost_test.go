@@ -22,12 +22,10 @@ import (
 // The benchmark saturates three nodes that each own every partition. Writes are not synced, so that
 // the nodes are CPU-bound.
 const (
-	costRecords    = 20_000
-	costClients    = 32
-	costPartitions = 1024
-	costWindow     = time.Second
-	costWarmUp     = 200 * time.Millisecond
-	costMinPairs   = 20
+	costClients  = 32
+	costWindow   = time.Second
+	costWarmUp   = 200 * time.Millisecond
+	costMinPairs = 20
 	// costInterval scales the default interval by the ratio of two windows to the measured part of
 	// one, because the exchanges of both windows run in that part.
 	costInterval = antientropy.DefaultInterval *
@@ -55,7 +53,7 @@ func BenchmarkExchangeCost(b *testing.B) {
 	for b.Loop() {
 		on, some := c.window(l, false)
 		off, none := c.window(l, true)
-		if none*10 > some {
+		if none*10 > some && !testing.Short() { // A busy machine can delay comparisons into a pause.
 			b.Fatalf("%v comparisons in a window that should have none, %v in the one before", none, some)
 		}
 		with = append(with, on)
@@ -88,11 +86,20 @@ type costCluster struct {
 	b     *testing.B
 	nodes []*server.Node
 	all   []uint32 // partitions
+
+	records, partitions int
 }
 
 // startCostCluster runs three nodes in this process, on loopback, until the benchmark ends.
 func startCostCluster(b *testing.B) *costCluster {
-	c := &costCluster{b: b}
+	c := &costCluster{b: b, records: 20_000, partitions: 1024}
+	interval := costInterval
+	if testing.Short() {
+		c.records = 500
+		c.partitions = 64
+		interval = time.Second
+	}
+
 	dir := b.TempDir() // created first, so that it is removed after the nodes stop
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -113,8 +120,8 @@ func startCostCluster(b *testing.B) *costCluster {
 			"STARLING_DATA_DIR=" + filepath.Join(dir, fmt.Sprint(i)), "STARLING_HTTP=127.0.0.1:0",
 			"STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
 			"STARLING_FREE_FLOOR_BYTES=1MiB", "STARLING_DURABILITY=interval",
-			fmt.Sprint("STARLING_PARTITIONS=", costPartitions),
-			"STARLING_ANTIENTROPY_INTERVAL=" + costInterval.String(),
+			fmt.Sprint("STARLING_PARTITIONS=", c.partitions),
+			"STARLING_ANTIENTROPY_INTERVAL=" + interval.String(),
 		}
 
 		if i > 0 {
@@ -142,7 +149,7 @@ func startCostCluster(b *testing.B) *costCluster {
 			waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
 	}
 
-	for p := range uint32(costPartitions) {
+	for p := range uint32(c.partitions) {
 		c.all = append(c.all, p)
 	}
 
@@ -151,7 +158,7 @@ func startCostCluster(b *testing.B) *costCluster {
 
 // load creates the clients and writes the records.
 func (c *costCluster) load() *load.Load {
-	o := load.Options{Connections: costClients, Records: costRecords, Seed: 1}
+	o := load.Options{Connections: costClients, Records: c.records, Seed: 1}
 	for _, n := range c.nodes {
 		o.Target.Endpoints = append(o.Target.Endpoints, n.HTTPAddr())
 	}

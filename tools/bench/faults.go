@@ -105,10 +105,17 @@ func runExperiments(ctx context.Context, b *harness.Bench, chosen []lab.Experime
 
 		b.Note("%s: all other nodes reported %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
 		if r.Detected > 15*time.Second {
-			b.RecordMiss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
+			b.RecordSpeedMiss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
 		}
 
-		b.Missed = append(b.Missed, r.MissedGoals...)
+		record := b.RecordSpeedMiss
+		if len(r.Check.Findings) > 0 { // Acknowledged writes were lost.
+			record = b.RecordMiss
+		}
+		for _, goal := range r.MissedGoals {
+			record("%s", goal)
+		}
+
 		if len(r.MissedGoals) > 0 {
 			b.NoteFailures(r.Failures)
 		}

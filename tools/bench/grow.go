@@ -117,7 +117,7 @@ func (g *growBench) run(ctx context.Context) error {
 // steady measures a window without membership changes.
 func (g *growBench) steady(ctx context.Context, name string) error {
 	g.Clients.ResetEndpoints()
-	if err := sleep.For(ctx, 2*time.Second); err != nil {
+	if err := sleep.For(ctx, g.Shorten(2*time.Second)); err != nil {
 		return err
 	}
 
@@ -487,7 +487,7 @@ func (g *growBench) measureWindow(ctx context.Context, nodes int, held bool) (w 
 	}
 
 	w.From = time.Now()
-	err = sleep.For(ctx, pairWindow)
+	err = sleep.For(ctx, g.Shorten(pairWindow))
 	w.Until = time.Now()
 	return w, err
 }
@@ -540,7 +540,7 @@ func (g *growBench) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), load.Median(held)/max(steady, 1))
 
 	if middle < goalTransferring {
-		g.RecordMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f",
+		g.RecordSpeedMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f",
 			p.name, middle, goalTransferring)
 	}
 }
@@ -590,7 +590,7 @@ func (g *growBench) evaluateTrials(ratios []float64) {
 	g.Note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)",
 		middle, ratios[0], ratios[len(ratios)-1], len(ratios))
 	if middle < goalTransferring {
-		g.RecordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f",
+		g.RecordSpeedMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f",
 			middle, goalTransferring)
 	}
 }

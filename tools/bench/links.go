@@ -75,13 +75,13 @@ func links(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		idle, err := b.MeasureSpan(ctx, 15*time.Second)
+		idle, err := b.MeasureSpan(ctx, b.Shorten(15*time.Second))
 		if err != nil {
 			return err
 		}
 
 		rate := idle.Increase(linkBytesMetric) / idle.Took.Seconds()
-		b.CheckGoal(rate <= goalIdleLinkBytes, "traffic after the writes have stopped",
+		b.CheckSpeedGoal(rate <= goalIdleLinkBytes, "traffic after the writes have stopped",
 			fmt.Sprintf("at most %d B/s", goalIdleLinkBytes),
 			"%.0f B/s", rate)
 
@@ -157,7 +157,7 @@ func (p *linkBench) measureLoad(ctx context.Context, length time.Duration) error
 	}
 
 	// The traffic includes the notices that each site sends back for the keys that it has merged.
-	traffic, err := p.FinishSpan(ctx, before, 2*time.Second)
+	traffic, err := p.FinishSpan(ctx, before, p.Shorten(2*time.Second))
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (p *linkBench) measureLoad(ctx context.Context, length time.Duration) error
 	})
 
 	ratio := traffic.Increase(linkBytesMetric) / float64(len(writes)*linkValueBytes)
-	p.CheckGoal(ratio <= goalLinkBytes, "bytes in both directions, per byte written",
+	p.CheckSpeedGoal(ratio <= goalLinkBytes, "bytes in both directions, per byte written",
 		fmt.Sprint("at most ", goalLinkBytes), "%.2f", ratio)
 	return nil
 }
@@ -184,7 +184,8 @@ func (p *linkBench) checkMedian(
 	}
 	slices.Sort(all)
 	p50, p99 := all[len(all)/2], all[len(all)*99/100]
-	p.CheckGoal(p50 < goal, description, fmt.Sprint("median under ", goal), "median %s ms, p99 %s ms", ms(p50), ms(p99))
+	p.CheckSpeedGoal(p50 < goal, description, fmt.Sprint("median under ", goal),
+		"median %s ms, p99 %s ms", ms(p50), ms(p99))
 }
 
 // linkedCart is the document in linkedCartBucket.
@@ -310,7 +311,7 @@ func (p *linkBench) measureCut(ctx context.Context, length time.Duration) error 
 		return err
 	}
 
-	p.CheckGoal(failures.Load() == 0, "requests that failed during the cut", "none", "%d of %d",
+	p.CheckSpeedGoal(failures.Load() == 0, "requests that failed during the cut", "none", "%d of %d",
 		failures.Load(), requests.Load())
 	return p.checkCarts(ctx, m)
 }

@@ -4,25 +4,40 @@ package main
 
 import "starling/tools/lab/harness"
 
+// shortRounds is the short form of the scenarios that use [defineRounds].
+const shortRounds = "-rounds 1 -turn 200ms -warm-up 200ms"
+
 var scenarios = []harness.Scenario{
-	{Name: "overview", Define: overview},
-	{Name: "versus", Define: versus},
-	{Name: "scale", Define: scale},
-	{Name: "maps", Define: mapCost},
-	{Name: "changes", Define: feedCost},
-	{Name: "links", Define: links},
-	{Name: "zones", Define: zoneCost},
-	{Name: "tls", Define: tlsCost},
-	{Name: "etcd", Define: compareEtcd},
-	{Name: "faults", Define: faults},
-	{Name: "carts", Define: cartAvailability},
-	{Name: "tail-latency", Define: tailLatency},
-	{Name: "client-cost", Define: clientCost},
-	{Name: "grow", Define: grow},
-	{Name: "converge", Define: converge},
-	{Name: "scrub", Define: scrub},
-	{Name: "bulk", Define: bulk},
-	{Name: "backup", Define: backup},
+	{Name: "overview", Define: overview, Short: shortRounds},
+	{Name: "versus", Define: versus, Short: shortRounds},
+	{Name: "scale", Define: scale, Short: shortRounds},
+	{Name: "maps", Define: mapCost, Short: shortRounds},
+	{Name: "changes", Define: feedCost, Short: shortRounds},
+	{Name: "links", Define: links, Short: "-length 1s"},
+	{Name: "zones", Define: zoneCost, Short: "-requests 1"},
+	{Name: "tls", Define: tlsCost, Short: shortRounds},
+	{Name: "etcd", Define: compareEtcd, Short: shortRounds},
+	{
+		Name:   "faults",
+		Define: faults,
+		Short:  "-faults restart -capacity 500ms -healthy 500ms -onset 500ms -during 500ms -after 500ms",
+	},
+	{Name: "carts", Define: cartAvailability, Short: "-faults none,two-killed -rounds 1 -duration 1s -rate 50"},
+	{
+		Name:   "tail-latency",
+		Define: tailLatency,
+		Short:  "-faults hang -duration 1s -rate 50 -script-rate 50 -overload-turns 1 -overload-calls 16",
+	},
+	{Name: "client-cost", Define: clientCost, Short: "-rounds 1 -turn 50ms"},
+	{Name: "grow", Define: grow, Short: "-keys 1000 -connections 2 -steady 500ms -turns 1"},
+	{
+		Name:   "converge",
+		Define: converge,
+		Short:  "-keys 2000 -changed 20 -quiet 1s -idle 1s -million-keys 2000 -interval 200ms",
+	},
+	{Name: "scrub", Define: scrub, Short: "-megabytes 1 -rest 200ms"},
+	{Name: "bulk", Define: bulk, Short: "-keys 1000 -calls 1000"},
+	{Name: "backup", Define: backup, Short: "-keys 2000 -turn 50ms -pairs 1"},
 }
 
 func main() { harness.Main("bench", scenarios) }

@@ -47,7 +47,7 @@ func mapCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			_, text = speedup(trials[2], trials[0])
 			b.Row("%s\t%t\t%v%s\t", harness.OpIncrement, keyed, harness.MedianOf(trials[2]), text)
 			if ratio < mapGoal {
-				b.RecordMiss("%s (idempotency key: %t): %.2f of the rate of puts, wanted %.1f",
+				b.RecordSpeedMiss("%s (idempotency key: %t): %.2f of the rate of puts, wanted %.1f",
 					harness.OpSetField, keyed, ratio, mapGoal)
 			}
 		}

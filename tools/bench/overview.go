@@ -55,7 +55,7 @@ func overview(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			rows = append(rows, row)
 		}
 
-		fmt.Print(overviewTable(rows))
+		b.Note("%s", overviewTable(rows))
 		if *page == "" {
 			return nil
 		}

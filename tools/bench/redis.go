@@ -18,6 +18,7 @@ func fillRedis(ctx context.Context, b *harness.Bench, t harness.Traffic) (harnes
 	}
 	// The keys are chosen at random, so write six times as many as there are. About one key in 400
 	// remains unwritten.
+	t.Pipeline = 16
 	return redisBenchmark(ctx, b, "set", t, 6*t.Keys)
 }
 

@@ -94,19 +94,19 @@ func (s *scrubBench) measure(ctx context.Context, t harness.Traffic) error {
 	for i := range end {
 		alone := harness.Span{Before: start[i : i+1], After: end[i : i+1]}
 		read := alone.Increase("starling_scrub_read_bytes_total") / 1e6
-		s.CheckGoal(read >= float64(s.megabytes),
+		s.CheckSpeedGoal(read >= float64(s.megabytes),
 			fmt.Sprintf("%s: MB verified on n%d", t.Op, i+1), fmt.Sprint(">= ", s.megabytes),
 			"%.0f", read)
 	}
 
-	s.CheckGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.Op),
+	s.CheckSpeedGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.Op),
 		fmt.Sprint("<= ", goalScrubTime.Seconds()),
 		"%.0f", took.Seconds())
 
 	s.AddMeasurement(fmt.Sprintf("%s: requests a second before, during, after", t.Op), "%.0f, %.0f, %.0f",
 		before.PerSecond, during, after.PerSecond)
 	ratio := during / ((before.PerSecond + after.PerSecond) / 2)
-	s.CheckGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.Op),
+	s.CheckSpeedGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.Op),
 		fmt.Sprint(">= ", goalScrubThroughput),
 		"%.2f", ratio)
 
@@ -139,7 +139,7 @@ func (s *scrubBench) driveDuringScrub(
 	}()
 
 	for sum, trials := 0.0, 0.0; ; trials++ {
-		one, err := s.Drive(ctx, t, scrubTrialTime)
+		one, err := s.Drive(ctx, t, s.Shorten(scrubTrialTime))
 		if err != nil {
 			return 0, 0, err
 		}

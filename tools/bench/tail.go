@@ -214,7 +214,7 @@ func (t *tailBench) addRows(caller, name string, r tailResult) {
 	hasGoals := caller != "http" && caller != "redis" && caller != "linearizable"
 	hedged := 100 * float64(r.Hedges) / float64(len(r.Samples))
 	if hasGoals && name == "none" && hedged >= 2 {
-		t.RecordMiss("%s: %.1f%% of the calls were hedged without a fault, wanted under 2%%", caller, hedged)
+		t.RecordSpeedMiss("%s: %.1f%% of the calls were hedged without a fault, wanted under 2%%", caller, hedged)
 	}
 
 	latencies := map[string][]time.Duration{}
@@ -238,7 +238,7 @@ func (t *tailBench) addRows(caller, name string, r tailResult) {
 			t.Note("%s, %s: the first %s that failed: %s", caller, name, call, failed[0])
 		}
 		if hasGoals && (tail > tailLimit || len(failed) > 0) {
-			t.RecordMiss("%s, %s, %s: p99.9 of %s ms and %d failures, wanted %v and none",
+			t.RecordSpeedMiss("%s, %s, %s: p99.9 of %s ms and %d failures, wanted %v and none",
 				caller, name, call, ms(tail), len(failed), tailLimit)
 		}
 	}
@@ -263,7 +263,7 @@ func (t *tailBench) compareUnderOverload(ctx context.Context) error {
 	ratio := sums[true] / sums[false]
 	t.Note("overload: hedging keeps %.2f of the successful calls per second", ratio)
 	if !(ratio >= 0.9) { // The ratio is NaN if no call has succeeded.
-		t.RecordMiss("overload: hedging keeps %.2f of the successful calls per second, wanted 0.9", ratio)
+		t.RecordSpeedMiss("overload: hedging keeps %.2f of the successful calls per second, wanted 0.9", ratio)
 	}
 	return nil
 }

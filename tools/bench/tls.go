@@ -45,7 +45,7 @@ func tlsCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			b.Row("%s\tplain\t%v\t", op, harness.MedianOf(trials[1]))
 			b.Row("%s\tsecure\t%v%s\t", op, harness.MedianOf(trials[0]), text)
 			if ratio < 0.85 {
-				b.RecordMiss("%s: %.2f of the plain throughput, wanted 0.85", op, ratio)
+				b.RecordSpeedMiss("%s: %.2f of the plain throughput, wanted 0.85", op, ratio)
 			}
 		}
 

@@ -53,7 +53,7 @@ func overRedis(
 	perSecond := map[*harness.Bench]float64{}
 	return func(c *harness.Bench) (harness.TrialResult, error) {
 		perRound := connections * pipeline
-		count := (int(max(perSecond[c], 1000)*d.Seconds())/perRound + 1) * perRound
+		count := (int(max(perSecond[c], 5000)*d.Seconds())/perRound + 1) * perRound
 		result, err := redisBenchmark(ctx, c, command, t, count)
 		perSecond[c] = result.PerSecond
 		return result, err

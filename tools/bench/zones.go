@@ -20,8 +20,7 @@ import (
 const (
 	zoneNodes     = 6
 	zoneRoundTrip = 80 * time.Millisecond
-	// Each row sends zoneRequests requests, at zoneRate a second.
-	zoneRequests, zoneRate = 100, 30
+	zoneRate      = 30 // requests per second
 	// A request reads or writes zoneValueBytes. A batch or a range has zoneParts keys.
 	zoneValueBytes, zoneParts = 10_000, 10
 	// goalZoneHedges limits the hedges for 100 requests. No node fails, so no hedge is needed.
@@ -63,15 +62,18 @@ var zoneBuckets = map[string]client.BucketProperties{
 // zoneBench sends requests to n1 of six nodes in three distant zones.
 type zoneBench struct {
 	*harness.Bench
-	client *client.Client
+	client   *client.Client
+	requests int // for each row
 	// idleRate is the traffic between the zones without any requests, in bytes per second.
 	idleRate float64
 }
 
 // zoneCost measures the round trips and the bytes between zones that each kind of request takes.
-func zoneCost(b *harness.Bench, _ *flag.FlagSet) func(context.Context) error {
+func zoneCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	z := &zoneBench{Bench: b}
+	f.IntVar(&z.requests, "requests", 100, "number of requests for each row")
+
 	return func(ctx context.Context) (err error) {
-		z := &zoneBench{Bench: b}
 		if z.client, err = b.DialNode(1); err != nil {
 			return err
 		}
@@ -81,7 +83,7 @@ func zoneCost(b *harness.Bench, _ *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		idle, err := b.MeasureSpan(ctx, 15*time.Second)
+		idle, err := b.MeasureSpan(ctx, b.Shorten(15*time.Second))
 		if err != nil {
 			return err
 		}
@@ -119,7 +121,9 @@ func (z *zoneBench) start(ctx context.Context) error {
 	if err := z.SeparateZones(zoneNodes, zoneRoundTrip); err != nil {
 		return err
 	}
-	return sleep.For(ctx, 10*time.Second) // The nodes learn the new distances from their health rounds.
+
+	// The nodes learn the new distances from their health rounds.
+	return sleep.For(ctx, z.Shorten(10*time.Second))
 }
 
 // measure adds a row to the report. atOwner selects keys that n1 owns, or keys that it does not.
@@ -147,7 +151,7 @@ func (z *zoneBench) measure(ctx context.Context, r zoneRequest, atOwner bool) er
 			return "-"
 		}
 		if measured > limit {
-			z.RecordMiss("%s at %s: %.2f %s, wanted at most %g", r.name, place, measured, unit, limit)
+			z.RecordSpeedMiss("%s at %s: %.2f %s, wanted at most %g", r.name, place, measured, unit, limit)
 		}
 		return fmt.Sprintf("%.2f", measured)
 	}
@@ -156,14 +160,14 @@ func (z *zoneBench) measure(ctx context.Context, r zoneRequest, atOwner bool) er
 	hedges := s.Increase("starling_hedged_reads_total") + s.Increase("starling_forwards_abandoned_total")
 	z.Row("%s\t%s\t%s\t%s\t%s\t", r.name, place,
 		cell("round trips", trips, r.maxTrips),
-		cell("bytes per byte", crossed/zoneRequests/zoneValueBytes, r.maxBytes),
-		cell("hedges per 100 requests", 100*hedges/zoneRequests, goalZoneHedges))
+		cell("bytes per byte", crossed/float64(z.requests)/zoneValueBytes, r.maxBytes),
+		cell("hedges per 100 requests", 100*hedges/float64(z.requests), goalZoneHedges))
 	return nil
 }
 
-// findKeys returns a call for each of zoneRequests new keys.
+// findKeys returns a call for each of z.requests new keys.
 func (z *zoneBench) findKeys(ctx context.Context, bucket string, atOwner bool) (calls []zoneCall, _ error) {
-	for len(calls) < zoneRequests {
+	for len(calls) < z.requests {
 		key := rand.Text()[:12] + "/"
 		p, err := z.client.Where(ctx, bucket, key)
 		if err != nil {

@@ -23,7 +23,10 @@ for await (const line of createInterface(process.stdin)) {
 
   let count = 0;
   const repeat = async () => {
-    for (; performance.now() < began + 1000 * seconds; count++) await calls[name](`k${Math.floor(Math.random() * keys)}`);
+    do {
+      await calls[name](`k${Math.floor(Math.random() * keys)}`);
+      count++;
+    } while (performance.now() < began + 1000 * seconds);
   };
   await Promise.all(Array.from({ length: Number(callers) }, repeat));
 

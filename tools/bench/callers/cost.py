@@ -27,7 +27,7 @@ def calls_of(db, peer):
 
 async def repeat(call, until, is_blocking):
     count = 0
-    while time.monotonic() < until:
+    while count == 0 or time.monotonic() < until:
         result = call(f"k{random.randrange(KEYS)}")
         if not is_blocking:
             await result

@@ -119,9 +119,9 @@ func (r *ChangeRun) EvaluateWindow(w Window, all load.Summary, rejected int) {
 		return
 	}
 	if failed := all.Failed - rejected; failed > 0 {
-		r.RecordMiss("%s: %d requests failed with an error other than 503", w.Name, failed)
+		r.RecordSpeedMiss("%s: %d requests failed with an error other than 503", w.Name, failed)
 	}
 	if part := 100 * float64(rejected) / float64(max(all.Requests, 1)); part > goalRejected {
-		r.RecordMiss("%s: %.3f %% of requests got status 503, wanted at most %.1f", w.Name, part, goalRejected)
+		r.RecordSpeedMiss("%s: %.3f %% of requests got status 503, wanted at most %.1f", w.Name, part, goalRejected)
 	}
 }

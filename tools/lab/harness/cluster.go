@@ -34,17 +34,37 @@ type Bench struct {
 	contexts map[string][][]byte
 }
 
+// useScript sets b.Cluster to a cluster that the given cluster.sh runs in b.Home.
+func (b *Bench) useScript(script string) {
+	b.Cluster = &lab.Cluster{
+		Script: script,
+		Env:    []string{"STARLING_HOME=" + b.Home, fmt.Sprint("STARLING_PORT_BASE=", b.Base)},
+	}
+
+	// Joins and repairs end sooner with these settings, and requests survive a stalled machine.
+	if b.isShort {
+		b.Env = append(b.Env,
+			"STARLING_PARTITIONS=128", "STARLING_ANTIENTROPY_INTERVAL=2s", "STARLING_DEFAULT_TIMEOUT=30s")
+	}
+}
+
 // NewSideCluster reserves a directory and ports for an additional three-node cluster.
 func (b *Bench) NewSideCluster() *Bench {
 	n := len(b.others) + 1
 	other := &Bench{Home: filepath.Join(b.Home, fmt.Sprint("other", n)), Base: b.Base + 30*n}
-	other.Cluster = &lab.Cluster{
-		Script: b.Script,
-		Env:    []string{"STARLING_HOME=" + other.Home, fmt.Sprint("STARLING_PORT_BASE=", other.Base)},
-	}
+	other.isShort = b.isShort
+	other.useScript(b.Script)
 
 	b.others = append(b.others, other)
 	return other
+}
+
+// Shorten returns the length of a fixed wait or measurement: d, or a tenth of d in the short form.
+func (b *Bench) Shorten(d time.Duration) time.Duration {
+	if b.isShort {
+		return d / 10
+	}
+	return d
 }
 
 // StartNodes starts n nodes. The settings override those in the environment.
@@ -259,7 +279,7 @@ func (s Span) Increase(name string, labels ...string) float64 {
 func (b *Bench) AwaitCompactions(ctx context.Context) error {
 	began := time.Now()
 	for quiet := 0; quiet < 3; {
-		if err := sleep.For(ctx, time.Second); err != nil {
+		if err := sleep.For(ctx, b.Shorten(time.Second)); err != nil {
 			return err
 		}
 

@@ -221,8 +221,8 @@ func (b *Bench) Drive(ctx context.Context, t Traffic, d time.Duration) (TrialRes
 		all = append(all, c.latencies...)
 	}
 
-	if len(all) == 0 {
-		return TrialResult{}, fmt.Errorf("%s: nothing was sent in %v", t.Op, d)
+	if len(all) == 0 { // A busy machine can delay the workers until a short trial has ended.
+		return b.Drive(ctx, t, 2*d)
 	}
 
 	s, err := b.FinishSpan(ctx, before, 0)

@@ -3,6 +3,8 @@ package harness
 import (
 	"errors"
 	"flag"
+	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -35,6 +37,30 @@ func TestReport(t *testing.T) {
 	if err := r.Print(&b, true); !errors.Is(err, errGoals) ||
 		!strings.Contains(b.String(), "MISSED: not reached: 4, wanted < 3") {
 		t.Errorf("a goal was missed: %v\n%s", err, b.String())
+	}
+}
+
+func TestShortFormJudgesEverythingButSpeed(t *testing.T) {
+	for name, tc := range map[string]struct {
+		record      func(*Report)
+		isSpeedGoal bool
+	}{
+		"a slow result":      {func(r *Report) { r.RecordSpeedMiss("slow") }, true},
+		"a slow row":         {func(r *Report) { r.CheckSpeedGoal(false, "rate", "> 2", "1") }, true},
+		"a lost write":       {func(r *Report) { r.RecordMiss("lost") }, false},
+		"a wrong row":        {func(r *Report) { r.CheckGoal(false, "wrong keys", "0", "1") }, false},
+		"NaN in a row":       {func(r *Report) { r.Row("get\t%.1f\t", math.NaN()) }, false},
+		"infinity in a note": {func(r *Report) { r.Note("ratio %.2f", math.Inf(1)) }, false},
+	} {
+		for _, isShort := range []bool{false, true} {
+			r := Report{isShort: isShort}
+			tc.record(&r)
+
+			wantsSuccess := isShort && tc.isSpeedGoal
+			if err := r.Print(io.Discard, true); (err == nil) != wantsSuccess {
+				t.Errorf("%s, short=%t: got the error %v, want success=%t", name, isShort, err, wantsSuccess)
+			}
+		}
 	}
 }
 

@@ -18,11 +18,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
 	"starling/config"
-	"starling/tools/lab"
 )
 
 // A Scenario is a benchmark or a check.
@@ -31,6 +31,9 @@ type Scenario struct {
 	// Define registers the scenario's flags and returns the function that runs it. That function is
 	// called after the cluster's directory has been created.
 	Define func(*Bench, *flag.FlagSet) func(context.Context) error
+	// Short holds the flags of the short form, which -short selects. That form takes seconds, and
+	// shows only that the scenario works. Every benchmark has one.
+	Short string
 }
 
 // Main runs the scenario that the command line names, and exits the process if it fails.
@@ -52,7 +55,15 @@ func Main(program string, scenarios []Scenario) {
 	flags := flag.NewFlagSet(name, flag.ExitOnError)
 	var b Bench
 	measure := scenarios[i].Define(&b, flags)
+	if scenarios[i].Short != "" {
+		flags.BoolVar(&b.isShort, "short", false, "do not judge speed, wait less, and default to "+scenarios[i].Short)
+	}
+
 	_ = flags.Parse(args) // exits on an error
+	if b.isShort {
+		// The command line comes last, so that it overrides the flags of the short form.
+		_ = flags.Parse(append(strings.Fields(scenarios[i].Short), args...))
+	}
 	if flags.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "%s %s: unexpected argument %q\n", program, name, flags.Arg(0))
 		os.Exit(2)
@@ -90,10 +101,7 @@ func (b *Bench) run(ctx context.Context, measure func(context.Context) error) (e
 		return err
 	}
 
-	b.Cluster = &lab.Cluster{
-		Script: filepath.Join(root, "deploy", "local", "cluster.sh"),
-		Env:    []string{"STARLING_HOME=" + b.Home, fmt.Sprint("STARLING_PORT_BASE=", b.Base)},
-	}
+	b.useScript(filepath.Join(root, "deploy", "local", "cluster.sh"))
 
 	defer func() {
 		_, downErr := b.Call(context.WithoutCancel(ctx), nil, "down")

@@ -4,11 +4,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
 	"text/tabwriter"
 )
 
 // errGoals is returned after the report has listed the missed goals.
 var errGoals = errors.New("not every goal was reached")
+
+// invalidFigure matches what fmt prints for a division by zero, and for a verb that does not fit
+// its argument.
+var invalidFigure = regexp.MustCompile(`\bNaN\b|[+-]Inf\b|%!`)
 
 // Report collects the output of a scenario: a table, additional notes, and the missed goals.
 type Report struct {
@@ -16,6 +22,8 @@ type Report struct {
 	AlignLeft bool     // align columns to the left, for text
 	notes     []string
 	Missed    []string
+	// isShort is set in the short form of a scenario, which ignores the goals for speed.
+	isShort bool
 }
 
 // Row adds a row to the table. Each cell ends with a tab.
@@ -43,6 +51,24 @@ const MaxShown = 10 // maximum number of failures or findings to print
 // RecordMiss records a missed goal, which makes the scenario fail.
 func (r *Report) RecordMiss(format string, args ...any) {
 	r.Missed = append(r.Missed, fmt.Sprintf(format, args...))
+}
+
+// RecordSpeedMiss is like RecordMiss for a goal that a slow machine or a small sample can miss,
+// such as a rate, a cost, or the number of requests that time out. The short form only notes it.
+func (r *Report) RecordSpeedMiss(format string, args ...any) {
+	if r.isShort {
+		r.Note("not judged: "+format, args...)
+		return
+	}
+	r.RecordMiss(format, args...)
+}
+
+// CheckSpeedGoal is like CheckGoal for the kind of goal that [Report.RecordSpeedMiss] describes.
+func (r *Report) CheckSpeedGoal(reached bool, description, goal, format string, args ...any) {
+	if r.isShort {
+		reached, goal = true, ""
+	}
+	r.CheckGoal(reached, description, goal, format, args...)
 }
 
 // AddMeasurement adds a table row for a measurement that has no goal.
@@ -75,6 +101,12 @@ func (r *Report) CheckGoal(reached bool, description, goal, format string, args 
 func (r *Report) Print(w io.Writer, ended bool) error {
 	if len(r.rows)+len(r.notes)+len(r.Missed) == 0 {
 		return nil
+	}
+
+	for _, line := range slices.Concat(r.rows, r.notes) {
+		if invalidFigure.MatchString(line) {
+			r.RecordMiss("a figure is not a finite number: %q", line)
+		}
 	}
 
 	var align uint = tabwriter.AlignRight
