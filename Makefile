@@ -1,7 +1,6 @@
 # `make help` lists the targets. This file works with GNU make 3.81 and a BSD userland.
 #
-# A rule with a ## comment is listed by `make help`. A rule called TARGET.NAME is run by
-# `make TARGET NAME=NAME`, and is listed by `make TARGET`.
+# A rule with a ## comment is listed by `make help`.
 
 GO          ?= go
 PYTHON      ?= python3
@@ -13,7 +12,7 @@ NODES       ?= 100
 SHOTS       ?= bin/shots
 TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run \
+SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/* \
 	client/recipes/*.sh client/recipes/*/*.sh
 
 # Starling supports Go 1.26 and 1.27. Pebble depends on internals of the runtime and does not compile
@@ -29,8 +28,9 @@ export CGO_ENABLED := 0
 export GOFLAGS     := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
 # Some systems set NAME in the environment. Only the command line may set these variables.
-NAME :=
-FULL :=
+NAME  :=
+FULL  :=
+SHORT :=
 
 # The client is a module of its own because it has no dependencies, and some tests and tools because
 # they have heavy ones. test/lint checks this list.
@@ -41,7 +41,7 @@ TAGS := clients,console,dashboards,deployment,disks,generators,lab,measure,netwo
 
 .PHONY: help
 help:
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo
 	@echo "Without a NAME, check, bench and record list the names that they accept."
 	@echo "TESTFLAGS go to go test, BENCHFLAGS to a benchmark, SIMFLAGS to the simulator."
@@ -205,17 +205,6 @@ cover: ## measure test coverage, and write coverage.out
 	sed 1d bin/e2e-coverage.out >>coverage.out
 	$(GO) tool cover -func=coverage.out | tail -n 1
 
-NAMED := $(shell grep -Eo '^(check|bench|record)\.[a-z0-9-]+' Makefile | sort -u)
-.PHONY: check bench record $(NAMED)
-check: ## run a long or privileged test: make check NAME=lab
-bench: ## run a benchmark: make bench NAME=etcd
-record: ## record docs from a real cluster: make record NAME=tour
-check bench record:
-	@if [ -n '$(filter $(NAMED),$@.$(NAME))' ]; then exec $(MAKE) --no-print-directory '$@.$(NAME)'; fi; \
-	echo 'make $@: $(if $(NAME),"$(NAME)" is not a known NAME,NAME is missing). Choose one of these:' >&2; \
-	awk -F ':.*## ' '/^$@\.[a-z0-9-]+:.*## / { sub(/^$@\./, ""); printf "  %-14s %s\n", $$1, $$2 }' Makefile >&2; \
-	exit 2
-
 # The metrics catalogue is read from a real node, and the other files are generated from it.
 .PHONY: monitoring
 monitoring: ## generate the alert rules, dashboards and metrics reference
@@ -257,162 +246,8 @@ tidy: ## run go mod tidy in all modules
 clean: ## remove what was built, but not the local cluster's data
 	rm -rf bin dist coverage.out
 
-# make check
-
-check.race: ## the end-to-end tests in virtual time, with the race detector
-	cd test/e2e && $(RACETEST) -short $(TESTFLAGS)
-check.assertions: ## the store's tests, with Pebble's internal assertions
-	$(GOTEST) -tags invariants $(TESTFLAGS) ./store ./store/internal/...
-check.lab: ## the lab on real processes: chaos, cuts, the demo and its cleanup
-	$(E2ETEST) -tags lab -run '^TestLab' $(TESTFLAGS)
-check.tour: ## every lesson of the tour, with its assertions
-	$(E2ETEST) -tags lab -run '^TestTour' $(TESTFLAGS)
-check.console: ## status, doctor, alerts and console under each fault; pictures go to SHOTS
-	mkdir -p $(SHOTS)
-	export CONSOLE_SHOTS=$(abspath $(SHOTS)); $(E2ETEST) -tags console -run '^TestConsole(Faults)?$$' -timeout 30m -v $(TESTFLAGS)
-check.generators: ## Go and TypeScript clients generated from /openapi.yaml work; needs npm
-	$(E2ETEST) -tags generators -run '^TestGeneratedClients$$' -v $(TESTFLAGS)
-check.network: ## tcpdump sees no key or value of a secure cluster; needs root
-	$(E2ETEST) -tags network -run '^TestNothingCanBeReadOnTheNetwork$$' -v $(TESTFLAGS)
-check.power-loss: ## nodes on ext4, XFS and btrfs lose power and keep every write; needs Linux and root
-	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestPowerLoss$$' -v $(TESTFLAGS)
-check.file-systems: ## the fscrypt guide, scrubs without O_DIRECT, and a stop on a full btrfs; needs Linux and root
-	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestFileSystem' -v $(TESTFLAGS)
-check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of Redis 7.0
-	$(E2ETEST) -tags redis -run '^TestRedisSuite$$' -timeout 1h -v $(TESTFLAGS) \
-		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
-check.redis-faults: ## INCR, Express, PHP and Django while nodes are stopped, killed and paused
-	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps|PlannedStopsRepeatNothing)$$' -v $(TESTFLAGS)
-check.client-faults: install-clients ## every client edits carts and counters for two minutes while nodes are killed
-	$(E2ETEST) -tags clients -run '^TestEditsCountOnceWhileNodesAreKilled$$' -v $(TESTFLAGS)
-check.redis-libraries: ## lock, rate-limit and cache libraries, and scripts compared with a real Redis
-	$(E2ETEST) -tags redis -run '^TestRedis(Differential|Libraries)$$' -v $(TESTFLAGS)
-check.redis-locks: ## lock and rate-limit libraries while nodes are killed, paused and partitioned
-	$(E2ETEST) -tags redis -run '^TestRedisLocksDuringFaults$$' -v $(TESTFLAGS)
-check.object-stores: ## backups on real S3 servers; needs minio, weed, garage and rclone
-	$(GOTEST) ./server/backup -tags s3 -run '^TestRealServers$$' -timeout 20m -v $(TESTFLAGS)
-check.month: ## nothing grows in a simulated month, idle or busy; takes two hours
-	@$(SEARCH) -month idle
-	@$(SEARCH) -month busy
-check.full-size: ## feeds with a million keys and a day's outage, and a map with 100 restarts
-	$(GOTEST) ./test/sim -run '^Test(Feed|MapGrows)' -timeout 1h -v -full-size $(TESTFLAGS)
-check.quiet-week: ## no node reports a fault in a simulated week of ordinary load
-	$(GOTEST) ./test/sim -run '^TestNormalOperationReportsNoFaults$$' -timeout 0 -v -ordinary 168h $(TESTFLAGS)
-
-# These checks are scenarios of tools/check. BENCHFLAGS=-help lists the flags of each.
-check.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
-check.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
-check.membership: ## carts and locks stay writable if a node or zone fails during a join, replacement or leave
-check.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
-check.memory: ## nodes with a memory limit of 256 MiB survive an overload, a join and a backup; needs root
-check.soak: install-clients ## an hour of a shop on six secure nodes in three zones; needs Python and Node.js
-check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
-check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
-check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
-$(addprefix check.,mirror linearizable membership backup-faults memory soak quiet-day disaster large-partition): build bin/check
-	bin/check $(@:check.%=%) $(BENCHFLAGS)
-
-# The previous release, which must interoperate with this one. A shallow clone fetches just that
-# commit.
+# The previous release, which must interoperate with this one.
 PREVIOUS := 748a32f181db9884faad21dce25350342de1ab04
-.PHONY: previous-commit
-previous-commit:
-	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
-bin/previous/$(PREVIOUS): | previous-commit
-	rm -rf $(@D) && mkdir -p $(@D)/.source
-	git archive $(PREVIOUS) | tar -xf - -C $(@D)/.source
-	$(GO) build -C $(@D)/.source -buildvcs=false -o ../starling ./cmd/starling
-	rm -rf $(@D)/.source && touch $@
 
-# mmdebstrap mounts /proc and /sys in the target directory. A separate mount namespace keeps a later
-# rm from reaching them.
-bin/.debian:
-	rm -rf $@.new && mkdir -p bin
-	unshare --mount mmdebstrap --variant=minbase --include=systemd,dbus,logrotate,rpm --format=directory bookworm $@.new
-	mv $@.new $@
-
-# The CRDs that the API server needs to validate the chart's ServiceMonitor, PrometheusRule and
-# Certificate.
-MODULE_DIR = $$(cd / && $(GO) mod download -json $(1) | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
-bin/crds:
-	rm -rf $@.new && mkdir -p $@.new
-	dir=$(call MODULE_DIR,github.com/prometheus-operator/prometheus-operator@v0.85.0)/example/prometheus-operator-crd && \
-		cp "$$dir"/*_servicemonitors.yaml "$$dir"/*_prometheusrules.yaml $@.new
-	cp "$(call MODULE_DIR,github.com/cert-manager/cert-manager@v1.21.3)"/deploy/crds/*_certificates.yaml $@.new
-	mv $@.new $@
-
-DEPLOYMENT = $(GOTEST) ./test/deploy -tags deployment -timeout 30m -v
-ISOLATED   = $(DEPLOYMENT) -exec 'unshare --net --pid --mount-proc --kill-child'
-check.upgrade: build bin/previous/$(PREVIOUS) ## a rolling upgrade from the previous release and back, under load
-	$(DEPLOYMENT) -run '^TestUpgrade' $(TESTFLAGS)
-check.packages check.image check.chart: PLATFORMS = linux/$(shell $(GO) env GOARCH)
-check.packages: release bin/.debian ## the packages on three clean Debians under systemd; needs root
-	$(ISOLATED) -run '^TestPackages' $(TESTFLAGS)
-check.image: release ## the image as the container guide and deploy/compose run it, unprivileged; needs root
-	$(ISOLATED) -run '^TestImage' $(TESTFLAGS)
-check.chart: release bin/crds ## the chart under a real control plane, under load; needs root
-	$(ISOLATED) -run '^TestChart' $(TESTFLAGS)
-check.dashboards: ## the dashboards fit the schema that Grafana publishes; needs npm
-	mkdir -p bin/.grafana && cp tools/monitoring/testdata/grafana.ts bin/.grafana
-	cd bin/.grafana && npm install --prefix . --silent --ignore-scripts @grafana/schema@13.2.3 ts-json-schema-generator@2.4.0 && \
-		npx ts-json-schema-generator --path grafana.ts --type Schemas --no-type-check --out schema.json
-	$(GOTEST) ./tools/monitoring -tags dashboards -run '^TestGrafanaSchema$$' -v -grafana-schema $(abspath bin/.grafana/schema.json)
-check.reproducible: release ## a second release, built from scratch, has the same checksums
-	again=$$(mktemp -d) && trap 'rm -rf "$$again"' EXIT && umask 077 && git clone -q . "$$again/tree" && cd "$$again/tree" && \
-		TZ=Asia/Tokyo GOCACHE="$$again/cache" '$(CURDIR)'/bin/$(RELEASE) && diff '$(CURDIR)/dist/SHA256SUMS' dist/SHA256SUMS
-
-# make bench
-
-# These are scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
-bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'; needs redis-benchmark
-bench.scale: ## up to 1,024 connections, and values of up to 1 MiB
-bench.maps: ## patches of maps against plain puts of the same size
-bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
-bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
-bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of each kind of request
-bench.tls: ## a secure cluster against an insecure one
-bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
-bench.faults: ## what clients see during each fault of one node in five
-bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
-bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root
-bench.client-cost: install-redis-peers ## the rate and CPU time of each library, beside redis-py and ioredis; needs both languages
-bench.grow: ## nodes join, leave, are replaced and removed under a checked load
-bench.converge: ## the time and cost of repair after a node was down
-bench.scrub: ## the duration of a scrub under full load, and its cost to clients
-bench.bulk: ## import, read, update, export, back up, join, restart, restore and delete a million keys
-bench.backup: ## full and incremental backups of a million keys, and a restore
-
-# These are Go tests. The large clusters run on one thread, so that idle threads that spin do not
-# count as CPU time of the nodes.
-MEASURE = $(GOTEST) -tags measure -timeout 0 -v
-GO_BENCHMARKS := bench.large-cluster bench.large-gossip bench.ring bench.ring-balance bench.storage
-bench.large-cluster: ## the cost of each of NODES (100) simulated nodes, idle and in changes
-	$(MEASURE) ./test/sim -run '^TestLargeCluster$$' -cpu 1 -large $(NODES) $(TESTFLAGS)
-bench.large-gossip: ## how fast gossip spreads among NODES (100, up to 1,000) nodes
-	$(MEASURE) ./gossip -run '^TestLargeCluster$$' -cpu 1 -large $(NODES) $(TESTFLAGS)
-bench.ring: ## balance, movement and placement time with up to 1,000 members
-	$(GOTEST) ./ring -run '^$$' -bench Large -benchtime 5x -cpu 1 $(TESTFLAGS)
-bench.ring-balance: ## the table of worst-case balance in ring/doc.go
-	$(MEASURE) ./ring -run '^TestSweep$$' $(TESTFLAGS)
-bench.storage: ## the bytes that a store writes for a put and reads for a cold get, with other engine settings
-	$(MEASURE) ./store -run '^TestStorageCosts$$' $(TESTFLAGS)
-
-# redis-py comes from the installation of PYTHON (Debian: python3-redis).
-.PHONY: install-redis-peers
-install-redis-peers: install-clients
-	cd $(CLIENTS)/app && $(NPM) install --ignore-scripts ioredis@5
-
-.PHONY: bin/bench bin/check
-bin/bench bin/check:
-	$(GO) build -o $@ ./tools/$(@F)
-$(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build bin/bench
-	bin/bench $(@:bench.%=%) $(BENCHFLAGS)
-
-# make record
-
-record.tour: ## docs/tour.md and its pictures; needs Chromium
-	export CONSOLE_SHOTS=$(abspath docs/tour); $(E2ETEST) -tags record -run '^TestRecordTheTour$$' -v
-record.performance: build bin/bench ## the table and chart of docs/design/performance.md; needs Linux and redis-benchmark
-	bin/bench overview -page docs/design/performance.md $(BENCHFLAGS)
-record.console: ## docs/console.png, the picture in the README; needs Chromium
-	export CONSOLE_SHOTS=$(abspath docs); $(E2ETEST) -tags record -run '^TestConsolePicture$$' -v
+# This file holds the checks, the nightly run, the benchmarks and the recordings.
+include tools/targets.mk

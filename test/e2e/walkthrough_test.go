@@ -134,7 +134,7 @@ func runPage(t *testing.T, page string) string {
 
 	// The working directory looks like a checkout in which the binary is already built.
 	dir := t.TempDir()
-	for _, name := range []string{"Makefile", "bin", "deploy"} {
+	for _, name := range []string{"Makefile", "bin", "deploy", "tools"} {
 		if err := os.Symlink(filepath.Join(repo, name), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -200,7 +200,7 @@ var (
 	pageBlock = regexp.MustCompile("(?m)^```(?s:.*?)^```|(?:^.+\n)+")
 	// listOrTable matches the start of a list or table.
 	listOrTable = regexp.MustCompile(`^(- |1\. |\|)`)
-	// checkPrerequisites matches the prerequisites of a "make check" test in the Makefile.
+	// checkPrerequisites matches the prerequisites of a "make check" test.
 	checkPrerequisites = regexp.MustCompile(`(?m)^check\.[a-z-]+:(.*?)##`)
 )
 
@@ -310,7 +310,8 @@ func executedLines(t *testing.T) (lines []string) {
 		lines = slices.AppendSeq(lines, strings.Lines(expandHelpers.Replace(text)))
 	}
 
-	for _, m := range checkPrerequisites.FindAllStringSubmatch(readPages(t, "Makefile")["Makefile"], -1) {
+	const targets = "tools/targets.mk"
+	for _, m := range checkPrerequisites.FindAllStringSubmatch(readPages(t, targets)[targets], -1) {
 		lines = append(lines, "make "+m[1])
 	}
 

@@ -7,8 +7,9 @@
 //  5. Links in the documentation lead somewhere, and the functions, metrics and make targets that
 //     it names exist.
 //  6. The Makefile covers every module and build tag, and no test is skipped unnoticed.
-//  7. Go code fits in 120 columns, and comments and Markdown prose fit in 100.
-//  8. The summary pages stay within their limits on words.
+//  7. Every benchmark and check runs in CI or in the nightly run.
+//  8. Go code fits in 120 columns, and comments and Markdown prose fit in 100.
+//  9. The summary pages stay within their limits on words.
 //
 // A new package needs no change here, unless it is pure.
 package lint

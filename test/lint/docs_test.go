@@ -190,7 +190,7 @@ func TestDocumentation(t *testing.T) {
 		return string(b), err
 	}
 
-	makefile := read(t, "Makefile")
+	makefile := readMakefiles(t)
 	all := pages(t)
 	for _, want := range []string{"README.md", "CONTRIBUTING.md", "docs/architecture.md"} {
 		if !slices.Contains(all, want) {

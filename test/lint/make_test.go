@@ -12,10 +12,19 @@ import (
 	"testing"
 )
 
+// targetsFile is the file that the Makefile includes.
+const targetsFile = "tools/targets.mk"
+
+// readMakefiles returns the text of the Makefile, followed by the file that it includes.
+func readMakefiles(t *testing.T) string {
+	t.Helper()
+	return read(t, "Makefile") + read(t, targetsFile)
+}
+
 // makeVariable returns the value that the Makefile assigns to a variable with :=.
 func makeVariable(t *testing.T, name string) string {
 	t.Helper()
-	_, rest, found := strings.Cut(strings.ReplaceAll(read(t, "Makefile"), "\\\n", ""), "\n"+name+" := ")
+	_, rest, found := strings.Cut(strings.ReplaceAll(readMakefiles(t), "\\\n", ""), "\n"+name+" := ")
 	if !found {
 		t.Fatalf("the Makefile does not set %s", name)
 	}
@@ -49,14 +58,14 @@ func TestHelpFitsOneScreen(t *testing.T) {
 // Documents are checked by TestDocumentation. Comments and messages do not mark their code, so only
 // calls with a NAME can be told from prose here.
 func TestNamesInSourcesExist(t *testing.T) {
-	files := []string{".ci/run", "Makefile"}
+	files := []string{".ci/run", "Makefile", targetsFile}
 	for _, s := range sources(t) {
 		if s.pkg != "test/lint" {
 			files = append(files, s.name)
 		}
 	}
 
-	makefile := read(t, "Makefile")
+	makefile := readMakefiles(t)
 	for _, name := range files {
 		text := read(t, name)
 		if !strings.Contains(text, "NAME=") {
