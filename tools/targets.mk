@@ -13,11 +13,11 @@ check bench record:
 	awk -F ':.*## ' '/^$@\.[a-z0-9-]+:.*## / { sub(/^$@\./, ""); printf "  %-14s %s\n", $$1, $$2 }' tools/targets.mk >&2; \
 	exit 2
 
-# $(call RUN_ALL,TARGETS,VARIABLES) makes each target, even after a failure, and prints a summary.
+# $(call RUN_ALL,TARGETS,ARGUMENTS) makes each target, even after a failure, and prints a summary.
 RUN_ALL = summary= failed=; \
 	for target in $(1); do \
 		echo "=== make $$target"; began=$$(date +%s) result=ok; \
-		$(MAKE) --no-print-directory $$target $(2) || result=FAILED failed="$$failed $$target"; \
+		$(MAKE) --no-print-directory $(2) $$target || result=FAILED failed="$$failed $$target"; \
 		summary="$$summary $$result $$(($$(date +%s) - began)) $$target"; \
 	done; \
 	echo; printf '%-6s %6s s  %s\n' $$summary; \
@@ -101,9 +101,12 @@ check.vulnerabilities: ## govulncheck finds no reachable vulnerability in any mo
 	for module in . $(SUBMODULES); do \
 		echo "govulncheck in $$module"; (cd $$module && $(GO) run $(GOVULNCHECK) ./...) || status=1; \
 	done; exit $$status
-check.benchmarks: ## the short form of every benchmark works; needs Linux, etcd, redis-benchmark, Python and Node.js
-	@$(call RUN_ALL,$(filter bench.%,$(NAMED)),SHORT=1)
-	@$(MAKE) --no-print-directory bench.converge SHORT=1 BENCHFLAGS=-million
+
+# The option -o keeps each benchmark from making these prerequisites again.
+BENCH_TOOLS := build bin/bench install-clients install-redis-peers
+check.benchmarks: $(BENCH_TOOLS) ## the short form of every benchmark works; needs Linux, etcd, Redis, Python and Node.js
+	@$(call RUN_ALL,$(filter bench.%,$(NAMED)),SHORT=1 $(BENCH_TOOLS:%=-o %))
+	bin/bench converge -short -million
 
 # These checks are scenarios of tools/check. BENCHFLAGS=-help lists the flags of each.
 check.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx

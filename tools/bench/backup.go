@@ -33,6 +33,10 @@ func backup(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	restore := f.Bool("restore", true, "restore the last backup and compare it with the source")
 
 	return func(ctx context.Context) error {
+		if *pairs < 1 {
+			return errors.New("-pairs must be at least 1")
+		}
+
 		r := &backupBench{
 			BackupRun: harness.BackupRun{Bench: b, Target: filepath.Join(b.Home, "backups")},
 			hot:       max(*keys/100, harness.StandardTraffic(harness.OpGet).Connections),
@@ -165,7 +169,7 @@ func (r *backupBench) measure(ctx context.Context) error {
 		return err
 	}
 
-	const warmUp, counted = 4, 7 // rounds
+	warmUp, counted := min(4, r.pairs), min(7, r.pairs) // rounds
 	if _, err := r.rounds(ctx, func(round int) bool { return round < warmUp }); err != nil {
 		return err
 	}
