@@ -15,21 +15,21 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/lab/harness"
 	"starling/tools/load"
 )
 
 // bulkRun holds a cluster with default settings, whose keys look like sessions.
 type bulkRun struct {
-	*bench
+	*harness.Bench
 	keys, valueBytes int
+	// calls is the number of calls in a job that measures single requests.
+	calls int
 	// exitedCPU is the CPU time of the processes that have exited during the current job.
 	exitedCPU time.Duration
-	// sample holds up to bulkRequests keys, which are spread evenly over the input.
+	// sample holds a key for each call. The keys are spread evenly over the input.
 	sample []string
 }
-
-// bulkRequests is the number of calls in a job that measures single requests.
-const bulkRequests = 50_000
 
 // A bulkJob is a job whose cost grows with the data.
 type bulkJob struct {
@@ -41,10 +41,12 @@ type bulkJob struct {
 }
 
 // bulk measures the jobs whose cost grows with the data, on an otherwise idle cluster.
-func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
-	r := &bulkRun{bench: b}
+func bulk(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	r := &bulkRun{Bench: b}
 	f.IntVar(&r.keys, "keys", 1_000_000, "number of keys")
 	f.IntVar(&r.valueBytes, "value-bytes", 200, "size of a value in bytes")
+	f.IntVar(&r.calls, "calls", 50_000, "number of calls in the jobs get and update")
+
 	var names []string
 	for _, job := range r.jobs() {
 		names = append(names, job.name)
@@ -52,8 +54,8 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 	chosen := f.String("jobs", strings.Join(names, ","), "the jobs to measure, besides those that they need")
 
 	return func(ctx context.Context) error {
-		if r.keys < 100 || r.valueBytes < 1 {
-			return errors.New("-keys must be at least 100, and -value-bytes at least 1")
+		if r.keys < 100 || min(r.valueBytes, r.calls) < 1 {
+			return errors.New("-keys must be at least 100, and -value-bytes and -calls at least 1")
 		}
 
 		selected := []string{"import"}
@@ -69,7 +71,7 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		r.row("JOB\tKEYS\tSECONDS\tCPU SECONDS\tKEYS/S\tPEAK MiB OF n1\t")
+		r.Row("JOB\tKEYS\tSECONDS\tCPU SECONDS\tKEYS/S\tPEAK MiB OF n1\t")
 		for _, job := range r.jobs() {
 			if !slices.Contains(selected, job.name) {
 				continue
@@ -84,12 +86,12 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 }
 
 func (r *bulkRun) jobs() []bulkJob {
-	target := filepath.Join(r.home, "backups")
+	target := filepath.Join(r.Home, "backups")
 	backUp := r.commandJob("backup", "create", target)
 	return []bulkJob{
 		{"import", nil, r.keys, r.commandJob("import", "sessions", "all.ndjson")},
-		{"get", nil, bulkRequests, r.requests(getSession)},
-		{"update", nil, bulkRequests, r.requests(updateSession)},
+		{"get", nil, r.calls, r.requests(getSession)},
+		{"update", nil, r.calls, r.requests(updateSession)},
 		{"export", nil, r.keys, r.commandJob("export", "sessions")},
 		{"backup", nil, r.keys, backUp},
 		{"change", nil, r.keys / 100, r.commandJob("import", "sessions", "some.ndjson")},
@@ -103,14 +105,14 @@ func (r *bulkRun) jobs() []bulkJob {
 
 // start writes the input files and starts three nodes.
 func (r *bulkRun) start(ctx context.Context) error {
-	target := filepath.Join(r.home, "backups")
+	target := filepath.Join(r.Home, "backups")
 	err := errors.Join(os.Mkdir(target, 0o700),
 		r.writeLines("all.ndjson", r.keys), r.writeLines("some.ndjson", r.keys/100))
 	if err != nil {
 		return err
 	}
 
-	if err := r.startNodes(ctx, 3, durability("sync"), "STARLING_BACKUP_TARGETS="+target); err != nil {
+	if err := r.StartNodes(ctx, 3, harness.Durability("sync"), "STARLING_BACKUP_TARGETS="+target); err != nil {
 		return err
 	}
 	return r.awaitSettled(ctx)
@@ -118,7 +120,7 @@ func (r *bulkRun) start(ctx context.Context) error {
 
 // writeLines writes an input file with new values for the first n keys of a fixed random sequence.
 func (r *bulkRun) writeLines(name string, n int) error {
-	f, err := os.Create(filepath.Join(r.home, name))
+	f, err := os.Create(filepath.Join(r.Home, name))
 	if err != nil {
 		return err
 	}
@@ -131,22 +133,22 @@ func (r *bulkRun) writeLines(name string, n int) error {
 		_, _ = values.Read(value)
 		fmt.Fprintf(w, `{"key":"session:%x","value":"%x"}`+"\n", key, value)
 
-		if n == r.keys && i%max(n/bulkRequests, 1) == 0 {
+		if n == r.keys && i%max(n/r.calls, 1) == 0 {
 			r.sample = append(r.sample, fmt.Sprintf("session:%x", key))
 		}
 	}
 	return errors.Join(w.Flush(), f.Close())
 }
 
-// requests returns a function that makes bulkRequests calls for the sampled keys, 32 at a time.
+// requests returns a function that makes r.calls calls for the sampled keys, 32 at a time.
 func (r *bulkRun) requests(call func(context.Context, *client.Client, string) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		c, err := r.dial()
+		c, err := r.Dial()
 		if err != nil {
 			return err
 		}
 
-		return load.ForEach(ctx, bulkRequests, 32, func(ctx context.Context, i int) error {
+		return load.ForEach(ctx, r.calls, 32, func(ctx context.Context, i int) error {
 			return call(ctx, c, r.sample[i%len(r.sample)])
 		})
 	}
@@ -169,8 +171,8 @@ func updateSession(ctx context.Context, c *client.Client, key string) error {
 // commandJob returns a function that runs the starling command against n1, and discards its output.
 func (r *bulkRun) commandJob(args ...string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		cmd := r.command(ctx, args...)
-		cmd.Dir = r.home
+		cmd := r.Command(ctx, args...)
+		cmd.Dir = r.Home
 		if err := cmd.Run(); err != nil {
 			return err
 		}
@@ -188,13 +190,13 @@ func (r *bulkRun) join(ctx context.Context) error {
 	if _, err := r.Call(ctx, nil, "add"); err != nil {
 		return err
 	}
-	r.Endpoints = append(r.Endpoints, r.endpoint(4))
+	r.Endpoints = append(r.Endpoints, r.Endpoint(4))
 	return r.awaitSettled(ctx)
 }
 
 func (r *bulkRun) restart(ctx context.Context) error {
 	// The node's counter of CPU time starts again from zero, so carry its value over.
-	before, err := r.scrape(ctx, r.endpoint(3))
+	before, err := r.Scrape(ctx, r.Endpoint(3))
 	if err != nil {
 		return err
 	}
@@ -212,20 +214,20 @@ func (r *bulkRun) measure(ctx context.Context, job bulkJob) error {
 	lab.Logf("%s", job.name)
 	r.exitedCPU = 0
 	var seconds float64
-	s, err := r.measureRequests(ctx, func() error {
+	s, err := r.MeasureRequests(ctx, func() error {
 		began := time.Now()
 		if err := job.run(ctx); err != nil {
 			return err
 		}
 		seconds = time.Since(began).Seconds()
-		return r.awaitCompactions(ctx)
+		return r.AwaitCompactions(ctx)
 	})
 	if err != nil {
 		return err
 	}
 
-	peak, _ := r.peakMiB(1)
-	r.row("%s\t%d\t%.1f\t%.1f\t%.0f\t%d\t", job.name, job.keys, seconds,
-		s.increase("process_cpu_seconds_total")+r.exitedCPU.Seconds(), float64(job.keys)/seconds, peak)
+	peak, _ := r.PeakMiB(1)
+	r.Row("%s\t%d\t%.1f\t%.1f\t%.0f\t%d\t", job.name, job.keys, seconds,
+		s.Increase("process_cpu_seconds_total")+r.exitedCPU.Seconds(), float64(job.keys)/seconds, peak)
 	return nil
 }
