@@ -73,13 +73,16 @@ WATCHED = $(addprefix $(MODULE)/,store coordinator antientropy server test/sim s
 GOTEST  = $(GO) test -count 1 -vet=off -timeout 20m
 E2ETEST = cd test/e2e && $(GOTEST)
 
+# Nodes that run inside a test check their invariants; see internal/invariant.
+ASSERT := -tags assertions
+
 # Instrument Pebble's top-level package, which has the batches and iterators that we use, but not
 # its subpackages, whose byte-by-byte loops become very slow under the race detector. Disabling
 # intrinsics keeps their atomic operations as calls, so that the detector still sees the
 # synchronization. The race detector needs cgo, with which Pebble would compile the C implementation
 # of zstd. The tag pebblegozstd selects the Go implementation, which bin/starling uses too.
 PEBBLE := github.com/cockroachdb/pebble/v2
-RACE   := -race -tags pebblegozstd -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
+RACE   := -race $(ASSERT),pebblegozstd -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
 	-gcflags='$(PEBBLE)/...=-dwarf=false -race=false -d=ssa/intrinsics/off,checkptr=0' -gcflags='$(PEBBLE)=-dwarf=false -d=checkptr=0'
 
 # By default the race detector sleeps for a second at the end of each package. It also makes garbage
@@ -109,23 +112,23 @@ test: ## run the quick tests, or all tests with FULL=1
 # the same packages at the same time.
 test-unit test-e2e: export GOGC := 400
 test-unit: build
-	@$(GOTEST) -short -p 4 -parallel 4 $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES)
+	@$(GOTEST) $(ASSERT) -short -p 4 -parallel 4 $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES)
 
 # The first command runs the clusters in virtual time. The second drives one real cluster through the
 # command line, and checks the commands that the documentation mentions.
 test-e2e: build
 	@status=0; \
-	($(E2ETEST) -short $(TESTFLAGS)) || status=1; \
-	($(E2ETEST) $(TESTFLAGS) -run '^Test(Scripts|MentionedCommandsAreRun)$$') && exit $$status
+	($(E2ETEST) $(ASSERT) -short $(TESTFLAGS)) || status=1; \
+	($(E2ETEST) $(ASSERT) $(TESTFLAGS) -run '^Test(Scripts|MentionedCommandsAreRun)$$') && exit $$status
 
 # The end-to-end tests run without the race detector. Most of them drive bin/starling, which it
 # cannot see, and it makes the virtual-time tests many times slower. `make check NAME=race` runs
-# those with the detector. The budgets for allocations also hold only without it.
+# those with the detector. The budgets for allocations also hold only without it, and without assertions.
 test-plain:
 	@status=0; \
-	for module in $(filter-out client,$(SUBMODULES)); do (cd $$module && $(GOTEST) $(TESTFLAGS) ./...) || status=1; done; \
+	for module in $(filter-out client,$(SUBMODULES)); do (cd $$module && $(GOTEST) $(ASSERT) $(TESTFLAGS) ./...) || status=1; done; \
 	$(GOTEST) $(TESTFLAGS) -run '^TestRequestCosts$$' ./server || status=1; \
-	$(GOTEST) -p 1 $(TESTFLAGS) $(PLAIN) && exit $$status
+	$(GOTEST) $(ASSERT) -p 1 $(TESTFLAGS) $(PLAIN) && exit $$status
 
 # The race detector needs cgo, and with it a C compiler.
 test-watched:
@@ -133,7 +136,7 @@ test-watched:
 		set -- env $(RACETEST); \
 	else \
 		echo "The race detector needs a C compiler (Debian: apt-get install gcc libc6-dev)" >>"$$SKIPPED_TESTS"; \
-		set -- $(GOTEST); \
+		set -- $(GOTEST) $(ASSERT); \
 	fi; \
 	"$$@" $(TESTFLAGS) $(WATCHED)
 

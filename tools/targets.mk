@@ -61,7 +61,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 check.race: ## the end-to-end tests in virtual time, with the race detector
 	cd test/e2e && $(RACETEST) -short $(TESTFLAGS)
 check.assertions: ## the store's tests, with Pebble's internal assertions
-	$(GOTEST) -tags invariants $(TESTFLAGS) ./store ./store/internal/...
+	$(GOTEST) $(ASSERT),invariants $(TESTFLAGS) ./store ./store/internal/...
 check.lab: ## the lab on real processes: chaos, cuts, the demo and its cleanup
 	$(E2ETEST) -tags lab -run '^TestLab' $(TESTFLAGS)
 check.tour: ## every lesson of the tour, with its assertions
