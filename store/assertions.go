@@ -19,9 +19,9 @@ import (
 func (r *row) assertChange() {
 	next, dot := r.result.Object, r.result.Dot
 
-	next.AssertValid()
+	object.AssertValid(next)
 	if !r.isPruned {
-		next.AssertSuccessorOf(r.old.Object)
+		object.AssertSuccessor(r.old.Object, next)
 	}
 
 	if last := r.old.Vector.Max(dot.Actor); dot.Seq > 0 && dot.Seq <= last {

@@ -18,6 +18,20 @@ import (
 	"starling/store/object"
 )
 
+// changeLeaf adds delta to a leaf of partition 1 directly in Pebble. The test must call undo before
+// it closes the store, because an assertion then compares the leaves with the data rows.
+func changeLeaf(t *testing.T, s *Store, delta merkle.Node) (undo func()) {
+	add := func(n merkle.Node) {
+		t.Helper()
+		if err := s.engine.db.Merge(keys.AppendLeaf(nil, 1, 3), appendLeaf(nil, n), pebble.NoSync); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	add(delta)
+	return func() { add(merkle.Node{}.Minus(delta)) }
+}
+
 // The root is computed once and then updated by writes, so it does not reflect a leaf that is
 // changed directly in Pebble.
 func TestRootFollowsWrites(t *testing.T) {
@@ -26,10 +40,8 @@ func TestRootFollowsWrites(t *testing.T) {
 	ref := testRef(1, "k")
 	old := mustPut(t, s, ref, nil, "v").Object
 	want := mustRoot(t, s, 1)
-	delta := appendLeaf(nil, merkle.Node{Sum: 5})
-	if err := s.engine.db.Merge(keys.AppendLeaf(nil, 1, 3), delta, pebble.NoSync); err != nil {
-		t.Fatal(err)
-	}
+
+	undo := changeLeaf(t, s, merkle.Node{Sum: 5})
 
 	check := func(what string) {
 		t.Helper()
@@ -55,9 +67,10 @@ func TestRootFollowsWrites(t *testing.T) {
 	want = want.Minus(merkle.Node{Sum: next.Hash("b", "k"), Keys: 1})
 	check("a purge")
 
+	undo()
 	mustClose(t, s)
+
 	s = openFor(t, small(fs))
-	want.Sum += 5
 	check("a restart")
 	mustRoot(t, s, 1)
 }
@@ -151,14 +164,16 @@ func TestRootWithInFlightWrite(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	change := merkle.Node{Sum: 5, Keys: 1}
 	s.states.get(1).begin()
-	if err := s.engine.db.Merge(keys.AppendLeaf(nil, 1, 3), appendLeaf(nil, change), pebble.NoSync); err != nil {
-		t.Fatal(err)
-	}
+	undo := changeLeaf(t, s, change)
 
 	mustRoot(t, s, 1)
 	s.states.get(1).end(change, 0)
 	mustRoot(t, s, 1)
 	mustRoot(t, s, 1)
+
+	s.states.get(1).begin()
+	undo()
+	s.states.get(1).end(merkle.Node{}.Minus(change), 0)
 }
 
 // changePartition does one random write of any kind.

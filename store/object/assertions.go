@@ -9,7 +9,7 @@ import (
 
 // AssertValid checks invariant 1, and that the ballots of a register are in order. It must be
 // called only if [invariant.Enabled] is true, like the other functions in this file.
-func (o Object) AssertValid() {
+func AssertValid(o Object) {
 	for i := range o.Siblings {
 		dot := o.Siblings[i].Dot
 		if !o.Vector.Covers(dot) {
@@ -25,8 +25,8 @@ func (o Object) AssertValid() {
 	}
 }
 
-// AssertSuccessorOf checks that no dot has a lower state in o than in old. See "The laws of Merge".
-func (o Object) AssertSuccessorOf(old Object) {
+// AssertSuccessor checks that no dot has a lower state in o than in old. See "The laws of Merge".
+func AssertSuccessor(old, o Object) {
 	if !o.Vector.Descends(old.Vector) {
 		invariant.Failf("object: the vector has shrunk from %v to %v", old.Vector, o.Vector)
 	}
