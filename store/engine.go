@@ -246,6 +246,7 @@ func (e *engine) pebbleOptions() *pebble.Options {
 		Pacer:    e.pacer,
 		Serving:  &e.serving,
 		OnFatal:  e.fatal,
+		OnSlow:   e.onSlowDisk,
 		Attempts: e.opts.diskFullAttempts,
 	})
 	o.FS = e.files

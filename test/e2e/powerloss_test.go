@@ -52,7 +52,7 @@ func TestPowerLoss(t *testing.T) {
 			d.restorePower()
 		}
 
-		c.run("up", fmt.Sprint(c.n))
+		c.startAll(round%2 == 1)
 		for _, key := range acknowledged {
 			c.wantOnEveryReplica(key)
 		}
@@ -64,6 +64,22 @@ func TestPowerLoss(t *testing.T) {
 			}
 		}
 		t.Logf("power loss %d: every replica has all %d acknowledged writes", round+1, len(acknowledged))
+	}
+}
+
+// startAll starts the nodes. They write their logs differently if they may not use io_uring.
+func (c *cluster) startAll(mayUseUring bool) {
+	start := func() error {
+		if out, err := c.script(nil, "up", fmt.Sprint(c.n)); err != nil {
+			return fmt.Errorf("cluster.sh up: %w\n%s", err, out)
+		}
+		return nil
+	}
+
+	if mayUseUring {
+		noError(c.t, start())
+	} else {
+		noError(c.t, withoutUring(start))
 	}
 }
 
@@ -186,7 +202,7 @@ func (d *loopDisk) mount(isNew bool) {
 	d.device = device
 }
 
-// unmount retries, because a killed node may not have closed its files yet.
+// unmount retries, because the kernel closes the io_uring files of a killed node asynchronously.
 func (d *loopDisk) unmount() {
 	if d.device != "" {
 		waittest.NoError(d.t, d.dir+" is unmounted", func() error { return syscall.Unmount(d.dir, 0) })

@@ -197,6 +197,3 @@ func (r zeroingReader) ReadAt(p []byte, offset int64) (int, error) {
 func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
-
-// PageBytes is the size of a page of the kernel's page cache.
-const PageBytes = 4 << 10

@@ -44,6 +44,9 @@ type GuardedFS struct {
 	errs *Errors
 	// positions tracks the synced lengths of the logs and the manifest.
 	positions *positionTracker
+	// direct, if not nil, creates a writer for a log file whose writes are durable without a
+	// separate sync.
+	direct func(name string, f vfs.File) (durableWriter, error)
 
 	logs   sync.Mutex // held while a log file is created, renamed, emptied or removed
 	newest int        // the number of the most recently created log file
@@ -56,21 +59,26 @@ type GuardOptions struct {
 	// Serving is set once the store is open. Before that, a failure to create a file is returned to
 	// Pebble and is not fatal.
 	Serving *atomic.Bool
-	// OnFatal must terminate the process.
+	// OnFatal must terminate the process. OnSlow is called if a direct write to the log hangs.
 	OnFatal func(error)
+	OnSlow  func(vfs.DiskSlowInfo)
 	// Attempts, unless 0, replaces diskFullAttempts.
 	Attempts int
 }
 
 // Guard wraps fs for use by Pebble. It must be called within [Dir.OpenDatabase] or after it.
 func (d *Dir) Guard(fs vfs.FS, o GuardOptions) *GuardedFS {
-	return &GuardedFS{
+	g := &GuardedFS{
 		FS:        vfs.OnDiskFull(fs, o.Space.onFull),
 		opts:      o,
 		dir:       d.opts.Path,
 		errs:      &d.errs,
 		positions: d.positions,
 	}
+	if _, isOSFS := d.opts.FS.(privateFS); isOSFS {
+		g.direct = func(name string, f vfs.File) (durableWriter, error) { return d.newUringWriter(name, f, o.OnSlow) }
+	}
+	return g
 }
 
 // Unwrap implements vfs.FS.
@@ -175,7 +183,7 @@ func (g *GuardedFS) openForWriting(name, action string, open func() (vfs.File, e
 		}
 		return f, err
 	case isLog:
-		return g.track(name, g.newLog(f))
+		return g.track(name, g.newLog(name, f))
 	}
 
 	return g.track(name, essentialFile{f, g})
