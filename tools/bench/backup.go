@@ -5,8 +5,6 @@ import (
 	"errors"
 	"flag"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -28,9 +26,8 @@ type backupBench struct {
 func backup(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 1_000_000, "keys of 1 KB")
 	length := harness.DurationVar(f, new(time.Duration), "turn", 2*time.Second,
-		"length of one trial of updates or gets; 0 skips the backups under load")
+		"length of one trial of updates or gets")
 	pairs := f.Int("pairs", 21, "number of trial pairs with and without a running backup")
-	restore := f.Bool("restore", true, "restore the last backup and compare it with the source")
 
 	return func(ctx context.Context) error {
 		if *pairs < 1 {
@@ -38,21 +35,18 @@ func backup(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		}
 
 		r := &backupBench{
-			BackupRun: harness.BackupRun{Bench: b, Target: filepath.Join(b.Home, "backups")},
+			BackupRun: harness.BackupRun{Bench: b, Target: b.BackupTarget()},
 			hot:       max(*keys/100, harness.StandardTraffic(harness.OpGet).Connections),
 			length:    *length,
 			pairs:     *pairs,
 		}
 
-		if err := os.Mkdir(r.Target, 0o700); err != nil {
-			return err
-		}
 		if err := r.Prepare(ctx, *keys); err != nil {
 			return err
 		}
 		defer r.Client.Close()
 
-		if err := r.measure(ctx); err != nil || !*restore {
+		if err := r.measure(ctx); err != nil {
 			return err
 		}
 
@@ -159,10 +153,6 @@ func (r *backupBench) createUnderLoad(
 }
 
 func (r *backupBench) measure(ctx context.Context) error {
-	if r.length == 0 {
-		return nil
-	}
-
 	// Wait for the compactions caused by the initial load. They would lower the baseline throughput
 	// and so hide the cost of the backup.
 	if err := r.AwaitCompactions(ctx); err != nil {

@@ -26,19 +26,6 @@ func TestRequestsAboveIdleBaseline(t *testing.T) {
 	}
 }
 
-func TestBenchmarkMetrics(t *testing.T) {
-	const text = `goos: linux
-BenchmarkExchangeCost-2   	      20	2105000000 ns/op	         0.9912 throughput-ratio	      8123 req/s
-PASS
-ok  	starling/server	60.1s
-`
-
-	got := benchmarkMetrics(text, "BenchmarkExchangeCost")
-	if len(got) != 3 || got["throughput-ratio"] != 0.9912 || got["req/s"] != 8123 {
-		t.Errorf("benchmarkMetrics returned %v, want 3 metrics, with throughput-ratio=0.9912 and req/s=8123", got)
-	}
-}
-
 // The carts benchmark has no flag for bursts, and leaves their size at zero.
 func TestScheduleWithoutBurstSize(t *testing.T) {
 	schedule := &tailBench{duration: 10 * time.Millisecond, rate: 1000}

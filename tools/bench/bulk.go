@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"starling/client"
@@ -51,7 +50,7 @@ func bulk(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	for _, job := range r.jobs() {
 		names = append(names, job.name)
 	}
-	chosen := f.String("jobs", strings.Join(names, ","), "the jobs to measure, besides those that they need")
+	chosen := choiceList(f, "jobs", names, "the jobs to measure, besides those that they need")
 
 	return func(ctx context.Context) error {
 		if r.keys < 100 || min(r.valueBytes, r.calls) < 1 {
@@ -59,12 +58,8 @@ func bulk(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		}
 
 		selected := []string{"import"}
-		for name := range strings.SplitSeq(*chosen, ",") {
-			i := slices.Index(names, name)
-			if i < 0 {
-				return fmt.Errorf("unknown job %q in -jobs: must be one of %s", name, strings.Join(names, ", "))
-			}
-			selected = append(append(selected, name), r.jobs()[i].needs...)
+		for _, name := range *chosen {
+			selected = append(append(selected, name), r.jobs()[slices.Index(names, name)].needs...)
 		}
 
 		if err := r.start(ctx); err != nil {
@@ -86,7 +81,7 @@ func bulk(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 }
 
 func (r *bulkRun) jobs() []bulkJob {
-	target := filepath.Join(r.Home, "backups")
+	target := r.BackupTarget()
 	backUp := r.commandJob("backup", "create", target)
 	return []bulkJob{
 		{"import", nil, r.keys, r.commandJob("import", "sessions", "all.ndjson")},
@@ -105,14 +100,13 @@ func (r *bulkRun) jobs() []bulkJob {
 
 // start writes the input files and starts three nodes.
 func (r *bulkRun) start(ctx context.Context) error {
-	target := filepath.Join(r.Home, "backups")
-	err := errors.Join(os.Mkdir(target, 0o700),
-		r.writeLines("all.ndjson", r.keys), r.writeLines("some.ndjson", r.keys/100))
+	err := errors.Join(r.writeLines("all.ndjson", r.keys), r.writeLines("some.ndjson", r.keys/100))
 	if err != nil {
 		return err
 	}
 
-	if err := r.StartNodes(ctx, 3, harness.Durability("sync"), "STARLING_BACKUP_TARGETS="+target); err != nil {
+	err = r.StartNodes(ctx, 3, harness.Durability("sync"), "STARLING_BACKUP_TARGETS="+r.BackupTarget())
+	if err != nil {
 		return err
 	}
 	return r.awaitSettled(ctx)

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -181,4 +182,11 @@ func goCostCaller(ctx context.Context, b *harness.Bench) (costCaller, error) {
 		n := float64(count.Load())
 		return n / time.Since(began).Seconds(), (ownCPUSeconds() - cpuBefore) * 1e6 / n, err
 	}, nil
+}
+
+// ownCPUSeconds returns the CPU time of this process.
+func ownCPUSeconds() float64 {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // It cannot fail with these arguments.
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Seconds()
 }

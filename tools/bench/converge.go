@@ -7,10 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"os"
-	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -25,11 +22,10 @@ import (
 
 // The goals that this scenario checks.
 const (
-	goalSeconds    = 120.0 // time to converge after a node returns
-	goalRatio      = 3.0   // bytes sent, relative to the size of the repaired objects
-	goalBytes      = 200e3 // bytes sent to repair one key among a million
-	goalCPU        = 2.0   // CPU seconds of all nodes to repair that key
-	goalThroughput = 0.95  // throughput relative to a cluster without anti-entropy
+	goalSeconds = 120.0 // time to converge after a node returns
+	goalRatio   = 3.0   // bytes sent, relative to the size of the repaired objects
+	goalBytes   = 200e3 // bytes sent to repair one key among a million
+	goalCPU     = 2.0   // CPU seconds of all nodes to repair that key
 )
 
 // outgoingLabel is the metric label that selects outgoing traffic.
@@ -53,8 +49,8 @@ const (
 )
 
 // convergeBench measures the cost of anti-entropy, both during a repair and while replicas are
-// equal. It has three modes: a node is down while some of its keys change; one key among a million
-// differs; or throughput is compared with and without exchanges.
+// equal. It has two modes: a node is down while some of its keys change, or one key among a million
+// differs. BenchmarkExchangeCost measures the effect on throughput.
 //
 // The byte counts include all traffic between nodes: comparisons, objects, cluster maps and pings.
 // Each mode therefore also measures an idle period and subtracts it.
@@ -65,7 +61,6 @@ type convergeBench struct {
 	million                   bool
 	millionKeys               int
 	interval                  time.Duration
-	pairs                     int
 
 	client *client.Client
 }
@@ -80,18 +75,12 @@ func converge(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	f.BoolVar(&c.million, "million", false, "measure the repair of one key among many instead")
 	f.IntVar(&c.millionKeys, "million-keys", 1_000_000, "with -million: number of keys")
 	harness.DurationVar(f, &c.interval, "interval", 10*time.Second, "with -million: length of each measurement window")
-	f.IntVar(&c.pairs, "pairs", 0,
-		"instead, measure this many pairs of windows with and without exchanges (at least 20)")
 
 	return func(ctx context.Context) error {
-		switch {
-		case c.pairs > 0:
-			return c.measurePairs(ctx)
-		case c.million:
+		if c.million {
 			return c.measureMillion(ctx)
-		default:
-			return c.measureOutage(ctx)
 		}
+		return c.measureOutage(ctx)
 	}
 }
 
@@ -104,7 +93,7 @@ func (c *convergeBench) begin(ctx context.Context, nodes, keys int, settings ...
 	if err := c.StartNodes(ctx, nodes, settings...); err != nil {
 		return err
 	}
-	if c.client, err = client.New(client.Options{Endpoints: c.Endpoints, Timeout: time.Minute}); err != nil {
+	if c.client, err = c.Dial(); err != nil {
 		return err
 	}
 
@@ -265,11 +254,8 @@ func (c *convergeBench) ownedBy(ctx context.Context, node int) (keys []string, e
 // Comparisons made before the call do not count.
 func (c *convergeBench) awaitProven(ctx context.Context) error {
 	lab.Logf("waiting until all owners are proven equal")
-	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
-	defer cancel()
-
 	since := time.Now()
-	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
+	return lab.Within(ctx, convergeTimeout, time.Second, func(ctx context.Context) error {
 		until := time.Since(since).Seconds()
 		all, err := c.ScrapeAll(ctx, 0)
 		if err != nil {
@@ -289,10 +275,7 @@ func (c *convergeBench) awaitProven(ctx context.Context) error {
 // awaitDetectedDown waits until the other nodes have detected that the given node is down. Until
 // then, they still report its replicas as equal to their own, based on earlier comparisons.
 func (c *convergeBench) awaitDetectedDown(ctx context.Context, down int) (live harness.Snapshot, err error) {
-	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
-	defer cancel()
-
-	err = lab.Until(ctx, time.Second, func(ctx context.Context) error {
+	err = lab.Within(ctx, convergeTimeout, time.Second, func(ctx context.Context) error {
 		if live, err = c.ScrapeAll(ctx, down); err != nil {
 			return err
 		}
@@ -458,56 +441,6 @@ func (c *convergeBench) window(ctx context.Context, compare bool) (harness.Span,
 		return harness.Span{}, err
 	}
 	return c.FinishSpan(ctx, before, c.interval)
-}
-
-// measurePairs runs BenchmarkExchangeCost, which alternates windows with and without exchanges on
-// three nodes in one process. Measuring two clusters in sequence would be less accurate, because
-// other activity on the machine varies by more than exchanges cost.
-func (c *convergeBench) measurePairs(ctx context.Context) error {
-	const name = "BenchmarkExchangeCost"
-	cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-bench", "^"+name+"$", "-timeout", "1h",
-		"-benchtime", strconv.Itoa(max(c.pairs, 20))+"x", "./tools/bench")
-	cmd.Stderr = os.Stderr
-	lab.Logf("%s", strings.Join(cmd.Args, " "))
-
-	text, err := cmd.Output()
-	if err != nil {
-		return fmt.Errorf("go test: %w: %s", err, text)
-	}
-
-	found := benchmarkMetrics(string(text), name)
-	ratio, ok := found["throughput-ratio"]
-	if !ok {
-		return fmt.Errorf("benchmark output has no throughput-ratio: %s", text)
-	}
-
-	c.CheckSpeedGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges",
-		fmt.Sprintf(">= %.2f", goalThroughput),
-		"%.4f", ratio)
-
-	c.AddMeasurement("interquartile range of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
-	c.AddMeasurement("requests per second without exchanges", "%.0f", found["req/s"])
-	c.AddMeasurement("comparisons per second with exchanges", "%.0f", found["comparisons/s"])
-	return nil
-}
-
-// benchmarkMetrics parses the output of go test -bench, and returns the named benchmark's values by
-// unit.
-func benchmarkMetrics(text, name string) map[string]float64 {
-	found := make(map[string]float64)
-	for line := range strings.Lines(text) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 || !strings.HasPrefix(fields[0], name) {
-			continue
-		}
-		for k := 2; k+1 < len(fields); k += 2 { // skip the name and the iteration count
-			if v, err := strconv.ParseFloat(fields[k], 64); err == nil {
-				found[fields[k+1]] = v
-			}
-		}
-	}
-
-	return found
 }
 
 // formatExtraRequests returns the number of extra RPCs, by method, that the nodes sent during the

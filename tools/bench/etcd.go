@@ -195,10 +195,7 @@ func startEtcd(ctx context.Context, b *harness.Bench, program string) (urls []st
 		members = append(members, m)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-
-	err = lab.Until(ctx, time.Second/4, func(ctx context.Context) error {
+	err = lab.Within(ctx, time.Minute, time.Second/4, func(ctx context.Context) error {
 		for i := range members {
 			if m, _ := lab.Scrape(ctx, url(i, 0)); m.Sum("etcd_server_is_leader") == 1 {
 				urls = []string{url(i, 0), url((i+1)%3, 0), url((i+2)%3, 0)}

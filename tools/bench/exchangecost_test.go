@@ -26,6 +26,8 @@ const (
 	costWindow   = time.Second
 	costWarmUp   = 200 * time.Millisecond
 	costMinPairs = 20
+	// costGoal is the lowest acceptable throughput, relative to a cluster without anti-entropy.
+	costGoal = 0.95
 	// costInterval scales the default interval by the ratio of two windows to the measured part of
 	// one, because the exchanges of both windows run in that part.
 	costInterval = antientropy.DefaultInterval *
@@ -79,6 +81,10 @@ func BenchmarkExchangeCost(b *testing.B) {
 	b.ReportMetric(quantile(ratios, 0.75), "ratio-p75")
 	b.ReportMetric(quantile(without, 0.5), "req/s")
 	b.ReportMetric(compared/(float64(len(with))*costWindow.Seconds()), "comparisons/s")
+
+	if ratio := quantile(ratios, 0.5); len(with) >= costMinPairs && ratio < costGoal {
+		b.Errorf("the throughput with exchanges is %.4f of the throughput without, want %.2f", ratio, costGoal)
+	}
 }
 
 // costCluster is a cluster whose anti-entropy exchanges can be paused.

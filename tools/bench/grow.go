@@ -34,7 +34,7 @@ const (
 // before it began. At the end, every acknowledged write is checked at its owners.
 type growBench struct {
 	harness.ChangeRun
-	phases                        string
+	phases                        *[]string
 	steadyTime                    time.Duration
 	trialCount                    int
 	connections, keys, valueBytes int
@@ -46,7 +46,7 @@ type growBench struct {
 
 func grow(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	g := growBench{ChangeRun: harness.ChangeRun{Bench: b}}
-	f.StringVar(&g.phases, "phases", "grow,turns,shrink,replace,three", "comma-separated phases to run, in order")
+	g.phases = choiceList(f, "phases", []string{"grow", "turns", "shrink", "replace", "three"}, "the phases, in order")
 	harness.DurationVar(f, &g.steadyTime, "steady", 10*time.Second, "time measured while nothing changes")
 	harness.DurationVar(f, &g.ChangeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
 	f.IntVar(&g.trialCount, "turns", 5,
@@ -62,13 +62,6 @@ func (g *growBench) run(ctx context.Context) error {
 		"grow": g.grow, "turns": g.runTrials, "shrink": g.shrink, "replace": g.replace, "three": g.joinThree,
 	}
 
-	names := strings.Split(g.phases, ",")
-	for _, name := range names {
-		if known[name] == nil {
-			return fmt.Errorf("unknown phase %q: must be grow, turns, shrink, replace or three", name)
-		}
-	}
-
 	g.nodes = 3
 	if err := g.StartNodes(ctx, g.nodes, harness.Durability("sync"), "STARLING_REPLICAS=3"); err != nil {
 		return err
@@ -76,7 +69,7 @@ func (g *growBench) run(ctx context.Context) error {
 
 	// Clients skip nodes that do not exist yet, because those refuse connections.
 	var all []string
-	for i := range harness.MaxNodes {
+	for i := range lab.MaxNodes {
 		all = append(all, g.Endpoint(i+1))
 	}
 
@@ -102,7 +95,7 @@ func (g *growBench) run(ctx context.Context) error {
 	}
 	defer g.evaluate()
 
-	for _, name := range names {
+	for _, name := range *g.phases {
 		if err := g.Clients.RunDuring(ctx, func() error { return known[name](ctx) }); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
@@ -158,7 +151,7 @@ func (g *growBench) grow(ctx context.Context) error {
 			return err
 		}
 
-		err := g.AwaitInSync(ctx, 1, 5)
+		err := g.AwaitInSync(ctx, 5)
 		end()
 		return err
 	})
@@ -235,7 +228,7 @@ func (g *growBench) shrink(ctx context.Context) error {
 			go func() { errs <- g.Node(ctx, "leave", i) }()
 		}
 
-		return errors.Join(<-errs, <-errs, g.AwaitInSync(ctx, 1, 3))
+		return errors.Join(<-errs, <-errs, g.AwaitInSync(ctx, 3))
 	})
 }
 
@@ -259,7 +252,7 @@ func (g *growBench) runTrials(ctx context.Context) error {
 				return err
 			}
 
-			return g.AwaitInSync(ctx, 1, g.nodes)
+			return g.AwaitInSync(ctx, g.nodes)
 		})
 		if err != nil {
 			return err
@@ -286,7 +279,7 @@ func (g *growBench) replace(ctx context.Context) error {
 			return err
 		}
 
-		return g.AwaitInSync(ctx, 1, 3)
+		return g.AwaitInSync(ctx, 3)
 	})
 	if err != nil {
 		return err
@@ -308,7 +301,7 @@ func (g *growBench) replace(ctx context.Context) error {
 
 		_ = g.Node(ctx, "kill", 3)
 		return errors.Join(os.Rename(data, old), os.Rename(fresh, data),
-			g.Node(ctx, "start", 3), g.AwaitInSync(ctx, 1, 3))
+			g.Node(ctx, "start", 3), g.AwaitInSync(ctx, 3))
 	})
 }
 
@@ -339,7 +332,7 @@ func (g *growBench) joinThree(ctx context.Context) error {
 		}
 
 		g.nodes = 5
-		return g.AwaitInSync(ctx, 1, 5)
+		return g.AwaitInSync(ctx, 5)
 	})
 }
 
@@ -532,17 +525,8 @@ func (g *growBench) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 		ratios[i] = trace.Summarize(w).PerSecond / max((held[i]+held[i+1])/2, 1)
 	}
 
-	slices.Sort(ratios)
-	middle := load.Median(ratios)
-	g.Note(
-		"%s: throughput with transfers running: median %.2f of that with transfers paused (%.2f to %.2f, %d pairs); "+
-			"with transfers paused: %.2f of the steady baseline",
-		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), load.Median(held)/max(steady, 1))
-
-	if middle < goalTransferring {
-		g.RecordSpeedMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f",
-			p.name, middle, goalTransferring)
-	}
+	g.evaluateRatios(p.name+": throughput with transfers running, relative to transfers paused", ratios)
+	g.Note("%s: with transfers paused: %.2f of the steady baseline", p.name, load.Median(held)/max(steady, 1))
 }
 
 // evaluate checks every window against the goals and adds a table row for each.
@@ -573,24 +557,23 @@ func (g *growBench) evaluate() {
 		}
 	}
 
-	g.evaluateTrials(ratios)
+	// A trial is compared with the throughput just before it. That would be unfair for a join,
+	// which adds processes to the machine and replicas to each write, so joins use pairs instead.
+	g.evaluateRatios("throughput during a bootstrap, relative to the baseline", ratios)
 	g.NoteFailures(g.Clients.Failures())
 }
 
-// evaluateTrials compares the throughput during each bootstrap of a replacement node with the
-// throughput just before it. This comparison would be unfair for a join, which adds processes to
-// the machine and replicas to each write, so joins use [pairs] instead.
-func (g *growBench) evaluateTrials(ratios []float64) {
+// evaluateRatios reports the relative throughput of several windows with transfers, and checks
+// their median against the goal.
+func (g *growBench) evaluateRatios(description string, ratios []float64) {
 	if len(ratios) == 0 {
 		return
 	}
 
-	slices.Sort(ratios)
 	middle := load.Median(ratios)
-	g.Note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)",
-		middle, ratios[0], ratios[len(ratios)-1], len(ratios))
+	g.Note("%s: median %.2f (%.2f to %.2f, %d windows)",
+		description, middle, slices.Min(ratios), slices.Max(ratios), len(ratios))
 	if middle < goalTransferring {
-		g.RecordSpeedMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f",
-			middle, goalTransferring)
+		g.RecordSpeedMiss("%s: %.2f, wanted %.1f", description, middle, goalTransferring)
 	}
 }

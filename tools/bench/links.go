@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -133,8 +132,7 @@ func (p *linkBench) measureLoad(ctx context.Context, length time.Duration) error
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 		c := p.Sites[s.Index%2]
 		key := fmt.Sprintf("key-%08d", s.Index)
-		value := make([]byte, linkValueBytes)
-		_, _ = rand.Read(value) // rand.Read never fails.
+		value := incompressibleValue(linkValueBytes)
 		_, err := c.Put(ctx, linkedBucket, key, value, nil)
 		acknowledged := time.Now()
 		if err == nil {

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"flag"
-	"net/http"
 
 	"starling/tools/lab"
 	"starling/tools/lab/harness"
@@ -23,8 +22,7 @@ func mapCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		_, err := lab.Do(ctx, http.MethodPut, b.Endpoint(1)+"/v1/buckets/"+maps.Bucket(), `{"conflicts":"map"}`)
-		if err != nil {
+		if err := lab.Declare(ctx, b.Endpoint(1), maps.Bucket(), maps.Mode); err != nil {
 			return err
 		}
 		if err := b.Fill(ctx, maps); err != nil {

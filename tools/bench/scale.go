@@ -20,53 +20,41 @@ func scale(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
-		var byConnections, bySize []harness.Traffic
 		for _, n := range []int{1, 4, 32, 256, 1024} {
-			byConnections = append(byConnections, harness.Traffic{
-				Keys:        t.Keys,
-				Connections: n,
-				ValueBytes:  t.ValueBytes,
-			})
+			varied := t
+			varied.Connections = n
+			if err := measureTraffic(ctx, b, r, varied, fmt.Sprint("connections: ", n)); err != nil {
+				return err
+			}
 		}
 
 		for _, n := range []int{16, 1 << 10, 32 << 10, 1 << 20} {
-			bySize = append(bySize, harness.Traffic{
-				Keys:        min(t.Keys, 128<<20/n),
-				Connections: t.Connections,
-				ValueBytes:  n,
-			})
+			varied := t
+			varied.ValueBytes = n
+			varied.Keys = min(t.Keys, 128<<20/n)
+			if err := measureTraffic(ctx, b, r, varied, fmt.Sprint("bytes: ", n)); err != nil {
+				return err
+			}
 		}
 
-		err := measureEach(ctx, b, r, byConnections, func(t harness.Traffic) string {
-			return fmt.Sprint("connections: ", t.Connections)
-		})
-		if err != nil {
-			return err
-		}
-		return measureEach(ctx, b, r, bySize, func(t harness.Traffic) string {
-			return fmt.Sprint("bytes: ", t.ValueBytes)
-		})
+		return nil
 	}
 }
 
-// measureEach measures gets and updates for each kind of traffic. The kinds do not alternate,
+// measureTraffic measures gets and updates for one kind of traffic. The kinds do not alternate,
 // because compactions caused by large values would slow down the trials with small values.
-func measureEach(
-	ctx context.Context, b *harness.Bench, r *rounds, kinds []harness.Traffic, name func(harness.Traffic) string,
-) error {
-	for _, t := range kinds {
-		lab.Logf("measuring %s", name(t))
-		if err := b.Fill(ctx, t); err != nil {
+func measureTraffic(ctx context.Context, b *harness.Bench, r *rounds, t harness.Traffic, name string) error {
+	lab.Logf("measuring %s", name)
+	if err := b.Fill(ctx, t); err != nil {
+		return err
+	}
+
+	for _, t.Op = range []harness.Operation{harness.OpGet, harness.OpUpdate} {
+		trials, err := r.driveAlternately(ctx, contender{b, t})
+		if err != nil {
 			return err
 		}
-
-		for _, t.Op = range []harness.Operation{harness.OpGet, harness.OpUpdate} {
-			trials, err := r.driveAlternately(ctx, contender{b, t})
-			if err != nil {
-				return err
-			}
-			b.Row("%s\t%s\t%v\t", t.Op, name(t), harness.MedianOf(trials[0]))
-		}
+		b.Row("%s\t%s\t%v\t", t.Op, name, harness.MedianOf(trials[0]))
 	}
 
 	return nil

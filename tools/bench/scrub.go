@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"os/exec"
 	"time"
 
 	"starling/tools/lab"
@@ -129,9 +128,7 @@ func (s *scrubBench) driveDuringScrub(
 	ended := make(chan result, 1)
 	go func() {
 		began := time.Now()
-		out, err := exec.CommandContext(
-			ctx, "bin/starling", "scrub", "--wait", "--endpoint", s.Endpoint(1),
-		).CombinedOutput()
+		out, err := s.Command(ctx, "scrub", "--wait").Output()
 		if err != nil {
 			err = fmt.Errorf("starling scrub --wait: %w: %s", err, out)
 		}

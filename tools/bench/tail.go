@@ -121,10 +121,7 @@ func (t *tailBench) prepare(ctx context.Context) error {
 
 // awaitRecovery waits until every node sees all members alive.
 func (t *tailBench) awaitRecovery(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-
-	err := lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
+	err := lab.Within(ctx, 2*time.Minute, 250*time.Millisecond, func(ctx context.Context) error {
 		for _, endpoint := range t.Endpoints {
 			view, err := lab.View(ctx, endpoint)
 			if err != nil {

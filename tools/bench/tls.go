@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
-	"time"
 
 	"starling/client/admin"
 	"starling/tools/lab"
@@ -17,18 +15,14 @@ func tlsCost(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 21)
 	return func(ctx context.Context) error {
 		secure := b.NewSideCluster()
-		warm := harness.StandardTraffic(harness.OpUpdate)
 		if err := startSecureNodes(ctx, secure); err != nil {
 			return err
 		}
 
-		startErr := b.StartNodes(ctx, 3, "STARLING_DURABILITY=sync")
-		if err := errors.Join(startErr, b.Fill(ctx, warm), secure.Fill(ctx, warm)); err != nil {
+		if err := b.StartNodes(ctx, 3, "STARLING_DURABILITY=sync"); err != nil {
 			return err
 		}
-
-		warmUp := rounds{count: 1 + int(r.warmUp/time.Second), length: time.Second}
-		if _, err := warmUp.driveAlternately(ctx, contender{secure, warm}, contender{b, warm}); err != nil {
+		if err := r.loadAndWarmUp(ctx, harness.StandardTraffic(harness.OpUpdate), secure, b); err != nil {
 			return err
 		}
 

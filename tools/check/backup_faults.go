@@ -34,17 +34,11 @@ import (
 // through each.
 func backupFaults(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 100_000, "keys of 1 KB")
-	weed := f.String("weed", "weed", "path of the SeaweedFS executable")
+	s3 := defineS3Server(f)
 	return func(ctx context.Context) error {
-		s3 := &s3Server{
-			program: *weed,
-			dir:     filepath.Join(b.Home, "s3"),
-			port:    b.Base + 100,
-			secret:  rand.Text(),
-		}
 		defer s3.kill()
 
-		settings, err := s3.setUp(ctx)
+		settings, err := s3.setUp(ctx, b)
 		if err != nil {
 			return err
 		}
@@ -52,8 +46,7 @@ func backupFaults(b *harness.Bench, f *flag.FlagSet) func(context.Context) error
 		// With this rate limit a backup under load takes about 40s, long enough to write
 		// checkpoints to resume from.
 		settings = append(settings, fmt.Sprint("STARLING_BACKUP_BYTES_PER_SECOND=", *keys*200))
-		target := "s3://" + s3Bucket + "/" + s3Prefix
-		r := &faultyRun{harness.BackupRun{Bench: b, Target: target, Settings: settings}, s3}
+		r := &faultyRun{harness.BackupRun{Bench: b, Target: s3Target, Settings: settings}, s3}
 		if err := r.Prepare(ctx, *keys); err != nil {
 			return err
 		}
@@ -83,9 +76,7 @@ type faultyRun struct {
 // starling runs a CLI command with n1 as its only endpoint, and decodes the output into job.
 func (r *faultyRun) starling(ctx context.Context, job *admin.BackupJob, args ...string) error {
 	lab.Logf("starling %s", strings.Join(args, " "))
-	cmd := exec.CommandContext(ctx, "bin/starling", append(args, "--endpoint", r.Endpoint(1), "-o", "json")...)
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
+	out, err := r.Command(ctx, append(args, "-o", "json")...).Output()
 	return errors.Join(err, json.Unmarshal(out, job))
 }
 
@@ -213,6 +204,8 @@ func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 
 const s3Bucket, s3Prefix, s3User = "backups", "bench", "bench"
 
+const s3Target = "s3://" + s3Bucket + "/" + s3Prefix
+
 // s3Server is a single SeaweedFS process that listens on eight loopback ports.
 type s3Server struct {
 	*minio.Client
@@ -221,8 +214,17 @@ type s3Server struct {
 	process              *exec.Cmd
 }
 
+func defineS3Server(f *flag.FlagSet) *s3Server {
+	s := &s3Server{secret: rand.Text()}
+	f.StringVar(&s.program, "weed", "weed", "path of the SeaweedFS executable")
+	return s
+}
+
 // setUp starts the server for the first time, and returns the settings that nodes need to use it.
-func (s *s3Server) setUp(ctx context.Context) (settings []string, err error) {
+func (s *s3Server) setUp(ctx context.Context, b *harness.Bench) (settings []string, err error) {
+	s.dir = filepath.Join(b.Home, "s3")
+	s.port = b.Base + 100
+
 	address := fmt.Sprint("127.0.0.1:", s.port)
 	file := filepath.Join(s.dir, "credentials")
 	s.Client, err = minio.New(address, &minio.Options{
@@ -260,10 +262,7 @@ func (s *s3Server) start(ctx context.Context) error {
 	}
 
 	s.process = cmd
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-
-	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
+	return lab.Within(ctx, 2*time.Minute, time.Second, func(ctx context.Context) error {
 		// The bucket may already exist; any other problem makes the put fail.
 		_ = s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{})
 		return s.put(ctx, "ready", []byte("yes"))

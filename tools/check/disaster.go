@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"flag"
 	"fmt"
@@ -25,26 +24,16 @@ import (
 const (
 	backupPage = "docs/how-to/backup.md"
 	// pageTarget is the target in the page's commands.
-	pageTarget  = "s3://acme/starling"
-	drillTarget = "s3://" + s3Bucket + "/" + s3Prefix
-	drillNodes  = 3
+	pageTarget = "s3://acme/starling"
+	drillNodes = 3
 )
 
 // disaster destroys a secure cluster under load and one file of its newest backup, recovers with
 // the commands of the how-to page, and compares the result with the applications' own record.
 func disaster(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 2000, "keys in each of the five buckets")
-	weed := f.String("weed", "weed", "path of the SeaweedFS executable")
+	d := &drill{Bench: b, s3: defineS3Server(f)}
 	return func(ctx context.Context) error {
-		d := &drill{
-			Bench: b,
-			s3: &s3Server{
-				program: *weed,
-				dir:     filepath.Join(b.Home, "s3"),
-				port:    b.Base + 100,
-				secret:  rand.Text(),
-			},
-		}
 		defer d.s3.kill()
 		defer d.killNodes()
 
@@ -122,13 +111,13 @@ func (d *drill) setUp(ctx context.Context) error {
 	}
 
 	// The page's servers become loopback addresses, and its ports those from d.Base on.
-	local := strings.NewReplacer(pageTarget, drillTarget, "10.0.0.", "127.0.0.",
+	local := strings.NewReplacer(pageTarget, s3Target, "10.0.0.", "127.0.0.",
 		":4700", fmt.Sprint(":", d.Base), ":4701", fmt.Sprint(":", d.Base+1), ":4702", fmt.Sprint(":", d.Base+2))
 	if d.page, err = parseDrillPage(local.Replace(string(text))); err != nil {
 		return err
 	}
 
-	s3Settings, err := d.s3.setUp(ctx)
+	s3Settings, err := d.s3.setUp(ctx, d.Bench)
 	if err != nil {
 		return err
 	}
@@ -273,12 +262,9 @@ func (d *drill) loseCluster(ctx context.Context, app *recordingApp) (newest admi
 	defer func() { stop(); <-stopped }()
 
 	lab.Logf("waiting for three scheduled backups under load")
-	waiting, cancel := context.WithTimeout(ctx, 5*time.Minute)
-	defer cancel()
-
 	began := time.Now()
-	err = lab.Until(waiting, 250*time.Millisecond, func(ctx context.Context) error {
-		list, err := admin.New(d.admin).Backups(ctx, drillTarget)
+	err = lab.Within(ctx, 5*time.Minute, 250*time.Millisecond, func(ctx context.Context) error {
+		list, err := admin.New(d.admin).Backups(ctx, s3Target)
 		if err != nil {
 			return err
 		}
@@ -337,7 +323,7 @@ func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged ad
 	}
 
 	job := jobs[0]
-	chosen, err := admin.New(d.admin).ShowBackup(ctx, drillTarget, job.Backup)
+	chosen, err := admin.New(d.admin).ShowBackup(ctx, s3Target, job.Backup)
 	if err != nil {
 		return err
 	}

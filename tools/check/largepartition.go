@@ -4,8 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	"starling/client"
@@ -64,11 +62,7 @@ func largePartition(b *harness.Bench, f *flag.FlagSet) func(context.Context) err
 // start starts two nodes, so that a third must receive every partition. Without hints, only
 // anti-entropy can repair a node.
 func (r *largePartitionRun) start(ctx context.Context) error {
-	r.Target = filepath.Join(r.Home, "backups")
-	if err := os.Mkdir(r.Target, 0o700); err != nil {
-		return err
-	}
-
+	r.Target = r.BackupTarget()
 	err := r.StartNodes(ctx, 2, harness.Durability("interval"), "STARLING_REPLICAS=3", "STARLING_HINTS_ENABLED=false",
 		fmt.Sprintf("STARLING_MEMORY_LIMIT=%dMiB", largeLimitMiB),
 		"STARLING_BACKUP_TARGETS="+r.Target, "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")

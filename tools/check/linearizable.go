@@ -250,10 +250,7 @@ func (t *trial) races(ctx context.Context, names int, r *harness.Report) error {
 // create retries a conditional put until its outcome is known, and reports whether it created the
 // key. It adds the attempts with an unknown outcome to unknown.
 func (t *trial) create(ctx context.Context, path, me string, unknown *atomic.Int64) (won bool, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-
-	err := lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
+	err := lab.Within(ctx, time.Minute, 200*time.Millisecond, func(ctx context.Context) error {
 		a := clients.Send(ctx, t.http, clients.Request{
 			Method: http.MethodPut,
 			URL:    t.anyNode() + path,

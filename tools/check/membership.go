@@ -259,7 +259,7 @@ func (m *membershipCheck) runChange(ctx context.Context, c membershipChange) err
 	}
 
 	m.starting.Wait()
-	return m.AwaitInSync(ctx, 1, c.nodes)
+	return m.AwaitInSync(ctx, c.nodes)
 }
 
 // awaitPending returns the number of pending partitions once isDue accepts it.

@@ -48,7 +48,7 @@ func memory(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		}
 
 		maintained := r.overload(ctx, *clients, *length)
-		r.CheckGoal(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
+		r.CheckGoal(maintained == nil, "join and backup", "no error", "error: %v", maintained)
 		r.features.checkProgress()
 		r.features.compareSites(ctx)
 		r.checkNotKilled()
@@ -71,13 +71,6 @@ type memoryRun struct {
 	noise              []byte        // incompressible bytes; values are slices of it
 	keys               []load.Ledger // each key is written by only one client
 	features           featureLoad
-}
-
-func outcomeText(err error) string {
-	if err != nil {
-		return err.Error()
-	}
-	return "complete"
 }
 
 // A controlGroup is a cgroup directory with the memory controller, in cgroup v1 or v2.
@@ -141,14 +134,9 @@ func (r *memoryRun) removeGroups(ctx context.Context) error {
 }
 
 func (r *memoryRun) start(ctx context.Context) error {
-	target := filepath.Join(r.Home, "backups")
-	if err := os.Mkdir(target, 0o700); err != nil {
-		return err
-	}
-
 	maxValue := fmt.Sprintf("STARLING_MAX_VALUE_BYTES=%dMiB", r.valueMiB)
 	r.Env = slices.Concat(r.Env, featureSettings, []string{
-		harness.Durability("sync"), maxValue, "STARLING_BACKUP_TARGETS=" + target,
+		harness.Durability("sync"), maxValue, "STARLING_BACKUP_TARGETS=" + r.BackupTarget(),
 	})
 
 	lab.Logf("starting 3 nodes with %d MiB each", r.limitMiB)
@@ -276,7 +264,7 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	defer c.Close()
 
 	began = time.Now()
-	job, err := (&harness.BackupRun{Target: filepath.Join(r.Home, "backups")}).RunJob(ctx,
+	job, err := (&harness.BackupRun{Target: r.BackupTarget()}).RunJob(ctx,
 		c, admin.BackupRequest{Kind: admin.JobCreate})
 	if err == nil && job.State != admin.JobDone {
 		err = fmt.Errorf("the backup is %s", job.State)

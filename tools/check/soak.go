@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -165,7 +164,7 @@ func (s *soakBench) run(ctx context.Context) error {
 }
 
 func (s *soakBench) startCluster(ctx context.Context) error {
-	if err := errors.Join(os.Mkdir(s.backupTarget(), 0o700), s.IssueCertificates(ctx)); err != nil {
+	if err := s.IssueCertificates(ctx); err != nil {
 		return err
 	}
 
@@ -173,7 +172,7 @@ func (s *soakBench) startCluster(ctx context.Context) error {
 		lab.RigEnv,
 		earlyPurge,
 		"STARLING_MEMORY_LIMIT=256MiB",
-		"STARLING_BACKUP_TARGETS=" + s.backupTarget(),
+		"STARLING_BACKUP_TARGETS=" + s.BackupTarget(),
 	})
 	return s.StartInZones(ctx, soakNodes)
 }

@@ -211,10 +211,8 @@ func (s *soakBench) healthAt(ctx context.Context, endpoint string) (*admin.Healt
 	return health, err
 }
 
-func (s *soakBench) backupTarget() string { return filepath.Join(s.Home, "backups") }
-
 func (s *soakBench) backUp(ctx context.Context) error {
-	return s.Command(ctx, "backup", "create", s.backupTarget()).Run()
+	return s.Command(ctx, "backup", "create", s.BackupTarget()).Run()
 }
 
 func (s *soakBench) export(ctx context.Context) error {

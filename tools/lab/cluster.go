@@ -251,5 +251,12 @@ func Until(ctx context.Context, every time.Duration, try func(context.Context) e
 	}
 }
 
+// Within is like [Until], but also stops after the time limit.
+func Within(ctx context.Context, limit, every time.Duration, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
+	defer cancel()
+	return Until(ctx, every, try)
+}
+
 // Logf prints a progress message to standard error.
 func Logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }

@@ -121,7 +121,7 @@ func concurrently(all ...func(context.Context) error) func(context.Context) erro
 // awaitMetric waits until a metric of the node is nonzero, which shows that the fault has taken
 // effect. It calls try between polls.
 func (v victim) awaitMetric(ctx context.Context, name string, try func()) error {
-	return retryWithin(ctx, 20*time.Second, func(ctx context.Context) error {
+	return Within(ctx, 20*time.Second, 50*time.Millisecond, func(ctx context.Context) error {
 		m, err := Scrape(ctx, v.Endpoints[v.node-1])
 		if err != nil || m.Sum(name) > 0 {
 			return err

@@ -94,7 +94,7 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 		}
 	}
 	checkHealth := func(ctx context.Context) error { return Healthy(ctx, c.Endpoints) }
-	if err := retryWithin(ctx, recoveryTimeout, checkHealth); err != nil {
+	if err := Within(ctx, recoveryTimeout, 50*time.Millisecond, checkHealth); err != nil {
 		return r, err
 	}
 
@@ -159,10 +159,7 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 // not as an error.
 func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.Duration) (last load.Check, err error) {
 	errMissing := errors.New("an owner lacks acknowledged puts")
-	retrying, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
-	defer cancel()
-
-	err = Until(retrying, pause, func(context.Context) error {
+	err = Within(ctx, limit, pause, func(context.Context) error {
 		check, err := clients.Verify(ctx)
 		if err != nil {
 			return err
@@ -229,10 +226,7 @@ func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o Faul
 
 // awaitFinding waits until the node at each endpoint reports the named health finding about node.
 func awaitFinding(ctx context.Context, endpoints []string, name, node string) error {
-	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
-	defer cancel()
-
-	return Until(ctx, 500*time.Millisecond, func(ctx context.Context) error {
+	return Within(ctx, recoveryTimeout, 500*time.Millisecond, func(ctx context.Context) error {
 		for _, endpoint := range endpoints {
 			var h admin.Health
 			if err := GetJSON(ctx, endpoint+"/v1/health", &h); err != nil {
@@ -259,13 +253,6 @@ func countPauses(ctx context.Context, endpoints []string) (n int, err error) {
 		n += int(m.Sum("starling_process_pauses_total"))
 	}
 	return n, nil
-}
-
-// retryWithin calls try until it succeeds. On timeout, it returns the last error.
-func retryWithin(ctx context.Context, within time.Duration, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, within, fmt.Errorf("timed out after %v", within))
-	defer cancel()
-	return Until(ctx, 50*time.Millisecond, try)
 }
 
 func (r *FaultResult) missedGoals() (missed []string) {

@@ -85,9 +85,7 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-	if err := Until(ctx, pollInterval, c.checkPlacementIsFinal); err != nil {
+	if err := Within(ctx, readyTimeout, pollInterval, c.checkPlacementIsFinal); err != nil {
 		return nil, err
 	}
 
@@ -222,9 +220,8 @@ func (l Launcher) destroy() error {
 	}
 	waitFor(context.Background(), briefTimeout, func() bool { return len(l.nodes(l.isRunning)) == 0 })
 
-	ctx, cancel := context.WithTimeout(context.Background(), briefTimeout)
-	defer cancel()
-	return Until(ctx, pollInterval, func(context.Context) error { return os.RemoveAll(l.Dir) })
+	remove := func(context.Context) error { return os.RemoveAll(l.Dir) }
+	return Within(context.Background(), briefTimeout, pollInterval, remove)
 }
 
 // Close kills the nodes of a scratch cluster and deletes their data. It does nothing for other

@@ -44,8 +44,6 @@ type ClientOptions struct {
 	// Timeout is the timeout sent with each request. A client waits slightly longer than this for
 	// the response. The default is 2s.
 	Timeout time.Duration
-	// Consistency is the level of all requests. Default "quorum".
-	Consistency string
 	// Strict requires quorums of owners, without fallback nodes (sloppy=false).
 	Strict bool
 	// Seed seeds the random choice of keys and operations.
@@ -76,7 +74,6 @@ func (o ClientOptions) withDefaults() (ClientOptions, error) {
 
 	o.Bucket = cmp.Or(o.Bucket, "faults")
 	o.Timeout = cmp.Or(o.Timeout, 2*time.Second)
-	o.Consistency = cmp.Or(o.Consistency, "quorum")
 	if o.Timeout < 0 {
 		return o, fmt.Errorf("load: timeout must not be negative, got %v", o.Timeout)
 	}
@@ -120,7 +117,7 @@ func NewClients(o ClientOptions) (*Clients, error) {
 		engine: Engine{Workers: o.Clients, Rate: o.Rate, Backoff: clientBackoff},
 	}
 
-	query := url.Values{"consistency": {o.Consistency}, "timeout": {o.Timeout.String()}}
+	query := url.Values{"consistency": {"quorum"}, "timeout": {o.Timeout.String()}}
 	if o.Strict {
 		query.Set("sloppy", "false")
 	}

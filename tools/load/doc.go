@@ -6,10 +6,6 @@
 // throughput and latency, and [Clients] uses it to measure the effect of faults. [Ledger] checks
 // that a key with a single writer has lost no acknowledged put.
 //
-// The same code can drive a Starling cluster and a bare echo server. The requests differ only in
-// the addresses and query string of the [Target], so the ratio of the two results shows the cost of
-// the store independently of the machine.
-//
 // # Method
 //
 // By default the loop is closed: each of a fixed number of connections sends one request at a time.

@@ -61,10 +61,7 @@ var errWrongQuantity = errors.New("a cart has a wrong quantity")
 // CheckQuantities sets c.Wrong. It gives the nodes a minute to deliver their hints. Each
 // acknowledged edit must then count once, and each failed edit at most once.
 func (c *Carts) CheckQuantities(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-
-	err := lab.Until(limited, time.Second, func(context.Context) error {
+	err := lab.Within(ctx, time.Minute, time.Second, func(context.Context) error {
 		c.Wrong = 0
 		for key, want := range c.Acknowledged {
 			got, err := c.readQuantity(ctx, key)

@@ -70,12 +70,12 @@ func (r *ChangeRun) CheckWrites(ctx context.Context, when string) error {
 	return nil
 }
 
-// AwaitInSync waits until the nodes first to last are active, have no pending partitions, and share
+// AwaitInSync waits until the nodes 1 to last are active, have no pending partitions, and share
 // a cluster map without other members.
-func (r *ChangeRun) AwaitInSync(ctx context.Context, first, last int) error {
+func (r *ChangeRun) AwaitInSync(ctx context.Context, last int) error {
 	return r.RetryUntilOK(ctx, func() error {
 		var hash string
-		for i := first; i <= last; i++ {
+		for i := 1; i <= last; i++ {
 			doc, err := lab.View(ctx, r.Endpoint(i))
 			if err != nil {
 				return err
@@ -96,7 +96,7 @@ func (r *ChangeRun) AwaitInSync(ctx context.Context, first, last int) error {
 				}
 			}
 
-			if present != last-first+1 {
+			if present != last {
 				return fmt.Errorf("%d members", present)
 			}
 		}

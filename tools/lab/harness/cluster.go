@@ -74,6 +74,9 @@ func (b *Bench) StartNodes(ctx context.Context, n int, settings ...string) error
 	return b.Up(ctx, n)
 }
 
+// BackupTarget returns the directory for the cluster's backups, which is empty at first.
+func (b *Bench) BackupTarget() string { return filepath.Join(b.Home, "backups") }
+
 // ZoneSetting assigns the nodes to the zones a, b and c in turn.
 func ZoneSetting(node int) string { return fmt.Sprintf("STARLING_ZONE=%c", 'a'+(node-1)%3) }
 
@@ -158,7 +161,7 @@ func (b *Bench) DialRedis(ctx context.Context, i int) (*load.RedisConn, error) {
 
 func (b *Bench) keepLogs(dir string) error {
 	err := os.MkdirAll(dir, 0o755)
-	for i := 1; i <= MaxNodes; i++ {
+	for i := 1; i <= lab.MaxNodes; i++ {
 		text, readErr := os.ReadFile(filepath.Join(b.Dir(i), "log"))
 		if readErr == nil {
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, fmt.Sprintf("n%d.log", i)), text, 0o644))
@@ -166,9 +169,6 @@ func (b *Bench) keepLogs(dir string) error {
 	}
 	return err
 }
-
-// MaxNodes is the maximum number of nodes that cluster.sh can start.
-const MaxNodes = 9
 
 // KeyName returns the name of the key with the number i. The names sort like the numbers.
 func KeyName(i int) string { return fmt.Sprintf("key%08d", i) }

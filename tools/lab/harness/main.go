@@ -115,6 +115,10 @@ func (b *Bench) run(ctx context.Context, measure func(context.Context) error) (e
 		err = errors.Join(err, downErr, os.RemoveAll(b.Home))
 	}()
 
+	if err := os.Mkdir(b.BackupTarget(), 0o700); err != nil {
+		return err
+	}
+
 	if err = measure(ctx); errors.Is(err, context.Canceled) {
 		err = cmp.Or(context.Cause(ctx), err) // the cause names the signal
 	}

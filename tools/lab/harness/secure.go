@@ -18,7 +18,7 @@ import (
 func (b *Bench) IssueCertificates(ctx context.Context) (err error) {
 	certs := filepath.Dir(b.AdminCerts())
 	nodes := []string{"cert", "node", "--dir", certs}
-	for i := 1; i <= MaxNodes; i++ {
+	for i := 1; i <= lab.MaxNodes; i++ {
 		nodes = append(nodes, fmt.Sprint("n", i))
 	}
 

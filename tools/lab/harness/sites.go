@@ -66,10 +66,7 @@ func (p *SitePair) AwaitState(ctx context.Context, state admin.LinkState) error 
 
 // AwaitLinks waits until all links of both sites satisfy a condition.
 func (p *SitePair) AwaitLinks(ctx context.Context, description string, condition func(admin.Link) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-
-	return lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
+	return lab.Within(ctx, time.Minute, 200*time.Millisecond, func(ctx context.Context) error {
 		for _, c := range p.Sites {
 			links, err := admin.New(c).Links(ctx)
 			if err != nil || slices.ContainsFunc(links, func(l admin.Link) bool { return !condition(l) }) {
