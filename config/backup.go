@@ -36,24 +36,14 @@ func isS3Target(target string) bool {
 }
 
 func backupTargets() kind[[]string] {
-	return kind[[]string]{
-		label:   "target,…",
-		allowed: "absolute directories or s3://BUCKET/PREFIX, separated by commas",
-		format:  func(v []string) string { return strings.Join(v, ",") },
-		parse: func(s string) (targets []string, ok bool) {
-			for part := range strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' }) {
-				target := strings.TrimSuffix(strings.TrimSpace(part), "/")
-				if filepath.IsAbs(target) {
-					target = filepath.Clean(target)
-				} else if !isS3Target(target) {
-					return nil, false
-				}
-				targets = append(targets, target)
-			}
-
-			return targets, true
-		},
-	}
+	const allowed = "absolute directories or s3://BUCKET/PREFIX, separated by commas"
+	return list("target", allowed, splitAt(","), func(s string) (string, bool) {
+		target := strings.TrimSuffix(strings.TrimSpace(s), "/")
+		if filepath.IsAbs(target) {
+			return filepath.Clean(target), true
+		}
+		return target, isS3Target(target)
+	})
 }
 
 func serverURL() kind[string] {

@@ -13,22 +13,9 @@ var originPattern = regexp.MustCompile(
 )
 
 func origins() kind[[]string] {
-	return kind[[]string]{
-		label: "origin,…",
-		allowed: "http or https origins separated by commas, in ASCII and without paths or wildcards, " +
-			"for example https://app.example.com,http://localhost:5173",
-		format: func(v []string) string { return strings.Join(v, ",") },
-		parse: func(s string) (all []string, ok bool) {
-			for text := range strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' || r == ' ' }) {
-				origin, ok := parseOrigin(text)
-				if !ok {
-					return nil, false
-				}
-				all = append(all, origin)
-			}
-			return all, true
-		},
-	}
+	const allowed = "http or https origins separated by commas, in ASCII and without paths or wildcards, " +
+		"for example https://app.example.com,http://localhost:5173"
+	return list("origin", allowed, splitAt(", "), parseOrigin)
 }
 
 // parseOrigin returns an origin as a browser spells it in the Origin header: in lower case, and

@@ -49,24 +49,40 @@ func label(mayBeEmpty bool) kind[string] {
 	}
 }
 
-// bucketNames accepts a comma-separated list of bucket names. Empty elements are rejected because
-// the position of each name is significant.
-func bucketNames() kind[[]string] {
+// list accepts several values of one kind. split divides the text into the elements.
+func list(label, allowed string, split func(string) []string, parse func(string) (string, bool)) kind[[]string] {
 	return kind[[]string]{
-		label:   "bucket,…",
-		allowed: "one or more bucket names, separated by commas",
+		label:   label + ",…",
+		allowed: allowed,
 		format:  func(v []string) string { return strings.Join(v, ",") },
-		parse: func(s string) (names []string, ok bool) {
-			for part := range strings.SplitSeq(s, ",") {
-				name, ok := label(false).parse(strings.TrimSpace(part))
+		parse: func(s string) (all []string, ok bool) {
+			for _, part := range split(s) {
+				element, ok := parse(part)
 				if !ok {
 					return nil, false
 				}
-				names = append(names, name)
+				all = append(all, element)
 			}
-			return names, true
+			return all, true
 		},
 	}
+}
+
+// splitAt returns a function that splits text at any of the separators, and skips empty elements.
+func splitAt(separators string) func(string) []string {
+	return func(s string) []string {
+		return strings.FieldsFunc(s, func(r rune) bool { return strings.ContainsRune(separators, r) })
+	}
+}
+
+// bucketNames accepts a comma-separated list of bucket names. Empty elements are rejected because
+// the position of each name is significant.
+func bucketNames() kind[[]string] {
+	const allowed = "one or more bucket names, separated by commas"
+	split := func(s string) []string { return strings.Split(s, ",") }
+	return list("bucket", allowed, split, func(s string) (string, bool) {
+		return label(false).parse(strings.TrimSpace(s))
+	})
 }
 
 func isLabelRune(r rune) bool {

@@ -31,29 +31,21 @@ func securityLevel() kind[certs.Level] {
 var namePattern = regexp.MustCompile(`^[\w.*-]*[A-Za-z0-9][\w.*-]*$`)
 
 func namePatterns() kind[[]string] {
-	return kind[[]string]{
-		label:   "pattern,…",
-		allowed: "names separated by commas, where * matches any characters except a dot, for example db-*.example.com",
-		format:  func(v []string) string { return strings.Join(v, ",") },
-		parse:   func(s string) ([]string, bool) { return parseNames(s, namePattern) },
-	}
+	const allowed = "names separated by commas, where * matches any characters except a dot, " +
+		"for example db-*.example.com"
+	return list("pattern", allowed, splitAt(", "), func(s string) (string, bool) {
+		return s, namePattern.MatchString(s)
+	})
 }
 
 var hostNamePattern = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
 
 func hostNames() kind[[]string] {
-	return kind[[]string]{
-		label:   "name,…",
-		allowed: "DNS names separated by commas, without ports or wildcards, for example db.example.com",
-		format:  func(v []string) string { return strings.Join(v, ",") },
-		parse:   func(s string) ([]string, bool) { return parseNames(strings.ToLower(s), hostNamePattern) },
-	}
-}
-
-// parseNames splits s at commas and spaces, and reports whether every name matches valid.
-func parseNames(s string, valid *regexp.Regexp) (names []string, ok bool) {
-	names = slices.Collect(strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' || r == ' ' }))
-	return names, !slices.ContainsFunc(names, func(name string) bool { return !valid.MatchString(name) })
+	const allowed = "DNS names separated by commas, without ports or wildcards, for example db.example.com"
+	return list("name", allowed, splitAt(", "), func(s string) (string, bool) {
+		name := strings.ToLower(s)
+		return name, hostNamePattern.MatchString(name)
+	})
 }
 
 // AllowedHostNames returns the DNS names that plain HTTP requests may use, in lower case, or nil if
