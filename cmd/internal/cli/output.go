@@ -188,12 +188,7 @@ func (a *App) NoteUnreachable(names []string) {
 }
 
 // OrDash returns s, or "-" if s is empty, because an empty table cell looks like a mistake.
-func OrDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func OrDash(s string) string { return cmp.Or(s, "-") }
 
 // NotePending prints a note about the members that have not confirmed a change.
 func (a *App) NotePending(s admin.Propagation) {

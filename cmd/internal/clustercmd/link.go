@@ -294,7 +294,7 @@ func printLinks(a *cli.App, links ...admin.Link) error {
 		}
 
 		t.Add(linkStyle(l), cli.OrDash(l.Bucket), string(l.State), lag, keys, l.ID,
-			cli.OrDash(strings.Join(l.PeerURLs, ",")))
+			joinOrDash(l.PeerURLs))
 		if l.State == admin.LinkCopying {
 			details.Add(cli.Plain, "%s: %s", name, copyProgressLine(l))
 		}

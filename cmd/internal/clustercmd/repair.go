@@ -314,7 +314,7 @@ func printRepair(a *cli.App, r *admin.RepairStatus) error {
 		t.Add(color, m.Node, state, cli.OrDash(cli.FormatTime(m.Started.Time)), fmt.Sprintf("%d/%d",
 			m.PairsDone, m.PairsTotal),
 			strconv.FormatUint(m.KeysShipped, 10), words.Bytes(int64(m.BytesShipped)),
-			cli.OrDash(strings.Join(m.Unreachable, ",")))
+			joinOrDash(m.Unreachable))
 	}
 
 	if err := a.PrintTable(t); err != nil {

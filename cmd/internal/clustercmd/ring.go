@@ -96,7 +96,7 @@ func printPartitions(a *cli.App, doc *admin.Ring) error {
 				list[i] = doc.Members[m].Name
 			}
 		}
-		return cli.OrDash(strings.Join(list, ","))
+		return joinOrDash(list)
 	}
 
 	t := cli.NewTable("PARTITION", "OWNERS", "PENDING")

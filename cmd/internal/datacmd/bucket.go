@@ -337,8 +337,8 @@ func printBuckets(a *cli.App, list ...client.Bucket) error {
 			formatBool[b.Incarnation > 0 && !b.Declared], // A declaration can also start an incarnation.
 			p.Conflicts,
 			formatConsistency(p),
-			formatDurationOrDash(p.TTL),
-			formatOrDash(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }),
+			formatOrDash(p.TTL, words.DurationLimit),
+			formatOrDash(p.MaxSiblings, strconv.Itoa),
 			formatOrDash(p.MaxValueBytes, words.Bytes),
 		}
 
@@ -346,13 +346,13 @@ func printBuckets(a *cli.App, list ...client.Bucket) error {
 			row = slices.Insert(row, 1, usageCells(b.Usage)...)
 		}
 		if hasFeeds {
-			row = append(row, formatDurationOrDash(p.Changes))
+			row = append(row, formatOrDash(p.Changes, words.DurationLimit))
 		}
 		if hasMulti {
 			row = append(row, cmp.Or(p.Multi, "-"))
 		}
 		if hasDelimiters {
-			row = append(row, quoteOrDash(p.PartitionDelimiter))
+			row = append(row, formatOrDash(p.PartitionDelimiter, strconv.Quote))
 		}
 		t.Add(cli.Plain, row...)
 	}
@@ -426,25 +426,13 @@ func formatConsistency(p client.BucketProperties) string {
 	return text
 }
 
-func quoteOrDash(s string) string {
-	if s == "" {
+// formatOrDash formats a property, or returns "-" if it is not set.
+func formatOrDash[T comparable](value T, format func(T) string) string {
+	var unset T
+	if value == unset {
 		return "-"
 	}
-	return strconv.Quote(s)
-}
-
-func formatDurationOrDash(d time.Duration) string {
-	if d == 0 {
-		return "-"
-	}
-	return words.DurationLimit(d)
-}
-
-func formatOrDash(n int64, format func(int64) string) string {
-	if n == 0 {
-		return "-"
-	}
-	return format(n)
+	return format(value)
 }
 
 // dropEffect describes what dropping a bucket reaches.

@@ -100,16 +100,10 @@ link only delays that.`,
 		}
 
 		o.Timeout = a.Timeout
-		c, err := a.Dial(client.Options{})
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-
-		ctx, cancel := a.WithTimeout(cmd.Context())
-		defer cancel()
-
-		w, err := c.Delete(ctx, args[0], key, &o)
+		w, err := cli.CallNode(cmd.Context(), a,
+			func(c *client.Client, ctx context.Context) (*client.WriteResult, error) {
+				return c.Delete(ctx, args[0], key, &o)
+			})
 		if err != nil {
 			return err
 		}

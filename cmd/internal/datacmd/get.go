@@ -1,6 +1,7 @@
 package datacmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -45,20 +46,14 @@ than R replicas responded, standard error shows a warning, and the JSON output h
 		}
 
 		o.Timeout = a.Timeout
-		c, err := a.Dial(client.Options{})
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-
-		ctx, cancel := a.WithTimeout(cmd.Context())
-		defer cancel()
-
-		p := valuePrinter{App: a, bucket: args[0], key: args[1], json: asJSON || a.Output == cli.OutputJSON}
-		v, err := c.Get(ctx, args[0], args[1], &o)
+		v, err := cli.CallNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Value, error) {
+			return c.Get(ctx, args[0], args[1], &o)
+		})
 		if siblings, ok := client.Siblings(err); ok {
 			v, err = siblings, nil
 		}
+
+		p := valuePrinter{App: a, bucket: args[0], key: args[1], json: asJSON || a.Output == cli.OutputJSON}
 		return p.print(v, err)
 	}
 

@@ -1,6 +1,7 @@
 package datacmd
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -70,16 +71,10 @@ If one fails, nothing is written and the exit code is 5.`,
 			return err
 		}
 
-		c, err := a.Dial(client.Options{})
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-
-		ctx, cancel := a.WithTimeout(cmd.Context())
-		defer cancel()
-
-		w, err := c.Put(ctx, args[0], args[1], data, &o)
+		w, err := cli.CallNode(cmd.Context(), a,
+			func(c *client.Client, ctx context.Context) (*client.WriteResult, error) {
+				return c.Put(ctx, args[0], args[1], data, &o)
+			})
 		if err != nil {
 			return err
 		}
