@@ -21,8 +21,6 @@ type Progress struct {
 	// BytesDone and BytesTotal are estimates of object bytes. BytesTotal grows as the owners report
 	// the sizes of their partitions.
 	BytesDone, BytesTotal int64
-	// Since is when the first partition became pending.
-	Since time.Time
 }
 
 // Progress returns the progress of the current bootstrap.
@@ -77,7 +75,6 @@ func (p *partitionProgress) setPlacement(hash uint64) {
 // is safe for concurrent use.
 type bootstrapTracker struct {
 	mu    sync.Mutex
-	since time.Time
 	parts map[uint32]*partitionProgress
 	// copied lists the partitions that await their handover, in the order in which they were
 	// copied.
@@ -92,11 +89,8 @@ func (t *bootstrapTracker) setPending(pending []int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	switch {
-	case len(pending) == 0: // The bootstrap has ended.
-		t.since, t.done, t.doneBytes = time.Time{}, 0, 0
-	case t.since.IsZero():
-		t.since = time.Now()
+	if len(pending) == 0 { // The bootstrap has ended.
+		t.done, t.doneBytes = 0, 0
 	}
 
 	remaining := make(map[uint32]*partitionProgress, len(pending))
@@ -197,7 +191,6 @@ func (t *bootstrapTracker) progress() Progress {
 		InSync:     t.done,
 		BytesDone:  t.doneBytes,
 		BytesTotal: t.doneBytes,
-		Since:      t.since,
 	}
 
 	for _, part := range t.parts {

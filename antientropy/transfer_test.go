@@ -366,8 +366,7 @@ func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 			if w.pending() == 0 {
 				break
 			}
-			if p.Partitions != targets || p.BytesDone < last.BytesDone ||
-				p.InSync < last.InSync || !p.Since.Equal(start) {
+			if p.Partitions != targets || p.BytesDone < last.BytesDone || p.InSync < last.InSync {
 				t.Fatalf("progress %+v after %+v", p, last)
 			}
 			last = p

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store/bucket"
 )
@@ -59,9 +59,7 @@ func (b bucketChanges) ChangeBuckets(
 	unresponsive := b.exchange(ctx, nil)
 	next, started, err := b.tryChange(ctx, change, unresponsive)
 	for shouldRetry(err) {
-		select {
-		case <-time.After(changeRetryDelay):
-		case <-ctx.Done():
+		if sleep.For(ctx, changeRetryDelay) != nil {
 			return nil, nil, err
 		}
 		next, started, err = b.tryChange(ctx, change, unresponsive)
@@ -170,9 +168,9 @@ func (b bucketChanges) exchange(ctx context.Context, skip []ring.NodeID) (missin
 		}
 	})
 
-	for _, m := range b.n.gossip.Load().Map().Members {
-		if _, ok := confirmed[m.ID]; !ok && m.State != state.Removed {
-			missing = append(missing, m.ID)
+	for _, id := range b.n.gossip.Load().Map().CurrentIDs() {
+		if _, ok := confirmed[id]; !ok {
+			missing = append(missing, id)
 		}
 	}
 

@@ -13,6 +13,7 @@ import (
 	"starling/gossip"
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -256,9 +257,7 @@ func (n *Node) resumeAbandoned(ctx context.Context) error {
 
 // awaitQuiet blocks until checkQuiet succeeds or ctx is done.
 func (n *Node) awaitQuiet(ctx context.Context, period time.Duration) error {
-	ticker := time.NewTicker(min(max(period/20, time.Millisecond), time.Second))
-	defer ticker.Stop()
-
+	interval := min(max(period/20, time.Millisecond), time.Second)
 	for {
 		err := n.checkQuiet(period)
 		if err == nil {
@@ -266,10 +265,8 @@ func (n *Node) awaitQuiet(ctx context.Context, period time.Duration) error {
 		}
 
 		n.setWaitReason(err)
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, interval) != nil {
 			return context.Cause(ctx)
-		case <-ticker.C:
 		}
 	}
 }

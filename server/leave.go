@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 	"starling/internal/words"
 )
 
@@ -97,17 +98,8 @@ func (n *Node) describeDownTargets() string {
 // leave waits until this node is in the Leaving state and has transferred all of its data. It then
 // stops the client-facing components with errLeft, after which Run calls depart.
 func (n *Node) leave(ctx context.Context, stopFrontend context.CancelCauseFunc) error {
-	ticker := time.NewTicker(leavePollInterval)
-	defer ticker.Stop()
-
 	var loggedAt time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
-
+	for range sleep.Ticks(ctx, leavePollInterval) {
 		if !n.isLeaving() {
 			continue
 		}
@@ -124,6 +116,8 @@ func (n *Node) leave(ctx context.Context, stopFrontend context.CancelCauseFunc) 
 			n.log.Info("leaving the cluster", "waits_for", blocker)
 		}
 	}
+
+	return nil
 }
 
 // depart performs the last steps of leaving the cluster, after the API has stopped and no new hints
@@ -198,18 +192,10 @@ func (n *Node) drain(ctx context.Context, blocker func() string) (remaining stri
 		<-ended
 	}()
 
-	ticker := time.NewTicker(leavePollInterval)
-	defer ticker.Stop()
-
 	for {
 		remaining = blocker()
-		if remaining == "" {
-			return ""
-		}
-		select {
-		case <-ctx.Done():
+		if remaining == "" || sleep.For(ctx, leavePollInterval) != nil {
 			return remaining
-		case <-ticker.C:
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"starling/client"
@@ -18,6 +19,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/certs"
 	"starling/internal/safefile"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/auth/registry"
@@ -129,13 +131,8 @@ func (n *Node) knownMap() state.Map {
 	return state.Map{}
 }
 
-func (n *Node) otherMembers() (ids []ring.NodeID) {
-	for _, m := range n.knownMap().Members {
-		if m.ID != n.id && m.State != state.Removed {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
+func (n *Node) otherMembers() []ring.NodeID {
+	return slices.DeleteFunc(n.knownMap().CurrentIDs(), func(id ring.NodeID) bool { return id == n.id })
 }
 
 // applyRegistry applies certificate revocations and gossip keys to the RPC and gossip ports. It
@@ -264,18 +261,13 @@ func (n *Node) watchCerts(ctx context.Context) error {
 // pollIfSecure calls check periodically until ctx is done. It returns immediately if security is
 // off.
 func (n *Node) pollIfSecure(ctx context.Context, check func()) error {
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
-
-	for n.certs != nil {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			check()
-		}
+	if n.certs == nil {
+		return nil
 	}
 
+	for range sleep.Ticks(ctx, watchInterval) {
+		check()
+	}
 	return nil
 }
 
@@ -349,10 +341,8 @@ func Recover(ctx context.Context, dataDir, user string) (token *admin.Token, don
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 			return token, true, nil
 		}
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, watchInterval/10) != nil {
 			return token, false, nil
-		case <-time.After(watchInterval / 10):
 		}
 	}
 }

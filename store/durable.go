@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"sync/atomic"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -233,15 +232,7 @@ func (e *engine) saveRows(b *pebble.Batch) {
 
 // syncLoop periodically syncs the log until ctx is done. It implements [Interval] durability.
 func (e *engine) syncLoop(ctx context.Context) {
-	tick := time.NewTicker(e.opts.SyncEvery)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range sleep.Ticks(ctx, e.opts.SyncEvery) {
 		if e.unsynced.Swap(false) {
 			e.syncLog()
 		}

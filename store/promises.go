@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/sleep"
 	"starling/store/internal/base"
 	"starling/store/internal/keys"
 	"starling/store/object"
@@ -100,15 +101,7 @@ func (t *promiseTracker) recordPromise(b *pebble.Batch, r *row, next object.Obje
 
 // listPromisesLoop calls listPromises periodically until ctx is done.
 func (t *promiseTracker) listPromisesLoop(ctx context.Context) {
-	tick := time.NewTicker(promiseListInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range sleep.Ticks(ctx, promiseListInterval) {
 		if t.engine.gate.enter() {
 			t.listPromises()
 			t.engine.gate.leave()

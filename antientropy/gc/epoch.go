@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/replica"
@@ -67,13 +68,8 @@ func (b *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 
 	// All members start their purge rounds at the same time. Wait briefly, so that one increment
 	// serves all their requests.
-	pause := time.NewTimer(max(time.Until(b.last.Add(b.interval)), b.interval/8))
-	defer pause.Stop()
-
-	select {
-	case <-pause.C:
-	case <-ctx.Done():
-		return BumpReply{}, ctx.Err()
+	if err := sleep.For(ctx, max(time.Until(b.last.Add(b.interval)), b.interval/8)); err != nil {
+		return BumpReply{}, err
 	}
 
 	// A new epoch interrupts every transfer, and a transfer that keeps restarting may never finish.

@@ -46,19 +46,12 @@ type Expirer struct {
 
 // Run periodically drops expired values until ctx is done.
 func (e *Expirer) Run(ctx context.Context) error {
-	tick := time.NewTicker(expireInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for range sleep.Ticks(ctx, expireInterval) {
 		if err := e.drop(ctx); err != nil && ctx.Err() == nil {
 			e.Logger.Warn("failed to drop expired values; will retry", "err", err)
 		}
 	}
+	return nil
 }
 
 func (e *Expirer) drop(ctx context.Context) error {

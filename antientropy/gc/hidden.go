@@ -31,24 +31,21 @@ const (
 func (c *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) error {
 	partitions := c.opts.Local.opts.Replica.View().Ring().Config().Partitions
 	interval := hiddenScanPeriod / time.Duration(partitions)
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
 
 	// The time of day selects the first partition, so that a restart does not start the scan over.
 	now := time.Now()
-	for i := int(now.Sub(now.Truncate(hiddenScanPeriod)) / interval); ; i++ {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	next := int(now.Sub(now.Truncate(hiddenScanPeriod)) / interval)
+	for range sleep.Ticks(ctx, interval) {
+		partition := uint32(next % partitions)
+		next++
 
-		partition := uint32(i % partitions)
 		if err := c.scanForHidden(ctx, partition, pressure); err != nil && ctx.Err() == nil {
 			c.opts.Logger.Warn("failed to erase the hidden values of deleted keys; will retry in a day",
 				"partition", partition, "err", err)
 		}
 	}
+
+	return nil
 }
 
 // scanForHidden erases the hidden values of one partition if this node leads it. It does nothing

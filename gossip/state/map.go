@@ -602,3 +602,13 @@ func (m Map) ringMembers() []ring.Member {
 
 	return members
 }
+
+// CurrentIDs returns the IDs of the members that have not been removed, in ascending order.
+func (m Map) CurrentIDs() (ids []ring.NodeID) {
+	for _, r := range m.Members {
+		if r.State != Removed {
+			ids = append(ids, r.ID)
+		}
+	}
+	return ids
+}

@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"starling/internal/sleep"
 )
 
 const (
@@ -39,17 +41,8 @@ func SizeHeadroom(ctx context.Context, cacheBytes func() int64) {
 	percent := defaultGCPercent
 	defer debug.SetGCPercent(debug.SetGCPercent(percent))
 
-	tick := time.NewTicker(headroomInterval)
-	defer tick.Stop()
-
 	var adjustedAfter uint64 // the number of collections at the last adjustment
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for range sleep.Ticks(ctx, headroomInterval) {
 		// Only a collection measures the live heap.
 		collections := countCollections()
 		if collections == adjustedAfter {

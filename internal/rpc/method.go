@@ -1,12 +1,14 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"starling/internal/certs"
 	"starling/internal/rpc/internal/wire"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -256,14 +258,7 @@ func WithDelay(handlers []Handler, delay time.Duration) []Handler {
 	for i, h := range handlers {
 		delayed[i] = Handler{h.Endpoint, func(ctx context.Context, payload []byte, reply *wire.Buffer) error {
 			err := h.serve(ctx, payload, reply)
-			timer := time.NewTimer(delay)
-			defer timer.Stop()
-			select {
-			case <-timer.C:
-				return err
-			case <-ctx.Done():
-				return ctx.Err()
-			}
+			return cmp.Or(sleep.For(ctx, delay), err)
 		}, h.local}
 	}
 

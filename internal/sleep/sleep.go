@@ -26,6 +26,26 @@ func OrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 	return ctx.Err()
 }
 
+// Ticks yields once in every period until ctx is done. Like a [time.Ticker], it first waits for one
+// period, and drops ticks while the loop's body is slow.
+func Ticks(ctx context.Context, period time.Duration) func(yield func() bool) {
+	return func(yield func() bool) {
+		ticker := time.NewTicker(period)
+		defer ticker.Stop()
+
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+			}
+			if !yield() {
+				return
+			}
+		}
+	}
+}
+
 // Wake signals the goroutine that receives from c, and never blocks. c must have a buffer of size
 // 1, so that a signal is kept while the receiver is busy. Further signals are merged with that
 // signal.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/server/auth/registry"
 	"starling/store/version"
@@ -301,10 +302,8 @@ func (g *Guard) Open(ctx context.Context, newcomer bool) error {
 			break
 		}
 
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, pullInterval/4) != nil {
 			return context.Cause(ctx)
-		case <-time.After(pullInterval / 4):
 		}
 	}
 
@@ -328,15 +327,9 @@ func (g *Guard) Run(ctx context.Context) error {
 	defer g.cleanUp()
 	defer pulls.Wait()
 
-	tick := time.NewTicker(pullInterval)
-	defer tick.Stop()
-
-	for round := 1; ; round++ {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	round := 0
+	for range sleep.Ticks(ctx, pullInterval) {
+		round++
 
 		// Pull in the background, so that a hung member does not delay later rounds. Each pull ends
 		// within callTimeout.
@@ -347,6 +340,8 @@ func (g *Guard) Run(ctx context.Context) error {
 			g.cleanUp()
 		}
 	}
+
+	return nil
 }
 
 // pullTargets returns up to two members to pull from in the given round.

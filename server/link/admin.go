@@ -543,11 +543,4 @@ func (s *Service) offerOf(r bucket.Record, urls []string) (offer, error) {
 }
 
 // countMembers returns the value of [offer.Members].
-func countMembers(m state.Map) (n uint8) {
-	for i := range m.Members {
-		if m.Members[i].State != state.Removed && n < bucket.MaxLinkShards {
-			n++
-		}
-	}
-	return n
-}
+func countMembers(m state.Map) uint8 { return uint8(min(len(m.CurrentIDs()), bucket.MaxLinkShards)) }

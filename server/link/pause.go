@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"starling/client/admin"
-	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/ring"
@@ -53,13 +52,7 @@ func (s *Service) awaitAllStopped(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 
-	var members []ring.NodeID
-	for _, m := range s.opts.Cluster.Map().Members {
-		if m.State != state.Removed {
-			members = append(members, m.ID)
-		}
-	}
-
+	members := s.opts.Cluster.Map().CurrentIDs()
 	_, pending := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
 		if id == s.opts.Replica.Self() {
 			return s.awaitStopped(ctx, name)

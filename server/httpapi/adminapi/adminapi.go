@@ -90,7 +90,7 @@ func New(o Options, g *gate.Gate, router *chi.Mux, document []byte) *API {
 		o.Gatherer = prometheus.NewRegistry()
 	}
 
-	s := &API{
+	api := &API{
 		opts:         o,
 		node:         &g.Node,
 		gate:         g,
@@ -100,8 +100,8 @@ func New(o Options, g *gate.Gate, router *chi.Mux, document []byte) *API {
 		fanOuts:      make(chan struct{}, maxFanOuts),
 		explanations: make(chan struct{}, maxFanOuts),
 	}
-	s.routes()
-	return s
+	api.routes()
+	return api
 }
 
 func (api *API) routes() {
@@ -223,6 +223,13 @@ func (api *API) wrap(rule accessRule, h Handler, check func(query string) *probl
 	}
 }
 
+// respondAccepted is like [wire.RespondNoStore] for work that continues in the background.
+func respondAccepted(w http.ResponseWriter, doc any) *problem.Problem {
+	w.Header()["Cache-Control"] = wire.NoStore
+	wire.WriteJSON(w, http.StatusAccepted, doc)
+	return nil
+}
+
 // reject responds with p. It closes the connection of a chunked request. To keep that connection
 // open, net/http would read up to 256 KiB of the body before it sends the response. Since Go 1.27
 // it then closes the body, and drain could not read the rest.
@@ -301,6 +308,22 @@ const (
 // acquireFanOut acquires one of the maxFanOuts slots. On success, the caller must call done to
 // release it.
 func (api *API) acquireFanOut() (done func(), p *problem.Problem) { return api.acquire(api.fanOuts) }
+
+// beginFanOut is like acquireFanOut, but first checks that this node is ready.
+func (api *API) beginFanOut() (done func(), p *problem.Problem) {
+	if p := api.checkReady(); p != nil {
+		return nil, p
+	}
+	return api.acquireFanOut()
+}
+
+// checkReady returns a problem if this node has no ring yet.
+func (api *API) checkReady() *problem.Problem {
+	if api.node.Cluster.View() == nil {
+		return api.gate.NotReady(op.Admin)
+	}
+	return nil
+}
 
 func (api *API) acquire(slots chan struct{}) (done func(), p *problem.Problem) {
 	select {

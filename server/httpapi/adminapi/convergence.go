@@ -316,7 +316,7 @@ func (t *convergenceTable) purgeBlockers() []purge.Blocker {
 }
 
 func (api *API) getRepair(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	done, p := api.beginRepairRequest()
+	done, p := api.beginFanOut()
 	if p != nil {
 		return p
 	}
@@ -327,8 +327,7 @@ func (api *API) getRepair(w http.ResponseWriter, r *http.Request) *problem.Probl
 
 	statuses := api.opts.Convergence.RepairStatuses(ctx)
 	m := api.node.Cluster.Map()
-	api.writeRepair(w, http.StatusOK, repairStatus(statuses, m, currentMembers(m)))
-	return nil
+	return wire.RespondNoStore(w, api.repairStatus(statuses, m, m.CurrentIDs()))
 }
 
 // startRepair starts comparing the replica pairs selected by the query. The repair runs on all
@@ -340,7 +339,7 @@ func (api *API) startRepair(w http.ResponseWriter, r *http.Request) *problem.Pro
 		return p
 	}
 
-	done, p := api.beginRepairRequest()
+	done, p := api.beginFanOut()
 	if p != nil {
 		return p
 	}
@@ -362,22 +361,12 @@ func (api *API) startRepair(w http.ResponseWriter, r *http.Request) *problem.Pro
 	}
 
 	api.recordAction(r, "started a repair")
-	wanted := currentMembers(m)
+	wanted := m.CurrentIDs()
 	if local {
 		wanted = []ring.NodeID{api.node.Self}
 	}
 
-	api.writeRepair(w, http.StatusAccepted, repairStatus(statuses, m, wanted))
-	return nil
-}
-
-// beginRepairRequest checks that repairs are available and acquires a fan-out slot. The caller must
-// call done to release the slot.
-func (api *API) beginRepairRequest() (done func(), p *problem.Problem) {
-	if api.node.Cluster.View() == nil {
-		return nil, api.gate.NotReady(op.Admin)
-	}
-	return api.acquireFanOut()
+	return respondAccepted(w, api.repairStatus(statuses, m, wanted))
 }
 
 // repairRequest parses the query of a repair. An empty query selects all pairs.
@@ -416,23 +405,12 @@ func repairRequest(m state.Map, query map[string][]string) (antientropy.RepairRe
 	return req, nil
 }
 
-// currentMembers returns the IDs of all members that have not been removed.
-func currentMembers(m state.Map) []ring.NodeID {
-	var wanted []ring.NodeID
-	for _, mem := range m.Members {
-		if mem.State != state.Removed {
-			wanted = append(wanted, mem.ID)
-		}
-	}
-	return wanted
-}
-
 // repairStatus combines the statuses of the wanted members, sorted by name. Members without a
 // status are listed as unreachable.
-func repairStatus(
+func (api *API) repairStatus(
 	statuses map[ring.NodeID]antientropy.RepairStatus, m state.Map, wanted []ring.NodeID,
 ) *admin.RepairStatus {
-	doc := &admin.RepairStatus{Members: []admin.MemberRepair{}, Unreachable: []string{}}
+	doc := &admin.RepairStatus{Node: api.node.Name, Members: []admin.MemberRepair{}, Unreachable: []string{}}
 	for _, id := range wanted {
 		status, ok := statuses[id]
 		if !ok {
@@ -474,12 +452,6 @@ func newMemberRepair(status *antientropy.RepairStatus, m state.Map) admin.Member
 
 	slices.Sort(d.Unreachable)
 	return d
-}
-
-func (api *API) writeRepair(w http.ResponseWriter, status int, doc *admin.RepairStatus) {
-	doc.Node = api.node.Name
-	w.Header()["Cache-Control"] = wire.NoStore
-	wire.WriteJSON(w, status, doc)
 }
 
 // Convergence reports whether replicas are in sync, and starts repairs.

@@ -383,13 +383,10 @@ func (api *API) dropBucket(w http.ResponseWriter, r *http.Request) *problem.Prob
 // bucketToChange checks that the request can modify a bucket, and returns the bucket's name.
 func (api *API) bucketToChange(r *http.Request) (string, *problem.Problem) {
 	name, p := wire.ParseBucketPath(r.URL, "/v1/buckets/", "")
-	switch {
-	case p != nil:
+	if p != nil {
 		return "", p
-	case api.node.Cluster.View() == nil:
-		return "", api.gate.NotReady(op.Admin)
 	}
-	return name, nil
+	return name, api.checkReady()
 }
 
 var errChangeRefused = errors.New("httpapi: the change of the bucket was refused")

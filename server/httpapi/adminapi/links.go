@@ -51,20 +51,8 @@ func (api *API) linkRoutes() {
 	api.router.Post(gate.PeerRoute, api.servePeer)
 }
 
-// checkCanManageLinks returns a problem if this node cannot manage links now.
-func (api *API) checkCanManageLinks() *problem.Problem {
-	if api.node.Cluster.View() == nil {
-		return api.gate.NotReady(op.Admin)
-	}
-	return nil
-}
-
 func (api *API) getLinks(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if p := api.checkCanManageLinks(); p != nil {
-		return p
-	}
-
-	done, p := api.acquireFanOut()
+	done, p := api.beginFanOut()
 	if p != nil {
 		return p
 	}
@@ -86,7 +74,7 @@ func (api *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Prob
 	var cursor string
 	name, p := wire.ParseBucketPath(r.URL, "/v1/links/", "/verify")
 	if p == nil {
-		p = api.checkCanManageLinks()
+		p = api.checkReady()
 	}
 	if p == nil {
 		p = api.readLinkFields(w, r, map[string]any{"cursor": &cursor})
@@ -132,7 +120,7 @@ func (api *API) changeLink(suffix, verb string, change linkChange) Handler {
 	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
 		name, p := wire.ParseBucketPath(r.URL, "/v1/links/", suffix)
 		if p == nil {
-			p = api.checkCanManageLinks()
+			p = api.checkReady()
 		}
 		if p == nil { // A slow body must not hold a slot for a fan-out.
 			p = prefetchBody(r, maxLinkFieldsBytes)

@@ -16,7 +16,6 @@ import (
 	"starling/gossip/topology"
 	"starling/internal/words"
 	"starling/ring"
-	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
 )
@@ -32,7 +31,7 @@ const (
 // changeMembers returns the handler for a leave, remove or replace request.
 func (api *API) changeMembers(kind ChangeKind) Handler {
 	return func(w http.ResponseWriter, r *http.Request) *problem.Problem {
-		if p := api.checkTopologyAvailable(); p != nil {
+		if p := api.checkReady(); p != nil {
 			return p
 		}
 
@@ -59,15 +58,13 @@ func (api *API) changeMembers(kind ChangeKind) Handler {
 		api.recordAction(r, "%s", req.describe(m))
 		m = api.node.Cluster.Map()
 		mem, _ := m.Member(req.Nodes[0]) // Member records are never deleted.
-		w.Header()["Cache-Control"] = wire.NoStore
 
 		doc := admin.Change{Node: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Plan: *plan}
 		if len(req.Nodes) > 1 {
 			doc.Nodes = nodeNames(m, req.Nodes)
 		}
 
-		wire.WriteJSON(w, http.StatusAccepted, doc)
-		return nil
+		return respondAccepted(w, doc)
 	}
 }
 
@@ -86,14 +83,6 @@ func (req ChangeRequest) describe(m state.Map) (text string) {
 		text += " by force"
 	}
 	return text
-}
-
-// checkTopologyAvailable returns a problem if this node cannot serve membership requests.
-func (api *API) checkTopologyAvailable() *problem.Problem {
-	if api.node.Cluster.View() == nil {
-		return api.gate.NotReady(op.Admin)
-	}
-	return nil
 }
 
 // changeRequest parses the body of a membership change. For a leave, the member defaults to this
@@ -294,7 +283,7 @@ func preconditionProblem(precondition *PreconditionError, m state.Map) *problem.
 var planParams = []string{"leave", "remove", "join", "replace", "weight", "zone"}
 
 func (api *API) getPlan(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if p := api.checkTopologyAvailable(); p != nil {
+	if p := api.checkReady(); p != nil {
 		return p
 	}
 
@@ -548,7 +537,7 @@ func (api *API) membersToStop(m state.Map, query map[string][]string) (ids []rin
 }
 
 func (api *API) getSafety(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if p := api.checkTopologyAvailable(); p != nil {
+	if p := api.checkReady(); p != nil {
 		return p
 	}
 
@@ -574,13 +563,10 @@ func (api *API) getSafety(w http.ResponseWriter, r *http.Request) *problem.Probl
 	}
 
 	doc := admin.Safety{
+		Nodes:    nodeNames(m, ids),
 		Safe:     safety.Safe,
 		Reasons:  []admin.SafetyReason{},
 		Findings: append([]admin.Finding{}, api.bucketNamesFor(r).nameInFindings(findings)...),
-	}
-
-	for _, id := range ids {
-		doc.Nodes = append(doc.Nodes, problem.NodeName(m, id))
 	}
 
 	for _, r := range safety.Reasons {
@@ -648,11 +634,7 @@ type PreconditionError struct {
 func (e *PreconditionError) Error() string { return "precondition not met: " + e.Reason }
 
 func (api *API) acceptLoss(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if api.node.Cluster.View() == nil {
-		return api.gate.NotReady(op.Admin)
-	}
-
-	done, p := api.acquireFanOut()
+	done, p := api.beginFanOut()
 	if p != nil {
 		return p
 	}

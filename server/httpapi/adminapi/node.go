@@ -19,6 +19,7 @@ import (
 	"starling/client/admin"
 	"starling/coordinator/hint"
 	"starling/gossip/state"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/server/httpapi/internal/op"
@@ -222,9 +223,7 @@ func (api *API) replayHints(w http.ResponseWriter, r *http.Request) *problem.Pro
 		return api.problemOf(err)
 	}
 
-	w.Header()["Cache-Control"] = wire.NoStore
-	wire.WriteJSON(w, http.StatusAccepted, admin.ReplayDocument{Pending: pending})
-	return nil
+	return respondAccepted(w, admin.ReplayDocument{Pending: pending})
 }
 
 // hintTarget resolves the target parameter, which is the name or ID of a member or of another node
@@ -367,14 +366,7 @@ func (api *API) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Duratio
 			"A CPU profile is already being recorded on this node.")
 	}
 
-	t := time.NewTimer(d)
-	defer t.Stop()
-
-	select {
-	case <-t.C:
-	case <-r.Context().Done():
-	}
-
+	_ = sleep.For(r.Context(), d) // The profile must be stopped in either case.
 	pprof.StopCPUProfile()
 	wire.WriteBody(w, http.StatusOK, profileType(0), b.Bytes())
 	return nil

@@ -9,7 +9,6 @@ import (
 
 	"starling/client/admin"
 	"starling/ring"
-	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
 )
@@ -38,11 +37,7 @@ type ScrubStatus struct {
 // scrub responds with the scrub status of all members. For a POST request, it first starts a scrub
 // on each member.
 func (api *API) scrub(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	if api.node.Cluster.View() == nil {
-		return api.gate.NotReady(op.Admin)
-	}
-
-	done, p := api.acquireFanOut()
+	done, p := api.beginFanOut()
 	if p != nil {
 		return p
 	}
@@ -55,7 +50,7 @@ func (api *API) scrub(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	statuses := api.opts.Scrubs.Scrub(ctx, start)
 	m := api.node.Cluster.Map()
 	doc := &admin.ScrubStatus{Node: api.node.Name, Members: []admin.MemberScrub{}, Unreachable: []string{}}
-	for _, id := range currentMembers(m) {
+	for _, id := range m.CurrentIDs() {
 		st, ok := statuses[id]
 		if !ok {
 			doc.Unreachable = append(doc.Unreachable, problem.NodeName(m, id))
@@ -87,7 +82,5 @@ func (api *API) scrub(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	}
 
 	api.recordAction(r, "started a scrub")
-	w.Header()["Cache-Control"] = wire.NoStore
-	wire.WriteJSON(w, http.StatusAccepted, doc)
-	return nil
+	return respondAccepted(w, doc)
 }

@@ -38,7 +38,7 @@ func (api *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem 
 
 	doc := admin.Top{
 		Seconds:            int(result.Span / time.Second),
-		Missing:            []string{},
+		Missing:            nodeNames(api.node.Cluster.Map(), result.Missing),
 		Total:              topRow(&result.Total, result.Total.Load),
 		KeyMargin:          result.Rankings[top.Keys].MaxError,
 		PartitionKeyMargin: result.Rankings[top.PartitionKeys].MaxError,
@@ -63,9 +63,6 @@ func (api *API) getTop(w http.ResponseWriter, r *http.Request) *problem.Problem 
 	doc.Keys = rows(top.Keys, setKey)
 	doc.PartitionKeys = rows(top.PartitionKeys, setKey)
 
-	for _, id := range result.Missing {
-		doc.Missing = append(doc.Missing, problem.NodeName(api.node.Cluster.Map(), id))
-	}
 	slices.Sort(doc.Missing)
 
 	return wire.RespondNoStore(w, doc)
@@ -80,7 +77,7 @@ func topRow(s *top.Stats, totalLoad uint64) admin.TopRow {
 		Slow:        s.Slow,
 		BytesIn:     s.BytesIn,
 		BytesOut:    s.BytesOut,
-		P50MS:       float64(s.Quantile(0.5).Microseconds()) / 1000,
-		P99MS:       float64(s.Quantile(0.99).Microseconds()) / 1000,
+		P50MS:       milliseconds(s.Quantile(0.5)),
+		P99MS:       milliseconds(s.Quantile(0.99)),
 	}
 }

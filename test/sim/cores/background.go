@@ -15,7 +15,7 @@ import (
 func (n *node) tick() {
 	n.after(n.w.randomDuration(time.Second), func() {
 		n.tick()
-		members := n.memberIDs()
+		members := n.cluster.CurrentIDs()
 		n.gossip(members[n.w.rng.IntN(len(members))], ignoreResult)
 		n.deliverHints()
 		n.announceBootstrap()
@@ -32,15 +32,6 @@ func (n *node) tick() {
 		}
 		n.finishLeaving()
 	})
-}
-
-func (n *node) memberIDs() (ids []ring.NodeID) {
-	for _, r := range n.cluster.Members {
-		if r.State != state.Removed {
-			ids = append(ids, r.ID)
-		}
-	}
-	return ids
 }
 
 // announceBootstrap announces and withdraws partitions at random, because safety must not depend on
@@ -215,7 +206,7 @@ func (n *node) isPurgeable(o object.Object) bool {
 func hash(k *key, o object.Object) uint64 { return o.Hash(k.ref.Bucket, k.ref.Key) }
 
 func (n *node) purgeView() purge.View {
-	return purge.View{Epoch: n.view.Epoch(), Members: n.memberIDs(), Place: n.view.LookupPlacement}
+	return purge.View{Epoch: n.view.Epoch(), Members: n.cluster.CurrentIDs(), Place: n.view.LookupPlacement}
 }
 
 // purge runs a purge round for all partitions that the node owns. Other nodes may be purging the
@@ -274,7 +265,7 @@ func (n *node) runPurgeRound(r *purge.Round) {
 		switch a.Step {
 		case purge.Bumping:
 			n.change(n.id, func(self *state.Member) { self.Epoch = max(a.Epoch, n.cluster.Epoch()) + 1 })
-			members := n.memberIDs()
+			members := n.cluster.CurrentIDs()
 			fanOut(members, n.gossip, func(notified int) {
 				report(notified == len(members), func() { r.Bumped(n.purgeView()) })
 			})

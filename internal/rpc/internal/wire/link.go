@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/internal/certs"
+	"starling/internal/sleep"
 )
 
 // link holds the state common to the client and server ends of a connection: the socket, the
@@ -124,12 +125,7 @@ func (l *link) sampleActivity() activity {
 }
 
 // wakeKeepalive switches keepalive to busy mode, in which it checks the peer more often.
-func (l *link) wakeKeepalive() {
-	select {
-	case l.wake <- struct{}{}:
-	default: // a wakeup is already pending
-	}
-}
+func (l *link) wakeKeepalive() { sleep.Wake(l.wake) }
 
 // dial performs the client side of the preface exchange and stores the negotiated version in the
 // link. callee is the node that the client expects to reach. The exchange is aborted when ctx is

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
+	"starling/internal/sleep"
 	"starling/internal/workers"
 )
 
@@ -104,10 +107,8 @@ func (s *Server) accept(ctx context.Context, ln net.Listener) error {
 		}
 
 		s.opts.Logger.Warn("rpc: failed to accept connection", "err", err)
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, pause) != nil {
 			return err
-		case <-time.After(pause):
 		}
 	}
 }
@@ -167,11 +168,7 @@ func (s *Server) drain() {
 func (s *Server) openConns() []*serverConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	conns := make([]*serverConn, 0, len(s.conns))
-	for c := range s.conns {
-		conns = append(conns, c)
-	}
-	return conns
+	return slices.Collect(maps.Keys(s.conns))
 }
 
 // admit returns an error if a peer from the given cluster may not call method. Either node may have

@@ -77,19 +77,8 @@ func parseBucket(raw string) (string, *problem.Problem) {
 	return bucket, nil
 }
 
-// ValidBucket reports whether b is a valid name for a bucket or a trace.
-func ValidBucket(b string) bool {
-	for i := range len(b) {
-		c := b[i]
-		switch {
-		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '.', c == '_', c == '-':
-		default:
-			return false
-		}
-	}
-
-	return b != "" && len(b) <= client.MaxBucketBytes
-}
+// ValidBucket reports whether name is a valid name for a bucket or a trace.
+func ValidBucket(name string) bool { return bucket.ValidName(name) }
 
 // RawPath returns the path as the client sent it, without decoding.
 func RawPath(u *url.URL) string {
