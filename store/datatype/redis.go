@@ -17,8 +17,9 @@ import (
 //
 //   - If R + W > N, a write is ordered after every write that was acknowledged before it began,
 //     regardless of clock skew.
-//   - While the nodes agree on which owners are up, the key's lock serializes all its writes. No
-//     two INCRs return the same count, and only one GETDEL returns a value.
+//   - While the nodes agree on the key's first live owner, its lock serializes all the key's
+//     writes. No two INCRs return the same count, and only one GETDEL returns a value. The nodes
+//     can disagree during a fault, and also during a handover.
 //   - An owner that cannot reach a quorum fails at the read, before it stores anything. Otherwise a
 //     failed SET would remain on the isolated node. When the network partition healed, it would
 //     erase the increments that the majority had acknowledged in the meantime.
