@@ -25,6 +25,9 @@ type AddOptions struct {
 	Timeout time.Duration
 	// TTL, if not zero, makes the counter expire this long after the increment.
 	TTL time.Duration
+	// InitialTTL and IfMatch are as in [PatchOptions].
+	InitialTTL time.Duration
+	IfMatch    string
 	// IdempotencyKey identifies the increment. Two increments with the same key and delta are
 	// counted once, provided that the second ends within 30 minutes of the start of the first. If
 	// it is empty, the client generates a random key and uses it for all attempts of this call.
@@ -71,6 +74,9 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 
 	timeout, until := c.addTimeouts(o.Timeout)
 	if err := k.setParams(o.Consistency.forWrite(), timeout, o.TTL); err != nil {
+		return nil, err
+	}
+	if err := k.setGuards(o.IfMatch, o.InitialTTL); err != nil {
 		return nil, err
 	}
 

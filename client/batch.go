@@ -44,6 +44,10 @@ type Op struct {
 	ContentType string
 	Meta        map[string]string
 	TTL         time.Duration
+	// InitialTTL applies to an add and a patch; see [PatchOptions].
+	InitialTTL time.Duration
+	// IfMatch and IfNoneMatch make a write conditional; see [PutOptions].
+	IfMatch, IfNoneMatch string
 	// Context is the causal context that a write supersedes, or that the result of a get must
 	// include.
 	Context string
@@ -235,17 +239,20 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 		return fmt.Errorf("%w: unknown operation kind %q", ErrInvalid, op.Kind)
 	case hasValue && op.Kind != OpPut, op.IdempotencyKey != "" && op.Kind == OpGet,
 		op.TTL != 0 && op.Kind != OpPut && !isAdd && !isPatch, op.Delta != 0 && !isAdd,
-		op.Bounds != Bounds{} && !isAdd, op.Context != "" && isAdd:
+		op.Bounds != Bounds{} && !isAdd, op.Context != "" && isAdd, op.InitialTTL != 0 && !isAdd && !isPatch,
+		op.IfMatch+op.IfNoneMatch != "" && op.Kind == OpGet:
 		return fmt.Errorf("%w: %s operation sets fields that do not apply to it", ErrInvalid, op.Kind)
 	case isPatch && !json.Valid(op.Data):
 		return fmt.Errorf("%w: the Data of a patch is not valid JSON", ErrInvalid)
-	case op.TTL < 0:
-		return fmt.Errorf("%w: TTL must not be negative", ErrInvalid)
+	case op.TTL < 0, op.InitialTTL < 0:
+		return fmt.Errorf("%w: TTL and InitialTTL must not be negative", ErrInvalid)
 	}
 
 	*d = OpDocument{
 		Op:             op.Kind,
 		Context:        orNull(op.Context),
+		IfMatch:        orNull(op.IfMatch),
+		IfNoneMatch:    orNull(op.IfNoneMatch),
 		ContentType:    orNull(op.ContentType),
 		Meta:           op.Meta,
 		IdempotencyKey: orNull(op.IdempotencyKey),
@@ -263,6 +270,9 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 
 	if op.TTL > 0 {
 		d.TTL = orNull(op.TTL.String())
+	}
+	if op.InitialTTL > 0 {
+		d.InitialTTL = orNull(op.InitialTTL.String())
 	}
 	if op.Kind != OpGet && op.IdempotencyKey == "" {
 		d.IdempotencyKey = orNull(newIdempotencyKey())
@@ -405,6 +415,10 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 		}
 
 		b.maybeApplied[i] = b.maybeApplied[i] || isUnknown || op.Kind != OpGet && a.repeated
+		if errors.Is(p, ErrConditionFailed) { // This proves that the earlier attempts were not applied either.
+			b.maybeApplied[i] = false
+		}
+
 		res.Err = &Error{
 			Op:           string(op.Kind),
 			Bucket:       b.bucket,

@@ -281,6 +281,20 @@ func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 	return nil
 }
 
+// setGuards sets the options of an increment or a patch that depend on whether the key exists. It
+// must follow [call.setParams].
+func (k *call) setGuards(ifMatch string, initialTTL time.Duration) error {
+	if initialTTL < 0 {
+		return fmt.Errorf("%w: InitialTTL must not be negative", ErrInvalid)
+	}
+
+	if initialTTL > 0 {
+		k.addParam("initial_ttl=" + url.QueryEscape(initialTTL.String()))
+	}
+	k.setHeader("If-Match", ifMatch)
+	return nil
+}
+
 // addParam appends an escaped name=value pair to the query string.
 func (k *call) addParam(pair string) { k.query = strings.TrimPrefix(k.query+"&"+pair, "&") }
 

@@ -177,6 +177,7 @@ func isExpressible(k *call) bool {
 		case value != strings.TrimSpace(value) || !utf8.ValidString(value):
 			return false
 		case name == "Accept" && value == acceptSiblings, name == "Prefer" && value == "return=minimal":
+		case name == "If-Match" && value == "*": // The writes of a lease name an ETag, and must not wait.
 		case name != "Content-Type" && name != "Idempotency-Key" && name != headerContext:
 			return false
 		}
@@ -197,6 +198,7 @@ func encodeOperation(k *call, params []string) []byte {
 
 	doc := OpDocument{Op: OpKind(k.op), Context: optional(headerContext), IdempotencyKey: optional("Idempotency-Key")}
 	doc.Key, doc.KeyBase64 = textOrBase64([]byte(k.key))
+	doc.IfMatch = optional("If-Match")
 	if k.method == http.MethodPut {
 		doc.Value, doc.ValueBase64 = textOrBase64(k.body)
 		doc.ContentType = optional("Content-Type")
@@ -205,9 +207,12 @@ func encodeOperation(k *call, params []string) []byte {
 	for _, pair := range params {
 		name, escaped, _ := strings.Cut(pair, "=")
 		value, _ := url.QueryUnescape(escaped) // The client has escaped it.
-		if name == "ttl" {
+		switch name {
+		case "ttl":
 			doc.TTL = &value
-		} else {
+		case "initial_ttl":
+			doc.InitialTTL = &value
+		default:
 			doc.ExpiresAt = &value
 		}
 	}

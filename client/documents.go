@@ -134,8 +134,11 @@ type OpDocument struct {
 	ContentType    *string           `json:"content_type,omitempty"`
 	Meta           map[string]string `json:"meta,omitempty"`
 	TTL            *string           `json:"ttl,omitempty"` // In Go duration syntax, such as "1h30m".
+	InitialTTL     *string           `json:"initial_ttl,omitempty"`
 	ExpiresAt      *string           `json:"expires_at,omitempty"`
 	Context        *string           `json:"context,omitempty"`
+	IfMatch        *string           `json:"if_match,omitempty"`
+	IfNoneMatch    *string           `json:"if_none_match,omitempty"`
 	IdempotencyKey *string           `json:"idempotency_key,omitempty"`
 	Delta          *int64            `json:"delta,omitempty"`
 	Min            *int64            `json:"min,omitempty"`

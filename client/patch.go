@@ -137,9 +137,15 @@ type PatchOptions struct {
 	// Context, if set, limits removals to what the read that returned it has seen. Otherwise they
 	// apply to what a read quorum holds.
 	Context string
-	// TTL, if not zero, makes the map expire this long after the patch. Otherwise the bucket's
-	// default applies, and without a default the map keeps an expiry that a client has set.
+	// TTL, if not zero, makes the map expire this long after the patch. Otherwise the map keeps
+	// an expiry that a client has set, and only other maps get the bucket's default.
 	TTL time.Duration
+	// InitialTTL replaces TTL in a linearizable bucket. It applies only if the call creates the
+	// key. An existing key keeps its expiry.
+	InitialTTL time.Duration
+	// IfMatch requires that a key in a linearizable bucket has this ETag. With "*", the key must
+	// exist. Otherwise the call changes nothing, and fails with [ErrConditionFailed].
+	IfMatch string
 	// IdempotencyKey identifies the patch. Patches with the same key count once within 30 minutes,
 	// and must be identical. If it is empty, the client generates a key for this call.
 	IdempotencyKey string
@@ -201,6 +207,9 @@ func (c *Client) PatchJSON(
 
 	timeout, until := c.addTimeouts(o.Timeout)
 	if err := k.setParams(o.Consistency, timeout, o.TTL); err != nil {
+		return nil, err
+	}
+	if err := k.setGuards(o.IfMatch, o.InitialTTL); err != nil {
 		return nil, err
 	}
 

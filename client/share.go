@@ -124,9 +124,10 @@ func splitQuery(query string) (shared string, own []string) {
 
 	var others []string
 	for pair := range strings.SplitSeq(query, "&") {
-		if strings.HasPrefix(pair, "ttl=") || strings.HasPrefix(pair, "expires_at=") {
+		switch name, _, _ := strings.Cut(pair, "="); name {
+		case "ttl", "initial_ttl", "expires_at":
 			own = append(own, pair)
-		} else {
+		default:
 			others = append(others, pair)
 		}
 	}

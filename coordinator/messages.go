@@ -243,7 +243,7 @@ func (q *ForwardRequest) write() Write {
 			Minimal:         q.Minimal,
 		}
 	case q.Add:
-		w.Op = &datatype.Add{Delta: q.Delta, ExpiresMS: q.Sibling.ExpiresMS}
+		w.Op = &datatype.Add{Delta: q.Delta, ExpiresMS: q.Sibling.ExpiresMS, IsExpiryDefault: q.Sibling.IsExpiryDefault}
 	default:
 		w.Op = datatype.Store(q.Sibling)
 	}

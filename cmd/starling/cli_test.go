@@ -207,6 +207,8 @@ func TestExitCodes(t *testing.T) {
 		{"add b k 1.5", nil, 2, "DELTA 1.5: must be an integer"},
 		{"add b k 9223372036854775808", nil, 2, "64 bits"},
 		{"add b k 1 --ttl 0s", nil, 2, "must be positive"},
+		{"add b k 1 --initial-ttl 0s", nil, 2, "must be positive"},
+		{"patch b k {} --ttl 1s --initial-ttl 1s", nil, 2, "cannot be used together"},
 		{"add b k -x", nil, 2, "-x"},
 		{"put b k -5", nil, 0, ""},
 		{"put b k", nil, 2, "VALUE|-|@FILE is missing"},

@@ -390,12 +390,18 @@ func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordina
 		return
 	}
 
+	// Without the field ttl, the key may have kept an expiry that this node does not know.
+	var expiresMS int64
+	if o.write.expiry.ttl != 0 {
+		expiresMS = o.request.Put.Sibling().ExpiresMS
+	}
+
 	o.bytesOut = len(value)
 	a.Status = http.StatusOK
 	a.SiblingDocument = new(newSiblingDoc(&object.Sibling{
 		Dot:         res.Dot,
 		ModifiedMS:  res.ModifiedMS,
-		ExpiresMS:   o.request.Put.Sibling().ExpiresMS,
+		ExpiresMS:   expiresMS,
 		ContentType: o.write.resultType(),
 		Value:       value,
 	}))
@@ -430,7 +436,7 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 
 	o.op = known
 	if o.op == op.Add {
-		if name := findNullBound(raw); name != "" {
+		if name := findNullField(raw, "min", "max"); name != "" {
 			return withField(name, badOperation("The "+name+" is null. Omit it if there is no bound."))
 		}
 	}
@@ -453,6 +459,10 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 
 	if o.op == op.Get {
 		return b.parseGet(o)
+	}
+
+	if p = b.parseCondition(&o.keyOp, &doc, raw); p != nil {
+		return p
 	}
 
 	o.write.keyOp = &o.keyOp
@@ -505,7 +515,7 @@ func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem.Problem
 	if w.idempotencyKey, p = doc.idempotency(); p != nil {
 		return p
 	}
-	if w.expiry, p = doc.expiryRequest(); p != nil {
+	if w.expiry, p = doc.expiryRequest(b.q.record.Properties.Mode); p != nil {
 		return p
 	}
 
@@ -578,7 +588,7 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (p *problem.P
 	return nil
 }
 
-func (d *opDocument) expiryRequest() (expiryRequest, *problem.Problem) {
+func (d *opDocument) expiryRequest(mode datatype.Mode) (expiryRequest, *problem.Problem) {
 	invalid := func(name, value string, err error) *problem.Problem {
 		return withField(name, badOperation(fmt.Sprintf("Invalid %s=%q: %s.", name, problem.Truncate(value), err)))
 	}
@@ -587,6 +597,11 @@ func (d *opDocument) expiryRequest() (expiryRequest, *problem.Problem) {
 	if d.TTL != nil {
 		if err := setTTL(nil, &ps, *d.TTL); err != nil {
 			return expiryRequest{}, invalid("ttl", *d.TTL, err)
+		}
+	}
+	if d.InitialTTL != nil {
+		if err := setInitialTTL(&paramScope{mode: mode}, &ps, *d.InitialTTL); err != nil {
+			return expiryRequest{}, invalid("initial_ttl", *d.InitialTTL, err)
 		}
 	}
 	if d.ExpiresAt != nil {
@@ -635,12 +650,15 @@ func (d *opDocument) disallowedField(o op.Kind) string {
 		{"content_type", d.ContentType != nil, putOp},
 		{"meta", d.Meta != nil, putOp},
 		{"ttl", d.TTL != nil, ttlOps},
+		{"initial_ttl", d.InitialTTL != nil, editOps},
 		{"expires_at", d.ExpiresAt != nil, putOp},
 		{"delta", d.Delta != nil, op.SetOf(op.Add)},
 		{"min", d.Min != nil, op.SetOf(op.Add)},
 		{"max", d.Max != nil, op.SetOf(op.Add)},
 		{"patch", d.Patch != nil, op.SetOf(op.Patch)},
 		{"context", d.Context != nil, op.SetOf(op.Get, op.Put, op.Delete, op.Patch)},
+		{"if_match", d.IfMatch != nil, writeOps},
+		{"if_none_match", d.IfNoneMatch != nil, writeOps},
 		{"idempotency_key", d.IdempotencyKey != nil, writeOps},
 	} {
 		if f.given && !f.ops.Has(o) {

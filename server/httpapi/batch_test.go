@@ -254,6 +254,14 @@ func TestBadOperations(t *testing.T) {
 		},
 		"add in this bucket": {fields{"op": "add", "key": "k", "delta": 1}, 422, "value-does-not-fit", "op"},
 		"ttl of a delete":    {fields{"op": "delete", "key": "k", "ttl": "1h"}, 400, "bad-body", "ttl"},
+		"initial_ttl of a put": {
+			fields{"op": "put", "key": "k", "value": "", "initial_ttl": "1h"}, 400, "bad-body", "initial_ttl",
+		},
+		"condition of a get": {fields{"op": "get", "key": "k", "if_match": "*"}, 400, "bad-body", "if_match"},
+		"null condition":     {fields{"op": "delete", "key": "k", "if_match": nil}, 400, "bad-body", "if_match"},
+		"condition in this bucket": {
+			fields{"op": "delete", "key": "k", "if_none_match": "*"}, 400, "bad-header", "if_none_match",
+		},
 		"no key":             {fields{"op": "get"}, 400, "bad-body", "key"},
 		"empty key":          {fields{"op": "get", "key": ""}, 400, "bad-key", "key"},
 		"long key":           {fields{"op": "get", "key": strings.Repeat("k", 1025)}, 400, "bad-key", "key"},

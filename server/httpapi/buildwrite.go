@@ -88,12 +88,14 @@ func (w *writeRequest) operation(expires expiry) datatype.Op {
 			Bounds:          w.bounds,
 			ExpiresMS:       expires.ms,
 			IsExpiryDefault: expires.isDefault,
+			IsExpiryInitial: expires.isInitial,
 		}
 	case op.Patch:
 		return &datatype.Patch{
 			Body:            w.content.Value,
 			ExpiresMS:       expires.ms,
 			IsExpiryDefault: expires.isDefault,
+			IsExpiryInitial: expires.isInitial,
 			Typed:           w.typed,
 			Minimal:         w.minimal,
 		}

@@ -55,6 +55,18 @@ func TestSingleAndBatchedWritesAreEqual(t *testing.T) {
 			"patch", datatype.Map, "PATCH", "?ttl=1m", `{"a":1}`,
 			fields{"op": "patch", "patch": fields{"a": 1}, "ttl": "1m"}, true, "aabb9d94",
 		},
+		{
+			"increment with a TTL", datatype.Linearizable, "POST", "/add?ttl=1m", `{"delta":1}`,
+			fields{"op": "add", "delta": 1, "ttl": "1m"}, false, "14d04752",
+		},
+		{
+			"increment with an initial TTL", datatype.Linearizable, "POST", "/add?initial_ttl=1m", `{"delta":1}`,
+			fields{"op": "add", "delta": 1, "initial_ttl": "1m"}, false, "1faf6c81",
+		},
+		{
+			"patch of an existing key", datatype.Linearizable, "PATCH", "?", `{"a":1}`,
+			fields{"op": "patch", "patch": fields{"a": 1}, "if_match": "*"}, false, "4cdc99be",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := serveBatches(t)
@@ -74,6 +86,9 @@ func TestSingleAndBatchedWritesAreEqual(t *testing.T) {
 			op := fields{"key": "k", "idempotency_key": "i"}
 			maps.Copy(op, tc.op)
 
+			if tags, ok := op["if_match"].(string); ok {
+				headers = append(headers, "If-Match: "+tags)
+			}
 			if tc.hasContext {
 				token := sealToken(secret[:], f.cluster.Map().Buckets.Find("b").StoredName(), "k", seen, nil)
 				headers, op["context"] = append(headers, withContext(token)), token

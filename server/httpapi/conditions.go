@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"fmt"
 	"strconv"
 	"strings"
@@ -13,6 +14,11 @@ import (
 )
 
 func (b *bucketInfo) isLinearizable() bool { return b.record.Properties.Mode == datatype.Linearizable }
+
+// hasGuard reports whether w has an option that only a linearizable bucket can honor.
+func (w *writeRequest) hasGuard() bool {
+	return w.condition.IsSet() || w.bounds.IsSet() || w.expiry.initialTTL != 0
+}
 
 // readCondition parses the If-Match and If-None-Match headers into q.condition. It skips
 // If-None-Match on a read, where that header requests a 304 response instead.
@@ -32,23 +38,52 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem.Proble
 		return m, nil
 	case q.op == op.Batch:
 		return m, problem.BadHeader(name,
-			name+
-				" applies to a single key and cannot be used with a batch. In a bucket with conflicts=linearizable, "+
-				"each operation's context acts as its condition.")
-	case !q.isLinearizable():
-		return m, problem.BadHeader(name, fmt.Sprintf(
-			"%s requires a bucket with conflicts=linearizable, but %s has conflicts=%s. "+
-				"Its replicas accept writes independently, so no node can check a condition. "+
-				"Create a bucket with \"starling bucket create NAME --conflicts linearizable\", "+
-				"or send the X-Starling-Context of your last read instead.",
-			name, q.bucket, q.record.Properties.Mode))
-	case q.hasContext && q.op.IsWrite():
-		return m, problem.BadHeader(name,
-			hContext+" and "+name+" cannot be used together, because both are conditions in a linearizable bucket.")
+			name+" applies to a single key and cannot be used with a batch. "+
+				"Set if_match or if_none_match on each operation instead.")
 	}
 
-	list := strings.Join(lines, ",")
-	if list == "*" {
+	return q.parseMatch(&q.keyOp, name, strings.Join(lines, ","))
+}
+
+// parseCondition is the counterpart of [keyRequest.readCondition] for an operation of a batch. raw
+// is the text of doc.
+func (b *batch) parseCondition(o *keyOp, doc *opDocument, raw []byte) (p *problem.Problem) {
+	if bytes.Contains(raw, []byte(`"if_`)) { // This spares most operations a second decoding.
+		if name := findNullField(raw, "if_match", "if_none_match"); name != "" {
+			return withField(name, badOperation("The field "+name+" is null. Omit it if there is no condition."))
+		}
+	}
+
+	if doc.IfMatch != nil {
+		if o.condition.Match, p = b.q.parseMatch(o, "if_match", *doc.IfMatch); p != nil {
+			return withField("if_match", p)
+		}
+	}
+	if doc.IfNoneMatch != nil {
+		if o.condition.NoneMatch, p = b.q.parseMatch(o, "if_none_match", *doc.IfNoneMatch); p != nil {
+			return withField("if_none_match", p)
+		}
+	}
+	return nil
+}
+
+// parseMatch parses list, which is the value of the condition of o that has the given name.
+func (q *keyRequest) parseMatch(o *keyOp, name, list string) (m register.Match, _ *problem.Problem) {
+	switch {
+	case !q.isLinearizable():
+		advice := `Create a bucket with "starling bucket create NAME --conflicts linearizable"`
+		if !editOps.Has(o.op) { // No context keeps an edit from creating the key.
+			advice += ", or send the " + hContext + " of your last read instead"
+		}
+
+		return m, problem.BadHeader(name, fmt.Sprintf(
+			"%s requires a bucket with conflicts=linearizable, but %s has conflicts=%s. "+
+				"Its replicas accept writes independently, so no node can check a condition. %s.",
+			name, q.bucket, q.record.Properties.Mode, advice))
+	case o.hasContext && o.op.IsWrite():
+		return m, problem.BadHeader(name,
+			hContext+" and "+name+" cannot be used together, because both are conditions in a linearizable bucket.")
+	case list == "*":
 		return register.Match{Any: true}, nil
 	}
 

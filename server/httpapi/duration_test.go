@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"starling/server/httpapi/internal/wire"
+	"starling/store/datatype"
 )
 
 func TestDurationsAcceptDays(t *testing.T) {
@@ -29,7 +30,7 @@ func TestDurationsAcceptDays(t *testing.T) {
 	f.do("GET", testKey+"?timeout=3d", "").wantProblem(400, "bad-parameter", "from 1ms to 2d")
 
 	op := opDocument{TTL: new("7d")}
-	if r, p := op.expiryRequest(); p != nil || r.ttl != 7*day {
+	if r, p := op.expiryRequest(datatype.Siblings); p != nil || r.ttl != 7*day {
 		t.Errorf("batch operation with ttl 7d: got %v, %v", r.ttl, p)
 	}
 }

@@ -7,14 +7,23 @@ import (
 	"time"
 )
 
-// An expiryRequest holds the parameters ttl and expires_at of a write. At most one is set.
+// An expiryRequest holds the parameters ttl, initial_ttl and expires_at of a write. At most one is
+// set.
 type expiryRequest struct {
-	ttl       time.Duration
-	expiresMS int64 // in Unix milliseconds
+	ttl time.Duration
+	// initialTTL applies only if the write creates the key.
+	initialTTL time.Duration
+	expiresMS  int64 // in Unix milliseconds
 }
 
-// expiryID combines both parameters for an operation ID. A TTL is positive, and a time is negative.
-func (r expiryRequest) expiryID() time.Duration { return r.ttl - time.Duration(r.expiresMS) }
+// expiryID combines the parameters for an operation ID. A TTL is positive, an initial TTL exceeds
+// every TTL, and a time is negative.
+func (r expiryRequest) expiryID() time.Duration {
+	if r.initialTTL != 0 {
+		return 1<<62 + r.initialTTL
+	}
+	return r.ttl - time.Duration(r.expiresMS)
+}
 
 // An expiry is the time at which a written value expires.
 type expiry struct {
@@ -22,6 +31,8 @@ type expiry struct {
 	ms int64
 	// isDefault is true if the time came from the bucket's TTL.
 	isDefault bool
+	// isInitial is true if the time applies only to a key that the write creates.
+	isInitial bool
 }
 
 // expiryOf returns the expiry of a value that is written now with the context c. It fails if the
@@ -39,7 +50,8 @@ func (s *Server) expiryOf(ctx context.Context, q *keyRequest, r expiryRequest, c
 		return expiry{ms: r.expiresMS, isDefault: isDefault}, nil
 	}
 
-	ttl := cmp.Or(r.ttl, bucketTTL)
+	chosenTTL := cmp.Or(r.ttl, r.initialTTL)
+	ttl := cmp.Or(chosenTTL, bucketTTL)
 	if ttl == 0 {
 		return expiry{}, nil
 	}
@@ -49,5 +61,5 @@ func (s *Server) expiryOf(ctx context.Context, q *keyRequest, r expiryRequest, c
 	if q.clockErr == nil {
 		start, q.clockErr = s.opts.TTLStart(ctx)
 	}
-	return expiry{ms: start.Add(ttl).UnixMilli(), isDefault: r.ttl == 0}, q.clockErr
+	return expiry{ms: start.Add(ttl).UnixMilli(), isDefault: chosenTTL == 0, isInitial: r.initialTTL != 0}, q.clockErr
 }

@@ -152,7 +152,7 @@ func TestInvalidIncrements(t *testing.T) {
 	f.do("POST", "/v1/buckets/b/keys/"+strings.Repeat("k", 1025)+"/add", delta(1)).wantProblem(400, "bad-key", "1025")
 
 	for query, words := range map[string]string{
-		"r=1":             "an increment accepts consistency, w, pw, sloppy, timeout, ttl, conflicts",
+		"r=1":             "an increment accepts consistency, w, pw, sloppy, timeout, ttl, initial_ttl, conflicts",
 		"w=4":             "1 to 3",
 		"timeout=10001ms": "10s",
 		"ttl=0s":          "1h",
@@ -274,9 +274,13 @@ func TestAddAfterBucketDrop(t *testing.T) {
 	}
 }
 
-// A counter would ignore the bound, and does not have the required mode.
+// A counter would ignore the bound and the initial TTL, and does not have the required mode.
 func TestConditionsOutliveABucketDrop(t *testing.T) {
-	for query, body := range map[string]string{"": `{"delta":-1,"min":0}`, "?conflicts=linearizable": delta(-1)} {
+	for query, body := range map[string]string{
+		"":                        `{"delta":-1,"min":0}`,
+		"?conflicts=linearizable": delta(-1),
+		"?initial_ttl=1m":         delta(-1),
+	} {
 		f, b := serveBuckets(t)
 		b.declare("b", bucket.Properties{Mode: datatype.Linearizable})
 		f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {

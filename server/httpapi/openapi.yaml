@@ -693,13 +693,15 @@ paths:
       description: |
         Requires a bucket with `conflicts=map` or `linearizable`; others return 422. A map is a JSON object
         whose fields are plain values, sets, counters or objects. A patch creates the key and any
-        missing parents, is applied atomically, and by default returns the new map.
+        missing parents, is applied atomically, and by default returns the new map. A patch that
+        only removes fields does not create the key.
 
         **In a linearizable bucket,** the operations edit a plain JSON value of up to 1 MiB, whose
         arrays serve as sets, and the patch may have conditions: `test`, `test-absent`, and the
         `min` and `max` of an increment. They see the effects of the operations before them. If one
         is not met, nothing changes, and the 412 names it in `condition`. A context, `If-Match` and
-        `If-None-Match` are conditions too. A retry is recognized for the key's last 64 writes. It
+        `If-None-Match` are conditions too, and `If-Match: *` keeps the patch from creating the key.
+        A retry is recognized for the key's last 64 writes. It
         gets 409 if a later write has replaced its result, unless the patch is minimal. The rest of
         this description, except for expiry, concerns maps.
 
@@ -735,9 +737,9 @@ paths:
         **Quorums** are sloppy by default, so any W nodes accept a patch. While owners are down,
         the returned map may be stale or partial.
 
-        **Expiry.** If the request or the bucket has a `ttl`, the whole map expires after that
-        time. Otherwise a patch keeps the map's expiry, unless that came from a TTL that the
-        bucket no longer has.
+        **Expiry.** If the request has a `ttl`, the whole map expires after that time. Otherwise
+        a patch keeps an expiry that a client has set, and a linearizable key that has no expiry
+        gets none. Any other key gets the bucket's TTL, or no expiry if the bucket has no TTL.
 
         **Limits.** A map has at most 10,000 fields and set members, 100,000 JSON values, 1 MiB of
         JSON (or the bucket's `max_value_bytes`), and 32 levels. A path has at most 1,024 bytes,
@@ -753,7 +755,10 @@ paths:
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
         - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/initialTTL'
         - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/writeIfNoneMatch'
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
@@ -799,6 +804,7 @@ paths:
       description: |
         In a bucket with `conflicts=linearizable`, this is a patch that increments the whole value,
         which must be a JSON integer. The result is exact, and `min` and `max` can refuse the step.
+        Conditional headers and the expiry are treated as in such a patch.
 
         Any other bucket must have `conflicts=counter`, or it returns 422. A new counter
         starts at 0. An increment takes no context. Quorums are sloppy by default, so any W nodes
@@ -815,7 +821,7 @@ paths:
         deduplication. The request cannot safely be retried if `maybe_applied` is true.
 
         If the request or the bucket has a `ttl`, the whole counter expires with its latest
-        increment.
+        increment. The bucket's TTL does not replace an expiry that a client has set.
       parameters:
         - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/writeConsistency'
@@ -824,7 +830,10 @@ paths:
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/addTimeout'
         - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/initialTTL'
         - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/writeIfNoneMatch'
         - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/idempotencyAge'
@@ -875,8 +884,8 @@ paths:
         executed.
 
         The query parameters are the same as for single requests and apply to every operation:
-        `w` and `pw` to writes, `r` and `pr` to reads. Contexts and idempotency keys are set per
-        operation. If the batch has increments, `timeout` is limited to 10s.
+        `w` and `pw` to writes, `r` and `pr` to reads. Contexts, conditions and idempotency keys are
+        set per operation. If the batch has increments, `timeout` is limited to 10s.
 
         One batch reads at most about 16 MiB. That includes the documents that its patches return.
         Further gets and patches are not executed. They fail with 413,
@@ -2988,6 +2997,14 @@ components:
       description: The time until the value expires, from 1ms to 3650d. For example, 90s, 12h or 30d.
       schema: {$ref: '#/components/schemas/Duration'}
       example: 1h
+    initialTTL:
+      name: initial_ttl
+      in: query
+      description: |
+        With `conflicts=linearizable`, in place of `ttl`: a TTL that applies only if the request
+        creates the key. An existing key keeps its expiry, or stays without one. Other buckets
+        return 400.
+      schema: {$ref: '#/components/schemas/Duration'}
     expiresAt:
       name: expires_at
       in: query
@@ -5879,8 +5896,8 @@ components:
         Requires either `key` or `key_base64`. A put also requires either `value` or
         `value_base64`, and an add requires `delta`. The other fields correspond to the headers
         and parameters of a single request. The value's fields and `expires_at` apply to
-        puts, `ttl` to puts, adds and patches, `context` to everything except adds, and
-        `idempotency_key` to writes.
+        puts, `ttl` to puts, adds and patches, `initial_ttl` to adds and patches, `context` to
+        everything except adds, and `if_match`, `if_none_match` and `idempotency_key` to writes.
       required: [op]
       additionalProperties: false
       properties:
@@ -5894,6 +5911,9 @@ components:
           type: object
           additionalProperties: {type: string}
         ttl: {$ref: '#/components/schemas/Duration'}
+        initial_ttl: {$ref: '#/components/schemas/Duration'}
+        if_match: {type: string, description: 'Same as the If-Match header. With `*`, the key must exist.'}
+        if_none_match: {type: string, description: Same as the If-None-Match header of a write.}
         expires_at: {type: string, format: date-time}
         delta: {type: integer, format: int64, description: The amount to add to the counter.}
         min: {type: integer, format: int64, description: 'In a linearizable bucket: a negative `delta` fails with 412 if the result would be lower.'}
@@ -5916,6 +5936,7 @@ components:
         `dot` to `value` for 200, `siblings` for 300, and `problem` for 400 and above. A
         successful add has the same form as a get, with the count in `value`. So does a successful
         patch, with the new document in `value`, unless the batch has `Prefer: return=minimal`.
+        Both have `expires_at` only if the operation has a `ttl`.
       required: [status]
       additionalProperties: false
       properties:

@@ -79,7 +79,8 @@ type paramScope struct {
 var (
 	getOps   = op.SetOf(op.Get, op.Head)
 	putOp    = op.SetOf(op.Put)
-	ttlOps   = op.SetOf(op.Put, op.Add, op.Patch)
+	editOps  = op.SetOf(op.Add, op.Patch)
+	ttlOps   = putOp | editOps
 	readOps  = getOps | op.SetOf(op.Delete, op.Patch, op.Batch, op.DeletePrefix)
 	writeOps = ttlOps | op.SetOf(op.Delete, op.Batch, op.DeletePrefix)
 	// A listing accepts no parameters that concern fallbacks, because it does not use them.
@@ -116,6 +117,7 @@ var paramSpecs = []paramSpec{
 	{"sloppy", readOps | writeOps, setSloppy},
 	{"timeout", readOps | writeOps | listOps, setTimeout},
 	{"ttl", ttlOps, setTTL},
+	{"initial_ttl", editOps, setInitialTTL},
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},
 	{"write_back", op.SetOf(op.Batch), setWriteBack},
@@ -249,13 +251,25 @@ func setTimeout(c *paramScope, p *params, value string) error {
 	return nil
 }
 
-func setTTL(_ *paramScope, p *params, value string) error {
+func setTTL(_ *paramScope, p *params, value string) error { return p.setLifetime(&p.ttl, value) }
+
+func setInitialTTL(c *paramScope, p *params, value string) error {
+	if c.mode != datatype.Linearizable {
+		return fmt.Errorf("it requires a bucket with conflicts=linearizable, but this bucket has conflicts=%s, "+
+			"in which no node can tell whether a write creates the key; use a linearizable bucket, "+
+			"or use ttl and put the time window into the key's name", c.mode)
+	}
+	return p.setLifetime(&p.initialTTL, value)
+}
+
+// setLifetime parses a TTL into field, which is a field of p.
+func (p *params) setLifetime(field *time.Duration, value string) error {
 	d, err := words.ParseDuration(value)
 	if err != nil || d < minTTL || d > wire.MaxTTL {
 		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d",
 			words.DurationLimit(minTTL), words.DurationLimit(wire.MaxTTL))
 	}
-	p.ttl = d
+	*field = d
 	return p.checkOneExpiry()
 }
 
@@ -274,6 +288,10 @@ func setExpiresAt(_ *paramScope, p *params, value string) error {
 func (p *params) checkOneExpiry() error {
 	if p.ttl != 0 && p.expiresMS != 0 {
 		return errors.New("ttl and expires_at cannot be used together")
+	}
+	if p.ttl != 0 && p.initialTTL != 0 {
+		return errors.New("ttl and initial_ttl cannot be used together; " +
+			"send ttl to renew the expiry with every write, or initial_ttl to set it only for a new key")
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func (s *Server) write(q *keyRequest) *problem.Problem {
 	// The write is built for each attempt, because retryAfterDrop may change the bucket's mode and
 	// empty the context. Its ID then equals the ID of a retry that the client sends after the drop.
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
-		if q.checkMode(q.op) != nil || q.checkBounds(w.bounds) != nil {
+		if q.checkMode(q.op) != nil || w.hasGuard() && !q.isLinearizable() {
 			return coordinator.PutResult{}, replica.ErrGone
 		}
 
@@ -411,7 +411,7 @@ func (q *keyRequest) readAdd(w *writeRequest) *problem.Problem {
 		return badAdd(fmt.Sprintf("This body has the delta %.40s.", doc.Delta))
 	}
 
-	if name := findNullBound(body); name != "" {
+	if name := findNullField(body, "min", "max"); name != "" {
 		return badAdd("This body has the " + name + " null. Omit it if there is no bound.")
 	}
 
@@ -419,12 +419,12 @@ func (q *keyRequest) readAdd(w *writeRequest) *problem.Problem {
 	return q.checkBounds(w.bounds)
 }
 
-// findNullBound returns the name of a bound that is null in the JSON object of an increment, or "".
-// A null most likely stands for a value that the client has failed to look up.
-func findNullBound(object []byte) string {
+// findNullField returns the first of the names whose field is null in a JSON object, or "". A null
+// bound or condition most likely stands for a value that the client has failed to look up.
+func findNullField(object []byte, names ...string) string {
 	var fields map[string]json.RawMessage
 	if bytes.Contains(object, []byte("null")) && json.Unmarshal(object, &fields) == nil {
-		for _, name := range [...]string{"min", "max"} {
+		for _, name := range names {
 			if string(fields[name]) == "null" {
 				return name
 			}

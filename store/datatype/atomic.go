@@ -75,6 +75,17 @@ func (a *Add) asPatch() []byte {
 	return append(body, "}]"...)
 }
 
+// initialExpiry carries [Patch.IsExpiryInitial] to the proposer, as the metadata of the patch. It
+// is never stored, because a patched value keeps its own metadata.
+var initialExpiry = object.Field{Name: "initial-expiry", Value: "true"}
+
+func patchMeta(isExpiryInitial bool) []object.Field {
+	if isExpiryInitial {
+		return []object.Field{initialExpiry}
+	}
+	return nil
+}
+
 // EvaluatePatch implements [register.Patcher]. The error wraps [ErrModeMismatch], [ErrRange] or
 // [object.ErrTooLarge].
 func EvaluatePatch(patch, old object.Sibling, maxBytes int) (_ object.Sibling, failure []byte, _ error) {
@@ -92,7 +103,7 @@ func EvaluatePatch(patch, old object.Sibling, maxBytes int) (_ object.Sibling, f
 		return old, nil, err
 	}
 
-	if p.merge != nil {
+	if p.merge != nil && (doc != nil || !onlyRemovesFields(*p.merge)) {
 		doc = mergeJSON(doc, *p.merge)
 	}
 	for i := range p.ops {
@@ -116,10 +127,26 @@ func EvaluatePatch(patch, old object.Sibling, maxBytes int) (_ object.Sibling, f
 	}
 
 	next.ExpiresMS, next.IsExpiryDefault = patch.ExpiresMS, patch.IsExpiryDefault
-	if patch.ExpiresMS == 0 && !old.IsExpiryDefault {
-		next.ExpiresMS = old.ExpiresMS
+	if keepsExpiry(patch, old) {
+		next.ExpiresMS, next.IsExpiryDefault = old.ExpiresMS, old.IsExpiryDefault
 	}
 	return next, nil, checkPatchedSize(next.Value, len(old.Value), min(cmp.Or(maxBytes, MaxMapBytes), MaxMapBytes))
+}
+
+// keepsExpiry reports whether the patch leaves the expiry of old as it is.
+func keepsExpiry(patch, old object.Sibling) bool {
+	switch {
+	case old.Tombstone:
+		return false
+	case slices.Contains(patch.Meta, initialExpiry):
+		return true
+	case patch.ExpiresMS != 0 && !patch.IsExpiryDefault:
+		return false
+	}
+
+	// The bucket's TTL, or its absence, replaces only an expiry that came from that TTL. A key
+	// without any expiry stays so, because a Redis client may have sent PERSIST.
+	return !old.IsExpiryDefault
 }
 
 // maxSetWork limits the bytes that the set operations of one patch may have to compare, because the

@@ -43,6 +43,10 @@ func TestEvaluatePatch(t *testing.T) {
 	for _, test := range []struct{ old, patch, want string }{
 		{"", "set /a/b 1 increment /n 2 add-to-set /s x", `{"a":{"b":1},"n":2,"s":["x"]}`},
 		{"", "remove /a/b remove-from-set /s 1 test-absent /a", "absent"},
+		{"", `{"a":null,"b":null}`, "absent"},
+		{"", `{"a":null,"b":1}`, `{"b":1}`},
+		{"", `{}`, `{}`},
+		{`{"a":1}`, `{"a":null}`, `{}`},
 		{`{"z": 1.50, "a": 1}`, "set /m 1 remove /a", `{"m":1,"z":1.50}`},
 		{`{"s":[2,"1",1.0]}`, "add-to-set /s 1 add-to-set /s 0 remove-from-set /s 2", `{"s":["1",1.0,0]}`},
 		{`{"a":{"b":1,"c":2},"d":3}`, `{"a":{"b":null,"x":{"y":null}},"b":1,"d":null}`, `{"a":{"c":2,"x":{}},"b":1}`},
@@ -87,6 +91,47 @@ func TestEvaluatePatch(t *testing.T) {
 
 		if got != test.want {
 			t.Errorf("%s on %s: got %s, want %s", test.patch, test.old, got, test.want)
+		}
+	}
+}
+
+func TestExpiryAfterALinearizableEdit(t *testing.T) {
+	type expiry struct {
+		ms        int64
+		isDefault bool
+	}
+
+	var never expiry
+	chosen, byDefault := expiry{100, false}, expiry{100, true}
+	ttl, bucketTTL := expiry{200, false}, expiry{200, true}
+
+	// The keys are absent, permanent, with a client's expiry, and with an expiry from the bucket.
+	keys := [...]object.Sibling{{Tombstone: true}, {}, {ExpiresMS: 100}, {ExpiresMS: 100, IsExpiryDefault: true}}
+	for name, test := range map[string]struct {
+		requested expiry
+		isInitial bool
+		want      [len(keys)]expiry
+	}{
+		"no TTL":           {never, false, [...]expiry{never, never, chosen, never}},
+		"the bucket's TTL": {bucketTTL, false, [...]expiry{bucketTTL, never, chosen, bucketTTL}},
+		"a TTL":            {ttl, false, [...]expiry{ttl, ttl, ttl, ttl}},
+		"an initial TTL":   {ttl, true, [...]expiry{ttl, never, chosen, byDefault}},
+	} {
+		e, isInitial := test.requested, test.isInitial
+		for value, op := range map[string]Op{
+			"1":  &Add{Delta: 1, ExpiresMS: e.ms, IsExpiryDefault: e.isDefault, IsExpiryInitial: isInitial},
+			"{}": &Patch{Body: []byte("{}"), ExpiresMS: e.ms, IsExpiryDefault: e.isDefault, IsExpiryInitial: isInitial},
+		} {
+			for i, old := range keys {
+				old.Value = []byte(value)
+				next, _, err := EvaluatePatch(Mutation{Op: op}.Change(register.Condition{}).Value, old, 0)
+
+				got := expiry{next.ExpiresMS, next.IsExpiryDefault}
+				if err != nil || got != test.want[i] || next.Meta != nil {
+					t.Errorf("%T with %s on key %d: got %+v, %v, want the expiry %+v",
+						op, name, i, next, err, test.want[i])
+				}
+			}
 		}
 	}
 }

@@ -328,3 +328,27 @@ func TestPatchRemovesAnExpiryFromTheBucketsTTL(t *testing.T) {
 	fallback.do(`set /c 1`).at(3000).do(`set /d 1`)
 	r.merge(fallback).wantExpiry(0).want(`{"b":1,"c":1,"d":1}`)
 }
+
+func TestBucketsTTLReplacesAChosenExpiryOnlyInAPut(t *testing.T) {
+	patch := func(expiresMS int64) Mutation {
+		op := &Patch{Body: []byte(`{"b":1}`), ExpiresMS: expiresMS, IsExpiryDefault: true}
+		return Mutation{Op: op, Scope: SupersedeRead}
+	}
+	put := Mutation{Op: &Put{Value: []byte(`{}`), ExpiresMS: 3000, IsExpiryDefault: true}, Scope: SupersedeRead}
+
+	r := newMapReplica(t).until(5000, `set /a 1`)
+	r.apply(patch(2000)).wantExpiry(5000).apply(patch(9000)).wantExpiry(5000)
+	r.apply(put).wantExpiry(3000).apply(patch(4000)).wantExpiry(4000)
+
+	// A chosen expiry ends with its key.
+	r.until(5000, `[]`).at(6000).apply(patch(9000)).wantExpiry(9000)
+
+	// No client can choose that a map is permanent, so this map is older than the bucket's TTL.
+	newMapReplica(t).do(`set /a 1`).apply(patch(9000)).wantExpiry(9000)
+
+	// A node without a copy cannot shorten the chosen expiry.
+	r = newMapReplica(t)
+	fallback := r.fork(1)
+	fallback.target.Reach = ReachedNoOwner
+	r.until(5000, `set /a 1`).merge(fallback.apply(patch(2000))).apply(patch(3000)).wantExpiry(5000)
+}

@@ -225,6 +225,12 @@ func (s *storedMap) renewalFor(m Mutation, w mapWrite) period {
 	requested.Dot = w.dot
 	renewal := periodOf(&requested, w.time)
 
+	// In an edit, the bucket's TTL does not replace an expiry that a client has chosen.
+	_, isPut := m.Op.(*Put)
+	if renewal.isDefault && !isPut && s.exists() && s.life.untilMS != 0 && !s.life.isDefault {
+		renewal = s.life.copiedBy(w)
+	}
+
 	if _, isPatch := m.Op.(*Patch); renewal.untilMS == 0 && (isPatch || m.Deletes()) {
 		if s.exists() && (m.Deletes() || !s.life.isDefault) {
 			renewal = s.life.copiedBy(w)

@@ -212,6 +212,13 @@ type mapPatch struct {
 	ops   []mapOp
 }
 
+// onlyRemovesFields reports whether a merge patch has fields, and all of them are null. Such a
+// patch does not create an absent key, although RFC 7396 would make it an empty object.
+func onlyRemovesFields(merge jsontree.Value) bool {
+	writes := func(field jsontree.Value) bool { return !field.IsNull() }
+	return len(merge.Items) > 0 && !slices.ContainsFunc(merge.Items, writes)
+}
+
 // CheckPatch returns an error that wraps [ErrModeMismatch] if body is not a valid [Patch.Body] for
 // the mode. A patch that passes may still fail on a particular value.
 func CheckPatch(body []byte, m Mode) error {

@@ -42,9 +42,10 @@ type Add struct {
 	Delta int64
 	// ExpiresMS is when the counter expires, in Unix milliseconds. Zero means never.
 	ExpiresMS int64
-	// Only mode [Linearizable] supports these fields. IsExpiryDefault is as in [Patch].
+	// IsExpiryDefault and IsExpiryInitial are as in [Patch].
+	IsExpiryDefault, IsExpiryInitial bool
+	// Only mode [Linearizable] supports bounds.
 	Bounds
-	IsExpiryDefault bool
 }
 
 // Edit is a read-modify-write Redis command, such as INCR or SADD. Only the modes [Redis] and
@@ -68,8 +69,12 @@ type Patch struct {
 	// ExpiresMS is when the map expires, in Unix milliseconds. Zero keeps the current expiry,
 	// unless that came from the bucket's TTL.
 	ExpiresMS int64
-	// IsExpiryDefault is true if ExpiresMS comes from the bucket's TTL.
+	// IsExpiryDefault is true if ExpiresMS comes from the bucket's TTL. It then does not replace an
+	// expiry that a client has chosen.
 	IsExpiryDefault bool
+	// IsExpiryInitial is true if ExpiresMS applies only to a key that the patch creates. Only mode
+	// [Linearizable] supports it.
+	IsExpiryInitial bool
 	// Typed requests the typed form in [Result.Document].
 	Typed bool
 	// Minimal requests an empty [Result]. It has no context either, because a write with that
@@ -79,6 +84,10 @@ type Patch struct {
 
 func (p *Patch) sibling() object.Sibling {
 	return object.Sibling{Value: p.Body, ExpiresMS: p.ExpiresMS, IsExpiryDefault: p.IsExpiryDefault}
+}
+
+func (a *Add) sibling() object.Sibling {
+	return object.Sibling{ExpiresMS: a.ExpiresMS, IsExpiryDefault: a.IsExpiryDefault}
 }
 
 func (p *Put) sibling() object.Sibling {
@@ -92,7 +101,6 @@ func (p *Put) sibling() object.Sibling {
 }
 
 func (*Delete) sibling() object.Sibling  { return object.Sibling{Tombstone: true} }
-func (a *Add) sibling() object.Sibling   { return object.Sibling{ExpiresMS: a.ExpiresMS} }
 func (*Program) sibling() object.Sibling { return object.Sibling{} }
 func (*Edit) sibling() object.Sibling    { return object.Sibling{} }
 
@@ -190,9 +198,11 @@ func (m Mutation) Change(condition register.Condition) register.Change {
 	change := register.Change{Value: m.Sibling(), Age: m.Age, If: condition}
 	switch op := m.Op.(type) {
 	case *Add:
-		change.Value.Value, change.Value.IsExpiryDefault = op.asPatch(), op.IsExpiryDefault
+		change.Value.Value = op.asPatch()
+		change.Value.Meta = patchMeta(op.IsExpiryInitial)
 		change.Program = []byte(register.PatchProgram)
 	case *Patch:
+		change.Value.Meta = patchMeta(op.IsExpiryInitial)
 		change.Program = []byte(register.PatchProgram)
 	case *Edit:
 		change.Edit = (*crdt.Edit)(op)

@@ -50,6 +50,7 @@ type goCall struct {
 	IfMatch        string `json:"if_match"`
 	IfAbsent       bool   `json:"if_absent"`
 	TTLMS          int    `json:"ttl_ms"`
+	InitialTTLMS   int    `json:"initial_ttl_ms"`
 	WaitMS         int    `json:"wait_ms"`
 }
 
@@ -139,13 +140,10 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 		o := &client.PutOptions{
 			Context:     k.Context,
 			IfMatch:     k.IfMatch,
+			IfNoneMatch: k.ifNoneMatch(),
 			ContentType: k.ContentType,
 			Meta:        k.Meta,
 			TTL:         ttl,
-		}
-
-		if k.IfAbsent {
-			o.IfNoneMatch = "*"
 		}
 		return describeResult(c.Put(ctx, k.Bucket, key, k.Value, o))
 	case "delete":
@@ -155,13 +153,24 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 			IfMatch:     k.IfMatch,
 		}))
 	case "add":
-		o := &client.AddOptions{IdempotencyKey: k.IdempotencyKey, Bounds: k.Bounds}
+		o := &client.AddOptions{
+			IdempotencyKey: k.IdempotencyKey,
+			Bounds:         k.Bounds,
+			IfMatch:        k.IfMatch,
+			InitialTTL:     milliseconds(k.InitialTTLMS),
+		}
 		if k.Conflicts != "" {
 			return describeResult(c.Bucket(k.Bucket, k.Conflicts).Add(ctx, key, k.Delta, o))
 		}
 		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, o))
 	case "patch", "patch_minimal":
-		o := &client.PatchOptions{Consistency: cons, TTL: ttl, Minimal: k.Op == "patch_minimal"}
+		o := &client.PatchOptions{
+			Consistency: cons,
+			TTL:         ttl,
+			InitialTTL:  milliseconds(k.InitialTTLMS),
+			IfMatch:     k.IfMatch,
+			Minimal:     k.Op == "patch_minimal",
+		}
 		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), o))
 	case "update":
 		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl},
@@ -175,10 +184,13 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 		var ops []client.Op
 		for _, op := range k.Ops {
 			ops = append(ops, client.Op{
-				Kind:  client.OpKind(op.Op),
-				Key:   string(op.Key),
-				Data:  op.body(),
-				Delta: op.Delta,
+				Kind:        client.OpKind(op.Op),
+				Key:         string(op.Key),
+				Data:        op.body(),
+				Delta:       op.Delta,
+				InitialTTL:  milliseconds(op.InitialTTLMS),
+				IfMatch:     op.IfMatch,
+				IfNoneMatch: op.ifNoneMatch(),
 			})
 		}
 
@@ -227,6 +239,13 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	}
 
 	return fields{"error": "unknown op"}
+}
+
+func (k *goCall) ifNoneMatch() string {
+	if k.IfAbsent {
+		return "*"
+	}
+	return ""
 }
 
 func (k *goCall) keysOptions() *client.KeysOptions {

@@ -288,7 +288,7 @@ func TestUpdateOfAMapThatIsAboutToExpire(t *testing.T) {
 				}
 
 				if key == "renewed" {
-					c.do(200, "PATCH", 1, path, `{"tea":1}`)
+					c.do(200, "PATCH", 1, path+"?ttl=1h", `{"tea":1}`)
 				}
 				time.Sleep(2 * time.Second) // of virtual time
 				return []byte(`{"milk":1,"note":"old cart"}`), nil

@@ -325,9 +325,9 @@ func TestLinkedMapIsRenewedAtOneSite(t *testing.T) {
 		m.check("the first edits")
 		setReachable(false, a, b)
 		m.add(a, briefTTL, "eggs", "renewed", "abandoned")
-		m.add(b, cartTTL, "tea", "renewed")
+		m.add(b, time.Hour, "tea", "renewed") // The bucket's TTL would not replace briefTTL.
 		m.mirrors[a].awaitValues(map[string]string{})
-		m.add(b, cartTTL, "jam", "renewed", "abandoned")
+		m.add(b, time.Hour, "jam", "renewed", "abandoned")
 		setReachable(true, a, b)
 		m.check("the cut")
 	})

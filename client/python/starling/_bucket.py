@@ -214,6 +214,8 @@ class AsyncBucket:
         min: int = OMITTED,
         max: int = OMITTED,
         ttl: Duration | None = None,
+        initial_ttl: Duration | None = None,
+        if_match: str = OMITTED,
         idempotency_key: str | None = None,
     ) -> int:
         """Add a 64-bit integer to a key in a counter or linearizable bucket, and return the count.
@@ -222,10 +224,18 @@ class AsyncBucket:
         count once within 30 minutes, although a busy counter may briefly include a late duplicate.
 
         In a linearizable bucket, the count is exact, and `min` and `max` work as for `increment`. A later call
-        with the same `idempotency_key` is recognized only for the key's last 64 writes.
+        with the same `idempotency_key` is recognized only for the key's last 64 writes. `initial_ttl` and
+        `if_match` work as for `patch`.
         """
         response = await self._routes.write(
-            Call(self._cluster), "POST", key, step(delta, min, max), ttl=ttl, idempotency_key=idempotency_key
+            Call(self._cluster),
+            "POST",
+            key,
+            step(delta, min, max),
+            ttl=ttl,
+            initial_ttl=initial_ttl,
+            if_match=if_match,
+            idempotency_key=idempotency_key,
         )
         with decoding(write=True):
             return int(json.loads(response.body)["value"])
@@ -236,7 +246,9 @@ class AsyncBucket:
         edits: Edits,
         *,
         ttl: Duration | None = None,
+        initial_ttl: Duration | None = None,
         context: str = OMITTED,
+        if_match: str = OMITTED,
         idempotency_key: str | None = None,
     ) -> Value:
         """Edit a key in a map or linearizable bucket atomically, creating it if necessary, and return it.
@@ -245,6 +257,9 @@ class AsyncBucket:
         field. With `context`, removals apply only to what that context covers. Calls with the same
         `idempotency_key` count once within 30 minutes, or in a linearizable bucket for the key's last 64
         writes. There, a condition that is not met raises ConditionFailedError, and changes nothing.
+
+        Two options need a linearizable bucket. `if_match` is an ETag that the key must have, or "*" if the key
+        must exist. `initial_ttl` replaces `ttl`, and applies only if the call creates the key.
         """
         response = await self._routes.write(
             Call(self._cluster),
@@ -252,7 +267,9 @@ class AsyncBucket:
             key,
             patch_document(edits),
             ttl=ttl,
+            initial_ttl=initial_ttl,
             context=context,
+            if_match=if_match,
             idempotency_key=idempotency_key,
         )
         with decoding(write=True):
@@ -264,7 +281,9 @@ class AsyncBucket:
         edits: Edits,
         *,
         ttl: Duration | None = None,
+        initial_ttl: Duration | None = None,
         context: str = OMITTED,
+        if_match: str = OMITTED,
         idempotency_key: str | None = None,
     ) -> None:
         """Like `patch`, but return nothing, which is much faster for a large map."""
@@ -274,7 +293,9 @@ class AsyncBucket:
             key,
             patch_document(edits),
             ttl=ttl,
+            initial_ttl=initial_ttl,
             context=context,
+            if_match=if_match,
             idempotency_key=idempotency_key,
             minimal=True,
         )

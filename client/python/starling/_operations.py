@@ -42,6 +42,15 @@ def guard(name: str, value: T) -> T | None:
     return None if value is OMITTED else value
 
 
+def etag_condition(if_match: str | None, if_absent: bool) -> str | None:
+    """Return the ETag that a write requires, or None if it requires none."""
+    if if_match == "":
+        raise ValueError("if_match is empty; pass the etag of a get or a put")
+    if if_match is None and if_absent:  # The caller has read that the key has no value.
+        return None
+    return guard("if_match", if_match)
+
+
 @dataclass(frozen=True)
 class Edit:
     """One edit of a map, for `Bucket.patch`.
@@ -159,6 +168,8 @@ class Put:
     _: KW_ONLY
     ttl: Duration | None = None
     context: str = OMITTED
+    if_match: str | None = OMITTED
+    if_absent: bool = False
     content_type: str | None = None
     meta: Mapping[str, str] | None = None
     idempotency_key: str | None = None
@@ -171,6 +182,7 @@ class Delete:
     key: str
     _: KW_ONLY
     context: str = OMITTED
+    if_match: str = OMITTED
     idempotency_key: str | None = None
 
 
@@ -184,6 +196,8 @@ class Add:
     min: int = OMITTED
     max: int = OMITTED
     ttl: Duration | None = None
+    initial_ttl: Duration | None = None
+    if_match: str = OMITTED
     idempotency_key: str | None = None
 
 
@@ -195,7 +209,9 @@ class Patch:
     edits: Edits
     _: KW_ONLY
     ttl: Duration | None = None
+    initial_ttl: Duration | None = None
     context: str = OMITTED
+    if_match: str = OMITTED
     idempotency_key: str | None = None
 
 
@@ -210,8 +226,11 @@ def operation_document(op: Operation) -> dict[str, Any]:
     doc: dict[str, Any] = {**vars(op), "op": type(op).__name__.lower()}
     doc["key_base64"] = b64encode(encode_key(doc.pop("key"))).decode()
     doc["ttl"] = format_duration(doc.get("ttl"))
+    doc["initial_ttl"] = format_duration(doc.get("initial_ttl"))
     if not isinstance(op, Get):
-        doc.update({name: guard(name, doc[name]) for name in doc.keys() & _REMEDIES})
+        if_absent = doc.pop("if_absent", False)
+        doc.update({name: guard(name, doc[name]) for name in doc.keys() & {"context", "min", "max"}})
+        doc.update(if_match=etag_condition(op.if_match, if_absent), if_none_match="*" if if_absent else None)
         doc["idempotency_key"] = op.idempotency_key or secrets.token_hex(16)
     if isinstance(op, Put):
         data, content_type = encode(doc.pop("value"))

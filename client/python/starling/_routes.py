@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 from ._attempt import Request, Response
 from ._call import Call
 from ._errors import decoding
-from ._operations import OMITTED, guard
+from ._operations import OMITTED, etag_condition, guard
 from ._values import (
     META_HEADER,
     NO_CONTEXT,
@@ -87,6 +87,7 @@ class Routes:
         data: Data = b"",
         *,
         ttl: Duration | None = None,
+        initial_ttl: Duration | None = None,
         expires: datetime | None = None,
         context: str = OMITTED,
         if_match: str | None = OMITTED,
@@ -97,19 +98,15 @@ class Routes:
         minimal: bool = False,
     ) -> Response:
         """Send a PUT, DELETE or PATCH, or the POST of an increment."""
-        if if_match == "":
-            raise ValueError("if_match is empty; pass the etag of a get or a put")
         if context == "" and method == "DELETE":
             raise ValueError("context is empty, so the delete would remove any value; pass the context of a read")
-        if if_match is None and if_absent:  # The caller has read that the key has no value.
-            if_match = OMITTED
 
         body, default_type = encode(data)
         headers = {"content-type": default_type, "idempotency-key": secrets.token_hex(16)}
         for name, value in [
             ("content-type", content_type or None),
             ("x-starling-context", guard("context", context)),
-            ("if-match", guard("if_match", if_match)),
+            ("if-match", etag_condition(if_match, if_absent)),
             ("if-none-match", "*" if if_absent else None),
             ("idempotency-key", idempotency_key or None),
             ("prefer", "return=minimal" if minimal else None),
@@ -122,6 +119,7 @@ class Routes:
         params = {
             **self.params,
             "ttl": format_duration(ttl),
+            "initial_ttl": format_duration(initial_ttl),
             "expires_at": expires.isoformat() if expires else None,
         }
         path = self.key_path(key) + ("/add" if method == "POST" else "")

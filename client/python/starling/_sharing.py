@@ -34,7 +34,7 @@ LINGER = 0.02
 PAUSE = 10  # The seconds for which a kind of call goes alone after sharing has not worked for it.
 
 OPERATIONS = {"GET": "get", "PUT": "put", "DELETE": "delete", "PATCH": "patch", "POST": "add"}
-SHARED_HEADERS = frozenset(["content-type", "idempotency-key", "prefer", "x-starling-context"])
+SHARED_HEADERS = frozenset(["content-type", "idempotency-key", "if-match", "prefer", "x-starling-context"])
 SHARED_PARAMS = "consistency", "sloppy", "conflicts"
 RESULT_HEADERS = {
     "context": "x-starling-context",
@@ -64,6 +64,7 @@ def can_share(request: Request) -> bool:
         and len(request.body) <= MAX_SHARED_VALUE_BYTES
         and request.headers.keys() <= SHARED_HEADERS
         and request.headers.get("x-starling-context") != ""
+        and request.headers.get("if-match", "*") == "*"  # The writes of a lease name an ETag, and must not wait.
     )
 
 
@@ -373,7 +374,9 @@ def _encode_operation(request: Request) -> str:
         return ",".join(fields) + "}"
 
     fields.append(f'"idempotency_key":"{headers["idempotency-key"]}"')
-    for param in "ttl", "expires_at":
+    if "if-match" in headers:
+        fields.append('"if_match":"*"')
+    for param in "ttl", "initial_ttl", "expires_at":
         if value := request.params[param]:
             fields.append(f'"{param}":"{value}"')
 

@@ -107,6 +107,8 @@ class ClientTest(unittest.TestCase):
             (lambda: bucket.patch("k", ""), "of type str"),
             (lambda: bucket.patch("k", increment("/likes")), r"as in \['likes'\]"),
             (lambda: bucket.put("k", "v", if_match=None), "if_match is None"),
+            (lambda: bucket.patch("k", {}, if_match=None), "if_match is None"),
+            (lambda: bucket.batch([starling.Add("k", if_match=None)]), "if_match is None"),
             (lambda: bucket.delete("k", context=None), "NO_CONTEXT"),
             (lambda: bucket.delete("k", context=""), "context is empty"),
             (lambda: bucket.get(None), "must be a string"),

@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -19,28 +20,29 @@ func main() {
 
 	sessions := db.Bucket("sessions", "linearizable")
 	id := rand.Text()
-	must(sessions.Put(ctx, id, []byte("ada"), &client.PutOptions{TTL: idle}))
-	fmt.Println(must(visit(ctx, sessions, id)))
+	options := &client.PutOptions{TTL: idle, ContentType: "application/json"}
+	must(sessions.Put(ctx, id, []byte(`{"user":"ada"}`), options))
+	fmt.Println(must(visit(ctx, sessions, id, "/cart")))
 	must(sessions.Delete(ctx, id, nil))
-	fmt.Println(must(visit(ctx, sessions, id)))
+	fmt.Println(must(visit(ctx, sessions, id, "/cart")))
 }
 
 const idle = 30 * time.Minute
 
-func visit(ctx context.Context, sessions client.Handle, id string) (string, error) {
-	session, err := sessions.Get(ctx, id, nil)
-	if errors.Is(err, client.ErrNotFound) {
+func visit(ctx context.Context, sessions client.Handle, id, page string) (string, error) {
+	renewal := &client.PatchOptions{TTL: idle, IfMatch: "*"}
+	result, err := sessions.Patch(ctx, id, renewal, client.SetField("/page", page))
+	if errors.Is(err, client.ErrConditionFailed) {
 		return "signed out", nil
 	} else if err != nil {
 		return "", err
 	}
 
-	// The condition fails if another request has renewed or ended the session.
-	_, err = sessions.Put(ctx, id, session.Data, &client.PutOptions{TTL: idle, IfMatch: session.ETag})
-	if err != nil && !errors.Is(err, client.ErrConditionFailed) {
+	var session struct{ User string }
+	if err := json.Unmarshal(result.Data, &session); err != nil {
 		return "", err
 	}
-	return "signed in as " + string(session.Data), nil
+	return "signed in as " + session.User, nil
 }
 
 func must[T any](result T, err error) T {

@@ -1,6 +1,5 @@
 import os
 import secrets
-from contextlib import suppress
 from datetime import timedelta
 
 import starling
@@ -10,16 +9,16 @@ sessions = db.bucket("sessions", conflicts="linearizable")
 IDLE = timedelta(minutes=30)
 
 
-def visit(session_id: str) -> str:
-    if session := sessions.get(session_id):
-        with suppress(starling.ConditionFailedError):  # Another request has renewed or ended the session.
-            sessions.put(session_id, session.text, ttl=IDLE, if_match=session.etag)
-        return f"signed in as {session.text}"
-    return "signed out"
+def visit(session_id: str, page: str) -> str:
+    try:
+        session = sessions.patch(session_id, {"page": page}, ttl=IDLE, if_match="*")
+    except starling.ConditionFailedError:
+        return "signed out"
+    return f"signed in as {session.json()['user']}"
 
 
 session_id = secrets.token_urlsafe()
-sessions.put(session_id, "ada", ttl=IDLE)
-print(visit(session_id))
+sessions.put(session_id, {"user": "ada"}, ttl=IDLE)
+print(visit(session_id, "/cart"))
 sessions.delete(session_id)
-print(visit(session_id))
+print(visit(session_id, "/cart"))

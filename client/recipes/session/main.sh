@@ -5,18 +5,16 @@ new_id() { od -An -N16 -tx1 /dev/urandom | tr -d ' '; }
 session="$buckets/sessions/keys/$(new_id)?conflicts=linearizable"
 
 visit() {
-  response=$(curl -sS -w '%{http_code}' "$session")
+  patch=$(jq -cn --arg page "$1" '{$page}')
+  response=$(curl -sS -w '%{http_code}' -X PATCH -H 'If-Match: *' --json "$patch" "$session&ttl=30m")
   case $response in
-    *200) user=${response%200} ;;
-    *404) echo "signed out" && return ;;
+    *200) jq -r '"signed in as " + .user' <<<"${response%200}" ;;
+    *412) echo "signed out" ;;
     *) echo "$response" >&2 && return 1 ;;
   esac
-  # A 412 means that the user has just signed out.
-  curl -sS -o /dev/null -X PUT -H 'If-Match: *' --data-raw "$user" "$session&ttl=30m"
-  echo "signed in as $user"
 }
 
-curl -fsS -X PUT --data ada "$session&ttl=30m"
-visit
+curl -fsS -X PUT --json '{"user":"ada"}' "$session&ttl=30m"
+visit /cart
 curl -fsS --retry 3 -X DELETE "$session"
-visit
+visit /cart

@@ -4,20 +4,18 @@ const db = new Client(process.env.STARLING_ENDPOINT!);
 const sessions = db.bucket("sessions", { conflicts: "linearizable" });
 const ttlMs = 30 * 60_000;
 
-async function visit(id: string): Promise<string> {
-  const session = await sessions.get(id);
-  if (!session) return "signed out";
+async function visit(id: string, page: string): Promise<string> {
   try {
-    await sessions.put(id, session.text(), { ttlMs, ifMatch: session.etag });
+    const session = await sessions.patch(id, { page }, { ttlMs, ifMatch: "*" });
+    return `signed in as ${session.json<{ user: string }>().user}`;
   } catch (error) {
-    // The condition fails if another request has renewed or ended the session.
-    if (!(error instanceof ConditionFailedError)) throw error;
+    if (error instanceof ConditionFailedError) return "signed out";
+    throw error;
   }
-  return `signed in as ${session.text()}`;
 }
 
 const id = crypto.randomUUID();
-await sessions.put(id, "ada", { ttlMs });
-console.log(await visit(id));
+await sessions.put(id, { user: "ada" }, { ttlMs });
+console.log(await visit(id, "/cart"));
 await sessions.delete(id);
-console.log(await visit(id));
+console.log(await visit(id, "/cart"));

@@ -77,9 +77,6 @@ function wasOmitted(result: unknown): boolean {
 }
 
 function encodeOperation(op: Command): string {
-  if (op.ifMatch !== undefined || op.ifAbsent) {
-    throw new TypeError('ifMatch and ifAbsent do not work in a batch, or for the keys "." and ".."; use a context');
-  }
   const value = op.op === "put" ? encode(op.value) : undefined;
   return toJson({
     op: op.op,
@@ -90,8 +87,11 @@ function encodeOperation(op: Command): string {
     ...(op.op === "add" && stepDocument(op.delta, op)),
     patch: op.op === "patch" ? patchDocument(op.edits) : undefined,
     ttl: formatDuration(op.ttlMs),
+    initial_ttl: formatDuration(op.initialTtlMs),
     expires_at: op.expires?.toISOString(),
     context: op.context,
+    if_match: op.ifMatch,
+    if_none_match: op.ifAbsent ? "*" : undefined,
     idempotency_key: op.op === "get" ? undefined : op.idempotencyKey || randomId(),
   });
 }

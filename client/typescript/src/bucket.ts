@@ -11,6 +11,7 @@ import {
   checkOperation,
   type Command,
   type Conditions,
+  type EditGuards,
   type Edits,
   type Operation,
   OPTIONS_OF,
@@ -45,8 +46,8 @@ const OPTIONS = {
   bucket: new Options("bucket", "conflicts resolve consistency sloppy onPartial"),
   call: new Options("this method", "signal"),
   get: new Options("get", `${OPTIONS_OF.get} signal`),
-  put: new Options("put", `${OPTIONS_OF.put} ifMatch ifAbsent signal`, true),
-  delete: new Options("delete", `${OPTIONS_OF.delete} ifMatch signal`, true),
+  put: new Options("put", `${OPTIONS_OF.put} signal`, true),
+  delete: new Options("delete", `${OPTIONS_OF.delete} signal`, true),
   add: new Options("add", `${OPTIONS_OF.add} signal`, true),
   patch: new Options("patch", `${OPTIONS_OF.patch} signal`, true),
   update: new Options("update", "ttlMs signal"),
@@ -234,7 +235,11 @@ export class Bucket {
    * Adds a safe integer to a key in a counter or linearizable bucket. The returned count is rounded beyond 2^53. In a
    * counter bucket, it may not yet include increments at other nodes.
    */
-  async add(key: string, delta = 1, options?: CallOptions & Bounds & Omit<WriteOptions, "context">): Promise<number> {
+  async add(
+    key: string,
+    delta = 1,
+    options?: CallOptions & Bounds & EditGuards & Omit<WriteOptions, "context">,
+  ): Promise<number> {
     return this.#run({ ...OPTIONS.add.check(options), op: "add", key, delta });
   }
 
@@ -242,12 +247,12 @@ export class Bucket {
    * Edits a key in a map or linearizable bucket atomically, creating it if necessary, and returns the new value. A
    * condition that is not met causes a ConditionFailedError, and changes nothing.
    */
-  async patch(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<Value> {
+  async patch(key: string, edits: Edits, options?: CallOptions & EditGuards & WriteOptions): Promise<Value> {
     return this.#run({ ...OPTIONS.patch.check(options), op: "patch", key, edits, minimal: false });
   }
 
   /** Like `patch`, but returns nothing, which is much faster for a large map. */
-  async patchMinimal(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<void> {
+  async patchMinimal(key: string, edits: Edits, options?: CallOptions & EditGuards & WriteOptions): Promise<void> {
     await this.#run({ ...OPTIONS.patch.check(options), op: "patch", key, edits, minimal: true });
   }
 

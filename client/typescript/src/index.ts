@@ -53,6 +53,7 @@ export type {
   Bounds,
   Conditions,
   Edit,
+  EditGuards,
   Edits,
   Operation,
   Path,

@@ -116,13 +116,19 @@ export interface Conditions {
   ifAbsent?: boolean;
 }
 
+/** The options of `add` and `patch` that depend on whether the key exists. They need a linearizable bucket. */
+export interface EditGuards extends Pick<Conditions, "ifMatch"> {
+  /** Replaces `ttlMs`, and applies only if the call creates the key. An existing key keeps its expiry. */
+  initialTtlMs?: number;
+}
+
 /** An operation of a batch. Its fields are the arguments of the method that `op` names. */
 export type Operation = { key: string } & (
   | { op: "get"; context?: string }
-  | ({ op: "put"; value: Data } & PutOptions)
-  | ({ op: "delete" } & Omit<WriteOptions, "ttlMs">)
-  | ({ op: "add"; delta: number } & Bounds & Omit<WriteOptions, "context">)
-  | ({ op: "patch"; edits: Edits } & WriteOptions)
+  | ({ op: "put"; value: Data } & PutOptions & Conditions)
+  | ({ op: "delete" } & Omit<WriteOptions, "ttlMs"> & Pick<Conditions, "ifMatch">)
+  | ({ op: "add"; delta: number } & Bounds & EditGuards & Omit<WriteOptions, "context">)
+  | ({ op: "patch"; edits: Edits } & EditGuards & WriteOptions)
 );
 
 /** The result of each kind of operation. */
@@ -134,13 +140,13 @@ export interface Results {
   patch: Value;
 }
 
-/** The options of each kind of operation, apart from the conditions that a batch cannot express. */
+/** The options of each kind of operation. */
 export const OPTIONS_OF = {
   get: "context",
-  put: "ttlMs context idempotencyKey contentType meta",
-  delete: "context idempotencyKey",
-  add: "min max ttlMs idempotencyKey",
-  patch: "ttlMs context idempotencyKey",
+  put: "ttlMs context idempotencyKey contentType meta ifMatch ifAbsent",
+  delete: "context idempotencyKey ifMatch",
+  add: "min max ttlMs initialTtlMs idempotencyKey ifMatch",
+  patch: "ttlMs initialTtlMs context idempotencyKey ifMatch",
 };
 
 const ARGUMENTS_OF = {
@@ -164,7 +170,7 @@ export function checkOperation(operation: Operation): Operation {
 }
 
 /** An operation with the options of all kinds, as it is passed inside this package. */
-export type Command = Operation & PutOptions & Conditions & { expires?: Date; minimal?: boolean };
+export type Command = Operation & PutOptions & Conditions & EditGuards & { expires?: Date; minimal?: boolean };
 
 /** The result of an operation. Even an absent key has a context and an ETag. */
 export interface Outcome<T = Results[keyof Results]> extends Written {

@@ -5,7 +5,7 @@ import { NOT_DATA } from "./encoding.js";
 /** The type of every option of this package, apart from those that have several. */
 const TYPES: Record<string, string> = {};
 for (const [type, names] of Object.entries({
-  number: "ttlMs waitMs timeoutMs attemptTimeoutMs maxConnections limit segment segments min max",
+  number: "ttlMs initialTtlMs waitMs timeoutMs attemptTimeoutMs maxConnections limit segment segments min max",
   boolean: "ifAbsent minimal reverse values sloppy hedging sharing discovery",
   function: "resolve onPartial onRetry fetch",
   object: "meta",

@@ -68,10 +68,15 @@ export class Routes {
     if (write) set("idempotency-key", op.idempotencyKey || randomId());
 
     const { consistency, sloppy, conflicts } = this.params;
+    const expiry = {
+      ttl: formatDuration(op.ttlMs),
+      initial_ttl: formatDuration(op.initialTtlMs),
+      expires_at: op.expires?.toISOString(),
+    };
     return {
       method: op.op === "add" ? "POST" : op.op.toUpperCase(),
       path: `${this.path}/keys/${percentEncode(op.key)}${op.op === "add" ? "/add" : ""}`,
-      params: { consistency, sloppy, conflicts, ttl: formatDuration(op.ttlMs), expires_at: op.expires?.toISOString() },
+      params: { consistency, sloppy, conflicts, ...expiry },
       headers,
       bucket: this.path,
       key: op.key,

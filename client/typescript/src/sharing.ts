@@ -30,13 +30,14 @@ const LINGER = 20;
 const PAUSE = 10_000; // A kind of call goes alone for this long after sharing has not worked for it.
 
 const OPERATIONS: Fields = { GET: "get", PUT: "put", DELETE: "delete", PATCH: "patch", POST: "add" };
-const SHARED_HEADERS = new Set(["content-type", "idempotency-key", "prefer", "x-starling-context"]);
+const SHARED_HEADERS = new Set(["content-type", "idempotency-key", "if-match", "prefer", "x-starling-context"]);
 
 type ResultDocument = ValueDocument & { index: number; status: number; replicas?: string; problem?: Problem };
 
 /** Reports whether a batch can express a small request, and may carry its first attempt. */
 export function canShare({ key, write, freshKeys, body, headers = {} }: Request): boolean {
   if (!key || !!freshKeys !== !!write || (body && body.length > MAX_VALUE_BYTES)) return false;
+  if ((headers["if-match"] ?? "*") !== "*") return false; // The writes of a lease name an ETag, and must not wait.
 
   for (const name in headers) {
     if (!SHARED_HEADERS.has(name) || !/^[!-~]([ -~]*[!-~])?$/.test(headers[name])) return false;
@@ -326,7 +327,9 @@ function encodeOperation({ method, key = "", params, headers = {}, body }: Reque
 
   if (headers["x-starling-context"]) text += `,"context":${JSON.stringify(headers["x-starling-context"])}`;
   if (headers["idempotency-key"]) text += `,"idempotency_key":"${headers["idempotency-key"]}"`;
+  if (headers["if-match"]) text += `,"if_match":"*"`;
   if (params.ttl) text += `,"ttl":"${params.ttl}"`;
+  if (params.initial_ttl) text += `,"initial_ttl":"${params.initial_ttl}"`;
   if (params.expires_at) text += `,"expires_at":"${params.expires_at}"`;
   if (!body) return text + "}";
 

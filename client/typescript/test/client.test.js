@@ -51,7 +51,6 @@ test("values are encoded by type, and never stored as {}", async () => {
 
 test("what the batch route cannot express is rejected, and not ignored", async () => {
   const [bucket, requests] = open(() => reply(204));
-  await assert.rejects(bucket.put("..", "a", { ifAbsent: true }), TypeError);
   await assert.rejects(bucket.watch(".").next(), RangeError);
   await assert.rejects(bucket.get("😀".slice(0, 1)), RangeError);
   assert.equal(requests.length, 0);
@@ -78,7 +77,9 @@ test("a mistake in a call is an error, and nothing is sent", async () => {
     [() => bucket.patch("k", { reason: new Error("lost") }), /cannot store Error/],
     [() => bucket.put("k", "v", { meta: new Map() }), /has type Map/],
     [() => bucket.add("k", -1, { min: undefined }), /min is undefined/],
-    [() => bucket.patch("k", {}, { ifMatch: "*" }), /no option "ifMatch"/],
+    [() => bucket.patch("k", {}, { ifAbsent: true }), /no option "ifAbsent"/],
+    [() => bucket.patch("k", {}, { ifMatch: undefined }), /ifMatch is undefined/],
+    [() => bucket.put("k", "v", { initialTtlMs: 1 }), /no option "initialTtlMs"/],
     [() => bucket.batch([{ op: "put", key: "k", value: "v", ttl: 1 }]), /no option "ttl"/],
     [() => bucket.batch([{ key: "k" }]), /must be get, put/],
     [() => bucket.deletePrefix("k", { before: undefined }), /before is undefined/],

@@ -25,6 +25,8 @@ other increments while owners of the key are down.
 
 In a bucket with --conflicts linearizable, the value is exact, and --min and --max
 refuse a step that would pass them. An ID is recognized for the key's last 64 writes.
+With --if-match '*', the key must exist. --initial-ttl sets an expiry only if the key
+is new, so the count starts over after that time, as a quota needs.
 
 If the outcome of an increment is unknown, the error message says so. You can then
 safely repeat the command with the same --idempotency-key for up to 30 minutes
@@ -34,7 +36,8 @@ briefly include a duplicate from a node that was unreachable.`,
   starling add visits home 1
   starling add visits home -5 --consistency all
   starling get visits home
-  starling add stock tea -1 --min 0`,
+  starling add stock tea -1 --min 0
+  starling add quotas ada 1 --max 100 --initial-ttl 1m`,
 		Args: cli.ExactArgs("BUCKET", "KEY", "DELTA"),
 	}
 
@@ -44,11 +47,11 @@ briefly include a duplicate from a node that was unreachable.`,
 		}
 
 		delta, err := strconv.ParseInt(args[2], 10, 64)
-		switch {
-		case err != nil:
+		if err != nil {
 			return cli.Usagef("invalid DELTA %s: must be an integer that fits in 64 bits", args[2])
-		case o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0:
-			return cli.Usagef("invalid --ttl %v: must be positive", o.TTL)
+		}
+		if err := checkTTLs(cmd, o.TTL, o.InitialTTL); err != nil {
+			return err
 		}
 
 		if cmd.Flags().Changed("min") {
@@ -73,6 +76,7 @@ briefly include a duplicate from a node that was unreachable.`,
 	quorum.Add(cmd, false, true)
 	cli.DurationVar(f, &o.TTL, "ttl", 0,
 		"expire the counter after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
+	addGuardFlags(cmd, &o.IfMatch, &o.InitialTTL)
 	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
 		"unique ID of this increment; a retry with the same ID and delta is counted once (default random)")
 	f.Int64Var(&lowest, "min", 0, "linearizable: fail instead of decreasing the value below this `number`")

@@ -3,6 +3,7 @@ package datacmd
 import (
 	"context"
 	"encoding/json"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -36,6 +37,9 @@ If one is not met, nothing is changed:
   test-absent PATH            require that a field does not exist
   increment ... min N, max N  require that the step does not pass a bound
 
+In such a bucket, --if-match '*' requires that the key exists, and --initial-ttl sets
+an expiry only if the key is new.
+
 PATH is a JSON Pointer, such as /items/milk. In a field's name, write ~1 for a slash
 and ~0 for a tilde. VALUE is JSON, or else a string: 42 is a number, and both '"42"'
 and Berlin are strings.
@@ -50,6 +54,7 @@ command with the same --idempotency-key for up to 30 minutes after the first att
   starling patch carts alice increment /items/milk 2 add-to-set /coupons SPRING
   starling patch carts alice remove /items/milk
   starling patch stock tea test-absent /orders/17 increment /left -2 min 0 set /orders/17 2
+  starling patch sessions s1 set /page /cart --if-match '*' --ttl 30m
   starling patch profiles alice '{"address": {"city": "Berlin"}, "nickname": null}'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			return cli.ExactArgs("BUCKET", "KEY", "OPERATION...")(cmd, args[:min(len(args), 3)])
@@ -63,8 +68,8 @@ command with the same --idempotency-key for up to 30 minutes after the first att
 		if err := checkContext(cmd, o.Context); err != nil {
 			return err
 		}
-		if o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0 {
-			return cli.Usagef("invalid --ttl %v: must be positive", o.TTL)
+		if err := checkTTLs(cmd, o.TTL, o.InitialTTL); err != nil {
+			return err
 		}
 
 		body, err := readPatch(a, args[2:])
@@ -99,14 +104,36 @@ command with the same --idempotency-key for up to 30 minutes after the first att
 		"ttl",
 		0,
 		"expire the key after this time, for example 1h or 30d (default: "+
-			"the bucket's TTL, or else the key keeps an expiry that a client has set)",
+			"the key keeps an expiry that a client has set, or else gets the bucket's TTL)",
 	)
+	addGuardFlags(cmd, &o.IfMatch, &o.InitialTTL)
 
 	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
 		"unique ID of this edit; a retry with the same ID and operations is applied once (default random)")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	cmd.ValidArgsFunction = a.CompleteBucket
 	return cmd
+}
+
+// addGuardFlags registers the flags of an edit that depend on whether the key exists.
+func addGuardFlags(cmd *cobra.Command, ifMatch *string, initialTTL *time.Duration) {
+	addIfMatchFlag(cmd, ifMatch)
+	cli.DurationVar(cmd.Flags(), initialTTL, "initial-ttl", 0,
+		"linearizable: like --ttl, but only for a new key; an existing key keeps its expiry")
+}
+
+// checkTTLs validates the values of --ttl and --initial-ttl.
+func checkTTLs(cmd *cobra.Command, ttl, initialTTL time.Duration) error {
+	switch f := cmd.Flags(); {
+	case f.Changed("ttl") && ttl <= 0:
+		return cli.Usagef("invalid --ttl %v: must be positive", ttl)
+	case f.Changed("initial-ttl") && initialTTL <= 0:
+		return cli.Usagef("invalid --initial-ttl %v: must be positive", initialTTL)
+	case ttl != 0 && initialTTL != 0:
+		return cli.Usagef("--ttl and --initial-ttl cannot be used together: " +
+			"--ttl renews the expiry with every write, and --initial-ttl sets it only for a new key")
+	}
+	return nil
 }
 
 // readPatch returns the request body for the arguments that follow the key.

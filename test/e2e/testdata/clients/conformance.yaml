@@ -726,6 +726,47 @@
       want: {results: [{error: condition-failed, condition: test-absent}, {count: 1}]}
     - {op: get, key: stock, want: {value: '{"left":1,"o1":2}'}}
 
+- name: an edit can require that its key exists
+  mode: linearizable
+  steps:
+    - {op: patch, key: ended, merge: {n: 1}, if_match: "*", want: &unmet {error: condition-failed, maybe_applied: false}}
+    - {op: patch_minimal, key: ended, merge: {n: 1}, if_match: "*", want: *unmet}
+    - {op: add, key: ended, delta: 1, if_match: "*", want: *unmet}
+    - {op: patch, key: ended, merge: {n: null}}
+    - {op: get, key: ended, want: {absent: true}}
+    - {op: put, key: ended, value: "1"}
+    - {op: add, key: ended, delta: 1, if_match: "*", want: {count: 2}}
+
+- name: the writes of a batch can have conditions
+  mode: linearizable
+  steps:
+    - {op: put, key: guarded/a, value: "1", as: put}
+    - op: batch
+      ops:
+        - {op: patch, key: guarded/b, merge: {n: 1}, if_match: "*"}
+        - {op: add, key: guarded/b, delta: 1, if_match: "*"}
+        - {op: put, key: guarded/b, value: a, if_match: "*"}
+        - {op: delete, key: guarded/b, if_match: "*"}
+        - {op: put, key: guarded/a, value: a, if_absent: true}
+        - {op: add, key: guarded/a, delta: 1, if_match: $put.etag}
+      want: {results: [*unmet, *unmet, *unmet, *unmet, *unmet, {count: 2}]}
+
+- name: an initial TTL applies only to a new key
+  mode: linearizable
+  steps:
+    - {op: add, key: window/add, delta: 1, initial_ttl_ms: 600000}
+    - {op: patch, key: window/patch, merge: {n: 1}, initial_ttl_ms: 600000}
+    - {op: patch_minimal, key: window/minimal, merge: {n: 1}, initial_ttl_ms: 600000}
+    - {op: batch, ops: [{op: add, key: window/batch, delta: 1, initial_ttl_ms: 600000}]}
+    - {op: get, key: window/add, want: {expires: ">1"}}
+    - {op: get, key: window/patch, want: {expires: ">1"}}
+    - {op: get, key: window/minimal, want: {expires: ">1"}}
+    - {op: get, key: window/batch, want: {expires: ">1"}}
+    - {op: put, key: window/old, value: "1"}
+    - {op: add, key: window/old, delta: 1, initial_ttl_ms: 600000}
+    - {op: batch, ops: [{op: add, key: window/old, delta: 1, initial_ttl_ms: 600000}]}
+    - {op: get, key: window/old, want: {value: "3", expires: 0}}
+
 - name: the retry of an edit has an age, even under the caller's idempotency key
   mode: linearizable
   scripted: true
@@ -733,12 +774,14 @@
     - {op: add, key: aged, delta: 1}
     - {op: add, key: aged, delta: 1, idempotency_key: order-aged, faults: [lose, has-age], want: {count: 2}}
 
-- name: other modes refuse a bound, and a handle refuses another mode
+- name: other modes refuse a guard, and a handle refuses another mode
   mode: counter
   scripted: true
   steps:
     - {op: add, key: unbounded, delta: 1, max: 5, want: {error: other, status: 422, maybe_applied: false}}
     - {op: add, key: unbounded, delta: 1, conflicts: linearizable, want: {error: other, status: 400, maybe_applied: false}}
+    - {op: add, key: unbounded, delta: 1, if_match: "*", want: {error: other, status: 400, maybe_applied: false}}
+    - {op: add, key: unbounded, delta: 1, initial_ttl_ms: 1000, want: {error: other, status: 400, maybe_applied: false}}
     - {op: get, key: unbounded, want: {absent: true}}
 
 # Proxies
@@ -808,12 +851,27 @@
     - {op: add, key: learn, delta: 1}
     - {alone: true, together: [{op: add, key: "own/#", delta: 1, idempotency_key: "order-#", times: 8}]}
 
-- name: conditions, large values and lone calls go alone
+- name: shared edits keep their guards
+  mode: linearizable
+  shared: true
+  steps:
+    - *learn-writes
+    - together: [{op: patch, key: "kept/#", merge: {n: 1}, if_match: "*", times: 8, want: *unmet}]
+    - together: [{op: add, key: "kept/#", delta: 1, initial_ttl_ms: 600000, times: 8}]
+    - together: [{op: add, key: "permanent/#", delta: 1, times: 8}]
+    - together: [{op: add, key: "permanent/#", delta: 1, if_match: "*", initial_ttl_ms: 600000, times: 8}]
+    - *learn-reads
+    - together:
+        - {op: get, key: "kept/#", times: 8, want: {value: "1", expires: ">1"}}
+        - {op: get, key: "permanent/#", times: 8, want: {value: "2", expires: 0}}
+
+- name: other conditions, large values and lone calls go alone
   mode: linearizable
   shared: true
   steps:
     - *learn-writes
     - {alone: true, together: [{op: put, key: "condition/#", value: a, if_absent: true, times: 8}]}
+    - {alone: true, together: [{op: put, key: "condition/#", value: a, if_match: '"1"', times: 8, want: *unmet}]}
     - {alone: true, together: [{op: put, key: "large/#", value: $large, times: 8}]}
     - {alone: true, together: [{op: put, key: lone, value: a}]}
 

@@ -72,7 +72,7 @@ def arguments(step):
             args[name] = b64decode(value).decode(errors="surrogateescape")
         elif name == "value":
             args[name] = b64decode(value)
-        elif name in ("ttl_ms", "wait_ms"):
+        elif name in ("ttl_ms", "initial_ttl_ms", "wait_ms"):
             args[name.removesuffix("_ms")] = value / 1000
         elif name == "edits":
             args[name] = [EDITS[op](*rest) for op, *rest in value]
