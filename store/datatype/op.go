@@ -147,6 +147,9 @@ type Attempt struct {
 	// Age is how long ago the first attempt began, if Kind is [object.AttemptRetry]. Zero means
 	// unknown.
 	Age time.Duration
+	// FirstSentMS, unless 0, is a Unix millisecond near the sending of the first attempt. Unlike a
+	// time that is computed from Age, it is exactly the same in all attempts.
+	FirstSentMS int64
 	// IsHedge is true if the client has sent this attempt because another attempt is slow.
 	IsHedge bool
 }
