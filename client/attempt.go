@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -108,6 +109,11 @@ func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error
 	membersMayBeUnreachable := false
 
 	for {
+		if err := c.waitForTurn(ctx, k); err != nil {
+			fail.Err = cmp.Or(fail.Err, err)
+			break
+		}
+
 		e := c.pickEndpoint(k, rotation, tried, membersMayBeUnreachable)
 		if k.needsSlot() && !c.slots.tryAcquire(e) {
 			var err error
@@ -360,6 +366,11 @@ func (c *Client) classifyTransportError(ctx context.Context, k *call, t *attempt
 
 	e := t.endpoint
 	suspension := e.recordFailure(c.now())
+	if cause == errAbandoned {
+		err = cause
+		e.markSlow(c.now()) // A probe then ends the suspension as soon as the node responds.
+	}
+
 	c.opts.Logger.Debug("node unreachable; avoiding it temporarily",
 		"node", e.url.Host, "for", suspension, "err", err)
 	c.refreshRingSoon()
@@ -535,6 +546,9 @@ func (c *Client) open(k *call, t *attempt) (_ *http.Response, generation uint64,
 	// A hedge that has reached another site must not move the client there.
 	if k.pinned == nil && (!t.isHedge || resp.StatusCode != http.StatusMisdirectedRequest) {
 		c.recordCluster(t.endpoint, resp.Header)
+	}
+	if k.write && k.accessesKeys {
+		c.policies.record(k, resp)
 	}
 
 	resp.Body = &progressReader{resp.Body, t}

@@ -185,6 +185,9 @@ type call struct {
 	minWindow time.Duration
 	// unknownUntil is when the windows of all attempts with an unknown outcome have ended.
 	unknownUntil windowEnd
+	// stamp is the stamp of those attempts, which every further attempt repeats. It is 0 as long as
+	// began is. See [attempt].
+	stamp int64
 
 	// downloadCtx, if not nil, replaces the call's context once a response has begun to arrive.
 	downloadCtx context.Context

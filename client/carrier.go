@@ -31,6 +31,8 @@ type carrier struct {
 	attempt *attempt
 	// shares is indexed like the operations. An entry is nil once it has its result.
 	shares []*share
+	// window is the value of headerAttempt.
+	window string
 	// interested is the number of calls that have neither a result nor stopped waiting.
 	interested atomic.Int32
 }
@@ -40,9 +42,17 @@ func (c *Client) newCarrier(kind shareKind, shares []*share) *carrier {
 	r.attempt = c.newAttempt(context.Background(), kind.endpoint, shares[0].attempt.limit)
 	r.interested.Store(int32(len(shares)))
 
-	// The calls need only one connection, so the request keeps one of their slots.
+	// No write may be ordered after the end of its own window. The request has only one stamp,
+	// which each call must repeat if it retries.
+	earliest := slices.MinFunc(shares, func(a, b *share) int { return cmp.Compare(a.windowEnd, b.windowEnd) })
+	r.window = earliest.window
 	for _, s := range shares {
 		s.carrier = r
+		s.attempt.stamp.Store(earliest.attempt.stamp.Load())
+	}
+
+	// The calls need only one connection, so the request keeps one of their slots.
+	for _, s := range shares {
 		if r.attempt.hasSlot.Load() {
 			c.releaseSlot(s.attempt)
 		} else {
@@ -125,15 +135,12 @@ func (r *carrier) newCall() *call {
 	}
 	k.cluster.id.Store(&r.kind.cluster)
 	k.setHeader("Prefer", r.kind.prefer)
+	k.setHeader(headerAttempt, r.window)
 
 	for _, s := range r.shares {
 		k.body = append(append(k.body, s.operation...), ',')
 	}
 	k.body = append(k.body[:len(k.body)-1], "]}"...)
-
-	// No write may be ordered after the end of its own window.
-	earliest := slices.MinFunc(r.shares, func(a, b *share) int { return cmp.Compare(a.windowEnd, b.windowEnd) })
-	k.setHeader(headerAttempt, earliest.window)
 	return k
 }
 

@@ -36,6 +36,7 @@ type Client struct {
 	readLatencies  latencyHistory
 	writeLatencies latencyHistory
 	budget         hedgeBudget
+	policies       hedgePolicies
 	sharer         sharer
 	slots          slots
 	nextProbes     atomic.Int64 // When to look for due probes again, by [Client.now].

@@ -38,6 +38,7 @@ func (c *Client) recordCluster(e *endpoint, header http.Header) {
 	}
 	if current := c.cluster.id.Load(); current == nil || *current == before {
 		c.cluster.id.CompareAndSwap(current, &id)
+		c.policies.clear()
 	}
 }
 

@@ -50,10 +50,13 @@
 //   - A read or write of a key that takes unusually long is also sent to a second node, and the
 //     slow node is avoided until it responds to a probe. Once the call has succeeded, its losing
 //     attempt cannot undo a later write. See [Options.DisableHedging] and [Client.Stats].
+//   - A write in a linearizable bucket is not hedged. If its node does not respond to a probe
+//     either, the client abandons the attempt and retries at another node.
 //   - Concurrent calls share requests, which changes no outcome. See [Options.DisableSharing].
 //   - The calls for one key go to the same node while it responds, preferably in [Options.Zone].
 //   - The error of a failed write reports whether the write may have been applied
 //     ([Error.MaybeApplied]). The flag is false only if no attempt can have been applied.
+//     [Applied] reports that the write was certainly applied, and only its result is lost.
 //   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no
 //     deadline, or after [Options.Attempts] attempts. The exceptions are [Client.Watch],
 //     [Client.Changes], [Client.Lock] and [Client.Elect], which keep trying until their context

@@ -93,6 +93,8 @@ func (e *Error) Error() string {
 	p, isProblem := errors.AsType[*Problem](e.Err)
 	reportsNotApplied := isProblem && strings.Contains(strings.ToLower(p.Detail), "nothing was ")
 	switch {
+	case isProblem && p.Applied:
+		b.WriteString(" (the write was applied; do not repeat it)")
 	case e.MaybeApplied && e.Bucket == "":
 		b.WriteString(" (the change may have been applied; it is safe to retry)")
 	case e.MaybeApplied && reportsNotApplied: // The node's text describes only the last attempt.
@@ -119,6 +121,13 @@ func MaybeApplied(err error) bool {
 	return errors.As(err, &e) && e.MaybeApplied
 }
 
+// Applied reports whether the write has certainly taken effect even though the call returned err.
+// Only its result, such as the count of an increment, is lost. [MaybeApplied] is then true as well.
+func Applied(err error) bool {
+	p, ok := errors.AsType[*Problem](err)
+	return ok && p.Applied
+}
+
 // Problem is an error response from the server, in the format of RFC 9457.
 type Problem struct {
 	// Type is a stable identifier of the kind of problem, for example "/problems/quorum".
@@ -135,6 +144,8 @@ type Problem struct {
 	// returned by this package. If the server omitted it and the status leaves the outcome unknown
 	// (500, 502 or 504), it is true.
 	MaybeApplied *bool `json:"maybe_applied,omitempty"`
+	// Applied is true if the write has certainly taken effect, and only its result is lost.
+	Applied bool `json:"applied,omitempty"`
 	// QuorumFailure is set only if the request failed to reach a quorum.
 	*QuorumFailure
 	// LostPartitions and AtRiskPartitions are set when a membership change is rejected. They list

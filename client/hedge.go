@@ -91,7 +91,8 @@ func (k *call) isConditional() bool {
 
 // canHedge reports whether two attempts of the short call k may run at once.
 func (c *Client) canHedge(k *call) bool {
-	return c.opts.Attempts != 1 && !k.atMostOnce && !k.isConditional()
+	isAllowed := !k.write || c.policies.of(k).allowsHedges()
+	return isAllowed && c.opts.Attempts != 1 && !k.atMostOnce && !k.isConditional()
 }
 
 // A race is one attempt together with its hedges. The first attempt runs in the caller's goroutine.
@@ -104,9 +105,13 @@ type race struct {
 	tried    []*endpoint
 	delay    time.Duration
 	began    time.Duration // The hedges count their Idempotency-Age from this time.
+	stamp    *atomic.Int64 // The stamp of the first attempt, which the hedges repeat.
 	hedges   int           // The number of hedges so far.
 	canHedge bool
 	canRetry bool // The first attempt has failed, and a retry may succeed.
+
+	mayAbandon bool
+	monitor    monitor
 
 	// first and hedge are the running attempts. Each is nil if there is no such attempt.
 	first, hedge *attempt
@@ -133,22 +138,25 @@ func (c *Client) attemptWithHedges(
 	if k.accessesKeys {
 		c.maybeProbe(first.start, max(c.hedgeDelay(k), min(first.window, largeWriteWindow)))
 	}
-	if c.opts.DisableHedging || !k.isShort() {
+
+	mayAbandon := c.mayAbandon(k, first, tried)
+	if c.opts.DisableHedging || !k.isShort() && !mayAbandon {
 		c.runAttempt(ctx, k, first)
 		return k.recordAttempts(first, first)
 	}
 
 	r := &race{
-		c:        c,
-		ctx:      ctx,
-		k:        k,
-		rotation: rotation,
-		tried:    tried,
-		delay:    max(c.hedgeDelay(k), first.window),
-		canHedge: c.canHedge(k),
-		first:    first,
-		ended:    make(chan *attempt),
-		done:     make(chan struct{}),
+		c:          c,
+		ctx:        ctx,
+		k:          k,
+		rotation:   rotation,
+		tried:      tried,
+		delay:      max(c.hedgeDelay(k), first.window),
+		canHedge:   k.isShort() && c.canHedge(k),
+		mayAbandon: mayAbandon,
+		first:      first,
+		ended:      make(chan *attempt),
+		done:       make(chan struct{}),
 	}
 
 	timer := time.AfterFunc(r.delay, r.run)
@@ -185,13 +193,20 @@ func (k *call) recordUnknown(t *attempt) {
 	if k.began == 0 || t.start < k.began {
 		k.began = max(t.start, 1)
 	}
+
+	// A hedge has a stamp of its own if it has left before the first attempt. The first attempt's
+	// stamp then counts, because the buckets that use stamps refuse hedges.
+	if stamp := t.stamp.Load(); stamp != 0 && (k.stamp == 0 || !t.isHedge) {
+		k.stamp = stamp
+	}
 }
 
-// run sends hedges until all attempts have ended.
+// run sends hedges, or abandons the first attempt, until all attempts have ended.
 func (r *race) run() {
 	defer close(r.done)
 
 	r.began = cmp.Or(r.k.began, max(r.first.start, 1))
+	r.stamp = &r.first.stamp
 	r.tried = append(slices.Clone(r.tried), r.first.endpoint)
 
 	// After a pause of this process, the request may not have left yet, or its response be unread.
@@ -202,6 +217,19 @@ func (r *race) run() {
 	timer := time.NewTimer(grace)
 	defer timer.Stop()
 
+	checks := time.NewTimer(grace)
+	defer checks.Stop()
+	if !r.mayAbandon {
+		checks.Stop()
+	}
+
+	// The patience doubles with each attempt, in case the whole network has become slow.
+	r.monitor = monitor{
+		tried:    slices.Clone(r.tried),
+		patience: r.c.hedgeDelay(r.k) << min(len(r.tried)-1, 10),
+		due:      r.c.now() + grace,
+	}
+
 	for r.first != nil || r.hedge != nil {
 		select {
 		case t := <-r.ended:
@@ -209,6 +237,10 @@ func (r *race) run() {
 		case <-timer.C:
 			r.handleDelay()
 			timer.Reset(r.delay)
+		case <-checks.C:
+			if next := r.checkFirst(); next > 0 {
+				checks.Reset(next)
+			}
 		}
 	}
 }
@@ -216,7 +248,7 @@ func (r *race) run() {
 // handleDelay avoids the endpoints that have stopped responding, and starts or replaces the hedge.
 func (r *race) handleDelay() {
 	now := r.c.now()
-	if r.isTooEarly(now) {
+	if !r.k.isShort() || r.isTooEarly(now) {
 		return
 	}
 
@@ -259,7 +291,7 @@ func (r *race) maybeHedge(window time.Duration) {
 		return
 	}
 
-	e := r.pickEndpoint()
+	e := r.pickEndpoint(r.tried)
 	if e == nil || r.isWorseThanHedge(e) || r.hedges >= maxHedgesPerAttempt || !r.c.budget.take(r.c.now()) {
 		return
 	}
@@ -285,6 +317,7 @@ func (r *race) startHedge(e *endpoint, window time.Duration) {
 	t := r.c.newCallAttempt(r.ctx, r.k, e)
 	t.isHedge = true
 	t.began = r.began
+	t.inheritedStamp = cmp.Or(t.inheritedStamp, r.stamp.Load())
 	t.window = max(t.window, window)
 	r.hedge = t
 
@@ -294,14 +327,15 @@ func (r *race) startHedge(e *endpoint, window time.Duration) {
 	}()
 }
 
-// pickEndpoint returns the endpoint for the next hedge, or nil if none is suitable.
-func (r *race) pickEndpoint() *endpoint {
+// pickEndpoint returns the endpoint to which the call could move after the tried ones, or nil if
+// none is suitable.
+func (r *race) pickEndpoint(tried []*endpoint) *endpoint {
 	candidates, hash := r.c.routesFor(r.k)
 	if len(r.c.opts.Fallbacks) > 0 { // Slowness is no reason to use the fallbacks.
 		candidates = &routes{all: r.c.configured}
 	}
 
-	excluded := slices.Clone(r.tried)
+	excluded := slices.Clone(tried)
 	var usable []*endpoint
 	for _, e := range candidates.all {
 		if id := e.cluster.get(); id != "" && id != r.c.cluster.get() {

@@ -21,6 +21,8 @@ type timedNodes struct {
 	delay func(r *http.Request) time.Duration
 	// reject, if set, returns the status and type of an error for the request, or 0.
 	reject func(r *http.Request) (int, string)
+	// policy, if set, is the value of headerHedge.
+	policy string
 
 	mu       sync.Mutex
 	requests []*http.Request // Without the probes.
@@ -48,6 +50,9 @@ func (n *timedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	w := httptest.NewRecorder()
 	w.Header().Set(headerTime, fmt.Sprint(time.Now().UnixMilli()))
+	if n.policy != "" {
+		w.Header().Set(headerHedge, n.policy)
+	}
 	if n.reject != nil {
 		if status, slug := n.reject(r); status != 0 {
 			fakeProblem(w, status, slug, nil)
@@ -177,7 +182,8 @@ func TestSomeCallsAreNotHedged(t *testing.T) {
 func TestRefusedHedgeLeavesTheFirstAttemptRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &timedNodes{
-			delay: delayByHost(map[string]time.Duration{"a": time.Second}),
+			delay:  delayByHost(map[string]time.Duration{"a": time.Second}),
+			policy: "refused",
 			reject: func(r *http.Request) (int, string) {
 				if isHedgeRequest(r) {
 					return http.StatusConflict, "hedge-refused"

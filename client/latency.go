@@ -159,6 +159,16 @@ func (s *slowness) beginProbe(now time.Duration, ignoreDelay bool) bool {
 	return true
 }
 
+// beginUrgentProbe is like beginProbe, but a probe is due whenever none is running.
+func (s *slowness) beginUrgentProbe() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	wasProbing := s.isProbing
+	s.isProbing = true
+	return !wasProbing
+}
+
 func (s *slowness) endProbe(now time.Duration, succeeded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -97,7 +97,8 @@ type Options struct {
 	// writes of small values share requests, unless HTTPClient is set.
 	DisableSharing bool
 	// DisableHedging makes each call wait for its attempt to fail before it sends another. By
-	// default, a read or write of a key that takes unusually long is also sent to a second node.
+	// default, a read or write of a key that takes unusually long is also sent to a second node,
+	// and a write in a linearizable bucket leaves a node that does not respond to a probe.
 	DisableHedging bool
 	// RingRefresh is the age at which the cached ring is fetched again. The default is 30 s.
 	RingRefresh time.Duration

@@ -18,6 +18,12 @@ type attempt struct {
 	window   time.Duration // It is 0 if the attempt has no window.
 	isHedge  bool
 
+	// stamp is the member "first" of headerAttempt, once the attempt has been sent. A linearizable
+	// key compares it with the stamps of the writes that it has forgotten, so a retry must repeat
+	// it exactly. It is inheritedStamp, or the attempt's own time of sending if that is 0.
+	stamp          atomic.Int64
+	inheritedStamp int64
+
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	// timer cancels ctx when no part of the response has arrived for limit. A response that keeps
@@ -72,6 +78,7 @@ func (c *Client) newCallAttempt(ctx context.Context, k *call, e *endpoint) *atte
 
 	t := c.newAttempt(ctx, e, limit+k.wait)
 	t.began = k.began
+	t.inheritedStamp = k.stamp
 	t.window = c.windowOf(k)
 	return t
 }

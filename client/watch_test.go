@@ -36,10 +36,11 @@ func (s *scriptedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (s *scriptedNodes) client(t *testing.T) *Client {
 	return newClient(t, Options{
-		Endpoints:   []string{"a:1", "b:1"},
-		DisableRing: true,
-		Attempts:    2,
-		HTTPClient:  &http.Client{Transport: s},
+		Endpoints:      []string{"a:1", "b:1"},
+		DisableRing:    true,
+		Attempts:       2,
+		DisableHedging: true, // A probe would use up a handler.
+		HTTPClient:     &http.Client{Transport: s},
 	})
 }
 

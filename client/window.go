@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"strconv"
 	"sync/atomic"
@@ -92,9 +94,13 @@ func (c *Client) openWindow(t *attempt) string {
 		t.windowEnd.guessed = sent + window + time.Millisecond
 	}
 
-	text := append(make([]byte, 0, 48), "sent="...)
+	stamp := cmp.Or(t.inheritedStamp, sent.Milliseconds())
+	t.stamp.Store(stamp)
+
+	text := append(make([]byte, 0, 64), "sent="...)
 	text = strconv.AppendInt(text, sent.Milliseconds(), 10)
 	text = strconv.AppendInt(append(text, ", window="...), window.Milliseconds(), 10)
+	text = strconv.AppendInt(append(text, ", first="...), stamp, 10)
 	if t.isHedge {
 		text = append(text, ", hedge"...)
 	}
@@ -127,4 +133,18 @@ func (c *Client) waitForWindows(ctx context.Context, k *call) bool {
 		end = min(max(end, k.unknownUntil.guessed-offset), end+maxClockLead)
 	}
 	return end == 0 || end <= c.now() || sleep(ctx, end-c.now())
+}
+
+// waitForTurn waits until the next attempt of k may be sent. In a linearizable bucket, that is once
+// the earlier windows have ended, because an attempt within its window relies on having no rival.
+func (c *Client) waitForTurn(ctx context.Context, k *call) error {
+	switch {
+	case k.stamp == 0 || !c.policies.of(k).mayBeSequential():
+	case !c.waitForWindows(ctx, k):
+		return context.Cause(ctx)
+	case c.pastRetryDeadline(k):
+		return errors.New("the call has waited for an earlier attempt for too long to be recognized as a retry")
+	}
+
+	return nil
 }

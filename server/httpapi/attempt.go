@@ -27,10 +27,12 @@ const maxAttemptWindow = time.Hour
 // attemptHeader is the content of a Starling-Attempt header.
 type attemptHeader struct {
 	sentMS, windowMS int64
+	firstMS          int64 // It is 0 if the attempt has no stamp.
 	isHedge          bool
 }
 
-// parseAttemptHeader parses text of the form "sent=1700000000000, window=50, hedge".
+// parseAttemptHeader parses text of the form
+// "sent=1700000000050, window=50, first=1700000000000, hedge".
 func parseAttemptHeader(text string) (a attemptHeader, ok bool) {
 	for member := range strings.SplitSeq(text, ",") {
 		name, value, hasValue := strings.Cut(strings.TrimSpace(member), "=")
@@ -41,6 +43,8 @@ func parseAttemptHeader(text string) (a attemptHeader, ok bool) {
 			a.sentMS = int64(n)
 		case name == "window" && err == nil && a.windowMS == 0:
 			a.windowMS = int64(n)
+		case name == "first" && err == nil && a.firstMS == 0 && n > 0:
+			a.firstMS = int64(n)
 		case name == "hedge" && !hasValue:
 			a.isHedge = true
 		default:
@@ -51,8 +55,9 @@ func parseAttemptHeader(text string) (a attemptHeader, ok bool) {
 	return a, a.sentMS > 0 && a.windowMS > 0 && a.windowMS <= maxAttemptWindow.Milliseconds()
 }
 
-// admitAttempt sets q.windowEnd and q.isHedge from the Starling-Attempt header, if there is one. It
-// rejects an attempt that has arrived after its window. The bucket must have been resolved.
+// admitAttempt sets q.windowEnd, q.firstSentMS and q.isHedge from the Starling-Attempt header, if
+// there is one. It rejects an attempt that has arrived after its window. The bucket must have been
+// resolved.
 func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 	if _, isMisspelled := q.r.Header["X-"+hAttempt]; isMisspelled {
 		return problem.BadHeader("X-"+hAttempt, "The name of this header is "+hAttempt+", without a prefix.")
@@ -69,12 +74,22 @@ func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 
 	mode := q.record.Properties.Mode
 	allowsHedges := mode.AllowsHedges()
-	if !allowsHedges {
+	switch {
+	case mode == datatype.Linearizable: // The client may abandon an attempt once its window has ended.
+		q.Header().Set(hHedge, "sequential")
+	case !allowsHedges:
 		q.Header().Set(hHedge, "refused")
 	}
 
 	a, ok := parseAttemptHeader(strings.Join(values, ","))
 	age, window := now.Sub(time.UnixMilli(a.sentMS)), time.Duration(a.windowMS)*time.Millisecond
+
+	// Only a linearizable key uses the stamp. A client cannot correct it in a retry, so checking it
+	// in the other modes would fail their retries for no gain.
+	if mode != datatype.Linearizable {
+		a.firstMS = 0
+	}
+	stampLead := time.UnixMilli(a.firstMS).Sub(now)
 
 	var grace time.Duration
 	if mode == datatype.Map || mode == datatype.Counter {
@@ -84,7 +99,7 @@ func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 	switch {
 	case !ok:
 		return problem.BadHeader(hAttempt, fmt.Sprintf(
-			`%s must be "sent=TIME, window=MILLISECONDS", optionally followed by ", hedge". `+
+			`%s must be "sent=TIME, window=MILLISECONDS", optionally followed by ", first=TIME" and ", hedge". `+
 				"TIME is in Unix milliseconds, and the window is a number from 1 to %d.",
 			hAttempt, maxAttemptWindow.Milliseconds()))
 	case a.isHedge && !allowsHedges:
@@ -99,9 +114,15 @@ func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 			(age - window).Round(time.Millisecond)))
 	case age < -coordinator.MaxClockSkew:
 		return refuseAttempt(fmt.Sprintf("The attempt's time is %v ahead of this node", -age.Round(time.Millisecond)))
+	case stampLead > coordinator.MaxClockSkew:
+		// A key that had forgotten this write would reject the retries of all writes with lower
+		// stamps. Lowering the stamp is no remedy, because all attempts must have the same.
+		return refuseAttempt(fmt.Sprintf("The time of the first attempt is %v ahead of this node",
+			stampLead.Round(time.Millisecond)))
 	}
 
 	q.windowEnd = monotonic.Add(window - max(0, age))
+	q.firstSentMS = a.firstMS
 	q.isHedge = a.isHedge
 	return nil
 }

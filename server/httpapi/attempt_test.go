@@ -54,15 +54,47 @@ func TestAttemptWindow(t *testing.T) {
 func TestHedgeIsRefusedWhereAttemptsMustNotRace(t *testing.T) {
 	f := serve(t)
 
-	for _, m := range []datatype.Mode{datatype.Linearizable, datatype.Redis} {
+	for m, want := range map[datatype.Mode]string{datatype.Linearizable: "sequential", datatype.Redis: "refused"} {
 		mode := m.String()
 		f.declare(mode, bucket.Properties{Mode: m})
 
 		res := f.do("PUT", "/v1/buckets/"+mode+"/keys/k", "1", hAttempt+": sent=1, window=50, hedge")
 		res.wantProblem(409, "hedge-refused", "conflicts="+mode)
 
-		if got := res.header.Get(hHedge); got != "refused" {
-			t.Errorf("%s is %q in mode %s", hHedge, got, mode)
+		if got := res.header.Get(hHedge); got != want {
+			t.Errorf("%s is %q in mode %s, want %q", hHedge, got, mode, want)
 		}
+
+		// The libraries learn the header's value from this request.
+		res = f.do("POST", "/v1/buckets/"+mode+"/batch", `{"operations":[]}`, hAttempt+": sent=1, window=1")
+		res.wantProblem(409, "attempt-refused", "after its window")
+
+		if got := res.header.Get(hHedge); got != want {
+			t.Errorf("%s is %q for a late batch in mode %s, want %q", hHedge, got, mode, want)
+		}
+	}
+}
+
+func TestStampOfAnAttempt(t *testing.T) {
+	const nowMS, key = 1_800_000_000_000, "/v1/buckets/locks/keys/k"
+	f := serve(t, func(o *Options) { o.Now = func() time.Time { return time.UnixMilli(nowMS) } })
+	f.declare("locks", bucket.Properties{Mode: datatype.Linearizable})
+	attempt := func(first any) string {
+		return fmt.Sprintf("%s: sent=%d, window=60000, first=%v", hAttempt, nowMS, first)
+	}
+
+	for _, firstMS := range []int64{1, nowMS, nowMS + 2000} {
+		f.do("PUT", key, "v", attempt(firstMS), "Idempotency-Key: k").want(204)
+
+		if got := f.kv.lastPut().FirstSentMS; got != firstMS {
+			t.Errorf("the put has the stamp %d, want %d", got, firstMS)
+		}
+	}
+
+	f.do("PUT", key, "v", attempt(nowMS+2001)).wantProblem(409, "attempt-refused", "first attempt is 2.001s ahead")
+	f.do("PUT", testKey, "v", attempt(nowMS+2001)).want(204) // The other modes ignore the stamp.
+
+	for _, bad := range []string{"", "0", "-1", "1, first=1"} {
+		f.do("PUT", key, "v", attempt(bad)).wantProblem(400, "bad-header", "first=TIME")
 	}
 }

@@ -74,6 +74,7 @@ func (s *Server) buildWrite(ctx context.Context, q *keyRequest, w *writeRequest)
 		write.ID = conditionalOpID(write.If, write.ID)
 	}
 	write.Kind, write.Age = w.attempt(q.start, q.isLinearizable())
+	write.FirstSentMS = q.firstSentMS
 	write.IsHedge = q.isHedge
 	return write, nil
 }

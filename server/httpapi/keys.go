@@ -58,9 +58,10 @@ type keyRequest struct {
 
 	// clockErr is set once the node has failed to determine the time; see [Server.expiryOf].
 	clockErr error
-	// windowEnd and isHedge are set by [Server.admitAttempt].
-	windowEnd time.Time
-	isHedge   bool
+	// windowEnd, firstSentMS and isHedge are set by [Server.admitAttempt].
+	windowEnd   time.Time
+	firstSentMS int64
+	isHedge     bool
 
 	start time.Time
 	// receiving is the time spent reading the body. It depends on the client's network, so it is

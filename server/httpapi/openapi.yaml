@@ -3074,6 +3074,12 @@ components:
         The node also refuses a time that is more than 2 s ahead. Before you treat a
         write as done, wait until the windows of its unanswered attempts have ended.
 
+        The optional `first` is the stamp of the call: the `sent` of its earliest attempt whose
+        outcome may be unknown. Send it with all attempts or with none, and repeat it exactly. Take
+        a new stamp only if all attempts were certainly without effect. A linearizable bucket refuses
+        a stamp that is more than 2 s ahead, and the other modes ignore it. In a linearizable bucket,
+        send a retry only after the windows of the unanswered attempts have ended.
+
         Add `hedge` if you will still accept the result of an earlier attempt. The response header
         `Starling-Time` has the node's time.
 
@@ -3081,7 +3087,7 @@ components:
         `Keep-Alive: direct`, which proxies remove, `attempt-refused` and the statuses 421, 429,
         503 and 507 therefore do not prove that the write had no effect.
       schema: {type: string}
-      example: sent=1798730000123, window=50, hedge
+      example: sent=1798730000173, window=50, first=1798730000123, hedge
     prefer:
       name: Prefer
       in: header
@@ -3166,8 +3172,11 @@ components:
       description: The node's time in Unix milliseconds, from `/healthz` and for a write with `Starling-Attempt`.
       schema: {type: integer, format: int64}
     Hedge:
-      description: Present if the request had `Starling-Attempt`, and the bucket refuses hedges.
-      schema: {type: string, enum: [refused]}
+      description: |
+        Present if the request had `Starling-Attempt`, and the bucket refuses hedges. With `refused`
+        (a `redis` bucket), wait for a slow attempt. With `sequential` (a linearizable bucket), you
+        may abandon an attempt once its window has ended, and then retry.
+      schema: {type: string, enum: [refused, sequential]}
     PartialRead:
       description: |
         Present only if fewer than R replicas responded to a sloppy read, because the other owners

@@ -108,6 +108,7 @@ func TestClientsConform(t *testing.T) {
 							hedged:     test.Hedged || !test.Scripted,
 							unanswered: map[string]int{},
 							overtaken:  map[string]bool{},
+							unknown:    map[string]attemptHeader{},
 							sentKeys:   map[string]bool{},
 							isShared:   test.Shared,
 						}
@@ -237,11 +238,12 @@ func (r *conformanceRun) check(step conformanceStep) {
 }
 
 func (r *conformanceRun) clientOptions(step conformanceStep) fields {
-	if step.Endpoints == nil {
-		step.Endpoints = []string{"n1", "n2", "n3"}
-	}
-	if r.test.Shared { // The calls for all keys can then share a request.
+	switch {
+	case step.Endpoints != nil:
+	case r.test.Shared: // The calls for all keys can then share a request.
 		step.Endpoints = []string{"n1"}
+	default:
+		step.Endpoints = []string{"n1", "n2", "n3"}
 	}
 
 	var endpoints []string
@@ -260,7 +262,7 @@ func (r *conformanceRun) clientOptions(step conformanceStep) fields {
 	if !r.proxy.hedged {
 		options["hedging"] = false
 	}
-	if r.test.Hedged { // The call ends before its first attempt times out, so only a hedge can save it.
+	if r.test.Hedged { // The call ends before its first attempt times out, so it must leave a frozen node.
 		options["timeout_ms"], options["attempt_timeout_ms"] = 9900, 10_000
 	}
 	if r.proxy.network == "delay" {

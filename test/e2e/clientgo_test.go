@@ -423,7 +423,7 @@ func describeError(err error) fields {
 
 	return fields{
 		"error": kind, "status": status, "maybe_applied": client.MaybeApplied(err),
-		"condition": condition, "message": err.Error(),
+		"applied": client.Applied(err), "condition": condition, "message": err.Error(),
 	}
 }
 

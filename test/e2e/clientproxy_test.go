@@ -44,12 +44,12 @@ import (
 //	cut           ends a page in the middle of its body
 //	drop-headers  drops the headers whose names have an underscore or a dot, as nginx does
 //	short-page    limits a page to one key
-//	reject-first, forbid-first, omit-first, refuse-first
+//	reject-first, forbid-first, omit-first, refuse-first, applied-first
 //	              fail the first operation of a batch, and forward the others
 //
 // The faults in forgedProblems and [faultProxy.forge] do not. Of those, "freeze" also makes all
 // later requests for the same node hang, and those that end in "-resent" look as if they had passed
-// a proxy. clientsharing_test.go has the faults for shared requests.
+// a proxy. clientsharing_test.go and clientattempts_test.go have further faults.
 type faultProxy struct {
 	t       *testing.T
 	cluster *cluster
@@ -72,6 +72,10 @@ type faultProxy struct {
 	held      []func() // Each function forwards one request.
 	// refusedWindow is the window of the previous request in milliseconds, if the proxy refused it.
 	refusedWindow int64
+	// unknown holds the latest attempt whose outcome the proxy has withheld, by idempotency key.
+	unknown map[string]attemptHeader
+	// freezesAfterProbe marks the nodes that have met the fault "freeze-later".
+	freezesAfterProbe [10]bool
 
 	sentKeys       map[string]bool // The idempotency keys of all requests.
 	sharedRequests int
@@ -85,6 +89,7 @@ var forgedProblems = map[string]fields{
 	"forbid":   {"status": 403, "type": "/problems/forbidden"},
 	"internal": {"status": 500, "type": "/problems/internal", "retryable": true},
 	"changed":  {"status": 412, "type": "/problems/map-changed"},
+	"applied":  {"status": 409, "type": "/problems/result-lost", "applied": true, "maybe_applied": true},
 	"omit":     {"status": 413, "type": "/problems/batch-answer-too-large"},
 	"expired":  {"status": 410, "type": "/problems/cursor-expired"},
 	"stopping": {"status": 503, "type": "/problems/feed-unavailable", "retryable": true},
@@ -132,14 +137,6 @@ func (p *faultProxy) waitUntilIdle() {
 
 func nodeOfRequest(r *http.Request) int { return int(r.URL.Path[len("/n")] - '0') }
 
-const attemptFormat = "sent=%d, window=%d"
-
-// attemptWindow returns the fields of a request's Starling-Attempt header, or zeros if it has none.
-func attemptWindow(r *http.Request) (sent, window int64) {
-	_, _ = fmt.Sscanf(r.Header.Get("Starling-Attempt"), attemptFormat, &sent, &window)
-	return sent, window
-}
-
 func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, meanwhile func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -147,7 +144,10 @@ func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, mean
 	switch path := r.URL.Path[len("/n1"):]; {
 	case p.frozen[nodeOfRequest(r)]:
 		return "hang", nil
-	case path == "/healthz", path == "/readyz": // These requests identify the cluster and probe a slow node.
+	case path == "/readyz": // The client probes a slow node.
+		p.frozen[nodeOfRequest(r)] = p.freezesAfterProbe[nodeOfRequest(r)]
+		return "pass", nil
+	case path == "/healthz", isPolicyQuery(r):
 		return "pass", nil
 	}
 
@@ -156,7 +156,7 @@ func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, mean
 		return "single", nil
 	}
 
-	if _, window := attemptWindow(r); !p.isShared && window < 2*p.refusedWindow {
+	if window := attemptOf(r).window; !p.isShared && window < 2*p.refusedWindow {
 		p.t.Errorf("a window of %d ms was refused, and the next one is %d ms", p.refusedWindow, window)
 	}
 	p.refusedWindow = 0
@@ -176,11 +176,14 @@ func (p *faultProxy) nextScriptedFaultLocked(r *http.Request, body []byte) strin
 	switch fault {
 	case "freeze":
 		p.frozen[nodeOfRequest(r)] = true
+	case "freeze-later":
+		p.freezesAfterProbe[nodeOfRequest(r)] = true
+		return "hang"
 	case "hold":
 		late := r.Clone(p.t.Context())
 		p.held = append(p.held, func() { _ = p.forward(late, nodeOfRequest(late), body).Body.Close() })
 	case "refuse":
-		if _, p.refusedWindow = attemptWindow(r); p.refusedWindow == 0 {
+		if p.refusedWindow = attemptOf(r).window; p.refusedWindow == 0 {
 			p.t.Errorf("%s %s has no attempt window", r.Method, r.URL)
 		}
 	}
@@ -235,14 +238,15 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	abortOn(err)
 	fault, meanwhile := p.nextFault(r, body)
+	p.checkAttempt(r, body, fault)
 	if p.forge(w, r, fault) || fault == "single" && p.applyFaultOfKey(w, r) {
 		return
 	}
 
 	// On a busy machine a node would refuse some attempts, and the resent requests would use up the
 	// faults of the script.
-	if sent, window := attemptWindow(r); window > 0 && !p.hedged {
-		r.Header.Set("Starling-Attempt", fmt.Sprintf(attemptFormat, sent, max(window, 60_000)))
+	if !p.hedged {
+		widenWindow(r)
 	}
 
 	if query := r.URL.Query(); query.Get("cursor") == forgedCursor {
@@ -253,7 +257,9 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	node := nodeOfRequest(r)
 	isStrict := r.URL.Query().Get("sloppy") == "false"
 	switch fault {
-	case "pass", "lose", "delay", "gateway", "interrupt", "slow", "cut", "single", "buffer":
+	case "pass", "lose", "delay", "gateway", "interrupt", "slow", "cut", "single", "buffer", "is-first":
+	case "pause":
+		p.pauseNode(r)
 	case "drop-headers":
 		maps.DeleteFunc(r.Header, func(name string, _ []string) bool { return strings.ContainsAny(name, "_.") })
 	case "has-age":
@@ -287,7 +293,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
 		query.Set("limit", "1")
 		r.URL.RawQuery = query.Encode()
-	case "reject-first", "forbid-first", "omit-first", "refuse-first":
+	case "reject-first", "forbid-first", "omit-first", "refuse-first", "applied-first":
 		p.failFirstOperation(w, r, node, body, forgedProblems[strings.TrimSuffix(fault, "-first")])
 		return
 	default:
@@ -353,7 +359,7 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	case "refuse":
 		w.Header().Set("Starling-Time", strconv.FormatInt(time.Now().UnixMilli(), 10))
 		fallthrough
-	case "reject", "forbid", "internal", "changed":
+	case "reject", "forbid", "internal", "changed", "applied":
 		w.Header().Set("Keep-Alive", "direct")
 		writeProblem(w, forgedProblems[fault])
 	case "refuse-resent", "reject-resent":

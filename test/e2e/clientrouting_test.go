@@ -29,6 +29,8 @@ type fakeNodes struct {
 	// isolated holds the names of the nodes that have no write quorum, and frozen the names of
 	// those that never respond.
 	isolated, frozen sync.Map
+	// isLinearizable makes the nodes report the hedge policy of a linearizable bucket.
+	isLinearizable atomic.Bool
 	// intercept, unless nil, is called before a node responds to a request for a key.
 	intercept atomic.Pointer[func(name string, r *http.Request)]
 }
@@ -75,6 +77,9 @@ func (f *fakeNodes) serve(name string, w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Starling-Cluster", cluster)
 	w.Header().Set("X-Starling-Context", "c")
 	w.Header().Set("Starling-Time", fmt.Sprint(time.Now().UnixMilli()))
+	if f.isLinearizable.Load() && r.Header.Get("Starling-Attempt") != "" {
+		w.Header().Set("Starling-Hedge", "sequential")
+	}
 	if _, isIsolated := f.isolated.Load(name); isIsolated {
 		w.Header().Set("Starling-No-Quorum", "true")
 	}

@@ -22,6 +22,7 @@ import (
 //
 //	forbidden/…  is rejected with 403
 //	no-quorum/…  fails with 503, and may have been applied
+//	applied/…    fails with result-lost
 //	stalled/…    gets no result until the other calls of the step have returned
 //
 // The fault "buffer" withholds a whole response for as long, as a buffering proxy would.
@@ -39,10 +40,11 @@ func operationsOf(body []byte) []client.OpDocument {
 // checkSharingLocked fails the test if a request breaks a rule for sharing. It applies to all
 // cases.
 func (p *faultProxy) checkSharingLocked(r *http.Request, body []byte) {
-	isHedge := strings.HasSuffix(r.Header.Get("Starling-Attempt"), "hedge")
+	isHedge := attemptOf(r).isHedge
 	if !isSharedRequest(r) {
 		key := r.Header.Get("Idempotency-Key")
-		if p.isShared && p.mode == "linearizable" && key != "" && p.sentKeys[key] && !isHedge {
+		_, isUnknown := p.unknown[key]
+		if p.isShared && !p.hedged && p.mode == "linearizable" && key != "" && p.sentKeys[key] && !isUnknown {
 			p.t.Errorf("%s %s has moved a linearizable write", r.Method, r.URL)
 		}
 		p.sentKeys[key] = true
@@ -69,7 +71,7 @@ func (p *faultProxy) checkSharingLocked(r *http.Request, body []byte) {
 		if p.sentKeys[key] && !p.hedged || strings.HasPrefix(key, "order-") || r.Header.Get("Idempotency-Age") != "0" {
 			p.t.Errorf("the write %s shares a request, but is not the first attempt under a new key", key)
 		}
-		if _, window := attemptWindow(r); window == 0 {
+		if attemptOf(r).window == 0 {
 			p.t.Errorf("the shared write %s has no window", key)
 		}
 		p.sentKeys[key] = true
@@ -81,6 +83,8 @@ func problemOfKey(key string) fields {
 	switch {
 	case strings.HasPrefix(key, "forbidden/"):
 		return forgedProblems["forbid"]
+	case strings.HasPrefix(key, "applied/"):
+		return forgedProblems["applied"]
 	case strings.HasPrefix(key, "no-quorum/"):
 		return fields{"status": 503, "type": "/problems/quorum-not-reached", "maybe_applied": true}
 	}

@@ -7,11 +7,11 @@ import math
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote_plus
 
 from ._clock import time
-from ._cluster import Cluster
+from ._cluster import RACE, Cluster
 from ._connection import Connection
 from ._endpoint import Endpoint
 from ._errors import ATTEMPT_REFUSED, ClosedError, StarlingError, UnavailableError, error_for, has_type
@@ -75,6 +75,14 @@ class Response(NamedTuple):
     body: bytes
 
 
+class AttemptMonitor(Protocol):
+    """What an attempt needs from `_monitor.Monitor`."""
+
+    def check(self, attempt: Attempt) -> float: ...
+
+    def connect_limit(self, attempt: Attempt) -> float: ...
+
+
 @dataclass(eq=False)
 class Attempt:
     """`run` makes the attempt, and sets `response` or `error`. All times are in seconds."""
@@ -91,6 +99,8 @@ class Attempt:
     abandon_after: float = math.inf
     fresh_connection: bool = False
     survives_close: bool = False
+    inherited_stamp: int | None = None  # The stamp of an earlier attempt that may have been applied.
+    monitor: AttemptMonitor | None = None
 
     def __post_init__(self) -> None:
         self.start = time.monotonic()
@@ -109,6 +119,16 @@ class Attempt:
     @property
     def has_window(self) -> bool:
         return self.request.write and bool(self.request.bucket)
+
+    @property
+    def sent_ms(self) -> int:
+        """The start of the window by the node's clock."""
+        return int((self.start + self.offset) * 1000)
+
+    @property
+    def stamp(self) -> int:
+        """A linearizable key compares this with the writes that it has forgotten, so a retry must repeat it."""
+        return self.inherited_stamp or self.sent_ms
 
     def window_end(self) -> float:
         """Return the monotonic time after which the node can no longer order this write."""
@@ -191,7 +211,8 @@ class Attempt:
             raise ClosedError("the client is closed")
 
         request, timeout = self.request, min(self.limit, self.abandon_after)
-        connection.set_watchdog(Watchdog(self.window, self._record_silence) if request.quick else None)
+        is_watched = request.quick or self.monitor
+        connection.set_watchdog(Watchdog(self.window, self._check_silence, self._connect_limit) if is_watched else None)
         try:
             await connection.connect(min(timeout, self.cluster.attempt_timeout))
             await connection.send(
@@ -228,9 +249,13 @@ class Attempt:
                 raise StarlingError(message, maybe_applied=self.request.write)
         return b"".join(chunks)
 
-    def _record_silence(self) -> None:
-        if self.endpoint.responded_at < self.start:  # Otherwise only this key is slow.
+    def _check_silence(self) -> float:
+        if self.request.quick and self.endpoint.responded_at < self.start:  # Otherwise only this key is slow.
             self.endpoint.mark_slow()
+        return self.monitor.check(self) if self.monitor else math.inf
+
+    def _connect_limit(self) -> float:
+        return self.monitor.connect_limit(self) if self.monitor else math.inf
 
     def _record_failure(self, cause: OSError) -> StarlingError:
         """Return the error for a network failure, and suspend the endpoint if it is at fault."""
@@ -267,10 +292,10 @@ class Attempt:
         node_ms = headers.get("starling-time", "")
         if node_ms.isdecimal() and (self.has_window or self.request.probe):
             self.cluster.record_clock(endpoint, int(node_ms), self.start)
-        if node_ms and self.has_window:
-            refused = "starling-hedge" in headers
-            if refused or response.status <= 300:
-                self.cluster.record_bucket(self.request.bucket, accepts_hedges=not refused)
+
+        policy = headers.get("starling-hedge", RACE)
+        if policy != RACE or (node_ms and self.has_window and response.status <= 300):
+            self.cluster.record_policy(self.request.bucket, policy)
 
     def _record_rejection(self, response: Response) -> StarlingError:
         error = error_for(response.status, _problem(response), write=self.request.write)
@@ -293,8 +318,8 @@ class Attempt:
     def _all_headers(self) -> dict[str, str]:
         headers = {**DEFAULT_HEADERS, **self.headers}
         if self.has_window:
-            sent, window = int((self.start + self.offset) * 1000), max(int(self.window * 1000), 1)
-            headers["starling-attempt"] = f"sent={sent}, window={window}" + (", hedge" if self.racing else "")
+            text = f"sent={self.sent_ms}, window={max(int(self.window * 1000), 1)}, first={self.stamp}"
+            headers["starling-attempt"] = text + (", hedge" if self.racing else "")
         return headers
 
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from ._attempt import CLUSTER_HEADER, MAX_HEDGED_OPERATIONS, NO_QUORUM_HEADER, Attempt, Request, Response
 from ._clock import time, wait_first, was_paused
-from ._cluster import FIRST_HEDGE_DELAY, PROBE_HEDGE_DELAY, SLACK, Cluster, Rank
+from ._cluster import FIRST_HEDGE_DELAY, PROBE_HEDGE_DELAY, RACE, SLACK, Cluster, Rank
 from ._endpoint import Endpoint
 from ._errors import (
     ATTEMPT_REFUSED,
@@ -24,6 +24,7 @@ from ._errors import (
 )
 from ._io import BlockingIO
 from ._members import log, maintain
+from ._monitor import Monitor
 from ._sharing import SharedAttempt, Sharer, can_share
 from ._slots import Slot
 from ._values import format_duration
@@ -74,6 +75,7 @@ class Call:
         self._min_window = 0.0
         self._cluster_id: str | None = None  # The only cluster that may execute this call.
         self._began: float | None = None  # The start of the first attempt that may have been applied.
+        self._stamp: int | None = None  # The stamp of that attempt, which every later attempt repeats.
         self._unknown: list[Attempt] = []  # The attempts that a node may still order.
         self.maybe_applied = False  # Whether a failed attempt of the last request may have been applied.
         self.max_wait = math.inf  # The longest wait that the proxies on the way seem to allow.
@@ -137,7 +139,7 @@ class Call:
         if response and request.is_success(response) and NO_QUORUM_HEADER not in response.headers:
             return response
         if share.carrier:
-            return SharedAttempt(share, self._deadline)
+            return SharedAttempt(share, self._deadline, self._new_monitor(request))
 
         self._authorization = authorization
         return None
@@ -149,6 +151,7 @@ class Call:
         if self._is_closed() and not shared:
             raise ClosedError("the client is closed")
 
+        await self._wait_for_turn(request)
         maintain(cluster)
         self._order_endpoints(request.key)
         if shared or request.probe or request.wait or request.stream:
@@ -275,6 +278,7 @@ class Call:
             self._cluster.budget.record_hedge()
             endpoint.mark_slow()
             slow.append(endpoint)
+            await self._wait_for_turn(request)
 
     async def _run_blocking(self, attempt: Attempt) -> None:
         try:
@@ -316,6 +320,8 @@ class Call:
                 self._record_outcome(attempt)
                 if has_type(attempt.error, HEDGE_REFUSED) or attempt.error.status == 421:
                     hedgeable = False
+                elif not attempt.hedge and attempt.timed_out and not self._can_hedge(request):
+                    return attempt  # A running hedge was sent before the policy was known, and can only be refused.
                 elif not race.running and isinstance(result.error, UnavailableError):
                     result = attempt
                 elif not isinstance(attempt.error, UnavailableError):
@@ -345,7 +351,7 @@ class Call:
     def _can_hedge(self, request: Request) -> bool:
         if not self._cluster.hedging or not request.quick or request.conditional:
             return False
-        return not request.write or self._cluster.accepts_hedges.get(request.bucket, True)
+        return not request.write or self._cluster.hedge_policies.get(request.bucket, RACE) == RACE
 
     def _can_abandon(self, request: Request) -> bool:
         if not self._can_hedge(request) or not self._cluster.budget.allows_hedge():
@@ -355,7 +361,25 @@ class Call:
         is_edit = request.method == "PATCH" or (request.method == "POST" and request.path.endswith("/add"))
         if request.params.get("conflicts") == "linearizable":
             is_edit = False  # The retry would fail if another write had replaced the first attempt's result.
-        return not request.write or is_edit or request.bucket in self._cluster.accepts_hedges
+        return not request.write or is_edit or request.bucket in self._cluster.hedge_policies
+
+    def _new_monitor(self, request: Request) -> Monitor | None:
+        """Return a monitor for the next attempt, if that may be a write in a linearizable bucket."""
+        cluster = self._cluster
+        if not (cluster.hedging and request.write and request.bucket and cluster.may_be_sequential(request.bucket)):
+            return None
+
+        # The patience doubles with each attempt, in case the whole network has become slow.
+        return Monitor(cluster.hedge_delay(write=True) * 2 ** min(len(self._tried), 10), self._find_other_endpoint)
+
+    def _find_other_endpoint(self, current: Endpoint) -> Endpoint | None:
+        """Return an endpoint at which a retry could start at once, and might succeed."""
+        for endpoint in sorted(self._endpoints, key=self._rank):
+            rank = self._cluster.rank(endpoint, self._cluster_id)
+            is_unfit = rank.is_unreachable or rank.is_foreign or rank.lacks_quorum or rank.is_overloaded
+            if endpoint is not current and endpoint not in self._tried and not is_unfit:
+                return endpoint
+        return None
 
     def _hedge_endpoint(self, used: list[Endpoint]) -> Endpoint:
         has_fresher = self._has_fresher_endpoint()
@@ -387,6 +411,15 @@ class Call:
         now = time.monotonic()
         return max([now, *(attempt.window_end() for attempt in self._unknown)]) - now
 
+    async def _wait_for_turn(self, request: Request) -> None:
+        """Wait until the next attempt may be sent.
+
+        In a linearizable bucket, that is once the earlier windows have ended, because an attempt within its
+        window relies on having no rival.
+        """
+        if self._stamp and request.write and self._cluster.may_be_sequential(request.bucket):
+            await self._wait_for_windows()
+
     async def _wait_for_windows(self) -> None:
         """Wait until no losing attempt can be ordered after the caller's next write."""
         await self.sleep(min(self.window_remaining(), self._deadline - time.monotonic()))
@@ -410,6 +443,7 @@ class Call:
         self.maybe_applied = True
         self._began = attempt.start if self._began is None else min(self._began, attempt.start)
         if attempt.has_window:
+            self._stamp = attempt.stamp
             self._unknown.append(attempt)
 
     def record_operation_errors(self, errors: list[StarlingError]) -> None:
@@ -421,7 +455,8 @@ class Call:
 
     def forget_write(self) -> None:
         """Prepare for a write with a new idempotency key."""
-        self._began, self._refusals = None, 0
+        self._began = self._stamp = None
+        self._refusals = 0
 
     def reset_backoff(self) -> None:
         self._tried.clear()
@@ -543,6 +578,8 @@ class Call:
             abandon_after=abandon_after,
             fresh_connection=endpoint in slow,
             survives_close=self._survives_close,
+            inherited_stamp=rival.stamp if rival else self._stamp,
+            monitor=None if rival or abandon_after < math.inf else self._new_monitor(request),
         )
 
     def _headers(self, request: Request, rival: Attempt | None) -> dict[str, str]:

@@ -30,6 +30,10 @@ MAX_SAMPLES = 20  # The limit applies to each endpoint.
 MAX_SAMPLE_AGE = 1
 MAX_KNOWN_BUCKETS = 1024
 
+# A bucket's hedge policy is the value of the header Starling-Hedge. It is "refused" if a slow write must wait.
+RACE = ""  # The client may send a hedge.
+SEQUENTIAL = "sequential"  # The client may abandon an attempt, and retry after its window.
+
 
 @dataclass(frozen=True)
 class Stats:
@@ -149,7 +153,7 @@ class Cluster:
     reads: Latency = field(default_factory=Latency)
     writes: Latency = field(default_factory=Latency)
     budget: Budget = field(default_factory=Budget)
-    accepts_hedges: dict[str, bool] = field(default_factory=dict)  # The keys are the paths of buckets.
+    hedge_policies: dict[str, str] = field(default_factory=dict)  # The keys are the paths of buckets.
     latest_offset: float | None = None
 
     def __post_init__(self) -> None:
@@ -249,14 +253,17 @@ class Cluster:
         elif reported:
             if self.id in (None, endpoint.cluster_id) and self.id != reported:
                 self.id = reported
-                self.accepts_hedges.clear()
+                self.hedge_policies.clear()
                 self.set_members({}, "")
             endpoint.cluster_id = reported
 
-    def record_bucket(self, path: str, *, accepts_hedges: bool) -> None:
-        if path not in self.accepts_hedges and len(self.accepts_hedges) >= MAX_KNOWN_BUCKETS:
-            self.accepts_hedges.clear()
-        self.accepts_hedges[path] = accepts_hedges
+    def record_policy(self, bucket: str, policy: str) -> None:
+        if bucket not in self.hedge_policies and len(self.hedge_policies) >= MAX_KNOWN_BUCKETS:
+            self.hedge_policies.clear()
+        self.hedge_policies[bucket] = policy
+
+    def may_be_sequential(self, bucket: str) -> bool:
+        return self.hedge_policies.get(bucket, SEQUENTIAL) == SEQUENTIAL
 
     def record_clock(self, endpoint: Endpoint, node_ms: int, sent: float) -> None:
         """Record a time that the node read between `sent` and now."""

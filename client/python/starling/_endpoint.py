@@ -32,6 +32,7 @@ class Endpoint:
     lacks_quorum: bool = False  # The node's last response said that it cannot accept a quorum write.
     slow: bool = False  # Calls avoid the endpoint until a probe succeeds.
     probe_at: float = 0
+    probed_at: float = -math.inf  # When the last probe started.
     recovered_at: float = -math.inf
     relapses: int = 0
 

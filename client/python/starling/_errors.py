@@ -14,6 +14,8 @@ class StarlingError(Exception):
 
     Attributes:
         maybe_applied: Whether the write may have taken effect, or may still do so.
+        applied: Whether the write has certainly taken effect, and only its result is lost.
+            `maybe_applied` is then true as well.
         status: The HTTP status of the last error response, or 0 if there was none.
         problem: The server's problem document, or an empty mapping. Its "type" is a stable
             identifier, such as "/problems/value-too-large".
@@ -31,8 +33,11 @@ class StarlingError(Exception):
         self.maybe_applied = maybe_applied
         self.status = status
         self.problem = problem or {}
+        self.applied = self.problem.get("applied") is True
 
     def __str__(self) -> str:
+        if self.applied:
+            return super().__str__() + " (the write was applied; do not repeat it)"
         return super().__str__() + (" (an attempt may have been applied)" if self.maybe_applied else "")
 
 

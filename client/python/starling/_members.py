@@ -10,7 +10,7 @@ import json
 import logging
 import random
 import re
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -35,8 +35,7 @@ def maintain(cluster: Cluster) -> None:
     if len(cluster.endpoints) > 1:
         for endpoint in cluster.endpoints:
             if (endpoint.lacks_quorum or (endpoint.slow and cluster.hedging)) and now >= endpoint.probe_at:
-                endpoint.probe_at = now + cluster.attempt_timeout + PROBE_INTERVAL
-                _spawn(cluster, _probe(cluster, endpoint))
+                start_probe(cluster, endpoint)
 
     if cluster.refresh_at is None:
         cluster.refresh_at = now + FIRST_REFRESH
@@ -44,6 +43,26 @@ def maintain(cluster: Cluster) -> None:
         cluster.refresh_at = now + REFRESH_INTERVAL + REFRESH_TRIES * cluster.attempt_timeout
         with suppress(Exception):  # The call reports the failure of a token function.
             _spawn(cluster, _refresh(cluster, cluster.authorization()))
+
+
+def start_probe(cluster: Cluster, endpoint: Endpoint) -> None:
+    endpoint.probed_at = time.monotonic()
+    endpoint.probe_at = endpoint.probed_at + cluster.attempt_timeout + PROBE_INTERVAL
+    _spawn(cluster, _probe(cluster, endpoint))
+
+
+def query_policy(cluster: Cluster, endpoint: Endpoint, bucket: str, write_headers: Mapping[str, str]) -> None:
+    """Start to learn the hedge policy of a bucket, from the refusal of an empty batch whose window has ended.
+
+    Unlike a request for the bucket's properties, that works for every user who may write.
+    """
+    headers = {name: value for name, value in write_headers.items() if name in ("authorization", CLUSTER_HEADER)}
+    headers.update({"content-type": "application/json", "starling-attempt": "sent=1, window=1"})
+
+    request = Request("POST", bucket + "/batch", {}, body=b'{"operations":[]}', bucket=bucket, probe=True)
+    limit = cluster.attempt_timeout
+    attempt = Attempt(cluster, endpoint, request, headers, limit, time.monotonic() + limit, limit, hedge=True)
+    _spawn(cluster, attempt.run())
 
 
 def _spawn(cluster: Cluster, work: Coroutine[Any, Any, None]) -> None:

@@ -23,6 +23,7 @@ from ._endpoint import Endpoint
 from ._errors import ClosedError, StarlingError, UnavailableError, decoding
 from ._io import Pool
 from ._members import maintain
+from ._monitor import Monitor
 from ._slots import Slot
 from ._values import META_HEADER, PARTIAL_HEADER
 
@@ -333,28 +334,36 @@ def _fail(share: Share, error: StarlingError, *, is_unknown: bool) -> None:
 class SharedAttempt(Attempt):
     """The first attempt of a call whose share has not succeeded within the hedge delay."""
 
-    def __init__(self, share: Share, deadline: float) -> None:
+    def __init__(self, share: Share, deadline: float, monitor: Monitor | None) -> None:
         assert share.carrier
         carrier = share.carrier.attempt
         super().__init__(
-            carrier.cluster, carrier.endpoint, share.request, {}, carrier.limit, deadline, carrier.window
+            carrier.cluster, carrier.endpoint, share.request, carrier.headers, carrier.limit, deadline, carrier.window
         )
-        self.start, self.offset = carrier.start, carrier.offset
+        self.start, self.offset = carrier.start, carrier.offset  # They also give the attempt its carrier's stamp.
+        self.monitor = monitor
         self._share = share
 
     async def run(self) -> None:
-        share, loop = self._share, asyncio.get_running_loop()
+        share, reason = self._share, "timed out"
         if not (share.response or share.error or self._aborted):
-            share.wakeup = loop.create_future()
-            await wait_first([share.wakeup], max(self.deadline - time.monotonic(), 0))
+            try:
+                await self._wait()
+            except TimeoutError as cause:
+                self.timed_out, reason = True, str(cause)
 
         self.took, self.response = time.monotonic() - self.start, share.response
         if not share.response:
             share.leave()
-            timeout = UnavailableError(f"{self.endpoint}: timed out", maybe_applied=self.request.write)
+            timeout = UnavailableError(f"{self.endpoint}: {reason}", maybe_applied=self.request.write)
             self.error = share.error or timeout
         elif not self.request.is_success(share.response):
             self.error = self._record_rejection(share.response)
+
+    async def _wait(self) -> None:
+        wakeup = self._share.wakeup = asyncio.get_running_loop().create_future()
+        while not wakeup.done() and (left := self.deadline - time.monotonic()) > 0:
+            await wait_first([wakeup], min(left, self.monitor.check(self)) if self.monitor else left)
 
     def abort(self) -> None:
         self._aborted = True

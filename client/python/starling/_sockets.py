@@ -6,6 +6,7 @@ Every failure is an OSError, and a timeout is a TimeoutError. All times are in s
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import ssl
 from collections.abc import Callable
@@ -21,13 +22,15 @@ PAUSE_GRACE = 0.25  # After this process was paused, a peer has this long to res
 
 
 class Watchdog(NamedTuple):
-    """A socket calls `report` if one of its waits lasts for `delay`, and then continues to wait.
+    """A socket calls `check` if one of its waits lasts for `delay`, and then continues to wait.
 
+    `check` returns the time after which to call it again, or raises TimeoutError to end the wait.
     Only the socket can tell a silent peer from an application that was too busy to read the response.
     """
 
     delay: float
-    report: Callable[[], None]
+    check: Callable[[], float]
+    connect_limit: Callable[[], float]  # A blocking connect cannot be checked, and has this timeout instead.
 
 
 class Stream(Protocol):
@@ -60,18 +63,27 @@ class BlockingSocket:
         self._socket: socket.socket | None = None
 
     async def connect(self, host: str, port: int, timeout: float) -> None:
-        self._socket = socket.create_connection((host, port), timeout)
+        limit = min(timeout, self.watchdog.connect_limit()) if self.watchdog else timeout
+        due = time.monotonic() + limit
+        try:
+            self._socket = socket.create_connection((host, port), limit)
+        except TimeoutError:
+            if limit == timeout or not was_paused(due):
+                raise
+            self._socket = socket.create_connection((host, port), limit)  # See `_receive_within`.
+
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     async def send(self, data: bytes, timeout: float) -> None:
         self._with_timeout(timeout).sendall(data)
 
     async def receive(self, timeout: float) -> bytes:
-        if (watchdog := self.watchdog) and watchdog.delay < timeout:
+        delay = self.watchdog.delay if self.watchdog else math.inf
+        while self.watchdog and delay < timeout:
             with suppress(TimeoutError):
-                return self._receive_within(watchdog.delay)
-            watchdog.report()
-            timeout -= watchdog.delay
+                return self._receive_within(delay)
+            timeout -= delay
+            delay = self.watchdog.check()
         return self._receive_within(timeout)
 
     def _receive_within(self, timeout: float) -> bytes:
@@ -212,11 +224,12 @@ class AsyncSocket(asyncio.Protocol):
 
     async def _wait(self, is_ready: Callable[[], bool], timeout: float) -> None:
         """Wait until the condition holds or the connection has ended."""
-        if (watchdog := self.watchdog) and watchdog.delay < timeout:
-            if await self._wait_within(is_ready, watchdog.delay):
+        delay = self.watchdog.delay if self.watchdog else math.inf
+        while self.watchdog and delay < timeout:
+            if await self._wait_within(is_ready, delay):
                 return
-            watchdog.report()
-            timeout -= watchdog.delay
+            timeout -= delay
+            delay = self.watchdog.check()
 
         if not await self._wait_within(is_ready, timeout):
             raise TimeoutError("timed out")

@@ -176,7 +176,7 @@ class Node(http.server.ThreadingHTTPServer):
 
 def window_of(request):
     """Return the start and the length of a request's attempt window."""
-    return [int(n) for n in re.findall(r"\d+", request.headers["starling-attempt"])]
+    return [int(n) for n in re.findall(r"\d+", request.headers["starling-attempt"])[:2]]
 
 
 class NodeTest(unittest.TestCase):
@@ -493,6 +493,28 @@ class AsyncCallTest(BlockingCallTest):
         self.node.script = [respond_while_blocked]
         self.result(bucket.get("k"))
         self.assertEqual((self.db._cluster.endpoints[0].slow, self.db.stats().hedges), (False, 0))
+
+    def test_a_linearizable_write_is_not_abandoned_while_the_event_loop_is_blocked(self):
+        bucket = self.connect(discovery=False)
+        self.result(bucket.put("k", "v"))
+        cluster = self.db._cluster
+        cluster.endpoints = [*cluster.endpoints, Endpoint(cluster.endpoints[0].url)]
+        cluster.hedge_policies["/v1/buckets/b"], cluster.writes.hedge_delay = "sequential", 0.05
+        has_blocked = threading.Event()
+
+        def block(turns):
+            time.sleep(0.05)
+            self.loop.call_soon(block, turns - 1) if turns else has_blocked.set()
+
+        def respond_after_blocking(handler):
+            self.node.on_probe = Handler.hang
+            self.loop.call_soon_threadsafe(block, 30)
+            has_blocked.wait()
+            handler.respond(200)
+
+        self.node.script, self.node.requests = [respond_after_blocking], []
+        self.result(bucket.put("k", "v"))
+        self.assertEqual(len(self.node.requests), 1)
 
     def test_a_call_waits_for_a_connection_only_until_its_deadline(self):
         bucket = self.connect(max_connections=2, timeout=0.1, hedging=False, discovery=False)

@@ -1,7 +1,7 @@
 // One request to one endpoint. All times are in milliseconds.
 
 import { clearTimeout, now, setTimeout, type Timer, wallNow, wasPaused } from "./clock.js";
-import type { Cluster } from "./cluster.js";
+import { type Cluster, RACE } from "./cluster.js";
 import { concat, fromUtf8, percentEncode } from "./encoding.js";
 import type { Endpoint } from "./endpoint.js";
 import { ConditionFailedError, errorFor, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
@@ -57,6 +57,8 @@ interface AttemptOptions {
   /** The time within which the node must order a write, or else refuse it. */
   window?: number;
   isHedge?: boolean;
+  /** The stamp of an earlier attempt that may have been applied. */
+  stamp?: number;
   /** The request has already been sent, as a part of the carrier. */
   shared?: { carrier: Attempt; exchange: Exchange };
 }
@@ -66,6 +68,9 @@ export class Attempt {
   readonly start: number;
   readonly isHedge: boolean;
   readonly window: number;
+  /** A linearizable key compares this with the writes that it has forgotten, so a retry must repeat it. */
+  readonly stamp: number;
+  readonly headers: Fields;
   head?: Head;
   timedOut = false;
 
@@ -83,7 +88,7 @@ export class Attempt {
     cluster: Cluster,
     readonly endpoint: Endpoint,
     request: Request,
-    { signals, headers, window = 0, isHedge = false, shared }: AttemptOptions,
+    { signals, headers, window = 0, isHedge = false, stamp, shared }: AttemptOptions,
   ) {
     this.#cluster = cluster;
     this.#request = request;
@@ -93,6 +98,8 @@ export class Attempt {
     this.start = shared?.carrier.start ?? now();
     this.window = shared?.carrier.window ?? Math.ceil(window);
     this.#sent = shared ? shared.carrier.#sent : Math.floor(this.start + this.#clockOffset());
+    this.stamp = stamp ?? this.#sent;
+    this.headers = shared?.carrier.headers ?? headers;
 
     this.#exchange = shared?.exchange ?? this.#send(headers);
     this.#unsubscribe = onAbort(signals, () => this.close());
@@ -108,8 +115,10 @@ export class Attempt {
 
     const time = Number(headers.get("starling-time"));
     if (time > 0 && Number.isSafeInteger(time)) this.#cluster.clockOffset = endpoint.recordTime(time, this.start);
-    if (time > 0 && this.window && this.#request.bucket) {
-      this.#cluster.recordBucket(this.#request.bucket, headers.has("starling-hedge"));
+
+    const policy = headers.get("starling-hedge") ?? RACE;
+    if (this.#request.bucket && (policy !== RACE || (time > 0 && this.window && status <= 300))) {
+      this.#cluster.recordPolicy(this.#request.bucket, policy);
     }
     return (this.head = { status, headers });
   }
@@ -167,6 +176,12 @@ export class Attempt {
     }
   }
 
+  /** Makes the wait for the node fail like a timeout. */
+  expire(reason: string): void {
+    this.timedOut = true;
+    this.#interrupt?.(new Error(reason));
+  }
+
   /** Cancels the request, unless it is complete. */
   close(): void {
     if (this.#closed) return;
@@ -212,7 +227,8 @@ export class Attempt {
 
   #send(headers: Fields): Exchange {
     if (this.window) {
-      headers["starling-attempt"] = `sent=${this.#sent}, window=${this.window}${this.isHedge ? ", hedge" : ""}`;
+      const text = `sent=${this.#sent}, window=${this.window}, first=${this.stamp}`;
+      headers["starling-attempt"] = this.isHedge ? `${text}, hedge` : text;
     }
 
     const { method, path, params, body, isBackground } = this.#request;
@@ -232,10 +248,7 @@ export class Attempt {
       timer = setTimeout(callback, Math.max(ms, 1));
       if (this.#request.isBackground) timer.unref?.();
     };
-    const expire = () => {
-      this.timedOut = true;
-      this.#interrupt?.(new Error("timed out"));
-    };
+    const expire = () => this.expire("timed out");
 
     const due = now() + Math.max(limit, 0);
     schedule(() => (wasPaused(due) ? schedule(expire, Math.min(limit, PAUSE_GRACE)) : expire()), limit);

@@ -3,7 +3,16 @@
 
 import { Attempt, CLUSTER_HEADER, NO_QUORUM_HEADER, parseProblem, type Reply, type Request } from "./attempt.js";
 import { now, wallNow } from "./clock.js";
-import { type Cluster, FIRST_HEDGE_DELAY, MAX_HEDGED_KEYS, NO_QUORUM, SLACK, SLOW, UNREACHABLE } from "./cluster.js";
+import {
+  type Cluster,
+  FIRST_HEDGE_DELAY,
+  MAX_HEDGED_KEYS,
+  NO_QUORUM,
+  RACE,
+  SLACK,
+  SLOW,
+  UNREACHABLE,
+} from "./cluster.js";
 import { checkHeader, formatDuration } from "./encoding.js";
 import type { Endpoint } from "./endpoint.js";
 import {
@@ -15,6 +24,7 @@ import {
   UnavailableError,
 } from "./errors.js";
 import { maintain } from "./members.js";
+import { monitor } from "./monitor.js";
 import { race } from "./race.js";
 import { canShare, type Share, type Sharer } from "./sharing.js";
 import { checkSignal, onAbort, type Signals, sleep, waitFor } from "./signals.js";
@@ -87,6 +97,8 @@ export class Call {
 
   /** The start of the first attempt that may have been applied. */
   #began?: number;
+  /** The stamp of that attempt, which every later attempt repeats. */
+  #stamp?: number;
   /** The attempts with an unknown outcome that a node may still order. */
   #unsettled: Attempt[] = [];
   /** An earlier request has succeeded, such as the first part of a batch. */
@@ -121,7 +133,10 @@ export class Call {
       try {
         const reply = await this.#attempt(request);
         this.#wrote ||= !!request.write;
-        if (this.#unsettled.length) await this.#outlastWindows();
+        if (this.#unsettled.length) {
+          await this.#outlastWindows();
+          this.#unsettled = [];
+        }
         return reply;
       } catch (error) {
         this.throwIfAborted();
@@ -157,6 +172,7 @@ export class Call {
   recordUnknownOutcome(attempt: Attempt): void {
     this.maybeApplied = true;
     this.#began = Math.min(this.#began ?? Infinity, attempt.start);
+    this.#stamp = attempt.stamp;
     this.#unsettled.push(attempt);
   }
 
@@ -182,7 +198,7 @@ export class Call {
   /** Prepares for a write with a new idempotency key. */
   forgetWrite(): void {
     this.#wrote = false;
-    this.#began = undefined;
+    this.#began = this.#stamp = undefined;
     this.#unsettled = [];
     this.#refusals = this.#minWindow = 0;
   }
@@ -262,6 +278,9 @@ export class Call {
 
   /** Makes one attempt, with its hedges. The first attempt of a call may share a request with other calls. */
   async #attempt(request: Request): Promise<Reply & { attempt: Attempt }> {
+    // In a linearizable bucket, an attempt within its window relies on having no rival.
+    if (this.#unsettled.length && this.#cluster.mayBeSequential(request.bucket)) await this.#outlastWindows();
+
     const { token, id } = this.#cluster;
     const authorization = typeof token === "function" ? await this.#authorization() : bearer(token);
 
@@ -345,7 +364,6 @@ export class Call {
       await sleep(Math.ceil(Math.min(end, this.#deadline) - now()), ...this.#signals);
       this.throwIfAborted();
     }
-    this.#unsettled = [];
   }
 
   /** Makes one attempt, and hedges it if it is slow. */
@@ -356,6 +374,7 @@ export class Call {
 
     const result = await race(share ? this.#adopt(share) : this.#start(request, headers), {
       delay: () => (isTimed ? Math.max(this.#hedgeDelay(request), this.#minWindow) : Infinity),
+      canHedge: () => this.#canHedge(request),
       hedge: (running) => this.#hedge(request, headers, running),
       receive: (attempt) => this.#receive(attempt, request),
       cancel: (attempt) => {
@@ -392,9 +411,9 @@ export class Call {
   }
 
   #canHedge(request: Request): boolean {
-    const { hedging, refusesHedges } = this.#cluster;
+    const { hedging, hedgePolicies } = this.#cluster;
     if (request === IDENTIFY) return hedging;
-    const isRefused = request.write && refusesHedges.has(request.bucket);
+    const isRefused = request.write && (hedgePolicies.get(request.bucket) ?? RACE) !== RACE;
     return hedging && this.#isSmall(request) && !isConditional(request) && !isRefused;
   }
 
@@ -404,12 +423,32 @@ export class Call {
     if (!this.#cluster.budget.takeHedge()) return;
 
     // Without another endpoint, the hedge uses another connection, which a balancer may send to another node.
-    const isForeign = ({ clusterId }: Endpoint) => clusterId && clusterId !== this.#cluster.id;
-    const endpoint = this.#sortEndpoints().find((e) => e !== running.endpoint && !isForeign(e)) ?? running.endpoint;
+    const endpoint = this.#findOtherEndpoint(running) ?? running.endpoint;
 
     // A further hedge prefers a third endpoint.
     this.#endpoints = [...this.#endpoints.filter((other) => other !== endpoint), endpoint];
     return this.#newAttempt(endpoint, request, { ...headers }, running);
+  }
+
+  /** Returns the best endpoint of this cluster other than the endpoint of the attempt. */
+  #findOtherEndpoint(attempt: Attempt): Endpoint | undefined {
+    const isForeign = ({ clusterId }: Endpoint) => clusterId && clusterId !== this.#cluster.id;
+    return this.#sortEndpoints().find((e) => e !== attempt.endpoint && !isForeign(e));
+  }
+
+  /** Monitors an attempt if it may be a write in a linearizable bucket. The caller must call the result to stop. */
+  #monitor(attempt: Attempt, { bucket }: Request): (() => void) | undefined {
+    const cluster = this.#cluster;
+    if (!cluster.hedging || !attempt.window || attempt.isHedge || !bucket || !cluster.mayBeSequential(bucket)) return;
+
+    const findOther = () => {
+      const other = this.#findOtherEndpoint(attempt);
+      return other && this.#rank(other) <= SLOW ? other : undefined;
+    };
+
+    // The patience doubles with each attempt, in case the whole network has become slow.
+    const patience = cluster.hedgeDelay(true) * 2 ** Math.min(this.#tried.length, 10);
+    return monitor(cluster, attempt, { bucket, patience, findOther });
   }
 
   #newAttempt(endpoint: Endpoint, request: Request, headers: Fields, rival?: Attempt): Attempt {
@@ -423,7 +462,8 @@ export class Call {
     const needsAge = request.freshKeys || (age && (isConditional(request) || request.hasEdits));
     if (needsAge) headers["idempotency-age"] = String(age);
 
-    const options = { signals: this.#signals, headers, window: this.#window(request), isHedge: !!rival };
+    const stamp = rival?.stamp ?? this.#stamp;
+    const options = { signals: this.#signals, headers, window: this.#window(request), isHedge: !!rival, stamp };
     return new Attempt(this.#cluster, endpoint, request, options);
   }
 
@@ -489,7 +529,14 @@ export class Call {
 
   /** Waits for the response to start, and throws if it reports an error. */
   async #open(attempt: Attempt, request: Request, limit: number): Promise<Head> {
-    const head = await attempt.open(limit);
+    const stopMonitor = this.#monitor(attempt, request);
+    let head: Head;
+    try {
+      head = await attempt.open(limit);
+    } finally {
+      stopMonitor?.();
+    }
+
     this.#scope.clusterId ??= this.#cluster.id ?? head.headers.get(CLUSTER_HEADER);
     this.#cluster.recordId(attempt.endpoint, head.headers.get(CLUSTER_HEADER), attempt.isHedge);
     if (isSuccess(request, head)) {

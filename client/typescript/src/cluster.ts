@@ -18,6 +18,12 @@ export const MAX_HEDGED_BYTES = 64 << 10;
 const MIN_HEDGED_BYTES = 2 << 10;
 const MAX_KNOWN_BUCKETS = 1024;
 
+// A bucket's hedge policy is the value of the header Starling-Hedge. It is "refused" if a slow write must wait.
+/** The client may send a hedge. */
+export const RACE = "";
+/** The client may abandon an attempt, and retry after its window. */
+export const SEQUENTIAL = "sequential";
+
 /** The reasons to prefer another endpoint. Each outweighs the ones before it. */
 export const [SLOW, OVERLOADED, NO_QUORUM, UNREACHABLE] = [1, 2, 4, 8];
 
@@ -55,8 +61,8 @@ export class Cluster {
   readonly attemptLimitMs: number;
   /** The size of a body that the network can send well within the hedge delay. */
   hedgedBytes = MIN_HEDGED_BYTES;
-  /** The paths of the buckets whose writes must not be hedged. */
-  readonly refusesHedges = new Set<string | undefined>();
+  /** The hedge policies that the nodes have reported, by the path of the bucket. */
+  readonly hedgePolicies = new Map<string | undefined, string>();
   /** The clock offset of the endpoint that reported its time last. */
   clockOffset?: number;
 
@@ -116,16 +122,19 @@ export class Cluster {
     if (endpoint.clusterId === this.id && reported !== this.id) {
       if (isHedge) return;
       this.id = reported;
-      this.refusesHedges.clear();
+      this.hedgePolicies.clear();
       this.setMembers(new Map());
     }
     endpoint.clusterId = reported;
   }
 
-  recordBucket(path: string, refusesHedges: boolean): void {
-    if (this.refusesHedges.size >= MAX_KNOWN_BUCKETS) this.refusesHedges.clear();
-    if (refusesHedges) this.refusesHedges.add(path);
-    else this.refusesHedges.delete(path);
+  recordPolicy(bucket: string, policy: string): void {
+    if (!this.hedgePolicies.has(bucket) && this.hedgePolicies.size >= MAX_KNOWN_BUCKETS) this.hedgePolicies.clear();
+    this.hedgePolicies.set(bucket, policy);
+  }
+
+  mayBeSequential(bucket: string | undefined): boolean {
+    return (this.hedgePolicies.get(bucket) ?? SEQUENTIAL) === SEQUENTIAL;
   }
 
   hedgeDelay(write: boolean, fallback = PROBE_HEDGE_DELAY): number {

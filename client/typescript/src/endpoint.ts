@@ -89,6 +89,13 @@ export class Endpoint {
     return true;
   }
 
+  /** Like `beginProbe`, but a probe is due whenever none is running. */
+  beginUrgentProbe(): boolean {
+    const wasProbing = this.#probeAt === Infinity;
+    this.#probeAt = Infinity;
+    return !wasProbing;
+  }
+
   endProbe(succeeded: boolean): void {
     if (succeeded && this.isSlow) this.#recoveredAt = now();
     this.isSlow = !succeeded;

@@ -5,6 +5,7 @@ export interface Problem {
   status: number;
   detail: string;
   maybe_applied?: boolean;
+  applied?: boolean;
   /** The number of replicas that had to respond, if a quorum was not reached. */
   required?: number;
   /** The ETag and the fencing token of the value that failed a condition. */
@@ -26,6 +27,8 @@ export class StarlingError extends Error {
   override name = "StarlingError";
   /** Whether the write may have taken effect, or may still do so. */
   maybeApplied: boolean;
+  /** Whether the write has certainly taken effect, and only its result is lost. `maybeApplied` is then true too. */
+  readonly applied: boolean;
   /** The HTTP status of the last error response, or 0 if there was none. */
   readonly status: number;
   readonly problem?: Problem;
@@ -33,6 +36,7 @@ export class StarlingError extends Error {
   constructor(message: string, details: Details = {}) {
     super(message, details);
     this.maybeApplied = details.maybeApplied ?? false;
+    this.applied = details.problem?.applied === true;
     this.status = details.status ?? 0;
     this.problem = details.problem;
   }
@@ -98,7 +102,8 @@ export function errorFor(status: number, problem?: Problem, write = false): Star
   // A node says so if its 503 or 507 leaves the outcome unknown. A proxy cannot know.
   const unknown = problem ? (problem.maybe_applied ?? [500, 502, 504].includes(status)) : status >= 500;
   const detail = problem?.detail ?? "The response is not from a Starling node.";
-  return new Kind(`${detail} (HTTP ${status})`, { status, problem, maybeApplied: write && unknown });
+  const note = problem?.applied ? " (the write was applied; do not repeat it)" : "";
+  return new Kind(`${detail} (HTTP ${status})${note}`, { status, problem, maybeApplied: write && unknown });
 }
 
 /** Reports whether the error is a node's response with the named problem type. */

@@ -2,10 +2,10 @@
 //
 // Calls trigger them, so an idle client has no timers, and no call waits for them.
 
-import { Attempt, CLUSTER_HEADER, NO_QUORUM_HEADER, type Reply } from "./attempt.js";
+import { Attempt, CLUSTER_HEADER, NO_QUORUM_HEADER, type Reply, type Request } from "./attempt.js";
 import { now } from "./clock.js";
 import type { Cluster } from "./cluster.js";
-import { fromUtf8 } from "./encoding.js";
+import { fromUtf8, toUtf8 } from "./encoding.js";
 import type { Endpoint } from "./endpoint.js";
 import type { Fields } from "./transport.js";
 
@@ -24,7 +24,7 @@ export function maintain(cluster: Cluster, delay: number, authorization: string 
   if (cluster.closed.aborted) return;
 
   for (const endpoint of cluster.endpoints) {
-    if (endpoint.beginProbe()) void probe(cluster, endpoint, delay).then((succeeded) => endpoint.endProbe(succeeded));
+    if (endpoint.beginProbe()) startProbe(cluster, endpoint, delay);
   }
 
   cluster.refreshAt ??= now() + FIRST_REFRESH;
@@ -34,16 +34,34 @@ export function maintain(cluster: Cluster, delay: number, authorization: string 
   }
 }
 
-/** Returns undefined if there is no complete response within the limit. */
-async function get(
+/** Sends the probe that the caller has begun at the endpoint. It succeeds if it takes no longer than the delay. */
+export function startProbe(cluster: Cluster, endpoint: Endpoint, delay: number): void {
+  void probe(cluster, endpoint, delay).then((succeeded) => endpoint.endProbe(succeeded));
+}
+
+/**
+ * Learns the hedge policy of a bucket from the refusal of an empty batch whose window has ended. Unlike a request for
+ * the bucket's properties, that works for every user who may write.
+ */
+export async function queryPolicy(cluster: Cluster, endpoint: Endpoint, bucket: string, writeHeaders: Fields) {
+  const headers: Fields = { "content-type": "application/json", "starling-attempt": "sent=1, window=1" };
+  for (const name of ["authorization", CLUSTER_HEADER]) if (writeHeaders[name]) headers[name] = writeHeaders[name];
+
+  const request = { method: "POST", bucket, body: toUtf8('{"operations":[]}') };
+  await send(cluster, endpoint, `${bucket}/batch`, cluster.attemptTimeoutMs, headers, request);
+}
+
+/** Sends a GET by default. Returns undefined if there is no complete response within the limit. */
+async function send(
   cluster: Cluster,
   endpoint: Endpoint,
   path: string,
   limit: number,
   headers: Fields = {},
+  fields: Partial<Request> = {},
 ): Promise<Reply | undefined> {
   try {
-    const request = { method: "GET", path, params: {}, isBackground: true };
+    const request = { method: "GET", path, params: {}, isBackground: true, ...fields };
     const attempt = new Attempt(cluster, endpoint, request, { signals: [cluster.closed], headers });
     return { ...(await attempt.open(limit)), body: await attempt.readAll(limit, attempt.start + limit) };
   } catch {
@@ -54,7 +72,7 @@ async function get(
 async function probe(cluster: Cluster, endpoint: Endpoint, delay: number): Promise<boolean> {
   // A handshake can take longer than the delay. The probe completes it, so that the next probe can succeed.
   const start = now();
-  const reply = await get(cluster, endpoint, "/readyz", Math.min(4 * delay, cluster.attemptTimeoutMs));
+  const reply = await send(cluster, endpoint, "/readyz", Math.min(4 * delay, cluster.attemptTimeoutMs));
   return !!reply && reply.status < 500 && now() - start <= delay; // A proxy may hide this path behind a 403 or a 404.
 }
 
@@ -77,7 +95,7 @@ async function fetchMembers(cluster: Cluster, source: Endpoint, authorization: s
   if (authorization) headers.authorization = authorization;
   if (cluster.ringEtag) headers["if-none-match"] = cluster.ringEtag;
 
-  const reply = await get(cluster, source, "/v1/ring", cluster.attemptTimeoutMs, headers);
+  const reply = await send(cluster, source, "/v1/ring", cluster.attemptTimeoutMs, headers);
   if (!reply) return false;
 
   const reported = reply.headers.get(CLUSTER_HEADER);
@@ -118,7 +136,7 @@ function warnOfUnknownZone(cluster: Cluster, zones: Set<string>): void {
 async function confirm(cluster: Cluster, endpoint: Endpoint): Promise<void> {
   endpoint.confirmAt = now() + Math.min(1000 * 2 ** endpoint.confirmations++, MAX_CONFIRM_DELAY);
 
-  const reply = await get(cluster, endpoint, "/readyz", cluster.attemptTimeoutMs);
+  const reply = await send(cluster, endpoint, "/readyz", cluster.attemptTimeoutMs);
   if (reply?.status === 200 && reply.headers.get(CLUSTER_HEADER) === cluster.id) {
     endpoint.confirmations = 0;
     cluster.setConfirmed(endpoint, true);

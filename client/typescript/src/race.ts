@@ -8,6 +8,8 @@ import { hasProblem, UnavailableError } from "./errors.js";
 export interface Rules {
   /** Returns how long an attempt may take before it counts as slow. */
   delay(): number;
+  /** Reports whether attempts of this request may race, as far as the client knows. */
+  canHedge(): boolean;
   /** Sends a hedge for the attempt, unless that is not allowed now. */
   hedge(running: Attempt): Attempt | undefined;
   /** Returns the response of an attempt that succeeds. */
@@ -89,16 +91,19 @@ class Race {
     const isRejectedHedge = attempt.isHedge && (hasProblem(error, "hedge-refused") || attempt.head?.status === 421);
     if (!isRejectedHedge || !this.#failure) this.#failure = { attempt, error };
     if (isRejectedHedge || !(error instanceof UnavailableError)) this.#mayHedge = false;
-    if (!attempt.isHedge && hasProblem(error, "attempt-refused")) this.#cancelStalled();
+    if (!attempt.isHedge && hasProblem(error, "attempt-refused")) this.#cancelHedge(isStalled);
+
+    // A running hedge was then sent before the bucket's policy was known, and can only be refused.
+    if (!attempt.isHedge && attempt.timedOut && !this.rules.canHedge()) this.#cancelHedge(() => true);
 
     if (!this.#running.size) this.#finish(this.#failure);
     else if (attempt.isHedge && hasProblem(error, "attempt-refused")) this.#hedge();
   }
 
-  /** Cancels a hedge whose endpoint is avoided and still silent, so that a retry can go to a node that responds. */
-  #cancelStalled(): void {
+  /** Cancels the hedge if it is useless, so that a retry can go to a node that responds. */
+  #cancelHedge(isUseless: (hedge: Attempt) => boolean): void {
     for (const hedge of this.#running) {
-      if (!hedge.endpoint.isSlow || hedge.endpoint.respondedAt >= hedge.start) continue;
+      if (!isUseless(hedge)) continue;
       this.#running.delete(hedge);
       this.rules.cancel(hedge);
     }
@@ -109,4 +114,9 @@ class Race {
     this.#running.clear();
     this.resolve(result);
   }
+}
+
+/** Reports whether the endpoint of an attempt is avoided, and still silent. */
+function isStalled({ endpoint, start }: Attempt): boolean {
+  return endpoint.isSlow && endpoint.respondedAt < start;
 }

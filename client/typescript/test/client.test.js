@@ -134,6 +134,25 @@ test("a pause of the application is not blamed on a node", async (t) => {
   assert.equal(requests.length, 1);
 });
 
+test("a linearizable write is not abandoned while the application keeps pausing", async (t) => {
+  let late = 0;
+  t.mock.method(clocks, "monotonic", () => performance.now() + late);
+
+  let writes = 0;
+  const fetch = async (url) => {
+    if (url.endsWith("/readyz")) return new Promise(() => {});
+    if (url.includes("/keys/") && ++writes === 2) {
+      for (let i = 0; i < 100; i++, late += 40) await sleep(2);
+    }
+    return new Response(null, { status: 204, headers: { ...version, "starling-hedge": "sequential" } });
+  };
+
+  const client = new Client("a,b", { discovery: false, fetch });
+  t.after(() => client.close());
+  for (const value of ["learn", "slow"]) await client.bucket("b").put("k", value);
+  assert.equal(writes, 2);
+});
+
 test("a call waits for a connection only until its deadline", async () => {
   const [bucket, requests] = open(() => new Promise(() => {}), { maxConnections: 2, timeoutMs: 100, hedging: false });
 
@@ -204,12 +223,12 @@ test("a 401 is retried once with a new token", async () => {
 
 test("a failing token function does not hide an earlier attempt", async () => {
   const tokens = ["t"];
-  const [bucket] = open(() => reply(502), { token: () => tokens.pop().trim() });
+  const [bucket] = open(() => reply(502), { token: () => tokens.pop().trim(), timeoutMs: 10_000 });
   await assert.rejects(bucket.add("k"), { name: "AccessError", maybeApplied: true });
 });
 
 test("an increment is not retried after the device slept", async (t) => {
-  const [bucket, requests] = open(() => reply(502));
+  const [bucket, requests] = open(() => reply(502), { timeoutMs: 10_000 });
   t.mock.method(clocks, "wall", () => 3_600_000 * requests.length);
   await assert.rejects(bucket.add("k"), UnavailableError);
   assert.equal(requests.length, 1);

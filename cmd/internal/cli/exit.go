@@ -80,6 +80,8 @@ func ExitCode(err error) int {
 	case errors.Is(err, ErrSiblings), errors.Is(err, ErrPartialImport),
 		errors.Is(err, ErrPartialArchive), errors.Is(err, ErrTooOld):
 		return ExitPrecondition
+	case client.Applied(err):
+		return ExitFailed // A script would take ExitPrecondition to mean that nothing has changed.
 	case errors.As(err, &problem):
 		switch problem.Status {
 		case http.StatusBadRequest, http.StatusUnprocessableEntity:

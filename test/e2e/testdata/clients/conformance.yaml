@@ -9,7 +9,7 @@
 # A hedge would use up a fault of a script, so the clients of a scripted case do not hedge unless it is also
 # `hedged`. The calls of such a case time out before their first attempt does.
 #
-# A case that is `shared` is scripted, has one endpoint, and does not apply to the blocking Python client.
+# A case that is `shared` is scripted, has one endpoint by default, and does not apply to the blocking Python client.
 #
 # A step is a call with its arguments, which a driver passes to its client. These fields are for the runner:
 #
@@ -658,6 +658,86 @@
     - {op: put, key: home, value: b, faults: [hang, other-cluster...], want: {error: any}}
     - {op: get, key: home, endpoints: [n0], want: {absent: true}}
 
+# Linearizable writes and silent nodes. The proxy checks in every case that a retry has the stamp of its first
+# attempt, and that in a linearizable bucket it follows the earlier windows; see checkAttempt.
+
+- name: a linearizable write leaves a frozen node, and counts once
+  mode: linearizable
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: left/learn, value: a}
+    - {op: add, key: left, delta: 1, faults: [freeze], want: {count: 1}}
+    - {op: batch, ops: [{op: add, key: left, delta: 10}, {op: put, key: left/2, value: a}], faults: [freeze]}
+    - {op: get, key: left, want: {value: "11"}}
+
+- name: a linearizable write leaves a node that freezes after it has answered a probe
+  mode: linearizable
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: left-later, value: a}
+    - {op: put, key: left-later, value: b, faults: [freeze-later]}
+
+- name: the first write to a linearizable bucket leaves a frozen node
+  mode: linearizable
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: left-first, value: a, faults: [freeze]}
+
+- name: a first write that is conditional leaves a frozen node
+  mode: linearizable
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: left-conditional, value: a, if_absent: true, faults: [freeze]}
+
+- name: a first write that is large leaves a frozen node
+  mode: linearizable
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: left-large, value: $large, faults: [freeze]}
+
+- name: a write in a redis bucket stays at a silent node
+  mode: redis
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: stayed, value: a}
+    - {op: put, key: stayed, value: b, faults: [pause]}
+
+- name: a retry keeps its stamp, and follows the windows of the unanswered attempts
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: add, key: stamped, delta: 1, faults: [lose, lose, gateway], want: {count: 1}}
+    - {op: add, key: stamped, delta: 10, faults: [lose, refuse, reject], want: {count: 11}}
+    - {op: batch, ops: [{op: add, key: stamped, delta: 100}, {op: put, key: stamped/2, value: a}], faults: [lose, reject-first]}
+    - {op: update, key: stamped, value: "0", faults: [pass, lose]}
+    - {op: get, key: stamped, want: {value: "1110"}}
+
+- name: an attempt that follows only attempts without effect is a first attempt
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: add, key: restamped, delta: 1, faults: [refuse, reject, is-first], want: {count: 1}}
+    - {op: batch, ops: [{op: add, key: restamped, delta: 1}, {op: put, key: restamped/2, value: a}], faults: [refuse-first, is-first]}
+
+- name: a write whose result is lost reports that it was applied, and is not retried
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: add, key: applied, delta: 1, faults: [applied], want: &applied {error: other, status: 409, applied: true, maybe_applied: true}}
+    - {op: update, key: applied, value: a, faults: [pass, applied], want: *applied}
+    - op: batch
+      ops: [{op: add, key: applied, delta: 1}, {op: add, key: applied/2, delta: 1}]
+      faults: [applied-first]
+      want: {results: [*applied, {count: 1}]}
+    - {op: add, key: applied/2, delta: 1, faults: [lose, forbid], want: {error: access, applied: false, maybe_applied: true}}
+    - {op: get, key: applied, want: {absent: true}}
+
 # Cancelling and closing
 
 - name: cancelling a call or a stream ends its request
@@ -911,3 +991,19 @@
     - {faults: [slow], together: [{op: put, key: "fenced/#", value: a, times: 8, want: {fence: ">0"}}]}
     - together: [{op: get, key: "fenced/#", times: 8, want: {value: a, fence: ">0"}}]
     - together: [{op: put, key: "fenced/#", value: b, context: none, times: 8, want: {error: condition-failed}}]
+
+- name: shared linearizable writes keep their request's stamp, and have their own outcomes
+  mode: linearizable
+  shared: true
+  steps:
+    - *learn-writes
+    - {faults: [lose], together: [{op: add, key: "stamped/shared/#", delta: 1, times: 24, want: {count: 1}}]}
+    - together: [{op: add, key: "applied/shared/#", delta: 1, times: 8, want: *applied}]
+
+- name: shared linearizable writes leave a frozen node
+  mode: linearizable
+  shared: true
+  hedged: true
+  steps:
+    - {op: put, key: learn, value: a, endpoints: &three [n1, n2, n3]}
+    - {faults: [freeze], together: [{op: put, key: "left/shared/#", value: a, endpoints: *three, times: 24}]}

@@ -60,6 +60,7 @@ function describe(result) {
       error: errors[result.name] ?? "crash",
       status: result.status,
       maybe_applied: result.maybeApplied,
+      applied: result.applied,
       condition: result.problem?.condition?.kind ?? "",
       siblings,
       message: result.stack,

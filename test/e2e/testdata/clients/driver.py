@@ -117,6 +117,7 @@ def describe(result):
         case starling.StarlingError(status=status, maybe_applied=maybe_applied):
             kind = ERRORS.get(type(result), "other")
             details = {"message": str(result), "condition": result.problem.get("condition", {}).get("kind", "")}
+            details["applied"] = result.applied
             return {"error": kind, "status": status, "maybe_applied": maybe_applied, **details}
     return {
         "error": "invalid" if isinstance(result, ValueError) else "crash",
