@@ -69,6 +69,8 @@ type Controller struct {
 	limiter           limiter
 	leased            []*Ticket // the admitted requests that count as load
 	isPolling         bool      // a call to pollLeases is scheduled
+	// serialRequests counts the admitted and queued requests of each serial key.
+	serialRequests map[serialKey]int
 
 	window, held  int64 // bytes
 	shrunkAt      time.Time
@@ -85,14 +87,15 @@ func New(o Options) *Controller {
 	overhead := min(max(o.Bytes/2, minOverheadBytes), maxOverheadBytes)
 
 	c := &Controller{
-		Waits:         Pool{limit: o.Waits},
-		Feeds:         Pool{limit: o.Feeds},
-		opts:          o,
-		minWindow:     min(o.MinWindowBytes, o.Bytes/2),
-		maxWindow:     o.Bytes / 2,
-		window:        o.Bytes / 2,
-		limiter:       limiter{limit: restingLoad, checkCPU: o.IsCPUBusy},
-		windowTakenAt: time.Now(),
+		Waits:          Pool{limit: o.Waits},
+		Feeds:          Pool{limit: o.Feeds},
+		opts:           o,
+		minWindow:      min(o.MinWindowBytes, o.Bytes/2),
+		maxWindow:      o.Bytes / 2,
+		window:         o.Bytes / 2,
+		limiter:        limiter{limit: restingLoad, checkCPU: o.IsCPUBusy},
+		windowTakenAt:  time.Now(),
+		serialRequests: map[serialKey]int{},
 		clients: clientSet{
 			origin: time.Now(),
 			// One change can end thousands of waits, whose responses then take a moment to send.
@@ -171,7 +174,7 @@ func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err er
 
 	c.limiter.noteTenant(t.Tenant, c.isSaturated())
 	t.work, t.need, t.isOnTrial = w, need, false
-	t.lane = c.requests.open(t.Tenant.User, t.Tenant.Bucket, laneOf(w.Kind, need))
+	c.openLane(t)
 	c.reclaimFor(t)
 
 	isFirst := isGrowing || t.lane.queue.Len() == 0 || c.passesStall(t)
@@ -253,12 +256,6 @@ func (c *Controller) dequeue(t *Ticket) {
 	t.lane.queue.Remove(t.elem)
 	t.lane.add(queued, -1)
 	t.elem = nil
-}
-
-// closeLane empties a ticket that is neither queued nor charged.
-func (c *Controller) closeLane(t *Ticket) {
-	c.requests.close(t.lane)
-	t.lane, t.need = nil, usage{}
 }
 
 // admit charges t to its lane, and wakes it if it is queued.

@@ -27,6 +27,9 @@ func wantIdle(t *testing.T, c *Controller) {
 			t.Errorf("%d accounts still use %v", len(l.accounts), l.root.used)
 		}
 	}
+	if len(c.serialRequests) > 0 {
+		t.Errorf("the keys %v still have requests", c.serialRequests)
+	}
 	if c.held != 0 || len(c.leased) > 0 {
 		t.Errorf("%d bytes are still held, and %d leases remain", c.held, len(c.leased))
 	}
@@ -234,6 +237,36 @@ func TestNextPageIsServedWhileNewListingsAreRejected(t *testing.T) {
 
 		if export.rejected > 0 || flood.rejected == 0 {
 			t.Errorf("%d pages and %d new listings were rejected", export.rejected, flood.rejected)
+		}
+	})
+}
+
+// The requests for one key wait for each other, while the cluster is idle.
+func TestBusyKeyDelaysNoOtherKey(t *testing.T) {
+	inModel(t, func(t *testing.T, m *model) {
+		turn := make(chan struct{}, 1)
+		for range 300 {
+			m.clients.Go(func() {
+				for time.Now().Before(m.until) {
+					ticket := m.c.Ticket(noisy)
+					if ticket.Wait(t.Context(), Work{Kind: Write, SerialKey: "hot"}, timeout) == nil {
+						turn <- struct{}{}
+						time.Sleep(4 * time.Millisecond)
+						<-turn
+					}
+
+					ticket.Release()
+					time.Sleep(time.Millisecond)
+				}
+			})
+		}
+
+		others := m.trickle(noisy, 10*time.Millisecond)
+		if worst := slices.Max(others.latencies); others.rejected > 0 || worst > 5*time.Millisecond {
+			t.Errorf("%d writes of other keys were rejected, and the slowest took %v", others.rejected, worst)
+		}
+		if limit := m.c.limiter.limit; limit < restingLoad {
+			t.Errorf("the limit has fallen to %d on an idle node", limit)
 		}
 	})
 }

@@ -180,6 +180,15 @@ func (l *limiter) observe(ls lease, latency time.Duration, now time.Time) {
 	}
 }
 
+// relax restores the resting limit if a whole round has measured no request. Only the requests of
+// busy keys are running then, and they could never raise a limit that an earlier flood has lowered.
+func (l *limiter) relax(now time.Time) {
+	if l.round.cost == 0 && now.Sub(l.round.began) >= maxRound {
+		l.limit = max(l.limit, restingLoad)
+		l.round = round{began: now}
+	}
+}
+
 // endRound sets the limit at which a saturated cluster would meet the targets.
 func (l *limiter) endRound(now time.Time) {
 	r := l.round

@@ -30,6 +30,9 @@ type Ticket struct {
 	lease    lease
 	// isOnTrial is true if [Controller.startTrial] has admitted the request.
 	isOnTrial bool
+	// serial is the key of the work, and hasBusyKey is true if that key was busy on arrival.
+	serial     serialKey
+	hasBusyKey bool
 }
 
 // Ticket returns an empty ticket for a new request. The caller must release it.
@@ -140,10 +143,14 @@ func (t *Ticket) Release() {
 	defer c.mu.Unlock()
 
 	elapsed := now.Sub(t.lease.began) - t.transfers
-	if t.Bytes() > 0 {
+	if t.Bytes() > 0 && !t.hasBusyKey {
 		c.adjustWindow(t.Bytes(), t.lease.began, elapsed)
 	}
-	if t.work.Kind != Watch && t.work.Kind != Census { // Their latency says little about the load.
+
+	switch {
+	case t.hasBusyKey:
+		c.limiter.relax(now)
+	case t.work.Kind != Watch && t.work.Kind != Census: // Their latency says little about the load.
 		c.limiter.observe(t.lease, elapsed, now)
 	}
 

@@ -21,6 +21,9 @@ type Work struct {
 	Keys int
 	// Bytes estimates the memory for the request's body and rows.
 	Bytes int64
+	// SerialKey, unless empty, is the request's only key. The requests for that key must wait for
+	// each other, as those of a linearizable key do.
+	SerialKey string
 	// deadRows estimates the deleted and expired rows that a page makes its owners read.
 	deadRows int64
 }
@@ -92,4 +95,40 @@ func laneOf(kind Kind, need usage) string {
 		return "bulk reads"
 	}
 	return "reads"
+}
+
+// busyKeyRequests is the number of requests for one serial key beyond which the key is busy. The
+// requests of a busy key have their own lane. They mostly wait for each other, so their latency
+// says nothing about the load of the node.
+const busyKeyRequests = 4
+
+// serialKey identifies a [Work.SerialKey] across users.
+type serialKey struct{ bucket, key string }
+
+// openLane adds t to the lane for its work. c.mu must be held.
+func (c *Controller) openLane(t *Ticket) {
+	lane := laneOf(t.work.Kind, t.need)
+
+	t.serial, t.hasBusyKey = serialKey{t.Tenant.Bucket, t.work.SerialKey}, false
+	if t.serial.key != "" {
+		n := c.serialRequests[t.serial] + 1
+		c.serialRequests[t.serial] = n
+		if t.hasBusyKey = n > busyKeyRequests; t.hasBusyKey {
+			lane = "key " + t.serial.key
+		}
+	}
+
+	t.lane = c.requests.open(t.Tenant.User, t.Tenant.Bucket, lane)
+}
+
+// closeLane empties a ticket that is neither queued nor charged. c.mu must be held.
+func (c *Controller) closeLane(t *Ticket) {
+	if t.serial.key != "" {
+		if c.serialRequests[t.serial]--; c.serialRequests[t.serial] == 0 {
+			delete(c.serialRequests, t.serial)
+		}
+	}
+
+	c.requests.close(t.lane)
+	t.lane, t.need = nil, usage{}
 }

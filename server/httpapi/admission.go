@@ -125,6 +125,9 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem.Problem {
 		if q.op.IsWrite() {
 			work.Kind = admit.Write
 		}
+		if q.isLinearizable() {
+			work.SerialKey = q.key
+		}
 		return s.queue(q, work)
 	}
 

@@ -304,10 +304,16 @@ func (c *conn) awaitAdmission(args [][]byte) error {
 	ticket, admission := &c.socket.ticket, c.opts.Admission
 
 	var work admit.Work
+	var first string
 	for key := range c.cmd.keys(args) {
 		if work.Keys++; work.Keys == 1 {
-			ticket.Tenant = c.tenant(string(key))
+			first = string(key)
+			ticket.Tenant = c.tenant(first)
 		}
+	}
+
+	if work.Keys == 1 && c.isLinearizable(first) {
+		work.SerialKey = first
 	}
 
 	rows := work.Keys

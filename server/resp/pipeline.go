@@ -213,9 +213,7 @@ func (cmd *command) ordering(args [][]byte, mayBeLock bool) ordering {
 
 // isLinearizable reports whether a key of the selected database is in a linearizable bucket.
 func (c *conn) isLinearizable(key string) bool {
-	buckets := c.opts.Cluster.Map().Buckets
-	name := c.layouts[c.selected].bucketOf(key)
-	return buckets.Find(name).Properties.Mode == datatype.Linearizable
+	return c.opts.Cluster.Map().Buckets.Find(c.tenant(key).Bucket).Properties.Mode == datatype.Linearizable
 }
 
 // run runs the commands and writes their replies.
@@ -290,6 +288,9 @@ func (p *pipeline) runWave(wave []*pipelined) {
 	work := admit.Work{Keys: len(wave), Bytes: c.opts.Admission.BucketRowBytes(tenant.Bucket, len(wave))}
 	if slices.ContainsFunc(wave, func(q *pipelined) bool { return q.cmd.isWrite() }) {
 		work.Kind = admit.Write
+	}
+	if len(wave) == 1 && c.isLinearizable(wave[0].key) {
+		work.SerialKey = wave[0].key
 	}
 
 	c.socket.ticket = c.opts.Admission.Ticket(tenant)
