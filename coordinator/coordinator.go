@@ -47,6 +47,8 @@ type Options struct {
 	// SettleAt is the number of unsettled writes of a map or counter at which the older half is
 	// settled. The default is [datatype.SettleAt]. Tests lower it.
 	SettleAt int
+	// HistoryLimit is [register.Proposal.HistoryLimit]. Only tests set it.
+	HistoryLimit int
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
@@ -126,17 +128,17 @@ type Coordinator struct {
 	replica *replica.Replica
 	metrics *metrics
 
-	peers         *peers.Tracker
-	draining      atomic.Bool
-	pauses        pauseDetector
-	repairs       chan repair
-	batches       batches
-	settler       *settler
-	combiner      combiner
-	recovery      *recordRecovery
-	siteID        atomic.Uint64 // see site
-	proposalLocks *proposalLocks
-	tasks         workers.Group
+	peers     *peers.Tracker
+	draining  atomic.Bool
+	pauses    pauseDetector
+	repairs   chan repair
+	batches   batches
+	settler   *settler
+	combiner  combiner
+	recovery  *recordRecovery
+	siteID    atomic.Uint64 // see site
+	proposals *proposalTable
+	tasks     workers.Group
 }
 
 // New creates a Coordinator. Requests fail with [rpc.ErrNotReady] until its replica has a view.
@@ -147,13 +149,13 @@ func New(o Options) (*Coordinator, error) {
 	}
 
 	c := &Coordinator{
-		opts:          o,
-		self:          o.Replica.Self(),
-		replica:       o.Replica,
-		metrics:       newMetrics(o.Metrics),
-		repairs:       make(chan repair, maxQueuedRepairs),
-		pauses:        newPauseDetector(),
-		proposalLocks: newProposalLocks(),
+		opts:      o,
+		self:      o.Replica.Self(),
+		replica:   o.Replica,
+		metrics:   newMetrics(o.Metrics),
+		repairs:   make(chan repair, maxQueuedRepairs),
+		pauses:    newPauseDetector(),
+		proposals: newProposalTable(),
 	}
 
 	c.peers = peers.New(peers.Options{

@@ -93,6 +93,8 @@ func init() {
 		41: datatype.ErrMapChanged,
 		42: datatype.ErrFolded,
 		60: datatype.ErrMapGone,
+		61: register.ErrResultLost,
+		62: register.ErrCallEnded,
 	})
 
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
@@ -274,13 +276,16 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	rpc.Pointer(c, 7, &q.Change.Edit, codeEdit)
 	codeSibling(c, &q.Change.Value)
 	rpc.Number(c, 16, &q.Change.Value.Attempt, uint64(object.AttemptRetry))
-	rpc.Number(c, 17, &q.Change.Age, math.MaxInt64) // nanoseconds
+	rpc.Number(c, 17, &q.AfterWindow, math.MaxInt64) // nanoseconds
 	rpc.Optional(c, 18, &q.Trace, trace.CodeParent)
 	c.Bytes(19, &q.Change.Program, math.MaxInt)
 	c.Flag(20, &q.Change.Value.IsExpiryDefault)
-	c.Signed(21, &q.Change.WindowEndMS)
+	c.Signed(21, &q.WindowEndMS)
 	c.Flag(22, &q.MayDecline)
 	rpc.Packed(c, 23, &q.Change.Inherited, register.MaxVersions)
+	c.Signed(24, &q.Change.StampMS)
+	c.Signed(25, &q.Change.SinceMS)
+	c.Flag(26, &q.IsPinned)
 }
 
 func codeMatch(c *rpc.Codec, m *register.Match) {
@@ -302,6 +307,7 @@ func codeDecision(c *rpc.Codec, d *Decision) {
 	rpc.Number(c, 11, &d.LastWrite, math.MaxUint64)
 	c.Bytes(12, &d.Reply, math.MaxInt)
 	c.Flag(13, &d.HasExpired)
+	c.Error(14, &d.Err)
 }
 
 func codeVoteRequest(c *rpc.Codec, q *voteRequest) {

@@ -224,6 +224,7 @@ func testQuorumError() error {
 
 func testDecision(lastWrite register.Ballot, reply []byte) Decision {
 	return Decision{
+		Err:      rpctest.Remote(register.ErrResultLost),
 		Proposer: nodeA,
 		Voters:   []ring.NodeID{nodeA, nodeB},
 		Outcome: register.Outcome{
@@ -247,14 +248,17 @@ func testProposal(program []byte) proposeRequest {
 		PlacementHash: 1,
 		Trace:         tracedForward().Trace,
 		MayDecline:    true,
+		IsPinned:      true,
+		WindowEndMS:   8,
+		AfterWindow:   7,
 		Change: register.Change{
-			WindowEndMS: 8,
-			Value:       testForward().Sibling,
-			Age:         7,
-			Edit:        editForward().Edit,
-			If:          register.Condition{Match: match, NoneMatch: match},
-			Program:     program,
-			Inherited:   match.Versions,
+			StampMS:   10,
+			SinceMS:   9,
+			Value:     testForward().Sibling,
+			Edit:      editForward().Edit,
+			If:        register.Condition{Match: match, NoneMatch: match},
+			Program:   program,
+			Inherited: match.Versions,
 		},
 	}
 

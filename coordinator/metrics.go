@@ -67,7 +67,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			"Puts without a context that found other values at a replica, and needed a second round of "+
 				"messages to replace them."),
 		combined: counter("starling_writes_combined_total",
-			"Edits that shared their read, commit and replication with other edits of the same key."),
+			"Edits and linearizable writes that shared their commit and replication with other writes of the same key."),
 		settled: counter("starling_edits_settled_total",
 			"Edits of maps and counters that this node has settled, so that their keys no longer note their IDs."),
 		duplicates: counter("starling_edit_duplicates_removed_total",

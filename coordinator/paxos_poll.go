@@ -46,7 +46,9 @@ type vote struct {
 // poll runs a round and returns nil if it wins a quorum. If sent is not nil, it is called as soon
 // as one replica has the request.
 func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) (err error) {
+	p.lastRound = kind
 	q, hasQuorum := p.newPoll(kind, r)
+
 	// Record the ballot locally before sending it to other replicas. If one of them is later
 	// restored from a snapshot, it can then recover the ballot from this node through anti-entropy.
 	// See [poll.corroborate].
@@ -58,7 +60,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	defer rows.Release()
 
 	size := max(q.reply.Object.Size(), q.merged.Object.Size())
-	p.c.opts.Admission.ObserveRow(p.ref.Bucket, size)
+	p.c.opts.Admission.ObserveRow(p.ref.Bucket, size/len(p.changes)) // The changes share the row.
 	if kind == roundAccept {
 		// Count the value even if it exceeds the memory limit, because this node has already
 		// accepted it.
@@ -88,7 +90,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 // newPoll prepares a round, and reports whether enough replicas appear usable to form a quorum.
 func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuorum bool) {
 	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Request: r.Request}}
-	if !p.hasLock { // A read fetches the writes that this node has missed; see catchUp.
+	if !p.ownsQueue { // A read fetches the writes that this node has missed; see catchUp.
 		q.req.Fetch = true
 	}
 
@@ -185,7 +187,7 @@ func (p *poll) requestAllVotes(ctx context.Context) {
 // awaitQuorum waits for a quorum of votes. It contacts the spare replicas if a replica fails,
 // rejects the request or is slow.
 func (p *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
-	fail := &QuorumError{Op: opOf(&p.Change), Required: p.quorum.Needed}
+	fail := &QuorumError{Required: p.quorum.Needed}
 	p.voters = make([]ring.NodeID, 0, p.quorum.Needed)
 
 	patience := p.c.peers.RoundTime() + StragglersWait
@@ -212,7 +214,7 @@ func (p *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 			}
 
 			fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
-			if !p.hasLock && !v.reply.Object.Absent() {
+			if !p.ownsQueue && !v.reply.Object.Absent() {
 				p.missed = v.reply.Object
 				return fail
 			}

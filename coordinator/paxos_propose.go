@@ -4,28 +4,47 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
 	"starling/internal/backoff"
 	"starling/internal/invariant"
-	"starling/internal/rpc"
-	"starling/internal/sleep"
+	"starling/internal/trace"
 	"starling/ring"
-	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 )
 
-// proposer holds the state of one read or change of a register, on the owner that proposes it.
+// A proposer runs consensus on the changes of one register, on one of its owners.
 type proposer struct {
-	register.Proposer
 	c   *Coordinator
 	ref object.Ref
+	// changes holds the changes for the next proposal, in order.
+	changes []*queuedChange
+	// ownsQueue is true if this is the key's proposer in the [proposalTable]. Any other proposer
+	// only confirms the current value.
+	ownsQueue bool
+
+	contest
+	// won is the ballot of this proposer's previous proposal, if that was chosen.
+	won register.Ballot
+	// backoff is the delay before the next attempt.
+	backoff time.Duration
+
+	// State of the current attempt.
+	epoch     uint64
+	pl        ring.Placement
+	quorum    ring.Quorum
+	own       object.Object
+	voters    []ring.NodeID
+	lastRound roundKind
+}
+
+// A contest holds what a proposer has learned from the attempts that it has lost in a row.
+type contest struct {
+	losses int
 	// highest is the highest promised ballot seen so far. The proposer does not try to confirm
 	// ballots below confirmFrom.
 	highest, confirmFrom register.Ballot
@@ -34,116 +53,105 @@ type proposer struct {
 	ahead bool
 	// missed is the later proposal that another replica returned to a read. See catchUp.
 	missed object.Object
-	// hasLock is true while this request holds the key's lock in proposalLocks.
-	hasLock bool
-
-	// State of the current attempt.
-	epoch  uint64
-	pl     ring.Placement
-	quorum ring.Quorum
-	own    object.Object
-	voters []ring.NodeID
 }
 
-// Limits of the backoff after an attempt has lost to a competing proposer.
 const (
+	// Limits of the backoff after an attempt has lost to a competing proposer.
 	minProposeBackoff = time.Millisecond
 	maxProposeBackoff = 250 * time.Millisecond
+
+	// The first healthy owner backs off only after this many losses, which show that another owner
+	// also considers itself the first.
+	eagerLosses = 3
+
+	// An owner that has been outvoted redirects the key for redirectTime and redirectRounds round
+	// times. It then competes again, which should waste only a small part of the key's rounds.
+	redirectTime   = 2 * time.Second
+	redirectRounds = 50
 )
 
-// propose runs consensus on change with this node as the proposer.
-func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change register.Change) (Decision, error) {
-	if _, ok := ctx.Deadline(); !ok {
-		return Decision{}, fmt.Errorf("%w: linearizable request requires a deadline", rpc.ErrInvalid)
+// tryToConfirm makes an attempt at a read without the key's queue.
+func (p *proposer) tryToConfirm(ctx context.Context) {
+	err := p.attempt(ctx)
+	if !p.missed.Absent() && errors.Is(err, ErrContended) {
+		err = p.catchUp(ctx)
 	}
-	if err := c.AwaitTimeIf(ctx, true); err != nil { // Even a read deletes a value that has expired.
-		return Decision{}, err
-	}
-
-	p := &proposer{
-		c:        c,
-		ref:      ref,
-		Proposer: register.Proposer{Change: change, BeganMS: c.NowMS(), MaxBytes: c.opts.MaxObjectBytes},
-	}
-
-	if bucketLimit := int(c.replica.Properties(ref.Bucket).MaxValueBytes); bucketLimit > 0 {
-		p.MaxBytes = min(bucketLimit, cmp.Or(p.MaxBytes, bucketLimit))
-	}
-
-	if change.IsPatch() {
-		p.Patch = datatype.EvaluatePatch
-	} else if change.Program != nil {
-		if c.opts.NewInterpreter == nil {
-			return Decision{}, fmt.Errorf("%w: this node cannot evaluate programs", rpc.ErrInvalid)
-		}
-		var release func()
-		p.Interpret, release = c.opts.NewInterpreter(ctx)
-		defer release()
-	}
-
-	chosen, err := p.run(ctx)
-	if err == nil {
-		return Decision{Outcome: chosen.Outcome, Proposer: c.self, Voters: p.voters}, chosen.Err
-	}
-
-	if p.MaybeApplied() && !p.pl.IsWriter(c.self) {
-		// This node has handed over the partition during the request, so an owner must finish it.
-		if rest, ok := p.Delegate(c.NowMS()); ok {
-			invariant.Rare("paxos: a proposer delegates a write that may be chosen")
-			var d Decision
-			if d, err = c.Decide(ctx, ref.Bucket, ref.Key, rest); err == nil {
-				p.Complete(&d.Outcome)
-				return d, nil
-			}
-		}
-	}
-
-	if p.MaybeApplied() && errors.Is(err, replica.ErrStaleRing) {
-		// ErrStaleRing would make the caller resend a request that may have been applied.
-		err = fmt.Errorf("%w: the ring changed during the request", rpc.ErrUnknown)
-	}
-
-	return Decision{}, withMaybeApplied(err, p.MaybeApplied(), c.self)
+	p.conclude(err)
 }
 
-// run makes attempts until a proposal is chosen.
-func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
-	if p.Reads() { // Most reads succeed without the key's lock.
-		chosen, err := p.attempt(ctx)
-		if !p.missed.Absent() && errors.Is(err, ErrContended) {
-			err = p.catchUp(ctx)
-		}
-		if !p.mayWinLater(err) {
-			return chosen, err
-		}
+// step makes one attempt as the key's proposer, and prepares the next one.
+func (p *proposer) step(ctx context.Context) {
+	began := time.Now()
+	err := p.attempt(ctx)
+	if !p.conclude(err) {
+		return
 	}
 
-	if !p.c.proposalLocks.lock(ctx, p.ref) {
-		return register.Proposal{}, ErrContended
+	// A replica that has only missed writes loses one Prepare or Confirm round. Any other loss
+	// shows that another owner is proposing now.
+	isOutvoted := errors.Is(err, ErrContended) && (p.losses > 1 || p.lastRound == roundAccept)
+	isFirst := p.c.isFirstProposer(p.pl)
+	if isOutvoted && !isFirst {
+		invariant.Rare("paxos: an outvoted owner redirects its key")
+		p.c.proposals.redirectFor(p.ref, redirectTime+redirectRounds*p.c.peers.RoundTime())
 	}
-	defer p.c.proposalLocks.unlock(p.ref)
-
-	p.hasLock = true
-	for conflicts := 1; ; conflicts++ {
-		began := time.Now()
-		chosen, err := p.attempt(ctx)
-		if !p.mayWinLater(err) {
-			return chosen, err
-		}
-		if p.MaybeApplied() {
-			// Retry soon, while the register still records whether the proposal was chosen.
-			conflicts = min(conflicts, 2)
-		}
-
-		// Scale the backoff by the duration of this attempt, since a competing proposer needs about
-		// as long to finish.
-		maxDelay := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}.Delay(
-			conflicts + 1,
-		)
-		if sleep.For(ctx, rand.N(maxDelay)) != nil {
-			return chosen, err
-		}
+	if isFirst && p.losses <= eagerLosses { // Its competitors yield once they lose.
+		return
 	}
+
+	// Retry soon while the register still records whether a sent proposal was chosen.
+	losses := p.losses
+	p.forEachChange(func(q *queuedChange) {
+		if q.call.MaybeApplied() {
+			losses = min(losses, 2)
+		}
+	})
+
+	// Scale the backoff by the duration of this attempt, since a competing proposer needs about as
+	// long to finish.
+	delays := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}
+	p.backoff = rand.N(delays.Delay(losses + 1))
+}
+
+// conclude finishes the changes whose outcome an attempt has determined. err is the result of the
+// attempt. conclude reports whether the attempt has lost, and should be repeated.
+func (p *proposer) conclude(err error) (hasLost bool) {
+	switch {
+	case p.mayWinLater(err):
+		p.losses++
+		p.withdraw(err)
+		return true
+	case err != nil:
+		p.failAll(err)
+	default:
+		p.finishIncluded()
+	}
+
+	p.contest = contest{}
+	return false
+}
+
+// finishIncluded returns the results of a proposal that was chosen.
+func (p *proposer) finishIncluded() {
+	numChanges := len(p.changes)
+	p.forEachChange(func(q *queuedChange) {
+		if !q.isIncluded {
+			q.timeoutErr = ErrContended
+			return
+		}
+
+		if numChanges > 1 && q.result.Wrote {
+			p.c.metrics.combined.Inc()
+			trace.From(q.ctx).SetInt("combined", numChanges)
+		}
+		q.finish(Decision{Outcome: q.result.Outcome, Err: q.result.Err, Proposer: p.c.self, Voters: p.voters}, nil)
+	})
+	p.removeEnded()
+}
+
+// withdraw discards the current proposal, and sets the error of the changes that time out next.
+func (p *proposer) withdraw(timeoutErr error) {
+	p.forEachChange(func(q *queuedChange) { q.isIncluded, q.timeoutErr = false, timeoutErr })
 }
 
 func (p *proposer) mayWinLater(err error) bool {
@@ -151,56 +159,96 @@ func (p *proposer) mayWinLater(err error) bool {
 		errors.Is(err, replica.ErrStaleRing) && p.pl.IsWriter(p.c.self)
 }
 
-// attempt tries once to get a proposal chosen. Without the key's lock it only confirms the current
-// value.
-func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err error) {
+// attempt tries once to get a proposal chosen.
+func (p *proposer) attempt(ctx context.Context) error {
+	p.lastRound = roundConfirm
 	if err := p.loadState(); err != nil {
-		return next, err
+		return err
 	}
 
+	timeoutErr := &QuorumError{Required: p.quorum.Needed, Timeout: true}
+	p.withdraw(timeoutErr)
+
 	own := register.BallotsOf(p.own.Vector)
+	if p.won != 0 && own.Promised > p.won { // Another owner has preempted the next Accept round.
+		p.won, p.lastRound = 0, roundAccept
+		return ErrContended
+	}
+
 	p.highest = max(p.highest, own.Promised)
 	if own.Backs(p.highest) {
 		step, inTerm := own.Accepted.NextStep()
-		next, err = p.Propose(p.own, step, p.c.NowMS())
+		hasTerm := p.ownsQueue && inTerm && p.c.proposals.hasTerm(p.ref, term{own.Accepted, p.pl.Hash})
+
+		next, err := p.evaluate(p.own, step, hasTerm)
 		switch {
 		case err != nil:
-			return next, err
-		case !next.ChangesState && own.Accepted >= p.confirmFrom:
+			return err
+		case !next.ChangesState() && own.Accepted >= p.confirmFrom:
 			p.confirmFrom = own.Accepted + 1
-			return next, p.confirm(ctx, own.Accepted)
-		case p.hasLock && inTerm && p.c.proposalLocks.resumeTerm(p.ref, term{own.Accepted, p.pl.Hash}):
-			return next, p.accept(ctx, next)
+			return p.confirm(ctx, own.Accepted)
+		case hasTerm:
+			return p.accept(ctx, next)
 		}
+		p.withdraw(timeoutErr)
 	}
 
-	if !p.hasLock {
-		return next, ErrContended
+	if !p.ownsQueue {
+		return ErrContended
 	}
 
 	ballot, ok := p.highest.NextTerm(p.epoch)
 	if !ok {
 		invariant.Rare("paxos: an epoch has no terms left")
-		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRingError(p.ref.Partition))
+		return cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRingError(p.ref.Partition))
 	}
 	if p.ahead {
 		p.own = object.Object{}
 	}
 
+	p.won = 0
 	prepare := register.Prepare(ballot, p.own)
 	if err := p.poll(ctx, roundPrepare, prepare, nil); err != nil {
-		return next, err
+		return err
 	}
 	if !prepare.VoterHasBase() {
 		invariant.Rare("paxos: no voter has the proposer's own value")
 		p.ahead = true
-		return next, ErrContended
-	}
-	if next, err = p.Propose(prepare.Base, ballot, p.c.NowMS()); err != nil {
-		return next, err
+		return ErrContended
 	}
 
-	return next, p.accept(ctx, next)
+	next, err := p.evaluate(prepare.Base, ballot, true)
+	if err != nil {
+		return err
+	}
+	return p.accept(ctx, next)
+}
+
+// evaluate applies the first changes to base, as many as one proposal can hold. If mayAccept is
+// false, only a proposal that changes nothing is of use, so evaluate stops at the first write.
+func (p *proposer) evaluate(base object.Object, first register.Ballot, mayAccept bool) (*register.Proposal, error) {
+	next, err := register.NewProposal(base, first, p.c.NowMS())
+	if err != nil {
+		return nil, err
+	}
+
+	next.HistoryLimit = p.c.opts.HistoryLimit
+
+	began, bytes := time.Now(), 0
+	for _, q := range p.changes {
+		q.ifWaiting(func() {
+			q.applyTo(next)
+			bytes += len(q.result.Reply) + len(q.result.Edited.Old)
+		})
+
+		// Slow scripts must not make the earlier changes wait for the whole queue.
+		if next.IsFull() || bytes >= maxGroupBytes || time.Since(began) >= maxGroupWait ||
+			next.ChangesState() && !mayAccept {
+			break
+		}
+	}
+
+	return next, nil
 }
 
 // loadState looks up the key's placement and reads this node's replica.
@@ -230,13 +278,33 @@ func (p *proposer) confirm(ctx context.Context, b register.Ballot) error {
 	return err
 }
 
-func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
-	p.highest = max(p.highest, next.Ballot)
-	err := p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) })
+func (p *proposer) accept(ctx context.Context, next *register.Proposal) error {
+	ballot := next.Ballot()
+	p.highest = max(p.highest, ballot)
+	p.won = 0
+	p.c.proposals.forgetTerm(p.ref)
+
+	err := p.poll(ctx, roundAccept, register.Accept(next), p.markSent)
 	if err == nil {
-		p.c.proposalLocks.saveTerm(p.ref, term{next.Ballot, p.pl.Hash})
+		p.won = ballot
+		p.c.proposals.saveTerm(p.ref, term{ballot, p.pl.Hash})
 	}
 	return err
+}
+
+// markSent records that a replica has the current proposal.
+func (p *proposer) markSent() {
+	numWrites := 0
+	p.forEachChange(func(q *queuedChange) {
+		if q.isIncluded && q.result.Wrote {
+			q.call.Sent(q.result)
+			numWrites++
+		}
+	})
+
+	if numWrites > 1 {
+		invariant.Rare("paxos: writes share a proposal")
+	}
 }
 
 // catchUp merges the newer proposal returned by another replica into the local replica. On success
@@ -253,92 +321,4 @@ func (p *proposer) catchUp(ctx context.Context) error {
 		q.syncLocalVote(ctx, "catch up")
 	}
 	return cmp.Or(err, ErrContended)
-}
-
-// proposalLocks serializes this node's proposals for each register, so that they do not compete
-// with each other. It also caches the ballot of the last successful proposal, which lets the next
-// request skip the prepare round.
-type proposalLocks struct {
-	mu sync.Mutex
-	// waiting has an entry for each locked key, which lists the waiters in order.
-	waiting map[object.Ref][]chan struct{}
-	terms   map[object.Ref]term
-}
-
-// term records the ballot of a successful proposal by this node, and the placement hash at that
-// time.
-type term struct {
-	ballot        register.Ballot
-	placementHash uint64
-}
-
-// maxTerms limits the number of cached terms. Evicting one costs an extra round on that key's next
-// write.
-const maxTerms = 1 << 16
-
-func newProposalLocks() *proposalLocks {
-	return &proposalLocks{waiting: map[object.Ref][]chan struct{}{}, terms: map[object.Ref]term{}}
-}
-
-// lock acquires the lock for ref, or returns false if ctx ends first. On success the caller must
-// call unlock.
-func (l *proposalLocks) lock(ctx context.Context, ref object.Ref) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	if _, taken := l.waiting[ref]; !taken {
-		l.waiting[ref] = nil
-		return true
-	}
-
-	granted := make(chan struct{})
-	l.waiting[ref] = append(l.waiting[ref], granted)
-	l.mu.Unlock()
-
-	select {
-	case <-granted:
-	case <-ctx.Done():
-	}
-
-	l.mu.Lock()
-	i := slices.Index(l.waiting[ref], granted)
-	if i >= 0 {
-		l.waiting[ref] = slices.Delete(l.waiting[ref], i, i+1)
-	}
-	return i < 0
-}
-
-func (l *proposalLocks) unlock(ref object.Ref) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	if queue := l.waiting[ref]; len(queue) > 0 {
-		close(queue[0])
-		l.waiting[ref] = queue[1:]
-	} else {
-		delete(l.waiting, ref)
-	}
-}
-
-func (l *proposalLocks) saveTerm(ref object.Ref, won term) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	if len(l.terms) >= maxTerms {
-		for other := range l.terms {
-			delete(l.terms, other)
-			break
-		}
-	}
-	l.terms[ref] = won
-}
-
-// resumeTerm reports whether last is the saved term for ref, in which case this node may propose
-// the next step without a prepare round. It consumes the saved term.
-func (l *proposalLocks) resumeTerm(ref object.Ref, last term) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	won := l.terms[ref]
-	delete(l.terms, ref)
-	return won == last
 }

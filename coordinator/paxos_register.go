@@ -1,14 +1,13 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
-	"starling/coordinator/peers"
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
@@ -20,8 +19,9 @@ import (
 	"starling/store/version"
 )
 
-// Each key of a linearizable bucket is a consensus register. This file routes requests to an owner
-// and implements voting on the replicas. The proposer is in paxos_propose.go.
+// Each key of a linearizable bucket is a consensus register. This file has the entry points and
+// the voting on the replicas. paxos_route.go chooses an owner, paxos_queue.go collects the changes
+// that wait there, and paxos_propose.go proposes them.
 
 // ErrContended is returned if competing requests for a register won every round until the deadline.
 var ErrContended = errors.New("coordinator: too much contention on the key")
@@ -43,6 +43,9 @@ func (e *ConditionError) Error() string { return "coordinator: the condition was
 // Decision is the outcome of a change to a register, with the nodes that agreed on it.
 type Decision struct {
 	register.Outcome
+	// Err is the error of a change whose proposal was chosen. Unlike an error of the request, it
+	// also covers the earlier attempts.
+	Err      error
 	Proposer ring.NodeID
 	// Voters are the quorum of the last round.
 	Voters []ring.NodeID
@@ -53,6 +56,12 @@ type proposeRequest struct {
 	Ref           object.Ref
 	PlacementHash uint64
 	Change        register.Change
+	// WindowEndMS is 0 unless this is a first attempt. It and AfterWindow then encode an
+	// [attemptWindow], in the same way as in a [ForwardRequest].
+	WindowEndMS int64
+	AfterWindow time.Duration
+	// IsPinned forbids the receiver to redirect the change.
+	IsPinned bool
 	// MayDecline is true if the sender can try another owner when the receiver's disk hangs.
 	MayDecline bool
 	Trace      trace.Parent
@@ -66,7 +75,7 @@ type voteRequest struct {
 }
 
 func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResult, error) {
-	d, err := c.decideVia(ctx, req.Bucket, req.Key, register.Change{}, req.via)
+	d, err := c.decide(ctx, &registerCall{ref: object.Ref{Bucket: req.Bucket, Key: req.Key}, via: req.via})
 	res := GetResult{
 		Object:     d.Value,
 		Fence:      d.Fence,
@@ -80,17 +89,43 @@ func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResul
 	return res, c.RecordFailure(ctx, "get", err)
 }
 
-func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {
+// clockSlackMS allows for clock skew and delays where a call's stamp is estimated from its age.
+const clockSlackMS = 1000
+
+// newRegisterCall returns the call that executes req, with its stamps and its window.
+func (c *Coordinator) newRegisterCall(req *Write) *registerCall {
 	if req.ID.IsZero() { // The proposer needs an ID to recognize its own proposals.
 		req.ID = newOperationID()
 	}
 
-	change := req.Change(req.If)
-	if req.hasWindow() {
-		change.WindowEndMS = c.windowEndMS(&req)
+	_, isPatch := req.Op.(*datatype.Patch)
+	k := &registerCall{
+		Call:           register.Call{Change: req.Change(req.If)},
+		ref:            object.Ref{Bucket: req.Bucket, Key: req.Key},
+		isFirstAttempt: req.Kind != object.AttemptRetry || req.Age == 0 && req.FirstSentMS == 0,
+		needsResult:    !isPatch || req.ReturnsValue(),
 	}
 
-	d, err := c.Decide(ctx, req.Bucket, req.Key, change)
+	beganMS := c.NowMS() - req.Age.Milliseconds()
+	if req.hasWindow() {
+		k.window = c.windowUntil(req.WindowEnd)
+		beganMS = min(beganMS, k.window.endMS)
+	}
+
+	switch {
+	case req.FirstSentMS != 0:
+		k.SinceMS, k.StampMS = req.FirstSentMS, req.FirstSentMS
+	case req.Kind == object.AttemptOnly: // Only this node can retry the call.
+		k.SinceMS, k.StampMS = beganMS, beganMS
+	default:
+		k.SinceMS, k.StampMS = beganMS, beganMS+clockSlackMS
+	}
+	return k
+}
+
+func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {
+	k := c.newRegisterCall(&req)
+	d, err := c.decide(ctx, k)
 	switch {
 	case err != nil:
 		return PutResult{}, err
@@ -118,7 +153,7 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 		res.Replicas = append(res.Replicas, Receipt{Node: id, Outcome: OutcomeAcked})
 	}
 
-	if change.IsPatch() {
+	if k.IsPatch() {
 		return res, setPatchResult(&res, req.Op)
 	}
 	return res, nil
@@ -134,7 +169,7 @@ func setPatchResult(res *PutResult, op datatype.Op) (err error) {
 	switch {
 	case isPatch && patch.Minimal:
 	case len(value) == 0:
-		err = register.ErrForgotten
+		err = register.ErrResultLost
 	case isPatch:
 		res.Document = value
 	default:
@@ -143,99 +178,29 @@ func setPatchResult(res *PutResult, op datatype.Op) (err error) {
 	return err
 }
 
-// Decide reads or changes a key in a linearizable bucket, given by its stored name. ctx must have a
-// deadline. Decide returns the same errors as [Coordinator.Put], and also [ErrContended],
-// [ErrInDoubt] and [register.ErrForgotten].
-func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
-	return c.decideVia(ctx, bucket, key, change, ring.NodeID{})
-}
-
-// decideVia implements Decide. If via is an owner of the key, no other node may be the proposer.
-func (c *Coordinator) decideVia(
-	ctx context.Context, bucket, key string, change register.Change, via ring.NodeID,
-) (Decision, error) {
+// decide reads or changes a key in a linearizable bucket. ctx must have a deadline. decide returns
+// the same errors as [Coordinator.Put], and also [ErrContended], [ErrInDoubt] and the errors of
+// package register.
+func (c *Coordinator) decide(ctx context.Context, k *registerCall) (Decision, error) {
 	if batchOf(ctx) != nil {
 		ctx = withBatch(ctx, nil)
 	}
 
-	for n := 1; ; n++ {
-		before := c.replica.ChangeCount()
-		if !change.Reads() {
-			if err := c.waitUntilWritable(ctx, bucket); err != nil {
-				return Decision{}, err
-			}
-		}
+	k.c = c
+	defer k.close()
 
-		ref, pl, err := c.Place(bucket, key)
-		if err != nil {
-			return Decision{}, err
-		}
-		if len(pl.Owners) == 0 && c.replica.View().ConsensusQuorum(pl).InDoubt {
-			return Decision{}, ErrInDoubt // No owner is left to return this error.
-		}
-
-		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change}, via)
-		q, ok := errors.AsType[*QuorumError](err)
-		if ok && q.MaybeApplied || !c.WaitToRetry(ctx, err, n, before) {
-			return d, err
-		}
-	}
+	d, err := k.route(ctx)
+	return d, cmp.Or(err, d.Err)
 }
 
-// decideAtOwner tries the owners in turn until one proposes the change. It starts with this node if
-// it is an owner, and then uses ring order, so that few proposers compete. A write that may have
-// been proposed is not sent to another owner, because only its proposer can reliably determine its
-// outcome.
-func (c *Coordinator) decideAtOwner(
-	ctx context.Context, pl ring.Placement, req proposeRequest, via ring.NodeID,
-) (Decision, error) {
-	switch {
-	case via == c.self && ownerIndex(pl, via) >= 0:
-		return c.propose(ctx, req.Ref, req.Change)
-	case ownerIndex(pl, via) >= 0:
-		return c.proposeAt(ctx, via, req, 1, 0)
-	}
+// Decide reads or changes a key in a linearizable bucket, given by its stored name. The change must
+// not be a retry, and Decide sets its stamps. ctx must have a deadline.
+func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
+	change.StampMS = c.NowMS()
+	change.SinceMS = change.StampMS
 
-	q := c.replica.View().ConsensusQuorum(pl)
-	fail := &QuorumError{Op: opOf(&req.Change), Required: q.Needed}
-	self := ownerIndex(pl, c.self)
-	if self >= 0 && (!c.peers.DiskHasHung(peers.DiskPatience) || q.Spare(c.peers.IsUsable) < 1) {
-		d, err := c.propose(ctx, req.Ref, req.Change)
-		if !isLocalFault(err) {
-			return d, err
-		}
-		fail.Causes = append(fail.Causes, ReplicaError{c.self, err})
-	}
-
-	patience := c.peers.Patience(pl.Owners)
-	order, numUsable := c.peers.InRingOrder(pl.Owners)
-	if req.Change.Reads() { // Most reads propose nothing, and so compete with no other owner.
-		c.preferOwnZone(pl.Owners, order[:numUsable])
-	}
-	moveToEnd(order[:numUsable], func(i int) bool { return c.peers.IsSlow(pl.Owners[i], patience) })
-	order = slices.DeleteFunc(order, func(i int) bool { return i == self })
-
-	for n := range order {
-		if req.MayDecline { // The previous owner may only have been slow.
-			moveFirstToFront(order[n:], func(i int) bool { return c.peers.RespondsToPing(ctx, pl.Owners[i], patience) })
-		}
-
-		i := order[n]
-		req.MayDecline = n == 0 && len(order) > 1 && q.Spare(c.peers.IsUsable) > 0
-		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n, patience)
-		if err == nil || !shouldTryNextOwner(err) {
-			return d, err
-		}
-
-		fail.Causes = append(fail.Causes, ReplicaError{pl.Owners[i], err})
-		fail.Timeout = ctx.Err() != nil
-		fail.MaybeApplied = !req.Change.Reads() && errors.Is(err, rpc.ErrUnknown)
-		if fail.Timeout || fail.MaybeApplied || c.replica.PlacementHash(req.Ref.Partition) != pl.Hash {
-			break
-		}
-	}
-
-	return Decision{}, fail
+	ref := object.Ref{Bucket: bucket, Key: key}
+	return c.decide(ctx, &registerCall{Call: register.Call{Change: change}, ref: ref, isFirstAttempt: true})
 }
 
 func opOf(change *register.Change) string {
@@ -243,51 +208,6 @@ func opOf(change *register.Change) string {
 		return "get"
 	}
 	return "put"
-}
-
-// proposeAt sends req to one owner. ownersLeft is the number of owners still to be tried, including
-// this one. A read that another owner can serve is abandoned if this owner is silent for patience.
-func (c *Coordinator) proposeAt(
-	ctx context.Context, to ring.NodeID, req proposeRequest, ownersLeft int, patience time.Duration,
-) (d Decision, err error) {
-	if req.Change.Reads() {
-		var cancel context.CancelFunc
-		ctx, cancel = shareOfDeadline(ctx, ownersLeft)
-		defer cancel()
-
-		if req.MayDecline {
-			defer c.cancelIfSilent(ctx, cancel, to, patience)()
-		}
-	}
-
-	span := trace.From(ctx).Call("forward", to)
-	req.Trace = span.Propagate()
-	err = c.callReplica(ctx, to, peers.OpForward, req.Ref, req.PlacementHash, func() (err error) {
-		d, err = proposeMethod.Call(ctx, c.opts.Peers, to, req)
-		return err
-	})
-	EndSpan(span, err)
-	return d, err
-}
-
-func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (Decision, error) {
-	if c.draining.Load() {
-		return Decision{}, fmt.Errorf("%w: node is shutting down", rpc.ErrNotReady)
-	}
-	if _, err := c.replica.Check(req.Ref, req.PlacementHash); err != nil {
-		return Decision{}, err
-	}
-	if err := c.checkNotPaused(); err != nil && !req.Change.Reads() {
-		return Decision{}, err
-	}
-	if req.MayDecline && c.peers.DiskHasHung(peers.DiskPatience) {
-		return Decision{}, ErrDiskHangs
-	}
-
-	span := c.opts.Tracer.Continue("coordinate", req.Trace)
-	d, err := c.propose(trace.With(ctx, span), req.Ref, req.Change)
-	EndSpan(span, err)
-	return d, err
 }
 
 func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.Reply, rpc.Hold, error) {

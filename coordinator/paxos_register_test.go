@@ -255,11 +255,9 @@ func TestForwardedWriteWithLostResponse(t *testing.T) {
 		second := putReq("k", "second", agreed)
 		first.If, second.If = register.Unchanged(0), register.Unchanged(0)
 
-		_, err := c.put(c.others("k")[0], first)
-		wantQuorumError(t, err, 2, 0, true)
-		_, err = c.put(owners[1], second)
-		refusal, ok := errors.AsType[*ConditionError](err)
-		if res := c.mustPut(owners[2], first); !ok || res.Dot != refusal.Version.Dot() {
+		res := c.mustPut(c.others("k")[0], first) // The next owner finds the first attempt.
+		_, err := c.put(owners[1], second)
+		if refusal, ok := errors.AsType[*ConditionError](err); !ok || res.Dot != refusal.Version.Dot() {
 			t.Errorf("the retry gets %v, and another write %v", res.Dot, err)
 		}
 	})
@@ -283,26 +281,6 @@ func TestRegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 
 		if fence := c.mustPut(owners[0], putReq("k", "v", agreed)).Fence; fence.String() != "1.1.0" {
 			t.Errorf("the version is %v", fence)
-		}
-	})
-}
-
-func TestProposalLockSkipsCanceledWaiters(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		turns := newProposalLocks()
-		ref := refOf("k")
-		brief, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-
-		if !turns.lock(brief, ref) || turns.lock(brief, ref) {
-			t.Fatal("the first caller must get the lock, and the second must not")
-		}
-
-		time.AfterFunc(time.Second, func() { turns.unlock(ref) })
-		turns.lock(t.Context(), ref)
-		turns.unlock(ref)
-		if len(turns.waiting) > 0 {
-			t.Errorf("left over: %v", turns.waiting)
 		}
 	})
 }

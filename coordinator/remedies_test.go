@@ -292,9 +292,9 @@ func incrementAt(ctx context.Context, owner *Coordinator, mode datatype.Mode) (i
 		return res.Edited.N, err
 	}
 
-	req.ID = newOp()
-	change := req.Change(req.If)
-	res, err := owner.propose(ctx, refOf("k"), change)
+	k := owner.newRegisterCall(&req)
+	k.via = owner.self
+	res, err := owner.decide(ctx, k)
 	return res.Edited.N, err
 }
 

@@ -48,7 +48,7 @@ func (c *cluster) snapshot(id ring.NodeID) (rollBack func()) {
 		synctest.Wait()
 		_ = c.stores[id].DropPartition(refOf("k").Partition)
 		_, _ = c.stores[id].Merge(refOf("k"), saved)
-		c.nodes[id].proposalLocks.resumeTerm(refOf("k"), term{}) // a restart forgets the term
+		c.nodes[id].proposals.forgetTerm(refOf("k")) // a restart forgets the term
 		c.restarted(id)
 	}
 }

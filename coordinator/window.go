@@ -63,7 +63,7 @@ func (c *Coordinator) orderAttempt(w *Write, protocol datatype.Protocol, o objec
 		return nowMS, nil
 	}
 
-	endMS := min(nowMS, c.windowEndMS(w))
+	endMS := min(nowMS, c.windowUntil(w.WindowEnd).endMS)
 	mayBeLater := func(s object.Sibling) bool { return s.ModifiedMS >= endMS-MaxClockSkew.Milliseconds() }
 	if protocol.ReadsAtOwner() || slices.ContainsFunc(o.Siblings, mayBeLater) || c.checkNotPaused() != nil {
 		return 0, object.ErrLateAttempt
@@ -81,7 +81,13 @@ func (c *Coordinator) checkNotStale(w *Write) error {
 	return c.checkNotPaused()
 }
 
-// windowEndMS returns the end of the attempt's window, rounded down to a Unix millisecond.
-func (c *Coordinator) windowEndMS(w *Write) int64 {
-	return c.opts.Now().Add(time.Until(w.WindowEnd)).UnixMilli()
+// An attemptWindow is the end of a window by two clocks. The monotonic clock is exact, but may stop
+// while a machine is suspended. endMS is rounded down to a Unix millisecond.
+type attemptWindow struct {
+	end   time.Time
+	endMS int64
+}
+
+func (c *Coordinator) windowUntil(end time.Time) attemptWindow {
+	return attemptWindow{end: end, endMS: c.opts.Now().Add(time.Until(end)).UnixMilli()}
 }

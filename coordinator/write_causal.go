@@ -161,7 +161,7 @@ func (c *Coordinator) readContext(
 	all := false
 	now := c.NowMS()
 	if req.hasWindow() {
-		now = min(now, c.windowEndMS(req))
+		now = min(now, c.windowUntil(req.WindowEnd).endMS)
 	}
 
 	isTimely := req.isTimely()

@@ -57,19 +57,19 @@ type Options struct {
 	Logger *slog.Logger
 	// Machine overrides the network, disk and clock, for example in tests.
 	Machine Machine
-	// SettleAt overrides [coordinator.Options.SettleAt] in tests.
-	SettleAt int
+	// SettleAt and HistoryLimit override the fields of [coordinator.Options] in tests.
+	SettleAt, HistoryLimit int
 }
 
 // Node is a member of a cluster. Create it with [New] and start it with [Node.Run].
 type Node struct {
-	cfg      config.Config
-	machine  Machine
-	version  string
-	settleAt int
-	started  time.Time
-	log      *slog.Logger
-	registry *prometheus.Registry
+	cfg                    config.Config
+	machine                Machine
+	version                string
+	settleAt, historyLimit int
+	started                time.Time
+	log                    *slog.Logger
+	registry               *prometheus.Registry
 
 	store          *store.Store
 	id             ring.NodeID
@@ -163,19 +163,20 @@ func New(o Options) (*Node, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	n := &Node{
-		cfg:         o.Config,
-		machine:     o.Machine.withDefaults(),
-		version:     o.Version,
-		settleAt:    o.SettleAt,
-		started:     time.Now(),
-		log:         o.Logger,
-		listeners:   map[string]net.Listener{},
-		quietTime:   quietTime,
-		placed:      make(chan struct{}),
-		redisClosed: make(chan struct{}),
-		damage:      make(chan struct{}, 1),
-		abandoned:   make(chan struct{}, 1),
-		preparing:   make(chan struct{}, 1),
+		cfg:          o.Config,
+		machine:      o.Machine.withDefaults(),
+		version:      o.Version,
+		settleAt:     o.SettleAt,
+		historyLimit: o.HistoryLimit,
+		started:      time.Now(),
+		log:          o.Logger,
+		listeners:    map[string]net.Listener{},
+		quietTime:    quietTime,
+		placed:       make(chan struct{}),
+		redisClosed:  make(chan struct{}),
+		damage:       make(chan struct{}, 1),
+		abandoned:    make(chan struct{}, 1),
+		preparing:    make(chan struct{}, 1),
 	}
 
 	if err := n.open(); err != nil {
@@ -358,11 +359,12 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		HintDropped: func(target ring.NodeID, partition uint32) {
 			n.exchanger.HintDropped(target, partition)
 		},
-		Tracer:   n.tracer,
-		SettleAt: n.settleAt,
-		Logger:   n.log,
-		Metrics:  n.registry,
-		PeerName: n.peerName,
+		Tracer:       n.tracer,
+		SettleAt:     n.settleAt,
+		HistoryLimit: n.historyLimit,
+		Logger:       n.log,
+		Metrics:      n.registry,
+		PeerName:     n.peerName,
 	}
 }
 

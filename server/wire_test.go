@@ -125,6 +125,8 @@ func TestErrorsSurviveRPC(t *testing.T) {
 		"unfit":             {datatype.ErrModeMismatch, 23, false, false},
 		"contended":         {coordinator.ErrContended, 50, true, false},
 		"forgotten":         {register.ErrForgotten, 51, false, false},
+		"result lost":       {register.ErrResultLost, 61, false, false},
+		"call ended":        {register.ErrCallEnded, 62, false, false},
 		"in doubt":          {coordinator.ErrInDoubt, 52, true, false},
 		"future":            {datatype.ErrFuture, 24, false, false},
 		"range":             {datatype.ErrRange, 25, false, false},

@@ -20,7 +20,7 @@ import (
 
 // formatVersion is the version of the key space and of the records below. Open rejects a
 // directory with any other version.
-const formatVersion = 11
+const formatVersion = 12
 
 // Names of the store's own records, which are stored under the prefix 'x' 's'. Numbers are
 // big-endian.

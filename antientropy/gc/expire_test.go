@@ -112,10 +112,11 @@ func TestExpiredRegistersAreReadByTheFirstLiveOwner(t *testing.T) {
 		owners := c.Nodes[0].Replica.View().Placement(0).Owners
 
 		value := object.Sibling{Op: object.OpID{1}, Value: make([]byte, 1000), ExpiresMS: 2}
-		proposal, err := (&register.Proposer{Change: register.Change{Value: value}}).Propose(object.Object{}, 256, 1)
+		proposal, err := register.NewProposal(object.Object{}, 256, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
+		proposal.Apply(&register.Call{Change: register.Change{Value: value}})
 
 		for _, n := range c.Nodes {
 			if _, err := n.Store.Merge(ref, register.Accept(proposal).Request.Merge); err != nil {

@@ -701,9 +701,9 @@ paths:
         `min` and `max` of an increment. They see the effects of the operations before them. If one
         is not met, nothing changes, and the 412 names it in `condition`. A context, `If-Match` and
         `If-None-Match` are conditions too, and `If-Match: *` keeps the patch from creating the key.
-        A retry is recognized for the key's last 64 writes. It
-        gets 409 if a later write has replaced its result, unless the patch is minimal. The rest of
-        this description, except for expiry, concerns maps.
+        A retry is recognized for at least the key's last 64 writes. It gets 409 `result-lost` if a
+        later write has replaced its result, unless the patch is minimal. The rest of this
+        description, except for expiry, concerns maps.
 
         **Concurrency.** A patch, put or delete of a map removes what it has seen, and nothing
         else. With a context, it has seen what the read that returned the context saw. Without
@@ -4347,7 +4347,9 @@ components:
         and write with the context from that read.
 
         `outcome-forgotten`: with `conflicts=linearizable`, an earlier attempt may have been
-        applied, but more than 64 writes ago. This attempt changed nothing.
+        applied, but the key no longer remembers it. This attempt changed nothing. `result-lost`: an
+        earlier attempt was applied, but the document that it left has been replaced. Do not repeat
+        the write.
 
         `attempt-refused`: the attempt has missed the window in its `Starling-Attempt` header, and
         changed nothing. Send it again with a new window. `hedge-refused`: attempts must not race in
@@ -4366,7 +4368,8 @@ components:
         `detail` explains why. This includes a put to a counter bucket and an increment in any
         other bucket. `counter-out-of-range`: the counter would exceed the range of a 64-bit
         integer. `idempotency-key-reused`: a different write of this map has been applied with
-        the same `Idempotency-Key`. `bucket-dropped`: the bucket must be declared or restored first.
+        the same `Idempotency-Key`, or an earlier attempt of this linearizable write has failed.
+        `bucket-dropped`: the bucket must be declared or restored first.
         Nothing was written, unless `maybe_applied` says that the write overlapped the drop.
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
@@ -6024,6 +6027,7 @@ components:
             - /problems/counter-busy
             - /problems/condition-failed
             - /problems/outcome-forgotten
+            - /problems/result-lost
             - /problems/contended
             - /problems/too-many-waiters
             - /problems/too-many-streams
@@ -6066,6 +6070,7 @@ components:
             kind: {type: string, enum: [test, test-absent, min, max]}
             path: {type: string}
         maybe_applied: {type: boolean, description: Whether the write may have been applied despite the error.}
+        applied: {type: boolean, description: 'Present if the write was applied, and only its result is lost.'}
         required: {type: integer, minimum: 0, description: The number of replicas that had to respond.}
         received: {type: integer, minimum: 0, description: The number of replicas that responded.}
         lost_partitions:

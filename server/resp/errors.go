@@ -10,6 +10,7 @@ import (
 	"starling/internal/rpc"
 	"starling/store"
 	"starling/store/datatype/crdt"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -77,6 +78,11 @@ func maybeApplied(reason string) *errorReply {
 	return &errorReply{outcome: uncertain, text: "UNCERTAIN the write may or may not have been applied: " + reason}
 }
 
+var errReplyLost = &errorReply{
+	outcome: uncertain,
+	text:    "APPLIED the write was applied, but its reply was lost with the node that executed it",
+}
+
 // Clients match these replies by their exact text, so it must not change.
 var (
 	errSyntax     = reject("ERR syntax error")
@@ -96,7 +102,7 @@ func wrongArity(name string) *errorReply {
 var notApplied = []error{
 	store.ErrDiskFull, store.ErrHintsFull, store.ErrCorrupt, store.ErrClosed, replica.ErrGone, replica.ErrStaleRing,
 	store.ErrStalled, rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable,
-	coordinator.ErrTooFewOwners, coordinator.ErrContended, coordinator.ErrInDoubt,
+	coordinator.ErrTooFewOwners, coordinator.ErrContended, coordinator.ErrInDoubt, register.ErrCallEnded,
 }
 
 // errorReplyFor returns the reply for a read or write that failed with err. It uses the text of the
@@ -112,6 +118,8 @@ func errorReplyFor(err error, write bool) *errorReply {
 	case isQuorum:
 		reason = fmt.Sprintf("%d of %d required replicas responded (%s)", q.Received, q.Required, reason)
 		ambiguous = q.MaybeApplied
+	case errors.Is(err, register.ErrResultLost):
+		return errReplyLost
 	case errors.Is(err, crdt.ErrWrongKind):
 		return errWrongType
 	case errors.Is(err, crdt.ErrNotInteger):

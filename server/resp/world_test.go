@@ -2,7 +2,6 @@ package resp
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -151,12 +150,21 @@ func (w *world) decide(ctx context.Context, ref object.Ref, change register.Chan
 	interpret, release := w.server.NewInterpreter(ctx)
 	defer release()
 
-	p := register.Proposer{Change: change, Interpret: interpret}
-	_, _ = p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
-	next, err := p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
+	call := &register.Call{Change: change, Interpret: interpret}
+	var next *register.Proposal
+	var result register.Result
+	for range 2 {
+		var err error
+		next, err = register.NewProposal(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
+		if err != nil {
+			return register.Outcome{}, err
+		}
+		result = next.Apply(call)
+	}
+
 	w.bytesInConsensus = w.admitted().BufferBytes
 	w.objects[ref] = register.Accept(next).Request.Merge
-	return next.Outcome, cmp.Or(err, next.Err)
+	return result.Outcome, result.Err
 }
 
 func (w *world) admitted() admit.Stats { return w.server.opts.Admission.Stats() }

@@ -97,9 +97,9 @@ func (k *expiringKey) propose(r *replica, m Mutation) error {
 	k.logf(r, "accepts %T%v", m.Op, m.Op)
 	m.ID = opOf(len(k.log))
 
-	proposer := register.Proposer{Change: m.Change(register.Condition{})}
-	proposal, err := proposer.Propose(r.object, register.Ballot(k.nowMS*version.SeqStep), k.nowMS)
+	proposal, err := register.NewProposal(r.object, register.Ballot(k.nowMS*version.SeqStep), k.nowMS)
 	if err == nil {
+		proposal.Apply(&register.Call{Change: m.Change(register.Condition{})})
 		r.object = object.Merge(r.object, register.Accept(proposal).Request.Merge)
 	}
 	return err

@@ -153,15 +153,17 @@ func TestAttemptsOfALinearizableIncrement(t *testing.T) {
 	add := func(id int, delta int64, kind object.Attempt) string {
 		op := &Add{Delta: delta, Bounds: Bounds{Min: new(int64)}}
 		m := Mutation{Op: op, Attempt: Attempt{ID: opOf(id), Kind: kind}}
-		p := register.Proposer{Change: m.Change(register.Condition{}), Patch: EvaluatePatch}
 
 		ballot++
-		next, err := p.Propose(stored, ballot, 1)
-		must(errors.Join(err, next.Err))
-		if stored = register.Accept(next).Request.Merge; next.Outcome.Rejected {
+		next, err := register.NewProposal(stored, ballot, 1)
+		must(err)
+
+		result := next.Apply(&register.Call{Change: m.Change(register.Condition{}), Patch: EvaluatePatch})
+		must(result.Err)
+		if stored = register.Accept(next).Request.Merge; result.Rejected {
 			return "rejected"
 		}
-		return string(next.Outcome.Reply)
+		return string(result.Reply)
 	}
 
 	for _, step := range []struct{ name, got, want string }{
@@ -170,7 +172,7 @@ func TestAttemptsOfALinearizableIncrement(t *testing.T) {
 		{"its retry", add(2, 5, object.AttemptRetry), "5"},
 		{"the overtaken attempt", add(1, -1, object.AttemptFirst), "rejected"},
 		{"another increment", add(3, -1, object.AttemptFirst), "4"},
-		{"a retry whose result is gone", add(2, 5, object.AttemptRetry), ""},
+		{"a retry after that", add(2, 5, object.AttemptRetry), "5"},
 		{"the value", add(4, 0, object.AttemptOnly), "4"},
 	} {
 		if step.got != step.want {

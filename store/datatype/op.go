@@ -198,7 +198,7 @@ func (m Mutation) NeedsID() bool { return m.Op.defaultMode() == Siblings }
 
 // Change returns the mutation as a conditional change of a linearizable register.
 func (m Mutation) Change(condition register.Condition) register.Change {
-	change := register.Change{Value: m.Sibling(), Age: m.Age, If: condition}
+	change := register.Change{Value: m.Sibling(), If: condition}
 	switch op := m.Op.(type) {
 	case *Add:
 		change.Value.Value = op.asPatch()

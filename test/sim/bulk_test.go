@@ -37,10 +37,11 @@ func (r *run) startBulkClients(all *sync.WaitGroup, end time.Duration) (finish f
 // startEdits starts a client of conditional edits for each client of scripts.
 func (r *run) startEdits(all *sync.WaitGroup, end time.Duration) (check func()) {
 	edits := &linear.Edits{Options: linear.Options{
-		Recorder: r.Recorder,
-		HTTP:     r.http,
-		Keys:     r.s.Keys,
-		AnyNode:  func() string { return r.URL(r.anyNode()) },
+		Recorder:    r.Recorder,
+		HTTP:        r.http,
+		Keys:        r.s.Keys,
+		NeedsStamps: r.s.HistoryLimit > 0,
+		AnyNode:     func() string { return r.URL(r.anyNode()) },
 	}}
 
 	for i := range r.s.Scripts {

@@ -42,8 +42,8 @@ type Options struct {
 	Firewalled bool
 	// Zones, unless it is 0, is the number of zones, to which the nodes are assigned in turn.
 	Zones int
-	// SettleAt is passed to [server.Options].
-	SettleAt int
+	// SettleAt and HistoryLimit are passed to [server.Options].
+	SettleAt, HistoryLimit int
 	// Seed seeds the random network delays.
 	Seed uint64
 	// Log returns the logger for a node. If Log is nil, the nodes do not log.
@@ -270,9 +270,10 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	}
 
 	o := server.Options{
-		Config:   cfg,
-		Version:  "sim",
-		SettleAt: c.o.SettleAt,
+		Config:       cfg,
+		Version:      "sim",
+		SettleAt:     c.o.SettleAt,
+		HistoryLimit: c.o.HistoryLimit,
 		Machine: server.Machine{
 			Listen:      m.host.listen,
 			Dial:        m.host.dial,

@@ -134,12 +134,13 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 // otherwise nil.
 func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 	o := Options{
-		Nodes:    s.Nodes,
-		Networks: s.Networks,
-		Zones:    s.Zones(),
-		Seed:     s.Seed,
-		SettleAt: s.SettleAt,
-		Beside:   beside,
+		Nodes:        s.Nodes,
+		Networks:     s.Networks,
+		Zones:        s.Zones(),
+		Seed:         s.Seed,
+		SettleAt:     s.SettleAt,
+		HistoryLimit: s.HistoryLimit,
+		Beside:       beside,
 		Log: func(i int) *slog.Logger {
 			return slog.New(slog.NewTextHandler(nodeLog{r, r.nodeBase + i}, nil))
 		},
@@ -224,11 +225,12 @@ func (r *run) runScenario(s scenario.Scenario) {
 	}
 
 	registers := linear.New(linear.Options{
-		Recorder:  r.Recorder,
-		HTTP:      r.http,
-		Keys:      s.Keys,
-		Delimiter: s.Delimiter,
-		AnyNode:   func() string { return r.URL(r.anyNode()) },
+		Recorder:    r.Recorder,
+		HTTP:        r.http,
+		Keys:        s.Keys,
+		Delimiter:   s.Delimiter,
+		NeedsStamps: s.HistoryLimit > 0,
+		AnyNode:     func() string { return r.URL(r.anyNode()) },
 	})
 
 	if s.HasFeed(linear.Bucket) {

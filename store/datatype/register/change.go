@@ -1,20 +1,27 @@
 package register
 
 import (
-	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"starling/internal/invariant"
 	"starling/store/datatype/crdt"
 	"starling/store/object"
+	"starling/store/varint"
 )
 
-// ErrForgotten means that the outcome of an earlier attempt at a write is unknown, because newer
-// writes may have evicted it from the register's history. The current attempt changed nothing.
-var ErrForgotten = errors.New("register: the outcome of an earlier attempt is no longer known")
+// The errors of an attempt that has found an earlier attempt of its call, or cannot rule one out.
+// The attempt itself has changed nothing.
+var (
+	// ErrForgotten means that the register no longer knows whether the call was applied.
+	ErrForgotten = errors.New("register: the outcome of an earlier attempt is no longer known")
+	// ErrResultLost means that the call was applied, but its result was too large to be kept.
+	ErrResultLost = errors.New("register: the write was applied, but its result is no longer known")
+	// ErrCallEnded means that the call has ended without a write, and can never be applied.
+	ErrCallEnded = errors.New("register: an earlier attempt has ended the call without a write")
+)
 
 // MaxVersions is the maximum number of versions in a [Match].
 const MaxVersions = 64
@@ -56,29 +63,31 @@ func (c Condition) Holds(version Ballot) bool {
 
 // A Change is a client's operation on a register. The zero Change is a read.
 type Change struct {
-	// Value is the new value or a tombstone. Its Op identifies the write and must not be zero. If
-	// its Attempt is [object.AttemptRetry], an earlier attempt may have been applied or may still
-	// be in flight. Age is the time since the first attempt began, or 0 if unknown.
+	// Value is the new value or a tombstone. Its Op identifies the call and must not be zero. If
+	// its Attempt is [object.AttemptRetry], another attempt may have been applied or may still be
+	// in flight.
 	Value object.Sibling
-	Age   time.Duration
-	// WindowEndMS, unless 0, is the Unix millisecond from which the client may have finished this
-	// write through another attempt.
-	WindowEndMS int64
-	If          Condition
-	// Edit, if not nil, computes the new value from the old one. It must not be retried.
+	If    Condition
+	// Edit, if not nil, computes the new value from the old one.
 	Edit *crdt.Edit
-	// Program, if not nil, is passed to the proposer's [Interpreter], which computes the new value.
-	// It must not be retried, unless it is [PatchProgram].
+	// Program, if not nil, is passed to the call's [Interpreter], which computes the new value.
 	Program []byte
-	// Inherited lists the ballots under which earlier proposers have sent this write, oldest first.
-	// It has at most [MaxVersions] elements. See [Proposer.Delegate].
+
+	// StampMS is the stamp under which the history records this attempt. SinceMS, unless 0, is a
+	// lower bound for the StampMS of all attempts of the call. Both are in Unix milliseconds. See
+	// "Retries" in the package documentation.
+	StampMS, SinceMS int64
+	// Inherited lists the versions with which earlier proposers have sent this attempt, oldest
+	// first. It has at most [MaxVersions] elements. See [Call.Delegate].
 	Inherited []Ballot
 }
 
 // Reads reports whether c is a read.
 func (c *Change) Reads() bool { return c.Value.Op.IsZero() }
 
-// IsPatch reports whether c is evaluated by the proposer's [Patcher].
+func (c *Change) isRetry() bool { return c.Value.Attempt == object.AttemptRetry }
+
+// IsPatch reports whether c is evaluated by the call's [Patcher].
 func (c *Change) IsPatch() bool { return string(c.Program) == PatchProgram }
 
 // Outcome is the result of a [Change].
@@ -95,7 +104,7 @@ type Outcome struct {
 	Value  object.Object
 	Edited crdt.Result
 	// Reply is the result of a program. For a patch, it is the new value, or the failure from the
-	// [Patcher]. It is empty if an earlier attempt was applied, and that value has been replaced.
+	// [Patcher]. A patch has no reply if an earlier attempt was applied, and its value is gone.
 	Reply []byte
 	// LastWrite is set by a read. It is the version of the key's last write, even if that write was
 	// a delete or has expired, and 0 if the key was never written or has been purged.
@@ -104,237 +113,142 @@ type Outcome struct {
 	HasExpired bool
 }
 
-func (w write) outcome() Outcome {
-	return Outcome{Version: w.version, Fence: w.fence, ModifiedMS: w.ms}
+func (e *entry) outcome() Outcome {
+	return Outcome{Version: e.version, Fence: e.fence, ModifiedMS: e.ms}
 }
 
-// A Proposal is the result of applying a change to a base state.
-type Proposal struct {
-	Ballot Ballot
-	// ChangesState is true if the proposal changes the register's state. If it is false, a
-	// [Confirm] round can replace the [Accept] round.
-	ChangesState bool
-	// Outcome is the result to return once the proposal is chosen, unless Err is set.
-	Outcome Outcome
-	Err     error
-
-	state state
-	wrote bool
+// A Result is what a change returns once the proposal that contains it is chosen.
+type Result struct {
+	// Outcome is valid unless Err is set.
+	Outcome
+	Err error
+	// Wrote is true if the proposal applies the change. It is false if the change writes nothing,
+	// or if the base of the proposal already contains it.
+	Wrote bool
 }
 
-// A Proposer generates the Paxos proposals for one [Change], one for each attempt at consensus.
-type Proposer struct {
+// A Window is the state of the period during which the sender of an attempt makes no other attempt.
+type Window uint8
+
+// The states of a window. An attempt that follows one with an unknown outcome has none.
+const (
+	NoWindow Window = iota
+	WindowOpen
+	WindowEnded
+)
+
+// A Call holds the state of one [Change] at one node, across the proposals that contain it.
+type Call struct {
 	Change
-	// BeganMS is when this attempt began, in Unix milliseconds.
-	BeganMS int64
+	// Window must be determined after the base of each proposal has been read.
+	Window Window
 	// MaxBytes is the maximum size to which an edit may grow a value. Zero means no limit.
 	MaxBytes int
 	// Patch must be set if the change is a patch, and Interpret if it has another program.
 	Patch     Patcher
 	Interpret Interpreter
 
-	sent []Proposal // proposals that contain the write and may have reached a replica
+	sent []Outcome // of the proposals that apply the change and may have reached a replica
 }
 
-// Sent records that a replica may have received a proposal.
-func (p *Proposer) Sent(proposal Proposal) {
-	if proposal.wrote {
-		proposal.state = state{}
-		p.sent = append(p.sent, proposal)
+// Sent records that a replica may have received the proposal in which the change had the result r.
+func (c *Call) Sent(r Result) {
+	if r.Wrote {
+		c.sent = append(c.sent, r.Outcome)
 	}
 }
 
-// MaybeApplied reports whether the change may take effect even if the proposer stops now.
-func (p *Proposer) MaybeApplied() bool { return len(p.sent) > 0 }
+// MaybeApplied reports whether the change may take effect even if this node stops proposing it.
+func (c *Call) MaybeApplied() bool { return len(c.sent) > 0 }
 
-// Delegate returns the change with which another proposer can finish this write, and apply it at
-// most once. p must make no further proposals, and must pass the other proposer's outcome to
-// [Proposer.Complete]. nowMS is in Unix milliseconds. Delegate returns false if the write has been
-// sent under too many ballots.
-func (p *Proposer) Delegate(nowMS int64) (Change, bool) {
-	c := p.Change
-	if c.Age > 0 {
-		c.Age += time.Duration(max(0, nowMS-p.BeganMS)) * time.Millisecond
+// Delegate returns the change with which another proposer can finish the call, and apply it at
+// most once. The caller must pass that proposer's outcome to [Call.Complete]. Delegate returns
+// false if the change has been sent with too many versions.
+func (c *Call) Delegate() (Change, bool) {
+	rest := c.Change
+	rest.Inherited = slices.Clone(rest.Inherited)
+	for i := range c.sent {
+		rest.Inherited = append(rest.Inherited, c.sent[i].Version)
 	}
-
-	c.Inherited = slices.Clone(c.Inherited)
-	for _, sent := range p.sent {
-		c.Inherited = append(c.Inherited, sent.Ballot)
-	}
-	return c, len(c.Inherited) <= MaxVersions
+	return rest, len(rest.Inherited) <= MaxVersions
 }
 
-// Complete reports whether o is the outcome of a proposal that p has sent. If so, it adds the
-// result of the edit or program to o, because the register's history does not store those results.
-func (p *Proposer) Complete(o *Outcome) bool {
-	i := slices.IndexFunc(p.sent, func(sent Proposal) bool { return sent.Ballot == o.Version })
+// Complete reports whether o is the outcome of a proposal that this node has sent. If so, it adds
+// the result of the edit or program to o, because the history keeps only small results.
+func (c *Call) Complete(o *Outcome) bool {
+	i := slices.IndexFunc(c.sent, func(sent Outcome) bool { return sent.Version == o.Version })
 	if i >= 0 {
-		*o = p.sent[i].Outcome
+		*o = c.sent[i]
 	}
 	return i >= 0
 }
 
-// Propose applies the change to the register state in base and returns the result as a proposal
-// with ballot b. nowMS is in Unix milliseconds. It returns [ErrMalformed] if base cannot be
-// decoded.
-func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal, error) {
-	s, err := stateOf(base)
-	if err != nil {
-		return Proposal{}, err
+// mayBeForgotten returns an error if h may have forgotten an attempt of the call.
+func (c *Call) mayBeForgotten(h *history) error {
+	// An entry is not forgotten while either its stamp or its version is above the highest that
+	// has been forgotten.
+	isSentLost := len(c.sent) > 0 && c.sent[0].Version <= h.forgottenVersion ||
+		len(c.Inherited) > 0 && c.Inherited[0] <= h.forgottenVersion
+	if isSentLost && c.StampMS <= h.forgottenMS {
+		return ErrForgotten
 	}
 
-	// An inherited proposal may still be chosen until a later one is, so a Confirm is not enough.
-	next := Proposal{Ballot: b, state: s, ChangesState: len(p.Inherited) > 0}
-	if s.value.Expired(nowMS) {
-		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
-		// the value back.
-		next.state.value = object.Sibling{Tombstone: true, ContentType: expiredType}
-		next.ChangesState = true
-	}
-
-	next.Outcome = next.state.current().outcome()
-	if p.Reads() {
-		next.Outcome.Value = next.state.visible()
-		next.Outcome.HasExpired = next.state.value.Tombstone && next.state.value.ContentType == expiredType
-		if n := len(s.writes); n > 0 {
-			next.Outcome.LastWrite = s.writes[n-1].version
-		}
-	} else if !p.findEarlierAttempt(&next, nowMS) {
-		p.apply(&next, nowMS)
-	}
-
-	if next.ChangesState && next.state.value.Tombstone {
-		// Give the tombstone a new timestamp. This delays its purge, which would discard the write
-		// history.
-		next.state.value.ModifiedMS = nowMS
-	}
-	return next, nil
-}
-
-// findEarlierAttempt looks for an earlier attempt at this write in the register's history. If it
-// finds one, or the history is too short to rule one out, it sets the result in next and returns
-// true.
-func (p *Proposer) findEarlierAttempt(next *Proposal, nowMS int64) bool {
-	s := &next.state
-	op := tag(p.Value.Op)
-	switch i := slices.IndexFunc(s.writes, func(w write) bool { return w.op == op }); {
-	case i >= 0:
-		next.Outcome = s.writes[i].outcome()
-		hasResult := p.Complete(&next.Outcome) || slices.Contains(p.Inherited, next.Outcome.Version)
-		switch {
-		case hasResult:
-		case !p.IsPatch() && p.Program != nil:
-			next.Err = ErrForgotten
-		case p.IsPatch() && i == len(s.writes)-1 && !s.value.Tombstone:
-			next.Outcome.Reply = s.value.Value
-		}
-	case slices.Contains(s.rejections, op):
-		invariant.Rare("register: a retry finds its rejection")
-		next.Outcome.Rejected = true
-		if p.IsPatch() { // The condition can be named only if it still fails.
-			_, next.Outcome.Reply, _ = p.Patch(p.Value, s.value, p.MaxBytes)
-		}
-	case len(s.writes) == MaxHistory && p.mayPrecede(s.writes[0]):
-		invariant.Rare("register: the history is too short for a retry")
-		next.Err = ErrForgotten
-	case p.mayHaveLost(s, nowMS):
+	switch versions := c.If.Match.Versions; {
+	case c.SinceMS == 0, c.SinceMS > h.forgottenMS, c.Window == WindowOpen:
+		return nil
+	case len(versions) > 0 && slices.Min(versions) >= h.forgottenVersion:
+		return nil // The write would have a higher version than the one that it requires.
+	case c.Window == WindowEnded:
 		invariant.Rare("register: the history is too short for a late attempt")
-		next.Err = object.ErrLateAttempt
-	default:
-		return false
+		return object.ErrLateAttempt
 	}
 
-	return true
+	invariant.Rare("register: the history is too short for a retry")
+	return ErrForgotten
 }
 
-// clockSlackMS is a safety margin for clock skew between proposers and for delayed retries.
-const clockSlackMS = 1000
-
-// mayPrecede reports whether an earlier attempt at this change may have taken effect before the
-// recorded write w.
-func (p *Proposer) mayPrecede(w write) bool {
-	switch versions := p.If.Match.Versions; {
-	case len(p.sent) > 0 && p.sent[0].Ballot < w.version, len(p.Inherited) > 0 && p.Inherited[0] < w.version:
-		return true
-	case p.Value.Attempt != object.AttemptRetry:
-		return false
-	case len(versions) > 0 && slices.Min(versions) >= w.version:
-		return false
-	default:
-		return p.Age > 0 && p.BeganMS-p.Age.Milliseconds()-clockSlackMS <= w.ms
-	}
-}
-
-// mayHaveLost reports whether a later attempt may have completed this write, and s may have
-// forgotten its outcome. A write that requires a version cannot succeed again in any case.
-func (p *Proposer) mayHaveLost(s *state, nowMS int64) bool {
-	if p.WindowEndMS == 0 || nowMS < p.WindowEndMS || len(p.If.Match.Versions) > 0 {
-		return false
+// encodeResult returns the part of o that only an evaluation can produce, or nil if no retry can
+// need it or it is too large.
+func (c *Call) encodeResult(o *Outcome) []byte {
+	if c.Value.Attempt == object.AttemptOnly || len(o.Edited.Old) > maxResultBytes {
+		return nil
 	}
 
-	sinceMS := min(p.BeganMS, p.WindowEndMS) - clockSlackMS
-	return len(s.writes) == MaxHistory && s.writes[0].ms >= sinceMS ||
-		len(s.rejections) == MaxHistory && (p.If.IsSet() || p.IsPatch())
-}
-
-var errRejected = errors.New("register: the condition does not hold")
-
-// apply applies the write to next, or rejects it if its condition does not hold.
-func (p *Proposer) apply(next *Proposal, nowMS int64) {
-	s, isRetry := &next.state, p.Value.Attempt == object.AttemptRetry
-	value, err := object.Sibling{}, errRejected
-	if p.If.Holds(s.current().version) {
-		value, err = p.evaluate(next, nowMS)
-	}
-
-	switch {
-	case err == errRejected:
-		next.Outcome.Rejected = true
-		// Record the rejection, so that the first attempt cannot succeed later if the condition
-		// holds again.
-		if isRetry {
-			s.rejections = appendHistory(s.rejections, tag(p.Value.Op))
-			next.ChangesState = true
+	result := o.Reply
+	if c.Edit != nil {
+		result = []byte{0}
+		if o.Edited.Existed {
+			result[0] = 1
 		}
+		result = append(binary.AppendVarint(result, o.Edited.N), o.Edited.Old...)
+	}
+
+	if len(result) > maxResultBytes {
+		return nil
+	}
+	return result
+}
+
+// decodeResult is the inverse of encodeResult. result must not be empty.
+func (c *Call) decodeResult(result []byte, o *Outcome) {
+	if c.Edit == nil {
+		o.Reply = result
 		return
-	case errors.Is(err, crdt.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !isRetry:
-		return
-	case err != nil:
-		next.Err = err
-		return
 	}
 
-	w := write{op: tag(p.Value.Op), version: next.Ballot, fence: next.Ballot, ms: nowMS}
-	if !s.value.Tombstone && !value.Tombstone && bytes.Equal(s.value.Value, value.Value) {
-		w.fence = s.current().fence
-	}
-
-	value.Op = object.OpID{}
-	value.Attempt = object.AttemptOnly
-	value.ModifiedMS = nowMS
-	if value.Expired(nowMS) {
-		value = object.Sibling{Tombstone: true}
-	}
-
-	if invariant.Enabled {
-		s.assertNewWrite(w)
-	}
-
-	s.value, s.writes = value, appendHistory(s.writes, w)
-	next.Outcome.Version = w.version
-	next.Outcome.Fence = w.fence
-	next.Outcome.ModifiedMS = w.ms
-	next.ChangesState, next.wrote = true, true
+	d := varint.NewReader(result[1:])
+	o.Edited.Existed, o.Edited.N = result[0] == 1, d.Varint()
+	o.Edited.Old = d.Rest()
 }
 
 // newValue returns the value that the change writes in place of old. Sets and hashes are stored as
 // documents, because a register never merges them.
-func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Sibling, crdt.Result, error) {
-	if p.Edit == nil {
-		return p.Value, crdt.Result{}, nil
+func (c *Call) newValue(old object.Object, b Ballot, nowMS int64) (object.Sibling, crdt.Result, error) {
+	if c.Edit == nil {
+		return c.Value, crdt.Result{}, nil
 	}
 
-	s, result, err := p.Edit.Apply(ToCRDT(old), b.Dot(), nowMS)
+	s, result, err := c.Edit.Apply(ToCRDT(old), b.Dot(), nowMS)
 	if err != nil {
 		return s, result, err
 	}
@@ -343,7 +257,7 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 	switch {
 	case v.Kind == crdt.None:
 		return object.Sibling{Tombstone: true}, result, nil
-	case p.Edit.Verb == crdt.Expire:
+	case c.Edit.Verb == crdt.Expire:
 		s = old.Siblings[0]
 	default:
 		s = object.Sibling{}
@@ -352,9 +266,9 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 
 	s.ExpiresMS = v.ExpiresMS
 	s.IsExpiryDefault = v.IsExpiryDefault
-	if p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.CanGrow() {
+	if c.MaxBytes > 0 && len(s.Value) > c.MaxBytes && c.Edit.CanGrow() {
 		err = fmt.Errorf("%w: %d bytes including the existing fields, the limit is %d",
-			object.ErrTooLarge, len(s.Value), p.MaxBytes)
+			object.ErrTooLarge, len(s.Value), c.MaxBytes)
 	}
 	return s, result, err
 }

@@ -6,10 +6,11 @@
 //
 // # Terms
 //
-// A proposer is the node that executes a request. A proposal is a complete new state of the
-// register, and its base is the earlier state from which the proposer computed it. Proposals are
-// ordered by their [Ballot], which consists of an epoch, a term and a step. A proposer that wins
-// the Prepare round of a term may make one proposal for each step of that term.
+// A proposer is the node that executes a request. A [Proposal] is a complete new state of the
+// register, and its base is the earlier state from which the proposer computed it, by applying one
+// or more changes in order. Proposals are ordered by their [Ballot], which consists of an epoch, a
+// term and a step. A proposer that wins the Prepare round of a term may use each step of that term
+// once. Each write in a proposal takes a step as its version, and the last one is its ballot.
 //
 // # Acceptor state
 //
@@ -42,8 +43,31 @@
 //   - Quorums intersect, even across ring changes. Take any two successful rounds. Some replica
 //     that voted in one round must already have held the state that the other round produced,
 //     either because it voted in both rounds or because it had copied that state from a voter.
-//   - A proposer proposes only once under each ballot. Its base is either the result of winning
-//     that ballot's Prepare, or its own chosen proposal of the previous step.
+//   - A proposer uses each step only once. Its base is either the result of winning the term's
+//     Prepare, or its own previous proposal in that term, which must have been chosen.
+//   - A proposer returns no result, not even of a read or a rejected write, before the proposal
+//     that contains it is chosen.
+//
+// # Retries
+//
+// A call is one write of a client, and may have several attempts at different proposers. Suppose
+// that the proposer A freezes while it holds an attempt to take a lock. The retry at B is rejected,
+// and the client gives up. The holder releases the lock, and A resumes. A must not take the lock
+// now, however long it has slept.
+//
+// The state therefore includes a history, with an entry for each write and for each retry that
+// wrote nothing. An attempt that finds an entry of its call returns that outcome. A first attempt
+// that writes nothing needs no entry: if its sender receives the result, no other attempt exists.
+//
+// The history is bounded, so a missing entry alone proves nothing. Each entry has a stamp, which
+// is about the time when its call began, and the register keeps the highest stamp that it has
+// forgotten. A call with a higher stamp and no entry has never been recorded. Only stamps are
+// compared, so a wrong clock can make a retry fail, but never makes it apply twice (Liskov, Shrira
+// and Wroclawski, "Efficient at-most-once messages based on synchronized clocks", 1991). This
+// requires that no attempt's [Change].SinceMS exceeds the StampMS of another attempt of its call.
+//
+// A first attempt omits the comparison while its [Window] is open, because no other attempt exists
+// yet. A node whose clock is behind can therefore still write to a busy key.
 //
 // # Invariants
 //
@@ -52,17 +76,17 @@
 //  2. A ballot has at most one proposal, because a replica promises it at most
 //     once and quorums intersect. So ballots need not identify their proposers.
 //  3. If the proposal with ballot c is chosen, every proposal with a ballot b > c descends from it.
-//     The proof is by induction on b. If b is not the first step of its term, its base is the
-//     proposal of the previous step. Otherwise its base is the latest proposal in the quorum that
-//     promised b. That quorum shares a replica with the quorum that chose c. The replica voted for
-//     c before it promised b, because the promise would have prevented the vote. The ballot of the
-//     base is therefore at least c and less than b. It does not matter how the replica obtained the
-//     base.
+//     The proof is by induction on b. If b is not the first proposal of its term, its base is the
+//     previous one. Otherwise its base is the latest proposal in the quorum that promised the
+//     term. That quorum shares a replica with the quorum that chose c. The replica voted for c
+//     before it promised the term, because the promise would have prevented the vote. The ballot of
+//     the base is therefore at least c and less than b. It does not matter how the replica obtained
+//     the base.
 //  4. Every result, even of a read or a rejected write, comes from a proposal that won a round
 //     during the request. By invariant 3, that proposal contains every write that completed before
 //     the request began.
-//  5. A write's version is the ballot under which it was proposed, so versions
-//     only increase.
-//  6. A register lists its last [MaxHistory] writes. A retried write is either found in that list,
-//     is known not to have been applied, or fails with [ErrForgotten].
+//  5. A write's version is above the ballot of its proposal's base, and at most the ballot of the
+//     proposal, so versions only increase.
+//  6. A call has at most one entry, and takes effect only in the proposal that adds the entry. An
+//     attempt either finds that entry, is known to have none, or fails without an effect.
 package register

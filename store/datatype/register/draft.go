@@ -12,12 +12,11 @@ import (
 type Interpreter func(program []byte, d *Draft) (reply []byte, commit bool)
 
 // PatchProgram is the [Change].Program of a patch, whose Value holds the edits and the new expiry.
-// Unlike other programs, a patch may be retried.
 const PatchProgram = "\x00patch"
 
 // A Patcher returns the value that results from applying a patch to old, which may be a tombstone.
 // If a condition of the patch does not hold, it returns a description of that failure instead.
-// maxBytes is [Proposer.MaxBytes]. Like an [Interpreter], a Patcher must have no other effects.
+// maxBytes is [Call.MaxBytes]. Like an [Interpreter], a Patcher must have no other effects.
 type Patcher func(patch, old object.Sibling, maxBytes int) (_ object.Sibling, failure []byte, _ error)
 
 // patchReply returns the reply to a patch that has left the value s.
@@ -41,15 +40,16 @@ type Draft struct {
 
 // Value returns the current value, in the form of [Outcome.Value]. It has not expired.
 func (d *Draft) Value() object.Object {
-	s := state{value: d.value, writes: []write{{version: d.ballot - 1}}} // An edit needs a later version.
+	s := state{value: d.value}
+	s.writes = []entry{{version: d.ballot - 1}} // An edit needs a later version.
 	return s.visible()
 }
 
 // Apply applies the Value or Edit of c as if it were a write of its own. After an error, the draft
 // is unchanged.
 func (d *Draft) Apply(c Change) (crdt.Result, error) {
-	p := Proposer{Change: c, MaxBytes: d.maxBytes}
-	value, result, err := p.newValue(d.Value(), d.ballot, d.NowMS)
+	call := Call{Change: c, MaxBytes: d.maxBytes}
+	value, result, err := call.newValue(d.Value(), d.ballot, d.NowMS)
 	switch {
 	case errors.Is(err, crdt.ErrUnchanged):
 		return result, nil
@@ -64,29 +64,36 @@ func (d *Draft) Apply(c Change) (crdt.Result, error) {
 	return result, nil
 }
 
-// evaluate returns the value that the change writes, and sets its results in next.Outcome. It
-// returns [crdt.ErrUnchanged] if there is nothing to write, and errRejected if a patch is rejected.
-func (p *Proposer) evaluate(next *Proposal, nowMS int64) (value object.Sibling, err error) {
-	if p.Program == nil {
-		value, next.Outcome.Edited, err = p.newValue(next.state.visible(), next.Ballot, nowMS)
+var errRejected = errors.New("register: the condition does not hold")
+
+// evaluate returns the value that the change would write to s as version b, and sets its results in
+// o. It returns [crdt.ErrUnchanged] if there is nothing to write, and errRejected if a condition
+// does not hold.
+func (c *Call) evaluate(s *state, b Ballot, nowMS int64, o *Outcome) (value object.Sibling, err error) {
+	if !c.If.Holds(s.current().version) {
+		return value, errRejected
+	}
+
+	if c.Program == nil {
+		value, o.Edited, err = c.newValue(s.visible(), b, nowMS)
 		return value, err
 	}
 
-	if p.IsPatch() {
+	if c.IsPatch() {
 		var failure []byte
-		if value, failure, err = p.Patch(p.Value, next.state.value, p.MaxBytes); failure != nil {
-			next.Outcome.Reply = failure
+		if value, failure, err = c.Patch(c.Value, s.value, c.MaxBytes); failure != nil {
+			o.Reply = failure
 			return value, errRejected
 		}
 
-		next.Outcome.Reply = patchReply(value)
+		o.Reply = patchReply(value)
 		return value, err
 	}
 
 	// The first attempt on a new key has ballot 1, but the draft needs a non-zero version below it.
-	d := Draft{NowMS: nowMS, value: next.state.value, ballot: max(next.Ballot, 2), maxBytes: p.MaxBytes}
-	reply, commit := p.Interpret(p.Program, &d)
-	next.Outcome.Reply = reply
+	d := Draft{NowMS: nowMS, value: s.value, ballot: max(b, 2), maxBytes: c.MaxBytes}
+	reply, commit := c.Interpret(c.Program, &d)
+	o.Reply = reply
 	if !commit || !d.isChanged {
 		return value, crdt.ErrUnchanged
 	}

@@ -10,8 +10,8 @@ import (
 
 // incrementTwice returns a proposer whose program increments the key twice, and replies with the
 // count.
-func incrementTwice(op int, commit bool) *Proposer {
-	p := &Proposer{Change: put(op, "", Condition{})}
+func incrementTwice(op int, commit bool) *Call {
+	p := &Call{Change: put(op, "", Condition{})}
 	p.Program = []byte("program")
 	p.Interpret = func(_ []byte, d *Draft) ([]byte, bool) {
 		for range 2 {
@@ -25,7 +25,7 @@ func incrementTwice(op int, commit bool) *Proposer {
 
 func TestProgramTakesEffectAtMostOnce(t *testing.T) {
 	k := &key{t: t}
-	want := func(p *Proposer, replyAndValue string, wantErr error) {
+	want := func(p *Call, replyAndValue string, wantErr error) {
 		t.Helper()
 		next := k.propose(p)
 		got := fmt.Sprintf("%s/%s", next.Outcome.Reply, text(VisibleValue(k.o)))
@@ -41,12 +41,10 @@ func TestProgramTakesEffectAtMostOnce(t *testing.T) {
 	want(incrementTwice(3, true), "6/6", nil)
 	want(p, "4/6", nil)
 	want(incrementTwice(4, false), "8/6", nil)
-	want(incrementTwice(1, true), "/6", ErrForgotten) // Another proposer does not have the reply.
+	want(incrementTwice(1, true), "/6", ErrResultLost) // Another proposer does not have the reply.
 
-	for i := range MaxHistory {
-		k.propose(&Proposer{Change: put(10+i, "0", Condition{})})
-	}
-	want(p, "/0", ErrForgotten)
+	k.forgetAll()
+	want(p, "/x", ErrForgotten)
 }
 
 // A write that changes its proposer takes effect at most once, and keeps its reply. See "Why it is
@@ -56,9 +54,9 @@ func TestDelegatedProgram(t *testing.T) {
 	first := incrementTwice(1, true)
 	k.propose(first)
 
-	delegate := func(commit bool) *Proposer {
+	delegate := func(commit bool) *Call {
 		p := incrementTwice(1, commit)
-		p.Change, _ = first.Delegate(0)
+		p.Change, _ = first.Delegate()
 		return p
 	}
 
@@ -68,13 +66,12 @@ func TestDelegatedProgram(t *testing.T) {
 		t.Errorf("got the value %s, the reply %q and %v; want 2 twice", got, next.Outcome.Reply, next.Err)
 	}
 
-	if next := (&key{t: t}).propose(delegate(false)); !next.ChangesState {
+	aborted := (&key{t: t}).begin()
+	if aborted.Apply(delegate(false)); !aborted.ChangesState() {
 		t.Error("the program was aborted, but its first proposal can still be chosen")
 	}
 
-	for i := range MaxHistory {
-		k.propose(&Proposer{Change: put(10+i, "0", Condition{})})
-	}
+	k.forgetAll()
 	if next := k.propose(delegate(true)); !errors.Is(next.Err, ErrForgotten) {
 		t.Errorf("got %v after the history has moved on, want ErrForgotten", next.Err)
 	}

@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"starling/store/datatype/crdt"
 	"starling/store/object"
@@ -27,8 +26,14 @@ func del(op int, c Condition) Change {
 	return change
 }
 
-func again(c Change, age time.Duration) Change {
-	c.Value.Attempt, c.Age = object.AttemptRetry, age
+func again(c Change) Change {
+	c.Value.Attempt = object.AttemptRetry
+	return c
+}
+
+// stamped returns the first attempt of a call that began at the given time.
+func stamped(c Change, ms int64) Change {
+	c.Value.Attempt, c.StampMS, c.SinceMS = object.AttemptFirst, ms, ms
 	return c
 }
 
@@ -51,25 +56,42 @@ type key struct {
 	nowMS int64
 }
 
-func (k *key) propose(p *Proposer) Proposal {
+// begin returns the next proposal.
+func (k *key) begin() *Proposal {
 	k.t.Helper()
-	next, err := p.Propose(k.o, BallotsOf(k.o.Vector).Accepted+1, k.nowMS)
+	next, err := NewProposal(k.o, BallotsOf(k.o.Vector).Accepted+1, k.nowMS)
 	if err != nil {
 		k.t.Fatal(err)
 	}
-	if next.ChangesState {
-		p.Sent(next)
-		k.o = Accept(next).Request.Merge
+	return next
+}
+
+// proposeAll applies the calls in one proposal.
+func (k *key) proposeAll(calls ...*Call) (results []Result) {
+	k.t.Helper()
+	next := k.begin()
+	for _, c := range calls {
+		r := next.Apply(c)
+		c.Sent(r)
+		results = append(results, r)
 	}
 
-	return next
+	if next.ChangesState() {
+		k.o = Accept(next).Request.Merge
+	}
+	return results
+}
+
+func (k *key) propose(c *Call) Result {
+	k.t.Helper()
+	return k.proposeAll(c)[0]
 }
 
 // want checks the result of a change, formatted as "version/fence" with an optional "refused" or
 // value.
 func (k *key) want(c Change, want string) {
 	k.t.Helper()
-	next := k.propose(&Proposer{Change: c, BeganMS: k.nowMS})
+	next := k.propose(&Call{Change: c})
 	got := fmt.Sprintf("%d/%d %s", next.Outcome.Version, next.Outcome.Fence, text(next.Outcome.Value))
 	if next.Outcome.Rejected {
 		got += "refused"
@@ -123,44 +145,23 @@ func TestRetryReturnsOriginalOutcome(t *testing.T) {
 	k := key{t: t}
 	won, late := put(1, "a", absent), put(2, "b", absent)
 	k.want(won, "1/1")
-	k.want(again(late, 0), "1/1 refused")
+	k.want(again(late), "1/1 refused")
 	k.want(del(3, always), "3/3")
-	k.want(again(won, 0), "1/1")
+	k.want(again(won), "1/1")
 	k.want(late, "0/0 refused")
 
-	k.want(again(del(4, always), 0), "4/4")
+	k.want(again(del(4, always)), "4/4")
 	k.want(put(5, "c", always), "5/5")
 	k.want(del(4, always), "4/4")
 	k.want(read, "5/5 c")
 }
 
-func TestForgottenWriteIsNotReapplied(t *testing.T) {
-	k := key{t: t}
-	first := &Proposer{Change: put(1, "a", always)}
-	for i := range MaxHistory {
-		if next := k.propose(first); next.Err != nil || next.Outcome.Version != 1 {
-			t.Fatalf("after %d other writes: %+v", i, next)
-		}
-		k.propose(&Proposer{Change: put(100+i, "x", always)})
-	}
-
-	if next := k.propose(first); !errors.Is(next.Err, ErrForgotten) || next.ChangesState {
-		t.Errorf("its proposer gets %+v", next)
-	}
-
-	k.nowMS = 5000
-	k.want(again(first.Change, 5*time.Second), "forgotten")
-	k.want(again(put(2, "b", Unchanged(1)), 5*time.Second), "forgotten")
-	k.want(again(put(3, "b", Unchanged(65)), 5*time.Second), "66/66")
-	k.want(again(put(4, "c", always), time.Second), "67/67")
-}
-
 func TestReproposedEditIsAppliedOnce(t *testing.T) {
 	k := key{t: t}
-	increment := func(op int) *Proposer {
+	increment := func(op int) *Call {
 		c := put(op, "", always)
 		c.Edit = &crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 5}
-		return &Proposer{Change: c}
+		return &Call{Change: c}
 	}
 
 	first := increment(1)
@@ -257,14 +258,19 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 		}
 
 		var accept func(base object.Object, b Ballot, atStart string)
-		propose := func(base object.Object, b Ballot, atStart string) (next Proposal, won func()) {
-			ops++
-			value := fmt.Sprint(text(VisibleValue(base)), ops, ",")
-			next, _ = (&Proposer{Change: put(ops, value, always)}).Propose(base, b, 0)
+		propose := func(base object.Object, b Ballot, atStart string) (next *Proposal, won func()) {
+			next, _ = NewProposal(base, b, 0)
+			value := text(VisibleValue(base))
+			for range 1 + n.rng.IntN(3) {
+				ops++
+				value = fmt.Sprint(value, ops, ",")
+				next.Apply(&Call{Change: put(ops, value, always)})
+			}
+
 			return next, func() {
 				answer(value, atStart)
 				if n.rng.IntN(2) == 0 {
-					accept(Accept(next).Request.Merge, b+1, latest)
+					accept(Accept(next).Request.Merge, next.Ballot()+1, latest)
 				}
 			}
 		}
@@ -299,14 +305,23 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 	}
 }
 
-const frozen = "010201" + "0000000000000001" + "8004d00f00" + "0000000000000002" + "020102" + "0000000000000003" + "76"
+const frozen = "02" + "0a" + "fe03" + // the format, and what has been forgotten
+	"02" + "0000000000000001" + "d00f00" + "800400" + "00" + "0000000000000002" + "0104" + "020206" + "37" +
+	"01" + "0000000000000003" + "0c01" +
+	"000000000000000b" + "01" + "0000000000000004" + "0e02" +
+	"76"
 
 func TestFormat(t *testing.T) {
-	s := state{
-		value:      object.Sibling{Value: []byte("v")},
-		writes:     []write{{1, 256, 256, 1000}, {2, 257, 256, 999}},
-		rejections: []uint64{3},
-	}
+	s := state{value: object.Sibling{Value: []byte("v")}, history: history{
+		writes: []entry{
+			{op: 1, stampMS: 1000, version: 256, fence: 256, ms: 1000},
+			{op: 2, stampMS: 999, version: 257, fence: 256, ms: 1002, result: []byte("7")},
+		},
+		noWrites:         []entry{{op: 3, stampMS: 6, effect: rejected}},
+		older:            []entry{{op: 4, stampMS: 7, effect: unchanged}},
+		forgottenMS:      5,
+		forgottenVersion: 255,
+	}}
 
 	o, err := object.Decode(s.object(257).Append(nil))
 	if err != nil || !o.IsRegister() || hex.EncodeToString(o.Siblings[0].Value) != frozen {
@@ -325,6 +340,9 @@ func FuzzState(f *testing.F) {
 		o.Siblings[0].Value = b
 		if s, err := stateOf(o); err == nil {
 			s.visible()
+			decoded := s
+			_ = decoded.decodeOlder() // It must not panic.
+
 			if back, err := stateOf(s.object(1)); err != nil || !reflect.DeepEqual(back, s) {
 				t.Errorf("%+v comes back as %+v, %v", s, back, err)
 			}

@@ -106,9 +106,11 @@ func promiseOf(b Ballot) object.Object {
 	return object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: uint64(b)}}}
 }
 
-// Accept returns a round that requests votes for a proposal.
-func Accept(p Proposal) *Round {
-	return &Round{ballot: p.Ballot, Request: Request{Merge: p.state.object(p.Ballot), Have: p.Ballot}}
+// Accept returns a round that requests votes for a proposal. No change may be applied to p
+// afterwards.
+func Accept(p *Proposal) *Round {
+	b := p.Ballot()
+	return &Round{ballot: b, Request: Request{Merge: p.finish().object(b), Have: b}}
 }
 
 // Repeat returns an Accept round that resends a proposal to the replicas that lack it. The proposal

@@ -1,22 +1,15 @@
 package register
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 
-	"starling/internal/invariant"
 	"starling/store/object"
-	"starling/store/varint"
 	"starling/store/version"
 )
 
 // ErrMalformed means that an object is not a register that this release can read.
 var ErrMalformed = errors.New("register: malformed state")
-
-// MaxHistory is the number of recent writes that a register records in order to detect retries. The
-// same limit applies separately to rejected writes.
-const MaxHistory = 64
 
 // expiredType is the content type of a tombstone that has replaced an expired value. The tombstone
 // cannot keep the expiry time instead, because that time would make it eligible for the purge
@@ -26,44 +19,15 @@ const expiredType = "expired"
 // state is the content of a proposal.
 type state struct {
 	value object.Sibling // a tombstone if the key has no value
-	// Both lists are sorted oldest first. The last write produced the current value.
-	writes     []write
-	rejections []uint64
+	history
 }
 
-// write records a successful write in a register's history.
-type write struct {
-	op             uint64
-	version, fence Ballot
-	ms             int64
-}
-
-// tag reduces an operation ID to the 64 bits that a register stores.
-func tag(op object.OpID) uint64 {
-	return binary.BigEndian.Uint64(op[:]) ^ binary.BigEndian.Uint64(op[8:])
-}
-
-// appendHistory appends to a list, and drops its oldest entry if it is full.
-func appendHistory[T any](list []T, x T) []T { return append(list[max(0, len(list)+1-MaxHistory):], x) }
-
-// assertNewWrite checks invariants 5 and 6 before w is added to the history.
-func (s *state) assertNewWrite(w write) {
-	for _, earlier := range s.writes {
-		if earlier.op == w.op {
-			invariant.Failf("register: the write of version %v is applied again as %v", earlier.version, w.version)
-		}
-		if earlier.version >= w.version {
-			invariant.Failf("register: the version %v follows %v", w.version, earlier.version)
-		}
-	}
-}
-
-// current returns the write that produced the value, or zero if there is no value.
-func (s *state) current() write {
+// current returns the write that produced the value, or a zero entry if there is no value.
+func (s *state) current() *entry {
 	if s.value.Tombstone {
-		return write{}
+		return &entry{}
 	}
-	return s.writes[len(s.writes)-1]
+	return &s.writes[len(s.writes)-1]
 }
 
 // visible returns the value as an object without ballots or write history. Its dot is the value's
@@ -98,30 +62,13 @@ func HasWrites(o object.Object) bool {
 	return len(s.writes) > 0
 }
 
-const format = 1
+const format = 2
 
-// object encodes s as the proposal of ballot b. The value of its sibling has this layout:
-//
-//	format (1 byte), number of writes (1), number of rejections (1)
-//	each write:     operation (8), then three varints: the version and the time as
-//	                deltas from the previous write, and version minus fence
-//	each rejection: operation (8)
-//	the value
+// object encodes s as the proposal of ballot b. The value of its sibling consists of the format
+// (1 byte), the history (see [history.appendTo]), and the value.
 func (s *state) object(b Ballot) object.Object {
-	buf := make([]byte, 0, 16+16*len(s.writes)+8*len(s.rejections)+len(s.value.Value))
-	buf = append(buf, format, byte(len(s.writes)), byte(len(s.rejections)))
-	var last write
-	for _, w := range s.writes {
-		buf = binary.BigEndian.AppendUint64(buf, w.op)
-		buf = binary.AppendVarint(buf, int64(w.version-last.version))
-		buf = binary.AppendVarint(buf, w.ms-last.ms)
-		buf = binary.AppendVarint(buf, int64(w.version-w.fence))
-		last = w
-	}
-
-	for _, op := range s.rejections {
-		buf = binary.BigEndian.AppendUint64(buf, op)
-	}
+	buf := make([]byte, 0, s.encodedBytes()+len(s.value.Value))
+	buf = s.appendTo(append(buf, format))
 
 	sibling := s.value
 	sibling.Dot = b.Dot()
@@ -144,29 +91,13 @@ func stateOf(o object.Object) (state, error) {
 
 	s := state{value: o.Siblings[0]}
 	b := s.value.Value
-	if len(b) < 3 || b[0] != format || max(b[1], b[2]) > MaxHistory || b[1] == 0 && !s.value.Tombstone {
+	if len(b) == 0 || b[0] != format {
 		return state{}, ErrMalformed
 	}
 
-	s.writes = make([]write, b[1], b[1]+1)
-	s.rejections = make([]uint64, b[2])
-	d := varint.NewReader(b[3:])
-	var w write
-	for i := range s.writes {
-		w.op = d.Fixed64()
-		w.version += Ballot(d.Varint())
-		w.ms += d.Varint()
-		w.fence = w.version - Ballot(d.Varint())
-		s.writes[i] = w
-	}
-
-	for i := range s.rejections {
-		s.rejections[i] = d.Fixed64()
-	}
-
-	s.value.Value = d.Rest()
-	if d.Err() != nil {
-		return s, ErrMalformed
+	var err error
+	if s.value.Value, err = s.decode(b[1:]); err != nil || len(s.writes) == 0 && !s.value.Tombstone {
+		return state{}, ErrMalformed
 	}
 	return s, nil
 }

@@ -48,12 +48,16 @@ type Options struct {
 	// Ledger, unless it is nil, also records the calls, so that package oracle can check the
 	// bucket's change feed against them.
 	Ledger *clients.Ledger
+	// NeedsStamps makes every write send a stamp and a window. Without them, a retry is recognized
+	// only if the register has a long history or the clocks agree.
+	NeedsStamps bool
 }
 
 // A History executes calls and records them. It is safe for concurrent use.
 type History struct {
 	Options
-	clock atomic.Int64
+	clock        atomic.Int64
+	clockOffsets sync.Map
 
 	mu    sync.Mutex
 	calls map[int][]*call // by key
@@ -152,17 +156,15 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 	}
 
 	var responses []string
-	for began := time.Now(); time.Since(began) < scenario.RetryWindow; time.Sleep(meanPause / 2) {
+	x := newAttempts(&h.Options, &h.clockOffsets, c.began)
+	for ; time.Since(x.began) < scenario.RetryWindow; time.Sleep(meanPause / 2) {
 		r := clients.Request{
 			Method: c.method,
-			URL: fmt.Sprintf("%s/v1/buckets/%s/keys/%s?conflicts=linearizable&timeout=%v",
-				h.AnyNode(), Bucket, url.PathEscape(scenario.KeyName(c.key, h.Delimiter)), timeout),
+			URL: fmt.Sprintf("/v1/buckets/%s/keys/%s?conflicts=linearizable&timeout=%v",
+				Bucket, url.PathEscape(scenario.KeyName(c.key, h.Delimiter)), timeout),
+			Header: slices.Clip(condition),
 		}
 
-		if c.method != "GET" {
-			r.Header = append(slices.Clip(condition), "Idempotency-Key", fmt.Sprint(c.began),
-				"Idempotency-Age", fmt.Sprint(time.Since(began).Milliseconds()))
-		}
 		if c.method == "PUT" {
 			r.Body = fmt.Sprint(c.began)
 		}
@@ -170,11 +172,9 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 			r.URL += "&ttl=" + ttl.String()
 		}
 
-		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
-		a := clients.Send(ctx, h.HTTP, r)
-		cancel()
+		a, mayRepeat := x.send(ctx, r)
 		responses = append(responses, a.String())
-		if h.handleResponse(c, a) {
+		if !mayRepeat && h.handleResponse(c, a) {
 			break
 		}
 	}

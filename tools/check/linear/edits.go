@@ -132,7 +132,8 @@ func (e *edit) parseStock(body []byte) error {
 // neither the Delimiter nor the Ledger of its options. It is safe for concurrent use.
 type Edits struct {
 	Options
-	clock atomic.Int64
+	clock        atomic.Int64
+	clockOffsets sync.Map
 
 	mu    sync.Mutex
 	edits map[int][]*edit // by key
@@ -152,20 +153,13 @@ func (h *Edits) call(ctx context.Context, e *edit) {
 	e.began, e.outcome = h.clock.Add(1), failed
 	method, suffix, body := e.request()
 
-	for began := time.Now(); time.Since(began) < scenario.RetryWindow; time.Sleep(meanPause / 2) {
+	x := newAttempts(&h.Options, &h.clockOffsets, e.began)
+	for ; time.Since(x.began) < scenario.RetryWindow; time.Sleep(meanPause / 2) {
 		r := clients.Request{Method: method, Body: body}
-		r.URL = fmt.Sprintf("%s/v1/buckets/%s/keys/e%d%s?conflicts=linearizable&timeout=%v",
-			h.AnyNode(), scenario.Scripts, e.key, suffix, timeout)
-		if e.kind != inspect {
-			r.Header = []string{
-				"Idempotency-Key", fmt.Sprint(e.began), "Idempotency-Age", fmt.Sprint(time.Since(began).Milliseconds()),
-			}
-		}
+		r.URL = fmt.Sprintf("/v1/buckets/%s/keys/e%d%s?conflicts=linearizable&timeout=%v",
+			scenario.Scripts, e.key, suffix, timeout)
 
-		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
-		a := clients.Send(ctx, h.HTTP, r)
-		cancel()
-		if h.handleResponse(e, a) {
+		if a, mayRepeat := x.send(ctx, r); !mayRepeat && h.handleResponse(e, a) {
 			break
 		}
 	}

@@ -138,6 +138,7 @@ func GenerateRegisters(seed uint64) Scenario {
 	s.generateReaders(rng)
 	s.generateDelimiter()
 	s.generateZones()
+	s.HistoryLimit = pick(rng, 0, 0, 1, 4) // Few keys receive enough writes to forget one otherwise.
 	return s
 }
 

@@ -28,6 +28,8 @@ type Scenario struct {
 	MapTTL time.Duration
 	// SettleAt, if not zero, replaces [DefaultSettleAt].
 	SettleAt int
+	// HistoryLimit, if not zero, shortens the history of linearizable keys to this many entries.
+	HistoryLimit int
 	// Skew is the clock offset that the Ahead and Behind faults apply.
 	Skew     time.Duration
 	Settings []string // name=value
@@ -332,6 +334,9 @@ func (s Scenario) String() string {
 	if s.SettleAt > 0 {
 		fmt.Fprintln(&b, "settle", s.SettleAt)
 	}
+	if s.HistoryLimit > 0 {
+		fmt.Fprintln(&b, "history", s.HistoryLimit)
+	}
 	if s.Networks > 0 {
 		fmt.Fprintln(&b, "networks", s.Networks)
 	}
@@ -460,6 +465,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.MapTTL = duration(w[1])
 	case w[0] == "settle" && n == 2:
 		s.SettleAt = number(w[1])
+	case w[0] == "history" && n == 2:
+		s.HistoryLimit = number(w[1])
 	case w[0] == "skew" && n == 2:
 		s.Skew = duration(w[1])
 	case w[0] == "set" && n == 2 && strings.Contains(w[1], "="):

@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 12
-	MaxVersion = 12
+	MinVersion = 13
+	MaxVersion = 13
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake

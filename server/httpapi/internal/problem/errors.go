@@ -166,6 +166,20 @@ var errorTable = []errorMapping{
 		ambiguous,
 	},
 	{
+		register.ErrResultLost,
+		KindResultLost,
+		"An earlier attempt of this write was applied, but the value that it left has since been replaced. " +
+			"Do not repeat the write. Read the key for its current value.",
+		ambiguous,
+	},
+	{
+		register.ErrCallEnded,
+		KindKeyReused,
+		"An earlier attempt with the same Idempotency-Key has failed without an effect, so nothing was written. " +
+			"Use a new Idempotency-Key to try again.",
+		hideCause,
+	},
+	{
 		coordinator.ErrInDoubt,
 		KindInDoubt,
 		`Too many owners of the key have lost data, and the latest write may be gone. Unless the other owners can ` +

@@ -47,6 +47,7 @@ var (
 	KindTargetNotAllowed = &Kind{409, "target-not-allowed", "The target is not listed in backup_targets", false}
 	KindTargetUnusable   = &Kind{409, "target-unusable", "The target cannot be used", true}
 	KindNoFeed           = &Kind{409, "no-change-feed", "The bucket has no change feed", false}
+	KindResultLost       = &Kind{409, "result-lost", "The write was applied, but its result is lost", false}
 	KindForgotten        = &Kind{
 		409, "outcome-forgotten", "The outcome of an earlier attempt is no longer known", false,
 	}

@@ -63,6 +63,7 @@ func (p *Problem) Doc() *client.Problem {
 		Parameter:        p.Parameter,
 		Header:           p.Header,
 		MaybeApplied:     p.MaybeApplied,
+		Applied:          p.Kind == KindResultLost,
 		QuorumFailure:    p.quorum,
 		LostPartitions:   p.Lost,
 		AtRiskPartitions: p.AtRisk,
