@@ -184,6 +184,8 @@ bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts e
 bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of each kind of request
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
+bench.busy-key: ## increments of one linearizable key through all nodes, against many keys and the redis mode
+bench.failover: ## the longest wait of linearizable writes while one node in five is frozen
 bench.faults: ## what clients see during each fault of one node in five
 bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
 bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root

@@ -17,6 +17,8 @@ var scenarios = []harness.Scenario{
 	{Name: "zones", Define: zoneCost, Short: "-requests 1"},
 	{Name: "tls", Define: tlsCost, Short: shortRounds},
 	{Name: "etcd", Define: compareEtcd, Short: shortRounds},
+	{Name: "busy-key", Define: busyKey, Short: shortRounds},
+	{Name: "failover", Define: failover, Short: "-duration 1s -rate 50"},
 	{
 		Name:   "faults",
 		Define: faults,

@@ -131,16 +131,29 @@ func (t *tailBench) httpCalls(bucket string) []tailCall {
 	}
 }
 
-// runRedis sends commands to a healthy node. It opens another connection whenever none is idle.
+// runRedis sends commands to a healthy node.
 func (t *tailBench) runRedis(ctx context.Context, started func()) tailResult {
+	command, closeIdle := t.newRedisPool(ctx)
+	defer closeIdle()
+
+	return t.runSchedule(ctx, started, []tailCall{
+		{"SET", func(_ context.Context, key string) error { return command("SET", key, tailValue) }},
+		{"GET", func(_ context.Context, key string) error { return command("GET", key) }},
+		{"INCR", func(_ context.Context, key string) error { return command("INCR", "count-"+key) }},
+	})
+}
+
+// newRedisPool returns a function that sends a command to n1, and opens another connection whenever
+// none is idle. The caller must call closeIdle after the last command has returned.
+func (t *tailBench) newRedisPool(ctx context.Context) (command func(args ...string) error, closeIdle func()) {
 	idle := make(chan *load.RedisConn, 256)
-	defer func() {
+	closeIdle = func() {
 		for len(idle) > 0 {
 			_ = (<-idle).Close()
 		}
-	}()
+	}
 
-	command := func(args ...string) (err error) {
+	command = func(args ...string) (err error) {
 		var conn *load.RedisConn
 		select {
 		case conn = <-idle:
@@ -160,11 +173,7 @@ func (t *tailBench) runRedis(ctx context.Context, started func()) tailResult {
 		return errors.Join(err, conn.Close())
 	}
 
-	return t.runSchedule(ctx, started, []tailCall{
-		{"SET", func(_ context.Context, key string) error { return command("SET", key, tailValue) }},
-		{"GET", func(_ context.Context, key string) error { return command("GET", key) }},
-		{"INCR", func(_ context.Context, key string) error { return command("INCR", "count-"+key) }},
-	})
+	return command, closeIdle
 }
 
 // runScript runs a caller in Python or TypeScript.

@@ -1,0 +1,149 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"starling/client"
+	"starling/internal/sleep"
+	"starling/tools/fault"
+	"starling/tools/lab"
+	"starling/tools/lab/harness"
+	"starling/tools/load"
+)
+
+// registerBucket is the linearizable bucket of the failover and busy-key scenarios.
+const registerBucket = "registers"
+
+// failover measures how long writes to a linearizable bucket wait while one of five nodes is
+// frozen. The Go client knows all nodes. HTTP requests and Redis commands go to n1, which is never
+// frozen.
+func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
+	t := &tailBench{Bench: b}
+	r := new(rounds)
+	f.IntVar(&r.count, "rounds", 1, "measurements of each call")
+	harness.DurationVar(f, &t.duration, "duration", 8*time.Second,
+		"length of a measurement; a node freezes after an eighth of that time, for five eighths")
+	f.IntVar(&t.rate, "rate", 200, "calls per second")
+
+	return func(ctx context.Context) error {
+		if t.duration < time.Second || t.rate < 1 {
+			return errors.New("-duration must be at least 1s, and -rate at least 1")
+		}
+		if err := startWithRegisters(ctx, b, tailNodes); err != nil {
+			return err
+		}
+
+		c, err := client.New(client.Options{Endpoints: t.Endpoints})
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+
+		command, closeIdle := t.newRedisPool(ctx)
+		defer closeIdle()
+
+		calls := []tailCall{
+			{"library put", clientCalls(c, registerBucket)[0].do},
+			{"library add", func(ctx context.Context, key string) error {
+				return errorOf(c.Add(ctx, registerBucket, "count-"+key, 1, nil))
+			}},
+			{"HTTP put", t.httpCalls(registerBucket)[0].do},
+			{"Redis SET", func(_ context.Context, key string) error { return command("SET", key, tailValue) }},
+			{"Redis INCR", func(_ context.Context, key string) error { return command("INCR", "count-"+key) }},
+		}
+
+		// The victim changes every time, because callers may still avoid the previous victim.
+		freezes := 0
+		trials, err := alternate(r, len(calls), func(i int) ([]tailSample, error) {
+			freezes++
+			return t.measureFreeze(ctx, calls[i], 2+freezes%(tailNodes-1))
+		})
+		if err != nil {
+			return err
+		}
+
+		b.Row("CALL\tCALLS\tP50 MS\tLONGEST MS\tSLOW\tFAILED\t")
+		for i, call := range calls {
+			reportFailover(&b.Report, call.name, slices.Concat(trials[i]...))
+		}
+		b.Note("Each wait is measured from the time at which the call was due. A slow call took over %v.", tailLimit)
+		return nil
+	}
+}
+
+// startWithRegisters starts n nodes on which Redis database 0 is a linearizable bucket, and
+// database 1 is a bucket in the redis mode.
+func startWithRegisters(ctx context.Context, b *harness.Bench, n int) error {
+	err := b.StartNodes(ctx, n, harness.Durability("sync"), "REDIS=1",
+		"STARLING_REDIS_DATABASES="+registerBucket+",redis")
+	if err != nil {
+		return err
+	}
+
+	for bucket, mode := range map[string]string{registerBucket: "linearizable", "redis": "redis"} {
+		if err := lab.Declare(ctx, b.Endpoint(1), bucket, mode); err != nil {
+			return err
+		}
+	}
+
+	// The votes of a new node are provisional until anti-entropy has compared its partitions, which
+	// takes ten seconds by default. Until then, a write waits for all three owners.
+	return sleep.For(ctx, b.Shorten(15*time.Second))
+}
+
+// measureFreeze makes one kind of call on the fixed schedule, while the node victim freezes and
+// resumes.
+func (t *tailBench) measureFreeze(ctx context.Context, call tailCall, victim int) ([]tailSample, error) {
+	if err := t.awaitRecovery(ctx); err != nil {
+		return nil, err
+	}
+	lab.Logf("%s: n%d freezes", call.name, victim)
+
+	// Write every key first, so that the victim is the latest proposer of some of them.
+	err := load.ForEach(ctx, tailKeys, 4, func(ctx context.Context, i int) error {
+		return call.do(ctx, fmt.Sprint("k", i))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%s before the freeze: %w", call.name, err)
+	}
+
+	freeze := lab.Fault{Kind: fault.Pause, Nodes: []int{victim}}
+	var injector errgroup.Group
+	result := t.runSchedule(ctx, func() {
+		injector.Go(func() error {
+			return errors.Join(sleep.For(ctx, t.duration/8), t.Hold(ctx, freeze, t.duration*5/8))
+		})
+	}, []tailCall{call})
+
+	return result.Samples, errors.Join(injector.Wait(), ctx.Err())
+}
+
+// reportFailover adds the row of one kind of call.
+func reportFailover(r *harness.Report, name string, samples []tailSample) {
+	var waits []time.Duration
+	var failures []string
+	for _, s := range samples {
+		waits = append(waits, time.Duration(s.Seconds*float64(time.Second)))
+		if s.Error != "" {
+			failures = append(failures, name+": "+s.Error)
+		}
+	}
+
+	slices.Sort(waits)
+	n := len(waits)
+	fast, _ := slices.BinarySearch(waits, tailLimit+1)
+	r.Row("%s\t%d\t%s\t%s\t%d\t%d\t", name, n, ms(waits[n/2]), ms(waits[n-1]), n-fast, len(failures))
+
+	r.NoteFailures(failures)
+	if fast < n || len(failures) > 0 {
+		r.RecordSpeedMiss("%s: a longest wait of %s ms and %d failures, wanted at most %v and none",
+			name, ms(waits[n-1]), len(failures), tailLimit)
+	}
+}
