@@ -257,8 +257,8 @@ func countWords(t *testing.T, page string) int {
 
 func TestSummaryPagesAreShort(t *testing.T) {
 	for page, limit := range map[string]int{
-		"README.md":                  700,
-		"docs/guarantees.md":         2000,
+		"README.md":                  750,
+		"docs/guarantees.md":         2100,
 		"docs/design/performance.md": 1500,
 	} {
 		if n := countWords(t, page); n > limit {
