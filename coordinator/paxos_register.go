@@ -35,6 +35,8 @@ type ConditionError struct {
 	Version, Fence register.Ballot
 	// Failed is set if a condition on the value has stopped a patch or an increment.
 	Failed *datatype.FailedCondition
+	// IsRepeated is true if the conditions hold now, but an earlier attempt was rejected.
+	IsRepeated bool
 }
 
 // Error implements error.
@@ -131,7 +133,12 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 		return PutResult{}, err
 	case d.Rejected:
 		failed := datatype.ParseFailedCondition(d.Reply)
-		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence, Failed: failed}
+		return PutResult{}, &ConditionError{
+			Version:    d.Version,
+			Fence:      d.Fence,
+			Failed:     failed,
+			IsRepeated: failed == nil && req.If.Holds(d.Version),
+		}
 	}
 
 	res := PutResult{

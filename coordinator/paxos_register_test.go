@@ -284,3 +284,18 @@ func TestRegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 		}
 	})
 }
+
+func TestRetryOfARejectedWriteNamesTheEarlierRejection(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		req := putReq("k", "v", agreed)
+		req.Kind, req.If.Match.Any = object.AttemptRetry, true
+
+		for _, wantRepeated := range []bool{false, true} {
+			_, err := c.put(owners[0], req)
+			if rejection, ok := errors.AsType[*ConditionError](err); !ok || rejection.IsRepeated != wantRepeated {
+				t.Errorf("got %#v, want a rejection whose IsRepeated is %t", err, wantRepeated)
+			}
+			c.mustPut(owners[0], putReq("k", "the condition holds now", agreed))
+		}
+	})
+}

@@ -200,6 +200,7 @@ func TestExitCodes(t *testing.T) {
 		{"put b k v", node(422, ""), 2, "The detail."},
 		{"add b k 1", node(422, ""), 2, "(nothing was added)"},
 		{"add b k 1", node(504, `,"maybe_applied":true`), 1, "(the write may have been applied)"},
+		{"add b k 1", node(409, `,"maybe_applied":true`), 1, "(the write may have been applied)"},
 		{"add b k 1", node(409, `,"applied":true,"maybe_applied":true`), 1, "(the write was applied;"},
 		{"add b k -1", nil, 0, ""},
 		{"add b k", nil, 2, "DELTA is missing"},

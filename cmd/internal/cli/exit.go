@@ -80,7 +80,7 @@ func ExitCode(err error) int {
 	case errors.Is(err, ErrSiblings), errors.Is(err, ErrPartialImport),
 		errors.Is(err, ErrPartialArchive), errors.Is(err, ErrTooOld):
 		return ExitPrecondition
-	case client.Applied(err):
+	case errors.As(err, &problem) && problem.Status == http.StatusConflict && client.MaybeApplied(err):
 		return ExitFailed // A script would take ExitPrecondition to mean that nothing has changed.
 	case errors.As(err, &problem):
 		switch problem.Status {

@@ -24,14 +24,15 @@ counter starts at 0. In a bucket with --conflicts counter, the printed value may
 other increments while owners of the key are down.
 
 In a bucket with --conflicts linearizable, the value is exact, and --min and --max
-refuse a step that would pass them. An ID is recognized for the key's last 64 writes.
+refuse a step that would pass them.
 With --if-match '*', the key must exist. --initial-ttl sets an expiry only if the key
 is new, so the count starts over after that time, as a quota needs.
 
 If the outcome of an increment is unknown, the error message says so. You can then
 safely repeat the command with the same --idempotency-key for up to 30 minutes
 after the first attempt. The increment counts once, although a busy counter may
-briefly include a duplicate from a node that was unreachable.`,
+briefly include a duplicate from a node that was unreachable. In a linearizable
+bucket, the limit is 64 writes of the key instead of 30 minutes.`,
 		Example: `  starling bucket create visits --conflicts counter
   starling add visits home 1
   starling add visits home -5 --consistency all

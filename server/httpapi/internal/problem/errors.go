@@ -530,26 +530,24 @@ func NodeName(m state.Map, id ring.NodeID) string {
 
 // ConditionFailed returns a 412 that reports the key's current version.
 func ConditionFailed(found *coordinator.ConditionError) *Problem {
-	if f := found.Failed; f != nil {
-		p := KindCondition.Newf("The condition %s was not met: %s. Nothing was written.", f.Kind, f.Reason)
+	p := &Problem{Kind: KindCondition}
+	if found.Version != 0 {
+		p.ETag, p.Fence = VersionTag(found.Version), found.Fence
+	}
+
+	switch f := found.Failed; {
+	case f != nil:
+		p.Detail = fmt.Sprintf("The condition %s was not met: %s. Nothing was written.", f.Kind, f.Reason)
 		p.condition = &client.FailedCondition{Index: f.Index, Kind: f.Kind, Path: f.Path}
-		if found.Version != 0 {
-			p.ETag, p.Fence = VersionTag(found.Version), found.Fence
-		}
-		return p
+	case found.IsRepeated:
+		p.Detail = "The condition was not met in an earlier attempt with this Idempotency-Key. Nothing was written. " +
+			"Use a new Idempotency-Key to try again."
+	case found.Version == 0:
+		p.Detail = "The condition was not met: the key has no value. Nothing was written."
+	default:
+		p.Detail = "The condition was not met: the key's current ETag is " + p.ETag + ". Nothing was written."
 	}
-
-	if found.Version == 0 {
-		return KindCondition.New("The condition was not met: the key has no value. Nothing was written.")
-	}
-
-	tag := VersionTag(found.Version)
-	return &Problem{
-		Kind:   KindCondition,
-		ETag:   tag,
-		Fence:  found.Fence,
-		Detail: "The condition was not met: the key's current ETag is " + tag + ". Nothing was written.",
-	}
+	return p
 }
 
 // InterruptedByDrop converts [bucket.ErrDropped] for a write that began before the drop. A reader,
