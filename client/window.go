@@ -94,6 +94,10 @@ func (c *Client) openWindow(t *attempt) string {
 		t.windowEnd.guessed = sent + window + time.Millisecond
 	}
 
+	if sent.Milliseconds() == t.inheritedStamp { // Equal times would denote a first attempt.
+		sent -= time.Millisecond
+	}
+
 	stamp := cmp.Or(t.inheritedStamp, sent.Milliseconds())
 	t.stamp.Store(stamp)
 

@@ -99,10 +99,11 @@ func (c *Coordinator) newRegisterCall(req *Write) *registerCall {
 	}
 
 	_, isPatch := req.Op.(*datatype.Patch)
+	followsAttempt := req.Age != 0 || req.FirstSentMS != 0 && !req.HasNewStamp
 	k := &registerCall{
 		Call:           register.Call{Change: req.Change(req.If)},
 		ref:            object.Ref{Bucket: req.Bucket, Key: req.Key},
-		isFirstAttempt: req.Kind != object.AttemptRetry || req.Age == 0 && req.FirstSentMS == 0,
+		isFirstAttempt: req.Kind != object.AttemptRetry || !followsAttempt,
 		needsResult:    !isPatch || req.ReturnsValue(),
 	}
 

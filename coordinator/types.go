@@ -198,6 +198,9 @@ type Write struct {
 	// through another attempt. It must have a monotonic reading. The write is ordered no later than
 	// that time, or fails with [object.ErrLateAttempt].
 	WindowEnd time.Time
+	// HasNewStamp is true if FirstSentMS is the time of this attempt, which is then the first of
+	// its call. Kind does not show that if the caller has chosen the idempotency key.
+	HasNewStamp bool
 
 	// mayDecline lets an owner whose disk hangs return ErrDiskHangs.
 	mayDecline bool

@@ -55,8 +55,8 @@ func parseAttemptHeader(text string) (a attemptHeader, ok bool) {
 	return a, a.sentMS > 0 && a.windowMS > 0 && a.windowMS <= maxAttemptWindow.Milliseconds()
 }
 
-// admitAttempt sets q.windowEnd, q.firstSentMS and q.isHedge from the Starling-Attempt header, if
-// there is one. It rejects an attempt that has arrived after its window. The bucket must have been
+// admitAttempt sets the window, the stamp and q.isHedge from the Starling-Attempt header, if there
+// is one. It rejects an attempt that has arrived after its window. The bucket must have been
 // resolved.
 func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 	if _, isMisspelled := q.r.Header["X-"+hAttempt]; isMisspelled {
@@ -122,7 +122,7 @@ func (s *Server) admitAttempt(q *keyRequest) *problem.Problem {
 	}
 
 	q.windowEnd = monotonic.Add(window - max(0, age))
-	q.firstSentMS = a.firstMS
+	q.firstSentMS, q.hasNewStamp = a.firstMS, a.firstMS == a.sentMS
 	q.isHedge = a.isHedge
 	return nil
 }

@@ -74,7 +74,7 @@ func (s *Server) buildWrite(ctx context.Context, q *keyRequest, w *writeRequest)
 		write.ID = conditionalOpID(write.If, write.ID)
 	}
 	write.Kind, write.Age = w.attempt(q.start, q.isLinearizable())
-	write.FirstSentMS = q.firstSentMS
+	write.FirstSentMS, write.HasNewStamp = q.firstSentMS, q.hasNewStamp
 	write.IsHedge = q.isHedge
 	return write, nil
 }

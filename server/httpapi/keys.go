@@ -58,9 +58,10 @@ type keyRequest struct {
 
 	// clockErr is set once the node has failed to determine the time; see [Server.expiryOf].
 	clockErr error
-	// windowEnd, firstSentMS and isHedge are set by [Server.admitAttempt].
+	// windowEnd, firstSentMS, hasNewStamp and isHedge are set by [Server.admitAttempt].
 	windowEnd   time.Time
 	firstSentMS int64
+	hasNewStamp bool
 	isHedge     bool
 
 	start time.Time

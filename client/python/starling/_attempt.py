@@ -318,7 +318,9 @@ class Attempt:
     def _all_headers(self) -> dict[str, str]:
         headers = {**DEFAULT_HEADERS, **self.headers}
         if self.has_window:
-            text = f"sent={self.sent_ms}, window={max(int(self.window * 1000), 1)}, first={self.stamp}"
+            # Equal times would denote a first attempt.
+            sent_ms = self.sent_ms - 1 if self.sent_ms == self.inherited_stamp else self.sent_ms
+            text = f"sent={sent_ms}, window={max(int(self.window * 1000), 1)}, first={self.stamp}"
             headers["starling-attempt"] = text + (", hedge" if self.racing else "")
         return headers
 

@@ -97,7 +97,8 @@ export class Attempt {
     this.#isShared = !!shared;
     this.start = shared?.carrier.start ?? now();
     this.window = shared?.carrier.window ?? Math.ceil(window);
-    this.#sent = shared ? shared.carrier.#sent : Math.floor(this.start + this.#clockOffset());
+    const sent = shared ? shared.carrier.#sent : Math.floor(this.start + this.#clockOffset());
+    this.#sent = sent === stamp ? sent - 1 : sent; // Equal times would denote a first attempt.
     this.stamp = stamp ?? this.#sent;
     this.headers = shared?.carrier.headers ?? headers;
 
