@@ -95,6 +95,7 @@ func (q *queuedChange) await() (Decision, error) {
 			}
 			q.finish(Decision{}, q.timeoutErr)
 		})
+		q.call.c.proposals.leave(q.call.ref, q)
 	}
 	return q.decision, q.err
 }
@@ -300,6 +301,17 @@ func (t *proposalTable) join(ref object.Ref, q *queuedChange) (isProposer bool) 
 	}
 	t.queues[ref] = queue
 	return !isBusy
+}
+
+// leave removes q from its queue, if it is still there. A round can last as long as its most
+// patient change, and the queue must not collect the values of ended requests meanwhile.
+func (t *proposalTable) leave(ref object.Ref, q *queuedChange) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if i := slices.Index(t.queues[ref], q); i >= 0 {
+		t.queues[ref] = slices.Delete(t.queues[ref], i, i+1)
+	}
 }
 
 // take removes as many changes from a queue as fit into a proposal that already has numTaken.
