@@ -235,8 +235,14 @@ func (p *proposer) evaluate(base object.Object, first register.Ballot, mayAccept
 	next.HistoryLimit = p.c.opts.HistoryLimit
 
 	began, bytes := time.Now(), 0
-	for _, q := range p.changes {
+	for i, q := range p.changes {
 		q.ifWaiting(func() {
+			// On an overloaded key, each change would otherwise time out during its round.
+			if i < len(p.changes)-1 && q.isTooLate(began) {
+				q.finish(Decision{}, ErrContended)
+				return
+			}
+
 			q.applyTo(next)
 			bytes += len(q.result.Reply) + len(q.result.Edited.Old)
 		})

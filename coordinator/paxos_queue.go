@@ -39,7 +39,8 @@ var errRedirected = errors.New("coordinator: another owner proposes for the key"
 
 // A queuedChange is a change that waits for the proposer of its key.
 type queuedChange struct {
-	ctx context.Context
+	ctx     context.Context
+	arrived time.Time
 	// done is closed once decision and err are set.
 	done     chan struct{}
 	decision Decision
@@ -57,7 +58,21 @@ type queuedChange struct {
 }
 
 func newQueuedChange(ctx context.Context, call *registerCall) *queuedChange {
-	return &queuedChange{ctx: ctx, call: call, done: make(chan struct{}), isWaiting: true, timeoutErr: ErrContended}
+	return &queuedChange{
+		ctx:        ctx,
+		arrived:    time.Now(),
+		done:       make(chan struct{}),
+		call:       call,
+		isWaiting:  true,
+		timeoutErr: ErrContended,
+	}
+}
+
+// isTooLate reports whether the change has waited for four fifths of its time, and can still fail
+// without an effect. It requires q.mu.
+func (q *queuedChange) isTooLate(now time.Time) bool {
+	deadline, _ := q.ctx.Deadline()
+	return deadline.Sub(now) < now.Sub(q.arrived)/4 && !q.call.MaybeApplied() && len(q.call.Inherited) == 0
 }
 
 // ifWaiting calls f with q.mu held, unless q has finished or left. It reports whether it did.
