@@ -39,7 +39,8 @@ var errRedirected = errors.New("coordinator: another owner proposes for the key"
 
 // A queuedChange is a change that waits for the proposer of its key.
 type queuedChange struct {
-	ctx context.Context
+	ctx     context.Context
+	arrived time.Time
 	// done is closed once decision and err are set.
 	done     chan struct{}
 	decision Decision
@@ -57,7 +58,21 @@ type queuedChange struct {
 }
 
 func newQueuedChange(ctx context.Context, call *registerCall) *queuedChange {
-	return &queuedChange{ctx: ctx, call: call, done: make(chan struct{}), isWaiting: true, timeoutErr: ErrContended}
+	return &queuedChange{
+		ctx:        ctx,
+		arrived:    time.Now(),
+		done:       make(chan struct{}),
+		call:       call,
+		isWaiting:  true,
+		timeoutErr: ErrContended,
+	}
+}
+
+// isTooLate reports whether the change has waited for four fifths of its time, and can still fail
+// without an effect. It requires q.mu.
+func (q *queuedChange) isTooLate(now time.Time) bool {
+	deadline, _ := q.ctx.Deadline()
+	return deadline.Sub(now) < now.Sub(q.arrived)/4 && !q.call.MaybeApplied() && len(q.call.Inherited) == 0
 }
 
 // ifWaiting calls f with q.mu held, unless q has finished or left. It reports whether it did.
@@ -95,6 +110,7 @@ func (q *queuedChange) await() (Decision, error) {
 			}
 			q.finish(Decision{}, q.timeoutErr)
 		})
+		q.call.c.proposals.leave(q.call.ref, q)
 	}
 	return q.decision, q.err
 }
@@ -300,6 +316,17 @@ func (t *proposalTable) join(ref object.Ref, q *queuedChange) (isProposer bool) 
 	}
 	t.queues[ref] = queue
 	return !isBusy
+}
+
+// leave removes q from its queue, if it is still there. A round can last as long as its most
+// patient change, and the queue must not collect the values of ended requests meanwhile.
+func (t *proposalTable) leave(ref object.Ref, q *queuedChange) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if i := slices.Index(t.queues[ref], q); i >= 0 {
+		t.queues[ref] = slices.Delete(t.queues[ref], i, i+1)
+	}
 }
 
 // take removes as many changes from a queue as fit into a proposal that already has numTaken.
