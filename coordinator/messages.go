@@ -284,7 +284,7 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	c.Flag(22, &q.MayDecline)
 	rpc.Packed(c, 23, &q.Change.Inherited, register.MaxVersions)
 	c.Signed(24, &q.Change.StampMS)
-	c.Signed(25, &q.Change.SinceMS)
+	c.Flag(25, &q.Change.IsEstimated)
 	c.Flag(26, &q.IsPinned)
 }
 

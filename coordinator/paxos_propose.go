@@ -237,14 +237,16 @@ func (p *proposer) evaluate(base object.Object, first register.Ballot, mayAccept
 	began, bytes := time.Now(), 0
 	for i, q := range p.changes {
 		q.ifWaiting(func() {
-			// On an overloaded key, each change would otherwise time out during its round.
-			if i < len(p.changes)-1 && q.isTooLate(began) {
+			switch deadline, _ := q.ctx.Deadline(); {
+			case !began.Before(deadline): // After a long pause, the context may not have ended yet.
+				q.finish(Decision{}, q.timeoutErr)
+			case i < len(p.changes)-1 && q.isTooLate(began):
+				// On an overloaded key, each change would otherwise time out during its round.
 				q.finish(Decision{}, ErrContended)
-				return
+			default:
+				q.applyTo(next)
+				bytes += len(q.result.Reply) + len(q.result.Edited.Old)
 			}
-
-			q.applyTo(next)
-			bytes += len(q.result.Reply) + len(q.result.Edited.Old)
 		})
 
 		// Slow scripts must not make the earlier changes wait for the whole queue.

@@ -91,10 +91,7 @@ func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResul
 	return res, c.RecordFailure(ctx, "get", err)
 }
 
-// clockSlackMS allows for clock skew and delays where a call's stamp is estimated from its age.
-const clockSlackMS = 1000
-
-// newRegisterCall returns the call that executes req, with its stamps and its window.
+// newRegisterCall returns the call that executes req, with its stamp and its window.
 func (c *Coordinator) newRegisterCall(req *Write) *registerCall {
 	if req.ID.IsZero() { // The proposer needs an ID to recognize its own proposals.
 		req.ID = newOperationID()
@@ -115,14 +112,9 @@ func (c *Coordinator) newRegisterCall(req *Write) *registerCall {
 		beganMS = min(beganMS, k.window.endMS)
 	}
 
-	switch {
-	case req.FirstSentMS != 0:
-		k.SinceMS, k.StampMS = req.FirstSentMS, req.FirstSentMS
-	case req.Kind == object.AttemptOnly: // Only this node can retry the call.
-		k.SinceMS, k.StampMS = beganMS, beganMS
-	default:
-		k.SinceMS, k.StampMS = beganMS, beganMS+clockSlackMS
-	}
+	// Only this node can retry a call that its client sends once, so its stamp is exact.
+	k.StampMS = cmp.Or(req.FirstSentMS, beganMS)
+	k.IsEstimated = req.FirstSentMS == 0 && req.Kind != object.AttemptOnly
 	return k
 }
 
@@ -202,10 +194,9 @@ func (c *Coordinator) decide(ctx context.Context, k *registerCall) (Decision, er
 }
 
 // Decide reads or changes a key in a linearizable bucket, given by its stored name. The change must
-// not be a retry, and Decide sets its stamps. ctx must have a deadline.
+// not be a retry, and Decide sets its stamp. ctx must have a deadline.
 func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
 	change.StampMS = c.NowMS()
-	change.SinceMS = change.StampMS
 
 	ref := object.Ref{Bucket: bucket, Key: key}
 	return c.decide(ctx, &registerCall{Call: register.Call{Change: change}, ref: ref, isFirstAttempt: true})

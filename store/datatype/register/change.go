@@ -73,10 +73,10 @@ type Change struct {
 	// Program, if not nil, is passed to the call's [Interpreter], which computes the new value.
 	Program []byte
 
-	// StampMS is the stamp under which the history records this attempt. SinceMS, unless 0, is a
-	// lower bound for the StampMS of all attempts of the call. Both are in Unix milliseconds. See
-	// "Retries" in the package documentation.
-	StampMS, SinceMS int64
+	// StampMS is about when the call began, in Unix milliseconds. It is the same in all attempts,
+	// unless IsEstimated is true in all of them. See "Retries" in the package documentation.
+	StampMS     int64
+	IsEstimated bool
 	// Inherited lists the versions with which earlier proposers have sent this attempt, oldest
 	// first. It has at most [MaxVersions] elements. See [Call.Delegate].
 	Inherited []Ballot
@@ -185,16 +185,21 @@ func (c *Call) Complete(o *Outcome) bool {
 
 // mayBeForgotten returns an error if h may have forgotten an attempt of the call.
 func (c *Call) mayBeForgotten(h *history) error {
+	forgottenMS, earliestMS := h.forgottenMS, c.StampMS
+	if c.IsEstimated {
+		forgottenMS, earliestMS = h.forgottenEstimateMS, c.StampMS-estimateSlackMS
+	}
+
 	// An entry is not forgotten while either its stamp or its version is above the highest that
 	// has been forgotten.
 	isSentLost := len(c.sent) > 0 && c.sent[0].Version <= h.forgottenVersion ||
 		len(c.Inherited) > 0 && c.Inherited[0] <= h.forgottenVersion
-	if isSentLost && c.StampMS <= h.forgottenMS {
+	if isSentLost && c.StampMS <= forgottenMS {
 		return ErrForgotten
 	}
 
 	switch versions := c.If.Match.Versions; {
-	case c.SinceMS == 0, c.SinceMS > h.forgottenMS, c.Window == WindowOpen:
+	case forgottenMS == 0, earliestMS > forgottenMS, c.Window == WindowOpen:
 		return nil
 	case len(versions) > 0 && slices.Min(versions) >= h.forgottenVersion:
 		return nil // The write would have a higher version than the one that it requires.

@@ -63,8 +63,10 @@
 // is about the time when its call began, and the register keeps the highest stamp that it has
 // forgotten. A call with a higher stamp and no entry has never been recorded. Only stamps are
 // compared, so a wrong clock can make a retry fail, but never makes it apply twice (Liskov, Shrira
-// and Wroclawski, "Efficient at-most-once messages based on synchronized clocks", 1991). This
-// requires that no attempt's [Change].SinceMS exceeds the StampMS of another attempt of its call.
+// and Wroclawski, "Efficient at-most-once messages based on synchronized clocks", 1991).
+//
+// If a client sends no stamp, each node estimates one. The register keeps a separate maximum for
+// those, and allows a second of difference between the attempts of a call.
 //
 // A first attempt omits the comparison while its [Window] is open, because no other attempt exists
 // yet. A node whose clock is behind can therefore still write to a busy key.

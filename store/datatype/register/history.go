@@ -23,6 +23,10 @@ const (
 	maxOlder, shortRetentionMS = 4096, 1000
 	loneRetentionMS            = 150
 
+	// estimateSlackMS is how much the estimated stamps of one call may differ, because of clock
+	// skew and delays. Such entries are kept that much longer.
+	estimateSlackMS = 1000
+
 	// maxResultBytes is the size of the largest result that an entry keeps. Any integer fits.
 	maxResultBytes = 32
 )
@@ -39,9 +43,10 @@ const (
 
 // An entry records the outcome of one call.
 type entry struct {
-	op      uint64
-	stampMS int64
-	effect  effect
+	op          uint64
+	stampMS     int64
+	isEstimated bool
+	effect      effect
 
 	// The remaining fields are set only for a write. result is empty if it was too large, or if
 	// the call could not be retried.
@@ -65,9 +70,9 @@ type history struct {
 	older        []entry
 	encodedOlder []byte
 
-	// No entry that has been forgotten had a higher stamp or version than these.
-	forgottenMS      int64
-	forgottenVersion Ballot
+	// No entry that has been forgotten had a higher exact stamp, estimated stamp or version.
+	forgottenMS, forgottenEstimateMS int64
+	forgottenVersion                 Ballot
 }
 
 // find returns the entry with the given tag, or nil.
@@ -129,12 +134,16 @@ func (h *history) trim(nowMS int64, numAdded, limit int) {
 
 	for n := 0; len(h.older) > 0; n++ {
 		e := &h.older[0]
-		age := nowMS - e.stampMS
+		age, forgottenMS := nowMS-e.stampMS, &h.forgottenMS
+		if e.isEstimated {
+			age, forgottenMS = age-estimateSlackMS, &h.forgottenEstimateMS
+		}
+
 		if len(h.older) <= limit && age < longRetentionMS && (n >= surplus || age < retentionMS) {
 			return
 		}
 
-		h.forgottenMS = max(h.forgottenMS, e.stampMS)
+		*forgottenMS = max(*forgottenMS, e.stampMS)
 		h.forgottenVersion = max(h.forgottenVersion, e.version)
 		h.older = h.older[1:]
 	}
@@ -150,11 +159,12 @@ func (h *history) encodedBytes() int {
 
 // appendTo appends the encoding of h, in which all numbers without a size are varints:
 //
-//	forgottenMS, forgottenVersion
+//	forgottenMS, forgottenEstimateMS, forgottenVersion
 //	writes, noWrites
 //	the size of older in bytes (8), older
 func (h *history) appendTo(buf []byte) []byte {
 	buf = binary.AppendVarint(buf, h.forgottenMS)
+	buf = binary.AppendVarint(buf, h.forgottenEstimateMS)
 	buf = binary.AppendVarint(buf, int64(h.forgottenVersion))
 	buf = appendEntries(appendEntries(buf, h.writes), h.noWrites)
 
@@ -168,13 +178,24 @@ func (h *history) appendTo(buf []byte) []byte {
 	return buf
 }
 
-// effectBits is the number of low bits that hold the effect, in a varint that it shares with the
-// size of the result.
-const effectBits = 2
+// The head of an entry is a varint that holds its effect, a flag, and the size of its result.
+const (
+	effectMask    = 1<<2 - 1
+	estimatedFlag = 1 << 2
+	sizeShift     = 3
+)
+
+func (e *entry) head() uint64 {
+	head := uint64(len(e.result))<<sizeShift | uint64(e.effect)
+	if e.isEstimated {
+		head |= estimatedFlag
+	}
+	return head
+}
 
 // appendEntries appends the number of entries, and then for each entry:
 //
-//	the operation (8 bytes), the stamp minus the previous stamp, the result's size and the effect
+//	the operation (8 bytes), the stamp minus the previous stamp, and the head
 //	for a write: the version minus the previous version, the version minus the fence, the time
 //	minus the stamp, and the result
 func appendEntries(buf []byte, list []entry) []byte {
@@ -186,7 +207,7 @@ func appendEntries(buf []byte, list []entry) []byte {
 		e := &list[i]
 		buf = binary.BigEndian.AppendUint64(buf, e.op)
 		buf = binary.AppendVarint(buf, e.stampMS-stampMS)
-		buf = binary.AppendUvarint(buf, uint64(len(e.result))<<effectBits|uint64(e.effect))
+		buf = binary.AppendUvarint(buf, e.head())
 		if stampMS = e.stampMS; e.effect != written {
 			continue
 		}
@@ -204,7 +225,7 @@ func appendEntries(buf []byte, list []entry) []byte {
 // the bytes that follow the history.
 func (h *history) decode(b []byte) (rest []byte, err error) {
 	d := varint.NewReader(b)
-	h.forgottenMS, h.forgottenVersion = d.Varint(), Ballot(d.Varint())
+	h.forgottenMS, h.forgottenEstimateMS, h.forgottenVersion = d.Varint(), d.Varint(), Ballot(d.Varint())
 
 	if h.writes, err = decodeEntries(&d, MaxHistory); err != nil {
 		return nil, err
@@ -255,8 +276,8 @@ func decodeEntries(d *varint.Reader, limit uint64) ([]entry, error) {
 		stampMS += d.Varint()
 		head := d.Uvarint()
 
-		e.stampMS, e.effect = stampMS, effect(head&(1<<effectBits-1))
-		size := head >> effectBits
+		e.stampMS, e.effect, e.isEstimated = stampMS, effect(head&effectMask), head&estimatedFlag != 0
+		size := head >> sizeShift
 		if e.effect > unchanged || size > maxResultBytes {
 			return nil, ErrMalformed
 		}

@@ -172,6 +172,29 @@ func TestForgottenCallIsNotReapplied(t *testing.T) {
 	}
 }
 
+// The attempts of a call without a stamp have estimates that may differ by a second.
+func TestRetryWithAnEstimatedStamp(t *testing.T) {
+	estimated := func(c Change, ms int64) Change {
+		c = stamped(c, ms)
+		c.IsEstimated = true
+		return c
+	}
+
+	k := key{t: t, nowMS: 5000}
+	k.propose(&Call{Change: estimated(put(1, "a", always), 5000)})
+	for range 15 {
+		k.nowMS += 100
+		k.writeMany(100)
+	}
+	k.want(again(estimated(put(1, "a", always), 5900)), "1/1")
+
+	k.forgetAll()
+	k.want(again(estimated(put(1, "a", always), 5900)), "forgotten")
+	if r := k.propose(&Call{Change: again(estimated(put(2, "b", always), 6001))}); !r.Wrote {
+		t.Errorf("a retry returns %+v although only calls with exact stamps were forgotten since", r)
+	}
+}
+
 func TestFastClockFailsNoRetryOfOthers(t *testing.T) {
 	k := key{t: t, nowMS: 1000}
 	k.propose(&Call{Change: stamped(put(1, "a", always), k.nowMS+2000)})

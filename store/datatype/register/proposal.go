@@ -177,7 +177,7 @@ func (p *Proposal) write(c *Call, value object.Sibling, r *Result) {
 
 // record adds e to the history as the entry of c.
 func (p *Proposal) record(c *Call, e entry) {
-	e.op, e.stampMS = tag(c.Value.Op), c.StampMS
+	e.op, e.stampMS, e.isEstimated = tag(c.Value.Op), c.StampMS, c.IsEstimated
 	p.state.add(e, cmp.Or(p.HistoryLimit, MaxHistory))
 	p.numEntries++
 	p.changesState = true

@@ -33,7 +33,7 @@ func again(c Change) Change {
 
 // stamped returns the first attempt of a call that began at the given time.
 func stamped(c Change, ms int64) Change {
-	c.Value.Attempt, c.StampMS, c.SinceMS = object.AttemptFirst, ms, ms
+	c.Value.Attempt, c.StampMS = object.AttemptFirst, ms
 	return c
 }
 
@@ -305,10 +305,10 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 	}
 }
 
-const frozen = "02" + "0a" + "fe03" + // the format, and what has been forgotten
-	"02" + "0000000000000001" + "d00f00" + "800400" + "00" + "0000000000000002" + "0104" + "020206" + "37" +
+const frozen = "02" + "0a" + "04" + "fe03" + // the format, and what has been forgotten
+	"02" + "0000000000000001" + "d00f00" + "800400" + "00" + "0000000000000002" + "0108" + "020206" + "37" +
 	"01" + "0000000000000003" + "0c01" +
-	"000000000000000b" + "01" + "0000000000000004" + "0e02" +
+	"000000000000000b" + "01" + "0000000000000004" + "0e06" +
 	"76"
 
 func TestFormat(t *testing.T) {
@@ -317,10 +317,11 @@ func TestFormat(t *testing.T) {
 			{op: 1, stampMS: 1000, version: 256, fence: 256, ms: 1000},
 			{op: 2, stampMS: 999, version: 257, fence: 256, ms: 1002, result: []byte("7")},
 		},
-		noWrites:         []entry{{op: 3, stampMS: 6, effect: rejected}},
-		older:            []entry{{op: 4, stampMS: 7, effect: unchanged}},
-		forgottenMS:      5,
-		forgottenVersion: 255,
+		noWrites:            []entry{{op: 3, stampMS: 6, effect: rejected}},
+		older:               []entry{{op: 4, stampMS: 7, effect: unchanged, isEstimated: true}},
+		forgottenMS:         5,
+		forgottenEstimateMS: 2,
+		forgottenVersion:    255,
 	}}
 
 	o, err := object.Decode(s.object(257).Append(nil))

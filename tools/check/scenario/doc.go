@@ -10,6 +10,7 @@
 //	keys 2s                            # how often they move to a new key
 //	ttl 3s                             # the TTL of every second map and counter
 //	settle 4                           # the number of writes at which these keys are settled
+//	history 4                          # the number of calls that a linearizable key remembers
 //	skew 5s                            # the offset of a faulty clock
 //	set hints_max_bytes=64KiB          # a setting for all nodes
 //	client careful strict a every 50ms # workload, level, bucket, mean pause
