@@ -250,7 +250,7 @@ clean: ## remove what was built, but not the local cluster's data
 	rm -rf bin dist coverage.out
 
 # The previous release, which must interoperate with this one.
-PREVIOUS := d12ae0022c12f8c87b953048ceaf0d551264e1de
+PREVIOUS := 1a9f6003d42c315ba4265bc091e0edd365550e65
 
 # This file holds the checks, the nightly run, the benchmarks and the recordings.
 include tools/targets.mk
