@@ -136,7 +136,6 @@ func (p *proposer) finishIncluded() {
 	numChanges := len(p.changes)
 	p.forEachChange(func(q *queuedChange) {
 		if !q.isIncluded {
-			q.timeoutErr = ErrContended
 			return
 		}
 
@@ -240,7 +239,7 @@ func (p *proposer) evaluate(base object.Object, first register.Ballot, mayAccept
 			switch deadline, _ := q.ctx.Deadline(); {
 			case !began.Before(deadline): // After a long pause, the context may not have ended yet.
 				q.finish(Decision{}, q.timeoutErr)
-			case i < len(p.changes)-1 && q.isTooLate(began):
+			case len(p.changes) > 1 && q.isTooLate(began):
 				// On an overloaded key, each change would otherwise time out during its round.
 				q.finish(Decision{}, ErrContended)
 			default:
@@ -252,6 +251,9 @@ func (p *proposer) evaluate(base object.Object, first register.Ballot, mayAccept
 		// Slow scripts must not make the earlier changes wait for the whole queue.
 		if next.IsFull() || bytes >= maxGroupBytes || time.Since(began) >= maxGroupWait ||
 			next.ChangesState() && !mayAccept {
+			for _, q := range p.changes[i+1:] { // These wait for other changes, and not for replicas.
+				q.ifWaiting(func() { q.timeoutErr = ErrContended })
+			}
 			break
 		}
 	}
