@@ -333,7 +333,9 @@ func (g *Guard) Run(ctx context.Context) error {
 
 		// Pull in the background, so that a hung member does not delay later rounds. Each pull ends
 		// within callTimeout.
-		pulls.Go(func() { callAll(ctx, g.pullTargets(round), g.pull) })
+		targets := g.pullTargets(round)
+		pulls.Go(func() { callAll(ctx, targets, g.pull) })
+
 		g.recordSync(g.opts.Self, time.Now())
 		g.opts.Audit.flush()
 		if round%int(cleanupInterval/pullInterval) == 0 {
