@@ -433,6 +433,10 @@ func (c *convergeBench) window(ctx context.Context, compare bool) (harness.Span,
 		return c.MeasureSpan(ctx, c.interval)
 	}
 
+	if err := c.awaitRepair(ctx); err != nil {
+		return harness.Span{}, err
+	}
+
 	before, err := c.ScrapeAll(ctx, 0)
 	if err != nil {
 		return harness.Span{}, err
@@ -441,6 +445,20 @@ func (c *convergeBench) window(ctx context.Context, compare bool) (harness.Span,
 		return harness.Span{}, err
 	}
 	return c.FinishSpan(ctx, before, c.interval)
+}
+
+// awaitRepair waits until no node is running a repair. On a busy machine, a repair can outlast its
+// window, and a node rejects the next one until then.
+func (c *convergeBench) awaitRepair(ctx context.Context) error {
+	for {
+		status, err := admin.New(c.client).RepairStatus(ctx)
+		if err != nil || !status.Running {
+			return err
+		}
+		if err := sleep.For(ctx, 50*time.Millisecond); err != nil {
+			return err
+		}
+	}
 }
 
 // formatExtraRequests returns the number of extra RPCs, by method, that the nodes sent during the
