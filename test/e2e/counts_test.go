@@ -225,6 +225,17 @@ func (k count) plantLateDuplicate() int {
 
 	c.onEach("start", 1, 2)
 	awaitOwners(2)
+
+	// A request from before the nodes exchanged their maps may have opened the circuit breaker.
+	waittest.Eventually(c.t, "n1 to send requests to n2", func() bool {
+		var doc admin.Cluster
+		noError(c.t, json.Unmarshal(c.do(200, "GET", 1, "/v1/cluster", "").body, &doc))
+
+		return slices.ContainsFunc(doc.Members, func(m admin.Member) bool {
+			return m.Name == "n2" && m.Peer != nil && m.Usable
+		})
+	})
+
 	k.add(1, 100, "twice", "")
 	added := k.foldEarlierEdits(1)
 
