@@ -93,7 +93,7 @@ func (c *Client) mayAbandon(k *call, t *attempt, tried []*endpoint) bool {
 
 // A monitor decides when to abandon the first attempt of a [race].
 type monitor struct {
-	// tried holds the endpoints of the call's attempts, without those of the hedges.
+	// tried holds the endpoints of the call's attempts. It omits the endpoints of hedges.
 	tried []*endpoint
 	// patience is how long the node has to answer a probe.
 	patience time.Duration

@@ -3,8 +3,6 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -121,9 +119,7 @@ func (q *queuedChange) applyTo(next *register.Proposal) {
 	// proposal only after it has been evaluated, so the other changes can continue.
 	defer func() {
 		if v := recover(); v != nil {
-			q.call.c.opts.Logger.Error("coordinator: panic while computing a write",
-				"bucket", q.call.ref.Bucket, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
-			q.finish(Decision{}, errUpdatePanicked)
+			q.finish(Decision{}, q.call.c.logPanic(q.call.ref, v))
 		}
 	}()
 
@@ -318,8 +314,8 @@ func (t *proposalTable) join(ref object.Ref, q *queuedChange) (isProposer bool) 
 	return !isBusy
 }
 
-// leave removes q from its queue, if it is still there. A round can last as long as its most
-// patient change, and the queue must not collect the values of ended requests meanwhile.
+// leave removes q from its queue, if it is still there. A round can last until the latest
+// deadline of its changes, and the queue must not hold the values of ended requests for that long.
 func (t *proposalTable) leave(ref object.Ref, q *queuedChange) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

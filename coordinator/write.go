@@ -196,15 +196,20 @@ func (a *attempt) storePrior() (object.WriteResult, error) {
 
 var errUpdatePanicked = errors.New("coordinator: internal error while computing the write; see the node's log")
 
+// logPanic logs the recovered value v of a panic in a write to ref, and returns the write's error.
+func (c *Coordinator) logPanic(ref object.Ref, v any) error {
+	c.opts.Logger.Error("coordinator: panic while computing a write",
+		"bucket", ref.Bucket, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+	return errUpdatePanicked
+}
+
 // update computes the new sibling from o, this node's replica. It runs under the key's lock.
 func (a *attempt) update(o object.Object, dot version.Dot) (_ version.Vector, _ object.Sibling, err error) {
 	// In a batch, this function runs on a goroutine that commits the writes of many operations. The
 	// request's handler cannot recover a panic there, so one bad write would end the process.
 	defer func() {
 		if v := recover(); v != nil {
-			a.c.opts.Logger.Error("coordinator: panic while computing a write",
-				"bucket", a.ref.Bucket, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
-			err = errUpdatePanicked
+			err = a.c.logPanic(a.ref, v)
 		}
 	}()
 

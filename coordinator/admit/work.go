@@ -22,7 +22,7 @@ type Work struct {
 	// Bytes estimates the memory for the request's body and rows.
 	Bytes int64
 	// SerialKey, unless empty, is the request's only key. The requests for that key must wait for
-	// each other, as those of a linearizable key do.
+	// each other, as the requests for a linearizable key do.
 	SerialKey string
 	// deadRows estimates the deleted and expired rows that a page makes its owners read.
 	deadRows int64

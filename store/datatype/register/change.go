@@ -117,7 +117,7 @@ func (e *entry) outcome() Outcome {
 	return Outcome{Version: e.version, Fence: e.fence, ModifiedMS: e.ms}
 }
 
-// A Result is what a change returns once the proposal that contains it is chosen.
+// A Result holds the response to a change. It is valid only once the proposal has been chosen.
 type Result struct {
 	// Outcome is valid unless Err is set.
 	Outcome
