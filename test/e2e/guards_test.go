@@ -82,7 +82,10 @@ func testInitialTTL(t *testing.T, c *cluster, e edit) {
 
 	waittest.Eventually(t, "an edit starts the next window", func() bool {
 		c.do(200, e.method, 2, key+e.suffix+"?initial_ttl=1m", e.body)
-		return c.expiryOf(key) > first
+
+		// The first window may end between the edit and this read, which then finds no key.
+		read, err := c.try("GET", 1, key, "")
+		return err == nil && read.Header.Get("Starling-Expires-At") > first
 	})
 }
 
