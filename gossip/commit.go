@@ -252,18 +252,19 @@ func (g *Gossip) AcceptLosses() error {
 }
 
 // Merge merges another node's map into this node's map and returns the result. It is the receiving
-// side of a map exchange. The first map that contains members verifies this node's data directory
-// (see [Gossip.DataDirVerified]), after which the current start is added to the map.
+// side of a map exchange. The first map that cannot have come from a newcomer verifies this node's
+// data directory (see [Gossip.DataDirVerified]), after which the current start is added to the map.
 //
 // A map from another cluster is rejected with [state.ErrForeignCluster] or [state.ErrSettings] and
 // changes nothing. If the map shows that this node's data directory is stale, Merge returns
 // [ErrStaleDataDir] and Run stops with the same error.
 func (g *Gossip) Merge(remote state.Map) (state.Map, error) {
-	m, _, err := g.merge(remote)
+	m, _, err := g.merge(AnyNode, remote)
 	return m, err
 }
 
-func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) {
+// merge implements [Gossip.Merge]. sender is the node that sent remote, or AnyNode if unknown.
+func (g *Gossip) merge(sender ring.NodeID, remote state.Map) (m state.Map, changed bool, err error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
 
@@ -293,7 +294,7 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 
 	g.recordStartSaved(remote)
 	began := g.isStartPublished()
-	if merged, err = g.recordStart(merged, len(remote.Members) > 0); err != nil {
+	if merged, err = g.recordStart(merged, g.canVerifyDataDir(sender, remote, merged)); err != nil {
 		return state.Map{}, false, g.fail(err)
 	}
 	if merged.Hash() == cur.hash {
@@ -304,6 +305,25 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 	}
 
 	return merged, true, nil
+}
+
+// canVerifyDataDir reports whether the map remote, which shows no rollback, verifies this node's
+// data directory. merged is the result of merging remote.
+//
+// A newcomer, which is a member that is not established yet, may have copied its map from this
+// node, and would then accept even a stale directory. The start that this node published next would
+// make the cluster reject the current directory too. A newcomer's map therefore counts only if no
+// other established member remains. If the sender is unknown, any newcomer in remote may be the
+// sender, so this node has to fetch a map from an established member itself.
+func (g *Gossip) canVerifyDataDir(sender ring.NodeID, remote, merged state.Map) bool {
+	mayBeFromNewcomer := slices.ContainsFunc(remote.Members, func(r state.Member) bool {
+		return r.ID != g.self.ID && r.State == state.Joining && !isEstablished(r) &&
+			(sender == AnyNode || sender == r.ID)
+	})
+	hasEstablishedPeer := slices.ContainsFunc(merged.Members, func(r state.Member) bool {
+		return r.ID != g.self.ID && isEstablished(r)
+	})
+	return len(remote.Members) > 0 && (!mayBeFromNewcomer || !hasEstablishedPeer)
 }
 
 // recordStartSaved records whether a peer's map contains the current start. A node saves a map

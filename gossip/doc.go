@@ -61,6 +61,8 @@
 // [state.DetectRollback] detects this however often the copy is restarted. For this to work, a node
 // does not add its current start to the map or change its record until it has verified its
 // directory against another member's map. Until then, it fetches maps but does not send its own.
+// A new member may have copied its map from that very directory, so its map counts only if no other
+// established member remains.
 //
 // # Requirements
 //

@@ -161,8 +161,7 @@ func TestOwnMapRevealsStaleDataDir(t *testing.T) {
 func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
-		nodes := cluster(t, net, 3)
-		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+		nodes := activeCluster(t, net, 3)
 
 		nodes[1].backUp()
 		nodes[2].backUp()
@@ -192,6 +191,80 @@ func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 		wantLostTime(t, nodes[1].wait())
 		leaveAll([]*node{nodes[0], nodes[2]})
 	})
+}
+
+// A node that joins through a stale copy knows only what the copy knows. If it verified the copy,
+// the copy would publish a start that the current directory lacks, and both would be rejected.
+func TestNewcomerDoesNotVerifyStaleCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t)
+		nodes := activeCluster(t, net, 2)
+		other, d := nodes[0], nodes[1]
+		d.backUp()
+		restart(t, nodes, 1)
+		other.crash()
+		d.crash()
+		current, boot := d.saved(), d.self.Boot
+
+		d.restore()
+		d.start()
+		newcomer := newNode(t, net, 3)
+		newcomer.join(d.self.RPC)
+		for range 2 { // At its second start, the copy already lists the newcomer.
+			time.Sleep(time.Minute)
+			if d.g.DataDirVerified() {
+				t.Error("the newcomer verified the stale copy")
+			}
+			d.crash()
+			d.start()
+		}
+
+		d.crash()
+		d.disk, d.self.Boot = current, boot
+		d.start()
+		other.start()
+		nodes = append(nodes, newcomer)
+		waittest.Eventually(t, "the current directory to be accepted", known(nodes, 1), waittest.Within(time.Minute))
+		leaveAll(nodes)
+	})
+}
+
+// A restarted node does not wait for an established member if none remains, because it was the only
+// member or the newcomer replaces the other one.
+func TestNewcomerVerifiesLastEstablishedMember(t *testing.T) {
+	for _, size := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			net := newNetwork(t)
+			nodes := activeCluster(t, net, size)
+			for _, d := range nodes {
+				d.crash()
+			}
+
+			d, newcomer := nodes[0], newNode(t, net, 3)
+			if size == 2 {
+				newcomer.replace = nodes[1].self.ID
+			}
+			d.start()
+			newcomer.join(d.self.RPC)
+			waittest.Eventually(t, "both nodes to take part", func() bool {
+				return d.g.isStartPublished() && d.g.StartSaved() && newcomer.g.Admitted() && newcomer.g.StartSaved()
+			}, waittest.Within(10*time.Second))
+			leaveAll([]*node{d, newcomer})
+		})
+	}
+}
+
+// activeCluster starts a cluster of n active members that have the same map.
+func activeCluster(t *testing.T, net *network, n int) []*node {
+	t.Helper()
+	nodes := cluster(t, net, n)
+	for _, d := range nodes {
+		if err := d.g.Update(func(m *state.Member) { m.State = state.Active }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	waittest.Eventually(t, "one map", agree(nodes, n), waittest.Within(2*time.Second))
+	return nodes
 }
 
 // The copy knows no other members, because they joined later.
@@ -278,8 +351,7 @@ func TestCrashAroundPublishing(t *testing.T) {
 func TestCopiedDirectoryStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
-		nodes := cluster(t, net, 3)
-		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+		nodes := activeCluster(t, net, 3)
 
 		nodes[2].crash()
 		twin := newNode(t, net, 3)

@@ -216,6 +216,12 @@ func (x exchanger) Offer(ctx context.Context, node ring.NodeID, addr string, o O
 	})
 }
 
+func (x exchanger) Identify(ctx context.Context, addr string) (Identity, error) {
+	return call(ctx, x, AnyNode, addr, identifyMethod, struct{}{}, func(g *Gossip, _ struct{}) (Identity, error) {
+		return Identity{ID: g.self.ID}, nil
+	})
+}
+
 func mergeOf(g *Gossip) MergeFunc {
 	return func(_ context.Context, theirs state.Map) (state.Map, error) { return g.Merge(theirs) }
 }

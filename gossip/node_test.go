@@ -93,6 +93,7 @@ func (d *node) options() Options {
 		Save:          d.save,
 		Exchanger:     exchanger{d.net, d.ip},
 		Offer:         exchanger{d.net, d.ip}.Offer,
+		Identify:      exchanger{d.net, d.ip}.Identify,
 		Security:      d.security,
 		Keys:          &d.keys,
 		Seeds:         d.seeds,

@@ -25,7 +25,7 @@ var (
 	ErrRemoved = errors.New("gossip: this node was removed from the cluster")
 	// ErrDataDirUnverified means that this node cannot change its record yet, because it has not
 	// verified its data directory against another member's map.
-	ErrDataDirUnverified = errors.New("gossip: no other member has been reached since startup")
+	ErrDataDirUnverified = errors.New("gossip: no established member has been reached since startup")
 	// ErrUnknownMember means that the member is not in the cluster map.
 	ErrUnknownMember = errors.New("gossip: no such member")
 	// ErrStopped means that [Gossip.Run] has not started or has already stopped.
@@ -87,6 +87,9 @@ type Options struct {
 	Exchanger Exchanger
 	// Offer exchanges deltas with peers. If it is nil, full maps are sent regardless of their size.
 	Offer OfferFunc
+	// Identify requests the identity of the node at an address. If it is nil, a seed cannot verify
+	// this node's data directory while the cluster has a member that is not established yet.
+	Identify func(ctx context.Context, addr string) (Identity, error)
 	// Seeds optionally lists the configured join addresses, in the format of JoinOptions.Addrs.
 	// They are contacted while no peer is alive, so that a cluster can reconnect after all of its
 	// members have changed addresses.

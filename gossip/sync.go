@@ -247,7 +247,7 @@ func (g *Gossip) exchange(ctx context.Context, node ring.NodeID, addr string) (r
 		return state.Map{}, fmt.Errorf("gossip: exchange maps with %s: %w", addr, err)
 	}
 
-	_, changed, err := g.merge(remote)
+	_, changed, err := g.merge(node, remote)
 	switch {
 	case err != nil:
 		g.metrics.exchangeRejected.Inc()
@@ -261,6 +261,13 @@ func (g *Gossip) exchange(ctx context.Context, node ring.NodeID, addr string) (r
 	if fetchOnly && g.isStartPublished() {
 		// The node serves no requests until a peer has saved its start, so send the start at once.
 		return g.exchange(ctx, node, addr)
+	}
+	if fetchOnly && node == AnyNode && len(remote.Members) > 0 && g.opt.Identify != nil {
+		// The map may have come from a newcomer (see canVerifyDataDir), so fetch it again from a
+		// known sender. If all members have moved, addr may be the only way to reach one.
+		if peer, err := g.opt.Identify(ctx, addr); err == nil && peer.ID != AnyNode && peer.ID != g.self.ID {
+			return g.exchange(ctx, peer.ID, addr)
+		}
 	}
 	return remote, nil
 }

@@ -72,6 +72,7 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 		Save:      n.saveMap,
 		Exchanger: n.maps,
 		Offer:     n.maps.Offer,
+		Identify:  n.maps.Identify,
 		Seeds:     n.cfg.Join,
 		Lookup:    n.machine.Lookup,
 		Bind:      n.cfg.Gossip,
