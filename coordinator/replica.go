@@ -38,6 +38,11 @@ func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 	if !req.Hints && !pl.IsReplica(c.self) {
 		return ReadReply{}, replica.StaleRingError(req.Ref.Partition)
 	}
+	if req.Hints { // Only the search of a session read requests hints from a node that takes writes.
+		if err := c.checkNoLostWrite(req.Ref, pl); err != nil {
+			return ReadReply{}, err
+		}
+	}
 	if req.KnownHash != 0 && !req.Hints && c.replica.HasCachedHash(req.Ref, pl.Hash, req.KnownHash) {
 		return ReadReply{Unchanged: true}, nil
 	}

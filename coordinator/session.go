@@ -3,10 +3,12 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"starling/internal/trace"
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -63,7 +65,8 @@ func (c *Coordinator) getWithHistory(
 // has responded, searchAllMembers reads the hints of all other members, and then reads the owners
 // again to catch hints delivered in between. The result is then as new as any existing data, which
 // is all that a session guarantees. If any member fails to respond, that argument fails, because
-// the member may hold the write that the session saw.
+// the member may hold the write that the session saw. It also fails if disk damage may have
+// destroyed that write, which [Coordinator.checkNoLostWrite] reports as a failed read.
 func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	merged := g.core.Merged()
 	if !g.core.AllOwnersResponded() || len(g.pl.Replicas()) > len(g.quorum.Voters) {
@@ -125,10 +128,23 @@ func (c *Coordinator) readFrom(
 	ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement,
 ) (object.Object, error) {
 	if id == c.self {
+		if err := c.checkNoLostWrite(ref, pl); err != nil {
+			return object.Object{}, err
+		}
 		return c.read(ref, pl, true)
 	}
 	span := trace.From(ctx).Call("read", id)
 	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, PlacementHash: pl.Hash, Hints: true})
 	EndSpan(span, err)
 	return reply.Object, err
+}
+
+// checkNoLostWrite returns [store.ErrCorrupt] if this node's replica may have lost a write to the
+// key, and no operator has accepted the loss. A new write makes such a key readable again, and
+// searchAllMembers would then mistake the lost write for a purged one.
+func (c *Coordinator) checkNoLostWrite(ref object.Ref, pl ring.Placement) error {
+	if pl.IsWriter(c.self) && c.replica.LostKeys().MayLackWrite(ref) {
+		return fmt.Errorf("%w: this replica may have lost a write to the key", store.ErrCorrupt)
+	}
+	return nil
 }

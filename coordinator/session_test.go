@@ -10,6 +10,7 @@ import (
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/object"
 	"starling/store/version"
 )
 
@@ -62,6 +63,42 @@ func TestSessionOutlivesAPurge(t *testing.T) {
 			t.Errorf("without an owner: %v", err)
 		}
 	})
+}
+
+// A write that disk damage destroyed must not be mistaken for a purged one, even though the key has
+// been written since. The session's reads fail until the operator accepts the loss.
+func TestSessionReadFailsUntilLossIsAccepted(t *testing.T) {
+	for name, isNamed := range map[string]bool{"lost key": true, "lost key names": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3, nil)
+				lost, ref := c.stores[c.IDs[0]].LostKeys(), refOf("k")
+				keys, partitions := []object.Ref{ref}, []uint32(nil)
+				if !isNamed {
+					keys, partitions = nil, []uint32{ref.Partition}
+				}
+				if err := lost.Add(keys, partitions); err != nil {
+					t.Fatal(err)
+				}
+
+				written := c.mustPut(c.IDs[1], putReq("k", "v", all)).Context
+				session := GetRequest{Key: "k", Consistency: one, Session: version.Vector{{Actor: 9999, Seq: 3}}}
+				for _, id := range c.IDs {
+					if _, err := c.get(id, session); !errors.Is(err, ErrNotVisible) {
+						t.Errorf("read at %v with the lost write's context: error %v, want ErrNotVisible", id, err)
+					}
+					c.wantValues(id, GetRequest{Key: "k", Consistency: one, Session: written}, "v")
+				}
+
+				if err := lost.Accept(); err != nil {
+					t.Fatal(err)
+				}
+				for _, id := range c.IDs {
+					c.wantValues(id, session, "v")
+				}
+			})
+		})
+	}
 }
 
 // A session read finds a write that exists only in a hint.

@@ -292,6 +292,11 @@ func (lk *LostKeys) Has(ref object.Ref) bool {
 	return err != nil
 }
 
+// MayLackWrite reports whether this replica may have lost a write to a key. Unlike [LostKeys.Has],
+// it is also true for a key that has been written since its name was lost, because the new write
+// need not supersede the lost one.
+func (lk *LostKeys) MayLackWrite(ref object.Ref) bool { return lk.all.Load().covers(ref, true) }
+
 // preserveTables saves the tables that overlap the gaps before a repair discards keys. A single bad
 // block can hide intact rows, in its own table and in the levels below it. The result is a Pebble
 // checkpoint, whose tables are hard links.
