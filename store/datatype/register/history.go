@@ -127,14 +127,21 @@ func (h *history) trim(nowMS int64, numAdded, limit int) {
 	// short retention therefore removes only two entries for each new one.
 	surplus := min(len(h.older)-fewOlder, 2*numAdded)
 
-	retentionMS := int64(shortRetentionMS)
-	if numAdded == 1 {
-		retentionMS = loneRetentionMS
-	}
+	var lastUsedMS, retentionMS int64
+	for n, numWithStamp := 0, 0; len(h.older) > 0; n, numWithStamp = n+1, numWithStamp-1 {
+		if numWithStamp == 0 {
+			lastUsedMS, numWithStamp = h.lastUseOfLowestStamp()
 
-	for n := 0; len(h.older) > 0; n++ {
+			// The first write after a pause is often alone. It must not make the key forget the
+			// stamp of a large batch, whose retries are about to arrive.
+			retentionMS = shortRetentionMS
+			if numAdded == 1 && numWithStamp <= MaxHistory {
+				retentionMS = loneRetentionMS
+			}
+		}
+
 		e := &h.older[0]
-		age, forgottenMS := nowMS-e.stampMS, &h.forgottenMS
+		age, forgottenMS := nowMS-lastUsedMS, &h.forgottenMS
 		if e.isEstimated {
 			age, forgottenMS = age-estimateSlackMS, &h.forgottenEstimateMS
 		}
@@ -147,6 +154,18 @@ func (h *history) trim(nowMS int64, numAdded, limit int) {
 		h.forgottenVersion = max(h.forgottenVersion, e.version)
 		h.older = h.older[1:]
 	}
+}
+
+// lastUseOfLowestStamp returns the time from which the older entries with the lowest stamp age, and
+// their number. The operations of a batch have one stamp, but may reach the key over several
+// seconds. Forgetting the first of them would fail the retries of all that follow, so they age
+// together from their latest write.
+func (h *history) lastUseOfLowestStamp() (ms int64, n int) {
+	stampMS := h.older[0].stampMS
+	for ms = stampMS; n < len(h.older) && h.older[n].stampMS == stampMS; n++ {
+		ms = max(ms, h.older[n].ms)
+	}
+	return ms, n
 }
 
 // typicalEntryBytes is enough for an entry with a short result.

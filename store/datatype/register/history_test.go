@@ -95,6 +95,31 @@ func TestPromptRetryFindsItsOutcomeOnABusyKey(t *testing.T) {
 	}
 }
 
+// The operations of a batch have one stamp, however long they wait for each other.
+func TestKeyRemembersABatchThatIsStillWriting(t *testing.T) {
+	const batchMS = 1000
+	k := key{t: t, nowMS: batchMS}
+	for ; k.nowMS < batchMS+3*shortRetentionMS; k.nowMS += 100 {
+		calls := make([]*Call, 100)
+		for i := range calls {
+			calls[i] = &Call{Change: stamped(put(rand.Int(), "x", always), batchMS), Window: WindowOpen}
+		}
+		k.proposeAll(calls...)
+	}
+
+	if r := k.propose(&Call{Change: again(stamped(put(1, "a", always), batchMS))}); !r.Wrote {
+		t.Errorf("the retry of the batch's last operation returns %v, want a write", r.Err)
+	}
+
+	k.nowMS += shortRetentionMS
+	k.writeMany(500)
+	k.nowMS += shortRetentionMS
+	k.writeMany(100)
+	if r := k.propose(&Call{Change: again(stamped(put(2, "b", always), batchMS))}); r.Err != ErrForgotten {
+		t.Errorf("a retry long after the end of the batch returns %v, want ErrForgotten", r.Err)
+	}
+}
+
 func TestOutageDoesNotEmptyTheHistory(t *testing.T) {
 	k := key{t: t, nowMS: 1000}
 	k.writeMany(2000)
@@ -122,7 +147,8 @@ func TestHistoryIsBounded(t *testing.T) {
 		t.Errorf("a burst leaves %d older entries, want %d", numOlder(), maxOlder)
 	}
 
-	for range maxOlder + fewOlder { // One writer has 1,000 writes a second.
+	// One writer has 1,000 writes a second. The burst has one stamp, and is kept like a batch.
+	for range shortRetentionMS + maxOlder + fewOlder {
 		k.nowMS++
 		k.writeMany(1)
 	}
