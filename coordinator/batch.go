@@ -136,7 +136,14 @@ func (c *Coordinator) executeBatch(
 		reads.beginSlowStart()
 	}
 
+	began := time.Now()
 	put := func(ctx context.Context, req Write) (PutResult, error) {
+		if c.replica.Properties(req.Bucket).Mode.Type().NeedsConsensus() {
+			if err := admitAfterWait(ctx, &req, time.Since(began)); err != nil {
+				return PutResult{}, err
+			}
+		}
+
 		req.isForwardedAlone = isStreamed
 		return c.Put(ctx, req)
 	}
@@ -164,6 +171,23 @@ func (c *Coordinator) executeBatch(
 
 		report(i, r)
 	})
+}
+
+// admitAfterWait prepares a write to a linearizable key that has waited for the earlier operations
+// of its batch. It rejects the write in the last fifth of the batch's time. A write that timed out
+// would have an unknown outcome, and its client would retry all pending operations with the old
+// stamp of the batch, which a busy key may have forgotten.
+func admitAfterWait(ctx context.Context, req *Write, waited time.Duration) error {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < waited/4 {
+		return fmt.Errorf("%w: earlier operations of the batch have taken %v, which leaves too little time",
+			rpc.ErrOverloaded, waited.Round(time.Millisecond))
+	}
+
+	// A stamp that is estimated from too low an age could make a forgotten call look new.
+	if req.Age > 0 {
+		req.Age += waited
+	}
+	return nil
 }
 
 // batchReader limits the concurrency and the total size of one batch's gets and patches.

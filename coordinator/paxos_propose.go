@@ -94,6 +94,9 @@ func (p *proposer) step(ctx context.Context) {
 	if isOutvoted && !isFirst {
 		invariant.Rare("paxos: an outvoted owner redirects its key")
 		p.c.proposals.redirectFor(p.ref, redirectTime+redirectRounds*p.c.peers.RoundTime())
+		if p.losses > 1 {
+			p.redirectWrites()
+		}
 	}
 	if isFirst && p.losses <= eagerLosses { // Its competitors yield once they lose.
 		return

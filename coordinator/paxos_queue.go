@@ -30,6 +30,9 @@ const (
 	// maxCachedKeys limits the cached terms, and separately the redirections. Evicting a term costs
 	// an extra round on that key's next write.
 	maxCachedKeys = 1 << 16
+	// reservedRounds is the time that a change should have left when it enters a proposal, in round
+	// trips. It covers a Prepare round, an Accept round and the reply to a forwarding node.
+	reservedRounds = 4
 )
 
 // errRedirected tells a change to go to the first healthy owner, because its key is contended.
@@ -37,8 +40,13 @@ var errRedirected = errors.New("coordinator: another owner proposes for the key"
 
 // A queuedChange is a change that waits for the proposer of its key.
 type queuedChange struct {
-	ctx     context.Context
-	arrived time.Time
+	ctx context.Context
+	// startBy is the time after which the change is too late for a proposal of a busy key.
+	startBy time.Time
+	// isUrgent is true if an earlier attempt may have applied the change. Its outcome would be
+	// unknown if it timed out or the key forgot that attempt, so it precedes the other changes.
+	isUrgent bool
+
 	// done is closed once decision and err are set.
 	done     chan struct{}
 	decision Decision
@@ -56,9 +64,14 @@ type queuedChange struct {
 }
 
 func newQueuedChange(ctx context.Context, call *registerCall) *queuedChange {
+	deadline, _ := ctx.Deadline()
+	timeout := time.Until(deadline)
+	reserve := min(max(timeout/5, reservedRounds*call.c.peers.RoundTime()), timeout/2)
+
 	return &queuedChange{
 		ctx:        ctx,
-		arrived:    time.Now(),
+		startBy:    deadline.Add(-reserve),
+		isUrgent:   !call.Reads() && !call.isFirstAttempt || call.MaybeApplied() || len(call.Inherited) > 0,
 		done:       make(chan struct{}),
 		call:       call,
 		isWaiting:  true,
@@ -66,11 +79,23 @@ func newQueuedChange(ctx context.Context, call *registerCall) *queuedChange {
 	}
 }
 
-// isTooLate reports whether the change has waited for four fifths of its time, and can still fail
-// without an effect. It requires q.mu.
+// isTooLate reports whether the change might time out during its round, and can still fail without
+// an effect. It requires q.mu.
 func (q *queuedChange) isTooLate(now time.Time) bool {
-	deadline, _ := q.ctx.Deadline()
-	return deadline.Sub(now) < now.Sub(q.arrived)/4 && !q.call.MaybeApplied() && len(q.call.Inherited) == 0
+	return now.After(q.startBy) && !q.isUrgent && !q.call.MaybeApplied()
+}
+
+// enqueue adds q to the end of list, or after the other urgent changes if q is urgent.
+func enqueue(list []*queuedChange, q *queuedChange) []*queuedChange {
+	if !q.isUrgent {
+		return append(list, q)
+	}
+
+	i := 0
+	for i < len(list) && list[i].isUrgent {
+		i++
+	}
+	return slices.Insert(list, i, q)
 }
 
 // ifWaiting calls f with q.mu held, unless q has finished or left. It reports whether it did.
@@ -214,6 +239,8 @@ func (p *proposer) stepInBackground() {
 // refill drops the changes that have ended, and adds queued ones. It returns false if none is left.
 // The key is then idle, and p must not be used again.
 func (p *proposer) refill() bool {
+	p.rejectLate()
+
 	for {
 		p.redirect()
 		p.removeEnded()
@@ -222,7 +249,28 @@ func (p *proposer) refill() bool {
 		if len(added) == 0 {
 			return !isIdle
 		}
-		p.changes = append(p.changes, added...)
+		for _, q := range added {
+			p.changes = enqueue(p.changes, q)
+		}
+	}
+}
+
+// rejectLate fails the changes that have waited too long for other changes, wherever they are in
+// the queue. If a forwarded change failed only at its deadline, its sender would have timed out as
+// well, and would report an unknown outcome. No proposal may be in progress.
+func (p *proposer) rejectLate() {
+	now := time.Now()
+	late := p.c.proposals.queuedPast(p.ref, now)
+	if len(p.changes) > 1 {
+		late = append(late, p.changes...)
+	}
+
+	for _, q := range late {
+		q.ifWaiting(func() {
+			if q.isTooLate(now) {
+				q.finish(Decision{}, ErrContended)
+			}
+		})
 	}
 }
 
@@ -259,6 +307,19 @@ func (p *proposer) redirect() {
 
 	p.forEachChange(func(q *queuedChange) {
 		if !q.call.isPinned {
+			q.finish(Decision{}, errRedirected)
+		}
+	})
+	p.removeEnded()
+}
+
+// redirectWrites returns the writes to their callers, even those that have been redirected before.
+// Such a write is here because the first owner seemed silent. If that owner was only busy, the
+// write would otherwise lose to it until the deadline, and end with an unknown outcome. A write
+// cannot circulate without delay, because it moves only after a round has been lost.
+func (p *proposer) redirectWrites() {
+	p.forEachChange(func(q *queuedChange) {
+		if !q.call.Reads() {
 			q.finish(Decision{}, errRedirected)
 		}
 	})
@@ -308,7 +369,7 @@ func (t *proposalTable) join(ref object.Ref, q *queuedChange) (isProposer bool) 
 
 	queue, isBusy := t.queues[ref]
 	if isBusy {
-		queue = append(queue, q)
+		queue = enqueue(queue, q)
 	}
 	t.queues[ref] = queue
 	return !isBusy
@@ -323,6 +384,19 @@ func (t *proposalTable) leave(ref object.Ref, q *queuedChange) {
 	if i := slices.Index(t.queues[ref], q); i >= 0 {
 		t.queues[ref] = slices.Delete(t.queues[ref], i, i+1)
 	}
+}
+
+// queuedPast returns the queued changes of a key whose startBy is before now.
+func (t *proposalTable) queuedPast(ref object.Ref, now time.Time) (late []*queuedChange) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for _, q := range t.queues[ref] {
+		if now.After(q.startBy) {
+			late = append(late, q)
+		}
+	}
+	return late
 }
 
 // take removes as many changes from a queue as fit into a proposal that already has numTaken.

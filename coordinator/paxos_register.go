@@ -62,7 +62,7 @@ type proposeRequest struct {
 	// [attemptWindow], in the same way as in a [ForwardRequest].
 	WindowEndMS int64
 	AfterWindow time.Duration
-	// IsPinned forbids the receiver to redirect the change.
+	// IsPinned forbids the receiver to redirect the change before it has tried to propose it.
 	IsPinned bool
 	// MayDecline is true if the sender can try another owner when the receiver's disk hangs.
 	MayDecline bool

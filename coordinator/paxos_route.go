@@ -39,7 +39,8 @@ type registerCall struct {
 	// unless zero, ends when the sender may start such an attempt.
 	isFirstAttempt bool
 	window         attemptWindow
-	// isPinned is true if the call has been redirected, and must not be redirected again.
+	// isPinned is true if the call has been redirected. Only [proposer.redirectWrites] redirects
+	// it again.
 	isPinned bool
 
 	// needsResult is true if the caller needs more than the version of its write.
@@ -111,7 +112,10 @@ func (k *registerCall) route(ctx context.Context) (d Decision, err error) {
 	c := k.c
 	for n := 1; ; n++ {
 		before := c.replica.ChangeCount()
-		if d, err = k.tryOwners(ctx); err == nil {
+		for err = errRedirected; err == errRedirected; {
+			d, err = k.tryOwners(ctx)
+		}
+		if err == nil {
 			return k.complete(ctx, d), nil
 		}
 		if !c.WaitToRetry(ctx, err, n, before) {
@@ -150,7 +154,8 @@ func (k *registerCall) complete(ctx context.Context, d Decision) Decision {
 	return d
 }
 
-// tryOwners looks up the key's owners, and tries them in turn until one proposes the change.
+// tryOwners looks up the key's owners, and tries them in turn until one proposes the change. It
+// returns errRedirected if the owners must be ranked again.
 func (k *registerCall) tryOwners(ctx context.Context) (_ Decision, err error) {
 	c := k.c
 	if !k.Reads() {
@@ -206,7 +211,7 @@ func (k *registerCall) tryOwners(ctx context.Context) (_ Decision, err error) {
 		}
 
 		d, err := k.attemptAt(ctx, pl, a)
-		if err == nil || !shouldTryNextOwner(err) {
+		if err == nil || err == errRedirected || !shouldTryNextOwner(err) {
 			return d, err
 		}
 
