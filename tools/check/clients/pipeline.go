@@ -255,8 +255,12 @@ func (p *Pipelines) record(c *command, reply string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	// A key's history keeps only short results, and the three replies of a transaction can be
+	// longer. APPLIED then acknowledges the transaction without its replies.
+	isApplied := len(p.expand(c)) > 1 && strings.HasPrefix(reply, "-APPLIED ")
+
 	value, err := strconv.ParseUint(reply, 10, 64)
-	if err != nil && reply != "+OK" {
+	if err != nil && reply != "+OK" && !isApplied {
 		var isExpected bool
 		if c.outcome, isExpected = outcomeOfError(reply); !isExpected {
 			p.Recorder.Violatef(oracle.Failed, "%v returned %s", c, reply)
