@@ -105,6 +105,11 @@ type BucketProperties struct {
 	// together, so listing them is cheap. Only an empty bucket can change this property, and only
 	// while all members are up.
 	PartitionDelimiter string
+	// Indexes maps the name of each secondary index to its one to three JSON Pointers, such as
+	// {"by_author": {"/author", "/created"}}. A bucket can have 8 indexes, unless its mode is
+	// "counter" or "redis". In [Client.UpdateBucket], a nil list drops that index, and the indexes
+	// that are not named stay.
+	Indexes map[string][]string
 }
 
 // check rejects properties that encoding them as JSON would silently change.
@@ -142,6 +147,8 @@ type propertiesDocument struct {
 	Changes            *string `json:"changes,omitempty"`
 	Multi              string  `json:"multi,omitempty"`
 	PartitionDelimiter string  `json:"partition_delimiter,omitempty"`
+
+	Indexes map[string][]string `json:"indexes,omitempty"`
 }
 
 // UnmarshalJSON decodes a bucket from its representation in the HTTP API.
@@ -171,6 +178,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 			Multi:         d.Multi,
 
 			PartitionDelimiter: d.PartitionDelimiter,
+			Indexes:            d.Indexes,
 		},
 	}
 
@@ -214,6 +222,7 @@ func (p *BucketProperties) document() propertiesDocument {
 		Multi:         p.Multi,
 
 		PartitionDelimiter: p.PartitionDelimiter,
+		Indexes:            p.Indexes,
 	}
 
 	if p.TTL != 0 {

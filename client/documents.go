@@ -30,8 +30,8 @@ type KeyName struct {
 
 // SiblingDocument is one stored value in a 300 response, a batch response or a key listing.
 type SiblingDocument struct {
-	// Dot is an opaque identifier of the write.
-	Dot         string `json:"dot"`
+	// Dot is an opaque identifier of the write. It is empty if Value has only chosen fields.
+	Dot         string `json:"dot,omitempty"`
 	ContentType string `json:"content_type"`
 	Modified    Time   `json:"modified"`
 	// ExpiresAt is zero for a value without a TTL.
@@ -73,6 +73,11 @@ type KeysDocument struct {
 	NextBase64 string `json:"next_base64,omitempty"`
 	// Complete reports whether this is the last page, in which case Next is empty.
 	Complete bool `json:"complete"`
+	// Cursor is set beside Next if the request allows a partial result. It is the "cursor"
+	// parameter for the next page, and carries Partial on to that page.
+	Cursor string `json:"cursor,omitempty"`
+	// Partial reports whether this or an earlier page was read from too few owners.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // ScanDocument is a page of a scan.
@@ -89,6 +94,8 @@ type ScanProgress struct {
 	// Progress is the share of the partitions that have been covered, from 0 to 1.
 	Progress float64 `json:"progress"`
 	Complete bool    `json:"complete"`
+	// Partial reports whether this or an earlier page of a scan was read from too few owners.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // KeyDocument is one entry of a key listing. If values were requested, it includes the key's value

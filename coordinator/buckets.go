@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/store/datatype"
+	"starling/store/object"
 )
 
 // bucketPollInterval is the time between checks of whether a bucket accepts writes again.
@@ -39,4 +41,16 @@ func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) erro
 	}
 
 	return c.replica.CheckBucket(stored)
+}
+
+// checkEntriesOfPut applies the limit on index entries to a put. The owner that computes the value
+// of any other write, or of a map, applies the limit to that value.
+func (c *Coordinator) checkEntriesOfPut(req *Write) error {
+	if _, isPut := req.Op.(*datatype.Put); !isPut || !c.replica.Indexes().Exist(req.Bucket) {
+		return nil
+	}
+	if c.replica.Properties(req.Bucket).Mode.Type().MergesValues() {
+		return nil
+	}
+	return c.replica.Indexes().CheckWrite(object.Ref{Bucket: req.Bucket, Key: req.Key}, object.Object{}, req.Sibling())
 }

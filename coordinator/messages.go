@@ -13,6 +13,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 	"starling/store/datatype/register"
+	"starling/store/index"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -74,7 +75,7 @@ func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
 		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: datatype.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
-		43: object.ErrLateAttempt, 44: ErrDiskHangs, 47: store.ErrStalled,
+		43: object.ErrLateAttempt, 44: ErrDiskHangs, 47: store.ErrStalled, 63: store.ErrIndexNotReady,
 	})
 
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
@@ -95,6 +96,7 @@ func init() {
 		60: datatype.ErrMapGone,
 		61: register.ErrResultLost,
 		62: register.ErrCallEnded,
+		64: index.ErrTooManyEntries,
 	})
 
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)

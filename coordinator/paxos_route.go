@@ -81,6 +81,13 @@ func (k *registerCall) prepareEvaluation(ctx context.Context) error {
 		k.MaxBytes = min(bucketLimit, cmp.Or(k.MaxBytes, bucketLimit))
 	}
 
+	// checkEntriesOfPut has checked a client's put, and the put of a restore must not be refused.
+	if !k.IsPut() && c.replica.Indexes().Exist(k.ref.Bucket) {
+		k.CheckValue = func(old, next object.Sibling) error {
+			return c.replica.Indexes().CheckWrite(k.ref, object.Object{Siblings: []object.Sibling{old}}, next)
+		}
+	}
+
 	switch {
 	case k.IsPatch():
 		k.Patch = datatype.EvaluatePatch

@@ -35,7 +35,9 @@ type repair struct {
 }
 
 func (g *get) repairStale() {
-	if !g.c.opts.ReadRepair {
+	// A partial query reads registers without consensus. Their states may not be on disk yet, and
+	// must not reach other replicas before they are.
+	if !g.c.opts.ReadRepair || g.core.Merged().IsRegister() {
 		return
 	}
 

@@ -230,7 +230,9 @@ func (a *attempt) update(o object.Object, dot version.Dot) (_ version.Vector, _ 
 	at.MaxSiblings = int(limits.MaxSiblings)
 	at.MaxObjectBytes = a.c.opts.MaxObjectBytes
 
-	a.updated, err = a.typ.Apply(a.req.Mutation, at)
+	if a.updated, err = a.typ.Apply(a.req.Mutation, at); err == nil && a.typ.MergesValues() {
+		err = a.c.replica.Indexes().CheckWrite(a.ref, o, a.updated.Sibling)
+	}
 
 	// If this node has chosen what to supersede, another attempt may choose differently. Even a put
 	// that its client sends only once is retried if the ring changes.

@@ -391,6 +391,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		Feeds:            httpFeeds{n.feeds},
 		KV:               n.coord,
 		Batches:          n.coord,
+		Queries:          n.lister,
 		Draining:         n.draining.Load,
 		MaxValueBytes:    int(n.cfg.MaxValueBytes),
 		MaxObjectBytes:   n.cfg.MaxObjectBytes(),
@@ -422,6 +423,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		},
 		Admin: adminapi.Options{
 			Census:         n.census,
+			Indexes:        n.lister,
 			Diagnostics:    n.coord,
 			Hints:          n.drainer,
 			Convergence:    allMembers{n},
@@ -632,6 +634,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start(backendCtx, n.afterFirstView(n.reclaimer.Run))
 		start(backendCtx, n.afterFirstView(n.sweeper.Run))
 		start(backendCtx, n.expirer.Run)
+		start(backendCtx, n.buildIndexes)
 		start(backendCtx, n.afterFirstView(n.forgetter.Run))
 		start(backendCtx, bucketChanges{n}.withdrawAbandoned)
 		start(backendCtx, n.afterFirstView(n.confirmActors))

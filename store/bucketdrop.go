@@ -19,7 +19,7 @@ import (
 // keys in the same lock stripes.
 const (
 	dropRows  = 128
-	dropBytes = 1 << 20 // total size of the values; a single object may exceed it
+	dropBytes = 1 << 20 // total size of the values and deletions; a single object may exceed it
 )
 
 // DropBucket deletes all keys of a bucket that exist in a partition at the time of the call. It
@@ -150,7 +150,7 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 		if len(next) == 0 || !bytes.Equal(next[0], key) {
 			return nil // the row was created after the keys were listed, so it is not locked
 		}
-		if size > dropBytes {
+		if size+b.Len() > dropBytes && size > 0 {
 			seen = len(keys) - len(next)
 			return errStop
 		}
@@ -230,7 +230,7 @@ func (e *engine) eachBucket(kind byte, partition uint32, visit func(name string)
 			break
 		}
 
-		ok = it.SeekGE(keys.PrefixEnd(keys.AppendName(slices.Clip(start), ref.Bucket, "")))
+		ok = it.SeekGE(object.PrefixEnd(keys.AppendName(slices.Clip(start), ref.Bucket, "")))
 	}
 
 	return e.losses.partitionError("listing buckets", partition, it.Close())

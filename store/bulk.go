@@ -113,7 +113,7 @@ func (s *Store) prefetchGroup(group []*groupWrite) {
 // cache shows that the row equals the write's base.
 func (s *Store) needsPrefetch(w *groupWrite) bool {
 	base := usableBase(w.Base, w.Object)
-	if base.Absent() {
+	if !s.maySkipRead(w.Ref, base) {
 		return true
 	}
 	if s.engine.checkRef(w.Ref) != nil {

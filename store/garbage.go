@@ -12,8 +12,11 @@ import (
 	"starling/store/varint"
 )
 
-// hintGarbage is the pseudo-partition under which deleted hints are counted.
-const hintGarbage = MaxPartitions
+// Deleted hints and index entries are counted under these pseudo-partitions.
+const (
+	hintGarbage  = MaxPartitions
+	entryGarbage = MaxPartitions + 1
+)
 
 // unsavedBytesPerPartition makes saves less frequent if many partitions have garbage, so that the
 // record stays below one percent of the bytes that were deleted since the previous save.

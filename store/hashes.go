@@ -198,7 +198,7 @@ func (s *Store) VisitLeaves(partition uint32, bucket string, from, to uint16, vi
 
 		for leaf := from; leaf < to && err == nil; leaf++ {
 			start := keys.AppendIndex(nil, partition, leaf, bucket, "")
-			index.SetBounds(start, keys.PrefixEnd(start))
+			index.SetBounds(start, object.PrefixEnd(start))
 			err = visitRows(index, visitKey)
 		}
 		return err

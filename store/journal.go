@@ -92,7 +92,7 @@ func appendBucketPrefix(dst []byte, kind byte, bucket string) []byte {
 // rows returns the key range of the journal's entries or timers.
 func (j *journal) rows(kind byte) gap {
 	start := appendBucketPrefix(nil, kind, j.bucket)
-	return gap{start, keys.PrefixEnd(start)}
+	return gap{start, object.PrefixEnd(start)}
 }
 
 // positionBytes is the size of a position in the key of a journal row.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -170,7 +169,7 @@ func TestPrefixEndOfBinaryPrefix(t *testing.T) {
 		"a\x80":     "a\x81",
 		"a\uFFFD":   "a\xef\xbf\xbe",
 	} {
-		if got := string(keys.PrefixEnd([]byte(prefix))); got != want {
+		if got := string(object.PrefixEnd([]byte(prefix))); got != want {
 			t.Errorf("the successor of %q is %q, want %q", prefix, got, want)
 		}
 	}

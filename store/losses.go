@@ -21,6 +21,7 @@ import (
 	"starling/store/internal/base"
 	"starling/store/internal/disk"
 	"starling/store/internal/keys"
+	"starling/store/object"
 )
 
 const (
@@ -406,8 +407,8 @@ func mergeGaps(gaps []gap) (merged []gap) {
 
 // A segment is the smallest key range that is treated as lost. There is one segment for each row
 // kind and partition, and one for each hint target and partition. The expiry rows, the journal
-// entries, the timers, the promise slots, the hint totals and the store's records each form a
-// single segment. A segment is identified by the common prefix of its keys.
+// entries, the timers, the secondary indexes, the promise slots, the hint totals and the store's
+// records each form a single segment. A segment is identified by the common prefix of its keys.
 
 // segmentOf returns the prefix of the segment that contains key.
 func segmentOf(key []byte) []byte {
@@ -440,7 +441,7 @@ func segmentAfter(segment []byte, n uint32) []byte {
 // holds either the hints for the next possible target, or the next row kind.
 func nextRunStart(segment []byte) []byte {
 	if len(segment) == keys.TargetBytes+keys.PartitionBytes {
-		return keys.PrefixEnd(segment[:1+keys.TargetBytes])
+		return object.PrefixEnd(segment[:1+keys.TargetBytes])
 	}
 	if kind := segment[0] + 1; slices.Contains(keys.PartitionKinds[:], kind) {
 		return keys.AppendPrefix(nil, kind, 0)

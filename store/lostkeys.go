@@ -391,3 +391,22 @@ func (lk *LostKeys) Accept() error {
 	}
 	return nil
 }
+
+// hidesKeysOf reports whether a bucket may lack a lost key in one of the sorted partitions.
+func (lk *LostKeys) hidesKeysOf(bucket string, partitions []uint32) bool {
+	lost := lk.all.Load()
+	if lost == nil {
+		return false
+	}
+
+	isMissing := func(ref object.Ref) bool {
+		if _, isListed := slices.BinarySearch(partitions, ref.Partition); !isListed || ref.Bucket != bucket {
+			return false
+		}
+		_, err := lk.get(ref)
+		return err != nil
+	}
+
+	hasUnnamedKeys := func(p uint32) bool { return lost.unnamed[p] }
+	return slices.ContainsFunc(partitions, hasUnnamedKeys) || slices.ContainsFunc(lost.sorted(), isMissing)
+}

@@ -16,11 +16,12 @@ import (
 	"starling/store/internal/base"
 	"starling/store/internal/disk"
 	"starling/store/internal/keys"
+	"starling/store/object"
 )
 
 // formatVersion is the version of the key space and of the records below. Open rejects a
 // directory with any other version.
-const formatVersion = 12
+const formatVersion = 13
 
 // Names of the store's own records, which are stored under the prefix 'x' 's'. Numbers are
 // big-endian.
@@ -153,7 +154,7 @@ func (m *Meta) Load(name string) ([]byte, error) {
 func (m *Meta) loadRecords() error {
 	m.records = make(map[string][]byte)
 	prefix := keys.Meta(keys.ScopeUser, "")
-	bounds := &pebble.IterOptions{LowerBound: prefix, UpperBound: keys.PrefixEnd(prefix)}
+	bounds := &pebble.IterOptions{LowerBound: prefix, UpperBound: object.PrefixEnd(prefix)}
 	err := visitDB(m.engine.db, bounds, func(key, value []byte) error {
 		m.records[string(key[len(prefix):])] = append([]byte{}, value...)
 		return nil

@@ -22,6 +22,8 @@ import (
 // and a retry of a deleted put is treated as a new put. Hints for the partition's keys are kept,
 // because they belong to other nodes and may be the only copy of a write. Disk space is reclaimed
 // in the background. Like [Store.Purge], DropPartition works on a full disk.
+//
+// The caller should call [Store.DropIndexedRows] first, or indexes may have to be rebuilt.
 func (s *Store) DropPartition(partition uint32) error {
 	if err := s.engine.intercept(CallDrop, object.Ref{Partition: partition}); err != nil {
 		return err
@@ -42,6 +44,11 @@ func (s *Store) DropPartition(partition uint32) error {
 	if err := s.lost.CheckDroppable(partition); err != nil {
 		return err
 	}
+
+	s.indexes.rebuild(func(bucket string) bool {
+		dataKeys, err := s.engine.readFirstKeys(keys.BucketRange(keys.KindData, partition, bucket))
+		return len(dataKeys) > 0 || err != nil
+	})
 
 	start, end := garbageRange(partition, partition)
 	size, err := s.engine.db.EstimateDiskUsage(start, end)

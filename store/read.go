@@ -402,7 +402,7 @@ func (s *Store) List(bucket, prefix string) (*KeyList, error) {
 		return nil, base.Wrap("opening a list of keys", err)
 	}
 
-	end := keys.PrefixEnd(keys.AppendName(nil, bucket, prefix))
+	end := object.PrefixEnd(keys.AppendName(nil, bucket, prefix))
 	return &KeyList{store: s, it: it, bucket: bucket, prefix: prefix, end: end}, nil
 }
 

@@ -152,8 +152,8 @@ func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 		limit = min(limit, uint64(free)/2)
 	}
 
-	// The hints are not adjacent to any partition.
-	if i := slices.Index(parts, hintGarbage); i >= 0 {
+	// A pseudo-partition is not adjacent to any other.
+	if i := slices.IndexFunc(parts, func(p uint32) bool { return p >= MaxPartitions }); i >= 0 {
 		parts = parts[:max(i, 1)]
 	}
 
@@ -170,12 +170,16 @@ func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 	return n, size, base.Wrap("estimating the size of tables", err)
 }
 
-// garbageRange returns the key range of the data rows of partitions first through last, or of all
-// hints if first is hintGarbage.
+// garbageRange returns the key range of the data rows of partitions first through last, or of the
+// pseudo-partition first.
 func garbageRange(first, last uint32) (start, end []byte) {
-	if first == hintGarbage {
-		return []byte{keys.KindHint}, []byte{keys.KindHint + 1}
+	switch first {
+	case hintGarbage:
+		return allHints.start, allHints.end
+	case entryGarbage:
+		return allEntries.start, allEntries.end
 	}
+
 	start, _ = keys.PartitionRange(keys.KindData, first)
 	_, end = keys.PartitionRange(keys.KindData, last)
 	return start, end

@@ -138,6 +138,8 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 		added:  newLostList(),
 		record: lostKeysRecord,
 		roots:  make(map[uint32]merkle.Node),
+
+		damagedBuckets: make(map[string]bool),
 	}
 
 	rows, err := r.prepare(ctx, recoveries, hints)
@@ -155,6 +157,8 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 	if err != nil {
 		return errors.Join(err, r.batch.Close())
 	}
+
+	rp.store.indexes.rebuild(r.hasDamagedEntries)
 
 	// The batch makes the store consistent by shadowing the damaged rows with new ones. Each excise
 	// then replaces a range with the same logical contents, so a crash between these steps is
@@ -176,7 +180,7 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 		return err
 	}
 
-	rows = slices.Concat(rows, hints, entries, rp.store.hints.rows(), rp.store.meta.rows())
+	rows = slices.Concat(rows, hints, entries, rp.store.hints.rows(), rp.store.meta.rows(), rp.store.indexes.headers())
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
 		if err := rp.engine.excise(ctx, g, rows, r.keys); err != nil {
@@ -214,8 +218,18 @@ type rebuild struct {
 	record string
 	// overflow holds the lost keys whose names did not fit into the list.
 	overflow []object.Ref
+	// damagedBuckets holds the buckets with unreadable keys. hasUnlistedKeys is true if further
+	// keys, of unknown buckets, may have been lost.
+	damagedBuckets  map[string]bool
+	hasUnlistedKeys bool
 	// hintChanges holds the corrections of the hint totals, by target.
 	hintChanges map[[keys.TargetBytes]byte]hintTotals
+}
+
+// hasDamagedEntries reports whether the indexes of a bucket may be wrong after the repair. That is
+// so if entries were lost, or an object from which the entries to delete would be computed.
+func (r *rebuild) hasDamagedEntries(bucket string) bool {
+	return r.damagedBuckets[bucket] || r.hasUnlistedKeys || slices.ContainsFunc(r.loss.gaps, allEntries.overlaps)
 }
 
 // derivedKinds lists the row kinds that can be recomputed from a partition's data rows.
@@ -271,6 +285,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 	r.s.repairer.scans.with(p, func(scan *damageScan) {
 		if scan.listed {
 			isUnreadable = maps.Clone(scan.keys)
+			r.hasUnlistedKeys = r.hasUnlistedKeys || !scan.complete
 		}
 	})
 
@@ -290,6 +305,9 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		row.hash = keys.NameHash(row.key)
 		leaf := merkle.LeafOf(row.hash)
 		fetched, ok := recovery.Objects[ref]
+		if isUnreadable[ref] {
+			r.damagedBuckets[ref.Bucket] = true
+		}
 
 		o := fetched.Object
 		switch {

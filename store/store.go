@@ -42,6 +42,7 @@ type Store struct {
 	hints    *Hints
 	records  *Records
 	journals *Journals
+	indexes  *Indexes
 	lost     *LostKeys
 	repairer *Repairer
 
@@ -64,6 +65,9 @@ func (s *Store) Records() *Records { return s.records }
 
 // Journals returns the journals of the buckets that have a change feed.
 func (s *Store) Journals() *Journals { return s.journals }
+
+// Indexes returns the secondary indexes.
+func (s *Store) Indexes() *Indexes { return s.indexes }
 
 // LostKeys returns the list of the data that repairs could not recover.
 func (s *Store) LostKeys() *LostKeys { return s.lost }
@@ -131,6 +135,7 @@ func newStore(o Options, stop <-chan struct{}) *Store {
 	s.lost = &LostKeys{engine: e, dir: s.dir, meta: s.meta, get: s.Get}
 	s.records = &Records{engine: e, stripes: &s.stripes, losses: s.losses, lost: s.lost}
 	s.journals = &Journals{engine: e, stripes: &s.stripes, meta: s.meta, lost: s.lost, clock: s.clock}
+	s.indexes = &Indexes{store: s, engine: e, unbuilt: make(chan struct{}, 1)}
 	s.promises = &promiseTracker{engine: e, stripes: &s.stripes, slots: map[object.Ref]byte{}}
 	s.garbage = newGarbage(e, s.meta)
 	s.hints = newHints(s)
@@ -193,6 +198,7 @@ func (s *Store) start(ctx context.Context) error {
 		s.log.Warn("failed to read the counts of deleted bytes; their space may be reclaimed late", "err", err)
 	}
 
+	s.indexes.load()
 	s.engine.space.Measure()
 	if err := s.repairer.salvageLogs(); err != nil {
 		return err

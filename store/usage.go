@@ -41,7 +41,7 @@ func (s *Store) StoredBytes(e object.Entry) int64 {
 		}
 	}
 
-	return int64(size)
+	return int64(size) + s.indexes.bytesOf(e.Ref, e.Object)
 }
 
 // Bytes returns the uncompressed size of each journal, by the stored name of its bucket.

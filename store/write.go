@@ -204,7 +204,7 @@ func (s *Store) readRow(r *row, base object.Object) error {
 	case err != nil:
 	case r.isHint():
 		r.old, err = s.engine.load(r.key)
-	case !base.Absent() && s.hasCachedHash(r.key, r.hash, base.Hash(r.ref.Bucket, r.ref.Key)):
+	case s.maySkipRead(r.ref, base) && s.hasCachedHash(r.key, r.hash, base.Hash(r.ref.Bucket, r.ref.Key)):
 		r.old = loadedObject{Object: base, size: base.Size()}
 		r.unread = true
 	default:
@@ -218,6 +218,12 @@ func (s *Store) readRow(r *row, base object.Object) error {
 		err = s.repairer.scans.check(r.ref, true)
 	}
 	return err
+}
+
+// maySkipRead reports whether a row that is known to equal base need not be read. An index needs
+// the old values, to find the entries to delete.
+func (s *Store) maySkipRead(ref object.Ref, base object.Object) bool {
+	return !base.Absent() && !s.indexes.Exist(ref.Bucket)
 }
 
 // release unlocks the key and frees the row's resources.
@@ -510,10 +516,18 @@ func (s *Store) unchangedResult(r *row, d version.Dot) object.WriteResult {
 	return object.WriteResult{Object: r.detach(r.old.Object), Dot: d, Wait: s.engine.waitFor(r.stripe.last)}
 }
 
-// commit writes the planned results of locked rows, together with their derived rows, in one batch.
-// It skips the rows whose result is not a change. The rows must be in different stripes. If a row
+// commit writes the planned results of locked rows, each in one batch with its derived rows. It
+// skips the rows whose result is not a change. The rows must be in different stripes. If a row
 // fails with [ErrHintsFull] or [ErrDiskFull], commit sets its err and writes only the others.
 func (s *Store) commit(rows ...*row) {
+	for len(rows) > 0 {
+		rows = s.commitBatch(rows)
+	}
+}
+
+// commitBatch commits the first rows, and returns the others. Only index entries can make a batch
+// too large for all rows of a group.
+func (s *Store) commitBatch(rows []*row) (rest []*row) {
 	objectBytes := 0
 	for _, r := range rows {
 		if r.result.Changed {
@@ -523,7 +537,11 @@ func (s *Store) commit(rows ...*row) {
 
 	b := s.engine.newBatch(objectBytes)
 	needsSync := false
-	for _, r := range rows {
+	for i, r := range rows {
+		if b.Len() > objectBytes+maxGroupBytes {
+			rows, rest = rows[:i], rows[i:]
+			break
+		}
 		if !r.result.Changed {
 			continue
 		}
@@ -561,6 +579,7 @@ func (s *Store) commit(rows ...*row) {
 			s.finishWrite(r, 0, noWait)
 		}
 	}
+	return rest
 }
 
 // finishWrite updates the in-memory state for a row that commit has written, and completes its
@@ -671,9 +690,9 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 }
 
 // updateDerivedRows updates the rows that are derived from the data row r: its Merkle leaf, index
-// row, purge candidate row, expiry row and the partition's counts. It adds the updates to b, and
-// returns the change to the Merkle leaf. next is the row's new object, or an absent object if the
-// row is being deleted.
+// row, purge candidate row, expiry row, index entries and the partition's counts. It adds the
+// updates to b, and returns the change to the Merkle leaf. next is the row's new object, or an
+// absent object if the row is being deleted.
 func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
 	partition := r.ref.Partition
 	leaf := merkle.LeafOf(r.hash)
@@ -707,6 +726,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 		updatePurgeRows(b, r, s.dateOnArrival(r, next))
 	}
 	updateExpiry(b, r, next)
+	s.indexes.update(b, r, next)
 	return change
 }
 

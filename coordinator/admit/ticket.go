@@ -52,7 +52,7 @@ func (t *Ticket) Kind() Kind { return t.work.Kind }
 // window and deadlock. After Release, a request such as a long listing takes turns with new ones.
 func (t *Ticket) Wait(ctx context.Context, w Work, timeout time.Duration) error {
 	c := t.c
-	if w.Kind == RangeRead || w.Kind == Listing {
+	if w.Kind == RangeRead || w.Kind == Listing || w.Kind == Query {
 		w.deadRows = t.meanDeadRows().Load()
 	}
 

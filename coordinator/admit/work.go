@@ -9,6 +9,7 @@ const (
 	Write          // a request that may write
 	RangeRead      // one page of the keys in one partition
 	Listing        // one page of the keys in all partitions
+	Query          // one page or the count of an index query
 	Watch          // the reads of a request that has a place in a [Pool]
 	Census         // a count of the keys in all buckets
 	numKinds
@@ -33,6 +34,7 @@ type Work struct {
 const (
 	writeCost     = 2
 	rangeReadCost = 4
+	queryCost     = 16
 	listingCost   = 128
 	// One more unit pays for this many keys in a page, or this many bytes in any other request.
 	keysPerUnit  = 16
@@ -67,6 +69,8 @@ func (w Work) need(hasWindow bool) usage {
 		need[load], need[listings] = rangeReadCost+keys/keysPerUnit, 1
 	case Listing:
 		need[load], need[listings] = listingCost+keys/keysPerUnit, 1
+	case Query: // Most queries return far fewer documents than their limit.
+		need[load], need[listings] = queryCost+keys/4, 1
 	case Census:
 		need[load], need[censuses] = listingCost, 1
 	case Watch:

@@ -57,6 +57,12 @@ type round struct {
 	mustFit bool
 	// deadRows is the sum of [scanReply.Dead] over all replies.
 	deadRows int
+	// allowsPartial is [Request.AllowPartial].
+	allowsPartial bool
+	// In a round for an index, positions takes the place of rows. isEstimated is true if a reply
+	// has extrapolated its counts.
+	positions   []string
+	isEstimated bool
 
 	// allowsHashes is true for the first calls of a round that has one partition. omitsDead is
 	// true for all its calls until a hash could not be confirmed.
@@ -74,6 +80,8 @@ type listPart struct {
 	// lookups is the number of times that the placement was looked up again after a rejection.
 	// generation is incremented whenever a lookup finds a different placement.
 	lookups, generation int
+	// count is the highest of the partition's [scanReply.Counts].
+	count uint64
 }
 
 // listCall is one request to a node.
@@ -119,6 +127,8 @@ func (l *Lister) newRound(req scanRequest, of Request, usesHashes bool) (*round,
 		ended:   make(chan *listCall),
 		rank:    l.rankMembers(v),
 		mustFit: of.MaxBytes > 0,
+
+		allowsPartial: of.AllowPartial,
 	}
 
 	g.total = v.Ring().Config().Partitions
@@ -158,13 +168,33 @@ func (rd *round) place(p *listPart, v *ring.View, partition int) {
 	switch {
 	case q.InDoubt, rd.cons.NeedsConsensus() && v.ConsensusQuorum(p.pl).InDoubt:
 		rd.abortErr = coordinator.ErrInDoubt
-	case rd.abortErr == nil && p.tally.Status() == quorum.Impossible:
+	case rd.abortErr == nil && rd.statusOf(p) == quorum.Impossible:
 		rd.causes = append(rd.causes, coordinator.ReplicaError{
 			Node: rd.l.c.Replica.Self(),
 			Err:  fmt.Errorf("%w: %d in partition %d", coordinator.ErrTooFewOwners, len(q.Voters), partition),
 		})
 		rd.abortErr = rd.failure(p, rd.timedOut)
 	}
+}
+
+// statusOf returns the status of a partition's tally. If the round allows it, a partition that
+// cannot reach its quorum waits for the remaining owners, and is then done if one has responded.
+func (rd *round) statusOf(p *listPart) quorum.Status {
+	switch status := p.tally.Status(); {
+	case status != quorum.Impossible || !rd.allowsPartial:
+		return status
+	case p.tally.HasAwaited():
+		return quorum.Waiting
+	case p.tally.Progress().Received > 0:
+		return quorum.Done
+	}
+	return quorum.Impossible
+}
+
+// isPartial reports whether a round that has succeeded lacks the quorum of some partition.
+func (rd *round) isPartial() bool {
+	return rd.allowsPartial &&
+		slices.ContainsFunc(rd.parts, func(p listPart) bool { return !p.tally.Progress().IsMet() })
 }
 
 // rankMembers orders the members for listings; see [peers.Tracker.RankNodes].
@@ -222,10 +252,10 @@ func (rd *round) run(ctx context.Context) error {
 	return rd.abortErr
 }
 
-// firstIncomplete returns the first partition that lacks its quorum, or nil if all quorums are met.
+// firstIncomplete returns the first partition that needs more replies, or nil if none does.
 func (rd *round) firstIncomplete() *listPart {
 	for i := range rd.parts {
-		if p := &rd.parts[i]; !p.tally.Progress().IsMet() {
+		if p := &rd.parts[i]; rd.statusOf(p) != quorum.Done {
 			return p
 		}
 	}
@@ -243,7 +273,7 @@ func (rd *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 	calls := make(map[ring.NodeID]*listCall)
 	for i := range rd.parts {
 		p := &rd.parts[i]
-		if p.tally.Status() == quorum.Impossible {
+		if rd.statusOf(p) == quorum.Impossible {
 			return p
 		}
 
@@ -301,6 +331,10 @@ func (rd *round) requestFor(call *listCall) scanRequest {
 
 	mean := part * float64(rd.req.Limit)
 	req.Limit = min(rd.req.Limit, uint32(math.Ceil(mean+2*math.Sqrt(mean)))+4)
+	if req.Index != nil { // The node also reads the entries of the partitions that are not requested.
+		return req
+	}
+
 	req.MaxRows = max(uint32(2*len(call.partitions)), uint32(part*float64(rd.req.MaxRows)), 1)
 	req.MaxBytes = max(uint32(part*float64(rd.req.MaxBytes)), 1)
 	return req
@@ -332,12 +366,13 @@ func (rd *round) scanTime(call *listCall, now time.Time) time.Duration {
 }
 
 // isOverdue reports whether call has taken listSlowAfter, or whether its node is silent and has
-// taken much longer than the others. A scan of one partition is short, so either sign suffices for
-// it.
+// taken much longer than the others. A scan of one partition or of an index is short, so either sign
+// suffices for it.
 func (rd *round) isOverdue(call *listCall, now time.Time) bool {
 	elapsed := rd.scanTime(call, now)
 	isLate, isSilent := rd.patience > 0 && elapsed >= rd.patience, rd.l.c.Health.IsSilent(call.node)
-	if len(rd.parts) == 1 && (isLate || isSilent) {
+	isShort := len(rd.parts) == 1 || rd.req.Index != nil && !rd.req.Index.IsCount
+	if isShort && (isLate || isSilent) {
 		return true
 	}
 	return elapsed >= listSlowAfter || isLate && isSilent
@@ -346,7 +381,13 @@ func (rd *round) isOverdue(call *listCall, now time.Time) bool {
 // hedge marks overdue calls as slow, so that their partitions are also requested from other owners.
 func (rd *round) hedge(ctx context.Context, now time.Time) {
 	for _, call := range rd.inFlight {
-		if call.slow || !rd.isOverdue(call, now) {
+		if !rd.isOverdue(call, now) {
+			continue
+		}
+		if rd.allowsPartial && rd.l.c.Health.IsSilent(call.node) {
+			rd.stopAwaiting(ctx, call)
+		}
+		if call.slow {
 			continue
 		}
 
@@ -362,6 +403,25 @@ func (rd *round) hedge(ctx context.Context, now time.Time) {
 
 		call.slow = true
 		for p := range rd.currentParts(call) {
+			if p.tally.IsAwaited(call.node) {
+				p.tally.Hedge(call.node)
+			}
+		}
+	}
+}
+
+// stopAwaiting treats the silent node of call as failed, once it has also missed a ping. It still
+// waits for that node in the partitions that have no other response. A late reply still counts.
+func (rd *round) stopAwaiting(ctx context.Context, call *listCall) {
+	if !call.missedPing.Load() {
+		rd.ping(ctx, call)
+		return
+	}
+
+	for p := range rd.currentParts(call) {
+		if p.tally.Progress().Received > 0 {
+			p.tally.Fail(call.node)
+		} else {
 			p.tally.Hedge(call.node)
 		}
 	}
@@ -439,6 +499,7 @@ func (rd *round) report(call *listCall) {
 
 	if responded {
 		rd.addRows(call, call.node)
+		rd.addCounts(call)
 		rd.reassignRejected(call)
 	}
 }
@@ -458,6 +519,7 @@ func (rd *round) addRows(call *listCall, owner ring.NodeID) {
 		rd.rows = append(rd.rows, ownerRow{e, owner})
 	}
 
+	rd.positions = append(rd.positions, a.Positions...)
 	if !a.Done && (rd.done || rd.req.Span.Compare(a.UpTo, rd.upTo) < 0) {
 		rd.done, rd.upTo = false, a.UpTo
 	}
@@ -530,14 +592,21 @@ func checkReply(span object.Span, call *listCall) error {
 		return fmt.Errorf("%w: scan reply has a hash for several partitions", rpc.ErrInvalid)
 	}
 
-	for i := range a.Rows {
-		if !rest.Contains(a.Rows[i].Ref.Key) {
+	for i := range len(a.Rows) + len(a.Positions) {
+		var key string
+		if i < len(a.Rows) {
+			key = a.Rows[i].Ref.Key
+		} else {
+			key = a.Positions[i-len(a.Rows)]
+		}
+
+		if !rest.Contains(key) {
 			return fmt.Errorf("%w: scan reply rows are out of order", rpc.ErrInvalid)
 		}
-		rest = rest.Past(a.Rows[i].Ref.Key)
+		rest = rest.Past(key)
 	}
 
-	endsAtLastRow := len(a.Rows) > 0 && a.UpTo == rest.Cursor()
+	endsAtLastRow := rest != span && a.UpTo == rest.Cursor()
 	if !a.Done && !endsAtLastRow && !rest.Contains(a.UpTo) {
 		return fmt.Errorf("%w: scan reply did not advance the cursor", rpc.ErrInvalid)
 	}

@@ -13,6 +13,13 @@
 //
 // A [Scan] returns the same keys partition by partition, which is much cheaper for a whole bucket.
 //
+// [Lister.Query] uses the same rounds to read the entries of a secondary index; see query.go.
+//
+// # Partial pages
+//
+// If a request allows it, a partition that cannot get R responses is read from the owners that do
+// respond. It still needs one. The page is then marked, because it may lack acknowledged writes.
+//
 // # Hashes
 //
 // A listing of one partition requests rows from the nearest owner and, at the same time, only a
@@ -42,14 +49,12 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
-
 	"starling/coordinator"
 	"starling/internal/invariant"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
+	"starling/store/index"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -68,6 +73,17 @@ const (
 	// maxRounds limits the rounds of requests for one page.
 	maxRounds = 4
 )
+
+// The costs of the work that a page wastes, in units of [Page.DeadRows].
+const (
+	filteredRowCost = 4  // of a row that was sent with its value, and has failed the filter
+	unusedReadCost  = 64 // of a document that a query has read, and has not returned
+)
+
+// scanLimit returns the number of keys to request in round n of a page that lacks the given number.
+// It asks for one extra key to detect whether another page follows. A further round shows that
+// many keys do not match, so it asks for more.
+func scanLimit(missing, n int) int { return min(missing<<(2*n), MaxLimit) + 1 }
 
 // Request asks for a page of the keys of a bucket.
 type Request struct {
@@ -88,6 +104,10 @@ type Request struct {
 	Consistency coordinator.Consistency
 	// Values includes values, content types and metadata in the returned siblings.
 	Values bool
+	// Filter, unless empty, omits the keys without a live value that passes it. It requires Values.
+	Filter index.Filter
+	// AllowPartial accepts fewer owners than Consistency requires; see [Page.IsPartial].
+	AllowPartial bool
 	// IncludeDeleted also lists the keys that some replica has, but that have no live value.
 	IncludeDeleted bool
 	// IncludeHidden also lists the keys that read as absent, but still store a value that has not
@@ -138,7 +158,11 @@ type Page struct {
 	// IsAbandoned is true if the page ended early because of [Request.MaxBytes]. Next may not have
 	// advanced, so the caller must repeat the request with a higher limit.
 	IsAbandoned bool
-	// DeadRows is the number of deleted and expired rows that the owners have read, in total.
+	// IsPartial is true if some partition was read from too few owners, so that the page may lack
+	// acknowledged writes.
+	IsPartial bool
+	// DeadRows is the number of deleted and expired rows that the owners have read, in total. Other
+	// work that has produced no entry is converted to such rows.
 	DeadRows int
 }
 
@@ -156,7 +180,7 @@ func Within(
 		slices.Reverse(prefixes)
 	}
 
-	deadRows := 0
+	deadRows, isPartial := 0, false
 	for i, prefix := range prefixes {
 		last := i == len(prefixes)-1
 		if !last && req.span().ExcludesPrefix(prefix) {
@@ -165,7 +189,7 @@ func Within(
 
 		req.Prefix = prefix
 		page, err = list(ctx, req)
-		deadRows += page.DeadRows
+		deadRows, isPartial = deadRows+page.DeadRows, isPartial || page.IsPartial
 		if err != nil || page.More || last {
 			break
 		}
@@ -177,7 +201,7 @@ func Within(
 		}
 	}
 
-	page.DeadRows = deadRows
+	page.DeadRows, page.IsPartial = deadRows, isPartial
 	return page, err
 }
 
@@ -220,6 +244,8 @@ type scanRequest struct {
 	// coordinator's time, so that equal rows have equal replies. It is 0 if that time is not
 	// trusted.
 	NowMS int64
+	// Index is nil unless the request is for the entries of an index.
+	Index *indexScan
 }
 
 // Upper limits for the fields of a [scanRequest].
@@ -246,6 +272,12 @@ type scanReply struct {
 	// Hash covers all rows up to UpTo, even those that were omitted; see [rowHasher]. It is 0 if
 	// there are none, or if the request has several partitions.
 	Hash uint64
+
+	// The reply to an index scan has Positions in place of Rows, or the Counts of the accepted
+	// partitions. Dead is then the number of other entries that the owner has read.
+	Positions   []string
+	Counts      []uint64
+	IsEstimated bool
 }
 
 // Store opens a snapshot of this node's keys in a bucket that start with prefix.
@@ -282,12 +314,12 @@ const maxScans = 64
 // Lister lists the keys of buckets for this node's clients, and serves scans for other nodes.
 // Create one with [New]. [coordinator.Coordinator.Run] waits for the goroutines that it starts.
 type Lister struct {
-	c        coordinator.Node
-	opts     Options
-	scans    chan struct{} // semaphore for running scans
-	readers  chan struct{} // semaphore for open readers
-	bounds   listBounds
-	rowsRead prometheus.Counter
+	c       coordinator.Node
+	opts    Options
+	scans   chan struct{} // semaphore for running scans
+	readers chan struct{} // semaphore for open readers
+	bounds  listBounds
+	metrics metrics
 }
 
 // listBounds holds the limits of a page. See MaxRows, MaxBytes and maxRounds.
@@ -305,11 +337,7 @@ func New(o Options) (*Lister, error) {
 		scans:   make(chan struct{}, maxScans),
 		readers: make(chan struct{}, cmp.Or(o.MaxReaders, maxScans)),
 		bounds:  listBounds{rows: MaxRows, bytes: MaxBytes, rounds: maxRounds},
-		rowsRead: promauto.With(o.Coordinator.Node().Options.Metrics).NewCounter(prometheus.CounterOpts{
-			Name: "starling_list_rows_read_total",
-			Help: "Rows that this node read to list keys, including deleted and expired rows. " +
-				"Counts listings that any node coordinates.",
-		}),
+		metrics: newMetrics(o.Coordinator.Node().Options.Metrics),
 	}
 
 	return l, nil
@@ -329,7 +357,7 @@ func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
 	p := pageBuilder{req: req, mode: l.c.Replica.Properties(req.Bucket).Mode, bounds: l.bounds, rest: req.span()}
 	p.bounds.bytes = cmp.Or(req.MaxBytes, l.bounds.bytes)
 
-	for range l.bounds.rounds {
+	for ; p.rounds < l.bounds.rounds; p.rounds++ {
 		err := l.runRound(ctx, &p)
 		switch {
 		case errors.Is(err, errPageTooLarge), err == nil && p.isTooLarge():
@@ -377,7 +405,8 @@ func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
 	}
 }
 
-// isVisible reports whether the merged row e has a live value, and so belongs on page p.
+// isVisible reports whether the merged row e belongs on page p, because it has a live value that
+// passes the filter.
 func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) (bool, error) {
 	if p.req.IncludeDeleted {
 		return true, nil
@@ -391,6 +420,14 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 	if p.req.IncludeHidden && len(o.Live(nowMS)) > 0 {
 		return true, nil
 	}
+	if len(p.req.Filter) > 0 {
+		live := datatype.Read(p.mode, o, nowMS).Live
+		passes := p.req.Filter.PassesAny(live)
+		if !passes && len(live) > 0 {
+			p.deadRows += filteredRowCost
+		}
+		return passes, nil
+	}
 	if visible, certain := p.mode.Type().Visible(o, nowMS); certain {
 		return visible, nil
 	}
@@ -398,6 +435,10 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 	if !p.req.Values {
 		cons := p.req.Consistency
 		cons.Strict = true
+		if p.isPartial {
+			cons = coordinator.Consistency{R: 1, Strict: true}
+		}
+
 		res, err := l.c.Get(ctx, coordinator.GetRequest{Bucket: p.req.Bucket, Key: e.Ref.Key, Consistency: cons})
 		if err != nil {
 			return false, err
@@ -417,21 +458,27 @@ type pageBuilder struct {
 	unconfirmed []string // see Page.Unconfirmed
 	bytes       int
 	deadRows    int
+	rounds      int // that have finished
+	isPartial   bool
 	rest        object.Span // the keys that the page has not covered
 	more        bool        // an entry beyond the limit was seen
 	done        bool        // the end of the listing was reached
 }
 
-// nextScan returns the request for the rest of the page. It asks for one extra key to detect
-// whether another page follows.
+// nextScan returns the request for the rest of the page.
 func (p *pageBuilder) nextScan() scanRequest {
+	limit := scanLimit(p.req.Limit-len(p.entries), 0)
+	if len(p.req.Filter) > 0 {
+		limit = scanLimit(p.req.Limit-len(p.entries), p.rounds)
+	}
+
 	return scanRequest{
 		Bucket:   p.req.Bucket,
 		Prefix:   p.req.Prefix,
 		Span:     p.rest,
 		Values:   p.req.Values,
 		Durable:  p.req.IncludeUnconfirmed,
-		Limit:    uint32(p.req.Limit-len(p.entries)) + 1,
+		Limit:    uint32(limit),
 		MaxRows:  uint32(p.bounds.rows),
 		MaxBytes: uint32(max(1, p.bounds.bytes-p.bytes)),
 	}
@@ -440,6 +487,7 @@ func (p *pageBuilder) nextScan() scanRequest {
 // add appends the visible rows of a round to the page, and the unconfirmed rows if the request asks
 // for them.
 func (p *pageBuilder) add(g *round, isVisible func(object.Entry) (bool, error)) error {
+	p.isPartial = p.isPartial || g.isPartial()
 	p.entries = slices.Grow(p.entries, min(len(g.rows), p.req.Limit-len(p.entries)))
 	for e, responses := range g.merged() {
 		visible, err := isVisible(e)
@@ -482,7 +530,7 @@ func (p *pageBuilder) isTooLarge() bool {
 }
 
 func (p *pageBuilder) page() Page {
-	page := Page{Entries: p.entries, Unconfirmed: p.unconfirmed, DeadRows: p.deadRows}
+	page := Page{Entries: p.entries, Unconfirmed: p.unconfirmed, IsPartial: p.isPartial, DeadRows: p.deadRows}
 	if !p.done {
 		page.More, page.Next = true, p.rest.Cursor()
 	}
@@ -498,6 +546,11 @@ func rowBytes(e object.Entry) int { return len(e.Ref.Key) + e.Object.Size() }
 func (l *Lister) handleScan(ctx context.Context, req scanRequest) (scanReply, error) {
 	if err := checkScan(req); err != nil {
 		return scanReply{}, err
+	}
+
+	// The blocks of an index are small, so its scans need neither of the two limits.
+	if req.Index != nil {
+		return l.readOwned(ctx, req, l.scanIndex)
 	}
 
 	select {
@@ -531,13 +584,19 @@ func (l *Lister) scanOwned(ctx context.Context, req scanRequest) (scanReply, err
 		return scanReply{}, ctx.Err()
 	}
 
-	var reply scanReply
-	err := l.c.Replica.RetryIfDropped(func() error {
+	return l.readOwned(ctx, req, l.scan)
+}
+
+// readOwned calls scan with the requested partitions that this node owns, and rejects the others.
+func (l *Lister) readOwned(
+	ctx context.Context, req scanRequest, scan func(context.Context, scanRequest, []uint32) (scanReply, error),
+) (reply scanReply, err error) {
+	err = l.c.Replica.RetryIfDropped(func() error {
 		partitions, rejected, err := l.splitByOwnership(req)
 		if err != nil {
 			return err
 		}
-		reply, err = l.scan(ctx, req, partitions)
+		reply, err = scan(ctx, req, partitions)
 		reply.Rejected = rejected
 		return err
 	})
@@ -621,6 +680,6 @@ func (l *Lister) scan(ctx context.Context, req scanRequest, partitions []uint32)
 		s.hasher = newRowHasher()
 	}
 
-	defer func() { l.rowsRead.Add(float64(s.read)) }()
+	defer func() { l.metrics.rowsRead.Add(float64(s.read)) }()
 	return s.run(ctx, partitions)
 }

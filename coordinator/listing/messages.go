@@ -5,18 +5,29 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store"
+	"starling/store/index"
 )
 
-var listMethod = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
+var (
+	listMethod        = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
+	indexStatusMethod = rpc.NewMethod(67, "index_status", rpc.Bulk,
+		rpc.Message(codeBucket), rpc.Message(codeIndexStatuses))
+)
 
-// Handlers returns the RPC handler that serves scans for other nodes.
-func (l *Lister) Handlers() []rpc.Handler { return []rpc.Handler{listMethod.Handle(l.handleScan)} }
+// Handlers returns the RPC handlers that serve scans and the state of indexes for other nodes.
+func (l *Lister) Handlers() []rpc.Handler {
+	return []rpc.Handler{listMethod.Handle(l.handleScan), indexStatusMethod.Handle(l.handleIndexStatus)}
+}
+
+// maxPositionBytes limits a key, or a position in an index.
+const maxPositionBytes = rpc.MaxName + index.MaxFields*index.MaxTermBytes
 
 // codeScanRequest encodes the partitions and their placement hashes as two lists of equal length.
 func codeScanRequest(c *rpc.Codec, q *scanRequest) {
 	c.Text(1, &q.Bucket, rpc.MaxName)
 	c.Text(2, &q.Prefix, rpc.MaxName)
-	c.Text(3, &q.Span.After, rpc.MaxName)
+	c.Text(3, &q.Span.After, maxPositionBytes)
 
 	partitions := make([]uint32, len(q.Partitions))
 	hashes := make([]uint64, len(q.Partitions))
@@ -32,11 +43,12 @@ func codeScanRequest(c *rpc.Codec, q *scanRequest) {
 	rpc.Number(c, 8, &q.MaxBytes, math.MaxUint32)
 	c.Flag(9, &q.Values)
 	c.Flag(10, &q.Durable)
-	c.Text(11, &q.Span.Before, rpc.MaxName)
+	c.Text(11, &q.Span.Before, maxPositionBytes)
 	c.Flag(12, &q.Span.Reverse)
 	c.Flag(13, &q.HashOnly)
 	c.Flag(14, &q.OmitDead)
 	rpc.Count(c, 15, &q.NowMS, math.MaxInt64)
+	rpc.Pointer(c, 16, &q.Index, codeIndexScan)
 	if !c.Reading() {
 		return
 	}
@@ -52,6 +64,13 @@ func codeScanRequest(c *rpc.Codec, q *scanRequest) {
 	}
 }
 
+func codeIndexScan(c *rpc.Codec, q *indexScan) {
+	rpc.Number(c, 1, &q.Mode, math.MaxUint8)
+	c.Text(2, &q.Fields, index.MaxSetBytes)
+	c.Texts(3, &q.Prefixes, index.MaxValues)
+	c.Flag(4, &q.IsCount)
+}
+
 // requireAscending fails decoding if the partitions are out of order or out of range.
 func requireAscending(c *rpc.Codec, partitions []uint32) {
 	for i, p := range partitions {
@@ -65,9 +84,24 @@ func requireAscending(c *rpc.Codec, partitions []uint32) {
 func codeScanReply(c *rpc.Codec, a *scanReply) {
 	c.Entries(1, &a.Rows)
 	c.Flag(2, &a.Done)
-	c.Text(3, &a.UpTo, rpc.MaxName)
+	c.Text(3, &a.UpTo, maxPositionBytes)
 	rpc.Packed(c, 4, &a.Rejected, ring.MaxPartitions)
 	requireAscending(c, a.Rejected)
 	c.Fixed(5, &a.Hash)
 	rpc.Number(c, 6, &a.Dead, math.MaxUint32)
+	c.Texts(7, &a.Positions, maxScanRows)
+	rpc.Packed(c, 8, &a.Counts, ring.MaxPartitions)
+	c.Flag(9, &a.IsEstimated)
+}
+
+func codeBucket(c *rpc.Codec, bucket *string) { c.Text(1, bucket, rpc.MaxName) }
+
+func codeIndexStatuses(c *rpc.Codec, statuses *[]store.IndexStatus) {
+	rpc.List(c, 1, statuses, index.MaxIndexes, func(c *rpc.Codec, s *store.IndexStatus) {
+		c.Text(1, &s.Fields, index.MaxSetBytes)
+		c.Flag(2, &s.IsReady)
+		rpc.Number(c, 3, &s.Partition, ring.MaxPartitions)
+		rpc.Count(c, 4, &s.Keys, math.MaxInt64)
+		rpc.Count(c, 5, &s.Bytes, math.MaxInt64)
+	})
 }

@@ -8,6 +8,8 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/store"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -19,8 +21,12 @@ func messages() []rpctest.Message {
 	durableScan.HashOnly = true
 	durableScan.OmitDead = true
 	durableScan.NowMS = 1_700_000_000_000
+	durableScan.Index = &indexScan{Mode: datatype.Map, Fields: `["/a"]`, Prefixes: []string{"", "\x02"}, IsCount: true}
 
+	statuses := []store.IndexStatus{{Fields: `["/a"]`, IsReady: true, Partition: 3, Keys: 1000, Bytes: 1 << 40}}
 	return []rpctest.Message{
+		rpctest.Of("index-status-request", "birds", indexStatusMethod.Request),
+		rpctest.Of("index-status-reply", statuses, indexStatusMethod.Reply),
 		rpctest.Of("list-request-durable", durableScan, listMethod.Request),
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
 		rpctest.Partial(rpctest.Of("list-request", testScan(), listMethod.Request))[0],
@@ -75,6 +81,11 @@ func testScanned() scanReply {
 		Rejected: []uint32{7, 65535},
 		Dead:     3,
 		Hash:     0x0807060504030201,
+
+		Positions:   []string{"\x02murmur"},
+		Counts:      []uint64{0, 1 << 40},
+		IsEstimated: true,
+
 		Rows: []object.Entry{
 			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "murmuration"}, Object: testObject},
 			{

@@ -116,6 +116,7 @@ func (s Scan) Next(ctx context.Context, req Request, at Position) (page Page, ne
 
 		window, err := s.listWindow(ctx, rest)
 		page.DeadRows += window.DeadRows
+		page.IsPartial = page.IsPartial || window.IsPartial
 		if err != nil && (next == at || errors.Is(err, replica.ErrGone)) {
 			return Page{}, at, err
 		} else if err != nil {
@@ -181,6 +182,7 @@ func (s Scan) listWindow(ctx context.Context, req Request) (window Page, _ error
 		page.Entries = append(window.Entries, page.Entries...)
 		page.Unconfirmed = append(window.Unconfirmed, page.Unconfirmed...)
 		page.DeadRows += window.DeadRows
+		page.IsPartial = page.IsPartial || window.IsPartial
 		req.Limit -= len(page.Entries) - len(window.Entries)
 		req.After = page.Next
 

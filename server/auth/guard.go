@@ -377,6 +377,16 @@ func (g *Guard) AuthorizeList(c *Caller, bucket, prefix string, values bool) ([]
 	return parts, nil
 }
 
+// CheckIndexes authorizes the use of a bucket's indexes, which requires the rights to list and read
+// the whole bucket. An index is not sorted by key, so even the time that a query takes would reveal
+// something about the fields of other keys.
+func (g *Guard) CheckIndexes(c *Caller, bucket string) error {
+	if err := g.Check(c, admin.RightList, bucket, ""); err != nil {
+		return err
+	}
+	return g.Check(c, admin.RightRead, bucket, "")
+}
+
 // CheckBucket returns nil if the caller has at least one right on some key of the bucket, and a
 // [*Rejection] otherwise.
 func (g *Guard) CheckBucket(c *Caller, bucket string) error {

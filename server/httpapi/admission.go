@@ -201,7 +201,7 @@ func (s *Server) receive(
 
 // Write writes to the response.
 func (q *keyRequest) Write(b []byte) (n int, err error) {
-	if q.op == op.List || q.op == op.Scan {
+	if q.op == op.List || q.op == op.Scan || q.op == op.Query {
 		defer func(began time.Time) { q.sending += time.Since(began) }(time.Now())
 	}
 

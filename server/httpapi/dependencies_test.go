@@ -33,6 +33,8 @@ func withDependencies(t testing.TB, o Options) Options {
 	o.Feeds = cmp.Or[Feeds](o.Feeds, &fakeFeed{openErr: errIdle})
 	o.Lists = cmp.Or[gate.Lists](o.Lists, &memoryLists{})
 	o.Admin.Census = cmp.Or[adminapi.Census](o.Admin.Census, namedCensus{})
+	o.Queries = cmp.Or[Queries](o.Queries, &fakeIndexes{})
+	o.Admin.Indexes = cmp.Or[adminapi.Indexes](o.Admin.Indexes, &fakeIndexes{})
 	o.Admin.Buckets = cmp.Or[adminapi.Buckets](o.Admin.Buckets, idle)
 	o.Admin.Diagnostics = cmp.Or[adminapi.Diagnostics](o.Admin.Diagnostics, idle)
 	o.Admin.Hints = cmp.Or[adminapi.Hints](o.Admin.Hints, &fakeHints{})

@@ -71,9 +71,9 @@ type keyRequest struct {
 	label     int  // consistency label for metrics
 	bodyRead  bool // the body has been read completely
 	parent    trace.Parent
-	// isWrite is false for a batch that is known to have only gets. isRange is true for a page of
-	// a listing within one partition key.
-	isWrite, isRange bool
+	// isWrite is false for a batch that is known to have only gets. isShortPage is true for a page
+	// of a query, or of a listing within one partition key.
+	isWrite, isShortPage bool
 
 	// bytesIn and bytesOut are the sizes of the bodies.
 	bytesIn, bytesOut int
@@ -472,7 +472,7 @@ func (s *Server) recordMetrics(q *keyRequest) {
 	o, elapsed := q.op, q.elapsed()
 	counted := traffic.Request{
 		Write:    q.isWrite,
-		Bulk:     o == op.Batch || o.IsPaged() && !q.isRange,
+		Bulk:     o == op.Batch || o.IsPaged() && !q.isShortPage,
 		Failed:   q.Status >= http.StatusInternalServerError,
 		Duration: elapsed,
 	}
@@ -480,8 +480,10 @@ func (s *Server) recordMetrics(q *keyRequest) {
 	switch {
 	case q.isRecorded:
 		s.metrics.ObserveBulkLoad(elapsed)
-	case q.isRange:
-		o = op.Range
+	case q.isShortPage:
+		if o == op.List {
+			o = op.Range
+		}
 		s.metrics.CountTraffic(counted)
 		s.metrics.ObserveBulkLoad(elapsed)
 	default:
@@ -522,7 +524,7 @@ func (s *Server) recordUsage(q *keyRequest) {
 		Tenant:       tenant,
 		PartitionKey: partitionKey,
 		Write:        q.isWrite,
-		Listing:      q.ticket.Kind() == admit.Listing,
+		Listing:      q.ticket.Kind() == admit.Listing || q.op.UsesIndex(),
 		Failed:       q.Status >= http.StatusInternalServerError,
 		BytesIn:      q.bytesIn,
 		BytesOut:     q.bytesOut,

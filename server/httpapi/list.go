@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
+	"starling/store/index"
 	"starling/store/object"
 )
 
@@ -97,7 +99,11 @@ func (s *Server) admitListing(q *listRequest, suffix string) (p *problem.Problem
 	if q.hasBody() {
 		return problem.KindBody.New("A GET request must not have a body.")
 	}
-	return q.want.checkBounds()
+	if q.op == op.List && q.form == formatOther && (q.want.allowsPartial || q.want.cursor.scope != 0) {
+		return problem.KindNotAcceptable.New("A stream of lines has neither cursors nor the mark of a partial result. " +
+			"Accept application/json, or omit partial and cursor.")
+	}
+	return cmp.Or(q.want.checkSelection(q.params.typed), q.want.checkBounds())
 }
 
 // checkBounds rejects bounds that contradict each other or the prefix. A bound outside the prefix
@@ -138,15 +144,29 @@ func (s *Server) fetchPage(
 		Before:  span.Before,
 		Reverse: span.Reverse,
 		Limit:   limit,
-		Values:  q.want.values,
+		Values:  q.want.readsValues(),
 	}
 	list := func(prefixes []string, req listing.Request) (listing.Page, error) {
 		return listing.Within(ctx, s.opts.Lists.List, prefixes, req)
 	}
 
-	// Applications send many range reads at once, and most are small. Reserving memory for a full
-	// page each time would leave none for other requests.
-	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange && req.Values && limit <= defaultListLimit {
+	// A filter may have to read far more values than it returns.
+	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange && req.Values && len(q.want.filter) == 0 {
+		return s.fetchSmallFirst(q, req, list)
+	}
+	return s.fetchReserved(q, req, list)
+}
+
+// A listFunc fetches a page of the keys that start with one of the prefixes.
+type listFunc func(prefixes []string, req listing.Request) (listing.Page, error)
+
+// fetchSmallFirst is like [Server.fetchReserved], but first tries a small page. Applications send
+// many range reads and queries at once, and most are small. Reserving memory for a full page each
+// time would leave none for other requests.
+func (s *Server) fetchSmallFirst(
+	q *listRequest, req listing.Request, list listFunc,
+) (_ listing.Page, release func(), _ *problem.Problem) {
+	if req.Limit <= defaultListLimit {
 		small := req
 		small.MaxBytes = smallPageBytes
 
@@ -174,10 +194,13 @@ func reservationFor(req listing.Request) int64 {
 // fetchReserved authorizes and admits one page, and reserves its memory. It then calls list with
 // the prefixes that the caller may list.
 func (s *Server) fetchReserved(
-	q *listRequest, req listing.Request, list func([]string, listing.Request) (listing.Page, error),
+	q *listRequest, req listing.Request, list listFunc,
 ) (page listing.Page, release func(), _ *problem.Problem) {
 	// Check permissions for every page, so that a revocation ends a running stream.
-	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.values)
+	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.readsValues())
+	if err == nil && q.op.UsesIndex() {
+		err = s.opts.Guard.CheckIndexes(&q.caller, q.bucket)
+	}
 	if err != nil {
 		return listing.Page{}, nil, gate.AuthProblem(err)
 	}
@@ -191,7 +214,10 @@ func (s *Server) fetchReserved(
 	}
 	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange {
 		work.Kind = admit.RangeRead
-		q.isRange = q.op == op.List && q.form != formatOther // A stream may have any length.
+		q.isShortPage = q.op == op.List && q.form != formatOther // A stream may have any length.
+	}
+	if q.op.UsesIndex() {
+		work.Kind, q.isShortPage = admit.Query, q.op == op.Query
 	}
 	if p := s.queue(q.keyRequest, work); p != nil {
 		return listing.Page{}, nil, p
@@ -209,6 +235,7 @@ func (s *Server) fetchReserved(
 		q.ticket.Release()
 	}
 
+	req.Filter, req.AllowPartial = q.want.filter, q.want.allowsPartial
 	for isFirst := true; isFirst || s.retryAfterDrop(q.keyRequest, err); isFirst = false {
 		req.Bucket, req.Consistency = q.stored, q.consistency()
 		page, err = list(prefixes, req)
@@ -223,7 +250,7 @@ func (s *Server) fetchReserved(
 
 // respondKeys responds with one page of keys.
 func (s *Server) respondKeys(q *listRequest) *problem.Problem {
-	page, release, p := s.fetchPage(q, q.want.span.Cursor(), q.want.limit)
+	page, release, p := s.fetchPage(q, cmp.Or(q.want.cursor.at.After, q.want.span.Cursor()), q.want.limit)
 	if p != nil {
 		return p
 	}
@@ -231,6 +258,18 @@ func (s *Server) respondKeys(q *listRequest) *problem.Problem {
 
 	doc := client.KeysDocument{Bucket: q.bucket, Complete: !page.More}
 	doc.Next, doc.NextBase64 = splitTextOrBase64(page.Next)
+
+	if q.want.allowsPartial || q.want.cursor.scope != 0 {
+		if p := q.checkCursor(&page); p != nil {
+			return p
+		}
+
+		q.want.cursor.at = listing.Position{After: page.Next}
+		if doc.Partial = q.want.cursor.isPartial; page.More {
+			doc.Cursor = q.want.cursor.encode()
+		}
+	}
+
 	s.sendPage(q, doc, page.Entries)
 	return nil
 }
@@ -312,7 +351,7 @@ const (
 	maxStreamLimit = 1_000_000_000
 )
 
-// listParams holds the query parameters that are specific to listings, scans, deletes by prefix and
+// listParams holds the options that are specific to listings, scans, queries, deletes by prefix and
 // change feeds.
 type listParams struct {
 	prefix string
@@ -324,8 +363,19 @@ type listParams struct {
 	values, dryRun bool
 	segment        listing.Segment
 	cursor         scanCursor
-	// since is the position from which a change feed starts.
+	// since is the position from which a change feed or a query starts.
 	since string
+
+	// hasValuesFlag is true if the request has set values explicitly.
+	hasValuesFlag bool
+	fields        index.Projection
+	filter        index.Filter
+	allowsPartial bool
+}
+
+func setValues(c *paramScope, _ *params, value string) error {
+	c.list.hasValuesFlag = true
+	return setBool(&c.list.values, value)
 }
 
 // setKey sets a parameter that holds a key or a key prefix. Any bytes are valid, up to the

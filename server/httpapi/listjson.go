@@ -10,14 +10,15 @@ import (
 
 	"starling/client"
 	"starling/coordinator/listing"
+	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/wire"
 	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
-// This file encodes the keys of listings and scans. Building a [client.KeyDocument] for each key
-// and passing it to encoding/json would copy every value four times, which takes a fifth of the CPU
-// time of a range read. TestListedKeysMatchTheirDocuments keeps the two encodings equal.
+// This file encodes the keys of listings, scans and queries. Building a [client.KeyDocument] for
+// each key and passing it to encoding/json would copy every value four times, which takes a fifth
+// of the CPU time of a range read. TestListedKeysMatchTheirDocuments keeps the two encodings equal.
 
 // pageBuffers holds the buffers of pages that have been sent, up to smallPageBytes each.
 var pageBuffers = sync.Pool{New: func() any { return new([]byte) }}
@@ -72,13 +73,17 @@ func (s *Server) appendListedKey(b []byte, q *listRequest, e *object.Entry, sepa
 	}
 
 	o := e.Object
-	if q.isLinearizable() {
+	if q.isLinearizable() && q.op != op.Query { // A query has read the value, and not the register.
 		o = register.VisibleValue(o)
 	}
 
 	v := s.typedView(&q.bucketInfo, o, q.params.typed)
 	if len(v.Live) == 0 {
 		return b
+	}
+
+	if q.want.fields != nil {
+		return append(append(b, wire.MustJSON(newProjectedDocument(e.Ref.Key, v.Live, q.want.fields))...), separator)
 	}
 
 	token := q.sealToken(e.Ref.Key, v.ContextWithDefaultExpiries(), v.basis)

@@ -343,15 +343,15 @@ paths:
         Deleted and expired keys are not listed. For each partition, the listing reads as many
         owners as `consistency` or `r` requires. It therefore sees the same data as a read of
         each key at that consistency, except that it does not use fallback nodes to find keys.
-        If too few owners are reachable, it returns 503. A write that only fallbacks have
-        accepted is listed once an owner has received it.
+        If too few owners are reachable, it returns 503, unless `partial` is true. A write that
+        only fallbacks have accepted is listed once an owner has received it.
 
         If `prefix` includes the bucket's `partition_delimiter`, the listing is a range read. It
         contacts only the owners of one partition, and needs only their quorum. Any other listing
         queries all partitions for each page, so `scanKeys` reads a whole bucket much faster.
 
         The work done for each page is limited, so a page may have fewer keys than `limit`, or
-        none, if many keys were deleted. Until `complete` is true, pass `next` as `after` to get
+        none, if many keys were deleted or fail `where`. Until `complete` is true, pass `next` as `after` to get
         the following page, or as `before` if `reverse` is true. A listing is not a snapshot: a key
         that is written or deleted during the listing may or may not appear.
         Every other key appears exactly once.
@@ -366,7 +366,16 @@ paths:
         - $ref: '#/components/parameters/listBefore'
         - $ref: '#/components/parameters/listReverse'
         - $ref: '#/components/parameters/listLimit'
+        - name: cursor
+          in: query
+          description: |
+            The `cursor` field of the previous page, which only a listing with `partial` has. The
+            prefix, the bounds and `reverse` must be those of the first request.
+          schema: {type: string}
         - $ref: '#/components/parameters/listValues'
+        - $ref: '#/components/parameters/listFields'
+        - $ref: '#/components/parameters/listWhere'
+        - $ref: '#/components/parameters/listPartial'
         - $ref: '#/components/parameters/typed'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/readConsistency'
@@ -486,6 +495,9 @@ paths:
           description: The maximum number of keys in a page.
           schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}
         - $ref: '#/components/parameters/listValues'
+        - $ref: '#/components/parameters/listFields'
+        - $ref: '#/components/parameters/listWhere'
+        - $ref: '#/components/parameters/listPartial'
         - $ref: '#/components/parameters/typed'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/readConsistency'
@@ -497,6 +509,122 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+
+  /v1/buckets/{bucket}/indexes:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    get:
+      operationId: getIndexes
+      tags: [buckets]
+      x-access: [list, read]
+      summary: Show how far each member has built the indexes of a bucket.
+      description: |
+        The caller needs both rights on the whole bucket. A member that does not respond within
+        two seconds is reported as `unreachable`. The property `indexes` adds and drops indexes.
+      responses:
+        '200': {$ref: '#/components/responses/IndexesReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headIndexes
+      tags: [buckets]
+      x-access: [list, read]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
+
+  /v1/buckets/{bucket}/indexes/{index}/query:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+      - $ref: '#/components/parameters/indexParam'
+    post:
+      operationId: queryIndex
+      tags: [keys]
+      x-access: [list, read]
+      summary: Find documents by their fields.
+      description: |
+        A query returns the matching documents in the order of the index's fields that `equal` does
+        not fix, and then of their keys. It changes nothing, and is a POST only because its body
+        can be too long for a URL. The caller needs both rights on the whole bucket.
+
+        For each partition, the query reads the index of as many owners as `consistency` or `r`
+        requires. It then reads each candidate at that consistency, without fallback nodes, and
+        returns it only if it matches. With siblings, one of them must match and satisfy `where`,
+        and all are returned. If too few owners are reachable, the response is 503, unless `partial`
+        is true. While too few owners have built the index, it is 503 `index-not-ready`.
+
+        Until `complete` is true, repeat the request with the new `cursor`, at any node. The work
+        done for each page is limited, so a page may have fewer keys than `limit`, or none. A
+        document that matches and does not change appears exactly once, even while members change.
+        A document that changes between two pages may appear twice, or not at all.
+
+        A query is not linearizable in any bucket, so it cannot prove that a value is unique.
+      parameters:
+        - $ref: '#/components/parameters/typed'
+        - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/readConsistency'
+        - $ref: '#/components/parameters/r'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/traceParam'
+      requestBody:
+        required: false
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Query'}
+            example: {equal: [ada], reverse: true, limit: 10, fields: [/title]}
+      responses:
+        '200': {$ref: '#/components/responses/QueryReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoIndex'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+
+  /v1/buckets/{bucket}/indexes/{index}/count:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+      - $ref: '#/components/parameters/indexParam'
+    post:
+      operationId: countIndex
+      tags: [keys]
+      x-access: [list, read]
+      summary: Count the matches of a query approximately, without reading documents.
+      description: |
+        The result is the number of matching index entries that have not expired. For each
+        partition, it comes from the owner with the most entries, among as many owners as
+        `consistency` or `r` requires. A document counts more than once if the range covers several
+        members of its array, or if its concurrent values have different fields. Above 100,000
+        entries, a node may extrapolate from their share of its disk space.
+      parameters:
+        - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/readConsistency'
+        - $ref: '#/components/parameters/r'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/traceParam'
+      requestBody:
+        required: false
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/CountQuery'}
+            example: {equal: [ada]}
+      responses:
+        '200': {$ref: '#/components/responses/IndexCountReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoIndex'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -1722,7 +1850,7 @@ paths:
         - name: op
           in: query
           description: The kind of request to wait for; any by default.
-          schema: {type: string, enum: [get, head, put, delete, add, batch, list, scan, delete_prefix, changes]}
+          schema: {type: string, enum: [get, head, put, delete, add, patch, batch, list, scan, delete_prefix, changes, query, count]}
           example: put
       responses:
         '204': {description: The node is waiting for a request.}
@@ -2909,6 +3037,35 @@ components:
       in: query
       description: Include the values. A page is then limited to about 4 MiB.
       schema: {type: boolean, default: false}
+    listFields:
+      name: fields
+      in: query
+      description: Return only these fields of each value. It implies `values`.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/ChosenFields'}
+    listWhere:
+      name: where
+      in: query
+      description: Return only the keys whose values satisfy these conditions. It needs the same rights as `values`.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Filter'}
+    listPartial:
+      name: partial
+      in: query
+      description: |
+        If too few owners of a partition respond, return what the others have, and set `partial` in
+        the response. A partition without any reachable owner still fails the request. A stream of
+        lines does not support this parameter.
+      schema: {type: boolean, default: false}
+    indexParam:
+      name: index
+      in: path
+      required: true
+      description: The name of one of the bucket's `indexes`.
+      schema: {type: string}
+      example: by_author
     typed:
       name: typed
       in: query
@@ -3320,6 +3477,56 @@ components:
             cursor: p3kVx0aQm7GABAIAq1Zt9w
             progress: 0.5
             complete: false
+    QueryReply:
+      description: A page of documents, and where to continue.
+      headers:
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Vary: {$ref: '#/components/headers/Vary'}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+        Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/QueryPage'}
+          example:
+            bucket: articles
+            index: by_author
+            keys:
+              - key: notes-on-the-engine
+                content_type: application/json
+                modified: '2030-01-31T12:00:00.000Z'
+                encoding: utf-8
+                value: '{"title":"Notes on the engine"}'
+            cursor: A3hi5BimzwAeVwuZKfAp94OJkpte9_zStNK-6gwewQ
+            complete: false
+    IndexCountReply:
+      description: The number of matching entries.
+      headers:
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Vary: {$ref: '#/components/headers/Vary'}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+        Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/IndexCount'}
+          example: {count: 42, estimated: false}
+    IndexesReply:
+      description: The bucket's indexes, sorted by name.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Indexes'}
+          example:
+            bucket: articles
+            indexes:
+              - name: by_author
+                fields: [/author, /created]
+                ready: false
+                progress: 0.25
+                nodes: [{node: n1, state: building, progress: 0.25, keys_read: 250000, disk_bytes: 4200000}]
     KeysReply:
       description: A page of keys, or a stream of lines.
       headers:
@@ -4312,6 +4519,14 @@ components:
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
+    NoIndex:
+      description: '`index-not-found`: the bucket has no index with this name.'
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
     NoChangeFeed:
       description: '`no-change-feed`: the bucket does not have the property `changes`.'
       headers:
@@ -4332,7 +4547,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     KeysNotAcceptable:
-      description: '`not-acceptable`: `Accept` allows neither JSON nor newline-delimited JSON.'
+      description: '`not-acceptable`: `Accept` allows neither JSON nor newline-delimited JSON, or asks for a stream with `partial` or `cursor`.'
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -4416,7 +4631,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     TooLarge:
-      description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. Nothing was written.'
+      description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. `too-many-index-entries`: the index entries of the value would exceed 1 MiB. Nothing was written.'
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}
@@ -4454,7 +4669,8 @@ components:
         `quorum-not-reached`, `hints-full`, `overloaded`, `not-ready`, `ring-changing`,
         `unreachable`, `outcome-unknown`, `canceled`, `bucket-dropping`,
         `counter-busy`, `contended`, `in-doubt`, `too-many-waiters`, `too-many-streams`,
-        `feed-unavailable`. `maybe_applied` indicates whether a write may still have been applied.
+        `feed-unavailable`, `index-not-ready`. `maybe_applied` indicates whether a write may still
+        have been applied.
 
         `too-many-waiters`: the node has reached its limit of requests with `wait` and change
         feeds together, which is three quarters of `max_connections`.
@@ -4941,6 +5157,168 @@ components:
             is its own partition key. A change starts a new incarnation of the bucket, which must
             be empty and not linked. Responses omit the property if it is null.
           example: /
+        indexes:
+          type: [object, 'null']
+          description: |
+            Up to 8 secondary indexes, by name, whose JSON has at most 1024 bytes together. Each
+            lists one to three fields as JSON Pointers. A PATCH keeps the indexes that it does not
+            name, and drops those that are null. Each member builds a new or changed index in the
+            background; see `getIndexes`. `conflicts` must not be `counter` or `redis`. Responses
+            omit the property if the bucket has no index.
+          propertyNames: {pattern: '^[A-Za-z0-9._-]{1,64}$'}
+          additionalProperties:
+            type: [array, 'null']
+            minItems: 1
+            maxItems: 3
+            items: {$ref: '#/components/schemas/FieldPointer'}
+          example: {by_author: [/author, /created]}
+    FieldPointer:
+      type: string
+      description: A JSON Pointer (RFC 6901) of at most 256 bytes.
+      pattern: '^/'
+      example: /author/name
+    Scalar:
+      type: [string, number, boolean, 'null']
+      description: |
+        A value of a field. Numbers are compared by their exact value, so `20`, `20.0` and `2e1` are
+        equal, and strings by their bytes in UTF-8. Values of different types are never equal.
+    Bound:
+      type: [string, number]
+      description: |
+        One end of a range on the first field that `equal` does not fix. A range contains only
+        values of the type of its bounds. At most one of `gt` and `gte` may be set, and at most one
+        of `lt` and `lte`.
+    Equalities:
+      type: array
+      maxItems: 3
+      description: |
+        The values of the index's leading fields. The first may be an array of up to 200 values, any
+        of which matches. A field that holds an array or a set matches if one of its members does.
+      items:
+        oneOf:
+          - $ref: '#/components/schemas/Scalar'
+          - {type: array, minItems: 1, maxItems: 200, items: {$ref: '#/components/schemas/Scalar'}}
+    ChosenFields:
+      type: array
+      minItems: 1
+      maxItems: 32
+      description: |
+        Each value is replaced by a JSON object with only these fields, in their original nesting.
+        A value that has none of them, or is not a JSON object, becomes `{}`. Such a result has
+        neither `context` nor `dot`, so that it cannot be written back over the whole document.
+      items: {$ref: '#/components/schemas/FieldPointer'}
+      example: [/title, /author/name]
+    Filter:
+      type: array
+      maxItems: 8
+      description: |
+        Conditions that a document must all satisfy, after its replicas have been merged. Each is a
+        field, one of the operators `=`, `!=`, `<`, `<=`, `>` and `>=`, and a value. An array or a
+        set satisfies a condition if one of its members does. `!=` is the negation of `=`, so it
+        holds for a missing field. The other operators need a number or a string, and hold only for
+        fields of that type. With siblings, one of them must satisfy all conditions, and all are
+        returned. A value that is not a JSON object is never selected.
+      items:
+        type: array
+        minItems: 3
+        maxItems: 3
+        items: {$ref: '#/components/schemas/Scalar'}
+      example: [[/status, '=', open], [/price, '<', 10]]
+    AllowsPartial:
+      type: boolean
+      default: false
+      description: |
+        If too few owners of a partition respond, use what the others have, and set `partial` in the
+        response. A partition without any reachable owner that has built the index still fails the
+        request.
+    CountQuery:
+      type: object
+      additionalProperties: false
+      properties:
+        equal: {$ref: '#/components/schemas/Equalities'}
+        gt: {$ref: '#/components/schemas/Bound'}
+        gte: {$ref: '#/components/schemas/Bound'}
+        lt: {$ref: '#/components/schemas/Bound'}
+        lte: {$ref: '#/components/schemas/Bound'}
+        partial: {$ref: '#/components/schemas/AllowsPartial'}
+    Query:
+      type: object
+      description: At most 256 KiB. Without `equal` or a range, it selects every document in the index.
+      additionalProperties: false
+      properties:
+        equal: {$ref: '#/components/schemas/Equalities'}
+        gt: {$ref: '#/components/schemas/Bound'}
+        gte: {$ref: '#/components/schemas/Bound'}
+        lt: {$ref: '#/components/schemas/Bound'}
+        lte: {$ref: '#/components/schemas/Bound'}
+        reverse: {type: boolean, default: false, description: Return the documents in descending order.}
+        limit: {type: integer, minimum: 1, maximum: 1000, default: 100, description: The maximum number of keys in a page. A page is also limited to about 4 MiB of whole documents.}
+        cursor:
+          type: string
+          description: |
+            The `cursor` field of the previous page. `equal`, the range, `reverse` and `where` must
+            not change. A cursor is encrypted and does not expire. It is rejected with `bad-cursor`
+            by any other query or cluster, and once the bucket has been dropped.
+        values: {type: boolean, default: true, description: 'If false, only the keys are returned.'}
+        fields: {$ref: '#/components/schemas/ChosenFields'}
+        where: {$ref: '#/components/schemas/Filter'}
+        partial: {$ref: '#/components/schemas/AllowsPartial'}
+    IsPartial:
+      type: boolean
+      description: |
+        True if this page, or an earlier page that has led to its cursor, was read from too few
+        owners, and may lack acknowledged writes. Omitted otherwise.
+    QueryPage:
+      type: object
+      required: [bucket, index, keys, complete]
+      additionalProperties: false
+      properties:
+        bucket: {type: string}
+        index: {type: string}
+        keys:
+          type: array
+          maxItems: 1000
+          items: {$ref: '#/components/schemas/ListedKey'}
+        cursor: {type: string, description: Pass this as `cursor` to get the next page. It is URL-safe.}
+        complete: {type: boolean, description: True if there are no more documents. `cursor` is then omitted.}
+        partial: {$ref: '#/components/schemas/IsPartial'}
+    IndexCount:
+      type: object
+      required: [count, estimated]
+      additionalProperties: false
+      properties:
+        count: {type: integer, minimum: 0}
+        estimated: {type: boolean, description: True if a node has extrapolated its part of the count.}
+        partial: {type: boolean, description: True if some partition was counted at too few owners. Omitted otherwise.}
+    Indexes:
+      type: object
+      required: [bucket, indexes]
+      additionalProperties: false
+      properties:
+        bucket: {type: string}
+        indexes:
+          type: array
+          items:
+            type: object
+            required: [name, fields, ready, progress, nodes]
+            additionalProperties: false
+            properties:
+              name: {type: string}
+              fields: {type: array, items: {$ref: '#/components/schemas/FieldPointer'}}
+              ready: {type: boolean, description: True if enough members are ready and reachable for a query at `quorum`.}
+              progress: {type: number, minimum: 0, maximum: 1, description: The mean progress of the members that have responded.}
+              nodes:
+                type: array
+                items:
+                  type: object
+                  required: [node, state, progress, keys_read, disk_bytes]
+                  additionalProperties: false
+                  properties:
+                    node: {type: string}
+                    state: {type: string, enum: [building, ready, unreachable]}
+                    progress: {type: number, minimum: 0, maximum: 1, description: The share of the partitions that the member's build has covered.}
+                    keys_read: {type: integer, minimum: 0, description: The number of keys that the build has read.}
+                    disk_bytes: {type: integer, minimum: 0, description: An estimate of the compressed size of the entries. It omits the most recent writes.}
     Context:
       type: string
       description: Opaque; letters, digits and `-`, `_`, `~`.
@@ -4974,6 +5352,8 @@ components:
         next: {type: string, description: 'Pass this as `after` to get the next page, or as `before` if `reverse` is true.'}
         next_base64: {type: string, description: Replaces `next` if the key is not valid UTF-8.}
         complete: {type: boolean, description: True if there are no more keys. `next` is then omitted.}
+        cursor: {type: string, description: 'Present beside `next` if the request has `partial` or `cursor`. Pass it as `cursor` instead of changing a bound, and the next page keeps the mark `partial`.'}
+        partial: {$ref: '#/components/schemas/IsPartial'}
     ScanPage:
       type: object
       required: [bucket, keys, progress, complete]
@@ -4987,6 +5367,7 @@ components:
         cursor: {type: string, description: Pass this as `cursor` to get the next page. It is URL-safe.}
         progress: {type: number, minimum: 0, maximum: 1, description: The share of the segment's partitions that have been covered.}
         complete: {type: boolean, description: True if there are no more keys. `cursor` is then omitted.}
+        partial: {$ref: '#/components/schemas/IsPartial'}
     DeletedKeys:
       type: object
       required: [bucket, count, progress, complete]
@@ -5083,7 +5464,8 @@ components:
           items: {$ref: '#/components/schemas/Sibling'}
     Sibling:
       type: object
-      required: [dot, content_type, modified, encoding, value]
+      description: One value. It has no `dot` if it holds only chosen fields.
+      required: [content_type, modified, encoding, value]
       additionalProperties: false
       properties:
         dot: {$ref: '#/components/schemas/Dot'}
@@ -6033,6 +6415,9 @@ components:
             - /problems/too-many-streams
             - /problems/feed-unavailable
             - /problems/no-change-feed
+            - /problems/index-not-found
+            - /problems/index-not-ready
+            - /problems/too-many-index-entries
             - /problems/bad-cursor
             - /problems/cursor-expired
             - /problems/in-doubt

@@ -12,6 +12,7 @@ import (
 
 	"starling/coordinator"
 	"starling/coordinator/admit"
+	"starling/coordinator/listing"
 	"starling/coordinator/watch"
 	"starling/internal/throttle"
 	"starling/server/auth"
@@ -33,6 +34,12 @@ type Batches interface {
 	StreamBatch(ctx context.Context, ops []coordinator.BatchOp, report func(int, coordinator.BatchResult))
 }
 
+// Queries reads secondary indexes. It is implemented by [listing.Lister].
+type Queries interface {
+	Query(ctx context.Context, req listing.QueryRequest) (listing.Page, error)
+	Count(ctx context.Context, req listing.QueryRequest) (listing.Count, error)
+}
+
 // Options configures a [Server]. The fields from KV to Feeds are required.
 type Options struct {
 	gate.Node
@@ -40,6 +47,7 @@ type Options struct {
 
 	KV      KV
 	Batches Batches
+	Queries Queries
 	Watcher *watch.Watcher
 	Feeds   Feeds
 
@@ -88,10 +96,12 @@ func (o *Options) checkRequired() error {
 		{"KV", o.KV != nil},
 		{"Cluster", o.Cluster != nil},
 		{"Batches", o.Batches != nil},
+		{"Queries", o.Queries != nil},
 		{"Watcher", o.Watcher != nil},
 		{"Feeds", o.Feeds != nil},
 		{"Lists", o.Lists != nil},
 		{"Admin.Census", o.Admin.Census != nil},
+		{"Admin.Indexes", o.Admin.Indexes != nil},
 		{"Admin.Buckets", o.Admin.Buckets != nil},
 		{"Admin.Diagnostics", o.Admin.Diagnostics != nil},
 		{"Admin.Hints", o.Admin.Hints != nil},

@@ -91,7 +91,9 @@ var (
 	feedOp   = op.SetOf(op.Changes)
 	spanOps  = listOp | prefixOp
 	rangeOps = listOps | prefixOp | feedOp
-	typedOps = op.SetOf(op.Batch, op.Changes) | listOps
+	typedOps = op.SetOf(op.Batch, op.Changes, op.Query) | listOps
+	// strictOps read all partitions, and only from their owners.
+	strictOps = listOps | op.SetOf(op.Query, op.CountEntries)
 )
 
 var paramSpecs = []paramSpec{
@@ -101,27 +103,30 @@ var paramSpecs = []paramSpec{
 	{"reverse", listOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.span.Reverse, v) }},
 	{"segment", scanOp, setSegment},
 	{"segments", scanOp, setSegments},
-	{"cursor", scanOp | prefixOp, setCursor},
+	{"cursor", listOps | prefixOp, setCursor},
 	{"limit", listOps, setLimit},
-	{"values", listOps, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.values, v) }},
+	{"values", listOps, setValues},
+	{"fields", listOps, func(c *paramScope, _ *params, v string) error { return c.list.setFields([]byte(v)) }},
+	{"where", listOps, func(c *paramScope, _ *params, v string) error { return c.list.setWhere([]byte(v)) }},
+	{"partial", listOps, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.allowsPartial, v) }},
 	{"confirm", prefixOp, func(*paramScope, *params, string) error { return nil }}, // See wire.CheckConfirm.
 	{"dry_run", prefixOp, func(c *paramScope, _ *params, v string) error { return setBool(&c.list.dryRun, v) }},
 	{"since", feedOp, func(c *paramScope, _ *params, v string) error { c.list.since = v; return nil }},
 	{"typed", typedOps, func(_ *paramScope, p *params, v string) error { return setBool(&p.typed, v) }},
 
-	{"consistency", readOps | writeOps | listOps, setConsistency},
-	{"r", readOps | listOps, setReplicas(func(p *params) *int { return &p.consistency.R })},
+	{"consistency", readOps | writeOps | strictOps, setConsistency},
+	{"r", readOps | strictOps, setReplicas(func(p *params) *int { return &p.consistency.R })},
 	{"pr", readOps, setReplicas(func(p *params) *int { return &p.consistency.PR })},
 	{"w", writeOps, setReplicas(func(p *params) *int { return &p.consistency.W })},
 	{"pw", writeOps, setReplicas(func(p *params) *int { return &p.consistency.PW })},
 	{"sloppy", readOps | writeOps, setSloppy},
-	{"timeout", readOps | writeOps | listOps, setTimeout},
+	{"timeout", readOps | writeOps | strictOps, setTimeout},
 	{"ttl", ttlOps, setTTL},
 	{"initial_ttl", editOps, setInitialTTL},
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},
 	{"write_back", op.SetOf(op.Batch), setWriteBack},
-	{"conflicts", readOps | writeOps | listOps | feedOp, setConflicts},
+	{"conflicts", readOps | writeOps | strictOps | feedOp, setConflicts},
 }
 
 // parseParams parses the query of q into q.params and list. list is nil unless the request is for a

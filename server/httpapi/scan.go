@@ -9,6 +9,7 @@ import (
 	"net/http"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/client"
 	"starling/coordinator/listing"
@@ -42,7 +43,7 @@ func (s *Server) scanKeys(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) respondScan(q *listRequest) *problem.Problem {
-	req := listing.Request{Limit: q.want.limit, Values: q.want.values}
+	req := listing.Request{Limit: q.want.limit, Values: q.want.readsValues()}
 	page, next, release, p := s.fetchScanPage(q, req, q.want.cursor.at)
 	if p != nil {
 		return p
@@ -72,19 +73,26 @@ func (s *Server) fetchScanPage(
 		return page, at, nil, p
 	}
 
-	// The scope is checked only now, because the owners may just have told this node that the
-	// bucket has a new stored name.
-	if q.want.cursor.scope == 0 {
-		q.want.cursor.scope = q.scanScope()
-	}
-	if q.want.cursor.scope != q.scanScope() {
+	if p := q.checkCursor(&page); p != nil {
 		release()
-		return page, at, nil, problem.BadParameter("cursor",
+		return page, at, nil, p
+	}
+	return page, next, release, nil
+}
+
+// checkCursor checks the scope of the request's cursor after a page has been fetched, and marks the
+// cursor if the page is partial. The check comes that late because the owners may just have told
+// this node that the bucket has a new stored name.
+func (q *listRequest) checkCursor(page *listing.Page) *problem.Problem {
+	c := &q.want.cursor
+	if c.scope != 0 && c.scope != q.scanScope() {
+		return problem.BadParameter("cursor",
 			"The cursor belongs to another cluster or to a request with other parameters, or the bucket has been "+
 				"dropped since it was issued. Repeat the original request, or start again without a cursor.")
 	}
 
-	return page, next, release, nil
+	c.scope, c.isPartial = q.scanScope(), c.isPartial || page.IsPartial
+	return nil
 }
 
 func (s *Server) newScan(q *listRequest, prefixes []string) listing.Scan {
@@ -97,22 +105,21 @@ func (s *Server) newScan(q *listRequest, prefixes []string) listing.Scan {
 }
 
 func (s *Server) describeProgress(q *listRequest, at listing.Position, isComplete bool) client.ScanProgress {
-	if isComplete {
-		return client.ScanProgress{Progress: 1, Complete: true}
+	cursor := q.want.cursor
+	if cursor.at = at; isComplete {
+		return client.ScanProgress{Progress: 1, Complete: true, Partial: cursor.isPartial}
 	}
-
-	return client.ScanProgress{
-		Cursor:   scanCursor{q.want.cursor.scope, at}.encode(),
-		Progress: s.newScan(q, nil).Progress(at),
-	}
+	return client.ScanProgress{Cursor: cursor.encode(), Progress: s.newScan(q, nil).Progress(at), Partial: cursor.isPartial}
 }
 
-// A scanCursor is the position of a scan, as clients store it. It needs no signature, because any
-// position is safe to use, and every page is authorized.
+// A scanCursor is the position of a scan or a listing, as clients store it. It needs no signature,
+// because any position is safe to use, and every page is authorized.
 type scanCursor struct {
 	// scope is the result of [listRequest.scanScope], or 0 at the start of a scan.
 	scope uint64
 	at    listing.Position
+	// isPartial is true if an earlier page was partial.
+	isPartial bool
 }
 
 // scanScope returns a hash of everything that gives a position its meaning. It is never 0. A delete
@@ -120,15 +127,16 @@ type scanCursor struct {
 // has a scan at another cluster, where the same partition number may stand for other keys.
 func (q *listRequest) scanScope() uint64 {
 	w := &q.want
-	text := fmt.Sprintf("%x %s %d %d %t %t %q %q %q",
+	text := fmt.Sprintf("%x %s %d %d %s %t %q %q %q %t",
 		q.cluster.Settings.Cluster, q.stored, w.segment.Index, max(w.segment.Count, 1),
-		q.op.IsWrite(), w.dryRun, w.prefix, w.span.After, w.span.Before)
+		q.op, w.dryRun, w.prefix, w.span.After, w.span.Before, w.span.Reverse)
 	return max(xxhash.Sum64String(text), 1)
 }
 
-// encode returns the scope, the position and a checksum in URL-safe base64.
+// encode returns the fields of c and a checksum in URL-safe base64.
 func (c scanCursor) encode() string {
 	b := c.at.Append(binary.BigEndian.AppendUint64(nil, c.scope))
+	b = binary.AppendUvarint(b, protowire.EncodeBool(c.isPartial))
 	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b))))
 }
 
@@ -136,7 +144,7 @@ func setCursor(c *paramScope, _ *params, value string) error {
 	b, _ := base64.RawURLEncoding.DecodeString(value) // The comparison below detects every error.
 	r := varint.NewReader(b)
 
-	c.list.cursor = scanCursor{scope: r.Fixed64(), at: listing.ReadPosition(&r)}
+	c.list.cursor = scanCursor{scope: r.Fixed64(), at: listing.ReadPosition(&r), isPartial: r.Uvarint() == 1}
 	if value != "" && c.list.cursor.encode() != value {
 		return errors.New("must be the cursor of an earlier response, unchanged")
 	}

@@ -45,7 +45,7 @@ const (
 	maxRequestBytes      = gc.MaxProposalBytes + 2<<20
 	maxSmallRequestBytes = maxCursorBytes + 1<<10
 	maxCursorBytes       = 64 << 10
-	maxPropertiesBytes   = 1 << 10
+	maxPropertiesBytes   = 4 << 10
 	maxKeptActors        = 1 << 17
 )
 

@@ -32,6 +32,7 @@ func describeProperties(p bucket.Properties) url.Values {
 	add(p.Changes > 0, "changes", client.FormatDuration(p.Changes))
 	add(p.MultiBatch, "multi", "batch")
 	add(p.PartitionDelimiter != "", "partition_delimiter", strconv.Quote(p.PartitionDelimiter))
+	add(p.Indexes != "", "indexes", p.Indexes)
 	return values
 }
 

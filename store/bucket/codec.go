@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/store/datatype"
+	"starling/store/index"
 	"starling/store/protofield"
 )
 
@@ -51,6 +52,7 @@ const (
 	recordRefusesWrites = 22 // varint, 1
 	recordVersions      = 23 // packed varints: the change and the writer of each versioned property
 	recordFeedForced    = 24 // varint, 1
+	recordIndexes       = 25 // string
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -94,6 +96,7 @@ func (r Record) append(dst []byte) []byte {
 		dst = protofield.AppendBytes(dst, recordVersions, r.versions.append(make([]byte, 0, 128)))
 	}
 	dst = protofield.AppendNumber(dst, recordFeedForced, protowire.EncodeBool(r.isFeedForced))
+	dst = protofield.AppendText(dst, recordIndexes, string(p.Indexes))
 	return append(dst, r.extra...)
 }
 
@@ -202,6 +205,8 @@ func (r *Record) decode(b []byte) (err error) {
 			return r.versions.decode(f.Bytes)
 		case recordFeedForced:
 			r.isFeedForced = f.Value != 0
+		case recordIndexes:
+			p.Indexes = index.Set(f.Bytes)
 		case recordLink:
 			return r.Link.decode(f.Bytes)
 		default:

@@ -9,6 +9,7 @@ import (
 
 	"starling/ring"
 	"starling/store/datatype"
+	"starling/store/index"
 )
 
 // ErrInvalid means that a bucket's name, properties or record are invalid. It is wrapped with the
@@ -65,6 +66,18 @@ type Properties struct {
 	// [ring.PartitionKey]. It has at most [ring.MaxDelimiterBytes] bytes, and is fixed for an
 	// incarnation.
 	PartitionDelimiter string
+	// Indexes holds the definitions of the secondary indexes. Their names follow the rules for the
+	// names of buckets.
+	Indexes index.Set
+}
+
+// ActiveIndexes returns the bucket's indexes by name. A concurrent declaration can give a bucket
+// with indexes a mode that supports none. The definitions then have no effect.
+func (p Properties) ActiveIndexes() map[string]index.Fields {
+	if p.Indexes == "" || !p.Mode.SupportsIndexes() {
+		return nil
+	}
+	return p.Indexes.Indexes()
 }
 
 // NeedsNewIncarnation reports whether a change from p to next must start a new, empty incarnation,
@@ -115,6 +128,24 @@ func (p Properties) Validate() error {
 			ErrInvalid, p.MaxValueBytes, MaxValueBytes)
 	}
 
+	return validateIndexes(p.Indexes)
+}
+
+func validateIndexes(s index.Set) error {
+	if s == "" {
+		return nil
+	}
+
+	for name := range s.Indexes() {
+		if !ValidName(name) {
+			return fmt.Errorf("%w: index name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
+				ErrInvalid, name, MaxNameBytes)
+		}
+	}
+
+	if err := s.Validate(); err != nil {
+		return fmt.Errorf("%w: indexes: %w", ErrInvalid, err)
+	}
 	return nil
 }
 

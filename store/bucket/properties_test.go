@@ -18,7 +18,7 @@ func TestPropertiesValidate(t *testing.T) {
 		{
 			Properties{
 				datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL,
-				MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true, "12345678",
+				MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true, "12345678", `{"a":["/a"]}`,
 			},
 			"",
 		},

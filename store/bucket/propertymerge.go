@@ -7,6 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"starling/store/datatype"
+	"starling/store/index"
 )
 
 // A propertyVersion identifies the change that last set a property. It is zero if the property has
@@ -51,6 +52,7 @@ var versionedProperties = [...]property{
 		compare: func(a, b *Properties) int { return compareBools(a.MultiBatch, b.MultiBatch) },
 		assign:  func(to, from *Properties) { to.MultiBatch = from.MultiBatch },
 	},
+	newProperty(func(p *Properties) *index.Set { return &p.Indexes }),
 }
 
 // compareBools orders false before true.

@@ -98,6 +98,14 @@ func parseDecimal(text string) (decimal, bool) {
 	return d, true
 }
 
+// SplitNumber returns the exact value of a valid JSON number as ±0.digits × 10^point. digits has no
+// leading or trailing zeros, and is empty for zero. ok is false if the magnitude of the exponent
+// exceeds a billion.
+func SplitNumber(text string) (digits string, point int32, isNegative, ok bool) {
+	d, ok := parseDecimal(text)
+	return d.digits, int32(d.point), d.neg, ok
+}
+
 // append appends the canonical JSON text of d. It uses plain notation if that needs few zeros, and
 // scientific notation otherwise.
 func (d decimal) append(dst []byte) []byte {

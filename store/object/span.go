@@ -43,3 +43,15 @@ func (s Span) Past(key string) Span {
 func (s Span) ExcludesPrefix(prefix string) bool {
 	return s.After > prefix && !strings.HasPrefix(s.After, prefix) || s.Before != "" && s.Before <= prefix
 }
+
+// PrefixEnd returns the smallest string that is greater than all strings that start with prefix.
+// prefix must contain a byte other than 0xff.
+func PrefixEnd[T string | []byte](prefix T) T {
+	end := append([]byte(nil), prefix...)
+	for end[len(end)-1] == 0xff { // bytes.TrimRight would treat every invalid UTF-8 byte as 0xff
+		end = end[:len(end)-1]
+	}
+
+	end[len(end)-1]++
+	return T(end)
+}

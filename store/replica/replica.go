@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
+	"starling/store/index"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -92,14 +94,20 @@ func (r *Replica) Properties(stored string) bucket.Properties {
 	return bucket.Properties{}
 }
 
-// SetBuckets installs a new bucket registry, and starts and stops the journals of its change feeds.
-// See guarantee 2 in the package comment.
+// SetBuckets installs a new bucket registry, and starts and stops the journals of its change feeds
+// and its indexes. See guarantee 2 in the package comment.
 func (r *Replica) SetBuckets(g bucket.Registry) {
 	r.gate.Lock()
 	defer r.gate.Unlock()
 
 	journals := map[string]store.JournalConfig{}
+	var indexes []index.Config
 	for _, b := range g {
+		byName := b.Properties.ActiveIndexes()
+		for _, name := range slices.Sorted(maps.Keys(byName)) {
+			indexes = append(indexes, index.NewConfig(b.StoredName(), b.Properties.Mode, byName[name]))
+		}
+
 		if b.Feed != 0 {
 			journals[b.StoredName()] = store.JournalConfig{
 				ID:        b.Feed,
@@ -110,6 +118,7 @@ func (r *Replica) SetBuckets(g bucket.Registry) {
 	}
 
 	r.Journals().Configure(journals, g.IsDropped)
+	r.Indexes().Configure(indexes)
 	r.buckets.Store(&g)
 	r.changes.Add(1)
 }
@@ -401,15 +410,34 @@ func (r *Replica) RetryIfDropped(read func() error) error {
 	}
 }
 
-// DropPartition deletes the local replica of a partition. It returns [ErrStaleRing] and deletes
-// nothing if placementHash is not current or if the placement still assigns the partition to this
-// node.
+// DropPartition deletes the local replica of a partition. It returns [ErrStaleRing] if
+// placementHash is not current or if the placement still assigns the partition to this node. If the
+// placement changes during the call, some keys of buckets with indexes may have been deleted.
 //
-// No writes to the partition can run concurrently, because the view cannot change during the drop
+// No writes to the partition can run concurrently, because the view cannot change during a deletion
 // and that view rejects all local writes to the partition. Reads that started under an earlier view
 // never return partially deleted data; see [Replica.RetryIfDropped]. Hints belong to other nodes,
 // so they are kept and can still be written.
 func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
+	// Deleting keys one by one takes long, so the gate is released between their batches.
+	for after, isFirst := (object.Ref{}), true; isFirst || after != (object.Ref{}); isFirst = false {
+		err := r.withDroppable(partition, placementHash, func() (err error) {
+			after, err = r.Store.DropIndexedRows(partition, after)
+			return err
+		})
+
+		if errors.Is(err, store.ErrCorrupt) { // A damaged partition can still be dropped as a whole.
+			break
+		} else if err != nil {
+			return err
+		}
+	}
+
+	return r.withDroppable(partition, placementHash, func() error { return r.Store.DropPartition(partition) })
+}
+
+// withDroppable calls drop under the gate, provided that the partition may be dropped.
+func (r *Replica) withDroppable(partition uint32, placementHash uint64, drop func() error) error {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 
@@ -422,7 +450,7 @@ func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 	}
 
 	r.drops.Add(1) // must happen before the first row is deleted
-	return r.Store.DropPartition(partition)
+	return drop()
 }
 
 // Get returns the local object for a key without checking the placement. Keys in dropped buckets

@@ -58,7 +58,7 @@ var owners = map[string]string{
 	"github.com/anishathalye/porcupine": "tools/check/linear",
 	"github.com/yuin/gopher-lua":        "server/resp/script",
 
-	"github.com/go-json-experiment/json": "store/strictjson, server/httpapi, tools/importer/source",
+	"github.com/go-json-experiment/json": "store/strictjson, store/index, server/httpapi, tools/importer/source",
 	"github.com/minio/minio-go":          "server/backup/archive, tools/check",
 	"go.opentelemetry.io":                "internal/trace",
 }

@@ -35,6 +35,7 @@ import (
 // Options configures an [API]. The fields from Census to Backups are required.
 type Options struct {
 	Census        Census
+	Indexes       Indexes
 	Buckets       Buckets
 	Diagnostics   Diagnostics
 	Hints         Hints
@@ -107,6 +108,7 @@ func New(o Options, g *gate.Gate, router *chi.Mux, document []byte) *API {
 func (api *API) routes() {
 	api.get("/v1/buckets", api.handler(forUsers, api.getBuckets, "count", "after"))
 	api.get(bucketRoute, api.handler(forUsers, api.getBucket, "count"))
+	api.get(bucketRoute+"/indexes", api.handler(forUsers, api.getIndexes))
 	api.router.Put(bucketRoute, api.handler(forAdmins, api.declareBucket, "confirm"))
 	api.router.Patch(bucketRoute, api.handler(forAdmins, api.declareBucket, "confirm"))
 	api.router.Delete(bucketRoute, api.handler(forAdmins, api.dropBucket, "confirm"))

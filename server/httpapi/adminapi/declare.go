@@ -308,6 +308,7 @@ func bucketDocument(r bucket.Record) client.Bucket {
 			Changes:       p.Changes,
 
 			PartitionDelimiter: p.PartitionDelimiter,
+			Indexes:            indexPointers(p.Indexes),
 		},
 	}
 

@@ -57,6 +57,7 @@ func propertySpecs(p *bucket.Properties, replicas uint32) []propertySpec {
 		property("changes", &p.Changes, parseBucketChanges),
 		property("multi", &p.MultiBatch, parseBucketMulti),
 		property("partition_delimiter", &p.PartitionDelimiter, parsePartitionDelimiter),
+		indexesProperty(&p.Indexes),
 	}
 }
 
@@ -97,6 +98,10 @@ func checkCombination(p bucket.Properties) *problem.Problem {
 	if p.MultiBatch && p.Mode != datatype.Linearizable && p.Mode != datatype.Redis {
 		return problem.BadBody(
 			"The property multi applies only to Redis clients. Omit it, or set conflicts to linearizable or redis.")
+	}
+	if p.Indexes != "" && !p.Mode.SupportsIndexes() {
+		return problem.BadBody(fmt.Sprintf("A bucket with conflicts=%s cannot have indexes, because its values are not "+
+			"JSON objects. Set indexes to null, or use conflicts=map, lww, siblings or linearizable.", p.Mode))
 	}
 
 	return nil

@@ -87,6 +87,9 @@ func (c *Change) Reads() bool { return c.Value.Op.IsZero() }
 
 func (c *Change) isRetry() bool { return c.Value.Attempt == object.AttemptRetry }
 
+// IsPut reports whether c needs no evaluation, because Value is the value to store.
+func (c *Change) IsPut() bool { return c.Edit == nil && c.Program == nil }
+
 // IsPatch reports whether c is evaluated by the call's [Patcher].
 func (c *Change) IsPatch() bool { return string(c.Program) == PatchProgram }
 
@@ -147,6 +150,9 @@ type Call struct {
 	// Patch must be set if the change is a patch, and Interpret if it has another program.
 	Patch     Patcher
 	Interpret Interpreter
+	// CheckValue, unless nil, can refuse to replace one value with another. Either may be a
+	// tombstone.
+	CheckValue func(old, next object.Sibling) error
 
 	sent []Outcome // of the proposals that apply the change and may have reached a replica
 }

@@ -110,6 +110,10 @@ func (p *Proposal) nextVersion() Ballot { return p.first + Ballot(p.numWrites) }
 // evaluate returns what the change would do, and sets its results in r. It does not modify p.
 func (p *Proposal) evaluate(c *Call, r *Result) (object.Sibling, effect) {
 	value, err := c.evaluate(&p.state, p.nextVersion(), p.nowMS, &r.Outcome)
+	if err == nil && c.CheckValue != nil {
+		err = c.CheckValue(p.state.value, value)
+	}
+
 	switch {
 	case err == errRejected:
 		r.Rejected = true

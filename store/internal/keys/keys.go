@@ -31,6 +31,8 @@ import (
 //	'j' bucket 00 boot offset            a journal entry; see journal.go
 //	'k' bucket 00 time key               empty; a value of the key expires then, see timers.go
 //	'm' partition leaf                   sum of object hashes, number of keys
+//	'n' 00000000 id                      the header of a secondary index, see indexes.go
+//	'n' id terms key                     an entry of that index: its partition and expiry
 //	'o' partition bucket 00 key 0001 tag an idempotency record of the key, which is escaped
 //	'p' slot                             the key of a 'd' row that may lack its 'g' row
 //	'r' period hash                      the record of a replaced put, see replaced.go
@@ -40,8 +42,8 @@ import (
 //
 // All integers are big-endian. A partition takes 4 bytes and a leaf takes 2, so the rows of one
 // kind and partition are contiguous and sorted by bucket, then key. Bucket names never contain a
-// zero byte. A target is a 16-byte store ID, a tag takes 8 bytes, and a slot takes 1 (see
-// promises.go).
+// zero byte. A target is a 16-byte store ID, the ID of an index takes 4 bytes, a tag takes 8, and a
+// slot takes 1 (see promises.go).
 //
 // The value of a 'c', 'm' or 't' row is a pair of 8-byte integers, which the merge operator adds
 // modulo 2^64. Times in 'g' and 'e' rows are 8-byte Unix milliseconds. In an 'e' row, the time is
@@ -56,6 +58,7 @@ const (
 	KindJournal   byte = 'j'
 	KindTimer     byte = 'k'
 	KindLeaf      byte = 'm'
+	KindEntry     byte = 'n'
 	KindRecord    byte = 'o'
 	KindPromise   byte = 'p'
 	KindReplaced  byte = 'r'
@@ -223,16 +226,22 @@ func LeafRange(partition uint32, leaf uint16, after object.Ref) (start, end []by
 	return start, end
 }
 
-// PrefixEnd returns the smallest key that is greater than all keys that start with prefix. prefix
-// must contain a byte other than 0xff.
-func PrefixEnd(prefix []byte) []byte {
-	end := bytes.Clone(prefix)
-	for end[len(end)-1] == 0xff { // bytes.TrimRight would treat every invalid UTF-8 byte as 0xff
-		end = end[:len(end)-1]
-	}
-	end[len(end)-1]++
-	return end
+// HeadersID is the number under which the headers of all secondary indexes are stored. It is not
+// the ID of any index.
+const HeadersID = 0
+
+// IndexHeader returns the key of the header of a secondary index.
+func IndexHeader(id uint32) []byte {
+	return binary.BigEndian.AppendUint32(AppendPrefix(nil, KindEntry, HeadersID), id)
 }
+
+// AppendEntry appends the key of an entry of a secondary index.
+func AppendEntry(dst []byte, id uint32, terms, key string) []byte {
+	return append(append(AppendPrefix(dst, KindEntry, id), terms...), key...)
+}
+
+// EntryRange returns the key range of all entries of a secondary index.
+func EntryRange(id uint32) (start, end []byte) { return PartitionRange(KindEntry, id) }
 
 // BucketRange returns the key range of a bucket's rows of one kind in a partition.
 func BucketRange(kind byte, partition uint32, bucket string) (start, end []byte) {

@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 13
-	MaxVersion = 13
+	MinVersion = 14
+	MaxVersion = 14
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake

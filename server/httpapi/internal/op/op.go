@@ -20,15 +20,17 @@ const (
 	Scan
 	DeletePrefix
 	Changes
-	Range // a page of a listing within one partition key; only metrics tell it from a List
-	Admin // any request that does not access keys
+	Query
+	CountEntries // a count of the entries that a query selects
+	Range        // a page of a listing within one partition key; only metrics tell it from a List
+	Admin        // any request that does not access keys
 	Count
 )
 
 // Names holds the name of each kind.
 var Names = [Count]string{
 	"get", "head", "put", "delete", "add", "patch", "batch", "list", "scan", "delete_prefix", "changes",
-	"range", "admin",
+	"query", "count", "range", "admin",
 }
 
 // String returns the op's metric label.
@@ -40,7 +42,12 @@ func (k Kind) IsWrite() bool {
 }
 
 // IsPaged reports whether the op reads any number of keys, a page at a time.
-func (k Kind) IsPaged() bool { return k == List || k == Scan || k == DeletePrefix || k == Changes }
+func (k Kind) IsPaged() bool {
+	return k == List || k == Scan || k == DeletePrefix || k == Changes || k.UsesIndex()
+}
+
+// UsesIndex reports whether the op reads a secondary index.
+func (k Kind) UsesIndex() bool { return k == Query || k == CountEntries }
 
 // Description returns the operation's name for use in messages, such as "a GET".
 func (k Kind) Description() string {
@@ -55,6 +62,8 @@ func (k Kind) Description() string {
 		return "a delete by prefix"
 	case Changes:
 		return "a change feed"
+	case Query, CountEntries:
+		return "a " + k.String()
 	}
 
 	return "a " + strings.ToUpper(k.String())

@@ -22,6 +22,7 @@ import (
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
+	"starling/store/index"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -95,6 +96,14 @@ var errorTable = []errorMapping{
 			"Remove some fields, or split the map over several keys.",
 		showCause,
 	},
+	{
+		index.ErrTooManyEntries,
+		KindEntries,
+		"An indexed array of the value has too many members, so nothing was written. " +
+			"Remove some, or split the array over several keys.",
+		showCause,
+	},
+	{store.ErrIndexNotReady, KindIndexNotReady, "Too few owners have built the index. Try again later.", showCause},
 	{
 		datatype.ErrMapChanged,
 		KindMapChanged,
@@ -373,6 +382,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		k = KindHintsFull
 	case errors.Is(q, coordinator.ErrContended):
 		k = KindContended
+	case errors.Is(q, store.ErrIndexNotReady):
+		k = KindIndexNotReady
 	}
 
 	maybeApplied := write && q.MaybeApplied
@@ -402,6 +413,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 	switch {
 	case allFailedWith(q.Causes, store.ErrCorrupt):
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
+	case k == KindIndexNotReady:
+		b.WriteString(` Try again when the build has finished; "starling bucket show" reports its progress.`)
 	case q.Op == "write-back":
 		b.WriteString(" Try again when more replicas are available.")
 	case !write:

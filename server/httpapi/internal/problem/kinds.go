@@ -16,6 +16,7 @@ var (
 	KindBatchFull     = &Kind{413, "batch-answer-too-large", "The batch response is too large", false}
 	KindMapFull       = &Kind{413, "map-too-large", "The map would be too large", false}
 	KindValueSize     = &Kind{413, "value-too-large", "The value is too large", false}
+	KindEntries       = &Kind{413, "too-many-index-entries", "The value has too many index entries", false}
 	KindPatchType     = &Kind{415, "unsupported-patch-type", "The patch format is not supported", false}
 )
 
@@ -31,6 +32,7 @@ var (
 	KindNoNode          = &Kind{404, "no-such-node", "Node not found", false}
 	KindNoBackup        = &Kind{404, "backup-not-found", "Backup or job not found", false}
 	KindNoLink          = &Kind{404, "link-not-found", "The bucket has no link", false}
+	KindNoIndex         = &Kind{404, "index-not-found", "The bucket has no such index", false}
 	KindWrongCluster    = &Kind{421, "wrong-cluster", "The node belongs to another cluster", false}
 	KindAuthRateLimited = &Kind{429, "too-many-tries", "Too many failed authentication attempts", true}
 )
@@ -89,6 +91,7 @@ var (
 	KindQuorum          = &Kind{503, "quorum-not-reached", "Too few replicas responded", true}
 	KindCanceled        = &Kind{503, "canceled", "The request was cancelled", true}
 	KindFeedUnavailable = &Kind{503, "feed-unavailable", "The node cannot serve the change feed", true}
+	KindIndexNotReady   = &Kind{503, "index-not-ready", "The index is still being built", true}
 	KindStreams         = &Kind{503, "too-many-streams", "Too many change feeds are open", true}
 	KindInDoubt         = &Kind{503, "in-doubt", "The latest write may have been lost", true}
 	KindContended       = &Kind{503, "contended", "Too many concurrent requests for the key", true}

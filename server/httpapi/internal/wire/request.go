@@ -66,6 +66,24 @@ func ParseBucketPath(u *url.URL, prefix, suffix string) (string, *problem.Proble
 	return parseBucket(strings.TrimSuffix(strings.TrimPrefix(RawPath(u), prefix), suffix))
 }
 
+// ParseIndexPath extracts the bucket and the index from a path that has matched the route
+// /v1/buckets/{bucket}/indexes/{index}/ACTION.
+func ParseIndexPath(u *url.URL) (bucketName, index string, p *problem.Problem) {
+	rawBucket, rest, _ := strings.Cut(strings.TrimPrefix(RawPath(u), "/v1/buckets/"), "/indexes/")
+	if bucketName, p = parseBucket(rawBucket); p != nil {
+		return "", "", p
+	}
+
+	rawIndex, _, _ := strings.Cut(rest, "/")
+	index, err := url.PathUnescape(rawIndex)
+	if err != nil || !bucket.ValidName(index) {
+		return "", "", problem.KindNoIndex.Newf(
+			"Invalid index name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
+			problem.Truncate(rawIndex), bucket.MaxNameBytes)
+	}
+	return bucketName, index, nil
+}
+
 func parseBucket(raw string) (string, *problem.Problem) {
 	bucket, err := url.PathUnescape(raw)
 	if err != nil || !ValidBucket(bucket) {

@@ -1,0 +1,327 @@
+package listing
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"starling/coordinator"
+	"starling/internal/invariant"
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
+	"starling/store/index"
+	"starling/store/object"
+	"starling/store/replica"
+)
+
+// A query has two steps. A round collects the positions of matching entries from R owners of every
+// partition, as a listing collects rows. The query then reads the keys at those positions, as a
+// batch of strict gets would, and computes the position of each from its merged value.
+//
+// Invariants:
+//
+//  1. An entry is only a candidate. A stale owner has entries for old values, and the index of a
+//     current owner has no tombstone that could contradict them.
+//  2. A page covers the positions up to the last one that it has examined, which all replies of its
+//     round must cover. The cursor is that position, whether or not it has led to a result.
+//  3. A document belongs to the page that covers its first matching position, whichever entry has
+//     led to it. The pages cover disjoint positions, so an unchanged document is returned once.
+//
+// See docs/design/indexes.md.
+
+// maxReads is the number of documents that a query reads at a time.
+const maxReads = 64
+
+// QueryRequest asks for a page of the documents that an index query selects.
+type QueryRequest struct {
+	// Bucket is the bucket's stored name, and Mode is its mode.
+	Bucket string
+	Mode   datatype.Mode
+	// Query must be valid.
+	Query index.Query
+	// After is the [Page.Next] of the previous page, or "" for the first page.
+	After string
+
+	// The remaining fields are as in [Request].
+	Limit, MaxBytes int
+	Consistency     coordinator.Consistency
+	AllowPartial    bool
+}
+
+// span returns the positions that remain after r.After.
+func (r *QueryRequest) span() object.Span {
+	if r.After == "" {
+		return r.Query.Span()
+	}
+	return r.Query.Span().Past(r.After)
+}
+
+// scan returns the request for the owners, and the description of its round.
+func (r *QueryRequest) scan(span object.Span, limit, maxRows int) (scanRequest, Request) {
+	config := index.NewConfig(r.Bucket, r.Mode, r.Query.Fields)
+	scan := scanRequest{
+		Bucket:   r.Bucket,
+		Span:     span,
+		Limit:    uint32(limit),
+		MaxRows:  uint32(maxRows),
+		MaxBytes: MaxBytes,
+		Index:    &indexScan{Mode: config.Mode, Fields: config.Fields, Prefixes: r.Query.Prefixes()},
+	}
+	return scan, Request{Bucket: r.Bucket, Consistency: r.Consistency, AllowPartial: r.AllowPartial}
+}
+
+// Query returns a page of documents, in the query's order. Its entries have their values, and those
+// of a linearizable bucket are in the form of [register.Outcome.Value]. [Page.Next] is a position,
+// and may reveal the fields of a document that is not on the page.
+//
+// Query treats ctx like [Lister.List], and returns the same errors. If too few owners have built
+// the index, its error wraps [store.ErrIndexNotReady].
+func (l *Lister) Query(ctx context.Context, req QueryRequest) (Page, error) {
+	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxLimit {
+		return Page{}, fmt.Errorf("%w: query requires a deadline, a bucket, and a limit from 1 to %d",
+			rpc.ErrInvalid, MaxLimit)
+	}
+
+	q := &query{l: l, req: &req, start: req.span(), rest: req.span(), isRead: map[string]bool{}}
+	q.maxBytes = cmp.Or(req.MaxBytes, l.bounds.bytes)
+
+	for n := 0; n < l.bounds.rounds && !q.isFull(); n++ {
+		err := q.runRound(ctx, scanLimit(req.Limit-q.numCovered(), n))
+		if err != nil && (q.rest == q.start || errors.Is(err, replica.ErrGone)) {
+			return Page{}, l.c.RecordFailure(ctx, "list", err)
+		} else if err != nil {
+			break
+		}
+	}
+
+	return q.page(), nil
+}
+
+// query is a page of a query under construction.
+type query struct {
+	l   *Lister
+	req *QueryRequest
+	// start holds the positions that earlier pages have not covered, and rest those that this page
+	// has not covered either. done is true once it has covered all.
+	start, rest object.Span
+	done        bool
+
+	isRead map[string]bool // by key
+	// found holds the matching documents whose positions are in start, in order. The last of them
+	// may still be in rest.
+	found           []match
+	bytes, maxBytes int
+	skipped         int // entries that the owners have passed over
+	isPartial       bool
+}
+
+// A match is a document with its first matching position.
+type match struct {
+	position string
+	entry    object.Entry
+}
+
+// numCovered returns the number of documents in q.found whose positions the page has covered.
+func (q *query) numCovered() int {
+	n := len(q.found)
+	for !q.done && n > 0 && q.rest.Contains(q.found[n-1].position) {
+		n--
+	}
+	return n
+}
+
+func (q *query) isFull() bool {
+	return q.done || q.numCovered() >= q.req.Limit || q.bytes >= q.maxBytes
+}
+
+// runRound collects up to limit candidates, and examines them until the page is full.
+func (q *query) runRound(ctx context.Context, limit int) error {
+	scan, of := q.req.scan(q.rest, limit, q.l.bounds.rows)
+	rd, err := q.l.runIndexRound(ctx, scan, of)
+	if err != nil {
+		return err
+	}
+
+	q.skipped += rd.deadRows
+	q.isPartial = q.isPartial || rd.isPartial()
+
+	// Read no more documents than the page needs, unless some have failed to match.
+	candidates := rd.mergedPositions()
+	for attempt := 0; len(candidates) > 0; attempt++ {
+		if q.isFull() {
+			return nil
+		}
+
+		n := min(len(candidates), (q.req.Limit-q.numCovered())<<min(attempt, 6), maxReads)
+		if n, err = q.examine(ctx, rd, candidates[:n]); n > 0 {
+			q.rest, candidates = q.rest.Past(candidates[n-1]), candidates[n:]
+		}
+		if err != nil {
+			return err
+		}
+	}
+
+	if q.done = rd.done; !q.done {
+		q.rest = q.rest.Past(rd.upTo)
+	}
+	return nil
+}
+
+// examine reads the keys at the given positions, and adds those that match to q.found. It returns
+// the number of leading positions that it has examined.
+func (q *query) examine(ctx context.Context, rd *round, positions []string) (n int, _ error) {
+	var gets []coordinator.BatchOp
+	getOf := make(map[string]int, len(positions))
+
+	for _, position := range positions {
+		key := q.req.Query.KeyOf(position)
+		if _, isRequested := getOf[key]; !isRequested && !q.isRead[key] && key != "" {
+			getOf[key] = len(gets)
+			get := &coordinator.GetRequest{Bucket: q.req.Bucket, Key: key, Consistency: q.consistencyFor(rd, key)}
+			gets = append(gets, coordinator.BatchOp{Get: get})
+		}
+	}
+
+	results := q.l.c.Batch(ctx, gets)
+	q.l.metrics.documentsRead.Add(float64(len(gets)))
+
+	for ; n < len(positions) && q.bytes < q.maxBytes; n++ {
+		key := q.req.Query.KeyOf(positions[n])
+		if i, isRequested := getOf[key]; isRequested && !q.isRead[key] {
+			if err := q.add(ctx, *gets[i].Get, results[i]); err != nil {
+				return n, err
+			}
+		}
+	}
+
+	return n, nil
+}
+
+// consistencyFor returns the consistency at which to read a candidate that rd has found.
+func (q *query) consistencyFor(rd *round, key string) coordinator.Consistency {
+	p := rd.part(uint32(ring.Partition(q.req.Bucket, key, rd.total)))
+	if votes := p.tally.Progress(); !votes.IsMet() {
+		return coordinator.Consistency{R: votes.Received, Strict: true}
+	}
+
+	cons := q.req.Consistency
+	cons.Strict = true
+	return cons
+}
+
+// add records the result of a get, and keeps its document if that belongs on this or a later page.
+func (q *query) add(ctx context.Context, get coordinator.GetRequest, res coordinator.BatchResult) error {
+	// The earlier keys of a batch come first, even if later keys have used up its limit.
+	if errors.Is(res.Err, coordinator.ErrBatchFull) {
+		res.Get, res.Err = q.l.c.Get(ctx, get)
+	}
+
+	if _, lacksQuorum := errors.AsType[*coordinator.QuorumError](res.Err); lacksQuorum && q.req.AllowPartial {
+		invariant.Rare("listing: an owner fails between the two steps of a partial query")
+		get.Consistency, q.isPartial = coordinator.Consistency{R: 1, Strict: true}, true
+		res.Get, res.Err = q.l.c.Get(ctx, get)
+	}
+	if res.Err != nil {
+		return res.Err
+	}
+
+	o, live := res.Get.Object, res.Get.Object.Siblings
+	if !get.Consistency.NeedsConsensus() {
+		live = datatype.Read(q.req.Mode, o, q.l.c.NowMS()).Live
+		if q.req.Mode == datatype.Linearizable {
+			o = register.VisibleValue(o)
+		}
+	}
+
+	q.isRead[get.Key] = true
+	position, ok := q.req.Query.FirstPosition(get.Key, live)
+	if !ok || !q.start.Contains(position) {
+		return nil
+	}
+
+	m := match{position, object.Entry{Ref: object.Ref{Key: get.Key}, Object: o}}
+	i, _ := slices.BinarySearchFunc(q.found, m, func(a, b match) int { return q.start.Compare(a.position, b.position) })
+	q.found = slices.Insert(q.found, i, m)
+	q.bytes += rowBytes(m.entry)
+	return nil
+}
+
+func (q *query) page() Page {
+	results := q.found[:q.numCovered()]
+	page := Page{More: !q.done, IsPartial: q.isPartial}
+	if page.More {
+		page.Next = q.rest.Cursor()
+	}
+
+	if len(results) > q.req.Limit {
+		results = results[:q.req.Limit]
+		page.More, page.Next = true, results[len(results)-1].position
+	}
+	for _, m := range results {
+		page.Entries = append(page.Entries, m.entry)
+	}
+
+	page.DeadRows = q.skipped + unusedReadCost*(len(q.isRead)-len(results))
+	page.IsAbandoned = q.req.MaxBytes > 0 && q.bytes >= q.maxBytes && page.More && len(results) < q.req.Limit
+	return page
+}
+
+// runIndexRound runs a round for the entries of an index. Like a get, it retries if the owners
+// rejected the placement.
+func (l *Lister) runIndexRound(ctx context.Context, scan scanRequest, of Request) (*round, error) {
+	for n := 1; ; n++ {
+		before := l.c.Replica.ChangeCount()
+		rd, err := l.newRound(scan, of, false)
+		if err == nil {
+			err = rd.run(ctx)
+		}
+		if err == nil || !l.c.WaitToRetry(ctx, err, n, before) {
+			return rd, err
+		}
+	}
+}
+
+// mergedPositions returns the distinct positions of all replies in order, up to the last position
+// that all replies cover.
+func (rd *round) mergedPositions() []string {
+	isBeyond := func(position string) bool { return !rd.done && rd.req.Span.Compare(position, rd.upTo) > 0 }
+
+	positions := slices.DeleteFunc(rd.positions, isBeyond)
+	slices.SortFunc(positions, rd.req.Span.Compare)
+	return slices.Compact(positions)
+}
+
+// A Count is the approximate number of documents that a query selects.
+type Count struct {
+	// Entries is the number of matching entries. A document counts once for each position that it
+	// has, and stale owners may add entries for old values.
+	Entries uint64
+	// IsEstimated is true if Entries was extrapolated from a sample.
+	IsEstimated bool
+	// IsPartial and DeadRows are as in [Page].
+	IsPartial bool
+	DeadRows  int
+}
+
+// Count counts the entries that a query selects, without reading any document. It takes each
+// partition's count from the owner with the most entries. It ignores the query's filter, and
+// req.After and req.Limit. It returns the same errors as [Lister.Query].
+func (l *Lister) Count(ctx context.Context, req QueryRequest) (Count, error) {
+	scan, of := req.scan(req.Query.Span(), 1, 1)
+	scan.Index.IsCount = true
+
+	rd, err := l.runIndexRound(ctx, scan, of)
+	if err != nil {
+		return Count{}, l.c.RecordFailure(ctx, "list", err)
+	}
+
+	count := Count{IsEstimated: rd.isEstimated, IsPartial: rd.isPartial(), DeadRows: rd.deadRows}
+	for i := range rd.parts {
+		count.Entries += rd.parts[i].count
+	}
+	return count, nil
+}

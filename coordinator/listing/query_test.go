@@ -1,0 +1,503 @@
+package listing
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/coordinator"
+	"starling/internal/rpc/rpctest"
+	"starling/ring"
+	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/index"
+	"starling/store/object"
+)
+
+// queryCluster is a cluster whose bucket has one index.
+type queryCluster struct {
+	*listCluster
+	mode   datatype.Mode
+	fields index.Fields
+}
+
+func newQueryCluster(t *testing.T, n int, mode datatype.Mode, pointers ...string) *queryCluster {
+	t.Helper()
+	c := &queryCluster{listCluster: newListCluster(t, n), mode: mode}
+	c.declareIndex(pointers...)
+	c.build(c.IDs...)
+	return c
+}
+
+func (c *queryCluster) declareIndex(pointers ...string) {
+	c.fields, _ = index.ParseFields(pointers)
+	set, _ := index.NewSet(map[string]index.Fields{"i": c.fields})
+	c.inMode(bucket.Properties{Mode: c.mode, Indexes: set})
+}
+
+func (c *queryCluster) build(at ...ring.NodeID) {
+	for _, id := range at {
+		if err := c.Stores[id].Indexes().Build(func() error { return nil }); err != nil {
+			c.T.Fatal(err)
+		}
+	}
+}
+
+func termOf(value any) index.Term {
+	text, _ := json.Marshal(value)
+	term, _ := index.ParseTerm(text)
+	return term
+}
+
+func equalTo(values ...any) (q index.Query) {
+	for _, v := range values {
+		q.Equal = append(q.Equal, []index.Term{termOf(v)})
+	}
+	return q
+}
+
+func (c *queryCluster) complete(req QueryRequest) QueryRequest {
+	req.Bucket, req.Mode, req.Query.Fields = c.stored, c.mode, c.fields
+	req.Limit = cmp.Or(req.Limit, MaxLimit)
+	req.Consistency = req.Consistency.WithBucketDefaults(bucket.Properties{Mode: c.mode})
+	return req
+}
+
+func (c *queryCluster) query(at ring.NodeID, req QueryRequest) (Page, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return c.listers[at].Query(ctx, c.complete(req))
+}
+
+// queryAll reads each page at another node, and calls between, unless it is nil, after each page.
+func (c *queryCluster) queryAll(req QueryRequest, between func()) (entries []object.Entry) {
+	c.T.Helper()
+	for n := 0; ; n++ {
+		page, err := c.query(c.IDs[n%len(c.IDs)], req)
+		if err != nil || len(page.Entries) > c.complete(req).Limit || page.More && page.Next == req.After {
+			c.T.Fatalf("page %d has %d keys, the cursor %q and the error %v", n, len(page.Entries), page.Next, err)
+		}
+
+		if entries = append(entries, page.Entries...); !page.More {
+			return entries
+		}
+		if req.After = page.Next; between != nil {
+			between()
+		}
+	}
+}
+
+func (c *queryCluster) wantKeys(q index.Query, want ...string) {
+	c.T.Helper()
+	if got := names(c.queryAll(QueryRequest{Query: q, Limit: 10}, nil)); !slices.Equal(got, want) {
+		c.T.Errorf("the query returned %.200q, want %.200q", got, want)
+	}
+}
+
+// A modelDoc is a document of the model, which shares no code with package index. Its fields hold
+// nil, a bool, a float64, a string, or a slice of those.
+type modelDoc map[string]any
+
+var longText = strings.Repeat("x", index.MaxTermBytes)
+
+// modelValues lists the values of the model in ascending order. The long strings share an entry.
+var modelValues = []any{nil, false, true, -2.0, -1.5, 0.0, 1.0, 2.0, 10.0, "", "1", "a", longText + "a", longText + "b"}
+
+// rankOf returns the place of v in the order of values.
+func rankOf(v any) int { return slices.Index(modelValues, v) }
+
+func isSameType(a, b any) bool { return fmt.Sprintf("%T", a) == fmt.Sprintf("%T", b) }
+
+func randomValue(rng *rand.Rand) any { return modelValues[rng.IntN(len(modelValues))] }
+
+func randomDoc(rng *rand.Rand) modelDoc {
+	doc, array := modelDoc{}, rng.IntN(6)
+	for i, name := range []string{"a", "b", "c"} {
+		switch {
+		case rng.IntN(8) == 0:
+		case i == array:
+			doc[name] = []any{randomValue(rng), randomValue(rng), randomValue(rng)}[:rng.IntN(4)]
+		default:
+			doc[name] = randomValue(rng)
+		}
+	}
+	return doc
+}
+
+// ranks returns the ranks of the values of a field, or -1 for a missing field.
+func (d modelDoc) ranks(name string) (ranks []int) {
+	values, isArray := d[name].([]any)
+	if v, exists := d[name]; exists && !isArray {
+		values = []any{v}
+	}
+
+	for _, v := range values {
+		ranks = append(ranks, rankOf(v))
+	}
+	if len(ranks) == 0 {
+		return []int{-1}
+	}
+	return ranks
+}
+
+// A modelQuery is a query on the fields a and b, with a filter that rejects one value of c.
+type modelQuery struct {
+	equal [][]any
+	// low and high are nil if the range lacks that bound.
+	low, high                 any
+	includesLow, includesHigh bool
+	reverse, isFiltered       bool
+	rejected                  any
+}
+
+func randomQuery(rng *rand.Rand) (q modelQuery) {
+	flip := func() bool { return rng.IntN(2) == 0 }
+	q = modelQuery{includesLow: flip(), includesHigh: flip(), reverse: flip(), isFiltered: flip()}
+	q.rejected = randomValue(rng)
+
+	for i := range rng.IntN(3) {
+		q.equal = append(q.equal, []any{randomValue(rng)})
+		for i == 0 && rng.IntN(4) > 0 {
+			q.equal[0] = append(q.equal[0], randomValue(rng))
+		}
+	}
+
+	for _, bound := range []*any{&q.low, &q.high} {
+		if v := randomValue(rng); len(q.equal) < 2 && rankOf(v) > rankOf(true) && (q.low == nil || isSameType(q.low, v)) {
+			*bound = v
+		}
+	}
+	return q
+}
+
+func (m modelQuery) query() (q index.Query) {
+	for _, values := range m.equal {
+		var terms []index.Term
+		for _, v := range values {
+			terms = append(terms, termOf(v))
+		}
+		slices.Sort(terms)
+		q.Equal = append(q.Equal, slices.Compact(terms))
+	}
+
+	if m.low != nil {
+		q.Range.Low = index.Bound{Term: termOf(m.low), IsInclusive: m.includesLow}
+	}
+	if m.high != nil {
+		q.Range.High = index.Bound{Term: termOf(m.high), IsInclusive: m.includesHigh}
+	}
+	if m.isFiltered {
+		condition, _ := index.NewCondition("/c", "!=", termOf(m.rejected))
+		q.Filter = index.Filter{condition}
+	}
+
+	q.Reverse = m.reverse
+	return q
+}
+
+func (m modelQuery) matches(ranks []int) bool {
+	for i, values := range m.equal {
+		if ranks[i] < 0 || !slices.Contains(values, modelValues[ranks[i]]) {
+			return false
+		}
+	}
+	if m.low == nil && m.high == nil {
+		return true
+	}
+
+	r := ranks[len(m.equal)]
+	return r >= 0 && isSameType(modelValues[r], cmp.Or(m.low, m.high)) &&
+		(m.low == nil || r > rankOf(m.low) || r == rankOf(m.low) && m.includesLow) &&
+		(m.high == nil || r < rankOf(m.high) || r == rankOf(m.high) && m.includesHigh)
+}
+
+// position returns a text that sorts like the first position of doc, or "" if doc does not match.
+func (m modelQuery) position(key string, doc modelDoc) (first string) {
+	if m.isFiltered && slices.Contains(doc.ranks("c"), rankOf(m.rejected)) {
+		return ""
+	}
+
+	for _, a := range doc.ranks("a") {
+		for _, b := range doc.ranks("b") {
+			if a < 0 || !m.matches([]int{a, b}) {
+				continue
+			}
+
+			var position []byte
+			for _, rank := range []int{a, b}[len(m.equal):] {
+				position = append(position, byte(1+min(rank, len(modelValues)-2))) // The long strings tie.
+			}
+			if text := string(position) + key; first == "" || text < first != m.reverse {
+				first = text
+			}
+		}
+	}
+	return first
+}
+
+func (m modelQuery) results(docs map[string]modelDoc) []string {
+	keys := slices.DeleteFunc(slices.Collect(maps.Keys(docs)), func(k string) bool { return m.position(k, docs[k]) == "" })
+	slices.SortFunc(keys, func(a, b string) int { return cmp.Compare(m.position(a, docs[a]), m.position(b, docs[b])) })
+	if m.reverse {
+		slices.Reverse(keys)
+	}
+	return keys
+}
+
+// An indexModel holds the latest document of each key.
+type indexModel struct {
+	c      *queryCluster
+	rng    *rand.Rand
+	docs   map[string]modelDoc
+	writes uint64
+}
+
+// write replaces, deletes or expires a random key at two or three of its owners, and returns the
+// key. An owner that misses the write keeps the entries of an older one.
+func (m *indexModel) write() string {
+	key, doc := fmt.Sprint("k", m.rng.IntN(120)), randomDoc(m.rng)
+	value, _ := json.Marshal(doc)
+
+	m.writes++
+	o := written(m.writes, string(value), m.rng.IntN(8) == 0)
+	o.Siblings[0].Op = object.OpID{}
+	if !o.Siblings[0].Tombstone && m.rng.IntN(8) == 0 {
+		o.Siblings[0].ExpiresMS = time.Now().UnixMilli() + m.rng.Int64N(2)*time.Hour.Milliseconds()
+	}
+
+	if m.docs[key] = doc; o.DeadAtMS() <= time.Now().UnixMilli() {
+		delete(m.docs, key)
+	}
+	m.c.store(key, o, m.rng.Perm(3)[:2+m.rng.IntN(2)]...)
+	return key
+}
+
+// checkQuery pages through a random query. If hasWrites is true, it writes between the pages, and
+// checks the order and presence of only the other keys.
+func (m *indexModel) checkQuery(hasWrites bool) {
+	t, q := m.c.T, randomQuery(m.rng)
+	req := QueryRequest{Query: q.query(), Limit: []int{1, 2, 7, MaxLimit}[m.rng.IntN(4)]}
+
+	isChanged := map[string]bool{}
+	entries := m.c.queryAll(req, func() {
+		for hasWrites && m.rng.IntN(3) > 0 {
+			isChanged[m.write()] = true
+		}
+	})
+
+	for _, e := range entries {
+		var doc modelDoc
+		if err := json.Unmarshal(e.Object.Siblings[0].Value, &doc); err != nil || q.position(e.Ref.Key, doc) == "" {
+			t.Fatalf("%+v returned %s, which does not match", q, e.Object.Siblings[0].Value)
+		}
+	}
+
+	unchanged := func(keys []string) []string {
+		return slices.DeleteFunc(keys, func(key string) bool { return isChanged[key] })
+	}
+	if got, want := unchanged(names(entries)), unchanged(q.results(m.docs)); !slices.Equal(got, want) {
+		t.Fatalf("%+v with the limit %d returned\n%q, want\n%q", q, req.Limit, got, want)
+	}
+}
+
+// ElectroDB 3.9.3 skips untouched items if the last item of a page moves, and RxDB 17.6.0 returns 3
+// for ">= 3.5". The model covers both, with writes between pages and bounds of every kind.
+func TestQueriesMatchAModel(t *testing.T) {
+	for seed := range uint64(8) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newQueryCluster(t, 3+int(seed%4), datatype.Siblings, "/a", "/b")
+				m := indexModel{c: c, rng: rand.New(rand.NewPCG(seed, 109)), docs: map[string]modelDoc{}}
+
+				// Tight bounds end rounds and pages early.
+				for _, l := range c.listers {
+					if seed%2 == 1 {
+						l.bounds = listBounds{rows: 1 + m.rng.IntN(20), bytes: 1 + m.rng.IntN(2000), rounds: 2}
+					}
+				}
+
+				for range 300 {
+					m.write()
+				}
+				for n := range 40 {
+					m.checkQuery(n%2 == 1)
+				}
+			})
+		})
+	}
+}
+
+// pouchdb-find 9.0.0 finds nothing for "> 1" once more documents equal 1 than a page holds, and
+// dynalite 4.0.0 loses 3 of 10,000 items with one index key.
+func TestManyEqualTerms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 20_000
+		c := newQueryCluster(t, 1, datatype.LWW, "/n")
+		for i := range n {
+			c.store(fmt.Sprint(i), written(1, `{"n":1}`, false), 0)
+		}
+		c.store("above", written(1, `{"n":1.5}`, false), 0)
+
+		req := QueryRequest{Query: index.Query{Range: index.Range{Low: index.Bound{Term: termOf(1)}}}, Limit: 10}
+		if page, err := c.query(c.IDs[0], req); err != nil || len(page.Entries) != 1 || page.DeadRows > 0 {
+			t.Errorf("the exclusive bound returned %q and %v, and has passed %d rows", names(page.Entries), err, page.DeadRows)
+		}
+
+		req = QueryRequest{Query: equalTo(1)}
+		if got := len(c.queryAll(req, nil)); got != n {
+			t.Errorf("the query returned %d keys, want %d", got, n)
+		}
+		if count, err := c.listers[c.IDs[0]].Count(t.Context(), c.complete(req)); err != nil || count.Entries != n {
+			t.Errorf("the count is %+v and %v, want %d", count, err, n)
+		}
+	})
+}
+
+// During writes, pouchdb-find 9.0.0 returns documents that no longer match, and holes for deleted
+// ones.
+func TestWriteBetweenTheScanAndTheRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/author", "/likes")
+		for _, key := range []string{"deleted", "given away", "liked", "untouched"} {
+			c.store(key, written(1, `{"author":"ada","likes":1}`, false), 0, 1, 2)
+		}
+
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			err := next(ctx, call)
+			if call.Method.Name == "list" {
+				synctest.Wait() // The local scan has finished too.
+				c.store("deleted", written(2, "", true), 0, 1, 2)
+				c.store("given away", written(2, `{"author":"bob","likes":1}`, false), 0, 1, 2)
+				c.store("liked", written(2, `{"author":"ada","likes":2}`, false), 0, 1, 2)
+			}
+			return err
+		})
+		c.wantKeys(equalTo("ada"), "untouched", "liked")
+	})
+}
+
+// After an increment, ElectroDB 3.9.3 indexes the delta instead of the sum.
+func TestIndexOfCountersAndSets(t *testing.T) {
+	for _, mode := range []datatype.Mode{datatype.Map, datatype.Linearizable} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newQueryCluster(t, 3, mode, "/tags", "/likes")
+			for _, tag := range []string{"go", "db"} {
+				req := patchReq(`[{"op":"increment","path":"/likes","delta":2},` +
+					`{"op":"add-to-set","path":"/tags","value":"` + tag + `"}]`)
+				req.Consistency = req.Consistency.WithBucketDefaults(bucket.Properties{Mode: mode})
+				c.mustPut(c.IDs[0], req)
+			}
+
+			c.wantKeys(equalTo("go", 4), "k")
+			c.wantKeys(equalTo("db"), "k")
+			c.wantKeys(equalTo("go", 2))
+		})
+	}
+}
+
+func TestQueryFailsUntilEnoughOwnersAreReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/old")
+		c.store("k", written(1, `{"new":1}`, false), 0, 1, 2)
+		c.declareIndex("/new")
+
+		for ready := range 3 {
+			c.build(c.IDs[:ready]...)
+			for _, isPartial := range []bool{false, true} {
+				page, err := c.query(c.IDs[2], QueryRequest{AllowPartial: isPartial})
+				if ready == 0 || ready == 1 && !isPartial {
+					if !errors.Is(err, store.ErrIndexNotReady) {
+						t.Errorf("with %d ready owners, the query returned %v", ready, err)
+					}
+				} else if err != nil || len(page.Entries) != 1 || page.IsPartial != (ready == 1) {
+					t.Errorf("with %d ready owners, the query returned %+v and %v", ready, page, err)
+				}
+			}
+		}
+	})
+}
+
+// With two of five nodes down or frozen, some partitions have one owner left.
+func TestPartialPages(t *testing.T) {
+	const n = 40
+	for _, mode := range []datatype.Mode{datatype.Map, datatype.Linearizable} {
+		for _, fault := range []rpctest.Fault{rpctest.Down, rpctest.Hung} {
+			synctest.Test(t, func(t *testing.T) {
+				c := newQueryCluster(t, 5, mode, "/n")
+				for i := range n {
+					req := patchReq(`{"n":1}`)
+					req.Key, req.Consistency = fmt.Sprint(i), all.WithBucketDefaults(bucket.Properties{Mode: mode})
+					c.mustPut(c.IDs[0], req)
+				}
+
+				synctest.Wait()
+				c.reportAllAlive.Store(true)
+				c.Net.SetFault(fault, c.IDs[3:]...)
+
+				check := func(page Page, err error) {
+					t.Helper()
+					if err != nil || len(page.Entries) != n || !page.IsPartial {
+						t.Errorf("mode %s, fault %d: got %d keys and %v", mode, fault, len(page.Entries), err)
+					}
+				}
+				wantDelay(t, 500*time.Millisecond, func() { check(c.query(c.IDs[0], QueryRequest{AllowPartial: true})) })
+				wantDelay(t, 500*time.Millisecond, func() { check(c.list(c.IDs[0], Request{Limit: 100, AllowPartial: true})) })
+
+				if _, err := c.query(c.IDs[0], QueryRequest{}); !errors.As(err, new(*coordinator.QuorumError)) {
+					t.Errorf("the strict query returned %v", err)
+				}
+
+				c.Net.SetFault(fault, c.IDs[1:]...)
+				if _, err := c.query(c.IDs[0], QueryRequest{AllowPartial: true}); err == nil {
+					t.Error("the query has succeeded, although some partitions have no owner")
+				}
+			})
+		}
+	}
+}
+
+func TestQueryBypassesASilentNode(t *testing.T) {
+	for frozen := 1; frozen < 5; frozen++ {
+		synctest.Test(t, func(t *testing.T) {
+			c := newQueryCluster(t, 5, datatype.LWW, "/n")
+			for _, key := range strings.Fields("a b c d e f") {
+				c.store(key, written(1, `{"n":1}`, false), 0, 1, 2)
+			}
+
+			c.reportAllAlive.Store(true)
+			c.Net.SetFault(rpctest.Hung, c.IDs[frozen])
+			for range 200 { // This is more than the budget for hedges allows.
+				wantDelay(t, 250*time.Millisecond, func() { c.wantKeys(equalTo(1), "a", "b", "c", "d", "e", "f") })
+			}
+		})
+	}
+}
+
+// A stale owner has a value that passes the filter. The filter must see the merged value.
+func TestFilterAppliesAfterMerging(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3)
+		for i := range 500 {
+			c.store(fmt.Sprint(i), written(1, `{"status":"open"}`, false), 0, 1, 2)
+			if i%100 != 99 {
+				c.store(fmt.Sprint(i), written(2, `{"status":"done"}`, false), i%3, (i+1)%3)
+			}
+		}
+
+		isOpen, _ := index.NewCondition("/status", "=", termOf("open"))
+		entries, pages := c.listAll(c.IDs[0], Request{Limit: 10, Values: true, Filter: index.Filter{isOpen}})
+		if got := names(entries); !slices.Equal(got, []string{"199", "299", "399", "499", "99"}) || pages > 2 {
+			t.Errorf("the listing returned %q on %d pages", got, pages)
+		}
+	})
+}

@@ -1,0 +1,344 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"container/heap"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/index"
+	"starling/store/internal/base"
+	"starling/store/internal/keys"
+	"starling/store/object"
+)
+
+// An EntryScan selects entries of one index. See [index.Query] for prefixes and positions.
+type EntryScan struct {
+	Index    index.Config
+	Prefixes []string
+	Span     object.Span
+	// Partitions lists, in ascending order, the partitions whose entries are wanted.
+	Partitions []uint32
+	// NowMS is the time, in Unix milliseconds, by which the keys of unwanted entries have expired.
+	NowMS int64
+}
+
+// ScannedEntries is the result of [Indexes.Scan].
+type ScannedEntries struct {
+	// Positions holds the positions of the wanted entries, in the span's order.
+	Positions []string
+	// Done is true if no entry follows. Otherwise the scan has covered the positions up to and
+	// including UpTo.
+	Done bool
+	UpTo string
+	// Skipped is the number of unwanted and deleted entries that the scan has passed.
+	Skipped int
+}
+
+// Scan returns the first limit wanted entries from one snapshot. It stops earlier once it has read
+// maxRows entries, wanted or not. Scan can fail with [ErrIndexNotReady], [ErrCorrupt], [ErrClosed]
+// or the error of ctx. Like [Store.Get], it does not treat a key of [LostKeys.List] as absent.
+func (x *Indexes) Scan(ctx context.Context, scan EntryScan, limit, maxRows int) (res ScannedEntries, err error) {
+	res.Done = true
+	rows := 0
+
+	deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
+		if len(res.Positions) >= limit || rows >= maxRows {
+			res.Done = false
+			return false
+		}
+
+		rows++
+		if res.UpTo = string(position); part >= 0 {
+			res.Positions = append(res.Positions, res.UpTo)
+		}
+		return true
+	})
+
+	if res.Done {
+		res.UpTo = ""
+	}
+	res.Skipped = rows - len(res.Positions) + deleted
+	return res, err
+}
+
+// CountedEntries is the result of [Indexes.Count].
+type CountedEntries struct {
+	// Counts holds the number of wanted entries for each of [EntryScan.Partitions].
+	Counts []uint64
+	// IsEstimated is true if Counts was extrapolated.
+	IsEstimated bool
+	// Read is the number of entries that the count has passed, including deleted ones.
+	Read int
+}
+
+// Count checks after every countSampleRows entries whether it may stop. It needs a sample of
+// countSampleBytes on disk, because Pebble measures ranges in whole blocks.
+const (
+	countSampleRows  = 100_000
+	countSampleBytes = 256 << 10
+)
+
+// Count counts the wanted entries. If there are more than 100,000 entries, it may read only the
+// first, and extrapolate from their share of the disk space. It returns the same errors as
+// [Indexes.Scan].
+func (x *Indexes) Count(ctx context.Context, scan EntryScan) (res CountedEntries, err error) {
+	res.Counts = make([]uint64, len(scan.Partitions))
+	factor := 1.0
+
+	deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
+		if part >= 0 {
+			res.Counts[part]++
+		}
+		if res.Read++; res.Read%countSampleRows != 0 {
+			return true
+		}
+
+		all := x.spanBytes(scan, scan.Span)
+		sample := all - x.spanBytes(scan, scan.Span.Past(string(position)))
+		if res.IsEstimated = sample >= countSampleBytes; res.IsEstimated {
+			factor = float64(all) / float64(sample)
+		}
+		return !res.IsEstimated
+	})
+
+	for i, n := range res.Counts {
+		res.Counts[i] = uint64(float64(n)*factor + 0.5)
+	}
+	res.Read += deleted
+	return res, err
+}
+
+// spanBytes estimates the space in sstables of the entries that scan would select with span.
+func (x *Indexes) spanBytes(scan EntryScan, span object.Span) (size int64) {
+	if ix := x.find(scan.Index); ix != nil {
+		for _, prefix := range scan.Prefixes {
+			if h := newEntryHead(ix, prefix, span); h != nil {
+				size += x.diskBytes(h.start, h.end)
+			}
+		}
+	}
+	return size
+}
+
+func (x *Indexes) find(c index.Config) *secondaryIndex {
+	for _, ix := range x.of(c.Bucket) {
+		if ix.Config == c {
+			return ix
+		}
+	}
+	return nil
+}
+
+// shortBuild is the age up to which a scan waits for the build of an index. An application that
+// declares a new bucket can thus query it at once.
+const shortBuild = 500 * time.Millisecond
+
+// findReady returns the index with the given configuration, if it is ready.
+func (x *Indexes) findReady(ctx context.Context, c index.Config) (*secondaryIndex, error) {
+	ix := x.find(c)
+	if ix == nil {
+		return nil, fmt.Errorf("%w: this node has not received its definition", ErrIndexNotReady)
+	}
+
+	if !ix.isReady() {
+		select {
+		case <-ix.ready:
+		case <-ctx.Done():
+		case <-time.After(shortBuild - time.Since(ix.began)):
+		}
+	}
+
+	if p := ix.progress.Load(); p.Next != nil {
+		return nil, fmt.Errorf("%w: this node is building it, and has read %d keys", ErrIndexNotReady, p.Keys)
+	}
+	return ix, nil
+}
+
+// manyDeletedEntries is the number of deleted entries from which a scan counts them as garbage.
+const manyDeletedEntries = 1024
+
+// visitEntries calls visit for each distinct position of a scan, in order, until visit returns
+// false. part is the place of the entry's partition in scan.Partitions, or -1 if the entry is not
+// wanted. visitEntries returns the number of deleted entries that Pebble has stepped over.
+func (x *Indexes) visitEntries(
+	ctx context.Context, scan EntryScan, visit func(position []byte, part int) bool,
+) (deleted int, err error) {
+	ix, err := x.findReady(ctx, scan.Index)
+	if err != nil {
+		return 0, err
+	}
+
+	if !x.engine.gate.enter() {
+		return 0, ErrClosed
+	}
+	defer x.engine.gate.leave()
+
+	x.engine.pacer.MarkUsed()
+	if x.store.lost.hidesKeysOf(ix.Bucket, scan.Partitions) {
+		return 0, errLostKey
+	}
+
+	it, err := x.engine.db.NewIter(keys.RangeOptions(keys.EntryRange(ix.id)))
+	if err != nil {
+		return 0, base.Wrap("reading an index", err)
+	}
+
+	m := entryMerger{it: it, isReverse: scan.Span.Reverse}
+	if x.isCurrent(ix) {
+		err = m.run(ctx, ix, scan, visit)
+	} else {
+		err = fmt.Errorf("%w: this node has just dropped it", ErrIndexNotReady)
+	}
+
+	// Deleted entries slow down every scan until they are compacted, as in front of a queue. A step
+	// over one costs about as much as compacting 8 bytes, so counting each step as a byte of
+	// garbage starts the compaction once the scans have wasted as much time as it takes.
+	stats := it.Stats()
+	deleted = max(0, int(stats.InternalStats.PointCount)-m.rows)
+	if deleted >= manyDeletedEntries {
+		x.store.garbage.add(entryGarbage, int64(deleted))
+	}
+
+	return deleted, cmp.Or(err, base.Wrap("reading an index", it.Close()))
+}
+
+// An entryHead is the next entry under one prefix of a scan.
+type entryHead struct {
+	// start and end are the bounds of the rows that remain, and skip is the length of the part of
+	// their keys that precedes the position.
+	start, end []byte
+	skip       int
+	key, value []byte
+}
+
+// newEntryHead returns a head that has not been read yet, or nil if span is empty.
+func newEntryHead(ix *secondaryIndex, prefix string, span object.Span) *entryHead {
+	common := keys.AppendEntry(nil, ix.id, prefix, "")
+	h := &entryHead{
+		start: append(keys.AppendEntry(nil, ix.id, prefix, span.After), 0), // the immediate successor
+		end:   keys.AppendEntry(nil, ix.id, prefix, span.Before),
+		skip:  len(common),
+	}
+
+	if span.Before == "" {
+		h.end = object.PrefixEnd(common)
+	}
+	if bytes.Compare(h.start, h.end) >= 0 {
+		return nil
+	}
+	return h
+}
+
+func (h *entryHead) position() []byte { return h.key[h.skip:] }
+
+// An entryMerger merges the entries under several prefixes by their positions. It is a heap of the
+// prefixes that have entries left. They share one iterator, which seeks whenever another prefix
+// comes first.
+type entryMerger struct {
+	it        *pebble.Iterator
+	isReverse bool
+	heads     []*entryHead
+	current   *entryHead // the head at whose entry the iterator stands
+	rows      int        // the number of entries read
+}
+
+// Len, Less, Swap and Push implement [heap.Interface].
+func (m *entryMerger) Len() int { return len(m.heads) }
+func (m *entryMerger) Less(i, j int) bool {
+	return (bytes.Compare(m.heads[i].position(), m.heads[j].position()) < 0) != m.isReverse
+}
+func (m *entryMerger) Swap(i, j int) { m.heads[i], m.heads[j] = m.heads[j], m.heads[i] }
+func (m *entryMerger) Push(h any)    { m.heads = append(m.heads, h.(*entryHead)) }
+
+// Pop implements [heap.Interface].
+func (m *entryMerger) Pop() any {
+	m.heads = m.heads[:len(m.heads)-1]
+	return nil
+}
+
+// run implements [Indexes.visitEntries].
+func (m *entryMerger) run(
+	ctx context.Context, ix *secondaryIndex, scan EntryScan, visit func(position []byte, part int) bool,
+) error {
+	for _, prefix := range scan.Prefixes {
+		if h := newEntryHead(ix, prefix, scan.Span); h != nil && m.advance(h) {
+			heap.Push(m, h)
+		}
+		if err := m.err(); err != nil {
+			return err
+		}
+	}
+
+	// A document with several of the prefixes has the same position under each.
+	var last []byte
+	for len(m.heads) > 0 {
+		h := m.heads[0]
+		partition, deadAtMS, err := decodeEntryValue(h.value)
+		if err != nil {
+			return err
+		}
+
+		part, isWanted := slices.BinarySearch(scan.Partitions, partition)
+		if !isWanted || deadAtMS <= scan.NowMS {
+			part = -1
+		}
+		if !bytes.Equal(h.position(), last) && !visit(h.position(), part) {
+			return nil
+		}
+
+		if last = append(last[:0], h.position()...); m.advance(h) {
+			heap.Fix(m, 0)
+		} else {
+			heap.Pop(m)
+		}
+		if err := cmp.Or(m.err(), ctx.Err()); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// err returns the error of the last step. The next seek would clear it.
+func (m *entryMerger) err() error { return base.Wrap("reading an index", m.it.Error()) }
+
+// advance reads the next entry of h, and reports whether there is one.
+func (m *entryMerger) advance(h *entryHead) (ok bool) {
+	switch {
+	case m.current == h && m.isReverse:
+		ok = m.it.Prev()
+	case m.current == h:
+		ok = m.it.Next()
+	default:
+		m.current = h
+		ok = m.seekPast(h)
+	}
+
+	if ok {
+		m.rows++
+		h.key = append(h.key[:0], m.it.Key()...)
+		h.value = append(h.value[:0], m.it.Value()...)
+	}
+	return ok
+}
+
+// seekPast moves the iterator to the entry that follows the last entry of h.
+func (m *entryMerger) seekPast(h *entryHead) bool {
+	m.it.SetBounds(h.start, h.end)
+
+	switch {
+	case m.isReverse && h.key == nil:
+		return m.it.Last()
+	case m.isReverse:
+		return m.it.SeekLT(h.key)
+	case h.key == nil:
+		return m.it.First()
+	}
+	return m.it.SeekGE(append(h.key, 0))
+}
