@@ -71,7 +71,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	if c.ctx.Err() != nil && ctx.Value(cleanupKey{}) == nil {
 		return nil, ErrClosed
 	}
-	if err := k.checkHeader(); err != nil {
+	if err := cmp.Or(k.checkHeader(), checkContext(k.header.Get(headerContext))); err != nil {
 		return nil, err
 	}
 
@@ -444,7 +444,7 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 		// If nothing was applied, retry on another node at once. It may be able to reach replicas
 		// that this node cannot.
 		out.failover = !*p.MaybeApplied
-		if out.failover && p.QuorumFailure == nil && p.RetryAfter > 0 {
+		if out.failover && p.QuorumFailure == nil && p.RetryAfter > 0 && !p.Is(ErrIndexNotReady) {
 			// The rejection is caused by the state of this node, not by the key's replicas.
 			e.suspendFor(c.now(), p.RetryAfter)
 		}

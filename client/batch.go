@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -228,7 +229,7 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 
 // set validates op and fills d with its wire form.
 func (d *OpDocument) set(bucket string, op *Op) error {
-	if err := checkNames(bucket, op.Key); err != nil {
+	if err := cmp.Or(checkNames(bucket, op.Key), checkContext(op.Context)); err != nil {
 		return err
 	}
 

@@ -170,8 +170,8 @@ type call struct {
 	// The client has already reconnected once after its certificate was rejected.
 	reconnected atomic.Bool
 
-	// operations is 1 for a request for one key or a small range, the size of a batch, and
-	// otherwise 0.
+	// operations is 1 for a request for one key, a small range or a small query, the size of a
+	// batch, and otherwise 0.
 	operations int
 	// hasEdits is set if the request has a patch or an increment.
 	hasEdits bool
@@ -227,16 +227,19 @@ func checkNames(bucket, key string) error {
 	return nil
 }
 
-func checkBucket(bucket string) error {
-	if len(bucket) == 0 || len(bucket) > MaxBucketBytes {
-		return fmt.Errorf("%w: bucket name is %d bytes long; must be 1 to %d",
-			ErrInvalid, len(bucket), MaxBucketBytes)
+func checkBucket(bucket string) error { return checkName("bucket", bucket) }
+
+// checkName checks the name of a bucket or an index. Both follow the same rules.
+func checkName(kind, name string) error {
+	if len(name) == 0 || len(name) > MaxBucketBytes {
+		return fmt.Errorf("%w: %s name is %d bytes long; must be 1 to %d",
+			ErrInvalid, kind, len(name), MaxBucketBytes)
 	}
 
-	for i := range len(bucket) {
-		if c := bucket[i]; !isAlphanumeric(c) && c != '.' && c != '_' && c != '-' {
-			return fmt.Errorf("%w: bucket name contains %q; allowed characters are A-Z a-z 0-9 . _ -",
-				ErrInvalid, c)
+	for i := range len(name) {
+		if c := name[i]; !isAlphanumeric(c) && c != '.' && c != '_' && c != '-' {
+			return fmt.Errorf("%w: %s name contains %q; allowed characters are A-Z a-z 0-9 . _ -",
+				ErrInvalid, kind, c)
 		}
 	}
 	return nil

@@ -31,6 +31,10 @@
 // [Client.Changes] over the changes of a bucket.
 // [WatchJSON] follows a setting that has a default.
 //
+// [Client.Query] finds documents by their fields, with one of the [BucketProperties.Indexes].
+// [Client.QueryPage] returns one page of them, and [Client.Count] counts them. Queries, listings
+// and scans can filter their documents, and return only chosen fields.
+//
 // # Cluster administration
 //
 // Package [starling/client/admin] manages members, backups, users and links, and lists and drops
@@ -59,8 +63,8 @@
 //     [Applied] reports that the write was certainly applied, and only its result is lost.
 //   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no
 //     deadline, or after [Options.Attempts] attempts. The exceptions are [Client.Watch],
-//     [Client.Changes], [Client.Lock] and [Client.Elect], which keep trying until their context
-//     ends, and a page of [Client.Keys] that keeps arriving.
+//     [Client.Changes], [Client.Lock], [Client.Elect] and [Client.WaitForIndex], which keep trying
+//     until their context ends, and a page of a listing, scan or query that keeps arriving.
 //   - All attempts of a call are executed by the same cluster. The client stays with the first
 //     cluster that responds, and a call that reaches an endpoint of another cluster fails with a
 //     [*Problem] of status 421. If an endpoint itself moves to another cluster, later calls and

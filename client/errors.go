@@ -22,6 +22,11 @@ var (
 	// changes (HTTP 410). The reader must start over without a cursor. The [*Problem] gives the
 	// reason.
 	ErrCursorExpired = errors.New("client: the cursor of the change feed has expired")
+	// ErrIndexNotFound indicates that the bucket has no index with the given name.
+	ErrIndexNotFound = errors.New("client: index not found")
+	// ErrIndexNotReady indicates that too few owners had built the index by the call's deadline.
+	// See [Client.WaitForIndex].
+	ErrIndexNotReady = errors.New("client: index is not ready")
 	// ErrUnreachable indicates that no attempt received a response.
 	ErrUnreachable = errors.New("endpoint unreachable")
 	// ErrInvalid indicates that the arguments of the call are invalid. Nothing was sent.
@@ -198,11 +203,13 @@ func (p *Problem) Error() string {
 	return fmt.Sprintf("%s (HTTP %d)", text, p.Status)
 }
 
-// Is reports whether p is the problem that target stands for, which may be [ErrConditionFailed] or
-// [ErrCursorExpired].
+// Is reports whether p is the problem that target stands for, which may be [ErrConditionFailed],
+// [ErrCursorExpired], [ErrIndexNotFound] or [ErrIndexNotReady].
 func (p *Problem) Is(target error) bool {
 	return target == ErrConditionFailed && p.Type == "/problems/condition-failed" ||
-		target == ErrCursorExpired && p.Type == "/problems/cursor-expired"
+		target == ErrCursorExpired && p.Type == "/problems/cursor-expired" ||
+		target == ErrIndexNotFound && p.Type == "/problems/index-not-found" ||
+		target == ErrIndexNotReady && p.Type == "/problems/index-not-ready"
 }
 
 // problemKeyNotFound is the problem type for a missing key. It distinguishes that case from a 404

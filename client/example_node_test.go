@@ -273,3 +273,44 @@ func ExampleClient_DeletePrefix() {
 	fmt.Println(must(c.DeletePrefix(ctx, "photos", "ada/", nil)).Count, "keys deleted")
 	// Output: 2 keys deleted
 }
+
+// An index on the author and the time of creation finds the newest articles of some authors. A web
+// application would pass the cursor to its user, and fetch each page in another request.
+func ExampleClient_QueryPage() {
+	c, ctx := connect(), context.Background()
+	defer c.Close()
+
+	must(c.UpdateBucket(ctx, "articles", client.BucketProperties{
+		Conflicts: "map",
+		Indexes:   map[string][]string{"by_author": {"/author", "/created"}},
+	}))
+	if err := c.WaitForIndex(ctx, "articles", "by_author"); err != nil {
+		log.Fatal(err)
+	}
+
+	for i, author := range []string{"ada", "bob", "eve", "ada"} {
+		must(c.Patch(ctx, "articles", fmt.Sprint("article-", i),
+			client.SetField("/author", author), client.SetField("/created", i), client.SetField("/body", "...")))
+	}
+
+	feed := &client.QueryOptions{
+		Equal:   []any{client.AnyOf("ada", "bob")},
+		Reverse: true,
+		Fields:  []string{"/author"},
+		Limit:   2,
+	}
+	fmt.Println(must(c.Count(ctx, "articles", "by_author", feed)).Count, "articles")
+
+	for number := 1; number == 1 || feed.Cursor != ""; number++ {
+		page := must(c.QueryPage(ctx, "articles", "by_author", feed))
+		for _, key := range page.Keys {
+			fmt.Printf("page %d: %s %s\n", number, key.Name, key.Value.Data)
+		}
+		feed.Cursor = page.Cursor
+	}
+	// Output:
+	// 3 articles
+	// page 1: article-3 {"author":"ada"}
+	// page 1: article-1 {"author":"bob"}
+	// page 2: article-0 {"author":"ada"}
+}

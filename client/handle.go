@@ -88,6 +88,21 @@ func (h Handle) Scan(ctx context.Context, o *ScanOptions) iter.Seq2[Key, error] 
 	return h.c.Scan(h.bind(ctx), h.name, o)
 }
 
+// Query is like [Client.Query].
+func (h Handle) Query(ctx context.Context, index string, o *QueryOptions) iter.Seq2[Key, error] {
+	return h.c.Query(h.bind(ctx), h.name, index, o)
+}
+
+// QueryPage is like [Client.QueryPage].
+func (h Handle) QueryPage(ctx context.Context, index string, o *QueryOptions) (*QueryPage, error) {
+	return h.c.QueryPage(h.bind(ctx), h.name, index, o)
+}
+
+// Count is like [Client.Count].
+func (h Handle) Count(ctx context.Context, index string, o *QueryOptions) (*IndexCount, error) {
+	return h.c.Count(h.bind(ctx), h.name, index, o)
+}
+
 // Changes is like [Client.Changes].
 func (h Handle) Changes(ctx context.Context, o *ChangesOptions) iter.Seq2[FeedEvent, error] {
 	return h.c.Changes(h.bind(ctx), h.name, o)

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"iter"
 	"net/http"
@@ -37,13 +36,26 @@ type KeysOptions struct {
 	// Reverse lists the keys in descending order.
 	Reverse bool
 	// Cursor continues a listing with the same options after the page whose [Page.Next] it is, in
-	// either direction.
+	// either direction. With AllowPartial, it is an opaque token instead of a key.
 	Cursor string
 	// Limit is the maximum number of keys to return. Zero means no limit. A listing with a Prefix
 	// and a Limit of up to 100 is hedged like a get.
 	Limit int
 	// Values requests that [Key.Value] be set.
 	Values bool
+	// Fields, unless empty, holds up to 32 JSON Pointers, and implies Values. Each value is reduced
+	// to a JSON object with only these fields, and so is each sibling that a resolver receives.
+	// Such a value cannot be written back; see [ChosenFieldsContext].
+	Fields []string
+	// Where holds up to 8 conditions that a value must all satisfy. If one sibling satisfies them,
+	// all siblings are returned. A value that is not a JSON object is never selected.
+	Where []Condition
+	// AllowPartial returns what the reachable owners have if too few of them respond, instead of
+	// failing. See [Key.Partial]. A partition without any reachable owner still causes an error.
+	AllowPartial bool
+	// OnPartial, if not nil, is called once before the keys of the first partial page. Unlike
+	// [Key.Partial], it also reports a partial page that no key follows.
+	OnPartial func()
 	// Resolve overrides [Options.Resolve]. Use [KeepSiblings] to receive siblings without merging
 	// them.
 	Resolve Resolver
@@ -51,6 +63,8 @@ type KeysOptions struct {
 	// effect in other buckets.
 	Typed bool
 }
+
+func (o *KeysOptions) hasValues() bool { return o.Values || len(o.Fields) > 0 }
 
 // cursor returns the bound that advances as the listing proceeds.
 func (o *KeysOptions) cursor() *string {
@@ -60,11 +74,14 @@ func (o *KeysOptions) cursor() *string {
 	return &o.After
 }
 
-// Key is one entry of a key listing.
+// Key is one entry of a listing, a scan or a query.
 type Key struct {
 	Name string
-	// Value is nil unless [KeysOptions.Values] is set.
+	// Value is nil unless values were requested.
 	Value *Value
+	// Partial reports whether the page of this key, or an earlier page, was read from too few
+	// owners. The result may then lack acknowledged writes. A cursor carries the mark on.
+	Partial bool
 }
 
 // Keys returns an iterator over the keys of a bucket in byte order. It fetches pages as the
@@ -73,9 +90,9 @@ type Key struct {
 // large bucket much faster.
 //
 // Iteration stops at the first error, which is an [*Error], or wraps [ErrInvalid] or the resolver's
-// error. To resume, call Keys again with the last key as [KeysOptions.Cursor]. The exception is a
-// [*SiblingsError] for a key that has siblings and no resolver. It is yielded together with the
-// key's name, and the caller may continue to iterate.
+// error. To resume, call Keys again with the last key as [KeysOptions.After], or as Before with
+// Reverse. The exception is a [*SiblingsError] for a key that has siblings and no resolver. It is
+// yielded together with the key's name, and the caller may continue to iterate.
 func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) { c.listKeys(ctx, bucket, orZero(o), yield) }
 }
@@ -86,18 +103,22 @@ type Page struct {
 	// Next is empty at the end of the listing. Otherwise, pass it as [KeysOptions.Cursor] to get
 	// the next page.
 	Next string
+	// Partial is as in [Key]. It is set even if the page is empty.
+	Partial bool
 }
+
+var errPageNeedsLimit = fmt.Errorf("%w: a page needs a Limit of at least 1", ErrInvalid)
 
 // Page returns the first [KeysOptions.Limit] keys of a listing, and a cursor for the rest. The
 // limit is required, and only the last page has fewer keys. Page fails with the first error that
 // [Client.Keys] would yield.
 func (c *Client) Page(ctx context.Context, bucket string, o *KeysOptions) (_ *Page, err error) {
 	if o == nil || o.Limit < 1 {
-		return nil, fmt.Errorf("%w: a page needs a Limit of at least 1", ErrInvalid)
+		return nil, errPageNeedsLimit
 	}
 
 	var keys []Key
-	next := c.listKeys(ctx, bucket, *o, func(key Key, keyErr error) bool {
+	next, isPartial := c.listKeys(ctx, bucket, *o, func(key Key, keyErr error) bool {
 		keys, err = append(keys, key), keyErr
 		return err == nil
 	})
@@ -105,45 +126,39 @@ func (c *Client) Page(ctx context.Context, bucket string, o *KeysOptions) (_ *Pa
 		return nil, err
 	}
 
-	return &Page{Keys: keys, Next: next}, nil
+	return &Page{Keys: keys, Next: next, Partial: isPartial}, nil
 }
 
 // listKeys passes the keys of a listing to yield. It returns a cursor if it reaches o.Limit before
 // the end of the listing.
-func (c *Client) listKeys(ctx context.Context, bucket string, o KeysOptions, yield func(Key, error) bool) string {
-	if o.Resolve == nil {
-		o.Resolve = c.opts.Resolve
+func (c *Client) listKeys(
+	ctx context.Context, bucket string, o KeysOptions, yield func(Key, error) bool,
+) (next string, isPartial bool) {
+	// A key cannot carry the mark of a partial result, so such a listing uses the server's cursors.
+	position := &o.Cursor
+	if !o.AllowPartial {
+		position = o.cursor()
+
+		// A cursor may come from a user of the application, so it must not widen the range.
+		if o.Cursor != "" && (*position == "" || o.Cursor < *position == o.Reverse) {
+			*position = o.Cursor
+		}
+		o.Cursor = ""
 	}
 
-	// A cursor may come from a user of the application, so it must not widen the range.
-	if bound := o.cursor(); o.Cursor != "" && (*bound == "" || o.Cursor < *bound == o.Reverse) {
-		*bound = o.Cursor
-	}
-
+	decoder := c.newKeyDecoder("list keys of "+bucket, &o)
 	for left := o.Limit; ; {
 		page, err := c.fetchKeysPage(ctx, bucket, &o, left)
 		if err != nil {
 			yield(Key{}, err)
-			return ""
+			return "", decoder.isPartial
+		}
+		if !decoder.yieldKeys(page.Keys, page.Partial, yield) || page.Complete {
+			return "", decoder.isPartial
 		}
 
-		for i := range page.Keys {
-			key, err := page.Keys[i].key(o.Values, o.Resolve)
-			if err != nil {
-				key.Value = nil
-				err = fmt.Errorf("client: list keys of %s: key %q: %w", bucket, key.Name, err)
-			}
-			if !yield(key, err) || err != nil && !errors.As(err, new(*SiblingsError)) {
-				return ""
-			}
-		}
-
-		left -= len(page.Keys)
-		switch {
-		case page.Complete:
-			return ""
-		case o.Limit > 0 && left <= 0:
-			return *o.cursor()
+		if left -= len(page.Keys); o.Limit > 0 && left <= 0 {
+			return *position, decoder.isPartial
 		}
 	}
 }
@@ -152,7 +167,7 @@ func (c *Client) listKeys(ctx context.Context, bucket string, o KeysOptions, yie
 // fetches at most left keys.
 func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOptions, left int) (*KeysDocument, error) {
 	limit := keysPageSize
-	if o.Values {
+	if o.hasValues() {
 		limit = keysWithValuesPageSize
 	}
 	if o.Limit > 0 {
@@ -169,7 +184,14 @@ func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOption
 	if err != nil || page.Complete {
 		return page, err
 	}
-	if err := advanceCursor(o.cursor(), page.Next, page.NextBase64, o.Reverse); err != nil {
+
+	if o.AllowPartial {
+		err = checkProgress(o.Cursor, page.Cursor, page.Complete)
+		o.Cursor = page.Cursor
+	} else {
+		err = advanceCursor(o.cursor(), page.Next, page.NextBase64, o.Reverse)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("client: list keys of %s: %w", bucket, err)
 	}
 	return page, nil
@@ -221,6 +243,11 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 		return nil, err
 	}
 
+	fields, where, err := encodeSelection(o.Fields, o.Where)
+	if err != nil {
+		return nil, err
+	}
+
 	q := url.Values{"limit": {strconv.Itoa(limit)}}
 	if o.Reverse {
 		q.Set("reverse", "true")
@@ -231,8 +258,18 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	if o.Typed {
 		q.Set("typed", "true")
 	}
+	if o.AllowPartial {
+		q.Set("partial", "true")
+	}
 
-	k.addQuery(q, map[string]string{"prefix": o.Prefix, "after": o.After, "before": o.Before})
+	k.addQuery(q, map[string]string{
+		"prefix": o.Prefix,
+		"after":  o.After,
+		"before": o.Before,
+		"cursor": o.Cursor,
+		"fields": string(fields),
+		"where":  string(where),
+	})
 	return k, nil
 }
 

@@ -12,7 +12,8 @@ import (
 )
 
 // examplesWithNode matches the examples that call connect.
-const examplesWithNode = "^Example(WatchJSON|Client_(UpdateBucket|Patch|Put|Delete|Lock|Elect|Watch|Batch|Keys|Scan))"
+const examplesWithNode = "^Example(WatchJSON|Client_(UpdateBucket|Patch|Put|Delete|Lock|Elect|Watch|Batch|Keys|Scan|" +
+	"Query))"
 
 // TestMain selects the binary for the examples that need a node: $STARLING_BIN, or else the result
 // of "make build". Without either, it skips them, so that this module can be tested on its own.

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"net/url"
-	"strconv"
 	"time"
 )
 
@@ -27,13 +25,35 @@ type ScanOptions struct {
 	PageSize int
 
 	// The remaining fields are as in [KeysOptions].
-	Level   Level
-	R       int
-	Timeout time.Duration
-	Prefix  string
-	Values  bool
-	Resolve Resolver
-	Typed   bool
+	Level        Level
+	R            int
+	Timeout      time.Duration
+	Prefix       string
+	Values       bool
+	Fields       []string
+	Where        []Condition
+	AllowPartial bool
+	OnPartial    func()
+	Resolve      Resolver
+	Typed        bool
+}
+
+// listing returns the options that a scan shares with a listing.
+func (o *ScanOptions) listing() *KeysOptions {
+	return &KeysOptions{
+		Level:        o.Level,
+		R:            o.R,
+		Timeout:      o.Timeout,
+		Prefix:       o.Prefix,
+		Cursor:       o.Cursor,
+		Values:       o.Values,
+		Fields:       o.Fields,
+		Where:        o.Where,
+		AllowPartial: o.AllowPartial,
+		OnPartial:    o.OnPartial,
+		Resolve:      o.Resolve,
+		Typed:        o.Typed,
+	}
 }
 
 // ScanPage is a part of a scan.
@@ -73,8 +93,11 @@ func (c *Client) Scan(ctx context.Context, bucket string, o *ScanOptions) iter.S
 // error. If values are requested without a resolver, a key with siblings causes a [*SiblingsError].
 func (c *Client) ScanPages(ctx context.Context, bucket string, o *ScanOptions) iter.Seq2[*ScanPage, error] {
 	return func(yield func(*ScanPage, error) bool) {
-		for o := orZero(o); ; {
-			page, err := c.fetchScanPage(ctx, bucket, &o)
+		o := orZero(o)
+		decoder := c.newKeyDecoder("scan "+bucket, o.listing())
+
+		for {
+			page, err := c.fetchScanPage(ctx, bucket, &o, decoder)
 			if err != nil {
 				yield(nil, err)
 				return
@@ -88,7 +111,7 @@ func (c *Client) ScanPages(ctx context.Context, bucket string, o *ScanOptions) i
 	}
 }
 
-func (c *Client) fetchScanPage(ctx context.Context, bucket string, o *ScanOptions) (*ScanPage, error) {
+func (c *Client) fetchScanPage(ctx context.Context, bucket string, o *ScanOptions, d *keyDecoder) (*ScanPage, error) {
 	k, err := newScanCall(bucket, o)
 	if err != nil {
 		return nil, err
@@ -100,32 +123,40 @@ func (c *Client) fetchScanPage(ctx context.Context, bucket string, o *ScanOption
 		return nil, err
 	}
 
-	page := &ScanPage{Keys: make([]Key, len(doc.Keys)), ScanProgress: ScanProgress{Cursor: o.Cursor}}
+	page := &ScanPage{ScanProgress: ScanProgress{Cursor: o.Cursor}}
 	if err := page.advance(doc.ScanProgress); err != nil {
 		return nil, fmt.Errorf("client: scan %s: %w", bucket, err)
 	}
 
-	resolve := o.Resolve
-	if resolve == nil {
-		resolve = c.opts.Resolve
-	}
-
-	for i := range doc.Keys {
-		if page.Keys[i], err = doc.Keys[i].key(o.Values, resolve); err != nil {
-			return nil, fmt.Errorf("client: scan %s: key %q: %w", bucket, page.Keys[i].Name, err)
-		}
+	if page.Keys, err = d.decodeKeys(doc.Keys, doc.Partial); err != nil {
+		return nil, err
 	}
 	return page, nil
 }
 
-// advance replaces p with the progress in a response. It fails if the cursor has not changed,
-// because the caller would then never finish.
+// advance replaces p with the progress in a response, unless [checkProgress] fails.
 func (p *ScanProgress) advance(next ScanProgress) error {
-	if !next.Complete && (next.Cursor == "" || next.Cursor == p.Cursor) {
-		return errors.New("cursor did not advance")
+	if err := checkProgress(p.Cursor, next.Cursor, next.Complete); err != nil {
+		return err
 	}
 
 	*p = next
+	return nil
+}
+
+// checkProgress fails if a response repeats the opaque cursor of its request, because the caller
+// would then never finish.
+func checkProgress(cursor, next string, isComplete bool) error {
+	if !isComplete && (next == "" || next == cursor) {
+		return errors.New("cursor did not advance")
+	}
+	return nil
+}
+
+func checkPageSize(size int) error {
+	if size < 0 || size > keysPageSize {
+		return fmt.Errorf("%w: PageSize is %d, want 0 to %d", ErrInvalid, size, keysPageSize)
+	}
 	return nil
 }
 
@@ -134,19 +165,11 @@ func newScanCall(bucket string, o *ScanOptions) (*call, error) {
 		return nil, fmt.Errorf("%w: Segment is %d and Segments is %d, want 0 <= Segment < Segments <= %d",
 			ErrInvalid, o.Segment, o.Segments, MaxSegments)
 	}
-	if o.PageSize < 0 || o.PageSize > keysPageSize {
-		return nil, fmt.Errorf("%w: PageSize is %d, want 0 to %d", ErrInvalid, o.PageSize, keysPageSize)
+	if err := checkPageSize(o.PageSize); err != nil {
+		return nil, err
 	}
 
-	listing := KeysOptions{
-		Level:   o.Level,
-		R:       o.R,
-		Timeout: o.Timeout,
-		Prefix:  o.Prefix,
-		Values:  o.Values,
-		Typed:   o.Typed,
-	}
-	k, err := newKeysCall(bucket, &listing, cmp.Or(o.PageSize, keysPageSize))
+	k, err := newKeysCall(bucket, o.listing(), cmp.Or(o.PageSize, keysPageSize))
 	if err != nil {
 		return nil, err
 	}
@@ -155,11 +178,8 @@ func newScanCall(bucket string, o *ScanOptions) (*call, error) {
 	k.path = "/v1/buckets/" + bucket + "/scan"
 	k.rawPath = k.path
 
-	q := url.Values{}
 	if o.Segments > 1 {
-		q.Set("segment", strconv.Itoa(o.Segment))
-		q.Set("segments", strconv.Itoa(o.Segments))
+		k.addParam(fmt.Sprintf("segment=%d&segments=%d", o.Segment, o.Segments))
 	}
-	k.addQuery(q, map[string]string{"cursor": o.Cursor})
 	return k, nil
 }

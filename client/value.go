@@ -44,7 +44,7 @@ type Value struct {
 	ContentType string
 	Meta        map[string]string
 	// Context is the causal context of the read, which covers all siblings. A put with this context
-	// supersedes all of them.
+	// supersedes all of them. It is [ChosenFieldsContext] if the value has only chosen fields.
 	Context string
 	// Modified is the time of the write by its coordinator's clock, or zero if the server did not
 	// report it. For a single value, it has a precision of one second.
