@@ -179,6 +179,7 @@ bench.overview: ## throughput, latency, memory and disk writes of the common req
 bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'; needs redis-benchmark
 bench.scale: ## up to 1,024 connections, and values of up to 1 MiB
 bench.maps: ## patches of maps against plain puts of the same size
+bench.indexes: ## building, maintaining and querying indexes on a million documents; needs 10 GB of disk
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
 bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
 bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of each kind of request

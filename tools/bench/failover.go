@@ -125,10 +125,9 @@ func (t *tailBench) measureFreeze(ctx context.Context, call tailCall, victim int
 	return result.Samples, errors.Join(injector.Wait(), ctx.Err())
 }
 
-// reportFailover adds the row of one kind of call.
-func reportFailover(r *harness.Report, name string, samples []tailSample) {
-	var waits []time.Duration
-	var failures []string
+// sortWaits returns the waits of the samples in ascending order, and the errors of those that
+// failed.
+func sortWaits(name string, samples []tailSample) (waits []time.Duration, failures []string) {
 	for _, s := range samples {
 		waits = append(waits, time.Duration(s.Seconds*float64(time.Second)))
 		if s.Error != "" {
@@ -137,6 +136,12 @@ func reportFailover(r *harness.Report, name string, samples []tailSample) {
 	}
 
 	slices.Sort(waits)
+	return waits, failures
+}
+
+// reportFailover adds the row of one kind of call.
+func reportFailover(r *harness.Report, name string, samples []tailSample) {
+	waits, failures := sortWaits(name, samples)
 	n := len(waits)
 	fast, _ := slices.BinarySearch(waits, tailLimit+1)
 	r.Row("%s\t%d\t%s\t%s\t%d\t%d\t", name, n, ms(waits[n/2]), ms(waits[n-1]), n-fast, len(failures))

@@ -12,6 +12,7 @@ var scenarios = []harness.Scenario{
 	{Name: "versus", Define: versus, Short: shortRounds},
 	{Name: "scale", Define: scale, Short: shortRounds},
 	{Name: "maps", Define: mapCost, Short: shortRounds},
+	{Name: "indexes", Define: indexCost, Short: shortRounds + " -documents 1000 -removed 1000 -freeze 1s"},
 	{Name: "changes", Define: feedCost, Short: shortRounds},
 	{Name: "links", Define: links, Short: "-length 1s"},
 	{Name: "zones", Define: zoneCost, Short: "-requests 1"},
