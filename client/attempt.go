@@ -85,7 +85,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	}
 
 	c.maybeRefreshRing()
-	k.isUpload = len(k.body) > c.hedgedBytes()
+	k.isUpload = !k.isQuery && len(k.body) > c.hedgedBytes()
 	if k.operations > 0 && k.wait == 0 {
 		c.budget.calls.Add(1)
 	}

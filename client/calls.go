@@ -175,6 +175,8 @@ type call struct {
 	operations int
 	// hasEdits is set if the request has a patch or an increment.
 	hasEdits bool
+	// isQuery is set for a query or a count. Like the URL of a range read, its body is no upload.
+	isQuery bool
 	// isUpload is set if the duration of the request depends mostly on the size of its body.
 	isUpload bool
 	// wasOffered is set once an attempt could have shared a request. Only the first may.

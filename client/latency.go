@@ -100,7 +100,7 @@ func (c *Client) hedgedBytes() int { return max(int(c.fastUploadBytes.Load()), m
 func (c *Client) recordUpload(k *call, latency time.Duration) {
 	size, delay := len(k.body), cmp.Or(time.Duration(c.latenciesOf(k).delay.Load()), firstHedgeDelay)
 	switch {
-	case k.operations == 0:
+	case k.operations == 0, k.isQuery:
 	case latency <= delay/2 && 2*size > c.hedgedBytes():
 		c.fastUploadBytes.Store(int64(min(2*size, maxHedgedBytes)))
 	case latency > delay && size > minHedgedBytes && size/2 < c.hedgedBytes():

@@ -292,6 +292,7 @@ func (q *query) newCall(op string, body any) (*call, error) {
 	k := &call{
 		op:           op,
 		accessesKeys: true,
+		isQuery:      true,
 		method:       http.MethodPost,
 		path:         indexes + q.index + "/" + op,
 		rawPath:      indexes + EscapeKey(q.index) + "/" + op,
