@@ -12,7 +12,7 @@
 """
 
 from ._bucket import AsyncBucket
-from ._client import AsyncClient, Bucket, Client, Lease
+from ._client import AsyncClient, Bucket, Client, Lease, Listing
 from ._cluster import Stats
 from ._errors import (
     AccessError,
@@ -43,36 +43,46 @@ from ._operations import (
     require_absent,
     set_field,
 )
+from ._paging import AsyncListing
+from ._query import NULL, AnyOf, Condition, Count, IndexStatus, Scalar, any_of
 from ._values import NO_CONTEXT, Data, Page, Resolver, ScanPage, SiblingsError, Value, Written, latest
 
 __all__ = [
     "NO_CONTEXT",
+    "NULL",
     "AccessError",
     "Add",
+    "AnyOf",
     "AsyncBucket",
     "AsyncClient",
     "AsyncLease",
+    "AsyncListing",
     "BatchError",
     "Bucket",
     "Change",
     "Checkpoint",
     "Client",
     "ClosedError",
+    "Condition",
     "ConditionFailedError",
+    "Count",
     "CursorExpiredError",
     "Data",
     "Delete",
     "Edit",
     "Event",
     "Get",
+    "IndexStatus",
     "Lease",
     "LeaseLostError",
+    "Listing",
     "LockedError",
     "Operation",
     "Page",
     "Patch",
     "Put",
     "Resolver",
+    "Scalar",
     "ScanPage",
     "SiblingsError",
     "SnapshotEnd",
@@ -83,6 +93,7 @@ __all__ = [
     "Value",
     "Written",
     "add_to_set",
+    "any_of",
     "increment",
     "latest",
     "remove_field",

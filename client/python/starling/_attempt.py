@@ -14,7 +14,7 @@ from ._clock import time
 from ._cluster import RACE, Cluster
 from ._connection import Connection
 from ._endpoint import Endpoint
-from ._errors import ATTEMPT_REFUSED, ClosedError, StarlingError, UnavailableError, error_for, has_type
+from ._errors import ATTEMPT_REFUSED, INDEX_NOT_READY, ClosedError, StarlingError, UnavailableError, error_for, has_type
 from ._sockets import Watchdog
 
 MAX_RESPONSE_BYTES = 160 << 20  # This fits 100 siblings of 1 MiB in base64.
@@ -45,7 +45,7 @@ class Request:
     bucket: str = ""  # The path of the bucket, if the request names its keys. A listing does not.
     key: str = ""  # The key, if the request names only one.
     operations: int = 1
-    small_range: bool = False  # The request lists a few keys with a prefix.
+    small_range: bool = False  # The request lists a few keys with a prefix, queries a few, or counts.
     probe: bool = False  # Any response counts as success, except a 421 or a proxy's temporary error.
     has_edits: bool = False  # The request has a patch or an increment.
     is_admin: bool = False  # The route takes no timeout.
@@ -307,8 +307,9 @@ class Attempt:
 
         with suppress(ValueError):
             self.retry_after = int(response.headers.get("retry-after", 0))
-        if self.retry_after and not error.maybe_applied and "required" not in error.problem:
-            self.endpoint.suspend(self.retry_after)  # The cause is this node, not the key's replicas.
+        is_caused_by_replicas = "required" in error.problem or has_type(error, INDEX_NOT_READY)
+        if self.retry_after and not error.maybe_applied and not is_caused_by_replicas:
+            self.endpoint.suspend(self.retry_after)
         return error
 
     def _target(self) -> str:

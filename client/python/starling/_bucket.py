@@ -7,18 +7,22 @@ import math
 import os
 import re
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, Literal, TypeAlias, TypeVar
+from dataclasses import replace
+from typing import Any, Literal, TypeAlias
 
 from ._attempt import MAX_HEDGED_LISTING, Request
 from ._batch import run_batch
 from ._call import Call
+from ._clock import time
 from ._cluster import Cluster
-from ._errors import BatchError, ConditionFailedError, StarlingError, decoding
+from ._errors import BatchError, ConditionFailedError, StarlingError, UnavailableError, decoding
 from ._feed import Event, follow
 from ._lease import AsyncLease
-from ._operations import OMITTED, Edits, Get, Operation, guard, patch_document, step
+from ._operations import OMITTED, Edits, Get, Operation, Path, guard, patch_document, step
+from ._paging import MAX_PAGE_SIZE, VALUES_PAGE_SIZE, AsyncListing, Pager, QueryPager
+from ._query import Bound, Condition, Count, Equal, IndexRange, IndexStatus, encode_object, encode_selection
 from ._routes import Routes, State, written
 from ._values import (
     Data,
@@ -29,21 +33,19 @@ from ._values import (
     SiblingsError,
     Value,
     Written,
-    decode_key,
     encode,
     encode_key,
     resolved,
     seconds,
     siblings_error,
-    value_from_document,
     value_from_response,
 )
 
-T = TypeVar("T")
 Consistency: TypeAlias = Literal["one", "two", "three", "quorum", "all"]
 Mode: TypeAlias = Literal["siblings", "lww", "counter", "map", "redis", "linearizable"]
 DECLARE_TIMEOUT = 30  # The seconds for which a declaration may wait for all members.
 MAX_SEGMENTS = 65536
+INDEX_POLL_INTERVAL = 0.2  # In seconds.
 
 
 class AsyncBucket:
@@ -64,10 +66,7 @@ class AsyncBucket:
         sloppy: bool | None,
         on_partial: Callable[[str], object] | None,
     ) -> None:
-        if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", name) or name in (".", ".."):
-            raise ValueError(
-                f"bucket name {name!r} must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or .."
-            )
+        _check_name("bucket", name)
         self._cluster, self._resolve = cluster, resolve
         self._on_partial = on_partial or (lambda key: None)
         params = {"consistency": consistency, "sloppy": None if sloppy is None else json.dumps(sloppy)}
@@ -82,6 +81,9 @@ class AsyncBucket:
 
         `properties` are as in the HTTP API, such as ttl="30d". Those that are omitted keep their values, so an
         application can call this at each start. Raises StarlingError if the bucket has a mode that cannot change.
+
+        indexes={"by_author": ["/author", "/created"], "by_tag": None} adds one index, drops another, and keeps
+        the rest.
         """
         if conflicts := self._routes.params["conflicts"]:
             properties = {**properties, "conflicts": conflicts}
@@ -341,7 +343,7 @@ class AsyncBucket:
             )
         return results
 
-    async def keys(
+    def keys(
         self,
         prefix: str = "",
         *,
@@ -350,7 +352,9 @@ class AsyncBucket:
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,
-    ) -> AsyncGenerator[str, None]:
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[str]:
         """Yield the keys that start with `prefix`, in byte order.
 
         Args:
@@ -360,16 +364,21 @@ class AsyncBucket:
             reverse: Yield the keys in descending order.
             limit: The maximum number of keys. With a prefix, a listing of up to 100 is hedged like a get.
             cursor: Continues a listing with the same options after the page whose `next` this is.
+            where: Up to 8 conditions that a JSON object must all satisfy, such as ("price", "<", 10). A field
+                is a name, a list of nested names, or a JSON Pointer. An array satisfies a condition if one
+                of its members does, and "!=" holds for a missing field. If one sibling satisfies all
+                conditions, all siblings are returned.
+            allow_partial: If too few owners respond, return what the others have instead of failing. The
+                attribute `partial` of the iterator, of its pages and of its values then becomes true.
 
         A key that exists throughout appears exactly once. The client's timeout applies to each page, but
         does not end a page that is still arriving.
         """
-        request = self._listing(prefix, after, before, reverse, cursor)
-        async for keys, _ in self._list(request, limit, decode_key):
-            for key in keys:
-                yield key
+        selection = encode_selection(None, where, allow_partial)
+        pager = self._list(prefix, after, before, reverse, limit, cursor, selection, values=False)
+        return AsyncListing(pager, lambda page: page.keys)
 
-    async def values(
+    def values(
         self,
         prefix: str = "",
         *,
@@ -378,12 +387,18 @@ class AsyncBucket:
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,
-    ) -> AsyncGenerator[Value, None]:
-        """Like `keys`, but yield the values, each of which has its `key`."""
-        request = self._listing(prefix, after, before, reverse, cursor, values="true")
-        async for values, _ in self._list(request, limit, _listed_value):
-            for value in values:
-                yield resolved(value, self._resolve)
+        fields: Sequence[Path] | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[Value]:
+        """Like `keys`, but yield the values, each of which has its `key`.
+
+        With `fields`, each value and each sibling is reduced to a JSON object with only those fields, up to
+        32 of them. Such a value has no context, so it cannot be written back over the whole document.
+        """
+        selection = encode_selection(fields, where, allow_partial)
+        pager = self._list(prefix, after, before, reverse, limit, cursor, selection, values=True)
+        return AsyncListing(pager, self._resolve_values)
 
     async def page(
         self,
@@ -394,17 +409,24 @@ class AsyncBucket:
         reverse: bool = False,
         limit: int,
         cursor: str | None = None,
+        fields: Sequence[Path] | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
     ) -> Page:
         """Like `values`, but return `limit` values and a cursor for the rest. Only the last page has fewer."""
-        request = self._listing(prefix, after, before, reverse, cursor, values="true")
-        values: list[Value] = []
-        async for part, cursor in self._list(request, limit, _listed_value):
-            values += part
-        return Page([resolved(value, self._resolve) for value in values], cursor)
+        selection = encode_selection(fields, where, allow_partial)
+        return await self._fill_page(self._list(prefix, after, before, reverse, limit, cursor, selection, values=True))
 
-    async def scan_keys(
-        self, prefix: str = "", *, segment: int | None = None, segments: int = 1, cursor: str | None = None
-    ) -> AsyncGenerator[str, None]:
+    def scan_keys(
+        self,
+        prefix: str = "",
+        *,
+        segment: int | None = None,
+        segments: int = 1,
+        cursor: str | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[str]:
         """Yield the keys that start with `prefix`, in no particular order.
 
         Args:
@@ -413,19 +435,26 @@ class AsyncBucket:
             cursor: Resumes a scan with the same prefix and segment; see `scan_pages`.
 
         A scan is the fastest way to read a large bucket. A key that exists throughout appears exactly once.
-        The client's timeout applies as for `keys`.
+        The other options and the client's timeout apply as for `keys`.
         """
-        async for page in self._scan(prefix, segment, segments, cursor, values=False):
-            for key in page.keys:
-                yield key
+        selection = encode_selection(None, where, allow_partial)
+        pager = self._scan(prefix, segment, segments, cursor, selection, values=False)
+        return AsyncListing(pager, lambda page: page.keys)
 
-    async def scan_values(
-        self, prefix: str = "", *, segment: int | None = None, segments: int = 1, cursor: str | None = None
-    ) -> AsyncGenerator[Value, None]:
-        """Like `scan_keys`, but yield the values, each of which has its `key`."""
-        async for page in self._scan(prefix, segment, segments, cursor, values=True):
-            for value in page.values:
-                yield value
+    def scan_values(
+        self,
+        prefix: str = "",
+        *,
+        segment: int | None = None,
+        segments: int = 1,
+        cursor: str | None = None,
+        fields: Sequence[Path] | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[Value]:
+        """Like `scan_keys`, but yield the values, each of which has its `key`. `fields` is as for `values`."""
+        selection = encode_selection(fields, where, allow_partial)
+        return AsyncListing(self._scan(prefix, segment, segments, cursor, selection, values=True), self._resolve_values)
 
     def scan_pages(
         self,
@@ -435,9 +464,155 @@ class AsyncBucket:
         segments: int = 1,
         cursor: str | None = None,
         values: bool = False,
-    ) -> AsyncGenerator[ScanPage, None]:
-        """Like `scan_keys`, but yield pages with the cursor to resume from, and optionally with values."""
-        return self._scan(prefix, segment, segments, cursor, values)
+        fields: Sequence[Path] | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[ScanPage]:
+        """Like `scan_keys`, but yield pages with the cursor to resume from. `fields` implies `values`."""
+        selection = encode_selection(fields, where, allow_partial)
+        pager = self._scan(prefix, segment, segments, cursor, selection, values=values or fields is not None)
+        return AsyncListing(pager, lambda page: [replace(page, values=list(self._resolve_values(page)))])
+
+    def query(
+        self,
+        index: str,
+        *,
+        equal: Equal = (),
+        gt: Bound | None = None,
+        gte: Bound | None = None,
+        lt: Bound | None = None,
+        lte: Bound | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        cursor: str | None = None,
+        fields: Sequence[Path] | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[Value]:
+        """Yield the documents that an index selects, sorted by the fields that `equal` does not fix, and by key.
+
+        Args:
+            equal: The values of the index's leading fields. The first may be the result of `any_of`. A field
+                that holds an array or a set matches if one of its members does. Numbers are compared
+                exactly. Pass `NULL` instead of None.
+            gt, gte, lt, lte: Bound the next field, which must then have the type of the bounds.
+            cursor: Continues a query after the page whose `next` this is. `equal`, the bounds, `reverse`
+                and `where` must not change. It is encrypted, so an application can pass it to its users.
+
+        The other options are as for `values`. A document that matches and does not change appears exactly
+        once. A query is not linearizable, so it cannot prove that a value is unique. While the index is being
+        built, a request is retried until the client's timeout, and then raises UnavailableError.
+        """
+        selection = encode_selection(fields, where, allow_partial)
+        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=True)
+        return AsyncListing(pager, self._resolve_values)
+
+    def query_keys(
+        self,
+        index: str,
+        *,
+        equal: Equal = (),
+        gt: Bound | None = None,
+        gte: Bound | None = None,
+        lt: Bound | None = None,
+        lte: Bound | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        cursor: str | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[str]:
+        """Like `query`, but yield only the keys."""
+        selection = encode_selection(None, where, allow_partial)
+        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=False)
+        return AsyncListing(pager, lambda page: page.keys)
+
+    def query_pages(
+        self,
+        index: str,
+        *,
+        equal: Equal = (),
+        gt: Bound | None = None,
+        gte: Bound | None = None,
+        lt: Bound | None = None,
+        lte: Bound | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        page_size: int = VALUES_PAGE_SIZE,
+        cursor: str | None = None,
+        fields: Sequence[Path] | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> AsyncListing[Page]:
+        """Like `query`, but yield each response as a page. It can be short or empty without being the last."""
+        selection = encode_selection(fields, where, allow_partial)
+        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=True)
+        pager.page_size = page_size
+        return AsyncListing(pager, lambda page: [Page(list(self._resolve_values(page)), page.cursor, page.partial)])
+
+    async def query_page(
+        self,
+        index: str,
+        *,
+        equal: Equal = (),
+        gt: Bound | None = None,
+        gte: Bound | None = None,
+        lt: Bound | None = None,
+        lte: Bound | None = None,
+        reverse: bool = False,
+        limit: int,
+        cursor: str | None = None,
+        fields: Sequence[Path] | None = None,
+        where: Sequence[Condition] = (),
+        allow_partial: bool = False,
+    ) -> Page:
+        """Like `query`, but return `limit` values and a cursor for the rest. Only the last page has fewer."""
+        selection = encode_selection(fields, where, allow_partial)
+        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=True)
+        return await self._fill_page(pager)
+
+    async def count(
+        self,
+        index: str,
+        *,
+        equal: Equal = (),
+        gt: Bound | None = None,
+        gte: Bound | None = None,
+        lt: Bound | None = None,
+        lte: Bound | None = None,
+        allow_partial: bool = False,
+    ) -> Count:
+        """Count approximately the documents that `query` would yield, without reading them."""
+        entries = IndexRange(equal, gt, gte, lt, lte)
+        request = self._index_request(index, "count")
+        request.body = encode_object({**entries.encode(), "partial": "true" if allow_partial else None})
+        if entries.is_empty:
+            return Count(0)
+
+        response = await Call(self._cluster).send(request)
+        with decoding():
+            doc = json.loads(response.body)
+            return Count(doc["count"], doc["estimated"], doc.get("partial", False))
+
+    async def indexes(self) -> dict[str, IndexStatus]:
+        """Return the bucket's indexes by name, with the progress of their builds."""
+        response = await Call(self._cluster).send(Request("GET", self._routes.path + "/indexes", {}, is_admin=True))
+        with decoding():
+            docs = json.loads(response.body)["indexes"]
+            return {d["name"]: IndexStatus(d["fields"], d["ready"], d["progress"], d["nodes"]) for d in docs}
+
+    async def wait_for_index(self, index: str, *, timeout: Duration = math.inf) -> None:
+        """Wait until an index is ready. Raises UnavailableError after `timeout`, and StarlingError if it is unknown."""
+        deadline = time.monotonic() + seconds(timeout, "timeout")
+        while True:
+            status = (await self.indexes()).get(index)
+            if not status:
+                raise StarlingError(f"the bucket has no index {index!r}; pass indexes= to declare()")
+            if status.ready:
+                return
+            if time.monotonic() >= deadline:
+                raise UnavailableError(f"the index {index!r} is not ready, and {status.progress:.0%} built")
+            await self._cluster.io.sleep(INDEX_POLL_INTERVAL)
 
     async def delete_prefix(self, prefix: str, *, after: str = OMITTED, before: str = OMITTED) -> int:
         """Delete the keys that start with `prefix`, and return their number, which a retry can make too low.
@@ -454,16 +629,15 @@ class AsyncBucket:
 
         name = self._routes.path.rpartition("/")[2]
         params = dict(self._routes.params, **bounds, prefix=prefix, confirm=name)
-        request = Request("DELETE", self._routes.path + "/keys", params, write=True)
+        pager = Pager(self._cluster, Request("DELETE", self._routes.path + "/keys", params, write=True))
         total = 0
         try:
             while True:
-                count, cursor = await self._fetch_page(request, "cursor", lambda page: int(page["count"]))
-                total += count
-                if cursor is None:
+                total += await pager.fetch(lambda page: int(page["count"]))
+                if pager.cursor is None:
                     return total
         except StarlingError as error:
-            error.maybe_applied |= "cursor" in request.params  # An earlier page is done.
+            error.maybe_applied |= pager.cursor is not None  # An earlier page is done.
             raise
 
     async def watch(self, key: str, *, wait: Duration = 30) -> AsyncGenerator[Value | None, None]:
@@ -543,52 +717,66 @@ class AsyncBucket:
             raise siblings_error(value)
         return resolved(value, self._resolve) if value else None
 
-    def _listing(
+    def _resolve_values(self, page: ScanPage) -> Iterator[Value]:
+        return (resolved(value, self._resolve) for value in page.values)
+
+    async def _fill_page(self, pager: Pager) -> Page:
+        values = [value async for value in AsyncListing(pager, self._resolve_values)]
+        return Page(values, pager.cursor, pager.partial)
+
+    def _read_params(self, **params: str | None) -> dict[str, str | None]:
+        """Add the options of the handle that apply to a read of many keys."""
+        return {**params, **{name: self._routes.params[name] for name in ("consistency", "conflicts")}}
+
+    def _new_pager(self, route: str, params: Mapping[str, str | None], *, values: bool) -> Pager:
+        request = Request("GET", self._routes.path + route, self._read_params(**params))
+        request.params["values"] = "true" if values else None
+        return Pager(self._cluster, request, has_values=values, has_chosen_fields=bool(params["fields"]))
+
+    def _list(
         self,
         prefix: str,
         after: str | None,
         before: str | None,
         reverse: bool,
+        limit: int | None,
         cursor: str | None,
-        **params: str | None,
-    ) -> Request:
+        selection: Mapping[str, str | None],
+        *,
+        values: bool,
+    ) -> Pager:
+        params = {
+            "prefix": prefix or None,
+            "after": after or None,
+            "before": before or None,
+            "reverse": "true" if reverse else None,
+            **selection,
+        }
+        pager = self._new_pager("/keys", params, values=values)
+        pager.limit, pager.page_size = limit, VALUES_PAGE_SIZE if values else MAX_PAGE_SIZE
+        pager.request.small_range = bool(prefix) and isinstance(limit, int) and limit <= MAX_HEDGED_LISTING
+
+        # A key cannot carry the mark of a partial result, so such a listing uses the node's cursors.
+        if selection["partial"]:
+            pager.cursor = cursor or None
+            return pager
+
         # A cursor may come from a user of the application, so it must not widen the range.
-        if cursor and reverse:
-            before = min(cursor, before or cursor, key=encode_key)
-        elif cursor:
-            after = max(cursor, after or cursor, key=encode_key)
+        pager.cursor_param, narrowest = ("before", min) if reverse else ("after", max)
+        bounds = [key for key in (cursor, params[pager.cursor_param]) if key]
+        pager.cursor = narrowest(bounds, key=encode_key) if bounds else None
+        return pager
 
-        params.update(
-            prefix=prefix or None,
-            after=after or None,
-            before=before or None,
-            reverse="true" if reverse else None,
-            consistency=self._routes.params["consistency"],
-            conflicts=self._routes.params["conflicts"],
-        )
-        return Request("GET", self._routes.path + "/keys", params)
-
-    async def _list(
-        self, request: Request, limit: int | None, decode: Callable[[Any], T]
-    ) -> AsyncIterator[tuple[list[T], str | None]]:
-        """Yield the items and the cursor of each page. A page can be empty without being the last."""
-        if limit is not None and (not isinstance(limit, int) or limit < 1):
-            raise ValueError(f"limit is {limit!r}; must be a whole number of at least 1")
-
-        left = limit or math.inf
-        request.small_range = bool(request.params["prefix"]) and left <= MAX_HEDGED_LISTING
-        bound = "before" if request.params["reverse"] else "after"
-        while left > 0:
-            request.params["limit"] = str(min(left, 100 if "values" in request.params else 1000))
-            items, cursor = await self._fetch_page(request, bound, _decode_items(decode))
-            yield items, cursor
-            if cursor is None:
-                return
-            left -= len(items)
-
-    async def _scan(
-        self, prefix: str, segment: int | None, segments: int, cursor: str | None, values: bool
-    ) -> AsyncGenerator[ScanPage, None]:
+    def _scan(
+        self,
+        prefix: str,
+        segment: int | None,
+        segments: int,
+        cursor: str | None,
+        selection: Mapping[str, str | None],
+        *,
+        values: bool,
+    ) -> Pager:
         if segment is None and segments == 1:
             segment = 0
         if not (isinstance(segment, int) and isinstance(segments, int) and 0 <= segment < segments <= MAX_SEGMENTS):
@@ -597,47 +785,42 @@ class AsyncBucket:
                 f"must be whole numbers with 0 <= segment < segments <= {MAX_SEGMENTS}"
             )
 
-        params = {
-            "prefix": prefix or None,
-            "segment": str(segment),
-            "segments": str(segments),
-            "cursor": cursor or None,
-            "limit": "1000",
-            "values": "true" if values else None,
-            "consistency": self._routes.params["consistency"],
-            "conflicts": self._routes.params["conflicts"],
-        }
-        request = Request("GET", self._routes.path + "/scan", params)
-        while True:
-            if values:
-                found, cursor = await self._fetch_page(request, "cursor", _decode_items(_listed_value))
-                yield ScanPage([v.key for v in found], [resolved(v, self._resolve) for v in found], cursor)
-            else:
-                keys, cursor = await self._fetch_page(request, "cursor", _decode_items(decode_key))
-                yield ScanPage(keys, [], cursor)
-            if cursor is None:
-                return
+        params = {"prefix": prefix or None, "segment": str(segment), "segments": str(segments), **selection}
+        pager = self._new_pager("/scan", params, values=values)
+        pager.cursor = cursor or None
+        return pager
 
-    async def _fetch_page(
-        self, request: Request, cursor_param: str, decode: Callable[[Any], T]
-    ) -> tuple[T, str | None]:
-        """Return a page and its cursor, which is None at the end. Advance the request to that cursor."""
-        response = await Call(self._cluster).send(request)
-        with decoding(write=request.write):
-            page = json.loads(response.body)
-            if page["complete"]:
-                return decode(page), None
+    def _query(
+        self,
+        index: str,
+        entries: IndexRange,
+        reverse: bool,
+        limit: int | None,
+        cursor: str | None,
+        selection: Mapping[str, str | None],
+        *,
+        values: bool,
+    ) -> Pager:
+        flags = {"reverse": "true" if reverse else None, "values": None if values else "false"}
+        return QueryPager(
+            self._cluster,
+            self._index_request(index, "query"),
+            cursor=cursor,
+            limit=limit,
+            page_size=VALUES_PAGE_SIZE,
+            has_values=values,
+            has_chosen_fields=bool(selection["fields"]),
+            members={**entries.encode(), **selection, **flags},
+            matches_nothing=entries.is_empty,
+        )
 
-            cursor = page["cursor"] if cursor_param == "cursor" else decode_key(page, "next")
-            if not cursor or cursor == request.params.get(cursor_param):
-                raise ValueError("the cursor did not advance")
-            request.params[cursor_param] = cursor
-            return decode(page), cursor
+    def _index_request(self, index: str, operation: str) -> Request:
+        """Return a query or a count. Both are reads, and use POST only because a URL may be too short."""
+        _check_name("index", index)
+        path = f"{self._routes.path}/indexes/{index}/{operation}"
+        return Request("POST", path, self._read_params(), {"content-type": "application/json"}, small_range=True)
 
 
-def _decode_items(decode: Callable[[Any], T]) -> Callable[[Any], list[T]]:
-    return lambda page: [decode(doc) for doc in page["keys"]]
-
-
-def _listed_value(doc: Mapping[str, Any]) -> Value:
-    return value_from_document(decode_key(doc), doc)
+def _check_name(kind: str, name: str) -> None:
+    if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", name) or name in (".", ".."):
+        raise ValueError(f"{kind} name {name!r} must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..")

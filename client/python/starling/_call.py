@@ -83,7 +83,8 @@ class Call:
     async def send(self, request: Request) -> Response:
         """Return the response of the first attempt that succeeds. An absent key counts as success."""
         request.params["timeout"] = None if request.is_admin else format_duration(self._attempt_timeout)
-        request.large = len(request.body) > self._cluster.hedged_bytes or request.operations > MAX_HEDGED_OPERATIONS
+        is_upload = len(request.body) > self._cluster.hedged_bytes and not request.small_range
+        request.large = is_upload or request.operations > MAX_HEDGED_OPERATIONS
         self.maybe_applied, self._sent_at = False, math.inf
         if not self._has_time(0):  # For example, the callback of an update has used up the time.
             raise UnavailableError("the call timed out before its next request was sent")

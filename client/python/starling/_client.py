@@ -1,4 +1,4 @@
-"""The two clients, and the blocking forms of a bucket and a lease."""
+"""The two clients, and the blocking forms of a bucket, a listing and a lease."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from ._cluster import Cluster, Stats
 from ._endpoint import Endpoint
 from ._io import IO, AsyncIO, BlockingIO, run
 from ._lease import AsyncLease
+from ._paging import AsyncListing
 from ._slots import DEFAULT_MAX_CONNECTIONS
 from ._values import Resolver
 
@@ -184,20 +185,32 @@ def _blocking_generator(
 ) -> Callable[Concatenate[Bucket, P], Generator[T, None, None]]:
     @functools.wraps(method)
     def generate(self: Bucket, /, *args: Any, **kwargs: Any) -> Generator[T, None, None]:
-        items = method(self._bucket, *args, **kwargs)
-
-        async def advance() -> T:  # The generator must start inside `run`, hidden from any event loop.
-            return await anext(items)
-
-        try:
-            while True:
-                yield run(advance())
-        except StopAsyncIteration:
-            return
-        finally:
-            run(items.aclose())
+        return _iterate(method(self._bucket, *args, **kwargs))
 
     return generate
+
+
+def _blocking_listing(
+    method: Callable[Concatenate[AsyncBucket, P], AsyncListing[T]],
+) -> Callable[Concatenate[Bucket, P], Listing[T]]:
+    @functools.wraps(method)
+    def start(self: Bucket, /, *args: Any, **kwargs: Any) -> Listing[T]:
+        return Listing(method(self._bucket, *args, **kwargs))
+
+    return start
+
+
+def _iterate(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+    async def advance() -> T:  # The generator must start inside `run`, hidden from any event loop.
+        return await anext(items)
+
+    try:
+        while True:
+            yield run(advance())
+    except StopAsyncIteration:
+        return
+    finally:
+        run(items.aclose())
 
 
 def _blocking_lock(
@@ -233,14 +246,40 @@ class Bucket:
     batch = _blocking(AsyncBucket.batch)
     page = _blocking(AsyncBucket.page)
     delete_prefix = _blocking(AsyncBucket.delete_prefix)
-    keys = _blocking_generator(AsyncBucket.keys)
-    values = _blocking_generator(AsyncBucket.values)
-    scan_keys = _blocking_generator(AsyncBucket.scan_keys)
-    scan_values = _blocking_generator(AsyncBucket.scan_values)
-    scan_pages = _blocking_generator(AsyncBucket.scan_pages)
+    keys = _blocking_listing(AsyncBucket.keys)
+    values = _blocking_listing(AsyncBucket.values)
+    scan_keys = _blocking_listing(AsyncBucket.scan_keys)
+    scan_values = _blocking_listing(AsyncBucket.scan_values)
+    scan_pages = _blocking_listing(AsyncBucket.scan_pages)
+    query = _blocking_listing(AsyncBucket.query)
+    query_keys = _blocking_listing(AsyncBucket.query_keys)
+    query_pages = _blocking_listing(AsyncBucket.query_pages)
+    query_page = _blocking(AsyncBucket.query_page)
+    count = _blocking(AsyncBucket.count)
+    indexes = _blocking(AsyncBucket.indexes)
+    wait_for_index = _blocking(AsyncBucket.wait_for_index)
     watch = _blocking_generator(AsyncBucket.watch)
     changes = _blocking_generator(AsyncBucket.changes)
     lock = _blocking_lock(AsyncBucket.lock)
+
+
+class Listing(Generator[T, None, None]):
+    """The results of a listing, a scan or a query. It is the blocking form of `AsyncListing`."""
+
+    def __init__(self, listing: AsyncListing[T]) -> None:
+        self._listing = listing
+        self._items = _iterate(listing)
+
+    @property
+    def partial(self) -> bool:
+        """Whether a page so far, even an empty one, was read from too few owners. It is never unset."""
+        return self._listing.partial
+
+    def send(self, value: None) -> T:
+        return self._items.send(value)
+
+    def throw(self, *exception: Any) -> T:
+        return self._items.throw(*exception)
 
 
 class Lease:

@@ -7,6 +7,7 @@ from typing import Any
 
 ATTEMPT_REFUSED = "/problems/attempt-refused"  # The attempt missed its window, and had no effect.
 HEDGE_REFUSED = "/problems/hedge-refused"
+INDEX_NOT_READY = "/problems/index-not-ready"
 
 
 class StarlingError(Exception):

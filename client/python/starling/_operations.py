@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, ClassVar, TypeAlias, TypeVar
 
-from ._values import Data, Duration, encode, encode_key, format_duration
+from ._values import Data, Duration, check_context, encode, encode_key, format_duration
 
 Path: TypeAlias = str | Sequence[str]
 T = TypeVar("T")
@@ -78,11 +78,15 @@ def _edit(op: str, path: Path, **fields: Any) -> Edit:
             f"{path[1:].split('/')}, or {[path]} if the slash belongs to the name"
         )
 
+    return Edit({"op": op, "path": to_pointer(path), **fields})
+
+
+def to_pointer(path: Path) -> str:
+    """Return the JSON Pointer for a name or a list of nested names."""
     names = [path] if isinstance(path, str) else path
     if not isinstance(names, Sequence) or not all(isinstance(name, str) for name in names):
         raise TypeError(f"the path is {path!r}; must be a string or a list of strings")
-    pointer = "".join("/" + name.replace("~", "~0").replace("/", "~1") for name in names)
-    return Edit({"op": op, "path": pointer, **fields})
+    return "".join("/" + name.replace("~", "~0").replace("/", "~1") for name in names)
 
 
 def set_field(path: Path, value: Any) -> Edit:
@@ -224,6 +228,7 @@ def operation_document(op: Operation) -> dict[str, Any]:
         raise TypeError(f"an operation has type {type(op).__name__}; must be a Get, Put, Delete, Add or Patch")
 
     doc: dict[str, Any] = {**vars(op), "op": type(op).__name__.lower()}
+    check_context(doc.get("context"))
     doc["key_base64"] = b64encode(encode_key(doc.pop("key"))).decode()
     doc["ttl"] = format_duration(doc.get("ttl"))
     doc["initial_ttl"] = format_duration(doc.get("initial_ttl"))

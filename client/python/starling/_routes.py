@@ -22,6 +22,7 @@ from ._values import (
     Duration,
     Value,
     Written,
+    check_context,
     check_header,
     encode,
     encode_key,
@@ -65,6 +66,7 @@ class Routes:
         self, call: Call, key: str, *, context: str | None = None, after: State | None = None, wait: float = 0
     ) -> State:
         """Read a key. Given `after`, wait for another state, and return `after` itself if none comes."""
+        check_context(context)
         headers = {} if context is None else {"x-starling-context": check_header("x-starling-context", context)}
         request = Request("GET", self.key_path(key), dict(self.params), headers, bucket=self.path, key=key)
         if after:
@@ -98,6 +100,7 @@ class Routes:
         minimal: bool = False,
     ) -> Response:
         """Send a PUT, DELETE or PATCH, or the POST of an increment."""
+        check_context(context)
         if context == "" and method == "DELETE":
             raise ValueError("context is empty, so the delete would remove any value; pass the context of a read")
 

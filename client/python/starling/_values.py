@@ -16,6 +16,9 @@ from ._errors import StarlingError
 NO_CONTEXT = "none"
 """The context that covers no writes. A put with it becomes a sibling of any existing value."""
 
+# A node sends no context with chosen fields, but a put with an empty context would replace the whole document.
+CHOSEN_FIELDS_CONTEXT = "(chosen fields)"
+
 Data: TypeAlias = bytes | str | int | float | Mapping[str, Any] | Sequence[Any]
 """What can be stored. Bytes are stored as they are, a string as UTF-8 text, and the rest as JSON."""
 
@@ -43,13 +46,15 @@ class Value:
 
     Attributes:
         context: Identifies the writes that the read has seen. A write with it replaces exactly those.
+            A value with chosen fields has a placeholder instead, which every call rejects.
         meta: The metadata, with names in lower case.
         modified: The time of the write by a node's clock, to within a second.
         expires: The expiry time, or None for a value without a TTL.
         etag: The version, for use as `if_match`. It is empty in a listing, and after a delete or a patch.
         fence: The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings.
         siblings: The concurrent values, oldest first, if there are several.
-        partial: Whether fewer than R replicas responded, so that acknowledged writes may be missing.
+        partial: Whether fewer than R replicas responded, so that acknowledged writes may be missing. In a
+            listing, a scan or a query, it is true from the first partial page on.
     """
 
     key: str
@@ -102,14 +107,16 @@ class Written:
 
 @dataclass(frozen=True)
 class Page:
-    """A part of a listing.
+    """A part of a listing or a query.
 
     Attributes:
         next: The `cursor` of the next page. It is None at the end.
+        partial: Whether this or an earlier page was read from too few owners.
     """
 
     values: list[Value]
     next: str | None
+    partial: bool = False
 
 
 @dataclass(frozen=True)
@@ -119,11 +126,13 @@ class ScanPage:
     Attributes:
         values: The values of `keys`, or an empty list if they were not requested.
         cursor: Resumes the scan after this page, at any node. It is None once the scan is complete.
+        partial: Whether this or an earlier page was read from too few owners.
     """
 
     keys: list[str]
     values: list[Value]
     cursor: str | None
+    partial: bool = False
 
 
 Resolver: TypeAlias = Callable[[Sequence[Value]], Value | Data]
@@ -230,12 +239,20 @@ def check_header(name: str, value: str) -> str:
     return value
 
 
+def check_context(context: object) -> None:
+    if context == CHOSEN_FIELDS_CONTEXT:
+        raise ValueError(
+            "a value with chosen fields has no context, and cannot be written back; "
+            "get the whole value, or use update() or patch()"
+        )
+
+
 def value_from_document(key: str, doc: Mapping[str, Any]) -> Value:
     """Decode the JSON form that siblings, listings, batches and feeds share."""
     context, etag = doc["context"], doc.get("etag", "")
     mode = doc.get("partial_read")
     if "siblings" in doc:
-        ordered = sorted(doc["siblings"], key=lambda s: (s["modified"], s["dot"]))
+        ordered = sorted(doc["siblings"], key=lambda s: (s["modified"], s.get("dot", "")))
         shared = {"context": context, "partial_read": mode}
         siblings = tuple(value_from_document(key, {**s, **shared}) for s in ordered)
         return Value(key, None, context, etag=etag, siblings=siblings, partial=bool(mode))

@@ -9,6 +9,8 @@ import pickle
 import threading
 import time
 import unittest
+from datetime import date
+from decimal import Decimal
 from types import SimpleNamespace
 from unittest import mock
 
@@ -93,6 +95,22 @@ class ClientTest(unittest.TestCase):
             ],
         )
 
+    def test_a_query_sends_its_values_exactly(self):
+        bucket = self.bucket(lambda _: Response(200, document={"keys": [], "complete": True}))
+        where = [("a/b", "=", True), (["a", "b"], "!=", starling.NULL), ("/a/b", "<", 0.1)]
+        precise = Decimal("0.10000000000000000001")
+        list(bucket.query("i", equal=[starling.any_of({2**64})], gt=0, lt=precise, where=where))
+        self.assertEqual(
+            self.requests[0].content.decode(),
+            '{"equal":[[18446744073709551616]],"gt":0,"lt":0.10000000000000000001,'
+            '"where":[["/a~1b","=",true],["/a/b","!=",null],["/a/b","<",0.1]],"limit":100}',
+        )
+
+    def test_waiting_for_an_index_reports_its_progress(self):
+        index = {"name": "i", "fields": ["/a"], "ready": False, "progress": 0.25, "nodes": []}
+        bucket = self.bucket(lambda _: Response(200, document={"indexes": [index]}))
+        self.assertRaisesRegex(starling.UnavailableError, "25% built", bucket.wait_for_index, "i", timeout=0)
+
     def test_an_argument_of_the_wrong_type_is_named(self):
         self.assertRaisesRegex(TypeError, "hedging is 'false'", starling.Client, "node", hedging="false")
         with self.assertRaisesRegex(TypeError, "wait is None"), self.bucket(None).lock("k", wait=None):
@@ -117,6 +135,15 @@ class ClientTest(unittest.TestCase):
             (lambda: bucket.batch([starling.Add("k", -1, min=None)]), "min is None"),
             (lambda: bucket.batch([{"op": "get", "key": "k"}]), "must be a Get"),
             (lambda: bucket.delete_prefix("k", before=None), "before is None"),
+            (lambda: bucket.count("i", equal=[None]), "starling.NULL"),
+            (lambda: bucket.count("i", equal="ada"), "must be a list"),
+            (lambda: bucket.count("i", equal=[starling.any_of("ada")]), "must be a list"),
+            (lambda: bucket.count("i", equal=[b"ada"]), "has type bytes"),
+            (lambda: bucket.count("i", gt=date.today()), "gt has type date"),
+            (lambda: bucket.count("i", lt=float("nan")), "finite"),
+            (lambda: bucket.count("i", lt=Decimal("Infinity")), "finite"),
+            (lambda: bucket.query("i", fields="title"), "must be a list"),
+            (lambda: bucket.keys(where=("tag", "=", "new")), "must be a list such as"),
         ]:
             self.assertRaisesRegex((TypeError, ValueError), message, call)
         self.assertEqual(self.requests, [])

@@ -1,0 +1,167 @@
+"""The wire form of queries, filters and chosen fields.
+
+The functions return JSON texts, because the json module cannot encode a Decimal exactly.
+"""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, Final, Literal, TypeAlias
+
+from ._operations import Path, to_pointer
+
+
+class _Null(enum.Enum):
+    NULL = enum.auto()
+
+    def __repr__(self) -> str:
+        return "NULL"
+
+
+NULL: Final = _Null.NULL
+"""Matches a field that is null. None is rejected, because it often stands for a value that is missing."""
+
+Bound: TypeAlias = str | int | float | Decimal
+Scalar: TypeAlias = Bound | bool | _Null
+Condition: TypeAlias = tuple[Path, Literal["=", "!=", "<", "<=", ">", ">="], Scalar]
+
+
+@dataclass(frozen=True)
+class AnyOf:
+    """The result of `any_of`."""
+
+    values: tuple[Scalar, ...]
+
+
+Equal: TypeAlias = Sequence[Scalar | AnyOf]
+
+
+def any_of(values: Iterable[Scalar]) -> AnyOf:
+    """Return a first element for `equal` that matches any of up to 200 values.
+
+    The results are merged in the order of the remaining fields. Without values, it matches nothing.
+    """
+    return AnyOf(tuple(_check_list("the argument of any_of", values)))
+
+
+@dataclass(frozen=True)
+class Count:
+    """The approximate number of documents that a query selects.
+
+    Attributes:
+        count: A document counts more than once if a range covers several members of its array, or several
+            of its siblings.
+        estimated: Whether the count was extrapolated, which can happen above 100,000.
+        partial: Whether some partition was counted at too few owners.
+    """
+
+    count: int
+    estimated: bool = False
+    partial: bool = False
+
+
+@dataclass(frozen=True)
+class IndexStatus:
+    """An index, and how far the members have built it.
+
+    Attributes:
+        fields: The JSON Pointers of the index.
+        ready: Whether enough members are ready and reachable for a query at quorum consistency.
+        progress: The mean progress of the members that have responded, from 0 to 1.
+        nodes: The status at each member, as the HTTP API describes it.
+    """
+
+    fields: Sequence[str]
+    ready: bool
+    progress: float
+    nodes: Sequence[Mapping[str, Any]]
+
+
+@dataclass(frozen=True)
+class IndexRange:
+    """The entries of an index that a query or a count selects."""
+
+    equal: Equal
+    gt: Bound | None
+    gte: Bound | None
+    lt: Bound | None
+    lte: Bound | None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the first field has no alternatives, which a node would reject."""
+        return AnyOf(()) in self.equal[:1]
+
+    def encode(self) -> dict[str, str | None]:
+        """Return the members of the request's body."""
+        if isinstance(self.equal, (str, bytes)) or not isinstance(self.equal, Sequence):
+            raise TypeError(f"equal has type {type(self.equal).__name__}; must be a list with a value for each field")
+
+        equal = [
+            _encode_array(_encode_scalar("a value of any_of", v) for v in value.values)
+            if i == 0 and isinstance(value, AnyOf)
+            else _encode_scalar(f"equal[{i}]", value)
+            for i, value in enumerate(self.equal)
+        ]
+        bounds = {"gt": self.gt, "gte": self.gte, "lt": self.lt, "lte": self.lte}
+        encoded = {name: _encode_scalar(name, bound) for name, bound in bounds.items() if bound is not None}
+        return {"equal": _encode_array(equal), **encoded}
+
+
+def encode_selection(
+    fields: Sequence[Path] | None, where: Sequence[Condition], allow_partial: bool
+) -> dict[str, str | None]:
+    """Return the options that are the same in the body of a query and in the parameters of a listing or scan."""
+    pointers = None if fields is None else [_field_pointer(field) for field in _check_list("fields", fields)]
+    conditions = [_encode_condition(condition) for condition in _check_list("where", where)]
+    return {
+        "fields": None if pointers is None else json.dumps(pointers),
+        "where": _encode_array(conditions) if conditions else None,
+        "partial": "true" if allow_partial else None,
+    }
+
+
+def encode_object(members: Mapping[str, str | None]) -> bytes:
+    """Return a JSON object with the members whose text is not None."""
+    return ("{" + ",".join(f'"{name}":{text}' for name, text in members.items() if text is not None) + "}").encode()
+
+
+def _encode_array(texts: Iterable[str]) -> str:
+    return "[" + ",".join(texts) + "]"
+
+
+def _encode_condition(condition: Condition) -> str:
+    if not isinstance(condition, (tuple, list)) or len(condition) != 3:
+        raise TypeError(f'where has the element {condition!r}; must be a list such as [("price", "<", 10)]')
+
+    field, operator, value = condition
+    pointer = _field_pointer(field)
+    return _encode_array([json.dumps(pointer), json.dumps(operator), _encode_scalar(f"the value for {pointer}", value)])
+
+
+def _encode_scalar(name: str, value: object) -> str:
+    if value is NULL:
+        return "null"
+    if value is None:
+        raise TypeError(f"{name} is None; pass a value, or starling.NULL to match a field that is null")
+    if not isinstance(value, (str, int, float, Decimal)):
+        raise TypeError(f"{name} has type {type(value).__name__}; must be a string, a number or a boolean")
+    if isinstance(value, (float, Decimal)) and not Decimal(value).is_finite():
+        raise ValueError(f"{name} is {value}; must be a finite number")
+    return str(value) if isinstance(value, Decimal) else json.dumps(value)
+
+
+def _field_pointer(field: Path) -> str:
+    """Unlike an edit, a read accepts a JSON Pointer, because indexes are declared with those."""
+    return field if isinstance(field, str) and field.startswith("/") else to_pointer(field)
+
+
+def _check_list(name: str, items: Iterable[Any]) -> Iterable[Any]:
+    """Reject a string, which would pass as a list of its characters."""
+    if isinstance(items, (str, bytes)) or not isinstance(items, Iterable):
+        raise TypeError(f"{name} has type {type(items).__name__}; must be a list")
+    return items
