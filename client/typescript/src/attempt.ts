@@ -2,7 +2,7 @@
 
 import { clearTimeout, now, setTimeout, type Timer, wallNow, wasPaused } from "./clock.js";
 import { type Cluster, RACE } from "./cluster.js";
-import { concat, fromUtf8, percentEncode } from "./encoding.js";
+import { concat, encodeText, fromUtf8, percentEncode } from "./encoding.js";
 import type { Endpoint } from "./endpoint.js";
 import { ConditionFailedError, errorFor, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { onAbort, type Signals } from "./signals.js";
@@ -30,7 +30,10 @@ export interface Request {
   bucket?: string;
   /** The key, if the request names only one. */
   key?: string;
-  /** The number of keys that the request names. A small range counts as one. Without keys, it is never hedged. */
+  /**
+   * The number of keys that the request names. A small range, a small query or a count has one. Without keys, the
+   * request is never hedged.
+   */
   keys?: number;
   /** No earlier call has sent the request's idempotency keys. */
   freshKeys?: boolean;
@@ -234,7 +237,8 @@ export class Attempt {
 
     const { method, path, params, body, isBackground } = this.#request;
     let query = "";
-    for (const name in params) if (params[name]) query += `${query ? "&" : "?"}${name}=${percentEncode(params[name])}`;
+    for (const name in params)
+      if (params[name]) query += `${query ? "&" : "?"}${name}=${percentEncode(params[name], encodeText)}`;
     return this.#cluster.transport.send(this.endpoint.url + path + query, { method, headers, body, isBackground });
   }
 

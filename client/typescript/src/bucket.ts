@@ -1,9 +1,10 @@
 import type { Request } from "./attempt.js";
 import { runBatch } from "./batch.js";
 import { Call, type Scope } from "./call.js";
+import { now } from "./clock.js";
 import type { Cluster } from "./cluster.js";
-import { decodeKey, encodeKey, fromUtf8 } from "./encoding.js";
-import { BatchError, ConditionFailedError, decoding, hasProblem, StarlingError } from "./errors.js";
+import { encodeKey, fromUtf8, toUtf8 } from "./encoding.js";
+import { BatchError, ConditionFailedError, decoding, hasProblem, StarlingError, UnavailableError } from "./errors.js";
 import { type FeedEvent, follow } from "./feed.js";
 import { type Lease, Lock, type LockOptions } from "./lease.js";
 import {
@@ -20,9 +21,21 @@ import {
   type WriteOptions,
 } from "./operations.js";
 import { Options } from "./options.js";
+import { fetchPages, type Listing, newListing, type Paging, readPages, type ScanPage, type Send } from "./paging.js";
+import {
+  type Count,
+  encodeObject,
+  encodeRange,
+  encodeSelection,
+  type IndexRange,
+  type IndexStatus,
+  matchesNothing,
+  type Members,
+  type Selection,
+} from "./query.js";
 import { Routes, UNKNOWN_ETAG } from "./routes.js";
 import type { Sharer } from "./sharing.js";
-import { interruptible, type Signals } from "./signals.js";
+import { interruptible, type Signals, sleep } from "./signals.js";
 import {
   type Data,
   encode,
@@ -31,16 +44,23 @@ import {
   type Resolver,
   SiblingsError,
   Value,
-  type ValueDocument,
-  valueFromDocument,
   type Written,
 } from "./values.js";
 
 const MAX_HEDGED_LISTING = 100;
 const MAX_SEGMENTS = 65536;
+const MAX_PAGE_SIZE = 1000;
+/** Fewer keys keep each attempt short if they come with their values. */
+const VALUES_PAGE_SIZE = 100;
+const INDEX_POLL_INTERVAL = 200;
 
 /** How long a declaration may wait for all members. */
 const DECLARE_TIMEOUT = 30_000;
+
+const LIST_OPTIONS = "prefix after before reverse limit cursor where allowPartial signal";
+const SCAN_OPTIONS = "prefix segment segments cursor where allowPartial signal";
+const COUNT_OPTIONS = "equal gt gte lt lte allowPartial signal";
+const QUERY_OPTIONS = `${COUNT_OPTIONS} reverse limit pageSize cursor where`;
 
 const OPTIONS = {
   bucket: new Options("bucket", "conflicts resolve consistency sloppy onPartial"),
@@ -52,9 +72,15 @@ const OPTIONS = {
   patch: new Options("patch", `${OPTIONS_OF.patch} signal`, true),
   update: new Options("update", "ttlMs signal"),
   batch: new Options("batch", "minimal signal"),
-  list: new Options("a listing", "prefix after before reverse limit cursor signal"),
-  scan: new Options("a scan", "prefix segment segments cursor signal"),
-  scanPages: new Options("scanPages", "prefix segment segments cursor values signal"),
+  keys: new Options("keys", LIST_OPTIONS),
+  list: new Options("a listing", `${LIST_OPTIONS} fields`),
+  scanKeys: new Options("scanKeys", SCAN_OPTIONS),
+  scanValues: new Options("scanValues", `${SCAN_OPTIONS} fields`),
+  scanPages: new Options("scanPages", `${SCAN_OPTIONS} fields values`),
+  query: new Options("a query", `${QUERY_OPTIONS} fields`),
+  queryKeys: new Options("queryKeys", QUERY_OPTIONS),
+  count: new Options("count", COUNT_OPTIONS),
+  waitForIndex: new Options("waitForIndex", "timeoutMs signal"),
   deletePrefix: new Options("deletePrefix", "after before signal", true),
   watch: new Options("watch", "waitMs signal"),
   changes: new Options("changes", "prefix since signal"),
@@ -69,6 +95,11 @@ export interface BucketProperties {
   /** A duration, such as "30d". */
   ttl?: string | null;
   partition_delimiter?: string | null;
+  /**
+   * The one to three JSON Pointers of each index, such as `{ by_author: ["/author", "/created"] }`. In `declare`, null
+   * drops an index, and the indexes that are not named stay.
+   */
+  indexes?: Record<string, readonly string[] | null> | null;
   [name: string]: unknown;
 }
 
@@ -93,7 +124,7 @@ export interface CallOptions {
   signal?: AbortSignal;
 }
 
-export interface ListOptions extends CallOptions {
+export interface ListOptions extends CallOptions, Selection {
   /** If the prefix includes the bucket's partition delimiter, only one partition is read. */
   prefix?: string;
   /** The exclusive lower bound, even with `reverse`. It is a whole key, which includes the prefix. */
@@ -108,14 +139,16 @@ export interface ListOptions extends CallOptions {
   cursor?: string | null;
 }
 
-/** A part of a listing. */
+/** A part of a listing or a query. */
 export interface Page {
   values: Value[];
   /** The `cursor` of the next page. It is undefined at the end. */
   next?: string;
+  /** Whether this or an earlier page was read from too few owners. */
+  partial: boolean;
 }
 
-export interface ScanOptions extends CallOptions {
+export interface ScanOptions extends CallOptions, Selection {
   prefix?: string;
   /** The part of the bucket to scan, from 0 to `segments` - 1. It is required if there are several. */
   segment?: number;
@@ -125,13 +158,20 @@ export interface ScanOptions extends CallOptions {
   cursor?: string;
 }
 
-/** A part of a scan. It can be empty without being the last. */
-export interface ScanPage {
-  keys: string[];
-  /** The values of `keys`, or an empty array if they were not requested. */
-  values: Value[];
-  /** Resumes the scan after this page, at any node. It is undefined once the scan is complete. */
-  cursor?: string;
+export interface CountOptions extends CallOptions, IndexRange, Pick<Selection, "allowPartial"> {}
+
+export interface QueryOptions extends CallOptions, IndexRange, Selection {
+  /** Return the documents in descending order. */
+  reverse?: boolean;
+  /** The maximum number of documents in total. */
+  limit?: number;
+  /** The maximum number of documents in a response, up to 1,000. The default is 100, which is hedged like a get. */
+  pageSize?: number;
+  /**
+   * Continues a query after the page whose `next` this is. `equal`, the bounds, `reverse` and `where` must not change.
+   * It is encrypted, so an application can pass it to its users.
+   */
+  cursor?: string | null;
 }
 
 export interface DeletePrefixOptions extends CallOptions {
@@ -152,15 +192,6 @@ export interface ChangesOptions extends CallOptions {
   since?: string;
 }
 
-interface PageDocument {
-  keys: ValueDocument[];
-  count: number;
-  complete: boolean;
-  next?: string;
-  next_base64?: string;
-  cursor?: string;
-}
-
 /** The keys of one bucket. A key has 1 to 1,024 bytes of UTF-8. Every method can fail with a StarlingError. */
 export class Bucket {
   readonly name: string;
@@ -173,9 +204,7 @@ export class Bucket {
   /** @internal */
   constructor(cluster: Cluster, sharer: Sharer | undefined, name: string, options: BucketOptions) {
     const { conflicts, resolve, consistency, sloppy, onPartial } = OPTIONS.bucket.check(options);
-    if (!/^(?!\.\.?$)[\w.-]{1,64}$/.test(name ?? "")) {
-      throw new RangeError(`bucket name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
-    }
+    checkName("bucket", name);
     this.name = name;
     this.#cluster = cluster;
     this.#sharer = sharer;
@@ -334,48 +363,105 @@ export class Bucket {
   }
 
   /** Yields keys in byte order. A key that exists throughout appears once. Each page must start within the timeout. */
-  keys(options: ListOptions = {}): AsyncGenerator<string, void> {
-    return interruptible(options.signal, (signals) => this.#keys(options, signals));
+  keys(options: Omit<ListOptions, "fields"> = {}): Listing<string> {
+    const plan = () => this.#planListing(OPTIONS.keys.check(options), false);
+    return this.#iterate(options, plan, (page) => page.keys);
   }
 
   /** Like `keys`, but yields the values, each of which has its `key`. */
-  values(options: ListOptions = {}): AsyncGenerator<Value, void> {
-    return interruptible(options.signal, (signals) => this.#values(options, signals));
+  values(options: ListOptions = {}): Listing<Value> {
+    const plan = () => this.#planListing(OPTIONS.list.check(options), true);
+    return this.#iterate(options, plan, (page) => this.#resolveValues(page));
   }
 
   /** Like `values`, but returns `limit` values and a cursor for the rest. Only the last page has fewer. */
   async page(options: ListOptions & { limit: number }): Promise<Page> {
-    if (options?.limit === undefined) throw new RangeError("a page needs a limit");
-    const page: Page = { values: [] };
-    for await (const { items, cursor } of this.#list(options, [options.signal], true, valueFromDocument)) {
-      page.values.push(...items.map((value) => resolved(value, this.#resolve)));
-      page.next = cursor;
-    }
-    return page;
+    return this.#fillPage(options, () => this.#planListing(OPTIONS.list.check(options), true));
   }
 
   /**
    * Yields keys in no particular order, which is the fastest way to read a large bucket. A key that exists
    * throughout appears once. Each page must start within the timeout.
    */
-  scanKeys(options: ScanOptions = {}): AsyncGenerator<string, void> {
-    return interruptible(options.signal, (signals) =>
-      flatten(this.#scan(OPTIONS.scan.check(options), signals, false), (p) => p.keys),
-    );
+  scanKeys(options: Omit<ScanOptions, "fields"> = {}): Listing<string> {
+    const plan = () => this.#planScan(OPTIONS.scanKeys.check(options), false);
+    return this.#iterate(options, plan, (page) => page.keys);
   }
 
   /** Like `scanKeys`, but yields the values, each of which has its `key`. */
-  scanValues(options: ScanOptions = {}): AsyncGenerator<Value, void> {
-    return interruptible(options.signal, (signals) =>
-      flatten(this.#scan(OPTIONS.scan.check(options), signals, true), (p) => p.values),
-    );
+  scanValues(options: ScanOptions = {}): Listing<Value> {
+    const plan = () => this.#planScan(OPTIONS.scanValues.check(options), true);
+    return this.#iterate(options, plan, (page) => this.#resolveValues(page));
   }
 
-  /** Like `scanKeys`, but yields pages with the cursor to resume from, and optionally with values. */
-  scanPages(options: ScanOptions & { values?: boolean } = {}): AsyncGenerator<ScanPage, void> {
-    return interruptible(options.signal, (signals) =>
-      this.#scan(OPTIONS.scanPages.check(options), signals, !!options.values),
-    );
+  /** Like `scanKeys`, but yields pages with the cursor to resume from. `fields` implies `values`. */
+  scanPages(options: ScanOptions & { values?: boolean } = {}): Listing<ScanPage> {
+    const plan = () => this.#planScan(OPTIONS.scanPages.check(options), !!(options.values || options.fields));
+    return this.#iterate(options, plan, (page) => [{ ...page, values: [...this.#resolveValues(page)] }]);
+  }
+
+  /**
+   * Yields the documents that an index selects, sorted by the fields that `equal` does not fix, and by key.
+   *
+   * A document that matches and does not change appears once. A query is not linearizable, so it cannot prove that a
+   * value is unique. While the index is being built, a request is retried until the client's timeout, and then fails
+   * with an UnavailableError.
+   */
+  query(index: string, options: QueryOptions = {}): Listing<Value> {
+    const plan = () => this.#planQuery(index, OPTIONS.query.check(options), true);
+    return this.#iterate(options, plan, (page) => this.#resolveValues(page));
+  }
+
+  /** Like `query`, but yields only the keys. */
+  queryKeys(index: string, options: Omit<QueryOptions, "fields"> = {}): Listing<string> {
+    const plan = () => this.#planQuery(index, OPTIONS.queryKeys.check(options), false);
+    return this.#iterate(options, plan, (page) => page.keys);
+  }
+
+  /** Like `query`, but yields each response as a page. It can be short or empty without being the last. */
+  queryPages(index: string, options: QueryOptions = {}): Listing<Page> {
+    const plan = () => this.#planQuery(index, OPTIONS.query.check(options), true);
+    return this.#iterate(options, plan, (page) => [
+      { values: [...this.#resolveValues(page)], next: page.cursor, partial: page.partial },
+    ]);
+  }
+
+  /** Like `query`, but returns `limit` values and a cursor for the rest. Only the last page has fewer. */
+  async queryPage(index: string, options: QueryOptions & { limit: number }): Promise<Page> {
+    return this.#fillPage(options, () => this.#planQuery(index, OPTIONS.query.check(options), true));
+  }
+
+  /** Counts approximately the documents that `query` would yield, without reading them. */
+  async count(index: string, options: CountOptions = {}): Promise<Count> {
+    const { signal } = OPTIONS.count.check(options);
+    const request = this.#indexRequest(index, "count", { ...encodeRange(options), ...encodeSelection(options) });
+    if (matchesNothing(options)) return { count: 0, estimated: false, partial: false };
+
+    const { body } = await this.#newCall([signal]).send({ ...request, keys: 1 });
+    return decoding(() => ({ partial: false, ...JSON.parse(fromUtf8(body)) }));
+  }
+
+  /** Returns the bucket's indexes, sorted by name, with the progress of their builds. */
+  async indexes(options: CallOptions = {}): Promise<IndexStatus[]> {
+    const { signal } = OPTIONS.call.check(options);
+    const request = { method: "GET", path: this.#routes.path + "/indexes", params: {}, isAdmin: true };
+    const { body } = await this.#newCall([signal]).send(request);
+    return decoding(() => [...JSON.parse(fromUtf8(body)).indexes]);
+  }
+
+  /** Waits until an index is ready. It fails if the index is unknown, or with an UnavailableError after the timeout. */
+  async waitForIndex(index: string, options: CallOptions & { timeoutMs?: number } = {}): Promise<void> {
+    const { signal, timeoutMs = Infinity } = OPTIONS.waitForIndex.check(options);
+    for (const deadline = now() + timeoutMs; ; await sleep(INDEX_POLL_INTERVAL, signal, this.#cluster.closed)) {
+      const status = (await this.indexes({ signal })).find(({ name }) => name === index);
+      if (!status) throw new StarlingError(`the bucket has no index "${index}"; pass indexes to declare()`);
+      if (status.ready) return;
+      if (now() >= deadline) {
+        throw new UnavailableError(
+          `the index "${index}" is not ready, and ${Math.round(100 * status.progress)}% built`,
+        );
+      }
+    }
   }
 
   /**
@@ -391,14 +477,18 @@ export class Bucket {
     for (const bound of [after, before]) if (bound !== undefined) encodeKey(bound);
 
     const params = { ...this.#routes.params, prefix, after, before, confirm: this.name };
-    let total = 0;
+    const path = this.#routes.path + "/keys";
+    const request = (cursor?: string) => ({ method: "DELETE", path, params: { ...params, cursor }, write: true });
+    let total: number | undefined;
     try {
-      for await (const { page } of this.#pages("DELETE", "/keys", "cursor", params, [signal])) total += page.count;
+      for await (const { page } of fetchPages(this.#newSender([signal]), { request, pageSize: MAX_PAGE_SIZE })) {
+        total = (total ?? 0) + page.count;
+      }
     } catch (error) {
-      if (error instanceof StarlingError && "cursor" in params) error.maybeApplied = true; // An earlier page is done.
+      if (error instanceof StarlingError && total !== undefined) error.maybeApplied = true; // An earlier page is done.
       throw error;
     }
-    return total;
+    return total ?? 0;
   }
 
   /**
@@ -473,16 +563,6 @@ export class Bucket {
     }
   }
 
-  async *#keys(options: ListOptions, signals: Signals): AsyncGenerator<string> {
-    for await (const { items } of this.#list(options, signals, false, (key) => key)) yield* items;
-  }
-
-  async *#values(options: ListOptions, signals: Signals): AsyncGenerator<Value> {
-    for await (const { items } of this.#list(options, signals, true, valueFromDocument)) {
-      for (const value of items) yield resolved(value, this.#resolve);
-    }
-  }
-
   /** Returns a call with the client's default timeouts, which may therefore share a request. */
   #newCall(signals: Signals, scope?: Scope): Call {
     return new Call(this.#cluster, signals, { scope, sharer: this.#sharer });
@@ -499,44 +579,71 @@ export class Bucket {
     return value && resolved(value, this.#resolve);
   }
 
-  /** Yields the items and the cursor of each page, up to the limit. */
-  async *#list<T>(
-    options: ListOptions,
-    signals: Signals,
-    withValues: boolean,
-    decode: (key: string, doc: ValueDocument) => T,
-  ): AsyncGenerator<{ items: T[]; cursor?: string }> {
-    const { prefix, after, before, reverse, limit, cursor: start } = OPTIONS.list.check(options);
-    if (limit !== undefined && !(Number.isInteger(limit) && limit >= 1)) {
-      throw new RangeError(`limit is ${limit}; must be a whole number of at least 1`);
-    }
-
-    let left = limit ?? Infinity;
-    const pageSize = () => String(Math.min(left, withValues ? 100 : 1000));
-    const { consistency, conflicts } = this.#routes.params;
-    const params: Request["params"] = { prefix, after, before, consistency, conflicts, limit: pageSize() };
-    if (reverse) params.reverse = "true";
-    if (withValues) params.values = "true";
-
-    const isSmall = !!prefix && left <= MAX_HEDGED_LISTING;
-    const bound = reverse ? "before" : "after";
-
-    // A cursor may come from a user of the application, so it must not widen the range.
-    const given = params[bound];
-    if (start && (!given || encodeKey(start) < encodeKey(given) === !!reverse)) params[bound] = start;
-
-    for await (const { page, cursor } of this.#pages("GET", "/keys", bound, params, signals, isSmall)) {
-      const items = decodeItems(page, decode);
-      yield { items, cursor };
-
-      left -= items.length;
-      if (left <= 0) return;
-      params.limit = pageSize();
-    }
+  *#resolveValues(page: ScanPage): Generator<Value> {
+    for (const value of page.values) yield resolved(value, this.#resolve);
   }
 
-  async *#scan(options: ScanOptions, signals: Signals, withValues: boolean): AsyncGenerator<ScanPage> {
-    const { prefix, segments = 1, segment = segments === 1 ? 0 : NaN } = options;
+  /** Returns a function that sends all pages of one iteration to the same cluster. */
+  #newSender(signals: Signals): Send {
+    const scope: Scope = {};
+    return (request) => this.#newCall(signals, scope).send(request);
+  }
+
+  /** `plan` runs when the iteration starts, so that the iterator reports invalid options. */
+  #iterate<T>({ signal }: CallOptions, plan: () => Paging, itemsOf: (page: ScanPage) => Iterable<T>): Listing<T> {
+    return newListing(signal, (signals) => readPages(this.#newSender(signals), plan()), itemsOf);
+  }
+
+  async #fillPage(options: CallOptions & { limit: number }, plan: () => Paging): Promise<Page> {
+    if (options?.limit === undefined) throw new RangeError("a page needs a limit");
+
+    const filled: Page = { values: [], partial: false };
+    for await (const page of readPages(this.#newSender([options.signal]), plan())) {
+      filled.values.push(...this.#resolveValues(page));
+      filled.next = page.cursor;
+      filled.partial = page.partial;
+    }
+    return filled;
+  }
+
+  /** Returns the parameters that listings and scans share. */
+  #listingParams(options: ListOptions | ScanOptions, hasValues: boolean): Request["params"] {
+    const { consistency, conflicts } = this.#routes.params;
+    const values = hasValues ? "true" : undefined;
+    return { prefix: options.prefix, values, consistency, conflicts, ...encodeSelection(options) };
+  }
+
+  #planListing(options: ListOptions, hasValues: boolean): Paging {
+    const { prefix, after, before, reverse, limit, fields, allowPartial } = options;
+    const params = { ...this.#listingParams(options, hasValues), after, before, reverse: reverse ? "true" : undefined };
+    const isSmall = !!prefix && (limit ?? Infinity) <= MAX_HEDGED_LISTING;
+
+    // A key cannot carry the mark of a partial result, so such a listing uses the node's cursors.
+    const cursorParam = allowPartial ? "cursor" : reverse ? "before" : "after";
+
+    // A cursor may come from a user of the application, so it must not widen the range.
+    let { cursor } = options;
+    const given = cursorParam !== "cursor" && params[cursorParam];
+    if (given && !(cursor && encodeKey(cursor) < encodeKey(given) === !!reverse)) cursor = given;
+
+    return {
+      request: (at, size) => ({
+        method: "GET",
+        path: this.#routes.path + "/keys",
+        params: { ...params, [cursorParam]: at, limit: String(size) },
+        keys: isSmall ? 1 : 0,
+      }),
+      cursor,
+      cursorsAreKeys: !allowPartial,
+      limit,
+      pageSize: hasValues ? VALUES_PAGE_SIZE : MAX_PAGE_SIZE,
+      hasValues,
+      hasChosenFields: !!fields,
+    };
+  }
+
+  #planScan(options: ScanOptions, hasValues: boolean): Paging {
+    const { segments = 1, segment = segments === 1 ? 0 : NaN } = options;
     if (![segment, segments].every(Number.isInteger) || segment < 0 || segment >= segments || segments > MAX_SEGMENTS) {
       throw new RangeError(
         `segment is ${options.segment} and segments is ${segments}; ` +
@@ -544,59 +651,62 @@ export class Bucket {
       );
     }
 
-    const params: Request["params"] = {
-      prefix,
-      segment: String(segment),
-      segments: String(segments),
+    const path = this.#routes.path + "/scan";
+    const params = { ...this.#listingParams(options, hasValues), segment: String(segment), segments: String(segments) };
+    return {
+      request: (cursor, size) => ({ method: "GET", path, params: { ...params, cursor, limit: String(size) } }),
       cursor: options.cursor,
-      limit: "1000",
-      values: withValues ? "true" : undefined,
-      consistency: this.#routes.params.consistency,
-      conflicts: this.#routes.params.conflicts,
+      pageSize: MAX_PAGE_SIZE,
+      hasValues,
+      hasChosenFields: !!options.fields,
     };
-    for await (const { page, cursor } of this.#pages("GET", "/scan", "cursor", params, signals)) {
-      const keys = decodeItems(page, (key) => key);
-      const values = withValues ? decodeItems(page, valueFromDocument) : [];
-      yield { keys, values: values.map((value) => resolved(value, this.#resolve)), cursor };
-    }
   }
 
-  /** Yields all pages, and advances cursorParam in params. A page can be empty, but only the last has no cursor. */
-  async *#pages(
-    method: string,
-    route: "/keys" | "/scan",
-    cursorParam: "after" | "before" | "cursor",
-    params: Request["params"],
-    signals: Signals,
-    isSmall = false,
-  ): AsyncGenerator<{ page: PageDocument; cursor?: string }> {
-    const write = method === "DELETE";
-    const request = { method, path: this.#routes.path + route, params, write, isPage: true, keys: isSmall ? 1 : 0 };
-    const cursorOf = (page: PageDocument) =>
-      cursorParam === "cursor" ? page.cursor : decodeKey(page.next, page.next_base64);
-    const scope: Scope = {};
-
-    for (;;) {
-      const { body } = await this.#newCall(signals, scope).send(request);
-      const page: PageDocument = decoding(() => JSON.parse(fromUtf8(body)), write);
-      const cursor = decoding(() => (page.complete ? undefined : cursorOf(page)), write);
-      if (!page.complete && (!cursor || cursor === params[cursorParam])) {
-        throw new StarlingError("malformed response: the cursor did not advance", { maybeApplied: write });
-      }
-
-      yield { page, cursor };
-      if (page.complete) return;
-      params[cursorParam] = cursor;
+  #planQuery(index: string, options: QueryOptions, hasValues: boolean): Paging {
+    const { reverse, limit, pageSize = VALUES_PAGE_SIZE } = options;
+    if (!Number.isInteger(pageSize) || pageSize < 1 || pageSize > MAX_PAGE_SIZE) {
+      throw new RangeError(`pageSize is ${pageSize}; must be a whole number from 1 to ${MAX_PAGE_SIZE}`);
     }
+
+    const members = {
+      ...encodeRange(options),
+      ...encodeSelection(options),
+      reverse: reverse ? "true" : undefined,
+      values: hasValues ? undefined : "false",
+    };
+    return {
+      request: (at, size) => ({
+        ...this.#indexRequest(index, "query", { ...members, limit: String(size), cursor: JSON.stringify(at) }),
+        keys: size <= MAX_HEDGED_LISTING ? 1 : 0,
+      }),
+      cursor: options.cursor,
+      limit,
+      pageSize,
+      hasValues,
+      hasChosenFields: !!options.fields,
+      matchesNothing: matchesNothing(options),
+    };
+  }
+
+  /** Queries and counts are reads, and use POST only because a URL may be too short. */
+  #indexRequest(index: string, operation: "query" | "count", members: Members): Request {
+    checkName("index", index);
+    const { consistency, conflicts } = this.#routes.params;
+    return {
+      method: "POST",
+      path: `${this.#routes.path}/indexes/${index}/${operation}`,
+      params: { consistency, conflicts },
+      headers: { "content-type": "application/json" },
+      body: toUtf8(encodeObject(members)),
+      isPage: true,
+    };
   }
 }
 
-function decodeItems<T>(page: PageDocument, decode: (key: string, doc: ValueDocument) => T): T[] {
-  return decoding(() => page.keys.map((doc) => decode(decodeKey(doc.key, doc.key_base64), doc)));
-}
-
-async function* flatten<T>(pages: AsyncIterable<ScanPage>, itemsOf: (page: ScanPage) => T[]): AsyncGenerator<T> {
-  for await (const page of pages) yield* itemsOf(page);
+function checkName(kind: string, name: string): void {
+  if (typeof name !== "string" || !/^(?!\.\.?$)[\w.-]{1,64}$/.test(name)) {
+    throw new RangeError(`${kind} name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
+  }
 }
 
 type MinimalResults = Omit<Results, "patch"> & { patch: undefined };

@@ -120,7 +120,7 @@ export class Call {
   /** Returns the first attempt that succeeds, with its response. An absent key counts as success. */
   async send(request: Request): Promise<Reply & { attempt: Attempt }> {
     if (!request.isAdmin) request.params.timeout = formatDuration(this.#attemptTimeout);
-    this.#isUpload = !!request.body && request.body.length > this.#cluster.hedgedBytes;
+    this.#isUpload = !request.isPage && !!request.body && request.body.length > this.#cluster.hedgedBytes;
     this.maybeApplied = false;
     this.#sendStart = Infinity;
     this.throwIfAborted();
@@ -550,9 +550,8 @@ export class Call {
     const body = await attempt.readAll(limit, attempt.start + limit);
     const error = attempt.errorFor(head.status, parseProblem(head.headers, body));
     this.#retryAfter = 1000 * Math.min(Number(head.headers.get("retry-after")) || 0, 3600);
-    if (this.#retryAfter && !error.maybeApplied && error.problem?.required === undefined) {
-      attempt.endpoint.suspend(this.#retryAfter); // The cause is this node, not the key's replicas.
-    }
+    const isCausedByReplicas = error.problem?.required !== undefined || hasProblem(error, "index-not-ready");
+    if (this.#retryAfter && !error.maybeApplied && !isCausedByReplicas) attempt.endpoint.suspend(this.#retryAfter);
     throw error;
   }
 

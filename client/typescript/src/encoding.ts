@@ -77,14 +77,19 @@ const ESCAPE = 0xdc00;
 
 /** Returns the bytes of a key as a byte string. */
 export function encodeKey(key: string): string {
-  if (typeof key !== "string") throw new TypeError(`the key or prefix has type ${typeof key}; must be a string`);
-  if (/[\u{d800}-\u{dc7f}\u{dd00}-\u{dfff}]/u.test(key)) throw new RangeError("the key has an unpaired surrogate");
-  const bytes = key.replace(/([\u{dc80}-\u{dcff}])|[^\0-\x7f]/gu, (character, escaped) =>
-    escaped ? String.fromCharCode(character.charCodeAt(0) - ESCAPE) : toByteString(toUtf8(character)),
-  );
+  const bytes = encodeText(key);
   if (!bytes || bytes.length > 1024)
     throw new RangeError(`the key or prefix is ${bytes.length} bytes long; must be 1 to 1024`);
   return bytes;
+}
+
+/** Like `encodeKey`, but allows any length, which a cursor or a filter needs. */
+export function encodeText(key: string): string {
+  if (typeof key !== "string") throw new TypeError(`the key or prefix has type ${typeof key}; must be a string`);
+  if (/[\u{d800}-\u{dc7f}\u{dd00}-\u{dfff}]/u.test(key)) throw new RangeError("the key has an unpaired surrogate");
+  return key.replace(/([\u{dc80}-\u{dcff}])|[^\0-\x7f]/gu, (character, escaped) =>
+    escaped ? String.fromCharCode(character.charCodeAt(0) - ESCAPE) : toByteString(toUtf8(character)),
+  );
 }
 
 export function decodeKey(text?: string, base64?: string): string {
@@ -94,10 +99,10 @@ export function decodeKey(text?: string, base64?: string): string {
 }
 
 /** Encodes a key or a parameter for a URL. Slashes are escaped, so that "a/../b" is not normalized. */
-export const percentEncode = (text: string): string =>
+export const percentEncode = (text: string, encode = encodeKey): string =>
   typeof text === "string" && /^[\w.~-]{1,1024}$/.test(text)
     ? text
-    : encodeKey(text).replace(/[^\w.~-]/g, (byte) => "%" + hex(byte.charCodeAt(0)).toUpperCase());
+    : encode(text).replace(/[^\w.~-]/g, (byte) => "%" + hex(byte.charCodeAt(0)).toUpperCase());
 
 /** An object of this package that must not become a part of a document has this property, which gives the reason. */
 export const NOT_DATA = Symbol.for("starling.notData");

@@ -16,12 +16,13 @@ export type {
   BucketProperties,
   CallOptions,
   ChangesOptions,
+  CountOptions,
   DeletePrefixOptions,
   ListOptions,
   Mode,
   Page,
+  QueryOptions,
   ScanOptions,
-  ScanPage,
   WatchOptions,
 } from "./bucket.js";
 export { Client, type ClientOptions } from "./client.js";
@@ -61,4 +62,7 @@ export type {
   Results,
   WriteOptions,
 } from "./operations.js";
+export type { Listing, ScanPage } from "./paging.js";
+export { anyOf } from "./query.js";
+export type { AnyOf, Bound, Condition, Count, IndexRange, IndexStatus, Scalar, Selection } from "./query.js";
 export { type Data, latest, NO_CONTEXT, type Resolver, SiblingsError, Value, type Written } from "./values.js";

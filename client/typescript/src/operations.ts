@@ -20,12 +20,12 @@ export class Edit {
   declare private readonly brand: never;
 
   constructor(op: string, path: Path, fields = {}) {
-    const names = splitPath(path).map((name) => "/" + name.replaceAll("~", "~0").replaceAll("/", "~1"));
-    this.document = { op, path: names.join(""), ...fields };
+    rejectPointer(path);
+    this.document = { op, path: toPointer(path), ...fields };
   }
 }
 
-function splitPath(path: Path): readonly string[] {
+function rejectPointer(path: Path): void {
   if (typeof path === "string" && path.startsWith("/")) {
     const names = JSON.stringify(path.slice(1).split("/"));
     throw new RangeError(
@@ -33,10 +33,15 @@ function splitPath(path: Path): readonly string[] {
         `or ["${path}"] if the slash belongs to the name`,
     );
   }
+}
 
+/** Returns the JSON Pointer for a name or a list of nested names. */
+export function toPointer(path: Path): string {
   const names = [path].flat();
-  if (names.every((name) => typeof name === "string")) return names;
-  throw new TypeError(`the path ${JSON.stringify(path)} must be the name of a field, or a list of such strings`);
+  if (!names.every((name) => typeof name === "string")) {
+    throw new TypeError(`the path ${JSON.stringify(path)} must be the name of a field, or a list of such strings`);
+  }
+  return names.map((name) => "/" + name.replaceAll("~", "~0").replaceAll("/", "~1")).join("");
 }
 
 /** An edit, a list of edits, or an object of the fields to change, in which null removes a field. */

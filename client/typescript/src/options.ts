@@ -1,14 +1,16 @@
 // Checks of the options of a call. JavaScript would ignore a misspelled condition, and so make another write.
 
 import { NOT_DATA } from "./encoding.js";
+import { checkContext } from "./values.js";
 
 /** The type of every option of this package, apart from those that have several. */
 const TYPES: Record<string, string> = {};
 for (const [type, names] of Object.entries({
-  number: "ttlMs initialTtlMs waitMs timeoutMs attemptTimeoutMs maxConnections limit segment segments min max",
-  boolean: "ifAbsent minimal reverse values sloppy hedging sharing discovery",
+  number: "ttlMs initialTtlMs waitMs timeoutMs attemptTimeoutMs maxConnections limit pageSize segment segments min max",
+  boolean: "ifAbsent minimal reverse values allowPartial sloppy hedging sharing discovery",
   function: "resolve onPartial onRetry fetch",
   object: "meta",
+  Array: "equal fields where",
   string:
     "context ifMatch idempotencyKey contentType prefix after before cursor since owner conflicts consistency zone",
 })) {
@@ -59,6 +61,7 @@ export class Options {
       if (name in TYPES && kindOf(value) !== TYPES[name]) {
         throw new TypeError(`the option ${name} has type ${kindOf(value)}; must be of type ${TYPES[name]}`);
       }
+      if (name === "context") checkContext(value);
     }
     return options;
   }

@@ -5,6 +5,8 @@ import type { Head } from "./transport.js";
 
 /** The context that covers no writes. A put with it becomes a sibling of any existing value. */
 export const NO_CONTEXT = "none";
+/** A node sends no context with chosen fields, but a put with an empty context would replace the whole document. */
+export const CHOSEN_FIELDS_CONTEXT = "(chosen fields)";
 export const META_HEADER = "x-starling-meta-";
 export const PARTIAL_HEADER = "starling-partial-read";
 
@@ -37,6 +39,7 @@ export class Version implements Written {
 /** The result of reading a key. */
 export class Value implements Written {
   readonly key: string = "";
+  /** A value with chosen fields has a placeholder instead of a context, which every call rejects. */
   readonly context: string = "";
   readonly etag: string = "";
   readonly fence: bigint = 0n;
@@ -49,7 +52,10 @@ export class Value implements Written {
   readonly expires?: Date;
   /** The concurrent values, oldest first, if there are several. */
   readonly siblings: readonly Value[] = [];
-  /** Whether fewer than R replicas responded, so that acknowledged writes may be missing. */
+  /**
+   * Whether fewer than R replicas responded, so that acknowledged writes may be missing. In a listing, a scan or a
+   * query, it is true from the first partial page on.
+   */
   readonly partial: boolean = false;
   readonly #data?: Uint8Array;
 
@@ -125,7 +131,7 @@ export function resolved(value: Value, resolve?: Resolver): Value {
   // The merge must not expire before any of its parts would have.
   const last = Math.max(...siblings.map((sibling) => sibling.expires?.getTime() ?? Infinity));
   const expires = chosen?.expires ?? (last < Infinity ? new Date(last) : undefined);
-  return new Value(encode(merged, siblings).body, {
+  return new Value(chosen?.bytes() ?? encode(merged, siblings).body, {
     ...(chosen ?? latest(siblings)),
     expires,
     etag,
@@ -134,11 +140,23 @@ export function resolved(value: Value, resolve?: Resolver): Value {
   });
 }
 
+/** Throws a TypeError for the context of a value with chosen fields. */
+export function checkContext(context: unknown): void {
+  if (context !== CHOSEN_FIELDS_CONTEXT) return;
+  throw new TypeError(
+    "a value with chosen fields has no context, and cannot be written back; " +
+      "get the whole value, or use update() or patch()",
+  );
+}
+
 /** Returns the bytes and the default content type of data. Numbers that come from `originals` keep their digits. */
 export function encode(data: Data, originals: readonly Value[] = []): { body: Uint8Array; type: string } {
   if (data == null)
     throw new TypeError(`the value is ${data}; return the new value from the callback, or use delete()`);
-  if (data instanceof Value) return { body: data.bytes(), type: data.contentType };
+  if (data instanceof Value) {
+    checkContext(data.context);
+    return { body: data.bytes(), type: data.contentType };
+  }
   // The bytes are copied, because all attempts must be equal even if the caller reuses its buffer.
   if (isBytes(data)) return { body: new Uint8Array(data), type: "application/octet-stream" };
   if (typeof data === "string") return { body: toUtf8(data), type: "text/plain; charset=utf-8" };
@@ -156,7 +174,7 @@ export interface ValueDocument {
   fence?: string;
   partial_read?: string;
   siblings?: ValueDocument[];
-  dot: string;
+  dot?: string;
   value: string;
   encoding: string;
   content_type: string;

@@ -9,6 +9,7 @@ import { inspect } from "node:util";
 import { runInNewContext } from "node:vm";
 import {
   AccessError,
+  anyOf,
   Client,
   increment,
   LeaseLostError,
@@ -49,6 +50,38 @@ test("values are encoded by type, and never stored as {}", async () => {
   );
 });
 
+test("a query sends its values exactly", async () => {
+  const [bucket, requests] = open(() => Response.json({ keys: [], complete: true }));
+  const where = [
+    ["a/b", "=", true],
+    [["a", "b"], "!=", null],
+    ["/a/b", "<", new Date(0)],
+  ];
+  await bucket.queryPage("i", { equal: [anyOf(new Set([2n ** 64n]))], gt: 0, lt: undefined, where, limit: 1 });
+  assert.equal(
+    String(Buffer.from(requests[0].body)),
+    '{"equal":[[18446744073709551616]],"gt":0,' +
+      '"where":[["/a~1b","=",true],["/a/b","!=",null],["/a/b","<","1970-01-01T00:00:00.000Z"]],"limit":1}',
+  );
+});
+
+test("a filter may be longer than a key", async () => {
+  const [bucket] = open(() => Response.json({ keys: [], complete: true }));
+  await bucket.page({ where: [["a", "=", "x".repeat(2000)]], limit: 1 });
+});
+
+test("a Value with chosen fields cannot be stored, even if a resolver has picked it", async () => {
+  const page = { keys: [{ key: "k", siblings: [sibling, sibling] }], complete: true };
+  const [bucket] = open(() => Response.json(page), { resolve: (siblings) => siblings[0] });
+  const { value } = await bucket.query("i", { fields: ["a"] }).next();
+  await assert.rejects(bucket.put("k", value), /chosen fields/);
+});
+
+test("waiting for an index reports its progress", async () => {
+  const [bucket] = open(() => Response.json({ indexes: [{ name: "i", ready: false, progress: 0.25 }] }));
+  await assert.rejects(bucket.waitForIndex("i", { timeoutMs: 0 }), /25% built/);
+});
+
 test("what the batch route cannot express is rejected, and not ignored", async () => {
   const [bucket, requests] = open(() => reply(204));
   await assert.rejects(bucket.watch(".").next(), RangeError);
@@ -84,6 +117,14 @@ test("a mistake in a call is an error, and nothing is sent", async () => {
     [() => bucket.batch([{ key: "k" }]), /must be get, put/],
     [() => bucket.deletePrefix("k", { before: undefined }), /before is undefined/],
     [() => bucket.page({ limit: "20" }), /limit has type string/],
+    [() => bucket.count("i", { equal: [undefined] }), /equal\[0\] has type undefined/],
+    [() => bucket.count("i", { equal: "ada" }), /equal has type string/],
+    [() => bucket.count("i", { equal: [anyOf("ada")] }), /must be a list/],
+    [() => bucket.count("i", { equal: [Buffer.from("ada")] }), /has type Uint8Array/],
+    [() => bucket.count("i", { equal: [2 ** 63] }), /pass a bigint/],
+    [() => bucket.count("i", { lt: NaN }), /finite/],
+    [() => bucket.count("i", { where: [] }), /no option "where"/],
+    [() => bucket.keys({ where: ["tag", "=", "new"] }).next(), /list of conditions/],
     [() => bucket.get(undefined), /has type undefined; must be a string/],
     [() => new Client("node", { timeout: 1 }), /no option "timeout"/],
   ]) {
