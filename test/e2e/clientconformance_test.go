@@ -24,6 +24,7 @@ import (
 type conformanceCase struct {
 	Name, Mode string
 	Delimited  bool
+	Indexed    bool
 	Dropped    bool
 	Scripted   bool
 	Hedged     bool
@@ -76,6 +77,9 @@ func TestClientsConform(t *testing.T) {
 				if test.Delimited {
 					bucket += "-delimited"
 				}
+				if test.Indexed {
+					bucket += "-indexed"
+				}
 				if test.Dropped {
 					bucket += "-dropped"
 				}
@@ -88,6 +92,9 @@ func TestClientsConform(t *testing.T) {
 					}
 					if test.Delimited {
 						properties += `, "partition_delimiter": "/"`
+					}
+					if test.Indexed {
+						properties += `, "indexes": {"by_author": ["/author", "/n"]}`
 					}
 					c.do(http.StatusOK, "PUT", 1, "/v1/buckets/"+bucket, "{"+properties+"}")
 					if test.Dropped {

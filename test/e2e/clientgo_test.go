@@ -35,6 +35,17 @@ type goCall struct {
 	Cursor            string
 	Segment, Segments int
 
+	Index            string
+	Indexes          map[string][]string
+	Equal            []any
+	GT, GTE, LT, LTE any
+	Fields           []string
+	Where            [][3]any
+	PageSize         int  `json:"page_size"`
+	AllowPartial     bool `json:"allow_partial"`
+	// isPartial records a call of OnPartial.
+	isPartial bool
+
 	Resolve, Strict bool
 	Reverse         bool
 	Limit           int
@@ -188,6 +199,7 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 				Key:         string(op.Key),
 				Data:        op.body(),
 				Delta:       op.Delta,
+				Context:     op.Context,
 				InitialTTL:  milliseconds(op.InitialTTLMS),
 				IfMatch:     op.IfMatch,
 				IfNoneMatch: op.ifNoneMatch(),
@@ -209,9 +221,23 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 			return describeResult(page, err)
 		}
 	case "keys", "values":
-		return describeListing(c.Keys(ctx, k.Bucket, k.keysOptions()))
+		return k.describeListing(c.Keys(ctx, k.Bucket, k.keysOptions()))
 	case "page":
 		return describeResult(c.Page(ctx, k.Bucket, k.keysOptions()))
+	case "query", "query_keys":
+		return k.describeListing(c.Query(ctx, k.Bucket, k.Index, k.queryOptions()))
+	case "query_pages":
+		for page, err := range c.QueryPages(ctx, k.Bucket, k.Index, k.queryOptions()) {
+			return describeResult(page, err)
+		}
+	case "query_page":
+		return describeResult(c.QueryPage(ctx, k.Bucket, k.Index, k.queryOptions()))
+	case "count":
+		return describeResult(c.Count(ctx, k.Bucket, k.Index, k.queryOptions()))
+	case "declare":
+		return describeResult(c.UpdateBucket(ctx, k.Bucket, client.BucketProperties{Indexes: k.Indexes}))
+	case "wait_for_index":
+		return describeResult(nil, c.WaitForIndex(ctx, k.Bucket, k.Index))
 	case "watch":
 		return nextEvent(d, k.Handle, c.Watch(ctx, k.Bucket, key, &client.WatchOptions{Wait: milliseconds(k.WaitMS)}))
 	case "changes":
@@ -257,6 +283,11 @@ func (k *goCall) keysOptions() *client.KeysOptions {
 		Cursor:  k.Cursor,
 		Limit:   k.Limit,
 		Values:  k.Op != "keys",
+
+		Fields:       k.Fields,
+		Where:        k.conditions(),
+		AllowPartial: k.AllowPartial,
+		OnPartial:    func() { k.isPartial = true },
 	}
 }
 
@@ -267,14 +298,60 @@ func (k *goCall) scanOptions() *client.ScanOptions {
 		Segments: k.Segments,
 		Cursor:   k.Cursor,
 		Values:   k.Op == "scan_values",
+
+		Fields:       k.Fields,
+		Where:        k.conditions(),
+		AllowPartial: k.AllowPartial,
+		OnPartial:    func() { k.isPartial = true },
 	}
+}
+
+func (k *goCall) queryOptions() *client.QueryOptions {
+	o := &client.QueryOptions{
+		GT:           toOperand(k.GT),
+		GTE:          toOperand(k.GTE),
+		LT:           toOperand(k.LT),
+		LTE:          toOperand(k.LTE),
+		Reverse:      k.Reverse,
+		Limit:        k.Limit,
+		PageSize:     k.PageSize,
+		Cursor:       k.Cursor,
+		KeysOnly:     k.Op == "query_keys",
+		Fields:       k.Fields,
+		Where:        k.conditions(),
+		AllowPartial: k.AllowPartial,
+		OnPartial:    func() { k.isPartial = true },
+	}
+
+	for _, value := range k.Equal {
+		o.Equal = append(o.Equal, toOperand(value))
+	}
+	return o
+}
+
+func (k *goCall) conditions() (where []client.Condition) {
+	for _, c := range k.Where {
+		where = append(where, client.Condition{Field: c[0].(string), Op: c[1].(string), Value: toOperand(c[2])})
+	}
+	return where
+}
+
+// toOperand converts a value of a query or a filter, which may be a list or an exact integer.
+func toOperand(value any) any {
+	switch value := value.(type) {
+	case []any:
+		return client.AnyOf(value...)
+	case fields:
+		return json.Number(value["exact"].(string))
+	}
+	return value
 }
 
 // scanSegments scans each segment in turn, and sorts the keys and the values.
 func scanSegments(ctx context.Context, c *client.Client, k *goCall) fields {
 	var keys, values [][]byte
 	for k.Segment = range max(k.Segments, 1) {
-		part := describeListing(c.Scan(ctx, k.Bucket, k.scanOptions()))
+		part := k.describeListing(c.Scan(ctx, k.Bucket, k.scanOptions()))
 		if part["error"] != nil {
 			return part
 		}
@@ -284,7 +361,7 @@ func scanSegments(ctx context.Context, c *client.Client, k *goCall) fields {
 
 	slices.SortFunc(keys, bytes.Compare)
 	slices.SortFunc(values, bytes.Compare)
-	return fields{"keys": keys, "values": values}
+	return fields{"keys": keys, "values": values, "partial": k.isPartial}
 }
 
 // body returns the value of a put, or the document of a patch.
@@ -326,7 +403,7 @@ func nextEvent[T any](d *goDriver, handle string, events iter.Seq2[T, error]) fi
 	return describeResult(event, err)
 }
 
-func describeListing(listing iter.Seq2[client.Key, error]) fields {
+func (k *goCall) describeListing(listing iter.Seq2[client.Key, error]) fields {
 	var keys, values [][]byte
 	for key, err := range listing {
 		if err != nil {
@@ -339,7 +416,20 @@ func describeListing(listing iter.Seq2[client.Key, error]) fields {
 		values = append(values, key.Value.Data)
 	}
 
-	return fields{"keys": keys, "values": values}
+	return fields{"keys": keys, "values": values, "partial": k.isPartial}
+}
+
+func describePage(keys []client.Key, next string, isPartial bool) fields {
+	var values [][]byte
+	var marks []bool
+	var lastContext string
+	for _, key := range keys {
+		values = append(values, key.Value.Data)
+		marks = append(marks, key.Partial)
+		lastContext = key.Value.Context
+	}
+
+	return fields{"values": values, "next": []byte(next), "partial": isPartial, "marks": marks, "context": lastContext}
 }
 
 func describeResult(result any, err error) fields {
@@ -369,11 +459,11 @@ func describeResult(result any, err error) fields {
 	case *client.PatchResult:
 		return fields{"value": r.Data, "context": r.Context, "absent": len(r.Data) == 0 && r.Context == ""}
 	case *client.Page:
-		var values [][]byte
-		for _, key := range r.Keys {
-			values = append(values, key.Value.Data)
-		}
-		return fields{"values": values, "next": []byte(r.Next)}
+		return describePage(r.Keys, r.Next, r.Partial)
+	case *client.QueryPage:
+		return describePage(r.Keys, r.Cursor, r.Partial)
+	case *client.IndexCount:
+		return fields{"count": r.Count, "partial": r.Partial}
 	case *client.ScanPage:
 		var keys [][]byte
 		for _, key := range r.Keys {
@@ -416,9 +506,9 @@ func describeError(err error) fields {
 		return fields{"error": "siblings", "siblings": sortedData(v.Siblings)}
 	}
 
-	kind, status, condition := "other", 0, ""
+	kind, status, problem, condition := "other", 0, "", ""
 	if p, ok := errors.AsType[*client.Problem](err); ok {
-		if status = p.Status; p.Condition != nil {
+		if status, problem = p.Status, p.Type; p.Condition != nil {
 			condition = p.Condition.Kind
 		}
 	}
@@ -441,7 +531,7 @@ func describeError(err error) fields {
 	}
 
 	return fields{
-		"error": kind, "status": status, "maybe_applied": client.MaybeApplied(err),
+		"error": kind, "status": status, "problem": problem, "maybe_applied": client.MaybeApplied(err),
 		"applied": client.Applied(err), "condition": condition, "message": err.Error(),
 	}
 }

@@ -44,6 +44,7 @@ import (
 //	cut           ends a page in the middle of its body
 //	drop-headers  drops the headers whose names have an underscore or a dot, as nginx does
 //	short-page    limits a page to one key
+//	partial-page  marks a page or a count as partial, and fails the test unless that is allowed
 //	reject-first, forbid-first, omit-first, refuse-first, applied-first
 //	              fail the first operation of a batch, and forward the others
 //
@@ -93,6 +94,7 @@ var forgedProblems = map[string]fields{
 	"omit":     {"status": 413, "type": "/problems/batch-answer-too-large"},
 	"expired":  {"status": 410, "type": "/problems/cursor-expired"},
 	"stopping": {"status": 503, "type": "/problems/feed-unavailable", "retryable": true},
+	"building": {"status": 503, "type": "/problems/index-not-ready", "retryable": true},
 }
 
 // forgedCursor is the opaque cursor of a forged page. It stands for the start, so the proxy removes
@@ -249,9 +251,8 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		widenWindow(r)
 	}
 
-	if query := r.URL.Query(); query.Get("cursor") == forgedCursor {
-		query.Del("cursor")
-		r.URL.RawQuery = query.Encode()
+	if optionOf(r, body, "cursor") == forgedCursor {
+		body = setOption(r, body, "cursor", "")
 	}
 
 	node := nodeOfRequest(r)
@@ -267,7 +268,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			p.t.Errorf("%s %s has the Idempotency-Age %q", r.Method, r.URL, age)
 		}
 	case "limit-2":
-		if r.URL.Query().Get("limit") != "2" {
+		if optionOf(r, body, "limit") != "2" {
 			p.t.Errorf("%s %s does not have limit=2", r.Method, r.URL)
 		}
 	case "minimal":
@@ -290,9 +291,11 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "repeat":
 		_ = p.forward(r, node%p.cluster.n+1, body).Body.Close()
 	case "short-page":
-		query := r.URL.Query()
-		query.Set("limit", "1")
-		r.URL.RawQuery = query.Encode()
+		body = setOption(r, body, "limit", 1)
+	case "partial-page":
+		if optionOf(r, body, "partial") != "true" {
+			p.t.Errorf("%s %s does not allow a partial result", r.Method, r.URL)
+		}
 	case "reject-first", "forbid-first", "omit-first", "refuse-first", "applied-first":
 		p.failFirstOperation(w, r, node, body, forgedProblems[strings.TrimSuffix(fault, "-first")])
 		return
@@ -310,6 +313,11 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		relayLines(w, resp, false)
 	case fault == "partial":
 		p.relayAsPartial(w, resp)
+	case fault == "partial-page":
+		var page fields
+		abortOn(json.NewDecoder(resp.Body).Decode(&page))
+		page["partial"] = true
+		abortOn(json.NewEncoder(w).Encode(page))
 	case fault == "gateway":
 		http.Error(w, "no healthy upstream", http.StatusServiceUnavailable)
 	case fault == "slow":
@@ -328,6 +336,33 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		relayLines(w, resp, fault == "lose" || fault == "cut")
 	}
+}
+
+// optionOf returns an option of a request. A query of an index has its options in its body.
+func optionOf(r *http.Request, body []byte, name string) string {
+	if !strings.Contains(r.URL.Path, "/indexes/") {
+		return r.URL.Query().Get(name)
+	}
+
+	var options fields
+	abortOn(json.Unmarshal(body, &options))
+	return fmt.Sprint(options[name])
+}
+
+// setOption replaces an option that [optionOf] would return, and returns the new body.
+func setOption(r *http.Request, body []byte, name string, value any) []byte {
+	if !strings.Contains(r.URL.Path, "/indexes/") {
+		query := r.URL.Query()
+		query.Set(name, fmt.Sprint(value))
+		r.URL.RawQuery = query.Encode()
+		return body
+	}
+
+	var options map[string]json.RawMessage
+	abortOn(json.Unmarshal(body, &options))
+	options[name], _ = json.Marshal(value)
+	body, _ = json.Marshal(options)
+	return body
 }
 
 // forge responds without contacting a node, and reports whether the fault is of that kind.
@@ -356,6 +391,9 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	case "reject-for-long":
 		w.Header().Set("Retry-After", "600")
 		return p.forge(w, r, "reject")
+	case "building":
+		w.Header().Set("Retry-After", "1")
+		writeProblem(w, forgedProblems[fault])
 	case "refuse":
 		w.Header().Set("Starling-Time", strconv.FormatInt(time.Now().UnixMilli(), 10))
 		fallthrough

@@ -4,7 +4,8 @@
 # A case runs on four networks: a clean one, and ones that lose responses, delay responses and repeat requests.
 # A case that is `scripted` injects its own faults, and runs only on the clean network. Cases with the same
 # `mode` share a bucket, so each uses its own keys. The bucket of a `delimited` case has the partition delimiter "/".
-# The bucket of a `dropped` case has been declared and dropped.
+# The bucket of a `dropped` case has been declared and dropped. The bucket of an `indexed` case has the index
+# by_author on /author and /n, and each such case uses its own authors.
 #
 # A hedge would use up a fault of a script, so the clients of a scripted case do not hedge unless it is also
 # `hedged`. The calls of such a case time out before their first attempt does.
@@ -31,6 +32,8 @@
 # With `resolve`, siblings are sorted and joined by "+".
 # With `strict`, a get, patch or delete uses sloppy=false.
 # `scan_keys` and `scan_values` sort their results, and scan each segment in turn. `scan_pages` returns one page.
+# So does `query_pages`. In a query, a list stands for any of its values, and {exact: DIGITS} for a big integer.
+# A page reports in `marks` which of its values are partial, and has the `context` of its last value.
 # `cancel` cancels the running call that has the same handle. After `close`, the next step gets a new client.
 # The proxy itself runs `release`, which delivers the held requests, and `wait_idle`, which waits until the
 # client has no request open.
@@ -360,6 +363,130 @@
     - {op: keys, prefix: c/, after: c/2, cursor: c/0, want: {keys: [c/3]}}
     - {op: keys, prefix: c/, reverse: true, before: c/2, cursor: c/9, want: {keys: [c/1]}}
 
+# Indexes, filters and chosen fields
+
+- name: a query is paged in both directions
+  mode: lww
+  indexed: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - op: batch
+      ops:
+        - {op: put, key: page/a, value: &ada3 '{"author":"ada","n":3}'}
+        - {op: put, key: page/b, value: &ada1 '{"author":"ada","n":1}'}
+        - {op: put, key: page/c, value: &ada2 '{"author":"ada","n":2}'}
+    - {op: query, index: by_author, equal: [ada], want: {values: [*ada1, *ada2, *ada3], partial: false}}
+    - {op: query_keys, index: by_author, equal: [ada], gt: 1, lte: 3, want: {keys: [page/c, page/a]}}
+    - {op: query_keys, index: by_author, equal: [ada], gte: 0, lt: 3, limit: 1, want: {keys: [page/b]}}
+    - {op: query_page, index: by_author, equal: [ada], reverse: true, limit: 2, want: {values: [*ada3, *ada2]}, as: newest}
+    - {op: query_page, index: by_author, equal: [ada], reverse: true, limit: 2, cursor: $newest.next, want: {values: [*ada1], next: ""}}
+    - {op: query, index: by_author, equal: [ada], cursor: $newest.next, want: {error: other, problem: /problems/bad-cursor}}
+    - {op: query_pages, index: by_author, equal: [ada], page_size: 1, want: {values: [*ada1]}, as: first}
+    - {op: query_keys, index: by_author, equal: [ada], cursor: $first.next, want: {keys: [page/c, page/a]}}
+    - {op: count, index: by_author, equal: [ada], gt: 1, want: {count: 2, partial: false}}
+    - {op: query_page, index: by_author, limit: 0, want: {error: invalid}}
+    - {op: count, index: a/b, want: {error: invalid}}
+
+- name: a query fills its page from short, empty and broken pages, and skips nothing
+  mode: lww
+  indexed: true
+  scripted: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - op: batch
+      ops:
+        - {op: put, key: fill/1, value: &fay1 '{"author":"fay","n":1}'}
+        - {op: put, key: fill/2, value: &fay2 '{"author":"fay","n":2}'}
+        - {op: put, key: fill/3, value: &fay3 '{"author":"fay","n":3}'}
+        - {op: put, key: fill/4, value: '{"author":"fay","n":4}'}
+    - op: query_page
+      index: by_author
+      equal: [fay]
+      limit: 3
+      faults: [empty-page, short-page, lose, cut, limit-2, forbid...]
+      want: {values: [*fay1, *fay2, *fay3]}
+      as: filled
+    - {op: query_keys, index: by_author, equal: [fay], cursor: $filled.next, want: {keys: [fill/4]}}
+    - {op: query, index: by_author, faults: [empty-page...], want: {error: other}}
+
+- name: a query merges several values, and compares numbers exactly
+  mode: lww
+  indexed: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - op: batch
+      ops:
+        - {op: put, key: exact/1, value: '{"author":"bob","n":9007199254740992}'}
+        - {op: put, key: exact/2, value: '{"author":"eve","n":9007199254740993}'}
+        - {op: put, key: exact/3, value: '{"author":"bob","n":9007199254740994}'}
+        - {op: put, key: exact/4, value: '{"author":null}'}
+    - {op: query_keys, index: by_author, equal: [[eve, bob]], want: {keys: [exact/1, exact/2, exact/3]}}
+    - {op: query_keys, index: by_author, equal: [[eve, bob], &odd {exact: "9007199254740993"}], want: {keys: [exact/2]}}
+    - {op: query_keys, index: by_author, equal: [[eve, bob]], gt: *odd, want: {keys: [exact/3]}}
+    - {op: keys, prefix: exact/, where: [[/n, "=", *odd]], want: {keys: [exact/2]}}
+    - {op: query_keys, index: by_author, equal: [null], want: {keys: [exact/4]}}
+    - {op: query_page, index: by_author, equal: [[]], limit: 1, want: {values: [], next: ""}}
+    - {op: count, index: by_author, equal: [[]], want: {count: 0}}
+
+- name: queries, listings and scans filter, and chosen fields cannot be written back
+  mode: siblings
+  indexed: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - {op: put, key: chosen/1, value: &whole '{"author":"joe","n":1,"tags":["new"]}'}
+    - {op: put, key: chosen/2, value: '{"author":"joe","n":2,"tags":["new"]}', context: none}
+    - {op: put, key: chosen/2, value: '{"author":"joe","n":3}', context: none}
+    - {op: put, key: chosen/3, value: '{"author":"joe","n":4}'}
+    - {op: query, index: by_author, equal: [joe], fields: [/n], want: {error: siblings, siblings: ['{"n":2}', '{"n":3}']}}
+    - {op: query, index: by_author, equal: [joe], fields: [/n], where: &new [[/tags, "=", new]], resolve: true, want: &chosen {values: ['{"n":1}', '{"n":2}+{"n":3}']}}
+    - {op: values, prefix: chosen/, fields: [/n], where: *new, resolve: true, want: *chosen}
+    - {op: scan_values, prefix: chosen/, fields: [/n], where: *new, resolve: true, want: *chosen}
+    - {op: scan_keys, prefix: chosen/, where: [[/n, ">", 1], [/tags, "!=", new]], want: {keys: [chosen/2, chosen/3]}}
+    - {op: query_page, index: by_author, equal: [joe], fields: [/n], limit: 1, as: part}
+    - {op: put, key: chosen/1, value: x, context: $part.context, want: {error: invalid}}
+    - {op: delete, key: chosen/1, context: $part.context, want: {error: invalid}}
+    - {op: batch, ops: [{op: put, key: chosen/1, value: x, context: $part.context}], want: {error: invalid}}
+    - {op: query_page, index: by_author, equal: [joe], limit: 1, want: {values: [*whole]}, as: all}
+    - {op: put, key: chosen/1, value: x, context: $all.context}
+    - {op: get, key: chosen/1, want: {value: x}}
+
+- name: the mark of a partial page stays with a query, a listing or a scan
+  mode: lww
+  indexed: true
+  scripted: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - op: batch
+      ops:
+        - {op: put, key: mark/1, value: '{"author":"max","n":1}'}
+        - {op: put, key: mark/2, value: '{"author":"max","n":2}'}
+        - {op: put, key: mark/3, value: '{"author":"max","n":3}'}
+    - {op: query_page, index: by_author, equal: [max], limit: 3, allow_partial: true, faults: [short-page, partial-page], want: &marked {partial: true, marks: [false, true, true]}}
+    - {op: page, prefix: mark/, limit: 3, allow_partial: true, faults: [short-page, partial-page], want: *marked}
+    - {op: query, index: by_author, equal: [nobody], allow_partial: true, faults: [partial-page], want: {values: [], partial: true}}
+    - {op: keys, prefix: mark/none, allow_partial: true, faults: [partial-page], want: {keys: [], partial: true}}
+    - {op: scan_keys, prefix: mark/none, allow_partial: true, faults: [partial-page], want: {keys: [], partial: true}}
+    - {op: count, index: by_author, equal: [max], allow_partial: true, faults: [partial-page], want: {partial: true}}
+    - {op: page, prefix: mark/, before: mark/4, reverse: true, limit: 1, allow_partial: true, want: {partial: false}, as: first}
+    - {op: keys, prefix: mark/, before: mark/4, reverse: true, allow_partial: true, cursor: $first.next, faults: [short-page], want: {keys: [mark/2, mark/1]}}
+
+- name: a query is a read that waits for a new index, and fails without one
+  mode: lww
+  indexed: true
+  scripted: true
+  steps:
+    - {op: put, key: new/1, value: '{"email":"a@b"}'}
+    - {op: query, index: by_email, want: &unknown {error: other, status: 404, problem: /problems/index-not-found}}
+    - {op: wait_for_index, index: by_email, want: {error: other}}
+    - {op: declare, indexes: {by_email: [/email]}}
+    - {op: wait_for_index, index: by_email}
+    - {op: query_keys, index: by_email, equal: [a@b], faults: [building, building, building, gateway], want: {keys: [new/1]}}
+    - {op: query, index: by_email, timeout_ms: 1500, faults: [building...], want: {error: unavailable, problem: /problems/index-not-ready, maybe_applied: false}}
+    - {op: count, index: by_email, timeout_ms: 1500, faults: [lose...], want: {error: unavailable, maybe_applied: false}}
+    - {op: declare, indexes: {by_email: null}}
+    - {op: count, index: by_email, want: *unknown}
+    - {op: wait_for_index, index: by_author}
+
 # Watches and feeds. The first step with a handle opens the stream, and each step returns its next event.
 
 - name: a watch sees a key appear, change and disappear
@@ -572,6 +699,16 @@
   steps:
     - {op: put, key: frozen/1, value: a}
     - {op: page, prefix: frozen/, reverse: true, limit: 10, faults: [freeze], want: {values: [a]}}
+
+- name: a query does not wait for a frozen node, even if its body is large
+  mode: lww
+  indexed: true
+  scripted: true
+  hedged: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - {op: put, key: frozen, value: '{"author":"flo"}'}
+    - {op: query_keys, index: by_author, equal: [[flo, $large]], faults: [freeze], want: {keys: [frozen]}}
 
 - name: reads and writes do not wait for a frozen node
   mode: lww

@@ -38,12 +38,28 @@ const toKey = (bytes) =>
   isUtf8(bytes) ? bytes.toString() : String.fromCharCode(...[...bytes].map((b) => (b < 128 ? b : 0xdc00 + b)));
 const fromKey = (key) => Buffer.from(key, key.isWellFormed() ? "utf8" : "latin1");
 
+const toOperand = (value) =>
+  Array.isArray(value) ? starling.anyOf(value) : value?.exact ? BigInt(value.exact) : value;
+
+function describePage({ values, next = "", partial }) {
+  return {
+    values: values.map((value) => base64(value.bytes())),
+    next: base64(fromKey(next)),
+    partial,
+    marks: values.map((value) => value.partial),
+    context: values.at(-1)?.context,
+  };
+}
+
 function toArguments(step) {
   const args = {};
   for (const [name, value] of Object.entries(step)) {
     if (["key", "prefix", "after", "before"].includes(name)) args[name] = toKey(Buffer.from(value, "base64"));
     else if (name === "value") args.value = Buffer.from(value, "base64");
     else if (name === "edits") args.edits = value.map(([op, ...rest]) => edits[op](...rest));
+    else if (name === "equal") args.equal = value.map(toOperand);
+    else if (["gt", "gte", "lt", "lte"].includes(name)) args[name] = toOperand(value);
+    else if (name === "where") args.where = value.map(([field, op, operand]) => [field, op, toOperand(operand)]);
     else if (name === "merge") args.edits = value;
     else args[name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())] = value;
   }
@@ -59,6 +75,7 @@ function describe(result) {
     return {
       error: errors[result.name] ?? "crash",
       status: result.status,
+      problem: result.problem?.type ?? "",
       maybe_applied: result.maybeApplied,
       applied: result.applied,
       condition: result.problem?.condition?.kind ?? "",
@@ -86,7 +103,7 @@ async function perform({ client, bucket: name, conflicts, resolve, strict, op, h
   const onPartial = (key) => partial.add(key);
   const describeRead = (result, key) => ({ partial: partial.has(key), ...describe(result) });
   const bucket = db.bucket(name, { conflicts, resolve: resolve && join, sloppy: strict && false, onPartial });
-  const { key, value, delta, edits, ...options } = toArguments(step);
+  const { key, value, delta, edits, index, indexes, ...options } = toArguments(step);
   options.signal = (controllers[handle] ??= new AbortController()).signal;
   switch (op) {
     case "cancel":
@@ -119,29 +136,44 @@ async function perform({ client, bucket: name, conflicts, resolve, strict, op, h
       return describe(await bucket.deletePrefix(prefix, bounds));
     }
     case "keys":
-    case "values": {
+    case "values":
+    case "query":
+    case "query_keys": {
+      const kind = op.endsWith("keys") ? "keys" : "values";
+      const listing = index ? bucket[kind === "keys" ? "queryKeys" : "query"](index, options) : bucket[op](options);
       const items = [];
-      for await (const item of bucket[op](options)) items.push(base64(op === "keys" ? fromKey(item) : item.bytes()));
-      return { [op]: items };
+      for await (const item of listing) items.push(base64(kind === "keys" ? fromKey(item) : item.bytes()));
+      return { [kind]: items, partial: listing.partial };
     }
     case "scan_keys":
     case "scan_values": {
       const items = [];
+      let isPartial = false;
       for (let segment = 0; segment < (options.segments ?? 1); segment++) {
         const scan = bucket[op === "scan_keys" ? "scanKeys" : "scanValues"]({ ...options, segment });
         for await (const item of scan) items.push(op === "scan_keys" ? fromKey(item) : item.bytes());
+        isPartial ||= scan.partial;
       }
-      return { [op.replace("scan_", "")]: items.sort(Buffer.compare).map(base64) };
+      return { [op.replace("scan_", "")]: items.sort(Buffer.compare).map(base64), partial: isPartial };
     }
     case "scan_pages":
       for await (const { keys, cursor = "" } of bucket.scanPages(options)) {
         return { keys: keys.map(fromKey).map(base64), cursor };
       }
       throw new Error("the scan has no page");
-    case "page": {
-      const { values, next = "" } = await bucket.page(options);
-      return { values: values.map((value) => base64(value.bytes())), next: base64(fromKey(next)) };
-    }
+    case "page":
+      return describePage(await bucket.page(options));
+    case "query_page":
+      return describePage(await bucket.queryPage(index, options));
+    case "query_pages":
+      return describePage((await bucket.queryPages(index, options).next()).value);
+    case "count":
+      return bucket.count(index, options);
+    case "declare":
+      await bucket.declare({ indexes }, options);
+      return {};
+    case "wait_for_index":
+      return bucket.waitForIndex(index, options);
     case "watch":
     case "changes":
       handles[handle] ??= op === "watch" ? bucket.watch(key, options) : bucket.changes(options);

@@ -8,6 +8,7 @@ import sys
 import traceback
 from base64 import b64decode, b64encode
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import starling
 
@@ -65,6 +66,14 @@ def join(siblings):
     return b"+".join(sorted(sibling.data for sibling in siblings))
 
 
+def to_operand(value):
+    if isinstance(value, list):
+        return starling.any_of(value)
+    if isinstance(value, dict):
+        return Decimal(value["exact"])
+    return starling.NULL if value is None else value
+
+
 def arguments(step):
     args = {}
     for name, value in step.items():
@@ -76,6 +85,12 @@ def arguments(step):
             args[name.removesuffix("_ms")] = value / 1000
         elif name == "edits":
             args[name] = [EDITS[op](*rest) for op, *rest in value]
+        elif name == "equal":
+            args[name] = [to_operand(operand) for operand in value]
+        elif name in ("gt", "gte", "lt", "lte"):
+            args[name] = to_operand(value)
+        elif name == "where":
+            args[name] = [(field, operator, to_operand(operand)) for field, operator, operand in value]
         elif name == "merge":
             args["edits"] = value
         elif name not in ("id", "client", "bucket", "op", "handle", "resolve", "strict", "together", "conflicts"):
@@ -103,9 +118,18 @@ def describe(result):
         case starling.Change(key, value, expired):
             kind = "put" if value else "delete"
             return {"type": kind, "key": key.encode(), "expired": expired, **describe(value)}
-        case starling.Page(values, cursor):
-            cursor = (cursor or "").encode(errors="surrogateescape")
-            return {"values": [value.data for value in values], "next": cursor}
+        case starling.Page(values, cursor, partial):
+            return {
+                "values": [value.data for value in values],
+                "next": (cursor or "").encode(errors="surrogateescape"),
+                "partial": partial,
+                "marks": [value.partial for value in values],
+                "context": values[-1].context if values else "",
+            }
+        case starling.Count(count, _, partial):
+            return {"count": count, "partial": partial}
+        case dict():  # The properties of a bucket.
+            return {}
         case starling.Checkpoint(cursor):
             return {"type": "checkpoint", "cursor": cursor}
         case starling.SnapshotStart():
@@ -117,7 +141,7 @@ def describe(result):
         case starling.StarlingError(status=status, maybe_applied=maybe_applied):
             kind = ERRORS.get(type(result), "other")
             details = {"message": str(result), "condition": result.problem.get("condition", {}).get("kind", "")}
-            details["applied"] = result.applied
+            details.update(applied=result.applied, problem=result.problem.get("type", ""))
             return {"error": kind, "status": status, "maybe_applied": maybe_applied, **details}
     return {
         "error": "invalid" if isinstance(result, ValueError) else "crash",
@@ -127,6 +151,12 @@ def describe(result):
 
 async def collect(items):
     return await call(list, items) if BLOCKING else [item async for item in items]
+
+
+async def first_page(pages):
+    page = await call(next if BLOCKING else anext, pages)
+    await call(pages.close if BLOCKING else pages.aclose)
+    return page
 
 
 def to_bytes(item):
@@ -156,18 +186,19 @@ async def perform(step):
             ops = [getattr(starling, o["op"].title())(**arguments(o)) for o in step["ops"]]
             results = await call(bucket.batch, ops)
             return {"results": [{"partial": o.key in partial, **describe(r)} for o, r in zip(ops, results)]}
-        case "keys" | "values":
-            return {op: [to_bytes(item) for item in await collect(getattr(bucket, op)(**args))]}
+        case "keys" | "values" | "query" | "query_keys":
+            listing = getattr(bucket, op)(**args)
+            items = [to_bytes(item) for item in await collect(listing)]
+            return {"keys" if op.endswith("keys") else "values": items, "partial": listing.partial}
         case "scan_keys" | "scan_values":
-            items = []
-            for segment in range(args.get("segments", 1)):
-                items += await collect(getattr(bucket, op)(**args, segment=segment))
-            return {op.removeprefix("scan_"): sorted(map(to_bytes, items))}
+            scans = [getattr(bucket, op)(**args, segment=segment) for segment in range(args.get("segments", 1))]
+            items = [to_bytes(item) for scan in scans for item in await collect(scan)]
+            return {op.removeprefix("scan_"): sorted(items), "partial": any(scan.partial for scan in scans)}
         case "scan_pages":
-            pages = bucket.scan_pages(**args)
-            page = await call(next if BLOCKING else anext, pages)
-            await call(pages.close if BLOCKING else pages.aclose)
+            page = await first_page(bucket.scan_pages(**args))
             return {"keys": list(map(to_bytes, page.keys)), "cursor": page.cursor or ""}
+        case "query_pages":
+            result = await first_page(bucket.query_pages(**args))
         case "watch" | "changes":
             if handle not in handles:
                 handles[handle] = getattr(bucket, op)(**args)
