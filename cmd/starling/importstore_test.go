@@ -68,6 +68,24 @@ func TestImportDeclaresADelimiterForTwoPartKeys(t *testing.T) {
 	}
 }
 
+func TestImportWithoutAdminLeavesOutIndexes(t *testing.T) {
+	const key = `"KeySchema":[{"AttributeName":"c","KeyType":"HASH"}]`
+	table := clitest.WriteFile(t, `{"Table":{`+key+`,"GlobalSecondaryIndexes":[{"IndexName":"by_c",`+key+`}]}}`)
+	dump := clitest.WriteFile(t, `{"Item":{"c":{"S":"ada"}}}`)
+
+	f := newFakeNode(t)
+	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPatch {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		emptyNode(w, r)
+	})
+
+	newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--description", table, "-o", "json").
+		want(t, cli.ExitPrecondition, "requires the admin permission", `"written": 1`)
+}
+
 func TestImportFromAnotherStore(t *testing.T) {
 	const dumps = "../../tools/importer/source/testdata/"
 	f := newFakeNode(t)

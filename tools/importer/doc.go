@@ -15,6 +15,7 @@
 //  3. A dry run only reads.
 //  4. The conflict mode of a bucket that is declared or contains keys is never changed, and no two
 //     parts of a source share a bucket.
+//  5. An existing index is never changed or dropped.
 //
 // # Requirements
 //

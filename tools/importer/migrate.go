@@ -40,6 +40,8 @@ type Report struct {
 	// Buckets are sorted by name, and Notes by outcome and reason.
 	Buckets []*BucketReport `json:"buckets"`
 	Notes   []*NoteCount    `json:"notes"`
+	// Indexes are in the order of the source. An index that was left out has a note instead.
+	Indexes []IndexReport `json:"indexes,omitempty"`
 }
 
 // BucketReport counts the imported keys of one bucket.
@@ -84,14 +86,14 @@ type copier struct {
 	report Report
 }
 
-// Copy writes the records of a source to the cluster and declares their buckets. If it returns an
-// error, the report shows the progress so far, but additional keys may have been written.
+// Copy writes the records of a source to the cluster and declares their buckets and indexes. If it
+// returns an error, the report shows the progress so far, but more keys may have been written.
 func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
 	c := &copier{
 		Options:  o,
 		targets:  map[string]*target{},
 		buffered: map[*target][]source.Record{},
-		report:   Report{[]*BucketReport{}, []*NoteCount{}},
+		report:   Report{Buckets: []*BucketReport{}, Notes: []*NoteCount{}},
 	}
 
 	c.unmatched = maps.Clone(o.Rename)
@@ -124,10 +126,12 @@ func (c *copier) addRecord(ctx context.Context, r source.Record) error {
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case r.Values == nil:
+	case r.Values == nil && r.Indexes == nil:
 	case !validBucket.MatchString(r.Bucket.Name):
 		r.Drop(source.LeftOut, "a bucket name must be 1 to 64 characters from A-Z a-z 0-9 . _ -; use --rename",
 			r.Bucket.Name)
+	case r.Indexes != nil:
+		return c.declareIndexes(ctx, r)
 	case r.Key == "" || len(r.Key) > client.MaxKeyBytes:
 		r.Drop(source.LeftOut, source.BadKey, "")
 	default:

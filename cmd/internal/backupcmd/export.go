@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"runtime"
 	"slices"
@@ -367,6 +368,7 @@ func (e *exporter) removeState() error {
 
 // noteProperties reminds the user of the properties that must be set before an import. With the
 // default mode, counters and sets would become plain values, and a delimiter cannot be added later.
+// Without its indexes, the new bucket would reject the application's queries.
 func noteProperties(ctx context.Context, a *cli.App, c *client.Client, bucket string) {
 	b, err := c.ShowBucket(ctx, bucket)
 	if err != nil || !b.Declared {
@@ -379,6 +381,9 @@ func noteProperties(ctx context.Context, a *cli.App, c *client.Client, bucket st
 	}
 	if b.Properties.PartitionDelimiter != "" {
 		flags += fmt.Sprintf(" --partition-delimiter %q", b.Properties.PartitionDelimiter)
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.Properties.Indexes)) {
+		flags += " --index " + name + "=" + words.ShellQuote(cli.FormatFields(b.Properties.Indexes[name]))
 	}
 
 	if flags != "" {

@@ -62,7 +62,8 @@ Use --from to import from another store:
   redis     FILE is a Redis or Valkey RDB file; database N goes to BUCKET-N
   etcd      FILE is the output of etcdctl snapshot save
   consul    FILE is the output of consul kv export or consul snapshot save
-  dynamodb  FILE is the directory of an export to S3, or the output of a scan
+  dynamodb  FILE is the directory of an export to S3, or the output of a scan;
+            --description also declares the table's secondary indexes
   riak      the only argument is a list of running nodes, HOST[:8087],...
 
 These imports create the buckets that they need, and write only keys that are
@@ -73,6 +74,7 @@ kind of data is converted.`,
 		Example: `  starling import carts carts.ndjson
   starling export carts | starling import carts-copy
   starling import --from redis sessions dump.rdb --dry-run --report notes.ndjson
+  starling import --from dynamodb orders export --description table.json
   starling import --from riak riak1,riak2,riak3 --riak-bucket default --riak-bucket maps/users`,
 		Args: store.validate,
 	}

@@ -31,7 +31,7 @@ var formatFlags = []struct{ flags, formats []string }{
 	{[]string{"state", "r", "pr", "sloppy"}, []string{"ndjson"}},
 	{[]string{"report", "rename"}, importFormats[1:]},
 	{[]string{"skip-leased"}, []string{"etcd", "consul"}},
-	{[]string{"key", "ttl-attribute", "pad-sort-key"}, []string{"dynamodb"}},
+	{[]string{"description", "key", "ttl-attribute", "pad-sort-key"}, []string{"dynamodb"}},
 	{[]string{"riak-bucket", "riak-http"}, []string{"riak"}},
 }
 
@@ -40,6 +40,7 @@ type storeFlags struct {
 	from, report string
 	rename       map[string]string
 	skipLeased   bool
+	description  string
 	dynamoDB     source.DynamoDB
 	riak         source.Riak
 }
@@ -51,6 +52,8 @@ func (s *storeFlags) add(cmd *cobra.Command) {
 		"write a JSON line to this new `file` for each key that was left out, changed, skipped or replaced")
 	f.StringToStringVar(&s.rename, "rename", nil, "import a bucket under a different name: `OLD=NEW`")
 	f.BoolVar(&s.skipLeased, "skip-leased", false, "etcd, consul: skip keys that have a lease or are locked")
+	f.StringVar(&s.description, "description", "",
+		"dynamodb: `file` with the output of aws dynamodb describe-table, for the table's key and indexes")
 	f.StringSliceVar(&s.dynamoDB.Key, "key", nil, "dynamodb: the table's key attributes, `PARTITION[,SORT]`")
 	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "",
 		"dynamodb: `name` of the attribute that holds an item's expiry time")
@@ -76,6 +79,12 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 		}
 	}
 
+	if cmd.Flags().Changed("description") {
+		if err := s.readDescription(); err != nil {
+			return err
+		}
+	}
+
 	switch isPadded := cmd.Flags().Changed("pad-sort-key"); {
 	case s.from == "riak" && len(s.riak.Buckets) == 0:
 		return cli.Usagef("--riak-bucket is required: Riak does not let clients list bucket types, " +
@@ -83,8 +92,8 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	case s.from == "riak":
 		return cli.ExactArgs("NODE[,NODE...]")(cmd, args)
 	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
-		return cli.Usagef(
-			"--key must name the table's partition key, and its sort key if it has one: --key id,created")
+		return cli.Usagef("--key must name the table's partition key, and its sort key if it has one: " +
+			"pass --key id,created, or --description FILE")
 	case isPadded && len(s.dynamoDB.Key) != 2:
 		return cli.Usagef("--pad-sort-key needs a sort key: --key PARTITION,SORT")
 	case isPadded && (s.dynamoDB.SortKeyDigits < 1 || s.dynamoDB.SortKeyDigits > source.MaxSortKeyDigits):
@@ -94,6 +103,22 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	}
 
 	return cli.ExactArgs("BUCKET", "FILE")(cmd, args)
+}
+
+// readDescription takes the key and the indexes of a DynamoDB table from the file of --description.
+func (s *storeFlags) readDescription() error {
+	table, err := source.ReadDynamoTable(s.description)
+	if err != nil {
+		return cli.Usagef("--description: %w", err)
+	}
+	if s.dynamoDB.Key != nil && !slices.Equal(s.dynamoDB.Key, table.Key()) {
+		return cli.Usagef("--key %s contradicts --description, whose key is %s: omit --key",
+			strings.Join(s.dynamoDB.Key, ","), strings.Join(table.Key(), ","))
+	}
+
+	s.dynamoDB.Table = table
+	s.dynamoDB.Key = table.Key()
+	return nil
 }
 
 func (s *storeFlags) source(args []string, concurrency int) source.Source {
@@ -245,6 +270,16 @@ func printStoreImport(a *cli.App, d storeImportDoc) error {
 	}
 
 	var l cli.Lines
+	for _, ix := range d.Indexes {
+		state := "declared"
+		if ix.Existed {
+			state = "already declared"
+		} else if d.DryRun {
+			state = "to be declared"
+		}
+		l.Add(cli.Plain, "index %s on %s: %s", ix.Name, cli.FormatFields(ix.Fields), state)
+	}
+
 	for _, n := range d.Notes {
 		s := cli.Plain
 		if n.Outcome == source.LeftOut {

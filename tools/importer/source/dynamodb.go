@@ -36,6 +36,8 @@ type DynamoDB struct {
 	// SortKeyDigits, unless 0, pads a numeric sort key to this many digits, up to
 	// [MaxSortKeyDigits], so that the keys keep their order.
 	SortKeyDigits int
+	// Table, if set, provides the table's secondary indexes.
+	Table DynamoTable
 }
 
 // Read implements [Source].
@@ -43,6 +45,15 @@ func (dd DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 	files, err := dd.files(ctx)
 	if err != nil {
 		return err
+	}
+
+	// The indexes come first, so that the nodes need not read the items again to build them.
+	if len(dd.Table.indexes()) > 0 {
+		r := Record{Bucket: dd.bucket()}
+		dd.Table.addIndexes(&r)
+		if err := emit(r); err != nil {
+			return err
+		}
 	}
 
 	return withKeySet(func(seen *keySet) error {
@@ -243,12 +254,16 @@ type attribute struct {
 // never produce the same joined key.
 var escapePartition = strings.NewReplacer("%", "%25", "/", "%2F")
 
-func (dd DynamoDB) record(it item) (Record, error) {
-	r := Record{Bucket: Bucket{Origin: "DynamoDB", Name: dd.Bucket, Mode: "linearizable"}}
+func (dd DynamoDB) bucket() Bucket {
+	b := Bucket{Origin: "DynamoDB", Name: dd.Bucket, Mode: "linearizable"}
 	if len(dd.Key) > 1 {
-		r.Bucket.PartitionDelimiter = "/"
+		b.PartitionDelimiter = "/"
 	}
+	return b
+}
 
+func (dd DynamoDB) record(it item) (Record, error) {
+	r := Record{Bucket: dd.bucket()}
 	for i, name := range dd.Key {
 		a := it[name]
 		part := string(a.N) + string(a.B)
@@ -279,6 +294,8 @@ func (dd DynamoDB) record(it item) (Record, error) {
 	}
 
 	r.Values = jsonValue(attribute{M: it}.toJSON(&r))
+	dd.Table.noteIncompleteKeys(&r, it)
+
 	if seconds, err := strconv.ParseFloat(string(it[dd.TTLAttribute].N), 64); err == nil && seconds > 0 {
 		// DynamoDB never expires an item whose time is more than five years ago.
 		if at := time.Unix(int64(min(seconds, 1<<40)), 0); at.After(time.Now().AddDate(-5, 0, 0)) {

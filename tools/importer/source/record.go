@@ -29,6 +29,13 @@ type Bucket struct {
 	PartitionDelimiter string
 }
 
+// Index describes a secondary index of the source, in the terms of the imported values.
+type Index struct {
+	// Name may be invalid, and Fields may hold more JSON Pointers than an index can have.
+	Name   string
+	Fields []string
+}
+
 // Record is one key of the source. A record with notes but no values can also describe other
 // content of the source.
 type Record struct {
@@ -42,6 +49,8 @@ type Record struct {
 	Expires time.Time
 	TTL     time.Duration
 	Notes   []Note
+	// Indexes lists the indexes that the bucket needs. Only a record without a key has any.
+	Indexes []Index
 }
 
 // Value is a value and its metadata. ContentType and Meta may be empty.

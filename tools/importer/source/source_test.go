@@ -247,7 +247,7 @@ func TestDynamoDB(t *testing.T) {
 	export := exportOfScan(t)
 	key := []string{"id", "n"}
 	for _, path := range []string{"testdata/dynamodb/scan.json", export} {
-		compare(t, DynamoDB{path, "b", key, "expires", 0}, "dynamodb/expected.ndjson",
+		compare(t, DynamoDB{Path: path, Bucket: "b", Key: key, TTLAttribute: "expires"}, "dynamodb/expected.ndjson",
 			func(want expectation, r Record) bool {
 				got := decode[map[string]any](r.Values[0].Data)
 				delete(got, "id")
@@ -262,7 +262,8 @@ func TestDynamoDB(t *testing.T) {
 			})
 	}
 
-	if r := readAll(t, DynamoDB{export, "b", key, "hundred", 0})["b/numbers/1"]; !r.Expires.IsZero() {
+	longExpired := DynamoDB{Path: export, Bucket: "b", Key: key, TTLAttribute: "hundred"}
+	if r := readAll(t, longExpired)["b/numbers/1"]; !r.Expires.IsZero() {
 		t.Error("a time in 1970, which DynamoDB ignores, expires an item")
 	}
 	wantError(t, DynamoDB{Path: export, Key: key[:1]}, "sort key")
@@ -279,7 +280,7 @@ func TestDynamoDB(t *testing.T) {
 	} {
 		wantError(t, DynamoDB{Path: temp(t, []byte(dump)), Key: key}, text)
 	}
-	wantError(t, DynamoDB{export, "b", key, "Expires", 0}, "no item will expire")
+	wantError(t, DynamoDB{Path: export, Key: key, TTLAttribute: "Expires"}, "no item will expire")
 
 	write(t, filepath.Join(export, "manifest-summary.json"), []byte(`{"itemCount":9999}`))
 	wantError(t, DynamoDB{Path: export, Key: key}, "summary lists 9999")
