@@ -17,7 +17,7 @@
 //
 //   - The caller passes only GET and HEAD requests, and serves the node's API on the same origin.
 //     The page requests /v1/health, /v1/history, /v1/events, /v1/cluster, /v1/ring,
-//     /v1/convergence, /v1/hints, /v1/top, /v1/explain, /v1/buckets and keys.
+//     /v1/convergence, /v1/hints, /v1/top, /v1/explain, /v1/buckets, keys and indexes.
 //
 // # Invariants
 //

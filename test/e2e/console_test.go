@@ -27,6 +27,7 @@ func TestConsole(t *testing.T) {
 	part("runbooks", testConsoleOpensRunbooks)
 	part("markdown", testConsoleRendersMarkdown)
 	part("sign-in", testConsoleSignIn)
+	part("indexes", testConsoleQueriesIndexes)
 	part("cluster", testConsoleOverview)
 }
 

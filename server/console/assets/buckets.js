@@ -1,11 +1,12 @@
 // The Buckets view. It lists the buckets at #/buckets, and one page of a bucket's keys at
 // #/buckets/BUCKET/PREFIX/CURSOR/AFTER/BEFORE/ORDER. The URL holds the position, so that links and
-// the Back button work.
+// the Back button work. #/buckets/BUCKET?index=NAME is the page of indexes.js.
 
 import { fetchJSON } from './api.js';
 import { fromText, percentDecode, percentEncode, toText } from './bytes.js';
 import { h } from './dom.js';
-import { fetchKeys, fetchPreviousCursor, isBrowsable, renderKeyList } from './listing.js';
+import { indexURL, showIndexes } from './indexes.js';
+import { fetchKeys, fetchPreviousCursor, isBrowsable, renderEmpty, renderFailure, renderKeyList } from './listing.js';
 import { formatBytes, formatCount, formatNumber } from './text.js';
 
 const maxRows = 200;
@@ -13,10 +14,12 @@ const maxRows = 200;
 // show renders the view for the URL segments in path. grants are the user's permissions. signal
 // aborts the view's requests when the user navigates away.
 export function show(root, path, { grants, signal }) {
-  const [bucket, ...position] = path;
+  const [first = '', ...position] = path;
+  const [bucket, query] = first.split('?');
   const [prefix = [], cursor = [], after = [], before = []] = position.map(percentDecode);
   const range = { prefix, cursor, after, before, reverse: position[4] === 'descending' };
   if (!bucket) showBuckets(root, grants, signal);
+  else if (isBrowsable(bucket) && query) showIndexes(root, renderHead(bucket, h('a', { href: `#/buckets/${bucket}` }, 'List the keys')), bucket, new URLSearchParams(query), signal);
   else if (isBrowsable(bucket) && prefix && cursor && after && before) showKeys(root, bucket, range, grants, signal);
   else root.replaceChildren(h('div', { class: 'card' }, renderHead(bucket), renderEmpty('This address is not valid, or it names the bucket "." or "..", which only the command line can list.')));
 }
@@ -86,6 +89,7 @@ const columns = [
   ['Delimiter', ({ properties: p }) => p && (JSON.stringify(p.partition_delimiter) ?? 'none')],
   ['Default TTL', ({ properties: p }) => p && (trimDuration(p.ttl) ?? 'none')],
   ['Change feed', ({ properties: p }) => p && (trimDuration(p.changes) ?? 'off')],
+  ['Indexes', ({ properties: p }) => p && (Object.keys(p.indexes ?? {}).length || 'none')],
 ];
 
 function renderTable(buckets) {
@@ -101,11 +105,15 @@ function pageURL(bucket, { prefix, cursor = [], after = [], before = [], reverse
   return ['#/buckets', bucket, ...[prefix, cursor, after, before].map(percentEncode), reverse ? 'descending' : ''].join('/').replace(/\/+$/, '');
 }
 
-// describeDelimiter fills in note if the bucket has a partition delimiter. It ignores errors, which
-// the listing reports.
-async function describeDelimiter(note, bucket, prefix, signal) {
-  const doc = await fetchJSON(`v1/buckets/${bucket}`, { signal }).catch(() => null);
-  const delimiter = doc?.properties.partition_delimiter;
+// linkIndexes fills in note if the bucket has indexes.
+function linkIndexes(note, bucket, indexes = {}) {
+  const links = Object.keys(indexes).map((index) => h('a', { href: indexURL(bucket, { index }) }, index));
+  note.append('Query an index, or see its state: ', ...links.flatMap((link, i) => [link, i < links.length - 1 ? ', ' : '.']));
+  note.hidden = links.length === 0;
+}
+
+// describeDelimiter fills in note if the bucket has a partition delimiter.
+function describeDelimiter(note, delimiter, prefix) {
   if (!delimiter) return;
 
   const isDelimited = new TextDecoder().decode(Uint8Array.from(prefix)).includes(delimiter);
@@ -123,6 +131,7 @@ function showKeys(root, bucket, range, grants, signal) {
   const order = h('select', { id: 'order', onchange: () => order.form.requestSubmit() }, h('option', null, 'Ascending'), h('option', null, 'Descending'));
   order.value = range.reverse ? 'Descending' : 'Ascending';
   const delimiterNote = h('p', { id: 'delimiter', class: 'note', hidden: true });
+  const indexNote = h('p', { id: 'index-links', class: 'note', hidden: true });
   const results = h('div', { id: 'key-page' });
   const allowed = listablePrefixes(grants, bucket);
   root.replaceChildren(h('div', { class: 'card' },
@@ -135,12 +144,16 @@ function showKeys(root, bucket, range, grants, signal) {
         h('div', { class: 'field' }, h('label', { for: 'order' }, 'Order'), order),
         h('button', { type: 'submit', id: 'list', class: 'primary' }, 'List')),
       delimiterNote,
+      indexNote,
       allowed.length > 0 && !allowed.includes('') && h('p', { class: 'note' }, 'You may list only the keys that start with ',
         allowed.map((p, i) => [i > 0 && ' or ', h('a', { href: pageURL(bucket, { prefix: fromText(p) }) }, h('code', null, p))]), '.')),
     results));
   restoreFocus();
   load();
-  describeDelimiter(delimiterNote, bucket, prefix, signal);
+  fetchJSON(`v1/buckets/${bucket}`, { signal }).then(({ properties }) => {
+    describeDelimiter(delimiterNote, properties.partition_delimiter, prefix);
+    linkIndexes(indexNote, bucket, properties.indexes);
+  }, () => {}); // The listing reports any error.
 
   function submit(event) {
     event.preventDefault();
@@ -207,13 +220,4 @@ function listablePrefixes(grants, bucket) {
 
 function renderHead(bucket, action) {
   return h('div', { class: 'card-head' }, h('h2', null, h('a', { href: '#/buckets' }, 'Buckets'), h('span', { class: 'quiet' }, ' / '), bucket), action);
-}
-
-function renderEmpty(...content) {
-  return h('p', { class: 'empty' }, content);
-}
-
-function renderFailure(summary, error, retry) {
-  return h('div', { class: 'pager' }, h('p', { class: 'refusal', role: 'alert' }, `${summary}: ${error.message}`),
-    error.status !== 400 && error.status !== 403 && h('button', { type: 'button', class: 'retry', onclick: retry }, 'Try again'));
 }

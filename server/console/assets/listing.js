@@ -5,7 +5,7 @@ import { fromBase64, fromText, isDotSegment, percentEncode, toBase64, toText } f
 import { h } from './dom.js';
 import { formatBytes, formatCount, formatTime, truncate } from './text.js';
 
-const keysPerPage = 50;
+export const keysPerPage = 50;
 const maxRequestsPerPage = 20;
 // The summaries of a page stop once its values have had this many bytes.
 const maxSummarizedBytes = 16 << 20;
@@ -54,6 +54,20 @@ export function renderKeyList(bucket, keys, signal) {
   return h('ul', null, keys.map((key, i) => h('li', null, renderKeyLink(bucket, key), summaries[i])));
 }
 
+// renderDocumentList is like renderKeyList for the results of a query, which include their values.
+export function renderDocumentList(bucket, results) {
+  return h('ul', null, results.map((result) => h('li', null, renderKeyLink(bucket, decode(result.key, result.key_base64)),
+    h('span', { class: 'key-summary' }, renderSummary(result.expires_at, decodeValues(result))))));
+}
+
+function decodeValues(result) {
+  return (result.siblings ?? [result]).map((v) => (v.encoding === 'base64' ? fromBase64(v.value) : fromText(v.value)));
+}
+
+function sumLengths(values) {
+  return values.reduce((sum, value) => sum + value.length, 0);
+}
+
 async function summarize(bucket, keys, summaries, signal) {
   let total = 0;
   for (let start = 0; start < keys.length && total < maxSummarizedBytes; start += keysPerSummaryRequest) {
@@ -62,18 +76,17 @@ async function summarize(bucket, keys, summaries, signal) {
 
     for (const [i, result] of results.entries()) {
       if (result.status >= 400) continue;
-      const values = (result.siblings ?? [result]).map((v) => (v.encoding === 'base64' ? fromBase64(v.value) : fromText(v.value)));
-      const size = values.reduce((sum, value) => sum + value.length, 0);
-      total += size;
-      summaries[start + i].replaceChildren(...renderSummary(size, result.expires_at, values));
+      const values = decodeValues(result);
+      total += sumLengths(values);
+      summaries[start + i].replaceChildren(...renderSummary(result.expires_at, values));
     }
   }
 }
 
-function renderSummary(size, expiry, values) {
+function renderSummary(expiry, values) {
   const text = values.length > 1 ? formatCount(values.length, 'sibling', 'siblings') : toText(values[0]) ?? 'binary data';
   return [
-    h('span', null, formatBytes(size)),
+    h('span', null, formatBytes(sumLengths(values))),
     h('span', null, expiry ? `expires ${formatTime(expiry)}` : 'no expiry'),
     h('code', null, truncate(text.slice(0, 2 * previewLength).replace(/[\p{Cc}\p{Cf}\s]+/gu, ' '), previewLength))];
 }
@@ -90,4 +103,14 @@ export function renderKey(key) {
   if (text === null) return [toBase64(key), h('span', { class: 'tag' }, 'base64')];
   return text.split(/([\p{Cc}\p{Cf}]|[^\S ]|^ | $)/u).map((part, i) => (
     i % 2 === 0 ? part : h('span', { class: 'code-point' }, `U+${part.codePointAt(0).toString(16).toUpperCase().padStart(4, '0')}`)));
+}
+
+export function renderEmpty(...content) {
+  return h('p', { class: 'empty' }, content);
+}
+
+// renderFailure shows an error, and offers to call retry unless that would fail in the same way.
+export function renderFailure(summary, error, retry) {
+  return h('div', { class: 'pager' }, h('p', { class: 'refusal', role: 'alert' }, `${summary}: ${error.message}`),
+    error.status !== 400 && error.status !== 403 && h('button', { type: 'button', class: 'retry', onclick: retry }, 'Try again'));
 }
