@@ -250,6 +250,8 @@ var metricList = []metric{
 	gauge("hint_bytes", "Bytes of the hints' keys and values.", func(s sample) float64 {
 		return float64(s.hints.bytes)
 	}),
+	gauge("indexes_building", "Secondary indexes that this node is still building, and cannot use for queries.",
+		func(s sample) float64 { return float64(len(s.store.indexes.unready())) }),
 	counter("purged_total", "Keys that were purged.", func(s sample) float64 {
 		return load(&s.store.counts.purged)
 	}),

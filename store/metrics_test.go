@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/store/index"
 	"starling/store/object"
 )
 
@@ -165,4 +166,21 @@ func TestMetrics(t *testing.T) {
 
 	o.FS, o.Metrics = fs, r
 	openFor(t, o) // The metrics can be registered again.
+}
+
+func TestMetricsCountIndexesUntilTheyAreBuilt(t *testing.T) {
+	r := prometheus.NewPedanticRegistry()
+	o := small(vfs.NewMem())
+	o.Metrics = r
+	s := mustOpen(t, o)
+
+	s.Indexes().Configure([]index.Config{{Bucket: "b", Fields: `["/a"]`}, {Bucket: "b", Fields: `["/b"]`}})
+	before := scrape(t, r)["starling_store_indexes_building"]
+	if err := s.Indexes().Build(func() error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+
+	if after := scrape(t, r)["starling_store_indexes_building"]; before != 2 || after != 0 {
+		t.Errorf("the gauge was %v before the build and %v after it, want 2 and 0", before, after)
+	}
 }

@@ -943,6 +943,39 @@ func storage() Dashboard {
 				graph("Levels", "bytes", "Bytes stored in each LSM level. Most data should be in the lowest level.",
 					Query{Expr: `sum by (level) (starling_store_level_bytes{@})`, Legend: "level {{level}}"}).stacked(),
 			}},
+			indexesRow(),
 		},
 	}
+}
+
+// indexesRow shows the builds of secondary indexes, and the work that their queries cause.
+func indexesRow() Row {
+	const noQueries = "no index was queried"
+
+	return Row{"Secondary indexes", []Panel{
+		graph("Indexes being built", "short",
+			"Indexes that the node is building, after they were declared or damaged. A query fails until enough "+
+				"owners are ready. Run starling bucket show BUCKET to see the progress.",
+			Query{Expr: `starling_store_indexes_building{@}`, Legend: "{{instance}}"}).quarterWidth(),
+		graph("Index queries", "reqps", "Pages of queries, and counts, that the node coordinates.",
+			Query{
+				Expr:        `sum by (instance, op) (rate(starling_http_requests_total{op=~"query|count",@}[$r]))`,
+				Legend:      "{{instance}} {{op}}",
+				EmptyReason: noQueries,
+			}).quarterWidth(),
+		graph("Index entries read", "ops",
+			"Entries that the node reads for the queries of all coordinators. If this grows faster than the "+
+				"queries, they count large ranges, or skip removed entries that await compaction.",
+			Query{
+				Expr:   `rate(starling_index_entries_read_total{@}[$r])`,
+				Legend: "{{instance}}",
+			}).quarterWidth(),
+		graph("Documents read by queries", "ops",
+			"Documents that the node reads for the queries that it coordinates. If this far exceeds the results, "+
+				"a filter rejects most documents, and its field belongs in the index.",
+			Query{
+				Expr:   `rate(starling_query_documents_read_total{@}[$r])`,
+				Legend: "{{instance}}",
+			}).quarterWidth(),
+	}}
 }

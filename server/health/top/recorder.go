@@ -81,7 +81,7 @@ type Request struct {
 	// bucket has no partition delimiter, or if the request is not confined to one partition key.
 	PartitionKey string
 	Write        bool
-	// Listing is true if the request scans all partitions.
+	// Listing is true if the request covers all partitions, as a listing or an index query does.
 	Listing bool
 	// Failed is true after a server error, which includes a rejection by an overloaded node.
 	Failed            bool
