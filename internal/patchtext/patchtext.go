@@ -64,7 +64,7 @@ func Parse(words []string) ([]byte, error) {
 		var err error
 		switch last := words[len(want)]; want[len(want)-1] {
 		case "VALUE":
-			op.Value, err = parseValue(last)
+			op.Value, err = ParseValue(last)
 		case "DELTA":
 			op.Delta, err = parseInteger("DELTA", last)
 		}
@@ -104,9 +104,9 @@ func parseInteger(name, word string) (*int64, error) {
 	return &n, nil
 }
 
-// parseValue returns word if it is JSON, and otherwise quotes it. It rejects a word that only
+// ParseValue returns word if it is JSON, and otherwise quotes it. It rejects a word that only
 // starts like JSON, because a typing error would otherwise store an object as a string.
-func parseValue(word string) (json.RawMessage, error) {
+func ParseValue(word string) (json.RawMessage, error) {
 	switch {
 	case json.Valid([]byte(word)):
 		return json.RawMessage(word), nil

@@ -86,7 +86,11 @@ func newBucketShowCommand(a *cli.App) *cobra.Command {
 default properties.
 
 --count adds the figures that "starling bucket ls" shows, but reads only this bucket.
-With --count exact, an admin also sees its largest partition keys.`,
+With --count exact, an admin also sees its largest partition keys.
+
+An index is ready once enough members have built it for a query at quorum. ON DISK is
+its compressed size on all members together, without the most recent writes. The state
+of the indexes requires permission to list the whole bucket.`,
 		Example: `  starling bucket show sessions
   starling bucket show orders --count exact`,
 		Args: cli.ExactArgs("BUCKET"),
@@ -94,6 +98,9 @@ With --count exact, an admin also sees its largest partition keys.`,
 			b, err := countBucket(cmd.Context(), a, args[0], count)
 			if err != nil {
 				return err
+			}
+			if len(b.Properties.Indexes) > 0 {
+				return showIndexedBucket(cmd.Context(), a, b)
 			}
 			return printBucket(a, b)
 		},
@@ -246,6 +253,9 @@ type bucketDoc struct {
 	Pending       []string            `json:"pending,omitempty"`
 	Usage         *client.BucketUsage `json:"usage,omitempty"`
 	PeerCluster   string              `json:"peer_cluster,omitempty"`
+
+	// Indexes is set only by "bucket show".
+	Indexes []client.IndexStatus `json:"indexes,omitempty"`
 }
 
 type propertiesDoc struct {
@@ -260,6 +270,8 @@ type propertiesDoc struct {
 	Changes            string       `json:"changes,omitempty"`
 	Multi              string       `json:"multi,omitempty"`
 	PartitionDelimiter string       `json:"partition_delimiter,omitempty"`
+
+	Indexes map[string][]string `json:"indexes,omitempty"`
 }
 
 func newBucketDoc(b *client.Bucket) bucketDoc {
@@ -282,6 +294,7 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 			MaxValueBytes:      p.MaxValueBytes,
 			Multi:              p.Multi,
 			PartitionDelimiter: p.PartitionDelimiter,
+			Indexes:            p.Indexes,
 		},
 	}
 
@@ -327,6 +340,11 @@ func printBuckets(a *cli.App, list ...client.Bucket) error {
 		header = append(header, "DELIMITER")
 	}
 
+	hasIndexes := slices.ContainsFunc(list, func(b client.Bucket) bool { return len(b.Properties.Indexes) > 0 })
+	if hasIndexes {
+		header = append(header, "INDEXES")
+	}
+
 	t := cli.NewTable(header...)
 	for _, b := range list {
 		p := b.Properties
@@ -353,6 +371,9 @@ func printBuckets(a *cli.App, list ...client.Bucket) error {
 		}
 		if hasDelimiters {
 			row = append(row, formatOrDash(p.PartitionDelimiter, strconv.Quote))
+		}
+		if hasIndexes {
+			row = append(row, cli.OrDash(strings.Join(indexNames(p), ",")))
 		}
 		t.Add(cli.Plain, row...)
 	}

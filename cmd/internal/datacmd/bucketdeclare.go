@@ -46,6 +46,10 @@ declared. If it is already declared, it keeps the properties that you omit, as w
 occurrence. With /, listing the prefix ada/ reads one partition instead of all.
 The bucket must be empty, and every member must be up.
 
+--index declares a secondary index on one to three fields of JSON objects, for
+"starling query". Fields are JSON Pointers. If one contains a comma, pass the fields as
+a JSON array. A bucket can have 8 indexes, unless its mode is counter or redis.
+
 --changes enables the bucket's change feed, which "starling watch BUCKET" follows.
 A reader can resume after a pause of up to that time.
 
@@ -54,6 +58,7 @@ do. Such a transaction is atomic for each key, but not as a whole.`,
 		Example: `  starling bucket create cache --conflicts lww --ttl 24h
   starling bucket create carts --conflicts map --consistency quorum
   starling bucket create orders --conflicts lww --partition-delimiter /
+  starling bucket create articles --conflicts map --index by_author=/author,/created
   starling bucket create products --changes 7d`,
 		Args:              cli.ExactArgs("BUCKET"),
 		ValidArgsFunction: a.CompleteBucket,
@@ -77,12 +82,17 @@ The mode of a declared bucket can change only from siblings to lww, and its part
 delimiter only while it is empty. Any other change to them fails with exit code 5.
 Export the keys and import them into another bucket instead.
 
+--index adds an index or changes its fields, and --drop-index removes one. The other
+indexes stay. The members build a new or changed index in the background, and its
+queries fail until "starling bucket show" reports it as ready.
+
 Resetting changes disables the change feed, and changing the mode or the delimiter
 restarts it. Its readers must then start over, so the command asks for confirmation
 first. A linked bucket keeps its feed, mode and delimiter. Its other properties change
 only at this site, so run the command at both sites.`,
 		Example: `  starling bucket update sessions --ttl 48h
-  starling bucket update sessions --reset ttl`,
+  starling bucket update sessions --reset ttl
+  starling bucket update users --index by_email=/email --drop-index by_name`,
 		Args:              cli.ExactArgs("BUCKET"),
 		ValidArgsFunction: a.CompleteBucket,
 		RunE:              func(cmd *cobra.Command, args []string) error { return declareBucket(a, cmd, args[0], &o) },
@@ -91,6 +101,8 @@ only at this site, so run the command at both sites.`,
 	o.addFlags(cmd)
 	cmd.Flags().StringSliceVar(&o.reset, "reset", nil, "`properties` to reset to their defaults, such as ttl,changes")
 	cli.CompleteFlag(cmd, "reset", propertyFlags...)
+	cmd.Flags().StringSliceVar(&o.droppedIndexes, "drop-index", nil, "`name` of an index to drop; repeatable")
+	_ = cmd.RegisterFlagCompletionFunc("drop-index", completeIndex(a)) // It fails only for an unknown flag.
 	return cmd
 }
 
@@ -102,6 +114,8 @@ type declareOptions struct {
 	sloppy, yes bool
 	// reset holds the names of flags, until parse converts them to the names in the API.
 	reset []string
+
+	indexes, droppedIndexes []string
 }
 
 func (o *declareOptions) addFlags(cmd *cobra.Command) {
@@ -128,6 +142,7 @@ func (o *declareOptions) addFlags(cmd *cobra.Command) {
 	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis transactions over several keys: batch (default: refuse them)")
 	f.StringVar(&p.PartitionDelimiter, "partition-delimiter", "",
 		"`text` of 1 to 8 bytes that ends the partition key of each key (default: none)")
+	f.StringArrayVar(&o.indexes, "index", nil, "declare a secondary index, `NAME=/FIELD[,/FIELD...]`; repeatable")
 	f.BoolVar(&o.yes, "yes", false, "do not prompt before disabling or restarting a change feed")
 
 	cli.CompleteFlag(cmd, "multi", "batch")
@@ -136,9 +151,12 @@ func (o *declareOptions) addFlags(cmd *cobra.Command) {
 }
 
 // parse validates the flags, and completes o.properties.
-func (o *declareOptions) parse(cmd *cobra.Command) error {
+func (o *declareOptions) parse(cmd *cobra.Command) (err error) {
 	isGiven, p := cmd.Flags().Changed, &o.properties
-	if o.isUpdate && len(o.reset) == 0 && !slices.ContainsFunc(propertyFlags, isGiven) {
+	if p.Indexes, err = parseIndexChanges(o.indexes, o.droppedIndexes); err != nil {
+		return err
+	}
+	if o.isUpdate && len(o.reset) == 0 && len(p.Indexes) == 0 && !slices.ContainsFunc(propertyFlags, isGiven) {
 		return cli.Usagef("no property to change: pass a flag such as --ttl 24h, or --reset ttl")
 	}
 
@@ -222,6 +240,7 @@ func declareBucket(a *cli.App, cmd *cobra.Command, name string, o *declareOption
 	if o.isUpdate && !old.Declared {
 		a.Note("The bucket %s had not been declared before.", name)
 	}
+	noteIndexChanges(a, old, o.properties)
 	return printBucket(a, b)
 }
 

@@ -1,5 +1,5 @@
-// Package datacmd has the commands that read, write, list, watch and lock keys, and that manage
-// buckets. The commands follow the conventions of package [cli].
+// Package datacmd has the commands that read, write, list, query, watch and lock keys, and
+// that manage buckets. The commands follow the conventions of package [cli].
 package datacmd
 
 import "starling/cmd/internal/cli"
@@ -8,7 +8,7 @@ import "starling/cmd/internal/cli"
 var Commands = cli.Commands{
 	cli.GroupData: {
 		newGetCommand, newWatchCommand, newPutCommand, newPatchCommand, newDeleteCommand,
-		newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLockGuardCommand,
-		newLeaseCommand,
+		newAddCommand, newLsCommand, newQueryCommand, newBucketCommand, newLockCommand,
+		newLockGuardCommand, newLeaseCommand,
 	},
 }

@@ -89,7 +89,7 @@ type valueDoc struct {
 }
 
 type siblingDoc struct {
-	Dot         string            `json:"dot"`
+	Dot         string            `json:"dot,omitempty"`
 	ContentType string            `json:"content_type"`
 	Modified    string            `json:"modified"`
 	Expires     string            `json:"expires_at,omitempty"`
