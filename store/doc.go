@@ -5,9 +5,10 @@
 //
 // # Components
 //
-// [Store] reads and writes objects. [Meta], [Hints], [Records], [Journals] and [LostKeys] each own
-// one other kind of data, and [Repairer] repairs damage to all of them. They share the engine,
-// which owns Pebble. Locks are acquired in the order Journals.mu, stripe locks, Meta.mu.
+// [Store] reads and writes objects. [Meta], [Hints], [Records], [Journals], [Indexes] and
+// [LostKeys] each own one other kind of data, and [Repairer] repairs damage to all of them. They
+// share the engine, which owns Pebble. Locks are acquired in the order Journals.mu, stripe locks,
+// Meta.mu.
 //
 // The packages under internal know nothing of these types: [keys] defines the key space, [actors]
 // assigns dots, [cache] avoids reads, [disk] guards the files, and [base] has the shared errors.
@@ -26,6 +27,7 @@
 //   - Hints: hints.go, hintrepair.go.
 //   - Idempotency records: records.go.
 //   - Journals of change feeds: journal.go, journalset.go, timers.go.
+//   - Secondary indexes: indexes.go, indexbuild.go, indexscan.go.
 //   - Finding and repairing damage: scrub.go, losses.go, damagescan.go, repair.go.
 //   - Data that a repair could not recover: lostkeys.go, setaside.go, reread.go, unreadable.go.
 //   - Sizes, metrics and test hooks: usage.go, metrics.go, testhook.go.
@@ -159,6 +161,10 @@
 //  17. Code that holds several stripe locks takes them in ascending order. A batch of [Store.Apply]
 //     changes at most one row of each stripe, so the invariants above hold for each row as if the
 //     row had a batch of its own.
+//  18. The batch that changes or deletes a data row also updates its entries in every secondary
+//     index. A ready index therefore has exactly the entries of its bucket's rows. Code that cannot
+//     know the old objects, such as a repair, first replaces the affected indexes with new builds.
+//     (An index row is unrelated: it lists a key under its Merkle leaf.)
 //
 // # Actors and purged keys
 //

@@ -54,7 +54,8 @@ func (x *Indexes) Build(onStep func() error) (failure error) {
 		for _, ix := range indexes {
 			if err := x.buildStep(ix); err != nil {
 				hasFailed[ix] = true
-				failure = cmp.Or(failure, fmt.Errorf("building the index %s of bucket %s: %w", ix.Fields, ix.Bucket, err))
+				err = fmt.Errorf("building the index %s of bucket %s: %w", ix.Fields, ix.Bucket, err)
+				failure = cmp.Or(failure, err)
 			}
 			if err := onStep(); err != nil {
 				return err

@@ -246,7 +246,8 @@ func TestRepairRebuildsIndexes(t *testing.T) {
 			s := openFor(t, healOptions(fs))
 
 			_, scanErr := s.indexes.Scan(t.Context(), wholeIndex(), 100, 100)
-			if isDamaged := s.engine.isDamaged(keys.KindData); isDamaged != (name == "rows") || isDamaged == (scanErr != nil) {
+			isDamaged := s.engine.isDamaged(keys.KindData)
+			if isDamaged != (name == "rows") || isDamaged == (scanErr != nil) {
 				t.Fatalf("the damage is elsewhere: the scan of the index returned %v", scanErr)
 			}
 

@@ -366,8 +366,8 @@ func (rd *round) scanTime(call *listCall, now time.Time) time.Duration {
 }
 
 // isOverdue reports whether call has taken listSlowAfter, or whether its node is silent and has
-// taken much longer than the others. A scan of one partition or of an index is short, so either sign
-// suffices for it.
+// taken much longer than the others. A scan of one partition or of an index is short, so either
+// sign suffices for it.
 func (rd *round) isOverdue(call *listCall, now time.Time) bool {
 	elapsed := rd.scanTime(call, now)
 	isLate, isSilent := rd.patience > 0 && elapsed >= rd.patience, rd.l.c.Health.IsSilent(call.node)

@@ -232,7 +232,7 @@ func (q *query) add(ctx context.Context, get coordinator.GetRequest, res coordin
 	o, live := res.Get.Object, res.Get.Object.Siblings
 	if !get.Consistency.NeedsConsensus() {
 		live = datatype.Read(q.req.Mode, o, q.l.c.NowMS()).Live
-		if q.req.Mode == datatype.Linearizable {
+		if q.req.Mode.Type().NeedsConsensus() {
 			o = register.VisibleValue(o)
 		}
 	}

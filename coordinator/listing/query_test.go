@@ -173,7 +173,8 @@ func randomQuery(rng *rand.Rand) (q modelQuery) {
 	}
 
 	for _, bound := range []*any{&q.low, &q.high} {
-		if v := randomValue(rng); len(q.equal) < 2 && rankOf(v) > rankOf(true) && (q.low == nil || isSameType(q.low, v)) {
+		v := randomValue(rng)
+		if len(q.equal) < 2 && rankOf(v) > rankOf(true) && (q.low == nil || isSameType(q.low, v)) {
 			*bound = v
 		}
 	}
@@ -246,7 +247,8 @@ func (m modelQuery) position(key string, doc modelDoc) (first string) {
 }
 
 func (m modelQuery) results(docs map[string]modelDoc) []string {
-	keys := slices.DeleteFunc(slices.Collect(maps.Keys(docs)), func(k string) bool { return m.position(k, docs[k]) == "" })
+	isExcluded := func(k string) bool { return m.position(k, docs[k]) == "" }
+	keys := slices.DeleteFunc(slices.Collect(maps.Keys(docs)), isExcluded)
 	slices.SortFunc(keys, func(a, b string) int { return cmp.Compare(m.position(a, docs[a]), m.position(b, docs[b])) })
 	if m.reverse {
 		slices.Reverse(keys)
@@ -350,7 +352,8 @@ func TestManyEqualTerms(t *testing.T) {
 
 		req := QueryRequest{Query: index.Query{Range: index.Range{Low: index.Bound{Term: termOf(1)}}}, Limit: 10}
 		if page, err := c.query(c.IDs[0], req); err != nil || len(page.Entries) != 1 || page.DeadRows > 0 {
-			t.Errorf("the exclusive bound returned %q and %v, and has passed %d rows", names(page.Entries), err, page.DeadRows)
+			t.Errorf("the exclusive bound returned %q and %v, and has passed %d rows",
+				names(page.Entries), err, page.DeadRows)
 		}
 
 		req = QueryRequest{Query: equalTo(1)}
@@ -450,8 +453,12 @@ func TestPartialPages(t *testing.T) {
 						t.Errorf("mode %s, fault %d: got %d keys and %v", mode, fault, len(page.Entries), err)
 					}
 				}
-				wantDelay(t, 500*time.Millisecond, func() { check(c.query(c.IDs[0], QueryRequest{AllowPartial: true})) })
-				wantDelay(t, 500*time.Millisecond, func() { check(c.list(c.IDs[0], Request{Limit: 100, AllowPartial: true})) })
+				wantDelay(t, 500*time.Millisecond, func() {
+					check(c.query(c.IDs[0], QueryRequest{AllowPartial: true}))
+				})
+				wantDelay(t, 500*time.Millisecond, func() {
+					check(c.list(c.IDs[0], Request{Limit: 100, AllowPartial: true}))
+				})
 
 				if _, err := c.query(c.IDs[0], QueryRequest{}); !errors.As(err, new(*coordinator.QuorumError)) {
 					t.Errorf("the strict query returned %v", err)

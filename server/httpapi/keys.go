@@ -524,7 +524,7 @@ func (s *Server) recordUsage(q *keyRequest) {
 		Tenant:       tenant,
 		PartitionKey: partitionKey,
 		Write:        q.isWrite,
-		Listing:      q.ticket.Kind() == admit.Listing || q.op.UsesIndex(),
+		Admitted:     q.ticket.Kind(),
 		Failed:       q.Status >= http.StatusInternalServerError,
 		BytesIn:      q.bytesIn,
 		BytesOut:     q.bytesOut,

@@ -100,8 +100,9 @@ func (s *Server) admitListing(q *listRequest, suffix string) (p *problem.Problem
 		return problem.KindBody.New("A GET request must not have a body.")
 	}
 	if q.op == op.List && q.form == formatOther && (q.want.allowsPartial || q.want.cursor.scope != 0) {
-		return problem.KindNotAcceptable.New("A stream of lines has neither cursors nor the mark of a partial result. " +
-			"Accept application/json, or omit partial and cursor.")
+		return problem.KindNotAcceptable.New(
+			"A stream of lines has neither cursors nor the mark of a partial result. " +
+				"Accept application/json, or omit partial and cursor.")
 	}
 	return cmp.Or(q.want.checkSelection(q.params.typed), q.want.checkBounds())
 }

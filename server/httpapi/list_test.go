@@ -353,7 +353,8 @@ func TestListErrors(t *testing.T) {
 		"prefix=" + strings.Repeat("p", 1025): {"prefix", "1025 bytes"},
 		"after=" + strings.Repeat("p", 1025):  {"after", "1025 bytes"},
 		"sloppy=true": {
-			"sloppy", "prefix, after, before, reverse, cursor, limit, values, fields, where, partial, typed, consistency",
+			"sloppy",
+			"prefix, after, before, reverse, cursor, limit, values, fields, where, partial, typed, consistency",
 		},
 		"after=%zz": {"after", "percent-encoded"},
 	} {

@@ -167,8 +167,12 @@ func TestPartialMarkStaysWithTheCursor(t *testing.T) {
 		"query": func(cursor string) *answer {
 			return f.do("POST", byAuthor+"/query", `{"partial":true,"cursor":"`+cursor+`"}`, jsonBody)
 		},
-		"listing": func(cursor string) *answer { return f.do("GET", "/v1/buckets/b/keys?partial=true&cursor="+cursor, "") },
-		"scan":    func(cursor string) *answer { return f.do("GET", "/v1/buckets/b/scan?partial=true&cursor="+cursor, "") },
+		"listing": func(cursor string) *answer {
+			return f.do("GET", "/v1/buckets/b/keys?partial=true&cursor="+cursor, "")
+		},
+		"scan": func(cursor string) *answer {
+			return f.do("GET", "/v1/buckets/b/scan?partial=true&cursor="+cursor, "")
+		},
 	} {
 		var marks []bool
 		var doc client.QueryDocument
@@ -184,6 +188,14 @@ func TestPartialMarkStaysWithTheCursor(t *testing.T) {
 		if !slices.Equal(marks, []bool{false, true, true}) || x.lastQuery().After != "b" {
 			t.Errorf("%s: the pages have the marks %v, and the last follows %q", name, marks, x.lastQuery().After)
 		}
+	}
+
+	// A cursor from before the lower bound must not widen the range.
+	var doc client.KeysDocument
+	f.do("GET", "/v1/buckets/b/keys?partial=true", "").want(200).decode(&doc)
+	f.do("GET", "/v1/buckets/b/keys?partial=true&after=m&cursor="+doc.Cursor, "")
+	if after := x.lastQuery().After; after == "c" {
+		t.Errorf("a listing after m has continued after %q", after)
 	}
 
 	f.do("GET", "/v1/buckets/b/keys?partial=true", "", "Accept: application/x-ndjson").
@@ -209,7 +221,8 @@ func TestChosenFieldsCannotBeWrittenBack(t *testing.T) {
 			if key.SiblingDocument != nil {
 				key.Siblings = []client.SiblingDocument{*key.SiblingDocument}
 			}
-			if s := key.Siblings[0]; key.Context != "" || s.Dot != "" || s.Value != `{"title":"A"}` || len(key.Siblings) != len(values) {
+			s := key.Siblings[0]
+			if key.Context != "" || s.Dot != "" || s.Value != `{"title":"A"}` || len(key.Siblings) != len(values) {
 				t.Errorf("the response has %+v", key)
 			}
 		}

@@ -109,7 +109,11 @@ func (s *Server) describeProgress(q *listRequest, at listing.Position, isComplet
 	if cursor.at = at; isComplete {
 		return client.ScanProgress{Progress: 1, Complete: true, Partial: cursor.isPartial}
 	}
-	return client.ScanProgress{Cursor: cursor.encode(), Progress: s.newScan(q, nil).Progress(at), Partial: cursor.isPartial}
+	return client.ScanProgress{
+		Cursor:   cursor.encode(),
+		Progress: s.newScan(q, nil).Progress(at),
+		Partial:  cursor.isPartial,
+	}
 }
 
 // A scanCursor is the position of a scan or a listing, as clients store it. It needs no signature,

@@ -5,17 +5,17 @@ import (
 	"time"
 
 	"starling/client/admin"
+	"starling/coordinator/admit"
 	"starling/server/health/top"
 )
 
 // usageOf describes a command that has returned err. The caller adds the tenant and the sizes.
 func (cmd *command) usageOf(err error, elapsed time.Duration) top.Request {
-	return top.Request{
-		Write:    cmd.isWrite(),
-		Listing:  cmd.class() == classList,
-		Failed:   outcomeOf(err) >= unavailable,
-		Duration: elapsed,
+	usage := top.Request{Write: cmd.isWrite(), Failed: outcomeOf(err) >= unavailable, Duration: elapsed}
+	if cmd.class() == classList {
+		usage.Admitted = admit.Listing
 	}
+	return usage
 }
 
 // recordUsage attributes the current command to its user, buckets and keys. Each key counts as one

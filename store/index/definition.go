@@ -116,7 +116,8 @@ func NewSet(indexes map[string]Fields) (Set, error) {
 
 	text := "{" + strings.Join(members, ",") + "}"
 	if len(indexes) > MaxIndexes || len(text) > MaxSetBytes {
-		return "", fmt.Errorf("a bucket can have %d indexes, whose JSON can have %d bytes, but these are %d with %d bytes",
+		return "", fmt.Errorf(
+			"a bucket can have %d indexes, whose JSON can have %d bytes, but these are %d with %d bytes",
 			MaxIndexes, MaxSetBytes, len(indexes), len(text))
 	}
 	return Set(text), nil

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 	"unicode/utf8"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -67,14 +66,6 @@ func ParseDocuments(values [][]byte) (docs []Document) {
 	return docs
 }
 
-// A decoder reads from a buffer, whose bytes it then does not copy.
-type decoder struct {
-	jsontext.Decoder
-	input bytes.Buffer
-}
-
-var decoders = sync.Pool{New: func() any { return new(decoder) }}
-
 // split returns the members of an object or an array. It returns false for any other text.
 func split(text []byte) (members []member, ok bool) {
 	kind := jsontext.Value(text).Kind()
@@ -82,16 +73,8 @@ func split(text []byte) (members []member, ok bool) {
 		return nil, false
 	}
 
-	d := decoders.Get().(*decoder)
-	d.input = *bytes.NewBuffer(text)
-	d.Reset(&d.input, lenient...)
-	defer func() {
-		d.input = bytes.Buffer{}
-		d.Reset(&d.input) // The pool must not keep a large value alive.
-		decoders.Put(d)
-	}()
-
-	// The decoder may overwrite what it has consumed, unless its reader is a bytes.Buffer.
+	// The decoder copies its input, unless its reader is a bytes.Buffer.
+	d := jsontext.NewDecoder(bytes.NewBuffer(text), lenient...)
 	_, err := d.ReadToken()
 	next := func() (value []byte) {
 		if err == nil {

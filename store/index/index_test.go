@@ -16,7 +16,7 @@ func mustTerm(t testing.TB, text string) Term {
 	t.Helper()
 	term, err := ParseTerm([]byte(text))
 	if err != nil {
-		t.Fatalf("%s: %v", text, err)
+		t.Fatalf("parsing %s: %v", text, err)
 	}
 	return term
 }

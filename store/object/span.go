@@ -29,12 +29,13 @@ func (s Span) Cursor() string {
 	return s.After
 }
 
-// Past returns the span that remains once the listing has reached key.
+// Past returns the span that remains once the listing has reached key. It never widens the span,
+// even for a key from a cursor that a client has edited.
 func (s Span) Past(key string) Span {
-	if s.Reverse {
+	if !s.Reverse {
+		s.After = max(s.After, key)
+	} else if key != "" && (s.Before == "" || key < s.Before) {
 		s.Before = key
-	} else {
-		s.After = key
 	}
 	return s
 }

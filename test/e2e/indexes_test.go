@@ -30,7 +30,8 @@ func TestIndexesInEveryMode(t *testing.T) {
 			bucket := "/v1/buckets/" + mode
 			c.declare(mode, `{"conflicts":"`+mode+`","indexes":{"newest":["/created"]}}`)
 			for i := 1; i <= c.n; i++ {
-				c.do(204, "PUT", i, fmt.Sprint(bucket, "/keys/a", i), fmt.Sprintf(`{"created":%d,"tags":["t%d"]}`, i, i%2))
+				document := fmt.Sprintf(`{"created":%d,"tags":["t%d"]}`, i, i%2)
+				c.do(204, "PUT", i, fmt.Sprint(bucket, "/keys/a", i), document)
 			}
 			c.do(204, "PUT", 1, bucket+"/keys/brief?ttl=2s", `{"created":9,"tags":["t1"]}`)
 

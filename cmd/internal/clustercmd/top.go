@@ -53,7 +53,7 @@ figures may be slightly too low, and only the keys that stand out are listed.
 A request, including a wait or a change feed, is counted when it ends, and while it
 waits for a slow client. A request for a bucket or key on which its user has no
 rights counts only for that user. Each page of an index query is one request, however
-many documents it reads. It adds to LOAD like a listing, and counts for no key.
+many documents it reads. It counts for no key.
 
 Partition keys are listed like keys, for the buckets that have a partition delimiter.
 Their requests include range reads.

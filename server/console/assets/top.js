@@ -26,7 +26,7 @@ const rankings = [
     renderName: (r) => [
       isBrowsable(r.bucket) ? h('a', { href: `#/buckets/${r.bucket}` }, r.bucket) : r.bucket,
       r.alias && quiet(r.alias === r.bucket ? ' name hidden' : ` ${r.alias}`)],
-    describe: () => 'Load is the share of all requests, weighted by their cost and their duration. An index query is weighted like a listing. Errors include the requests that an overloaded node rejected.',
+    describe: () => 'Load is the share of all requests, weighted by their cost and their duration. Errors include the requests that an overloaded node rejected.',
   },
   { field: 'users', title: 'Users by load', column: 'User', renderName: (r) => r.user ?? quiet('(anonymous)'), describe: () => '' },
   {

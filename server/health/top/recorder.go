@@ -81,8 +81,9 @@ type Request struct {
 	// bucket has no partition delimiter, or if the request is not confined to one partition key.
 	PartitionKey string
 	Write        bool
-	// Listing is true if the request covers all partitions, as a listing or an index query does.
-	Listing bool
+	// Admitted is the kind of work as which the request was admitted, if it was. It matters only
+	// for listings and queries, which cost more than other reads.
+	Admitted admit.Kind
 	// Failed is true after a server error, which includes a rejection by an overloaded node.
 	Failed            bool
 	BytesIn, BytesOut int
@@ -93,8 +94,8 @@ type Request struct {
 func (q *Request) load() uint64 {
 	kind := admit.Read
 	switch {
-	case q.Listing:
-		kind = admit.Listing
+	case q.Admitted == admit.Listing, q.Admitted == admit.Query:
+		kind = q.Admitted
 	case q.Write:
 		kind = admit.Write
 	}

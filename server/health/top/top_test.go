@@ -99,7 +99,7 @@ func TestListingsOutweighGetsUntilTheyExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(Options{})
 		listing := get("flood")
-		listing.Listing, listing.Duration = true, 100*time.Millisecond
+		listing.Admitted, listing.Duration = admit.Listing, 100*time.Millisecond
 		r.Record(listing, nil)
 
 		for second := range 130 {

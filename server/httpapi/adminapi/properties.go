@@ -100,8 +100,9 @@ func checkCombination(p bucket.Properties) *problem.Problem {
 			"The property multi applies only to Redis clients. Omit it, or set conflicts to linearizable or redis.")
 	}
 	if p.Indexes != "" && !p.Mode.SupportsIndexes() {
-		return problem.BadBody(fmt.Sprintf("A bucket with conflicts=%s cannot have indexes, because its values are not "+
-			"JSON objects. Set indexes to null, or use conflicts=map, lww, siblings or linearizable.", p.Mode))
+		return problem.BadBody(fmt.Sprintf(
+			"A bucket with conflicts=%s cannot have indexes, because its values are not JSON objects. "+
+				"Set indexes to null, or use conflicts=map, lww, siblings or linearizable.", p.Mode))
 	}
 
 	return nil

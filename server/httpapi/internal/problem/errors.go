@@ -417,6 +417,9 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		b.WriteString(` Try again when the build has finished; "starling bucket show" reports its progress.`)
 	case q.Op == "write-back":
 		b.WriteString(" Try again when more replicas are available.")
+	case q.Op == "list":
+		b.WriteString(" Try again, or use a lower consistency level if a stale result is acceptable." +
+			" A listing, scan or query can also ask for a partial result.")
 	case !write:
 		b.WriteString(" Try again, or use a lower consistency level if a stale result is acceptable.")
 	}

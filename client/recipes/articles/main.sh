@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+set -euo pipefail
+buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
+
+patch() { curl -fsS -o /dev/null -X PATCH --json "$3" "$buckets/$1/keys/$2?conflicts=map"; }
+
+publish() {
+  patch articles "${1,,}" "$(jq -cn --arg title "$1" --arg author "$2" --arg created "2026-03-0$3" \
+    '{$title, $author, $created, body: "..."}')"
+  patch articles "${1,,}" "$(jq -cn '$ARGS.positional | map({op: "add-to-set", path: "/tags", value: .})' \
+    --args "${@:4}")"
+}
+
+patch users ada '{"email":"ada@example.com"}'
+publish Engines ada 1 math
+publish Compilers grace 2 code
+publish Looms ada 3 math code
+publish Graphs edsger 4 math
+
+ask() { curl -fsS --retry 3 --json "$3" "$buckets/$1/indexes/$2?conflicts=map"; }
+list() { ask articles "$1/query" "$(jq -c '. + {reverse: true, limit: 2, fields: ["/title"]}' <<<"$2")"; }
+show() { jq -r --arg text "$1" '[$text, (.keys[].value | fromjson.title)] | join(" ")'; }
+
+ask users by_email/query '{"equal":["ada@example.com"],"values":false}' | jq -r '"by email: " + .keys[].key'
+
+newest=$(list newest '{}')
+show newest: <<<"$newest"
+list newest "$(jq -c '{cursor}' <<<"$newest")" | show older:
+
+list by_author '{"equal":["ada"]}' | show 'by ada:'
+list by_tag '{"equal":["code"]}' | show 'on code:'
+list by_author '{"equal":[["grace","edsger"]]}' | show feed:
+list by_author '{"equal":["ada"],"where":[["/tags","=","code"]]}' | show 'by ada on code:'
+
+ask articles by_tag/count '{"equal":["math"]}' | jq -r '"on math: \(.count)"'
