@@ -33,13 +33,16 @@ var errPageTooLarge = errors.New("listing: page is too large")
 // request requires. All partitions use the same ranking of nodes, so the best nodes scan nearly
 // everything they own and few nodes are contacted.
 type round struct {
-	l        *Lister
-	req      scanRequest // limits apply to all partitions combined
-	cons     coordinator.Consistency
-	rank     map[ring.NodeID]int
-	parts    []listPart // for the consecutive partitions being listed
-	first    int        // the partition of parts[0]
-	total    int        // the number of partitions in the ring
+	l    *Lister
+	req  scanRequest // limits apply to all partitions combined
+	cons coordinator.Consistency
+	rank map[ring.NodeID]int
+	// The round lists size partitions from first on, and the ring has total partitions.
+	first, size, total int
+	// parts has one element for each of those partitions, or for each group if groupOf is not nil.
+	// See [grouping].
+	parts    []listPart
+	groupOf  []int
 	inFlight []*listCall
 	ended    chan *listCall
 	// rows holds the rows of all replies. done is true if every reply reached the end. Otherwise
@@ -62,6 +65,7 @@ type round struct {
 	// In a round for an index, positions takes the place of rows. isEstimated is true if a reply
 	// has extrapolated its counts.
 	positions   []string
+	counts      []uint64 // by partition, the highest of its [scanReply.Counts]
 	isEstimated bool
 
 	// allowsHashes is true for the first calls of a round that has one partition. omitsDead is
@@ -73,22 +77,26 @@ type round struct {
 	hashes []*listCall
 }
 
-// listPart tracks the progress of one partition within a round.
+// listPart tracks the progress of one partition, or of a group of partitions, within a round.
 type listPart struct {
-	pl    ring.Placement
+	view  *ring.View // under which the votes count
 	tally quorum.Tally
 	// lookups is the number of times that the placement was looked up again after a rejection.
 	// generation is incremented whenever a lookup finds a different placement.
 	lookups, generation int
-	// count is the highest of the partition's [scanReply.Counts].
-	count uint64
+}
+
+// versionOf returns the version of one of the partitions of p.
+func (p *listPart) versionOf(partition int) ring.PartitionVersion {
+	return p.view.Placement(partition).PartitionVersion()
 }
 
 // listCall is one request to a node.
 type listCall struct {
 	node       ring.NodeID
 	partitions []ring.PartitionVersion
-	// generations holds each partition's listPart.generation at the time of the call.
+	// generations holds each partition's listPart.generation at the time of the call. It is nil if
+	// the partitions were grouped, which implies generation 0.
 	generations []int
 	began       time.Time
 	hashOnly    bool
@@ -133,12 +141,22 @@ func (l *Lister) newRound(req scanRequest, of Request, usesHashes bool) (*round,
 
 	g.total = v.Ring().Config().Partitions
 	from, to := of.partitionRange(g.total)
-	g.first, g.parts = from, make([]listPart, to-from)
-	for i := range g.parts {
-		g.place(&g.parts[i], v, from+i)
+	g.first, g.size = from, to-from
+
+	if g.size == g.total {
+		groups := l.groupingOf(v)
+		g.parts, g.groupOf = make([]listPart, len(groups.firsts)), groups.groupOf
+		for i, partition := range groups.firsts {
+			g.place(&g.parts[i], v, partition)
+		}
+	} else {
+		g.parts = make([]listPart, g.size)
+		for i := range g.parts {
+			g.place(&g.parts[i], v, from+i)
+		}
 	}
 
-	g.allowsHashes = usesHashes && len(g.parts) == 1
+	g.allowsHashes = usesHashes && g.size == 1
 	g.omitsDead = g.allowsHashes && !of.includesDead()
 	if clock := l.c.Options.Clock; clock == nil || clock.Check() == nil {
 		g.req.NowMS = max(l.c.NowMS(), 0)
@@ -156,17 +174,24 @@ func (rd *round) demoteSlowNodes(earlier *round) {
 }
 
 // part returns the state of a partition that is being listed.
-func (rd *round) part(partition uint32) *listPart { return &rd.parts[int(partition)-rd.first] }
+func (rd *round) part(partition uint32) *listPart { return &rd.parts[rd.partIndex(int(partition))] }
+
+func (rd *round) partIndex(partition int) int {
+	if rd.groupOf != nil {
+		return rd.groupOf[partition]
+	}
+	return partition - rd.first
+}
 
 // place starts a partition's tally under the view v. It aborts the round if the partition may have
 // lost acknowledged writes, or has too few owners.
 func (rd *round) place(p *listPart, v *ring.View, partition int) {
-	p.pl = v.Placement(partition)
-	q := v.ReadQuorum(p.pl, rd.cons.ReadDemand())
-	p.tally = quorum.NewTally(q)
+	pl := v.Placement(partition)
+	q := v.ReadQuorum(pl, rd.cons.ReadDemand())
+	p.view, p.tally = v, quorum.NewTally(q)
 
 	switch {
-	case q.InDoubt, rd.cons.NeedsConsensus() && v.ConsensusQuorum(p.pl).InDoubt:
+	case q.InDoubt, rd.cons.NeedsConsensus() && v.ConsensusQuorum(pl).InDoubt:
 		rd.abortErr = coordinator.ErrInDoubt
 	case rd.abortErr == nil && rd.statusOf(p) == quorum.Impossible:
 		rd.causes = append(rd.causes, coordinator.ReplicaError{
@@ -271,6 +296,8 @@ func (rd *round) failure(p *listPart, timeout bool) error {
 // partition that can no longer reach its quorum, or nil.
 func (rd *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 	calls := make(map[ring.NodeID]*listCall)
+	callsOf := make([][]*listCall, len(rd.parts))
+
 	for i := range rd.parts {
 		p := &rd.parts[i]
 		if rd.statusOf(p) == quorum.Impossible {
@@ -283,11 +310,12 @@ func (rd *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 				calls[id] = &listCall{node: id, hashOnly: rd.allowsHashes && !isNearest}
 				calls[id].omitDead = rd.omitsDead
 			}
-
-			call := calls[id]
-			call.partitions = append(call.partitions, p.pl.PartitionVersion())
-			call.generations = append(call.generations, p.generation)
+			callsOf[i] = append(callsOf[i], calls[id])
 		}
+	}
+
+	if len(calls) > 0 {
+		rd.assignPartitions(callsOf)
 	}
 
 	rd.allowsHashes = false
@@ -296,6 +324,24 @@ func (rd *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 	}
 
 	return nil
+}
+
+// assignPartitions adds each partition to the calls of its part, in ascending order.
+func (rd *round) assignPartitions(callsOf [][]*listCall) {
+	for partition := rd.first; partition < rd.first+rd.size; partition++ {
+		i := rd.partIndex(partition)
+
+		for _, call := range callsOf[i] {
+			if call.partitions == nil {
+				call.partitions = make([]ring.PartitionVersion, 0, rd.first+rd.size-partition)
+			}
+
+			call.partitions = append(call.partitions, rd.parts[i].versionOf(partition))
+			if rd.groupOf == nil {
+				call.generations = append(call.generations, rd.parts[i].generation)
+			}
+		}
+	}
 }
 
 // start runs call on another goroutine.
@@ -323,7 +369,7 @@ func (rd *round) start(ctx context.Context, call *listCall) {
 // requestFor returns one node's part of the round's request. The limits are scaled by its share of
 // the partitions, with some headroom on the number of keys.
 func (rd *round) requestFor(call *listCall) scanRequest {
-	part := float64(len(call.partitions)) / float64(len(rd.parts))
+	part := float64(len(call.partitions)) / float64(rd.size)
 	req := rd.req
 	req.Partitions = call.partitions
 	req.HashOnly = call.hashOnly
@@ -371,7 +417,7 @@ func (rd *round) scanTime(call *listCall, now time.Time) time.Duration {
 func (rd *round) isOverdue(call *listCall, now time.Time) bool {
 	elapsed := rd.scanTime(call, now)
 	isLate, isSilent := rd.patience > 0 && elapsed >= rd.patience, rd.l.c.Health.IsSilent(call.node)
-	isShort := len(rd.parts) == 1 || rd.req.Index != nil && !rd.req.Index.IsCount
+	isShort := rd.size == 1 || rd.req.Index != nil && !rd.req.Index.IsCount
 	if isShort && (isLate || isSilent) {
 		return true
 	}
@@ -451,11 +497,16 @@ func (rd *round) canBypass(call *listCall) bool {
 }
 
 // currentParts iterates over the partitions of call whose placement has not changed since the call
-// was made.
+// was made. It yields a group once for each of its partitions.
 func (rd *round) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
 	return func(yield func(*listPart, ring.PartitionVersion) bool) {
 		for i, pv := range call.partitions {
-			if p := rd.part(pv.Partition); p.generation == call.generations[i] && !yield(p, pv) {
+			generation := 0
+			if call.generations != nil {
+				generation = call.generations[i]
+			}
+
+			if p := rd.part(pv.Partition); p.generation == generation && !yield(p, pv) {
 				return
 			}
 		}
@@ -487,6 +538,10 @@ func (rd *round) report(call *listCall) {
 	if responded && (call.hasOnlyHash() || call.isAbridged() && rd.source != nil) {
 		rd.hashes = append(rd.hashes, call)
 		return
+	}
+
+	if len(rejected) > 0 {
+		rd.ungroup()
 	}
 
 	for p, pv := range rd.currentParts(call) {
@@ -560,11 +615,11 @@ func (rd *round) reassignRejected(call *listCall) {
 	failed := false
 	for _, n := range call.reply.Rejected {
 		p := rd.part(n)
-		pl := v.Placement(int(n))
+		isUnchanged := v.Placement(int(n)).PartitionVersion() == p.versionOf(int(n))
 		switch {
-		case p.lookups == coordinator.MaxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
+		case p.lookups == coordinator.MaxAttempts || !call.refreshed && isUnchanged:
 			failed = true
-		case pl.Hash == p.pl.Hash:
+		case isUnchanged:
 			p.lookups++
 			p.tally.Retry(call.node)
 		default:
@@ -649,17 +704,17 @@ func (rd *round) merged() iter.Seq2[object.Entry, []ownerRow] {
 // isOnWriteQuorum reports whether a write quorum of owners returned exactly the merged row e.
 // responses holds the owners' rows for its key.
 func (rd *round) isOnWriteQuorum(e object.Entry, responses []ownerRow) bool {
-	i := ring.Partition(rd.req.Bucket, e.Ref.Key, rd.total) - rd.first
-	if i < 0 || i >= len(rd.parts) {
+	partition := ring.Partition(rd.req.Bucket, e.Ref.Key, rd.total)
+	if partition < rd.first || partition >= rd.first+rd.size {
 		return false // The reply has a key that was not requested.
 	}
 
-	p := &rd.parts[i]
+	p := rd.part(uint32(partition))
 	if p.generation > 0 {
 		return false // The placement has changed, and votes do not carry over to a new placement.
 	}
 
-	return p.pl.WriteQuorum(rd.cons.WriteDemand()).IsMetBy(func(id ring.NodeID) bool {
+	return p.view.Placement(partition).WriteQuorum(rd.cons.WriteDemand()).IsMetBy(func(id ring.NodeID) bool {
 		isEqual := func(r ownerRow) bool { return r.owner == id && r.Object.Equal(e.Object) }
 		return slices.ContainsFunc(responses, isEqual)
 	})

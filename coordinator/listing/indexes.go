@@ -51,12 +51,17 @@ func clampRows(n int) uint32 { return uint32(min(n, math.MaxInt32)) }
 // addCounts records the counts of a reply, which has one for each partition that it accepted.
 func (rd *round) addCounts(call *listCall) {
 	counts := call.reply.Counts
+	if len(counts) == 0 {
+		return
+	}
+	if rd.counts == nil {
+		rd.counts = make([]uint64, rd.total)
+	}
 	rd.isEstimated = rd.isEstimated || call.reply.IsEstimated
 
 	for _, pv := range call.partitions {
 		if _, isRejected := slices.BinarySearch(call.reply.Rejected, pv.Partition); !isRejected && len(counts) > 0 {
-			p := rd.part(pv.Partition)
-			p.count, counts = max(p.count, counts[0]), counts[1:]
+			rd.counts[pv.Partition], counts = max(rd.counts[pv.Partition], counts[0]), counts[1:]
 		}
 	}
 }

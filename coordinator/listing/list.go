@@ -48,6 +48,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"starling/coordinator"
 	"starling/internal/invariant"
@@ -320,6 +321,8 @@ type Lister struct {
 	readers chan struct{} // semaphore for open readers
 	bounds  listBounds
 	metrics metrics
+	// grouping is that of the latest view.
+	grouping atomic.Pointer[grouping]
 }
 
 // listBounds holds the limits of a page. See MaxRows, MaxBytes and maxRounds.
@@ -645,11 +648,14 @@ func (l *Lister) splitByOwnership(req scanRequest) (owned, rejected []uint32, er
 		return nil, nil, fmt.Errorf("%w: partition %d does not exist", rpc.ErrInvalid, last)
 	}
 
+	self := l.c.Replica.Self()
 	owned = make([]uint32, 0, len(req.Partitions))
 	for _, pv := range req.Partitions {
 		pl := v.Placement(int(pv.Partition))
-		voters := v.ReadQuorum(pl, ring.Demand{Size: ring.Majority}).Voters
-		if pl.Hash == pv.PlacementHash && slices.Contains(voters, l.c.Replica.Self()) {
+		isVoter := slices.Contains(pl.Owners, self) ||
+			slices.Contains(v.ReadQuorum(pl, ring.Demand{Size: ring.Majority}).Voters, self)
+
+		if pl.Hash == pv.PlacementHash && isVoter {
 			owned = append(owned, pv.Partition)
 		} else {
 			rejected = append(rejected, pv.Partition)

@@ -320,8 +320,8 @@ func (l *Lister) Count(ctx context.Context, req QueryRequest) (Count, error) {
 	}
 
 	count := Count{IsEstimated: rd.isEstimated, IsPartial: rd.isPartial(), DeadRows: rd.deadRows}
-	for i := range rd.parts {
-		count.Entries += rd.parts[i].count
+	for _, n := range rd.counts {
+		count.Entries += n
 	}
 	return count, nil
 }

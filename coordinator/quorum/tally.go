@@ -58,6 +58,13 @@ func NewTally(q ring.Quorum) Tally {
 	return Tally{quorum: q, states: make([]replicaState, len(q.Voters))}
 }
 
+// Clone returns a copy of t that shares no state with it.
+func (t *Tally) Clone() Tally {
+	clone := *t
+	clone.states = slices.Clone(t.states)
+	return clone
+}
+
 func (t *Tally) set(id ring.NodeID, s replicaState) {
 	if i := slices.Index(t.quorum.Voters, id); i >= 0 {
 		t.states[i] = s
