@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/sleep"
 	"starling/store/datatype"
 	"starling/store/internal/base"
 	"starling/store/internal/disk"
@@ -189,6 +190,7 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 	}
 
 	rp.losses.markRepaired(n, time.Now())
+	sleep.Wake(rp.store.indexes.unbuilt) // A build fails for as long as it reads a damaged table.
 	if len(n.gaps) > 0 {
 		rp.engine.level0.isFailing.Store(false)
 		rp.dir.Errors().ClearRecent()

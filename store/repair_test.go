@@ -10,11 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/skiptest"
 	"starling/internal/waittest"
+	"starling/store/index"
 	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
@@ -165,6 +167,44 @@ func TestRepairRestoresSmallTable(t *testing.T) {
 	if n, err := s.Tombstones(); n != 0 || err != nil {
 		t.Errorf("%d tombstones, %v", n, err)
 	}
+}
+
+// A repair restarts the builds of the affected indexes before it has removed the damaged table, so
+// their first step may fail. They must not have to wait for a periodic retry.
+func TestIndexBuildResumesWhenARepairEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := vfs.NewCrashableMem()
+		s := mustOpen(t, healOptions(fs))
+		defer mustClose(t, s)
+
+		ref := testRef(1, "k")
+		mustMerge(t, s, ref, foreign(1, 1, `{"a":1}`))
+		if err := s.flush(); err != nil {
+			t.Fatal(err)
+		}
+
+		damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
+		s.indexes.Configure([]index.Config{{Bucket: ref.Bucket, Fields: `["/a"]`}})
+
+		done := make(chan struct{})
+		defer close(done)
+		go func() {
+			for {
+				select {
+				case <-s.indexes.Unbuilt():
+					_ = s.indexes.Build(func() error { return nil }) // It fails until the repair has ended.
+				case <-done:
+					return
+				}
+			}
+		}()
+
+		waittest.Eventually(t, "the damage to be examined", func() bool { return len(s.repairer.Damaged()) > 0 })
+		if err := repair(t, s, s.repairer.Damaged()[0], noCopy, nil); err != nil {
+			t.Fatal(err)
+		}
+		waittest.Eventually(t, "the index to be built", func() bool { return len(s.indexes.unready()) == 0 })
+	})
 }
 
 func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
