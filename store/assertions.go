@@ -66,8 +66,8 @@ func (d derivedRows) add(key []byte, n merkle.Node) {
 }
 
 // assertDerivedRows checks invariants 2, 11 and 12: the leaves, index rows, candidate rows, counts
-// and roots all follow from the data rows. No write may be in progress, and all promises must be
-// listed. A store with damage is not checked.
+// and roots all follow from the data rows, and so do the entries of the secondary indexes. No write
+// may be in progress, and all promises must be listed. A store with damage is not checked.
 func (s *Store) assertDerivedRows() {
 	if s.losses.any.Load() {
 		return
@@ -75,7 +75,7 @@ func (s *Store) assertDerivedRows() {
 
 	want, roots, err := s.engine.computeDerivedRows()
 	got, readErr := s.engine.readDerivedRows()
-	if errors.Join(err, readErr) != nil {
+	if errors.Join(err, readErr, s.indexes.assertEntries()) != nil {
 		return
 	}
 
@@ -92,6 +92,72 @@ func (s *Store) assertDerivedRows() {
 			invariant.Failf("store: the root of partition %d is %v, but its rows yield %v", partition, p.sum, root)
 		}
 	}
+
+	s.log.Debug("checked the derived rows") // The simulator requires this line at the end of a run.
+}
+
+// assertEntries checks that the headers and entries on disk are those of the current indexes. It
+// returns an error instead if a row is unreadable.
+func (x *Indexes) assertEntries() error {
+	want, err := x.computeEntries()
+
+	got := map[string]string{}
+	readErr := x.engine.visitKind(keys.KindEntry, func(key, value []byte) error {
+		got[string(key)] = string(value)
+		return nil
+	})
+	if err := errors.Join(err, readErr); err != nil {
+		return err
+	}
+
+	for key, value := range got {
+		if e, ok := want[key]; !ok {
+			invariant.Failf("store: the index entry or header %q follows from no data row and no index", key)
+		} else if value != e.value {
+			invariant.Failf("store: the index entry or header %q is %q, but should be %q", key, value, e.value)
+		}
+	}
+
+	for key, e := range want {
+		if _, ok := got[key]; !ok && !e.isOptional {
+			invariant.Failf("store: the index entry or header %q is missing", key)
+		}
+	}
+	return nil
+}
+
+// An expectedEntry is the value of an entry or a header. isOptional is true for the entry of a key
+// that the build has not reached.
+type expectedEntry struct {
+	value      string
+	isOptional bool
+}
+
+// computeEntries returns the headers and entries that follow from the data rows, by key.
+func (x *Indexes) computeEntries() (map[string]expectedEntry, error) {
+	entries := map[string]expectedEntry{}
+	for _, header := range x.headers() {
+		entries[string(header.key)] = expectedEntry{value: string(header.value)}
+	}
+
+	return entries, x.engine.visitKind(keys.KindData, func(key, value []byte) error {
+		ref, keyErr := keys.ParseData(key)
+		o, err := decode(value)
+		if err := errors.Join(keyErr, err); err != nil {
+			return err
+		}
+
+		for _, ix := range x.of(ref.Bucket) {
+			e := expectedEntry{
+				value:      string(appendEntryValue(nil, ref.Partition, o)),
+				isOptional: !ix.isReady() && bytes.Compare(key, ix.progress.Load().Next) >= 0,
+			}
+			for _, terms := range ix.fields.Entries(ix.Documents(o)) {
+				entries[string(keys.AppendEntry(nil, ix.id, terms, ref.Key))] = e
+			}
+		}
+		return nil
+	})
 }
 
 // computeDerivedRows returns the rows and the Merkle roots that follow from the data rows.
