@@ -31,6 +31,8 @@ type faultState struct {
 	// removed is set once the node is no longer a member, hidden while clients must not use it, and
 	// flipped if its disk may have a flipped bit.
 	removed, hidden, leaving, flipped atomic.Bool
+	// isChecked is set once the store has checked its derived rows at the end of the run.
+	isChecked atomic.Bool
 	// stalls counts the faults that keep the node from serving. stalledUntil is when the last one
 	// ended.
 	stalls, stalledUntil atomic.Int64

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -73,6 +74,10 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		buckets = append(buckets, scenario.Registers)
 	}
 
+	if s.HasIndexes() && s.Link == nil { // setUpSites declares the bucket at both sites.
+		buckets = append(buckets, scenario.Documents)
+	}
+
 	for i := range s.Shoppers {
 		modes[shopperBucket(i)] = "map"
 		buckets = append(buckets, shopperBucket(i))
@@ -92,7 +97,8 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 	}
 
 	for _, bucket := range buckets {
-		properties := map[string]string{}
+		properties := map[string]any{}
+		maps.Copy(properties, indexedProperties(s, bucket))
 		if modes[bucket] != "" {
 			properties["conflicts"] = modes[bucket]
 		}

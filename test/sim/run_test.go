@@ -19,6 +19,7 @@ import (
 
 	"starling/client/admin"
 	"starling/internal/backoff"
+	"starling/internal/invariant"
 	"starling/internal/skiptest"
 	"starling/tools/check/clients"
 	"starling/tools/check/linear"
@@ -50,6 +51,10 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 		reader intermittent a from 1s
 		delimiter /
 		lister a every 250ms
+		documents 8 map
+		writer strict every 150ms
+		querier every 250ms
+		index at 2s add
 		declare at 490ms n2 write one at 500ms n1
 		at 500ms for 2s split n1
 		at 1s for 0s join
@@ -80,6 +85,8 @@ type run struct {
 	changed atomic.Int64
 	// rolledBack says that a node has silently forgotten writes: strict reads may miss them.
 	rolledBack atomic.Bool
+	// logLevel is the level of the nodes' logs.
+	logLevel slog.LevelVar
 
 	s        scenario.Scenario
 	ledger   *clients.Ledger
@@ -142,7 +149,7 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 		HistoryLimit: s.HistoryLimit,
 		Beside:       beside,
 		Log: func(i int) *slog.Logger {
-			return slog.New(slog.NewTextHandler(nodeLog{r, r.nodeBase + i}, nil))
+			return slog.New(slog.NewTextHandler(nodeLog{r, r.nodeBase + i}, &slog.HandlerOptions{Level: &r.logLevel}))
 		},
 	}
 
@@ -205,6 +212,10 @@ func (l nodeLog) Write(line []byte) (int, error) {
 	if l.r.backupTarget != "" {
 		rest = bytes.ReplaceAll(rest, []byte(l.r.backupTarget), []byte("TARGET"))
 	}
+	if bytes.Contains(rest, []byte("checked the derived rows")) {
+		l.r.faultStates[l.node-l.r.nodeBase].isChecked.Store(true)
+	}
+
 	l.r.Notef("n%d %s", l.node, rest)
 	return len(line), nil
 }
@@ -251,6 +262,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 
 	finishBulkClients := r.startBulkClients(&all, end)
 	finishShoppers := r.startShoppers(&all, end)
+	documents := r.startDocumentClients(&all, end)
 	r.startListers(&all, end)
 	r.startDeclarations(&all)
 	r.startFaults(&all)
@@ -258,6 +270,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	r.awaitLastWrites()
 	if s.MayLoseOnlyCopy() && r.isLossReported() {
 		finishReaders(false)
+		r.Report(documents.Check()...)
 		r.checkAndAcceptLoss()
 		return
 	}
@@ -272,6 +285,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		registers.Finish(r.t.Context())
 		finishBulkClients()
 		finishShoppers()
+		r.compareQueriesWithScans(documents)
 		for _, key := range r.ledger.Keys() {
 			if !r.readOwners(key) {
 				break
@@ -288,6 +302,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 
 	r.Report(r.ledger.History.Check()...)
 	r.Report(registers.Check()...)
+	r.Report(documents.Check()...)
 }
 
 // awaitLastWrites waits until no request can take effect any more, and all maps with a TTL have
@@ -529,6 +544,18 @@ func (r *run) checkHealed() error {
 	return nil
 }
 
+// requireCheckedStore reports a violation unless node i has compared its derived rows, such as
+// index entries, with its data rows while it stopped. A store with damage omits that assertion.
+func (r *run) requireCheckedStore(i int) {
+	switch s := &r.faultStates[i]; {
+	case !invariant.Enabled:
+	case s.isChecked.Load():
+		r.Count("stores checked", 1)
+	default:
+		r.Violatef(oracle.Unchecked, "n%d has stopped without checking its derived rows", i)
+	}
+}
+
 // end stops the nodes, each of which must release all its resources.
 func (r *run) end() {
 	r.http.CloseIdleConnections()
@@ -536,12 +563,15 @@ func (r *run) end() {
 		r.second.end()
 	}
 
+	r.logLevel.Set(slog.LevelDebug) // for requireCheckedStore
 	for _, i := range r.remainingNodes() {
+		r.member(i).drive.clearFaults()
 		r.member(i).stop()
 	}
 
 	for _, i := range r.remainingNodes() {
 		r.stop(i)
+		r.requireCheckedStore(i)
 	}
 
 	time.Sleep(15 * time.Second) // Let memberlist's goroutines exit.

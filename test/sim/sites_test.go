@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"sync"
 	"testing"
@@ -30,6 +31,9 @@ func TestSitesOnStandardRuntime(t *testing.T) {
 		keys 1s
 		client careful strict a every 120ms
 		client edit strict maps every 250ms
+		documents 4 lww
+		writer strict every 250ms
+		querier every 500ms
 		operator at 1s backup
 		operator at 2s delete-prefix k0
 		operator at 2s undelete
@@ -88,15 +92,16 @@ func (r *run) setUpSites(s scenario.Scenario) {
 	r.net.add(linkFaults{latency: distantDelay}, append(crossLinks(r, r.second), crossLinks(r.second, r)...)...)
 	for _, site := range r.sites() {
 		for _, bucket := range linkedBuckets(s) {
-			properties := map[string]string{
-				scenario.Counters: `"conflicts":"counter",`,
-				scenario.Maps:     `"conflicts":"map",`,
-			}[bucket]
+			properties := map[string]any{"changes": s.Link.Journal.String()}
+			maps.Copy(properties, indexedProperties(s, bucket))
+			if mode, ok := map[string]string{scenario.Counters: "counter", scenario.Maps: "map"}[bucket]; ok {
+				properties["conflicts"] = mode
+			}
 			if s.Delimiter != "" && bucket != clients.Ballast {
-				properties += fmt.Sprintf(`"partition_delimiter":%q,`, s.Delimiter)
+				properties["partition_delimiter"] = s.Delimiter
 			}
 
-			body := fmt.Sprintf(`{%s"changes":"%v"}`, properties, s.Link.Journal)
+			body := string(must(json.Marshal(properties)))
 			site.eventually("a bucket is declared", site.adminRequest("PUT",
 				"/v1/buckets/"+bucket+"?confirm="+bucket, body))
 		}
@@ -144,6 +149,7 @@ func (r *run) runSites(s scenario.Scenario) {
 	var all sync.WaitGroup
 	end := r.now() + s.For
 	finishReaders := r.startReaders()
+	documents := r.startDocumentClients(&all, end)
 
 	for _, site := range r.sites() {
 		all.Go(func() { site.callBallastKeys(oracle.Put, oracle.Strict, site.anyNode) })
@@ -175,10 +181,12 @@ func (r *run) runSites(s scenario.Scenario) {
 	isHealed := r.awaitSites()
 	finishReaders(isHealed)
 	if isHealed {
+		r.compareQueriesWithScans(documents)
 		r.readAllSites()
 		r.repeatOldWrites()
 	}
 	r.Report(r.ledger.History.Check()...)
+	r.Report(documents.Check()...)
 }
 
 // injectLinkFault injects f, and returns when the fault has ended.

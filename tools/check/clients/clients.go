@@ -239,8 +239,8 @@ func (l *Ledger) RunUser(ctx context.Context, u *scenario.User, until time.Durat
 
 // isSuccess reports whether a acknowledges c.
 func isSuccess(c *oracle.Call, a Response) bool {
-	return a.Status/100 == 2 ||
-		c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound)
+	isRead := c.Kind == oracle.Get || c.Kind == oracle.Search
+	return a.Status/100 == 2 || isRead && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound)
 }
 
 // isRefusedAfterDrop reports whether a refuses the write c because of a drop that the history has.

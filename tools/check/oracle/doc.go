@@ -26,4 +26,7 @@
 // An event of a change feed is checked as a strict read, and later reads must not undo it. The
 // [Mirror] that the events build is checked as a strict read at each checkpoint, and as a final
 // read at the end. See feeds.go, and cursors.go for when a cursor may expire.
+//
+// A bucket with indexes has a history of its own, the [QueryHistory]. See queries.go for its rules,
+// and documents.go for what a query selects.
 package oracle

@@ -56,6 +56,8 @@ const (
 	// Drop drops a bucket. Its level is Strict if every member confirmed the drop, and One
 	// otherwise.
 	Drop Kind = "drop"
+	// Search requests a page of an index query or a scan, or a count. Only a [QueryHistory] has it.
+	Search Kind = "search"
 
 	// DeletePrefix deletes the maps whose keys start with the call's Key.
 	DeletePrefix Kind = "delete-prefix"
@@ -195,6 +197,12 @@ const (
 	Expired   Rule = "expired"   // a cursor expires without a documented cause
 )
 
+// The rules that only a [QueryHistory] applies.
+const (
+	Omitted   Rule = "omitted"   // a strict query lacks a document that matches and has not moved
+	Unindexed Rule = "unindexed" // a query or a count differs from a scan at the end of the run
+)
+
 // The rules that the harness running the cluster applies.
 const (
 	Stuck       Rule = "stuck"       // the cluster does not heal, or does not purge tombstones
@@ -205,6 +213,7 @@ const (
 	Overfilled  Rule = "overfilled"  // a membership change takes the disk space of client writes
 	Copy        Rule = "copy"        // an outdated copy of a data directory is accepted
 	Mislisted   Rule = "mislisted"   // a page ignores its bounds, order or limit; see [Range.CheckPage]
+	Unchecked   Rule = "unchecked"   // an undamaged store closes without checking its derived rows
 	Leak        Rule = "leak"        // a resource grows or is not released; see [CheckGrowth]
 )
 

@@ -41,6 +41,13 @@
 //	operator at 4s delete-prefix k1
 //	operator at 5s restore             # or undelete or rewind; each uses the site's latest backup
 //
+// These lines add the bucket [Documents], which has indexes; see [Indexing]:
+//
+//	documents 20 map                   # how many never change, and the bucket's mode
+//	writer strict every 150ms          # a client that changes, renews and deletes other documents
+//	querier every 400ms
+//	index at 3s add                    # or drop, or drop-bucket; see IndexChangeKind
+//
 // These lines at the end of a scenario add a second site, which is linked with the first; see
 // [Link]:
 //

@@ -27,6 +27,7 @@ func Generate(seed uint64) Scenario {
 	s.generateDelimiter()
 	s.generateDrill()
 	s.generateZones()
+	s.generateIndexing(indexedModes...)
 	return s
 }
 
@@ -138,6 +139,7 @@ func GenerateRegisters(seed uint64) Scenario {
 	s.generateReaders(rng)
 	s.generateDelimiter()
 	s.generateZones()
+	s.generateIndexing(oracle.LinearizableMode)
 	s.HistoryLimit = pick(rng, 0, 0, 1, 4) // Few keys receive enough writes to forget one otherwise.
 	return s
 }
@@ -383,6 +385,10 @@ func (s Scenario) simplifications() (list []Scenario) {
 
 	for i := range s.Declarations {
 		with(func(c *Scenario) { c.Declarations = slices.Concat(c.Declarations[:i], c.Declarations[i+1:]) })
+	}
+
+	for _, x := range s.Indexing.simplifications() {
+		with(func(c *Scenario) { c.Indexing = x })
 	}
 
 	if len(s.RoundTrips) > 0 {

@@ -64,6 +64,8 @@ type Scenario struct {
 	Delimiter    string
 	Listers      []Lister
 	Declarations []Declaration
+	// Indexing describes a bucket with indexes. The simulator in test/sim/cores ignores it.
+	Indexing Indexing
 	// Drill is empty unless the run ends with a drill. The simulator in test/sim/cores ignores it.
 	Drill Drill
 	// Link is nil unless the scenario has a second site.
@@ -281,7 +283,7 @@ func (s Scenario) Validate() error {
 		}
 	}
 
-	if err := cmp.Or(s.validateDelimiter(), s.validateDrill(), s.validateZones()); err != nil {
+	if err := cmp.Or(s.validateDelimiter(), s.validateDrill(), s.validateZones(), s.validateIndexing()); err != nil {
 		return err
 	}
 	if s.Link != nil {
@@ -400,6 +402,7 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 		fmt.Fprintln(b, d)
 	}
 
+	b.WriteString(s.Indexing.String())
 	for _, o := range s.Operations {
 		fmt.Fprintln(b, o)
 	}
@@ -494,6 +497,14 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	case w[0] == "declare" && n == 9 && w[1] == "at" && w[4] == "write" && w[6] == "at":
 		d := Declaration{duration(w[2]), node(w[3]), duration(w[7]), node(w[8]), oracle.Level(w[5])}
 		s.Declarations = append(s.Declarations, d)
+	case w[0] == "documents" && n == 3:
+		s.Indexing.Initial, s.Indexing.Mode = number(w[1]), oracle.Mode(w[2])
+	case w[0] == "writer" && n == 4 && w[2] == "every":
+		s.Indexing.Writers = append(s.Indexing.Writers, Writer{oracle.Level(w[1]), duration(w[3])})
+	case w[0] == "querier" && n == 3 && w[1] == "every":
+		s.Indexing.Queriers = append(s.Indexing.Queriers, duration(w[2]))
+	case w[0] == "index" && n == 4 && w[1] == "at":
+		s.Indexing.Changes = append(s.Indexing.Changes, IndexChange{duration(w[2]), IndexChangeKind(w[3])})
 	case w[0] == "operator" && (n == 4 || n == 5) && w[1] == "at":
 		s.Operations = append(s.Operations, Operation{duration(w[2]), oracle.Kind(w[3]), strings.Join(w[4:], "")})
 	case w[0] == "link" && n == 5 && w[1] == "from" && w[3] == "journal":
@@ -512,6 +523,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 				`"scripts N", "shoppers N", "ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", "drill KIND", ` +
 				`"zones TIME…", "client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 				`"delimiter TEXT", "lister BUCKET every TIME", "declare at TIME NODE write LEVEL at TIME NODE", ` +
+				`"documents N MODE", "writer LEVEL every TIME", "querier every TIME", "index at TIME CHANGE", ` +
 				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
 				`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
 	}

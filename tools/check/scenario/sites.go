@@ -69,6 +69,10 @@ func (s Scenario) SecondSite() Scenario {
 // [Scratch].
 func (s Scenario) LinkedBuckets() []string {
 	buckets := slices.Concat(s.followableBuckets(), s.Link.Site.followableBuckets())
+	if s.HasIndexes() {
+		buckets = append(buckets, Documents)
+	}
+
 	slices.Sort(buckets)
 	return slices.Compact(buckets)
 }
@@ -95,8 +99,8 @@ func (s Scenario) validateLink() error {
 	switch {
 	case l.Journal < time.Second || l.From < 0:
 		return errors.New(`linked sites require a line such as "link from 0s journal 1h"`)
-	case l.Site.Delimiter != "":
-		return errors.New(`the delimiter applies to both sites, and must precede the line "site 2"`)
+	case l.Site.Delimiter != "" || l.Site.HasIndexes():
+		return errors.New(`the delimiter and the documents apply to both sites, and must precede the line "site 2"`)
 	case second.Link != nil || second.usesScratch():
 		return fmt.Errorf("the second site must not have a link of its own, or use the bucket %s", Scratch)
 	}
@@ -180,6 +184,7 @@ func GenerateSites(seed uint64) Scenario {
 			s.generateOperations(rng, s.For)
 			s.Link.Site.generateOperations(rng, s.For)
 			s.generateDelimiter()
+			s.generateIndexing(indexedModes...)
 			return s
 		}
 	}
