@@ -32,7 +32,9 @@ type mutant struct {
 	saved string
 	// isAsserted is true if an assertion must detect the bug too, and not only an oracle.
 	isAsserted bool
-	edits      []*edit
+	// isHidden is true if clients can hardly observe the bug, so only an assertion must detect it.
+	isHidden bool
+	edits    []*edit
 }
 
 func allMutants() (list []mutant) {
@@ -46,6 +48,8 @@ func allMutants() (list []mutant) {
 				m.saved = pattern
 			case pattern == "+assertion":
 				m.isAsserted = true
+			case pattern == "+hidden":
+				m.isAsserted, m.isHidden = true, true
 			default:
 				m.needs = append(m.needs, regexp.MustCompile(`\b(`+pattern+`)\b`))
 			}
@@ -78,9 +82,10 @@ func (o overlay) injectMutants(root string) error {
 // adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of
 // the change feed. Readers repair the keys that they receive, and expiry excuses lost edits, so
 // both would hide other bugs. Batches and pipelines likewise remain only for mutants of the bulk
-// path, scripts for mutants of scripts, shoppers for mutants of updates, and operations for mutants
-// of the operator's commands. Delimiters remain only for their own mutants, because they leave
-// fewer partitions in use. So do zones, because the oracles excuse more in slow writes.
+// path, scripts for mutants of scripts, shoppers for mutants of updates, documents for mutants of
+// indexes, and operations for mutants of the operator's commands. Delimiters remain only for their
+// own mutants, because they leave fewer partitions in use. So do zones, because the oracles excuse
+// more in slow writes.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	s.Drill = "" // The mutants that need a drill have saved scenarios.
 	if !strings.HasPrefix(m.name, "delimiter-") {
@@ -112,6 +117,9 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	}
 	if !strings.HasPrefix(m.name, "update-") {
 		s.Shoppers = 0
+	}
+	if !strings.HasPrefix(m.name, "index-") {
+		s.Indexing = scenario.Indexing{}
 	}
 
 	return s
@@ -146,8 +154,8 @@ type detection struct {
 	isAsserted bool
 }
 
-// detect runs scenarios until an oracle has detected the mutant, and an assertion too if it must.
-// Only scenarios that pass without the mutant count.
+// detect runs scenarios until an oracle, an assertion or both have detected the mutant, as it
+// requires. Only scenarios that pass without the mutant count.
 func (m mutant) detect(ctx context.Context, binary string) (d detection) {
 	clean := runner{binary: binary, layer: m.layer}
 	mutated := runner{binary: binary, layer: m.layer, env: []string{"MUTANT=" + m.name}}
@@ -158,6 +166,9 @@ func (m mutant) detect(ctx context.Context, binary string) (d detection) {
 			next := d.with(batch[i].Seed, r.Violations)
 			if next != d && len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
 				d = next
+			}
+			if m.isHidden && d.isAsserted && d.rule == "" {
+				d.seed, d.rule = batch[i].Seed, scenario.Assertion
 			}
 			if d.rule != "" && (d.isAsserted || !m.isAsserted) {
 				return d
@@ -195,6 +206,7 @@ func detectAll(ctx context.Context, binary string, list []mutant) error {
 			switch {
 			case d.rule == "":
 				escaped[i] = fmt.Errorf("no oracle detected mutant %s within %d seeds", m.name, d.tried)
+			case d.rule == scenario.Assertion:
 			case d.isAsserted:
 				by += " + assertion"
 			case m.isAsserted:
