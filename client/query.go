@@ -184,7 +184,7 @@ func (c *Client) Indexes(ctx context.Context, bucket string) ([]IndexStatus, err
 // [ErrIndexNotReady] and reports the progress. If the bucket has no such index, the error matches
 // [ErrIndexNotFound].
 func (c *Client) WaitForIndex(ctx context.Context, bucket, index string) error {
-	var progress float64
+	var last IndexStatus
 	for {
 		indexes, err := c.Indexes(ctx, bucket)
 		switch i := slices.IndexFunc(indexes, func(s IndexStatus) bool { return s.Name == index }); {
@@ -196,14 +196,26 @@ func (c *Client) WaitForIndex(ctx context.Context, bucket, index string) error {
 		case indexes[i].Ready:
 			return nil
 		default:
-			progress = indexes[i].Progress
+			last = indexes[i]
 		}
 
 		if !sleep(ctx, indexPollInterval) {
-			return fmt.Errorf("%w: %s of bucket %s is %.0f%% built: %w",
-				ErrIndexNotReady, index, bucket, 100*progress, context.Cause(ctx))
+			return fmt.Errorf("%w: %s of bucket %s is %s: %w",
+				ErrIndexNotReady, index, bucket, describeProgress(last), context.Cause(ctx))
 		}
 	}
+}
+
+// describeProgress also names the nodes that are not ready, because an index that is fully built
+// may be waiting for unreachable nodes.
+func describeProgress(s IndexStatus) string {
+	text := fmt.Sprintf("%.0f%% built", 100*s.Progress)
+	for _, n := range s.Nodes {
+		if n.State != IndexReady {
+			text += fmt.Sprintf("; %s is %s", n.Node, n.State)
+		}
+	}
+	return text
 }
 
 // A query holds the state of one iteration or count.

@@ -51,6 +51,7 @@ func TestMethods(t *testing.T) {
 		{Number: 60, Name: "backup_write", Class: bulk},
 		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk}, {Number: 66, Name: "push_records", Class: bulk},
+		{Number: 67, Name: "index_status", Class: bulk},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
 		{Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
 		{Number: 77, Name: "journal"},

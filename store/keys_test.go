@@ -42,6 +42,8 @@ func TestGoldenKeys(t *testing.T) {
 		fmt.Fprintf(&b, "op     %x\n", keys.AppendRecord(nil, ref, 0x0102030405060708))
 	}
 
+	fmt.Fprintf(&b, "header %x\n", keys.IndexHeader(0x01020304))
+	fmt.Fprintf(&b, "entry  %x\n", keys.AppendEntry(nil, 0x01020304, "terms", "key"))
 	fmt.Fprintf(&b, "totals %x\n", keys.Totals(goldenTarget))
 	for _, name := range []string{metaFormat, metaID, metaCluster, metaBoot, metaSequence, metaClean, metaActors} {
 		fmt.Fprintf(&b, "meta   %q\n", keys.Meta(keys.ScopeStore, name))

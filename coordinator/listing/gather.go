@@ -531,6 +531,9 @@ func (rd *round) report(call *listCall) {
 		rd.patience = max(rd.patience, peers.MinPatience, peers.SlowFactor*rd.scanTime(call, time.Now()))
 	} else {
 		rd.timedOut = rd.timedOut || errors.Is(call.err, context.DeadlineExceeded)
+
+		// A node can be asked again for other partitions, but one cause is enough.
+		rd.causes = slices.DeleteFunc(rd.causes, func(c coordinator.ReplicaError) bool { return c.Node == call.node })
 		rd.causes = append(rd.causes, coordinator.ReplicaError{Node: call.node, Err: call.err})
 	}
 

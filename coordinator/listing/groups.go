@@ -12,7 +12,7 @@ import (
 // tally instead of 1,024, which would cost a query more than all its reads.
 type grouping struct {
 	view *ring.View
-	// groupOf holds the group of each partition, and firsts holds the first partition of each group.
+	// groupOf holds the group of each partition, and firsts the first partition of each group.
 	groupOf []int
 	firsts  []int
 }

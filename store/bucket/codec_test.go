@@ -35,6 +35,7 @@ var full = Record{
 		MaxSiblings:   50,
 		MaxValueBytes: 4096,
 		Sloppy:        SloppyFalse,
+		Indexes:       `{"a":["/a"]}`,
 	},
 	versions: propertyVersions{3: {299, 7}},
 	extra:    "\xf2\x01\x03new", // field 30

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/internal/waittest"
 )
 
@@ -80,4 +81,33 @@ func testLimitOnEntries(t *testing.T, c *cluster, mode string) {
 		}
 	}
 	c.do(404, "GET", 1, key, "")
+}
+
+// Source: "Adding and dropping an index" in docs/how-to/indexes.md.
+func TestRestoreKeepsIndexes(t *testing.T) {
+	withOperator(t, 3, func(t *testing.T, c *cluster, o *operator) {
+		for _, mode := range []string{"siblings", "lww", "map", "linearizable"} {
+			c.declare(mode, `{"conflicts":"`+mode+`","indexes":{"newest":["/created"]}}`)
+			o.put(mode, "a", `{"created":2}`, "")
+			o.put(mode, "b", `{"created":1}`, "")
+			o.job(admin.JobCreate, admin.BackupRequest{})
+
+			wantRestored := func(rewind bool) {
+				t.Helper()
+				o.job(admin.JobRestore, admin.BackupRequest{Buckets: []string{mode}, Rewind: rewind})
+
+				if got := c.queryKeys(2, mode, "newest", ""); got != "b a" {
+					t.Errorf("%s: after a restore with rewind=%t, the index has %q", mode, rewind, got)
+				}
+				wantIn(t, c.do(200, "POST", 3, "/v1/buckets/"+mode+"/indexes/newest/count", ""), `"count":2`)
+			}
+
+			o.put(mode, "b", `{"created":3}`, "")
+			o.put(mode, "c", `{"created":4}`, "")
+			wantRestored(true)
+
+			o.mustSucceed(o.admin.DropBucket(t.Context(), mode))
+			wantRestored(false)
+		}
+	})
 }

@@ -611,7 +611,8 @@ class AsyncBucket:
             if status.ready:
                 return
             if time.monotonic() >= deadline:
-                raise UnavailableError(f"the index {index!r} is not ready, and {status.progress:.0%} built")
+                nodes = "".join(f"; {n['node']} is {n['state']}" for n in status.nodes if n["state"] != "ready")
+                raise UnavailableError(f"the index {index!r} is not ready, and {status.progress:.0%} built{nodes}")
             await self._cluster.io.sleep(INDEX_POLL_INTERVAL)
 
     async def delete_prefix(self, prefix: str, *, after: str = OMITTED, before: str = OMITTED) -> int:

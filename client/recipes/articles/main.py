@@ -9,8 +9,8 @@ articles = db.bucket("articles", conflicts="map")
 
 def publish(slug: str, author: str, day: int, *tags: str) -> None:
     fields = {"title": slug.title(), "author": author, "created": f"2026-03-{day:02}", "body": "..."}
-    articles.patch(slug, fields)
-    articles.patch(slug, [starling.add_to_set("tags", tag) for tag in tags])
+    edits = [starling.set_field(name, value) for name, value in fields.items()]
+    articles.patch(slug, edits + [starling.add_to_set("tags", tag) for tag in tags])
 
 
 def show(label: str, page: starling.Page) -> None:

@@ -5,10 +5,9 @@ buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
 patch() { curl -fsS -o /dev/null -X PATCH --json "$3" "$buckets/$1/keys/$2?conflicts=map"; }
 
 publish() {
-  patch articles "${1,,}" "$(jq -cn --arg title "$1" --arg author "$2" --arg created "2026-03-0$3" \
-    '{$title, $author, $created, body: "..."}')"
-  patch articles "${1,,}" "$(jq -cn '$ARGS.positional | map({op: "add-to-set", path: "/tags", value: .})' \
-    --args "${@:4}")"
+  patch articles "${1,,}" "$(jq -cn --arg title "$1" --arg author "$2" --arg created "2026-03-0$3" '
+    ({$title, $author, $created, body: "..."} | to_entries | map({op: "set", path: "/\(.key)", value})) +
+    ($ARGS.positional | map({op: "add-to-set", path: "/tags", value: .}))' --args "${@:4}")"
 }
 
 patch users ada '{"email":"ada@example.com"}'

@@ -1,4 +1,4 @@
-import { addToSet, anyOf, Client, type Page } from "starling-client";
+import { addToSet, anyOf, Client, type Page, setField } from "starling-client";
 
 const db = new Client(process.env.STARLING_ENDPOINT!);
 const users = db.bucket("users", { conflicts: "map" });
@@ -6,8 +6,9 @@ const articles = db.bucket("articles", { conflicts: "map" });
 
 async function publish(slug: string, author: string, day: number, ...tags: string[]) {
   const title = slug[0].toUpperCase() + slug.slice(1);
-  await articles.patch(slug, { title, author, created: `2026-03-0${day}`, body: "..." });
-  await articles.patch(slug, tags.map((tag) => addToSet("tags", tag)));
+  const fields = { title, author, created: `2026-03-0${day}`, body: "..." };
+  const edits = Object.entries(fields).map(([name, value]) => setField(name, value));
+  await articles.patch(slug, [...edits, ...tags.map((tag) => addToSet("tags", tag))]);
 }
 
 function show(label: string, page: Page) {

@@ -457,8 +457,9 @@ export class Bucket {
       if (!status) throw new StarlingError(`the bucket has no index "${index}"; pass indexes to declare()`);
       if (status.ready) return;
       if (now() >= deadline) {
+        const nodes = status.nodes.filter((n) => n.state !== "ready").map((n) => `; ${n.node} is ${n.state}`);
         throw new UnavailableError(
-          `the index "${index}" is not ready, and ${Math.round(100 * status.progress)}% built`,
+          `the index "${index}" is not ready, and ${Math.round(100 * status.progress)}% built${nodes.join("")}`,
         );
       }
     }

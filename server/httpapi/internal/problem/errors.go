@@ -417,11 +417,13 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		b.WriteString(` Try again when the build has finished; "starling bucket show" reports its progress.`)
 	case q.Op == "write-back":
 		b.WriteString(" Try again when more replicas are available.")
+	case !write && q.Received == 0:
+		b.WriteString(" Try again when an owner is available.")
 	case q.Op == "list":
-		b.WriteString(" Try again, or use a lower consistency level if a stale result is acceptable." +
-			" A listing, scan or query can also ask for a partial result.")
+		b.WriteString(" Try again, or ask for a partial result if a stale one is acceptable.")
 	case !write:
-		b.WriteString(" Try again, or use a lower consistency level if a stale result is acceptable.")
+		b.WriteString(" Try again. Outside linearizable buckets, " +
+			"you can use a lower consistency level if a stale result is acceptable.")
 	}
 
 	return &Problem{Kind: k, Detail: b.String(), MaybeApplied: &maybeApplied, quorum: report}
