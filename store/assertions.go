@@ -152,7 +152,7 @@ func (x *Indexes) computeEntries() (map[string]expectedEntry, error) {
 				value:      string(appendEntryValue(nil, ref.Partition, o)),
 				isOptional: !ix.isReady() && bytes.Compare(key, ix.progress.Load().Next) >= 0,
 			}
-			for _, terms := range ix.fields.Entries(ix.Documents(o)) {
+			for _, terms := range ix.fields.Entries(ref.Key, ix.Documents(o)) {
 				entries[string(keys.AppendEntry(nil, ix.id, terms, ref.Key))] = e
 			}
 		}

@@ -16,6 +16,9 @@ const (
 	MaxGroupWrites = 64
 	// maxGroupBytes is the total size of the old and new objects at which a group ends.
 	maxGroupBytes = 512 << 10
+	// A write with indexes counts as indexedWriteBytes more, because even a small object can have
+	// a megabyte of entries.
+	indexedWriteBytes = maxGroupBytes / 8
 )
 
 // A Write describes an update or a merge of one key, for use with [Store.Apply].
@@ -154,7 +157,11 @@ func (s *Store) applyGroup(group []*groupWrite) {
 		default:
 			r.result = s.planMerge(r, w.Object)
 		}
+
 		budget -= r.old.size + r.result.Object.Size()
+		if s.indexes.Exist(r.ref.Bucket) {
+			budget -= indexedWriteBytes
+		}
 	}
 
 	s.commit(rows...)

@@ -12,7 +12,8 @@ import (
 	"starling/store/varint"
 )
 
-// Deleted hints and index entries are counted under these pseudo-partitions.
+// Deleted hints and index entries are counted under pseudo-partitions. Each index has its own,
+// which is entryGarbage plus its ID, so that a small index is compacted without the large ones.
 const (
 	hintGarbage  = MaxPartitions
 	entryGarbage = MaxPartitions + 1

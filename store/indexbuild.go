@@ -168,7 +168,7 @@ func (x *Indexes) addEntries(b *pebble.Batch, ix *secondaryIndex, dataKeys [][]b
 		err = x.engine.losses.reportIfCorrupt(ref.Partition, errors.Join(keyErr, valueErr))
 
 		value := appendEntryValue(nil, ref.Partition, o)
-		for _, terms := range ix.fields.Entries(ix.Documents(o)) {
+		for _, terms := range ix.fields.Entries(ref.Key, ix.Documents(o)) {
 			key = keys.AppendEntry(key[:0], ix.id, terms, ref.Key)
 			_ = b.Set(key, value, nil) // can fail only for an indexed batch
 		}

@@ -212,7 +212,7 @@ func (x *Indexes) replace(configs []index.Config, isObsolete func(*secondaryInde
 		start, end := keys.EntryRange(ix.id)
 		_ = b.DeleteRange(start, end, nil)
 		_ = b.Delete(keys.IndexHeader(ix.id), nil)
-		x.store.garbage.add(entryGarbage, x.diskBytes(start, end))
+		x.store.garbage.add(entryGarbage+ix.id, x.diskBytes(start, end))
 	}
 
 	for _, c := range configs {
@@ -258,7 +258,7 @@ func (x *Indexes) update(b *pebble.Batch, r *row, next object.Object) {
 
 	var key []byte
 	for _, ix := range indexes {
-		before, after := ix.fields.Entries(oldDocs), ix.fields.Entries(newDocs)
+		before, after := ix.fields.Entries(r.ref.Key, oldDocs), ix.fields.Entries(r.ref.Key, newDocs)
 
 		for _, terms := range before {
 			if _, isKept := slices.BinarySearch(after, terms); !isKept {
@@ -274,7 +274,7 @@ func (x *Indexes) update(b *pebble.Batch, r *row, next object.Object) {
 		}
 
 		if len(newDocs) == 0 {
-			x.store.garbage.add(entryGarbage, entryBytes(before, r.ref.Key))
+			x.store.garbage.add(entryGarbage+ix.id, entryBytes(before, r.ref.Key))
 		}
 	}
 }
@@ -314,7 +314,7 @@ func entryBytes(entries []string, key string) (size int64) {
 	return size
 }
 
-// bytesOf returns the uncompressed size of the entries that o has in all indexes of its bucket.
+// bytesOf returns the uncompressed size of the entries that o yields in all indexes of its bucket.
 func (x *Indexes) bytesOf(ref object.Ref, o object.Object) (size int64) {
 	indexes := x.of(ref.Bucket)
 	if len(indexes) == 0 {
@@ -323,7 +323,7 @@ func (x *Indexes) bytesOf(ref object.Ref, o object.Object) (size int64) {
 
 	docs := indexes[0].Documents(o)
 	for _, ix := range indexes {
-		size += entryBytes(ix.fields.Entries(docs), ref.Key)
+		size += ix.fields.EntryBytes(ref.Key, docs)
 	}
 	return size
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -68,7 +69,7 @@ func checkEntries(t testing.TB, s *Store) int {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, terms := range fields.Entries(byTag.Documents(e.Object)) {
+			for _, terms := range fields.Entries(e.Ref.Key, byTag.Documents(e.Object)) {
 				want = append(want, terms+e.Ref.Key)
 			}
 		}
@@ -270,24 +271,31 @@ func TestDroppedIndexGivesItsSpaceBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewMem()
 		s := openFor(t, small(fs))
-		mustBuild(t, s, byTag)
 
-		// Each of the 5 MB of entries repeats a long key.
+		// The index that stays is ten times as large as the one that is dropped.
+		byFirstTags := byTag
+		byFirstTags.Fields = `["/first"]`
+		mustBuild(t, s, byTag, byFirstTags)
+
+		// Each entry repeats a long key.
 		for i := range 50 {
-			tags := make([]any, 100)
+			tags := make([]any, 500)
 			for j := range tags {
 				tags[j] = 50*j + i
 			}
-			mustPut(t, s, testRef(0, string(noise(uint64(i), 1000))), nil, tagged(tags...))
+
+			value, _ := json.Marshal(map[string]any{"tags": tags, "first": tags[:50]})
+			mustPut(t, s, testRef(0, string(noise(uint64(i), 1000))), nil, string(value))
 		}
-		if err := s.flush(); err != nil || filesBytes(t, fs, ".sst") < 4<<20 {
-			t.Fatalf("the flush returned %v, or the entries are too small", err)
+		if err := s.flush(); err != nil {
+			t.Fatal(err)
 		}
 
-		mustBuild(t, s)
+		before := filesBytes(t, fs, ".sst")
+		mustBuild(t, s, byTag)
 		time.Sleep(time.Minute)
-		if size := filesBytes(t, fs, ".sst"); size > 1<<20 || entryRows(t, s) != 0 {
-			t.Errorf("a minute after the drop, the tables have %d bytes", size)
+		if after := filesBytes(t, fs, ".sst"); before-after < 2<<20 || entryRows(t, s) != 1+50*500 {
+			t.Errorf("a minute after the drop, the tables have gone from %d to %d bytes", before, after)
 		}
 	})
 }
@@ -360,8 +368,13 @@ func TestLimitOnEntriesSparesMergesAndBuilds(t *testing.T) {
 	for i := range 3 {
 		writes = append(writes, &Write{Ref: testRef(0, key(i)+suffix), Object: large})
 	}
-	if s.Apply(writes); checkEntries(t, s) != 4*2000 {
-		t.Error("a merge or the build has omitted entries")
+	s.Apply(writes)
+
+	// Each of these keys has a single entry, however many members its array has.
+	res, err := s.indexes.Scan(t.Context(), wholeIndex(), 10, 10)
+	if err != nil || len(res.Oversized) != 4 || len(res.Positions) != 0 || entryRows(t, s) != 1+4 {
+		t.Errorf("the scan returned %d oversized keys, %d positions and %v",
+			len(res.Oversized), len(res.Positions), err)
 	}
 
 	ref := writes[0].Ref
@@ -369,6 +382,12 @@ func TestLimitOnEntriesSparesMergesAndBuilds(t *testing.T) {
 	if err := s.indexes.CheckWrite(ref, large, withTags(1999).Siblings[0]); err != nil {
 		t.Errorf("a write that removes entries is refused: %v", err)
 	}
+
+	for i := range index.MaxOversized {
+		mustMerge(t, s, testRef(0, "more"+key(i)+suffix), large)
+	}
+	_, err = s.indexes.Scan(t.Context(), wholeIndex(), 10, 10)
+	wantError(t, err, index.ErrTooManyEntries)
 }
 
 func TestLargeCountIsExtrapolated(t *testing.T) {

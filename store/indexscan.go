@@ -36,18 +36,21 @@ type ScannedEntries struct {
 	// including UpTo.
 	Done bool
 	UpTo string
+	// Oversized holds the wanted keys whose entry is [index.Oversized].
+	Oversized []string
 	// Skipped is the number of unwanted and deleted entries that the scan has passed.
 	Skipped int
 }
 
 // Scan returns the first limit wanted entries from one snapshot. It stops earlier once it has read
-// maxRows entries, wanted or not. Scan can fail with [ErrIndexNotReady], [ErrCorrupt], [ErrClosed]
-// or the error of ctx. Like [Store.Get], it does not treat a key of [LostKeys.List] as absent.
+// maxRows entries, wanted or not. Scan can fail with [ErrIndexNotReady], [ErrCorrupt], [ErrClosed],
+// [index.ErrTooManyEntries] or the error of ctx. Like [Store.Get], it does not treat a key of
+// [LostKeys.List] as absent.
 func (x *Indexes) Scan(ctx context.Context, scan EntryScan, limit, maxRows int) (res ScannedEntries, err error) {
 	res.Done = true
 	rows := 0
 
-	deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
+	oversized, deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
 		if len(res.Positions) >= limit || rows >= maxRows {
 			res.Done = false
 			return false
@@ -63,7 +66,7 @@ func (x *Indexes) Scan(ctx context.Context, scan EntryScan, limit, maxRows int) 
 	if res.Done {
 		res.UpTo = ""
 	}
-	res.Skipped = rows - len(res.Positions) + deleted
+	res.Oversized, res.Skipped = oversized, rows-len(res.Positions)+deleted
 	return res, err
 }
 
@@ -71,7 +74,7 @@ func (x *Indexes) Scan(ctx context.Context, scan EntryScan, limit, maxRows int) 
 type CountedEntries struct {
 	// Counts holds the number of wanted entries for each of [EntryScan.Partitions].
 	Counts []uint64
-	// IsEstimated is true if Counts was extrapolated.
+	// IsEstimated is true if Counts was extrapolated, or omits an [index.Oversized] key.
 	IsEstimated bool
 	// Read is the number of entries that the count has passed, including deleted ones.
 	Read int
@@ -91,7 +94,7 @@ func (x *Indexes) Count(ctx context.Context, scan EntryScan) (res CountedEntries
 	res.Counts = make([]uint64, len(scan.Partitions))
 	factor := 1.0
 
-	deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
+	oversized, deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
 		if part >= 0 {
 			res.Counts[part]++
 		}
@@ -111,6 +114,7 @@ func (x *Indexes) Count(ctx context.Context, scan EntryScan) (res CountedEntries
 		res.Counts[i] = uint64(float64(n)*factor + 0.5)
 	}
 	res.Read += deleted
+	res.IsEstimated = res.IsEstimated || len(oversized) > 0
 	return res, err
 }
 
@@ -165,35 +169,36 @@ const manyDeletedEntries = 1024
 
 // visitEntries calls visit for each distinct position of a scan, in order, until visit returns
 // false. part is the place of the entry's partition in scan.Partitions, or -1 if the entry is not
-// wanted. visitEntries returns the number of deleted entries that Pebble has stepped over.
+// wanted. visitEntries returns the wanted keys that are [index.Oversized], and the number of
+// deleted entries that Pebble has stepped over.
 func (x *Indexes) visitEntries(
 	ctx context.Context, scan EntryScan, visit func(position []byte, part int) bool,
-) (deleted int, err error) {
+) (oversized []string, deleted int, err error) {
 	ix, err := x.findReady(ctx, scan.Index)
 	if err != nil {
-		return 0, err
+		return nil, 0, err
 	}
 
 	if !x.engine.gate.enter() {
-		return 0, ErrClosed
+		return nil, 0, ErrClosed
 	}
 	defer x.engine.gate.leave()
 
 	x.engine.pacer.MarkUsed()
 	if x.store.lost.hidesKeysOf(ix.Bucket, scan.Partitions) {
-		return 0, errLostKey
+		return nil, 0, errLostKey
 	}
 
 	it, err := x.engine.db.NewIter(keys.RangeOptions(keys.EntryRange(ix.id)))
 	if err != nil {
-		return 0, base.Wrap("reading an index", err)
+		return nil, 0, base.Wrap("reading an index", err)
 	}
 
 	m := entryMerger{it: it, isReverse: scan.Span.Reverse}
-	if x.isCurrent(ix) {
-		err = m.run(ctx, ix, scan, visit)
-	} else {
+	if !x.isCurrent(ix) {
 		err = fmt.Errorf("%w: this node has just dropped it", ErrIndexNotReady)
+	} else if err = m.run(ctx, ix, scan, visit); err == nil {
+		oversized, err = m.readOversized(ctx, ix, scan)
 	}
 
 	// Deleted entries slow down every scan until they are compacted, as in front of a queue. A step
@@ -202,10 +207,10 @@ func (x *Indexes) visitEntries(
 	stats := it.Stats()
 	deleted = max(0, int(stats.InternalStats.PointCount)-m.rows)
 	if deleted >= manyDeletedEntries {
-		x.store.garbage.add(entryGarbage, int64(deleted))
+		x.store.garbage.add(entryGarbage+ix.id, int64(deleted))
 	}
 
-	return deleted, cmp.Or(err, base.Wrap("reading an index", it.Close()))
+	return oversized, deleted, cmp.Or(err, base.Wrap("reading an index", it.Close()))
 }
 
 // An entryHead is the next entry under one prefix of a scan.
@@ -226,9 +231,14 @@ func newEntryHead(ix *secondaryIndex, prefix string, span object.Span) *entryHea
 		skip:  len(common),
 	}
 
-	if span.Before == "" {
+	switch {
+	case span.Before != "":
+	case prefix == "":
+		h.end = keys.AppendEntry(nil, ix.id, index.Oversized, "")
+	default:
 		h.end = object.PrefixEnd(common)
 	}
+
 	if bytes.Compare(h.start, h.end) >= 0 {
 		return nil
 	}
@@ -303,6 +313,25 @@ func (m *entryMerger) run(
 	}
 
 	return nil
+}
+
+// readOversized returns the wanted keys that are [index.Oversized], from the iterator's snapshot.
+func (m *entryMerger) readOversized(ctx context.Context, ix *secondaryIndex, scan EntryScan) (found []string, _ error) {
+	m.heads, m.isReverse = nil, false
+	scan.Prefixes, scan.Span = []string{index.Oversized}, object.Span{}
+
+	err := m.run(ctx, ix, scan, func(key []byte, part int) bool {
+		if part >= 0 {
+			found = append(found, string(key))
+		}
+		return len(found) <= index.MaxOversized
+	})
+
+	if len(found) > index.MaxOversized {
+		return nil, fmt.Errorf("%w: over %d documents exceed the limit, such as %.64q",
+			index.ErrTooManyEntries, index.MaxOversized, found[0])
+	}
+	return found, err
 }
 
 // err returns the error of the last step. The next seek would clear it.

@@ -173,11 +173,11 @@ func (g *garbage) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 // garbageRange returns the key range of the data rows of partitions first through last, or of the
 // pseudo-partition first.
 func garbageRange(first, last uint32) (start, end []byte) {
-	switch first {
-	case hintGarbage:
+	switch {
+	case first == hintGarbage:
 		return allHints.start, allHints.end
-	case entryGarbage:
-		return allEntries.start, allEntries.end
+	case first >= entryGarbage:
+		return keys.EntryRange(first - entryGarbage)
 	}
 
 	start, _ = keys.PartitionRange(keys.KindData, first)

@@ -65,6 +65,7 @@ type round struct {
 	// In a round for an index, positions takes the place of rows. isEstimated is true if a reply
 	// has extrapolated its counts.
 	positions   []string
+	oversized   []string
 	counts      []uint64 // by partition, the highest of its [scanReply.Counts]
 	isEstimated bool
 
@@ -578,6 +579,7 @@ func (rd *round) addRows(call *listCall, owner ring.NodeID) {
 	}
 
 	rd.positions = append(rd.positions, a.Positions...)
+	rd.oversized = append(rd.oversized, a.Oversized...)
 	if !a.Done && (rd.done || rd.req.Span.Compare(a.UpTo, rd.upTo) < 0) {
 		rd.done, rd.upTo = false, a.UpTo
 	}

@@ -43,7 +43,13 @@ func (l *Lister) scanIndex(ctx context.Context, req scanRequest, partitions []ui
 
 	res, err := indexes.Scan(ctx, scan, int(req.Limit), int(req.MaxRows))
 	l.metrics.entriesRead.Add(float64(len(res.Positions) + res.Skipped))
-	return scanReply{Positions: res.Positions, Done: res.Done, UpTo: res.UpTo, Dead: clampRows(res.Skipped)}, err
+	return scanReply{
+		Positions: res.Positions,
+		Oversized: res.Oversized,
+		Done:      res.Done,
+		UpTo:      res.UpTo,
+		Dead:      clampRows(res.Skipped),
+	}, err
 }
 
 func clampRows(n int) uint32 { return uint32(min(n, math.MaxInt32)) }

@@ -77,8 +77,9 @@ const (
 
 // The costs of the work that a page wastes, in units of [Page.DeadRows].
 const (
-	filteredRowCost = 4  // of a row that was sent with its value, and has failed the filter
-	unusedReadCost  = 64 // of a document that a query has read, and has not returned
+	filteredRowCost = 4   // of a row that was sent with its value, and has failed the filter
+	unusedReadCost  = 64  // of a document that a query has read, and has not returned
+	bytesPerDeadRow = 256 // Each of these documents costs one more for this many bytes.
 )
 
 // scanLimit returns the number of keys to request in round n of a page that lacks the given number.
@@ -277,6 +278,7 @@ type scanReply struct {
 	// The reply to an index scan has Positions in place of Rows, or the Counts of the accepted
 	// partitions. Dead is then the number of other entries that the owner has read.
 	Positions   []string
+	Oversized   []string // see [store.ScannedEntries]
 	Counts      []uint64
 	IsEstimated bool
 }
@@ -427,7 +429,7 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 		live := datatype.Read(p.mode, o, nowMS).Live
 		passes := p.req.Filter.PassesAny(live)
 		if !passes && len(live) > 0 {
-			p.deadRows += filteredRowCost
+			p.deadRows += filteredRowCost + rowBytes(e)/bytesPerDeadRow
 		}
 		return passes, nil
 	}

@@ -92,6 +92,7 @@ func codeScanReply(c *rpc.Codec, a *scanReply) {
 	c.Texts(7, &a.Positions, maxScanRows)
 	rpc.Packed(c, 8, &a.Counts, ring.MaxPartitions)
 	c.Flag(9, &a.IsEstimated)
+	c.Texts(10, &a.Oversized, index.MaxOversized)
 }
 
 func codeBucket(c *rpc.Codec, bucket *string) { c.Text(1, bucket, rpc.MaxName) }

@@ -83,6 +83,7 @@ func testScanned() scanReply {
 		Hash:     0x0807060504030201,
 
 		Positions:   []string{"\x02murmur"},
+		Oversized:   []string{"starlings"},
 		Counts:      []uint64{0, 1 << 40},
 		IsEstimated: true,
 

@@ -33,8 +33,12 @@ import (
 //
 // See docs/design/indexes.md.
 
-// maxReads is the number of documents that a query reads at a time.
-const maxReads = 64
+const (
+	// maxReads is the number of documents that a query reads at a time.
+	maxReads = 64
+	// A page ends once it has read this many times the bytes of the largest page.
+	maxReadRatio = 8
+)
 
 // QueryRequest asks for a page of the documents that an index query selects.
 type QueryRequest struct {
@@ -45,6 +49,8 @@ type QueryRequest struct {
 	Query index.Query
 	// After is the [Page.Next] of the previous page, or "" for the first page.
 	After string
+	// KeysOnly omits the objects from the page.
+	KeysOnly bool
 
 	// The remaining fields are as in [Request].
 	Limit, MaxBytes int
@@ -88,6 +94,7 @@ func (l *Lister) Query(ctx context.Context, req QueryRequest) (Page, error) {
 
 	q := &query{l: l, req: &req, start: req.span(), rest: req.span(), isRead: map[string]bool{}}
 	q.maxBytes = cmp.Or(req.MaxBytes, l.bounds.bytes)
+	defer func() { l.metrics.documentsRead.Add(float64(q.reads)) }()
 
 	for n := 0; n < l.bounds.rounds && !q.isFull(); n++ {
 		err := q.runRound(ctx, scanLimit(req.Limit-q.numCovered(), n))
@@ -115,8 +122,11 @@ type query struct {
 	// may still be in rest.
 	found           []match
 	bytes, maxBytes int
-	skipped         int // entries that the owners have passed over
 	isPartial       bool
+
+	// skipped counts the entries that the owners have passed over. reads and readBytes count the
+	// documents that the query has read.
+	skipped, reads, readBytes int
 }
 
 // A match is a document with its first matching position.
@@ -135,7 +145,22 @@ func (q *query) numCovered() int {
 }
 
 func (q *query) isFull() bool {
-	return q.done || q.numCovered() >= q.req.Limit || q.bytes >= q.maxBytes
+	return q.done || q.numCovered() >= q.req.Limit || q.isOutOfBytes()
+}
+
+// isOutOfBytes is false until the page has made progress.
+func (q *query) isOutOfBytes() bool {
+	return q.bytes >= q.maxBytes || q.readBytes >= maxReadRatio*q.l.bounds.bytes && q.rest != q.start
+}
+
+// batchSize returns the number of documents to read next. The first batch of a round is no larger
+// than the page needs, and each further one shows that some documents have failed to match.
+func (q *query) batchSize(attempt int) int {
+	n := min((q.req.Limit-q.numCovered())<<min(attempt, 6), maxReads)
+	if q.readBytes > 0 && !q.req.KeysOnly {
+		n = min(n, 1+(q.maxBytes-q.bytes)*q.reads/q.readBytes)
+	}
+	return n
 }
 
 // runRound collects up to limit candidates, and examines them until the page is full.
@@ -149,14 +174,17 @@ func (q *query) runRound(ctx context.Context, limit int) error {
 	q.skipped += rd.deadRows
 	q.isPartial = q.isPartial || rd.isPartial()
 
-	// Read no more documents than the page needs, unless some have failed to match.
+	if err := q.locateOversized(ctx, rd); err != nil {
+		return err
+	}
+
 	candidates := rd.mergedPositions()
 	for attempt := 0; len(candidates) > 0; attempt++ {
 		if q.isFull() {
 			return nil
 		}
 
-		n := min(len(candidates), (q.req.Limit-q.numCovered())<<min(attempt, 6), maxReads)
+		n := min(len(candidates), q.batchSize(attempt))
 		if n, err = q.examine(ctx, rd, candidates[:n]); n > 0 {
 			q.rest, candidates = q.rest.Past(candidates[n-1]), candidates[n:]
 		}
@@ -171,6 +199,42 @@ func (q *query) runRound(ctx context.Context, limit int) error {
 	return nil
 }
 
+// locateOversized adds to rd the positions of the keys that are [index.Oversized]. It keeps none of
+// their documents, which could otherwise fill the page before it has made any progress.
+func (q *query) locateOversized(ctx context.Context, rd *round) error {
+	slices.Sort(rd.oversized)
+
+	for _, key := range slices.Compact(rd.oversized) {
+		invariant.Rare("listing: a query reads a document that has too many entries")
+		get := q.newGet(rd, key)
+
+		var res coordinator.BatchResult
+		res.Get, res.Err = q.l.c.Get(ctx, *get)
+		q.countRead(res)
+
+		m, ok, err := q.locate(ctx, *get, res)
+		if err != nil {
+			return err
+		}
+		if ok && q.rest.Contains(m.position) {
+			rd.positions = append(rd.positions, m.position)
+		}
+	}
+
+	return nil
+}
+
+func (q *query) newGet(rd *round, key string) *coordinator.GetRequest {
+	return &coordinator.GetRequest{Bucket: q.req.Bucket, Key: key, Consistency: q.consistencyFor(rd, key)}
+}
+
+func (q *query) countRead(res coordinator.BatchResult) {
+	if res.Err == nil {
+		q.reads++
+		q.readBytes += rowBytes(object.Entry{Object: res.Get.Object})
+	}
+}
+
 // examine reads the keys at the given positions, and adds those that match to q.found. It returns
 // the number of leading positions that it has examined.
 func (q *query) examine(ctx context.Context, rd *round, positions []string) (n int, _ error) {
@@ -181,17 +245,21 @@ func (q *query) examine(ctx context.Context, rd *round, positions []string) (n i
 		key := q.req.Query.KeyOf(position)
 		if _, isRequested := getOf[key]; !isRequested && !q.isRead[key] && key != "" {
 			getOf[key] = len(gets)
-			get := &coordinator.GetRequest{Bucket: q.req.Bucket, Key: key, Consistency: q.consistencyFor(rd, key)}
-			gets = append(gets, coordinator.BatchOp{Get: get})
+			gets = append(gets, coordinator.BatchOp{Get: q.newGet(rd, key)})
 		}
 	}
 
 	results := q.l.c.Batch(ctx, gets)
-	q.l.metrics.documentsRead.Add(float64(len(gets)))
+	for _, res := range results {
+		q.countRead(res)
+	}
 
 	for ; n < len(positions) && q.bytes < q.maxBytes; n++ {
 		key := q.req.Query.KeyOf(positions[n])
 		if i, isRequested := getOf[key]; isRequested && !q.isRead[key] {
+			if n > 0 && errors.Is(results[i].Err, coordinator.ErrBatchFull) {
+				break // The next batch begins with this key.
+			}
 			if err := q.add(ctx, *gets[i].Get, results[i]); err != nil {
 				return n, err
 			}
@@ -215,18 +283,40 @@ func (q *query) consistencyFor(rd *round, key string) coordinator.Consistency {
 
 // add records the result of a get, and keeps its document if that belongs on this or a later page.
 func (q *query) add(ctx context.Context, get coordinator.GetRequest, res coordinator.BatchResult) error {
-	// The earlier keys of a batch come first, even if later keys have used up its limit.
+	// The first key of a batch must be read, even if later keys have used up the batch's limit.
 	if errors.Is(res.Err, coordinator.ErrBatchFull) {
 		res.Get, res.Err = q.l.c.Get(ctx, get)
+		q.countRead(res)
 	}
 
+	m, ok, err := q.locate(ctx, get, res)
+	if err != nil {
+		return err
+	}
+
+	q.isRead[get.Key] = true
+	if !ok {
+		return nil
+	}
+
+	i, _ := slices.BinarySearchFunc(q.found, m, func(a, b match) int { return q.start.Compare(a.position, b.position) })
+	q.found = slices.Insert(q.found, i, m)
+	q.bytes += rowBytes(m.entry)
+	return nil
+}
+
+// locate returns the document of a get with its position. It returns false if the document does not
+// match, or belongs on an earlier page.
+func (q *query) locate(
+	ctx context.Context, get coordinator.GetRequest, res coordinator.BatchResult,
+) (_ match, ok bool, _ error) {
 	if _, lacksQuorum := errors.AsType[*coordinator.QuorumError](res.Err); lacksQuorum && q.req.AllowPartial {
 		invariant.Rare("listing: an owner fails between the two steps of a partial query")
 		get.Consistency, q.isPartial = coordinator.Consistency{R: 1, Strict: true}, true
 		res.Get, res.Err = q.l.c.Get(ctx, get)
 	}
-	if res.Err != nil {
-		return res.Err
+	if err := cmp.Or(res.Err, ctx.Err()); err != nil { // Parsing large documents takes time too.
+		return match{}, false, err
 	}
 
 	o, live := res.Get.Object, res.Get.Object.Siblings
@@ -237,17 +327,15 @@ func (q *query) add(ctx context.Context, get coordinator.GetRequest, res coordin
 		}
 	}
 
-	q.isRead[get.Key] = true
 	position, ok := q.req.Query.FirstPosition(get.Key, live)
 	if !ok || !q.start.Contains(position) {
-		return nil
+		return match{}, false, nil
 	}
 
-	m := match{position, object.Entry{Ref: object.Ref{Key: get.Key}, Object: o}}
-	i, _ := slices.BinarySearchFunc(q.found, m, func(a, b match) int { return q.start.Compare(a.position, b.position) })
-	q.found = slices.Insert(q.found, i, m)
-	q.bytes += rowBytes(m.entry)
-	return nil
+	if q.req.KeysOnly {
+		o = object.Object{}
+	}
+	return match{position, object.Entry{Ref: object.Ref{Key: get.Key}, Object: o}}, true, nil
 }
 
 func (q *query) page() Page {
@@ -261,11 +349,14 @@ func (q *query) page() Page {
 		results = results[:q.req.Limit]
 		page.More, page.Next = true, results[len(results)-1].position
 	}
+
+	unsentBytes := q.readBytes
 	for _, m := range results {
 		page.Entries = append(page.Entries, m.entry)
+		unsentBytes -= rowBytes(m.entry)
 	}
 
-	page.DeadRows = q.skipped + unusedReadCost*(len(q.isRead)-len(results))
+	page.DeadRows = q.skipped + unusedReadCost*max(0, q.reads-len(results)) + max(0, unsentBytes)/bytesPerDeadRow
 	page.IsAbandoned = q.req.MaxBytes > 0 && q.bytes >= q.maxBytes && page.More && len(results) < q.req.Limit
 	return page
 }

@@ -366,6 +366,55 @@ func TestManyEqualTerms(t *testing.T) {
 	})
 }
 
+// A build or a merge can find a document whose entries exceed the limit. It then has none that a
+// query could seek, but must appear once, at its position.
+func TestQueryFindsAnOversizedDocument(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/tags", "/n")
+		tags := make([]int, 2000)
+		for i := range tags {
+			tags[i] = i
+		}
+
+		large := strings.Repeat("k", 1000)
+		value, _ := json.Marshal(map[string]any{"tags": tags, "n": 2})
+		c.store(large, written(1, string(value), false), 0, 1)
+		c.store("first", written(1, `{"tags":[7],"n":1}`, false), 0, 1, 2)
+		c.store("last", written(1, `{"tags":[7],"n":3}`, false), 0, 1, 2)
+
+		for _, tc := range []struct {
+			query index.Query
+			want  []string
+		}{
+			{equalTo(7), []string{"first", large, "last"}},
+			{equalTo(2000), nil},
+			{index.Query{}, []string{large, "first", "last"}},
+			{index.Query{Reverse: true}, []string{large, "last", "first"}},
+		} {
+			got := names(c.queryAll(QueryRequest{Query: tc.query, Limit: 1}, nil))
+			if !slices.Equal(got, tc.want) {
+				t.Errorf("the query %+v returned %.8q, want %.8q", tc.query, got, tc.want)
+			}
+		}
+	})
+}
+
+func TestQueryChargesForTheBytesThatItDiscards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const docs, size = 20, 500_000
+		c := newQueryCluster(t, 1, datatype.LWW, "/n")
+		for i := range docs {
+			c.store(fmt.Sprint(i), written(1, `{"n":1,"body":"`+strings.Repeat("x", size)+`"}`, false), 0)
+		}
+
+		page, err := c.query(c.IDs[0], QueryRequest{KeysOnly: true})
+		if err != nil || len(page.Entries) != docs || page.DeadRows < docs*size/bytesPerDeadRow {
+			t.Errorf("the page has %d keys, a charge of %d rows and the error %v",
+				len(page.Entries), page.DeadRows, err)
+		}
+	})
+}
+
 // During writes, pouchdb-find 9.0.0 returns documents that no longer match, and holes for deleted
 // ones.
 func TestWriteBetweenTheScanAndTheRead(t *testing.T) {

@@ -5174,7 +5174,7 @@ components:
           example: {by_author: [/author, /created]}
     FieldPointer:
       type: string
-      description: A JSON Pointer (RFC 6901) of at most 256 bytes.
+      description: A JSON Pointer (RFC 6901) of at most 256 bytes and 8 levels.
       pattern: '^/'
       example: /author/name
     Scalar:

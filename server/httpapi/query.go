@@ -224,7 +224,7 @@ func (s *Server) respondQuery(q *queryRequest) *problem.Problem {
 	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout)
 	defer cancel()
 
-	q.query.After = at.position
+	q.query.After, q.query.KeysOnly = at.position, !q.want.values
 	fetch := func(_ []string, req listing.Request) (listing.Page, error) {
 		return s.opts.Queries.Query(ctx, q.withPaging(req))
 	}

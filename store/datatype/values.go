@@ -25,7 +25,7 @@ func StoredValues(m Mode, o object.Object) (values [][]byte) {
 	case Map:
 		s := readState(o, object.MapStateType, 0)
 		if s.exists() {
-			return [][]byte{s.root.appendJSON(nil)}
+			values = append(values, s.root.appendJSON(nil))
 		}
 		siblings = s.others
 	}

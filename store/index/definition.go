@@ -3,6 +3,7 @@ package index
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -52,29 +53,50 @@ func (f Fields) String() string {
 // A tuple holds one term for each field of an index.
 type tuple [MaxFields]Term
 
-// tuples returns the whole terms of each entry of doc. Only the first field that holds an array is
-// expanded, because a product of arrays would be too large. A later array counts as missing.
-func (f Fields) tuples(doc Document) []tuple {
-	tuples := make([]tuple, 1)
-	isExpanded := false
+// tuples iterates over the whole terms of each entry of doc, in ascending or descending order. Only
+// the first field that holds an array is expanded, because a product of arrays would be too large.
+// A later array counts as missing.
+func (f Fields) tuples(doc Document, isReverse bool) iter.Seq[tuple] {
+	return func(yield func(tuple) bool) {
+		var t tuple
+		var members []Term
+		expanded := 0
 
-	for i, p := range f {
-		terms, isArray := doc.terms(p)
-		switch {
-		case len(terms) == 0 && i == 0:
-			return nil
-		case len(terms) == 0, isArray && isExpanded:
-			terms = []Term{missing}
-		case isArray:
-			tuples, isExpanded = slices.Repeat(tuples, len(terms)), true
+		for i, p := range f {
+			terms, isArray := doc.terms(p)
+			switch {
+			case len(terms) == 0 && i == 0:
+				return
+			case len(terms) == 0, isArray && members != nil:
+				terms = []Term{missing}
+			case isArray:
+				members, expanded = terms, i
+			}
+			t[i] = terms[0]
 		}
 
-		for j := range tuples {
-			tuples[j][i] = terms[j%len(terms)]
+		if members == nil {
+			members = []Term{t[0]}
+		}
+		if isReverse {
+			slices.Reverse(members)
+		}
+
+		for _, t[expanded] = range members {
+			if !yield(t) {
+				return
+			}
 		}
 	}
+}
 
-	return tuples
+// bytes returns the size of the entry of t, as [MaxEntryBytes] counts it.
+func (t *tuple) bytes(key string) int64 {
+	size := len(key) + EntryOverhead
+	for _, term := range t {
+		size += len(term.cut())
+	}
+	return int64(size)
 }
 
 // joinTerms returns terms as they are stored in an entry.
@@ -85,11 +107,33 @@ func joinTerms(terms []Term) (joined string) {
 	return joined
 }
 
-// Entries returns the terms of each entry that the documents of one key have in an index on f. The
-// result is sorted, and has no duplicates.
-func (f Fields) Entries(docs []Document) (entries []string) {
+// Oversized takes the place of the terms in the only entry of a key whose entries would exceed
+// [MaxEntryBytes]. Such a key is a candidate of every query. Oversized sorts after all terms.
+//
+// A client cannot write such a value, but a merge or a build can find one. Its entries could take
+// hundreds of times its own size, and would have to fit in one batch.
+const Oversized = "\xff"
+
+// EntryBytes returns the size of the entries that the documents of a key would have without a
+// limit.
+func (f Fields) EntryBytes(key string, docs []Document) (size int64) {
 	for _, doc := range docs {
-		for _, t := range f.tuples(doc) {
+		for t := range f.tuples(doc, false) {
+			size += t.bytes(key)
+		}
+	}
+	return size
+}
+
+// Entries returns the terms of each entry that the documents of a key have in an index on f, or
+// only [Oversized]. The result is sorted, and has no duplicates.
+func (f Fields) Entries(key string, docs []Document) (entries []string) {
+	var size int64
+	for _, doc := range docs {
+		for t := range f.tuples(doc, false) {
+			if size += t.bytes(key); size > MaxEntryBytes {
+				return []string{Oversized}
+			}
 			entries = append(entries, joinTerms(t[:len(f)]))
 		}
 	}
@@ -189,5 +233,10 @@ const MaxEntryBytes = 1 << 20
 // EntryOverhead is the approximate number of bytes that an entry takes besides its terms and key.
 const EntryOverhead = 16
 
-// ErrTooManyEntries means that a write would exceed [MaxEntryBytes]. Nothing was written.
+// MaxOversized is the number of [Oversized] keys up to which a replica serves an index. Each page
+// of a query must read them all.
+const MaxOversized = 32
+
+// ErrTooManyEntries means that a write would exceed [MaxEntryBytes], and nothing was written. From
+// a query, it means that an index has more than [MaxOversized] such keys.
 var ErrTooManyEntries = errors.New("index: too many entries")

@@ -16,6 +16,6 @@
 //  2. Terms compare as strings in the order of their values, and no term is a prefix of another.
 //     Entries therefore sort by their first term, and then by the following terms.
 //  3. If [Query.FirstPosition] returns a position for a value of an object, that object has an
-//     entry with this position, under one of the query's prefixes and within its span. The reverse
-//     does not hold, so an entry only makes its key a candidate.
+//     entry with this position, under one of the query's prefixes and within its span, or it has
+//     the entry [Oversized]. The reverse does not hold, so an entry only makes its key a candidate.
 package index

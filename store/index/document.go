@@ -12,8 +12,11 @@ import (
 	"starling/store/datatype/jsontree"
 )
 
-// MaxPointerBytes is the maximum length of a [Pointer].
-const MaxPointerBytes = 256
+// Limits on a [Pointer]. Its depth is limited because each level parses the value below it again.
+const (
+	MaxPointerBytes = 256
+	MaxPointerDepth = 8
+)
 
 // A Pointer names a field of a document by its JSON Pointer (RFC 6901), such as "/author/name".
 type Pointer struct {
@@ -24,10 +27,10 @@ type Pointer struct {
 // ParsePointer parses a JSON Pointer. Its error is for users.
 func ParsePointer(text string) (Pointer, error) {
 	names, ok := jsontree.ParsePointer(text)
-	if !ok || len(text) > MaxPointerBytes || !utf8.ValidString(text) {
+	if !ok || len(text) > MaxPointerBytes || len(names) > MaxPointerDepth || !utf8.ValidString(text) {
 		return Pointer{}, fmt.Errorf(
-			`the field %.64q must be a JSON Pointer of at most %d bytes, such as "/email" or "/author/name"`,
-			text, MaxPointerBytes)
+			`the field %.64q must be a JSON Pointer of at most %d bytes and %d levels, such as "/author/name"`,
+			text, MaxPointerBytes, MaxPointerDepth)
 	}
 	return Pointer{text, names}, nil
 }
@@ -68,9 +71,16 @@ func ParseDocuments(values [][]byte) (docs []Document) {
 
 // split returns the members of an object or an array. It returns false for any other text.
 func split(text []byte) (members []member, ok bool) {
+	members = make([]member, 0, 8)
+	ok = visitMembers(text, func(m member) { members = append(members, m) })
+	return members, ok
+}
+
+// visitMembers is like split, but passes each member to visit.
+func visitMembers(text []byte, visit func(member)) (ok bool) {
 	kind := jsontext.Value(text).Kind()
 	if kind != '{' && kind != '[' {
-		return nil, false
+		return false
 	}
 
 	// The decoder copies its input, unless its reader is a bytes.Buffer.
@@ -84,20 +94,20 @@ func split(text []byte) (members []member, ok bool) {
 		return text[end-len(value) : end]
 	}
 
-	members = make([]member, 0, 8)
 	for err == nil && d.PeekKind() != '}' && d.PeekKind() != ']' {
 		var m member
 		if kind == '{' {
 			m.name = unquote(next())
 		}
-		m.value = next()
-		members = append(members, m)
+		if m.value = next(); err == nil {
+			visit(m)
+		}
 	}
 
 	if err == nil {
 		_, err = d.ReadToken()
 	}
-	return members, err == nil && len(bytes.TrimLeft(text[d.InputOffset():], " \t\r\n")) == 0
+	return err == nil && len(bytes.TrimLeft(text[d.InputOffset():], " \t\r\n")) == 0
 }
 
 // unquote returns the content of a valid JSON string, in which invalid UTF-8 becomes U+FFFD.
@@ -146,25 +156,28 @@ func (d Document) find(p Pointer) (value []byte) {
 	return value
 }
 
-// terms returns the term of the field p, or the terms of its elements if it is an array. Objects
-// and nested arrays have no terms.
+// terms returns the term of the field p, or the distinct terms of its elements in ascending order
+// if it is an array. Objects and nested arrays have no terms.
 func (d Document) terms(p Pointer) (terms []Term, isArray bool) {
 	value := d.find(p)
 	if value == nil {
 		return nil, false
 	}
 
-	members := []member{{value: value}}
-	if isArray = value[0] == '['; isArray {
-		members, _ = split(value)
-	}
-
-	for _, m := range members {
+	add := func(m member) {
 		if t, ok := termOf(m.value); ok {
 			terms = append(terms, t)
 		}
 	}
-	return terms, isArray
+
+	if isArray = value[0] == '['; isArray {
+		visitMembers(value, add)
+	} else {
+		add(member{value: value})
+	}
+
+	slices.Sort(terms)
+	return slices.Compact(terms), isArray
 }
 
 // MaxChosenFields is the maximum number of fields in a [Projection].

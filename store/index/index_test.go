@@ -136,9 +136,18 @@ func TestEntries(t *testing.T) {
 			entries = append(entries, joinTerms(terms))
 		}
 
-		if got := fields.Entries(ParseDocuments([][]byte{[]byte(value)})); !slices.Equal(got, entries) {
+		if got := fields.Entries("k", ParseDocuments([][]byte{[]byte(value)})); !slices.Equal(got, entries) {
 			t.Errorf("%s has the entries %q, want %s", value, got, want)
 		}
+	}
+}
+
+func TestRepeatedMembersCountOnce(t *testing.T) {
+	fields, _ := ParseFields([]string{"/a"})
+	docs := ParseDocuments([][]byte{[]byte(`{"a":[` + strings.Repeat("0,", 100_000) + `0]}`)})
+
+	if entries := fields.Entries("k", docs); len(entries) != 1 || entries[0] == Oversized {
+		t.Errorf("the entries are %q, want one for the member 0", entries)
 	}
 }
 
@@ -219,7 +228,7 @@ func FuzzDocument(f *testing.F) {
 			t.Fatalf("ParseDocument returned %t", ok)
 		}
 
-		for _, terms := range fields.Entries([]Document{doc}) {
+		for _, terms := range fields.Entries("k", []Document{doc}) {
 			if key := (&Query{Fields: fields}).KeyOf(terms + "key"); key != "key" {
 				t.Errorf("the entry %q has the key %q", terms, key)
 			}

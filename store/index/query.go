@@ -160,13 +160,14 @@ func (q *Query) FirstPosition(key string, live []object.Sibling) (first string, 
 			continue
 		}
 
-		for _, t := range q.Fields.tuples(doc) {
+		for t := range q.Fields.tuples(doc, q.Reverse) {
 			if !q.matches(t) {
 				continue
 			}
 			if position := joinTerms(t[len(q.Equal):len(q.Fields)]) + key; !ok || order.Compare(position, first) < 0 {
 				first, ok = position, true
 			}
+			break
 		}
 	}
 

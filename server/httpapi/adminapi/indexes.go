@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"starling/client"
@@ -45,7 +46,7 @@ func indexesProperty(field *index.Set) propertySpec {
 		}
 
 		for _, name := range slices.Sorted(maps.Keys(changes)) {
-			if !bucket.ValidName(name) || name == "." || name == ".." {
+			if !bucket.ValidName(name) || strings.Trim(name, ".") == "" {
 				return fmt.Errorf("the name %.64q must be 1 to %d characters from A-Z a-z 0-9 . _ -, and not only dots",
 					name, bucket.MaxNameBytes)
 			}

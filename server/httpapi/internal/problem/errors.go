@@ -415,6 +415,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
 	case k == KindIndexNotReady:
 		b.WriteString(` Try again when the build has finished; "starling bucket show" reports its progress.`)
+	case q.Op == "list" && errors.Is(q, index.ErrTooManyEntries):
+		b.WriteString(" Shorten the indexed arrays of such documents, or drop the index.")
 	case q.Op == "write-back":
 		b.WriteString(" Try again when more replicas are available.")
 	case !write && q.Received == 0:
