@@ -250,7 +250,7 @@ clean: ## remove what was built, but not the local cluster's data
 	rm -rf bin dist coverage.out
 
 # The previous release, which must interoperate with this one.
-PREVIOUS := 1a9f6003d42c315ba4265bc091e0edd365550e65
+PREVIOUS := 59b89df3509466dca3c41cc993ea45361466b588
 
 # This file holds the checks, the nightly run, the benchmarks and the recordings.
 include tools/targets.mk
