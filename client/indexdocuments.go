@@ -18,6 +18,7 @@ type IndexCount struct {
 	// several members of its array, or several of its siblings.
 	Count int64 `json:"count"`
 	// Estimated reports whether Count was extrapolated, which can happen above 100,000 entries.
+	// It is also true if the index has a document whose entries exceed the limit.
 	Estimated bool `json:"estimated"`
 	// Partial reports whether some partition was counted at too few owners.
 	Partial bool `json:"partial,omitempty"`

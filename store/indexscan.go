@@ -328,7 +328,7 @@ func (m *entryMerger) readOversized(ctx context.Context, ix *secondaryIndex, sca
 	})
 
 	if len(found) > index.MaxOversized {
-		return nil, fmt.Errorf("%w: over %d documents exceed the limit, such as %.64q",
+		return nil, fmt.Errorf("%w: over %d documents exceed the limit, such as %.100q",
 			index.ErrTooManyEntries, index.MaxOversized, found[0])
 	}
 	return found, err

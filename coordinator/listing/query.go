@@ -93,7 +93,7 @@ func (l *Lister) Query(ctx context.Context, req QueryRequest) (Page, error) {
 	}
 
 	q := &query{l: l, req: &req, start: req.span(), rest: req.span(), isRead: map[string]bool{}}
-	q.maxBytes = cmp.Or(req.MaxBytes, l.bounds.bytes)
+	q.maxBytes, q.oversized = cmp.Or(req.MaxBytes, l.bounds.bytes), map[string]string{}
 	defer func() { l.metrics.documentsRead.Add(float64(q.reads)) }()
 
 	for n := 0; n < l.bounds.rounds && !q.isFull(); n++ {
@@ -118,6 +118,8 @@ type query struct {
 	done        bool
 
 	isRead map[string]bool // by key
+	// oversized holds the position of each oversized key that has been read, or "" if it has none.
+	oversized map[string]string
 	// found holds the matching documents whose positions are in start, in order. The last of them
 	// may still be in rest.
 	found           []match
@@ -205,19 +207,22 @@ func (q *query) locateOversized(ctx context.Context, rd *round) error {
 	slices.Sort(rd.oversized)
 
 	for _, key := range slices.Compact(rd.oversized) {
-		invariant.Rare("listing: a query reads a document that has too many entries")
-		get := q.newGet(rd, key)
+		if _, isLocated := q.oversized[key]; !isLocated {
+			get := q.newGet(rd, key)
 
-		var res coordinator.BatchResult
-		res.Get, res.Err = q.l.c.Get(ctx, *get)
-		q.countRead(res)
+			var res coordinator.BatchResult
+			res.Get, res.Err = q.l.c.Get(ctx, *get)
+			q.countRead(res)
 
-		m, ok, err := q.locate(ctx, *get, res)
-		if err != nil {
-			return err
+			m, _, err := q.locate(ctx, *get, res)
+			if err != nil {
+				return err
+			}
+			q.oversized[key] = m.position
 		}
-		if ok && q.rest.Contains(m.position) {
-			rd.positions = append(rd.positions, m.position)
+
+		if position := q.oversized[key]; q.rest.Contains(position) {
+			rd.positions = append(rd.positions, position)
 		}
 	}
 

@@ -412,6 +412,16 @@ func TestQueryChargesForTheBytesThatItDiscards(t *testing.T) {
 			t.Errorf("the page has %d keys, a charge of %d rows and the error %v",
 				len(page.Entries), page.DeadRows, err)
 		}
+
+		// A page ends once it has read too much, even if it has room for more keys.
+		c.listers[c.IDs[0]].bounds.bytes = size / maxReadRatio
+		req := QueryRequest{KeysOnly: true, Limit: 2}
+		rejectAll, _ := index.NewCondition("/n", "=", termOf(2))
+		req.Query.Filter = index.Filter{rejectAll}
+
+		if page, err := c.query(c.IDs[0], req); err != nil || !page.More || page.Next == "" {
+			t.Errorf("a page that discards every document has the cursor %q and the error %v", page.Next, err)
+		}
 	})
 }
 

@@ -560,7 +560,8 @@ paths:
         requires. It then reads each candidate at that consistency, without fallback nodes, and
         returns it only if it matches. With siblings, one of them must match and satisfy `where`,
         and all are returned. If too few owners are reachable, the response is 503, unless `partial`
-        is true. While too few owners have built the index, it is 503 `index-not-ready`.
+        is true. While too few owners have built the index, it is 503 `index-not-ready`. If a node
+        has over 32 keys whose entries exceed 1 MiB, it can be 413 `too-many-index-entries`.
 
         Until `complete` is true, repeat the request with the new `cursor`, at any node. The work
         done for each page is limited, so a page may have fewer keys than `limit`, or none. A
@@ -587,6 +588,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoIndex'}
+        '413': {$ref: '#/components/responses/TooLarge'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -625,6 +627,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoIndex'}
+        '413': {$ref: '#/components/responses/TooLarge'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -4631,7 +4634,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     TooLarge:
-      description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. `too-many-index-entries`: the index entries of the value would exceed 1 MiB. Nothing was written.'
+      description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. `too-many-index-entries`: the index entries of the value would exceed 1 MiB, or too many stored keys do so for a query. Nothing was written.'
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}
@@ -5288,7 +5291,7 @@ components:
       additionalProperties: false
       properties:
         count: {type: integer, minimum: 0}
-        estimated: {type: boolean, description: True if a node has extrapolated its part of the count.}
+        estimated: {type: boolean, description: True if a node has extrapolated its part of the count or has omitted a key whose entries exceed 1 MiB.}
         partial: {type: boolean, description: True if some partition was counted at too few owners. Omitted otherwise.}
     Indexes:
       type: object

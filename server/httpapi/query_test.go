@@ -242,6 +242,17 @@ func TestQueryExplainsAnUnfinishedBuild(t *testing.T) {
 	}
 }
 
+// The failure lasts until someone changes the documents, so a client must not retry it.
+func TestQueryExplainsTooManyOversizedDocuments(t *testing.T) {
+	f, x := serveIndexes(t)
+	causes := []coordinator.ReplicaError{{Node: testMap().Members[0].ID, Err: index.ErrTooManyEntries}}
+	x.respond(listing.Page{}, &coordinator.QuorumError{Op: "list", Required: 2, Causes: causes})
+
+	for _, route := range []string{"/query", "/count"} {
+		f.do("POST", byAuthor+route, "").wantProblem(413, problem.KindEntries.Slug, "Shorten the indexed arrays")
+	}
+}
+
 func TestQueriesAndFiltersNeedRights(t *testing.T) {
 	x := &fakeIndexes{}
 	s := secure(t, certs.Require, func(o *Options) { o.Queries, o.Lists = x, x })

@@ -110,8 +110,8 @@ func joinTerms(terms []Term) (joined string) {
 // Oversized takes the place of the terms in the only entry of a key whose entries would exceed
 // [MaxEntryBytes]. Such a key is a candidate of every query. Oversized sorts after all terms.
 //
-// A client cannot write such a value, but a merge or a build can find one. Its entries could take
-// hundreds of times its own size, and would have to fit in one batch.
+// A client cannot write such a value, but a build can find one, and siblings can add up to one. Its
+// entries could take hundreds of times its own size, and would have to fit in one batch.
 const Oversized = "\xff"
 
 // EntryBytes returns the size of the entries that the documents of a key would have without a
@@ -130,15 +130,23 @@ func (f Fields) EntryBytes(key string, docs []Document) (size int64) {
 func (f Fields) Entries(key string, docs []Document) (entries []string) {
 	var size int64
 	for _, doc := range docs {
+		earlier := entries // Siblings are often alike, and an entry that they share counts once.
+
 		for t := range f.tuples(doc, false) {
+			terms := joinTerms(t[:len(f)])
+			if _, isShared := slices.BinarySearch(earlier, terms); isShared {
+				continue
+			}
+
 			if size += t.bytes(key); size > MaxEntryBytes {
 				return []string{Oversized}
 			}
-			entries = append(entries, joinTerms(t[:len(f)]))
+			entries = append(entries, terms)
 		}
+
+		slices.Sort(entries)
 	}
 
-	slices.Sort(entries)
 	return slices.Compact(entries)
 }
 

@@ -6,6 +6,7 @@ import (
 	"math/big"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -148,6 +149,33 @@ func TestRepeatedMembersCountOnce(t *testing.T) {
 
 	if entries := fields.Entries("k", docs); len(entries) != 1 || entries[0] == Oversized {
 		t.Errorf("the entries are %q, want one for the member 0", entries)
+	}
+}
+
+func TestEntriesThatSiblingsShareCountOnce(t *testing.T) {
+	withMembers := func(from, to int) []byte {
+		var members []string
+		for i := from; i < to; i++ {
+			members = append(members, strconv.Itoa(i))
+		}
+		return []byte(`{"a":[` + strings.Join(members, ",") + `]}`)
+	}
+
+	// Under this key, 600 entries take over half of the limit.
+	key := strings.Repeat("k", 1000)
+	for from, want := range map[int]int{0: 600, 100: 700, 600: 1} {
+		docs := ParseDocuments([][]byte{withMembers(0, 600), withMembers(from, from+600)})
+		if got := len(mustFields(t, "/a").Entries(key, docs)); got != want {
+			t.Errorf("with a sibling whose members begin at %d, there are %d entries, want %d", from, got, want)
+		}
+	}
+}
+
+func TestDepthOfAPointerIsLimited(t *testing.T) {
+	_, deepest := ParsePointer(strings.Repeat("/a", MaxPointerDepth))
+	_, tooDeep := ParsePointer(strings.Repeat("/a", MaxPointerDepth+1))
+	if deepest != nil || tooDeep == nil {
+		t.Errorf("the deepest pointer has the error %v, and a deeper one %v", deepest, tooDeep)
 	}
 }
 

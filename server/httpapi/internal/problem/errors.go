@@ -384,6 +384,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		k = KindContended
 	case errors.Is(q, store.ErrIndexNotReady):
 		k = KindIndexNotReady
+	case q.Op == "list" && errors.Is(q, index.ErrTooManyEntries):
+		k = KindEntries
 	}
 
 	maybeApplied := write && q.MaybeApplied
@@ -415,7 +417,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
 	case k == KindIndexNotReady:
 		b.WriteString(` Try again when the build has finished; "starling bucket show" reports its progress.`)
-	case q.Op == "list" && errors.Is(q, index.ErrTooManyEntries):
+	case k == KindEntries:
 		b.WriteString(" Shorten the indexed arrays of such documents, or drop the index.")
 	case q.Op == "write-back":
 		b.WriteString(" Try again when more replicas are available.")
