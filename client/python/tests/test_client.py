@@ -107,9 +107,10 @@ class ClientTest(unittest.TestCase):
         )
 
     def test_waiting_for_an_index_reports_its_progress(self):
-        index = {"name": "i", "fields": ["/a"], "ready": False, "progress": 0.25, "nodes": []}
+        nodes = [{"node": "n2", "state": "unreachable"}]
+        index = {"name": "i", "fields": ["/a"], "ready": False, "progress": 0.25, "nodes": nodes}
         bucket = self.bucket(lambda _: Response(200, document={"indexes": [index]}))
-        self.assertRaisesRegex(starling.UnavailableError, "25% built", bucket.wait_for_index, "i", timeout=0)
+        self.assertRaisesRegex(starling.UnavailableError, "25% built; n2", bucket.wait_for_index, "i", timeout=0)
 
     def test_an_argument_of_the_wrong_type_is_named(self):
         self.assertRaisesRegex(TypeError, "hedging is 'false'", starling.Client, "node", hedging="false")

@@ -78,8 +78,9 @@ test("a Value with chosen fields cannot be stored, even if a resolver has picked
 });
 
 test("waiting for an index reports its progress", async () => {
-  const [bucket] = open(() => Response.json({ indexes: [{ name: "i", ready: false, progress: 0.25 }] }));
-  await assert.rejects(bucket.waitForIndex("i", { timeoutMs: 0 }), /25% built/);
+  const nodes = [{ node: "n2", state: "unreachable" }];
+  const [bucket] = open(() => Response.json({ indexes: [{ name: "i", ready: false, progress: 0.25, nodes }] }));
+  await assert.rejects(bucket.waitForIndex("i", { timeoutMs: 0 }), /25% built; n2 is unreachable/);
 });
 
 test("what the batch route cannot express is rejected, and not ignored", async () => {
