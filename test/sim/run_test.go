@@ -498,8 +498,8 @@ func (r *run) awaitHealing() bool {
 	return r.eventuallyWithin(limit, "the cluster has healed", r.checkHealed)
 }
 
-// checkHealed returns nil once every node sees all others, no transfers or hints remain, and all
-// deleted keys are purged.
+// checkHealed returns nil once every node sees all others, no transfers, hints or repairs remain,
+// and all deleted keys are purged.
 func (r *run) checkHealed() error {
 	nodes := r.remainingNodes()
 	for _, i := range nodes {
@@ -525,6 +525,17 @@ func (r *run) checkHealed() error {
 		}
 		if err := r.checkNoTransfersAt(i); err != nil {
 			return err
+		}
+	}
+
+	// A repair that has failed during a fault waits for up to 30 s, even if its table is readable.
+	var scrub admin.ScrubStatus
+	if err := r.getJSON(nodes[0], "/v1/scrub", &scrub); err != nil {
+		return err
+	}
+	for _, m := range scrub.Members {
+		if m.Repairing {
+			return fmt.Errorf("%s has not repaired its damage", m.Node)
 		}
 	}
 
