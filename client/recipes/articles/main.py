@@ -35,7 +35,7 @@ show("on code:", articles.query_page("by_tag", equal=["code"], reverse=True, lim
 followed = starling.any_of(["grace", "edsger"])
 show("feed:", articles.query_page("by_author", equal=[followed], reverse=True, limit=20))
 
-on_code = [("tags", "=", "code")]
-show("by ada on code:", articles.query_page("by_author", equal=["ada"], where=on_code, limit=20))
+on_code = articles.query_page("by_author", equal=["ada"], where=[("tags", "=", "code")], limit=20)
+show("by ada on code:", on_code)
 
 print("on math:", articles.count("by_tag", equal=["math"]).count)
