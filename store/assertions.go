@@ -96,7 +96,7 @@ func (s *Store) assertDerivedRows() {
 	s.log.Debug("checked the derived rows") // The simulator requires this line at the end of a run.
 }
 
-// assertEntries checks that the headers and entries on disk are those of the current indexes. It
+// assertEntries checks that the headers and entries on disk match the current indexes. It
 // returns an error instead if a row is unreadable.
 func (x *Indexes) assertEntries() error {
 	want, err := x.computeEntries()

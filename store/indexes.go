@@ -196,7 +196,7 @@ func (x *Indexes) rebuild(isAffected func(bucket string) bool) {
 	}
 }
 
-// replace deletes the obsolete indexes, and then creates those of configs that do not exist. The
+// replace deletes the obsolete indexes, and then creates an index for each new config. The
 // caller must hold all stripe locks.
 func (x *Indexes) replace(configs []index.Config, isObsolete func(*secondaryIndex) bool) {
 	b := x.engine.db.NewBatch() // The operations on it can fail only for an indexed batch.

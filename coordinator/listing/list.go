@@ -323,7 +323,7 @@ type Lister struct {
 	readers chan struct{} // semaphore for open readers
 	bounds  listBounds
 	metrics metrics
-	// grouping is that of the latest view.
+	// grouping caches the groups of partitions for the latest view.
 	grouping atomic.Pointer[grouping]
 }
 

@@ -58,14 +58,6 @@ type QueryRequest struct {
 	AllowPartial    bool
 }
 
-// span returns the positions that remain after r.After.
-func (r *QueryRequest) span() object.Span {
-	if r.After == "" {
-		return r.Query.Span()
-	}
-	return r.Query.Span().Past(r.After)
-}
-
 // scan returns the request for the owners, and the description of its round.
 func (r *QueryRequest) scan(span object.Span, limit, maxRows int) (scanRequest, Request) {
 	config := index.NewConfig(r.Bucket, r.Mode, r.Query.Fields)
@@ -92,7 +84,8 @@ func (l *Lister) Query(ctx context.Context, req QueryRequest) (Page, error) {
 			rpc.ErrInvalid, MaxLimit)
 	}
 
-	q := &query{l: l, req: &req, start: req.span(), rest: req.span(), isRead: map[string]bool{}}
+	span := req.Query.Span().Past(req.After)
+	q := &query{l: l, req: &req, start: span, rest: span, isRead: map[string]bool{}}
 	q.maxBytes, q.oversized = cmp.Or(req.MaxBytes, l.bounds.bytes), map[string]string{}
 	defer func() { l.metrics.documentsRead.Add(float64(q.reads)) }()
 
@@ -150,13 +143,14 @@ func (q *query) isFull() bool {
 	return q.done || q.numCovered() >= q.req.Limit || q.isOutOfBytes()
 }
 
-// isOutOfBytes is false until the page has made progress.
+// isOutOfBytes reports whether the page holds too many bytes, or has read too many. The second
+// limit applies only once the cursor has advanced.
 func (q *query) isOutOfBytes() bool {
 	return q.bytes >= q.maxBytes || q.readBytes >= maxReadRatio*q.l.bounds.bytes && q.rest != q.start
 }
 
 // batchSize returns the number of documents to read next. The first batch of a round is no larger
-// than the page needs, and each further one shows that some documents have failed to match.
+// than the page needs. Each further batch is larger, because some documents have failed to match.
 func (q *query) batchSize(attempt int) int {
 	n := min((q.req.Limit-q.numCovered())<<min(attempt, 6), maxReads)
 	if q.readBytes > 0 && !q.req.KeysOnly {
@@ -396,7 +390,7 @@ type Count struct {
 	// Entries is the number of matching entries. A document counts once for each position that it
 	// has, and stale owners may add entries for old values.
 	Entries uint64
-	// IsEstimated is true if Entries was extrapolated from a sample.
+	// IsEstimated is true if Entries was extrapolated from a sample, or omits an oversized key.
 	IsEstimated bool
 	// IsPartial and DeadRows are as in [Page].
 	IsPartial bool

@@ -63,7 +63,7 @@ type Query struct {
 	// Equal holds the allowed values of each leading field, in ascending order. Only the first
 	// field may have several.
 	Equal [][]Term
-	// Range applies to the field that follows those of Equal.
+	// Range applies to the first field that Equal does not cover.
 	Range   Range
 	Reverse bool
 	Filter  Filter

@@ -116,7 +116,7 @@ func (r *indexRun) measureBuild(ctx context.Context) error {
 	}
 	built := time.Since(began)
 
-	r.CheckSpeedGoal(built <= imported, "time of a build, over that of the import", "at most 1",
+	r.CheckSpeedGoal(built <= imported, "time of a build, relative to the import", "at most 1",
 		"%.2f (%.1f s and %.1f s)", built.Seconds()/imported.Seconds(), built.Seconds(), imported.Seconds())
 
 	if err := r.buildIndex(ctx, indexedBucket, "by_topic", "/topic", "/edited"); err != nil {
@@ -207,12 +207,12 @@ func (r *indexRun) measureQueries(ctx context.Context) error {
 	}
 
 	queries, batches := harness.MedianOf(trials[0]).CPUMicros, harness.MedianOf(trials[1]).CPUMicros
-	r.CheckSpeedGoal(queries <= 2*batches, "CPU time of a query, over that of a batch of ten gets", "at most 2",
+	r.CheckSpeedGoal(queries <= 2*batches, "CPU time of a query, relative to a batch of ten gets", "at most 2",
 		"%.2f (%.0f µs and %.0f µs)", queries/batches, queries, batches)
 	return nil
 }
 
-// measureScan compares the latency of a query with that of a scan that finds the same documents.
+// measureScan compares the latencies of a query and of a scan that finds the same documents.
 func (r *indexRun) measureScan(ctx context.Context) error {
 	lab.Logf("scanning")
 	query, err := medianLatency(101, func() error { return r.queryAuthor(ctx, r.c) })
@@ -226,7 +226,7 @@ func (r *indexRun) measureScan(ctx context.Context) error {
 		return err
 	}
 
-	r.CheckSpeedGoal(scan >= 1000*query, "time of a scan with a filter, over that of a query", "at least 1000",
+	r.CheckSpeedGoal(scan >= 1000*query, "time of a scan with a filter, relative to a query", "at least 1000",
 		"%d (%.1f s and %s ms)", scan/query, scan.Seconds(), ms(query))
 	return nil
 }
@@ -247,7 +247,7 @@ func (r *indexRun) measurePuts(ctx context.Context) error {
 	}
 
 	ratio, text := speedup(trials[0], trials[1])
-	r.CheckSpeedGoal(ratio >= 0.7, "rate of puts that change two indexes, over that without any", "at least 0.7",
+	r.CheckSpeedGoal(ratio >= 0.7, "rate of puts that change two indexes, relative to no index", "at least 0.7",
 		"%s", text)
 	return nil
 }

@@ -74,7 +74,7 @@ export interface Count {
   partial: boolean;
 }
 
-/** An index, and how far the members have built it. The names are those of the HTTP API. */
+/** An index, and how far the members have built it. The fields are named as in the HTTP API. */
 export interface IndexStatus {
   name: string;
   /** The JSON Pointers of the index. */

@@ -75,7 +75,7 @@ type Query struct {
 	Index Index
 	// Equal holds the allowed values of each leading field.
 	Equal [][]int
-	// Bounds holds the conditions on the field that follows those of Equal. Where is the filter,
+	// Bounds holds the conditions on the first field that Equal leaves open. Where is the filter,
 	// whose fields must be present in every document, and must not be arrays.
 	Bounds, Where []Condition
 	Reverse       bool
