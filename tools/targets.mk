@@ -194,6 +194,7 @@ bench.client-cost: install-redis-peers ## the rate and CPU time of each library,
 bench.grow: ## nodes join, leave, are replaced and removed under a checked load
 bench.converge: ## the time and cost of repair after a node was down
 bench.scrub: ## the duration of a scrub under full load, and its cost to clients
+bench.steady: ## the CPU time, writes and latency of 200 requests a second to a million keys, with their housekeeping
 bench.bulk: ## import, read, update, export, back up, join, restart, restore and delete a million keys
 bench.backup: ## full and incremental backups of a million keys, and a restore
 

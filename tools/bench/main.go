@@ -39,6 +39,7 @@ var scenarios = []harness.Scenario{
 		Short:  "-keys 2000 -changed 20 -quiet 1s -idle 1s -million-keys 2000 -interval 200ms",
 	},
 	{Name: "scrub", Define: scrub, Short: "-megabytes 1 -rest 200ms"},
+	{Name: "steady", Define: steady, Short: "-keys 1000 -duration 1s -min-age 0s -rows get,rolling-restart"},
 	{Name: "bulk", Define: bulk, Short: "-keys 1000 -calls 1000"},
 	{Name: "backup", Define: backup, Short: "-keys 2000 -turn 50ms -pairs 1"},
 }
