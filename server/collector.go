@@ -5,11 +5,13 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"starling/antientropy/gc"
 	"starling/antientropy/purge"
 	"starling/gossip/state"
 	"starling/ring"
+	"starling/store/capacity"
 )
 
 const (
@@ -40,15 +42,16 @@ func (n *Node) assembleCollector() (err error) {
 	}
 
 	n.collector, err = gc.NewCollector(gc.CollectorOptions{
-		MemberList: memberList{n},
-		Local:      n.purges,
-		Peers:      n.transport,
-		Sites:      n.links,
-		Interval:   n.cfg.AntientropyInterval,
-		SweepPause: n.cfg.TombstonesMinAge / sweepsPerMinAge,
-		PeerName:   n.peerName,
-		Logger:     n.log,
-		Metrics:    n.registry,
+		MemberList:    memberList{n},
+		Local:         n.purges,
+		Peers:         n.transport,
+		Sites:         n.links,
+		Interval:      n.cfg.AntientropyInterval,
+		SweepPause:    n.cfg.TombstonesMinAge / sweepsPerMinAge,
+		FlushInterval: n.flushInterval,
+		PeerName:      n.peerName,
+		Logger:        n.log,
+		Metrics:       n.registry,
 	})
 	if err != nil {
 		return err
@@ -61,6 +64,30 @@ func (n *Node) assembleCollector() (err error) {
 		Pressure:     n.pressure,
 	})
 	return nil
+}
+
+// flushInterval returns how long background work pauses between the rounds that make the members
+// flush. It is 0 while any member is short of disk space, because the other members lead most of
+// the purges that would free that space.
+func (n *Node) flushInterval() time.Duration {
+	for _, node := range n.observer.Last().Nodes {
+		v := node.Vitals
+		if v == nil {
+			continue
+		}
+
+		space := capacity.Space{
+			Free:  v.DiskFreeBytes,
+			Total: v.DiskTotalBytes,
+			Floor: v.DiskFloorBytes,
+			Used:  v.DiskUsedBytes,
+		}
+		if space.IsShort() {
+			return 0
+		}
+	}
+
+	return n.store.FlushInterval()
 }
 
 // purgeBlockers returns the members that currently block the tombstone purge. The exchanger needs

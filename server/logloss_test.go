@@ -95,7 +95,7 @@ func TestLostLogs(t *testing.T) {
 			for _, p := range nodes {
 				for partition := range uint32(4) {
 					for e := range p.store.Scan(partition, object.Ref{}) {
-						if err := p.store.Persist(t.Context(), []object.Ref{e.Ref}); err != nil {
+						if err := p.store.Persist(t.Context(), []store.PersistKey{{Ref: e.Ref}}); err != nil {
 							t.Fatal(err)
 						}
 					}

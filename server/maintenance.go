@@ -47,17 +47,18 @@ func (n *Node) assembleMaintenance() {
 	})
 
 	n.forgetter = gc.NewForgetter(gc.ForgetterOptions{
-		Self:       n.id,
-		Store:      n.store,
-		Sweeper:    n.sweeper,
-		Peers:      n.transport,
-		MemberList: memberList{n},
-		Liveness:   members{n},
-		Epoch:      epoch{n},
-		Buckets:    bucketRegistry{n},
-		HasJoined:  n.participating.Load,
-		PeerName:   n.peerName,
-		Logger:     n.log,
+		Self:          n.id,
+		Store:         n.store,
+		Sweeper:       n.sweeper,
+		Peers:         n.transport,
+		MemberList:    memberList{n},
+		Liveness:      members{n},
+		Epoch:         epoch{n},
+		Buckets:       bucketRegistry{n},
+		HasJoined:     n.participating.Load,
+		FlushInterval: n.flushInterval,
+		PeerName:      n.peerName,
+		Logger:        n.log,
 	})
 }
 

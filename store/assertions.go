@@ -75,7 +75,7 @@ func (s *Store) assertDerivedRows() {
 
 	want, roots, err := s.engine.computeDerivedRows()
 	got, readErr := s.engine.readDerivedRows()
-	if errors.Join(err, readErr, s.indexes.assertEntries()) != nil {
+	if errors.Join(err, readErr, s.indexes.assertEntries(), s.assertDueFloors()) != nil {
 		return
 	}
 
@@ -94,6 +94,31 @@ func (s *Store) assertDerivedRows() {
 	}
 
 	s.log.Debug("checked the derived rows") // The simulator requires this line at the end of a run.
+}
+
+// assertDueFloors checks that no expiry row or candidate row is hidden by its dueFloor. It returns
+// an error instead if a row is unreadable.
+func (s *Store) assertDueFloors() error {
+	check := func(key []byte, ms int64, floor *dueFloor) {
+		if floorMS, _ := floor.beginScan(); ms < floorMS {
+			invariant.Failf("store: the row %q is due at %d, before its floor of %d", key, ms, floorMS)
+		}
+	}
+
+	expiryErr := s.engine.visitKind(keys.KindExpiry, func(key, _ []byte) error {
+		check(key, expiryTimeOf(key), &s.expiries)
+		return nil
+	})
+
+	return errors.Join(expiryErr, s.engine.visitKind(keys.KindCandidate, func(key, value []byte) error {
+		dueMS, err := decodeDue(value)
+		if err != nil || len(key) < keys.PartitionBytes || keys.PartitionOf(key) >= MaxPartitions {
+			return ErrCorrupt
+		}
+
+		check(key, dueMS, &s.states.get(keys.PartitionOf(key)).candidates)
+		return nil
+	}))
 }
 
 // assertEntries checks that the headers and entries on disk match the current indexes. It

@@ -21,12 +21,12 @@
 //   - Reads and writes: read.go, write.go, bulk.go, partition.go, replaced.go, promises.go,
 //     onchange.go, hashes.go.
 //   - Using the caches: caches.go, heap_cgo.go, heap_nocgo.go.
-//   - Deleting data: purge.go, postdated.go, persist.go, expire.go, bucketdrop.go.
-//   - Reclaiming disk space: garbage.go, reclaim.go.
+//   - Deleting data: purge.go, postdated.go, persist.go, expire.go, duefloor.go, bucketdrop.go.
+//   - Reclaiming disk space: garbage.go, reclaim.go, flushcost.go.
 //   - Metadata: meta.go.
 //   - Hints: hints.go, hintrepair.go.
 //   - Idempotency records: records.go.
-//   - Journals of change feeds: journal.go, journalset.go, timers.go.
+//   - Journals of change feeds: journal.go, journalset.go, journalstate.go, timers.go.
 //   - Secondary indexes: indexes.go, indexbuild.go, indexscan.go.
 //   - Finding and repairing damage: scrub.go, losses.go, damagescan.go, repair.go.
 //   - Data that a repair could not recover: lostkeys.go, setaside.go, reread.go, unreadable.go.

@@ -59,6 +59,10 @@ type engine struct {
 	syncWaits      prometheus.Histogram
 	largeBatches   sync.Pool // see newBatch
 
+	// rangeDeletedBytes is the size of the ranges that have been deleted since the last
+	// garbage.flush.
+	rangeDeletedBytes atomic.Int64
+
 	serving  atomic.Bool // set when Open has finished
 	unsynced atomic.Bool // the log has writes that syncLoop has not synced yet
 
@@ -171,10 +175,6 @@ func (e *engine) close() error {
 	return errors.Join(err, e.dir.Close())
 }
 
-// flushDelay is how long Pebble waits after a range deletion before it flushes, which starts
-// freeing the space of a dropped partition.
-const flushDelay = 10 * time.Second
-
 // engineFormat is Pebble's format version. From this version on, Pebble can distinguish a damaged
 // log from a truncated one, and sstable footers have checksums.
 const engineFormat = pebble.FormatTableFormatV6
@@ -210,11 +210,14 @@ func (e *engine) pebbleOptions() *pebble.Options {
 		MaxOpenFiles:               2048,
 		BytesPerSync:               512 << 10,
 		WALBytesPerSync:            512 << 10,
-		FlushDelayDeleteRange:      flushDelay,
 		CompactionConcurrencyRange: func() (int, int) { return 1, min(4, max(1, runtime.NumCPU()/2)) },
 	}
 
 	o.Experimental.CompactionScheduler = compactions
+	// By default, Pebble compacts a table in which a tenth of the blocks are mostly deletions, even
+	// if that rewrites 40 times its size. The deleted expiry rows of one memtable are enough to
+	// rewrite the base level. The store decides this by itself instead; see reclaim.go.
+	o.Experimental.TombstoneDenseCompactionThreshold = -1
 	// The size of tables doubles with every further level. Each new table allocates several buffers
 	// as large as its largest value, so smaller tables would make large values more expensive.
 	copy(o.TargetFileSizes[:], []int64{8 << 20, 16 << 20, 16 << 20})

@@ -36,6 +36,7 @@ func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 	if r.unread {
 		before = r.old.DeadAtMS() // equals the DropAtMS of the full object, whose values were not read
 	}
+	r.dropAtMS = after
 	if before == after {
 		return
 	}
@@ -49,17 +50,14 @@ func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 	}
 }
 
-// HasExpired reports whether [Store.DropExpired] has any work to do for the time beforeMS.
-func (s *Store) HasExpired(beforeMS int64) (bool, error) {
-	due, err := s.readExpiryKeys([]byte{keys.KindExpiry}, beforeMS, 1)
-	return len(due) > 0, err
-}
-
 // DropExpired drops the values of all keys and hints whose values all expired before beforeMS, in
 // Unix milliseconds. It skips objects whose values are all smaller than 128 bytes, which are
 // removed when the key is purged. Dropping values does not change an object's hash, so replicas
 // still compare as equal. After each batch of up to 128 keys, DropExpired calls onBatch with no
 // locks held. If onBatch returns an error, DropExpired stops and returns that error.
+//
+// A call starts where the previous complete call has ended, unless a write has added an earlier
+// time. Its cost therefore does not depend on how many keys have expired in the past.
 //
 // A register may change only through consensus. DropExpired therefore passes the expired registers
 // of each batch to onBatch, in every call until their values have been replaced.
@@ -70,20 +68,34 @@ func (s *Store) HasExpired(beforeMS int64) (bool, error) {
 // DropExpired can fail with [ErrDiskFull], [ErrCorrupt] or [ErrClosed]. After a corrupt key, it
 // still processes the other keys. Like [Store.Purge], it works on a full disk.
 func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int, registers []object.Ref) error) error {
+	floorMS, raise := s.expiries.beginScan()
+
+	// leftMS is the time of the first expiry row that this call leaves behind.
+	leftMS := beforeMS
 	var damage error
-	for start := []byte{keys.KindExpiry}; ; {
+	for start := appendExpiryKey(nil, floorMS, nil); ; {
 		due, err := s.readExpiryKeys(start, beforeMS, dropExpiredRows)
-		if err != nil || len(due) == 0 {
+		if err != nil {
 			return errors.Join(err, damage)
+		}
+		if len(due) == 0 {
+			raise(max(floorMS, leftMS))
+			return damage
 		}
 
 		var registers []object.Ref
 		for _, key := range due {
-			switch err := s.dropExpired(key, beforeMS, &registers); {
+			numRegisters := len(registers)
+			err := s.dropExpired(key, beforeMS, &registers)
+			switch {
 			case errors.Is(err, ErrCorrupt):
 				damage = err
 			case err != nil:
 				return err
+			}
+
+			if err != nil || len(registers) > numRegisters {
+				leftMS = min(leftMS, expiryTimeOf(key))
 			}
 		}
 
@@ -92,6 +104,14 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int, registers []o
 		}
 		start = append(due[len(due)-1], 0) // resume after the last key
 	}
+}
+
+// expiryTimeOf returns the time in the key of an expiry row, or minTimeMS if the key is malformed.
+func expiryTimeOf(expiryKey []byte) int64 {
+	if len(expiryKey) < expiryBytes {
+		return minTimeMS
+	}
+	return int64(binary.BigEndian.Uint64(expiryKey[1:]))
 }
 
 // readExpiryKeys returns the keys of up to limit expiry rows, beginning at start, whose times are
@@ -129,7 +149,7 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64, registers *[]objec
 	}
 	defer s.release(r)
 
-	if r.old.DropAtMS() != int64(binary.BigEndian.Uint64(expiryKey[1:])) {
+	if r.old.DropAtMS() != expiryTimeOf(expiryKey) {
 		if err := s.engine.admitDelete(); err != nil {
 			return err
 		}

@@ -20,15 +20,15 @@ func large(seed uint64) []byte { return noise(seed, 300) }
 
 func keepDropping(int, []object.Ref) error { return nil }
 
-func mustDropExpired(t testing.TB, s *Store, beforeMS int64) (keys int) {
+func mustDropExpired(t testing.TB, s *Store, beforeMS int64) (dropped int) {
 	t.Helper()
-	if err := s.DropExpired(beforeMS, func(n int, _ []object.Ref) error { keys += n; return nil }); err != nil {
+	if err := s.DropExpired(beforeMS, func(n int, _ []object.Ref) error { dropped += n; return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if more, err := s.HasExpired(beforeMS); err != nil || more {
-		t.Errorf("expired values are left: %v, %v", more, err)
+	if left, err := s.readExpiryKeys([]byte{keys.KindExpiry}, beforeMS, 1); err != nil || len(left) > 0 {
+		t.Errorf("expired values are left: %x, %v", left, err)
 	}
-	return keys
+	return dropped
 }
 
 // expiryRows returns the keys of the store's actual and expected expiry rows, in hexadecimal.

@@ -68,6 +68,9 @@ type journal struct {
 	mode datatype.Mode
 	// scan is the progress of Journals.scanForTimers. It is guarded by Journals.mu.
 	scan timerScan
+	// deleted is the position up to which this boot has deleted entries. It is guarded by
+	// Journals.mu.
+	deleted Position
 
 	// mu guards the fields below. Changing state also requires Journals.mu, so either lock is
 	// enough to read it.

@@ -3,7 +3,6 @@ package store
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -28,7 +27,7 @@ const (
 	// journalBatchRows limits the entries and timers that background work commits in one batch.
 	journalBatchRows = 256
 	// maxTrimDelay limits how long entries outlive their retention time. They are deleted in
-	// groups, because every range deletion causes a flush.
+	// groups, because every deletion saves the state of all journals.
 	maxTrimDelay = 10 * time.Minute
 	// maxSalvagedEntries limits the entries of each journal that a repair keeps in memory, and so
 	// the entries that survive damage to the journal.
@@ -43,27 +42,6 @@ type JournalConfig struct {
 	Mode datatype.Mode
 	// Retention is how long entries are kept. Time during which the store is closed does not count.
 	Retention time.Duration
-}
-
-// journalState is the part of a journal that is saved in the journalsRecord.
-type journalState struct {
-	JournalConfig
-	// Trimmed is the position up to which entries have been deleted. None of them was written after
-	// TrimmedMS, in Unix milliseconds.
-	Trimmed   Position
-	TrimmedMS int64
-	// Confirmed is set by [Journals.Confirm].
-	Confirmed bool
-	// NeedsTimers is true until the bucket has been scanned for values that expire after
-	// TimersAfterMS, and that may have no timer.
-	NeedsTimers   bool
-	TimersAfterMS int64
-}
-
-// savedJournals is the content of the journalsRecord.
-type savedJournals struct {
-	Uptime, LogLossBoot uint64
-	Journals            map[string]journalState
 }
 
 // Journals holds the journals of a store and their timers. It is safe for concurrent use.
@@ -136,8 +114,8 @@ func (set *Journals) load() error {
 		return nil
 	}
 
-	var saved savedJournals
-	if err := json.Unmarshal(record, &saved); err != nil {
+	saved, err := decodeJournals(record)
+	if err != nil {
 		return fmt.Errorf("%w: reading the state of the journals: %w", ErrCorrupt, err)
 	}
 
@@ -230,7 +208,7 @@ func (set *Journals) saveLocked(b *pebble.Batch) {
 		saved.Journals[bucket] = j.state
 	}
 
-	record, _ := json.Marshal(saved)                                  // cannot fail for these types
+	record := saved.encode()
 	_ = b.Set(keys.Meta(keys.ScopeUser, journalsRecord), record, nil) // can fail only for an indexed batch
 	set.engine.saveRows(b)
 	set.meta.records[journalsRecord] = record
@@ -318,6 +296,7 @@ func (set *Journals) replaceJournal(b *pebble.Batch, old *journal, config Journa
 	j.state.TrimmedMS = set.latestTimeOf(set.uptime())
 	for _, rows := range []gap{old.rows(keys.KindJournal), old.rows(keys.KindTimer)} {
 		_ = b.DeleteRange(rows.start, rows.end, nil) // can fail only for an indexed batch
+		set.engine.countRangeDeletion(rows.start, rows.end)
 	}
 
 	// A reader of the old journal may be between reading its rows and reading its trim position.
@@ -410,16 +389,28 @@ func (set *Journals) trimAll(ctx context.Context) (err error) {
 	defer set.engine.gate.leave()
 
 	lastEntries := map[*journal]JournalEntry{}
-	hasEntries := false
-	for _, j := range set.listActive() {
-		last, findErr := set.findTrimPoint(ctx, j)
-		err = errors.Join(err, findErr)
-		if last.End != (Position{}) {
-			lastEntries[j] = last
+	findTrimPoints := func(delayShare float64) {
+		for _, j := range set.listActive() {
+			if _, isFound := lastEntries[j]; isFound || j.size() == 0 {
+				continue
+			}
+
+			last, findErr := set.findTrimPoint(ctx, j, delayShare)
+			err = errors.Join(err, findErr)
+			if last.End != (Position{}) {
+				lastEntries[j] = last
+			}
 		}
-		hasEntries = hasEntries || j.size() > 0
 	}
 
+	// Once one journal must be trimmed, the journals that have waited for half of their delay share
+	// its save. Otherwise the writes would grow with the square of the number of journals.
+	findTrimPoints(1)
+	if len(lastEntries) > 0 {
+		findTrimPoints(0.5)
+	}
+
+	hasEntries := slices.ContainsFunc(set.listActive(), func(j *journal) bool { return j.size() > 0 })
 	return errors.Join(err, set.withLock(func() error {
 		// The uptime must be saved periodically, or the entries of an idle store that restarts
 		// often would never age.
@@ -458,22 +449,32 @@ func (set *Journals) limitTrimTimes() (changed bool) {
 // have been written after the given uptime. The caller must hold Journals.mu, and must pass the
 // batch to save.
 func (set *Journals) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
-	if p.Compare(j.state.Trimmed) > 0 {
-		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = p, set.latestTimeOf(uptime) })
-		_ = b.DeleteRange(j.rows(keys.KindJournal).start, j.keyAfter(p), nil) // can fail only for an indexed batch
+	if p.Compare(j.state.Trimmed) <= 0 {
+		return
 	}
+	j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = p, set.latestTimeOf(uptime) })
+
+	// The range deletions must not overlap. Pebble splits overlapping deletions at each other's
+	// ends, which takes quadratic time and memory.
+	start, end := j.keyAfter(j.deleted), j.keyAfter(p)
+	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
+	set.engine.countRangeDeletion(start, end)
+	j.deleted = p
 }
 
 // findTrimPoint returns the last entry of a journal that should be deleted now, or the zero entry.
 // It returns the zero entry until a limit has been exceeded by enough to make a range deletion
-// worthwhile.
-func (set *Journals) findTrimPoint(ctx context.Context, j *journal) (last JournalEntry, err error) {
+// worthwhile. For the retention time, that is delayShare times the journal's usual delay.
+func (set *Journals) findTrimPoint(
+	ctx context.Context, j *journal, delayShare float64,
+) (last JournalEntry, err error) {
 	j.mu.Lock()
 	state, tail := j.state, Position{set.boot, j.readableEnd()}
 	j.mu.Unlock()
 
 	now := set.uptime()
 	maxBytes := uint64(set.engine.opts.JournalMaxBytes)
+	delay := time.Duration(delayShare * float64(min(state.Retention/8, maxTrimDelay)))
 
 	// Old entries are kept while the time is unknown, as it is just after a start. Trimming them
 	// now could not record an accurate TrimmedMS, so a reader that began while this node was down
@@ -490,7 +491,7 @@ func (set *Journals) findTrimPoint(ctx context.Context, j *journal) (last Journa
 		case err != nil || ctx.Err() != nil:
 			return errors.Join(err, ctx.Err())
 		case isTooLarge && e.End.Offset+maxBytes-maxBytes/8 < tail.Offset:
-		case last.End == Position{} && !isOlder(e, state.Retention+min(state.Retention/8, maxTrimDelay)),
+		case last.End == Position{} && !isOlder(e, state.Retention+delay),
 			!isOlder(e, state.Retention):
 			return errStop
 		}

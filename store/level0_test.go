@@ -193,7 +193,7 @@ func TestPersistDoesNotFillLevel0(t *testing.T) {
 
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			return s.Persist(ctx, []object.Ref{ref})
+			return s.Persist(ctx, []PersistKey{{Ref: ref}})
 		}
 
 		for i := range 2 * testSublevels {

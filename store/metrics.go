@@ -18,6 +18,7 @@ type counts struct {
 	purged, repairs                                                 atomic.Uint64
 	syncs, slowSyncs                                                atomic.Uint64
 	usedBytes                                                       atomic.Int64 // as last measured
+	tableBytes                                                      atomic.Int64 // the live sstables at that time
 	freeAtUsedBytes                                                 atomic.Int64 // free space at that time
 	hashCacheBytes                                                  atomic.Int64
 

@@ -67,6 +67,7 @@ func (s *Store) DropPartition(partition uint32) error {
 	for _, kind := range keys.PartitionKinds {
 		start, end := keys.PartitionRange(kind, partition)
 		_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
+		s.engine.countRangeDeletion(start, end)
 	}
 
 	s.engine.removals.commit(func() { s.engine.saveRows(b) })
@@ -130,6 +131,8 @@ func (s *leafSum) Finish(bool) ([]byte, io.Closer, error) {
 // partitionState holds the in-memory state of one partition.
 type partitionState struct {
 	drops atomic.Uint64 // number of DropPartition calls; changed only with all stripe locks held
+	// candidates bounds the times in the partition's purge candidate rows.
+	candidates dueFloor
 
 	mu sync.Mutex
 	// writing is the number of in-flight batches. They may already be visible, but are not yet

@@ -13,6 +13,7 @@ import (
 	"starling/internal/sleep"
 	"starling/store/internal/keys"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // removals counts the commits that deleted hints, partitions, the keys of dropped buckets, or live
@@ -57,6 +58,15 @@ func (r *removals) count() uint64 {
 	return r.committed.Load()
 }
 
+// A PersistKey names a key that [Store.Persist] must find in the sstables.
+type PersistKey struct {
+	Ref object.Ref
+	// Seen, if not empty, accepts any version of the key that has seen this vector. Otherwise only
+	// the current version is accepted, and a key that is written all the time needs a flush in
+	// every call.
+	Seen version.Vector
+}
+
 // Persist waits until the given keys and all earlier deletions of hints, partitions, buckets and
 // live values have been flushed to sstables, so that a loss of the write-ahead log cannot undo
 // them. It must be called before other replicas purge their tombstones for these keys. Otherwise
@@ -66,24 +76,26 @@ func (r *removals) count() uint64 {
 // deletions require a flush, it may wait for up to a second, so that other calls can share that
 // flush. It also waits while compactions are behind. It fails with [ErrClosed], [ErrDiskFull], or
 // the error of ctx.
-func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
+//
+// A flush is expensive in a large store, so periodic callers should observe [Store.FlushInterval].
+func (s *Store) Persist(ctx context.Context, refs []PersistKey) error {
 	return s.engine.persist(ctx, refs, s.engine.removals.count())
 }
 
 // PersistKeys is like [Store.Persist], but does not wait for the earlier deletions.
-func (s *Store) PersistKeys(ctx context.Context, refs []object.Ref) error {
+func (s *Store) PersistKeys(ctx context.Context, refs []PersistKey) error {
 	return s.engine.persist(ctx, refs, 0)
 }
 
 // persist waits until refs and the given number of removals have been flushed.
-func (e *engine) persist(ctx context.Context, refs []object.Ref, numRemovals uint64) error {
+func (e *engine) persist(ctx context.Context, refs []PersistKey, numRemovals uint64) error {
 	if !e.gate.enter() {
 		return ErrClosed
 	}
 	defer e.gate.leave()
 
 	f := &e.persistFlushes
-	startedBefore := f.started.Load()
+	startedBefore, completedBefore := f.started.Load(), f.completed.Load()
 	if e.areFlushed(refs) {
 		if e.removals.flushed.Load() >= numRemovals {
 			return nil
@@ -103,6 +115,11 @@ func (e *engine) persist(ctx context.Context, refs []object.Ref, numRemovals uin
 	// A flush that started during this call covers everything that the caller has read, even if the
 	// keys have been written again.
 	if f.completed.Load() > startedBefore {
+		return nil
+	}
+
+	// A flush that was already running when this call began usually covers the keys too.
+	if f.completed.Load() > completedBefore && e.removals.flushed.Load() >= numRemovals && e.areFlushed(refs) {
 		return nil
 	}
 	if err := e.awaitEarlyFlush(ctx); err != nil {
@@ -138,8 +155,8 @@ func (e *engine) awaitEarlyFlush(ctx context.Context) error {
 	return e.admitDelete()
 }
 
-// areFlushed reports whether the current data rows of all refs have been flushed to sstables.
-func (e *engine) areFlushed(refs []object.Ref) (flushed bool) {
+// areFlushed reports whether the sstables hold an acceptable version of each of refs.
+func (e *engine) areFlushed(refs []PersistKey) (flushed bool) {
 	all, err := e.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {
 		return false
@@ -157,10 +174,17 @@ func (e *engine) areFlushed(refs []object.Ref) (flushed bool) {
 	}()
 
 	var key []byte
-	for _, ref := range refs {
-		key = keys.AppendData(key[:0], ref)
+	for _, k := range refs {
+		key = keys.AppendData(key[:0], k.Ref)
+		isInTables := tables.SeekPrefixGE(key)
+		if isInTables && len(k.Seen) > 0 {
+			if o, err := decode(tables.Value()); err == nil && o.Vector.Descends(k.Seen) {
+				continue
+			}
+		}
+
 		found := all.SeekPrefixGE(key)
-		if found != tables.SeekPrefixGE(key) || all.Error() != nil ||
+		if found != isInTables || all.Error() != nil ||
 			tables.Error() != nil || found && !bytes.Equal(all.Value(), tables.Value()) {
 			return false
 		}

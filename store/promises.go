@@ -37,6 +37,7 @@ const (
 type promiseTracker struct {
 	engine  *engine
 	stripes *stripes
+	states  *partitionStates
 
 	mu    sync.Mutex
 	slots map[object.Ref]byte
@@ -130,6 +131,7 @@ func (t *promiseTracker) listPromise(ref object.Ref) {
 		b := t.engine.db.NewBatch()
 		updatePurgeRows(b, &r, purgeStatus{tombstones: true, deleteMS: minTimeMS, pruneMS: maxTimeMS})
 		t.engine.applyNoSync(b)
+		t.states.get(ref.Partition).candidates.lower(minTimeMS)
 		t.remove(ref)
 	}
 }

@@ -330,9 +330,19 @@ func (s *Store) scanCandidates(
 			return
 		}
 
+		// Every key with a TTL has a candidate row, so there may be many rows and nothing to do.
+		floorMS, raise := s.states.get(partition).candidates.beginScan()
+		if floorMS >= dueBeforeMS {
+			return
+		}
+
+		earliestMS := int64(maxTimeMS)
+		isComplete := after == object.Ref{}
+
 		var dataKey []byte
 		s.engine.scan(partition, start, end, func(key, value []byte) error {
 			dueMS, err := decodeDue(value)
+			earliestMS = min(earliestMS, dueMS)
 			if err != nil || dueMS >= dueBeforeMS {
 				return err
 			}
@@ -346,10 +356,18 @@ func (s *Store) scanCandidates(
 
 			c := Candidate{Ref: d.Ref, Hash: d.Hash, Vector: d.Vector, Delete: st.deleteMS < dueBeforeMS}
 			if err == nil && isWanted(st) && !yield(c, nil) {
+				isComplete = false
 				return errStop
 			}
 			return err
-		}, func(err error) { yield(Candidate{}, err) })
+		}, func(err error) {
+			isComplete = false
+			yield(Candidate{}, err)
+		})
+
+		if isComplete {
+			raise(earliestMS)
+		}
 	}
 }
 

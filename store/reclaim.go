@@ -25,7 +25,8 @@ const (
 	// full.
 	reclaimInterval = 10 * time.Second
 	// A compaction is worthwhile if it frees at least minReclaimBytes, and at least 1/reclaimShare
-	// of the data that it must rewrite.
+	// of the data that it must rewrite. The compactions of a round must also pay for their flush;
+	// see engine.minFreedBytes.
 	minReclaimBytes = 1 << 20
 	reclaimShare    = 8
 	// reclaimBytes is the maximum size of the sstables compacted at a time. It is further limited
@@ -35,7 +36,7 @@ const (
 	// quiet pauses after each compaction for busyPauseRatio times its duration.
 	idleBytes      = 4 << 20
 	busyPauseRatio = 9
-	// keptLogBytes is the total size of log files that an idle store may keep. fullLogBytes is the
+	// keptLogBytes is the total size of log files that any idle store may keep. fullLogBytes is the
 	// limit on a full disk.
 	keptLogBytes = 8 << 20
 	fullLogBytes = 2 << 20
@@ -46,8 +47,14 @@ func (g *garbage) reclaim(ctx context.Context) {
 	tick := time.NewTicker(reclaimInterval)
 	defer tick.Stop()
 
+	// examined is the garbage that the last round has left. Estimating the sizes of its partitions
+	// again would give the same result.
+	examined := int64(0)
+
 	for {
-		g.engine.counts.usedBytes.Store(int64(g.engine.db.Metrics().DiskSpaceUsage()))
+		m := g.engine.db.Metrics()
+		g.engine.counts.usedBytes.Store(int64(m.DiskSpaceUsage()))
+		g.engine.counts.tableBytes.Store(int64(m.Table.Local.LiveSize))
 		g.engine.counts.freeAtUsedBytes.Store(g.engine.space.Usage().Free)
 		isIdle := true // on a full disk, reclaiming space takes priority
 		select {
@@ -58,11 +65,21 @@ func (g *garbage) reclaim(ctx context.Context) {
 			isIdle = g.engine.space.TakeWritten() <= idleBytes || g.engine.space.IsFull()
 		}
 
-		if g.total() >= minReclaimBytes {
-			if err := g.compactGarbage(ctx, isIdle); err != nil && ctx.Err() == nil {
-				g.engine.log.Warn("failed to reclaim the space of deleted values; will retry", "err", err)
-			}
+		var err error
+		total, minFreed := g.total(), g.engine.minFreedBytes()
+		if total >= minFreed && (total != examined || g.engine.isShortOfSpace()) {
+			examined, err = g.compactGarbage(ctx, isIdle)
 		}
+
+		// Pebble's own option for this, FlushDelayDeleteRange, flushes after every range deletion,
+		// however small.
+		if g.engine.rangeDeletedBytes.Load() >= minFreed {
+			err = errors.Join(err, g.flush(ctx))
+		}
+		if err != nil && ctx.Err() == nil {
+			g.engine.log.Warn("failed to reclaim the space of deleted values; will retry", "err", err)
+		}
+
 		if isIdle {
 			if err := g.shrinkLogs(ctx); err != nil && ctx.Err() == nil {
 				g.engine.log.Warn("failed to reclaim the space of old log files; will retry", "err", err)
@@ -71,47 +88,94 @@ func (g *garbage) reclaim(ctx context.Context) {
 	}
 }
 
+// flush flushes the memtables, and with them the range deletions that have been counted.
+func (g *garbage) flush(ctx context.Context) error {
+	deleted := g.engine.rangeDeletedBytes.Load()
+	if err := g.engine.flushUntil(ctx); err != nil {
+		return err
+	}
+
+	g.engine.rangeDeletedBytes.Add(-deleted)
+	return nil
+}
+
 // compactGarbage compacts the partitions in which a compaction would free enough space. The other
-// partitions keep their garbage counts.
-func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) error {
+// partitions keep their garbage counts. It returns the sum of those counts, or 0 after an error.
+func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) (left int64, err error) {
 	dead := g.take()
 	defer g.putBack()
 
-	parts := slices.Sorted(maps.Keys(dead))
-	flushed := false
-	for len(parts) > 0 {
+	freed := int64(0)
+	err = g.forEachGroup(dead, func(group garbageGroup) error {
+		left += group.freed
+		if group.isWorthwhile {
+			freed += group.freed
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	// Flush only if it will help. A small amount of garbage may remain indefinitely, and must not
+	// cause a flush on every round.
+	if freed < g.engine.minFreedBytes() && !g.engine.space.IsFull() {
+		return left, nil
+	}
+	if err := g.flush(ctx); err != nil {
+		return 0, err
+	}
+
+	// The flush has added sstables, so the groups may have changed.
+	err = g.forEachGroup(dead, func(group garbageGroup) error {
+		if !group.isWorthwhile {
+			return nil
+		}
+
+		began := time.Now()
+		start, end := garbageRange(group.parts[0], group.parts[len(group.parts)-1])
+		if err := g.compact(ctx, start, end); err != nil {
+			return err
+		}
+
+		g.forget(group.parts)
+		left -= group.freed
+		if isIdle {
+			return nil
+		}
+		return sleep.For(ctx, busyPauseRatio*time.Since(began))
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	return left, nil
+}
+
+// A garbageGroup is a sorted list of partitions that would be compacted together.
+type garbageGroup struct {
+	parts        []uint32
+	freed        int64
+	isWorthwhile bool
+}
+
+// forEachGroup divides the partitions in dead into groups, and calls visit for each until it
+// returns an error. It forms each group after the previous call, which may have freed space.
+func (g *garbage) forEachGroup(dead map[uint32]int64, visit func(garbageGroup) error) error {
+	for parts := slices.Sorted(maps.Keys(dead)); len(parts) > 0; {
 		n, size, err := g.groupAdjacent(parts)
 		if err != nil {
 			return err
 		}
 
-		freed := int64(0)
-		for _, p := range parts[:n] {
-			freed += dead[p]
+		group := garbageGroup{parts: parts[:n]}
+		for _, p := range group.parts {
+			group.freed += dead[p]
 		}
+		group.isWorthwhile = group.freed >= max(minReclaimBytes, size/reclaimShare)
 
-		isWorthwhile := freed >= minReclaimBytes && freed >= size/reclaimShare
-		// Flush only if it will help. A small amount of garbage may remain indefinitely, and must
-		// not cause a flush on every round.
-		if !flushed && (isWorthwhile || g.engine.space.IsFull()) {
-			if err := g.engine.flushUntil(ctx); err != nil {
-				return err
-			}
-			flushed = true
-			continue // the flush added sstables, so estimate again
-		}
-
-		if isWorthwhile {
-			began := time.Now()
-			start, end := garbageRange(parts[0], parts[n-1])
-			if err := g.compact(ctx, start, end); err != nil {
-				return err
-			}
-
-			g.forget(parts[:n])
-			if !isIdle && sleep.For(ctx, busyPauseRatio*time.Since(began)) != nil {
-				return ctx.Err()
-			}
+		if err := visit(group); err != nil {
+			return err
 		}
 		parts = parts[n:]
 	}
@@ -193,16 +257,21 @@ func (g *garbage) shrinkLogs(ctx context.Context) error {
 		return err
 	}
 
-	limit := int64(keptLogBytes)
-	if g.engine.space.IsFull() {
+	// A store with few writes counts as idle. If its limit were much smaller than the cost of a
+	// flush, these flushes would cause most of its writes.
+	limit := max(keptLogBytes, g.engine.flushCost())
+	switch {
+	case g.engine.space.IsFull():
 		limit = fullLogBytes
+	case g.engine.isShortOfSpace():
+		limit = keptLogBytes
 	}
 	if size <= limit {
 		return nil
 	}
 
 	// After the flush, all log files up to newest are obsolete.
-	if err := g.engine.flushUntil(ctx); err != nil {
+	if err := g.flush(ctx); err != nil {
 		return err
 	}
 	return g.engine.files.EmptyLogs(newest)

@@ -284,5 +284,6 @@ func (rs *Records) dropBucket(partition uint32, bucket string) error {
 	b := rs.engine.db.NewBatch()
 	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	rs.engine.removals.commit(func() { rs.engine.applyNoSync(b) })
+	rs.engine.countRangeDeletion(start, end)
 	return nil
 }

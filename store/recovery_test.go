@@ -380,7 +380,11 @@ func TestPersist(t *testing.T) {
 	mustMergeHint(t, s, hint, hinted)
 
 	persist := func(refs ...object.Ref) *Store {
-		if err := s.Persist(t.Context(), refs); err != nil {
+		var keys []PersistKey
+		for _, ref := range refs {
+			keys = append(keys, PersistKey{Ref: ref})
+		}
+		if err := s.Persist(t.Context(), keys); err != nil {
 			t.Fatal(err)
 		}
 		after := copyFS(fs)
@@ -472,7 +476,7 @@ func TestPersistOfABusyKeyDoesNotWait(t *testing.T) {
 			for range 5 {
 				mustPut(t, s, ref, mustGet(t, s, ref).Vector, "v")
 				calls.Go(func() {
-					if err := s.Persist(t.Context(), []object.Ref{ref}); err != nil {
+					if err := s.Persist(t.Context(), []PersistKey{{Ref: ref}}); err != nil {
 						t.Error(err)
 					}
 				})

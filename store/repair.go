@@ -552,8 +552,10 @@ func (r *rebuild) commit() error {
 		}
 	}
 
+	s.expiries.lower(minTimeMS)
 	for p, root := range r.roots {
 		s.states.get(p).reset(root)
+		s.states.get(p).candidates.lower(minTimeMS)
 		s.actors.Drop(p)
 		s.repairer.scans.set(p, nil)
 	}

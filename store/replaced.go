@@ -224,5 +224,6 @@ func (s *Store) ForgetReplaced(nowMS int64) error {
 	b := s.engine.db.NewBatch()
 	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	s.engine.applyNoSync(b)
+	s.engine.countRangeDeletion(start, end)
 	return nil
 }

@@ -30,6 +30,7 @@ type Store struct {
 
 	stripes  stripes
 	states   partitionStates
+	expiries dueFloor // bounds the times in the expiry rows
 	filter   *cache.Filter
 	salt     maphash.Seed // seeds the hash cache's tags
 	actors   *actors.Set
@@ -136,7 +137,7 @@ func newStore(o Options, stop <-chan struct{}) *Store {
 	s.records = &Records{engine: e, stripes: &s.stripes, losses: s.losses, lost: s.lost}
 	s.journals = &Journals{engine: e, stripes: &s.stripes, meta: s.meta, lost: s.lost, clock: s.clock}
 	s.indexes = &Indexes{store: s, engine: e, unbuilt: make(chan struct{}, 1)}
-	s.promises = &promiseTracker{engine: e, stripes: &s.stripes, slots: map[object.Ref]byte{}}
+	s.promises = &promiseTracker{engine: e, stripes: &s.stripes, states: &s.states, slots: map[object.Ref]byte{}}
 	s.garbage = newGarbage(e, s.meta)
 	s.hints = newHints(s)
 	s.repairer = &Repairer{

@@ -70,7 +70,7 @@ func crashWithUnreplicatedRows(t *testing.T) *vfs.MemFS {
 func deleteAndPurge(t *testing.T, s *Store, ref object.Ref, seen object.Object) (purged bool) {
 	w, err := s.Put(ref, seen.Vector, object.Sibling{Tombstone: true})
 	mustSucceed(t, err)
-	mustSucceed(t, s.Persist(t.Context(), []object.Ref{ref}))
+	mustSucceed(t, s.Persist(t.Context(), []PersistKey{{Ref: ref}}))
 
 	purged, _, err = s.Purge(ref, w.Object.Hash(ref.Bucket, ref.Key))
 	mustSucceed(t, err)

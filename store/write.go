@@ -117,6 +117,9 @@ type row struct {
 	// These fields update the row cache after the batch is applied.
 	next            cache.Row
 	oldTag, nextTag cache.Tag
+	// dueMS and dropAtMS are the times in the new candidate row and expiry row, or maxTimeMS if
+	// there is no such row. They update the dueFloors after the batch is applied.
+	dueMS, dropAtMS int64
 
 	// result and err are the outcome of the row's write. planUpdate or planMerge sets them, and
 	// commit completes them. Until then, result.Object may alias Pebble's memory.
@@ -671,10 +674,13 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 		r.stripe.last = seq
 	}
 
+	s.expiries.lower(r.dropAtMS)
+
 	hintWrites := uint64(0)
 	if r.isHint() {
 		hintWrites = 1
 	} else {
+		s.states.get(r.ref.Partition).candidates.lower(r.dueMS)
 		if r.old.size == 0 {
 			s.filter.Add(r.hash)
 		}
@@ -722,8 +728,11 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	keys.AppendLeaf(op.Key[:0], partition, leaf)
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
 
+	r.dueMS = maxTimeMS
 	if !s.promises.recordPromise(b, r, next) {
-		updatePurgeRows(b, r, s.dateOnArrival(r, next))
+		status := s.dateOnArrival(r, next)
+		updatePurgeRows(b, r, status)
+		r.dueMS = status.dueMS()
 	}
 	updateExpiry(b, r, next)
 	s.indexes.update(b, r, next)

@@ -58,6 +58,10 @@ type CollectorOptions struct {
 	// SweepPause is the minimum delay after a complete scan of this node's partitions in which no
 	// node blocked the purge.
 	SweepPause time.Duration
+	// FlushInterval returns the delay between scans that keeps the members' flushes cheap, or 0 if
+	// a member needs disk space; see [store.Store.FlushInterval]. It must not block. The default
+	// returns 0.
+	FlushInterval func() time.Duration
 	// Keys is the maximum number of keys in a round. A round increments the epoch only once,
 	// regardless of its size.
 	Keys int
@@ -82,6 +86,9 @@ func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	o.Interval = cmp.Or(o.Interval, DefaultCollectInterval)
 	o.Keys = cmp.Or(o.Keys, DefaultCollectKeys)
 	o.CallTimeout = cmp.Or(o.CallTimeout, antientropy.DefaultCallTimeout)
+	if o.FlushInterval == nil {
+		o.FlushInterval = func() time.Duration { return 0 }
+	}
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}
@@ -104,6 +111,10 @@ type Collector struct {
 	// sweep holds the nodes that have blocked the purge during the current scan of the keys, with
 	// the reason for each. last holds the same information for the previous scan.
 	sweep, last map[ring.NodeID]string
+	// hasFinishedScan is true if the last round has completed a scan.
+	hasFinishedScan bool
+	// retryPause is the delay after the previous scan if that scan was blocked, and otherwise 0.
+	retryPause time.Duration
 
 	mu       sync.Mutex
 	blockers []purge.Blocker
@@ -123,27 +134,26 @@ func NewCollector(o CollectorOptions) (*Collector, error) {
 
 // Run runs purge rounds, one at a time, until ctx is done.
 func (c *Collector) Run(ctx context.Context) error {
-	pause := time.NewTimer(untilNextMultiple(c.opts.Interval))
-	defer pause.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-pause.C:
+	for pause, longPause := c.opts.Interval, time.Duration(0); c.awaitRound(ctx, pause, longPause); {
+		pause, longPause = c.round(ctx), 0
+		if c.hasFinishedScan {
+			longPause = c.pauseForFlushes()
 		}
-		pause.Reset(untilNextMultiple(c.round(ctx)))
 	}
+	return nil
 }
 
-// untilNextMultiple returns the time until the wall clock reaches the next multiple of pause. This
-// aligns the rounds of all members, so that they can share one epoch bump.
-func untilNextMultiple(pause time.Duration) time.Duration {
-	if pause == 0 {
-		return 0
+// pauseForFlushes returns the delay after a complete scan that keeps the members' flushes cheap.
+// Most blockers are writes that raced with the round, so a blocked scan is at first repeated
+// soon. The delay doubles while the scans stay blocked.
+func (c *Collector) pauseForFlushes() time.Duration {
+	if len(c.last) == 0 {
+		c.retryPause = 0
+		return c.opts.FlushInterval()
 	}
-	now := time.Now()
-	return now.Truncate(pause).Add(pause).Sub(now)
+
+	c.retryPause = min(max(2*c.retryPause, c.opts.Interval), c.opts.FlushInterval())
+	return c.retryPause
 }
 
 // Blockers returns the nodes that blocked the latest purge attempts in the partitions that this
@@ -156,6 +166,7 @@ func (c *Collector) Blockers() []purge.Blocker {
 
 // round runs one purge round and returns the delay before the next.
 func (c *Collector) round(ctx context.Context) (pause time.Duration) {
+	c.hasFinishedScan = false
 	if _, ok := c.view(); !ok {
 		return c.opts.Interval
 	}
@@ -293,6 +304,7 @@ func (c *Collector) recordResult(res purge.Result, next object.Ref) time.Duratio
 	}
 
 	c.publish(c.sweep)
+	c.hasFinishedScan = true
 	c.last = c.sweep
 	c.sweep = map[ring.NodeID]string{}
 	if len(c.last) > 0 {

@@ -2,6 +2,7 @@ package gc
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -15,8 +16,14 @@ import (
 )
 
 const (
-	// expireInterval is how often a node checks for expired values.
-	expireInterval = 10 * time.Second
+	// expireInterval is how often a node checks for expired values. Frequent passes are short, and
+	// so do not delay requests.
+	expireInterval = time.Second
+	// After a long pass, the pause is expirePauseRatio times as long, and at most
+	// maxExpireInterval. Passes are long while a quorum is down, because each reads the expired
+	// registers again.
+	expirePauseRatio  = 20
+	maxExpireInterval = 10 * time.Second
 	// expireMargin is how long after its expiry a value is dropped. It allows for the residual
 	// clock skew between members; see package clock.
 	expireMargin = 2 * time.Second
@@ -46,9 +53,14 @@ type Expirer struct {
 
 // Run periodically drops expired values until ctx is done.
 func (e *Expirer) Run(ctx context.Context) error {
-	for range sleep.Ticks(ctx, expireInterval) {
-		if err := e.drop(ctx); err != nil && ctx.Err() == nil {
+	for pause := expireInterval; sleep.For(ctx, pause) == nil; {
+		start := time.Now()
+		err := e.drop(ctx)
+		pause = min(max(expireInterval, expirePauseRatio*time.Since(start)), maxExpireInterval)
+
+		if err != nil && ctx.Err() == nil {
 			e.Logger.Warn("failed to drop expired values; will retry", "err", err)
+			pause = maxExpireInterval
 		}
 	}
 	return nil
@@ -62,16 +74,10 @@ func (e *Expirer) drop(ctx context.Context) error {
 	}
 
 	steadyMS := e.SteadyNow(store.ReplacedRetention).Add(-expireMargin).UnixMilli()
-	if err := e.Replica.ForgetReplaced(steadyMS); err != nil {
-		e.Logger.Warn("failed to delete the records of replaced puts; will retry", "err", err)
-	}
-
-	if due, err := e.Replica.HasExpired(cutoffMS); err != nil || !due {
-		return err
-	}
+	forgetErr := e.Replica.ForgetReplaced(steadyMS)
 
 	start, hasTimedOut := time.Now(), false
-	return e.Replica.DropExpired(cutoffMS, func(_ int, registers []object.Ref) error {
+	err := e.Replica.DropExpired(cutoffMS, func(_ int, registers []object.Ref) error {
 		// After a timeout, registers wait for the next pass instead of delaying other keys.
 		if !hasTimedOut {
 			if hasTimedOut = !e.expireRegisters(ctx, registers); hasTimedOut {
@@ -79,10 +85,13 @@ func (e *Expirer) drop(ctx context.Context) error {
 			}
 		}
 
-		err := sleep.For(ctx, deletionClass.PauseAfter(time.Since(start), e.Pressure()))
+		// The minimum has the same purpose as a slicer.
+		err := sleep.For(ctx, max(workSlice, deletionClass.PauseAfter(time.Since(start), e.Pressure())))
 		start = time.Now()
 		return err
 	})
+
+	return errors.Join(forgetErr, err)
 }
 
 // expireRegisters reads the registers that this node is responsible for, and reports whether it has

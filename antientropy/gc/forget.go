@@ -66,8 +66,10 @@ type ForgetterOptions struct {
 	Buckets    Buckets
 	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
-	PeerName  func(ring.NodeID) string
-	Logger    *slog.Logger
+	// FlushInterval is [CollectorOptions].FlushInterval. It delays the rounds that are not urgent.
+	FlushInterval func() time.Duration
+	PeerName      func(ring.NodeID) string
+	Logger        *slog.Logger
 }
 
 // A Forgetter removes the records of dropped, unused buckets from the cluster map. It runs on the
@@ -126,15 +128,20 @@ func (f *Forgetter) Run(ctx context.Context) error {
 	tick := time.NewTicker(forgetInterval)
 	defer tick.Stop()
 
+	var began time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+			// A round may make every member flush.
+			if time.Since(began) < f.opts.FlushInterval() {
+				continue
+			}
 		case <-f.kicks:
 		}
 
-		began := time.Now()
+		began = time.Now()
 		if err := f.Round(ctx, refusalRetention); err != nil && ctx.Err() == nil {
 			f.opts.Logger.Debug("failed to purge the records of dropped buckets", "err", err)
 			if slices.ContainsFunc(f.registry(), f.isClosedBySelf) {

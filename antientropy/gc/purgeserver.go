@@ -94,6 +94,7 @@ func (s *PurgeServer) cutoffForAge(age time.Duration) int64 {
 func (s *PurgeServer) candidates(
 	ctx context.Context, partitions []uint32, after object.Ref, limit, bytes int, weight func(bucket string) int,
 ) (keys []purge.Key, next object.Ref, err error) {
+	var slice slicer
 	due := s.cutoffMS()
 	for _, p := range partitions {
 		if p < after.Partition {
@@ -104,7 +105,7 @@ func (s *PurgeServer) candidates(
 		}
 
 		for c, err := range s.candidatesIn(p, after, due, weight) {
-			if err = errors.Join(err, ctx.Err()); err != nil {
+			if err = errors.Join(err, slice.step(ctx)); err != nil {
 				return nil, next, fmt.Errorf("list purge candidates of partition %d: %w", p, err)
 			}
 			if limit <= 0 || bytes < 0 {
@@ -175,8 +176,10 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 
 	actors := map[version.Actor]struct{}{}
 	due := s.cutoffMS()
+
+	var slice slicer
 	for i := range req.Keys {
-		if err := ctx.Err(); err != nil {
+		if err := slice.step(ctx); err != nil {
 			return purge.Verification{}, err
 		}
 		k := &req.Keys[i]
@@ -212,11 +215,20 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 
 	reply.Links = s.opts.Replica.Buckets().LinkDigest()
 	reply.Epoch = s.opts.Replica.View().Epoch()
-	var agreed []object.Ref
+	var agreed []store.PersistKey
 	for i, state := range reply.States {
-		if state == purge.Agreed && len(req.Keys[i].Vector) > 0 {
-			agreed = append(agreed, req.Keys[i].Ref)
+		k := &req.Keys[i]
+		if state != purge.Agreed || len(k.Vector) == 0 {
+			continue
 		}
+
+		// Unless the key is to be deleted, an owner confirms only that it has seen the vector.
+		key := store.PersistKey{Ref: k.Ref}
+		pl, _ := p.of(k.Ref.Partition)
+		if k.Action != purge.Delete && slices.Contains(pl.Owners, s.opts.Replica.Self()) {
+			key.Seen = k.Vector
+		}
+		agreed = append(agreed, key)
 	}
 
 	if err := s.opts.Replica.Sync(); err != nil {
@@ -381,9 +393,10 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 
 	s.opts.Hold(held, holdTime)
 	var waits []func() error
-	var oldReplicas []object.Ref // Keys deleted from non-owners, whose rows may hold stale live values.
+	var oldReplicas []store.PersistKey // Keys deleted from non-owners, whose rows may hold stale live values.
+	var slice slicer
 	for i := range req.Keys {
-		if err = ctx.Err(); err != nil {
+		if err = slice.step(ctx); err != nil {
 			break
 		}
 
@@ -397,7 +410,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 		if wait != nil {
 			waits = append(waits, wait)
 			if !slices.Contains(pl.Owners, s.opts.Replica.Self()) {
-				oldReplicas = append(oldReplicas, k.Ref)
+				oldReplicas = append(oldReplicas, store.PersistKey{Ref: k.Ref})
 			}
 		}
 		if failure == nil && finished {

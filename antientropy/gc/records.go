@@ -79,6 +79,8 @@ type recordScan struct {
 	proven vectors
 	// cutoffMS is the time before which a record must have last changed to be deleted.
 	cutoffMS int64
+	// nextCutoffMS is the latest cutoffMS that the next round can have.
+	nextCutoffMS int64
 
 	key  scannedKey
 	next recordPlan
@@ -104,13 +106,14 @@ type scannedKey struct {
 // first.
 func (t *Trimmer) scanRecords(ctx context.Context, proven vectors, cutoffMS int64) (err error) {
 	s := &recordScan{
-		t:        t,
-		linked:   t.newLinkedRound(),
-		proven:   proven,
-		cutoffMS: cutoffMS,
-		next:     recordPlan{keys: map[object.Ref]dueKind{}},
-		room:     t.newBudget(),
-		overdue:  map[int64]int64{},
+		t:            t,
+		linked:       t.newLinkedRound(),
+		proven:       proven,
+		cutoffMS:     cutoffMS,
+		nextCutoffMS: cutoffMS + t.maxTimeToNextRound().Milliseconds(),
+		next:         recordPlan{keys: map[object.Ref]dueKind{}},
+		room:         t.newBudget(),
+		overdue:      map[int64]int64{},
 	}
 
 	pause := t.newPacer(ctx)
@@ -123,6 +126,11 @@ func (t *Trimmer) scanRecords(ctx context.Context, proven vectors, cutoffMS int6
 
 	s.finish()
 	return err
+}
+
+// maxTimeToNextRound returns the flush interval, rounded up to a positive multiple of trimInterval.
+func (t *Trimmer) maxTimeToNextRound() time.Duration {
+	return (t.collector.opts.FlushInterval()/trimInterval + 1) * trimInterval
 }
 
 // visit accounts for one record, and reports whether to delete it.
@@ -142,7 +150,7 @@ func (s *recordScan) visit(ref object.Ref, op uint64, encoded []byte) bool {
 	tag := datatype.Tag(op)
 	record, err := datatype.DecodeRecord(encoded)
 	isOld := record.ChangedMS < s.cutoffMS
-	isOldNextRound := record.ChangedMS < s.cutoffMS+trimInterval.Milliseconds()
+	isOldNextRound := record.ChangedMS < s.nextCutoffMS
 
 	switch {
 	case err != nil || !isOldNextRound || !s.load() || s.isNoted(tag):

@@ -52,6 +52,8 @@ type Trimmer struct {
 
 	// garbageAfter is the key after which the next search for garbage starts.
 	garbageAfter object.Ref
+	// lastPeriod is the start of the flush interval in which the last round has run.
+	lastPeriod time.Time
 	// plan is the result of the last scan of the records.
 	plan         recordPlan
 	overdueBytes atomic.Int64
@@ -105,6 +107,14 @@ func (t *Trimmer) round(ctx context.Context) error {
 	recordsBeforeMS := server.cutoffForAge(expireMargin + datatype.DedupWindowMS*time.Millisecond)
 	garbage, err := t.findGarbage(ctx, beforeMS)
 	t.noteSizes(garbage)
+
+	// A proof makes the owners of busy keys flush. Garbage slows down requests, but records can
+	// wait for the next flush interval, unless the last round had no room for all of them.
+	period := time.Now().Truncate(t.collector.opts.FlushInterval())
+	if len(garbage) == 0 && t.plan.after == (object.Ref{}) && period.Equal(t.lastPeriod) {
+		return err
+	}
+	t.lastPeriod = period
 
 	refs := slices.AppendSeq(slices.Collect(maps.Keys(garbage)), maps.Keys(t.plan.keys))
 	slices.SortFunc(refs, object.Ref.Compare)

@@ -13,6 +13,9 @@ const (
 	compactionReserve = 512 << 20
 )
 
+// shortMargin exceeds the space that a store with room leaves unreclaimed to save writes.
+const shortMargin = 128 << 20
+
 // Space describes a store's disk in bytes.
 type Space struct {
 	// Free and Total are -1 if unknown. New values are rejected when Free is below Floor.
@@ -33,6 +36,10 @@ func (s Space) RoomForTransfers() int64 {
 	used := min(s.Used, s.Total-s.Free) // Used is an estimate, and can be too high.
 	return s.Free - s.Floor - writeReserve - max(min(used, compactionReserve), used/10)
 }
+
+// IsShort reports whether the disk is so close to pausing transfers that background work should
+// free space at once, instead of saving writes by freeing it in larger batches.
+func (s Space) IsShort() bool { return s.IsKnown() && s.RoomForTransfers() < shortMargin }
 
 // Grow returns the space after the store has grown by the given bytes, which may be negative.
 func (s Space) Grow(bytes int64) Space {

@@ -25,7 +25,7 @@ func (o *Observer) Describe(ch chan<- *prometheus.Desc) {
 // waits for other nodes.
 func (o *Observer) Collect(ch chan<- prometheus.Metric) {
 	counts := map[admin.Severity]float64{}
-	for _, f := range o.last().Findings {
+	for _, f := range o.Last().Findings {
 		counts[f.Severity]++
 		ch <- prometheus.MustNewConstMetric(findingDesc, prometheus.GaugeValue,
 			1, f.Name, f.Subject, string(f.Severity))

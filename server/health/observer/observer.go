@@ -372,7 +372,7 @@ func (o *Observer) Health(ctx context.Context) (admin.Health, error) {
 	o.Kick()
 	select {
 	case <-done:
-		return o.last(), nil
+		return o.Last(), nil
 	case <-o.ended:
 		return admin.Health{}, rpc.ErrNotReady
 	case <-ctx.Done():
@@ -380,7 +380,9 @@ func (o *Observer) Health(ctx context.Context) (admin.Health, error) {
 	}
 }
 
-func (o *Observer) last() admin.Health {
+// Last returns the result of the latest evaluation without contacting other nodes. The caller must
+// not modify it.
+func (o *Observer) Last() admin.Health {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.health
