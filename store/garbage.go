@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"starling/internal/sleep"
 	"starling/store/varint"
@@ -38,6 +39,9 @@ func (r *row) garbageOf() uint32 {
 type garbage struct {
 	engine *engine
 	meta   *Meta
+
+	// isRequested is true from a call of Store.ReclaimSpace until the next round of reclaiming.
+	isRequested atomic.Bool
 
 	saveDue chan struct{}
 	// saving is a lock that keeps an older record from overwriting a newer one. It is held during

@@ -29,6 +29,9 @@ const (
 	// see engine.minFreedBytes.
 	minReclaimBytes = 1 << 20
 	reclaimShare    = 8
+	// After Store.ReclaimSpace, it is enough to free 1/requestedShare, which is well within the
+	// tolerance of package capacity.
+	requestedShare = 128
 	// reclaimBytes is the maximum size of the sstables compacted at a time. It is further limited
 	// to half of the free space, because the output is written before the input is deleted.
 	reclaimBytes = 64 << 20
@@ -65,27 +68,48 @@ func (g *garbage) reclaim(ctx context.Context) {
 			isIdle = g.engine.space.TakeWritten() <= idleBytes || g.engine.space.IsFull()
 		}
 
+		rule := reclaimRule{minBytes: g.engine.minFreedBytes(), isIdle: isIdle}
+		if g.isRequested.Swap(false) {
+			rule = reclaimRule{isIdle: isIdle, isRequested: true}
+		}
+
 		var err error
-		total, minFreed := g.total(), g.engine.minFreedBytes()
-		if total >= minFreed && (total != examined || g.engine.isShortOfSpace()) {
-			examined, err = g.compactGarbage(ctx, isIdle)
+		total := g.total()
+		if rule.isRequested || total >= rule.minBytes && (total != examined || g.engine.isShortOfSpace()) {
+			examined, err = g.compactGarbage(ctx, rule)
 		}
 
 		// Pebble's own option for this, FlushDelayDeleteRange, flushes after every range deletion,
 		// however small.
-		if g.engine.rangeDeletedBytes.Load() >= minFreed {
+		if g.engine.rangeDeletedBytes.Load() > rule.minBytes {
 			err = errors.Join(err, g.flush(ctx))
 		}
 		if err != nil && ctx.Err() == nil {
 			g.engine.log.Warn("failed to reclaim the space of deleted values; will retry", "err", err)
 		}
 
-		if isIdle {
-			if err := g.shrinkLogs(ctx); err != nil && ctx.Err() == nil {
-				g.engine.log.Warn("failed to reclaim the space of old log files; will retry", "err", err)
-			}
+		if err := g.shrinkLogs(ctx, rule); err != nil && ctx.Err() == nil {
+			g.engine.log.Warn("failed to reclaim the space of old log files; will retry", "err", err)
 		}
 	}
+}
+
+// A reclaimRule determines how much effort one round spends on freeing space.
+type reclaimRule struct {
+	// minBytes is the space that the round must free to be worth a flush.
+	minBytes int64
+	// isIdle is true if the round need not leave time for writes.
+	isIdle bool
+	// isRequested is true after a call of [Store.ReclaimSpace].
+	isRequested bool
+}
+
+// isWorthwhile reports whether a compaction should rewrite size bytes to free the given bytes.
+func (r reclaimRule) isWorthwhile(freed, size int64) bool {
+	if r.isRequested {
+		return freed >= size/requestedShare
+	}
+	return freed >= max(minReclaimBytes, size/reclaimShare)
 }
 
 // flush flushes the memtables, and with them the range deletions that have been counted.
@@ -101,14 +125,14 @@ func (g *garbage) flush(ctx context.Context) error {
 
 // compactGarbage compacts the partitions in which a compaction would free enough space. The other
 // partitions keep their garbage counts. It returns the sum of those counts, or 0 after an error.
-func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) (left int64, err error) {
+func (g *garbage) compactGarbage(ctx context.Context, rule reclaimRule) (left int64, err error) {
 	dead := g.take()
 	defer g.putBack()
 
 	freed := int64(0)
 	err = g.forEachGroup(dead, func(group garbageGroup) error {
 		left += group.freed
-		if group.isWorthwhile {
+		if rule.isWorthwhile(group.freed, group.size) {
 			freed += group.freed
 		}
 		return nil
@@ -119,7 +143,7 @@ func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) (left int64, 
 
 	// Flush only if it will help. A small amount of garbage may remain indefinitely, and must not
 	// cause a flush on every round.
-	if freed < g.engine.minFreedBytes() && !g.engine.space.IsFull() {
+	if freed < rule.minBytes && !g.engine.space.IsFull() {
 		return left, nil
 	}
 	if err := g.flush(ctx); err != nil {
@@ -128,19 +152,25 @@ func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) (left int64, 
 
 	// The flush has added sstables, so the groups may have changed.
 	err = g.forEachGroup(dead, func(group garbageGroup) error {
-		if !group.isWorthwhile {
+		if !rule.isWorthwhile(group.freed, group.size) {
 			return nil
 		}
 
 		began := time.Now()
-		start, end := garbageRange(group.parts[0], group.parts[len(group.parts)-1])
-		if err := g.compact(ctx, start, end); err != nil {
+		first, last := group.parts[0], group.parts[len(group.parts)-1]
+		start, end := garbageRange(first, last)
+
+		err := g.compact(ctx, start, end)
+		if err == nil && rule.isRequested {
+			err = g.compactOtherRows(ctx, first, last)
+		}
+		if err != nil {
 			return err
 		}
 
 		g.forget(group.parts)
 		left -= group.freed
-		if isIdle {
+		if rule.isIdle {
 			return nil
 		}
 		return sleep.For(ctx, busyPauseRatio*time.Since(began))
@@ -154,9 +184,9 @@ func (g *garbage) compactGarbage(ctx context.Context, isIdle bool) (left int64, 
 
 // A garbageGroup is a sorted list of partitions that would be compacted together.
 type garbageGroup struct {
-	parts        []uint32
-	freed        int64
-	isWorthwhile bool
+	parts []uint32
+	// freed is the garbage in the partitions, and size is the size of their sstables.
+	freed, size int64
 }
 
 // forEachGroup divides the partitions in dead into groups, and calls visit for each until it
@@ -168,11 +198,10 @@ func (g *garbage) forEachGroup(dead map[uint32]int64, visit func(garbageGroup) e
 			return err
 		}
 
-		group := garbageGroup{parts: parts[:n]}
+		group := garbageGroup{parts: parts[:n], size: size}
 		for _, p := range group.parts {
 			group.freed += dead[p]
 		}
-		group.isWorthwhile = group.freed >= max(minReclaimBytes, size/reclaimShare)
 
 		if err := visit(group); err != nil {
 			return err
@@ -180,6 +209,23 @@ func (g *garbage) forEachGroup(dead map[uint32]int64, visit func(garbageGroup) e
 		parts = parts[n:]
 	}
 
+	return nil
+}
+
+// compactOtherRows compacts the rows of partitions first through last that are not data rows. If
+// the values are small, these rows take much of the space of a dropped partition.
+func (g *garbage) compactOtherRows(ctx context.Context, first, last uint32) error {
+	for _, kind := range keys.PartitionKinds {
+		if kind == keys.KindData || first >= MaxPartitions {
+			continue
+		}
+
+		start, _ := keys.PartitionRange(kind, first)
+		_, end := keys.PartitionRange(kind, last)
+		if err := g.compact(ctx, start, end); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -251,8 +297,16 @@ func garbageRange(first, last uint32) (start, end []byte) {
 
 // shrinkLogs frees the space of old log files. Pebble keeps them for recycling, which makes syncs
 // cheaper under load.
-func (g *garbage) shrinkLogs(ctx context.Context) error {
-	size, newest, err := g.engine.files.LogBytes()
+func (g *garbage) shrinkLogs(ctx context.Context, rule reclaimRule) error {
+	if rule.isRequested {
+		// The first flush recycles one file before it is emptied, and the second replaces it.
+		return errors.Join(g.emptyLogs(ctx), g.emptyLogs(ctx))
+	}
+	if !rule.isIdle {
+		return nil
+	}
+
+	size, _, err := g.engine.files.LogBytes()
 	if err != nil {
 		return err
 	}
@@ -268,6 +322,15 @@ func (g *garbage) shrinkLogs(ctx context.Context) error {
 	}
 	if size <= limit {
 		return nil
+	}
+	return g.emptyLogs(ctx)
+}
+
+// emptyLogs flushes the memtables, and frees the space of the log files that existed before.
+func (g *garbage) emptyLogs(ctx context.Context) error {
+	_, newest, err := g.engine.files.LogBytes()
+	if err != nil {
+		return err
 	}
 
 	// After the flush, all log files up to newest are obsolete.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -256,7 +257,7 @@ func TestIdleStoreShrinksLogs(t *testing.T) {
 	}
 
 	for i := range 5 {
-		if err := s.garbage.shrinkLogs(t.Context()); err != nil {
+		if err := s.garbage.shrinkLogs(t.Context(), reclaimRule{isIdle: true}); err != nil {
 			t.Fatal(err)
 		}
 		check(fmt.Sprintf("while there are writers, %d", i))
@@ -264,7 +265,7 @@ func TestIdleStoreShrinksLogs(t *testing.T) {
 
 	writers.Wait()
 	for range 3 {
-		if err := s.garbage.shrinkLogs(t.Context()); err != nil {
+		if err := s.garbage.shrinkLogs(t.Context(), reclaimRule{isIdle: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -307,6 +308,40 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 
 		if depth := s.engine.db.Metrics().Levels[0].Sublevels; depth != flushDepth {
 			t.Errorf("tables overlap %d deep, want %d", depth, flushDepth)
+		}
+	})
+}
+
+// A transfer that waits for space also needs amounts that are too small to be reclaimed otherwise,
+// including the rows that index a dropped partition.
+func TestRequestedSpaceIsReclaimedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const partitions, keysPerPartition = 32, 40
+
+		fs := vfs.NewMem()
+		o := small(fs)
+		o.MemtableBytes = 1 << 20
+		s := mustOpen(t, o)
+		defer mustClose(t, s)
+
+		// Long keys make the index rows as large as the data rows.
+		for i := range uint32(partitions * keysPerPartition) {
+			mustPut(t, s, testRef(i%partitions, fmt.Sprintf("%x", noise(uint64(i), 250))), nil, "v")
+		}
+		if err := errors.Join(s.flush(), s.engine.db.Compact(t.Context(), nil, []byte{0xff}, false)); err != nil {
+			t.Fatal(err)
+		}
+
+		before := filesBytes(t, fs, ".sst")
+		if err := errors.Join(s.DropPartition(3), s.DropPartition(20)); err != nil {
+			t.Fatal(err)
+		}
+		s.ReclaimSpace()
+		time.Sleep(reclaimInterval / 2)
+
+		freed, logs := before-filesBytes(t, fs, ".sst"), filesBytes(t, fs, ".log")
+		if want := before * 2 / partitions; freed < want*9/10 || logs > 1<<10 {
+			t.Errorf("freed %d of %d bytes of tables, and left %d bytes of logs", freed, want, logs)
 		}
 	})
 }

@@ -5,6 +5,9 @@ import "starling/store/capacity"
 // Space returns the latest periodic measurement, without Tables and Memtables. It never blocks.
 func (s *Store) Space() capacity.Space {
 	usage := s.engine.space.Usage()
+	if s.engine.space.IsFull() {
+		usage.Floor = usage.Resume // New values are rejected until this much is free.
+	}
 
 	// The files are measured less often than the free space. Assume that the store has taken
 	// whatever has been used up since.
@@ -31,4 +34,11 @@ func (s *Store) MeasureSpace() (capacity.Space, error) {
 	space.Tables = m.Total().TablesSize
 	space.Memtables = int64(m.MemTable.Size)
 	return space, nil
+}
+
+// ReclaimSpace asks the store to free the space of deleted data and of old logs now, even if that
+// is too little to justify its cost otherwise. It never blocks.
+func (s *Store) ReclaimSpace() {
+	s.garbage.isRequested.Store(true)
+	s.engine.space.SignalLow()
 }
