@@ -39,6 +39,8 @@ type Bootstrapper struct {
 	handovers handoverState
 	// failures is used only by the copy stage.
 	failures sourceFailures
+	// lackedSpace is true if the previous round of the copy stage began without room.
+	lackedSpace bool
 }
 
 // NewBootstrapper validates the options, registers the metrics and returns a Bootstrapper.
@@ -140,10 +142,13 @@ func (bs *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
 		bs.opts.OnInSync()
 	}
 
+	isShort := bs.checkSpace()
+
 	p := emptyPlan()
 	for _, part := range pending {
 		switch pl := v.Placement(part); {
 		case !bs.tracker.needsCopy(uint32(part)) || v.BootstrapQuorum(pl).InDoubt:
+		case isShort && !bs.mayBeNearlyCopied(uint32(part)):
 		case pl.IsLearner(self):
 			p.add(pl, v.BootstrapQuorum(pl))
 		case len(pl.Owners) == 0 && v.CanMarkInSync(self, part) && bs.hasForcedRemoval():
@@ -160,6 +165,13 @@ func (bs *Bootstrapper) copyRound(ctx context.Context) (more bool, err error) {
 	bs.failures.expire(time.Now())
 
 	c := bs.newRound(p, bs.copyLimits(), bs.failures)
+	c.fetchSizes(ctx)
+	if isShort {
+		c.keepNearlyCopied()
+	} else {
+		c.keepFitting()
+	}
+
 	more = c.run(ctx, c.learnGroup)
 	bs.failures.record(c, time.Now())
 
@@ -237,9 +249,8 @@ type BootstrapperOptions struct {
 	// objects and their names. A busy node receives less, but at least a tenth of the limit. A
 	// limit of 0 pauses transfers. The default is [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
-	// LacksSpace pauses transfers to this node while it returns true. It must not block, and may be
-	// nil.
-	LacksSpace func() bool
+	// Disk limits the data that this node receives. If it is nil, there is no limit.
+	Disk Disk
 	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
 	// the node counts as idle.
 	Pressure func() float64
@@ -281,6 +292,7 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 	o.PageBytes = cmp.Or(o.PageBytes, DefaultPageBytes)
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
 	o.Pressure = transferPressure(o.Pressure)
+	o.Disk = cmp.Or[Disk](o.Disk, unlimitedDisk{})
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	return o, nil
 }

@@ -44,6 +44,7 @@ func (bs *Bootstrapper) handoverRound(ctx context.Context) (more bool, err error
 	p := newPlan(bs.opts.Replica.View(), bs.opts.Replica.Self(), bs.hasForcedRemoval())
 	err = bs.confirm(ctx, p)
 	c := bs.newRound(p, bs.handoverLimits(len(p.quorums)), nil) // A handover can avoid no owner.
+	c.fetchSizes(ctx)
 	more = c.run(ctx, c.finishGroup)
 
 	bs.handovers.isComparing = more
@@ -75,8 +76,14 @@ func (bs *Bootstrapper) updateAnnouncement() error {
 	pending, copied := v.PendingFor(self), bs.tracker.copiedPartitions()
 	isBatchFull := len(copied) >= min(len(pending), v.Ring().Config().HandoverLimit())
 
+	if lacksSpace(bs.opts.Disk) {
+		// A partition without an owner is queued before it has been copied.
+		copied = slices.DeleteFunc(copied, func(p int) bool { return len(v.Placement(p).Owners) == 0 })
+	}
+
 	switch {
 	case bs.limiter.Paused():
+		// The node cannot catch up, and may reject writes, so the quorums would be raised in vain.
 		copied = nil
 	case h.isComparing, !isBatchFull && time.Since(h.announcedAt) < announceInterval:
 		copied = slices.DeleteFunc(copied, isUnannounced)

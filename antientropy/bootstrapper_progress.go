@@ -234,7 +234,7 @@ func newBootstrapMetrics(f *Bootstrapper) *bootstrapMetrics {
 		Name: "starling_transfer_pace_bytes_per_second",
 		Help: "Rate limit for receiving partitions, before throttling for delayed clients; " +
 			"0 while transfers are paused.",
-	}, func() float64 { return float64(f.opts.receiveRate()) })
+	}, func() float64 { return float64(f.opts.copyRate()) })
 
 	gauge := func(name, help string, value func(Progress) float64) {
 		factory.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {

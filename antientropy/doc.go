@@ -45,7 +45,9 @@
 //
 // A handover raises the partition's write quorum, so the node announces only a few partitions at a
 // time (see ring.View.NextHandovers), while it copies others. It withdraws an announcement if it
-// restarts, if transfers are paused, or if the handover keeps failing for five seconds.
+// restarts, if an administrator pauses the transfers, if its disk is nearly full, or if the
+// handover keeps failing for five seconds. It could not finish the handover then, or would reject
+// the writes that need its vote.
 //
 // # Resuming a transfer
 //
@@ -59,6 +61,27 @@
 //     ends after a few seconds, and the next round confirms again and continues.
 //   - A new placement hash, caused by a ring or epoch change, invalidates only those results. A
 //     partition is never marked in sync after a failure.
+//
+// # Running out of space
+//
+// A node may need the space of its old replicas for its new ones, and an old replica is dropped
+// only after all new replicas of its partition are in sync. Nodes that trade partitions could
+// therefore wait for each other forever. Four rules prevent that:
+//
+//  1. All nodes copy in the same order; see ring.View.CompareCopyOrder. A round
+//     takes only the partitions that are certain to fit, or else the first one.
+//  2. A node without room starts no copy and interrupts its snapshots, but still
+//     hands over the partitions that it has copied, or nearly so. It finds them
+//     by their size, so a restart does not matter. The handover is the usual
+//     one: from its announcement on, the node receives every write.
+//  3. A node without room drops its old replicas at once, and asks the store to
+//     free their space.
+//  4. Only a nearly full disk stops the handovers too.
+//
+// Consider the first partition in that order that is still moving. A node that cannot copy it has
+// copied only earlier partitions, which have finished moving, and has dropped its old replicas of
+// those. Its use of the disk therefore does not depend on how fast the nodes were. Package topology
+// computes that use in advance, and package capacity leaves a tolerance for its estimates.
 //
 // # Recreating a lost partition
 //
@@ -109,6 +132,10 @@
 //     no other view in between. The local keys are read once, at the start. If any owner does not
 //     respond, the replica is kept.
 //   - That placement hash is still current. This is checked under the same lock that admits writes.
+//
+// The comparison costs in proportion to the differences. An owner lists only the Merkle leaves that
+// differ and in which the old replica has keys. The second salt covers only the leaves that the
+// owner did not list under the first.
 //
 // No data is lost. A write is sent to a node only under a view in which the node is an owner,
 // pending or outgoing, and a node with a different view rejects it. So nothing enters the replica

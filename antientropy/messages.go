@@ -233,6 +233,7 @@ func codeKeysRequest(c *rpc.Codec, q *KeysRequest) {
 	rpc.Packed(c, 5, &q.Leaves, merkle.Leaves)
 	rpc.Optional(c, 6, &q.After, codePosition)
 	rpc.Number(c, 7, &q.MaxKeys, maxKeys)
+	rpc.Packed(c, 8, (*[]uint32)(&q.Skipped), merkle.Fanout)
 	if want := merkle.Fanout * bits.OnesCount32(q.Inner); len(q.Leaves) != want {
 		c.FailMessage("digests of %d leaves, want %d", len(q.Leaves), want)
 	}

@@ -78,8 +78,10 @@ func fullKeys() KeysRequest {
 		Inner:            1<<31 | 1,
 		MaxKeys:          maxKeys,
 		After:            KeyPosition{Leaf: merkle.Leaves - 1, Ref: fullRef},
+		Skipped:          newLeafSet(),
 	}
 
+	q.Skipped.add(merkle.Leaves - 1)
 	for i := range 2 * merkle.Fanout {
 		q.Leaves = append(q.Leaves, merkle.Digest(math.MaxUint32-i))
 	}

@@ -62,13 +62,21 @@ func (l *Limit) Rate() int64 {
 	return rate
 }
 
-// receiveRate returns the rate limit of a [Bootstrapper]. A lack of space does not change the
-// shared [Limit], because sending and reclaiming are how a node frees space.
+// receiveRate returns the rate limit of a [Bootstrapper]. A full disk does not change the shared
+// [Limit], because sending and reclaiming are how a node frees space.
 func (o BootstrapperOptions) receiveRate() int64 {
-	if o.LacksSpace != nil && o.LacksSpace() {
+	if o.Disk.IsNearlyFull() {
 		return 0
 	}
 	return o.RateLimit.Rate()
+}
+
+// copyRate is like receiveRate, but returns 0 while the node has no room for further partitions.
+func (o BootstrapperOptions) copyRate() int64 {
+	if lacksSpace(o.Disk) {
+		return 0
+	}
+	return o.receiveRate()
 }
 
 // exchangeClass limits the fraction of time that an exchange spends working.

@@ -55,7 +55,7 @@ func (r *Reclaimer) Run(ctx context.Context) error {
 			continue
 		}
 
-		if isDue || !r.expectsMoreOldReplicas() {
+		if isDue || lacksSpace(r.opts.Disk) || !r.expectsMoreOldReplicas() {
 			r.runRound(ctx)
 			lastRound = time.Now()
 		} else if time.Since(lastCount) >= countInterval {
@@ -90,7 +90,8 @@ func (r *Reclaimer) isAtRest() bool {
 
 // transferInterval is the time between rounds at rest, and while partitions are moving away from a
 // node that stays in the cluster. Many partitions share an sstable, so dropping them as they move
-// would rewrite the same sstables again and again, in competition with the transfer.
+// would rewrite the same sstables again and again, in competition with the transfer. A node that
+// lacks space does not wait, because its own transfers resume only after the drops.
 const transferInterval = time.Minute
 
 // expectsMoreOldReplicas reports whether this node owns a partition that another node is still
@@ -182,6 +183,10 @@ func (r *Reclaimer) runRound(ctx context.Context) {
 
 	for w, n := range l.kept {
 		r.metrics.kept[w].Set(float64(n))
+	}
+
+	if l.completed > 0 && lacksSpace(r.opts.Disk) {
+		r.opts.Disk.ReclaimSpace()
 	}
 
 	if l.completed > 0 {
@@ -412,7 +417,8 @@ const maxPasses = 6
 var errOwnerIncomplete = errors.New("owner still lacks objects that were pushed to it")
 
 // syncOwner compares keys with an owner and pushes the objects that it lacks, until consecutive
-// passes under different salts find nothing missing.
+// passes under different salts find nothing missing. If nothing is missing, the owner lists a leaf
+// at most once, and only if it differs and has keys on this node.
 func (r *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.PartitionVersion) error {
 	// Equal Merkle roots prove that the owner has every object, and are much cheaper to compare
 	// than keys. The roots are normally equal unless the partition has been written to since it
@@ -421,17 +427,15 @@ func (r *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.Part
 		return err
 	}
 
+	// A leaf that is empty here has nothing to lose, however many keys the owner has gained in it.
+	verified, err := emptyLeaves(s.index, version.Partition)
+	if err != nil {
+		return err
+	}
+
 	clean := 0
 	for pass := range maxPasses {
-		changed := 0
-		err := s.walkAll(ctx, version, func(ctx context.Context, plan *keyPlan) error {
-			n, err := r.push(ctx, s, version, append(plan.push, plan.concurrent...))
-			changed += n
-			if err != nil || pass > 0 {
-				return err
-			}
-			return r.dropLateAttempts(ctx, s, version, slices.Concat(plan.fetch, plan.concurrent))
-		})
+		listed, changed, err := r.pushMissing(ctx, s, version, verified, pass == 0)
 		if err != nil {
 			return err
 		}
@@ -444,9 +448,50 @@ func (r *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.Part
 		if clean == salts {
 			return nil
 		}
+
+		// Another salt can only reveal a leaf whose digests were equal by chance.
+		for _, leaf := range listed {
+			verified.add(leaf)
+		}
 	}
 
 	return errOwnerIncomplete
+}
+
+// emptyLeaves returns the Merkle leaves of a partition that have no keys.
+func emptyLeaves(index indexReader, partition uint32) (LeafSet, error) {
+	leaves, err := index.Leaves(partition)
+	if err != nil {
+		return nil, fmt.Errorf("antientropy: partition %d: %w", partition, err)
+	}
+
+	empty := newLeafSet()
+	for i, leaf := range leaves {
+		if leaf == (merkle.Node{}) {
+			empty.add(uint16(i))
+		}
+	}
+	return empty, nil
+}
+
+// pushMissing makes one pass over the differing leaves that are not verified yet, and pushes the
+// objects that the owner lacks. It returns those leaves, and the number of objects that changed the
+// owner's replica.
+func (r *Reclaimer) pushMissing(
+	ctx context.Context, s *session, version ring.PartitionVersion, verified LeafSet, isFirstPass bool,
+) (listed []uint16, changed int, err error) {
+	err = s.walkAfter(ctx, version, KeyPosition{}, verified, func(ctx context.Context, plan *keyPlan) error {
+		listed = append(listed, plan.finishedLeaves...)
+
+		n, err := r.push(ctx, s, version, append(plan.push, plan.concurrent...))
+		changed += n
+		if err != nil || !isFirstPass {
+			return err
+		}
+		return r.dropLateAttempts(ctx, s, version, slices.Concat(plan.fetch, plan.concurrent))
+	})
+
+	return listed, changed, err
 }
 
 // push reads objects and sends them to an owner, page by page. It returns the number of objects
@@ -549,6 +594,9 @@ type ReclaimerOptions struct {
 	// names. A busy node pushes less, but at least a tenth of the limit. At 0, no replica is
 	// compared or dropped. The default is [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
+	// Disk reports whether transfers to this node wait for the space of its old replicas. It may be
+	// nil.
+	Disk Disk
 	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
 	// the node counts as idle.
 	Pressure func() float64
@@ -583,6 +631,7 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
 	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
 	o.Pressure = transferPressure(o.Pressure)
+	o.Disk = cmp.Or[Disk](o.Disk, unlimitedDisk{})
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}

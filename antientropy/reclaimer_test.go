@@ -444,3 +444,60 @@ func TestHandOverDropsLateAttempts(t *testing.T) {
 		}
 	})
 }
+
+// The keys that the owners list for a drop depend on the leaves in which the old replica differs,
+// and not on what the old replica stores or on what the owners have gained elsewhere.
+func TestDropListsOnlyTheLeavesThatMayLackData(t *testing.T) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
+		const oldKeys, overwritten, newKeys = 100, 5, 400
+
+		partition := uint32(w.away[0])
+		refs := refsIn(w.away[0], partitions, oldKeys+newKeys)
+		write := func(key int, seq uint64, nodes ...*member) (leaf int) {
+			ref := refs[key]
+			for _, n := range nodes {
+				n.MustMerge(ref, written(t, 10, version.Dot{Actor: 1, Seq: seq}))
+			}
+
+			leaf, _, err := nodes[0].LeafOf(ref)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return leaf
+		}
+
+		owners := w.ownersNow(partition)
+		oldKeysIn, newKeysIn, isChanged := map[int]int{}, map[int]int{}, map[int]bool{}
+		for key := range oldKeys {
+			oldKeysIn[write(key, 1, append(owners, w.old)...)]++
+		}
+		for key := range overwritten {
+			isChanged[write(key, 2, owners...)] = true
+		}
+		for key := range newKeys {
+			leaf := write(oldKeys+key, 1, owners...)
+			newKeysIn[leaf]++
+			isChanged[leaf] = oldKeysIn[leaf] > 0
+		}
+
+		want := 0
+		for leaf := range oldKeysIn {
+			if isChanged[leaf] {
+				want += len(owners) * (oldKeysIn[leaf] + newKeysIn[leaf])
+			}
+		}
+
+		listed := 0
+		w.forgeKeys = func(_ ring.NodeID, page *KeysPage) {
+			for _, leaf := range page.Leaves {
+				listed += len(leaf.Keys)
+			}
+		}
+
+		w.nothingIsLost()
+		w.run(time.Minute)
+		if parts := w.left(); len(parts) > 0 || listed != want || listed > len(owners)*oldKeys {
+			t.Errorf("copies of %v are left after %d keys were listed, want none after %d", parts, listed, want)
+		}
+	})
+}

@@ -204,6 +204,7 @@ func (s *ReplicaServer) HandleKeys(ctx context.Context, req KeysRequest) (KeysPa
 	if err != nil {
 		return KeysPage{}, err
 	}
+	leaves = slices.DeleteFunc(leaves, req.Skipped.contains)
 
 	r := keyReader{
 		store:     s.opts.Replica,

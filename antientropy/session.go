@@ -103,14 +103,10 @@ const (
 // shipFunc executes the plan for one page of keys.
 type shipFunc func(context.Context, *keyPlan) error
 
-// walkAll calls [session.walk] for a whole partition, using a new random salt.
-func (s *session) walkAll(ctx context.Context, version ring.PartitionVersion, ship shipFunc) error {
-	return s.walkAfter(ctx, version, KeyPosition{}, ship)
-}
-
-// walkAfter is like [session.walkAll], but skips the keys up to and including after.
+// walkAfter calls [session.walk] for a partition, using a new random salt. It omits the keys up to
+// and including after, and the skipped leaves.
 func (s *session) walkAfter(
-	ctx context.Context, version ring.PartitionVersion, after KeyPosition, ship shipFunc,
+	ctx context.Context, version ring.PartitionVersion, after KeyPosition, skipped LeafSet, ship shipFunc,
 ) error {
 	began := time.Now()
 	tree, err := readTree(s.index, version.Partition)
@@ -118,8 +114,14 @@ func (s *session) walkAfter(
 		return fmt.Errorf("antientropy: partition %d: %w", version.Partition, err)
 	}
 
-	req := KeysRequest{PartitionVersion: version, Salt: rand.Uint64(), Inner: allInner, MaxKeys: MaxKeysPage}
-	req.After = after
+	req := KeysRequest{
+		PartitionVersion: version,
+		Salt:             rand.Uint64(),
+		Inner:            skipped.otherInnerNodes(),
+		Skipped:          skipped,
+		After:            after,
+		MaxKeys:          MaxKeysPage,
+	}
 	req.Leaves = tree.LeafDigests(req.Salt, req.Inner)
 	if err := s.yield(ctx, time.Since(began)); err != nil {
 		return err
@@ -163,7 +165,14 @@ func (s *session) plan(ctx context.Context, req *KeysRequest, page *KeysPage) (k
 	if err != nil {
 		return keyPlan{}, err
 	}
-	return planKeys(local, remote), s.yield(ctx, time.Since(began))
+
+	plan := planKeys(local, remote)
+	for _, leaf := range page.Leaves {
+		if !plan.more || leaf.Leaf < plan.upTo.Leaf {
+			plan.finishedLeaves = append(plan.finishedLeaves, leaf.Leaf)
+		}
+	}
+	return plan, s.yield(ctx, time.Since(began))
 }
 
 // fetchPage fetches the objects for a prefix of refs, and checks that the reply contains no others.
@@ -258,6 +267,8 @@ type keyPlan struct {
 	// upTo is the last position that the plan covers. It is set only if more is true.
 	upTo KeyPosition
 	more bool
+	// finishedLeaves holds the differing leaves whose last keys the plan covers.
+	finishedLeaves []uint16
 }
 
 // planKeys compares two listings over the range that both cover.

@@ -36,6 +36,8 @@ type round struct {
 	parts  []*part
 	until  time.Time
 	limits roundLimits
+	// isTruncated is true if further partitions were left to a later round, as they may not fit.
+	isTruncated bool
 
 	mu          sync.Mutex // guards the fields below
 	queue       *queue
@@ -54,6 +56,8 @@ type roundLimits struct {
 	groupParts int
 	// pausesAfterFetch makes a stream yield to clients after it has merged fetched objects.
 	pausesAfterFetch bool
+	// needsRoom ends the round as soon as the disk lacks space. A snapshot stops in any case.
+	needsRoom bool
 }
 
 // copyLimits returns the limits of the copy stage, in which a group fills about one page.
@@ -63,6 +67,7 @@ func (bs *Bootstrapper) copyLimits() roundLimits {
 		groupBytes:       int64(bs.opts.PageBytes),
 		groupParts:       maxGroup,
 		pausesAfterFetch: true,
+		needsRoom:        true,
 	}
 }
 
@@ -99,16 +104,17 @@ func (bs *Bootstrapper) newRound(p *plan, limits roundLimits, failures sourceFai
 		c.parts = append(c.parts, part)
 	}
 
-	// The partitions with the fewest live owners are the most urgent.
-	slices.SortStableFunc(c.parts, func(a, b *part) int { return len(a.confirmed) - len(b.confirmed) })
-
 	v, self := bs.opts.Replica.View(), bs.opts.Replica.Self()
+	slices.SortFunc(c.parts, func(a, b *part) int {
+		return v.CompareCopyOrder(int(a.Partition), int(b.Partition), bs.opts.Membership.Alive)
+	})
+
 	c.queue = newQueue(c.parts, func(owner ring.NodeID) int { return failures.rank(v, self, owner) })
 	return c
 }
 
 // fetchSizes requests the sizes of the partitions whose size is not known yet. The sizes are used
-// only to report progress and to decide whether to stream, so a failure is harmless.
+// only to report progress and to decide what to stream, so a failure is harmless.
 func (r *round) fetchSizes(ctx context.Context) {
 	for _, source := range r.queue.sources {
 		var unsized []*part
@@ -143,7 +149,6 @@ func (r *round) fetchSizes(ctx context.Context) {
 // run passes groups of partitions to process until all are finished or the round runs out of time.
 // It reports whether work remains.
 func (r *round) run(ctx context.Context, process func(context.Context, group)) (more bool) {
-	r.fetchSizes(ctx)
 	r.until = time.Now().Add(roundTime)
 
 	var streams sync.WaitGroup
@@ -152,7 +157,10 @@ func (r *round) run(ctx context.Context, process func(context.Context, group)) (
 	}
 
 	streams.Wait()
-	return r.more
+
+	// After a failure, the next round waits as usual.
+	hasFailed := r.err() != nil || slices.ContainsFunc(r.parts, func(p *part) bool { return p.abandoned })
+	return r.more || r.isTruncated && !hasFailed
 }
 
 // err returns the errors that occurred in the round.
@@ -193,8 +201,10 @@ func (r *round) take() (group, bool) {
 	return r.queue.take(r.limits.groupBytes, r.limits.groupParts)
 }
 
-// shouldStop reports whether the round has run out of time or transfers are paused.
-func (r *round) shouldStop() bool { return r.f.limiter.Paused() || !time.Now().Before(r.until) }
+// shouldStop reports whether the round has run out of time or room, or transfers are paused.
+func (r *round) shouldStop() bool {
+	return r.f.limiter.Paused() || !time.Now().Before(r.until) || r.limits.needsRoom && lacksSpace(r.f.opts.Disk)
+}
 
 // learnGroup copies a group of partitions from one owner, and queues them for their handover. It
 // stops early if the round runs out of time.

@@ -20,7 +20,7 @@ import (
 func (r *round) stream(ctx context.Context, g group) error {
 	remaining := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.abandoned || p.streamed })
 	for len(remaining) > 0 {
-		if r.shouldStop() {
+		if r.shouldStop() || lacksSpace(r.f.opts.Disk) {
 			r.requestNextRound()
 			return nil
 		}
@@ -237,7 +237,7 @@ func (r *round) compare(ctx context.Context, s *session, p *part) error {
 	}
 
 	for ; at.passes < salts; at.passes++ {
-		err := s.walkAfter(ctx, p.PartitionVersion, at.after, func(ctx context.Context, plan *keyPlan) error {
+		err := s.walkAfter(ctx, p.PartitionVersion, at.after, nil, func(ctx context.Context, plan *keyPlan) error {
 			if err := r.f.opts.Replica.Journals().AddKeys(slices.Concat(plan.push, plan.concurrent)); err != nil {
 				return err
 			}

@@ -83,10 +83,36 @@ type KeysRequest struct {
 	// Leaves holds the sender's salted digests of the leaves under these nodes, in order, with
 	// merkle.Fanout digests per node.
 	Leaves []merkle.Digest
+	// Skipped holds the leaves whose keys the sender does not need, even if they differ.
+	Skipped LeafSet
 	// After is the position after which the page starts. Zero starts at the beginning.
 	After KeyPosition
 	// MaxKeys is the maximum number of keys in the page, from 1 to [MaxKeysPage].
 	MaxKeys uint32
+}
+
+// A LeafSet is a set of Merkle leaves, with one bit mask for each inner node. It is either empty or
+// has [merkle.Fanout] masks.
+type LeafSet []uint32
+
+func newLeafSet() LeafSet { return make(LeafSet, merkle.Fanout) }
+
+func (s LeafSet) add(leaf uint16) { s[leaf/merkle.Fanout] |= 1 << (leaf % merkle.Fanout) }
+
+func (s LeafSet) contains(leaf uint16) bool {
+	inner := int(leaf / merkle.Fanout)
+	return inner < len(s) && s[inner]>>(leaf%merkle.Fanout)&1 != 0
+}
+
+// otherInnerNodes returns the bit mask of the inner nodes that have a leaf outside the set.
+func (s LeafSet) otherInnerNodes() uint32 {
+	inner := uint32(allInner)
+	for i, leaves := range s {
+		if leaves == 1<<merkle.Fanout-1 {
+			inner &^= 1 << i
+		}
+	}
+	return inner
 }
 
 // Limits of key pages, fetches and pushes.

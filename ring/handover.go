@@ -1,6 +1,7 @@
 package ring
 
 import (
+	"cmp"
 	"slices"
 
 	"starling/internal/invariant"
@@ -161,4 +162,23 @@ func (p Placement) Competitors(id NodeID) []NodeID {
 
 	isExempt := func(other NodeID) bool { return other == id || p.IsLearner(other) }
 	return slices.DeleteFunc(slices.Clone(p.Pending), isExempt)
+}
+
+// CompareCopyOrder orders partitions as their learners should copy them: those with the fewest
+// owners that are up come first, and then those with the lowest numbers.
+//
+// All learners use the same order, because an old replica is dropped only when every learner of its
+// partition has finished. They could otherwise fill their disks with partitions that wait for each
+// other.
+func (v *View) CompareCopyOrder(a, b int, isUp func(NodeID) bool) int {
+	countOwnersUp := func(p int) (n int) {
+		for _, id := range v.placements[p].Owners {
+			if isUp(id) {
+				n++
+			}
+		}
+		return n
+	}
+
+	return cmp.Or(countOwnersUp(a)-countOwnersUp(b), a-b)
 }

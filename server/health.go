@@ -153,7 +153,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 
 	progress := n.bootstrapper.Progress()
 	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.InSync)
-	s.LacksTransferSpace = n.lacksTransferSpace()
+	s.LacksTransferSpace = transferDisk{n}.Room() < 0
 	var until time.Time
 	s.TransferLimit, until = n.transferLimit.Current()
 	if !until.IsZero() {

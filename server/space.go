@@ -15,22 +15,41 @@ import (
 	"starling/store/capacity"
 )
 
-// resumeDelay is how long a disk must have had room before transfers resume. Compactions make the
-// free space fluctuate, and each pause withdraws the node's handovers.
+// resumeDelay is how long a disk must have had room before transfers resume, because compactions
+// make the free space fluctuate.
 const resumeDelay = 2 * time.Second
 
-// lacksTransferSpace reports whether this node must stop receiving partitions, so that its
-// remaining space is left to client writes. It never blocks.
-func (n *Node) lacksTransferSpace() bool {
-	if space := n.store.Space(); space.IsKnown() && space.RoomForTransfers() < 0 && n.awaitsNewPartitions() {
-		now := time.Now()
-		n.lastShortage.Store(&now)
-		return true
+// transferDisk implements [antientropy.Disk].
+type transferDisk struct{ n *Node }
+
+// Room implements [antientropy.Disk].
+func (d transferDisk) Room() int64 {
+	space := d.n.store.Space()
+	if !space.IsKnown() {
+		return math.MaxInt64
 	}
 
-	last := n.lastShortage.Load()
-	return last != nil && time.Since(*last) < resumeDelay
+	if space.RoomForTransfers() < 0 {
+		if !d.n.awaitsNewPartitions() {
+			return math.MaxInt64
+		}
+		d.n.lastShortage.Store(new(time.Now()))
+	}
+
+	if last := d.n.lastShortage.Load(); last != nil && time.Since(*last) < resumeDelay {
+		return -1
+	}
+	return space.RoomForTransfers()
 }
+
+// IsNearlyFull implements [antientropy.Disk].
+func (d transferDisk) IsNearlyFull() bool {
+	space := d.n.store.Space()
+	return space.IsKnown() && space.IsNearlyFull() && d.n.awaitsNewPartitions()
+}
+
+// ReclaimSpace implements [antientropy.Disk].
+func (d transferDisk) ReclaimSpace() { d.n.store.ReclaimSpace() }
 
 // awaitsNewPartitions reports whether this node must bootstrap a partition that it does not store
 // yet. Catching up after a lost log needs little space, and restores quorums, so it does not count.
@@ -63,6 +82,10 @@ func (n *Node) checkStartFits(ctx context.Context, self state.Member, m state.Ma
 		// Gossip rejects an impossible change with a more specific error.
 		n.log.Debug("failed to plan the transfers that this start causes", "err", err)
 		return nil
+	}
+	if plan.BlockedBuckets > 0 {
+		n.log.Warn("this replacement leaves linearizable keys unavailable until starling cluster accept-loss is run",
+			"partitions", len(plan.InDoubt))
 	}
 	if plan.Shortage == "" {
 		return nil
@@ -123,7 +146,7 @@ func (n *Node) planStart(
 	})
 	bytes := poll.sizes(ctx)
 
-	if disks[self.ID], err = poll.diskAt(ctx, self.ID, nil); err != nil {
+	if disks[self.ID], err = poll.diskAt(ctx, self.ID, poll.partitionsNotInSync(self.ID)); err != nil {
 		return topology.Plan{}, err
 	}
 

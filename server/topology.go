@@ -137,14 +137,24 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 	}
 
 	poll := t.n.newSizePoll(before, t.n.local.View(), func(r state.Member) bool { return cluster(t).Alive(r.ID) })
-	disks := make(chan map[ring.NodeID]topology.Disk, 1)
-	go func() { disks <- poll.disks(ctx) }()
+
+	var disks map[ring.NodeID]topology.Disk
+	var measuring sync.WaitGroup
+	measuring.Go(func() { disks = poll.disks(ctx) })
 	bytes := poll.sizes(ctx)
+	measuring.Wait()
+
+	// Gossip lists a member for some seconds after it has failed, and for as long as only its RPC
+	// port is cut off. A member therefore counts as alive only if it has also reported its disk.
+	hasResponded := func(id ring.NodeID) bool {
+		_, ok := disks[id]
+		return ok || id == t.n.id
+	}
 
 	return topology.NewPlan(before, after, topology.Facts{
-		Alive:              cluster(t).Alive,
+		Alive:              hasResponded,
 		Bytes:              func(partition int) int64 { return bytes[partition] },
-		Disks:              <-disks,
+		Disks:              disks,
 		BytesPerSecond:     t.n.cfg.TransferBytesPerSecond,
 		BusyBytesPerSecond: t.n.busyRate(),
 	})

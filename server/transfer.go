@@ -28,7 +28,7 @@ func (n *Node) assembleTransfer() (err error) {
 		Membership:    members{n},
 		RateLimit:     n.transferLimit,
 		Pressure:      n.pressure,
-		LacksSpace:    n.lacksTransferSpace,
+		Disk:          transferDisk{n},
 		HandOver:      n.handOverPartition,
 		FetchMetadata: n.copyPartitionState,
 		HasForcedRemoval: func() bool {
@@ -48,6 +48,7 @@ func (n *Node) assembleTransfer() (err error) {
 		Peers:     n.transport,
 		RateLimit: n.transferLimit,
 		Pressure:  n.pressure,
+		Disk:      transferDisk{n},
 		PeerName:  n.peerName,
 		Logger:    n.log,
 		Metrics:   n.registry,

@@ -56,6 +56,11 @@ type Plan struct {
 	LostPartitions        []int `json:"lost_partitions"`
 	AtRiskPartitions      []int `json:"at_risk_partitions"`
 	UnreachablePartitions []int `json:"unreachable_partitions"`
+	// InDoubtPartitions may lose their latest writes through the change, and are in doubt until
+	// [Client.AcceptLoss] is called. BlockedBuckets is the number of linearizable buckets, whose
+	// keys in these partitions are unavailable until then. It is 0 if there is no such partition.
+	InDoubtPartitions []int `json:"in_doubt_partitions"`
+	BlockedBuckets    int   `json:"blocked_buckets"`
 	// Warnings holds human-readable messages.
 	Warnings []string `json:"warnings"`
 }
@@ -67,7 +72,7 @@ type NodePlan struct {
 	ID string `json:"id,omitempty"`
 	// State is the node's state after the change: "joining", "active", "leaving" or "removed".
 	State string `json:"state"`
-	// Down reports whether the node is currently unresponsive.
+	// Down reports whether the node is considered dead, or did not respond to the planning node.
 	Down bool `json:"down"`
 	// PartitionsBefore and PartitionsAfter are the numbers of partitions assigned to the node
 	// before and after the change.
@@ -91,9 +96,14 @@ type DiskPlan struct {
 	UsedBefore int64 `json:"used_bytes_before"`
 	// UsedAfter is an estimate, and may exceed Total.
 	UsedAfter int64 `json:"used_bytes_after"`
+	// UsedPeak is the highest use that the node's transfers cause, and at least UsedAfter. It is
+	// higher if the node receives replicas before it can drop others.
+	UsedPeak int64 `json:"used_bytes_peak"`
 	// Missing is the additional space that the node needs to receive its replicas and keep its
-	// reserve. It is 0 if they fit.
+	// reserve. It is 0 if they fit, both during the transfers and afterwards.
 	Missing int64 `json:"missing_bytes"`
+	// MissingTemporarily is the part of Missing that the node no longer needs after the change.
+	MissingTemporarily int64 `json:"missing_temporarily_bytes"`
 }
 
 // FaultTolerance is the number of arbitrary nodes, or of whole zones, that can fail at the same

@@ -33,7 +33,8 @@ func planDoc() map[string]any {
 		"survives_before": map[string]any{"nodes": 1, "zones": 1},
 		"survives_after":  map[string]any{"nodes": 1, "zones": 1},
 		"lost_partitions": []int{}, "at_risk_partitions": []int{},
-		"unreachable_partitions": []int{}, "warnings": []string{},
+		"unreachable_partitions": []int{}, "in_doubt_partitions": []int{},
+		"blocked_buckets": 0, "warnings": []string{},
 	}
 }
 
@@ -50,6 +51,8 @@ func planDocWithWarnings() map[string]any {
 		"lost_partitions":        []int{7},
 		"at_risk_partitions":     []int{0, 1, 2, 3, 4, 5, 6, 8, 9, 10, 11, 12},
 		"unreachable_partitions": []int{13},
+		"in_doubt_partitions":    []int{7},
+		"blocked_buckets":        1,
 		"warnings":               []string{"n3 answers: it is not dead\x1b[2J"},
 	})
 
@@ -151,7 +154,7 @@ func TestClusterRequests(t *testing.T) {
 	}
 }
 
-// Without a terminal, a membership change requires --yes, and otherwise sends nothing.
+// Without a terminal, a membership change requires --yes, and otherwise only reads its plan.
 func TestMembershipChangesRequireConfirmation(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
@@ -164,10 +167,9 @@ func TestMembershipChangesRequireConfirmation(t *testing.T) {
 		if got.code != cli.ExitUsage || !strings.Contains(got.err, "--yes is required") || got.out != "" {
 			t.Errorf("%s returned %+v, want only a usage error that asks for --yes", args, got)
 		}
-	}
-
-	if f.last != nil {
-		t.Errorf("sent %s", f.last.URL)
+		if f.last.URL.Path != "/v1/cluster/plan" {
+			t.Errorf("%s sent %s", args, f.last.URL)
+		}
 	}
 }
 
@@ -198,8 +200,10 @@ func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 // A rejected change is not retried on other endpoints, and the error says which data would be lost.
 func TestRejectedChangeReportsDataLoss(t *testing.T) {
 	requests := 0
-	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		requests++
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			requests++
+		}
 		clitest.WriteProblem(w, http.StatusConflict, "precondition",
 			`,"lost_partitions":[4,2],"at_risk_partitions":[7]`)
 	}))

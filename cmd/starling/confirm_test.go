@@ -43,3 +43,21 @@ func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
 		t.Errorf("import: %+v", got)
 	}
 }
+
+func TestConfirmationOfRemovalNamesBlockedKeys(t *testing.T) {
+	const warning = `keys of 2 partitions will be unavailable until you run "starling cluster accept-loss"`
+
+	f := newFakeNode(t)
+	f.respond = func(w http.ResponseWriter) { clitest.WriteProblem(w, http.StatusForbidden, "forbidden", "") }
+
+	for buckets := range 2 {
+		f.docs["/v1/cluster/plan"] = admin.Plan{InDoubtPartitions: []int{1, 2}, BlockedBuckets: buckets}
+
+		for _, line := range []string{"remove n2 n3", "remove n2 n3 --yes", "replace n2 --by n4 --yes"} {
+			got := newCLI(t, f.URL).run(strings.Fields("cluster " + line)...)
+			if strings.Contains(got.err, warning) != (buckets > 0) {
+				t.Errorf("%s with %d blocked buckets returned %+v", line, buckets, got)
+			}
+		}
+	}
+}

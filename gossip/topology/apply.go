@@ -84,6 +84,10 @@ func (e *edit) depart(id ring.NodeID, to state.Lifecycle, action string) error {
 	}
 
 	r.State = to
+	if to == state.Removed {
+		r.RecordDataLoss()
+	}
+
 	e.m = e.m.With(r)
 	e.departures[id] = action
 	return nil
@@ -197,6 +201,10 @@ func byName(m state.Map, name string) (state.Member, bool) {
 }
 
 func (e *edit) leave(c Change) error {
+	if len(c.Leave) > 0 {
+		e.m = e.m.DismissRepairedLosses()
+	}
+
 	for _, id := range c.Leave {
 		if err := e.depart(id, state.Leaving, "leaving"); err != nil {
 			return err

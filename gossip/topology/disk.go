@@ -8,41 +8,48 @@ import (
 	"starling/store/capacity"
 )
 
-// maxStorageRatio limits the assumed size of a replica on disk, relative to its size in a transfer.
-// Index rows explain at most this much. The rest is deleted data, which no transfer copies.
-const maxStorageRatio = 3
-
 // Disk is a member's report about its disk.
 type Disk struct {
 	capacity.Space
-	// Copied is the size of the partial replicas that the member has already received, measured
-	// like Facts.Bytes.
-	Copied int64
+	// Partial holds, by partition, the sizes of the member's replicas that are not in sync,
+	// measured like Facts.Bytes. It is still copying them, or has not dropped them yet.
+	Partial map[int]int64
 }
 
 // DiskPlan describes the use of a member's disk in bytes, including files outside the store.
 type DiskPlan struct {
 	// UsedAfter is an estimate, and may exceed Total.
 	Total, UsedBefore, UsedAfter int64
+	// UsedPeak is the highest use that the member's transfers cause, and at least UsedAfter. It is
+	// higher if the member receives replicas before it can drop others.
+	UsedPeak int64
 	// Missing is the additional space that the member needs to receive all of its replicas.
-	Missing int64
+	// MissingTemporarily is the part of it that the member no longer needs after the change.
+	Missing, MissingTemporarily int64
 }
 
-// planDisks estimates the disk use of each remaining member once all transfers have finished.
+// planDisks estimates the disk use of each remaining member during and after the transfers.
 func (p *planner) planDisks() {
-	ratio := p.storageRatio()
-	for id, e := range p.entries {
-		d, ok := p.facts.Disks[id]
-		if !ok || !d.IsKnown() || e.State >= state.Leaving {
+	s := p.newSchedule()
+	s.run()
+
+	for id, m := range s.members {
+		if m.space == nil {
 			continue
 		}
 
-		// A partial replica is either part of BytesIn, or will be dropped.
-		growth := e.BytesIn - e.BytesOut - d.Copied
-		after := d.Grow(int64(float64(growth) * ratio))
-		e.Disk = &DiskPlan{Total: d.Total, UsedBefore: d.Total - d.Free, UsedAfter: d.Total - after.Free}
+		d, e := m.space, p.entries[id]
+		after, peak := m.grownBy(m.final), m.grownBy(m.peak)
+		e.Disk = &DiskPlan{
+			Total:      d.Total,
+			UsedBefore: d.Total - d.Free,
+			UsedAfter:  d.Total - after.Free,
+			UsedPeak:   d.Total - peak.Free,
+		}
+
 		if e.ReplicasIn > 0 {
-			e.Disk.Missing = max(0, -after.RoomForTransfers())
+			e.Disk.Missing = max(0, -peak.RoomForPlans())
+			e.Disk.MissingTemporarily = e.Disk.Missing - max(0, -after.RoomForPlans())
 		}
 	}
 }
@@ -74,7 +81,7 @@ func (p *planner) storageRatio() float64 {
 	if lowest == 0 {
 		return 1
 	}
-	return min(lowest, maxStorageRatio)
+	return min(lowest, capacity.MaxStorageRatio)
 }
 
 // describeShortage names the members that satisfy match and lack space, or returns "" if there are
@@ -83,7 +90,7 @@ func (p *planner) describeShortage(match func(*entry) bool) string {
 	var needs []string
 	for _, n := range p.plan.Nodes {
 		if n.Disk != nil && n.Disk.Missing > 0 && match(p.entries[n.ID]) {
-			needs = append(needs, fmt.Sprintf("%s needs %s more", n.Name, words.Bytes(n.Disk.Missing)))
+			needs = append(needs, n.Name+" needs "+describeMissing(n.Disk))
 		}
 	}
 
@@ -91,6 +98,18 @@ func (p *planner) describeShortage(match func(*entry) bool) string {
 		return ""
 	}
 	return "The data does not fit on the disks: " + words.List(needs)
+}
+
+// describeMissing says how much space a disk lacks, and for how long.
+func describeMissing(d *DiskPlan) string {
+	text := words.Bytes(d.Missing) + " more"
+	switch d.MissingTemporarily {
+	case 0:
+		return text
+	case d.Missing:
+		return text + " during the transfers"
+	}
+	return fmt.Sprintf("%s (%s of it only during the transfers)", text, words.Bytes(d.MissingTemporarily))
 }
 
 // warnDisks warns about receivers that lack space, or whose space is unknown.

@@ -35,6 +35,10 @@
 //  4. SafeToStop reports live members as safe to stop only if all of their partitions have a quorum
 //     among the remaining members, they hold no hints for those members, and no transfer to a live
 //     member involves them.
+//  5. If no member's disk has missing space, the transfers finish, however fast each member is.
+//     This assumes that the sizes are accurate and that the members that are down return.
+//  6. InDoubt lists exactly the partitions that the change leaves in doubt until an administrator
+//     accepts the loss. It is computed with the rules of package state.
 //
 // A member that has no ID yet is placed using an ID derived from its name, so its partitions and
 // totals are estimates. The loads stay within the bounds documented in package ring.

@@ -44,6 +44,7 @@ func NewPlan(before, after state.Map, f Facts) (Plan, error) {
 	p.plan.Lost = v.Lost
 	p.plan.AtRisk = v.AtRisk
 	p.plan.Unreachable = v.Unreachable
+	p.findPartitionsInDoubt()
 	p.planDisks()
 	p.collect()
 	p.plan.Shortage = p.describeShortage(func(e *entry) bool { return e.isBurdened })
@@ -67,8 +68,10 @@ type planner struct {
 	facts                 Facts
 	before, after         state.Map
 	viewBefore, viewAfter *ring.View
-	entries               map[ring.NodeID]*entry
-	plan                  Plan
+	// viewFinal is the view once all possible transfers have finished.
+	viewFinal *ring.View
+	entries   map[ring.NodeID]*entry
+	plan      Plan
 
 	// toleranceDuring applies while the new replicas are learners, which count in no quorum.
 	// toleranceInHandover applies to the few partitions that are in their final handover.
@@ -246,7 +249,7 @@ func (p *planner) computeFaultTolerance() error {
 			voter.Bootstrapping = state.Bits{}.With(e.ready...)
 			announced = announced.With(voter)
 
-			r.InSync = r.InSync.With(e.ready...)
+			r.MarkInSync(p.viewAfter, e.ready...)
 			m = m.With(r)
 		}
 	}
@@ -262,13 +265,26 @@ func (p *planner) computeFaultTolerance() error {
 		return err
 	}
 
-	final, err := p.releaseOutgoing(m, finalView)
-	if err != nil {
+	if p.viewFinal, err = p.releaseOutgoing(m, finalView); err != nil {
 		return err
 	}
 
-	p.plan.ToleranceAfter = faultTolerance(final, p.isAlive)
+	p.plan.ToleranceAfter = faultTolerance(p.viewFinal, p.isAlive)
 	return nil
+}
+
+// findPartitionsInDoubt finds the partitions that the change puts in doubt. It uses the final view,
+// because a doubt that ends with the transfers needs no administrator.
+func (p *planner) findPartitionsInDoubt() {
+	for part := range p.config().Partitions {
+		if p.viewFinal.MayHaveLostWrites(part) && !p.viewBefore.MayHaveLostWrites(part) {
+			p.plan.InDoubt = append(p.plan.InDoubt, part)
+		}
+	}
+
+	if len(p.plan.InDoubt) > 0 {
+		p.plan.BlockedBuckets = len(p.after.Buckets.Linearizable())
+	}
 }
 
 // releaseOutgoing simulates outgoing members clearing their in-sync bits, and returns the final
@@ -386,8 +402,8 @@ func (p *planner) objections() (reasons []string) {
 
 // warnings returns the plan's warnings, most severe first.
 func (p *planner) warnings() []string {
-	return slices.Concat(p.warnDataLoss(), p.warnDisks(), p.warnDepartures(), p.warnWaiting(),
-		p.warnFailures(), p.warnMembers(), p.warnNumbers())
+	return slices.Concat(p.warnDataLoss(), p.warnDoubt(), p.warnDisks(), p.warnDepartures(),
+		p.warnWaiting(), p.warnFailures(), p.warnMembers(), p.warnNumbers())
 }
 
 // warnDataLoss returns warnings about data that may be lost.
@@ -422,6 +438,24 @@ func (p *planner) warnDataLoss() (w []string) {
 			words.Count(n, "partition"), words.ChooseForm(n, "has", "have")))
 	}
 	return w
+}
+
+// warnDoubt warns about the partitions that the change puts in doubt.
+func (p *planner) warnDoubt() []string {
+	if len(p.plan.InDoubt) == 0 {
+		return nil
+	}
+
+	text := fmt.Sprintf("%d of %d partitions will be in doubt, because they may have lost their latest writes. ",
+		len(p.plan.InDoubt), p.config().Partitions)
+	if p.plan.BlockedBuckets == 0 {
+		return []string{text + "The cluster reports this until you run `starling cluster accept-loss`. " +
+			"It has no linearizable bucket, whose keys in these partitions would be blocked until then."}
+	}
+
+	return []string{text + fmt.Sprintf(
+		"Their keys in %s are unavailable, even after the transfers, until you run `starling cluster accept-loss`.",
+		words.Count(p.plan.BlockedBuckets, "linearizable bucket"))}
 }
 
 // warnDepartures warns about removing a member that is up, and about a leave by a member that is

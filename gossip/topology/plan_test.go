@@ -391,6 +391,7 @@ func TestPlan(t *testing.T) {
 			will:   FaultTolerance{1, 0},
 			wantFragments: []string{
 				"no majority of in-sync replicas until re-replicated: writes acknowledged only by n2 and n5 are lost",
+				"will be in doubt",
 			},
 		},
 		{
@@ -405,6 +406,7 @@ func TestPlan(t *testing.T) {
 			wantFragments: []string{
 				"with n1, n2 and n5: the data is lost, except for anything in hints and partial replicas (partitions ",
 				"no majority of in-sync replicas",
+				"will be in doubt",
 				"2 members remain",
 			},
 		},
@@ -470,7 +472,7 @@ func TestPlan(t *testing.T) {
 			moves:         true,
 			lost:          true,
 			was:           FaultTolerance{-1, -1},
-			wantFragments: []string{"the data is lost"},
+			wantFragments: []string{"the data is lost", "will be in doubt"},
 		},
 		{
 			name:   "one replica, while a target is down",
@@ -483,6 +485,7 @@ func TestPlan(t *testing.T) {
 			will:   FaultTolerance{-1, -1},
 			wantFragments: []string{
 				"the data is lost",
+				"will be in doubt",
 				" to it wait",
 				"it cannot hand over 1 partition",
 				"1 transfer cannot start now",
@@ -499,7 +502,8 @@ func TestPlan(t *testing.T) {
 			atRisk: true,
 			was:    FaultTolerance{-1, -1},
 			will:   FaultTolerance{-1, -1},
-			wantFragments: []string{"the data is lost", "no majority of in-sync replicas", " to it wait",
+			wantFragments: []string{"the data is lost", "no majority of in-sync replicas", "will be in doubt",
+				" to it wait",
 				"too few members are available to confirm and send the data: n3 is down",
 				"Afterwards some partitions still cannot"},
 		},

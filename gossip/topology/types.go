@@ -51,8 +51,8 @@ type Facts struct {
 	Bytes func(partition int) int64
 	// Disks holds the reports of the members that responded. If it is nil, disks are not planned.
 	Disks map[ring.NodeID]Disk
-	// Alive reports whether the failure detector considers a member alive. If it is nil, all
-	// members are assumed to be alive. Members that a change adds are always assumed to be alive.
+	// Alive reports whether a member is up and can be reached. If it is nil, all members are
+	// assumed to be alive. Members that a change adds are always assumed to be alive.
 	Alive func(ring.NodeID) bool
 	// Impaired lists members that are alive but that [SafeToStop] does not count towards a quorum.
 	Impaired []ring.NodeID
@@ -87,6 +87,11 @@ type Plan struct {
 	// Lost, AtRisk and Unreachable are as in [RemovalImpact], for all members that the change
 	// removes.
 	Lost, AtRisk, Unreachable []int
+	// InDoubt lists, in ascending order, the partitions that the change puts in doubt until an
+	// administrator accepts the loss. BlockedBuckets is the number of linearizable buckets, whose
+	// keys in these partitions are unavailable until then. It is 0 if InDoubt is empty.
+	InDoubt        []int
+	BlockedBuckets int
 	// Shortage names the members that lack space because of this change, as a sentence without a
 	// final period. It is empty if there are none. Earlier changes do not count, because this
 	// change may be part of their remedy.

@@ -86,7 +86,8 @@ func serveTopology(t *testing.T, change ...func(*Options)) (*fixture, *fakeTopol
 
 const nothingMoves = `"plan":{"nodes":[],"partitions":0,"replicas":0,"bytes":0,"seconds":0,"busy_seconds":0,` +
 	`"survives_before":{"nodes":0,"zones":0},"survives_after":{"nodes":0,"zones":0},` +
-	`"lost_partitions":[],"at_risk_partitions":[],"unreachable_partitions":[],"warnings":[]}`
+	`"lost_partitions":[],"at_risk_partitions":[],"unreachable_partitions":[],` +
+	`"in_doubt_partitions":[],"blocked_buckets":0,"warnings":[]}`
 
 // Each change is planned and applied, and returns the resulting state. A repeated request succeeds
 // without another change.
@@ -461,6 +462,8 @@ func TestPlan(t *testing.T) {
 		Lost:            []int{1},
 		AtRisk:          []int{2, 3},
 		Unreachable:     []int{4},
+		InDoubt:         []int{5},
+		BlockedBuckets:  2,
 		Warnings:        []string{"think of " + nodeID(2).String()},
 	}
 
@@ -469,7 +472,7 @@ func TestPlan(t *testing.T) {
 			`","state":"leaving","down":true,"partitions_before":10,"partitions_after":0,"in":0,"out":10,"bytes_in":0,"bytes_out":1000,"bytes_sent":40},` +
 			`{"node":"n6","state":"joining","down":false,"partitions_before":0,"partitions_after":10,"in":10,"out":0,"bytes_in":1000,"bytes_out":0,"bytes_sent":0}],` +
 			`"partitions":9,"replicas":10,"bytes":1000,"seconds":2.5,"busy_seconds":40.5,"survives_before":{"nodes":1,"zones":-1},"survives_after":{"nodes":2,"zones":1},` +
-			`"lost_partitions":[1],"at_risk_partitions":[2,3],"unreachable_partitions":[4],"warnings":["think of n2"]}`)
+			`"lost_partitions":[1],"at_risk_partitions":[2,3],"unreachable_partitions":[4],"in_doubt_partitions":[5],"blocked_buckets":2,"warnings":["think of n2"]}`)
 	f.do("HEAD", "/v1/cluster/plan?leave=n2", "").want(200)
 }
 

@@ -3779,6 +3779,8 @@ components:
             lost_partitions: []
             at_risk_partitions: []
             unreachable_partitions: []
+            in_doubt_partitions: []
+            blocked_buckets: 0
             warnings: []
     SafetyReply:
       description: Whether the member can be stopped and, if not, why.
@@ -5661,7 +5663,7 @@ components:
         write_p95_ms: {type: number, minimum: 0, description: 'Recent write latency, or 0 if unknown.'}
     Plan:
       type: object
-      required: [nodes, partitions, replicas, bytes, seconds, busy_seconds, survives_before, survives_after, lost_partitions, at_risk_partitions, unreachable_partitions, warnings]
+      required: [nodes, partitions, replicas, bytes, seconds, busy_seconds, survives_before, survives_after, lost_partitions, at_risk_partitions, unreachable_partitions, in_doubt_partitions, blocked_buckets, warnings]
       additionalProperties: false
       properties:
         nodes:
@@ -5675,7 +5677,7 @@ components:
               node: {type: string}
               id: {$ref: '#/components/schemas/NodeID', description: Omitted for a node that is not a member yet.}
               state: {$ref: '#/components/schemas/State', description: The member's state after the change.}
-              down: {type: boolean, description: Whether the member is currently down.}
+              down: {type: boolean, description: 'Whether the member is considered dead, or did not respond to the node that made the plan.'}
               partitions_before: {type: integer, minimum: 0, description: The number of partitions assigned to the member before the change.}
               partitions_after: {type: integer, minimum: 0, description: The number of partitions assigned to the member after the change.}
               in: {type: integer, minimum: 0, description: The number of replicas that the member receives.}
@@ -5686,13 +5688,15 @@ components:
               disk:
                 type: object
                 description: The member's disk, including files outside the store. Omitted if the member is new, departs or does not respond.
-                required: [total_bytes, used_bytes_before, used_bytes_after, missing_bytes]
+                required: [total_bytes, used_bytes_before, used_bytes_after, used_bytes_peak, missing_bytes, missing_temporarily_bytes]
                 additionalProperties: false
                 properties:
                   total_bytes: {type: integer, minimum: 0}
                   used_bytes_before: {type: integer, minimum: 0}
                   used_bytes_after: {type: integer, minimum: 0, description: An estimate that may exceed the size of the disk.}
-                  missing_bytes: {type: integer, minimum: 0, description: The additional space that the member needs to receive its replicas and keep its reserve. 0 if they fit.}
+                  used_bytes_peak: {type: integer, minimum: 0, description: 'The highest use that the member''s transfers cause, and at least `used_bytes_after`. It is higher if the member receives replicas before it can drop others.'}
+                  missing_bytes: {type: integer, minimum: 0, description: 'The additional space that the member needs to receive its replicas and keep its reserve. 0 if they fit, both during the transfers and afterwards.'}
+                  missing_temporarily_bytes: {type: integer, minimum: 0, description: The part of `missing_bytes` that the member no longer needs after the change.}
         partitions: {type: integer, minimum: 0, description: 'The number of partitions that need a new replica, including those outstanding from earlier changes.'}
         replicas: {type: integer, minimum: 0, description: The number of replicas to create.}
         bytes: {type: integer, minimum: 0, description: The estimated size of the replicas to create.}
@@ -5703,6 +5707,8 @@ components:
         lost_partitions: {type: array, description: Partitions that would lose their last in-sync replica., items: {type: integer, minimum: 0}}
         at_risk_partitions: {type: array, description: Partitions that would lose an in-sync replica and be left with fewer than a quorum., items: {type: integer, minimum: 0}}
         unreachable_partitions: {type: array, description: Other partitions that would lose an in-sync replica and whose remaining in-sync replicas are all on members that are down., items: {type: integer, minimum: 0}}
+        in_doubt_partitions: {type: array, description: 'Partitions that may lose their latest writes through the change, usually because they lose two owners. They are in doubt until `POST /v1/cluster/accept-loss`.', items: {type: integer, minimum: 0}}
+        blocked_buckets: {type: integer, minimum: 0, description: 'The number of linearizable buckets, whose keys in `in_doubt_partitions` are unavailable until the loss is accepted. 0 if there is no such partition.'}
         warnings: {type: array, description: Human-readable warnings to consider before making the change. Do not parse them., items: {type: string}}
     Failures:
       type: object

@@ -35,10 +35,14 @@ func newPlanCommand(a *cli.App) *cobra.Command {
 
   - for each node, the partitions that it owns before and after the change, the
     partitions that it gains and loses, and the bytes that it receives and sends
-  - how full each node's disk is afterwards, and whether the data fits
+  - how full each node's disk is afterwards, how much more it uses on the way, and
+    whether the data fits
   - how long the transfers take at the configured rate limit
   - how many node or zone failures the cluster tolerates before and after
-  - any data that would be lost
+  - any data that would be lost, and whether linearizable keys would be unavailable
+    until "starling cluster accept-loss"
+
+A node that does not respond to the node that makes the plan counts as down.
 
 All flags are repeatable, and several changes are combined into one plan. Without
 flags, the plan shows the transfers that are still outstanding.
@@ -131,8 +135,8 @@ It also fails if the data would not fit on the remaining disks.
 --force removes the node anyway, and any data stored only on that node is lost.
 
 If a partition loses two owners at once, even without --force, its keys may revert
-to older values, and its linearizable keys become unavailable. See
-"starling cluster accept-loss".`,
+to older values, and its linearizable keys are unavailable until you run
+"starling cluster accept-loss". The plan and the confirmation say when this applies.`,
 		Example: `  starling cluster remove n3 --dry-run
   starling cluster remove n3 n4 --yes`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -301,13 +305,20 @@ func addLossDetails(err error) error {
 	return err
 }
 
-// confirmChange shows the plan for a change and prompts for confirmation.
+// confirmChange asks for the confirmation of a change. On a terminal, it shows the plan first.
 func confirmChange(ctx context.Context, a *cli.App, c memberChange, yes bool) error {
+	plan, err := fetchPlan(ctx, a, c.proposal)
+	if err == nil && plan.BlockedBuckets > 0 {
+		c.question += fmt.Sprintf(
+			`; the linearizable keys of %s will be unavailable until you run "starling cluster accept-loss"`,
+			words.Count(len(plan.InDoubtPartitions), "partition"))
+	}
+
+	// A script may repeat a change that has been made, for which there is no plan. Any other error
+	// recurs when the change is applied.
 	if yes || !cli.IsTerminal(a.In) || !cli.IsTerminal(a.Err) {
 		return a.Confirm(yes, c.question, "show the plan")
 	}
-
-	plan, err := fetchPlan(ctx, a, c.proposal)
 	if err != nil {
 		return err
 	}

@@ -55,6 +55,12 @@ func printPlan(a *cli.App, p *admin.Plan) error {
 		return err
 	}
 
+	if peaks := formatPeaks(p); peaks != "" {
+		if err := a.PrintLine(cli.Plain, "%s", peaks); err != nil {
+			return err
+		}
+	}
+
 	toleranceColor := cli.Plain
 	if p.SurvivesAfter.Nodes < p.SurvivesBefore.Nodes || p.SurvivesAfter.Zones < p.SurvivesBefore.Zones {
 		toleranceColor = cli.Amber
@@ -67,7 +73,7 @@ func printPlan(a *cli.App, p *admin.Plan) error {
 	}
 
 	warningColor := cli.Amber
-	if len(p.LostPartitions) > 0 {
+	if len(p.LostPartitions) > 0 || p.BlockedBuckets > 0 {
 		warningColor = cli.Red
 	}
 
@@ -88,6 +94,22 @@ func formatDisk(d *admin.DiskPlan) string {
 
 	percent := 100 * float64(d.UsedAfter) / float64(max(d.Total, 1))
 	return fmt.Sprintf("%s of %s (%.0f%%)", words.Bytes(d.UsedAfter), words.Bytes(d.Total), percent)
+}
+
+// formatPeaks names the nodes that use more disk space during a change than after it. It returns ""
+// if there are none.
+func formatPeaks(p *admin.Plan) string {
+	var peaks []string
+	for _, n := range p.Nodes {
+		if d := n.Disk; d != nil && d.UsedPeak > d.UsedAfter {
+			peaks = append(peaks, words.Bytes(d.UsedPeak-d.UsedAfter)+" on "+n.Node)
+		}
+	}
+
+	if len(peaks) == 0 {
+		return ""
+	}
+	return "uses more disk space during the transfers than afterwards: " + strings.Join(peaks, ", ")
 }
 
 // formatTransfers returns a one-line summary of the data that a plan transfers and the estimated

@@ -332,6 +332,8 @@ func newPlanDoc(p *topology.Plan, m state.Map) *admin.Plan {
 		LostPartitions:        nonNil(p.Lost),
 		AtRiskPartitions:      nonNil(p.AtRisk),
 		UnreachablePartitions: nonNil(p.Unreachable),
+		InDoubtPartitions:     nonNil(p.InDoubt),
+		BlockedBuckets:        p.BlockedBuckets,
 		Warnings:              make([]string, len(p.Warnings)),
 	}
 
