@@ -95,4 +95,7 @@ func (n *Node) sampleBackups(s *diagnosis.Sample) {
 	if h.Err != nil {
 		s.BackupError = h.Err.Error()
 	}
+	if h.Obstacle != nil {
+		s.BackupObstacle = h.Obstacle.Error()
+	}
 }

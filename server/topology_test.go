@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/gossip/state"
+	"starling/gossip/topology"
 	"starling/internal/skiptest"
 	"starling/internal/waittest"
 )
@@ -191,5 +193,64 @@ func TestSeveralMembersAreRemovedTogetherOrNotAtAll(t *testing.T) {
 		if r := n1.recordOf(p); r.State != state.Removed || !r.Forced {
 			t.Errorf("%s is %v, forced %v", r.Name, r.State, r.Forced)
 		}
+	}
+}
+
+// The plan's prediction agrees with what the removal does to linearizable keys.
+func TestPlanOfRemovalThatBlocksLinearizableKeys(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 3, "STARLING_PARTITIONS=4")
+	n1 := nodes[0]
+	if code, reply := n1.request("PUT", "/v1/buckets/locks", `{"conflicts":"linearizable"}`); code >= 300 {
+		t.Fatalf("declaring the bucket: %d %s", code, reply)
+	}
+	n1.mustPut("/v1/buckets/locks/keys/k", "v")
+	nodes[1].shut()
+	nodes[2].shut()
+
+	_, plan := n1.request("GET", "/v1/cluster/plan?remove=n3", "")
+	wantAll(t, plan, `"in_doubt_partitions":[]`, `"blocked_buckets":0`)
+	_, plan = n1.request("GET", "/v1/cluster/plan?remove=n2&remove=n3", "")
+	wantAll(t, plan, `"in_doubt_partitions":[0,1,2,3]`, `"blocked_buckets":1`, "accept-loss")
+
+	n1.wantPost("/v1/cluster/remove", `{"nodes":["n2","n3"],"force":true}`, http.StatusAccepted, "accept-loss")
+	_, reply := n1.request("GET", "/v1/buckets/locks/keys/k", "")
+	wantAll(t, reply, "in-doubt")
+
+	n1.wantPost("/v1/cluster/accept-loss", "", http.StatusOK, `"partitions":4`)
+	n1.mustPut("/v1/buckets/locks/keys/k", "w")
+}
+
+func TestPlanCountsUnreachableMemberAsDown(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 2, "STARLING_PARTITIONS=4")
+	n1, n2 := nodes[0], nodes[1]
+
+	n1.transport.Close() // The nodes keep gossiping, but n1 can no longer call n2.
+	plan, err := membership{n1.Node}.Plan(t.Context(), topology.Change{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if !(cluster{n1.Node}).Alive(n2.id) {
+		t.Fatal("vacuous test: gossip no longer lists n2")
+	}
+	if plan.Nodes[0].Down || !plan.Nodes[1].Down || plan.ToleranceBefore.Nodes >= 0 {
+		t.Errorf("got %+v, want only n2 to be down, and no quorum", plan)
+	}
+}
+
+// The health findings say when no backup can be taken (docs/how-to/backup.md).
+func TestHealthSaysWhyNoBackupCanBeTaken(t *testing.T) {
+	t.Parallel()
+	for reason, setting := range map[string]string{
+		"backup_targets is not set": "STARLING_PARTITIONS=4",
+		"no such file or directory": "STARLING_BACKUP_TARGETS=" + filepath.Join(t.TempDir(), "unmounted"),
+	} {
+		n1 := launch(t, t.TempDir(), "n1", setting)
+		waittest.Eventually(t, reason, func() bool {
+			_, health := n1.request("GET", "/v1/health", "")
+			return strings.Contains(health, "No backup can be taken") && strings.Contains(health, reason)
+		})
 	}
 }

@@ -31,3 +31,6 @@ func renameAndClose(f *os.File, path string) error {
 func removeAndClose(f *os.File) error { return errors.Join(f.Close(), os.Remove(f.Name())) }
 
 func ownerOf(fs.FileInfo) (user, group uint32, ok bool) { return 0, 0, false }
+
+// CheckWritable returns nil, because this platform cannot tell without writing.
+func CheckWritable(string) error { return nil }

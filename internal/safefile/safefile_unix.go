@@ -106,3 +106,11 @@ func ownerOf(info fs.FileInfo) (user, group uint32, ok bool) {
 	stat := info.Sys().(*syscall.Stat_t)
 	return stat.Uid, stat.Gid, true
 }
+
+// CheckWritable returns an error if this process may not create files in dir. It writes nothing.
+func CheckWritable(dir string) error {
+	if err := unix.Access(dir, unix.W_OK|unix.X_OK); err != nil {
+		return ExplainAccess(&fs.PathError{Op: "write to", Path: dir, Err: err}, "")
+	}
+	return nil
+}

@@ -24,16 +24,19 @@ type Schedule struct {
 	KeepFor time.Duration
 }
 
-// Health is the status of the backup schedule on one node.
+// Health is the status of backups on one node.
 type Health struct {
 	// Last is the start time of the latest complete backup of the whole cluster, or zero if none is
 	// known.
 	Last time.Time
 	// Err is the error that prevents this node from taking scheduled backups, if any.
 	Err error
+	// Obstacle is the reason why this node cannot take a backup to any of its targets. It is set
+	// only if there is no schedule.
+	Obstacle error
 }
 
-// Health returns the status of the schedule as of the node's last poll of the target.
+// Health returns the status of backups as of the node's last poll of the target.
 func (s *Service) Health() Health { return *s.health.Load() }
 
 const (

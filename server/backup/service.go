@@ -97,12 +97,14 @@ func New(o Options) *Service {
 	return s
 }
 
-// Run runs the backup schedule until ctx ends, and then interrupts all jobs and waits for them. The
-// node must have a ring.
+// Run runs the backup schedule until ctx ends, or only checks the targets if there is none. It then
+// interrupts all jobs and waits for them. The node must have a ring.
 func (s *Service) Run(ctx context.Context) error {
 	s.setOpen(true)
 	if s.opts.Schedule.Every > 0 {
 		s.runSchedule(ctx)
+	} else {
+		s.watchTargets(ctx)
 	}
 
 	<-ctx.Done()
@@ -154,6 +156,17 @@ func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Arc
 	}
 
 	return a, all, err
+}
+
+// openForJob is like openTarget, but also checks the other requirements that every job has.
+func (s *Service) openForJob(ctx context.Context, target string) (*archive.Archive, []admin.Backup, error) {
+	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
+	if s.opts.AwaitTime != nil {
+		if err := s.opts.AwaitTime(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
+	return s.openTarget(ctx, target)
 }
 
 // retryBriefly retries a storage call that fails with a transient error, for less than a second.
@@ -219,14 +232,7 @@ func (s *Service) start(ctx context.Context, r admin.BackupRequest, scheduled bo
 	}
 
 	r.Target = s.resolveTarget(r.Target)
-	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
-	if s.opts.AwaitTime != nil {
-		if err := s.opts.AwaitTime(ctx); err != nil {
-			return nil, err
-		}
-	}
-
-	a, all, err := s.openTarget(ctx, r.Target)
+	a, all, err := s.openForJob(ctx, r.Target)
 	if err != nil {
 		return nil, err
 	}

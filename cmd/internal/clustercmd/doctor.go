@@ -41,7 +41,7 @@ same findings. The severities are:
   critical  clients are affected now
   warning   a fault that the cluster is tolerating, or one that is imminent
   planned   a restart, join or leave is in progress
-  note      advice about settings and versions
+  note      advice about settings and versions, or why no backup can be taken
 
 The command also checks that every member's HTTP address is reachable from this
 machine. An unreachable address is only a note, because it may be meant for clients

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"starling/internal/safefile"
 )
 
 var (
@@ -112,6 +115,15 @@ func Open(c Config, target string) (_ *Archive, err error) {
 func (a *Archive) Close() {
 	a.storage.close()
 	a.decoder.Close()
+}
+
+// CheckWritable returns an error if the target is known to reject new files. It writes nothing, and
+// therefore cannot tell for S3.
+func (a *Archive) CheckWritable() error {
+	if d, ok := a.storage.(directory); ok {
+		return safefile.CheckWritable(filepath.Join(d.root.Name(), d.subdir))
+	}
+	return nil
 }
 
 // Traffic returns the number of bytes downloaded from and uploaded to the target.

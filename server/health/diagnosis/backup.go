@@ -2,12 +2,17 @@ package diagnosis
 
 import (
 	"cmp"
+	"slices"
+	"strings"
 	"time"
 
 	"starling/internal/words"
+	"starling/ring"
 )
 
 func (ev *evaluation) checkBackups() {
+	ev.checkBackupIsPossible()
+
 	var age, wanted, uptime time.Duration
 	for _, n := range ev.reporters {
 		r := n.report
@@ -37,4 +42,54 @@ func (ev *evaluation) checkBackups() {
 	ev.addFinding(backupOverdue, "", "%s, and backup_max_age is %s.", last, words.Duration(wanted)).
 		withImpact("Data written since the last backup cannot be restored.").
 		withStep("Check whether a backup is running, and why recent ones failed:", "starling backup status")
+}
+
+// checkBackupIsPossible reports why "starling backup create" would fail: the node that receives the
+// command cannot use a target, or a partition has too few owners to read from.
+func (ev *evaluation) checkBackupIsPossible() {
+	hindered := slices.DeleteFunc(slices.Clone(ev.reporters), func(n *node) bool {
+		return n.report.BackupObstacle == ""
+	})
+	unreadable := ev.countPartitionsWithoutBackupQuorum()
+	if len(hindered)+unreadable == 0 {
+		return
+	}
+
+	var reasons []string
+	if len(hindered) > 0 {
+		reasons = append(reasons, hindered[0].report.BackupObstacle)
+	}
+	if unreadable > 0 {
+		reasons = append(reasons, "too few owners of "+words.Count(unreadable, "partition")+" are up")
+	}
+
+	where, impact := "", "Data written since the last backup cannot be restored."
+	if unreadable == 0 && len(hindered) < len(ev.reporters) {
+		where = " by " + words.List(names(hindered, func(*node) bool { return true }))
+		impact = "A backup succeeds only if the command is sent to another node."
+	}
+
+	f := ev.addFinding(backupImpossible, "", "No backup can be taken%s: %s.", where, strings.Join(reasons, "; and ")).
+		withImpact(impact)
+
+	if len(hindered) > 0 {
+		f.withStep("Set backup_targets on every node to a directory or S3 bucket that exists and that the node "+
+			"can write to, and check the other backup_* settings. A changed setting needs a restart. "+
+			"See docs/how-to/backup.md. Then run:", "starling backup create")
+	}
+	if unreadable > 0 {
+		f.withStep("Bring back the nodes that are down, or remove those that are permanently lost.", "")
+	}
+}
+
+func (ev *evaluation) countPartitionsWithoutBackupQuorum() (n int) {
+	// The view may briefly lag behind the map and contain a node that was removed.
+	isUp := func(id ring.NodeID) bool { return ev.byID[id] == nil || ev.byID[id].isUp() }
+
+	for pl := range ev.View.Placements() {
+		if !ev.View.BackupQuorum(pl).IsMetBy(isUp) {
+			n++
+		}
+	}
+	return n
 }

@@ -265,14 +265,19 @@ var situations = []struct {
 		w.nodes[3].Crashed = true
 	}},
 	{"restarted often", soon, "", func(w *world, n *machine) { w.start(3, n.Boot+1) }},
-	{"two dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4", func(w *world, n *machine) {
-		n.away, w.nodes[4].away = Refused, Refused
-		w.nodes[1].Total.Traffic[traffic.Failed] += 100
-	}},
+	{
+		"two dead",
+		soon,
+		"PartitionsWithoutQuorum; NodeDown n3; NodeDown n4; BackupImpossible",
+		func(w *world, n *machine) {
+			n.away, w.nodes[4].away = Refused, Refused
+			w.nodes[1].Total.Traffic[traffic.Failed] += 100
+		},
+	},
 	{"bootstrapped from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
 		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{InDoubt: state.FullBits(4), InDoubtAt: 1} })
 	}},
-	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {
+	{"all others silent", soon, "NodeIsolated n1; BackupImpossible", func(w *world, _ *machine) {
 		for _, n := range w.nodes[2:] {
 			n.away = Unresponsive
 		}
@@ -325,7 +330,7 @@ var situations = []struct {
 	{
 		"two clocks",
 		soon,
-		"PartitionsWithoutQuorum; NodeDown n2; NodeDown n4; NodeDown n5; ClockSkew n1,n3",
+		"PartitionsWithoutQuorum; NodeDown n2; NodeDown n4; NodeDown n5; ClockSkew n1,n3; BackupImpossible",
 		func(w *world, n *machine) {
 			n.ahead, w.nodes[2].away, w.nodes[4].away, w.nodes[5].away = time.Minute, Refused, Refused, Refused
 		},
@@ -496,6 +501,9 @@ var situations = []struct {
 	{"backups not shared", soon, "BackupFailing n3", func(_ *world, n *machine) {
 		n.BackupError = "/mnt/backups is not shared with n1"
 	}},
+	{"unusable backup target", soon, "BackupImpossible", func(_ *world, n *machine) {
+		n.BackupObstacle = "node n3 cannot use the backup target: open /mnt/backups: no such file or directory"
+	}},
 	{"old backup", soon, "BackupOverdue", func(_ *world, n *machine) {
 		n.BackupAge = 13 * time.Hour
 		n.BackupMaxAge = 12 * time.Hour
@@ -608,7 +616,7 @@ var situations = []struct {
 	{
 		"a join lacks owners",
 		soon,
-		"PartitionsWithoutQuorum; NodeDown n4; DataMoving",
+		"PartitionsWithoutQuorum; NodeDown n4; DataMoving; BackupImpossible",
 		func(w *world, n *machine) {
 			joining(w, n)
 			w.nodes[4].away = Refused

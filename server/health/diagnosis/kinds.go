@@ -43,7 +43,7 @@ var Kinds = []*Kind{
 	certificateExpiring, credentialExpiring, certificateMismatch,
 	certificateUnusable, auditFailing, insecure, accessStale,
 	dataMoving, linkCopying, linkWaiting, requestsQueued, redisCommandsRefused, fewReplicas, unsafeSettings,
-	zoneLayoutUnsafe, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
+	zoneLayoutUnsafe, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled, backupImpossible,
 }
 
 // Findings that affect clients.
@@ -247,5 +247,6 @@ var (
 	versionsDiffer       = &Kind{Name: "VersionsDiffer", Severity: admin.Note}
 	settingsDiffer       = &Kind{Name: "SettingsDiffer", Severity: admin.Note}
 	connectionsLimited   = &Kind{Name: "ConnectionsLimited", Severity: admin.Note}
+	backupImpossible     = &Kind{Name: "BackupImpossible", Severity: admin.Note}
 	transfersThrottled   = &Kind{Name: "TransfersThrottled", Severity: admin.Note}
 )

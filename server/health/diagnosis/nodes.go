@@ -250,9 +250,11 @@ func (ev *evaluation) checkDisk(n *node, r *Report) {
 		ev.addFinding(transferLacksSpace, n.Name,
 			"Transfers to %s are paused for lack of disk space, with %s still to be copied.",
 			n.Name, words.Count(n.pending, "partition")).
-			withImpact("The remaining space is left to client writes. The membership change cannot finish.").
-			withStep(freeSpaceAdvice+" Or add a node. Transfers then resume automatically. "+
-				"To see how much space is missing:", "starling cluster plan")
+			withImpact("The remaining space is left to client writes.",
+				"The node still hands over the partitions that it has copied, and drops its old replicas.").
+			withStep("Check whether space is missing. If none is, the transfers resume by themselves:",
+				"starling cluster plan").
+			withStep(freeSpaceAdvice+" Or add a node. Transfers then resume automatically.", "")
 	}
 
 	if r.DroppedHints > 0 {

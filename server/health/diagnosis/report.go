@@ -99,6 +99,8 @@ type Sample struct {
 	// there is no backup schedule. BackupError is the error that prevents scheduled backups.
 	BackupAge, BackupMaxAge time.Duration
 	BackupError             string
+	// BackupObstacle is the reason why a node without a schedule cannot take a backup, if any.
+	BackupObstacle string
 
 	// Refusals lists the Redis commands that were refused recently.
 	Refusals []Refusal

@@ -152,6 +152,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Flag(88, &s.LacksTransferSpace)
 	c.Short(90, &s.HeaviestBucket)
 	rpc.Number(c, 91, &s.HeaviestLoad, maxNumber)
+	c.Short(110, &s.BackupObstacle)
 }
 
 func codeRefusal(c *rpc.Codec, r *diagnosis.Refusal) {

@@ -89,6 +89,7 @@ func messages() []rpctest.Message {
 			BackupAge:        33,
 			BackupMaxAge:     34,
 			BackupError:      "not shared",
+			BackupObstacle:   "no target",
 			ScrubAge:         35,
 			ScrubOverdue:     36,
 			ScrubError:       "no such file",

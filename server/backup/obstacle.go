@@ -1,0 +1,56 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"starling/internal/sleep"
+)
+
+// Without a schedule, a node checks its targets every checkInterval, so that an operator learns of
+// a problem before a backup is needed. After a failure it checks every recheckInterval.
+const (
+	checkInterval   = time.Minute
+	recheckInterval = 10 * time.Second
+)
+
+// watchTargets keeps [Health.Obstacle] current until ctx is done.
+func (s *Service) watchTargets(ctx context.Context) {
+	if len(s.opts.Archive.Targets) == 0 {
+		s.health.Store(&Health{Obstacle: errors.New("backup_targets is not set")})
+		return // The setting cannot change while the node runs.
+	}
+
+	for {
+		interval, err := checkInterval, s.findObstacle(ctx)
+		if err != nil {
+			interval = recheckInterval
+		}
+
+		s.health.Store(&Health{Obstacle: err})
+		if sleep.For(ctx, interval) != nil {
+			return
+		}
+	}
+}
+
+// findObstacle returns nil if this node could start a backup to one of its targets, and otherwise
+// the error for the first target. It changes nothing in the targets.
+func (s *Service) findObstacle(ctx context.Context) (first error) {
+	for _, target := range s.opts.Archive.Targets {
+		a, _, err := s.openForJob(ctx, target)
+		if err == nil {
+			err = a.CheckWritable()
+			a.Close()
+		}
+		if err == nil {
+			return nil
+		}
+
+		first = cmp.Or(first, err)
+	}
+
+	return first
+}
