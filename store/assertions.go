@@ -75,7 +75,7 @@ func (s *Store) assertDerivedRows() {
 
 	want, roots, err := s.engine.computeDerivedRows()
 	got, readErr := s.engine.readDerivedRows()
-	if errors.Join(err, readErr, s.indexes.assertEntries(), s.assertDueFloors()) != nil {
+	if errors.Join(err, readErr, s.indexes.assertEntries(), s.meters.assertSums(), s.assertDueFloors()) != nil {
 		return
 	}
 
@@ -146,6 +146,58 @@ func (x *Indexes) assertEntries() error {
 	for key, e := range want {
 		if _, ok := got[key]; !ok && !e.isOptional {
 			invariant.Failf("store: the index entry or header %q is missing", key)
+		}
+	}
+	return nil
+}
+
+// assertSums checks invariant 19. It returns an error instead if a row is unreadable.
+func (ms *Meters) assertSums() error {
+	if ms.current() == nil {
+		return nil
+	}
+
+	type sumID struct {
+		meter     *Meter
+		partition uint32
+	}
+	want := map[sumID]int64{}
+
+	addRow := func(key, value []byte) error {
+		ref, err := keys.ParseName(key, keys.PartitionBytes)
+		id := sumID{ms.Of(ref.Bucket), ref.Partition}
+		if key[0] == keys.KindRecord || err != nil {
+			want[id] += recordBytes(key, value)
+			return err
+		}
+
+		o, err := decode(value)
+		want[id] += rowBytes(ref, o) + ms.store.indexes.EntryBytes(ref, o)
+		return err
+	}
+
+	saved := map[string]int64{}
+	addSum := func(key, value []byte) error {
+		sum, _ := decodeLeaf(value) // A header is never looked up.
+		saved[string(key)] = int64(sum.Sum)
+		return nil
+	}
+
+	e := ms.engine
+	if err := errors.Join(e.visitKind(keys.KindData, addRow), e.visitKind(keys.KindRecord, addRow),
+		e.visitKind(keys.KindMeter, addSum)); err != nil {
+		return err
+	}
+
+	var key []byte
+	for _, m := range ms.List() {
+		for p := range uint32(MaxPartitions) {
+			key = keys.AppendMeterSum(key[:0], m.name, p)
+			got, rows := m.sums.load(p), want[sumID{m, p}]
+			if got != saved[string(key)] || got != rows && p < m.next.Load() {
+				invariant.Failf("store: %s has %d bytes in partition %d, but its meter has %d, and %d on disk",
+					m.describe(), rows, p, got, saved[string(key)])
+			}
 		}
 	}
 	return nil

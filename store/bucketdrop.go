@@ -90,7 +90,7 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	b := s.engine.db.NewBatch()
 	change, size, seen, err := s.deleteRows(b, dataKeys)
 	if err != nil {
-		_ = b.Close() // only releases memory
+		s.meters.discard(b)
 		return 0, nil, s.losses.reportIfCorrupt(partition, err)
 	}
 

@@ -5,10 +5,10 @@
 //
 // # Components
 //
-// [Store] reads and writes objects. [Meta], [Hints], [Records], [Journals], [Indexes] and
-// [LostKeys] each own one other kind of data, and [Repairer] repairs damage to all of them. They
-// share the engine, which owns Pebble. Locks are acquired in the order Journals.mu, stripe locks,
-// Meta.mu.
+// [Store] reads and writes objects. [Meta], [Hints], [Records], [Journals], [Indexes], [Meters]
+// and [LostKeys] each own one other kind of data, and [Repairer] repairs damage to all of them.
+// They share the engine, which owns Pebble. Locks are acquired in the order Journals.mu, stripe
+// locks, Meta.mu.
 //
 // The packages under internal know nothing of these types: [keys] defines the key space, [actors]
 // assigns dots, [cache] avoids reads, [disk] guards the files, and [base] has the shared errors.
@@ -28,6 +28,7 @@
 //   - Idempotency records: records.go.
 //   - Journals of change feeds: journal.go, journalset.go, journalstate.go, timers.go.
 //   - Secondary indexes: indexes.go, indexbuild.go, indexscan.go.
+//   - The sizes of buckets with quotas: meters.go, metercount.go.
 //   - Finding and repairing damage: scrub.go, losses.go, damagescan.go, repair.go.
 //   - Data that a repair could not recover: lostkeys.go, setaside.go, reread.go, unreadable.go.
 //   - Sizes, metrics and test hooks: usage.go, metrics.go, testhook.go.
@@ -165,6 +166,10 @@
 //     index. A ready index therefore has exactly the entries of its bucket's rows. Code that cannot
 //     know the old objects, such as a repair, first replaces the affected indexes with new builds.
 //     (An index row is unrelated: it lists a key under its Merkle leaf.)
+//  19. The batch that changes a data row or an idempotency record also adds the difference in size
+//     to its meter. In every partition that a meter has counted, its sum therefore equals the size
+//     of its rows, after any crash too. Code that cannot know the old sizes first restarts the
+//     counts.
 //
 // # Actors and purged keys
 //

@@ -314,8 +314,9 @@ func entryBytes(entries []string, key string) (size int64) {
 	return size
 }
 
-// bytesOf returns the uncompressed size of the entries that o yields in all indexes of its bucket.
-func (x *Indexes) bytesOf(ref object.Ref, o object.Object) (size int64) {
+// EntryBytes returns the uncompressed size of the entries that o yields in all indexes of its
+// bucket. It does not access the disk.
+func (x *Indexes) EntryBytes(ref object.Ref, o object.Object) (size int64) {
 	indexes := x.of(ref.Bucket)
 	if len(indexes) == 0 {
 		return 0
@@ -337,8 +338,8 @@ func (x *Indexes) CheckWrite(ref object.Ref, old object.Object, next object.Sibl
 		return nil
 	}
 
-	size := x.bytesOf(ref, object.Object{Siblings: []object.Sibling{next}})
-	if size <= index.MaxEntryBytes || size <= x.bytesOf(ref, old) {
+	size := x.EntryBytes(ref, object.Object{Siblings: []object.Sibling{next}})
+	if size <= index.MaxEntryBytes || size <= x.EntryBytes(ref, old) {
 		return nil
 	}
 	return fmt.Errorf("%w: they would take %d bytes, but the limit is %d",

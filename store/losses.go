@@ -407,8 +407,9 @@ func mergeGaps(gaps []gap) (merged []gap) {
 
 // A segment is the smallest key range that is treated as lost. There is one segment for each row
 // kind and partition, and one for each hint target and partition. The expiry rows, the journal
-// entries, the timers, the secondary indexes, the promise slots, the hint totals and the store's
-// records each form a single segment. A segment is identified by the common prefix of its keys.
+// entries, the timers, the meters, the secondary indexes, the promise slots, the hint totals and
+// the store's records each form a single segment. A segment is identified by the common prefix of
+// its keys.
 
 // segmentOf returns the prefix of the segment that contains key.
 func segmentOf(key []byte) []byte {

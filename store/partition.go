@@ -70,6 +70,7 @@ func (s *Store) DropPartition(partition uint32) error {
 		s.engine.countRangeDeletion(start, end)
 	}
 
+	s.meters.dropPartition(b, partition)
 	s.engine.removals.commit(func() { s.engine.saveRows(b) })
 	for _, ref := range s.promises.readKeys() {
 		if ref.Partition == partition {

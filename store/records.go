@@ -19,6 +19,7 @@ type Records struct {
 	stripes *stripes
 	losses  *losses
 	lost    *LostKeys
+	meters  *Meters
 }
 
 // Update atomically updates the records of the operations with the given tags on a key. It calls
@@ -57,9 +58,10 @@ func (rs *Records) update(
 	b := rs.engine.db.NewBatch()
 	for i, tag := range tags {
 		key := keys.AppendRecord(nil, ref, tag)
-		record, err := read(key)
+		var record []byte
+		old, err := read(key)
 		if err == nil {
-			record = change(i, record)
+			record = change(i, old)
 			if len(record) > datatype.MaxRecordBytes {
 				err = fmt.Errorf("%w: idempotency record has %d bytes, limit is %d",
 					ErrInvalid, len(record), datatype.MaxRecordBytes)
@@ -67,11 +69,12 @@ func (rs *Records) update(
 		}
 
 		if err != nil {
-			_ = b.Close() // only releases memory
+			rs.meters.discard(b)
 			return nil, rs.losses.reportIfCorrupt(ref.Partition, err)
 		}
 		if record != nil {
 			_ = b.Set(key, record, nil) // can fail only for an indexed batch
+			rs.meters.updateRecord(b, ref, key, old, record)
 		}
 	}
 
@@ -80,7 +83,7 @@ func (rs *Records) update(
 		return rs.engine.waitFor(stripe.last), nil
 	}
 	if err := cmp.Or(rs.engine.intercept(CallWriteRecords, ref), rs.engine.admitDelete()); err != nil {
-		_ = b.Close()
+		rs.meters.discard(b)
 		return nil, err
 	}
 
@@ -214,10 +217,12 @@ func (rs *Records) deleteBatch(rows []keyValue) (rest []keyValue, err error) {
 	for ; len(rows) > 0 && b.Count() < pruneBatchRows && stripeOf(rows[0]) == stripe; rows = rows[1:] {
 		current, err := rs.read(rows[0].key)
 		if err != nil {
-			_ = b.Close() // only releases memory
+			rs.meters.discard(b)
 			return nil, err
 		}
 		if bytes.Equal(current, rows[0].value) {
+			ref, _, _ := keys.ParseRecord(rows[0].key)
+			rs.meters.updateRecord(b, ref, rows[0].key, current, nil)
 			_ = b.Delete(rows[0].key, nil) // can fail only for an indexed batch
 		}
 	}
@@ -262,6 +267,25 @@ func (rs *Records) merge(ref object.Ref, tag uint64, encoded []byte) error {
 		return current.Merge(old).Append(nil)
 	})
 	return err
+}
+
+// put stores the record with the given row key, even on a full disk.
+func (rs *Records) put(key, record []byte) error {
+	ref, _, err := keys.ParseRecord(key)
+	if err != nil {
+		return err
+	}
+
+	stripe := rs.stripes.forKey(ref)
+	stripe.mu.Lock()
+	defer stripe.mu.Unlock()
+
+	old, _ := rs.read(key) // If it is unreadable, its repair counts the meter again.
+	b := rs.engine.db.NewBatch()
+	_ = b.Set(key, record, nil) // can fail only for an indexed batch
+	rs.meters.updateRecord(b, ref, key, old, record)
+	rs.engine.applyNoSync(b)
+	return nil
 }
 
 // IsDamaged reports whether damage that awaits repair may hide records of a partition.

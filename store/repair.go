@@ -160,6 +160,7 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 	}
 
 	rp.store.indexes.rebuild(r.hasDamagedEntries)
+	rp.store.meters.recount(n.gaps)
 
 	// The batch makes the store consistent by shadowing the damaged rows with new ones. Each excise
 	// then replaces a range with the same logical contents, so a crash between these steps is
@@ -182,6 +183,7 @@ func (rp *Repairer) Repair(ctx context.Context, partitions []uint32, recoveries 
 	}
 
 	rows = slices.Concat(rows, hints, entries, rp.store.hints.rows(), rp.store.meta.rows(), rp.store.indexes.headers())
+	rows = append(rows, rp.store.meters.headers()...)
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
 		if err := rp.engine.excise(ctx, g, rows, r.keys); err != nil {

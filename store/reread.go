@@ -234,9 +234,7 @@ func (rp *Repairer) mergeRow(key, value []byte) error {
 		_, err := rp.store.hints.Merge(target, ref, o)
 		return err
 	case keys.KindRecord:
-		b := rp.engine.db.NewBatch()
-		_ = b.Set(key, value, nil) // can fail only for an indexed batch
-		rp.engine.applyNoSync(b)
+		return rp.store.records.put(key, value)
 	}
 
 	return nil

@@ -44,6 +44,7 @@ type Store struct {
 	records  *Records
 	journals *Journals
 	indexes  *Indexes
+	meters   *Meters
 	lost     *LostKeys
 	repairer *Repairer
 
@@ -69,6 +70,9 @@ func (s *Store) Journals() *Journals { return s.journals }
 
 // Indexes returns the secondary indexes.
 func (s *Store) Indexes() *Indexes { return s.indexes }
+
+// Meters returns the sizes of the buckets that have a quota.
+func (s *Store) Meters() *Meters { return s.meters }
 
 // LostKeys returns the list of the data that repairs could not recover.
 func (s *Store) LostKeys() *LostKeys { return s.lost }
@@ -134,7 +138,8 @@ func newStore(o Options, stop <-chan struct{}) *Store {
 	s.filter = cache.NewFilter(o.CacheBytes, e.visitRange)
 	s.meta = &Meta{engine: e, dir: s.dir, actors: s.actors}
 	s.lost = &LostKeys{engine: e, dir: s.dir, meta: s.meta, get: s.Get}
-	s.records = &Records{engine: e, stripes: &s.stripes, losses: s.losses, lost: s.lost}
+	s.meters = &Meters{store: s, engine: e, uncounted: make(chan struct{}, 1)}
+	s.records = &Records{engine: e, stripes: &s.stripes, losses: s.losses, lost: s.lost, meters: s.meters}
 	s.journals = &Journals{engine: e, stripes: &s.stripes, meta: s.meta, lost: s.lost, clock: s.clock}
 	s.indexes = &Indexes{store: s, engine: e, unbuilt: make(chan struct{}, 1)}
 	s.promises = &promiseTracker{engine: e, stripes: &s.stripes, states: &s.states, slots: map[object.Ref]byte{}}
@@ -200,6 +205,7 @@ func (s *Store) start(ctx context.Context) error {
 	}
 
 	s.indexes.load()
+	s.meters.load()
 	s.engine.space.Measure()
 	if err := s.repairer.salvageLogs(); err != nil {
 		return err

@@ -17,31 +17,46 @@ const (
 	recordSampleBytes = 256 << 10
 )
 
-// StoredBytes returns the uncompressed size of a key's data row and of the rows that are derived
-// from it. Each of those rows repeats the key, so a long key costs several times its length.
-func (s *Store) StoredBytes(e object.Entry) int64 {
-	const timeBytes = 8
-	name := len(e.Ref.Bucket) + 1 + len(e.Ref.Key)
+// timeBytes is the size of the time in a candidate row or a timer row.
+const timeBytes = 8
+
+// rowBytes returns the uncompressed size of a data row, and of its index, candidate and expiry
+// rows. Each of those rows repeats the key, so a long key costs several times its length.
+func rowBytes(ref object.Ref, o object.Object) int64 {
+	if o.Absent() {
+		return 0
+	}
+
+	name := len(ref.Bucket) + 1 + len(ref.Key)
 	dataKey := keys.PartitionBytes + name
 
-	size := dataKey + e.Object.Size()
+	size := dataKey + o.Size()
 	size += keys.LeafBytes + name + hashBytes // the index row
-	if purgeStatusOf(e.Object).isCandidate() {
+	if purgeStatusOf(o).isCandidate() {
 		size += dataKey + timeBytes
 	}
-	if e.Object.DropAtMS() != maxTimeMS {
+	if o.DropAtMS() != maxTimeMS {
 		size += expiryBytes + dataKey
 	}
 
+	return int64(size)
+}
+
+// StoredBytes returns the uncompressed size of a key's data row and of all rows that are derived
+// from it.
+func (s *Store) StoredBytes(e object.Entry) int64 {
+	size := rowBytes(e.Ref, e.Object) + s.indexes.EntryBytes(e.Ref, e.Object)
+
 	if j := s.journals.find(e.Ref.Bucket); j != nil {
+		timerBytes := 1 + len(e.Ref.Bucket) + 1 + timeBytes + len(e.Ref.Key)
 		for _, atMS := range datatype.AppendExpiryTimes(nil, j.mode, e.Object) {
 			if atMS > s.journals.firedMS.Load() {
-				size += 1 + name + timeBytes // a timer row
+				size += int64(timerBytes)
 			}
 		}
 	}
 
-	return int64(size) + s.indexes.bytesOf(e.Ref, e.Object)
+	return size
 }
 
 // Bytes returns the uncompressed size of each journal, by the stored name of its bucket.
@@ -69,7 +84,7 @@ func (rs *Records) Bytes(
 
 	rows := 0
 	rs.engine.scan(partition, start, end, func(key, record []byte) error {
-		size += int64(len(key) + len(record))
+		size += recordBytes(key, record)
 		rows++
 
 		if ctx.Err() != nil {

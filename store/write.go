@@ -224,9 +224,9 @@ func (s *Store) readRow(r *row, base object.Object) error {
 }
 
 // maySkipRead reports whether a row that is known to equal base need not be read. An index needs
-// the old values, to find the entries to delete.
+// the old values, to find the entries to delete, and a meter needs their size.
 func (s *Store) maySkipRead(ref object.Ref, base object.Object) bool {
-	return !base.Absent() && !s.indexes.Exist(ref.Bucket)
+	return !base.Absent() && !s.indexes.Exist(ref.Bucket) && s.meters.Of(ref.Bucket) == nil
 }
 
 // release unlocks the key and frees the row's resources.
@@ -278,7 +278,7 @@ func cloneValue(b []byte) []byte {
 // The function runs under the key's lock, so it must be fast and must not call the store. It may be
 // called more than once, each time with a different dot, and the last result is used. It must not
 // modify o. It must not retain o or its values or use them in the sibling, because they alias
-// Pebble's memory.
+// Pebble's memory. With [ErrOverQuota], it must also return the sibling that it has rejected.
 //
 // UpdateFunc is an alias so that other packages can declare an Update method without importing this
 // one.
@@ -325,7 +325,7 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 	}
 
 	c, sib, err := s.applyUpdate(r, fn)
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrOverQuota) {
 		return object.WriteResult{}, err
 	}
 
@@ -336,6 +336,9 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 		invariant.Rare("store: a retry arrives after its key has forgotten the put")
 		s.counts.retries.Add(1)
 		return s.unchangedResult(r, version.Dot{}), nil
+	}
+	if err != nil { // A quota rejects only a write that is not a retry of an applied write.
+		return object.WriteResult{}, err
 	}
 
 	next, err := r.old.Update(c, sib, s.opts.Limits)
@@ -372,7 +375,7 @@ func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibli
 
 		seen, sib, err := fn(r.old.Object, dot)
 		if err != nil {
-			return nil, object.Sibling{}, err
+			return nil, sib, err
 		}
 
 		if r.extraDots == 0 {
@@ -696,8 +699,8 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 }
 
 // updateDerivedRows updates the rows that are derived from the data row r: its Merkle leaf, index
-// row, purge candidate row, expiry row, index entries and the partition's counts. It adds the
-// updates to b, and returns the change to the Merkle leaf. next is the row's new object, or an
+// row, purge candidate row, expiry row, index entries, meter and the partition's counts. It adds
+// the updates to b, and returns the change to the Merkle leaf. next is the row's new object, or an
 // absent object if the row is being deleted.
 func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
 	partition := r.ref.Partition
@@ -736,6 +739,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	}
 	updateExpiry(b, r, next)
 	s.indexes.update(b, r, next)
+	s.meters.update(b, r, next)
 	return change
 }
 

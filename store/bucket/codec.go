@@ -53,6 +53,7 @@ const (
 	recordVersions      = 23 // packed varints: the change and the writer of each versioned property
 	recordFeedForced    = 24 // varint, 1
 	recordIndexes       = 25 // string
+	recordMaxBytes      = 26 // varint
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -97,6 +98,7 @@ func (r Record) append(dst []byte) []byte {
 	}
 	dst = protofield.AppendNumber(dst, recordFeedForced, protowire.EncodeBool(r.isFeedForced))
 	dst = protofield.AppendText(dst, recordIndexes, string(p.Indexes))
+	dst = protofield.AppendNumber(dst, recordMaxBytes, p.MaxBytes)
 	return append(dst, r.extra...)
 }
 
@@ -207,6 +209,8 @@ func (r *Record) decode(b []byte) (err error) {
 			r.isFeedForced = f.Value != 0
 		case recordIndexes:
 			p.Indexes = index.Set(f.Bytes)
+		case recordMaxBytes:
+			p.MaxBytes = f.Value
 		case recordLink:
 			return r.Link.decode(f.Bytes)
 		default:

@@ -34,6 +34,7 @@ var full = Record{
 		TTL:           time.Hour,
 		MaxSiblings:   50,
 		MaxValueBytes: 4096,
+		MaxBytes:      1 << 40,
 		Sloppy:        SloppyFalse,
 		Indexes:       `{"a":["/a"]}`,
 	},

@@ -24,6 +24,8 @@ const (
 	MaxChanges    = 365 * 24 * time.Hour
 	MaxSiblings   = 10_000
 	MaxValueBytes = 1 << 30
+	// MaxQuotaBytes limits [Properties].MaxBytes. Every JSON parser reads such a number exactly.
+	MaxQuotaBytes = 1 << 50
 	// MaxReplicas is the upper limit of R and W in this package. The cluster's replication factor N
 	// limits them further.
 	MaxReplicas = 255
@@ -54,6 +56,9 @@ type Properties struct {
 	// on puts.
 	MaxSiblings   uint32
 	MaxValueBytes uint64
+	// MaxBytes is the bucket's quota: the size of one replica at which client writes may no longer
+	// grow the bucket. Zero means no quota.
+	MaxBytes uint64
 	// Sloppy is the default for requests that do not specify whether to use a sloppy quorum.
 	Sloppy SloppySetting
 	// Changes is how long the bucket's change feed keeps its journal. Zero means that the bucket
@@ -126,6 +131,8 @@ func (p Properties) Validate() error {
 	case p.MaxValueBytes > MaxValueBytes:
 		return fmt.Errorf("%w: max_value_bytes %d: must be at most %d",
 			ErrInvalid, p.MaxValueBytes, MaxValueBytes)
+	case p.MaxBytes > MaxQuotaBytes:
+		return fmt.Errorf("%w: max_bytes %d: must be at most %d", ErrInvalid, p.MaxBytes, uint64(MaxQuotaBytes))
 	}
 
 	return validateIndexes(p.Indexes)

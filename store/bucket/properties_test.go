@@ -18,7 +18,7 @@ func TestPropertiesValidate(t *testing.T) {
 		{
 			Properties{
 				datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL,
-				MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true, "12345678", `{"a":["/a"]}`,
+				MaxSiblings, MaxValueBytes, MaxQuotaBytes, SloppyFalse, MaxChanges, true, "12345678", `{"a":["/a"]}`,
 			},
 			"",
 		},
@@ -38,6 +38,7 @@ func TestPropertiesValidate(t *testing.T) {
 		{Properties{TTL: -time.Hour}, "ttl -1h0m0s"},
 		{Properties{MaxSiblings: MaxSiblings + 1}, "max_siblings 10001: must be at most 10000"},
 		{Properties{MaxValueBytes: MaxValueBytes + 1}, "max_value_bytes 1073741825: must be at most 1073741824"},
+		{Properties{MaxBytes: MaxQuotaBytes + 1}, "max_bytes 1125899906842625: must be at most 1125899906842624"},
 	} {
 		err := tc.p.Validate()
 		if tc.says == "" && err != nil ||

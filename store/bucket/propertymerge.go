@@ -53,6 +53,7 @@ var versionedProperties = [...]property{
 		assign:  func(to, from *Properties) { to.MultiBatch = from.MultiBatch },
 	},
 	newProperty(func(p *Properties) *index.Set { return &p.Indexes }),
+	newProperty(func(p *Properties) *uint64 { return &p.MaxBytes }),
 }
 
 // compareBools orders false before true.

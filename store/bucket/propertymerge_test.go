@@ -18,7 +18,9 @@ func updated(g Registry, w byte, change func(*Properties)) Registry {
 // Source: "Creating and configuring a bucket" in docs/how-to/buckets.md.
 func TestConcurrentChangesOfDifferentPropertiesBothHold(t *testing.T) {
 	// The literal has no field names, so that a new property must be added to this test.
-	set := Properties{datatype.Redis, "one", 1, 2, time.Hour, 3, 4, SloppyTrue, time.Minute, true, "", `{"a":["/a"]}`}
+	set := Properties{
+		datatype.Redis, "one", 1, 2, time.Hour, 3, 4, 5, SloppyTrue, time.Minute, true, "", `{"a":["/a"]}`,
+	}
 	unset := Properties{Mode: datatype.Redis}
 
 	for from, to := range map[Properties]Properties{unset: set, set: unset} {

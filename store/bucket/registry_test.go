@@ -48,6 +48,7 @@ func randomProperties(r *rand.Rand) Properties {
 		TTL:           []time.Duration{0, MinTTL, MaxTTL}[r.IntN(3)],
 		MaxSiblings:   uint32(r.IntN(2) * MaxSiblings),
 		MaxValueBytes: uint64(r.IntN(2) * MaxValueBytes),
+		MaxBytes:      uint64(r.IntN(2)) * MaxQuotaBytes,
 	}
 }
 

@@ -94,8 +94,8 @@ func (r *Replica) Properties(stored string) bucket.Properties {
 	return bucket.Properties{}
 }
 
-// SetBuckets installs a new bucket registry, and starts and stops the journals of its change feeds
-// and its indexes. See guarantee 2 in the package comment.
+// SetBuckets installs a new bucket registry, and starts and stops the journals of its change
+// feeds, its indexes and the meters of its quotas. See guarantee 2 in the package comment.
 func (r *Replica) SetBuckets(g bucket.Registry) {
 	r.gate.Lock()
 	defer r.gate.Unlock()
@@ -119,6 +119,7 @@ func (r *Replica) SetBuckets(g bucket.Registry) {
 
 	r.Journals().Configure(journals, g.IsDropped)
 	r.Indexes().Configure(indexes)
+	r.Meters().Configure(g)
 	r.buckets.Store(&g)
 	r.changes.Add(1)
 }

@@ -217,7 +217,7 @@ func TestOlderFormatIsRejected(t *testing.T) {
 		t.Fatalf("got %+v, %v; want one backup", all, err)
 	}
 
-	const want = "it has format 1, but this release requires format 9"
+	const want = "it has format 1, but this release requires format 10"
 	if b := all[0]; b.State != admin.BackupUnreadable || !strings.Contains(b.Error, want) {
 		t.Errorf("the backup is %s with the error %q, want unreadable with %q", b.State, b.Error, want)
 	}

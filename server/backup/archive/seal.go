@@ -28,7 +28,7 @@ import (
 // The label is the file name followed by the section name. It is also the cipher's additional data.
 // The checksum distinguishes a damaged file from a wrong key.
 const (
-	format      = 9
+	format      = 10
 	lengthBytes = 4
 	keyIDBytes  = 8
 	headerBytes = lengthBytes + 1 + keyIDBytes

@@ -30,6 +30,8 @@ import (
 //	'i' partition leaf bucket 00 key     a current or former object hash, or empty
 //	'j' bucket 00 boot offset            a journal entry; see journal.go
 //	'k' bucket 00 time key               empty; a value of the key expires then, see timers.go
+//	'l' meter 00                         the header of a meter, see meters.go
+//	'l' meter 00 partition               the bytes that the meter counts in the partition, and 0
 //	'm' partition leaf                   sum of object hashes, number of keys
 //	'n' 00000000 id                      the header of a secondary index, see indexes.go
 //	'n' id terms key                     an entry of that index: its partition and expiry
@@ -45,9 +47,9 @@ import (
 // zero byte. A target is a 16-byte store ID, the ID of an index takes 4 bytes, a tag takes 8, and a
 // slot takes 1 (see promises.go).
 //
-// The value of a 'c', 'm' or 't' row is a pair of 8-byte integers, which the merge operator adds
-// modulo 2^64. Times in 'g' and 'e' rows are 8-byte Unix milliseconds. In an 'e' row, the time is
-// followed by the key of a 'd' or 'h' row.
+// The value of a 'c', 'm' or 't' row, or of a meter's sum, is a pair of 8-byte integers, which the
+// merge operator adds modulo 2^64. Times in 'g' and 'e' rows are 8-byte Unix milliseconds. In an
+// 'e' row, the time is followed by the key of a 'd' or 'h' row.
 const (
 	KindCounts    byte = 'c'
 	KindData      byte = 'd'
@@ -57,6 +59,7 @@ const (
 	KindIndex     byte = 'i'
 	KindJournal   byte = 'j'
 	KindTimer     byte = 'k'
+	KindMeter     byte = 'l'
 	KindLeaf      byte = 'm'
 	KindEntry     byte = 'n'
 	KindRecord    byte = 'o'
@@ -78,6 +81,7 @@ var PartitionKinds = [...]byte{KindCounts, KindData, KindCandidate, KindIndex, K
 const (
 	PartitionBytes = 1 + 4              // kind, partition
 	LeafBytes      = PartitionBytes + 2 // kind, partition, leaf
+	MeterSumBytes  = 1 + 1 + 4          // kind, the zero byte after the meter's name, partition
 	TargetBytes    = 16
 	tagBytes       = 8
 )
@@ -242,6 +246,20 @@ func AppendEntry(dst []byte, id uint32, terms, key string) []byte {
 
 // EntryRange returns the key range of all entries of a secondary index.
 func EntryRange(id uint32) (start, end []byte) { return PartitionRange(KindEntry, id) }
+
+// AppendMeter appends the key of a meter's header, which is also the prefix of its sums.
+func AppendMeter(dst []byte, name string) []byte { return AppendName(append(dst, KindMeter), name, "") }
+
+// AppendMeterSum appends the key of a meter's sum for a partition.
+func AppendMeterSum(dst []byte, name string, partition uint32) []byte {
+	return binary.BigEndian.AppendUint32(AppendMeter(dst, name), partition)
+}
+
+// MeterRange returns the key range of a meter's header and sums.
+func MeterRange(name string) (start, end []byte) {
+	start = AppendMeter(nil, name)
+	return start, object.PrefixEnd(start)
+}
 
 // BucketRange returns the key range of a bucket's rows of one kind in a partition.
 func BucketRange(kind byte, partition uint32, bucket string) (start, end []byte) {

@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 14
-	MaxVersion = 14
+	MinVersion = 15
+	MaxVersion = 15
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake

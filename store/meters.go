@@ -1,0 +1,473 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
+
+	"starling/internal/sleep"
+	"starling/store/bucket"
+	"starling/store/index"
+	"starling/store/internal/keys"
+	"starling/store/merkle"
+	"starling/store/object"
+)
+
+// ErrOverQuota means that a write would grow a bucket that has reached its quota. The write had no
+// effect. The store does not know the quotas, so only an [UpdateFunc] returns this error.
+var ErrOverQuota = errors.New("store: over quota")
+
+// UndeclaredMeter is the name of the meter that counts all undeclared buckets together.
+const UndeclaredMeter = ""
+
+// Meters counts the bytes of the buckets that have a quota. It is safe for concurrent use.
+//
+// A meter has a header row, and one sum for each partition. The batch that changes a data row or an
+// idempotency record also adds the difference in size to that sum. The rows that are older than the
+// meter are counted once, by [Meters.Count].
+type Meters struct {
+	store  *Store
+	engine *engine
+
+	// byName is nil if there is no meter. The map is never modified. It is replaced only with all
+	// stripe locks held.
+	byName    atomic.Pointer[map[string]*Meter]
+	uncounted chan struct{} // see [Meters.Uncounted]
+}
+
+// A Meter counts the bytes of one bucket, or of all undeclared buckets. Whenever a meter must be
+// counted again, a new Meter replaces it, and takes over its sums.
+type Meter struct {
+	name string
+	meterScope
+	sums *partitionSums
+	// next is the first partition whose sum may be wrong, or MaxPartitions if there is none. It
+	// changes only under a stripe lock. The header row may hold an earlier value.
+	next atomic.Uint32
+}
+
+// A meterScope determines which rows a meter counts, and their sizes.
+type meterScope struct {
+	// Indexes lists the bucket's indexes, whose entries count too.
+	Indexes []index.Config `json:",omitempty"`
+	// StoredNames is used only by [UndeclaredMeter]. It maps a bucket's name to the stored name
+	// that counts, which is "" for a declared bucket. Any other bucket counts under its own name.
+	StoredNames map[string]string `json:",omitempty"`
+}
+
+// storedName returns the stored name under which an undeclared bucket counts.
+func (s *meterScope) storedName(name string) string {
+	if stored, ok := s.StoredNames[name]; ok {
+		return stored
+	}
+	return name
+}
+
+// meterHeader is the content of a header row.
+type meterHeader struct {
+	meterScope
+	Next uint32
+}
+
+func newMeter(name string, h meterHeader, sums *partitionSums) *Meter {
+	m := &Meter{name: name, meterScope: h.meterScope, sums: sums}
+	m.next.Store(h.Next)
+	return m
+}
+
+// Name returns the stored name of the meter's bucket, or [UndeclaredMeter].
+func (m *Meter) Name() string { return m.name }
+
+// Bytes returns the uncompressed size of what the meter counts in a partition: the data rows, the
+// rows and index entries derived from them, and the idempotency records. It omits hints, and the
+// journal and timers of a change feed. Bytes does not access the disk.
+//
+// The result is exact if [Meter.IsCounted] is true and no write is in progress.
+func (m *Meter) Bytes(partition uint32) int64 { return max(0, m.sums.load(partition)) }
+
+// Added returns the total of all increases of the meter's sums. It never decreases, so the
+// difference between two calls is an upper bound on the growth of any set of partitions.
+func (m *Meter) Added() int64 { return m.sums.added.Load() }
+
+// IsCounted reports whether the meter includes the rows that were stored before it was created.
+func (m *Meter) IsCounted() bool { return m.next.Load() == MaxPartitions }
+
+// covers reports whether the meter counts the bucket with the given stored name.
+func (m *Meter) covers(stored string) bool {
+	if m.name != UndeclaredMeter {
+		return stored == m.name
+	}
+
+	name, _, _ := bucket.ParseStoredName(stored)
+	return stored == m.storedName(name)
+}
+
+// header returns the meter's header row.
+func (m *Meter) header() keyValue {
+	value, _ := json.Marshal(meterHeader{m.meterScope, m.next.Load()}) // cannot fail for these types
+	return keyValue{keys.AppendMeter(nil, m.name), value}
+}
+
+func (m *Meter) setHeader(b *pebble.Batch) {
+	header := m.header()
+	_ = b.Set(header.key, header.value, nil) // can fail only for an indexed batch
+}
+
+// add adds delta bytes to the sum of a partition, both in b and in memory. The caller must hold a
+// stripe lock, and must either commit b or pass it to [Meters.discard].
+func (m *Meter) add(b *pebble.Batch, partition uint32, delta int64) {
+	if delta == 0 {
+		return
+	}
+
+	op := b.MergeDeferred(keys.MeterSumBytes+len(m.name), leafValueBytes)
+	keys.AppendMeterSum(op.Key[:0], m.name, partition)
+	finishOp(op, appendLeaf(op.Value[:0], merkle.Node{Sum: uint64(delta)}), leafValueBytes)
+
+	m.sums.add(partition, delta)
+}
+
+// partitionSums holds a number for each partition. Its pages are allocated on demand.
+type partitionSums struct {
+	pages [MaxPartitions / statePage]atomic.Pointer[[statePage]atomic.Int64]
+	added atomic.Int64 // see [Meter.Added]
+}
+
+func (s *partitionSums) load(partition uint32) int64 {
+	if page := s.pages[partition/statePage].Load(); page != nil {
+		return page[partition%statePage].Load()
+	}
+	return 0
+}
+
+func (s *partitionSums) add(partition uint32, delta int64) {
+	page := &s.pages[partition/statePage]
+	if page.Load() == nil {
+		page.CompareAndSwap(nil, new([statePage]atomic.Int64))
+	}
+
+	page.Load()[partition%statePage].Add(delta)
+	if delta > 0 {
+		s.added.Add(delta)
+	}
+}
+
+func (ms *Meters) current() map[string]*Meter {
+	if all := ms.byName.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// Of returns the meter that counts the bucket with the given stored name, or nil if none does.
+func (ms *Meters) Of(stored string) *Meter {
+	all := ms.current()
+	if all == nil {
+		return nil
+	}
+
+	if m := all[stored]; m != nil {
+		return m
+	}
+	if m := all[UndeclaredMeter]; m != nil && m.covers(stored) {
+		return m
+	}
+	return nil
+}
+
+// Named returns the meter with the given [Meter.Name], or nil if there is none.
+func (ms *Meters) Named(name string) *Meter { return ms.current()[name] }
+
+// List returns all meters, sorted by name.
+func (ms *Meters) List() []*Meter {
+	byName := func(a, b *Meter) int { return strings.Compare(a.name, b.name) }
+	return slices.SortedFunc(maps.Values(ms.current()), byName)
+}
+
+func (ms *Meters) publish(all map[string]*Meter) {
+	if len(all) == 0 {
+		ms.byName.Store(nil)
+		return
+	}
+
+	ms.byName.Store(&all)
+	sleep.Wake(ms.uncounted)
+}
+
+// Configure gives the store a meter for each bucket that has a quota in the registry, and no other
+// meters except for [Options.MetersUndeclared]. It must be called after [Indexes.Configure]. A
+// crash may undo the change, along with all later writes.
+func (ms *Meters) Configure(g bucket.Registry) {
+	if !ms.engine.gate.enter() {
+		return
+	}
+	defer ms.engine.gate.leave()
+
+	scopes, storedNames := map[string]meterScope{}, map[string]string{}
+	for _, r := range g {
+		if r.Properties.MaxBytes > 0 {
+			scopes[r.StoredName()] = meterScope{Indexes: ms.indexesOf(r.StoredName())}
+		}
+
+		if r.Declared {
+			storedNames[r.Name] = ""
+		} else if r.Name != "" { // The record without a name is the registry's watermark.
+			storedNames[r.Name] = r.StoredName()
+		}
+	}
+
+	if ms.store.opts.MetersUndeclared {
+		scopes[UndeclaredMeter] = meterScope{StoredNames: storedNames}
+	}
+	ms.setScopes(scopes)
+}
+
+// indexesOf returns the indexes of a bucket, in a fixed order.
+func (ms *Meters) indexesOf(stored string) (configs []index.Config) {
+	for _, ix := range ms.store.indexes.of(stored) {
+		configs = append(configs, ix.Config)
+	}
+
+	slices.SortFunc(configs, func(a, b index.Config) int { return strings.Compare(a.Fields, b.Fields) })
+	return configs
+}
+
+// setScopes creates, changes and deletes meters, so that they have the given scopes by name.
+func (ms *Meters) setScopes(scopes map[string]meterScope) {
+	hasScope := func(m *Meter, s meterScope) bool {
+		return slices.Equal(m.Indexes, s.Indexes) && maps.Equal(m.StoredNames, s.StoredNames)
+	}
+	if maps.EqualFunc(ms.current(), scopes, hasScope) {
+		return
+	}
+
+	defer ms.store.stripes.lockAll()()
+	b := ms.engine.db.NewBatch()
+	all := map[string]*Meter{}
+
+	for _, m := range ms.List() {
+		if _, isKept := scopes[m.name]; !isKept {
+			start, end := keys.MeterRange(m.name)
+			_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
+			ms.engine.countRangeDeletion(start, end)
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(scopes)) {
+		h := meterHeader{meterScope: scopes[name]}
+		switch old := ms.Named(name); {
+		case old == nil:
+			all[name] = newMeter(name, h, new(partitionSums))
+		case hasScope(old, h.meterScope):
+			all[name] = old
+			continue
+		default:
+			if !ms.mayChangeSums(old.meterScope, h.meterScope) {
+				h.Next = old.next.Load()
+			}
+			all[name] = newMeter(name, h, old.sums)
+		}
+		all[name].setHeader(b)
+	}
+
+	ms.engine.applyNoSync(b)
+	ms.publish(all)
+}
+
+// maxProbedBuckets limits the buckets that mayChangeSums looks for, because it blocks all writes.
+const maxProbedBuckets = 8
+
+// mayChangeSums reports whether the stored rows may have different sums under two scopes. Declaring
+// an empty bucket thus does not cause all undeclared buckets to be counted again.
+func (ms *Meters) mayChangeSums(old, next meterScope) bool {
+	moved := map[string]bool{}
+	for _, names := range []map[string]string{old.StoredNames, next.StoredNames} {
+		for name := range names {
+			if before, after := old.storedName(name), next.storedName(name); before != after {
+				moved[before], moved[after] = true, true
+			}
+		}
+	}
+
+	delete(moved, "")
+	if !slices.Equal(old.Indexes, next.Indexes) || len(moved) > maxProbedBuckets {
+		return true
+	}
+
+	return slices.ContainsFunc(slices.Sorted(maps.Keys(moved)), func(stored string) bool {
+		return ms.engine.mayHaveRows(keys.KindData, stored) || ms.engine.mayHaveRows(keys.KindRecord, stored)
+	})
+}
+
+// mayHaveRows returns false if a bucket has no rows of a kind. It also returns true after a read
+// error, or if the store has too many partitions to look at.
+func (e *engine) mayHaveRows(kind byte, stored string) bool {
+	it, err := e.db.NewIter(keys.RangeOptions([]byte{kind}, []byte{kind + 1}))
+	if err != nil {
+		return true
+	}
+
+	ok := it.First()
+	for seeks := 0; ok && seeks < 2*buildSeeks; seeks++ {
+		partition := keys.PartitionOf(it.Key())
+		start, end := keys.BucketRange(kind, partition, stored)
+		if bytes.Compare(it.Key(), end) >= 0 {
+			start, _ = keys.BucketRange(kind, partition+1, stored)
+		} else if bytes.HasPrefix(it.Key(), start) {
+			break
+		}
+		ok = it.SeekGE(start)
+	}
+
+	return it.Close() != nil || ok
+}
+
+// allMeters is the key range of the headers and sums of all meters.
+var allMeters = gap{[]byte{keys.KindMeter}, []byte{keys.KindMeter + 1}}
+
+// load restores the meters when the store is opened, after the indexes. If a row is unreadable,
+// load deletes all meters, and the next call of Configure creates them again.
+func (ms *Meters) load() {
+	all := map[string]*Meter{}
+
+	err := ms.engine.visitKind(keys.KindMeter, func(key, value []byte) error {
+		name, rest, _ := bytes.Cut(key[1:], []byte{0})
+		if len(rest) == 0 {
+			var h meterHeader
+			err := json.Unmarshal(value, &h)
+			all[string(name)] = newMeter(string(name), h, new(partitionSums))
+			return err
+		}
+
+		m := all[string(name)]
+		if m == nil || len(rest) != 4 || binary.BigEndian.Uint32(rest) >= MaxPartitions {
+			return fmt.Errorf("%w: meter row %x is malformed, or has no header", ErrCorrupt, key)
+		}
+
+		sum, err := decodeLeaf(value)
+		m.sums.add(binary.BigEndian.Uint32(rest), int64(sum.Sum))
+		return err
+	})
+	if err != nil {
+		ms.engine.log.Error("failed to read the sizes of the buckets with quotas; counting them again", "err", err)
+		b := ms.engine.db.NewBatch()
+		_ = b.DeleteRange(allMeters.start, allMeters.end, nil) // can fail only for an indexed batch
+		ms.engine.applyNoSync(b)
+		return
+	}
+
+	// The indexes may have changed just before a crash, or may have been unreadable.
+	scopes := map[string]meterScope{}
+	for name, m := range all {
+		scopes[name] = meterScope{Indexes: ms.indexesOf(name), StoredNames: m.StoredNames}
+	}
+
+	ms.publish(all)
+	ms.setScopes(scopes)
+}
+
+// recount starts the count of every meter again. It is for changes of rows whose old sizes are
+// unknown, and must precede such a change. If the meters' own rows lie in the gaps, their sums
+// restart at zero. The caller must hold all stripe locks.
+func (ms *Meters) recount(gaps []gap) {
+	if ms.current() == nil {
+		return
+	}
+
+	b := ms.engine.db.NewBatch()
+	areSumsLost := slices.ContainsFunc(gaps, allMeters.overlaps)
+	if areSumsLost {
+		_ = b.DeleteRange(allMeters.start, allMeters.end, nil) // can fail only for an indexed batch
+	}
+
+	all := map[string]*Meter{}
+	for _, old := range ms.List() {
+		m := newMeter(old.name, meterHeader{meterScope: old.meterScope}, old.sums)
+		if areSumsLost {
+			m.sums = new(partitionSums)
+		}
+
+		m.setHeader(b)
+		all[m.name] = m
+	}
+
+	ms.engine.applyNoSync(b)
+	ms.publish(all)
+}
+
+// headers returns the header rows of all meters. The caller must hold all stripe locks.
+func (ms *Meters) headers() (rows []keyValue) {
+	for _, m := range ms.List() {
+		rows = append(rows, m.header())
+	}
+	return rows
+}
+
+// update adds to b the change in size of the data row r. next is the row's new object, which is
+// absent if the row is being deleted.
+func (ms *Meters) update(b *pebble.Batch, r *row, next object.Object) {
+	m := ms.Of(r.ref.Bucket)
+	if m == nil {
+		return
+	}
+
+	delta := rowBytes(r.ref, next) - rowBytes(r.ref, r.old.Object)
+	if x := ms.store.indexes; !hasSameValues(r.old.Object, next) {
+		delta += x.EntryBytes(r.ref, next) - x.EntryBytes(r.ref, r.old.Object)
+	}
+	m.add(b, r.ref.Partition, delta)
+}
+
+// updateRecord adds to b the change in size of the idempotency record with the given row key. old
+// and next are nil if there is no record.
+func (ms *Meters) updateRecord(b *pebble.Batch, ref object.Ref, key, old, next []byte) {
+	if m := ms.Of(ref.Bucket); m != nil {
+		m.add(b, ref.Partition, recordBytes(key, next)-recordBytes(key, old))
+	}
+}
+
+func recordBytes(key, record []byte) int64 {
+	if record == nil {
+		return 0
+	}
+	return int64(len(key) + len(record))
+}
+
+// dropPartition adds the deletion of a partition's sums to b. The caller must hold all stripe
+// locks.
+func (ms *Meters) dropPartition(b *pebble.Batch, partition uint32) {
+	for _, m := range ms.List() {
+		if sum := m.sums.load(partition); sum != 0 {
+			_ = b.Delete(keys.AppendMeterSum(nil, m.name, partition), nil) // can fail only for an indexed batch
+			m.sums.add(partition, -sum)
+		}
+	}
+}
+
+// discard closes a batch that will not be committed, and reverts its changes to the sums in memory.
+// The caller must still hold the stripe lock under which it has filled the batch.
+func (ms *Meters) discard(b *pebble.Batch) {
+	for r := batchrepr.Read(b.Repr()); ; {
+		_, key, value, ok, err := r.Next()
+		if !ok || err != nil {
+			break
+		}
+
+		if key[0] == keys.KindMeter {
+			name, partition, _ := bytes.Cut(key[1:], []byte{0})
+			delta, _ := decodeLeaf(value) // Meter.add has encoded it.
+			ms.Named(string(name)).sums.add(binary.BigEndian.Uint32(partition), -int64(delta.Sum))
+		}
+	}
+
+	_ = b.Close() // only releases memory
+}
