@@ -34,9 +34,26 @@ type Bucket struct {
 	Pending []string
 	// Usage is set only by the methods of package admin that count buckets.
 	Usage *BucketUsage
+	// Quota is set by [Client.ShowBucket] and the listings of package admin, if a quota applies to
+	// the bucket and the caller may list all of its keys.
+	Quota *BucketQuota
 	// PeerCluster is the ID of the cluster that the bucket is linked with, if any. Writes and
 	// deletes also reach that cluster.
 	PeerCluster string
+}
+
+// BucketQuota says how much of a quota is used. Once UsedBytes reaches MaxBytes, writes that would
+// grow the bucket fail with [ErrQuotaExceeded].
+type BucketQuota struct {
+	MaxBytes int64 `json:"max_bytes"`
+	// UsedBytes is like [BucketUsage.Bytes] without the change feed. It is about a second old.
+	UsedBytes int64 `json:"used_bytes"`
+	// Shared is true for an undeclared bucket. Both numbers then describe all undeclared buckets
+	// together.
+	Shared bool `json:"shared,omitempty"`
+	// Counting is true while the node reads the data that is older than the quota. UsedBytes may
+	// then be too low.
+	Counting bool `json:"counting,omitempty"`
 }
 
 // BucketUsage is the amount of data in one replica of a bucket, before compression.
@@ -94,6 +111,9 @@ type BucketProperties struct {
 	// produce.
 	MaxSiblings   int
 	MaxValueBytes int64
+	// MaxBytes is the bucket's quota: the size of one replica, before compression, at which writes
+	// that would grow the bucket fail with [ErrQuotaExceeded]. Zero means no quota.
+	MaxBytes int64
 	// Changes is how long the nodes keep the journal of the bucket's change feed, from 1 s to 365
 	// days. Zero means that the bucket has no feed. See [Client.Changes].
 	Changes time.Duration
@@ -129,6 +149,7 @@ type bucketDocument struct {
 	Properties    propertiesDocument `json:"properties"`
 	Pending       []string           `json:"pending,omitempty"`
 	Usage         *BucketUsage       `json:"usage,omitempty"`
+	Quota         *BucketQuota       `json:"quota,omitempty"`
 	PeerCluster   string             `json:"peer_cluster,omitempty"`
 }
 
@@ -144,6 +165,7 @@ type propertiesDocument struct {
 	MaxSiblings   *int    `json:"max_siblings"`
 	MaxValueBytes *int64  `json:"max_value_bytes"`
 	// The remaining fields are omitted if they are unset, as in a node's responses.
+	MaxBytes           int64   `json:"max_bytes,omitempty"`
 	Changes            *string `json:"changes,omitempty"`
 	Multi              string  `json:"multi,omitempty"`
 	PartitionDelimiter string  `json:"partition_delimiter,omitempty"`
@@ -166,6 +188,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 		Incarnation:   doc.Incarnation,
 		Pending:       doc.Pending,
 		Usage:         doc.Usage,
+		Quota:         doc.Quota,
 		PeerCluster:   doc.PeerCluster,
 		Properties: BucketProperties{
 			Conflicts:     d.Conflicts,
@@ -175,6 +198,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 			Sloppy:        d.Sloppy,
 			MaxSiblings:   orZero(d.MaxSiblings),
 			MaxValueBytes: orZero(d.MaxValueBytes),
+			MaxBytes:      d.MaxBytes,
 			Multi:         d.Multi,
 
 			PartitionDelimiter: d.PartitionDelimiter,
@@ -206,6 +230,7 @@ func (b Bucket) MarshalJSON() ([]byte, error) {
 		Properties:    b.Properties.document(),
 		Pending:       b.Pending,
 		Usage:         b.Usage,
+		Quota:         b.Quota,
 		PeerCluster:   b.PeerCluster,
 	})
 }
@@ -219,6 +244,7 @@ func (p *BucketProperties) document() propertiesDocument {
 		Sloppy:        p.Sloppy,
 		MaxSiblings:   orNull(p.MaxSiblings),
 		MaxValueBytes: orNull(p.MaxValueBytes),
+		MaxBytes:      p.MaxBytes,
 		Multi:         p.Multi,
 
 		PartitionDelimiter: p.PartitionDelimiter,

@@ -27,6 +27,9 @@ var (
 	// ErrIndexNotReady indicates that too few owners had built the index by the call's deadline.
 	// See [Client.WaitForIndex].
 	ErrIndexNotReady = errors.New("client: index is not ready")
+	// ErrQuotaExceeded indicates that a write would grow a bucket that has reached its quota. The
+	// client does not retry it. See [BucketProperties.MaxBytes].
+	ErrQuotaExceeded = errors.New("client: the bucket has reached its quota")
 	// ErrUnreachable indicates that no attempt received a response.
 	ErrUnreachable = errors.New("endpoint unreachable")
 	// ErrInvalid indicates that the arguments of the call are invalid. Nothing was sent.
@@ -204,12 +207,13 @@ func (p *Problem) Error() string {
 }
 
 // Is reports whether p is the problem that target stands for, which may be [ErrConditionFailed],
-// [ErrCursorExpired], [ErrIndexNotFound] or [ErrIndexNotReady].
+// [ErrCursorExpired], [ErrIndexNotFound], [ErrIndexNotReady] or [ErrQuotaExceeded].
 func (p *Problem) Is(target error) bool {
 	return target == ErrConditionFailed && p.Type == "/problems/condition-failed" ||
 		target == ErrCursorExpired && p.Type == "/problems/cursor-expired" ||
 		target == ErrIndexNotFound && p.Type == "/problems/index-not-found" ||
-		target == ErrIndexNotReady && p.Type == "/problems/index-not-ready"
+		target == ErrIndexNotReady && p.Type == "/problems/index-not-ready" ||
+		target == ErrQuotaExceeded && p.Type == "/problems/quota-exceeded"
 }
 
 // problemKeyNotFound is the problem type for a missing key. It distinguishes that case from a 404
@@ -236,7 +240,8 @@ func (a *response) problem(now time.Time) *Problem {
 // p. A proxy may have sent the request to another node first. Only some rejections depend on the
 // node, and a node marks the responses that pass no proxy.
 func (a *response) mayHideResend(p *Problem) bool {
-	dependsOnNode := p.Type == problemAttemptRefused || p.Status >= http.StatusInternalServerError ||
+	dependsOnNode := p.Type == problemAttemptRefused || p.Is(ErrQuotaExceeded) ||
+		p.Status >= http.StatusInternalServerError ||
 		p.Status == http.StatusMisdirectedRequest || p.Status == http.StatusTooManyRequests
 	return dependsOnNode && p.Type != "" && a.header.Get("Keep-Alive") != "direct"
 }

@@ -113,6 +113,8 @@ type Config struct {
 	// HintsMaxBytes limits the total size of the hints stored on this node. HintsMaxTargetBytes
 	// limits the size of the hints for a single target node.
 	HintsMaxBytes, HintsMaxTargetBytes int64
+	// UndeclaredMaxBytes is the quota of all undeclared buckets together, or 0 if they have none.
+	UndeclaredMaxBytes int64
 	// ChangesMaxBytes limits the size of this node's journal for each bucket with a change feed.
 	ChangesMaxBytes int64
 	// LinkBytesPerSecond is the rate limit for pulling changes from other clusters.

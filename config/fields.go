@@ -242,6 +242,9 @@ var fields = []field{
 	bind("hints_bytes_per_second", "8MiB", size(64*kib, 64*gib),
 		func(c *Config) *int64 { return &c.HintsBytesPerSecond },
 		"Rate limit for hint delivery. The rate is reduced while client requests are delayed."),
+	bind("undeclared_max_bytes", "0", size(0, 1024*tib), func(c *Config) *int64 { return &c.UndeclaredMaxBytes },
+		"Quota of all undeclared buckets together, as the size of one replica in the whole cluster. "+
+			"It works like the property max_bytes of a declared bucket. 0 means no quota."),
 	bind("changes_max_bytes", "1GiB", size(64*kib, 64*tib), func(c *Config) *int64 { return &c.ChangesMaxBytes },
 		"Maximum size of this node's journal for each bucket with a change feed. "+
 			"A change takes about 40 bytes plus the lengths of the bucket's name and the key. "+

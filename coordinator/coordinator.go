@@ -66,6 +66,10 @@ type Options struct {
 	// MaxObjectBytes limits the size to which edits may grow a register, and the size of the
 	// expired data that a key retains. Zero means no limit.
 	MaxObjectBytes int
+	// CheckQuota returns an error that wraps [store.ErrOverQuota] if the bucket with the given
+	// stored name has reached its quota. It is called under a key's lock, so it must not block. The
+	// default always returns nil.
+	CheckQuota func(stored string) error
 	// Admission tracks the memory used by the rows of in-flight operations. An operation that would
 	// exceed the memory limit fails with rpc.ErrOverloaded before it writes anything. Admission may
 	// be nil.
@@ -106,6 +110,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.IsVerified == nil {
 		o.IsVerified = func(uint32) bool { return true }
+	}
+	if o.CheckQuota == nil {
+		o.CheckQuota = func(string) error { return nil }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()

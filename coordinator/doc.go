@@ -8,6 +8,7 @@
 //
 //   - Options, requests and messages: coordinator.go, types.go, messages.go.
 //   - Routing a write: route.go, forward.go, buckets.go.
+//   - The writes that a quota rejects: growth.go.
 //   - The write protocols: write.go, write_causal.go, write_blind.go, write_readfirst.go,
 //     write_overwrite.go, write_logged.go, and combine.go for busy keys.
 //   - Replicating a write: put.go, fallback.go, zones.go, resume.go.

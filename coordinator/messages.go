@@ -97,6 +97,7 @@ func init() {
 		61: register.ErrResultLost,
 		62: register.ErrCallEnded,
 		64: index.ErrTooManyEntries,
+		65: store.ErrOverQuota,
 	})
 
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
@@ -288,6 +289,7 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	c.Signed(24, &q.Change.StampMS)
 	c.Flag(25, &q.Change.IsEstimated)
 	c.Flag(26, &q.IsPinned)
+	c.Flag(27, &q.Change.IgnoresQuota)
 }
 
 func codeMatch(c *rpc.Codec, m *register.Match) {

@@ -252,13 +252,14 @@ func testProposal(program []byte) proposeRequest {
 		WindowEndMS:   8,
 		AfterWindow:   7,
 		Change: register.Change{
-			StampMS:     10,
-			IsEstimated: true,
-			Value:       testForward().Sibling,
-			Edit:        editForward().Edit,
-			If:          register.Condition{Match: match, NoneMatch: match},
-			Program:     program,
-			Inherited:   match.Versions,
+			StampMS:      10,
+			IsEstimated:  true,
+			IgnoresQuota: true,
+			Value:        testForward().Sibling,
+			Edit:         editForward().Edit,
+			If:           register.Condition{Match: match, NoneMatch: match},
+			Program:      program,
+			Inherited:    match.Versions,
 		},
 	}
 

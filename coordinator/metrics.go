@@ -132,6 +132,8 @@ func (c *Coordinator) RecordFailure(ctx context.Context, op string, err error) e
 		reason = "not_visible"
 	case errors.Is(err, store.ErrHintsFull):
 		reason = "hints_full"
+	case errors.Is(err, store.ErrOverQuota):
+		reason = "over_quota"
 	case errors.Is(err, ErrTooFewOwners):
 		reason = "too_few_owners"
 	case errors.Is(err, replica.ErrGone):
@@ -163,6 +165,8 @@ func EndSpan(s *trace.Span, err error) {
 		s.End("disk_full", true)
 	case errors.Is(err, store.ErrHintsFull):
 		s.End("hints_full", true)
+	case errors.Is(err, store.ErrOverQuota):
+		s.End("over_quota", true)
 	case errors.Is(err, store.ErrCorrupt):
 		s.End("damaged", true)
 	default: // Cancellation is not a failure: the response was no longer needed.

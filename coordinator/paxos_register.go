@@ -46,7 +46,7 @@ func (e *ConditionError) Error() string { return "coordinator: the condition was
 type Decision struct {
 	register.Outcome
 	// Err is the error of a change whose proposal was chosen. Unlike an error of the request, it
-	// also covers the earlier attempts.
+	// also covers the earlier attempts, except for [store.ErrOverQuota].
 	Err      error
 	Proposer ring.NodeID
 	// Voters are the quorum of the last round.
@@ -194,9 +194,11 @@ func (c *Coordinator) decide(ctx context.Context, k *registerCall) (Decision, er
 }
 
 // Decide reads or changes a key in a linearizable bucket, given by its stored name. The change must
-// not be a retry, and Decide sets its stamp. ctx must have a deadline.
+// not be a retry, and Decide sets its stamp. The change is not a client's write, so no quota
+// applies to it. ctx must have a deadline.
 func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
 	change.StampMS = c.NowMS()
+	change.IgnoresQuota = !change.Reads()
 
 	ref := object.Ref{Bucket: bucket, Key: key}
 	return c.decide(ctx, &registerCall{Call: register.Call{Change: change}, ref: ref, isFirstAttempt: true})

@@ -14,6 +14,7 @@ import (
 	"starling/internal/sleep"
 	"starling/internal/trace"
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -88,6 +89,8 @@ func (k *registerCall) prepareEvaluation(ctx context.Context) error {
 		}
 	}
 
+	k.CheckGrowth = k.growthCheck()
+
 	switch {
 	case k.IsPatch():
 		k.Patch = datatype.EvaluatePatch
@@ -121,6 +124,10 @@ func (k *registerCall) route(ctx context.Context) (d Decision, err error) {
 		before := c.replica.ChangeCount()
 		for err = errRedirected; err == errRedirected; {
 			d, err = k.tryOwners(ctx)
+		}
+		if err == nil && errors.Is(d.Err, store.ErrOverQuota) {
+			// The register does not record this outcome, so an earlier attempt can still succeed.
+			return d, withMaybeApplied(d.Err, k.mayBeApplied(), c.self)
 		}
 		if err == nil {
 			return k.complete(ctx, d), nil

@@ -57,6 +57,8 @@ type attempt struct {
 	// owner for which this node stores a hint. See [put.resumeUnder] for the only exception.
 	self       int
 	asFallback bool
+	// isSecondRound is true if the write's value has already been stored once.
+	isSecondRound bool
 
 	// prior is the result of the read that preceded the write at this node, and priorOnWriteQuorum
 	// is its [GetResult.onWriteQuorum]. priorIsDurable is true if that also holds for the object to
@@ -160,6 +162,9 @@ func (p *put) apply(ctx context.Context) (object.WriteResult, error) {
 	}
 
 	w, err := p.updateLocal(batchOf(ctx), p.req.ID, update)
+	if p.findRejectedRetry(ctx, err) {
+		return p.apply(ctx)
+	}
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
 		// The data may appear to be gone only because an earlier, failed removal reached a single
 		// replica. Replicate the state that was read, so that the data cannot reappear after this
@@ -241,6 +246,10 @@ func (a *attempt) update(o object.Object, dot version.Dot) (_ version.Vector, _ 
 	mayBeRetried := a.plan.Protocol.SupersedesStored() || s.Attempt != object.AttemptOnly
 	if mayBeRetried && !a.plan.KeepsDuplicates && !a.updated.Supersedes.Equal(a.req.Context) {
 		s.Basis = o.BlindBasis(a.updated.Supersedes, s.Attempt)
+	}
+
+	if err == nil {
+		err = a.checkQuota(o, a.updated.Supersedes, s)
 	}
 	return a.updated.Supersedes, s, err
 }

@@ -164,6 +164,7 @@ func (a *attempt) runSecondRound(ctx context.Context, done PutResult, missed obj
 	rows.Add(read.Object.Size())
 
 	second := a.restart()
+	second.isSecondRound = true
 	second.req.ID = a.req.ID.ForRewrite(newOperationID())
 	second.prior = object.Merge(read.Object, missed)
 

@@ -34,7 +34,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	}
 
 	_, _, err := bucketChanges{n.Node}.ChangeBuckets(t.Context(), func(g bucket.Registry) (bucket.Registry, error) {
-		return g.With(g.Declare("feed", bucket.Properties{Changes: time.Hour}, n.id))
+		return g.With(g.Declare("feed", bucket.Properties{Changes: time.Hour, MaxBytes: 1 << 30}, n.id))
 	})
 	if err == nil {
 		_, err = n.links.Invite(t.Context(), "feed", nil, false)

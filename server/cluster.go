@@ -155,6 +155,7 @@ func (n *Node) handlers() []rpc.Handler {
 		n.coord.DiagnosticHandlers(),
 		n.lister.Handlers(),
 		n.census.Handlers(),
+		n.quotas.Handlers(),
 		n.watcher.Handlers(),
 		n.feeds.Handlers(),
 		n.transferServer.Handlers(),

@@ -137,6 +137,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 
 	n.sampleLostKeys(&s)
 	n.sampleRetryState(&s)
+	n.sampleQuotas(&s)
 	scrub := n.scrubber.Status()
 	s.ScrubAge = scrub.Age
 	s.ScrubOverdue = n.scrubber.Overdue()

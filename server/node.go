@@ -24,6 +24,7 @@ import (
 	"starling/coordinator/feed"
 	"starling/coordinator/hint"
 	"starling/coordinator/listing"
+	"starling/coordinator/quota"
 	"starling/coordinator/watch"
 	"starling/gossip"
 	"starling/gossip/clock"
@@ -84,6 +85,7 @@ type Node struct {
 	tracer         *trace.Tracer
 	lister         *listing.Lister
 	census         *census.Census
+	quotas         *quota.Tracker
 	watcher        *watch.Watcher
 	feeds          *feed.Service
 	links          *link.Service
@@ -322,6 +324,7 @@ func (n *Node) assemble() (err error) {
 
 	n.assembleMaintenance()
 	err = errors.Join(
+		n.assembleQuotas(),
 		n.assembleTransfer(),
 		n.assembleExchange(),
 		n.assembleCollector(),
@@ -352,6 +355,7 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		NextEpoch:      n.nextEpoch,
 		NewInterpreter: n.newInterpreter,
 		MaxObjectBytes: n.cfg.MaxObjectBytes(),
+		CheckQuota:     func(stored string) error { return n.quotas.Check(stored) },
 		Admission:      n.admission,
 		BatchReadBytes: n.batchReadBytes(),
 		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
@@ -423,6 +427,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		},
 		Admin: adminapi.Options{
 			Census:         n.census,
+			Quotas:         n.quotas,
 			Indexes:        n.lister,
 			Diagnostics:    n.coord,
 			Hints:          n.drainer,
@@ -635,6 +640,8 @@ func (n *Node) Run(ctx context.Context) error {
 		start(backendCtx, n.afterFirstView(n.sweeper.Run))
 		start(backendCtx, n.expirer.Run)
 		start(backendCtx, n.buildIndexes)
+		start(backendCtx, n.countMeters)
+		start(backendCtx, n.afterFirstView(n.quotas.Run))
 		start(backendCtx, n.afterFirstView(n.forgetter.Run))
 		start(backendCtx, bucketChanges{n}.withdrawAbandoned)
 		start(backendCtx, n.afterFirstView(n.confirmActors))

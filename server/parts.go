@@ -42,6 +42,7 @@ func (n *Node) openStore() (*store.Store, error) {
 		HintsMaxBytes:       cfg.HintsMaxBytes,
 		HintsMaxTargetBytes: cfg.HintsMaxTargetBytes,
 		IndexHashes:         len(cfg.BackupTargets) > 0,
+		MetersUndeclared:    cfg.UndeclaredMaxBytes > 0,
 		JournalMaxBytes:     cfg.ChangesMaxBytes,
 		Now:                 n.verifiedTime,
 		Logger:              n.log,

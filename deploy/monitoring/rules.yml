@@ -413,6 +413,15 @@ groups:
         annotations:
           summary: "More than 70 % of the hint space of {{ $labels.subject }} is used"
           runbook_url: docs/runbooks/HintSpaceLow.md
+      - alert: QuotaSpaceLow
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="QuotaSpaceLow",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 80 % of the quota of {{ $labels.subject }} is used"
+          runbook_url: docs/runbooks/QuotaSpaceLow.md
       - alert: EditsUnsettled
         expr: |-
           max by (cluster, subject) (starling_finding{finding="EditsUnsettled",severity!="note"})

@@ -1048,6 +1048,37 @@ tests:
       - eval_time: 6m
         alertname: HintSpaceLow
         exp_alerts: []
+  - name: QuotaSpaceLow fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="QuotaSpaceLow",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="QuotaSpaceLow",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuotaSpaceLow
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "More than 80 % of the quota of n3 is used"
+              runbook_url: docs/runbooks/QuotaSpaceLow.md
+  - name: QuotaSpaceLow is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="QuotaSpaceLow",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="QuotaSpaceLow",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuotaSpaceLow
+        exp_alerts: []
   - name: EditsUnsettled fires
     interval: 1m
     input_series:

@@ -33,6 +33,9 @@ func withDependencies(t testing.TB, o Options) Options {
 	o.Feeds = cmp.Or[Feeds](o.Feeds, &fakeFeed{openErr: errIdle})
 	o.Lists = cmp.Or[gate.Lists](o.Lists, &memoryLists{})
 	o.Admin.Census = cmp.Or[adminapi.Census](o.Admin.Census, namedCensus{})
+	if o.Admin.Quotas == nil {
+		o.Admin.Quotas = fixedQuotas{}
+	}
 	o.Queries = cmp.Or[Queries](o.Queries, &fakeIndexes{})
 	o.Admin.Indexes = cmp.Or[adminapi.Indexes](o.Admin.Indexes, &fakeIndexes{})
 	o.Admin.Buckets = cmp.Or[adminapi.Buckets](o.Admin.Buckets, idle)

@@ -4590,6 +4590,9 @@ components:
         integer. `idempotency-key-reused`: a different write of this map has been applied with
         the same `Idempotency-Key`, or an earlier attempt of this linearizable write has failed.
         `bucket-dropped`: the bucket must be declared or restored first.
+        `quota-exceeded`: the write would grow a bucket that has reached its `max_bytes`, or an
+        undeclared bucket after all of them have reached the setting `undeclared_max_bytes`.
+        Such writes succeed again once data has been deleted.
         Nothing was written, unless `maybe_applied` says that the write overlapped the drop.
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
@@ -5074,6 +5077,22 @@ components:
           type: array
           description: The names of the members that have not confirmed the change. Omitted if every member has confirmed it.
           items: {type: string}
+        quota:
+          type: object
+          description: |
+            The use of the quota that applies to the bucket. Present in the responses to GET, if
+            there is a quota and the caller may list the whole bucket. It needs no `count`.
+          required: [max_bytes, used_bytes]
+          additionalProperties: false
+          properties:
+            max_bytes: {type: integer, format: int64, minimum: 1, description: The quota.}
+            used_bytes:
+              type: integer
+              format: int64
+              minimum: 0
+              description: Like `usage.bytes` without the change feed. It is about a second old.
+            shared: {type: boolean, description: True for an undeclared bucket. Both numbers then describe all undeclared buckets together.}
+            counting: {type: boolean, description: True while the node reads the data that is older than the quota. `used_bytes` may then be too low.}
         usage:
           type: object
           description: |
@@ -5138,6 +5157,16 @@ components:
         ttl: {type: [string, 'null'], description: 'The TTL of values that are written without one, from 1s to 3650d. If null, they never expire.', example: 24h}
         max_siblings: {type: [integer, 'null'], minimum: 1, maximum: 10000, description: The maximum number of siblings per key. The node's limit applies if it is lower.}
         max_value_bytes: {type: [integer, 'null'], minimum: 1, maximum: 1073741824, description: The maximum size of a value in bytes. The node's limit applies if it is lower.}
+        max_bytes:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1
+          maximum: 1125899906842624
+          description: |
+            The bucket's quota in bytes, for one replica before compression. Once the bucket has
+            reached it, writes that would grow the bucket fail with 422 `quota-exceeded`.
+            Responses omit the property if the bucket has no quota.
+          example: 10737418240
         changes:
           type: [string, 'null']
           description: |
@@ -6410,6 +6439,7 @@ components:
             - /problems/hedge-refused
             - /problems/value-does-not-fit
             - /problems/bucket-dropped
+            - /problems/quota-exceeded
             - /problems/counter-out-of-range
             - /problems/map-changed
             - /problems/map-too-large

@@ -29,6 +29,7 @@ func describeProperties(p bucket.Properties) url.Values {
 	add(p.TTL > 0, "ttl", client.FormatDuration(p.TTL))
 	add(p.MaxSiblings > 0, "max_siblings", p.MaxSiblings)
 	add(p.MaxValueBytes > 0, "max_value_bytes", p.MaxValueBytes)
+	add(p.MaxBytes > 0, "max_bytes", p.MaxBytes)
 	add(p.Changes > 0, "changes", client.FormatDuration(p.Changes))
 	add(p.MultiBatch, "multi", "batch")
 	add(p.PartitionDelimiter != "", "partition_delimiter", strconv.Quote(p.PartitionDelimiter))

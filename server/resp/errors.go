@@ -92,6 +92,11 @@ var (
 	errCursor     = reject("ERR invalid cursor")
 )
 
+// errOverQuota begins with the word that Redis uses at its maxmemory, which clients recognize and
+// do not retry.
+var errOverQuota = reject("OOM command not allowed when the bucket has reached its quota: " +
+	"delete keys, or ask an admin to raise max_bytes")
+
 const largeValueRemedy = "Store smaller values, or raise max_value_bytes of the nodes and of the bucket."
 
 func wrongArity(name string) *errorReply {
@@ -126,6 +131,8 @@ func errorReplyFor(err error, write bool) *errorReply {
 		return errNotInteger
 	case errors.Is(err, crdt.ErrOverflow):
 		return errOverflow
+	case errors.Is(err, store.ErrOverQuota):
+		return errOverQuota
 	case errors.Is(err, object.ErrTooLarge):
 		return refuse("the key would exceed its size limit: spread the fields over several keys, " +
 			"or DEL the key if expired data has filled it").aborting().remediedBy(largeValueRemedy)

@@ -136,7 +136,8 @@ func (r *Replacer) add(ctx context.Context, keys []*replacement, increments map[
 	for _, k := range keys {
 		// An increment that is out of range was never applied. It must not be sent again, because
 		// the operator will change the counter before resuming.
-		if p, ok := errors.AsType[*client.Problem](k.result.Err); ok && p.Status == http.StatusUnprocessableEntity {
+		p, ok := errors.AsType[*client.Problem](k.result.Err)
+		if ok && p.Status == http.StatusUnprocessableEntity && !p.Is(client.ErrQuotaExceeded) {
 			increments[k.id()] = Increment{}
 		}
 	}

@@ -361,7 +361,7 @@ func batchLen(ops []client.Op) int {
 func rejectionNote(op client.Op, err error) source.Note {
 	var p *client.Problem
 	switch {
-	case !errors.As(err, &p), p.Type == "/problems/bucket-dropped":
+	case !errors.As(err, &p), p.Type == "/problems/bucket-dropped", p.Is(client.ErrQuotaExceeded):
 	case p.Status == http.StatusRequestEntityTooLarge || p.Type == "/problems/siblings-too-large":
 		return tooLarge(op)
 	case p.Status == http.StatusConflict || p.Status == http.StatusUnprocessableEntity:

@@ -31,3 +31,11 @@ func TestRedisKeyInheritsTheTTLOfItsBucket(t *testing.T) {
 		}
 	}
 }
+
+// Skipping the value would make the import drop every remaining key.
+func TestQuotaStopsTheImport(t *testing.T) {
+	err := &client.Problem{Status: 422, Type: "/problems/quota-exceeded"}
+	if note := rejectionNote(client.Op{}, err); note != (source.Note{}) {
+		t.Errorf("the value is skipped with the note %+v", note)
+	}
+}

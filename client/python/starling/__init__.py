@@ -22,6 +22,7 @@ from ._errors import (
     CursorExpiredError,
     LeaseLostError,
     LockedError,
+    QuotaExceededError,
     StarlingError,
     UnavailableError,
 )
@@ -81,6 +82,7 @@ __all__ = [
     "Page",
     "Patch",
     "Put",
+    "QuotaExceededError",
     "Resolver",
     "Scalar",
     "ScanPage",

@@ -14,7 +14,16 @@ from ._clock import time
 from ._cluster import RACE, Cluster
 from ._connection import Connection
 from ._endpoint import Endpoint
-from ._errors import ATTEMPT_REFUSED, INDEX_NOT_READY, ClosedError, StarlingError, UnavailableError, error_for, has_type
+from ._errors import (
+    ATTEMPT_REFUSED,
+    INDEX_NOT_READY,
+    ClosedError,
+    QuotaExceededError,
+    StarlingError,
+    UnavailableError,
+    error_for,
+    has_type,
+)
 from ._sockets import Watchdog
 
 MAX_RESPONSE_BYTES = 160 << 20  # This fits 100 siblings of 1 MiB in base64.
@@ -143,7 +152,8 @@ class Attempt:
 
         # A proxy may have sent the request to another node first. Only these rejections depend on the node.
         is_direct = self.response.headers.get("keep-alive") == "direct"
-        return not is_direct and (isinstance(error, UnavailableError) or error.status in (421, 507))
+        depends_on_node = isinstance(error, (UnavailableError, QuotaExceededError)) or error.status in (421, 507)
+        return not is_direct and depends_on_node
 
     async def run(self) -> None:
         request, streaming = self.request, False

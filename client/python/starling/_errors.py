@@ -62,6 +62,10 @@ class CursorExpiredError(StarlingError):
     """A change feed cannot continue without missing changes. Start over without a cursor."""
 
 
+class QuotaExceededError(StarlingError):
+    """The write would grow a bucket that has reached its quota. The client does not retry it."""
+
+
 class LockedError(StarlingError):
     """Another client held the lock for as long as the caller was willing to wait."""
 
@@ -93,6 +97,8 @@ def error_for(status: int, problem: Mapping[str, Any], *, write: bool = False) -
         kind = ConditionFailedError
     elif problem.get("type") == "/problems/cursor-expired":
         kind = CursorExpiredError
+    elif problem.get("type") == "/problems/quota-exceeded":
+        kind = QuotaExceededError
     # A node says so if its 503 or 507 leaves the outcome unknown. A proxy cannot know.
     unknown = status in (500, 502, 504) if problem else status >= 500
     return kind(

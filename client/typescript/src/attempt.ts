@@ -206,7 +206,8 @@ export class Attempt {
 
     // A proxy may have sent the request to another node first. Only these rejections depend on the node.
     if (this.head?.headers.get("keep-alive") === "direct" || hasProblem(error, "hedge-refused")) return false;
-    return error instanceof UnavailableError || error.status === 421 || error.status === 507;
+    if (error instanceof UnavailableError || hasProblem(error, "quota-exceeded")) return true;
+    return error.status === 421 || error.status === 507;
   }
 
   /** Returns the monotonic time after which no node can order this attempt. */
@@ -285,7 +286,7 @@ export class Attempt {
 
 /** Reports whether the error proves that an earlier copy of the same request was not applied either. */
 function rejectsEveryCopy(error: StarlingError): boolean {
-  if (error instanceof UnavailableError) return false;
+  if (error instanceof UnavailableError || hasProblem(error, "quota-exceeded")) return false;
   return error instanceof ConditionFailedError || [400, 404, 405, 409, 413, 415, 422].includes(error.status);
 }
 

@@ -67,6 +67,11 @@ export class CursorExpiredError extends StarlingError {
   override name = "CursorExpiredError" as const;
 }
 
+/** The write would grow a bucket that has reached its quota. The client does not retry it. */
+export class QuotaExceededError extends StarlingError {
+  override name = "QuotaExceededError" as const;
+}
+
 /** Another client held the lock for as long as the caller was willing to wait. */
 export class LockedError extends StarlingError {
   override name = "LockedError" as const;
@@ -99,6 +104,7 @@ export function errorFor(status: number, problem?: Problem, write = false): Star
   else if (status === 401 || status === 403) Kind = AccessError;
   else if (problem?.type === "/problems/condition-failed") Kind = ConditionFailedError;
   else if (problem?.type === "/problems/cursor-expired") Kind = CursorExpiredError;
+  else if (problem?.type === "/problems/quota-exceeded") Kind = QuotaExceededError;
   // A node says so if its 503 or 507 leaves the outcome unknown. A proxy cannot know.
   const unknown = problem ? (problem.maybe_applied ?? [500, 502, 504].includes(status)) : status >= 500;
   const detail = problem?.detail ?? "The response is not from a Starling node.";

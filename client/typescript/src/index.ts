@@ -35,6 +35,7 @@ export {
   LeaseLostError,
   LockedError,
   type Problem,
+  QuotaExceededError,
   StarlingError,
   UnavailableError,
 } from "./errors.js";

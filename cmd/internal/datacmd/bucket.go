@@ -43,6 +43,9 @@ stores: it also includes losing and expired values, tombstones, metadata, indexe
 histories, the idempotency records of edits, and the journal of the change feed.
 All figures are for one replica, before compression.
 
+QUOTA is how much of its max_bytes a bucket uses. It needs no count. For an undeclared
+bucket, it describes all undeclared buckets together, and is marked as shared.
+
 Figures for large buckets are estimated from a sample and marked with ~. Use
 --count exact to read all values instead. --count none works even while nodes are
 down, but lists only declared and dropped buckets. Counting a bucket requires
@@ -252,6 +255,7 @@ type bucketDoc struct {
 	Properties    propertiesDoc       `json:"properties"`
 	Pending       []string            `json:"pending,omitempty"`
 	Usage         *client.BucketUsage `json:"usage,omitempty"`
+	Quota         *client.BucketQuota `json:"quota,omitempty"`
 	PeerCluster   string              `json:"peer_cluster,omitempty"`
 
 	// Indexes is set only by "bucket show".
@@ -267,6 +271,7 @@ type propertiesDoc struct {
 	TTL                string       `json:"ttl,omitempty"`
 	MaxSiblings        int          `json:"max_siblings,omitempty"`
 	MaxValueBytes      int64        `json:"max_value_bytes,omitempty"`
+	MaxBytes           int64        `json:"max_bytes,omitempty"`
 	Changes            string       `json:"changes,omitempty"`
 	Multi              string       `json:"multi,omitempty"`
 	PartitionDelimiter string       `json:"partition_delimiter,omitempty"`
@@ -283,6 +288,7 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 		Incarnation:   b.Incarnation,
 		Pending:       b.Pending,
 		Usage:         b.Usage,
+		Quota:         b.Quota,
 		PeerCluster:   b.PeerCluster,
 		Properties: propertiesDoc{
 			Conflicts:          p.Conflicts,
@@ -292,6 +298,7 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 			Sloppy:             p.Sloppy,
 			MaxSiblings:        p.MaxSiblings,
 			MaxValueBytes:      p.MaxValueBytes,
+			MaxBytes:           p.MaxBytes,
 			Multi:              p.Multi,
 			PartitionDelimiter: p.PartitionDelimiter,
 			Indexes:            p.Indexes,
@@ -322,6 +329,12 @@ func printBuckets(a *cli.App, list ...client.Bucket) error {
 	counted := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Usage != nil })
 	if counted {
 		header = slices.Insert(header, 1, "KEYS", "SIZE", "LIVE")
+	}
+
+	hasQuota := func(b client.Bucket) bool { return b.Quota != nil || b.Properties.MaxBytes != 0 }
+	hasQuotas := slices.ContainsFunc(list, hasQuota)
+	if hasQuotas {
+		header = append(header, "QUOTA")
 	}
 
 	hasFeeds := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Changes != 0 })
@@ -362,6 +375,9 @@ func printBuckets(a *cli.App, list ...client.Bucket) error {
 
 		if counted {
 			row = slices.Insert(row, 1, usageCells(b.Usage)...)
+		}
+		if hasQuotas {
+			row = append(row, formatQuota(b))
 		}
 		if hasFeeds {
 			row = append(row, formatOrDash(p.Changes, words.DurationLimit))
@@ -428,6 +444,23 @@ func usageCells(u *client.BucketUsage) []string {
 		prefix + words.Bytes(u.Bytes),
 		prefix + words.Bytes(u.LiveBytes),
 	}
+}
+
+// formatQuota formats a bucket's quota, with its use if that is known.
+func formatQuota(b client.Bucket) string {
+	q := b.Quota
+	if q == nil {
+		return formatOrDash(b.Properties.MaxBytes, words.Bytes)
+	}
+
+	notes := fmt.Sprintf("%d%%", int64(100*float64(q.UsedBytes)/float64(q.MaxBytes)))
+	if q.Shared {
+		notes += ", shared"
+	}
+	if q.Counting {
+		notes += ", counting"
+	}
+	return fmt.Sprintf("%s of %s (%s)", words.Bytes(q.UsedBytes), words.Bytes(q.MaxBytes), notes)
 }
 
 // formatConsistency formats a bucket's consistency level, followed by any R and W overrides and by

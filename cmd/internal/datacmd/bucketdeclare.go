@@ -11,6 +11,7 @@ import (
 
 	"starling/client"
 	"starling/cmd/internal/cli"
+	"starling/config"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -19,8 +20,8 @@ var conflictModes = datatype.ModeNames()
 
 // propertyFlags lists the flags that set a property of a bucket.
 var propertyFlags = []string{
-	"conflicts", "consistency", "r", "w", "sloppy", "ttl", "max-siblings", "max-value-bytes", "changes", "multi",
-	"partition-delimiter",
+	"conflicts", "consistency", "r", "w", "sloppy", "ttl", "max-siblings", "max-value-bytes", "max-bytes",
+	"changes", "multi", "partition-delimiter",
 }
 
 func newBucketCreateCommand(a *cli.App) *cobra.Command {
@@ -50,6 +51,9 @@ The bucket must be empty, and every member must be up.
 "starling query". Fields are JSON Pointers. If one contains a comma, pass the fields as
 a JSON array. A bucket can have 8 indexes, unless its mode is counter or redis.
 
+--max-bytes sets a quota on the size of one replica, before compression. At the quota,
+writes that would grow the bucket fail, until data is deleted or expires.
+
 --changes enables the bucket's change feed, which "starling watch BUCKET" follows.
 A reader can resume after a pause of up to that time.
 
@@ -59,7 +63,8 @@ do. Such a transaction is atomic for each key, but not as a whole.`,
   starling bucket create carts --conflicts map --consistency quorum
   starling bucket create orders --conflicts lww --partition-delimiter /
   starling bucket create articles --conflicts map --index by_author=/author,/created
-  starling bucket create products --changes 7d`,
+  starling bucket create products --changes 7d
+  starling bucket create uploads --max-bytes 10GiB`,
 		Args:              cli.ExactArgs("BUCKET"),
 		ValidArgsFunction: a.CompleteBucket,
 		RunE:              func(cmd *cobra.Command, args []string) error { return declareBucket(a, cmd, args[0], &o) },
@@ -111,6 +116,7 @@ type declareOptions struct {
 	isUpdate    bool
 	properties  client.BucketProperties
 	level       string
+	maxBytes    string
 	sloppy, yes bool
 	// reset holds the names of flags, until parse converts them to the names in the API.
 	reset []string
@@ -137,6 +143,7 @@ func (o *declareOptions) addFlags(cmd *cobra.Command) {
 	f.IntVar(&p.MaxSiblings, "max-siblings", 0,
 		"maximum number of siblings that a put may leave on a key (default: the node's setting)")
 	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "maximum size of a value in bytes (default: the node's setting)")
+	f.StringVar(&o.maxBytes, "max-bytes", "", "quota for the `size` of the bucket, such as 10GiB (default: no quota)")
 	cli.DurationVar(f, &p.Changes, "changes", 0,
 		"enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
 	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis transactions over several keys: batch (default: refuse them)")
@@ -171,6 +178,13 @@ func (o *declareOptions) parse(cmd *cobra.Command) (err error) {
 		p.Sloppy = &o.sloppy
 	}
 
+	if o.maxBytes != "" {
+		var ok bool
+		if p.MaxBytes, ok = config.ParseSize(o.maxBytes); !ok {
+			return cli.Usagef("invalid --max-bytes %s: must be a size such as 500MB or 10GiB", o.maxBytes)
+		}
+	}
+
 	isUnset := map[string]bool{
 		"conflicts":           p.Conflicts == "",
 		"consistency":         p.Consistency == "",
@@ -179,6 +193,7 @@ func (o *declareOptions) parse(cmd *cobra.Command) (err error) {
 		"ttl":                 p.TTL <= 0,
 		"max-siblings":        p.MaxSiblings < 1,
 		"max-value-bytes":     p.MaxValueBytes < 1,
+		"max-bytes":           p.MaxBytes < 1,
 		"changes":             p.Changes <= 0,
 		"multi":               p.Multi == "",
 		"partition-delimiter": p.PartitionDelimiter == "",

@@ -84,6 +84,7 @@ const columns = [
   ['Keys', ({ usage }) => approximate(usage, formatNumber(usage?.keys)), 'num'],
   ['Size', ({ usage }) => approximate(usage, formatBytes(usage?.bytes)), 'num'],
   ['Live', ({ usage }) => approximate(usage, formatBytes(usage?.live_bytes)), 'num'],
+  ['Quota', renderQuota],
   ['Conflicts', ({ properties: p }) => p?.conflicts],
   ['Consistency', ({ properties: p }) => p && [p.consistency, p.r && `r=${p.r}`, p.w && `w=${p.w}`, !p.sloppy && 'strict', p.multi && `multi=${p.multi}`].filter(Boolean).join(', ')],
   ['Delimiter', ({ properties: p }) => p && (JSON.stringify(p.partition_delimiter) ?? 'none')],
@@ -91,6 +92,21 @@ const columns = [
   ['Change feed', ({ properties: p }) => p && (trimDuration(p.changes) ?? 'off')],
   ['Indexes', ({ properties: p }) => p && (Object.keys(p.indexes ?? {}).length || 'none')],
 ];
+
+// renderQuota shows how much of a bucket's quota is used. A user who may not list the whole bucket
+// sees only the limit.
+function renderQuota({ quota, properties: p }) {
+  if (!quota) return p && (p.max_bytes ? formatBytes(p.max_bytes) : 'none');
+
+  const { used_bytes: used, max_bytes: max } = quota;
+  const level = used >= max ? 'bad' : used >= 0.8 * max ? 'warn' : '';
+  return h('span', { class: 'quota' },
+    `${formatBytes(used)} of ${formatBytes(max)}`,
+    used >= max && h('span', { class: 'tag bad', title: 'Writes that would add data fail.' }, 'full'),
+    quota.shared && h('span', { class: 'tag', title: 'All undeclared buckets share this quota.' }, 'shared'),
+    quota.counting && h('span', { class: 'tag', title: 'Older data is still being counted.' }, 'counting'),
+    h('span', { class: `meter ${level}`, 'aria-hidden': 'true', vars: { '--part': String(Math.min(1, used / max)) } }));
+}
 
 function renderTable(buckets) {
   return h('table', { class: 'stacks' },

@@ -231,6 +231,20 @@ var situations = []struct {
 	{"records are dropped", soon, "RecordSpaceLow n3", func(_ *world, n *machine) {
 		n.RecordBytes, n.RecordLimitBytes = 5<<30, 4<<30
 	}},
+	{"a quota is 79 % used", soon, "", func(_ *world, n *machine) {
+		n.Quotas = FullestQuotas([]Quota{{Bucket: "carts", Bytes: 79, MaxBytes: 100}})
+	}},
+	{"a quota is 80 % used", soon, "QuotaSpaceLow bucket carts", func(w *world, _ *machine) {
+		for _, n := range w.nodes[1:] {
+			n.Quotas = FullestQuotas([]Quota{{Bucket: "carts", Bytes: 8 << 30, MaxBytes: 10 << 30}})
+		}
+	}},
+	{"a confidential bucket is over its quota", soon, "QuotaSpaceLow a bucket", func(_ *world, n *machine) {
+		n.Quotas = FullestQuotas([]Quota{{Bytes: 9 << 20, MaxBytes: 10 << 20}, {Bytes: 3 << 30, MaxBytes: 2 << 30}})
+	}},
+	{"undeclared buckets are full", soon, "QuotaSpaceLow the undeclared buckets", func(_ *world, n *machine) {
+		n.Quotas = FullestQuotas([]Quota{{IsUndeclared: true, Bytes: 1 << 30, MaxBytes: 1 << 30}})
+	}},
 	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
 	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
 	{"starting", soon, "NodeNotReady n3", func(_ *world, n *machine) { n.away = Starting }},

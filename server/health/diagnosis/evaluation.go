@@ -210,6 +210,7 @@ func (ev *evaluation) runChecks() {
 	ev.checkBackgroundWork()
 	ev.checkSecurity()
 	ev.checkBackups()
+	ev.checkQuotas()
 	ev.checkSiteLinks()
 	ev.checkZoneLayout()
 	ev.checkConfiguration()

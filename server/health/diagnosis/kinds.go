@@ -36,7 +36,7 @@ var Kinds = []*Kind{
 	zoneDown, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, transferLacksSpace, hintsDropped, hintSpaceLow,
-	editsUnsettled, recordSpaceLow, expiredDataLarge,
+	quotaSpaceLow, editsUnsettled, recordSpaceLow, expiredDataLarge,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue,
 	linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
@@ -81,6 +81,9 @@ var (
 	}
 	requestsSlow = &Kind{
 		"RequestsSlow", admin.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute,
+	}
+	quotaSpaceLow = &Kind{
+		"QuotaSpaceLow", admin.Warning, "More than 80 % of the quota of SUBJECT is used", time.Minute,
 	}
 	requestsQueued = &Kind{Name: "RequestsQueued", Severity: admin.Note}
 	manySiblings   = &Kind{

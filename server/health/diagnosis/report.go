@@ -72,6 +72,8 @@ type Sample struct {
 	// RecordBytes is the size of the idempotency records that are overdue for deletion. Records
 	// beyond RecordLimitBytes are dropped.
 	RecordBytes, RecordLimitBytes int64
+	// Quotas lists the quotas that are nearly used up. See [FullestQuotas].
+	Quotas []Quota
 	// ComparisonOverdue is how long the most delayed comparison with another replica is overdue.
 	ComparisonOverdue time.Duration
 	PurgeBlocked      bool

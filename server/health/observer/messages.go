@@ -152,7 +152,15 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Flag(88, &s.LacksTransferSpace)
 	c.Short(90, &s.HeaviestBucket)
 	rpc.Number(c, 91, &s.HeaviestLoad, maxNumber)
+	rpc.List(c, 95, &s.Quotas, diagnosis.MaxQuotas, codeQuota)
 	c.Short(110, &s.BackupObstacle)
+}
+
+func codeQuota(c *rpc.Codec, q *diagnosis.Quota) {
+	c.Short(1, &q.Bucket)
+	c.Flag(2, &q.IsUndeclared)
+	rpc.Count(c, 3, &q.Bytes, maxCount)
+	rpc.Count(c, 4, &q.MaxBytes, maxCount)
 }
 
 func codeRefusal(c *rpc.Codec, r *diagnosis.Refusal) {

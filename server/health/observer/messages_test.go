@@ -63,6 +63,7 @@ func messages() []rpctest.Message {
 			ExpiredPercent:         60,
 			HeaviestBucket:         "orders",
 			HeaviestLoad:           9,
+			Quotas:                 []diagnosis.Quota{{Bucket: "carts", IsUndeclared: true, Bytes: 9, MaxBytes: 10}},
 			UnsettledBucket:        "carts",
 			RecordBytes:            5,
 			RecordLimitBytes:       6,

@@ -35,6 +35,7 @@ import (
 // Options configures an [API]. The fields from Census to Backups are required.
 type Options struct {
 	Census        Census
+	Quotas        Quotas
 	Indexes       Indexes
 	Buckets       Buckets
 	Diagnostics   Diagnostics

@@ -13,6 +13,7 @@ import (
 	"starling/client/admin"
 	"starling/server/auth/registry"
 	"starling/server/health/top"
+	"starling/store/bucket"
 )
 
 // bucketNames hides the names of the buckets on which a caller has no rights. It replaces them with
@@ -65,7 +66,7 @@ func (n bucketNames) redactMetrics(family *dto.MetricFamily) {
 			return // All metrics of a family have the same labels.
 		}
 
-		if label := m.Label[at]; label.GetValue() != top.OtherBuckets {
+		if label := m.Label[at]; bucket.ValidName(label.GetValue()) { // Other values name groups of buckets.
 			m.Label = slices.Clone(m.Label) // All scrapes share the original.
 			m.Label[at] = &dto.LabelPair{Name: label.Name, Value: new(n.redact(label.GetValue()))}
 		}

@@ -11,16 +11,24 @@ import (
 	"starling/client/admin"
 	"starling/coordinator/admit"
 	"starling/coordinator/census"
+	"starling/coordinator/quota"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
+	"starling/store/bucket"
 )
 
 // Census counts the keys in buckets. It is implemented by [census.Census].
 type Census interface {
 	// Count returns one page of per-bucket key counts. It must return when ctx is done.
 	Count(ctx context.Context, req census.Request) (census.Page, error)
+}
+
+// Quotas knows how much of each quota is used. It is implemented by [quota.Tracker].
+type Quotas interface {
+	// UseOf returns the quota that applies to the bucket with the given stored name, if any.
+	UseOf(stored string) (_ quota.Use, ok bool)
 }
 
 // getBuckets lists the buckets that have been declared or dropped. With the count parameter, it
@@ -74,8 +82,33 @@ func (api *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Prob
 		doc.Buckets = append(doc.Buckets, b)
 	}
 
+	for i := range doc.Buckets {
+		doc.Buckets[i].Quota = api.quotaDocument(r, known.Find(doc.Buckets[i].Name))
+	}
+
 	slices.SortFunc(doc.Buckets, func(a, b client.Bucket) int { return strings.Compare(a.Name, b.Name) })
 	return wire.RespondNoStore(w, doc)
+}
+
+// quotaDocument returns the use of the quota that applies to a bucket. It returns nil if there is
+// no quota, or if the caller may not list the whole bucket.
+func (api *API) quotaDocument(r *http.Request, record bucket.Record) *client.BucketQuota {
+	use, ok := api.opts.Quotas.UseOf(record.StoredName())
+	if !ok || record.RefusesWrites {
+		return nil
+	}
+
+	grants, err := api.node.Guard.Grants(&requestOf(r).Caller)
+	if err != nil || !grants.Allows(admin.RightList, record.Name, "") {
+		return nil
+	}
+
+	return &client.BucketQuota{
+		MaxBytes:  use.MaxBytes,
+		UsedBytes: use.Bytes,
+		Shared:    use.Bucket == "",
+		Counting:  use.IsCounting,
+	}
 }
 
 // countBucket counts the keys in one bucket, if the caller has permission to list all of them.

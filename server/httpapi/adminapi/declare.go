@@ -304,6 +304,7 @@ func bucketDocument(r bucket.Record) client.Bucket {
 			TTL:           p.TTL,
 			MaxSiblings:   int(p.MaxSiblings),
 			MaxValueBytes: int64(p.MaxValueBytes),
+			MaxBytes:      int64(p.MaxBytes),
 			Sloppy:        new(p.IsSloppy()),
 			Changes:       p.Changes,
 
@@ -335,7 +336,10 @@ func (api *API) getBucket(w http.ResponseWriter, r *http.Request) *problem.Probl
 		return api.gate.NotReady(op.Admin)
 	}
 
-	doc := bucketDocument(api.node.Cluster.Map().Buckets.Find(name))
+	record := api.node.Cluster.Map().Buckets.Find(name)
+	doc := bucketDocument(record)
+	doc.Quota = api.quotaDocument(r, record)
+
 	if r.URL.Query().Has("count") {
 		if doc.Usage, p = api.countBucket(r, name); p != nil {
 			return p

@@ -54,6 +54,7 @@ func propertySpecs(p *bucket.Properties, replicas uint32) []propertySpec {
 		property("ttl", &p.TTL, parseBucketTTL),
 		property("max_siblings", &p.MaxSiblings, countParser[uint32](bucket.MaxSiblings)),
 		property("max_value_bytes", &p.MaxValueBytes, countParser[uint64](bucket.MaxValueBytes)),
+		property("max_bytes", &p.MaxBytes, countParser[uint64](bucket.MaxQuotaBytes)),
 		property("changes", &p.Changes, parseBucketChanges),
 		property("multi", &p.MultiBatch, parseBucketMulti),
 		property("partition_delimiter", &p.PartitionDelimiter, parsePartitionDelimiter),

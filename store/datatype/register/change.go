@@ -80,6 +80,9 @@ type Change struct {
 	// Inherited lists the versions with which earlier proposers have sent this attempt, oldest
 	// first. It has at most [MaxVersions] elements. See [Call.Delegate].
 	Inherited []Ballot
+
+	// IgnoresQuota tells the proposer not to set [Call.CheckGrowth].
+	IgnoresQuota bool
 }
 
 // Reads reports whether c is a read.
@@ -140,6 +143,10 @@ const (
 	WindowEnded
 )
 
+// A GrowthCheck receives the value of a register before and after a change. Each object has one
+// sibling, which may be a tombstone, except that old is absent if the register holds nothing.
+type GrowthCheck func(old, next object.Object) error
+
 // A Call holds the state of one [Change] at one node, across the proposals that contain it.
 type Call struct {
 	Change
@@ -153,6 +160,9 @@ type Call struct {
 	// CheckValue, unless nil, can refuse to replace one value with another. Either may be a
 	// tombstone.
 	CheckValue func(old, next object.Sibling) error
+	// CheckGrowth, unless nil, can refuse an attempt that would add to the register. Unlike any
+	// other error, its error is not recorded, so it says nothing about the call's other attempts.
+	CheckGrowth GrowthCheck
 
 	sent []Outcome // of the proposals that apply the change and may have reached a replica
 }

@@ -23,6 +23,7 @@ type Proposal struct {
 	first                 Ballot
 	numWrites, numEntries int
 	changesState          bool
+	hasBase               bool
 }
 
 // NewProposal returns a proposal that has no changes yet. base is a stored register, first is the
@@ -34,7 +35,7 @@ func NewProposal(base object.Object, first Ballot, nowMS int64) (*Proposal, erro
 		return nil, err
 	}
 
-	p := &Proposal{state: s, nowMS: nowMS, first: first}
+	p := &Proposal{state: s, nowMS: nowMS, first: first, hasBase: len(base.Siblings) > 0}
 	if s.value.Expired(nowMS) {
 		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
 		// the value back.
@@ -89,6 +90,12 @@ func (p *Proposal) Apply(c *Call) Result {
 	}
 
 	value, effect := p.evaluate(c, &r)
+	if earlier == nil {
+		if err := p.checkGrowth(c, value, effect); err != nil {
+			return Result{Outcome: s.current().outcome(), Err: err}
+		}
+	}
+
 	switch {
 	case earlier != nil:
 		invariant.Rare("register: an attempt finds that its call has ended without a write")
@@ -127,6 +134,23 @@ func (p *Proposal) evaluate(c *Call, r *Result) (object.Sibling, effect) {
 		return value, unchanged
 	}
 	return value, written
+}
+
+// checkGrowth calls [Call.CheckGrowth] if the change would be recorded, and has not passed that
+// check in an earlier proposal.
+func (p *Proposal) checkGrowth(c *Call, value object.Sibling, e effect) error {
+	if c.CheckGrowth == nil || e != written && !c.isRetry() || c.MaybeApplied() || len(c.Inherited) > 0 {
+		return nil
+	}
+
+	var old object.Object
+	if p.hasBase || p.numEntries > 0 {
+		old.Siblings = []object.Sibling{p.state.value}
+	}
+	if e != written {
+		value = p.state.value
+	}
+	return c.CheckGrowth(old, object.Object{Siblings: []object.Sibling{value}})
 }
 
 // repeatWrite returns the result of a call that the entry e has already applied.

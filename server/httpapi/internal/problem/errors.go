@@ -103,6 +103,13 @@ var errorTable = []errorMapping{
 			"Remove some, or split the array over several keys.",
 		showCause,
 	},
+	{
+		store.ErrOverQuota,
+		KindOverQuota,
+		"The write would grow a bucket that has reached its quota, so nothing was written. " +
+			"Delete data, or ask an admin to raise the quota.",
+		showCause,
+	},
 	{store.ErrIndexNotReady, KindIndexNotReady, "Too few owners have built the index. Try again later.", showCause},
 	{
 		datatype.ErrMapChanged,
@@ -337,8 +344,9 @@ func Of(err error, write bool, m state.Map, log *slog.Logger) *Problem {
 
 	p := row.kind.New(row.detail)
 	if row.flags&showCause != 0 {
-		// The prefix only repeats the detail.
+		// These prefixes only repeat the detail.
 		cause := strings.TrimPrefix(ErrorText(err), ErrorText(datatype.ErrModeMismatch)+": ")
+		cause = strings.TrimPrefix(cause, ErrorText(store.ErrOverQuota)+": ")
 		p.Detail += " Cause: " + ReplaceNodeIDs(m, cause) + "."
 	}
 	if row.kind.Status < 500 {

@@ -72,6 +72,8 @@ var (
 	// KindMode is the problem kind for an unsupported change of a bucket's conflict mode or
 	// partition delimiter.
 	KindMode = &Kind{409, "conflicts-differ", "The bucket has a different conflict mode or delimiter", false}
+	// KindOverQuota is not a server error, because clients and proxies would then try other nodes.
+	KindOverQuota = &Kind{422, "quota-exceeded", "The bucket has reached its quota", false}
 	// KindDropped does not have the status 409, after which clients repeat a read-modify-write.
 	KindDropped = &Kind{422, "bucket-dropped", "The bucket was dropped", false}
 )

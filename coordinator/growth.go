@@ -1,0 +1,132 @@
+package coordinator
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"starling/store"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// A bucket that has reached its quota accepts only the writes that do not grow it. This file
+// decides which writes those are. It compares values instead of whole rows, because every write
+// adds a little metadata, even a delete or the renewal of a lease. See docs/design/quotas.md.
+
+// valueOverhead is the approximate size of a sibling besides its value. It makes an empty value
+// larger than no value.
+const valueOverhead = 64
+
+// valueBytes returns the size of the given siblings, other than tombstones.
+func valueBytes(siblings []object.Sibling) (size int64) {
+	for i := range siblings {
+		if s := &siblings[i]; !s.Tombstone {
+			size += int64(valueOverhead + len(s.Value) + len(s.ContentType))
+			for _, f := range s.Meta {
+				size += int64(len(f.Name) + len(f.Value))
+			}
+		}
+	}
+	return size
+}
+
+// entryGrowth returns the bytes that the index entries of a key gain if next replaces old.
+func (c *Coordinator) entryGrowth(ref object.Ref, old, next object.Object) int64 {
+	indexes := c.replica.Indexes()
+	return indexes.EntryBytes(ref, next) - indexes.EntryBytes(ref, old)
+}
+
+// checkQuota returns an error that wraps [store.ErrOverQuota] if the bucket has reached its quota,
+// and would grow if s replaced the siblings of o that supersedes covers.
+func (a *attempt) checkQuota(o object.Object, supersedes version.Vector, s object.Sibling) error {
+	if a.asFallback || a.isSecondRound {
+		return nil
+	}
+
+	switch err := a.c.opts.CheckQuota(a.ref.Bucket); {
+	case err == nil:
+	case s.Tombstone || a.req.Deletes():
+		// A context shows that the key exists, even if this replica has missed it.
+		if o.Absent() && len(a.req.Context) == 0 {
+			return fmt.Errorf("%w, and deleting a key that does not exist would store a tombstone", err)
+		}
+	case a.growsKey(o, supersedes, s):
+		return err
+	}
+
+	return nil
+}
+
+// growsKey reports whether a write other than a delete counts as growth. Its arguments are as for
+// checkQuota.
+func (a *attempt) growsKey(old object.Object, supersedes version.Vector, s object.Sibling) bool {
+	next, err := old.Update(supersedes, s, object.Limits{})
+	if err != nil {
+		return false // The store returns the same error.
+	}
+
+	entryGrowth := a.c.entryGrowth(a.ref, old, next)
+	storesMore := valueBytes(next.Siblings)-valueBytes(old.Siblings)+entryGrowth > 0
+	if !a.typ.MergesValues() {
+		return storesMore
+	}
+
+	// The stored form of a merged value also records its edits, so it can grow by a removal.
+	before, after := a.typ.Read(old, a.target.NowMS).Live, a.typ.Read(next, a.target.NowMS).Live
+	if len(after) > 0 && valueBytes(after)-valueBytes(before)+entryGrowth < 0 {
+		return false
+	}
+
+	if len(after) > 0 && slices.EqualFunc(before, after, isRenewal) {
+		return false
+	}
+
+	// An edit with an ID leaves an idempotency record, even if the value keeps its size.
+	return storesMore || a.plan.Protocol == datatype.Logged && a.plan.Repeatable
+}
+
+// isRenewal reports whether next is the same value as old, with another expiry.
+func isRenewal(old, next object.Sibling) bool {
+	return old.ExpiresMS != next.ExpiresMS && bytes.Equal(old.Value, next.Value) &&
+		old.ContentType == next.ContentType && slices.Equal(old.Meta, next.Meta)
+}
+
+// findRejectedRetry reports whether err has rejected the retry of a write that another node has
+// applied. If so, it sets a.prior. Without a quota, this node would simply store the write again.
+func (a *attempt) findRejectedRetry(ctx context.Context, err error) bool {
+	if !errors.Is(err, store.ErrOverQuota) || a.req.Kind != object.AttemptRetry {
+		return false
+	}
+
+	seen := a.searchReplicas(ctx)
+	_, isApplied := seen.FindOp(a.req.ID)
+	if isApplied {
+		a.prior = seen
+	}
+	return isApplied
+}
+
+// growthCheck returns the [register.Call.CheckGrowth] of a call, which is nil below the quota.
+func (k *registerCall) growthCheck() register.GrowthCheck {
+	if k.Reads() || k.IgnoresQuota {
+		return nil
+	}
+
+	err := k.c.opts.CheckQuota(k.ref.Bucket)
+	if err == nil {
+		return nil
+	}
+
+	return func(old, next object.Object) error {
+		growth := valueBytes(next.Siblings) - valueBytes(old.Siblings) + k.c.entryGrowth(k.ref, old, next)
+		if old.Absent() || growth > 0 {
+			return err
+		}
+		return nil
+	}
+}

@@ -1,0 +1,33 @@
+package quota
+
+import (
+	"cmp"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// undeclaredLabel is the label value for all undeclared buckets. It is not a valid bucket name.
+const undeclaredLabel = "(undeclared)"
+
+var (
+	usedDesc = prometheus.NewDesc("starling_bucket_quota_used_bytes",
+		"Size of one replica of a bucket with a quota in the whole cluster, as this node estimates it. "+
+			"All undeclared buckets together are reported as (undeclared).", []string{"bucket"}, nil)
+	maxDesc = prometheus.NewDesc("starling_bucket_quota_max_bytes",
+		"The property max_bytes of a bucket, or the setting undeclared_max_bytes.", []string{"bucket"}, nil)
+)
+
+// Describe implements [prometheus.Collector].
+func (t *Tracker) Describe(ch chan<- *prometheus.Desc) {
+	ch <- usedDesc
+	ch <- maxDesc
+}
+
+// Collect implements [prometheus.Collector].
+func (t *Tracker) Collect(ch chan<- prometheus.Metric) {
+	for _, u := range t.Uses() {
+		label := cmp.Or(u.Bucket, undeclaredLabel)
+		ch <- prometheus.MustNewConstMetric(usedDesc, prometheus.GaugeValue, float64(u.Bytes), label)
+		ch <- prometheus.MustNewConstMetric(maxDesc, prometheus.GaugeValue, float64(u.MaxBytes), label)
+	}
+}
