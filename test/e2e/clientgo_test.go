@@ -524,6 +524,8 @@ func describeError(err error) fields {
 		kind = "condition-failed"
 	case errors.Is(err, client.ErrCursorExpired):
 		kind = "cursor-expired"
+	case errors.Is(err, client.ErrQuotaExceeded):
+		kind = "quota-exceeded"
 	case status == 401, status == 403:
 		kind = "access"
 	case status > 501, errors.Is(err, client.ErrUnreachable), errors.Is(err, context.DeadlineExceeded):

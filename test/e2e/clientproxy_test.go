@@ -45,7 +45,7 @@ import (
 //	drop-headers  drops the headers whose names have an underscore or a dot, as nginx does
 //	short-page    limits a page to one key
 //	partial-page  marks a page or a count as partial, and fails the test unless that is allowed
-//	reject-first, forbid-first, omit-first, refuse-first, applied-first
+//	reject-first, forbid-first, omit-first, refuse-first, applied-first, quota-first
 //	              fail the first operation of a batch, and forward the others
 //
 // The faults in forgedProblems and [faultProxy.forge] do not. Of those, "freeze" also makes all
@@ -93,6 +93,7 @@ var forgedProblems = map[string]fields{
 	"applied":  {"status": 409, "type": "/problems/result-lost", "applied": true, "maybe_applied": true},
 	"omit":     {"status": 413, "type": "/problems/batch-answer-too-large"},
 	"expired":  {"status": 410, "type": "/problems/cursor-expired"},
+	"quota":    {"status": 422, "type": "/problems/quota-exceeded"},
 	"stopping": {"status": 503, "type": "/problems/feed-unavailable", "retryable": true},
 	"building": {"status": 503, "type": "/problems/index-not-ready", "retryable": true},
 }
@@ -296,7 +297,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if optionOf(r, body, "partial") != "true" {
 			p.t.Errorf("%s %s does not allow a partial result", r.Method, r.URL)
 		}
-	case "reject-first", "forbid-first", "omit-first", "refuse-first", "applied-first":
+	case "reject-first", "forbid-first", "omit-first", "refuse-first", "applied-first", "quota-first":
 		p.failFirstOperation(w, r, node, body, forgedProblems[strings.TrimSuffix(fault, "-first")])
 		return
 	default:
@@ -397,10 +398,10 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	case "refuse":
 		w.Header().Set("Starling-Time", strconv.FormatInt(time.Now().UnixMilli(), 10))
 		fallthrough
-	case "reject", "forbid", "internal", "changed", "applied":
+	case "reject", "forbid", "internal", "changed", "applied", "quota":
 		w.Header().Set("Keep-Alive", "direct")
 		writeProblem(w, forgedProblems[fault])
-	case "refuse-resent", "reject-resent":
+	case "refuse-resent", "reject-resent", "quota-resent":
 		writeProblem(w, forgedProblems[strings.TrimSuffix(fault, "-resent")])
 	default:
 		return false

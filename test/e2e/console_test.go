@@ -28,6 +28,7 @@ func TestConsole(t *testing.T) {
 	part("markdown", testConsoleRendersMarkdown)
 	part("sign-in", testConsoleSignIn)
 	part("indexes", testConsoleQueriesIndexes)
+	part("quotas", testConsoleShowsQuotas)
 	part("cluster", testConsoleOverview)
 }
 

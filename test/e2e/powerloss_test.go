@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
@@ -155,6 +156,7 @@ func (c *cluster) wantOnEveryReplica(key string) {
 // loss. The device never tears or reorders writes.
 type loopDisk struct {
 	kind, sectorBytes, options string
+	size                       string // in the syntax of truncate(1); the default is 1G
 
 	t          *testing.T
 	dir, image string
@@ -175,7 +177,7 @@ func (d *loopDisk) create(t *testing.T, dir string) {
 	d.dir = dir
 	d.image = filepath.Join(t.TempDir(), d.kind)
 	noError(t, os.MkdirAll(dir, 0o700))
-	d.run("truncate", "--size=1G", d.image)
+	d.run("truncate", "--size="+cmp.Or(d.size, "1G"), d.image)
 
 	d.mount(true)
 	t.Cleanup(d.unmount)

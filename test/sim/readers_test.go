@@ -90,7 +90,7 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 	}
 
 	delimited := s.DelimitedBuckets()
-	for _, bucket := range delimited {
+	for _, bucket := range slices.Concat(delimited, s.QuotaBuckets()) {
 		if !slices.Contains(buckets, bucket) {
 			buckets = append(buckets, bucket)
 		}
@@ -107,6 +107,9 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		}
 		if slices.Contains(delimited, bucket) {
 			properties["partition_delimiter"] = s.Delimiter
+		}
+		if slices.Contains(s.QuotaBuckets(), bucket) {
+			properties["max_bytes"] = s.Quota
 		}
 
 		body, _ := json.Marshal(properties) // Marshaling strings cannot fail.

@@ -50,6 +50,7 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 		registers 2
 		reader intermittent a from 1s
 		delimiter /
+		quota 3000
 		lister a every 250ms
 		documents 8 map
 		writer strict every 150ms
@@ -163,6 +164,9 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 
 	if s.Scripts > 0 {
 		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
+	}
+	if s.Quota > 0 { // The stores then also check their counts of the other buckets when they close.
+		o.Settings = append(o.Settings, "STARLING_UNDECLARED_MAX_BYTES=1TiB")
 	}
 	if s.Count(fault.Full) > 0 { // A node may have to join while a disk is full.
 		o.Settings = append(o.Settings, "STARLING_FORCE=true")
@@ -293,6 +297,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		}
 
 		r.repeatOldWrites()
+		r.raiseQuotas()
 		r.countMapWrites()
 		if s.HasMaps() && !r.ledger.History.HintsOnly { // Nothing is purged without anti-entropy.
 			r.Count("maps purged and reused", r.ledger.ReusePurgedMaps(r.t.Context(), r.anyNode))
@@ -354,6 +359,9 @@ func (r *run) openLedger(s scenario.Scenario) {
 		History:  s.History(),
 		Recorder: r.Recorder,
 		HTTP:     r.http,
+
+		QuotaBuckets: s.QuotaBuckets(),
+
 		URL: func(node int) string {
 			site, i := r.locate(node)
 			return site.URL(i)

@@ -85,7 +85,7 @@ func (o overlay) injectMutants(root string) error {
 // path, scripts for mutants of scripts, shoppers for mutants of updates, documents for mutants of
 // indexes, and operations for mutants of the operator's commands. Delimiters remain only for their
 // own mutants, because they leave fewer partitions in use. So do zones, because the oracles excuse
-// more in slow writes.
+// more in slow writes, and quotas, because they reject most writes.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	s.Drill = "" // The mutants that need a drill have saved scenarios.
 	if !strings.HasPrefix(m.name, "delimiter-") {
@@ -93,6 +93,9 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	}
 	if !strings.HasPrefix(m.name, "zone-") {
 		s.RoundTrips = nil
+	}
+	if !strings.HasPrefix(m.name, "quota-") {
+		s.Quota = 0
 	}
 
 	if s.Link != nil {

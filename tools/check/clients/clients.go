@@ -55,6 +55,8 @@ type Options struct {
 	RolledBack func() bool
 	// Acknowledged is called with each successful response.
 	Acknowledged func(*oracle.Call, Response)
+	// QuotaBuckets lists the buckets in which a write may fail because of a quota.
+	QuotaBuckets []string
 }
 
 // A Ledger executes calls and records their history. It is safe for concurrent use. The history may
@@ -256,6 +258,12 @@ func (l *Ledger) isRefusedAfterDrop(c *oracle.Call, a Response) bool {
 	})
 }
 
+// isOverQuota reports whether a refuses the write c because of a quota that its bucket has.
+func (l *Ledger) isOverQuota(c *oracle.Call, a Response) bool {
+	return c.Kind != oracle.Get && slices.Contains(l.QuotaBuckets, c.Bucket) &&
+		strings.Contains(string(a.Body), "/problems/quota-exceeded")
+}
+
 // try sends one request of c to a node, and reports an unexpected status as a violation.
 func (l *Ledger) try(ctx context.Context, c *oracle.Call, at int, send sender, r Request) (oracle.Try, Response) {
 	ctx, cancel := context.WithTimeout(ctx, scenario.RetryWindow)
@@ -267,7 +275,9 @@ func (l *Ledger) try(ctx context.Context, c *oracle.Call, at int, send sender, r
 	took := l.Recorder.Now() - began
 
 	isExpected := isSuccess(c, a) || a.isInDoubt() || slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status)
-	if !isExpected && !l.isRefusedAfterDrop(c, a) && (c.Bucket != scenario.Scratch || c.Context == 0) {
+	if l.isOverQuota(c, a) {
+		l.Recorder.Count("writes over a quota", 1)
+	} else if !isExpected && !l.isRefusedAfterDrop(c, a) && (c.Bucket != scenario.Scratch || c.Context == 0) {
 		l.Recorder.Violatef(oracle.Failed, "n%d responded to #%d with status %d: %s", at, c.ID, a.Status, a.Body)
 	}
 

@@ -28,6 +28,7 @@ func Generate(seed uint64) Scenario {
 	s.generateDrill()
 	s.generateZones()
 	s.generateIndexing(indexedModes...)
+	s.generateQuota()
 	return s
 }
 
@@ -403,6 +404,9 @@ func (s Scenario) simplifications() (list []Scenario) {
 
 	if s.Delimiter != "" {
 		with(func(c *Scenario) { c.Delimiter = "" })
+	}
+	if s.Quota > 0 {
+		with(func(c *Scenario) { c.Quota = 0 })
 	}
 	if s.MapTTL > 0 {
 		with(func(c *Scenario) { c.MapTTL = 0 })

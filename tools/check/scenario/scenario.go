@@ -64,6 +64,9 @@ type Scenario struct {
 	Delimiter    string
 	Listers      []Lister
 	Declarations []Declaration
+	// Quota, unless 0, is the max_bytes of the [Scenario.QuotaBuckets]. The simulator in
+	// test/sim/cores ignores it.
+	Quota int
 	// Indexing describes a bucket with indexes. The simulator in test/sim/cores ignores it.
 	Indexing Indexing
 	// Drill is empty unless the run ends with a drill. The simulator in test/sim/cores ignores it.
@@ -345,6 +348,9 @@ func (s Scenario) String() string {
 	if s.Delimiter != "" {
 		fmt.Fprintln(&b, "delimiter", s.Delimiter)
 	}
+	if s.Quota > 0 {
+		fmt.Fprintln(&b, "quota", s.Quota)
+	}
 	if s.Drill != "" {
 		fmt.Fprintln(&b, "drill", s.Drill)
 	}
@@ -490,6 +496,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Readers = append(s.Readers, r)
 	case w[0] == "delimiter" && n == 2:
 		s.Delimiter = w[1]
+	case w[0] == "quota" && n == 2:
+		s.Quota = number(w[1])
 	case w[0] == "drill" && n == 2:
 		s.Drill = Drill(w[1])
 	case w[0] == "lister" && n == 4 && w[2] == "every":
@@ -524,7 +532,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 				`"zones TIME…", "client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 				`"delimiter TEXT", "lister BUCKET every TIME", "declare at TIME NODE write LEVEL at TIME NODE", ` +
 				`"documents N MODE", "writer LEVEL every TIME", "querier every TIME", "index at TIME CHANGE", ` +
-				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
+				`"quota BYTES", "reader HABIT BUCKET from TIME", "operator at TIME OPERATION", ` +
+				`"at TIME for TIME FAULT NODE…", ` +
 				`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
 	}
 

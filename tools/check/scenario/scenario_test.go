@@ -23,7 +23,8 @@ func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 
 	words := strings.Fields(all.String())
 	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(
-		kinds, workloads, habits, delimiters, indexedModes, indexChangeKinds, []string{"lister", "declare", "zones"},
+		kinds, workloads, habits, delimiters, indexedModes, indexChangeKinds,
+		[]string{"lister", "declare", "zones", "quota"},
 	))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
@@ -85,6 +86,7 @@ func TestDelimiterChangesNothingElse(t *testing.T) {
 		want.generateDrill()
 		want.generateZones()
 		want.generateIndexing(indexedModes...)
+		want.generateQuota()
 
 		if got.String() != want.String() {
 			t.Fatalf("got\n%vwant\n%v", got, want)

@@ -557,6 +557,19 @@
       faults: [pass, forbid...]
       want: {results: [{error: other, status: 422}, {absent: true}]}
 
+- name: a write beyond the quota is not retried
+  mode: lww
+  scripted: true
+  steps:
+    # A retry would get the 403.
+    - {op: put, key: q, value: a, faults: [quota, forbid...], want: {error: quota-exceeded, status: 422, maybe_applied: false}}
+    - {op: update, key: q, value: a, faults: [pass, quota, forbid...], want: {error: quota-exceeded}}
+    - {op: put, key: q, value: a, faults: [lose, quota], want: {error: quota-exceeded, maybe_applied: true}}
+    - op: batch
+      ops: [{op: put, key: q/1, value: a}, {op: put, key: q/2, value: a}]
+      faults: [quota-first, forbid...]
+      want: {results: [{error: quota-exceeded, maybe_applied: false}, {}]}
+
 - name: an error says whether the write may have been applied
   mode: lww
   scripted: true
@@ -1010,6 +1023,7 @@
     - {op: put, key: resent, value: a}
     - {op: put, key: resent, value: b, faults: [refuse-resent, forbid], want: {error: access, maybe_applied: true}}
     - {op: put, key: resent, value: b, faults: [reject-resent, forbid], want: {error: access, maybe_applied: true}}
+    - {op: put, key: resent, value: b, faults: [quota-resent], want: {error: quota-exceeded, maybe_applied: true}}
     - {op: put, key: resent, value: b, faults: [reject, forbid], want: {error: access, maybe_applied: false}}
 
 - name: metadata survives a proxy that drops unusual header names

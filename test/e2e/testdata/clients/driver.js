@@ -11,6 +11,7 @@ const errors = {
   CursorExpiredError: "cursor-expired",
   LeaseLostError: "lease-lost",
   LockedError: "locked",
+  QuotaExceededError: "quota-exceeded",
   RangeError: "invalid",
   SiblingsError: "siblings",
   StarlingError: "other",

@@ -19,6 +19,7 @@ ERRORS = {
     starling.CursorExpiredError: "cursor-expired",
     starling.LeaseLostError: "lease-lost",
     starling.LockedError: "locked",
+    starling.QuotaExceededError: "quota-exceeded",
     starling.UnavailableError: "unavailable",
 }
 EDITS = {
