@@ -250,7 +250,7 @@ clean: ## remove what was built, but not the local cluster's data
 	rm -rf bin dist coverage.out
 
 # The previous release, which must interoperate with this one.
-PREVIOUS := 59b89df3509466dca3c41cc993ea45361466b588
+PREVIOUS := 33c2097de08469e5e4ce7df3d62b506a594a3b68
 
 # This file holds the checks, the nightly run, the benchmarks and the recordings.
 include tools/targets.mk
