@@ -539,7 +539,8 @@ func (p *planner) warnFailures() (w []string) {
 	case after.Nodes < 0:
 		w = append(w,
 			"Afterwards some partitions still cannot be read and written at quorum: "+
-				"members that are down must come back, or be removed or replaced.")
+				"members that are down must come back, or be removed or replaced. Plan those removals first, "+
+				"because they can leave linearizable keys unavailable until `starling cluster accept-loss`.")
 	case after.Nodes < before.Nodes:
 		w = append(w, fmt.Sprintf(
 			"Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.",

@@ -142,6 +142,11 @@ func errorReplyFor(err error, write bool) *errorReply {
 		return maybeApplied(reason)
 	}
 
+	if errors.Is(err, coordinator.ErrInDoubt) {
+		reason = "the key may have lost its latest write, and is blocked until an admin runs " +
+			"starling cluster accept-loss"
+	}
+
 	reply := unavailableError(reason)
 	reply.isOverload = errors.Is(err, rpc.ErrOverloaded)
 	return reply

@@ -51,12 +51,13 @@ func (ev *evaluation) checkQuotas() {
 		}
 		isReported[subject] = true
 
-		impact := "At the quota, writes that would add data fail."
+		use, impact := percent(q.Bytes, q.MaxBytes), "At the quota, writes that would add data fail."
 		if q.Bytes >= q.MaxBytes {
+			use = "all"
 			impact = "Writes that would add data fail. Reads and deletes still work."
 		}
 
-		ev.addFinding(quotaSpaceLow, subject, text, percent(q.Bytes, q.MaxBytes), words.Bytes(q.MaxBytes)).
+		ev.addFinding(quotaSpaceLow, subject, text, use, words.Bytes(q.MaxBytes)).
 			withImpact(impact).
 			withStep("Delete data, or "+remedy+" if the disks have room. To see the use of each bucket:",
 				"starling bucket ls")
