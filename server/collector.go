@@ -9,6 +9,7 @@ import (
 
 	"starling/antientropy/gc"
 	"starling/antientropy/purge"
+	"starling/client/admin"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/capacity"
@@ -70,24 +71,20 @@ func (n *Node) assembleCollector() (err error) {
 // flush. It is 0 while any member is short of disk space, because the other members lead most of
 // the purges that would free that space.
 func (n *Node) flushInterval() time.Duration {
-	for _, node := range n.observer.Last().Nodes {
-		v := node.Vitals
-		if v == nil {
-			continue
-		}
-
-		space := capacity.Space{
-			Free:  v.DiskFreeBytes,
-			Total: v.DiskTotalBytes,
-			Floor: v.DiskFloorBytes,
-			Used:  v.DiskUsedBytes,
-		}
-		if space.IsShort() {
-			return 0
-		}
+	if slices.ContainsFunc(n.observer.Last().Nodes, isShortOfSpace) {
+		return 0
 	}
-
 	return n.store.FlushInterval()
+}
+
+func isShortOfSpace(node admin.NodeHealth) bool {
+	v := node.Vitals
+	return v != nil && capacity.Space{
+		Free:  v.DiskFreeBytes,
+		Total: v.DiskTotalBytes,
+		Floor: v.DiskFloorBytes,
+		Used:  v.DiskUsedBytes,
+	}.IsShort()
 }
 
 // purgeBlockers returns the members that currently block the tombstone purge. The exchanger needs

@@ -57,8 +57,10 @@ func (e *engine) minFreedBytes() int64 {
 //
 // Every interval divides the longer ones. Nodes that start their work at multiples of their
 // intervals therefore share flushes, even if their stores differ in size.
-func (s *Store) FlushInterval() time.Duration {
-	affordable := time.Duration(s.engine.flushCost()/flushBytesPerSecond) * time.Second
+func (s *Store) FlushInterval() time.Duration { return s.engine.flushInterval() }
+
+func (e *engine) flushInterval() time.Duration {
+	affordable := time.Duration(e.flushCost()/flushBytesPerSecond) * time.Second
 	for interval := maxFlushInterval; interval >= minFlushInterval; interval /= 2 {
 		if interval <= affordable {
 			return interval

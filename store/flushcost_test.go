@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,8 +14,8 @@ import (
 
 // openLarge returns a store with 64 MiB of sstables, in which an early flush must free 2 MiB. It
 // must be called in a synctest bubble.
-func openLarge(t *testing.T) *Store {
-	s := openFor(t, hinting(vfs.NewMem()))
+func openLarge(t *testing.T, fs vfs.FS) *Store {
+	s := openFor(t, hinting(fs))
 	value := string(noise(1, 64<<10))
 	for i := range 1024 {
 		mustPut(t, s, testRef(1, key(i)), nil, value)
@@ -46,15 +47,17 @@ func TestFlushIntervalGrowsWithTheStore(t *testing.T) {
 	}
 }
 
-// Each way removes 1.25 MiB, which would be worth a flush in a small store, and then as much again.
+// Each step removes 1.25 MiB, which does not pay for a flush. Only the first deletion of values is
+// reclaimed regardless.
 func TestSmallDeletionsWaitForMore(t *testing.T) {
 	const values, valueBytes = 40, 32 << 10
 	value := foreign(9, 1, string(noise(2, valueBytes)))
 	put := func(t *testing.T, s *Store, ref object.Ref) { mustMerge(t, s, ref, value) }
 
 	for name, way := range map[string]struct {
-		write  func(t *testing.T, s *Store, ref object.Ref)
-		remove func(s *Store, ref object.Ref) error
+		write   func(t *testing.T, s *Store, ref object.Ref)
+		remove  func(s *Store, ref object.Ref) error
+		flushes []int64 // for each step
 	}{
 		"delivered hints": {
 			func(t *testing.T, s *Store, ref object.Ref) { mustMergeHint(t, s, hintName{testTarget(1), ref}, value) },
@@ -62,44 +65,77 @@ func TestSmallDeletionsWaitForMore(t *testing.T) {
 				_, err := s.hints.Drop(testTarget(1), ref, value.Hash(ref.Bucket, ref.Key))
 				return err
 			},
+			[]int64{0, 1},
 		},
 		"dropped buckets": {put, func(s *Store, ref object.Ref) error {
 			return s.DropBucket(ref.Partition, ref.Bucket, func(int) error { return nil })
-		}},
+		}, []int64{1, 0, 1}},
 		"dropped partitions": {put, func(s *Store, ref object.Ref) error {
 			if ref.Key != key(0) {
 				return nil
 			}
 			return s.DropPartition(ref.Partition)
-		}},
+		}, []int64{1, 0, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := openLarge(t)
-				for i := range values {
-					way.write(t, s, testRef(2, key(i)))
-					way.write(t, s, testRef(3, key(i)))
+				s := openLarge(t, vfs.NewMem())
+				for step := range way.flushes {
+					for i := range values {
+						way.write(t, s, testRef(uint32(2+step), key(i)))
+					}
 				}
 				mustSucceed(t, s.flush())
 				before := filesBytes(t, s.opts.FS, ".sst")
 
-				remove := func(partition uint32) (flushes int64) {
-					return countFlushes(s, func() {
+				for step, want := range way.flushes {
+					got := countFlushes(s, func() {
 						for i := range values {
-							mustSucceed(t, way.remove(s, testRef(partition, key(i))))
+							mustSucceed(t, way.remove(s, testRef(uint32(2+step), key(i))))
 						}
 					})
+					if got != want {
+						t.Errorf("step %d caused %d flushes, want %d", step, got, want)
+					}
 				}
 
-				if first, second := remove(2), remove(3); first != 0 || second != 1 {
-					t.Errorf("the deletions caused %d and %d flushes, want 0 and 1", first, second)
-				}
-				if freed := before - filesBytes(t, s.opts.FS, ".sst"); freed < 2*values*valueBytes {
-					t.Errorf("the deletions freed %d bytes, want %d", freed, 2*values*valueBytes)
+				freed := before - filesBytes(t, s.opts.FS, ".sst")
+				if want := int64(len(way.flushes) * values * valueBytes); freed < want {
+					t.Errorf("the deletions freed %d bytes, want %d", freed, want)
 				}
 			})
 		})
 	}
+}
+
+// sizedFS reports a disk with the given free space.
+type sizedFS struct {
+	vfs.FS
+	free *atomic.Uint64
+}
+
+func (fs sizedFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: fs.free.Load(), TotalBytes: 1 << 40}, nil
+}
+
+func TestSmallDeletionsDoNotWaitOnAShortDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := sizedFS{vfs.NewMem(), new(atomic.Uint64)}
+		fs.free.Store(1 << 30)
+		s := openLarge(t, fs)
+
+		hint, hinted := hintName{testTarget(1), testRef(2, "k")}, foreign(9, 1, string(noise(2, 5<<18)))
+		mustMergeHint(t, s, hint, hinted)
+		_, err := s.hints.Drop(hint.target, hint.ref, hinted.Hash(hint.ref.Bucket, hint.ref.Key))
+		if n := countFlushes(s, func() {}); n > 0 || err != nil {
+			t.Fatalf("a disk with room caused %d flushes (error: %v)", n, err)
+		}
+
+		countFlushes(s, func() { fs.free.Store(DefaultFreeFloorBytes + 100<<20) })
+		if left := s.garbage.total(); left > 0 || s.IsFull() {
+			t.Errorf("%d deleted bytes are left on a disk that is short of space (full: %v)", left, s.IsFull())
+		}
+	})
 }
 
 // With its default options, Pebble v2.1.7 compacts a table in which a tenth of the blocks are dense
@@ -107,7 +143,7 @@ func TestSmallDeletionsWaitForMore(t *testing.T) {
 // pickTombstoneDensityCompaction.
 func TestDeletedExpiryRowsCauseNoCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := openLarge(t)
+		s := openLarge(t, vfs.NewMem())
 		mustSucceed(t, s.garbage.compact(t.Context(), []byte{0}, []byte{0xff}))
 		before := s.engine.db.Metrics().Compact.Count
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"starling/internal/sleep"
 	"starling/store/varint"
@@ -42,6 +43,12 @@ type garbage struct {
 
 	// isRequested is true from a call of Store.ReclaimSpace until the next round of reclaiming.
 	isRequested atomic.Bool
+
+	// These fields are used only by reclaim. lastSmallRound is the time of the last round that did
+	// not pay for its flush. The others describe the last call of compactGarbage.
+	lastSmallRound time.Time
+	lastRule       reclaimRule
+	lastLeft       int64
 
 	saveDue chan struct{}
 	// saving is a lock that keeps an older record from overwriting a newer one. It is held during

@@ -50,10 +50,6 @@ func (g *garbage) reclaim(ctx context.Context) {
 	tick := time.NewTicker(reclaimInterval)
 	defer tick.Stop()
 
-	// examined is the garbage that the last round has left. Estimating the sizes of its partitions
-	// again would give the same result.
-	examined := int64(0)
-
 	for {
 		m := g.engine.db.Metrics()
 		g.engine.counts.usedBytes.Store(int64(m.DiskSpaceUsage()))
@@ -68,20 +64,12 @@ func (g *garbage) reclaim(ctx context.Context) {
 			isIdle = g.engine.space.TakeWritten() <= idleBytes || g.engine.space.IsFull()
 		}
 
-		rule := reclaimRule{minBytes: g.engine.minFreedBytes(), isIdle: isIdle}
-		if g.isRequested.Swap(false) {
-			rule = reclaimRule{isIdle: isIdle, isRequested: true}
-		}
-
-		var err error
-		total := g.total()
-		if rule.isRequested || total >= rule.minBytes && (total != examined || g.engine.isShortOfSpace()) {
-			examined, err = g.compactGarbage(ctx, rule)
-		}
+		rule := g.chooseRule(isIdle)
+		err := g.compactGarbageIfChanged(ctx, rule)
 
 		// Pebble's own option for this, FlushDelayDeleteRange, flushes after every range deletion,
 		// however small.
-		if g.engine.rangeDeletedBytes.Load() > rule.minBytes {
+		if g.engine.rangeDeletedBytes.Load() >= g.engine.minFreedBytes() {
 			err = errors.Join(err, g.flush(ctx))
 		}
 		if err != nil && ctx.Err() == nil {
@@ -96,12 +84,45 @@ func (g *garbage) reclaim(ctx context.Context) {
 
 // A reclaimRule determines how much effort one round spends on freeing space.
 type reclaimRule struct {
-	// minBytes is the space that the round must free to be worth a flush.
-	minBytes int64
+	// minBytes is the space that the round must free to be worth a flush. minValueBytes is the same
+	// for a round that frees something other than hints, and may be lower.
+	minBytes, minValueBytes int64
 	// isIdle is true if the round need not leave time for writes.
 	isIdle bool
 	// isRequested is true after a call of [Store.ReclaimSpace].
 	isRequested bool
+}
+
+// chooseRule returns the rule for the next round.
+func (g *garbage) chooseRule(isIdle bool) reclaimRule {
+	if g.isRequested.Swap(false) {
+		return reclaimRule{isIdle: isIdle, isRequested: true}
+	}
+
+	minBytes := g.engine.minFreedBytes()
+	rule := reclaimRule{minBytes: minBytes, minValueBytes: minBytes, isIdle: isIdle}
+
+	// An operator who deletes values expects their space back, so a rare round need not pay for
+	// itself. Its compaction can rewrite the base level, like one flush for each sublevel.
+	pause := time.Duration(compactionDepth(g.engine.opts.MaxSublevels)) * g.engine.flushInterval()
+	if time.Since(g.lastSmallRound) >= pause {
+		rule.minValueBytes = minReclaimBytes
+	}
+	return rule
+}
+
+// compactGarbageIfChanged calls compactGarbage, unless it would reach the same conclusion as in the
+// last round. Estimating the sizes of all partitions is too expensive for an idle store.
+func (g *garbage) compactGarbageIfChanged(ctx context.Context, rule reclaimRule) (err error) {
+	total := g.total()
+	isUnchanged := total == g.lastLeft && rule == g.lastRule && !g.engine.space.IsFull()
+	if !rule.isRequested && (isUnchanged || total < rule.minValueBytes) {
+		return nil
+	}
+
+	g.lastRule = rule
+	g.lastLeft, err = g.compactGarbage(ctx, rule)
+	return err
 }
 
 // isWorthwhile reports whether a compaction should rewrite size bytes to free the given bytes.
@@ -129,23 +150,30 @@ func (g *garbage) compactGarbage(ctx context.Context, rule reclaimRule) (left in
 	dead := g.take()
 	defer g.putBack()
 
-	freed := int64(0)
+	var freed, freedValues int64
 	err = g.forEachGroup(dead, func(group garbageGroup) error {
 		left += group.freed
 		if rule.isWorthwhile(group.freed, group.size) {
 			freed += group.freed
+			if group.parts[0] != hintGarbage {
+				freedValues += group.freed
+			}
 		}
 		return nil
 	})
-	if err != nil {
-		return 0, err
-	}
 
 	// Flush only if it will help. A small amount of garbage may remain indefinitely, and must not
 	// cause a flush on every round.
-	if freed < rule.minBytes && !g.engine.space.IsFull() {
+	switch {
+	case err != nil:
+		return 0, err
+	case freed >= rule.minBytes || g.engine.space.IsFull():
+	case freedValues >= rule.minValueBytes:
+		g.lastSmallRound = time.Now()
+	default:
 		return left, nil
 	}
+
 	if err := g.flush(ctx); err != nil {
 		return 0, err
 	}
