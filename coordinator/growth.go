@@ -48,19 +48,47 @@ func (a *attempt) checkQuota(o object.Object, supersedes version.Vector, s objec
 		return nil
 	}
 
+	isDelete := s.Tombstone || a.req.Deletes()
+
 	switch err := a.c.opts.CheckQuota(a.ref.Bucket); {
 	case err == nil:
-	case s.Tombstone || a.req.Deletes():
+	case errors.Is(err, store.ErrFarOverQuota):
+		removesValue := isDelete && len(a.typ.Read(o, a.target.NowMS).Live) > 0
+		if !removesValue && a.storesMore(o, supersedes, s) {
+			return err
+		}
+	case isDelete:
 		// A context shows that the key exists, even if this replica has missed it.
 		if o.Absent() && len(a.req.Context) == 0 {
 			return fmt.Errorf("%w, and deleting a key that does not exist would store a tombstone", err)
 		}
+	case !a.typ.MergesValues() && !o.Vector.Descends(a.req.Context):
+		// This replica has missed the value that the write replaces, so it cannot compare the
+		// sizes. It covers the context afterwards, so the exception applies only once.
 	case a.growsKey(o, supersedes, s):
 		return err
 	}
 
 	return nil
 }
+
+// numberSlack is how much a row may grow only because its numbers have become longer.
+const numberSlack = 8
+
+// storesMore reports whether a write adds to the bucket at all, if only metadata. Its arguments are
+// as for checkQuota.
+func (a *attempt) storesMore(old object.Object, supersedes version.Vector, s object.Sibling) bool {
+	next, err := old.Update(supersedes, s, object.Limits{})
+	if err != nil {
+		return false // The store returns the same error.
+	}
+
+	growth := int64(next.Size()-old.Size()) + a.c.entryGrowth(a.ref, old, next)
+	return growth > numberSlack || a.leavesRecord() || a.growsKey(old, supersedes, s)
+}
+
+// leavesRecord reports whether the write will be settled into an idempotency record.
+func (a *attempt) leavesRecord() bool { return a.plan.Protocol == datatype.Logged && a.plan.Repeatable }
 
 // growsKey reports whether a write other than a delete counts as growth. Its arguments are as for
 // checkQuota.
@@ -71,9 +99,9 @@ func (a *attempt) growsKey(old object.Object, supersedes version.Vector, s objec
 	}
 
 	entryGrowth := a.c.entryGrowth(a.ref, old, next)
-	storesMore := valueBytes(next.Siblings)-valueBytes(old.Siblings)+entryGrowth > 0
+	hasLargerValues := valueBytes(next.Siblings)-valueBytes(old.Siblings)+entryGrowth > 0
 	if !a.typ.MergesValues() {
-		return storesMore
+		return hasLargerValues
 	}
 
 	// The stored form of a merged value also records its edits, so it can grow by a removal.
@@ -87,7 +115,7 @@ func (a *attempt) growsKey(old object.Object, supersedes version.Vector, s objec
 	}
 
 	// An edit with an ID leaves an idempotency record, even if the value keeps its size.
-	return storesMore || a.plan.Protocol == datatype.Logged && a.plan.Repeatable
+	return hasLargerValues || a.plan.Protocol == datatype.Logged && a.plan.Repeatable
 }
 
 // isRenewal reports whether next is the same value as old, with another expiry.
@@ -122,9 +150,11 @@ func (k *registerCall) growthCheck() register.GrowthCheck {
 		return nil
 	}
 
-	return func(old, next object.Object) error {
+	return func(old, next object.Object, extendsHistory bool) error {
 		growth := valueBytes(next.Siblings) - valueBytes(old.Siblings) + k.c.entryGrowth(k.ref, old, next)
-		if old.Absent() || growth > 0 {
+		removesValue := valueBytes(old.Siblings) > 0 && valueBytes(next.Siblings) == 0
+
+		if old.Absent() || growth > 0 || extendsHistory && !removesValue && errors.Is(err, store.ErrFarOverQuota) {
 			return err
 		}
 		return nil

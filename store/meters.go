@@ -26,6 +26,10 @@ import (
 // effect. The store does not know the quotas, so only an [UpdateFunc] returns this error.
 var ErrOverQuota = errors.New("store: over quota")
 
+// ErrFarOverQuota is an [ErrOverQuota] for a bucket that has kept growing after it had reached its
+// quota. Even the metadata of a renewal then counts as growth.
+var ErrFarOverQuota = fmt.Errorf("%w", ErrOverQuota)
+
 // UndeclaredMeter is the name of the meter that counts all undeclared buckets together.
 const UndeclaredMeter = ""
 

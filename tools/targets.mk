@@ -78,7 +78,7 @@ check.power-loss: ## nodes on ext4, XFS and btrfs lose power and keep every writ
 check.file-systems: ## the fscrypt guide, scrubs without O_DIRECT, and a stop on a full btrfs; needs Linux and root
 	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestFileSystem' -v $(TESTFLAGS)
 check.quota: ## a flood into a bucket with a quota fails no other request on small disks; needs Linux and root
-	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestFloodOnSmallDisks$$' -v $(TESTFLAGS)
+	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestFlood(OnSmallDisks|OfRenewals)$$' -v $(TESTFLAGS)
 check.redis-suite: $(REDIS_SOURCE) ## Redis's own tests; needs tclsh, and downloads Redis 7.0 unless REDIS_SOURCE is set
 	$(E2ETEST) -tags redis -run '^TestRedisSuite$$' -timeout 1h -v $(TESTFLAGS) -redis-source $(abspath $(REDIS_SOURCE))
 check.redis-faults: ## INCR, Express, PHP and Django while nodes are stopped, killed and paused

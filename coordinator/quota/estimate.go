@@ -63,6 +63,45 @@ type estimate struct {
 	median int64
 	// initialBytes and initialAdded are the results of bytes and own.Added at the time of the poll.
 	initialBytes, initialAdded int64
+	// baseline is the lowest use since the quota was last changed, and limit is that quota.
+	baseline, limit int64
+}
+
+// minAllowance is the least that a bucket may grow beyond its quota by the metadata of the writes
+// that the quota accepts.
+const minAllowance = 4 << 20
+
+// keepBaseline carries the baseline over from the previous poll, which may be nil. The baseline
+// starts again if the use may have risen without any write: while the meter counts older rows, or
+// when a partition is reported for the first time.
+func (e *estimate) keepBaseline(previous *estimate, limit int64, isCounted bool) {
+	if !isCounted {
+		return
+	}
+
+	e.limit = limit
+	if previous != nil && previous.limit == limit && previous.countUnknown() <= e.countUnknown() {
+		e.baseline = min(e.baseline, previous.baseline)
+	}
+}
+
+func (e *estimate) countUnknown() (n int) {
+	for p := range e.reported {
+		if e.sizeOf(p) == unknown {
+			n++
+		}
+	}
+	return n
+}
+
+// ceiling returns the use from which even renewals must not add to the bucket. It allows for half
+// of the quota. A bucket that was already larger than a new quota gets the same allowance.
+func (e *estimate) ceiling(limit int64) int64 {
+	start := e.baseline
+	if e.limit != limit {
+		start = e.initialBytes
+	}
+	return max(limit, start) + max(limit/2, minAllowance)
 }
 
 // newEstimate combines the reports of one poll. previous is nil for the first poll.
@@ -87,6 +126,7 @@ func newEstimate(own meter, isOwned []bool, reports []report, previous *estimate
 
 	e.median = e.medianSize()
 	e.initialBytes = e.bytes()
+	e.baseline = e.initialBytes
 	return e
 }
 

@@ -62,7 +62,8 @@ type Use struct {
 }
 
 // Check returns an error that wraps [store.ErrOverQuota] if the bucket with the given stored name
-// has reached its quota.
+// has reached its quota. The error wraps [store.ErrFarOverQuota] if it has also reached its
+// ceiling.
 func (t *Tracker) Check(stored string) error {
 	m := t.node.Replica.Meters().Of(stored)
 	if m == nil {
@@ -70,18 +71,27 @@ func (t *Tracker) Check(stored string) error {
 	}
 
 	limit := t.limitOf(m)
-	if limit == 0 || !t.estimateOf(m).hasReached(limit) {
+	if limit == 0 {
 		return nil
 	}
 
+	e := t.estimateOf(m)
+	if !e.hasReached(limit) {
+		return nil
+	}
+
+	kind, suffix := store.ErrOverQuota, ""
+	if e.hasReached(e.ceiling(limit)) {
+		kind, suffix = store.ErrFarOverQuota, ", and even the metadata of further writes has no room"
+	}
+
 	if m.Name() == store.UndeclaredMeter {
-		return fmt.Errorf("%w: the undeclared buckets together have reached undeclared_max_bytes, which is %s",
-			store.ErrOverQuota, words.Bytes(limit))
+		return fmt.Errorf("%w: the undeclared buckets together have reached undeclared_max_bytes, which is %s%s",
+			kind, words.Bytes(limit), suffix)
 	}
 
 	name, _, _ := bucket.ParseStoredName(stored)
-	return fmt.Errorf("%w: bucket %s has reached its max_bytes, which is %s",
-		store.ErrOverQuota, name, words.Bytes(limit))
+	return fmt.Errorf("%w: bucket %s has reached its max_bytes, which is %s%s", kind, name, words.Bytes(limit), suffix)
 }
 
 // UseOf returns the quota that applies to the bucket with the given stored name. ok is false if
@@ -187,7 +197,10 @@ func (t *Tracker) poll(ctx context.Context) (members int) {
 		for _, byMeter := range t.reports {
 			reports = append(reports, byMeter[m.Name()])
 		}
-		estimates[m.Name()] = newEstimate(m, isOwned, reports, t.lastEstimate(m.Name()))
+
+		previous := t.lastEstimate(m.Name())
+		estimates[m.Name()] = newEstimate(m, isOwned, reports, previous)
+		estimates[m.Name()].keepBaseline(previous, t.limitOf(m), m.IsCounted())
 	}
 
 	t.estimates.Store(&estimates)

@@ -294,6 +294,60 @@ func TestQuotaAcceptsARetryAtAnOwnerThatMissedTheWrite(t *testing.T) {
 	})
 }
 
+func TestQuotaAcceptsARenewalAtAnOwnerThatMissedTheValue(t *testing.T) {
+	env := []string{"STARLING_PARTITIONS=16", "STARLING_HINTS_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false",
+		"STARLING_READ_REPAIR_ENABLED=false"}
+
+	simulate(t, 3, env, func(_ *testing.T, c *cluster) {
+		c.declare("b", `{"max_bytes":1}`)
+		c.run("stop", "3")
+		seen := c.wantSuccess("PUT", 1, keyPath("b", "k"), kilobyte).Header.Get("X-Starling-Context")
+		c.run("start", "3")
+
+		c.awaitUse("b", func(used int64) bool { return used > 0 })
+		c.wantSuccess("PUT", 3, keyPath("b", "k?ttl=1h"), kilobyte, "X-Starling-Context", seen)
+		c.wantOverQuota("PUT", 3, keyPath("b", "k"), kilobyte, "X-Starling-Context", seen)
+	})
+}
+
+// Each renewal of a map leaves a record, which repeats the key's long name.
+func TestRenewalsStopAtTheCeilingOfAQuota(t *testing.T) { testCeiling(t, "map") }
+
+// testCeiling renews the keys of a full bucket until it reaches its ceiling.
+func testCeiling(t *testing.T, mode string) {
+	simulate(t, 1, quotaEnv, func(t *testing.T, c *cluster) {
+		const keys, allowance = 3000, 4 << 20
+		path := func(i int) string { return keyPath("b", fmt.Sprint(kilobyte, i%keys, "?ttl=1h")) }
+		c.declare("b", `{"conflicts":"`+mode+`"}`)
+		for i := range keys {
+			c.wantSuccess("PUT", 1, path(i), `{"a":1}`)
+		}
+
+		c.exceedQuota("b")
+		time.Sleep(2 * time.Second) // The ceiling follows the next poll.
+		before := c.bucketAt(1, "b", "").Quota.UsedBytes
+
+		renew := func(i int) bool {
+			a, err := c.try("PUT", 1, path(i/70), `{"a":1}`, "Idempotency-Key", fmt.Sprint("renewal", i))
+			return err == nil && a.StatusCode < 300
+		}
+		i := 0
+		for i < 70*keys && renew(i) {
+			i++
+		}
+
+		growth := c.bucketAt(1, "b", "").Quota.UsedBytes - before
+		if growth < allowance || growth > allowance*21/20 {
+			t.Errorf("%d renewals added %d bytes, want about %d", i, growth, allowance)
+		}
+
+		c.wantSuccess("DELETE", 1, keyPath("b", fmt.Sprint(kilobyte, 1)), "")
+		if mode != "map" {
+			c.wantSuccess("PUT", 1, path(0), `{"a":1}`, "Idempotency-Key", "old lease")
+		}
+	})
+}
+
 func TestQuotaWritesResumeByThemselves(t *testing.T) {
 	env := append([]string{"STARLING_TOMBSTONES_MIN_AGE=10s"}, quotaEnv...)
 
@@ -308,7 +362,7 @@ func TestQuotaWritesResumeByThemselves(t *testing.T) {
 
 		n := fill("deleted", "")
 		waittest.Eventually(t, "a finding", func() bool {
-			return strings.Contains(string(c.do(200, "GET", 2, "/v1/health", "").body), "Bucket b uses 100 %")
+			return strings.Contains(string(c.do(200, "GET", 2, "/v1/health", "").body), "Bucket b uses all")
 		})
 		if got := c.metric(2, "starling_bucket_quota_used_bytes", `bucket="b"`); got < quota {
 			t.Errorf("the metric reports %v bytes", got)

@@ -145,7 +145,9 @@ const (
 
 // A GrowthCheck receives the value of a register before and after a change. Each object has one
 // sibling, which may be a tombstone, except that old is absent if the register holds nothing.
-type GrowthCheck func(old, next object.Object) error
+// extendsHistory is true if the register's history has fewer than [MaxHistory] entries of the
+// change's kind.
+type GrowthCheck func(old, next object.Object, extendsHistory bool) error
 
 // A Call holds the state of one [Change] at one node, across the proposals that contain it.
 type Call struct {

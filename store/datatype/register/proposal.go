@@ -147,10 +147,12 @@ func (p *Proposal) checkGrowth(c *Call, value object.Sibling, e effect) error {
 	if p.hasBase || p.numEntries > 0 {
 		old.Siblings = []object.Sibling{p.state.value}
 	}
+
+	entries := p.state.writes
 	if e != written {
-		value = p.state.value
+		value, entries = p.state.value, p.state.noWrites
 	}
-	return c.CheckGrowth(old, object.Object{Siblings: []object.Sibling{value}})
+	return c.CheckGrowth(old, object.Object{Siblings: []object.Sibling{value}}, len(entries) < MaxHistory)
 }
 
 // repeatWrite returns the result of a call that the entry e has already applied.
