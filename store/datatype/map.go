@@ -203,6 +203,7 @@ func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 func (s *storedMap) newEditor(m Mutation, at Target, write mapWrite) *mapEditor {
 	editor := newMapEditor(&s.mapState, write, s.seen)
 	editor.site = at.Site
+	editor.mayBeLate = write.op != 0 && at.Reach != ReachedMajority
 
 	if m.Scope == SupersedeSeen {
 		read := readingOf(m.Context)

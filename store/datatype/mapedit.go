@@ -32,6 +32,9 @@ type mapEditor struct {
 	readState *mapState
 	// isBlind is true if the write has no context, and the state is partial.
 	isBlind bool
+	// mayBeLate is true if the write has an ID that could not be looked up at a majority. It may
+	// then repeat an operation that the state has forgotten.
+	mayBeLate bool
 
 	// types lists the sets and counters of a put in the typed form. See [mapDocument.types].
 	types map[string]entryKind
@@ -218,10 +221,27 @@ func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
 		m.add(c, entryCounter, jsonText{text: value.text})
 	case have == entryPlain && maySkip && c.newest().text == value.text:
 		m.skips.any = true
+	case m.mayBeLate && m.hasOnlySettledValue(c, value):
+		// The stored entry may be from this operation's winner. If this run replaced it, settling
+		// would have to keep this run, even after a concurrent removal of the winner's entry.
+		m.recordWritten(c)
+		m.add(c, entryPlain, value)
 	default:
 		m.replace(c, entryNone)
 		m.add(c, entryPlain, value)
 	}
+}
+
+// hasOnlySettledValue reports whether the field holds the given plain value and nothing else, and
+// the log does not note the operation that wrote it.
+func (m *mapEditor) hasOnlySettledValue(c *mapCursor, value jsonText) bool {
+	if len(c.entries) != 1 || len(c.shares)+len(c.children) > 0 {
+		return false
+	}
+
+	e := &c.entries[0]
+	isSettled := e.op == 0 || !m.state.hasNote(e.dot, e.op)
+	return e.kind == entryPlain && e.text == value.text && !e.isExpired && isSettled
 }
 
 func (m *mapEditor) assignObject(c *mapCursor, v jsontree.Value, keepEqual bool) {

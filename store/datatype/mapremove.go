@@ -58,14 +58,18 @@ func (m *mapEditor) replace(c *mapCursor, kept entryKind) {
 // overwrite is like remove, but for a field to which the write is about to give a new value. It
 // leaves the data of the type kept, which is entrySet, entryObject or entryNone.
 func (m *mapEditor) overwrite(c *mapCursor, kept entryKind) {
-	if len(m.skips.written) < maxWritten {
-		m.skips.written = append(m.skips.written, uint64(c.pathHash()))
-	}
-
+	m.recordWritten(c)
 	m.removeIncrements(c)
 	m.overwriteEntries(c, func(e *mapEntry) bool { return e.kind.fieldKind() != kept })
 	if kept != entryObject {
 		m.removeChildren(c)
+	}
+}
+
+// recordWritten notes that the write has not skipped the field.
+func (m *mapEditor) recordWritten(c *mapCursor) {
+	if len(m.skips.written) < maxWritten {
+		m.skips.written = append(m.skips.written, uint64(c.pathHash()))
 	}
 }
 

@@ -122,6 +122,17 @@ func TestLateRunThatOverwroteTheWinnerStays(t *testing.T) {
 	newMapReplica(t).call(`set /x 1`).settle().call(`set /x 1`).settle().want(`{"x":1}`)
 }
 
+// The same node is cut off, and a client removes the winner's value in the meantime.
+func TestLateRunDoesNotUndoTheRemovalOfItsWinner(t *testing.T) {
+	for removal, want := range map[string]string{`remove /x`: `{}`, `DELETE`: ``, `set /y 1`: `{"x":1,"y":1}`} {
+		majority := newMapReplica(t).call(`set /x 1`).settle()
+		isolated := majority.fork(1)
+		isolated.target.Reach = ReachedMinority
+
+		majority.call(removal).merge(isolated.call(`set /x 1`)).settle().want(want)
+	}
+}
+
 // "Overwrites leave a value" (docs/design/maps.md). The last run overwrites two concurrent losers,
 // of which one has overwritten the latest winner.
 func TestLateRunThatOverwroteTwoLosersStays(t *testing.T) {
