@@ -44,9 +44,12 @@ func (r *row) assertSameWrites(received object.Object) {
 }
 
 // assertCacheUpdated checks invariant 14 after a commit of the data row r.
-func (r *row) assertCacheUpdated() {
+func (r *row) assertCacheUpdated(e *engine) {
+	// The commit has evicted the row, but a reader may already have cached the new version.
 	if cached, _ := r.stripe.cache.Get(r.hash, r.key); cached != nil && r.next.IsZero() {
-		invariant.Failf("store: the row cache has kept an old version of %v", r.ref)
+		if stored, err := e.get(r.key); err == nil && !bytes.Equal(cached, stored) {
+			invariant.Failf("store: the row cache has kept an old version of %v", r.ref)
+		}
 	}
 	if r.oldTag != r.nextTag && r.stripe.cache.Has(r.oldTag) {
 		invariant.Failf("store: the hash cache has kept an old version of %v", r.ref)

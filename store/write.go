@@ -692,7 +692,7 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 		}
 		r.stripe.cache.End(r.hash, r.next, r.oldTag, r.nextTag)
 		if invariant.Enabled {
-			r.assertCacheUpdated()
+			r.assertCacheUpdated(s.engine)
 		}
 	}
 	s.states.get(r.ref.Partition).end(change, hintWrites)
