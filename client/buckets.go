@@ -37,9 +37,8 @@ type Bucket struct {
 	// Quota is set by [Client.ShowBucket] and the listings of package admin, if a quota applies to
 	// the bucket and the caller may list all of its keys.
 	Quota *BucketQuota
-	// PeerCluster is the ID of the cluster that the bucket is linked with, if any. Writes and
-	// deletes also reach that cluster.
-	PeerCluster string
+	// LinkedSites names the other sites that the bucket is linked with. Writes and deletes also reach them.
+	LinkedSites []string
 }
 
 // BucketQuota says how much of a quota is used. Once UsedBytes reaches MaxBytes, writes that would
@@ -150,7 +149,7 @@ type bucketDocument struct {
 	Pending       []string           `json:"pending,omitempty"`
 	Usage         *BucketUsage       `json:"usage,omitempty"`
 	Quota         *BucketQuota       `json:"quota,omitempty"`
-	PeerCluster   string             `json:"peer_cluster,omitempty"`
+	LinkedSites   []string           `json:"linked_sites,omitempty"`
 }
 
 // propertiesDocument is the JSON representation of BucketProperties. A null field selects the
@@ -189,7 +188,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 		Pending:       doc.Pending,
 		Usage:         doc.Usage,
 		Quota:         doc.Quota,
-		PeerCluster:   doc.PeerCluster,
+		LinkedSites:   doc.LinkedSites,
 		Properties: BucketProperties{
 			Conflicts:     d.Conflicts,
 			Consistency:   d.Consistency,
@@ -231,7 +230,7 @@ func (b Bucket) MarshalJSON() ([]byte, error) {
 		Pending:       b.Pending,
 		Usage:         b.Usage,
 		Quota:         b.Quota,
-		PeerCluster:   b.PeerCluster,
+		LinkedSites:   b.LinkedSites,
 	})
 }
 

@@ -167,6 +167,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 
 	s.DroppedHints = n.exchanger.DroppedHints()
 	s.PurgeBlocked = len(n.collector.Blockers()) > 0
+	s.PurgeSites = n.collector.BlockingSites()
+	s.PurgeSites = s.PurgeSites[:min(len(s.PurgeSites), diagnosis.MaxPurgeSites)]
 	if repair := n.exchanger.RepairStatus(); !repair.Running {
 		s.Repair = repair.ID
 		s.RepairedKeys = repair.KeysShipped

@@ -118,6 +118,9 @@ type Collector struct {
 
 	mu       sync.Mutex
 	blockers []purge.Blocker
+	// sites holds the other sites that have blocked keys in the current scan, and lastSites those
+	// of the previous scan.
+	sites, lastSites []string
 }
 
 // NewCollector validates the options, registers the metrics and returns a Collector.
@@ -162,6 +165,31 @@ func (c *Collector) Blockers() []purge.Blocker {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.blockers)
+}
+
+// BlockingSites returns the sorted names of the other sites for which the latest purge attempts
+// have waited.
+func (c *Collector) BlockingSites() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return sortedSet(c.sites, c.lastSites)
+}
+
+// recordSites records the sites that have blocked keys in a round.
+func (c *Collector) recordSites(names []string, hasFinishedScan bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.sites = sortedSet(c.sites, names)
+	if hasFinishedScan {
+		c.sites, c.lastSites = nil, c.sites
+	}
+}
+
+func sortedSet(a, b []string) []string {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // round runs one purge round and returns the delay before the next.
@@ -210,6 +238,7 @@ func (c *Collector) round(ctx context.Context) (pause time.Duration) {
 
 	res := core.Result()
 	res.Blockers = linked.addBlockers(res.Blockers)
+	c.recordSites(linked.blockingSites(), !res.Stopped && next == object.Ref{})
 	c.metrics.count(numCandidates, res)
 	if res.Purged+res.Pruned > 0 {
 		c.opts.Logger.Debug("purged keys", "deleted", res.Purged, "pruned", res.Pruned)

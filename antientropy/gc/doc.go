@@ -23,7 +23,7 @@
 //
 //  1. A purge does not raise the epoch while any partition has pending or outgoing nodes in the
 //     view of the node that raises it.
-//  2. A tombstone of a linked bucket is purged only with the consent of the other site.
+//  2. A tombstone of a linked bucket is purged only with the consent of all other sites.
 //  3. Values expire by the cluster's agreed time, because dropping a value cannot be undone.
 //  4. The record of a dropped bucket is purged only if every member has reported, before and after
 //     a new epoch, that it holds no data of that bucket.

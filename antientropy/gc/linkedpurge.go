@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -17,19 +18,19 @@ import (
 )
 
 // This file adds one rule to the purge: a round may include a key of a linked bucket only if,
-// before the round began, every owner at the other site had confirmed the same object.
+// before the round began, every owner at every other site had confirmed the same object, under the same list of sites.
 // docs/design/links.md has the safety argument.
 
 // Sites sends the purge's requests to the other sites of linked buckets. Its errors are shown to
 // operators, so they must not contain the names of buckets or keys.
 type Sites interface {
-	// CheckConnected returns an error if a request for the bucket is known to be futile. It does
-	// not block.
-	CheckConnected(b bucket.Record) error
-	// CheckPurge calls [Collector.HandleCheck] at the other site.
-	CheckPurge(ctx context.Context, b bucket.Record, p Proposal) (Consent, error)
-	// FinishPurge calls [Collector.HandleFinish] at the other site.
-	FinishPurge(ctx context.Context, b bucket.Record, p Proposal) ([]Observation, error)
+	// CheckConnected returns an error if a request to the site is known to be futile. It does not
+	// block.
+	CheckConnected(b bucket.Record, to bucket.Site) error
+	// CheckPurge calls [Collector.HandleCheck] at the site.
+	CheckPurge(ctx context.Context, b bucket.Record, to bucket.Site, p Proposal) (Consent, error)
+	// FinishPurge calls [Collector.HandleFinish] at the site.
+	FinishPurge(ctx context.Context, b bucket.Record, to bucket.Site, p Proposal) ([]Observation, error)
 }
 
 // Limits on a [Proposal].
@@ -47,6 +48,8 @@ type Proposal struct {
 	Keys []ProposedKey
 	// Keep lists the actors that the proposing site needs in the vectors of the keys to prune.
 	Keep []version.Actor
+	// Sites is the [bucket.Sites.Digest] of the proposing site's list.
+	Sites uint64
 }
 
 // A ProposedKey is one key of a [Proposal].
@@ -76,7 +79,7 @@ type Observation struct {
 	Vector version.Vector
 }
 
-var errLinkChanged = errors.New("the link was changed during the request")
+var errListsDiffer = errors.New("the two sites do not have the same list of sites yet")
 
 // HandleCheck reports which keys of a proposal all owners at this site hold on disk. It deletes
 // nothing, but an owner may rewrite a key; see [PurgeServer.verifyDelete]. It agrees to no key
@@ -103,7 +106,7 @@ func (c *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal
 	return consent, ctx.Err()
 }
 
-// HandleFinish runs a complete round for the keys of a proposal. All owners at the proposing site
+// HandleFinish runs a complete round for the keys of a proposal. All owners at all other sites
 // must have confirmed them. It returns an error if the round was aborted, but not if single keys
 // were blocked.
 func (c *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposal) ([]Observation, error) {
@@ -135,14 +138,17 @@ func (c *Collector) refOf(stored, key string) object.Ref {
 	return object.Ref{Partition: uint32(ring.Partition(stored, key, partitions)), Bucket: stored, Key: key}
 }
 
-// newProposedRound starts a round for the keys that the other site of bucket b has proposed.
+// newProposedRound starts a round for the keys that another site of bucket b has proposed.
 func (c *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round, error) {
 	local := c.opts.Local.opts.Replica
 	stored := b.StoredName()
 	buckets := local.Buckets()
 	v, ok := c.view()
-	if current := buckets.Find(b.Name); !ok || current.Link.ID != b.Link.ID || current.Link.Peer.ID != b.Link.Peer.ID {
-		return nil, errLinkChanged
+
+	// The proposing site checks only the sites in its own list. The round ends unless all members
+	// have the list that is compared here.
+	if l := buckets.Find(b.Name).Link; !ok || l.ID != b.Link.ID || l.Sites.Digest() != p.Sites {
+		return nil, errListsDiffer
 	}
 
 	v.Links = buckets.LinkDigest()
@@ -199,9 +205,13 @@ type linkedBucket struct {
 	stored   string
 	proposal Proposal
 	bytes    int
-	// err explains why some or all of the keys cannot be purged.
-	err error
+	// peers lists the other sites. errs has an element for each, which explains why some or all of
+	// the keys cannot be purged.
+	peers []bucket.Site
+	errs  []error
 }
+
+func (b *linkedBucket) hasFailed() bool { return errors.Join(b.errs...) != nil }
 
 // find returns the state of the bucket with the given stored name, or nil if the bucket is not
 // linked.
@@ -216,9 +226,14 @@ func (l *linkedRound) find(stored string) *linkedBucket {
 		return l.links[i]
 	}
 
-	b := &linkedBucket{record: record, stored: stored, err: errors.New("this node cannot contact other sites")}
-	if sites := l.r.opts.Sites; sites != nil && stored == record.StoredName() {
-		b.err = sites.CheckConnected(record)
+	b := &linkedBucket{record: record, stored: stored, peers: record.Link.Peers()}
+	b.proposal.Sites = record.Link.Sites.Digest()
+	for _, peer := range b.peers {
+		err := errors.New("this node cannot contact other sites")
+		if sites := l.r.opts.Sites; sites != nil && stored == record.StoredName() {
+			err = sites.CheckConnected(record, peer)
+		}
+		b.errs = append(b.errs, err)
 	}
 
 	l.links = append(l.links, b)
@@ -232,7 +247,7 @@ func (l *linkedRound) weight(stored string) int {
 	switch b := l.find(stored); {
 	case b == nil:
 		return 1
-	case b.err != nil:
+	case b.hasFailed():
 		return 0
 	}
 	return linkedKeyWeight
@@ -251,29 +266,32 @@ func (l *linkedRound) proposeAll(candidates []purge.Key) {
 // include, in their original order, and the actors that it must not prune.
 func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys []purge.Key, keep []version.Actor) {
 	var mu sync.Mutex
-	agreed := map[[2]string]bool{}
-	l.forEachProposal(func(b *linkedBucket) {
-		var consent Consent
-		if consent, b.err = l.r.opts.Sites.CheckPurge(ctx, b.record, b.proposal); b.err != nil {
-			return
-		}
-		if consent.Obstacle != "" {
-			b.err = errors.New(consent.Obstacle)
+	votes := map[[2]string]int{}
+	l.forEachPeer(func(b *linkedBucket, peer bucket.Site) error {
+		consent, err := l.r.opts.Sites.CheckPurge(ctx, b.record, peer, b.proposal)
+		if err != nil {
+			return err
 		}
 
 		mu.Lock()
 		defer mu.Unlock()
 
 		keep = append(keep, consent.Keep...)
-		for _, i := range consent.Agreed {
+		for _, i := range slices.Compact(slices.Sorted(slices.Values(consent.Agreed))) {
 			if int(i) < len(b.proposal.Keys) {
-				agreed[[2]string{b.stored, b.proposal.Keys[i].Key}] = true
+				votes[[2]string{b.stored, b.proposal.Keys[i].Key}]++
 			}
 		}
+
+		if consent.Obstacle != "" {
+			return errors.New(consent.Obstacle)
+		}
+		return nil
 	})
 
 	return slices.DeleteFunc(candidates, func(k purge.Key) bool {
-		return l.find(k.Ref.Bucket) != nil && !agreed[[2]string{k.Ref.Bucket, k.Ref.Key}]
+		b := l.find(k.Ref.Bucket)
+		return b != nil && votes[[2]string{k.Ref.Bucket, k.Ref.Key}] < len(b.peers)
 	}), keep
 }
 
@@ -295,8 +313,8 @@ func (l *linkedRound) propose(b *linkedBucket, k *purge.Key) {
 	}
 }
 
-// finish asks the other sites to purge the keys that the round has proven. It withdraws the keys of
-// a site that fails to do so, because that site would only send the tombstones back.
+// finish asks the other sites to purge the keys that the round has proven. It withdraws a bucket's keys
+// if a site fails to do so, because that site would only send the tombstones back.
 func (l *linkedRound) finish(ctx context.Context, core *purge.Round) {
 	for _, b := range l.links {
 		proven := keysOf(core, b.record)
@@ -305,13 +323,14 @@ func (l *linkedRound) finish(ctx context.Context, core *purge.Round) {
 	}
 
 	var mu sync.Mutex
-	l.forEachProposal(func(b *linkedBucket) {
-		if _, err := l.r.opts.Sites.FinishPurge(ctx, b.record, b.proposal); err != nil {
+	l.forEachPeer(func(b *linkedBucket, peer bucket.Site) error {
+		_, err := l.r.opts.Sites.FinishPurge(ctx, b.record, peer, b.proposal)
+		if err != nil {
 			mu.Lock()
 			defer mu.Unlock()
-			b.err = err
 			core.Withdraw(b.stored)
 		}
+		return err
 	})
 }
 
@@ -325,61 +344,82 @@ func (l *linkedRound) observe(ctx context.Context, local vectors) vectors {
 		})
 	}
 
-	all := vectors{}
-	for ref, v := range local {
-		if l.find(ref.Bucket) == nil {
-			all[ref] = v
-		}
-	}
-
 	var mu sync.Mutex
-	l.forEachProposal(func(b *linkedBucket) {
-		var observations []Observation
-		if observations, b.err = l.r.opts.Sites.FinishPurge(ctx, b.record, b.proposal); b.err != nil {
-			return
+	all, votes := maps.Clone(local), map[object.Ref]int{}
+	l.forEachPeer(func(b *linkedBucket, peer bucket.Site) error {
+		observations, err := l.r.opts.Sites.FinishPurge(ctx, b.record, peer, b.proposal)
+		if err != nil {
+			return err
 		}
 
 		mu.Lock()
 		defer mu.Unlock()
 
+		isCounted := map[int]bool{}
 		for _, o := range observations {
-			if o.Index < len(b.proposal.Keys) {
+			if o.Index < len(b.proposal.Keys) && !isCounted[o.Index] {
 				ref := l.r.refOf(b.stored, b.proposal.Keys[o.Index].Key)
-				all[ref] = version.Merge(local[ref], o.Vector)
+				all[ref] = version.Merge(all[ref], o.Vector)
+				votes[ref]++
+				isCounted[o.Index] = true
 			}
 		}
+		return nil
 	})
 
+	maps.DeleteFunc(all, func(ref object.Ref, _ version.Vector) bool {
+		b := l.find(ref.Bucket)
+		return b != nil && votes[ref] < len(b.peers)
+	})
 	return all
 }
 
-// forEachProposal calls send concurrently for the buckets that have proposed keys, and waits for
-// all calls.
-func (l *linkedRound) forEachProposal(send func(*linkedBucket)) {
+// forEachPeer calls send concurrently for each other site of the buckets that have proposed keys.
+// It waits for all calls, and records their errors.
+func (l *linkedRound) forEachPeer(send func(*linkedBucket, bucket.Site) error) {
 	var calls sync.WaitGroup
 	for _, b := range l.links {
-		if len(b.proposal.Keys) > 0 {
-			calls.Go(func() { send(b) })
+		if len(b.proposal.Keys) == 0 {
+			continue
+		}
+
+		for i, peer := range b.peers {
+			calls.Go(func() { b.errs[i] = cmp.Or(send(b, peer), b.errs[i]) })
 		}
 	}
 	calls.Wait()
 }
 
-// addBlockers adds the links that have blocked keys to the blockers of a round. They are attributed
+// addBlockers adds the sites that have blocked keys to the blockers of a round. They are attributed
 // to this node, because the nodes of other sites are not members.
 func (l *linkedRound) addBlockers(blockers []purge.Blocker) []purge.Blocker {
 	self := l.r.opts.Local.opts.Replica.Self()
 	for _, b := range l.links {
-		if b.err == nil {
-			continue
-		}
-		reason := fmt.Sprintf("waits for the other site of link %s: %v", b.record.Link.Name(), b.err)
-		if i := slices.IndexFunc(blockers, func(x purge.Blocker) bool { return x.Node == self }); i >= 0 {
-			blockers[i].Reason += "; " + reason
-		} else {
-			blockers = append(blockers, purge.Blocker{Node: self, Reason: reason})
+		for n, err := range b.errs {
+			if err == nil {
+				continue
+			}
+
+			reason := fmt.Sprintf("waits for site %s of link %s: %v", b.peers[n].Name, b.record.Link.Name(), err)
+			if i := slices.IndexFunc(blockers, func(x purge.Blocker) bool { return x.Node == self }); i >= 0 {
+				blockers[i].Reason += "; " + reason
+			} else {
+				blockers = append(blockers, purge.Blocker{Node: self, Reason: reason})
+			}
 		}
 	}
 
 	return blockers
+}
+
+// blockingSites returns the names of the sites that have blocked keys.
+func (l *linkedRound) blockingSites() (names []string) {
+	for _, b := range l.links {
+		for i, err := range b.errs {
+			if err != nil {
+				names = append(names, b.peers[i].Name)
+			}
+		}
+	}
+	return names
 }

@@ -131,7 +131,7 @@ func (t *Trimmer) round(ctx context.Context) error {
 }
 
 // prove runs a purge round that only observes the given keys, which must be sorted. For each key
-// that passes, it returns a vector that covers the owners of both sites in the new epoch. The
+// that passes, it returns a vector that covers the owners of all sites in the new epoch. The
 // caller may trim the key if the local replica has seen that vector.
 func (t *Trimmer) prove(ctx context.Context, refs []object.Ref) vectors {
 	if len(t.collector.transferBlockers()) > 0 {

@@ -67,7 +67,7 @@
 //     raised.
 //   - A member purges the keys of a [Clearing] or [Purging] request only while their placement is
 //     current, and replies only when the deletion is durable.
-//   - A key of a linked bucket may be passed to [New] only after the other site has confirmed it;
+//   - A key of a linked bucket may be passed to [New] only after all other sites have confirmed it;
 //     see docs/design/links.md.
 //   - A round is used by one goroutine. A call that times out is reported as failed. Its reply, if
 //     it arrives later, is either dropped or reported late and ignored.

@@ -3,18 +3,19 @@ package admin
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"time"
 
 	"starling/client"
 	"starling/client/internal/bridge"
 )
 
-// LinkState says whether a site receives the changes of the other site of a [Link].
+// LinkState says whether a site receives the changes of another site of a [Link].
 type LinkState string
 
-// The states of a link. Tombstones are purged only while both sites can reach each other.
+// The states of a link. Tombstones are purged only while all sites can reach each other.
 const (
-	// LinkWaiting means that the link's first invitation has not been accepted yet.
+	// LinkWaiting means that the invitation for a new site has not been accepted yet.
 	LinkWaiting LinkState = "waiting"
 	// LinkCopying means that the site compares all keys with the other site and copies those that
 	// differ. It also follows new changes during the copy.
@@ -31,16 +32,21 @@ const (
 	LinkPaused     LinkState = "paused"
 	LinkPeerPaused LinkState = "peer-paused"
 	// LinkRejected means that the other site does not accept this site's credential, for example
-	// because it has removed the link or dropped the bucket.
+	// because it has removed this site or the link, or dropped the bucket.
 	LinkRejected LinkState = "rejected"
 )
 
-// Link describes a link between a bucket and the bucket of the same name in another cluster. Its
-// state and lag refer to the changes that this site pulls. The other site reports the opposite
-// direction.
+// Link describes the link of a bucket with one other site, which is a cluster that has a bucket of
+// the same name. A link has up to five sites. The state and lag refer to the changes that this site
+// pulls from that site, which reports the opposite direction.
 type Link struct {
-	// ID identifies this site's half of the link in logs and in [PurgeBlocker.Reason].
+	// ID identifies the link at this site in logs and in [PurgeBlocker.Reason].
 	ID string `json:"id"`
+	// OwnSite is the name of this site. Site and SiteID identify the other site, and are empty in the
+	// state [LinkWaiting]. Either can be passed to the calls that take a site.
+	OwnSite string `json:"own_site"`
+	Site    string `json:"site,omitempty"`
+	SiteID  string `json:"site_id,omitempty"`
 	// Bucket and Error are omitted unless the caller is an admin, because they reveal names.
 	Bucket string    `json:"bucket,omitempty"`
 	State  LinkState `json:"state"`
@@ -80,6 +86,8 @@ type Link struct {
 // LinkProperty is a property of a linked bucket that differs between the sites.
 type LinkProperty struct {
 	Name string `json:"name"`
+	// Site names the other site.
+	Site string `json:"site"`
 	// Value and PeerValue are the values at this site and at the other, or "unset" for the default.
 	Value     string `json:"value"`
 	PeerValue string `json:"peer_value"`
@@ -87,7 +95,7 @@ type LinkProperty struct {
 
 // String describes the difference.
 func (p LinkProperty) String() string {
-	return p.Name + " is " + p.Value + " here and " + p.PeerValue + " at the other site"
+	return p.Name + " is " + p.Value + " here and " + p.PeerValue + " at site " + p.Site
 }
 
 // LinksDocument is the response to GET /v1/links.
@@ -103,20 +111,33 @@ type InvitationDocument struct {
 
 // InviteOptions are the options of [Client.InviteLink]. Nil selects the defaults.
 type InviteOptions struct {
-	// URLs lists up to 16 base URLs, such as https://a.example:4700, at which the other site
-	// reaches this one. The default is the advertised addresses of the current members.
+	// URLs lists up to 16 base URLs, such as https://a.example:4700, at which the other sites reach
+	// this one. The default is the advertised addresses of the current members, except that
+	// inviting a further site keeps the current URLs.
 	URLs []string `json:"urls,omitempty"`
-	// Renew issues a new invitation for an existing link, to replace its credentials, addresses and
-	// CAs. The link is interrupted until the other site accepts the invitation.
-	Renew bool `json:"renew,omitempty"`
+	// Name is the name of this site, with up to 32 letters, digits, dots, underscores and hyphens.
+	// The default is the current name, or else the first 8 characters of the cluster's ID.
+	Name string `json:"name,omitempty"`
+	// Renew issues an invitation for a site that is already linked. It replaces this site's
+	// addresses and CAs, and the credentials between this site and Site, or all sites if Site is
+	// empty. One site must accept the invitation, and the others learn of the renewal from it.
+	Renew bool   `json:"renew,omitempty"`
+	Site  string `json:"site,omitempty"`
+}
+
+// AcceptOptions are the options of [Client.AcceptLink]. Nil selects the defaults.
+type AcceptOptions struct {
+	// URLs and Name are as in [InviteOptions].
+	URLs []string `json:"urls,omitempty"`
+	Name string   `json:"name,omitempty"`
 }
 
 // LinkVerification is the result of one call of [Client.VerifyLink].
 type LinkVerification struct {
 	// Cursor continues the verification. It is empty once all keys have been compared.
 	Cursor string `json:"cursor,omitempty"`
-	// ComparedKeys counts the keys of this call. A verification compares each key once for each
-	// site that has it.
+	// ComparedKeys counts the keys of this call. A verification compares each key in both
+	// directions, for each other site.
 	ComparedKeys int64            `json:"compared_keys"`
 	Differences  []LinkDifference `json:"differences"`
 	// DifferingProperties is as in [Link]. Only the last call sets it.
@@ -126,8 +147,9 @@ type LinkVerification struct {
 // LinkDifference is a key of which one site lacks a write or a delete that the other site has.
 type LinkDifference struct {
 	client.KeyName
-	// AtPeer is true if the other site lacks the write, and false if this site does.
-	AtPeer bool `json:"at_peer"`
+	// Site names the other site. AtPeer is true if that site lacks the write, and false if this site does.
+	Site   string `json:"site"`
+	AtPeer bool   `json:"at_peer"`
 	// Delayed is true if the link has not reached the write yet, so it may still deliver it.
 	Delayed bool `json:"delayed"`
 }
@@ -141,7 +163,7 @@ const (
 	VerifyTimeout = 50 * time.Second
 )
 
-// Links returns the cluster's links, sorted by bucket.
+// Links returns the cluster's links, with one element for each bucket and other site, sorted by both.
 func (c *Client) Links(ctx context.Context) ([]Link, error) {
 	doc, err := callJSON[LinksDocument](ctx, c, &bridge.Call{Op: "links", Path: "/v1/links"})
 	if err != nil {
@@ -150,11 +172,12 @@ func (c *Client) Links(ctx context.Context) ([]Link, error) {
 	return doc.Links, nil
 }
 
-// InviteLink starts to link a bucket with another cluster, and returns the invitation to pass to
-// [Client.AcceptLink] there. It turns on the bucket's change feed. All members must be up.
-// Unless security is off, both calls need an admin's credentials.
+// InviteLink starts to add a cluster to a bucket's link, and returns the invitation to pass to
+// [Client.AcceptLink] there. It turns on the bucket's change feed. All members must be up, and so
+// must all sites that the bucket is already linked with. Unless security is off, both calls need an
+// admin's credentials.
 //
-// It fails with a [*client.Problem] of status 409 if the bucket is linearizable or already linked.
+// It fails with a [*client.Problem] of status 409 if the bucket is linearizable or has five sites.
 func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions) (invitation string, err error) {
 	if o == nil {
 		o = &InviteOptions{}
@@ -167,57 +190,88 @@ func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions
 	return doc.Invitation, nil
 }
 
-// AcceptLink links a bucket with the cluster that issued the invitation, or renews that link. Both
-// sites then copy each other's keys in the background. urls is as in [InviteOptions], and may be
-// nil. A failed call may be repeated with the same invitation.
+// AcceptLink links a bucket with the cluster that issued the invitation and with its other sites,
+// or completes a renewal. The sites then copy each other's keys in the background. AcceptLink
+// returns the link with the inviting site. A failed call may be repeated with the same invitation.
 //
 // It fails with a [*client.Problem] of status 409 if the buckets have different modes, or if one
-// has had a link before, and the other has too or is not empty. It also fails in this way if both
+// has or had a link, and the other had one too or is not empty. It also fails in this way if both
 // buckets have keys, and either was restored from the backup of another bucket.
-func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, urls []string) (*Link, error) {
+func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, o *AcceptOptions) (*Link, error) {
 	return changeLink[Link](ctx, c, bucket, "accept", struct {
-		Invitation string   `json:"invitation"`
-		URLs       []string `json:"urls,omitempty"`
-	}{invitation, urls})
+		Invitation string `json:"invitation"`
+		*AcceptOptions
+	}{invitation, o})
 }
 
-// PauseLink stops a bucket's link in both directions. Both sites keep the bucket's tombstones
-// while the link is paused. If a member of this site does not confirm that it has stopped, the
+// PauseLink stops a bucket's link with the given site in both directions, or with all sites if site
+// is empty. Changes still pass through the sites that are not paused. All sites keep the bucket's
+// tombstones during a pause. If a member of this site does not confirm that it has stopped, the
 // link stays paused, and the error names that member.
-func (c *Client) PauseLink(ctx context.Context, bucket string) (*Link, error) {
-	return changeLink[Link](ctx, c, bucket, "pause", struct{}{})
+//
+// PauseLink returns the bucket's elements of [Client.Links].
+func (c *Client) PauseLink(ctx context.Context, bucket, site string) ([]Link, error) {
+	return c.setPaused(ctx, bucket, "pause", site)
 }
 
-// ResumeLink undoes [Client.PauseLink] at this site.
-func (c *Client) ResumeLink(ctx context.Context, bucket string) (*Link, error) {
-	return changeLink[Link](ctx, c, bucket, "resume", struct{}{})
+// ResumeLink undoes [Client.PauseLink] at this site, for the given site or for all.
+func (c *Client) ResumeLink(ctx context.Context, bucket, site string) ([]Link, error) {
+	return c.setPaused(ctx, bucket, "resume", site)
 }
 
-// RemoveLink removes this site's half of a link, and works while the other site is unreachable.
-// Both buckets keep their keys. They can be linked again only after one of them has been dropped.
+func (c *Client) setPaused(ctx context.Context, bucket, action, site string) ([]Link, error) {
+	doc, err := changeLink[LinksDocument](ctx, c, bucket, action, map[string]string{"site": site})
+	if err != nil {
+		return nil, err
+	}
+	return doc.Links, nil
+}
+
+// RemoveLink takes this site out of a link, and works while the other sites are unreachable. They
+// keep waiting for this site until [Client.RemoveSite] is called at one of them. All buckets keep
+// their keys. This site can join them again only after its bucket or theirs has been dropped.
 func (c *Client) RemoveLink(ctx context.Context, bucket string) error {
-	k := &bridge.Call{
+	return c.removeFromLink(ctx, bucket, url.Values{})
+}
+
+// RemoveSite removes another site from a bucket's link for good, and works while that site is
+// unreachable. The remaining sites learn of the removal by themselves. The removed site can return
+// only with a new, empty bucket. RemoveSite fails with a [*client.Problem] of status 404 if the link
+// has no such site.
+func (c *Client) RemoveSite(ctx context.Context, bucket, site string) error {
+	return c.removeFromLink(ctx, bucket, url.Values{"site": {site}})
+}
+
+// WithdrawInvitation ends the open invitation of a bucket's link, if there is one. Withdrawing the
+// first invitation is the same as [Client.RemoveLink].
+func (c *Client) WithdrawInvitation(ctx context.Context, bucket string) error {
+	return c.removeFromLink(ctx, bucket, url.Values{"invitation": {"true"}})
+}
+
+func (c *Client) removeFromLink(ctx context.Context, bucket string, query url.Values) error {
+	query.Set("confirm", bucket)
+	_, err := bridge.Send(ctx, c.client, &bridge.Call{
 		Op:      "remove-link",
 		Bucket:  &bucket,
 		Method:  http.MethodDelete,
 		Path:    "/v1/links/" + bucket,
+		Query:   query.Encode(),
 		Write:   true,
 		Timeout: LinkTimeout,
-	}
-
-	_, err := bridge.Send(ctx, c.client, confirm(bucket, k))
+	})
 	return err
 }
 
-// VerifyLink compares the next keys of a linked bucket at both sites. Start with an empty cursor,
-// and repeat the call with [LinkVerification.Cursor] until that is empty. Clients may keep writing
-// to both sites during the comparison: a write is reported only if the link has passed it, or has
-// not delivered it within 20 seconds.
+// VerifyLink compares the next keys of a linked bucket with the given site, or with all sites if
+// site is empty. Start with an empty cursor, and repeat the call with [LinkVerification.Cursor]
+// until that is empty. Clients may keep writing to all sites during the comparison: a write is
+// reported only if the link has passed it, or has not delivered it within 20 seconds.
 //
-// If no call reports a difference, each site has every write that a strict quorum of the other site
-// acknowledged before the first call.
-func (c *Client) VerifyLink(ctx context.Context, bucket, cursor string) (*LinkVerification, error) {
-	return callLink[LinkVerification](ctx, c, bucket, "verify", VerifyTimeout, map[string]string{"cursor": cursor})
+// If no call reports a difference, each of the compared sites has every write that a strict quorum
+// of any of them acknowledged before the first call.
+func (c *Client) VerifyLink(ctx context.Context, bucket, site, cursor string) (*LinkVerification, error) {
+	fields := map[string]string{"site": site, "cursor": cursor}
+	return callLink[LinkVerification](ctx, c, bucket, "verify", VerifyTimeout, fields)
 }
 
 func changeLink[T any](ctx context.Context, c *Client, bucket, action string, fields any) (*T, error) {

@@ -2288,7 +2288,7 @@ paths:
       tags: [links]
       x-access: [operate]
       summary: List the links to other clusters, with their state and lag.
-      description: Each site reports the changes that it pulls. Only an `admin` sees `bucket` and `error`.
+      description: There is one element for each bucket and other site. Each site reports the changes that it pulls. Only an `admin` sees `bucket` and `error`.
       responses:
         '200': {$ref: '#/components/responses/LinksReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2313,15 +2313,23 @@ paths:
       operationId: removeLink
       tags: [links]
       x-access: [admin]
-      summary: Remove this site's half of a link.
+      summary: Remove this site or another site from a link, or withdraw an invitation.
       description: |
-        The other site is not contacted, and keeps its tombstones until the link is removed there
-        too. Both buckets keep their keys. They can be linked again only after one of them has
-        been dropped.
+        No site is contacted, and all buckets keep their keys. Without `site`, this site leaves, and
+        the others keep their tombstones until it is removed at one of them too. A removed site can
+        return only with a new, empty bucket.
       parameters:
         - $ref: '#/components/parameters/confirm'
+        - name: site
+          in: query
+          description: The name or ID of another site to remove. The remaining sites learn of the removal by themselves.
+          schema: {type: string}
+        - name: invitation
+          in: query
+          description: Only withdraw the open invitation. Withdrawing a bucket's first invitation removes its link.
+          schema: {type: boolean, enum: [true]}
       responses:
-        '204': {description: The link has been removed.}
+        '204': {description: 'The link, the site or the invitation has been removed.'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2339,11 +2347,12 @@ paths:
       operationId: inviteLink
       tags: [links]
       x-access: [admin]
-      summary: Start to link a bucket, and return the invitation for the other site.
+      summary: Start to add a site to a bucket's link, and return the invitation for that site.
       description: |
         This declares the bucket and turns on its change feed if necessary. All members must be
-        up. The request may be repeated until the invitation has been accepted. A bucket has at
-        most one link, a cluster has at most 32, and linearizable buckets cannot be linked.
+        up, and so must all sites that the bucket is already linked with. The request may be repeated
+        until the invitation has been accepted. A link has at most five sites, a cluster has at most
+        32 links, and linearizable buckets cannot be linked.
 
         The request needs credentials unless security is off. The invitation expires 24 hours after
         the last request. An invitation that was issued without credentials also ends at
@@ -2359,8 +2368,10 @@ paths:
                 renew:
                   type: boolean
                   description: |
-                    Issue a new invitation for an existing link, to replace its credentials,
-                    addresses and CAs. The link is interrupted until the invitation is accepted.
+                    Replace this site's credentials, addresses and CAs, and issue an invitation for a
+                    site that is already linked. The other sites learn of the renewal from that site.
+                site: {type: string, description: 'With `renew`, the name or ID of the only site whose credentials are replaced.'}
+                name: {$ref: '#/components/schemas/SiteName'}
             example: {urls: ['https://east.example:4700']}
       responses:
         '200': {$ref: '#/components/responses/InvitationReply'}
@@ -2385,7 +2396,8 @@ paths:
       description: |
         The two buckets must have the same name and mode. If one of them has had a link, the other
         must be empty and must never have had one. If either was restored from the backup of another
-        bucket, one of the two must be empty. Both sites then copy each other's keys in the
+        bucket, one of the two must be empty. From the third site on, the new bucket must be empty
+        and must never have had a link. All sites then copy each other's keys in the
         background. All members must be up, unless the invitation renews a link. A failed request
         may be repeated with the same invitation. It needs credentials unless security is off.
       requestBody:
@@ -2399,6 +2411,7 @@ paths:
               properties:
                 invitation: {type: string}
                 urls: {$ref: '#/components/schemas/SiteURLs'}
+                name: {$ref: '#/components/schemas/SiteName'}
             example: {invitation: starling-link-CgVjYXJ0cxJ}
       responses:
         '200': {$ref: '#/components/responses/LinkReply'}
@@ -2419,12 +2432,17 @@ paths:
       operationId: pauseLink
       tags: [links]
       x-access: [admin]
-      summary: Stop a link in both directions. Both sites keep the bucket's tombstones while the link is paused.
+      summary: Stop the link with one site or all, in both directions. All sites keep the bucket's tombstones while the link is paused.
       description: |
         Succeeds once every member of this site has stopped pulling. Otherwise the link stays
-        paused, and a 409 names the members that have not confirmed.
+        paused, and a 409 names the members that have not confirmed. Changes still pass through any
+        site that is not paused.
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SiteChoice'}
       responses:
-        '200': {$ref: '#/components/responses/LinkReply'}
+        '200': {$ref: '#/components/responses/LinksReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2443,8 +2461,12 @@ paths:
       tags: [links]
       x-access: [admin]
       summary: Resume a link that was paused at this site.
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SiteChoice'}
       responses:
-        '200': {$ref: '#/components/responses/LinkReply'}
+        '200': {$ref: '#/components/responses/LinksReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2462,7 +2484,7 @@ paths:
       operationId: verifyLink
       tags: [links]
       x-access: [admin]
-      summary: Compare the next keys of a linked bucket at both sites.
+      summary: Compare the next keys of a linked bucket with one other site or with all.
       description: |
         Repeat the request, at any node, with the `cursor` of the last response until a response
         has none. Each request takes less than a minute, and changes nothing. The sites may take
@@ -2474,6 +2496,7 @@ paths:
               type: object
               additionalProperties: false
               properties:
+                site: {type: string, description: The name or ID of one other site. The default is all sites.}
                 cursor: {type: string}
       responses:
         '200':
@@ -2501,7 +2524,7 @@ paths:
       operationId: callLinkPeer
       tags: [links]
       x-access: [link]
-      summary: Serve the other site of a link.
+      summary: Serve another site of a link.
       description: |
         Only Starling's own nodes use this route, and its binary messages are not part of the
         API. A proxy between the sites must pass it on without buffering the response.
@@ -4880,25 +4903,35 @@ components:
       additionalProperties: false
       properties:
         invitation: {type: string, description: It contains a secret. Give it only to the administrator of the other cluster.}
+    SiteName:
+      type: string
+      pattern: '^[A-Za-z0-9._-]{0,32}$'
+      description: The name of this site. The default is its current name, or else the first 8 characters of the cluster's ID.
+    SiteChoice:
+      type: object
+      additionalProperties: false
+      properties:
+        site: {type: string, description: The name or ID of one other site. The default is all sites.}
     LinkVerification:
       type: object
       required: [compared_keys, differences]
       additionalProperties: false
       properties:
         cursor: {type: string, description: Continues the verification. Omitted in the last response.}
-        compared_keys: {type: integer, format: int64, description: The keys that this request compared. A verification compares each key once for each site that has it.}
+        compared_keys: {type: integer, format: int64, description: The keys that this request compared. A verification compares each key in both directions for each other site.}
         differing_properties: {type: array, items: {$ref: '#/components/schemas/LinkProperty'}, description: Only in the last response.}
         differences:
           type: array
           description: The keys of which one site lacks a write or a delete that the other site has.
           items:
             type: object
-            required: [bucket, key, at_peer, delayed]
+            required: [bucket, key, site, at_peer, delayed]
             additionalProperties: false
             properties:
               bucket: {type: string}
               key: {type: string}
               key_encoding: {type: string, enum: [base64], description: Present if the key is not valid UTF-8.}
+              site: {type: string, description: The name of the other site.}
               at_peer: {type: boolean, description: 'True if the other site lacks the write, and false if this site does.'}
               delayed: {type: boolean, description: 'True if the link has not reached the write yet, so it may still deliver it.'}
     Links:
@@ -4909,16 +4942,19 @@ components:
         links: {type: array, items: {$ref: '#/components/schemas/Link'}}
     Link:
       type: object
-      required: [id, state, lag_seconds, lag_keys, compared_keys, total_keys]
+      required: [id, own_site, state, lag_seconds, lag_keys, compared_keys, total_keys]
       additionalProperties: false
       properties:
-        id: {type: string, description: Identifies this site's half of the link in logs and in purge blockers.}
+        id: {type: string, description: Identifies the link at this site in logs and in purge blockers.}
+        own_site: {type: string, description: The name of this site.}
+        site: {type: string, description: The name of the other site. Omitted in the state `waiting`.}
+        site_id: {type: string, description: The `id` of the link at the other site.}
         bucket: {type: string}
         state:
           type: string
           enum: [waiting, copying, following, blocked, disconnected, paused, peer-paused, rejected]
           description: |
-            `waiting`: the first invitation has not been accepted. `copying`: this site compares
+            `waiting`: a new site has not accepted its invitation. `copying`: this site compares
             all keys and copies those that differ. `following`: the normal state. `blocked`: a key
             cannot be read at the other site or stored at this one. `disconnected`: the other site
             is unreachable or cannot serve its changes. `paused` and `peer-paused`: the link is
@@ -4950,9 +4986,10 @@ components:
     LinkProperty:
       type: object
       description: A property of the bucket that differs from the other site's latest report. A default is shown as `unset`.
-      required: [name, value, peer_value]
+      required: [name, site, value, peer_value]
       additionalProperties: false
       properties:
+        site: {type: string, description: The name of the other site.}
         name: {type: string}
         value: {type: string}
         peer_value: {type: string}
@@ -5071,7 +5108,7 @@ components:
         declared: {type: boolean, description: 'Whether the bucket has been declared. If not, it has the default properties.'}
         refuses_writes: {type: boolean, description: 'True if the bucket was declared and then dropped, and must be declared or restored before it is written.'}
         incarnation: {type: integer, minimum: 0, description: 'Increases each time the bucket is dropped, becomes linearizable or changes its partition delimiter.'}
-        peer_cluster: {type: string, description: 'The ID of the cluster that the bucket is linked with, if any. Writes and deletes also reach that cluster.'}
+        linked_sites: {type: array, items: {type: string}, description: The names of the other sites that the bucket is linked with. Writes and deletes also reach them.}
         properties: {$ref: '#/components/schemas/BucketProperties'}
         pending:
           type: array

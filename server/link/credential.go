@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,26 +15,40 @@ import (
 	"starling/store/bucket"
 )
 
-// The purposes for which a site derives secrets. The first authenticates its requests to the other
-// site. The second is part of an invitation, and authenticates the request that accepts it.
-const (
-	purposeCredential = "link-credential"
-	purposeInvitation = "link-invitation"
-)
-
-// secret derives a secret for a link from the cluster's secret. It changes with the link's nonce.
-func (s *Service) secret(purpose string, l *bucket.Link) string {
+// secret derives a secret from the cluster's secret and the given facts.
+func (s *Service) secret(facts ...any) string {
 	key := s.opts.Cluster.Map().Settings.Secret
 	mac := hmac.New(sha256.New, key[:])
-	_, _ = fmt.Fprintf(mac, "%s %x %x", purpose, l.ID, l.Nonce) // Writes to a hash never fail.
+	_, _ = fmt.Fprintln(mac, facts...) // Writes to a hash never fail.
 	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
+}
+
+// credential returns the secret that authenticates this site's requests to the site c.To. Each pair
+// has its own secret, so that one site cannot use what it receives at another.
+func (s *Service) credential(l *bucket.Link, c bucket.Credential) string {
+	return s.secret("link-credential", l.ID, c.To, c.Generation)
+}
+
+// invitationSecret returns the secret that authenticates the request which accepts the link's
+// current invitation.
+func (s *Service) invitationSecret(l *bucket.Link) string {
+	return s.secret("link-invitation", l.ID, l.Invitation.Nonce)
 }
 
 func verifierOf(secret string) [sha256.Size]byte { return sha256.Sum256([]byte(secret)) }
 
-// formatAuthorization returns the Authorization header of a request for the link with the given ID.
-func formatAuthorization(linkID uint64, secret string) string {
-	return fmt.Sprintf("Link %016x.%s", linkID, secret)
+// formatAuthorization returns the Authorization header of a request between the sites with the
+// given IDs.
+func formatAuthorization(to, from uint64, secret string) string {
+	return fmt.Sprintf("Link %016x.%016x.%s", to, from, secret)
+}
+
+// sender returns the ID of the site that the request claims to come from, or 0.
+func (r Request) sender() uint64 {
+	_, rest, _ := strings.Cut(r.Authorization, ".")
+	text, _, _ := strings.Cut(rest, ".")
+	id, _ := strconv.ParseUint(text, 16, 64) // Authenticate rejects a malformed header.
+	return id
 }
 
 // hasAnonymousCallers reports whether the callers of Invite and Accept lack credentials. The HTTP
@@ -57,17 +72,17 @@ func (s *Service) Authenticate(req Request) (bucket.Record, error) {
 	}
 
 	r := s.opts.Replica.Buckets().Find(req.Bucket)
-	want := r.Link.Peer.Verifier
+	l := &r.Link
+
+	site, isListed := l.Peer(req.sender())
+	credential, hasCredential := site.CredentialFor(l.ID)
+	want, isAllowed := credential.Verifier, isListed && hasCredential
 	if req.Operation == opPair {
-		if s.hasExpiredInvitation(&r.Link) {
-			return bucket.Record{}, ErrRejected
-		}
-		want = verifierOf(s.secret(purposeInvitation, &r.Link))
+		want, isAllowed = verifierOf(s.invitationSecret(l)), l.Exists() && !s.hasExpiredInvitation(l)
 	}
 
-	secret, isForLink := strings.CutPrefix(req.Authorization, formatAuthorization(r.Link.ID, ""))
-	got := verifierOf(secret)
-	if !isForLink || !hmac.Equal(got[:], want[:]) || !r.Link.Exists() || !r.Link.IsPaired() && req.Operation != opPair {
+	secret, isForLink := strings.CutPrefix(req.Authorization, formatAuthorization(l.ID, req.sender(), ""))
+	if got := verifierOf(secret); !isForLink || !hmac.Equal(got[:], want[:]) || !isAllowed {
 		return bucket.Record{}, ErrRejected
 	}
 	return r, nil

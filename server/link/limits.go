@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,8 +20,9 @@ const (
 	// A waiting request checks every stallPoll for requests of other links that have been stalled
 	// for stallTime. The time is longer than for clients, because links cross slow networks.
 	stallPoll, stallTime = 500 * time.Millisecond, 5 * time.Second
-	// The requests of other sites are attributed to these names, which no user can have.
-	requestUser, streamUser = "(link)", "(link stream)"
+	// The requests of another site are attributed to one of these prefixes and the site's ID. No
+	// user can have such a name.
+	requestUser, streamUser = "(link) ", "(link stream) "
 )
 
 var errTooManyWaiting = errors.New("too many requests of this link are waiting at this node; try again later")
@@ -28,13 +30,13 @@ var errTooManyWaiting = errors.New("too many requests of this link are waiting a
 // Tenant returns the tenant for the [admit.Client] of an authenticated request.
 func (r Request) Tenant() admit.Tenant {
 	if r.Operation == opChanges {
-		return admit.Tenant{User: streamUser, Bucket: r.Bucket}
+		return admit.Tenant{User: streamUser + formatID(r.sender()), Bucket: r.Bucket}
 	}
-	return admit.Tenant{User: requestUser, Bucket: r.Bucket}
+	return admit.Tenant{User: requestUser + formatID(r.sender()), Bucket: r.Bucket}
 }
 
-// A sharedLimit is a semaphore at which links take turns. A site that stops sending or receiving
-// therefore cannot stop the other links.
+// A sharedLimit is a semaphore at which the sites of all links take turns. A site that stops sending or receiving
+// therefore cannot stop the others.
 type sharedLimit struct {
 	units     *semaphore.Weighted
 	waiting   *admit.Pool
@@ -74,7 +76,7 @@ func (l *sharedLimit) acquire(ctx context.Context, link admit.Tenant, n int64) (
 	defer endTurn()
 
 	evicting.Go(func() {
-		isOtherLink := func(t admit.Tenant) bool { return t.User == link.User && t != link }
+		isOtherLink := func(t admit.Tenant) bool { return strings.HasPrefix(t.User, requestUser) && t != link }
 		for sleep.For(ctx, stallPoll) == nil {
 			l.admission.EvictStalled(stallTime, isOtherLink)
 		}

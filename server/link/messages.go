@@ -3,6 +3,8 @@ package link
 import (
 	"math"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"starling/antientropy/gc"
 	"starling/antientropy/purge"
 	"starling/client/admin"
@@ -16,16 +18,17 @@ import (
 
 // protocolVersion must be raised when an older release would misread the messages, or the objects
 // in them.
-const protocolVersion = 7
+const protocolVersion = 8
 
 // requestPrefix begins every request. No message starts with a zero byte, so the prefix cannot be
 // mistaken for a message.
 var requestPrefix = []byte{0, protocolVersion}
 
-// The operations that a site serves for its peer. A request is a POST whose body is requestPrefix
+// The operations that a site serves for the others. A request is a POST whose body is requestPrefix
 // and one message. A response is a sequence of messages, each preceded by its length as a varint.
 const (
 	opPair    = "pair"    // pairRequest, pairReply
+	opSites   = "sites"   // the hash of the sender's list, bucket.Sites unless they are equal
 	opChanges = "changes" // changesRequest, any number of changesFrame
 	opFetch   = "fetch"   // a list of wantedKey, fetchReply
 	opCheck   = "check"   // gc.Proposal, gc.Consent
@@ -41,52 +44,65 @@ const (
 	// object may exceed it.
 	maxFetchBytes = 1 << 20
 	// maxRequestBytes limits the requests that list keys. maxSmallRequestBytes limits all others,
-	// which hold a cursor or an offer.
+	// which hold a cursor or an offer, except for the tiny request for a list.
 	maxRequestBytes      = gc.MaxProposalBytes + 2<<20
 	maxSmallRequestBytes = maxCursorBytes + 1<<10
+	maxListRequestBytes  = 64
 	maxCursorBytes       = 64 << 10
 	maxPropertiesBytes   = 4 << 10
 	maxKeptActors        = 1 << 17
 )
 
-// offer describes one half of a link to the other site.
+// offer describes one party of an invitation to the other.
 type offer struct {
-	Peer bucket.Peer
+	// Site is a list with only that party.
+	Site bucket.Sites
 	Mode datatype.Mode
-	// IsFirst is true if the bucket has had no other link.
+	// IsFirst is true if the bucket has never been linked with any other site.
 	IsFirst bool
 	// Members is the number of members, up to [bucket.MaxLinkShards].
 	Members uint8
 }
 
-func codeOffer(c *rpc.Codec, o *offer) {
-	cluster, verifier := o.Peer.Cluster[:], o.Peer.Verifier[:]
-	c.Bytes(1, &cluster, len(o.Peer.Cluster))
-	c.Fixed(2, &o.Peer.ID)
-	c.Bytes(3, &verifier, len(o.Peer.Verifier))
-	c.Text(4, &o.Peer.URLs, bucket.MaxPeerURLBytes)
-	c.Text(5, &o.Peer.CAs, bucket.MaxPeerCABytes)
-	rpc.Number(c, 6, &o.Mode, math.MaxUint8)
-	c.Flag(7, &o.IsFirst)
-	rpc.Number(c, 8, &o.Members, bucket.MaxLinkShards)
-	if c.Reading() {
-		copy(o.Peer.Cluster[:], cluster)
-		copy(o.Peer.Verifier[:], verifier)
+// site returns the description in an offer, or the zero Site if the offer is malformed.
+func (o offer) site() bucket.Site {
+	if live := o.Site.Live(); len(live) == 1 && o.Site == bucket.SitesOf(live[0]) {
+		return live[0]
 	}
+	return bucket.Site{}
 }
 
-// invitation is what an operator carries from the first site to the second.
+func codeOffer(c *rpc.Codec, o *offer) {
+	codeSites(c, 1, &o.Site)
+	rpc.Number(c, 2, &o.Mode, math.MaxUint8)
+	c.Flag(3, &o.IsFirst)
+	rpc.Number(c, 4, &o.Members, bucket.MaxLinkShards)
+}
+
+func codeSites(c *rpc.Codec, field protowire.Number, list *bucket.Sites) {
+	c.Text(field, (*string)(list), bucket.MaxSitesBytes)
+}
+
+var (
+	listRequestEncoding = rpc.Message(func(c *rpc.Codec, hash *uint64) { c.Fixed(1, hash) })
+	listEncoding        = rpc.Message(func(c *rpc.Codec, list *bucket.Sites) { codeSites(c, 1, list) })
+)
+
+// invitation is what an operator carries from one site to another.
 type invitation struct {
 	Bucket string
 	Offer  offer
 	// Secret authenticates the pairRequest.
 	Secret string
+	// IsRenewal is true if the invitation is for a site that is already listed.
+	IsRenewal bool
 }
 
 var invitationEncoding = rpc.Message(func(c *rpc.Codec, x *invitation) {
 	c.Text(1, &x.Bucket, bucket.MaxNameBytes)
 	rpc.One(c, 2, &x.Offer, codeOffer)
 	c.Short(3, &x.Secret)
+	c.Flag(4, &x.IsRenewal)
 })
 
 // pairRequest accepts an invitation. If DryRun is set, it only checks that this would succeed.
@@ -96,6 +112,8 @@ type pairRequest struct {
 	// HasKeys is true unless the sender's bucket is known to be empty. WasRestored is true if the
 	// bucket may hold data from the backup of another bucket.
 	HasKeys, WasRestored bool
+	// Known holds the IDs of the other sites in the sender's list.
+	Known []uint64
 }
 
 var pairRequestEncoding = rpc.Message(func(c *rpc.Codec, q *pairRequest) {
@@ -103,12 +121,20 @@ var pairRequestEncoding = rpc.Message(func(c *rpc.Codec, q *pairRequest) {
 	c.Flag(2, &q.DryRun)
 	c.Flag(3, &q.HasKeys)
 	c.Flag(4, &q.WasRestored)
+	rpc.Packed(c, 5, &q.Known, 2*bucket.MaxRemovedSites)
 })
 
-// pairReply reports whether the two halves were already paired before the request.
-type pairReply struct{ WasPaired bool }
+// pairReply describes the inviting site as it was before the request.
+type pairReply struct {
+	// WasListed is true if that site already listed the sender.
+	WasListed bool
+	Sites     bucket.Sites
+}
 
-var pairReplyEncoding = rpc.Message(func(c *rpc.Codec, a *pairReply) { c.Flag(1, &a.WasPaired) })
+var pairReplyEncoding = rpc.Message(func(c *rpc.Codec, a *pairReply) {
+	c.Flag(1, &a.WasListed)
+	codeSites(c, 2, &a.Sites)
+})
 
 // changesRequest opens the change feed of one shard. Without a cursor, the feed begins with all
 // keys.
@@ -218,6 +244,7 @@ var proposalEncoding = rpc.Message(func(c *rpc.Codec, p *gc.Proposal) {
 		c.Object(3, &k.Object)
 	})
 	rpc.Packed(c, 2, &p.Keep, maxKeptActors)
+	c.Fixed(3, &p.Sites)
 })
 
 var consentEncoding = rpc.Message(func(c *rpc.Codec, a *gc.Consent) {
@@ -247,11 +274,13 @@ var verificationEncoding = rpc.Message(func(c *rpc.Codec, v *verifyStep) {
 // progressMethod returns all that a member of the same site knows about the progress of the shards.
 var progressMethod = rpc.NewMethod(110, "link_progress", rpc.Bulk, rpc.None, progressEncoding)
 
-// stoppedMethod returns once a member of the same site has stopped pulling the named bucket,
-// because its link is paused.
+// stoppedMethod returns once a member of the same site has stopped pulling from a paused source.
 var stoppedMethod = rpc.NewMethod(111, "link_stopped", rpc.Bulk, stoppedRequestEncoding, rpc.None)
 
-var stoppedRequestEncoding = rpc.Message(func(c *rpc.Codec, name *string) { c.Text(1, name, bucket.MaxNameBytes) })
+var stoppedRequestEncoding = rpc.Message(func(c *rpc.Codec, from *source) {
+	c.Text(1, &from.Bucket, bucket.MaxNameBytes)
+	c.Fixed(2, &from.Site)
+})
 
 // progressEncoding is also the format in which a node saves the progress on its disk.
 var progressEncoding = rpc.Message(func(c *rpc.Codec, all *[]progress) {
@@ -280,4 +309,5 @@ func codeProgress(c *rpc.Codec, p *progress) {
 	c.Signed(13, &p.ComparedKeys)
 	c.Signed(14, &p.TotalKeys)
 	c.Text(15, &p.PeerProperties, maxPropertiesBytes)
+	c.Fixed(16, &p.Site)
 }

@@ -11,14 +11,14 @@ import (
 // buckets.
 var (
 	stateDesc = prometheus.NewDesc("starling_link_state",
-		"1 for the current state of each link to another cluster. All nodes of a cluster report the same links.",
-		[]string{"link", "state"}, nil)
+		"1 for the current state of each link with each other site. All nodes of a cluster report the same links.",
+		[]string{"link", "site", "state"}, nil)
 	lagSecondsDesc = prometheus.NewDesc("starling_link_lag_seconds",
 		"Age of the oldest change of the other site that this cluster may lack. It grows while the link is down.",
-		[]string{"link"}, nil)
+		[]string{"link", "site"}, nil)
 	lagKeysDesc = prometheus.NewDesc("starling_link_lag_keys",
 		"Estimated number of changes that the other site has reported, and this site has yet to merge.",
-		[]string{"link"}, nil)
+		[]string{"link", "site"}, nil)
 )
 
 type metrics struct {
@@ -35,7 +35,7 @@ func newMetrics() metrics {
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_link_bytes_total",
 			Help: "Bytes on the connections that this node has opened to other clusters, including HTTP and TLS. " +
-				"The sum over both sites is all traffic between them.",
+				"The sum over all sites is all traffic between them.",
 		},
 			[]string{"direction"}),
 	}
@@ -86,11 +86,19 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements [prometheus.Collector]. It never waits for other nodes.
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
+	isReported := map[[2]string]bool{}
 	for _, l := range s.Snapshot() {
-		ch <- prometheus.MustNewConstMetric(stateDesc, prometheus.GaugeValue, 1, l.ID, string(l.State))
-		ch <- prometheus.MustNewConstMetric(lagSecondsDesc, prometheus.GaugeValue, l.LagSeconds, l.ID)
-		ch <- prometheus.MustNewConstMetric(lagKeysDesc, prometheus.GaugeValue, float64(l.LagKeys), l.ID)
+		site := l.Site
+		if isReported[[2]string{l.ID, site}] { // Two sites have the same name.
+			site = l.SiteID
+		}
+		isReported[[2]string{l.ID, site}] = true
+
+		ch <- prometheus.MustNewConstMetric(stateDesc, prometheus.GaugeValue, 1, l.ID, site, string(l.State))
+		ch <- prometheus.MustNewConstMetric(lagSecondsDesc, prometheus.GaugeValue, l.LagSeconds, l.ID, site)
+		ch <- prometheus.MustNewConstMetric(lagKeysDesc, prometheus.GaugeValue, float64(l.LagKeys), l.ID, site)
 	}
+
 	s.metrics.mergedKeys.Collect(ch)
 	s.metrics.bytes.Collect(ch)
 }

@@ -23,41 +23,50 @@ const (
 
 var errPausedHere = errors.New("the link is paused at this site")
 
-// SetPaused pauses or resumes a link. While either site has paused it, no changes cross the link in
-// either direction, and the bucket's tombstones are kept at both sites.
+// A source is a site from which a bucket is pulled. The Site 0 stands for all sites.
+type source struct {
+	Bucket string
+	Site   uint64
+}
+
+// SetPaused pauses or resumes the link with the site that has the given name or ID, or with all
+// sites if that is empty. It returns the status of the link with each other site.
+//
+// While either site of a pair has paused it, no changes cross between the two, and all sites keep
+// the bucket's tombstones. The changes still reach both through any third site.
 //
 // A pause succeeds once every member of this site has stopped pulling. Otherwise the link stays
 // paused, and the error names the members that have not confirmed.
-func (s *Service) SetPaused(ctx context.Context, name string, paused bool) (admin.Link, error) {
-	r, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (bucket.Link, error) {
-		if !r.Link.Exists() {
-			return r.Link, noLink(name)
+func (s *Service) SetPaused(ctx context.Context, name, nameOrID string, paused bool) ([]admin.Link, error) {
+	from := source{Bucket: name}
+	r, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (_ bucket.Link, err error) {
+		if from.Site, err = findPeerID(r, nameOrID); err == nil {
+			r.Link.SetPaused(from.Site, paused)
 		}
-		r.Link.IsPaused = paused
-		return r.Link, nil
+		return r.Link, err
 	})
 	if err != nil {
-		return admin.Link{}, err
+		return nil, err
 	}
 
 	if paused {
-		err = s.awaitAllStopped(ctx, name)
+		err = s.awaitAllStopped(ctx, from)
 	}
-	return s.status(r), err
+	return s.statuses(r), err
 }
 
 // awaitAllStopped calls awaitStopped at every member. A member that appears to be down counts too,
 // because it may be cut off from this node and still reach the other site.
-func (s *Service) awaitAllStopped(ctx context.Context, name string) error {
+func (s *Service) awaitAllStopped(ctx context.Context, from source) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 
 	members := s.opts.Cluster.Map().CurrentIDs()
 	_, pending := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
 		if id == s.opts.Replica.Self() {
-			return s.awaitStopped(ctx, name)
+			return s.awaitStopped(ctx, from)
 		}
-		return stoppedMethod.Call(ctx, s.opts.Peers, id, name)
+		return stoppedMethod.Call(ctx, s.opts.Peers, id, from)
 	})
 	if len(pending) == 0 {
 		return nil
@@ -66,18 +75,18 @@ func (s *Service) awaitAllStopped(ctx context.Context, name string) error {
 	return fmt.Errorf(
 		"%w: the link of bucket %s stays paused, but %s did not confirm the pause, so changes may still cross; "+
 			"pause it again when all members are up, or also pause it at the other site",
-		ErrConflict, name, s.listMembers(pending))
+		ErrConflict, from.Bucket, s.listMembers(pending))
 }
 
-// awaitStopped waits until this node has applied the pause of a bucket's link, and has finished
+// awaitStopped waits until this node has applied the pause of a source, and has finished
 // the merges that began earlier.
-func (s *Service) awaitStopped(ctx context.Context, name string) (struct{}, error) {
+func (s *Service) awaitStopped(ctx context.Context, from source) (struct{}, error) {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 
 	// A fetch counts its merge before it checks for a pause. The opposite order here ensures that
 	// either the fetch sees the pause, or this loop sees the merge.
-	for !s.isPaused(name) || s.merges.has(name) {
+	for !s.isPaused(from) || s.merges.has(from) {
 		if err := sleep.For(ctx, stopPollInterval); err != nil {
 			return struct{}{}, err
 		}
@@ -85,33 +94,36 @@ func (s *Service) awaitStopped(ctx context.Context, name string) (struct{}, erro
 	return struct{}{}, nil
 }
 
-func (s *Service) isPaused(name string) bool {
-	return s.opts.Replica.Buckets().Find(name).Link.IsPaused
+func (s *Service) isPaused(from source) bool {
+	l := s.opts.Replica.Buckets().Find(from.Bucket).Link
+	return l.IsPausedFor(from.Site)
 }
 
-// mergeCounts counts the fetches of each bucket that are merging their objects. The zero value is
+// mergeCounts counts the fetches from each source that are merging their objects. The zero value is
 // empty.
 type mergeCounts struct {
 	mu       sync.Mutex
-	byBucket map[string]int
+	bySource map[source]int
 }
 
-func (c *mergeCounts) add(name string, delta int) {
+func (c *mergeCounts) add(from source, delta int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.byBucket == nil {
-		c.byBucket = map[string]int{}
+	if c.bySource == nil {
+		c.bySource = map[source]int{}
 	}
 
-	c.byBucket[name] += delta
-	if c.byBucket[name] == 0 {
-		delete(c.byBucket, name)
+	for _, key := range []source{from, {Bucket: from.Bucket}} {
+		c.bySource[key] += delta
+		if c.bySource[key] == 0 {
+			delete(c.bySource, key)
+		}
 	}
 }
 
-func (c *mergeCounts) has(name string) bool {
+func (c *mergeCounts) has(from source) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.byBucket[name] > 0
+	return c.bySource[from] > 0
 }

@@ -26,7 +26,7 @@ import (
 	"starling/store/bucket"
 )
 
-// This file sends requests to the other site.
+// This file sends requests to other sites.
 
 const (
 	// dialTimeout limits connecting to the other site, and separately the TLS handshake.
@@ -56,7 +56,7 @@ type clientCache struct {
 	byCAs map[string]*http.Transport
 }
 
-// get returns the client for the given [bucket.Peer.CAs].
+// get returns the client for the given [bucket.Site.CAs].
 func (c *clientCache) get(cas string, dial func(context.Context, string) (net.Conn, error)) *http.Transport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,7 +86,7 @@ func (c *clientCache) get(cas string, dial func(context.Context, string) (net.Co
 			roots = x509.NewCertPool()
 		}
 
-		certificates, _ := x509.ParseCertificates([]byte(cas)) // They were checked when the link was paired.
+		certificates, _ := x509.ParseCertificates([]byte(cas)) // They were checked when the site was listed.
 		for _, ca := range certificates {
 			roots.AddCert(ca)
 		}
@@ -106,10 +106,15 @@ func (c *clientCache) retain(buckets bucket.Registry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	usedCAs := map[string]bool{}
+	for _, r := range pairedRecords(buckets) {
+		for _, site := range r.Link.Peers() {
+			usedCAs[site.CAs] = true
+		}
+	}
+
 	maps.DeleteFunc(c.byCAs, func(cas string, t *http.Transport) bool {
-		isUsed := slices.ContainsFunc(buckets, func(r bucket.Record) bool {
-			return r.Link.IsPaired() && r.Link.Peer.CAs == cas
-		})
+		isUsed := usedCAs[cas]
 		if !isUsed {
 			t.CloseIdleConnections()
 		}
@@ -117,25 +122,33 @@ func (c *clientCache) retain(buckets bucket.Registry) {
 	})
 }
 
-// A peer sends the requests of one link to one URL of the other site.
+// A peer sends the requests of one link to one URL of another site.
 type peer struct {
 	record    bucket.Record
+	site      bucket.Site
 	url       string
 	secret    string
 	transport *http.Transport
 	// maxMessageBytes limits a message of a response.
 	maxMessageBytes int
+	// requiresTLS is true if this node must not use a plain URL, which another site may have admitted.
+	requiresTLS bool
 }
 
-// peerOf returns the peer for a paired link. endpoint selects one of the URLs, and may be any
-// number that is not negative.
-func (s *Service) peerOf(r bucket.Record, endpoint int) *peer {
-	urls := strings.Fields(r.Link.Peer.URLs)
+// peerOf returns the peer for another site of the link of r. endpoint selects one of its URLs, and
+// may be any number that is not negative.
+func (s *Service) peerOf(r bucket.Record, site bucket.Site, endpoint int) *peer {
+	urls := strings.Fields(site.URLs)
+	credential, _ := r.Link.Own().CredentialFor(site.ID)
+	credential.To = site.ID // Even a credential that is not published yet must be for this site only.
+
 	return &peer{
 		record:          r,
+		site:            site,
 		url:             urls[(int(r.Link.ID>>48)+endpoint)%len(urls)],
-		secret:          s.secret(purposeCredential, &r.Link),
-		transport:       s.clients.get(r.Link.Peer.CAs, s.opts.Dial),
+		secret:          s.credential(&r.Link, credential),
+		transport:       s.clients.get(site.CAs, s.opts.Dial),
+		requiresTLS:     s.requiresTLS(),
 		maxMessageBytes: objectSizeFactor*s.opts.MaxObjectBytes + FetchBytes,
 	}
 }
@@ -143,10 +156,12 @@ func (s *Service) peerOf(r bucket.Record, endpoint int) *peer {
 // tryEachURL calls send with a peer for each URL of the other site in turn, until a call succeeds
 // or fails in a way that would be the same at every URL. If all calls fail, it prefers an error
 // that says more than [ErrUnreachable].
-func (s *Service) tryEachURL(ctx context.Context, r bucket.Record, send func(*peer) error) (failure error) {
+func (s *Service) tryEachURL(
+	ctx context.Context, r bucket.Record, site bucket.Site, send func(*peer) error,
+) (failure error) {
 	first := rand.N(maxURLs)
-	for i := range len(strings.Fields(r.Link.Peer.URLs)) {
-		err := send(s.peerOf(r, first+i))
+	for i := range len(strings.Fields(site.URLs)) {
+		err := send(s.peerOf(r, site, first+i))
 		if err == nil || errors.Is(err, ErrConflict) || errors.Is(err, ErrPaused) || ctx.Err() != nil {
 			return err
 		}
@@ -177,6 +192,10 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // open sends a request, and returns once the response has begun.
 func (p *peer) open(ctx context.Context, op string, body []byte) (*response, error) {
+	if err := checkURLs([]string{p.url}, p.requiresTLS); err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrUnreachable, err)
+	}
+
 	r := &response{peer: p, timeout: silenceTimeout}
 	if op == opCheck || op == opFinish || op == opVerify {
 		r.timeout = purgeTimeout
@@ -194,7 +213,7 @@ func (p *peer) open(ctx context.Context, op string, body []byte) (*response, err
 	// All operations can be repeated. The empty Idempotency-Key is not sent, but lets net/http
 	// retry a request whose idle connection the server has closed.
 	req.Header = http.Header{
-		"Authorization":   {formatAuthorization(p.record.Link.Peer.ID, p.secret)},
+		"Authorization":   {formatAuthorization(p.site.ID, p.record.Link.ID, p.secret)},
 		"User-Agent":      {""},
 		"Idempotency-Key": nil,
 	}
@@ -285,7 +304,8 @@ func (r *response) problem(status int) error {
 	switch {
 	case status == http.StatusUnauthorized:
 		return fmt.Errorf(
-			"%w by %s: the other site has removed or renewed it, has dropped the bucket, or does not know of it yet",
+			"%w by %s: the other site has removed this site or the link, is renewing it, has dropped the bucket, "+
+				"or does not know of this site yet",
 			ErrRejected, r.peer.url)
 	case p.Type == problemPaused:
 		return fmt.Errorf("%w at the other site", ErrPaused)
@@ -335,17 +355,17 @@ func call[T any](ctx context.Context, p *peer, op string, body []byte, encoding 
 	return reply, err
 }
 
-// checkReachable returns nil if at least one URL of a paired link leads to the other site. A proxy
+// checkReachable returns nil if at least one URL of a site leads to that site. A proxy
 // may respond in place of the site, so any response counts unless it names a different cluster.
-func (s *Service) checkReachable(ctx context.Context, r bucket.Record) error {
+func (s *Service) checkReachable(ctx context.Context, r bucket.Record, site bucket.Site) error {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 
-	errs := make([]error, len(strings.Fields(r.Link.Peer.URLs)))
+	errs := make([]error, len(strings.Fields(site.URLs)))
 	var probes sync.WaitGroup
 	for i := range errs {
 		probes.Go(func() {
-			errs[i] = s.peerOf(r, i).probe(ctx)
+			errs[i] = s.peerOf(r, site, i).probe(ctx)
 			if errs[i] == nil {
 				cancel()
 			}
@@ -380,7 +400,7 @@ func (p *peer) probe(ctx context.Context) error {
 	case id == "" && resp.StatusCode >= http.StatusBadRequest && p.proxyHost() != "" && req.URL.Scheme == "http":
 		// Without a tunnel, an outbound proxy reports its own failure to connect as a response.
 		return fmt.Errorf("%s responded with status %d", p.route(), resp.StatusCode)
-	case id != "" && id != clusterName(p.record.Link.Peer.Cluster):
+	case id != "" && id != clusterName(p.site.Cluster):
 		return fmt.Errorf("%s leads to another cluster", p.url)
 	}
 	return nil
@@ -392,9 +412,9 @@ const maxURLs = 16
 // checkURLs returns an error wrapping [ErrInvalid] unless a site can be reached at the given base
 // URLs.
 func checkURLs(urls []string, requireTLS bool) error {
-	if len(urls) == 0 || len(urls) > maxURLs || len(strings.Join(urls, " ")) > bucket.MaxPeerURLBytes {
+	if len(urls) == 0 || len(urls) > maxURLs || len(strings.Join(urls, " ")) > bucket.MaxSiteURLBytes {
 		return fmt.Errorf("%w: a site must have 1 to %d URLs with at most %d bytes in total",
-			ErrInvalid, maxURLs, bucket.MaxPeerURLBytes)
+			ErrInvalid, maxURLs, bucket.MaxSiteURLBytes)
 	}
 
 	for _, text := range urls {

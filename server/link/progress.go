@@ -30,10 +30,10 @@ const (
 	freshFor = 15 * time.Second
 )
 
-// shardID identifies a shard by the [bucket.Link.ID] of its link and its index.
+// shardID identifies a shard by the [bucket.Link.ID] of its link, the ID of the site that it is pulled from, and its index.
 type shardID struct {
-	Link  uint64
-	Shard int
+	Link, Site uint64
+	Shard      int
 }
 
 // progress is the state of one shard. Losing it, or using an older version, only repeats work.
@@ -118,7 +118,8 @@ func (t *progressTable) retain(records []bucket.Record) {
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.shards, func(id shardID, _ progress) bool {
 		return !slices.ContainsFunc(records, func(r bucket.Record) bool {
-			return r.Link.ID == id.Link && id.Shard < int(r.Link.Shards)
+			_, isListed := r.Link.Peer(id.Site)
+			return r.Link.ID == id.Link && isListed && id.Shard < int(r.Link.Shards)
 		})
 	})
 }
@@ -171,7 +172,9 @@ func (s *Service) pollPullers(ctx context.Context) {
 	var pullers []ring.NodeID
 	m := s.opts.Cluster.Map()
 	for _, r := range pairedRecords(m.Buckets) {
-		pullers = append(pullers, s.pullersOf(m, &r.Link)...)
+		for _, site := range r.Link.Peers() {
+			pullers = append(pullers, s.pullersOf(m, &r.Link, site.ID)...)
+		}
 	}
 	slices.SortFunc(pullers, ring.NodeID.Compare)
 	s.poll(ctx, slices.Compact(pullers))
@@ -196,7 +199,7 @@ func (s *Service) poll(ctx context.Context, members []ring.NodeID) {
 	}
 }
 
-// List returns the status of all links, sorted by bucket. It polls the pullers, which takes at most
+// List returns the status of all links with each of their sites, sorted by bucket and site. It polls the pullers, which takes at most
 // a second.
 func (s *Service) List(ctx context.Context) []admin.Link {
 	s.pollPullers(ctx)
@@ -209,7 +212,7 @@ func (s *Service) Snapshot() []admin.Link {
 	m := s.opts.Cluster.Map()
 	for i := range m.Buckets {
 		if m.Buckets[i].Link.Exists() {
-			links = append(links, s.status(m.Buckets[i]))
+			links = append(links, s.statuses(m.Buckets[i])...)
 		}
 	}
 	return links
@@ -221,23 +224,48 @@ var statesBySeverity = []admin.LinkState{
 	admin.LinkDisconnected, admin.LinkPeerPaused, admin.LinkRejected,
 }
 
-func (s *Service) status(r bucket.Record) admin.Link {
+// statuses returns the status of the link of r with each other site, followed by an element for the
+// site that it is waiting for, if there is one.
+func (s *Service) statuses(r bucket.Record) (docs []admin.Link) {
 	l := &r.Link
-	doc := admin.Link{ID: l.Name(), Bucket: r.Name, State: admin.LinkWaiting, Inviting: l.IsInviting}
-	doc.InvitationExpired = s.hasExpiredInvitation(l)
-	if !l.IsPaired() {
-		return doc
+	for _, site := range l.Peers() {
+		docs = append(docs, s.status(r, site))
 	}
 
-	doc.State = admin.LinkFollowing
-	doc.NeedsRenewal = (l.IsAnonymous || strings.Contains(l.Peer.URLs, "http://")) && !s.hasAnonymousCallers()
-	doc.PeerCluster = clusterName(l.Peer.Cluster)
-	doc.PeerURLs = strings.Fields(l.Peer.URLs)
+	isExpired := s.hasExpiredInvitation(l)
+	if len(docs) == 0 || l.IsInviting && !l.Invitation.IsRenewal && !isExpired {
+		docs = append(docs, admin.Link{
+			ID:                l.Name(),
+			Bucket:            r.Name,
+			OwnSite:           l.Own().Name,
+			State:             admin.LinkWaiting,
+			Inviting:          l.IsInviting,
+			InvitationExpired: isExpired,
+		})
+	}
+	return docs
+}
 
+// status returns the status of the link of r with one other site.
+func (s *Service) status(r bucket.Record, site bucket.Site) admin.Link {
+	l, x := &r.Link, r.Link.Invitation
+	doc := admin.Link{
+		ID:           l.Name(),
+		Bucket:       r.Name,
+		OwnSite:      l.Own().Name,
+		Site:         site.Name,
+		SiteID:       formatID(site.ID),
+		State:        admin.LinkFollowing,
+		NeedsRenewal: (l.IsAnonymous || strings.Contains(site.URLs, "http://")) && !s.hasAnonymousCallers(),
+		PeerCluster:  clusterName(site.Cluster),
+		PeerURLs:     strings.Fields(site.URLs),
+	}
+
+	isPaused := l.IsPausedFor(site.ID)
 	m := s.opts.Cluster.Map()
 	nowMS := s.opts.Now().UnixMilli()
 
-	for _, id := range s.pullersOf(m, l) {
+	for _, id := range s.pullersOf(m, l, site.ID) {
 		member, _ := m.Member(id)
 		doc.Pullers = append(doc.Pullers, member.Name)
 	}
@@ -245,7 +273,7 @@ func (s *Service) status(r bucket.Record) admin.Link {
 	var throughMS int64
 	var newest progress
 	for shard := range int(l.Shards) {
-		p := s.progress.get(shardID{l.ID, shard})
+		p := s.progress.get(shardID{l.ID, site.ID, shard})
 		if p.State == "" || p.Error == "" && p.Basis != basisOf(m, r) {
 			p.State = admin.LinkCopying
 		}
@@ -261,7 +289,7 @@ func (s *Service) status(r bucket.Record) admin.Link {
 		// that has just started knows only its saved progress, although others may have pulled.
 		ageMS := nowMS - p.AdvancedMS
 		isSilent := ageMS > freshFor.Milliseconds() && s.polls.Load() >= int64(freshFor/shareInterval)
-		if p.AdvancedMS != 0 && (isSilent || p.Error != "" || l.IsPaused) {
+		if p.AdvancedMS != 0 && (isSilent || p.Error != "" || isPaused) {
 			p.LagMS += max(0, ageMS)
 		}
 
@@ -274,12 +302,19 @@ func (s *Service) status(r bucket.Record) admin.Link {
 		}
 	}
 
-	doc.DifferingProperties = compareProperties(r.Properties, newest.PeerProperties)
+	doc.DifferingProperties = compareProperties(r.Properties, site.Name, newest.PeerProperties)
 	if throughMS > 0 {
 		doc.Through = client.Time{Time: time.UnixMilli(throughMS)}
 	}
-	if l.IsPaused {
+	if isPaused {
 		doc.State, doc.Error = admin.LinkPaused, ""
+	}
+
+	// A renewal needs its invitation only if the sites can no longer reach each other.
+	if l.IsInviting && x.IsRenewal && (x.For == 0 || x.For == site.ID) {
+		isExpired := s.hasExpiredInvitation(l)
+		doc.InvitationExpired = isExpired && (doc.State == admin.LinkRejected || doc.State == admin.LinkDisconnected)
+		doc.Inviting = !isExpired || doc.InvitationExpired
 	}
 	return doc
 }

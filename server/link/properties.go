@@ -43,7 +43,7 @@ func encodeProperties(p bucket.Properties) string { return describeProperties(p)
 
 // compareProperties returns the properties that differ between the sites, sorted by name. It
 // returns nil until the other site has reported its properties.
-func compareProperties(own bucket.Properties, encodedPeer string) (differences []admin.LinkProperty) {
+func compareProperties(own bucket.Properties, site, encodedPeer string) (differences []admin.LinkProperty) {
 	there, err := url.ParseQuery(encodedPeer)
 	if err != nil || len(there) == 0 {
 		return nil
@@ -57,6 +57,7 @@ func compareProperties(own bucket.Properties, encodedPeer string) (differences [
 		if here.Get(name) != there.Get(name) {
 			differences = append(differences, admin.LinkProperty{
 				Name:      name,
+				Site:      site,
 				Value:     cmp.Or(here.Get(name), "unset"),
 				PeerValue: cmp.Or(there.Get(name), "unset"),
 			})

@@ -8,12 +8,13 @@ import (
 	"slices"
 	"time"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
 )
 
-// This file copies keys from the other site.
+// This file copies keys from another site.
 
 const (
 	// maxConcurrentKeys limits the keys that one puller or request reads or merges at a time.
@@ -32,24 +33,57 @@ func (s *Service) pull(
 	ctx context.Context, peer *peer, versions []keyVersion, concurrency int, report func(remaining int),
 ) (rest []keyVersion, _ error) {
 	for len(versions) > 0 {
-		wanted, compared, err := s.compare(ctx, peer.record.StoredName(),
-			versions[:min(len(versions), maxFetchKeys)], concurrency)
-		for err == nil && len(wanted) > 0 {
-			report(len(wanted) + len(versions) - compared)
+		group := versions[:min(len(versions), maxFetchKeys)]
+		later := versions[len(group):]
 
-			var bytes int
-			if wanted, bytes, err = s.fetch(ctx, peer, wanted); err == nil {
-				err = s.limiter.Wait(ctx, bytes)
-			}
+		// The claim precedes the comparison, which could otherwise miss a merge that has just ended.
+		c, own, busy, holder := s.claims.claim(peer.record.StoredName(), group)
+		own, err := s.pullClaimed(ctx, peer, own, concurrency, func(remaining int) {
+			s.claims.advance(c)
+			report(remaining + len(busy) + len(later))
+		})
+		s.claims.release(c)
+
+		if err == nil && len(own) == 0 && holder != nil {
+			invariant.Rare("link: a puller waits for a key that is being fetched from another site")
+			err = s.claims.await(ctx, holder)
 		}
 
+		versions = later
+		if len(own)+len(busy) > 0 {
+			versions = slices.Concat(own, busy, later)
+		}
 		if err != nil {
 			return versions, err
 		}
-		versions = versions[compared:]
 	}
 
 	return nil, nil
+}
+
+// pullClaimed is like pull for at most maxFetchKeys versions, whose keys the caller has claimed. It
+// may also return some of them without an error.
+func (s *Service) pullClaimed(
+	ctx context.Context, peer *peer, versions []keyVersion, concurrency int, report func(remaining int),
+) (rest []keyVersion, _ error) {
+	if len(versions) == 0 {
+		return nil, nil
+	}
+
+	wanted, compared, err := s.compare(ctx, peer.record.StoredName(), versions, concurrency)
+	for err == nil && len(wanted) > 0 {
+		report(len(wanted) + len(versions) - compared)
+
+		var bytes int
+		if wanted, bytes, err = s.fetch(ctx, peer, wanted); err == nil {
+			err = s.limiter.Wait(ctx, bytes)
+		}
+	}
+
+	if err != nil {
+		return versions, err
+	}
+	return versions[compared:], nil
 }
 
 // forEachKey calls do for the indexes from 0 to n-1 as one batch of the coordinator. It returns the
@@ -148,10 +182,12 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	view := s.opts.Replica.View()
 	r := peer.record
 	current := s.opts.Replica.Buckets().Find(r.Name)
-	if current.Link.ID != r.Link.ID || current.Link.Peer.ID != r.Link.Peer.ID {
+	if _, isListed := current.Link.Peer(peer.site.ID); !isListed || current.Link.ID != r.Link.ID {
 		return nil, 0, errLinkChanged
 	}
-	if current.Link.IsPaused {
+
+	from := source{r.Name, peer.site.ID}
+	if current.Link.IsPausedFor(from.Site) {
 		return nil, 0, errPausedHere
 	}
 
@@ -169,9 +205,9 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	}
 
 	// The link may have been paused while the request was under way. See invariant 7.
-	s.merges.add(r.Name, 1)
-	defer s.merges.add(r.Name, -1)
-	if s.isPaused(r.Name) {
+	s.merges.add(from, 1)
+	defer s.merges.add(from, -1)
+	if s.isPaused(from) {
 		return nil, 0, errPausedHere
 	}
 

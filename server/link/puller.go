@@ -12,6 +12,7 @@ import (
 	"starling/internal/backoff"
 	"starling/internal/invariant"
 	"starling/internal/sleep"
+	"starling/store/bucket"
 )
 
 const (
@@ -20,6 +21,9 @@ const (
 	// refusalValidity is how long a refusal from one of the other site's URLs outweighs the silence
 	// of its other URLs. It is below handoverAfter, because each new puller waits this long again.
 	refusalValidity = 20 * time.Second
+	// introductionTime is how long a new site and another may reject each other, while their lists
+	// and credentials spread.
+	introductionTime = 5 * listInterval
 	// keyCost is what comparing a key counts against the rate limit, in bytes.
 	keyCost = 512
 )
@@ -27,11 +31,11 @@ const (
 // retryBackoff sets the delay after a failure of a puller.
 var retryBackoff = backoff.Exponential{First: 50 * time.Millisecond, Max: 2 * time.Second}
 
-// A puller follows the other site's change feed for one shard.
+// A puller follows another site's change feed for one shard.
 type puller struct {
 	s *Service
 	assignment
-	stop context.CancelFunc
+	peer bucket.Site
 
 	progress progress
 	// endpoint selects one of the other site's URLs. It is incremented after every failure.
@@ -58,7 +62,7 @@ func (b backlog) total() int64 { return b.unsent + b.queued + b.merging }
 func (p *puller) run(ctx context.Context) {
 	// The previous puller may have been any member.
 	p.s.poll(ctx, p.s.liveMembers(p.s.opts.Cluster.Map()))
-	p.progress = p.s.progress.get(shardID{p.record.Link.ID, p.shard})
+	p.progress = p.s.progress.get(p.shardID())
 	p.backlog.unsent = p.progress.Backlog
 	p.refusedAt = time.Now() // The previous puller may have just seen a refusal.
 	if p.progress.Basis != p.basis {
@@ -86,7 +90,7 @@ func (p *puller) follow(ctx context.Context) error {
 	defer cancel()
 
 	req := changesRequest{Shard: p.shard, Shards: int(p.record.Link.Shards), Cursor: p.progress.Cursor}
-	stream, err := p.s.peerOf(p.record, p.endpoint).open(ctx, opChanges, changesRequestEncoding.Append(nil, req))
+	stream, err := p.s.peerOf(p.record, p.peer, p.endpoint).open(ctx, opChanges, changesRequestEncoding.Append(nil, req))
 	if err != nil {
 		return err
 	}
@@ -143,7 +147,7 @@ func (p *puller) updateBacklog(update func(*backlog)) {
 	defer p.mu.Unlock()
 
 	update(&p.backlog)
-	p.s.progress.setBacklog(shardID{p.record.Link.ID, p.shard}, p.backlog.total())
+	p.s.progress.setBacklog(p.shardID(), p.backlog.total())
 }
 
 func (p *puller) setMerging(changes int) {
@@ -179,7 +183,7 @@ func joinFrames(a, b changesFrame) changesFrame {
 func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 	p.s.peerPressure.Observe(float64(f.Pressure) / 100)
 	for wasUnreachable := false; ; {
-		peer := p.s.peerOf(p.record, p.endpoint)
+		peer := p.s.peerOf(p.record, p.peer, p.endpoint)
 		pending := len(f.Changes)
 		err := p.s.limiter.Wait(ctx, keyCost*pending)
 		if err == nil && wasUnreachable {
@@ -250,7 +254,7 @@ func (p *puller) fail(ctx context.Context, err error) {
 		return
 	}
 
-	log := p.s.opts.Logger.With("link", p.record.Link.Name(), "shard", p.shard, "err", err)
+	log := p.s.opts.Logger.With("link", p.record.Link.Name(), "site", p.peer.Name, "shard", p.shard, "err", err)
 	p.failures++
 	if p.failures == 1 {
 		p.failingSince = time.Now()
@@ -264,14 +268,16 @@ func (p *puller) fail(ctx context.Context, err error) {
 	switch g := &p.progress; {
 	case errors.Is(err, errExpired):
 		invariant.Rare("link: an expired cursor restarts the comparison")
-		log.Info("link: comparing all keys with the other site")
+		log.Info("link: comparing all keys with another site")
 		p.startOver()
 		g.State, g.Error = admin.LinkCopying, ""
+	case errors.Is(err, ErrRejected) && g.AdvancedMS == 0 && time.Since(p.failingSince) < introductionTime:
+		// Keep the state: the other site has probably not learned of this site yet.
 	case errors.Is(err, ErrUnreachable) && isRefusal(g.State) && time.Since(p.refusedAt) < refusalValidity:
 		// Keep the state: this URL is dead, but the site responds at another one.
 	case p.failures > 1: // A single failure is routine, for example after a new epoch or a restart.
 		if g.Error == "" {
-			log.Warn("link: failed to pull changes from the other site; will retry")
+			log.Warn("link: failed to pull changes from another site; will retry")
 		}
 		g.State, g.Error = stateOf(err), err.Error()
 	}

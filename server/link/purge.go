@@ -14,14 +14,14 @@ import (
 // This file implements [gc.Sites], and the other end of its requests.
 
 // CheckConnected implements [gc.Sites].
-func (s *Service) CheckConnected(r bucket.Record) error {
-	if r.Link.IsPaused {
+func (s *Service) CheckConnected(r bucket.Record, to bucket.Site) error {
+	if r.Link.IsPausedFor(to.ID) {
 		return ErrPaused
 	}
 
 	var state admin.LinkState
 	for shard := range int(r.Link.Shards) {
-		state = s.progress.get(shardID{r.Link.ID, shard}).State
+		state = s.progress.get(shardID{r.Link.ID, to.ID, shard}).State
 		switch state {
 		case admin.LinkDisconnected, admin.LinkRejected, admin.LinkPeerPaused:
 		default:
@@ -33,19 +33,23 @@ func (s *Service) CheckConnected(r bucket.Record) error {
 }
 
 // CheckPurge implements [gc.Sites].
-func (s *Service) CheckPurge(ctx context.Context, r bucket.Record, p gc.Proposal) (gc.Consent, error) {
-	return call(ctx, s.peerOf(r, rand.N(maxURLs)), opCheck, proposalEncoding.Append(nil, p), consentEncoding)
+func (s *Service) CheckPurge(ctx context.Context, r bucket.Record, to bucket.Site, p gc.Proposal) (gc.Consent, error) {
+	return call(ctx, s.peerOf(r, to, rand.N(maxURLs)), opCheck, proposalEncoding.Append(nil, p), consentEncoding)
 }
 
 // FinishPurge implements [gc.Sites].
-func (s *Service) FinishPurge(ctx context.Context, r bucket.Record, p gc.Proposal) ([]gc.Observation, error) {
-	peer := s.peerOf(r, rand.N(maxURLs))
+func (s *Service) FinishPurge(
+	ctx context.Context, r bucket.Record, to bucket.Site, p gc.Proposal,
+) ([]gc.Observation, error) {
+	peer := s.peerOf(r, to, rand.N(maxURLs))
 	peer.maxMessageBytes = maxRequestBytes // The response has a vector for each key of the request.
 	return call(ctx, peer, opFinish, proposalEncoding.Append(nil, p), observationsEncoding)
 }
 
 // servePurge handles opCheck or opFinish.
-func (s *Service) servePurge(ctx context.Context, r bucket.Record, op string, body []byte) ([]byte, error) {
+func (s *Service) servePurge(
+	ctx context.Context, r bucket.Record, from bucket.Site, op string, body []byte,
+) ([]byte, error) {
 	p, err := decodeRequest(proposalEncoding, body)
 	if err != nil {
 		return nil, err
@@ -71,9 +75,10 @@ func (s *Service) servePurge(ctx context.Context, r bucket.Record, op string, bo
 		versions[i] = keyVersion{Key: k.Key, Object: k.Object, Size: k.Object.Size()}
 	}
 
-	if _, err := s.pull(ctx, s.peerOf(r, rand.N(maxURLs)), versions, maxConcurrentKeys, func(int) {}); err != nil {
-		s.opts.Logger.Debug("link: failed to pull the keys that the other site wants to purge",
-			"link", r.Link.Name(), "err", err)
+	proposer := s.peerOf(r, from, rand.N(maxURLs))
+	if _, err := s.pull(ctx, proposer, versions, maxConcurrentKeys, func(int) {}); err != nil {
+		s.opts.Logger.Debug("link: failed to pull the keys that another site wants to purge",
+			"link", r.Link.Name(), "site", from.Name, "err", err)
 	}
 
 	consent, err := collector.HandleCheck(ctx, r, p)

@@ -17,7 +17,7 @@ import (
 	"starling/store/bucket"
 )
 
-// This file serves the requests of the other site.
+// This file serves the requests of other sites.
 
 const (
 	// frameInterval is the pause after a frame while the feed has no backlog. It adds to the lag,
@@ -29,7 +29,7 @@ const (
 	countTimeout = 3 * time.Second
 )
 
-// A Request is a request of the other site of a link.
+// A Request is a request of another site of a link.
 type Request struct {
 	Bucket, Operation string
 	// Authorization is the value of the HTTP header of that name.
@@ -50,7 +50,7 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	switch {
 	case err != nil:
 		return err
-	case r.Link.IsPaused && req.Operation != opPair:
+	case r.Link.IsPausedFor(req.sender()) && req.Operation != opPair && req.Operation != opSites:
 		return ErrPaused
 	}
 
@@ -74,17 +74,20 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	}
 
 	var reply []byte
+	from, _ := r.Link.Peer(req.sender())
 	switch req.Operation {
 	case opChanges:
 		return s.serveChanges(ctx, req, body, sendMessage)
 	case opPair:
 		reply, err = s.servePair(ctx, r, body)
+	case opSites:
+		reply, err = s.serveSites(r, body)
 	case opFetch:
 		reply, err = s.serveFetch(ctx, r, body)
 	case opCheck, opFinish:
-		reply, err = s.servePurge(ctx, r, req.Operation, body)
+		reply, err = s.servePurge(ctx, r, from, req.Operation, body)
 	case opVerify:
-		reply, err = s.serveVerify(ctx, r, body)
+		reply, err = s.serveVerify(ctx, r, from, body)
 	default:
 		err = fmt.Errorf("%w: unknown operation; this site may run an older release", ErrInvalid)
 	}
@@ -93,7 +96,7 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	if _, revoked := s.Authenticate(req); revoked != nil {
 		return revoked
 	}
-	if req.Operation == opFetch && s.isPaused(r.Name) { // The reply may hold writes from after the pause.
+	if req.Operation == opFetch && s.isPaused(source{r.Name, from.ID}) { // The reply may hold later writes.
 		return ErrPaused
 	}
 	if err != nil {
@@ -110,11 +113,16 @@ func (s *Service) reserveMemory(ctx context.Context, req Request, evict func()) 
 	if req.Operation == opFetch || req.Operation == opCheck || req.Operation == opFinish {
 		maxBytes = maxRequestBytes
 	}
+	if req.Operation == opSites {
+		maxBytes = maxListRequestBytes
+	}
 	if req.BodyBytes < 0 || req.BodyBytes > maxBytes {
 		return nil, fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxBytes)
 	}
 
 	switch req.Operation {
+	case opSites: // The response is a copy of a record that is in memory anyway.
+		return func() {}, nil
 	case opFetch:
 		return s.exports.acquire(ctx, req.Tenant(), 1)
 	case opCheck, opFinish:
@@ -235,7 +243,7 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 	for {
 		batch, err := stream.Next(ctx)
 		r, revoked := s.Authenticate(req)
-		if revoked != nil || r.Link.IsPaused {
+		if revoked != nil || r.Link.IsPausedFor(req.sender()) {
 			return nil // The puller learns the reason when it reconnects.
 		}
 		if err != nil {

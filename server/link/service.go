@@ -106,7 +106,7 @@ const FetchBytes = 2 * maxFetchBytes
 const StreamBytes = 256 << 10
 
 // MinStreams is the lowest useful value of [Options.MaxStreams]. It allows one stream for each
-// link, and leaves room for the streams of verifications.
+// link with two sites, and leaves room for the streams of verifications.
 const MinStreams = MaxLinks + maxVerifySteps
 
 // maxSmallRequests limits the requests to pair or verify a link that a node serves at a time.
@@ -123,6 +123,7 @@ type Service struct {
 	progress progressTable
 	clients  clientCache
 	merges   mergeCounts
+	claims   keyClaims
 	limiter  *throttle.Limiter
 	// polls counts how often this node has polled the pullers in the background.
 	polls atomic.Int64
@@ -194,14 +195,20 @@ func (s *Service) Handlers() []rpc.Handler {
 // assignInterval is the time between two checks of which shards this node should pull.
 const assignInterval = time.Second
 
-// An assignment is a shard that this node should pull. Its puller is replaced when any field
-// changes.
+// An assignment is a shard that this node should pull from one site. Its puller is replaced when
+// any field changes.
 type assignment struct {
 	record bucket.Record
+	site   uint64
 	shard  int
 	// basis is the value of [progress.Basis] that a cursor must have.
 	basis uint64
 }
+
+// listShard is the shard of an assignment to follow a site's list. Its record has only a name.
+const listShard = -1
+
+func (a *assignment) shardID() shardID { return shardID{a.record.Link.ID, a.site, a.shard} }
 
 // Run pulls the shards that are assigned to this node, until ctx is done. The node must have a view
 // of the ring.
@@ -211,13 +218,13 @@ func (s *Service) Run(ctx context.Context) error {
 	defer tasks.Wait()
 
 	tasks.Go(func() { s.shareProgress(ctx) })
-	running := map[assignment]*puller{}
+	running := map[assignment]context.CancelFunc{}
 	for ; ctx.Err() == nil; _ = sleep.For(ctx, assignInterval) {
 		m := s.opts.Cluster.Map()
 		assigned := s.assignments(m)
-		for a, p := range running {
+		for a, stop := range running {
 			if !slices.Contains(assigned, a) {
-				p.stop()
+				stop()
 				delete(running, a)
 			}
 		}
@@ -225,15 +232,25 @@ func (s *Service) Run(ctx context.Context) error {
 		for _, a := range assigned {
 			if running[a] == nil {
 				ctx, stop := context.WithCancel(ctx)
-				p := &puller{s: s, assignment: a, stop: stop, endpoint: a.shard}
-				running[a] = p
-				tasks.Go(func() { p.run(ctx) })
+				running[a] = stop
+				tasks.Go(func() { s.runAssignment(ctx, a) })
 			}
 		}
 		s.clients.retain(m.Buckets)
 	}
 
 	return nil
+}
+
+// runAssignment works on an assignment until ctx is done.
+func (s *Service) runAssignment(ctx context.Context, a assignment) {
+	if a.shard == listShard {
+		s.followList(ctx, a.record.Name, a.site)
+		return
+	}
+
+	peer, _ := a.record.Link.Peer(a.site)
+	(&puller{s: s, assignment: a, peer: peer, endpoint: a.shard}).run(ctx)
 }
 
 // assignments returns the shards that this node should pull.
@@ -243,12 +260,22 @@ func (s *Service) assignments(m state.Map) (own []assignment) {
 	}
 
 	for _, r := range pairedRecords(m.Buckets) {
-		for shard, id := range s.pullersOf(m, &r.Link) {
-			if id == s.opts.Replica.Self() && !r.Link.IsPaused {
-				own = append(own, assignment{r, shard, basisOf(m, r)})
+		for _, site := range r.Link.Peers() {
+			for shard, id := range s.pullersOf(m, &r.Link, site.ID) {
+				if id != s.opts.Replica.Self() {
+					continue
+				}
+
+				if shard == 0 {
+					own = append(own, assignment{record: bucket.Record{Name: r.Name}, site: site.ID, shard: listShard})
+				}
+				if !r.Link.IsPausedFor(site.ID) {
+					own = append(own, assignment{r, site.ID, shard, basisOf(m, r)})
+				}
 			}
 		}
 	}
+
 	return own
 }
 
@@ -261,9 +288,9 @@ func pairedRecords(buckets bucket.Registry) (paired []bucket.Record) {
 	return paired
 }
 
-// pullersOf returns the member that should pull each shard of a link. Members may disagree on this
-// for a while, which only delays or repeats work.
-func (s *Service) pullersOf(m state.Map, l *bucket.Link) []ring.NodeID {
+// pullersOf returns the member that should pull each shard of a link from a site. Members may disagree on this
+// for a while, which only delays or repeats work. Until a puller fails, a shard has the same member for all sites; see keyClaims.
+func (s *Service) pullersOf(m state.Map, l *bucket.Link, site uint64) []ring.NodeID {
 	live := s.liveMembers(m)
 	if len(live) == 0 {
 		return nil
@@ -271,7 +298,7 @@ func (s *Service) pullersOf(m state.Map, l *bucket.Link) []ring.NodeID {
 
 	pullers := make([]ring.NodeID, l.Shards)
 	for shard := range pullers {
-		n := l.ID>>32 + uint64(shard) + s.progress.get(shardID{l.ID, shard}).Handovers
+		n := l.ID>>32 + uint64(shard) + s.progress.get(shardID{l.ID, site, shard}).Handovers
 		pullers[shard] = live[n%uint64(len(live))]
 	}
 	return pullers

@@ -15,7 +15,7 @@ import (
 	"starling/store/object"
 )
 
-// This file compares the two sites of a link. Each site checks that it has what the other site has,
+// This file compares the sites of a link in pairs. Each site of a pair checks that it has what the other has,
 // by reading the versions of all keys from a separate change feed. A verification changes nothing.
 
 const (
@@ -33,14 +33,35 @@ const (
 	maxStepAttempts = 10
 )
 
-// The cursor of a verification is one of these prefixes, followed by a cursor of a change feed.
-const checkingHere, checkingThere = "here.", "there."
+// A comparison checks that one site of a pair has the writes of the other.
+type comparison struct {
+	site bucket.Site
+	// isAtPeer is true if that site is checked, and false if this site is.
+	isAtPeer bool
+}
+
+// prefix returns the start of the cursors of c. A cursor of a change feed follows it.
+func (c comparison) prefix() string {
+	if c.isAtPeer {
+		return "there." + formatID(c.site.ID) + "."
+	}
+	return "here." + formatID(c.site.ID) + "."
+}
+
+// comparisonsWith returns a comparison with each of the sites.
+func comparisonsWith(sites []bucket.Site, isAtPeer bool) (list []comparison) {
+	for _, site := range sites {
+		list = append(list, comparison{site, isAtPeer})
+	}
+	return list
+}
 
 // A Verification is the result of one step of [Service.Verify].
 type Verification struct {
 	verifyStep
-	// IsAtPeer is true if the step has checked the other site, and false if it has checked this
-	// site.
+	// Site names the other site of the step. IsAtPeer is true if the step has checked that site,
+	// and false if it has checked this site.
+	Site     string
 	IsAtPeer bool
 	// DifferingProperties is set in the last step.
 	DifferingProperties []admin.LinkProperty
@@ -58,114 +79,156 @@ type verifyStep struct {
 	IsDelayed bool
 }
 
-// Verify performs one step of comparing a bucket at the two sites, which takes less than
-// [admin.VerifyTimeout]. The first step has an empty cursor. Any node can continue a verification.
-func (s *Service) Verify(ctx context.Context, name, cursor string) (v Verification, err error) {
+// Verify performs one step of comparing a bucket with the site that has the given name or ID, or
+// with all sites if that is empty. A step takes less than [admin.VerifyTimeout], and the first has
+// an empty cursor. Any node can continue a verification.
+//
+// This site is checked against all others first. Once the others have what this site has, they
+// therefore also have each other's writes.
+func (s *Service) Verify(ctx context.Context, name, nameOrID, cursor string) (v Verification, err error) {
 	r := s.opts.Cluster.Map().Buckets.Find(name)
-	switch {
-	case !r.Link.Exists():
-		return v, noLink(name)
-	case !r.Link.IsPaired():
+	id, err := findPeerID(r, nameOrID)
+	if err != nil {
+		return v, err
+	}
+
+	peers := selectPeers(&r.Link, id)
+	if len(peers) == 0 {
 		return v, fmt.Errorf("%w: the invitation for bucket %s has not been accepted yet", ErrConflict, name)
-	case r.Link.IsPaused:
-		return v, ErrPaused
 	}
 
-	if feedCursor, ok := strings.CutPrefix(cursor, checkingThere); ok {
-		err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
-			v.verifyStep, err = call(ctx, p, opVerify,
-				verifyRequestEncoding.Append(nil, feedCursor), verificationEncoding)
-			return err
-		})
-		v.IsAtPeer = true
-		if v.Cursor != "" {
-			v.Cursor = checkingThere + v.Cursor
-		}
-	} else if feedCursor, ok := strings.CutPrefix(cursor, checkingHere); ok || cursor == "" {
-		v.verifyStep, err = s.findLacking(ctx, r, feedCursor)
-		if v.Cursor != "" {
-			v.Cursor = checkingHere + v.Cursor
-		} else {
-			v.Cursor = checkingThere
-		}
-	} else {
-		err = fmt.Errorf("%w: the cursor does not come from a verification", ErrInvalid)
+	all := append(comparisonsWith(peers, false), comparisonsWith(peers, true)...)
+	i := slices.IndexFunc(all, func(c comparison) bool { return cursor == "" || strings.HasPrefix(cursor, c.prefix()) })
+	if i < 0 {
+		return v, fmt.Errorf("%w: the cursor does not come from a verification of these sites", ErrInvalid)
 	}
 
-	if err == nil && v.Cursor == "" {
+	c := all[i]
+	v = Verification{Site: c.site.Name, IsAtPeer: c.isAtPeer}
+	v.verifyStep, err = s.compareStep(ctx, r, c, strings.TrimPrefix(cursor, c.prefix()))
+
+	switch {
+	case errors.Is(err, ErrRejected) || errors.Is(err, errExpired):
+		return v, fmt.Errorf("%w: site %s: %v", ErrConflict, c.site.Name, err)
+	case err != nil:
+		return v, fmt.Errorf("%w (site %s)", err, c.site.Name)
+	case v.Cursor != "":
+		v.Cursor = c.prefix() + v.Cursor
+	case i+1 < len(all):
+		v.Cursor = all[i+1].prefix()
+	default:
 		s.pollPullers(ctx)
-		v.DifferingProperties = s.status(r).DifferingProperties
+		for _, site := range peers {
+			v.DifferingProperties = append(v.DifferingProperties, s.status(r, site).DifferingProperties...)
+		}
 	}
 
-	if errors.Is(err, ErrRejected) || errors.Is(err, errExpired) {
-		err = fmt.Errorf("%w: %v", ErrConflict, err)
-	}
-	return v, err
+	return v, nil
 }
 
-// CatchUp waits until the other site has every write that this site had acknowledged before the
-// call, and then until this site has every write that the other site had acknowledged by then. It
-// compares all keys of the bucket. It fails if the link is down or paused, or does not deliver a
-// write within 20 seconds.
-func (s *Service) CatchUp(ctx context.Context, name string) error {
-	for _, direction := range []string{checkingThere, checkingHere} {
-		for cursor, failures := direction, 0; strings.HasPrefix(cursor, direction); {
-			if err := s.CheckConnected(s.opts.Cluster.Map().Buckets.Find(name)); err != nil {
-				return err
-			}
+// compareStep performs one step of c. The cursors are those of a change feed.
+func (s *Service) compareStep(
+	ctx context.Context, r bucket.Record, c comparison, cursor string,
+) (step verifyStep, err error) {
+	switch {
+	case r.Link.IsPausedFor(c.site.ID):
+		return step, ErrPaused
+	case !c.isAtPeer:
+		return s.findLacking(ctx, r, c.site, cursor)
+	}
 
-			switch v, err := s.Verify(ctx, name, cursor); {
-			case err != nil:
-				failures++
-				if failures == maxStepAttempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
-					return err
-				}
-			case len(v.Lacking) > 0:
-				return fmt.Errorf("the link has not delivered all changes within %v", catchUpTimeout)
-			default:
-				cursor, failures = v.Cursor, 0
-			}
+	err = s.tryEachURL(ctx, r, c.site, func(p *peer) (err error) {
+		step, err = call(ctx, p, opVerify, verifyRequestEncoding.Append(nil, cursor), verificationEncoding)
+		return err
+	})
+	return step, err
+}
+
+// CatchUp waits until all other sites have every write that this site had acknowledged before the
+// call, and then until this site has every write that they had acknowledged by then. It compares
+// all keys of the bucket. It fails if the link with any site is down or paused, or does not deliver
+// a write within 20 seconds, and if the sites change.
+func (s *Service) CatchUp(ctx context.Context, name string) error {
+	l := s.opts.Cluster.Map().Buckets.Find(name).Link
+	for _, c := range append(comparisonsWith(l.Peers(), true), comparisonsWith(l.Peers(), false)...) {
+		if err := s.catchUpWith(ctx, name, c); err != nil {
+			return fmt.Errorf("site %s: %w", c.site.Name, err)
 		}
 	}
 
+	// Another site may know of a newcomer whose increments have not reached it yet.
+	for _, site := range l.Peers() {
+		if err := s.awaitSameList(ctx, name, site); err != nil {
+			return fmt.Errorf("site %s: %w", site.Name, err)
+		}
+	}
+	if now := s.opts.Cluster.Map().Buckets.Find(name).Link; now.Sites.Digest() != l.Sites.Digest() {
+		return errors.New("a site was added or removed during the comparison")
+	}
 	return nil
 }
 
+// catchUpWith runs all steps of c, and fails if a write is lacking.
+func (s *Service) catchUpWith(ctx context.Context, name string, c comparison) error {
+	for cursor, failures := "", 0; ; {
+		r := s.opts.Cluster.Map().Buckets.Find(name)
+		if err := s.CheckConnected(r, c.site); err != nil {
+			return err
+		}
+
+		switch step, err := s.compareStep(ctx, r, c, cursor); {
+		case err != nil:
+			failures++
+			if failures == maxStepAttempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
+				return err
+			}
+		case len(step.Lacking) > 0:
+			return fmt.Errorf("the link has not delivered all changes within %v", catchUpTimeout)
+		case step.Cursor == "":
+			return nil
+		default:
+			cursor, failures = step.Cursor, 0
+		}
+	}
+}
+
 // serveVerify handles opVerify.
-func (s *Service) serveVerify(ctx context.Context, r bucket.Record, body []byte) ([]byte, error) {
+func (s *Service) serveVerify(ctx context.Context, r bucket.Record, from bucket.Site, body []byte) ([]byte, error) {
 	cursor, err := decodeRequest(verifyRequestEncoding, body)
 	if err != nil {
 		return nil, err
 	}
-	v, err := s.findLacking(ctx, r, cursor)
+	v, err := s.findLacking(ctx, r, from, cursor)
 	return verificationEncoding.Append(nil, v), err
 }
 
 // findLacking finds the writes that this site lacks among the next keys of the other site. The
 // cursors are those of the other site's feed.
-func (s *Service) findLacking(ctx context.Context, r bucket.Record, cursor string) (verifyStep, error) {
+func (s *Service) findLacking(
+	ctx context.Context, r bucket.Record, site bucket.Site, cursor string,
+) (verifyStep, error) {
 	if !s.verifications.TryAcquire(1) {
 		return verifyStep{}, fmt.Errorf("%w: this node is already running %d verifications; try again later",
 			ErrConflict, maxVerifySteps)
 	}
 	defer s.verifications.Release(1)
 
-	v, lacking, err := s.scan(ctx, r, cursor)
+	v, lacking, err := s.scan(ctx, r, site, cursor)
 	// Most of these writes are merely on their way. A write is missing only if this site still
 	// lacks it after the link has passed the time at which it was read.
 	readAt := s.opts.Now().Add(maxClockDifference)
 	deadline := time.Now().Add(catchUpTimeout)
 	for isLast := false; err == nil && len(lacking) > 0 && !isLast; {
 		if err = sleep.For(ctx, recheckInterval); err == nil {
-			v.IsDelayed = s.status(r).Through.Before(readAt)
+			v.IsDelayed = s.status(r, site).Through.Before(readAt)
 			isLast = !v.IsDelayed || time.Now().After(deadline)
 			lacking, err = s.filterLacking(ctx, r, lacking)
 		}
 	}
 
-	if err == nil && len(lacking) > 0 && s.status(r).State == admin.LinkCopying {
+	if err == nil && len(lacking) > 0 && s.status(r, site).State == admin.LinkCopying {
 		err = fmt.Errorf(
-			"%w: bucket %s is still being copied; verify it when both sites report the state following",
+			"%w: bucket %s is still being copied; verify it when all sites report the state following",
 			ErrConflict, r.Name)
 	}
 
@@ -180,11 +243,11 @@ func (s *Service) findLacking(ctx context.Context, r bucket.Record, cursor strin
 
 // scan reads the other site's feed for one step, and returns the versions that this site lacks.
 func (s *Service) scan(
-	ctx context.Context, r bucket.Record, cursor string,
+	ctx context.Context, r bucket.Record, site bucket.Site, cursor string,
 ) (v verifyStep, lacking []keyVersion, err error) {
 	var stream *response
 	var f changesFrame
-	err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
+	err = s.tryEachURL(ctx, r, site, func(p *peer) (err error) {
 		stream, err = p.open(ctx, opChanges,
 			changesRequestEncoding.Append(nil, changesRequest{Shards: 1, Cursor: cursor}))
 		if err != nil {

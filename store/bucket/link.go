@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -13,71 +15,127 @@ import (
 	"starling/store/protofield"
 )
 
-// Limits on a [Link].
-const (
-	// MaxLinkShards is the maximum of [Link.Shards].
-	MaxLinkShards = 8
-	// MaxPeerURLBytes and MaxPeerCABytes are the maximum lengths of [Peer.URLs] and [Peer.CAs].
-	MaxPeerURLBytes, MaxPeerCABytes = 4 << 10, 16 << 10
-)
+// MaxLinkShards is the maximum of [Link.Shards].
+const MaxLinkShards = 8
 
 // defaultLinkRetention is the property changes of a bucket that has a feed only for its link.
 const defaultLinkRetention = 24 * time.Hour
 
-// Link is one cluster's half of a link between two buckets in different clusters. The zero Link
-// means that the bucket's incarnation has never had one. It holds no secret. See
-// docs/design/links.md.
+// Link is one cluster's part of a link between the buckets of several clusters, which are called
+// sites. The zero Link means that the bucket's incarnation has never had one. It holds no secret.
+// See docs/design/links.md.
 type Link struct {
 	// Number counts the links that the incarnation has had, including this one.
 	Number uint64
-	// ID is a random number that identifies this half. It is 0 once the link has been removed, and
+	// ID is a random number that identifies this site. It is 0 once the link has been removed, and
 	// so are all of the following fields.
 	ID uint64
-	// Revision increases with each change to this half, such as a pause or a renewal.
+	// Sites lists all sites, including this one. Concurrent changes of it are joined.
+	Sites Sites
+
+	// Revision increases with each change of the following fields, such as a pause or a renewal.
+	// Of two concurrent changes, only one holds.
 	Revision uint64
-	// Nonce is a random value from which this cluster derives its credentials for the link.
-	Nonce [16]byte
-	// IsInviting is true while an invitation has been issued, but not accepted.
-	IsInviting bool
-	// Invitation describes the last invitation that this cluster has issued.
+	// Invitation describes the last invitation that this site has issued. IsInviting is true until
+	// it has been accepted or withdrawn.
 	Invitation Invitation
-	// IsAnonymous is true if a caller without credentials has chosen the peer, by issuing or
-	// accepting the invitation. A renewal changes it only when its invitation is accepted.
+	IsInviting bool
+	// IsAnonymous is true if a caller without credentials has chosen another site, by issuing or
+	// accepting an invitation. A renewal changes it only when its invitation is accepted.
 	IsAnonymous bool
-	IsPaused    bool
+	// IsPaused pauses the link with all other sites, including those that join later. paused holds
+	// the IDs of single sites, as 8 bytes each.
+	IsPaused bool
+	paused   string
 	// Shards is the number of parts into which the keys are divided for replication. It is 0 until
 	// the link is paired.
 	Shards uint8
-	// Peer is zero until another cluster has accepted the first invitation. While Shards is 0, it
-	// only reserves the link for that cluster.
-	Peer Peer
 }
 
-// Invitation holds the facts that determine how long an invitation to a [Link] is valid.
+// Invitation holds the facts that determine who may accept an invitation to a [Link], and when.
 type Invitation struct {
+	// Nonce is a random value from which the cluster derives the invitation's secret.
+	Nonce [16]byte
 	// IssuedMS is a time in Unix milliseconds.
 	IssuedMS int64
+	// For is the ID of the only site that may accept the invitation, or 0 if any site may. It is
+	// set for the renewal of one pair, and when a site begins to accept the invitation.
+	For uint64
+	// IsRenewal is true if the invitation is for a site that is already listed.
+	IsRenewal bool
 	// IsAnonymous is true if a caller without credentials has received the invitation.
 	IsAnonymous bool
 }
 
-// Peer describes the other half of a [Link].
-type Peer struct {
-	Cluster [16]byte
-	// ID is the [Link.ID] at the other cluster.
-	ID uint64
-	// Verifier is the SHA-256 hash of the credential that the other cluster presents.
-	Verifier [32]byte
-	// URLs holds the base URLs of the other cluster, separated by spaces. CAs holds the
-	// concatenated DER encodings of the certificates that its nodes are verified against.
-	URLs, CAs string
+// Own returns this site's description.
+func (l *Link) Own() Site {
+	own, _ := l.Sites.Find(l.ID)
+	return own
+}
+
+// Peers returns the other sites, sorted by name. Objects cross only to and from these sites, and a
+// purge needs the consent of them all.
+func (l *Link) Peers() []Site {
+	peers := slices.DeleteFunc(l.Sites.Live(), func(s Site) bool { return s.ID == l.ID })
+	slices.SortStableFunc(peers, func(a, b Site) int { return strings.Compare(a.Name, b.Name) })
+	return peers
+}
+
+// Peer returns the other site with the given ID, unless it is unknown or has been removed.
+func (l *Link) Peer(id uint64) (_ Site, ok bool) {
+	site, ok := l.Sites.Find(id)
+	return site, ok && id != l.ID
+}
+
+// PeerNames returns the sorted names of the other sites.
+func (l *Link) PeerNames() (names []string) {
+	for _, site := range l.Peers() {
+		names = append(names, site.Name)
+	}
+	return names
+}
+
+// IsPausedFor reports whether this site has paused its link with the site that has the given ID.
+// The ID 0 stands for all sites.
+func (l *Link) IsPausedFor(id uint64) bool {
+	for i := 0; i+8 <= len(l.paused); i += 8 {
+		if binary.BigEndian.Uint64([]byte(l.paused[i:i+8])) == id {
+			return true
+		}
+	}
+	return l.IsPaused
+}
+
+// SetPaused pauses or resumes the link with the site that has the given ID, or with all sites if
+// the ID is 0.
+func (l *Link) SetPaused(id uint64, isPaused bool) {
+	if id == 0 {
+		l.IsPaused, l.paused = isPaused, ""
+		return
+	}
+	if l.IsPausedFor(id) == isPaused {
+		return
+	}
+
+	var paused []byte
+	for _, site := range l.Peers() {
+		if site.ID == id && isPaused || site.ID != id && l.IsPausedFor(site.ID) {
+			paused = binary.BigEndian.AppendUint64(paused, site.ID)
+		}
+	}
+	l.IsPaused, l.paused = false, string(paused)
+}
+
+// WithoutSites returns the part of l that [Link.Revision] orders.
+func (l Link) WithoutSites() Link {
+	l.Sites = ""
+	return l
 }
 
 // Exists reports whether the link has been added, and has not been removed.
 func (l *Link) Exists() bool { return l.ID != 0 }
 
-// IsPaired reports whether the link has a peer. Only then may objects cross it, and purges need the
-// peer's consent.
+// IsPaired reports whether the link has had another site. All of them may have been removed since.
 func (l *Link) IsPaired() bool { return l.Shards > 0 }
 
 // Name returns the link's ID in the form in which it is shown to operators.
@@ -99,7 +157,7 @@ func (l *Link) stage() uint64 {
 
 // compare orders two values of a bucket's link from older to newer.
 func (l *Link) compare(o *Link) int {
-	return cmp.Or(cmp.Compare(l.stage(), o.stage()), cmp.Compare(l.Revision, o.Revision))
+	return cmp.Or(cmp.Compare(l.stage(), o.stage()), cmp.Compare(l.ID, o.ID), cmp.Compare(l.Revision, o.Revision))
 }
 
 // validateLink returns an error wrapping [ErrInvalid] if the record's link is invalid.
@@ -108,8 +166,8 @@ func (r *Record) validateLink() error {
 	case *l == Link{}:
 		return nil
 	case l.Number == 0 || l.Number > MaxCount || !r.Declared || !l.Exists() && *l != l.Removed(),
-		l.IsPaired() && l.Peer.ID == 0 || l.Shards > MaxLinkShards || (l.Peer.ID == 0) != (l.Peer.URLs == ""),
-		len(l.Peer.URLs) > MaxPeerURLBytes || len(l.Peer.CAs) > MaxPeerCABytes:
+		l.Shards > MaxLinkShards || len(l.paused)%8 != 0 || l.Sites.Validate() != nil,
+		!l.IsPaired() && len(l.Peers()) > 0:
 		return fmt.Errorf("%w: bucket %s: the record of its link is inconsistent or too large",
 			ErrInvalid, r.Name)
 	case l.Exists() && (r.Feed == 0 || r.Properties.Mode == datatype.Linearizable):
@@ -145,13 +203,13 @@ func (r Record) KeepingFeed(p Properties) Properties {
 }
 
 // LinkDigest returns a hash of the links that have been added, paired and removed. It is 0 if there
-// are none. Registries with equal digests agree on which buckets are linked, and with which peers.
+// are none. Registries with equal digests agree on which buckets are linked, and with which sites.
 func (reg Registry) LinkDigest() uint64 {
 	var b []byte
 	for i := range reg {
 		if r := &reg[i]; r.Link.Number != 0 {
 			b = append(append(b, r.StoredName()...), 0)
-			for _, n := range [...]uint64{r.Link.stage(), r.Link.ID, r.Link.Peer.ID} {
+			for _, n := range [...]uint64{r.Link.stage(), r.Link.ID, r.Link.Sites.Digest()} {
 				b = binary.BigEndian.AppendUint64(b, n)
 			}
 		}
@@ -165,46 +223,43 @@ func (reg Registry) LinkDigest() uint64 {
 
 // The fields of an encoded [Link].
 const (
-	linkNumber       = 1  // varint
-	linkID           = 2  // varint
-	linkNonce        = 3  // 16 bytes
-	linkInviting     = 4  // varint, 1
-	linkPaused       = 5  // varint, 1
-	linkShards       = 6  // varint
-	linkPeerCluster  = 7  // 16 bytes
-	linkPeerID       = 8  // varint
-	linkPeerVerifier = 9  // 32 bytes
-	linkPeerURLs     = 10 // string
-	linkPeerCAs      = 11 // bytes
-	linkRevision     = 12 // varint
+	linkNumber      = 1 // varint
+	linkID          = 2 // varint
+	linkSites       = 3 // bytes
+	linkRevision    = 4 // varint
+	linkInviting    = 5 // varint, 1
+	linkAnonymous   = 6 // varint, 1
+	linkPaused      = 7 // varint, 1
+	linkPausedSites = 8 // bytes
+	linkShards      = 9 // varint
 
-	linkAnonymous           = 13 // varint, 1
-	linkInvitationIssued    = 14 // varint
-	linkInvitationAnonymous = 15 // varint, 1
+	linkInvitationNonce     = 10 // 16 bytes
+	linkInvitationIssued    = 11 // varint
+	linkInvitationFor       = 12 // varint
+	linkInvitationRenewal   = 13 // varint, 1
+	linkInvitationAnonymous = 14 // varint, 1
 )
 
 func (l *Link) append(dst []byte) []byte {
 	dst = protofield.AppendNumber(dst, linkNumber, l.Number)
 	dst = protofield.AppendNumber(dst, linkID, l.ID)
-	if l.Nonce != [16]byte{} {
-		dst = protofield.AppendText(dst, linkNonce, string(l.Nonce[:]))
-	}
-
-	dst = protofield.AppendNumber(dst, linkInviting, protowire.EncodeBool(l.IsInviting))
-	dst = protofield.AppendNumber(dst, linkPaused, protowire.EncodeBool(l.IsPaused))
-	dst = protofield.AppendNumber(dst, linkShards, uint64(l.Shards))
-	if p := &l.Peer; p.ID != 0 {
-		dst = protofield.AppendText(dst, linkPeerCluster, string(p.Cluster[:]))
-		dst = protofield.AppendNumber(dst, linkPeerID, p.ID)
-		dst = protofield.AppendText(dst, linkPeerVerifier, string(p.Verifier[:]))
-		dst = protofield.AppendText(dst, linkPeerURLs, p.URLs)
-		dst = protofield.AppendText(dst, linkPeerCAs, p.CAs)
-	}
-
+	dst = protofield.AppendText(dst, linkSites, string(l.Sites))
 	dst = protofield.AppendNumber(dst, linkRevision, l.Revision)
+	dst = protofield.AppendNumber(dst, linkInviting, protowire.EncodeBool(l.IsInviting))
 	dst = protofield.AppendNumber(dst, linkAnonymous, protowire.EncodeBool(l.IsAnonymous))
-	dst = protofield.AppendNumber(dst, linkInvitationIssued, uint64(l.Invitation.IssuedMS))
-	return protofield.AppendNumber(dst, linkInvitationAnonymous, protowire.EncodeBool(l.Invitation.IsAnonymous))
+	dst = protofield.AppendNumber(dst, linkPaused, protowire.EncodeBool(l.IsPaused))
+	dst = protofield.AppendText(dst, linkPausedSites, l.paused)
+	dst = protofield.AppendNumber(dst, linkShards, uint64(l.Shards))
+
+	x := &l.Invitation
+	if x.Nonce != [16]byte{} {
+		dst = protofield.AppendText(dst, linkInvitationNonce, string(x.Nonce[:]))
+	}
+
+	dst = protofield.AppendNumber(dst, linkInvitationIssued, uint64(x.IssuedMS))
+	dst = protofield.AppendNumber(dst, linkInvitationFor, x.For)
+	dst = protofield.AppendNumber(dst, linkInvitationRenewal, protowire.EncodeBool(x.IsRenewal))
+	return protofield.AppendNumber(dst, linkInvitationAnonymous, protowire.EncodeBool(x.IsAnonymous))
 }
 
 // decode ignores unknown fields. The caller rejects them, because they are not encoded again.
@@ -215,32 +270,30 @@ func (l *Link) decode(b []byte) error {
 			l.Number = f.Value
 		case linkID:
 			l.ID = f.Value
+		case linkSites:
+			l.Sites = Sites(f.Bytes)
 		case linkRevision:
 			l.Revision = f.Value
-		case linkNonce:
-			copy(l.Nonce[:], f.Bytes)
 		case linkInviting:
 			l.IsInviting = f.Value != 0
 		case linkAnonymous:
 			l.IsAnonymous = f.Value != 0
-		case linkInvitationIssued:
-			l.Invitation.IssuedMS = int64(f.Value)
-		case linkInvitationAnonymous:
-			l.Invitation.IsAnonymous = f.Value != 0
 		case linkPaused:
 			l.IsPaused = f.Value != 0
+		case linkPausedSites:
+			l.paused = string(f.Bytes)
 		case linkShards:
 			l.Shards = uint8(f.Value)
-		case linkPeerCluster:
-			copy(l.Peer.Cluster[:], f.Bytes)
-		case linkPeerID:
-			l.Peer.ID = f.Value
-		case linkPeerVerifier:
-			copy(l.Peer.Verifier[:], f.Bytes)
-		case linkPeerURLs:
-			l.Peer.URLs = string(f.Bytes)
-		case linkPeerCAs:
-			l.Peer.CAs = string(f.Bytes)
+		case linkInvitationNonce:
+			copy(l.Invitation.Nonce[:], f.Bytes)
+		case linkInvitationIssued:
+			l.Invitation.IssuedMS = int64(f.Value)
+		case linkInvitationFor:
+			l.Invitation.For = f.Value
+		case linkInvitationRenewal:
+			l.Invitation.IsRenewal = f.Value != 0
+		case linkInvitationAnonymous:
+			l.Invitation.IsAnonymous = f.Value != 0
 		}
 
 		return nil

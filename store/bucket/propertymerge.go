@@ -92,6 +92,7 @@ func (r Record) withoutMergedFields() Record {
 	r.versions = propertyVersions{}
 	r.Feed, r.FeedRestart = 0, 0
 	r.isFeedForced = false
+	r.Link = r.Link.WithoutSites()
 	return r
 }
 
@@ -104,7 +105,7 @@ func (r *Record) requestedProperties() Properties {
 	return p
 }
 
-// mergeProperties returns the record newer with the latest value of each property. Both records
+// mergeProperties returns the record newer with the latest value of each property, and the sites of both. Both records
 // must be declarations of the same incarnation.
 //
 // Only two combinations of valid declarations are invalid, and both are corrected here. A
@@ -121,6 +122,10 @@ func mergeProperties(newer, older Record) Record {
 	// Mode lww wins over mode redis, and has no Redis transactions.
 	if merged.Mode == datatype.LWW {
 		merged.MultiBatch = false
+	}
+
+	if newer.Link.Exists() && newer.Link.ID == older.Link.ID && newer.Link.Number == older.Link.Number {
+		newer.Link.Sites = newer.Link.Sites.Join(older.Link.Sites)
 	}
 
 	// If a feed is turned off while a link is added, the link counts as the later change.

@@ -279,7 +279,7 @@ func HasGarbage(o object.Object) bool {
 // proven, an earlier version of o. It returns false if there is no such data. The update changes no
 // value and renews nothing.
 //
-// Every replica and hint of the key, at both sites of a link, must have seen proven. o must include
+// Every replica and hint of the key, at all sites of a link, must have seen proven. o must include
 // every write that a node applied before it saw proven, or before beforeMS, in Unix milliseconds.
 // No write can then extend a removed share, or close a gap that ended before beforeMS.
 func DropGarbage(o, proven object.Object, dot version.Dot, beforeMS int64) (Update, bool) {

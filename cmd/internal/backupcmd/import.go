@@ -99,8 +99,8 @@ kind of data is converted.`,
 		switch b := o.destination; {
 		case err != nil && o.dryRun:
 			a.Note("could not check the lines against the bucket's properties: %s", cli.ErrorText(err))
-		case err == nil && !o.dryRun && b.PeerCluster != "":
-			a.Note("Warning: the import also replaces values at the other site (cluster %s).", b.PeerCluster)
+		case err == nil && !o.dryRun && len(b.LinkedSites) > 0:
+			a.Note("Warning: the import also replaces values at the other sites (%s).", words.List(b.LinkedSites))
 		}
 
 		if len(args) == 1 || args[1] == "-" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -61,15 +62,15 @@ func (a *App) OtherSites(ctx context.Context, names ...string) string {
 
 	var links []string
 	for _, b := range buckets {
-		if b.PeerCluster != "" && (len(names) == 0 || slices.Contains(names, b.Name)) {
-			links = append(links, fmt.Sprintf("%s is linked with cluster %s", b.Name, b.PeerCluster))
+		if len(b.LinkedSites) > 0 && (len(names) == 0 || slices.Contains(names, b.Name)) {
+			links = append(links, fmt.Sprintf("%s is linked with %s", b.Name, words.List(b.LinkedSites)))
 		}
 	}
 
 	if len(links) == 0 {
 		return ""
 	}
-	return "the other site (" + words.List(links) + ")"
+	return "every linked site (" + strings.Join(links, "; ") + ")"
 }
 
 // ConfirmWrites is like Confirm for a command whose writes or deletes cross the links of the given

@@ -31,11 +31,11 @@ const (
 func newLinkCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "link",
-		Short: "Replicate buckets between two clusters",
-		Long: `A link connects a bucket with the bucket of the same name and mode in another
-cluster. Each cluster is called a site. Both sites accept writes, also while the link
-is down, and each copies the other's changes in the background. Concurrent writes
-become siblings or are merged, as they are within one cluster.`,
+		Short: "Replicate buckets between up to five clusters",
+		Long: `A link connects a bucket with the buckets of the same name and mode in up to four
+other clusters. Each cluster is called a site. All sites accept writes, also while
+others are down, and each copies the others' changes in the background. Concurrent
+writes become siblings or are merged, as they are within one cluster.`,
 	}
 
 	cmd.AddCommand(newLinkAddCommand(a), newLinkListCommand(a), newLinkPauseCommand(a),
@@ -57,40 +57,48 @@ func newLinkAddCommand(a *cli.App) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "add BUCKET",
-		Short: "Link a bucket with another cluster",
-		Long: `Link a bucket with another cluster. Run the command once at each site.
+		Short: "Add a cluster to the link of a bucket",
+		Long: `Add a cluster to the link of a bucket. Run the command once at any site that has the
+bucket, and once at the new site.
 
 At the first site, it prints an invitation. The invitation contains a secret that
-links this bucket once, and expires after 24 hours. At the second site, pass it with
+admits one site, and expires after 24 hours. At the new site, pass it with
 --invitation. The command then shows the progress until that site has copied the
-existing keys. The copy continues if you interrupt the command.
+existing keys. The copy continues if you interrupt the command. The other sites learn
+of the new site by themselves.
 
-The bucket must have the same conflict mode at both sites, and cannot be linearizable.
-Both sites may already have keys, unless the bucket has had a link at the other site,
-or either site was filled from a backup. The link copies the existing keys itself.
-All members of both sites must be up. The command enables the bucket's change feed if
-necessary, and is safe to repeat.
+The bucket must have the same conflict mode at all sites, and cannot be linearizable.
+The first two sites may both have keys, unless the bucket has had a link at the other
+site, or either site was filled from a backup. From the third site on, the new bucket
+must be empty, and must never have had a link. The link copies the existing keys
+itself. All sites must be up, and so must all members of these two. The command enables
+the bucket's change feed if necessary, and is safe to repeat.
 
-Each site must be able to reach the other's client port. The addresses are stored with
-the link, so prefer a DNS name or a load balancer in --url. To change the addresses,
-the CAs or the credentials later, repeat both commands, with --renew in the first.
-The nodes use the proxy in their own HTTP_PROXY, HTTPS_PROXY and NO_PROXY.`,
-		Example: `  starling --endpoint east:4700 link add carts > invitation
-  starling --endpoint west:4700 link add carts --invitation invitation
+Each site must be able to reach the client ports of all others. The addresses are
+stored with the link, so prefer a DNS name or a load balancer in --url. To change a
+site's addresses, CAs, credentials or name later, run the command there with --renew,
+and accept that invitation at any other site. The nodes use the proxy in their own
+HTTP_PROXY, HTTPS_PROXY and NO_PROXY.`,
+		Example: `  starling --endpoint east:4700 link add carts --name east > invitation
+  starling --endpoint west:4700 link add carts --name west --invitation invitation
   starling link add carts --renew --url https://east.example:4700`,
 	}
 
 	f := cmd.Flags()
 	f.StringVar(&file, "invitation", "", "accept the invitation in this `file`, or on standard input if it is -")
 	f.StringSliceVar(&o.URLs, "url", nil,
-		"`URL` at which the other site reaches this one; repeatable (default: the members' advertised addresses)")
+		"`URL` at which the other sites reach this one; repeatable (default: the members' advertised addresses)")
+	f.StringVar(&o.Name, "name", "", "the `name` of this site (default: its current name, or the start of the cluster's ID)")
 	f.BoolVar(&o.Renew, "renew", false,
-		"issue a new invitation for an existing link, which stops until the invitation is accepted")
+		"replace this site's addresses, CAs and credentials, and issue an invitation for a site that is already linked")
+	f.StringVar(&o.Site, "site", "", "with --renew: replace only the credentials for this other `site`")
 	f.BoolVar(&wait, "wait", true,
 		"with --invitation: wait until the existing keys have been copied; disable with --wait=false")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
+		case o.Site != "" && !o.Renew:
+			return cli.Usagef("--site needs --renew; to name this site, use --name")
 		case !f.Changed("invitation"):
 			if err := cli.RejectFlags(cmd, "--invitation", "wait"); err != nil {
 				return err
@@ -100,7 +108,7 @@ The nodes use the proxy in their own HTTP_PROXY, HTTPS_PROXY and NO_PROXY.`,
 			return cli.Usagef("--renew cannot be used with --invitation, which also accepts a renewal")
 		}
 
-		return acceptLink(cmd.Context(), a, args[0], file, o.URLs, wait)
+		return acceptLink(cmd.Context(), a, args[0], file, &admin.AcceptOptions{URLs: o.URLs, Name: o.Name}, wait)
 	}
 
 	return cmd
@@ -155,17 +163,17 @@ func readInvitation(a *cli.App, file string) (string, error) {
 	return string(text), err
 }
 
-func acceptLink(ctx context.Context, a *cli.App, bucket, file string, urls []string, wait bool) error {
+func acceptLink(ctx context.Context, a *cli.App, bucket, file string, o *admin.AcceptOptions, wait bool) error {
 	invitation, err := readInvitation(a, file)
 	if err != nil {
 		return err
 	}
 
 	l, err := callLink(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Link, error) {
-		return c.AcceptLink(ctx, bucket, invitation, urls)
+		return c.AcceptLink(ctx, bucket, invitation, o)
 	})
 	if err == nil && wait {
-		a.Note("Linked bucket %s with cluster %s. Waiting until this site has its keys.", bucket, l.PeerCluster)
+		a.Note("Linked bucket %s with site %s. Waiting until this site has its keys.", bucket, l.Site)
 		l, err = awaitCopy(ctx, a, l)
 	}
 	if err != nil {
@@ -175,7 +183,7 @@ func acceptLink(ctx context.Context, a *cli.App, bucket, file string, urls []str
 	return printLink(a, l)
 }
 
-// awaitCopy shows the progress of a link until it follows the other site. The link retries after
+// awaitCopy shows the progress of a link until it follows the inviting site. The link retries after
 // every failure, so awaitCopy only reports failures and keeps waiting.
 func awaitCopy(ctx context.Context, a *cli.App, l *admin.Link) (*admin.Link, error) {
 	ctx, cancel := a.WaitContext(ctx)
@@ -195,7 +203,7 @@ func awaitCopy(ctx context.Context, a *cli.App, l *admin.Link) (*admin.Link, err
 		}
 
 		links, err := cli.CallAdmin(ctx, a, (*admin.Client).Links)
-		i := slices.IndexFunc(links, func(other admin.Link) bool { return other.ID == l.ID })
+		i := slices.IndexFunc(links, func(other admin.Link) bool { return other.ID == l.ID && other.SiteID == l.SiteID })
 		var failure string
 		switch {
 		case err != nil:
@@ -238,22 +246,23 @@ func newLinkListCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
 		Short: "List the links with their state and lag",
-		Long: `List the links of this cluster. Each site reports the changes that it receives, so
-run the command at both sites to see both directions. A link is in one of these states:
+		Long: `List the links of this cluster, with one row for each other site. Each site reports
+the changes that it receives, so run the command at all sites to see all directions. A
+row has one of these states:
 
-  waiting       the invitation has not been accepted
+  waiting       the invitation for a new site has not been accepted
   copying       all keys are being compared, and those that differ are copied
   following     changes are copied as they happen
   blocked       a key cannot be read at the other site, or stored at this one
   disconnected  the other site cannot be reached
   paused        the link is paused at this site; peer-paused: at the other site
-  rejected      the other site has removed or renewed the link, or dropped the bucket
+  rejected      the other site has removed this site or the link, or dropped the bucket
 
 LAG is the age of the oldest change that this site may lack. KEYS estimates the changes
 that are waiting, and is ? while the other site cannot report them. Only admins see the
 buckets and the errors. Properties that differ between the sites follow the table.`,
 		Example: `  starling link ls
-  starling link ls -o json | jq '.links[] | {bucket, lag_seconds}'`,
+  starling link ls -o json | jq '.links[] | {bucket, site, lag_seconds}'`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			links, err := cli.CallAdmin(cmd.Context(), a, (*admin.Client).Links)
@@ -280,12 +289,12 @@ func printLink(a *cli.App, l *admin.Link) error {
 }
 
 func printLinks(a *cli.App, links ...admin.Link) error {
-	t := cli.NewTable("BUCKET", "STATE", "LAG", "KEYS", "ID", "OTHER SITE")
+	t := cli.NewTable("BUCKET", "SITE", "STATE", "LAG", "KEYS", "ID", "URLS")
 	var details cli.Lines
 	for _, l := range links {
 		lag := formatLag(l)
 		keys := "?"
-		name := cmp.Or(l.Bucket, l.ID)
+		name := describeLink(l)
 
 		if isConnected(l) {
 			keys = strconv.FormatInt(l.LagKeys, 10)
@@ -293,7 +302,7 @@ func printLinks(a *cli.App, links ...admin.Link) error {
 			lag, keys = "-", "-"
 		}
 
-		t.Add(linkStyle(l), cli.OrDash(l.Bucket), string(l.State), lag, keys, l.ID,
+		t.Add(linkStyle(l), cli.OrDash(l.Bucket), cli.OrDash(l.Site), string(l.State), lag, keys, l.ID,
 			joinOrDash(l.PeerURLs))
 		if l.State == admin.LinkCopying {
 			details.Add(cli.Plain, "%s: %s", name, copyProgressLine(l))
@@ -301,7 +310,7 @@ func printLinks(a *cli.App, links ...admin.Link) error {
 		if l.InvitationExpired {
 			details.Add(cli.Amber, "%s: %s", name, summarizeLink(l))
 		} else if l.Inviting && l.State != admin.LinkWaiting {
-			details.Add(cli.Amber, "%s: the other site has not accepted the renewal yet", name)
+			details.Add(cli.Amber, "%s: the renewal has not been accepted yet", name)
 		}
 		for _, p := range l.DifferingProperties {
 			details.Add(cli.Amber, "%s: %s", name, p)
@@ -315,6 +324,14 @@ func printLinks(a *cli.App, links ...admin.Link) error {
 		return err
 	}
 	return a.PrintLines(details)
+}
+
+// describeLink names the link of a bucket with one site.
+func describeLink(l admin.Link) string {
+	if l.Site == "" {
+		return cmp.Or(l.Bucket, l.ID)
+	}
+	return cmp.Or(l.Bucket, l.ID) + " with " + l.Site
 }
 
 // isConnected reports whether the other site is responding, so that the number of waiting keys is
@@ -343,7 +360,7 @@ func summarizeLink(l admin.Link) string {
 	case l.InvitationExpired:
 		return "the invitation has expired"
 	case l.State == admin.LinkWaiting:
-		return "waiting for the other site to accept the invitation"
+		return "waiting for a new site to accept the invitation"
 	case l.State == admin.LinkCopying:
 		return "copying, " + formatCopied(l)
 	case isConnected(l):
@@ -354,95 +371,140 @@ func summarizeLink(l admin.Link) string {
 }
 
 func newLinkPauseCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	return withPauseChange(a, (*admin.Client).PauseLink, &cobra.Command{
 		Use:   "pause BUCKET",
 		Short: "Stop a link in both directions",
-		Long: `Stop a link in both directions. Both sites keep serving the bucket, but do not purge its
-deleted keys. Nothing is lost: the link catches up when it is resumed at this site.
-The deletes and writes that were made during the pause then cross it too.
+		Long: `Stop the link between this site and all others, in both directions. All sites keep
+serving the bucket, but do not purge its deleted keys. Nothing is lost: the link catches
+up when it is resumed at this site. The deletes and writes that were made during the
+pause then cross it too.
+
+With --site, only the path to that site stops. Its changes still arrive through any
+third site.
 
 The command succeeds once every member of this site has stopped pulling. Otherwise it
 names the members that have not confirmed, and fails. The link stays paused, and it is
 safe to repeat the command.`,
-		Example: `  starling link pause carts`,
-		RunE:    changeLink(a, (*admin.Client).PauseLink),
-	}
+		Example: `  starling link pause carts
+  starling link pause carts --site west`,
+	})
 }
 
 func newLinkResumeCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
-		Use:     "resume BUCKET",
-		Short:   "Resume a link that was paused at this site",
-		Example: `  starling link resume carts`,
-		RunE:    changeLink(a, (*admin.Client).ResumeLink),
-	}
+	return withPauseChange(a, (*admin.Client).ResumeLink, &cobra.Command{
+		Use:   "resume BUCKET",
+		Short: "Resume a link that was paused at this site",
+		Example: `  starling link resume carts
+  starling link resume carts --site west`,
+	})
 }
 
-// changeLink returns the RunE of a command that applies change to the link of its argument.
-func changeLink(
-	a *cli.App, change func(*admin.Client, context.Context, string) (*admin.Link, error),
-) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		l, err := callLink(cmd.Context(), a, func(c *admin.Client, ctx context.Context) (*admin.Link, error) {
-			return change(c, ctx, args[0])
+// withPauseChange makes cmd apply change to the link of its argument, and returns cmd.
+func withPauseChange(
+	a *cli.App, change func(*admin.Client, context.Context, string, string) ([]admin.Link, error), cmd *cobra.Command,
+) *cobra.Command {
+	site := cmd.Flags().String("site", "", cmd.Name()+" only the link with this other `site` (default: all sites)")
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		links, err := callLink(cmd.Context(), a, func(c *admin.Client, ctx context.Context) ([]admin.Link, error) {
+			return change(c, ctx, args[0], *site)
 		})
 		if err != nil {
 			return err
 		}
-		if l.State == admin.LinkPeerPaused {
-			defer a.Note(
-				"The other site has paused this link, and it stays paused until it is resumed there.")
-		}
-		if a.Output == cli.OutputJSON {
-			return a.PrintJSON(l)
+
+		var pausedAt []string
+		for _, l := range links {
+			if l.State == admin.LinkPeerPaused && (*site == "" || *site == l.Site || *site == l.SiteID) {
+				pausedAt = append(pausedAt, l.Site)
+				defer a.Note("Site %s has paused this link, and it stays paused until it is resumed there.", l.Site)
+			}
 		}
 
-		if l.State == admin.LinkPeerPaused {
-			return a.PrintLine(cli.Amber, "the link of bucket %s is still paused", args[0])
+		switch {
+		case a.Output == cli.OutputJSON:
+			return a.PrintJSON(admin.LinksDocument{Links: links})
+		case len(pausedAt) > 0:
+			return a.PrintLine(cli.Amber, "the link of bucket %s with %s is still paused", args[0], words.List(pausedAt))
+		case *site != "":
+			return a.PrintLine(cli.Plain, "%sd the link of bucket %s with %s", cmd.Name(), args[0], *site)
 		}
 		return a.PrintLine(cli.Plain, "%sd the link of bucket %s", cmd.Name(), args[0])
 	}
+
+	return cmd
 }
 
 func newLinkRemoveCommand(a *cli.App) *cobra.Command {
-	var yes bool
+	var yes, isInvitation bool
+	var site string
+
 	cmd := &cobra.Command{
 		Use:   "remove BUCKET",
-		Short: "Remove a link permanently",
-		Long: `Remove this site's half of a link. The bucket keeps its keys, and its deleted keys are
-purged again. The other site need not be reachable. If it still exists, run the
-command there too.
+		Short: "Remove a site from a link permanently",
+		Long: `Remove a site from a link. All buckets keep their keys, and no site need be reachable.
 
-This cannot be undone. Writes that have not crossed the link stay where they are, and
-the two buckets can be linked again only after one of them has been dropped. To stop a
-link for a while, use "starling link pause".
+With --site, the command removes that other site. Run it at one remaining site, and the
+others follow. Its writes that have reached any of them reach all of them, and deleted
+keys are purged again. Without --site, this site leaves the link. If the other sites
+still exist, also remove this site with --site at one of them.
 
-Withdrawing an invitation also counts as removing a link. To revoke an invitation and
-issue another, use "starling link add --renew" instead.`,
-		Example: `  starling link remove carts --yes`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			effect := "bucket " + args[0] + " will stop replicating in both directions; both sites keep their keys, " +
-				"but this bucket can then be linked only with a new, empty bucket"
-			if err := a.Confirm(yes, effect, ""); err != nil {
-				return err
-			}
+This cannot be undone. Writes that have not crossed the link stay where they are, and a
+removed site can return only with a new, empty bucket. To stop a link for a while, use
+"starling link pause".
 
-			doc, err := callLink(cmd.Context(), a, func(
-				c *admin.Client, ctx context.Context,
-			) (map[string]string, error) {
-				return map[string]string{"bucket": args[0]}, c.RemoveLink(ctx, args[0])
-			})
-			if err != nil {
-				return err
-			}
-			if a.Output == cli.OutputJSON {
-				return a.PrintJSON(doc)
-			}
-
-			return a.PrintLine(cli.Plain, "removed the link of bucket %s at this site", args[0])
-		},
+With --invitation, the command only withdraws the open invitation. Withdrawing the first
+invitation of a bucket counts as removing a link. To revoke that invitation and issue
+another, use "starling link add --renew" instead.`,
+		Example: `  starling link remove carts --site north --yes
+  starling link remove carts --yes`,
 	}
 
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation; required without a terminal")
+	f := cmd.Flags()
+	f.StringVar(&site, "site", "", "remove this other `site` instead of this site")
+	f.BoolVar(&isInvitation, "invitation", false, "only withdraw the open invitation")
+	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation; required without a terminal")
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		bucket := args[0]
+		effect := "bucket " + bucket + " will stop replicating with all other sites; all sites keep their keys, " +
+			"but this bucket can then be linked only with a new, empty bucket"
+		result := "removed the link of bucket " + bucket + " at this site"
+		remove := (*admin.Client).RemoveLink
+
+		switch {
+		case isInvitation && f.Changed("site"):
+			return cli.Usagef("--site cannot be used with --invitation")
+		case isInvitation:
+			effect = "the open invitation for bucket " + bucket + " will end; if it is the first, " +
+				"the bucket can then be linked only with a new, empty bucket"
+			result = "withdrew the invitation for bucket " + bucket
+			remove = (*admin.Client).WithdrawInvitation
+		case f.Changed("site"):
+			effect = "site " + site + " will stop replicating bucket " + bucket + " with all sites; its writes that " +
+				"have not crossed stay there, and it can return only with a new, empty bucket"
+			result = "removed site " + site + " from the link of bucket " + bucket
+			remove = func(c *admin.Client, ctx context.Context, bucket string) error {
+				return c.RemoveSite(ctx, bucket, site)
+			}
+		}
+
+		if err := a.Confirm(yes, effect, ""); err != nil {
+			return err
+		}
+
+		doc, err := callLink(cmd.Context(), a, func(c *admin.Client, ctx context.Context) (map[string]string, error) {
+			return map[string]string{"bucket": bucket}, remove(c, ctx, bucket)
+		})
+		if err != nil {
+			return err
+		}
+		if a.Output == cli.OutputJSON {
+			return a.PrintJSON(doc)
+		}
+
+		return a.PrintLine(cli.Plain, "%s", result)
+	}
+
 	return cmd
 }

@@ -16,14 +16,16 @@ import (
 const maxDifferences = 10_000
 
 func newLinkVerifyCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	var site string
+	cmd := &cobra.Command{
 		Use:   "verify BUCKET",
-		Short: "Compare a linked bucket at both sites",
-		Long: `Compare the versions of all keys at both sites, and list the keys that differ. Run the
-command at either site. It changes nothing, and clients may keep writing to both sites.
+		Short: "Compare a linked bucket at all of its sites",
+		Long: `Compare the versions of all keys at this site with those at every other site, and list
+the keys that differ. With --site, compare only with that site. The command changes
+nothing, and clients may keep writing to all sites.
 
-If no key differs, each site has every write that a strict quorum of the other site
-had acknowledged when the command began. A write that is on its way is not a
+If no key differs, each compared site has every write that a strict quorum of any of
+them had acknowledged when the command began. A write that is on its way is not a
 difference. The command waits for it, and lists it as "missing" if the link has passed
 it, or as "delayed" if the link has not reached it after 20 seconds.
 
@@ -32,7 +34,7 @@ Properties of the bucket that differ between the sites cause only a warning.`,
 		Example: `  starling link verify carts
   starling link verify carts -o json | jq -r '.differences[].key'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := verifyLink(cmd.Context(), a, args[0])
+			v, err := verifyLink(cmd.Context(), a, args[0], site)
 			if err != nil {
 				return err
 			}
@@ -42,10 +44,13 @@ Properties of the bucket that differ between the sites cause only a warning.`,
 			return cli.ErrSitesDiffer
 		},
 	}
+
+	cmd.Flags().StringVar(&site, "site", "", "compare only with this other `site` (default: all sites)")
+	return cmd
 }
 
 // verifyLink returns the sum of the steps of a verification. It has a cursor if it stopped early.
-func verifyLink(ctx context.Context, a *cli.App, bucket string) (*admin.LinkVerification, error) {
+func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.LinkVerification, error) {
 	ctx, cancel := a.WaitContext(ctx)
 	defer cancel()
 
@@ -62,7 +67,7 @@ func verifyLink(ctx context.Context, a *cli.App, bucket string) (*admin.LinkVeri
 	for isDone := false; !isDone; isDone = sum.Cursor == "" || len(sum.Differences) >= maxDifferences {
 		bar.Draw(fmt.Sprintf("%s, %s",
 			words.Count(sum.ComparedKeys, "comparison"), words.Count(len(sum.Differences), "difference")))
-		step, err := c.VerifyLink(ctx, bucket, sum.Cursor)
+		step, err := c.VerifyLink(ctx, bucket, site, sum.Cursor)
 		if err != nil {
 			return nil, err
 		}
@@ -92,9 +97,9 @@ func printVerification(a *cli.App, v *admin.LinkVerification) error {
 		return a.PrintLine(cli.Green, "the sites are equal (%s)", words.Count(v.ComparedKeys, "comparison"))
 	}
 
-	t := cli.NewTable("KEY", "WRITE", "AT")
+	t := cli.NewTable("KEY", "WRITE", "AT", "FROM")
 	for _, d := range v.Differences {
-		key, write, site := d.Key, "missing", "this site"
+		key, write, at, from := d.Key, "missing", "this site", d.Site
 		if d.KeyEncoding != "" {
 			key += " (" + d.KeyEncoding + ")"
 		}
@@ -102,9 +107,9 @@ func printVerification(a *cli.App, v *admin.LinkVerification) error {
 			write = "delayed"
 		}
 		if d.AtPeer {
-			site = "the other site"
+			at, from = from, at
 		}
-		t.Add(cli.Plain, key, write, site)
+		t.Add(cli.Plain, key, write, at, from)
 	}
 
 	if v.Cursor != "" {

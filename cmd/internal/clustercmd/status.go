@@ -1,7 +1,6 @@
 package clustercmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -372,7 +371,7 @@ func printStatus(a *cli.App, s *statusDoc) error {
 	}
 
 	for _, l := range s.Links {
-		text.Add(linkStyle(l), "link %s: %s", cmp.Or(l.Bucket, l.ID), summarizeLink(l))
+		text.Add(linkStyle(l), "link %s: %s", describeLink(l), summarizeLink(l))
 	}
 
 	for _, f := range s.Findings {

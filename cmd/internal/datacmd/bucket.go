@@ -256,7 +256,7 @@ type bucketDoc struct {
 	Pending       []string            `json:"pending,omitempty"`
 	Usage         *client.BucketUsage `json:"usage,omitempty"`
 	Quota         *client.BucketQuota `json:"quota,omitempty"`
-	PeerCluster   string              `json:"peer_cluster,omitempty"`
+	LinkedSites   []string            `json:"linked_sites,omitempty"`
 
 	// Indexes is set only by "bucket show".
 	Indexes []client.IndexStatus `json:"indexes,omitempty"`
@@ -289,7 +289,7 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 		Pending:       b.Pending,
 		Usage:         b.Usage,
 		Quota:         b.Quota,
-		PeerCluster:   b.PeerCluster,
+		LinkedSites:   b.LinkedSites,
 		Properties: propertiesDoc{
 			Conflicts:          p.Conflicts,
 			Consistency:        p.Consistency,

@@ -288,7 +288,7 @@ export class ValueCard {
   // warnOfOtherSite extends the confirmation if the delete would also reach a linked cluster.
   async warnOfOtherSite() {
     const doc = await fetchJSON(`v1/buckets/${this.bucket}`).catch(() => null);
-    if (doc?.peer_cluster && this.deleteButton.dataset.sure) this.deleteButton.textContent = 'Delete it at both sites?';
+    if (doc?.linked_sites && this.deleteButton.dataset.sure) this.deleteButton.textContent = 'Delete it at both sites?';
   }
 
   cancelDeleteConfirmation() {

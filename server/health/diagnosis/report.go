@@ -77,6 +77,8 @@ type Sample struct {
 	// ComparisonOverdue is how long the most delayed comparison with another replica is overdue.
 	ComparisonOverdue time.Duration
 	PurgeBlocked      bool
+	// PurgeSites names up to [MaxPurgeSites] other sites for which the purge waits.
+	PurgeSites []string
 	// TransferLimit is the transfer rate limit in bytes per second. If an operator has overridden
 	// it, TransferLimitRemaining is the time until the override expires.
 	TransferLimit          int64

@@ -154,6 +154,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	rpc.Number(c, 91, &s.HeaviestLoad, maxNumber)
 	rpc.List(c, 95, &s.Quotas, diagnosis.MaxQuotas, codeQuota)
 	c.Short(110, &s.BackupObstacle)
+	c.Texts(111, &s.PurgeSites, diagnosis.MaxPurgeSites)
 }
 
 func codeQuota(c *rpc.Codec, q *diagnosis.Quota) {

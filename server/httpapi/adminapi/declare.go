@@ -19,7 +19,6 @@ import (
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
-	"starling/server/link"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -295,7 +294,7 @@ func bucketDocument(r bucket.Record) client.Bucket {
 		Declared:      r.Declared,
 		RefusesWrites: r.RefusesWrites,
 		Incarnation:   r.Incarnation,
-		PeerCluster:   link.PeerCluster(r),
+		LinkedSites:   r.Link.PeerNames(),
 		Properties: client.BucketProperties{
 			Conflicts:     p.Mode.String(),
 			Consistency:   client.Level(p.Level),

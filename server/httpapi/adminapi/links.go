@@ -46,8 +46,8 @@ func (api *API) linkRoutes() {
 		api.handler(forAdmins, api.changeLink("/resume", "resumed the link of", api.pauseLink(false))))
 	api.router.Post(linkRoute+"/verify", api.handler(forAdmins, api.verifyLink))
 	api.router.Delete(linkRoute,
-		api.handler(forAdmins, requireConfirm("bucket", api.changeLink("", "removed the link of", api.removeLink)),
-			"confirm"))
+		api.handler(forAdmins, requireConfirm("bucket", api.changeLink("", "removed the link, a site or the invitation of", api.removeLink)),
+			"confirm", "site", "invitation"))
 	api.router.Post(gate.PeerRoute, api.servePeer)
 }
 
@@ -71,13 +71,13 @@ func (api *API) redactLinks(r *http.Request, links []admin.Link) []admin.Link {
 }
 
 func (api *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Problem {
-	var cursor string
+	var site, cursor string
 	name, p := wire.ParseBucketPath(r.URL, "/v1/links/", "/verify")
 	if p == nil {
 		p = api.checkReady()
 	}
 	if p == nil {
-		p = api.readLinkFields(w, r, map[string]any{"cursor": &cursor})
+		p = api.readLinkFields(w, r, map[string]any{"site": &site, "cursor": &cursor})
 	}
 	if p != nil {
 		return p
@@ -87,7 +87,7 @@ func (api *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Prob
 	defer cancel()
 	defer context.AfterFunc(api.conns.Stopping(), cancel)()
 
-	v, err := api.opts.Links.Verify(ctx, name, cursor)
+	v, err := api.opts.Links.Verify(ctx, name, site, cursor)
 	if err != nil {
 		return api.peerProblem(r, err)
 	}
@@ -102,6 +102,7 @@ func (api *API) verifyLink(w http.ResponseWriter, r *http.Request) *problem.Prob
 	for _, key := range v.Lacking {
 		doc.Differences = append(doc.Differences, admin.LinkDifference{
 			KeyName: wire.KeyName(name, key),
+			Site:    v.Site,
 			AtPeer:  v.IsAtPeer,
 			Delayed: v.IsDelayed,
 		})
@@ -172,10 +173,11 @@ func (api *API) inviteLink(
 	ctx context.Context, w http.ResponseWriter, r *http.Request, name string,
 ) (any, *problem.Problem) {
 	var o admin.InviteOptions
-	if p := api.readLinkFields(w, r, map[string]any{"urls": &o.URLs, "renew": &o.Renew}); p != nil {
+	fields := map[string]any{"urls": &o.URLs, "name": &o.Name, "renew": &o.Renew, "site": &o.Site}
+	if p := api.readLinkFields(w, r, fields); p != nil {
 		return nil, p
 	}
-	invitation, err := api.opts.Links.Invite(ctx, name, o.URLs, o.Renew)
+	invitation, err := api.opts.Links.Invite(ctx, name, o)
 	return admin.InvitationDocument{Invitation: invitation}, api.linkProblem(err)
 }
 
@@ -183,24 +185,27 @@ func (api *API) acceptLink(
 	ctx context.Context, w http.ResponseWriter, r *http.Request, name string,
 ) (any, *problem.Problem) {
 	var invitation string
-	var urls []string
-	if p := api.readLinkFields(w, r, map[string]any{"invitation": &invitation, "urls": &urls}); p != nil {
+	var o admin.AcceptOptions
+	fields := map[string]any{"invitation": &invitation, "urls": &o.URLs, "name": &o.Name}
+	if p := api.readLinkFields(w, r, fields); p != nil {
 		return nil, p
 	}
-	doc, err := api.opts.Links.Accept(ctx, name, invitation, urls)
+	doc, err := api.opts.Links.Accept(ctx, name, invitation, o)
 	return doc, api.linkProblem(err)
 }
 
 func (api *API) pauseLink(paused bool) linkChange {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, name string) (any, *problem.Problem) {
-		if _, p := wire.ReadFields(w, r, nil); p != nil {
+		var site string
+		if p := api.readLinkFields(w, r, map[string]any{"site": &site}); p != nil {
 			return nil, p
 		}
-		doc, err := api.opts.Links.SetPaused(ctx, name, paused)
-		if err != nil && doc.State == admin.LinkPaused { // An unconfirmed pause is kept.
+
+		links, err := api.opts.Links.SetPaused(ctx, name, site, paused)
+		if err != nil && links != nil { // An unconfirmed pause is kept.
 			api.recordBucketAction(r, "paused the link of", name)
 		}
-		return doc, api.linkProblem(err)
+		return admin.LinksDocument{Links: links}, api.linkProblem(err)
 	}
 }
 
@@ -209,6 +214,15 @@ func (api *API) removeLink(
 ) (any, *problem.Problem) {
 	if r.ContentLength != 0 {
 		return nil, problem.BadBody("A DELETE request must not have a body.")
+	}
+
+	switch query := r.URL.Query(); {
+	case query.Has("invitation") && (query.Get("invitation") != "true" || query.Has("site")):
+		return nil, problem.KindInvalid.New("The parameter invitation must be true, and cannot be combined with site.")
+	case query.Has("invitation"):
+		return nil, api.linkProblem(api.opts.Links.WithdrawInvitation(ctx, name))
+	case query.Has("site"):
+		return nil, api.linkProblem(api.opts.Links.RemoveSite(ctx, name, query.Get("site")))
 	}
 	return nil, api.linkProblem(api.opts.Links.Remove(ctx, name))
 }
@@ -236,7 +250,7 @@ func explainedLinkProblem(err error) *problem.Problem {
 	return nil
 }
 
-// servePeer handles a request of the other site of a link. Only the link's own credential is
+// servePeer handles a request of another site of a link. Only the link's own credential is
 // accepted, at every security level. The requests are too frequent for the audit log, unless they
 // are rejected.
 func (api *API) servePeer(w http.ResponseWriter, r *http.Request) {
@@ -314,7 +328,7 @@ func (api *API) peerProblem(r *http.Request, err error) *problem.Problem {
 	switch p := explainedLinkProblem(err); {
 	case errors.Is(err, link.ErrRejected):
 		return api.gate.Deny(&requestOf(r).Caller, problem.KindUnauthenticated, "no valid link credential",
-			"Only the other site of a bucket's link may use this route.")
+			"Only the other sites of a bucket's link may use this route.")
 	case p != nil || err == nil:
 		return p
 	case errors.Is(err, rpc.ErrNotReady):

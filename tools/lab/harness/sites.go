@@ -49,7 +49,7 @@ func (p *SitePair) Link(ctx context.Context, bucket string) error {
 // CountDifferences verifies the link of a bucket, and returns the number of keys that differ.
 func (p *SitePair) CountDifferences(ctx context.Context, bucket string) (differences int, err error) {
 	for v := new(admin.LinkVerification); ; {
-		if v, err = admin.New(p.Sites[0]).VerifyLink(ctx, bucket, v.Cursor); err != nil {
+		if v, err = admin.New(p.Sites[0]).VerifyLink(ctx, bucket, "", v.Cursor); err != nil {
 			return 0, fmt.Errorf("verify the link of bucket %s: %w", bucket, err)
 		}
 		differences += len(v.Differences)

@@ -10,8 +10,8 @@ import (
 
 	"starling/client"
 	"starling/internal/trace"
+	"starling/internal/words"
 	"starling/server/httpapi/internal/problem"
-	"starling/server/link"
 	"starling/store/bucket"
 )
 
@@ -27,11 +27,11 @@ func CheckConfirm(r *http.Request, name, reason string) *problem.Problem {
 		reason, url.QueryEscape(problem.Truncate(name))))
 }
 
-// IfLinked returns a clause that states the effect on a linked bucket's other site, or "" if the
+// IfLinked returns a clause that states the effect on a linked bucket's other sites, or "" if the
 // bucket is not linked. effect must end with a preposition.
 func IfLinked(r bucket.Record, effect string) string {
-	if peer := link.PeerCluster(r); peer != "" {
-		return " and " + effect + " the other site (cluster " + peer + ")"
+	if names := r.Link.PeerNames(); len(names) > 0 {
+		return " and " + effect + " the other " + words.ChooseForm(len(names), "site", "sites") + " (" + words.List(names) + ")"
 	}
 	return ""
 }
