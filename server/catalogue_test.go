@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/client/admin"
 	"starling/server/catalogue"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -37,7 +38,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		return g.With(g.Declare("feed", bucket.Properties{Changes: time.Hour, MaxBytes: 1 << 30}, n.id))
 	})
 	if err == nil {
-		_, err = n.links.Invite(t.Context(), "feed", nil, false)
+		_, err = n.links.Invite(t.Context(), "feed", admin.InviteOptions{})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -15,36 +15,54 @@ import (
 	"starling/store/object"
 )
 
-// fakeSites is another site that agrees to every proposal, unless one of its errors is set.
+// fakeSites stands for the sites north and west. North agrees to every proposal. So does west,
+// unless one of the errors is set, or it lacks the keys.
 type fakeSites struct {
 	w                               *purgeWorld
 	connectErr, checkErr, finishErr error
+	lacksKeys                       bool
 	// onCheck and onFinish are called with the world's lock.
 	onCheck, onFinish func()
 }
 
-func (f *fakeSites) CheckConnected(bucket.Record) (err error) {
-	f.w.locked(func() { err = f.connectErr })
+func (f *fakeSites) CheckConnected(_ bucket.Record, to bucket.Site) (err error) {
+	if to.Name == "west" {
+		f.w.locked(func() { err = f.connectErr })
+	}
 	return err
 }
 
-func (f *fakeSites) CheckPurge(_ context.Context, _ bucket.Record, p Proposal) (c Consent, err error) {
+func (f *fakeSites) CheckPurge(_ context.Context, _ bucket.Record, to bucket.Site, p Proposal) (c Consent, err error) {
 	for i := range p.Keys {
-		c.Agreed = append(c.Agreed, uint32(i))
+		c.Agreed = append(c.Agreed, uint32(i), uint32(i)) // A repeated vote must count once.
 	}
-	f.w.locked(func() { f.onCheck(); err = f.checkErr })
+
+	if to.Name == "west" {
+		f.w.locked(func() {
+			f.onCheck()
+			if err = f.checkErr; f.lacksKeys {
+				c.Agreed = nil
+			}
+		})
+	}
 	return c, err
 }
 
-func (f *fakeSites) FinishPurge(context.Context, bucket.Record, Proposal) (_ []Observation, err error) {
-	f.w.locked(func() { f.onFinish(); err = f.finishErr })
+func (f *fakeSites) FinishPurge(_ context.Context, _ bucket.Record, to bucket.Site, _ Proposal) ([]Observation, error) {
+	var err error
+	if to.Name == "west" {
+		f.w.locked(func() { f.onFinish(); err = f.finishErr })
+	}
 	return nil, err
 }
 
-// linkedRegistry returns a registry in which the bucket of purgeRef is linked.
+// linkedRegistry returns a registry in which the bucket of purgeRef is linked with north and west.
 func linkedRegistry() bucket.Registry {
 	r := bucket.Record{Name: purgeRef(0).Bucket}.Declare(bucket.Properties{Changes: time.Hour}, [16]byte{1})
-	r.Link = bucket.Link{Number: 1, ID: 1, Shards: 1, Peer: bucket.Peer{ID: 2, URLs: "http://b"}}
+	r.Link = bucket.Link{Number: 1, ID: 1, Shards: 1}
+	for i, name := range []string{"east", "north", "west"} {
+		r.Link.Sites = r.Link.Sites.Join(bucket.SitesOf(bucket.Site{ID: uint64(i + 1), Name: name, URLs: "http://b"}))
+	}
 	return bucket.Registry{r}
 }
 
@@ -65,18 +83,24 @@ func inLinkedWorld(t *testing.T, test func(w *purgeWorld, other *fakeSites, ref 
 	})
 }
 
-func TestEveryFailureOfTheOtherSiteBlocksThePurge(t *testing.T) {
+func TestEveryFailureOfOneSiteBlocksThePurge(t *testing.T) {
 	inLinkedWorld(t, func(w *purgeWorld, other *fakeSites, ref object.Ref) {
 		for _, err := range []*error{&other.connectErr, &other.checkErr, &other.finishErr} {
 			*err = errors.New("away")
 			w.afterRounds(1)
 			b := w.blockers()
 			if w.traces(ref) != 3 || len(b) != 1 ||
-				b[0].Reason != "waits for the other site of link 0000000000000001: away" {
+				b[0].Reason != "waits for site west of link 0000000000000001: away" {
 				t.Fatalf("%d copies, blockers %+v", w.traces(ref), b)
 			}
 			*err = nil
 		}
+
+		other.lacksKeys = true
+		if w.afterRounds(1); w.traces(ref) != 3 {
+			t.Fatalf("the consent of north alone has left %d copies", w.traces(ref))
+		}
+		other.lacksKeys = false
 
 		w.afterRounds(1)
 		if w.traces(ref) != 0 {
@@ -103,7 +127,12 @@ func TestAnEpochFromDuringTheCheckDoesNotCount(t *testing.T) {
 func TestMembersMustAgreeOnTheLinks(t *testing.T) {
 	removed := linkedRegistry()
 	removed[0].Link = removed[0].Link.Removed()
-	for name, leader := range map[string]bucket.Registry{"not linked yet": nil, "no longer linked": removed} {
+	shrunk := linkedRegistry()
+	shrunk[0].Link.Sites = shrunk[0].Link.Sites.Remove(3)
+
+	for name, leader := range map[string]bucket.Registry{
+		"not linked yet": nil, "no longer linked": removed, "without west": shrunk,
+	} {
 		for _, duringRound := range []bool{false, true} {
 			inLinkedWorld(t, func(w *purgeWorld, _ *fakeSites, ref object.Ref) {
 				w.setBuckets(leader)
@@ -137,7 +166,7 @@ func TestOnlyKeysThatAllOwnersHoldAreConfirmed(t *testing.T) {
 		owners[0].MustMerge(partial, tombstone)
 		owners[1].MustMerge(partial, tombstone)
 
-		var p Proposal
+		p := Proposal{Sites: linkedRegistry()[0].Link.Sites.Digest()}
 		for _, r := range []object.Ref{absent, partial, ref} {
 			p.Keys = append(p.Keys, ProposedKey{Key: r.Key, Action: purge.Delete, Object: tombstone})
 		}
@@ -166,6 +195,7 @@ func TestNothingIsConfirmedWhileDataMoves(t *testing.T) {
 		}
 
 		p := Proposal{Keys: []ProposedKey{{Key: ref.Key, Action: purge.Delete, Object: tombstone}}}
+		p.Sites = linkedRegistry()[0].Link.Sites.Digest()
 		w.mu.Unlock()
 		consent, err := w.collectors[w.IDs[0]].HandleCheck(context.Background(), linkedRegistry()[0], p)
 		w.mu.Lock()
@@ -175,6 +205,27 @@ func TestNothingIsConfirmedWhileDataMoves(t *testing.T) {
 		}
 		if len(w.calls) > 0 {
 			t.Errorf("the check has sent the requests %v", w.calls)
+		}
+	})
+}
+
+// The proposing site would not ask a site that only this site lists.
+func TestProposalUnderAnotherListIsRejected(t *testing.T) {
+	inLinkedWorld(t, func(w *purgeWorld, _ *fakeSites, ref object.Ref) {
+		owners, _ := w.owners(ref)
+		b := linkedRegistry()[0]
+		p := Proposal{
+			Keys:  []ProposedKey{{Key: ref.Key, Action: purge.Delete, Object: owners[0].MustGet(ref)}},
+			Sites: b.Link.Sites.Omit(3).Digest(),
+		}
+
+		w.mu.Unlock()
+		_, checkErr := w.collectors[w.IDs[0]].HandleCheck(context.Background(), b, p)
+		_, finishErr := w.collectors[w.IDs[0]].HandleFinish(context.Background(), b, p)
+		w.mu.Lock()
+
+		if !errors.Is(checkErr, errListsDiffer) || !errors.Is(finishErr, errListsDiffer) {
+			t.Errorf("got the errors %v and %v, want %v", checkErr, finishErr, errListsDiffer)
 		}
 	})
 }

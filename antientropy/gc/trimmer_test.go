@@ -346,23 +346,27 @@ func TestTrimDropsTheNewestOverdueRecordsAtTheLimit(t *testing.T) {
 	})
 }
 
-// directSites implements Sites with a collector of the other site.
-type directSites struct{ *Collector }
+// directSites implements Sites with a collector of each other site.
+type directSites map[string]*Collector
 
-func (directSites) CheckConnected(bucket.Record) error { return nil }
+func (directSites) CheckConnected(bucket.Record, bucket.Site) error { return nil }
 
-func (s directSites) CheckPurge(ctx context.Context, b bucket.Record, p Proposal) (Consent, error) {
-	return s.HandleCheck(ctx, b, p)
+func (s directSites) CheckPurge(ctx context.Context, b bucket.Record, to bucket.Site, p Proposal) (Consent, error) {
+	return s[to.Name].HandleCheck(ctx, b, p)
 }
 
-func (s directSites) FinishPurge(ctx context.Context, b bucket.Record, p Proposal) ([]Observation, error) {
-	return s.HandleFinish(ctx, b, p)
+func (s directSites) FinishPurge(
+	ctx context.Context, b bucket.Record, to bucket.Site, p Proposal,
+) ([]Observation, error) {
+	return s[to.Name].HandleFinish(ctx, b, p)
 }
 
-func TestTrimKeepsARecordThatTheOtherSiteNotes(t *testing.T) {
+func TestTrimKeepsARecordThatOneOtherSiteNotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		other := newTrimWorld(t, 3, nil)
-		w := newTrimWorld(t, 3, func(o *CollectorOptions) { o.Sites = directSites{other.collectors[other.IDs[0]]} })
+		north, other := newTrimWorld(t, 3, nil), newTrimWorld(t, 3, nil)
+		sites := directSites{"north": north.collectors[north.IDs[0]], "west": other.collectors[other.IDs[0]]}
+		w := newTrimWorld(t, 3, func(o *CollectorOptions) { o.Sites = sites })
+		north.setBuckets(linkedRegistry())
 		other.setBuckets(linkedRegistry())
 		w.setBuckets(linkedRegistry())
 
@@ -372,6 +376,7 @@ func TestTrimKeepsARecordThatTheOtherSiteNotes(t *testing.T) {
 		afterTrims(2)
 		w.wantRecords(noted, 1)
 
+		north.replicate(o)
 		other.replicate(o)
 		w.replicate(o)
 		afterTrims(1)

@@ -14,7 +14,7 @@ import (
 // An operator who cleans up one site must learn beforehand what happens to the other.
 func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
 	f := newFakeNode(t)
-	buckets := []client.Bucket{{Name: "carts", PeerCluster: "c0ffee"}, {Name: "local"}}
+	buckets := []client.Bucket{{Name: "carts", LinkedSites: []string{"north", "west"}}, {Name: "local"}}
 	f.docs["/v1/buckets"] = admin.BucketsDocument{Buckets: buckets}
 	f.docs["/v1/buckets/carts"] = buckets[0]
 	f.respond = func(w http.ResponseWriter) { clitest.WriteProblem(w, http.StatusForbidden, "forbidden", "") }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"starling/antientropy/gc"
@@ -28,14 +29,25 @@ func messages() []rpctest.Message {
 		Mode:    datatype.Counter,
 		IsFirst: true,
 		Members: 8,
-		Peer:    bucket.Peer{Cluster: [16]byte{1}, ID: 2, Verifier: [32]byte{3}, URLs: "http://a", CAs: "ca"},
+		Site: bucket.SitesOf(bucket.Site{
+			ID:          2,
+			Revision:    3,
+			Cluster:     [16]byte{1},
+			Name:        "east",
+			URLs:        "http://a",
+			CAs:         "ca",
+			Credentials: []bucket.Credential{{To: 4, Generation: 5, Verifier: [32]byte{6}}},
+		}),
 	}
 
 	return []rpctest.Message{
-		rpctest.Of("invitation", invitation{Bucket: "b", Offer: half, Secret: "s"}, invitationEncoding),
-		rpctest.Of("pair-request", pairRequest{Offer: half, DryRun: true, HasKeys: true, WasRestored: true},
+		rpctest.Of("invitation", invitation{Bucket: "b", Offer: half, Secret: "s", IsRenewal: true}, invitationEncoding),
+		rpctest.Of("pair-request",
+			pairRequest{Offer: half, DryRun: true, HasKeys: true, WasRestored: true, Known: []uint64{7}},
 			pairRequestEncoding),
-		rpctest.Of("pair-reply", pairReply{WasPaired: true}, pairReplyEncoding),
+		rpctest.Of("pair-reply", pairReply{WasListed: true, Sites: half.Site.Remove(7)}, pairReplyEncoding),
+		rpctest.Of("list-request", uint64(1), listRequestEncoding),
+		rpctest.Of("list", half.Site.Remove(7), listEncoding),
 		rpctest.Of("changes-request", changesRequest{Shard: 7, Shards: 8, Cursor: "c"}, changesRequestEncoding),
 		rpctest.Of("changes-frame", changesFrame{
 			Changes:      []keyVersion{{Key: "k", Object: o, Size: 5}},
@@ -57,19 +69,23 @@ func messages() []rpctest.Message {
 			fetchReply{Objects: []fetchedObject{{Index: 1, Object: o}}, Pressure: 1}, fetchReplyEncoding),
 		rpctest.Of(
 			"proposal",
-			gc.Proposal{Keys: []gc.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}}, Keep: []version.Actor{1}},
+			gc.Proposal{
+				Keys:  []gc.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}},
+				Keep:  []version.Actor{1},
+				Sites: 2,
+			},
 			proposalEncoding,
 		),
 		rpctest.Of("consent", gc.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"},
 			consentEncoding),
 		rpctest.Of("observations", []gc.Observation{{Index: 1, Vector: version.Vector{{Actor: 2, Seq: 3}}}},
 			observationsEncoding),
-		rpctest.Of("stopped-request", "b", stoppedRequestEncoding),
+		rpctest.Of("stopped-request", source{"b", 1}, stoppedRequestEncoding),
 		rpctest.Of("verify-request", "c", verifyRequestEncoding),
 		rpctest.Of("verification", verifyStep{Cursor: "c", ComparedKeys: 1, Lacking: []string{"k"}, IsDelayed: true},
 			verificationEncoding),
 		rpctest.Of("progress", []progress{{
-			shardID:        shardID{1, 2},
+			shardID:        shardID{1, 12, 2},
 			Handovers:      3,
 			AdvancedMS:     4,
 			UpdatedMS:      5,
@@ -119,6 +135,65 @@ type fixedCluster struct {
 
 func (c fixedCluster) Map() state.Map { return c.m }
 
+// linkWithPeers returns the link of the site with the given ID. The secret that site 8 presents to
+// site 1 is "8 to 1".
+func linkWithPeers(id uint64, peers ...uint64) bucket.Link {
+	l := bucket.Link{Number: 1, ID: id, Shards: uint8(min(1, len(peers)))}
+	all := append([]uint64{id}, peers...)
+
+	for _, from := range all {
+		site := bucket.Site{ID: from, Name: fmt.Sprint("site-", from), URLs: "http://a"}
+		for _, to := range all {
+			verifier := verifierOf(fmt.Sprint(from, " to ", to))
+			site.Credentials = append(site.Credentials, bucket.Credential{To: to, Verifier: verifier})
+		}
+		l.Sites = l.Sites.Join(bucket.SitesOf(site))
+	}
+
+	return l
+}
+
+// A site must not be able to use the secret that it receives at a third site.
+func TestEachPairHasItsOwnSecret(t *testing.T) {
+	s := &Service{opts: Options{Cluster: fixedCluster{}}}
+	l := linkWithPeers(1, 8, 9)
+
+	secrets := map[string]bool{}
+	for _, c := range []bucket.Credential{{To: 8}, {To: 9}, {To: 9, Generation: 1}} {
+		secrets[s.credential(&l, c)] = true
+	}
+	if len(secrets) != 3 {
+		t.Errorf("two sites and a renewal gave %d secrets, want 3", len(secrets))
+	}
+}
+
+func TestClaimEndsWithItsReleaseOrWithoutProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var claims keyClaims
+		keys := []keyVersion{{Key: "a"}, {Key: "b"}}
+		first, _, _, _ := claims.claim("bucket", keys[:1])
+
+		wantOwn := func(when string, want int) {
+			t.Helper()
+			c, own, _, _ := claims.claim("bucket", keys)
+			if claims.release(c); len(own) != want {
+				t.Errorf("%s, a second puller may fetch %v, want %d keys", when, own, want)
+			}
+		}
+
+		time.Sleep(claimPatience)
+		claims.advance(first)
+		wantOwn("while the first puller advances", 1)
+
+		_ = claims.await(t.Context(), first)
+		wantOwn("after the first puller has stalled", 2)
+
+		if claims.release(first); len(claims.byKey) != 0 {
+			t.Errorf("the claims %v are left", claims.byKey)
+		}
+	})
+}
+
 func TestEachSecretIsGoodForOneThing(t *testing.T) {
 	local := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4}).Nodes[0].Replica
 	s := &Service{
@@ -130,8 +205,10 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 		},
 	}
 
-	paired := bucket.Link{Number: 1, ID: 1, Shards: 1, Peer: bucket.Peer{ID: 9, Verifier: verifierOf("peer")}}
-	waiting := bucket.Link{Number: 1, ID: 2, IsInviting: true, Peer: paired.Peer} // It is only reserved for the peer.
+	paired := linkWithPeers(1, 7, 8, 9)
+	paired.Sites = paired.Sites.Remove(7)
+	waiting := linkWithPeers(2)
+	waiting.IsInviting, waiting.Invitation.For = true, 9 // The link is only reserved for that site.
 	local.SetBuckets(bucket.Registry{
 		{Name: "paired", Link: paired},
 		{Name: "removed", Link: paired.Removed()},
@@ -139,31 +216,42 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 	})
 
 	secrets := map[string]string{
-		"peer": "peer", "empty": "", "own": s.secret(purposeCredential, &paired),
-		"of no link":   s.secret(purposeInvitation, &bucket.Link{}),
-		"invitation 1": s.secret(purposeInvitation, &paired), "invitation 2": s.secret(purposeInvitation, &waiting),
+		"empty":        "",
+		"own":          s.credential(&paired, bucket.Credential{To: 9}),
+		"of no link":   s.invitationSecret(&bucket.Link{}),
+		"invitation 1": s.invitationSecret(&paired),
+		"invitation 2": s.invitationSecret(&waiting),
+	}
+	for _, secret := range []string{"7 to 1", "8 to 1", "9 to 1", "8 to 9", "9 to 8"} {
+		secrets[secret] = secret
 	}
 
 	var accepted []string
 	for name, secret := range secrets {
 		for _, b := range []string{"paired", "removed", "waiting", "unknown"} {
-			for id := range uint64(3) {
-				for _, op := range []string{opPair, opFetch} {
-					_, err := s.Authenticate(Request{
-						Bucket:        b,
-						Operation:     op,
-						Authorization: formatAuthorization(id, secret),
-					})
-					if !errors.Is(err, ErrRejected) {
-						accepted = append(accepted, fmt.Sprint(name, ": ", op, " ", b, " ", id))
-					}
+			for ids := range uint64(100) {
+				to, from := ids/10, ids%10
+				req := Request{Bucket: b, Operation: opFetch, Authorization: formatAuthorization(to, from, secret)}
+				if _, err := s.Authenticate(req); !errors.Is(err, ErrRejected) {
+					accepted = append(accepted, fmt.Sprintf("%s: fetch %s at %d from %d", name, b, to, from))
+				}
+
+				// The sender of an invitation's secret is not known yet.
+				req.Operation = opPair
+				if _, err := s.Authenticate(req); !errors.Is(err, ErrRejected) && from == 9 {
+					accepted = append(accepted, fmt.Sprintf("%s: pair %s at %d", name, b, to))
 				}
 			}
 		}
 	}
 
 	slices.Sort(accepted)
-	want := []string{"invitation 1: pair paired 1", "invitation 2: pair waiting 2", "peer: fetch paired 1"}
+	want := []string{
+		"8 to 1: fetch paired at 1 from 8",
+		"9 to 1: fetch paired at 1 from 9",
+		"invitation 1: pair paired at 1",
+		"invitation 2: pair waiting at 2",
+	}
 	if !slices.Equal(accepted, want) {
 		t.Errorf("accepted %q, want %q", accepted, want)
 	}
@@ -171,7 +259,7 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 
 func TestOtherProtocolVersionsAreRejected(t *testing.T) {
 	local := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4}).Nodes[0].Replica
-	paired := bucket.Link{Number: 1, ID: 1, Shards: 1, Peer: bucket.Peer{ID: 9, Verifier: verifierOf("peer")}}
+	paired := linkWithPeers(1, 9)
 	local.SetBuckets(bucket.Registry{{Name: "b", Link: paired}})
 	s := &Service{
 		opts:          Options{Replica: local, IsVerified: func() bool { return true }},
@@ -186,7 +274,7 @@ func TestOtherProtocolVersionsAreRejected(t *testing.T) {
 	} {
 		err := s.Serve(t.Context(), Request{
 			Bucket:        "b",
-			Authorization: formatAuthorization(paired.ID, "peer"),
+			Authorization: formatAuthorization(1, 9, "9 to 1"),
 			Body:          strings.NewReader(body),
 			BodyBytes:     int64(len(body)),
 		}, nil)
@@ -220,7 +308,7 @@ func TestSmallRequestsAreLimitedInSizeAndNumber(t *testing.T) {
 func TestRenewalWinsOverAcceptingTheRevokedInvitation(t *testing.T) {
 	old := bucket.Link{Revision: 5}
 	renewed, accepted := old, old
-	renewed.Nonce[0], accepted.Peer.Verifier[0] = 1, 1
+	renewed.Invitation.Nonce[0], accepted.Invitation.For = 1, 1
 	renewal := nextRevision(&old, &renewed)
 	acceptance := nextRevision(&old, &accepted)
 

@@ -182,7 +182,13 @@ func (s *Service) withInviter(
 	l = r.Link
 	_, isListed := l.Peer(inviter.ID)
 	switch {
+	case isListed && (x.IsRenewal || l.Inviter == inviter.ID):
 	case isListed:
+		// This bucket can look empty to a second inviter while a fetch from the first is in flight.
+		return l, fmt.Errorf(
+			"%w: bucket %s already lists site %s; finish an interrupted addition with an invitation from the "+
+				"site that began it, or request a renewal to replace the credentials",
+			ErrConflict, r.Name, inviter.Name)
 	case x.IsRenewal:
 		return l, fmt.Errorf(
 			"%w: the invitation renews the link of site %s, which bucket %s is not linked with here; "+
@@ -202,7 +208,7 @@ func (s *Service) withInviter(
 		if err := cmp.Or(err, s.checkFirstLink(ctx, r, l.Number == 1, x.Offer, "accepting", "inviting")); err != nil {
 			return l, err
 		}
-		l.IsInviting = false
+		l.IsInviting, l.Inviter = false, inviter.ID
 	}
 
 	// A renewal with one site says nothing about who has chosen the others.
@@ -219,8 +225,8 @@ func parseInvitation(text, name string) (invitation, error) {
 	text, hasPrefix := strings.CutPrefix(strings.TrimSpace(text), invitationPrefix)
 	b, textErr := base64.RawURLEncoding.DecodeString(text)
 	x, err := invitationEncoding.Decode(b)
-	switch {
-	case !hasPrefix || textErr != nil || err != nil || x.Offer.site().ID == 0 || x.Secret == "" || !bucket.ValidName(x.Bucket):
+	switch isComplete := x.Offer.site().ID != 0 && x.Secret != "" && bucket.ValidName(x.Bucket); {
+	case !hasPrefix || textErr != nil || err != nil || !isComplete:
 		return x, fmt.Errorf(
 			"%w: the invitation is damaged or incomplete; pass the whole text that the other site issued, "+
 				"which begins with %s",

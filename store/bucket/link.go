@@ -36,6 +36,8 @@ type Link struct {
 	// Revision increases with each change of the following fields, such as a pause or a renewal.
 	// Of two concurrent changes, only one holds.
 	Revision uint64
+	// Inviter is the ID of the site whose invitation this site accepted when it joined, or 0.
+	Inviter uint64
 	// Invitation describes the last invitation that this site has issued. IsInviting is true until
 	// it has been accepted or withdrawn.
 	Invitation Invitation
@@ -238,6 +240,8 @@ const (
 	linkInvitationFor       = 12 // varint
 	linkInvitationRenewal   = 13 // varint, 1
 	linkInvitationAnonymous = 14 // varint, 1
+
+	linkInviter = 15 // varint
 )
 
 func (l *Link) append(dst []byte) []byte {
@@ -259,7 +263,8 @@ func (l *Link) append(dst []byte) []byte {
 	dst = protofield.AppendNumber(dst, linkInvitationIssued, uint64(x.IssuedMS))
 	dst = protofield.AppendNumber(dst, linkInvitationFor, x.For)
 	dst = protofield.AppendNumber(dst, linkInvitationRenewal, protowire.EncodeBool(x.IsRenewal))
-	return protofield.AppendNumber(dst, linkInvitationAnonymous, protowire.EncodeBool(x.IsAnonymous))
+	dst = protofield.AppendNumber(dst, linkInvitationAnonymous, protowire.EncodeBool(x.IsAnonymous))
+	return protofield.AppendNumber(dst, linkInviter, l.Inviter)
 }
 
 // decode ignores unknown fields. The caller rejects them, because they are not encoded again.
@@ -294,6 +299,8 @@ func (l *Link) decode(b []byte) error {
 			l.Invitation.IsRenewal = f.Value != 0
 		case linkInvitationAnonymous:
 			l.Invitation.IsAnonymous = f.Value != 0
+		case linkInviter:
+			l.Inviter = f.Value
 		}
 
 		return nil

@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -22,27 +23,90 @@ func withLink(t *testing.T, g Registry, l Link, writer byte) Registry {
 	return next
 }
 
+// siteWithID returns a list with one site.
+func siteWithID(id, revision uint64) Sites {
+	return SitesOf(Site{
+		ID:          id,
+		Revision:    revision,
+		Cluster:     [16]byte{byte(id)},
+		Name:        fmt.Sprint("site-", id),
+		URLs:        "http://a http://b",
+		CAs:         "\x30\x00",
+		Credentials: []Credential{{To: 7, Generation: revision, Verifier: [32]byte{3}}},
+	})
+}
+
 var (
-	waitingLink = Link{Number: 1, ID: 7, Nonce: [16]byte{1}, IsInviting: true}
+	waitingLink = Link{Number: 1, ID: 7, Sites: siteWithID(7, 1), IsInviting: true}
 	pairedLink  = Link{
 		Number:      1,
 		ID:          7,
+		Sites:       siteWithID(7, 1).Join(siteWithID(8, 1)),
 		Revision:    2,
-		Nonce:       [16]byte{1},
+		Inviter:     8,
 		IsInviting:  true,
-		Invitation:  Invitation{IssuedMS: 5, IsAnonymous: true},
+		Invitation:  Invitation{Nonce: [16]byte{1}, IssuedMS: 5, For: 8, IsRenewal: true, IsAnonymous: true},
 		IsAnonymous: true,
 		IsPaused:    true,
 		Shards:      3,
-		Peer: Peer{
-			Cluster:  [16]byte{2},
-			ID:       8,
-			Verifier: [32]byte{3},
-			URLs:     "http://a http://b",
-			CAs:      "\x30\x00",
-		},
 	}
 )
+
+func TestConcurrentChangesOfSitesAllHold(t *testing.T) {
+	linked := pairedLink
+	linked.Sites = linked.Sites.Join(siteWithID(9, 1))
+	base := withLink(t, nil, linked, 1)
+
+	added, removed, resumed := linked, linked, linked
+	added.Sites = linked.Sites.Join(siteWithID(10, 1)).Join(siteWithID(9, 2))
+	removed.Sites = linked.Sites.Remove(9)
+	resumed.SetPaused(8, false)
+	resumed.Revision++
+
+	got := Merge(withLink(t, base, added, 3), Merge(withLink(t, base, removed, 2), withLink(t, base, resumed, 1)))
+	if l := got.Find("b").Link; !slices.Equal(l.PeerNames(), []string{"site-10", "site-8"}) || l.IsPausedFor(8) {
+		t.Errorf("the merged link has the sites %v, and is %+v", l.PeerNames(), l.WithoutSites())
+	}
+
+	if got.LinkDigest() == base.LinkDigest() {
+		t.Error("the digest of the links ignores their sites")
+	}
+}
+
+func TestJoinLawsOfSites(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 0))
+	random := func() (s Sites) {
+		for range r.IntN(6) {
+			id := 1 + r.Uint64N(4)
+			if s = s.Join(siteWithID(id, r.Uint64N(3))); r.IntN(4) == 0 {
+				s = s.Remove(id)
+			}
+		}
+		return s
+	}
+
+	for range 2000 {
+		a, b, c := random(), random(), random()
+		ab := a.Join(b)
+		if ab != b.Join(a) || ab.Join(a) != ab || ab.Join(c) != a.Join(b.Join(c)) || ab.Validate() != nil {
+			t.Fatalf("the result depends on the order of joining\n%+v\n%+v\n%+v", a.list(), b.list(), c.list())
+		}
+
+		for _, id := range a.Removed() {
+			if _, isLive := ab.Find(id); isLive {
+				t.Fatalf("site %d has returned from %+v", id, b.list())
+			}
+		}
+	}
+}
+
+// A site that was added and removed in between may hold deleted values.
+func TestDigestOfSitesCoversRemovalsButNotDescriptions(t *testing.T) {
+	list := pairedLink.Sites
+	if list.Remove(9).Digest() == list.Digest() || list.Join(siteWithID(8, 5)).Digest() != list.Digest() {
+		t.Error("the digest must change with a removal, and must not change with a renewal")
+	}
+}
 
 func TestLinkChangesWinOverConcurrentDeclarations(t *testing.T) {
 	var g Registry

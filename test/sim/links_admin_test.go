@@ -34,15 +34,15 @@ func TestLinkIsRefused(t *testing.T) {
 
 		invitation := must(a.admin.InviteLink(ctx, "b", &admin.InviteOptions{URLs: a.urls}))
 		accept := func(bucket, invitation string) error {
-			_, err := b.admin.AcceptLink(ctx, bucket, invitation, b.urls)
+			_, err := b.admin.AcceptLink(ctx, bucket, invitation, &admin.AcceptOptions{URLs: b.urls})
 			return err
 		}
 		wantError(t, accept("b", invitation[:len(invitation)-4]), "damaged or incomplete")
 		wantError(t, accept("c", invitation), "is for bucket b")
 
-		_, err = b.admin.AcceptLink(ctx, "b", invitation, a.urls)
+		_, err = b.admin.AcceptLink(ctx, "b", invitation, &admin.AcceptOptions{URLs: a.urls})
 		wantError(t, err, "leads to another cluster")
-		_, err = b.admin.AcceptLink(ctx, "b", invitation, []string{"http://127.0.0.1:1"})
+		_, err = b.admin.AcceptLink(ctx, "b", invitation, &admin.AcceptOptions{URLs: []string{"http://127.0.0.1:1"}})
 		wantError(t, err, "cannot reach the accepting site")
 
 		setReachable(false, a)
@@ -63,7 +63,7 @@ func TestLinkIsRefused(t *testing.T) {
 		}
 
 		b.awaitLink("b", admin.LinkFollowing)
-		wantError(t, tryLink(a, b, "b"), "can have only one link")
+		wantError(t, tryLink(b, a, "b"), "already lists site")
 
 		// An application may still declare the bucket, but cannot change its mode.
 		a.awaitStatus(200, 1, "PUT", "/v1/buckets/b", `{"conflicts":"siblings"}`)
@@ -106,7 +106,7 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 			var all sync.WaitGroup
 			for i, s := range []*site{b, c} {
 				all.Go(func() {
-					if _, err := s.admin.AcceptLink(t.Context(), bucket, invitations[i], s.urls); err == nil {
+					if _, err := s.admin.AcceptLink(t.Context(), bucket, invitations[i], &admin.AcceptOptions{URLs: s.urls}); err == nil {
 						accepted.Add(1)
 					}
 				})
@@ -177,7 +177,7 @@ func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 
 		// The bucket is no longer empty, but its link can be renewed.
 		invitation := must(a.admin.InviteLink(t.Context(), "b", &admin.InviteOptions{URLs: a.urls, Renew: true}))
-		must(b.admin.AcceptLink(t.Context(), "b", invitation, b.urls))
+		must(b.admin.AcceptLink(t.Context(), "b", invitation, &admin.AcceptOptions{URLs: b.urls}))
 		wantValues(map[string]string{"deleted": "", "kept": "v"}, a, b)
 	})
 }
@@ -267,7 +267,7 @@ func TestSiteRestoredFromABackupIsNotLinked(t *testing.T) {
 
 			// Both buckets have keys now, but their link can be renewed.
 			invitation := must(a.admin.InviteLink(t.Context(), "b", &admin.InviteOptions{URLs: a.urls, Renew: true}))
-			must(b.admin.AcceptLink(t.Context(), "b", invitation, b.urls))
+			must(b.admin.AcceptLink(t.Context(), "b", invitation, &admin.AcceptOptions{URLs: b.urls}))
 		})
 }
 

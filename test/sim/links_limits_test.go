@@ -23,8 +23,10 @@ func TestUnresponsiveSiteDoesNotDelayOtherLinks(t *testing.T) {
 		resume := make(chan struct{})
 		defer close(resume)
 
-		silent.setIntercept(func(_ string, body []byte) []byte {
-			fetches.Add(1)
+		silent.setIntercept(func(op string, body []byte) []byte {
+			if op == "fetch" {
+				fetches.Add(1)
+			}
 			<-resume
 			return body
 		})
@@ -48,14 +50,14 @@ func TestAllLinksCanBeVerifiedAndRenewedWithLittleMemory(t *testing.T) {
 			linkSites(a, b, fmt.Sprint("b", n))
 		}
 
-		for _, body := range []string{`{}`, `{"cursor":"there."}`} {
+		for _, body := range a.verifyRequests("b0") {
 			if r := a.request(1, "POST", "/v1/links/b0/verify", body); r.Status != 200 {
 				t.Errorf("verify: %d %s", r.Status, r.Body)
 			}
 		}
 
 		invitation := must(a.admin.InviteLink(t.Context(), "b0", &admin.InviteOptions{URLs: a.urls, Renew: true}))
-		if _, err := b.admin.AcceptLink(t.Context(), "b0", invitation, b.urls); err != nil {
+		if _, err := b.admin.AcceptLink(t.Context(), "b0", invitation, &admin.AcceptOptions{URLs: b.urls}); err != nil {
 			t.Error(err)
 		}
 	})

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -44,17 +45,17 @@ func TestNothingCrossesAConfirmedPause(t *testing.T) {
 		a.deleteKey("key-0")
 		b.awaitLagKeys(1)
 
-		must(b.admin.PauseLink(t.Context(), "b"))
+		must(b.admin.PauseLink(t.Context(), "b", ""))
 		release()
 		a.deleteKey("key-1")
 		a.awaitLink("b", admin.LinkPeerPaused)
 		wantValues(want, b)
 
-		must(b.admin.ResumeLink(t.Context(), "b"))
+		must(b.admin.ResumeLink(t.Context(), "b", ""))
 		awaitValues(map[string]string{"key-0": "", "key-1": ""}, b)
 
 		b.Kill(3)
-		_, err := b.admin.PauseLink(t.Context(), "b")
+		_, err := b.admin.PauseLink(t.Context(), "b", "")
 		wantError(t, err, "stays paused, but n3 did not confirm")
 		b.awaitLink("b", admin.LinkPaused)
 	})
@@ -83,14 +84,15 @@ func TestLinkReportsPropertiesThatDiffer(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
 		awaitReport := func(s *site, want string) {
 			s.await("the report "+want, func() error {
-				return errorUnless(fmt.Sprint(s.awaitLink("b", admin.LinkFollowing).DifferingProperties) == want)
+				l := s.awaitLink("b", admin.LinkFollowing)
+				return errorUnless(fmt.Sprint(l.DifferingProperties) == strings.ReplaceAll(want, "SITE", l.Site))
 			})
 		}
 
 		b.declare("b", `{"ttl":"5s"}`)
 		linkSites(a, b, "b")
-		awaitReport(a, "[ttl is unset here and 5s at the other site]")
-		awaitReport(b, "[ttl is 5s here and unset at the other site]")
+		awaitReport(a, "[ttl is unset here and 5s at site SITE]")
+		awaitReport(b, "[ttl is 5s here and unset at site SITE]")
 
 		a.declare("b", `{"ttl":"5s"}`)
 		awaitReport(a, "[]")
@@ -115,7 +117,7 @@ func TestAdviceAfterAWithdrawnInvitationKeepsTheKeys(t *testing.T) {
 		linkSites(empty, full, "b")
 		wantValues(want, full, empty)
 
-		if must(full.api.ShowBucket(t.Context(), "b")).PeerCluster == "" {
+		if len(must(full.api.ShowBucket(t.Context(), "b")).LinkedSites) != 1 {
 			t.Error("the bucket does not name the other site")
 		}
 	})

@@ -94,7 +94,7 @@ func TestLinkCatchesUpAfterALongOutage(t *testing.T) {
 		a.awaitStatus(204, 1, "PUT", "/v1/buckets/other/keys/k", "v")
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/other/keys/k", "")
 		time.Sleep(2 * time.Minute)
-		a.awaitBlocker("waits for the other site")
+		a.awaitBlocker("waits for site")
 		if doc := must(a.convergence()); doc.Tombstones != 3 && doc.Tombstones != 1 {
 			t.Errorf("%d tombstones remain, want only the one in the linked bucket", doc.Tombstones)
 		}
@@ -451,7 +451,7 @@ func TestPausedLink(t *testing.T) {
 	withSites(t, func(t *testing.T, a, b *site) {
 		a.putKey(1, "old", "", "v")
 		linkSites(a, b, "b")
-		must(a.admin.PauseLink(t.Context(), "b"))
+		must(a.admin.PauseLink(t.Context(), "b", ""))
 		b.awaitLink("b", admin.LinkPeerPaused)
 		a.putKey(1, "from-a", "", "v")
 		b.putKey(1, "from-b", "", "v")
@@ -461,7 +461,7 @@ func TestPausedLink(t *testing.T) {
 		wantValues(map[string]string{"from-a": ""}, b)
 		wantValues(map[string]string{"from-b": "", "old": "v"}, a)
 
-		must(a.admin.ResumeLink(t.Context(), "b"))
+		must(a.admin.ResumeLink(t.Context(), "b", ""))
 		awaitValues(map[string]string{"from-a": "v", "from-b": "v", "old": ""}, a, b)
 	})
 }
@@ -473,7 +473,7 @@ func TestPausedLinkWithDeadURLs(t *testing.T) {
 		a.urls = append(a.urls, "http://"+clientIP+":1", "http://"+clientIP+":2")
 		a.putKey(1, "k", "", "v")
 		linkSites(a, b, "b")
-		must(a.admin.PauseLink(t.Context(), "b"))
+		must(a.admin.PauseLink(t.Context(), "b", ""))
 		b.awaitLink("b", admin.LinkPeerPaused)
 
 		for range 90 {

@@ -27,7 +27,7 @@ func (s *site) forgeFetches(reply []byte) {
 // verify compares bucket b at both sites, and describes the differences.
 func (s *site) verify() (differences []string, steps int) {
 	for v := new(admin.LinkVerification); steps == 0 || v.Cursor != ""; steps++ {
-		v = must(s.admin.VerifyLink(s.t.Context(), "b", v.Cursor))
+		v = must(s.admin.VerifyLink(s.t.Context(), "b", "", v.Cursor))
 		for _, d := range v.Differences {
 			differences = append(differences, fmt.Sprintf("%s peer=%v delayed=%v", d.Key, d.AtPeer, d.Delayed))
 		}
@@ -46,13 +46,13 @@ func TestLinkVerification(t *testing.T) {
 			}
 		}
 
-		_, err := a.admin.VerifyLink(ctx, "b", "")
+		_, err := a.admin.VerifyLink(ctx, "b", "", "")
 		wantError(t, err, "has no link")
 		put(a, "deleted")
 		put(a, "kept")
 		linkSites(a, b, "b")
 
-		_, err = a.admin.VerifyLink(ctx, "b", "x")
+		_, err = a.admin.VerifyLink(ctx, "b", "", "x")
 		wantError(t, err, "does not come from a verification")
 
 		// Writes that are on their way are not differences.
@@ -73,8 +73,8 @@ func TestLinkVerification(t *testing.T) {
 		put(a, "skipped")
 		want(b)
 
-		must(b.admin.PauseLink(ctx, "b"))
-		_, err = a.admin.VerifyLink(ctx, "b", "")
+		must(b.admin.PauseLink(ctx, "b", ""))
+		_, err = a.admin.VerifyLink(ctx, "b", "", "")
 		wantError(t, err, "paused at the other site")
 	})
 }
@@ -116,7 +116,7 @@ func TestLinkIsVerifiedWhileANodeOfEachSiteIsDown(t *testing.T) {
 		linkSites(a, b, "b")
 		a.Kill(3)
 		b.Kill(3)
-		for _, body := range slices.Repeat([]string{`{}`, `{"cursor":"there."}`}, 6) {
+		for _, body := range slices.Repeat(a.verifyRequests("b"), 6) {
 			if r := a.request(1, "POST", "/v1/links/b/verify", body); r.Status != 200 {
 				t.Fatalf("verify %s: %d %s", body, r.Status, r.Body)
 			}
@@ -166,8 +166,15 @@ func TestLinkIsVerifiedAtASlowSite(t *testing.T) {
 
 			a.putKey(1, "large", "", strings.Repeat("v", 600<<10))
 			b.net.add(linkFaults{latency: distantDelay}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
-			if v, err := b.admin.VerifyLink(t.Context(), "b", ""); err != nil || len(v.Differences) != 401 {
+			if v, err := b.admin.VerifyLink(t.Context(), "b", "", ""); err != nil || len(v.Differences) != 401 {
 				t.Fatalf("got %+v and the error %v, want 401 differences", v, err)
 			}
 		})
+}
+
+// verifyRequests returns the bodies of the two requests that verify a small bucket with one other
+// site, one for each direction.
+func (s *site) verifyRequests(bucket string) []string {
+	first := must(s.admin.VerifyLink(s.t.Context(), bucket, "", ""))
+	return []string{`{}`, fmt.Sprintf(`{"cursor":%q}`, first.Cursor)}
 }

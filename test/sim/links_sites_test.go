@@ -1,0 +1,328 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"starling/client/admin"
+)
+
+// withNamedSites runs a test on sites of one node each, which have declared the bucket b. The sites
+// have the given names when they join a link.
+func withNamedSites(t *testing.T, names []string, test func(t *testing.T, sites []namedSite)) {
+	o := Options{Nodes: 1}
+	withSitesOf(t, o, o, func(t *testing.T, a, b *site) {
+		sites := []namedSite{{a, names[0]}, {b, names[1]}}
+		for _, name := range names[2:] {
+			o := o
+			o.Beside = sites[len(sites)-1].Cluster
+			o.Settings = slices.Concat([]string{"STARLING_PARTITIONS=8"}, quickPurge, o.Settings)
+
+			s, stop := newSite(t, o)
+			defer stop()
+			sites = append(sites, namedSite{s, name})
+		}
+
+		for _, s := range sites {
+			s.declareDefaults(1, "b")
+		}
+		test(t, sites)
+	})
+}
+
+// withThreeSites runs a test on three sites that have linked the bucket b. East has invited west,
+// and west has invited north.
+func withThreeSites(t *testing.T, test func(t *testing.T, east, west, north namedSite)) {
+	withNamedSites(t, []string{"east", "west", "north"}, func(t *testing.T, s []namedSite) {
+		s[0].mustAdd(s[1])
+		s[1].mustAdd(s[2])
+		awaitMesh(s...)
+		test(t, s[0], s[1], s[2])
+	})
+}
+
+type namedSite struct {
+	*site
+	name string
+}
+
+func (s namedSite) invite() (string, error) {
+	return s.admin.InviteLink(s.t.Context(), "b", &admin.InviteOptions{Name: s.name, URLs: s.urls})
+}
+
+func (s namedSite) accept(invitation string) error {
+	_, err := s.admin.AcceptLink(s.t.Context(), "b", invitation, &admin.AcceptOptions{Name: s.name, URLs: s.urls})
+	return err
+}
+
+func (s namedSite) add(newcomer namedSite) error {
+	invitation, err := s.invite()
+	if err != nil {
+		return err
+	}
+	return newcomer.accept(invitation)
+}
+
+func (s namedSite) mustAdd(newcomer namedSite) {
+	s.t.Helper()
+	s.wantNoError(s.add(newcomer))
+}
+
+func (s namedSite) wantNoError(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatalf("%s: %v", s.name, err)
+	}
+}
+
+func (s namedSite) putKey(key, value string) {
+	s.t.Helper()
+	s.awaitStatus(204, 1, "PUT", "/v1/buckets/b/keys/"+key, value)
+}
+
+// awaitStates waits until the site lists exactly the given other sites, as in "west=following".
+func (s namedSite) awaitStates(want ...string) {
+	s.t.Helper()
+	slices.Sort(want)
+
+	s.await(fmt.Sprint(s.name, " to list ", want), func() error {
+		links, err := s.admin.Links(s.t.Context())
+
+		var got []string
+		for _, l := range links {
+			if l.State != admin.LinkWaiting { // An open invitation is not a site.
+				got = append(got, l.Site+"="+string(l.State))
+			}
+		}
+		if slices.Sort(got); !slices.Equal(got, want) {
+			return fmt.Errorf("the links are %+v (error: %v)", links, err)
+		}
+		return nil
+	})
+}
+
+// awaitMesh waits until each of the sites follows all others, and lists no further site.
+func awaitMesh(sites ...namedSite) {
+	for _, s := range sites {
+		s.t.Helper()
+
+		var want []string
+		for _, other := range sites {
+			if other != s {
+				want = append(want, other.name+"=following")
+			}
+		}
+		s.awaitStates(want...)
+	}
+}
+
+func TestLinkGrowsToFiveSites(t *testing.T) {
+	withNamedSites(t, strings.Fields("s1 s2 s3 s4 s5"), func(t *testing.T, sites []namedSite) {
+		sites[0].putKey("gone", "v")
+		for i, s := range sites[1:] {
+			sites[i].mustAdd(s)
+		}
+		awaitMesh(sites...)
+
+		_, err := sites[2].invite()
+		wantError(t, err, "limit of 5 sites")
+
+		want := map[string]string{"gone": "v"}
+		var all []*site
+		for _, s := range sites {
+			s.putKey(s.name, "v")
+			want[s.name], all = "v", append(all, s.site)
+		}
+		awaitValues(want, all...)
+
+		sites[4].deleteKey("gone")
+		want["gone"] = ""
+		awaitValues(want, all...)
+		awaitPurge(all...)
+		wantValues(want, all...)
+	})
+}
+
+func TestChangesCrossAThirdSiteWhileAPairIsPaused(t *testing.T) {
+	withThreeSites(t, func(t *testing.T, east, west, north namedSite) {
+		east.putKey("gone", "v")
+		awaitValues(map[string]string{"gone": "v"}, north.site)
+
+		_, err := east.admin.PauseLink(t.Context(), "b", "north")
+		east.wantNoError(err)
+		east.awaitStates("north=paused", "west=following")
+
+		want := map[string]string{"gone": "", "k": "v"}
+		east.deleteKey("gone")
+		north.putKey("k", "v")
+		awaitValues(want, east.site, west.site, north.site)
+
+		// Only west can ask all sites, and its round purges the tombstone everywhere.
+		awaitPurge(east.site, west.site, north.site)
+		wantValues(want, east.site, west.site, north.site)
+
+		_, err = east.admin.ResumeLink(t.Context(), "b", "north")
+		east.wantNoError(err)
+		awaitMesh(east, west, north)
+
+		_, err = east.admin.PauseLink(t.Context(), "b", "south")
+		wantError(t, err, `linked with north and west, but not with a site named "south"`)
+	})
+}
+
+func TestLostSiteBlocksThePurgeUntilItIsRemoved(t *testing.T) {
+	withThreeSites(t, func(t *testing.T, east, west, north namedSite) {
+		north.putKey("gone", "v")
+		awaitValues(map[string]string{"gone": "v"}, east.site, west.site)
+
+		// The last write of north reaches only west.
+		_, err := east.admin.PauseLink(t.Context(), "b", "")
+		east.wantNoError(err)
+		north.putKey("last", "v")
+		awaitValues(map[string]string{"last": "v"}, west.site)
+		north.StopAll()
+
+		_, err = east.admin.ResumeLink(t.Context(), "b", "")
+		east.wantNoError(err)
+		east.deleteKey("gone")
+		want := map[string]string{"gone": "", "last": "v"}
+		awaitValues(want, east.site, west.site)
+		west.awaitBlocker("waits for site north")
+
+		_, err = east.invite()
+		wantError(t, err, "site north is not ready")
+
+		east.wantNoError(east.admin.RemoveSite(t.Context(), "b", "north"))
+		awaitMesh(east, west)
+		awaitPurge(east.site, west.site)
+
+		// North comes back with the deleted value.
+		north.Start(1)
+		north.awaitStates("east=rejected", "west=rejected")
+		wantError(t, west.add(north), "cannot return")
+		wantValues(want, east.site, west.site)
+	})
+}
+
+func TestThirdSiteMustBeNewAndEmpty(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west north south"), func(t *testing.T, s []namedSite) {
+		east, west, north, south := s[0], s[1], s[2], s[3]
+		east.mustAdd(west)
+
+		north.putKey("k", "v")
+		wantError(t, east.add(north), "must be empty")
+		wantError(t, east.add(namedSite{south.site, "west"}), "already has a site named west")
+
+		// South has had a link with north, and both are empty again.
+		north.deleteKey("k")
+		north.mustAdd(south)
+		south.wantNoError(south.admin.RemoveLink(t.Context(), "b"))
+		wantError(t, east.add(south), "has had a link at both sites")
+
+		awaitMesh(east, west)
+	})
+}
+
+func TestInterruptedAdditionIsFinishedOnlyByItsInviter(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west north"), func(t *testing.T, s []namedSite) {
+		east, west, north := s[0], s[1], s[2]
+		east.mustAdd(west)
+		east.putKey("k", "v")
+
+		withdrawn := must(east.invite())
+		east.wantNoError(east.admin.WithdrawInvitation(t.Context(), "b"))
+		wantError(t, north.accept(withdrawn), "no longer accepts this invitation")
+
+		// East becomes unreachable after the dry run, so only north records the link.
+		invitation := must(east.invite())
+		east.setIntercept(func(op string, body []byte) []byte {
+			if op == "pair" {
+				east.isDown.Store(true)
+			}
+			return body
+		})
+		wantError(t, north.accept(invitation), "")
+
+		east.intercept.Store(nil)
+		setReachable(true, east.site)
+		wantError(t, west.add(north), "finish an interrupted addition")
+
+		north.wantNoError(north.accept(invitation))
+		awaitMesh(east, west, north)
+		awaitValues(map[string]string{"k": "v"}, north.site)
+	})
+}
+
+func TestRenewalAndVerificationOfOneSiteOrAll(t *testing.T) {
+	withThreeSites(t, func(t *testing.T, east, west, north namedSite) {
+		renew := &admin.InviteOptions{Renew: true, Site: "north", URLs: east.urls}
+		invitation := must(east.admin.InviteLink(t.Context(), "b", renew))
+		wantError(t, west.accept(invitation), "renews the link with another site")
+		north.wantNoError(north.accept(invitation))
+
+		renew.Site = ""
+		invitation = must(east.admin.InviteLink(t.Context(), "b", renew))
+		west.wantNoError(west.accept(invitation))
+
+		// North learns the new credentials from west.
+		east.await("the renewal to reach north", func() error {
+			_, err := north.admin.VerifyLink(t.Context(), "b", "east", "")
+			if err == nil {
+				_, err = east.admin.VerifyLink(t.Context(), "b", "north", "")
+			}
+			return err
+		})
+
+		east.putKey("k", "v")
+		awaitValues(map[string]string{"k": "v"}, west.site, north.site)
+		awaitMesh(east, west, north)
+
+		// The key is compared in both directions with each site.
+		for name, want := range map[string]int64{"north": 2, "": 4} {
+			var compared int64
+			for cursor, isDone := "", false; !isDone; isDone = cursor == "" {
+				v := must(east.admin.VerifyLink(t.Context(), "b", name, cursor))
+				if len(v.Differences) > 0 {
+					t.Errorf("the verification has found %+v", v.Differences)
+				}
+				cursor, compared = v.Cursor, compared+v.ComparedKeys
+			}
+
+			if compared != want {
+				t.Errorf("verifying %q has compared %d keys, want %d", name, compared, want)
+			}
+		}
+	})
+}
+
+// Each of the two other sites offers every key, both during the first copy and later.
+func TestValueCrossesToEachSiteOnce(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west north"), func(t *testing.T, s []namedSite) {
+		const keys, valueBytes = 100, 10_000
+		east, west, north := s[0], s[1], s[2]
+		east.mustAdd(west)
+
+		want := map[string]string{}
+		write := func() {
+			for range keys {
+				key := fmt.Sprint(len(want))
+				want[key] = strings.Repeat("v", valueBytes)
+				east.putKey(key, want[key])
+			}
+		}
+
+		write()
+		awaitValues(want, west.site)
+		east.mustAdd(north)
+		awaitMesh(s...)
+		write()
+		awaitValues(want, west.site, north.site)
+
+		sent := east.sentBytes.Load() + west.sentBytes.Load() + north.sentBytes.Load()
+		if needed := int64(2 * len(want) * valueBytes); sent > needed*5/4 {
+			t.Errorf("the sites have sent %d bytes for %d bytes of values", sent, needed)
+		}
+	})
+}
