@@ -37,7 +37,8 @@ type Bucket struct {
 	// Quota is set by [Client.ShowBucket] and the listings of package admin, if a quota applies to
 	// the bucket and the caller may list all of its keys.
 	Quota *BucketQuota
-	// LinkedSites names the other sites that the bucket is linked with. Writes and deletes also reach them.
+	// LinkedSites names the other sites that the bucket is linked with. Writes and deletes also
+	// reach them.
 	LinkedSites []string
 }
 

@@ -21,7 +21,7 @@ import (
 
 // formatVersion is the version of the key space and of the records below. Open rejects a
 // directory with any other version.
-const formatVersion = 14
+const formatVersion = 15
 
 // Names of the store's own records, which are stored under the prefix 'x' 's'. Numbers are
 // big-endian.

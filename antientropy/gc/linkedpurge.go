@@ -18,8 +18,8 @@ import (
 )
 
 // This file adds one rule to the purge: a round may include a key of a linked bucket only if,
-// before the round began, every owner at every other site had confirmed the same object, under the same list of sites.
-// docs/design/links.md has the safety argument.
+// before the round began, every owner at every other site had confirmed the same object, under the
+// same list of sites. docs/design/links.md has the safety argument.
 
 // Sites sends the purge's requests to the other sites of linked buckets. Its errors are shown to
 // operators, so they must not contain the names of buckets or keys.
@@ -313,8 +313,8 @@ func (l *linkedRound) propose(b *linkedBucket, k *purge.Key) {
 	}
 }
 
-// finish asks the other sites to purge the keys that the round has proven. It withdraws a bucket's keys
-// if a site fails to do so, because that site would only send the tombstones back.
+// finish asks the other sites to purge the keys that the round has proven. It withdraws a bucket's
+// keys if a site fails to do so, because that site would only send the tombstones back.
 func (l *linkedRound) finish(ctx context.Context, core *purge.Round) {
 	for _, b := range l.links {
 		proven := keysOf(core, b.record)

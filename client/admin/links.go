@@ -42,8 +42,8 @@ const (
 type Link struct {
 	// ID identifies the link at this site in logs and in [PurgeBlocker.Reason].
 	ID string `json:"id"`
-	// OwnSite is the name of this site. Site and SiteID identify the other site, and are empty in the
-	// state [LinkWaiting]. Either can be passed to the calls that take a site.
+	// OwnSite is the name of this site. Site and SiteID identify the other site, and are empty in
+	// the state [LinkWaiting]. Either can be passed to the calls that take a site.
 	OwnSite string `json:"own_site"`
 	Site    string `json:"site,omitempty"`
 	SiteID  string `json:"site_id,omitempty"`
@@ -147,7 +147,8 @@ type LinkVerification struct {
 // LinkDifference is a key of which one site lacks a write or a delete that the other site has.
 type LinkDifference struct {
 	client.KeyName
-	// Site names the other site. AtPeer is true if that site lacks the write, and false if this site does.
+	// Site names the other site. AtPeer is true if that site lacks the write, and false if this
+	// site does.
 	Site   string `json:"site"`
 	AtPeer bool   `json:"at_peer"`
 	// Delayed is true if the link has not reached the write yet, so it may still deliver it.
@@ -163,7 +164,8 @@ const (
 	VerifyTimeout = 50 * time.Second
 )
 
-// Links returns the cluster's links, with one element for each bucket and other site, sorted by both.
+// Links returns the cluster's links, with one element for each bucket and other site, sorted by
+// both.
 func (c *Client) Links(ctx context.Context) ([]Link, error) {
 	doc, err := callJSON[LinksDocument](ctx, c, &bridge.Call{Op: "links", Path: "/v1/links"})
 	if err != nil {
@@ -236,8 +238,8 @@ func (c *Client) RemoveLink(ctx context.Context, bucket string) error {
 
 // RemoveSite removes another site from a bucket's link for good, and works while that site is
 // unreachable. The remaining sites learn of the removal by themselves. The removed site can return
-// only with a new, empty bucket. RemoveSite fails with a [*client.Problem] of status 404 if the link
-// has no such site.
+// only with a new, empty bucket. RemoveSite fails with a [*client.Problem] of status 404 if the
+// link has no such site.
 func (c *Client) RemoveSite(ctx context.Context, bucket, site string) error {
 	return c.removeFromLink(ctx, bucket, url.Values{"site": {site}})
 }

@@ -30,7 +30,7 @@ func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
 	} {
 		for _, flag := range []string{"", " --yes", " --dry-run"} {
 			got := newCLI(t, f.URL).run(strings.Fields(line + flag)...)
-			if strings.Contains(got.err, "the other site (carts is linked with cluster c0ffee)") != isLinked {
+			if strings.Contains(got.err, "every linked site (carts is linked with north and west)") != isLinked {
 				t.Errorf("%s%s returned %+v, want a warning about the other site: %v", line, flag, got, isLinked)
 			}
 			if flag == "" && (got.code != cli.ExitUsage || f.last.URL.Path != "/v1/buckets") {

@@ -27,8 +27,14 @@ func TestLinkOutput(t *testing.T) {
 			Error:      "no response\x1b[2J",
 			Inviting:   true,
 		},
-		{ID: "4", State: admin.LinkWaiting, Inviting: true},
 	}
+	for i := range links {
+		links[i].Site = "west"
+	}
+
+	links = append(links,
+		admin.Link{ID: "3", Bucket: "tags", Site: "north", State: admin.LinkPaused, LagSeconds: 30},
+		admin.Link{ID: "4", State: admin.LinkWaiting, Inviting: true})
 
 	f.docs["/v1/links"] = admin.LinksDocument{Links: links}
 	f.docs["/v1/links/carts/verify"] = func(*http.Request) any {
@@ -36,6 +42,7 @@ func TestLinkOutput(t *testing.T) {
 			return admin.LinkVerification{
 				Differences: []admin.LinkDifference{{
 					KeyName: client.KeyName{Key: "/w==", KeyEncoding: "base64"},
+					Site:    "north",
 					AtPeer:  true,
 					Delayed: true,
 				}},
@@ -44,13 +51,14 @@ func TestLinkOutput(t *testing.T) {
 
 		return admin.LinkVerification{
 			Cursor:      "next",
-			Differences: []admin.LinkDifference{{KeyName: client.KeyName{Key: "alice"}}},
+			Differences: []admin.LinkDifference{{KeyName: client.KeyName{Key: "alice"}, Site: "west"}},
 		}
 	}
 
 	var text strings.Builder
 	for _, line := range []string{
-		"link ls", "link verify carts", "link remove carts", "link add carts --invitation starling-link-x",
+		"link ls", "link verify carts", "link remove carts", "link remove carts --site west",
+		"link add carts --invitation starling-link-x",
 		"link add carts --invitation - --renew", "link add carts --wait=false",
 	} {
 		got := newCLI(t, f.URL).run(strings.Fields(line)...)
@@ -62,9 +70,11 @@ func TestLinkOutput(t *testing.T) {
 
 func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/links/carts/resume"] = admin.Link{Bucket: "carts", State: admin.LinkPeerPaused}
+	f.docs["/v1/links/carts/resume"] = admin.LinksDocument{
+		Links: []admin.Link{{Bucket: "carts", Site: "west", State: admin.LinkPeerPaused}},
+	}
 
-	if got := newCLI(t, f.URL).run("link", "resume", "carts"); !strings.Contains(got.out, "is still paused") {
+	if got := newCLI(t, f.URL).run("link", "resume", "carts"); !strings.Contains(got.out, "west is still paused") {
 		t.Errorf("link resume printed %q and %q", got.out, got.err)
 	}
 }

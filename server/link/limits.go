@@ -35,8 +35,8 @@ func (r Request) Tenant() admit.Tenant {
 	return admit.Tenant{User: requestUser + formatID(r.sender()), Bucket: r.Bucket}
 }
 
-// A sharedLimit is a semaphore at which the sites of all links take turns. A site that stops sending or receiving
-// therefore cannot stop the others.
+// A sharedLimit is a semaphore at which the sites of all links take turns. A site that stops
+// sending or receiving therefore cannot stop the others.
 type sharedLimit struct {
 	units     *semaphore.Weighted
 	waiting   *admit.Pool

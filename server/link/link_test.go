@@ -41,7 +41,8 @@ func messages() []rpctest.Message {
 	}
 
 	return []rpctest.Message{
-		rpctest.Of("invitation", invitation{Bucket: "b", Offer: half, Secret: "s", IsRenewal: true}, invitationEncoding),
+		rpctest.Of("invitation", invitation{Bucket: "b", Offer: half, Secret: "s", IsRenewal: true},
+			invitationEncoding),
 		rpctest.Of("pair-request",
 			pairRequest{Offer: half, DryRun: true, HasKeys: true, WasRestored: true, Known: []uint64{7}},
 			pairRequestEncoding),

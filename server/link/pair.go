@@ -438,7 +438,8 @@ func (s *Service) checkFirstLink(
 		return nil
 	}
 	if !isFirstHere {
-		return fmt.Errorf("%w: bucket %s has had a link at both sites, so joining them could bring back deleted keys; %s",
+		return fmt.Errorf(
+			"%w: bucket %s has had a link at both sites, so joining them could bring back deleted keys; %s",
 			ErrConflict, r.Name, relinkAdvice)
 	}
 	if isEmpty, err := s.isEmpty(ctx, r); isEmpty || err != nil {

@@ -131,7 +131,8 @@ type peer struct {
 	transport *http.Transport
 	// maxMessageBytes limits a message of a response.
 	maxMessageBytes int
-	// requiresTLS is true if this node must not use a plain URL, which another site may have admitted.
+	// requiresTLS is true if this node must not use a plain URL, which another site may have
+	// admitted.
 	requiresTLS bool
 }
 

@@ -30,7 +30,8 @@ const (
 	freshFor = 15 * time.Second
 )
 
-// shardID identifies a shard by the [bucket.Link.ID] of its link, the ID of the site that it is pulled from, and its index.
+// shardID identifies a shard by the [bucket.Link.ID] of its link, the ID of the site that it is
+// pulled from, and its index.
 type shardID struct {
 	Link, Site uint64
 	Shard      int
@@ -199,8 +200,8 @@ func (s *Service) poll(ctx context.Context, members []ring.NodeID) {
 	}
 }
 
-// List returns the status of all links with each of their sites, sorted by bucket and site. It polls the pullers, which takes at most
-// a second.
+// List returns the status of all links with each of their sites, sorted by bucket and site. It
+// polls the pullers, which takes at most a second.
 func (s *Service) List(ctx context.Context) []admin.Link {
 	s.pollPullers(ctx)
 	return s.Snapshot()

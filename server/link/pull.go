@@ -36,7 +36,8 @@ func (s *Service) pull(
 		group := versions[:min(len(versions), maxFetchKeys)]
 		later := versions[len(group):]
 
-		// The claim precedes the comparison, which could otherwise miss a merge that has just ended.
+		// The claim precedes the comparison, which could otherwise miss a merge that has just
+		// ended.
 		c, own, busy, holder := s.claims.claim(peer.record.StoredName(), group)
 		own, err := s.pullClaimed(ctx, peer, own, concurrency, func(remaining int) {
 			s.claims.advance(c)

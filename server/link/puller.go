@@ -90,7 +90,8 @@ func (p *puller) follow(ctx context.Context) error {
 	defer cancel()
 
 	req := changesRequest{Shard: p.shard, Shards: int(p.record.Link.Shards), Cursor: p.progress.Cursor}
-	stream, err := p.s.peerOf(p.record, p.peer, p.endpoint).open(ctx, opChanges, changesRequestEncoding.Append(nil, req))
+	peer := p.s.peerOf(p.record, p.peer, p.endpoint)
+	stream, err := peer.open(ctx, opChanges, changesRequestEncoding.Append(nil, req))
 	if err != nil {
 		return err
 	}

@@ -288,8 +288,9 @@ func pairedRecords(buckets bucket.Registry) (paired []bucket.Record) {
 	return paired
 }
 
-// pullersOf returns the member that should pull each shard of a link from a site. Members may disagree on this
-// for a while, which only delays or repeats work. Until a puller fails, a shard has the same member for all sites; see keyClaims.
+// pullersOf returns the member that should pull each shard of a link from a site. Members may
+// disagree on this for a while, which only delays or repeats work. Until a puller fails, a shard
+// has the same member for all sites; see keyClaims.
 func (s *Service) pullersOf(m state.Map, l *bucket.Link, site uint64) []ring.NodeID {
 	live := s.liveMembers(m)
 	if len(live) == 0 {

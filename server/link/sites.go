@@ -28,7 +28,8 @@ const (
 	// renewalStep is what a renewal adds to the revision of this site's description. The large step
 	// makes it win over a concurrent change that only adds or removes a credential.
 	renewalStep = 1 << 20
-	// defaultNameBytes is how much of the cluster's ID a site takes as its name if it is given none.
+	// defaultNameBytes is how much of the cluster's ID a site takes as its name if it is given
+	// none.
 	defaultNameBytes = 8
 )
 

@@ -15,8 +15,9 @@ import (
 	"starling/store/object"
 )
 
-// This file compares the sites of a link in pairs. Each site of a pair checks that it has what the other has,
-// by reading the versions of all keys from a separate change feed. A verification changes nothing.
+// This file compares the sites of a link in pairs. Each site of a pair checks that it has what the
+// other has, by reading the versions of all keys from a separate change feed. A verification
+// changes nothing.
 
 const (
 	// A step of a verification stops reading after stepDuration, or once it has found maxStepKeys

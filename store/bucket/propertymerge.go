@@ -105,8 +105,8 @@ func (r *Record) requestedProperties() Properties {
 	return p
 }
 
-// mergeProperties returns the record newer with the latest value of each property, and the sites of both. Both records
-// must be declarations of the same incarnation.
+// mergeProperties returns the record newer with the latest value of each property, and the sites of
+// both. Both records must be declarations of the same incarnation.
 //
 // Only two combinations of valid declarations are invalid, and both are corrected here. A
 // linearizable bucket excludes more properties, but all records of its incarnation have that mode.

@@ -122,7 +122,7 @@ func (m *member) descriptors() int { return int(m.drive.files.Load() + m.host.co
 
 // ip returns the IP address of node i. It is a loopback address, because a first node that listens
 // on loopback creates a new cluster without further configuration.
-func ip(i int) string { return fmt.Sprintf("127.0.%d.%d", i/256, i%256) }
+func ip(i int) string { return fmt.Sprintf("127.%d.%d.%d", 2*(i>>16), uint8(i>>8), uint8(i)) }
 
 // ip returns the IP address of this cluster's node i.
 func (c *Cluster) ip(i int) string { return ip(c.site<<14 + i) }

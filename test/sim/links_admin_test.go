@@ -106,7 +106,8 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 			var all sync.WaitGroup
 			for i, s := range []*site{b, c} {
 				all.Go(func() {
-					if _, err := s.admin.AcceptLink(t.Context(), bucket, invitations[i], &admin.AcceptOptions{URLs: s.urls}); err == nil {
+					o := &admin.AcceptOptions{URLs: s.urls}
+					if _, err := s.admin.AcceptLink(t.Context(), bucket, invitations[i], o); err == nil {
 						accepted.Add(1)
 					}
 				})

@@ -73,7 +73,7 @@ func (s namedSite) mustAdd(newcomer namedSite) {
 func (s namedSite) wantNoError(err error) {
 	s.t.Helper()
 	if err != nil {
-		s.t.Fatalf("%s: %v", s.name, err)
+		s.t.Fatalf("a request to site %s has failed: %v", s.name, err)
 	}
 }
 

@@ -88,7 +88,8 @@ HTTP_PROXY, HTTPS_PROXY and NO_PROXY.`,
 	f.StringVar(&file, "invitation", "", "accept the invitation in this `file`, or on standard input if it is -")
 	f.StringSliceVar(&o.URLs, "url", nil,
 		"`URL` at which the other sites reach this one; repeatable (default: the members' advertised addresses)")
-	f.StringVar(&o.Name, "name", "", "the `name` of this site (default: its current name, or the start of the cluster's ID)")
+	f.StringVar(&o.Name, "name", "",
+		"the `name` of this site (default: its current name, or the start of the cluster's ID)")
 	f.BoolVar(&o.Renew, "renew", false,
 		"replace this site's addresses, CAs and credentials, and issue an invitation for a site that is already linked")
 	f.StringVar(&o.Site, "site", "", "with --renew: replace only the credentials for this other `site`")
@@ -203,7 +204,9 @@ func awaitCopy(ctx context.Context, a *cli.App, l *admin.Link) (*admin.Link, err
 		}
 
 		links, err := cli.CallAdmin(ctx, a, (*admin.Client).Links)
-		i := slices.IndexFunc(links, func(other admin.Link) bool { return other.ID == l.ID && other.SiteID == l.SiteID })
+		i := slices.IndexFunc(links, func(other admin.Link) bool {
+			return other.ID == l.ID && other.SiteID == l.SiteID
+		})
 		var failure string
 		switch {
 		case err != nil:
@@ -425,7 +428,8 @@ func withPauseChange(
 		case a.Output == cli.OutputJSON:
 			return a.PrintJSON(admin.LinksDocument{Links: links})
 		case len(pausedAt) > 0:
-			return a.PrintLine(cli.Amber, "the link of bucket %s with %s is still paused", args[0], words.List(pausedAt))
+			return a.PrintLine(cli.Amber, "the link of bucket %s with %s is still paused",
+				args[0], words.List(pausedAt))
 		case *site != "":
 			return a.PrintLine(cli.Plain, "%sd the link of bucket %s with %s", cmd.Name(), args[0], *site)
 		}

@@ -12,7 +12,7 @@ func TestSummarizeLink(t *testing.T) {
 		"copying, 250 of about 1000 keys compared": {State: admin.LinkCopying, ComparedKeys: 250, TotalKeys: 1000},
 		"disconnected, 1 h 06 min behind":          {State: admin.LinkDisconnected, LagSeconds: 4000, Inviting: true},
 
-		"waiting for the other site to accept the invitation": {State: admin.LinkWaiting, Inviting: true},
+		"waiting for a new site to accept the invitation": {State: admin.LinkWaiting, Inviting: true},
 	} {
 		if got := summarizeLink(link); got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -336,7 +336,8 @@ func (ev *evaluation) transferObstacles() (obstacles []string) {
 // disagreement about the ring.
 func (ev *evaluation) checkBackgroundWork() {
 	if slices.ContainsFunc(ev.reporters, func(n *node) bool { return n.report.PurgeBlocked }) {
-		ev.addFinding(purgeBlocked, "", "Deleted keys are not being purged%s.", ev.describePurgeSites()).withDelay(2*time.Hour).
+		ev.addFinding(purgeBlocked, "", "Deleted keys are not being purged%s.", ev.describePurgeSites()).
+			withDelay(2*time.Hour).
 			withImpact("They stay deleted, but their tombstones take disk space and slow down listings.").
 			withStep("To see which node or link blocks the purge:", "starling convergence")
 	}

@@ -572,26 +572,31 @@ var situations = []struct {
 			n.Settings = "durability=none\nmax_connections=90000\n"
 		},
 	},
+	{"a site blocks the purge", 3 * time.Hour, "PurgeBlocked", func(_ *world, n *machine) {
+		n.PurgeBlocked, n.PurgeSites = true, []string{"north", "west"}
+	}},
 	{"a link follows", soon, "", linkIn(admin.LinkFollowing, 2, 40)},
-	{"a link lags", soon, "LinkLagging 5e1f", linkIn(admin.LinkFollowing, 200, 90_000)},
-	{"a site is away", soon, "LinkDown 5e1f", linkIn(admin.LinkDisconnected, 200, 0)},
-	{"a link is rejected", soon, "LinkDown 5e1f", linkIn(admin.LinkRejected, 200, 0)},
-	{"a link is blocked", soon, "LinkDown 5e1f", linkIn(admin.LinkBlocked, 200, 7)},
-	{"a link is paused", soon, "LinkPaused 5e1f", linkIn(admin.LinkPaused, 30, 0)},
-	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f", linkIn(admin.LinkPeerPaused, 7200, 0)},
-	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f", linkIn(admin.LinkCopying, 0, 0)},
+	{"a link lags", soon, "LinkLagging 5e1f/west", linkIn(admin.LinkFollowing, 200, 90_000)},
+	{"a site is away", soon, "LinkDown 5e1f/west", linkIn(admin.LinkDisconnected, 200, 0)},
+	{"a link is rejected", soon, "LinkDown 5e1f/west", linkIn(admin.LinkRejected, 200, 0)},
+	{"a link is blocked", soon, "LinkDown 5e1f/west", linkIn(admin.LinkBlocked, 200, 7)},
+	{"a link is paused", soon, "LinkPaused 5e1f/west", linkIn(admin.LinkPaused, 30, 0)},
+	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f/west", linkIn(admin.LinkPeerPaused, 7200, 0)},
+	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f/west", linkIn(admin.LinkCopying, 0, 0)},
 	{"an invitation is open", soon, "LinkWaiting 5e1f", linkIn(admin.LinkWaiting, 0, 0)},
 	{"an invitation has expired", soon, "LinkNeedsRenewal 5e1f", func(w *world, n *machine) {
 		linkIn(admin.LinkWaiting, 0, 0)(w, n)
 		w.links[0].InvitationExpired = true
 	}},
-	{"a link was added without credentials", soon, "LinkNeedsRenewal 5e1f", func(w *world, n *machine) {
+	{"a link was added without credentials", soon, "LinkNeedsRenewal 5e1f/west", func(w *world, n *machine) {
 		linkIn(admin.LinkFollowing, 0, 0)(w, n)
 		w.links[0].NeedsRenewal = true
 	}},
-	{"one site has a TTL", soon, "LinkPropertiesDiffer 5e1f", func(w *world, n *machine) {
+	{"one site has a TTL", soon, "LinkPropertiesDiffer 5e1f/west", func(w *world, n *machine) {
 		linkIn(admin.LinkFollowing, 0, 0)(w, n)
-		w.links[0].DifferingProperties = []admin.LinkProperty{{Name: "ttl", Value: "5s", PeerValue: "unset"}}
+		w.links[0].DifferingProperties = []admin.LinkProperty{
+			{Name: "ttl", Site: "west", Value: "5s", PeerValue: "unset"},
+		}
 	}},
 	{"a leave waits for a dead member", soon, "NodeDown n3; DataMoving", func(w *world, n *machine) {
 		w.edit(2, func(m *state.Member) { m.State = state.Leaving })
@@ -655,6 +660,10 @@ func linkIn(state admin.LinkState, lagSeconds float64, lagKeys int64) func(*worl
 			LagKeys:      lagKeys,
 			ComparedKeys: 500,
 		}}
+
+		if state != admin.LinkWaiting {
+			w.links[0].Site = "west"
+		}
 	}
 }
 

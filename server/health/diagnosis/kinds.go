@@ -194,7 +194,8 @@ var (
 	dataMoving = &Kind{Name: "DataMoving", Severity: admin.Planned}
 )
 
-// Findings about links to other clusters. Their subject is the ID of the link and the name of the other site.
+// Findings about links to other clusters. Their subject is the ID of the link and the name of the
+// other site.
 var (
 	linkDown = &Kind{
 		"LinkDown", admin.Warning, "Link SUBJECT is not receiving the changes of the other site", 5 * time.Minute,

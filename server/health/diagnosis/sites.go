@@ -16,7 +16,8 @@ const maxLinkLag = time.Minute
 // checkSiteLinks reports the links to other clusters that do not deliver current changes.
 func (ev *evaluation) checkSiteLinks() {
 	const (
-		stale  = "Unless a third site relays them, reads here miss that site's recent writes, which would be lost with it."
+		stale = "Unless a third site relays them, reads here miss that site's recent writes, " +
+			"which would be lost with it."
 		held   = "The bucket's deleted keys are not purged."
 		remove = "If that site is gone for good, remove it. This cannot be undone:"
 	)

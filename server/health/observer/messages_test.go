@@ -68,6 +68,7 @@ func messages() []rpctest.Message {
 			RecordBytes:            5,
 			RecordLimitBytes:       6,
 			PurgeBlocked:           true,
+			PurgeSites:             []string{"west"},
 			TransferLimit:          16,
 			TransferLimitRemaining: 17,
 			Repair:                 18,

@@ -46,7 +46,9 @@ func (api *API) linkRoutes() {
 		api.handler(forAdmins, api.changeLink("/resume", "resumed the link of", api.pauseLink(false))))
 	api.router.Post(linkRoute+"/verify", api.handler(forAdmins, api.verifyLink))
 	api.router.Delete(linkRoute,
-		api.handler(forAdmins, requireConfirm("bucket", api.changeLink("", "removed the link, a site or the invitation of", api.removeLink)),
+		api.handler(forAdmins,
+			requireConfirm("bucket", api.changeLink("", "removed the link, a site or the invitation of",
+				api.removeLink)),
 			"confirm", "site", "invitation"))
 	api.router.Post(gate.PeerRoute, api.servePeer)
 }

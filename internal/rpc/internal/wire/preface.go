@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 15
-	MaxVersion = 15
+	MinVersion = 16
+	MaxVersion = 16
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake

@@ -31,7 +31,8 @@ func CheckConfirm(r *http.Request, name, reason string) *problem.Problem {
 // bucket is not linked. effect must end with a preposition.
 func IfLinked(r bucket.Record, effect string) string {
 	if names := r.Link.PeerNames(); len(names) > 0 {
-		return " and " + effect + " the other " + words.ChooseForm(len(names), "site", "sites") + " (" + words.List(names) + ")"
+		sites := words.ChooseForm(len(names), "site", "sites")
+		return " and " + effect + " the other " + sites + " (" + words.List(names) + ")"
 	}
 	return ""
 }
