@@ -131,6 +131,11 @@ func (ev *evaluation) checkLinkRenewal(l admin.Link) {
 			withStep("Check the link's bucket and its other site:", "starling link ls").
 			withStep("If you trust that site, renew the link, and accept the invitation there:", renew).
 			withStep("Otherwise remove it. This cannot be undone:", remove)
+	case l.InvitationExpired && l.State == admin.LinkWaiting:
+		ev.addFinding(linkNeedsRenewal, subject, "The invitation for link %s has expired.", name).
+			withImpact("Nothing is replicated with the new site.").
+			withStep("Issue a new invitation, and accept it at the new site:", "starling link add BUCKET").
+			withStep("Or withdraw it:", "starling link remove BUCKET --invitation")
 	case l.InvitationExpired:
 		ev.addFinding(linkNeedsRenewal, subject, "The invitation for link %s has expired.", name).
 			withImpact("This site receives no changes through the link.").
