@@ -250,7 +250,7 @@ clean: ## remove what was built, but not the local cluster's data
 	rm -rf bin dist coverage.out
 
 # The previous release, which must interoperate with this one.
-PREVIOUS := 33c2097de08469e5e4ce7df3d62b506a594a3b68
+PREVIOUS := eac5acdac41eae438209630a5abee005d4ff7d41
 
 # This file holds the checks, the nightly run, the benchmarks and the recordings.
 include tools/targets.mk
