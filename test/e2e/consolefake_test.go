@@ -472,16 +472,17 @@ func testConsoleShowsLinks(b *browser) {
 	f := newUnhealthyNode()
 	f.links = []admin.Link{
 		{
-			ID:          "6c1f0e5b9a27d3e4",
-			Bucket:      "carts",
-			State:       admin.LinkFollowing,
-			LagSeconds:  12,
-			LagKeys:     3400,
-			PeerCluster: "101112131415",
+			ID:         "6c1f0e5b9a27d3e4",
+			Bucket:     "carts",
+			State:      admin.LinkFollowing,
+			LagSeconds: 12,
+			LagKeys:    3400,
+			Site:       "west",
 		},
 		{
-			ID:         "7d2a1f6c0b38e4f5",
-			Bucket:     "tags",
+			ID:         "6c1f0e5b9a27d3e4",
+			Bucket:     "carts",
+			Site:       "north",
 			State:      admin.LinkDisconnected,
 			LagSeconds: 300,
 			Error:      "no response from <i>",
@@ -491,7 +492,8 @@ func testConsoleShowsLinks(b *browser) {
 
 	f.open(b, "convergence")
 	for _, want := range []string{
-		"following", "12 s", "3,400", "disconnected", "tags: no response from <i>", "copying, 250 of about 1,000 keys",
+		"west", "following", "12 s", "3,400", "disconnected", "carts, site north: no response from <i>",
+		"copying, 250 of about 1,000 keys",
 	} {
 		b.waitFor(want, text(".links", want))
 	}

@@ -763,26 +763,26 @@ func convergence() Dashboard {
 			}},
 			{"Links to other clusters", []Panel{
 				graph("Link state", "short",
-					"The state of each link. Anything but following means that this site may lack writes of the "+
-						"other. Run starling link ls to see the buckets.",
+					"The state of each other site of each link. Anything but following means that this site may "+
+						"lack writes of that site. Run starling link ls to see the buckets.",
 					Query{
-						Expr:        `max by (link, state) (starling_link_state{@})`,
-						Legend:      "{{link}} {{state}}",
+						Expr:        `max by (link, site, state) (starling_link_state{@})`,
+						Legend:      "{{site}} {{state}} ({{link}})",
 						EmptyReason: "no bucket is linked",
 					}).stacked(),
 				graph("Link lag", "s",
-					"Age of the oldest change of the other site that this site may lack. "+
+					"Age of the oldest change of each other site that this site may lack. "+
 						"It grows while the link is down.",
 					Query{
-						Expr:        `max by (link) (starling_link_lag_seconds{@})`,
-						Legend:      "{{link}}",
+						Expr:        `max by (link, site) (starling_link_lag_seconds{@})`,
+						Legend:      "{{site}} ({{link}})",
 						EmptyReason: "no bucket is linked",
 					}),
 				graph("Link backlog", "short",
-					"Changed keys that the other site has reported, and this site has yet to merge.",
+					"Changed keys that each other site has reported, and this site has yet to merge.",
 					Query{
-						Expr:        `max by (link) (starling_link_lag_keys{@})`,
-						Legend:      "{{link}}",
+						Expr:        `max by (link, site) (starling_link_lag_keys{@})`,
+						Legend:      "{{site}} ({{link}})",
 						EmptyReason: "no bucket is linked",
 					}),
 				graph("Link traffic", "Bps",

@@ -1,4 +1,5 @@
-// The card for links to other clusters. It is hidden if no bucket is linked.
+// The card for links to other clusters. It has a row for each bucket and other site, and is hidden
+// if no bucket is linked.
 
 import { h, redraw } from './dom.js';
 import { formatDuration, formatNumber } from './text.js';
@@ -7,10 +8,10 @@ import { formatDuration, formatNumber } from './text.js';
 const connectedStates = ['following', 'copying', 'blocked'];
 
 const columns = [
+  ['Site', (l) => l.site ?? '–'],
   ['State', (l) => (l.state === 'copying' ? `copying, ${formatNumber(l.compared_keys)}${l.total_keys > l.compared_keys ? ` of about ${formatNumber(l.total_keys)}` : ''} keys` : l.state)],
   ['Lag', (l) => (l.state === 'waiting' ? '–' : l.lag_seconds < 1 ? 'under 1 s' : formatDuration(l.lag_seconds))],
   ['Keys waiting', (l) => (connectedStates.includes(l.state) ? formatNumber(l.lag_keys) : '–')],
-  ['Other cluster', (l) => l.peer_cluster?.slice(0, 8) ?? '–'],
   ['ID', (l) => l.id],
 ];
 
@@ -20,7 +21,7 @@ export function mount(card) {
   return (links = []) => {
     card.hidden = links.length === 0;
     const rows = links.map((l) => [l.bucket ?? '–', ...columns.map(([, text]) => text(l))]);
-    const errors = links.filter((l) => l.error).map((l) => `${l.bucket}: ${l.error}`);
+    const errors = links.filter((l) => l.error).map((l) => `${l.bucket}${l.site ? `, site ${l.site}` : ''}: ${l.error}`);
     redraw(card, [rows, errors], () => [
       h('div', { class: 'card-head' }, h('h2', null, 'Links to other clusters')),
       h('div', { class: 'bucket-table' }, h('table', { class: 'stacks' },

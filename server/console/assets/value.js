@@ -282,13 +282,14 @@ export class ValueCard {
     this.deleteButton.textContent = 'Delete it now?';
     this.deleteButton.classList.add('danger');
     this.confirmTimer = setTimeout(() => this.cancelDeleteConfirmation(), 5000);
-    this.warnOfOtherSite();
+    this.warnOfOtherSites();
   }
 
-  // warnOfOtherSite extends the confirmation if the delete would also reach a linked cluster.
-  async warnOfOtherSite() {
+  // warnOfOtherSites extends the confirmation if the delete would also reach linked clusters.
+  async warnOfOtherSites() {
     const doc = await fetchJSON(`v1/buckets/${this.bucket}`).catch(() => null);
-    if (doc?.linked_sites && this.deleteButton.dataset.sure) this.deleteButton.textContent = 'Delete it at both sites?';
+    const others = doc?.linked_sites?.length ?? 0;
+    if (others > 0 && this.deleteButton.dataset.sure) this.deleteButton.textContent = `Delete it at ${others === 1 ? 'both' : `all ${others + 1}`} sites?`;
   }
 
   cancelDeleteConfirmation() {
