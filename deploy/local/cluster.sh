@@ -3,11 +3,11 @@
 #
 # Needs only bin/starling (make build), bash 3.2 and POSIX tools. Every command is safe to repeat.
 # The launcher in tools/lab starts and stops the nodes. This script checks the arguments, and adds
-# Prometheus, cuts and a second site.
+# Prometheus, cuts and further sites.
 set -euo pipefail
 
 readonly max_nodes=9 default_nodes=5 ready_seconds=60 stop_seconds=30
-site='' # a or b while a command concerns only one of two sites
+site='' # east, west or north while a command concerns only one site
 
 usage() {
   cat <<'TEXT'
@@ -15,12 +15,14 @@ usage: cluster.sh VERB
 
   up [N]      start n1 to nN (default 5, at most 9) and any added nodes, wait
               until all are ready, and print their endpoints
-  sites [MS]  start two clusters whose round trip takes MS milliseconds (default
-              80): site a with n1 to n3, and site b with n4 to n6. Link their
-              bucket "demo", and print one line of endpoints for each site
+  sites [N [MS]]
+              start N clusters (2 or 3; default 2, or all that exist) whose round
+              trips take MS milliseconds (default 80): east with n1 to n3, west
+              with n4 to n6, and north with n7 to n9. Link their bucket "demo",
+              and print one line of endpoints for each site
   down        stop all nodes and Prometheus
   status      list the processes, then run "starling status"
-  endpoints   print one HTTP endpoint per line, or one line for each of two sites;
+  endpoints   print one HTTP endpoint per line, or one line for each site;
               if Prometheus is running, print its address on standard error
   kill I      send SIGKILL to node I
   stop I      send SIGTERM to node I and wait for it to exit
@@ -30,7 +32,8 @@ usage: cluster.sh VERB
   resume I    send SIGCONT to node I
   cut I J     block traffic between nodes I and J; clients can still reach both.
               A node that is not behind the lab's proxies is restarted first
-  cut sites   block traffic between the two sites
+  cut S [T]   block traffic between the sites S and T, or between site S and
+              all other sites
   heal        undo all cuts
   add         start a new node and join it to the cluster
   leave I     decommission node I: it hands over its data and exits, and its
@@ -80,7 +83,7 @@ case $parent in
 esac
 readonly home=$parent/.starling monitoring=$parent/.starling/monitoring
 readonly faults=$home/faults # see tools/lab/rig
-readonly delays=$home/delays # the faults that separate two sites; it exists only if there are two
+readonly delays=$home/delays # the faults that separate the sites; it exists only if there are sites
 unset STARLING_HOME STARLING_PORT_BASE STARLING_ENDPOINT # these are not settings of a node
 
 monitoring_port() { printf '%s' $((base + 99)); }
@@ -97,21 +100,39 @@ parse_node_number() {
 
 has_sites() { [ -f "$delays" ]; }
 
-# select_site restricts the launcher to the site of node I, if there are two sites.
+# list_sites prints the names of the sites that exist.
+list_sites() {
+  if grep -q n7 "$delays"; then print_line east west north; else print_line east west; fi
+}
+
+# first_node prints the number of the first of a site's three nodes.
+first_node() { # SITE
+  case $1 in
+  east) printf 1 ;;
+  west) printf 4 ;;
+  north) printf 7 ;;
+  esac
+}
+
+# select_site restricts the launcher to the site of node I, if there are sites.
 select_site() { # I
   if ! has_sites; then return; fi
-  if [ "$1" -le 3 ]; then site=a; else site=b; fi
+  case $1 in
+  [1-3]) site=east ;;
+  [4-6]) site=west ;;
+  *) site=north ;;
+  esac
 }
 
 # launcher runs a verb of lab.Launcher on the selected site, or on all nodes.
 launcher() { # VERB [NUMBER]
   local first=1 last=$max_nodes
-  case $site in
-  a) last=3 ;;
-  b) first=4 ;;
-  esac
+  if [ -n "$site" ]; then
+    first=$(first_node "$site")
+    last=$((first + 2))
+  fi
   [ -x "$binary" ] || fail "bin/starling is missing: run make build"
-  "$binary" lab-cluster --base "$base" --first $first --last $last "$home" "$@"
+  "$binary" lab-cluster --base "$base" --first "$first" --last "$last" "$home" "$@"
 }
 
 # list_members prints the numbers of the nodes that have data.
@@ -210,40 +231,83 @@ up() { # N
   [1-9]) ;;
   *) fail "up $1: must be 1 to $max_nodes nodes" ;;
   esac
-  if has_sites; then fail "$home holds two sites: start them with sites, or delete them with wipe"; fi
+  if has_sites; then fail "$home holds several sites: start them with sites, or delete them with wipe"; fi
   launcher up "$1" >/dev/null
   if [ "${MONITORING:-}" = 1 ]; then start_monitoring; fi
   endpoints
 }
 
-# print_site_faults prints a fault for each direction between each pair of nodes of different sites.
-print_site_faults() { # KIND [AMOUNT]
-  local i j
-  for i in 1 2 3; do
-    for j in 4 5 6; do printf '%s n%s n%s %s\n' "$1" "$i" "$j" "${2:-}" "$1" "$j" "$i" "${2:-}"; done
+# print_site_faults prints a fault for each direction between each node of one site and each node of
+# another.
+print_site_faults() { # SITE SITE KIND [AMOUNT]
+  local a b i j
+  a=$(first_node "$1")
+  b=$(first_node "$2")
+  for i in "$a" $((a + 1)) $((a + 2)); do
+    for j in "$b" $((b + 1)) $((b + 2)); do printf '%s n%s n%s %s\n' "$3" "$i" "$j" "${4:-}" "$3" "$j" "$i" "${4:-}"; done
   done
 }
 
-sites() { # MS
-  local deadline
-  [[ $1 =~ ^(0|[1-9][0-9]{0,3})$ ]] || fail "sites $1: the round trip must be 0 to 9999 milliseconds"
+# start_sites starts all sites at the same time, and waits for each even if another has failed.
+start_sites() {
+  local name pid pids='' code=0
+  for name in $(list_sites); do
+    site=$name launcher up $(($(first_node "$name") + 2)) >/dev/null &
+    pids="$pids $!"
+  done
+  for pid in $pids; do wait "$pid" || code=$?; done
+  return $code
+}
+
+# await_following waits until a site follows the bucket "demo" of another site.
+await_following() { # SITE OTHER
+  local deadline=$((SECONDS + ready_seconds)) links pattern="demo +$2 +following"
+  until links=$("$binary" link ls --endpoint "$(endpoint "$(first_node "$1")")") && [[ $links =~ $pattern ]]; do
+    [ $SECONDS -lt $deadline ] || fail "site $1 does not follow site $2"$'\n'"$links"
+    sleep 0.2
+  done
+}
+
+# link_site adds a site to the link of the bucket "demo", unless it has been added before.
+link_site() { # SITE EARLIER_SITE...
+  local name=$1 other
+  shift
+  if [ -f "$home/linked.$name" ]; then return; fi
+  : >"$home/link.log"
+  "$binary" link add demo --name east --endpoint "$(endpoint 1)" 2>>"$home/link.log" |
+    "$binary" link add demo --name "$name" --invitation - --timeout "${ready_seconds}s" \
+      --endpoint "$(endpoint "$(first_node "$name")")" >>"$home/link.log" 2>&1 ||
+    fail "cannot link site $name: $(cat "$home/link.log")"
+  mv "$home/link.log" "$home/linked.$name"
+  for other in "$@"; do
+    await_following "$other" "$name"
+    await_following "$name" "$other"
+  done
+}
+
+sites() { # N MS
+  local count=2 delay
+  [[ $1 =~ ^[23]?$ ]] || fail "sites $1: must be 2 or 3 sites"
+  [[ $2 =~ ^(0|[1-9][0-9]{0,3})$ ]] || fail "sites $1 $2: the round trip must be 0 to 9999 milliseconds"
   if ! has_sites && [ -n "$(list_members)" ]; then fail "$home holds a single cluster: delete it with wipe, or choose another STARLING_HOME"; fi
+  if has_sites && [[ $(list_sites) == *north ]]; then count=3; fi
+  [ "${1:-$count}" -ge $count ] || fail "$home holds three sites: start all of them, or delete them with wipe"
+  count=${1:-$count}
+  delay=$(($2 * 500))us
+
   mkdir -p "$home"
-  print_site_faults slow "$(($1 * 500))us" >"$delays"
+  {
+    print_site_faults east west slow "$delay"
+    if [ "$count" = 3 ]; then
+      print_site_faults east north slow "$delay"
+      print_site_faults west north slow "$delay"
+    fi
+  } >"$delays"
   heal
-  site=a launcher up 3 >/dev/null
-  site=b launcher up 6 >/dev/null
-  if [ ! -f "$home/linked" ]; then
-    deadline=$((SECONDS + ready_seconds))
-    "$binary" link add demo --endpoint "$(endpoint 1)" 2>"$home/link.log" |
-      "$binary" link add demo --invitation - --timeout "${ready_seconds}s" --endpoint "$(endpoint 4)" >>"$home/link.log" 2>&1 ||
-      fail "cannot link the sites: $(cat "$home/link.log")"
-    until [[ $("$binary" link ls --endpoint "$(endpoint 1)") == *following* ]]; do
-      [ $SECONDS -lt $deadline ] || fail "site a does not follow site b"$'\n'"$(tail -n 15 "$home"/n[123]/log)"
-      sleep 0.2
-    done
-    mv "$home/link.log" "$home/linked"
-  fi
+
+  start_sites
+  link_site west east
+  if [ "$count" = 3 ]; then link_site north east west; fi
   endpoints
 }
 
@@ -262,9 +326,16 @@ cut_link() { # I J
   sleep 0.05 # give the nodes time to read the file
 }
 
-cut_sites() {
+cut_sites() { # SITE [SITE]
+  local name
   has_sites || fail "there is only one cluster: see sites"
-  print_site_faults cut >>"$faults"
+  [ "$1" != "${2:-}" ] || fail "cut $1 $2: the two sites must be different"
+  for name in "$@"; do
+    [[ $name =~ ^[a-z]+$ && " $(list_sites) " == *" $name "* ]] || fail "site \"$name\": must be one of $(list_sites)"
+  done
+  for name in ${2:-$(list_sites)}; do
+    if [ "$name" != "$1" ]; then print_site_faults "$1" "$name" cut; fi
+  done >>"$faults"
   sleep 0.05
 }
 
@@ -280,7 +351,7 @@ heal() {
 }
 
 add() {
-  if has_sites; then fail "nodes cannot be added to two sites"; fi
+  if has_sites; then fail "nodes cannot be added to sites"; fi
   # Prometheus scrapes the new node while it joins. The trap removes it if it did not start.
   trap write_monitoring_targets EXIT
   write_monitoring_targets $(($(list_members | tail -n 1) + 1))
@@ -289,7 +360,7 @@ add() {
 
 endpoints() {
   if has_sites; then
-    for site in a b; do launcher endpoints | paste -s -d , -; done
+    for site in $(list_sites); do launcher endpoints | paste -s -d , -; done
     return
   fi
   launcher endpoints
@@ -299,7 +370,7 @@ endpoints() {
 status() {
   local i running code=0
   if has_sites && [ -z "$site" ]; then
-    for i in a b; do
+    for i in $(list_sites); do
       print_line "site $i"
       (site=$i status) || code=$?
     done
@@ -326,7 +397,7 @@ logs() { # I [-f]
 wipe() {
   down
   rm -rf "$home"/n[1-9]
-  rm -rf "$monitoring" "$faults" "$delays" "$home"/{linked,link.log}
+  rm -rf "$monitoring" "$faults" "$delays" "$home"/{linked.*,link.log}
   rmdir "$home" 2>/dev/null || true
 }
 
@@ -335,7 +406,7 @@ main() {
   [ $# -eq 0 ] || shift
   case $verb in
   up) up "${1:-$default_nodes}" ;;
-  sites) sites "${1:-80}" ;;
+  sites) sites "${1:-}" "${2:-80}" ;;
   kill | stop | start | pause | resume | leave | replace)
     [ $# -le 1 ] || fail "$verb takes one node: run it once for each"
     i=$(parse_node_number "${1:-}")
@@ -348,10 +419,13 @@ main() {
     logs "$i" "${2:-}"
     ;;
   cut)
-    if [ "$*" = sites ]; then
-      cut_sites
+    [ $# -le 2 ] || fail "cut takes two nodes, or one or two sites"
+    case ${1:-} in
+    east | west | north)
+      cut_sites "$@"
       return
-    fi
+      ;;
+    esac
     i=$(parse_node_number "${1:-}")
     j=$(parse_node_number "${2:-}")
     cut_link "$i" "$j"

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"starling/client"
-	"starling/client/admin"
 	"starling/tools/lab"
 	"starling/tools/lab/harness"
 	"starling/tools/load"
@@ -33,45 +32,44 @@ const (
 	goalIdleLinkBytes = 1000
 )
 
+// The goals for three sites, at largeValueRate puts a second of largeValueBytes each.
+const (
+	largeValueRate, largeValueBytes = 60, 10_000
+	// goalReceivedBytes limits the bytes that a site receives, relative to the bytes of the values
+	// that the other sites wrote. A site that fetched each value from both others would reach 2.
+	goalReceivedBytes = 1.5
+	// goalThirdSiteLag limits the median lag, relative to two sites under the same load.
+	goalThirdSiteLag = 1.5
+)
+
 const (
 	// linkedBucket is the bucket that "cluster.sh sites" links.
 	linkedBucket     = "demo"
 	linkBytesMetric  = "starling_link_bytes_total"
 	linkedCartBucket = "carts"
 	linkedCarts      = 50
+	nodesPerSite     = 3
 )
 
-// linkBench measures the link between two sites.
-type linkBench struct{ harness.SitePair }
+// linkBench measures the links between the sites.
+type linkBench struct {
+	harness.LinkedSites
+	roundTrip, length time.Duration
+}
 
-// links measures two linked sites of three nodes: under load, idle, and while the link is cut.
+// links measures two linked sites of three nodes: under load, idle, and while the link is cut. It
+// then measures what a third site adds.
 func links(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
-	roundTrip := harness.DurationVar(f, new(time.Duration), "round-trip",
-		80*time.Millisecond, "round-trip time between the sites")
-	length := harness.DurationVar(f, new(time.Duration), "length", 30*time.Second, "length of the load, and of the cut")
+	p := &linkBench{LinkedSites: harness.LinkedSites{Bench: b}}
+	harness.DurationVar(f, &p.roundTrip, "round-trip", 80*time.Millisecond, "round-trip time between the sites")
+	harness.DurationVar(f, &p.length, "length", 30*time.Second, "length of each load, and of the cut")
 	return func(ctx context.Context) error {
-		lab.Logf("starting two sites that are %v apart", *roundTrip)
-		out, err := b.Call(ctx, []string{harness.Durability("sync")}, "sites", fmt.Sprint(roundTrip.Milliseconds()))
-		if err != nil {
-			return err
-		}
-
-		p := &linkBench{harness.SitePair{Bench: b}}
 		defer p.Close()
 
-		for i, line := range strings.Fields(out) {
-			endpoints := strings.Split(line, ",")
-			// A single attempt makes every failure visible.
-			if p.Sites[i], err = client.New(client.Options{Endpoints: endpoints, Attempts: 1}); err != nil {
-				return err
-			}
-			b.Endpoints = append(b.Endpoints, endpoints...)
-		}
-
-		if err := p.AwaitState(ctx, admin.LinkFollowing); err != nil {
+		if err := p.startSites(ctx, 2); err != nil {
 			return err
 		}
-		if err := p.measureLoad(ctx, *length); err != nil {
+		if err := p.measureLoad(ctx); err != nil {
 			return err
 		}
 
@@ -85,106 +83,184 @@ func links(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			fmt.Sprintf("at most %d B/s", goalIdleLinkBytes),
 			"%.0f B/s", rate)
 
-		return p.measureCut(ctx, *length)
+		if err := p.measureCut(ctx, p.length); err != nil {
+			return err
+		}
+		return p.measureThirdSite(ctx)
 	}
 }
 
-// timedWrite holds the times of one key. readable is when the other site's feed delivered it.
-type timedWrite struct {
-	acknowledged, readable time.Time
-	put, get               time.Duration
+// startSites starts and links sites until there are n.
+func (p *linkBench) startSites(ctx context.Context, n int) error {
+	lab.Logf("starting %d sites that are %v apart", n, p.roundTrip)
+	out, err := p.Call(ctx, []string{harness.Durability("sync")},
+		"sites", strconv.Itoa(n), fmt.Sprint(p.roundTrip.Milliseconds()))
+	if err != nil {
+		return err
+	}
+
+	for _, line := range strings.Fields(out)[len(p.Sites):] {
+		endpoints := strings.Split(line, ",")
+		// A single attempt makes every failure visible.
+		c, err := client.New(client.Options{Endpoints: endpoints, Attempts: 1})
+		if err != nil {
+			return err
+		}
+
+		p.Sites = append(p.Sites, c)
+		p.Endpoints = append(p.Endpoints, endpoints...)
+	}
+
+	return nil
 }
 
-// measureLoad puts new keys with random values at both sites, and reads each key back at its site.
-func (p *linkBench) measureLoad(ctx context.Context, length time.Duration) error {
-	lab.Logf("writing %d keys a second for %v", linkRate, length)
+// A linkLoad holds the results of [linkBench.runLoad].
+type linkLoad struct {
+	puts, gets []time.Duration
+	// lags holds, for each put and each other site, the time from the put's response until that
+	// site's feed delivered it.
+	lags    []time.Duration
+	traffic harness.Span
+}
+
+// runLoad puts new keys with random values at all sites in turn, and reads each key back at its
+// site. It returns once every site has all keys.
+func (p *linkBench) runLoad(ctx context.Context, rate, valueBytes int) (*linkLoad, error) {
+	sites, keys := len(p.Sites), int(float64(rate)*p.length.Seconds())
+	lab.Logf("writing %d keys of %d bytes a second at %d sites for %v", rate, valueBytes, sites, p.length)
+	prefix := fmt.Sprintf("%dx%d-", sites, valueBytes)
+
 	var mu sync.Mutex
-	writes := make([]timedWrite, int(linkRate*length.Seconds()))
-	remaining := len(writes)
-	allReadable := make(chan struct{})
+	type arrival struct{ key, site int }
+	arrivals := map[arrival]time.Time{}
+	allArrived := make(chan struct{})
 
 	for site, c := range p.Sites {
 		stop, err := followFromNow(ctx, c, linkedBucket, func(e client.FeedEvent) {
 			mu.Lock()
 			defer mu.Unlock()
 
-			i, err := strconv.Atoi(strings.TrimPrefix(e.Key, "key-"))
-			if err == nil && i%2 != site && writes[i].readable.IsZero() {
-				writes[i].readable = time.Now()
-				remaining--
-				if remaining == 0 {
-					close(allReadable)
+			i, err := strconv.Atoi(strings.TrimPrefix(e.Key, prefix))
+			if a := (arrival{i, site}); err == nil && i%sites != site && arrivals[a].IsZero() {
+				arrivals[a] = time.Now()
+				if len(arrivals) == keys*(sites-1) {
+					close(allArrived)
 				}
 			}
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		defer stop()
 	}
 
 	before, err := p.ScrapeAll(ctx, 0)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	engine := load.Engine{Workers: 64, Rate: linkRate, Limit: len(writes)}
+	l := &linkLoad{puts: make([]time.Duration, keys), gets: make([]time.Duration, keys)}
+	acknowledged := make([]time.Time, keys)
+	engine := load.Engine{Workers: 64, Rate: float64(rate), Limit: keys}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
-		c := p.Sites[s.Index%2]
-		key := fmt.Sprintf("key-%08d", s.Index)
-		value := incompressibleValue(linkValueBytes)
-		_, err := c.Put(ctx, linkedBucket, key, value, nil)
-		acknowledged := time.Now()
+		c := p.Sites[s.Index%sites]
+		key := fmt.Sprintf("%s%08d", prefix, s.Index)
+		_, err := c.Put(ctx, linkedBucket, key, incompressibleValue(valueBytes), nil)
+		now := time.Now()
 		if err == nil {
 			_, err = c.Get(ctx, linkedBucket, key, nil)
 		}
 
-		w := &writes[s.Index]
-		w.acknowledged = acknowledged
-		w.put = acknowledged.Sub(s.Start)
-		w.get = time.Since(acknowledged)
+		acknowledged[s.Index] = now
+		l.puts[s.Index], l.gets[s.Index] = now.Sub(s.Start), time.Since(now)
 		return load.Succeeded, err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	select {
-	case <-allReadable:
+	case <-allArrived:
 	case <-time.After(time.Minute):
-		return errors.New("some keys have not reached the other site after a minute")
+		return nil, errors.New("some keys have not reached the other sites after a minute")
+	}
+
+	for a, arrived := range arrivals {
+		l.lags = append(l.lags, arrived.Sub(acknowledged[a.key]))
 	}
 
 	// The traffic includes the notices that each site sends back for the keys that it has merged.
-	traffic, err := p.FinishSpan(ctx, before, p.Shorten(2*time.Second))
+	l.traffic, err = p.FinishSpan(ctx, before, p.Shorten(2*time.Second))
+	return l, err
+}
+
+// receivedBytes returns an upper bound of the bytes that a site has received. Nodes count only the
+// connections that they open, and not by destination, so the bound includes all requests of the
+// other sites.
+func (l *linkLoad) receivedBytes(site int) float64 {
+	first, end := site*nodesPerSite, (site+1)*nodesPerSite
+	own := harness.Span{Before: l.traffic.Before[first:end], After: l.traffic.After[first:end]}
+
+	const in, out = `direction="in"`, `direction="out"`
+	requests := l.traffic.Increase(linkBytesMetric, out) - own.Increase(linkBytesMetric, out)
+	return own.Increase(linkBytesMetric, in) + requests
+}
+
+// measureLoad checks the goals for small values at two sites.
+func (p *linkBench) measureLoad(ctx context.Context) error {
+	l, err := p.runLoad(ctx, linkRate, linkValueBytes)
 	if err != nil {
 		return err
 	}
 
-	p.checkMedian("put latency", goalLinkLatency, writes, func(w timedWrite) time.Duration { return w.put })
-	p.checkMedian("get latency", goalLinkLatency, writes, func(w timedWrite) time.Duration { return w.get })
-	p.checkMedian("lag until the other site's feed has a put", goalLinkLag, writes, func(w timedWrite) time.Duration {
-		return w.readable.Sub(w.acknowledged)
-	})
+	p.checkMedian("put latency", goalLinkLatency, l.puts)
+	p.checkMedian("get latency", goalLinkLatency, l.gets)
+	p.checkMedian("lag until the other site's feed has a put", goalLinkLag, l.lags)
 
-	ratio := traffic.Increase(linkBytesMetric) / float64(len(writes)*linkValueBytes)
+	ratio := l.traffic.Increase(linkBytesMetric) / float64(len(l.puts)*linkValueBytes)
 	p.CheckSpeedGoal(ratio <= goalLinkBytes, "bytes in both directions, per byte written",
 		fmt.Sprint("at most ", goalLinkBytes), "%.2f", ratio)
 	return nil
 }
 
-// checkMedian reports the distribution of a duration, whose median must be below goal.
-func (p *linkBench) checkMedian(
-	description string, goal time.Duration, writes []timedWrite, of func(timedWrite) time.Duration,
-) {
-	all := make([]time.Duration, len(writes))
-	for i, w := range writes {
-		all[i] = of(w)
+// measureThirdSite runs the same load of large values before and after it adds a third site.
+func (p *linkBench) measureThirdSite(ctx context.Context) error {
+	two, err := p.runLoad(ctx, largeValueRate, largeValueBytes)
+	if err != nil {
+		return err
 	}
+	if err := p.startSites(ctx, 3); err != nil {
+		return err
+	}
+	three, err := p.runLoad(ctx, largeValueRate, largeValueBytes)
+	if err != nil {
+		return err
+	}
+
+	lagOfTwo := p.checkMedian("lag of 10 kB values, two sites", goalLinkLag, two.lags)
+	lagOfThree := p.checkMedian("lag of 10 kB values, three sites", goalLinkLag, three.lags)
+	ratio := lagOfThree.Seconds() / lagOfTwo.Seconds()
+	p.CheckSpeedGoal(ratio <= goalThirdSiteLag, "median lag of three sites, relative to two",
+		fmt.Sprint("at most ", goalThirdSiteLag), "%.2f", ratio)
+
+	writtenElsewhere := float64(len(three.puts)*largeValueBytes) * 2 / 3
+	for site, name := range harness.SiteNames {
+		ratio := three.receivedBytes(site) / writtenElsewhere
+		p.CheckSpeedGoal(ratio <= goalReceivedBytes, "bytes that "+name+" received, per byte written elsewhere",
+			fmt.Sprint("at most ", goalReceivedBytes), "%.2f", ratio)
+	}
+
+	return nil
+}
+
+// checkMedian reports the distribution of some durations, and returns their median, which must be
+// below goal.
+func (p *linkBench) checkMedian(description string, goal time.Duration, all []time.Duration) time.Duration {
 	slices.Sort(all)
 	p50, p99 := all[len(all)/2], all[len(all)*99/100]
 	p.CheckSpeedGoal(p50 < goal, description, fmt.Sprint("median under ", goal),
 		"median %s ms, p99 %s ms", ms(p50), ms(p99))
+	return p50
 }
 
 // linkedCart is the document in linkedCartBucket.
@@ -279,7 +355,7 @@ func (p *linkBench) measureCut(ctx context.Context, length time.Duration) error 
 	}
 
 	lab.Logf("cutting the link for %v", length)
-	if _, err := p.Call(ctx, nil, "cut", "sites"); err != nil {
+	if _, err := p.Call(ctx, nil, "cut", "east", "west"); err != nil {
 		return err
 	}
 
@@ -300,7 +376,7 @@ func (p *linkBench) measureCut(ctx context.Context, length time.Duration) error 
 		return load.Succeeded, nil
 	})
 	if err == nil {
-		err = p.AwaitState(ctx, admin.LinkDisconnected)
+		err = p.checkDiverged(ctx, m)
 	}
 	if err == nil {
 		_, err = p.Call(ctx, nil, "heal")
@@ -313,6 +389,22 @@ func (p *linkBench) measureCut(ctx context.Context, length time.Duration) error 
 	p.CheckSpeedGoal(failures.Load() == 0, "requests that failed during the cut", "none", "%d of %d",
 		failures.Load(), requests.Load())
 	return p.checkCarts(ctx, m)
+}
+
+// checkDiverged returns an error unless the cut has kept each site from receiving the edits of the
+// other.
+func (p *linkBench) checkDiverged(ctx context.Context, m *cartModel) error {
+	for site, c := range p.Sites {
+		wrong, err := m.countWrong(ctx, c)
+		if err != nil {
+			return err
+		}
+		if wrong < linkedCarts {
+			return fmt.Errorf("%s has received edits during the cut", harness.SiteNames[site])
+		}
+	}
+
+	return nil
 }
 
 // checkCarts verifies the link, which waits for it to catch up, and then compares both sites with
@@ -331,7 +423,7 @@ func (p *linkBench) checkCarts(ctx context.Context, m *cartModel) error {
 		if err != nil {
 			return err
 		}
-		p.CheckGoal(wrong == 0, fmt.Sprintf("wrong carts at site %c", 'a'+site), "none", "%d of %d", wrong, linkedCarts)
+		p.CheckGoal(wrong == 0, "wrong carts at "+harness.SiteNames[site], "none", "%d of %d", wrong, linkedCarts)
 	}
 
 	return nil

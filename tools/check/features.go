@@ -51,7 +51,7 @@ type featureLoad struct {
 	streams, waiters int
 	noise            []byte // values are prefixes of it
 
-	harness.SitePair
+	harness.LinkedSites
 	features []*feature
 }
 
@@ -99,7 +99,7 @@ func randomBytes(n int) []byte {
 
 // prepare starts site b with the given settings, and creates and links the buckets. The caller must
 // call close, even after an error.
-func (l *featureLoad) prepare(ctx context.Context, b *harness.Bench, settings ...string) (err error) {
+func (l *featureLoad) prepare(ctx context.Context, b *harness.Bench, settings ...string) error {
 	b.NewSideCluster() // Skip the first two port ranges, which nodes 4 to 9 use.
 	b.NewSideCluster()
 	siteB := b.NewSideCluster()
@@ -114,7 +114,7 @@ func (l *featureLoad) prepare(ctx context.Context, b *harness.Bench, settings ..
 		return err
 	}
 
-	for i, site := range []*harness.Bench{b, siteB} {
+	for _, site := range []*harness.Bench{b, siteB} {
 		o := client.Options{
 			Endpoints:      site.Endpoints,
 			TLS:            site.Access.TLS,
@@ -122,9 +122,11 @@ func (l *featureLoad) prepare(ctx context.Context, b *harness.Bench, settings ..
 			AttemptTimeout: operationTimeout,
 			Attempts:       attempts,
 		}
-		if l.Sites[i], err = client.New(o); err != nil {
+		c, err := client.New(o)
+		if err != nil {
 			return err
 		}
+		l.Sites = append(l.Sites, c)
 	}
 
 	for bucket, mode := range map[string]string{profileBucket: "map", fileBucket: "lww"} {

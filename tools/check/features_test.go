@@ -32,9 +32,9 @@ func TestFeatureThatStallsMissesItsGoal(t *testing.T) {
 			}
 
 			l := featureLoad{
-				pause:    time.Second,
-				SitePair: harness.SitePair{Bench: new(harness.Bench)},
-				features: []*feature{{workers: 2, step: step}},
+				pause:       time.Second,
+				LinkedSites: harness.LinkedSites{Bench: new(harness.Bench)},
+				features:    []*feature{{workers: 2, step: step}},
 			}
 
 			ctx, cancel := context.WithTimeout(t.Context(), tc.length)

@@ -43,7 +43,7 @@ type Launcher struct {
 	Binary, Dir string
 	// Base is the first of the cluster's 100 ports.
 	Base int
-	// First and Last bound the numbers of the cluster's nodes. Two sites share Dir and Base.
+	// First and Last bound the numbers of the cluster's nodes. Linked sites share Dir and Base.
 	First, Last int
 	// Env is the whole environment of the nodes. REDIS=1 and [RigEnv] also affect their flags.
 	Env []string
