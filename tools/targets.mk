@@ -120,7 +120,8 @@ check.soak: install-clients ## an hour of a shop on six secure nodes in three zo
 check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
-CHECK_SCENARIOS := mirror linearizable membership backup-faults memory soak quiet-day disaster large-partition
+check.sites: ## three secure sites edit the same carts and counters while one is destroyed and replaced
+CHECK_SCENARIOS := mirror linearizable membership backup-faults memory soak quiet-day disaster large-partition sites
 $(CHECK_SCENARIOS:%=check.%): build bin/check
 	bin/check $(@:check.%=%) $(BENCHFLAGS)
 
@@ -183,7 +184,7 @@ bench.scale: ## up to 1,024 connections, and values of up to 1 MiB
 bench.maps: ## patches of maps against plain puts of the same size
 bench.indexes: ## building, maintaining and querying indexes on a million documents; needs 10 GB of disk
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
-bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
+bench.links: ## two and three linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
 bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of each kind of request
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd

@@ -11,6 +11,7 @@ var scenarios = []harness.Scenario{
 	{Name: "membership", Define: membershipFaults},
 	{Name: "backup-faults", Define: backupFaults},
 	{Name: "disaster", Define: disaster},
+	{Name: "sites", Define: replaceSite},
 	{Name: "memory", Define: memory},
 	{Name: "large-partition", Define: largePartition},
 	{Name: "soak", Define: soak},
