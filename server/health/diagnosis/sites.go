@@ -18,7 +18,7 @@ func (ev *evaluation) checkSiteLinks() {
 	const (
 		stale = "Unless a third site relays them, reads here miss that site's recent writes, " +
 			"which would be lost with it."
-		held   = "The bucket's deleted keys are not purged."
+		held   = "The bucket's deleted keys are purged only if one site reaches all others."
 		remove = "If that site is gone for good, remove it. This cannot be undone:"
 	)
 
