@@ -42,7 +42,7 @@ type faultState struct {
 func (r *run) injectFault(f scenario.Fault) {
 	text := f.String()
 	if r.nodeBase > 0 {
-		text = "site 2: " + text
+		text = fmt.Sprintf("site %d: %s", r.site+1, text)
 	}
 
 	r.Notef("%s", text)

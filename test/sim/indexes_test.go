@@ -117,7 +117,7 @@ func (r *run) compareQueriesWithScans(documents *clients.Documents) {
 		return
 	}
 
-	for _, site := range r.sites() {
+	for _, site := range r.survivors() {
 		site.eventually("the indexes are built and every query succeeds", func() error {
 			indexes, err := site.readyIndexes()
 			if err != nil {

@@ -74,7 +74,7 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		buckets = append(buckets, scenario.Registers)
 	}
 
-	if s.HasIndexes() && s.Link == nil { // setUpSites declares the bucket at both sites.
+	if s.HasIndexes() && s.Link == nil { // setUpSites declares the bucket at all sites.
 		buckets = append(buckets, scenario.Documents)
 	}
 

@@ -98,16 +98,19 @@ type run struct {
 	// operator. Its name differs between runs, and so must not affect the timeline.
 	backupTarget string
 
-	// second is the second site of a scenario with a link. It shares the Recorder and the ledger.
-	// nodeBase is added to the numbers of a site's nodes in the history and the timeline.
-	second   *run
+	// others holds the other sites of a scenario with a link, if this is the first. They share the
+	// Recorder and the ledger. nodeBase is added to the numbers of a site's nodes in the history
+	// and the timeline.
+	others   []*run
 	nodeBase int
+	// isLinked is set once all of the site's buckets have been linked.
+	isLinked atomic.Bool
 }
 
 // simulate starts the nodes of a scenario in virtual time.
 func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*run)) {
 	var backupTarget string
-	if len(s.Operations) > 0 || s.Link != nil && len(s.Link.Site.Operations) > 0 {
+	if slices.ContainsFunc(s.Sites(), func(site scenario.Scenario) bool { return len(site.Operations) > 0 }) {
 		backupTarget = newBackupTarget(t)
 	}
 
@@ -117,19 +120,23 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		// The cluster is created before time 0, so that the timeline matches the scenario's times.
 		r := &run{began: time.Now().Add(setUpTime), backupTarget: backupTarget}
 		if s.Link != nil || s.Networks > 0 { // Nodes that are not on loopback wait before they create a cluster.
-			r.began = r.began.Add(2 * setUpTime)
+			r.began = r.began.Add(time.Duration(max(2, len(s.Sites()))) * setUpTime)
 		}
 
 		r.Recorder = scenario.NewRecorder(timeline, r.now)
 		r.startSite(t, s, nil)
 		if s.Link != nil {
-			r.second = &run{
-				began:        r.began,
-				Recorder:     r.Recorder,
-				nodeBase:     clients.SiteStride,
-				backupTarget: backupTarget,
+			for i, own := range s.Sites()[1:] {
+				site := &run{
+					began:        r.began,
+					Recorder:     r.Recorder,
+					s:            own,
+					nodeBase:     (i + 1) * clients.SiteStride,
+					backupTarget: backupTarget,
+				}
+				site.startSite(t, own, r.sites()[i].Cluster)
+				r.others = append(r.others, site)
 			}
-			r.second.startSite(t, s.SecondSite(), r.Cluster)
 			r.setUpSites(s)
 		}
 
@@ -138,8 +145,7 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 	})
 }
 
-// startSite starts the nodes of one site. beside is the first site if this is the second, and
-// otherwise nil.
+// startSite starts the nodes of one site. beside is the previous site, or nil for the first.
 func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 	o := Options{
 		Nodes:        s.Nodes,
@@ -269,6 +275,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	documents := r.startDocumentClients(&all, end)
 	r.startListers(&all, end)
 	r.startDeclarations(&all)
+	r.startOperator(&all)
 	r.startFaults(&all)
 	all.Wait()
 	r.awaitLastWrites()
@@ -344,7 +351,7 @@ func (r *run) repeatOldWrites() {
 	r.Count("writes repeated after healing", len(keys))
 
 	for _, key := range keys {
-		for _, site := range r.sites() {
+		for _, site := range r.survivors() {
 			if !site.readOwners(key) {
 				return
 			}
@@ -383,12 +390,15 @@ func (r *run) openLedger(s scenario.Scenario) {
 	}
 }
 
-// startFaults injects each fault of the site at its time, and starts the site's operator.
-func (r *run) startFaults(all *sync.WaitGroup) {
+// startOperator starts the site's operator, if it has one.
+func (r *run) startOperator(all *sync.WaitGroup) {
 	if len(r.s.Operations) > 0 {
 		all.Go(r.runOperations)
 	}
+}
 
+// startFaults injects each fault of the site at its time.
+func (r *run) startFaults(all *sync.WaitGroup) {
 	for _, f := range r.s.Faults {
 		all.Go(func() {
 			time.Sleep(f.At)
@@ -578,8 +588,8 @@ func (r *run) requireCheckedStore(i int) {
 // end stops the nodes, each of which must release all its resources.
 func (r *run) end() {
 	r.http.CloseIdleConnections()
-	if r.second != nil {
-		r.second.end()
+	for _, site := range r.others {
+		site.end()
 	}
 
 	r.logLevel.Set(slog.LevelDebug) // for requireCheckedStore

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -20,7 +21,7 @@ import (
 	"starling/tools/fault"
 )
 
-// This file plays the scenarios that have two linked sites.
+// This file plays the scenarios that have linked sites.
 
 func TestSitesOnStandardRuntime(t *testing.T) {
 	skiptest.Slow(t)
@@ -37,13 +38,18 @@ func TestSitesOnStandardRuntime(t *testing.T) {
 		operator at 1s backup
 		operator at 2s delete-prefix k0
 		operator at 2s undelete
-		link from 0s journal 2s
-		link at 1s for 20s cut
-		site 2
+		link journal 2s
+		link at 1s for 20s cut 1 2
+		link at 2s for 1s destroy 3 2
+		site 2 from 0s by 1
 		nodes 1
 		client own strict a every 120ms
 		client trim strict maps every 250ms
-		at 2s for 500ms crash n1`)
+		at 2s for 500ms crash n1
+		site 3 from 0s by 2
+		nodes 1
+		client own strict a every 250ms
+		client edit strict maps every 250ms`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,13 +66,16 @@ func TestSitesOnStandardRuntime(t *testing.T) {
 // linkedBuckets returns the buckets that a scenario links.
 func linkedBuckets(s scenario.Scenario) []string { return append(s.LinkedBuckets(), clients.Ballast) }
 
-// sites returns the first site, which is r, and the second site if there is one.
-func (r *run) sites() []*run {
-	if r.second == nil {
-		return []*run{r}
-	}
-	return []*run{r, r.second}
+// sites returns all sites, starting with the first, which must be r.
+func (r *run) sites() []*run { return append([]*run{r}, r.others...) }
+
+// survivors returns the sites that have not been removed from the link.
+func (r *run) survivors() []*run {
+	return slices.DeleteFunc(r.sites(), func(site *run) bool { return r.ledger.History.IsRemoved[site.site] })
 }
+
+// siteName returns the name that the site has in its links.
+func (r *run) siteName() string { return fmt.Sprint("site", r.site+1) }
 
 // locate returns the site of a node that is numbered as in the history, and its number within that
 // site.
@@ -87,10 +96,18 @@ func crossLinks(from, to *run) (links []link) {
 	return links
 }
 
-// setUpSites puts the sites 80 ms apart, and declares their buckets.
+// linksBetween returns the links between two sites, in both directions.
+func linksBetween(a, b *run) []link { return append(crossLinks(a, b), crossLinks(b, a)...) }
+
+// setUpSites puts the sites 80 ms apart, declares their buckets, and links the sites that are
+// linked from the start.
 func (r *run) setUpSites(s scenario.Scenario) {
-	r.net.add(linkFaults{latency: distantDelay}, append(crossLinks(r, r.second), crossLinks(r.second, r)...)...)
-	for _, site := range r.sites() {
+	r.s = s
+	for i, site := range r.sites() {
+		for _, earlier := range r.sites()[:i] {
+			r.net.add(linkFaults{latency: distantDelay}, linksBetween(earlier, site)...)
+		}
+
 		for _, bucket := range linkedBuckets(s) {
 			properties := map[string]any{"changes": s.Link.Journal.String()}
 			maps.Copy(properties, indexedProperties(s, bucket))
@@ -107,65 +124,113 @@ func (r *run) setUpSites(s scenario.Scenario) {
 		}
 	}
 
-	if s.Link.From == 0 {
-		r.addLinks(s)
+	for i, site := range r.others {
+		if s.Link.Sites[i].From == 0 && r.mayInvite(site) {
+			r.addSite(site)
+		}
 	}
 }
 
-// addLinks links the scenario's buckets. It retries until the faults that prevent this have ended.
-func (r *run) addLinks(s scenario.Scenario) {
-	// The URLs also cover the nodes that may join, because all of the initial nodes may leave.
-	urls := func(site *run, s scenario.Scenario) (list []string) {
-		for i := 1; i <= s.Nodes+s.Count(fault.Join); i++ {
-			list = append(list, site.URL(i))
-		}
-		return list
-	}
+// inviterOf returns the site that invites a site other than the first.
+func (r *run) inviterOf(site *run) *run { return r.sites()[r.s.Link.Sites[site.site-1].Inviter-1] }
 
-	post := func(site *run, path string, fields map[string]any, into any) error {
-		a := site.requestWithin(admin.LinkTimeout, site.anyNode(), "POST", path, string(must(json.Marshal(fields))))
-		if a.Status != http.StatusOK {
-			return fmt.Errorf("POST %s: %d %s", path, a.Status, a.Body)
-		}
-		return json.Unmarshal(a.Body, into)
-	}
+// mayInvite reports whether it is the turn of a site to be invited. Its inviter must be linked,
+// unless they are the first two sites, and can have only one open invitation.
+func (r *run) mayInvite(site *run) bool {
+	inviter := r.inviterOf(site)
+	isAhead := func(other *run) bool { return r.inviterOf(other) == inviter && !other.isLinked.Load() }
+	return site.site == 1 || inviter.isLinked.Load() && !slices.ContainsFunc(r.others[:site.site-1], isAhead)
+}
 
-	for _, bucket := range linkedBuckets(s) {
+// awaitTurn waits for a step of another operator. That step reports a violation if it is stuck.
+func awaitTurn(isTurn func() bool) {
+	for !isTurn() {
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// postLink sends an action on the link of a bucket to any node, and decodes the response.
+func (r *run) postLink(bucket, action string, fields map[string]any, into any) error {
+	path := "/v1/links/" + bucket + "/" + action
+	a := r.requestWithin(admin.LinkTimeout, r.anyNode(), "POST", path, string(must(json.Marshal(fields))))
+	if a.Status != http.StatusOK {
+		return fmt.Errorf("%s: POST %s: %d %s", r.siteName(), path, a.Status, a.Body)
+	}
+	return json.Unmarshal(a.Body, into)
+}
+
+// description returns the fields with which the site issues or accepts an invitation. The URLs also
+// cover the nodes that may join, because all of the initial nodes may leave.
+func (r *run) description() map[string]any {
+	var urls []string
+	for i := 1; i <= r.s.Nodes+r.s.Count(fault.Join); i++ {
+		urls = append(urls, r.URL(i))
+	}
+	return map[string]any{"name": r.siteName(), "urls": urls}
+}
+
+// addSite links the buckets of a site. It retries until the faults that prevent this have ended.
+func (r *run) addSite(site *run) {
+	inviter := r.inviterOf(site)
+	for _, bucket := range linkedBuckets(r.s) {
 		var doc admin.InvitationDocument
 		r.eventuallyWithin(3*healTime, "an invitation is issued", func() error {
-			return post(r, "/v1/links/"+bucket+"/invite", map[string]any{"urls": urls(r, s)}, &doc)
+			return inviter.postLink(bucket, "invite", inviter.description(), &doc)
 		})
+
+		fields := site.description()
+		fields["invitation"] = doc.Invitation
 		r.eventuallyWithin(3*healTime, "an invitation is accepted", func() error {
-			return post(r.second, "/v1/links/"+bucket+"/accept",
-				map[string]any{"invitation": doc.Invitation, "urls": urls(r.second, s.SecondSite())}, new(admin.Link))
+			return site.postLink(bucket, "accept", fields, new(any))
 		})
+	}
+
+	r.Notef("%s has added %s", inviter.siteName(), site.siteName())
+	inviter.isLinked.Store(true)
+	site.isLinked.Store(true)
+}
+
+// addSiteLater adds a site at its time, while the clients and the faults are active.
+func (r *run) addSiteLater(site *run) {
+	time.Sleep(r.s.Link.Sites[site.site-1].From)
+	awaitTurn(func() bool { return r.mayInvite(site) })
+	r.addSite(site)
+	r.Count("sites added during the run", 1)
+
+	r.ledger.History.LinkedAt[site.site] = r.now()
+	if site.site == 1 {
+		r.ledger.History.LinkedAt[0] = r.now()
 	}
 }
 
-// runSites is runScenario for two linked sites.
+// newcomerTime is the least time for which the clients of a site run after it has joined, because
+// faults often delay an addition until the other clients have stopped.
+const newcomerTime = 2 * time.Second
+
+// runSites is runScenario for linked sites.
 func (r *run) runSites(s scenario.Scenario) {
-	r.second.s = s.SecondSite()
 	r.openLedger(s)
+	r.Count(fmt.Sprintf("runs with %d sites", len(r.sites())), 1)
+
 	var all sync.WaitGroup
 	end := r.now() + s.For
 	finishReaders := r.startReaders()
 	documents := r.startDocumentClients(&all, end)
 
 	for _, site := range r.sites() {
-		all.Go(func() { site.callBallastKeys(oracle.Put, oracle.Strict, site.anyNode) })
-		for _, u := range site.s.Users() {
-			all.Go(func() { r.ledger.RunUser(r.t.Context(), u, end, site.anyNodeInHistory) })
-		}
 		site.startListers(&all, end)
 		site.startFaults(&all)
-	}
+		if site != r && !site.isLinked.Load() {
+			all.Go(func() { r.addSiteLater(site) })
+		}
 
-	if s.Link.From > 0 {
 		all.Go(func() {
-			time.Sleep(s.Link.From)
-			r.addLinks(s)
-			r.ledger.History.LinkedAt = r.now()
-			r.Count("links added during the run", 1)
+			until := end
+			if site.site >= 2 && !site.isLinked.Load() { // A further site must be empty when it joins.
+				awaitTurn(site.isLinked.Load)
+				until = max(end, r.now()+newcomerTime)
+			}
+			site.startWriters(&all, until)
 		})
 	}
 
@@ -189,31 +254,49 @@ func (r *run) runSites(s scenario.Scenario) {
 	r.Report(documents.Check()...)
 }
 
+// startWriters starts the site's operator, and its clients, which run until the time end.
+func (r *run) startWriters(all *sync.WaitGroup, end time.Duration) {
+	all.Go(func() { r.callBallastKeys(oracle.Put, oracle.Strict, r.anyNode) })
+	for _, u := range r.s.Users() {
+		all.Go(func() { r.ledger.RunUser(r.t.Context(), u, end, r.anyNodeInHistory) })
+	}
+	r.startOperator(all)
+}
+
 // injectLinkFault injects f, and returns when the fault has ended.
 func (r *run) injectLinkFault(f scenario.LinkFault) {
+	a, b := r.sites()[f.A-1], r.sites()[f.B-1]
+	if f.IsRemoval() { // Two linked sites must remain.
+		awaitTurn(func() bool {
+			isThird := func(site *run) bool { return site != a && site != b && site.isLinked.Load() }
+			return a.isLinked.Load() && b.isLinked.Load() && slices.ContainsFunc(r.sites(), isThird)
+		})
+	}
+
 	r.Notef("%v", f)
 	defer r.Notef("over: %v", f)
 
 	r.Count("link "+string(f.Kind), 1)
+	if f.IsRemoval() {
+		r.removeSite(f, a, b)
+		return
+	}
 	if f.For > r.s.Link.Journal && f.Kind != scenario.LinkLossy && f.Kind != scenario.LinkStall {
 		r.Count("link outages longer than the journal", 1)
 	}
 
-	links := crossLinks(r, r.second)
-	if f.Kind != scenario.LinkMute {
-		links = append(links, crossLinks(r.second, r)...)
-	}
-
 	apply := func(by int) {
 		switch f.Kind {
-		case scenario.LinkCut, scenario.LinkMute:
-			r.net.add(linkFaults{cut: by}, links...)
+		case scenario.LinkCut:
+			r.net.add(linkFaults{cut: by}, linksBetween(a, b)...)
+		case scenario.LinkMute:
+			r.net.add(linkFaults{cut: by}, crossLinks(a, b)...)
 		case scenario.LinkLossy:
-			r.net.add(linkFaults{lossy: by}, links...)
+			r.net.add(linkFaults{lossy: by}, linksBetween(a, b)...)
 		case scenario.LinkStall:
-			r.net.add(linkFaults{stalling: by}, links...)
+			r.net.add(linkFaults{stalling: by}, linksBetween(a, b)...)
 		case scenario.LinkPause:
-			r.second.postToLinks(map[int]string{+1: "pause", -1: "resume"}[by], linkedBuckets(r.s))
+			b.postToLinks(map[int]string{+1: "pause", -1: "resume"}[by], a.siteName(), linkedBuckets(r.s))
 		}
 	}
 
@@ -222,16 +305,74 @@ func (r *run) injectLinkFault(f scenario.LinkFault) {
 	apply(-1)
 
 	// A restore waits for the link, so it cannot leave a failed attempt to resume to awaitSites.
-	if f.Kind == scenario.LinkPause && r.backupTarget != "" {
-		r.eventuallyWithin(3*healTime, "the link of the maps is resumed", r.second.resumeMapsEverywhere)
+	if f.Kind == scenario.LinkPause && r.backupTarget != "" && b.isLinked.Load() {
+		r.eventuallyWithin(3*healTime, "the link of the maps is resumed", func() error {
+			if r.ledger.History.IsRemoved[b.site] {
+				return nil
+			}
+			return b.resumeMapsEverywhere()
+		})
 	}
 }
 
-// resumeMapsEverywhere resumes the link of the maps at every node, because a pause that has failed
+// removeSite carries out the fault f, in which the operator of a survivor removes a site. A
+// destroyed site is cut off for good, which the others cannot tell from the loss of its machines.
+func (r *run) removeSite(f scenario.LinkFault, site, survivor *run) {
+	r.ledger.History.IsRemoved[site.site] = true
+	if f.Kind == scenario.LinkDestroy {
+		for _, other := range r.survivors() {
+			r.net.cut(linksBetween(site, other)...)
+		}
+	}
+
+	time.Sleep(f.For)
+	for _, bucket := range linkedBuckets(r.s) {
+		// The survivor may not have learned of the site yet.
+		r.eventuallyWithin(3*healTime, "a survivor lists the site to remove", func() error {
+			isListed, err := survivor.listsSite(bucket, site)
+			return errors.Join(err, errorUnless(isListed))
+		})
+
+		// An attempt that has failed may still have taken effect.
+		path := "/v1/links/" + bucket + "?confirm=" + bucket + "&site=" + site.siteName()
+		r.eventuallyWithin(3*healTime, "a site is removed", func() error {
+			err := survivor.adminRequest("DELETE", path, "")()
+			if err != nil && survivor.checkUnlistedEverywhere(bucket, site) == nil {
+				return nil
+			}
+			return err
+		})
+	}
+}
+
+// listsSite reports whether a random node has a link of the bucket with another site.
+func (r *run) listsSite(bucket string, other *run) (bool, error) {
+	return r.listsSiteAt(r.anyNode(), bucket, other)
+}
+
+func (r *run) listsSiteAt(i int, bucket string, other *run) (bool, error) {
+	var doc admin.LinksDocument
+	err := r.getJSON(i, "/v1/links", &doc)
+	return slices.ContainsFunc(doc.Links, func(l admin.Link) bool {
+		return l.Bucket == bucket && l.Site == other.siteName()
+	}), err
+}
+
+// checkUnlistedEverywhere returns nil if no node has a link of the bucket with another site.
+func (r *run) checkUnlistedEverywhere(bucket string, other *run) error {
+	for _, i := range r.remainingNodes() {
+		if isListed, err := r.listsSiteAt(i, bucket, other); isListed || err != nil {
+			return fmt.Errorf("n%d may list %s (error: %v)", i, other.siteName(), err)
+		}
+	}
+	return nil
+}
+
+// resumeMapsEverywhere resumes the links of the maps at every node, because a pause that has failed
 // may be known only to a node that was cut off.
 func (r *run) resumeMapsEverywhere() error {
 	for _, i := range r.remainingNodes() {
-		a := r.requestWithin(scenario.RetryWindow, i, "POST", "/v1/links/"+scenario.Maps+"/resume", "")
+		a := r.requestWithin(scenario.RetryWindow, i, "POST", "/v1/links/"+scenario.Maps+"/resume", "{}")
 		if a.Status/100 != 2 {
 			return fmt.Errorf("n%d answers %v", i, a)
 		}
@@ -239,19 +380,32 @@ func (r *run) resumeMapsEverywhere() error {
 	return nil
 }
 
-// postToLinks makes one attempt to pause or resume the links of the given buckets.
-func (r *run) postToLinks(action string, buckets []string) {
+// postToLinks makes one attempt to pause or resume the links of the given buckets with the named
+// site.
+func (r *run) postToLinks(action, site string, buckets []string) {
 	for _, bucket := range buckets {
 		// awaitSites resumes any link that stays paused.
-		_ = r.adminRequest("POST", "/v1/links/"+bucket+"/"+action, "")()
+		_ = r.adminRequest("POST", "/v1/links/"+bucket+"/"+action, fmt.Sprintf(`{"site":%q}`, site))()
 	}
 }
 
-// awaitSites waits until both sites have healed, have pulled everything from each other, and have
-// purged all tombstones. It reads no key, because a read could repair the key and so hide a change
-// that a link has missed.
+// awaitSites waits until the surviving sites have healed, have pulled everything from each other,
+// and have purged all tombstones. It reads no key, because a read could repair the key and so hide
+// a change that a link has missed.
 func (r *run) awaitSites() bool {
-	for _, site := range r.sites() {
+	sites, buckets := r.survivors(), linkedBuckets(r.s)
+	everywhere := func(description string, check func(site *run) error) bool {
+		return r.eventually(description, func() (err error) {
+			for _, site := range sites {
+				if failure := check(site); failure != nil {
+					err = errors.Join(err, fmt.Errorf("%s: %w", site.siteName(), failure))
+				}
+			}
+			return err
+		})
+	}
+
+	for _, site := range sites {
 		if site.s.Count(fault.Rot, fault.BadReads) > 0 {
 			site.eventually("every damaged key is repaired", site.checkCorruptKeysRepaired)
 		}
@@ -261,13 +415,9 @@ func (r *run) awaitSites() bool {
 	// twice.
 	for range 2 {
 		since := time.Now().Add(clockError)
-		if !r.eventually("the links have caught up", func() error {
-			return errors.Join(r.checkCaughtUp(since, linkedBuckets(r.s)),
-				r.second.checkCaughtUp(since, linkedBuckets(r.s)))
-		}) ||
-			!r.eventually("both sites have healed", func() error {
-				return errors.Join(r.checkHealed(), r.second.checkHealed())
-			}) {
+		isCaughtUp := func(site *run) error { return site.checkCaughtUp(since, len(buckets)*(len(sites)-1)) }
+		if !everywhere("the links have caught up", isCaughtUp) ||
+			!everywhere("all sites have healed", (*run).checkHealed) {
 			return false
 		}
 	}
@@ -279,30 +429,30 @@ func (r *run) awaitSites() bool {
 // ended.
 const clockError = 3 * time.Second
 
-// checkCaughtUp returns nil once the site has pulled all that the other site wrote before the given
-// time.
-func (r *run) checkCaughtUp(since time.Time, buckets []string) error {
+// checkCaughtUp returns nil once the site has the given number of links, and has pulled all that
+// the other sites wrote before the time since.
+func (r *run) checkCaughtUp(since time.Time, links int) error {
 	var doc admin.LinksDocument
-	if err := r.getJSON(r.anyNode(), "/v1/links", &doc); err != nil || len(doc.Links) != len(buckets) {
+	if err := r.getJSON(r.anyNode(), "/v1/links", &doc); err != nil || len(doc.Links) != links {
 		return fmt.Errorf("the links are %+v (error: %v)", doc.Links, err)
 	}
 
 	for _, l := range doc.Links {
 		if l.State == admin.LinkPaused {
-			r.postToLinks("resume", []string{l.Bucket})
+			r.postToLinks("resume", l.Site, []string{l.Bucket})
 		}
 		if l.State != admin.LinkFollowing || l.Through.Before(since) || time.Until(l.Through.Time) > clockError {
-			return fmt.Errorf("a link of n%d is %+v", r.nodeBase+1, l)
+			return fmt.Errorf("a link is %+v", l)
 		}
 	}
 
 	return nil
 }
 
-// readAllSites reads every key from each of its owners at both sites.
+// readAllSites reads every key from each of its owners at all surviving sites.
 func (r *run) readAllSites() {
 	for _, key := range r.ledger.Keys() {
-		sites := r.sites()
+		sites := r.survivors()
 		if key[0] == scenario.Scratch {
 			sites = sites[:1]
 		} else {
@@ -316,7 +466,7 @@ func (r *run) readAllSites() {
 		}
 	}
 
-	for _, site := range r.sites() {
+	for _, site := range r.survivors() {
 		for _, i := range site.remainingNodes() {
 			families, _ := site.member(i).node.Metrics().Gather() // A failure only lowers the count.
 			for _, f := range families {

@@ -133,7 +133,7 @@ func checkMutantName() error {
 func loadScenario(name string) (scenario.Scenario, error) {
 	if n, err := strconv.ParseUint(name, 10, 64); err == nil {
 		if *mutantName != "" {
-			return mutant{name: *mutantName}.adapt(generate(*layer, n)), nil
+			return mutant{name: *mutantName, layer: *layer}.generate(n), nil
 		}
 		return generate(*layer, n), nil
 	}
@@ -144,10 +144,10 @@ func loadScenario(name string) (scenario.Scenario, error) {
 	}
 
 	s, err := scenario.Parse(string(text))
-	if s.Link != nil {
-		err = cmp.Or(err, checkSettings(s.Link.Site.Settings))
+	for _, site := range s.Sites() {
+		err = cmp.Or(err, checkSettings(site.Settings))
 	}
-	if err = cmp.Or(err, checkSettings(s.Settings)); err != nil {
+	if err != nil {
 		return s, fmt.Errorf("%s: %w", name, err)
 	}
 	return s, nil

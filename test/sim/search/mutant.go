@@ -79,6 +79,15 @@ func (o overlay) injectMutants(root string) error {
 	return nil
 }
 
+// generate returns the scenario of a seed for m. A link has only two sites, because a third would
+// relay the changes that a mutant has missed. The mutants that need more have saved scenarios.
+func (m mutant) generate(seed uint64) scenario.Scenario {
+	if m.layer == sites {
+		return m.adapt(scenario.GenerateLink(seed, 2))
+	}
+	return m.adapt(generate(m.layer, seed))
+}
+
 // adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of
 // the change feed. Readers repair the keys that they receive, and expiry excuses lost edits, so
 // both would hide other bugs. Batches and pipelines likewise remain only for mutants of the bulk
@@ -98,19 +107,11 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 		s.Quota = 0
 	}
 
-	if s.Link != nil {
-		link := *s.Link
-		s.Link = &link
-		if !strings.HasPrefix(m.name, "operator-") {
-			s.Operations, link.Site.Operations = nil, nil
-		}
+	if s.Link != nil && !strings.HasPrefix(m.name, "operator-") {
+		s.ChangeSites(func(site *scenario.Scenario) { site.Operations = nil })
 	}
-
 	if !strings.HasPrefix(m.name, "feed-") {
-		s.Readers, s.MapTTL = nil, 0
-		if s.Link != nil {
-			s.Link.Site.Readers = nil
-		}
+		s.ChangeSites(func(site *scenario.Scenario) { site.Readers, site.MapTTL = nil, 0 })
 	}
 	if !strings.HasPrefix(m.name, "bulk-") {
 		s.Batches, s.Pipelines = nil, 0
@@ -138,7 +139,7 @@ func (m mutant) scenarios(n int) (list []scenario.Scenario) {
 	}
 
 	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {
-		s := m.adapt(generate(m.layer, seed))
+		s := m.generate(seed)
 		text := s.String()
 		if !slices.ContainsFunc(m.needs, func(p *regexp.Regexp) bool { return !p.MatchString(text) }) {
 			list = append(list, s)

@@ -24,7 +24,7 @@ const (
 	nodes = "nodes"
 	// The registers layer runs complete nodes with scenarios that use a linearizable bucket.
 	registers = "registers"
-	// The sites layer runs complete nodes in two linked clusters.
+	// The sites layer runs complete nodes in two to four linked clusters.
 	sites = "sites"
 )
 

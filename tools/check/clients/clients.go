@@ -27,7 +27,7 @@ const maxSingleAttempt = 15 * time.Millisecond
 // several blocks.
 const Ballast = "ballast"
 
-// SiteStride is added to the numbers of the nodes at the second of two linked sites.
+// SiteStride separates the numbers of the nodes at linked sites. The second site starts at 101.
 const SiteStride = 100
 
 var queries = map[oracle.Level]string{

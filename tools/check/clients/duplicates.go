@@ -94,7 +94,7 @@ func (l *Ledger) RepeatOldWrites(ctx context.Context, node func(site int) int) (
 			c := l.History.Calls[id-1]
 			isShown := slices.Contains(r.Map.Elements, oracle.Element{Path: c.Map.Increments, Write: id})
 
-			if isShown && c.Outcome == oracle.Acknowledged && mayRetry(c) &&
+			if isShown && c.Outcome == oracle.Acknowledged && mayRetry(c) && !l.History.IsRemoved[c.Site] &&
 				l.Recorder.Now() < c.Began+maxRepetitionAge {
 				try, _ := l.sendDuplicate(ctx, c, node(c.Site))
 				l.Recorder.Notef("#%d is repeated; n%d: %s", id, try.Node, try.Response)

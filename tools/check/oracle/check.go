@@ -19,6 +19,8 @@ const (
 
 // Check returns the first violation for each key in the history. All calls must have ended.
 func (h *History) Check() (found []Violation) {
+	h.markStranded()
+
 	var names [][2]string
 	byName := map[[2]string][]*Call{}
 	drops := map[string][]*Call{}
@@ -402,7 +404,7 @@ func (k *key) checkFreshness(r *call) *Violation {
 		switch {
 		case w.Outcome != Acknowledged || w.Ended > r.Began || k.mayBeDropped(w, r):
 			continue
-		case r.Level == Final:
+		case mustOutlast(w.Call, r.Call):
 			missing, back = Lost, Resurrected
 		case precedes(w.Call, r.Call):
 			missing, back = Stale, Stale

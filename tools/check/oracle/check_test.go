@@ -45,6 +45,8 @@ func history(t *testing.T, text string) *History {
 					"busy":      func() { h.SettleAt = 2 },
 					"replayed":  func() { c.Repetition = &Try{Began: c.Began + 15*time.Second} }, // after the next call
 					"elsewhere": func() { c.Key = "other" },
+					"abroad":    func() { c.Site = 1 },
+					"removed":   func() { c.Site, h.IsRemoved[2] = 2, true },
 				}[word]
 				if !ok {
 					t.Fatalf("what is %q?", word)

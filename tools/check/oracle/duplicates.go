@@ -38,7 +38,7 @@ func (c *Call) maxRuns(by time.Duration) (runs int) {
 }
 
 // mayBeSettled reports whether the key may have forgotten the ID of v by the given time. That takes
-// SettleAt runs, of which half must be newer than the first run of v. A run at the other site
+// SettleAt runs, of which half must be newer than the first run of v. A run at another site
 // counts only if it removes or overwrites data.
 func (k *mapKey) mayBeSettled(v *mapCall, by time.Duration) bool {
 	var all, notOlder int

@@ -132,7 +132,7 @@ func (k *mirroredKey) checkDeliveries() *Violation {
 // checkNoRegression verifies that a delivered state is never undone. Every later delivery to the
 // same reader, and every strict or final read that begins afterwards, must account for the elements
 // that were delivered, and must not have the elements that the reader has seen disappear. At the
-// other site of a link, only the final reads must do so.
+// other sites of a link, only the final reads must do so.
 func (k *mirroredKey) checkNoRegression() *Violation {
 	// A transition is the first delivery that had an element, or the first that no longer had it.
 	type transition struct {
@@ -279,14 +279,15 @@ func (k *mirroredKey) checkState(n int, level Level, began, ended time.Duration)
 func (k *mirroredKey) checkUnchanged(r *Call) *Violation {
 	for _, w := range k.calls {
 		addsValue := w.Kind == Add || w.Map == nil && w.Kind == Put || w.Map != nil && len(w.Map.Sets) > 0
-		isRequired := precedes(w, r) || r.Level == Final && w.Outcome == Acknowledged && w.Ended < r.Began
+		isRequired := precedes(w, r) || mustOutlast(w, r) && w.Outcome == Acknowledged && w.Ended < r.Began
 		if !addsValue || !isRequired || w.Began <= k.Started {
 			continue
 		}
 
-		// A key that the other site has deleted and purged before the link was added never reaches
-		// this site.
-		if w.Site == k.Site || w.Began > k.h.LinkedAt || k.key.checkRead(r, true) != nil {
+		// A key that another site has deleted and purged before it was linked with this site never
+		// arrives here.
+		linkedAt := max(k.h.LinkedAt[w.Site], k.h.LinkedAt[k.Site])
+		if w.Site == k.Site || w.Began > linkedAt || k.key.checkRead(r, true) != nil {
 			return k.h.violation(Lost, fmt.Sprintf("the key of #%d was never delivered", w.ID), w)
 		}
 	}

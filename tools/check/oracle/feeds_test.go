@@ -115,7 +115,7 @@ func TestCheckCursors(t *testing.T) {
 			Expiry:         "410",
 		}
 
-		h := &History{Nodes: [2]int{c.nodes}, Incidents: c.incidents, Mirrors: []*Mirror{m}}
+		h := &History{Nodes: [MaxSites]int{c.nodes}, Incidents: c.incidents, Mirrors: []*Mirror{m}}
 		if found := h.Check(); (len(found) == 0) != c.isAllowed {
 			t.Errorf("%s: got the cause %q and the violations %v", name, h.ExpiryCause(m), found)
 		}

@@ -25,11 +25,13 @@ type History struct {
 
 	// Mirrors holds what the readers of change feeds received. Nodes is the initial size of each
 	// site, and Incidents lists the faults. They determine whether a cursor may expire.
-	Mirrors   []*Mirror  `json:"-"`
-	Nodes     [2]int     `json:"-"`
-	Incidents []Incident `json:"-"`
-	// LinkedAt is when the last link was added, or 0 if all links existed before the first call.
-	LinkedAt time.Duration `json:"-"`
+	Mirrors   []*Mirror     `json:"-"`
+	Nodes     [MaxSites]int `json:"-"`
+	Incidents []Incident    `json:"-"`
+	// LinkedAt is when the last bucket of each site was linked, or 0 if that preceded all calls.
+	LinkedAt [MaxSites]time.Duration `json:"-"`
+	// IsRemoved is true for a site that was removed from the link. It has no final reads.
+	IsRemoved [MaxSites]bool `json:"-"`
 }
 
 // Begin adds a call and assigns its ID. The caller fills in the remaining fields as the call
@@ -98,7 +100,7 @@ type Call struct {
 	Kind        Kind
 	Level       Level
 	Bucket, Key string
-	// Site is 0, or 1 for a call to the second of two linked clusters. Quorums overlap only within
+	// Site is the index of the linked cluster that was called, from 0. Quorums overlap only within
 	// a site.
 	Site int `json:",omitempty"`
 	// Context is the ID of the earlier call that returned the causal context sent with this call.
@@ -126,6 +128,9 @@ type Call struct {
 	Saved map[string]*Call `json:"-"`
 	// Mirror is set if the call is an event of a change feed.
 	Mirror *Mirror `json:"-"`
+
+	// mayBeStranded is true if the call may have been lost together with its site.
+	mayBeStranded bool
 }
 
 // A Try is a single request made for a call.

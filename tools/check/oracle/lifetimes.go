@@ -44,7 +44,7 @@ func (k *mapKey) mayLackRenewal(v, r *mapCall) bool {
 		}
 
 		// Until the link exists, a site purges an expired key without asking the other site.
-		isLinked := u.Site == v.Site || v.Began > k.LinkedAt
+		isLinked := u.Site == v.Site || v.Began > k.LinkedAt[v.Site]
 		if u.TTL > 0 && u.Ended < until && isLinked && k.earliestExpiry(u) > until && k.isRenewal(u, r) {
 			until = max(until, k.renewedUntil(u, r))
 		}

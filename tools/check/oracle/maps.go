@@ -214,7 +214,7 @@ func required(w, r *mapCall) (missing, back Rule) {
 		return Lost, Resurrected
 	case w.Outcome != Acknowledged || w.Ended > r.Began:
 		return "", ""
-	case r.Level == Final:
+	case mustOutlast(w.Call, r.Call):
 		return Lost, Resurrected
 	case precedes(w.Call, r.Call):
 		return Stale, Stale

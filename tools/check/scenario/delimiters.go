@@ -150,15 +150,12 @@ func (s Scenario) validateDeclaration(d Declaration) error {
 // WithoutDelimiter returns s without its delimiter, listers and declarations.
 func (s Scenario) WithoutDelimiter() Scenario {
 	trim := func(prefix string) string { return strings.TrimSuffix(prefix, s.Delimiter) }
-	s.rewritePrefixes(trim)
-	if s.Link != nil {
-		link := *s.Link
-		link.Site.Listers = nil
-		link.Site.rewritePrefixes(trim)
-		s.Link = &link
-	}
+	s.ChangeSites(func(site *Scenario) {
+		site.Listers = nil
+		site.rewritePrefixes(trim)
+	})
 
-	s.Delimiter, s.Listers, s.Declarations = "", nil, nil
+	s.Delimiter, s.Declarations = "", nil
 	return s
 }
 
@@ -170,14 +167,13 @@ func (s *Scenario) generateDelimiter() {
 	}
 
 	s.Delimiter = pick(rng, delimiters...)
-	s.generateListers(rng)
-	s.delimitPrefixes(rng, s.Delimiter)
+	s.ChangeSites(func(site *Scenario) {
+		site.generateListers(rng)
+		site.delimitPrefixes(rng, s.Delimiter)
+	})
 
-	switch {
-	case s.Link != nil:
-		s.Link.Site.generateListers(rng)
-		s.Link.Site.delimitPrefixes(rng, s.Delimiter)
-	case s.Registers == 0: // The other scenarios may run without syncs, and so lose weak writes.
+	// Scenarios with registers may run without syncs, and so lose weak writes.
+	if s.Link == nil && s.Registers == 0 {
 		for range 4 {
 			s.Declarations = append(s.Declarations, s.generateDeclaration(rng))
 		}

@@ -49,17 +49,19 @@
 //	querier every 400ms
 //	index at 3s add                    # or drop, or drop-bucket; see IndexChangeKind
 //
-// These lines at the end of a scenario add a second site, which is linked with the first; see
-// [Link]:
+// These lines at the end of a scenario link it with up to three further sites; see [Link]:
 //
-//	link from 0s journal 5s            # when the link is added, and how long changes are kept
-//	link at 2s for 90s cut             # or mute, lossy, stall or pause
-//	site 2                             # the remaining lines describe the second site
+//	link journal 5s                    # how long changes are kept
+//	link at 2s for 90s cut 1 2         # or mute, lossy, stall or pause, between two sites
+//	link at 9s for 3s destroy 3 1      # site 3 is lost, and site 1 removes it 3s later; or evict
+//	site 2 from 0s by 1                # when site 1 invites it; the next lines describe site 2
 //	nodes 3
 //	client own strict a every 50ms
 //	at 4s for 1s crash n2
+//	site 3 from 5s by 2
+//	nodes 1
 //
-// Either site may have readers if the journal is kept for at least an hour.
+// The sites may have readers if the journal is kept for at least an hour.
 //
 // Package fault lists the faults. They may overlap. A fault does nothing if its node is gone or is
 // controlled by another fault.

@@ -32,7 +32,7 @@ func Generate(seed uint64) Scenario {
 	return s
 }
 
-// generateSite generates the parts of a scenario in which two linked sites may differ.
+// generateSite generates the parts of a scenario in which linked sites may differ.
 func generateSite(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	s := Scenario{

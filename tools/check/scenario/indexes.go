@@ -24,7 +24,7 @@ var (
 )
 
 // Indexing describes the bucket [Documents] and its clients. The zero value means that there is no
-// such bucket. With linked sites, the queriers run at both sites, and all else at the first.
+// such bucket. With linked sites, the queriers run at all sites, and all else at the first.
 type Indexing struct {
 	Mode oracle.Mode
 	// Initial is the number of documents that are written when the run begins, and never change.

@@ -71,7 +71,7 @@ type Scenario struct {
 	Indexing Indexing
 	// Drill is empty unless the run ends with a drill. The simulator in test/sim/cores ignores it.
 	Drill Drill
-	// Link is nil unless the scenario has a second site.
+	// Link is nil unless the scenario has several sites.
 	Link *Link
 }
 
@@ -170,11 +170,11 @@ func (s Scenario) MaxClockLead() time.Duration {
 
 // History returns an empty history configured for this scenario.
 func (s Scenario) History() *oracle.History {
-	skew := s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead, fault.Behind))
-	nodes := [2]int{s.Nodes}
-	if s.Link != nil {
-		nodes[1] = s.Link.Site.Nodes
-		skew += s.SecondSite().History().Skew
+	var skew time.Duration
+	var nodes [oracle.MaxSites]int
+	for i, site := range s.Sites() {
+		skew += site.CorrectedSkew() * time.Duration(site.Count(fault.Ahead, fault.Behind))
+		nodes[i] = site.Nodes
 	}
 
 	return &oracle.History{
@@ -420,15 +420,19 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 
 // Parse reads and validates a scenario; the package comment has an example.
 func Parse(text string) (s Scenario, err error) {
-	site := &s
 	for i, line := range strings.Split(text, "\n") {
 		line, _, _ = strings.Cut(line, "#")
-		if words := strings.Fields(line); slices.Equal(words, []string{"site", "2"}) && s.Link != nil {
-			site = &s.Link.Site
-		} else if len(words) > 0 {
-			if err := site.parseLine(words); err != nil {
-				return s, fmt.Errorf("line %d: %w", i+1, err)
-			}
+		words := strings.Fields(line)
+		if len(words) == 0 {
+			continue
+		}
+
+		site := &s
+		if s.Link != nil && len(s.Link.Sites) > 0 && words[0] != "site" {
+			site = &s.Link.Sites[len(s.Link.Sites)-1].Scenario
+		}
+		if err := site.parseLine(words); err != nil {
+			return s, fmt.Errorf("line %d: %w", i+1, err)
 		}
 	}
 
@@ -515,10 +519,16 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Indexing.Changes = append(s.Indexing.Changes, IndexChange{duration(w[2]), IndexChangeKind(w[3])})
 	case w[0] == "operator" && (n == 4 || n == 5) && w[1] == "at":
 		s.Operations = append(s.Operations, Operation{duration(w[2]), oracle.Kind(w[3]), strings.Join(w[4:], "")})
-	case w[0] == "link" && n == 5 && w[1] == "from" && w[3] == "journal":
-		s.Link = &Link{From: duration(w[2]), Journal: duration(w[4])}
-	case w[0] == "link" && n == 6 && w[1] == "at" && w[3] == "for" && s.Link != nil:
-		s.Link.Faults = append(s.Link.Faults, LinkFault{duration(w[2]), duration(w[4]), LinkFaultKind(w[5])})
+	case w[0] == "link" && n == 3 && w[1] == "journal":
+		s.Link = &Link{Journal: duration(w[2])}
+	case w[0] == "link" && n == 8 && w[1] == "at" && w[3] == "for" && s.Link != nil:
+		f := LinkFault{duration(w[2]), duration(w[4]), LinkFaultKind(w[5]), number(w[6]), number(w[7])}
+		s.Link.Faults = append(s.Link.Faults, f)
+	case w[0] == "site" && n == 6 && w[2] == "from" && w[4] == "by" && s.Link != nil:
+		if next := len(s.Link.Sites) + 2; number(w[1]) != next {
+			return fmt.Errorf("the next site must have the number %d", next)
+		}
+		s.Link.Sites = append(s.Link.Sites, Site{From: duration(w[3]), Inviter: number(w[5])})
 	case w[0] == "at" && n >= 5 && w[2] == "for":
 		f := Fault{At: duration(w[1]), For: duration(w[3]), Kind: fault.Kind(w[4])}
 		for _, name := range w[5:] {
@@ -534,7 +544,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 				`"documents N MODE", "writer LEVEL every TIME", "querier every TIME", "index at TIME CHANGE", ` +
 				`"quota BYTES", "reader HABIT BUCKET from TIME", "operator at TIME OPERATION", ` +
 				`"at TIME for TIME FAULT NODE…", ` +
-				`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
+				`or "link journal TIME" followed by "link at TIME for TIME FAULT SITE SITE" ` +
+				`and "site N from TIME by SITE"`)
 	}
 
 	return err

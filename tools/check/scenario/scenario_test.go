@@ -56,7 +56,7 @@ func TestSmallClustersHaveEveryLoss(t *testing.T) {
 
 func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 	var words []string
-	for seed := uint64(1); seed <= 100; seed++ {
+	for seed := uint64(1); seed <= 300; seed++ {
 		text := GenerateSites(seed).String()
 		if s, err := Parse(text); err != nil || s.String() != text {
 			t.Fatalf("%s\nreads as\n%v%v", text, s, err)
@@ -68,13 +68,35 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 		swarmKinds, linkFaultKinds, operationKinds, delimiters,
 	))) {
 		if !slices.Contains(words, word) {
-			t.Errorf("none of the first 100 seeds has %q", word)
+			t.Errorf("none of the first 300 seeds has %q", word)
 		}
 	}
 
-	s := Shrink(GenerateSites(1), func(s Scenario) (Scenario, bool) { return s, true })
-	if len(s.Link.Faults)+len(s.Link.Site.Faults) > 0 {
+	s := Shrink(GenerateLink(1, 4), func(s Scenario) (Scenario, bool) { return s, true })
+	if len(s.Link.Sites) > 1 || len(s.Link.Faults)+len(s.Link.Sites[0].Scenario.Faults) > 0 {
 		t.Errorf("a scenario that always fails was shrunk to\n%v", s)
+	}
+}
+
+func TestLinkErrors(t *testing.T) {
+	const (
+		head  = "nodes 1\nfor 1s\nkeys 1s\nlink journal 1h\n"
+		two   = "\nsite 2 from 0s by 1\nnodes 1\n"
+		three = two + "site 3 from 0s by 2\nnodes 1\n"
+	)
+
+	for lines, want := range map[string]string{
+		"":                                      "2 to 4 sites",
+		"site 3 from 0s by 1":                   "the number 2",
+		"site 2 from 0s by 2\nnodes 1":          "an earlier site",
+		"link at 0s for 1s cut 1 3" + two:       "two different sites from 1 to 2",
+		"link at 0s for 1s destroy 2 1" + two:   "two must remain",
+		"link at 0s for 1s destroy 2 1" + three: "must not invite",
+		"link at 0s for 1s evict 3 1" + three + "at 0s for 0s join": "only the faults",
+	} {
+		if _, err := Parse(head + lines); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got the error %v, want one with %q", lines, err, want)
+		}
 	}
 }
 
