@@ -120,7 +120,7 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		// The cluster is created before time 0, so that the timeline matches the scenario's times.
 		r := &run{began: time.Now().Add(setUpTime), backupTarget: backupTarget}
 		if s.Link != nil || s.Networks > 0 { // Nodes that are not on loopback wait before they create a cluster.
-			r.began = r.began.Add(time.Duration(max(2, len(s.Sites()))) * setUpTime)
+			r.began = r.began.Add(2 * setUpTime)
 		}
 
 		r.Recorder = scenario.NewRecorder(timeline, r.now)

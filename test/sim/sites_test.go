@@ -305,13 +305,8 @@ func (r *run) injectLinkFault(f scenario.LinkFault) {
 	apply(-1)
 
 	// A restore waits for the link, so it cannot leave a failed attempt to resume to awaitSites.
-	if f.Kind == scenario.LinkPause && r.backupTarget != "" && b.isLinked.Load() {
-		r.eventuallyWithin(3*healTime, "the link of the maps is resumed", func() error {
-			if r.ledger.History.IsRemoved[b.site] {
-				return nil
-			}
-			return b.resumeMapsEverywhere()
-		})
+	if f.Kind == scenario.LinkPause && r.backupTarget != "" {
+		r.eventuallyWithin(3*healTime, "the link of the maps is resumed", b.resumeMapsEverywhere)
 	}
 }
 
@@ -329,7 +324,7 @@ func (r *run) removeSite(f scenario.LinkFault, site, survivor *run) {
 	for _, bucket := range linkedBuckets(r.s) {
 		// The survivor may not have learned of the site yet.
 		r.eventuallyWithin(3*healTime, "a survivor lists the site to remove", func() error {
-			isListed, err := survivor.listsSite(bucket, site)
+			isListed, err := survivor.listsSite(survivor.anyNode(), bucket, site)
 			return errors.Join(err, errorUnless(isListed))
 		})
 
@@ -345,12 +340,8 @@ func (r *run) removeSite(f scenario.LinkFault, site, survivor *run) {
 	}
 }
 
-// listsSite reports whether a random node has a link of the bucket with another site.
-func (r *run) listsSite(bucket string, other *run) (bool, error) {
-	return r.listsSiteAt(r.anyNode(), bucket, other)
-}
-
-func (r *run) listsSiteAt(i int, bucket string, other *run) (bool, error) {
+// listsSite reports whether node i has a link of the bucket with another site.
+func (r *run) listsSite(i int, bucket string, other *run) (bool, error) {
 	var doc admin.LinksDocument
 	err := r.getJSON(i, "/v1/links", &doc)
 	return slices.ContainsFunc(doc.Links, func(l admin.Link) bool {
@@ -361,7 +352,7 @@ func (r *run) listsSiteAt(i int, bucket string, other *run) (bool, error) {
 // checkUnlistedEverywhere returns nil if no node has a link of the bucket with another site.
 func (r *run) checkUnlistedEverywhere(bucket string, other *run) error {
 	for _, i := range r.remainingNodes() {
-		if isListed, err := r.listsSiteAt(i, bucket, other); isListed || err != nil {
+		if isListed, err := r.listsSite(i, bucket, other); isListed || err != nil {
 			return fmt.Errorf("n%d may list %s (error: %v)", i, other.siteName(), err)
 		}
 	}
