@@ -26,6 +26,8 @@ const (
 		"create it there with the same mode, and link it again"
 )
 
+var errInvitationUsed = fmt.Errorf("%w: the invitation has already been used; request a new invitation", ErrConflict)
+
 // Invite returns an invitation for [Service.Accept] at another site, which adds that site to the
 // bucket's link. If the bucket has no link, Invite adds one, and declares the bucket and turns on
 // its change feed if necessary. Otherwise all of its sites must be up.
@@ -339,7 +341,8 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 func (s *Service) withInvitee(r bucket.Record, req pairRequest) (bucket.Link, error) {
 	l, site := r.Link, req.Offer.site()
 	x := &l.Invitation
-	_, isListed := l.Peer(site.ID)
+	listed, isListed := l.Peer(site.ID)
+	isRepeated := isListed && site.URLs == listed.URLs && site.CAs == listed.CAs
 
 	switch {
 	case s.hasExpiredInvitation(&l), !l.IsInviting && x.For == 0:
@@ -347,25 +350,32 @@ func (s *Service) withInvitee(r bucket.Record, req pairRequest) (bucket.Link, er
 	case x.IsRenewal && (!isListed || l.IsInviting && x.For != 0 && x.For != site.ID):
 		return l, fmt.Errorf("%w: the invitation renews the link with another site; accept it there", ErrConflict)
 	case x.For != 0 && x.For != site.ID:
-		return l, fmt.Errorf("%w: the invitation has already been used; request a new invitation", ErrConflict)
+		return l, errInvitationUsed
 	case !isListed:
 		if err := checkNewcomer(r, req); err != nil {
 			return l, err
 		}
 	}
 
-	if l.IsInviting {
-		// Only an invitation that covers all other sites shows who has chosen them.
-		coversAll := len(l.Sites.Omit(site.ID).Live()) == 1 || x.IsRenewal && x.For == 0
-		l.IsAnonymous = x.IsAnonymous || l.IsAnonymous && !coversAll
-
-		// A new number of shards would make the pullers of all sites compare all keys again.
-		if coversAll {
-			l.Shards = min(req.Offer.Members, countMembers(s.opts.Cluster.Map()))
+	// A used invitation does not expire, so it only confirms a repeated request. If it changed the
+	// description, anyone who finds it could take the place of the site that has used it.
+	if !l.IsInviting {
+		if !isRepeated {
+			return l, errInvitationUsed
 		}
-		l.IsInviting, x.For = false, site.ID
+		return l, nil
 	}
 
+	// Only an invitation that covers all other sites shows who has chosen them.
+	coversAll := len(l.Sites.Omit(site.ID).Live()) == 1 || x.IsRenewal && x.For == 0
+	l.IsAnonymous = x.IsAnonymous || l.IsAnonymous && !coversAll
+
+	// A new number of shards would make the pullers of all sites compare all keys again.
+	if coversAll {
+		l.Shards = min(req.Offer.Members, countMembers(s.opts.Cluster.Map()))
+	}
+
+	l.IsInviting, x.For = false, site.ID
 	return s.learn(l, req.Offer.Site), nil
 }
 

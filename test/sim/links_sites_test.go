@@ -326,3 +326,19 @@ func TestValueCrossesToEachSiteOnce(t *testing.T) {
 		}
 	})
 }
+
+// A used invitation never expires, and may be left in a file. It must not let its holder describe
+// the site that has accepted it.
+func TestUsedInvitationCannotChangeASite(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west"), func(t *testing.T, s []namedSite) {
+		east, west := s[0], s[1]
+		invitation := must(east.invite())
+		west.wantNoError(west.accept(invitation))
+		west.wantNoError(west.accept(invitation))
+
+		o := &admin.AcceptOptions{URLs: append([]string{"http://192.0.2.1:4700"}, west.urls...)}
+		_, err := west.admin.AcceptLink(t.Context(), "b", invitation, o)
+		wantError(t, err, "already been used")
+		awaitMesh(east, west)
+	})
+}
