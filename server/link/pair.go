@@ -151,8 +151,9 @@ func (s *Service) Accept(ctx context.Context, name, text string, o admin.AcceptO
 	// This site records the link first. In the opposite order, a failure would leave the other
 	// sites paired with an ID that no longer exists.
 	r, err = s.change(ctx, name, !reply.WasListed, func(_ bucket.Registry, now bucket.Record) (bucket.Link, error) {
+		// As in pullList, the list of a site that has been removed in the meantime is discarded.
 		if now.Link.WithoutSites() != before.Link.WithoutSites() || now.Incarnation != before.Incarnation ||
-			now.Properties.Mode != before.Properties.Mode {
+			now.Properties.Mode != before.Properties.Mode || slices.Contains(now.Link.Sites.Removed(), inviter.ID) {
 			return now.Link, changedConcurrently(name)
 		}
 

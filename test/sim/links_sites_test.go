@@ -342,3 +342,31 @@ func TestUsedInvitationCannotChangeASite(t *testing.T) {
 		awaitMesh(east, west)
 	})
 }
+
+// The response to a renewal holds a list, which may name a site that the sender has added.
+func TestRenewalIgnoresTheListOfASiteThatWasRemovedMeanwhile(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west north south"), func(t *testing.T, s []namedSite) {
+		east, west, north, south := s[0], s[1], s[2], s[3]
+		east.mustAdd(west)
+		east.mustAdd(north)
+		awaitMesh(east, west, north)
+
+		// No site can pull the list of north, and west removes north while it accepts the renewal.
+		north.setIntercept(func(op string, body []byte) []byte {
+			if op == "sites" {
+				return nil
+			}
+			if op == "pair" && strings.Contains(string(body), "south") {
+				_ = west.admin.RemoveSite(t.Context(), "b", "north") // The list is checked below.
+			}
+			return body
+		})
+		south.setIntercept(func(string, []byte) []byte { return nil })
+		north.mustAdd(south)
+
+		renew := &admin.InviteOptions{Renew: true, Site: "west", URLs: north.urls}
+		err := west.accept(must(north.admin.InviteLink(t.Context(), "b", renew)))
+		awaitMesh(east, west)
+		wantError(t, err, "changed by another request")
+	})
+}
