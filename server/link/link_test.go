@@ -332,3 +332,13 @@ func TestInvitationExpires(t *testing.T) {
 		}
 	}
 }
+
+func TestAListWithTooManySitesIsRejected(t *testing.T) {
+	var list bucket.Sites
+	for id := uint64(1); id <= maxListedSites+1; id++ {
+		list = list.Join(bucket.SitesOf(bucket.Site{ID: id, Name: "s", URLs: "http://s"}))
+		if err := checkSites(list, false); (err != nil) != (id > maxListedSites) {
+			t.Errorf("a list of %d sites has the error %v", id, err)
+		}
+	}
+}

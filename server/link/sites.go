@@ -31,6 +31,10 @@ const (
 	// defaultNameBytes is how much of the cluster's ID a site takes as its name if it is given
 	// none.
 	defaultNameBytes = 8
+	// maxListedSites limits the live sites that this site learns from another. It leaves room for
+	// concurrent additions. A list of [bucket.MaxSitesBytes] could name thousands of sites, and
+	// each would get its own pullers.
+	maxListedSites = 4 * bucket.MaxSites
 )
 
 // formatID returns the ID of a site in the form in which it is shown to operators.
@@ -166,6 +170,9 @@ func (s *Service) learn(l bucket.Link, list bucket.Sites) bucket.Link {
 // checkSites returns an error wrapping [ErrInvalid] unless a list from another site may be stored.
 // If requireTLS is set, all of its URLs must use https.
 func checkSites(list bucket.Sites, requireTLS bool) error {
+	if isTooLarge(list) {
+		return fmt.Errorf("%w: another site lists more than %d sites", ErrInvalid, maxListedSites)
+	}
 	if list.Validate() != nil {
 		return fmt.Errorf("%w: the description of another site is malformed", ErrInvalid)
 	}
@@ -180,6 +187,10 @@ func checkSites(list bucket.Sites, requireTLS bool) error {
 	}
 
 	return nil
+}
+
+func isTooLarge(list bucket.Sites) bool {
+	return len(list) > bucket.MaxSitesBytes || len(list.Live()) > maxListedSites
 }
 
 func (s *Service) requiresTLS() bool { return s.opts.Certs.Level() == certs.Require }
@@ -237,7 +248,7 @@ func (s *Service) pullList(ctx context.Context, p *peer) (bucket.Sites, error) {
 		}
 
 		l := s.learn(r.Link, list)
-		if len(l.Sites) > bucket.MaxSitesBytes {
+		if isTooLarge(l.Sites) {
 			return r.Link, errors.New("the list of sites is too large")
 		}
 		if l.Sites.Digest() != r.Link.Sites.Digest() {
