@@ -76,7 +76,10 @@ func (s *Service) Authenticate(req Request) (bucket.Record, error) {
 
 	site, isListed := l.Peer(req.sender())
 	credential, hasCredential := site.CredentialFor(l.ID)
-	want, isAllowed := credential.Verifier, isListed && hasCredential
+	own, _ := l.Own().CredentialFor(site.ID)
+
+	// A renewal here revokes the other site's credential at once, even if that site is down.
+	want, isAllowed := credential.Verifier, isListed && hasCredential && credential.Generation >= own.Generation
 	if req.Operation == opPair {
 		want, isAllowed = verifierOf(s.invitationSecret(l)), l.Exists() && !s.hasExpiredInvitation(l)
 	}

@@ -185,6 +185,11 @@ func (s *Service) withInviter(
 	l = r.Link
 	_, isListed := l.Peer(inviter.ID)
 	switch {
+	case isListed && !x.IsRenewal && o.Name != "" && o.Name != l.Own().Name:
+		return l, fmt.Errorf(
+			"%w: this cluster is already site %s of the link; accept the invitation at the new site, "+
+				"or request a renewal to rename this site",
+			ErrConflict, l.Own().Name)
 	case isListed && (x.IsRenewal || l.Inviter == inviter.ID):
 	case isListed:
 		// This bucket can look empty to a second inviter while a fetch from the first is in flight.
@@ -208,7 +213,12 @@ func (s *Service) withInviter(
 			l, err = newLink(), checkLinkable(g, r)
 			l.Number = r.Link.Number + 1
 		}
-		if err := cmp.Or(err, s.checkFirstLink(ctx, r, l.Number == 1, x.Offer, "accepting", "inviting")); err != nil {
+
+		// An inviter that lists other sites applies the stricter rules of checkNewcomer.
+		if err == nil && len(inviter.Credentials) == 0 {
+			err = s.checkFirstLink(ctx, r, l.Number == 1, x.Offer, "accepting", "inviting")
+		}
+		if err != nil {
 			return l, err
 		}
 		l.IsInviting, l.Inviter = false, inviter.ID

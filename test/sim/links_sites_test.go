@@ -212,14 +212,15 @@ func TestThirdSiteMustBeNewAndEmpty(t *testing.T) {
 		east.mustAdd(west)
 
 		north.putKey("k", "v")
-		wantError(t, east.add(north), "must be empty")
+		wantError(t, east.add(north), "joins a link of other sites must be empty")
+		wantError(t, east.add(namedSite{west.site, "north"}), "already site west")
 		wantError(t, east.add(namedSite{south.site, "west"}), "already has a site named west")
 
 		// South has had a link with north, and both are empty again.
 		north.deleteKey("k")
 		north.mustAdd(south)
 		south.wantNoError(south.admin.RemoveLink(t.Context(), "b"))
-		wantError(t, east.add(south), "has had a link at both sites")
+		wantError(t, east.add(south), "must never have had a link")
 
 		awaitMesh(east, west)
 	})
@@ -368,5 +369,23 @@ func TestRenewalIgnoresTheListOfASiteThatWasRemovedMeanwhile(t *testing.T) {
 		err := west.accept(must(north.admin.InviteLink(t.Context(), "b", renew)))
 		awaitMesh(east, west)
 		wantError(t, err, "changed by another request")
+	})
+}
+
+// The old credential may have leaked, so only the invitation may restore the link.
+func TestRenewalRevokesTheCredentialOfTheOtherSite(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west"), func(t *testing.T, s []namedSite) {
+		east, west := s[0], s[1]
+		east.mustAdd(west)
+		awaitMesh(east, west)
+
+		renew := &admin.InviteOptions{Renew: true, URLs: east.urls}
+		invitation := must(east.admin.InviteLink(t.Context(), "b", renew))
+		_, err := west.admin.VerifyLink(t.Context(), "b", "", "")
+		wantError(t, err, "rejected")
+
+		west.wantNoError(west.accept(invitation))
+		east.putKey("k", "v")
+		awaitValues(map[string]string{"k": "v"}, west.site)
 	})
 }
