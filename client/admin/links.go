@@ -244,8 +244,8 @@ func (c *Client) RemoveSite(ctx context.Context, bucket, site string) error {
 	return c.removeFromLink(ctx, bucket, url.Values{"site": {site}})
 }
 
-// WithdrawInvitation ends the open invitation of a bucket's link, if there is one. Withdrawing the
-// first invitation is the same as [Client.RemoveLink].
+// WithdrawInvitation ends the open invitation for a new site. Withdrawing a bucket's first
+// invitation removes its link. It fails if this site has no open invitation, or only a renewal.
 func (c *Client) WithdrawInvitation(ctx context.Context, bucket string) error {
 	return c.removeFromLink(ctx, bucket, url.Values{"invitation": {"true"}})
 }

@@ -92,7 +92,13 @@ func TestLinkAddWaitsForTheCopy(t *testing.T) {
 		return admin.LinksDocument{Links: states[:1]}
 	}
 
-	got := newCLI(t, f.URL).run("link", "add", "carts", "--invitation", "-")
+	c := newCLI(t, f.URL)
+	if got := c.run("link", "add", "carts", "--invitation", "-"); !strings.Contains(got.err, "invitation is empty") {
+		t.Errorf("without an invitation, got %+v", got)
+	}
+
+	c.in = "starling-link-x"
+	got := c.run("link", "add", "carts", "--invitation", "-")
 	if got.code != cli.ExitDone || !strings.Contains(got.err, "Still waiting: no route") ||
 		!strings.Contains(got.out, "following") {
 		t.Errorf("got %+v", got)

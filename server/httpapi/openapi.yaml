@@ -2326,7 +2326,7 @@ paths:
           schema: {type: string}
         - name: invitation
           in: query
-          description: Only withdraw the open invitation. Withdrawing a bucket's first invitation removes its link.
+          description: Only withdraw the open invitation for a new site. A renewal cannot be withdrawn. Withdrawing a bucket's first invitation removes its link.
           schema: {type: boolean, enum: [true]}
       responses:
         '204': {description: 'The link, the site or the invitation has been removed.'}

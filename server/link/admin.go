@@ -58,8 +58,8 @@ func (s *Service) RemoveSite(ctx context.Context, name, nameOrID string) error {
 	return err
 }
 
-// WithdrawInvitation ends the open invitation of a link, if there is one. Withdrawing the first
-// invitation is the same as [Service.Remove].
+// WithdrawInvitation ends the open invitation for a new site. Withdrawing the first invitation is
+// the same as [Service.Remove]. The invitation of a renewal cannot be withdrawn.
 func (s *Service) WithdrawInvitation(ctx context.Context, name string) error {
 	nonce := newLink().Invitation.Nonce
 	_, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (bucket.Link, error) {
@@ -68,10 +68,15 @@ func (s *Service) WithdrawInvitation(ctx context.Context, name string) error {
 			return l, noLink(name)
 		case !l.IsPaired():
 			return l.Removed(), nil
-		case l.IsInviting:
-			l.IsInviting, l.Invitation = false, bucket.Invitation{Nonce: nonce}
-			return l, nil
+		case !l.IsInviting:
+			return l, fmt.Errorf("%w: bucket %s has no open invitation at this site", ErrNotFound, name)
+		case l.Invitation.IsRenewal:
+			return l, fmt.Errorf(
+				"%w: a renewal cannot be withdrawn, because it has replaced the credentials; "+
+					"accept its invitation, or renew again to revoke it and issue another",
+				ErrConflict)
 		default:
+			l.IsInviting, l.Invitation = false, bucket.Invitation{Nonce: nonce}
 			return l, nil
 		}
 	})

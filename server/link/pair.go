@@ -285,7 +285,7 @@ func (s *Service) sendPair(ctx context.Context, r bucket.Record, x invitation, i
 		err = fmt.Errorf(
 			"%w: the other site no longer accepts this invitation, because it has expired, "+
 				"was issued before that site required credentials, or belongs to a link that was removed or renewed; "+
-				"request a new invitation",
+				"request a new invitation, and check that its URLs lead to the inviting site",
 			ErrConflict)
 	}
 
@@ -410,7 +410,7 @@ func checkNewcomer(r bucket.Record, req pairRequest) error {
 	}
 
 	const advice = "export what you need from it, drop it at the accepting site, create it there with the same " +
-		"mode, and accept a new invitation"
+		"mode, and accept the invitation again"
 
 	switch {
 	case slices.Contains(known, site.ID):
@@ -421,7 +421,8 @@ func checkNewcomer(r bucket.Record, req pairRequest) error {
 			ErrConflict, advice)
 	case l.IsPaired() && req.HasKeys:
 		return fmt.Errorf(
-			"%w: a bucket that joins a link of other sites must be empty, but it has keys or a member is down; %s",
+			"%w: a bucket that joins a link of other sites must be empty, which could not be confirmed; "+
+				"if a member of the accepting site is down, try again when it is up; otherwise %s",
 			ErrConflict, advice)
 	}
 

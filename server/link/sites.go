@@ -61,7 +61,8 @@ func findPeer(r bucket.Record, nameOrID string) (bucket.Site, error) {
 		return bucket.Site{}, fmt.Errorf("%w: several sites of bucket %s are named %s; use one of the IDs %s",
 			ErrConflict, r.Name, nameOrID, words.List(ids))
 	case nameOrID == r.Link.Own().Name:
-		return bucket.Site{}, fmt.Errorf("%w: %s is this site; name another site, or none", ErrInvalid, nameOrID)
+		return bucket.Site{}, fmt.Errorf("%w: the name %s belongs to this site; name another site, or none",
+			ErrInvalid, nameOrID)
 	case len(names) == 0:
 		return bucket.Site{}, fmt.Errorf("%w: bucket %s is not linked with any site", ErrNotFound, r.Name)
 	default:
@@ -280,7 +281,7 @@ func (s *Service) checkSitesAgree(ctx context.Context, r bucket.Record) error {
 		if err != nil {
 			return fmt.Errorf(
 				"%w: adding a site needs all sites, but site %s is not ready (%v); "+
-					"try again when it is up, or remove it if it is lost",
+					"try again when it is up, or remove it if it is lost, was rebuilt or has dropped the bucket",
 				ErrConflict, peers[i].Name, err)
 		}
 	}

@@ -235,6 +235,7 @@ func TestInterruptedAdditionIsFinishedOnlyByItsInviter(t *testing.T) {
 		withdrawn := must(east.invite())
 		east.wantNoError(east.admin.WithdrawInvitation(t.Context(), "b"))
 		wantError(t, north.accept(withdrawn), "no longer accepts this invitation")
+		wantError(t, east.admin.WithdrawInvitation(t.Context(), "b"), "no open invitation")
 
 		// East becomes unreachable after the dry run, so only north records the link.
 		invitation := must(east.invite())
@@ -383,6 +384,7 @@ func TestRenewalRevokesTheCredentialOfTheOtherSite(t *testing.T) {
 		invitation := must(east.admin.InviteLink(t.Context(), "b", renew))
 		_, err := west.admin.VerifyLink(t.Context(), "b", "", "")
 		wantError(t, err, "rejected")
+		wantError(t, east.admin.WithdrawInvitation(t.Context(), "b"), "cannot be withdrawn")
 
 		west.wantNoError(west.accept(invitation))
 		east.putKey("k", "v")

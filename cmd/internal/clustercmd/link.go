@@ -135,10 +135,12 @@ func inviteLink(ctx context.Context, a *cli.App, bucket string, o *admin.InviteO
 		return a.PrintJSON(admin.InvitationDocument{Invitation: invitation})
 	}
 
-	defer a.Note(
-		"Keep the invitation secret. To complete the link, run this at the other site within 24 hours: "+
-			"starling link add %s --invitation FILE",
-		bucket)
+	next := "To add a site, run this there within 24 hours: starling link add %s --name NAME --invitation FILE"
+	if o.Renew {
+		next = "The link stops until you run this at the other site, within 24 hours: " +
+			"starling link add %s --invitation FILE"
+	}
+	defer a.Note("Keep the invitation secret. "+next, bucket)
 
 	_, err = fmt.Fprintln(a.Out, invitation)
 	return err
@@ -161,6 +163,9 @@ func readInvitation(a *cli.App, file string) (string, error) {
 	}
 
 	text, err := io.ReadAll(io.LimitReader(in, maxInvitationBytes))
+	if err == nil && strings.TrimSpace(string(text)) == "" {
+		err = cli.Usagef("the invitation is empty; check that the command at the inviting site has succeeded")
+	}
 	return string(text), err
 }
 
@@ -259,7 +264,8 @@ row has one of these states:
   blocked       a key cannot be read at the other site, or stored at this one
   disconnected  the other site cannot be reached
   paused        the link is paused at this site; peer-paused: at the other site
-  rejected      the other site has removed this site or the link, or dropped the bucket
+  rejected      a renewal is open, or the other site has removed this site or the link,
+                or dropped the bucket
 
 LAG is the age of the oldest change that this site may lack. KEYS estimates the changes
 that are waiting, and is ? while the other site cannot report them. Only admins see the
@@ -433,7 +439,7 @@ func withPauseChange(
 		case *site != "":
 			return a.PrintLine(cli.Plain, "%sd the link of bucket %s with %s", cmd.Name(), args[0], *site)
 		}
-		return a.PrintLine(cli.Plain, "%sd the link of bucket %s", cmd.Name(), args[0])
+		return a.PrintLine(cli.Plain, "%sd the link of bucket %s at this site", cmd.Name(), args[0])
 	}
 
 	return cmd
@@ -457,9 +463,9 @@ This cannot be undone. Writes that have not crossed the link stay where they are
 removed site can return only with a new, empty bucket. To stop a link for a while, use
 "starling link pause".
 
-With --invitation, the command only withdraws the open invitation. Withdrawing the first
-invitation of a bucket counts as removing a link. To revoke that invitation and issue
-another, use "starling link add --renew" instead.`,
+With --invitation, the command only withdraws the open invitation for a new site.
+Withdrawing the first invitation of a bucket counts as removing a link. To revoke that
+invitation or a renewal, and issue another, use "starling link add --renew" instead.`,
 		Example: `  starling link remove carts --site north --yes
   starling link remove carts --yes`,
 	}

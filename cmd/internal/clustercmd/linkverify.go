@@ -22,7 +22,9 @@ func newLinkVerifyCommand(a *cli.App) *cobra.Command {
 		Short: "Compare a linked bucket at all of its sites",
 		Long: `Compare the versions of all keys at this site with those at every other site, and list
 the keys that differ. With --site, compare only with that site. The command changes
-nothing, and clients may keep writing to all sites.
+nothing, and clients may keep writing to all sites. It fails if the link with a compared
+site is paused, and keeps trying while that site is unreachable. In both cases, compare
+the other sites with --site, or run the command at a site that reaches all others.
 
 If no key differs, each compared site has every write that a strict quorum of any of
 them had acknowledged when the command began. A write that is on its way is not a

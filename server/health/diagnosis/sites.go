@@ -45,7 +45,9 @@ func (ev *evaluation) checkSiteLinks() {
 		case admin.LinkRejected:
 			ev.addFinding(linkDown, subject, "Link %s is rejected by site %s, and is %s.", l.ID, l.Site, behind).
 				withImpact(stale, held).
-				withStep("If the other site is renewing the link, accept its invitation. To see the link's bucket:",
+				withStep(
+					"If either site has begun a renewal, accept its invitation at the other, or renew again. "+
+						"To see the link's bucket:",
 					"starling link ls").
 				withStep("If the other site has left the link or dropped the bucket, remove it. This cannot be undone:",
 					command).
