@@ -502,7 +502,12 @@ func bucketsRow() Row {
 		graph("Latency by bucket", "s", "99th percentile latency, including the wait for admission."+names,
 			byBucket(quantile(0.99, "bucket", "starling_bucket_request_duration_seconds", `{@}[$r]`))),
 		graph("Quota used by bucket", "percentunit", "At 100%, writes that would grow the bucket fail.",
-			byBucket(`max by (bucket) (starling_bucket_quota_used_bytes{@} / starling_bucket_quota_max_bytes{@})`)),
+			Query{
+				Expr: `max by (bucket) ` +
+					`(starling_bucket_quota_used_bytes{@} / starling_bucket_quota_max_bytes{@})`,
+				Legend:      "{{bucket}}",
+				EmptyReason: "no bucket has a quota",
+			}),
 	}}
 }
 
