@@ -14,12 +14,12 @@ type Links interface {
 	// MarkRestored durably records in the cluster map that the named buckets hold data from the
 	// backup of another bucket.
 	MarkRestored(names []string) error
-	// CatchUp returns nil once both sites of a linked bucket have the writes that preceded the
+	// CatchUp returns nil once all sites of a linked bucket have the writes that preceded the
 	// call.
 	CatchUp(ctx context.Context, name string) error
 }
 
-// catchUpLink waits for the other site if bucket b is linked and can hold counters. A restore
+// catchUpLink waits for the other sites if bucket b is linked and can hold counters. A restore
 // removes only the increments that it can read. If this site rewound a counter to 100 while an
 // earlier increment of 500 was still in transit, the merged count would be 600.
 func (r *restoreRun) catchUpLink(ctx context.Context, b bucket.Record) {
@@ -32,7 +32,7 @@ func (r *restoreRun) catchUpLink(ctx context.Context, b bucket.Record) {
 			"can be restored only while its link works, because increments in transit "+
 				"would be added to the restored counts: %w; "+
 				"resume or repair the link, or restore under another name with --bucket %s=NEW; "+
-				"remove the link only if the other site is permanently lost",
+				"remove a site only if it is permanently lost",
 			err, b.Name))
 	}
 }

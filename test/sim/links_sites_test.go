@@ -237,18 +237,7 @@ func TestInterruptedAdditionIsFinishedOnlyByItsInviter(t *testing.T) {
 		wantError(t, north.accept(withdrawn), "no longer accepts this invitation")
 		wantError(t, east.admin.WithdrawInvitation(t.Context(), "b"), "no open invitation")
 
-		// East becomes unreachable after the dry run, so only north records the link.
-		invitation := must(east.invite())
-		east.setIntercept(func(op string, body []byte) []byte {
-			if op == "pair" {
-				east.isDown.Store(true)
-			}
-			return body
-		})
-		wantError(t, north.accept(invitation), "")
-
-		east.intercept.Store(nil)
-		setReachable(true, east.site)
+		invitation := interruptAddition(east, north)
 		wantError(t, west.add(north), "finish an interrupted addition")
 
 		north.wantNoError(north.accept(invitation))
@@ -389,5 +378,60 @@ func TestRenewalRevokesTheCredentialOfTheOtherSite(t *testing.T) {
 		west.wantNoError(west.accept(invitation))
 		east.putKey("k", "v")
 		awaitValues(map[string]string{"k": "v"}, west.site)
+	})
+}
+
+func TestInterruptedAdditionCanBeWithdrawn(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west north"), func(t *testing.T, s []namedSite) {
+		east, west, north := s[0], s[1], s[2]
+		east.mustAdd(west)
+		invitation := interruptAddition(east, north)
+
+		east.wantNoError(east.admin.WithdrawInvitation(t.Context(), "b"))
+		wantError(t, north.accept(invitation), "no longer accepts this invitation")
+
+		east.putKey("gone", "v")
+		east.deleteKey("gone")
+		awaitMesh(east, west)
+		awaitPurge(east.site, west.site)
+	})
+}
+
+// interruptAddition makes the inviter unreachable after the dry run, so that only the newcomer
+// records the link. It returns the invitation.
+func interruptAddition(inviter, newcomer namedSite) string {
+	invitation := must(inviter.invite())
+	inviter.setIntercept(func(op string, body []byte) []byte {
+		if op == "pair" {
+			inviter.isDown.Store(true)
+		}
+		return body
+	})
+
+	if newcomer.accept(invitation) == nil {
+		inviter.t.Fatal("the addition was not interrupted")
+	}
+
+	inviter.intercept.Store(nil)
+	setReachable(true, inviter.site)
+	return invitation
+}
+
+func TestThirdSiteFollowsOneOfTwoMutualRemovals(t *testing.T) {
+	withThreeSites(t, func(t *testing.T, east, west, north namedSite) {
+		setReachable(false, east.site, west.site)
+		east.wantNoError(east.admin.RemoveSite(t.Context(), "b", "west"))
+		west.wantNoError(west.admin.RemoveSite(t.Context(), "b", "east"))
+
+		// North follows the removal that it learns of first, and ignores the removed site's list.
+		setReachable(true, west.site)
+		awaitMesh(west, north)
+		setReachable(true, east.site)
+		east.awaitStates("north=rejected")
+
+		west.putKey("gone", "v")
+		west.deleteKey("gone")
+		awaitPurge(west.site, north.site)
+		awaitMesh(west, north)
 	})
 }
