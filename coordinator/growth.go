@@ -115,7 +115,7 @@ func (a *attempt) growsKey(old object.Object, supersedes version.Vector, s objec
 	}
 
 	// An edit with an ID leaves an idempotency record, even if the value keeps its size.
-	return hasLargerValues || a.plan.Protocol == datatype.Logged && a.plan.Repeatable
+	return hasLargerValues || a.leavesRecord()
 }
 
 // isRenewal reports whether next is the same value as old, with another expiry.

@@ -88,7 +88,7 @@ var (
 	listEncoding        = rpc.Message(func(c *rpc.Codec, list *bucket.Sites) { codeSites(c, 1, list) })
 )
 
-// invitation is what an operator carries from one site to another.
+// invitation is the token that an operator copies from the inviting site to the accepting site.
 type invitation struct {
 	Bucket string
 	Offer  offer

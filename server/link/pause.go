@@ -32,8 +32,8 @@ type source struct {
 // SetPaused pauses or resumes the link with the site that has the given name or ID, or with all
 // sites if that is empty. It returns the status of the link with each other site.
 //
-// While either site of a pair has paused it, no changes cross between the two, and all sites keep
-// the bucket's tombstones. The changes still reach both through any third site.
+// While either site of a pair has paused it, no changes cross between the two. The changes still
+// reach both through any third site, and only a site that reaches all others can purge tombstones.
 //
 // A pause succeeds once every member of this site has stopped pulling. Otherwise the link stays
 // paused, and the error names the members that have not confirmed.

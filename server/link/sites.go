@@ -25,8 +25,8 @@ import (
 const (
 	// listInterval is the time between two pulls of another site's list.
 	listInterval = 2 * time.Second
-	// renewalStep is what a renewal adds to the revision of this site's description. The large step
-	// makes it win over a concurrent change that only adds or removes a credential.
+	// renewalStep is the increase in the revision of this site's description at a renewal. The
+	// large step makes it win over a concurrent change that only adds or removes a credential.
 	renewalStep = 1 << 20
 	// defaultNameBytes is how much of the cluster's ID a site takes as its name if it is given
 	// none.

@@ -127,7 +127,7 @@ func (s *Service) Verify(ctx context.Context, name, nameOrID, cursor string) (v 
 	return v, nil
 }
 
-// compareStep performs one step of c. The cursors are those of a change feed.
+// compareStep performs one step of c. It takes and returns a cursor of a change feed.
 func (s *Service) compareStep(
 	ctx context.Context, r bucket.Record, c comparison, cursor string,
 ) (step verifyStep, err error) {
