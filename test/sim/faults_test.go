@@ -64,11 +64,8 @@ func (r *run) injectFault(f scenario.Fault) {
 	}
 
 	if f.Kind == fault.Join {
-		for !r.restoring.TryLock() { // on the ordinary runtime Lock would stop the clock
-			time.Sleep(100 * time.Millisecond)
-		}
+		r.waitForStaleCopy()
 		f.Nodes = []int{r.addMachine()}
-		r.restoring.Unlock()
 	}
 
 	var all sync.WaitGroup
@@ -83,6 +80,14 @@ func (r *run) injectFault(f scenario.Fault) {
 		})
 	}
 	all.Wait()
+}
+
+// waitForStaleCopy returns once no node runs on a stale copy of its disk.
+func (r *run) waitForStaleCopy() {
+	for !r.restoring.TryLock() { // on the ordinary runtime Lock would stop the clock
+		time.Sleep(100 * time.Millisecond)
+	}
+	r.restoring.Unlock()
 }
 
 // stall excuses a node from its deadlines until over is called.
@@ -329,6 +334,11 @@ func (r *run) replace(i int) {
 
 // loseDisk destroys a node's disk permanently.
 func (r *run) loseDisk(i int, f scenario.Fault) {
+	// In a cluster of two, this disk holds the only evidence that the other node's copy is stale.
+	if len(r.remainingNodes()) <= 2 {
+		r.waitForStaleCopy()
+	}
+
 	lost := r.member(i).node.ID()
 	r.powerOff(i)
 	switch f.Kind {
