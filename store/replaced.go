@@ -3,6 +3,7 @@ package store
 import (
 	"encoding/binary"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -20,12 +21,15 @@ import (
 // attempt and supersedes it, the others follow when they merge with that replica.
 
 const (
-	// attemptSpanMS is the longest time between two attempts at a put that are recognized as one.
+	// attemptSpanMS is the longest time between two attempts at a put that are always recognized.
 	// Rows are grouped into periods of this length by the put's timestamp, so that one range
 	// deletion removes a period.
 	attemptSpanMS = 31 * 60 * 1000
 	// ReplacedRetention is the minimum age of the records that [Store.ForgetReplaced] deletes.
 	ReplacedRetention = 2 * attemptSpanMS * time.Millisecond
+	// maxRecentPeriods limits the periods that a lookup tries apart from the neighbors of its own.
+	// The retention spans three periods of a correct clock, and three of a wrong one.
+	maxRecentPeriods = 6
 	// replacedKeyBytes is the length of a row's key: the kind, the period and a hash.
 	replacedKeyBytes = 1 + 4 + 8
 	// replacedValueBytes is the length of its value: the put's timestamp, its rank and the end of
@@ -33,18 +37,77 @@ const (
 	replacedValueBytes = 8 + 8 + len(object.OpID{}) - object.OpPrefixBytes
 )
 
-func appendReplacedPeriod(dst []byte, ms int64) []byte {
-	return binary.BigEndian.AppendUint32(append(dst, keys.KindReplaced), uint32(max(0, ms)/attemptSpanMS))
+// periodOf returns the period that contains a time in Unix milliseconds.
+func periodOf(ms int64) int64 { return max(0, ms) / attemptSpanMS }
+
+func appendReplacedPeriod(dst []byte, period int64) []byte {
+	return binary.BigEndian.AppendUint32(append(dst, keys.KindReplaced), uint32(period))
 }
 
 // appendReplacedKey appends the key of the row for a put to r. A put and its rewrites share a row.
-func appendReplacedKey(dst []byte, r *row, op object.OpID, ms int64) []byte {
-	return binary.BigEndian.AppendUint64(appendReplacedPeriod(dst, ms), r.hash^xxhash.Sum64(op[:object.OpPrefixBytes]))
+func appendReplacedKey(dst []byte, r *row, op object.OpID, period int64) []byte {
+	return binary.BigEndian.AppendUint64(appendReplacedPeriod(dst, period), r.hash^xxhash.Sum64(op[:object.OpPrefixBytes]))
+}
+
+// A periodList holds the periods that have rows, in the order in which they received their first.
+type periodList struct {
+	mu      sync.Mutex
+	periods []int64
+}
+
+// add appends period unless it is listed.
+func (l *periodList) add(period int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if !slices.Contains(l.periods, period) {
+		l.periods = append(l.periods, period)
+	}
+}
+
+// removeBefore removes the periods that precede end.
+func (l *periodList) removeBefore(end int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.periods = slices.DeleteFunc(l.periods, func(period int64) bool { return period < end })
+}
+
+// appendCandidates appends the periods that may hold the record for an attempt in the given period.
+// With correct clocks, the record is in that period or a neighbor. If a wrong clock has stamped
+// either attempt, the record can be in any period, so the most recent ones are included too.
+func (l *periodList) appendCandidates(dst []int64, period int64) []int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	for i, other := range slices.Backward(l.periods) {
+		isNeighbor := period-1 <= other && other <= period+1
+		if isNeighbor || i >= len(l.periods)-maxRecentPeriods {
+			dst = append(dst, other)
+		}
+	}
+	return dst
+}
+
+// loadReplacedPeriods lists the periods that have rows. It skips unreadable rows, as findReplaced
+// does.
+func (s *Store) loadReplacedPeriods() {
+	it, err := s.engine.db.NewIter(keys.RangeOptions([]byte{keys.KindReplaced}, []byte{keys.KindReplaced + 1}))
+	if err != nil {
+		return
+	}
+	defer it.Close()
+
+	for isValid := it.First(); isValid && len(it.Key()) == replacedKeyBytes; {
+		period := int64(binary.BigEndian.Uint32(it.Key()[1:]))
+		s.replacedPeriods.add(period)
+		isValid = it.SeekGE(appendReplacedPeriod(nil, period+1))
+	}
 }
 
 // saveEvicted adds a row to b for each recent put that r or the received object knew of, and that
 // next has forgotten.
-func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
+func (s *Store) saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 	if !next.MayHaveEvicted() {
 		return
 	}
@@ -52,6 +115,11 @@ func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 	var newestMS int64
 	for i := range next.Siblings {
 		newestMS = max(newestMS, next.Siblings[i].ModifiedMS)
+	}
+
+	// A postdated sibling must not make the other puts look old.
+	if nowMS := s.clock.nowMS(); nowMS > 0 {
+		newestMS = min(newestMS, nowMS)
 	}
 
 	save := func(op object.OpID, ms int64, rank uint64) {
@@ -62,7 +130,9 @@ func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 			binary.BigEndian.PutUint64(value[8:], rank)
 			copy(value[16:], op[object.OpPrefixBytes:])
 
-			_ = b.Set(appendReplacedKey(key[:0], r, op, ms), value[:], nil) // can fail only for an indexed batch
+			period := periodOf(ms)
+			s.replacedPeriods.add(period)
+			_ = b.Set(appendReplacedKey(key[:0], r, op, period), value[:], nil) // can fail only for an indexed batch
 		}
 	}
 
@@ -70,8 +140,8 @@ func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 	objects := [...]object.Object{r.old.Object, r.received}
 	for _, o := range objects {
 		for i := range o.Siblings {
-			if s := &o.Siblings[i]; s.Attempt != object.AttemptOnly {
-				save(s.Op, s.ModifiedMS, s.RankIfRemoved())
+			if sib := &o.Siblings[i]; sib.Attempt != object.AttemptOnly {
+				save(sib.Op, sib.ModifiedMS, sib.RankIfRemoved())
 			}
 		}
 	}
@@ -108,8 +178,9 @@ func (s *Store) findReplaced(r *row, sib *object.Sibling) (record object.Replace
 		return record, false
 	}
 
-	for _, offsetMS := range [...]int64{0, -attemptSpanMS, attemptSpanMS} {
-		stored, closer, err := s.engine.db.Get(appendReplacedKey(nil, r, sib.Op, sib.ModifiedMS+offsetMS))
+	var periods [3 + maxRecentPeriods]int64
+	for _, period := range s.replacedPeriods.appendCandidates(periods[:0], periodOf(sib.ModifiedMS)) {
+		stored, closer, err := s.engine.db.Get(appendReplacedKey(nil, r, sib.Op, period))
 		if err != nil {
 			continue
 		}
@@ -207,7 +278,8 @@ func (s *Store) ForgetReplaced(nowMS int64) error {
 	}
 	defer s.engine.gate.leave()
 
-	start, end := []byte{keys.KindReplaced}, appendReplacedPeriod(nil, nowMS-ReplacedRetention.Milliseconds())
+	firstKept := periodOf(nowMS - ReplacedRetention.Milliseconds())
+	start, end := []byte{keys.KindReplaced}, appendReplacedPeriod(nil, firstKept)
 	it, err := s.engine.db.NewIter(keys.RangeOptions(start, end))
 	if err != nil {
 		return base.Wrap("reading replaced puts", err)
@@ -225,5 +297,6 @@ func (s *Store) ForgetReplaced(nowMS int64) error {
 	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	s.engine.applyNoSync(b)
 	s.engine.countRangeDeletion(start, end)
+	s.replacedPeriods.removeBefore(firstKept)
 	return nil
 }

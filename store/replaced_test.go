@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -11,6 +12,9 @@ import (
 
 // startMS is just before the end of a period, so that a later attempt falls into the next period.
 const startMS = 1000*attemptSpanMS - 1
+
+// skewMS is the error of a wrong clock.
+const skewMS = 14 * 24 * 60 * 60 * 1000
 
 // overwrittenStore returns a restarted store in which 100 puts have replaced each other.
 func overwrittenStore(t *testing.T, ref object.Ref, kind object.Attempt) *Store {
@@ -45,6 +49,8 @@ func TestLateAttemptLeavesNoSibling(t *testing.T) {
 	}{
 		"hedge":                  {late: lateAttempt(op(0), startMS+50)},
 		"retry after 30 minutes": {late: lateAttempt(op(0), startMS+30*60*1000)},
+		"hedge by a fast clock":  {late: lateAttempt(op(0), startMS+skewMS)},
+		"hedge by a slow clock":  {late: lateAttempt(op(0), startMS-skewMS)},
 		"old rewrite":            {late: lateAttempt(rewrite, startMS+1)},
 		"newest rewrite":         {late: lateAttempt(rewrite, startMS+500), isKept: true},
 		"another put":            {late: lateAttempt(op(500), startMS), isKept: true},
@@ -56,6 +62,31 @@ func TestLateAttemptLeavesNoSibling(t *testing.T) {
 				t.Errorf("%s after attempts of kind %d: the key has the values %v", name, kind, got)
 			}
 		}
+	}
+}
+
+func TestLateAttemptLeavesNoSiblingBesidePostdatedPuts(t *testing.T) {
+	ref := testRef(1, "k")
+	s := openFor(t, small(vfs.NewMem()))
+	nowMS := time.Now().UnixMilli()
+
+	for n := range 10 {
+		sib := object.Sibling{Op: op(n), Attempt: object.AttemptFirst, ModifiedMS: nowMS, Value: fmt.Append(nil, n)}
+		if n > 1 {
+			sib.ModifiedMS += skewMS + int64(n)
+		}
+		if _, err := s.Put(ref, mustGet(t, s, ref).Vector, sib); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// A correct clock has stamped the hedges of the put 0 and of the postdated put 2.
+	for _, n := range []int{0, 2} {
+		late := lateAttempt(op(n), nowMS+50)
+		late.Siblings[0].Dot.Seq += uint64(n)
+		late.Vector = late.Vector.With(late.Siblings[0].Dot)
+
+		wantValues(t, mustMerge(t, s, ref, late).Object, "9")
 	}
 }
 

@@ -39,6 +39,8 @@ type Store struct {
 	garbage  *garbage
 	losses   *losses
 
+	replacedPeriods periodList
+
 	meta     *Meta
 	hints    *Hints
 	records  *Records
@@ -206,6 +208,7 @@ func (s *Store) start(ctx context.Context) error {
 
 	s.indexes.load()
 	s.meters.load()
+	s.loadReplacedPeriods()
 	s.engine.space.Measure()
 	if err := s.repairer.salvageLogs(); err != nil {
 		return err

@@ -642,7 +642,7 @@ func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 		}
 	}
 
-	saveEvicted(b, r, next)
+	s.saveEvicted(b, r, next)
 
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)
