@@ -57,14 +57,14 @@ func (c *cluster) batchWithin(timeout time.Duration, at ring.NodeID, n int, req 
 func wantKnownOutcomes(t *testing.T, errs []error) {
 	t.Helper()
 
-	numUnknown := 0
+	var unknown []error
 	for _, err := range errs {
 		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || errors.Is(err, register.ErrForgotten) {
-			numUnknown++
+			unknown = append(unknown, err)
 		}
 	}
-	if numUnknown > 0 {
-		t.Errorf("%d of %d calls have an unknown outcome", numUnknown, len(errs))
+	if len(unknown) > 0 {
+		t.Errorf("%d of %d calls have an unknown outcome, such as: %v", len(unknown), len(errs), unknown[0])
 	}
 }
 

@@ -165,6 +165,16 @@ func (h *history) lastUseOfLowestStamp() (ms int64, n int) {
 	for ms = stampMS; n < len(h.older) && h.older[n].stampMS == stampMS; n++ {
 		ms = max(ms, h.older[n].ms)
 	}
+
+	// The latest writes of a large batch have not reached the older entries yet.
+	if n > MaxHistory {
+		for i := range h.writes {
+			if e := &h.writes[i]; e.stampMS == stampMS {
+				ms = max(ms, e.ms)
+			}
+		}
+	}
+
 	return ms, n
 }
 

@@ -120,6 +120,26 @@ func TestKeyRemembersABatchThatIsStillWriting(t *testing.T) {
 	}
 }
 
+// On a slow network, leaving a frozen owner can take longer than the short retention.
+func TestKeyRemembersABatchThatResumesAfterAnOutage(t *testing.T) {
+	const batchMS = 1000
+	k := key{t: t, nowMS: batchMS}
+	for range 5 {
+		calls := make([]*Call, 100)
+		for i := range calls {
+			calls[i] = &Call{Change: stamped(put(rand.Int(), "x", always), batchMS), Window: WindowOpen}
+		}
+		k.proposeAll(calls...)
+	}
+
+	k.nowMS += 2 * shortRetentionMS
+	for op := 1; op <= 3; op++ {
+		if r := k.propose(&Call{Change: again(stamped(put(op, "a", always), batchMS))}); !r.Wrote {
+			t.Errorf("the retry of the operation %d returns %v, want a write", op, r.Err)
+		}
+	}
+}
+
 func TestOutageDoesNotEmptyTheHistory(t *testing.T) {
 	k := key{t: t, nowMS: 1000}
 	k.writeMany(2000)
