@@ -266,10 +266,12 @@ func (r *run) startWriters(all *sync.WaitGroup, end time.Duration) {
 // injectLinkFault injects f, and returns when the fault has ended.
 func (r *run) injectLinkFault(f scenario.LinkFault) {
 	a, b := r.sites()[f.A-1], r.sites()[f.B-1]
-	if f.IsRemoval() { // Two linked sites must remain.
+	if f.IsRemoval() { // Two linked sites must remain, and no site may still await an invitation.
 		awaitTurn(func() bool {
 			isThird := func(site *run) bool { return site != a && site != b && site.isLinked.Load() }
-			return a.isLinked.Load() && b.isLinked.Load() && slices.ContainsFunc(r.sites(), isThird)
+			needsA := func(site *run) bool { return r.inviterOf(site) == a && !site.isLinked.Load() }
+			return a.isLinked.Load() && b.isLinked.Load() && slices.ContainsFunc(r.sites(), isThird) &&
+				!slices.ContainsFunc(r.others, needsA)
 		})
 	}
 

@@ -87,8 +87,13 @@ func (rn runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) 
 	// SIGQUIT makes the process dump its goroutines
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 	cmd.Env = append([]string{"GOMAXPROCS=1", "TZ=UTC", "GOGC=off", "GOMEMLIMIT=4GiB"}, rn.env...)
-	if rn.layer == cores {
+	switch rn.layer {
+	case cores:
 		cmd.Env = append(cmd.Env, "GOGC=800")
+	case sites:
+		// The limit starts the garbage collector, after which a run is not reproducible. About one
+		// run in 300 allocates 4 GiB.
+		cmd.Env = append(cmd.Env, "GOMEMLIMIT=8GiB")
 	}
 
 	in, _ := json.Marshal(scenarios) // marshaling numbers and strings cannot fail

@@ -128,7 +128,7 @@ func (l *Link) generateRemoval(rng *rand.Rand, duration time.Duration) {
 	}
 
 	order := rng.Perm(1 + len(l.Sites))
-	for l.isInviter(order[0] + 1) {
+	for order[0] == 0 {
 		order = rng.Perm(len(order))
 	}
 

@@ -91,7 +91,7 @@ func TestLinkErrors(t *testing.T) {
 		"site 2 from 0s by 2\nnodes 1":          "an earlier site",
 		"link at 0s for 1s cut 1 3" + two:       "two different sites from 1 to 2",
 		"link at 0s for 1s destroy 2 1" + two:   "two must remain",
-		"link at 0s for 1s destroy 2 1" + three: "must not invite",
+		"link at 0s for 1s destroy 1 2" + three: "must not be removed",
 		"link at 0s for 1s evict 3 1" + three + "at 0s for 0s join": "only the faults",
 	} {
 		if _, err := Parse(head + lines); err == nil || !strings.Contains(err.Error(), want) {

@@ -206,8 +206,8 @@ func (l *Link) validateFault(f LinkFault) error {
 		return nil
 	case count < 3 || len(slices.DeleteFunc(slices.Clone(l.Faults), LinkFault.IsRemoval)) < len(l.Faults)-1:
 		return errors.New("only one site may be removed, and two must remain")
-	case l.isInviter(f.A):
-		return errors.New("the removed site must not invite another")
+	case f.A == 1:
+		return errors.New("the first site must not be removed")
 	}
 
 	removed := l.Sites[f.A-2].Scenario
@@ -215,10 +215,6 @@ func (l *Link) validateFault(f LinkFault) error {
 		return fmt.Errorf("the removed site may have no readers, no operator, and only the faults %v", removedSiteKinds)
 	}
 	return nil
-}
-
-func (l *Link) isInviter(number int) bool {
-	return slices.ContainsFunc(l.Sites, func(s Site) bool { return s.Inviter == number })
 }
 
 func (s Scenario) usesScratch() bool {
