@@ -38,6 +38,8 @@ func (s *Service) Remove(ctx context.Context, name string) error {
 // RemoveSite removes the other site with the given name or ID from a link, for good. It contacts no
 // site: the remaining sites learn of the removal when they pull this site's list. Removing the last
 // other site is the same as [Service.Remove].
+//
+// A removal revokes an open invitation that the removed site could accept.
 func (s *Service) RemoveSite(ctx context.Context, name, nameOrID string) error {
 	_, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (bucket.Link, error) {
 		l := r.Link
@@ -49,11 +51,7 @@ func (s *Service) RemoveSite(ctx context.Context, name, nameOrID string) error {
 			return l.Removed(), nil
 		}
 
-		if l.IsInviting && l.Invitation.For == site.ID {
-			l.IsInviting, l.Invitation.For = false, 0
-		}
-		l.Sites = l.Sites.Remove(site.ID)
-		return s.withCredentials(l), nil
+		return s.learn(l, l.Sites.Remove(site.ID)), nil
 	})
 	return err
 }

@@ -162,8 +162,18 @@ func (s *Service) withCredentials(l bucket.Link, renewed ...bucket.Site) bucket.
 	return l
 }
 
-// learn returns l with the sites and removals of another site's list.
+// learn returns l with the sites and removals of a list.
 func (s *Service) learn(l bucket.Link, list bucket.Sites) bucket.Link {
+	// A removed site may hold the open invitation. With a renewal for all sites, it could describe
+	// itself under the ID of another site, and so take that site's place.
+	x, removed := l.Invitation, list.Removed()
+	isRevoked := slices.ContainsFunc(l.Peers(), func(site bucket.Site) bool {
+		return slices.Contains(removed, site.ID) && (x.For == site.ID || x.For == 0 && x.IsRenewal)
+	})
+	if l.IsInviting && isRevoked {
+		l.IsInviting, l.Invitation = false, bucket.Invitation{}
+	}
+
 	l.Sites = l.Sites.Join(list.Omit(l.ID)) // Only this site describes itself.
 	return s.withCredentials(l)
 }

@@ -401,6 +401,12 @@ func TestInterruptedAdditionCanBeWithdrawn(t *testing.T) {
 // records the link. It returns the invitation.
 func interruptAddition(inviter, newcomer namedSite) string {
 	invitation := must(inviter.invite())
+	interruptAcceptance(inviter, newcomer, invitation)
+	return invitation
+}
+
+// interruptAcceptance is like interruptAddition, for any invitation.
+func interruptAcceptance(inviter, invitee namedSite, invitation string) {
 	inviter.setIntercept(func(op string, body []byte) []byte {
 		if op == "pair" {
 			inviter.isDown.Store(true)
@@ -408,13 +414,12 @@ func interruptAddition(inviter, newcomer namedSite) string {
 		return body
 	})
 
-	if newcomer.accept(invitation) == nil {
-		inviter.t.Fatal("the addition was not interrupted")
+	if invitee.accept(invitation) == nil {
+		inviter.t.Fatal("the acceptance was not interrupted")
 	}
 
 	inviter.intercept.Store(nil)
 	setReachable(true, inviter.site)
-	return invitation
 }
 
 func TestThirdSiteFollowsOneOfTwoMutualRemovals(t *testing.T) {
@@ -434,4 +439,30 @@ func TestThirdSiteFollowsOneOfTwoMutualRemovals(t *testing.T) {
 		awaitPurge(west.site, north.site)
 		awaitMesh(west, north)
 	})
+}
+
+// The holder of a renewal for all sites can describe any of them, so a removed site could take the
+// place of another.
+func TestRemovalRevokesARenewalForAllSites(t *testing.T) {
+	for _, remover := range []string{"east", "west"} {
+		t.Run(remover, func(t *testing.T) {
+			withThreeSites(t, func(t *testing.T, east, west, _ namedSite) {
+				renew := &admin.InviteOptions{Renew: true, URLs: east.urls}
+				invitation := must(east.admin.InviteLink(t.Context(), "b", renew))
+
+				if remover == "east" {
+					east.wantNoError(east.admin.RemoveSite(t.Context(), "b", "north"))
+				} else {
+					// East can pull the list of west once west has recorded the new credential.
+					interruptAcceptance(east, west, invitation)
+					west.wantNoError(west.admin.RemoveSite(t.Context(), "b", "north"))
+					east.awaitStates("west=following")
+				}
+				wantError(t, west.accept(invitation), "no longer accepts this invitation")
+
+				west.wantNoError(west.accept(must(east.admin.InviteLink(t.Context(), "b", renew))))
+				awaitMesh(east, west)
+			})
+		})
+	}
 }
