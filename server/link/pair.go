@@ -224,14 +224,14 @@ func (s *Service) withInviter(
 		l.IsInviting, l.Inviter = false, inviter.ID
 	}
 
-	// A renewal with one site says nothing about who has chosen the others.
-	if !isListed || x.IsRenewal && len(l.Peers()) == 1 {
-		l.IsAnonymous = s.hasAnonymousCallers()
-	}
-
 	l.Shards = min(x.Offer.Members, countMembers(s.opts.Cluster.Map()))
 	l, err = s.describeSelf(l, o.Name, o.URLs)
-	return s.learn(l, x.Offer.Site), err
+	l = s.learn(l, x.Offer.Site)
+
+	if !isListed || x.IsRenewal {
+		l.RecordPairing(inviter.ID, s.hasAnonymousCallers())
+	}
+	return l, err
 }
 
 func parseInvitation(text, name string) (invitation, error) {
@@ -377,17 +377,15 @@ func (s *Service) withInvitee(r bucket.Record, req pairRequest) (bucket.Link, er
 		return l, nil
 	}
 
-	// Only an invitation that covers all other sites shows who has chosen them.
-	coversAll := len(l.Sites.Omit(site.ID).Live()) == 1 || x.IsRenewal && x.For == 0
-	l.IsAnonymous = x.IsAnonymous || l.IsAnonymous && !coversAll
-
 	// A new number of shards would make the pullers of all sites compare all keys again.
-	if coversAll {
+	if coversAll := len(l.Sites.Omit(site.ID).Live()) == 1 || x.IsRenewal && x.For == 0; coversAll {
 		l.Shards = min(req.Offer.Members, countMembers(s.opts.Cluster.Map()))
 	}
 
 	l.IsInviting, x.For = false, site.ID
-	return s.learn(l, req.Offer.Site), nil
+	l = s.learn(l, req.Offer.Site)
+	l.RecordPairing(site.ID, x.IsAnonymous)
+	return l, nil
 }
 
 // checkNewcomer returns an error if the sender of req, which the link of r does not list, must not

@@ -257,7 +257,7 @@ func (s *Service) status(r bucket.Record, site bucket.Site) admin.Link {
 		Site:         site.Name,
 		SiteID:       formatID(site.ID),
 		State:        admin.LinkFollowing,
-		NeedsRenewal: (l.IsAnonymous || strings.Contains(site.URLs, "http://")) && !s.hasAnonymousCallers(),
+		NeedsRenewal: (l.IsAnonymousFor(site.ID) || strings.Contains(site.URLs, "http://")) && !s.hasAnonymousCallers(),
 		PeerCluster:  clusterName(site.Cluster),
 		PeerURLs:     strings.Fields(site.URLs),
 	}

@@ -43,8 +43,10 @@ type Link struct {
 	Invitation Invitation
 	IsInviting bool
 	// IsAnonymous is true if a caller without credentials has chosen another site, by issuing or
-	// accepting an invitation. A renewal changes it only when its invitation is accepted.
+	// accepting an invitation. vouched holds the IDs of the sites that an admin has paired with
+	// this site since, as 8 bytes each. See [Link.RecordPairing].
 	IsAnonymous bool
+	vouched     string
 	// IsPaused pauses the link with all other sites, including those that join later. paused holds
 	// the IDs of single sites, as 8 bytes each.
 	IsPaused bool
@@ -99,13 +101,16 @@ func (l *Link) PeerNames() (names []string) {
 
 // IsPausedFor reports whether this site has paused its link with the site that has the given ID.
 // The ID 0 stands for all sites.
-func (l *Link) IsPausedFor(id uint64) bool {
-	for i := 0; i+8 <= len(l.paused); i += 8 {
-		if binary.BigEndian.Uint64([]byte(l.paused[i:i+8])) == id {
+func (l *Link) IsPausedFor(id uint64) bool { return l.IsPaused || containsID(l.paused, id) }
+
+// containsID reports whether id is among ids, which take 8 bytes each.
+func containsID(ids string, id uint64) bool {
+	for i := 0; i+8 <= len(ids); i += 8 {
+		if binary.BigEndian.Uint64([]byte(ids[i:i+8])) == id {
 			return true
 		}
 	}
-	return l.IsPaused
+	return false
 }
 
 // SetPaused pauses or resumes the link with the site that has the given ID, or with all sites if
@@ -126,6 +131,30 @@ func (l *Link) SetPaused(id uint64, isPaused bool) {
 		}
 	}
 	l.IsPaused, l.paused = false, string(paused)
+}
+
+// IsAnonymousFor reports whether a caller without credentials may have chosen the site with the
+// given ID, directly or through another site.
+func (l *Link) IsAnonymousFor(id uint64) bool { return l.IsAnonymous && !containsID(l.vouched, id) }
+
+// RecordPairing records that an invitation between this site and the listed site with the given ID
+// was accepted. An admin vouches only for that site. If the caller at this site was anonymous, all
+// sites are in doubt, because any site can add and describe others.
+func (l *Link) RecordPairing(id uint64, isAnonymous bool) {
+	var vouched []byte
+	isAnyLeft := false
+	for _, site := range l.Peers() {
+		if site.ID == id || !l.IsAnonymousFor(site.ID) {
+			vouched = binary.BigEndian.AppendUint64(vouched, site.ID)
+		} else {
+			isAnyLeft = true
+		}
+	}
+
+	if isAnonymous || !isAnyLeft {
+		vouched = nil
+	}
+	l.IsAnonymous, l.vouched = isAnonymous || isAnyLeft, string(vouched)
 }
 
 // WithoutSites returns the part of l that [Link.Revision] orders.
@@ -168,7 +197,7 @@ func (r *Record) validateLink() error {
 	case *l == Link{}:
 		return nil
 	case l.Number == 0 || l.Number > MaxCount || !r.Declared || !l.Exists() && *l != l.Removed(),
-		l.Shards > MaxLinkShards || len(l.paused)%8 != 0 || l.Sites.Validate() != nil,
+		l.Shards > MaxLinkShards || len(l.paused)%8 != 0 || len(l.vouched)%8 != 0 || l.Sites.Validate() != nil,
 		!l.IsPaired() && len(l.Peers()) > 0:
 		return fmt.Errorf("%w: bucket %s: the record of its link is inconsistent or too large",
 			ErrInvalid, r.Name)
@@ -241,7 +270,8 @@ const (
 	linkInvitationRenewal   = 13 // varint, 1
 	linkInvitationAnonymous = 14 // varint, 1
 
-	linkInviter = 15 // varint
+	linkInviter      = 15 // varint
+	linkVouchedSites = 16 // bytes
 )
 
 func (l *Link) append(dst []byte) []byte {
@@ -264,7 +294,8 @@ func (l *Link) append(dst []byte) []byte {
 	dst = protofield.AppendNumber(dst, linkInvitationFor, x.For)
 	dst = protofield.AppendNumber(dst, linkInvitationRenewal, protowire.EncodeBool(x.IsRenewal))
 	dst = protofield.AppendNumber(dst, linkInvitationAnonymous, protowire.EncodeBool(x.IsAnonymous))
-	return protofield.AppendNumber(dst, linkInviter, l.Inviter)
+	dst = protofield.AppendNumber(dst, linkInviter, l.Inviter)
+	return protofield.AppendText(dst, linkVouchedSites, l.vouched)
 }
 
 // decode ignores unknown fields. The caller rejects them, because they are not encoded again.
@@ -301,6 +332,8 @@ func (l *Link) decode(b []byte) error {
 			l.Invitation.IsAnonymous = f.Value != 0
 		case linkInviter:
 			l.Inviter = f.Value
+		case linkVouchedSites:
+			l.vouched = string(f.Bytes)
 		}
 
 		return nil

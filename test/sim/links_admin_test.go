@@ -373,10 +373,15 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 
 // withSecureSites runs a test on two sites of one node each, which have different CAs.
 func withSecureSites(t *testing.T, level certs.Level, test func(*testing.T, [2]*secureCluster)) {
+	withSecureSitesOf(t, 2, level, func(t *testing.T, sites []*secureCluster) { test(t, [2]*secureCluster(sites)) })
+}
+
+// withSecureSitesOf is like withSecureSites, for n sites.
+func withSecureSitesOf(t *testing.T, n int, level certs.Level, test func(*testing.T, []*secureCluster)) {
 	skiptest.Slow(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		var sites [2]*secureCluster
+		sites := make([]*secureCluster, n)
 		var beside *Cluster
 		for i := range sites {
 			c := &secureCluster{
@@ -460,6 +465,62 @@ func TestLinksWhileSecurityIsEnabled(t *testing.T) {
 				t.Errorf("the link is reported as %+v", l)
 			}
 		}
+	})
+}
+
+// The other sites adopt a renewal by themselves, so it vouches only for the site that accepts it.
+func TestAnonymousSitesAreReportedUntilEachIsRenewed(t *testing.T) {
+	withSecureSitesOf(t, 3, certs.Off, func(t *testing.T, sites []*secureCluster) {
+		ctx, names := t.Context(), []string{"east", "west", "north"}
+		for i := 1; i < len(sites); i++ {
+			inviter, newcomer := admin.New(sites[0].client("", "", 1)), admin.New(sites[i].client("", "", 1))
+			invitation := must(inviter.InviteLink(ctx, "b", &admin.InviteOptions{Name: names[0]}))
+			must(newcomer.AcceptLink(ctx, "b", invitation, &admin.AcceptOptions{Name: names[i]}))
+		}
+
+		var admins []*admin.Client
+		for _, c := range sites {
+			c.Stop(1)
+			c.Start(1, c.settingsAt(1, certs.Prefer)...)
+			admins = append(admins, admin.New(c.admin(1)))
+		}
+
+		renew := func(from, to int, site string) {
+			invitation := must(admins[from].InviteLink(ctx, "b", &admin.InviteOptions{Renew: true, Site: site}))
+			must(admins[to].AcceptLink(ctx, "b", invitation, nil))
+		}
+
+		// Plain URLs are reported too, so the result counts only once all of them are replaced.
+		wantReported := func(want string) {
+			t.Helper()
+
+			var got []string
+			sites[0].await("the new URLs to spread", func() error {
+				got = nil
+				for _, a := range admins {
+					for _, l := range must(a.Links(ctx)) {
+						if !strings.HasPrefix(l.PeerURLs[0], "https://") {
+							return fmt.Errorf("the link is %+v", l)
+						}
+						if l.NeedsRenewal {
+							got = append(got, l.OwnSite+":"+l.Site)
+						}
+					}
+				}
+				return nil
+			})
+
+			if strings.Join(got, " ") != want {
+				t.Fatalf("the reported links are %q, want %q", got, want)
+			}
+		}
+
+		renew(1, 2, "north")
+		renew(0, 1, "")
+		wantReported("east:north north:east")
+
+		renew(0, 2, "north")
+		wantReported("")
 	})
 }
 

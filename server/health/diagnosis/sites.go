@@ -131,7 +131,8 @@ func (ev *evaluation) checkLinkRenewal(l admin.Link) {
 			withImpact("Anyone could have added or intercepted it, and the other site can read and write its bucket.",
 				"A link that uses plain HTTP is interrupted once security is set to require.").
 			withStep("Check the link's bucket and its other site:", "starling link ls").
-			withStep("If you trust that site, renew the link, and accept the invitation there:", renew).
+			withStep("If you trust that site, renew the link, and accept the invitation there:",
+				renew+" --site "+l.Site).
 			withStep("Otherwise remove it. This cannot be undone:", remove)
 	case l.InvitationExpired && l.State == admin.LinkWaiting:
 		ev.addFinding(linkNeedsRenewal, subject, "The invitation for link %s has expired.", name).
