@@ -75,7 +75,7 @@ func (s *Service) WithdrawInvitation(ctx context.Context, name string) error {
 				ErrConflict)
 		default:
 			l.IsInviting, l.Invitation = false, bucket.Invitation{Nonce: nonce}
-			return l, nil
+			return s.withCredentials(l), nil
 		}
 	})
 	return err

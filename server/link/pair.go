@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"starling/client/admin"
+	"starling/internal/words"
 	"starling/store/bucket"
 )
 
@@ -105,8 +106,12 @@ func (s *Service) withInvitation(r bucket.Record, o admin.InviteOptions, nonce [
 	if len(urls) == 0 && hasPeers && !o.Renew {
 		urls = strings.Fields(l.Own().URLs)
 	}
-	if l, err = s.describeSelf(l, o.Name, urls); err != nil || !o.Renew {
+	if l, err = s.describeSelf(l, o.Name, urls); err != nil {
 		return l, err
+	}
+
+	if !o.Renew {
+		return s.withCredentials(l), nil // This ends the reservation of an earlier invitation.
 	}
 	return s.withCredentials(l, selectPeers(&l, target)...), nil
 }
@@ -121,6 +126,45 @@ func checkRoomForSite(r bucket.Record) error {
 		return fmt.Errorf("%w: the link of bucket %s has lost %d sites, and cannot remember more; "+
 			"remove the whole link, and link the bucket again",
 			ErrConflict, r.Name, bucket.MaxRemovedSites)
+	}
+	return nil
+}
+
+// reservedSite returns the ID of the further site that has begun to accept the open invitation of
+// l, or 0.
+func reservedSite(l *bucket.Link) uint64 {
+	x := l.Invitation
+	if !l.IsInviting || x.IsRenewal || len(l.Peers()) == 0 || slices.Contains(l.Sites.IDs(), x.For) {
+		return 0
+	}
+	return x.For
+}
+
+// checkOtherAdditions returns an error unless all sites of r agree on the list, and the additions
+// that they have begun leave room for the newcomer. Each site publishes its reservation before it
+// pulls the lists of the others, so at least one of two concurrent additions sees the other.
+func (s *Service) checkOtherAdditions(ctx context.Context, r bucket.Record, newcomer uint64) error {
+	if err := s.checkSitesAgree(ctx, r); err != nil {
+		return err
+	}
+
+	l := s.opts.Cluster.Map().Buckets.Find(r.Name).Link
+	known := append(l.Sites.IDs(), newcomer)
+
+	var adding []string
+	for _, site := range l.Peers() {
+		isUnknown := func(c bucket.Credential) bool { return !slices.Contains(known, c.To) }
+		if slices.ContainsFunc(site.Credentials, isUnknown) {
+			adding = append(adding, site.Name)
+		}
+	}
+
+	if len(adding) > 0 && len(l.Sites.Live())+len(adding) >= bucket.MaxSites {
+		return fmt.Errorf(
+			"%w: another addition has begun at %s, and bucket %s would exceed its limit of %d sites; "+
+				"withdraw one of the invitations with \"starling link remove %[3]s --invitation\" "+
+				"at the site that issued it, or remove a site, and then accept the other invitation again",
+			ErrConflict, words.List(adding), r.Name, bucket.MaxSites)
 	}
 	return nil
 }
@@ -313,11 +357,11 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 
 	// Two clusters could accept the invitation at different members. If objects crossed to both,
 	// this site would join their histories. All members therefore first reserve the invitation for
-	// one of them.
+	// one of them. The other sites see the reservation as a credential in this site's description.
 	reserve := func(g bucket.Registry, now bucket.Record) (bucket.Link, error) {
 		_, err := admit(g, now)
 		now.Link.Invitation.For = site.ID
-		return now.Link, err
+		return s.withCredentials(now.Link), err
 	}
 
 	paired := r
@@ -330,12 +374,12 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 		err = s.checkReachable(ctx, paired, site)
 	}
 
-	switch {
-	case err != nil || wasListed:
-	case req.DryRun:
-		err = s.checkSitesAgree(ctx, r)
-	default:
-		_, err = s.change(ctx, r.Name, true, reserve)
+	current := r
+	if err == nil && !wasListed && !req.DryRun {
+		current, err = s.change(ctx, r.Name, true, reserve)
+	}
+	if err == nil && !wasListed {
+		err = s.checkOtherAdditions(ctx, current, site.ID)
 	}
 
 	if err == nil && !wasListed {

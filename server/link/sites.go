@@ -32,8 +32,8 @@ const (
 	// none.
 	defaultNameBytes = 8
 	// maxListedSites limits the live sites that this site learns from another. It leaves room for
-	// concurrent additions. A list of [bucket.MaxSitesBytes] could name thousands of sites, and
-	// each would get its own pullers.
+	// additions that have missed each other. A list of [bucket.MaxSitesBytes] could name thousands
+	// of sites, and each would get its own pullers.
 	maxListedSites = 4 * bucket.MaxSites
 )
 
@@ -135,13 +135,20 @@ func (s *Service) ownCAs() (cas string) {
 }
 
 // withCredentials returns l with a description of this site that has a current credential for each
-// other site. It replaces the credentials for the renewed sites.
+// other site, and for the site that it is adding. It replaces the credentials for the renewed
+// sites.
 func (s *Service) withCredentials(l bucket.Link, renewed ...bucket.Site) bucket.Link {
 	old := l.Own()
 	own := old
 	own.Credentials = nil
 
-	for _, peer := range l.Sites.Omit(l.ID).Live() {
+	peers := l.Peers()
+	if id := reservedSite(&l); id != 0 {
+		peers = append(peers, bucket.Site{ID: id})
+	}
+	slices.SortFunc(peers, func(a, b bucket.Site) int { return cmp.Compare(a.ID, b.ID) })
+
+	for _, peer := range peers {
 		// A renewal at either site of a pair replaces both of its credentials.
 		ours, _ := old.CredentialFor(peer.ID)
 		theirs, _ := peer.CredentialFor(l.ID)

@@ -14,7 +14,7 @@ import (
 
 // Limits on the sites of a [Link].
 const (
-	// MaxSites limits the sites of a link, including this one. Concurrent additions can exceed it.
+	// MaxSites limits the sites of a link, including this one. Safety does not depend on it.
 	MaxSites = 5
 	// MaxRemovedSites is the number of removed sites from which a link admits no further site.
 	MaxRemovedSites = 1000
@@ -36,7 +36,8 @@ type Site struct {
 	// URLs holds the site's base URLs, separated by spaces. CAs holds the concatenated DER
 	// encodings of the certificates that its nodes are verified against.
 	URLs, CAs string
-	// Credentials has an element for each other site that this site lists, sorted by ID.
+	// Credentials has an element for each other site that this site lists or has begun to add,
+	// sorted by ID.
 	Credentials []Credential
 }
 
@@ -49,7 +50,7 @@ type Credential struct {
 }
 
 // CredentialFor returns the credential that s presents to the site with the given ID. ok is false
-// if s did not list that site when it wrote this description.
+// if s did not know that site when it wrote this description.
 func (s Site) CredentialFor(id uint64) (_ Credential, ok bool) {
 	for _, c := range s.Credentials {
 		if c.To == id {

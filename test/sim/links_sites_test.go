@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"starling/client/admin"
@@ -465,4 +466,45 @@ func TestRemovalRevokesARenewalForAllSites(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestConcurrentAdditionsCannotExceedTheLimit(t *testing.T) {
+	withNamedSites(t, strings.Fields("s1 s2 s3 s4 s5 s6"), func(t *testing.T, s []namedSite) {
+		for _, newcomer := range s[1:4] {
+			s[0].mustAdd(newcomer)
+		}
+		awaitMesh(s[:4]...)
+
+		// Both dry runs succeed before either addition continues.
+		inviters, newcomers := s[:2], s[4:]
+		invitations := []string{must(s[0].invite()), must(s[1].invite())}
+		errs := make([]error, len(inviters))
+
+		var dryRuns, additions sync.WaitGroup
+		dryRuns.Add(len(inviters))
+		for i, inviter := range inviters {
+			inviter.setIntercept(func(op string, body []byte) []byte {
+				if op == "pair" {
+					inviter.intercept.Store(nil)
+					dryRuns.Done()
+					dryRuns.Wait()
+				}
+				return body
+			})
+			additions.Go(func() { errs[i] = newcomers[i].accept(invitations[i]) })
+		}
+		additions.Wait()
+
+		loser := slices.IndexFunc(errs, func(err error) bool { return err != nil })
+		if loser < 0 {
+			t.Fatal("both additions have succeeded")
+		}
+		wantError(t, errs[loser], "limit of 5 sites")
+
+		// The other addition may have failed too. A withdrawal makes room for it.
+		winner := 1 - loser
+		s[loser].wantNoError(s[loser].admin.WithdrawInvitation(t.Context(), "b"))
+		newcomers[winner].wantNoError(newcomers[winner].accept(invitations[winner]))
+		awaitMesh(s[0], s[1], s[2], s[3], newcomers[winner])
+	})
 }
