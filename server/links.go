@@ -17,8 +17,9 @@ import (
 const maxLinkFetches, maxLinkStreams = 8, 512
 
 // newLinks creates the service for links to other clusters. Under a memory limit, the change
-// streams that it serves may use a sixteenth of the limit. Three other activities may each use 1/32
-// of the limit: sending fetches, serving fetches, and reading objects to learn their versions.
+// streams that it serves may use a sixteenth of the limit, or what [link.MinStreams] need. Three
+// other activities may each use 1/32 of the limit: sending fetches, serving fetches, and reading
+// objects to learn their versions.
 func (n *Node) newLinks() *link.Service {
 	fetches := n.shareOfMemory(32, n.cfg.MaxObjectBytes()+link.FetchBytes, 1)
 	streams := n.shareOfMemory(16, link.StreamBytes, link.MinStreams)

@@ -105,9 +105,9 @@ const FetchBytes = 2 * maxFetchBytes
 // StreamBytes is the approximate memory that a change stream needs between its reads of objects.
 const StreamBytes = 256 << 10
 
-// MinStreams is the lowest useful value of [Options.MaxStreams]. It allows one stream for each
-// link with two sites, and leaves room for the streams of verifications.
-const MinStreams = MaxLinks + maxVerifySteps
+// MinStreams is the lowest useful value of [Options.MaxStreams]. It allows each other site one
+// stream for each link, and leaves room for the streams of its verifications.
+const MinStreams = (bucket.MaxSites - 1) * (MaxLinks + maxVerifySteps)
 
 // maxSmallRequests limits the requests to pair or verify a link that a node serves at a time.
 const maxSmallRequests = 8

@@ -13,7 +13,11 @@ import (
 // withNamedSites runs a test on sites of one node each, which have declared the bucket b. The sites
 // have the given names when they join a link.
 func withNamedSites(t *testing.T, names []string, test func(t *testing.T, sites []namedSite)) {
-	o := Options{Nodes: 1}
+	withNamedSitesOf(t, Options{Nodes: 1}, names, test)
+}
+
+// withNamedSitesOf is like withNamedSites, for sites with the given options.
+func withNamedSitesOf(t *testing.T, o Options, names []string, test func(t *testing.T, sites []namedSite)) {
 	withSitesOf(t, o, o, func(t *testing.T, a, b *site) {
 		sites := []namedSite{{a, names[0]}, {b, names[1]}}
 		for _, name := range names[2:] {
