@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"starling/client/admin"
@@ -148,9 +149,37 @@ func (s *Service) compareStep(
 // CatchUp waits until all other sites have every write that this site had acknowledged before the
 // call, and then until this site has every write that they had acknowledged by then. It compares
 // all keys of the bucket. It fails if the link with any site is down or paused, or does not deliver
-// a write within 20 seconds, and if the sites change.
+// a write within 20 seconds, and as soon as the sites change.
 func (s *Service) CatchUp(ctx context.Context, name string) error {
 	l := s.opts.Cluster.Map().Buckets.Find(name).Link
+	haveSitesChanged := func() bool {
+		return s.opts.Cluster.Map().Buckets.Find(name).Link.Sites.Digest() != l.Sites.Digest()
+	}
+
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	// A removed site may never respond.
+	watcher.Go(func() {
+		for sleep.For(ctx, recheckInterval) == nil {
+			if haveSitesChanged() {
+				cancel()
+			}
+		}
+	})
+
+	err := s.catchUpWithAll(ctx, name, &l)
+	if haveSitesChanged() {
+		return errors.New("a site was added or removed during the comparison, so try again")
+	}
+	return err
+}
+
+// catchUpWithAll runs the comparisons of [Service.CatchUp] with the sites of l.
+func (s *Service) catchUpWithAll(ctx context.Context, name string, l *bucket.Link) error {
 	for _, c := range append(comparisonsWith(l.Peers(), true), comparisonsWith(l.Peers(), false)...) {
 		if err := s.catchUpWith(ctx, name, c); err != nil {
 			return fmt.Errorf("site %s: %w", c.site.Name, err)
@@ -162,9 +191,6 @@ func (s *Service) CatchUp(ctx context.Context, name string) error {
 		if err := s.awaitSameList(ctx, name, site); err != nil {
 			return fmt.Errorf("site %s: %w", site.Name, err)
 		}
-	}
-	if now := s.opts.Cluster.Map().Buckets.Find(name).Link; now.Sites.Digest() != l.Sites.Digest() {
-		return errors.New("a site was added or removed during the comparison")
 	}
 	return nil
 }

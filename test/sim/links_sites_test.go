@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"starling/client/admin"
 )
@@ -510,5 +511,71 @@ func TestConcurrentAdditionsCannotExceedTheLimit(t *testing.T) {
 		s[loser].wantNoError(s[loser].admin.WithdrawInvitation(t.Context(), "b"))
 		newcomers[winner].wantNoError(newcomers[winner].accept(invitations[winner]))
 		awaitMesh(s[0], s[1], s[2], s[3], newcomers[winner])
+	})
+}
+
+// withBackedUpMap runs a test on three sites that have linked the map bucket b. rewind restores a
+// backup at east.
+func withBackedUpMap(t *testing.T, test func(t *testing.T, east, north namedSite, rewind func() admin.BackupJob)) {
+	dir := t.TempDir()
+	o := Options{Nodes: 1, Settings: []string{"STARLING_BACKUP_TARGETS=" + dir}}
+	withNamedSitesOf(t, o, strings.Fields("east central north"), func(t *testing.T, s []namedSite) {
+		for _, site := range s {
+			site.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+			site.declare("b", `{"conflicts":"map"}`)
+		}
+
+		east := s[0]
+		east.awaitStatus(200, 1, "PATCH", "/v1/buckets/b/keys/k", `[{"op":"increment","path":"/n","delta":1}]`)
+		east.mustAdd(s[1])
+		east.mustAdd(s[2])
+		awaitMesh(s...)
+
+		id := east.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobCreate}).Backup
+		test(t, east, s[2], func() admin.BackupJob {
+			return east.runBackupJob(dir, admin.BackupRequest{Kind: admin.JobRestore, Rewind: true, Backup: id})
+		})
+	})
+}
+
+// North is the last site in the order of the comparisons.
+func TestRestoreIsRefusedWhileTheThirdSiteIsDown(t *testing.T) {
+	withBackedUpMap(t, func(t *testing.T, east, north namedSite, rewind func() admin.BackupJob) {
+		north.StopAll()
+		if job := rewind(); job.Keys > 0 || !strings.Contains(job.Error, "site north") {
+			t.Fatalf("restoring while north is down: %+v", job)
+		}
+
+		north.Start(1)
+		east.awaitStates("central=following", "north=following")
+		if job := rewind(); job.State != admin.JobDone {
+			t.Fatalf("restoring after north has returned: %+v", job)
+		}
+	})
+}
+
+func TestRestoreStopsWaitingForARemovedSite(t *testing.T) {
+	withBackedUpMap(t, func(t *testing.T, east, north namedSite, rewind func() admin.BackupJob) {
+		resume := make(chan struct{})
+		defer close(resume)
+
+		// East removes north while it waits for the response of north.
+		north.setIntercept(func(op string, body []byte) []byte {
+			if op == "verify" {
+				_ = east.admin.RemoveSite(t.Context(), "b", "north") // The job's error is checked below.
+				<-resume
+			}
+			return body
+		})
+
+		began := time.Now()
+		job := rewind()
+		if took := time.Since(began); took > 10*time.Second || !strings.Contains(job.Error, "added or removed") {
+			t.Fatalf("after %v of virtual time, the job is %+v", took, job)
+		}
+
+		if job := rewind(); job.State != admin.JobDone {
+			t.Fatalf("restoring without north: %+v", job)
+		}
 	})
 }
