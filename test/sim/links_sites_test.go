@@ -579,3 +579,55 @@ func TestRestoreStopsWaitingForARemovedSite(t *testing.T) {
 		}
 	})
 }
+
+func TestRedisBucketAcrossThreeSites(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west north"), func(t *testing.T, s []namedSite) {
+		east, west, north := s[0], s[1], s[2]
+		awaitReply := func(command, want string, sites ...namedSite) {
+			t.Helper()
+			for _, site := range sites {
+				site.await("the sites to converge", func() error {
+					if got := site.redis(1, command); got != want {
+						return fmt.Errorf("%s at %s returns %s, want %s", command, site.name, got, want)
+					}
+					return nil
+				})
+			}
+		}
+
+		for _, site := range s {
+			site.declare("redis", `{"conflicts":"redis"}`)
+		}
+		east.redis(1, "SET gone v")
+		east.redis(1, "INCR hits")
+		west.wantNoError(tryLink(east.site, west.site, "redis"))
+		north.wantNoError(tryLink(west.site, north.site, "redis"))
+		awaitReply("GET gone", "v", s...)
+
+		// North keeps the deleted value during the cut. Afterwards, two sites offer each increment.
+		must(north.admin.PauseLink(t.Context(), "redis", ""))
+		east.redis(1, "DEL gone")
+		east.redis(1, "INCRBY hits 10")
+		west.redis(1, "INCRBY hits 100")
+		north.redis(1, "INCRBY hits 1000")
+		awaitReply("GET hits", "111", east, west)
+		awaitReply("GET gone", "(nil)", east, west)
+		east.awaitBlocker("waits for site")
+
+		must(north.admin.ResumeLink(t.Context(), "redis", ""))
+		awaitReply("GET hits", "1111", s...)
+		awaitPurge(east.site, west.site, north.site)
+
+		// The last increments follow any older change through the feeds.
+		for _, site := range s {
+			site.redis(1, "INCR hits")
+		}
+		awaitReply("GET hits", "1114", s...)
+
+		for _, site := range s {
+			if got := site.redis(1, "GET gone"); got != "(nil)" {
+				t.Errorf("the deleted key has the value %s at %s", got, site.name)
+			}
+		}
+	})
+}
