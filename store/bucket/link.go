@@ -43,10 +43,10 @@ type Link struct {
 	Invitation Invitation
 	IsInviting bool
 	// IsAnonymous is true if a caller without credentials has chosen another site, by issuing or
-	// accepting an invitation. vouched holds the IDs of the sites that an admin has paired with
+	// accepting an invitation. trusted holds the IDs of the sites that an admin has paired with
 	// this site since, as 8 bytes each. See [Link.RecordPairing].
 	IsAnonymous bool
-	vouched     string
+	trusted     string
 	// IsPaused pauses the link with all other sites, including those that join later. paused holds
 	// the IDs of single sites, as 8 bytes each.
 	IsPaused bool
@@ -135,26 +135,26 @@ func (l *Link) SetPaused(id uint64, isPaused bool) {
 
 // IsAnonymousFor reports whether a caller without credentials may have chosen the site with the
 // given ID, directly or through another site.
-func (l *Link) IsAnonymousFor(id uint64) bool { return l.IsAnonymous && !containsID(l.vouched, id) }
+func (l *Link) IsAnonymousFor(id uint64) bool { return l.IsAnonymous && !containsID(l.trusted, id) }
 
 // RecordPairing records that an invitation between this site and the listed site with the given ID
-// was accepted. An admin vouches only for that site. If the caller at this site was anonymous, all
+// was accepted. Only that site becomes trusted. If the caller at this site was anonymous, all
 // sites are in doubt, because any site can add and describe others.
 func (l *Link) RecordPairing(id uint64, isAnonymous bool) {
-	var vouched []byte
+	var trusted []byte
 	isAnyLeft := false
 	for _, site := range l.Peers() {
 		if site.ID == id || !l.IsAnonymousFor(site.ID) {
-			vouched = binary.BigEndian.AppendUint64(vouched, site.ID)
+			trusted = binary.BigEndian.AppendUint64(trusted, site.ID)
 		} else {
 			isAnyLeft = true
 		}
 	}
 
 	if isAnonymous || !isAnyLeft {
-		vouched = nil
+		trusted = nil
 	}
-	l.IsAnonymous, l.vouched = isAnonymous || isAnyLeft, string(vouched)
+	l.IsAnonymous, l.trusted = isAnonymous || isAnyLeft, string(trusted)
 }
 
 // WithoutSites returns the part of l that [Link.Revision] orders.
@@ -197,7 +197,7 @@ func (r *Record) validateLink() error {
 	case *l == Link{}:
 		return nil
 	case l.Number == 0 || l.Number > MaxCount || !r.Declared || !l.Exists() && *l != l.Removed(),
-		l.Shards > MaxLinkShards || len(l.paused)%8 != 0 || len(l.vouched)%8 != 0 || l.Sites.Validate() != nil,
+		l.Shards > MaxLinkShards || len(l.paused)%8 != 0 || len(l.trusted)%8 != 0 || l.Sites.Validate() != nil,
 		!l.IsPaired() && len(l.Peers()) > 0:
 		return fmt.Errorf("%w: bucket %s: the record of its link is inconsistent or too large",
 			ErrInvalid, r.Name)
@@ -271,7 +271,7 @@ const (
 	linkInvitationAnonymous = 14 // varint, 1
 
 	linkInviter      = 15 // varint
-	linkVouchedSites = 16 // bytes
+	linkTrustedSites = 16 // bytes
 )
 
 func (l *Link) append(dst []byte) []byte {
@@ -295,7 +295,7 @@ func (l *Link) append(dst []byte) []byte {
 	dst = protofield.AppendNumber(dst, linkInvitationRenewal, protowire.EncodeBool(x.IsRenewal))
 	dst = protofield.AppendNumber(dst, linkInvitationAnonymous, protowire.EncodeBool(x.IsAnonymous))
 	dst = protofield.AppendNumber(dst, linkInviter, l.Inviter)
-	return protofield.AppendText(dst, linkVouchedSites, l.vouched)
+	return protofield.AppendText(dst, linkTrustedSites, l.trusted)
 }
 
 // decode ignores unknown fields. The caller rejects them, because they are not encoded again.
@@ -332,8 +332,8 @@ func (l *Link) decode(b []byte) error {
 			l.Invitation.IsAnonymous = f.Value != 0
 		case linkInviter:
 			l.Inviter = f.Value
-		case linkVouchedSites:
-			l.vouched = string(f.Bytes)
+		case linkTrustedSites:
+			l.trusted = string(f.Bytes)
 		}
 
 		return nil

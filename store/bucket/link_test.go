@@ -47,7 +47,7 @@ var (
 		IsInviting:  true,
 		Invitation:  Invitation{Nonce: [16]byte{1}, IssuedMS: 5, For: 8, IsRenewal: true, IsAnonymous: true},
 		IsAnonymous: true,
-		vouched:     "\x00\x00\x00\x00\x00\x00\x00\x08",
+		trusted:     "\x00\x00\x00\x00\x00\x00\x00\x08",
 		IsPaused:    true,
 		Shards:      3,
 	}

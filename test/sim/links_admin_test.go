@@ -468,7 +468,7 @@ func TestLinksWhileSecurityIsEnabled(t *testing.T) {
 	})
 }
 
-// The other sites adopt a renewal by themselves, so it vouches only for the site that accepts it.
+// The other sites adopt a renewal by themselves, so only the site that accepts it is trusted.
 func TestAnonymousSitesAreReportedUntilEachIsRenewed(t *testing.T) {
 	withSecureSitesOf(t, 3, certs.Off, func(t *testing.T, sites []*secureCluster) {
 		ctx, names := t.Context(), []string{"east", "west", "north"}
