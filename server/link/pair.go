@@ -213,7 +213,24 @@ func (s *Service) Accept(ctx context.Context, name, text string, o admin.AcceptO
 
 	// The inviter's list now has its credential for this site. followList would pull it too.
 	_, _ = s.pullList(ctx, s.peerOf(r, inviter, 0))
-	return s.status(r, inviter), nil
+
+	if !x.IsRenewal && len(r.Link.Peers()) > 1 {
+		err = s.awaitListedEverywhere(ctx, r, inviter)
+	}
+	return s.status(r, inviter), err
+}
+
+// awaitListedEverywhere waits until all other sites list this site, which inviter has just added.
+// If the inviter were lost before then, they would never accept this site or its writes.
+func (s *Service) awaitListedEverywhere(ctx context.Context, r bucket.Record, inviter bucket.Site) error {
+	name, err := s.awaitSameLists(ctx, r)
+	if err != nil {
+		return fmt.Errorf(
+			"%w: site %s has added this site, but site %s has not confirmed the addition (%v); "+
+				"check that this site and site %[3]s can reach each other, and accept the same invitation again",
+			ErrConflict, inviter.Name, name, err)
+	}
+	return nil
 }
 
 // withInviter returns the link that the bucket r has after accepting an invitation, or the reason

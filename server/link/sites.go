@@ -282,6 +282,19 @@ func (s *Service) pullList(ctx context.Context, p *peer) (bucket.Sites, error) {
 // the same sites as r. Safety does not depend on it. A site that is added while another is away
 // could not purge, or might exceed the limit on sites.
 func (s *Service) checkSitesAgree(ctx context.Context, r bucket.Record) error {
+	name, err := s.awaitSameLists(ctx, r)
+	if err != nil {
+		return fmt.Errorf(
+			"%w: adding a site needs all sites, but site %s is not ready (%v); "+
+				"try again when it is up, or remove it if it is lost, was rebuilt or has dropped the bucket",
+			ErrConflict, name, err)
+	}
+	return nil
+}
+
+// awaitSameLists calls [Service.awaitSameList] for all other sites. If that fails for any of them,
+// it returns the name of one such site with its error.
+func (s *Service) awaitSameLists(ctx context.Context, r bucket.Record) (site string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*dialTimeout)
 	defer cancel()
 
@@ -296,13 +309,10 @@ func (s *Service) checkSitesAgree(ctx context.Context, r bucket.Record) error {
 
 	for i, err := range errs {
 		if err != nil {
-			return fmt.Errorf(
-				"%w: adding a site needs all sites, but site %s is not ready (%v); "+
-					"try again when it is up, or remove it if it is lost, was rebuilt or has dropped the bucket",
-				ErrConflict, peers[i].Name, err)
+			return peers[i].Name, err
 		}
 	}
-	return nil
+	return "", nil
 }
 
 // awaitSameList waits until a site lists the same sites as this site. After a change, that takes up

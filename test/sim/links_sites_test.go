@@ -631,3 +631,19 @@ func TestRedisBucketAcrossThreeSites(t *testing.T) {
 		}
 	})
 }
+
+// A new site that only its inviter lists would be cut off for good by the loss of that inviter.
+func TestAdditionSurvivesTheLossOfItsInviter(t *testing.T) {
+	withNamedSites(t, []string{"east", "west", "north"}, func(t *testing.T, s []namedSite) {
+		east, west, north := s[0], s[1], s[2]
+		east.mustAdd(west)
+		west.mustAdd(north)
+
+		west.isDown.Store(true)
+		east.wantNoError(east.admin.RemoveSite(t.Context(), "b", "west"))
+
+		north.putKey("k", "v")
+		awaitMesh(east, north)
+		awaitValues(map[string]string{"k": "v"}, east.site, north.site)
+	})
+}
