@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -66,6 +67,41 @@ func TestLinkOutput(t *testing.T) {
 	}
 
 	clitest.Golden(t, "link.txt", text.String())
+}
+
+func TestLinkVerifyNamesTheDisconnectedSite(t *testing.T) {
+	f := newFakeNode(t)
+
+	// The step fails once the command has requested the links twice, and so has handled a response.
+	polls := make(chan struct{}, 100)
+	f.docs["/v1/links"] = func(*http.Request) any {
+		polls <- struct{}{}
+		return admin.LinksDocument{Links: []admin.Link{
+			{Bucket: "carts", Site: "north", SiteID: "1", State: admin.LinkDisconnected},
+			{Bucket: "carts", Site: "west", SiteID: "2", State: admin.LinkFollowing},
+			{Bucket: "logs", Site: "south", SiteID: "3", State: admin.LinkDisconnected},
+		}}
+	}
+
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/links/carts/verify" {
+			f.ServeHTTP(w, r)
+			return
+		}
+
+		<-polls
+		<-polls
+		clitest.WriteProblem(w, http.StatusConflict, "link-paused", "")
+	}))
+	defer node.Close()
+	defer close(polls)
+
+	got := newCLI(t, node.URL).run("link", "verify", "carts", "--timeout", "30s")
+	notes, failure, _ := strings.Cut(got.err, "starling: ")
+	if strings.Count(notes, "Waiting for site") != 1 || !strings.Contains(notes, "site north") ||
+		!strings.Contains(notes, "--site") || !strings.Contains(failure, "--site") {
+		t.Errorf("got %+v", got)
+	}
 }
 
 func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {

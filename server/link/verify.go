@@ -113,7 +113,7 @@ func (s *Service) Verify(ctx context.Context, name, nameOrID, cursor string) (v 
 	case errors.Is(err, ErrRejected) || errors.Is(err, errExpired):
 		return v, fmt.Errorf("%w: site %s: %v", ErrConflict, c.site.Name, err)
 	case err != nil:
-		return v, fmt.Errorf("%w (site %s)", err, c.site.Name)
+		return v, fmt.Errorf("cannot compare with site %s: %w", c.site.Name, err)
 	case v.Cursor != "":
 		v.Cursor = c.prefix() + v.Cursor
 	case i+1 < len(all):

@@ -343,6 +343,11 @@ func describeLink(l admin.Link) string {
 	return cmp.Or(l.Bucket, l.ID) + " with " + l.Site
 }
 
+// isSelected reports whether the value of --site selects the other site of l.
+func isSelected(l admin.Link, site string) bool {
+	return site == "" || site == l.Site || site == l.SiteID
+}
+
 // isConnected reports whether the other site is responding, so that the number of waiting keys is
 // known.
 func isConnected(l admin.Link) bool {
@@ -424,7 +429,7 @@ func withPauseChange(
 
 		var pausedAt []string
 		for _, l := range links {
-			if l.State == admin.LinkPeerPaused && (*site == "" || *site == l.Site || *site == l.SiteID) {
+			if l.State == admin.LinkPeerPaused && isSelected(l, *site) {
 				pausedAt = append(pausedAt, l.Site)
 				defer a.Note("Site %s has paused this link, and it stays paused until it is resumed there.", l.Site)
 			}

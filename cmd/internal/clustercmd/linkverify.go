@@ -2,18 +2,28 @@ package clustercmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"starling/client"
 	"starling/client/admin"
 	"starling/cmd/internal/cli"
+	"starling/internal/sleep"
 	"starling/internal/words"
 )
 
-// maxDifferences is the number of differences after which "link verify" stops.
-const maxDifferences = 10_000
+const (
+	// maxDifferences is the number of differences after which "link verify" stops.
+	maxDifferences = 10_000
+	// slowStepInterval is how often "link verify" checks the links while a step is running.
+	slowStepInterval = time.Second
+	// compareOthersAdvice follows the report of a site that cannot be compared.
+	compareOthersAdvice = "To compare only the other sites, run the command with --site for each of them."
+)
 
 func newLinkVerifyCommand(a *cli.App) *cobra.Command {
 	var site string
@@ -23,8 +33,9 @@ func newLinkVerifyCommand(a *cli.App) *cobra.Command {
 		Long: `Compare the versions of all keys at this site with those at every other site, and list
 the keys that differ. With --site, compare only with that site. The command changes
 nothing, and clients may keep writing to all sites. It fails if the link with a compared
-site is paused, and keeps trying while that site is unreachable. In both cases, compare
-the other sites with --site, or run the command at a site that reaches all others.
+site is paused. If a site is disconnected, the command names it, and fails after a few
+attempts. In both cases, compare the other sites with --site, or run the command at a
+site that reaches all others.
 
 If no key differs, each compared site has every write that a strict quorum of any of
 them had acknowledged when the command began. A write that is on its way is not a
@@ -65,14 +76,39 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 	bar := a.NewProgressBar()
 	defer bar.Clear()
 
+	isReported := map[string]bool{}
+	reportDisconnected := func(ctx context.Context) {
+		links, _ := c.Links(ctx) // The step reports the failure of a node.
+		for _, l := range links {
+			if l.Bucket != bucket || !isSelected(l, site) || l.State != admin.LinkDisconnected || isReported[l.SiteID] {
+				continue
+			}
+
+			isReported[l.SiteID] = true
+			bar.Clear()
+			a.Note("Waiting for site %s, which is disconnected.", l.Site)
+			if site == "" {
+				a.Note(compareOthersAdvice)
+			}
+		}
+	}
+
 	sum := &admin.LinkVerification{Differences: []admin.LinkDifference{}}
 	for isDone := false; !isDone; isDone = sum.Cursor == "" || len(sum.Differences) >= maxDifferences {
 		bar.Draw(fmt.Sprintf("%s, %s",
 			words.Count(sum.ComparedKeys, "comparison"), words.Count(len(sum.Differences), "difference")))
+
+		stop := repeatUntilStopped(ctx, slowStepInterval, reportDisconnected)
 		step, err := c.VerifyLink(ctx, bucket, site, sum.Cursor)
+		stop()
+
+		if site == "" && isCausedByOneSite(err) {
+			return nil, fmt.Errorf("%w\n%s", err, compareOthersAdvice)
+		}
 		if err != nil {
 			return nil, err
 		}
+
 		sum.Cursor = step.Cursor
 		sum.DifferingProperties = step.DifferingProperties
 		sum.ComparedKeys = sum.ComparedKeys + step.ComparedKeys
@@ -80,6 +116,30 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 	}
 
 	return sum, nil
+}
+
+// repeatUntilStopped calls fn in the background after each interval. The function stop cancels the
+// current call, and waits for it to return.
+func repeatUntilStopped(ctx context.Context, interval time.Duration, fn func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		for sleep.For(ctx, interval) == nil {
+			fn(ctx)
+		}
+	})
+
+	return func() {
+		cancel()
+		calls.Wait()
+	}
+}
+
+// isCausedByOneSite reports whether a step has failed because a site is unavailable or paused.
+func isCausedByOneSite(err error) bool {
+	p, ok := errors.AsType[*client.Problem](err)
+	return ok && (p.Type == "/problems/link-unavailable" || p.Type == "/problems/link-paused")
 }
 
 func printVerification(a *cli.App, v *admin.LinkVerification) error {
