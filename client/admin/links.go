@@ -216,7 +216,8 @@ func (c *Client) PauseLink(ctx context.Context, bucket, site string) ([]Link, er
 	return c.setPaused(ctx, bucket, "pause", site)
 }
 
-// ResumeLink undoes [Client.PauseLink] at this site, for the given site or for all.
+// ResumeLink undoes [Client.PauseLink] at this site, for the given site or for all. In the result,
+// a site that has paused the link too has the state [LinkPeerPaused].
 func (c *Client) ResumeLink(ctx context.Context, bucket, site string) ([]Link, error) {
 	return c.setPaused(ctx, bucket, "resume", site)
 }

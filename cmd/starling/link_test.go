@@ -110,8 +110,15 @@ func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {
 		Links: []admin.Link{{Bucket: "carts", Site: "west", State: admin.LinkPeerPaused}},
 	}
 
-	if got := newCLI(t, f.URL).run("link", "resume", "carts"); !strings.Contains(got.out, "west is still paused") {
-		t.Errorf("link resume printed %q and %q", got.out, got.err)
+	for _, line := range []string{"link resume carts", "link resume carts --site west -o json"} {
+		got := newCLI(t, f.URL).run(strings.Fields(line)...)
+		if got.code != cli.ExitUnhealthy || !strings.Contains(got.err, "still paused at site west") {
+			t.Errorf("%s: got %+v", line, got)
+		}
+	}
+
+	if got := newCLI(t, f.URL).run("link", "resume", "carts", "--site", "north"); got.code != cli.ExitDone {
+		t.Errorf("resuming the link with another site: got %+v", got)
 	}
 }
 

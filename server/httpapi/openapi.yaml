@@ -2461,6 +2461,10 @@ paths:
       tags: [links]
       x-access: [admin]
       summary: Resume a link that was paused at this site.
+      description: |
+        The node asks the other sites whether they have paused the link too, and waits up to 3
+        seconds for them. Such a site has the state `peer-paused` in the response, and the link with
+        it stays paused until it is resumed there.
       requestBody:
         content:
           application/json:

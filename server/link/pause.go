@@ -19,6 +19,8 @@ const (
 	stopTimeout = 5 * time.Second
 	// stopPollInterval is how often a member checks whether it can confirm a pause.
 	stopPollInterval = 10 * time.Millisecond
+	// pauseProbeTimeout limits how long a resume waits for the other sites to report their pauses.
+	pauseProbeTimeout = 3 * time.Second
 )
 
 var errPausedHere = errors.New("the link is paused at this site")
@@ -36,7 +38,8 @@ type source struct {
 // reach both through any third site, and only a site that reaches all others can purge tombstones.
 //
 // A pause succeeds once every member of this site has stopped pulling. Otherwise the link stays
-// paused, and the error names the members that have not confirmed.
+// paused, and the error names the members that have not confirmed. A resume asks the other
+// sites whether they have paused the link too.
 func (s *Service) SetPaused(ctx context.Context, name, nameOrID string, paused bool) ([]admin.Link, error) {
 	from := source{Bucket: name}
 	r, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (_ bucket.Link, err error) {
@@ -49,10 +52,45 @@ func (s *Service) SetPaused(ctx context.Context, name, nameOrID string, paused b
 		return nil, err
 	}
 
-	if paused {
-		err = s.awaitAllStopped(ctx, from)
+	if !paused {
+		return s.statusesAfterResume(ctx, r, from.Site), nil
 	}
+
+	err = s.awaitAllStopped(ctx, from)
 	return s.statuses(r), err
+}
+
+// statusesAfterResume is like statuses, but asks the site with the given ID, or all sites if the ID
+// is 0, whether they have paused the link. No puller runs during this site's pause, so the progress
+// does not show a pause that has begun or ended at another site in the meantime.
+func (s *Service) statusesAfterResume(ctx context.Context, r bucket.Record, id uint64) []admin.Link {
+	ctx, cancel := context.WithTimeout(ctx, pauseProbeTimeout)
+	defer cancel()
+
+	docs := s.statuses(r)
+	var probes sync.WaitGroup
+	for i, site := range r.Link.Peers() {
+		if id != 0 && id != site.ID {
+			continue
+		}
+
+		probes.Go(func() {
+			err := s.tryEachURL(ctx, r, site, func(p *peer) error {
+				_, err := call(ctx, p, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
+				return err
+			})
+
+			switch doc := &docs[i]; {
+			case errors.Is(err, ErrPaused):
+				doc.State, doc.Error = admin.LinkPeerPaused, err.Error()
+			case err == nil && doc.State == admin.LinkPeerPaused:
+				doc.State, doc.Error = admin.LinkFollowing, ""
+			}
+		})
+	}
+
+	probes.Wait()
+	return docs
 }
 
 // awaitAllStopped calls awaitStopped at every member. A member that appears to be down counts too,

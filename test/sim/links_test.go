@@ -466,6 +466,31 @@ func TestPausedLink(t *testing.T) {
 	})
 }
 
+// A site does not pull during its own pause, so it has to ask for the pause of the other site.
+func TestResumeReportsTheCurrentPauseOfTheOtherSite(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
+		pause := func(s *site) {
+			must(s.admin.PauseLink(t.Context(), "b", ""))
+			time.Sleep(5 * time.Second) // The pullers stop.
+		}
+		resume := func(s *site, want admin.LinkState) {
+			t.Helper()
+			if l := must(s.admin.ResumeLink(t.Context(), "b", ""))[0]; l.State != want {
+				t.Errorf("the resumed link is %s, want %s", l.State, want)
+			}
+		}
+
+		a.putKey(1, "k", "", "v")
+		linkSites(a, b, "b")
+		pause(a)
+		b.awaitLink("b", admin.LinkPeerPaused)
+		pause(b)
+
+		resume(a, admin.LinkPeerPaused)
+		resume(b, admin.LinkFollowing)
+	})
+}
+
 // Two of the pausing site's three URLs are dead, as after nodes have left. The other site tries all
 // of them in turn, but must not report the link as down while one of them responds.
 func TestPausedLinkWithDeadURLs(t *testing.T) {

@@ -51,6 +51,7 @@ var (
 	ErrPartialArchive   = errors.New("the archive is incomplete; its errors.txt lists the missing files")
 	ErrPartialImport    = errors.New("some data could not be imported")
 	ErrSitesDiffer      = errors.New("the sites differ")
+	ErrLinkPaused       = errors.New("the link is still paused")
 	ErrTooOld           = errors.New("this release cannot run in the cluster")
 	ErrNotForProduction = errors.New("the cluster is not ready for production")
 )
@@ -75,7 +76,7 @@ func ExitCode(err error) int {
 	case errors.As(err, &usage), errors.Is(err, client.ErrInvalid):
 		return ExitUsage
 	case errors.Is(err, ErrUnhealthy), errors.Is(err, ErrNotConverged), errors.Is(err, ErrSitesDiffer),
-		errors.Is(err, ErrNotSafe), errors.Is(err, ErrNotForProduction):
+		errors.Is(err, ErrNotSafe), errors.Is(err, ErrNotForProduction), errors.Is(err, ErrLinkPaused):
 		return ExitUnhealthy
 	case errors.Is(err, ErrSiblings), errors.Is(err, ErrPartialImport),
 		errors.Is(err, ErrPartialArchive), errors.Is(err, ErrTooOld):

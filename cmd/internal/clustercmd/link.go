@@ -408,6 +408,9 @@ func newLinkResumeCommand(a *cli.App) *cobra.Command {
 	return withPauseChange(a, (*admin.Client).ResumeLink, &cobra.Command{
 		Use:   "resume BUCKET",
 		Short: "Resume a link that was paused at this site",
+		Long: `Resume the link between this site and all others, or only the site in --site. A pause
+can be ended only at the site that began it. If another site has paused the link too,
+the command ends this site's pause, names the other site, and exits with code 4.`,
 		Example: `  starling link resume carts
   starling link resume carts --site west`,
 	})
@@ -431,16 +434,20 @@ func withPauseChange(
 		for _, l := range links {
 			if l.State == admin.LinkPeerPaused && isSelected(l, *site) {
 				pausedAt = append(pausedAt, l.Site)
-				defer a.Note("Site %s has paused this link, and it stays paused until it is resumed there.", l.Site)
 			}
+		}
+
+		var stillPaused error
+		if len(pausedAt) > 0 {
+			stillPaused = fmt.Errorf("%w at %s %s, but not at this site; run this there: starling link resume %s",
+				cli.ErrLinkPaused, words.ChooseForm(len(pausedAt), "site", "sites"), words.List(pausedAt), args[0])
 		}
 
 		switch {
 		case a.Output == cli.OutputJSON:
-			return a.PrintJSON(admin.LinksDocument{Links: links})
-		case len(pausedAt) > 0:
-			return a.PrintLine(cli.Amber, "the link of bucket %s with %s is still paused",
-				args[0], words.List(pausedAt))
+			return cmp.Or(a.PrintJSON(admin.LinksDocument{Links: links}), stillPaused)
+		case stillPaused != nil:
+			return stillPaused
 		case *site != "":
 			return a.PrintLine(cli.Plain, "%sd the link of bucket %s with %s", cmd.Name(), args[0], *site)
 		}
