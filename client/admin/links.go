@@ -17,6 +17,8 @@ type LinkState string
 const (
 	// LinkWaiting means that the invitation for a new site has not been accepted yet.
 	LinkWaiting LinkState = "waiting"
+	// LinkAlone means that all other sites have been removed, and no new site is invited.
+	LinkAlone LinkState = "alone"
 	// LinkCopying means that the site compares all keys with the other site and copies those that
 	// differ. It also follows new changes during the copy.
 	LinkCopying LinkState = "copying"
@@ -43,7 +45,7 @@ type Link struct {
 	// ID identifies the link at this site in logs and in [PurgeBlocker.Reason].
 	ID string `json:"id"`
 	// OwnSite is the name of this site. Site and SiteID identify the other site, and are empty in
-	// the state [LinkWaiting]. Either can be passed to the calls that take a site.
+	// the states [LinkWaiting] and [LinkAlone]. Either can be passed to the calls that take a site.
 	OwnSite string `json:"own_site"`
 	Site    string `json:"site,omitempty"`
 	SiteID  string `json:"site_id,omitempty"`

@@ -35,7 +35,11 @@ func TestLinkOutput(t *testing.T) {
 
 	links = append(links,
 		admin.Link{ID: "3", Bucket: "tags", Site: "north", State: admin.LinkPaused, LagSeconds: 30},
-		admin.Link{ID: "4", State: admin.LinkWaiting, Inviting: true})
+		admin.Link{ID: "4", State: admin.LinkWaiting, Inviting: true},
+		admin.Link{ID: "5", Bucket: "users", State: admin.LinkAlone})
+	for i := range links {
+		links[i].OwnSite = "east"
+	}
 
 	f.docs["/v1/links"] = admin.LinksDocument{Links: links}
 	f.docs["/v1/links/carts/verify"] = func(*http.Request) any {

@@ -4951,14 +4951,15 @@ components:
       properties:
         id: {type: string, description: Identifies the link at this site in logs and in purge blockers.}
         own_site: {type: string, description: The name of this site.}
-        site: {type: string, description: The name of the other site. Omitted in the state `waiting`.}
+        site: {type: string, description: The name of the other site. Omitted in the states `waiting` and `alone`.}
         site_id: {type: string, description: The `id` of the link at the other site.}
         bucket: {type: string}
         state:
           type: string
-          enum: [waiting, copying, following, blocked, disconnected, paused, peer-paused, rejected]
+          enum: [waiting, alone, copying, following, blocked, disconnected, paused, peer-paused, rejected]
           description: |
-            `waiting`: a new site has not accepted its invitation. `copying`: this site compares
+            `waiting`: a new site has not accepted its invitation. `alone`: all other sites have
+            been removed, and no new site is invited. `copying`: this site compares
             all keys and copies those that differ. `following`: the normal state. `blocked`: a key
             cannot be read at the other site or stored at this one. `disconnected`: the other site
             is unreachable or cannot serve its changes. `paused` and `peer-paused`: the link is

@@ -226,7 +226,7 @@ var statesBySeverity = []admin.LinkState{
 }
 
 // statuses returns the status of the link of r with each other site, followed by an element for the
-// site that it is waiting for, if there is one.
+// site that it is waiting for, if there is one. A link without other sites always has one element.
 func (s *Service) statuses(r bucket.Record) (docs []admin.Link) {
 	l := &r.Link
 	for _, site := range l.Peers() {
@@ -234,7 +234,12 @@ func (s *Service) statuses(r bucket.Record) (docs []admin.Link) {
 	}
 
 	isExpired := s.hasExpiredInvitation(l)
-	if len(docs) == 0 || l.IsInviting && !l.Invitation.IsRenewal && !isExpired {
+	invitesNewSite := l.IsInviting && !l.Invitation.IsRenewal
+	if len(docs) == 0 && !invitesNewSite {
+		return []admin.Link{{ID: l.Name(), Bucket: r.Name, OwnSite: l.Own().Name, State: admin.LinkAlone}}
+	}
+
+	if len(docs) == 0 || invitesNewSite && !isExpired {
 		docs = append(docs, admin.Link{
 			ID:                l.Name(),
 			Bucket:            r.Name,

@@ -95,6 +95,9 @@ func (s *Service) Verify(ctx context.Context, name, nameOrID, cursor string) (v 
 	}
 
 	peers := selectPeers(&r.Link, id)
+	if len(peers) == 0 && r.Link.IsPaired() {
+		return v, fmt.Errorf("%w: all other sites of bucket %s have been removed", ErrConflict, name)
+	}
 	if len(peers) == 0 {
 		return v, fmt.Errorf("%w: the invitation for bucket %s has not been accepted yet", ErrConflict, name)
 	}

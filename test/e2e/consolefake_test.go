@@ -477,6 +477,7 @@ func testConsoleShowsLinks(b *browser) {
 			State:      admin.LinkFollowing,
 			LagSeconds: 12,
 			LagKeys:    3400,
+			OwnSite:    "east",
 			Site:       "west",
 		},
 		{
@@ -492,7 +493,7 @@ func testConsoleShowsLinks(b *browser) {
 
 	f.open(b, "convergence")
 	for _, want := range []string{
-		"west", "following", "12 s", "3,400", "disconnected", "carts, site north: no response from <i>",
+		"east", "west", "following", "12 s", "3,400", "disconnected", "carts, site north: no response from <i>",
 		"copying, 250 of about 1,000 keys",
 	} {
 		b.waitFor(want, text(".links", want))

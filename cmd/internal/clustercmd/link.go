@@ -259,6 +259,7 @@ the changes that it receives, so run the command at all sites to see all directi
 row has one of these states:
 
   waiting       the invitation for a new site has not been accepted
+  alone         all other sites have been removed; add a site, or remove the link
   copying       all keys are being compared, and those that differ are copied
   following     changes are copied as they happen
   blocked       a key cannot be read at the other site, or stored at this one
@@ -268,8 +269,9 @@ row has one of these states:
                 or dropped the bucket
 
 LAG is the age of the oldest change that this site may lack. KEYS estimates the changes
-that are waiting, and is ? while the other site cannot report them. Only admins see the
-buckets and the errors. Properties that differ between the sites follow the table.`,
+that are waiting, and is ? while the other site cannot report them. THIS SITE and ID are
+the name and the ID of this site in the link. Only admins see the buckets and the
+errors. Properties that differ between the sites follow the table.`,
 		Example: `  starling link ls
   starling link ls -o json | jq '.links[] | {bucket, site, lag_seconds}'`,
 		Args: cli.ExactArgs(),
@@ -298,7 +300,7 @@ func printLink(a *cli.App, l *admin.Link) error {
 }
 
 func printLinks(a *cli.App, links ...admin.Link) error {
-	t := cli.NewTable("BUCKET", "SITE", "STATE", "LAG", "KEYS", "ID", "URLS")
+	t := cli.NewTable("BUCKET", "SITE", "STATE", "LAG", "KEYS", "THIS SITE", "ID", "URLS")
 	var details cli.Lines
 	for _, l := range links {
 		lag := formatLag(l)
@@ -307,16 +309,16 @@ func printLinks(a *cli.App, links ...admin.Link) error {
 
 		if isConnected(l) {
 			keys = strconv.FormatInt(l.LagKeys, 10)
-		} else if l.State == admin.LinkWaiting {
+		} else if l.State == admin.LinkWaiting || l.State == admin.LinkAlone {
 			lag, keys = "-", "-"
 		}
 
-		t.Add(linkStyle(l), cli.OrDash(l.Bucket), cli.OrDash(l.Site), string(l.State), lag, keys, l.ID,
+		t.Add(linkStyle(l), cli.OrDash(l.Bucket), cli.OrDash(l.Site), string(l.State), lag, keys, l.OwnSite, l.ID,
 			joinOrDash(l.PeerURLs))
 		if l.State == admin.LinkCopying {
 			details.Add(cli.Plain, "%s: %s", name, copyProgressLine(l))
 		}
-		if l.InvitationExpired {
+		if l.InvitationExpired || l.State == admin.LinkAlone {
 			details.Add(cli.Amber, "%s: %s", name, summarizeLink(l))
 		} else if l.Inviting && l.State != admin.LinkWaiting {
 			details.Add(cli.Amber, "%s: the renewal has not been accepted yet", name)
@@ -375,6 +377,8 @@ func summarizeLink(l admin.Link) string {
 		return "the invitation has expired"
 	case l.State == admin.LinkWaiting:
 		return "waiting for a new site to accept the invitation"
+	case l.State == admin.LinkAlone:
+		return "all other sites have been removed"
 	case l.State == admin.LinkCopying:
 		return "copying, " + formatCopied(l)
 	case isConnected(l):

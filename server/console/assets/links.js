@@ -10,8 +10,9 @@ const connectedStates = ['following', 'copying', 'blocked'];
 const columns = [
   ['Site', (l) => l.site ?? '–'],
   ['State', (l) => (l.state === 'copying' ? `copying, ${formatNumber(l.compared_keys)}${l.total_keys > l.compared_keys ? ` of about ${formatNumber(l.total_keys)}` : ''} keys` : l.state)],
-  ['Lag', (l) => (l.state === 'waiting' ? '–' : l.lag_seconds < 1 ? 'under 1 s' : formatDuration(l.lag_seconds))],
+  ['Lag', (l) => (!l.site ? '–' : l.lag_seconds < 1 ? 'under 1 s' : formatDuration(l.lag_seconds))],
   ['Keys waiting', (l) => (connectedStates.includes(l.state) ? formatNumber(l.lag_keys) : '–')],
+  ['This site', (l) => l.own_site],
   ['ID', (l) => l.id],
 ];
 

@@ -583,6 +583,7 @@ var situations = []struct {
 	{"a link is paused", soon, "LinkPaused 5e1f/west", linkIn(admin.LinkPaused, 30, 0)},
 	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f/west", linkIn(admin.LinkPeerPaused, 7200, 0)},
 	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f/west", linkIn(admin.LinkCopying, 0, 0)},
+	{"a link has no other site", soon, "LinkAlone 5e1f", linkIn(admin.LinkAlone, 0, 0)},
 	{"an invitation is open", soon, "LinkWaiting 5e1f", linkIn(admin.LinkWaiting, 0, 0)},
 	{"an invitation has expired", soon, "LinkNeedsRenewal 5e1f", func(w *world, n *machine) {
 		linkIn(admin.LinkWaiting, 0, 0)(w, n)
@@ -661,7 +662,7 @@ func linkIn(state admin.LinkState, lagSeconds float64, lagKeys int64) func(*worl
 			ComparedKeys: 500,
 		}}
 
-		if state != admin.LinkWaiting {
+		if state != admin.LinkWaiting && state != admin.LinkAlone {
 			w.links[0].Site = "west"
 		}
 	}

@@ -42,7 +42,8 @@ var Kinds = []*Kind{
 	linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, credentialExpiring, certificateMismatch,
 	certificateUnusable, auditFailing, insecure, accessStale,
-	dataMoving, linkCopying, linkWaiting, requestsQueued, redisCommandsRefused, fewReplicas, unsafeSettings,
+	dataMoving, linkCopying, linkWaiting, linkAlone, requestsQueued, redisCommandsRefused, fewReplicas,
+	unsafeSettings,
 	zoneLayoutUnsafe, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled, backupImpossible,
 }
 
@@ -206,6 +207,7 @@ var (
 	linkPaused  = &Kind{"LinkPaused", admin.Planned, "Link SUBJECT was paused and has not been resumed", time.Hour}
 	linkCopying = &Kind{Name: "LinkCopying", Severity: admin.Planned}
 	linkWaiting = &Kind{Name: "LinkWaiting", Severity: admin.Note}
+	linkAlone   = &Kind{Name: "LinkAlone", Severity: admin.Note}
 
 	linkNeedsRenewal     = &Kind{Name: "LinkNeedsRenewal", Severity: admin.Note}
 	linkPropertiesDiffer = &Kind{Name: "LinkPropertiesDiffer", Severity: admin.Note}

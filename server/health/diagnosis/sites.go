@@ -82,6 +82,11 @@ func (ev *evaluation) checkSiteLinks() {
 				withStep("Accept the invitation at the new site. To print it again:", "starling link add BUCKET").
 				withStep("Or withdraw it. After that, the bucket can be linked only with an empty bucket:",
 					"starling link remove BUCKET --invitation")
+		case admin.LinkAlone:
+			ev.addFinding(linkAlone, subject, "All other sites of link %s have been removed.", l.ID).
+				withImpact("The link's bucket is not replicated to any other cluster.").
+				withStep("Invite a new site, whose bucket must be empty:", "starling link add BUCKET").
+				withStep("Or remove the link:", command)
 		case admin.LinkFollowing:
 			if lag > maxLinkLag {
 				ev.addFinding(linkLagging, subject, "Link %s is %s.", name, behind).withImpact(stale).
