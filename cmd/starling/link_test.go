@@ -128,7 +128,7 @@ func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {
 
 func TestLinkAddWaitsForTheCopy(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/links/carts/accept"] = admin.Link{ID: "1", State: admin.LinkCopying}
+	f.docs["/v1/links/carts/accept"] = admin.Link{ID: "1", Site: "east", State: admin.LinkCopying}
 	states := []admin.Link{
 		{ID: "1", State: admin.LinkDisconnected, Error: "no route"},
 		{ID: "1", State: admin.LinkFollowing},
@@ -147,7 +147,7 @@ func TestLinkAddWaitsForTheCopy(t *testing.T) {
 	c.in = "starling-link-x"
 	got := c.run("link", "add", "carts", "--invitation", "-")
 	if got.code != cli.ExitDone || !strings.Contains(got.err, "Still waiting: no route") ||
-		!strings.Contains(got.out, "following") {
+		!strings.Contains(got.err, "Accepted the invitation of site east") || !strings.Contains(got.out, "following") {
 		t.Errorf("got %+v", got)
 	}
 }

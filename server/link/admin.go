@@ -159,6 +159,23 @@ func (s *Service) listMembers(ids []ring.NodeID) string {
 
 func noLink(name string) error { return fmt.Errorf("%w: bucket %s has no link", ErrNotFound, name) }
 
+// renewsOtherSite returns the error for a site that the renewal of l was not issued for.
+func renewsOtherSite(l *bucket.Link) error {
+	var names []string
+	for _, site := range selectPeers(l, l.Invitation.For) {
+		names = append(names, site.Name)
+	}
+
+	switch len(names) {
+	case 0:
+		return fmt.Errorf("%w: the invitation renews the link with a site that has been removed", ErrConflict)
+	case 1:
+		return fmt.Errorf("%w: the invitation renews the link with site %s; accept it there", ErrConflict, names[0])
+	}
+	return fmt.Errorf("%w: the invitation renews the link with sites %s; accept it at one of them",
+		ErrConflict, words.List(names))
+}
+
 func changedConcurrently(name string) error {
 	return fmt.Errorf("%w: bucket %s was changed by another request at the same time; try again", ErrConflict, name)
 }

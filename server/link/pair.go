@@ -420,7 +420,7 @@ func (s *Service) withInvitee(r bucket.Record, req pairRequest) (bucket.Link, er
 	case s.hasExpiredInvitation(&l), !l.IsInviting && x.For == 0:
 		return l, ErrRejected
 	case x.IsRenewal && (!isListed || l.IsInviting && x.For != 0 && x.For != site.ID):
-		return l, fmt.Errorf("%w: the invitation renews the link with another site; accept it there", ErrConflict)
+		return l, renewsOtherSite(&l)
 	case x.For != 0 && x.For != site.ID:
 		return l, errInvitationUsed
 	case !isListed:

@@ -256,7 +256,7 @@ func TestRenewalAndVerificationOfOneSiteOrAll(t *testing.T) {
 	withThreeSites(t, func(t *testing.T, east, west, north namedSite) {
 		renew := &admin.InviteOptions{Renew: true, Site: "north", URLs: east.urls}
 		invitation := must(east.admin.InviteLink(t.Context(), "b", renew))
-		wantError(t, west.accept(invitation), "renews the link with another site")
+		wantError(t, west.accept(invitation), "renews the link with site north")
 		north.wantNoError(north.accept(invitation))
 
 		renew.Site = ""

@@ -179,7 +179,8 @@ func acceptLink(ctx context.Context, a *cli.App, bucket, file string, o *admin.A
 		return c.AcceptLink(ctx, bucket, invitation, o)
 	})
 	if err == nil && wait {
-		a.Note("Linked bucket %s with site %s. Waiting until this site has its keys.", bucket, l.Site)
+		a.Note("Accepted the invitation of site %s for bucket %s. Waiting until this site has caught up.",
+			l.Site, bucket)
 		l, err = awaitCopy(ctx, a, l)
 	}
 	if err != nil {

@@ -39,7 +39,7 @@ func (api *API) linkRoutes() {
 	api.router.Post(linkRoute+"/invite",
 		api.handler(forLinkingAdmins, api.changeLink("/invite", "issued an invitation to link", api.inviteLink)))
 	api.router.Post(linkRoute+"/accept",
-		api.handler(forLinkingAdmins, api.changeLink("/accept", "linked", api.acceptLink)))
+		api.handler(forLinkingAdmins, api.changeLink("/accept", "accepted an invitation for", api.acceptLink)))
 	api.router.Post(linkRoute+"/pause",
 		api.handler(forAdmins, api.changeLink("/pause", "paused the link of", api.pauseLink(true))))
 	api.router.Post(linkRoute+"/resume",
