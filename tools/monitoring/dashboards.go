@@ -771,35 +771,35 @@ func convergence() Dashboard {
 					"The state of each other site of each link. Anything but following means that this site may "+
 						"lack writes of that site. Run starling link ls to see the buckets.",
 					Query{
-						Expr:        `max by (link, site, state) (starling_link_state{@})`,
-						Legend:      "{{site}} {{state}} ({{link}})",
+						Expr:        `max by (cluster, link, site, state) (starling_link_state{@})`,
+						Legend:      "{{cluster}} from {{site}}: {{state}} ({{link}})",
 						EmptyReason: "no bucket is linked",
 					}).stacked(),
 				graph("Link lag", "s",
 					"Age of the oldest change of each other site that this site may lack. "+
 						"It grows while the link is down.",
 					Query{
-						Expr:        `max by (link, site) (starling_link_lag_seconds{@})`,
-						Legend:      "{{site}} ({{link}})",
+						Expr:        `max by (cluster, link, site) (starling_link_lag_seconds{@})`,
+						Legend:      "{{cluster}} from {{site}} ({{link}})",
 						EmptyReason: "no bucket is linked",
 					}),
 				graph("Link backlog", "short",
 					"Changed keys that each other site has reported, and this site has yet to merge.",
 					Query{
-						Expr:        `max by (link, site) (starling_link_lag_keys{@})`,
-						Legend:      "{{site}} ({{link}})",
+						Expr:        `max by (cluster, link, site) (starling_link_lag_keys{@})`,
+						Legend:      "{{cluster}} from {{site}} ({{link}})",
 						EmptyReason: "no bucket is linked",
 					}),
 				graph("Link traffic", "Bps",
 					"Bytes that each node receives from other sites. link_bytes_per_second limits this rate.",
 					Query{
-						Expr:   `sum by (instance) (rate(starling_link_bytes_total{direction="in",@}[$r]))`,
-						Legend: "{{instance}}",
+						Expr:   `sum by (cluster, instance) (rate(starling_link_bytes_total{direction="in",@}[$r]))`,
+						Legend: "{{cluster}} {{instance}}",
 					}),
 				graph("Keys from other sites", "ops", "Objects that each node fetches from other sites and merges.",
 					Query{
-						Expr:   `sum by (instance) (rate(starling_link_merged_keys_total{@}[$r]))`,
-						Legend: "{{instance}}",
+						Expr:   `sum by (cluster, instance) (rate(starling_link_merged_keys_total{@}[$r]))`,
+						Legend: "{{cluster}} {{instance}}",
 					}).stacked(),
 			}},
 			{"Tombstones", []Panel{

@@ -295,3 +295,48 @@ func TestPanelsWithoutDataDoNotLookHealthy(t *testing.T) {
 		}
 	}
 }
+
+// A dashboard shows all clusters by default, so three sites have six directions. Each needs its own
+// series, with a legend that names both ends. Different sites may also give their nodes the same
+// names.
+func TestLinkPanelsGroupBySite(t *testing.T) {
+	labelsByMetric := map[string][]string{
+		"starling_link_state":             {"cluster", "link", "site", "state"},
+		"starling_link_lag_seconds":       {"cluster", "link", "site"},
+		"starling_link_lag_keys":          {"cluster", "link", "site"},
+		"starling_link_bytes_total":       {"cluster", "instance"},
+		"starling_link_merged_keys_total": {"cluster", "instance"},
+	}
+
+	var queries []Query
+	for _, d := range Dashboards() {
+		for _, p := range d.Panels() {
+			queries = append(queries, p.Queries...)
+		}
+	}
+
+	for metric, labels := range labelsByMetric {
+		grouping := "by (" + strings.Join(labels, ", ") + ")"
+		isShown := false
+
+		for _, q := range queries {
+			if !strings.Contains(q.Expr, metric+"{") {
+				continue
+			}
+
+			isShown = true
+			if !strings.Contains(q.Expr, grouping) {
+				t.Errorf("the query %s does not group %s", q.Expr, grouping)
+			}
+			for _, label := range labels {
+				if !strings.Contains(q.Legend, "{{"+label+"}}") {
+					t.Errorf("the legend %q of %s lacks the label %s", q.Legend, metric, label)
+				}
+			}
+		}
+
+		if !isShown {
+			t.Errorf("no panel shows %s", metric)
+		}
+	}
+}
