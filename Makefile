@@ -250,7 +250,7 @@ clean: ## remove what was built, but not the local cluster's data
 	rm -rf bin dist coverage.out
 
 # The previous release, which must interoperate with this one.
-PREVIOUS := eac5acdac41eae438209630a5abee005d4ff7d41
+PREVIOUS := 37f149c359a9a3005d5b1e9dc468fe600cb94c07
 
 # This file holds the checks, the nightly run, the benchmarks and the recordings.
 include tools/targets.mk

@@ -46,7 +46,8 @@ func appendReplacedPeriod(dst []byte, period int64) []byte {
 
 // appendReplacedKey appends the key of the row for a put to r. A put and its rewrites share a row.
 func appendReplacedKey(dst []byte, r *row, op object.OpID, period int64) []byte {
-	return binary.BigEndian.AppendUint64(appendReplacedPeriod(dst, period), r.hash^xxhash.Sum64(op[:object.OpPrefixBytes]))
+	hash := r.hash ^ xxhash.Sum64(op[:object.OpPrefixBytes])
+	return binary.BigEndian.AppendUint64(appendReplacedPeriod(dst, period), hash)
 }
 
 // A periodList holds the periods that have rows, in the order in which they received their first.

@@ -2398,8 +2398,9 @@ paths:
         must be empty and must never have had one. If either was restored from the backup of another
         bucket, one of the two must be empty. From the third site on, the new bucket must be empty
         and must never have had a link. All sites then copy each other's keys in the
-        background. All members must be up, unless the invitation renews a link. A failed request
-        may be repeated with the same invitation. It needs credentials unless security is off.
+        background. All members must be up, unless the invitation renews a link. An addition
+        succeeds only once all sites list the new site. A failed request may be repeated with the
+        same invitation. It needs credentials unless security is off.
       requestBody:
         required: true
         content:

@@ -359,7 +359,7 @@ func TestRenewalIgnoresTheListOfASiteThatWasRemovedMeanwhile(t *testing.T) {
 			return body
 		})
 		south.setIntercept(func(string, []byte) []byte { return nil })
-		north.mustAdd(south)
+		wantError(t, north.add(south), "Site north has added this site, but site")
 
 		renew := &admin.InviteOptions{Renew: true, Site: "west", URLs: north.urls}
 		err := west.accept(must(north.admin.InviteLink(t.Context(), "b", renew)))
