@@ -15,9 +15,8 @@ import (
 
 // Progress describes a node's current bootstrap. It is zero if no partition is pending.
 type Progress struct {
-	// Partitions is the number of partitions in this bootstrap, and InSync is the number that are
-	// finished.
-	Partitions, InSync int
+	// InSync is the number of partitions that this bootstrap has finished.
+	InSync int
 	// BytesDone and BytesTotal are estimates of object bytes. BytesTotal grows as the owners report
 	// the sizes of their partitions.
 	BytesDone, BytesTotal int64
@@ -187,7 +186,6 @@ func (t *bootstrapTracker) progress() Progress {
 	defer t.mu.Unlock()
 
 	p := Progress{
-		Partitions: t.done + len(t.parts),
 		InSync:     t.done,
 		BytesDone:  t.doneBytes,
 		BytesTotal: t.doneBytes,

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -80,8 +81,13 @@ func (c *cluster) count(at ring.NodeID, key string, cons Consistency) int64 {
 		c.t.Fatalf("the counter %q at %s: %v", key, at, err)
 	}
 
-	n, ok := datatype.Count(res.Object, time.Now().UnixMilli())
-	if !ok && !res.Object.Absent() {
+	if res.Object.Absent() {
+		return 0
+	}
+
+	live := datatype.Read(datatype.Counter, res.Object, time.Now().UnixMilli()).Live
+	n, err := strconv.ParseInt(string(live[0].Value), 10, 64)
+	if err != nil {
 		c.t.Fatalf("%q is not a counter", key)
 	}
 	return n

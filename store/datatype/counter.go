@@ -1,10 +1,6 @@
 package datatype
 
-import (
-	"fmt"
-
-	"starling/store/object"
-)
+import "fmt"
 
 // counter implements [Type] for mode [Counter]. A counter is stored like a map whose root is a
 // counter instead of an object.
@@ -28,12 +24,4 @@ func (c counter) Plan(m Mutation) (Plan, error) {
 	}
 
 	return Plan{}, unsupported(m.Op)
-}
-
-// Count returns the value of a counter at nowMS, in Unix milliseconds. ok is false if o holds no
-// counter or the value overflows int64.
-func Count(o object.Object, nowMS int64) (n int64, ok bool) {
-	s := readState(o, object.CounterStateType, nowMS)
-	n, ok = s.root.count().int64()
-	return n, ok && s.exists()
 }

@@ -37,9 +37,17 @@ func mustAdd(t *testing.T, r *replica, op object.OpID, delta, nowMS int64) {
 	}
 }
 
+// readCount returns the value of a counter. ok is false if o holds no counter or the value
+// overflows int64.
+func readCount(o object.Object, nowMS int64) (n int64, ok bool) {
+	s := readState(o, object.CounterStateType, nowMS)
+	n, ok = s.root.count().int64()
+	return n, ok && s.exists()
+}
+
 func wantCount(t *testing.T, o object.Object, want int64) {
 	t.Helper()
-	if n, ok := Count(o, 1); n != want || !ok {
+	if n, ok := readCount(o, 1); n != want || !ok {
 		t.Errorf("count %d, %v, want %d", n, ok, want)
 	}
 }
@@ -68,7 +76,7 @@ func TestCounterReset(t *testing.T) {
 	mustAdd(t, a, opOf(1), 5, 1)
 	b.object = a.object
 	write(t, Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 2)
-	if n, ok := Count(a.object, 2); ok {
+	if n, ok := readCount(a.object, 2); ok {
 		t.Errorf("a deleted counter is %d", n)
 	}
 	wantView(t, Read(Counter, a.object, 2), "")
@@ -194,7 +202,7 @@ func TestCounterRange(t *testing.T) {
 	mustAdd(t, b, object.OpID{}, math.MaxInt64, 1)
 	both := object.Merge(a.object, b.object)
 	wantView(t, Read(Counter, both, 3), "18446744073709551614")
-	if n, ok := Count(both, 3); ok {
+	if n, ok := readCount(both, 3); ok {
 		t.Errorf("count %d", n)
 	}
 

@@ -96,10 +96,10 @@ func TestRestoreCounter(t *testing.T) {
 	const m = Counter
 	saved := written(t, m, object.Object{}, 1, 10)
 	now := written(t, m, saved, 1, 500)
-	if n, _ := Count(object.Merge(restored(t, 1, m, now, saved), written(t, m, now, 1, 3)), 100); n != 13 {
+	if n, _ := readCount(object.Merge(restored(t, 1, m, now, saved), written(t, m, now, 1, 3)), 100); n != 13 {
 		t.Errorf("10 restored beside an increment by 3: got %d", n)
 	}
-	if n, _ := Count(restored(t, 1, m, written(t, m, object.Object{}, 2, math.MinInt64+1), saved), 100); n != 10 {
+	if n, _ := readCount(restored(t, 1, m, written(t, m, object.Object{}, 2, math.MinInt64+1), saved), 100); n != 10 {
 		t.Errorf("10 restored over a count far below: got %d", n)
 	}
 }
@@ -130,12 +130,12 @@ func TestConcurrentRestoresOfACounterCountOnce(t *testing.T) {
 		{"the earlier restore has seen more", written(t, Counter, later, 2, 3), later, 10},
 	} {
 		merged := object.Merge(restoreAt("a", 100, tc.atA, saved), restoreAt("b", 101, tc.atB, saved))
-		if n, _ := Count(merged, 200); n != tc.want {
+		if n, _ := readCount(merged, 200); n != tc.want {
 			t.Errorf("%s: got %d, want %d", tc.name, n, tc.want)
 		}
 		// A further restore wins even if its clock is behind.
 		again := object.Merge(restoreAt("a", 99, merged, later), written(t, Counter, merged, 3, 1))
-		if n, _ := Count(again, 200); n != 511 {
+		if n, _ := readCount(again, 200); n != 511 {
 			t.Errorf("%s: got %d after another restore, want 511", tc.name, n)
 		}
 	}
@@ -212,14 +212,14 @@ func TestUndeletedCounterCountsRevivedIncrementsOnce(t *testing.T) {
 		merged := object.Merge(tc.a, tc.b)
 		want := tc.want
 		for actor := range version.Actor(4) {
-			if n, _ := Count(merged, 200); n != want {
+			if n, _ := readCount(merged, 200); n != want {
 				t.Errorf("increment %s, followed by %d more: got %d, want %d", tc.name, actor, n, want)
 			}
 			merged = add(merged, actor+1, 1)
 			want = want + 1
 		}
 
-		if n, _ := Count(restored(t, 3, Counter, merged, early), 200); n != 1200 {
+		if n, _ := readCount(restored(t, 3, Counter, merged, early), 200); n != 1200 {
 			t.Errorf("increment %s, followed by a restore: got %d, want 1200", tc.name, n)
 		}
 	}
@@ -277,7 +277,7 @@ func TestCounterRestoredOverARevivedShareKeepsItsCount(t *testing.T) {
 	saved := written(t, Counter, early, 1, 500)
 	revived := object.Merge(restored(t, 9, Counter, saved, object.Object{}), written(t, Counter, early, 2, 20))
 	merged := object.Merge(restored(t, 1, Counter, revived, saved), written(t, Counter, revived, 1, 1))
-	if n, _ := Count(merged, 200); n != 601 {
+	if n, _ := readCount(merged, 200); n != 601 {
 		t.Errorf("got %d, want 601", n)
 	}
 }
@@ -321,7 +321,7 @@ func TestRestoredCounterSurvivesAConcurrentDelete(t *testing.T) {
 		{"the actor starts a new share", restored(t, 1, Counter, late, early), add(deleted, 1, 1), 101},
 		{"the actor has a stale version of its share", restored(t, 1, Counter, deleted, late), add(revived, 1, 1), 602},
 	} {
-		if n, _ := Count(object.Merge(tc.restored, tc.concurrent), 200); n != tc.want {
+		if n, _ := readCount(object.Merge(tc.restored, tc.concurrent), 200); n != tc.want {
 			t.Errorf("%s: got %d, want %d", tc.name, n, tc.want)
 		}
 	}

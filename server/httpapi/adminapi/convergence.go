@@ -187,8 +187,7 @@ type convergenceTable struct {
 
 // replicaPair is the merged state of two owners of a partition. a sorts before b.
 type replicaPair struct {
-	partition int
-	a, b      ring.NodeID
+	a, b ring.NodeID
 	// reported[0] and reported[1] are true once a and b, respectively, have sent a report for this
 	// pair. invalidated is true if either report could not confirm that the replicas are still
 	// equal.
@@ -214,7 +213,7 @@ func newConvergenceTable(view *ring.View) *convergenceTable {
 		owners := slices.SortedFunc(slices.Values(view.Placement(p).Owners), ring.NodeID.Compare)
 		for i, a := range owners {
 			for _, b := range owners[i+1:] {
-				m.pairs = append(m.pairs, replicaPair{partition: p, a: a, b: b})
+				m.pairs = append(m.pairs, replicaPair{a: a, b: b})
 			}
 		}
 		m.first[p+1] = len(m.pairs)
