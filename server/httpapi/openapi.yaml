@@ -89,7 +89,7 @@ tags:
       Users, credentials, rights and gossip keys. These operations return 409 while security is
       disabled.
   - name: links
-    description: Replication of buckets between two clusters; docs/design/links.md explains it.
+    description: Replication of buckets between two to five clusters; docs/design/links.md explains it.
   - name: backups
     description: Backups and restores; docs/how-to/backup.md explains them.
   - name: operations

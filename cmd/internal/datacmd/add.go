@@ -26,7 +26,7 @@ other increments while owners of the key are down.
 In a bucket with --conflicts linearizable, the value is exact, and --min and --max
 refuse a step that would pass them.
 With --if-match '*', the key must exist. --initial-ttl sets an expiry only if the key
-is new, so the count starts over after that time, as a quota needs.
+is new, so the count starts over after that time, as a rate limit needs.
 
 If the outcome of an increment is unknown, the error message says so. You can then
 safely repeat the command with the same --idempotency-key for up to 30 minutes
