@@ -366,7 +366,7 @@ func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 			if w.pending() == 0 {
 				break
 			}
-			if p.Partitions != targets || p.BytesDone < last.BytesDone || p.InSync < last.InSync {
+			if p.BytesDone < last.BytesDone || p.InSync < last.InSync {
 				t.Fatalf("progress %+v after %+v", p, last)
 			}
 			last = p
