@@ -508,7 +508,13 @@ func (r *run) dropScratch(i int) {
 	// A bucket that was declared now refuses writes. Declare it again, so that the clients also
 	// write to its next incarnation.
 	path := "/v1/buckets/" + c.Bucket
-	if strings.Contains(string(r.request(i, "GET", path, "").Body), `"refuses_writes":true`) {
-		r.Notef("operator: declare %s; n%d: %v", c.Bucket, i, r.request(i, "PATCH", path+"?confirm="+c.Bucket, "{}"))
+	if !strings.Contains(string(r.request(i, "GET", path, "").Body), `"refuses_writes":true`) {
+		return
+	}
+
+	a = r.request(i, "PUT", path+"?confirm="+c.Bucket, "{}")
+	r.Notef("operator: declare %s; n%d: %v", c.Bucket, i, a)
+	if a.Status/100 == 4 && a.Status != http.StatusConflict {
+		r.Violatef(oracle.Failed, "n%d has refused to declare %s again: %s", i, c.Bucket, a.Body)
 	}
 }
