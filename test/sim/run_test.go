@@ -367,7 +367,8 @@ func (r *run) openLedger(s scenario.Scenario) {
 		Recorder: r.Recorder,
 		HTTP:     r.http,
 
-		QuotaBuckets: s.QuotaBuckets(),
+		QuotaBuckets:    s.QuotaBuckets(),
+		DeclaredBuckets: s.DelimitedBuckets(), // The scratch bucket is declared only for a delimiter.
 
 		URL: func(node int) string {
 			site, i := r.locate(node)

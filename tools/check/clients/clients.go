@@ -57,6 +57,8 @@ type Options struct {
 	Acknowledged func(*oracle.Call, Response)
 	// QuotaBuckets lists the buckets in which a write may fail because of a quota.
 	QuotaBuckets []string
+	// DeclaredBuckets lists the buckets that may refuse writes after a drop.
+	DeclaredBuckets []string
 }
 
 // A Ledger executes calls and records their history. It is safe for concurrent use. The history may
@@ -246,8 +248,10 @@ func isSuccess(c *oracle.Call, a Response) bool {
 }
 
 // isRefusedAfterDrop reports whether a refuses the write c because of a drop that the history has.
+// A bucket that was never declared must accept writes again at once.
 func (l *Ledger) isRefusedAfterDrop(c *oracle.Call, a Response) bool {
-	if c.Kind == oracle.Get || !strings.Contains(string(a.Body), "/problems/bucket-dropped") {
+	mayRefuse := c.Kind != oracle.Get && slices.Contains(l.DeclaredBuckets, c.Bucket)
+	if !mayRefuse || !strings.Contains(string(a.Body), "/problems/bucket-dropped") {
 		return false
 	}
 
