@@ -82,8 +82,14 @@ func (r *run) injectFault(f scenario.Fault) {
 	all.Wait()
 }
 
-// waitForStaleCopy returns once no node runs on a stale copy of its disk.
+// waitForStaleCopy waits while one of two nodes runs on a stale copy of its disk. Only the other
+// node can reject that copy, so it must keep its disk. A join waits too, because the new node would
+// count as a third node without knowing that the copy is stale.
 func (r *run) waitForStaleCopy() {
+	if len(r.remainingNodes()) > 2 {
+		return
+	}
+
 	for !r.restoring.TryLock() { // on the ordinary runtime Lock would stop the clock
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -334,10 +340,7 @@ func (r *run) replace(i int) {
 
 // loseDisk destroys a node's disk permanently.
 func (r *run) loseDisk(i int, f scenario.Fault) {
-	// In a cluster of two, this disk holds the only evidence that the other node's copy is stale.
-	if len(r.remainingNodes()) <= 2 {
-		r.waitForStaleCopy()
-	}
+	r.waitForStaleCopy()
 
 	lost := r.member(i).node.ID()
 	r.powerOff(i)

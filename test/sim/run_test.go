@@ -79,8 +79,7 @@ type run struct {
 	*scenario.Recorder
 	began       time.Time
 	faultStates [scenario.MaxNodes + 1]faultState // by number
-	// restoring is held while a stale copy runs. No new node and no second stale copy may start
-	// during that time, because such a node cannot detect that the first copy is stale.
+	// restoring is held while a stale copy runs, because two stale copies might verify each other.
 	restoring sync.Mutex
 	// changed is when a fault last began or ended.
 	changed atomic.Int64
