@@ -127,8 +127,8 @@ func (w *world) members() []*node {
 func (w *world) heal() {
 	w.run(maxMessageDelay) // let delayed messages arrive
 
-	// Overlapping clock faults add up, and can date a tombstone several minutes ahead. A real store
-	// counts the age of such a tombstone from its arrival, but this model waits for its timestamp.
+	// Overlapping clock faults add up, and can date a tombstone several minutes ahead. The nodes of
+	// this model do not compare their clocks, so they wait for that date, as a single node does.
 	for deadline := w.now + w.s.MaxClockLead() + healTimeout; w.pendingWork() != ""; w.run(time.Second) {
 		if w.now > deadline {
 			w.Violatef(oracle.Stuck, "%v after the last fault %s", healTimeout, w.pendingWork())
