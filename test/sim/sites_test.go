@@ -323,11 +323,19 @@ func (r *run) removeSite(f scenario.LinkFault, site, survivor *run) {
 	}
 
 	time.Sleep(f.For)
+
+	pulledThrough := map[string]time.Duration{}
+	r.ledger.History.PulledThrough = pulledThrough
+
 	for _, bucket := range linkedBuckets(r.s) {
 		// The survivor may not have learned of the site yet.
 		r.eventuallyWithin(3*healTime, "a survivor lists the site to remove", func() error {
-			isListed, err := survivor.listsSite(survivor.anyNode(), bucket, site)
-			return errors.Join(err, errorUnless(isListed))
+			link, err := survivor.findLink(survivor.anyNode(), bucket, site)
+			if link != nil && !link.Through.IsZero() {
+				pulledThrough[bucket] = link.Through.Sub(r.began)
+				r.Count("removals after a reported pull", 1)
+			}
+			return errors.Join(err, errorUnless(link != nil))
 		})
 
 		// An attempt that has failed may still have taken effect.
@@ -342,19 +350,24 @@ func (r *run) removeSite(f scenario.LinkFault, site, survivor *run) {
 	}
 }
 
-// listsSite reports whether node i has a link of the bucket with another site.
-func (r *run) listsSite(i int, bucket string, other *run) (bool, error) {
+// findLink returns the link of the bucket with another site as node i reports it, or nil if the
+// node has no such link.
+func (r *run) findLink(i int, bucket string, other *run) (*admin.Link, error) {
 	var doc admin.LinksDocument
 	err := r.getJSON(i, "/v1/links", &doc)
-	return slices.ContainsFunc(doc.Links, func(l admin.Link) bool {
-		return l.Bucket == bucket && l.Site == other.siteName()
-	}), err
+
+	for _, l := range doc.Links {
+		if l.Bucket == bucket && l.Site == other.siteName() {
+			return &l, err
+		}
+	}
+	return nil, err
 }
 
 // checkUnlistedEverywhere returns nil if no node has a link of the bucket with another site.
 func (r *run) checkUnlistedEverywhere(bucket string, other *run) error {
 	for _, i := range r.remainingNodes() {
-		if isListed, err := r.listsSite(i, bucket, other); isListed || err != nil {
+		if link, err := r.findLink(i, bucket, other); link != nil || err != nil {
 			return fmt.Errorf("n%d may list %s (error: %v)", i, other.siteName(), err)
 		}
 	}

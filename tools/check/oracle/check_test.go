@@ -47,6 +47,7 @@ func history(t *testing.T, text string) *History {
 					"elsewhere": func() { c.Key = "other" },
 					"abroad":    func() { c.Site = 1 },
 					"removed":   func() { c.Site, h.IsRemoved[2] = 2, true },
+					"pulled":    func() { h.PulledThrough = map[string]time.Duration{"": c.Ended + time.Second} },
 				}[word]
 				if !ok {
 					t.Fatalf("what is %q?", word)

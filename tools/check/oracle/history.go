@@ -32,6 +32,9 @@ type History struct {
 	LinkedAt [MaxSites]time.Duration `json:"-"`
 	// IsRemoved is true for a site that was removed from the link. It has no final reads.
 	IsRemoved [MaxSites]bool `json:"-"`
+	// PulledThrough holds, for each bucket, the time before which a survivor has reported to have
+	// merged the strict writes of the removed site. That time is by the removed site's clock.
+	PulledThrough map[string]time.Duration `json:"-"`
 }
 
 // Begin adds a call and assigns its ID. The caller fills in the remaining fields as the call
