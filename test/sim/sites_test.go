@@ -378,7 +378,7 @@ func (r *run) checkUnlistedEverywhere(bucket string, other *run) error {
 // may be known only to a node that was cut off.
 func (r *run) resumeMapsEverywhere() error {
 	for _, i := range r.remainingNodes() {
-		a := r.requestWithin(scenario.RetryWindow, i, "POST", "/v1/links/"+scenario.Maps+"/resume", "{}")
+		a := r.requestWithin(admin.LinkTimeout, i, "POST", "/v1/links/"+scenario.Maps+"/resume", "{}")
 		if a.Status/100 != 2 {
 			return fmt.Errorf("n%d answers %v", i, a)
 		}
