@@ -24,6 +24,9 @@ func sendAdminCall(ctx context.Context, client any, b *bridge.Call) (_ []byte, e
 		query:   b.Query,
 		write:   b.Write,
 		timeout: b.Timeout,
+		// Successive calls go to the same node while it responds. Otherwise their results could
+		// describe different sides of a network split.
+		rotation: new(uint64),
 	}
 
 	switch {

@@ -2,7 +2,8 @@
 // Applications that only read and write keys need only package client.
 //
 // [New] wraps a [client.Client], whose endpoints, credentials, retries and errors apply to every
-// call. Any node can serve a call, except that a method with an address asks that specific node.
+// call. Successive calls go to the same node while it responds and is not isolated, except that a
+// method with an address asks that specific node, and a method with a key prefers the key's owners.
 // The server marshals the types of this package directly, so their comments also document the JSON
 // of the HTTP API.
 //

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -571,5 +572,42 @@ func TestDocumentedCommandsExist(t *testing.T) {
 
 	if seen < 20 {
 		t.Errorf("only %d commands were found", seen)
+	}
+}
+
+// If the first endpoint is cut off from the cluster, a report comes entirely from the next one.
+func TestStatusAndDoctorAvoidIsolatedEndpoint(t *testing.T) {
+	isolated, connected := newFakeNode(t), newFakeNode(t)
+	isolated.cluster(func(m []map[string]any) { m[1]["alive"], m[2]["alive"] = false, false })
+	isolated.docs["/v1/health"].(*admin.Health).Node = "n1"
+	isolated.docs["/v1/convergence"] = unconvergedDoc()
+
+	connected.cluster(func(m []map[string]any) { m[0]["alive"] = false })
+	connected.docs["/v1/health"].(*admin.Health).Node = "n2"
+	connected.docs["/v1/cluster"].(map[string]any)["node"] = "n2"
+
+	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Starling-Cluster", strings.Repeat("ab", 16))
+		w.Header().Set("Starling-No-Quorum", "true")
+		isolated.ServeHTTP(w, r)
+	}))
+	t.Cleanup(first.Close)
+
+	for _, command := range []string{"status", "doctor"} {
+		got := newCLI(t, first.URL, connected.URL).run(command, "-o", "json")
+		if !strings.Contains(got.out, `"node": "n2"`) {
+			t.Errorf("%s returned %+v, want the report of n2", command, got)
+		}
+	}
+
+	want := newCLI(t, connected.URL).run("status")
+	for _, endpoints := range [][]string{{first.URL, connected.URL}, {connected.URL, isolated.URL}} {
+		if got := newCLI(t, endpoints...).run("status"); got != want {
+			t.Errorf("status at %v returned %+v, want %+v", endpoints, got, want)
+		}
+	}
+
+	if got := newCLI(t, first.URL).run("status", "-o", "json"); !strings.Contains(got.out, `"node": "n1"`) {
+		t.Errorf("status returned %+v, want the report of the only endpoint", got)
 	}
 }

@@ -90,7 +90,7 @@ func doctor(ctx context.Context, a *cli.App, production bool) error {
 // diagnose fetches the health findings from one member, and then checks that every live member is
 // reachable from this machine. It fetches the settings of the other members through an endpoint.
 func diagnose(ctx context.Context, a *cli.App) (*doctorDoc, error) {
-	health, err := cli.CallAdmin(ctx, a, (*admin.Client).Health)
+	health, err := cli.CallAdmin(ctx, a, fetchHealth)
 	if err != nil {
 		return nil, err
 	}

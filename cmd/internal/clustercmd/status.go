@@ -167,7 +167,17 @@ Without a terminal, the table is printed again whenever something changes. With
 }
 
 func showStatus(ctx context.Context, a *cli.App, removed bool) error {
-	s, err := cli.CallAdmin(ctx, a, fetchStatus)
+	// All requests share one client, so that they reach the same node.
+	c, err := a.DialAdmin(client.Options{})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	statusCtx, cancel := a.WithTimeout(ctx)
+	defer cancel()
+
+	s, err := fetchStatus(c, statusCtx)
 	if err != nil {
 		return err
 	}
@@ -178,7 +188,7 @@ func showStatus(ctx context.Context, a *cli.App, removed bool) error {
 		}
 	}
 
-	convergence, convergenceErr := fetchConvergence(ctx, a, s.cluster)
+	convergence, convergenceErr := fetchConvergence(ctx, a, c, s.cluster)
 	s.Convergence = convergence
 
 	printErr := errors.Join(
@@ -197,13 +207,16 @@ func showStatus(ctx context.Context, a *cli.App, removed bool) error {
 }
 
 // fetchConvergence returns the convergence summary, or nil if the node has not joined a cluster.
-func fetchConvergence(ctx context.Context, a *cli.App, cluster *admin.Cluster) (*admin.Convergence, error) {
+func fetchConvergence(
+	ctx context.Context, a *cli.App, c *admin.Client, cluster *admin.Cluster,
+) (*admin.Convergence, error) {
 	if cluster.ID == "" {
 		return nil, nil
 	}
-	return cli.CallAdmin(ctx, a, func(c *admin.Client, ctx context.Context) (*admin.Convergence, error) {
-		return c.Convergence(ctx, admin.NoPairs)
-	})
+
+	ctx, cancel := a.WithTimeout(ctx)
+	defer cancel()
+	return c.Convergence(ctx, admin.NoPairs)
 }
 
 // printLeaving prints what each leaving member is waiting for.
@@ -253,9 +266,45 @@ func printConvergenceSummary(a *cli.App, doc *admin.Convergence, fetchErr error)
 	return a.PrintLine(cli.Amber, "%s", formatConvergence(doc))
 }
 
+// fetchHealth fetches the health report from the node that will also receive the next calls of c.
+//
+// The client avoids an isolated node, but only after a first response from that node. A report from
+// a node that reaches no majority is therefore requested again, until the client has no better
+// endpoint and returns to a node that has already responded.
+func fetchHealth(c *admin.Client, ctx context.Context) (*admin.Health, error) {
+	health, err := c.Health(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	hasResponded := map[string]bool{}
+	for lacksMajority(health) && !hasResponded[health.Node] {
+		hasResponded[health.Node] = true
+
+		next, err := c.Health(ctx)
+		if err != nil {
+			break // The report of an isolated node is better than none.
+		}
+		health = next
+	}
+
+	return health, nil
+}
+
+// lacksMajority reports whether at least half of the members are down.
+func lacksMajority(health *admin.Health) bool {
+	down := 0
+	for _, n := range health.Nodes {
+		if !n.Up {
+			down++
+		}
+	}
+	return down > 0 && 2*down >= len(health.Nodes)
+}
+
 // fetchStatus fetches the health report and the member list from a node.
 func fetchStatus(c *admin.Client, ctx context.Context) (statusDoc, error) {
-	health, err := c.Health(ctx)
+	health, err := fetchHealth(c, ctx)
 	if err != nil {
 		return statusDoc{}, err
 	}
