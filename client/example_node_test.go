@@ -306,7 +306,7 @@ func ExampleClient_QueryPage() {
 		for _, key := range page.Keys {
 			fmt.Printf("page %d: %s %s\n", number, key.Name, key.Value.Data)
 		}
-		feed.Cursor = page.Cursor
+		feed.Cursor = page.Next
 	}
 	// Output:
 	// 3 articles

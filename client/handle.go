@@ -94,7 +94,7 @@ func (h Handle) Query(ctx context.Context, index string, o *QueryOptions) iter.S
 }
 
 // QueryPage is like [Client.QueryPage].
-func (h Handle) QueryPage(ctx context.Context, index string, o *QueryOptions) (*QueryPage, error) {
+func (h Handle) QueryPage(ctx context.Context, index string, o *QueryOptions) (*Page, error) {
 	return h.c.QueryPage(h.bind(ctx), h.name, index, o)
 }
 

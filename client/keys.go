@@ -97,11 +97,12 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 	return func(yield func(Key, error) bool) { c.listKeys(ctx, bucket, orZero(o), yield) }
 }
 
-// Page is a part of a listing.
+// Page is a part of a listing or a query.
 type Page struct {
 	Keys []Key
-	// Next is empty at the end of the listing. Otherwise, pass it as [KeysOptions.Cursor] to get
-	// the next page.
+	// Next is empty at the end. Otherwise, pass it as [KeysOptions.Cursor] or [QueryOptions.Cursor]
+	// to get the next page, at any node. For a query it is encrypted, so an application can pass it
+	// to its users.
 	Next string
 	// Partial is as in [Key]. It is set even if the page is empty.
 	Partial bool

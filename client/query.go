@@ -33,7 +33,7 @@ type QueryOptions struct {
 	// PageSize is the maximum number of documents in a response, up to 1,000. Zero selects 100. A
 	// request for up to 100 documents is hedged like a get.
 	PageSize int
-	// Cursor continues a query after the page whose [QueryPage.Cursor] it is. Equal, the bounds,
+	// Cursor continues a query after the page whose [Page.Next] it is. Equal, the bounds,
 	// Reverse and Where must not change.
 	Cursor string
 	// KeysOnly leaves [Key.Value] nil. It cannot be combined with Fields.
@@ -65,17 +65,6 @@ func AnyOf[T any](values ...T) Alternatives {
 	return alternatives
 }
 
-// QueryPage is a part of the result of a query.
-type QueryPage struct {
-	Keys []Key
-	// Cursor continues the query after these keys, at any node. It is encrypted, so an application
-	// can pass it to its users. It is empty if Complete is true.
-	Cursor   string
-	Complete bool
-	// Partial is as in [Key]. It is set even if the page is empty.
-	Partial bool
-}
-
 // Query returns an iterator over the documents that an index selects, in the order of the fields
 // that [QueryOptions.Equal] does not fix, and then of their keys. A document that matches and does
 // not change appears exactly once. A query is not linearizable in any bucket, so it cannot prove
@@ -101,8 +90,8 @@ func (c *Client) Query(ctx context.Context, bucket, index string, o *QueryOption
 // QueryPages is like [Client.Query], but yields each response as a page with its cursor. A page may
 // be short or empty although the query is not complete. Iteration stops at the first error, which
 // may be a [*SiblingsError].
-func (c *Client) QueryPages(ctx context.Context, bucket, index string, o *QueryOptions) iter.Seq2[*QueryPage, error] {
-	return func(yield func(*QueryPage, error) bool) {
+func (c *Client) QueryPages(ctx context.Context, bucket, index string, o *QueryOptions) iter.Seq2[*Page, error] {
+	return func(yield func(*Page, error) bool) {
 		q := c.newQuery(bucket, index, o)
 		for doc, err := range q.fetchPages(ctx) {
 			var keys []Key
@@ -114,7 +103,7 @@ func (c *Client) QueryPages(ctx context.Context, bucket, index string, o *QueryO
 				return
 			}
 
-			if !yield(&QueryPage{Keys: keys, Cursor: doc.Cursor, Complete: doc.Complete, Partial: doc.Partial}, nil) {
+			if !yield(&Page{Keys: keys, Next: doc.Cursor, Partial: doc.Partial}, nil) {
 				return
 			}
 		}
@@ -124,12 +113,12 @@ func (c *Client) QueryPages(ctx context.Context, bucket, index string, o *QueryO
 // QueryPage returns the first [QueryOptions.Limit] documents of a query, and a cursor for the rest.
 // The limit is required, and only the last page has fewer documents. QueryPage fails with the first
 // error that [Client.QueryPages] would yield.
-func (c *Client) QueryPage(ctx context.Context, bucket, index string, o *QueryOptions) (*QueryPage, error) {
+func (c *Client) QueryPage(ctx context.Context, bucket, index string, o *QueryOptions) (*Page, error) {
 	if o == nil || o.Limit < 1 {
 		return nil, errPageNeedsLimit
 	}
 
-	filled := &QueryPage{}
+	filled := &Page{}
 	for page, err := range c.QueryPages(ctx, bucket, index, o) {
 		if err != nil {
 			return nil, err

@@ -54,7 +54,7 @@ func TestQueryPageIsFilledFromShortPages(t *testing.T) {
 	}
 
 	want := []Key{{Name: "a"}, {Name: "b", Partial: true}, {Name: "c", Partial: true}}
-	if !slices.Equal(page.Keys, want) || page.Cursor != "3" || page.Complete || !page.Partial {
+	if !slices.Equal(page.Keys, want) || page.Next != "3" || !page.Partial {
 		t.Errorf("page = %+v", page)
 	}
 	f.expect(t,

@@ -460,8 +460,6 @@ func describeResult(result any, err error) fields {
 		return fields{"value": r.Data, "context": r.Context, "absent": len(r.Data) == 0 && r.Context == ""}
 	case *client.Page:
 		return describePage(r.Keys, r.Next, r.Partial)
-	case *client.QueryPage:
-		return describePage(r.Keys, r.Cursor, r.Partial)
 	case *client.IndexCount:
 		return fields{"count": r.Count, "partial": r.Partial}
 	case *client.ScanPage:

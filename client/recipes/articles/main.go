@@ -41,14 +41,14 @@ func main() {
 		fmt.Println("by email:", must(user, err).Name)
 	}
 
-	list := func(index string, o client.QueryOptions) *client.QueryPage {
+	list := func(index string, o client.QueryOptions) *client.Page {
 		o.Reverse, o.Limit, o.Fields = true, 2, []string{"/title"}
 		return must(articles.QueryPage(ctx, index, &o))
 	}
 
 	newest := list("newest", client.QueryOptions{})
 	show("newest:", newest)
-	show("older:", list("newest", client.QueryOptions{Cursor: newest.Cursor}))
+	show("older:", list("newest", client.QueryOptions{Cursor: newest.Next}))
 
 	show("by ada:", list("by_author", client.QueryOptions{Equal: []any{"ada"}}))
 	show("on code:", list("by_tag", client.QueryOptions{Equal: []any{"code"}}))
@@ -60,7 +60,7 @@ func main() {
 	fmt.Println("on math:", must(articles.Count(ctx, "by_tag", &client.QueryOptions{Equal: []any{"math"}})).Count)
 }
 
-func show(line string, page *client.QueryPage) {
+func show(line string, page *client.Page) {
 	for _, key := range page.Keys {
 		var article struct{ Title string }
 		err := json.Unmarshal(key.Value.Data, &article)

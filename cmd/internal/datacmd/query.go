@@ -203,7 +203,7 @@ func queryIndex(ctx context.Context, a *cli.App, bucket, index string, o *client
 					return
 				}
 			}
-			result.cursor = page.Cursor
+			result.cursor = page.Next
 		}
 	}
 
