@@ -35,6 +35,7 @@ from ._values import (
     Written,
     encode,
     encode_key,
+    format_duration,
     resolved,
     seconds,
     siblings_error,
@@ -79,14 +80,20 @@ class AsyncBucket:
     async def declare(self, /, **properties: Any) -> dict[str, Any]:
         """Declare the bucket with the handle's mode, and return all its properties. It needs an admin.
 
-        `properties` are as in the HTTP API, such as ttl="30d". Those that are omitted keep their values, so an
-        application can call this at each start. Raises StarlingError if the bucket has a mode that cannot change.
+        `properties` are as in the HTTP API, such as max_bytes=10**9 for a quota, or sloppy=False. `ttl` and
+        `changes` are seconds, a timedelta, or a string such as "30d". Properties that are omitted keep their
+        values, so an application can call this at each start. Raises StarlingError if the bucket has a mode that
+        cannot change.
 
         indexes={"by_author": ["/author", "/created"], "by_tag": None} adds one index, drops another, and keeps
         the rest.
         """
         if conflicts := self._routes.params["conflicts"]:
             properties = {**properties, "conflicts": conflicts}
+
+        for name in ("ttl", "changes"):
+            if name in properties and not isinstance(properties[name], str):
+                properties[name] = format_duration(properties[name])
 
         confirm = self._routes.path.rpartition("/")[2]
         headers = {"content-type": "application/json"}

@@ -9,7 +9,7 @@ import pickle
 import threading
 import time
 import unittest
-from datetime import date
+from datetime import date, timedelta
 from decimal import Decimal
 from types import SimpleNamespace
 from unittest import mock
@@ -93,6 +93,15 @@ class ClientTest(unittest.TestCase):
                 (b"1", "text/plain; charset=utf-8"),
                 (b'{"a":[1]}', "application/json"),
             ],
+        )
+
+    def test_declare_takes_durations_as_a_put_does(self):
+        bucket = self.bucket(lambda _: Response(200, document={"declared": True, "properties": {}}))
+        bucket.declare(ttl=3600, changes=timedelta(minutes=1))
+        bucket.declare(ttl="30d", changes=None)
+        self.assertEqual(
+            [json.loads(r.content) for r in self.requests],
+            [{"ttl": "3600000ms", "changes": "60000ms"}, {"ttl": "30d", "changes": None}],
         )
 
     def test_a_query_sends_its_values_exactly(self):
