@@ -94,6 +94,10 @@ export interface BucketProperties {
   conflicts?: Mode;
   /** A duration, such as "30d". */
   ttl?: string | null;
+  /** Whether other nodes may stand in for owners that are down. Queries and listings do not see their writes. */
+  sloppy?: boolean | null;
+  /** The quota: the size of one replica in bytes, at which writes that would grow it throw a QuotaExceededError. */
+  max_bytes?: number | null;
   partition_delimiter?: string | null;
   /**
    * The one to three JSON Pointers of each index, such as `{ by_author: ["/author", "/created"] }`. In `declare`, null
