@@ -74,7 +74,7 @@ Edits: TypeAlias = Edit | Sequence[Edit] | Mapping[str, Any]
 def _edit(op: str, path: Path, **fields: Any) -> Edit:
     if isinstance(path, str) and path.startswith("/"):
         raise ValueError(
-            f"the path {path!r} starts with a slash, but is not a JSON Pointer; pass a list of names, as in "
+            f"the path {path!r} starts with a slash, but edits do not take JSON Pointers; pass a list of names, as in "
             f"{path[1:].split('/')}, or {[path]} if the slash belongs to the name"
         )
 

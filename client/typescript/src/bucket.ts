@@ -600,7 +600,9 @@ export class Bucket {
   }
 
   async #fillPage(options: CallOptions & { limit: number }, plan: () => Paging): Promise<Page> {
-    if (options?.limit === undefined) throw new RangeError("a page needs a limit");
+    if (options?.limit === undefined) {
+      throw new RangeError("a page needs a limit; pass it among the options, as in { limit: 20 }");
+    }
 
     const filled: Page = { values: [], partial: false };
     for await (const page of readPages(this.#newSender([options.signal]), plan())) {

@@ -29,8 +29,8 @@ function rejectPointer(path: Path): void {
   if (typeof path === "string" && path.startsWith("/")) {
     const names = JSON.stringify(path.slice(1).split("/"));
     throw new RangeError(
-      `the path "${path}" starts with a slash, but is not a JSON Pointer; pass a list of names, as in ${names}, ` +
-        `or ["${path}"] if the slash belongs to the name`,
+      `the path "${path}" starts with a slash, but edits do not take JSON Pointers; pass a list of names, ` +
+        `as in ${names}, or ["${path}"] if the slash belongs to the name`,
     );
   }
 }
