@@ -204,7 +204,7 @@ func TestInvalidRequests(t *testing.T) {
 		{"ttl over ten years", "PUT", key + "?ttl=87601h", "v", nil, 400, "bad-parameter", []string{"3650d"}},
 		{
 			"conflicts that differ from the bucket's", "PUT", key + "?conflicts=lww", "v",
-			nil, 400, "bad-parameter", []string{"the bucket has conflicts=siblings"},
+			nil, 400, "bad-parameter", []string{"the bucket has conflicts=siblings", "create b --conflicts lww"},
 		},
 		{"unknown conflicts", "GET", key + "?conflicts=none", "", nil, 400, "bad-parameter", []string{"siblings"}},
 		{

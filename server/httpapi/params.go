@@ -67,8 +67,9 @@ type paramScope struct {
 	// replicas is the replication factor, N.
 	replicas   int
 	maxTimeout time.Duration
-	// mode is the bucket's conflict mode.
-	mode datatype.Mode
+	// bucket is the bucket's name, and mode is its conflict mode.
+	bucket string
+	mode   datatype.Mode
 	// readsFirst is true for a DELETE without a context, which reads the key before writing the
 	// tombstone.
 	readsFirst bool
@@ -146,6 +147,7 @@ func (s *Server) parseParams(q *keyRequest, list *listParams) *problem.Problem {
 		op:         q.op,
 		replicas:   int(q.cluster.Settings.Replicas),
 		maxTimeout: maxTimeout,
+		bucket:     q.bucket,
 		mode:       q.record.Properties.Mode,
 		readsFirst: q.op == op.Delete && !q.hasContext,
 		list:       list,
@@ -314,7 +316,7 @@ func setConflicts(c *paramScope, p *params, value string) error {
 		return fmt.Errorf("must match the bucket's mode, which is %s", c.mode)
 	case m != c.mode:
 		return fmt.Errorf("the bucket has conflicts=%s, and nothing was read or written; "+
-			"if the bucket is new, declare it with \"starling bucket create NAME --conflicts %s\"", c.mode, m)
+			"if the bucket is new, declare it with \"starling bucket create %s --conflicts %s\"", c.mode, c.bucket, m)
 	}
 	return nil
 }
