@@ -1,7 +1,7 @@
 import type { Attempt, Request } from "./attempt.js";
 import type { Call } from "./call.js";
 import { encodeKey, formatDuration, fromUtf8, randomId, toByteString, toJson, toUtf8 } from "./encoding.js";
-import { ConditionFailedError, decoding, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
+import { decoding, hasProblem, type Problem, setOutcome, StarlingError, UnavailableError } from "./errors.js";
 import { type Command, type Outcome, patchDocument, stepDocument } from "./operations.js";
 import { encode, type ValueDocument, valueFromDocument, Version } from "./values.js";
 
@@ -60,7 +60,7 @@ export async function runBatch(
       const result = results[i];
       if (!(result instanceof StarlingError)) continue;
       if (ops[i].op !== "get" && (result.maybeApplied || lostAttempt)) unknown.add(i);
-      result.maybeApplied = unknown.has(i) && !(result instanceof ConditionFailedError);
+      setOutcome(result, unknown.has(i));
     }
 
     const unavailable = retry.map((i) => results[i]).find((result) => result instanceof UnavailableError);

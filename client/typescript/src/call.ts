@@ -15,14 +15,7 @@ import {
 } from "./cluster.js";
 import { checkHeader, formatDuration } from "./encoding.js";
 import type { Endpoint } from "./endpoint.js";
-import {
-  AccessError,
-  ClosedError,
-  ConditionFailedError,
-  hasProblem,
-  StarlingError,
-  UnavailableError,
-} from "./errors.js";
+import { AccessError, ClosedError, hasProblem, setOutcome, StarlingError, UnavailableError } from "./errors.js";
 import { maintain } from "./members.js";
 import { monitor } from "./monitor.js";
 import { race } from "./race.js";
@@ -147,8 +140,7 @@ export class Call {
         if (error.status || !reported?.status || reported.name !== error.name) reported = error;
         if (await this.waitToRetry(error)) continue;
 
-        // A failed condition proves that the earlier attempts were not applied either.
-        reported.maybeApplied = this.maybeApplied && !(reported instanceof ConditionFailedError);
+        setOutcome(reported, this.maybeApplied);
         throw reported;
       }
     }

@@ -112,6 +112,18 @@ export function errorFor(status: number, problem?: Problem, write = false): Star
   return new Kind(`${detail} (HTTP ${status})${note}`, { status, problem, maybeApplied: write && unknown });
 }
 
+/**
+ * Records whether any attempt of a write may have been applied. The message then says so too, because a node describes
+ * only its own attempt, and may have said that nothing was written.
+ */
+export function setOutcome(error: StarlingError, maybeApplied: boolean): void {
+  // A failed condition proves that the earlier attempts were not applied either.
+  error.maybeApplied = maybeApplied && !(error instanceof ConditionFailedError);
+
+  const note = " (an attempt may have been applied)";
+  if (error.maybeApplied && !error.applied && !error.message.endsWith(note)) error.message += note;
+}
+
 /** Reports whether the error is a node's response with the named problem type. */
 export function hasProblem(error: unknown, name: string): boolean {
   return error instanceof StarlingError && error.problem?.type === `/problems/${name}`;

@@ -50,6 +50,19 @@ test("values are encoded by type, and never stored as {}", async () => {
   );
 });
 
+test("the message of a rejected retry says that an earlier attempt may have been applied", async () => {
+  const problem = { type: "/problems/quota-exceeded", status: 422, detail: "Nothing was written." };
+  const headers = { "content-type": "application/problem+json" };
+  const responses = [reply(502), new Response(JSON.stringify(problem), { status: 422, headers })];
+  const [bucket] = open(() => responses.shift(), { timeoutMs: 10_000 });
+
+  await assert.rejects(bucket.put("k", "v"), {
+    name: "QuotaExceededError",
+    message: "Nothing was written. (HTTP 422) (an attempt may have been applied)",
+    maybeApplied: true,
+  });
+});
+
 test("a query sends its values exactly", async () => {
   const [bucket, requests] = open(() => Response.json({ keys: [], complete: true }));
   const where = [
