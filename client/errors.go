@@ -28,7 +28,8 @@ var (
 	// See [Client.WaitForIndex].
 	ErrIndexNotReady = errors.New("client: index is not ready")
 	// ErrQuotaExceeded indicates that a write would grow a bucket that has reached its quota. The
-	// client does not retry it. See [BucketProperties.MaxBytes].
+	// client does not retry it. An earlier attempt may have been applied; see [MaybeApplied] and
+	// [BucketProperties.MaxBytes].
 	ErrQuotaExceeded = errors.New("client: the bucket has reached its quota")
 	// ErrUnreachable indicates that no attempt received a response.
 	ErrUnreachable = errors.New("endpoint unreachable")

@@ -63,7 +63,10 @@ class CursorExpiredError(StarlingError):
 
 
 class QuotaExceededError(StarlingError):
-    """The write would grow a bucket that has reached its quota. The client does not retry it."""
+    """The write would grow a bucket that has reached its quota. The client does not retry it.
+
+    If `maybe_applied` is true, an earlier attempt may have stored the value.
+    """
 
 
 class LockedError(StarlingError):

@@ -67,7 +67,10 @@ export class CursorExpiredError extends StarlingError {
   override name = "CursorExpiredError" as const;
 }
 
-/** The write would grow a bucket that has reached its quota. The client does not retry it. */
+/**
+ * The write would grow a bucket that has reached its quota. The client does not retry it. If `maybeApplied` is true, an
+ * earlier attempt may have stored the value.
+ */
 export class QuotaExceededError extends StarlingError {
   override name = "QuotaExceededError" as const;
 }
