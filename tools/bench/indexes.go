@@ -149,15 +149,7 @@ func (r *indexRun) buildIndex(ctx context.Context, bucket, name string, fields .
 		return err
 	}
 
-	isBuilding := func(n client.IndexNodeStatus) bool { return n.State != client.IndexReady }
-	return lab.Within(ctx, time.Hour, 100*time.Millisecond, func(ctx context.Context) error {
-		indexes, err := r.c.Indexes(ctx, bucket)
-		i := slices.IndexFunc(indexes, func(s client.IndexStatus) bool { return s.Name == name })
-		if i < 0 || slices.ContainsFunc(indexes[i].Nodes, isBuilding) {
-			return cmp.Or(err, fmt.Errorf("a node has not built the index %s", name))
-		}
-		return nil
-	})
+	return harness.AwaitIndex(ctx, r.c, bucket, name)
 }
 
 // queryAuthor requests a page with the articles of a random author.

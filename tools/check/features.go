@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"strconv"
 	"sync"
 	"time"
@@ -50,6 +52,8 @@ type featureLoad struct {
 	pause            time.Duration // mean time between the requests of a client
 	streams, waiters int
 	noise            []byte // values are prefixes of it
+	// observe, unless nil, also receives the result of each operation.
+	observe func(feature string, err error)
 
 	harness.LinkedSites
 	features []*feature
@@ -170,8 +174,13 @@ func (l *featureLoad) run(ctx context.Context) {
 		running.Go(func() {
 			_ = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
 				f.step(ctx, s.Worker, func(err error) {
-					if ctx.Err() == nil {
-						f.record(err)
+					if ctx.Err() != nil {
+						return
+					}
+
+					f.record(err)
+					if l.observe != nil {
+						l.observe(f.name, err)
 					}
 				})
 				return load.Skipped, nil
@@ -303,15 +312,19 @@ func (l *featureLoad) sendCommands(ctx context.Context, record func(error), comm
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 
-	conn, err := l.DialRedis(ctx, 1+rand.N(len(l.Endpoints)))
+	node := 1 + rand.N(len(l.Endpoints))
+	conn, err := l.DialRedis(ctx, node)
 	if err != nil {
-		record(err)
+		record(atNode(node, err))
 		return
 	}
 
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	for _, err := range conn.Pipeline(commands...) {
-		record(err)
+		if errors.Is(err, net.ErrClosed) { // The timeout has closed the connection.
+			err = cmp.Or(ctx.Err(), err)
+		}
+		record(atNode(node, err))
 	}
 }
 

@@ -40,7 +40,7 @@ const (
 	// keptLogs is the size in bytes of the write-ahead logs that an idle node keeps for reuse.
 	keptLogs = 8 * mib
 	// bucketSeries is the number of series that a node keeps for the buckets in use, 13 for each.
-	bucketSeries = 13 * 13
+	bucketSeries = 17 * 13
 )
 
 // soakBench runs a cluster as production would: six nodes in three zones, with TLS, users, a memory
@@ -57,12 +57,17 @@ type soakBench struct {
 	duration, idleTime time.Duration
 	rate               int
 
-	client    *client.Client // has all permissions
-	libraries []library
-	began     time.Time
-	shop      shop
-	queue     queueApp
-	features  featureLoad
+	client *client.Client // has all permissions
+	// nodeClients holds a client for each node, which uses no other node.
+	nodeClients []*client.Client
+	libraries   []library
+	began       time.Time
+	shop        shop
+	queue       queueApp
+	articles    [2]articleApp
+	tickets     ticketApp
+	uploads     uploadApp
+	features    featureLoad
 
 	mu             sync.Mutex // guards the fields below, and the report
 	samples        []sample
@@ -71,11 +76,14 @@ type soakBench struct {
 	phase          phase
 	phaseBegan     time.Time
 	results        map[string]*phaseResult // by the name of the phase
+	lastDisruption time.Time               // when the last disruptive phase ended
+	faultyUntil    map[int]time.Time       // by the number of the node
 }
 
 func newSoakBench(b *harness.Bench) *soakBench {
-	s := &soakBench{Bench: b, phase: steadyPhase, results: map[string]*phaseResult{}}
-	s.shop.soakBench, s.queue.soakBench = s, s
+	s := &soakBench{Bench: b, phase: steadyPhase, results: map[string]*phaseResult{}, faultyUntil: map[int]time.Time{}}
+	s.shop.soakBench, s.queue.soakBench, s.tickets.soakBench, s.uploads.soakBench = s, s, s, s
+	s.articles = [...]articleApp{{soakBench: s, bucket: articleBucket}, {soakBench: s, bucket: draftBucket}}
 	return s
 }
 
@@ -86,7 +94,7 @@ func soak(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		"how long to wait for resources to be released after all data is deleted")
 	// The default leaves two cores enough room to move data. On a saturated machine, the findings
 	// about slow nodes would be true.
-	f.IntVar(&s.rate, "rate", 40, "approximate number of steps per second for all applications together")
+	f.IntVar(&s.rate, "rate", 45, "approximate number of steps per second for all applications together")
 	f.IntVar(&s.shop.products, "keys", 1_000_000, "number of keys in the shop's catalog")
 
 	s.features = featureLoad{
@@ -96,6 +104,7 @@ func soak(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		streams:     2,
 		waiters:     50,
 		noise:       randomBytes(4096),
+		observe:     s.recordOutcome,
 	}
 
 	return s.run
@@ -113,6 +122,16 @@ func (s *soakBench) run(ctx context.Context) error {
 	}
 	defer s.client.Close()
 	defer s.features.Close()
+
+	for _, endpoint := range s.Endpoints {
+		c, err := client.New(client.Options{Endpoints: []string{endpoint}, TLS: s.Access.TLS, DisableRing: true})
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+
+		s.nodeClients = append(s.nodeClients, c)
+	}
 
 	if err := s.features.prepare(ctx, s.Bench, earlyPurge); err != nil {
 		return err
@@ -133,6 +152,7 @@ func (s *soakBench) run(ctx context.Context) error {
 	defer s.reportResources()
 	err := s.underLoad(ctx)
 	s.reportPhases()
+	s.reportFailures()
 	if err != nil {
 		return err
 	}
@@ -140,7 +160,7 @@ func (s *soakBench) run(ctx context.Context) error {
 	s.checkPurges(ctx)
 	s.features.checkProgress()
 	s.features.compareSites(ctx)
-	if err := errors.Join(s.shop.audit(ctx), s.queue.audit(ctx)); err != nil {
+	if err := s.audit(ctx); err != nil {
 		return err
 	}
 
@@ -161,6 +181,12 @@ func (s *soakBench) run(ctx context.Context) error {
 			return s.checkEmpty(ctx, "after the purge")
 		}
 	}
+}
+
+// audit compares all data with the results of the applications' calls, which must have ended.
+func (s *soakBench) audit(ctx context.Context) error {
+	return errors.Join(s.auditIndexes(ctx), s.shop.audit(ctx), s.queue.audit(ctx),
+		s.articles[0].audit(ctx), s.articles[1].audit(ctx), s.tickets.audit(ctx), s.uploads.audit(ctx))
 }
 
 func (s *soakBench) startCluster(ctx context.Context) error {
@@ -226,6 +252,8 @@ func (s *soakBench) underLoad(ctx context.Context) (err error) {
 	}
 
 	running.Go(func() { s.features.run(loaded) })
+	running.Go(func() { s.tickets.run(ctx, loaded) })
+	running.Go(func() { s.uploads.run(ctx, loaded) })
 	running.Go(func() { s.churnBuckets(ctx, loaded) })
 	running.Go(func() { s.watchFindings(loaded) })
 	running.Go(func() {
@@ -261,9 +289,9 @@ func (s *soakBench) startApplications(ctx, loaded context.Context, running *sync
 	s.phaseBegan = time.Now()
 	running.Go(func() {
 		_ = engine.Run(loaded, func(slot load.Slot) (load.Outcome, error) { // the callback never returns an error
-			app, began := apps[slot.Worker%len(apps)], time.Now()
+			app := apps[slot.Worker%len(apps)]
 			if err := app.step(ctx, rngs[slot.Worker]); ctx.Err() == nil {
-				s.recordStep(app.name, time.Since(began), err)
+				s.recordStep(app.name, err)
 			}
 			return load.Skipped, nil
 		})
@@ -288,10 +316,10 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 			_, err = s.client.Batch(ctx, name, ops, nil)
 		}
 
-		took := time.Since(began)
+		s.recordLatency(otherCalls, time.Since(began))
 		elapsed := sleep.For(loaded, every)
 		_, dropErr := admin.New(s.client).DropBucket(ctx, name)
-		s.recordStep("buckets", took, errors.Join(err, dropErr))
+		s.recordStep("buckets", errors.Join(err, dropErr))
 
 		if elapsed != nil {
 			return
@@ -302,7 +330,7 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 // emptiedBuckets lists the buckets whose keys are deleted individually at the end.
 var emptiedBuckets = []string{
 	sessionBucket, harness.CartBucket, stockBucket, orderBucket, wishlistBucket, hitBucket, queueBucket,
-	profileBucket, fileBucket, redisBucket, limitBucket,
+	profileBucket, fileBucket, redisBucket, limitBucket, articleBucket, draftBucket, ticketBucket, uploadBucket,
 }
 
 // deleteAll empties the buckets of emptiedBuckets, and then drops the catalog and the counters.
@@ -546,7 +574,5 @@ func (s *soakBench) reportResources() {
 		row(append(cells, fmt.Sprintf("%.1f", x.log/1024)))
 	}
 
-	var text strings.Builder
-	_ = table.Print(&text, false) // The table has no goals.
-	s.Note("\nthe mean resource use of the nodes that responded:\n%s", text.String())
+	s.noteTable("the mean resource use of the nodes that responded", &table)
 }

@@ -43,7 +43,7 @@ type application struct {
 func (s *soakBench) applications(ctx context.Context) ([]application, error) {
 	_, hitErr := s.client.CreateBucket(ctx, hitBucket, client.BucketProperties{Conflicts: "counter"})
 	_, queueErr := s.client.CreateBucket(ctx, queueBucket, client.BucketProperties{PartitionDelimiter: "/"})
-	if err := errors.Join(hitErr, queueErr); err != nil {
+	if err := errors.Join(hitErr, queueErr, s.articles[0].fill(ctx), s.articles[1].fill(ctx)); err != nil {
 		return nil, err
 	}
 
@@ -52,10 +52,21 @@ func (s *soakBench) applications(ctx context.Context) ([]application, error) {
 		carts, carts, carts, carts, sessions, sessions,
 		{orderBucket, s.shop.placeOrder},
 		{catalogBucket, s.shop.viewProduct},
-		{wishlistBucket, (&wishlistApp{soakBench: s, items: map[string][]string{}}).step},
-		{hitBucket, (&counterApp{soakBench: s}).step},
-		{queueBucket, s.queue.step},
+		{articleBucket, s.articles[0].step},
+		{draftBucket, s.articles[1].step},
+		s.timed(wishlistBucket, (&wishlistApp{soakBench: s, items: map[string][]string{}}).step),
+		s.timed(hitBucket, (&counterApp{soakBench: s}).step),
+		s.timed(queueBucket, s.queue.step),
 	}, nil
+}
+
+// timed returns an application whose steps each count as one call in the latencies. The other
+// applications use [shop.call], which measures every call.
+func (s *soakBench) timed(name string, step func(context.Context, *rand.Rand) error) application {
+	return application{name, func(ctx context.Context, rng *rand.Rand) error {
+		defer func(began time.Time) { s.recordLatency(otherCalls, time.Since(began)) }(time.Now())
+		return step(ctx, rng)
+	}}
 }
 
 // wishlistApp adds items to lists that all workers share. Each update reads the list first, and

@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -32,7 +34,9 @@ const (
 	callGet       = "get"
 	callPut       = "put"       // writes Text
 	callIncrement = "increment" // adds Delta to the field Text of a map
-	callTake      = "take"      // adds Delta to a number, unless the result would be negative
+	callAdd       = "add"       // adds Delta to a number, unless the result would be negative
+	callDelete    = "delete"
+	callQuery     = "query" // returns the documents whose first field in Index equals Text
 )
 
 // A libraryCall is one call that an application makes through a client library.
@@ -42,6 +46,7 @@ type libraryCall struct {
 	Bucket string `json:"bucket"`
 	Mode   string `json:"mode"`
 	Key    string `json:"key"`
+	Index  string `json:"index"`
 	Text   string `json:"text"`
 	Delta  int64  `json:"delta"`
 	// TTL is the lifetime of a put in seconds, or 0 for none.
@@ -57,16 +62,32 @@ const (
 	outcomeUnknown = "unknown" // The call has failed, and may have taken effect.
 )
 
-// A callResult is the result of a [libraryCall]. Text is the value of a get, or an error message.
+// quotaProblem is the problem type of a write that a quota has rejected.
+const quotaProblem = "/problems/quota-exceeded"
+
+// A callResult is the result of a [libraryCall].
 type callResult struct {
-	ID            int
+	ID int
+	// Text is the value of a get, the result of an add, or an error message.
 	Outcome, Text string
+	// Problem is the problem type of a failed call, if a node has responded.
+	Problem string
+	// Documents is the result of a query.
+	Documents []document
 }
+
+// A document is a key with its value.
+type document struct{ Key, Text string }
+
+// A callError is a [callResult] of a failed call.
+type callError callResult
+
+func (e callError) Error() string { return e.Text }
 
 // err returns an error if the cluster has not served the call.
 func (r callResult) err() error {
 	if r.Outcome == outcomeFailed || r.Outcome == outcomeUnknown {
-		return errors.New(r.Text)
+		return callError(r)
 	}
 	return nil
 }
@@ -136,38 +157,58 @@ func (l goLibrary) close() error {
 }
 
 func (l goLibrary) call(ctx context.Context, c libraryCall) callResult {
-	text, err := perform(ctx, l.Bucket(c.Bucket, c.Mode), c)
+	r, err := perform(ctx, l.Bucket(c.Bucket, c.Mode), c)
 
 	switch {
 	case err == nil:
-		return callResult{Outcome: outcomeOK, Text: text}
+		r.Outcome = outcomeOK
+		return r
 	case errors.Is(err, client.ErrNotFound):
 		return callResult{Outcome: outcomeAbsent}
 	case errors.Is(err, client.ErrConditionFailed):
 		return callResult{Outcome: outcomeRefused}
 	case client.MaybeApplied(err):
-		return callResult{Outcome: outcomeUnknown, Text: err.Error()}
+		return callResult{Outcome: outcomeUnknown, Text: err.Error(), Problem: problemType(err)}
 	default:
-		return callResult{Outcome: outcomeFailed, Text: err.Error()}
+		return callResult{Outcome: outcomeFailed, Text: err.Error(), Problem: problemType(err)}
 	}
 }
 
-func perform(ctx context.Context, bucket client.Handle, c libraryCall) (text string, err error) {
+func perform(ctx context.Context, bucket client.Handle, c libraryCall) (r callResult, err error) {
 	switch c.Op {
 	case callPut:
 		_, err = bucket.Put(ctx, c.Key, []byte(c.Text), &client.PutOptions{TTL: time.Duration(c.TTL) * time.Second})
 	case callIncrement:
 		_, err = bucket.Patch(ctx, c.Key, nil, client.Increment("/"+c.Text, c.Delta))
-	case callTake:
-		_, err = bucket.Add(ctx, c.Key, c.Delta, &client.AddOptions{Bounds: client.Bounds{Min: new(int64)}})
+	case callDelete:
+		_, err = bucket.Delete(ctx, c.Key, nil)
+	case callQuery:
+		r.Documents, err = collect(bucket.Query(ctx, c.Index, &client.QueryOptions{Equal: []any{c.Text}}))
+	case callAdd:
+		var sum *client.AddResult
+		o := &client.AddOptions{Bounds: client.Bounds{Min: new(int64)}}
+		if sum, err = bucket.Add(ctx, c.Key, c.Delta, o); err == nil {
+			r.Text = strconv.FormatInt(sum.Value, 10)
+		}
 	case callGet:
 		var v *client.Value
 		if v, err = bucket.Get(ctx, c.Key, nil); err == nil {
-			text = string(v.Data)
+			r.Text = string(v.Data)
 		}
 	}
 
-	return text, err
+	return r, err
+}
+
+// collect returns the results of a query.
+func collect(results iter.Seq2[client.Key, error]) (documents []document, err error) {
+	for key, err := range results {
+		if err != nil {
+			return nil, err
+		}
+		documents = append(documents, document{key.Name, string(key.Value.Data)})
+	}
+	return documents, nil
 }
 
 // A scriptLibrary makes calls through a process that runs one of the scripts callers/soak.*.
@@ -231,7 +272,7 @@ func (l *scriptLibrary) call(_ context.Context, c libraryCall) callResult {
 	l.waiting[c.ID] = done
 	l.mu.Unlock()
 
-	// A pipe does not interleave such short writes. A write fails only if the script has exited.
+	// An os.File does not interleave its writes. A write fails only if the script has exited.
 	_ = json.NewEncoder(l.input).Encode(c)
 
 	select {

@@ -16,6 +16,7 @@ import (
 
 	"starling/client/admin"
 	"starling/internal/sleep"
+	"starling/tools/fault"
 	"starling/tools/lab"
 	"starling/tools/lab/harness"
 	"starling/tools/load"
@@ -26,6 +27,8 @@ const (
 	phaseTimeout = 30 * time.Minute
 	// zoneDowntime is how long a zone stays down.
 	zoneDowntime = time.Minute
+	// isolationTime is how long a node stays isolated.
+	isolationTime = time.Minute
 	// goalCartEdits is the lowest acceptable percentage of successful cart edits.
 	goalCartEdits = 99.99
 	// goalSteps is the lowest acceptable percentage of successful steps of one application in one
@@ -33,6 +36,8 @@ const (
 	goalSteps = 99.9
 	// joiner is the node that joins and leaves.
 	joiner = soakNodes + 1
+
+	zoneFailurePhase = "zone fails in a join"
 )
 
 // A phase is something that operators do, or that happens to a cluster, while it serves its load.
@@ -42,33 +47,64 @@ type phase struct {
 	run  func(context.Context) error
 	// expected lists the faults that the nodes may report. Any other fault is a false finding.
 	expected []string
+	// isDisruptive is true if a node stops or becomes unreachable.
+	isDisruptive bool
 }
 
 // steadyPhase covers the time between the other phases.
 var steadyPhase = phase{name: "steady"}
 
+// A callClass is a group of calls whose latencies are reported together.
+type callClass int
+
+const (
+	cartEdits         callClass = iota
+	linearizableCalls           // includes the queries of a linearizable bucket
+	queries
+	otherCalls
+	callClasses
+)
+
+func classOf(c libraryCall) callClass {
+	switch {
+	case c.Bucket == harness.CartBucket:
+		return cartEdits
+	case c.Mode == linearizableMode:
+		return linearizableCalls
+	case c.Op == callQuery:
+		return queries
+	default:
+		return otherCalls
+	}
+}
+
 // phaseResult holds what the clients saw in one phase.
 type phaseResult struct {
 	took time.Duration
-	// calls and failures count the steps of each application.
+	// calls and failures count the steps of each application. The failures exclude calls that could
+	// use only a faulty node, but causes has them all.
 	calls, failures map[string]int
-	// cartSeconds holds the latencies of cart edits. otherSeconds holds all other latencies.
-	cartSeconds, otherSeconds []float64
-	findings                  map[string]bool
+	causes          map[failureKind]failureCount
+	seconds         [callClasses][]float64 // latencies
+	// findings holds the names of the findings, and whether each was false.
+	findings map[string]bool
 }
 
 func (s *soakBench) phases() []phase {
 	// A node that dies is slow or unreachable for some peers before all of them count it as down.
 	death := []string{"NodeDown", "NodeSlow", "PeerUnreachable"}
 
+	// The index is built first, so that it goes through all faults and does not look like growth.
 	return []phase{
-		{"backup", s.backUp, nil},
-		{"export", s.export, nil},
-		{"restart by zone", s.restartZones, nil},
-		{"crash and freeze", s.crashAndFreeze, append(slices.Clip(death), "ProcessPauses")},
-		{"replacement", s.replace, append(slices.Clip(death), "DataDirectoryLost")},
-		{"zone fails in a join", s.failZoneDuringJoin, append(slices.Clip(death), "ZoneDown")},
-		{"leave", func(ctx context.Context) error { return s.Node(ctx, "leave", joiner) }, nil},
+		{"index build", s.buildIndexes, nil, false},
+		{"backup", s.backUp, nil, false},
+		{"export", s.export, nil, false},
+		{"restart by zone", s.restartZones, nil, true},
+		{"crash and freeze", s.crashAndFreeze, append(slices.Clip(death), "ProcessPauses"), true},
+		{"isolation", s.isolate, append(slices.Clip(death), "NodeIsolated"), true},
+		{"replacement", s.replace, append(slices.Clip(death), "DataDirectoryLost"), true},
+		{zoneFailurePhase, s.failZoneDuringJoin, append(slices.Clip(death), "ZoneDown"), true},
+		{"leave", func(ctx context.Context) error { return s.Node(ctx, "leave", joiner) }, nil, true},
 	}
 }
 
@@ -132,6 +168,10 @@ func (s *soakBench) enterPhase(p phase) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	if s.phase.isDisruptive {
+		s.lastDisruption = time.Now()
+	}
+
 	s.currentResult().took += time.Since(s.phaseBegan)
 	s.phase, s.phaseBegan = p, time.Now()
 }
@@ -142,6 +182,7 @@ func (s *soakBench) currentResult() *phaseResult {
 		s.results[s.phase.name] = &phaseResult{
 			calls:    map[string]int{},
 			failures: map[string]int{},
+			causes:   map[failureKind]failureCount{},
 			findings: map[string]bool{},
 		}
 	}
@@ -149,26 +190,21 @@ func (s *soakBench) currentResult() *phaseResult {
 }
 
 // recordStep records a step of an application in the current phase.
-func (s *soakBench) recordStep(application string, took time.Duration, err error) {
+func (s *soakBench) recordStep(application string, err error) {
+	s.recordOutcome(application, err)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.steps++
+}
+
+func (s *soakBench) recordLatency(class callClass, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	r := s.currentResult()
-	r.calls[application]++
-	s.steps++
-
-	if application == harness.CartBucket {
-		r.cartSeconds = append(r.cartSeconds, took.Seconds())
-	} else {
-		r.otherSeconds = append(r.otherSeconds, took.Seconds())
-	}
-
-	if err == nil {
-		return
-	}
-	if r.failures[application]++; r.failures[application] <= harness.MaxShown {
-		lab.Logf("after %v: %s: %.600v", time.Since(s.began).Round(time.Second), application, err)
-	}
+	r.seconds[class] = append(r.seconds[class], took.Seconds())
 }
 
 // watchFindings polls the nodes in turn until ctx is done, and records each false finding.
@@ -188,13 +224,16 @@ func (s *soakBench) watchFindings(ctx context.Context) {
 }
 
 func (s *soakBench) recordFinding(node string, f admin.Finding) {
+	isExplained := f.Name == "QuotaSpaceLow" && s.uploads.explainsFinding()
+
 	s.mu.Lock()
 	p, seen := s.phase, s.currentResult().findings
-	isNew := !seen[f.Name]
-	seen[f.Name] = true
+	isFalse := !isExplained && !slices.Contains(p.expected, f.Name)
+	isNew := isFalse && !seen[f.Name]
+	seen[f.Name] = seen[f.Name] || isFalse
 	s.mu.Unlock()
 
-	if isNew && !slices.Contains(p.expected, f.Name) {
+	if isNew {
 		s.recordViolation("%s reported %s in the phase %q: %s", node, f.Name, p.name, f.Summary)
 	}
 }
@@ -237,6 +276,8 @@ func (s *soakBench) onNodes(ctx context.Context, verb string, nodes ...int) erro
 
 // interrupt runs the command begin on the nodes, and the command end after they were down for d.
 func (s *soakBench) interrupt(ctx context.Context, begin, end string, d time.Duration, nodes ...int) error {
+	defer s.markFaulty(nodes...)()
+
 	if err := errors.Join(s.onNodes(ctx, begin, nodes...), sleep.For(ctx, d)); err != nil {
 		return err
 	}
@@ -281,7 +322,15 @@ func (s *soakBench) crashAndFreeze(ctx context.Context) error {
 	return s.interrupt(ctx, "pause", "resume", downtime, 5)
 }
 
+// isolate cuts a node off from its peers, while clients still reach it.
+func (s *soakBench) isolate(ctx context.Context) error {
+	defer s.markFaulty(3)()
+	return s.Hold(ctx, lab.Fault{Kind: fault.Split, Nodes: []int{3}}, isolationTime)
+}
+
 func (s *soakBench) replace(ctx context.Context) error {
+	defer s.markFaulty(2)()
+
 	if err := s.onNodes(ctx, "kill", 2); err != nil {
 		return err
 	}
@@ -317,7 +366,8 @@ func (s *soakBench) failZoneDuringJoin(ctx context.Context) error {
 // reportPhases adds a row for each phase, and checks the share of successful cart edits.
 func (s *soakBench) reportPhases() {
 	s.AlignLeft = true
-	s.Row("PHASE\tTOOK\tCART EDITS\tP50 MS\tP99.9 MS\tOTHER STEPS\tP99.9 MS\tFAILED\tFINDINGS\t")
+	s.Row("PHASE\tTOOK\tCART EDITS\tP50 MS\tP99.9 MS\tLINEARIZABLE\tP50 MS\tP99.9 MS\t" +
+		"QUERIES\tP50 MS\tP99.9 MS\tOTHER\tP50 MS\tP99.9 MS\tFINDINGS\t")
 
 	var edits, failed int
 	for _, p := range append([]phase{steadyPhase}, s.phases()...) {
@@ -326,17 +376,20 @@ func (s *soakBench) reportPhases() {
 			continue
 		}
 
-		if !slices.Contains(p.expected, "ZoneDown") {
+		if p.name != zoneFailurePhase {
 			s.checkFailures(p, r)
 		}
 
 		edits, failed = edits+r.calls[harness.CartBucket], failed+r.failures[harness.CartBucket]
-		failures := strings.TrimPrefix(fmt.Sprint(r.failures), "map")
 		findings := strings.Join(slices.Sorted(maps.Keys(r.findings)), " ")
 
-		s.Row("%s\t%v\t%d\t%.0f\t%.0f\t%d\t%.0f\t%s\t%s\t", p.name, r.took.Round(time.Second),
-			len(r.cartSeconds), percentileMillis(r.cartSeconds, 50), percentileMillis(r.cartSeconds, 99.9),
-			len(r.otherSeconds), percentileMillis(r.otherSeconds, 99.9), failures, cmp.Or(findings, "none"))
+		var latencies strings.Builder
+		for _, seconds := range r.seconds {
+			fmt.Fprintf(&latencies, "%d\t%.0f\t%.0f\t",
+				len(seconds), percentileMillis(seconds, 50), percentileMillis(seconds, 99.9))
+		}
+
+		s.Row("%s\t%v\t%s%s\t", p.name, r.took.Round(time.Second), latencies.String(), cmp.Or(findings, "none"))
 	}
 
 	percent := 100 - 100*float64(failed)/float64(max(edits, 1))
@@ -349,6 +402,12 @@ func (s *soakBench) reportPhases() {
 // checkFailures records a miss for each application that has failed too often in a phase.
 func (s *soakBench) checkFailures(p phase, r *phaseResult) {
 	for application, failed := range r.failures {
+		// Redis commands are not retried, and a reader reports each reconnection as a failure.
+		isFeature := slices.ContainsFunc(s.features.features, func(f *feature) bool { return f.name == application })
+		if isFeature && p.isDisruptive {
+			continue
+		}
+
 		if calls := r.calls[application]; 100-100*float64(failed)/float64(calls) < goalSteps {
 			s.RecordMiss("%d of %d steps of %s failed in the phase %q", failed, calls, application, p.name)
 		}

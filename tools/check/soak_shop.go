@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"starling/client"
@@ -31,15 +33,25 @@ const (
 	// The shop sells stockedItems items. Item i begins with a stock of (i+1) × stockStep, so that
 	// the items sell out one after another.
 	stockedItems, stockStep = 50, 200
+	// categorySize is the number of products in each category of the catalog.
+	categorySize = 10
+
+	linearizableMode = "linearizable"
 )
 
 // shopBuckets lists the buckets of the shop, with the modes that the guide recommends.
 var shopBuckets = map[string]client.BucketProperties{
-	sessionBucket:      {Conflicts: "linearizable"},
-	harness.CartBucket: {Conflicts: "map"},
-	stockBucket:        {Conflicts: "linearizable"},
+	sessionBucket:      {Conflicts: linearizableMode},
+	harness.CartBucket: {Conflicts: "map", Indexes: map[string][]string{"by_quantity": {"/item0"}}},
+	stockBucket:        {Conflicts: linearizableMode},
 	orderBucket:        {Conflicts: "lww", PartitionDelimiter: "/"},
 	catalogBucket:      {Conflicts: "lww"},
+	ticketBucket:       {Conflicts: linearizableMode},
+	draftBucket:        {Conflicts: linearizableMode, Indexes: articleIndexes},
+	// Queries and quotas make their promises only for strict writes. The articles stay far below
+	// their quota, which must therefore have no effect.
+	articleBucket: {Conflicts: "lww", Sloppy: new(bool), Indexes: articleIndexes, MaxBytes: 64 * mib},
+	uploadBucket:  {Conflicts: "lww", Sloppy: new(bool), MaxBytes: uploadQuota},
 }
 
 // A shop is the main application of the soak test. Each of its calls goes through a random library.
@@ -47,6 +59,8 @@ type shop struct {
 	*soakBench
 	// products is the number of keys in the catalog.
 	products int
+	// hasCategoryIndex is set once the catalog can be queried.
+	hasCategoryIndex atomic.Bool
 
 	mu       sync.Mutex // guards the fields below
 	lastID   int
@@ -82,11 +96,15 @@ type session struct {
 	expires time.Time
 }
 
-// productText returns the value of a key of the catalog. It has 192 bytes.
-func productText(key string) string {
-	hash := func(salt string) [sha256.Size]byte { return sha256.Sum256([]byte(key + salt)) }
-	return fmt.Sprintf("%x%x%x", hash("a"), hash("b"), hash("c"))
+// productText returns the value of product i in the catalog. It has about 190 bytes. The price
+// rises with i within each category.
+func productText(i int) string {
+	hash := func(salt string) [sha256.Size]byte { return sha256.Sum256([]byte(strconv.Itoa(i) + salt)) }
+	return fmt.Sprintf(`{"category":%q,"price":%d,"description":"%x%x"}`,
+		categoryName(i), i%categorySize, hash("a"), hash("b"))
 }
+
+func categoryName(product int) string { return fmt.Sprint("category-", product/categorySize) }
 
 func initialStock(item int) int64 { return int64(item+1) * stockStep }
 
@@ -121,16 +139,19 @@ func (s *shop) open(ctx context.Context) error {
 
 	lab.Logf("writing %d keys", s.products)
 	return harness.InBatches(ctx, loader, catalogBucket, s.products, func(i int) client.Op {
-		key := strconv.Itoa(i)
-		return client.Op{Kind: client.OpPut, Key: key, Data: []byte(productText(key))}
+		return client.Op{Kind: client.OpPut, Key: strconv.Itoa(i), Data: []byte(productText(i))}
 	})
 }
 
+// call makes a call through a random library, and records its latency.
 func (s *shop) call(ctx context.Context, rng *rand.Rand, c libraryCall) callResult {
 	c.Mode = shopBuckets[c.Bucket].Conflicts
-	r := s.libraries[rng.IntN(len(s.libraries))].call(ctx, c)
 
-	if r.Outcome == outcomeAbsent && c.Op != callGet || r.Outcome == outcomeRefused && c.Op != callTake {
+	began := time.Now()
+	r := s.libraries[rng.IntN(len(s.libraries))].call(ctx, c)
+	s.recordLatency(classOf(c), time.Since(began))
+
+	if r.Outcome == outcomeAbsent && c.Op != callGet || r.Outcome == outcomeRefused && c.Op != callAdd {
 		s.recordViolation("the outcome of %+v is %s", c, r.Outcome)
 	}
 	return r
@@ -144,11 +165,31 @@ func (s *shop) newID() int {
 	return s.lastID
 }
 
+// viewProduct reads a product or, once the catalog has its index, sometimes a whole category.
 func (s *shop) viewProduct(ctx context.Context, rng *rand.Rand) error {
-	key := strconv.Itoa(rng.IntN(s.products))
-	r := s.call(ctx, rng, libraryCall{Op: callGet, Bucket: catalogBucket, Key: key})
-	if r.err() == nil && r.Text != productText(key) {
-		s.recordViolation("product %s is %s %.20q", key, r.Outcome, r.Text)
+	i := rng.IntN(s.products)
+	if s.hasCategoryIndex.Load() && rng.IntN(2) == 0 {
+		return s.viewCategory(ctx, rng, i-i%categorySize)
+	}
+
+	r := s.call(ctx, rng, libraryCall{Op: callGet, Bucket: catalogBucket, Key: strconv.Itoa(i)})
+	if r.err() == nil && r.Text != productText(i) {
+		s.recordViolation("product %d is %s %.60q", i, r.Outcome, r.Text)
+	}
+	return r.err()
+}
+
+// viewCategory queries for the category that begins with the product first.
+func (s *shop) viewCategory(ctx context.Context, rng *rand.Rand, first int) error {
+	var want []document
+	for i := first; i < min(first+categorySize, s.products); i++ {
+		want = append(want, document{strconv.Itoa(i), productText(i)})
+	}
+
+	category := categoryName(first)
+	r := s.call(ctx, rng, libraryCall{Op: callQuery, Bucket: catalogBucket, Index: categoryIndex, Text: category})
+	if r.err() == nil && !slices.Equal(r.Documents, want) {
+		s.recordViolation("a query for %s returned %.60v", category, r.Documents)
 	}
 	return r.err()
 }
@@ -173,7 +214,7 @@ func (s *shop) editCart(ctx context.Context, rng *rand.Rand) error {
 // placeOrder takes an item from the stock, and records an order unless the item is sold out.
 func (s *shop) placeOrder(ctx context.Context, rng *rand.Rand) error {
 	item := rng.IntN(stockedItems)
-	r := s.call(ctx, rng, libraryCall{Op: callTake, Bucket: stockBucket, Key: strconv.Itoa(item), Delta: -1})
+	r := s.call(ctx, rng, libraryCall{Op: callAdd, Bucket: stockBucket, Key: strconv.Itoa(item), Delta: -1})
 
 	s.mu.Lock()
 	s.sold[item].record(r, 1)
@@ -283,8 +324,8 @@ func (s *shop) audit(ctx context.Context) error {
 	}
 
 	for i := range s.products {
-		if key := strconv.Itoa(i); catalog[key] != productText(key) {
-			s.recordViolation("product %s is %.20q", key, catalog[key])
+		if key := strconv.Itoa(i); catalog[key] != productText(i) {
+			s.recordViolation("product %s is %.60q", key, catalog[key])
 		}
 	}
 

@@ -18,12 +18,19 @@ async def perform(db, call):
         value = await bucket.get(key)
         return {"outcome": "ok", "text": value.text} if value else {"outcome": "absent"}
 
+    if call["op"] == "query":
+        values = bucket.query(call["index"], equal=[call["text"]])
+        return {"outcome": "ok", "documents": [{"key": v.key, "text": v.text} async for v in values]}
+
+    if call["op"] == "add":
+        return {"outcome": "ok", "text": str(await bucket.add(key, call["delta"], min=0))}
+
     if call["op"] == "put":
         await bucket.put(key, call["text"], ttl=call["ttl"] or None)
     elif call["op"] == "increment":
         await bucket.patch(key, starling.increment(call["text"], call["delta"]))
     else:
-        await bucket.add(key, call["delta"], min=0)
+        await bucket.delete(key)
     return {"outcome": "ok"}
 
 
@@ -33,7 +40,8 @@ async def respond(db, call):
     except starling.ConditionFailedError:
         result = {"outcome": "refused"}
     except starling.StarlingError as error:
-        result = {"outcome": "unknown" if error.maybe_applied else "failed", "text": repr(error)}
+        outcome = "unknown" if error.maybe_applied else "failed"
+        result = {"outcome": outcome, "text": repr(error), "problem": error.problem.get("type")}
     print(json.dumps({"id": call["id"], **result}))
 
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -194,6 +195,19 @@ func InBatches(ctx context.Context, c *client.Client, bucket string, n int, op f
 			err = errors.Join(err, r.Err)
 		}
 		return err
+	})
+}
+
+// AwaitIndex waits for up to an hour until every node has built an index.
+func AwaitIndex(ctx context.Context, c *client.Client, bucket, name string) error {
+	isBuilding := func(n client.IndexNodeStatus) bool { return n.State != client.IndexReady }
+	return lab.Within(ctx, time.Hour, 100*time.Millisecond, func(ctx context.Context) error {
+		indexes, err := c.Indexes(ctx, bucket)
+		i := slices.IndexFunc(indexes, func(s client.IndexStatus) bool { return s.Name == name })
+		if i < 0 || slices.ContainsFunc(indexes[i].Nodes, isBuilding) {
+			return cmp.Or(err, fmt.Errorf("a node has not built the index %s", name))
+		}
+		return nil
 	})
 }
 
