@@ -103,7 +103,9 @@ type library interface {
 func (s *soakBench) startLibraries(ctx context.Context) error {
 	var grants []admin.Grant
 	for bucket := range shopBuckets {
-		grants = append(grants, admin.ParseGrant("read "+bucket), admin.ParseGrant("write "+bucket))
+		for _, permission := range []string{"read", "write", "list", "delete"} {
+			grants = append(grants, admin.ParseGrant(permission+" "+bucket))
+		}
 	}
 
 	token, err := s.CreateUser(ctx, "shop", grants...)
