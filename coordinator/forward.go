@@ -179,6 +179,8 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 			return res, nil
 		case errors.Is(err, object.ErrLateAttempt) && f.req.checkWindow() == nil:
 			f.retryLateAttempt(ctx, a, err)
+		case f.isCutOff(ctx, err):
+			f.fail.Causes = append(f.fail.Causes, ReplicaError{Node: a.to, Err: errCutOff})
 		case !shouldTryNextOwner(err):
 			return res, err
 		case errors.Is(err, ErrDiskHangs), err == errAbandoned && !f.asFallback:
@@ -217,6 +219,23 @@ func (f *forwarder) next(ctx context.Context) forwardAttempt {
 	a := f.queue[0]
 	f.queue = f.queue[1:]
 	return a
+}
+
+var errCutOff = fmt.Errorf("%w: the owner does not reach the other owners", rpc.ErrUnreachable)
+
+// isCutOff reports whether an owner has written nothing, and could not reach another owner that
+// responds to this node. At the end of a network split, the owner may not have reconnected yet.
+func (f *forwarder) isCutOff(ctx context.Context, err error) bool {
+	q, ok := errors.AsType[*QuorumError](err)
+	if !ok || q.MaybeApplied || q.Timeout {
+		return false
+	}
+
+	return slices.ContainsFunc(q.Causes, func(cause ReplicaError) bool {
+		isQueued := slices.ContainsFunc(f.queue, func(a forwardAttempt) bool { return a.to == cause.Node })
+		return isQueued && errors.Is(cause.Err, rpc.ErrUnreachable) &&
+			f.c.peers.RespondsToPing(ctx, cause.Node, f.c.peers.Patience(f.pl.Owners))
+	})
 }
 
 // retryLateAttempt handles an attempt that missed the window which this node had chosen. If that

@@ -44,6 +44,27 @@ func TestForwardTriesTheNextOwnerWithTheSameOperation(t *testing.T) {
 	})
 }
 
+// At the end of a network split, an owner can receive requests before it reaches its peers again.
+func TestForwardLeavesAnOwnerThatReachesNoOtherOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		owners, at := c.owners("k"), c.others("k")[0]
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if call.From == owners[0] {
+				return rpc.ErrUnreachable
+			}
+			return next(ctx, call)
+		})
+
+		// These writes show the owner that it is cut off.
+		for range 20 {
+			_, _ = c.put(owners[0], putReq("k", "old", all))
+		}
+
+		c.mustPut(at, putReq("k", "new", Consistency{Strict: true}))
+	})
+}
+
 func TestForwardFailsWithoutReachableOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
