@@ -580,6 +580,13 @@ var situations = []struct {
 	{"a site is away", soon, "LinkDown 5e1f/west", linkIn(admin.LinkDisconnected, 200, 0)},
 	{"a link is rejected", soon, "LinkDown 5e1f/west", linkIn(admin.LinkRejected, 200, 0)},
 	{"a link is blocked", soon, "LinkDown 5e1f/west", linkIn(admin.LinkBlocked, 200, 7)},
+	{"a link is blocked briefly", 5 * time.Second, "", linkIn(admin.LinkBlocked, 5, 7)},
+	{"a link is blocked at an isolated node", soon, "NodeIsolated n1; BackupImpossible", func(w *world, n *machine) {
+		linkIn(admin.LinkBlocked, 200, 7)(w, n)
+		for _, other := range w.nodes[2:] {
+			other.away = Unresponsive
+		}
+	}},
 	{"a link is paused", soon, "LinkPaused 5e1f/west", linkIn(admin.LinkPaused, 30, 0)},
 	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f/west", linkIn(admin.LinkPeerPaused, 7200, 0)},
 	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f/west", linkIn(admin.LinkCopying, 0, 0)},

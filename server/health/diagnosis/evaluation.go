@@ -211,7 +211,9 @@ func (ev *evaluation) runChecks() {
 	ev.checkSecurity()
 	ev.checkBackups()
 	ev.checkQuotas()
-	ev.checkSiteLinks()
+	if !isolated { // An isolated node tries to pull all shards, and cannot see that the others do.
+		ev.checkSiteLinks()
+	}
 	ev.checkZoneLayout()
 	ev.checkConfiguration()
 	ev.checkRefusals()

@@ -13,6 +13,10 @@ import (
 // maxLinkLag is the lag from which a link to another cluster is reported.
 const maxLinkLag = time.Minute
 
+// blockedLinkDelay is how long a link must be blocked to be reported. A node that fails at either
+// site blocks the link until another node has taken over.
+const blockedLinkDelay = 10 * time.Second
+
 // checkSiteLinks reports the links to other clusters that do not deliver current changes.
 func (ev *evaluation) checkSiteLinks() {
 	const (
@@ -56,6 +60,7 @@ func (ev *evaluation) checkSiteLinks() {
 		case admin.LinkBlocked:
 			ev.addFinding(linkDown, subject,
 				"Link %s is blocked by a key that it cannot copy, and is %s.", name, behind).
+				withDelay(blockedLinkDelay).
 				withImpact(stale).
 				withStep("Resolve the other findings at both sites first. To see the key and the error:",
 					"starling link ls")
