@@ -94,6 +94,10 @@ func (s *soakBench) phases() []phase {
 	// A node that dies is slow or unreachable for some peers before all of them count it as down.
 	death := []string{"NodeDown", "NodeSlow", "PeerUnreachable"}
 
+	// The clients that use only the isolated node receive errors. The other nodes learn of these
+	// when it returns.
+	isolation := append(slices.Clip(death), "NodeIsolated", "RequestErrors")
+
 	// The index is built first, so that it goes through all faults and does not look like growth.
 	return []phase{
 		{"index build", s.buildIndexes, nil, false},
@@ -101,7 +105,7 @@ func (s *soakBench) phases() []phase {
 		{"export", s.export, nil, false},
 		{"restart by zone", s.restartZones, nil, true},
 		{"crash and freeze", s.crashAndFreeze, append(slices.Clip(death), "ProcessPauses"), true},
-		{"isolation", s.isolate, append(slices.Clip(death), "NodeIsolated"), true},
+		{"isolation", s.isolate, isolation, true},
 		{"replacement", s.replace, append(slices.Clip(death), "DataDirectoryLost"), true},
 		{zoneFailurePhase, s.failZoneDuringJoin, append(slices.Clip(death), "ZoneDown"), true},
 		{"leave", func(ctx context.Context) error { return s.Node(ctx, "leave", joiner) }, nil, true},
