@@ -577,6 +577,7 @@ var situations = []struct {
 	}},
 	{"a link follows", soon, "", linkIn(admin.LinkFollowing, 2, 40)},
 	{"a link lags", soon, "LinkLagging 5e1f/west", linkIn(admin.LinkFollowing, 200, 90_000)},
+	{"a link lags briefly", 5 * time.Second, "", linkIn(admin.LinkFollowing, 64, 0)},
 	{"a site is away", soon, "LinkDown 5e1f/west", linkIn(admin.LinkDisconnected, 200, 0)},
 	{"a link is rejected", soon, "LinkDown 5e1f/west", linkIn(admin.LinkRejected, 200, 0)},
 	{"a link is blocked", soon, "LinkDown 5e1f/west", linkIn(admin.LinkBlocked, 200, 7)},

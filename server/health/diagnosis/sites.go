@@ -13,9 +13,10 @@ import (
 // maxLinkLag is the lag from which a link to another cluster is reported.
 const maxLinkLag = time.Minute
 
-// blockedLinkDelay is how long a link must be blocked to be reported. A node that fails at either
-// site blocks the link until another node has taken over.
-const blockedLinkDelay = 10 * time.Second
+// linkTakeover is how long a link must be blocked or lag to be reported. A node that fails at
+// either site blocks the link until another node has taken over, and a node that was isolated takes
+// a few seconds to learn of the others' progress.
+const linkTakeover = 10 * time.Second
 
 // checkSiteLinks reports the links to other clusters that do not deliver current changes.
 func (ev *evaluation) checkSiteLinks() {
@@ -60,7 +61,7 @@ func (ev *evaluation) checkSiteLinks() {
 		case admin.LinkBlocked:
 			ev.addFinding(linkDown, subject,
 				"Link %s is blocked by a key that it cannot copy, and is %s.", name, behind).
-				withDelay(blockedLinkDelay).
+				withDelay(linkTakeover).
 				withImpact(stale).
 				withStep("Resolve the other findings at both sites first. To see the key and the error:",
 					"starling link ls")
@@ -95,6 +96,7 @@ func (ev *evaluation) checkSiteLinks() {
 		case admin.LinkFollowing:
 			if lag > maxLinkLag {
 				ev.addFinding(linkLagging, subject, "Link %s is %s.", name, behind).withImpact(stale).
+					withDelay(linkTakeover).
 					withStep(
 						"If the lag does not fall, compare link_bytes_per_second and the network's capacity with the "+
 							"other site's writes, and check both sites' clocks.",
