@@ -65,6 +65,52 @@ func TestForwardLeavesAnOwnerThatReachesNoOtherOwner(t *testing.T) {
 	})
 }
 
+// An increment without an ID may move to another owner only if the first has written nothing.
+func TestIncrementCountsOnceWhileItsOwnerIsCutOffAtTimes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		owners, at := c.owners("k"), c.others("k")[0]
+
+		// The owner loses its peers sometimes before its read, and sometimes just after it.
+		var calls atomic.Int64
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if call.From == owners[0] && calls.Add(1)%11 < 6 {
+				return rpc.ErrUnreachable
+			}
+			return next(ctx, call)
+		})
+
+		// Each result shows whether the increments since the previous result have counted once.
+		var last, unknown int64
+		var moved, failed int
+		for range 300 {
+			res, err := c.put(at, incrementOnce(Consistency{Strict: true}))
+			time.Sleep(100 * time.Millisecond)
+
+			if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied {
+				unknown++
+				failed++
+			}
+			if err != nil {
+				continue
+			}
+
+			if last++; res.Edited.N < last || res.Edited.N > last+unknown {
+				t.Fatalf("an increment returned %d, want %d to %d", res.Edited.N, last, last+unknown)
+			}
+			last, unknown = res.Edited.N, last+unknown-res.Edited.N
+
+			if res.Coordinator != owners[0] {
+				moved++
+			}
+		}
+
+		if moved == 0 || failed == 0 {
+			t.Errorf("%d increments have moved and %d have an unknown outcome, want some of each", moved, failed)
+		}
+	})
+}
+
 func TestForwardFailsWithoutReachableOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
