@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/index"
 	"starling/store/object"
 )
 
@@ -106,6 +107,43 @@ func TestSmallDeletionsWaitForMore(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Each index takes about 1.25 MiB, which does not pay for a flush. As with values, only the first
+// drop is reclaimed regardless.
+func TestSmallDroppedIndexesWaitForMore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const documents, tagBytes = 5500, 100
+		s := openLarge(t, vfs.NewMem())
+		flushes := []int64{1, 0, 1}
+
+		var configs []index.Config
+		for step := range flushes {
+			c := index.Config{Bucket: fmt.Sprint("indexed", step), Fields: byTag.Fields}
+			configs = append(configs, c)
+
+			for i := range documents {
+				ref := object.Ref{Partition: 2, Bucket: c.Bucket, Key: key(i)}
+				tag := func(n int) string { return fmt.Sprintf(`"%x"`, noise(uint64(2*i+n), tagBytes/2)) }
+				replaceValues(t, s, ref, object.Sibling{Value: []byte(tagged(tag(0), tag(1)))})
+			}
+		}
+
+		mustBuild(t, s, configs...)
+		countFlushes(s, s.ReclaimSpace) // Otherwise the large log files would cause a flush later.
+		before := filesBytes(t, s.opts.FS, ".sst")
+
+		for step, want := range flushes {
+			if got := countFlushes(s, func() { s.indexes.Configure(configs[step+1:]) }); got != want {
+				t.Errorf("step %d caused %d flushes, want %d", step, got, want)
+			}
+		}
+
+		freed := before - filesBytes(t, s.opts.FS, ".sst")
+		if want := int64(len(flushes)) * minReclaimBytes; freed < want {
+			t.Errorf("the drops freed %d bytes, want %d", freed, want)
+		}
+	})
 }
 
 // sizedFS reports a disk with the given free space.
