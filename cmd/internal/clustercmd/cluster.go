@@ -51,6 +51,7 @@ To actually add a node or change a weight or zone, start the node with --join,
 --weight or --zone; see "starling serve".`,
 		Example: `  starling cluster plan --join n6 --join n7:rack-b
   starling cluster plan --leave n3
+  starling cluster plan --remove n4 --remove n5
   starling cluster plan --replace n2:n6 --weight n1:200 -o json`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return showPlan(cmd.Context(), a, p) },
