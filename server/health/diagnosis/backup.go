@@ -69,7 +69,7 @@ func (ev *evaluation) checkBackupIsPossible() {
 		impact = "A backup succeeds only if the command is sent to another node."
 	}
 
-	f := ev.addFinding(backupImpossible, "", "No backup can be taken%s: %s.", where, strings.Join(reasons, "; and ")).
+	f := ev.addFinding(backupImpossible, "", "No backup can be taken%s: %s.", where, strings.Join(reasons, "; ")).
 		withImpact(impact)
 
 	if len(hindered) > 0 {
