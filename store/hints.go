@@ -35,6 +35,11 @@ type Hints struct {
 	all      hintTotals
 	byTarget map[[keys.TargetBytes]byte]hintTotals // only targets that have hints, so the size limits bound the map
 	sorted   atomic.Pointer[[][keys.TargetBytes]byte]
+	// written holds, for a target in byTarget, the sorted partitions that have received hints since
+	// the target last had none. Scan skips the other partitions, where Pebble would have to step
+	// over the delivered hints until a compaction removes them. A target without an entry may have
+	// hints in any partition.
+	written map[[keys.TargetBytes]byte][]uint32
 }
 
 func newHints(s *Store) *Hints {
@@ -44,6 +49,7 @@ func newHints(s *Store) *Hints {
 		max:       s.opts.HintsMaxBytes,
 		maxTarget: s.opts.HintsMaxTargetBytes,
 		byTarget:  make(map[[keys.TargetBytes]byte]hintTotals),
+		written:   make(map[[keys.TargetBytes]byte][]uint32),
 	}
 	h.sort()
 	return h
@@ -249,7 +255,7 @@ func (h *Hints) count(b *pebble.Batch, r *row, size int) error {
 	if r.old.size == 0 {
 		d = hintTotals{hints: 1, bytes: int64(len(r.key) + size)}
 	}
-	if err := h.reserve(r.target, d); err != nil {
+	if err := h.reserve(r.target, r.ref.Partition, d); err != nil {
 		h.rejected.Add(1)
 		return fmt.Errorf("%w: cannot add %d bytes for node %x", err, d.bytes, r.target)
 	}
@@ -324,19 +330,21 @@ type readHint struct {
 // readPage reads one page of a target's hints, beginning at start. end must sort after all of the
 // target's hints.
 func (h *Hints) readPage(start, end []byte) (p hintPage) {
-	p.next = end
 	if !h.engine.gate.enter() {
 		return hintPage{end: ErrClosed}
 	}
 	defer h.engine.gate.leave()
 
-	it, err := h.engine.db.NewIter(keys.RangeOptions(start, end))
+	written := h.nextWrittenRange(start, end)
+	p.next = written.end
+
+	it, err := h.engine.db.NewIter(keys.RangeOptions(written.start, written.end))
 	if err != nil {
 		return hintPage{end: base.Wrap("reading hints", err)}
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
 
-	last := bytes.Clone(start)
+	last := bytes.Clone(written.start)
 	size := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if size >= hintPageBytes {
@@ -407,22 +415,63 @@ func (t hintTotals) plus(d hintTotals) hintTotals {
 	return hintTotals{t.hints + d.hints, t.bytes + d.bytes}
 }
 
-// reserve adds d to the target's totals before the change is committed. It returns [ErrHintsFull]
-// if that would exceed a size limit.
-func (h *Hints) reserve(target [keys.TargetBytes]byte, d hintTotals) error {
+// reserve adds d to the target's totals before a change in the partition is committed. It returns
+// [ErrHintsFull] if that would exceed a size limit.
+func (h *Hints) reserve(target [keys.TargetBytes]byte, partition uint32, d hintTotals) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if d.bytes > 0 && (h.all.bytes+d.bytes > h.max || h.byTarget[target].bytes+d.bytes > h.maxTarget) {
 		return ErrHintsFull
 	}
+
+	written, isTracked := h.written[target]
+	i, isListed := slices.BinarySearch(written, partition)
+	if !isListed && (isTracked || h.byTarget[target].hints == 0) {
+		h.written[target] = slices.Insert(written, i, partition)
+	}
+
 	h.addLocked(target, d)
 	return nil
+}
+
+// nextWrittenRange returns the first part of [start, end) that may hold hints, which is empty if
+// there is none. start and end must be keys of the same target.
+func (h *Hints) nextWrittenRange(start, end []byte) gap {
+	target := [keys.TargetBytes]byte(start[1:])
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	written, isTracked := h.written[target]
+	if !isTracked {
+		return gap{start, end}
+	}
+
+	first, _ := slices.BinarySearch(written, keys.PartitionOf(start[keys.TargetBytes:]))
+	if first == len(written) {
+		return gap{end, end}
+	}
+
+	last := first
+	for last+1 < len(written) && written[last+1] == written[last]+1 {
+		last++
+	}
+
+	start, end = intersect(gap{start, end}, gap{
+		keys.AppendHintPrefix(nil, target, written[first]),
+		keys.AppendHintPrefix(nil, target, written[last]+1),
+	})
+	return gap{start, end}
 }
 
 // add adds d to the target's totals without checking the size limits.
 func (h *Hints) add(target [keys.TargetBytes]byte, d hintTotals) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
+	if d.hints > 0 { // A start or a repair has found hints, whose partitions are unknown.
+		delete(h.written, target)
+	}
 	h.addLocked(target, d)
 }
 
@@ -436,6 +485,7 @@ func (h *Hints) addLocked(target [keys.TargetBytes]byte, d hintTotals) {
 
 	if t := h.byTarget[target].plus(d); t.hints == 0 {
 		delete(h.byTarget, target)
+		delete(h.written, target)
 	} else {
 		h.byTarget[target] = t
 	}

@@ -533,3 +533,47 @@ func TestHintsOnFullDisk(t *testing.T) {
 		checkHints(t, s)
 	})
 }
+
+// Pebble steps over deleted rows until a compaction removes them, so a scan that read all
+// partitions would cost as much as the hints that were delivered earlier.
+func TestScanReadsOnlyThePartitionsOfCurrentHints(t *testing.T) {
+	fs := vfs.NewMem()
+	s := mustOpen(t, hinting(fs))
+	target, o := testTarget(1), foreign(7, 1, "v")
+
+	add := func(partitions ...uint32) {
+		for _, p := range partitions {
+			mustMergeHint(t, s, hintName{target, testRef(p, "k")}, o)
+		}
+	}
+	deliver := func(want ...uint32) {
+		t.Helper()
+		var got []uint32
+		for hint, err := range s.hints.Scan(target, object.Ref{}) {
+			mustSucceed(t, err)
+			_, err = s.hints.Drop(target, hint.Ref, o.Hash(hint.Ref.Bucket, hint.Ref.Key))
+			mustSucceed(t, err)
+			got = append(got, hint.Ref.Partition)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the scan yielded the partitions %v, want %v", got, want)
+		}
+	}
+
+	add(9, 0, 4, 5, MaxPartitions-1)
+	deliver(0, 4, 5, 9, MaxPartitions-1)
+
+	add(4, 5)
+	all := hintsFor(target)
+	got := s.hints.nextWrittenRange(all.start, all.end)
+	if !slices.Equal(got.start, keys.AppendHintPrefix(nil, target, 4)) ||
+		!slices.Equal(got.end, keys.AppendHintPrefix(nil, target, 6)) {
+		t.Errorf("a scan reads from %x to %x, want only the partitions 4 and 5", got.start, got.end)
+	}
+
+	// A restarted store does not know the partitions of its hints.
+	mustSucceed(t, s.Close())
+	s = openFor(t, hinting(fs))
+	add(7)
+	deliver(4, 5, 7)
+}

@@ -203,7 +203,7 @@ func TestUnparsableHint(t *testing.T) {
 	}
 
 	b := s.engine.db.NewBatch()
-	_ = b.Set(append(keys.AppendHintPrefix(nil, target, 2), "no bucket"...), encode(foreign(7, 1, "v")), nil)
+	_ = b.Set(append(keys.AppendHintPrefix(nil, target, 1), "no bucket"...), encode(foreign(7, 1, "v")), nil)
 	s.engine.saveRows(b)
 	got := hintsFrom(t, s, target, object.Ref{})
 	if len(got) != 3 || got[0].failed || !got[1].failed || got[2] != (place{ref: testRef(3, "k")}) {
