@@ -63,6 +63,10 @@ type Options struct {
 	// HasCrashed is true if the node's last shutdown was not clean. The node then imports the other
 	// owners' idempotency records, because it may have resumed from a snapshot.
 	HasCrashed bool
+	// MayLackLinkedWrites reports whether this node may have lost a write that another site still
+	// holds, in the bucket with the given stored name. It must not block. The default always
+	// returns false.
+	MayLackLinkedWrites func(stored string) bool
 	// MaxObjectBytes limits the size to which edits may grow a register, and the size of the
 	// expired data that a key retains. Zero means no limit.
 	MaxObjectBytes int
@@ -110,6 +114,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.IsVerified == nil {
 		o.IsVerified = func(uint32) bool { return true }
+	}
+	if o.MayLackLinkedWrites == nil {
+		o.MayLackLinkedWrites = func(string) bool { return false }
 	}
 	if o.CheckQuota == nil {
 		o.CheckQuota = func(string) error { return nil }

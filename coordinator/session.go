@@ -65,8 +65,8 @@ func (c *Coordinator) getWithHistory(
 // has responded, searchAllMembers reads the hints of all other members, and then reads the owners
 // again to catch hints delivered in between. The result is then as new as any existing data, which
 // is all that a session guarantees. If any member fails to respond, that argument fails, because
-// the member may hold the write that the session saw. It also fails if disk damage may have
-// destroyed that write, which [Coordinator.checkNoLostWrite] reports as a failed read.
+// the member may hold the write that the session saw. It also fails if an owner may have lost that
+// write, which [Coordinator.checkNoLostWrite] reports as a failed read.
 func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	merged := g.core.Merged()
 	if !g.core.AllOwnersResponded() || len(g.pl.Replicas()) > len(g.quorum.Voters) {
@@ -139,12 +139,20 @@ func (c *Coordinator) readFrom(
 	return reply.Object, err
 }
 
-// checkNoLostWrite returns [store.ErrCorrupt] if this node's replica may have lost a write to the
-// key, and no operator has accepted the loss. A new write makes such a key readable again, and
-// searchAllMembers would then mistake the lost write for a purged one.
+// checkNoLostWrite returns an error if this node's replica may have lost a write to the key, which
+// searchAllMembers would mistake for a purged write.
+//
+// The error is [store.ErrCorrupt] after disk damage, until an operator has accepted the loss, even
+// if a new write has made the key readable again. It is [ErrNotVisible] after a crash, until the
+// bucket's link has delivered the writes of the other sites again.
 func (c *Coordinator) checkNoLostWrite(ref object.Ref, pl ring.Placement) error {
-	if pl.IsWriter(c.self) && c.replica.LostKeys().MayLackWrite(ref) {
+	switch {
+	case !pl.IsWriter(c.self):
+		return nil
+	case c.replica.LostKeys().MayLackWrite(ref):
 		return fmt.Errorf("%w: this replica may have lost a write to the key", store.ErrCorrupt)
+	case c.opts.MayLackLinkedWrites(ref.Bucket):
+		return fmt.Errorf("%w: this replica may have lost a write of another site", ErrNotVisible)
 	}
 	return nil
 }

@@ -360,6 +360,9 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		BatchReadBytes: n.batchReadBytes(),
 		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
 		HasCrashed:     n.hasCrashed(),
+		MayLackLinkedWrites: func(stored string) bool {
+			return n.links.MayLackWrites(stored)
+		},
 		HintDropped: func(target ring.NodeID, partition uint32) {
 			n.exchanger.HintDropped(target, partition)
 		},

@@ -161,7 +161,11 @@ func (s *Service) saveProgress() {
 func (s *Service) shareProgress(ctx context.Context) {
 	for sleep.For(ctx, shareInterval) == nil {
 		s.pollPullers(ctx)
-		s.progress.retain(pairedRecords(s.opts.Cluster.Map().Buckets))
+
+		records := pairedRecords(s.opts.Cluster.Map().Buckets)
+		s.progress.retain(records)
+		s.finishRecovery(records)
+
 		if s.polls.Add(1)%pollsPerSave == 0 {
 			s.saveProgress()
 		}

@@ -121,6 +121,7 @@ var rateClass = throttle.Class{BusyShare: 0.2, Floor: 0.05}
 type Service struct {
 	opts     Options
 	progress progressTable
+	recovery recovery
 	clients  clientCache
 	merges   mergeCounts
 	claims   keyClaims
@@ -175,12 +176,17 @@ func New(o Options) *Service {
 	})
 
 	s.loadProgress()
+	s.loadRecovery()
 	return s
 }
 
 // Close closes the connections to other sites. It must be called after Run, the purge and all
-// requests have ended, because each of them may open another connection.
-func (s *Service) Close() { s.clients.retain(nil) }
+// requests have ended, because each of them may open another connection. The store must still be
+// open.
+func (s *Service) Close() {
+	s.clients.retain(nil)
+	s.saveRecovery()
+}
 
 // Handlers returns the handlers for the requests of other members.
 func (s *Service) Handlers() []rpc.Handler {
