@@ -37,9 +37,16 @@ class StarlingError(Exception):
         self.applied = self.problem.get("applied") is True
 
     def __str__(self) -> str:
+        text = super().__str__()
         if self.applied:
-            return super().__str__() + " (the write was applied; do not repeat it)"
-        return super().__str__() + (" (an attempt may have been applied)" if self.maybe_applied else "")
+            return text + " (the write was applied; do not repeat it)"
+        if not self.maybe_applied:
+            return text
+
+        # A node describes only its own attempt.
+        if "nothing was " in text.lower():
+            return text + " (but an earlier attempt may have been applied)"
+        return text + " (an attempt may have been applied)"
 
 
 class UnavailableError(StarlingError):

@@ -177,6 +177,10 @@ class ClientTest(unittest.TestCase):
             bucket.add("k")
         self.assertTrue(raised.exception.maybe_applied)
 
+    def test_a_rejected_retry_says_that_an_earlier_attempt_may_have_been_applied(self):
+        error = starling.QuotaExceededError("Nothing was written.", maybe_applied=True)
+        self.assertEqual(str(error), "Nothing was written. (but an earlier attempt may have been applied)")
+
     def test_an_increment_is_not_retried_after_the_machine_slept(self):
         bucket = self.bucket(lambda _: Response(502), timeout=1)
         with mock.patch("starling._clock.time.time", lambda: 3600 * len(self.requests)):

@@ -123,7 +123,8 @@ export function setOutcome(error: StarlingError, maybeApplied: boolean): void {
   // A failed condition proves that the earlier attempts were not applied either.
   error.maybeApplied = maybeApplied && !(error instanceof ConditionFailedError);
 
-  const note = " (an attempt may have been applied)";
+  const attempt = /nothing was /i.test(error.message) ? "but an earlier attempt" : "an attempt";
+  const note = ` (${attempt} may have been applied)`;
   if (error.maybeApplied && !error.applied && !error.message.endsWith(note)) error.message += note;
 }
 

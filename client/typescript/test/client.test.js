@@ -58,7 +58,7 @@ test("the message of a rejected retry says that an earlier attempt may have been
 
   await assert.rejects(bucket.put("k", "v"), {
     name: "QuotaExceededError",
-    message: "Nothing was written. (HTTP 422) (an attempt may have been applied)",
+    message: "Nothing was written. (HTTP 422) (but an earlier attempt may have been applied)",
     maybeApplied: true,
   });
 });
