@@ -54,7 +54,7 @@ func openStorage(c Config, target string) (storage, error) {
 	// The errors do not quote the target, because a user may have put credentials in it.
 	if len(c.Targets) == 0 {
 		return nil, fmt.Errorf(
-			"%w; start the nodes with backup_targets set to a directory or to s3://BUCKET/PREFIX",
+			"%w, which has no targets; start the nodes with backup_targets set to a directory or to s3://BUCKET/PREFIX",
 			ErrNotAllowed)
 	}
 

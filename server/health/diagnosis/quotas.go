@@ -67,7 +67,7 @@ func (ev *evaluation) checkQuotas() {
 // describe returns the subject of the quota's finding, the format of its summary, and the change
 // that would give the quota more room.
 func (q Quota) describe() (subject, format, remedy string) {
-	const raise = `raise the quota with "starling bucket update BUCKET --max-bytes SIZE"`
+	raise := `raise the quota with "starling bucket update ` + cmp.Or(q.Bucket, "BUCKET") + ` --max-bytes SIZE"`
 
 	switch {
 	case q.IsUndeclared:
