@@ -19,6 +19,7 @@ import (
 	"starling/store/datatype/crdt"
 	"starling/store/datatype/register"
 	"starling/store/object"
+	"starling/store/replica"
 )
 
 func registerEdit(e datatype.Edit) Write {
@@ -214,6 +215,45 @@ func TestWriteLeavesAFrozenOwnerAndAppliesOnce(t *testing.T) {
 			c.wantRegister(owners[1], "1")
 		})
 	}
+}
+
+// The sender repeats a request that an owner has rejected for its outdated ring.
+func TestWriteLeavesAnOwnerThatFreezesAfterARejection(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		defer c.freeze(owners[0], false)()
+
+		var hasRejected atomic.Bool
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if call.Method == proposeMethod.Endpoint && !hasRejected.Swap(true) {
+				return replica.ErrStaleRing
+			}
+			return next(ctx, call)
+		})
+
+		began := time.Now()
+		c.mustPut(c.others("k")[0], registerIncrement())
+		if waited := time.Since(began); waited > 200*time.Millisecond {
+			t.Errorf("the increment returns after %v, want at most 200 ms", waited)
+		}
+	})
+}
+
+func TestCanceledChangeDoesNotWaitForAFrozenOwner(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		defer c.freeze(owners[0], false)()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		time.AfterFunc(time.Millisecond, cancel)
+
+		change := register.Change{Value: object.Sibling{Value: []byte("v"), Op: object.OpID{1}}}
+		began := time.Now()
+		_, err := c.nodes[c.others("k")[0]].Decide(ctx, "b", "k", change)
+
+		q, ok := errors.AsType[*QuorumError](err)
+		if waited := time.Since(began); !ok || !q.MaybeApplied || waited > 200*time.Millisecond {
+			t.Errorf("the change returns %v after %v, want an unknown outcome within 200 ms", err, waited)
+		}
+	})
 }
 
 func TestFrozenOwnerDoesNotTakeALockAfterItsRetryHasFailed(t *testing.T) {

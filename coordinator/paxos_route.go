@@ -106,8 +106,7 @@ func (k *registerCall) prepareEvaluation(ctx context.Context) error {
 // close releases the resources of the call.
 func (k *registerCall) close() {
 	for _, f := range k.abandoned {
-		f.cancel()
-		<-f.done
+		f.stop()
 	}
 	if k.releaseInterpreter != nil {
 		k.releaseInterpreter()
@@ -372,11 +371,45 @@ func (k *registerCall) forwardWrite(
 
 // A forwardedCall is an attempt that is in progress at another owner.
 type forwardedCall struct {
-	cancel context.CancelFunc
+	dispatch[proposeRequest, Decision]
+	pending     rpc.Pending
+	cancelRetry context.CancelFunc
+
 	// done is closed once decision and err are set.
 	done     chan struct{}
 	decision Decision
 	err      error
+}
+
+// startForwardedCall is an asynchronous form of sendProposeRequest. It uses the deadline of ctx,
+// but only stop cancels the call. The caller must have registered a task.
+func (c *Coordinator) startForwardedCall(ctx context.Context, to ring.NodeID, req proposeRequest) *forwardedCall {
+	span := trace.From(ctx).Call("forward", to)
+	req.Trace = span.Propagate()
+
+	f := &forwardedCall{done: make(chan struct{})}
+	f.method, f.req = proposeMethod, req
+	f.ref, f.placementHash = &f.req.Ref, req.PlacementHash
+	f.deadline, _ = ctx.Deadline()
+	f.retryCtx, f.cancelRetry = context.WithCancel(context.Background())
+
+	f.onDone = func(d Decision, err error) {
+		defer c.tasks.Done(1)
+
+		EndSpan(span, err)
+		f.decision, f.err = d, err
+		close(f.done)
+	}
+
+	f.pending = f.start(c, to, peers.OpForward)
+	return f
+}
+
+// stop cancels the call unless it has ended, and waits until its result is set.
+func (f *forwardedCall) stop() {
+	f.cancelRetry()
+	f.pending.Cancel()
+	<-f.done
 }
 
 // callUnlessSilent sends req, and returns errAbandoned if the owner fails a probe after windowEnd.
@@ -385,15 +418,7 @@ func (k *registerCall) callUnlessSilent(
 	ctx context.Context, a ownerAttempt, req proposeRequest, windowEnd time.Time,
 ) (Decision, error) {
 	c := k.c
-	callCtx, cancel := context.WithCancel(ctx)
-	f := &forwardedCall{cancel: cancel, done: make(chan struct{})}
-	c.tasks.Spawn(func() {
-		defer c.tasks.Done(1)
-		defer close(f.done)
-		defer cancel()
-
-		f.decision, f.err = c.sendProposeRequest(callCtx, a.to, req)
-	})
+	f := c.startForwardedCall(ctx, a.to, req)
 
 	interval := a.patience / 2
 	timer := time.NewTimer(max(interval, time.Until(windowEnd)))
@@ -404,6 +429,12 @@ func (k *registerCall) callUnlessSilent(
 		case <-f.done:
 			return f.decision, f.err
 		case <-timer.C:
+		}
+
+		// A client's write is never canceled, so it is not worth waiting on ctx.Done as well.
+		if ctx.Err() == context.Canceled {
+			f.stop()
+			return f.decision, f.err
 		}
 
 		if silence, _ := c.peers.Responsiveness(a.to); silence >= interval {

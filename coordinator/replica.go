@@ -231,6 +231,9 @@ type dispatch[Q, A any] struct {
 	placementHash uint64
 	// onDone is called exactly once. It may block only if its error argument is not nil.
 	onDone func(A, error)
+	// retryCtx, unless nil, can cancel the exchange of cluster maps and the retry that may follow
+	// an error. [rpc.Pending.Cancel] affects only the first request.
+	retryCtx context.Context
 
 	// start sets these fields. call is zero if the request shares a message, which has its own
 	// call.
@@ -266,6 +269,9 @@ func (d *dispatch[Q, A]) Receive(reply A, err error) {
 func (d *dispatch[Q, A]) handleError(err error) {
 	ctx, cancel := rpc.DetachedContext(context.Background(), d.deadline)
 	defer cancel()
+	if d.retryCtx != nil {
+		defer context.AfterFunc(d.retryCtx, cancel)()
+	}
 
 	d.call.End(err, ctx.Err() != nil)
 	var reply A
