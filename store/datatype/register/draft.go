@@ -41,7 +41,7 @@ type Draft struct {
 // Value returns the current value, in the form of [Outcome.Value]. It has not expired.
 func (d *Draft) Value() object.Object {
 	s := state{value: d.value}
-	s.writes = []entry{{version: d.ballot - 1}} // An edit needs a later version.
+	s.writes.last.version = d.ballot - 1 // An edit needs a later version.
 	return s.visible()
 }
 

@@ -31,30 +31,6 @@ const (
 	maxResultBytes = 32
 )
 
-// An effect is what a call has done to a register.
-type effect uint8
-
-const (
-	written effect = iota
-	rejected
-	// unchanged means that the call failed with an error, or found nothing to change.
-	unchanged
-)
-
-// An entry records the outcome of one call.
-type entry struct {
-	op          uint64
-	stampMS     int64
-	isEstimated bool
-	effect      effect
-
-	// The remaining fields are set only for a write. result is empty if it was too large, or if
-	// the call could not be retried.
-	version, fence Ballot
-	ms             int64
-	result         []byte
-}
-
 // tag reduces an operation ID to the 64 bits that a register stores.
 func tag(op object.OpID) uint64 {
 	return binary.BigEndian.Uint64(op[:]) ^ binary.BigEndian.Uint64(op[8:])
@@ -64,7 +40,8 @@ func tag(op object.OpID) uint64 {
 type history struct {
 	// writes and noWrites hold the latest entries of each kind, oldest first. The last write
 	// produced the current value.
-	writes, noWrites []entry
+	writes   writeList
+	noWrites []entry
 	// older holds the entries that have left those lists, sorted by stamp. Reads do not need
 	// them, so they stay in encodedOlder until decodeOlder is called.
 	older        []entry
@@ -77,7 +54,11 @@ type history struct {
 
 // find returns the entry with the given tag, or nil.
 func (h *history) find(op uint64) *entry {
-	for _, list := range [...][]entry{h.writes, h.noWrites, h.older} {
+	if e := h.writes.find(op); e != nil {
+		return e
+	}
+
+	for _, list := range [...][]entry{h.noWrites, h.older} {
 		for i := range list {
 			if list[i].op == op {
 				return &list[i]
@@ -93,21 +74,26 @@ func (h *history) add(e entry, limit int) {
 		h.assertNew(e)
 	}
 
-	list := &h.noWrites
 	if e.effect == written {
-		list = &h.writes
-	}
-
-	if *list = append(*list, e); len(*list) <= limit {
+		if h.writes.push(e); h.writes.count > limit {
+			h.addOlder(h.writes.removeFirst())
+		}
 		return
 	}
 
+	if h.noWrites = append(h.noWrites, e); len(h.noWrites) > limit {
+		h.addOlder(h.noWrites[0])
+		h.noWrites = h.noWrites[1:]
+	}
+}
+
+func (h *history) addOlder(e entry) {
 	// Stamps arrive almost in order, so the place is near the end.
-	oldest, i := (*list)[0], len(h.older)
-	for i > 0 && h.older[i-1].stampMS > oldest.stampMS {
+	i := len(h.older)
+	for i > 0 && h.older[i-1].stampMS > e.stampMS {
 		i--
 	}
-	h.older, *list = slices.Insert(h.older, i, oldest), (*list)[1:]
+	h.older = slices.Insert(h.older, i, e)
 }
 
 // assertNew checks invariants 5 and 6 before e is added.
@@ -115,8 +101,8 @@ func (h *history) assertNew(e entry) {
 	if earlier := h.find(e.op); earlier != nil {
 		invariant.Failf("register: the call with version %v takes effect again as %v", earlier.version, e.version)
 	}
-	if n := len(h.writes); n > 0 && e.effect == written && h.writes[n-1].version >= e.version {
-		invariant.Failf("register: the version %v follows %v", e.version, h.writes[n-1].version)
+	if last := h.writes.last.version; h.writes.count > 0 && e.effect == written && last >= e.version {
+		invariant.Failf("register: the version %v follows %v", e.version, last)
 	}
 }
 
@@ -168,8 +154,8 @@ func (h *history) lastUseOfLowestStamp() (ms int64, n int) {
 
 	// The latest writes of a large batch have not reached the older entries yet.
 	if n > MaxHistory {
-		for i := range h.writes {
-			if e := &h.writes[i]; e.stampMS == stampMS {
+		for e := range h.writes.all() {
+			if e.stampMS == stampMS {
 				ms = max(ms, e.ms)
 			}
 		}
@@ -183,7 +169,7 @@ const typicalEntryBytes = 24
 
 // encodedBytes estimates the size of the encoding.
 func (h *history) encodedBytes() int {
-	return typicalEntryBytes*(2+len(h.writes)+len(h.noWrites)+len(h.older)) + len(h.encodedOlder)
+	return typicalEntryBytes*(3+len(h.noWrites)+len(h.older)) + len(h.writes.encoded) + len(h.encodedOlder)
 }
 
 // appendTo appends the encoding of h, in which all numbers without a size are varints:
@@ -195,7 +181,7 @@ func (h *history) appendTo(buf []byte) []byte {
 	buf = binary.AppendVarint(buf, h.forgottenMS)
 	buf = binary.AppendVarint(buf, h.forgottenEstimateMS)
 	buf = binary.AppendVarint(buf, int64(h.forgottenVersion))
-	buf = appendEntries(appendEntries(buf, h.writes), h.noWrites)
+	buf = appendEntries(h.writes.appendTo(buf), h.noWrites)
 
 	start := len(buf) + 8
 	buf = append(binary.BigEndian.AppendUint64(buf, 0), h.encodedOlder...)
@@ -207,56 +193,13 @@ func (h *history) appendTo(buf []byte) []byte {
 	return buf
 }
 
-// The head of an entry is a varint that holds its effect, a flag, and the size of its result.
-const (
-	effectMask    = 1<<2 - 1
-	estimatedFlag = 1 << 2
-	sizeShift     = 3
-)
-
-func (e *entry) head() uint64 {
-	head := uint64(len(e.result))<<sizeShift | uint64(e.effect)
-	if e.isEstimated {
-		head |= estimatedFlag
-	}
-	return head
-}
-
-// appendEntries appends the number of entries, and then for each entry:
-//
-//	the operation (8 bytes), the stamp minus the previous stamp, and the head
-//	for a write: the version minus the previous version, the version minus the fence, the time
-//	minus the stamp, and the result
-func appendEntries(buf []byte, list []entry) []byte {
-	buf = binary.AppendUvarint(buf, uint64(len(list)))
-
-	var stampMS int64
-	var version Ballot
-	for i := range list {
-		e := &list[i]
-		buf = binary.BigEndian.AppendUint64(buf, e.op)
-		buf = binary.AppendVarint(buf, e.stampMS-stampMS)
-		buf = binary.AppendUvarint(buf, e.head())
-		if stampMS = e.stampMS; e.effect != written {
-			continue
-		}
-
-		buf = binary.AppendVarint(buf, int64(e.version-version))
-		buf = binary.AppendVarint(buf, int64(e.version-e.fence))
-		buf = binary.AppendVarint(buf, e.ms-e.stampMS)
-		buf, version = append(buf, e.result...), e.version
-	}
-
-	return buf
-}
-
 // decode is the inverse of appendTo, except that it leaves the older entries encoded. It returns
 // the bytes that follow the history.
 func (h *history) decode(b []byte) (rest []byte, err error) {
 	d := varint.NewReader(b)
 	h.forgottenMS, h.forgottenEstimateMS, h.forgottenVersion = d.Varint(), d.Varint(), Ballot(d.Varint())
 
-	if h.writes, err = decodeEntries(&d, MaxHistory); err != nil {
+	if err = h.writes.decode(&d); err != nil {
 		return nil, err
 	}
 	if h.noWrites, err = decodeEntries(&d, MaxHistory); err != nil {
@@ -284,46 +227,4 @@ func (h *history) decodeOlder() error {
 		h.older, h.encodedOlder = older, nil
 	}
 	return err
-}
-
-// decodeEntries is the inverse of appendEntries. The results share their memory with the input.
-func decodeEntries(d *varint.Reader, limit uint64) ([]entry, error) {
-	n := d.Uvarint()
-	if n > limit {
-		return nil, ErrMalformed
-	}
-	if n == 0 {
-		return nil, nil
-	}
-
-	list := make([]entry, n, n+1+n/8)
-	var stampMS int64
-	var version Ballot
-	for i := range list {
-		e := &list[i]
-		e.op = d.Fixed64()
-		stampMS += d.Varint()
-		head := d.Uvarint()
-
-		e.stampMS, e.effect, e.isEstimated = stampMS, effect(head&effectMask), head&estimatedFlag != 0
-		size := head >> sizeShift
-		if e.effect > unchanged || size > maxResultBytes {
-			return nil, ErrMalformed
-		}
-		if e.effect != written {
-			continue
-		}
-
-		version += Ballot(d.Varint())
-		e.version, e.fence = version, version-Ballot(d.Varint())
-		e.ms = stampMS + d.Varint()
-		if size > 0 {
-			e.result = d.Bytes(int(size))
-		}
-	}
-
-	if d.Err() != nil {
-		return nil, ErrMalformed
-	}
-	return list, nil
 }

@@ -66,9 +66,7 @@ func (p *Proposal) Apply(c *Call) Result {
 	if c.Reads() {
 		r.Value = s.visible()
 		r.HasExpired = s.value.Tombstone && s.value.ContentType == expiredType
-		if n := len(s.writes); n > 0 {
-			r.LastWrite = s.writes[n-1].version
-		}
+		r.LastWrite = s.writes.last.version
 		return r
 	}
 
@@ -148,11 +146,11 @@ func (p *Proposal) checkGrowth(c *Call, value object.Sibling, e effect) error {
 		old.Siblings = []object.Sibling{p.state.value}
 	}
 
-	entries := p.state.writes
+	numEntries := p.state.writes.count
 	if e != written {
-		value, entries = p.state.value, p.state.noWrites
+		value, numEntries = p.state.value, len(p.state.noWrites)
 	}
-	return c.CheckGrowth(old, object.Object{Siblings: []object.Sibling{value}}, len(entries) < MaxHistory)
+	return c.CheckGrowth(old, object.Object{Siblings: []object.Sibling{value}}, numEntries < MaxHistory)
 }
 
 // repeatWrite returns the result of a call that the entry e has already applied.
@@ -163,7 +161,7 @@ func (p *Proposal) repeatWrite(c *Call, e *entry) Result {
 	case len(e.result) > 0:
 		c.decodeResult(e.result, &r.Outcome)
 	case c.IsPatch():
-		if e == p.state.current() {
+		if e.version == p.state.current().version {
 			r.Reply = p.state.value.Value
 		}
 	case c.Edit != nil, c.Program != nil:

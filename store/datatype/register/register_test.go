@@ -313,16 +313,14 @@ const frozen = "02" + "0a" + "04" + "fe03" + // the format, and what has been fo
 
 func TestFormat(t *testing.T) {
 	s := state{value: object.Sibling{Value: []byte("v")}, history: history{
-		writes: []entry{
-			{op: 1, stampMS: 1000, version: 256, fence: 256, ms: 1000},
-			{op: 2, stampMS: 999, version: 257, fence: 256, ms: 1002, result: []byte("7")},
-		},
 		noWrites:            []entry{{op: 3, stampMS: 6, effect: rejected}},
 		older:               []entry{{op: 4, stampMS: 7, effect: unchanged, isEstimated: true}},
 		forgottenMS:         5,
 		forgottenEstimateMS: 2,
 		forgottenVersion:    255,
 	}}
+	s.writes.push(entry{op: 1, stampMS: 1000, version: 256, fence: 256, ms: 1000})
+	s.writes.push(entry{op: 2, stampMS: 999, version: 257, fence: 256, ms: 1002, result: []byte("7")})
 
 	o, err := object.Decode(s.object(257).Append(nil))
 	if err != nil || !o.IsRegister() || hex.EncodeToString(o.Siblings[0].Value) != frozen {

@@ -27,7 +27,7 @@ func (s *state) current() *entry {
 	if s.value.Tombstone {
 		return &entry{}
 	}
-	return &s.writes[len(s.writes)-1]
+	return &s.writes.last
 }
 
 // visible returns the value as an object without ballots or write history. Its dot is the value's
@@ -59,7 +59,7 @@ func VisibleValue(o object.Object) object.Object {
 // without one if every attempt to write it failed.
 func HasWrites(o object.Object) bool {
 	s, _ := stateOf(o)
-	return len(s.writes) > 0
+	return s.writes.count > 0
 }
 
 const format = 2
@@ -96,7 +96,7 @@ func stateOf(o object.Object) (state, error) {
 	}
 
 	var err error
-	if s.value.Value, err = s.decode(b[1:]); err != nil || len(s.writes) == 0 && !s.value.Tombstone {
+	if s.value.Value, err = s.decode(b[1:]); err != nil || s.writes.count == 0 && !s.value.Tombstone {
 		return state{}, ErrMalformed
 	}
 	return s, nil
