@@ -183,6 +183,9 @@ func TestExitCodes(t *testing.T) {
 	node := func(status int, members string) func(w http.ResponseWriter) {
 		return func(w http.ResponseWriter) { clitest.WriteProblem(w, status, "x", members) }
 	}
+	unprocessable := func(slug string) func(w http.ResponseWriter) {
+		return func(w http.ResponseWriter) { clitest.WriteProblem(w, http.StatusUnprocessableEntity, slug, "") }
+	}
 
 	for _, tc := range []struct {
 		args     string
@@ -199,6 +202,8 @@ func TestExitCodes(t *testing.T) {
 		{"put b k v", node(409, ""), 5, "The detail."},
 		{"get b k --context c", node(412, ""), 5, "The detail."},
 		{"put b k v", node(422, ""), 2, "The detail."},
+		{"put b k v", unprocessable("quota-exceeded"), 1, "The detail."},
+		{"put b k v", unprocessable("bucket-dropped"), 1, "The detail."},
 		{"add b k 1", node(422, ""), 2, "(nothing was added)"},
 		{"add b k 1", node(504, `,"maybe_applied":true`), 1, "(the write may have been applied)"},
 		{"add b k 1", node(409, `,"maybe_applied":true`), 1, "(the write may have been applied)"},

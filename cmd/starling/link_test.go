@@ -101,9 +101,9 @@ func TestLinkVerifyNamesTheDisconnectedSite(t *testing.T) {
 	defer close(polls)
 
 	got := newCLI(t, node.URL).run("link", "verify", "carts", "--timeout", "30s")
-	notes, failure, _ := strings.Cut(got.err, "starling: ")
+	notes, _, _ := strings.Cut(got.err, "starling: ")
 	if strings.Count(notes, "Waiting for site") != 1 || !strings.Contains(notes, "site north") ||
-		!strings.Contains(notes, "--site") || !strings.Contains(failure, "--site") {
+		!strings.Contains(notes, "--site") || strings.Count(got.err, "--site") != 1 {
 		t.Errorf("got %+v", got)
 	}
 }

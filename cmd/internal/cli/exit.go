@@ -83,8 +83,9 @@ func ExitCode(err error) int {
 		return ExitPrecondition
 	case errors.As(err, &problem) && problem.Status == http.StatusConflict && client.MaybeApplied(err):
 		return ExitFailed // A script would take ExitPrecondition to mean that nothing has changed.
-	case errors.Is(err, client.ErrQuotaExceeded):
-		return ExitFailed // Its status would suggest that the command line is wrong.
+	case errors.Is(err, client.ErrQuotaExceeded),
+		errors.As(err, &problem) && problem.Type == "/problems/bucket-dropped":
+		return ExitFailed // Their status would suggest that the command line is wrong.
 	case errors.As(err, &problem):
 		switch problem.Status {
 		case http.StatusBadRequest, http.StatusUnprocessableEntity:

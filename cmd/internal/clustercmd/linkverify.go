@@ -76,7 +76,7 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 	bar := a.NewProgressBar()
 	defer bar.Clear()
 
-	isReported := map[string]bool{}
+	isReported, needsAdvice := map[string]bool{}, site == ""
 	reportDisconnected := func(ctx context.Context) {
 		links, _ := c.Links(ctx) // The step reports the failure of a node.
 		for _, l := range links {
@@ -84,12 +84,12 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 				continue
 			}
 
-			isReported[l.SiteID] = true
 			bar.Clear()
 			a.Note("Waiting for site %s, which is disconnected.", l.Site)
-			if site == "" {
+			if needsAdvice {
 				a.Note(compareOthersAdvice)
 			}
+			isReported[l.SiteID], needsAdvice = true, false
 		}
 	}
 
@@ -102,7 +102,7 @@ func verifyLink(ctx context.Context, a *cli.App, bucket, site string) (*admin.Li
 		step, err := c.VerifyLink(ctx, bucket, site, sum.Cursor)
 		stop()
 
-		if site == "" && isCausedByOneSite(err) {
+		if needsAdvice && isCausedByOneSite(err) {
 			return nil, fmt.Errorf("%w\n%s", err, compareOthersAdvice)
 		}
 		if err != nil {
