@@ -15,6 +15,10 @@ import (
 
 var quotaEnv = []string{"STARLING_PARTITIONS=16"}
 
+// With quotaEnvWithoutRepair, an owner never receives the writes that it has missed.
+var quotaEnvWithoutRepair = []string{"STARLING_PARTITIONS=16", "STARLING_HINTS_ENABLED=false",
+	"STARLING_ANTIENTROPY_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false"}
+
 var kilobyte = strings.Repeat("x", 1000)
 
 func keyPath(bucket string, key any) string { return fmt.Sprint("/v1/buckets/", bucket, "/keys/", key) }
@@ -271,10 +275,7 @@ func TestQuotaInABatch(t *testing.T) {
 
 // The first attempt has reached only the other owners, so the coordinator must ask them.
 func TestQuotaAcceptsARetryAtAnOwnerThatMissedTheWrite(t *testing.T) {
-	env := []string{"STARLING_PARTITIONS=16", "STARLING_HINTS_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false",
-		"STARLING_READ_REPAIR_ENABLED=false"}
-
-	simulate(t, 3, env, func(_ *testing.T, c *cluster) {
+	simulate(t, 3, quotaEnvWithoutRepair, func(_ *testing.T, c *cluster) {
 		modes := []string{"siblings", "lww", "map", "linearizable"}
 		for _, mode := range modes {
 			c.declare(mode, `{"conflicts":"`+mode+`","max_bytes":1}`)
@@ -295,10 +296,7 @@ func TestQuotaAcceptsARetryAtAnOwnerThatMissedTheWrite(t *testing.T) {
 }
 
 func TestQuotaAcceptsARenewalAtAnOwnerThatMissedTheValue(t *testing.T) {
-	env := []string{"STARLING_PARTITIONS=16", "STARLING_HINTS_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false",
-		"STARLING_READ_REPAIR_ENABLED=false"}
-
-	simulate(t, 3, env, func(_ *testing.T, c *cluster) {
+	simulate(t, 3, quotaEnvWithoutRepair, func(_ *testing.T, c *cluster) {
 		c.declare("b", `{"max_bytes":1}`)
 		c.run("stop", "3")
 		seen := c.wantSuccess("PUT", 1, keyPath("b", "k"), kilobyte).Header.Get("X-Starling-Context")
@@ -311,6 +309,32 @@ func TestQuotaAcceptsARenewalAtAnOwnerThatMissedTheValue(t *testing.T) {
 }
 
 // Each renewal of a map leaves a record, which repeats the key's long name.
+func TestQuotaAcceptsADeleteAtAnOwnerThatMissedTheKey(t *testing.T) {
+	simulate(t, 3, quotaEnvWithoutRepair, func(_ *testing.T, c *cluster) {
+		modes := []string{"siblings", "lww", "map", "redis", "linearizable"}
+		headers := [][]string{nil, {"Idempotency-Key", "first", "Idempotency-Age", "0"}, {"Idempotency-Key", "retry"}}
+		for _, mode := range modes {
+			c.declare(mode, `{"conflicts":"`+mode+`"}`)
+		}
+
+		c.run("stop", "3")
+		for _, mode := range modes {
+			for key := range headers {
+				c.wantSuccess("PUT", 1, keyPath(mode, key), `{"a":1}`)
+			}
+		}
+		c.run("start", "3")
+
+		for _, mode := range modes {
+			c.exceedQuota(mode)
+			for key, header := range headers {
+				c.do(204, "DELETE", 3, keyPath(mode, key), "", header...)
+				c.do(404, "GET", 1, keyPath(mode, key), "")
+			}
+		}
+	})
+}
+
 func TestRenewalsStopAtTheCeilingOfAQuota(t *testing.T) { testCeiling(t, "map") }
 
 // testCeiling renews the keys of a full bucket until it reaches its ceiling.
