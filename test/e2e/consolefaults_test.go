@@ -80,8 +80,11 @@ func TestConsoleFaults(t *testing.T) {
 					}
 				}()
 
-				shown = append(shown,
-					text(fmt.Sprintf("#findings [data-key^='%s n%d']", faults[fault].Finding, node), "What to do"))
+				// The entry of the most severe finding has the headline as its title.
+				entry := fmt.Sprintf("#findings [data-key^='%s ']", faults[fault].Finding)
+				subject := fmt.Sprint("n", node)
+				shown = append(shown, text(entry, "What to do"),
+					fmt.Sprintf("(%s || %s)", text(entry, subject), text("#headline", subject)))
 			}
 
 			b.waitFor("a finding for each fault", strings.Join(shown, " && "))
