@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/client/admin"
 	"starling/tools/check/clients"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
@@ -117,7 +118,9 @@ func (r *run) compareQueriesWithScans(documents *clients.Documents) {
 		return
 	}
 
+	healedAt := time.Now()
 	for _, site := range r.survivors() {
+		site.eventually("all replicas are compared again", func() error { return site.checkComparedSince(healedAt) })
 		site.eventually("the indexes are built and every query succeeds", func() error {
 			indexes, err := site.readyIndexes()
 			if err != nil {
@@ -138,6 +141,25 @@ func (r *run) compareQueriesWithScans(documents *clients.Documents) {
 			return err
 		})
 	}
+}
+
+// checkComparedSince returns nil once all pairs of owners have been found equal after the given
+// time. That the cluster has converged means only that they were equal when they were last
+// compared. Since then, a hint may have delivered a failed write to a single owner.
+func (r *run) checkComparedSince(since time.Time) error {
+	if r.ledger.History.HintsOnly {
+		return nil
+	}
+
+	elapsed := time.Since(since)
+	var doc admin.Convergence
+	if err := r.getJSON(r.anyNode(), "/v1/convergence?pairs=false", &doc); err != nil {
+		return err
+	}
+	if !doc.Converged || doc.OldestProofSeconds == nil || *doc.OldestProofSeconds > elapsed.Seconds() {
+		return errors.New("some pair of owners has no new proof")
+	}
+	return nil
 }
 
 // readyIndexes returns the indexes of the documents, or an error if some member has not built one.
