@@ -431,7 +431,8 @@ func (k *registerCall) callUnlessSilent(
 		case <-timer.C:
 		}
 
-		// A client's write is never canceled, so it is not worth waiting on ctx.Done as well.
+		// Only internal writes can be canceled, and they can wait for the timer. The select above
+		// therefore omits ctx.Done, which every client's write would pay for.
 		if ctx.Err() == context.Canceled {
 			f.stop()
 			return f.decision, f.err

@@ -85,7 +85,7 @@ func ExitCode(err error) int {
 		return ExitFailed // A script would take ExitPrecondition to mean that nothing has changed.
 	case errors.Is(err, client.ErrQuotaExceeded),
 		errors.As(err, &problem) && problem.Type == "/problems/bucket-dropped":
-		return ExitFailed // Their status would suggest that the command line is wrong.
+		return ExitFailed // The HTTP status 422 would suggest that the command line is wrong.
 	case errors.As(err, &problem):
 		switch problem.Status {
 		case http.StatusBadRequest, http.StatusUnprocessableEntity:

@@ -8,7 +8,7 @@ import (
 	"starling/store/varint"
 )
 
-// An effect is what a call has done to a register.
+// An effect classifies the outcome of a call: a write, a rejection, or no change.
 type effect uint8
 
 const (
