@@ -66,17 +66,7 @@ func (ev *evaluation) checkConfiguration() {
 	}
 
 	ev.checkSettingsMatch(ev.checkUnsafeSettings())
-	for _, n := range ev.reporters {
-		r := n.report
-		wanted, _ := strconv.Atoi(r.setting("max_connections"))
-		if r.ConnectionLimit < wanted && !ev.has(n, fileDescriptorsLow) {
-			ev.addFinding(connectionsLimited, n.Name,
-				"%s has file descriptors for %d client connections, but max_connections is %d.",
-				n.Name, r.ConnectionLimit, wanted).
-				withImpact("Above that limit it closes idle connections or rejects new ones.").
-				withStep("Raise its limit (ulimit -n, LimitNOFILE), or lower max_connections.", "")
-		}
-	}
+	ev.checkConnectionLimits()
 
 	throttled := slices.DeleteFunc(slices.Clone(ev.reporters), func(n *node) bool {
 		return n.report.TransferLimitRemaining <= 0
@@ -98,6 +88,27 @@ func (ev *evaluation) checkConfiguration() {
 			withImpact("This determines how long joins, leaves and replacements take.").
 			withStep("The limit expires automatically. To remove it now:", "starling cluster throttle default")
 	}
+}
+
+// checkConnectionLimits reports the nodes that have too few file descriptors for max_connections.
+// The nodes share one finding, because they usually share their limits.
+func (ev *evaluation) checkConnectionLimits() {
+	limited := slices.DeleteFunc(slices.Clone(ev.reporters), func(n *node) bool {
+		wanted, _ := strconv.Atoi(n.report.setting("max_connections"))
+		return n.report.ConnectionLimit >= wanted || ev.has(n, fileDescriptorsLow)
+	})
+	if len(limited) == 0 {
+		return
+	}
+
+	limits := groupByValue(limited, func(r *Report) string {
+		return fmt.Sprintf("%d of %s", r.ConnectionLimit, r.setting("max_connections"))
+	})
+
+	ev.addFinding(connectionsLimited, "", "File descriptors allow fewer connections than max_connections: %s.",
+		strings.Join(limits, "; ")).
+		withImpact("Above that limit, a node closes idle client connections or rejects new ones.").
+		withStep("Raise the limit of these nodes (ulimit -n, LimitNOFILE), or lower max_connections.", "")
 }
 
 // checkUnsafeSettings reports settings that have unsafe values, and returns their names.

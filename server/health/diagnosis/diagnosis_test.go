@@ -563,10 +563,15 @@ var situations = []struct {
 		n.TransferLimit = 0
 		n.TransferLimitRemaining = time.Hour
 	}},
+	{"few descriptors at all nodes", soon, "ConnectionsLimited", func(w *world, _ *machine) {
+		for _, n := range w.nodes[1:] {
+			n.Settings = "max_connections=90000\n"
+		}
+	}},
 	{
 		"advice",
 		soon,
-		"UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited n3",
+		"UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited",
 		func(_ *world, n *machine) {
 			n.Version = "v2"
 			n.Settings = "durability=none\nmax_connections=90000\n"
