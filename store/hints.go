@@ -364,6 +364,9 @@ func (h *Hints) readPage(start, end []byte) (p hintPage) {
 
 	if err := it.Error(); err != nil {
 		p.damage = base.Wrap("reading hints", err)
+
+		// The damage may extend into later partitions, which the iterator's block filter excludes.
+		it.SetOptions(keys.RangeOptions(written.start, end))
 		p.next = skipDamagedHints(it, last, end)
 	}
 	return p

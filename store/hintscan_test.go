@@ -342,3 +342,43 @@ func wantAround(t *testing.T, got []place, all []object.Ref, lost map[object.Ref
 		t.Errorf("%d runs of hints are lost: got %d errors, and %v are missing", runs, errs, want)
 	}
 }
+
+// The damaged block holds the only hint of partition 4, and the first hints of partition 9.
+func TestScanResumesAfterADamagedBlockThatSpansPartitions(t *testing.T) {
+	target := testTarget(2)
+	fs := vfs.NewCrashableMem()
+	o := hinting(fs)
+	o.tuneEngine = withBlockSize(16 << 10)
+	s := openFor(t, o)
+
+	refs := []object.Ref{testRef(4, key(0))}
+	for i := range 300 {
+		refs = append(refs, testRef(9, key(i)))
+	}
+	for i, ref := range refs {
+		value := strings.Repeat(string(rune('a'+i%26)), 1200) + key(i)
+		mustMergeHint(t, s, hintName{target, ref}, foreign(7, 1, value))
+	}
+	mustSucceed(t, s.flush())
+
+	bySize := func(a, b string) int { return int(size(t, fs, a) - size(t, fs, b)) }
+	table := slices.MaxFunc(filesWith(t, fs, ".sst"), bySize)
+	damage(t, fs, table, size(t, fs, table)/200)
+
+	readable, scanned := 0, 0
+	for _, ref := range refs {
+		if _, _, err := s.engine.read(keys.AppendHint(nil, target, ref)); err == nil {
+			readable++
+		}
+	}
+	for _, h := range hintsFrom(t, s, target, object.Ref{}) {
+		if !h.failed {
+			scanned++
+		}
+	}
+
+	// Reverse iteration reads one row ahead, so it fails at the first readable hint.
+	if readable == len(refs) || scanned < readable-1 {
+		t.Errorf("%d of %d hints are readable, and the scan yields %d", readable, len(refs), scanned)
+	}
+}
