@@ -60,10 +60,7 @@ type Options struct {
 	// rolled back, for example by restoring a disk snapshot. Until it has, the node's consensus
 	// votes for the partition are marked as provisional. The default always returns true.
 	IsVerified func(partition uint32) bool
-	// HasCrashed is true if the node's last shutdown was not clean. The node then imports the other
-	// owners' idempotency records, because it may have resumed from a snapshot.
-	HasCrashed bool
-	// MayLackLinkedWrites reports whether this node may have lost a write that another site still
+	// MayLackLinkedWrites reports whether this site may have lost a write that another site still
 	// holds, in the bucket with the given stored name. It must not block. The default always
 	// returns false.
 	MayLackLinkedWrites func(stored string) bool
@@ -185,7 +182,7 @@ func New(o Options) (*Coordinator, error) {
 	})
 
 	c.settler = newSettler(c)
-	c.recovery = &recordRecovery{c: c, imported: map[ownedPartition]bool{}}
+	c.recovery = newRecordRecovery(c)
 	c.batches = newBatches(c)
 	return c, nil
 }
@@ -202,7 +199,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 	loops.Go(func() { c.tickLoop(ctx) })
 	loops.Go(func() { c.settler.run(ctx) })
-	if c.opts.HasCrashed {
+	if c.recovery.isNeeded {
 		loops.Go(func() { c.recovery.run(ctx) })
 	}
 

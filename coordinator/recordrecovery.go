@@ -1,8 +1,10 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -17,13 +19,19 @@ const (
 	// recoveryPauseFactor is the length of a pause as a multiple of the preceding work.
 	recoveryBatch       = 32
 	recoveryPauseFactor = 3
+	// recoveredRecord is the name of the store's metadata record that holds the latest
+	// [store.Identity.CrashBoot] whose recovery has finished, in decimal.
+	recoveredRecord = "records-recovered"
 )
 
 // A recordRecovery imports the other owners' idempotency records after an unclean start. Such a
 // start cannot be told from a rollback to a snapshot of the disk, which loses the node's votes.
-// Anti-entropy returns only the objects.
+// Anti-entropy returns only the objects. If the node stops before the recovery has finished, the
+// next start repeats it.
 type recordRecovery struct {
 	c *Coordinator
+	// isNeeded is true if the node had not recovered from its latest crash when it started.
+	isNeeded bool
 
 	mu sync.Mutex
 	// imported is nil if no records are missing.
@@ -35,7 +43,20 @@ type ownedPartition struct {
 	partition int
 }
 
-// run imports records until none are missing or ctx ends.
+func newRecordRecovery(c *Coordinator) *recordRecovery {
+	r := &recordRecovery{c: c, imported: map[ownedPartition]bool{}}
+
+	recovered, err := c.replica.Meta().Load(recoveredRecord)
+	r.isNeeded = err != nil || cmp.Or(string(recovered), "0") != r.crashBoot()
+	return r
+}
+
+func (r *recordRecovery) crashBoot() string {
+	return strconv.FormatUint(r.c.replica.Meta().Identity().CrashBoot, 10)
+}
+
+// run imports the missing records, and records the end of the recovery once anti-entropy has
+// returned the objects too. It returns early if ctx ends.
 func (r *recordRecovery) run(ctx context.Context) {
 	for !r.importMissing(ctx) {
 		if sleep.For(ctx, recoveryInterval) != nil {
@@ -44,8 +65,18 @@ func (r *recordRecovery) run(ctx context.Context) {
 	}
 
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	r.imported = nil
+	r.mu.Unlock()
+
+	for r.mayLackAnyVotes() {
+		if sleep.For(ctx, recoveryInterval) != nil {
+			return
+		}
+	}
+
+	if err := r.c.replica.Meta().Save(recoveredRecord, []byte(r.crashBoot())); err != nil {
+		r.c.opts.Logger.Debug("coordinator: failed to record a recovery; the next start will repeat it", "err", err)
+	}
 }
 
 // importMissing imports the missing records from the owners that are up, and reports whether none
@@ -116,5 +147,16 @@ func (r *recordRecovery) missingOwners(pl ring.Placement) (owners []ring.NodeID)
 // mayLackVotes reports whether this node may have lost a verdict of the partition, or the run that
 // a verdict refers to.
 func (r *recordRecovery) mayLackVotes(pl ring.Placement) bool {
-	return r.c.opts.HasCrashed && (len(r.missingOwners(pl)) > 0 || !r.c.opts.IsVerified(uint32(pl.Partition)))
+	return r.isNeeded && (len(r.missingOwners(pl)) > 0 || !r.c.opts.IsVerified(uint32(pl.Partition)))
+}
+
+// mayLackAnyVotes reports whether mayLackVotes holds for a partition that this node owns.
+func (r *recordRecovery) mayLackAnyVotes() bool {
+	v := r.c.replica.View()
+	for p := range v.Ring().Config().Partitions {
+		if pl := v.Placement(p); ownerIndex(pl, r.c.self) >= 0 && r.mayLackVotes(pl) {
+			return true
+		}
+	}
+	return false
 }

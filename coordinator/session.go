@@ -143,8 +143,9 @@ func (c *Coordinator) readFrom(
 // searchAllMembers would mistake for a purged write.
 //
 // The error is [store.ErrCorrupt] after disk damage, until an operator has accepted the loss, even
-// if a new write has made the key readable again. It is [ErrNotVisible] after a crash, until the
-// bucket's link has delivered the writes of the other sites again.
+// if a new write has made the key readable again. It is [ErrNotVisible] after any member has
+// crashed or lost its disk, until the bucket's link has delivered the writes of the other sites
+// again.
 func (c *Coordinator) checkNoLostWrite(ref object.Ref, pl ring.Placement) error {
 	switch {
 	case !pl.IsWriter(c.self):
@@ -152,7 +153,7 @@ func (c *Coordinator) checkNoLostWrite(ref object.Ref, pl ring.Placement) error 
 	case c.replica.LostKeys().MayLackWrite(ref):
 		return fmt.Errorf("%w: this replica may have lost a write to the key", store.ErrCorrupt)
 	case c.opts.MayLackLinkedWrites(ref.Bucket):
-		return fmt.Errorf("%w: this replica may have lost a write of another site", ErrNotVisible)
+		return fmt.Errorf("%w: this site may have lost a write of another site", ErrNotVisible)
 	}
 	return nil
 }

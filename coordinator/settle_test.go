@@ -489,7 +489,7 @@ func (c *cluster) loseVote() (add Write, count int64) {
 
 	c.forgetRecords(owners[0], "k")
 	c.forgetRecords(owners[2], "k")
-	c.nodes[owners[0]].opts.HasCrashed = true
+	c.nodes[owners[0]].recovery.isNeeded = true
 	return add, count
 }
 
@@ -504,6 +504,34 @@ func TestCrashedOwnerRecoversItsRecords(t *testing.T) {
 
 		if res := c.mustPut(owners[2], add); res.Count != count {
 			t.Fatalf("the retry returned the count %d, want %d", res.Count, count)
+		}
+	})
+}
+
+func TestRecoveryOfRecordsIsRepeatedUntilItHasFinished(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		node := c.nodes[c.IDs[0]]
+
+		// The record names another crash than the store's latest.
+		if err := node.replica.Meta().Save(recoveredRecord, []byte("7")); err != nil {
+			t.Fatal(err)
+		}
+
+		for _, isVerified := range []bool{false, true} {
+			recovery := newRecordRecovery(node)
+			if !recovery.isNeeded {
+				t.Fatal("a start has skipped a recovery that was not finished")
+			}
+
+			node.opts.IsVerified = func(uint32) bool { return isVerified }
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			recovery.run(ctx)
+			cancel()
+		}
+
+		if newRecordRecovery(node).isNeeded {
+			t.Error("a start would repeat a finished recovery")
 		}
 	})
 }

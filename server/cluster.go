@@ -174,16 +174,18 @@ func (n *Node) handlers() []rpc.Handler {
 
 // selfRecord returns the member record that this process publishes.
 func (n *Node) selfRecord() state.Member {
+	identity := n.store.Meta().Identity()
 	return state.Member{
-		ID:       n.id,
-		Name:     n.cfg.Name,
-		Zone:     n.cfg.Zone,
-		Weight:   n.cfg.Weight,
-		Boot:     n.store.Meta().Identity().Boot,
-		Features: state.Supported(),
-		HTTP:     withPort(n.cfg.AdvertiseHTTP, n.HTTPAddr()),
-		RPC:      withPort(n.cfg.AdvertiseRPC, n.RPCAddr()),
-		Gossip:   n.cfg.AdvertiseGossip,
+		ID:        n.id,
+		Name:      n.cfg.Name,
+		Zone:      n.cfg.Zone,
+		Weight:    n.cfg.Weight,
+		Boot:      identity.Boot,
+		CrashBoot: identity.CrashBoot,
+		Features:  state.Supported(),
+		HTTP:      withPort(n.cfg.AdvertiseHTTP, n.HTTPAddr()),
+		RPC:       withPort(n.cfg.AdvertiseRPC, n.RPCAddr()),
+		Gossip:    n.cfg.AdvertiseGossip,
 	}
 }
 

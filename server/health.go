@@ -29,7 +29,7 @@ func (n *Node) assembleObserver() error {
 	identity := n.store.Meta().Identity()
 	base := diagnosis.Sample{
 		Boot:           identity.Boot,
-		Crashed:        n.hasCrashed(),
+		Crashed:        identity.CrashBoot == identity.Boot,
 		Version:        n.version,
 		HintLimitBytes: n.cfg.HintsMaxBytes,
 	}

@@ -359,7 +359,6 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		Admission:      n.admission,
 		BatchReadBytes: n.batchReadBytes(),
 		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
-		HasCrashed:     n.hasCrashed(),
 		MayLackLinkedWrites: func(stored string) bool {
 			return n.links.MayLackWrites(stored)
 		},
@@ -373,12 +372,6 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		Metrics:      n.registry,
 		PeerName:     n.peerName,
 	}
-}
-
-// hasCrashed reports whether the node has run before, and did not shut down cleanly.
-func (n *Node) hasCrashed() bool {
-	identity := n.local.Meta().Identity()
-	return !identity.Clean && !identity.Created
 }
 
 // assembleFrontends creates the HTTP and Redis servers, and registers the remaining metrics. The

@@ -47,7 +47,9 @@ func TestGoldenKeys(t *testing.T) {
 	fmt.Fprintf(&b, "meter  %x\n", keys.AppendMeter(nil, "b"))
 	fmt.Fprintf(&b, "sum    %x\n", keys.AppendMeterSum(nil, "b", 0x0102))
 	fmt.Fprintf(&b, "totals %x\n", keys.Totals(goldenTarget))
-	for _, name := range []string{metaFormat, metaID, metaCluster, metaBoot, metaSequence, metaClean, metaActors} {
+	for _, name := range []string{
+		metaFormat, metaID, metaCluster, metaBoot, metaCrash, metaSequence, metaClean, metaActors,
+	} {
 		fmt.Fprintf(&b, "meta   %q\n", keys.Meta(keys.ScopeStore, name))
 	}
 

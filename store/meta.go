@@ -30,6 +30,7 @@ const (
 	metaID       = "id"       // 16 bytes
 	metaCluster  = "cluster"  // 16 bytes, once it is known
 	metaBoot     = "boot"     // 8 bytes: the number of times that the store has been opened
+	metaCrash    = "crash"    // 8 bytes: Identity.CrashBoot, unless it is 0
 	metaSequence = "sequence" // 8 bytes: the first sequence number that is not reserved
 	metaGarbage  = "garbage"  // the deleted bytes that await compaction; see garbage.go
 	// The value is the 8-byte number of the boot that shut down cleanly. The record is absent while
@@ -54,6 +55,9 @@ type Identity struct {
 	Cluster [16]byte
 	// Clean is true if the last shutdown was clean. It is false for a new store.
 	Clean bool
+	// CrashBoot is the latest boot that followed a shutdown that was not clean, or 0. Unlike Clean,
+	// it survives later shutdowns, so that a recovery can continue after a restart.
+	CrashBoot uint64
 	// Created is true on the first boot.
 	Created bool
 }
@@ -175,6 +179,9 @@ func (m *Meta) rows() (rows []keyValue) {
 	add(keys.ScopeStore, metaID, m.identity.ID[:])
 	add(keys.ScopeStore, metaBoot, binary.BigEndian.AppendUint64(nil, m.identity.Boot))
 	add(keys.ScopeStore, metaSequence, binary.BigEndian.AppendUint64(nil, m.actors.ReservedLimit()))
+	if m.identity.CrashBoot != 0 {
+		add(keys.ScopeStore, metaCrash, binary.BigEndian.AppendUint64(nil, m.identity.CrashBoot))
+	}
 	if m.identity.Cluster != ([16]byte{}) {
 		add(keys.ScopeStore, metaCluster, m.identity.Cluster[:])
 	}
@@ -268,8 +275,8 @@ func (m *Meta) create() error {
 }
 
 // boot loads the store's records and hint totals, and starts a new boot. In one durable batch, it
-// increments the boot counter, deletes the clean-shutdown marker and the saved actors, and skips
-// all sequence numbers that the previous boot may have used.
+// increments the boot counter, records a preceding crash, deletes the clean-shutdown marker and the
+// saved actors, and skips all sequence numbers that the previous boot may have used.
 func (m *Meta) boot(loadHints func(*pebble.Batch) error) error {
 	id, err1 := m.readFixed(metaID, 16)
 	cluster, err2 := m.readFixed(metaCluster, 16)
@@ -277,7 +284,8 @@ func (m *Meta) boot(loadHints func(*pebble.Batch) error) error {
 	sequence, err4 := m.readFixed(metaSequence, 8)
 	clean, err5 := m.readFixed(metaClean, 8)
 	savedActors, err6 := m.read(metaActors)
-	if err := errors.Join(err1, err2, err3, err4, err5, err6, m.loadRecords()); err != nil {
+	crash, err7 := m.readFixed(metaCrash, 8)
+	if err := errors.Join(err1, err2, err3, err4, err5, err6, err7, m.loadRecords()); err != nil {
 		return err
 	}
 	if id == nil || boot == nil || sequence == nil {
@@ -289,11 +297,17 @@ func (m *Meta) boot(loadHints func(*pebble.Batch) error) error {
 	if cluster != nil {
 		m.identity.Cluster = [16]byte(cluster)
 	}
+	if crash != nil {
+		m.identity.CrashBoot = binary.BigEndian.Uint64(crash)
+	}
+
 	if clean != nil && binary.BigEndian.Uint64(clean) == last {
 		m.identity.Clean = true
 		if err := m.actors.Inherit(savedActors); err != nil {
 			return err
 		}
+	} else if !m.identity.Created {
+		m.identity.CrashBoot = m.identity.Boot
 	}
 
 	b := m.engine.db.NewBatch()
@@ -303,6 +317,9 @@ func (m *Meta) boot(loadHints func(*pebble.Batch) error) error {
 
 	setMeta(b, metaID, id) // makes the log's first record unique to this store
 	setMetaNumber(b, metaBoot, m.identity.Boot)
+	if m.identity.CrashBoot != 0 {
+		setMetaNumber(b, metaCrash, m.identity.CrashBoot)
+	}
 	setMetaNumber(b, metaSequence, m.actors.StartAt(binary.BigEndian.Uint64(sequence)))
 	deleteMeta(b, metaClean)
 	deleteMeta(b, metaActors)

@@ -89,6 +89,23 @@ func TestMeta(t *testing.T) {
 	mustClose(t, s)
 }
 
+func TestCrashIsRememberedAfterCleanShutdowns(t *testing.T) {
+	live := vfs.NewCrashableMem()
+	s := openFor(t, small(live))
+	if got := s.meta.Identity().CrashBoot; got != 0 {
+		t.Errorf("a new store reports a crash before boot %d", got)
+	}
+
+	fs := crash(live, 0, 1)
+	for range 3 {
+		s = mustOpen(t, small(fs))
+		if got := s.meta.Identity(); got.CrashBoot != 2 {
+			t.Errorf("the store is %+v, want a crash before boot 2", got)
+		}
+		mustClose(t, s)
+	}
+}
+
 func TestClosedStoreRejectsCalls(t *testing.T) {
 	s := mustOpen(t, small(vfs.NewMem()))
 	w, err := s.Put(testRef(1, "k"), nil, object.Sibling{Value: []byte("v")})

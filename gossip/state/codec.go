@@ -59,6 +59,7 @@ const (
 	memberBootstrapVersion = 28 // varint
 	memberRestored         = 29 // string
 	memberLastBucketChange = 30 // varint
+	memberCrashBoot        = 31 // varint
 )
 
 // Append appends the map's encoding to dst.
@@ -148,6 +149,7 @@ func (m Member) append(dst []byte) []byte {
 	dst = protofield.AppendNumber(dst, memberBootstrapVersion, m.BootstrapVersion)
 	dst = protofield.AppendText(dst, memberRestored, m.Restored)
 	dst = protofield.AppendNumber(dst, memberLastBucketChange, m.LastBucketChange)
+	dst = protofield.AppendNumber(dst, memberCrashBoot, m.CrashBoot)
 	return append(dst, m.extra...)
 }
 
@@ -336,6 +338,9 @@ func (m *Member) decode(b []byte) error {
 			return f.Text(&m.Restored)
 		case memberLastBucketChange:
 			m.LastBucketChange = f.Value
+			return f.CheckKind(protowire.VarintType)
+		case memberCrashBoot:
+			m.CrashBoot = f.Value
 			return f.CheckKind(protowire.VarintType)
 		case memberFeatures:
 			m.Features = Features(f.Value)

@@ -86,6 +86,9 @@ type Member struct {
 	State Lifecycle
 	// Boot is the number of times that the member's store has been opened.
 	Boot uint64
+	// CrashBoot is the latest Boot that followed a crash, or 0. The member may then have lost the
+	// writes that were not on its disk yet.
+	CrashBoot uint64
 	// Version is Boot<<32 | n. The member increments n each time it changes its record.
 	Version uint64
 	// InSync is the set of partitions that the member holds completely.

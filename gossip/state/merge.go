@@ -166,6 +166,7 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.BootstrapVersion, b.BootstrapVersion),
 		bytes.Compare(a.Bootstrapping, b.Bootstrapping),
 		cmp.Compare(a.Restored, b.Restored),
+		cmp.Compare(a.CrashBoot, b.CrashBoot),
 		cmp.Compare(a.extra, b.extra),
 	)
 }

@@ -92,6 +92,7 @@ func messages() []rpctest.Message {
 			UpdatedMS:      5,
 			Cursor:         "c",
 			Basis:          6,
+			Recovered:      13,
 			State:          admin.LinkBlocked,
 			Error:          "e",
 			LagMS:          7,

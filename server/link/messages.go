@@ -310,4 +310,5 @@ func codeProgress(c *rpc.Codec, p *progress) {
 	c.Signed(14, &p.TotalKeys)
 	c.Text(15, &p.PeerProperties, maxPropertiesBytes)
 	c.Fixed(16, &p.Site)
+	c.Fixed(17, &p.Recovered)
 }

@@ -49,6 +49,8 @@ type progress struct {
 	// basisOf.
 	Cursor string
 	Basis  uint64
+	// Recovered is the result of failuresOf before the latest stream that has caught up was opened.
+	Recovered uint64
 
 	// The remaining fields are only reported; see [admin.Link]. LagMS is as of AdvancedMS.
 	State                     admin.LinkState
@@ -63,7 +65,7 @@ type progress struct {
 type progressTable struct {
 	mu     sync.Mutex
 	shards map[shardID]progress
-	// isDirty is true if a cursor has changed since the table was saved.
+	// isDirty is true if a Cursor or Recovered has changed since the table was saved.
 	isDirty bool
 }
 
@@ -99,7 +101,7 @@ func (t *progressTable) merge(updates ...progress) {
 		}
 		p.Handovers = handovers
 		t.shards[p.shardID] = p
-		t.isDirty = t.isDirty || p.Cursor != old.Cursor
+		t.isDirty = t.isDirty || p.Cursor != old.Cursor || p.Recovered != old.Recovered
 	}
 }
 
@@ -125,7 +127,7 @@ func (t *progressTable) retain(records []bucket.Record) {
 	})
 }
 
-// takeDirty reports whether a cursor has changed since the last call.
+// takeDirty returns isDirty, and clears it.
 func (t *progressTable) takeDirty() (wasDirty bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -161,11 +163,7 @@ func (s *Service) saveProgress() {
 func (s *Service) shareProgress(ctx context.Context) {
 	for sleep.For(ctx, shareInterval) == nil {
 		s.pollPullers(ctx)
-
-		records := pairedRecords(s.opts.Cluster.Map().Buckets)
-		s.progress.retain(records)
-		s.finishRecovery(records)
-
+		s.progress.retain(pairedRecords(s.opts.Cluster.Map().Buckets))
 		if s.polls.Add(1)%pollsPerSave == 0 {
 			s.saveProgress()
 		}

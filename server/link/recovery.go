@@ -1,10 +1,11 @@
 package link
 
 import (
-	"slices"
-	"sync/atomic"
-	"time"
+	"encoding/binary"
 
+	"github.com/cespare/xxhash/v2"
+
+	"starling/gossip/state"
 	"starling/store/bucket"
 )
 
@@ -12,77 +13,43 @@ import (
 // write of another site, and that the replica then loses power. The link delivers the write again,
 // because the cursor has not passed it. Until then, no member of this site has the write, and a
 // session read would conclude that it has been purged, and return an older value.
+//
+// The cluster map records each crash and each lost disk. A puller notes these failures before it
+// opens a stream, and reports them as recovered once that stream has caught up. The rule compares
+// no clocks, and still holds after the failed member has left.
 
-// recoveryRecord is the name of the store's metadata record that is not empty if the node has shut
-// down during a recovery.
-const recoveryRecord = "link-recovery"
-
-// A recovery lasts from a start that did not follow a clean shutdown until all links have caught up
-// with that start.
-type recovery struct {
-	isActive atomic.Bool
-	// began is read only as a monotonic time, because the wall clock may be wrong at the start.
-	began time.Time
-	// wasSaved is true if recoveryRecord was not empty at the start.
-	wasSaved bool
-}
-
-func (s *Service) loadRecovery() {
-	meta := s.opts.Replica.Meta()
-	record, err := meta.Load(recoveryRecord)
-
-	s.recovery.began = time.Now()
-	s.recovery.wasSaved = err != nil || len(record) > 0
-	s.recovery.isActive.Store(s.recovery.wasSaved || !meta.Identity().Clean)
-}
-
-// saveRecovery lets the next start continue an unfinished recovery.
-func (s *Service) saveRecovery() {
-	records := pairedRecords(s.opts.Cluster.Map().Buckets)
-	isActive := s.recovery.isActive.Load() && slices.ContainsFunc(records, s.isBehindStart)
-	if isActive == s.recovery.wasSaved {
-		return
+// failuresOf summarizes the failures in which a member may have lost a write that it had served.
+// It returns 0 if there has been none.
+func failuresOf(m state.Map) uint64 {
+	b := appendLosses(nil, m)
+	for i := range m.Members {
+		if member := &m.Members[i]; member.CrashBoot != 0 {
+			b = binary.BigEndian.AppendUint64(append(b, member.ID[:]...), member.CrashBoot)
+		}
 	}
 
-	var record []byte
-	if isActive {
-		record = []byte{1}
+	if len(b) == 0 {
+		return 0
 	}
-	if err := s.opts.Replica.Meta().Save(recoveryRecord, record); err != nil {
-		s.opts.Logger.Debug("link: failed to save the state of the recovery", "err", err)
-	}
+	return xxhash.Sum64(b)
 }
 
-// finishRecovery ends the recovery if the links of all records have caught up.
-func (s *Service) finishRecovery(records []bucket.Record) {
-	// A node that is not verified yet may not know all links.
-	if s.recovery.isActive.Load() && s.opts.IsVerified() && !slices.ContainsFunc(records, s.isBehindStart) {
-		s.recovery.isActive.Store(false)
-	}
-}
-
-// MayLackWrites reports whether this node may have served and then lost a write of another site,
+// MayLackWrites reports whether this site may have served and then lost a write of another site,
 // which the link of the bucket with the given stored name has yet to deliver again. It does not
 // block.
 func (s *Service) MayLackWrites(stored string) bool {
-	if !s.recovery.isActive.Load() {
-		return false
-	}
-
+	m := s.opts.Cluster.Map()
 	name, _, _ := bucket.ParseStoredName(stored)
-	return s.isBehindStart(s.opts.Cluster.Map().Buckets.Find(name))
-}
+	r := m.Buckets.Find(name)
 
-// isBehindStart reports whether the link of r may not have delivered all writes that preceded this
-// node's start.
-func (s *Service) isBehindStart(r bucket.Record) bool {
-	startMS := s.opts.Now().Add(-time.Since(s.recovery.began)).UnixMilli()
+	// A node records its crash in the map only after it has reached another member.
+	self, _ := m.Member(s.opts.Replica.Self())
+	hasUnrecordedCrash := self.CrashBoot != s.crashBoot
 
+	failures := failuresOf(m)
 	for _, site := range r.Link.Peers() {
 		for shard := range int(r.Link.Shards) {
-			// ThroughMS is by the other site's clock, which may be ahead.
-			p := s.progress.get(shardID{r.Link.ID, site.ID, shard})
-			if min(p.AdvancedMS, p.ThroughMS) <= startMS {
+			if hasUnrecordedCrash || s.progress.get(shardID{r.Link.ID, site.ID, shard}).Recovered != failures {
 				return true
 			}
 		}

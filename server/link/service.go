@@ -121,11 +121,12 @@ var rateClass = throttle.Class{BusyShare: 0.2, Floor: 0.05}
 type Service struct {
 	opts     Options
 	progress progressTable
-	recovery recovery
 	clients  clientCache
 	merges   mergeCounts
 	claims   keyClaims
 	limiter  *throttle.Limiter
+	// crashBoot is the store's Identity.CrashBoot.
+	crashBoot uint64
 	// polls counts how often this node has polled the pullers in the background.
 	polls atomic.Int64
 	// peerPressure holds the pressure that the nodes of other sites have reported.
@@ -176,17 +177,13 @@ func New(o Options) *Service {
 	})
 
 	s.loadProgress()
-	s.loadRecovery()
+	s.crashBoot = o.Replica.Meta().Identity().CrashBoot
 	return s
 }
 
 // Close closes the connections to other sites. It must be called after Run, the purge and all
-// requests have ended, because each of them may open another connection. The store must still be
-// open.
-func (s *Service) Close() {
-	s.clients.retain(nil)
-	s.saveRecovery()
-}
+// requests have ended, because each of them may open another connection.
+func (s *Service) Close() { s.clients.retain(nil) }
 
 // Handlers returns the handlers for the requests of other members.
 func (s *Service) Handlers() []rpc.Handler {
@@ -209,6 +206,9 @@ type assignment struct {
 	shard  int
 	// basis is the value of [progress.Basis] that a cursor must have.
 	basis uint64
+	// siteFailures is the result of failuresOf. A new failure needs a new stream, because the
+	// frames of an older stream may have been sent before the failure.
+	siteFailures uint64
 }
 
 // listShard is the shard of an assignment to follow a site's list. Its record has only a name.
@@ -276,7 +276,7 @@ func (s *Service) assignments(m state.Map) (own []assignment) {
 					own = append(own, assignment{record: bucket.Record{Name: r.Name}, site: site.ID, shard: listShard})
 				}
 				if !r.Link.IsPausedFor(site.ID) {
-					own = append(own, assignment{r, site.ID, shard, basisOf(m, r)})
+					own = append(own, assignment{r, site.ID, shard, basisOf(m, r), failuresOf(m)})
 				}
 			}
 		}
@@ -326,6 +326,11 @@ func (s *Service) liveMembers(m state.Map) (live []ring.NodeID) {
 // cursor has passed. The bucket's feed restarts when an operator accepts the loss of damaged keys.
 func basisOf(m state.Map, r bucket.Record) uint64 {
 	b := binary.BigEndian.AppendUint64([]byte{r.Link.Shards}, r.Feed)
+	return xxhash.Sum64(appendLosses(b, m))
+}
+
+// appendLosses appends a description of the replicas and logs that the members of m have lost.
+func appendLosses(b []byte, m state.Map) []byte {
 	for i := range m.Members {
 		if member := &m.Members[i]; member.Losses.Lost != 0 || member.Losses.BehindAt != 0 || member.Forced {
 			b = append(b, member.ID[:]...)
@@ -335,5 +340,5 @@ func basisOf(m state.Map, r bucket.Record) uint64 {
 		}
 	}
 
-	return xxhash.Sum64(b)
+	return b
 }

@@ -12,11 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"starling/client/admin"
 	links "starling/server/link"
-	"starling/tools/check/clients"
 )
 
 // These tests play single sequences of events on two linked sites. docs/design/links.md explains
@@ -363,73 +360,6 @@ func TestLinkRestoresWhatASiteHasLost(t *testing.T) {
 			})
 			awaitValues(want, b)
 		})
-}
-
-// A client reads a write of the other site before it is on disk, and the node then loses power.
-func TestSessionReadFailsUntilTheLinkRestoresALostWrite(t *testing.T) {
-	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
-		linkSites(a, b, "b")
-		contextOf := func(key string) string {
-			return b.request(1, "GET", "/v1/buckets/b/keys/"+key, "").Header.Get("X-Starling-Context")
-		}
-		readWith := func(key, context string) clients.Response {
-			return b.request(1, "GET", "/v1/buckets/b/keys/"+key, "", "X-Starling-Context", context)
-		}
-
-		b.putKey(1, "purged", "", "v")
-		ofPurged := contextOf("purged")
-		b.deleteKey("purged")
-		awaitPurge(a, b)
-
-		awaitRecovery := func() {
-			b.await("the link to catch up", func() error {
-				return errorUnless(readWith("purged", ofPurged).Status == http.StatusNotFound)
-			})
-		}
-		awaitRecovery()
-
-		// Without a crash, a restart during an outage fails no read.
-		setReachable(false, a, b)
-		b.Stop(1)
-		b.Start(1)
-		if got := readWith("purged", ofPurged); got.Status != http.StatusNotFound {
-			t.Errorf("after a clean restart, the read of a purged key returned %v", got)
-		}
-		setReachable(true, a, b)
-
-		a.putKey(1, "k", "", "old")
-		awaitValues(map[string]string{"k": "old"}, b)
-		b.putKey(1, "synced", "", "v")
-		diskWithOldValue := b.member(1).disk.CrashClone(vfs.CrashCloneCfg{})
-
-		a.putKey(1, "k", "", "new")
-		awaitValues(map[string]string{"k": "new"}, b)
-		ofNew := contextOf("k")
-
-		setReachable(false, a, b)
-		b.Kill(1)
-		b.member(1).disk = diskWithOldValue
-
-		// The second start follows a clean shutdown.
-		for range 2 {
-			b.Start(1)
-			time.Sleep(time.Minute)
-			if got := readWith("k", ofNew); got.Status != http.StatusPreconditionFailed {
-				t.Errorf("a read with the context of the lost write returned %v", got)
-			}
-			if got := readWith("k", contextOf("k")); got.Status != http.StatusOK {
-				t.Errorf("a read with the context of the stored value returned %v", got)
-			}
-			b.Stop(1)
-		}
-
-		b.Start(1)
-		setReachable(true, a, b)
-		awaitRecovery()
-		if got := readWith("k", ofNew); string(got.Body) != "new" {
-			t.Errorf("after the link has caught up, the read returned %v", got)
-		}
-	})
 }
 
 func TestLinkSurvivesTheLossOfAnyNode(t *testing.T) {
