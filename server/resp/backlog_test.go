@@ -113,6 +113,7 @@ func TestBacklogLeavesRoomForOtherUsers(t *testing.T) {
 func FuzzCommandCounter(f *testing.F) {
 	f.Add(encode("SET", "k", "a\r\n*1\r\n")+"PING\r\n \r\n\n*0\r\n*-1\r\n"+encode("GET", ""), uint8(3))
 	f.Add(encode("PING")+"GET a-1\n*2\r\n$3\r\nGET\r\n", uint8(0))
+	f.Add("*1\r\n$4\r\nGET\r\n", uint8(0))
 
 	f.Fuzz(func(t *testing.T, raw string, step uint8) {
 		raw = strings.NewReplacer("\r\n", "\r\n", "\r", "", "\x00", "", "\n", "\r\n").Replace(raw)

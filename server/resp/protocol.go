@@ -73,18 +73,29 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 		}
 
 		if err == nil {
-			line, err = r.line()
+			err = r.endArgument()
 		}
-
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case len(line) > 0:
-			return nil, protocolError("an argument is longer than its declared length")
 		}
 	}
 
 	return args, reserveErr
+}
+
+// endArgument reads the CRLF that follows an argument. If it accepted a bare LF, an argument that
+// is one byte shorter than its declared length would be stored with the CR appended.
+func (r reader) endArgument() error {
+	for _, want := range []byte("\r\n") {
+		got, err := r.ReadByte()
+		if err != nil {
+			return err
+		}
+		if got != want {
+			return protocolError("an argument does not have its declared length")
+		}
+	}
+	return nil
 }
 
 func (r reader) bulkLength() (int, error) {

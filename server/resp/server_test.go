@@ -171,7 +171,7 @@ func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 func TestBrokenInputEndsTheConnection(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		for _, raw := range []string{
-			"*x\r\n", "*1\r\n\r\n", "*1\r\n$-1\r\n", "*1\r\n$1\r\nab\r\n", "GET \"k\r\n",
+			"*x\r\n", "*1\r\n\r\n", "*1\r\n$-1\r\n", "*1\r\n$1\r\nab\r\n", "*1\r\n$5\r\nPING\r\n", "GET \"k\r\n",
 			strings.Repeat("x", bufferBytes), "POST / HTTP/1.1\r\n",
 		} {
 			u := w.dial()
