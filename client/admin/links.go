@@ -114,8 +114,8 @@ type InvitationDocument struct {
 // InviteOptions are the options of [Client.InviteLink]. Nil selects the defaults.
 type InviteOptions struct {
 	// URLs lists up to 16 base URLs, such as https://a.example:4700, at which the other sites reach
-	// this one. The default is the advertised addresses of the current members, except that
-	// inviting a further site keeps the current URLs.
+	// this one. The default is the advertised addresses of the current members. Once the link has
+	// another site, only a renewal changes URLs and Name, and other values fail with status 409.
 	URLs []string `json:"urls,omitempty"`
 	// Name is the name of this site, with up to 32 letters, digits, dots, underscores and hyphens.
 	// The default is the current name, or else the first 8 characters of the cluster's ID.

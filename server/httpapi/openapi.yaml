@@ -2354,6 +2354,9 @@ paths:
         until the invitation has been accepted. A link has at most five sites, a cluster has at most
         32 links, and linearizable buckets cannot be linked.
 
+        Once the link has another site, `name` and `urls` keep their values unless `renew` is set.
+        A request with other values fails with 409.
+
         The request needs credentials unless security is off. The invitation expires 24 hours after
         the last request. An invitation that was issued without credentials also ends at
         `security: require`.

@@ -101,13 +101,23 @@ func (s *Service) withInvitation(r bucket.Record, o admin.InviteOptions, nonce [
 	}
 	l.Invitation, l.IsInviting = x, true
 
-	// Inviting a further site must not replace the addresses that the other sites use.
-	urls := o.URLs
-	if len(urls) == 0 && hasPeers && !o.Renew {
-		urls = strings.Fields(l.Own().URLs)
+	// Inviting a further site must not change the name or the addresses that the other sites use.
+	// Nothing checks a new address before it spreads, and a site cannot pull a correction from a
+	// wrong address.
+	own, urls := l.Own(), o.URLs
+	isFurtherSite := hasPeers && !o.Renew
+	if len(urls) == 0 && isFurtherSite {
+		urls = strings.Fields(own.URLs)
 	}
+
 	if l, err = s.describeSelf(l, o.Name, urls); err != nil {
 		return l, err
+	}
+	if next := l.Own(); isFurtherSite && (next.Name != own.Name || next.URLs != own.URLs) {
+		return l, fmt.Errorf(
+			"%w: the other sites know this site as %s at %s, and only a renewal can change that; "+
+				"invite without a name and URLs, and give those of the new site when it accepts the invitation",
+			ErrConflict, own.Name, words.List(strings.Fields(own.URLs)))
 	}
 
 	if !o.Renew {
@@ -340,7 +350,9 @@ func (s *Service) sendPair(ctx context.Context, r bucket.Record, x invitation, i
 		return cmp.Or(err, checkSites(reply.Sites, s.requiresTLS() && !reply.WasListed))
 	})
 	if dialErr, ok := errors.AsType[*net.OpError](err); ok && dialErr.Op == "dial" {
-		err = fmt.Errorf("%w; if this site needs a proxy, set HTTP_PROXY or HTTPS_PROXY for its nodes", err)
+		err = fmt.Errorf(
+			"%w; if the address is wrong, issue the invitation again with the right URL; "+
+				"if this site needs a proxy, set HTTP_PROXY or HTTPS_PROXY for its nodes", err)
 	}
 	if errors.Is(err, ErrRejected) {
 		err = fmt.Errorf(

@@ -324,6 +324,21 @@ func TestValueCrossesToEachSiteOnce(t *testing.T) {
 	})
 }
 
+func TestInvitingAFurtherSiteCannotChangeTheInviter(t *testing.T) {
+	withNamedSites(t, strings.Fields("east west north"), func(t *testing.T, s []namedSite) {
+		east, west, north := s[0], s[1], s[2]
+		east.mustAdd(west)
+
+		for _, o := range []*admin.InviteOptions{{Name: "north"}, {URLs: north.urls}} {
+			_, err := west.admin.InviteLink(t.Context(), "b", o)
+			wantError(t, err, "other sites know this site as west")
+		}
+
+		west.mustAdd(north)
+		awaitMesh(east, west, north)
+	})
+}
+
 // A used invitation never expires, and may be left in a file. It must not let its holder describe
 // the site that has accepted it.
 func TestUsedInvitationCannotChangeASite(t *testing.T) {
