@@ -73,6 +73,19 @@ func TestLinkOutput(t *testing.T) {
 	clitest.Golden(t, "link.txt", text.String())
 }
 
+func TestLinkAddReportsAnUndeclaredBucket(t *testing.T) {
+	f := newFakeNode(t)
+	for name, isDeclared := range map[string]bool{"carts": true, "crats": false} {
+		f.docs["/v1/buckets/"+name] = client.Bucket{Name: name, Declared: isDeclared}
+		f.docs["/v1/links/"+name+"/invite"] = admin.InvitationDocument{Invitation: "starling-link-x"}
+
+		got := newCLI(t, f.URL).run("link", "add", name)
+		if got.out != "starling-link-x\n" || strings.Contains(got.err, "not been declared") == isDeclared {
+			t.Errorf("link add %s: got %+v", name, got)
+		}
+	}
+}
+
 func TestLinkVerifyNamesTheDisconnectedSite(t *testing.T) {
 	f := newFakeNode(t)
 

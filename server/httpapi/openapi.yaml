@@ -6198,7 +6198,7 @@ components:
                   clock_offset_seconds: {type: number, description: How far its clock is ahead of the median of all members.}
                   disk_used_bytes: {type: integer, minimum: 0, description: The size of its store.}
                   disk_free_bytes: {type: integer, minimum: -1, description: 'Free space on the file system, or -1 if unknown.'}
-                  disk_total_bytes: {type: integer, minimum: -1, description: 'Free space on the file system, or -1 if unknown.'}
+                  disk_total_bytes: {type: integer, minimum: -1, description: 'The size of the file system, or -1 if unknown.'}
                   disk_floor_bytes: {type: integer, minimum: 0, description: The member rejects new values if it has less free space than this.}
                   verified_seconds_ago: {type: number, minimum: 0, description: Time since its last complete scrub began. Missing if there was none.}
     Finding:

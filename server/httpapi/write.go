@@ -362,7 +362,8 @@ func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *pro
 
 	advice := fmt.Sprintf(
 		`is not declared. Declare it with "starling bucket create %[1]s --conflicts %[2]s", `+
-			`or PUT {"conflicts":"%[2]s"} to /v1/buckets/%[1]s`,
+			`or PUT {"conflicts":"%[2]s"} to /v1/buckets/%[1]s. `+
+			"Choose linearizable instead if you need conditions or bounds",
 		b.record.Name, want)
 	switch {
 	case m == datatype.Map && want == datatype.Counter:

@@ -43,6 +43,9 @@ same findings. The severities are:
   planned   a restart, join or leave is in progress
   note      advice about settings and versions, or why no backup can be taken
 
+STORE is the size of a member's data files. It includes logs and overwritten data, so
+it can differ widely between members that hold the same keys.
+
 The command also checks that every member's HTTP address is reachable from this
 machine. An unreachable address is only a note, because it may be meant for clients
 in another network. With --production, the command also evaluates the checklist in

@@ -89,7 +89,7 @@ HTTP_PROXY, HTTPS_PROXY and NO_PROXY.`,
 	f.StringSliceVar(&o.URLs, "url", nil,
 		"`URL` at which the other sites reach this one; repeatable (default: the members' advertised addresses)")
 	f.StringVar(&o.Name, "name", "",
-		"the `name` of this site (default: its current name, or the start of the cluster's ID)")
+		"the `name` of this site (default: its name in this bucket's link, or the start of the cluster's ID)")
 	f.BoolVar(&o.Renew, "renew", false,
 		"replace this site's addresses, CAs and credentials, and issue an invitation for a site that is already linked")
 	f.StringVar(&o.Site, "site", "", "with --renew: replace only the credentials for this other `site`")
@@ -125,11 +125,20 @@ func callLink[T any](
 }
 
 func inviteLink(ctx context.Context, a *cli.App, bucket string, o *admin.InviteOptions) error {
+	old, err := a.FetchBucket(ctx, bucket)
+	if err != nil {
+		return err
+	}
+
 	invitation, err := callLink(ctx, a, func(c *admin.Client, ctx context.Context) (string, error) {
 		return c.InviteLink(ctx, bucket, o)
 	})
 	if err != nil {
 		return err
+	}
+
+	if !old.Declared { // The name may be misspelled, or the user may have meant another mode.
+		a.Note("The bucket %s had not been declared before, and now has conflicts=siblings.", bucket)
 	}
 	if a.Output == cli.OutputJSON {
 		return a.PrintJSON(admin.InvitationDocument{Invitation: invitation})

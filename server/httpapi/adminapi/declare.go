@@ -66,7 +66,7 @@ func checkModeChange(old bucket.Record, to datatype.Mode) *problem.Problem {
 	return problem.KindMode.Newf(
 		"The bucket %s has conflicts=%s, and %s. To change only other properties, use PATCH or "+
 			`"starling bucket update". For a different mode, export the keys and import them into `+
-			"another bucket. Nothing changed.",
+			"another bucket, or drop the bucket if you do not need its keys. Nothing changed.",
 		old.Name, from, reason)
 }
 

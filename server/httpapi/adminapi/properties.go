@@ -172,7 +172,7 @@ func countParser[T uint32 | uint64](limit T) func(json.RawMessage) (T, error) {
 func parseBucketTTL(value json.RawMessage) (time.Duration, error) {
 	var text string
 	if json.Unmarshal(value, &text) != nil {
-		return 0, errNotString
+		return 0, errors.New(`must be a string with a unit, such as "1h" or "30d", or null for no expiry`)
 	}
 
 	d, err := words.ParseDuration(text)

@@ -432,7 +432,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 	case !write && q.Received == 0:
 		b.WriteString(" Try again when an owner is available.")
 	case q.Op == "list":
-		b.WriteString(" Try again, or ask for a partial result if a stale one is acceptable.")
+		b.WriteString(" Try again, or set the option partial if a stale result is acceptable.")
 	case !write:
 		b.WriteString(" Try again. Outside linearizable buckets, " +
 			"you can use a lower consistency level if a stale result is acceptable.")
