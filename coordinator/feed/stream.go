@@ -46,8 +46,11 @@ type Checkpoint struct {
 	InSnapshot bool
 	// Through is a time before which every write that a strict quorum acknowledged has been
 	// delivered, by this node's clock. It is zero until the stream has caught up for the first
-	// time.
+	// time, and while the cluster has no agreed time.
 	Through time.Time
+	// HasCaughtUp is true once the stream has delivered every write that a strict quorum had
+	// acknowledged when the stream was opened. Unlike Through, it needs no clock.
+	HasCaughtUp bool
 	// Lag is the age of the oldest change that the stream has found in a journal, and has not
 	// delivered.
 	Lag time.Duration
@@ -328,7 +331,8 @@ func (st *Stream) advanceSnapshot(reads readPlan) (ended bool) {
 func (st *Stream) checkpoint() Checkpoint {
 	st.updateThrough()
 	c := Checkpoint{InSnapshot: st.cursor.inSnapshot, Unreachable: st.unreachable(), Blocked: st.snapshot.blocked}
-	if !st.through.IsZero() && st.s.opts.Now().UnixMilli() > 0 {
+	c.HasCaughtUp = !st.through.IsZero()
+	if c.HasCaughtUp && st.s.opts.Now().UnixMilli() > 0 {
 		c.Through = st.s.opts.Now().Add(-time.Since(st.through))
 	}
 

@@ -60,6 +60,7 @@ func messages() []rpctest.Message {
 			ThroughMS:    4,
 			OldestMS:     5,
 			Blocked:      "b",
+			HasCaughtUp:  true,
 			Pressure:     100,
 			Failure:      "f",
 			IsExpired:    true,

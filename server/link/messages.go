@@ -173,6 +173,8 @@ type changesFrame struct {
 	// oldest change that the feed has not delivered, or the time of sending if there is none.
 	Backlog, ThroughMS, OldestMS int64
 	Blocked                      string
+	// HasCaughtUp is true once the stream has delivered all writes that preceded its start.
+	HasCaughtUp bool
 	// Pressure is the sender's [throttle.Congestion.Pressure], in percent.
 	Pressure uint8
 	// Failure ends the stream. IsExpired is true if the puller must then start over without a
@@ -200,6 +202,7 @@ var changesFrameEncoding = rpc.Message(func(c *rpc.Codec, f *changesFrame) {
 	c.Flag(11, &f.IsExpired)
 	c.Signed(12, &f.SnapshotKeys)
 	c.Text(13, &f.Properties, maxPropertiesBytes)
+	c.Flag(14, &f.HasCaughtUp)
 })
 
 // wantedKey is a key to fetch. The reply omits the values of the siblings that Have covers.

@@ -170,7 +170,9 @@ func (s *Service) shareProgress(ctx context.Context) {
 	}
 }
 
-// pollPullers merges the progress that the current pullers of all links report.
+// pollPullers merges the progress that the current pullers of all links report. It also polls the
+// other members in turn, because a node that becomes the puller of a paused link has not run, and
+// so may not know the latest progress.
 func (s *Service) pollPullers(ctx context.Context) {
 	var pullers []ring.NodeID
 	m := s.opts.Cluster.Map()
@@ -179,6 +181,11 @@ func (s *Service) pollPullers(ctx context.Context) {
 			pullers = append(pullers, s.pullersOf(m, &r.Link, site.ID)...)
 		}
 	}
+
+	if live := s.liveMembers(m); len(pullers) > 0 && len(live) > 0 {
+		pullers = append(pullers, live[s.polls.Load()%int64(len(live))])
+	}
+
 	slices.SortFunc(pullers, ring.NodeID.Compare)
 	s.poll(ctx, slices.Compact(pullers))
 }

@@ -235,8 +235,9 @@ func (p *puller) advance(f changesFrame) {
 
 	g.LagMS = max(0, nowMS-f.OldestMS)
 	g.PeerProperties = cmp.Or(f.Properties, g.PeerProperties)
-	if f.ThroughMS != 0 { // The stream has delivered all writes that preceded its start.
-		g.ThroughMS, g.Recovered = f.ThroughMS, p.siteFailures
+	g.ThroughMS = cmp.Or(f.ThroughMS, g.ThroughMS)
+	if f.HasCaughtUp {
+		g.Recovered = p.siteFailures
 	}
 
 	// The time must increase even if the clock does not, or other members would keep an older

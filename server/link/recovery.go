@@ -19,8 +19,9 @@ import (
 // no clocks, and still holds after the failed member has left.
 
 // failuresOf summarizes the failures in which a member may have lost a write that it had served.
-// It returns 0 if there has been none.
-func failuresOf(m state.Map) uint64 {
+// It returns 0 if there has been none. The summary includes the number of shards, because a shard
+// covers other keys after that number has changed.
+func failuresOf(m state.Map, r bucket.Record) uint64 {
 	b := appendLosses(nil, m)
 	for i := range m.Members {
 		if member := &m.Members[i]; member.CrashBoot != 0 {
@@ -31,7 +32,7 @@ func failuresOf(m state.Map) uint64 {
 	if len(b) == 0 {
 		return 0
 	}
-	return xxhash.Sum64(b)
+	return xxhash.Sum64(append(b, r.Link.Shards))
 }
 
 // MayLackWrites reports whether this site may have served and then lost a write of another site,
@@ -46,7 +47,7 @@ func (s *Service) MayLackWrites(stored string) bool {
 	self, _ := m.Member(s.opts.Replica.Self())
 	hasUnrecordedCrash := self.CrashBoot != s.crashBoot
 
-	failures := failuresOf(m)
+	failures := failuresOf(m, r)
 	for _, site := range r.Link.Peers() {
 		for shard := range int(r.Link.Shards) {
 			if hasUnrecordedCrash || s.progress.get(shardID{r.Link.ID, site.ID, shard}).Recovered != failures {

@@ -276,10 +276,11 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 func (s *Service) frameOf(batch feed.Batch) changesFrame {
 	c := &batch.Checkpoint
 	f := changesFrame{
-		InSnapshot: c.InSnapshot,
-		Backlog:    c.Backlog,
-		OldestMS:   s.opts.Now().Add(-c.Lag).UnixMilli(),
-		Pressure:   s.pressurePercent(),
+		InSnapshot:  c.InSnapshot,
+		HasCaughtUp: c.HasCaughtUp,
+		Backlog:     c.Backlog,
+		OldestMS:    s.opts.Now().Add(-c.Lag).UnixMilli(),
+		Pressure:    s.pressurePercent(),
 	}
 
 	if !c.Through.IsZero() {

@@ -276,7 +276,7 @@ func (s *Service) assignments(m state.Map) (own []assignment) {
 					own = append(own, assignment{record: bucket.Record{Name: r.Name}, site: site.ID, shard: listShard})
 				}
 				if !r.Link.IsPausedFor(site.ID) {
-					own = append(own, assignment{r, site.ID, shard, basisOf(m, r), failuresOf(m)})
+					own = append(own, assignment{r, site.ID, shard, basisOf(m, r), failuresOf(m, r)})
 				}
 			}
 		}

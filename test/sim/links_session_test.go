@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/client/admin"
 	"starling/tools/check/clients"
 )
 
@@ -54,6 +55,16 @@ func loseLinkedWrite(a, b *site, owner int, key string, backlog int) string {
 	b.Kill(owner)
 	b.member(owner).disk = diskWithOldValue
 	return context
+}
+
+// failFetchesOfNew makes the other sites fail to fetch the value "new" from s.
+func (s *site) failFetchesOfNew() {
+	s.setIntercept(func(op string, body []byte) []byte {
+		if op == "fetch" && bytes.Contains(body, []byte("new")) {
+			return nil
+		}
+		return body
+	})
 }
 
 // purgeKey writes, deletes and purges a key at b. It returns the context of the write.
@@ -145,13 +156,7 @@ func TestSessionReadFailsWhileTheLostWriteIsInTheBacklog(t *testing.T) {
 		linkSites(a, b, "b")
 		context := loseLinkedWrite(a, b, 1, "k", 1500)
 
-		a.setIntercept(func(op string, body []byte) []byte {
-			if op == "fetch" && bytes.Contains(body, []byte("new")) {
-				return nil
-			}
-			return body
-		})
-
+		a.failFetchesOfNew()
 		b.Start(1)
 		setReachable(true, a, b)
 		b.wantSessionStatus("k", context, http.StatusPreconditionFailed)
@@ -171,6 +176,67 @@ func TestSessionReadFailsAfterTheCrashedOwnerHasLeft(t *testing.T) {
 		b.changeMember(1, "leave", 2)
 		<-b.member(2).done
 		b.wantSessionStatus(key, context, http.StatusPreconditionFailed)
+	})
+}
+
+// The renewal leaves one shard, which has recovered only the keys that it had before.
+func TestSessionReadFailsAfterARenewalThatJoinsShards(t *testing.T) {
+	unreplicated := Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=1"}}
+	for _, key := range []string{"k0", "k1", "k2"} { // The keys are not all in the same shard.
+		withSitesOf(t, unreplicated, unreplicated, func(t *testing.T, a, b *site) {
+			linkSites(a, b, "b")
+			a.changeMember(1, "leave", 2)
+			<-a.member(2).done
+
+			owners, _ := b.ownersOf("b", key)
+			context := loseLinkedWrite(a, b, owners[0], key, 0)
+
+			a.failFetchesOfNew()
+			b.Start(owners[0])
+			setReachable(true, a, b)
+			b.wantSessionStatus(key, context, http.StatusPreconditionFailed)
+
+			renewal := must(a.admin.InviteLink(t.Context(), "b", &admin.InviteOptions{URLs: a.urls[:1], Renew: true}))
+			must(b.admin.AcceptLink(t.Context(), "b", renewal, &admin.AcceptOptions{URLs: b.urls}))
+			b.wantSessionStatus(key, context, http.StatusPreconditionFailed)
+		})
+	}
+}
+
+func TestSiteRecoversWhileTheOtherSiteHasNoAgreedTime(t *testing.T) {
+	two := Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=2"}}
+	withSitesOf(t, two, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		ofPurged := purgeKey(a, b, "purged")
+
+		a.Stop(1)
+		a.Stop(2)
+		a.SetClock(2, 10*time.Minute)
+		a.start(1, a.member(1).disk)
+		a.Start(2)
+
+		b.Kill(1)
+		b.Start(1)
+		b.wantSessionStatus("purged", ofPurged, http.StatusNotFound)
+	})
+}
+
+// One of the new nodes becomes the puller, but does not run while the link is paused.
+func TestNodesThatJoinDuringAPauseLearnOfARecovery(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		ofPurged := purgeKey(a, b, "purged")
+
+		b.Kill(1)
+		b.Start(1)
+		b.wantSessionStatus("purged", ofPurged, http.StatusNotFound)
+		must(b.admin.PauseLink(t.Context(), "b", ""))
+
+		for range 3 {
+			b.Add()
+			b.awaitTransfers(1)
+			b.wantSessionStatus("purged", ofPurged, http.StatusNotFound)
+		}
 	})
 }
 
