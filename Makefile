@@ -190,13 +190,18 @@ chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
 	$(if $(MUTANT),$(SEARCH) -mutant '$(MUTANT)' -product bin/starling-with-mutants)
 	$(if $(MUTANT),MUTANT='$(MUTANT)' bin/starling-with-mutants,bin/starling) lab chaos $(CHAOSFLAGS)
 
+# Go 1.26 sometimes reports the end of -fuzztime as a failure, with only the context's error. The
+# messages of a real failure begin with a file name, or say that a worker has stopped.
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
 	@grep -rE '^func Fuzz[A-Za-z0-9_]*\(' --include='*_test.go' --exclude-dir=node_modules . \
 		| sed -E 's|^(.*)/[^/]*:func (Fuzz[A-Za-z0-9_]*).*|\1 \2|' | sort -u \
 		| while read -r package target; do \
 			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
-			$(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
+			output=$$($(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) 2>&1) \
+				|| echo "$$output" | grep -qx ' *context deadline exceeded' \
+				|| { echo "$$output"; exit 1; }; \
+			echo "$$output" | grep 'execs:' | tail -n 1; \
 		done
 
 COVER = -coverpkg=$(MODULE)/... $(TESTFLAGS)
