@@ -190,8 +190,8 @@ chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
 	$(if $(MUTANT),$(SEARCH) -mutant '$(MUTANT)' -product bin/starling-with-mutants)
 	$(if $(MUTANT),MUTANT='$(MUTANT)' bin/starling-with-mutants,bin/starling) lab chaos $(CHAOSFLAGS)
 
-# Go 1.26 sometimes reports the end of -fuzztime as a failure, with only the context's error. The
-# messages of a real failure begin with a file name, or say that a worker has stopped.
+# Go 1.26 sometimes reports the end of -fuzztime as a failure, with only the context's error
+# (go.dev/issue/75804). The messages of a test begin with a file name, and so do not match.
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
 	@grep -rE '^func Fuzz[A-Za-z0-9_]*\(' --include='*_test.go' --exclude-dir=node_modules . \
