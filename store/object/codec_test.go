@@ -371,8 +371,15 @@ func FuzzDecode(f *testing.F) {
 		}
 
 		o.Live(0)
-		if !identical(object.Merge(o, p), o) {
+
+		// Decode accepts lists of replaced puts that no write produces, such as one with two
+		// records of the same put. The first merge normalizes such a list.
+		merged := object.Merge(o, p)
+		if !merged.Vector.Equal(o.Vector) || len(o.Replaced) == 0 && !identical(merged, o) {
 			t.Errorf("%x: merged with itself it differs", b)
+		}
+		if !identical(object.Merge(merged, merged), merged) {
+			t.Errorf("%x: a second merge with itself changes it again", b)
 		}
 	})
 }
