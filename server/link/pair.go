@@ -116,7 +116,8 @@ func (s *Service) withInvitation(r bucket.Record, o admin.InviteOptions, nonce [
 	if next := l.Own(); isFurtherSite && (next.Name != own.Name || next.URLs != own.URLs) {
 		return l, fmt.Errorf(
 			"%w: the other sites know this site as %s at %s, and only a renewal can change that; "+
-				"invite without a name and URLs, and give those of the new site when it accepts the invitation",
+				"omit the name and the URLs here, and pass the new site's name and URLs "+
+				"when you accept the invitation there",
 			ErrConflict, own.Name, words.List(strings.Fields(own.URLs)))
 	}
 

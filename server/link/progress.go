@@ -49,7 +49,8 @@ type progress struct {
 	// basisOf.
 	Cursor string
 	Basis  uint64
-	// Recovered is the result of failuresOf before the latest stream that has caught up was opened.
+	// Recovered identifies the failures from which the shard has recovered. It is a result of
+	// failuresOf; see recovery.go.
 	Recovered uint64
 
 	// The remaining fields are only reported; see [admin.Link]. LagMS is as of AdvancedMS.

@@ -16,7 +16,7 @@ import (
 )
 
 // In these tests, a client reads a write of site a at site b, which then loses that write. A read
-// with the client's context must not return the older value.
+// with the client's context must not return the older value. All sleeps are in virtual time.
 
 func (s *site) contextOf(key string) string {
 	return s.request(1, "GET", "/v1/buckets/b/keys/"+key, "").Header.Get("X-Starling-Context")
@@ -261,7 +261,7 @@ func mergeAtOneOwner(a, b *site, key string, owner int) clients.Response {
 
 	a.putKey(1, key, "", "new")
 	<-isCut
-	time.Sleep(200 * time.Millisecond)
+	time.Sleep(200 * time.Millisecond) // The owner merges the value, unless another node fetched it.
 	return b.request(owner, "GET", "/v1/buckets/b/keys/"+key+"?consistency=one", "")
 }
 
@@ -274,7 +274,7 @@ func TestSessionReadFailsAfterTheOnlyHolderHasBeenRemoved(t *testing.T) {
 			key := fmt.Sprint("k", n)
 			a.putKey(1, key, "", "old")
 			awaitValues(map[string]string{key: "old"}, b)
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // The remaining owner receives the value too.
 
 			owners, _ := b.ownersOf("b", key)
 			owners = slices.DeleteFunc(owners, func(i int) bool { return i == 1 })
