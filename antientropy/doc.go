@@ -153,6 +153,10 @@
 // pushed, or the owner had purged it, in which case the old row is already gone and there is
 // nothing to read.
 //
+// An old replica lacks the writes since its release, so it must not replace a key that all owners
+// have lost to disk damage. The owners reject such a key, and the old replica is kept until the
+// loss is accepted; see [store.LostKeys.IsSealed].
+//
 // A node that leaves the cluster hands over its replicas in the same way but drops none of them,
 // because its whole data directory is discarded. It is finished with a partition once every owner
 // has received what it lacked under one placement hash, in a placement that has no pending or

@@ -436,3 +436,20 @@ func TestStoreErrorDoesNotProveEquality(t *testing.T) {
 		})
 	}
 }
+
+// One owner can read a key again that all owners had lost, for example after a read error has
+// passed. The seal of the other owner must admit that copy, whether it is pushed or fetched.
+func TestOwnerRestoresASealedKey(t *testing.T) {
+	for i := range 2 {
+		inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
+			ref := c.ref("k")
+			c.nodes[1-i].store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
+			if err := c.nodes[i].store.LostKeys().Add([]object.Ref{ref}, nil, ref.Partition); err != nil {
+				t.Fatal(err)
+			}
+
+			c.start()
+			c.converge(30 * time.Second)
+		})
+	}
+}

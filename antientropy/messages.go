@@ -296,6 +296,7 @@ func codeFetchPage(c *rpc.Codec, a *FetchPage) { codePullPage(c, (*PullPage)(a))
 func codePushRequest(c *rpc.Codec, q *PushRequest) {
 	c.PartitionVersion(&q.PartitionVersion)
 	c.Entries(3, &q.Entries)
+	c.Flag(4, &q.FromOldReplica)
 }
 
 // codeCount encodes or decodes the reply to a push.

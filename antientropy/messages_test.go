@@ -117,7 +117,7 @@ func fullFetch() FetchRequest {
 func fullFetchPage() FetchPage { return FetchPage(fullPage()) }
 
 func fullPush() PushRequest {
-	return PushRequest{PartitionVersion: fullClaim, Entries: fullPage().Entries}
+	return PushRequest{PartitionVersion: fullClaim, Entries: fullPage().Entries, FromOldReplica: true}
 }
 
 func fullReport() Report {
@@ -218,7 +218,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("keys-page", fullKeysPage(), keysMethod.Reply),
 		rpctest.Of("fetch-request", fullFetch(), fetchMethod.Request),
 		rpctest.Of("fetch-page", fullFetchPage(), fetchMethod.Reply),
-		rpctest.Of("push-request", fullPush(), pushMethod.Request),
+		rpctest.Of("push-request-old-replica", fullPush(), pushMethod.Request),
 		rpctest.Of("count", uint32(math.MaxUint32), pushMethod.Reply),
 		rpctest.Of("report", fullReport(), ReportMethod.Reply),
 		rpctest.Of("repair-request", fullRepair(), RepairMethod.Request),
@@ -227,6 +227,12 @@ func messages() []rpctest.Message {
 }
 
 func TestMessages(t *testing.T) { rpctest.Check(t, messages()) }
+
+func TestPushOfAnOwner(t *testing.T) {
+	push := fullPush()
+	push.FromOldReplica = false
+	rpctest.Check(t, rpctest.Partial(rpctest.Of("push-request", push, pushMethod.Request)))
+}
 
 func FuzzMessages(f *testing.F) {
 	rpctest.Fuzz(f, append(messages(), rpctest.Of("compare-reply-mixed", fullComparisons(), compareMethod.Reply)))

@@ -18,6 +18,7 @@ import (
 	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
+	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
@@ -32,6 +33,8 @@ type Reclaimer struct {
 	// cleanView is the latest view in which there was nothing to reclaim.
 	cleanView  *ring.View
 	handedOver partitionSet
+	// hasFailed is true if the last round kept a replica for the reason waitFailed.
+	hasFailed bool
 }
 
 // NewReclaimer validates the options, registers the metrics and returns a Reclaimer.
@@ -181,6 +184,7 @@ func (r *Reclaimer) runRound(ctx context.Context) {
 		return // The round was cancelled, so its failures are not meaningful.
 	}
 
+	r.hasFailed = l.kept[waitFailed] > 0
 	for w, n := range l.kept {
 		r.metrics.kept[w].Set(float64(n))
 	}
@@ -270,6 +274,8 @@ func reasonFor(err error) waitReason {
 		return waitMoving
 	case errors.Is(err, replica.ErrStaleRing):
 		return waitPlacement
+	case errors.Is(err, store.ErrCorrupt): // The owner's other partitions may be intact.
+		return waitFailed
 	case errors.Is(err, errPeer):
 		return waitUnreachable
 	case errors.Is(err, throttle.ErrPaused):
@@ -338,7 +344,7 @@ func (r *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 
 	version := ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}
 	if owner, err := r.handOver(ctx, version, pl.Owners); err != nil {
-		if errors.Is(err, errPeer) {
+		if reasonFor(err) == waitUnreachable {
 			l.markUnreachable(owner)
 		}
 		return err
@@ -648,9 +654,10 @@ const leaveInterval = 250 * time.Millisecond
 // node is no longer a target of any partition, so it never becomes pending or regains a vote.
 func isLeaving(v *ring.View, id ring.NodeID) bool { return v.IsDraining(id) }
 
-// interval returns the delay before the next round.
+// interval returns the delay before the next round. A leaving node does not hurry after a failure,
+// which may last until an operator acts.
 func (r *Reclaimer) interval() time.Duration {
-	if v := r.opts.Replica.View(); v != nil && isLeaving(v, r.opts.Replica.Self()) {
+	if v := r.opts.Replica.View(); v != nil && isLeaving(v, r.opts.Replica.Self()) && !r.hasFailed {
 		return min(r.opts.Interval, leaveInterval)
 	}
 	return r.opts.Interval
@@ -755,7 +762,7 @@ const (
 	waitPlacement                     // an owner has a different placement, or the local placement changed
 	waitUnreachable                   // an owner does not respond
 	waitHeld                          // transfers are paused
-	waitFailed                        // a read or the drop failed, or an owner still lacks pushed objects
+	waitFailed                        // a read or the drop failed, or an owner rejects or lacks pushed objects
 	numWaiting
 )
 

@@ -232,3 +232,29 @@ func TestEmptyReplicaWithAVoteIsNotHandedOver(t *testing.T) {
 		}
 	})
 }
+
+// An owner rejects a sealed key until an operator acts, so a leaving node must not retry at its
+// usual rate.
+func TestLeavingNodeSlowsDownAfterARejection(t *testing.T) {
+	inLeaving(t, nil, func(t *testing.T, w *reclaimWorld) {
+		w.scatter(rand.New(rand.NewPCG(1, 2)), 400)
+		lost := w.ownersNow(0)[0].LostKeys()
+		if err := lost.Add(nil, []uint32{0}, 0); err != nil {
+			t.Fatal(err)
+		}
+
+		w.run(time.Minute)
+		if n, interval := w.p.Remaining(), w.p.interval(); n != 1 || interval != DefaultPartInterval {
+			t.Errorf("%d partitions remain, with rounds every %v; want 1 and %v", n, interval, DefaultPartInterval)
+		}
+
+		if err := lost.Accept(); err != nil {
+			t.Fatal(err)
+		}
+
+		w.run(time.Minute)
+		if n, interval := w.p.Remaining(), w.p.interval(); n != 0 || interval != leaveInterval {
+			t.Errorf("%d partitions remain, with rounds every %v; want 0 and %v", n, interval, leaveInterval)
+		}
+	})
+}

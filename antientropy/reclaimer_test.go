@@ -501,3 +501,38 @@ func TestDropListsOnlyTheLeavesThatMayLackData(t *testing.T) {
 		}
 	})
 }
+
+// The owners may have lost the writes that superseded an old replica's values. The old replica must
+// not make such a key readable again, but the owner's other partitions must not wait.
+func TestOldReplicaIsKeptUntilLossIsAccepted(t *testing.T) {
+	withFormerOwner(t, nil, func(t *testing.T, w *reclaimWorld) {
+		w.scatter(rand.New(rand.NewPCG(1, 2)), 400)
+		w.nothingIsLost()
+
+		damaged := uint32(w.away[0])
+		owner := w.ownersNow(damaged)[0]
+		entries := w.old.Entries(damaged)
+		i := slices.IndexFunc(entries, func(e object.Entry) bool { return owner.MustGet(e.Ref).Absent() })
+		lost := entries[i].Ref
+		if err := owner.LostKeys().Add([]object.Ref{lost}, nil, damaged); err != nil {
+			t.Fatal(err)
+		}
+
+		w.run(2 * transferInterval)
+		if o, err := owner.Get(lost); !errors.Is(err, store.ErrCorrupt) {
+			t.Errorf("the lost key reads %v with the error %v, want ErrCorrupt", o, err)
+		}
+		if left := w.left(); !slices.Equal(left, w.away[:1]) || w.kept(waitFailed) != 1 {
+			t.Errorf("partitions %v are left and %d have failed, want only %d", left, w.kept(waitFailed), damaged)
+		}
+
+		if err := owner.LostKeys().Accept(); err != nil {
+			t.Fatal(err)
+		}
+
+		w.run(2 * transferInterval)
+		if left := w.left(); len(left) > 0 {
+			t.Errorf("partitions %v are left after the loss was accepted", left)
+		}
+	})
+}

@@ -273,7 +273,8 @@ func (s *ReplicaServer) HandlePush(ctx context.Context, req PushRequest) (uint32
 		return 0, err
 	}
 
-	_, changed, err := mergeEntries(s.opts.Replica, req.PlacementHash, req.Entries, false)
+	options := store.Write{FromOwner: !req.FromOldReplica}
+	_, changed, err := mergeEntries(s.opts.Replica, req.PlacementHash, req.Entries, options)
 	return uint32(changed), err
 }
 
@@ -298,17 +299,14 @@ func (req *PushRequest) checkLimits() error {
 
 // mergeEntries merges objects from another node into the local replica, and waits until they are
 // durable. It returns the merged objects, and the number of keys that changed. If it returns an
-// error, some objects may have been merged. isTransfer is true if the objects belong to a partition
-// that is moving to this node, and so get no journal entries.
+// error, some objects may have been merged. options sets the flags of every write.
 func mergeEntries(
-	r *replica.Replica, placementHash uint64, entries []object.Entry, isTransfer bool,
+	r *replica.Replica, placementHash uint64, entries []object.Entry, options store.Write,
 ) (merged []object.Entry, changed int, err error) {
 	writes := make([]replica.Write, len(entries))
 	for i, e := range entries {
-		writes[i] = replica.Write{
-			Write:         store.Write{Ref: e.Ref, Object: e.Object, Transferred: isTransfer},
-			PlacementHash: placementHash,
-		}
+		writes[i] = replica.Write{Write: options, PlacementHash: placementHash}
+		writes[i].Ref, writes[i].Object = e.Ref, e.Object
 	}
 
 	r.Apply(writes)

@@ -11,6 +11,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
@@ -29,7 +30,7 @@ type session struct {
 	peers   rpc.Caller
 	peer    ring.NodeID
 	timeout time.Duration // for each request
-	// isTransfer makes merge omit the journal entries; see mergeEntries.
+	// isTransfer makes merge omit the journal entries; see [store.Write.Transferred].
 	isTransfer bool
 	// yield throttles the session by sleeping after it has worked for the given duration.
 	yield func(ctx context.Context, worked time.Duration) error
@@ -194,7 +195,8 @@ func (s *session) fetchPage(
 func (s *session) merge(
 	version ring.PartitionVersion, entries []object.Entry,
 ) (merged []object.Entry, bytes int, err error) {
-	if merged, _, err = mergeEntries(s.replica, version.PlacementHash, entries, s.isTransfer); err != nil {
+	options := store.Write{Transferred: s.isTransfer, FromOwner: true}
+	if merged, _, err = mergeEntries(s.replica, version.PlacementHash, entries, options); err != nil {
 		return nil, 0, err
 	}
 	for _, e := range entries {
@@ -229,7 +231,10 @@ func (s *session) readPage(refs []object.Ref, maxBytes int) (page FetchPage, byt
 func (s *session) send(
 	ctx context.Context, version ring.PartitionVersion, entries []object.Entry,
 ) (changed int, err error) {
-	n, err := call(ctx, s, pushMethod, PushRequest{PartitionVersion: version, Entries: entries})
+	pl, _ := s.replica.View().LookupPlacement(version.Partition)
+	req := PushRequest{PartitionVersion: version, Entries: entries, FromOldReplica: !pl.IsReplica(s.replica.Self())}
+
+	n, err := call(ctx, s, pushMethod, req)
 	return int(n), err
 }
 

@@ -170,6 +170,8 @@ type PushRequest struct {
 	ring.PartitionVersion
 	// Entries has at most [MaxRefs] entries. All but the last must total at most [MaxPageBytes].
 	Entries []object.Entry
+	// FromOldReplica is true if the sender no longer receives the partition's writes.
+	FromOldReplica bool
 }
 
 // PullRequest requests the next page of a snapshot of the listed partitions, which are sent in

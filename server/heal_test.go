@@ -187,6 +187,11 @@ func TestDamageAtEveryReplica(t *testing.T) {
 				t.Errorf("the lost key reads %d %s", code, body)
 			}
 
+			// A put would make the key readable without the values that the put has not seen.
+			if code, body := n.request("PUT", path(lost), "v"); code < 500 {
+				t.Errorf("a put to the lost key returns %d %s", code, body)
+			}
+
 			// A listing that omitted the lost key would make it look deleted.
 			n.eventuallyReads("/v1/buckets/b/keys?after=k09", 200, "k11")
 			if code, body := n.request("GET", "/v1/buckets/b/keys", ""); code < 500 {
@@ -209,6 +214,9 @@ func TestDamageAtEveryReplica(t *testing.T) {
 
 			if named := joined.healer.LostKeys().Keys; len(named) != 1 || named[0].Key != "k09" {
 				t.Fatalf("the new owner has lost %v", named)
+			}
+			if !joined.store.LostKeys().IsSealed(0) {
+				t.Error("the new owner has not inherited the seal")
 			}
 
 			code, body := joined.request("GET", path(lost)+"?consistency=one", "")
@@ -265,6 +273,9 @@ func TestDamageToTheOnlyCopy(t *testing.T) {
 			n.awaitRepair()
 			if lost := n.healer.LostKeys().Keys; len(lost) != wantLost {
 				t.Errorf("the lost keys are %v, want %d", lost, wantLost)
+			}
+			if n.store.LostKeys().IsSealed(0) {
+				t.Error("the partition is sealed, although the other owners are intact")
 			}
 		})
 	}

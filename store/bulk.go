@@ -36,6 +36,9 @@ type Write struct {
 	// Transferred is true if Object belongs to a partition that is moving to this store. The merge
 	// then adds no journal entry, because the key has not changed. See [Journals.AddKeys].
 	Transferred bool
+	// FromOwner is true if Object was read from the replica of another owner. Only such a merge
+	// may create the row of a sealed key; see [LostKeys.IsSealed].
+	FromOwner bool
 
 	// Result and Err are set by Apply to what the equivalent call would have returned.
 	Result object.WriteResult
@@ -59,6 +62,7 @@ func (s *Store) Apply(writes []*Write) {
 		r.ref = w.Ref
 		r.key = keys.AppendData(r.key[:0], w.Ref)
 		r.skipEntry = w.Transferred
+		r.ignoresSeal = w.FromOwner
 		r.hash = keys.NameHash(r.key)
 		r.stripe = &s.stripes[r.hash%stripeCount]
 		pending = append(pending, groupWrite{w, r})

@@ -71,6 +71,8 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
+		mustSucceed(t, s.lost.Accept())
 		mustMerge(t, s, ref, o)
 		return s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key))
 	})

@@ -54,7 +54,8 @@ func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 // lostPartitions returns the partitions that a store reports as damaged.
 func lostPartitions(s *Store) []uint32 { return slices.Concat(s.repairer.Damaged()...) }
 
-// repair repairs a group, taking the objects of its unreadable keys from source.
+// repair repairs a group, taking the objects of its unreadable keys from source. If names is nil,
+// no other replica can list the keys, so a loss seals its partition.
 func repair(
 	t testing.TB, s *Store, group []uint32, source func(object.Ref) RecoveredObject, names func(uint32) []object.Ref,
 ) error {
@@ -76,6 +77,7 @@ func repair(
 		recoveries[p] = Recovery{
 			Objects:        make(map[object.Ref]RecoveredObject),
 			HasUnknownKeys: !complete && names == nil,
+			LacksSource:    names == nil,
 		}
 
 		for _, ref := range unreadable {
@@ -191,8 +193,10 @@ func TestDamagedTable(t *testing.T) {
 		_, err := restarted.Get(ref)
 		wantError(t, err, ErrCorrupt)
 	}
-	wantValues(t, mustPut(t, restarted, named[0], nil, "again").Object, "again")
-	wantValues(t, mustGet(t, restarted, named[0]), "again")
+
+	_, err := restarted.Put(named[0], nil, object.Sibling{Value: []byte("again")})
+	wantError(t, err, ErrCorrupt)
+
 	if err := s.lost.Accept(); err != nil || !mustGet(t, s, named[0]).Absent() {
 		t.Errorf("a key whose loss was accepted is not absent: %v", err)
 	}
@@ -447,5 +451,54 @@ func TestListingDoesNotPassOverLostKeys(t *testing.T) {
 		if _, err := list.Read(c.partition, c.span, c.limit); !errors.Is(err, c.want) {
 			t.Errorf("partition %d, %+v, limit %d: got %v, want %v", c.partition, c.span, c.limit, err, c.want)
 		}
+	}
+}
+
+// A new row would hide the loss of a key from its readers. If no replica had a copy, only another
+// owner may therefore create that row before the loss is accepted.
+func TestSealedKeyAcceptsOnlyAnOwnersCopy(t *testing.T) {
+	o := hinting(vfs.NewMem())
+	s := mustOpen(t, o)
+
+	named, unnamed := testRef(1, "named"), testRef(2, "unnamed")
+	intact, absent, unsealed := testRef(2, "intact"), testRef(1, "absent"), testRef(3, "unsealed")
+	mustPut(t, s, intact, nil, "v")
+	mustSucceed(t, s.lost.Add([]object.Ref{named, unsealed}, []uint32{2}, 1, 2))
+
+	mustClose(t, s)
+	s = openFor(t, o)
+
+	for _, ref := range []object.Ref{named, unnamed} {
+		_, err := s.Put(ref, nil, object.Sibling{Value: []byte("v")})
+		wantError(t, err, ErrCorrupt)
+		_, err = s.Merge(ref, foreign(1, 1, "old"))
+		wantError(t, err, ErrCorrupt)
+		_, err = s.Get(ref)
+		wantError(t, err, ErrCorrupt)
+	}
+
+	for _, ref := range []object.Ref{intact, absent, unsealed} {
+		mustPut(t, s, ref, nil, "v")
+	}
+	mustPutHint(t, s, hintName{testTarget(1), named}, nil, object.Sibling{Value: []byte("v")})
+
+	w := Write{Ref: unnamed, Object: foreign(1, 1, "copy"), FromOwner: true}
+	s.Apply([]*Write{&w})
+	mustSucceed(t, w.Err)
+	mustGet(t, s, unnamed)
+
+	mustSucceed(t, s.lost.Accept())
+	mustPut(t, s, named, nil, "v")
+}
+
+// A seal must not outlast the keys that were read again, or it would apply to a later loss.
+func TestSealEndsWithTheLastLostKey(t *testing.T) {
+	l := newLostList()
+	l.addName(testRef(1, "k"))
+	l.sealed[1], l.sealed[2] = true, true
+
+	decoded, err := decodeLostList(l.encode())
+	if err != nil || !decoded.sealed[1] || decoded.sealed[2] {
+		t.Errorf("the decoded seals are %v with the error %v, want only partition 1", decoded.sealed, err)
 	}
 }

@@ -34,9 +34,15 @@ const (
 	beforeRepairPrefix = "before-repair-"
 	// rangeMark precedes the encoding of a range that is set aside. It is not a kind of row.
 	rangeMark = "-"
+	// sealMark precedes the encoding of a sealed partition. It is not a kind of row either.
+	sealMark = "!"
 )
 
-var errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy", ErrCorrupt)
+var (
+	errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy",
+		ErrCorrupt)
+	errSealedKey = fmt.Errorf("%w; it accepts no writes until the loss is accepted", errLostKey)
+)
 
 // lostList lists the keys that repairs could not recover. It is immutable. A nil *lostList is an
 // empty list.
@@ -44,6 +50,8 @@ type lostList struct {
 	named map[object.Ref]bool
 	// unnamed holds the partitions that may have lost keys whose names are unknown.
 	unnamed map[uint32]bool
+	// sealed holds the partitions for which [LostKeys.IsSealed] is true.
+	sealed map[uint32]bool
 	// setAside holds ranges of other rows that a read error hides; see setaside.go. Each range has
 	// rows of one kind.
 	setAside []gap
@@ -77,9 +85,12 @@ func (l *lostList) covers(ref object.Ref, absent bool) bool {
 	return l != nil && (l.named[ref] || absent && l.unnamed[ref.Partition])
 }
 
+// seals reports whether a key that has no row must stay without one.
+func (l *lostList) seals(ref object.Ref) bool { return l.covers(ref, true) && l.sealed[ref.Partition] }
+
 // clone returns a copy that the caller may change until it calls list or encode.
 func (l *lostList) clone() *lostList {
-	c := &lostList{named: make(map[object.Ref]bool), unnamed: make(map[uint32]bool)}
+	c := &lostList{named: map[object.Ref]bool{}, unnamed: map[uint32]bool{}, sealed: map[uint32]bool{}}
 	c.sorted = sync.OnceValue(func() []object.Ref {
 		return slices.SortedFunc(maps.Keys(c.named), func(a, b object.Ref) int {
 			return cmp.Or(CompareRefs(a, b), cmp.Compare(a.Partition, b.Partition))
@@ -91,6 +102,7 @@ func (l *lostList) clone() *lostList {
 		c.setAside = slices.Clone(l.setAside)
 		maps.Copy(c.named, l.named)
 		maps.Copy(c.unnamed, l.unnamed)
+		maps.Copy(c.sealed, l.sealed)
 	}
 	return c
 }
@@ -124,7 +136,8 @@ func (l *lostList) list() (named []object.Ref, unnamed []uint32) {
 }
 
 // encode serializes the list as length-prefixed data keys. Each partition in l.unnamed is encoded
-// as a data key with an empty name, and each range as rangeMark and its two bounds.
+// as a data key with an empty name, and each range as rangeMark and its two bounds. A seal is
+// encoded as sealMark and its partition, unless no lost key is left in that partition.
 func (l *lostList) encode() (b []byte) {
 	if l == nil {
 		return nil
@@ -138,6 +151,12 @@ func (l *lostList) encode() (b []byte) {
 
 	for _, p := range unnamed {
 		add(keys.AppendPrefix(nil, keys.KindData, p))
+	}
+
+	for _, p := range l.partitions() {
+		if l.sealed[p] {
+			add(keys.AppendPrefix([]byte(sealMark), keys.KindData, p))
+		}
 	}
 
 	for _, g := range l.setAside {
@@ -166,6 +185,11 @@ func decodeLostList(b []byte) (*lostList, error) {
 			}
 
 			l.setAside = append(l.setAside, g)
+			continue
+		}
+
+		if prefix, ok := bytes.CutPrefix(key, []byte(sealMark)); ok && len(prefix) == keys.PartitionBytes {
+			l.sealed[keys.PartitionOf(prefix)] = true
 			continue
 		}
 
@@ -249,13 +273,24 @@ func (lk *LostKeys) save(name string, encoded []byte) error {
 // reverted to an older version. It also returns the partitions that may have lost keys whose names
 // are unknown. Until [LostKeys.Accept] is called, [Store.Get] returns [ErrCorrupt] for any
 // such key that has no row. A merge creates the row again. So does a put, unless
-// [Repairer.RereadLostKeys] might still recover the key.
+// [Repairer.RereadLostKeys] might still recover the key. See [LostKeys.IsSealed] for an exception.
 func (lk *LostKeys) List() (named []object.Ref, unnamed []uint32) { return lk.all.Load().list() }
 
-// Add durably adds entries to [LostKeys.List]. It is used when this store has copied a
-// partition from a replica that had lost keys. It must not run concurrently with [Repairer.Repair]
-// or [LostKeys.Accept].
-func (lk *LostKeys) Add(named []object.Ref, unnamed []uint32) error {
+// IsSealed reports whether a partition has lost keys that no other replica could read either. Until
+// [LostKeys.Accept] is called, a write that would create the row of a lost key in that partition
+// fails with [ErrCorrupt], unless [Write.FromOwner] is set.
+//
+// Any such row would hide the loss from readers. For example, an edit would turn a lost cart into a
+// cart with one item, and a hint could bring back a value that the lost write had superseded.
+func (lk *LostKeys) IsSealed(partition uint32) bool {
+	l := lk.all.Load()
+	return l != nil && l.sealed[partition]
+}
+
+// Add durably adds entries to [LostKeys.List], and seals the given partitions. It is used when this
+// store has copied a partition from a replica that had lost keys. It must not run concurrently with
+// [Repairer.Repair] or [LostKeys.Accept].
+func (lk *LostKeys) Add(named []object.Ref, unnamed []uint32, sealed ...uint32) error {
 	lost, err := decodeLostList(lk.records()[lostKeysRecord])
 	if err != nil {
 		return err
@@ -272,6 +307,10 @@ func (lk *LostKeys) Add(named []object.Ref, unnamed []uint32) error {
 
 	for _, p := range unnamed {
 		lost.unnamed[p] = true
+	}
+
+	for _, p := range sealed {
+		lost.sealed[p] = true
 	}
 
 	encoded := lost.encode()

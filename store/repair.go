@@ -51,6 +51,9 @@ type Recovery struct {
 	// HasUnknownKeys is true if additional keys with unknown names may have been lost, because too
 	// few replicas could list all their keys.
 	HasUnknownKeys bool
+	// LacksSource is true if no other replica could read one of the keys, or list the keys. Any
+	// loss then seals the partition; see [LostKeys.IsSealed].
+	LacksSource bool
 	// Expendable is true if keys that cannot be recovered need not be recorded as lost.
 	Expendable bool
 }
@@ -390,6 +393,7 @@ func (r *rebuild) addLostKeys(
 	if recovery.HasUnknownKeys {
 		r.added.unnamed[p] = true
 	}
+	r.added.sealed[p] = recovery.LacksSource
 }
 
 // isLeafUnchanged reports whether a Merkle leaf has the same sum as before the damage. If so, the

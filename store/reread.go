@@ -223,8 +223,10 @@ func (rp *Repairer) mergeRow(key, value []byte) error {
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
-		_, err := rp.store.Merge(ref, o)
-		return err
+
+		w := Write{Ref: ref, Object: o, FromOwner: true} // This store is the owner.
+		rp.store.Apply([]*Write{&w})
+		return w.Err
 	case keys.KindHint:
 		target, ref, err1 := keys.ParseHint(key)
 		o, err2 := decode(value)

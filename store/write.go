@@ -111,6 +111,8 @@ type row struct {
 	skipEntry bool
 	// isPruned is true if the write only prunes the version vector, which changes no value.
 	isPruned bool
+	// ignoresSeal is [Write.FromOwner].
+	ignoresSeal bool
 	// extraDots is [Write.ExtraDots].
 	extraDots int
 
@@ -524,7 +526,7 @@ func (s *Store) unchangedResult(r *row, d version.Dot) object.WriteResult {
 
 // commit writes the planned results of locked rows, each in one batch with its derived rows. It
 // skips the rows whose result is not a change. The rows must be in different stripes. If a row
-// fails with [ErrHintsFull] or [ErrDiskFull], commit sets its err and writes only the others.
+// is rejected by prepare, commit sets its err and writes only the others.
 func (s *Store) commit(rows ...*row) {
 	for len(rows) > 0 {
 		rows = s.commitBatch(rows)
@@ -622,8 +624,11 @@ func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 
 // prepare adds the operations that store a row's new object to b, sets r.staged, and calls
 // beginCommit. The caller must apply the batch and call endCommit. prepare can fail with
-// [ErrHintsFull] or [ErrDiskFull], in which case it has added nothing.
+// [ErrHintsFull], [ErrDiskFull] or [ErrCorrupt], in which case it has added nothing.
 func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
+	if r.old.size == 0 && !r.isHint() && !r.ignoresSeal && s.lost.all.Load().seals(r.ref) {
+		return errSealedKey
+	}
 	if err := s.engine.admit(r.old.Object, next); err != nil {
 		return err
 	}

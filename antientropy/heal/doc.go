@@ -15,6 +15,9 @@
 // exception: a write needs a majority, so if a read quorum of the other owners lacks the key, no
 // write was acknowledged.
 //
+// If no other replica could read a lost key, no later write may make that key readable before the
+// loss is accepted. The repair therefore seals the partition; see [store.LostKeys.IsSealed].
+//
 // # Requirements
 //
 // Reading a damaged key must return an error, and never report the key as absent. The damaged
@@ -26,7 +29,7 @@
 //     it, and no owner has been removed without a replacement.
 //  2. The Healer raises the epoch before it fetches a key, because the damage may have destroyed a
 //     Paxos promise.
-//  3. A node that bootstraps a partition inherits its list of lost keys; see
+//  3. A node that bootstraps a partition inherits its list of lost keys and its seal; see
 //     [Healer.InheritLosses].
 //  4. A scrub pass resumes after a restart, and is not complete if a file could not be verified.
 //

@@ -240,10 +240,10 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 	var peerErr error
 	var listed []ring.NodeID
 	for _, id := range part.peers {
-		remote, complete, err := h.fetchNames(ctx, namesMethod, id, p)
-		names = append(names, remote...)
+		remote, err := h.fetchNames(ctx, namesMethod, id, p)
+		names = append(names, remote.Refs...)
 		peerErr = errors.Join(peerErr, err)
-		if complete {
+		if remote.Complete {
 			listed = append(listed, id)
 		}
 	}
@@ -256,6 +256,7 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.requestedNames = true
 	part.recovery.HasUnknownKeys = !hasQuorum || part.quorum.InDoubt
+	part.recovery.LacksSource = len(listed) == 0
 	part.unreadable, _, err = h.opts.Replica.Repairer().ScanDamage(ctx, p, names)
 	return part, err
 }
@@ -333,16 +334,18 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		c := store.RecoveredObject{Confirmed: true, WritesNeedQuorum: slices.Contains(linearizable, ref.Bucket)}
 		if !h.opts.Replica.IsDropped(ref.Bucket) {
 			var err error
+			hasSource := false
 			c.Confirmed, err = queryPeers(func(ctx context.Context, id ring.NodeID) error {
 				o, err := salvageMethod.Call(ctx, h.opts.Peers, id, ref)
 				if err == nil {
-					c.Object = object.Merge(c.Object, o)
+					c.Object, hasSource = object.Merge(c.Object, o), true
 				}
 				return err
 			})
 			if err != nil {
 				return err
 			}
+			part.recovery.LacksSource = part.recovery.LacksSource || !hasSource
 		}
 		part.recovery.Objects[ref] = c
 	}
@@ -383,24 +386,24 @@ func (h *Healer) fetchRecords(ctx context.Context, id ring.NodeID, partition uin
 	return records, err
 }
 
-// fetchNames lists the keys that another replica has in a partition. complete is false if
-// corruption on that replica may have left keys out.
+// fetchNames lists the keys that another replica has in a partition, and returns them as one page.
 func (h *Healer) fetchNames(
 	ctx context.Context, method *rpc.Method[object.Ref, namesPage], id ring.NodeID, partition uint32,
-) (names []object.Ref, complete bool, err error) {
-	complete = true
-	for after := (object.Ref{Partition: partition}); ; after = names[len(names)-1] {
+) (namesPage, error) {
+	all := namesPage{Complete: true}
+	for after := (object.Ref{Partition: partition}); ; after = all.Refs[len(all.Refs)-1] {
 		callCtx, cancel := context.WithTimeout(ctx, salvageTimeout)
 		page, err := method.Call(callCtx, h.opts.Peers, id, after)
 		cancel()
 		if err != nil {
-			return nil, false, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
+			return namesPage{}, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 		}
 
-		names = append(names, page.Refs...)
-		complete = complete && page.Complete
+		all.Refs = append(all.Refs, page.Refs...)
+		all.Complete = all.Complete && page.Complete
+		all.IsSealed = page.IsSealed
 		if !page.More || len(page.Refs) == 0 {
-			return names, complete, nil
+			return all, nil
 		}
 	}
 }
@@ -411,6 +414,8 @@ type namesPage struct {
 	// Complete is false if corruption may have left keys out of the list. More is true if another
 	// page may follow.
 	Complete, More bool
+	// IsSealed is [store.LostKeys.IsSealed]. It is set only in a list of lost keys.
+	IsSealed bool
 }
 
 var (
@@ -436,6 +441,7 @@ func codeNamesPage(c *rpc.Codec, page *namesPage) {
 	rpc.List(c, 1, &page.Refs, namesPerPage, (*rpc.Codec).Ref)
 	c.Flag(2, &page.Complete)
 	c.Flag(3, &page.More)
+	c.Flag(4, &page.IsSealed)
 }
 
 // Handlers returns the handlers for the requests of other members' healers.
@@ -466,19 +472,23 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	}
 
 	var lost LostData
+	var sealed []uint32
 	for _, p := range partitions {
 		if !slices.Contains(affected, p.Partition) {
 			continue
 		}
 
-		names, complete, err := h.fetchNames(ctx, lostNamesMethod, owner, p.Partition)
+		names, err := h.fetchNames(ctx, lostNamesMethod, owner, p.Partition)
 		if err != nil {
 			return err
 		}
 
-		lost.Keys = append(lost.Keys, names...)
-		if !complete {
+		lost.Keys = append(lost.Keys, names.Refs...)
+		if !names.Complete {
 			lost.UnknownKeyPartitions = append(lost.UnknownKeyPartitions, p.Partition)
+		}
+		if names.IsSealed {
+			sealed = append(sealed, p.Partition)
 		}
 	}
 
@@ -489,7 +499,7 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 
-	if err := h.opts.Replica.LostKeys().Add(lost.Keys, lost.UnknownKeyPartitions); err != nil {
+	if err := h.opts.Replica.LostKeys().Add(lost.Keys, lost.UnknownKeyPartitions, sealed...); err != nil {
 		return err
 	}
 
@@ -533,6 +543,7 @@ func (h *Healer) handleLostNames(_ context.Context, after object.Ref) (namesPage
 			return ref.Partition != after.Partition
 		}),
 		Complete: !slices.Contains(lost.UnknownKeyPartitions, after.Partition),
+		IsSealed: h.opts.Replica.LostKeys().IsSealed(after.Partition),
 	}.after(after), nil
 }
 

@@ -106,6 +106,33 @@ func TestRepairInAShrinkingClusterCountsALostLog(t *testing.T) {
 	})
 }
 
+// A partition is sealed only if no other replica can read a key. One intact peer prevents that.
+func TestRepairReportsWhetherAKeyHadASource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, clustertest.Options{Nodes: 3, Partitions: 1})
+		h := serveHealers(c)[0]
+		v := c.Nodes[0].Replica.View()
+		ref := object.Ref{Bucket: "b", Key: "k"}
+
+		for damaged := 1; damaged <= 2; damaged++ {
+			if err := c.Nodes[damaged].Replica.LostKeys().Add([]object.Ref{ref}, nil); err != nil {
+				t.Fatal(err)
+			}
+
+			part, err := h.findUnreadableKeys(t.Context(), v, v.Placement(0))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			part.unreadable = []object.Ref{ref}
+			err = h.fetchFromReplicas(t.Context(), part, c.IDs[1:])
+			if got := part.recovery.LacksSource; err != nil || got != (damaged == 2) {
+				t.Errorf("with %d of 2 peers damaged, LacksSource is %v and the error is %v", damaged, got, err)
+			}
+		}
+	})
+}
+
 func TestFetchNamesListsEveryKeyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, healers := newHealers(t)
@@ -123,7 +150,8 @@ func TestFetchNamesListsEveryKeyOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		got, complete, err := healers[0].fetchNames(t.Context(), namesMethod, c.IDs[1], 1)
+		page, err := healers[0].fetchNames(t.Context(), namesMethod, c.IDs[1], 1)
+		got, complete := page.Refs, page.Complete
 		slices.SortFunc(got, store.CompareRefs)
 		if !slices.Equal(got, want) || !complete {
 			t.Errorf("got %d of %d keys (complete: %v, error: %v)", len(got), len(want), complete, err)

@@ -8,8 +8,9 @@
 // goroutine makes a pass over them in order. A pass keeps a window of deliveries in flight, whose
 // size adapts to the target's latency, and all passes share one byte rate limit. The window and the
 // rate both shrink while this node is busy with client requests. A failed delivery ends the pass,
-// and the next pass starts after a backoff. Hints added before the current position of a pass are
-// delivered by the next pass.
+// and the next pass starts after a backoff. If the target rejects a key because of disk damage, the
+// pass only skips that hint. Hints added before the current position of a pass are delivered by the
+// next pass.
 //
 // A target can be down for a long time, which would delay a node that is leaving. If the [Mover]
 // reports that this node is leaving, hints for such targets are therefore moved to other members.

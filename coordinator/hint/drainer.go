@@ -13,6 +13,7 @@ import (
 	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 )
 
@@ -203,7 +204,7 @@ type pass struct {
 	// inFlight counts the running deliveries. It never exceeds the capacity of results.
 	inFlight int
 	// done counts the successful deliveries. err is the error that ended the pass early, and damage
-	// is the error from the last unreadable hint.
+	// is the error of the last hint that was skipped because of disk damage, here or at the target.
 	done        int
 	err, damage error
 }
@@ -324,6 +325,11 @@ func (p *pass) handleResult(r result) {
 		if !p.t.window.onOverload(now, r.elapsed) {
 			p.fail(r.err)
 		}
+	case errors.Is(r.err, store.ErrCorrupt):
+		// The target has a damaged or lost copy of this key, which may last until an operator acts.
+		// The hints for other keys must not wait for that.
+		m[failed].Add(1)
+		p.damage = r.err
 	default:
 		m[failed].Add(1)
 		p.fail(r.err)
@@ -358,7 +364,7 @@ func (p *pass) finish(ctx context.Context) {
 		p.t.window = newWindow(p.d.opts.MaxWindow)
 		log.Info("hint: failed to deliver hints; will retry", "err", p.err)
 	case p.done == 0 && p.damage != nil:
-		p.err = p.damage // Only unreadable hints are left, so back off.
+		p.err = p.damage // Only skipped hints are left, so back off.
 	case p.done > 0:
 		log.Info("hint: delivered hints")
 	}

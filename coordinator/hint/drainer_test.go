@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 )
 
 func TestDrainsEverything(t *testing.T) {
@@ -393,6 +394,35 @@ func TestDamagedHintIsSkipped(t *testing.T) {
 		if n := w.store.left(); n != 1 {
 			t.Errorf("%d hints are left: the damaged hint blocks a new hint", n)
 		}
+	})
+}
+
+// A target rejects a hint for a lost key until an operator accepts the loss.
+func TestHintForADamagedKeyIsSkipped(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var current name
+		rejection := store.ErrCorrupt
+		w.cluster.during = func(_ int, at name) { current = at }
+		w.cluster.err = func(int) error {
+			if current == (name{nodeID(1), refOf(0)}) {
+				return rejection
+			}
+			return nil
+		}
+
+		w.hints(nodeID(1), 50, 10)
+		w.start()
+		time.Sleep(10 * time.Minute)
+
+		if got := w.target(nodeID(1)); got.Hints != 1 || got.Delivered != 49 || got.LastError != rejection.Error() {
+			t.Errorf("the target is reported as %+v, want one hint left and its error", got)
+		}
+		if n := w.store.walked(); n > 130 {
+			t.Errorf("the drainer made %d passes in ten minutes, and so does not back off", n)
+		}
+
+		w.cluster.change(func() { rejection = nil })
+		w.drained(maxBackoff + time.Second)
 	})
 }
 

@@ -55,8 +55,8 @@ func (t *target) start() {
 	t.draining = true
 }
 
-// finish ends a pass. A non-nil err means that the pass ended early or found only unreadable hints,
-// and starts a backoff.
+// finish ends a pass. A non-nil err means that the pass ended early or skipped all hints, and
+// starts a backoff.
 func (t *target) finish(now time.Time, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"encoding/base64"
 	"fmt"
 	"net/http"
 	"strings"
@@ -47,6 +48,48 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 		c.await("no partition moves", c.checkNoTransfers)
 		c.awaitStatus(404, 3, "GET", fixtureKeyPath+strict, "")
 	})
+}
+
+// All owners lose a map, while a fallback holds a hint with an older state of it. Neither the hint
+// nor an edit that reads the hint may make the map readable before the loss is accepted.
+func TestHintDoesNotReplaceALostKey(t *testing.T) {
+	withCluster(t, 4, func(c *Cluster) {
+		const path, all = "/v1/buckets/b/keys/k", "?consistency=all&sloppy=false"
+		c.declare("b", `{"conflicts":"map"}`)
+		owners, holder := c.ownersOf("b", "k")
+
+		c.Stop(owners[2])
+		c.awaitStatus(200, holder, "PATCH", path+"?consistency=all", `{"f":"old"}`)
+		c.Stop(holder)
+		c.Start(owners[2])
+
+		value := base64.StdEncoding.EncodeToString(corruptibleValue(1))
+		c.awaitStatus(200, owners[0], "PATCH", path+all, `{"f":"`+value+`"}`)
+		for _, i := range owners {
+			c.Stop(i)
+			flipInPlace(t, c.member(i).disk, []byte(value[512:528]))
+		}
+
+		for _, i := range append(owners, holder) {
+			c.start(i, c.member(i).disk)
+		}
+
+		c.await("the owners to reject the hint", func() error {
+			c.request(holder, "GET", path+all, "") // The read makes the owners find the damage.
+			hints := c.request(holder, "GET", "/v1/hints", "").Body
+			return errorUnless(bytes.Contains(hints, []byte("until the loss is accepted")))
+		})
+
+		c.request(holder, "PATCH", path, `{"g":1}`)
+		if a := c.request(holder, "GET", path+strict, ""); a.Status != http.StatusServiceUnavailable {
+			t.Errorf("the lost key reads %d %.80s, want 503", a.Status, a.Body)
+		}
+
+		c.awaitStatus(200, holder, "POST", "/v1/cluster/accept-loss", "")
+		c.await("the hint to arrive", func() error {
+			return errorUnless(bytes.Contains(c.request(holder, "GET", path+all, "").Body, []byte(`"old"`)))
+		})
+	}, fewPartitions)
 }
 
 // A node that cannot read its log catches up and serves. A write that only the log holds returns
