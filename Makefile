@@ -192,13 +192,16 @@ chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
 
 # Go 1.26 sometimes reports the end of -fuzztime as a failure, with only the context's error
 # (go.dev/issue/75804). The messages of a test begin with a file name, and so do not match.
+#
+# By default the fuzzer minimizes each new input for up to a minute, and tries no others meanwhile.
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
 	@grep -rE '^func Fuzz[A-Za-z0-9_]*\(' --include='*_test.go' --exclude-dir=node_modules . \
 		| sed -E 's|^(.*)/[^/]*:func (Fuzz[A-Za-z0-9_]*).*|\1 \2|' | sort -u \
 		| while read -r package target; do \
 			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
-			output=$$($(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) 2>&1) \
+			output=$$($(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" \
+				-fuzztime $(FUZZTIME) -fuzzminimizetime 20x 2>&1) \
 				|| echo "$$output" | grep -qx ' *context deadline exceeded' \
 				|| { echo "$$output"; exit 1; }; \
 			echo "$$output" | grep 'execs:' | tail -n 1; \
