@@ -36,8 +36,9 @@ type Write struct {
 	// Transferred is true if Object belongs to a partition that is moving to this store. The merge
 	// then adds no journal entry, because the key has not changed. See [Journals.AddKeys].
 	Transferred bool
-	// FromOwner is true if Object was read from the replica of another owner. Only such a merge
-	// may create the row of a sealed key; see [LostKeys.IsSealed].
+	// FromOwner is true if Object was read from a replica that receives the partition's writes,
+	// unlike a hint or an old replica. Only such a merge may create the row of a sealed key; see
+	// [LostKeys.IsSealed].
 	FromOwner bool
 
 	// Result and Err are set by Apply to what the equivalent call would have returned.

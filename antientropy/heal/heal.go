@@ -168,6 +168,12 @@ type damagedPartition struct {
 	recovery       store.Recovery
 }
 
+// hasSource reports whether one of the given peers holds the whole partition. A pending node does
+// not: if it lacks a key, it may only have yet to copy that key.
+func (p *damagedPartition) hasSource(peers []ring.NodeID) bool {
+	return slices.ContainsFunc(peers, func(id ring.NodeID) bool { return !slices.Contains(p.Pending, id) })
+}
+
 // Heal repairs a group of partitions that are affected by the same corruption; see
 // [store.Repairer.Damaged].
 func (h *Healer) Heal(ctx context.Context, group []uint32) error {
@@ -256,7 +262,7 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.requestedNames = true
 	part.recovery.HasUnknownKeys = !hasQuorum || part.quorum.InDoubt
-	part.recovery.LacksSource = len(listed) == 0
+	part.recovery.LacksSource = !part.hasSource(listed)
 	part.unreadable, _, err = h.opts.Replica.Repairer().ScanDamage(ctx, p, names)
 	return part, err
 }
@@ -334,18 +340,20 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		c := store.RecoveredObject{Confirmed: true, WritesNeedQuorum: slices.Contains(linearizable, ref.Bucket)}
 		if !h.opts.Replica.IsDropped(ref.Bucket) {
 			var err error
-			hasSource := false
+			var readAt []ring.NodeID
 			c.Confirmed, err = queryPeers(func(ctx context.Context, id ring.NodeID) error {
 				o, err := salvageMethod.Call(ctx, h.opts.Peers, id, ref)
 				if err == nil {
-					c.Object, hasSource = object.Merge(c.Object, o), true
+					c.Object, readAt = object.Merge(c.Object, o), append(readAt, id)
 				}
 				return err
 			})
 			if err != nil {
 				return err
 			}
-			part.recovery.LacksSource = part.recovery.LacksSource || !hasSource
+			if c.Object.Absent() && !part.hasSource(readAt) {
+				part.recovery.LacksSource = true
+			}
 		}
 		part.recovery.Objects[ref] = c
 	}

@@ -133,6 +133,26 @@ func TestRepairReportsWhetherAKeyHadASource(t *testing.T) {
 	})
 }
 
+// A joining node reports a key as absent until it has copied that key, which proves nothing.
+func TestPendingNodeIsNoSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, clustertest.Options{Nodes: 2, Partitions: 1})
+		h := serveHealers(c)[0]
+		v := ringtest.NewViewAtEpoch(c.Ring, 1, func(id ring.NodeID, _ int) bool { return id == c.IDs[0] })
+		c.SetView(v)
+
+		part, err := h.findUnreadableKeys(t.Context(), v, v.Placement(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		part.unreadable = []object.Ref{{Bucket: "b", Key: "k"}}
+		if err := h.fetchFromReplicas(t.Context(), part, c.IDs[1:]); err != nil || !part.recovery.LacksSource {
+			t.Errorf("LacksSource is %v and the error is %v, want true and none", part.recovery.LacksSource, err)
+		}
+	})
+}
+
 func TestFetchNamesListsEveryKeyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, healers := newHealers(t)
