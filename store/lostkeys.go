@@ -41,7 +41,7 @@ const (
 var (
 	errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy",
 		ErrCorrupt)
-	errSealedKey = fmt.Errorf("%w; it accepts no writes until the loss is accepted", errLostKey)
+	errSealedKey = fmt.Errorf(`%w; it rejects writes until an admin runs "starling cluster accept-loss"`, errLostKey)
 )
 
 // lostList lists the keys that repairs could not recover. It is immutable. A nil *lostList is an

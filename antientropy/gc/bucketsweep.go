@@ -1,8 +1,8 @@
 package gc
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"log/slog"
 	"sync"
@@ -89,7 +89,7 @@ func (s *Sweeper) Run(ctx context.Context) error {
 
 		retry = nil
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
-			s.opts.Logger.Warn("failed to delete the keys of dropped buckets; will retry", "err", err)
+			s.opts.Logger.Warn("failed to find or delete the keys of dropped buckets; will retry", "err", err)
 			retry = time.After(sweepRetryDelay)
 		}
 	}
@@ -98,11 +98,11 @@ func (s *Sweeper) Run(ctx context.Context) error {
 // sweep scans all partitions for dropped buckets, and then deletes their keys.
 func (s *Sweeper) sweep(ctx context.Context) error {
 	var found []uint32
-	var errs []error
+	var firstErr error // One damaged table can fail every partition with the same error.
 	for p := range uint32(s.opts.Partitions()) {
 		start := time.Now()
 		names, err := s.droppedIn(p)
-		errs = append(errs, err)
+		firstErr = cmp.Or(firstErr, err)
 		if len(names) > 0 {
 			found = append(found, p)
 		}
@@ -117,7 +117,7 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 	for _, p := range found {
 		n, err := s.drop(ctx, p)
 		keys += n
-		errs = append(errs, err)
+		firstErr = cmp.Or(firstErr, err)
 		if err == nil {
 			s.remaining.Dec()
 		}
@@ -127,7 +127,7 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 		s.opts.Logger.Info("deleted the keys of dropped buckets",
 			"keys", keys, "partitions", len(found), "took", time.Since(start))
 	}
-	return errors.Join(errs...)
+	return firstErr
 }
 
 // droppedIn returns the dropped buckets that still have keys in a partition.

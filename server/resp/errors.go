@@ -145,6 +145,8 @@ func errorReplyFor(err error, write bool) *errorReply {
 	if errors.Is(err, coordinator.ErrInDoubt) {
 		reason = "the key may have lost its latest write, and is blocked until an admin runs " +
 			"starling cluster accept-loss"
+	} else if errors.Is(err, store.ErrCorrupt) {
+		reason += "; if the error persists, run starling doctor to see whether a key was lost"
 	}
 
 	reply := unavailableError(reason)

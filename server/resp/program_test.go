@@ -235,6 +235,13 @@ func TestProgramErrorsIndicateOutcome(t *testing.T) {
 	})
 }
 
+// A retry does not help once a key is lost, so the reply must lead to the diagnosis.
+func TestDamageReplyNamesTheNextStep(t *testing.T) {
+	if reply := errorReplyFor(store.ErrCorrupt, true); !strings.Contains(reply.text, "starling doctor") {
+		t.Errorf("the reply is %q", reply.text)
+	}
+}
+
 func TestSearchForScriptsCountsTowardsTimeoutOfExec(t *testing.T) {
 	inWorld(t, func(o *Options) {
 		withPrograms(o)

@@ -77,7 +77,7 @@ func TestHintDoesNotReplaceALostKey(t *testing.T) {
 		c.await("the owners to reject the hint", func() error {
 			c.request(holder, "GET", path+all, "") // The read makes the owners find the damage.
 			hints := c.request(holder, "GET", "/v1/hints", "").Body
-			return errorUnless(bytes.Contains(hints, []byte("until the loss is accepted")))
+			return errorUnless(bytes.Contains(hints, []byte("accept-loss")))
 		})
 
 		c.request(holder, "PATCH", path, `{"g":1}`)

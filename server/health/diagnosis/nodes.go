@@ -368,12 +368,12 @@ func (ev *evaluation) reportLostKeys(n *node, r *Report) {
 
 	names := fmt.Sprintf("The log of %s lists all known lost keys.", n.Name)
 	if r.LostKeyNames != "" {
-		names = "They include" + r.LostKeyNames + ". " + names
+		names = "The lost keys include" + r.LostKeyNames + ". " + names
 	}
 
 	ev.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.",
 		n.Name, words.List(losses)).
-		withImpact("Reads of these keys fail, or return an older value if one is left. All other keys are served.",
+		withImpact("Requests for these keys may fail, and reads may return an older value. All other keys are served.",
 			names).
 		withStep("If its log shows input/output errors, fix the disk first. Keys that become readable return.", "").
 		withStep("Accept the loss, and then write the keys again or restore them from a backup:",
