@@ -72,9 +72,15 @@ func (c *cluster) exceedQuota(bucket string) {
 // wantOverQuota sends a write, which must be rejected because of a quota.
 func (c *cluster) wantOverQuota(method string, i int, path, body string, header ...string) problem {
 	c.t.Helper()
-	p := c.do(422, method, i, path, body, header...).problem(c.t)
-	if p.Type != "/problems/quota-exceeded" || p.MaybeApplied != nil && *p.MaybeApplied {
-		c.t.Fatalf("%s %s fails with %+v", method, path, p)
+	return c.wantQuotaProblem(method+" "+path, c.do(422, method, i, path, body, header...))
+}
+
+// wantQuotaProblem checks that a is the rejection of the described write by a quota.
+func (c *cluster) wantQuotaProblem(write string, a response) problem {
+	c.t.Helper()
+	p := a.problem(c.t)
+	if a.StatusCode != 422 || p.Type != "/problems/quota-exceeded" || p.MaybeApplied != nil && *p.MaybeApplied {
+		c.t.Fatalf("%s fails with %+v", write, p)
 	}
 	return p
 }
@@ -96,7 +102,8 @@ func (c *cluster) putUntilRejected(path func(n int) string, pause time.Duration)
 	for ; n < 2000; n++ {
 		a, err := c.try("PUT", 1+n%c.n, path(n), kilobyte)
 		if noError(c.t, err); a.StatusCode != http.StatusNoContent {
-			c.wantOverQuota("PUT", 1+n%c.n, path(n), kilobyte)
+			// A second attempt might succeed at another owner, whose estimate is older.
+			c.wantQuotaProblem("PUT "+path(n), a)
 			return n
 		}
 		time.Sleep(pause)
