@@ -654,8 +654,8 @@ const leaveInterval = 250 * time.Millisecond
 // node is no longer a target of any partition, so it never becomes pending or regains a vote.
 func isLeaving(v *ring.View, id ring.NodeID) bool { return v.IsDraining(id) }
 
-// interval returns the delay before the next round. A leaving node does not hurry after a failure,
-// which may last until an operator acts.
+// interval returns the delay before the next round. After a failed round, a leaving node uses the
+// normal interval, because the failure may last until an operator accepts a loss.
 func (r *Reclaimer) interval() time.Duration {
 	if v := r.opts.Replica.View(); v != nil && isLeaving(v, r.opts.Replica.Self()) && !r.hasFailed {
 		return min(r.opts.Interval, leaveInterval)

@@ -169,7 +169,7 @@ type damagedPartition struct {
 }
 
 // hasSource reports whether one of the given peers holds the whole partition. A pending node does
-// not: if it lacks a key, it may only have yet to copy that key.
+// not count, because it reports a key as absent until it has copied that key.
 func (p *damagedPartition) hasSource(peers []ring.NodeID) bool {
 	return slices.ContainsFunc(peers, func(id ring.NodeID) bool { return !slices.Contains(p.Pending, id) })
 }

@@ -412,7 +412,7 @@ func TestHintForADamagedKeyIsSkipped(t *testing.T) {
 
 		w.hints(nodeID(1), 50, 10)
 		w.start()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // The test counts the passes in this span of virtual time.
 
 		if got := w.target(nodeID(1)); got.Hints != 1 || got.Delivered != 49 || got.LastError != rejection.Error() {
 			t.Errorf("the target is reported as %+v, want one hint left and its error", got)
