@@ -154,8 +154,8 @@
 // nothing to read.
 //
 // An old replica lacks the writes since its release, so it must not replace a key that all owners
-// have lost to disk damage. The owners reject such a key, and the old replica is kept until the
-// loss is accepted; see [store.LostKeys.IsSealed].
+// have lost to disk damage. The owners reject such a key; see [store.LostKeys.IsSealed]. Until the
+// loss is accepted, the old replica is kept, and its node cannot become an owner again.
 //
 // A node that leaves the cluster hands over its replicas in the same way but drops none of them,
 // because its whole data directory is discarded. It is finished with a partition once every owner

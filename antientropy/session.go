@@ -232,7 +232,8 @@ func (s *session) send(
 	ctx context.Context, version ring.PartitionVersion, entries []object.Entry,
 ) (changed int, err error) {
 	pl, _ := s.replica.View().LookupPlacement(version.Partition)
-	req := PushRequest{PartitionVersion: version, Entries: entries, FromOldReplica: !pl.IsReplica(s.replica.Self())}
+	isCurrent := pl.IsReplica(s.replica.Self()) && !slices.Contains(pl.Pending, s.replica.Self())
+	req := PushRequest{PartitionVersion: version, Entries: entries, FromOldReplica: !isCurrent}
 
 	n, err := call(ctx, s, pushMethod, req)
 	return int(n), err

@@ -170,7 +170,7 @@ type PushRequest struct {
 	ring.PartitionVersion
 	// Entries has at most [MaxRefs] entries. All but the last must total at most [MaxPageBytes].
 	Entries []object.Entry
-	// FromOldReplica is true if the sender no longer receives the partition's writes.
+	// FromOldReplica is true if the sender is neither an owner nor outgoing.
 	FromOldReplica bool
 }
 

@@ -21,6 +21,7 @@ func (n *Node) assembleMaintenance() {
 		HasJoined:   n.participating.Load,
 		NextEpoch:   n.nextEpoch,
 		ReadRecords: n.coord.ReadRecords,
+		HandOver:    n.handOverPartition,
 		PeerName:    n.peerName,
 		Logger:      n.log,
 	})

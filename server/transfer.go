@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -67,23 +68,25 @@ func (n *Node) handOverPartition(ctx context.Context, partition ring.PartitionVe
 
 // copyPartitionState copies the idempotency records and the lists of lost keys for the given
 // partitions from owner. It is called after the partitions' objects have been transferred, and
-// returns the partitions whose state was copied and persisted.
+// returns the partitions whose state was copied and persisted, unless a loss blocks them.
 func (n *Node) copyPartitionState(
 	ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion,
 ) ([]ring.PartitionVersion, error) {
 	// The two calls run concurrently, because a handover waits for them with raised quorums.
 	var losses errgroup.Group
-	losses.Go(func() error {
+	var blocked []ring.PartitionVersion
+	losses.Go(func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, antientropy.DefaultCallTimeout)
 		defer cancel()
-		return n.healer.InheritLosses(ctx, owner, partitions)
+		blocked, err = n.healer.InheritLosses(ctx, owner, partitions)
+		return err
 	})
 
 	imported, err := n.coord.ImportRecords(ctx, owner, partitions)
 	if err := losses.Wait(); err != nil {
 		return nil, err
 	}
-	return imported, err
+	return slices.DeleteFunc(imported, func(p ring.PartitionVersion) bool { return slices.Contains(blocked, p) }), err
 }
 
 // transferProgress returns the progress of bootstrapping this node's partitions, in bytes.

@@ -205,9 +205,16 @@ func TestDamagedTable(t *testing.T) {
 	}
 }
 
-// A copy that too few replicas confirm is accepted only if the Merkle leaf proves that it equals
-// the lost object.
+// A copy that too few replicas confirm counts as current only if the Merkle leaf proves that it
+// equals the lost object. Any other copy is reported as lost, and is not served if it needs that
+// proof.
 func TestUnconfirmedCopies(t *testing.T) {
+	for name, needsProof := range map[string]bool{"from an owner": false, "from a pending node": true} {
+		t.Run(name, func(t *testing.T) { testUnconfirmedCopies(t, needsProof) })
+	}
+}
+
+func testUnconfirmedCopies(t *testing.T, needsProof bool) {
 	fs := damagedStore(t)
 	intact := openFor(t, small(copyFS(fs)))
 	table := slices.MaxFunc(filesWith(t, fs, ".sst"), func(a, b string) int {
@@ -222,16 +229,24 @@ func TestUnconfirmedCopies(t *testing.T) {
 	healAll(t, s, []uint32{0}, func(ref object.Ref) RecoveredObject {
 		if stale == (object.Ref{}) {
 			stale = ref
-			return RecoveredObject{Object: foreign(9, 1, "older")}
+			return RecoveredObject{Object: foreign(9, 1, "older"), NeedsProof: needsProof}
 		}
-		return RecoveredObject{Object: mustGet(t, intact, ref)}
+		return RecoveredObject{Object: mustGet(t, intact, ref), NeedsProof: needsProof}
 	})
 
 	if named, _ := s.lost.List(); !slices.Equal(named, []object.Ref{stale}) || !s.lost.Has(stale) {
 		t.Errorf("%v are lost, want %v", named, stale)
 	}
-	if n := len(checkPartition(t, s, 0)); n != lossKeys {
-		t.Errorf("%d keys are left", n)
+
+	want := lossKeys
+	if needsProof {
+		_, err := s.Get(stale)
+		wantError(t, err, ErrSealed)
+		mustSucceed(t, s.lost.Accept())
+		want--
+	}
+	if n := len(checkPartition(t, s, 0)); n != want {
+		t.Errorf("%d keys are left, want %d", n, want)
 	}
 }
 
@@ -470,11 +485,11 @@ func TestSealedKeyAcceptsOnlyAnOwnersCopy(t *testing.T) {
 
 	for _, ref := range []object.Ref{named, unnamed} {
 		_, err := s.Put(ref, nil, object.Sibling{Value: []byte("v")})
-		wantError(t, err, ErrCorrupt)
+		wantError(t, err, ErrSealed)
 		_, err = s.Merge(ref, foreign(1, 1, "old"))
-		wantError(t, err, ErrCorrupt)
+		wantError(t, err, ErrSealed)
 		_, err = s.Get(ref)
-		wantError(t, err, ErrCorrupt)
+		wantError(t, err, ErrSealed)
 	}
 
 	for _, ref := range []object.Ref{intact, absent, unsealed} {

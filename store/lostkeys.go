@@ -38,11 +38,11 @@ const (
 	sealMark = "!"
 )
 
-var (
-	errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy",
-		ErrCorrupt)
-	errSealedKey = fmt.Errorf(`%w; it rejects writes until an admin runs "starling cluster accept-loss"`, errLostKey)
-)
+var errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy", ErrCorrupt)
+
+// ErrSealed is the error for a read or write of a lost key in a sealed partition; see
+// [LostKeys.IsSealed]. It wraps [ErrCorrupt].
+var ErrSealed = fmt.Errorf(`%w; it is unavailable until an admin runs "starling cluster accept-loss"`, errLostKey)
 
 // lostList lists the keys that repairs could not recover. It is immutable. A nil *lostList is an
 // empty list.
@@ -278,7 +278,7 @@ func (lk *LostKeys) List() (named []object.Ref, unnamed []uint32) { return lk.al
 
 // IsSealed reports whether a partition has lost keys that no other replica could read either. Until
 // [LostKeys.Accept] is called, a write that would create the row of a lost key in that partition
-// fails with [ErrCorrupt], unless [Write.FromOwner] is set.
+// fails with [ErrSealed], unless [Write.FromOwner] is set.
 //
 // Any such row would hide the loss from readers. For example, an edit would turn a lost cart into a
 // cart with one item, and a hint could bring back a value that the lost write had superseded.

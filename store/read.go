@@ -194,7 +194,10 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if err != nil {
 		return object.Object{}, err
 	}
-	if o.size == 0 && s.lost.all.Load().covers(ref, true) {
+	if lost := s.lost.all.Load(); o.size == 0 && lost.covers(ref, true) {
+		if lost.seals(ref) {
+			return object.Object{}, ErrSealed
+		}
 		return object.Object{}, errLostKey
 	}
 	if o.value != nil {

@@ -69,6 +69,10 @@ type RecoveredObject struct {
 	// linearizable bucket. If Object is confirmed to be absent, the damaged row then held no such
 	// write.
 	WritesNeedQuorum bool
+	// NeedsProof is true if Object may be arbitrarily old, because only pending nodes could read
+	// the key. The repair then uses Object only if it restores the sum of the key's Merkle leaf.
+	// Otherwise it proceeds as if [Recovery.LacksSource] were set and Object were absent.
+	NeedsProof bool
 }
 
 // Repair rewrites the damaged key ranges for one group of partitions from [Repairer.Damaged], so
@@ -300,6 +304,12 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		return fmt.Errorf("%w: partition %d has not been scanned for damage", ErrInvalid, p)
 	}
 
+	refs := slices.SortedFunc(maps.Keys(isUnreadable), CompareRefs)
+	recovery, err := r.withoutUnproven(ctx, p, recovery, refs, isUnreadable)
+	if err != nil {
+		return err
+	}
+
 	for _, kind := range derivedKinds {
 		start, end := keys.PartitionRange(kind, p)
 		_ = r.batch.DeleteRange(start, end, nil) // any error is reported when the batch is read
@@ -307,7 +317,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 
 	leaves := make(map[uint16]merkle.Node)
 	suspects := make(map[uint16][]object.Ref) // keys that may have lost a write, by leaf
-	for _, ref := range slices.SortedFunc(maps.Keys(isUnreadable), CompareRefs) {
+	for _, ref := range refs {
 		row := row{ref: ref, key: keys.AppendData(nil, ref)}
 		row.hash = keys.NameHash(row.key)
 		leaf := merkle.LeafOf(row.hash)
@@ -319,7 +329,6 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		o := fetched.Object
 		switch {
 		case !isUnreadable[ref]:
-			var err error
 			if o, err = r.s.repairer.readForRepair(ref); errors.Join(err, ctx.Err()) != nil {
 				return errors.Join(err, ctx.Err())
 			}
@@ -369,6 +378,53 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 
 	r.setWritesAside(p, recovery, leaves)
 	return nil
+}
+
+// withoutUnproven returns recovery without the objects that need a proof and lack it; see
+// [RecoveredObject.NeedsProof]. refs lists all keys of the partition p.
+func (r *rebuild) withoutUnproven(
+	ctx context.Context, p uint32, recovery Recovery, refs []object.Ref, isUnreadable map[object.Ref]bool,
+) (Recovery, error) {
+	leafOf := func(ref object.Ref) uint16 { return merkle.LeafOf(keys.NameHash(keys.AppendData(nil, ref))) }
+
+	candidates := make(map[uint16][]object.Ref)
+	for ref, fetched := range recovery.Objects {
+		if fetched.NeedsProof {
+			leaf := leafOf(ref)
+			candidates[leaf] = append(candidates[leaf], ref)
+		}
+	}
+	if len(candidates) == 0 {
+		return recovery, nil
+	}
+
+	leaves := make(map[uint16]merkle.Node)
+	for _, ref := range refs {
+		leaf, o := leafOf(ref), recovery.Objects[ref].Object
+		if len(candidates[leaf]) > 0 && !isUnreadable[ref] {
+			var err error
+			if o, err = r.s.repairer.readForRepair(ref); errors.Join(err, ctx.Err()) != nil {
+				return recovery, errors.Join(err, ctx.Err())
+			}
+		}
+		if !o.Absent() {
+			leaves[leaf] = leaves[leaf].Plus(merkle.Node{Sum: o.Hash(ref.Bucket, ref.Key), Keys: 1})
+		}
+	}
+
+	recovery.Objects = maps.Clone(recovery.Objects)
+	for _, leaf := range slices.Sorted(maps.Keys(candidates)) {
+		if r.isLeafUnchanged(p, leaf, leaves[leaf]) {
+			continue
+		}
+
+		recovery.LacksSource = true
+		for _, ref := range candidates[leaf] {
+			recovery.Objects[ref] = RecoveredObject{WritesNeedQuorum: recovery.Objects[ref].WritesNeedQuorum}
+		}
+	}
+
+	return recovery, nil
 }
 
 // addLostKeys records the suspects as lost, unless their rebuilt Merkle leaf is unchanged.

@@ -627,7 +627,7 @@ func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 // [ErrHintsFull], [ErrDiskFull] or [ErrCorrupt], in which case it has added nothing.
 func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 	if r.old.size == 0 && !r.isHint() && !r.ignoresSeal && s.lost.all.Load().seals(r.ref) {
-		return errSealedKey
+		return ErrSealed
 	}
 	if err := s.engine.admit(r.old.Object, next); err != nil {
 		return err

@@ -5,7 +5,8 @@
 // # Guarantees
 //
 //   - When a scrub pass completes, every block has been verified or written since the pass began.
-//   - A damaged key is recovered if any other replica can read it.
+//   - A damaged key is recovered if another owner or an outgoing node can read it, or if a pending
+//     node has a copy that is known to be current.
 //
 // # Lost keys
 //
@@ -18,6 +19,9 @@
 // If no other replica could read a lost key, no later write may make that key readable before the
 // loss is accepted. The repair therefore seals the partition; see [store.LostKeys.IsSealed].
 //
+// A pending node may still have rows from the time when it was last an owner. The repair uses its
+// copy without a second source only if that copy restores the sum of the Merkle leaf.
+//
 // # Requirements
 //
 // Reading a damaged key must return an error, and never report the key as absent. The damaged
@@ -29,8 +33,8 @@
 //     it, and no owner has been removed without a replacement.
 //  2. The Healer raises the epoch before it fetches a key, because the damage may have destroyed a
 //     Paxos promise.
-//  3. A node that bootstraps a partition inherits its list of lost keys and its seal; see
-//     [Healer.InheritLosses].
+//  3. A node that bootstraps a partition inherits its list of lost keys and its seal. It does not
+//     become an owner while it has a row for a sealed key; see [Healer.InheritLosses].
 //  4. A scrub pass resumes after a restart, and is not complete if a file could not be verified.
 //
 // This extends the replica synchronization in section 4.7 of the Dynamo paper (DeCandia et al.,

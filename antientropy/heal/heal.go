@@ -49,8 +49,10 @@ type HealerOptions struct {
 	NextEpoch func(above uint64) error
 	// ReadRecords returns another replica's idempotency records of a partition.
 	ReadRecords func(ctx context.Context, from ring.NodeID, partition uint32) ([]object.Record, error)
-	PeerName    func(ring.NodeID) string
-	Logger      *slog.Logger
+	// HandOver pushes the data that owners lack; see [antientropy.Reclaimer.HandOver].
+	HandOver func(ctx context.Context, partition ring.PartitionVersion, owners []ring.NodeID) error
+	PeerName func(ring.NodeID) string
+	Logger   *slog.Logger
 }
 
 // A Healer repairs corrupt sstables without taking the node out of service. This is safe because
@@ -169,7 +171,8 @@ type damagedPartition struct {
 }
 
 // hasSource reports whether one of the given peers holds the whole partition. A pending node does
-// not count, because it reports a key as absent until it has copied that key.
+// not count. Until it has copied a key, it reports that key as absent or, if it was an owner in the
+// past, returns the version that it had then.
 func (p *damagedPartition) hasSource(peers []ring.NodeID) bool {
 	return slices.ContainsFunc(peers, func(id ring.NodeID) bool { return !slices.Contains(p.Pending, id) })
 }
@@ -351,8 +354,9 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 			if err != nil {
 				return err
 			}
-			if c.Object.Absent() && !part.hasSource(readAt) {
-				part.recovery.LacksSource = true
+			if !part.hasSource(readAt) {
+				c.NeedsProof = !c.Object.Absent()
+				part.recovery.LacksSource = part.recovery.LacksSource || c.Object.Absent()
 			}
 		}
 		part.recovery.Objects[ref] = c
@@ -473,41 +477,78 @@ func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept 
 // InheritLosses copies an owner's list of unrecoverable keys for the given partitions and stores it
 // durably. It is called when this node bootstraps the partitions from that owner. Without the list,
 // this node would report the lost keys as absent.
-func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion) error {
+//
+// InheritLosses returns the partitions that this node must not own yet, because it has failed to
+// copy their lists, or because it has a row for a sealed key. Such a row comes from a hint, or from
+// the time when the node was last an owner. As an owner, the node would serve that row and copy it
+// to the other owners.
+func (h *Healer) InheritLosses(
+	ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion,
+) (blocked []ring.PartitionVersion, err error) {
 	affected, err := h.LostPartitions(ctx, owner, false)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	var lost LostData
-	var sealed []uint32
 	for _, p := range partitions {
 		if !slices.Contains(affected, p.Partition) {
 			continue
 		}
 
-		names, err := h.fetchNames(ctx, lostNamesMethod, owner, p.Partition)
-		if err != nil {
-			return err
-		}
-
-		lost.Keys = append(lost.Keys, names.Refs...)
-		if !names.Complete {
-			lost.UnknownKeyPartitions = append(lost.UnknownKeyPartitions, p.Partition)
-		}
-		if names.IsSealed {
-			sealed = append(sealed, p.Partition)
+		if err := h.inheritLosses(ctx, owner, p); err != nil {
+			h.opts.Logger.Debug("cannot take over a partition with lost keys yet", "partition", p.Partition, "err", err)
+			blocked = append(blocked, p)
 		}
 	}
 
-	if len(lost.Keys)+len(lost.UnknownKeyPartitions) == 0 {
+	return blocked, nil
+}
+
+// inheritLosses is like InheritLosses for one partition, and returns an error if it is blocked.
+func (h *Healer) inheritLosses(ctx context.Context, owner ring.NodeID, p ring.PartitionVersion) error {
+	names, err := h.fetchNames(ctx, lostNamesMethod, owner, p.Partition)
+	if err != nil {
+		return err
+	}
+
+	// The owner rejects a row for a sealed key, so pushing the rows that it lacks reveals any such
+	// row. The source of a partition that is being recreated is not an owner.
+	checkRows := func() error {
+		if !names.IsSealed || !slices.Contains(h.opts.Replica.View().Placement(int(p.Partition)).Owners, owner) {
+			return nil
+		}
+		return h.opts.HandOver(ctx, p, []ring.NodeID{owner})
+	}
+
+	// A blocked partition inherits nothing. It is retried several times a second, and an attempt
+	// that overlapped accept-loss would otherwise record the loss again.
+	if err := checkRows(); err != nil {
+		return err
+	}
+	if err := h.recordLosses(p.Partition, names); err != nil {
+		return err
+	}
+	return checkRows() // A hint may have created a row before the seal was recorded.
+}
+
+// recordLosses durably adds another replica's list of lost keys to this node's list.
+func (h *Healer) recordLosses(partition uint32, names namesPage) error {
+	if len(names.Refs) == 0 && names.Complete {
 		return nil
+	}
+
+	var unnamed, sealed []uint32
+	if !names.Complete {
+		unnamed = []uint32{partition}
+	}
+	if names.IsSealed {
+		sealed = []uint32{partition}
 	}
 
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 
-	if err := h.opts.Replica.LostKeys().Add(lost.Keys, lost.UnknownKeyPartitions, sealed...); err != nil {
+	if err := h.opts.Replica.LostKeys().Add(names.Refs, unnamed, sealed...); err != nil {
 		return err
 	}
 
