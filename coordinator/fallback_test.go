@@ -170,6 +170,24 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 
 // If every node is an owner, the coordinator stores the hint. The hint does not count towards the
 // quorum, but later repairs the replica.
+func TestFallbackRejectsPutOfASealedKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 5)
+		ref := refOf("k")
+		for _, id := range c.owners("k") {
+			if err := c.stores[id].LostKeys().Add([]object.Ref{ref}, nil, ref.Partition); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		_, err := c.put(c.others("k")[0], putReq("k", "v", Consistency{}))
+		wantQuorumError(t, err, 2, 0, false)
+		if !errors.Is(err, store.ErrSealed) {
+			t.Errorf("the put returned %v, want ErrSealed", err)
+		}
+	})
+}
+
 func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)

@@ -200,7 +200,8 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 		}
 	}
 
-	if !f.asFallback {
+	// The owners of a sealed key would reject the hints, so no read could return this write.
+	if !f.asFallback || hasSealedKey(f.fail.Causes) {
 		return PutResult{}, f.fail
 	}
 

@@ -14,6 +14,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -168,6 +169,9 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	if g.abortErr != nil {
 		return GetResult{}, g.abortErr
 	}
+	if g.isLost() {
+		return g.failAsLost(timeout)
+	}
 
 	switch g.core.Status() {
 	case quorum.Done:
@@ -236,6 +240,22 @@ func (g *get) result() GetResult {
 		mayBeFragment:    g.mayBeFragment(),
 		mustFailWrite:    g.mustFailWrite(),
 	}
+}
+
+// isLost reports whether an owner has reported the key as lost and sealed, and no other owner has
+// read it. Hints cannot stand in for such a key, because they hold only some of its writes, and the
+// lost writes may have superseded those.
+func (g *get) isLost() bool { return g.core.FromHints() == g.core.Received() && hasSealedKey(g.causes) }
+
+// failAsLost returns the outcome of a get for which isLost is true.
+func (g *get) failAsLost(timeout bool) (GetResult, error) {
+	fail := &QuorumError{Op: "get", Required: g.quorum.Needed, Timeout: timeout, Causes: g.causes}
+	return GetResult{mustFailWrite: true}, fail
+}
+
+// hasSealedKey reports whether a replica has failed with [store.ErrSealed].
+func hasSealedKey(causes []ReplicaError) bool {
+	return slices.ContainsFunc(causes, func(cause ReplicaError) bool { return errors.Is(cause.Err, store.ErrSealed) })
 }
 
 // hasOwnerMajority reports whether a majority of the owners has responded.

@@ -72,6 +72,9 @@ func (g *get) readReachable(ctx context.Context, req *GetRequest, live []int) (G
 	if g.abortErr != nil {
 		return GetResult{}, g.abortErr
 	}
+	if g.isLost() {
+		return g.failAsLost(false)
+	}
 
 	res := g.result()
 	if res.mustFailWrite || !g.isSufficient(len(live)) {

@@ -1442,7 +1442,7 @@ paths:
       description: |
         If a partition loses two owners at once, its keys in linearizable buckets return
         `in-doubt`. If a majority of its owners, or its only owner, lose their write-ahead logs,
-        its keys in all buckets do. If a key is damaged on all its owners, they reject requests.
+        its keys in all buckets do. So does a key that disk damage has destroyed on all its owners.
         This request makes such keys available again with the remaining data, which may be out
         of date. Later writes get higher versions than any lost write. The request has no effect
         if nothing is in doubt.

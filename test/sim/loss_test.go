@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"starling/tools/check/linear"
 )
 
 // Two owners have a write. One of them loses its log, and the other its whole disk.
@@ -50,6 +52,37 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 	})
 }
 
+// destroyLatestEdit sets the field f of a map on all of its owners, and then restarts the owners
+// with that edit damaged on their disks. They find the damage when they next read the map.
+func (c *Cluster) destroyLatestEdit(path string, owners []int) {
+	c.t.Helper()
+	value := base64.StdEncoding.EncodeToString(corruptibleValue(1))
+	c.awaitStatus(200, owners[0], "PATCH", path+"?consistency=all&sloppy=false", `{"f":"`+value+`"}`)
+
+	for _, i := range owners {
+		c.Stop(i)
+		flipInPlace(c.t, c.member(i).disk, []byte(value[512:528]))
+	}
+	for _, i := range owners {
+		c.start(i, c.member(i).disk)
+	}
+}
+
+// awaitLostKey waits until every owner reports a key as lost.
+func (c *Cluster) awaitLostKey(path string, owners []int) {
+	c.t.Helper()
+	c.await("the owners to report the loss", func() error {
+		a := c.request(owners[0], "GET", path+"?consistency=all&sloppy=false", "")
+		if a.Status == http.StatusOK {
+			c.t.Fatalf("the damaged key reads %.80s", a.Body)
+		}
+		if !bytes.Contains(a.Body, []byte("/problems/in-doubt")) {
+			return fmt.Errorf("%d %s", a.Status, a.Body)
+		}
+		return nil
+	})
+}
+
 // All owners lose a map, while a fallback holds a hint with an older state of it. Neither the hint
 // nor an edit that reads the hint may make the map readable before the loss is accepted.
 func TestHintDoesNotReplaceALostKey(t *testing.T) {
@@ -63,16 +96,8 @@ func TestHintDoesNotReplaceALostKey(t *testing.T) {
 		c.Stop(holder)
 		c.Start(owners[2])
 
-		value := base64.StdEncoding.EncodeToString(corruptibleValue(1))
-		c.awaitStatus(200, owners[0], "PATCH", path+all, `{"f":"`+value+`"}`)
-		for _, i := range owners {
-			c.Stop(i)
-			flipInPlace(t, c.member(i).disk, []byte(value[512:528]))
-		}
-
-		for _, i := range append(owners, holder) {
-			c.start(i, c.member(i).disk)
-		}
+		c.destroyLatestEdit(path, owners)
+		c.start(holder, c.member(holder).disk)
 
 		c.await("the owners to reject the hint", func() error {
 			c.request(holder, "GET", path+all, "") // The read makes the owners find the damage.
@@ -90,6 +115,114 @@ func TestHintDoesNotReplaceALostKey(t *testing.T) {
 			return errorUnless(bytes.Contains(c.request(holder, "GET", path+all, "").Body, []byte(`"old"`)))
 		})
 	}, fewPartitions)
+}
+
+// All owners lose a map in a cluster whose two fallbacks could form a sloppy quorum. Their hints
+// must not take the place of the map.
+func TestFallbacksDoNotReplaceALostKey(t *testing.T) {
+	withCluster(t, 5, func(c *Cluster) {
+		const path = "/v1/buckets/b/keys/k"
+		c.declare("b", `{"conflicts":"map"}`)
+		owners, fallback := c.ownersOf("b", "k")
+		c.destroyLatestEdit(path, owners)
+		c.awaitLostKey(path, owners)
+
+		// Both fallbacks store a hint for an edit, which the owners reject when they return.
+		for _, i := range owners {
+			c.Stop(i)
+		}
+		c.awaitStatus(200, fallback, "PATCH", path, `{"hinted":1}`)
+
+		// The result must not depend on how many of the owners are up.
+		for _, returned := range owners {
+			c.start(returned, c.member(returned).disk)
+			c.await("the fallback to reach the owner", func() error {
+				return errorUnless(c.request(fallback, "GET", path, "").Status == http.StatusServiceUnavailable)
+			})
+			c.wantRejected(c.request(fallback, "PATCH", path, `{"rejected":1}`))
+		}
+
+		c.await("the cluster to be in sync", c.checkInSync)
+		for i := 1; i <= c.size(); i++ {
+			for _, r := range []struct{ method, query, body string }{
+				{"GET", "", ""},
+				{"GET", "?consistency=one", ""},
+				{"PATCH", "", `{"rejected":1}`},
+				{"PATCH", "?consistency=one", `{"rejected":1}`},
+				{"DELETE", "", ""},
+			} {
+				a := c.request(i, r.method, path+r.query, r.body)
+				if !bytes.Contains(a.Body, []byte("/problems/in-doubt")) || linear.MaybeApplied(a) {
+					t.Errorf("%s%s at n%d: %d %s, want in-doubt", r.method, r.query, i, a.Status, a.Body)
+				}
+			}
+		}
+
+		c.awaitStatus(200, fallback, "POST", "/v1/cluster/accept-loss", "")
+		c.await("the map to hold only the acknowledged edit", func() error {
+			body := c.request(fallback, "GET", path+"?consistency=all&sloppy=false", "").Body
+			return errorUnless(bytes.Contains(body, []byte("hinted")) && !bytes.Contains(body, []byte("rejected")))
+		})
+	}, fewPartitions)
+}
+
+// All owners lose a map, and its partition moves back to a former owner that still has an older
+// state of it. That state must not be served before the loss is accepted.
+func TestFormerOwnerDoesNotReplaceALostKey(t *testing.T) {
+	for name, isRepairedFirst := range map[string]bool{"repair first": true, "leave first": false} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(c *Cluster) { testFormerOwner(c, isRepairedFirst) }, fewPartitions)
+		})
+	}
+}
+
+func testFormerOwner(c *Cluster, isRepairedFirst bool) {
+	const keys, newcomer = 16, 4
+	pathOf := func(key int) string { return fmt.Sprint("/v1/buckets/b/keys/", key) }
+
+	c.declare("b", `{"conflicts":"map"}`)
+	for key := range keys {
+		c.awaitStatus(200, 1, "PATCH", pathOf(key)+"?consistency=all&sloppy=false", `{"f":"old"}`)
+	}
+
+	c.Add()
+	c.await("no partition moves", c.checkNoTransfers)
+
+	var path string
+	var owners []int
+	former := newcomer
+	for key := 0; former == newcomer; key++ {
+		path = pathOf(key)
+		owners, former = c.ownersOf("b", fmt.Sprint(key))
+	}
+
+	// The former owner stops before it has dropped its old replica.
+	c.Stop(former)
+	c.destroyLatestEdit(path, owners)
+	if isRepairedFirst {
+		c.start(former, c.member(former).disk)
+		c.awaitLostKey(path, owners)
+		c.changeMember(former, "leave", newcomer)
+	} else {
+		// The repairs wait for the former owner, and so request the key from it as a pending node.
+		c.changeMember(newcomer, "leave", newcomer)
+		c.start(former, c.member(former).disk)
+	}
+
+	// Without the loss, the leave would take a few seconds.
+	for range 20 {
+		time.Sleep(time.Second)
+		if a := c.request(former, "GET", path+strict, ""); a.Status != http.StatusServiceUnavailable {
+			c.t.Fatalf("the lost key reads %d %.80s, want 503", a.Status, a.Body)
+		}
+	}
+
+	c.awaitLostKey(path, owners)
+	c.awaitStatus(200, former, "POST", "/v1/cluster/accept-loss", "")
+	c.await("the older state to be served", func() error {
+		return errorUnless(bytes.Contains(c.request(former, "GET", path+strict, "").Body, []byte(`"old"`)))
+	})
+	c.awaitTransfers(former)
 }
 
 // A node that cannot read its log catches up and serves. A write that only the log holds returns

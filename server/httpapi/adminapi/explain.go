@@ -270,6 +270,8 @@ func (b *summaryBuilder) compareOthers() {
 		}
 
 		switch c := &r.Reply.Object; {
+		case errors.Is(r.Err, store.ErrSealed):
+			b.addClause("%s has lost the key", name)
 		case errors.Is(r.Err, store.ErrCorrupt):
 			b.addClause("%s cannot read its replica", name)
 		case r.Err != nil:

@@ -228,6 +228,7 @@ var errorTable = []errorMapping{
 			"or with a lower consistency.",
 		hideCause,
 	},
+	{store.ErrSealed, KindInDoubt, sealedKeyText, hideCause},
 	{
 		store.ErrCorrupt,
 		KindCorrupt,
@@ -376,9 +377,12 @@ func WriteOutcomeText(write, maybeApplied bool) string {
 	}
 }
 
+const sealedKeyText = `Disk damage has destroyed the key, and no owner has a copy. Unless a disk becomes readable ` +
+	`again, the key is unavailable until an administrator runs "starling cluster accept-loss".`
+
 // quorumProblem converts a quorum failure to a problem. The status is 504 if the deadline passed,
-// 507 if every failed replica has a full disk, and 503 otherwise. Full hint storage and contention
-// have their own problem kinds.
+// 507 if every failed replica has a full disk, and 503 otherwise. Full hint storage, contention and
+// lost keys have their own problem kinds.
 func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem {
 	k := KindQuorum
 	switch {
@@ -386,6 +390,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		k = KindDeadline
 	case allFailedWith(q.Causes, store.ErrDiskFull):
 		k = KindDiskFull
+	case q.Received == 0 && allFailedWith(q.Causes, store.ErrSealed):
+		k = KindInDoubt
 	case errors.Is(q, store.ErrHintsFull):
 		k = KindHintsFull
 	case errors.Is(q, coordinator.ErrContended):
@@ -421,6 +427,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 
 	b.WriteString(WriteOutcomeText(write, maybeApplied))
 	switch {
+	case k == KindInDoubt:
+		b.WriteString(" " + sealedKeyText)
 	case allFailedWith(q.Causes, store.ErrCorrupt):
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
 	case k == KindIndexNotReady:
