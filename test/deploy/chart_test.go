@@ -114,7 +114,7 @@ func TestChart(t *testing.T) {
 	})
 
 	r.step("a pod loses its disk", 4, 1, 1, func() {
-		run(t, "kubectl", "delete", "pvc/data-starling-1", "pod/starling-1")
+		r.loseDisks("starling-1")
 		await(t, "name taken|--replace", "kubectl", "get", "pod", "starling-1", "-o", "jsonpath={..message}")
 		await(t, "", r.starling("cluster", "remove", "starling-1", "--yes")...)
 	})
@@ -142,8 +142,7 @@ func TestChart(t *testing.T) {
 
 	// The chart has not seen this cluster run, as before a first upgrade.
 	t.Log("the first three pods lose their disks together, and create no second cluster")
-	run(t, "kubectl", "delete", "pvc/data-starling-0", "pvc/data-starling-1",
-		"pvc/data-starling-2", "pod/starling-0", "pod/starling-1", "pod/starling-2")
+	r.loseDisks("starling-0", "starling-1", "starling-2")
 	await(t, "(?s)((name taken|--replace).*END.*){3}", "kubectl", "get", "pods",
 		"-o", "jsonpath={range .items[*]}{..message}END{end}")
 
@@ -153,6 +152,16 @@ func TestChart(t *testing.T) {
 		run(t, r.helm(values+",replicas=4")...)
 		r.token = run(t, r.exec("starling-0", "starling", "user", "recover", "admin")...)
 	})
+}
+
+// loseDisks deletes pods together with their volume claims. The caller must wait for the new pods.
+// The wait that is built into kubectl 1.34.3 has no time limit, and does not always end.
+func (r *release) loseDisks(pods ...string) {
+	var claims, names []string
+	for _, pod := range pods {
+		claims, names = append(claims, "pvc/data-"+pod), append(names, "pod/"+pod)
+	}
+	run(r.t, slices.Concat([]string{"kubectl", "delete", "--wait=false"}, claims, names)...)
 }
 
 // checkValues checks that the API server accepts the manifests for other values, and that the chart
