@@ -98,7 +98,7 @@ func CompareRefs(a, b object.Ref) int {
 // ScanDamage returns the unreadable keys of a damaged partition. It checks the keys that the store
 // can list itself, plus the keys in others. complete reports whether the store could list all its
 // keys. If not, the caller should call ScanDamage again with the keys that other replicas hold.
-// Each unreadable key is tried only once, because Pebble takes up to 100 ms to fail a read.
+// Each unreadable key is tried only once, because a read of a bad sector can be slow.
 func (rp *Repairer) ScanDamage(
 	ctx context.Context, partition uint32, others []object.Ref,
 ) (unreadable []object.Ref, complete bool, err error) {

@@ -271,6 +271,7 @@ func (e *engine) events(compactions *scheduler) *pebble.EventListener {
 			if !disk.IsIOError(i.Details) { // a read error is counted only if it lasts
 				e.counts.corruptions.Add(1)
 			}
+			e.dir.Errors().RecordMismatch(i.Details)
 			e.losses.queueInspection(i.Path, time.Now())
 		},
 		DiskSlow:   e.onSlowDisk,

@@ -19,8 +19,8 @@ import (
 // delivering the hint again could resurrect a key whose tombstone has been purged. After a read
 // error, it sets such hints aside instead; see setaside.go.
 
-// maxFailedHintReads limits the failed reads in one call of Hints.salvage, because Pebble takes up
-// to 100 ms to fail a read, and writes are blocked in the meantime.
+// maxFailedHintReads limits the failed reads in one call of Hints.salvage, because a read of a
+// damaged block can be slow, and writes are blocked in the meantime.
 const maxFailedHintReads = 100
 
 // allHints is the key range of all hints.

@@ -642,6 +642,7 @@ func (e *engine) gapsWithin(path string, first, last []byte) (gaps []gap, err er
 
 	readable := func(from []byte) bool {
 		it.SeekGE(from, 0)
+		e.dir.Errors().RecordMismatch(it.Error())
 		return it.Error() == nil
 	}
 
@@ -667,6 +668,8 @@ func (e *engine) gapsWithin(path string, first, last []byte) (gaps []gap, err er
 		if err := unlessDamage(it.Error()); err != nil {
 			return nil, err
 		}
+
+		e.dir.Errors().RecordMismatch(it.Error())
 		if segment == nil {
 			segment = from
 		}

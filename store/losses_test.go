@@ -250,6 +250,43 @@ func testUnconfirmedCopies(t *testing.T, needsProof bool) {
 	}
 }
 
+// Pebble v2.1.7 searches a damaged block for a flipped bit at every read, which takes seconds if
+// the block is large. The store must fail all later reads before that search, until the block is
+// intact again. Source: findings/pebble-damaged-block-costs-cpu.sh.
+func TestPebbleRejectsADamagedBlockOnlyOnce(t *testing.T) {
+	for _, finder := range []string{"read", "scrub"} {
+		t.Run(finder, func(t *testing.T) {
+			fs, ref := vfs.NewCrashableMem(), testRef(1, "k")
+			s := mustOpen(t, small(fs))
+			mustPut(t, s, ref, nil, string(noise(1, 8<<10)))
+			mustSucceed(t, s.flush())
+			mustClose(t, s)
+
+			const offset = 1000
+			table := slices.Max(filesWith(t, fs, ".sst"))
+			s = openFor(t, small(fs))
+			damage(t, fs, table, offset)
+
+			if finder == "read" {
+				_, err := s.Get(ref)
+				wantError(t, err, ErrCorrupt)
+			} else {
+				_, err := s.repairer.inspectTable(s.dir.Path(fs.PathBase(table)))
+				mustSucceed(t, err)
+			}
+
+			_, err := s.Get(ref)
+			wantError(t, err, ErrCorrupt)
+			if !strings.Contains(err.Error(), "still does not match") {
+				t.Errorf("Pebble has checked the block again: %v", err)
+			}
+
+			damage(t, fs, table, offset) // This restores the original byte.
+			mustGet(t, s, ref)
+		})
+	}
+}
+
 // A power failure at any point of a repair must leave each key readable or damaged, never absent.
 func TestPowerFailureDuringRepair(t *testing.T) {
 	fs := damagedStore(t, 0.005)

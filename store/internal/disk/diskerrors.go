@@ -39,6 +39,7 @@ type Errors struct {
 	last    atomic.Pointer[timedError]
 	// lastLogged is the background error that was logged last.
 	lastLogged atomic.Pointer[timedError]
+	mismatches mismatches
 }
 
 type timedError struct {
@@ -92,7 +93,8 @@ func (e *Errors) ShouldLog(err error) bool {
 	return isDue && e.lastLogged.CompareAndSwap(last, &timedError{err, time.Now()})
 }
 
-// retryingFS retries and records failed reads. In sstables, it reports EIO as corruption.
+// retryingFS retries and records failed reads. In sstables, it reports EIO as corruption, and
+// rejects the blocks that are known to be damaged.
 type retryingFS struct {
 	vfs.FS
 	errs *Errors
@@ -133,6 +135,9 @@ func (f *retryingFile) ReadAt(p []byte, offset int64) (n int, err error) {
 		n, err = f.File.ReadAt(p, offset)
 		return err
 	})
+	if err == nil && f.isTable {
+		err = f.errs.mismatches.check(p, offset)
+	}
 	return n, err
 }
 

@@ -5,6 +5,7 @@ package disk
 
 import (
 	"bytes"
+	"fmt"
 	"regexp"
 	"runtime/debug"
 	"strings"
@@ -37,6 +38,20 @@ func wrongSizeTables(err error) (tables []sizeMismatch) {
 		tables = append(tables, sizeMismatch{number: m[1], found: m[2], want: m[3]})
 	}
 	return tables
+}
+
+// checksumMismatch matches Pebble's error for a block whose checksum does not match.
+var checksumMismatch = regexp.MustCompile(`block \d+/\d+: crc32c checksum mismatch [0-9a-f]+ != [0-9a-f]+`)
+
+// parseMismatch returns the block whose checksum does not match according to err, which may be nil.
+func parseMismatch(err error) (h blockHandle, sums checksums, ok bool) {
+	if err == nil {
+		return h, sums, false
+	}
+
+	_, err = fmt.Sscanf(checksumMismatch.FindString(err.Error()), "block %d/%d: crc32c checksum mismatch %x != %x",
+		&h.offset, &h.length, &sums.stored, &sums.computed)
+	return h, sums, err == nil
 }
 
 // IsLogReplayError reports whether Pebble failed to replay a write-ahead log.

@@ -162,13 +162,12 @@ func ExtentsOf(l *sstable.Layout, footer []byte) (extents []Extent) {
 func (e Extent) verify(r *chunkReader) error {
 	want := e.footer
 	if want == nil {
-		// A block ends with the CRC-32C of all its other bytes, masked as in LevelDB.
+		// A block ends with the CRC-32C of all its other bytes.
 		hash := crc32.New(castagnoli)
 		if err := r.copyTo(hash, e.Start, e.End-crc32.Size); err != nil {
 			return err
 		}
-		sum := hash.Sum32()
-		want = binary.LittleEndian.AppendUint32(nil, (sum>>15|sum<<17)+0xa282ead8)
+		want = binary.LittleEndian.AppendUint32(nil, maskChecksum(hash.Sum32()))
 	}
 
 	var got bytes.Buffer
@@ -180,6 +179,9 @@ func (e Extent) verify(r *chunkReader) error {
 	}
 	return nil
 }
+
+// maskChecksum returns a CRC in the form in which Pebble stores it, which is that of LevelDB.
+func maskChecksum(sum uint32) uint32 { return (sum>>15 | sum<<17) + 0xa282ead8 }
 
 // A chunkReader reads a file in aligned chunks through one fixed buffer.
 type chunkReader struct {
