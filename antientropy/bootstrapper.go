@@ -263,6 +263,12 @@ type BootstrapperOptions struct {
 	FetchMetadata func(
 		ctx context.Context, owner ring.NodeID, versions []ring.PartitionVersion,
 	) (fetched []ring.PartitionVersion, err error)
+	// CheckOldRows is called for the partitions of which this node had rows before it copied them
+	// from owner. It returns the partitions whose handover must wait, which are checked again in
+	// the next round. It may be nil.
+	CheckOldRows func(
+		ctx context.Context, owner ring.NodeID, versions []ring.PartitionVersion,
+	) (blocked []ring.PartitionVersion, err error)
 	// HasForcedRemoval reports whether an administrator has removed a member by force, and so
 	// accepted data loss. If so, partitions without an owner are recreated from the data that
 	// remains on other members. If it is nil, such partitions stay pending.

@@ -2,12 +2,16 @@ package antientropy
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"starling/internal/waittest"
 	"starling/ring"
+	"starling/store/object"
+	"starling/store/version"
 )
 
 // inHandover returns the partitions whose quorums are raised.
@@ -98,6 +102,61 @@ func TestFailingHandoverIsWithdrawn(t *testing.T) {
 		limit.Reset()
 		w.await(time.Minute)
 	})
+}
+
+// A partition that CheckOldRows blocks is not announced, so it delays no other handover.
+func TestBlockedPartitionIsNotAnnounced(t *testing.T) {
+	inWorld(t, 4, func(t *testing.T, w *world) {
+		ref := w.keyOfPendingPartition()
+		w.newcomer().MustMerge(ref, w.owners(ref.Partition)[0].MustGet(ref))
+
+		var isAccepted atomic.Bool
+		defer w.run(w.bootstrapper(func(o *BootstrapperOptions) {
+			o.CheckOldRows = func(
+				_ context.Context, _ ring.NodeID, versions []ring.PartitionVersion,
+			) ([]ring.PartitionVersion, error) {
+				if isAccepted.Load() {
+					return nil, nil
+				}
+				return versions, nil
+			}
+		}))()
+
+		waittest.Eventually(t, "only the blocked partition remains, and is not announced",
+			func() bool { return w.pending() == 1 && w.inHandover() == nil }, waittest.Within(time.Minute))
+
+		time.Sleep(2 * handoverPatience)
+		if w.pending() != 1 || w.inHandover() != nil {
+			t.Fatalf("%d partitions are pending, and %v are in their handover", w.pending(), w.inHandover())
+		}
+
+		isAccepted.Store(true)
+		w.await(time.Minute)
+	})
+}
+
+// A node keeps the seal of a partition that it has dropped. It must still be able to regain it.
+func TestSnapshotFillsASealedPartition(t *testing.T) {
+	inWorld(t, 4, func(t *testing.T, w *world) {
+		ref := w.keyOfPendingPartition()
+		if err := w.newcomer().LostKeys().Add(nil, []uint32{ref.Partition}, ref.Partition); err != nil {
+			t.Fatal(err)
+		}
+
+		defer w.run(w.bootstrapper())()
+		w.await(time.Minute)
+		w.newcomer().MustGet(ref)
+	})
+}
+
+// keyOfPendingPartition adds keys to their owners until one of them is about to move.
+func (w *world) keyOfPendingPartition() object.Ref {
+	for k := uint64(1); ; k++ {
+		ref := w.everywhere(fmt.Sprint("key-", k), 100, version.Dot{Actor: 1, Seq: k})
+		if slices.Contains(w.current().PendingFor(w.self()), int(ref.Partition)) {
+			return ref
+		}
+	}
 }
 
 // An outgoing node releases without an owner that is down, after pushing its data to the others.

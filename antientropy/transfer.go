@@ -214,6 +214,9 @@ func (r *round) learnGroup(ctx context.Context, g group) {
 	// Stale data is brought up to date now, because doing so would prolong the handover.
 	stale := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return !p.isStale })
 	current, err := r.catchUp(ctx, g.source, stale)
+	if err == nil {
+		current, err = r.withoutBlocked(ctx, g.source, current)
+	}
 	if err != nil {
 		r.handleFailure(ctx, g.source, nil, err)
 	}
@@ -223,6 +226,23 @@ func (r *round) learnGroup(ctx context.Context, g group) {
 			r.f.queueForHandover(p.Partition)
 		}
 	}
+}
+
+// withoutBlocked returns the partitions that pass [BootstrapperOptions.CheckOldRows]. The handover
+// of any other partition would fail, after it had raised the quorum and delayed further handovers.
+func (r *round) withoutBlocked(ctx context.Context, owner ring.NodeID, parts []*part) ([]*part, error) {
+	if r.f.opts.CheckOldRows == nil || len(parts) == 0 {
+		return parts, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, r.f.opts.CallTimeout)
+	defer cancel()
+
+	blocked, err := r.f.opts.CheckOldRows(ctx, owner, versionsOf(parts))
+	if err != nil {
+		return nil, peerError(err)
+	}
+	return slices.DeleteFunc(parts, func(p *part) bool { return slices.Contains(blocked, p.PartitionVersion) }), nil
 }
 
 // copySnapshots streams the snapshots that a group of partitions still needs.
@@ -395,6 +415,14 @@ type part struct {
 	*partitionProgress
 	// abandoned is true if the partition has been postponed to a later round.
 	abandoned bool
+}
+
+func versionsOf(parts []*part) []ring.PartitionVersion {
+	versions := make([]ring.PartitionVersion, len(parts))
+	for i, p := range parts {
+		versions[i] = p.PartitionVersion
+	}
+	return versions
 }
 
 // complete reports whether the partition has been fully copied: the snapshot is done, and this node

@@ -106,7 +106,7 @@ func (r *round) merge(page PullPage, run []*part) (bytes int, err error) {
 
 		bytes += sizeOf(e.Ref, e.Object)
 		if !run[0].abandoned {
-			w := store.Write{Ref: e.Ref, Object: e.Object, Transferred: true}
+			w := store.Write{Ref: e.Ref, Object: e.Object, Transferred: true, FromOwner: true}
 			writes = append(writes, replica.Write{Write: w, PlacementHash: run[0].PlacementHash})
 			parts = append(parts, run[0])
 		}
@@ -164,13 +164,8 @@ func (r *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (
 		return nil, nil
 	}
 
-	versions := make([]ring.PartitionVersion, len(open))
-	for i, p := range open {
-		versions[i] = p.PartitionVersion
-	}
-
 	s := r.session(owner)
-	same, err := s.equal(ctx, versions)
+	same, err := s.equal(ctx, versionsOf(open))
 	if err != nil {
 		return nil, err
 	}
@@ -199,11 +194,7 @@ func (r *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) (
 // fetchMetadata copies the partitions' metadata from an owner, and then marks the partitions as
 // caught up with that owner.
 func (r *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*part) error {
-	versions := make([]ring.PartitionVersion, len(parts))
-	for i, p := range parts {
-		versions[i] = p.PartitionVersion
-	}
-
+	versions := versionsOf(parts)
 	if r.f.opts.FetchMetadata != nil && len(versions) > 0 {
 		var err error
 		if versions, err = r.f.opts.FetchMetadata(ctx, owner, versions); err != nil {

@@ -147,6 +147,10 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	// version could go backwards.
 	pending = b.exchange(ctx, nil)
 	pending = lostKeys(true)
+
+	// A joining member may have accepted first, and then inherited the loss from an owner that had
+	// not accepted it yet.
+	pending = lostKeys(true)
 	return len(affected), pending, nil
 }
 

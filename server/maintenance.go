@@ -5,6 +5,7 @@ import (
 
 	"starling/antientropy/gc"
 	"starling/antientropy/heal"
+	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -21,9 +22,11 @@ func (n *Node) assembleMaintenance() {
 		HasJoined:   n.participating.Load,
 		NextEpoch:   n.nextEpoch,
 		ReadRecords: n.coord.ReadRecords,
-		HandOver:    n.handOverPartition,
-		PeerName:    n.peerName,
-		Logger:      n.log,
+		HandOver: func(ctx context.Context, partition ring.PartitionVersion, owners []ring.NodeID) error {
+			return n.reclaimer.HandOver(ctx, partition, owners) // The reclaimer is created later.
+		},
+		PeerName: n.peerName,
+		Logger:   n.log,
 	})
 
 	n.expirer = &gc.Expirer{

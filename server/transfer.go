@@ -31,6 +31,7 @@ func (n *Node) assembleTransfer() (err error) {
 		Pressure:      n.pressure,
 		Disk:          transferDisk{n},
 		HandOver:      n.handOverPartition,
+		CheckOldRows:  n.healer.CheckOldRows,
 		FetchMetadata: n.copyPartitionState,
 		HasForcedRemoval: func() bool {
 			m := cluster{n}.Map()

@@ -7,13 +7,13 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"starling/antientropy"
 	"starling/internal/backoff"
 	"starling/internal/rpc"
-	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
@@ -49,7 +49,7 @@ type HealerOptions struct {
 	NextEpoch func(above uint64) error
 	// ReadRecords returns another replica's idempotency records of a partition.
 	ReadRecords func(ctx context.Context, from ring.NodeID, partition uint32) ([]object.Record, error)
-	// HandOver pushes the data that owners lack; see [antientropy.Reclaimer.HandOver].
+	// HandOver is [antientropy.Reclaimer.HandOver].
 	HandOver func(ctx context.Context, partition ring.PartitionVersion, owners []ring.NodeID) error
 	PeerName func(ring.NodeID) string
 	Logger   *slog.Logger
@@ -63,6 +63,8 @@ type Healer struct {
 	opts HealerOptions
 	// repairing serializes repairs with changes to the list of lost keys.
 	repairing sync.Mutex
+	// accepts counts the requests to accept a loss. It changes only while repairing is held.
+	accepts atomic.Uint64
 	// inherited is signaled by InheritLosses, so that Run logs the newly recorded lost keys.
 	inherited chan struct{}
 }
@@ -474,88 +476,6 @@ func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept 
 	return lostKeysMethod.Call(ctx, h.opts.Peers, member, accept)
 }
 
-// InheritLosses copies an owner's list of unrecoverable keys for the given partitions and stores it
-// durably. It is called when this node bootstraps the partitions from that owner. Without the list,
-// this node would report the lost keys as absent.
-//
-// InheritLosses returns the partitions that this node must not own yet, because it has failed to
-// copy their lists, or because it has a row for a sealed key. Such a row comes from a hint, or from
-// the time when the node was last an owner. As an owner, the node would serve that row and copy it
-// to the other owners.
-func (h *Healer) InheritLosses(
-	ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion,
-) (blocked []ring.PartitionVersion, err error) {
-	affected, err := h.LostPartitions(ctx, owner, false)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, p := range partitions {
-		if !slices.Contains(affected, p.Partition) {
-			continue
-		}
-
-		if err := h.inheritLosses(ctx, owner, p); err != nil {
-			h.opts.Logger.Debug("cannot take over a partition with lost keys yet", "partition", p.Partition, "err", err)
-			blocked = append(blocked, p)
-		}
-	}
-
-	return blocked, nil
-}
-
-// inheritLosses is like InheritLosses for one partition, and returns an error if it is blocked.
-func (h *Healer) inheritLosses(ctx context.Context, owner ring.NodeID, p ring.PartitionVersion) error {
-	names, err := h.fetchNames(ctx, lostNamesMethod, owner, p.Partition)
-	if err != nil {
-		return err
-	}
-
-	// The owner rejects a row for a sealed key, so pushing the rows that it lacks reveals any such
-	// row. The source of a partition that is being recreated is not an owner.
-	checkRows := func() error {
-		if !names.IsSealed || !slices.Contains(h.opts.Replica.View().Placement(int(p.Partition)).Owners, owner) {
-			return nil
-		}
-		return h.opts.HandOver(ctx, p, []ring.NodeID{owner})
-	}
-
-	// A blocked partition inherits nothing. It is retried several times a second, and an attempt
-	// that overlapped accept-loss would otherwise record the loss again.
-	if err := checkRows(); err != nil {
-		return err
-	}
-	if err := h.recordLosses(p.Partition, names); err != nil {
-		return err
-	}
-	return checkRows() // A hint may have created a row before the seal was recorded.
-}
-
-// recordLosses durably adds another replica's list of lost keys to this node's list.
-func (h *Healer) recordLosses(partition uint32, names namesPage) error {
-	if len(names.Refs) == 0 && names.Complete {
-		return nil
-	}
-
-	var unnamed, sealed []uint32
-	if !names.Complete {
-		unnamed = []uint32{partition}
-	}
-	if names.IsSealed {
-		sealed = []uint32{partition}
-	}
-
-	h.repairing.Lock()
-	defer h.repairing.Unlock()
-
-	if err := h.opts.Replica.LostKeys().Add(names.Refs, unnamed, sealed...); err != nil {
-		return err
-	}
-
-	sleep.Wake(h.inherited)
-	return nil
-}
-
 // withOwnershipCheck calls read, and returns an error if the partition was not assigned to this
 // node for the whole duration of that call.
 func (h *Healer) withOwnershipCheck(partition uint32, read func() error) error {
@@ -623,6 +543,8 @@ func (h *Healer) handleLostKeys(ctx context.Context, accept bool) ([]uint32, err
 
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
+
+	h.accepts.Add(1)
 	partitions := h.LostKeys().Partitions()
 	return partitions, h.opts.Replica.LostKeys().Accept()
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
 
 	"starling/internal/clustertest"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/store"
@@ -25,7 +27,9 @@ func newHealers(t *testing.T) (c *clustertest.Cluster, healers []*Healer) {
 // serveHealers creates a healer on each node of c.
 func serveHealers(c *clustertest.Cluster) (healers []*Healer) {
 	for _, n := range c.Nodes {
-		h := NewHealer(HealerOptions{Replica: n.Replica, Peers: n.Peers, PeerName: ring.NodeID.String})
+		h := NewHealer(HealerOptions{
+			Replica: n.Replica, Peers: n.Peers, PeerName: ring.NodeID.String, Logger: slog.New(slog.DiscardHandler),
+		})
 		c.Net.Serve(n.ID, h.Handlers()...)
 		healers = append(healers, h)
 	}
@@ -149,6 +153,32 @@ func TestPendingNodeIsNoSource(t *testing.T) {
 		part.unreadable = []object.Ref{{Bucket: "b", Key: "k"}}
 		if err := h.fetchFromReplicas(t.Context(), part, c.IDs[1:]); err != nil || !part.recovery.LacksSource {
 			t.Errorf("LacksSource is %v and the error is %v, want true and none", part.recovery.LacksSource, err)
+		}
+	})
+}
+
+// A list of lost keys arrives after both nodes have accepted the loss, and must not be recorded.
+func TestLateListOfLostKeysIsNotInherited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, healers := newHealers(t)
+		if err := c.Nodes[1].Replica.LostKeys().Add(nil, []uint32{1}); err != nil {
+			t.Fatal(err)
+		}
+
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			err := next(ctx, call)
+			if _, isList := call.Reply.(*namesPage); isList {
+				for _, h := range healers {
+					_, acceptErr := h.handleLostKeys(ctx, true)
+					err = errors.Join(err, acceptErr)
+				}
+			}
+			return err
+		})
+
+		blocked, err := healers[0].InheritLosses(t.Context(), c.IDs[1], []ring.PartitionVersion{{Partition: 1}})
+		if lost := healers[0].LostKeys().Partitions(); err != nil || len(blocked) != 1 || len(lost) > 0 {
+			t.Errorf("%v are lost and %v are blocked, with the error %v; want only a retry", lost, blocked, err)
 		}
 	})
 }

@@ -166,63 +166,123 @@ func TestFallbacksDoNotReplaceALostKey(t *testing.T) {
 	}, fewPartitions)
 }
 
+// A formerOwner is a stopped node that has an old replica of a map. The map's latest edit is
+// damaged on all of its owners. The node regains the partition if the newcomer leaves.
+type formerOwner struct {
+	*Cluster
+	node, newcomer int
+	owners         []int
+	path, oldValue string
+}
+
+// withFormerOwner runs a test in a cluster that has grown from three nodes to four.
+func withFormerOwner(t *testing.T, test func(f formerOwner)) {
+	withCluster(t, 3, func(c *Cluster) {
+		pathOf := func(key int) string { return fmt.Sprint("/v1/buckets/b/keys/", key) }
+		valueOf := func(key int) string { return base64.StdEncoding.EncodeToString(corruptibleValue(2 + key)) }
+
+		c.declare("b", `{"conflicts":"map"}`)
+		for key := range 16 {
+			c.awaitStatus(200, 1, "PATCH", pathOf(key)+"?consistency=all&sloppy=false", `{"f":"`+valueOf(key)+`"}`)
+		}
+
+		c.Add()
+		c.await("no partition moves", c.checkNoTransfers)
+
+		f := formerOwner{Cluster: c, node: 4, newcomer: 4}
+		for key := 0; f.node == f.newcomer; key++ {
+			f.path, f.oldValue = pathOf(key), valueOf(key)
+			f.owners, f.node = c.ownersOf("b", fmt.Sprint(key))
+		}
+
+		// The former owner stops before it has dropped its old replica.
+		c.Stop(f.node)
+		c.destroyLatestEdit(f.path, f.owners)
+		test(f)
+	}, fewPartitions)
+}
+
+// returnAndAwaitLoss starts the former owner, and waits until the owners have sealed the map.
+func (f formerOwner) returnAndAwaitLoss() {
+	f.start(f.node, f.member(f.node).disk)
+	f.awaitLostKey(f.path, f.owners)
+}
+
+// wantUnreadable checks that the map stays unreadable for much longer than a leave would take.
+func (f formerOwner) wantUnreadable() {
+	f.t.Helper()
+	for range 30 {
+		time.Sleep(time.Second)
+		if a := f.request(f.node, "GET", f.path+strict, ""); a.Status != http.StatusServiceUnavailable {
+			f.t.Fatalf("the lost key reads %d %.80s, want 503", a.Status, a.Body)
+		}
+	}
+}
+
+// acceptLoss accepts the loss at node i, and waits until the leave ends and the old value returns.
+func (f formerOwner) acceptLoss(i int) {
+	f.t.Helper()
+	f.awaitStatus(200, i, "POST", "/v1/cluster/accept-loss", "")
+	f.awaitTransfers(f.node)
+	f.await("the old value to be served", func() error {
+		return errorUnless(bytes.Contains(f.request(f.node, "GET", f.path+strict, "").Body, []byte(f.oldValue)))
+	})
+}
+
 // All owners lose a map, and its partition moves back to a former owner that still has an older
 // state of it. That state must not be served before the loss is accepted.
 func TestFormerOwnerDoesNotReplaceALostKey(t *testing.T) {
-	for name, isRepairedFirst := range map[string]bool{"repair first": true, "leave first": false} {
+	for name, leave := range map[string]func(f formerOwner){
+		"the repair precedes the leave": func(f formerOwner) {
+			f.returnAndAwaitLoss()
+			f.changeMember(f.node, "leave", f.newcomer)
+		},
+		"the repair requests the key from the pending node": func(f formerOwner) {
+			f.changeMember(f.newcomer, "leave", f.newcomer)
+			f.start(f.node, f.member(f.node).disk)
+		},
+		"a read error hides the old row during the leave": func(f formerOwner) {
+			sector := []byte(f.oldValue[512:528])
+			f.member(f.node).unreadable.Store(&sector)
+			f.returnAndAwaitLoss()
+			f.await("the old row to be set aside", func() error {
+				health := f.request(f.node, "GET", "/v1/health", "").Body
+				return errorUnless(bytes.Contains(health, []byte("The disk of")))
+			})
+
+			f.changeMember(f.node, "leave", f.newcomer)
+			f.wantUnreadable()
+			f.member(f.node).unreadable.Store(nil)
+		},
+	} {
 		t.Run(name, func(t *testing.T) {
-			withCluster(t, 3, func(c *Cluster) { testFormerOwner(c, isRepairedFirst) }, fewPartitions)
+			withFormerOwner(t, func(f formerOwner) {
+				leave(f)
+				f.wantUnreadable()
+				f.acceptLoss(f.node)
+			})
 		})
 	}
 }
 
-func testFormerOwner(c *Cluster, isRepairedFirst bool) {
-	const keys, newcomer = 16, 4
-	pathOf := func(key int) string { return fmt.Sprint("/v1/buckets/b/keys/", key) }
+// The request to accept a loss reaches a pending node long before it reaches one of the owners. The
+// node must not be left with the loss that it inherits from that owner in the meantime.
+func TestAcceptedLossIsNotInherited(t *testing.T) {
+	withFormerOwner(t, func(f formerOwner) {
+		f.returnAndAwaitLoss()
+		f.changeMember(f.node, "leave", f.newcomer)
+		f.wantUnreadable()
 
-	c.declare("b", `{"conflicts":"map"}`)
-	for key := range keys {
-		c.awaitStatus(200, 1, "PATCH", pathOf(key)+"?consistency=all&sloppy=false", `{"f":"old"}`)
-	}
+		at, slow := f.owners[0], f.owners[1]
+		f.net.add(linkFaults{latency: 350 * time.Millisecond}, link{f.ip(at), f.ip(slow)})
+		f.acceptLoss(at)
+		f.net.heal()
 
-	c.Add()
-	c.await("no partition moves", c.checkNoTransfers)
-
-	var path string
-	var owners []int
-	former := newcomer
-	for key := 0; former == newcomer; key++ {
-		path = pathOf(key)
-		owners, former = c.ownersOf("b", fmt.Sprint(key))
-	}
-
-	// The former owner stops before it has dropped its old replica.
-	c.Stop(former)
-	c.destroyLatestEdit(path, owners)
-	if isRepairedFirst {
-		c.start(former, c.member(former).disk)
-		c.awaitLostKey(path, owners)
-		c.changeMember(former, "leave", newcomer)
-	} else {
-		// The repairs wait for the former owner, and so request the key from it as a pending node.
-		c.changeMember(newcomer, "leave", newcomer)
-		c.start(former, c.member(former).disk)
-	}
-
-	// Without the loss, the leave would take a few seconds.
-	for range 20 {
-		time.Sleep(time.Second)
-		if a := c.request(former, "GET", path+strict, ""); a.Status != http.StatusServiceUnavailable {
-			c.t.Fatalf("the lost key reads %d %.80s, want 503", a.Status, a.Body)
-		}
-	}
-
-	c.awaitLostKey(path, owners)
-	c.awaitStatus(200, former, "POST", "/v1/cluster/accept-loss", "")
-	c.await("the older state to be served", func() error {
-		return errorUnless(bytes.Contains(c.request(former, "GET", path+strict, "").Body, []byte(`"old"`)))
+		f.await("KeysLost to end", func() error {
+			body := f.request(f.node, "GET", "/v1/health", "").Body
+			return errorUnless(len(body) > 0 && !bytes.Contains(body, []byte("KeysLost")))
+		})
 	})
-	c.awaitTransfers(former)
 }
 
 // A node that cannot read its log catches up and serves. A write that only the log holds returns
