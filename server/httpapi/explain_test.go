@@ -235,7 +235,7 @@ func TestSummarize(t *testing.T) {
 		},
 		"1 of 2 owners holds version 0000000000000022; " +
 			"n2 holds a concurrent version": {node(1, owner, version2), node(2, owner, versionB)},
-		"none of 2 owners responded; n1 did not respond; n2 did not respond; " +
+		"none of 2 owners could be read; n1 did not respond; n2 did not respond; " +
 			"n5 holds a hint for n1": {
 			silent(1, owner), silent(2, owner), node(5, fallback, nothing, hintFor(1, version1)),
 		},

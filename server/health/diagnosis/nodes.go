@@ -371,13 +371,16 @@ func (ev *evaluation) reportLostKeys(n *node, r *Report) {
 		names = "The lost keys include" + r.LostKeyNames + ". " + names
 	}
 
-	ev.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.",
+	// A node also reports the losses of the partitions that it has taken over from a damaged node.
+	ev.addFinding(keysLost, n.Name,
+		"%s reports %s as lost to disk damage, and no replica has a copy that is known to be current.",
 		n.Name, words.List(losses)).
-		withImpact("Requests for these keys may fail, and reads may return an older value. All other keys are served.",
-			names).
+		withImpact("Requests for these keys fail or return an older value, and listings of their buckets may fail.",
+			"All other keys are served.", names).
 		withStep("If its log shows input/output errors, fix the disk first. Keys that become readable return.", "").
-		withStep("Accept the loss, and then write the keys again or restore them from a backup:",
-			"starling cluster accept-loss")
+		withStep("Stop the writers of any keys that you will restore from a backup, and then accept the loss:",
+			"starling cluster accept-loss").
+		withStep("Write the keys again, or restore them from a backup that precedes the damage.", "")
 }
 
 // reportSetAsideData reports the data that a node keeps until a read error passes.

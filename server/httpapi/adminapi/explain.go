@@ -205,7 +205,7 @@ func (b *summaryBuilder) compareOwners() {
 
 	switch {
 	case responded == 0:
-		b.addClause("none of %d owners responded", owners)
+		b.addClause("none of %d owners could be read", owners)
 	case b.newest.Hash == 0:
 		b.addClause("%d of %d owners %s no version", same, owners, words.ChooseForm(same, "holds", "hold"))
 	case same == responded:

@@ -418,6 +418,10 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 		when = " before the deadline"
 	}
 
+	if k == KindInDoubt {
+		b.WriteString(sealedKeyText + " ")
+	}
+
 	fmt.Fprintf(&b, "%d of %d required replicas %s%s.", q.Received, q.Required, verb, when)
 	for _, c := range q.Causes {
 		r := client.ReplicaError{Node: NodeName(m, c.Node), Error: ReplaceNodeIDs(m, CauseText(c.Err))}
@@ -427,8 +431,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 
 	b.WriteString(WriteOutcomeText(write, maybeApplied))
 	switch {
-	case k == KindInDoubt:
-		b.WriteString(" " + sealedKeyText)
+	case k == KindInDoubt: // The next step comes first.
 	case allFailedWith(q.Causes, store.ErrCorrupt):
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
 	case k == KindIndexNotReady:
