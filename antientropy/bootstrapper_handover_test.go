@@ -135,6 +135,40 @@ func TestBlockedPartitionIsNotAnnounced(t *testing.T) {
 	})
 }
 
+// On a small disk, each round copies only its first partition. A blocked partition must not keep
+// that place.
+func TestBlockedPartitionDelaysNoCopy(t *testing.T) {
+	inWorld(t, 4, func(t *testing.T, w *world) {
+		const objectBytes = 100_000
+		pending := w.current().PendingFor(w.self())
+		for _, p := range pending {
+			ref, o := refsIn(p, partitions, 1)[0], written(t, objectBytes, version.Dot{Actor: 1, Seq: 1})
+			for _, owner := range w.owners(ref.Partition) {
+				owner.MustMerge(ref, o)
+			}
+			if p == pending[0] {
+				w.newcomer().MustMerge(ref, o)
+			}
+		}
+
+		block := func(o *BootstrapperOptions) {
+			o.CheckOldRows = func(
+				_ context.Context, _ ring.NodeID, versions []ring.PartitionVersion,
+			) ([]ring.PartitionVersion, error) {
+				time.Sleep(10 * time.Millisecond) // Virtual time must advance even if the rounds never pause.
+				isNew := func(v ring.PartitionVersion) bool { return int(v.Partition) != pending[0] }
+				return slices.DeleteFunc(versions, isNew), nil
+			}
+		}
+
+		disk := &fakeDisk{room: func() int64 { return 5 * objectBytes }}
+		defer w.run(w.bootstrapper(withDisk(disk), block))()
+
+		waittest.Eventually(t, "only the blocked partition remains",
+			func() bool { return w.pending() == 1 }, waittest.Within(time.Minute))
+	})
+}
+
 // A node keeps the seal of a partition that it has dropped. It must still be able to regain it.
 func TestSnapshotFillsASealedPartition(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {

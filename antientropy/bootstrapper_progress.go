@@ -38,6 +38,8 @@ type partitionProgress struct {
 	after    object.Ref
 	// isStale is true if the local data is not a recent snapshot, and so may lack many writes.
 	isStale bool
+	// isBlocked is true if the partition failed its last [BootstrapperOptions.CheckOldRows].
+	isBlocked bool
 	// caughtUp is the set of owners from which this node has fetched all missing data. It is valid
 	// only while the partition's placement hash equals placementHash.
 	placementHash uint64

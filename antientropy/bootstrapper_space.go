@@ -70,13 +70,19 @@ func (r *round) keepFitting() {
 	budget := capacity.SafeTransferBytes(r.f.opts.Disk.Room())
 
 	fitting := map[*part]bool{}
-	for i, p := range r.parts {
+	isFirst := true
+	for _, p := range r.parts {
+		if p.isBlocked { // It has been copied, and must not take the turn of the next partition.
+			fitting[p] = true
+			continue
+		}
+
 		budget -= max(0, p.size.Load()-p.received.Load())
-		if budget < 0 && i > 0 {
+		if budget < 0 && !isFirst {
 			r.isTruncated = true
 			break
 		}
-		fitting[p] = true
+		fitting[p], isFirst = true, false
 	}
 
 	r.keep(func(p *part) bool { return fitting[p] })

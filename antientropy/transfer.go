@@ -242,7 +242,11 @@ func (r *round) withoutBlocked(ctx context.Context, owner ring.NodeID, parts []*
 	if err != nil {
 		return nil, peerError(err)
 	}
-	return slices.DeleteFunc(parts, func(p *part) bool { return slices.Contains(blocked, p.PartitionVersion) }), nil
+
+	for _, p := range parts {
+		p.isBlocked = slices.Contains(blocked, p.PartitionVersion)
+	}
+	return slices.DeleteFunc(parts, func(p *part) bool { return p.isBlocked }), nil
 }
 
 // copySnapshots streams the snapshots that a group of partitions still needs.
