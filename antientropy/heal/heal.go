@@ -110,7 +110,7 @@ func (h *Healer) Run(ctx context.Context) error {
 			}
 		}
 
-		if !h.opts.Replica.LostKeys().HasRereadable() {
+		if named, _ := h.opts.Replica.LostKeys().List(); len(named) == 0 && !h.opts.Replica.LostKeys().HasRereadable() {
 			reread, rereads = nil, 0
 		} else if reread == nil {
 			rereads++
@@ -124,6 +124,9 @@ func (h *Healer) Run(ctx context.Context) error {
 			reread = nil
 			if err := h.rereadLostKeys(ctx); err != nil {
 				h.opts.Logger.Debug("lost keys are still unreadable", "err", err)
+			}
+			if err := h.forgetDroppedKeys(); err != nil {
+				h.opts.Logger.Debug("failed to forget the lost keys of dropped buckets", "err", err)
 			}
 			continue
 		case <-h.opts.Damage:
@@ -155,6 +158,18 @@ func (h *Healer) rereadLostKeys(ctx context.Context) error {
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 	return h.opts.Replica.Repairer().RereadLostKeys(ctx, h.opts.Replica.IsDropped)
+}
+
+// forgetDroppedKeys empties the list of lost keys, and deletes the damaged tables, if all of those
+// keys belong to dropped buckets. No finding reports such a loss, so nobody would accept it.
+func (h *Healer) forgetDroppedKeys() error {
+	h.repairing.Lock()
+	defer h.repairing.Unlock()
+
+	if h.opts.Replica.LostKeys().HasRereadable() || len(h.LostKeys().Partitions()) > 0 {
+		return nil
+	}
+	return h.opts.Replica.LostKeys().Accept()
 }
 
 // damagedPartition is the state of one partition during a repair.

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -162,6 +163,32 @@ func TestFallbacksDoNotReplaceALostKey(t *testing.T) {
 		c.await("the map to hold only the acknowledged edit", func() error {
 			body := c.request(fallback, "GET", path+"?consistency=all&sloppy=false", "").Body
 			return errorUnless(bytes.Contains(body, []byte("hinted")) && !bytes.Contains(body, []byte("rejected")))
+		})
+	}, fewPartitions)
+}
+
+// The damaged tables are kept for the sake of the lost keys, so they must not outlast their bucket.
+func TestDroppingABucketDiscardsItsLostKeys(t *testing.T) {
+	withCluster(t, 3, func(c *Cluster) {
+		const path = "/v1/buckets/b/keys/k"
+		owners := []int{1, 2, 3}
+		keepsTables := func(i int) bool {
+			names, err := c.member(i).disk.List(dataDir)
+			return err != nil || strings.Contains(strings.Join(names, " "), "before-repair-")
+		}
+
+		c.declare("b", `{"conflicts":"map"}`)
+		c.destroyLatestEdit(path, owners)
+		c.awaitLostKey(path, owners)
+
+		time.Sleep(time.Minute)
+		if !keepsTables(1) {
+			t.Fatal("the damaged tables were deleted while the bucket existed")
+		}
+
+		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		c.await("the damaged tables to be deleted", func() error {
+			return errorUnless(!slices.ContainsFunc(owners, keepsTables))
 		})
 	}, fewPartitions)
 }
