@@ -299,15 +299,28 @@ func (d *drill) loseFile(ctx context.Context, b admin.Backup) error {
 	return fmt.Errorf("backup %s wrote no part", b.ID)
 }
 
+// followNewCluster reads absent keys until c uses the cluster to which its endpoints now lead. The
+// calls of c fail with status 421 until one of them reaches an endpoint at which the old cluster
+// had responded. A client that has made few calls may not have used all of its endpoints.
+func followNewCluster(ctx context.Context, c *client.Client) error {
+	attempt := 0
+	return lab.Within(ctx, time.Minute, 10*time.Millisecond, func(ctx context.Context) error {
+		attempt++
+		_, err := c.Get(ctx, applicationBuckets[0].name, fmt.Sprint("absent-", attempt), nil)
+		if errors.Is(err, client.ErrNotFound) {
+			return nil
+		}
+		return err
+	})
+}
+
 // checkRecovery checks the backup that the restore chose, and then uses the application's old
 // client to compare every key and to write every key again.
 func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged admin.Backup) error {
 	defer d.admin.Close()
 
-	// The endpoints now lead to a cluster with another ID. The first call of each client therefore
-	// fails with status 421, and later calls use the new cluster.
-	for _, c := range []*client.Client{d.admin, app.client} {
-		_, _ = c.Get(ctx, applicationBuckets[0].name, "absent", nil)
+	if err := errors.Join(followNewCluster(ctx, d.admin), followNewCluster(ctx, app.client)); err != nil {
+		return err
 	}
 
 	list, err := admin.New(d.admin).BackupJobs(ctx, "")
