@@ -263,9 +263,12 @@ func (s *s3Server) start(ctx context.Context) error {
 
 	s.process = cmd
 	return lab.Within(ctx, 2*time.Minute, time.Second, func(ctx context.Context) error {
-		// The bucket may already exist; any other problem makes the put fail.
-		_ = s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{})
-		return s.put(ctx, "ready", []byte("yes"))
+		// The bucket may already exist, so its error matters only if the put fails too.
+		bucketErr := s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{})
+		if err := s.put(ctx, "ready", []byte("yes")); err != nil {
+			return errors.Join(bucketErr, err)
+		}
+		return nil
 	})
 }
 
