@@ -72,7 +72,7 @@ func (r *round) keepFitting() {
 	fitting := map[*part]bool{}
 	isFirst := true
 	for _, p := range r.parts {
-		if p.isBlocked { // It has been copied, and must not take the turn of the next partition.
+		if p.isBlocked { // A blocked partition is copied already, so it must not count as first.
 			fitting[p] = true
 			continue
 		}

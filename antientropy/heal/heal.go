@@ -161,7 +161,7 @@ func (h *Healer) rereadLostKeys(ctx context.Context) error {
 }
 
 // forgetDroppedKeys empties the list of lost keys, and deletes the damaged tables, if all of those
-// keys belong to dropped buckets. No finding reports such a loss, so nobody would accept it.
+// keys belong to dropped buckets. Health does not report such keys, so accept-loss skips them.
 func (h *Healer) forgetDroppedKeys() error {
 	h.repairing.Lock()
 	defer h.repairing.Unlock()

@@ -37,7 +37,7 @@ func (h *Healer) InheritLosses(
 	})
 }
 
-// CheckOldRows returns those of the given partitions in which this node may have a row for a key
+// CheckOldRows returns each of the given partitions in which this node may have a row for a key
 // that is sealed at owner. Such a row comes from a hint, or from the time when the node was last an
 // owner. The node must not take over these partitions before the loss is accepted, because it would
 // serve the row and copy it to the other owners.
@@ -54,7 +54,7 @@ func (h *Healer) CheckOldRows(
 }
 
 // checkPartitionsWithLosses calls check for each partition in which owner has lost keys, and
-// returns the partitions for which it has failed.
+// returns the partitions for which check returned an error.
 func (h *Healer) checkPartitionsWithLosses(
 	ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion, check func(ring.PartitionVersion) error,
 ) (blocked []ring.PartitionVersion, err error) {

@@ -181,7 +181,7 @@ func TestDroppingABucketDiscardsItsLostKeys(t *testing.T) {
 		c.destroyLatestEdit(path, owners)
 		c.awaitLostKey(path, owners)
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // The healer checks for dropped buckets every ten seconds.
 		if !keepsTables(1) {
 			t.Fatal("the damaged tables were deleted while the bucket existed")
 		}

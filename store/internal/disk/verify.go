@@ -180,7 +180,7 @@ func (e Extent) verify(r *chunkReader) error {
 	return nil
 }
 
-// maskChecksum returns a CRC in the form in which Pebble stores it, which is that of LevelDB.
+// maskChecksum applies LevelDB's mask to a CRC, as Pebble does before it stores the CRC.
 func maskChecksum(sum uint32) uint32 { return (sum>>15 | sum<<17) + 0xa282ead8 }
 
 // A chunkReader reads a file in aligned chunks through one fixed buffer.

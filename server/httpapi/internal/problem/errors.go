@@ -431,7 +431,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem
 
 	b.WriteString(WriteOutcomeText(write, maybeApplied))
 	switch {
-	case k == KindInDoubt: // The next step comes first.
+	case k == KindInDoubt: // sealedKeyText has already named the next step.
 	case allFailedWith(q.Causes, store.ErrCorrupt):
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
 	case k == KindIndexNotReady:
