@@ -7,21 +7,21 @@ import (
 
 func TestSecureByDefault(t *testing.T) {
 	for settings, refusal := range map[string]string{
-		"":                                            "",
-		"HTTP=localhost:1":                            "",
-		"HTTP=10.0.0.1:1":                             "starling cert node n1=10.0.0.1",
-		"HTTP=db.internal:1":                          "--insecure",
-		"HTTP=:1 ADVERTISE_HTTP=127.0.0.1:1":          "http listens on :1",
-		"RPC=[::]:1 ADVERTISE_RPC=127.0.0.1:1":        "rpc listens on",
-		"GOSSIP=:1 ADVERTISE_GOSSIP=127.0.0.1:1":      "gossip listens on",
-		"HTTP=10.0.0.1:1 INSECURE=true":               "",
-		"HTTP=10.0.0.1:1 CERTS_DIR=c":                 "",
-		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=off":    "--insecure",
-		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=prefer": "set security to require",
+		"":                                                          "",
+		"HTTP=localhost:1":                                          "",
+		"HTTP=10.0.0.1:1":                                           "starling cert node n1=10.0.0.1",
+		"HTTP=db.internal:1":                                        "--insecure",
+		"HTTP=:1 ADVERTISE_HTTP=127.0.0.1:1":                        "http listens on :1",
+		"RPC=[::]:1 ADVERTISE_RPC=127.0.0.1:1":                      "rpc listens on",
+		"GOSSIP=:1 ADVERTISE_GOSSIP=127.0.0.1:1":                    "gossip listens on",
+		"HTTP=10.0.0.1:1 INSECURE=true":                             "",
+		"HTTP=10.0.0.1:1 CERTS_DIR=c":                               "",
+		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=off":                  "--insecure",
+		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=prefer":               "set security to require",
 		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=prefer INSECURE=true": "",
-		"SECURITY=require":          "certs_dir to be set too",
-		"CERTS_DIR=c INSECURE=true": "because security is require",
-		"CERTS_DIR=c NODE_NAMES=*":  "node_names",
+		"SECURITY=require":                                          "certs_dir to be set too",
+		"CERTS_DIR=c INSECURE=true":                                 "because security is require",
+		"CERTS_DIR=c NODE_NAMES=*":                                  "node_names",
 	} {
 		environ := []string{"STARLING_NAME=n1"}
 		for s := range strings.FieldsSeq(settings) {

@@ -2,13 +2,12 @@ package httpapi
 
 import (
 	"context"
+	"encoding/json/jsontext"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"starling/client"
 	"starling/coordinator/listing"

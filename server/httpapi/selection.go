@@ -1,10 +1,9 @@
 package httpapi
 
 import (
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"starling/client"
 	"starling/server/httpapi/internal/problem"

@@ -2,10 +2,9 @@ package index
 
 import (
 	"encoding/binary"
+	"encoding/json/jsontext"
 	"errors"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"starling/store/datatype"
 )

@@ -7,14 +7,13 @@
 package strictjson
 
 import (
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
 	"reflect"
 	"strconv"
-
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // Unmarshal decodes exactly one JSON value into v. Names are case-sensitive, and a name that is not

@@ -30,12 +30,7 @@ var pure = strings.Fields(`
 	server/auth/registry server/health/diagnosis server/health/traffic
 	tools/check/oracle`)
 
-var pureLibraries = []string{
-	"github.com/cespare/xxhash/v2",
-	"github.com/go-json-experiment/json",
-	"github.com/go-json-experiment/json/jsontext",
-	"google.golang.org/protobuf/encoding/protowire",
-}
+var pureLibraries = []string{"github.com/cespare/xxhash/v2", "google.golang.org/protobuf/encoding/protowire"}
 
 // impure are the parts of the standard library that pure packages must not import.
 var impure = []string{
@@ -57,10 +52,8 @@ var owners = map[string]string{
 	"go.etcd.io/bbolt":                  "tools/importer/source",
 	"github.com/anishathalye/porcupine": "tools/check/linear",
 	"github.com/yuin/gopher-lua":        "server/resp/script",
-
-	"github.com/go-json-experiment/json": "store/strictjson, store/index, server/httpapi, tools/importer/source",
-	"github.com/minio/minio-go":          "server/backup/archive, tools/check",
-	"go.opentelemetry.io":                "internal/trace",
+	"github.com/minio/minio-go":         "server/backup/archive, tools/check",
+	"go.opentelemetry.io":               "internal/trace",
 }
 
 // fileSystem is the part of Pebble that anyone may use, to give a store another disk.
@@ -157,7 +150,6 @@ func TestForbiddenImportsAreReported(t *testing.T) {
 		{"client", "github.com/cespare/xxhash/v2"},
 		{"server", "github.com/cockroachdb/pebble/v2"},
 		{"coordinator", "go.opentelemetry.io/otel/trace"},
-		{"cmd/starling", "github.com/go-json-experiment/json"},
 	} {
 		if checkImport(c[0], false, c[1]) == "" {
 			t.Errorf("%s may import %s", c[0], c[1])

@@ -2,12 +2,11 @@ package source
 
 import (
 	"cmp"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
-
-	"github.com/go-json-experiment/json"
 
 	"starling/store/datatype/jsontree"
 	"starling/store/strictjson"
