@@ -1,9 +1,6 @@
 package conns
 
-//lint:file-ignore SA1019 In Go 1.26, only http2.Server can serve a wrapped TLS connection.
-
 import (
-	"context"
 	"crypto/tls"
 	"encoding/binary"
 	"maps"
@@ -30,34 +27,13 @@ const (
 	frameHeaderBytes = 9
 )
 
-// configureHTTP2 makes srv serve each HTTP/2 connection through an [http2Conn].
-func configureHTTP2(srv *http.Server) {
-	// A stream's write deadline takes effect by sending a frame, so only WriteByteTimeout ends a
-	// response to a client that has stopped reading from its connection.
-	srv.HTTP2 = &http.HTTP2Config{
-		MaxConcurrentStreams: maxStreams,
-		MaxReadFrameSize:     16 << 10,
-		WriteByteTimeout:     wire.StallTimeout,
-	}
-
-	// ConfigureServer gives h2 its own pool of channels, which testing/synctest requires. It must
-	// not get srv, because Go 1.27 would then ignore TLSNextProto.
-	h2 := &http2.Server{IdleTimeout: srv.IdleTimeout}
-	_ = http2.ConfigureServer(new(http.Server), h2) // Only a TLSConfig can make it fail.
-
-	srv.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){
-		http2.NextProtoTLS: func(_ *http.Server, conn *tls.Conn, h http.Handler) {
-			t := newStreamTracker(unwrapConn(conn))
-			t.conn.tracker.Store(t)
-			defer t.close()
-
-			h2.ServeConn(&http2Conn{conn, t}, &http2.ServeConnOpts{
-				Context:    withConn(context.Background(), conn),
-				BaseConfig: srv,
-				Handler:    h,
-			})
-		},
-	}
+// http2Config is the configuration of net/http's HTTP/2 server. A stream's write deadline takes
+// effect by sending a frame, so only WriteByteTimeout ends a response to a client that has stopped
+// reading from its connection.
+var http2Config = &http.HTTP2Config{
+	MaxConcurrentStreams: maxStreams,
+	MaxReadFrameSize:     16 << 10,
+	WriteByteTimeout:     wire.StallTimeout,
 }
 
 // http2Conn is a TLS connection that reports its HTTP/2 frames to a [streamTracker].

@@ -67,7 +67,8 @@ func (s *Server) Stopping() context.Context { return s.stopping }
 func (s *Server) ListenerClosed() <-chan struct{} { return s.listenerClosed }
 
 // Connection limits. net/http itself responds with a plain-text 431 if a request's header exceeds
-// MaxHeaderBytes, and with 400 if the request or its URL cannot be parsed.
+// MaxHeaderBytes or has more than 500 fields, and with 400 if the request or its URL cannot be
+// parsed.
 const (
 	readHeaderTimeout = 10 * time.Second
 	readTimeout       = time.Minute // for the header and body together
@@ -116,6 +117,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener, h http.Handler) err
 		WriteTimeout:      readTimeout + s.opts.MaxTimeout + WriteSlack,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    MaxHeaderBytes,
+		HTTP2:             http2Config,
 		ErrorLog:          slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 		ConnContext:       withConn,
 		ConnState:         s.open.trackState,
@@ -130,8 +132,6 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener, h http.Handler) err
 
 	ln = limited
 	if s.opts.Guard.Certs() != nil {
-		configureHTTP2(srv)
-
 		secure := newTLSListener(limited)
 		var accepting sync.WaitGroup
 		accepting.Go(secure.run)

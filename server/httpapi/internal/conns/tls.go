@@ -135,7 +135,9 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 	c.headerBytes.Store(0)
 	c.requestStart.Store(0) // The handshake does not count as the start of a request.
 	if c.multiplexed {
-		return conn, c.SetDeadline(time.Time{})
+		tracker := newStreamTracker(c)
+		c.tracker.Store(tracker)
+		return &http2Conn{conn, tracker}, c.SetDeadline(time.Time{})
 	}
 
 	http1 := newHTTP1Conn(conn)
