@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"sync"
+	"uuid"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
@@ -257,21 +257,14 @@ func (m *Meta) isInitialized() (bool, error) {
 }
 
 // create writes the records of a new store.
-func (m *Meta) create() error {
-	var id [16]byte
-	if _, err := io.ReadFull(m.engine.opts.Rand, id[:]); err != nil {
-		return fmt.Errorf("store: generating the store ID: %w", err)
-	}
-
-	id[6] = id[6]&0x0f | 0x40 // a random UUID, RFC 9562
-	id[8] = id[8]&0x3f | 0x80
+func (m *Meta) create() {
+	id := uuid.New()
 	b := m.engine.db.NewBatch()
 	setMeta(b, metaFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
 	setMeta(b, metaID, id[:])
 	setMetaNumber(b, metaBoot, 0)
 	setMetaNumber(b, metaSequence, 1)
 	m.engine.saveRows(b)
-	return nil
 }
 
 // boot loads the store's records and hint totals, and starts a new boot. In one durable batch, it

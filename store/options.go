@@ -128,8 +128,8 @@ type Options struct {
 	// selects the default. A negative value disables the check, in which case a full disk may
 	// terminate the process.
 	FreeFloorBytes int64
-	// Rand is the source of actor IDs and the store's ID. If nil, crypto/rand is used. Its output
-	// must not repeat across the stores of a cluster or across restarts.
+	// Rand is the source of actor IDs. If nil, crypto/rand is used. Its output must not repeat
+	// across the stores of a cluster or across restarts.
 	Rand io.Reader
 	// Logger receives messages for operators. If nil, they are discarded.
 	Logger *slog.Logger

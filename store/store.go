@@ -184,9 +184,7 @@ func (s *Store) start(ctx context.Context) error {
 		if err := s.engine.reopen(); err != nil {
 			return err
 		}
-		if err := s.meta.create(); err != nil {
-			return err
-		}
+		s.meta.create()
 	}
 
 	if err := s.meta.boot(s.hints.load); err != nil {
