@@ -103,7 +103,7 @@ func TestReach(t *testing.T) {
 
 func TestProfiles(t *testing.T) {
 	f := serve(t, func(o *Options) { o.Admin.Profiles = true })
-	for _, name := range []string{"heap", "goroutine", "allocs", "mutex", "block", "threadcreate"} {
+	for _, name := range []string{"heap", "goroutine", "goroutineleak", "allocs", "mutex", "block", "threadcreate"} {
 		if a := f.do("GET", "/debug/pprof/"+name, "").want(200); string(a.body[:2]) != "\x1f\x8b" {
 			t.Errorf("%s is not a pprof profile: %.40q", name, a.body)
 		}

@@ -32,10 +32,10 @@ info:
     **Errors** are problem documents (RFC 9457) with a stable `type`. Unknown, repeated or
     malformed query parameters are rejected, never ignored. Two errors come from the HTTP layer
     and are plain text: 400 for a request or URL that cannot be parsed, such as a malformed
-    percent-escape, and 431 for a header larger than 128 KiB. An unknown path returns a 404
-    problem, and an unsupported method returns a 405 problem with `Allow`. `OPTIONS` on any
-    path, or on `*`, returns 204 with `Allow`. Because some load balancers use it as a health
-    check, `OPTIONS` on `/` and `*` returns a 503 problem whenever `/readyz` does.
+    percent-escape, and 431 for a header with more than 128 KiB or 500 fields. An unknown path
+    returns a 404 problem, and an unsupported method returns a 405 problem with `Allow`.
+    `OPTIONS` on any path, or on `*`, returns 204 with `Allow`. Because some load balancers use it
+    as a health check, `OPTIONS` on `/` and `*` returns a 503 problem whenever `/readyz` does.
 
     A node may **reject** a request before its body has been sent. It then reads and discards up
     to 64 MiB of the body for a few seconds, so that the response is not lost.
@@ -1655,7 +1655,7 @@ paths:
         - name: profile
           in: path
           required: true
-          description: '`profile` (of the CPU), `heap`, `allocs`, `goroutine`, `mutex`, `block` or `threadcreate`.'
+          description: '`profile` (of the CPU), `heap`, `allocs`, `goroutine`, `goroutineleak`, `mutex`, `block` or `threadcreate`.'
           schema: {type: string}
         - name: seconds
           in: query
@@ -1685,7 +1685,7 @@ paths:
         - name: profile
           in: path
           required: true
-          description: '`profile` (of the CPU), `heap`, `allocs`, `goroutine`, `mutex`, `block` or `threadcreate`.'
+          description: '`profile` (of the CPU), `heap`, `allocs`, `goroutine`, `goroutineleak`, `mutex`, `block` or `threadcreate`.'
           schema: {type: string}
         - name: seconds
           in: query
@@ -3912,7 +3912,7 @@ components:
             cluster_id: 101112131415161718191a1b1c1d1e1f
             version: v1.2.0
             revision: 8b1a9953c4611296a827abf8c47804d7
-            go: go1.26.0
+            go: go1.27.0
             os: linux
             arch: amd64
             cpus: 8

@@ -234,8 +234,8 @@ func respondAccepted(w http.ResponseWriter, doc any) *problem.Problem {
 }
 
 // reject responds with p. It closes the connection of a chunked request. To keep that connection
-// open, net/http would read up to 256 KiB of the body before it sends the response. Since Go 1.27
-// it then closes the body, and drain could not read the rest.
+// open, net/http would read up to 256 KiB of the body before it sends the response. It then closes
+// the body, and drain could not read the rest.
 func reject(w http.ResponseWriter, r *http.Request, p *problem.Problem) {
 	if len(r.TransferEncoding) > 0 {
 		w.Header()["Connection"] = wire.CloseConnection

@@ -340,8 +340,8 @@ func (api *API) getProfile(w http.ResponseWriter, r *http.Request) *problem.Prob
 	profile := pprof.Lookup(name)
 	if profile == nil {
 		return problem.KindNoRoute.New(
-			"Unknown profile. Available profiles: profile (CPU), heap, allocs, goroutine, mutex, " +
-				"block and threadcreate.")
+			"Unknown profile. Available profiles: profile (CPU), heap, allocs, goroutine, goroutineleak, " +
+				"mutex, block and threadcreate.")
 	}
 
 	w.Header().Set("Content-Type", profileType(debug))
