@@ -39,8 +39,8 @@ type session struct {
 // errPeer means that a peer did not respond or sent an invalid reply.
 var errPeer = errors.New("peer request failed")
 
-// call sends one request to the peer of a session.
-func call[Q, A any](ctx context.Context, s *session, m *rpc.Method[Q, A], req Q) (A, error) {
+// call sends one request to the peer.
+func (s *session) call[Q, A any](ctx context.Context, m *rpc.Method[Q, A], req Q) (A, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	reply, err := m.Call(ctx, s.peers, s.peer, req)
@@ -61,7 +61,7 @@ func (s *session) compare(ctx context.Context, req CompareRequest) ([]Comparison
 		return nil, nil
 	}
 
-	replies, err := call(ctx, s, compareMethod, req)
+	replies, err := s.call(ctx, compareMethod, req)
 	if err == nil && len(replies) != len(req.Roots) {
 		err = fmt.Errorf("%w: %w: %d verdicts for %d roots", errPeer, errBadReply, len(replies), len(req.Roots))
 	}
@@ -136,7 +136,7 @@ func (s *session) walkAfter(
 // only in that order; see the package comment.
 func (s *session) walk(ctx context.Context, req KeysRequest, ship shipFunc) error {
 	for req.Inner != 0 {
-		page, err := call(ctx, s, keysMethod, req)
+		page, err := s.call(ctx, keysMethod, req)
 		if err != nil {
 			return err
 		}
@@ -182,7 +182,7 @@ func (s *session) fetchPage(
 	ctx context.Context, version ring.PartitionVersion, refs []object.Ref, maxBytes int,
 ) (FetchPage, error) {
 	req := FetchRequest{PartitionVersion: version, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(maxBytes)}
-	page, err := call(ctx, s, fetchMethod, req)
+	page, err := s.call(ctx, fetchMethod, req)
 	if err != nil {
 		return page, err
 	}
@@ -235,7 +235,7 @@ func (s *session) send(
 	isCurrent := pl.IsReplica(s.replica.Self()) && !slices.Contains(pl.Pending, s.replica.Self())
 	req := PushRequest{PartitionVersion: version, Entries: entries, FromOldReplica: !isCurrent}
 
-	n, err := call(ctx, s, pushMethod, req)
+	n, err := s.call(ctx, pushMethod, req)
 	return int(n), err
 }
 

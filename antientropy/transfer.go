@@ -133,7 +133,7 @@ func (r *round) fetchSizes(ctx context.Context) {
 			req.Partitions[i] = p.Partition
 		}
 
-		reply, err := call(ctx, r.session(source), SizesMethod, req)
+		reply, err := r.session(source).call(ctx, SizesMethod, req)
 		if err != nil || len(reply.Bytes) != len(unsized) {
 			r.f.opts.Logger.Debug("failed to fetch partition sizes", "owner", source, "err", err)
 			continue

@@ -80,7 +80,7 @@ func (r *round) page(ctx context.Context, source ring.NodeID, run []*part) (page
 		req.Partitions[i] = p.PartitionVersion
 	}
 
-	page, err = call(ctx, r.session(source), pullMethod, req)
+	page, err = r.session(source).call(ctx, pullMethod, req)
 	if err == nil && (int64(page.Done) > int64(len(run)) || page.Done == 0 && len(page.Entries) == 0) {
 		err = fmt.Errorf("%w: %w: page makes no progress (%d of %d partitions done)",
 			errPeer, errBadReply, page.Done, len(run))

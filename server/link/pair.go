@@ -347,7 +347,7 @@ func (s *Service) sendPair(ctx context.Context, r bucket.Record, x invitation, i
 	var reply pairReply
 	err := s.tryEachURL(ctx, r, x.Offer.site(), func(p *peer) (err error) {
 		p.secret = x.Secret
-		reply, err = call(ctx, p, opPair, pairRequestEncoding.Append(nil, req), pairReplyEncoding)
+		reply, err = p.call(ctx, opPair, pairRequestEncoding.Append(nil, req), pairReplyEncoding)
 		return cmp.Or(err, checkSites(reply.Sites, s.requiresTLS() && !reply.WasListed))
 	})
 	if dialErr, ok := errors.AsType[*net.OpError](err); ok && dialErr.Op == "dial" {

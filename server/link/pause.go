@@ -76,7 +76,7 @@ func (s *Service) statusesAfterResume(ctx context.Context, r bucket.Record, id u
 
 		probes.Go(func() {
 			err := s.tryEachURL(ctx, r, site, func(p *peer) error {
-				_, err := call(ctx, p, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
+				_, err := p.call(ctx, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
 				return err
 			})
 

@@ -318,7 +318,7 @@ func (r *response) problem(status int) error {
 }
 
 // receive reads the next message of a response.
-func receive[T any](r *response, encoding rpc.Encoding[T]) (message T, err error) {
+func (r *response) receive[T any](encoding rpc.Encoding[T]) (message T, err error) {
 	size, err := binary.ReadUvarint(r.in)
 	if err != nil {
 		return message, r.transportError(err)
@@ -343,14 +343,14 @@ func receive[T any](r *response, encoding rpc.Encoding[T]) (message T, err error
 }
 
 // call sends a request whose response has one message.
-func call[T any](ctx context.Context, p *peer, op string, body []byte, encoding rpc.Encoding[T]) (reply T, err error) {
+func (p *peer) call[T any](ctx context.Context, op string, body []byte, encoding rpc.Encoding[T]) (reply T, err error) {
 	r, err := p.open(ctx, op, body)
 	if err != nil {
 		return reply, err
 	}
 	defer r.close()
 
-	if reply, err = receive(r, encoding); err == nil {
+	if reply, err = r.receive(encoding); err == nil {
 		_, _ = r.in.ReadByte() // The connection can be reused only once the end of the body has been read.
 	}
 	return reply, err

@@ -193,7 +193,7 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	}
 
 	asked := wanted[:countThatFit(wanted)]
-	reply, err := call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, asked), fetchReplyEncoding)
+	reply, err := peer.call(ctx, opFetch, fetchRequestEncoding.Append(nil, asked), fetchReplyEncoding)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -157,7 +157,7 @@ func (p *puller) setMerging(changes int) {
 
 // receiveFrame returns the next frame of a stream, or the error that ends the stream.
 func receiveFrame(stream *response) (changesFrame, error) {
-	f, err := receive(stream, changesFrameEncoding)
+	f, err := stream.receive(changesFrameEncoding)
 	switch {
 	case err != nil:
 	case f.IsExpired:
@@ -191,7 +191,7 @@ func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 			// A fetch holds memory that all links share, even while it waits for a timeout. A fetch
 			// without keys needs no such memory, so the puller first uses one to check that the
 			// other site responds again.
-			_, err = call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
+			_, err = peer.call(ctx, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
 		}
 		if err == nil {
 			f.Changes, err = p.s.pull(ctx, peer, f.Changes, maxConcurrentKeys>>min(p.failures, 8), p.setMerging)

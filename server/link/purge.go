@@ -34,7 +34,7 @@ func (s *Service) CheckConnected(r bucket.Record, to bucket.Site) error {
 
 // CheckPurge implements [gc.Sites].
 func (s *Service) CheckPurge(ctx context.Context, r bucket.Record, to bucket.Site, p gc.Proposal) (gc.Consent, error) {
-	return call(ctx, s.peerOf(r, to, rand.N(maxURLs)), opCheck, proposalEncoding.Append(nil, p), consentEncoding)
+	return s.peerOf(r, to, rand.N(maxURLs)).call(ctx, opCheck, proposalEncoding.Append(nil, p), consentEncoding)
 }
 
 // FinishPurge implements [gc.Sites].
@@ -43,7 +43,7 @@ func (s *Service) FinishPurge(
 ) ([]gc.Observation, error) {
 	peer := s.peerOf(r, to, rand.N(maxURLs))
 	peer.maxMessageBytes = maxRequestBytes // The response has a vector for each key of the request.
-	return call(ctx, peer, opFinish, proposalEncoding.Append(nil, p), observationsEncoding)
+	return peer.call(ctx, opFinish, proposalEncoding.Append(nil, p), observationsEncoding)
 }
 
 // servePurge handles opCheck or opFinish.

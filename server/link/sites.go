@@ -247,7 +247,7 @@ func (s *Service) followList(ctx context.Context, name string, siteID uint64) {
 // concurrent changes of two members may have left incomplete.
 func (s *Service) pullList(ctx context.Context, p *peer) (bucket.Sites, error) {
 	known := p.record.Link
-	list, pullErr := call(ctx, p, opSites, listRequestEncoding.Append(nil, hashOf(known.Sites)), listEncoding)
+	list, pullErr := p.call(ctx, opSites, listRequestEncoding.Append(nil, hashOf(known.Sites)), listEncoding)
 
 	// A site with a plain URL is listed too, because the other sites may allow it.
 	pullErr = cmp.Or(pullErr, checkSites(list, false))

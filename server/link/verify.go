@@ -143,7 +143,7 @@ func (s *Service) compareStep(
 	}
 
 	err = s.tryEachURL(ctx, r, c.site, func(p *peer) (err error) {
-		step, err = call(ctx, p, opVerify, verifyRequestEncoding.Append(nil, cursor), verificationEncoding)
+		step, err = p.call(ctx, opVerify, verifyRequestEncoding.Append(nil, cursor), verificationEncoding)
 		return err
 	})
 	return step, err
