@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -11,6 +10,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +20,7 @@ import (
 // times. The steps of a script are a text to send, a duration to pause for, or a status to fail
 // with. The last script is repeated.
 type feedNodes struct {
+	mu       sync.Mutex
 	scripts  [][]any
 	requests []string
 	start    time.Time
@@ -27,41 +28,32 @@ type feedNodes struct {
 
 const forever = 1000 * time.Hour
 
-func (n *feedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
-	body, _ := io.ReadAll(cmp.Or[io.Reader](r.Body, http.NoBody))
+func (n *feedNodes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	n.mu.Lock()
 	n.requests = append(n.requests, fmt.Sprintf("%v %s %s %s%.20s",
-		time.Since(n.start).Truncate(time.Second), r.URL.Host, r.Method, r.URL.RawQuery, body))
+		time.Since(n.start).Truncate(time.Second), r.Host, r.Method, r.URL.RawQuery, body))
 	script := n.scripts[0]
-	w := httptest.NewRecorder()
 	if len(n.scripts) > 1 {
 		n.scripts = n.scripts[1:]
 	}
+	n.mu.Unlock()
 
-	switch first := script[0].(type) {
-	case int:
-		fakeProblem(w, first, map[int]string{410: "cursor-expired"}[first], nil)
-		resp := w.Result()
-		resp.Close = true
-		return resp, nil
-	case time.Duration:
-		if !sleep(r.Context(), first) {
-			return nil, r.Context().Err()
-		}
-	}
-
-	in, out := io.Pipe()
-	go func() {
-		defer out.Close()
-		for _, step := range script {
-			if text, ok := step.(string); ok {
-				_, _ = io.WriteString(out, text)
-			} else if !sleep(r.Context(), step.(time.Duration)) {
+	w.Header().Set("Content-Type", ndjsonType)
+	for _, step := range script {
+		switch step := step.(type) {
+		case int:
+			w.Header().Set("Connection", "close")
+			fakeProblem(w, step, map[int]string{410: "cursor-expired"}[step], nil)
+		case string:
+			_, _ = io.WriteString(w, step)
+			w.(http.Flusher).Flush()
+		case time.Duration:
+			if !sleep(r.Context(), step) {
 				return
 			}
 		}
-	}()
-
-	return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {ndjsonType}}, Body: in}, nil
+	}
 }
 
 func newFeedNodes(t *testing.T, scripts ...[]any) (*feedNodes, *Client) {
@@ -70,7 +62,7 @@ func newFeedNodes(t *testing.T, scripts ...[]any) (*feedNodes, *Client) {
 		Endpoints:        []string{"a:1", "b:1"},
 		DisableRing:      true,
 		MaxResponseBytes: 100 << 10,
-		HTTPClient:       &http.Client{Transport: n},
+		HTTPClient:       httptest.NewTestServer(t, n).Client(),
 	})
 }
 

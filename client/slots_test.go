@@ -71,7 +71,7 @@ func TestWaitingCallsLeaveAFrozenNode(t *testing.T) {
 	})
 }
 
-// net/http continues to connect after its request has been cancelled (Go 1.26).
+// net/http continues to connect after its request has been cancelled.
 func TestHangingDialsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Int32

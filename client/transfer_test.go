@@ -47,24 +47,19 @@ func TestListingContinuesWhileDataArrives(t *testing.T) {
 }
 
 func TestDeadHTTP2ConnectionIsReplaced(t *testing.T) {
-	var dead atomic.Value
-	node := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if !dead.CompareAndSwap(nil, r.RemoteAddr) && dead.Load() == r.RemoteAddr {
-			<-r.Context().Done()
-		}
-	}))
-	node.EnableHTTP2 = true
-	node.StartTLS()
-	defer node.Close()
+	synctest.Test(t, func(t *testing.T) {
+		var dead atomic.Value
+		node := httptest.NewTestServer(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if !dead.CompareAndSwap(nil, r.RemoteAddr) && dead.Load() == r.RemoteAddr {
+				<-r.Context().Done()
+			}
+		}))
+		node.EnableHTTP2 = true
 
-	c := newClient(t, Options{
-		Endpoints:      []string{node.URL},
-		DisableRing:    true,
-		HTTPClient:     node.Client(),
-		AttemptTimeout: 300 * time.Millisecond,
+		c := newClient(t, Options{Endpoints: []string{"https://a:1"}, DisableRing: true, HTTPClient: node.Client()})
+		put(t, c, "before")
+		put(t, c, "after")
 	})
-	put(t, c, "before")
-	put(t, c, "after")
 }
 
 func TestWatchShortensItsWaitBehindAProxy(t *testing.T) {

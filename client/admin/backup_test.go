@@ -12,19 +12,14 @@ import (
 )
 
 // survivingNode is a node that cannot reach n1, and finishes any job at once.
-type survivingNode struct{}
-
-func (survivingNode) RoundTrip(r *http.Request) (*http.Response, error) {
+func survivingNode(w http.ResponseWriter, r *http.Request) {
 	var doc any = BackupJobs{Unreachable: []string{"n1"}}
 	if r.Method == http.MethodPost {
 		job := BackupJob{Node: "n2", State: JobDone}
 		_ = json.NewDecoder(r.Body).Decode(&job.Request)
 		doc = job
 	}
-
-	w := httptest.NewRecorder()
-	err := json.NewEncoder(w).Encode(doc)
-	return w.Result(), err
+	_ = json.NewEncoder(w).Encode(doc)
 }
 
 func TestRestoreWithUnresponsiveNode(t *testing.T) {
@@ -32,7 +27,7 @@ func TestRestoreWithUnresponsiveNode(t *testing.T) {
 		c := newClient(t, client.Options{
 			Endpoints:   []string{"n2:4700"},
 			DisableRing: true,
-			HTTPClient:  &http.Client{Transport: survivingNode{}},
+			HTTPClient:  httptest.NewTestServer(t, http.HandlerFunc(survivingNode)).Client(),
 		})
 
 		begun := BackupJob{
