@@ -88,8 +88,7 @@ func seededRuntime(t toolchain) (overlay, error) {
 	src := filepath.Join(t.root, "src")
 	o := overlay{filepath.Join(src, "runtime", "seeded.go"): readEmbedded("seeded.go.txt")}
 	if err := o.apply(src, parseEdits(readEmbedded("runtime.edits"))); err != nil {
-		return nil, fmt.Errorf("%w: set GOTOOLCHAIN=%s, or adapt testdata/runtime.edits to this release",
-			err, seededRelease)
+		return nil, fmt.Errorf("%w: adapt testdata/runtime.edits to %s", err, t.version)
 	}
 	return o, nil
 }

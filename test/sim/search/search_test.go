@@ -34,6 +34,17 @@ func TestMutantEditsApply(t *testing.T) {
 	}
 }
 
+// A release of Go that changes an edited line therefore fails make test.
+func TestRuntimeEditsApply(t *testing.T) {
+	installed, err := findToolchain(t.Context())
+	if err == nil {
+		_, err = seededRuntime(installed)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRegressionScenariosAreValid(t *testing.T) {
 	t.Chdir("../../..")
 	if list, err := regressionScenarios(); err != nil || len(list) == 0 {

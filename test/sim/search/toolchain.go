@@ -3,30 +3,23 @@ package main
 import (
 	"context"
 	"fmt"
-	"go/version"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 )
 
-// seededRelease is the release of Go that is downloaded if the installed one does not match
-// testdata/runtime.edits. The edits apply to all patch releases of the same version.
-const seededRelease = "go1.26.8"
-
 // A toolchain is an installation of Go.
 type toolchain struct {
 	root    string // GOROOT
-	version string // for example, "go1.26.8"
+	version string // for example, "go1.27.0"
 	// isDownloaded is true if root is in the module cache, where the go command rejects overlays.
 	isDownloaded bool
 }
 
-// findToolchain returns the toolchain that the go command selects with the additional environment
-// variables env. The go command downloads that toolchain if necessary.
-func findToolchain(ctx context.Context, env ...string) (toolchain, error) {
+// findToolchain returns the toolchain that the go command selects.
+func findToolchain(ctx context.Context) (toolchain, error) {
 	cmd := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOVERSION", "GOMODCACHE")
-	cmd.Env = append(os.Environ(), env...)
 	cmd.Stderr = os.Stderr
 
 	out, err := cmd.Output()
@@ -43,20 +36,12 @@ func findToolchain(ctx context.Context, env ...string) (toolchain, error) {
 	}, nil
 }
 
-// seededToolchain returns a toolchain whose runtime the simulator can patch. It prefers the
-// installed one. A downloaded toolchain is copied into dir, where later calls find it again.
+// seededToolchain returns the selected toolchain in a place where the simulator can patch its
+// runtime. A downloaded toolchain is copied into dir, where later calls find it again.
 func seededToolchain(ctx context.Context, dir string) (toolchain, error) {
 	t, err := findToolchain(ctx)
-	if err == nil && version.Lang(t.version) != version.Lang(seededRelease) {
-		t, err = findToolchain(ctx, "GOTOOLCHAIN="+seededRelease, "GOROOT=")
-	}
-	if err != nil {
-		return t, fmt.Errorf("the simulator needs %s; install it, or allow the go command to download it: %w",
-			seededRelease, err)
-	}
-
-	if !t.isDownloaded {
-		return t, nil
+	if err != nil || !t.isDownloaded {
+		return t, err
 	}
 
 	// The leading dot hides the copy from "./..." and from the linters.

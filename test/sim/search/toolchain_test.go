@@ -31,10 +31,8 @@ func TestSeededToolchain(t *testing.T) {
 	t.Setenv("PATH", filepath.Join(home, "installed", "bin"))
 
 	tests := []struct{ installed, selected, wantRoot string }{
-		{"go1.26.1", "local", "installed"},
-		{"go1.27.3", "local", "sim/." + seededRelease},
-		{"go1.28.0", "go1.27.3", "sim/." + seededRelease},
-		{"go1.25.0", "go1.26.0", "sim/.go1.26.0"},
+		{"go1.27.3", "local", "installed"},
+		{"go1.28.0", "go1.27.5", "sim/.go1.27.5"},
 	}
 
 	for _, tt := range tests {
