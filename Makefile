@@ -15,12 +15,15 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/* \
 	client/recipes/*.sh client/recipes/*/*.sh
 
-# Starling supports Go 1.26 and 1.27. Pebble depends on internals of the runtime and does not compile
-# with a release that it does not know, so any other go command is told to download a supported one.
+# Starling requires Go 1.27. Pebble and the simulator depend on internals of the runtime and do not
+# compile with a later release, so any other go command is told to download this one.
 # The version is read outside the module, where go.mod cannot select another toolchain.
-ifeq ($(filter go1.26% go1.27%,$(shell cd / && $(GO) env GOVERSION)),)
-export GOTOOLCHAIN := go1.27.3
+ifeq ($(filter go1.27%,$(shell cd / && $(GO) env GOVERSION)),)
+export GOTOOLCHAIN := go1.27.5
 endif
+
+# The TypeScript client requires Node.js 26. .ci/install puts it here if the machine lacks it.
+export PATH := $(CURDIR)/bin/.node/bin:$(PATH)
 
 # The go command keeps a separate cache entry for each combination of these two settings. Using the
 # settings of bin/starling for tests, linters and tools avoids compiling every package twice.
@@ -88,10 +91,13 @@ RACE   := -race $(ASSERT),pebblegozstd -toolexec "'$(CURDIR)/test/pebble-without
 # By default the race detector sleeps for a second at the end of each package. It also makes garbage
 # collection expensive, hence GOGC.
 #
-# In Go 1.26.8, the race detector occasionally crashes in tests that use testing/synctest on several
-# threads (compare go.dev/issue/78156), hence -cpu 1. The detector reports accesses that are not ordered
-# by synchronization, so it does not need them to run simultaneously.
-RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 $(GOTEST) -cpu 1 $(RACE)
+# The race detector has crashed in tests that use testing/synctest on several threads, and no fix is
+# known (go.dev/issue/78156), hence -cpu 1. The detector reports accesses that are not ordered by
+# synchronization, so it does not need them to run simultaneously.
+#
+# Code that is compiled without the detector would call allocators that are specialized by size. They
+# do not tell the detector that memory is reused, so it would report races with the previous object.
+RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 GOEXPERIMENT=nosizespecializedmalloc $(GOTEST) -cpu 1 $(RACE)
 
 # Unit and end-to-end tests run concurrently, because the latter spend much of their time waiting.
 # Package internal/skiptest appends to the file SKIPPED_TESTS.
@@ -190,9 +196,6 @@ chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
 	$(if $(MUTANT),$(SEARCH) -mutant '$(MUTANT)' -product bin/starling-with-mutants)
 	$(if $(MUTANT),MUTANT='$(MUTANT)' bin/starling-with-mutants,bin/starling) lab chaos $(CHAOSFLAGS)
 
-# Go 1.26 sometimes reports the end of -fuzztime as a failure, with only the context's error
-# (go.dev/issue/75804). The messages of a test begin with a file name, and so do not match.
-#
 # By default the fuzzer minimizes each new input for up to a minute, and tries no others meanwhile.
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
@@ -202,7 +205,6 @@ fuzz: ## run every fuzz target for FUZZTIME (30s)
 			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
 			output=$$($(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" \
 				-fuzztime $(FUZZTIME) -fuzzminimizetime 20x 2>&1) \
-				|| echo "$$output" | grep -qx ' *context deadline exceeded' \
 				|| { echo "$$output"; exit 1; }; \
 			echo "$$output" | grep 'execs:' | tail -n 1; \
 		done
@@ -231,8 +233,9 @@ release: ## build dist/; PLATFORMS=linux/amd64 builds for one platform
 	bin/$(RELEASE)
 
 # The packages are built in a copy, so that no node_modules ends up inside the Go client's module.
+# With --engine-strict, npm fails if Node.js is older than the package requires.
 CLIENTS := bin/.clients
-NPM     := npm --loglevel=error --no-audit --no-fund --no-update-notifier
+NPM     := npm --engine-strict --loglevel=error --no-audit --no-fund --no-update-notifier
 .PHONY: release-clients wheel npm-package
 release-clients: wheel npm-package ## build the wheel and the npm tarball in dist/clients
 
