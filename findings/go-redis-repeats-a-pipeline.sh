@@ -20,7 +20,7 @@ done
 
 cat >go.mod <<'END'
 module finding
-go 1.26.0
+go 1.27.0
 require github.com/redis/go-redis/v9 v9.24.1
 END
 cat >main.go <<'END'

@@ -12,7 +12,7 @@ trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 cat >go.mod <<'EOF'
 module finding
-go 1.26.0
+go 1.27.0
 require github.com/yuin/gopher-lua v1.1.2
 EOF
 cat >main.go <<'EOF'

@@ -12,7 +12,7 @@ trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 cat >go.mod <<'EOF'
 module finding
-go 1.26.0
+go 1.27.0
 require github.com/hashicorp/memberlist v0.7.0
 EOF
 cat >main.go <<'EOF'

@@ -11,8 +11,8 @@ trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 cat >go.mod <<'END'
 module finding
-go 1.26.0
-require github.com/minio/minio-go/v7 v7.1.0
+go 1.27.0
+require github.com/minio/minio-go/v7 v7.4.1
 END
 cat >main.go <<'END'
 package main

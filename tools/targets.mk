@@ -147,9 +147,9 @@ bin/.debian:
 MODULE_DIR = $$(cd / && $(GO) mod download -json $(1) | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
 bin/crds:
 	rm -rf $@.new && mkdir -p $@.new
-	dir=$(call MODULE_DIR,github.com/prometheus-operator/prometheus-operator@v0.85.0)/example/prometheus-operator-crd && \
+	dir=$(call MODULE_DIR,github.com/prometheus-operator/prometheus-operator@v0.96.0)/example/prometheus-operator-crd && \
 		cp "$$dir"/*_servicemonitors.yaml "$$dir"/*_prometheusrules.yaml $@.new
-	cp "$(call MODULE_DIR,github.com/cert-manager/cert-manager@v1.21.3)"/deploy/crds/*_certificates.yaml $@.new
+	cp "$(call MODULE_DIR,github.com/cert-manager/cert-manager@v1.22.0)"/deploy/crds/*_certificates.yaml $@.new
 	mv $@.new $@
 
 DEPLOYMENT = $(GOTEST) ./test/deploy -tags deployment -timeout 30m -v

@@ -20,7 +20,7 @@ jobs:
     outputs:
       stages: ${{ steps.list.outputs.stages }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
@@ -38,15 +38,18 @@ jobs:
         stage: ${{ fromJSON(needs.list.outputs.stages) }}
     steps:
       # The upgrade test builds an earlier commit, which it cannot fetch without credentials.
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
       # The stages run as root, whose caches the action does not save.
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
-          go-version: '1.26'
+          go-version: '1.27'
           cache: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: '26'
       # Root installs the packages, and creates the network namespaces of some tests.
       - run: sudo env "PATH=$PATH" .ci/run "$STAGE"
         env:
@@ -56,12 +59,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # govulncheck also checks the standard library, so it needs the latest patch release.
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
-          go-version: '1.26'
+          go-version: '1.27'
           check-latest: true
       - run: make check NAME=vulnerabilities

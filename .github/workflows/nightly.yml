@@ -19,7 +19,7 @@ jobs:
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
@@ -38,17 +38,20 @@ jobs:
         part: ${{ fromJSON(needs.list.outputs.parts) }}
     steps:
       # The upgrade test builds an earlier commit, which it cannot fetch without credentials.
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
       # The parts run as root, whose caches the action does not save. govulncheck also checks the
       # standard library, so it needs the latest patch release.
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
-          go-version: '1.26'
+          go-version: '1.27'
           check-latest: true
           cache: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: '26'
       - name: Install micromamba
         run: |
           "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/mamba" --override-channels -c conda-forge micromamba

@@ -26,7 +26,7 @@ var fixtureSuites = map[string]func(t *testing.T, dir string) []string{
 	"go": func(t *testing.T, dir string) []string {
 		client, err := filepath.Abs(filepath.Join(root, "client"))
 		noError(t, err)
-		module := "module shop\ngo 1.26.0\nrequire starling/client v0.0.0\nreplace starling/client => %q\n"
+		module := "module shop\ngo 1.27.0\nrequire starling/client v0.0.0\nreplace starling/client => %q\n"
 		noError(t, os.WriteFile(dir+"/go.mod", fmt.Appendf(nil, module, client), 0o600))
 		noError(t, os.WriteFile(dir+"/guide_test.go", []byte(codeBlocks(t, testingGuide, "go")), 0o600))
 

@@ -109,7 +109,7 @@ func TestMakeSelectsASupportedGo(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for installed, want := range map[string]string{"go1.26.0": "local", "go1.27.9": "local", "go1.28.0": "go1.27."} {
+	for installed, want := range map[string]string{"go1.26.9": "go1.27.", "go1.27.9": "local", "go1.28.0": "go1.27."} {
 		build := exec.Command("make", "-s", "-C", root, "build", "GO=sh "+fakeGo)
 		build.Env = append(os.Environ(), "MAKEFLAGS=", "GOTOOLCHAIN=local", "FAKE_VERSION="+installed)
 
