@@ -25,9 +25,12 @@ func noise(seed uint64, size int) []byte {
 	return b
 }
 
-// filesBytes returns the total size of the files with a suffix.
+// filesBytes returns the total size of the files with a suffix. It must run in a synctest bubble.
+// Pebble deletes obsolete files after a flush or compaction has returned, so filesBytes first waits
+// for that. Skipping the files that vanish would still count those that are about to.
 func filesBytes(t testing.TB, fs vfs.FS, suffix string) (sum int64) {
 	t.Helper()
+	synctest.Wait()
 	for _, name := range filesWith(t, fs, suffix) {
 		sum += size(t, fs, name)
 	}
@@ -116,7 +119,6 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 				}
 
 				time.Sleep(time.Minute)
-				synctest.Wait()
 				if left := filesBytes(t, fs, ".sst"); left > keys*valueBytes/20 {
 					t.Errorf("%d bytes are left", left)
 				}
@@ -221,7 +223,9 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 
 // An idle store releases the space of its log files. A crash before, during or after that loses
 // nothing.
-func TestIdleStoreShrinksLogs(t *testing.T) {
+func TestIdleStoreShrinksLogs(t *testing.T) { synctest.Test(t, testIdleStoreShrinksLogs) }
+
+func testIdleStoreShrinksLogs(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := small(fs)
 	o.MemtableBytes = 1 << 20

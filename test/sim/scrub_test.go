@@ -98,6 +98,7 @@ func (c *Cluster) counter(i int, name string) string {
 
 // flipInPlace flips a bit of a piece of data in the tables of a running node.
 func flipInPlace(t *testing.T, disk *vfs.MemFS, piece []byte) {
+	synctest.Wait() // A running node may be about to delete a table.
 	names, err := disk.List(dataDir)
 	if err != nil {
 		t.Fatal(err)
