@@ -168,8 +168,6 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 	})
 }
 
-// If every node is an owner, the coordinator stores the hint. The hint does not count towards the
-// quorum, but later repairs the replica.
 func TestFallbackRejectsPutOfASealedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
@@ -188,6 +186,8 @@ func TestFallbackRejectsPutOfASealedKey(t *testing.T) {
 	})
 }
 
+// If every node is an owner, the coordinator stores the hint. The hint does not count towards the
+// quorum, but later repairs the replica.
 func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)

@@ -201,7 +201,7 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 	}
 
 	// The owners of a sealed key would reject the hints, so no read could return this write.
-	if !f.asFallback || hasSealedKey(f.fail.Causes) {
+	if !f.asFallback || IsKeyLost(f.fail) {
 		return PutResult{}, f.fail
 	}
 

@@ -14,7 +14,6 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
-	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -169,8 +168,8 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	if g.abortErr != nil {
 		return GetResult{}, g.abortErr
 	}
-	if g.isLost() {
-		return g.failAsLost(timeout)
+	if err := g.checkLost(timeout); err != nil {
+		return GetResult{mustFailWrite: true}, err
 	}
 
 	switch g.core.Status() {
@@ -242,20 +241,20 @@ func (g *get) result() GetResult {
 	}
 }
 
-// isLost reports whether an owner has reported the key as lost and sealed, and no other owner has
-// read it. Hints cannot stand in for such a key, because they hold only some of its writes, and the
-// lost writes may have superseded those.
-func (g *get) isLost() bool { return g.core.FromHints() == g.core.Received() && hasSealedKey(g.causes) }
+// checkLost returns an error if the responses of the owners show that the key is lost; see
+// [IsKeyLost]. Hints cannot stand in for such a key, because they hold only some of its writes, and
+// the lost writes may have superseded those.
+func (g *get) checkLost(timeout bool) error {
+	if len(g.causes) == 0 {
+		return nil // A healthy read must not allocate an error.
+	}
 
-// failAsLost returns the outcome of a get for which isLost is true.
-func (g *get) failAsLost(timeout bool) (GetResult, error) {
-	fail := &QuorumError{Op: "get", Required: g.quorum.Needed, Timeout: timeout, Causes: g.causes}
-	return GetResult{mustFailWrite: true}, fail
-}
-
-// hasSealedKey reports whether a replica has failed with [store.ErrSealed].
-func hasSealedKey(causes []ReplicaError) bool {
-	return slices.ContainsFunc(causes, func(cause ReplicaError) bool { return errors.Is(cause.Err, store.ErrSealed) })
+	owners := g.core.Received() - g.core.FromHints()
+	fail := &QuorumError{Op: "get", Required: g.quorum.Needed, Received: owners, Timeout: timeout, Causes: g.causes}
+	if !IsKeyLost(fail) {
+		return nil
+	}
+	return fail
 }
 
 // hasOwnerMajority reports whether a majority of the owners has responded.

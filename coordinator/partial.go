@@ -72,8 +72,8 @@ func (g *get) readReachable(ctx context.Context, req *GetRequest, live []int) (G
 	if g.abortErr != nil {
 		return GetResult{}, g.abortErr
 	}
-	if g.isLost() {
-		return g.failAsLost(false)
+	if err := g.checkLost(false); err != nil {
+		return GetResult{mustFailWrite: true}, err
 	}
 
 	res := g.result()

@@ -171,6 +171,19 @@ func TestErrors(t *testing.T) {
 			503, 503, "quorum-not-reached", false, true, true,
 			[]string{"n5: data is damaged on disk.", "starling doctor"},
 		},
+		{"lost key, and an owner that has not finished its repair", quorum(func(q *coordinator.QuorumError) {
+			q.Received, q.MaybeApplied, q.Causes = 0, false, q.Causes[1:]
+			q.Causes[0].Err = store.ErrSealed
+		}), 503, 503, "in-doubt", false, false, true, []string{"accept-loss"}},
+		{"lost key, and an owner that does not respond", quorum(func(q *coordinator.QuorumError) {
+			q.Received, q.Timeout = 0, true
+			q.Causes[1].Err = store.ErrSealed
+		}), 503, 503, "in-doubt", false, true, true, []string{"accept-loss", "n3: peer unreachable"}},
+		{
+			"lost key that another owner can read",
+			quorum(func(q *coordinator.QuorumError) { q.Causes[1].Err = store.ErrSealed }),
+			503, 503, "quorum-not-reached", false, true, true, nil,
+		},
 		{"quorum, nothing done", quorum(func(q *coordinator.QuorumError) {
 			q.MaybeApplied = false
 			q.Received = 0

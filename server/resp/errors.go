@@ -142,7 +142,7 @@ func errorReplyFor(err error, write bool) *errorReply {
 		return maybeApplied(reason)
 	}
 
-	if errors.Is(err, coordinator.ErrInDoubt) || errors.Is(err, store.ErrSealed) {
+	if errors.Is(err, coordinator.ErrInDoubt) || coordinator.IsKeyLost(err) {
 		reason = "the key may have lost its latest write, and is blocked until an admin runs " +
 			"starling cluster accept-loss"
 	} else if errors.Is(err, store.ErrCorrupt) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/client/admin"
+	"starling/coordinator"
 	"starling/internal/certs"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
@@ -239,6 +240,15 @@ func TestProgramErrorsIndicateOutcome(t *testing.T) {
 func TestDamageReplyNamesTheNextStep(t *testing.T) {
 	if reply := errorReplyFor(store.ErrCorrupt, true); !strings.Contains(reply.text, "starling doctor") {
 		t.Errorf("the reply is %q", reply.text)
+	}
+
+	// The key is not lost if another owner has read it.
+	causes := []coordinator.ReplicaError{{Err: store.ErrSealed}, {Err: store.ErrCorrupt}}
+	for received, want := range []string{"accept-loss", "starling doctor"} {
+		err := &coordinator.QuorumError{Required: 2, Received: received, Causes: causes}
+		if reply := errorReplyFor(err, false); !strings.Contains(reply.text, want) {
+			t.Errorf("with %d responses, the reply is %q, want %q in it", received, reply.text, want)
+		}
 	}
 }
 

@@ -380,18 +380,18 @@ func WriteOutcomeText(write, maybeApplied bool) string {
 const sealedKeyText = `Disk damage has destroyed the key, and no owner has a copy. Unless a disk becomes readable ` +
 	`again, the key is unavailable until an administrator runs "starling cluster accept-loss".`
 
-// quorumProblem converts a quorum failure to a problem. The status is 504 if the deadline passed,
-// 507 if every failed replica has a full disk, and 503 otherwise. Full hint storage, contention and
-// lost keys have their own problem kinds.
+// quorumProblem converts a quorum failure to a problem. A lost key always gives in-doubt. For other
+// keys, the status is 504 if the deadline passed, 507 if every failed replica has a full disk, and
+// 503 otherwise. Full hint storage and contention have their own problem kinds.
 func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem {
 	k := KindQuorum
 	switch {
+	case coordinator.IsKeyLost(q):
+		k = KindInDoubt
 	case q.Timeout, errors.Is(q, object.ErrLateAttempt):
 		k = KindDeadline
 	case allFailedWith(q.Causes, store.ErrDiskFull):
 		k = KindDiskFull
-	case q.Received == 0 && allFailedWith(q.Causes, store.ErrSealed):
-		k = KindInDoubt
 	case errors.Is(q, store.ErrHintsFull):
 		k = KindHintsFull
 	case errors.Is(q, coordinator.ErrContended):
