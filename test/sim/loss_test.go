@@ -69,7 +69,8 @@ func (c *Cluster) destroyLatestEdit(path string, owners []int) {
 	}
 }
 
-// awaitLostKey waits until every owner reports a key as lost.
+// awaitLostKey waits until every owner reports a key as lost. A read does not show that, because
+// each owner repairs the damage on its own, and one owner's report makes the read fail as in-doubt.
 func (c *Cluster) awaitLostKey(path string, owners []int) {
 	c.t.Helper()
 	c.await("the owners to report the loss", func() error {
@@ -80,8 +81,32 @@ func (c *Cluster) awaitLostKey(path string, owners []int) {
 		if !bytes.Contains(a.Body, []byte("/problems/in-doubt")) {
 			return fmt.Errorf("%d %s", a.Status, a.Body)
 		}
+
+		a = c.request(owners[0], "GET", strings.NewReplacer("/buckets/", "/explain/", "/keys/", "/").Replace(path), "")
+		for _, i := range owners {
+			if !bytes.Contains(a.Body, fmt.Appendf(nil, "n%d has lost the key", i)) {
+				return fmt.Errorf("n%d has not finished its repair: %s", i, a.Body)
+			}
+		}
 		return nil
 	})
+}
+
+// wantInDoubt checks that node i rejects reads and writes of a lost map, and applies nothing.
+func (c *Cluster) wantInDoubt(i int, path string) {
+	c.t.Helper()
+	for _, r := range []struct{ method, query, body string }{
+		{"GET", "", ""},
+		{"GET", "?consistency=one", ""},
+		{"PATCH", "", `{"rejected":1}`},
+		{"PATCH", "?consistency=one", `{"rejected":1}`},
+		{"DELETE", "", ""},
+	} {
+		a := c.request(i, r.method, path+r.query, r.body)
+		if !bytes.Contains(a.Body, []byte("/problems/in-doubt")) || linear.MaybeApplied(a) {
+			c.t.Errorf("%s%s at n%d: %d %s, want in-doubt", r.method, r.query, i, a.Status, a.Body)
+		}
+	}
 }
 
 // All owners lose a map, while a fallback holds a hint with an older state of it. Neither the hint
@@ -111,6 +136,7 @@ func TestHintDoesNotReplaceALostKey(t *testing.T) {
 			t.Errorf("the lost key reads %d %.80s, want 503", a.Status, a.Body)
 		}
 
+		c.awaitLostKey(path, owners) // accept-loss does not cover a loss that an owner finds later.
 		c.awaitStatus(200, holder, "POST", "/v1/cluster/accept-loss", "")
 		c.await("the hint to arrive", func() error {
 			return errorUnless(bytes.Contains(c.request(holder, "GET", path+all, "").Body, []byte(`"old"`)))
@@ -143,20 +169,9 @@ func TestFallbacksDoNotReplaceALostKey(t *testing.T) {
 			c.wantRejected(c.request(fallback, "PATCH", path, `{"rejected":1}`))
 		}
 
-		c.await("the cluster to be in sync", c.checkInSync)
+		c.rejoin() // A fallback that reaches no owner would serve its hints.
 		for i := 1; i <= c.size(); i++ {
-			for _, r := range []struct{ method, query, body string }{
-				{"GET", "", ""},
-				{"GET", "?consistency=one", ""},
-				{"PATCH", "", `{"rejected":1}`},
-				{"PATCH", "?consistency=one", `{"rejected":1}`},
-				{"DELETE", "", ""},
-			} {
-				a := c.request(i, r.method, path+r.query, r.body)
-				if !bytes.Contains(a.Body, []byte("/problems/in-doubt")) || linear.MaybeApplied(a) {
-					t.Errorf("%s%s at n%d: %d %s, want in-doubt", r.method, r.query, i, a.Status, a.Body)
-				}
-			}
+			c.wantInDoubt(i, path)
 		}
 
 		c.awaitStatus(200, fallback, "POST", "/v1/cluster/accept-loss", "")
@@ -164,6 +179,23 @@ func TestFallbacksDoNotReplaceALostKey(t *testing.T) {
 			body := c.request(fallback, "GET", path+"?consistency=all&sloppy=false", "").Body
 			return errorUnless(bytes.Contains(body, []byte("hinted")) && !bytes.Contains(body, []byte("rejected")))
 		})
+	}, fewPartitions)
+}
+
+// One owner's report of the loss is enough, because that owner has already requested the key from
+// the others. The client must learn of accept-loss even if those are down.
+func TestLostKeyIsInDoubtWhileOwnersAreDown(t *testing.T) {
+	withCluster(t, 3, func(c *Cluster) {
+		const path = "/v1/buckets/b/keys/k"
+		owners := []int{1, 2, 3}
+		c.declare("b", `{"conflicts":"map"}`)
+		c.destroyLatestEdit(path, owners)
+		c.awaitLostKey(path, owners)
+
+		for _, i := range owners[1:] {
+			c.Kill(i)
+			c.wantInDoubt(1, path)
+		}
 	}, fewPartitions)
 }
 
