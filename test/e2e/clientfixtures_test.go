@@ -43,9 +43,9 @@ var fixtureSuites = map[string]func(t *testing.T, dir string) []string{
 
 		tools := installed(t, "typescript/node_modules")
 		mustSucceed(t, exec.Command(tools+"/.bin/tsc", dir+"/guide.ts", "--strict",
-			"--module", "nodenext", "--target", "es2022", "--lib", "es2022,esnext.disposable",
+			"--noEmit", "--module", "nodenext", "--lib", "es2026",
 			"--skipDefaultLibCheck", "--typeRoots", tools+"/@types", "--types", "node"))
-		return []string{"node", "--import", "./guide.js", "fixture.js"}
+		return []string{"node", "--import", "./guide.ts", "fixture.js"}
 	},
 }
 

@@ -74,9 +74,9 @@ var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
 		noError(t, os.CopyFS(dir, os.DirFS(installed(t, "app"))))
 		tools := installed(t, "typescript/node_modules")
 		mustSucceed(t, exec.Command(tools+"/.bin/tsc", append(files, "--strict",
-			"--module", "nodenext", "--lib", "es2022",
+			"--noEmit", "--module", "nodenext", "--lib", "es2026",
 			"--skipDefaultLibCheck", "--typeRoots", tools+"/@types", "--types", "node")...))
-		return "node '" + dir + "/NAME.js'"
+		return "node '" + dir + "/NAME.ts'"
 	},
 }
 
