@@ -196,7 +196,7 @@ func TestReferences(t *testing.T) {
 // home pages in the libraries' notices and licenses, and the method url of marked's tokenizer.
 var allowedURL = regexp.MustCompile(`http://www\.w3\.org/2000/svg` +
 	`|https://github\.com/(leeoniya/uPlot |markedjs/|chjj/)|http://daringfireball\.net/` +
-	`|(\}|tokenizer\.)url\(`)
+	`|[}.]url\(`)
 
 // forbidden matches code that would violate the policy or treat data as markup.
 var forbidden = map[string]*regexp.Regexp{

@@ -2,7 +2,7 @@
 // page's Content-Security-Policy forbids parsing strings as HTML.
 
 import { h } from './dom.js';
-import { Lexer } from './marked-18.2.1/marked.esm.js';
+import { Lexer } from './marked-18.4.6/marked.esm.js';
 
 // renderMarkdown returns the elements of a page. resolveLink maps the target of a link to a URL, or
 // to null if the link should be plain text. Headings have their anchor in data-anchor.
