@@ -165,7 +165,7 @@ check.chart: release bin/crds ## the chart under a real control plane, under loa
 	$(ISOLATED) -run '^TestChart' $(TESTFLAGS)
 check.dashboards: ## the dashboards fit the schema that Grafana publishes; needs npm
 	mkdir -p bin/.grafana && cp tools/monitoring/testdata/grafana.ts bin/.grafana
-	cd bin/.grafana && npm install --prefix . --silent --ignore-scripts @grafana/schema@13.2.3 ts-json-schema-generator@2.4.0 && \
+	cd bin/.grafana && npm install --prefix . --silent --ignore-scripts @grafana/schema@13.2.3 ts-json-schema-generator@2.10.0 && \
 		npx ts-json-schema-generator --path grafana.ts --type Schemas --no-type-check --out schema.json
 	$(GOTEST) ./tools/monitoring -tags dashboards -run '^TestGrafanaSchema$$' -v -grafana-schema $(abspath bin/.grafana/schema.json)
 check.reproducible: release ## a second release, built from scratch, has the same checksums
@@ -224,7 +224,7 @@ bench.storage: ## the bytes that a store writes for a put and reads for a cold g
 # redis-py comes from the installation of PYTHON (Debian: python3-redis).
 .PHONY: install-redis-peers
 install-redis-peers: install-clients
-	cd $(CLIENTS)/app && $(NPM) install --ignore-scripts ioredis@5
+	cd $(CLIENTS)/app && $(NPM) install --ignore-scripts ioredis@6.2.0
 
 .PHONY: bin/bench bin/check
 bin/bench bin/check:

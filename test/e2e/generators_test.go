@@ -11,6 +11,9 @@ import (
 
 // TestGeneratedClients generates clients from the document that a node serves, with the generators'
 // default settings, and runs the programs in testdata/generators with them.
+//
+// @hey-api/openapi-ts needs TypeScript 6, because it calls the compiler's JavaScript API, which the
+// main module of TypeScript 7 does not export.
 func TestGeneratedClients(t *testing.T) {
 	c := startCluster(t, 1, "STARLING_REPLICAS=1")
 	document := c.do(200, "GET", 1, "/openapi.yaml", "").body
@@ -21,9 +24,9 @@ func TestGeneratedClients(t *testing.T) {
 			go mod tidy
 			go run .`,
 		"typescript": `echo '{"type": "module"}' >package.json
-			npm install --prefer-offline --no-audit --ignore-scripts @hey-api/openapi-ts@0.95.0 typescript@5.9.3 tsx@4.23.16 @types/node@20
+			npm install --prefer-offline --no-audit --ignore-scripts @hey-api/openapi-ts@0.99.0 typescript@6.0.3 tsx@4.23.18 @types/node@26
 			npx openapi-ts -i ./openapi.yaml -o api
-			npx tsc --strict --noEmit --skipLibCheck --target es2022 --module preserve main.ts
+			npx tsc --strict --noEmit --skipLibCheck --types node --module preserve main.ts
 			npx tsx main.ts`,
 	} {
 		t.Run(language, func(t *testing.T) {

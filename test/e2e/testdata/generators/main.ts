@@ -26,7 +26,7 @@ assert.equal(changed, key);
 const batch = await api.batch({ path, body: { operations: [{ op: 'put', key: '..', value: 'v' }, { op: 'get', key: 'absent' }] } });
 assert.deepEqual(batch.data?.results.map((r) => r.status), [204, 404]);
 await api.deleteKey({ path });
-assert.equal((await api.headKey({ path, throwOnError: false })).response.status, 404);
+assert.equal((await api.headKey({ path, throwOnError: false })).response?.status, 404);
 assert.ok((await api.deleteKeys({ path, query: { prefix: '.', confirm: 'ts' } })).data?.complete);
 
 const map = { bucket: 'ts-maps', key };
