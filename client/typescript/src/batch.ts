@@ -1,6 +1,6 @@
 import type { Attempt, Request } from "./attempt.js";
 import type { Call } from "./call.js";
-import { encodeKey, formatDuration, fromUtf8, randomId, toByteString, toJson, toUtf8 } from "./encoding.js";
+import { encodeKey, formatDuration, fromUtf8, randomId, toJson, toUtf8 } from "./encoding.js";
 import { decoding, hasProblem, type Problem, setOutcome, StarlingError, UnavailableError } from "./errors.js";
 import { type Command, type Outcome, patchDocument, stepDocument } from "./operations.js";
 import { encode, type ValueDocument, valueFromDocument, Version } from "./values.js";
@@ -81,7 +81,7 @@ function encodeOperation(op: Command): string {
   return toJson({
     op: op.op,
     key_base64: btoa(encodeKey(op.key)),
-    value_base64: value && btoa(toByteString(value.body)),
+    value_base64: value?.body.toBase64(),
     content_type: op.contentType || value?.type,
     meta: op.meta,
     ...(op.op === "add" && stepDocument(op.delta, op)),

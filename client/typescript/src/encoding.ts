@@ -25,12 +25,8 @@ export function tryFromUtf8(bytes: Uint8Array): string | undefined {
   }
 }
 
-// Headers, btoa and atob use strings with one character for each byte.
-export function toByteString(bytes: Uint8Array): string {
-  let text = "";
-  for (let i = 0; i < bytes.length; i += 8192) text += String.fromCharCode(...bytes.subarray(i, i + 8192));
-  return text;
-}
+// Headers and keys are handled as strings with one character for each byte.
+const toByteString = (bytes: Uint8Array): string => bytes.reduce((text, byte) => text + String.fromCharCode(byte), "");
 
 export function fromByteString(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length);
@@ -58,15 +54,12 @@ export function concat(chunks: Uint8Array[]): Uint8Array {
   return all;
 }
 
-const hex = (byte: number) => byte.toString(16).padStart(2, "0");
-
 // An application's tests may replace randomUUID with a constant, which would turn each write into a retry.
 const random = builtinModule<Crypto>("node:crypto") ?? crypto;
 const randomUUID = random.randomUUID?.bind(random);
 
 // randomUUID is much faster, but a page that is served without TLS lacks it.
-export const randomId = (): string =>
-  randomUUID?.() ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
+export const randomId = (): string => randomUUID?.() ?? crypto.getRandomValues(new Uint8Array(16)).toHex();
 
 export const formatDuration = (ms?: number): string | undefined =>
   ms === undefined ? undefined : `${Math.round(ms)}ms`;
@@ -102,7 +95,7 @@ export function decodeKey(text?: string, base64?: string): string {
 export const percentEncode = (text: string, encode = encodeKey): string =>
   typeof text === "string" && /^[\w.~-]{1,1024}$/.test(text)
     ? text
-    : encode(text).replace(/[^\w.~-]/g, (byte) => "%" + hex(byte.charCodeAt(0)).toUpperCase());
+    : encode(text).replace(/[^\w.~-]/g, (byte) => "%" + byte.charCodeAt(0).toString(16).padStart(2, "0").toUpperCase());
 
 /** An object of this package that must not become a part of a document has this property, which gives the reason. */
 export const NOT_DATA = Symbol.for("starling.notData");

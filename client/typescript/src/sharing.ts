@@ -15,7 +15,7 @@ import {
 } from "./attempt.js";
 import { afterTurn, clearTimeout, now, setTimeout, type Timer } from "./clock.js";
 import { type Cluster, MAX_HEDGED_BYTES, MAX_HEDGED_KEYS } from "./cluster.js";
-import { encodeKey, fromByteString, toByteString, toHeaderValue, toUtf8, tryFromUtf8 } from "./encoding.js";
+import { encodeKey, toHeaderValue, toUtf8, tryFromUtf8 } from "./encoding.js";
 import { type Endpoint, hash } from "./endpoint.js";
 import { decoding, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { maintain } from "./members.js";
@@ -339,7 +339,7 @@ function encodeOperation({ method, key = "", params, headers = {}, body }: Reque
   if (method === "POST") return `${text},${content?.slice(1)}`;
 
   text += `,"content_type":${JSON.stringify(type)}`;
-  if (content === undefined) return `${text},"value_base64":"${btoa(toByteString(body))}"}`;
+  if (content === undefined) return `${text},"value_base64":"${body.toBase64()}"}`;
   return `${text},"value":${JSON.stringify(content)}}`;
 }
 
@@ -371,5 +371,5 @@ function decodeResult(method: string, doc: ResultDocument, line: string, shared:
     set("starling-expires-at", doc.expires_at);
     for (const name in doc.meta) set(META_HEADER + name, toHeaderValue(doc.meta[name]));
   }
-  return { status, headers, body: doc.encoding === "base64" ? fromByteString(atob(doc.value)) : toUtf8(doc.value) };
+  return { status, headers, body: doc.encoding === "base64" ? Uint8Array.fromBase64(doc.value) : toUtf8(doc.value) };
 }

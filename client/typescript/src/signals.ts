@@ -2,7 +2,10 @@
 
 import { clearTimeout, setTimeout, type Timer } from "./clock.js";
 
-/** Signals of which any one ends an operation. AbortSignal.any is not used, because it leaks on Node.js 20. */
+/**
+ * Signals of which any one ends an operation. Combining them with AbortSignal.any would create a signal for every
+ * call, which takes more than twice the CPU time of `onAbort`.
+ */
 export type Signals = readonly (AbortSignal | undefined)[];
 
 export function checkSignal(signal: AbortSignal | undefined): void {

@@ -4,6 +4,8 @@
 // its connection, so retries and hedges would use a dead connection again. The fetch of Deno and Bun also
 // resends requests without reporting it.
 
+import { builtinModule } from "./runtime.js";
+
 const MAX_IDLE = 128; // For each endpoint.
 const IDLE_TIMEOUT = 4000; // Proxies commonly close idle connections after 5 seconds or more.
 
@@ -48,7 +50,6 @@ export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 // The parts of Node's API that are used here. Importing them would break bundlers that build for browsers.
 interface Process {
   versions?: { node?: string; deno?: string; bun?: string };
-  getBuiltinModule?(name: string): HttpModule;
 }
 
 interface HttpModule {
@@ -85,11 +86,10 @@ export function newTransport(custom?: Fetch): Transport {
   // The simulated browsers of test runners run in Node.js, and their fetch is missing or enforces CORS.
   const isNode = !!node && !deno && !bun && (!navigator || /^Node\.js|jsdom\/|HappyDOM\//.test(navigator.userAgent));
 
-  // Other runtimes, and earlier versions of these, emulate node:http on top of their fetch.
+  // Other runtimes, and earlier versions of Deno and Bun, emulate node:http on top of their fetch. Its silent
+  // resends would make the client report an applied write as not applied.
   const hasSockets = isNode || isAtLeast(deno, 2, 8) || isAtLeast(bun, 1, 5);
-  if (!custom && hasSockets && process?.getBuiltinModule) {
-    return socketTransport(process.getBuiltinModule("node:http"), process.getBuiltinModule("node:https"));
-  }
+  if (!custom && hasSockets) return socketTransport(builtinModule("node:http")!, builtinModule("node:https")!);
   return fetchTransport(custom ?? ((url, init) => fetch(url, init)), !isNode);
 }
 
@@ -138,24 +138,23 @@ function socketExchange(request: ClientRequest, { body, isBackground }: Message)
     socket.on("secureConnect", () => (connected = true));
   });
 
-  const head = new Promise<Head>((resolve, reject) => {
-    const fail = (error: Error) => {
-      failure ??= error;
-      reject(error);
-      wake?.();
-    };
+  const { promise: head, resolve, reject } = Promise.withResolvers<Head>();
+  const fail = (error: Error) => {
+    failure ??= error;
+    reject(error);
+    wake?.();
+  };
 
-    request.on("error", fail);
-    request.on("response", (message) => {
-      response = message;
-      message.on("error", fail);
-      message.on("readable", () => wake?.());
-      message.on("end", () => {
-        complete = true;
-        wake?.();
-      });
-      resolve({ status: message.statusCode, headers: collectHeaders(message.rawHeaders) });
+  request.on("error", fail);
+  request.on("response", (message) => {
+    response = message;
+    message.on("error", fail);
+    message.on("readable", () => wake?.());
+    message.on("end", () => {
+      complete = true;
+      wake?.();
     });
+    resolve({ status: message.statusCode, headers: collectHeaders(message.rawHeaders) });
   });
   request.end(body);
 

@@ -1,4 +1,4 @@
-import { fromByteString, fromUtf8, isBytes, NOT_DATA, toByteString, toJson, toUtf8, tryFromUtf8 } from "./encoding.js";
+import { fromByteString, fromUtf8, isBytes, NOT_DATA, toJson, toUtf8, tryFromUtf8 } from "./encoding.js";
 import { StarlingError } from "./errors.js";
 import { restoreNumbers } from "./numbers.js";
 import type { Head } from "./transport.js";
@@ -87,7 +87,7 @@ export class Value implements Written {
   toJSON(): object {
     const { key, fence, ...fields } = this;
     const text = this.#data && tryFromUtf8(this.#data);
-    const content = this.#data && (text === undefined ? { base64: btoa(toByteString(this.#data)) } : { text });
+    const content = this.#data && (text === undefined ? { base64: this.#data.toBase64() } : { text });
     return { key, ...content, ...fields, fence: String(fence) };
   }
 
@@ -194,7 +194,7 @@ export function valueFromDocument(key: string, doc: ValueDocument): Value {
     return new Value(undefined, { ...version, siblings });
   }
   if (doc.value === undefined) throw new TypeError("the value is missing");
-  return new Value(doc.encoding === "base64" ? fromByteString(atob(doc.value)) : toUtf8(doc.value), {
+  return new Value(doc.encoding === "base64" ? Uint8Array.fromBase64(doc.value) : toUtf8(doc.value), {
     ...version,
     contentType: doc.content_type,
     meta: doc.meta ?? {},
