@@ -1,12 +1,17 @@
 // JSON.parse rounds numbers such as 64-bit IDs. This file restores their digits when an update or a resolver
 // writes back what it has read.
 
-/** A JSON document in which every number is replaced by its source text. */
-type Tree = RawJSON | string | boolean | null | Tree[] | { [name: string]: Tree };
+/** A JSON document in which a number is replaced by its source text if JSON.stringify would write another. */
+type Tree = Numeral | string | boolean | null | Tree[] | { [name: string]: Tree };
+type Numeral = RawJSON | number;
 
 const MAY_ROUND = /[\d.]{16}|\de-\d{3}/i;
 
 const round = (text: string): string => String(Number(text));
+const isNumeral = (tree: Tree): tree is Numeral => typeof tree === "number" || JSON.isRawJSON(tree);
+const toNumeral = (text: string, rounded = round(text)): Numeral =>
+  rounded === text ? Number(text) : JSON.rawJSON(text);
+const textOf = (numeral: Numeral): string => (typeof numeral === "number" ? String(numeral) : numeral.rawJSON);
 const isObject = (tree: Tree): tree is Record<string, Tree> =>
   !!tree && typeof tree === "object" && !Array.isArray(tree) && !JSON.isRawJSON(tree);
 
@@ -18,16 +23,16 @@ export function restoreNumbers(json: string, originals: string[]): string {
   if (!originals.some((text) => MAY_ROUND.test(text))) return json;
 
   const sources = new Map<string, Set<string>>();
-  const record = (text: string): string => {
+  const record = (text: string): Numeral => {
     const rounded = round(text);
     sources.set(rounded, (sources.get(rounded) ?? new Set<string>()).add(MAY_ROUND.test(text) ? text : rounded));
-    return text;
+    return toNumeral(text, rounded);
   };
   const documents = originals.filter(isJson).map((text) => parse(text, record));
 
-  const findByValue = (text: string): string => {
+  const findByValue = (text: string): Numeral => {
     const [source = text, other] = sources.get(text) ?? [];
-    if (!other) return source;
+    if (!other) return toNumeral(source);
     throw new RangeError(
       `cannot tell whether ${text} stands for ${source} or ${other}, which JavaScript rounds to the same number; ` +
         "use patch(), or return the new value as text",
@@ -45,23 +50,24 @@ export function restoreNumbers(json: string, originals: string[]): string {
     if (Array.isArray(tree)) {
       // An index identifies an element only if the array is unchanged or was appended to.
       const isPrefix = (old: Tree) =>
-        Array.isArray(old) && formatRounded(old) === JSON.stringify(tree.slice(0, old.length));
+        Array.isArray(old) && JSON.stringify(mapNumerals(old, Number)) === JSON.stringify(tree.slice(0, old.length));
       const lists = olds.every(isPrefix) ? (olds as Tree[][]) : [];
       return tree.map((item, i) => {
         const same = lists.flatMap((list) => list.slice(i, i + 1));
-        return same.length ? restore(item, same) : parse(JSON.stringify(item), findByValue);
+        return same.length ? restore(item, same) : mapNumerals(item, findByValue);
       });
     }
 
-    if (!JSON.isRawJSON(tree)) return tree;
-    const texts = olds.filter(JSON.isRawJSON).map((old) => old.rawJSON);
-    const same = new Set(texts.filter((text) => round(text) === tree.rawJSON));
-    if (same.size === 1) return JSON.rawJSON([...same][0]);
+    if (!isNumeral(tree) || (olds.length === 1 && olds[0] === tree)) return tree;
+    const text = textOf(tree);
+    const texts = olds.filter(isNumeral).map(textOf);
+    const same = new Set(texts.filter((old) => round(old) === text));
+    if (same.size === 1) return toNumeral([...same][0]);
 
     // A large number in a new place was moved there. A fraction such as 0.1 may equal another by chance.
-    return Math.abs(Number(tree.rawJSON)) > Number.MAX_SAFE_INTEGER ? JSON.rawJSON(findByValue(tree.rawJSON)) : tree;
+    return Math.abs(Number(text)) > Number.MAX_SAFE_INTEGER ? findByValue(text) : tree;
   };
-  return JSON.stringify(restore(parse(json), documents));
+  return JSON.stringify(restore(parse(json, toNumeral), documents));
 }
 
 function isJson(text: string): boolean {
@@ -74,10 +80,12 @@ function isJson(text: string): boolean {
 }
 
 /** Parses a JSON text, and passes the source text of each number through `convert`. */
-function parse(json: string, convert = (text: string): string => text): Tree {
-  return JSON.parse(json, (_, value, { source }) =>
-    typeof value === "number" ? JSON.rawJSON(convert(source!)) : value,
-  );
+function parse(json: string, convert: (text: string) => Numeral): Tree {
+  return JSON.parse(json, (_, value, { source }) => (typeof value === "number" ? convert(source!) : value));
 }
 
-const formatRounded = (tree: Tree): string => JSON.stringify(JSON.parse(JSON.stringify(tree)));
+function mapNumerals(tree: Tree, convert: (text: string) => Numeral): Tree {
+  if (Array.isArray(tree)) return tree.map((item) => mapNumerals(item, convert));
+  if (!isObject(tree)) return isNumeral(tree) ? convert(textOf(tree)) : tree;
+  return Object.fromEntries(Object.keys(tree).map((name) => [name, mapNumerals(tree[name], convert)]));
+}
