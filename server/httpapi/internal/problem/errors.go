@@ -377,10 +377,11 @@ func WriteOutcomeText(write, maybeApplied bool) string {
 	}
 }
 
-const sealedKeyText = `Disk damage has destroyed the key, and no owner has a copy. Unless a disk becomes readable ` +
-	`again, the key is unavailable until an administrator runs "starling cluster accept-loss".`
+const sealedKeyText = `Disk damage has destroyed the key, and no owner that responded has a copy. ` +
+	`Start any owners that are down. If they have no copy either, and no disk becomes readable again, ` +
+	`the key is unavailable until an administrator runs "starling cluster accept-loss".`
 
-// quorumProblem converts a quorum failure to a problem. A lost key always gives in-doubt. For other
+// quorumProblem converts a quorum failure to a problem. A lost key gives in-doubt. For other
 // keys, the status is 504 if the deadline passed, 507 if every failed replica has a full disk, and
 // 503 otherwise. Full hint storage and contention have their own problem kinds.
 func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *Problem {
