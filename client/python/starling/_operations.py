@@ -28,16 +28,17 @@ OMITTED: Any = _Omitted.OMITTED
 _REMEDIES = {
     "if_match": "pass an ETag, or use if_absent=True for a key that had no value",
     "context": "pass a context, or NO_CONTEXT to put a key that had no value",
-    "min": "pass a number",
-    "max": "pass a number",
     "after": "pass a key",
     "before": "pass a key",
 }
 
 
-def guard(name: str, value: T) -> T | None:
-    """Return the value of an option that restricts a write, or None if the caller has omitted it."""
-    if value is None:
+def guard(name: str, value: T, if_absent: bool = False) -> T | None:
+    """Return the value of an option that restricts a write, or None if the caller has omitted it.
+
+    With `if_absent`, the value may be None, because the write cannot replace anything.
+    """
+    if value is None and not if_absent:
         raise TypeError(f"{name} is None, so the write would ignore it; {_REMEDIES[name]}, or omit it")
     return None if value is OMITTED else value
 
@@ -46,9 +47,7 @@ def etag_condition(if_match: str | None, if_absent: bool) -> str | None:
     """Return the ETag that a write requires, or None if it requires none."""
     if if_match == "":
         raise ValueError("if_match is empty; pass the etag of a get or a put")
-    if if_match is None and if_absent:  # The caller has read that the key has no value.
-        return None
-    return guard("if_match", if_match)
+    return guard("if_match", if_match, if_absent)
 
 
 @dataclass(frozen=True)
@@ -109,7 +108,7 @@ def remove_from_set(path: Path, member: Any) -> Edit:
     return _edit("remove-from-set", path, value=member)
 
 
-def increment(path: Path, delta: int = 1, *, min: int = OMITTED, max: int = OMITTED) -> Edit:
+def increment(path: Path, delta: int = 1, *, min: int | None = None, max: int | None = None) -> Edit:
     """Add a 64-bit integer to a counter, which starts at 0.
 
     In a linearizable bucket, the patch raises ConditionFailedError instead of stepping down past `min`, or up
@@ -118,9 +117,9 @@ def increment(path: Path, delta: int = 1, *, min: int = OMITTED, max: int = OMIT
     return _edit("increment", path, **step(delta, min, max))
 
 
-def step(delta: int, min: int, max: int) -> dict[str, int]:
+def step(delta: int, min: int | None, max: int | None) -> dict[str, int]:
     """Return the wire form of an increment."""
-    return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if guard(name, n) is not None}}
+    return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if n is not None}}
 
 
 def require(path: Path, value: Any) -> Edit:
@@ -171,7 +170,7 @@ class Put:
     value: Data
     _: KW_ONLY
     ttl: Duration | None = None
-    context: str = OMITTED
+    context: str | None = OMITTED
     if_match: str | None = OMITTED
     if_absent: bool = False
     content_type: str | None = None
@@ -197,8 +196,8 @@ class Add:
     key: str
     delta: int = 1
     _: KW_ONLY
-    min: int = OMITTED
-    max: int = OMITTED
+    min: int | None = None
+    max: int | None = None
     ttl: Duration | None = None
     initial_ttl: Duration | None = None
     if_match: str = OMITTED
@@ -234,7 +233,7 @@ def operation_document(op: Operation) -> dict[str, Any]:
     doc["initial_ttl"] = format_duration(doc.get("initial_ttl"))
     if not isinstance(op, Get):
         if_absent = doc.pop("if_absent", False)
-        doc.update({name: guard(name, doc[name]) for name in doc.keys() & {"context", "min", "max"}})
+        doc["context"] = guard("context", doc.get("context", OMITTED), if_absent)
         doc.update(if_match=etag_condition(op.if_match, if_absent), if_none_match="*" if if_absent else None)
         doc["idempotency_key"] = op.idempotency_key or secrets.token_hex(16)
     if isinstance(op, Put):

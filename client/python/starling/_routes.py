@@ -91,7 +91,7 @@ class Routes:
         ttl: Duration | None = None,
         initial_ttl: Duration | None = None,
         expires: datetime | None = None,
-        context: str = OMITTED,
+        context: str | None = OMITTED,
         if_match: str | None = OMITTED,
         if_absent: bool = False,
         content_type: str | None = None,
@@ -108,7 +108,7 @@ class Routes:
         headers = {"content-type": default_type, "idempotency-key": secrets.token_hex(16)}
         for name, value in [
             ("content-type", content_type or None),
-            ("x-starling-context", guard("context", context)),
+            ("x-starling-context", guard("context", context, if_absent)),
             ("if-match", etag_condition(if_match, if_absent)),
             ("if-none-match", "*" if if_absent else None),
             ("idempotency-key", idempotency_key or None),

@@ -21,8 +21,6 @@ for (const [type, names] of Object.entries({
 const GUARDS: Record<string, string> = {
   ifMatch: "pass an ETag, or use ifAbsent: true for a key that had no value",
   context: "pass a context, or NO_CONTEXT to put a key that had no value",
-  min: "pass a number",
-  max: "pass a number",
   after: "pass a key",
   before: "pass a key",
 };
@@ -55,7 +53,7 @@ export class Options {
 
       if (value === undefined || (value === null && name === "cursor")) {
         if (!this.isWrite || !(name in GUARDS)) continue;
-        if (name === "ifMatch" && (options as { ifAbsent?: unknown }).ifAbsent) continue;
+        if ((options as { ifAbsent?: unknown }).ifAbsent) continue; // The write cannot replace anything.
         throw new TypeError(`${name} is undefined, so ${this.method} would ignore it; ${GUARDS[name]}, or omit it`);
       }
       if (name in TYPES && kindOf(value) !== TYPES[name]) {
