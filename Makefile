@@ -51,9 +51,15 @@ help:
 
 # The go command embeds the version and commit in the binary, but fails if git is installed and
 # cannot read the repository. Disable embedding in that case.
+BUILDVCS = $(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo false)
+
 .PHONY: build
 build: ## build bin/starling, one static binary
-	$(GO) build -buildvcs=$(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo false) -o bin/starling ./cmd/starling
+	$(GO) build -buildvcs=$(BUILDVCS) -o bin/starling ./cmd/starling
+
+.PHONY: install
+install: ## install starling in GOBIN, by default ~/go/bin
+	$(GO) install -buildvcs=$(BUILDVCS) ./cmd/starling
 
 # These packages start no goroutines, so the race detector would only slow down their tests. It
 # still checks their code in the tests of the packages that import them.
@@ -149,7 +155,7 @@ test-watched:
 # The tests use the packages as a user would, installed from dist/clients into fresh environments.
 # The Python environment takes httptools, mypy and pip from the installation of PYTHON.
 .PHONY: test-clients install-clients
-test-clients: install-clients ## test the Python, TypeScript and Go clients and the recipes
+test-clients: install-clients previous-docs ## test the Python, TypeScript and Go clients and the recipes
 	$(E2ETEST) -tags clients -run '^TestClients' $(TESTFLAGS)
 install-clients: release-clients
 	rm -rf $(CLIENTS)/venv $(CLIENTS)/app
@@ -261,7 +267,7 @@ clean: ## remove what was built, but not the local cluster's data
 	rm -rf bin dist coverage.out
 
 # The previous release, which must interoperate with this one.
-PREVIOUS := 37f149c359a9a3005d5b1e9dc468fe600cb94c07
+PREVIOUS := 7a4ae05032dcf840fc5211f1ddba19a68da7051a
 
 # This file holds the checks, the nightly run, the benchmarks and the recordings.
 include tools/targets.mk

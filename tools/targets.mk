@@ -129,6 +129,13 @@ $(CHECK_SCENARIOS:%=check.%): build bin/check
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
+
+# test/e2e/previous_test.go runs the programs in these files, and compares their APIs with today's.
+.PHONY: previous-docs
+previous-docs: previous-commit
+	rm -rf bin/.previous && mkdir -p bin/.previous
+	git archive $(PREVIOUS) CHANGELOG.md client docs server/httpapi/openapi.yaml | tar -xf - -C bin/.previous
+
 bin/previous/$(PREVIOUS): | previous-commit
 	rm -rf $(@D) && mkdir -p $(@D)/.source
 	git archive $(PREVIOUS) | tar -xf - -C $(@D)/.source

@@ -35,10 +35,10 @@ func codeBlocks(t *testing.T, page, language string) (code string) {
 	return code
 }
 
-// copyRecipes copies the recipes that have an extension to dir, as NAME.EXTENSION, and returns
-// their paths. It adds the code of a how-to page as the recipe "guide".
-func copyRecipes(t *testing.T, dir, extension, guide string) (files []string) {
-	recipes := readPages(t, "client/recipes/*/main"+extension)
+// copyRecipes copies the recipes of a tree that have an extension to dir, as NAME.EXTENSION, and
+// returns their paths. It adds the code of a how-to page as the recipe "guide".
+func copyRecipes(t *testing.T, tree, dir, extension, guide string) (files []string) {
+	recipes := readPages(t, tree+"client/recipes/*/main"+extension)
 	recipes["guide/"] = guide
 	for path, code := range recipes {
 		file := filepath.Join(dir, filepath.Base(filepath.Dir(path))+extension)
@@ -50,16 +50,16 @@ func copyRecipes(t *testing.T, dir, extension, guide string) (files []string) {
 
 // recipeBuilders check and compile the recipes of each language in an empty directory. They return
 // the command that runs a recipe, in which NAME stands for the recipe's name.
-var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
-	"curl": func(_ *testing.T, source, _ string) string { return "bash '" + source + "/NAME/main.sh'" },
-	"go": func(t *testing.T, source, dir string) string {
+var recipeBuilders = map[string]func(t *testing.T, tree, source, dir string) string{
+	"curl": func(_ *testing.T, _, source, _ string) string { return "bash '" + source + "/NAME/main.sh'" },
+	"go": func(t *testing.T, _, source, dir string) string {
 		mustSucceed(t, exec.Command("go", "build", "-C", source, "-buildvcs=false", "-ldflags=-s", "-o", dir, "./..."))
 		return "'" + dir + "/NAME'"
 	},
-	"python": func(t *testing.T, _, dir string) string {
-		copyRecipes(t, dir, ".py", codeBlocks(t, "docs/how-to/python.md", "python"))
+	"python": func(t *testing.T, tree, _, dir string) string {
+		copyRecipes(t, tree, dir, ".py", codeBlocks(t, tree+"docs/how-to/python.md", "python"))
 		const setup = "import os, starling\ndb = starling.Client(os.environ['STARLING_ENDPOINT'])\n"
-		highScore := setup + codeBlocks(t, "docs/how-to/buckets.md", "python")
+		highScore := setup + codeBlocks(t, tree+"docs/how-to/buckets.md", "python")
 		noError(t, os.WriteFile(filepath.Join(dir, "high-score.py"), []byte(highScore), 0o600))
 
 		// mypy reports no errors in an installed package, so it also receives the package's source.
@@ -69,8 +69,8 @@ var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
 		mustSucceed(t, mypy)
 		return "'" + mypy.Path + "' -u '" + dir + "/NAME.py'"
 	},
-	"typescript": func(t *testing.T, _, dir string) string {
-		files := copyRecipes(t, dir, ".ts", codeBlocks(t, "docs/how-to/typescript.md", "ts"))
+	"typescript": func(t *testing.T, tree, _, dir string) string {
+		files := copyRecipes(t, tree, dir, ".ts", codeBlocks(t, tree+"docs/how-to/typescript.md", "ts"))
 		noError(t, os.CopyFS(dir, os.DirFS(installed(t, "app"))))
 		tools := installed(t, "typescript/node_modules")
 		mustSucceed(t, exec.Command(tools+"/.bin/tsc", append(files, "--strict",
@@ -82,20 +82,26 @@ var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
 
 func TestClientsRunTheRecipes(t *testing.T) {
 	t.Parallel()
-	source, err := filepath.Abs(filepath.Join(root, "client", "recipes"))
+	runRecipes(t, "")
+}
+
+// runRecipes runs the recipes and guides of a tree with today's node and libraries. The tree is a
+// path in the repository that ends in a slash, or empty for the repository itself.
+func runRecipes(t *testing.T, tree string) {
+	source, err := filepath.Abs(filepath.Join(root, tree, "client", "recipes"))
 	noError(t, err)
 
 	for language, build := range recipeBuilders {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			command := build(t, source, t.TempDir())
+			command := build(t, tree, source, t.TempDir())
 			c := startCluster(t, 1)
 			newRun := func(t *testing.T, name string) recipeRun {
 				s := newShell(t)
 				// Readers list several nodes, so every program must accept a list.
 				node := strings.TrimPrefix(c.url(1, ""), "http://")
 				s.env = append(s.env, "STARLING_ENDPOINT="+node+","+node)
-				return recipeRun{s, c.url(1, ""), name, strings.Replace(command, "/NAME", "/"+name, 1)}
+				return recipeRun{s, tree, c.url(1, ""), name, strings.Replace(command, "/NAME", "/"+name, 1)}
 			}
 
 			// A reader who has skipped buckets.sh must see the server's explanation.
@@ -124,7 +130,7 @@ func TestClientsRunTheRecipes(t *testing.T) {
 
 			if language == "python" || language == "typescript" {
 				guide := newRun(t, "guide")
-				guide.want(0, guide.program, codeBlocks(t, "docs/how-to/"+language+".md", "text"))
+				guide.want(0, guide.program, codeBlocks(t, tree+"docs/how-to/"+language+".md", "text"))
 				c.do(http.StatusNotFound, "GET", 1, "/v1/buckets/locks/keys/report", "")
 			}
 		})
@@ -134,11 +140,11 @@ func TestClientsRunTheRecipes(t *testing.T) {
 // recipeRun runs one recipe in one language, in a directory of its own.
 type recipeRun struct {
 	*shell
-	endpoint, name, program string
+	tree, endpoint, name, program string
 }
 
 func (r recipeRun) check() {
-	output := codeBlocks(r.t, "docs/recipes/"+r.name+".md", "text")
+	output := codeBlocks(r.t, r.tree+"docs/recipes/"+r.name+".md", "text")
 	switch r.name {
 	case "overview":
 		r.start("out", r.program)

@@ -28,6 +28,22 @@ func TestClientsPassTheirOwnTests(t *testing.T) {
 	mustSucceed(t, nodeCommand(t, installed(t, "typescript/test/client.test.js")))
 }
 
+func TestClientsContainTheLicense(t *testing.T) {
+	t.Parallel()
+	want := readPages(t, "LICENSE")["LICENSE"]
+	for _, pattern := range []string{
+		"client/LICENSE",
+		"bin/.clients/app/node_modules/starling-client/LICENSE",
+		"bin/.clients/venv/lib/*/site-packages/starling_client-*/LICENSE",
+	} {
+		for path, text := range readPages(t, pattern) {
+			if text != want {
+				t.Errorf("%s differs from the license of the repository", path)
+			}
+		}
+	}
+}
+
 func TestClientsUseTLSAndTokens(t *testing.T) {
 	t.Parallel()
 	s, addr, _, _ := secureNode(t)
