@@ -28,6 +28,8 @@ OMITTED: Any = _Omitted.OMITTED
 _REMEDIES = {
     "if_match": "pass an ETag, or use if_absent=True for a key that had no value",
     "context": "pass a context, or NO_CONTEXT to put a key that had no value",
+    "min": "pass a number",
+    "max": "pass a number",
     "after": "pass a key",
     "before": "pass a key",
 }
@@ -108,7 +110,7 @@ def remove_from_set(path: Path, member: Any) -> Edit:
     return _edit("remove-from-set", path, value=member)
 
 
-def increment(path: Path, delta: int = 1, *, min: int | None = None, max: int | None = None) -> Edit:
+def increment(path: Path, delta: int = 1, *, min: int = OMITTED, max: int = OMITTED) -> Edit:
     """Add a 64-bit integer to a counter, which starts at 0.
 
     In a linearizable bucket, the patch raises ConditionFailedError instead of stepping down past `min`, or up
@@ -117,9 +119,9 @@ def increment(path: Path, delta: int = 1, *, min: int | None = None, max: int | 
     return _edit("increment", path, **step(delta, min, max))
 
 
-def step(delta: int, min: int | None, max: int | None) -> dict[str, int]:
+def step(delta: int, min: int, max: int) -> dict[str, int]:
     """Return the wire form of an increment."""
-    return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if n is not None}}
+    return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if guard(name, n) is not None}}
 
 
 def require(path: Path, value: Any) -> Edit:
@@ -196,8 +198,8 @@ class Add:
     key: str
     delta: int = 1
     _: KW_ONLY
-    min: int | None = None
-    max: int | None = None
+    min: int = OMITTED
+    max: int = OMITTED
     ttl: Duration | None = None
     initial_ttl: Duration | None = None
     if_match: str = OMITTED
@@ -233,7 +235,7 @@ def operation_document(op: Operation) -> dict[str, Any]:
     doc["initial_ttl"] = format_duration(doc.get("initial_ttl"))
     if not isinstance(op, Get):
         if_absent = doc.pop("if_absent", False)
-        doc["context"] = guard("context", doc.get("context", OMITTED), if_absent)
+        doc.update({name: guard(name, doc[name], if_absent) for name in doc.keys() & {"context", "min", "max"}})
         doc.update(if_match=etag_condition(op.if_match, if_absent), if_none_match="*" if if_absent else None)
         doc["idempotency_key"] = op.idempotency_key or secrets.token_hex(16)
     if isinstance(op, Put):

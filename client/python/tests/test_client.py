@@ -141,6 +141,8 @@ class ClientTest(unittest.TestCase):
             (lambda: bucket.delete("k", context=""), "context is empty"),
             (lambda: bucket.get(None), "must be a string"),
             (lambda: bucket.put("k", "v", if_match=1), "must be a string"),
+            (lambda: bucket.add("k", -1, min=None), "min is None"),
+            (lambda: bucket.batch([starling.Add("k", -1, min=None)]), "min is None"),
             (lambda: bucket.put("k", "v", context=None), "NO_CONTEXT"),
             (lambda: bucket.batch([starling.Put("k", "v", context=None)]), "NO_CONTEXT"),
             (lambda: bucket.batch([{"op": "get", "key": "k"}]), "must be a Get"),
@@ -163,9 +165,6 @@ class ClientTest(unittest.TestCase):
         bucket.put("k", "v", context=None, if_absent=True)
         self.assertEqual(self.requests[0].headers["if-none-match"], "*")
         self.assertNotIn("x-starling-context", self.requests[0].headers)
-
-        self.assertEqual(starling.increment("n", min=None, max=None), starling.increment("n"))
-        self.assertEqual(starling.Add("k", min=None, max=None), starling.Add("k"))
 
     # See elastic/elasticsearch-py#250 for the same fault in another client.
     def test_a_member_behind_another_forward_proxy_is_not_used(self):

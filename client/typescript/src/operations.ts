@@ -47,7 +47,7 @@ export function toPointer(path: Path): string {
 /** An edit, a list of edits, or an object of the fields to change, in which null removes a field. */
 export type Edits = Edit | readonly Edit[] | Record<string, unknown>;
 
-const BOUNDS = new Options("increment", "min max");
+const BOUNDS = new Options("increment", "min max", true);
 
 /** Writes a field, and creates its parents if necessary. */
 export const setField = (path: Path, value: unknown): Edit => new Edit("set", path, { value });

@@ -21,6 +21,8 @@ for (const [type, names] of Object.entries({
 const GUARDS: Record<string, string> = {
   ifMatch: "pass an ETag, or use ifAbsent: true for a key that had no value",
   context: "pass a context, or NO_CONTEXT to put a key that had no value",
+  min: "pass a number",
+  max: "pass a number",
   after: "pass a key",
   before: "pass a key",
 };

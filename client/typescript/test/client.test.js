@@ -123,6 +123,7 @@ test("a mistake in a call is an error, and nothing is sent", async () => {
     [() => bucket.patch("k", increment("a"), increment("b")), /a list of edits/],
     [() => bucket.patch("k", { reason: new Error("lost") }), /cannot store Error/],
     [() => bucket.put("k", "v", { meta: new Map() }), /has type Map/],
+    [() => bucket.add("k", -1, { min: undefined }), /min is undefined/],
     [() => bucket.patch("k", {}, { ifAbsent: true }), /no option "ifAbsent"/],
     [() => bucket.patch("k", {}, { ifMatch: undefined }), /ifMatch is undefined/],
     [() => bucket.put("k", "v", { initialTtlMs: 1 }), /no option "initialTtlMs"/],
@@ -151,9 +152,6 @@ test("undefined is accepted where omitting the option is safe", async () => {
   await bucket.put("k", "v", { context: undefined, ifAbsent: true });
   const headers = new Headers(requests[0].headers);
   assert.deepEqual([headers.get("if-none-match"), headers.get("x-starling-context")], ["*", null]);
-
-  await bucket.patch("k", increment("n", 1, { min: undefined, max: undefined }));
-  assert.equal(`${Buffer.from(requests[1].body)}`, '[{"op":"increment","path":"/n","delta":1}]');
 });
 
 test("a value shows its content", async () => {
