@@ -155,7 +155,7 @@ test-watched:
 # The tests use the packages as a user would, installed from dist/clients into fresh environments.
 # The Python environment takes httptools, mypy and pip from the installation of PYTHON.
 .PHONY: test-clients install-clients
-test-clients: install-clients previous-docs ## test the Python, TypeScript and Go clients and the recipes
+test-clients: install-clients previous-source ## test the Python, TypeScript and Go clients and the recipes
 	$(E2ETEST) -tags clients -run '^TestClients' $(TESTFLAGS)
 install-clients: release-clients
 	rm -rf $(CLIENTS)/venv $(CLIENTS)/app

@@ -131,10 +131,13 @@ previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
 
 # test/e2e/previous_test.go runs the programs in these files, and compares their APIs with today's.
-.PHONY: previous-docs
-previous-docs: previous-commit
+# The Go recipes become a module of their own, so that they use today's client.
+.PHONY: previous-source
+previous-source: previous-commit
 	rm -rf bin/.previous && mkdir -p bin/.previous
-	git archive $(PREVIOUS) CHANGELOG.md client docs server/httpapi/openapi.yaml | tar -xf - -C bin/.previous
+	git archive $(PREVIOUS) client docs server/httpapi/openapi.yaml | tar -xf - -C bin/.previous
+	cd bin/.previous/client/recipes && $(GO) mod init recipes && \
+		$(GO) mod edit -require starling/client@v0.0.0 -replace starling/client=../../../../client
 
 bin/previous/$(PREVIOUS): | previous-commit
 	rm -rf $(@D) && mkdir -p $(@D)/.source

@@ -3,8 +3,6 @@
 package e2e
 
 import (
-	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,33 +21,27 @@ const previous = "bin/.previous/"
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
-// upgradeSteps holds the inline code of the lines that the changelog has gained since a release.
-type upgradeSteps string
+// upgradeHeading begins the changelog's steps for programs of the previous release. The steps for
+// earlier releases must not excuse a new change.
+const upgradeHeading = "### Upgrading from the previous release\n"
 
-func newUpgradeSteps(oldChangelog, changelog string) upgradeSteps {
-	old := strings.Split(oldChangelog, "\n")
-	added := slices.DeleteFunc(strings.Split(changelog, "\n"), func(line string) bool {
-		return slices.Contains(old, line)
-	})
-	return upgradeSteps(strings.Join(codeSpan.FindAllString(strings.Join(added, "\n"), -1), ""))
+// hasUpgradeStep reports whether the section upgradeHeading of a changelog has name as a whole word
+// in inline code.
+func hasUpgradeStep(changelog, name string) bool {
+	_, section, _ := strings.Cut(changelog, upgradeHeading)
+	section, _, _ = strings.Cut(section, "\n#")
+	word := regexp.MustCompile(`[^\w-]` + regexp.QuoteMeta(name) + `[^\w-]`)
+	return slices.ContainsFunc(codeSpan.FindAllString(section, -1), word.MatchString)
 }
 
-func readUpgradeSteps(t *testing.T) upgradeSteps {
-	pages := readPages(t, previous+"CHANGELOG.md", "CHANGELOG.md")
-	return newUpgradeSteps(pages[previous+"CHANGELOG.md"], pages["CHANGELOG.md"])
-}
-
-// mention reports whether the steps contain name as a whole word.
-func (s upgradeSteps) mention(name string) bool {
-	return regexp.MustCompile(`[^\w-]` + regexp.QuoteMeta(name) + `[^\w-]`).MatchString(string(s))
-}
+func readChangelog(t *testing.T) string { return readPages(t, "CHANGELOG.md")["CHANGELOG.md"] }
 
 func TestClientsFindOnlyNewUpgradeSteps(t *testing.T) {
 	t.Parallel()
-	steps := newUpgradeSteps("- `Old` is gone.\n", "- Call `admin.Where` for Get.\n- `Old` is gone.\n")
-	for name, want := range map[string]bool{"Where": true, "Old": false, "Get": false, "here": false} {
-		if got := steps.mention(name); got != want {
-			t.Errorf("mention(%q) is %t, want %t", name, got, want)
+	const changelog = "- `New` is added.\n" + upgradeHeading + "- Call `admin.Where` for Get.\n### Earlier\n- `Old`\n"
+	for name, want := range map[string]bool{"Where": true, "New": false, "Old": false, "Get": false, "here": false} {
+		if got := hasUpgradeStep(changelog, name); got != want {
+			t.Errorf("hasUpgradeStep(%q) is %t, want %t", name, got, want)
 		}
 	}
 }
@@ -57,28 +49,15 @@ func TestClientsFindOnlyNewUpgradeSteps(t *testing.T) {
 // A recipe or a page that an upgrade step names by its path is replaced by its current version.
 func TestClientsRunThePreviousRecipes(t *testing.T) {
 	t.Parallel()
-	steps := readUpgradeSteps(t)
-	tree := previous + "upgraded/"
-	noError(t, os.RemoveAll(filepath.Join(root, tree)))
-
-	old := os.DirFS(filepath.Join(root, previous))
-	for _, dir := range []string{"client/recipes", "docs"} {
-		noError(t, os.CopyFS(filepath.Join(root, tree, dir), os.DirFS(filepath.Join(root, previous, dir))))
-		noError(t, fs.WalkDir(old, dir, func(path string, entry fs.DirEntry, err error) error {
-			if err != nil || entry.IsDir() || !steps.mention(path) {
-				return err
-			}
-			return os.WriteFile(filepath.Join(root, tree, path), []byte(readPages(t, path)[path]), 0o600)
-		}))
+	changelog := readChangelog(t)
+	oldFiles := readPages(t, previous+"client/recipes/*.sh", previous+"client/recipes/*/*.*", previous+"docs/*/*.md")
+	for oldPath := range oldFiles {
+		if path := strings.TrimPrefix(oldPath, previous); hasUpgradeStep(changelog, path) {
+			noError(t, os.WriteFile(filepath.Join(root, oldPath), []byte(readPages(t, path)[path]), 0o600))
+		}
 	}
 
-	library, err := filepath.Abs(filepath.Join(root, "client"))
-	noError(t, err)
-	module := fmt.Sprintf("module recipes\ngo 1.27.0\nrequire starling/client v0.0.0\nreplace starling/client => %q\n",
-		library)
-	noError(t, os.WriteFile(filepath.Join(root, tree, "client/recipes/go.mod"), []byte(module), 0o600))
-
-	runRecipes(t, tree)
+	runRecipes(t, previous)
 }
 
 // changedSymbol matches the last name of a symbol in a line of apidiff, such as
@@ -98,9 +77,9 @@ func TestClientsKeepThePreviousGoAPI(t *testing.T) {
 	oldAPI := filepath.Join(t.TempDir(), "api")
 	run(previous+"client", "-w", oldAPI)
 
-	steps := readUpgradeSteps(t)
+	changelog := readChangelog(t)
 	for _, m := range changedSymbol.FindAllStringSubmatch(run("client", "-incompatible", oldAPI), -1) {
-		if !steps.mention(m[1]) {
+		if !hasUpgradeStep(changelog, m[1]) {
 			t.Errorf("the Go client has changed, but no upgrade step in CHANGELOG.md mentions `%s`:\n%s", m[1], m[0])
 		}
 	}
@@ -111,9 +90,9 @@ func TestClientsKeepThePreviousHTTPAPI(t *testing.T) {
 	const path = "server/httpapi/openapi.yaml"
 	pages := readPages(t, previous+path, path)
 
-	steps := readUpgradeSteps(t)
+	changelog := readChangelog(t)
 	for name, change := range incompatibleChanges(t, pages[previous+path], pages[path]) {
-		if !steps.mention(name) {
+		if !hasUpgradeStep(changelog, name) {
 			t.Errorf("%s %s, but no upgrade step in CHANGELOG.md mentions `%s`", path, change, name)
 		}
 	}
