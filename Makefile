@@ -71,7 +71,7 @@ PLAIN := $(addprefix $(MODULE)/,$(SEQUENTIAL))
 # The packages of this module and of the client, which go.mod replaces with its directory.
 PACKAGES := ./... $(MODULE)/client/...
 
-# The packages that are tested with the race detector, the slowest first.
+# The packages that `make check NAME=race` tests, the slowest first.
 WATCHED = $(addprefix $(MODULE)/,store coordinator antientropy server test/sim server/httpapi) \
 	$(filter-out $(PLAIN),$(shell $(GO) list -e $(PACKAGES)))
 
@@ -131,19 +131,19 @@ test-e2e: build
 	($(E2ETEST) $(ASSERT) -short $(TESTFLAGS)) || status=1; \
 	($(E2ETEST) $(ASSERT) $(TESTFLAGS) -run '^Test(Scripts|MentionedCommandsAreRun)$$') && exit $$status
 
-# All tests run without the race detector, and the quick unit tests run with it too. It makes the
-# others many times slower, so `make check NAME=race` has those. The budgets for allocations hold
-# only without assertions.
+# The budgets for allocations hold only without assertions.
 test-plain:
 	@status=0; \
 	for module in $(filter-out client,$(SUBMODULES)); do (cd $$module && $(GOTEST) $(ASSERT) $(TESTFLAGS) ./...) || status=1; done; \
 	$(GOTEST) $(TESTFLAGS) -run '^TestRequestCosts$$' ./server || status=1; \
 	$(GOTEST) $(ASSERT) $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES) && exit $$status
 
-# The race detector needs cgo, and with it a C compiler.
+# The race detector makes tests many times slower, so `make check NAME=race` has most packages. The
+# tests of package server run whole nodes, and so exercise the store and the coordinator too. The
+# detector needs cgo, and with it a C compiler.
 test-watched:
 	@if [ -n "$$CI" ] || command -v $(firstword $(shell $(GO) env CC)) >/dev/null; then \
-		$(RACETEST) -short $(TESTFLAGS) $(filter-out $(MODULE)/test/sim,$(WATCHED)); \
+		$(RACETEST) -short $(TESTFLAGS) ./server ./gossip ./internal/rpc/... $(MODULE)/client; \
 	else \
 		echo "The race detector needs a C compiler (Debian: apt-get install gcc libc6-dev)" >>"$$SKIPPED_TESTS"; \
 	fi
