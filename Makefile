@@ -23,10 +23,9 @@ endif
 # The TypeScript client requires Node.js 26. .ci/install puts it here if the machine lacks it.
 export PATH := $(CURDIR)/bin/.node/bin:$(PATH)
 
-# The go command keeps a separate cache entry for each combination of these two settings. Using the
-# settings of bin/starling for tests, linters and tools avoids compiling every package twice.
+# Tests, linters and tools are built without cgo, as bin/starling is, so that they share their entries
+# in the build cache. Do not add -trimpath: it would give the module test/e2e entries of its own.
 export CGO_ENABLED := 0
-export GOFLAGS     := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
 # Some systems set NAME in the environment. Only the command line may set these variables.
 NAME  :=
@@ -53,7 +52,7 @@ BUILDVCS = $(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo f
 
 .PHONY: build
 build: ## build bin/starling, one static binary
-	$(GO) build -buildvcs=$(BUILDVCS) -o bin/starling ./cmd/starling
+	GOGC=400 $(GO) build -buildvcs=$(BUILDVCS) -o bin/starling ./cmd/starling
 
 .PHONY: install
 install: ## install starling in GOBIN, by default ~/go/bin
@@ -131,10 +130,12 @@ test-e2e: build
 	($(E2ETEST) $(ASSERT) -short $(TESTFLAGS)) || status=1; \
 	($(E2ETEST) $(ASSERT) $(TESTFLAGS) -run '^Test(Scripts|MentionedCommandsAreRun)$$') && exit $$status
 
-# The budgets for allocations hold only without assertions.
+# The budgets for allocations hold only without assertions. The real nodes of test/e2e keep their own
+# policy of garbage collection.
 test-plain:
 	@status=0; \
 	for module in $(filter-out client,$(SUBMODULES)); do (cd $$module && $(GOTEST) $(ASSERT) $(TESTFLAGS) ./...) || status=1; done; \
+	export GOGC=400; \
 	$(GOTEST) $(TESTFLAGS) -run '^TestRequestCosts$$' ./server || status=1; \
 	$(GOTEST) $(ASSERT) $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES) && exit $$status
 
@@ -161,9 +162,12 @@ install-clients: release-clients
 	cd $(CLIENTS)/app && $(NPM) install --offline '$(CURDIR)'/dist/clients/*.tgz
 
 # The tag "seeded" is left out: its one file compiles only with the patched runtime of `make sim`.
+# The linters use the tag "assertions" so that the tests can reuse the packages that they compile.
 # With the default GOGC, staticcheck spends about a third of its time on garbage collection. The
 # compiler and vet also run faster with a larger heap.
-LINTERS := bin/.lint
+LINTERS  := bin/.lint
+ALL_TAGS := $(ASSERT),$(TAGS)
+ANALYZE   = $(GO) vet $(1) && $(GO) run $(STATICCHECK) $(1)
 .PHONY: lint
 lint: export GOGC := 400
 lint: $(LINTERS)/npm-installed $(LINTERS)/python-installed ## run the linters and type checkers of every language
@@ -172,8 +176,9 @@ lint: $(LINTERS)/npm-installed $(LINTERS)/python-installed ## run the linters an
 	$(GO) test -count=1 -run '^TestWidth' ./test/lint
 	@for module in . $(SUBMODULES); do \
 		echo "go vet and staticcheck in $$module"; \
-		(cd $$module && $(GO) vet -tags $(TAGS) ./... && $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \
+		(cd $$module && $(call ANALYZE,$(ALL_TAGS) ./...)) || exit 1; \
 	done
+	$(call ANALYZE,./internal/invariant)
 	tools/lint/run.sh
 
 # The linters are installed outside the source tree, in the versions that tools/lint pins.

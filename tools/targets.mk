@@ -145,7 +145,7 @@ previous-source: previous-commit
 bin/previous/$(PREVIOUS): | previous-commit
 	rm -rf $(@D) && mkdir -p $(@D)/.source
 	git archive $(PREVIOUS) | tar -xf - -C $(@D)/.source
-	$(GO) build -C $(@D)/.source -buildvcs=false -o ../starling ./cmd/starling
+	GOGC=400 $(GO) build -C $(@D)/.source -buildvcs=false -o ../starling ./cmd/starling
 	rm -rf $(@D)/.source && touch $@
 
 # mmdebstrap mounts /proc and /sys in the target directory. A separate mount namespace keeps a later

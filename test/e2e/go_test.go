@@ -41,8 +41,7 @@ func runGoGuide(t *testing.T, page string) {
 
 	c := startCluster(t, 1)
 	run := exec.Command("go", "run", ".", c.url(1, ""))
-	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off",
-		"GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
+	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off")
 
 	out, err := run.CombinedOutput()
 	if err != nil || string(out) != blocks[2][1] {
