@@ -142,6 +142,8 @@ previous-source: previous-commit
 	cd bin/.previous/client/recipes && $(GO) mod init recipes && \
 		$(GO) mod edit -require starling/client@v0.0.0 -replace starling/client=../../../../client
 
+.PHONY: previous-release
+previous-release: bin/previous/$(PREVIOUS)
 bin/previous/$(PREVIOUS): | previous-commit
 	rm -rf $(@D) && mkdir -p $(@D)/.source
 	git archive $(PREVIOUS) | tar -xf - -C $(@D)/.source
@@ -167,7 +169,7 @@ bin/crds:
 
 DEPLOYMENT = $(GOTEST) ./test/deploy -tags deployment -timeout 30m -v
 ISOLATED   = $(DEPLOYMENT) -exec 'unshare --net --pid --mount-proc --kill-child'
-check.upgrade: build bin/previous/$(PREVIOUS) ## a rolling upgrade from the previous release and back, under load
+check.upgrade: build previous-release ## a rolling upgrade from the previous release and back, under load
 	$(DEPLOYMENT) -run '^TestUpgrade' $(TESTFLAGS)
 check.packages check.image check.chart: PLATFORMS = linux/$(shell $(GO) env GOARCH)
 check.packages: release bin/.debian ## the packages on three clean Debians under systemd; needs root
@@ -251,7 +253,7 @@ record.tour: ## docs/tour.md and its pictures; needs Chromium
 	export CONSOLE_SHOTS=$(abspath docs/tour); $(E2ETEST) -tags record -run '^TestRecordTheTour$$' -v
 record.performance: build bin/bench ## the table and chart of docs/design/performance.md; needs Linux and redis-benchmark
 	bin/bench overview -page docs/design/performance.md $(BENCHFLAGS)
-record.release: bin/previous/$(PREVIOUS) ## the data directories and backups of PREVIOUS, which make test opens
+record.release: previous-release ## the data directories and backups of PREVIOUS, which make test opens
 	$(GOTEST) ./test/sim -tags record -run '^TestRecordRelease$$' -v \
 		-release "$$(git rev-parse --short=8 $(PREVIOUS))" -program '$(abspath bin/previous/starling)'
 record.console: ## docs/console.png, the picture in the README; needs Chromium
