@@ -50,6 +50,12 @@ func (c comparison) prefix() string {
 	return "here." + formatID(c.site.ID) + "."
 }
 
+// isAboutSite reports whether cursor continues a comparison with the site that has the given ID.
+func isAboutSite(cursor string, id uint64) bool {
+	_, rest, _ := strings.Cut(cursor, ".")
+	return strings.HasPrefix(rest, formatID(id)+".")
+}
+
 // comparisonsWith returns a comparison with each of the sites.
 func comparisonsWith(sites []bucket.Site, isAtPeer bool) (list []comparison) {
 	for _, site := range sites {
@@ -100,6 +106,11 @@ func (s *Service) Verify(ctx context.Context, name, nameOrID, cursor string) (v 
 	}
 	if len(peers) == 0 {
 		return v, fmt.Errorf("%w: the invitation for bucket %s has not been accepted yet", ErrConflict, name)
+	}
+
+	// The previous step may have run on a node that had not yet learned of a site's removal.
+	if slices.ContainsFunc(r.Link.Sites.Removed(), func(id uint64) bool { return isAboutSite(cursor, id) }) {
+		cursor = ""
 	}
 
 	all := append(comparisonsWith(peers, false), comparisonsWith(peers, true)...)

@@ -183,6 +183,12 @@ func TestLostSiteBlocksThePurgeUntilItIsRemoved(t *testing.T) {
 		north.putKey("gone", "v")
 		awaitValues(map[string]string{"gone": "v"}, east.site, west.site)
 
+		// A verification is about to check north.
+		var cursor string
+		for !strings.HasPrefix(cursor, "there.") {
+			cursor = must(east.admin.VerifyLink(t.Context(), "b", "", cursor)).Cursor
+		}
+
 		// The last write of north reaches only west.
 		_, err := east.admin.PauseLink(t.Context(), "b", "")
 		east.wantNoError(err)
@@ -203,6 +209,9 @@ func TestLostSiteBlocksThePurgeUntilItIsRemoved(t *testing.T) {
 		east.wantNoError(east.admin.RemoveSite(t.Context(), "b", "north"))
 		awaitMesh(east, west)
 		awaitPurge(east.site, west.site)
+
+		_, err = east.admin.VerifyLink(t.Context(), "b", "", cursor)
+		east.wantNoError(err)
 
 		// North comes back with the deleted value.
 		north.Start(1)
