@@ -510,6 +510,10 @@ func (c *Client) newRequest(k *call, t *attempt) *http.Request {
 		req.Header[strings.ToLower("Idempotency-Key")] = key
 	}
 
+	if k.keyLifetime != "" {
+		req.Header.Add("Prefer", k.keyLifetime)
+	}
+
 	// A caller-supplied idempotency key may be older than this call. For a conditional write, an
 	// underestimated age is still safer than no age.
 	if k.write && (k.freshKeys || t.began != 0 && (k.isConditional() || k.hasEdits)) {

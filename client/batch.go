@@ -23,24 +23,28 @@ const MaxBatch = 1000
 // OpKind is the type of an [Op].
 type OpKind string
 
-// The operations of a batch.
+// The operations of a batch or a transaction.
 const (
 	OpGet    OpKind = "get"
 	OpPut    OpKind = "put"
 	OpDelete OpKind = "delete"
 	OpAdd    OpKind = "add"
 	OpPatch  OpKind = "patch"
+	// OpCheck has the conditions of a write, but changes nothing. Only a transaction can have one.
+	OpCheck OpKind = "check"
 )
 
-// Op is one operation in a batch. Its fields correspond to the arguments of [Client.Get],
-// [Client.Put], [Client.Delete], [Client.Add] and [Client.PatchJSON]. Fields that do not apply to
-// Kind must be zero.
+// Op is one operation in a batch or a transaction. Its fields correspond to the arguments of
+// [Client.Get], [Client.Put], [Client.Delete], [Client.Add] and [Client.PatchJSON]. Fields that do
+// not apply to Kind must be zero.
 type Op struct {
 	Kind OpKind
 	Key  string
+	// Bucket, if set, replaces the bucket of a transaction for this operation.
+	Bucket string
 	// Data is the value that a put writes. ContentType, Meta and TTL are stored with it. TTL also
 	// applies to an add and a patch. For a patch, Data is a JSON merge patch or the result of
-	// [EncodePatch].
+	// [EncodePatch]. For a check, it is nil or a patch of tests.
 	Data        []byte
 	ContentType string
 	Meta        map[string]string
@@ -91,6 +95,10 @@ type BatchOptions struct {
 	// FirstTry declares that none of the idempotency keys of the puts and deletes has been sent
 	// before. See [PutOptions] for the cost that this avoids.
 	FirstTry bool
+	// TransientKeys declares that the idempotency keys matter only for the retries of this call. A
+	// linearizable bucket then does not store them for 30 minutes, which saves most of a write's
+	// cost.
+	TransientKeys bool
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no
 	// effect in other buckets.
 	Typed bool
@@ -213,25 +221,37 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 
 	for i := range ops {
 		var doc OpDocument
+		if ops[i].Bucket != "" {
+			return nil, fmt.Errorf("operation %d: %w: only a transaction can span buckets", i, ErrInvalid)
+		}
 		if err := doc.set(bucket, &ops[i]); err != nil {
 			return nil, fmt.Errorf("operation %d: %w", i, err)
 		}
 
-		var text bytes.Buffer
-		e := json.NewEncoder(&text)
-		e.SetEscapeHTML(false) // Escaping would make a value full of '<' six times as long.
-		if err := e.Encode(&doc); err != nil {
-			return nil, fmt.Errorf("operation %d: %w: %w", i, ErrInvalid, err)
+		var err error
+		if b.encoded[i], err = marshalUnescaped(&doc); err != nil {
+			return nil, fmt.Errorf("operation %d: %w", i, err)
 		}
-		b.encoded[i] = bytes.TrimSpace(text.Bytes())
 	}
 
 	return b, nil
 }
 
+// marshalUnescaped is like [json.Marshal], but does not make a value full of '<' six times as long.
+func marshalUnescaped(doc any) ([]byte, error) {
+	var text bytes.Buffer
+	e := json.NewEncoder(&text)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(doc); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	return bytes.TrimSpace(text.Bytes()), nil
+}
+
 // newBatchCall returns the request for ops, without its body.
 func (c *Client) newBatchCall(bucket string, ops []Op, o *BatchOptions) (*call, error) {
 	path := "/v1/buckets/" + bucket + "/batch"
+	hasChosenKeys := slices.ContainsFunc(ops, func(op Op) bool { return op.IdempotencyKey != "" })
 	k := &call{
 		op:           "batch",
 		accessesKeys: true,
@@ -240,7 +260,7 @@ func (c *Client) newBatchCall(bucket string, ops []Op, o *BatchOptions) (*call, 
 		rawPath:      path,
 		header:       http.Header{"Content-Type": {"application/json"}},
 		write:        slices.ContainsFunc(ops, func(op Op) bool { return op.Kind != OpGet }),
-		freshKeys:    o.FirstTry || !slices.ContainsFunc(ops, func(op Op) bool { return op.IdempotencyKey != "" }),
+		freshKeys:    o.FirstTry || !hasChosenKeys,
 		hasEdits:     slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpAdd || op.Kind == OpPatch }),
 	}
 
@@ -254,6 +274,12 @@ func (c *Client) newBatchCall(bucket string, ops []Op, o *BatchOptions) (*call, 
 
 	if o.Minimal {
 		k.header.Set("Prefer", "return=minimal")
+	}
+	if hasChosenKeys {
+		k.keyLifetime = durableKey
+		if o.TransientKeys {
+			k.keyLifetime = transientKey
+		}
 	}
 	if o.Typed {
 		k.query = strings.TrimPrefix(k.query+"&typed=true", "&")

@@ -153,6 +153,9 @@ type call struct {
 	body         []byte
 	write        bool
 	freshKeys    bool // The request's idempotency keys have never been sent before.
+	// keyLifetime is the preference for the idempotency keys, or "" if the client has generated
+	// them.
+	keyLifetime string
 	// Start of the first attempt that may have been applied, by [Client.now], or 0.
 	began   time.Duration
 	timeout time.Duration // The server-side timeout, or 0 for the server's default.
@@ -320,9 +323,14 @@ func (k *call) setIdempotencyKey(key string) {
 	if key == "" {
 		key = newIdempotencyKey()
 		k.freshKeys = true
+	} else {
+		k.keyLifetime = durableKey
 	}
 	k.header.Set("Idempotency-Key", key)
 }
+
+// The preferences that tell a linearizable bucket for how long to remember an idempotency key.
+const durableKey, transientKey = "idempotency=durable", "idempotency=transient"
 
 // newIdempotencyKey returns a random 128-bit key, which makes collisions between clients
 // negligible.

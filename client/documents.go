@@ -207,6 +207,38 @@ type ResultDocument struct {
 	Problem  *Problem          `json:"problem,omitempty"`
 }
 
+// TransactionOpDocument is one operation of a transaction. It has no idempotency key of its own.
+type TransactionOpDocument struct {
+	OpDocument
+	// Bucket is the bucket of the key. The default is the bucket in the path of the request.
+	Bucket *string `json:"bucket,omitempty"`
+}
+
+// TransactionResultsDocument is the response to a transaction that has succeeded.
+type TransactionResultsDocument struct {
+	// Results are in the order of the operations. A result has status 409 and the problem
+	// result-lost if an earlier attempt has applied the operation, and its value is no longer
+	// known.
+	Results []ResultDocument `json:"results"`
+	// Repeated is true if an earlier request with the same idempotency key has applied the
+	// transaction, so that this request has changed nothing.
+	Repeated bool `json:"repeated,omitempty"`
+}
+
+// FailedOperation is an operation for which a transaction was refused.
+type FailedOperation struct {
+	// Index counts the operations of the transaction from 0.
+	Index int `json:"index" schema:"minimum: 0"`
+	// Type and Detail are those of the problem that the operation would have had alone.
+	Type   string `json:"type"`
+	Detail string `json:"detail"`
+	// ETag and Fence describe the key's current value, if it has one and a condition has failed.
+	ETag  string `json:"etag,omitempty"`
+	Fence uint64 `json:"fence,omitempty,string"`
+	// Condition is set if a test or a bound has failed.
+	Condition *FailedCondition `json:"condition,omitempty" schema:"additionalProperties: null"`
+}
+
 // StreamedResult is one line of the response to a streamed batch.
 type StreamedResult struct {
 	// Index is the position of the operation in the batch, counted from 0.

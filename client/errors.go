@@ -173,6 +173,8 @@ type Problem struct {
 	// Condition is set if a test or a bound has stopped a patch or an increment. After a retry, it
 	// is nil if that condition holds again.
 	Condition *FailedCondition `json:"condition,omitempty" schema:"additionalProperties: null"`
+	// Failures lists the operations for which a transaction was refused, in their order.
+	Failures []FailedOperation `json:"failures,omitempty"`
 	// Revocation is set if a revocation is in effect on some members, but not yet on all.
 	Revocation *IncompleteRevocation `json:"revocation,omitempty"`
 	// RetryAfter is the delay requested by the Retry-After header, or 0 if there was none.

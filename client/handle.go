@@ -73,6 +73,11 @@ func (h Handle) Batch(ctx context.Context, ops []Op, o *BatchOptions) ([]Result,
 	return h.c.Batch(h.bind(ctx), h.name, ops, o)
 }
 
+// Transact calls [Client.Transact].
+func (h Handle) Transact(ctx context.Context, ops []Op, o *TransactOptions) (*TransactResult, error) {
+	return h.c.Transact(h.bind(ctx), h.name, ops, o)
+}
+
 // Keys is like [Client.Keys].
 func (h Handle) Keys(ctx context.Context, o *KeysOptions) iter.Seq2[Key, error] {
 	return h.c.Keys(h.bind(ctx), h.name, o)

@@ -10,6 +10,7 @@ import (
 	"starling/coordinator/paxos"
 	"starling/coordinator/route"
 	"starling/coordinator/settle"
+	"starling/coordinator/transaction"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
@@ -37,6 +38,8 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
+	// EnableTransactions is [transaction.Options.Enable]. The default always returns nil.
+	EnableTransactions func() error
 	// NewInterpreter returns the interpreter for all evaluations of one [datatype.Program]. The
 	// proposer keeps their replies until it calls release. If NewInterpreter is nil, programs are
 	// rejected.
@@ -66,6 +69,9 @@ func (o Options) withDefaults() Options {
 			return errors.New("coordinator: cannot raise the epoch: Options.NextEpoch is not set")
 		}
 	}
+	if o.EnableTransactions == nil {
+		o.EnableTransactions = func() error { return nil }
+	}
 	if o.MayLackLinkedWrites == nil {
 		o.MayLackLinkedWrites = func(string) bool { return false }
 	}
@@ -83,7 +89,8 @@ type Coordinator struct {
 	repairBytes atomic.Int64
 
 	*route.Router
-	Settler *settle.Settler
+	Settler      *settle.Settler
+	Transactions *transaction.Service
 
 	opts      Options
 	metrics   *metrics
@@ -101,6 +108,7 @@ func New(o Options) (_ *Coordinator, err error) {
 	}
 
 	c.metrics = newMetrics(o.Metrics)
+	c.Transactions = transaction.New(c.Router, transaction.Options{Decide: c.decide, Enable: c.opts.EnableTransactions})
 	c.registers = c.newRegisters()
 	c.batches = newBatches(c)
 	c.Settler = settle.New(c.Router, settle.Options{
@@ -123,6 +131,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 	loops.Go(func() { c.Router.Run(ctx) })
 	loops.Go(func() { c.Settler.Run(ctx) })
+	loops.Go(func() { c.Transactions.Run(ctx) })
 
 	<-ctx.Done()
 	loops.Wait()

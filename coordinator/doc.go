@@ -4,8 +4,9 @@
 // implements the replica's side of these requests ([Coordinator.Handlers]), because both sides
 // follow the same placement rule.
 //
-// Package paxos runs consensus for linearizable buckets, and package settle settles maps and
-// counters. Package route holds what they share with this package.
+// Package paxos runs consensus for linearizable buckets, package transaction changes several of
+// their keys at once, and package settle settles maps and counters. Package route holds what they
+// share with this package.
 //
 // # Files
 //
@@ -20,7 +21,7 @@
 //     for feeds and links.
 //   - Both sides of the requests to a replica: replica.go.
 //   - Looking up operation IDs: lookup.go, applied.go.
-//   - Linearizable buckets: linearizable.go.
+//   - Linearizable buckets: linearizable.go, transact.go.
 //   - Batches: batch.go, batchqueue.go, batchshare.go.
 //   - Diagnostics: explain.go, metrics.go.
 //

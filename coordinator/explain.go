@@ -7,6 +7,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -132,6 +133,20 @@ func describeObject(ref object.Ref, o object.Object) ObjectInfo {
 			ModifiedMS: s.ModifiedMS,
 			ExpiresMS:  s.ExpiresMS,
 			Tombstone:  s.Tombstone,
+		}
+	}
+
+	if o.IsPending() {
+		pending := register.PendingOf(o)
+		if d.Commits = len(pending.Committed); pending.Holder != nil {
+			d.HeldBy = pending.Holder.Coordinator
+		}
+
+		// The sibling has none of the value's attributes.
+		d.Siblings[0].ModifiedMS, d.Siblings[0].Tombstone = 0, true
+		for _, s := range register.VisibleValue(o).Siblings {
+			info := &d.Siblings[0]
+			info.ModifiedMS, info.ExpiresMS, info.Tombstone = s.ModifiedMS, s.ExpiresMS, false
 		}
 	}
 

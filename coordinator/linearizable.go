@@ -31,7 +31,11 @@ func (e *ConditionError) Error() string { return "coordinator: the condition was
 
 func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResult, error) {
 	d, err := c.decide(ctx, paxos.Request{Ref: object.Ref{Bucket: req.Bucket, Key: req.Key}, Via: req.via})
-	res := GetResult{
+	return getResultOf(d), c.RecordFailure(ctx, "get", err)
+}
+
+func getResultOf(d paxos.Decision) GetResult {
+	return GetResult{
 		Object:     d.Value,
 		Fence:      d.Fence,
 		LastWrite:  d.LastWrite,
@@ -40,8 +44,6 @@ func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResul
 		Received:   len(d.Voters),
 		Sources:    d.Voters,
 	}
-
-	return res, c.RecordFailure(ctx, "get", err)
 }
 
 // registerRequest returns the request that executes w, with its stamp and its window.
@@ -86,13 +88,24 @@ func isPatchOrAdd(op datatype.Op) bool {
 }
 
 func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {
+	if !req.Token.IsZero() {
+		if res, ok, err := c.putWithToken(ctx, req); ok {
+			return res, err
+		}
+	}
+
 	d, err := c.decide(ctx, c.registerRequest(&req))
-	switch {
-	case err != nil:
+	if err != nil {
 		return PutResult{}, err
-	case d.Rejected:
+	}
+	return putResultOf(&req, d)
+}
+
+// putResultOf converts the decision for a write that has not failed with an error.
+func putResultOf(req *Write, d paxos.Decision) (PutResult, error) {
+	if d.Rejected {
 		failed := datatype.ParseFailedCondition(d.Reply)
-		return PutResult{}, &ConditionError{
+		return PutResult{Reply: d.Reply}, &ConditionError{
 			Version:    d.Version,
 			Fence:      d.Fence,
 			Failed:     failed,
@@ -163,18 +176,24 @@ func (c *Coordinator) decide(ctx context.Context, req paxos.Request) (paxos.Deci
 func (c *Coordinator) newRegisters() *paxos.Service {
 	return paxos.New(c.Router, paxos.Options{
 		Prepare:      c.prepareCall,
+		Unblock:      c.Transactions.Unblock,
 		NextEpoch:    c.opts.NextEpoch,
 		HistoryLimit: c.opts.HistoryLimit,
 		Combined:     c.metrics.combined,
 	})
 }
 
+// maxValueBytes returns the size to which an edit may grow a value of a bucket, or 0 for no limit.
+func (c *Coordinator) maxValueBytes(bucket string) int {
+	if bucketLimit := int(c.Replica.Properties(bucket).MaxValueBytes); bucketLimit > 0 {
+		return min(bucketLimit, cmp.Or(c.opts.MaxObjectBytes, bucketLimit))
+	}
+	return c.opts.MaxObjectBytes
+}
+
 // prepareCall implements [paxos.Options.Prepare].
 func (c *Coordinator) prepareCall(ctx context.Context, ref object.Ref, k *register.Call) (release func(), _ error) {
-	k.MaxBytes = c.opts.MaxObjectBytes
-	if bucketLimit := int(c.Replica.Properties(ref.Bucket).MaxValueBytes); bucketLimit > 0 {
-		k.MaxBytes = min(bucketLimit, cmp.Or(k.MaxBytes, bucketLimit))
-	}
+	k.MaxBytes = c.maxValueBytes(ref.Bucket)
 
 	// checkEntriesOfPut has checked a client's put, and the put of a restore must not be refused.
 	if k.Evaluator != nil && c.Replica.Indexes().Exist(ref.Bucket) {

@@ -44,7 +44,7 @@ var (
 
 // Handlers returns the RPC handlers that serve other nodes' coordinators.
 func (c *Coordinator) Handlers() []rpc.Handler {
-	return append(slices.Concat(c.registers.Handlers(), c.Settler.Handlers()),
+	return append(slices.Concat(c.registers.Handlers(), c.Transactions.Handlers(), c.Settler.Handlers()),
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync),
 		forwardMethod.Handle(c.HandleForward),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch),
@@ -300,6 +300,8 @@ func codeObjectInfo(c *codec.Codec, num protowire.Number, x *ObjectInfo) {
 		c.Vector(1, &x.Vector)
 		c.Fixed(2, &x.Hash)
 		codec.List(c, 3, &x.Siblings, object.MaxSiblings, codeSiblingInfo)
+		c.ID(4, &x.HeldBy)
+		codec.Number(c, 5, &x.Commits, math.MaxInt32)
 	})
 }
 

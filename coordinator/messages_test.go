@@ -270,6 +270,39 @@ func testProposal(program []byte) paxos.ProposeRequest {
 	return q
 }
 
+// lockedInspectReply returns the reply for a key that takes part in transactions.
+func lockedInspectReply() InspectReply {
+	a := testInspectReply()
+	for _, o := range []*ObjectInfo{&a.Object, &a.Hints[0].Object, &a.Hints[1].Object} {
+		o.HeldBy, o.Commits = nodeB, 2
+	}
+	return a
+}
+
+var testIntents = []register.IntentRef{{Key: register.Key{Bucket: "birds", Name: "roost"}, Version: 513}}
+
+func stepProposal() paxos.ProposeRequest {
+	q := testProposal([]byte("program"))
+	q.Change.Step = &register.Step{
+		Action: register.Commit,
+		Attempt: register.Attempt{
+			ID: 1 << 63, Coordinator: nodeA, Anchor: register.Key{Bucket: "birds", Name: "murmuration"},
+			Epoch: 2, StampMS: 3, BeganMS: 4, Call: 5, DueMS: 6,
+		},
+		IsCheck: true, WantsValue: true, OmitsBytes: true, HoldsNothing: true, HasCopies: true,
+		Version: 257, Suffix: []byte("results"), Intents: testIntents, Finished: []uint64{7, 1 << 63},
+	}
+	return q
+}
+
+func stepDecision() paxos.Decision {
+	d := testDecision(512, []byte("reply"))
+	d.Progress = &register.Progress{
+		Status: register.Aborted, Intent: 257, Intents: testIntents, Epoch: 2, BarrierMS: 3, HadCopies: true,
+	}
+	return d
+}
+
 // messages returns one message of each kind, with every field set.
 func messages() []rpctest.Message {
 	based := ReplicateRequest{
@@ -294,10 +327,12 @@ func messages() []rpctest.Message {
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
-		rpctest.Of("propose-program-request", testProposal([]byte("program")), paxos.ProposeMethod.Request),
-		rpctest.Of("propose-program-reply", testDecision(512, []byte("reply")), paxos.ProposeMethod.Reply),
-		rpctest.Of("vote-request",
-			paxos.VoteRequest{Ref: testRef, PlacementHash: 1, Merge: testObject, Fetch: true, Have: 256},
+		rpctest.Of("propose-step-request", stepProposal(), paxos.ProposeMethod.Request),
+		rpctest.Of("propose-step-reply", stepDecision(), paxos.ProposeMethod.Reply),
+		rpctest.Of("vote-request-cleanup",
+			paxos.VoteRequest{
+				Ref: testRef, PlacementHash: 1, Merge: testObject, Fetch: true, Have: 256, IsCleanup: true,
+			},
 			paxos.VoteMethod.Request),
 		rpctest.Of(
 			"vote-reply",
@@ -346,7 +381,7 @@ func messages() []rpctest.Message {
 			},
 			settle.PushRecordsMethod.Request),
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),
-		rpctest.Of("inspect-reply", testInspectReply(), inspectMethod.Reply),
+		rpctest.Of("inspect-reply-locked", lockedInspectReply(), inspectMethod.Reply),
 		rpctest.Of("status-reply-leaving", testStatus(), statusMethod.Reply),
 		rpctest.Of(
 			"read-batch-durable",
@@ -386,6 +421,12 @@ func partialMessages() []rpctest.Message {
 				{Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true},
 			},
 			readBatchMethod.Request),
+		rpctest.Of("inspect-reply", testInspectReply(), inspectMethod.Reply),
+		rpctest.Of("propose-program-request", testProposal([]byte("program")), paxos.ProposeMethod.Request),
+		rpctest.Of("propose-program-reply", testDecision(512, []byte("reply")), paxos.ProposeMethod.Reply),
+		rpctest.Of("vote-request",
+			paxos.VoteRequest{Ref: testRef, PlacementHash: 1, Merge: testObject, Fetch: true, Have: 256},
+			paxos.VoteMethod.Request),
 		rpctest.Of("propose-reply-last-write", testDecision(512, nil), paxos.ProposeMethod.Reply),
 		rpctest.Of("propose-request", testProposal(nil), paxos.ProposeMethod.Request),
 		rpctest.Of("replicate-request-hint", hint, replicateMethod.Request),

@@ -200,6 +200,10 @@ type Write struct {
 	// HasNewStamp is true if FirstSentMS is the time of this attempt, which is then the first of
 	// its call. Kind does not show that if the caller has chosen the idempotency key.
 	HasNewStamp bool
+	// Token, unless zero, makes a linearizable bucket recognize the write for as long as
+	// [transaction.TokenLifetime], however busy its key is. The write then costs as much as a
+	// transaction of two keys. All writes with the same token must have the same ID.
+	Token object.OpID
 
 	// mayDecline lets an owner whose disk hangs return ErrDiskHangs.
 	mayDecline bool
@@ -380,6 +384,10 @@ type ObjectInfo struct {
 	// Hash is the result of [object.Object.Hash], or 0 if the node has no data for the key.
 	Hash     uint64
 	Siblings []SiblingInfo
+	// HeldBy is the coordinator of the transaction whose intent a register has, or zero. Commits is
+	// the number of its commit records.
+	HeldBy  ring.NodeID
+	Commits int
 }
 
 // SiblingInfo describes a sibling without its value. Bytes is the length of the value and its

@@ -8,6 +8,30 @@ import (
 	"starling/store/bucket"
 )
 
+// Require makes the features f required, and saves the map before it returns; see
+// [state.Map.Require]. It is cheap once they are required.
+func (g *Gossip) Require(f state.Features) error {
+	if m := &g.current.Load().Map; m.Required.Has(f) {
+		return nil
+	} else if err := m.CheckFeatures(f); err != nil {
+		return err
+	}
+
+	g.commitMu.Lock()
+	defer g.commitMu.Unlock()
+
+	if err := g.checkRunning(); err != nil {
+		return err
+	}
+
+	old := g.current.Load().Map
+	m, err := old.Require(f)
+	if err != nil || m.Required == old.Required {
+		return err
+	}
+	return g.commit(m, true)
+}
+
 // UpdateBuckets changes the bucket registry and returns the new registry. It may be called on any
 // node.
 //

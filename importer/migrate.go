@@ -319,7 +319,7 @@ func declareBucket(ctx context.Context, c *client.Client, name string, p client.
 // the bucket that serves all commands, because a bucket's mode cannot be changed later.
 func propertiesFor(want source.Bucket) client.BucketProperties {
 	if want.Mode == "redis" {
-		return client.BucketProperties{Conflicts: "linearizable", Multi: "batch"}
+		return client.BucketProperties{Conflicts: "linearizable"}
 	}
 	return client.BucketProperties{Conflicts: want.Mode, PartitionDelimiter: want.PartitionDelimiter}
 }

@@ -391,7 +391,7 @@ func (r *Replacer) write(
 	}
 
 	o := r.writes
-	o.FirstTry = firstTry
+	o.FirstTry, o.TransientKeys = firstTry, true // Writing the same value again does no harm.
 	for len(ops) > 0 {
 		n := batchLen(ops)
 		results, err := r.client.Batch(ctx, r.bucket.Name, ops[:n], &o)

@@ -46,6 +46,8 @@ import (
 //  6. A new incarnation starts to accept writes only if the members that may lack it are too few
 //     for a write quorum. Their writes would otherwise be acknowledged after the bucket was created
 //     again, and then be discarded with the old incarnation.
+//  7. A linearizable bucket is dropped only after a majority of every partition's owners have
+//     finished the transactions that it anchors.
 
 // errSuperseded is returned when a bucket change conflicts with a concurrent change to the same
 // bucket. The change may be retried.
@@ -93,6 +95,9 @@ func (b bucketChanges) startIncarnations(
 		if err := b.checkDeclaration(ctx, before, r); err != nil {
 			return nil, err
 		}
+		if err := b.finishTransactions(ctx, before, r, unresponsive); err != nil {
+			return nil, err
+		}
 	}
 
 	return g.UpdateBuckets(func(current bucket.Registry) (bucket.Registry, error) {
@@ -119,6 +124,27 @@ func (b bucketChanges) startIncarnations(
 
 		return next, nil
 	})
+}
+
+// finishTransactions implements invariant 7 for the bucket that the prepared record r replaces.
+func (b bucketChanges) finishTransactions(
+	ctx context.Context, m state.Map, r bucket.Record, unresponsive []ring.NodeID,
+) error {
+	old := m.Buckets.Resolve(r.Name)
+	if !old.IsLinearizable() || !m.Required.Has(state.Transactions) {
+		return nil
+	}
+
+	_, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) (none struct{}, _ error) {
+		if slices.Contains(unresponsive, id) {
+			return none, rpc.ErrUnreachable
+		}
+		return none, b.n.coord.Transactions.Drain(ctx, id, old.Stored)
+	})
+	if err := b.checkMajorities(missing); err != nil {
+		return fmt.Errorf("%w: the transactions of %s could not be finished: %w", bucket.ErrNoQuorum, r.Name, err)
+	}
+	return nil
 }
 
 // checkDeclaration returns an error if the prepared record r is a declaration that must not be

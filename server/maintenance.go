@@ -7,8 +7,6 @@ import (
 	"starling/antientropy/heal"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/datatype/register"
-	"starling/store/object"
 )
 
 // assembleMaintenance creates the background components that repair damaged tables, delete expired
@@ -30,15 +28,12 @@ func (n *Node) assembleMaintenance() {
 	})
 
 	n.expirer = &gc.Expirer{
-		Replica: n.local,
-		ReadRegister: func(ctx context.Context, ref object.Ref) error {
-			_, err := n.coord.Decide(ctx, ref.Bucket, ref.Key, register.Change{})
-			return err
-		},
-		Alive:     memberList{n}.Alive,
-		SteadyNow: n.clock.SteadyNow,
-		Pressure:  n.pressure,
-		Logger:    n.log,
+		Replica:      n.local,
+		TidyRegister: n.coord.Transactions.Tidy,
+		Alive:        memberList{n}.Alive,
+		SteadyNow:    n.clock.SteadyNow,
+		Pressure:     n.pressure,
+		Logger:       n.log,
 	}
 
 	n.sweeper = gc.NewSweeper(gc.SweeperOptions{

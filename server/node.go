@@ -369,6 +369,9 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		Clock:          n.clock,
 		NextEpoch:      n.nextEpoch,
 		NewInterpreter: n.newInterpreter,
+		EnableTransactions: func() error {
+			return n.gossip.Load().Require(state.Transactions)
+		},
 		MaxObjectBytes: n.cfg.MaxObjectBytes(),
 		CheckQuota:     func(stored string) error { return n.quotas.Check(stored) },
 		Admission:      n.admission,
@@ -408,6 +411,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		HasMixedIDs:      n.mixedIDs.isActive,
 		RemembersID:      n.coord.RemembersID,
 		Batches:          n.coord,
+		Transactions:     n.coord,
 		Queries:          n.lister,
 		Draining:         n.draining.Load,
 		MaxValueBytes:    int(n.cfg.MaxValueBytes),

@@ -17,6 +17,7 @@ func (n *Node) assembleRedis(connections int) (err error) {
 
 	n.redis, err = resp.New(resp.Options{
 		KV:             n.coord,
+		Transactions:   n.coord,
 		Lists:          n.lister,
 		Cluster:        cluster{n},
 		Traffic:        n.api,

@@ -54,6 +54,7 @@ func TestMethods(t *testing.T) {
 		{Number: 65, Name: "count", Class: bulk}, {Number: 66, Name: "push_records", Class: bulk},
 		{Number: 67, Name: "index_status", Class: bulk}, {Number: 68, Name: "quota_sizes"},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
+		{Number: 72, Name: "attempt_is_running"}, {Number: 73, Name: "finish_transactions", Class: bulk},
 		{Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
 		{Number: 77, Name: "journal"},
 		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk},

@@ -197,13 +197,29 @@ func (e *engine) admitDelete() error {
 // admit returns ErrDiskFull if there is not enough space to replace old with next. A write that
 // adds no value, such as a delete, may use the reserve. Every write waits for room in level 0.
 func (e *engine) admit(old, next object.Object) error {
-	if addsValue(old, next) {
+	if addsValue(old, next) && !onlyFinishesTransaction(old, next) {
 		if err := e.space.Check(); err != nil {
 			return err
 		}
 		return e.awaitLevel0()
 	}
 	return e.admitDelete()
+}
+
+// ledgerSlack is more than a register grows when it bars an attempt or resolves an intent, not
+// counting the result that an idempotency token receives.
+const ledgerSlack = 128
+
+// onlyFinishesTransaction reports whether next is a register that has hardly grown, and has either
+// been pending or kept its value. A full disk must not leave the keys of a transaction locked.
+func onlyFinishesTransaction(old, next object.Object) bool {
+	if !next.IsRegister() || len(old.Siblings) != 1 || len(next.Siblings) != 1 {
+		return false
+	}
+
+	before, after := &old.Siblings[0], &next.Siblings[0]
+	return (before.IsPending() || before.ModifiedMS == after.ModifiedMS) &&
+		len(after.Value) <= len(before.Value)+ledgerSlack
 }
 
 // addsValue reports whether next contains a value that old does not.

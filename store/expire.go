@@ -60,7 +60,8 @@ func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 // time. Its cost therefore does not depend on how many keys have expired in the past.
 //
 // A register may change only through consensus. DropExpired therefore passes the expired registers
-// of each batch to onBatch, in every call until their values have been replaced.
+// of each batch to onBatch, in every call until their values have been replaced. It does the same
+// with the registers on which a transaction has left work.
 //
 // beforeMS must have passed on every clock used for reads. Otherwise a value could disappear early,
 // both here and on any replica that merges the object.
@@ -103,6 +104,23 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int, registers []o
 			return err
 		}
 		start = append(due[len(due)-1], 0) // resume after the last key
+	}
+}
+
+// DueRegisters returns the keys of a bucket whose [object.Object.DropAtMS] is before beforeMS.
+func (s *Store) DueRegisters(bucket string, beforeMS int64) (refs []object.Ref, _ error) {
+	for start := appendExpiryKey(nil, 0, nil); ; {
+		due, err := s.readExpiryKeys(start, beforeMS, dropExpiredRows)
+		if err != nil || len(due) == 0 {
+			return refs, err
+		}
+
+		for _, key := range due {
+			if ref, err := keys.ParseData(key[min(expiryBytes, len(key)):]); err == nil && ref.Bucket == bucket {
+				refs = append(refs, ref)
+			}
+		}
+		start = append(due[len(due)-1], 0)
 	}
 }
 

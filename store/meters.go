@@ -112,7 +112,7 @@ func (m *Meter) covers(stored string) bool {
 	}
 
 	name, _, _ := bucket.ParseStoredName(stored)
-	return stored == m.storedName(name)
+	return stored != bucket.Tokens && stored == m.storedName(name)
 }
 
 // header returns the meter's header row.

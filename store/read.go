@@ -539,10 +539,14 @@ func (l *KeyList) decode(value []byte) (object.Object, error) {
 		s := &o.Siblings[i]
 		// The state of a deleted register is never joined with another state.
 		hasState := s.Tombstone && len(s.Value) > 0 && !o.IsRegister()
+		isPending := s.IsPending()
 
 		s.ClearContent()
-		if hasState {
+		switch {
+		case hasState:
 			s.ContentType = object.OmittedStateType
+		case isPending:
+			s.ContentType = object.PendingType
 		}
 	}
 

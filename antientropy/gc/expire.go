@@ -39,8 +39,9 @@ const (
 // are required.
 type Expirer struct {
 	Replica *replica.Replica
-	// ReadRegister reads a linearizable key through consensus, which deletes an expired value.
-	ReadRegister func(context.Context, object.Ref) error
+	// TidyRegister deletes the expired value of a linearizable key through consensus, and finishes
+	// the transactions that were abandoned there.
+	TidyRegister func(context.Context, object.Ref) error
 	// Alive reports whether the failure detector considers a member to be up.
 	Alive func(ring.NodeID) bool
 	// SteadyNow returns the cluster's agreed time without its forward steps within the given
@@ -105,7 +106,7 @@ func (e *Expirer) expireRegisters(ctx context.Context, registers []object.Ref) b
 
 	for _, ref := range registers {
 		if ctx.Err() == nil && e.shouldPropose(ref.Partition) {
-			reads.Go(func() error { return e.ReadRegister(ctx, ref) })
+			reads.Go(func() error { return e.TidyRegister(ctx, ref) })
 		}
 	}
 

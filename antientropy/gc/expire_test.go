@@ -129,7 +129,7 @@ func TestExpiredRegistersAreReadByTheFirstLiveOwner(t *testing.T) {
 			for _, n := range c.Nodes {
 				e := &Expirer{
 					Replica: n.Replica,
-					ReadRegister: func(context.Context, object.Ref) error {
+					TidyRegister: func(context.Context, object.Ref) error {
 						readers = append(readers, n.ID)
 						return nil
 					},

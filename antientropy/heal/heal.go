@@ -357,7 +357,7 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		return false, peerErr
 	}
 
-	linearizable := h.opts.Replica.Buckets().Linearizable()
+	linearizable := append(h.opts.Replica.Buckets().Linearizable(), bucket.Tokens)
 	for _, ref := range part.unreadable {
 		c := store.RecoveredObject{Confirmed: true, WritesNeedQuorum: slices.Contains(linearizable, ref.Bucket)}
 		if !h.opts.Replica.IsDropped(ref.Bucket) {

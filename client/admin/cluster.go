@@ -144,6 +144,12 @@ type ExplainedReplica struct {
 	// in the form EPOCH.TERM.STEP. They replace Vector in a linearizable bucket.
 	Promised string `json:"promised,omitempty"`
 	Accepted string `json:"accepted,omitempty"`
+	// LockedBy is the node whose transaction holds the key. Other requests wait for that
+	// transaction.
+	LockedBy string `json:"locked_by,omitempty"`
+	// CommitRecords is the number of transactions that have committed at this key, and whose other
+	// keys may not all have been updated yet.
+	CommitRecords int `json:"commit_records,omitempty" schema:"minimum: 1"`
 	// Hints is the number of hints that the node stores for the key. HeldFor lists their target
 	// nodes.
 	Hints   int       `json:"hints" schema:"minimum: 0"`

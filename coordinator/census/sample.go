@@ -125,7 +125,8 @@ func (l *localCount) sampleOf(stored string) *sample {
 	}
 
 	name, _, _ := bucket.ParseStoredName(stored)
-	if !l.req.matches(name) || l.next != "" && name > l.next || l.c.Replica.IsDropped(stored) {
+	if stored == bucket.Tokens || !l.req.matches(name) || l.next != "" && name > l.next ||
+		l.c.Replica.IsDropped(stored) {
 		return nil
 	}
 

@@ -57,6 +57,8 @@ type round struct {
 	// patience follows the duration of the slowest scan so far, without the distance to its node.
 	// It is 0 before the first reply.
 	patience time.Duration
+	// decided holds the values that replace the merged rows of some registers.
+	decided map[string]object.Object
 	// mustFit is true if the round is abandoned once a reply is cut short by req.MaxBytes.
 	mustFit bool
 	// deadRows is the sum of [scanReply.Dead] over all replies.
@@ -710,18 +712,31 @@ func (rd *round) merged() iter.Seq2[object.Entry, []ownerRow] {
 // isOnWriteQuorum reports whether a write quorum of owners returned exactly the merged row e.
 // responses holds the owners' rows for its key.
 func (rd *round) isOnWriteQuorum(e object.Entry, responses []ownerRow) bool {
+	return rd.isOnQuorum(e, responses, func(_ *ring.View, pl ring.Placement) ring.Quorum {
+		return pl.WriteQuorum(rd.cons.WriteDemand())
+	})
+}
+
+func (rd *round) isOnQuorum(
+	e object.Entry, responses []ownerRow, quorumOf func(*ring.View, ring.Placement) ring.Quorum,
+) bool {
+	p := rd.partOf(e.Ref.Key)
+	if p == nil || p.generation > 0 { // Votes do not carry over to a new placement.
+		return false
+	}
+
 	partition := ring.Partition(rd.req.Bucket, e.Ref.Key, rd.total)
-	if partition < rd.first || partition >= rd.first+rd.size {
-		return false // The reply has a key that was not requested.
-	}
-
-	p := rd.part(uint32(partition))
-	if p.generation > 0 {
-		return false // The placement has changed, and votes do not carry over to a new placement.
-	}
-
-	return p.view.Placement(partition).WriteQuorum(rd.cons.WriteDemand()).IsMetBy(func(id ring.NodeID) bool {
+	return quorumOf(p.view, p.view.Placement(partition)).IsMetBy(func(id ring.NodeID) bool {
 		isEqual := func(r ownerRow) bool { return r.owner == id && r.Object.Equal(e.Object) }
 		return slices.ContainsFunc(responses, isEqual)
 	})
+}
+
+// partOf returns the part that has key, or nil if a reply has a key that was not requested.
+func (rd *round) partOf(key string) *listPart {
+	partition := ring.Partition(rd.req.Bucket, key, rd.total)
+	if partition < rd.first || partition >= rd.first+rd.size {
+		return nil
+	}
+	return rd.part(uint32(partition))
 }

@@ -15,6 +15,9 @@
 //
 // [Lister.Query] uses the same rounds to read the entries of a secondary index; see query.go.
 //
+// In a linearizable bucket, a listing reads at least a majority, and shows only the writes that
+// have taken effect; see registers.go.
+//
 // # Partial pages
 //
 // If a request allows it, a partition that cannot get R responses is read from the owners that do
@@ -148,7 +151,8 @@ func (r *Request) partitionRange(total int) (from, to int) {
 // Page is a page of keys.
 type Page struct {
 	// Entries are in the listing's order, and each has at least one live value unless the request
-	// set one of its Include fields. Only the Key field of their Refs is set.
+	// set one of its Include fields. Only the Key field of their Refs is set. A register may
+	// already have the form of [register.VisibleValue].
 	Entries []object.Entry
 	// Unconfirmed holds the keys of the entries that are listed only because of IncludeUnconfirmed,
 	// in order.
@@ -361,6 +365,9 @@ func (l *Lister) List(ctx context.Context, req Request) (Page, error) {
 
 	p := pageBuilder{req: req, mode: l.c.Replica.Properties(req.Bucket).Mode, bounds: l.bounds, rest: req.span()}
 	p.bounds.bytes = cmp.Or(req.MaxBytes, l.bounds.bytes)
+	if p.mode.Type().NeedsConsensus() {
+		p.req = req.forRegisters()
+	}
 
 	for ; p.rounds < l.bounds.rounds; p.rounds++ {
 		err := l.runRound(ctx, &p)
@@ -395,6 +402,9 @@ func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
 
 			err = g.run(ctx)
 			p.deadRows += g.deadRows
+		}
+		if err == nil && p.mode.Type().NeedsConsensus() {
+			err = g.decideUnchosen(ctx)
 		}
 
 		switch {
@@ -482,7 +492,7 @@ func (p *pageBuilder) nextScan() scanRequest {
 		Prefix:   p.req.Prefix,
 		Span:     p.rest,
 		Values:   p.req.Values,
-		Durable:  p.req.IncludeUnconfirmed,
+		Durable:  p.req.IncludeUnconfirmed || p.mode.Type().NeedsConsensus(),
 		Limit:    uint32(limit),
 		MaxRows:  uint32(p.bounds.rows),
 		MaxBytes: uint32(max(1, p.bounds.bytes-p.bytes)),
@@ -495,11 +505,16 @@ func (p *pageBuilder) add(g *round, isVisible func(object.Entry) (bool, error)) 
 	p.isPartial = p.isPartial || g.isPartial()
 	p.entries = slices.Grow(p.entries, min(len(g.rows), p.req.Limit-len(p.entries)))
 	for e, responses := range g.merged() {
+		value, isDecided := g.decided[e.Ref.Key]
+		if isDecided {
+			e.Object = value
+		}
+
 		visible, err := isVisible(e)
 		if err != nil {
 			return err
 		}
-		if !visible && (!p.req.IncludeUnconfirmed || g.isOnWriteQuorum(e, responses)) {
+		if !visible && (!p.req.IncludeUnconfirmed || isDecided || g.isOnWriteQuorum(e, responses)) {
 			continue
 		}
 		if len(p.entries) == p.req.Limit || p.bytes >= p.bounds.bytes {

@@ -743,6 +743,14 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				c.Net.SetFault(rpctest.Healthy, owners[1])
 				c.Net.SetFault(rpctest.Healthy, owners[2])
 				c.untilUsable(owners[0])
+				if cons.NeedsConsensus() { // The listing completes the delete, so no quorum returns the value.
+					wantUnconfirmed()
+					c.Net.SetFault(rpctest.Down, owners[0])
+					if page, err := c.list(owners[1], list); err != nil || len(page.Entries) > 0 {
+						t.Fatalf("the other owners list %+v, %v, want no key", page, err)
+					}
+					return
+				}
 				wantUnconfirmed("k")
 
 				del.ID = newOp()

@@ -221,7 +221,7 @@ func (m *merger) addRow(row object.Entry) error {
 // classify reports whether o probably has a live value, and whether it certainly has none.
 func (m *merger) classify(o object.Object) (isVisible, isDead bool) {
 	isVisible, isCertain := m.mode.Type().Visible(o, m.req.NowMS)
-	return isVisible, !isVisible && isCertain
+	return isVisible, !isVisible && isCertain && (!o.IsRegister() || isSettled(o))
 }
 
 // isComplete reports whether o was read with its values. A register is fetched even then, because

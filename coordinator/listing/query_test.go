@@ -506,15 +506,26 @@ func TestPartialPages(t *testing.T) {
 				c.reportAllAlive.Store(true)
 				c.Net.SetFault(fault, c.IDs[3:]...)
 
+				want := n
 				check := func(page Page, err error) {
 					t.Helper()
-					if err != nil || len(page.Entries) != n || !page.IsPartial {
-						t.Errorf("mode %s, fault %d: got %d keys and %v", mode, fault, len(page.Entries), err)
+					if err != nil || len(page.Entries) != want || !page.IsPartial {
+						t.Errorf("mode %s, fault %d: got %d keys and %v, want %d",
+							mode, fault, len(page.Entries), err, want)
 					}
 				}
 				wantDelay(t, 500*time.Millisecond, func() {
 					check(c.query(c.IDs[0], QueryRequest{AllowPartial: true}))
 				})
+
+				// One owner cannot tell whether a linearizable write has taken effect.
+				for i := range n {
+					owners := c.owners(fmt.Sprint(i))
+					if mode == datatype.Linearizable && slices.Contains(owners, c.IDs[3]) &&
+						slices.Contains(owners, c.IDs[4]) {
+						want--
+					}
+				}
 				wantDelay(t, 500*time.Millisecond, func() {
 					check(c.list(c.IDs[0], Request{Limit: 100, AllowPartial: true}))
 				})

@@ -125,6 +125,9 @@ func (k *registerCall) complete(ctx context.Context, d Decision) Decision {
 		d.Err = nil
 		return d
 	}
+	if d.Progress != nil && d.Progress.Status != register.Committed {
+		return d
+	}
 	if k.lacksResult == nil || !k.lacksResult(d) {
 		return d
 	}
@@ -136,7 +139,8 @@ func (k *registerCall) complete(ctx context.Context, d Decision) Decision {
 	for _, f := range k.abandoned {
 		select {
 		case <-f.done:
-			if f.err == nil && f.decision.Err == nil && !f.decision.Rejected && f.decision.Version == d.Version {
+			if f.err == nil && f.decision.Err == nil && !f.decision.Rejected && f.decision.Version == d.Version &&
+				(d.Progress == nil || f.decision.Progress.Status == register.Committed) {
 				return f.decision
 			}
 		case <-ctx.Done():
@@ -149,7 +153,7 @@ func (k *registerCall) complete(ctx context.Context, d Decision) Decision {
 // returns errRedirected if the owners must be ranked again.
 func (k *registerCall) tryOwners(ctx context.Context) (_ Decision, err error) {
 	s := k.s
-	if !k.Reads() {
+	if !k.Reads() && !k.Step.IsCleanup() {
 		if err := s.WaitUntilWritable(ctx, k.ref.Bucket); err != nil {
 			return Decision{}, err
 		}
@@ -262,6 +266,11 @@ func (k *registerCall) attemptAt(ctx context.Context, pl ring.Placement, a owner
 			return Decision{}, err
 		}
 		k.isFirstAttempt, k.Value.Attempt = false, object.AttemptRetry
+
+		if k.Step != nil {
+			k.Step = new(*k.Step)
+			k.Step.HasCopies = true
+		}
 	}
 
 	if a.to == k.s.Self {

@@ -61,6 +61,8 @@ type VoteRequest struct {
 	Ref           object.Ref
 	PlacementHash uint64
 	register.Request
+	// IsCleanup is true if the round only finishes transactions in a suspended bucket.
+	IsCleanup bool
 }
 
 func codeProposeRequest(c *codec.Codec, q *ProposeRequest) {
@@ -81,6 +83,30 @@ func codeProposeRequest(c *codec.Codec, q *ProposeRequest) {
 	c.Flag(25, &q.Change.IsEstimated)
 	c.Flag(26, &q.IsPinned)
 	c.Flag(27, &q.Change.IgnoresQuota)
+	codec.Pointer(c, 28, &q.Change.Step, codeStep)
+}
+
+func codeStep(c *codec.Codec, s *register.Step) {
+	codec.Number(c, 1, &s.Action, uint64(register.Forget))
+	codec.Optional(c, 2, &s.Attempt, register.CodeAttempt)
+	c.Flag(3, &s.IsCheck)
+	c.Flag(4, &s.WantsValue)
+	c.Flag(5, &s.HoldsNothing)
+	codec.Number(c, 6, &s.Version, math.MaxUint64)
+	c.Bytes(7, &s.Suffix, math.MaxInt)
+	codec.List(c, 8, &s.Intents, register.MaxTransactionKeys, register.CodeIntentRef)
+	c.Flag(9, &s.HasCopies)
+	codec.Packed(c, 10, &s.Finished, math.MaxUint16)
+	c.Flag(11, &s.OmitsBytes)
+}
+
+func codeProgress(c *codec.Codec, p *register.Progress) {
+	codec.Number(c, 1, &p.Status, uint64(register.Premature))
+	codec.Number(c, 2, &p.Intent, math.MaxUint64)
+	codec.List(c, 3, &p.Intents, register.MaxTransactionKeys, register.CodeIntentRef)
+	codec.Number(c, 4, &p.Epoch, math.MaxUint64)
+	c.Signed(5, &p.BarrierMS)
+	c.Flag(6, &p.HadCopies)
 }
 
 func codeMatch(c *codec.Codec, m *register.Match) {
@@ -103,6 +129,7 @@ func codeDecision(c *codec.Codec, d *Decision) {
 	c.Bytes(12, &d.Reply, math.MaxInt)
 	c.Flag(13, &d.HasExpired)
 	rpc.CodeError(c, 14, &d.Err)
+	codec.Pointer(c, 15, &d.Progress, codeProgress)
 }
 
 func codeVoteRequest(c *codec.Codec, q *VoteRequest) {
@@ -110,6 +137,7 @@ func codeVoteRequest(c *codec.Codec, q *VoteRequest) {
 	c.Object(5, &q.Merge)
 	c.Flag(6, &q.Fetch)
 	codec.Number(c, 7, &q.Have, math.MaxUint64)
+	c.Flag(8, &q.IsCleanup)
 }
 
 func codeVoteReply(c *codec.Codec, a *register.Reply) {

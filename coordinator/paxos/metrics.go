@@ -40,6 +40,13 @@ func newRoundMetrics(reg prometheus.Registerer) (m roundMetrics) {
 	return m
 }
 
+func newWaitCounter(reg prometheus.Registerer) prometheus.Counter {
+	return promauto.With(reg).NewCounter(prometheus.CounterOpts{
+		Name: "starling_transaction_waits_total",
+		Help: "Reads, writes and steps of transactions that had to wait because a transaction held their key.",
+	})
+}
+
 func (m *roundMetrics) count(kind roundKind, err error) {
 	switch r := &m[kind]; {
 	case err == nil:

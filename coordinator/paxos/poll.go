@@ -91,6 +91,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 // newPoll prepares a round, and reports whether enough replicas appear usable to form a quorum.
 func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuorum bool) {
 	q = &poll{proposer: p, kind: kind, req: VoteRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Request: r.Request}}
+	q.req.IsCleanup = p.isCleanup
 	if !p.ownsQueue { // A read fetches the writes that this node has missed; see catchUp.
 		q.req.Fetch = true
 	}
@@ -120,6 +121,7 @@ func (p *poll) castLocalVote(req register.Request) (err error) {
 		Ref:           p.req.Ref,
 		PlacementHash: p.req.PlacementHash,
 		Request:       req,
+		IsCleanup:     p.req.IsCleanup,
 	})
 	return err
 }

@@ -41,6 +41,8 @@ type proposer struct {
 	own       object.Object
 	voters    []ring.NodeID
 	lastRound roundKind
+	// isCleanup is true if the bucket is suspended, and the attempt has only the cleanup steps.
+	isCleanup bool
 }
 
 // A contest holds what a proposer has learned from the attempts that it has lost in a row.
@@ -143,6 +145,7 @@ func (p *proposer) conclude(err error) (hasLost bool) {
 // finishIncluded returns the results of a proposal that was chosen.
 func (p *proposer) finishIncluded() {
 	numChanges := len(p.changes)
+	p.parkBlocked()
 	p.forEachChange(func(q *queuedChange) {
 		if !q.isIncluded {
 			return
@@ -192,6 +195,8 @@ func (p *proposer) attempt(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
+		case hasTerm && !next.ChangesState() && p.areAllBlocked():
+			return nil
 		case !next.ChangesState() && own.Accepted >= p.confirmFrom:
 			p.confirmFrom = own.Accepted + 1
 			return p.confirm(ctx, own.Accepted)
@@ -240,7 +245,7 @@ func (p *proposer) evaluate(base object.Object, first register.Ballot, mayAccept
 		return nil, err
 	}
 
-	next.HistoryLimit = p.s.opts.HistoryLimit
+	next.HistoryLimit, next.Epoch = p.s.opts.HistoryLimit, p.epoch
 
 	began, bytes := time.Now(), 0
 	for i, q := range p.changes {
@@ -248,6 +253,7 @@ func (p *proposer) evaluate(base object.Object, first register.Ballot, mayAccept
 			switch deadline, _ := q.ctx.Deadline(); {
 			case !began.Before(deadline): // After a long pause, the context may not have ended yet.
 				q.finish(Decision{}, q.timeoutErr)
+			case p.isCleanup && !q.step.IsCleanup():
 			case len(p.changes) > 1 && q.isTooLate(began):
 				// On an overloaded key, each change would otherwise time out during its round.
 				q.finish(Decision{}, route.ErrContended)
@@ -281,6 +287,9 @@ func (p *proposer) loadState() (err error) {
 	if !p.pl.IsWriter(p.s.Self) { // A proposer counts its own vote.
 		return replica.StaleRingError(p.ref.Partition)
 	}
+
+	p.isCleanup = slices.ContainsFunc(p.changes, func(q *queuedChange) bool { return q.step.IsCleanup() }) &&
+		p.s.Replica.CheckSuspended(p.ref.Bucket) != nil
 
 	p.own, err = p.s.Replica.Read(p.ref, p.pl.Hash)
 	return err

@@ -47,6 +47,8 @@ type queuedChange struct {
 	// isUrgent is true if an earlier attempt may have applied the change. Its outcome would be
 	// unknown if it timed out or the key forgot that attempt, so it precedes the other changes.
 	isUrgent bool
+	// step is the call's step of a transaction, or nil.
+	step *register.Step
 
 	// done is closed once decision and err are set.
 	done     chan struct{}
@@ -62,6 +64,8 @@ type queuedChange struct {
 	isIncluded bool
 	// timeoutErr is the error to return if ctx ends now.
 	timeoutErr error
+	// hasWaited is true once the change has waited for an intent.
+	hasWaited bool
 }
 
 func newQueuedChange(ctx context.Context, call *registerCall) *queuedChange {
@@ -73,6 +77,7 @@ func newQueuedChange(ctx context.Context, call *registerCall) *queuedChange {
 		ctx:        ctx,
 		startBy:    deadline.Add(-reserve),
 		isUrgent:   !call.Reads() && !call.isFirstAttempt || call.MaybeApplied() || len(call.Inherited) > 0,
+		step:       call.Step,
 		done:       make(chan struct{}),
 		call:       call,
 		isWaiting:  true,
@@ -253,6 +258,7 @@ func (p *proposer) refill() bool {
 		for _, q := range added {
 			p.changes = enqueue(p.changes, q)
 		}
+		orderSteps(p.changes)
 	}
 }
 
@@ -333,6 +339,8 @@ type proposalTable struct {
 	// queues has an entry for each key that has a proposer. It lists the changes that the proposer
 	// has not taken yet.
 	queues map[object.Ref][]*queuedChange
+	// waits holds the changes that wait for the intent on a key. They are in no queue meanwhile.
+	waits map[object.Ref]*waitList
 	// terms holds the last successful proposals, after which the next needs no Prepare round.
 	terms map[object.Ref]term
 	// redirections holds the time until which a contended key goes to the first healthy owner.
@@ -349,6 +357,7 @@ type term struct {
 func newProposalTable() *proposalTable {
 	return &proposalTable{
 		queues:       map[object.Ref][]*queuedChange{},
+		waits:        map[object.Ref]*waitList{},
 		terms:        map[object.Ref]term{},
 		redirections: map[object.Ref]time.Time{},
 	}
@@ -385,6 +394,9 @@ func (t *proposalTable) leave(ref object.Ref, q *queuedChange) {
 	if i := slices.Index(t.queues[ref], q); i >= 0 {
 		t.queues[ref] = slices.Delete(t.queues[ref], i, i+1)
 	}
+	if w := t.waits[ref]; w != nil {
+		w.changes = slices.DeleteFunc(w.changes, func(other *queuedChange) bool { return other == q })
+	}
 }
 
 // queuedPast returns the queued changes of a key whose startBy is before now.
@@ -400,7 +412,8 @@ func (t *proposalTable) queuedPast(ref object.Ref, now time.Time) (late []*queue
 	return late
 }
 
-// take removes as many changes from a queue as fit into a proposal that already has numTaken.
+// take removes as many changes from a queue as fit into a proposal that already has numTaken. If
+// one of them may end the key's intent, take also returns all changes that wait for the intent.
 func (t *proposalTable) take(ref object.Ref, numTaken int) (_ []*queuedChange, isIdle bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -411,8 +424,13 @@ func (t *proposalTable) take(ref object.Ref, numTaken int) (_ []*queuedChange, i
 		return nil, true
 	}
 
-	n := min(len(queue), maxProposalChanges-numTaken)
+	n := min(len(queue), max(0, maxProposalChanges-numTaken))
 	t.queues[ref] = slices.Clone(queue[n:])
+
+	unlocks := func(q *queuedChange) bool { return q.step.Unlocks() }
+	if w := t.waits[ref]; w != nil && slices.ContainsFunc(queue[:n], unlocks) {
+		return append(w.takeAll(), queue[:n]...), false
+	}
 	return queue[:n], false
 }
 

@@ -3,7 +3,8 @@
 // It knows no kind of change, because each change brings its [register.Evaluator].
 //
 // A request passes through these files: call.go chooses an owner, queue.go collects the changes
-// that wait there, propose.go proposes them, and poll.go runs one round.
+// that wait there, propose.go proposes them, and poll.go runs one round. wait.go holds the changes
+// that have met the intent of a transaction.
 // docs/design/linearizable.md describes the whole protocol.
 //
 // # Invariants
@@ -34,6 +35,9 @@ type Options struct {
 	// Prepare sets the limits of a call, and completes its evaluator, before this node proposes it.
 	// It may be called again for the same call. release, unless nil, is called when the call ends.
 	Prepare func(context.Context, object.Ref, *register.Call) (release func(), _ error)
+	// Unblock resolves the intent of holder on a key, unless that attempt is still running. It is
+	// called repeatedly while changes wait for the intent.
+	Unblock func(ctx context.Context, ref object.Ref, holder register.Attempt) error
 	// NextEpoch raises the epoch of the cluster map above the given value.
 	NextEpoch func(above uint64) error
 	// HistoryLimit is [register.Proposal.HistoryLimit].
@@ -48,11 +52,15 @@ type Service struct {
 	opts      Options
 	proposals *proposalTable
 	rounds    roundMetrics
+	waits     prometheus.Counter
 }
 
 // New returns a service whose background work runs in the tasks of r.
 func New(r *route.Router, o Options) *Service {
-	return &Service{Router: r, opts: o, proposals: newProposalTable(), rounds: newRoundMetrics(r.Options.Metrics)}
+	reg := r.Options.Metrics
+	s := &Service{Router: r, opts: o, proposals: newProposalTable()}
+	s.rounds, s.waits = newRoundMetrics(reg), newWaitCounter(reg)
+	return s
 }
 
 // A Request is one read or change of a register.
@@ -82,6 +90,7 @@ func (s *Service) Decide(ctx context.Context, req Request) (Decision, error) {
 		isFirstAttempt: req.IsFirstAttempt,
 		window:         req.Window,
 		lacksResult:    req.LacksResult,
+		isPinned:       req.Change.Step != nil, // An intent's end must reach the changes that wait for it.
 	}
 	defer k.close()
 
@@ -118,7 +127,7 @@ func (s *Service) CastVote(req VoteRequest) (reply register.Reply, w object.Writ
 	}
 
 	verified := s.Options.IsVerified(req.Ref.Partition) // This must be checked before the replica is read.
-	w, err = s.Replica.MergeVote(req.Ref, req.PlacementHash, req.Merge)
+	w, err = s.Replica.MergeVote(req.Ref, req.PlacementHash, req.Merge, req.IsCleanup)
 	reply = req.Reply(w)
 	reply.Provisional = !verified
 	return reply, w, err

@@ -130,6 +130,34 @@ func WithMaybeApplied(err error, maybeApplied bool, self ring.NodeID) error {
 	return &QuorumError{Op: "put", MaybeApplied: true, Causes: []ReplicaError{{Node: self, Err: err}}}
 }
 
+// MayHaveApplied reports whether a write that has failed with err may still take effect.
+func MayHaveApplied(err error) bool {
+	if q, ok := errors.AsType[*QuorumError](err); ok {
+		return q.MaybeApplied
+	}
+	return isAmbiguous(err) || errors.Is(err, replica.ErrGone)
+}
+
+func isAmbiguous(err error) bool {
+	return errors.Is(err, rpc.ErrUnknown) || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, context.Canceled)
+}
+
+// WithoutEffect converts err, which is the error of a step that cannot apply a client's write, so
+// that it does not claim that the write may have been applied.
+func WithoutEffect(err error, self ring.NodeID) error {
+	if q, ok := errors.AsType[*QuorumError](err); ok {
+		certain := *q
+		certain.MaybeApplied = false
+		return &certain
+	}
+	if isAmbiguous(err) {
+		isTimeout := errors.Is(err, context.DeadlineExceeded)
+		return &QuorumError{Op: "put", Timeout: isTimeout, Causes: []ReplicaError{{Node: self, Err: err}}}
+	}
+	return err
+}
+
 // ShouldTryNextOwner reports whether err is specific to one owner, as opposed to an error that
 // every owner would return.
 func ShouldTryNextOwner(err error) bool {

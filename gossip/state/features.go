@@ -50,6 +50,8 @@ var (
 	// ScopedIDs makes the ID of a write depend on its user and on [Map.RewindSalt], besides its
 	// idempotency key.
 	ScopedIDs = DefineFeature(Definition{Number: 2, Name: "scoped-idempotency-keys"})
+	// Transactions lets registers hold intents and commit records.
+	Transactions = DefineFeature(Definition{Number: 3, Name: "transactions", Permanent: true})
 )
 
 // DefineFeature adds a feature to this build. It must be called to initialize a package-level

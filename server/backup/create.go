@@ -242,7 +242,7 @@ func (br *backupRun) snapshot() archive.Manifest {
 // includesBucket reports whether the bucket with this stored name belongs in the backup.
 func (br *backupRun) includesBucket(stored string) bool {
 	name, incarnation, _ := bucket.ParseStoredName(stored)
-	return incarnation == br.registry.Find(name).Incarnation &&
+	return stored != bucket.Tokens && incarnation == br.registry.Find(name).Incarnation &&
 		(len(br.onlyBuckets) == 0 || slices.Contains(br.onlyBuckets, stored))
 }
 

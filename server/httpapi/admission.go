@@ -30,7 +30,8 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem.Problem {
 	}
 
 	limit := int64(s.bodyLimit(q, q.r.Header.Get("Content-Type")))
-	if q.op == op.Batch {
+	hasOperations := q.op == op.Batch || q.op == op.Transaction
+	if hasOperations {
 		limit = s.maxBatchBytes()
 	}
 
@@ -42,7 +43,7 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem.Problem {
 		body = limit
 	}
 
-	if q.op != op.Batch {
+	if !hasOperations {
 		work := admit.Work{Bytes: q.withDecoded(body + s.opts.Admission.BucketRowBytes(q.bucket.Name, 1))}
 		if q.op.IsWrite() {
 			work.Kind = admit.Write

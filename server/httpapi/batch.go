@@ -182,6 +182,8 @@ func (b *batch) parseAll(
 	return requests, indexes
 }
 
+const operationsRule = `The body must be a JSON object whose only field is "operations", a list of objects`
+
 // readBatch reads the body of a batch and splits it into unparsed operations.
 func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem.Problem) {
 	// The decoded values are a second copy of the body.
@@ -192,8 +194,7 @@ func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem.Problem) 
 
 	raws, count, err := splitBatch(body)
 	if err != nil {
-		const rule = `The body must be a JSON object whose only field is "operations", a list of objects`
-		return nil, badBatch(fmt.Sprintf("%s: %v.", rule, strictjson.Explain(err)))
+		return nil, badBatch(fmt.Sprintf("%s: %v.", operationsRule, strictjson.Explain(err)))
 	}
 	if count == 0 || count > client.MaxBatch {
 		return nil, badBatch(fmt.Sprintf("The batch has %d operations, but must have between 1 and %d.",
@@ -421,14 +422,29 @@ type opDocument client.OpDocument
 func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *problem.Problem) {
 	o.op = op.Admin
 	var doc opDocument
-	if err := strictjson.Unmarshal(raw, &doc); err != nil {
-		detail := fmt.Sprintf("The operation is not valid: %v.", err)
-		if !jsontext.Value(raw).IsValid(jsontext.AllowDuplicateNames(true)) {
-			detail += " Send data that is not valid UTF-8 as key_base64 or value_base64."
-		}
-		return badOperation(detail)
+	if p = decodeOperation(raw, &doc); p != nil {
+		return p
+	}
+	return b.parseDocument(ctx, o, &doc, raw)
+}
+
+func decodeOperation(raw json.RawMessage, doc any) *problem.Problem {
+	err := strictjson.Unmarshal(raw, doc)
+	if err == nil {
+		return nil
 	}
 
+	detail := fmt.Sprintf("The operation is not valid: %v.", err)
+	if !jsontext.Value(raw).IsValid(jsontext.AllowDuplicateNames(true)) {
+		detail += " Send data that is not valid UTF-8 as key_base64 or value_base64."
+	}
+	return badOperation(detail)
+}
+
+// parseDocument validates an operation whose text raw has been decoded into doc.
+func (b *batch) parseDocument(
+	ctx context.Context, o *batchOp, doc *opDocument, raw json.RawMessage,
+) (p *problem.Problem) {
 	known, ok := batchOpNames[doc.Op]
 	if !ok {
 		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete, add or patch.",
@@ -454,7 +470,7 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 	if p = b.q.checkWritable(o.op); p != nil {
 		return p
 	}
-	if p = b.openContext(&doc, o); p != nil {
+	if p = b.openContext(doc, o); p != nil {
 		return p
 	}
 
@@ -462,12 +478,12 @@ func (b *batch) parse(ctx context.Context, o *batchOp, raw json.RawMessage) (p *
 		return b.parseGet(o)
 	}
 
-	if p = b.parseCondition(&o.keyOp, &doc, raw); p != nil {
+	if p = b.parseCondition(&o.keyOp, doc, raw); p != nil {
 		return p
 	}
 
 	o.write.keyOp = &o.keyOp
-	if p = b.parseWrite(&o.write, &doc); p != nil {
+	if p = b.parseWrite(&o.write, doc); p != nil {
 		return p
 	}
 
@@ -538,7 +554,7 @@ func (b *batch) parseWrite(w *writeRequest, doc *opDocument) (p *problem.Problem
 func (b *batch) parseDelta(doc *opDocument) (int64, *problem.Problem) {
 	if b.q.params.timeout > maxAddTimeout {
 		return 0, problem.BadParameter("timeout", fmt.Sprintf(
-			"Invalid timeout=%q: must be at most %s for a batch with increments. Nothing was added.",
+			"Invalid timeout=%q: must be at most %s for a request with increments. Nothing was added.",
 			b.q.params.timeout, maxAddTimeout))
 	}
 	return *doc.Delta, nil
@@ -752,8 +768,10 @@ func isValidHeaderValue(v string) bool {
 	return true
 }
 
+const unaffectedText = " Other operations in the batch are not affected."
+
 func badOperation(detail string) *problem.Problem {
-	return problem.KindBody.New(detail + " Other operations in the batch are not affected.")
+	return problem.KindBody.New(detail + unaffectedText)
 }
 
 // withField records in p which field of the operation was invalid, and returns p.

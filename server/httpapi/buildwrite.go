@@ -7,7 +7,6 @@ import (
 	"starling/coordinator"
 	"starling/server/httpapi/internal/op"
 	"starling/store/datatype"
-	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -54,16 +53,18 @@ func (s *Server) buildWrite(ctx context.Context, q *keyRequest, w *writeRequest)
 		},
 	}
 
-	// In a linearizable bucket, a context is a condition: the key must not have changed since it
-	// was read. A write that would create a sibling in another bucket is therefore rejected.
-	if w.hasContext && q.bucket.IsLinearizable() {
-		write.If = register.Unchanged(register.BallotsOf(w.context).Accepted)
+	if q.bucket.IsLinearizable() {
+		write.If = w.registerCondition()
 	}
 	if write.Scope == datatype.SupersedeRead {
 		allowReadBeforeWrite(&write.Consistency)
 	}
 
 	write.ID = s.chooseID(ctx, q, w, &write)
+	if q.bucket.IsLinearizable() && w.isKeyDurable(q.r.Header) {
+		write.Token = hashParts(q.bucket.Stored, string(write.ID[:]))
+	}
+
 	write.Kind, write.Age = w.attempt(q.start, q.bucket.IsLinearizable())
 	write.FirstSentMS, write.HasNewStamp = q.firstSentMS, q.hasNewStamp
 	write.IsHedge = q.isHedge

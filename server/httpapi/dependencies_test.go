@@ -30,6 +30,7 @@ import (
 func withDependencies(t testing.TB, o Options) Options {
 	var idle idleNode
 	o.Batches = cmp.Or[Batches](o.Batches, &memoryKV{objects: map[string]object.Object{}, now: time.Now})
+	o.Transactions = cmp.Or[Transactions](o.Transactions, struct{ Transactions }{})
 	o.Feeds = cmp.Or[Feeds](o.Feeds, &fakeFeed{openErr: errIdle})
 	o.Lists = cmp.Or[gate.Lists](o.Lists, &memoryLists{})
 	o.Admin.Census = cmp.Or[adminapi.Census](o.Admin.Census, namedCensus{})

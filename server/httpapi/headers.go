@@ -276,21 +276,22 @@ func (w *writeRequest) parseAge(h http.Header) *problem.Problem {
 	return nil
 }
 
-// prefersReturn reports whether the Prefer header (RFC 7240) asks for the given form of response,
-// "minimal" or "representation". If it has conflicting preferences, the first one is used.
-func prefersReturn(h http.Header, form string) bool {
+// prefersReturn reports whether the Prefer header asks for the given form of response, "minimal" or
+// "representation".
+func prefersReturn(h http.Header, form string) bool { return preference(h, "return") == form }
+
+// preference returns the lower-case value of a preference in the Prefer header (RFC 7240), or "".
+// If the header has conflicting values, the first one is used.
+func preference(h http.Header, wanted string) string {
 	for _, line := range h["Prefer"] {
 		for item := range strings.SplitSeq(line, ",") {
 			pref, _, _ := strings.Cut(item, ";")
-			name, value, _ := strings.Cut(pref, "=")
-			if !strings.EqualFold(strings.TrimSpace(name), "return") {
-				continue
+			if name, value, _ := strings.Cut(pref, "="); strings.EqualFold(strings.TrimSpace(name), wanted) {
+				return strings.ToLower(strings.Trim(strings.TrimSpace(value), `"`))
 			}
-			return strings.EqualFold(strings.Trim(strings.TrimSpace(value), `"`), form)
 		}
 	}
-
-	return false
+	return ""
 }
 
 // httpTime formats a Unix time in milliseconds as an HTTP date, which has a resolution of one

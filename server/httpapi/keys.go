@@ -41,6 +41,16 @@ type keyOp struct {
 	condition register.Condition
 }
 
+// registerCondition returns the condition of a write in a linearizable bucket. There a context is a
+// condition too: the key must not have changed since it was read. A write that would create a
+// sibling in another bucket is therefore rejected.
+func (o *keyOp) registerCondition() register.Condition {
+	if o.hasContext {
+		return register.Unchanged(register.BallotsOf(o.context).Accepted)
+	}
+	return o.condition
+}
+
 // keyRequest holds the state of a request that reads or writes keys.
 type keyRequest struct {
 	gate.Request
@@ -74,6 +84,9 @@ type keyRequest struct {
 	// isRecorded is true once the operations of a batch have been recorded in its place, and
 	// isShared if they are the calls of different callers; see [batch.recordOperation].
 	isRecorded, isShared bool
+	// isUsageRecorded is true once the operations of a transaction have been attributed to their
+	// keys.
+	isUsageRecorded bool
 	// sending is the time that a listing has spent writing its response.
 	sending time.Duration
 	// isAuthorized is true once the caller is known to have rights on the bucket and key.
@@ -464,7 +477,7 @@ func (s *Server) recordMetrics(q *keyRequest) {
 
 // recordUsage attributes a finished request to its user, bucket, key and partition key.
 func (s *Server) recordUsage(q *keyRequest) {
-	if q.bucket.Name == "" || q.isRecorded {
+	if q.bucket.Name == "" || q.isRecorded || q.isUsageRecorded {
 		return
 	}
 

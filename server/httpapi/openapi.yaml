@@ -53,7 +53,7 @@ info:
     any user, `bucket` is a user with any right in that bucket, and `link` is the other site of
     the bucket's link and never a user. The other values are rights,
     and the caller needs all that are listed. `admin` includes every right. Each operation in a
-    batch is checked separately. A listing includes only the keys that the caller may list and,
+    batch or a transaction is checked separately. A listing includes only the keys that the caller may list and,
     with `values=true`, read. `X-Starling-Trace` requires `operate`. `OPTIONS` needs no
     credentials. If a node has not synchronized revocations with a majority of the members for
     15 seconds, it adds `X-Starling-Access-Age`, in seconds, to every response that depends on
@@ -1083,6 +1083,63 @@ paths:
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
 
+  /v1/buckets/{bucket}/transaction:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    post:
+      operationId: transact
+      tags: [keys]
+      x-access: [bucket]
+      summary: Change or read several keys at one instant.
+      description: |
+        A transaction has at most 100 operations on distinct keys, and its body has the limit of a
+        batch. All keys must be in linearizable buckets. An operation is in the bucket of the path,
+        unless it has a `bucket`. Either all operations take effect, at one instant, or none does.
+        Transactions on the same keys wait for each other until their `timeout`.
+
+        A `check` has the conditions of a write, or a `patch` with only tests, and changes nothing.
+        A transaction that writes may have checks, but no gets. One that has only gets and checks
+        reads its keys at one instant, and at most about 16 MiB.
+
+        If conditions do not hold, the response is 412, and `failures` lists each operation that has
+        failed. If an operation fails for another reason, the response has the status of that
+        failure. The caller needs the rights of every operation, and a check needs `read`.
+
+        The `Idempotency-Key` covers the whole transaction. A repetition changes nothing, and gets
+        the first results with `repeated`. Other operations under the same key get a 422.
+      parameters:
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/traceParam'
+        - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/preferMinimal'
+        - $ref: '#/components/parameters/attempt'
+        - $ref: '#/components/parameters/idempotencyKey'
+        - $ref: '#/components/parameters/idempotencyAge'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Transaction'}
+            example:
+              operations:
+                - {op: add, key: stock/lamp, delta: -1, min: 0}
+                - {op: put, key: order/1001, value: '{"item":"lamp"}', content_type: application/json, if_none_match: '*'}
+                - {op: check, bucket: users, key: ada, if_match: '*'}
+      responses:
+        '200': {$ref: '#/components/responses/TransactionResultsReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '412': {$ref: '#/components/responses/ConditionFailed'}
+        '413': {$ref: '#/components/responses/TooLarge'}
+        '422': {$ref: '#/components/responses/Unfit'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
   /v1/buckets/{bucket}/changes:
     parameters:
       - $ref: '#/components/parameters/bucketParam'
@@ -1862,7 +1919,7 @@ paths:
         - name: op
           in: query
           description: The kind of request to wait for; any by default.
-          schema: {type: string, enum: [get, head, put, delete, add, patch, batch, list, scan, delete_prefix, changes, query, count]}
+          schema: {type: string, enum: [get, head, put, delete, add, patch, batch, transaction, list, scan, delete_prefix, changes, query, count]}
           example: put
       responses:
         '204': {description: The node is waiting for a request.}
@@ -3345,6 +3402,11 @@ components:
         `Content-Type`, metadata and ttl is treated as the same write on any node. It does not
         become a sibling of itself or reappear after being replaced. A retried increment is
         counted once, within the time limit described for increments.
+
+        A linearizable bucket remembers the key for 30 minutes, at the cost of a transaction. If the
+        request has `Idempotency-Age`, the key is taken to be made for one call, and only the
+        written key remembers it, for at least five seconds. `Prefer: idempotency=durable` or
+        `idempotency=transient` overrides this choice.
       schema: {type: string, pattern: '^[ -~]{1,255}$'}
     idempotencyAge:
       name: Idempotency-Age
@@ -3829,6 +3891,18 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/BatchResults'}
         application/x-ndjson: {}
+    TransactionResultsReply:
+      description: The transaction has taken effect. It has the result of each operation, in request order.
+      headers:
+        Preference-Applied: {$ref: '#/components/headers/MinimalApplied'}
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/TransactionResults'}
     Deleted:
       description: The delete is on disk at the required replicas.
       headers:
@@ -5329,9 +5403,11 @@ components:
           type: [string, 'null']
           enum: [batch, null]
           description: |
-            With `batch`, Redis clients may run `MULTI` over several keys. Such a transaction is
-            atomic for each key, but not as a whole. If null, it is refused, and responses omit
-            the property. `conflicts` must be `linearizable` or `redis`.
+            With `batch`, a Redis client's `MULTI` or command over several keys is atomic for each
+            key, but not as a whole, and the commands of a pipeline are ordered only for each key.
+            If null, a linearizable bucket runs them atomically and in order, and a `redis` bucket
+            refuses such a `MULTI`. Responses then omit the property. `conflicts` must be
+            `linearizable` or `redis`.
         partition_delimiter:
           type: [string, 'null']
           minLength: 1
@@ -5929,6 +6005,8 @@ components:
               deleted: {type: boolean, description: '`deleted` reports whether the sibling is a tombstone.'}
         promised: {type: string, description: '`promised` is the highest ballot promised, and `accepted` is the ballot of the replica''s value, in the form EPOCH.TERM.STEP. They replace `vector` in a linearizable bucket.'}
         accepted: {type: string, description: '`promised` is the highest ballot promised, and `accepted` is the ballot of the replica''s value, in the form EPOCH.TERM.STEP. They replace `vector` in a linearizable bucket.'}
+        locked_by: {type: string, description: '`locked_by` is the node whose transaction holds the key. Other requests wait for that transaction.'}
+        commit_records: {type: integer, description: '`commit_records` is the number of transactions that have committed at this key, and whose other keys may not all have been updated yet.', minimum: 1}
         hints: {type: integer, description: '`hints` is the number of hints that the node stores for the key. `held_for` lists their target nodes.', minimum: 0}
         held_for:
           type: array
@@ -6380,7 +6458,7 @@ components:
       required: [op]
       additionalProperties: false
       properties:
-        op: {type: string, enum: [get, put, delete, add, patch]}
+        op: {type: string, enum: [get, put, delete, add, patch, check], description: '`check` has the conditions of a write, but changes nothing. Only a transaction can have one.'}
         key: {type: string, maxLength: 1024, minLength: 1}
         key_base64: {type: string, description: '`key_base64` replaces `key` for a key that is not valid UTF-8.'}
         value: {type: string}
@@ -6399,6 +6477,72 @@ components:
         min: {type: integer, format: int64, description: 'In a linearizable bucket, a negative `delta` fails with 412 if the result would be lower than `min`, and a positive one if the result would be higher than `max`.'}
         max: {type: integer, format: int64, description: 'In a linearizable bucket, a negative `delta` fails with 412 if the result would be lower than `min`, and a positive one if the result would be higher than `max`.'}
         patch: {description: '`patch` is the body of a PATCH request, which is a merge patch or a list of operations.'}
+    Transaction:
+      type: object
+      required: [operations]
+      additionalProperties: false
+      properties:
+        operations:
+          type: array
+          minItems: 1
+          maxItems: 100
+          items: {$ref: '#/components/schemas/TransactionOperation'}
+    TransactionOperation:
+      description: |
+        Like the operation of a batch, but without `idempotency_key`. A check requires `if_match`,
+        `if_none_match`, `context`, or a `patch` that has only tests.
+      # Generated from client.TransactionOpDocument.
+      type: object
+      required: [op]
+      additionalProperties: false
+      properties:
+        op: {type: string, enum: [get, put, delete, add, patch, check], description: '`check` has the conditions of a write, but changes nothing. Only a transaction can have one.'}
+        key: {type: string, maxLength: 1024, minLength: 1}
+        key_base64: {type: string, description: '`key_base64` replaces `key` for a key that is not valid UTF-8.'}
+        value: {type: string}
+        value_base64: {type: string, description: '`value_base64` replaces `value` for a value that is not valid UTF-8.'}
+        content_type: {type: string, default: application/octet-stream}
+        meta: {type: object, additionalProperties: {type: string}}
+        ttl: {$ref: '#/components/schemas/Duration'}
+        initial_ttl: {$ref: '#/components/schemas/Duration'}
+        expires_at: {type: string, format: date-time}
+        default_expiry: {type: boolean, description: '`default_expiry` is for copying a value. It makes `expires_at` count as an expiry from the bucket''s time to live, which a later patch or add renews.'}
+        context: {type: string, description: '`context` is like the header X-Starling-Context: a token, or "none" for an empty context.', pattern: '^[A-Za-z0-9_~-]*$'}
+        if_match: {type: string, description: '`if_match` is like the header If-Match. With "*", the key must exist.'}
+        if_none_match: {type: string, description: '`if_none_match` is like the header If-None-Match of a write.'}
+        idempotency_key: {type: string, description: '`idempotency_key` is like the header Idempotency-Key. The batch''s header Idempotency-Age applies to all of its operations.', pattern: '^[ -~]{1,255}$'}
+        delta: {type: integer, format: int64, description: '`delta` is the amount to add to the counter.'}
+        min: {type: integer, format: int64, description: 'In a linearizable bucket, a negative `delta` fails with 412 if the result would be lower than `min`, and a positive one if the result would be higher than `max`.'}
+        max: {type: integer, format: int64, description: 'In a linearizable bucket, a negative `delta` fails with 412 if the result would be lower than `min`, and a positive one if the result would be higher than `max`.'}
+        patch: {description: '`patch` is the body of a PATCH request, which is a merge patch or a list of operations.'}
+        bucket: {type: string, description: '`bucket` is the bucket of the key. The default is the bucket in the path of the request.'}
+    TransactionResults:
+      # Generated from client.TransactionResultsDocument.
+      type: object
+      required: [results]
+      additionalProperties: false
+      properties:
+        results: {type: array, description: '`results` are in the order of the operations. A result has status 409 and the problem result-lost if an earlier attempt has applied the operation, and its value is no longer known.', items: {$ref: '#/components/schemas/BatchResult'}}
+        repeated: {type: boolean, description: '`repeated` is true if an earlier request with the same idempotency key has applied the transaction, so that this request has changed nothing.'}
+    FailedOperation:
+      # Generated from client.FailedOperation.
+      type: object
+      required: [index, type, detail]
+      additionalProperties: false
+      properties:
+        index: {type: integer, description: '`index` counts the operations of the transaction from 0.', minimum: 0}
+        type: {type: string, description: '`type` and `detail` are those of the problem that the operation would have had alone.'}
+        detail: {type: string, description: '`type` and `detail` are those of the problem that the operation would have had alone.'}
+        etag: {type: string, description: '`etag` and `fence` describe the key''s current value, if it has one and a condition has failed.'}
+        fence: {type: string, description: '`etag` and `fence` describe the key''s current value, if it has one and a condition has failed.'}
+        condition:
+          type: object
+          description: '`condition` is set if a test or a bound has failed.'
+          required: [index, kind, path]
+          properties:
+            index: {type: integer, description: '`index` counts the operations of the patch from 0.', minimum: 0}
+            kind: {type: string, enum: [test, test-absent, min, max], description: '`kind` is "test", "test-absent", "min" or "max".'}
+            path: {type: string, description: '`path` is the operation''s path. It is empty for an increment.'}
     BatchResults:
       # Generated from client.ResultsDocument.
       type: object
@@ -6554,6 +6698,7 @@ components:
             index: {type: integer, description: '`index` counts the operations of the patch from 0.', minimum: 0}
             kind: {type: string, enum: [test, test-absent, min, max], description: '`kind` is "test", "test-absent", "min" or "max".'}
             path: {type: string, description: '`path` is the operation''s path. It is empty for an increment.'}
+        failures: {type: array, description: '`failures` lists the operations for which a transaction was refused, in their order.', items: {$ref: '#/components/schemas/FailedOperation'}}
         revocation:
           type: object
           description: '`revocation` is set if a revocation is in effect on some members, but not yet on all.'

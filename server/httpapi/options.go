@@ -35,6 +35,12 @@ type Batches interface {
 	StreamBatch(ctx context.Context, ops []coordinator.BatchOp, report func(int, coordinator.BatchResult))
 }
 
+// Transactions changes or reads several keys at one instant. It is implemented by
+// [coordinator.Coordinator].
+type Transactions interface {
+	Transact(ctx context.Context, t coordinator.Transaction) (coordinator.TransactionResult, error)
+}
+
 // Queries reads secondary indexes. It is implemented by [listing.Lister].
 type Queries interface {
 	Query(ctx context.Context, req listing.QueryRequest) (listing.Page, error)
@@ -51,11 +57,12 @@ type Options struct {
 	HasMixedIDs func() bool
 	RemembersID func(context.Context, *coordinator.Write, object.OpID) bool
 
-	KV      KV
-	Batches Batches
-	Queries Queries
-	Watcher *watch.Watcher
-	Feeds   Feeds
+	KV           KV
+	Batches      Batches
+	Transactions Transactions
+	Queries      Queries
+	Watcher      *watch.Watcher
+	Feeds        Feeds
 
 	// Draining, if set, reports whether the node is about to stop. While it returns true, /readyz
 	// fails and every response closes its connection, so that clients move to other nodes. Requests
@@ -102,6 +109,7 @@ func (o *Options) checkRequired() error {
 		{"KV", o.KV != nil},
 		{"Cluster", o.Cluster != nil},
 		{"Batches", o.Batches != nil},
+		{"Transactions", o.Transactions != nil},
 		{"Queries", o.Queries != nil},
 		{"Watcher", o.Watcher != nil},
 		{"Feeds", o.Feeds != nil},

@@ -86,14 +86,15 @@ var (
 	readOps  = getOps | op.SetOf(op.Delete, op.Patch, op.Batch, op.DeletePrefix)
 	writeOps = ttlOps | op.SetOf(op.Delete, op.Batch, op.DeletePrefix)
 	// A listing accepts no parameters that concern fallbacks, because it does not use them.
-	listOp   = op.SetOf(op.List)
-	scanOp   = op.SetOf(op.Scan)
-	listOps  = listOp | scanOp
-	prefixOp = op.SetOf(op.DeletePrefix)
-	feedOp   = op.SetOf(op.Changes)
-	spanOps  = listOp | prefixOp
-	rangeOps = listOps | prefixOp | feedOp
-	typedOps = op.SetOf(op.Batch, op.Changes, op.Query) | listOps
+	listOp     = op.SetOf(op.List)
+	scanOp     = op.SetOf(op.Scan)
+	listOps    = listOp | scanOp
+	prefixOp   = op.SetOf(op.DeletePrefix)
+	feedOp     = op.SetOf(op.Changes)
+	transactOp = op.SetOf(op.Transaction)
+	spanOps    = listOp | prefixOp
+	rangeOps   = listOps | prefixOp | feedOp
+	typedOps   = op.SetOf(op.Batch, op.Changes, op.Query) | listOps
 	// strictOps read all partitions, and only from their owners.
 	strictOps = listOps | op.SetOf(op.Query, op.CountEntries)
 )
@@ -122,13 +123,13 @@ var paramSpecs = []paramSpec{
 	{"w", writeOps, setReplicas(func(p *params) *int { return &p.consistency.W })},
 	{"pw", writeOps, setReplicas(func(p *params) *int { return &p.consistency.PW })},
 	{"sloppy", readOps | writeOps, setSloppy},
-	{"timeout", readOps | writeOps | strictOps, setTimeout},
+	{"timeout", readOps | writeOps | strictOps | transactOp, setTimeout},
 	{"ttl", ttlOps, setTTL},
 	{"initial_ttl", editOps, setInitialTTL},
 	{"expires_at", putOp, setExpiresAt},
 	{"wait", getOps, setWait},
 	{"write_back", op.SetOf(op.Batch), setWriteBack},
-	{"conflicts", readOps | writeOps | strictOps | feedOp, setConflicts},
+	{"conflicts", readOps | writeOps | strictOps | feedOp | transactOp, setConflicts},
 }
 
 // parseParams parses the query of q into q.params and list. list is nil unless the request is for a

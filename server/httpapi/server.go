@@ -90,6 +90,7 @@ func (s *Server) routes() {
 	s.router.Method(http.MethodDelete, listRoute, http.HandlerFunc(s.deleteKeys))
 	s.router.Method(http.MethodGet, "/v1/buckets/{bucket}/scan", http.HandlerFunc(s.scanKeys))
 	s.router.Method(http.MethodPost, "/v1/buckets/{bucket}/batch", s.valueHandler(op.Batch, s.admitBatch, s.batch))
+	s.router.Post("/v1/buckets/{bucket}/transaction", s.valueHandler(op.Transaction, s.admitTransaction, s.transact))
 	s.router.Post(indexRoute+"/query", s.indexHandler(op.Query, s.respondQuery))
 	s.router.Post(indexRoute+"/count", s.indexHandler(op.CountEntries, s.respondCount))
 	s.router.Get(changesRoute, s.followChanges)

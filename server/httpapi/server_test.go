@@ -318,7 +318,8 @@ func TestOptions(t *testing.T) {
 func TestDependenciesAreRequired(t *testing.T) {
 	complete := withDependencies(t, Options{KV: &memoryKV{}, Node: gate.Node{Cluster: &staticCluster{}}})
 	for _, name := range []string{
-		"KV", "Cluster", "Batches", "Queries", "Watcher", "Feeds", "Lists", "Census", "Indexes", "Buckets",
+		"KV", "Cluster", "Batches", "Transactions",
+		"Queries", "Watcher", "Feeds", "Lists", "Census", "Indexes", "Buckets",
 		"Diagnostics", "Hints", "Eraser",
 		"Convergence", "Scrubs", "Topology", "Host", "Observer", "TransferLimit", "Relay", "Links", "Backups",
 	} {

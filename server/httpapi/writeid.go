@@ -10,6 +10,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -56,6 +58,64 @@ func (s *Server) chooseID(
 		}
 	}
 	return idOf(key)
+}
+
+// isKeyDurable reports whether a linearizable bucket must remember the idempotency key of w for
+// half an hour. A key with an age was normally made for one call, and needs only the key's history.
+func (w *writeRequest) isKeyDurable(h http.Header) bool {
+	switch preference(h, "idempotency") {
+	case "durable":
+		return w.idempotencyKey != ""
+	case "transient":
+		return false
+	}
+	return w.idempotencyKey != "" && !w.hasAge
+}
+
+// chooseIDs returns the ID and the token of a transaction, each of which may be zero. The token
+// does not depend on the operations, so that their change is detected instead of applied.
+func (t *transaction) chooseIDs() (id, token object.OpID) {
+	q, key := t.q, t.call.idempotencyKey
+	if key == "" {
+		return id, token
+	}
+
+	scope := []string{"transaction", q.caller.User, q.bucket.Stored, key}
+	if t.call.isKeyDurable(q.r.Header) {
+		scope = append(scope, t.rewindSalts()...)
+		token = hashParts(scope...)
+	}
+
+	for i := range t.ops {
+		o := &t.ops[i]
+		own := conditionalOpID(t.request.Operations[i].If, o.batch.q.keyedID(&o.write, key))
+		scope = append(scope, string(o.doc.Op), o.stored, string(own[:]))
+	}
+	return hashParts(scope...), token
+}
+
+// rewindSalts identifies the rewinds that had undone writes to the transaction's keys when it
+// began.
+func (t *transaction) rewindSalts() (salts []string) {
+	beganMS := int64(math.MaxInt64)
+	if t.call.age > 0 {
+		beganMS = t.s.opts.Now().Add(-t.call.age).UnixMilli()
+	}
+
+	for i := range t.ops {
+		o := &t.ops[i]
+		if salt := t.q.cluster.RewindSalt(o.batch.q.bucket.Name, o.key, beganMS); salt != 0 {
+			salts = append(salts, strconv.FormatUint(salt, 16))
+		}
+	}
+
+	slices.Sort(salts)
+	return slices.Compact(salts)
+}
+
+func hashParts(parts ...string) object.OpID {
+	sum := sha256.Sum256(appendParts(nil, parts...))
+	return object.OpID(sum[:])
 }
 
 // scopeKey binds the idempotency key of w to its user and its rewinds, of which salt covers all.

@@ -111,7 +111,7 @@ func (s *secured) audited(text string) bool {
 // examples says, independently of the table, which rights each command needs.
 var examples = map[string]string{
 	"read": "GET k,STRLEN k,GETRANGE k 0 1,MGET k k,EXISTS k k,TOUCH k k,TYPE k,TTL k,PTTL k,EXPIRETIME " +
-		"k,PEXPIRETIME k,SMEMBERS k,SISMEMBER k m," +
+		"k,WATCH k k,PEXPIRETIME k,SMEMBERS k,SISMEMBER k m," +
 		"SMISMEMBER k m,SCARD k,SSCAN k 0,HGET k f,HMGET k f,HGETALL k,HKEYS k,HVALS k,HEXISTS k " +
 		"f,HLEN k,HSTRLEN k f,HSCAN k 0",
 	"write": "SET k get,SETEX k 1 v,SETNX k v,MSETNX k v,PSETEX k 1 v,MSET k v k v,HMSET k f v,EXPIRE k 1,PEXPIRE k " +
@@ -123,6 +123,8 @@ var examples = map[string]string{
 	"list":        "SCAN 0 MATCH k,KEYS k,DBSIZE",
 	"script":      "EVAL return 1 k,EVAL_RO return 1 k,EVALSHA 0 1 k,EVALSHA_RO 0 1 k",
 	"list delete": "FLUSHDB,FLUSHALL",
+
+	"read write delete": "RENAME k k,RENAMENX k k",
 }
 
 func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {

@@ -80,7 +80,7 @@ var commandTable = []command{
 	{name: "setex", minArgs: 3, maxArgs: 3, rights: writes, scope: firstKey, run: setex(inSeconds)},
 	{name: "psetex", minArgs: 3, maxArgs: 3, rights: writes, scope: firstKey, run: setex(inMillis)},
 	{name: "mset", minArgs: 2, maxArgs: unlimited, rights: writes, scope: pairedKeys, run: mset},
-	{name: "msetnx", minArgs: 2, maxArgs: unlimited, rights: writes, scope: pairedKeys, run: setnx},
+	{name: "msetnx", minArgs: 2, maxArgs: unlimited, rights: writes, scope: pairedKeys, run: msetnx},
 	{name: "getset", minArgs: 2, maxArgs: 2, rights: reads | writes, scope: firstKey, run: getset},
 	{name: "getex", minArgs: 1, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: getex},
 	{name: "getdel", minArgs: 1, maxArgs: 1, rights: reads | deletes, scope: firstKey, run: getdel},
@@ -91,6 +91,14 @@ var commandTable = []command{
 
 	{name: "del", minArgs: 1, maxArgs: unlimited, rights: deletes, scope: everyKey, run: del},
 	{name: "unlink", minArgs: 1, maxArgs: unlimited, rights: deletes, scope: everyKey, run: del},
+	{
+		name: "rename", minArgs: 2, maxArgs: 2, rights: reads | writes | deletes, scope: everyKey,
+		run: acrossKeys(rename),
+	},
+	{
+		name: "renamenx", minArgs: 2, maxArgs: 2, rights: reads | writes | deletes, scope: everyKey,
+		run: acrossKeys(rename),
+	},
 	{name: "exists", minArgs: 1, maxArgs: unlimited, rights: reads, scope: everyKey, run: exists},
 	{name: "touch", minArgs: 1, maxArgs: unlimited, rights: reads, scope: everyKey, run: exists},
 	{name: "type", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: typeOf},
@@ -234,13 +242,13 @@ var commandTable = []command{
 	{name: "multi", inMulti: true, run: multi},
 	{name: "exec", inMulti: true, run: exec},
 	{name: "discard", inMulti: true, run: discard},
+	{name: "watch", minArgs: 1, maxArgs: unlimited, rights: reads, scope: everyKey, inMulti: true, run: watch},
 	{name: "unwatch", run: unwatch},
 	{name: "cluster", maxArgs: unlimited, run: noCluster},
 }
 
 // Reasons why commands are unsupported, for use in error replies.
 const (
-	noTwoKeys        = "keys are stored on different nodes, so two keys cannot change atomically"
 	noAtomicity      = "its commands must run atomically, but replicas accept writes independently"
 	noAdministration = "nodes, settings and users are managed with the starling command"
 	notImplemented   = "it is not implemented"
@@ -252,10 +260,8 @@ const (
 // reason. Listing a command here lets the operator see its name; see [refusal]. Every command that
 // a standalone Redis 7.0 runs must be here or in commandTable, because an unknown name gets ERR.
 var unsupportedCommands = map[string]string{
-	"a transaction cannot depend on earlier reads; use a script": "watch",
 	noLocks: "hsetnx spop",
 	"functions are not implemented; use EVAL": "function fcall fcall_ro",
-	noTwoKeys: "rename renamenx copy move swapdb smove sinterstore sunionstore sdiffstore",
 	"concurrent changes of this kind cannot be merged; " +
 		"use SET or INCRBY": "append setrange setbit bitfield incrbyfloat hincrbyfloat",
 	"nodes do not pass messages between clients": "publish spublish " +
@@ -269,7 +275,8 @@ var unsupportedCommands = map[string]string{
 		"geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearchstore",
 	tooRecent: "hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx",
 	notImplemented: "getbit bitcount bitpos bitop pfadd pfcount pfmerge sinter sunion sdiff srandmember hrandfield " +
-		"bitfield_ro lcs lolwut sintercard substr dump restore restore-asking object sort sort_ro randomkey wait reset",
+		"bitfield_ro lcs lolwut sintercard substr dump restore restore-asking object sort sort_ro randomkey wait reset " +
+		"copy move swapdb smove sinterstore sunionstore sdiffstore",
 	"lists, streams and queues require a total order of changes, " +
 		"and replicas accept writes independently": "lpush rpush lpushx rpushx " +
 		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop " +

@@ -47,12 +47,12 @@ type conn struct {
 	unsent     *bufio.Writer // The buffer between out and socket.
 
 	identity
-	id        int64
-	name      string
-	selected  int          // The selected database.
-	tx        *transaction // Set from MULTI, even if it was rejected, until EXEC or DISCARD.
-	sentWatch bool         // Set from a rejected WATCH until the next transaction ends, or UNWATCH.
-	closing   bool
+	id       int64
+	name     string
+	selected int          // The selected database.
+	tx       *transaction // Set from MULTI, even if it was rejected, until EXEC or DISCARD.
+	watched  watchSet
+	closing  bool
 	// cancelLoading is set once the client has been sent errLoading. It ends the wait for the
 	// start.
 	cancelLoading context.CancelFunc
@@ -64,6 +64,8 @@ type conn struct {
 	db         database
 	ttlStartMS int64        // the Unix time from which relative expiries are counted
 	used, held atomic.Int64 // Total bytes in use, and the part charged to the node's budget.
+	// waveSnapshot is set if the command is a part of a wave that has read its keys in advance.
+	waveSnapshot snapshot
 	// origin is set in a conn that runs a part of another conn's command. The origin's charged
 	// field is the sum that the command, its parts and its transaction have charged to the node's
 	// budget.
@@ -100,6 +102,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 func (c *conn) serve(accepting context.Context) {
 	defer c.disconnect()
 	defer c.leavePlace()
+	defer c.endWatch()
 	defer c.endTransaction()
 	defer c.setAuthenticated(true) // Remove the connection from the set of unauthenticated connections.
 	defer context.AfterFunc(c.ctx, c.disconnect)()
@@ -163,7 +166,8 @@ func (c *conn) flushDue() bool {
 func (c *conn) awaitCommand() bool {
 	c.socket.readDeadline = time.Time{}
 	c.socket.commandAt.Store(int64(time.Since(c.started)))
-	if c.tx != nil && c.tx.heldBytes > 0 { // An idle client must not keep a part of the node's budget.
+	// An idle client must not keep a part of the node's budget.
+	if c.tx != nil && c.tx.heldBytes > 0 || c.watched.heldBytes > 0 {
 		c.socket.readDeadline = time.Now().Add(transferTimeout)
 	}
 
@@ -225,7 +229,7 @@ func (c *conn) execute(args [][]byte, err error) {
 }
 
 // dispatch checks the current command and runs it.
-func (c *conn) dispatch(args [][]byte) error {
+func (c *conn) dispatch(args [][]byte) (err error) {
 	// These commands change the connection's state even if they are rejected, for any reason.
 	switch c.cmd.name {
 	case "multi":
@@ -233,7 +237,10 @@ func (c *conn) dispatch(args [][]byte) error {
 	case "exec", "discard":
 		defer c.endTransaction()
 	case "watch":
-		c.sentWatch = true
+		if c.tx != nil {
+			return errWatchInMulti
+		}
+		defer func() { c.watched.hasFailed = c.watched.hasFailed || err != nil }()
 	case "select":
 		c.selected = noDatabase
 	}
@@ -393,7 +400,7 @@ func (c *conn) runInDatabase(args [][]byte) (err error) {
 		return c.coordinatorError(err, false)
 	}
 
-	c.ttlStartMS = ttlStart.UnixMilli()
+	c.ttlStartMS, c.db.snapshot = ttlStart.UnixMilli(), c.waveSnapshot
 	return c.cmd.run(c, args)
 }
 

@@ -26,9 +26,11 @@ type database struct {
 	partitions int
 	deadline   time.Time
 	isListing  bool // the command lists keys
-	// evaluation is set for a command in a program. The database then consists only of the draft of
-	// one key, and has no layout or handles.
+	// evaluation is set for a command in a program. The database then consists only of the drafts
+	// of the program's keys, and has no layout or handles.
 	evaluation *evaluation
+	// snapshot, unless nil, has all keys that the command reads.
+	snapshot snapshot
 }
 
 func (c *conn) database(number int) (database, error) {
@@ -74,10 +76,10 @@ func (db *database) checkBucketModes(buckets ...string) error {
 		case !b.Mode.ServesRedis():
 			return reject(
 				"NODB database %d uses bucket %s, which must have conflicts=redis or linearizable; "+
-					"run starling bucket create %[2]s --conflicts linearizable --multi batch",
+					"run starling bucket create %[2]s --conflicts linearizable",
 				db.number, name).
 				refusing(strings.ToUpper(db.c.cmd.name),
-					"Create bucket "+name+" with --conflicts linearizable --multi batch.")
+					"Create bucket "+name+" with --conflicts linearizable.")
 		}
 	}
 
@@ -101,7 +103,7 @@ func (db *database) requireLinearizable(command, reason string, key []byte) erro
 // bucket returns the bucket of a key.
 func (db *database) bucket(key []byte) *bucket.Handle {
 	if db.evaluation != nil {
-		return &db.evaluation.bucket
+		return &db.evaluation.find(key).bucket
 	}
 	return db.handles[db.bucketOf(string(key))]
 }
@@ -116,7 +118,7 @@ func (db *database) address(name string) (stored string, _ coordinator.Consisten
 // now returns the current time, which is constant during the evaluation of a program.
 func (c *conn) now() time.Time {
 	if e := c.db.evaluation; e != nil {
-		return time.UnixMilli(e.draft.NowMS)
+		return time.UnixMilli(e.nowMS)
 	}
 	return c.opts.Now()
 }
@@ -146,7 +148,10 @@ func (db *database) checkValueSize(key, value []byte) error {
 // retained.
 func (db *database) peek(key []byte) (redisvalue.Value, error) {
 	if db.evaluation != nil {
-		return db.evaluation.read()
+		return db.evaluation.read(key)
+	}
+	if db.snapshot != nil {
+		return readDraft(db.snapshot[string(key)]), nil
 	}
 
 	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
@@ -177,6 +182,9 @@ func (db *database) get(key []byte, kind redisvalue.Kind) (redisvalue.Value, err
 	if v.Kind != kind {
 		return redisvalue.Value{}, errWrongType
 	}
+	if db.snapshot != nil { // Its values have been charged.
+		return v, nil
+	}
 
 	size := len(v.Bytes)
 	for _, f := range v.Fields {
@@ -187,11 +195,11 @@ func (db *database) get(key []byte, kind redisvalue.Kind) (redisvalue.Value, err
 
 // overwrite applies an unconditional edit with the verb Assign as a blind write.
 func (db *database) overwrite(key []byte, e redisvalue.Edit) error {
-	return db.replace(key, &datatype.Put{
-		Value:           e.Value,
-		ExpiresMS:       e.ExpiresMS,
-		IsExpiryDefault: e.IsExpiryDefault,
-	})
+	return db.replace(key, putOf(e))
+}
+
+func putOf(e redisvalue.Edit) *datatype.Put {
+	return &datatype.Put{Value: e.Value, ExpiresMS: e.ExpiresMS, IsExpiryDefault: e.IsExpiryDefault}
 }
 
 // replace applies a put or delete, regardless of the key's current value.
@@ -227,7 +235,7 @@ func (writeContext) Err() error                    { return context.Canceled }
 
 func (db *database) put(key []byte, m datatype.Mutation) (redisvalue.Result, error) {
 	if db.evaluation != nil {
-		return db.evaluation.write(m)
+		return db.evaluation.write(key, m)
 	}
 
 	ctx := writeContext{db.ctx, db.deadline}
@@ -252,7 +260,7 @@ const fanOut = 64
 // each calls do for every index in [0, n) as one batch of the coordinator, and stops at the first
 // error. do must access keys through the database that it receives.
 func (db *database) each(n int, do func(db *database, i int) error) error {
-	if n <= 1 || db.evaluation != nil {
+	if n <= 1 || db.evaluation != nil || db.snapshot != nil {
 		for i := range n {
 			if err := do(db, i); err != nil {
 				return err

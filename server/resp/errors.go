@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"starling/coordinator"
 	"starling/coordinator/route"
+	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/store"
 	"starling/store/datatype/redisvalue"
@@ -107,7 +109,7 @@ func wrongArity(name string) *errorReply {
 var notApplied = []error{
 	store.ErrDiskFull, store.ErrHintsFull, store.ErrCorrupt, store.ErrClosed, replica.ErrGone, replica.ErrStaleRing,
 	store.ErrStalled, rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable,
-	route.ErrTooFewOwners, route.ErrContended, route.ErrInDoubt, register.ErrCallEnded,
+	route.ErrTooFewOwners, route.ErrContended, route.ErrInDoubt, register.ErrCallEnded, state.ErrFeatureOff,
 }
 
 // errorReplyFor returns the reply for a read or write that failed with err. It uses the text of the
@@ -123,7 +125,7 @@ func errorReplyFor(err error, write bool) *errorReply {
 	case isQuorum:
 		reason = fmt.Sprintf("%d of %d required replicas responded (%s)", q.Received, q.Required, reason)
 		ambiguous = q.MaybeApplied
-	case errors.Is(err, register.ErrResultLost):
+	case errors.Is(err, register.ErrResultLost), errors.Is(err, coordinator.ErrUnresolved):
 		return errReplyLost
 	case errors.Is(err, redisvalue.ErrWrongKind):
 		return errWrongType

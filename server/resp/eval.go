@@ -1,7 +1,6 @@
 package resp
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,9 +15,6 @@ var (
 	errNoScript    = reject("NOSCRIPT No matching script. Please use EVAL.")
 	errNotInScript = reject("ERR This Redis command is not allowed from script")
 )
-
-const oneKeyRemedy = "No setting allows a script to use several keys or an undeclared key. " +
-	"Choose a library or an algorithm that uses one key."
 
 // splitScriptArgs parses the arguments of EVAL, which are script numkeys [key ...] [arg ...].
 func splitScriptArgs(args [][]byte) (keys, rest [][]byte, _ error) {
@@ -41,52 +37,34 @@ func eval(c *conn, args [][]byte) error {
 		return e.runScript(c, args)
 	}
 
-	key, resolved, err := c.resolveScript(c.cmd, args)
+	keys, resolved, err := c.resolveScript(c.cmd, args)
 	if err != nil {
 		return err
 	}
-
-	p, err := c.newProgram(key)
-	if err != nil {
-		return err
-	}
-
-	p.Commands = append(p.Commands, resolved)
-	replies, err := c.db.runProgram(p)
-	if err != nil {
-		return err
-	}
-	if text, isError := bytes.CutPrefix(replies[0], []byte("-")); isError {
-		return reject("%s", bytes.TrimSuffix(text, []byte("\r\n")))
-	}
-
-	_, _ = c.out.Write(replies[0]) // Flush returns the error.
-	return nil
+	return c.runAsProgram(resolved, keys)
 }
 
-// resolveScript checks a command of the EVAL family. It returns the script's key or nil, and an
+// resolveScript checks a command of the EVAL family. It returns the script's distinct keys, and an
 // equivalent EVAL or EVAL_RO command.
-func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved [][]byte, _ error) {
-	keys, _, err := splitScriptArgs(args)
-	if err != nil {
+func (c *conn) resolveScript(cmd *command, args [][]byte) (keys, resolved [][]byte, err error) {
+	if keys, _, err = splitScriptArgs(args); err != nil {
 		return nil, nil, err
 	}
 
-	if name := strings.ToUpper(cmd.name); len(keys) > 0 {
-		key = keys[0]
-		if slices.ContainsFunc(keys, func(other []byte) bool { return !bytes.Equal(other, key) }) {
-			return nil, nil, unsupported(name+" with several keys", noTwoKeys).refusing(name, oneKeyRemedy)
-		}
-		if err := c.db.requireLinearizable(name, noAtomicity, key); err != nil {
-			return nil, nil, err
-		}
+	if keys = distinct(keys); len(keys) == 1 {
+		err = c.db.requireLinearizable(strings.ToUpper(cmd.name), noAtomicity, keys[0])
+	} else if len(keys) > 1 {
+		err = c.db.requireAtomic(strings.ToUpper(cmd.name), keys)
+	}
+	if err != nil {
+		return nil, nil, err
 	}
 
 	name := strings.Replace(cmd.name, "sha", "", 1)
 	resolved = withName(name, args...)
 	if name == cmd.name {
 		_, err = c.compile(args[0], publish)
-		return key, resolved, err
+		return keys, resolved, err
 	}
 
 	source, ok := c.scripts.find(c.ctx, args[0])
@@ -95,7 +73,7 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 	}
 
 	resolved[1] = []byte(source)
-	return key, resolved, c.hold(len(source))
+	return keys, resolved, c.hold(len(source))
 }
 
 // compile returns a compiled script. The compiler's memory is charged only until it returns.

@@ -1,20 +1,74 @@
 package resp
 
 import (
+	"cmp"
 	"math"
 	"sync/atomic"
 
+	"starling/coordinator"
+	"starling/store/datatype"
 	"starling/store/datatype/redisvalue"
+	"starling/store/object"
 )
 
 func del(c *conn, keys [][]byte) error {
+	if unique := distinct(keys); c.db.isAtomicByDefault(unique) {
+		// A full disk has no room for a transaction, but DEL must still be able to free space.
+		if n, err := c.db.deleteAtomically(unique); err == nil {
+			c.out.int(n)
+			return nil
+		} else if !coordinator.IsDiskFull(err) {
+			return c.db.transactionError(err)
+		}
+	}
+
 	return c.count(keys, func(db *database, key []byte) (bool, error) {
 		res, err := db.edit(key, redisvalue.Edit{Verb: redisvalue.Delete})
 		return res.Existed, err
 	})
 }
 
+// deleteAtomically deletes distinct keys, and returns how many of them had a value.
+func (db *database) deleteAtomically(keys [][]byte) (n int64, _ error) {
+	results, err := db.transact(keys, func(int) datatype.Op { return &datatype.Edit{Verb: redisvalue.Delete} })
+	for _, r := range results {
+		if r.Put.Edited.Existed {
+			n++
+		}
+	}
+	return n, cmp.Or(err, firstError(results))
+}
+
+// rename implements RENAME and RENAMENX on drafts. The value keeps its type and its expiry.
+func rename(c *conn, args [][]byte) error {
+	from, to := c.db.evaluation.find(args[0]).draft, c.db.evaluation.find(args[1]).draft
+	value, mustBeNew := from.Sibling(), c.cmd.name == "renamenx"
+
+	switch {
+	case value.Tombstone:
+		return reject("ERR no such key")
+	case mustBeNew && !to.Sibling().Tombstone:
+		c.out.int(0)
+		return nil
+	case to.MaxBytes > 0 && len(value.Value) > to.MaxBytes:
+		return errorReplyFor(object.ErrTooLarge, false)
+	case from != to:
+		from.Replace(object.Sibling{Tombstone: true})
+		to.Replace(value)
+	}
+
+	if mustBeNew {
+		c.out.int(1)
+		return nil
+	}
+	return c.replyOK(nil)
+}
+
 func exists(c *conn, keys [][]byte) error {
+	if err := c.db.freeze(keys, coordinator.Snapshot{OmitsValues: true}); err != nil {
+		return err
+	}
+
 	return c.count(keys, func(db *database, key []byte) (bool, error) {
 		v, err := db.peek(key)
 		return v.Kind != redisvalue.None, err

@@ -6,6 +6,7 @@ import (
 	"starling/internal/rpc"
 	"starling/server/resp/script"
 	"starling/store/codec"
+	"starling/store/datatype/register"
 )
 
 // The RPC methods of the script store. Each is idempotent.
@@ -58,6 +59,10 @@ func codeProgram(c *codec.Codec, p *program) {
 	c.Fixed(5, &p.Seed)
 	codec.Count(c, 6, &p.TTL, math.MaxInt64)
 	codec.Number(c, 7, &p.MaxValueBytes, math.MaxInt32)
+	codec.Pointer(c, 8, &p.Watched, func(c *codec.Codec, m *register.Mark) {
+		codec.Number(c, 1, &m.LastWrite, math.MaxUint64)
+		c.Flag(2, &m.HasValue)
+	})
 }
 
 func codeProgramResult(c *codec.Codec, r *programResult) {
@@ -69,4 +74,5 @@ func codeProgramResult(c *codec.Codec, r *programResult) {
 		c.Short(1, &r.Command)
 		c.Short(2, &r.Remedy)
 	})
+	c.Flag(6, &r.IsStale)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -63,19 +64,13 @@ func discard(c *conn, _ [][]byte) error {
 	return nil
 }
 
-func unwatch(c *conn, _ [][]byte) error {
-	c.sentWatch = false
-	c.out.ok()
-	return nil
-}
-
 // replyError replies to a command that has failed. tx is the command's transaction, or nil.
 //
 // Wherever Redis would reply to EXEC with an array, clients expect one element for each command. An
 // error that Redis does not have is therefore deferred until EXEC, which repeats it for each
 // command.
 func (c *conn) replyError(tx *transaction, err *errorReply) {
-	if tx == nil || err == errNestedMulti {
+	if tx == nil || err == errNestedMulti || err == errWatchInMulti {
 		c.out.error(err)
 		return
 	}
@@ -105,7 +100,8 @@ func (c *conn) endTransaction() {
 		return
 	}
 	c.refund(c.tx.heldBytes)
-	c.tx, c.sentWatch = nil, false
+	c.tx = nil
+	c.endWatch()
 }
 
 // enqueue checks the current command and adds it to the transaction.
@@ -176,8 +172,10 @@ func exec(c *conn, _ [][]byte) error {
 		return reject("EXECABORT Transaction discarded because of previous errors.")
 	case c.tx.failure != nil:
 		return c.tx.failure
-	case c.sentWatch:
-		return refuse("the transaction depends on WATCH, which Starling does not support; nothing was written")
+	case c.watched.hasFailed:
+		return refuse("the transaction depends on a WATCH that was rejected; nothing was written")
+	case len(c.watched.marks) > 0 && c.watched.database != c.selected:
+		return errWatchElsewhere
 	}
 
 	c.tx.isRunning = true
@@ -188,32 +186,34 @@ func exec(c *conn, _ [][]byte) error {
 		combined.mayWrite = combined.mayWrite || q.cmd.isWrite()
 	}
 
-	slices.SortFunc(keys, bytes.Compare)
+	for key := range c.watched.marks {
+		keys = append(keys, []byte(key))
+	}
+
 	c.cmd = combined
-	return c.runOnKeys(slices.CompactFunc(keys, bytes.Equal))
+	return c.runOnKeys(distinct(keys))
 }
 
 // keyPlan holds the commands of a transaction for one key, and the destination of each reply.
 type keyPlan struct {
 	*program
-	replies []*[]byte
+	replies  []*[]byte
+	mayWrite bool
+}
+
+func (p *keyPlan) store(replies [][]byte) {
+	for i, reply := range replies {
+		*p.replies[i] = reply
+	}
 }
 
 // runTransaction runs the open transaction, whose distinct keys are given.
 func runTransaction(c *conn, keys [][]byte) error {
-	plans, err := c.planTransaction(len(keys) > 1)
-	if err != nil {
-		return err
-	}
-
-	// Commands without a key write nothing, so they run first. Their failure then leaves no doubt.
-	if i := slices.IndexFunc(plans, func(p *keyPlan) bool { return p.Key == "" }); i >= 0 {
-		if err := plans[i].run(&c.db); err != nil {
-			return err
-		}
-		plans = slices.Delete(plans, i, i+1)
-	}
-	if err := c.db.each(len(plans), func(db *database, i int) error { return plans[i].run(db) }); err != nil {
+	err := c.runQueued(keys)
+	if err == errStaleWatch {
+		c.out.nullArray()
+		return nil
+	} else if err != nil {
 		return err
 	}
 
@@ -225,17 +225,76 @@ func runTransaction(c *conn, keys [][]byte) error {
 	return nil
 }
 
-// planTransaction authorizes the queued commands again, and groups them by key.
-func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) {
+// runQueued runs the commands of the open transaction, and stores their replies.
+func (c *conn) runQueued(keys [][]byte) error {
+	spansKeys := slices.ContainsFunc(c.tx.commands, func(q *queued) bool { return q.cmd.spansKeys(q.args) })
+	isAtomic := c.db.isAtomicByDefault(keys)
+	if !isAtomic && (spansKeys || len(c.watched.marks) > 0) {
+		if err := c.db.requireAtomic("MULTI", keys); err != nil {
+			return err
+		}
+		isAtomic = len(keys) > 1
+	}
+
+	isWhole := spansKeys || isAtomic && !c.cmd.isWrite()
+	plans, err := c.planTransaction(isWhole)
+	if err != nil {
+		return err
+	}
+	if isWhole {
+		replies, err := c.db.runAcross(plans[0].program, keys)
+		plans[0].store(replies)
+		return err
+	}
+
+	for _, plan := range plans[1:] {
+		if err := plan.check(&c.db, keys); err != nil && !isAtomic {
+			return err
+		}
+	}
+
+	// Commands without a key write nothing, so they run first. Their failure then leaves no doubt.
+	if len(plans[0].Commands) > 0 {
+		if err := plans[0].run(&c.db); err != nil {
+			return err
+		}
+	}
+
+	// A script that was not found may have been the only writer.
+	if plans = plans[1:]; isAtomic && len(plans) > 1 {
+		if !slices.ContainsFunc(plans, func(p *keyPlan) bool { return p.mayWrite }) {
+			plans[0].mayWrite = true
+		}
+		return c.db.commitPlans(plans)
+	}
+	return c.db.each(len(plans), func(db *database, i int) error { return plans[i].run(db) })
+}
+
+// planTransaction authorizes the queued commands again, and groups them by key. The first plan has
+// the commands without a key, or all commands if isWhole is true.
+func (c *conn) planTransaction(isWhole bool) (plans []*keyPlan, _ error) {
 	defer func(combined *command) { c.cmd = combined }(c.cmd)
+
 	planByKey := map[string]*keyPlan{}
+	planOf := func(key []byte) (plan *keyPlan, err error) {
+		if plan = planByKey[string(key)]; plan == nil {
+			plan = &keyPlan{}
+			plan.program, err = c.newProgram(key)
+			planByKey[string(key)], plans = plan, append(plans, plan)
+		}
+		return plan, err
+	}
+	if _, err := planOf(nil); err != nil {
+		return nil, err
+	}
+
 	for _, q := range c.tx.commands {
 		c.cmd = q.cmd
 		if err := c.authorize(q.args); err != nil {
 			return nil, err
 		}
 
-		parts, err := c.splitByKey(q.args)
+		parts, err := c.splitByKey(q.args, isWhole)
 		if time.Until(c.db.deadline) <= 0 { // Each script may have to be compiled, or requested from all members.
 			return nil, unavailableError("the transaction timed out before it could start")
 		}
@@ -250,16 +309,12 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 
 		q.replies = make([][]byte, len(parts))
 		for i, part := range parts {
-			plan := planByKey[string(part.key)]
-			if plan == nil {
-				plan = &keyPlan{}
-				if plan.program, err = c.newProgram(part.key); err != nil {
-					return nil, err
-				}
-				planByKey[plan.Key] = plan
-				plans = append(plans, plan)
+			plan, err := planOf(part.key)
+			if err != nil {
+				return nil, err
 			}
 
+			plan.mayWrite = plan.mayWrite || q.cmd.isWrite()
 			plan.Commands = append(plan.Commands, part.command)
 			plan.replies = append(plan.replies, &q.replies[i])
 		}
@@ -271,8 +326,8 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 		}
 	}
 
-	for _, plan := range plans {
-		if err := plan.check(&c.db, hasSeveralKeys); err != nil {
+	for _, key := range slices.Sorted(maps.Keys(c.watched.marks)) {
+		if _, err := planOf([]byte(key)); err != nil {
 			return nil, err
 		}
 	}
@@ -286,17 +341,19 @@ type commandPart struct {
 	command [][]byte
 }
 
-// splitByKey converts the current command into commands that each access at most one key.
-func (c *conn) splitByKey(args [][]byte) (parts []commandPart, _ error) {
+// splitByKey converts the current command into commands that each access at most one key. If
+// isWhole is true, it returns the command as one part without a key.
+func (c *conn) splitByKey(args [][]byte, isWhole bool) (parts []commandPart, _ error) {
 	argsPerPart := len(args)
 	switch cmd := c.cmd; {
-	case cmd.scope == noKeys:
-		return []commandPart{{nil, withName(cmd.name, args...)}}, nil
 	case cmd.scope == scriptKeys:
-		key, resolved, err := c.resolveScript(cmd, args)
-		return []commandPart{{key, resolved}}, err
-	case cmd.name == "msetnx" && len(args) > 2:
-		return nil, errMSetNX
+		keys, resolved, err := c.resolveScript(cmd, args)
+		if len(keys) == 0 || isWhole {
+			return []commandPart{{nil, resolved}}, err
+		}
+		return []commandPart{{keys[0], resolved}}, err
+	case cmd.scope == noKeys, isWhole:
+		return []commandPart{{nil, withName(cmd.name, args...)}}, nil
 	case cmd.scope == everyKey:
 		argsPerPart = 1
 	case cmd.scope == pairedKeys:
@@ -331,17 +388,19 @@ func (q *queued) writeReply(out writer) {
 	}
 }
 
-// check refuses the transaction unless the key's bucket allows the plan.
-func (p *keyPlan) check(db *database, hasSeveralKeys bool) error {
+// check refuses a transaction on the given keys unless the plan's bucket allows it to run key by
+// key.
+func (p *keyPlan) check(db *database, keys [][]byte) error {
 	key := []byte(p.Key)
 	switch b := db.bucket(key); {
-	case p.Key == "":
-		return nil
 	case !b.IsLinearizable() && len(p.Commands) > 1:
 		return db.requireLinearizable("MULTI", noAtomicity, key)
-	case hasSeveralKeys && !b.MultiBatch:
+	case len(keys) == 1 || b.MultiBatch:
+	case b.IsLinearizable():
+		return db.requireAtomic("MULTI", keys)
+	default:
 		return refuse(
-			"a transaction over several keys cannot be atomic; "+
+			"a transaction over several keys can be atomic only in linearizable buckets; "+
 				"to run it as a batch that is atomic for each key, give bucket %s the property multi=batch",
 			b.Name).
 			refusing("MULTI", fmt.Sprintf(
@@ -356,9 +415,7 @@ func (p *keyPlan) check(db *database, hasSeveralKeys bool) error {
 func (p *keyPlan) run(db *database) (err error) {
 	if p.Key == "" || db.bucket([]byte(p.Key)).IsLinearizable() {
 		replies, err := db.runProgram(p.program)
-		for i, reply := range replies {
-			*p.replies[i] = reply
-		}
+		p.store(replies)
 		return err
 	}
 

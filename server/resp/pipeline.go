@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/server/health/traffic"
 	"starling/store/datatype"
@@ -30,6 +31,8 @@ import (
 //     cause.
 //  6. Commands that are sent between taking and releasing a lock run inside the lock; see
 //     [ordering].
+//  7. In a linearizable bucket without multi=batch, commands take effect in their order. Each write
+//     is a barrier, and consecutive reads see their keys at one instant.
 
 const (
 	// maxPipeline and maxPipelineBytes limit the size of a pipeline. Further commands form the next
@@ -50,6 +53,8 @@ const (
 type pipeline struct {
 	c        *conn
 	commands []*pipelined
+	// isInOrder is true if all commands are reads that must not overtake each other.
+	isInOrder bool
 	// commandBytes and replyBytes are the amounts charged to the node's budget.
 	commandBytes int64
 	replyBytes   atomic.Int64
@@ -146,7 +151,15 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 		return false
 	}
 
-	order := cmd.ordering(args[1:], c.isLinearizable(key))
+	b := c.opts.Cluster.Map().Buckets.Find(c.tenant(key).Bucket).Properties
+	isLinearizable := b.Mode == datatype.Linearizable
+	isInOrder := isLinearizable && !b.MultiBatch
+	if isInOrder && cmd.isWrite() || len(p.commands) > 0 && isInOrder != p.isInOrder {
+		return false
+	}
+
+	p.isInOrder = isInOrder
+	order := cmd.ordering(args[1:], isLinearizable)
 	cost := int64(size + len(args)*argBytes + pipelinedBytes)
 	if order == barrier ||
 		len(p.commands) == maxPipeline || p.commandBytes+cost > maxPipelineBytes || !c.buffers.ReserveSpare(cost) {
@@ -168,7 +181,7 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 func (cmd *command) soleKey(args [][]byte) (key string, ok bool) {
 	hasOneKey := cmd.scope == firstKey || cmd.scope == everyKey && len(args) == 1 ||
 		cmd.scope == pairedKeys && len(args) == 2
-	if !hasOneKey || !cmd.acceptsArgCount(len(args)) || checkKey(args[0]) != nil {
+	if !hasOneKey || cmd.inMulti || !cmd.acceptsArgCount(len(args)) || checkKey(args[0]) != nil {
 		return "", false
 	}
 	return string(args[0]), true
@@ -241,6 +254,10 @@ func (p *pipeline) nextWave() []*pipelined {
 	}
 
 	limit := min(len(p.commands), p.c.opts.Admission.Parallelism(p.c.maxWave))
+	if p.isInOrder {
+		return slices.DeleteFunc(slices.Clone(p.commands[:limit]), func(q *pipelined) bool { return q.isDone })
+	}
+
 	wave := make([]*pipelined, 0, limit)
 	busyKeys := make(map[string]bool, limit)
 	for i, q := range p.commands {
@@ -315,9 +332,13 @@ func (p *pipeline) runWave(wave []*pipelined) {
 	ctx, cancel := context.WithDeadline(c.ctx, c.commandDeadline())
 	defer cancel()
 
-	c.opts.KV.RunBatch(ctx, len(wave), len(wave), func(ctx context.Context, i int, startErr error) {
-		wave[i].run(ctx, startErr)
-	})
+	if p.isInOrder {
+		p.readInOrder(ctx, wave)
+	} else {
+		c.opts.KV.RunBatch(ctx, len(wave), len(wave), func(ctx context.Context, i int, startErr error) {
+			wave[i].run(ctx, nil, startErr)
+		})
+	}
 
 	var largest int64
 	for _, q := range wave {
@@ -327,6 +348,31 @@ func (p *pipeline) runWave(wave []*pipelined) {
 		}
 	}
 	c.adjustMaxWave(largest)
+}
+
+// readInOrder runs a wave of reads on a snapshot of their keys. If the keys keep changing, or
+// anything else fails, the reads run one at a time instead.
+func (p *pipeline) readInOrder(ctx context.Context, wave []*pipelined) {
+	keys := make([][]byte, len(wave))
+	for i, q := range wave {
+		keys[i] = q.args[1]
+	}
+
+	var values snapshot
+	db, err := p.c.database(p.c.selected)
+	if err == nil {
+		values, err = db.readSnapshot(distinct(keys), coordinator.Snapshot{NeverLocks: true})
+	}
+
+	for _, q := range wave {
+		if q.mustRunAlone = err != nil; q.mustRunAlone {
+			continue
+		}
+		if q.run(ctx, values, nil); q.mustRunAlone {
+			return // The later reads must not see an earlier state than this one.
+		}
+		q.valueBytes = int64(len(values[q.key].Sibling().Value))
+	}
 }
 
 // authorize reports whether the caller may run q. If not, it gives q its reply.
@@ -344,8 +390,8 @@ func (p *pipeline) authorize(q *pipelined) bool {
 	return err == nil
 }
 
-// run runs an authorized command as a part of a wave.
-func (q *pipelined) run(ctx context.Context, startErr error) {
+// run runs an authorized command as a part of a wave. values may be nil.
+func (q *pipelined) run(ctx context.Context, values snapshot, startErr error) {
 	parent := q.pipeline.c
 	start := time.Now().Add(-parent.socket.ticket.Waited)
 
@@ -358,6 +404,8 @@ func (q *pipelined) run(ctx context.Context, startErr error) {
 		out:      writer{q, parent.out.resp3},
 		selected: parent.selected,
 		cmd:      q.cmd,
+
+		waveSnapshot: values,
 	}
 	defer c.releaseBytes()
 

@@ -20,7 +20,7 @@ import (
 // A program is a list of commands that an owner of their key applies as one write. Scripts and
 // transactions both run as programs. docs/design/scripts.md lists the invariants.
 type program struct {
-	// Key is empty for a script without keys.
+	// Key is empty if the commands have no key, or several; see [database.runAcross].
 	Key string
 	// Commands holds the name and the arguments of each command.
 	Commands [][][]byte
@@ -31,6 +31,8 @@ type program struct {
 	// TTL and MaxValueBytes are the properties of the key's bucket.
 	TTL           time.Duration
 	MaxValueBytes uint64
+	// Watched, unless nil, is the mark that Key had at WATCH.
+	Watched *register.Mark
 }
 
 // programResult is the result of one evaluation of a program.
@@ -43,7 +45,14 @@ type programResult struct {
 	// Denied and Refusals report the rights that commands lacked, and the distinct refusals.
 	Denied   rights
 	Refusals []refusal
+	// IsStale is true if no command has run, because a watched key has changed.
+	IsStale bool
+
+	// deniedKey is a key on which rights were lacking. It is not sent to other nodes.
+	deniedKey string
 }
+
+func (r *programResult) succeeded() bool { return r.Failure == "" && !r.IsStale }
 
 // maxProgramRefusals limits the refusals that one evaluation reports.
 const maxProgramRefusals = 32
@@ -77,6 +86,9 @@ func (c *conn) newProgram(key []byte) (*program, error) {
 			p.Rights |= 1 << bit
 		}
 	}
+	if mark, isWatched := c.watched.marks[p.Key]; isWatched && c.tx != nil {
+		p.Watched = &mark
+	}
 
 	return p, nil
 }
@@ -90,30 +102,40 @@ func (db *database) runProgram(p *program) ([][]byte, error) {
 		return nil, c.coordinatorError(err, c.cmd.isWrite())
 	}
 
+	if err := db.report(p.Key, &result); err != nil {
+		return nil, err
+	}
+	return result.Replies, c.holdReplies(result.Replies...)
+}
+
+// report counts and audits what a program on key was denied, and returns its failure.
+func (db *database) report(key string, result *programResult) error {
+	c := db.c
 	for _, refused := range result.Refusals {
 		c.refusals.count(refused)
 	}
 
 	if result.Denied != 0 {
 		auditor := conn{Server: c.Server, identity: c.identity, cmd: c.cmd}
-		_ = auditor.require(result.Denied, db.bucketOf(p.Key), p.Key) // The script has already received the error.
+		_ = auditor.require(result.Denied, db.bucketOf(key), key) // The script has already received the error.
 	}
 
 	switch {
+	case result.IsStale:
+		return errStaleWatch
 	case result.IsTemporary:
-		return nil, &errorReply{outcome: unavailable, text: result.Failure}
+		return &errorReply{outcome: unavailable, text: result.Failure}
 	case result.Failure != "":
-		return nil, reject("%s", result.Failure)
+		return reject("%s", result.Failure)
 	}
-
-	return result.Replies, c.holdReplies(result.Replies...)
+	return nil
 }
 
 func (db *database) submit(p *program) (programResult, error) {
 	if p.Key == "" {
 		c := &conn{Server: db.c.Server, ctx: db.ctx, origin: db.c.root()}
 		defer c.releaseBytes()
-		return c.evaluate(p, &register.Draft{NowMS: db.c.nowMS()}), nil
+		return c.evaluate(p, []*program{p}, []*register.Draft{{NowMS: db.c.nowMS()}}), nil
 	}
 
 	req := coordinator.Write{
@@ -122,7 +144,7 @@ func (db *database) submit(p *program) (programResult, error) {
 	}
 
 	req.Bucket, req.Consistency = db.address(db.bucketOf(p.Key))
-	res, err := db.c.opts.KV.Put(writeContext{context.WithValue(db.ctx, originKey{}, db.c.root()), db.deadline}, req)
+	res, err := db.c.opts.KV.Put(db.transactionContext(), req)
 	if err != nil {
 		return programResult{}, err
 	}
@@ -162,22 +184,42 @@ func (s *Server) NewInterpreter(ctx context.Context) (_ register.Interpreter, re
 	return func(code []byte, d *register.Draft) ([]byte, bool) {
 		result := programResult{Failure: "REFUSED the key's owner cannot decode the commands"}
 		if p, err := programEncoding.Decode(code); err == nil {
-			result = c.evaluate(&p, d)
+			result = c.evaluate(&p, []*program{&p}, []*register.Draft{d})
 		}
-		return resultEncoding.Append(nil, result), result.Failure == ""
+		return resultEncoding.Append(nil, result), result.succeeded()
 	}, c.releaseBytes
 }
 
 // evaluation is the state of one evaluation of a program.
 type evaluation struct {
 	*program
-	// bucket has only the properties that the program carries.
-	bucket   bucket.Handle
-	draft    *register.Draft
+	// keys is sorted by name.
+	keys     []draftKey
+	nowMS    int64
 	deadline time.Time
 	result   programResult
 	// wasRefused is true once a command has returned REFUSED.
 	wasRefused bool
+}
+
+// A draftKey is a key that a program may access.
+type draftKey struct {
+	name   string
+	rights rights
+	// bucket has only the properties that a program carries.
+	bucket bucket.Handle
+	draft  *register.Draft
+}
+
+// find returns one of the program's keys, or nil.
+func (e *evaluation) find(key []byte) *draftKey {
+	i, ok := slices.BinarySearchFunc(e.keys, string(key), func(k draftKey, name string) int {
+		return strings.Compare(k.name, name)
+	})
+	if !ok || len(key) == 0 {
+		return nil
+	}
+	return &e.keys[i]
 }
 
 // errSlowProgram is checked for on each access, because one command can name its key many times.
@@ -185,29 +227,42 @@ var errSlowProgram = refuse("the commands for one key exceeded their limit of %v
 	script.MaxTime).
 	aborting().remediedBy("No setting gives the commands for one key more time. Send fewer commands at once.")
 
-func (e *evaluation) read() (redisvalue.Value, error) {
+func (e *evaluation) read(key []byte) (redisvalue.Value, error) {
 	if time.Until(e.deadline) < 0 {
 		return redisvalue.Value{}, errSlowProgram
 	}
-	return redisvalue.Read(register.ToRedis(e.draft.Value()), 0), nil
+	return readDraft(e.find(key).draft), nil
 }
 
-func (e *evaluation) write(m datatype.Mutation) (result redisvalue.Result, _ error) {
+func readDraft(d *register.Draft) redisvalue.Value {
+	return redisvalue.Read(register.ToRedis(d.Value()), 0)
+}
+
+func (e *evaluation) write(key []byte, m datatype.Mutation) (result redisvalue.Result, _ error) {
 	if time.Until(e.deadline) < 0 {
 		return result, errSlowProgram
 	}
 
-	report, err := e.draft.Apply(m.Change(register.Condition{}))
+	report, err := e.find(key).draft.Apply(m.Change(register.Condition{}))
 	if err != nil {
 		return report.Edited, errorReplyFor(err, false)
 	}
 	return report.Edited, nil
 }
 
-// evaluate runs p on d, and charges the replies to c. c must not belong to a client.
-func (c *conn) evaluate(p *program, d *register.Draft) programResult {
-	e := &evaluation{program: p, draft: d, deadline: time.Now().Add(script.MaxTime)}
-	e.bucket = bucket.Handle{Mode: datatype.Linearizable, TTL: p.TTL, MaxValueBytes: p.MaxValueBytes}
+// evaluate runs the commands of p, and charges the replies to c. c must not belong to a client.
+// keys describes the key of each draft, and is sorted.
+func (c *conn) evaluate(p *program, keys []*program, drafts []*register.Draft) programResult {
+	e := &evaluation{program: p, nowMS: drafts[0].NowMS, deadline: time.Now().Add(script.MaxTime)}
+	for i, k := range keys {
+		if k.Watched != nil && !isUnchanged(*k.Watched, drafts[i].Mark) {
+			return programResult{IsStale: true}
+		}
+
+		b := bucket.Handle{Mode: datatype.Linearizable, TTL: k.TTL, MaxValueBytes: k.MaxValueBytes}
+		e.keys = append(e.keys, draftKey{k.Key, k.Rights, b, drafts[i]})
+	}
+
 	c.cmd = &command{}
 	c.db = database{evaluation: e}
 	defer func() { c.db = database{} }() // Only the replies may outlive the evaluation.
@@ -231,7 +286,7 @@ func (e *evaluation) runCommands(c *conn) error {
 
 	// Add only the uncertainty of the clock, so that PTTL normally returns exactly what PEXPIRE has
 	// set.
-	c.ttlStartMS = e.draft.NowMS + max(0, ttlStart.Sub(c.opts.Now()).Milliseconds())
+	c.ttlStartMS = e.nowMS + max(0, ttlStart.Sub(c.opts.Now()).Milliseconds())
 
 	replyBytes := 0
 	for _, args := range e.Commands {
@@ -281,18 +336,22 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 	case cmd.name == "select" || cmd.name == "info": // Redis allows these in scripts.
 		return refuse("Starling does not support %s in a script", strings.ToUpper(cmd.name)).
 			refusing(strings.ToUpper(cmd.name), "Send the command outside the script.")
-	case cmd.scope == noKeys && !cmd.isStateless && !cmd.isUnsupported:
+	case cmd.inMulti, cmd.scope == noKeys && !cmd.isStateless && !cmd.isUnsupported:
 		return errNotInScript
 	case cmd.rights&lists != 0:
-		return unsupported(strings.ToUpper(cmd.name), "a script can access only its one declared key")
+		return unsupported(strings.ToUpper(cmd.name), "a script can access only its declared keys")
 	}
 
 	for key := range cmd.keys(args) {
-		if e.Key == "" || string(key) != e.Key {
-			return refuse("a script can access only the one key that it declares in KEYS").
-				refusing("EVAL", oneKeyRemedy)
+		declared := e.find(key)
+		if declared == nil {
+			return refuse("a script can access only the keys that it declares in KEYS").
+				refusing("EVAL", "No setting allows a script to use an undeclared key. Pass all its keys in KEYS.")
 		}
-		if lacking := cmd.rightsFor(args) &^ e.Rights; lacking != 0 {
+		if lacking := cmd.rightsFor(args) &^ declared.rights; lacking != 0 {
+			if e.result.deniedKey != declared.name {
+				e.result.Denied, e.result.deniedKey = 0, declared.name
+			}
 			e.result.Denied |= lacking
 			return reject("NOPERM %s requires the %s right on the key",
 				strings.ToUpper(cmd.name), lacking.first()).

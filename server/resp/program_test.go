@@ -203,14 +203,15 @@ func TestWriteRenewsOnlyDefaultExpiry(t *testing.T) {
 func TestTransactionNeedsSuitableBuckets(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
-		const needsBatch = "-REFUSED a transaction over several keys cannot be atomic; " +
-			"to run it as a batch that is atomic for each key, give bucket %s the property multi=batch"
-		u.transact("SET k 1,SET atomic 1", fmt.Sprintf(needsBatch, "atomic"))
-		u.transact("MSET k 1 zero 1", fmt.Sprintf(needsBatch, "zero"))
+		const needsFeature = "-REFUSED %s needs transactions, which some members do not support yet…"
+		u.transact("SET k 1,SET atomic 1", fmt.Sprintf(needsFeature, "MULTI"))
+		u.transact("MSET k 1 zero 1", "-REFUSED a transaction over several keys can be atomic only in "+
+			"linearizable buckets; to run it as a batch that is atomic for each key, "+
+			"give bucket zero the property multi=batch")
 		u.transact("SET k 1,INCR cache,INCR cache", "-REFUSED Starling does not support MULTI…")
-		u.transact("SET k 1,MSETNX a 1 b 1", "-REFUSED Starling does not support MSETNX…")
-		u.talk("WATCH k => -REFUSED Starling does not support WATCH…")
-		u.transact("SET k 1", "-REFUSED the transaction depends on WATCH…")
+		u.transact("SET k 1,MSETNX a 1 b 1", fmt.Sprintf(needsFeature, "MULTI"))
+		u.talk("WATCH k => " + fmt.Sprintf(needsFeature, "WATCH"))
+		u.transact("SET k 1", "-REFUSED the transaction depends on a WATCH that was rejected…")
 		u.transact("SET k 1,FLUSHDB", "-REFUSED…")
 		if len(w.written) > 0 {
 			w.t.Errorf("refused transactions wrote %q", w.written)
@@ -402,7 +403,7 @@ func TestRefusalsAreReported(t *testing.T) {
 
 		want := [][2]string{
 			{"SETNX 2", "linearizable"},
-			{"MULTI 1", "--multi batch"},
+			{"MULTI 1", "Upgrade all members"},
 			{"ZADD 1", "No setting"},
 			{"EVAL 1", "bucket zero"},
 			{"unknown 1", "redis.md"},
@@ -479,17 +480,18 @@ func refusedCommands(s *Server) (names string) {
 }
 
 func TestMessages(t *testing.T) {
+	plain := program{"k", [][][]byte{withName("get", []byte("k"))}, reads | scripts, true, 7, time.Minute, 16, nil}
+	result := programResult{[][]byte{[]byte(":1\r\n")}, "ERR", true, writes, []refusal{{"ZADD", "None."}}, false, ""}
+	rpctest.Check(t, rpctest.Partial(
+		rpctest.Of("program", plain, programEncoding),
+		rpctest.Of("program-result", result, resultEncoding),
+	))
+
+	watched, stale := plain, result
+	watched.Watched, stale.IsStale = &register.Mark{LastWrite: 512, HasValue: true}, true
 	rpctest.Check(t, []rpctest.Message{
-		rpctest.Of(
-			"program",
-			program{"k", [][][]byte{withName("get", []byte("k"))}, reads | scripts, true, 7, time.Minute, 16},
-			programEncoding,
-		),
-		rpctest.Of(
-			"program-result",
-			programResult{[][]byte{[]byte(":1\r\n")}, "ERR", true, writes, []refusal{{"ZADD", "None."}}},
-			resultEncoding,
-		),
+		rpctest.Of("program-watched", watched, programEncoding),
+		rpctest.Of("program-result-stale", stale, resultEncoding),
 		rpctest.Of("find-script-request", script.Digest("return"), findScriptMethod.Request),
 		rpctest.Of("find-script-reply", foundScript{"return", true, true}, findScriptMethod.Reply),
 		rpctest.Of("load-script-request", "return", loadScriptMethod.Request),

@@ -282,6 +282,15 @@ func (w writer) null() {
 	}
 }
 
+// nullArray is like null for a command that otherwise replies with an array.
+func (w writer) nullArray() {
+	if w.resp3 {
+		w.null()
+	} else {
+		w.number('*', -1)
+	}
+}
+
 // set writes the header of a set with n members.
 func (w writer) set(n int) {
 	if w.resp3 {

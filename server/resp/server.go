@@ -26,6 +26,7 @@ import (
 	"starling/server/auth"
 	"starling/server/health/top"
 	"starling/server/health/traffic"
+	"starling/store/datatype/register"
 )
 
 // KV reads and writes keys. It is implemented by [coordinator.Coordinator].
@@ -34,6 +35,14 @@ type KV interface {
 	Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error)
 	RunBatch(ctx context.Context, n, limit int, do func(ctx context.Context, i int, err error))
 	WaitAfterPause(ctx context.Context) (delay time.Duration, err error)
+}
+
+// Transactions reads and changes several linearizable keys at one instant. It is implemented by
+// [coordinator.Coordinator].
+type Transactions interface {
+	Transact(ctx context.Context, t coordinator.Transaction) (coordinator.TransactionResult, error)
+	ReadSnapshot(ctx context.Context, s coordinator.Snapshot) ([]*register.Draft, error)
+	Rewrite(ctx context.Context, keys []register.Key, hold func(int) error, edit func([]*register.Draft) bool) error
 }
 
 // Lists lists keys. It is implemented by [listing.Lister].
@@ -65,11 +74,12 @@ type Traffic interface {
 // Options configures a [Server]. The interfaces, Admission, Guard, OtherMembers and Databases must
 // be set.
 type Options struct {
-	KV      KV
-	Lists   Lists
-	Cluster Cluster
-	Traffic Traffic
-	Guard   *auth.Guard
+	KV           KV
+	Transactions Transactions
+	Lists        Lists
+	Cluster      Cluster
+	Traffic      Traffic
+	Guard        *auth.Guard
 	// Records saves loaded scripts, and Peers shares them with the members that OtherMembers
 	// returns.
 	Records      Records
@@ -115,7 +125,7 @@ const maxTimeout = 4 * time.Second
 
 func (o Options) withDefaults() (Options, error) {
 	if o.KV == nil || o.Lists == nil || o.Cluster == nil || o.Admission == nil || o.Traffic == nil || o.Guard == nil ||
-		o.Records == nil || o.Peers == nil || o.OtherMembers == nil || len(o.Databases) == 0 {
+		o.Transactions == nil || o.Records == nil || o.Peers == nil || o.OtherMembers == nil || len(o.Databases) == 0 {
 		return o, errors.New(
 			"resp: all interfaces, Admission, Guard, OtherMembers and Databases must be set")
 	}

@@ -3,11 +3,12 @@ package resp
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"math"
 	"slices"
 	"strings"
 
+	"starling/coordinator"
+	"starling/store/datatype"
 	"starling/store/datatype/redisvalue"
 )
 
@@ -47,6 +48,10 @@ func getrange(c *conn, args [][]byte) error {
 }
 
 func mget(c *conn, keys [][]byte) error {
+	if err := c.db.freeze(keys, coordinator.Snapshot{}); err != nil {
+		return err
+	}
+
 	values := make([]redisvalue.Value, len(keys))
 	err := c.db.each(len(keys), func(db *database, i int) (err error) {
 		if values[i], err = db.get(keys[i], redisvalue.String); errors.Is(err, errWrongType) {
@@ -99,15 +104,31 @@ func set(c *conn, args [][]byte) (err error) {
 	return c.assign(args[0], e)
 }
 
-var errMSetNX = unsupported("MSETNX with several keys", noTwoKeys).
-	refusing("MSETNX", "No setting allows MSETNX with several keys.")
-
-// setnx implements SETNX, and MSETNX with one key.
-func setnx(c *conn, args [][]byte) error {
-	if len(args) > 2 {
-		return errMSetNX
+// msetnx implements MSETNX.
+func msetnx(c *conn, args [][]byte) error {
+	if len(args) == 2 {
+		return setnx(c, args)
 	}
 
+	return acrossKeys(func(c *conn, args [][]byte) error {
+		for pair := range slices.Chunk(args, 2) {
+			if v, err := c.db.peek(pair[0]); err != nil {
+				return err
+			} else if v.Kind != redisvalue.None {
+				c.out.int(0)
+				return nil
+			}
+		}
+
+		err := c.db.overwriteAll(args)
+		if err == nil {
+			c.out.int(1)
+		}
+		return err
+	})(c, args)
+}
+
+func setnx(c *conn, args [][]byte) error {
 	err := cmp.Or(
 		c.db.requireLinearizable(strings.ToUpper(c.cmd.name), noLocks, args[0]),
 		c.db.checkValueSize(args[0], args[1]),
@@ -161,19 +182,30 @@ func (c *conn) assign(key []byte, e redisvalue.Edit) error {
 	return c.replyOK(err)
 }
 
-func mset(c *conn, args [][]byte) error {
-	last := make(map[string][][]byte, len(args)/2) // If a key is repeated, its last value wins.
+func mset(c *conn, args [][]byte) error { return c.replyOK(c.db.overwriteAll(args)) }
+
+// overwriteAll stores pairs of a key and a value. If a key is repeated, its last value wins.
+func (db *database) overwriteAll(args [][]byte) error {
+	var keys [][]byte
+	values := make(map[string][]byte, len(args)/2)
 	for pair := range slices.Chunk(args, 2) {
-		if err := c.db.checkValueSize(pair[0], pair[1]); err != nil {
+		if err := db.checkValueSize(pair[0], pair[1]); err != nil {
 			return err
 		}
-		last[string(pair[0])] = pair
+		if _, isRepeated := values[string(pair[0])]; !isRepeated {
+			keys = append(keys, pair[0])
+		}
+		values[string(pair[0])] = pair[1]
 	}
 
-	pairs := slices.Collect(maps.Values(last))
-	return c.replyOK(c.db.each(len(pairs), func(db *database, i int) error {
-		return db.overwrite(pairs[i][0], db.withDefaultExpiry(pairs[i][0], redisvalue.Edit{Value: pairs[i][1]}))
-	}))
+	editOf := func(i int) redisvalue.Edit {
+		return db.withDefaultExpiry(keys[i], redisvalue.Edit{Value: values[string(keys[i])]})
+	}
+	if db.isAtomicByDefault(keys) {
+		_, err := db.transact(keys, func(i int) datatype.Op { return putOf(editOf(i)) })
+		return db.transactionError(err)
+	}
+	return db.each(len(keys), func(db *database, i int) error { return db.overwrite(keys[i], editOf(i)) })
 }
 
 func getdel(c *conn, args [][]byte) error {

@@ -102,6 +102,7 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		o := Options{Guard: guard, KV: w, Lists: w, Cluster: w, Traffic: w, Databases: []string{"zero", "one"}}
 		o.Admission = admit.New(admit.Options{LowMemory: w.isLowOnMemory.Load})
 		o.Records = w
+		o.Transactions = struct{ Transactions }{}
 		o.Peers = struct{ rpc.Caller }{}
 		o.OtherMembers = func() []ring.NodeID { return nil }
 		if set != nil {
@@ -126,7 +127,11 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 	})
 }
 
-func (w *world) Map() state.Map           { return state.Map{Buckets: w.buckets} }
+// Map has a member without transactions. Package sim tests the commands that use them.
+func (w *world) Map() state.Map {
+	return state.Map{Buckets: w.buckets, Members: []state.Member{{Name: "old"}}}
+}
+
 func (w *world) View() *ring.View         { return w.view }
 func (w *world) Count(...traffic.Request) {}
 func (w *world) CountRejection(error)     {}

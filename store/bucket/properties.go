@@ -182,6 +182,11 @@ func ValidName(name string) bool {
 	return name != "" && len(name) <= MaxNameBytes
 }
 
+// Tokens is the stored name of the internal linearizable bucket that remembers the idempotency keys
+// which callers have chosen. It is no [ValidName], so no request can name it. It has no record, and
+// appears in no list of buckets, quota or backup.
+const Tokens = "#tokens"
+
 // StoredName returns the name under which an incarnation's objects are stored and hashed. For
 // incarnation 0, this is the bucket name itself. [Record.StoredName] adds the partition delimiter.
 func StoredName(name string, incarnation uint64) string {

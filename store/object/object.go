@@ -287,6 +287,18 @@ const RedisStateType = "\x00cells2"
 // copy of it. That is true of maps, counters, and Redis sets and hashes.
 func mayBeRenewed(s Sibling) bool { return s.HoldsState() || s.ContentType == RedisStateType }
 
+// PendingType is the content type of a register's sibling while a transaction has left work on the
+// key. Such a sibling is never dead, so its key is not purged. Its ModifiedMS is the time from
+// which the work may have been abandoned. The register's state holds the attributes of the actual
+// value.
+const PendingType = "\x00pending"
+
+// IsPending reports whether s has [PendingType].
+func (s *Sibling) IsPending() bool { return s.ContentType == PendingType }
+
+// IsPending reports whether o is a register whose sibling has [PendingType].
+func (o Object) IsPending() bool { return len(o.Siblings) == 1 && o.Siblings[0].IsPending() }
+
 // minDropBytes is the smallest content size at which dropping an expired value is worthwhile.
 // Dropping rewrites the object, and the remaining tombstone and key take about this much space.
 const minDropBytes = 128
@@ -295,7 +307,12 @@ const minDropBytes = 128
 // milliseconds. It returns [math.MaxInt64] if no value is large enough to be worth dropping, if a
 // value never expires, or if o must keep its expired values until it is purged. A register
 // has such a time too, but drops its value through consensus instead of [Object.DropExpired].
+// For a pending register, it is the time at which its work is due.
 func (o Object) DropAtMS() int64 {
+	if o.IsPending() {
+		return o.Siblings[0].ModifiedMS
+	}
+
 	for i := range o.Siblings {
 		if s := &o.Siblings[i]; !s.Tombstone && s.contentSize() >= minDropBytes && !o.keepsExpired() {
 			return o.DeadAtMS()

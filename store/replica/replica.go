@@ -13,6 +13,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/index"
 	"starling/store/object"
 	"starling/store/version"
@@ -83,7 +84,10 @@ func (r *Replica) Buckets() bucket.Registry {
 // node's registry. An undeclared bucket has the default properties.
 func (r *Replica) Properties(stored string) bucket.Properties {
 	g := r.Buckets()
-	if len(g) == 0 {
+	switch {
+	case stored == bucket.Tokens:
+		return bucket.Properties{Mode: datatype.Linearizable}
+	case len(g) == 0:
 		return bucket.Properties{}
 	}
 
@@ -242,10 +246,13 @@ func (r *Replica) Merge(ref object.Ref, placementHash uint64, o object.Object) (
 }
 
 // MergeVote is like [Replica.Merge] for a vote on a register. A vote can decide a new write, so a
-// suspended bucket accepts only reads, for which o is absent.
-func (r *Replica) MergeVote(ref object.Ref, placementHash uint64, o object.Object) (object.WriteResult, error) {
+// suspended bucket accepts only reads, for which o is absent, and the votes that only finish
+// transactions.
+func (r *Replica) MergeVote(
+	ref object.Ref, placementHash uint64, o object.Object, isCleanup bool,
+) (object.WriteResult, error) {
 	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) {
-		if err := r.CheckSuspended(ref.Bucket); err != nil && !o.Absent() {
+		if err := r.CheckSuspended(ref.Bucket); err != nil && !o.Absent() && !isCleanup {
 			return object.WriteResult{}, err
 		}
 		return r.Store.Merge(ref, o)

@@ -107,7 +107,7 @@ func runIn(t *testing.T, dir, redisAddress string, command ...string) error {
 // startLinearizableRedis starts three nodes behind HAProxy, and returns the proxy's address.
 func startLinearizableRedis(t *testing.T, env ...string) (*cluster, string) {
 	c := startCluster(t, 3, append(env, "REDIS=1")...)
-	c.do(200, "PUT", 1, "/v1/buckets/redis", `{"conflicts":"linearizable","multi":"batch"}`)
+	c.do(200, "PUT", 1, "/v1/buckets/redis", `{"conflicts":"linearizable"}`)
 	return c, c.startRedisProxy(t.TempDir())
 }
 

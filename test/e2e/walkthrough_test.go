@@ -93,6 +93,8 @@ var walkthroughs = map[string][]string{
 	"docs/how-to/tracing.md":    {`"sync"`},
 	"docs/how-to/security.md":   nil,
 	"docs/how-to/operations.md": {"red", "green", "no fault found", "converged", "n2 may be stopped", "starling-diag/"},
+
+	"docs/how-to/transactions.md": nil,
 }
 
 // Each page's commands run in order in one shell, on free ports, and print what the page shows.

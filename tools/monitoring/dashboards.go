@@ -596,6 +596,23 @@ func convergence() Dashboard {
 				graph("Read repairs", "ops", "Reads that found a stale replica, by the result of the read repair.",
 					query(`sum by (result) (rate(starling_read_repairs_total{@}[$r]))`)),
 			}},
+			{"Transactions", []Panel{
+				graph("Transactions by result", "ops",
+					"refused: a condition did not hold; repeated: an earlier request had applied the transaction; "+
+						"read: it had no write; failed: it timed out, or a key was unavailable.",
+					query(`sum by (result) (rate(starling_transactions_total{@}[$r]))`)).stacked(),
+				graph("Waits for transactions", "ops",
+					"Requests that waited because a transaction held their key. "+
+						"A high rate means that many transactions share a few keys.",
+					query(`sum(rate(starling_transaction_waits_total{@}[$r]))`).as("waits")),
+				graph("Restarts of transactions", "ops",
+					"yielded: an older transaction needed a key; aborted: the coordinator seemed to have failed. "+
+						"Clients see a restart only as a delay.",
+					query(`sum by (reason) (rate(starling_transaction_restarts_total{@}[$r]))`)).stacked(),
+				graph("Recovered transactions", "ops",
+					"Transactions that another node finished, because their coordinator had failed or was slow.",
+					query(`sum by (outcome) (rate(starling_transaction_recoveries_total{@}[$r]))`)).stacked(),
+			}},
 			{"Hinted handoff", []Panel{
 				graph("Stored hints", "short", "Hints that each node stores for other nodes.",
 					query(`starling_store_hints{@}`).as("at %s")).stacked(),

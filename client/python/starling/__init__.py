@@ -30,6 +30,7 @@ from ._feed import Change, Checkpoint, Event, SnapshotEnd, SnapshotStart
 from ._lease import AsyncLease
 from ._operations import (
     Add,
+    Check,
     Delete,
     Edit,
     Get,
@@ -61,6 +62,7 @@ __all__ = [
     "BatchError",
     "Bucket",
     "Change",
+    "Check",
     "Checkpoint",
     "Client",
     "ClosedError",

@@ -26,6 +26,9 @@ async def run_batch(
     Siblings are not resolved.
     """
     docs = [encode(operation_document(op))[0] for op in ops]
+    if any(op.bucket for op in ops):
+        raise ValueError("an operation has a bucket, but only a transaction can span buckets")
+
     results: list[Any] = []
     partial: list[str] = []
     while (start := len(results)) < len(ops):
@@ -44,7 +47,7 @@ async def run_batch(
 
 async def _run_alone(call: Call, routes: Routes, op: Put | Patch, *, minimal: bool) -> Any:
     """Run an operation as a single call. Base64 makes a value longer, so some values fit only such a call."""
-    options = {name: value for name, value in vars(op).items() if name not in ("key", "value", "edits")}
+    options = {name: value for name, value in vars(op).items() if name not in ("key", "value", "edits", "bucket")}
     try:
         if isinstance(op, Put):
             return written(await routes.write(call, "PUT", op.key, op.value, **options))
@@ -78,7 +81,7 @@ async def _run_request(
                         results[i] = stale
                         continue
 
-                    results[i] = _decode_result(ops[i], doc)
+                    results[i] = decode_result(ops[i], doc)
                     if isinstance(results[i], StarlingError) and not isinstance(ops[i], Get):
                         results[i].maybe_applied = call.last.may_have_applied(results[i])
                     if "partial_read" in doc:
@@ -112,7 +115,7 @@ def _was_omitted(result: Any) -> bool:
     )
 
 
-def _decode_result(op: Operation, doc: Mapping[str, Any]) -> Any:
+def decode_result(op: Operation, doc: Mapping[str, Any]) -> Any:
     if doc["status"] == 404 and isinstance(op, Get):
         return None
     if doc["status"] >= 400:

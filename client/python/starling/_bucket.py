@@ -20,10 +20,11 @@ from ._cluster import Cluster
 from ._errors import BatchError, ConditionFailedError, StarlingError, UnavailableError, decoding
 from ._feed import Event, follow
 from ._lease import AsyncLease
-from ._operations import OMITTED, Edits, Get, Operation, Path, guard, patch_document, step
+from ._operations import OMITTED, Check, Edits, Get, Operation, Path, guard, patch_document, step
 from ._paging import MAX_PAGE_SIZE, VALUES_PAGE_SIZE, AsyncListing, Pager, QueryPager
 from ._query import Bound, Condition, Count, Equal, IndexRange, IndexStatus, encode_object, encode_selection
 from ._routes import Routes, State, written
+from ._transaction import run_transaction
 from ._values import (
     Data,
     Duration,
@@ -349,6 +350,24 @@ class AsyncBucket:
                 maybe_applied=any(not isinstance(r, StarlingError) or r.maybe_applied for r in writes),
             )
         return results
+
+    async def transact(
+        self, operations: Iterable[Operation | Check], *, idempotency_key: str | None = None, minimal: bool = False
+    ) -> list[Any]:
+        """Apply up to 100 operations on distinct keys at one instant, or apply none.
+
+        All keys must be in linearizable buckets. An operation is in this bucket, unless it names another.
+        A transaction that writes may have checks, but no gets. One that has only gets and checks reads its
+        keys at one instant. If one key is much busier than the others, write it first.
+
+        The results are those of `batch`. A check returns None, and so does a write that an earlier attempt has
+        applied if its result is no longer known. If a condition fails, ConditionFailedError is raised, and its
+        `failures` name each operation that has failed. Transactions that meet wait for each other.
+
+        With an `idempotency_key`, the transaction takes effect once for 30 minutes, however often it is sent.
+        """
+        call = Call(self._cluster)
+        return await run_transaction(call, self._routes, list(operations), idempotency_key, minimal=minimal)
 
     def keys(
         self,

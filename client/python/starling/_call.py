@@ -590,6 +590,9 @@ class Call:
         if self._cluster_id:
             headers[CLUSTER_HEADER] = self._cluster_id
 
+        if request.write and request.bucket and not request.fresh_keys:
+            headers["prefer"] = ", ".join(filter(None, [headers.get("prefer"), "idempotency=durable"]))
+
         # A caller's idempotency key may be older than this call, so its age is unknown. For a
         # conditional write or an edit, an age that is too low is still safer than none.
         began = min(rival.start, self._began or math.inf) if rival else self._began

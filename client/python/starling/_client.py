@@ -250,6 +250,7 @@ class Bucket:
     patch = _blocking(AsyncBucket.patch)
     patch_minimal = _blocking(AsyncBucket.patch_minimal)
     batch = _blocking(AsyncBucket.batch)
+    transact = _blocking(AsyncBucket.transact)
     page = _blocking(AsyncBucket.page)
     delete_prefix = _blocking(AsyncBucket.delete_prefix)
     keys = _blocking_listing(AsyncBucket.keys)

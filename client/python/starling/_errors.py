@@ -20,6 +20,8 @@ class StarlingError(Exception):
         status: The HTTP status of the last error response, or 0 if there was none.
         problem: The server's problem document, or an empty mapping. Its "type" is a stable
             identifier, such as "/problems/value-too-large".
+        failures: The operations for which a transaction was refused. Each has the "index" of its operation,
+            a "type" and a "detail", and may have an "etag" and a "condition".
     """
 
     def __init__(
@@ -35,6 +37,7 @@ class StarlingError(Exception):
         self.status = status
         self.problem = problem or {}
         self.applied = self.problem.get("applied") is True
+        self.failures: list[Mapping[str, Any]] = self.problem.get("failures", [])
 
     def __str__(self) -> str:
         text = super().__str__()

@@ -1,4 +1,4 @@
-"""The edits of a map, and the operations of a batch."""
+"""The edits of a map, and the operations of a batch or a transaction."""
 
 from __future__ import annotations
 
@@ -157,20 +157,22 @@ def patch_document(edits: Edits) -> Data:
 
 @dataclass(frozen=True)
 class Get:
-    """`Bucket.get` in a batch."""
+    """`Bucket.get` in a batch or a transaction."""
 
     key: str
     _: KW_ONLY
+    bucket: str | None = None  # Only a transaction can span buckets.
     context: str | None = None
 
 
 @dataclass(frozen=True)
 class Put:
-    """`Bucket.put` in a batch."""
+    """`Bucket.put` in a batch or a transaction."""
 
     key: str
     value: Data
     _: KW_ONLY
+    bucket: str | None = None
     ttl: Duration | None = None
     context: str | None = OMITTED
     if_match: str | None = OMITTED
@@ -182,10 +184,11 @@ class Put:
 
 @dataclass(frozen=True)
 class Delete:
-    """`Bucket.delete` in a batch."""
+    """`Bucket.delete` in a batch or a transaction."""
 
     key: str
     _: KW_ONLY
+    bucket: str | None = None
     context: str = OMITTED
     if_match: str = OMITTED
     idempotency_key: str | None = None
@@ -193,11 +196,12 @@ class Delete:
 
 @dataclass(frozen=True)
 class Add:
-    """`Bucket.add` in a batch."""
+    """`Bucket.add` in a batch or a transaction."""
 
     key: str
     delta: int = 1
     _: KW_ONLY
+    bucket: str | None = None
     min: int = OMITTED
     max: int = OMITTED
     ttl: Duration | None = None
@@ -208,16 +212,32 @@ class Add:
 
 @dataclass(frozen=True)
 class Patch:
-    """`Bucket.patch` in a batch."""
+    """`Bucket.patch` in a batch or a transaction."""
 
     key: str
     edits: Edits
     _: KW_ONLY
+    bucket: str | None = None
     ttl: Duration | None = None
     initial_ttl: Duration | None = None
     context: str = OMITTED
     if_match: str = OMITTED
     idempotency_key: str | None = None
+
+
+@dataclass(frozen=True)
+class Check:
+    """A condition of a transaction on a key that it does not write.
+
+    `tests` holds `require` and `require_absent` edits. With `if_match="*"`, the key must have a value.
+    """
+
+    key: str
+    tests: Edits | None = None
+    _: KW_ONLY
+    bucket: str | None = None
+    if_match: str = OMITTED
+    if_absent: bool = False
 
 
 Operation: TypeAlias = Get | Put | Delete | Add | Patch

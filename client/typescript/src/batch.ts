@@ -5,7 +5,7 @@ import { decoding, hasProblem, type Problem, setOutcome, StarlingError, Unavaila
 import { type Command, type Outcome, patchDocument, stepDocument } from "./operations.js";
 import { encode, type ValueDocument, valueFromDocument, Version } from "./values.js";
 
-type ResultDocument = ValueDocument & { status: number; problem?: Problem };
+export type ResultDocument = ValueDocument & { status: number; problem?: Problem };
 
 type Result = Outcome | StarlingError;
 
@@ -24,7 +24,7 @@ export async function runBatch(
   ops: readonly Command[],
   minimal = false,
 ): Promise<Result[]> {
-  const docs = ops.map(encodeOperation);
+  const docs = ops.map((op) => encodeOperation(op));
   const sizes = docs.map((doc) => toUtf8(doc).length + 1);
   const results: Result[] = [];
   while (results.length < ops.length) {
@@ -122,7 +122,8 @@ function wasOmitted(result: unknown): boolean {
   return hasProblem(result, "batch-answer-too-large");
 }
 
-function encodeOperation(op: Command): string {
+/** Returns the JSON of an operation. `extra` adds fields, or replaces them. */
+export function encodeOperation(op: Command, extra: Record<string, unknown> = {}): string {
   const value = op.op === "put" ? encode(op.value) : undefined;
   return toJson({
     op: op.op,
@@ -139,10 +140,11 @@ function encodeOperation(op: Command): string {
     if_match: op.ifMatch,
     if_none_match: op.ifAbsent ? "*" : undefined,
     idempotency_key: op.op === "get" ? undefined : op.idempotencyKey || randomId(),
+    ...extra,
   });
 }
 
-function decodeResult(attempt: Attempt, command: Command, doc: ResultDocument): Outcome | StarlingError {
+export function decodeResult(attempt: Attempt, command: Command, doc: ResultDocument): Outcome | StarlingError {
   const { op, key, precedesPut } = command;
   const version = new Version(doc.context ?? "", doc.etag ?? "", BigInt(doc.fence ?? 0));
   const partialMode = doc.partial_read;

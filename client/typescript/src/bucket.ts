@@ -36,6 +36,7 @@ import {
 import { Routes, UNKNOWN_ETAG } from "./routes.js";
 import type { Sharer } from "./sharing.js";
 import { interruptible, type Signals, sleep } from "./signals.js";
+import { runTransaction, type TransactionOperation, type TransactionOptions } from "./transaction.js";
 import {
   type Data,
   encode,
@@ -72,6 +73,7 @@ const OPTIONS = {
   patch: new Options("patch", `${OPTIONS_OF.patch} signal`, true),
   update: new Options("update", "ttlMs signal"),
   batch: new Options("batch", "minimal signal"),
+  transact: new Options("transact", "idempotencyKey minimal signal"),
   keys: new Options("keys", LIST_OPTIONS),
   list: new Options("a listing", `${LIST_OPTIONS} fields`),
   scanKeys: new Options("scanKeys", SCAN_OPTIONS),
@@ -364,6 +366,26 @@ export class Bucket {
     const writes = results.filter((_, i) => ops[i].op !== "get");
     const maybeApplied = writes.some((result) => !(result instanceof StarlingError) || result.maybeApplied);
     throw new BatchError(results, maybeApplied);
+  }
+
+  /**
+   * Applies up to 100 operations on distinct keys at one instant, or applies none.
+   *
+   * All keys must be in linearizable buckets. A transaction that writes may have checks, but no gets. One that
+   * has only gets and checks reads its keys at one instant. If one key is much busier than the others, write it
+   * first.
+   *
+   * The results are those of `batch`. A check returns undefined, and so does a write that an earlier attempt has
+   * applied if its result is no longer known. If a condition fails, the error is a ConditionFailedError whose
+   * `failures` name each operation that has failed. Transactions that meet wait for each other.
+   */
+  async transact<const Ops extends readonly TransactionOperation[]>(
+    operations: Ops,
+    options: CallOptions & TransactionOptions = {},
+  ): Promise<TransactionResults<Ops>> {
+    const { signal, ...rest } = OPTIONS.transact.check(options);
+    const results = await runTransaction(this.#newCall([signal]), this.#routes, [...operations], rest);
+    return results as TransactionResults<Ops>;
   }
 
   /** Yields keys in byte order. A key that exists throughout appears once. Each page must start within the timeout. */
@@ -720,4 +742,8 @@ type MinimalResults = Omit<Results, "patch"> & { patch: undefined };
 
 type BatchResults<Ops extends readonly Operation[], Minimal extends boolean> = {
   -readonly [I in keyof Ops]: (Minimal extends true ? MinimalResults : Results)[Ops[I]["op"]];
+};
+
+type TransactionResults<Ops extends readonly TransactionOperation[]> = {
+  -readonly [I in keyof Ops]: (Results & { check: undefined })[Ops[I]["op"]] | undefined;
 };

@@ -447,6 +447,10 @@ export class Call {
     const clusterId = (this.#scope.clusterId ??= this.#cluster.id);
     if (clusterId) headers[CLUSTER_HEADER] = clusterId;
 
+    if (request.write && request.bucket && !request.freshKeys) {
+      headers.prefer = [headers.prefer, "idempotency=durable"].filter(Boolean).join(", ");
+    }
+
     // A caller's idempotency key may be older than this call, so its age is unknown. For a conditional
     // write or an edit, an age that is too low is still safer than none.
     const began = Math.min(this.#began ?? Infinity, rival?.start ?? Infinity);

@@ -13,6 +13,12 @@ export interface Problem {
   fence?: string;
   /** The test or bound that has stopped a patch or an increment. `index` counts the edits from 0. */
   condition?: { index: number; kind: "test" | "test-absent" | "min" | "max"; path: string };
+  failures?: FailedOperation[];
+}
+
+/** An operation for which a transaction was refused. `index` counts the operations from 0. */
+export interface FailedOperation extends Pick<Problem, "type" | "detail" | "etag" | "fence" | "condition"> {
+  index: number;
 }
 
 interface Details {
@@ -60,6 +66,11 @@ export class AccessError extends StarlingError {
 /** The condition of a write was not met, and no attempt was applied. */
 export class ConditionFailedError extends StarlingError {
   override name = "ConditionFailedError" as const;
+
+  /** The operations of a transaction whose conditions have failed. */
+  get failures(): FailedOperation[] {
+    return this.problem?.failures ?? [];
+  }
 }
 
 /** A change feed cannot continue without missing changes. Start over without a cursor. */

@@ -67,3 +67,5 @@ export type { Listing, ScanPage } from "./paging.js";
 export { anyOf } from "./query.js";
 export type { AnyOf, Bound, Condition, Count, IndexRange, IndexStatus, Scalar, Selection } from "./query.js";
 export { type Data, latest, NO_CONTEXT, type Resolver, SiblingsError, Value, type Written } from "./values.js";
+export type { FailedOperation } from "./errors.js";
+export type { Check, TransactionOperation, TransactionOptions } from "./transaction.js";

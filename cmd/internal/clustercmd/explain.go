@@ -3,6 +3,7 @@ package clustercmd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -66,6 +67,13 @@ func printExplanation(a *cli.App, doc *admin.Explanation) error {
 
 	l := t.Lines()
 	l.Add(color, "partition %s: %s", partition, doc.Summary)
+	if i := slices.IndexFunc(doc.Replicas, func(r admin.ExplainedReplica) bool { return r.LockedBy != "" }); i >= 0 {
+		l.Add(cli.Amber, "A transaction of %s holds the key. Other requests for the key wait until it has ended.",
+			doc.Replicas[i].LockedBy)
+	}
+	if slices.ContainsFunc(doc.Replicas, func(r admin.ExplainedReplica) bool { return r.CommitRecords > 0 }) {
+		l.Add(cli.Plain, "The key records the commit of a transaction until its other keys have been updated.")
+	}
 	return a.PrintJSONOrLines(doc, l)
 }
 

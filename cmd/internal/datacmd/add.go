@@ -30,8 +30,7 @@ is new, so the count starts over after that time, as a rate limit needs.
 If the outcome of an increment is unknown, the error message says so. You can then
 safely repeat the command with the same --idempotency-key for up to 30 minutes
 after the first attempt. The increment counts once, although a busy counter may
-briefly include a duplicate from a node that was unreachable. In a linearizable
-bucket, the limit is 64 writes of the key instead of 30 minutes.`,
+briefly include a duplicate from a node that was unreachable.`,
 		Example: `  starling bucket create visits --conflicts counter
   starling add visits home 1
   starling add visits home -5 --consistency all

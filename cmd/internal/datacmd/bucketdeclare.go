@@ -57,8 +57,9 @@ writes that would grow the bucket fail, until data is deleted or expires.
 --changes enables the bucket's change feed, which "starling watch BUCKET" follows.
 A reader can resume after a pause of up to that time.
 
---multi batch lets Redis clients run MULTI over several keys, as cache libraries
-do. Such a transaction is atomic for each key, but not as a whole.`,
+--multi batch runs Redis pipelines, MULTI and commands over several keys key by
+key. That is faster, but neither atomic nor ordered across keys. Without it, a
+bucket with --conflicts redis refuses MULTI over several keys.`,
 		Example: `  starling bucket create cache --conflicts lww --ttl 24h
   starling bucket create carts --conflicts map --consistency quorum
   starling bucket create orders --conflicts lww --partition-delimiter /
@@ -146,7 +147,7 @@ func (o *declareOptions) addFlags(cmd *cobra.Command) {
 	f.StringVar(&o.maxBytes, "max-bytes", "", "quota for the `size` of the bucket, such as 10GiB (default: no quota)")
 	cli.DurationVar(f, &p.Changes, "changes", 0,
 		"enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
-	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis transactions over several keys: batch (default: refuse them)")
+	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis commands over several keys: batch (default: atomic)")
 	f.StringVar(&p.PartitionDelimiter, "partition-delimiter", "",
 		"`text` of 1 to 8 bytes that ends the partition key of each key (default: none)")
 	f.StringArrayVar(&o.indexes, "index", nil, "declare a secondary index, `NAME=/FIELD[,/FIELD...]`; repeatable")

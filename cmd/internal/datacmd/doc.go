@@ -8,7 +8,7 @@ import "starling/cmd/internal/cli"
 var Commands = cli.Commands{
 	cli.GroupData: {
 		newGetCommand, newWatchCommand, newPutCommand, newPatchCommand, newDeleteCommand,
-		newAddCommand, newLsCommand, newQueryCommand, newBucketCommand, newLockCommand,
+		newAddCommand, newTransactCommand, newLsCommand, newQueryCommand, newBucketCommand, newLockCommand,
 		newLockGuardCommand, newLeaseCommand,
 	},
 }

@@ -48,8 +48,7 @@ for standard input, or as @FILE. An object is a merge patch (RFC 7396), in which
 null removes a field.
 
 If the outcome is unknown, the error message says so. You can then safely repeat the
-command with the same --idempotency-key for up to 30 minutes after the first attempt.
-In a linearizable bucket, the limit is 64 writes of the key instead.`,
+command with the same --idempotency-key for up to 30 minutes after the first attempt.`,
 		Example: `  starling bucket create carts --conflicts map
   starling patch carts alice increment /items/milk 2 add-to-set /coupons SPRING
   starling patch carts alice remove /items/milk

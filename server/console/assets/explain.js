@@ -72,7 +72,7 @@ function renderRow(r, names) {
   return h('tr', null, head, cell('Role', r.role),
     cell('Replica', r.hash ? [renderReplicaBadge(r.hash, names), r.hinted ? h('span', { class: 'quiet' }, ' in a hint') : null] : h('span', { class: 'quiet' }, 'none')),
     cell('Values', renderSiblings(r.siblings ?? [])),
-    cell('Version', r.promised ? `accepted ${r.accepted}, promised ${r.promised}` : renderVersionVector(r.vector ?? {})),
+    cell('Version', r.promised ? `accepted ${r.accepted}, promised ${r.promised}${r.locked_by ? `, locked by a transaction at ${r.locked_by}` : ''}` : renderVersionVector(r.vector ?? {})),
     cell('Hints', r.hints > 0 ? h('ul', { class: 'plain' }, (r.held_for ?? []).map((f) => h('li', null, `for ${f.node}: `, renderReplicaBadge(f.hash, names)))) : '–'),
     cell('Merkle leaf', r.leaf ? h('span', { title: `Sum of the leaf: ${r.leaf.sum}` }, `leaf no. ${formatNumber(r.leaf.number)}, with ${formatCount(r.leaf.keys, 'key', 'keys')}`) : '–'));
 }

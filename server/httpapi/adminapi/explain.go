@@ -111,6 +111,10 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) admin.ExplainedRe
 		}
 	}
 
+	if d.CommitRecords = shown.Commits; shown.HeldBy != (ring.NodeID{}) {
+		d.LockedBy = problem.NodeName(m, shown.HeldBy)
+	}
+
 	for _, sib := range shown.Siblings {
 		d.Siblings = append(d.Siblings, explainValue(sib))
 	}

@@ -57,7 +57,8 @@ func (c Condition) Holds(version Ballot) bool {
 	return (!c.Match.isSet() || c.Match.has(version)) && !c.NoneMatch.has(version)
 }
 
-// A Change is a client's operation on a register. The zero Change is a read.
+// A Change is a client's operation on a register. The zero Change is a read. A read omits the bytes
+// of a value that is in If.NoneMatch.
 type Change struct {
 	// Value is the new value or a tombstone. Its Op identifies the call and must not be zero. If
 	// its Attempt is [object.AttemptRetry], another attempt may have been applied or may still be
@@ -77,10 +78,13 @@ type Change struct {
 
 	// IgnoresQuota tells the proposer not to set [Call.CheckGrowth].
 	IgnoresQuota bool
+	// Step, unless nil, makes the change a step of a transaction. Value.Op then identifies the
+	// whole transaction, and is zero in a cleanup step.
+	Step *Step
 }
 
 // Reads reports whether c is a read.
-func (c *Change) Reads() bool { return c.Value.Op.IsZero() }
+func (c *Change) Reads() bool { return c.Value.Op.IsZero() && c.Step == nil }
 
 func (c *Change) isRetry() bool { return c.Value.Attempt == object.AttemptRetry }
 
@@ -102,6 +106,8 @@ type Outcome struct {
 	LastWrite Ballot
 	// HasExpired is set by a read if the key has no value because its last value has expired.
 	HasExpired bool
+	// Progress is set for a step of a transaction.
+	Progress *Progress
 }
 
 func (e *entry) outcome() Outcome {
@@ -116,6 +122,15 @@ type Result struct {
 	// Wrote is true if the proposal applies the change. It is false if the change writes nothing,
 	// or if the base of the proposal already contains it.
 	Wrote bool
+	// Holder, unless nil, is the attempt whose intent the change must wait for. The change has had
+	// no effect, and must be applied again.
+	Holder *Attempt
+}
+
+// IsBlocked reports whether the change has only met an intent. Unlike any other result, such a
+// result may be used although it has not been chosen, because it promises nothing.
+func (r *Result) IsBlocked() bool {
+	return r.Holder != nil || r.Progress != nil && r.Progress.Status == Yielded && !r.Progress.HadCopies
 }
 
 // A Window is the state of the period during which the sender of an attempt makes no other attempt.
@@ -176,9 +191,15 @@ func (c *Call) Delegate() (Change, bool) {
 // Complete reports whether o is the outcome of a proposal that this node has sent. If so, it adds
 // the report to o, because the history keeps only small ones.
 func (c *Call) Complete(o *Outcome) bool {
+	progress := o.Progress
+	if progress != nil && progress.Status != Committed && progress.Status != Repeated {
+		return false // A commit that writes nothing has the same version as a commit that fails.
+	}
+
 	i := slices.IndexFunc(c.sent, func(sent Outcome) bool { return sent.Version == o.Version })
 	if i >= 0 {
 		*o = c.sent[i]
+		o.Progress = progress
 	}
 	return i >= 0
 }

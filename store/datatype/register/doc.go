@@ -71,6 +71,13 @@
 // A first attempt omits the comparison while its [Window] is open, because no other attempt exists
 // yet. A node whose clock is behind can therefore still write to a busy key.
 //
+// # Transactions
+//
+// A transaction changes several registers through [Step] changes. It leaves an intent on each key
+// except its anchor, and then commits with one change of the anchor. An intent is applied if the
+// anchor's commit record lists it, and discarded once the anchor has barred its attempt.
+// docs/design/transactions.md describes the protocol.
+//
 // # Invariants
 //
 //  1. A replica's ballots never decrease, and its promised ballot is at least its
@@ -88,7 +95,11 @@
 //     during the request. By invariant 3, that proposal contains every write that completed before
 //     the request began.
 //  5. A write's version is above the ballot of its proposal's base, and at most the ballot of the
-//     proposal, so versions only increase.
+//     proposal, so versions only increase. A transaction's write takes its version with its intent.
 //  6. A call has at most one entry, and takes effect only in the proposal that adds the entry. An
 //     attempt either finds that entry, is known to have none, or fails without an effect.
+//  7. While a register has an intent, its value does not change, and no request learns the value.
+//  8. An attempt that an Inquire, or any step that had copies, has found without a commit record
+//     never commits afterwards. The anchor's barrier ensures that until the anchor is purged, and
+//     the epoch from then on.
 package register

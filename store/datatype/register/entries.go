@@ -16,6 +16,8 @@ const (
 	rejected
 	// unchanged means that the call failed with an error, or found nothing to change.
 	unchanged
+	// committed means that the call is a transaction that has taken effect, but not on this key.
+	committed
 )
 
 // An entry records the outcome of one call.
@@ -82,7 +84,7 @@ func (c *entryCodec) decode(d *varint.Reader, e *entry) {
 
 	e.stampMS, e.effect, e.isEstimated = c.stampMS, effect(head&effectMask), head&estimatedFlag != 0
 	size := head >> sizeShift
-	if e.effect > unchanged || size > MaxResultBytes {
+	if size > MaxResultBytes {
 		d.Fail("invalid head")
 		return
 	}

@@ -5,13 +5,14 @@ import (
 
 	"starling/store/datatype/redisvalue"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // An Evaluator is one kind of change that depends on the register's value. The proposer evaluates
 // a change again for each attempt at consensus, so the methods must have no other effects.
 type Evaluator interface {
 	// Evaluate returns the value or tombstone that replaces the value of d. input is the change's
-	// Value. The report is valid even if the error is [ErrUnchanged] or [ErrRejected].
+	// Value. The report is valid even with one of the errors that end a change without a write.
 	Evaluate(input object.Sibling, d Draft) (object.Sibling, Report, error)
 	// Keep returns what the history should keep of a report. The history keeps nothing that is
 	// larger than [MaxResultBytes].
@@ -25,6 +26,8 @@ type Evaluator interface {
 var (
 	ErrUnchanged = errors.New("register: nothing to change")
 	ErrRejected  = errors.New("register: the condition does not hold")
+	// ErrRolledBack is like ErrUnchanged, but rejects the change if it is part of a transaction.
+	ErrRolledBack = errors.New("register: the program has discarded its changes")
 )
 
 // A Report holds the result that an [Evaluator] returns to the client.
@@ -40,10 +43,42 @@ type Draft struct {
 	NowMS int64
 	// MaxBytes is the maximum size to which an evaluator may grow the value. Zero means no limit.
 	MaxBytes int
+	// Mark describes the register before any change to the draft.
+	Mark Mark
 
 	value     object.Sibling
 	ballot    Ballot
 	isChanged bool
+}
+
+// A Mark identifies the state of a register. Two reads with equal marks prove that the value has
+// not changed between them, unless the register has no last write and may have been purged.
+type Mark struct {
+	// LastWrite is [Outcome.LastWrite]. An expiry is not a write, and changes only HasValue.
+	LastWrite Ballot
+	HasValue  bool
+}
+
+// Mark returns the mark of the register that a read has returned.
+func (o *Outcome) Mark() Mark { return Mark{o.LastWrite, o.Version != 0} }
+
+// NewDraft returns a draft of the value that a read has returned.
+func NewDraft(read *Outcome, nowMS int64, maxBytes int) *Draft {
+	d := &Draft{NowMS: nowMS, MaxBytes: maxBytes, Mark: read.Mark(), ballot: max(read.LastWrite+1, 2)}
+	if d.value.Tombstone = true; len(read.Value.Siblings) > 0 {
+		d.value = read.Value.Siblings[0]
+		d.value.Dot = version.Dot{}
+	}
+	return d
+}
+
+// IsChanged reports whether any change has been applied to d.
+func (d *Draft) IsChanged() bool { return d.isChanged }
+
+// Replace sets the value of d to s, which may be a tombstone.
+func (d *Draft) Replace(s object.Sibling) {
+	s.ModifiedMS = d.NowMS
+	d.value, d.isChanged = s, true
 }
 
 // Sibling returns the current value, or a tombstone if the key has none or it has expired.
@@ -69,8 +104,7 @@ func (d *Draft) Apply(c Change) (Report, error) {
 		value = object.Sibling{Tombstone: true}
 	}
 
-	value.ModifiedMS = d.NowMS
-	d.value, d.isChanged = value, true
+	d.Replace(value)
 	return report, nil
 }
 
@@ -95,7 +129,10 @@ type Program struct {
 // Evaluate implements [Evaluator].
 func (p *Program) Evaluate(_ object.Sibling, d Draft) (object.Sibling, Report, error) {
 	reply, commit := p.Interpret(p.Code, &d)
-	if !commit || !d.isChanged {
+	switch {
+	case !commit:
+		return object.Sibling{}, Report{Reply: reply}, ErrRolledBack
+	case !d.isChanged:
 		return object.Sibling{}, Report{Reply: reply}, ErrUnchanged
 	}
 	return d.value, Report{Reply: reply}, nil

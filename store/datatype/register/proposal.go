@@ -14,6 +14,8 @@ type Proposal struct {
 	// HistoryLimit, unless 0, replaces the limits on each list of the history, so that tests can
 	// make a register forget. It must be at most [MaxHistory].
 	HistoryLimit int
+	// Epoch is the epoch in which the proposal's round runs. Only steps of transactions use it.
+	Epoch uint64
 
 	state state
 	nowMS int64
@@ -34,13 +36,17 @@ func NewProposal(base object.Object, first Ballot, nowMS int64) (*Proposal, erro
 	}
 
 	p := &Proposal{state: s, nowMS: nowMS, first: first, hasBase: len(base.Siblings) > 0}
-	if s.value.Expired(nowMS) {
-		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
-		// the value back.
-		p.state.value = object.Sibling{Tombstone: true, ContentType: expiredType}
+	p.expire()
+	return p, nil
+}
+
+// expire treats expiry as a delete that goes through consensus, so that a slower clock cannot bring
+// the value back. A value does not expire while an intent depends on it.
+func (p *Proposal) expire() {
+	if s := &p.state; s.intent == nil && s.value.Expired(p.nowMS) {
+		s.value = object.Sibling{Tombstone: true, ContentType: expiredType}
 		p.changesState = true
 	}
-	return p, nil
 }
 
 // Ballot returns the ballot of p, which is the version of its last write if it has one.
@@ -60,14 +66,16 @@ func (p *Proposal) IsFull() bool {
 // was, and so affects no other change.
 func (p *Proposal) Apply(c *Call) Result {
 	s := &p.state
-	r := Result{Outcome: s.current().outcome()}
-	if c.Reads() {
-		r.Value = s.visible()
-		r.HasExpired = s.value.Tombstone && s.value.ContentType == expiredType
-		r.LastWrite = s.writes.last.version
-		return r
+	switch {
+	case c.Step != nil:
+		return p.applyStep(c)
+	case s.intent != nil:
+		return p.meet(nil)
+	case c.Reads():
+		return Result{Outcome: s.read(c.If.NoneMatch)}
 	}
 
+	r := Result{Outcome: s.current().outcome()}
 	if r.Err = s.decodeOlder(); r.Err != nil {
 		return r
 	}
@@ -85,9 +93,9 @@ func (p *Proposal) Apply(c *Call) Result {
 		}
 	}
 
-	value, effect := p.evaluate(c, &r)
+	next := p.evaluate(c, &r, p.nowMS)
 	if earlier == nil {
-		if err := p.checkGrowth(c, value, effect); err != nil {
+		if err := p.checkGrowth(c, next); err != nil {
 			return Result{Outcome: s.current().outcome(), Err: err}
 		}
 	}
@@ -95,14 +103,14 @@ func (p *Proposal) Apply(c *Call) Result {
 	switch {
 	case earlier != nil:
 		invariant.Rare("register: an attempt finds that its call has ended without a write")
-		if effect == written {
+		if next.effect == written {
 			r = p.repeatNoWrite(earlier)
 		}
-	case effect == written:
-		p.write(c, value, &r)
+	case next.effect == written:
+		p.write(c, next.value, &r)
 	case c.isRetry():
 		// Record the outcome, so that another attempt cannot succeed later.
-		p.record(c, entry{effect: effect})
+		p.record(c, entry{effect: next.effect})
 	}
 
 	return r
@@ -110,15 +118,23 @@ func (p *Proposal) Apply(c *Call) Result {
 
 func (p *Proposal) nextVersion() Ballot { return p.first + Ballot(p.numWrites) }
 
-// evaluate returns what the change would do, and sets its results in r. It does not modify p.
-func (p *Proposal) evaluate(c *Call, r *Result) (object.Sibling, effect) {
+// A draftWrite is what a change would do. value is valid only if the effect is written.
+type draftWrite struct {
+	value  object.Sibling
+	effect effect
+}
+
+// evaluate returns what the change would do at the given time, and sets its results in r. It does
+// not modify p.
+func (p *Proposal) evaluate(c *Call, r *Result, nowMS int64) draftWrite {
 	if !c.If.Holds(p.state.current().version) {
 		r.Rejected = true
-		return object.Sibling{}, rejected
+		return draftWrite{effect: rejected}
 	}
 
 	// The first attempt on a new key has ballot 1, but the draft needs a non-zero version below it.
-	d := Draft{NowMS: p.nowMS, MaxBytes: c.MaxBytes, value: p.state.value, ballot: max(p.nextVersion(), 2)}
+	d := Draft{NowMS: nowMS, MaxBytes: c.MaxBytes, value: p.state.value, ballot: max(p.nextVersion(), 2)}
+	d.Mark = Mark{p.state.writes.last.version, !p.state.value.Tombstone}
 	value, report, err := c.evaluate(&d)
 	r.Report = report
 	if err == nil && c.CheckValue != nil {
@@ -126,24 +142,22 @@ func (p *Proposal) evaluate(c *Call, r *Result) (object.Sibling, effect) {
 	}
 
 	switch {
-	case err == ErrRejected:
+	case err == ErrRejected, err == ErrRolledBack && c.Step != nil:
 		r.Rejected = true
-		return value, rejected
-	case err == ErrUnchanged:
-		return value, unchanged
+		return draftWrite{effect: rejected}
+	case err == ErrUnchanged, err == ErrRolledBack:
 	case err != nil:
 		r.Err = err
-		return value, unchanged
-	case value.Tombstone && p.state.value.Tombstone && !c.isRetry():
-		return value, unchanged
+	case !value.Tombstone || !p.state.value.Tombstone || c.isRetry():
+		return draftWrite{value, written}
 	}
-	return value, written
+	return draftWrite{effect: unchanged}
 }
 
 // checkGrowth calls [Call.CheckGrowth] if the change would be recorded, and has not passed that
 // check in an earlier proposal.
-func (p *Proposal) checkGrowth(c *Call, value object.Sibling, e effect) error {
-	if c.CheckGrowth == nil || e != written && !c.isRetry() || c.MaybeApplied() || len(c.Inherited) > 0 {
+func (p *Proposal) checkGrowth(c *Call, next draftWrite) error {
+	if c.CheckGrowth == nil || next.effect != written && !c.isRetry() || c.MaybeApplied() || len(c.Inherited) > 0 {
 		return nil
 	}
 
@@ -153,10 +167,10 @@ func (p *Proposal) checkGrowth(c *Call, value object.Sibling, e effect) error {
 	}
 
 	numEntries := p.state.writes.count
-	if e != written {
-		value, numEntries = p.state.value, len(p.state.noWrites)
+	if next.effect != written {
+		next.value, numEntries = p.state.value, len(p.state.noWrites)
 	}
-	return c.CheckGrowth(old, object.Object{Siblings: []object.Sibling{value}}, numEntries < MaxHistory)
+	return c.CheckGrowth(old, object.Object{Siblings: []object.Sibling{next.value}}, numEntries < MaxHistory)
 }
 
 // repeatWrite returns the result of a call that the entry e has already applied.
@@ -186,35 +200,52 @@ func (p *Proposal) repeatNoWrite(e *entry) Result {
 
 // write replaces the value, and completes r.
 func (p *Proposal) write(c *Call, value object.Sibling, r *Result) {
-	s := &p.state
-	e := entry{version: p.nextVersion(), fence: p.nextVersion(), ms: p.nowMS}
-	if c.Evaluator != nil && c.Value.Attempt != object.AttemptOnly { // Only a retry needs the report.
-		if kept := c.Evaluator.Keep(r.Report); len(kept) <= MaxResultBytes {
-			e.result = kept
-		}
-	}
-	if !s.value.Tombstone && !value.Tombstone && bytes.Equal(s.value.Value, value.Value) {
-		e.fence = s.current().fence
-	}
-
-	value.Op = object.OpID{}
-	value.Attempt = object.AttemptOnly
-	value.ModifiedMS = p.nowMS
-	if value.Expired(p.nowMS) {
-		value = object.Sibling{Tombstone: true}
-	}
-
-	s.value = value
-	p.record(c, e)
+	e := p.entryFor(c, value, r.Report)
+	p.install(value, e)
 	p.numWrites++
 
 	r.Version, r.Fence, r.ModifiedMS = e.version, e.fence, e.ms
 	r.Wrote = true
 }
 
-// record adds e to the history as the entry of c.
-func (p *Proposal) record(c *Call, e entry) {
+// entryFor returns the entry of a write that takes the next version.
+func (p *Proposal) entryFor(c *Call, value object.Sibling, report Report) entry {
+	s := &p.state
+	e := c.identify(entry{version: p.nextVersion(), fence: p.nextVersion(), ms: p.nowMS})
+	if c.Evaluator != nil && c.Value.Attempt != object.AttemptOnly { // Only a retry needs the report.
+		if kept := c.Evaluator.Keep(report); len(kept) <= MaxResultBytes {
+			e.result = kept
+		}
+	}
+	if !s.value.Tombstone && !value.Tombstone && bytes.Equal(s.value.Value, value.Value) {
+		e.fence = s.current().fence
+	}
+	return e
+}
+
+// install makes value, which the write e has produced, the register's value.
+func (p *Proposal) install(value object.Sibling, e entry) {
+	value.Op = object.OpID{}
+	value.Attempt = object.AttemptOnly
+	value.ModifiedMS = e.ms
+	if value.Expired(e.ms) {
+		value = object.Sibling{Tombstone: true}
+	}
+
+	p.state.value = value
+	p.addEntry(e)
+}
+
+// identify returns e as an entry of c.
+func (c *Call) identify(e entry) entry {
 	e.op, e.stampMS, e.isEstimated = tag(c.Value.Op), c.StampMS, c.IsEstimated
+	return e
+}
+
+// record adds e to the history as the entry of c.
+func (p *Proposal) record(c *Call, e entry) { p.addEntry(c.identify(e)) }
+
+func (p *Proposal) addEntry(e entry) {
 	p.state.add(e, cmp.Or(p.HistoryLimit, MaxHistory))
 	p.numEntries++
 	p.changesState = true

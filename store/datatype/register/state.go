@@ -1,10 +1,12 @@
 package register
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 
 	"starling/store/object"
+	"starling/store/varint"
 	"starling/store/version"
 )
 
@@ -20,6 +22,7 @@ const expiredType = "expired"
 type state struct {
 	value object.Sibling // a tombstone if the key has no value
 	history
+	ledger
 }
 
 // current returns the write that produced the value, or a zero entry if there is no value.
@@ -41,13 +44,28 @@ func (s *state) visible() object.Object {
 	return object.Object{Vector: version.Vector{value.Dot}, Siblings: []object.Sibling{value}}
 }
 
+// read returns the outcome of a read. It omits the bytes of a value that is in known.
+func (s *state) read(known Match) Outcome {
+	o := s.current().outcome()
+	if o.Value = s.visible(); known.has(o.Version) {
+		o.Value = o.Value.WithoutValues()
+	}
+	o.HasExpired = s.value.Tombstone && s.value.ContentType == expiredType
+	o.LastWrite = s.writes.last.version
+	return o
+}
+
 // Dot returns the dot that represents version b in contexts and documents.
 func (b Ballot) Dot() version.Dot { return version.Dot{Actor: object.AcceptedActor, Seq: uint64(b)} }
 
 // VisibleValue returns the value of a stored register, in the form of [Outcome.Value]. The value
-// may have expired and may not have been chosen. An object that was read without its values is
-// returned unchanged.
+// may have expired and may not have been chosen. An object that was read without its values, or
+// that already has this form, is returned unchanged.
 func VisibleValue(o object.Object) object.Object {
+	if !o.IsRegister() {
+		return o
+	}
+
 	s, err := stateOf(o)
 	if err != nil {
 		return o
@@ -62,17 +80,31 @@ func HasWrites(o object.Object) bool {
 	return s.writes.count > 0
 }
 
-const format = 2
+// The formats of a state. Only a state with a ledger uses the second, so that a release without
+// transactions can read all others.
+const format, formatWithLedger = 2, 3
 
 // object encodes s as the proposal of ballot b. The value of its sibling consists of the format
-// (1 byte), the history (see [history.appendTo]), and the value.
+// (1 byte), the ledger with its length if there is one, the history (see [history.appendTo]), and
+// the value.
 func (s *state) object(b Ballot) object.Object {
-	buf := make([]byte, 0, s.encodedBytes()+len(s.value.Value))
-	buf = s.appendTo(append(buf, format))
+	var ledger []byte
+	if s.barrierMS != 0 || s.isPending() {
+		ledger = encodeLedger(*s)
+	}
+
+	buf := make([]byte, 1, len(ledger)+s.encodedBytes()+len(s.value.Value))
+	if buf[0] = format; ledger != nil {
+		buf[0] = formatWithLedger
+		buf = append(binary.AppendUvarint(buf, uint64(len(ledger))), ledger...)
+	}
 
 	sibling := s.value
+	if s.isPending() {
+		sibling = object.Sibling{ContentType: object.PendingType, ModifiedMS: s.dueMS()}
+	}
 	sibling.Dot = b.Dot()
-	sibling.Value = append(buf, s.value.Value...)
+	sibling.Value = append(s.appendTo(buf), s.value.Value...)
 	return object.Object{
 		Vector:   version.Vector{b.Dot(), {Actor: object.PromisedActor, Seq: uint64(b)}},
 		Siblings: []object.Sibling{sibling},
@@ -91,12 +123,22 @@ func stateOf(o object.Object) (state, error) {
 
 	s := state{value: o.Siblings[0]}
 	b := s.value.Value
-	if len(b) == 0 || b[0] != format {
+	if len(b) == 0 || b[0] != format && b[0] != formatWithLedger {
 		return state{}, ErrMalformed
 	}
 
 	var err error
-	if s.value.Value, err = s.decode(b[1:]); err != nil || s.writes.count == 0 && !s.value.Tombstone {
+	rest := b[1:]
+	if b[0] == formatWithLedger {
+		d := varint.NewReader(rest)
+		ledger := d.Bytes(int(min(d.Uvarint(), uint64(len(b)))))
+		if s, err = decodeLedger(s, ledger); err != nil || d.Err() != nil {
+			return state{}, ErrMalformed
+		}
+		rest = d.Rest()
+	}
+
+	if s.value.Value, err = s.decode(rest); err != nil || s.writes.count == 0 && !s.value.Tombstone {
 		return state{}, ErrMalformed
 	}
 	return s, nil

@@ -16,6 +16,7 @@ const (
 	Add
 	Patch
 	Batch
+	Transaction
 	List
 	Scan
 	DeletePrefix
@@ -29,8 +30,8 @@ const (
 
 // Names holds the name of each kind.
 var Names = [Count]string{
-	"get", "head", "put", "delete", "add", "patch", "batch", "list", "scan", "delete_prefix", "changes",
-	"query", "count", "range", "admin",
+	"get", "head", "put", "delete", "add", "patch", "batch", "transaction", "list", "scan", "delete_prefix",
+	"changes", "query", "count", "range", "admin",
 }
 
 // String returns the op's metric label.
@@ -38,7 +39,7 @@ func (k Kind) String() string { return Names[k] }
 
 // IsWrite reports whether the op can modify keys.
 func (k Kind) IsWrite() bool {
-	return k == Put || k == Delete || k == Add || k == Patch || k == Batch || k == DeletePrefix
+	return k == Put || k == Delete || k == Add || k == Patch || k == Batch || k == Transaction || k == DeletePrefix
 }
 
 // IsPaged reports whether the op reads any number of keys, a page at a time.
@@ -62,7 +63,7 @@ func (k Kind) Description() string {
 		return "a delete by prefix"
 	case Changes:
 		return "a change feed"
-	case Query, CountEntries:
+	case Query, CountEntries, Transaction:
 		return "a " + k.String()
 	}
 
@@ -70,7 +71,7 @@ func (k Kind) Description() string {
 }
 
 // Set is a set of request types.
-type Set uint16
+type Set uint32
 
 // SetOf returns the set of ops.
 func SetOf(ops ...Kind) (s Set) {

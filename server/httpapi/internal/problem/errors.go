@@ -151,7 +151,7 @@ var errorTable = []errorMapping{
 	{
 		datatype.ErrKeyReused,
 		KindKeyReused,
-		"A different write of this key has been applied with the same Idempotency-Key, so nothing was written. " +
+		"A different write has been applied with the same Idempotency-Key, so nothing was written. " +
 			"Use a new Idempotency-Key for each write.",
 		hideCause,
 	},
@@ -187,6 +187,13 @@ var errorTable = []errorMapping{
 		KindResultLost,
 		"An earlier attempt of this write was applied, but the value that it left has since been replaced. " +
 			"Do not repeat the write. Read the key for its current value.",
+		ambiguous,
+	},
+	{
+		coordinator.ErrUnresolved,
+		KindResultLost,
+		"The transaction was applied, but one of its keys did not respond in time, so its indexes may lag. " +
+			"Do not repeat the transaction. Read the keys for their current values.",
 		ambiguous,
 	},
 	{

@@ -42,6 +42,8 @@ type Problem struct {
 	Fence register.Ballot
 	// condition is set if a condition on the value has failed.
 	condition *client.FailedCondition
+	// Failures lists the operations for which a transaction was refused.
+	Failures []client.FailedOperation
 	// Revocation is set for KindIncomplete.
 	Revocation *client.IncompleteRevocation
 	// Audited is true if the rejection has already been written to the audit log.
@@ -74,6 +76,7 @@ func (p *Problem) Doc() *client.Problem {
 		ETag:             p.ETag,
 		Fence:            uint64(p.Fence),
 		Condition:        p.condition,
+		Failures:         p.Failures,
 		Revocation:       p.Revocation,
 	}
 }

@@ -1,0 +1,119 @@
+package datacmd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"starling/client"
+	"starling/cmd/internal/cli"
+)
+
+// maxTransactionBytes is above the size of any transaction that a node accepts by default.
+const maxTransactionBytes = 64 << 20
+
+func newTransactCommand(a *cli.App) *cobra.Command {
+	var o client.TransactOptions
+	cmd := &cobra.Command{
+		Use:   "transact BUCKET FILE",
+		Short: "Change or read several keys at once",
+		Long: `Apply up to 100 operations on distinct keys at one instant, or apply none. All keys
+must be in buckets with --conflicts linearizable.
+
+FILE, or standard input for "-", holds a JSON list of operations, as in the HTTP
+API. Each has an op, which is put, delete, add, patch, check or get, and a key. It
+is in BUCKET unless it has a bucket. A transaction that writes cannot have a get.
+
+The command prints the result of each operation. If a condition fails, nothing is
+written, and the error names the operations that have failed.`,
+		Example: `  starling bucket create accounts --conflicts linearizable
+  starling add accounts ada 100
+  echo '[{"op": "add", "key": "ada", "delta": -30, "min": 0},
+         {"op": "add", "key": "bob", "delta": 30}]' | starling transact accounts -
+  starling transact accounts transfer.json --idempotency-key transfer-7`,
+		Args: cli.ExactArgs("BUCKET", "FILE"),
+	}
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ops, err := readOperations(a, args[1])
+		if err != nil {
+			return err
+		}
+
+		o.Timeout = a.Timeout
+		doc, err := cli.CallNode(cmd.Context(), a,
+			func(c *client.Client, ctx context.Context) (*client.TransactionResultsDocument, error) {
+				return c.TransactJSON(ctx, args[0], ops, &o)
+			})
+		if err != nil {
+			return err
+		}
+
+		if doc.Repeated {
+			a.Note("An earlier request has applied this transaction, so nothing changed now.")
+		}
+		return a.PrintJSONOrTable(doc, resultsTable(ops, doc.Results))
+	}
+
+	cmd.Flags().StringVar(&o.IdempotencyKey, "idempotency-key", "",
+		"unique ID of this transaction, which then counts once for 30 minutes (default random)")
+	a.AddJSONFlag(cmd)
+	cmd.ValidArgsFunction = a.CompleteBucket
+	return cmd
+}
+
+// readOperations reads a list of operations, which the node validates.
+func readOperations(a *cli.App, path string) (ops []json.RawMessage, _ error) {
+	in := a.In
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, cli.AsUsageError(err)
+		}
+		defer f.Close()
+		in = f
+	}
+
+	decoded := transform.NewReader(in, unicode.BOMOverride(transform.Nop))
+	text, err := io.ReadAll(io.LimitReader(decoded, maxTransactionBytes+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	case len(text) > maxTransactionBytes:
+		return nil, cli.Usagef("%s is larger than %d bytes, which no transaction can be", path, maxTransactionBytes)
+	}
+
+	if err := json.Unmarshal(text, &ops); err != nil {
+		return nil, cli.Usagef(`%s must hold a JSON list such as [{"op": "delete", "key": "k"}]: %v`, path, err)
+	}
+	return ops, nil
+}
+
+func resultsTable(ops []json.RawMessage, results []client.ResultDocument) *cli.Table {
+	t := cli.NewTable("OP", "KEY", "ETAG", "VALUE")
+	for i, r := range results {
+		var op struct{ Op, Key, Bucket string }
+		_ = json.Unmarshal(ops[i], &op) // The node has accepted it.
+		if op.Bucket != "" {
+			op.Key = op.Bucket + "/" + op.Key
+		}
+
+		value := "-"
+		switch {
+		case r.Problem != nil:
+			value = "(" + r.Problem.Title + ")"
+		case r.SiblingDocument != nil && r.Encoding == "base64":
+			value = "(binary; use -o json)"
+		case r.SiblingDocument != nil:
+			value = r.Value
+		}
+		t.Add(cli.Plain, op.Op, cli.OrDash(op.Key), cli.OrDash(r.ETag), value)
+	}
+	return t
+}
