@@ -116,6 +116,7 @@ check.benchmarks: $(BENCH_TOOLS) ## the short form of every benchmark works; nee
 # These checks are scenarios of tools/check. BENCHFLAGS=-help lists the flags of each.
 check.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
 check.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
+check.bank: ## the total of a bank is right in every read, under faults and membership changes
 check.membership: ## carts and locks stay writable if a node or zone fails during a join, replacement or leave
 check.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
 check.memory: ## nodes with a memory limit of 256 MiB survive an overload, a join and a backup; needs root
@@ -124,7 +125,7 @@ check.quiet-day: ## two hours of ordinary load and maintenance: no alert may fir
 check.disaster: ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 check.large-partition: ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
 check.sites: ## three secure sites edit the same carts and counters while one is destroyed and replaced
-CHECK_SCENARIOS := mirror linearizable membership backup-faults memory soak quiet-day disaster large-partition sites
+CHECK_SCENARIOS := mirror linearizable bank membership backup-faults memory soak quiet-day disaster large-partition sites
 $(CHECK_SCENARIOS:%=check.%): build bin/check
 	bin/check $(@:check.%=%) $(BENCHFLAGS)
 
@@ -204,7 +205,8 @@ bench.zones: ## three zones 80 ms apart: the round trips, bytes and hedges of ea
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.busy-key: ## increments of one linearizable key through all nodes, against many keys and the redis mode
-bench.failover: ## the longest wait of linearizable writes while one node in five is frozen
+bench.transactions: ## transfers and sales, against single increments and etcd; needs etcd
+bench.failover: ## the longest wait of linearizable writes and transactions while one node in five is frozen
 bench.faults: ## what clients see during each fault of one node in five
 bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
 bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root

@@ -16,6 +16,9 @@ const (
 	// Scripts is the linearizable bucket of the clients of [Scenario.Scripts], and the prefix of
 	// their keys.
 	Scripts = "scripts"
+	// Accounts and Orders are the linearizable buckets of the clients of [Scenario.Transactions].
+	// Accounts is also the prefix of their keys.
+	Accounts, Orders = "accounts", "orders"
 )
 
 // batchUsers is the number of operations in a batch, and batchKeys is the number of their keys.

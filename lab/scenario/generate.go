@@ -106,13 +106,14 @@ func generateSite(seed uint64) Scenario {
 func GenerateRegisters(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := Scenario{
-		Seed:      seed,
-		Nodes:     pick(rng, 2, 3, 3, 3, 4, 4, 4, 5),
-		For:       10 * time.Second,
-		Registers: 10,
-		Scripts:   3,
-		Keys:      pick(rng, 200*ms, 500*ms, 1000*ms),
-		Skew:      pick(rng, 300*ms, 3*time.Second, time.Minute),
+		Seed:         seed,
+		Nodes:        pick(rng, 2, 3, 3, 3, 4, 4, 4, 5),
+		For:          10 * time.Second,
+		Registers:    10,
+		Scripts:      3,
+		Transactions: 5,
+		Keys:         pick(rng, 200*ms, 500*ms, 1000*ms),
+		Skew:         pick(rng, 300*ms, 3*time.Second, time.Minute),
 		Settings: []string{
 			pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s"),
 		},
@@ -379,6 +380,7 @@ func (s Scenario) simplifications() (list []Scenario) {
 	without(&s.Quota, add)
 	without(&s.MapTTL, add)
 	without(&s.Scripts, add)
+	without(&s.Transactions, add)
 	without(&s.Shoppers, add)
 	without(&s.Pipelines, add)
 	withoutEach(&s.Settings, add)

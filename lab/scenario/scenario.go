@@ -46,6 +46,8 @@ type Scenario struct {
 	// Scripts is the number of clients that send Redis scripts and transactions. As many send
 	// conditional edits.
 	Scripts int
+	// Transactions is the number of clients that change and read several accounts at once.
+	Transactions int
 	// Shoppers is the number of clients that update carts through the Go client, and change the
 	// TTLs of their buckets. The simulator in test/sim/cores does not run them.
 	Shoppers int
@@ -374,6 +376,7 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 
 	writeIfSet(b, "pipelines", s.Pipelines)
 	writeIfSet(b, "scripts", s.Scripts)
+	writeIfSet(b, "transactions", s.Transactions)
 	writeIfSet(b, "shoppers", s.Shoppers)
 	writeIfSet(b, "registers", s.Registers)
 
@@ -438,15 +441,16 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	node := func(name string) int { return number(strings.TrimPrefix(name, "n")) }
 
 	counts := map[string]*int{
-		"nodes":     &s.Nodes,
-		"networks":  &s.Networks,
-		"registers": &s.Registers,
-		"settle":    &s.SettleAt,
-		"history":   &s.HistoryLimit,
-		"pipelines": &s.Pipelines,
-		"scripts":   &s.Scripts,
-		"shoppers":  &s.Shoppers,
-		"quota":     &s.Quota,
+		"nodes":        &s.Nodes,
+		"networks":     &s.Networks,
+		"registers":    &s.Registers,
+		"settle":       &s.SettleAt,
+		"history":      &s.HistoryLimit,
+		"pipelines":    &s.Pipelines,
+		"scripts":      &s.Scripts,
+		"transactions": &s.Transactions,
+		"shoppers":     &s.Shoppers,
+		"quota":        &s.Quota,
 	}
 	durations := map[string]*time.Duration{"for": &s.For, "keys": &s.Keys, "ttl": &s.MapTTL, "skew": &s.Skew}
 
@@ -510,7 +514,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	default:
 		return errors.New(
 			`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", ` +
-				`"scripts N", "shoppers N", "ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", "drill KIND", ` +
+				`"scripts N", "transactions N", "shoppers N", "ttl TIME", "settle N", "skew TIME", ` +
+				`"set NAME=VALUE", "drill KIND", ` +
 				`"zones TIME…", "client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 				`"delimiter TEXT", "lister BUCKET every TIME", "declare at TIME NODE write LEVEL at TIME NODE", ` +
 				`"documents N MODE", "writer LEVEL every TIME", "querier every TIME", "index at TIME CHANGE", ` +

@@ -4,7 +4,9 @@ package e2e
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -18,12 +20,15 @@ import (
 	"syscall"
 	"testing"
 
+	"starling/client"
 	"starling/internal/skiptest"
 	"starling/internal/waittest"
+	"starling/tools/workload"
 )
 
 // All nodes lose power while clients write. Each node must start again, report no damage, and hold
-// every acknowledged write. Repair is off, so that no replica can hide the loss of another.
+// every acknowledged write. Repair is off, so that no replica can hide the loss of another. The
+// transactions of a bank must survive whole.
 //
 // With STARLING_DURABILITY=interval in the environment, this test must fail.
 func TestPowerLoss(t *testing.T) {
@@ -46,9 +51,18 @@ func TestPowerLoss(t *testing.T) {
 	})
 	c.run("up", "3")
 
+	api, err := client.New(client.Options{Endpoints: []string{c.url(1, ""), c.url(2, ""), c.url(3, "")}})
+	noError(t, err)
+	defer api.Close()
+
+	bank := &workload.Bank{Bucket: "bank", Accounts: 20}
+	noError(t, bank.Setup(t.Context(), api))
+
 	var acknowledged []string
 	for round := range 4 {
+		stopBank := runBank(t, bank, api)
 		acknowledged = append(acknowledged, c.writeUntilPowerLoss(round, disks)...)
+		stopBank()
 		for _, d := range disks {
 			d.restorePower()
 		}
@@ -58,6 +72,8 @@ func TestPowerLoss(t *testing.T) {
 			c.wantOnEveryReplica(key)
 		}
 
+		noError(t, bank.Audit(t.Context(), api))
+
 		c.starling(0, 1, "scrub", "--wait")
 		for i, d := range disks {
 			if c.metric(i+1, "starling_store_corruption_events_total") > 0 {
@@ -65,6 +81,28 @@ func TestPowerLoss(t *testing.T) {
 			}
 		}
 		t.Logf("power loss %d: every replica has all %d acknowledged writes", round+1, len(acknowledged))
+	}
+}
+
+// runBank makes transfers and audits until stop is called. The calls may fail, but no total may be
+// wrong.
+func runBank(t *testing.T, bank *workload.Bank, api *client.Client) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var users sync.WaitGroup
+	for range 8 {
+		users.Go(func() {
+			for ctx.Err() == nil {
+				if err := bank.Step(ctx, api); errors.Is(err, workload.ErrViolation) {
+					t.Error(err)
+				}
+			}
+		})
+	}
+
+	return func() {
+		cancel()
+		users.Wait()
+		t.Logf("the bank has made %d transfers and %d audits", bank.Transfers.Load(), bank.Audits.Load())
 	}
 }
 

@@ -27,7 +27,9 @@ func (r *run) startBulkClients(all *sync.WaitGroup, end time.Duration) (finish f
 	finishPlain := r.startPipelines(all, end, r.s.Pipelines, false)
 	finishScripts := r.startPipelines(all, end, r.s.Scripts, true)
 	checkEdits := r.startEdits(all, end)
+	finishTransactions := r.startTransactions(all, end)
 	return func() {
+		finishTransactions()
 		finishPlain()
 		finishScripts()
 		checkEdits()

@@ -58,6 +58,8 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		scenario.Registers: "linearizable",
 		scenario.Redis:     "redis",
 		scenario.Scripts:   "linearizable",
+		scenario.Accounts:  "linearizable",
+		scenario.Orders:    "linearizable",
 	}
 
 	buckets := []string{scenario.Counters}
@@ -69,6 +71,9 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 	}
 	if s.Scripts > 0 {
 		buckets = append(buckets, scenario.Scripts)
+	}
+	if s.Transactions > 0 {
+		buckets = append(buckets, scenario.Accounts, scenario.Orders)
 	}
 	if s.Registers > 0 {
 		buckets = append(buckets, scenario.Registers)

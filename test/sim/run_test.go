@@ -48,6 +48,7 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 		pipelines 1
 		shoppers 3
 		registers 2
+		transactions 2
 		reader intermittent a from 1s
 		delimiter /
 		quota 3000
@@ -167,8 +168,9 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 		o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
 
-	if s.Scripts > 0 {
-		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
+	if s.Scripts+s.Transactions > 0 {
+		prefixes := fmt.Sprintf("%[1]s/%[1]s,%[2]s/%[2]s", scenario.Scripts, scenario.Accounts)
+		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+prefixes)
 	}
 	if s.Quota > 0 { // The stores then also check their counts of the other buckets when they close.
 		o.Settings = append(o.Settings, "STARLING_UNDECLARED_MAX_BYTES=1TiB")

@@ -143,7 +143,7 @@ func roundTrip(ctx context.Context, via *http.Transport, method, url string, bod
 		return nil, err
 	}
 	if method == http.MethodPost {
-		req.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}}
+		req.Header = grpcHeader()
 	}
 
 	resp, err := via.RoundTrip(req)
@@ -158,12 +158,18 @@ func roundTrip(ctx context.Context, via *http.Transport, method, url string, bod
 	return resp.Trailer, err
 }
 
+// grpcHeadBytes is the size of the header of a gRPC frame: a compression flag and a length.
+const grpcHeadBytes = 5
+
+func grpcHeader() http.Header {
+	return http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}}
+}
+
 func putEtcd(ctx context.Context, via *http.Transport, endpoint, key string, value []byte) error {
-	const head = 5 // gRPC frame header: compression flag and length
-	message := make([]byte, head, 32+len(key)+len(value))
+	message := make([]byte, grpcHeadBytes, 32+len(key)+len(value))
 	message = protowire.AppendString(protowire.AppendTag(message, 1, protowire.BytesType), key)
 	message = protowire.AppendBytes(protowire.AppendTag(message, 2, protowire.BytesType), value)
-	binary.BigEndian.PutUint32(message[1:], uint32(len(message)-head))
+	binary.BigEndian.PutUint32(message[1:], uint32(len(message)-grpcHeadBytes))
 
 	trailer, err := roundTrip(ctx, via, http.MethodPost, endpoint+"/etcdserverpb.KV/Put", message)
 	if err == nil && trailer.Get("Grpc-Status") != "0" {

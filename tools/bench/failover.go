@@ -13,6 +13,7 @@ import (
 	"starling/lab"
 	"starling/lab/fault"
 	"starling/tools/harness"
+	"starling/tools/workload"
 )
 
 // registerBucket is the linearizable bucket of the failover and busy-key scenarios.
@@ -27,6 +28,7 @@ func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	f.IntVar(&r.count, "rounds", 1, "measurements of each call")
 	harness.DurationVar(f, &t.duration, "duration", 8*time.Second,
 		"length of a measurement; a node freezes after an eighth of that time, for five eighths")
+	kill := f.Bool("kill", false, "kill the node instead of freezing it")
 	f.IntVar(&t.rate, "rate", 200, "calls per second")
 
 	return func(ctx context.Context) error {
@@ -41,10 +43,20 @@ func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		command, closeIdle := t.newRedisPool(ctx)
 		defer closeIdle()
 
+		bank := &workload.Bank{Bucket: "bank", Accounts: 10}
+		if err := bank.Setup(ctx, c); err != nil {
+			return err
+		}
+
 		calls := []tailCall{
 			{"library put", clientCalls(c, registerBucket)[0].do},
 			{"library add", func(ctx context.Context, key string) error {
 				return errorOf(c.Add(ctx, registerBucket, "count-"+key, 1, nil))
+			}},
+			{"library transfer", func(ctx context.Context, _ string) error { return bank.Transfer(ctx, c) }},
+			{"library audit or transfer", func(ctx context.Context, _ string) error { return bank.Step(ctx, c) }},
+			{"Redis MSET", func(_ context.Context, key string) error {
+				return command("MSET", "first-"+key, tailValue, "second-"+key, tailValue)
 			}},
 			{"HTTP put", t.httpCalls(registerBucket)[0].do},
 			{"Redis SET", func(_ context.Context, key string) error { return command("SET", key, tailValue) }},
@@ -55,7 +67,11 @@ func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 		freezes := 0
 		trials, err := alternate(r, len(calls), func(i int) ([]tailSample, error) {
 			freezes++
-			return t.measureFreeze(ctx, calls[i], 2+freezes%(tailNodes-1))
+			failure := lab.Fault{Kind: fault.Pause, Nodes: []int{2 + freezes%(tailNodes-1)}}
+			if *kill {
+				failure.Kind = fault.Crash
+			}
+			return t.measureFailure(ctx, calls[i], failure)
 		})
 		if err != nil {
 			return err
@@ -84,22 +100,20 @@ func startWithRegisters(ctx context.Context, b *harness.Bench, n int) error {
 	return sleep.For(ctx, b.Shorten(15*time.Second))
 }
 
-// measureFreeze makes one kind of call on the fixed schedule, while the node victim freezes and
-// resumes.
-func (t *tailBench) measureFreeze(ctx context.Context, call tailCall, victim int) ([]tailSample, error) {
+// measureFailure makes one kind of call on the fixed schedule, while a node fails and returns.
+func (t *tailBench) measureFailure(ctx context.Context, call tailCall, failure lab.Fault) ([]tailSample, error) {
 	if err := t.awaitRecovery(ctx); err != nil {
 		return nil, err
 	}
-	lab.Logf("%s: n%d freezes", call.name, victim)
+	lab.Logf("%s: n%d fails", call.name, failure.Nodes[0])
 
 	// Write every key first, so that the victim is the latest proposer of some of them.
 	if err := forEachTailKey(ctx, call.do); err != nil {
-		return nil, fmt.Errorf("%s before the freeze: %w", call.name, err)
+		return nil, fmt.Errorf("%s before the failure: %w", call.name, err)
 	}
 
-	freeze := lab.Fault{Kind: fault.Pause, Nodes: []int{victim}}
 	return t.runDuring(ctx, call, func() error {
-		return errors.Join(sleep.For(ctx, t.duration/8), t.Hold(ctx, freeze, t.duration*5/8))
+		return errors.Join(sleep.For(ctx, t.duration/8), t.Hold(ctx, failure, t.duration*5/8))
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"starling/client"
 	"starling/lab"
+	"starling/lab/fault"
 	"starling/lab/load"
 	"starling/tools/harness"
 )
@@ -268,7 +269,8 @@ func (r *indexRun) measureQueue(ctx context.Context) error {
 func (r *indexRun) measureFreeze(ctx context.Context, t *tailBench) error {
 	c := r.Connect(ctx, client.Options{})
 	query := func(ctx context.Context, _ string) error { return r.queryAuthor(ctx, c) }
-	samples, err := t.measureFreeze(ctx, tailCall{"query", query}, tailVictim)
+	freeze := lab.Fault{Kind: fault.Pause, Nodes: []int{tailVictim}}
+	samples, err := t.measureFailure(ctx, tailCall{"query", query}, freeze)
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ var scenarios = []harness.Scenario{
 	{Name: "tls", Define: tlsCost, Short: shortRounds},
 	{Name: "etcd", Define: compareEtcd, Short: shortRounds},
 	{Name: "busy-key", Define: busyKey, Short: shortRounds},
+	{Name: "transactions", Define: transactions, Short: shortRounds},
 	{Name: "failover", Define: failover, Short: "-duration 1s -rate 50"},
 	{
 		Name:   "faults",

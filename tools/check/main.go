@@ -8,6 +8,7 @@ import "starling/tools/harness"
 var scenarios = []harness.Scenario{
 	{Name: "mirror", Define: mirrorScenario},
 	{Name: "linearizable", Define: linearizable},
+	{Name: "bank", Define: bank},
 	{Name: "membership", Define: membershipFaults},
 	{Name: "backup-faults", Define: backupFaults},
 	{Name: "disaster", Define: disaster},

@@ -91,10 +91,10 @@ func (m mutant) generate(seed uint64) scenario.Scenario {
 // adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of
 // the change feed. Readers repair the keys that they receive, and expiry excuses lost edits, so
 // both would hide other bugs. Batches and pipelines likewise remain only for mutants of the bulk
-// path, scripts for mutants of scripts, shoppers for mutants of updates, documents for mutants of
-// indexes, and operations for mutants of the operator's commands. Delimiters remain only for their
-// own mutants, because they leave fewer partitions in use. So do zones, because the oracles excuse
-// more in slow writes, and quotas, because they reject most writes.
+// path, scripts and transactions for their own mutants, shoppers for mutants of updates, documents
+// for mutants of indexes, and operations for mutants of the operator's commands. Delimiters remain
+// only for their own mutants, because they leave fewer partitions in use. So do zones, because the
+// oracles excuse more in slow writes, and quotas, because they reject most writes.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	s.Drill = "" // The mutants that need a drill have saved scenarios.
 	if !strings.HasPrefix(m.name, "delimiter-") {
@@ -118,6 +118,11 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	}
 	if !strings.HasPrefix(m.name, "script-") {
 		s.Scripts = 0
+	}
+	if strings.HasPrefix(m.name, "transaction-") {
+		s.Registers = 0
+	} else {
+		s.Transactions = 0
 	}
 	if !strings.HasPrefix(m.name, "update-") {
 		s.Shoppers = 0
