@@ -1,8 +1,6 @@
 """A small shop: sign-in, carts, stock, checkout and order history.
 
-Starling has no transactions over several keys. A checkout is therefore a series of steps, each of which
-changes one key and is safe to repeat. Its progress is stored, so any process can finish it.
-docs/recipes/shop.md explains the design.
+A checkout is one transaction, which takes the stock and records the order. docs/recipes/shop.md explains it.
 
 Only the cart works without a majority of a key's owners. Everything else raises starling.UnavailableError
 then, and can be called again later. Only add_to_cart and restock would count twice if they were repeated
@@ -16,16 +14,16 @@ import os
 import re
 import secrets
 from collections import Counter
-from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from datetime import timedelta
 from typing import Any
 
 import starling
-from starling import ConditionFailedError, increment, remove_field, require, require_absent, set_field
+from starling import Add, ConditionFailedError, Put, remove_field, set_field
 
 SESSION_LIFETIME = timedelta(days=7)
 MAX_QUANTITY = 1000
+MAX_ITEMS = 99  # A transaction has up to 100 operations, and one of them records the order.
 
 
 class ShopError(Exception):
@@ -34,13 +32,11 @@ class ShopError(Exception):
 
 @dataclass(frozen=True)
 class Order:
-    """One attempt of a user to buy the contents of a cart."""
+    """The contents of a cart that a user has bought."""
 
     user: str
     number: int  # It counts the user's orders from 1.
     lines: dict[str, dict[str, Any]]  # The lines of the cart, by their IDs.
-    outcome: str = ""  # It is set once, to "placed" or "sold out".
-    is_finished: bool = False
 
     @property
     def id(self) -> str:
@@ -72,12 +68,11 @@ class Shop:
         self.carts = db.bucket("shop-carts", conflicts="map")
         self.strict_carts = db.bucket("shop-carts", conflicts="map", sloppy=False)
         self.stock = db.bucket("shop-stock", conflicts="linearizable")
-        self.checkouts = db.bucket("shop-checkouts", conflicts="linearizable")
-        self.orders = db.bucket("shop-orders", conflicts="lww", sloppy=False)
+        self.orders = db.bucket("shop-orders", conflicts="linearizable")
 
     def declare_buckets(self) -> None:
         """Prepare a new cluster. It needs all nodes the first time, and is safe to repeat."""
-        for bucket in self.accounts, self.sessions, self.stock, self.checkouts:
+        for bucket in self.accounts, self.sessions, self.stock:
             bucket.declare()
         self.carts.declare(ttl="30d")
         self.orders.declare(partition_delimiter="/")
@@ -118,7 +113,6 @@ class Shop:
 
     def add_to_cart(self, user: str, item: str, quantity: int = 1) -> str:
         """Return the ID of the new line."""
-        # If Starling rejected the line during a checkout, that order would hold its other items forever.
         if not re.fullmatch(r"[\w -]{1,64}", item) or type(quantity) is not int or not 1 <= quantity <= MAX_QUANTITY:
             raise ShopError(f"choose an item, and a quantity from 1 to {MAX_QUANTITY}")
 
@@ -133,141 +127,58 @@ class Shop:
         stored = self.carts.get(user)
         return count_items(stored.json() if stored else {})
 
-    # Stock. The key of an item holds the number that is `left`, and in `orders` a marker with the quantity
-    # that each order has taken. One patch changes both, so the marker shows whether a step has happened.
+    # Stock and orders
 
     def restock(self, item: str, quantity: int) -> None:
-        self.stock.patch_minimal(item, [increment("left", quantity), increment("generation", 0)])
+        self.stock.add(item, quantity)
 
     def available(self, item: str) -> int:
-        return int(self._stock_of(item).get("left", 0))
-
-    def prune_markers(self, item: str) -> None:
-        """Remove the markers of finished orders. Run it regularly, because a key holds about 30,000.
-
-        A stalled process may still be about to take stock for such an order. The new generation stops it.
-        """
-        finished = [id for id in self._stock_of(item).get("orders", {}) if self._is_finished(id)]
-        for start in range(0, len(finished), 500):
-            removals = [remove_field(["orders", id]) for id in finished[start : start + 500]]
-            self.stock.patch_minimal(item, [*removals, increment("generation")])
-
-    def _stock_of(self, item: str) -> dict[str, Any]:
         stored = self.stock.get(item)
-        return stored.json() if stored else {}
-
-    def _is_finished(self, order_id: str) -> bool:
-        latest, _ = self._latest_order(order_id.partition("/")[0])
-        return latest is not None and (order_id < latest.id or latest.is_finished)
-
-    # Checkout. The key of a user in `checkouts` holds the latest order. The next order can replace it only
-    # once it is finished, and by then its lines have left the cart.
-
-    def checkout(self, user: str) -> Order:
-        """Order the cart, and return the finished order. Its outcome is "placed" or "sold out".
-
-        If an order is unfinished, because another call is running or has crashed, this call finishes that
-        order instead. If the cart is empty, it returns the latest order, as after a double click.
-        """
-        order = self._begin(user)
-        while True:
-            latest, etag = self._latest_order(user)
-            if not latest or latest.number != order.number:
-                return self._read_order(order.id)
-            if latest.is_finished:
-                return latest
-
-            # If a condition fails, another call has made progress, and the loop continues from there.
-            with suppress(ConditionFailedError):
-                advanced = self._finish(latest) if latest.outcome else self._decide(latest)
-                self.checkouts.put(user, asdict(advanced), if_match=etag)
+        return int(stored.text) if stored else 0
 
     def history(self, user: str, limit: int = 10) -> list[Order]:
         """Return the latest orders, the newest first."""
         return [Order(**stored.json()) for stored in self.orders.values(f"{user}/", reverse=True, limit=limit)]
 
-    def _latest_order(self, user: str) -> tuple[Order | None, str | None]:
-        stored = self.checkouts.get(user)
-        return (Order(**stored.json()), stored.etag) if stored else (None, None)
+    def checkout(self, user: str) -> Order:
+        """Order the cart. If it is empty, as after a double click, return the latest order."""
+        latest = self.history(user, 1)
+        cart = self.strict_carts.get(user)
+        lines = cart.json() if cart else {}
 
-    def _read_order(self, order_id: str) -> Order:
-        stored = self.orders.get(order_id)
-        assert stored, "an order is in the history before it is finished"
-        return Order(**stored.json())
+        # The cart is not a part of the transaction, so it can still have the lines of the latest order.
+        if latest and lines.keys() & latest[0].lines.keys():
+            self._remove_lines(latest[0])
+            lines = {id: line for id, line in lines.items() if id not in latest[0].lines}
 
-    def _begin(self, user: str) -> Order:
-        """Return the order that this call works on. Of several concurrent calls, only one creates it."""
-        while True:
-            latest, etag = self._latest_order(user)
-            if latest and not latest.is_finished:
-                return latest
-
-            cart = self.strict_carts.get(user)
-            if self._latest_order(user)[1] != etag:  # Another call may have ordered the cart meanwhile.
-                continue
-            if not cart or not cart.json():
-                if not latest:
-                    raise ShopError("the cart is empty")
-                return latest
-
-            # A line can outlive its removal if the write that added it was still running or being retried.
-            if latest and latest.outcome == "placed" and cart.json().keys() & latest.lines.keys():
-                self._remove_lines(latest)
-                continue
-
-            order = Order(user, latest.number + 1 if latest else 1, cart.json())
-            with suppress(ConditionFailedError):
-                self.checkouts.put(user, asdict(order), if_match=etag, if_absent=not latest)
+        if lines:
+            order = Order(user, latest[0].number + 1 if latest else 1, lines)
+            if self._place(order):
+                self._remove_lines(order)
                 return order
 
-    def _decide(self, order: Order) -> Order:
-        """Take the stock of each item, and return the order with its outcome."""
-        generations = {item: self._stock_of(item).get("generation") for item in order.items}
-        if None in generations.values():  # The shop has never had that item.
-            return replace(order, outcome="sold out")
+        if not (latest := self.history(user, 1)):  # Another call may have placed an order just now.
+            raise ShopError("the cart is empty")
+        return latest[0]
 
-        # The order is unfinished after the generations were read, so its markers have not been pruned.
-        if self._latest_order(order.user)[0] != order:
-            raise ConditionFailedError("another call has decided the order")
+    def _place(self, order: Order) -> bool:
+        """Take the stock and record the order, or do neither. Return False if its number is taken."""
+        items = list(order.items)
+        if len(items) > MAX_ITEMS:
+            raise ShopError(f"an order can have at most {MAX_ITEMS} different items")
 
-        has_all = all(self._take(order, item, generations[item]) for item in sorted(order.items))
-        return replace(order, outcome="placed" if has_all else "sold out")
-
-    def _take(self, order: Order, item: str, generation: int) -> bool:
-        """Take an item's stock for the order, unless that has happened. Return False if too little is left."""
-        marker, quantity = ["orders", order.id], order.items[item]
-        conditions = [require_absent(marker), require("generation", generation)]
+        takes = [Add(item, -order.items[item], min=0) for item in items]
         try:
-            self.stock.patch_minimal(
-                item, [*conditions, increment("left", -quantity, min=0), set_field(marker, quantity)]
-            )
+            self.stock.transact([*takes, Put(order.id, asdict(order), bucket="shop-orders", if_absent=True)])
         except ConditionFailedError as error:
-            failed = error.problem.get("condition", {}).get("kind")
-            if failed not in ("test-absent", "min"):
-                raise
-            return bool(failed == "test-absent")
+            failed = [failure["index"] for failure in error.failures]
+            if len(items) in failed:
+                return False
+            raise ShopError("sold out: " + ", ".join(items[i] for i in failed)) from None
         return True
-
-    def _finish(self, order: Order) -> Order:
-        """Carry out the order's outcome, and return the finished order."""
-        if order.outcome == "placed":
-            self._remove_lines(order)
-        else:
-            for item in order.items:
-                self._release(order, item)
-
-        finished = replace(order, is_finished=True)
-        self.orders.put(order.id, asdict(finished))
-        return finished
 
     def _remove_lines(self, order: Order) -> None:
         self.strict_carts.patch_minimal(order.user, {line: None for line in order.lines})
-
-    def _release(self, order: Order, item: str) -> None:
-        """Return an item's stock. The marker stays, with the quantity 0, so that a slow call cannot take it."""
-        marker, taken = ["orders", order.id], self._stock_of(item).get("orders", {}).get(order.id)
-        unchanged = require_absent(marker) if taken is None else require(marker, taken)
-        self.stock.patch_minimal(item, [unchanged, increment("left", taken or 0), set_field(marker, 0)])
 
 
 def main() -> None:
@@ -282,7 +193,7 @@ def main() -> None:
 
         for _ in range(2):  # The customer clicks twice.
             order = shop.checkout(shop.user_of(token))
-            print("order", order.number, order.outcome, dict(order.items))
+            print("order", order.number, dict(order.items))
         print(len(shop.history(user)), "order in the history, and", shop.available("tea"), "tea left")
 
 

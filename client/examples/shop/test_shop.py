@@ -25,8 +25,7 @@ def at_once(function, arguments):
 
 
 def sold_to(shop, users):
-    orders = [order for user in users for order in shop.history(user, 1000)]
-    return sum((order.items for order in orders if order.outcome == "placed"), Counter())
+    return sum((order.items for user in users for order in shop.history(user, 1000)), Counter())
 
 
 def test_sign_in(shop):
@@ -57,11 +56,11 @@ def test_concurrent_and_repeated_checkouts_make_one_order(shop):
 
     orders = [*at_once(shop.checkout, ["ada"] * 12), shop.checkout("ada")]
     assert orders == shop.history("ada") * 13
-    assert (orders[0].outcome, shop.available("tea"), shop.cart("ada")) == ("placed", 8, {})
+    assert (shop.available("tea"), shop.cart("ada")) == (8, {})
 
 
 @pytest.mark.parametrize("item, quantity", [("tea", 2**64), ("tea", 1.5), ("t" * 2000, 1)], ids=range(3))
-def test_line_that_would_block_a_checkout_is_refused(shop, item, quantity):
+def test_invalid_line_is_refused(shop, item, quantity):
     with pytest.raises(ShopError, match="choose"):
         shop.add_to_cart("ada", item, quantity)
 
@@ -83,24 +82,27 @@ def test_last_items_are_sold_once(shop):
         shop.add_to_cart(user, "milk")
         shop.add_to_cart(user, "tea")
 
-    assert Counter(order.outcome for order in at_once(shop.checkout, users)) == {"placed": 15, "sold out": 5}
-    assert (shop.available("milk"), shop.available("tea")) == (5, 0)  # The other five have released their milk.
+    def buy(user):
+        try:
+            return shop.checkout(user).number
+        except ShopError as error:
+            return str(error)
+
+    assert Counter(at_once(buy, users)) == {1: 15, "sold out: tea": 5}
+    assert (shop.available("milk"), shop.available("tea")) == (5, 0)  # The other five have taken no milk.
 
 
-def test_stalled_checkout_takes_nothing_after_its_marker_was_pruned(shop, starling_client):
+def test_stalled_checkout_takes_nothing(shop, starling_client):
     shop.restock("tea", 5)
     shop.add_to_cart("ada", "tea")
     stalled = Shop(starling_client)
 
-    def take_late(*arguments):
+    def place_late(order):
         shop.checkout("ada")
-        shop.prune_markers("tea")
-        assert shop.stock.get("tea").json()["orders"] == {}
-        return Shop._take(stalled, *arguments)
+        return Shop._place(stalled, order)
 
-    stalled._take = take_late
-    assert stalled.checkout("ada").outcome == "placed"
-    assert shop.available("tea") == 4
+    stalled._place = place_late
+    assert (stalled.checkout("ada").number, shop.available("tea")) == (1, 4)
 
 
 def crash_checkout(shop, user, writes):
@@ -119,7 +121,7 @@ def crash_checkout(shop, user, writes):
         return call
 
     try:
-        starling.Bucket.put = dying(starling.Bucket.put)
+        starling.Bucket.transact = dying(starling.Bucket.transact)
         starling.Bucket.patch_minimal = dying(starling.Bucket.patch_minimal)
         shop.checkout(user)
         os._exit(0)
@@ -138,16 +140,15 @@ def retrying(function, *arguments):
                 raise
 
 
-@pytest.mark.parametrize("jam, outcome", [(1, "placed"), (1000, "sold out")])
-def test_checkout_that_crashes_after_any_step_can_be_finished(request, jam, outcome):
+def test_checkout_that_crashes_after_any_step_can_be_repeated(request):
     """With SHOP_ENDPOINT, this test uses that cluster instead, whose nodes may be killed meanwhile."""
     db = starling.Client(os.environ.get("SHOP_ENDPOINT") or request.getfixturevalue("starling_endpoint"))
     shop, run = Shop(db), os.urandom(4).hex()
     retrying(shop.declare_buckets)
 
-    items = {f"apple{run}": 2, f"jam{run}": jam, f"tea{run}": 3}
+    items = {f"apple{run}": 2, f"jam{run}": 1, f"tea{run}": 3}
     for item in items:
-        retrying(shop.stock.put, item, {"left": 100, "generation": 0})
+        retrying(shop.stock.put, item, "100")
 
     users = []
     for writes in itertools.count(1):
@@ -156,16 +157,14 @@ def test_checkout_that_crashes_after_any_step_can_be_finished(request, jam, outc
         retrying(shop.strict_carts.patch, user, lines)
         has_crashed = crash_checkout(shop, user, writes)
 
-        # A sold-out cart stays full, so a checkout after the last step would begin a second order.
-        latest, _ = retrying(shop._latest_order, user)
-        order = latest if latest and latest.is_finished else retrying(shop.checkout, user)
-        assert (order.outcome, order.items) == (outcome, items)
+        order = retrying(shop.checkout, user)
+        assert (order.number, order.items) == (1, items)
 
         cart = retrying(shop.strict_carts.get, user)
-        assert (cart.json() if cart else {}) == ({} if outcome == "placed" else lines)
+        assert not cart or not cart.json()
         if not has_crashed:
             break
 
     sold = retrying(sold_to, shop, users)
-    assert len(users) > 7 and sold[f"tea{run}"] == (3 * len(users) if outcome == "placed" else 0)
+    assert len(users) > 2 and sold[f"tea{run}"] == 3 * len(users)
     assert {item: retrying(shop.available, item) + sold[item] for item in items} == dict.fromkeys(items, 100)

@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
 	"strings"
@@ -16,7 +17,7 @@ func main() {
 	db := must(client.FromEnv())
 	defer db.Close()
 
-	users, articles := db.Bucket("users", "map"), db.Bucket("articles", "map")
+	emails, articles := db.Bucket("emails", "linearizable"), db.Bucket("articles", "linearizable")
 	publish := func(title, author string, day int, tags ...string) {
 		edits := []client.MapOp{
 			client.SetField("/title", title),
@@ -30,16 +31,18 @@ func main() {
 		must(articles.Patch(ctx, strings.ToLower(title), nil, edits...))
 	}
 
-	must(users.Patch(ctx, "ada", nil, client.SetField("/email", "ada@example.com")))
+	account := []byte(`{"email":"ada@example.com"}`)
+	must(emails.Transact(ctx, []client.Op{
+		{Kind: client.OpPut, Key: "ada@example.com", Data: []byte("ada"), IfNoneMatch: "*"},
+		{Kind: client.OpPut, Bucket: "authors", Key: "ada", Data: account, IfNoneMatch: "*"},
+	}, nil))
+
 	publish("Engines", "ada", 1, "math")
 	publish("Compilers", "grace", 2, "code")
 	publish("Looms", "ada", 3, "math", "code")
 	publish("Graphs", "edsger", 4, "math")
 
-	byEmail := &client.QueryOptions{Equal: []any{"ada@example.com"}, KeysOnly: true}
-	for user, err := range users.Query(ctx, "by_email", byEmail) {
-		fmt.Println("by email:", must(user, err).Name)
-	}
+	fmt.Printf("by email: %s\n", must(emails.Get(ctx, "ada@example.com", nil)).Data)
 
 	list := func(index string, o client.QueryOptions) *client.Page {
 		o.Reverse, o.Limit, o.Fields = true, 2, []string{"/title"}
@@ -58,6 +61,26 @@ func main() {
 	show("by ada on code:", list("by_author", client.QueryOptions{Equal: []any{"ada"}, Where: onCode}))
 
 	fmt.Println("on math:", must(articles.Count(ctx, "by_tag", &client.QueryOptions{Equal: []any{"math"}})).Count)
+
+	for _, user := range []string{"ada", "grace", "grace"} {
+		favorite(ctx, articles, user, "graphs")
+	}
+	var graphs struct{ Favorites int }
+	err := json.Unmarshal(must(articles.Get(ctx, "graphs", nil)).Data, &graphs)
+	fmt.Println("favorites:", must(graphs, err).Favorites)
+}
+
+func favorite(ctx context.Context, articles client.Handle, user, slug string) {
+	count := must(client.EncodePatch(client.Increment("/favorites", 1)))
+	_, err := articles.Transact(ctx, []client.Op{
+		{Kind: client.OpPatch, Key: slug, Data: count, IfMatch: "*"},
+		{Kind: client.OpPut, Bucket: "favorites", Key: user + "/" + slug, IfNoneMatch: "*"},
+	}, nil)
+
+	// A condition fails if the article is a favorite already, or has been deleted.
+	if err != nil && !errors.Is(err, client.ErrConditionFailed) {
+		log.Fatal(err)
+	}
 }
 
 func show(line string, page *client.Page) {

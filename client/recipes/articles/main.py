@@ -1,10 +1,23 @@
 import os
+from contextlib import suppress
 
 import starling
 
 db = starling.Client(os.environ["STARLING_ENDPOINT"])
-users = db.bucket("users", conflicts="map")
-articles = db.bucket("articles", conflicts="map")
+emails = db.bucket("emails", conflicts="linearizable")
+articles = db.bucket("articles", conflicts="linearizable")
+
+
+def sign_up(user: str, email: str) -> None:
+    account = starling.Put(user, {"email": email}, bucket="authors", if_absent=True)
+    emails.transact([starling.Put(email, user, if_absent=True), account])
+
+
+def favorite(user: str, slug: str) -> None:
+    count = starling.Patch(slug, starling.increment("favorites"), if_match="*")
+    mark = starling.Put(f"{user}/{slug}", "", bucket="favorites", if_absent=True)
+    with suppress(starling.ConditionFailedError):  # It is a favorite already, or has been deleted.
+        articles.transact([count, mark])
 
 
 def publish(slug: str, author: str, day: int, *tags: str) -> None:
@@ -17,13 +30,14 @@ def show(label: str, page: starling.Page) -> None:
     print(label, *(article.json()["title"] for article in page.values))
 
 
-users.patch("ada", {"email": "ada@example.com"})
+sign_up("ada", "ada@example.com")
 publish("engines", "ada", 1, "math")
 publish("compilers", "grace", 2, "code")
 publish("looms", "ada", 3, "math", "code")
 publish("graphs", "edsger", 4, "math")
 
-print("by email:", *users.query_keys("by_email", equal=["ada@example.com"]))
+if owner := emails.get("ada@example.com"):
+    print("by email:", owner.text)
 
 newest = articles.query_page("newest", reverse=True, limit=2, fields=["title"])
 show("newest:", newest)
@@ -39,3 +53,8 @@ on_code = articles.query_page("by_author", equal=["ada"], where=[("tags", "=", "
 show("by ada on code:", on_code)
 
 print("on math:", articles.count("by_tag", equal=["math"]).count)
+
+for user in ["ada", "grace", "grace"]:
+    favorite(user, "graphs")
+if graphs := articles.get("graphs"):
+    print("favorites:", graphs.json()["favorites"])

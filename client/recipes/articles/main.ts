@@ -1,8 +1,27 @@
-import { addToSet, anyOf, Client, type Page, setField } from "starling-client";
+import { addToSet, anyOf, Client, ConditionFailedError, increment, type Page, setField } from "starling-client";
 
 const db = new Client(process.env.STARLING_ENDPOINT!);
-const users = db.bucket("users", { conflicts: "map" });
-const articles = db.bucket("articles", { conflicts: "map" });
+const emails = db.bucket("emails", { conflicts: "linearizable" });
+const articles = db.bucket("articles", { conflicts: "linearizable" });
+
+async function signUp(user: string, email: string) {
+  await emails.transact([
+    { op: "put", key: email, value: user, ifAbsent: true },
+    { op: "put", bucket: "authors", key: user, value: { email }, ifAbsent: true },
+  ]);
+}
+
+async function favorite(user: string, slug: string) {
+  try {
+    await articles.transact([
+      { op: "patch", key: slug, edits: [increment("favorites")], ifMatch: "*" },
+      { op: "put", bucket: "favorites", key: `${user}/${slug}`, value: "", ifAbsent: true },
+    ]);
+  } catch (error) {
+    // The article is a favorite already, or has been deleted.
+    if (!(error instanceof ConditionFailedError)) throw error;
+  }
+}
 
 async function publish(slug: string, author: string, day: number, ...tags: string[]) {
   const title = slug[0].toUpperCase() + slug.slice(1);
@@ -15,15 +34,13 @@ function show(label: string, page: Page) {
   console.log(label, ...page.values.map((article) => article.json<{ title: string }>().title));
 }
 
-await users.patch("ada", { email: "ada@example.com" });
+await signUp("ada", "ada@example.com");
 await publish("engines", "ada", 1, "math");
 await publish("compilers", "grace", 2, "code");
 await publish("looms", "ada", 3, "math", "code");
 await publish("graphs", "edsger", 4, "math");
 
-for await (const user of users.queryKeys("by_email", { equal: ["ada@example.com"] })) {
-  console.log("by email:", user);
-}
+console.log("by email:", (await emails.get("ada@example.com"))?.text());
 
 const list = { reverse: true, limit: 2, fields: ["title"] };
 const newest = await articles.queryPage("newest", list);
@@ -42,3 +59,6 @@ show(
 );
 
 console.log("on math:", (await articles.count("by_tag", { equal: ["math"] })).count);
+
+for (const user of ["ada", "grace", "grace"]) await favorite(user, "graphs");
+console.log("favorites:", (await articles.get("graphs"))?.json<{ favorites: number }>().favorites);

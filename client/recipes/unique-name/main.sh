@@ -1,61 +1,37 @@
 #!/usr/bin/env bash
 set -euo pipefail
-buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
+accounts=${STARLING_ENDPOINT%%,*}/v1/buckets/accounts
 new_id() { od -An -N16 -tx1 /dev/urandom | tr -d ' '; }
 
-# send BUCKET KEY OPTION... sets $status, $etag and $body, and exits after an unexpected status.
-send() {
-  : >response
-  result=$(curl -sS --retry 3 -o response -w '%{http_code} %header{etag}' "${@:3}" \
-    "$buckets/$1/keys/$2?conflicts=linearizable") || exit 1
-  status=${result%% *} etag=${result#* } body=$(<response)
-  [[ $status =~ 200|204|404|412 ]] || { echo "$body" >&2 && exit 1; }
-}
-
-# put BUCKET KEY VALUE CONDITION fails if the condition does not hold.
-put() {
-  send "$1" "$2" -X PUT --data-raw "$3" -H "$4" -H "Idempotency-Key: $(new_id)"
-  [[ $status == 204 ]]
-}
-
-# claim USER NAME points the name to the user. It sets $taken if another account has the name.
-claim() {
-  taken=
-  send names "$2"
-  local holder=$body condition="If-Match: $etag"
-
-  if [[ $status == 404 ]]; then
-    condition='If-None-Match: *'
-  elif [[ $holder != "$1" ]] && send accounts "$holder" && [[ $status == 200 ]]; then
-    [[ $body != "$2" ]] || { taken=yes && return 1; }
-    # A new ETag stops the holder if it is still about to take the name.
-    put accounts "$holder" "$body" "If-Match: $etag" || return 1
-  fi
-
-  put names "$2" "$1" "$condition"
+# transact OPERATIONS prints the results, or the reason for a refusal.
+transact() {
+  curl -sS --retry 3 -o response -H "Idempotency-Key: $(new_id)" --json "{\"operations\":$1}" \
+    "$accounts/transaction" && cat response
 }
 
 set_name() {
-  while send accounts "$1" && [[ $status == 200 ]]; do
-    local unchanged="If-Match: $etag"
-    if claim "$1" "$2" && put accounts "$1" "$2" "$unchanged"; then
-      echo "$1 is now $2" && return
-    elif [[ $taken ]]; then
-      echo "$1 cannot have $2" && return
-    fi
-  done
-  echo "$1 has no account" >&2 && return 1
-}
+  local account operations result
+  account=$(transact "$(jq -cn --arg key "$1" '[{op: "get", $key}]')" | jq -ce '.results[0]')
+  if [[ $(jq -r '.value // ""' <<<"$account") == "$2" ]]; then
+    echo "$1 is already $2" && return
+  fi
 
-for user in user-1 user-2 user-3; do
-  send accounts $user -X PUT --data ''
-done
+  operations=$(jq -c --arg user "$1" --arg name "$2" '[
+    {op: "put", bucket: "names", key: $name, value: $user, if_none_match: "*"},
+    if .status == 404 then {op: "put", key: $user, value: $name, if_none_match: "*"}
+    else {op: "put", key: $user, value: $name, if_match: .etag}, {op: "delete", bucket: "names", key: .value}
+    end]' <<<"$account")
+  result=$(transact "$operations")
+
+  case $(jq -r 'if .results then "done" else "\(.status) \(.failures[0].index)" end' <<<"$result") in
+  done) echo "$1 is now $2" ;;
+  '412 0') echo "$1 cannot have $2" ;;
+  *) echo "$result" >&2 && return 1 ;;
+  esac
+}
 
 set_name user-1 ada
 set_name user-2 ada
-
-claim user-2 grace # The server of user-2 crashes after this step.
-set_name user-3 grace
-
+set_name user-2 grace
 set_name user-1 lovelace
 set_name user-2 ada
