@@ -62,6 +62,25 @@ func (c *call) patch(ctx context.Context) error {
 	return c.request(ctx, http.MethodPatch, "", string(body))
 }
 
+// transfer moves an amount between two keys of a bucket, unless the first would become negative.
+func (c *call) transfer(ctx context.Context) error {
+	amount, err := c.number(1, 1e9)
+	if err != nil {
+		return err
+	}
+
+	bucket, from, _ := strings.Cut(c.args[0], "/")
+	body, err := json.Marshal(client.BatchDocument[map[string]any]{Operations: []map[string]any{
+		{"op": client.OpAdd, "key": from, "delta": -amount, "min": 0},
+		{"op": client.OpAdd, "key": c.args[1], "delta": amount},
+	}})
+	if err != nil {
+		return err
+	}
+	return c.requestURL(ctx, http.MethodPost, c.via.URL+"/v1/buckets/"+url.PathEscape(bucket)+"/transaction",
+		string(body))
+}
+
 func (c *call) bucket(ctx context.Context) error {
 	name, mode := c.args[1], c.args[3]
 	if c.args[0] != "create" || c.args[2] != "--conflicts" {
@@ -75,9 +94,14 @@ func (c *call) bucket(ctx context.Context) error {
 	return nil
 }
 
-// request sends a request for a key without retrying, and prints the response and the request's
-// path through the nodes.
+// request sends a request for the command's key.
 func (c *call) request(ctx context.Context, method, suffix, body string) error {
+	return c.requestURL(ctx, method, c.via.keyURL(c.args[0])+suffix, body)
+}
+
+// requestURL sends a request without retrying, and prints the response and the request's path
+// through the nodes.
+func (c *call) requestURL(ctx context.Context, method, target, body string) error {
 	trace := rand.Text()
 	caller := c.takeOption("as")
 	header := []string{"X-Starling-Trace", trace}
@@ -106,7 +130,7 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 		header = append(header, "X-Starling-Context", cmp.Or(seen, client.NoContext))
 	}
 
-	a := c.send(ctx, method, c.via.keyURL(c.args[0])+suffix+"?"+c.options.Encode(), body, header...)
+	a := c.send(ctx, method, target+"?"+c.options.Encode(), body, header...)
 	if seen := a.Header.Get("X-Starling-Context"); caller != "" && seen != "" {
 		c.mu.Lock()
 		if len(c.contexts) >= maxContexts {
@@ -132,6 +156,7 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 func (c *call) describe(method string, a clients.Response) string {
 	var problem client.Problem
 	var receipt client.Receipt
+	var transaction client.TransactionResultsDocument
 	switch {
 	case a.Status == 0 && strings.Contains(string(a.Body), "Timeout"):
 		return fmt.Sprintf("No answer from %v within %v.", c.via, c.http.Timeout)
@@ -143,6 +168,8 @@ func (c *call) describe(method string, a clients.Response) string {
 		return "300 Siblings: " + formatValues(a)
 	case method == http.MethodGet || method == http.MethodPatch:
 		return "200 OK: " + formatValues(a)
+	case json.Unmarshal(a.Body, &transaction) == nil && transaction.Repeated:
+		return "200 OK: an earlier request has done this, so nothing changed"
 	case json.Unmarshal(a.Body, &receipt) == nil && receipt.Dot != "":
 		actor, event, _ := strings.Cut(receipt.Dot, ":")
 		if a.Header.Get("Starling-Fence") != "" { // a linearizable key's versions are not associated with a node
