@@ -75,8 +75,9 @@ func New(r *route.Router, o Options) *Service {
 
 	s := &Service{Router: r, opts: o, finished: newFinishedAttempts()}
 	s.results = counter("starling_transactions_total",
-		"Transactions that this node coordinated, by result. They include Redis commands with several keys, and "+
-			"linearizable writes with an idempotency key that the caller chose.",
+		"Transactions that this node coordinated, by result: committed, repeated, refused by a condition, read, or "+
+			"failed. They include Redis commands with several keys, and linearizable writes with an idempotency "+
+			"key that the caller chose.",
 		"result", "committed", "repeated", "refused", "read", "failed")
 	s.restarts = counter("starling_transaction_restarts_total",
 		"Attempts at a transaction that started again, because they yielded to an older one or were aborted.",

@@ -64,10 +64,15 @@ func (q *keyRequest) checkTransactional() *problem.Problem {
 		return p
 	}
 
+	found := fmt.Sprint("has conflicts=", q.bucket.Mode)
+	if !q.bucket.Declared {
+		found = "has not been declared"
+	}
+
 	return problem.KindInvalidValue.Newf(
-		"Transactions require buckets with conflicts=linearizable, but %s has conflicts=%s. "+
-			`Create a bucket with "starling bucket create NAME --conflicts linearizable". Nothing was written.`,
-		q.bucket.Name, q.bucket.Mode)
+		"Transactions require buckets with conflicts=linearizable, but %s %s. Check the name, or create a bucket "+
+			`with "starling bucket create NAME --conflicts linearizable". Nothing was written.`,
+		q.bucket.Name, found)
 }
 
 func transactionTooLarge(limit int) *problem.Problem {
@@ -240,8 +245,9 @@ func (t *transaction) parse(ctx context.Context) *problem.Problem {
 		key := register.Key{Bucket: operation.Bucket, Name: operation.Key}
 		if first, isRepeated := seen[key]; isRepeated {
 			return inOperation(i, withField("key", badOperation(fmt.Sprintf(
-				"Operation %d has the same key, but a key may appear only once in a transaction. "+
-					"A write can have conditions of its own, and a patch can make several edits.", first))))
+				"The key %q is also in operation %d, but a key may appear only once in a transaction. "+
+					"A write can have conditions of its own, and a patch can make several edits.",
+				problem.Truncate(key.Name), first))))
 		}
 
 		seen[key] = i
@@ -318,11 +324,24 @@ func (t *transaction) parseCheck(o *transactionOp) (operation coordinator.Operat
 
 	o.write.keyOp = &o.keyOp
 	operation = coordinator.Operation{Bucket: o.stored, Key: o.key, If: o.registerCondition(), IsCheck: true}
-	if doc.Patch != nil {
-		o.write.content.Value, p = b.parsePatch(doc)
-		operation.Op = &datatype.Patch{Body: o.write.content.Value, Minimal: true}
+	if doc.Patch == nil {
+		return operation, nil
 	}
+
+	if o.write.content.Value, p = b.parsePatch(doc); p == nil && !hasOnlyTests(doc.Patch) {
+		p = withField("patch", badOperation(`The patch of a check must be a list of only "test" and "test-absent" `+
+			`operations, such as [{"op":"test","path":"/state","value":"open"}].`))
+	}
+	operation.Op = &datatype.Patch{Body: o.write.content.Value, Minimal: true}
 	return operation, p
+}
+
+// hasOnlyTests reports whether a valid patch has at least one test, and no edit.
+func hasOnlyTests(patch []byte) bool {
+	type step struct{ Op string }
+	var steps []step
+	isEdit := func(s step) bool { return s.Op != "test" && s.Op != "test-absent" }
+	return json.Unmarshal(patch, &steps) == nil && len(steps) > 0 && !slices.ContainsFunc(steps, isEdit)
 }
 
 var errReadLimit = errors.New("httpapi: the values of a transaction exceed the limit")
@@ -360,6 +379,11 @@ func (t *transaction) problemOf(err error, results []coordinator.BatchResult) *p
 	for i, r := range results {
 		if r.Err == nil {
 			continue
+		}
+
+		// The anchor remembers a refusal, but not the operation that has caused it.
+		if found, ok := errors.AsType[*coordinator.ConditionError](r.Err); ok && found.IsRepeated {
+			return t.s.gate.ProblemOf(register.ErrCallEnded, t.q.isWrite)
 		}
 
 		p := t.s.gate.ProblemOf(r.Err, t.q.isWrite)

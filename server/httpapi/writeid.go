@@ -80,7 +80,7 @@ func (t *transaction) chooseIDs() (id, token object.OpID) {
 		return id, token
 	}
 
-	scope := []string{"transaction", q.caller.User, q.bucket.Stored, key}
+	scope := []string{"transaction", q.caller.User, t.ops[0].stored, key}
 	if t.call.isKeyDurable(q.r.Header) {
 		scope = append(scope, t.rewindSalts()...)
 		token = hashParts(scope...)

@@ -298,7 +298,7 @@ func (e *evaluation) runCommands(c *conn) error {
 
 		replyBytes += len(reply)
 		if replyBytes > script.MaxReplyBytes {
-			return refuse("the replies for one key exceed %d bytes; nothing was written",
+			return refuse("the replies of these commands exceed %d bytes; nothing was written",
 				script.MaxReplyBytes).
 				remediedBy(largeReplyRemedy)
 		}

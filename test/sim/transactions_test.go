@@ -103,15 +103,17 @@ func TestInvalidTransactionWritesNothing(t *testing.T) {
 		for ops, want := range map[string]string{
 			``:                                 "must have between 1 and 100",
 			strings.Repeat(put+",", 100) + put: "has 101 operations",
-			put + `,` + put:                    "Operation 1: Operation 0 has the same key",
-			put + `,{"op":"put","bucket":"plain","key":"k","value":""}`:     "but plain has conflicts=siblings",
-			put + `,{"op":"put","bucket":"a b","key":"k","value":""}`:       "bucket name",
-			put + `,{"op":"get","key":"other"}`:                             "cannot contain a get",
-			put + `,{"op":"check","key":"other"}`:                           "A check needs",
-			put + `,{"op":"check","key":"other","if_match":"*","value":""}`: "not allowed in a check",
-			put + `,{"op":"delete","key":"other","idempotency_key":"x"}`:    "one idempotency key",
-			put + `,{"op":"swap","key":"other"}`:                            "Unknown op",
-			put + `,{"op":"add","key":"text","delta":1}`:                    "cannot be edited",
+			put + `,` + put:                    "is also in operation 0",
+			put + `,{"op":"put","bucket":"plain","key":"k","value":""}`:             "but plain has not been declared",
+			put + `,{"op":"put","bucket":"a b","key":"k","value":""}`:               "bucket name",
+			put + `,{"op":"get","key":"other"}`:                                     "cannot contain a get",
+			put + `,{"op":"check","key":"other"}`:                                   "A check needs",
+			put + `,{"op":"check","key":"other","if_match":"*","value":""}`:         "not allowed in a check",
+			put + `,{"op":"delete","key":"other","idempotency_key":"x"}`:            "one idempotency key",
+			put + `,{"op":"check","key":"other","patch":{"state":"open"}}`:          "must be a list of only",
+			put + `,{"op":"check","key":"o","patch":[{"op":"remove","path":"/a"}]}`: "must be a list of only",
+			put + `,{"op":"swap","key":"other"}`:                                    "Unknown op",
+			put + `,{"op":"add","key":"text","delta":1}`:                            "cannot be edited",
 		} {
 			a := c.request(1, "POST", "/v1/buckets/b/transaction", `{"operations":[`+ops+`]}`)
 			if a.Status/100 != 4 || !strings.Contains(string(a.Body), want) {
@@ -141,6 +143,12 @@ func TestChosenKeyOfATransaction(t *testing.T) {
 		if !res.Repeated || res.Results[0].Count != 1 || res.Results[1].Count != 2 {
 			t.Errorf("the repeated transaction returns %+v", res)
 		}
+		c.declare("other", linearizable)
+		named := slices.Clone(ops)
+		named[0].Bucket, named[1].Bucket = "b", "b"
+		if res := must(client.Transact(ctx, "other", named, chosen)); !res.Repeated {
+			t.Error("the transaction was applied again through another bucket")
+		}
 		if _, err := client.Transact(ctx, "b", ops[:1], chosen); !strings.Contains(fmt.Sprint(err), "Idempotency-Key") {
 			t.Errorf("another transaction with the key returns %v", err)
 		}
@@ -157,6 +165,26 @@ func TestChosenKeyOfATransaction(t *testing.T) {
 			t.Error("the transaction counts as repeated in a new bucket")
 		}
 		must(client.Get(ctx, "b", "z", nil))
+	}, fewPartitions)
+}
+
+func TestRepetitionOfARefusedTransactionBlamesNoOperation(t *testing.T) {
+	withCluster(t, 1, func(c *Cluster) {
+		c.declare("b", linearizable)
+		ctx, client := c.t.Context(), c.clientOfNode(1)
+		ops, chosen := []api.Op{addOp("x", 1), addOp("credit", -1)}, &api.TransactOptions{IdempotencyKey: "order-7"}
+		for range 2 {
+			_, err := client.Transact(ctx, "b", ops, chosen)
+			if failures := api.Failures(err); len(failures) != 1 || failures[0].Index != 1 {
+				t.Errorf("the error %v names the operations %v, want only the second", err, failures)
+			}
+		}
+
+		must(client.Add(ctx, "b", "credit", 1, nil))
+		_, err := client.Transact(ctx, "b", ops, chosen)
+		if api.Failures(err) != nil || !strings.Contains(fmt.Sprint(err), "Use a new Idempotency-Key") {
+			t.Errorf("once its conditions hold, the transaction returns %v", err)
+		}
 	}, fewPartitions)
 }
 

@@ -47,6 +47,7 @@ from ._operations import (
 )
 from ._paging import AsyncListing
 from ._query import NULL, AnyOf, Condition, Count, IndexStatus, Scalar, any_of
+from ._transaction import TransactionResults
 from ._values import NO_CONTEXT, Data, Page, Resolver, ScanPage, SiblingsError, Value, Written, latest
 
 __all__ = [
@@ -93,6 +94,7 @@ __all__ = [
     "SnapshotStart",
     "StarlingError",
     "Stats",
+    "TransactionResults",
     "UnavailableError",
     "Value",
     "Written",

@@ -24,7 +24,7 @@ from ._operations import OMITTED, Check, Edits, Get, Operation, Path, guard, pat
 from ._paging import MAX_PAGE_SIZE, VALUES_PAGE_SIZE, AsyncListing, Pager, QueryPager
 from ._query import Bound, Condition, Count, Equal, IndexRange, IndexStatus, encode_object, encode_selection
 from ._routes import Routes, State, written
-from ._transaction import run_transaction
+from ._transaction import TransactionResults, run_transaction
 from ._values import (
     Data,
     Duration,
@@ -353,7 +353,7 @@ class AsyncBucket:
 
     async def transact(
         self, operations: Iterable[Operation | Check], *, idempotency_key: str | None = None, minimal: bool = False
-    ) -> list[Any]:
+    ) -> TransactionResults:
         """Apply up to 100 operations on distinct keys at one instant, or apply none.
 
         All keys must be in linearizable buckets. An operation is in this bucket, unless it names another.
@@ -365,6 +365,7 @@ class AsyncBucket:
         `failures` name each operation that has failed. Transactions that meet wait for each other.
 
         With an `idempotency_key`, the transaction takes effect once for 30 minutes, however often it is sent.
+        A repetition returns the first results, whose `repeated` is then true.
         """
         call = Call(self._cluster)
         return await run_transaction(call, self._routes, list(operations), idempotency_key, minimal=minimal)

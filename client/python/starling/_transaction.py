@@ -18,9 +18,15 @@ from ._values import check_header, encode
 MAX_OPERATIONS = 100
 
 
+class TransactionResults(list[Any]):
+    """The result of each operation. `repeated` is true if an earlier call or attempt has applied the transaction."""
+
+    repeated: bool = False
+
+
 async def run_transaction(
     call: Call, routes: Routes, ops: Sequence[Operation | Check], idempotency_key: str | None, *, minimal: bool
-) -> list[Any]:
+) -> TransactionResults:
     """Return the result of each operation."""
     if not 1 <= len(ops) <= MAX_OPERATIONS:
         raise ValueError(f"the transaction has {len(ops)} operations; it needs 1 to {MAX_OPERATIONS}")
@@ -40,11 +46,14 @@ async def run_transaction(
 
     response = await call.send(request)
     with decoding(write=request.write):
-        docs = zip(ops, json.loads(response.body)["results"], strict=True)
+        body = json.loads(response.body)
+        docs = zip(ops, body["results"], strict=True)
         results = [None if isinstance(op, Check) else decode_result(op, doc) for op, doc in docs]
 
     # The transaction has taken effect, so an error can only mean that a result is no longer known.
-    return [None if isinstance(result, StarlingError) else result for result in results]
+    known = TransactionResults(None if isinstance(result, StarlingError) else result for result in results)
+    known.repeated = body.get("repeated", False)
+    return known
 
 
 def _document(op: Operation | Check) -> dict[str, Any]:
@@ -56,6 +65,9 @@ def _document(op: Operation | Check) -> dict[str, Any]:
         if op.tests is not None:
             doc["patch"] = patch_document(op.tests)
         return doc
+
+    if not isinstance(op, Operation):
+        raise TypeError(f"an operation has type {type(op).__name__}; must be a Get, Put, Delete, Add, Patch or Check")
 
     doc = operation_document(op)
     if not isinstance(op, Get) and op.idempotency_key:

@@ -746,4 +746,7 @@ type BatchResults<Ops extends readonly Operation[], Minimal extends boolean> = {
 
 type TransactionResults<Ops extends readonly TransactionOperation[]> = {
   -readonly [I in keyof Ops]: (Results & { check: undefined })[Ops[I]["op"]] | undefined;
+} & {
+  /** Whether an earlier call or attempt has applied the transaction. The results are then the first ones. */
+  readonly repeated: boolean;
 };

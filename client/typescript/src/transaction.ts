@@ -73,13 +73,17 @@ export async function runTransaction(
   });
 
   return decoding(() => {
-    const { results } = JSON.parse(fromUtf8(body)) as { results: ResultDocument[] };
-    return ops.map((op, i) => {
+    const { results, repeated = false } = JSON.parse(fromUtf8(body)) as {
+      results: ResultDocument[];
+      repeated?: boolean;
+    };
+    const known = ops.map((op, i) => {
       if (op.op === "check") return undefined;
 
       // The transaction has taken effect, so an error can only mean that a result is no longer known.
       const outcome = decodeResult(attempt, op, results[i]);
       return outcome instanceof StarlingError ? undefined : outcome.result;
     });
+    return Object.defineProperty(known, "repeated", { value: repeated });
   }, write);
 }

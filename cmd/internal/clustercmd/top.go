@@ -40,7 +40,7 @@ func newTopCommand(a *cli.App) *cobra.Command {
 last minute:
 
   LOAD      the share of all requests, weighted by their cost and their duration
-  REQUESTS  HTTP requests, operations in batches, and keys of Redis commands
+  REQUESTS  HTTP requests, keys in batches, transactions and Redis commands
   WRITES    how many of the requests were writes
   ERRORS    server errors, and requests that an overloaded node rejected
   IN, OUT   the bytes received and sent, without headers

@@ -1,8 +1,10 @@
 package datacmd
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"io"
 	"os"
@@ -13,6 +15,7 @@ import (
 
 	"starling/client"
 	"starling/cmd/internal/cli"
+	"starling/store/strictjson"
 )
 
 // maxTransactionBytes is above the size of any transaction that a node accepts by default.
@@ -26,9 +29,10 @@ func newTransactCommand(a *cli.App) *cobra.Command {
 		Long: `Apply up to 100 operations on distinct keys at one instant, or apply none. All keys
 must be in buckets with --conflicts linearizable.
 
-FILE, or standard input for "-", holds a JSON list of operations, as in the HTTP
-API. Each has an op, which is put, delete, add, patch, check or get, and a key. It
-is in BUCKET unless it has a bucket. A transaction that writes cannot have a get.
+FILE, or standard input for "-", holds a JSON list of operations, or the body of
+the HTTP request. An operation has a key, and an op, which is put, delete, add,
+patch, check or get. It is in BUCKET unless it has a bucket. A transaction that
+writes cannot have a get.
 
 The command prints the result of each operation. If a condition fails, nothing is
 written, and the error names the operations that have failed.`,
@@ -69,9 +73,11 @@ written, and the error names the operations that have failed.`,
 }
 
 // readOperations reads a list of operations, which the node validates.
-func readOperations(a *cli.App, path string) (ops []json.RawMessage, _ error) {
+func readOperations(a *cli.App, path string) ([]json.RawMessage, error) {
 	in := a.In
-	if path != "-" {
+	if path == "-" {
+		path = "the standard input"
+	} else {
 		f, err := os.Open(path)
 		if err != nil {
 			return nil, cli.AsUsageError(err)
@@ -89,10 +95,17 @@ func readOperations(a *cli.App, path string) (ops []json.RawMessage, _ error) {
 		return nil, cli.Usagef("%s is larger than %d bytes, which no transaction can be", path, maxTransactionBytes)
 	}
 
-	if err := json.Unmarshal(text, &ops); err != nil {
-		return nil, cli.Usagef(`%s must hold a JSON list such as [{"op": "delete", "key": "k"}]: %v`, path, err)
+	var body client.BatchDocument[json.RawMessage]
+	if bytes.HasPrefix(bytes.TrimSpace(text), []byte("[")) {
+		err = jsonv2.Unmarshal(text, &body.Operations)
+	} else {
+		err = jsonv2.Unmarshal(text, &body, jsonv2.RejectUnknownMembers(true))
 	}
-	return ops, nil
+	if err != nil {
+		return nil, cli.Usagef(`%s must hold a JSON list such as [{"op": "delete", "key": "k"}]: %v`,
+			path, strictjson.Explain(err))
+	}
+	return body.Operations, nil
 }
 
 func resultsTable(ops []json.RawMessage, results []client.ResultDocument) *cli.Table {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -189,12 +190,16 @@ func (h *Transactions) handleResponse(t *transaction, a clients.Response) bool {
 	case http.StatusNotFound:
 		t.outcome, t.parts[0].result = done, &balance{}
 	case http.StatusPreconditionFailed:
-		// A retry can repeat the refusal of an earlier attempt, without its reasons.
-		t.namesFailures = t.outcome != unknown && !t.isSingle
+		t.namesFailures = !t.isSingle
 		t.outcome = rejected
 		for _, f := range problem.Failures {
 			t.parts[f.Index].hasFailed = true
 		}
+	case http.StatusUnprocessableEntity:
+		if t.outcome != unknown || problem.Type != "/problems/idempotency-key-reused" {
+			err = errors.New("no earlier attempt can have been refused")
+		}
+		t.outcome = failed
 	case 0, http.StatusConflict, http.StatusServiceUnavailable,
 		http.StatusGatewayTimeout, http.StatusInsufficientStorage:
 		if problem.Applied {

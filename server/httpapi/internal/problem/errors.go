@@ -603,7 +603,7 @@ func ConditionFailed(found *coordinator.ConditionError) *Problem {
 	case found.Version == 0:
 		p.Detail = "The condition was not met: the key has no value. Nothing was written."
 	default:
-		p.Detail = "The condition was not met: the key's current ETag is " + p.ETag + ". Nothing was written."
+		p.Detail = "The condition was not met: the key exists, and its ETag is " + p.ETag + ". Nothing was written."
 	}
 	return p
 }
