@@ -128,7 +128,7 @@ var commands = [][]command{{
 	{"delete", "BUCKET KEY", "delete a value", (*call).delete},
 	{"add", "BUCKET KEY NUMBER", "add to a counter", (*call).add},
 	{"patch", "BUCKET KEY EDIT", "edit a map, say with add-to-set /tags red", (*call).patch},
-	{"transfer", "BUCKET KEY TO AMOUNT", "move an amount to another key in a transaction", (*call).transfer},
+	{"transfer", "BUCKET KEY TO N", "move N to the key TO in a transaction", (*call).transfer},
 	{"sample", "", "write some sample data", (*call).sample},
 	{"fill", "BUCKET COUNT", "write the keys 1 to COUNT", (*call).fill},
 	{"load", "RATE", "send RATE requests per second; 0 stops", (*call).setLoad},

@@ -604,7 +604,7 @@ func convergence() Dashboard {
 				graph("Waits for transactions", "ops",
 					"Requests that waited because a transaction held their key. "+
 						"A high rate means that many transactions share a few keys.",
-					query(`sum(rate(starling_transaction_waits_total{@}[$r]))`).as("waits")),
+					query(`rate(starling_transaction_waits_total{@}[$r])`).as("at %s")).stacked(),
 				graph("Restarts of transactions", "ops",
 					"yielded: an older transaction needed a key; aborted: the coordinator seemed to have failed. "+
 						"Clients see a restart only as a delay.",
