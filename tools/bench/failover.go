@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -15,6 +16,10 @@ import (
 	"starling/tools/harness"
 	"starling/tools/workload"
 )
+
+// callsPerAudit keeps the calls within the capacity of the bank's accounts. An audit of busy
+// accounts locks them all, so with one audit in four calls the queue grows until calls time out.
+const callsPerAudit = 20
 
 // registerBucket is the linearizable bucket of the failover and busy-key scenarios.
 const registerBucket = "registers"
@@ -54,7 +59,12 @@ func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 				return errorOf(c.Add(ctx, registerBucket, "count-"+key, 1, nil))
 			}},
 			{"library transfer", func(ctx context.Context, _ string) error { return bank.Transfer(ctx, c) }},
-			{"library audit or transfer", func(ctx context.Context, _ string) error { return bank.Step(ctx, c) }},
+			{"library audit or transfer", func(ctx context.Context, _ string) error {
+				if rand.N(callsPerAudit) == 0 {
+					return bank.Audit(ctx, c)
+				}
+				return bank.Transfer(ctx, c)
+			}},
 			{"Redis MSET", func(_ context.Context, key string) error {
 				return command("MSET", "first-"+key, tailValue, "second-"+key, tailValue)
 			}},
