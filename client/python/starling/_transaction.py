@@ -11,7 +11,7 @@ from ._attempt import Request
 from ._batch import decode_result
 from ._call import Call
 from ._errors import StarlingError, decoding
-from ._operations import Check, Delete, Get, Operation, operation_document, patch_document
+from ._operations import Add, Check, Delete, Get, Operation, Patch, Put, operation_document, patch_document
 from ._routes import Routes
 from ._values import check_header, encode
 
@@ -66,7 +66,7 @@ def _document(op: Operation | Check) -> dict[str, Any]:
             doc["patch"] = patch_document(op.tests)
         return doc
 
-    if not isinstance(op, Operation):
+    if not isinstance(op, (Get, Put, Delete, Add, Patch)):
         raise TypeError(f"an operation has type {type(op).__name__}; must be a Get, Put, Delete, Add, Patch or Check")
 
     doc = operation_document(op)
