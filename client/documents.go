@@ -229,7 +229,7 @@ type TransactionResultsDocument struct {
 type FailedOperation struct {
 	// Index counts the operations of the transaction from 0.
 	Index int `json:"index" schema:"minimum: 0"`
-	// Type and Detail are those of the problem that the operation would have had alone.
+	// Type and Detail describe the failure, as in the problem document of a single request.
 	Type   string `json:"type"`
 	Detail string `json:"detail"`
 	// ETag and Fence describe the key's current value, if it has one and a condition has failed.

@@ -70,7 +70,7 @@ type TransactionResult struct {
 }
 
 // Transact executes a transaction. With [ErrRefused], the results hold the error of each operation
-// that has failed. The other errors are those of [Coordinator.Put] and
+// that has failed. It can also return the errors of [Coordinator.Put] and
 // [transaction.Service.Commit], and [state.ErrFeatureOff]. ctx is as for Put.
 func (c *Coordinator) Transact(ctx context.Context, t Transaction) (res TransactionResult, err error) {
 	ctx, cancel := detach(ctx)
@@ -267,7 +267,7 @@ type Snapshot struct {
 }
 
 // ReadSnapshot returns a draft of each key. Changes to the drafts are not stored. ctx must have a
-// deadline. The errors are those of [transaction.Service.Read].
+// deadline. It returns the errors of [transaction.Service.Read].
 func (c *Coordinator) ReadSnapshot(ctx context.Context, s Snapshot) ([]*register.Draft, error) {
 	ctx, cancel := detach(ctx)
 	defer cancel()

@@ -339,7 +339,7 @@ type proposalTable struct {
 	// queues has an entry for each key that has a proposer. It lists the changes that the proposer
 	// has not taken yet.
 	queues map[object.Ref][]*queuedChange
-	// waits holds the changes that wait for the intent on a key. They are in no queue meanwhile.
+	// waits holds the changes that wait for the intent on a key. They are not in queues.
 	waits map[object.Ref]*waitList
 	// terms holds the last successful proposals, after which the next needs no Prepare round.
 	terms map[object.Ref]term

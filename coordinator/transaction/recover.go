@@ -15,7 +15,7 @@ import (
 	"starling/store/replica"
 )
 
-// Any node can finish an attempt, because its anchor alone knows the outcome. A request that waits
+// Any node can finish an attempt, because only its anchor stores the outcome. A request that waits
 // for an intent does so, and so do the search for due keys and the drop of a bucket.
 
 // Unblock implements [paxos.Options.Unblock].
@@ -190,7 +190,7 @@ func (s *Service) handleDrain(ctx context.Context, bucket string) (none struct{}
 		}
 
 		err = s.forEach(len(refs), func(i int) error { return s.finishCommitted(ctx, refs[i], beforeMS) })
-		if err != nil && !errors.Is(err, route.ErrInDoubt) { // A drop is one way to give up lost data.
+		if err != nil && !errors.Is(err, route.ErrInDoubt) { // A bucket with lost keys can be dropped.
 			return none, err
 		}
 	}

@@ -72,8 +72,8 @@ type yieldError struct{ key register.Key }
 
 func (yieldError) Error() string { return "transaction: an older transaction holds the key" }
 
-// Commit runs a transaction. ctx must have a deadline, and should not be canceled before it. The
-// errors are those of [paxos.Service.Decide] and of the functions in req and [Options],
+// Commit runs a transaction. ctx must have a deadline, and should not be canceled before it. It
+// returns the errors of [paxos.Service.Decide] and of the functions in req and [Options],
 // [ErrUnresolved], and [datatype.ErrKeyReused] if the token belongs to another request.
 func (s *Service) Commit(ctx context.Context, req Request) (Outcome, error) {
 	out, err := s.run(ctx, req)
@@ -94,7 +94,7 @@ func (s *Service) Commit(ctx context.Context, req Request) (Outcome, error) {
 type transaction struct {
 	s *Service
 	Request
-	// ops has the operations of the request, followed by that of the token if there is one.
+	// ops has the operations of the request, followed by the token's operation if there is one.
 	ops    []Operation
 	anchor int
 	// isReadOnly is true if no attempt can write.
@@ -353,7 +353,7 @@ func (a *attempt) conclude(ctx context.Context, action register.Action) (paxos.D
 // prematurePause is the delay before a step is sent again to an anchor whose epoch is behind.
 const prematurePause = 10 * time.Millisecond
 
-// decideAtAnchor executes a step at an anchor. Its error does not include that of the decision.
+// decideAtAnchor executes a step at an anchor. It does not return the decision's Err.
 func (s *Service) decideAtAnchor(ctx context.Context, req paxos.Request) (paxos.Decision, error) {
 	for {
 		d, err := s.opts.Decide(ctx, req)

@@ -45,9 +45,12 @@ func (s *Server) maxBatchBytes() int64 {
 	return min(max(minBatchBytes, 2*int64(s.opts.MaxObjectBytes)), s.opts.Admission.MaxBytes()/2)
 }
 
-// admitBatch performs the checks on a batch that do not need its body.
-func (s *Server) admitBatch(q *keyRequest) (p *problem.Problem) {
-	if q.bucket.Name, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", "/batch"); p != nil {
+// checkOperationsRequest checks the path, the caller and the declared size of a batch or a
+// transaction. suffix is the end of its path.
+func (s *Server) checkOperationsRequest(
+	q *keyRequest, suffix string, tooLarge func(limit int) *problem.Problem,
+) (p *problem.Problem) {
+	if q.bucket.Name, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", suffix); p != nil {
 		return p
 	}
 	if p = gate.AuthProblem(s.opts.Guard.CheckBucket(&q.caller, q.bucket.Name)); p != nil {
@@ -58,7 +61,15 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem.Problem) {
 	case s.opts.Cluster.View() == nil:
 		return s.gate.NotReady(q.op)
 	case q.r.ContentLength > s.maxBatchBytes():
-		return batchTooLarge(int(s.maxBatchBytes()))
+		return tooLarge(int(s.maxBatchBytes()))
+	}
+	return nil
+}
+
+// admitBatch performs the checks on a batch that do not need its body.
+func (s *Server) admitBatch(q *keyRequest) (p *problem.Problem) {
+	if p = s.checkOperationsRequest(q, "/batch", batchTooLarge); p != nil {
+		return p
 	}
 
 	// The request may be rejected before its body is read. The libraries send an age with writes.

@@ -6531,8 +6531,8 @@ components:
       additionalProperties: false
       properties:
         index: {type: integer, description: '`index` counts the operations of the transaction from 0.', minimum: 0}
-        type: {type: string, description: '`type` and `detail` are those of the problem that the operation would have had alone.'}
-        detail: {type: string, description: '`type` and `detail` are those of the problem that the operation would have had alone.'}
+        type: {type: string, description: '`type` and `detail` describe the failure, as in the problem document of a single request.'}
+        detail: {type: string, description: '`type` and `detail` describe the failure, as in the problem document of a single request.'}
         etag: {type: string, description: '`etag` and `fence` describe the key''s current value, if it has one and a condition has failed.'}
         fence: {type: string, description: '`etag` and `fence` describe the key''s current value, if it has one and a condition has failed.'}
         condition:

@@ -25,23 +25,13 @@ import (
 	"starling/store/strictjson"
 )
 
-// The operations of a transaction are parsed and answered like those of a batch. Each has a request
-// of its own, because each may name another bucket.
+// A transaction uses the code of batches to parse its operations and to encode their results. Each
+// operation has its own keyRequest, because each may name another bucket.
 
 // admitTransaction performs the checks on a transaction that do not need its body.
 func (s *Server) admitTransaction(q *keyRequest) (p *problem.Problem) {
-	if q.bucket.Name, p = wire.ParseBucketPath(q.r.URL, "/v1/buckets/", "/transaction"); p != nil {
+	if p = s.checkOperationsRequest(q, "/transaction", transactionTooLarge); p != nil {
 		return p
-	}
-	if p = gate.AuthProblem(s.opts.Guard.CheckBucket(&q.caller, q.bucket.Name)); p != nil {
-		return p
-	}
-
-	switch {
-	case s.opts.Cluster.View() == nil:
-		return s.gate.NotReady(q.op)
-	case q.r.ContentLength > s.maxBatchBytes():
-		return transactionTooLarge(int(s.maxBatchBytes()))
 	}
 	if p = q.enter(); p != nil {
 		return p
@@ -203,7 +193,7 @@ func (t *transaction) decode(o *transactionOp, raw json.RawMessage) *problem.Pro
 	return nil
 }
 
-// inOperation converts the problem of operation i to that of its transaction.
+// inOperation makes the problem of operation i describe the whole transaction.
 func inOperation(i int, p *problem.Problem) *problem.Problem {
 	detail := strings.TrimSuffix(p.Detail, unaffectedText)
 	if !strings.Contains(detail, "Nothing was") {

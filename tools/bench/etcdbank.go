@@ -17,7 +17,7 @@ import (
 
 // An etcdBank makes transfers in etcd, which cannot add. It reads both accounts in one transaction,
 // and writes them in another if they are unchanged. A write that fails returns the current
-// balances, so each further try takes one request. The field numbers are those of etcdserverpb.
+// balances, so each further try takes one request. The field numbers come from etcdserverpb.
 type etcdBank struct {
 	url string
 	via *http.Transport

@@ -360,7 +360,7 @@ class AsyncBucket:
         A transaction that writes may have checks, but no gets. One that has only gets and checks reads its
         keys at one instant. If one key is much busier than the others, write it first.
 
-        The results are those of `batch`. A check returns None, and so does a write that an earlier attempt has
+        The results are as in `batch`. A check returns None, and so does a write that an earlier attempt has
         applied if its result is no longer known. If a condition fails, ConditionFailedError is raised, and its
         `failures` name each operation that has failed. Transactions that meet wait for each other.
 

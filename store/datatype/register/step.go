@@ -106,11 +106,11 @@ type Status uint8
 
 // The statuses.
 const (
-	// Evaluated means that the outcome is that of the step's change. Nothing has been committed.
+	// Evaluated means that the outcome describes the step's change. Nothing has been committed.
 	Evaluated Status = iota
 	// Committed means that this attempt has committed.
 	Committed
-	// Repeated means that the call has been applied before. The outcome is that of the earlier
+	// Repeated means that the call has been applied before. The outcome describes the earlier
 	// write, as far as the history has kept it.
 	Repeated
 	// Yielded means that an older attempt holds the key. This attempt must release its keys.
