@@ -94,6 +94,7 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 		}
 	}
 
+	c.Transactions.AwaitReads(ctx, register.Key{Bucket: req.Bucket, Name: req.Key})
 	d, err := c.decide(ctx, c.registerRequest(&req))
 	if err != nil {
 		return PutResult{}, err

@@ -261,9 +261,10 @@ func (c *Coordinator) readAndCheck(ctx context.Context, t Transaction) (res Tran
 // A Snapshot asks for the values that distinct linearizable keys have at one instant.
 type Snapshot struct {
 	Keys []register.Key
-	// OmitsValues and NeverLocks are as in [transaction.ReadRequest], and Hold as in [Transaction].
-	OmitsValues, NeverLocks bool
-	Hold                    func(bytes int) error
+	// OmitsValues and NeverBlocks are as in [transaction.ReadRequest], and Hold as in
+	// [Transaction].
+	OmitsValues, NeverBlocks bool
+	Hold                     func(bytes int) error
 }
 
 // ReadSnapshot returns a draft of each key. Changes to the drafts are not stored. ctx must have a
@@ -275,7 +276,7 @@ func (c *Coordinator) ReadSnapshot(ctx context.Context, s Snapshot) ([]*register
 	values, err := c.Transactions.Read(ctx, transaction.ReadRequest{
 		Keys:        s.Keys,
 		OmitsValues: s.OmitsValues,
-		NeverLocks:  s.NeverLocks,
+		NeverBlocks: s.NeverBlocks,
 		Hold:        holdOnce(len(s.Keys), s.Hold),
 	})
 	if err != nil {

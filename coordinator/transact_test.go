@@ -256,3 +256,149 @@ func TestTokenOutlastsTheHistoryOfItsKey(t *testing.T) {
 		}
 	})
 }
+
+// whileBusy runs f while clients on all nodes keep calling write.
+func (c *cluster) whileBusy(write func(client int, at ring.NodeID) error, f func()) {
+	c.Net.SetDelay(time.Millisecond)
+	nodes := append(c.owners("k"), c.others("k")...)
+
+	var isDone atomic.Bool
+	var clients sync.WaitGroup
+	for i := range 40 {
+		clients.Go(func() {
+			for !isDone.Load() {
+				if err := write(i, nodes[i%len(nodes)]); err != nil {
+					c.t.Errorf("client %d: %v", i, err)
+					return
+				}
+			}
+		})
+	}
+
+	time.Sleep(100 * time.Millisecond)
+	f()
+	isDone.Store(true)
+	clients.Wait()
+}
+
+func (c *cluster) increment(at ring.NodeID, key string) error {
+	_, err := c.put(at, Write{Bucket: "b", Key: key, Consistency: agreed, Op: &datatype.Add{Delta: 1}})
+	return err
+}
+
+// countMatches counts the messages between nodes that match.
+func (c *cluster) countMatches(matches func(rpctest.Call) bool) *atomic.Int64 {
+	count := new(atomic.Int64)
+	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+		if matches(call) {
+			count.Add(1)
+		}
+		return next(ctx, call)
+	})
+	return count
+}
+
+func stepOf(call rpctest.Call) register.Step {
+	if req, ok := call.Request.(*paxos.ProposeRequest); ok && req.Change.Step != nil {
+		return *req.Change.Step
+	}
+	return register.Step{}
+}
+
+func isHold(call rpctest.Call) bool { return call.Method.Name == "hold_back_writes" }
+
+func TestReadOfBusyKeysLocksNothing(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		checks := c.countMatches(func(call rpctest.Call) bool { return stepOf(call).IsCheck })
+
+		c.whileBusy(func(client int, at ring.NodeID) error {
+			if client%2 == 0 {
+				return c.increment(at, []string{"x", "y"}[rand.N(2)])
+			}
+			order := rand.Perm(3)
+			_, err := c.transact(at, transfer("abc"[order[0]:][:1], "abc"[order[1]:][:1], 2))
+			return err
+		}, func() {
+			for range 5 {
+				if got := c.balances(owners[0], "a", "b", "c", "x", "y"); len(got) > 0 && got[0]+got[1]+got[2] != 0 {
+					t.Errorf("the balances are %v", got)
+				}
+			}
+		})
+
+		if n := checks.Load(); n > 0 {
+			t.Errorf("the reads have sent %d steps", n)
+		}
+	})
+}
+
+func TestReadOfOneBusyKeyDelaysNoWrite(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		holds := c.countMatches(isHold)
+		c.whileBusy(func(_ int, at ring.NodeID) error { return c.increment(at, "k") }, func() {
+			if got := c.balances(owners[0], "a", "k", "b"); len(got) == 0 || got[1] == 0 || holds.Load() > 0 {
+				t.Errorf("the values are %v, after %d requests to hold back writes", got, holds.Load())
+			}
+		})
+	})
+}
+
+func TestWritesResumeAfterTheLossOfAReader(t *testing.T) {
+	withTwoAccounts(t, func(c *cluster, other string, outsider, owner ring.NodeID) {
+		var holds atomic.Int64
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if isHold(call) && call.To == owner && holds.Add(1) > 1 { // The renewals and the end are lost.
+				return rpc.ErrUnknown
+			}
+			return next(ctx, call)
+		})
+
+		c.whileBusy(func(_ int, at ring.NodeID) error { return c.increment(at, []string{"k", other}[rand.N(2)]) },
+			func() { c.balances(outsider, "k", other) })
+		if holds.Load() == 0 {
+			c.t.Fatal("the read has held back no write")
+		}
+
+		wantDelay(c.t, 250*time.Millisecond, func() { _ = c.increment(owner, "k") })
+	})
+}
+
+func TestTransactionsOnTheSameKeysRarelyStartAgain(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, _ []ring.NodeID) {
+		var tx Transaction
+		for key := range 10 {
+			increment := Operation{Bucket: "b", Key: fmt.Sprint(key), Op: &datatype.Add{Delta: 1}}
+			tx.Operations = append(tx.Operations, increment)
+		}
+
+		var commits atomic.Int64
+		locks := c.countMatches(func(call rpctest.Call) bool { return stepOf(call).Action == register.Lock })
+		c.whileBusy(func(_ int, at ring.NodeID) error {
+			commits.Add(1)
+			_, err := c.transact(at, tx)
+			return err
+		}, func() { time.Sleep(time.Second) })
+
+		if locks.Load() > 20*commits.Load() {
+			t.Errorf("%d transactions of ten keys have sent %d locks", commits.Load(), locks.Load())
+		}
+	})
+}
+
+func TestTransactionsOfOneCoordinatorTakeTurns(t *testing.T) {
+	withTwoAccounts(t, func(c *cluster, other string, outsider, _ ring.NodeID) {
+		discards := c.countMatches(func(call rpctest.Call) bool {
+			return stepOf(call).Action == register.Resolve && stepOf(call).Version == 0
+		})
+
+		keys := []string{"k", other}
+		c.whileBusy(func(client int, _ ring.NodeID) error {
+			_, err := c.transact(outsider, transfer(keys[client%2], keys[1-client%2], 1))
+			return err
+		}, func() {})
+
+		if n := discards.Load(); n > 0 {
+			c.t.Errorf("%d attempts have yielded", n)
+		}
+	})
+}

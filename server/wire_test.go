@@ -55,6 +55,7 @@ func TestMethods(t *testing.T) {
 		{Number: 67, Name: "index_status", Class: bulk}, {Number: 68, Name: "quota_sizes"},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
 		{Number: 72, Name: "attempt_is_running"}, {Number: 73, Name: "finish_transactions", Class: bulk},
+		{Number: 74, Name: "hold_back_writes"},
 		{Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
 		{Number: 77, Name: "journal"},
 		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk},

@@ -66,11 +66,10 @@ const (
 var abortBackoff = backoff.Exponential{First: time.Millisecond, Max: 100 * time.Millisecond}
 
 // The errors that end an attempt, but not its transaction.
-var errAborted = errors.New("transaction: the attempt was aborted")
-
-type yieldError struct{ key register.Key }
-
-func (yieldError) Error() string { return "transaction: an older transaction holds the key" }
+var (
+	errAborted = errors.New("transaction: the attempt was aborted")
+	errYielded = errors.New("transaction: an older transaction holds a key")
+)
 
 // Commit runs a transaction. ctx must have a deadline, and should not be canceled before it. It
 // returns the errors of [paxos.Service.Decide] and of the functions in req and [Options],
@@ -104,6 +103,8 @@ type transaction struct {
 	epoch     uint64
 	barrierMS int64
 	numAborts int
+	// contested, unless negative, is the operation whose key an attempt locks before any other.
+	contested int
 	// mayBeApplied is true if an earlier attempt may have committed.
 	mayBeApplied bool
 }
@@ -114,17 +115,21 @@ func (s *Service) run(ctx context.Context, req Request) (Outcome, error) {
 	}
 
 	firstWrite := slices.IndexFunc(req.Operations, func(o Operation) bool { return !o.IsCheck })
-	t := &transaction{s: s, Request: req, ops: req.Operations, anchor: max(firstWrite, 0)}
+	t := &transaction{s: s, Request: req, ops: req.Operations, anchor: max(firstWrite, 0), contested: -1}
 	t.isReadOnly = firstWrite < 0 && req.Compute == nil
 	if !req.Token.IsZero() {
 		t.ops = append(slices.Clip(t.ops), t.tokenOperation())
 	}
 
+	endTurn := t.takeTurn(ctx)
+	defer endTurn()
+
 	for {
-		out, err := t.newAttempt().run(ctx)
-		if yield, hasYielded := err.(yieldError); hasYielded {
+		a := t.newAttempt()
+		out, err := a.run(ctx)
+		if err == errYielded {
 			s.restarts.WithLabelValues("yielded").Inc()
-			err = s.giveWay(ctx, yield.key)
+			err = a.giveWay(ctx)
 		} else if err == errAborted {
 			s.restarts.WithLabelValues("aborted").Inc()
 			if t.numAborts++; sleep.For(ctx, abortBackoff.Delay(t.numAborts)) == nil {
@@ -141,12 +146,9 @@ func (s *Service) run(ctx context.Context, req Request) (Outcome, error) {
 	}
 }
 
-// giveWay waits for the older transaction that holds key. The caller must not hold any key.
-func (s *Service) giveWay(ctx context.Context, key register.Key) error {
-	read := register.Change{If: register.Unchanged(0)} // The condition omits the value.
-	_, err := s.opts.Decide(ctx, paxos.Request{Ref: refOf(key), Change: read})
-	return route.WithoutEffect(err, s.Self)
-}
+// locks reports whether the attempts leave an intent on the key of operation i. An anchor is locked
+// only if its value is needed before the commit. A busy anchor otherwise keeps sharing its rounds.
+func (t *transaction) locks(i int) bool { return i != t.anchor || t.Compute != nil }
 
 // An attempt is one try at a transaction.
 type attempt struct {
@@ -214,16 +216,41 @@ func (a *attempt) run(ctx context.Context) (Outcome, error) {
 	return a.outcome(), nil
 }
 
+// giveWay makes the next attempt wait for the older one to which a has yielded. It waits in the
+// queue of a key, because a crowd of attempts that all start again would keep each other from
+// finishing.
+func (a *attempt) giveWay(ctx context.Context) error {
+	a.contested = -1
+	for i, d := range a.results {
+		// Transactions on the same keys choose the same queue.
+		if d.Progress != nil && d.Progress.Status == register.Yielded && a.locks(i) &&
+			(a.contested < 0 || a.ops[i].Ref.Key < a.ops[a.contested].Ref.Key) {
+			a.contested = i
+		}
+	}
+	if a.contested >= 0 {
+		return nil
+	}
+
+	read := register.Change{If: register.Unchanged(0)} // The condition omits the value.
+	_, err := a.s.opts.Decide(ctx, paxos.Request{Ref: refOf(a.id.Anchor), Change: read})
+	return route.WithoutEffect(err, a.s.Self)
+}
+
 // lockKeys leaves the attempt's intents, and returns the action to take at the anchor.
 func (a *attempt) lockKeys(ctx context.Context) (register.Action, error) {
-	// An anchor is locked only if its value is needed before the commit. A busy anchor otherwise
-	// keeps sharing its rounds.
-	err := a.s.forEach(len(a.ops), func(i int) error {
-		if i == a.anchor && a.Compute == nil {
-			return nil
-		}
-		return a.lock(ctx, i)
-	})
+	var err error
+	if a.contested >= 0 {
+		err = a.lock(ctx, a.contested)
+	}
+	if err == nil {
+		err = a.s.forEach(len(a.ops), func(i int) error {
+			if !a.locks(i) || i == a.contested {
+				return nil
+			}
+			return a.lock(ctx, i)
+		})
+	}
 	if err == nil {
 		err = a.checkToken()
 	}
@@ -288,7 +315,7 @@ func (a *attempt) request(i int, action register.Action) paxos.Request {
 // lock leaves an intent on the key of operation i.
 func (a *attempt) lock(ctx context.Context, i int) error {
 	req := a.request(i, register.Lock)
-	req.Change.Step.HoldsNothing = len(a.ops) == 2 && a.Compute == nil
+	req.Change.Step.HoldsNothing = len(a.ops) == 2 && a.Compute == nil || i == a.contested && a.writes == nil
 	req.IsFirstAttempt, req.Window = true, route.Window{} // A late lock can do no harm.
 
 	d, err := a.s.opts.Decide(ctx, req)
@@ -309,7 +336,7 @@ func (a *attempt) lock(ctx context.Context, i int) error {
 func (a *attempt) check(i int) error {
 	switch d := &a.results[i]; {
 	case d.Progress.Status == register.Yielded:
-		return yieldError{a.ops[i].key()}
+		return errYielded
 	case d.Progress.Status == register.Aborted:
 		return errAborted
 	case a.Hold != nil && d.Progress.Status != register.Committed:
@@ -449,7 +476,7 @@ func (a *attempt) release(ctx context.Context, cause error) {
 	// A later request or the search for due keys removes the intents that this leaves.
 	discard := func(ctx context.Context) { _ = a.s.resolveAll(ctx, a.id, unlisted(a.lockedKeys())) }
 
-	if _, hasYielded := cause.(yieldError); cause != nil && cause != errAborted && !hasYielded {
+	if cause != nil && cause != errAborted && cause != errYielded {
 		a.inBackground(discard)
 		return
 	}

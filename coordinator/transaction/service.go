@@ -4,7 +4,8 @@
 //
 // run.go commits a transaction, and read.go reads keys without writing. token.go remembers the
 // idempotency keys that callers have chosen. recover.go finishes the attempts of other
-// coordinators, and forget.go removes commit records.
+// coordinators, and forget.go removes commit records. turns.go orders the requests of one node, and
+// holdback.go lets a read take a turn on all nodes.
 //
 // # Invariants
 //
@@ -56,6 +57,7 @@ type Service struct {
 	*route.Router
 	opts     Options
 	finished finishedAttempts
+	turns    *turnTable
 	// running has the IDs of this node's attempts that may still resolve their intents.
 	running sync.Map
 
@@ -73,7 +75,7 @@ func New(r *route.Router, o Options) *Service {
 		return vec
 	}
 
-	s := &Service{Router: r, opts: o, finished: newFinishedAttempts()}
+	s := &Service{Router: r, opts: o, finished: newFinishedAttempts(), turns: newTurnTable()}
 	s.results = counter("starling_transactions_total",
 		"Transactions that this node coordinated, by result: committed, repeated, refused by a condition, read, or "+
 			"failed. They include Redis commands with several keys, and linearizable writes with an idempotency "+
@@ -99,7 +101,11 @@ var (
 
 // Handlers returns the RPC handlers that serve other nodes.
 func (s *Service) Handlers() []rpc.Handler {
-	return []rpc.Handler{isRunningMethod.Handle(s.handleIsRunning), drainMethod.Handle(s.handleDrain)}
+	return []rpc.Handler{
+		isRunningMethod.Handle(s.handleIsRunning),
+		drainMethod.Handle(s.handleDrain),
+		holdBackMethod.Handle(s.handleHoldBack),
+	}
 }
 
 func refOf(k register.Key) object.Ref { return object.Ref{Bucket: k.Bucket, Key: k.Name} }

@@ -361,7 +361,7 @@ func (p *pipeline) readInOrder(ctx context.Context, wave []*pipelined) {
 	var values snapshot
 	db, err := p.c.database(p.c.selected)
 	if err == nil {
-		values, err = db.readSnapshot(distinct(keys), coordinator.Snapshot{NeverLocks: true})
+		values, err = db.readSnapshot(distinct(keys), coordinator.Snapshot{NeverBlocks: true})
 	}
 
 	for _, q := range wave {

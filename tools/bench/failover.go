@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -16,10 +15,6 @@ import (
 	"starling/tools/harness"
 	"starling/tools/workload"
 )
-
-// callsPerAudit keeps the calls within the capacity of the bank's accounts. An audit of busy
-// accounts locks them all, so with one audit in four calls the queue grows until calls time out.
-const callsPerAudit = 20
 
 // registerBucket is the linearizable bucket of the failover and busy-key scenarios.
 const registerBucket = "registers"
@@ -34,10 +29,10 @@ func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 	harness.DurationVar(f, &t.duration, "duration", 8*time.Second,
 		"length of a measurement; a node freezes after an eighth of that time, for five eighths")
 	kill := f.Bool("kill", false, "kill the node instead of freezing it")
-	f.IntVar(&t.rate, "rate", 200, "calls per second")
+	rate := f.Int("rate", 200, "calls per second; half as many share the bank's ten accounts")
 
 	return func(ctx context.Context) error {
-		if t.duration < time.Second || t.rate < 1 {
+		if t.duration < time.Second || *rate < 1 {
 			return errors.New("-duration must be at least 1s, and -rate at least 1")
 		}
 		if err := startWithRegisters(ctx, b, tailNodes); err != nil {
@@ -53,18 +48,16 @@ func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 
+		// At the full rate, these rows would measure the capacity of ten keys, and not the
+		// failover.
+		const transfers, audits = 2, 3
 		calls := []tailCall{
 			{"library put", clientCalls(c, registerBucket)[0].do},
 			{"library add", func(ctx context.Context, key string) error {
 				return errorOf(c.Add(ctx, registerBucket, "count-"+key, 1, nil))
 			}},
 			{"library transfer", func(ctx context.Context, _ string) error { return bank.Transfer(ctx, c) }},
-			{"library audit or transfer", func(ctx context.Context, _ string) error {
-				if rand.N(callsPerAudit) == 0 {
-					return bank.Audit(ctx, c)
-				}
-				return bank.Transfer(ctx, c)
-			}},
+			{"library audit or transfer", func(ctx context.Context, _ string) error { return bank.Step(ctx, c) }},
 			{"Redis MSET", func(_ context.Context, key string) error {
 				return command("MSET", "first-"+key, tailValue, "second-"+key, tailValue)
 			}},
@@ -80,6 +73,9 @@ func failover(b *harness.Bench, f *flag.FlagSet) func(context.Context) error {
 			failure := lab.Fault{Kind: fault.Pause, Nodes: []int{2 + freezes%(tailNodes-1)}}
 			if *kill {
 				failure.Kind = fault.Crash
+			}
+			if t.rate = *rate; i == transfers || i == audits {
+				t.rate = (*rate + 1) / 2
 			}
 			return t.measureFailure(ctx, calls[i], failure)
 		})

@@ -55,6 +55,8 @@ func transactions(b *harness.Bench, f *flag.FlagSet) func(context.Context) error
 			{name: "transfers among 10,000", call: func(ctx context.Context) error { return many.Transfer(ctx, c) }},
 			{name: "sales of one item", call: func(ctx context.Context) error { return sell(ctx, c) }},
 			{name: "transfers among 10", call: func(ctx context.Context) error { return few.Transfer(ctx, c) }},
+			{name: "transfers and audits of 10", call: func(ctx context.Context) error { return few.Step(ctx, c) }},
+			{name: "writes of the same 10 keys", call: func(ctx context.Context) error { return rewrite(ctx, c) }},
 		}
 
 		if *program != "" {
@@ -99,6 +101,15 @@ func sell(ctx context.Context, c *client.Client) error {
 	}, nil))
 }
 
+// rewrite stores the same ten keys in every call, so that all calls conflict on each of them.
+func rewrite(ctx context.Context, c *client.Client) error {
+	ops := make([]client.Op, 10)
+	for i := range ops {
+		ops[i] = client.Op{Kind: client.OpPut, Key: fmt.Sprint("setting-", i), Data: []byte("on")}
+	}
+	return errorOf(c.Transact(ctx, registerBucket, ops, nil))
+}
+
 // drive runs a trial of length d, and records the duration and the error of each call.
 func (l *transactionLoad) drive(ctx context.Context, b *harness.Bench, d time.Duration) (harness.TrialResult, error) {
 	return b.MeasureTrial(ctx, 0, func() (int, error) {
@@ -127,7 +138,7 @@ func (l *transactionLoad) tail() time.Duration {
 }
 
 func reportTransactions(b *harness.Bench, loads []*transactionLoad, trials [][]harness.TrialResult) {
-	const increments, transfers, sales, contended, etcdTransfers, etcdContended = 0, 1, 2, 3, 4, 5
+	const increments, transfers, sales, contended, etcdTransfers, etcdContended = 0, 1, 2, 3, 6, 7
 
 	b.Row("\tPER SECOND\tCPU µs\tP99.9 MS\tERRORS\t")
 	for i, l := range loads {

@@ -127,7 +127,7 @@ func codeAttributes(c *codec.Codec, s *object.Sibling) {
 func CodeAttempt(c *codec.Codec, a *Attempt) {
 	c.Fixed(1, &a.ID)
 	c.ID(2, &a.Coordinator)
-	codec.Optional(c, 3, &a.Anchor, codeKey)
+	codec.Optional(c, 3, &a.Anchor, CodeKey)
 	codec.Number(c, 4, &a.Epoch, math.MaxUint64)
 	c.Signed(5, &a.StampMS)
 	c.Signed(6, &a.BeganMS)
@@ -137,11 +137,12 @@ func CodeAttempt(c *codec.Codec, a *Attempt) {
 
 // CodeIntentRef encodes or decodes a reference to an intent, for messages and for the stored state.
 func CodeIntentRef(c *codec.Codec, r *IntentRef) {
-	codeKey(c, &r.Key)
+	CodeKey(c, &r.Key)
 	codec.Number(c, 3, &r.Version, math.MaxUint64)
 }
 
-func codeKey(c *codec.Codec, k *Key) {
+// CodeKey encodes or decodes a key, for messages and for the stored state.
+func CodeKey(c *codec.Codec, k *Key) {
 	c.Text(1, &k.Bucket, codec.MaxName)
 	c.Text(2, &k.Name, codec.MaxName)
 }
