@@ -14,6 +14,7 @@ import (
 
 	"starling/internal/invariant"
 	"starling/store/datatype"
+	"starling/store/datatype/register"
 	"starling/store/internal/keys"
 	"starling/store/object"
 )
@@ -232,7 +233,7 @@ func (set *Journals) rowChanged(b *pebble.Batch, r *row, next object.Object) {
 	}
 
 	set.updateTimers(b, r, next)
-	if r.cause == causeWrite {
+	if r.cause == causeWrite && !register.ReadsAlike(r.old.Object, next) {
 		e := JournalEntry{Key: r.ref.Key, Hash: next.Hash(r.ref.Bucket, r.ref.Key)}
 		r.staged.entry, r.staged.hasEntry = set.addEntry(b, r.journal, e), true
 	}

@@ -15,6 +15,7 @@ import (
 	"starling/internal/waittest"
 	"starling/store/datatype"
 	"starling/store/internal/keys"
+	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -111,6 +112,31 @@ func TestJournalRecordsOnlyChanges(t *testing.T) {
 		page.Entries[0].Hash != foreign(1, 1, "v").Hash("b", "merged") || page.Next != end {
 		t.Errorf("the first entry with the prefix is %+v, %v", page, err)
 	}
+}
+
+func TestJournalOmitsTheLocksOfTransactions(t *testing.T) {
+	s := openFor(t, hinting(vfs.NewMem()))
+	setJournal(s, 1, time.Hour)
+
+	var stored object.Object
+	take := func(action register.Action, version register.Ballot) register.Ballot {
+		p, _ := register.NewProposal(stored, register.BallotsOf(stored.Vector).Accepted+1, 1000)
+		call := &register.Call{Value: object.Sibling{Op: object.OpID{1}, Value: []byte("v")}}
+		call.Step = &register.Step{Action: action, Attempt: register.Attempt{ID: 1}, Version: version}
+		r := p.Apply(call)
+
+		stored = register.Accept(p).Request.Merge
+		mustMerge(t, s, testRef(0, "k"), stored)
+		return r.Progress.Intent
+	}
+
+	take(register.Lock, 0)
+	take(register.Resolve, 0) // It discards the intent.
+	intent := take(register.Lock, 0)
+	wantJournal(t, s, Position{})
+
+	take(register.Resolve, intent)
+	wantJournal(t, s, Position{}, "k")
 }
 
 func TestJournalHidesEntriesAfterAnUncommittedOne(t *testing.T) {

@@ -80,6 +80,20 @@ func HasWrites(o object.Object) bool {
 	return s.writes.count > 0
 }
 
+// ReadsAlike reports whether next is a stored register with the same [Mark] as old. Only its
+// history or the work of transactions has changed then.
+func ReadsAlike(old, next object.Object) bool {
+	if !next.IsRegister() {
+		return false
+	}
+
+	a, errA := stateOf(old)
+	b, errB := stateOf(next)
+	return errA == nil && errB == nil && a.mark() == b.mark()
+}
+
+func (s *state) mark() Mark { return Mark{s.writes.last.version, !s.value.Tombstone} }
+
 // The formats of a state. Only a state with a ledger uses the second, so that a release without
 // transactions can read all others.
 const format, formatWithLedger = 2, 3
