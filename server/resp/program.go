@@ -297,9 +297,8 @@ func (e *evaluation) runCommands(c *conn) error {
 		}
 
 		replyBytes += len(reply)
-		if replyBytes > script.MaxReplyBytes {
-			return refuse("the replies of these commands exceed %d bytes; nothing was written",
-				script.MaxReplyBytes).
+		if limit := e.replyLimit(); replyBytes > limit {
+			return refuse("the replies of these commands exceed %d bytes; nothing was written", limit).
 				remediedBy(largeReplyRemedy)
 		}
 
@@ -310,6 +309,14 @@ func (e *evaluation) runCommands(c *conn) error {
 	}
 
 	return nil
+}
+
+// replyLimit returns the total size that the replies may have. e may be nil.
+func (e *evaluation) replyLimit() int {
+	if e == nil {
+		return script.MaxReplyBytes
+	}
+	return len(e.keys) * script.MaxReplyBytes
 }
 
 // call checks one command and runs it on the draft. It returns the results of [database.capture].
@@ -376,7 +383,7 @@ func (db *database) capture(parent *conn, cmd *command, resp3 bool, run func(*co
 	}
 	defer c.releaseBytes()
 
-	out := &limitedReply{hold: c.hold}
+	out := &limitedReply{limit: db.evaluation.replyLimit(), hold: c.hold}
 	c.db.c, c.out = c, writer{out, resp3}
 	err := run(c)
 	if reply, ok := errors.AsType[*errorReply](err); ok && reply.outcome == rejected && !reply.abortsProgram {
@@ -394,6 +401,7 @@ const largeReplyRemedy = "No setting allows replies of this size in a script or 
 // limitedReply collects a reply in memory. It has a limit because a command such as HMGET can
 // repeat a large value many times.
 type limitedReply struct {
+	limit int
 	hold  func(int) error
 	bytes []byte
 	err   error
@@ -401,9 +409,9 @@ type limitedReply struct {
 
 // Write implements replySink.
 func (r *limitedReply) Write(b []byte) (int, error) {
-	if r.err == nil && len(r.bytes)+len(b) > script.MaxReplyBytes {
+	if r.err == nil && len(r.bytes)+len(b) > r.limit {
 		r.err = refuse("the reply to a command in a script or transaction exceeds %d bytes",
-			script.MaxReplyBytes).aborting().remediedBy(largeReplyRemedy)
+			r.limit).aborting().remediedBy(largeReplyRemedy)
 	}
 	if r.err == nil {
 		r.err = r.hold(len(b))

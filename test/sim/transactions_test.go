@@ -328,6 +328,16 @@ func TestRedisCommandsOnSeveralKeys(t *testing.T) {
 			t.Errorf("after a write through another node, EXEC returns %q", got)
 		}
 
+		// The limit on the replies of a transaction applies to each key.
+		reads := []string{"MULTI"}
+		for i := range 10 {
+			r.call(fmt.Sprintf(`EVAL "redis.call('SET', KEYS[1], string.rep('x', 1e6))" 1 large%d`, i))
+			reads = append(reads, fmt.Sprint("GET large", i))
+		}
+		if got := r.call(append(reads, "EXEC")...); len(got) < 10e6 {
+			t.Errorf("reading ten values of 1 MB returns %.200q", got)
+		}
+
 		// Atomicity ends at 1,000 keys, but the commands do not.
 		for _, n := range []int{1000, 1001} {
 			var pairs, keys []string
