@@ -14,6 +14,7 @@ import (
 	"io"
 	"reflect"
 	"strconv"
+	"strings"
 )
 
 // Unmarshal decodes exactly one JSON value into v. Names are case-sensitive, and a name that is not
@@ -57,6 +58,8 @@ func describeSyntaxError(e *jsontext.SyntacticError) string {
 		return fmt.Sprintf("the name %.64q appears more than once", e.JSONPointer.LastToken())
 	case errors.Is(e.Err, io.ErrUnexpectedEOF):
 		return "the JSON text is truncated"
+	case strings.Contains(e.Err.Error(), `'\ufeff'`):
+		return "JSON does not allow the byte order mark"
 	default:
 		return fmt.Sprint(e.Err)
 	}

@@ -15,6 +15,7 @@ func TestErrorsGiveThePosition(t *testing.T) {
 		{`{"N":1,"\u004e":2}`, `the name "N" appears more than once at "/N" (offset 7)`, false},
 		{`{"N":1`, "truncated", false},
 		{``, "truncated", false},
+		{"\ufeff{}", "byte order mark at offset 0", false},
 		{`{} {}`, "at offset 3", false},
 		{`{"n":1}`, `unknown field "n" at "/n"`, true},
 		{`{"S":1}`, `expected a string, but found a number at "/S" (offset 5)`, true},
