@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	jsonv2 "encoding/json/v2"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -35,7 +36,8 @@ patch, check or get. It is in BUCKET unless it has a bucket. A transaction that
 writes cannot have a get.
 
 The command prints the result of each operation. If a condition fails, nothing is
-written, and the error names the operations that have failed.`,
+written, and the error names the operations that have failed. With -o json, the
+output lists them too.`,
 		Example: `  starling bucket create accounts --conflicts linearizable
   starling add accounts ada 100
   echo '[{"op": "add", "key": "ada", "delta": -30, "min": 0},
@@ -55,7 +57,9 @@ written, and the error names the operations that have failed.`,
 			func(c *client.Client, ctx context.Context) (*client.TransactionResultsDocument, error) {
 				return c.TransactJSON(ctx, args[0], ops, &o)
 			})
-		if err != nil {
+		if failures := client.Failures(err); failures != nil && a.Output == cli.OutputJSON {
+			return errors.Join(err, a.PrintJSON(map[string]any{"failures": failures}))
+		} else if err != nil {
 			return err
 		}
 
