@@ -191,7 +191,7 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 				}
 				return slices.Concat(old.Data, k.Value), nil
 			}))
-	case "batch":
+	case "batch", "transact":
 		var ops []client.Op
 		for _, op := range k.Ops {
 			ops = append(ops, client.Op{
@@ -204,6 +204,11 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 				IfMatch:     op.IfMatch,
 				IfNoneMatch: op.ifNoneMatch(),
 			})
+		}
+
+		if k.Op == "transact" {
+			o := &client.TransactOptions{IdempotencyKey: k.IdempotencyKey}
+			return describeTransaction(c.Transact(ctx, k.Bucket, ops, o))
 		}
 
 		results, err := c.Batch(ctx, k.Bucket, ops, nil)
@@ -430,6 +435,23 @@ func describePage(keys []client.Key, next string, isPartial bool) fields {
 	}
 
 	return fields{"values": values, "next": []byte(next), "partial": isPartial, "marks": marks, "context": lastContext}
+}
+
+func describeTransaction(res *client.TransactResult, err error) fields {
+	if err == nil {
+		described := describeResult(res.Results, nil)
+		described["repeated"] = res.Repeated
+		return described
+	}
+
+	var failures []int
+	for _, f := range client.Failures(err) {
+		failures = append(failures, f.Index)
+	}
+
+	described := describeError(err)
+	described["failures"] = failures
+	return described
 }
 
 func describeResult(result any, err error) fields {

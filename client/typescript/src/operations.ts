@@ -164,7 +164,7 @@ const ARGUMENTS_OF = {
 
 const BATCH_FIELDS = new Map<unknown, Options>();
 for (const op of ["get", "put", "delete", "add", "patch"] as const) {
-  BATCH_FIELDS.set(op, new Options(`a ${op} in a batch`, `${ARGUMENTS_OF[op]} ${OPTIONS_OF[op]}`, op !== "get"));
+  BATCH_FIELDS.set(op, new Options(`the operation ${op}`, `${ARGUMENTS_OF[op]} ${OPTIONS_OF[op]}`, op !== "get"));
 }
 
 /** Returns an operation of a batch. Throws a TypeError if it has a field that its kind would ignore. */

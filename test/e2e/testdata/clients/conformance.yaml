@@ -969,6 +969,31 @@
     - {op: put, key: ended, value: "1"}
     - {op: add, key: ended, delta: 1, if_match: "*", want: {count: 2}}
 
+- name: a transaction changes all of its keys or none
+  mode: linearizable
+  steps:
+    - {op: put, key: pay/ada, value: "100", as: put}
+    - op: transact
+      ops: [{op: add, key: pay/ada, delta: -30}, {op: add, key: pay/bob, delta: 30}, {op: put, key: !!binary cGF5L/8=, value: !!binary /w==}]
+      want: {results: [{count: 70}, {count: 30}, {}]}
+    - op: transact
+      ops:
+        - {op: put, key: pay/bob, value: "0", if_absent: true}
+        - {op: add, key: pay/eve, delta: 1}
+        - {op: check, key: pay/ada, if_match: $put.etag}
+      want: {error: condition, maybe_applied: false, failures: [0, 2]}
+    - op: transact
+      ops: [{op: get, key: pay/bob}, {op: get, key: pay/eve}, {op: get, key: !!binary cGF5L/8=}]
+      want: {results: [{value: "30"}, {absent: true}, {value: !!binary /w==}]}
+
+- name: a transaction counts once
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: transact, ops: &move [{op: add, key: once/a, delta: -1}, {op: add, key: once/b, delta: 1}], faults: [lose], want: {results: [{count: -1}, {count: 1}]}}
+    - {op: transact, ops: *move, idempotency_key: move, want: {results: [{count: -2}, {count: 2}], repeated: false}}
+    - {op: transact, ops: *move, idempotency_key: move, want: {results: [{count: -2}, {count: 2}], repeated: true}}
+
 - name: the writes of a batch can have conditions
   mode: linearizable
   steps:

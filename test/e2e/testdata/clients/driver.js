@@ -132,6 +132,13 @@ async function perform({ client, bucket: name, conflicts, resolve, strict, op, h
       const ops = step.ops.map(toArguments);
       return { results: (await bucket.batch(ops)).map((result, i) => describeRead(result, ops[i].key)) };
     }
+    case "transact": {
+      const { ops, ...rest } = options;
+      return bucket.transact(ops.map(toArguments), rest).then(
+        (results) => ({ ...describe(results), repeated: results.repeated }),
+        (error) => ({ ...describe(error), failures: error.failures?.map((failure) => failure.index) }),
+      );
+    }
     case "delete_prefix": {
       const { prefix, ...bounds } = options;
       return describe(await bucket.deletePrefix(prefix, bounds));

@@ -187,6 +187,13 @@ async def perform(step):
             ops = [getattr(starling, o["op"].title())(**arguments(o)) for o in step["ops"]]
             results = await call(bucket.batch, ops)
             return {"results": [{"partial": o.key in partial, **describe(r)} for o, r in zip(ops, results)]}
+        case "transact":
+            ops = [getattr(starling, o["op"].title())(**arguments(o)) for o in args.pop("ops")]
+            try:
+                results = await call(bucket.transact, ops, **args)
+            except starling.ConditionFailedError as error:
+                return {**describe(error), "failures": [failure.index for failure in error.failures]}
+            return {"results": [describe(r) for r in results], "repeated": results.repeated}
         case "keys" | "values" | "query" | "query_keys":
             listing = getattr(bucket, op)(**args)
             items = [to_bytes(item) for item in await collect(listing)]
