@@ -180,7 +180,8 @@ func (t *transaction) decode(o *transactionOp, raw json.RawMessage) *problem.Pro
 		return withField("bucket", problem.KindBucket.Newf("The bucket name %q is not valid.", problem.Truncate(name)))
 	case doc.IdempotencyKey != nil:
 		return withField("idempotency_key", badOperation(
-			"A transaction has one idempotency key for all its operations. Send it as the header "+hIdempotencyKey+"."))
+			"A transaction has one idempotency key for all its operations. Send it as the header "+hIdempotencyKey+
+				", or with --idempotency-key."))
 	}
 
 	q := t.q
