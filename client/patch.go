@@ -28,7 +28,7 @@ type MapOp struct {
 	Op string
 	// Path is a JSON Pointer (RFC 6901), such as "/address/city". See [FieldPath].
 	Path string
-	// Value is encoded with [json.Marshal].
+	// Value is encoded with [EncodeJSON].
 	Value any
 	Delta int64
 	Bounds
@@ -101,11 +101,7 @@ func EncodePatch(ops ...MapOp) ([]byte, error) {
 		docs[i] = ops[i].document()
 	}
 
-	body, err := json.Marshal(docs)
-	if err != nil {
-		return nil, fmt.Errorf("%w: encode the operations: %w", ErrInvalid, err)
-	}
-	return body, nil
+	return encodeJSON("the operations", docs)
 }
 
 func (op *MapOp) document() map[string]any {

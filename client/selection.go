@@ -1,6 +1,7 @@
 package client
 
 import (
+	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -39,15 +40,16 @@ func checkContext(token string) error {
 // encodeScalar returns the JSON text of a value with which a field is compared. name says where the
 // caller has passed the value.
 func encodeScalar(name string, value any) (json.RawMessage, error) {
-	text, err := json.Marshal(value)
+	text, err := encodeJSON(name, value)
 	if err != nil {
-		return nil, fmt.Errorf("%w: encode %s: %w", ErrInvalid, name, err)
+		return nil, err
 	}
 
 	// The text does not reveal every slice or map: nil becomes null, and bytes become base64.
 	_, isMarshaler := value.(json.Marshaler)
+	_, isText := value.(encoding.TextMarshaler)
 	kind := reflect.ValueOf(value).Kind()
-	isCollection := !isMarshaler && (kind == reflect.Map || kind == reflect.Slice)
+	isCollection := !isMarshaler && !isText && (kind == reflect.Map || kind == reflect.Slice)
 	if isCollection || text[0] == '{' || text[0] == '[' {
 		return nil, fmt.Errorf("%w: %s has the type %T, but must be a string, a number, a boolean or nil",
 			ErrInvalid, name, value)

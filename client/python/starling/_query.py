@@ -1,7 +1,4 @@
-"""The wire form of queries, filters and chosen fields.
-
-The functions return JSON texts, because the json module cannot encode a Decimal exactly.
-"""
+"""The wire form of queries, filters and chosen fields. The functions return JSON texts."""
 
 from __future__ import annotations
 
@@ -9,10 +6,12 @@ import enum
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, Literal, TypeAlias
 
 from ._operations import Path, to_pointer
+from ._values import format_json
 
 
 class _Null(enum.Enum):
@@ -25,7 +24,7 @@ class _Null(enum.Enum):
 NULL: Final = _Null.NULL
 """Matches a field that is null. None is rejected, because it often stands for a value that is missing."""
 
-Bound: TypeAlias = str | int | float | Decimal
+Bound: TypeAlias = str | int | float | Decimal | datetime
 Scalar: TypeAlias = Bound | bool | _Null
 Condition: TypeAlias = tuple[Path, Literal["=", "!=", "<", "<=", ">", ">="], Scalar]
 
@@ -148,11 +147,11 @@ def _encode_scalar(name: str, value: object) -> str:
         return "null"
     if value is None:
         raise TypeError(f"{name} is None; pass a value, or starling.NULL to match a field that is null")
-    if not isinstance(value, (str, int, float, Decimal)):
-        raise TypeError(f"{name} has type {type(value).__name__}; must be a string, a number or a boolean")
-    if isinstance(value, (float, Decimal)) and not Decimal(value).is_finite():
+    if not isinstance(value, (str, int, float, Decimal, datetime)):
+        raise TypeError(f"{name} has type {type(value).__name__}; must be a string, a number, a boolean or a datetime")
+    if type(value) in (float, Decimal) and not Decimal(str(value)).is_finite():
         raise ValueError(f"{name} is {value}; must be a finite number")
-    return str(value) if isinstance(value, Decimal) else json.dumps(value)
+    return format_json(value, {})
 
 
 def _field_pointer(field: Path) -> str:

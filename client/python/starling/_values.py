@@ -7,7 +7,8 @@ import re
 from base64 import b64decode
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
+from decimal import Context, Decimal
 from email.utils import parsedate_to_datetime
 from typing import Any, NoReturn, TypeAlias
 
@@ -19,7 +20,7 @@ NO_CONTEXT = "none"
 # A node sends no context with chosen fields, but a put with an empty context would replace the whole document.
 CHOSEN_FIELDS_CONTEXT = "(chosen fields)"
 
-Data: TypeAlias = bytes | str | int | float | Mapping[str, Any] | Sequence[Any]
+Data: TypeAlias = bytes | str | int | float | Decimal | datetime | Mapping[str, Any] | Sequence[Any]
 """What can be stored. Bytes are stored as they are, a string as UTF-8 text, and the rest as JSON."""
 
 Duration: TypeAlias = float | timedelta
@@ -38,6 +39,15 @@ def _reject_as_json(value: Any) -> NoReturn:
 _encode_json = json.JSONEncoder(
     separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_reject_as_json
 ).encode
+
+_PLAIN_TYPES = frozenset({str, int, float, bool, type(None)})
+_NO_TRAPS = Context(traps=[])
+
+
+class _LongFloat(float):
+    """A number that a float cannot hold. It is encoded with the digits that were read."""
+
+    text: str
 
 
 @dataclass(frozen=True)
@@ -83,17 +93,26 @@ class Value:
         """The content, decoded as UTF-8."""
         return self.data.decode()
 
-    def json(self) -> Any:
+    def json(self, *, parse_float: Callable[[str], Any] | None = None) -> Any:
         """Return the content, parsed as JSON.
 
-        Integers are exact. Other numbers become floats, but keep all their digits if the callback of
-        `update` or a resolver returns them unchanged.
+        Integers are exact. Other numbers become floats, but keep their exact value if you pass them unchanged
+        to a write, a condition or a query. To calculate with all digits, pass `parse_float=Decimal`.
         """
-        return json.loads(self.data, parse_float=self._parse_float)
+        return json.loads(self.data, parse_float=parse_float or self._parse_float)
 
     def _parse_float(self, text: str) -> float:
         number = float(text)
-        return number if repr(number) == text else self._inexact.setdefault(text, number)
+        if repr(number) == text:
+            return number
+
+        # Some serializers reject a subclass of float, so a number such as 19.90 stays a plain float.
+        if Decimal(repr(number)) == Decimal(text, _NO_TRAPS):
+            return self._inexact.setdefault(text, number)
+
+        long = _LongFloat(number)
+        long.text = text
+        return long
 
 
 @dataclass(frozen=True)
@@ -183,18 +202,45 @@ def encode(data: Data, sources: Sequence[Value] = ()) -> tuple[bytes, str]:
     if isinstance(data, str):
         return data.encode(), "text/plain; charset=utf-8"
     literals = {id(number): text for source in sources for text, number in source._inexact.items()}
-    return _format_json(data, literals).encode(), "application/json"
+    try:
+        return format_json(data, literals).encode(), "application/json"
+    except RecursionError:
+        raise ValueError("the value contains itself, or is nested too deeply") from None
 
 
-def _format_json(data: Any, literals: Mapping[int, str]) -> str:
-    """Encode `data`, using the text in `literals` for the objects with those IDs."""
-    if literals and isinstance(data, dict):
-        # Encoding each name in a dict of its own applies the rules for names that are not strings.
-        members = (_format_json({k: 0}, {})[1:-2] + _format_json(v, literals) for k, v in data.items())
-        return "{" + ",".join(members) + "}"
-    if literals and isinstance(data, (list, tuple)):
-        return "[" + ",".join(_format_json(item, literals) for item in data) + "]"
+def format_json(data: Any, literals: Mapping[int, str]) -> str:
+    """Encode a value, an edit, a condition or a bound, using the text in `literals` for the objects with those IDs."""
+    if isinstance(data, (dict, list, tuple)):
+        items = data.values() if isinstance(data, dict) else data
+        if not literals and _PLAIN_TYPES.issuperset(map(type, items)):
+            return _encode_json(data)  # This is several times faster.
+
+        texts = [format_json(item, literals) for item in items]
+        if isinstance(data, dict):
+            return "{" + ",".join(map("{}:{}".format, map(_format_name, data), texts)) + "}"
+        return "[" + ",".join(texts) + "]"
+
+    if isinstance(data, _LongFloat):
+        return data.text
+    if isinstance(data, Decimal):
+        if not data.is_finite():
+            raise ValueError(f"cannot store {data} as JSON; pass a finite number")
+        return str(data)
+    if isinstance(data, datetime):
+        return _format_time(data)
     return literals.get(id(data)) or _encode_json(data)
+
+
+def _format_name(name: object) -> str:
+    # Encoding a name in a dict of its own applies the rules for names that are not strings.
+    return _encode_json(name) if isinstance(name, str) else _encode_json({name: 0})[1:-3]
+
+
+def _format_time(time: datetime) -> str:
+    """Return a JSON string that sorts in the order of the times, and is the same in Go and TypeScript."""
+    if time.utcoffset() is None:
+        raise ValueError(f"the datetime {time} has no time zone; pass one such as datetime.now(timezone.utc)")
+    return '"' + time.astimezone(timezone.utc).isoformat(timespec="milliseconds").replace("+00:00", 'Z"')
 
 
 def seconds(duration: Duration, name: str = "a duration") -> float:

@@ -9,7 +9,7 @@ import pickle
 import threading
 import time
 import unittest
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from types import SimpleNamespace
 from unittest import mock
@@ -114,6 +114,34 @@ class ClientTest(unittest.TestCase):
             '{"equal":[[18446744073709551616]],"gt":0,"lt":0.10000000000000000001,'
             '"where":[["/a~1b","=",true],["/a/b","!=",null],["/a/b","<",0.1]],"limit":100}',
         )
+
+    def test_a_type_has_one_encoding(self):
+        page = {"keys": [], "complete": True}
+        bucket = self.bucket(lambda _: Response(200, headers=VERSION, document=page))
+        at = datetime(2026, 3, 1, 12, 0, 0, 999, timezone(timedelta(hours=2)))
+        long = "12.345678901234567891"
+        stored = starling.Value("k", long.encode(), "")
+        for value, text in [
+            (at, '"2026-03-01T10:00:00.000Z"'),
+            (Decimal("1.10"), "1.10"),
+            (stored.json(), long),
+            (stored.json(parse_float=Decimal), long),
+        ]:
+            for call, form in [
+                (lambda v: bucket.put("k", {1: [{"a": v}], "b": None}), '{"1":[{"a":%s}],"b":null}'),
+                (lambda v: bucket.patch("k", starling.require("a", v)), '[{"op":"test","path":"/a","value":%s}]'),
+                (lambda v: list(bucket.query("i", gt=v)), '{"equal":[],"gt":%s,"limit":100}'),
+            ]:
+                call(value)
+                self.assertEqual(self.requests[-1].content.decode(), form % text)
+
+        self.assertEqual(stored.json() + 1, float(long) + 1)
+        self.assertIs(type(starling.Value("k", b"19.90", "").json()), float)
+
+        cycle = []
+        cycle.append(cycle)
+        for value, message in [(at.replace(tzinfo=None), "time zone"), (Decimal("NaN"), "finite"), (cycle, "itself")]:
+            self.assertRaisesRegex(ValueError, message, bucket.put, "k", [value])
 
     def test_waiting_for_an_index_reports_its_progress(self):
         nodes = [{"node": "n2", "state": "unreachable"}]

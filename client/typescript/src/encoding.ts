@@ -100,11 +100,24 @@ export const percentEncode = (text: string, encode = encodeKey): string =>
 /** An object of this package that must not become a part of a document has this property, which gives the reason. */
 export const NOT_DATA = Symbol.for("starling.notData");
 
-/** Like JSON.stringify, but rejects the values that it would silently store as something else. */
-export function toJson(data: unknown): string {
+/** A number that is sent with all its digits: a bigint, or a result of `JSON.rawJSON` such as "0.10". */
+export type Exact = bigint | { readonly rawJSON: string };
+
+/**
+ * Encodes a value, an edit, a condition or a bound. Unlike JSON.stringify, it accepts a bigint, and rejects the values
+ * that would silently be stored as something else. `wrapExact` receives the text of each {@link Exact}.
+ */
+export function toJson(data: unknown, wrapExact: (text: string) => unknown = JSON.rawJSON): string {
   return JSON.stringify(data, function (name, value) {
     const original = this[name]; // The value is the result of its toJSON.
     if (original?.[NOT_DATA]) throw new TypeError(original[NOT_DATA]);
+    if (typeof value === "bigint") return wrapExact(String(value));
+    if (JSON.isRawJSON(value)) return wrapExact(value.rawJSON);
+
+    // An invalid Date would become null, and a year outside this range has a sign and would sort wrongly.
+    if (original instanceof Date && (value === null || /^[+-]\d{6}-/.test(value))) {
+      throw new RangeError(`cannot store the Date ${original}; it must be valid, and in the years 0 to 9999`);
+    }
 
     const isLossy =
       typeof value === "number" ? !Number.isFinite(value) : value?.[Symbol.toStringTag] || typeof value === "function";

@@ -39,6 +39,7 @@ export {
   StarlingError,
   UnavailableError,
 } from "./errors.js";
+export type { Exact } from "./encoding.js";
 export type { Checkpoint, FeedEvent } from "./feed.js";
 export type { Stats } from "./hedging.js";
 export type { Lease, LockOptions } from "./lease.js";

@@ -1,6 +1,8 @@
 // JSON.parse rounds numbers such as 64-bit IDs. This file restores their digits when an update or a resolver
 // writes back what it has read.
 
+import { randomId, toJson } from "./encoding.js";
+
 /** A JSON document in which a number is replaced by its source text if JSON.stringify would write another. */
 type Tree = Numeral | string | boolean | null | Tree[] | { [name: string]: Tree };
 type Numeral = RawJSON | number;
@@ -16,12 +18,20 @@ const isObject = (tree: Tree): tree is Record<string, Tree> =>
   !!tree && typeof tree === "object" && !Array.isArray(tree) && !JSON.isRawJSON(tree);
 
 /**
- * Replaces the rounded numbers in a JSON text by the numbers in the originals from which it was derived.
+ * Like `toJson`, but replaces the rounded numbers by the numbers in the originals from which the data was derived.
  * Throws a RangeError if a number could be one of several.
  */
-export function restoreNumbers(json: string, originals: string[]): string {
-  if (!originals.some((text) => MAY_ROUND.test(text))) return json;
+export function toRestoredJson(data: unknown, originals: string[]): string {
+  if (!originals.some((text) => MAY_ROUND.test(text))) return toJson(data);
 
+  // An exact number may look like the rounded form of an original, so it passes through as a marked string.
+  const mark = randomId();
+  const exact: string[] = [];
+  const json = toJson(data, (text) => mark + (exact.push(text) - 1));
+  return restoreNumbers(json, originals).replace(new RegExp(`"${mark}(\\d+)"`, "g"), (_, i) => exact[i]);
+}
+
+function restoreNumbers(json: string, originals: string[]): string {
   const sources = new Map<string, Set<string>>();
   const record = (text: string): Numeral => {
     const rounded = round(text);

@@ -1,11 +1,11 @@
-// The wire form of queries, filters and chosen fields. The functions return JSON texts, because JSON.stringify cannot
-// encode a bigint.
+// The wire form of queries, filters and chosen fields. The functions return JSON texts.
 
+import { type Exact, toJson } from "./encoding.js";
 import { type Path, toPointer } from "./operations.js";
 import { kindOf } from "./options.js";
 
 /** One end of a range. A Date stands for its ISO string, as in a stored document. */
-export type Bound = string | number | bigint | Date;
+export type Bound = string | number | Exact | Date;
 
 /** A value with which a field is compared. Numbers are compared exactly, so an integer beyond 2^53 needs a bigint. */
 export type Scalar = Bound | boolean | null;
@@ -144,22 +144,17 @@ function encodeCondition(condition: Condition): string {
   return encodeArray([JSON.stringify(pointer), JSON.stringify(operator), text]);
 }
 
+const SCALAR_KINDS = new Set(["string", "number", "bigint", "boolean", "Date", "null"]);
+
 function encodeScalar(name: string, value: unknown): string {
-  switch (kindOf(value)) {
-    case "string":
-      return JSON.stringify(value);
-    case "Date":
-      return JSON.stringify((value as Date).toISOString());
-    case "number":
-      if (!Number.isFinite(value)) throw new RangeError(`${name} is ${value}; must be a finite number`);
-      if (Math.abs(value as number) > Number.MAX_SAFE_INTEGER) {
-        throw new RangeError(`${name} is ${value}, which JavaScript may have rounded; pass a bigint`);
-      }
-      return String(value);
-    case "bigint":
-    case "boolean":
-    case "null":
-      return String(value);
-  }
+  if (typeof value === "number") checkNumber(name, value);
+  if (SCALAR_KINDS.has(kindOf(value)) || JSON.isRawJSON(value)) return toJson(value);
   throw new TypeError(`${name} has type ${kindOf(value)}; must be a string, number, bigint, boolean, Date or null`);
+}
+
+function checkNumber(name: string, value: number): void {
+  if (!Number.isFinite(value)) throw new RangeError(`${name} is ${value}; must be a finite number`);
+  if (Math.abs(value) > Number.MAX_SAFE_INTEGER) {
+    throw new RangeError(`${name} is ${value}, which JavaScript may have rounded; pass a bigint`);
+  }
 }

@@ -1,6 +1,6 @@
-import { fromByteString, fromUtf8, isBytes, NOT_DATA, toJson, toUtf8, tryFromUtf8 } from "./encoding.js";
+import { fromByteString, fromUtf8, isBytes, NOT_DATA, toUtf8, tryFromUtf8 } from "./encoding.js";
 import { StarlingError } from "./errors.js";
-import { restoreNumbers } from "./numbers.js";
+import { toRestoredJson } from "./numbers.js";
 import type { Head } from "./transport.js";
 
 /** The context that covers no writes. A put with it becomes a sibling of any existing value. */
@@ -11,7 +11,7 @@ export const META_HEADER = "x-starling-meta-";
 export const PARTIAL_HEADER = "starling-partial-read";
 
 /** What can be stored. Bytes are stored as they are, a string as UTF-8 text, and the rest as JSON. */
-export type Data = Uint8Array | string | number | boolean | object;
+export type Data = Uint8Array | string | number | bigint | boolean | object;
 
 /** The version of a key after a put or a delete. */
 export interface Written {
@@ -162,7 +162,7 @@ export function encode(data: Data, originals: readonly Value[] = []): { body: Ui
   if (typeof data === "string") return { body: toUtf8(data), type: "text/plain; charset=utf-8" };
 
   const texts = originals.map((value) => value.text());
-  return { body: toUtf8(restoreNumbers(toJson(data), texts)), type: "application/json" };
+  return { body: toUtf8(toRestoredJson(data, texts)), type: "application/json" };
 }
 
 /** The JSON form that siblings, listings, batches and feeds share. */

@@ -137,6 +137,8 @@ test("a mistake in a call is an error, and nothing is sent", async () => {
     [() => bucket.count("i", { equal: [Buffer.from("ada")] }), /has type Uint8Array/],
     [() => bucket.count("i", { equal: [2 ** 63] }), /pass a bigint/],
     [() => bucket.count("i", { lt: NaN }), /finite/],
+    [() => bucket.count("i", { lt: new Date(8e15) }), /years 0 to 9999/],
+    [() => bucket.put("k", { at: new Date(NaN) }), /must be valid/],
     [() => bucket.count("i", { where: [] }), /no option "where"/],
     [() => bucket.keys({ where: ["tag", "=", "new"] }).next(), /list of conditions/],
     [() => bucket.get(undefined), /has type undefined; must be a string/],
@@ -398,6 +400,8 @@ test("an update keeps the digits of numbers that JavaScript rounds", async () =>
   assert.equal(await update(`{"a":${a}}`, (old) => ({ a: 1, moved: old.a })), `{"a":1,"moved":${a}}`);
   assert.equal(await update(`[1,{"id":${a}}]`, (old) => old.slice(1)), `[{"id":${a}}]`);
   assert.equal(await update(`[${a},${b}]`, (old) => [...old, 1]), `[${a},${b},1]`);
+  const exact = (old) => ({ ...old, a: BigInt(String(old.a)), c: JSON.rawJSON("0.10") });
+  assert.equal(await update(`{"a":${a},"b":${a}}`, exact), `{"a":${Number(a)},"b":${a},"c":0.10}`);
   await assert.rejects(
     update(`[${a},${b}]`, (old) => old.slice(1)),
     RangeError,
