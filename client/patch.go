@@ -23,15 +23,24 @@ type TypedMap struct {
 }
 
 // A MapOp is one operation of [Client.Patch]. Create it with [SetField], [RemoveField], [AddToSet],
-// [RemoveFromSet], [Increment], [Test] or [TestAbsent].
+// [RemoveFromSet], [Increment], [Test], [TestThat] or [TestAbsent].
 type MapOp struct {
 	Op string
 	// Path is a JSON Pointer (RFC 6901), such as "/address/city". See [FieldPath].
 	Path string
 	// Value is encoded with [EncodeJSON].
 	Value any
-	Delta int64
-	Bounds
+	// Operator is set by [TestThat].
+	Operator string
+	// Delta, Min and Max belong to an increment. Each holds a [Number], and nil means no bound.
+	Delta, Min, Max any
+}
+
+// Number is the type of an increment or of its bound. A [json.Number] keeps all its digits, and a
+// float stands for its shortest decimal form, such as 0.1.
+type Number interface {
+	~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64 |
+		~float32 | ~float64 | json.Number
 }
 
 // SetField writes a field, and creates its parents if necessary.
@@ -51,26 +60,33 @@ func RemoveFromSet(path string, member any) MapOp {
 }
 
 // Increment adds delta to a counter. It creates the counter, or converts a plain integer, if
-// necessary.
-func Increment(path string, delta int64) MapOp {
+// necessary. In a map bucket, delta must be a 64-bit integer. A linearizable bucket adds any number
+// exactly, so that 0.1 + 0.2 is 0.3.
+func Increment[N Number](path string, delta N) MapOp {
 	return MapOp{Op: "increment", Path: path, Delta: delta}
 }
 
 // AtLeast returns an increment that must not take its field below n; see [Bounds].
-func (op MapOp) AtLeast(n int64) MapOp {
-	op.Min = &n
+func (op MapOp) AtLeast[N Number](n N) MapOp {
+	op.Min = n
 	return op
 }
 
 // AtMost returns an increment that must not take its field above n; see [Bounds].
-func (op MapOp) AtMost(n int64) MapOp {
-	op.Max = &n
+func (op MapOp) AtMost[N Number](n N) MapOp {
+	op.Max = n
 	return op
 }
 
 // Test makes a patch in a linearizable bucket fail with [ErrConditionFailed] unless a field equals
 // value (RFC 6902, section 4.6).
 func Test(path string, value any) MapOp { return MapOp{Op: "test", Path: path, Value: value} }
+
+// TestThat is like [Test], but compares a field exactly as a [Condition] of a filter does, as in
+// TestThat("/stock", ">=", 3).
+func TestThat(path, operator string, value any) MapOp {
+	return MapOp{Op: "test", Path: path, Operator: operator, Value: value}
+}
 
 // TestAbsent is like [Test], but requires that the field does not exist.
 func TestAbsent(path string) MapOp { return MapOp{Op: "test-absent", Path: path} }
@@ -114,11 +130,14 @@ func (op *MapOp) document() map[string]any {
 		fields["value"] = op.Value
 	}
 
+	if op.Operator != "" {
+		fields["operator"] = op.Operator
+	}
 	if op.Min != nil {
-		fields["min"] = *op.Min
+		fields["min"] = op.Min
 	}
 	if op.Max != nil {
-		fields["max"] = *op.Max
+		fields["max"] = op.Max
 	}
 	return fields
 }

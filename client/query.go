@@ -20,12 +20,15 @@ type QueryOptions struct {
 	// Equal holds the values of the index's leading fields. The first may be the result of [AnyOf].
 	// A field that holds an array or a set matches if one of its members does.
 	//
-	// Each value is encoded with [json.Marshal], and must become a string, a number, a boolean or
+	// Each value is encoded with [EncodeJSON], and must become a string, a number, a boolean or
 	// null. Numbers are compared exactly, so use an integer type or [json.Number] for a 64-bit ID.
 	Equal []any
 	// GT or GTE, and LT or LTE, bound the first field that Equal does not fix. Each is a number or
 	// a string, or nil for no bound. A range contains only values of the type of its bounds.
 	GT, GTE, LT, LTE any
+	// Prefix, unless empty, requires that the same field is a string that starts with Prefix. It
+	// cannot be combined with bounds.
+	Prefix string
 	// Reverse returns the documents in descending order.
 	Reverse bool
 	// Limit is the maximum number of documents to return in total. Zero means no limit.
@@ -33,7 +36,7 @@ type QueryOptions struct {
 	// PageSize is the maximum number of documents in a response, up to 1,000. Zero selects 100. A
 	// request for up to 100 documents is hedged like a get.
 	PageSize int
-	// Cursor continues a query after the page whose [Page.Next] it is. Equal, the bounds,
+	// Cursor continues a query after the page whose [Page.Next] it is. Equal, the bounds, Prefix,
 	// Reverse and Where must not change.
 	Cursor string
 	// KeysOnly leaves [Key.Value] nil. It cannot be combined with Fields.
@@ -129,15 +132,10 @@ func (c *Client) QueryPage(ctx context.Context, bucket, index string, o *QueryOp
 	return filled, nil
 }
 
-// Count returns the approximate number of documents that a query selects, without reading them. It
-// ignores the options that order, page or shape the results. It cannot apply [QueryOptions.Where],
-// and fails with [ErrInvalid] if that is set.
+// Count returns the number of documents that a query selects. The number is exact unless
+// [IndexCount.Estimated] is true. Count ignores the options that order, page or shape the results.
 func (c *Client) Count(ctx context.Context, bucket, index string, o *QueryOptions) (*IndexCount, error) {
 	q := c.newQuery(bucket, index, o)
-	if len(q.opts.Where) > 0 {
-		return nil, fmt.Errorf("%w: a count reads no documents, so it cannot apply Where", ErrInvalid)
-	}
-
 	body, err := q.opts.countBody()
 	if err != nil {
 		return nil, err
@@ -302,13 +300,15 @@ func (q *query) newCall(op string, body any) (*call, error) {
 	return k, k.setParams(Consistency{Level: q.opts.Level, R: q.opts.R}, q.opts.Timeout, 0)
 }
 
-// countBody is the body of a count, and the part of a query's body that selects index entries.
+// countBody is the body of a count, and the part of a query's body that selects documents.
 type countBody struct {
 	Equal   []json.RawMessage `json:"equal,omitempty"`
 	GT      json.RawMessage   `json:"gt,omitempty"`
 	GTE     json.RawMessage   `json:"gte,omitempty"`
 	LT      json.RawMessage   `json:"lt,omitempty"`
 	LTE     json.RawMessage   `json:"lte,omitempty"`
+	Prefix  string            `json:"prefix,omitempty"`
+	Where   json.RawMessage   `json:"where,omitempty"`
 	Partial bool              `json:"partial,omitempty"`
 }
 
@@ -320,7 +320,6 @@ type queryBody struct {
 	Cursor  string          `json:"cursor,omitempty"`
 	Values  bool            `json:"values"`
 	Fields  json.RawMessage `json:"fields,omitempty"`
-	Where   json.RawMessage `json:"where,omitempty"`
 }
 
 // matchesNothing reports whether the first field has no alternatives, which a node would reject.
@@ -333,7 +332,7 @@ func (o *QueryOptions) matchesNothing() bool {
 }
 
 func (o *QueryOptions) countBody() (body countBody, err error) {
-	body = countBody{Equal: make([]json.RawMessage, len(o.Equal)), Partial: o.AllowPartial}
+	body = countBody{Equal: make([]json.RawMessage, len(o.Equal)), Prefix: o.Prefix, Partial: o.AllowPartial}
 	for i, value := range o.Equal {
 		if alternatives, ok := value.(Alternatives); ok && i == 0 {
 			body.Equal[i], err = alternatives.encode()
@@ -358,7 +357,8 @@ func (o *QueryOptions) countBody() (body countBody, err error) {
 		}
 	}
 
-	return body, nil
+	_, body.Where, err = encodeSelection(nil, o.Where)
+	return body, err
 }
 
 func (a Alternatives) encode() (_ json.RawMessage, err error) {
@@ -389,6 +389,6 @@ func (o *QueryOptions) queryBody() (_ *queryBody, err error) {
 	if body.countBody, err = o.countBody(); err != nil {
 		return nil, err
 	}
-	body.Fields, body.Where, err = encodeSelection(o.Fields, o.Where)
+	body.Fields, _, err = encodeSelection(o.Fields, nil)
 	return body, err
 }

@@ -14,10 +14,12 @@ import (
 // A Condition compares a field of a JSON object with a value. An array or a set satisfies the
 // condition if one of its members does.
 type Condition struct {
-	// Field is a JSON Pointer (RFC 6901), such as "/address/city". See [FieldPath].
+	// Field is a JSON Pointer (RFC 6901), such as "/address/city". See [FieldPath]. It leads into
+	// each object of a list, as in "/items/sku" or "/items/*/sku".
 	Field string
-	// Op is "=", "!=", "<", "<=", ">" or ">=". "!=" is the negation of "=", so it holds for a
-	// missing field. The last four hold only for fields that have the type of Value.
+	// Op is "=", "!=", "<", "<=", ">", ">=", "prefix" or "exists". "!=" is the negation of "=", so
+	// it holds for a missing field. The four order operators hold only for fields that have the
+	// type of Value. "prefix" takes a string, and "exists" takes true or false.
 	Op string
 	// Value is encoded like the values of [QueryOptions.Equal].
 	Value any

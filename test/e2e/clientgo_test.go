@@ -239,6 +239,14 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 		return describeResult(c.QueryPage(ctx, k.Bucket, k.Index, k.queryOptions()))
 	case "count":
 		return describeResult(c.Count(ctx, k.Bucket, k.Index, k.queryOptions()))
+	case "index_status":
+		indexes, err := c.Indexes(ctx, k.Bucket)
+		for _, status := range indexes {
+			if status.Name == k.Index {
+				return fields{"skipped_keys": status.SkippedKeys}
+			}
+		}
+		return describeResult(nil, err)
 	case "declare":
 		return describeResult(c.UpdateBucket(ctx, k.Bucket, client.BucketProperties{Indexes: k.Indexes}))
 	case "wait_for_index":
@@ -317,6 +325,7 @@ func (k *goCall) queryOptions() *client.QueryOptions {
 		GTE:          toOperand(k.GTE),
 		LT:           toOperand(k.LT),
 		LTE:          toOperand(k.LTE),
+		Prefix:       string(k.Prefix),
 		Reverse:      k.Reverse,
 		Limit:        k.Limit,
 		PageSize:     k.PageSize,
@@ -341,13 +350,23 @@ func (k *goCall) conditions() (where []client.Condition) {
 	return where
 }
 
-// toOperand converts a value of a query or a filter, which may be a list or an exact integer.
+// toOperand converts a value of a query or a filter, which may be a list.
 func toOperand(value any) any {
-	switch value := value.(type) {
-	case []any:
-		return client.AnyOf(value...)
-	case fields:
-		return json.Number(value["exact"].(string))
+	if values, ok := value.([]any); ok {
+		return client.AnyOf(values...)
+	}
+	return toTyped(value)
+}
+
+// toTyped converts the notations for an exact number and for a time.
+func toTyped(value any) any {
+	notation, _ := value.(fields)
+	if digits, ok := notation["exact"].(string); ok {
+		return json.Number(digits)
+	}
+	if text, ok := notation["time"].(string); ok {
+		t, _ := time.Parse(time.RFC3339, text) // A malformed time fails its comparison.
+		return t
 	}
 	return value
 }
@@ -377,14 +396,21 @@ func (k *goCall) body() []byte {
 
 	var ops []client.MapOp
 	for _, edit := range k.Edits {
-		op := client.MapOp{Op: edit[0].(string), Value: edit[len(edit)-1]}
+		op := client.MapOp{Op: edit[0].(string), Value: toTyped(edit[len(edit)-1])}
 		for _, name := range edit[1].([]any) {
 			op.Path += client.FieldPath(name.(string))
 		}
-		delta, _ := op.Value.(float64)
-		op.Delta = int64(delta)
-		if op.Op == "take" {
-			op = client.Increment(op.Path, -op.Delta).AtLeast(0)
+
+		number := func(i int) json.Number { return json.Number(fmt.Sprint(toTyped(edit[i]))) }
+		switch op.Op {
+		case "increment":
+			op = client.Increment(op.Path, number(2))
+		case "increment-between":
+			op = client.Increment(op.Path, number(2)).AtLeast(number(3)).AtMost(number(4))
+		case "take":
+			op = client.Increment(op.Path, -op.Value.(float64)).AtLeast(0)
+		case "test-that":
+			op = client.TestThat(op.Path, edit[2].(string), op.Value)
 		}
 		ops = append(ops, op)
 	}
@@ -483,7 +509,7 @@ func describeResult(result any, err error) fields {
 	case *client.Page:
 		return describePage(r.Keys, r.Next, r.Partial)
 	case *client.IndexCount:
-		return fields{"count": r.Count, "partial": r.Partial}
+		return fields{"count": r.Count, "estimated": r.Estimated, "partial": r.Partial}
 	case *client.ScanPage:
 		var keys [][]byte
 		for _, key := range r.Keys {

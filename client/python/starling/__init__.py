@@ -43,10 +43,12 @@ from ._operations import (
     remove_from_set,
     require,
     require_absent,
+    require_that,
     set_field,
 )
 from ._paging import AsyncListing
-from ._query import NULL, AnyOf, Condition, Count, IndexStatus, Scalar, any_of
+from ._query import AnyOf, Condition, Count, IndexStatus, any_of
+from ._scalars import NULL, Scalar
 from ._transaction import TransactionResults
 from ._values import NO_CONTEXT, Data, Page, Resolver, ScanPage, SiblingsError, Value, Written, latest
 
@@ -106,5 +108,6 @@ __all__ = [
     "remove_from_set",
     "require",
     "require_absent",
+    "require_that",
     "set_field",
 ]

@@ -22,8 +22,9 @@ from ._feed import Event, follow
 from ._lease import AsyncLease
 from ._operations import OMITTED, Check, Edits, Get, Operation, Path, guard, patch_document, step
 from ._paging import MAX_PAGE_SIZE, VALUES_PAGE_SIZE, AsyncListing, Pager, QueryPager
-from ._query import Bound, Condition, Count, Equal, IndexRange, IndexStatus, encode_object, encode_selection
+from ._query import Condition, Count, Equal, IndexRange, IndexStatus, encode_object, encode_selection
 from ._routes import Routes, State, written
+from ._scalars import Bound
 from ._transaction import TransactionResults, run_transaction
 from ._values import (
     Data,
@@ -509,6 +510,7 @@ class AsyncBucket:
         gte: Bound | None = None,
         lt: Bound | None = None,
         lte: Bound | None = None,
+        prefix: str = "",
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,
@@ -523,7 +525,8 @@ class AsyncBucket:
                 that holds an array or a set matches if one of its members does. Numbers are compared
                 exactly. Pass `NULL` instead of None.
             gt, gte, lt, lte: Bound the next field, which must then have the type of the bounds.
-            cursor: Continues a query after the page whose `next` this is. `equal`, the bounds, `reverse`
+            prefix: Unless empty, the next field must be a string that starts with it. It replaces the bounds.
+            cursor: Continues a query after the page whose `next` this is. `equal`, the bounds, `prefix`, `reverse`
                 and `where` must not change. It is encrypted, so an application can pass it to its users.
 
         The other options are as for `values`. A document that matches and does not change appears exactly
@@ -531,7 +534,8 @@ class AsyncBucket:
         built, a request is retried until the client's timeout, and then raises UnavailableError.
         """
         selection = encode_selection(fields, where, allow_partial)
-        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=True)
+        entries = IndexRange(equal, gt, gte, lt, lte, prefix)
+        pager = self._query(index, entries, reverse, limit, cursor, selection, values=True)
         return AsyncListing(pager, self._resolve_values)
 
     def query_keys(
@@ -543,6 +547,7 @@ class AsyncBucket:
         gte: Bound | None = None,
         lt: Bound | None = None,
         lte: Bound | None = None,
+        prefix: str = "",
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,
@@ -551,7 +556,8 @@ class AsyncBucket:
     ) -> AsyncListing[str]:
         """Like `query`, but yield only the keys."""
         selection = encode_selection(None, where, allow_partial)
-        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=False)
+        entries = IndexRange(equal, gt, gte, lt, lte, prefix)
+        pager = self._query(index, entries, reverse, limit, cursor, selection, values=False)
         return AsyncListing(pager, lambda page: page.keys)
 
     def query_pages(
@@ -563,6 +569,7 @@ class AsyncBucket:
         gte: Bound | None = None,
         lt: Bound | None = None,
         lte: Bound | None = None,
+        prefix: str = "",
         reverse: bool = False,
         limit: int | None = None,
         page_size: int = VALUES_PAGE_SIZE,
@@ -573,7 +580,8 @@ class AsyncBucket:
     ) -> AsyncListing[Page]:
         """Like `query`, but yield each response as a page. It can be short or empty without being the last."""
         selection = encode_selection(fields, where, allow_partial)
-        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=True)
+        entries = IndexRange(equal, gt, gte, lt, lte, prefix)
+        pager = self._query(index, entries, reverse, limit, cursor, selection, values=True)
         pager.page_size = page_size
         return AsyncListing(pager, lambda page: [Page(list(self._resolve_values(page)), page.cursor, page.partial)])
 
@@ -586,6 +594,7 @@ class AsyncBucket:
         gte: Bound | None = None,
         lt: Bound | None = None,
         lte: Bound | None = None,
+        prefix: str = "",
         reverse: bool = False,
         limit: int,
         cursor: str | None = None,
@@ -595,7 +604,8 @@ class AsyncBucket:
     ) -> Page:
         """Like `query`, but return `limit` values and a cursor for the rest. Only the last page has fewer."""
         selection = encode_selection(fields, where, allow_partial)
-        pager = self._query(index, IndexRange(equal, gt, gte, lt, lte), reverse, limit, cursor, selection, values=True)
+        entries = IndexRange(equal, gt, gte, lt, lte, prefix)
+        pager = self._query(index, entries, reverse, limit, cursor, selection, values=True)
         return await self._fill_page(pager)
 
     async def count(
@@ -607,12 +617,14 @@ class AsyncBucket:
         gte: Bound | None = None,
         lt: Bound | None = None,
         lte: Bound | None = None,
+        prefix: str = "",
+        where: Sequence[Condition] = (),
         allow_partial: bool = False,
     ) -> Count:
-        """Count approximately the documents that `query` would yield, without reading them."""
-        entries = IndexRange(equal, gt, gte, lt, lte)
+        """Count the documents that `query` would yield. The count is exact unless its `estimated` is true."""
+        entries = IndexRange(equal, gt, gte, lt, lte, prefix)
         request = self._index_request(index, "count")
-        request.body = encode_object({**entries.encode(), "partial": "true" if allow_partial else None})
+        request.body = encode_object({**entries.encode(), **encode_selection(None, where, allow_partial)})
         if entries.is_empty:
             return Count(0)
 
@@ -626,7 +638,10 @@ class AsyncBucket:
         response = await Call(self._cluster).send(Request("GET", self._routes.path + "/indexes", {}, is_admin=True))
         with decoding():
             docs = json.loads(response.body)["indexes"]
-            return {d["name"]: IndexStatus(d["fields"], d["ready"], d["progress"], d["nodes"]) for d in docs}
+            return {
+                d["name"]: IndexStatus(d["fields"], d["ready"], d["progress"], d["nodes"], d.get("skipped_keys", 0))
+                for d in docs
+            }
 
     async def wait_for_index(self, index: str, *, timeout: Duration = math.inf) -> None:
         """Wait until an index is ready. Raises UnavailableError after `timeout`, and StarlingError if it is unknown."""
@@ -638,7 +653,11 @@ class AsyncBucket:
             if status.ready:
                 return
             if time.monotonic() >= deadline:
-                nodes = "".join(f"; {n['node']} is {n['state']}" for n in status.nodes if n["state"] != "ready")
+                nodes = "".join(
+                    f"; {n['node']} is {n['state']}" + (f", because {n['reason']}" if n.get("reason") else "")
+                    for n in status.nodes
+                    if n["state"] != "ready"
+                )
                 raise UnavailableError(f"the index {index!r} is not ready, and {status.progress:.0%} built{nodes}")
             await self._cluster.io.sleep(INDEX_POLL_INTERVAL)
 

@@ -7,11 +7,14 @@ import secrets
 from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
+from decimal import Decimal
 from typing import Any, ClassVar, TypeAlias, TypeVar
 
+from ._scalars import NULL, Operator, Scalar, encode_scalar
 from ._values import Data, Duration, check_context, encode, encode_key, format_duration
 
 Path: TypeAlias = str | Sequence[str]
+Number: TypeAlias = int | float | Decimal
 T = TypeVar("T")
 
 
@@ -110,16 +113,16 @@ def remove_from_set(path: Path, member: Any) -> Edit:
     return _edit("remove-from-set", path, value=member)
 
 
-def increment(path: Path, delta: int = 1, *, min: int = OMITTED, max: int = OMITTED) -> Edit:
-    """Add a 64-bit integer to a counter, which starts at 0.
+def increment(path: Path, delta: Number = 1, *, min: Number = OMITTED, max: Number = OMITTED) -> Edit:
+    """Add to a counter, which starts at 0. In a map bucket, `delta` must be a 64-bit integer.
 
-    In a linearizable bucket, the patch raises ConditionFailedError instead of stepping down past `min`, or up
-    past `max`.
+    A linearizable bucket adds any number exactly, so that 0.1 + 0.2 is 0.3. There, the patch raises
+    ConditionFailedError instead of stepping down past `min`, or up past `max`.
     """
     return _edit("increment", path, **step(delta, min, max))
 
 
-def step(delta: int, min: int, max: int) -> dict[str, int]:
+def step(delta: Number, min: Number, max: Number) -> dict[str, Number]:
     """Return the wire form of an increment."""
     return {"delta": delta, **{name: n for name, n in [("min", min), ("max", max)] if guard(name, n) is not None}}
 
@@ -130,6 +133,12 @@ def require(path: Path, value: Any) -> Edit:
     This is the `test` of RFC 6902. pytest would collect a function with that name.
     """
     return _edit("test", path, value=value)
+
+
+def require_that(path: Path, operator: Operator, value: Scalar) -> Edit:
+    """Like `require`, but compare a field exactly as a filter does, as in `require_that("stock", ">=", 3)`."""
+    encode_scalar("the value of require_that", value)  # Reject what a filter would reject.
+    return _edit("test", path, operator=operator, value=None if value is NULL else value)
 
 
 def require_absent(path: Path) -> Edit:
@@ -229,7 +238,8 @@ class Patch:
 class Check:
     """A condition of a transaction on a key that it does not write.
 
-    `tests` holds `require` and `require_absent` edits. With `if_match="*"`, the key must have a value.
+    `tests` holds `require`, `require_that` and `require_absent` edits. With `if_match="*"`, the key must have
+    a value.
     """
 
     key: str

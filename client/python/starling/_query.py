@@ -2,31 +2,15 @@
 
 from __future__ import annotations
 
-import enum
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
-from decimal import Decimal
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, TypeAlias
 
 from ._operations import Path, to_pointer
-from ._values import format_json
+from ._scalars import Bound, Operator, Scalar, encode_scalar
 
-
-class _Null(enum.Enum):
-    NULL = enum.auto()
-
-    def __repr__(self) -> str:
-        return "NULL"
-
-
-NULL: Final = _Null.NULL
-"""Matches a field that is null. None is rejected, because it often stands for a value that is missing."""
-
-Bound: TypeAlias = str | int | float | Decimal | datetime
-Scalar: TypeAlias = Bound | bool | _Null
-Condition: TypeAlias = tuple[Path, Literal["=", "!=", "<", "<=", ">", ">="], Scalar]
+Condition: TypeAlias = tuple[Path, Operator, Scalar]
 
 
 @dataclass(frozen=True)
@@ -49,12 +33,11 @@ def any_of(values: Iterable[Scalar]) -> AnyOf:
 
 @dataclass(frozen=True)
 class Count:
-    """The approximate number of documents that a query selects.
+    """The number of documents that a query selects.
 
     Attributes:
-        count: A document counts more than once if a range covers several members of its array, or several
-            of its siblings.
-        estimated: Whether the count was extrapolated, which can happen above 100,000.
+        count: The number of documents. It is exact unless `estimated` is true.
+        estimated: Whether the count is an estimate.
         partial: Whether some partition was counted at too few owners.
     """
 
@@ -71,13 +54,16 @@ class IndexStatus:
         fields: The JSON Pointers of the index.
         ready: Whether enough members are ready and reachable for a query at quorum consistency.
         progress: The mean progress of the members that have responded, from 0 to 1.
-        nodes: The status at each member, as the HTTP API describes it.
+        nodes: The status at each member, as the HTTP API describes it. Its "state" is "building", "paused",
+            "ready" or "unreachable", and "reason" says why it is paused.
+        skipped_keys: About how many keys have a value that the index cannot hold, such as one that is not JSON.
     """
 
     fields: Sequence[str]
     ready: bool
     progress: float
     nodes: Sequence[Mapping[str, Any]]
+    skipped_keys: int = 0
 
 
 @dataclass(frozen=True)
@@ -89,6 +75,7 @@ class IndexRange:
     gte: Bound | None
     lt: Bound | None
     lte: Bound | None
+    prefix: str
 
     @property
     def is_empty(self) -> bool:
@@ -101,13 +88,13 @@ class IndexRange:
             raise TypeError(f"equal has type {type(self.equal).__name__}; must be a list with a value for each field")
 
         equal = [
-            _encode_array(_encode_scalar("a value of any_of", v) for v in value.values)
+            _encode_array(encode_scalar("a value of any_of", v) for v in value.values)
             if i == 0 and isinstance(value, AnyOf)
-            else _encode_scalar(f"equal[{i}]", value)
+            else encode_scalar(f"equal[{i}]", value)
             for i, value in enumerate(self.equal)
         ]
-        bounds = {"gt": self.gt, "gte": self.gte, "lt": self.lt, "lte": self.lte}
-        encoded = {name: _encode_scalar(name, bound) for name, bound in bounds.items() if bound is not None}
+        bounds = {"gt": self.gt, "gte": self.gte, "lt": self.lt, "lte": self.lte, "prefix": self.prefix or None}
+        encoded = {name: encode_scalar(name, bound) for name, bound in bounds.items() if bound is not None}
         return {"equal": _encode_array(equal), **encoded}
 
 
@@ -139,19 +126,7 @@ def _encode_condition(condition: Condition) -> str:
 
     field, operator, value = condition
     pointer = _field_pointer(field)
-    return _encode_array([json.dumps(pointer), json.dumps(operator), _encode_scalar(f"the value for {pointer}", value)])
-
-
-def _encode_scalar(name: str, value: object) -> str:
-    if value is NULL:
-        return "null"
-    if value is None:
-        raise TypeError(f"{name} is None; pass a value, or starling.NULL to match a field that is null")
-    if not isinstance(value, (str, int, float, Decimal, datetime)):
-        raise TypeError(f"{name} has type {type(value).__name__}; must be a string, a number, a boolean or a datetime")
-    if type(value) in (float, Decimal) and not Decimal(str(value)).is_finite():
-        raise ValueError(f"{name} is {value}; must be a finite number")
-    return format_json(value, {})
+    return _encode_array([json.dumps(pointer), json.dumps(operator), encode_scalar(f"the value for {pointer}", value)])
 
 
 def _field_pointer(field: Path) -> str:

@@ -144,10 +144,11 @@ class ClientTest(unittest.TestCase):
             self.assertRaisesRegex(ValueError, message, bucket.put, "k", [value])
 
     def test_waiting_for_an_index_reports_its_progress(self):
-        nodes = [{"node": "n2", "state": "unreachable"}]
+        nodes = [{"node": "n2", "state": "paused", "reason": "the disk is full"}]
         index = {"name": "i", "fields": ["/a"], "ready": False, "progress": 0.25, "nodes": nodes}
         bucket = self.bucket(lambda _: Response(200, document={"indexes": [index]}))
-        self.assertRaisesRegex(starling.UnavailableError, "25% built; n2", bucket.wait_for_index, "i", timeout=0)
+        message = "25% built; n2 is paused, because the disk is full"
+        self.assertRaisesRegex(starling.UnavailableError, message, bucket.wait_for_index, "i", timeout=0)
 
     def test_an_argument_of_the_wrong_type_is_named(self):
         self.assertRaisesRegex(TypeError, "hedging is 'false'", starling.Client, "node", hedging="false")

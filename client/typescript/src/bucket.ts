@@ -60,8 +60,8 @@ const DECLARE_TIMEOUT = 30_000;
 
 const LIST_OPTIONS = "prefix after before reverse limit cursor where allowPartial signal";
 const SCAN_OPTIONS = "prefix segment segments cursor where allowPartial signal";
-const COUNT_OPTIONS = "equal gt gte lt lte allowPartial signal";
-const QUERY_OPTIONS = `${COUNT_OPTIONS} reverse limit pageSize cursor where`;
+const COUNT_OPTIONS = "equal gt gte lt lte prefix where allowPartial signal";
+const QUERY_OPTIONS = `${COUNT_OPTIONS} reverse limit pageSize cursor`;
 
 const OPTIONS = {
   bucket: new Options("bucket", "conflicts resolve consistency sloppy onPartial"),
@@ -164,7 +164,7 @@ export interface ScanOptions extends CallOptions, Selection {
   cursor?: string;
 }
 
-export interface CountOptions extends CallOptions, IndexRange, Pick<Selection, "allowPartial"> {}
+export interface CountOptions extends CallOptions, IndexRange, Pick<Selection, "where" | "allowPartial"> {}
 
 export interface QueryOptions extends CallOptions, IndexRange, Selection {
   /** Return the documents in descending order. */
@@ -457,7 +457,7 @@ export class Bucket {
     return this.#fillPage(options, () => this.#planQuery(index, OPTIONS.query.check(options), true));
   }
 
-  /** Counts approximately the documents that `query` would yield, without reading them. */
+  /** Counts the documents that `query` would yield. The count is exact unless its `estimated` is true. */
   async count(index: string, options: CountOptions = {}): Promise<Count> {
     const { signal } = OPTIONS.count.check(options);
     const request = this.#indexRequest(index, "count", { ...encodeRange(options), ...encodeSelection(options) });
@@ -483,7 +483,9 @@ export class Bucket {
       if (!status) throw new StarlingError(`the bucket has no index "${index}"; pass indexes to declare()`);
       if (status.ready) return;
       if (now() >= deadline) {
-        const nodes = status.nodes.filter((n) => n.state !== "ready").map((n) => `; ${n.node} is ${n.state}`);
+        const nodes = status.nodes
+          .filter((n) => n.state !== "ready")
+          .map((n) => `; ${n.node} is ${n.state}${n.reason ? `, because ${n.reason}` : ""}`);
         throw new UnavailableError(
           `the index "${index}" is not ready, and ${Math.round(100 * status.progress)}% built${nodes.join("")}`,
         );

@@ -50,6 +50,7 @@ export {
   removeFromSet,
   requireAbsent,
   requireField,
+  requireThat,
   setField,
 } from "./operations.js";
 export type {
@@ -66,7 +67,8 @@ export type {
 } from "./operations.js";
 export type { Listing, ScanPage } from "./paging.js";
 export { anyOf } from "./query.js";
-export type { AnyOf, Bound, Condition, Count, IndexRange, IndexStatus, Scalar, Selection } from "./query.js";
+export type { AnyOf, Condition, Count, IndexRange, IndexStatus, Selection } from "./query.js";
+export type { Bound, Operator, Scalar } from "./scalars.js";
 export { type Data, latest, NO_CONTEXT, type Resolver, SiblingsError, Value, type Written } from "./values.js";
 export type { FailedOperation } from "./errors.js";
 export type { Check, TransactionOperation, TransactionOptions } from "./transaction.js";

@@ -1,5 +1,6 @@
-import { NOT_DATA } from "./encoding.js";
+import { type Exact, NOT_DATA } from "./encoding.js";
 import { kindOf, Options } from "./options.js";
+import { checkNumber, encodeScalar, type Operator, type Scalar } from "./scalars.js";
 import { type Data, Value, type Written } from "./values.js";
 
 /**
@@ -58,21 +59,37 @@ export const addToSet = (path: Path, member: unknown): Edit => new Edit("add-to-
 /** Removes a member from a set. The member need not exist. */
 export const removeFromSet = (path: Path, member: unknown): Edit =>
   new Edit("remove-from-set", path, { value: member });
-/** Adds a safe integer to a counter, which starts at 0. */
-export const increment = (path: Path, delta = 1, bounds: Bounds = {}): Edit =>
-  new Edit("increment", path, stepDocument(delta, BOUNDS.check(bounds)));
+/**
+ * Adds to a counter, which starts at 0. In a map bucket, `delta` must be a 64-bit integer. A linearizable bucket adds
+ * any number exactly, so that 0.1 + 0.2 is 0.3.
+ */
+export function increment(path: Path, delta: number | Exact = 1, bounds: Bounds<number | Exact> = {}): Edit {
+  const step = { delta, ...BOUNDS.check(bounds) };
+  for (const [name, n] of Object.entries(step)) {
+    if (typeof n === "number") checkNumber(name, n);
+    else if (typeof n !== "bigint" && !JSON.isRawJSON(n)) {
+      throw new TypeError(`${name} has type ${kindOf(n)}; must be a number, a bigint or a result of JSON.rawJSON`);
+    }
+  }
+  return new Edit("increment", path, step);
+}
 /** Makes a patch in a linearizable bucket fail unless a field equals the value, like the `test` of RFC 6902. */
 export const requireField = (path: Path, value: unknown): Edit => new Edit("test", path, { value });
+/** Like `requireField`, but compares a field exactly as a filter does, as in `requireThat("stock", ">=", 3)`. */
+export function requireThat(path: Path, operator: Operator, value: Scalar): Edit {
+  encodeScalar("the value of requireThat", value); // Reject what a filter would reject.
+  return new Edit("test", path, { operator, value });
+}
 /** Like `requireField`, but the field must not exist. */
 export const requireAbsent = (path: Path): Edit => new Edit("test-absent", path);
 
 /** In a linearizable bucket, a step down past `min`, or up past `max`, causes a ConditionFailedError. */
-export interface Bounds {
-  min?: number;
-  max?: number;
+export interface Bounds<N = number> {
+  min?: N;
+  max?: N;
 }
 
-/** Returns the wire form of an increment. */
+/** Returns the wire form of the operation add. */
 export function stepDocument(delta: number, { min, max }: Bounds): Bounds & { delta: number } {
   const check = (bound: number | undefined, name: string) => (bound === undefined ? bound : checkInteger(bound, name));
   return { delta: checkInteger(delta, "delta"), min: check(min, "min"), max: check(max, "max") };
@@ -80,6 +97,7 @@ export function stepDocument(delta: number, { min, max }: Bounds): Bounds & { de
 
 /** Returns n, unless JavaScript may have rounded it or would round it in JSON. */
 function checkInteger(n: number, name: string): number {
+  if (typeof n !== "number") throw new TypeError(`${name} has type ${kindOf(n)}; must be a number`);
   if (!Number.isSafeInteger(n)) throw new RangeError(`${name} is ${n}; must be a whole number within ±(2^53 - 1)`);
   return n;
 }

@@ -6,7 +6,7 @@ import { checkContext } from "./values.js";
 /** The type of every option of this package, apart from those that have several. */
 const TYPES: Record<string, string> = {};
 for (const [type, names] of Object.entries({
-  number: "ttlMs initialTtlMs waitMs timeoutMs attemptTimeoutMs maxConnections limit pageSize segment segments min max",
+  number: "ttlMs initialTtlMs waitMs timeoutMs attemptTimeoutMs maxConnections limit pageSize segment segments",
   boolean: "ifAbsent minimal reverse values allowPartial sloppy hedging sharing discovery",
   function: "resolve onPartial onRetry fetch",
   object: "meta",

@@ -1,20 +1,14 @@
 // The wire form of queries, filters and chosen fields. The functions return JSON texts.
 
-import { type Exact, toJson } from "./encoding.js";
+import { toJson } from "./encoding.js";
 import { type Path, toPointer } from "./operations.js";
-import { kindOf } from "./options.js";
-
-/** One end of a range. A Date stands for its ISO string, as in a stored document. */
-export type Bound = string | number | Exact | Date;
-
-/** A value with which a field is compared. Numbers are compared exactly, so an integer beyond 2^53 needs a bigint. */
-export type Scalar = Bound | boolean | null;
+import { type Bound, encodeScalar, type Operator, type Scalar } from "./scalars.js";
 
 /**
  * Compares a field with a value, as in `["price", "<", 10]`. The field may also be a JSON Pointer. An array satisfies
  * a condition if one of its members does, and "!=" holds for a missing field.
  */
-export type Condition = readonly [field: Path, operator: "=" | "!=" | "<" | "<=" | ">" | ">=", value: Scalar];
+export type Condition = readonly [field: Path, operator: Operator, value: Scalar];
 
 /** The result of `anyOf`. */
 export class AnyOf {
@@ -46,6 +40,8 @@ export interface IndexRange {
   gte?: Bound;
   lt?: Bound;
   lte?: Bound;
+  /** Unless empty, the same field must be a string that starts with this text. It cannot be combined with bounds. */
+  prefix?: string;
 }
 
 /** The options that listings, scans and queries share. */
@@ -64,11 +60,10 @@ export interface Selection {
   allowPartial?: boolean;
 }
 
-/** The approximate number of documents that a query selects. */
+/** The number of documents that a query selects. */
 export interface Count {
-  /** A document counts more than once if a range covers several members of its array, or several of its siblings. */
+  /** The number is exact unless `estimated` is true. */
   count: number;
-  /** Whether the count was extrapolated, which can happen above 100,000. */
   estimated: boolean;
   /** Whether some partition was counted at too few owners. */
   partial: boolean;
@@ -83,12 +78,17 @@ export interface IndexStatus {
   ready: boolean;
   /** The mean progress of the members that have responded, from 0 to 1. */
   progress: number;
+  /** About how many keys have a value that the index cannot hold, such as one that is not JSON. Absent if none. */
+  skipped_keys?: number;
   nodes: {
     node: string;
-    state: "building" | "ready" | "unreachable";
+    state: "building" | "paused" | "ready" | "unreachable";
+    /** Why the index is paused. */
+    reason?: string;
     progress: number;
     keys_read: number;
     disk_bytes: number;
+    skipped_keys?: number;
   }[];
 }
 
@@ -107,7 +107,7 @@ export function encodeRange(range: IndexRange): Members {
       : encodeScalar(`equal[${i}]`, value),
   );
 
-  const members: Members = { equal: encodeArray(equal) };
+  const members: Members = { equal: encodeArray(equal), prefix: range.prefix ? toJson(range.prefix) : undefined };
   for (const name of ["gt", "gte", "lt", "lte"] as const) {
     if (range[name] !== undefined) members[name] = encodeScalar(name, range[name]);
   }
@@ -142,19 +142,4 @@ function encodeCondition(condition: Condition): string {
   const pointer = fieldPointer(field);
   const text = encodeScalar(`the value for ${pointer}`, value);
   return encodeArray([JSON.stringify(pointer), JSON.stringify(operator), text]);
-}
-
-const SCALAR_KINDS = new Set(["string", "number", "bigint", "boolean", "Date", "null"]);
-
-function encodeScalar(name: string, value: unknown): string {
-  if (typeof value === "number") checkNumber(name, value);
-  if (SCALAR_KINDS.has(kindOf(value)) || JSON.isRawJSON(value)) return toJson(value);
-  throw new TypeError(`${name} has type ${kindOf(value)}; must be a string, number, bigint, boolean, Date or null`);
-}
-
-function checkNumber(name: string, value: number): void {
-  if (!Number.isFinite(value)) throw new RangeError(`${name} is ${value}; must be a finite number`);
-  if (Math.abs(value) > Number.MAX_SAFE_INTEGER) {
-    throw new RangeError(`${name} is ${value}, which JavaScript may have rounded; pass a bigint`);
-  }
 }

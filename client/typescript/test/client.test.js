@@ -91,9 +91,9 @@ test("a Value with chosen fields cannot be stored, even if a resolver has picked
 });
 
 test("waiting for an index reports its progress", async () => {
-  const nodes = [{ node: "n2", state: "unreachable" }];
+  const nodes = [{ node: "n2", state: "paused", reason: "the disk is full" }];
   const [bucket] = open(() => Response.json({ indexes: [{ name: "i", ready: false, progress: 0.25, nodes }] }));
-  await assert.rejects(bucket.waitForIndex("i", { timeoutMs: 0 }), /25% built; n2 is unreachable/);
+  await assert.rejects(bucket.waitForIndex("i", { timeoutMs: 0 }), /25% built; n2 is paused, because the disk is full/);
 });
 
 test("what the batch route cannot express is rejected, and not ignored", async () => {
@@ -139,7 +139,9 @@ test("a mistake in a call is an error, and nothing is sent", async () => {
     [() => bucket.count("i", { lt: NaN }), /finite/],
     [() => bucket.count("i", { lt: new Date(8e15) }), /years 0 to 9999/],
     [() => bucket.put("k", { at: new Date(NaN) }), /must be valid/],
-    [() => bucket.count("i", { where: [] }), /no option "where"/],
+    [() => bucket.count("i", { fields: [] }), /no option "fields"/],
+    [() => bucket.patch("k", increment("n", "0.1")), /delta has type string/],
+    [() => bucket.add("k", 0.5), /must be a whole number/],
     [() => bucket.keys({ where: ["tag", "=", "new"] }).next(), /list of conditions/],
     [() => bucket.get(undefined), /has type undefined; must be a string/],
     [() => new Client("node", { timeout: 1 }), /no option "timeout"/],

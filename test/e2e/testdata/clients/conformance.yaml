@@ -32,7 +32,8 @@
 # With `resolve`, siblings are sorted and joined by "+".
 # With `strict`, a get, patch or delete uses sloppy=false.
 # `scan_keys` and `scan_values` sort their results, and scan each segment in turn. `scan_pages` returns one page.
-# So does `query_pages`. In a query, a list stands for any of its values, and {exact: DIGITS} for a big integer.
+# So does `query_pages`. In a query, a list stands for any of its values.
+# In a query, a filter or an edit, {exact: DIGITS} is an exact number, and {time: TEXT} the language's type for a time.
 # A page reports in `marks` which of its values are partial, and has the `context` of its last value.
 # `cancel` cancels the running call that has the same handle. After `close`, the next step gets a new client.
 # The proxy itself runs `release`, which delivers the held requests, and `wait_idle`, which waits until the
@@ -427,6 +428,50 @@
     - {op: query_keys, index: by_author, equal: [null], want: {keys: [exact/4]}}
     - {op: query_page, index: by_author, equal: [[]], limit: 1, want: {values: [], next: ""}}
     - {op: count, index: by_author, equal: [[]], want: {count: 0}}
+
+- name: a time is stored and compared in UTC with three decimals
+  mode: linearizable
+  indexed: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - op: patch
+      key: time/1
+      edits: [[set, [author], tim], [set, [n], &ten {time: "2026-03-01T12:00:00+02:00"}]]
+      want: {value: '{"author":"tim","n":"2026-03-01T10:00:00.000Z"}'}
+    - op: patch
+      key: time/2
+      edits: [[set, [author], tim], [set, [n], {time: "2026-03-01T09:00:00.500999-01:00"}]]
+      want: {value: '{"author":"tim","n":"2026-03-01T10:00:00.500Z"}'}
+    - {op: query_keys, index: by_author, equal: [tim], gte: *ten, want: {keys: [time/1, time/2]}}
+    - {op: keys, prefix: time/, where: [[/n, ">", *ten]], want: {keys: [time/2]}}
+    - {op: patch, key: time/1, edits: [[test, [n], *ten], [test-that, [n], "<=", *ten], [set, [seen], true]]}
+
+- name: queries and counts take a prefix and a filter
+  mode: lww
+  indexed: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - op: batch
+      ops:
+        - {op: put, key: text/1, value: '{"author":"pia","n":["tea","team"],"items":[{"sku":"a1"},{"sku":"b1"}]}'}
+        - {op: put, key: text/2, value: '{"author":"pia","n":"tee","items":[{"sku":"b2"}],"deleted_at":1}'}
+        - {op: put, key: text/3, value: '{"author":"pia","n":"milk"}'}
+    - {op: query_keys, index: by_author, equal: [pia], prefix: te, want: {keys: [text/1, text/2]}}
+    - {op: query_keys, index: by_author, equal: [pia], prefix: te, gt: a, want: {error: other, status: 400}}
+    - {op: count, index: by_author, equal: [pia], prefix: te, want: {count: 2, estimated: false}}
+    - {op: count, index: by_author, equal: [pia], prefix: "", want: {count: 3}}
+    - {op: count, index: by_author, equal: [pia], prefix: te, where: [[/deleted_at, exists, false]], want: {count: 1}}
+    - {op: query_keys, index: by_author, equal: [pia], where: [[/items/sku, prefix, a]], want: {keys: [text/1]}}
+    - {op: keys, prefix: text/, where: [["/items/*/sku", prefix, b], [/deleted_at, exists, true]], want: {keys: [text/2]}}
+
+- name: the status of an index counts the keys that it cannot hold
+  mode: lww
+  indexed: true
+  scripted: true
+  steps:
+    - {op: wait_for_index, index: by_author}
+    - {op: put, key: skipped, value: not JSON}
+    - {op: index_status, index: by_author, until: {skipped_keys: ">0"}}
 
 - name: queries, listings and scans filter, and chosen fields cannot be written back
   mode: siblings
@@ -937,7 +982,38 @@
     - {op: watch, key: followed, endpoints: [n1], want: {value: east}}
     - {op: watch, endpoints: [n1], faults: [other-cluster...], want: {value: west}}
 
-# Conditional edits. The edit "take" subtracts, with the min 0.
+# Conditional edits. The edit "take" subtracts, with the min 0. "increment-between" has a delta, a min and a max.
+
+- name: an edit compares as a filter does
+  mode: linearizable
+  steps:
+    - {op: patch, key: compared, edits: [[set, [n], 3], [set, [tags], [new, red]], [set, [none], null]]}
+    - op: patch
+      key: compared
+      edits:
+        - [test-that, [n], ">=", 3]
+        - [test-that, [tags], prefix, re]
+        - [test-that, [none], "=", null]
+        - [test-that, [gone], exists, false]
+        - [increment, [n], -1]
+    - {op: patch, key: compared, edits: [[test-that, [n], ">=", 3]], want: {error: condition-failed, condition: test}}
+
+- name: an increment adds decimals exactly
+  mode: linearizable
+  steps:
+    - {op: patch, key: decimal, edits: [[increment, [n], 0.1], [increment, [n], 0.2]], want: {value: '{"n":0.3}'}}
+    - {op: patch, key: decimal, edits: [[increment-between, [n], -0.2, 0.15, 1]], want: {error: condition-failed, condition: min}}
+    - op: patch
+      key: decimal
+      edits: &tiny [[increment-between, [n], {exact: "0.00000000000000000001"}, 0, {exact: "0.30000000000000000001"}]]
+      want: {value: '{"n":0.30000000000000000001}'}
+    - {op: batch, ops: [{op: patch, key: decimal, edits: *tiny}], want: {results: [{error: condition-failed, condition: max}]}}
+
+- name: a map adds only integers
+  mode: map
+  steps:
+    - {op: patch, key: whole, edits: [[increment, [n], {exact: "9007199254740993"}]], want: {value: '{"n":9007199254740993}'}}
+    - {op: patch, key: whole, edits: [[increment, [n], 0.5]], want: {error: other, problem: /problems/value-does-not-fit}}
 
 - name: an edit under conditions applies once, or names the condition that failed
   mode: linearizable
@@ -981,7 +1057,7 @@
         - {op: put, key: pay/bob, value: "0", if_absent: true}
         - {op: add, key: pay/eve, delta: 1}
         - {op: check, key: pay/ada, if_match: $put.etag}
-      want: {error: condition, maybe_applied: false, failures: [0, 2]}
+      want: {error: condition-failed, maybe_applied: false, failures: [0, 2]}
     - op: transact
       ops: [{op: get, key: pay/bob}, {op: get, key: pay/eve}, {op: get, key: !!binary cGF5L/8=}]
       want: {results: [{value: "30"}, {absent: true}, {value: !!binary /w==}]}

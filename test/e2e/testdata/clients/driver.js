@@ -24,8 +24,10 @@ const edits = {
   "add-to-set": starling.addToSet,
   "remove-from-set": starling.removeFromSet,
   increment: starling.increment,
+  "increment-between": (path, delta, min, max) => starling.increment(path, delta, { min, max }),
   take: (path, delta) => starling.increment(path, -delta, { min: 0 }),
   test: starling.requireField,
+  "test-that": starling.requireThat,
   "test-absent": starling.requireAbsent,
 };
 const clients = {};
@@ -39,8 +41,12 @@ const toKey = (bytes) =>
   isUtf8(bytes) ? bytes.toString() : String.fromCharCode(...[...bytes].map((b) => (b < 128 ? b : 0xdc00 + b)));
 const fromKey = (key) => Buffer.from(key, key.isWellFormed() ? "utf8" : "latin1");
 
-const toOperand = (value) =>
-  Array.isArray(value) ? starling.anyOf(value) : value?.exact ? BigInt(value.exact) : value;
+function toTyped(value) {
+  if (value?.exact) return value.exact.includes(".") ? JSON.rawJSON(value.exact) : BigInt(value.exact);
+  return value?.time ? new Date(value.time) : value;
+}
+
+const toOperand = (value) => (Array.isArray(value) ? starling.anyOf(value) : toTyped(value));
 
 function describePage({ values, next = "", partial }) {
   return {
@@ -57,7 +63,7 @@ function toArguments(step) {
   for (const [name, value] of Object.entries(step)) {
     if (["key", "prefix", "after", "before"].includes(name)) args[name] = toKey(Buffer.from(value, "base64"));
     else if (name === "value") args.value = Buffer.from(value, "base64");
-    else if (name === "edits") args.edits = value.map(([op, ...rest]) => edits[op](...rest));
+    else if (name === "edits") args.edits = value.map(([op, ...rest]) => edits[op](...rest.map(toTyped)));
     else if (name === "equal") args.equal = value.map(toOperand);
     else if (["gt", "gte", "lt", "lte"].includes(name)) args[name] = toOperand(value);
     else if (name === "where") args.where = value.map(([field, op, operand]) => [field, op, toOperand(operand)]);
@@ -177,6 +183,8 @@ async function perform({ client, bucket: name, conflicts, resolve, strict, op, h
       return describePage((await bucket.queryPages(index, options).next()).value);
     case "count":
       return bucket.count(index, options);
+    case "index_status":
+      return { skipped_keys: (await bucket.indexes(options)).find(({ name }) => name === index).skipped_keys ?? 0 };
     case "declare":
       await bucket.declare({ indexes }, options);
       return {};

@@ -8,6 +8,7 @@ import sys
 import traceback
 from base64 import b64decode, b64encode
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from decimal import Decimal
 
 import starling
@@ -28,7 +29,9 @@ EDITS = {
     "add-to-set": starling.add_to_set,
     "remove-from-set": starling.remove_from_set,
     "increment": starling.increment,
+    "increment-between": lambda path, delta, low, high: starling.increment(path, delta, min=low, max=high),
     "take": lambda path, delta: starling.increment(path, -delta, min=0),
+    "test-that": lambda path, op, value: starling.require_that(path, op, starling.NULL if value is None else value),
     "test": starling.require,
     "test-absent": starling.require_absent,
 }
@@ -67,12 +70,19 @@ def join(siblings):
     return b"+".join(sorted(sibling.data for sibling in siblings))
 
 
+def to_typed(value):
+    match value:
+        case {"exact": digits}:
+            return Decimal(digits)
+        case {"time": text}:
+            return datetime.fromisoformat(text)
+    return value
+
+
 def to_operand(value):
     if isinstance(value, list):
         return starling.any_of(value)
-    if isinstance(value, dict):
-        return Decimal(value["exact"])
-    return starling.NULL if value is None else value
+    return starling.NULL if value is None else to_typed(value)
 
 
 def arguments(step):
@@ -85,7 +95,7 @@ def arguments(step):
         elif name in ("ttl_ms", "initial_ttl_ms", "wait_ms"):
             args[name.removesuffix("_ms")] = value / 1000
         elif name == "edits":
-            args[name] = [EDITS[op](*rest) for op, *rest in value]
+            args[name] = [EDITS[op](*map(to_typed, rest)) for op, *rest in value]
         elif name == "equal":
             args[name] = [to_operand(operand) for operand in value]
         elif name in ("gt", "gte", "lt", "lte"):
@@ -127,8 +137,8 @@ def describe(result):
                 "marks": [value.partial for value in values],
                 "context": values[-1].context if values else "",
             }
-        case starling.Count(count, _, partial):
-            return {"count": count, "partial": partial}
+        case starling.Count(count, estimated, partial):
+            return {"count": count, "estimated": estimated, "partial": partial}
         case dict():  # The properties of a bucket.
             return {}
         case starling.Checkpoint(cursor):
@@ -192,8 +202,10 @@ async def perform(step):
             try:
                 results = await call(bucket.transact, ops, **args)
             except starling.ConditionFailedError as error:
-                return {**describe(error), "failures": [failure.index for failure in error.failures]}
+                return {**describe(error), "failures": [failure["index"] for failure in error.failures]}
             return {"results": [describe(r) for r in results], "repeated": results.repeated}
+        case "index_status":
+            return {"skipped_keys": (await call(bucket.indexes))[args["index"]].skipped_keys}
         case "keys" | "values" | "query" | "query_keys":
             listing = getattr(bucket, op)(**args)
             items = [to_bytes(item) for item in await collect(listing)]
