@@ -48,9 +48,17 @@ type Bucket struct {
 // grow the bucket fail with [ErrQuotaExceeded].
 type BucketQuota struct {
 	MaxBytes int64 `json:"max_bytes"`
-	// UsedBytes is like [BucketUsage.Bytes] without the change feed. It is about a second old.
+	// UsedBytes is the size of the live keys, their values and their index entries, before
+	// compression. It is about a second old.
 	UsedBytes int64 `json:"used_bytes"`
-	// Shared is true for an undeclared bucket. Both numbers then describe all undeclared buckets
+	// IndexBytes is the part of UsedBytes that the index entries take.
+	IndexBytes int64 `json:"index_bytes,omitempty"`
+	// BookkeepingBytes is the size of all else that one replica stores, such as tombstones, expired
+	// values and records of retries. It does not count towards the quota.
+	BookkeepingBytes int64 `json:"bookkeeping_bytes,omitempty"`
+	// MaxBookkeepingBytes is the separate limit on BookkeepingBytes.
+	MaxBookkeepingBytes int64 `json:"max_bookkeeping_bytes,omitempty"`
+	// Shared is true for an undeclared bucket. The numbers then describe all undeclared buckets
 	// together.
 	Shared bool `json:"shared,omitempty"`
 	// Counting is true while the node reads the data that is older than the quota. UsedBytes may
@@ -113,7 +121,7 @@ type BucketProperties struct {
 	// produce.
 	MaxSiblings   int
 	MaxValueBytes int64
-	// MaxBytes is the bucket's quota: the size of one replica, before compression, at which writes
+	// MaxBytes is the bucket's quota: the [BucketQuota.UsedBytes] at which writes
 	// that would grow the bucket fail with [ErrQuotaExceeded]. Zero means no quota.
 	MaxBytes int64
 	// Changes is how long the nodes keep the journal of the bucket's change feed, from 1 s to 365

@@ -13,13 +13,11 @@ type QueryDocument struct {
 	Partial bool `json:"partial,omitempty" schema:"IsPartial"`
 }
 
-// IndexCount is the approximate number of documents that an index query selects.
+// IndexCount is the number of documents that an index query selects.
 type IndexCount struct {
-	// Count is the number of matching entries. A document counts more than once if a range covers
-	// several members of its array, or several of its siblings.
 	Count int64 `json:"count" schema:"minimum: 0"`
-	// Estimated reports whether Count was extrapolated, which can happen above 100,000 entries. It
-	// is also true if the index has a document whose entries exceed the limit of 1 MiB.
+	// Estimated is false if Count is exact. It is true if the replicas differ, and can be true
+	// above 100,000 entries, or until an upgraded cluster has built the index again.
 	Estimated bool `json:"estimated"`
 	// Partial reports whether some partition was counted at too few owners.
 	Partial bool `json:"partial,omitempty"`
@@ -39,8 +37,10 @@ type IndexStatus struct {
 	// Ready reports whether enough members are ready and reachable for a query at [Quorum].
 	Ready bool `json:"ready"`
 	// Progress is the mean progress of the members that have responded, from 0 to 1.
-	Progress float64           `json:"progress" schema:"minimum: 0, maximum: 1"`
-	Nodes    []IndexNodeStatus `json:"nodes"`
+	Progress float64 `json:"progress" schema:"minimum: 0, maximum: 1"`
+	// SkippedKeys is the sum of the members' skipped keys, divided by the number of replicas.
+	SkippedKeys int64             `json:"skipped_keys,omitempty" schema:"minimum: 0"`
+	Nodes       []IndexNodeStatus `json:"nodes"`
 }
 
 // IndexNodeStatus describes an index at one member.
@@ -53,6 +53,11 @@ type IndexNodeStatus struct {
 	KeysRead int64 `json:"keys_read" schema:"minimum: 0"`
 	// DiskBytes estimates the compressed size of the entries. It omits the most recent writes.
 	DiskBytes int64 `json:"disk_bytes" schema:"minimum: 0"`
+	// SkippedKeys counts up to 100,000 keys with a value that the index cannot hold: one that is no
+	// JSON object, or whose first indexed field is an object, a nested array or no valid JSON.
+	SkippedKeys int64 `json:"skipped_keys,omitempty" schema:"minimum: 0"`
+	// Reason says why the index is paused.
+	Reason string `json:"reason,omitempty"`
 }
 
 // IndexState is the state of an index at one member.
@@ -61,6 +66,7 @@ type IndexState string
 // The values of [IndexState].
 const (
 	IndexBuilding    IndexState = "building"
+	IndexPaused      IndexState = "paused"
 	IndexReady       IndexState = "ready"
 	IndexUnreachable IndexState = "unreachable"
 )

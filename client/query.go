@@ -201,6 +201,9 @@ func describeProgress(s IndexStatus) string {
 		if n.State != IndexReady {
 			text += fmt.Sprintf("; %s is %s", n.Node, n.State)
 		}
+		if n.Reason != "" {
+			text += ", because " + n.Reason
+		}
 	}
 	return text
 }

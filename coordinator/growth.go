@@ -1,11 +1,8 @@
 package coordinator
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 
 	"starling/store"
 	"starling/store/datatype"
@@ -15,25 +12,10 @@ import (
 )
 
 // A bucket that has reached its quota accepts only the writes that do not grow it. This file
-// decides which writes those are. It compares values instead of whole rows, because every write
-// adds a little metadata, even a delete or the renewal of a lease. See docs/design/quotas.md.
+// decides which writes those are. It compares values, as the quota counts them. At the limit on
+// bookkeeping, it compares whole rows. See docs/design/quotas.md.
 
-// valueOverhead is the approximate size of a sibling besides its value. It makes an empty value
-// larger than no value.
-const valueOverhead = 64
-
-// valueBytes returns the size of the given siblings, other than tombstones.
-func valueBytes(siblings []object.Sibling) (size int64) {
-	for i := range siblings {
-		if s := &siblings[i]; !s.Tombstone {
-			size += int64(valueOverhead + len(s.Value) + len(s.ContentType))
-			for _, f := range s.Meta {
-				size += int64(len(f.Name) + len(f.Value))
-			}
-		}
-	}
-	return size
-}
+func valueBytes(siblings []object.Sibling) int64 { return store.LiveBytes("", siblings) }
 
 // entryGrowth returns the bytes that the index entries of a key gain if next replaces old.
 func (c *Coordinator) entryGrowth(ref object.Ref, old, next object.Object) int64 {
@@ -52,16 +34,12 @@ func (a *attempt) checkQuota(o object.Object, supersedes version.Vector, s objec
 
 	switch err := a.c.opts.CheckQuota(a.ref.Bucket); {
 	case err == nil:
-	case errors.Is(err, store.ErrFarOverQuota):
+	case errors.Is(err, store.ErrTooMuchBookkeeping):
 		removesValue := isDelete && len(a.typ.Read(o, a.target.NowMS).Live) > 0
 		if !removesValue && a.storesMore(o, supersedes, s) {
 			return err
 		}
 	case isDelete:
-		// A context shows that the key exists, even if this replica has missed it.
-		if o.Absent() && len(a.req.Context) == 0 {
-			return fmt.Errorf("%w, and deleting a key that does not exist would store a tombstone", err)
-		}
 	case !a.typ.MergesValues() && !o.Vector.Descends(a.req.Context):
 		// This replica has missed the value that the write replaces, so it cannot compare the
 		// sizes. It covers the context afterwards, so the exception applies only once.
@@ -98,30 +76,11 @@ func (a *attempt) growsKey(old object.Object, supersedes version.Vector, s objec
 		return false // The store returns the same error.
 	}
 
-	entryGrowth := a.c.entryGrowth(a.ref, old, next)
-	hasLargerValues := valueBytes(next.Siblings)-valueBytes(old.Siblings)+entryGrowth > 0
-	if !a.typ.MergesValues() {
-		return hasLargerValues
+	before, after := old.Siblings, next.Siblings
+	if a.typ.MergesValues() { // The stored form also records the edits.
+		before, after = a.typ.Read(old, a.target.NowMS).Live, a.typ.Read(next, a.target.NowMS).Live
 	}
-
-	// The stored form of a merged value also records its edits, so it can grow by a removal.
-	before, after := a.typ.Read(old, a.target.NowMS).Live, a.typ.Read(next, a.target.NowMS).Live
-	if len(after) > 0 && valueBytes(after)-valueBytes(before)+entryGrowth < 0 {
-		return false
-	}
-
-	if len(after) > 0 && slices.EqualFunc(before, after, isRenewal) {
-		return false
-	}
-
-	// An edit with an ID leaves an idempotency record, even if the value keeps its size.
-	return hasLargerValues || a.leavesRecord()
-}
-
-// isRenewal reports whether next is the same value as old, with another expiry.
-func isRenewal(old, next object.Sibling) bool {
-	return old.ExpiresMS != next.ExpiresMS && bytes.Equal(old.Value, next.Value) &&
-		old.ContentType == next.ContentType && slices.Equal(old.Meta, next.Meta)
+	return valueBytes(after)-valueBytes(before)+a.c.entryGrowth(a.ref, old, next) > 0
 }
 
 // findRejectedRetry reports whether err has rejected the retry of a write that another node has
@@ -166,7 +125,7 @@ func (c *Coordinator) growthCheck(ref object.Ref, k *register.Call) register.Gro
 		growth := valueBytes(next.Siblings) - valueBytes(old.Siblings) + c.entryGrowth(ref, old, next)
 		removesValue := valueBytes(old.Siblings) > 0 && valueBytes(next.Siblings) == 0
 
-		if old.Absent() || growth > 0 || extendsHistory && !removesValue && errors.Is(err, store.ErrFarOverQuota) {
+		if growth > 0 || extendsHistory && !removesValue && errors.Is(err, store.ErrTooMuchBookkeeping) {
 			return err
 		}
 		return nil

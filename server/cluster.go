@@ -579,8 +579,10 @@ func (n *Node) applyLocked() error {
 		return fmt.Errorf("compute partition placement: %w", err)
 	}
 
-	if !slices.Equal(n.local.Buckets(), m.Buckets) {
+	hasNewLayout := n.store.Indexes().PreferLegacy(len(m.MembersLacking(state.FullIndexes)) > 0)
+	if hasNewLayout || !slices.Equal(n.local.Buckets(), m.Buckets) {
 		n.local.SetBuckets(m.Buckets)
+		sleep.Wake(n.newBuckets)
 		n.sweeper.Kick()
 		n.feeds.Kick()
 		n.watcher.Kick()

@@ -138,6 +138,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	n.sampleLostKeys(&s)
 	n.sampleRetryState(&s)
 	n.sampleQuotas(&s)
+	n.samplePausedIndexes(&s)
 	scrub := n.scrubber.Status()
 	s.ScrubAge = scrub.Age
 	s.ScrubOverdue = n.scrubber.Overdue()

@@ -108,6 +108,7 @@ type Node struct {
 	forgetter      *gc.Forgetter
 	healer         *heal.Healer
 	damage         chan struct{} // signals that the store has found damage
+	newBuckets     chan struct{} // signals that the registry of buckets has changed
 	abandoned      chan struct{} // signals that prepared bucket changes need to be cleared
 	preparing      chan struct{} // semaphore held during a two-phase bucket change
 	backups        *backup.Service
@@ -183,6 +184,7 @@ func NewContext(ctx context.Context, o Options) (*Node, error) {
 		placed:       make(chan struct{}),
 		redisClosed:  make(chan struct{}),
 		damage:       make(chan struct{}, 1),
+		newBuckets:   make(chan struct{}, 1),
 		abandoned:    make(chan struct{}, 1),
 		preparing:    make(chan struct{}, 1),
 	}
@@ -659,6 +661,8 @@ func (n *Node) Run(ctx context.Context) error {
 		start(backendCtx, n.afterFirstView(n.sweeper.Run))
 		start(backendCtx, n.expirer.Run)
 		start(backendCtx, n.buildIndexes)
+		start(backendCtx, n.afterFirstView(n.admitIndexes))
+		start(backendCtx, n.afterFirstView(n.retireIndexes))
 		start(backendCtx, n.countMeters)
 		start(backendCtx, n.afterFirstView(n.quotas.Run))
 		start(backendCtx, n.afterFirstView(n.forgetter.Run))

@@ -30,7 +30,10 @@ func (n *Node) sampleQuotas(s *diagnosis.Sample) {
 		if n.cfg.Security == certs.Off {
 			q.Bucket = u.Bucket
 		}
-		quotas = append(quotas, q)
+		bookkeeping := q
+		bookkeeping.Bytes, bookkeeping.MaxBytes = u.BookkeepingBytes, u.MaxBookkeepingBytes
+		bookkeeping.IsBookkeeping = true
+		quotas = append(quotas, q, bookkeeping)
 	}
 
 	s.Quotas = diagnosis.FullestQuotas(quotas)

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/internal/invariant"
+	"starling/store/index"
 	"starling/store/internal/keys"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -141,8 +142,8 @@ func (x *Indexes) assertEntries() error {
 	for key, value := range got {
 		if e, ok := want[key]; !ok {
 			invariant.Failf("store: the index entry or header %q follows from no data row and no index", key)
-		} else if value != e.value {
-			invariant.Failf("store: the index entry or header %q is %q, but should be %q", key, value, e.value)
+		} else if !e.allows(value) {
+			invariant.Failf("store: the index entry or header %q is %q, but should be %+v", key, value, e)
 		}
 	}
 
@@ -168,14 +169,18 @@ func (ms *Meters) assertSums() error {
 
 	addRow := func(key, value []byte) error {
 		ref, err := keys.ParseName(key, keys.PartitionBytes)
-		id := sumID{ms.Of(ref.Bucket), ref.Partition}
-		if key[0] == keys.KindRecord || err != nil {
-			want[id] += recordBytes(key, value)
-			return err
+		row := measuredRow{Ref: ref}
+		if key[0] == keys.KindData && err == nil {
+			row.Object, err = decode(value)
 		}
 
-		o, err := decode(value)
-		want[id] += rowBytes(ref, o) + ms.store.indexes.EntryBytes(ref, o)
+		for _, m := range ms.Of(ref.Bucket) {
+			if m != nil && key[0] == keys.KindData {
+				want[sumID{m, ref.Partition}] += m.measure(&row)
+			} else if m != nil && m.Measure == RowBytes {
+				want[sumID{m, ref.Partition}] += recordBytes(key, value)
+			}
+		}
 		return err
 	}
 
@@ -209,15 +214,26 @@ func (ms *Meters) assertSums() error {
 // An expectedEntry is the value of an entry or a header. isOptional is true for the entry of a key
 // that the build has not reached.
 type expectedEntry struct {
-	value      string
-	isOptional bool
+	header string
+	entryValue
+	isLegacy, isOptional bool
+}
+
+func (e expectedEntry) allows(value string) bool {
+	if e.header != "" {
+		return value == e.header
+	}
+
+	v, err := decodeEntryValue([]byte(value))
+	return err == nil && v.partition == e.partition && bytes.Equal(v.links, e.links) &&
+		(v.liveUntilMS == e.liveUntilMS || v.liveUntilMS < e.liveUntilMS && !e.isLegacy)
 }
 
 // computeEntries returns the headers and entries that follow from the data rows, by key.
 func (x *Indexes) computeEntries() (map[string]expectedEntry, error) {
 	entries := map[string]expectedEntry{}
 	for _, header := range x.headers() {
-		entries[string(header.key)] = expectedEntry{value: string(header.value)}
+		entries[string(header.key)] = expectedEntry{header: string(header.value)}
 	}
 
 	return entries, x.engine.visitKind(keys.KindData, func(key, value []byte) error {
@@ -228,12 +244,16 @@ func (x *Indexes) computeEntries() (map[string]expectedEntry, error) {
 		}
 
 		for _, ix := range x.of(ref.Bucket) {
-			e := expectedEntry{
-				value:      string(appendEntryValue(nil, ref.Partition, o)),
-				isOptional: !ix.isReady() && bytes.Compare(key, ix.progress.Load().Next) >= 0,
+			if ix.isPlanned() {
+				continue
 			}
-			for _, terms := range ix.fields.Entries(ref.Key, ix.Documents(o)) {
-				entries[string(keys.AppendEntry(nil, ix.id, terms, ref.Key))] = e
+
+			for _, e := range ix.layout.Entries(ref.Key, index.ValuesOf(ix.Mode, o)) {
+				entries[string(keys.AppendEntry(nil, ix.id, e.Terms, ref.Key))] = expectedEntry{
+					entryValue: entryValue{ref.Partition, o.DeadAtMS(), []byte(e.Links)},
+					isLegacy:   ix.IsLegacy,
+					isOptional: !ix.isReady() && bytes.Compare(key, ix.progress.Load().Next) >= 0,
+				}
 			}
 		}
 		return nil

@@ -31,8 +31,9 @@
 //   - Hints: hints.go, hintrepair.go.
 //   - Idempotency records: idempotency.go.
 //   - Journals of change feeds: journal.go, journalset.go, journalstate.go, timers.go.
-//   - Secondary indexes: indexes.go, indexbuild.go, indexscan.go.
-//   - The sizes of buckets with quotas: meters.go, metercount.go.
+//   - Secondary indexes: indexes.go, indexentries.go, indexbuild.go, indexscan.go, indexcount.go,
+//     indexlayout.go, indexstatus.go.
+//   - The sizes of buckets with quotas: meters.go, measures.go, metercount.go.
 //   - Finding and repairing damage: scrub.go, losses.go, damagescan.go, repair.go.
 //   - Data that a repair could not recover: lostkeys.go, setaside.go, reread.go, unreadable.go.
 //   - Sizes, metrics and test hooks: usage.go, metrics.go, testhook.go.

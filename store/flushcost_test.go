@@ -134,7 +134,7 @@ func TestSmallDroppedIndexesWaitForMore(t *testing.T) {
 		before := filesBytes(t, s.opts.FS, ".sst")
 
 		for step, want := range flushes {
-			if got := countFlushes(s, func() { s.indexes.Configure(configs[step+1:]) }); got != want {
+			if got := countFlushes(s, func() { s.indexes.Configure(withIndexes(configs[step+1:]...)) }); got != want {
 				t.Errorf("step %d caused %d flushes, want %d", step, got, want)
 			}
 		}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/internal/sleep"
+	"starling/store/index"
 	"starling/store/internal/base"
 	"starling/store/internal/keys"
 	"starling/store/object"
@@ -32,18 +34,56 @@ func (x *Indexes) Unbuilt() <-chan struct{} { return x.unbuilt }
 
 // unready returns the indexes whose builds have not finished.
 func (x *Indexes) unready() []*secondaryIndex {
-	return slices.DeleteFunc(x.list(), (*secondaryIndex).isReady)
+	return x.list(func(ix *secondaryIndex) bool { return !ix.isReady() })
 }
 
-// Build continues the builds of all indexes until they are ready. The builds take turns, so a small
-// bucket does not wait for a large one. After each step, Build calls onStep with no locks held. If
-// onStep returns an error, Build stops and returns that error. It must not run concurrently with
-// itself.
+// Planned returns the indexes that wait for [Indexes.Admit], oldest first.
+func (x *Indexes) Planned() (configs []index.Config) {
+	for _, ix := range x.list((*secondaryIndex).isPlanned) {
+		configs = append(configs, ix.Config)
+	}
+	return configs
+}
+
+// Admit starts the build of a planned index if fits is true. Otherwise it records that the index
+// does not fit into the quota of its bucket.
+func (x *Indexes) Admit(c index.Config, fits bool) {
+	ix := x.find(c)
+	if ix == nil || !ix.isPlanned() || !x.engine.gate.enter() {
+		return
+	}
+	defer x.engine.gate.leave()
+
+	if !fits {
+		ix.pause.Store(new(PausedByQuota))
+		return
+	}
+
+	unlock := x.store.stripes.lockAll()
+	if x.isCurrent(ix) && ix.isPlanned() {
+		progress := newBuild(c, false).buildProgress
+		b, header := x.engine.db.NewBatch(), ix.header(progress)
+		_ = b.Set(header.key, header.value, nil) // can fail only for an indexed batch
+		x.engine.applyNoSync(b)
+
+		ix.pause.Store(nil)
+		ix.setProgress(progress)
+		sleep.Wake(x.unbuilt)
+	}
+	unlock()
+	x.store.meters.followIndexes()
+}
+
+// Build continues the builds of all indexes until they are ready, apart from planned ones. The
+// builds take turns, so a small bucket does not wait for a large one. After each step, Build calls
+// onStep with no locks held. If onStep returns an error, Build stops and returns that error. It
+// must not run concurrently with itself.
 //
 // A build can fail with [ErrDiskFull], [ErrStalled], [ErrCorrupt] or [ErrClosed]. Build then
 // finishes the others, and returns the error. The next call resumes the build, even after a crash.
 func (x *Indexes) Build(onStep func() error) error {
-	return takeTurns(x.unready, func(ix *secondaryIndex) error {
+	admitted := func() []*secondaryIndex { return slices.DeleteFunc(x.unready(), (*secondaryIndex).isPlanned) }
+	return takeTurns(admitted, func(ix *secondaryIndex) error {
 		if err := x.buildStep(ix); err != nil {
 			return fmt.Errorf("building the index %s of bucket %s: %w", ix.Fields, ix.Bucket, err)
 		}
@@ -65,9 +105,8 @@ func (x *Indexes) buildStep(ix *secondaryIndex) error {
 		return err
 	}
 
-	// Entries must not use the reserve of a full disk, but an empty bucket needs no space.
-	if len(dataKeys) > 0 {
-		err = e.space.Check()
+	if len(dataKeys) > 0 { // An empty bucket needs no space.
+		err = x.checkRoom(ix)
 	}
 	if err = cmp.Or(err, e.admitDelete()); err != nil {
 		return err
@@ -92,13 +131,33 @@ func (x *Indexes) buildStep(ix *secondaryIndex) error {
 
 	header := ix.header(progress)
 	_ = b.Set(header.key, header.value, nil) // can fail only for an indexed batch
+	ix.builtBytes += b.Len()
 	e.applyNoSync(b)
 
+	ix.pause.Store(nil)
 	ix.setProgress(progress)
 	if progress.Next == nil {
 		e.log.Info("built an index", "bucket", ix.Bucket, "fields", ix.Fields, "keys", progress.Keys)
 	}
 	return nil
+}
+
+// All nodes build at once, so a build that took the last room would stop the writes to all buckets.
+// It leaves half of the disk's floor, and at least minBuildMargin, unless it is still tiny.
+const minBuildMargin, tinyBuildBytes = 16 << 20, 256 << 10
+
+// checkRoom returns [ErrDiskFull] if the build of ix must pause.
+func (x *Indexes) checkRoom(ix *secondaryIndex) error {
+	u, err := x.engine.space.Usage(), x.engine.space.Check()
+	needed := u.Floor + max(u.Floor/2, minBuildMargin)
+	if err == nil && u.Free >= 0 && u.Free < needed && ix.builtBytes >= tinyBuildBytes {
+		err = fmt.Errorf("%w: the build continues once %d bytes are free", ErrDiskFull, needed)
+	}
+
+	if err != nil {
+		ix.pause.Store(new(PausedByDisk))
+	}
+	return err
 }
 
 // readBucketKeys returns the keys of a bucket's first data rows from the key from on, in any
@@ -143,7 +202,6 @@ func (x *Indexes) addEntries(b *pebble.Batch, ix *secondaryIndex, dataKeys [][]b
 		return 0, base.Wrap("reading a bucket", err)
 	}
 
-	var key []byte
 	for ; n < len(dataKeys) && b.Len() < buildBytes && err == nil; n++ {
 		if !it.SeekGE(dataKeys[n]) || !bytes.Equal(it.Key(), dataKeys[n]) {
 			err = it.Error() // The row was purged before it was locked.
@@ -154,10 +212,8 @@ func (x *Indexes) addEntries(b *pebble.Batch, ix *secondaryIndex, dataKeys [][]b
 		o, valueErr := decode(it.Value())
 		err = x.engine.losses.reportIfCorrupt(ref.Partition, errors.Join(keyErr, valueErr))
 
-		value := appendEntryValue(nil, ref.Partition, o)
-		for _, terms := range ix.fields.Entries(ref.Key, ix.Documents(o)) {
-			key = keys.AppendEntry(key[:0], ix.id, terms, ref.Key)
-			_ = b.Set(key, value, nil) // can fail only for an indexed batch
+		for _, e := range ix.layout.Entries(ref.Key, index.ValuesOf(ix.Mode, o)) {
+			ix.setEntry(b, ref, e, o.DeadAtMS())
 		}
 	}
 
@@ -176,7 +232,7 @@ func (s *Store) DropIndexedRows(partition uint32, after object.Ref) (next object
 		return next, err
 	}
 
-	all := s.indexes.byBucket.Load()
+	all := s.indexes.all()
 	if all == nil {
 		return next, nil
 	}
@@ -185,7 +241,7 @@ func (s *Store) DropIndexedRows(partition uint32, after object.Ref) (next object
 		if err != nil {
 			return next, err
 		}
-		if bucket < after.Bucket || (*all)[bucket] == nil {
+		if bucket < after.Bucket || all[bucket] == nil {
 			continue
 		}
 

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
@@ -14,9 +15,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/internal/sleep"
+	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/index"
 	"starling/store/internal/keys"
-	"starling/store/object"
 )
 
 // ErrIndexNotReady means that this store cannot serve a secondary index yet, because it is still
@@ -36,18 +38,28 @@ type Indexes struct {
 	byBucket atomic.Pointer[map[string][]*secondaryIndex]
 	lastID   uint32
 	unbuilt  chan struct{} // see [Indexes.Unbuilt]
+
+	// prefersLegacy is the layout of new indexes.
+	prefersLegacy atomic.Bool
+	// declared holds what the last call of Configure has applied, by bucket. Only Configure uses
+	// it.
+	declared map[string]declaredIndexes
 }
 
 // A secondaryIndex is one build of an index. A rebuild gets a new secondaryIndex and a new ID.
 type secondaryIndex struct {
 	index.Config
 	id     uint32
-	fields index.Fields
+	layout index.Layout
 	// progress changes only under a stripe lock, together with the header row.
 	progress atomic.Pointer[buildProgress]
 	// ready is closed when the build finishes, and began is when this boot started the build.
 	ready chan struct{}
 	began time.Time
+	// pause is the reason why the build does not continue, or nil.
+	pause atomic.Pointer[IndexPause]
+	// builtBytes is the size of the entries that this boot has built. Only the build uses it.
+	builtBytes int
 }
 
 // buildProgress says how far the build of an index has come.
@@ -56,6 +68,9 @@ type buildProgress struct {
 	Next []byte
 	// Keys is the number of keys that the build has read.
 	Keys int64
+	// IsPlanned is true until [Indexes.Admit] is called. Such an index has no entries, and writes
+	// do not maintain it.
+	IsPlanned bool `json:",omitempty"`
 }
 
 // indexHeader is the content of a header row.
@@ -64,9 +79,13 @@ type indexHeader struct {
 	buildProgress
 }
 
+// headerMark precedes the JSON of a header unless its index has the legacy layout. Earlier releases
+// cannot read such a header, and so build their indexes again instead of misreading the entries.
+const headerMark = "2"
+
 func newSecondaryIndex(id uint32, h indexHeader) (*secondaryIndex, error) {
-	fields, err := h.ParseFields()
-	ix := &secondaryIndex{Config: h.Config, id: id, fields: fields, ready: make(chan struct{}), began: time.Now()}
+	layout, err := h.Layout()
+	ix := &secondaryIndex{Config: h.Config, id: id, layout: layout, ready: make(chan struct{}), began: time.Now()}
 	ix.setProgress(h.buildProgress)
 	return ix, err
 }
@@ -80,45 +99,62 @@ func (ix *secondaryIndex) setProgress(p buildProgress) {
 
 func (ix *secondaryIndex) isReady() bool { return ix.progress.Load().Next == nil }
 
+func (ix *secondaryIndex) isPlanned() bool { return ix.progress.Load().IsPlanned }
+
 // header returns the header row of ix for the given progress.
 func (ix *secondaryIndex) header(p buildProgress) keyValue {
 	value, _ := json.Marshal(indexHeader{ix.Config, p}) // cannot fail for these types
+	if !ix.IsLegacy {
+		value = append([]byte(headerMark), value...)
+	}
 	return keyValue{keys.IndexHeader(ix.id), value}
 }
 
 // of returns the indexes of a bucket. They all have the same mode.
-func (x *Indexes) of(bucket string) []*secondaryIndex {
-	if all := x.byBucket.Load(); all != nil {
-		return (*all)[bucket]
-	}
-	return nil
-}
+func (x *Indexes) of(bucket string) []*secondaryIndex { return x.all()[bucket] }
 
 // Exist reports whether a bucket has an index, whether or not it is ready.
 func (x *Indexes) Exist(bucket string) bool { return len(x.of(bucket)) > 0 }
 
-// list returns all indexes, oldest first.
-func (x *Indexes) list() (indexes []*secondaryIndex) {
-	if all := x.byBucket.Load(); all != nil {
-		indexes = slices.Concat(slices.Collect(maps.Values(*all))...)
+// list returns the indexes that match, oldest first.
+func (x *Indexes) list(matches func(*secondaryIndex) bool) (indexes []*secondaryIndex) {
+	for _, ofBucket := range x.all() {
+		for _, ix := range ofBucket {
+			if matches(ix) {
+				indexes = append(indexes, ix)
+			}
+		}
 	}
 
 	slices.SortFunc(indexes, func(a, b *secondaryIndex) int { return cmp.Compare(a.id, b.id) })
 	return indexes
 }
 
+func anyIndex(*secondaryIndex) bool { return true }
+
+func (x *Indexes) all() map[string][]*secondaryIndex {
+	if all := x.byBucket.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+func (x *Indexes) find(c index.Config) *secondaryIndex {
+	for _, ix := range x.of(c.Bucket) {
+		if ix.Config == c {
+			return ix
+		}
+	}
+	return nil
+}
+
 // isCurrent reports whether ix has been neither dropped nor replaced by a rebuild.
 func (x *Indexes) isCurrent(ix *secondaryIndex) bool { return slices.Contains(x.of(ix.Bucket), ix) }
 
-func (x *Indexes) publish(indexes []*secondaryIndex) {
-	if len(indexes) == 0 {
+func (x *Indexes) publish(byBucket map[string][]*secondaryIndex) {
+	if len(byBucket) == 0 {
 		x.byBucket.Store(nil)
 		return
-	}
-
-	byBucket := map[string][]*secondaryIndex{}
-	for _, ix := range indexes {
-		byBucket[ix.Bucket] = append(byBucket[ix.Bucket], ix)
 	}
 
 	x.byBucket.Store(&byBucket)
@@ -128,18 +164,19 @@ func (x *Indexes) publish(indexes []*secondaryIndex) {
 // load restores the indexes when the store is opened. If a header is unreadable, load deletes all
 // indexes, and the next call of Configure starts to build them again.
 func (x *Indexes) load() error {
-	var indexes []*secondaryIndex
+	indexes := map[string][]*secondaryIndex{}
 	start, end := keys.EntryRange(keys.HeadersID)
 
 	err := x.engine.visitRange(start, end, func(key, value []byte) error {
-		var h indexHeader
+		value, isMarked := bytes.CutPrefix(value, []byte(headerMark))
+		h := indexHeader{IsLegacy: !isMarked}
 		if err := json.Unmarshal(value, &h); err != nil || len(key) != len(start)+4 {
 			return fmt.Errorf("%w: malformed index header %x", ErrCorrupt, key)
 		}
 
 		x.lastID = binary.BigEndian.Uint32(key[len(start):])
 		ix, err := newSecondaryIndex(x.lastID, h)
-		indexes = append(indexes, ix)
+		indexes[ix.Bucket] = append(indexes[ix.Bucket], ix)
 		return err
 	})
 	if err == nil {
@@ -157,56 +194,106 @@ func (x *Indexes) load() error {
 // allEntries is the key range of the headers and entries of all indexes.
 var allEntries = gap{[]byte{keys.KindEntry}, []byte{keys.KindEntry + 1}}
 
-// Configure adds and drops indexes, so that the store has exactly the given ones. Every write that
+// declaredIndexes holds what determines the indexes of a bucket.
+type declaredIndexes struct {
+	set      index.Set
+	mode     datatype.Mode
+	isLegacy bool
+}
+
+// Configure adds and drops indexes, so that the store has those of the registry. Every write that
 // begins afterwards maintains them. A new index is not ready until [Indexes.Build] has read its
-// bucket. A crash may undo the change, along with all later writes.
-func (x *Indexes) Configure(configs []index.Config) {
+// bucket, and in a bucket with a quota it first needs [Indexes.Admit]. A crash may undo the change,
+// along with all later writes. Calls must not overlap.
+func (x *Indexes) Configure(g bucket.Registry) {
 	if !x.engine.gate.enter() {
 		return
 	}
 	defer x.engine.gate.leave()
 
-	wanted, present := map[index.Config]bool{}, map[index.Config]bool{}
-	for _, c := range configs {
-		wanted[c] = true
-	}
-	for _, ix := range x.list() {
-		present[ix.Config] = true
+	var obsolete []*secondaryIndex
+	var added []indexHeader
+	declared := make(map[string]declaredIndexes, len(x.declared))
+
+	for i := range g {
+		props := &g[i].Properties
+		if props.Indexes == "" || !props.Mode.SupportsIndexes() {
+			continue
+		}
+
+		stored, d := g[i].StoredName(), declaredIndexes{props.Indexes, props.Mode, x.prefersLegacy.Load()}
+		if declared[stored] = d; d != x.declared[stored] {
+			drop, add := x.compare(stored, d, props.MaxBytes > 0)
+			obsolete, added = append(obsolete, drop...), append(added, add...)
+		}
 	}
 
-	if !maps.Equal(wanted, present) {
-		defer x.store.stripes.lockAll()()
-		x.replace(configs, func(ix *secondaryIndex) bool { return !wanted[ix.Config] })
+	for stored, indexes := range x.all() {
+		if _, isDeclared := declared[stored]; !isDeclared {
+			obsolete = append(obsolete, indexes...)
+		}
 	}
+
+	if x.declared = declared; len(obsolete)+len(added) > 0 {
+		defer x.store.stripes.lockAll()()
+		x.replace(obsolete, added)
+	}
+}
+
+// compare returns the changes that give a bucket the declared indexes. An index in the other layout
+// stays until [Indexes.Retire].
+func (x *Indexes) compare(
+	stored string, d declaredIndexes, hasQuota bool,
+) (obsolete []*secondaryIndex, added []indexHeader) {
+	obsolete = slices.Clone(x.of(stored))
+	byName := d.set.Indexes()
+
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		c := index.NewConfig(stored, d.mode, index.Layout{Fields: byName[name], IsLegacy: d.isLegacy})
+		other := x.find(c.Other())
+		isPlanned := hasQuota && (other == nil || other.isPlanned())
+
+		obsolete = slices.DeleteFunc(obsolete, func(ix *secondaryIndex) bool {
+			return ix.Config == c || ix == other && ix.isReady()
+		})
+		if x.find(c) == nil {
+			added = append(added, newBuild(c, isPlanned))
+		}
+	}
+	return obsolete, added
+}
+
+func newBuild(c index.Config, isPlanned bool) indexHeader {
+	return indexHeader{c, buildProgress{Next: keys.AppendPrefix(nil, keys.KindData, 0), IsPlanned: isPlanned}}
 }
 
 // rebuild discards the entries of the buckets for which isAffected returns true, and starts to
 // build them again. It is for changes of rows whose old objects are unknown, and must precede such
 // a change. The caller must hold all stripe locks.
 func (x *Indexes) rebuild(isAffected func(bucket string) bool) {
-	var configs []index.Config
-	for _, ix := range x.list() {
-		if isAffected(ix.Bucket) {
-			x.engine.log.Warn("rebuilding an index", "bucket", ix.Bucket, "fields", ix.Fields)
-			configs = append(configs, ix.Config)
-		}
+	affected := x.list(func(ix *secondaryIndex) bool { return !ix.isPlanned() && isAffected(ix.Bucket) })
+
+	var added []indexHeader
+	for _, ix := range affected {
+		x.engine.log.Warn("rebuilding an index", "bucket", ix.Bucket, "fields", ix.Fields)
+		added = append(added, newBuild(ix.Config, false))
 	}
 
-	if len(configs) > 0 {
-		x.replace(configs, func(ix *secondaryIndex) bool { return slices.Contains(configs, ix.Config) })
+	if len(affected) > 0 {
+		x.replace(affected, added)
 	}
 }
 
-// replace deletes the obsolete indexes, and then creates an index for each new config. The
-// caller must hold all stripe locks.
-func (x *Indexes) replace(configs []index.Config, isObsolete func(*secondaryIndex) bool) {
+// replace deletes the indexes with the configurations of the obsolete ones, and then creates those
+// of the added ones that do not exist. The caller must hold all stripe locks.
+func (x *Indexes) replace(obsolete []*secondaryIndex, added []indexHeader) {
 	b := x.engine.db.NewBatch() // The operations on it can fail only for an indexed batch.
-	exists := map[index.Config]bool{}
+	byBucket := map[string][]*secondaryIndex{}
+	maps.Copy(byBucket, x.all())
 
-	var indexes []*secondaryIndex
-	for _, ix := range x.list() {
-		if !isObsolete(ix) {
-			indexes, exists[ix.Config] = append(indexes, ix), true
+	for _, old := range obsolete {
+		ix := x.find(old.Config) // A rebuild may have replaced old before the caller took the locks.
+		if ix == nil {
 			continue
 		}
 
@@ -214,20 +301,25 @@ func (x *Indexes) replace(configs []index.Config, isObsolete func(*secondaryInde
 		_ = b.DeleteRange(start, end, nil)
 		_ = b.Delete(keys.IndexHeader(ix.id), nil)
 		x.store.garbage.add(entryGarbage+ix.id, x.diskBytes(start, end))
+
+		rest := slices.DeleteFunc(slices.Clone(byBucket[ix.Bucket]), func(o *secondaryIndex) bool { return o == ix })
+		if byBucket[ix.Bucket] = rest; len(rest) == 0 {
+			delete(byBucket, ix.Bucket)
+		}
 	}
 
-	for _, c := range configs {
-		h := indexHeader{c, buildProgress{Next: keys.AppendPrefix(nil, keys.KindData, 0)}}
-		if ix, err := newSecondaryIndex(x.lastID+1, h); err == nil && !exists[c] {
+	for _, h := range added {
+		exists := slices.ContainsFunc(byBucket[h.Bucket], func(o *secondaryIndex) bool { return o.Config == h.Config })
+		if ix, err := newSecondaryIndex(x.lastID+1, h); err == nil && !exists {
 			header := ix.header(h.buildProgress)
 			_ = b.Set(header.key, header.value, nil)
-			indexes, exists[c] = append(indexes, ix), true
+			byBucket[h.Bucket] = append(slices.Clip(byBucket[h.Bucket]), ix)
 			x.lastID++
 		}
 	}
 
 	// Publish first. A scan whose snapshot lacks the entries then finds that its index is gone.
-	x.publish(indexes)
+	x.publish(byBucket)
 	x.engine.applyNoSync(b)
 }
 
@@ -239,7 +331,7 @@ func (x *Indexes) diskBytes(start, end []byte) int64 {
 
 // headers returns the header rows of all indexes. The caller must hold all stripe locks.
 func (x *Indexes) headers() (rows []keyValue) {
-	for _, ix := range x.list() {
+	for _, ix := range x.list(anyIndex) {
 		rows = append(rows, ix.header(*ix.progress.Load()))
 	}
 	return rows
@@ -263,138 +355,3 @@ func (x *Indexes) repaired() { sleep.Wake(x.unbuilt) }
 
 func (x *Indexes) rowCommitted(*row)    {}
 func (x *Indexes) revert(*pebble.Batch) {}
-
-// rowChanged updates the row's entries, and leaves alone those that do not change. The indexes of a
-// recovered row are rebuilt instead.
-func (x *Indexes) rowChanged(b *pebble.Batch, r *row, next object.Object) {
-	indexes := x.of(r.ref.Bucket)
-	if len(indexes) == 0 || r.cause == causeRecovery || hasSameValues(r.old.Object, next) {
-		return
-	}
-
-	oldDocs, newDocs := indexes[0].Documents(r.old.Object), indexes[0].Documents(next)
-	value := appendEntryValue(nil, r.ref.Partition, next)
-	hasNewExpiry := r.old.DeadAtMS() != next.DeadAtMS()
-
-	var key []byte
-	for _, ix := range indexes {
-		before, after := ix.fields.Entries(r.ref.Key, oldDocs), ix.fields.Entries(r.ref.Key, newDocs)
-
-		for _, terms := range before {
-			if _, isKept := slices.BinarySearch(after, terms); !isKept {
-				key = keys.AppendEntry(key[:0], ix.id, terms, r.ref.Key)
-				_ = b.Delete(key, nil) // can fail only for an indexed batch
-			}
-		}
-		for _, terms := range after {
-			if _, exists := slices.BinarySearch(before, terms); !exists || hasNewExpiry {
-				key = keys.AppendEntry(key[:0], ix.id, terms, r.ref.Key)
-				_ = b.Set(key, value, nil) // can fail only for an indexed batch
-			}
-		}
-
-		if len(newDocs) == 0 {
-			x.store.garbage.add(entryGarbage+ix.id, entryBytes(before, r.ref.Key))
-		}
-	}
-}
-
-// hasSameValues reports whether a and b differ at most in their vectors, as after a Paxos promise.
-func hasSameValues(a, b object.Object) bool {
-	return slices.EqualFunc(a.Siblings, b.Siblings, func(s, t object.Sibling) bool {
-		return s.Dot == t.Dot && s.Tombstone == t.Tombstone
-	})
-}
-
-// appendEntryValue appends the value of each entry of o: its partition in 2 bytes, and then, if all
-// values of o expire, its [object.Object.DeadAtMS] in 8 bytes.
-func appendEntryValue(dst []byte, partition uint32, o object.Object) []byte {
-	dst = binary.BigEndian.AppendUint16(dst, uint16(partition))
-	if deadAtMS := o.DeadAtMS(); deadAtMS != maxTimeMS {
-		dst = binary.BigEndian.AppendUint64(dst, uint64(deadAtMS))
-	}
-	return dst
-}
-
-func decodeEntryValue(b []byte) (partition uint32, deadAtMS int64, _ error) {
-	switch len(b) {
-	case 2:
-		return uint32(binary.BigEndian.Uint16(b)), maxTimeMS, nil
-	case 2 + 8:
-		return uint32(binary.BigEndian.Uint16(b)), int64(binary.BigEndian.Uint64(b[2:])), nil
-	}
-	return 0, 0, fmt.Errorf("%w: index entry has an invalid length of %d bytes", ErrCorrupt, len(b))
-}
-
-// entryBytes returns the uncompressed size of a key's entries with the given terms.
-func entryBytes(entries []string, key string) (size int64) {
-	for _, terms := range entries {
-		size += int64(len(terms) + len(key) + index.EntryOverhead)
-	}
-	return size
-}
-
-// EntryBytes returns the uncompressed size of the entries that o yields in all indexes of its
-// bucket. It does not access the disk.
-func (x *Indexes) EntryBytes(ref object.Ref, o object.Object) (size int64) {
-	indexes := x.of(ref.Bucket)
-	if len(indexes) == 0 {
-		return 0
-	}
-
-	docs := indexes[0].Documents(o)
-	for _, ix := range indexes {
-		size += ix.fields.EntryBytes(ref.Key, docs)
-	}
-	return size
-}
-
-// CheckWrite returns an error that wraps [index.ErrTooManyEntries] if the entries of next exceed
-// both [index.MaxEntryBytes] and the entries of old. next is the value that a client's write would
-// store, and old is the key's object before the write. CheckWrite does not access the disk, and may
-// be called under a key's lock.
-func (x *Indexes) CheckWrite(ref object.Ref, old object.Object, next object.Sibling) error {
-	if !x.Exist(ref.Bucket) {
-		return nil
-	}
-
-	size := x.EntryBytes(ref, object.Object{Siblings: []object.Sibling{next}})
-	if size <= index.MaxEntryBytes || size <= x.EntryBytes(ref, old) {
-		return nil
-	}
-	return fmt.Errorf("%w: they would take %d bytes, but the limit is %d",
-		index.ErrTooManyEntries, size, index.MaxEntryBytes)
-}
-
-// IndexStatus describes one index of a store.
-type IndexStatus struct {
-	// Fields is [index.Config.Fields].
-	Fields  string
-	IsReady bool
-	// Until the index is ready, its build has covered the partitions before Partition.
-	Partition uint32
-	// Keys is the number of keys that the build has read.
-	Keys int64
-	// Bytes estimates the space that the entries take in sstables.
-	Bytes int64
-}
-
-// Status describes the indexes of a bucket. It can fail with [ErrClosed].
-func (x *Indexes) Status(bucket string) (statuses []IndexStatus, _ error) {
-	if !x.engine.gate.enter() {
-		return nil, ErrClosed
-	}
-	defer x.engine.gate.leave()
-
-	for _, ix := range x.of(bucket) {
-		p := ix.progress.Load()
-		s := IndexStatus{Fields: ix.Fields, IsReady: p.Next == nil, Keys: p.Keys}
-		s.Bytes = x.diskBytes(keys.EntryRange(ix.id))
-		if !s.IsReady {
-			s.Partition = keys.PartitionOf(p.Next)
-		}
-		statuses = append(statuses, s)
-	}
-
-	return statuses, nil
-}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -15,6 +16,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/internal/waittest"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/document"
 	"starling/store/index"
 	"starling/store/internal/keys"
 	"starling/store/object"
@@ -45,9 +49,27 @@ func putDoc(t testing.TB, s *Store, i int, value string) {
 	replaceValues(t, s, docRef(i), object.Sibling{Value: []byte(value)})
 }
 
+// withIndexes returns a registry that declares the given indexes.
+func withIndexes(configs ...index.Config) (g bucket.Registry) {
+	byBucket := map[string]map[string]index.Fields{}
+	for i, c := range configs {
+		if byBucket[c.Bucket] == nil {
+			byBucket[c.Bucket] = map[string]index.Fields{}
+		}
+		l, _ := c.Layout()
+		byBucket[c.Bucket][fmt.Sprint(i)] = l.Fields
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(byBucket)) {
+		set, _ := index.NewSet(byBucket[name])
+		g = append(g, bucket.Record{Name: name, Declared: true, Properties: bucket.Properties{Indexes: set}})
+	}
+	return g
+}
+
 func mustBuild(t testing.TB, s *Store, configs ...index.Config) {
 	t.Helper()
-	s.indexes.Configure(configs)
+	s.indexes.Configure(withIndexes(configs...))
 	if err := s.indexes.Build(func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +83,7 @@ func wholeIndex() EntryScan {
 // returns their number.
 func checkEntries(t testing.TB, s *Store) int {
 	t.Helper()
-	fields, _ := byTag.ParseFields()
+	layout, _ := byTag.Layout()
 
 	var want []string
 	for p := range uint32(indexedPartitions) {
@@ -69,8 +91,8 @@ func checkEntries(t testing.TB, s *Store) int {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, terms := range fields.Entries(e.Ref.Key, byTag.Documents(e.Object)) {
-				want = append(want, terms+e.Ref.Key)
+			for _, entry := range layout.Entries(e.Ref.Key, index.ValuesOf(byTag.Mode, e.Object)) {
+				want = append(want, entry.Terms+e.Ref.Key)
 			}
 		}
 	}
@@ -158,7 +180,7 @@ func TestBuildSurvivesWritesAndCrashes(t *testing.T) {
 
 	errInterrupted := errors.New("interrupted")
 	for steps := 0; ; steps++ {
-		s.indexes.Configure([]index.Config{byTag})
+		s.indexes.Configure(withIndexes(byTag))
 		if s.indexes.Build(func() error { return errInterrupted }) == nil {
 			break
 		}
@@ -189,14 +211,14 @@ func TestIndexIsNotServedUntilItIsBuilt(t *testing.T) {
 		_, err := s.indexes.Scan(t.Context(), wholeIndex(), 1, 1)
 		wantError(t, err, ErrIndexNotReady)
 
-		s.indexes.Configure([]index.Config{byTag})
-		_, err = s.indexes.Count(t.Context(), wholeIndex())
+		s.indexes.Configure(withIndexes(byTag))
+		_, err = s.indexes.Count(t.Context(), wholeIndex(), nil, byTag.Mode)
 		wantError(t, err, ErrIndexNotReady)
 
 		// An index that is dropped and declared again is built again, and a scan waits briefly.
 		mustBuild(t, s)
 		putDoc(t, s, 1, tagged(2))
-		s.indexes.Configure([]index.Config{byTag})
+		s.indexes.Configure(withIndexes(byTag))
 		time.AfterFunc(shortBuild/2, func() { mustBuild(t, s, byTag) })
 		checkEntries(t, s)
 	})
@@ -338,8 +360,9 @@ func TestWriteChangesOnlyTheEntriesThatDiffer(t *testing.T) {
 		putDoc(t, s, 0, tagged(-1, i))
 	}
 
+	// A new member also changes the links of its neighbor.
 	old := mustGet(t, s, docRef(0))
-	for value, want := range map[string]uint32{tagged(99, -1): 0, tagged(-1, 100): 2, tagged(): 2} {
+	for value, want := range map[string]uint32{tagged(99, -1): 0, tagged(-1, 100): 3, tagged(): 2} {
 		b := s.engine.db.NewBatch()
 		s.indexes.rowChanged(b, &row{ref: docRef(0), old: loadedObject{Object: old}}, foreign(9, 1, value))
 		if b.Count() != want {
@@ -360,7 +383,7 @@ func TestLimitOnEntriesSparesMergesAndBuilds(t *testing.T) {
 		return foreign(1, 1, tagged(tags...))
 	}
 
-	large, suffix := withTags(2000), strings.Repeat("k", 1000)
+	large, suffix := withTags(11_000), strings.Repeat("k", 1000)
 	mustMerge(t, s, testRef(0, "before"+suffix), large)
 	mustBuild(t, s, byTag)
 
@@ -379,7 +402,7 @@ func TestLimitOnEntriesSparesMergesAndBuilds(t *testing.T) {
 
 	ref := writes[0].Ref
 	wantError(t, s.indexes.CheckWrite(ref, object.Object{}, large.Siblings[0]), index.ErrTooManyEntries)
-	if err := s.indexes.CheckWrite(ref, large, withTags(1999).Siblings[0]); err != nil {
+	if err := s.indexes.CheckWrite(ref, large, withTags(10_999).Siblings[0]); err != nil {
 		t.Errorf("a write that removes entries is refused: %v", err)
 	}
 
@@ -388,6 +411,9 @@ func TestLimitOnEntriesSparesMergesAndBuilds(t *testing.T) {
 	}
 	_, err = s.indexes.Scan(t.Context(), wholeIndex(), 10, 10)
 	wantError(t, err, index.ErrTooManyEntries)
+	if status, _ := s.indexes.Status("b"); status[0].IsReady || status[0].Pause != PausedByOversized {
+		t.Errorf("the index that refuses queries has the status %+v", status[0])
+	}
 }
 
 func TestLargeCountIsExtrapolated(t *testing.T) {
@@ -407,9 +433,129 @@ func TestLargeCountIsExtrapolated(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	res, err := s.indexes.Count(t.Context(), wholeIndex())
+	res, err := s.indexes.Count(t.Context(), wholeIndex(), nil, byTag.Mode)
 	share := float64(res.Counts[0]) / (docs * tagsPerDoc / indexedPartitions)
 	if err != nil || !res.IsEstimated || res.Read > 2*countSampleRows || share < 0.9 || share > 1.1 {
 		t.Errorf("the count returned %+v and %v", res, err)
+	}
+}
+
+func countKeys(t *testing.T, s *Store, q index.Query, mode datatype.Mode, nowMS int64) (n uint64) {
+	t.Helper()
+	scan := wholeIndex()
+	q.Layout, _ = byTag.Layout()
+	scan.Prefixes, scan.NowMS = q.Prefixes(), nowMS
+
+	res, err := s.indexes.Count(t.Context(), scan, &q, mode)
+	if err != nil || res.IsEstimated {
+		t.Fatalf("the count returned %+v and %v", res, err)
+	}
+	for _, keys := range res.Counts {
+		n += keys
+	}
+	return n
+}
+
+func TestCountOmitsAValueThatHasLost(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	mustBuild(t, s, byTag)
+	mustMerge(t, s, docRef(0), foreign(1, 1, tagged(1)))
+	mustMerge(t, s, docRef(0), foreign(2, 1, tagged(2)))
+
+	one, _ := document.ParseTerm([]byte("1"))
+	for mode, want := range map[datatype.Mode]uint64{datatype.Siblings: 1, datatype.LWW: 0} {
+		if n := countKeys(t, s, index.Query{Equal: [][]document.Term{{one}}}, mode, 0); n != want {
+			t.Errorf("in mode %v, the count is %d, want %d", mode, n, want)
+		}
+	}
+}
+
+func TestRenewalWritesNoEntry(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	mustBuild(t, s, byTag)
+	expiring := func(atMS int64) object.Sibling { return object.Sibling{Value: []byte(tagged(1, 2)), ExpiresMS: atMS} }
+	replaceValues(t, s, docRef(0), expiring(1000))
+
+	b, old := s.engine.db.NewBatch(), loadedObject{Object: mustGet(t, s, docRef(0))}
+	s.indexes.rowChanged(b, &row{ref: docRef(0), old: old}, object.Object{Siblings: []object.Sibling{expiring(3000)}})
+	if b.Count() != 0 {
+		t.Errorf("a renewal changes %d entries", b.Count())
+	}
+
+	for _, expiresMS := range []int64{3000, 500} {
+		replaceValues(t, s, docRef(0), expiring(expiresMS))
+		before := countKeys(t, s, index.Query{}, byTag.Mode, expiresMS-1)
+		if after := countKeys(t, s, index.Query{}, byTag.Mode, expiresMS); before != 1 || after != 0 {
+			t.Errorf("the count is %d before the time %d, and then %d", before, expiresMS, after)
+		}
+	}
+}
+
+func TestStatusCountsSkippedValues(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	mustBuild(t, s, byTag)
+	for i, value := range []string{tagged(1), `{}`, `{"tags":NaN}`, `{"tags":[1]`, `text`} {
+		putDoc(t, s, i, value)
+	}
+	putDoc(t, s, 4, tagged(2))
+
+	if status, err := s.indexes.Status("b"); err != nil || status[0].Skipped != 2 {
+		t.Errorf("the status is %+v and %v, want 2 skipped keys", status, err)
+	}
+}
+
+func TestLegacyIndexServesUntilItIsRetired(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s := openFor(t, small(fs))
+	legacy := wholeIndex()
+	legacy.Index.IsLegacy = true
+
+	s.indexes.PreferLegacy(true)
+	putDoc(t, s, 0, tagged(0))
+	mustBuild(t, s, byTag)
+
+	s.indexes.PreferLegacy(false)
+	s.indexes.Configure(withIndexes(byTag))
+	mustPut(t, s, docRef(1), nil, tagged(1))
+
+	s = openFor(t, small(copyFS(fs)))
+	s.indexes.Configure(withIndexes(byTag))
+	s.indexes.Retire(legacy.Index) // It must wait for the build.
+
+	for _, serving := range []index.Config{legacy.Index, byTag} {
+		res, err := s.indexes.Scan(t.Context(), legacy, 10, 10)
+		if got := s.indexes.Serving(byTag); err != nil || len(res.Positions) != 2 || got != serving {
+			t.Fatalf("the store serves %+v, and the legacy index has %q and %v", got, res.Positions, err)
+		}
+		mustBuild(t, s, byTag)
+	}
+
+	s.indexes.Retire(s.indexes.Superseded()[0])
+	checkEntries(t, s)
+}
+
+func TestPlannedIndexIsMeasuredBeforeItHasEntries(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	putDoc(t, s, 0, tagged(0))
+
+	g := withIndexes(byTag)
+	g[0].Properties.MaxBytes = 1
+	s.indexes.Configure(g)
+	s.meters.Configure(g)
+	putDoc(t, s, 1, tagged(1, 2))
+	mustCount(t, s)
+
+	s.indexes.Admit(byTag, false)
+	mustSucceed(t, s.indexes.Build(func() error { return nil }))
+	planned := meterBytes(s, PlannedBytes)
+	if paused := s.indexes.Paused(); entryRows(t, s) != 1 || len(paused) != 1 || meterBytes(s, EntryBytes) != 0 {
+		t.Fatalf("the index has %d rows, and the paused indexes are %+v", entryRows(t, s), paused)
+	}
+
+	s.indexes.Admit(byTag, true)
+	mustSucceed(t, s.indexes.Build(func() error { return nil }))
+	mustCount(t, s)
+	if got := meterBytes(s, EntryBytes); checkEntries(t, s) != 3 || got != planned || got == 0 {
+		t.Errorf("the entries take %d bytes, but %d were planned", got, planned)
 	}
 }

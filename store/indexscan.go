@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -21,7 +22,9 @@ import (
 type EntryScan struct {
 	Index    index.Config
 	Prefixes []string
-	Span     object.Span
+	// Span and Floor are the results of [index.Query.Span].
+	Span  object.Span
+	Floor string
 	// Partitions lists, in ascending order, the partitions whose entries are wanted.
 	Partitions []uint32
 	// NowMS is the time, in Unix milliseconds, by which the keys of unwanted entries have expired.
@@ -32,6 +35,8 @@ type EntryScan struct {
 type ScannedEntries struct {
 	// Positions holds the positions of the wanted entries, in the span's order.
 	Positions []string
+	// Links holds the [index.Entry.Links] of each position, or is nil if none has any.
+	Links []string
 	// Done is true if no entry follows. Otherwise the scan has covered the positions up to and
 	// including UpTo.
 	Done bool
@@ -50,94 +55,39 @@ func (x *Indexes) Scan(ctx context.Context, scan EntryScan, limit, maxRows int) 
 	res.Done = true
 	rows := 0
 
-	oversized, deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
+	oversized, deleted, err := x.visitEntries(ctx, scan, func(e *foundEntry) bool {
 		if len(res.Positions) >= limit || rows >= maxRows {
 			res.Done = false
 			return false
 		}
 
 		rows++
-		if res.UpTo = string(position); part >= 0 {
-			res.Positions = append(res.Positions, res.UpTo)
+		if res.UpTo = string(e.position); e.part < 0 {
+			return true
 		}
+
+		if len(e.links) > 0 {
+			res.Links = append(padLinks(res.Links, len(res.Positions)), string(e.links))
+		}
+		res.Positions = append(res.Positions, res.UpTo)
 		return true
 	})
 
 	if res.Done {
 		res.UpTo = ""
 	}
-	res.Oversized, res.Skipped = oversized, rows-len(res.Positions)+deleted
+	if res.Links != nil {
+		res.Links = padLinks(res.Links, len(res.Positions))
+	}
+	for _, e := range oversized {
+		res.Oversized = append(res.Oversized, string(e.position))
+	}
+
+	res.Skipped = rows - len(res.Positions) + deleted
 	return res, err
 }
 
-// CountedEntries is the result of [Indexes.Count].
-type CountedEntries struct {
-	// Counts holds the number of wanted entries for each of [EntryScan.Partitions].
-	Counts []uint64
-	// IsEstimated is true if Counts was extrapolated, or omits an [index.Oversized] key.
-	IsEstimated bool
-	// Read is the number of entries that the count has passed, including deleted ones.
-	Read int
-}
-
-// Count checks after every countSampleRows entries whether it may stop. It needs a sample of
-// countSampleBytes on disk, because Pebble measures ranges in whole blocks.
-const (
-	countSampleRows  = 100_000
-	countSampleBytes = 256 << 10
-)
-
-// Count counts the wanted entries. If there are more than 100,000 entries, it may read only the
-// first, and extrapolate from their share of the disk space. It returns the same errors as
-// [Indexes.Scan].
-func (x *Indexes) Count(ctx context.Context, scan EntryScan) (res CountedEntries, err error) {
-	res.Counts = make([]uint64, len(scan.Partitions))
-	factor := 1.0
-
-	oversized, deleted, err := x.visitEntries(ctx, scan, func(position []byte, part int) bool {
-		if part >= 0 {
-			res.Counts[part]++
-		}
-		if res.Read++; res.Read%countSampleRows != 0 {
-			return true
-		}
-
-		all := x.spanBytes(scan, scan.Span)
-		sample := all - x.spanBytes(scan, scan.Span.Past(string(position)))
-		if res.IsEstimated = sample >= countSampleBytes; res.IsEstimated {
-			factor = float64(all) / float64(sample)
-		}
-		return !res.IsEstimated
-	})
-
-	for i, n := range res.Counts {
-		res.Counts[i] = uint64(float64(n)*factor + 0.5)
-	}
-	res.Read += deleted
-	res.IsEstimated = res.IsEstimated || len(oversized) > 0
-	return res, err
-}
-
-// spanBytes estimates the space in sstables of the entries that scan would select with span.
-func (x *Indexes) spanBytes(scan EntryScan, span object.Span) (size int64) {
-	if ix := x.find(scan.Index); ix != nil {
-		for _, prefix := range scan.Prefixes {
-			if h := newEntryHead(ix, prefix, span); h != nil {
-				size += x.diskBytes(h.start, h.end)
-			}
-		}
-	}
-	return size
-}
-
-func (x *Indexes) find(c index.Config) *secondaryIndex {
-	for _, ix := range x.of(c.Bucket) {
-		if ix.Config == c {
-			return ix
-		}
-	}
-	return nil
-}
+func padLinks(links []string, n int) []string { return append(links, make([]string, n-len(links))...) }
 
 // shortBuild is the age up to which a scan waits for the build of an index. An application that
 // declares a new bucket can thus query it at once.
@@ -158,6 +108,9 @@ func (x *Indexes) findReady(ctx context.Context, c index.Config) (*secondaryInde
 		}
 	}
 
+	if ix.pause.Load() != nil {
+		return nil, fmt.Errorf("%w: this node has paused its build, which lacks room", ErrIndexNotReady)
+	}
 	if p := ix.progress.Load(); p.Next != nil {
 		return nil, fmt.Errorf("%w: this node is building it, and has read %d keys", ErrIndexNotReady, p.Keys)
 	}
@@ -167,13 +120,21 @@ func (x *Indexes) findReady(ctx context.Context, c index.Config) (*secondaryInde
 // manyDeletedEntries is the number of deleted entries from which a scan counts them as garbage.
 const manyDeletedEntries = 1024
 
+// A foundEntry is an entry that a scan has reached. It is valid until the scan continues.
+type foundEntry struct {
+	position []byte
+	entryValue
+	// part is the place of the entry's partition in [EntryScan.Partitions], or -1 if the entry is
+	// not wanted.
+	part int
+}
+
 // visitEntries calls visit for each distinct position of a scan, in order, until visit returns
-// false. part is the place of the entry's partition in scan.Partitions, or -1 if the entry is not
-// wanted. visitEntries returns the wanted keys that are [index.Oversized], and the number of
-// deleted entries that Pebble has stepped over.
+// false. It returns the wanted entries that are [index.Oversized], whose positions are their keys,
+// and the number of deleted entries that Pebble has stepped over.
 func (x *Indexes) visitEntries(
-	ctx context.Context, scan EntryScan, visit func(position []byte, part int) bool,
-) (oversized []string, deleted int, err error) {
+	ctx context.Context, scan EntryScan, visit func(*foundEntry) bool,
+) (oversized []foundEntry, deleted int, err error) {
 	ix, err := x.findReady(ctx, scan.Index)
 	if err != nil {
 		return nil, 0, err
@@ -194,7 +155,7 @@ func (x *Indexes) visitEntries(
 		return nil, 0, base.Wrap("reading an index", err)
 	}
 
-	m := entryMerger{it: it, isReverse: scan.Span.Reverse}
+	m := entryMerger{store: x.store, it: it, isReverse: scan.Span.Reverse}
 	if !x.isCurrent(ix) {
 		err = fmt.Errorf("%w: this node has just dropped it", ErrIndexNotReady)
 	} else if err = m.run(ctx, ix, scan, visit); err == nil {
@@ -234,7 +195,7 @@ func newEntryHead(ix *secondaryIndex, prefix string, span object.Span) *entryHea
 	switch {
 	case span.Before != "":
 	case prefix == "":
-		h.end = keys.AppendEntry(nil, ix.id, index.Oversized, "")
+		h.end = keys.AppendEntry(nil, ix.id, index.Skipped, "")
 	default:
 		h.end = object.PrefixEnd(common)
 	}
@@ -245,17 +206,39 @@ func newEntryHead(ix *secondaryIndex, prefix string, span object.Span) *entryHea
 	return h
 }
 
+// headsOf returns the heads of a scan whose span is the given one.
+func headsOf(ix *secondaryIndex, scan EntryScan, span object.Span) (heads []*entryHead) {
+	spans := []object.Span{span}
+	if scan.Floor != "" {
+		spans = append(spans, span)
+		spans[0].Before = min(cmp.Or(span.Before, scan.Floor), object.PrefixEnd(index.Any))
+		spans[1].After = max(span.After, scan.Floor)
+	}
+
+	for _, prefix := range scan.Prefixes {
+		for _, span := range spans {
+			if h := newEntryHead(ix, prefix, span); h != nil {
+				heads = append(heads, h)
+			}
+		}
+	}
+	return heads
+}
+
 func (h *entryHead) position() []byte { return h.key[h.skip:] }
 
 // An entryMerger merges the entries under several prefixes by their positions. It is a heap of the
 // prefixes that have entries left. They share one iterator, which seeks whenever another prefix
 // comes first.
 type entryMerger struct {
+	store     *Store
 	it        *pebble.Iterator
 	isReverse bool
 	heads     []*entryHead
 	current   *entryHead // the head at whose entry the iterator stands
 	rows      int        // the number of entries read
+	// hasExpired holds the results of checkExpiry, by key.
+	hasExpired map[string]bool
 }
 
 // Len, Less, Swap and Push implement [heap.Interface].
@@ -273,11 +256,9 @@ func (m *entryMerger) Pop() any {
 }
 
 // run implements [Indexes.visitEntries].
-func (m *entryMerger) run(
-	ctx context.Context, ix *secondaryIndex, scan EntryScan, visit func(position []byte, part int) bool,
-) error {
-	for _, prefix := range scan.Prefixes {
-		if h := newEntryHead(ix, prefix, scan.Span); h != nil && m.advance(h) {
+func (m *entryMerger) run(ctx context.Context, ix *secondaryIndex, scan EntryScan, visit func(*foundEntry) bool) error {
+	for _, h := range headsOf(ix, scan, scan.Span) {
+		if m.advance(h) {
 			heap.Push(m, h)
 		}
 		if err := m.err(); err != nil {
@@ -287,19 +268,13 @@ func (m *entryMerger) run(
 
 	// A document with several of the prefixes has the same position under each.
 	var last []byte
+	var e foundEntry
 	for len(m.heads) > 0 {
 		h := m.heads[0]
-		partition, deadAtMS, err := decodeEntryValue(h.value)
-		if err != nil {
-			return err
-		}
-
-		part, isWanted := slices.BinarySearch(scan.Partitions, partition)
-		if !isWanted || deadAtMS <= scan.NowMS {
-			part = -1
-		}
-		if !bytes.Equal(h.position(), last) && !visit(h.position(), part) {
-			return nil
+		if !bytes.Equal(h.position(), last) {
+			if err := m.describe(&e, ix, &scan, h); err != nil || !visit(&e) {
+				return err
+			}
 		}
 
 		if last = append(last[:0], h.position()...); m.advance(h) {
@@ -315,21 +290,66 @@ func (m *entryMerger) run(
 	return nil
 }
 
-// readOversized returns the wanted keys that are [index.Oversized], from the iterator's snapshot.
-func (m *entryMerger) readOversized(ctx context.Context, ix *secondaryIndex, scan EntryScan) (found []string, _ error) {
-	m.heads, m.isReverse = nil, false
-	scan.Prefixes, scan.Span = []string{index.Oversized}, object.Span{}
+// describe sets e to the entry of h.
+func (m *entryMerger) describe(e *foundEntry, ix *secondaryIndex, scan *EntryScan, h *entryHead) (err error) {
+	if e.entryValue, err = decodeEntryValue(h.value); err != nil {
+		return err
+	}
 
-	err := m.run(ctx, ix, scan, func(key []byte, part int) bool {
-		if part >= 0 {
-			found = append(found, string(key))
+	part, isWanted := slices.BinarySearch(scan.Partitions, e.partition)
+	hasExpired := e.liveUntilMS <= scan.NowMS
+	if isWanted && hasExpired && !ix.IsLegacy {
+		hasExpired, err = m.checkExpiry(ix.refOf(h.key, e.partition), scan.NowMS)
+	}
+
+	if e.position, e.part = h.position(), part; !isWanted || hasExpired {
+		e.part = -1
+	}
+	return err
+}
+
+// refOf returns the data row that an entry belongs to.
+func (ix *secondaryIndex) refOf(entryKey []byte, partition uint32) object.Ref {
+	terms := string(entryKey[keys.PartitionBytes:])
+	key, isOversized := strings.CutPrefix(terms, index.Oversized)
+	if !isOversized {
+		key = ix.layout.SkipTerms(terms, len(ix.layout.Fields))
+	}
+	return object.Ref{Partition: partition, Bucket: ix.Bucket, Key: key}
+}
+
+// checkExpiry reports whether all values of a key have expired.
+func (m *entryMerger) checkExpiry(ref object.Ref, nowMS int64) (bool, error) {
+	if hasExpired, isKnown := m.hasExpired[ref.Key]; isKnown {
+		return hasExpired, nil
+	}
+	if m.hasExpired == nil {
+		m.hasExpired = map[string]bool{}
+	}
+
+	o, err := m.store.Get(ref)
+	m.hasExpired[ref.Key] = o.DeadAtMS() <= nowMS
+	return m.hasExpired[ref.Key], err
+}
+
+// readOversized returns the wanted entries that are [index.Oversized], from the iterator's
+// snapshot.
+func (m *entryMerger) readOversized(
+	ctx context.Context, ix *secondaryIndex, scan EntryScan,
+) (found []foundEntry, _ error) {
+	m.heads, m.isReverse = nil, false
+	scan.Prefixes, scan.Span, scan.Floor = []string{index.Oversized}, object.Span{}, ""
+
+	err := m.run(ctx, ix, scan, func(e *foundEntry) bool {
+		if e.part >= 0 {
+			found = append(found, foundEntry{position: bytes.Clone(e.position), partition: e.partition, part: e.part})
 		}
 		return len(found) <= index.MaxOversized
 	})
 
 	if len(found) > index.MaxOversized {
 		return nil, fmt.Errorf("%w: over %d documents exceed the limit, such as %.100q",
-			index.ErrTooManyEntries, index.MaxOversized, found[0])
+			index.ErrTooManyEntries, index.MaxOversized, found[0].position)
 	}
 	return found, err
 }

@@ -14,8 +14,8 @@ import (
 
 	"starling/internal/waittest"
 	"starling/store/datatype"
-	"starling/store/internal/keys"
 	"starling/store/datatype/register"
+	"starling/store/internal/keys"
 	"starling/store/object"
 )
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -45,7 +46,7 @@ func (ms *Meters) Count(onStep func() error) error {
 		return stopErr
 	}
 
-	uncounted := func() []*Meter { return slices.DeleteFunc(ms.List(), (*Meter).IsCounted) }
+	uncounted := func() []*Meter { return slices.DeleteFunc(ms.List(), (*Meter).isExact) }
 	return takeTurns(uncounted, func(m *Meter) error {
 		if err := ms.countNextPartition(m, step); err != nil {
 			return fmt.Errorf("counting the bytes of %s: %w", m.describe(), err)
@@ -55,10 +56,10 @@ func (ms *Meters) Count(onStep func() error) error {
 }
 
 func (m *Meter) describe() string {
-	if m.name == UndeclaredMeter {
+	if m.Bucket() == Undeclared {
 		return "the undeclared buckets"
 	}
-	return "bucket " + m.name
+	return "bucket " + m.Bucket()
 }
 
 // countNextPartition corrects the sum of the first partition that m has not counted.
@@ -89,6 +90,7 @@ func (ms *Meters) countNextPartition(m *Meter, onStep func() error) error {
 	m.add(b, c.partition, c.missing)
 
 	next := min(c.partition+1, MaxPartitions)
+	m.countTime.Store(int64(time.Since(m.began)))
 	if previous := m.next.Swap(next); previous/savedPartitions != next/savedPartitions {
 		m.setHeader(b)
 	}
@@ -126,7 +128,7 @@ func (ms *Meters) startCount(m *Meter, onStep func() error) (*partitionCount, er
 		return nil, err
 	}
 
-	c := &partitionCount{indexes: ms.store.indexes, meter: m, partition: MaxPartitions, it: it, onStep: onStep}
+	c := &partitionCount{meter: m, partition: MaxPartitions, it: it, onStep: onStep}
 	for _, prefix := range [][]byte{{keys.KindData}, {keys.KindRecord}, keys.AppendMeter(nil, m.name)} {
 		it.SetBounds(binary.BigEndian.AppendUint32(slices.Clip(prefix), m.next.Load()), object.PrefixEnd(prefix))
 		if it.First() {
@@ -143,7 +145,6 @@ func (ms *Meters) startCount(m *Meter, onStep func() error) (*partitionCount, er
 
 // A partitionCount compares a meter's sum of one partition with the rows in the same snapshot.
 type partitionCount struct {
-	indexes   *Indexes
 	meter     *Meter
 	partition uint32
 	it        *pebble.Iterator
@@ -169,7 +170,7 @@ func (c *partitionCount) run() error {
 	if err == nil {
 		err = c.addRows(keys.KindData)
 	}
-	if err == nil {
+	if err == nil && c.meter.Measure == RowBytes {
 		err = c.addRows(keys.KindRecord)
 	}
 	return err
@@ -177,10 +178,10 @@ func (c *partitionCount) run() error {
 
 // addRows adds the sizes of the rows of one kind, and skips the buckets of other meters.
 func (c *partitionCount) addRows(kind byte) error {
-	if c.meter.name == UndeclaredMeter {
+	if c.meter.Bucket() == Undeclared {
 		c.it.SetBounds(keys.PartitionRange(kind, c.partition))
 	} else {
-		c.it.SetBounds(keys.BucketRange(kind, c.partition, c.meter.name))
+		c.it.SetBounds(keys.BucketRange(kind, c.partition, c.meter.Bucket()))
 	}
 
 	for ok := c.it.First(); ok; {
@@ -219,7 +220,10 @@ func (c *partitionCount) addRow(ref object.Ref) error {
 		if err != nil {
 			return err
 		}
-		c.missing += rowBytes(ref, o) + c.indexes.EntryBytes(ref, o)
+
+		row := measuredRow{Ref: ref, Object: o}
+		c.missing += c.meter.measure(&row)
+		c.meter.noteExpiry(&row)
 	}
 
 	c.stepRows++

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -9,13 +10,16 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 
 	"starling/internal/sleep"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/index"
 	"starling/store/internal/keys"
 	"starling/store/merkle"
@@ -26,46 +30,68 @@ import (
 // effect. The store does not know the quotas, so only an [UpdateFunc] returns this error.
 var ErrOverQuota = errors.New("store: over quota")
 
-// ErrFarOverQuota is an [ErrOverQuota] for a bucket that has kept growing after it had reached its
-// quota. Even the metadata of a renewal then counts as growth.
-var ErrFarOverQuota = fmt.Errorf("%w", ErrOverQuota)
-
-// UndeclaredMeter is the name of the meter that counts all undeclared buckets together.
-const UndeclaredMeter = ""
+// ErrTooMuchBookkeeping is an [ErrOverQuota] for a bucket whose tombstones and records of retries
+// have reached their own limit. Even the metadata of a renewal then counts as growth.
+var ErrTooMuchBookkeeping = fmt.Errorf("%w", ErrOverQuota)
 
 // Meters counts the bytes of the buckets that have a quota. It is safe for concurrent use.
 //
-// A meter has a header row, and one sum for each partition. The batch that changes a data row or an
-// idempotency record also adds the difference in size to that sum. The rows that are older than the
-// meter are counted once, by [Meters.Count].
+// A bucket has one meter for each [Measure]. A meter has a header row, and one sum for each
+// partition. The batch that changes a data row or an idempotency record also adds the difference in
+// size to that sum. The rows that are older than the meter are counted once, by [Meters.Count].
 type Meters struct {
 	store  *Store
 	engine *engine
 
-	// byName is nil if there is no meter. The map is never modified. It is replaced only with all
-	// stripe locks held.
-	byName    atomic.Pointer[map[string]*Meter]
+	// set is nil if there is no meter. It is never modified, and is replaced only with mu and all
+	// stripe locks held, or by a repair, which keeps the scopes.
+	set       atomic.Pointer[meterSet]
+	mu        sync.Mutex
 	uncounted chan struct{} // see [Meters.Uncounted]
 }
 
-// A Meter counts the bytes of one bucket, or of all undeclared buckets. Whenever a meter must be
+type meterSet struct {
+	byName map[string]*Meter
+	// byBucket has the meters of each quota, in the order of their measures. Some may be nil.
+	byBucket map[string]*[numMeasures]*Meter
+}
+
+// A Meter counts one measure of one bucket, or of all undeclared buckets. Whenever a meter must be
 // counted again, a new Meter replaces it, and takes over its sums.
 type Meter struct {
 	name string
 	meterScope
-	sums *partitionSums
+	layouts []index.Layout
+	sums    *partitionSums
 	// next is the first partition whose sum may be wrong, or MaxPartitions if there is none. It
 	// changes only under a stripe lock. The header row may hold an earlier value.
 	next atomic.Uint32
+	// isRecount is true if the sums were right before ExpiredByMS changed.
+	isRecount bool
+	// firstExpiryMS is the earliest time at which a value that the meter has counted expires.
+	firstExpiryMS atomic.Int64
+	// began is when this boot created the meter, and countTime is how long its count has taken.
+	began     time.Time
+	countTime atomic.Int64
 }
 
 // A meterScope determines which rows a meter counts, and their sizes.
 type meterScope struct {
-	// Indexes lists the bucket's indexes, whose entries count too.
+	Measure Measure       `json:",omitempty"`
+	Mode    datatype.Mode `json:",omitempty"`
+	// Indexes lists the indexes whose entries the meter counts. It always counts those of the
+	// current layout.
 	Indexes []index.Config `json:",omitempty"`
-	// StoredNames is used only by [UndeclaredMeter]. It maps a bucket's name to the stored name
-	// that counts, which is "" for a declared bucket. Any other bucket counts under its own name.
+	// ExpiredByMS is the time by which the values have expired that the meter omits.
+	ExpiredByMS int64 `json:",omitempty"`
+	// StoredNames is used only for [Undeclared]. It maps a bucket's name to the stored name that
+	// counts, which is "" for a declared bucket. Any other bucket counts under its own name.
 	StoredNames map[string]string `json:",omitempty"`
+}
+
+// hasSameSizes reports whether a row that both scopes cover has the same size in each.
+func (s *meterScope) hasSameSizes(o *meterScope) bool {
+	return s.Mode == o.Mode && slices.Equal(s.Indexes, o.Indexes) && s.ExpiredByMS == o.ExpiredByMS
 }
 
 // storedName returns the stored name under which an undeclared bucket counts.
@@ -79,23 +105,31 @@ func (s *meterScope) storedName(name string) string {
 // meterHeader is the content of a header row.
 type meterHeader struct {
 	meterScope
-	Next uint32
+	Next          uint32
+	IsRecount     bool  `json:",omitempty"`
+	FirstExpiryMS int64 `json:",omitempty"`
 }
 
 func newMeter(name string, h meterHeader, sums *partitionSums) *Meter {
-	m := &Meter{name: name, meterScope: h.meterScope, sums: sums}
+	m := &Meter{name: name, meterScope: h.meterScope, sums: sums, isRecount: h.IsRecount, began: time.Now()}
 	m.next.Store(h.Next)
+	m.firstExpiryMS.Store(cmp.Or(h.FirstExpiryMS, maxTimeMS))
+	for _, c := range h.Indexes {
+		if l, err := c.Layout(); err == nil {
+			m.layouts = append(m.layouts, l)
+		}
+	}
 	return m
 }
 
-// Name returns the stored name of the meter's bucket, or [UndeclaredMeter].
+// Name identifies the meter on all nodes.
 func (m *Meter) Name() string { return m.name }
 
-// Bytes returns the uncompressed size of what the meter counts in a partition: the data rows, the
-// rows and index entries derived from them, and the idempotency records. It omits hints, and the
-// journal and timers of a change feed. Bytes does not access the disk.
-//
-// The result is exact if [Meter.IsCounted] is true and no write is in progress.
+// Bucket returns the stored name of the meter's bucket, or [Undeclared].
+func (m *Meter) Bucket() string { return strings.TrimPrefix(m.name, meterPrefixes[m.Measure]) }
+
+// Bytes returns the uncompressed size of what the meter counts in a partition. It does not access
+// the disk. The result is exact if [Meter.IsCounted] is true and no write is in progress.
 func (m *Meter) Bytes(partition uint32) int64 { return max(0, m.sums.load(partition)) }
 
 // Added returns the total of all increases of the meter's sums. It never decreases, so the
@@ -103,12 +137,14 @@ func (m *Meter) Bytes(partition uint32) int64 { return max(0, m.sums.load(partit
 func (m *Meter) Added() int64 { return m.sums.added.Load() }
 
 // IsCounted reports whether the meter includes the rows that were stored before it was created.
-func (m *Meter) IsCounted() bool { return m.next.Load() == MaxPartitions }
+func (m *Meter) IsCounted() bool { return m.isRecount || m.isExact() }
+
+func (m *Meter) isExact() bool { return m.next.Load() == MaxPartitions }
 
 // covers reports whether the meter counts the bucket with the given stored name.
 func (m *Meter) covers(stored string) bool {
-	if m.name != UndeclaredMeter {
-		return stored == m.name
+	if own := m.Bucket(); own != Undeclared {
+		return stored == own
 	}
 
 	name, _, _ := bucket.ParseStoredName(stored)
@@ -117,7 +153,8 @@ func (m *Meter) covers(stored string) bool {
 
 // header returns the meter's header row.
 func (m *Meter) header() keyValue {
-	value, _ := json.Marshal(meterHeader{m.meterScope, m.next.Load()}) // cannot fail for these types
+	h := meterHeader{m.meterScope, m.next.Load(), m.isRecount, m.firstExpiryMS.Load() % maxTimeMS}
+	value, _ := json.Marshal(h) // cannot fail for these types
 	return keyValue{keys.AppendMeter(nil, m.name), value}
 }
 
@@ -166,24 +203,25 @@ func (s *partitionSums) add(partition uint32, delta int64) {
 }
 
 func (ms *Meters) current() map[string]*Meter {
-	if all := ms.byName.Load(); all != nil {
-		return *all
+	if set := ms.set.Load(); set != nil {
+		return set.byName
 	}
 	return nil
 }
 
-// Of returns the meter that counts the bucket with the given stored name, or nil if none does.
-func (ms *Meters) Of(stored string) *Meter {
-	all := ms.current()
-	if all == nil {
+// Of returns the meters that count the bucket with the given stored name, by their measures, or nil
+// if it has no quota. The meters of entries may be nil. The caller must not modify the result.
+func (ms *Meters) Of(stored string) []*Meter {
+	set := ms.set.Load()
+	if set == nil {
 		return nil
 	}
 
-	if m := all[stored]; m != nil {
-		return m
+	if meters := set.byBucket[stored]; meters != nil {
+		return meters[:]
 	}
-	if m := all[UndeclaredMeter]; m != nil && m.covers(stored) {
-		return m
+	if meters := set.byBucket[Undeclared]; meters != nil && meters[RowBytes].covers(stored) {
+		return meters[:]
 	}
 	return nil
 }
@@ -199,56 +237,90 @@ func (ms *Meters) List() []*Meter {
 
 func (ms *Meters) publish(all map[string]*Meter) {
 	if len(all) == 0 {
-		ms.byName.Store(nil)
+		ms.set.Store(nil)
 		return
 	}
 
-	ms.byName.Store(&all)
+	set := &meterSet{all, map[string]*[numMeasures]*Meter{}}
+	for _, m := range all {
+		if set.byBucket[m.Bucket()] == nil {
+			set.byBucket[m.Bucket()] = new([numMeasures]*Meter)
+		}
+		set.byBucket[m.Bucket()][m.Measure] = m
+	}
+
+	ms.set.Store(set)
 	sleep.Wake(ms.uncounted)
 }
 
-// Configure gives the store a meter for each bucket that has a quota in the registry, and no other
-// meters except for [Options.MetersUndeclared]. It must be called after [Indexes.Configure]. A
+// Configure gives the store the meters of each bucket that has a quota in the registry, and no
+// others except for [Options.MetersUndeclared]. It must be called after [Indexes.Configure]. A
 // crash may undo the change, along with all later writes.
 func (ms *Meters) Configure(g bucket.Registry) {
+	quotas := map[string]meterScope{}
+	for i := range g {
+		if r := &g[i]; r.Properties.MaxBytes > 0 {
+			quotas[r.StoredName()] = meterScope{Mode: r.Properties.Mode}
+		}
+	}
+
+	if ms.store.opts.MetersUndeclared {
+		storedNames := map[string]string{}
+		for _, r := range g {
+			if r.Declared {
+				storedNames[r.Name] = ""
+			} else if r.Name != "" { // The record without a name is the registry's watermark.
+				storedNames[r.Name] = r.StoredName()
+			}
+		}
+		quotas[Undeclared] = meterScope{StoredNames: storedNames}
+	}
+
+	ms.changeQuotas(func(old map[string]meterScope) map[string]meterScope {
+		for stored, scope := range quotas {
+			scope.ExpiredByMS = old[stored].ExpiredByMS
+			quotas[stored] = scope
+		}
+		return quotas
+	})
+}
+
+// followIndexes makes the meters count the entries of the present indexes.
+func (ms *Meters) followIndexes() {
+	ms.changeQuotas(func(quotas map[string]meterScope) map[string]meterScope { return quotas })
+}
+
+// changeQuotas passes the scope of each quota's values to change, by bucket, and gives the store
+// the meters for the result.
+func (ms *Meters) changeQuotas(change func(map[string]meterScope) map[string]meterScope) {
 	if !ms.engine.gate.enter() {
 		return
 	}
 	defer ms.engine.gate.leave()
 
-	scopes, storedNames := map[string]meterScope{}, map[string]string{}
-	for _, r := range g {
-		if r.Properties.MaxBytes > 0 {
-			scopes[r.StoredName()] = meterScope{Indexes: ms.indexesOf(r.StoredName())}
-		}
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
 
-		if r.Declared {
-			storedNames[r.Name] = ""
-		} else if r.Name != "" { // The record without a name is the registry's watermark.
-			storedNames[r.Name] = r.StoredName()
+	quotas := map[string]meterScope{}
+	for _, m := range ms.current() {
+		if m.Measure == ValueBytes {
+			quotas[m.Bucket()] = m.meterScope
 		}
 	}
 
-	if ms.store.opts.MetersUndeclared {
-		scopes[UndeclaredMeter] = meterScope{StoredNames: storedNames}
+	scopes := map[string]meterScope{}
+	for stored, values := range change(quotas) {
+		for _, scope := range ms.scopesOf(stored, values) {
+			scopes[meterPrefixes[scope.Measure]+stored] = scope
+		}
 	}
 	ms.setScopes(scopes)
-}
-
-// indexesOf returns the indexes of a bucket, in a fixed order.
-func (ms *Meters) indexesOf(stored string) (configs []index.Config) {
-	for _, ix := range ms.store.indexes.of(stored) {
-		configs = append(configs, ix.Config)
-	}
-
-	slices.SortFunc(configs, func(a, b index.Config) int { return strings.Compare(a.Fields, b.Fields) })
-	return configs
 }
 
 // setScopes creates, changes and deletes meters, so that they have the given scopes by name.
 func (ms *Meters) setScopes(scopes map[string]meterScope) {
 	hasScope := func(m *Meter, s meterScope) bool {
-		return slices.Equal(m.Indexes, s.Indexes) && maps.Equal(m.StoredNames, s.StoredNames)
+		return m.hasSameSizes(&s) && maps.Equal(m.StoredNames, s.StoredNames)
 	}
 	if maps.EqualFunc(ms.current(), scopes, hasScope) {
 		return
@@ -256,27 +328,32 @@ func (ms *Meters) setScopes(scopes map[string]meterScope) {
 
 	defer ms.store.stripes.lockAll()()
 	b := ms.engine.db.NewBatch()
-	all := map[string]*Meter{}
+	all := make(map[string]*Meter, len(scopes))
 
-	for _, m := range ms.List() {
-		if _, isKept := scopes[m.name]; !isKept {
-			start, end := keys.MeterRange(m.name)
+	for name := range ms.current() {
+		if _, isKept := scopes[name]; !isKept {
+			start, end := keys.MeterRange(name)
 			_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 			ms.engine.countRangeDeletion(start, end)
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(scopes)) {
-		h := meterHeader{meterScope: scopes[name]}
+	probes := 0
+	for name, scope := range scopes {
+		h := meterHeader{meterScope: scope}
 		switch old := ms.Named(name); {
 		case old == nil:
 			all[name] = newMeter(name, h, new(partitionSums))
-		case hasScope(old, h.meterScope):
+			if probes++; probes <= maxProbedBuckets && ms.isEmpty(all[name].Bucket()) {
+				all[name].next.Store(MaxPartitions)
+			}
+		case hasScope(old, scope):
 			all[name] = old
 			continue
 		default:
-			if !ms.mayChangeSums(old.meterScope, h.meterScope) {
-				h.Next = old.next.Load()
+			h.IsRecount = old.IsCounted() && old.ExpiredByMS != scope.ExpiredByMS
+			if !ms.mayChangeSums(old.meterScope, scope) {
+				h.Next, h.IsRecount, h.FirstExpiryMS = old.next.Load(), old.isRecount, old.firstExpiryMS.Load()
 			}
 			all[name] = newMeter(name, h, old.sums)
 		}
@@ -287,7 +364,14 @@ func (ms *Meters) setScopes(scopes map[string]meterScope) {
 	ms.publish(all)
 }
 
-// maxProbedBuckets limits the buckets that mayChangeSums looks for, because it blocks all writes.
+// isEmpty returns true only if a declared bucket has no rows.
+func (ms *Meters) isEmpty(stored string) bool {
+	return stored != Undeclared &&
+		!ms.engine.mayHaveRows(keys.KindData, stored) && !ms.engine.mayHaveRows(keys.KindRecord, stored)
+}
+
+// maxProbedBuckets limits the buckets that a change of meters looks for, because it blocks all
+// writes.
 const maxProbedBuckets = 8
 
 // mayChangeSums reports whether the stored rows may have different sums under two scopes. Declaring
@@ -303,13 +387,11 @@ func (ms *Meters) mayChangeSums(old, next meterScope) bool {
 	}
 
 	delete(moved, "")
-	if !slices.Equal(old.Indexes, next.Indexes) || len(moved) > maxProbedBuckets {
+	if !old.hasSameSizes(&next) || len(moved) > maxProbedBuckets {
 		return true
 	}
 
-	return slices.ContainsFunc(slices.Sorted(maps.Keys(moved)), func(stored string) bool {
-		return ms.engine.mayHaveRows(keys.KindData, stored) || ms.engine.mayHaveRows(keys.KindRecord, stored)
-	})
+	return slices.ContainsFunc(slices.Sorted(maps.Keys(moved)), func(stored string) bool { return !ms.isEmpty(stored) })
 }
 
 // mayHaveRows returns false if a bucket has no rows of a kind. It also returns true after a read
@@ -338,8 +420,8 @@ func (e *engine) mayHaveRows(kind byte, stored string) bool {
 // allMeters is the key range of the headers and sums of all meters.
 var allMeters = gap{[]byte{keys.KindMeter}, []byte{keys.KindMeter + 1}}
 
-// load restores the meters when the store is opened, after the indexes. If a row is unreadable,
-// load deletes all meters, and the next call of Configure creates them again.
+// load restores the meters when the store is opened. If a row is unreadable, load deletes all
+// meters, and the next call of Configure creates them again.
 func (ms *Meters) load() error {
 	all := map[string]*Meter{}
 
@@ -349,6 +431,9 @@ func (ms *Meters) load() error {
 			var h meterHeader
 			err := json.Unmarshal(value, &h)
 			all[string(name)] = newMeter(string(name), h, new(partitionSums))
+			if h.Measure >= numMeasures {
+				return fmt.Errorf("%w: meter %q has an unknown measure", ErrCorrupt, name)
+			}
 			return err
 		}
 
@@ -369,14 +454,7 @@ func (ms *Meters) load() error {
 		return nil
 	}
 
-	// The indexes may have changed just before a crash, or may have been unreadable.
-	scopes := map[string]meterScope{}
-	for name, m := range all {
-		scopes[name] = meterScope{Indexes: ms.indexesOf(name), StoredNames: m.StoredNames}
-	}
-
 	ms.publish(all)
-	ms.setScopes(scopes)
 	return nil
 }
 
@@ -419,25 +497,30 @@ func (ms *Meters) salvage(loss) (rows []keyValue, _ error) {
 func (ms *Meters) repaired()         {}
 func (ms *Meters) rowCommitted(*row) {}
 
-// rowChanged adds the row's change in size to its meter. A recovered row is counted again instead.
+// rowChanged adds the row's change in size to its meters. A recovered row is counted again instead.
 func (ms *Meters) rowChanged(b *pebble.Batch, r *row, next object.Object) {
-	m := ms.Of(r.ref.Bucket)
-	if m == nil || r.cause == causeRecovery {
+	if r.cause == causeRecovery {
 		return
 	}
 
-	delta := rowBytes(r.ref, next) - rowBytes(r.ref, r.old.Object)
-	if x := ms.store.indexes; !hasSameValues(r.old.Object, next) {
-		delta += x.EntryBytes(r.ref, next) - x.EntryBytes(r.ref, r.old.Object)
+	before, after := measuredRow{Ref: r.ref, Object: r.old.Object}, measuredRow{Ref: r.ref, Object: next}
+	for _, m := range ms.Of(r.ref.Bucket) {
+		if m == nil || m.Measure != RowBytes && hasSameValues(r.old.Object, next) {
+			continue
+		}
+
+		m.add(b, r.ref.Partition, m.measure(&after)-m.measure(&before))
+		if m.noteExpiry(&after) {
+			m.setHeader(b)
+		}
 	}
-	m.add(b, r.ref.Partition, delta)
 }
 
 // updateRecord adds to b the change in size of the idempotency record with the given row key. old
 // and next are nil if there is no record.
 func (ms *Meters) updateRecord(b *pebble.Batch, ref object.Ref, key, old, next []byte) {
-	if m := ms.Of(ref.Bucket); m != nil {
-		m.add(b, ref.Partition, recordBytes(key, next)-recordBytes(key, old))
+	if meters := ms.Of(ref.Bucket); meters != nil {
+		meters[RowBytes].add(b, ref.Partition, recordBytes(key, next)-recordBytes(key, old))
 	}
 }
 
@@ -467,12 +550,12 @@ func (ms *Meters) discard(b *pebble.Batch) {
 
 func (ms *Meters) revert(b *pebble.Batch) {
 	for r := batchrepr.Read(b.Repr()); ; {
-		_, key, value, ok, err := r.Next()
+		kind, key, value, ok, err := r.Next()
 		if !ok || err != nil {
 			break
 		}
 
-		if key[0] == keys.KindMeter {
+		if key[0] == keys.KindMeter && kind == pebble.InternalKeyKindMerge {
 			name, partition, _ := bytes.Cut(key[1:], []byte{0})
 			delta, _ := decodeLeaf(value) // Meter.add has encoded it.
 			ms.Named(string(name)).sums.add(binary.BigEndian.Uint32(partition), -int64(delta.Sum))

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -31,32 +33,73 @@ func mustCount(t testing.TB, s *Store) {
 // checkMeter checks that a meter has counted exactly the given buckets, and returns its total.
 func checkMeter(t testing.TB, s *Store, name string, buckets ...string) (total int64) {
 	t.Helper()
-	m := s.meters.Named(name)
-	if !m.IsCounted() {
+	meters := s.meters.Of(buckets[0])
+	if meters[RowBytes].Bucket() != name || !meters[RowBytes].IsCounted() || !meters[ValueBytes].IsCounted() {
 		t.Fatalf("the meter %q is not counted", name)
 	}
 
 	for p := range uint32(max(indexedPartitions, lossPartitions)) {
-		var want int64
+		var want [numMeasures]int64
 		for _, b := range buckets {
 			for e, err := range s.Scan(p, object.Ref{}) {
 				if mustSucceed(t, err); e.Ref.Bucket == b {
-					want += s.StoredBytes(e)
+					want[RowBytes] += rowBytes(e.Ref, e.Object)
+					want[ValueBytes] += LiveBytes(e.Ref.Key, e.Object.Siblings)
 				}
 			}
 
 			records, _, err := s.records.Bytes(t.Context(), p, b, true)
 			mustSucceed(t, err)
-			want += records
+			want[RowBytes] += records
 		}
 
-		if got := m.sums.load(p); got != want {
-			t.Fatalf("the meter %q has %d bytes in partition %d, but the rows have %d", name, got, p, want)
+		for _, m := range meters[:EntryBytes] {
+			if got := m.sums.load(p); got != want[m.Measure] {
+				t.Fatalf("the meter %q has %d bytes in partition %d, want %d", m.name, got, p, want[m.Measure])
+			}
 		}
-		total += want
+		total += want[RowBytes]
 	}
 
 	return total
+}
+
+// meterBytes returns one measure of the bucket b.
+func meterBytes(s *Store, measure Measure) (total int64) {
+	for p := range uint32(indexedPartitions) {
+		if m := s.meters.Of("b")[measure]; m != nil {
+			total += m.Bytes(p)
+		}
+	}
+	return total
+}
+
+func TestDeletedAndExpiredValuesDoNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := vfs.NewCrashableMem()
+		s := openFor(t, small(fs))
+		mustBuild(t, s, byTag)
+		s.meters.Configure(quotaOnB)
+
+		putDoc(t, s, 0, tagged(3))
+		replaceValues(t, s, docRef(1), object.Sibling{Value: []byte(tagged(1)), ExpiresMS: 1000})
+		replaceValues(t, s, docRef(2), object.Sibling{Value: []byte(tagged(2)), ExpiresMS: 2000})
+		each := (meterBytes(s, ValueBytes) + meterBytes(s, EntryBytes)) / 3
+
+		replaceValues(t, s, docRef(0), object.Sibling{Tombstone: true})
+		s.engine.syncLog()
+		s = openFor(t, small(copyFS(fs)))
+
+		for i, nowMS := range []int64{999, 1000, 2000} {
+			time.Sleep(time.Second)
+			s.meters.OmitExpired(nowMS, func(string) time.Duration { return time.Second })
+			mustCount(t, s)
+
+			if got := meterBytes(s, ValueBytes) + meterBytes(s, EntryBytes); got != int64(2-i)*each {
+				t.Errorf("at the time %d, the use is %d, want %d times %d", nowMS, got, 2-i, each)
+			}
+		}
+	})
 }
 
 func resizeRecord(s *Store, ref object.Ref, tag uint64, size int) error {
@@ -184,18 +227,18 @@ func TestUndeclaredMeterFollowsTheRegistry(t *testing.T) {
 		mustPut(t, s, object.Ref{Partition: 1, Bucket: stored, Key: "k"}, nil, strings.Repeat(stored, 100))
 	}
 	mustCount(t, s)
-	checkMeter(t, s, UndeclaredMeter, "a", "b", "c")
+	checkMeter(t, s, Undeclared, "a", "b", "c")
 
 	// Declaring an empty bucket needs no count.
 	empty := bucket.Record{Name: "empty", Declared: true}
 	s.meters.Configure(bucket.Registry{empty})
-	checkMeter(t, s, UndeclaredMeter, "a", "b", "c")
+	checkMeter(t, s, Undeclared, "a", "b", "c")
 
 	dropped := bucket.Record{Name: "c", Incarnation: 1}
 	s.meters.Configure(bucket.Registry{quotaOnB[0], dropped, empty})
 	mustDropBucket(t, s, 1, "c")
 	mustCount(t, s)
-	checkMeter(t, s, UndeclaredMeter, "a", "c~1")
+	checkMeter(t, s, Undeclared, "a", "c~1")
 	checkMeter(t, s, "b", "b")
 }
 

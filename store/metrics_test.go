@@ -174,7 +174,7 @@ func TestMetricsCountIndexesUntilTheyAreBuilt(t *testing.T) {
 	o.Metrics = r
 	s := mustOpen(t, o)
 
-	s.Indexes().Configure([]index.Config{{Bucket: "b", Fields: `["/a"]`}, {Bucket: "b", Fields: `["/b"]`}})
+	s.Indexes().Configure(withIndexes(byTag, index.Config{Bucket: "b", Fields: `["/b"]`}))
 	before := scrape(t, r)["starling_store_indexes_building"]
 	if err := s.Indexes().Build(func() error { return nil }); err != nil {
 		t.Fatal(err)

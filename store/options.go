@@ -123,7 +123,7 @@ type Options struct {
 	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes] does not have
 	// to read values. It adds one row write to every update.
 	IndexHashes bool
-	// MetersUndeclared makes [Meters.Configure] create the meter [UndeclaredMeter].
+	// MetersUndeclared makes [Meters.Configure] create the meters of [Undeclared].
 	MetersUndeclared bool
 	// FreeFloorBytes is the amount of free disk space below which new values are rejected. 0
 	// selects the default. A negative value disables the check, in which case a full disk may

@@ -184,7 +184,7 @@ func TestIndexBuildResumesWhenARepairEnds(t *testing.T) {
 		}
 
 		damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
-		s.indexes.Configure([]index.Config{{Bucket: ref.Bucket, Fields: `["/a"]`}})
+		s.indexes.Configure(withIndexes(index.Config{Bucket: ref.Bucket, Fields: `["/a"]`}))
 
 		done := make(chan struct{})
 		defer close(done)

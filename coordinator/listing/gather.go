@@ -65,11 +65,12 @@ type round struct {
 	deadRows int
 	// allowsPartial is [Request.AllowPartial].
 	allowsPartial bool
-	// In a round for an index, positions takes the place of rows. isEstimated is true if a reply
-	// has extrapolated its counts.
+	// In a round for an index, positions takes the place of rows, and linked holds the positions
+	// that have links. isEstimated is as in [Count].
 	positions   []string
+	linked      []linkedPosition
 	oversized   []string
-	counts      []uint64 // by partition, the highest of its [scanReply.Counts]
+	counts      []partitionCount
 	isEstimated bool
 
 	// allowsHashes is true for the first calls of a round that has one partition. omitsDead is
@@ -581,7 +582,7 @@ func (rd *round) addRows(call *listCall, owner ring.NodeID) {
 		rd.rows = append(rd.rows, ownerRow{e, owner})
 	}
 
-	rd.positions = append(rd.positions, a.Positions...)
+	rd.addPositions(a)
 	rd.oversized = append(rd.oversized, a.Oversized...)
 	if !a.Done && (rd.done || rd.req.Span.Compare(a.UpTo, rd.upTo) < 0) {
 		rd.done, rd.upTo = false, a.UpTo

@@ -2,10 +2,11 @@ package listing
 
 import (
 	"context"
+	"errors"
 	"math"
-	"slices"
 	"sync"
 
+	"starling/internal/invariant"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"
@@ -15,36 +16,40 @@ import (
 // An indexScan makes a [scanRequest] read the entries of an index instead of the bucket's rows. The
 // request's span then holds positions.
 type indexScan struct {
-	// Mode and Fields complete the [index.Config]. An owner with another definition under the same
-	// name thus does not vote.
-	Mode     datatype.Mode
-	Fields   string
+	// Mode, Fields and IsCurrent complete the [index.Config]. An owner with another definition
+	// under the same name thus does not vote.
+	Mode      datatype.Mode
+	Fields    string
+	IsCurrent bool
+	// Prefixes and Floor are as in [store.EntryScan].
 	Prefixes []string
-	// IsCount asks for [scanReply.Counts] instead of positions.
+	Floor    string
+	// IsCount asks for [scanReply.Counts] instead of positions. Counted is set for a count in the
+	// current layout.
 	IsCount bool
+	Counted *countedQuery
 }
 
 // scanIndex serves an index scan of the given partitions.
 func (l *Lister) scanIndex(ctx context.Context, req scanRequest, partitions []uint32) (scanReply, error) {
-	indexes := l.c.Replica.Indexes()
+	x := req.Index
 	scan := store.EntryScan{
-		Index:      index.Config{Bucket: req.Bucket, Mode: req.Index.Mode, Fields: req.Index.Fields},
-		Prefixes:   req.Index.Prefixes,
+		Index:      index.Config{Bucket: req.Bucket, Mode: x.Mode, Fields: x.Fields, IsLegacy: !x.IsCurrent},
+		Prefixes:   x.Prefixes,
 		Span:       req.Span,
+		Floor:      x.Floor,
 		Partitions: partitions,
 		NowMS:      req.NowMS,
 	}
-
-	if req.Index.IsCount {
-		res, err := indexes.Count(ctx, scan)
-		l.metrics.entriesRead.Add(float64(res.Read))
-		return scanReply{Counts: res.Counts, IsEstimated: res.IsEstimated, Done: true, Dead: clampRows(res.Read)}, err
+	if x.IsCount {
+		return l.countKeys(ctx, scan, x.Counted)
 	}
 
-	res, err := indexes.Scan(ctx, scan, int(req.Limit), int(req.MaxRows))
+	res, err := l.c.Replica.Indexes().Scan(ctx, scan, int(req.Limit), int(req.MaxRows))
 	l.metrics.entriesRead.Add(float64(len(res.Positions) + res.Skipped))
 	return scanReply{
 		Positions: res.Positions,
+		Links:     res.Links,
 		Oversized: res.Oversized,
 		Done:      res.Done,
 		UpTo:      res.UpTo,
@@ -54,22 +59,20 @@ func (l *Lister) scanIndex(ctx context.Context, req scanRequest, partitions []ui
 
 func clampRows(n int) uint32 { return uint32(min(n, math.MaxInt32)) }
 
-// addCounts records the counts of a reply, which has one for each partition that it accepted.
-func (rd *round) addCounts(call *listCall) {
-	counts := call.reply.Counts
-	if len(counts) == 0 {
-		return
-	}
-	if rd.counts == nil {
-		rd.counts = make([]uint64, rd.total)
-	}
-	rd.isEstimated = rd.isEstimated || call.reply.IsEstimated
+// inServedLayout calls run with the layout that this node serves, and then with the other one if
+// too few owners are ready. That happens only while the cluster changes its layout.
+func (l *Lister) inServedLayout(req *QueryRequest, run func() error) error {
+	q := &req.Query
+	q.IsLegacy = l.c.Replica.Indexes().Serving(index.NewConfig(req.Bucket, req.Mode, q.Layout)).IsLegacy
 
-	for _, pv := range call.partitions {
-		if _, isRejected := slices.BinarySearch(call.reply.Rejected, pv.Partition); !isRejected && len(counts) > 0 {
-			rd.counts[pv.Partition], counts = max(rd.counts[pv.Partition], counts[0]), counts[1:]
+	err := run()
+	if errors.Is(err, store.ErrIndexNotReady) {
+		if q.IsLegacy = !q.IsLegacy; run() == nil {
+			invariant.Rare("listing: a query uses the other layout")
+			return nil
 		}
 	}
+	return err
 }
 
 // MemberIndexes holds the state of a bucket's indexes at one member, or the error of the request.

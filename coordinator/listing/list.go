@@ -58,7 +58,7 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
-	"starling/store/index"
+	"starling/store/document"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -110,7 +110,7 @@ type Request struct {
 	// Values includes values, content types and metadata in the returned siblings.
 	Values bool
 	// Filter, unless empty, omits the keys without a live value that passes it. It requires Values.
-	Filter index.Filter
+	Filter document.Filter
 	// AllowPartial accepts fewer owners than Consistency requires; see [Page.IsPartial].
 	AllowPartial bool
 	// IncludeDeleted also lists the keys that some replica has, but that have no live value.
@@ -281,10 +281,11 @@ type scanReply struct {
 
 	// The reply to an index scan has Positions in place of Rows, or the Counts of the accepted
 	// partitions. Dead is then the number of other entries that the owner has read.
-	Positions   []string
-	Oversized   []string // see [store.ScannedEntries]
-	Counts      []uint64
-	IsEstimated bool
+	Positions        []string
+	Links, Oversized []string // see [store.ScannedEntries]
+	Counts           []uint64
+	Hashes           []uint32 // see [store.CountedKeys]
+	IsEstimated      bool
 }
 
 // Store opens a snapshot of this node's keys in a bucket that start with prefix.
@@ -436,6 +437,10 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 		return true, nil
 	}
 	if len(p.req.Filter) > 0 {
+		if err := ctx.Err(); err != nil && p.rest != p.req.span() { // Filtering large documents takes time.
+			return false, err
+		}
+
 		live := datatype.Read(p.mode, o, nowMS).Live
 		passes := p.req.Filter.PassesAny(live)
 		if !passes && len(live) > 0 {
@@ -515,6 +520,9 @@ func (p *pageBuilder) add(g *round, isVisible func(object.Entry) (bool, error)) 
 			return err
 		}
 		if !visible && (!p.req.IncludeUnconfirmed || isDecided || g.isOnWriteQuorum(e, responses)) {
+			if len(p.req.Filter) > 0 && !p.isFull() { // The page may end here, at its deadline.
+				p.rest = p.rest.Past(e.Ref.Key)
+			}
 			continue
 		}
 		if len(p.entries) == p.req.Limit || p.bytes >= p.bounds.bytes {

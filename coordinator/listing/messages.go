@@ -2,11 +2,13 @@ package listing
 
 import (
 	"math"
+	"strings"
 
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
 	"starling/store/codec"
+	"starling/store/document"
 	"starling/store/index"
 )
 
@@ -65,11 +67,57 @@ func codeScanRequest(c *codec.Codec, q *scanRequest) {
 	}
 }
 
+// currentLayout precedes the fields of an index unless its layout is the legacy one. An earlier
+// release then finds no such index, and cannot respond with the wrong entries.
+const currentLayout = "2"
+
 func codeIndexScan(c *codec.Codec, q *indexScan) {
+	fields := q.Fields
+	if q.IsCurrent {
+		fields = currentLayout + fields
+	}
+
 	codec.Number(c, 1, &q.Mode, math.MaxUint8)
-	c.Text(2, &q.Fields, index.MaxSetBytes)
-	c.Texts(3, &q.Prefixes, index.MaxValues)
+	c.Text(2, &fields, index.MaxSetBytes)
+	c.Texts(3, &q.Prefixes, index.MaxPrefixes)
 	c.Flag(4, &q.IsCount)
+	c.Text(5, &q.Floor, maxPositionBytes)
+	codec.Pointer(c, 6, &q.Counted, codeQuery)
+
+	if c.Reading() {
+		q.Fields, q.IsCurrent = strings.CutPrefix(fields, currentLayout)
+	}
+}
+
+func codeQuery(c *codec.Codec, q *countedQuery) {
+	codec.List(c, 1, &q.Equal, index.MaxFields, func(c *codec.Codec, terms *[]document.Term) {
+		codec.List(c, 1, terms, index.MaxValues, func(c *codec.Codec, t *document.Term) {
+			c.Text(1, (*string)(t), math.MaxInt)
+		})
+	})
+	codec.Optional(c, 2, &q.Range, codeRange)
+	codec.List(c, 3, (*[]document.Condition)(&q.Filter), document.MaxConditions, codeCondition)
+}
+
+func codeCondition(c *codec.Codec, condition *document.Condition) {
+	field := condition.Field.String()
+	c.Text(1, &field, document.MaxPointerBytes)
+	codec.Optional(c, 2, &condition.Values, codeRange)
+	c.Flag(3, &condition.IsNegated)
+
+	if c.Reading() {
+		var err error
+		if condition.Field, err = document.ParsePointer(field); err != nil {
+			c.FailMessage("%v", err)
+		}
+	}
+}
+
+func codeRange(c *codec.Codec, r *document.Range) {
+	c.Text(1, (*string)(&r.Low.Term), math.MaxInt)
+	c.Flag(2, &r.Low.IsInclusive)
+	c.Text(3, (*string)(&r.High.Term), math.MaxInt)
+	c.Flag(4, &r.High.IsInclusive)
 }
 
 // requireAscending fails decoding if the partitions are out of order or out of range.
@@ -94,6 +142,8 @@ func codeScanReply(c *codec.Codec, a *scanReply) {
 	codec.Packed(c, 8, &a.Counts, ring.MaxPartitions)
 	c.Flag(9, &a.IsEstimated)
 	c.Texts(10, &a.Oversized, index.MaxOversized)
+	c.Texts(11, &a.Links, maxScanRows)
+	codec.Packed(c, 12, &a.Hashes, ring.MaxPartitions)
 }
 
 func codeBucket(c *codec.Codec, bucket *string) { c.Text(1, bucket, codec.MaxName) }
@@ -105,5 +155,8 @@ func codeIndexStatuses(c *codec.Codec, statuses *[]store.IndexStatus) {
 		codec.Number(c, 3, &s.Partition, ring.MaxPartitions)
 		codec.Count(c, 4, &s.Keys, math.MaxInt64)
 		codec.Count(c, 5, &s.Bytes, math.MaxInt64)
+		c.Flag(6, &s.IsCurrent)
+		codec.Number(c, 7, &s.Pause, math.MaxUint8)
+		codec.Count(c, 8, &s.Skipped, math.MaxInt64)
 	})
 }

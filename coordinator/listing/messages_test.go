@@ -11,6 +11,7 @@ import (
 	"starling/store"
 	"starling/store/codec"
 	"starling/store/datatype"
+	"starling/store/document"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -25,13 +26,27 @@ func messages() []rpctest.Message {
 	durableScan.Index = &indexScan{Mode: datatype.Map, Fields: `["/a"]`, Prefixes: []string{"", "\x02"}, IsCount: true}
 
 	statuses := []store.IndexStatus{{Fields: `["/a"]`, IsReady: true, Partition: 3, Keys: 1000, Bytes: 1 << 40}}
-	return []rpctest.Message{
-		rpctest.Of("index-status-request", "birds", indexStatusMethod.Request),
+	earlier := rpctest.Partial(
 		rpctest.Of("index-status-reply", statuses, indexStatusMethod.Reply),
 		rpctest.Of("list-request-durable", durableScan, listMethod.Request),
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
-		rpctest.Partial(rpctest.Of("list-request", testScan(), listMethod.Request))[0],
-	}
+		rpctest.Of("list-request", testScan(), listMethod.Request),
+	)
+
+	status, scan, reply := statuses[0], *durableScan.Index, testScanned()
+	status.IsCurrent, status.Pause, status.Skipped = true, store.PausedByQuota, 2
+	reply.Links, reply.Hashes = []string{"\xff"}, []uint32{0, 7}
+
+	condition := conditionOn("/b", "!=", 1)
+	scan.IsCurrent, scan.Floor, durableScan.Index = true, "\x05", &scan
+	scan.Counted = &countedQuery{equalTo(true).Equal, condition.Values, document.Filter{condition}}
+
+	return append(earlier,
+		rpctest.Of("index-status-request", "birds", indexStatusMethod.Request),
+		rpctest.Of("index-status-reply-paused", []store.IndexStatus{status}, indexStatusMethod.Reply),
+		rpctest.Of("list-request-count", durableScan, listMethod.Request),
+		rpctest.Of("list-reply-links", reply, listMethod.Reply),
+	)
 }
 
 func TestMessages(t *testing.T) { rpctest.Check(t, messages()) }

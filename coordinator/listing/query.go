@@ -31,6 +31,7 @@ import (
 //     round must cover. The cursor is that position, whether or not it has led to a result.
 //  3. A document belongs to the page that covers its first matching position, whichever entry has
 //     led to it. The pages cover disjoint positions, so an unchanged document is returned once.
+//  4. A page that holds the whole result has examined all candidates of one round.
 //
 // See docs/design/indexes.md.
 
@@ -61,15 +62,17 @@ type QueryRequest struct {
 
 // scan returns the request for the owners, and the description of its round.
 func (r *QueryRequest) scan(span object.Span, limit, maxRows int) (scanRequest, Request) {
-	config := index.NewConfig(r.Bucket, r.Mode, r.Query.Fields)
+	config := index.NewConfig(r.Bucket, r.Mode, r.Query.Layout)
+	_, floor := r.Query.Span()
 	scan := scanRequest{
 		Bucket:   r.Bucket,
 		Span:     span,
 		Limit:    uint32(limit),
 		MaxRows:  uint32(maxRows),
 		MaxBytes: MaxBytes,
-		Index:    &indexScan{Mode: config.Mode, Fields: config.Fields, Prefixes: r.Query.Prefixes()},
+		Index:    &indexScan{Mode: config.Mode, Fields: config.Fields, IsCurrent: !config.IsLegacy},
 	}
+	scan.Index.Prefixes, scan.Index.Floor = r.Query.Prefixes(), floor
 	return scan, Request{Bucket: r.Bucket, Consistency: r.Consistency, AllowPartial: r.AllowPartial}
 }
 
@@ -85,21 +88,41 @@ func (l *Lister) Query(ctx context.Context, req QueryRequest) (Page, error) {
 			rpc.ErrInvalid, MaxLimit)
 	}
 
-	span := req.Query.Span().Past(req.After)
-	q := &query{l: l, req: &req, start: span, rest: span, isRead: map[string]bool{}}
-	q.maxBytes, q.oversized = cmp.Or(req.MaxBytes, l.bounds.bytes), map[string]string{}
-	defer func() { l.metrics.documentsRead.Add(float64(q.reads)) }()
+	var q *query
+	err := l.inServedLayout(&req, func() error {
+		span, _ := req.Query.Span()
+		q = &query{l: l, req: &req, start: span.Past(req.After), rest: span.Past(req.After), isRead: map[string]bool{}}
+		q.maxBytes, q.oversized = cmp.Or(req.MaxBytes, l.bounds.bytes), map[string]string{}
+		defer func() { l.metrics.documentsRead.Add(float64(q.reads)) }()
+		return q.run(ctx)
+	})
+	if err != nil {
+		return Page{}, l.c.RecordFailure(ctx, "list", err)
+	}
+	return q.page(), nil
+}
 
-	for n := 0; n < l.bounds.rounds && !q.isFull(); n++ {
-		err := q.runRound(ctx, scanLimit(req.Limit-q.numCovered(), n))
-		if err != nil && (q.rest == q.start || errors.Is(err, replica.ErrGone)) {
-			return Page{}, l.c.RecordFailure(ctx, "list", err)
-		} else if err != nil {
-			break
-		}
+// run fills the page. After a failure, the page keeps what the earlier rounds have found.
+func (q *query) run(ctx context.Context) (err error) {
+	rounds, entries := 0, 0
+	for ; rounds < q.l.bounds.rounds && !q.isFull() && err == nil; rounds++ {
+		limit := scanLimit(q.req.Limit-q.numCovered(), rounds)
+		entries += limit
+		err = q.runRound(ctx, limit, q.l.bounds.rows)
 	}
 
-	return q.page(), nil
+	// Each round has its own snapshot, so a document that has moved to the front between two of
+	// them is in neither. One more round finds it, and reads no document twice.
+	if q.done && rounds > 1 && q.req.After == "" && len(q.found) <= q.req.Limit {
+		invariant.Rare("listing: a query checks its only page in one round")
+		q.rest, q.done = q.start, false
+		err = q.runRound(ctx, 2*entries, 2*rounds*q.l.bounds.rows)
+	}
+
+	if q.rest == q.start || errors.Is(err, replica.ErrGone) {
+		return err
+	}
+	return nil
 }
 
 // query is a page of a query under construction.
@@ -161,8 +184,8 @@ func (q *query) batchSize(attempt int) int {
 }
 
 // runRound collects up to limit candidates, and examines them until the page is full.
-func (q *query) runRound(ctx context.Context, limit int) error {
-	scan, of := q.req.scan(q.rest, limit, q.l.bounds.rows)
+func (q *query) runRound(ctx context.Context, limit, maxRows int) error {
+	scan, of := q.req.scan(q.rest, limit, maxRows)
 	rd, err := q.l.runIndexRound(ctx, scan, of)
 	if err != nil {
 		return err
@@ -175,7 +198,12 @@ func (q *query) runRound(ctx context.Context, limit int) error {
 		return err
 	}
 
+	q.addFirstPositions(rd)
 	candidates := rd.mergedPositions()
+	if len(q.isRead) > 0 {
+		candidates = slices.DeleteFunc(candidates, func(p string) bool { return q.isRead[q.req.Query.KeyOf(p)] })
+	}
+
 	for attempt := 0; len(candidates) > 0; attempt++ {
 		if q.isFull() {
 			return nil
@@ -194,6 +222,40 @@ func (q *query) runRound(ctx context.Context, limit int) error {
 		q.rest = q.rest.Past(rd.upTo)
 	}
 	return nil
+}
+
+// A linkedPosition is a position with its [index.Entry.Links].
+type linkedPosition struct{ position, links string }
+
+func (rd *round) addPositions(a *scanReply) {
+	for i, position := range a.Positions {
+		if i < len(a.Links) && a.Links[i] != "" {
+			rd.linked = append(rd.linked, linkedPosition{position, a.Links[i]})
+		} else {
+			rd.positions = append(rd.positions, position)
+		}
+	}
+}
+
+// addFirstPositions adds the linked positions to rd.positions, unless all owners that have
+// responded show the same earlier position of the document. A long array would otherwise make every
+// page read its document. One owner's word is not enough, because a merge can remove that position.
+func (q *query) addFirstPositions(rd *round) {
+	repeats := map[linkedPosition]int{}
+	for _, p := range rd.linked {
+		if q.req.Query.HasEarlierPosition(p.position, p.links) {
+			repeats[p]++
+		} else {
+			rd.positions = append(rd.positions, p.position)
+		}
+	}
+
+	q.skipped += len(repeats)
+	for p, owners := range repeats {
+		if owners < q.votesFor(rd, q.req.Query.KeyOf(p.position)).Received {
+			rd.positions = append(rd.positions, p.position)
+		}
+	}
 }
 
 // locateOversized adds to rd the positions of the keys that are [index.Oversized]. It keeps none of
@@ -269,10 +331,14 @@ func (q *query) examine(ctx context.Context, rd *round, positions []string) (n i
 	return n, nil
 }
 
+// votesFor returns how many owners of a key have responded in rd.
+func (q *query) votesFor(rd *round, key string) ring.Progress {
+	return rd.part(uint32(ring.Partition(q.req.Bucket, key, rd.total))).tally.Progress()
+}
+
 // consistencyFor returns the consistency at which to read a candidate that rd has found.
 func (q *query) consistencyFor(rd *round, key string) coordinator.Consistency {
-	p := rd.part(uint32(ring.Partition(q.req.Bucket, key, rd.total)))
-	if votes := p.tally.Progress(); !votes.IsMet() {
+	if votes := q.votesFor(rd, key); !votes.IsMet() {
 		return coordinator.Consistency{R: votes.Received, Strict: true}
 	}
 
@@ -384,35 +450,4 @@ func (rd *round) mergedPositions() []string {
 	positions := slices.DeleteFunc(rd.positions, isBeyond)
 	slices.SortFunc(positions, rd.req.Span.Compare)
 	return slices.Compact(positions)
-}
-
-// A Count is the approximate number of documents that a query selects.
-type Count struct {
-	// Entries is the number of matching entries. A document counts once for each position that it
-	// has, and stale owners may add entries for old values.
-	Entries uint64
-	// IsEstimated is true if Entries was extrapolated from a sample, or omits an oversized key.
-	IsEstimated bool
-	// IsPartial and DeadRows are as in [Page].
-	IsPartial bool
-	DeadRows  int
-}
-
-// Count counts the entries that a query selects, without reading any document. It takes each
-// partition's count from the owner with the most entries. It ignores the query's filter, and
-// req.After and req.Limit. It returns the same errors as [Lister.Query].
-func (l *Lister) Count(ctx context.Context, req QueryRequest) (Count, error) {
-	scan, of := req.scan(req.Query.Span(), 1, 1)
-	scan.Index.IsCount = true
-
-	rd, err := l.runIndexRound(ctx, scan, of)
-	if err != nil {
-		return Count{}, l.c.RecordFailure(ctx, "list", err)
-	}
-
-	count := Count{IsEstimated: rd.isEstimated, IsPartial: rd.isPartial(), DeadRows: rd.deadRows}
-	for _, n := range rd.counts {
-		count.Entries += n
-	}
-	return count, nil
 }

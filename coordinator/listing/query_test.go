@@ -14,12 +14,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
 	"starling/coordinator/route"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/document"
 	"starling/store/index"
 	"starling/store/object"
 )
@@ -53,15 +56,21 @@ func (c *queryCluster) build(at ...ring.NodeID) {
 	}
 }
 
-func termOf(value any) index.Term {
+func termOf(value any) document.Term {
 	text, _ := json.Marshal(value)
-	term, _ := index.ParseTerm(text)
+	term, _ := document.ParseTerm(text)
 	return term
+}
+
+func conditionOn(field, operator string, value any) document.Condition {
+	pointer, _ := document.ParsePointer(field)
+	c, _ := document.NewCondition(pointer, operator, termOf(value))
+	return c
 }
 
 func equalTo(values ...any) (q index.Query) {
 	for _, v := range values {
-		q.Equal = append(q.Equal, []index.Term{termOf(v)})
+		q.Equal = append(q.Equal, []document.Term{termOf(v)})
 	}
 	return q
 }
@@ -108,10 +117,14 @@ func (c *queryCluster) wantKeys(q index.Query, want ...string) {
 // nil, a bool, a float64, a string, or a slice of those.
 type modelDoc map[string]any
 
-var longText = strings.Repeat("x", index.MaxTermBytes)
+// Strings of 2,048 bytes sort in full. Those that begin with longText share an entry.
+var mediumText, longText = strings.Repeat("x", 2047), strings.Repeat("x", index.MaxTermBytes)
 
-// modelValues lists the values of the model in ascending order. The long strings share an entry.
-var modelValues = []any{nil, false, true, -2.0, -1.5, 0.0, 1.0, 2.0, 10.0, "", "1", "a", longText + "a", longText + "b"}
+// modelValues lists the values of the model in ascending order.
+var modelValues = []any{
+	nil, false, true, -2.0, -1.5, 0.0, 1.0, 2.0, 10.0,
+	"", "1", "a", mediumText + "a", mediumText + "b", longText + "a", longText + "b",
+}
 
 // rankOf returns the place of v in the order of values.
 func rankOf(v any) int { return slices.Index(modelValues, v) }
@@ -121,17 +134,34 @@ func isSameType(a, b any) bool { return fmt.Sprintf("%T", a) == fmt.Sprintf("%T"
 func randomValue(rng *rand.Rand) any { return modelValues[rng.IntN(len(modelValues))] }
 
 func randomDoc(rng *rand.Rand) modelDoc {
-	doc, array := modelDoc{}, rng.IntN(6)
-	for i, name := range []string{"a", "b", "c"} {
+	doc := modelDoc{}
+	for _, name := range []string{"a", "b", "c"} {
 		switch {
 		case rng.IntN(8) == 0:
-		case i == array:
+		case rng.IntN(3) == 0:
 			doc[name] = []any{randomValue(rng), randomValue(rng), randomValue(rng)}[:rng.IntN(4)]
 		default:
 			doc[name] = randomValue(rng)
 		}
 	}
 	return doc
+}
+
+// json returns the text of d, in which b is the field of an object, or of each object in a list.
+func (d modelDoc) json() []byte {
+	nested := maps.Clone(d)
+	if values, isArray := d["b"].([]any); isArray {
+		items := []any{map[string]any{}}
+		for _, v := range values {
+			items = append(items, map[string]any{"b": v})
+		}
+		nested["in"] = items
+	} else if v, exists := d["b"]; exists {
+		nested["in"] = map[string]any{"b": v}
+	}
+
+	text, _ := json.Marshal(nested)
+	return text
 }
 
 // ranks returns the ranks of the values of a field, or -1 for a missing field.
@@ -158,6 +188,9 @@ type modelQuery struct {
 	includesLow, includesHigh bool
 	reverse, isFiltered       bool
 	rejected                  any
+	// lacksC requires that c is missing, and prefix, unless nil, replaces the bounds.
+	lacksC bool
+	prefix any
 }
 
 func randomQuery(rng *rand.Rand) (q modelQuery) {
@@ -178,12 +211,16 @@ func randomQuery(rng *rand.Rand) (q modelQuery) {
 			*bound = v
 		}
 	}
+
+	if q.lacksC = rng.IntN(8) == 0; len(q.equal) < 2 && rng.IntN(5) == 0 {
+		q.low, q.high, q.prefix = nil, nil, []string{"", "a", "x", mediumText + "b", longText + "a"}[rng.IntN(5)]
+	}
 	return q
 }
 
 func (m modelQuery) query() (q index.Query) {
 	for _, values := range m.equal {
-		var terms []index.Term
+		var terms []document.Term
 		for _, v := range values {
 			terms = append(terms, termOf(v))
 		}
@@ -192,14 +229,20 @@ func (m modelQuery) query() (q index.Query) {
 	}
 
 	if m.low != nil {
-		q.Range.Low = index.Bound{Term: termOf(m.low), IsInclusive: m.includesLow}
+		q.Range.Low = document.Bound{Term: termOf(m.low), IsInclusive: m.includesLow}
 	}
 	if m.high != nil {
-		q.Range.High = index.Bound{Term: termOf(m.high), IsInclusive: m.includesHigh}
+		q.Range.High = document.Bound{Term: termOf(m.high), IsInclusive: m.includesHigh}
 	}
 	if m.isFiltered {
-		condition, _ := index.NewCondition("/c", "!=", termOf(m.rejected))
-		q.Filter = index.Filter{condition}
+		condition := conditionOn("/c", "!=", m.rejected)
+		q.Filter = document.Filter{condition}
+	}
+	if m.lacksC {
+		q.Filter = append(q.Filter, conditionOn("/c", "exists", false))
+	}
+	if m.prefix != nil {
+		q.Range, _ = document.PrefixRange(termOf(m.prefix))
 	}
 
 	q.Reverse = m.reverse
@@ -212,11 +255,14 @@ func (m modelQuery) matches(ranks []int) bool {
 			return false
 		}
 	}
-	if m.low == nil && m.high == nil {
+	if m.low == nil && m.high == nil && m.prefix == nil {
 		return true
 	}
 
 	r := ranks[len(m.equal)]
+	if prefix, hasPrefix := m.prefix.(string); hasPrefix {
+		return r >= rankOf("") && strings.HasPrefix(modelValues[r].(string), prefix)
+	}
 	return r >= 0 && isSameType(modelValues[r], cmp.Or(m.low, m.high)) &&
 		(m.low == nil || r > rankOf(m.low) || r == rankOf(m.low) && m.includesLow) &&
 		(m.high == nil || r < rankOf(m.high) || r == rankOf(m.high) && m.includesHigh)
@@ -224,7 +270,8 @@ func (m modelQuery) matches(ranks []int) bool {
 
 // position returns a text that sorts like the first position of doc, or "" if doc does not match.
 func (m modelQuery) position(key string, doc modelDoc) (first string) {
-	if m.isFiltered && slices.Contains(doc.ranks("c"), rankOf(m.rejected)) {
+	_, hasC := doc["c"]
+	if m.lacksC && hasC || m.isFiltered && slices.Contains(doc.ranks("c"), rankOf(m.rejected)) {
 		return ""
 	}
 
@@ -262,16 +309,17 @@ type indexModel struct {
 	rng    *rand.Rand
 	docs   map[string]modelDoc
 	writes uint64
+	// writesToAll keeps the replicas equal.
+	writesToAll bool
 }
 
 // write replaces, deletes or expires a random key at two or three of its owners, and returns the
 // key. An owner that misses the write keeps the entries of an older one.
 func (m *indexModel) write() string {
 	key, doc := fmt.Sprint("k", m.rng.IntN(120)), randomDoc(m.rng)
-	value, _ := json.Marshal(doc)
 
 	m.writes++
-	o := written(m.writes, string(value), m.rng.IntN(8) == 0)
+	o := written(m.writes, string(doc.json()), m.rng.IntN(8) == 0)
 	o.Siblings[0].Op = object.OpID{}
 	if !o.Siblings[0].Tombstone && m.rng.IntN(8) == 0 {
 		o.Siblings[0].ExpiresMS = time.Now().UnixMilli() + m.rng.Int64N(2)*time.Hour.Milliseconds()
@@ -280,7 +328,11 @@ func (m *indexModel) write() string {
 	if m.docs[key] = doc; o.DeadAtMS() <= time.Now().UnixMilli() {
 		delete(m.docs, key)
 	}
-	m.c.store(key, o, m.rng.Perm(3)[:2+m.rng.IntN(2)]...)
+	if m.writesToAll {
+		m.c.store(key, o, 0, 1, 2)
+	} else {
+		m.c.store(key, o, m.rng.Perm(3)[:2+m.rng.IntN(2)]...)
+	}
 	return key
 }
 
@@ -289,6 +341,13 @@ func (m *indexModel) write() string {
 func (m *indexModel) checkQuery(hasWrites bool) {
 	t, q := m.c.T, randomQuery(m.rng)
 	req := QueryRequest{Query: q.query(), Limit: []int{1, 2, 7, MaxLimit}[m.rng.IntN(4)]}
+
+	// A count is exact unless it says otherwise, which it must not if all owners agree.
+	count, err := m.c.listers[m.c.IDs[0]].Count(t.Context(), m.c.complete(req))
+	want := len(q.results(m.docs))
+	if err != nil || count.IsEstimated && m.writesToAll || !count.IsEstimated && int(count.Documents) != want {
+		t.Fatalf("%+.20v has the count %+v and %v, want %d", q, count, err, want)
+	}
 
 	isChanged := map[string]bool{}
 	entries := m.c.queryAll(req, func() {
@@ -318,8 +377,9 @@ func TestQueriesMatchAModel(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newQueryCluster(t, 3+int(seed%4), datatype.Siblings, "/a", "/b")
+				c := newQueryCluster(t, 3+int(seed%4), datatype.Siblings, "/a", "/in/b")
 				m := indexModel{c: c, rng: rand.New(rand.NewPCG(seed, 109)), docs: map[string]modelDoc{}}
+				m.writesToAll = seed >= 6
 
 				// Tight bounds end rounds and pages early.
 				for _, l := range c.listers {
@@ -350,7 +410,7 @@ func TestManyEqualTerms(t *testing.T) {
 		}
 		c.store("above", written(1, `{"n":1.5}`, false), 0)
 
-		req := QueryRequest{Query: index.Query{Range: index.Range{Low: index.Bound{Term: termOf(1)}}}, Limit: 10}
+		req := QueryRequest{Query: index.Query{Range: document.Range{Low: document.Bound{Term: termOf(1)}}}, Limit: 10}
 		if page, err := c.query(c.IDs[0], req); err != nil || len(page.Entries) != 1 || page.DeadRows > 0 {
 			t.Errorf("the exclusive bound returned %q and %v, and has passed %d rows",
 				names(page.Entries), err, page.DeadRows)
@@ -360,7 +420,7 @@ func TestManyEqualTerms(t *testing.T) {
 		if got := len(c.queryAll(req, nil)); got != n {
 			t.Errorf("the query returned %d keys, want %d", got, n)
 		}
-		if count, err := c.listers[c.IDs[0]].Count(t.Context(), c.complete(req)); err != nil || count.Entries != n {
+		if count, err := c.listers[c.IDs[0]].Count(t.Context(), c.complete(req)); err != nil || count.Documents != n {
 			t.Errorf("the count is %+v and %v, want %d", count, err, n)
 		}
 	})
@@ -371,7 +431,7 @@ func TestManyEqualTerms(t *testing.T) {
 func TestQueryFindsAnOversizedDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newQueryCluster(t, 3, datatype.LWW, "/tags", "/n")
-		tags := make([]int, 2000)
+		tags := make([]int, 11_000)
 		for i := range tags {
 			tags[i] = i
 		}
@@ -387,7 +447,7 @@ func TestQueryFindsAnOversizedDocument(t *testing.T) {
 			want  []string
 		}{
 			{equalTo(7), []string{"first", large, "last"}},
-			{equalTo(2000), nil},
+			{equalTo(11_000), nil},
 			{index.Query{}, []string{large, "first", "last"}},
 			{index.Query{Reverse: true}, []string{large, "last", "first"}},
 		} {
@@ -416,8 +476,8 @@ func TestQueryChargesForTheBytesThatItDiscards(t *testing.T) {
 		// A page ends once it has read too much, even if it has room for more keys.
 		c.listers[c.IDs[0]].bounds.bytes = size / maxReadRatio
 		req := QueryRequest{KeysOnly: true, Limit: 2}
-		rejectAll, _ := index.NewCondition("/n", "=", termOf(2))
-		req.Query.Filter = index.Filter{rejectAll}
+		rejectAll := conditionOn("/n", "=", 2)
+		req.Query.Filter = document.Filter{rejectAll}
 
 		if page, err := c.query(c.IDs[0], req); err != nil || !page.More || page.Next == "" {
 			t.Errorf("a page that discards every document has the cursor %q and the error %v", page.Next, err)
@@ -445,6 +505,99 @@ func TestWriteBetweenTheScanAndTheRead(t *testing.T) {
 			return err
 		})
 		c.wantKeys(equalTo("ada"), "untouched", "liked")
+	})
+}
+
+func TestOnlyPageHasADocumentThatMovesToTheFront(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/n")
+		for i := range 20 {
+			c.store(fmt.Sprint(i), written(1, fmt.Sprintf(`{"n":%d,"urgent":%t}`, i, i == 19), false), 0, 1, 2)
+		}
+
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			err := next(ctx, call)
+			if call.Method.Name == "list" {
+				synctest.Wait() // The local scan has finished too.
+				c.store("19", written(2, `{"n":-1,"urgent":true}`, false), 0, 1, 2)
+			}
+			return err
+		})
+		c.wantKeys(index.Query{Filter: document.Filter{conditionOn("/urgent", "=", true)}}, "19")
+	})
+}
+
+func numbers(n int) string {
+	text, _ := json.Marshal(rand.Perm(n))
+	return string(text)
+}
+
+// The combinations of two long arrays are too many to store, but each must find its document.
+func TestQueryFindsADocumentWithTwoLongArrays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/a", "/b")
+		c.store("wide", written(1, `{"a":`+numbers(300)+`,"b":`+numbers(300)+`}`, false), 0, 1, 2)
+		c.store("narrow", written(1, `{"a":7,"b":[8,400]}`, false), 0, 1, 2)
+
+		above := func(n int, isReverse bool) index.Query {
+			q := equalTo(7)
+			q.Range.Low.Term, q.Reverse = termOf(n), isReverse
+			return q
+		}
+		c.wantKeys(equalTo(7, 8), "narrow", "wide")
+		c.wantKeys(equalTo(7, 400), "narrow")
+		c.wantKeys(above(200, false), "wide", "narrow")
+		c.wantKeys(above(200, true), "narrow", "wide")
+		c.wantKeys(above(300, false), "narrow")
+
+		count, err := c.listers[c.IDs[0]].Count(t.Context(), c.complete(QueryRequest{Query: equalTo(7, 400)}))
+		if err != nil || count.Documents != 1 || count.IsEstimated {
+			t.Errorf("the count is %+v and %v", count, err)
+		}
+	})
+}
+
+func TestRangeOverArraysReadsEachDocumentOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const docs = 20
+		c := newQueryCluster(t, 3, datatype.LWW, "/prices")
+		for i := range docs {
+			c.store(fmt.Sprint(i), written(1, `{"prices":`+numbers(300)+`}`, false), 0, 1, 2)
+		}
+
+		entries, reads := c.queryAll(QueryRequest{Limit: 5}, nil), 0.0
+		for _, l := range c.listers {
+			reads += testutil.ToFloat64(l.metrics.documentsRead)
+		}
+		if len(entries) != docs || reads != docs {
+			t.Errorf("the query has returned %d documents, and read %v", len(entries), reads)
+		}
+	})
+}
+
+func TestQueriesContinueWhileTheLayoutChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/old")
+		c.store("k", written(1, `{"n":1}`, false), 0, 1, 2)
+		declare := func(isLegacy bool) {
+			for _, s := range c.Stores {
+				s.Indexes().PreferLegacy(isLegacy)
+			}
+			c.declareIndex("/n")
+		}
+
+		declare(true)
+		c.build(c.IDs...)
+		declare(false)
+
+		for ready := range len(c.IDs) + 1 {
+			c.build(c.IDs[:ready]...)
+			for _, id := range c.IDs {
+				if page, err := c.query(id, QueryRequest{Query: equalTo(1)}); err != nil || len(page.Entries) != 1 {
+					t.Errorf("with %d rebuilt indexes, the query returned %+v and %v", ready, page, err)
+				}
+			}
+		}
 	})
 }
 
@@ -571,8 +724,8 @@ func TestFilterAppliesAfterMerging(t *testing.T) {
 			}
 		}
 
-		isOpen, _ := index.NewCondition("/status", "=", termOf("open"))
-		entries, pages := c.listAll(c.IDs[0], Request{Limit: 10, Values: true, Filter: index.Filter{isOpen}})
+		isOpen := conditionOn("/status", "=", "open")
+		entries, pages := c.listAll(c.IDs[0], Request{Limit: 10, Values: true, Filter: document.Filter{isOpen}})
 		if got := names(entries); !slices.Equal(got, []string{"199", "299", "399", "499", "99"}) || pages > 2 {
 			t.Errorf("the listing returned %q on %d pages", got, pages)
 		}

@@ -63,26 +63,8 @@ type estimate struct {
 	median int64
 	// initialBytes and initialAdded are the results of bytes and own.Added at the time of the poll.
 	initialBytes, initialAdded int64
-	// baseline is the lowest use since the quota was last changed, and limit is that quota.
-	baseline, limit int64
-}
-
-// minAllowance is the least that a bucket may grow beyond its quota by the metadata of the writes
-// that the quota accepts.
-const minAllowance = 4 << 20
-
-// keepBaseline carries the baseline over from the previous poll, which may be nil. The baseline
-// starts again if the use may have risen without any write: while the meter counts older rows, or
-// when a partition is reported for the first time.
-func (e *estimate) keepBaseline(previous *estimate, limit int64, isCounted bool) {
-	if !isCounted {
-		return
-	}
-
-	e.limit = limit
-	if previous != nil && previous.limit == limit && previous.countUnknown() <= e.countUnknown() {
-		e.baseline = min(e.baseline, previous.baseline)
-	}
+	// countedPolls is the number of polls in a row that have found the meter counted.
+	countedPolls int
 }
 
 func (e *estimate) countUnknown() (n int) {
@@ -92,16 +74,6 @@ func (e *estimate) countUnknown() (n int) {
 		}
 	}
 	return n
-}
-
-// ceiling returns the use from which even renewals must not add to the bucket. It allows for half
-// of the quota. A bucket that was already larger than a new quota gets the same allowance.
-func (e *estimate) ceiling(limit int64) int64 {
-	start := e.baseline
-	if e.limit != limit {
-		start = e.initialBytes
-	}
-	return max(limit, start) + max(limit/2, minAllowance)
 }
 
 // newEstimate combines the reports of one poll. previous is nil for the first poll.
@@ -126,7 +98,6 @@ func newEstimate(own meter, isOwned []bool, reports []report, previous *estimate
 
 	e.median = e.medianSize()
 	e.initialBytes = e.bytes()
-	e.baseline = e.initialBytes
 	return e
 }
 
@@ -156,8 +127,12 @@ func (e *estimate) medianSize() int64 {
 	return known[(len(known)-1)/2]
 }
 
-// bytes returns the sum of all partitions.
+// bytes returns the sum of all partitions. e may be nil.
 func (e *estimate) bytes() (sum int64) {
+	if e == nil {
+		return 0
+	}
+
 	for p := range e.reported {
 		if size := e.sizeOf(p); size != unknown {
 			sum += size
@@ -168,9 +143,10 @@ func (e *estimate) bytes() (sum int64) {
 	return sum
 }
 
-// hasReached reports whether bytes is at least limit. Well below the limit, it does not need to
-// visit the partitions.
-func (e *estimate) hasReached(limit int64) bool {
-	upperBound := e.initialBytes + e.own.Added() - e.initialAdded
-	return upperBound >= limit && e.bytes() >= limit
+// upperBound returns at least e.bytes(), without visiting the partitions. e may be nil.
+func (e *estimate) upperBound() int64 {
+	if e == nil {
+		return 0
+	}
+	return e.initialBytes + e.own.Added() - e.initialAdded
 }

@@ -68,12 +68,12 @@ func TestOwnWritesCountBeforeTheNextPoll(t *testing.T) {
 	e := self.poll(nil, owning(10, 20))
 
 	self.added += 1000 // This node receives a partition that it does not own yet.
-	if e.hasReached(31) {
+	if e.bytes() != 30 {
 		t.Error("a transfer has used the quota")
 	}
 
 	self.sizes[0]++
-	if !e.hasReached(31) {
+	if e.bytes() != 31 || e.upperBound() < 31 {
 		t.Error("a write has not used the quota")
 	}
 }

@@ -3,6 +3,7 @@ package quota
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -34,7 +35,7 @@ type Options struct {
 }
 
 // A Tracker knows how much of each quota is used. Create one with [New], and keep [Tracker.Run]
-// running. Its methods are safe for concurrent use, and do not block.
+// running. Its methods are safe for concurrent use.
 type Tracker struct {
 	opts Options
 	node *coordinator.Coordinator
@@ -54,93 +55,123 @@ func New(o Options) *Tracker { return &Tracker{opts: o, node: o.Coordinator} }
 type Use struct {
 	// Bucket is the bucket's name, or "" for all undeclared buckets together.
 	Bucket string
-	// Bytes is the uncompressed size of one replica, and MaxBytes is the quota.
-	Bytes, MaxBytes int64
+	// Bytes is the uncompressed size of the live keys, their values and their index entries, and
+	// MaxBytes is the quota. EntryBytes is the part of Bytes that the entries take.
+	Bytes, MaxBytes, EntryBytes int64
+	// BookkeepingBytes is the size of all else that one replica stores, such as tombstones.
+	BookkeepingBytes, MaxBookkeepingBytes int64
 	// IsCounting is true while this node reads the data that is older than the quota. Bytes may
 	// then be too low.
 	IsCounting bool
 }
 
+// maxBookkeeping returns the limit on the bookkeeping of a bucket that may hold the given bytes. A
+// tiny value takes about three times its size, and leaves as large a tombstone.
+func maxBookkeeping(bytes int64) int64 { return max(8*min(bytes, math.MaxInt64/8), 32<<20) }
+
 // Check returns an error that wraps [store.ErrOverQuota] if the bucket with the given stored name
-// has reached its quota. The error wraps [store.ErrFarOverQuota] if it has also reached its
-// ceiling.
+// has reached its quota, or [store.ErrTooMuchBookkeeping] if it has reached that limit.
 func (t *Tracker) Check(stored string) error {
-	m := t.node.Replica.Meters().Of(stored)
-	if m == nil {
+	meters := t.node.Replica.Meters().Of(stored)
+	if meters == nil {
 		return nil
 	}
 
-	limit := t.limitOf(m)
-	if limit == 0 {
+	limit := t.limitOf(meters[store.RowBytes])
+	bound := func(m store.Measure) int64 { return t.estimateOf(meters[m]).upperBound() }
+	if limit == 0 ||
+		bound(store.ValueBytes)+bound(store.EntryBytes) < limit && bound(store.RowBytes) < maxBookkeeping(limit) {
 		return nil
 	}
 
-	e := t.estimateOf(m)
-	if !e.hasReached(limit) {
-		return nil
+	u := t.use(meters)
+	subject, setting := "bucket "+u.Bucket+" has", "its max_bytes"
+	if u.Bucket == "" {
+		subject, setting = "the undeclared buckets together have", "undeclared_max_bytes"
 	}
 
-	kind, suffix := store.ErrOverQuota, ""
-	if e.hasReached(e.ceiling(limit)) {
-		kind, suffix = store.ErrFarOverQuota, ", and even the metadata of further writes has no room"
+	switch {
+	case u.BookkeepingBytes >= u.MaxBookkeepingBytes:
+		return fmt.Errorf("%w: %s reached the limit of %s for bookkeeping, which grows with %s",
+			store.ErrTooMuchBookkeeping, subject, words.Bytes(u.MaxBookkeepingBytes), setting)
+	case u.Bytes >= limit:
+		return fmt.Errorf("%w: %s reached %s, which is %s", store.ErrOverQuota, subject, setting, words.Bytes(limit))
 	}
-
-	if m.Name() == store.UndeclaredMeter {
-		return fmt.Errorf("%w: the undeclared buckets together have reached undeclared_max_bytes, which is %s%s",
-			kind, words.Bytes(limit), suffix)
-	}
-
-	name, _, _ := bucket.ParseStoredName(stored)
-	return fmt.Errorf("%w: bucket %s has reached its max_bytes, which is %s%s", kind, name, words.Bytes(limit), suffix)
+	return nil
 }
 
 // UseOf returns the quota that applies to the bucket with the given stored name. ok is false if
 // there is none.
 func (t *Tracker) UseOf(stored string) (_ Use, ok bool) {
-	m := t.node.Replica.Meters().Of(stored)
-	if m == nil {
+	meters := t.node.Replica.Meters().Of(stored)
+	if meters == nil {
 		return Use{}, false
 	}
 
-	u := t.use(m)
+	u := t.use(meters)
 	return u, u.MaxBytes > 0
 }
 
 // Uses returns all quotas, sorted by the stored names of their buckets.
 func (t *Tracker) Uses() (uses []Use) {
 	for _, m := range t.node.Replica.Meters().List() {
-		if u := t.use(m); u.MaxBytes > 0 {
+		if m.Measure != store.RowBytes {
+			continue
+		}
+		if u, ok := t.UseOf(m.Bucket()); ok {
 			uses = append(uses, u)
 		}
 	}
 	return uses
 }
 
-func (t *Tracker) use(m *store.Meter) Use {
-	name, _, _ := bucket.ParseStoredName(m.Name())
-	return Use{Bucket: name, Bytes: t.estimateOf(m).bytes(), MaxBytes: t.limitOf(m), IsCounting: !m.IsCounted()}
+func (t *Tracker) use(meters []*store.Meter) Use {
+	bytes := func(m store.Measure) int64 { return t.estimateOf(meters[m]).bytes() }
+	values, entries := bytes(store.ValueBytes), bytes(store.EntryBytes)
+
+	u := Use{Bytes: values + entries, MaxBytes: t.limitOf(meters[store.RowBytes]), EntryBytes: entries}
+	u.Bucket, _, _ = bucket.ParseStoredName(meters[store.RowBytes].Bucket())
+	u.IsCounting = slices.ContainsFunc(meters[:store.PlannedBytes], isCounting)
+
+	// A bucket may have been larger than its quota from the start.
+	if u.MaxBookkeepingBytes = maxBookkeeping(max(u.MaxBytes, values)); !u.IsCounting {
+		u.BookkeepingBytes = max(0, bytes(store.RowBytes)-values)
+	}
+	return u
 }
+
+func isCounting(m *store.Meter) bool { return m != nil && !m.IsCounted() }
 
 // limitOf returns the quota of a meter. It returns 0 for a meter that is being created or deleted.
 func (t *Tracker) limitOf(m *store.Meter) int64 {
-	if m.Name() == store.UndeclaredMeter {
+	if m.Bucket() == store.Undeclared {
 		return t.opts.UndeclaredMaxBytes
 	}
-	return int64(t.node.Replica.Properties(m.Name()).MaxBytes)
+	return int64(t.node.Replica.Properties(m.Bucket()).MaxBytes)
 }
 
-// estimateOf returns the estimate for a meter. Before its first poll, that rests on this node's
-// partitions only.
+// estimateOf returns the estimate for a meter, or nil if m is nil. Before its first poll, that
+// rests on this node's partitions only.
 func (t *Tracker) estimateOf(m *store.Meter) *estimate {
-	if e := t.lastEstimate(m.Name()); e != nil {
+	if m == nil {
+		return nil
+	}
+	if e := t.lastEstimate(m); e != nil {
 		return e
 	}
 	return newEstimate(m, t.ownedPartitions(), nil, nil)
 }
 
-func (t *Tracker) lastEstimate(name string) *estimate {
-	if all := t.estimates.Load(); all != nil {
-		return (*all)[name]
+// lastEstimate returns nil unless the last poll has covered m.
+func (t *Tracker) lastEstimate(m *store.Meter) *estimate {
+	all := t.estimates.Load()
+	if all == nil {
+		return nil
+	}
+
+	// The meter of planned entries moves from one index to the next.
+	if e := (*all)[m.Name()]; e != nil && (m.Measure != store.PlannedBytes || e.own == m) {
+		return e
 	}
 	return nil
 }
@@ -165,6 +196,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 	for {
 		began := time.Now()
 		members := t.poll(ctx)
+		t.node.Replica.Meters().OmitExpired(t.node.NowMS(), t.recountInterval)
 
 		interval := max(pollInterval, time.Duration(members)*intervalPerMember)
 		if sleep.For(ctx, interval-time.Since(began)) != nil || ctx.Err() != nil {
@@ -173,12 +205,21 @@ func (t *Tracker) Run(ctx context.Context) error {
 	}
 }
 
+// recountInterval returns the least time between two counts that remove a bucket's expired values
+// from its use.
+func (t *Tracker) recountInterval(stored string) time.Duration {
+	if u, _ := t.UseOf(stored); u.Bytes >= u.MaxBytes/2 {
+		return pollInterval
+	}
+	return 10 * pollInterval
+}
+
 // poll replaces the estimates, and returns the number of members that it has queried.
 func (t *Tracker) poll(ctx context.Context) (members int) {
 	meters := t.node.Replica.Meters().List()
 	if len(meters) == 0 {
 		t.reports = nil
-		t.estimates.Store(nil)
+		t.estimates.Store(&map[string]*estimate{})
 		return 0
 	}
 
@@ -198,9 +239,11 @@ func (t *Tracker) poll(ctx context.Context) (members int) {
 			reports = append(reports, byMeter[m.Name()])
 		}
 
-		previous := t.lastEstimate(m.Name())
+		previous := t.lastEstimate(m)
 		estimates[m.Name()] = newEstimate(m, isOwned, reports, previous)
-		estimates[m.Name()].keepBaseline(previous, t.limitOf(m), m.IsCounted())
+		if previous != nil && m.IsCounted() {
+			estimates[m.Name()].countedPolls = previous.countedPolls + 1
+		}
 	}
 
 	t.estimates.Store(&estimates)
@@ -233,13 +276,14 @@ func (t *Tracker) fetchReports(ctx context.Context, id ring.NodeID, meters []*st
 }
 
 // handleSizes returns the reports that differ from the sender's. The report of a meter that this
-// node lacks is empty.
+// node lacks is empty, and so is that of planned entries that it is still counting.
 func (t *Tracker) handleSizes(_ context.Context, req sizesRequest) (reply sizesReply, _ error) {
 	isOwned := t.ownedPartitions()
 
 	for _, known := range req.Meters {
 		var r report
-		if m := t.node.Replica.Meters().Named(known.Meter); m != nil {
+		m := t.node.Replica.Meters().Named(known.Meter)
+		if m != nil && (m.Measure != store.PlannedBytes || m.IsCounted()) {
 			r = newReport(m, isOwned)
 		}
 

@@ -45,6 +45,7 @@ func init() {
 		62: register.ErrCallEnded,
 		64: index.ErrTooManyEntries,
 		65: store.ErrOverQuota,
+		67: store.ErrTooMuchBookkeeping,
 	})
 
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)

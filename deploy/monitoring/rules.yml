@@ -422,6 +422,15 @@ groups:
         annotations:
           summary: "More than 80 % of the quota of {{ $labels.subject }} is used"
           runbook_url: docs/runbooks/QuotaSpaceLow.md
+      - alert: IndexBuildPaused
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="IndexBuildPaused",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The build of {{ $labels.subject }} has paused for lack of room"
+          runbook_url: docs/runbooks/IndexBuildPaused.md
       - alert: EditsUnsettled
         expr: |-
           max by (cluster, subject) (starling_finding{finding="EditsUnsettled",severity!="note"})

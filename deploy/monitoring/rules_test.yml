@@ -1079,6 +1079,37 @@ tests:
       - eval_time: 2m
         alertname: QuotaSpaceLow
         exp_alerts: []
+  - name: IndexBuildPaused fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="IndexBuildPaused",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="IndexBuildPaused",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: IndexBuildPaused
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "The build of n3 has paused for lack of room"
+              runbook_url: docs/runbooks/IndexBuildPaused.md
+  - name: IndexBuildPaused is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="IndexBuildPaused",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="IndexBuildPaused",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: IndexBuildPaused
+        exp_alerts: []
   - name: EditsUnsettled fires
     interval: 1m
     input_series:

@@ -52,6 +52,8 @@ var (
 	ScopedIDs = DefineFeature(Definition{Number: 2, Name: "scoped-idempotency-keys"})
 	// Transactions lets registers hold intents and commit records.
 	Transactions = DefineFeature(Definition{Number: 3, Name: "transactions", Permanent: true})
+	// FullIndexes gives indexes the layout with long terms, several arrays and exact counts.
+	FullIndexes = DefineFeature(Definition{Number: 4, Name: "full-indexes"})
 )
 
 // DefineFeature adds a feature to this build. It must be called to initialize a package-level

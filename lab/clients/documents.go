@@ -145,6 +145,7 @@ func replaceFields(doc oracle.Document) []mapOp {
 		{Op: "set", Path: string(oracle.Rank), Value: doc.Rank},
 		{Op: "set", Path: string(oracle.Color), Value: doc.Color},
 		{Op: "set", Path: string(oracle.Tags), Value: []int{}},
+		{Op: "set", Path: "/labels", Value: doc.Labels},
 	}
 	for _, tag := range slices.Sorted(slices.Values(doc.Tags)) {
 		ops = append(ops, mapOp{Op: "add-to-set", Path: string(oracle.Tags), Value: tag})

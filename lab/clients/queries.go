@@ -22,7 +22,7 @@ import (
 // done. It selects a new node for each page.
 func (d *Documents) RunQuerier(ctx context.Context, site, i int, until time.Duration, node func() int) {
 	rng := rand.New(rand.NewPCG(d.s.Seed, uint64(5200+site*SiteStride+i)))
-	indexes := []oracle.Index{scenario.ByGroup, scenario.ByTag}
+	indexes := []oracle.Index{scenario.ByGroup, scenario.ByTag, scenario.ByLabel}
 	if len(d.s.Indexing.Changes) > 0 {
 		indexes = append(indexes, scenario.ByRank)
 	}
@@ -131,22 +131,42 @@ func (d *Documents) read(ctx context.Context, c *oracle.Call, at int, method, pa
 }
 
 func encodeQuery(q oracle.Query, cursor string) string {
-	body := map[string]any{"reverse": q.Reverse, "limit": q.Limit, "partial": q.AllowsPartial, "cursor": cursor}
-	if len(q.Equal) > 0 {
-		body["equal"] = q.Equal
+	body := selectionOf(q)
+	body["reverse"], body["limit"], body["partial"], body["cursor"] = q.Reverse, q.Limit, q.AllowsPartial, cursor
+	return encodeJSON(body)
+}
+
+// selectionOf returns the members that the bodies of a query and of its count share.
+func selectionOf(q oracle.Query) map[string]any {
+	operand := func(field oracle.Field, term int) any {
+		if field == oracle.Labels {
+			return oracle.NewLabel(term).Name
+		}
+		return term
 	}
 
-	for _, c := range q.Bounds {
-		body[map[string]string{">": "gt", ">=": "gte", "<": "lt", "<=": "lte"}[c.Operator]] = c.Value
+	equal := make([][]any, len(q.Equal))
+	for i, terms := range q.Equal {
+		for _, term := range terms {
+			equal[i] = append(equal[i], operand(q.Index.Fields[i], term))
+		}
 	}
 
 	where := [][]any{}
 	for _, c := range q.Where {
-		where = append(where, []any{c.Field, c.Operator, c.Value})
+		value := operand(c.Field, c.Value)
+		if c.Operator == "exists" {
+			value = c.Value == 1
+		}
+		where = append(where, []any{c.Field, c.Operator, value})
 	}
 
-	body["where"] = where
-	return encodeJSON(body)
+	body := map[string]any{"equal": equal, "where": where}
+	names := map[string]string{">": "gt", ">=": "gte", "<": "lt", "<=": "lte", "prefix": "prefix"}
+	for _, c := range q.Bounds {
+		body[names[c.Operator]] = operand(c.Field, c.Value)
+	}
+	return body
 }
 
 func decodeRows(keys []client.KeyDocument) (rows []oracle.Row) {
@@ -189,7 +209,10 @@ func (d *Documents) CompareWithScan(ctx context.Context, indexes []oracle.Index,
 		q.Limit = max(q.Limit, len(scan)/8)
 		compare(q, oracle.Strict, anyNode)
 
-		v, failure := d.checkCount(ctx, index, scan, anyNode())
+		v, failure := d.checkCount(ctx, oracle.Query{Index: index}, scan, anyNode())
+		violations, err = append(violations, v), cmp.Or(err, failure)
+
+		v, failure = d.checkCount(ctx, q, scan, anyNode())
 		violations, err = append(violations, v), cmp.Or(err, failure)
 	}
 
@@ -228,14 +251,14 @@ func (d *Documents) scan(ctx context.Context, at int) (rows []oracle.Row, _ erro
 }
 
 func (d *Documents) checkCount(
-	ctx context.Context, index oracle.Index, scan []oracle.Row, at int,
+	ctx context.Context, q oracle.Query, scan []oracle.Row, at int,
 ) (*oracle.Violation, error) {
 	var doc client.IndexCount
-	c := d.beginRead(index.Name+"{count}", oracle.Strict)
-	if err := d.read(ctx, c, at, "POST", "/indexes/"+index.Name+"/count?", "{}", &doc); err != nil {
+	c, body := d.beginRead("the count of "+q.String(), oracle.Strict), encodeJSON(selectionOf(q))
+	if err := d.read(ctx, c, at, "POST", "/indexes/"+q.Index.Name+"/count?", body, &doc); err != nil {
 		return nil, err
 	}
 
 	d.ledger.Recorder.End(c, oracle.Acknowledged)
-	return d.history.CheckCount(c, index, int(doc.Count), scan), nil
+	return d.history.CheckCount(c, q, int(doc.Count), doc.Estimated, scan), nil
 }

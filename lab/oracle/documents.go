@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -14,30 +15,50 @@ import (
 // for a missing field.
 type Document struct {
 	// ID is the ID of the call that has written the document.
-	ID    int   `json:"id"`
-	Group int   `json:"group,omitzero"`
-	Rank  int   `json:"rank"`
-	Color int   `json:"color"`
-	Tags  []int `json:"tags"`
+	ID     int     `json:"id"`
+	Group  int     `json:"group,omitzero"`
+	Rank   int     `json:"rank"`
+	Color  int     `json:"color"`
+	Tags   []int   `json:"tags"`
+	Labels []Label `json:"labels"`
 }
+
+// A Label stands for a term from 1 to 9. A list of them is a list of objects whose strings differ
+// only after a long beginning.
+type Label struct {
+	Name string `json:"name"`
+}
+
+// NewLabel returns the label of a term.
+func NewLabel(term int) Label { return Label{strings.Repeat("x", 300) + strconv.Itoa(term)} }
+
+// String returns the term of l.
+func (l Label) String() string { return strings.TrimLeft(l.Name, "x") }
 
 // A Field is the JSON Pointer of a field of a [Document].
 type Field string
 
 // The fields of a document.
 const (
-	ID    Field = "/id"
-	Group Field = "/group"
-	Rank  Field = "/rank"
-	Color Field = "/color"
-	Tags  Field = "/tags"
+	ID     Field = "/id"
+	Group  Field = "/group"
+	Rank   Field = "/rank"
+	Color  Field = "/color"
+	Tags   Field = "/tags"
+	Labels Field = "/labels/name"
 )
 
 // terms returns the value of a field, or the members of an array.
-func (d Document) terms(f Field) []int {
+func (d Document) terms(f Field) (terms []int) {
 	switch {
 	case f == Tags:
 		return d.Tags
+	case f == Labels:
+		for _, l := range d.Labels {
+			term, _ := strconv.Atoi(l.String())
+			terms = append(terms, term)
+		}
+		return terms
 	case f == Group && d.Group == 0:
 		return nil
 	}
@@ -50,7 +71,8 @@ type Row struct {
 	Values []Document
 }
 
-// A Condition compares a field with a number. Operator is one of =, !=, <, <=, > and >=.
+// A Condition compares a field with a number. Operator is one of =, !=, <, <=, > and >=, or
+// prefix for [Labels]. With the operator exists, Value is 1 for true and 0 for false.
 type Condition struct {
 	Field    Field
 	Operator string
@@ -58,8 +80,13 @@ type Condition struct {
 }
 
 func (c Condition) accepts(term int) bool {
-	if c.Operator == "!=" {
+	switch c.Operator {
+	case "!=":
 		return term != c.Value
+	case "prefix":
+		return term == c.Value
+	case "exists":
+		return min(term, 1) == c.Value
 	}
 	return term != 0 && strings.Contains(c.Operator, []string{"<", "=", ">"}[1+cmp.Compare(term, c.Value)])
 }
@@ -76,7 +103,7 @@ type Query struct {
 	// Equal holds the allowed values of each leading field.
 	Equal [][]int
 	// Bounds holds the conditions on the first field that Equal leaves open. Where is the filter,
-	// whose fields must be present in every document, and must not be arrays.
+	// whose fields must not be arrays.
 	Bounds, Where []Condition
 	Reverse       bool
 	Limit         int
@@ -106,7 +133,7 @@ func (q Query) compare(a, b position) int {
 // positions returns the distinct positions at which the values of a row match q, in q's order.
 func (q Query) positions(row Row) (list []position) {
 	for _, d := range row.Values {
-		if slices.ContainsFunc(q.Where, func(c Condition) bool { return !c.accepts(d.terms(c.Field)[0]) }) {
+		if slices.ContainsFunc(q.Where, func(c Condition) bool { return !c.accepts(cmp.Or(d.terms(c.Field)...)) }) {
 			continue
 		}
 

@@ -171,7 +171,7 @@ func (h *QueryHistory) isMadeOf(d Document, writes []*Call) bool {
 		return slices.ContainsFunc(written, func(w Document) bool { return reflect.DeepEqual(w, d) })
 	}
 
-	for _, f := range []Field{ID, Group, Rank, Color, Tags} {
+	for _, f := range []Field{ID, Group, Rank, Color, Tags, Labels} {
 		for _, term := range d.terms(f) {
 			if !slices.ContainsFunc(written, func(w Document) bool { return slices.Contains(w.terms(f), term) }) {
 				return false
@@ -303,30 +303,16 @@ func (h *QueryHistory) CompareWithScan(it *Iteration, scan []Row) *Violation {
 	return nil
 }
 
-// CheckCount verifies the count of all entries of an index, which the call r has returned, under
-// the conditions of [QueryHistory.CompareWithScan]. A query reads each candidate, so only a count
-// shows an entry that should have been deleted.
-func (h *QueryHistory) CheckCount(r *Call, index Index, count int, scan []Row) *Violation {
-	q, shown := Query{Index: index}, map[string][]Document{}
-	for _, row := range scan {
-		shown[row.Key] = row.Values
-	}
-
-	floor, limit := 0, 0
-	for key := range h.writes {
-		// A sibling that has lost or has expired keeps its entries, although no read returns it.
-		hidden := slices.DeleteFunc(h.possibleWrites(key, r), func(w *Call) bool {
-			return h.Mode != LWWMode && (h.Mode != SiblingsMode || w.TTL == 0)
-		})
-
-		floor += len(q.positions(Row{key, shown[key]}))
-		limit += len(q.positions(Row{key, append(h.documentsOf(hidden), shown[key]...)}))
-	}
-
-	if h.HintsOnly || floor <= count && count <= limit {
+// CheckCount verifies the count of q, which the call r has returned, under the conditions of
+// [QueryHistory.CompareWithScan]. A query reads each candidate, so only a count shows an entry that
+// should have been deleted.
+func (h *QueryHistory) CheckCount(r *Call, q Query, count int, isEstimated bool, scan []Row) *Violation {
+	want := len(q.Select(scan))
+	if h.HintsOnly || count == want && !isEstimated {
 		return nil
 	}
 
-	text := fmt.Sprintf("#%d counted %d entries, but a scan yields %d to %d", r.ID, count, floor, limit)
+	text := fmt.Sprintf("#%d counted %d documents (estimated: %t), but a scan yields %d",
+		r.ID, count, isEstimated, want)
 	return h.violation(Unindexed, text, r)
 }

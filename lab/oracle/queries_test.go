@@ -106,9 +106,9 @@ func TestQueriesAndCountsMustEqualAScan(t *testing.T) {
 		t.Error("a missing or an extra row was accepted")
 	}
 
-	for count := 3; count <= 5; count++ {
-		if v := f.CheckCount(it.Pages[0].Call, byTag, count, scan); (v == nil) != (count == 4) {
-			t.Errorf("a count of %d for 4 entries has the violation %v", count, v)
+	for count := 2; count <= 4; count++ {
+		if v := f.CheckCount(it.Pages[0].Call, Query{Index: byTag}, count, false, scan); (v == nil) != (count == 3) {
+			t.Errorf("a count of %d for 3 documents has the violation %v", count, v)
 		}
 	}
 }

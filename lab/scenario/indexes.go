@@ -20,6 +20,7 @@ const Documents = "documents"
 var (
 	ByGroup = oracle.Index{Name: "by_group", Fields: [2]oracle.Field{oracle.Group, oracle.Rank}}
 	ByTag   = oracle.Index{Name: "by_tag", Fields: [2]oracle.Field{oracle.Tags, oracle.Rank}}
+	ByLabel = oracle.Index{Name: "by_label", Fields: [2]oracle.Field{oracle.Tags, oracle.Labels}}
 	ByRank  = oracle.Index{Name: "by_rank", Fields: [2]oracle.Field{oracle.Rank, oracle.Tags}}
 )
 
@@ -151,13 +152,19 @@ func randomTerms(rng *rand.Rand, n int) []int {
 	return terms
 }
 
-// RandomDocument returns a document without an ID. It may lack a group, or have no tags.
+// RandomDocument returns a document without an ID. It may lack a group, or have no tags or labels.
 func RandomDocument(rng *rand.Rand) oracle.Document {
+	labels := []oracle.Label{}
+	for _, term := range randomTerms(rng, rng.IntN(3)) {
+		labels = append(labels, oracle.NewLabel(term))
+	}
+
 	return oracle.Document{
-		Group: rng.IntN(maxTerm + 1),
-		Rank:  randomTerm(rng),
-		Color: randomTerm(rng),
-		Tags:  randomTerms(rng, rng.IntN(4)),
+		Labels: labels,
+		Group:  rng.IntN(maxTerm + 1),
+		Rank:   randomTerm(rng),
+		Color:  randomTerm(rng),
+		Tags:   randomTerms(rng, rng.IntN(4)),
 	}
 }
 
@@ -181,10 +188,16 @@ func RandomQuery(rng *rand.Rand, index oracle.Index) oracle.Query {
 		}
 	}
 
-	if len(q.Equal) < len(index.Fields) {
+	if len(q.Equal) < len(index.Fields) && index.Fields[len(q.Equal)] == oracle.Labels {
+		add(&q.Bounds, oracle.Labels, "prefix")
+	}
+	if len(q.Equal) < len(index.Fields) && q.Bounds == nil {
 		add(&q.Bounds, index.Fields[len(q.Equal)], ">", ">=")
 		add(&q.Bounds, index.Fields[len(q.Equal)], "<", "<=")
 	}
 	add(&q.Where, oracle.Color, "=", "!=", "<", ">=")
+	if rng.IntN(6) == 0 {
+		q.Where = append(q.Where, oracle.Condition{Field: oracle.Group, Operator: "exists", Value: rng.IntN(2)})
+	}
 	return q
 }

@@ -21,7 +21,7 @@ import (
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
-	"starling/store/index"
+	"starling/store/document"
 	"starling/store/object"
 )
 
@@ -368,8 +368,8 @@ type listParams struct {
 
 	// hasValuesFlag is true if the request has set values explicitly.
 	hasValuesFlag bool
-	fields        index.Projection
-	filter        index.Filter
+	fields        document.Projection
+	filter        document.Filter
 	allowsPartial bool
 }
 

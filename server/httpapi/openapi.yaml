@@ -610,13 +610,11 @@ paths:
       operationId: countIndex
       tags: [keys]
       x-access: [list, read]
-      summary: Count the matches of a query approximately, without reading documents.
+      summary: Count the documents that a query selects.
       description: |
-        The result is the number of matching index entries that have not expired. For each
-        partition, it comes from the owner with the most entries, among as many owners as
-        `consistency` or `r` requires. A document counts more than once if the range covers several
-        members of its array, or if its concurrent values have different fields. Above 100,000
-        entries, a node may extrapolate from their share of its disk space.
+        As many owners as `consistency` or `r` requires each count their own replica. The result is
+        exact unless it is marked as `estimated`. That happens if the owners differ, above 100,000
+        entries, and until an upgraded cluster has built the index again.
       parameters:
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/readConsistency'
@@ -5435,7 +5433,9 @@ components:
           example: {by_author: [/author, /created]}
     FieldPointer:
       type: string
-      description: A JSON Pointer (RFC 6901) of at most 256 bytes and 8 levels.
+      description: |
+        A JSON Pointer (RFC 6901) of at most 256 bytes and 8 levels. `/items/sku` and `/items/*/sku`
+        both name the field `sku` of each object in the array `items`.
       pattern: '^/'
       example: /author/name
     Scalar:
@@ -5449,6 +5449,9 @@ components:
         One end of a range on the first field that `equal` does not fix. A range contains only
         values of the type of its bounds. At most one of `gt` and `gte` may be set, and at most one
         of `lt` and `lte`.
+    FieldPrefix:
+      type: string
+      description: The range of the strings with this beginning. It excludes `gt`, `gte`, `lt` and `lte`.
     Equalities:
       type: array
       maxItems: 3
@@ -5474,11 +5477,12 @@ components:
       maxItems: 8
       description: |
         Conditions that a document must all satisfy, after its replicas have been merged. Each is a
-        field, one of the operators `=`, `!=`, `<`, `<=`, `>` and `>=`, and a value. An array or a
-        set satisfies a condition if one of its members does. `!=` is the negation of `=`, so it
-        holds for a missing field. The other operators need a number or a string, and hold only for
-        fields of that type. With siblings, one of them must satisfy all conditions, and all are
-        returned. A value that is not a JSON object is never selected.
+        field, one of the operators `=`, `!=`, `<`, `<=`, `>`, `>=`, `prefix` and `exists`, and a
+        value. An array or a set satisfies a condition if one of its members does. `!=` is the
+        negation of `=`, so it holds for a missing field. `exists` needs true or false, and `prefix`
+        a string. The other operators need a number or a string, and hold only for fields of that
+        type. With siblings, one of them must satisfy all conditions, and all are returned. A value
+        that is not a JSON object is never selected.
       items:
         type: array
         minItems: 3
@@ -5501,6 +5505,8 @@ components:
         gte: {$ref: '#/components/schemas/Bound'}
         lt: {$ref: '#/components/schemas/Bound'}
         lte: {$ref: '#/components/schemas/Bound'}
+        prefix: {$ref: '#/components/schemas/FieldPrefix'}
+        where: {$ref: '#/components/schemas/Filter'}
         partial: {$ref: '#/components/schemas/AllowsPartial'}
     Query:
       type: object
@@ -5512,6 +5518,7 @@ components:
         gte: {$ref: '#/components/schemas/Bound'}
         lt: {$ref: '#/components/schemas/Bound'}
         lte: {$ref: '#/components/schemas/Bound'}
+        prefix: {$ref: '#/components/schemas/FieldPrefix'}
         reverse: {type: boolean, default: false, description: Return the documents in descending order.}
         limit: {type: integer, minimum: 1, maximum: 1000, default: 100, description: The maximum number of keys in a page. A page is also limited to about 4 MiB of whole documents.}
         cursor:
@@ -5547,8 +5554,8 @@ components:
       required: [count, estimated]
       additionalProperties: false
       properties:
-        count: {type: integer, description: '`count` is the number of matching entries. A document counts more than once if a range covers several members of its array, or several of its siblings.', minimum: 0}
-        estimated: {type: boolean, description: '`estimated` reports whether `count` was extrapolated, which can happen above 100,000 entries. It is also true if the index has a document whose entries exceed the limit of 1 MiB.'}
+        count: {type: integer, minimum: 0}
+        estimated: {type: boolean, description: '`estimated` is false if `count` is exact. It is true if the replicas differ, and can be true above 100,000 entries, or until an upgraded cluster has built the index again.'}
         partial: {type: boolean, description: '`partial` reports whether some partition was counted at too few owners.'}
     Indexes:
       # Generated from client.IndexesDocument.
@@ -5568,6 +5575,7 @@ components:
               fields: {type: array, description: '`fields` holds the JSON Pointers of the index.', items: {$ref: '#/components/schemas/FieldPointer'}}
               ready: {type: boolean, description: '`ready` reports whether enough members are ready and reachable for a query at `quorum`.'}
               progress: {type: number, description: '`progress` is the mean progress of the members that have responded, from 0 to 1.', maximum: 1, minimum: 0}
+              skipped_keys: {type: integer, description: '`skipped_keys` is the sum of the members'' skipped keys, divided by the number of replicas.', minimum: 0}
               nodes:
                 type: array
                 items:
@@ -5576,10 +5584,12 @@ components:
                   additionalProperties: false
                   properties:
                     node: {type: string}
-                    state: {type: string, enum: [building, ready, unreachable]}
+                    state: {type: string, enum: [building, paused, ready, unreachable]}
                     progress: {type: number, description: '`progress` is the share of the partitions that the member''s build has covered, from 0 to 1.', maximum: 1, minimum: 0}
                     keys_read: {type: integer, description: '`keys_read` is the number of keys that the build has read.', minimum: 0}
                     disk_bytes: {type: integer, description: '`disk_bytes` estimates the compressed size of the entries. It omits the most recent writes.', minimum: 0}
+                    skipped_keys: {type: integer, description: '`skipped_keys` counts up to 100,000 keys with a value that the index cannot hold: one that is no JSON object, or whose first indexed field is an object, a nested array or no valid JSON.', minimum: 0}
+                    reason: {type: string, description: '`reason` says why the index is paused.'}
     Context:
       type: string
       description: Opaque; letters, digits and `-`, `_`, `~`.
@@ -6433,9 +6443,10 @@ components:
         op: {type: string, enum: [set, remove, add-to-set, remove-from-set, increment, test, test-absent]}
         path: {type: string, description: 'A JSON Pointer (RFC 6901) to a field. Only the path of a test can lead into an array. In a linearizable bucket, a test or an increment can name the whole value with the empty path.'}
         value: {description: 'The new value for `set`, the expected value for `test`, or the member for `add-to-set` and `remove-from-set`.'}
-        delta: {type: integer, format: int64, description: The amount for `increment`.}
-        min: {type: integer, format: int64, description: 'In a linearizable bucket: a negative `delta` fails with 412 if the result would be lower.'}
-        max: {type: integer, format: int64, description: 'In a linearizable bucket: a positive `delta` fails with 412 if the result would be higher.'}
+        operator: {type: string, enum: ['=', '!=', '<', '<=', '>', '>=', prefix, exists], description: 'Makes `test` compare the field with `value` as a filter does.'}
+        delta: {type: number, description: 'The amount for `increment`. A map needs a 64-bit integer, and a linearizable bucket adds any number exactly.'}
+        min: {type: number, description: 'In a linearizable bucket: a negative `delta` fails with 412 if the result would be lower.'}
+        max: {type: number, description: 'In a linearizable bucket: a positive `delta` fails with 412 if the result would be higher.'}
     Batch:
       type: object
       required: [operations]

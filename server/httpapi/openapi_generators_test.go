@@ -85,7 +85,7 @@ func TestHeadResponsesDeclareNoBody(t *testing.T) {
 // @hey-api/openapi-ts uses only one media type: the first that is JSON, or else the first of all.
 // The test reads the text, because parsing loses the order.
 func TestPreferredMediaTypesComeFirst(t *testing.T) {
-	text := bytes.Join(bytes.Fields(document), []byte(" "))
+	text := bytes.Join(bytes.Fields(openAPI), []byte(" "))
 	for _, mediaType := range []string{"application/json", wire.DefaultContentType, "text/event-stream"} {
 		if bytes.Count(text, []byte(mediaType+": schema:")) !=
 			bytes.Count(text, []byte("content: "+mediaType+": schema:")) {

@@ -29,11 +29,11 @@ var generatedSchema = regexp.MustCompile(
 
 func TestSchemasAreGenerated(t *testing.T) {
 	g := newSchemaGenerator(t)
-	for _, m := range generatedSchema.FindAllStringSubmatch(string(document), -1) {
+	for _, m := range generatedSchema.FindAllStringSubmatch(string(openAPI), -1) {
 		g.schemaNames[m[3]], g.links[m[3]] = m[2], m[2]
 	}
 
-	want := generatedSchema.ReplaceAllStringFunc(string(document), func(old string) string {
+	want := generatedSchema.ReplaceAllStringFunc(string(openAPI), func(old string) string {
 		m := generatedSchema.FindStringSubmatch(old)
 		text, err := yaml.Dump(g.object(m[3]), yaml.WithIndent(2), yaml.WithLineWidth(-1))
 		g.check(err)
@@ -42,7 +42,7 @@ func TestSchemasAreGenerated(t *testing.T) {
 
 	if *update {
 		g.check(os.WriteFile("openapi.yaml", []byte(want), 0o644))
-	} else if want != string(document) {
+	} else if want != string(openAPI) {
 		t.Error("openapi.yaml does not match the Go types: run this test with -update")
 	}
 }

@@ -22,7 +22,7 @@ import (
 )
 
 var loadDocument = sync.OnceValues(func() (*openapi3.T, error) {
-	doc, err := openapi3.NewLoader().LoadFromData(document)
+	doc, err := openapi3.NewLoader().LoadFromData(openAPI)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func checkBody(t *testing.T, req *http.Request, a *answer, ref string) {
 func TestDocumentServed(t *testing.T) {
 	f := serve(t)
 	a := f.do("GET", "/openapi.yaml", "").want(200)
-	if !bytes.Equal(a.body, document) || openapi(t).OpenAPI != "3.1.0" {
+	if !bytes.Equal(a.body, openAPI) || openapi(t).OpenAPI != "3.1.0" {
 		t.Errorf("the server returned a different document: %.80q", a.body)
 	}
 }

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"encoding/json/jsontext"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"starling/server/httpapi/internal/op"
 	"starling/server/httpapi/internal/problem"
 	"starling/server/httpapi/internal/wire"
+	"starling/store/document"
 	"starling/store/index"
 	"starling/store/strictjson"
 )
@@ -32,13 +34,15 @@ type queryRequest struct {
 	query     listing.QueryRequest
 }
 
-// countBody is the body of a count, and the part of a query's body that selects entries.
+// countBody is the body of a count, and the part of a query's body that selects documents.
 type countBody struct {
 	Equal   []jsontext.Value `json:"equal"`
 	GT      jsontext.Value   `json:"gt"`
 	GTE     jsontext.Value   `json:"gte"`
 	LT      jsontext.Value   `json:"lt"`
 	LTE     jsontext.Value   `json:"lte"`
+	Prefix  jsontext.Value   `json:"prefix"`
+	Where   jsontext.Value   `json:"where"`
 	Partial bool             `json:"partial"`
 }
 
@@ -50,7 +54,6 @@ type queryBody struct {
 	Cursor  string         `json:"cursor"`
 	Values  *bool          `json:"values"`
 	Fields  jsontext.Value `json:"fields"`
-	Where   jsontext.Value `json:"where"`
 }
 
 // indexHandler returns the handler for a query or a count, whose path ends with the name of o.
@@ -173,9 +176,9 @@ func (b *countBody) parseBounds(query *index.Query) (err error) {
 			_ = strictjson.Unmarshal(text, &values) // The body is valid JSON.
 		}
 
-		terms := make([]index.Term, len(values))
+		terms := make([]document.Term, len(values))
 		for j := range values {
-			if terms[j], err = index.ParseTerm(values[j]); err != nil {
+			if terms[j], err = document.ParseTerm(values[j]); err != nil {
 				return fmt.Errorf("equal[%d] has %s, but a value %w", i, problem.Truncate(string(values[j])), err)
 			}
 		}
@@ -190,11 +193,19 @@ func (b *countBody) parseBounds(query *index.Query) (err error) {
 	if query.Range.High, err = parseBound("lt", b.LT, b.LTE); err != nil {
 		return err
 	}
+
+	if b.Prefix != nil {
+		prefix, err := document.ParseTerm(b.Prefix)
+		if err != nil || b.Prefix.Kind() != '"' || query.Range != (document.Range{}) {
+			return errors.New("prefix must be a string, and cannot be used with gt, gte, lt or lte")
+		}
+		query.Range, _ = document.PrefixRange(prefix) // It is a string.
+	}
 	return query.Validate()
 }
 
 // parseBound parses one end of a range. name is the name of its exclusive form.
-func parseBound(name string, exclusive, inclusive jsontext.Value) (b index.Bound, err error) {
+func parseBound(name string, exclusive, inclusive jsontext.Value) (b document.Bound, err error) {
 	text := exclusive
 	switch {
 	case exclusive != nil && inclusive != nil:
@@ -205,7 +216,7 @@ func parseBound(name string, exclusive, inclusive jsontext.Value) (b index.Bound
 		return b, nil
 	}
 
-	if b.Term, err = index.ParseTerm(text); err != nil {
+	if b.Term, err = document.ParseTerm(text); err != nil {
 		err = fmt.Errorf("%s is %s, but must be a number or a string", name, problem.Truncate(string(text)))
 	}
 	return b, err
@@ -252,7 +263,7 @@ func (q *queryRequest) withPaging(req listing.Request) listing.QueryRequest {
 	return query
 }
 
-// respondCount responds with the number of entries that a query selects.
+// respondCount responds with the number of documents that a query selects.
 func (s *Server) respondCount(q *queryRequest) *problem.Problem {
 	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout)
 	defer cancel()
@@ -271,7 +282,7 @@ func (s *Server) respondCount(q *queryRequest) *problem.Problem {
 
 	s.setListHeaders(q.keyRequest)
 	wire.WriteJSON(q, http.StatusOK, client.IndexCount{
-		Count:     int64(count.Entries),
+		Count:     int64(count.Documents),
 		Estimated: count.IsEstimated,
 		Partial:   count.IsPartial,
 	})

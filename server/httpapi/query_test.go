@@ -54,7 +54,7 @@ func (x *fakeIndexes) Query(_ context.Context, req listing.QueryRequest) (listin
 
 func (x *fakeIndexes) Count(ctx context.Context, req listing.QueryRequest) (listing.Count, error) {
 	page, err := x.Query(ctx, req)
-	return listing.Count{Entries: uint64(len(page.Entries)), IsPartial: page.IsPartial}, err
+	return listing.Count{Documents: uint64(len(page.Entries)), IsPartial: page.IsPartial}, err
 }
 
 func (x *fakeIndexes) List(ctx context.Context, req listing.Request) (listing.Page, error) {
@@ -117,6 +117,9 @@ func TestQueryRejectsBadInput(t *testing.T) {
 		`{"fields":["title"]}`:              "JSON Pointer",
 		`{"where":["/a","=",1]}`:            "array of conditions",
 		`{"where":[["/a","==",1]]}`:         "must be one of =, !=",
+		`{"where":[["/a","exists",1]]}`:     "needs true or false",
+		`{"prefix":1}`:                      "prefix must be a string",
+		`{"prefix":"a","gt":"a"}`:           "cannot be used with gt",
 		`{"where":[["/a","<",true]]}`:       "needs a number or a string",
 		`{"where":[["/a","=",["x"]]]}`:      "must be a string, a number",
 		strings.Repeat(" ", 257<<10) + "{}": "exceeds the limit",
@@ -124,7 +127,7 @@ func TestQueryRejectsBadInput(t *testing.T) {
 		f.do("POST", byAuthor+"/query", body, jsonBody).wantProblem(400, problem.KindBody.Slug, want)
 	}
 
-	f.do("POST", byAuthor+"/count", `{"where":[]}`, jsonBody).wantProblem(400, problem.KindBody.Slug, "unknown field")
+	f.do("POST", byAuthor+"/count", `{"limit":1}`, jsonBody).wantProblem(400, problem.KindBody.Slug, "unknown field")
 	f.do("POST", byAuthor+"/query?sloppy=true", "").wantProblem(400, problem.KindParameter.Slug, "a query accepts")
 	f.do("POST", byAuthor+"/query?typed=true", `{"fields":["/a"]}`, jsonBody).
 		wantProblem(400, problem.KindParameter.Slug, "either fields or typed")

@@ -7,7 +7,7 @@ import (
 
 	"starling/client"
 	"starling/server/httpapi/internal/problem"
-	"starling/store/index"
+	"starling/store/document"
 	"starling/store/object"
 	"starling/store/strictjson"
 )
@@ -22,7 +22,7 @@ func (p *listParams) setFields(text []byte) (err error) {
 		return errors.New(`must be a JSON array of JSON Pointers, such as ["/title","/author/name"]`)
 	}
 
-	p.fields, err = index.ParseProjection(pointers)
+	p.fields, err = document.ParseProjection(pointers)
 	return err
 }
 
@@ -35,8 +35,8 @@ func (p *listParams) setWhere(text []byte) error {
 	if strictjson.Unmarshal(text, &conditions) != nil || conditions == nil {
 		return errWhere
 	}
-	if len(conditions) > index.MaxConditions {
-		return fmt.Errorf("there are %d conditions, but the limit is %d", len(conditions), index.MaxConditions)
+	if len(conditions) > document.MaxConditions {
+		return fmt.Errorf("there are %d conditions, but the limit is %d", len(conditions), document.MaxConditions)
 	}
 
 	for _, parts := range conditions {
@@ -46,12 +46,17 @@ func (p *listParams) setWhere(text []byte) error {
 			return errWhere
 		}
 
-		value, err := index.ParseTerm(parts[2])
+		value, err := document.ParseTerm(parts[2])
 		if err != nil {
 			return fmt.Errorf("the value %s %w", problem.Truncate(string(parts[2])), err)
 		}
 
-		condition, err := index.NewCondition(field, operator, value)
+		pointer, err := document.ParsePointer(field)
+		if err != nil {
+			return err
+		}
+
+		condition, err := document.NewCondition(pointer, operator, value)
 		if err != nil {
 			return err
 		}
@@ -83,7 +88,7 @@ func (p *listParams) readsValues() bool { return p.values || len(p.filter) > 0 }
 
 // newProjectedDocument returns the JSON representation of a key with chosen fields. It has neither
 // a context nor dots, so a client cannot replace the whole document with it by mistake.
-func newProjectedDocument(key string, live []object.Sibling, fields index.Projection) client.KeyDocument {
+func newProjectedDocument(key string, live []object.Sibling, fields document.Projection) client.KeyDocument {
 	projected := make([]object.Sibling, len(live))
 	for i, s := range live {
 		s.ContentType, s.Value = "application/json", fields.Apply(s.Value)

@@ -61,7 +61,7 @@ func New(o Options) (*Server, error) {
 	s.metrics.Register(o.Metrics, o.Admission, s.conns.Len, o.MaxConnections)
 
 	s.gate = &gate.Gate{Node: o.Node, Conns: s.conns, Metrics: s.metrics, MaxConnections: o.MaxConnections}
-	s.Admin = adminapi.New(o.Admin, s.gate, s.router, document)
+	s.Admin = adminapi.New(o.Admin, s.gate, s.router, openAPI)
 	s.routes()
 	return s, nil
 }
@@ -187,10 +187,10 @@ func (s *Server) allowedMethods(r *http.Request) (methods []string) {
 	return methods
 }
 
-// document is the OpenAPI 3.1 description of this API.
+// openAPI is the OpenAPI 3.1 description of this API.
 //
 //go:embed openapi.yaml
-var document []byte
+var openAPI []byte
 
 // Traffic returns the key request counters, accumulated since the server was created.
 func (s *Server) Traffic() traffic.Counts { return s.metrics.Traffic() }

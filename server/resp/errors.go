@@ -99,6 +99,9 @@ var (
 var errOverQuota = reject("OOM command not allowed when the bucket has reached its quota: " +
 	"delete keys, or ask an admin to raise max_bytes")
 
+var errTooMuchBookkeeping = reject("OOM command not allowed when the bucket holds too many tombstones and " +
+	"records of retries: wait for the purge, or ask an admin to raise max_bytes")
+
 const largeValueRemedy = "Store smaller values, or raise max_value_bytes of the nodes and of the bucket."
 
 func wrongArity(name string) *errorReply {
@@ -133,6 +136,8 @@ func errorReplyFor(err error, write bool) *errorReply {
 		return errNotInteger
 	case errors.Is(err, redisvalue.ErrOverflow):
 		return errOverflow
+	case errors.Is(err, store.ErrTooMuchBookkeeping):
+		return errTooMuchBookkeeping
 	case errors.Is(err, store.ErrOverQuota):
 		return errOverQuota
 	case errors.Is(err, object.ErrTooLarge):

@@ -11,6 +11,7 @@ import (
 
 	"starling/ring"
 	"starling/store/datatype"
+	"starling/store/index"
 )
 
 // Limits on a [Registry].
@@ -256,13 +257,18 @@ func (reg Registry) checkGrowth(next Registry) error {
 }
 
 // Validate returns an error wrapping [ErrInvalid] if the records are unsorted, contain a duplicate
-// name or an invalid record, or number more than [MaxMerged].
+// name or an invalid record, or number more than [MaxMerged]. It does not parse the definitions of
+// indexes, because every change would then pay for those of all buckets. [CheckTransition] checks
+// new definitions, and their readers omit malformed ones.
 func (reg Registry) Validate() error {
 	if len(reg) > MaxMerged {
 		return fmt.Errorf("%w: %d records exceed the limit of %d", ErrInvalid, len(reg), MaxMerged)
 	}
 
 	for i, r := range reg {
+		if r.Declared && len(r.Properties.Indexes) <= index.MaxSetBytes {
+			r.Properties.Indexes = ""
+		}
 		if err := r.Validate(); err != nil {
 			return err
 		}
@@ -284,6 +290,14 @@ func CheckTransition(from, to Registry) error {
 	}
 	if err := from.checkGrowth(to); err != nil {
 		return err
+	}
+
+	for i := range to {
+		if set := to[i].Properties.Indexes; set != "" && set != from.Find(to[i].Name).Properties.Indexes {
+			if err := validateIndexes(set); err != nil {
+				return err
+			}
+		}
 	}
 
 	for _, before := range from {

@@ -10,6 +10,7 @@ import (
 	"starling/store/datatype/jsontree"
 	"starling/store/datatype/redisvalue"
 	"starling/store/datatype/register"
+	"starling/store/document"
 	"starling/store/object"
 )
 
@@ -21,17 +22,7 @@ import (
 type Bounds struct{ Min, Max *int64 }
 
 // IsSet reports whether b has any bound.
-func (b Bounds) IsSet() bool { return b.count() > 0 }
-
-func (b Bounds) count() (n int) {
-	if b.Min != nil {
-		n++
-	}
-	if b.Max != nil {
-		n++
-	}
-	return n
-}
+func (b Bounds) IsSet() bool { return b.Min != nil || b.Max != nil }
 
 // Check returns an error if no value is within b.
 func (b Bounds) Check() error {
@@ -179,17 +170,18 @@ func keepsExpiry(patch, old object.Sibling) bool {
 // key's other writes wait for the patch.
 const maxSetWork = 64 << 20
 
-// checkSetWork assumes that each set operation compares its member with size bytes.
+// checkSetWork assumes that each set operation and each comparison reads size bytes.
 func checkSetWork(ops []mapOp, size int) error {
 	n := 0
 	for i := range ops {
-		if ops[i].verb == opAddToSet || ops[i].verb == opRemoveFromSet {
+		if ops[i].verb == opAddToSet || ops[i].verb == opRemoveFromSet || ops[i].operator != "" {
 			n++
 		}
 	}
 
 	if limit := maxSetWork / size; n > limit {
-		return modeMismatchf("the patch has %d set operations, but the limit is %d for a value of this size", n, limit)
+		return modeMismatchf(
+			"the patch has %d set operations and comparisons, but the limit is %d for a value of this size", n, limit)
 	}
 	return nil
 }
@@ -320,6 +312,10 @@ func (op *mapOp) fail(kind, format string, args ...any) *FailedCondition {
 // test checks a condition on the whole value v. As in RFC 6902, section 4.6, the path may lead into
 // arrays, and numbers are compared by value.
 func (op *mapOp) test(v *jsontree.Value) error {
+	if op.operator != "" {
+		return op.compare(v)
+	}
+
 	for _, name := range op.path {
 		v = childOf(v, name)
 	}
@@ -331,6 +327,19 @@ func (op *mapOp) test(v *jsontree.Value) error {
 		return op.fail(op.verb, "does not exist")
 	case op.verb == opTest && textOf(*v).text != textOf(op.operand).text:
 		return op.fail(op.verb, "differs from the expected value")
+	}
+	return nil
+}
+
+// compare checks a test with an operator on the whole value v, as a filter would.
+func (op *mapOp) compare(v *jsontree.Value) error {
+	var doc document.Document
+	if v != nil {
+		doc = v.Append(nil)
+	}
+
+	if !op.comparison.Holds(doc) {
+		return op.fail(op.verb, "does not satisfy %s %.64s", op.operator, op.operand.Append(nil))
 	}
 	return nil
 }
@@ -383,28 +392,36 @@ func (op *mapOp) applyTo(v *jsontree.Value) (*jsontree.Value, error) {
 	return v, nil
 }
 
+// increment adds exactly. The sum of two 64-bit integers must be one too, because many programs
+// could not read it back.
 func (op *mapOp) increment(v *jsontree.Value) (*jsontree.Value, error) {
-	var before int64
-	if v != nil {
-		var ok bool
-		if before, ok = intOf(*v); !ok {
-			return nil, modeMismatchf("increment needs a 64-bit integer at %.80q, but it holds another value",
-				op.pointerTo(len(op.path)))
-		}
+	v = cmp.Or(v, &jsontree.Value{Text: "0"})
+	before, isNumber := decimalOf(*v)
+	_, wasInt := intOf(*v)
+	_, addsInt := intOf(op.operand)
+
+	switch isCount := len(op.path) == 0 && addsInt; {
+	case !isNumber:
+		return nil, modeMismatchf("increment needs a number at %.80q, but it holds another value",
+			op.pointerTo(len(op.path)))
+	case isCount && !wasInt:
+		return nil, modeMismatchf("adding an integer to the whole value needs a 64-bit integer, and not %.64s", v.Text)
 	}
 
-	delta, _ := intOf(op.operand)
-	total := sum{}.plus(before).plus(delta)
-	after, fits := total.int64()
+	delta, _ := decimalOf(op.operand)
+	total, ok := before.Add(delta)
+	after := &jsontree.Value{Text: total.String()}
+	_, isInt := intOf(*after)
 
-	switch b := op.bounds; {
-	case delta < 0 && b.Min != nil && (!fits || after < *b.Min):
-		return nil, op.fail("min", "would be %s, which is below the min of %d", total.append(nil), *b.Min)
-	case delta > 0 && b.Max != nil && (!fits || after > *b.Max):
-		return nil, op.fail("max", "would be %s, which is above the max of %d", total.append(nil), *b.Max)
-	case !fits:
-		return nil, fmt.Errorf("%w: it would be %s", ErrRange, total.append(nil))
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("%w: it would have over %d digits", ErrRange, jsontree.MaxSumDigits)
+	case delta.Sign() < 0 && op.min != nil && total.Compare(*op.min) < 0:
+		return nil, op.fail("min", "would be %s, which is below the min of %.64s", total, op.min)
+	case delta.Sign() > 0 && op.max != nil && total.Compare(*op.max) > 0:
+		return nil, op.fail("max", "would be %s, which is above the max of %.64s", total, op.max)
+	case wasInt && addsInt && !isInt:
+		return nil, fmt.Errorf("%w: it would be %s", ErrRange, total)
 	}
-
-	return &jsontree.Value{Text: strconv.FormatInt(after, 10)}, nil
+	return after, nil
 }

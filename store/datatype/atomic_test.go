@@ -27,7 +27,8 @@ func patchOf(text string) []byte {
 			words = append([]string{operand}, words...)
 		}
 
-		for ; len(words) > 0 && slices.Contains([]string{operand, "min", "max"}, words[0]); words = words[2:] {
+		names := []string{operand, "min", "max", "operator"}
+		for ; len(words) > 0 && slices.Contains(names, words[0]); words = words[2:] {
 			if !json.Valid([]byte(words[1])) {
 				words[1] = strconv.Quote(words[1])
 			}
@@ -66,7 +67,21 @@ func TestApplyPatch(t *testing.T) {
 		{`{"n":1}`, "increment /n " + maxInt, "it would be 9223372036854775808"},
 		{"41", `[{"op":"increment","path":"","delta":1}]`, "42"},
 
-		{`{"n":"1"}`, "increment /n 1", "needs a 64-bit integer"},
+		{`{"n":"1"}`, "increment /n 1", "needs a number"},
+		{`{"n":0.1}`, "increment /n 0.2 max 0.3", `{"n":0.3}`},
+		{`{"n":12.345678901234567891}`, "increment /n -1e1", `{"n":2.345678901234567891}`},
+		{`{"n":0.5}`, "increment /n -0.51 min 0", "0 min /n"},
+		{`{"n":-0.5}`, "increment /n -1 min -1.5", `{"n":-1.5}`},
+		{`{"n":1e999999}`, "increment /n 0.5", "over 400 digits"},
+		{"1.5", `[{"op":"increment","path":"","delta":1}]`, "needs a 64-bit integer"},
+
+		{`{"n":2}`, `test /n 2.0 operator >= test /m false operator exists`, `{"n":2}`},
+		{`{"n":2}`, `test /n 2 operator <`, "0 test /n"},
+		{`{"s":[{"a":"tea"}]}`, `test /s/a te operator prefix test /s/a tea operator !=`, "1 test /s/a"},
+		{"", `test /n 1 operator != test /n 1 operator >`, "1 test /n"},
+		{`{}`, `test /n [1] operator =`, "must be a string, a number"},
+		{`{}`, `test /n 1 operator like`, "must be one of"},
+
 		{`{"a":[1]}`, "remove /a/0", "cannot lead into the array"},
 		{`7`, "set /a 1", "needs an object"},
 		{strings.Repeat(" ", 1<<20) + "{}", strings.Repeat("add-to-set /s 1 ", 70), "the limit is 63"},

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"starling/store/datatype/jsontree"
+	"starling/store/document"
 )
 
 // modeMismatchf returns an error that wraps [ErrModeMismatch].
@@ -137,7 +138,11 @@ type mapOp struct {
 	verb    string
 	path    []string // It is empty only for the whole value of a linearizable key.
 	operand jsontree.Value
-	bounds  Bounds
+	// min and max are the bounds of an increment, or nil.
+	min, max *jsontree.Decimal
+	// operator and comparison are set for a test that compares like a filter.
+	operator   string
+	comparison document.Condition
 	// members replaces the operand of a set operation; see [groupSetOps].
 	members *memberChanges
 }
@@ -236,7 +241,7 @@ const NeedsLinearizable = "a condition requires a bucket with conflicts=lineariz
 func rejectOperations(pointer string, v jsontree.Value) error {
 	verb, _ := v.Field("op")
 	isOtherField := func(f jsontree.Value) bool {
-		return !slices.Contains([]string{"op", "path", "value", "delta", "min", "max"}, f.Name)
+		return !slices.Contains([]string{"op", "path", "value", "delta", "min", "max", "operator"}, f.Name)
 	}
 
 	if _, isVerb := operands[verb.Text]; isVerb && !slices.ContainsFunc(v.Items, isOtherField) {
@@ -304,12 +309,11 @@ func parseMapOp(v jsontree.Value, m Mode) (op mapOp, err error) {
 	}
 
 	op.verb = verb.Text
-	if op.verb == opIncrement {
-		if op.bounds, err = parseBounds(v); err != nil {
-			return op, fmt.Errorf("increment of %.64q: %w", pointer.Text, err)
-		}
+	numOptions, err := op.parseOptions(v, pointer.Text)
+	if err != nil {
+		return op, fmt.Errorf("%s of %.64q: %w", op.verb, pointer.Text, err)
 	}
-	if m != Linearizable && (op.isTest() || op.bounds.IsSet()) {
+	if m != Linearizable && (op.isTest() || numOptions > 0) {
 		return op, errors.New(NeedsLinearizable)
 	}
 
@@ -327,16 +331,20 @@ func parseMapOp(v jsontree.Value, m Mode) (op mapOp, err error) {
 		depth++
 	}
 
-	fields := len(v.Items) - op.bounds.count()
+	fields := len(v.Items) - numOptions
 	_, isInt := intOf(op.operand)
+	_, isNumber := decimalOf(op.operand)
 	switch {
 	case operand == "" && fields != 2:
 		return op, fmt.Errorf(`%s of %.64q must have only the fields "op" and "path"`, op.verb, pointer.Text)
 	case operand != "" && (!ok || fields != 3):
 		return op, fmt.Errorf(`%s of %.64q must have exactly the fields "op", "path" and %q`,
 			op.verb, pointer.Text, operand)
-	case op.verb == opIncrement && !isInt:
-		return op, fmt.Errorf(`"delta" for %.64q must be a 64-bit integer`, pointer.Text)
+	case op.verb == opIncrement && !isNumber:
+		return op, fmt.Errorf(`"delta" for %.64q must be a number`, pointer.Text)
+	case op.verb == opIncrement && !isInt && m != Linearizable:
+		return op, fmt.Errorf(`"delta" for %.64q must be a 64-bit integer; `+
+			"only a bucket with conflicts=linearizable adds decimals", pointer.Text)
 	case depth > MaxMapDepth:
 		return op, fmt.Errorf("%.64q would be nested more than %d levels deep", pointer.Text, MaxMapDepth)
 	}
@@ -344,27 +352,52 @@ func parseMapOp(v jsontree.Value, m Mode) (op mapOp, err error) {
 	return op, nil
 }
 
-// parseBounds returns the bounds of the increment v.
-func parseBounds(v jsontree.Value) (b Bounds, err error) {
-	if b.Min, err = parseBound(v, "min"); err != nil {
-		return b, err
+// parseOptions parses the optional fields of the operation v, and returns their number.
+func (op *mapOp) parseOptions(v jsontree.Value, pointer string) (n int, err error) {
+	for _, field := range v.Items {
+		switch {
+		case op.verb == opIncrement && field.Name == "min":
+			op.min, err = parseBound(field)
+		case op.verb == opIncrement && field.Name == "max":
+			op.max, err = parseBound(field)
+		case op.verb == opTest && field.Name == "operator":
+			operand, _ := v.Field("value")
+			op.operator = field.Text
+			op.comparison, err = parseComparison(pointer, field.Text, operand)
+		default:
+			continue
+		}
+
+		if n++; err != nil {
+			return n, err
+		}
 	}
-	if b.Max, err = parseBound(v, "max"); err != nil {
-		return b, err
+
+	if op.min != nil && op.max != nil && op.min.Compare(*op.max) > 0 {
+		return n, fmt.Errorf("min is %.64s, which is above the max of %.64s", op.min, op.max)
 	}
-	return b, b.Check()
+	return n, nil
 }
 
-// parseBound returns nil if v lacks the named field.
-func parseBound(v jsontree.Value, name string) (*int64, error) {
-	field, exists := v.Field(name)
-	if !exists {
-		return nil, nil
+func parseBound(field jsontree.Value) (*jsontree.Decimal, error) {
+	d, ok := decimalOf(field)
+	if !ok {
+		return nil, fmt.Errorf("%q must be a number", field.Name)
+	}
+	return &d, nil
+}
+
+func parseComparison(pointer, operator string, operand jsontree.Value) (c document.Condition, err error) {
+	var field document.Pointer
+	if pointer != "" {
+		if field, err = document.ParsePointer(pointer); err != nil {
+			return c, err
+		}
 	}
 
-	n, ok := intOf(field)
-	if !ok {
-		return nil, fmt.Errorf("%q must be a 64-bit integer", name)
+	value, err := document.ParseTerm(operand.Append(nil))
+	if err != nil {
+		return c, fmt.Errorf(`with an operator, "value" %w`, err)
 	}
-	return new(n), nil
+	return document.NewCondition(field, operator, value)
 }

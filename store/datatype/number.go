@@ -42,98 +42,17 @@ func textOf(v jsontree.Value) jsonText { return newJSONText(string(v.Append(nil)
 func (t jsonText) json() string { return cmp.Or(t.spelling, t.text) }
 
 // normalizeNumber returns the same text for all ways of writing a JSON number. A number whose
-// exponent exceeds [maxExponent] is returned unchanged.
+// exponent is too large for a [jsontree.Decimal] is returned unchanged.
 func normalizeNumber(number string) string {
-	if len(number) <= plainZeros && number != "-0" && !strings.ContainsAny(number, ".eE") {
+	if len(number) <= jsontree.PlainZeros && number != "-0" && !strings.ContainsAny(number, ".eE") {
 		return number
 	}
 
-	d, ok := parseDecimal(number)
+	d, ok := jsontree.ParseDecimal(number)
 	if !ok {
 		return number
 	}
-	return string(d.append(nil))
-}
-
-// maxExponent limits the magnitude of both the written exponent of a decimal and the position of
-// its first digit.
-const maxExponent = 1_000_000_000
-
-// plainZeros is the maximum number of padding zeros in a number that is formatted without an
-// exponent.
-const plainZeros = 21
-
-// A decimal is the exact number 0.digits × 10^point. digits has no leading or trailing zeros. The
-// zero value represents 0.
-type decimal struct {
-	digits string
-	point  int64
-	neg    bool
-}
-
-// parseDecimal parses a valid JSON number in linear time. It returns false if the number exceeds
-// [maxExponent].
-func parseDecimal(text string) (decimal, bool) {
-	mantissa, exponent, scaled := strings.Cut(strings.ReplaceAll(text, "E", "e"), "e")
-	var d decimal
-	mantissa, d.neg = strings.CutPrefix(mantissa, "-")
-	whole, fraction, _ := strings.Cut(mantissa, ".")
-	d.point = int64(len(whole))
-	all := whole + fraction
-	d.digits = strings.TrimLeft(all, "0")
-	d.point -= int64(len(all) - len(d.digits))
-	d.digits = strings.TrimRight(d.digits, "0")
-
-	if scaled {
-		power, err := strconv.ParseInt(exponent, 10, 64)
-		if err != nil || power < -maxExponent || power > maxExponent {
-			return decimal{}, false
-		}
-		d.point += power
-	}
-
-	switch {
-	case d.digits == "":
-		return decimal{}, true
-	case d.point < -maxExponent || d.point > maxExponent:
-		return decimal{}, false
-	}
-
-	return d, true
-}
-
-// SplitNumber returns the exact value of a valid JSON number as ±0.digits × 10^point. digits has no
-// leading or trailing zeros, and is empty for zero. ok is false if the magnitude of the exponent
-// exceeds a billion.
-func SplitNumber(text string) (digits string, point int32, isNegative, ok bool) {
-	d, ok := parseDecimal(text)
-	return d.digits, int32(d.point), d.neg, ok
-}
-
-// append appends the canonical JSON text of d. It uses plain notation if that needs few zeros, and
-// scientific notation otherwise.
-func (d decimal) append(dst []byte) []byte {
-	digits := int64(len(d.digits))
-	if d.neg {
-		dst = append(dst, '-')
-	}
-
-	switch {
-	case digits == 0:
-		return append(dst, '0')
-	case d.point >= digits && d.point-digits <= plainZeros:
-		return append(append(dst, d.digits...), strings.Repeat("0", int(d.point-digits))...)
-	case 0 < d.point && d.point < digits:
-		return append(append(append(dst, d.digits[:d.point]...), '.'), d.digits[d.point:]...)
-	case -plainZeros <= d.point && d.point <= 0:
-		return append(append(append(dst, "0."...), strings.Repeat("0", int(-d.point))...), d.digits...)
-	}
-
-	dst = append(dst, d.digits[0])
-	if digits > 1 {
-		dst = append(append(dst, '.'), d.digits[1:]...)
-	}
-	return strconv.AppendInt(append(dst, 'e'), d.point-1, 10)
+	return d.String()
 }
 
 // intOf returns the value of a number that equals a 64-bit integer, such as 20, 20.0 or 2e1.
@@ -142,6 +61,14 @@ func intOf(v jsontree.Value) (n int64, ok bool) {
 		return 0, false
 	}
 	return parseInt(newJSONText(v.Text).text)
+}
+
+// decimalOf returns the value of a number.
+func decimalOf(v jsontree.Value) (jsontree.Decimal, bool) {
+	if v.Kind != jsontree.Literal || v.Text == "" || v.Text[0] > '9' {
+		return jsontree.Decimal{}, false
+	}
+	return jsontree.ParseDecimal(v.Text)
 }
 
 // ParseDelta returns the value of a JSON number that equals a 64-bit integer, such as 20, 20.0 or

@@ -1,4 +1,4 @@
-// Package index defines what a secondary index contains, and which documents a query or a filter
+// Package index defines what a secondary index contains, and which documents a query
 // selects. It is pure: it uses no goroutine, clock, randomness or I/O. Package store keeps the
 // entries, and package listing executes queries. docs/design/indexes.md describes the whole design.
 //
@@ -7,7 +7,7 @@
 //
 //	{"tags": ["go", "db"], "created": 17}
 //
-// has the two entries ("db", 17) and ("go", 17). Each value in an entry is a [Term].
+// has the two entries ("db", 17) and ("go", 17). Each value in an entry is a [document.Term].
 //
 // # Invariants
 //

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,7 +13,6 @@ import (
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
-	"starling/store/index"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -105,13 +103,7 @@ func (r *Replica) SetBuckets(g bucket.Registry) {
 	defer r.gate.Unlock()
 
 	journals := map[string]store.JournalConfig{}
-	var indexes []index.Config
 	for _, b := range g {
-		byName := b.Properties.ActiveIndexes()
-		for _, name := range slices.Sorted(maps.Keys(byName)) {
-			indexes = append(indexes, index.NewConfig(b.StoredName(), b.Properties.Mode, byName[name]))
-		}
-
 		if b.Feed != 0 {
 			journals[b.StoredName()] = store.JournalConfig{
 				ID:        b.Feed,
@@ -122,7 +114,7 @@ func (r *Replica) SetBuckets(g bucket.Registry) {
 	}
 
 	r.Journals().Configure(journals, g.IsDropped)
-	r.Indexes().Configure(indexes)
+	r.Indexes().Configure(g)
 	r.Meters().Configure(g)
 	r.buckets.Store(&g)
 	r.changes.Add(1)

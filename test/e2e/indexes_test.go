@@ -62,7 +62,7 @@ func TestIndexesInEveryMode(t *testing.T) {
 }
 
 func testLimitOnEntries(t *testing.T, c *cluster, mode string) {
-	tags := make([]int, 1100)
+	tags := make([]int, 11_000)
 	for i := range tags {
 		tags[i] = i
 	}

@@ -47,14 +47,21 @@ func (c *cluster) awaitUse(bucket string, isWanted func(used int64) bool, nodes 
 	}
 }
 
-// awaitExactUse waits until the nodes report the result of an exact count, and returns it.
-func (c *cluster) awaitExactUse(bucket string, nodes ...int) (want int64) {
+// awaitExactUse waits until the use and the bookkeeping add up to the result of an exact count at
+// all nodes, and returns the use.
+func (c *cluster) awaitExactUse(bucket string) (used int64) {
 	c.t.Helper()
-	c.awaitUse(bucket, func(used int64) bool {
-		want = c.bucketAt(1, bucket, "?count=exact").Usage.Bytes
-		return used == want
-	}, nodes...)
-	return want
+	for _, i := range c.others(nil) {
+		waittest.NoError(c.t, fmt.Sprintf("the use of %s at n%d", bucket, i), func() error {
+			q, want := c.bucketAt(i, bucket, "").Quota, c.bucketAt(1, bucket, "?count=exact").Usage.Bytes
+			if q == nil || q.Counting || q.UsedBytes+q.BookkeepingBytes != want {
+				return fmt.Errorf("the quota is %+v, but the count is %d", q, want)
+			}
+			used = q.UsedBytes
+			return nil
+		})
+	}
+	return used
 }
 
 func (c *cluster) setQuota(bucket string, maxBytes any) {
@@ -122,6 +129,7 @@ func TestQuotaRejectsOnlyGrowth(t *testing.T) {
 			for i := 1; i <= c.n; i++ {
 				c.wantSuccess("PUT", i, keyPath(mode, i), medium, "Idempotency-Key", "applied")
 			}
+			c.wantSuccess("PUT", 1, keyPath(mode, "kept"), medium)
 			c.exceedQuota(mode)
 			before := c.awaitExactUse(mode)
 
@@ -131,14 +139,8 @@ func TestQuotaRejectsOnlyGrowth(t *testing.T) {
 					c.wantOverQuota("PUT", i, keyPath(mode, "new"), "{}", id...)
 					c.wantOverQuota("PUT", i, keyPath(mode, 1), large, id...)
 					c.wantOverQuota("PUT", i, keyPath(mode, 1), `{"a":"","b":[1,2,3,4,5]}`, id...) // more entries
-
-					// The delete of an absent key succeeds only if it stores nothing.
-					if mode == "siblings" || mode == "linearizable" && id == nil {
-						c.do(204, "DELETE", i, keyPath(mode, "new"), "", id...)
-					} else {
-						c.wantOverQuota("DELETE", i, keyPath(mode, "new"), "", id...)
-					}
 				}
+				c.do(204, "DELETE", i, keyPath(mode, "absent"), "")
 				c.do(404, "GET", i, keyPath(mode, "new"), "")
 			}
 
@@ -191,11 +193,11 @@ func TestQuotaAndEdits(t *testing.T) {
 		k.add(1, 1, "applied", "")
 		c.exceedQuota("counter")
 
-		// Each increment with an ID would leave a record.
-		c.wantOverQuota("POST", 2, k.path()+"/add", `{"delta":1}`, "Idempotency-Key", "rejected")
+		c.wantOverQuota("POST", 2, k.path()+"/add", `{"delta":9}`, "Idempotency-Key", "another digit")
 		c.wantOverQuota("POST", 2, keyPath("counter", "new/add"), `{"delta":1}`)
 		k.add(2, 1, "applied", "")
-		k.want(3, 1)
+		k.add(2, 1, "the same size", "")
+		k.want(3, 2)
 		c.do(204, "DELETE", 3, k.path(), "")
 	})
 }
@@ -315,7 +317,6 @@ func TestQuotaAcceptsARenewalAtAnOwnerThatMissedTheValue(t *testing.T) {
 	})
 }
 
-// Each renewal of a map leaves a record, which repeats the key's long name.
 func TestQuotaAcceptsADeleteAtAnOwnerThatMissedTheKey(t *testing.T) {
 	simulate(t, 3, quotaEnvWithoutRepair, func(_ *testing.T, c *cluster) {
 		modes := []string{"siblings", "lww", "map", "redis", "linearizable"}
@@ -342,47 +343,60 @@ func TestQuotaAcceptsADeleteAtAnOwnerThatMissedTheKey(t *testing.T) {
 	})
 }
 
-func TestRenewalsStopAtTheCeilingOfAQuota(t *testing.T) { testCeiling(t, "map") }
-
-// testCeiling renews the keys of a full bucket until it reaches its ceiling.
-func testCeiling(t *testing.T, mode string) {
+func TestTombstonesHaveTheirOwnLimit(t *testing.T) {
 	simulate(t, 1, quotaEnv, func(t *testing.T, c *cluster) {
-		const keys, allowance = 3000, 4 << 20
-		path := func(i int) string { return keyPath("b", fmt.Sprint(kilobyte, i%keys, "?ttl=1h")) }
-		c.declare("b", `{"conflicts":"`+mode+`"}`)
-		for i := range keys {
-			c.wantSuccess("PUT", 1, path(i), `{"a":1}`)
+		c.declare("b", `{"conflicts":"lww","max_bytes":10000}`)
+		c.wantSuccess("PUT", 1, keyPath("b", "live"), "value")
+		before := c.awaitExactUse("b")
+
+		for n := 0; c.bucketAt(1, "b", "").Quota.BookkeepingBytes < 32<<20 && n < 20_000; n += 500 {
+			var ops []map[string]string
+			for i := range 500 {
+				ops = append(ops, map[string]string{"op": "delete", "key": fmt.Sprint(kilobyte, n+i)})
+			}
+
+			body, _ := json.Marshal(map[string]any{"operations": ops})
+			c.do(200, "POST", 1, "/v1/buckets/b/batch", string(body), "Content-Type", "application/json")
 		}
 
-		c.exceedQuota("b")
-		time.Sleep(2 * time.Second) // The ceiling follows the next poll.
-		before := c.bucketAt(1, "b", "").Quota.UsedBytes
+		p := c.wantOverQuota("PUT", 1, keyPath("b", "new"), "value")
+		if used := c.awaitExactUse("b"); used != before || !strings.Contains(p.Detail, "too many tombstones") {
+			t.Errorf("the use has gone from %d to %d, and the detail is %q", before, used, p.Detail)
+		}
+		c.wantOverQuota("PUT", 1, keyPath("b", "live?ttl=1h"), "value", "Idempotency-Key", "renewal")
+		c.wantOverQuota("DELETE", 1, keyPath("b", "absent"), "")
+		c.do(204, "DELETE", 1, keyPath("b", "live"), "")
+	})
+}
 
-		renew := func(i int) bool {
-			a, err := c.try("PUT", 1, path(i/70), `{"a":1}`, "Idempotency-Key", fmt.Sprint("renewal", i))
-			return err == nil && a.StatusCode < 300
-		}
-		i := 0
-		for i < 70*keys && renew(i) {
-			i++
+func TestIndexWaitsUntilItFitsIntoTheQuota(t *testing.T) {
+	simulate(t, 5, quotaEnv, func(t *testing.T, c *cluster) {
+		c.declare("b", `{"conflicts":"lww","max_bytes":20000}`)
+		for i := range 100 {
+			c.wantSuccess("PUT", 1, keyPath("b", i), `{"tags":[1,2,3,4,5,6,7,8,9],"n":1}`)
 		}
 
-		growth := c.bucketAt(1, "b", "").Quota.UsedBytes - before
-		if growth < allowance || growth > allowance*21/20 {
-			t.Errorf("%d renewals added %d bytes, want about %d", i, growth, allowance)
-		}
+		const query = "/v1/buckets/b/indexes/%s/count"
+		c.do(200, "PATCH", 1, "/v1/buckets/b?confirm=b", `{"indexes":{"by_n":["/n"],"by_tag":["/tags"]}}`)
+		waittest.Eventually(t, "a finding", func() bool {
+			return strings.Contains(string(c.do(200, "GET", 2, "/v1/health", "").body), "index by_tag of bucket b")
+		})
+		c.awaitExactUse("b")
+		c.wantSuccess("PUT", 1, keyPath("b", "new"), `{"tags":[1]}`)
+		c.do(200, "POST", 1, fmt.Sprintf(query, "by_n"), "")
+		c.do(503, "POST", 1, fmt.Sprintf(query, "by_tag"), "")
 
-		c.wantSuccess("DELETE", 1, keyPath("b", fmt.Sprint(kilobyte, 1)), "")
-		if mode != "map" {
-			c.wantSuccess("PUT", 1, path(0), `{"a":1}`, "Idempotency-Key", "old lease")
-		}
+		c.setQuota("b", 200_000)
+		waittest.Eventually(t, "the build", func() bool {
+			a, err := c.try("POST", 1, fmt.Sprintf(query, "by_tag"), "")
+			return err == nil && strings.Contains(string(a.body), `"count":101`)
+		})
+		c.awaitExactUse("b")
 	})
 }
 
 func TestQuotaWritesResumeByThemselves(t *testing.T) {
-	env := append([]string{"STARLING_TOMBSTONES_MIN_AGE=10s"}, quotaEnv...)
-
-	simulate(t, 4, env, func(t *testing.T, c *cluster) {
+	simulate(t, 4, quotaEnv, func(t *testing.T, c *cluster) {
 		const quota = 20_000
 		c.declare("b", fmt.Sprintf(`{"max_bytes":%d}`, quota))
 		hasRoom := func(used int64) bool { return used < quota/2 }
@@ -402,7 +416,6 @@ func TestQuotaWritesResumeByThemselves(t *testing.T) {
 		for i := range n {
 			c.do(204, "DELETE", 1, keyPath("b", fmt.Sprint("deleted", i)), "")
 		}
-		c.awaitUse("b", func(used int64) bool { return used > 0 && hasRoom(used) }) // the tombstones
 		c.awaitUse("b", func(used int64) bool { return used == 0 })
 
 		fill("expired", "?ttl=25s")
@@ -557,7 +570,7 @@ func TestRestoreKeepsAndExceedsAQuota(t *testing.T) {
 		modes := []string{"siblings", "linearizable"}
 		for _, mode := range modes {
 			c.declare(mode, `{"conflicts":"`+mode+`"}`)
-			for i := range 10 {
+			for i := range 11 {
 				c.wantSuccess("PUT", 1, keyPath(mode, i), "value")
 			}
 			c.exceedQuota(mode)
@@ -567,7 +580,7 @@ func TestRestoreKeepsAndExceedsAQuota(t *testing.T) {
 		for _, mode := range modes {
 			c.do(204, "DELETE", 1, "/v1/buckets/"+mode+"?confirm="+mode, "")
 		}
-		if job := o.job(admin.JobRestore, admin.BackupRequest{Buckets: modes}); job.Keys != 20 {
+		if job := o.job(admin.JobRestore, admin.BackupRequest{Buckets: modes}); job.Keys != 22 {
 			t.Errorf("the summary is %+v", job)
 		}
 
@@ -576,7 +589,7 @@ func TestRestoreKeepsAndExceedsAQuota(t *testing.T) {
 			for i := range 10 {
 				c.do(204, "DELETE", 1, keyPath(mode, i), "")
 			}
-			c.awaitExactUse(mode)
+			c.awaitUse(mode, func(used int64) bool { return 0 < used && used < 120 })
 			c.wantOverQuota("PUT", 2, keyPath(mode, 0), "value")
 		}
 		if job := o.job(admin.JobRestore, admin.BackupRequest{Undelete: true}); job.Keys != 20 {

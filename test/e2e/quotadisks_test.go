@@ -99,10 +99,3 @@ func (c *cluster) floodBesideOtherRequests(prefix string) (flood, other map[int]
 	clients.Wait()
 	return floods.counts, others.counts
 }
-
-// In these modes, a renewal adds so little that a bucket needs 100,000 to reach its ceiling.
-func TestFloodOfRenewals(t *testing.T) {
-	for _, mode := range []string{"lww", "linearizable"} {
-		t.Run(mode, func(t *testing.T) { testCeiling(t, mode) })
-	}
-}

@@ -23,7 +23,7 @@ var belowAllLayers = []string{"internal/invariant", "internal/skiptest", "intern
 // other, the types of packages client and admin, and pureLibraries.
 var pure = strings.Fields(`
 	ring
-	store/bucket store/capacity store/codec store/datatype store/datatype/redisvalue store/datatype/jsontree store/datatype/register store/index store/merkle store/object store/strictjson store/varint store/version
+	store/bucket store/capacity store/codec store/datatype store/datatype/redisvalue store/datatype/jsontree store/datatype/register store/document store/index store/merkle store/object store/strictjson store/varint store/version
 	internal/backoff internal/words
 	gossip/state gossip/topology
 	coordinator/breaker coordinator/quorum antientropy/purge

@@ -37,6 +37,7 @@ func indexedProperties(s scenario.Scenario, bucket string) map[string]any {
 			"indexes": map[string]any{
 				scenario.ByGroup.Name: scenario.ByGroup.Fields,
 				scenario.ByTag.Name:   scenario.ByTag.Fields,
+				scenario.ByLabel.Name: scenario.ByLabel.Fields,
 			},
 		}
 	}
@@ -170,7 +171,7 @@ func (r *run) readyIndexes() ([]oracle.Index, error) {
 	}
 
 	isUnready := func(n client.IndexNodeStatus) bool { return n.State != client.IndexReady }
-	indexes := []oracle.Index{scenario.ByGroup, scenario.ByTag}
+	indexes := []oracle.Index{scenario.ByGroup, scenario.ByTag, scenario.ByLabel}
 	for _, status := range doc.Indexes {
 		if slices.ContainsFunc(status.Nodes, isUnready) {
 			return nil, fmt.Errorf("an index is not ready: %+v", status)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"starling/store/index"
+	"starling/store/document"
 	"starling/store/strictjson"
 )
 
@@ -19,7 +19,7 @@ func ParseFields(text string) ([]string, error) {
 	}
 
 	for _, field := range fields {
-		if _, err := index.ParsePointer(field); err != nil {
+		if _, err := document.ParsePointer(field); err != nil {
 			return nil, err
 		}
 	}

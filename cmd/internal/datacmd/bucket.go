@@ -43,8 +43,9 @@ stores: it also includes losing and expired values, tombstones, metadata, indexe
 histories, the idempotency records of edits, and the journal of the change feed.
 All figures are for one replica, before compression.
 
-QUOTA is how much of its max_bytes a bucket uses. It needs no count. For an undeclared
-bucket, it describes all undeclared buckets together, and is marked as shared.
+QUOTA is how much of its max_bytes a bucket's live keys, values and index entries use.
+It needs no count. For an undeclared bucket, it describes all undeclared buckets
+together, and is marked as shared.
 
 Figures for large buckets are estimated from a sample and marked with ~. Use
 --count exact to read all values instead. --count none works even while nodes are
@@ -420,6 +421,9 @@ func formatQuota(b client.Bucket) string {
 	notes := fmt.Sprintf("%d%%", int64(100*float64(q.UsedBytes)/float64(q.MaxBytes)))
 	if q.Shared {
 		notes += ", shared"
+	}
+	if q.BookkeepingBytes > q.MaxBookkeepingBytes/2 {
+		notes += fmt.Sprintf(", bookkeeping at %d%%", 100*q.BookkeepingBytes/max(1, q.MaxBookkeepingBytes))
 	}
 	if q.Counting {
 		notes += ", counting"

@@ -85,7 +85,19 @@ func showIndexedBucket(ctx context.Context, a *cli.App, b *client.Bucket) error 
 
 	l := bucketLines(*b)
 	l.Add(cli.Plain, "")
-	return a.PrintJSONOrLines(doc, append(l, t.Lines()...))
+	l = append(l, t.Lines()...)
+
+	if q := b.Quota; q != nil {
+		l.Add(cli.Plain, "\nThe entries use %s of the quota. That is one replica before compression.",
+			words.Bytes(q.IndexBytes))
+	}
+	for _, s := range statuses {
+		if s.SkippedKeys > 0 {
+			l.Add(cli.Amber, "\n%s omits the values of %d keys, which are no JSON objects or cannot be indexed.",
+				s.Name, s.SkippedKeys)
+		}
+	}
+	return a.PrintJSONOrLines(doc, l)
 }
 
 func addIndexRow(t *cli.Table, s client.IndexStatus) {
@@ -97,6 +109,8 @@ func addIndexRow(t *cli.Table, s client.IndexStatus) {
 		case client.IndexReady:
 		case client.IndexBuilding:
 			unready = append(unready, fmt.Sprintf("%s (%s)", n.Node, formatProgress(n.Progress)))
+		case client.IndexPaused:
+			unready = append(unready, fmt.Sprintf("%s (paused: %s)", n.Node, n.Reason))
 		default:
 			unready = append(unready, fmt.Sprintf("%s (%s)", n.Node, n.State))
 		}

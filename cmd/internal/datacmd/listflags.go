@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -12,14 +13,15 @@ import (
 	"starling/client"
 	"starling/cmd/internal/cli"
 	"starling/internal/patchtext"
-	"starling/store/index"
+	"starling/store/document"
 )
 
 // listFlagsHelp explains the flags of listFlags that need more than one line.
 const listFlagsHelp = `--fields returns only some fields of each JSON object. --where returns only the
-objects that satisfy a condition: a field, one of = != < <= > >=, and a value. Fields
-are JSON Pointers, such as /author/name. A value is parsed as JSON if possible, and is
-otherwise a string, so 42 is a number and '"42"' is a string.
+objects that satisfy a condition: a field, one of = != < <= > >= prefix exists, and a
+value, as in '/name prefix Ad' or '/deleted exists false'. Fields are JSON Pointers,
+such as /author/name. A value is parsed as JSON if possible, and is otherwise a string,
+so 42 is a number and '"42"' is a string.
 
 If too few owners respond, the command fails. With --partial, it prints what the others
 have, warns on standard error, and adds "partial": true to its JSON output.`
@@ -78,21 +80,21 @@ func (l *listFlags) parse(cmd *cobra.Command) (fields []string, where []client.C
 
 // conditionPattern splits a condition at its first operator. The value must not start like an
 // operator, or "/a==1" would silently compare the field with the string "=1".
-var conditionPattern = regexp.MustCompile(`^([^=<>]*?)\s*(!=|<=|>=|=|<|>)\s*([^=<>\s].*?)\s*$`)
+var conditionPattern = regexp.MustCompile(`^([^=<>]*?)\s*(!=|<=|>=|=|<|>|\sprefix\s|\sexists\s)\s*([^=<>\s].*?)\s*$`)
 
 // parseCondition parses a text such as "/price<10" or "/status = open".
 func parseCondition(text string) (client.Condition, error) {
 	parts := conditionPattern.FindStringSubmatch(text)
 	if parts == nil {
 		return client.Condition{}, errors.New(
-			"must be a field, one of = != < <= > >=, and a value, such as '/price<10'")
+			"must be a field, one of = != < <= > >= prefix exists, and a value, such as '/price<10'")
 	}
-	if _, err := index.ParsePointer(parts[1]); err != nil {
+	if _, err := document.ParsePointer(parts[1]); err != nil {
 		return client.Condition{}, err
 	}
 
 	value, err := parseScalar(parts[3])
-	return client.Condition{Field: parts[1], Op: parts[2], Value: value}, err
+	return client.Condition{Field: parts[1], Op: strings.TrimSpace(parts[2]), Value: value}, err
 }
 
 // parseScalar parses a value with which a field is compared. The result is raw, so that a number
@@ -106,7 +108,7 @@ func parseScalar(word string) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := index.ParseTerm(value); err != nil {
+	if _, err := document.ParseTerm(value); err != nil {
 		return nil, fmt.Errorf("invalid VALUE %q: %w", word, err)
 	}
 	return value, nil

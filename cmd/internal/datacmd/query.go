@@ -19,15 +19,16 @@ func newQueryCommand(a *cli.App) *cobra.Command {
 		Short: "Find documents by their fields",
 		Long: `Find documents with one of the indexes that "starling bucket show" lists. Each VALUE
 fixes one field of the index, starting with the first. --or adds an alternative for
-the first field, and --gt, --gte, --lt and --lte bound the first field without a VALUE.
-The results are in the order of the remaining fields, and then of their keys.
+the first field, and --gt, --gte, --lt, --lte and --prefix bound the first field
+without a VALUE. The results are in the order of the remaining fields, and then of
+their keys.
 
 The table shows the start of each document; use --fields or -o json to see more. If
 --limit ends the output, the command prints a cursor on standard error. To continue,
 repeat the command with --cursor.
 
---count prints the number of matching index entries, and reads no documents. A document
-can have several entries, and a count above 100,000 may be an estimate.
+--count prints the number of matching documents. It says on standard error if that is
+an estimate, because there are over 100,000 entries or the replicas differ.
 
 ` + listFlagsHelp,
 		Example: `  starling query users by_email ada@example.com
@@ -52,7 +53,7 @@ can have several entries, and a count above 100,000 may be an estimate.
 
 		o.Timeout = a.Timeout
 		if flags.count {
-			return countEntries(cmd.Context(), a, args[0], args[1], o)
+			return countDocuments(cmd.Context(), a, args[0], args[1], o)
 		}
 		return queryIndex(cmd.Context(), a, args[0], args[1], o)
 	}
@@ -77,7 +78,7 @@ func completeIndex(a *cli.App) cobra.CompletionFunc {
 type queryFlags struct {
 	list            listFlags
 	alternatives    []string
-	cursor          string
+	cursor, prefix  string
 	count, keysOnly bool
 }
 
@@ -88,6 +89,7 @@ func (q *queryFlags) add(cmd *cobra.Command) {
 	f.String("gte", "", "the next field must be at least this `value`")
 	f.String("lt", "", "the next field must be less than this `value`")
 	f.String("lte", "", "the next field must be at most this `value`")
+	f.StringVar(&q.prefix, "prefix", "", "the next field must be a string that begins with this `text`")
 
 	f.StringVar(&q.cursor, "cursor", "", "continue the same query at the `cursor` that it has printed")
 	f.BoolVar(&q.count, "count", false, "print the number of matches instead")
@@ -105,6 +107,7 @@ func (q *queryFlags) options(cmd *cobra.Command, values []string) (o *client.Que
 		Reverse:      q.list.reverse,
 		Limit:        q.list.limit,
 		Cursor:       q.cursor,
+		Prefix:       q.prefix,
 		KeysOnly:     q.keysOnly,
 		AllowPartial: q.list.partial,
 		Level:        client.Level(q.list.level),
@@ -124,10 +127,11 @@ func (q *queryFlags) options(cmd *cobra.Command, values []string) (o *client.Que
 func (q *queryFlags) checkCombination(cmd *cobra.Command) error {
 	isGiven := cmd.Flags().Changed
 	contradictions := map[string][]string{
-		"count":     {"where", "fields", "keys-only", "limit", "cursor", "reverse"},
+		"count":     {"fields", "keys-only", "limit", "cursor", "reverse"},
 		"keys-only": {"fields"},
 		"gt":        {"gte"},
 		"lt":        {"lte"},
+		"prefix":    {"gt", "gte", "lt", "lte"},
 	}
 
 	for _, flag := range slices.Sorted(maps.Keys(contradictions)) {
@@ -216,7 +220,7 @@ func queryIndex(ctx context.Context, a *cli.App, bucket, index string, o *client
 	return nil
 }
 
-func countEntries(ctx context.Context, a *cli.App, bucket, index string, o *client.QueryOptions) error {
+func countDocuments(ctx context.Context, a *cli.App, bucket, index string, o *client.QueryOptions) error {
 	count, err := cli.CallNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.IndexCount, error) {
 		return c.Count(ctx, bucket, index, o)
 	})

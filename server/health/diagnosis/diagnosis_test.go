@@ -245,6 +245,12 @@ var situations = []struct {
 	{"undeclared buckets are full", soon, "QuotaSpaceLow the undeclared buckets", func(_ *world, n *machine) {
 		n.Quotas = FullestQuotas([]Quota{{IsUndeclared: true, Bytes: 1 << 30, MaxBytes: 1 << 30}})
 	}},
+	{"a bucket is full of tombstones", soon, "QuotaSpaceLow bucket carts", func(_ *world, n *machine) {
+		n.Quotas = FullestQuotas([]Quota{{Bucket: "carts", Bytes: 1 << 30, MaxBytes: 1 << 30, IsBookkeeping: true}})
+	}},
+	{"an index does not fit", soon, "IndexBuildPaused the index by_tag of bucket posts", func(_ *world, n *machine) {
+		n.PausedIndex = &PausedIndex{Bucket: "posts", Name: "by_tag"}
+	}},
 	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
 	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
 	{"starting", soon, "NodeNotReady n3", func(_ *world, n *machine) { n.away = Starting }},

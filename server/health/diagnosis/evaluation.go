@@ -211,6 +211,7 @@ func (ev *evaluation) runChecks() {
 	ev.checkSecurity()
 	ev.checkBackups()
 	ev.checkQuotas()
+	ev.checkIndexes()
 	if !isolated { // An isolated node tries to pull all shards, and cannot see that the others do.
 		ev.checkSiteLinks()
 	}

@@ -36,7 +36,7 @@ var Kinds = []*Kind{
 	zoneDown, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, transferLacksSpace, hintsDropped, hintSpaceLow,
-	quotaSpaceLow, editsUnsettled, recordSpaceLow, expiredDataLarge,
+	quotaSpaceLow, indexBuildPaused, editsUnsettled, recordSpaceLow, expiredDataLarge,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue,
 	linkDown, linkLagging, linkPaused, purgeBlocked, backupKeyMissing, backupFailing, backupOverdue,
@@ -85,6 +85,9 @@ var (
 	}
 	quotaSpaceLow = &Kind{
 		"QuotaSpaceLow", admin.Warning, "More than 80 % of the quota of SUBJECT is used", time.Minute,
+	}
+	indexBuildPaused = &Kind{
+		"IndexBuildPaused", admin.Warning, "The build of SUBJECT has paused for lack of room", time.Minute,
 	}
 	requestsQueued = &Kind{Name: "RequestsQueued", Severity: admin.Note}
 	manySiblings   = &Kind{

@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"starling/internal/words"
 )
@@ -19,8 +20,10 @@ type Quota struct {
 	// applies to all undeclared buckets together.
 	Bucket       string
 	IsUndeclared bool
-	// Bytes is the size of one replica, and MaxBytes is the quota.
+	// Bytes is the use, and MaxBytes is the quota. If IsBookkeeping is true, they describe the
+	// bucket's tombstones and records of retries instead.
 	Bytes, MaxBytes int64
+	IsBookkeeping   bool
 }
 
 func (q Quota) share() float64 { return float64(q.Bytes) / float64(max(1, q.MaxBytes)) }
@@ -57,9 +60,16 @@ func (ev *evaluation) checkQuotas() {
 			impact = "Writes that would add data fail. Reads and deletes still work."
 		}
 
+		first := "Delete data, or "
+		if q.IsBookkeeping {
+			text = strings.NewReplacer("its quota", "its limit", "their quota", "their limit").
+				Replace(strings.TrimSuffix(text, ".")) + " for tombstones, expired values and records of retries."
+			first = "Let the purge run, which needs all members and linked sites, or "
+		}
+
 		ev.addFinding(quotaSpaceLow, subject, text, use, words.Bytes(q.MaxBytes)).
 			withImpact(impact).
-			withStep("Delete data, or "+remedy+" if the disks have room. To see the use of each bucket:",
+			withStep(first+remedy+" if the disks have room. To see the use of each bucket:",
 				"starling bucket ls")
 	}
 }

@@ -74,6 +74,8 @@ type Sample struct {
 	RecordBytes, RecordLimitBytes int64
 	// Quotas lists the quotas that are nearly used up. See [FullestQuotas].
 	Quotas []Quota
+	// PausedIndex is nil unless the build of an index lacks room.
+	PausedIndex *PausedIndex
 	// ComparisonOverdue is how long the most delayed comparison with another replica is overdue.
 	ComparisonOverdue time.Duration
 	PurgeBlocked      bool

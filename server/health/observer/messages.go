@@ -158,6 +158,11 @@ func codeSample(c *codec.Codec, s *diagnosis.Sample) {
 	c.Texts(111, &s.PurgeSites, diagnosis.MaxPurgeSites)
 	c.Flag(115, &s.LacksBackupKey)
 	c.Texts(130, &s.LackRevocations, ring.MaxMembers)
+	codec.Pointer(c, 135, &s.PausedIndex, func(c *codec.Codec, p *diagnosis.PausedIndex) {
+		c.Short(1, &p.Bucket)
+		c.Short(2, &p.Name)
+		c.Flag(3, &p.ExceedsQuota)
+	})
 }
 
 func codeQuota(c *codec.Codec, q *diagnosis.Quota) {
@@ -165,6 +170,7 @@ func codeQuota(c *codec.Codec, q *diagnosis.Quota) {
 	c.Flag(2, &q.IsUndeclared)
 	codec.Count(c, 3, &q.Bytes, maxCount)
 	codec.Count(c, 4, &q.MaxBytes, maxCount)
+	c.Flag(5, &q.IsBookkeeping)
 }
 
 func codeRefusal(c *codec.Codec, r *diagnosis.Refusal) {

@@ -101,10 +101,13 @@ func (api *API) quotaDocument(r *http.Request, record bucket.Record) *client.Buc
 	}
 
 	return &client.BucketQuota{
-		MaxBytes:  use.MaxBytes,
-		UsedBytes: use.Bytes,
-		Shared:    use.Bucket == "",
-		Counting:  use.IsCounting,
+		MaxBytes:            use.MaxBytes,
+		UsedBytes:           use.Bytes,
+		IndexBytes:          use.EntryBytes,
+		BookkeepingBytes:    use.BookkeepingBytes,
+		MaxBookkeepingBytes: use.MaxBookkeepingBytes,
+		Shared:              use.Bucket == "",
+		Counting:            use.IsCounting,
 	}
 }
 

@@ -117,6 +117,12 @@ func (api *API) getIndexes(w http.ResponseWriter, r *http.Request) *problem.Prob
 	return wire.RespondNoStore(w, doc)
 }
 
+var pauseReasons = map[store.IndexPause]string{
+	store.PausedByDisk:      "the disk has too little room",
+	store.PausedByQuota:     "the index would fill the bucket's quota",
+	store.PausedByOversized: "too many documents exceed the limit on entries",
+}
+
 func (api *API) describeIndex(
 	name string, fields index.Fields, view *ring.View, responses []listing.MemberIndexes,
 ) client.IndexStatus {
@@ -134,7 +140,10 @@ func (api *API) describeIndex(
 		if i >= 0 {
 			s := response.Indexes[i]
 			node.Progress = float64(s.Partition) / float64(view.Ring().Config().Partitions)
-			node.KeysRead, node.DiskBytes = s.Keys, s.Bytes
+			node.KeysRead, node.DiskBytes, node.SkippedKeys = s.Keys, s.Bytes, s.Skipped
+			if doc.SkippedKeys += s.Skipped; s.Pause != store.NotPaused {
+				node.State, node.Reason = client.IndexPaused, pauseReasons[s.Pause]
+			}
 			if isReady[response.Member] = s.IsReady; s.IsReady {
 				node.State, node.Progress = client.IndexReady, 1
 			}
@@ -150,6 +159,8 @@ func (api *API) describeIndex(
 	}
 
 	doc.Progress /= float64(max(responded, 1))
+	replicas := int64(max(1, min(view.Ring().Config().Replicas, len(responses))))
+	doc.SkippedKeys = (doc.SkippedKeys + replicas - 1) / replicas
 	for pl := range view.Placements() {
 		quorum := view.ReadQuorum(pl, ring.Demand{Size: ring.Majority})
 		doc.Ready = doc.Ready && quorum.IsMetBy(func(id ring.NodeID) bool { return isReady[id] })

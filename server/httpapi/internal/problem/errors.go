@@ -105,6 +105,14 @@ var errorTable = []errorMapping{
 		showCause,
 	},
 	{
+		store.ErrTooMuchBookkeeping,
+		KindOverQuota,
+		"The bucket holds too many tombstones, expired values and records of retries, so nothing was written. " +
+			"Deleting keys does not help. The purge removes them while all members and linked sites are up, " +
+			"or an admin can raise the quota.",
+		showCause,
+	},
+	{
 		store.ErrOverQuota,
 		KindOverQuota,
 		"The write would grow a bucket that has reached its quota, so nothing was written. " +

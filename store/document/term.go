@@ -1,12 +1,13 @@
-package index
+package document
 
 import (
 	"encoding/binary"
 	"encoding/json/jsontext"
 	"errors"
+	"slices"
 	"strings"
 
-	"starling/store/datatype"
+	"starling/store/datatype/jsontree"
 )
 
 // A Term is the encoding of a JSON value that is neither an array nor an object. Terms sort in the
@@ -23,8 +24,8 @@ const (
 	typeString
 )
 
-// missing is the term of a field that a document lacks.
-const missing = Term(typeMissing)
+// Missing is the term of a field that a document lacks.
+const Missing = Term(typeMissing)
 
 // The type of a number is followed by its sign. Unless the number is zero, 4 bytes then hold the
 // position of its decimal point, and its digits end with a zero byte. These bytes are inverted in a
@@ -43,9 +44,6 @@ const (
 	stringEnd  = "\x00\x01"
 )
 
-// MaxTermBytes is the length to which a term is cut in an entry. A string of up to 253 bytes fits.
-const MaxTermBytes = 256
-
 var errNotTerm = errors.New(
 	"must be a string, a number with an exponent of at most 9 digits, true, false or null")
 
@@ -56,60 +54,62 @@ func ParseTerm(text []byte) (Term, error) {
 		return "", errNotTerm
 	}
 
-	t, ok := termOf(value)
-	if !ok {
-		return "", errNotTerm
+	if t := termOf(value); t != "" {
+		return t, nil
 	}
-	return t, nil
+	return "", errNotTerm
 }
 
-// termOf returns the term of a valid JSON value without surrounding whitespace, if it has one.
-func termOf(value []byte) (Term, bool) {
-	switch value[0] {
-	case '{', '[':
-		return "", false
-	case 'n':
-		return Term(typeNull), true
-	case 'f':
-		return Term(typeFalse), true
-	case 't':
-		return Term(typeTrue), true
-	case '"':
+// termOf returns the term of a value without surrounding whitespace, or "" if it has none.
+func termOf(value []byte) Term {
+	switch {
+	case value[0] == '"':
 		text := strings.ReplaceAll(string(unquote(value)), "\x00", escapedNUL)
-		return Term(typeString) + Term(text) + stringEnd, true
+		return Term(typeString) + Term(text) + stringEnd
+	case string(value) == "null":
+		return Term(typeNull)
+	case string(value) == "false":
+		return Term(typeFalse)
+	case string(value) == "true":
+		return Term(typeTrue)
+	case isInteger(value), jsontext.Value(value).Kind() == '0' && jsontext.Value(value).IsValid():
+		return numberTerm(string(value))
 	}
-	return numberTerm(string(value))
+	return ""
 }
 
-func numberTerm(text string) (Term, bool) {
-	digits, point, isNegative, ok := datatype.SplitNumber(text)
-	if digits == "" {
-		return Term([]byte{typeNumber, signZero}), ok
+// isInteger spares the most common numbers a decoder.
+func isInteger(value []byte) bool {
+	return !slices.ContainsFunc(value, func(c byte) bool { return c < '0' || c > '9' })
+}
+
+func numberTerm(text string) Term {
+	d, ok := jsontree.ParseDecimal(text)
+	if !ok {
+		return ""
+	} else if d.Digits == "" {
+		return Term([]byte{typeNumber, signZero})
 	}
 
 	b := append(make([]byte, 0, 32), typeNumber, signPositive)
-	b = binary.BigEndian.AppendUint32(b, uint32(point)^1<<31)
-	b = append(append(b, digits...), 0)
+	b = binary.BigEndian.AppendUint32(b, uint32(d.Point)^1<<31)
+	b = append(append(b, d.Digits...), 0)
 
-	if isNegative {
+	if d.IsNegative {
 		b[1] = signNegative
 		for i := 2; i < len(b); i++ {
 			b[i] = ^b[i]
 		}
 	}
-	return Term(b), true
+	return Term(b)
 }
 
 // isOrdered reports whether t is a number or a string, and so can be the bound of a range.
 func (t Term) isOrdered() bool { return t[0] == typeNumber || t[0] == typeString }
 
-// cut returns the form of t in an entry. Cutting never reverses the order of two terms, but it can
-// make them equal.
-func (t Term) cut() string { return string(t[:min(len(t), MaxTermBytes)]) }
-
-// skipTerm returns what follows the cut term at the start of text. It returns "" if text is
-// malformed.
-func skipTerm(text string) string {
+// SkipTerm returns what follows the term at the start of text, which was cut to at most maxBytes.
+// It returns "" if text is malformed.
+func SkipTerm(text string, maxBytes int) string {
 	if len(text) < 2 {
 		return ""
 	}
@@ -126,7 +126,7 @@ func skipTerm(text string) string {
 		end = "\xff"
 	}
 
-	limit := min(len(text), MaxTermBytes)
+	limit := min(len(text), maxBytes)
 	if i := strings.Index(text[min(start, limit):limit], end); i >= 0 {
 		return text[start+i+len(end):]
 	}

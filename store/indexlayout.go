@@ -1,0 +1,46 @@
+package store
+
+import "starling/store/index"
+
+// All owners that a query asks must use the same [index.Layout]. When the cluster changes to the
+// other layout, a store builds each index again, and keeps the first one until all members are
+// ready. Queries thus never wait for the change.
+
+// PreferLegacy sets the layout of the indexes, and reports whether that is a change. The change
+// takes effect with the next call of [Indexes.Configure].
+func (x *Indexes) PreferLegacy(isLegacy bool) bool { return x.prefersLegacy.Swap(isLegacy) != isLegacy }
+
+// Serving returns the index c in the layout that a query should try first. That is the preferred
+// one, unless only the other is ready here.
+func (x *Indexes) Serving(c index.Config) index.Config {
+	c.IsLegacy = x.prefersLegacy.Load()
+	if preferred, other := x.find(c), x.find(c.Other()); other != nil && (preferred == nil || !preferred.isReady()) {
+		return c.Other()
+	}
+	return c
+}
+
+// Superseded returns the indexes that this store no longer needs for its own queries.
+func (x *Indexes) Superseded() (configs []index.Config) {
+	for _, ix := range x.list(x.isSuperseded) {
+		configs = append(configs, ix.Config)
+	}
+	return configs
+}
+
+func (x *Indexes) isSuperseded(ix *secondaryIndex) bool {
+	return ix.IsLegacy != x.prefersLegacy.Load() && x.Serving(ix.Config) != ix.Config
+}
+
+// Retire deletes an index if it is superseded.
+func (x *Indexes) Retire(c index.Config) {
+	if !x.engine.gate.enter() {
+		return
+	}
+	defer x.engine.gate.leave()
+	defer x.store.stripes.lockAll()()
+
+	if ix := x.find(c); ix != nil && x.isSuperseded(ix) {
+		x.replace([]*secondaryIndex{ix}, nil)
+	}
+}
