@@ -47,16 +47,19 @@ type ScannedEntries struct {
 	Skipped int
 }
 
+// maxScannedBytes ends a scan whose positions are long.
+const maxScannedBytes = 2 << 20
+
 // Scan returns the first limit wanted entries from one snapshot. It stops earlier once it has read
 // maxRows entries, wanted or not. Scan can fail with [ErrIndexNotReady], [ErrCorrupt], [ErrClosed],
 // [index.ErrTooManyEntries] or the error of ctx. Like [Store.Get], it does not treat a key of
 // [LostKeys.List] as absent.
 func (x *Indexes) Scan(ctx context.Context, scan EntryScan, limit, maxRows int) (res ScannedEntries, err error) {
 	res.Done = true
-	rows := 0
+	rows, size := 0, 0
 
 	oversized, deleted, err := x.visitEntries(ctx, scan, func(e *foundEntry) bool {
-		if len(res.Positions) >= limit || rows >= maxRows {
+		if len(res.Positions) >= limit || rows >= maxRows || size >= maxScannedBytes {
 			res.Done = false
 			return false
 		}
@@ -70,6 +73,7 @@ func (x *Indexes) Scan(ctx context.Context, scan EntryScan, limit, maxRows int) 
 			res.Links = append(padLinks(res.Links, len(res.Positions)), string(e.links))
 		}
 		res.Positions = append(res.Positions, res.UpTo)
+		size += len(e.position) + len(e.links)
 		return true
 	})
 

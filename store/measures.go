@@ -1,9 +1,12 @@
 package store
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"starling/store/datatype"
 	"starling/store/index"
@@ -24,15 +27,24 @@ const (
 	RowBytes Measure = iota
 	// ValueBytes covers the keys and values that a read returns.
 	ValueBytes
-	// EntryBytes covers the index entries of those values, and PlannedBytes those that the bucket's
-	// first planned index would have.
+	// EntryBytes covers the index entries of those values, and PlannedBytes those that one
+	// planned index would have.
 	EntryBytes
 	PlannedBytes
-	numMeasures
 )
 
-// meterPrefixes precede the stored name of a bucket in the names of its meters.
-var meterPrefixes = [numMeasures]string{"", "=", "+", "?"}
+// namePrefix returns what precedes the stored name of the bucket in the name of a meter.
+func (s *meterScope) namePrefix() string {
+	switch s.Measure {
+	case RowBytes:
+		return ""
+	case ValueBytes:
+		return "="
+	case EntryBytes:
+		return "+"
+	}
+	return fmt.Sprintf("?%016x", xxhash.Sum64String(fmt.Sprint(s.Indexes)))
+}
 
 // valueOverhead is the approximate size of a value's metadata. It also makes an empty value larger
 // than no value.
@@ -54,23 +66,25 @@ func LiveBytes(key string, siblings []object.Sibling) (size int64) {
 // scopesOf returns the scopes of the meters of a quota, given that of its values.
 func (ms *Meters) scopesOf(stored string, values meterScope) []meterScope {
 	values.Measure = ValueBytes
+	scopes := []meterScope{{Measure: RowBytes, StoredNames: values.StoredNames}, values}
 	entries, planned := values, values
 	entries.Measure, planned.Measure = EntryBytes, PlannedBytes
 
 	for _, ix := range ms.store.indexes.of(stored) {
 		c := ix.Config
-		if c.IsLegacy = false; !ix.isPlanned() {
-			entries.Indexes = append(entries.Indexes, c)
-		} else if planned.Indexes == nil {
+		if c.IsLegacy = false; ix.isPlanned() {
 			planned.Indexes = []index.Config{c}
+			scopes = append(scopes, planned)
+		} else {
+			entries.Indexes = append(entries.Indexes, c)
 		}
 	}
 
 	slices.SortFunc(entries.Indexes, func(a, b index.Config) int { return strings.Compare(a.Fields, b.Fields) })
-	entries.Indexes = slices.Compact(entries.Indexes)
-
-	scopes := []meterScope{{Measure: RowBytes, StoredNames: values.StoredNames}, values, entries, planned}
-	return slices.DeleteFunc(scopes, func(s meterScope) bool { return s.Measure >= EntryBytes && s.Indexes == nil })
+	if entries.Indexes = slices.Compact(entries.Indexes); entries.Indexes != nil {
+		scopes = append(scopes, entries)
+	}
+	return scopes
 }
 
 // A measuredRow is a data row with what the meters of its bucket have computed of it.

@@ -36,9 +36,10 @@ var ErrTooMuchBookkeeping = fmt.Errorf("%w", ErrOverQuota)
 
 // Meters counts the bytes of the buckets that have a quota. It is safe for concurrent use.
 //
-// A bucket has one meter for each [Measure]. A meter has a header row, and one sum for each
-// partition. The batch that changes a data row or an idempotency record also adds the difference in
-// size to that sum. The rows that are older than the meter are counted once, by [Meters.Count].
+// A quota has several meters, which differ in their [Measure]. A meter has a header row, and one
+// sum for each partition. The batch that changes a data row or an idempotency record also adds the
+// difference in size to that sum. The rows that are older than the meter are counted once, by
+// [Meters.Count].
 type Meters struct {
 	store  *Store
 	engine *engine
@@ -52,8 +53,8 @@ type Meters struct {
 
 type meterSet struct {
 	byName map[string]*Meter
-	// byBucket has the meters of each quota, in the order of their measures. Some may be nil.
-	byBucket map[string]*[numMeasures]*Meter
+	// byBucket has the meters of each quota; see [Meters.Of].
+	byBucket map[string][]*Meter
 }
 
 // A Meter counts one measure of one bucket, or of all undeclared buckets. Whenever a meter must be
@@ -126,7 +127,7 @@ func newMeter(name string, h meterHeader, sums *partitionSums) *Meter {
 func (m *Meter) Name() string { return m.name }
 
 // Bucket returns the stored name of the meter's bucket, or [Undeclared].
-func (m *Meter) Bucket() string { return strings.TrimPrefix(m.name, meterPrefixes[m.Measure]) }
+func (m *Meter) Bucket() string { return strings.TrimPrefix(m.name, m.namePrefix()) }
 
 // Bytes returns the uncompressed size of what the meter counts in a partition. It does not access
 // the disk. The result is exact if [Meter.IsCounted] is true and no write is in progress.
@@ -209,8 +210,9 @@ func (ms *Meters) current() map[string]*Meter {
 	return nil
 }
 
-// Of returns the meters that count the bucket with the given stored name, by their measures, or nil
-// if it has no quota. The meters of entries may be nil. The caller must not modify the result.
+// Of returns the meters that count the bucket with the given stored name, or nil if it has no
+// quota. They are indexed by their measures, and those from [PlannedBytes] on belong to the planned
+// indexes. The meter of [EntryBytes] may be nil. The caller must not modify the result.
 func (ms *Meters) Of(stored string) []*Meter {
 	set := ms.set.Load()
 	if set == nil {
@@ -218,10 +220,10 @@ func (ms *Meters) Of(stored string) []*Meter {
 	}
 
 	if meters := set.byBucket[stored]; meters != nil {
-		return meters[:]
+		return meters
 	}
 	if meters := set.byBucket[Undeclared]; meters != nil && meters[RowBytes].covers(stored) {
-		return meters[:]
+		return meters
 	}
 	return nil
 }
@@ -241,12 +243,19 @@ func (ms *Meters) publish(all map[string]*Meter) {
 		return
 	}
 
-	set := &meterSet{all, map[string]*[numMeasures]*Meter{}}
+	set := &meterSet{all, map[string][]*Meter{}}
 	for _, m := range all {
-		if set.byBucket[m.Bucket()] == nil {
-			set.byBucket[m.Bucket()] = new([numMeasures]*Meter)
+		meters := set.byBucket[m.Bucket()]
+		if meters == nil {
+			meters = make([]*Meter, PlannedBytes)
 		}
-		set.byBucket[m.Bucket()][m.Measure] = m
+
+		if m.Measure < PlannedBytes {
+			meters[m.Measure] = m
+		} else {
+			meters = append(meters, m)
+		}
+		set.byBucket[m.Bucket()] = meters
 	}
 
 	ms.set.Store(set)
@@ -311,7 +320,7 @@ func (ms *Meters) changeQuotas(change func(map[string]meterScope) map[string]met
 	scopes := map[string]meterScope{}
 	for stored, values := range change(quotas) {
 		for _, scope := range ms.scopesOf(stored, values) {
-			scopes[meterPrefixes[scope.Measure]+stored] = scope
+			scopes[scope.namePrefix()+stored] = scope
 		}
 	}
 	ms.setScopes(scopes)
@@ -431,9 +440,6 @@ func (ms *Meters) load() error {
 			var h meterHeader
 			err := json.Unmarshal(value, &h)
 			all[string(name)] = newMeter(string(name), h, new(partitionSums))
-			if h.Measure >= numMeasures {
-				return fmt.Errorf("%w: meter %q has an unknown measure", ErrCorrupt, name)
-			}
 			return err
 		}
 

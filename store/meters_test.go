@@ -39,7 +39,7 @@ func checkMeter(t testing.TB, s *Store, name string, buckets ...string) (total i
 	}
 
 	for p := range uint32(max(indexedPartitions, lossPartitions)) {
-		var want [numMeasures]int64
+		var want [EntryBytes]int64
 		for _, b := range buckets {
 			for e, err := range s.Scan(p, object.Ref{}) {
 				if mustSucceed(t, err); e.Ref.Bucket == b {

@@ -40,7 +40,7 @@ func TestIndexUsage(t *testing.T) {
 		"query b i [1]":                               "must be a string, a number",
 		`query b i --gt "a`:                           "is not valid JSON",
 		"query b i --gt 1 --gte 1":                    "--gt cannot be combined with --gte",
-		"query b i --count --where /a=1":              "--count cannot be combined with --where",
+		"query b i --prefix a --gt 1":                 "--prefix cannot be combined with --gt",
 		"ls b --where /a==1":                          "one of = !=",
 		"ls b --where /a<=":                           "one of = !=",
 		"ls b --where a=1":                            "must be a JSON Pointer",

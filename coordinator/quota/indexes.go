@@ -34,14 +34,16 @@ func (t *Tracker) fits(c index.Config) (fits, isKnown bool) {
 		return true, props.Indexes != "" && props.MaxBytes == 0
 	}
 
+	c.IsLegacy = false
+	planned := meters[store.PlannedBytes:]
+	i := slices.IndexFunc(planned, func(m *store.Meter) bool { return m.Indexes[0] == c })
+
 	// A node that has just started knows nothing of the others' data.
-	planned := meters[store.PlannedBytes]
-	if c.IsLegacy = false; planned == nil || planned.Indexes[0] != c || t.estimates.Load() == nil ||
-		slices.ContainsFunc(meters, isCounting) {
+	if i < 0 || t.estimates.Load() == nil || slices.ContainsFunc(meters, isCounting) {
 		return false, false
 	}
 
-	u, e := t.use(meters), t.estimateOf(planned)
+	u, e := t.use(meters), t.estimateOf(planned[i])
 	if u.Bytes > 0 && e.countUnknown() > 0 && e.countedPolls < maxAdmissionPolls {
 		return false, false
 	}

@@ -164,14 +164,8 @@ func (t *Tracker) estimateOf(m *store.Meter) *estimate {
 
 // lastEstimate returns nil unless the last poll has covered m.
 func (t *Tracker) lastEstimate(m *store.Meter) *estimate {
-	all := t.estimates.Load()
-	if all == nil {
-		return nil
-	}
-
-	// The meter of planned entries moves from one index to the next.
-	if e := (*all)[m.Name()]; e != nil && (m.Measure != store.PlannedBytes || e.own == m) {
-		return e
+	if all := t.estimates.Load(); all != nil {
+		return (*all)[m.Name()]
 	}
 	return nil
 }
