@@ -201,7 +201,7 @@ type declaredIndexes struct {
 	isLegacy bool
 }
 
-// Configure adds and drops indexes, so that the store has those of the registry. Every write that
+// Configure adds and drops indexes, so that the store matches the registry. Every write that
 // begins afterwards maintains them. A new index is not ready until [Indexes.Build] has read its
 // bucket, and in a bucket with a quota it first needs [Indexes.Admit]. A crash may undo the change,
 // along with all later writes. Calls must not overlap.

@@ -63,7 +63,7 @@ func LiveBytes(key string, siblings []object.Sibling) (size int64) {
 	return size
 }
 
-// scopesOf returns the scopes of the meters of a quota, given that of its values.
+// scopesOf returns the scopes of all meters of a quota, derived from the scope of its values.
 func (ms *Meters) scopesOf(stored string, values meterScope) []meterScope {
 	values.Measure = ValueBytes
 	scopes := []meterScope{{Measure: RowBytes, StoredNames: values.StoredNames}, values}

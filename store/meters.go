@@ -80,7 +80,7 @@ type Meter struct {
 type meterScope struct {
 	Measure Measure       `json:",omitempty"`
 	Mode    datatype.Mode `json:",omitempty"`
-	// Indexes lists the indexes whose entries the meter counts. It always counts those of the
+	// Indexes lists the indexes whose entries the meter counts. It always measures them in the
 	// current layout.
 	Indexes []index.Config `json:",omitempty"`
 	// ExpiredByMS is the time by which the values have expired that the meter omits.

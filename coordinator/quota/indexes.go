@@ -11,8 +11,8 @@ import (
 // for the writes of clients.
 const maxPlannedShare = 0.9
 
-// maxAdmissionPolls limits the polls for which a node that has counted its own planned entries
-// waits for those of other members. A member that has admitted the index no longer reports them.
+// maxAdmissionPolls is how many polls a node waits for the other members to report the size of a
+// planned index. A member that has already admitted the index never reports it.
 const maxAdmissionPolls = 5
 
 // AdmitIndexes decides for each planned index whether it fits into its bucket's quota, as soon as

@@ -11,7 +11,7 @@ const undeclaredLabel = "(undeclared)"
 
 var (
 	usedDesc = prometheus.NewDesc("starling_bucket_quota_used_bytes",
-		"Size of one replica of a bucket with a quota in the whole cluster, as this node estimates it. "+
+		"Size of the live values and index entries of a bucket with a quota, as this node estimates it. "+
 			"All undeclared buckets together are reported as (undeclared).", []string{"bucket"}, nil)
 	maxDesc = prometheus.NewDesc("starling_bucket_quota_max_bytes",
 		"The property max_bytes of a bucket, or the setting undeclared_max_bytes.", []string{"bucket"}, nil)

@@ -269,8 +269,8 @@ func (t *Tracker) fetchReports(ctx context.Context, id ring.NodeID, meters []*st
 	return reports, nil
 }
 
-// handleSizes returns the reports that differ from the sender's. The report of a meter that this
-// node lacks is empty, and so is that of planned entries that it is still counting.
+// handleSizes returns the reports that differ from the sender's. A report is empty if this node
+// lacks the meter, or is still measuring the planned index that the meter belongs to.
 func (t *Tracker) handleSizes(_ context.Context, req sizesRequest) (reply sizesReply, _ error) {
 	isOwned := t.ownedPartitions()
 

@@ -91,7 +91,7 @@ type reader struct {
 	epoch uint64
 }
 
-// pass reads the keys once, and reports whether r.values now are those of one instant.
+// pass reads the keys once, and reports whether r.values is now a consistent snapshot.
 func (r *reader) pass(ctx context.Context) (isStable bool, _ error) {
 	isFirst := len(r.changed) == 0
 	if isFirst {

@@ -11,13 +11,13 @@ import (
 )
 
 // The requests that one node coordinates take turns on their keys, in the order of their arrival.
-// Transactions then meet only those of other nodes, and a read can keep writes from starting. Turns
+// Only transactions of different nodes then conflict, and a read can delay later writes. Turns
 // only avoid wasted attempts. No guarantee depends on them, so they are kept in memory and expire.
 
 // turnTime returns how long a turn may delay the later ones, unless it is renewed.
 func (s *Service) turnTime() time.Duration { return 150*time.Millisecond + 8*s.Health.RoundTime() }
 
-// A use is what a request does with a key.
+// use is the mode in which a request accesses a key. It determines which turns conflict.
 type use uint8
 
 const (

@@ -258,7 +258,7 @@ func (reg Registry) checkGrowth(next Registry) error {
 
 // Validate returns an error wrapping [ErrInvalid] if the records are unsorted, contain a duplicate
 // name or an invalid record, or number more than [MaxMerged]. It does not parse the definitions of
-// indexes, because every change would then pay for those of all buckets. [CheckTransition] checks
+// indexes, because every change would then parse them for all buckets. [CheckTransition] checks
 // new definitions, and their readers omit malformed ones.
 func (reg Registry) Validate() error {
 	if len(reg) > MaxMerged {

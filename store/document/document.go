@@ -157,7 +157,7 @@ func (d Document) Has(p Pointer) bool {
 	return !s.below(d, p.names)
 }
 
-// VisitTerms calls visit with the term of the field p, or with that of each element if the field is
+// VisitTerms calls visit with the term of the field p, or with each element's term if the field is
 // an array, until visit returns false. The term is "" for a value that has none, such as an object.
 // VisitTerms reports whether the field is an array, or lies in the elements of one.
 func (d Document) VisitTerms(p Pointer, visit func(Term) bool) (isList bool) {

@@ -40,7 +40,7 @@ func stringLength(text []byte) int {
 	}
 }
 
-// valueLength returns the length of the value at the start of text, or 0 if there is none.
+// valueLength returns the length of the value at the start of text, or 0 if it is malformed.
 func valueLength(text []byte) int {
 	depth := 0
 	for i := 0; i < len(text); i++ {
