@@ -10,13 +10,14 @@ import (
 	"starling/store/index"
 )
 
-// Each owner counts the keys that match in its own replica. The total is exact if the owners of
-// each partition have counted the same keys.
+// Each owner counts the keys that match in its own replica. The total is exact if most owners
+// of each partition have counted the same keys.
 
 // A Count is the number of documents that a query selects.
 type Count struct {
 	Documents uint64
-	// IsEstimated is true if the owners differ, or have extrapolated from a sample.
+	// IsEstimated is true if the owners differ, are no majority, or have extrapolated from a
+	// sample.
 	IsEstimated bool
 	// IsPartial and DeadRows are as in [Page].
 	IsPartial bool
@@ -46,11 +47,18 @@ func (l *Lister) Count(ctx context.Context, req QueryRequest) (count Count, _ er
 	}
 
 	count = Count{IsPartial: rd.isPartial(), DeadRows: rd.deadRows}
-	count.IsEstimated = rd.isEstimated || count.IsPartial || req.Query.IsLegacy
+	count.IsEstimated = rd.isEstimated || count.IsPartial || req.Query.IsLegacy ||
+		slices.ContainsFunc(rd.parts, isMinority)
 	for _, c := range rd.counts {
 		count.Documents += c.keys
 	}
 	return count, nil
+}
+
+// isMinority reports whether the owners that have responded for p may all have missed a write.
+func isMinority(p listPart) bool {
+	r := p.view.Ring()
+	return 2*p.tally.Progress().Received <= min(r.Config().Replicas, len(r.Members()))
 }
 
 // A countedQuery has the parts of an [index.Query] that an owner needs besides the index.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/coordinator"
 	"starling/coordinator/route"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
@@ -552,6 +553,18 @@ func TestQueryFindsADocumentWithTwoLongArrays(t *testing.T) {
 
 		count, err := c.listers[c.IDs[0]].Count(t.Context(), c.complete(QueryRequest{Query: equalTo(7, 400)}))
 		if err != nil || count.Documents != 1 || count.IsEstimated {
+			t.Errorf("the count is %+v and %v", count, err)
+		}
+	})
+}
+
+func TestCountFromOneOwnerIsAnEstimate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newQueryCluster(t, 3, datatype.LWW, "/a")
+		c.store("k", written(1, `{"a":7}`, false), 1, 2)
+
+		req := QueryRequest{Query: equalTo(7), Consistency: coordinator.Consistency{Level: coordinator.LevelOne}}
+		if count, err := c.listers[c.IDs[0]].Count(t.Context(), c.complete(req)); err != nil || !count.IsEstimated {
 			t.Errorf("the count is %+v and %v", count, err)
 		}
 	})
