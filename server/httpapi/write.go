@@ -326,7 +326,7 @@ func (q *keyRequest) readAdd(w *writeRequest) *problem.Problem {
 
 	var ok bool
 	if w.delta, ok = datatype.ParseDelta(doc.Delta); !ok {
-		return badAdd(fmt.Sprintf("This body has the delta %.40s.", doc.Delta))
+		return badAdd(fmt.Sprintf("This body has the delta %.40s; %s.", doc.Delta, datatype.DecimalsAdvice))
 	}
 
 	if name := findNullField(body, "min", "max"); name != "" {

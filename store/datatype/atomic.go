@@ -67,15 +67,20 @@ func (a *Add) asPatch() []byte {
 	return append(body, "}]"...)
 }
 
-// initialExpiry carries [Patch.IsExpiryInitial] to the proposer, as the metadata of the patch. It
-// is never stored, because a patched value keeps its own metadata.
-var initialExpiry = object.Field{Name: "initial-expiry", Value: "true"}
+// These fields reach the proposer as the metadata of a patch. They are never stored, because a
+// patched value keeps its own metadata.
+var (
+	// anyNumber distinguishes a [Patch] from an [Add], whose result must be an integer.
+	anyNumber = object.Field{Name: "any-number"}
+	// initialExpiry carries [Patch.IsExpiryInitial].
+	initialExpiry = object.Field{Name: "initial-expiry", Value: "true"}
+)
 
-func patchMeta(isExpiryInitial bool) []object.Field {
+func patchMeta(isExpiryInitial bool, others ...object.Field) []object.Field {
 	if isExpiryInitial {
-		return []object.Field{initialExpiry}
+		return append(others, initialExpiry)
 	}
-	return nil
+	return others
 }
 
 // A patchEvaluator applies the patch that is the value of its input. It replies with the new value,
@@ -124,6 +129,7 @@ func applyPatch(patch, old object.Sibling, maxBytes int) (_ object.Sibling, fail
 		doc = mergeJSON(doc, *p.merge)
 	}
 	for i := range p.ops {
+		p.ops[i].needsInteger = len(p.ops[i].path) == 0 && !slices.Contains(patch.Meta, anyNumber)
 		doc, err = p.ops[i].applyBelow(doc, 0)
 		if failed, ok := err.(*FailedCondition); ok {
 			failed.Index = i
@@ -392,6 +398,9 @@ func (op *mapOp) applyTo(v *jsontree.Value) (*jsontree.Value, error) {
 	return v, nil
 }
 
+// DecimalsAdvice tells a user whose [Add] has met a decimal what to send instead.
+const DecimalsAdvice = `in a linearizable bucket, a patch that increments the path "" adds decimals`
+
 // increment adds exactly. The sum of two 64-bit integers must be one too, because many programs
 // could not read it back.
 func (op *mapOp) increment(v *jsontree.Value) (*jsontree.Value, error) {
@@ -400,12 +409,12 @@ func (op *mapOp) increment(v *jsontree.Value) (*jsontree.Value, error) {
 	_, wasInt := intOf(*v)
 	_, addsInt := intOf(op.operand)
 
-	switch isCount := len(op.path) == 0 && addsInt; {
+	switch {
 	case !isNumber:
 		return nil, modeMismatchf("increment needs a number at %.80q, but it holds another value",
 			op.pointerTo(len(op.path)))
-	case isCount && !wasInt:
-		return nil, modeMismatchf("adding an integer to the whole value needs a 64-bit integer, and not %.64s", v.Text)
+	case op.needsInteger && !wasInt:
+		return nil, modeMismatchf("add needs a 64-bit integer, and not %.64s; %s", v.Text, DecimalsAdvice)
 	}
 
 	delta, _ := decimalOf(op.operand)

@@ -73,7 +73,7 @@ func TestApplyPatch(t *testing.T) {
 		{`{"n":0.5}`, "increment /n -0.51 min 0", "0 min /n"},
 		{`{"n":-0.5}`, "increment /n -1 min -1.5", `{"n":-1.5}`},
 		{`{"n":1e999999}`, "increment /n 0.5", "over 400 digits"},
-		{"1.5", `[{"op":"increment","path":"","delta":1}]`, "needs a 64-bit integer"},
+		{"1.5", `[{"op":"increment","path":"","delta":1}]`, "2.5"},
 
 		{`{"n":2}`, `test /n 2.0 operator >= test /m false operator exists`, `{"n":2}`},
 		{`{"n":2}`, `test /n 2 operator <`, "0 test /n"},
@@ -90,7 +90,8 @@ func TestApplyPatch(t *testing.T) {
 		{`{}`, "increment /n 1 min 2 max 1", "above the max"},
 	} {
 		old := object.Sibling{Value: []byte(test.old), Tombstone: test.old == ""}
-		next, failure, err := applyPatch(object.Sibling{Value: patchOf(test.patch)}, old, 100)
+		change := Mutation{Op: &Patch{Body: patchOf(test.patch)}}.Change(register.Condition{})
+		next, failure, err := applyPatch(change.Value, old, 100)
 
 		got := string(next.Value)
 		switch f := ParseFailedCondition(failure); {
@@ -107,6 +108,13 @@ func TestApplyPatch(t *testing.T) {
 		if got != test.want {
 			t.Errorf("%s on %s: got %s, want %s", test.patch, test.old, got, test.want)
 		}
+	}
+}
+
+func TestAddLeavesADecimalAlone(t *testing.T) {
+	change := Mutation{Op: &Add{Delta: 1}}.Change(register.Condition{})
+	if _, _, err := applyPatch(change.Value, object.Sibling{Value: []byte("1.5")}, 0); !errors.Is(err, ErrModeMismatch) {
+		t.Errorf("adding 1 to 1.5 returned %v", err)
 	}
 }
 

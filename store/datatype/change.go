@@ -16,7 +16,7 @@ func (m Mutation) Change(condition register.Condition) register.Change {
 		change.Value.Meta = patchMeta(op.IsExpiryInitial)
 		change.Evaluator = patchEvaluator{}
 	case *Patch:
-		change.Value.Meta = patchMeta(op.IsExpiryInitial)
+		change.Value.Meta = patchMeta(op.IsExpiryInitial, anyNumber)
 		change.Evaluator = patchEvaluator{}
 	case *Edit:
 		change.Evaluator = (*register.Edit)(op)

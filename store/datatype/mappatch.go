@@ -140,6 +140,8 @@ type mapOp struct {
 	operand jsontree.Value
 	// min and max are the bounds of an increment, or nil.
 	min, max *jsontree.Decimal
+	// needsInteger is true for the increment of an [Add].
+	needsInteger bool
 	// operator and comparison are set for a test that compares like a filter.
 	operator   string
 	comparison document.Condition

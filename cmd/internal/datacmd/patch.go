@@ -29,10 +29,12 @@ are applied in order, and if one is invalid, nothing is changed:
   remove-from-set PATH VALUE  remove a member from a set
   increment PATH DELTA        add an integer, which may be negative, to a counter
 
-A bucket with --conflicts linearizable takes the same operations, and these conditions.
+A bucket with --conflicts linearizable takes the same operations, and adds decimals
+exactly. The PATH '' increments or tests its whole value. It also takes these conditions.
 If one is not met, nothing is changed:
 
   test PATH VALUE             require that a field has a value
+  test-that PATH OP VALUE     compare a field by =, !=, <, <=, >, >=, prefix or exists
   test-absent PATH            require that a field does not exist
   increment ... min N, max N  require that the step does not pass a bound
 
