@@ -124,6 +124,13 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	r.restartWithPowerLoss(i, disk)
 }
 
+// hasConverged is like [admin.Convergence.Converged], but tolerates lost keys after a flipped bit,
+// which may have destroyed the only replica of a failed write. [run.readOwners] judges that loss.
+func (r *run) hasConverged(doc admin.Convergence) bool {
+	return doc.Converged || r.s.Count(fault.Flip) > 0 && len(doc.Damaged) > 0 &&
+		doc.Stale == 0 && len(doc.Unreachable) == 0 && doc.Hints == 0 && doc.Bootstrapping == 0
+}
+
 func isLoss(f admin.Finding) bool { return f.Name == "WritesLost" || f.Name == "KeysLost" }
 
 // hasLossFinding reports whether a node responds, and asks the operator to accept a loss.

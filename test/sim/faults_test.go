@@ -81,11 +81,12 @@ func (r *run) injectFault(f scenario.Fault) {
 	all.Wait()
 }
 
-// waitForStaleCopy waits while one of two nodes runs on a stale copy of its disk. Only the other
-// node can reject that copy, so it must keep its disk. A join waits too, because the new node would
-// count as a third node without knowing that the copy is stale.
+// waitForStaleCopy waits while one of two staying nodes runs on a stale copy of its disk. Only the
+// other node can reject that copy, so it must keep its disk. A join waits too, because the new node
+// would count as a third node without knowing that the copy is stale.
 func (r *run) waitForStaleCopy() {
-	if len(r.remainingNodes()) > 2 {
+	isLeaving := func(i int) bool { return r.faultStates[i].leaving.Load() }
+	if len(slices.DeleteFunc(r.remainingNodes(), isLeaving)) > 2 {
 		return
 	}
 
@@ -466,6 +467,7 @@ func (r *run) restore(i int, age time.Duration) {
 func (r *run) rollBack(i int, age time.Duration) {
 	snapshot := r.member(i).disk.CrashClone(vfs.CrashCloneCfg{})
 	time.Sleep(age)
+	r.waitForStaleCopy()
 	r.rolledBack.Store(true)
 	r.powerOff(i)
 	r.faultStates[i].hidden.Store(true)

@@ -157,7 +157,7 @@ func (r *run) checkComparedSince(since time.Time) error {
 	if err := r.getJSON(r.anyNode(), "/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}
-	if !doc.Converged || doc.OldestProofSeconds == nil || *doc.OldestProofSeconds > elapsed.Seconds() {
+	if !r.hasConverged(doc) || doc.OldestProofSeconds == nil || *doc.OldestProofSeconds > elapsed.Seconds() {
 		return errors.New("some pair of owners has no new proof")
 	}
 	return nil

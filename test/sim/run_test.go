@@ -567,7 +567,7 @@ func (r *run) checkHealed() error {
 	if err := r.getJSON(nodes[0], "/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}
-	if !doc.Converged || doc.Tombstones > 0 {
+	if !r.hasConverged(doc) || doc.Tombstones > 0 {
 		return fmt.Errorf("converged %v, %d tombstones, the purge waits for %v",
 			doc.Converged, doc.Tombstones, doc.PurgeBlockers)
 	}
