@@ -20,6 +20,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/document"
 	"starling/store/index"
+	"starling/store/internal/disk"
 	"starling/store/internal/keys"
 	"starling/store/object"
 	"starling/store/version"
@@ -201,6 +202,39 @@ func TestBuildSurvivesWritesAndCrashes(t *testing.T) {
 	}
 
 	checkEntries(t, s)
+}
+
+func TestBuildPausesBeforeWritesFailAndResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const floor = 1 << 30
+		fs := vfs.NewMem()
+		setFree := func(bytes uint64) {
+			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
+			time.Sleep(disk.SpaceCheckInterval)
+			synctest.Wait()
+		}
+
+		setFree(floor * 5 / 4)
+		o := small(fs)
+		o.FreeFloorBytes = floor
+		s := openFor(t, o)
+		for i := range 400 {
+			putDoc(t, s, i, fmt.Sprintf(`{"tags":"%2000d"}`, i))
+		}
+
+		s.indexes.Configure(withIndexes(byTag))
+		wantError(t, s.indexes.Build(func() error { return nil }), ErrDiskFull)
+		if paused := s.indexes.Paused(); !slices.Equal(paused, []PausedIndex{{byTag, PausedByDisk}}) {
+			t.Errorf("the paused indexes are %v", paused)
+		}
+		putDoc(t, s, 400, tagged(1))
+
+		setFree(2 * floor)
+		mustBuild(t, s, byTag)
+		if n, paused := checkEntries(t, s), s.indexes.Paused(); n != 401 || paused != nil {
+			t.Errorf("the index has %d entries, and the paused indexes are %v", n, paused)
+		}
+	})
 }
 
 func TestIndexIsNotServedUntilItIsBuilt(t *testing.T) {

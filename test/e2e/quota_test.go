@@ -363,6 +363,10 @@ func TestTombstonesHaveTheirOwnLimit(t *testing.T) {
 		if used := c.awaitExactUse("b"); used != before || !strings.Contains(p.Detail, "too many tombstones") {
 			t.Errorf("the use has gone from %d to %d, and the detail is %q", before, used, p.Detail)
 		}
+		if got := c.metric(1, "starling_bucket_bookkeeping_used_ratio", `bucket="b"`); got < 1 {
+			t.Errorf("the metric reports %v of the limit", got)
+		}
+
 		c.wantOverQuota("PUT", 1, keyPath("b", "live?ttl=1h"), "value", "Idempotency-Key", "renewal")
 		c.wantOverQuota("DELETE", 1, keyPath("b", "absent"), "")
 		c.do(204, "DELETE", 1, keyPath("b", "live"), "")

@@ -457,6 +457,11 @@ func bucketsRow() Row {
 					`(starling_bucket_quota_used_bytes{@} / starling_bucket_quota_max_bytes{@})`,
 				Legend:      "{{bucket}}",
 				EmptyReason: "no bucket has a quota",
+			},
+			Query{
+				Expr:        `max by (bucket) (starling_bucket_bookkeeping_used_ratio{@})`,
+				Legend:      "{{bucket}}, bookkeeping",
+				EmptyReason: "no bucket has a quota",
 			}),
 	}}
 }

@@ -147,9 +147,9 @@ function renderStatus(bucket, indexes) {
       h('td', { 'data-label': 'Members', class: 'all' }, h('ul', null, nodes.map((n) => ({ ...n, name: n.node })).sort(compareByName).map(renderMember)))))));
 }
 
-function renderMember({ name, state, progress, disk_bytes: size }) {
+function renderMember({ name, state, reason, progress, disk_bytes: size }) {
   if (state === 'unreachable') return h('li', null, h('b', null, name), ' ', h('span', { class: 'refusal' }, state));
-  return h('li', null, h('b', null, name), ` ${state === 'building' ? `${formatPercent(progress, 1)} built` : state}, `,
+  return h('li', null, h('b', null, name), ` ${state === 'building' ? `${formatPercent(progress, 1)} built` : state}${reason ? `, because ${reason}` : ''}, `,
     h('span', { class: 'quiet', title: 'The compressed size of the entries, without the most recent writes' }, formatBytes(size)),
     state === 'building' && h('span', { class: 'meter', vars: { '--part': progress } }));
 }
