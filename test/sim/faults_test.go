@@ -486,6 +486,24 @@ func (r *run) rollBack(i int, age time.Duration) {
 		r.replace(i)
 	}
 	r.faultStates[i].hidden.Store(false)
+
+	if len(r.remainingNodes()) <= 2 {
+		r.removeForgottenLeavers()
+	}
+}
+
+// removeForgottenLeavers removes the nodes that have left, but still count as leaving. That happens
+// if the only member that knew of their departure was rolled back while the other one was down.
+func (r *run) removeForgottenLeavers() {
+	var doc admin.Cluster
+	r.eventually("a node lists the members", func() error { return r.getJSON(r.anyNode(), "/v1/cluster", &doc) })
+
+	for i := 1; i <= r.size(); i++ {
+		isForgotten := func(m admin.Member) bool { return m.State == "leaving" && m.ID == r.member(i).node.ID().String() }
+		if s := &r.faultStates[i]; s.leaving.Load() && s.removed.Load() && slices.ContainsFunc(doc.Members, isForgotten) {
+			r.remove(r.member(i).node.ID())
+		}
+	}
 }
 
 func (r *run) dropScratch(i int) {
