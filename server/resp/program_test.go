@@ -90,6 +90,14 @@ func TestProgramConversations(t *testing.T) {
 	}
 }
 
+func TestSeveralKeysAreRefusedDuringAnUpgrade(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		u := w.dial()
+		u.talk(`EVAL "return 1" 2 a b => -REFUSED EVAL needs transactions, which some members do not support yet…`)
+		u.talk(`MSETNX a 1 b 2 => -REFUSED MSETNX needs transactions, which some members do not support yet…`)
+	})
+}
+
 func TestAbortedProgramWritesNothing(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()

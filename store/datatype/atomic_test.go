@@ -113,7 +113,8 @@ func TestApplyPatch(t *testing.T) {
 
 func TestAddLeavesADecimalAlone(t *testing.T) {
 	change := Mutation{Op: &Add{Delta: 1}}.Change(register.Condition{})
-	if _, _, err := applyPatch(change.Value, object.Sibling{Value: []byte("1.5")}, 0); !errors.Is(err, ErrModeMismatch) {
+	old := object.Sibling{Value: []byte("1.5")}
+	if _, _, err := applyPatch(change.Value, old, 0); !errors.Is(err, ErrModeMismatch) {
 		t.Errorf("adding 1 to 1.5 returned %v", err)
 	}
 }

@@ -499,9 +499,14 @@ func (r *run) removeForgottenLeavers() {
 	r.eventually("a node lists the members", func() error { return r.getJSON(r.anyNode(), "/v1/cluster", &doc) })
 
 	for i := 1; i <= r.size(); i++ {
-		isForgotten := func(m admin.Member) bool { return m.State == "leaving" && m.ID == r.member(i).node.ID().String() }
-		if s := &r.faultStates[i]; s.leaving.Load() && s.removed.Load() && slices.ContainsFunc(doc.Members, isForgotten) {
-			r.remove(r.member(i).node.ID())
+		if s := &r.faultStates[i]; !s.leaving.Load() || !s.removed.Load() {
+			continue
+		}
+
+		id := r.member(i).node.ID()
+		isForgotten := func(m admin.Member) bool { return m.ID == id.String() && m.State == "leaving" }
+		if slices.ContainsFunc(doc.Members, isForgotten) {
+			r.remove(id)
 		}
 	}
 }

@@ -9,7 +9,7 @@ $large = str_repeat('x', 1200000);
 $calls = [
     'ZADD' => fn () => $redis->zAdd('holders', 1, 'me'),
     'HSETNX' => fn () => $redis->hSetNx('lock', 'owner', 'me'),
-    'EVAL with two keys' => fn () => $redis->eval('return 1', ['a', 'b'], 2),
+    'an undeclared key' => fn () => $redis->eval("return redis.call('DEL', 'kept')", ['a'], 1),
     'a large SET' => fn () => $redis->set('kept', $large),
     'a large SET in MULTI' => fn () => $redis->multi()->del('kept')->set('kept', $large)->exec(),
     'ZADD in MULTI' => fn () => $redis->multi()->del('kept')->zAdd('kept', 1, 'me')->exec(),
