@@ -53,6 +53,9 @@ type BucketQuota struct {
 	UsedBytes int64 `json:"used_bytes"`
 	// IndexBytes is the part of UsedBytes that the index entries take.
 	IndexBytes int64 `json:"index_bytes,omitempty"`
+	// NeededBytes is the lowest quota at which the builds of all paused indexes start. It is zero
+	// if no index waits for the quota.
+	NeededBytes int64 `json:"needed_bytes,omitempty"`
 	// BookkeepingBytes is the size of all else that one replica stores, such as tombstones, expired
 	// values and records of retries. It does not count towards the quota.
 	BookkeepingBytes int64 `json:"bookkeeping_bytes,omitempty"`

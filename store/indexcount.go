@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 
@@ -87,7 +88,7 @@ func (c *keyCount) visit(e *foundEntry) bool {
 	if c.wanted++; c.query == nil {
 		c.Counts[e.part]++
 	} else {
-		c.add(e, c.query.KeyOf(string(e.position)), string(e.links) == index.Inexact)
+		c.add(e, c.query.KeyOf(string(e.position)), bytes.HasPrefix(e.links, []byte(index.Inexact)))
 	}
 	return c.err == nil
 }

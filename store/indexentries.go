@@ -90,17 +90,17 @@ func decodeEntryValue(b []byte) (entryValue, error) {
 	return entryValue{}, fmt.Errorf("%w: index entry has an invalid length of %d bytes", ErrCorrupt, len(b))
 }
 
-// maintained returns the indexes of a bucket that have entries, each in only one layout.
-func (x *Indexes) maintained(bucket string) []*secondaryIndex {
+// inOneLayout returns the indexes of a bucket, each only once.
+func (x *Indexes) inOneLayout(bucket string) []*secondaryIndex {
 	return slices.DeleteFunc(slices.Clone(x.of(bucket)), func(ix *secondaryIndex) bool {
-		return ix.isPlanned() || ix.IsLegacy && x.find(ix.Other()) != nil
+		return ix.IsLegacy && x.find(ix.Other()) != nil
 	})
 }
 
 // EntryBytes returns the uncompressed size of the entries that o has in all indexes of its bucket.
 // It does not access the disk.
 func (x *Indexes) EntryBytes(ref object.Ref, o object.Object) (size int64) {
-	indexes := x.maintained(ref.Bucket)
+	indexes := slices.DeleteFunc(x.inOneLayout(ref.Bucket), (*secondaryIndex).isPlanned)
 	if len(indexes) == 0 {
 		return 0
 	}
@@ -117,27 +117,32 @@ func (x *Indexes) EntryBytes(ref object.Ref, o object.Object) (size int64) {
 // would store, and old is the key's object before the write. CheckWrite does not access the disk,
 // and may be called under a key's lock.
 func (x *Indexes) CheckWrite(ref object.Ref, old object.Object, next object.Sibling) error {
-	indexes := x.of(ref.Bucket)
+	indexes := x.inOneLayout(ref.Bucket)
 	if len(indexes) == 0 {
 		return nil
 	}
 
-	// An index may exist in both layouts, and each has its own limit.
 	bytesIn := func(l index.Layout, v index.Values) (size int64) {
 		for _, ix := range indexes {
-			if ix.IsLegacy == l.IsLegacy {
-				size += ix.layout.UnlimitedBytes(ref.Key, v)
-			}
+			l.Fields = ix.layout.Fields
+			size += l.UnlimitedBytes(ref.Key, v)
 		}
 		return size
 	}
 
 	values := index.ValuesOf(indexes[0].Mode, object.Object{Siblings: []object.Sibling{next}})
-	for _, l := range []index.Layout{{}, {IsLegacy: true}} {
-		if size := bytesIn(l, values); size > l.MaxBytes() && size > bytesIn(l, index.ValuesOf(indexes[0].Mode, old)) {
-			return fmt.Errorf("%w: they would take %d bytes, but the limit is %d",
-				index.ErrTooManyEntries, size, l.MaxBytes())
-		}
+	served, legacy := index.Layout{IsLegacy: x.hasLegacy(ref.Bucket)}, index.Layout{IsLegacy: true}
+
+	// The legacy layout has no entries for a list of objects. What it has accepted stays writable.
+	size := bytesIn(served, values)
+	if size <= served.MaxBytes() || bytesIn(legacy, values) <= legacy.MaxBytes() ||
+		size <= bytesIn(served, index.ValuesOf(indexes[0].Mode, old)) {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%w: they would take %d bytes, but the limit is %d",
+		index.ErrTooManyEntries, size, served.MaxBytes())
+}
+
+func (x *Indexes) hasLegacy(bucket string) bool {
+	return slices.ContainsFunc(x.of(bucket), func(ix *secondaryIndex) bool { return ix.IsLegacy })
 }

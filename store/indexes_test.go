@@ -440,13 +440,28 @@ func TestLimitOnEntriesSparesMergesAndBuilds(t *testing.T) {
 		t.Errorf("a write that removes entries is refused: %v", err)
 	}
 
-	for i := range index.MaxOversized {
+	for i := range (index.Layout{}).MaxOversized() {
 		mustMerge(t, s, testRef(0, "more"+key(i)+suffix), large)
 	}
 	_, err = s.indexes.Scan(t.Context(), wholeIndex(), 10, 10)
 	wantError(t, err, index.ErrTooManyEntries)
 	if status, _ := s.indexes.Status("b"); status[0].IsReady || status[0].Pause != PausedByOversized {
 		t.Errorf("the index that refuses queries has the status %+v", status[0])
+	}
+}
+
+func TestListOfObjectsThatTheLegacyLayoutAcceptsStaysWritable(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	mustBuild(t, s, index.Config{Bucket: "b", Fields: `["/items/sku"]`})
+
+	value := []byte(`{"items":[{}`)
+	for i := range 11_000 {
+		value = fmt.Appendf(value, `,{"sku":%d}`, i)
+	}
+
+	ref, next := testRef(0, strings.Repeat("k", 1000)), object.Sibling{Value: append(value, "]}"...)}
+	if err := s.indexes.CheckWrite(ref, object.Object{}, next); err != nil {
+		t.Error(err)
 	}
 }
 

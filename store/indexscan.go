@@ -348,12 +348,12 @@ func (m *entryMerger) readOversized(
 		if e.part >= 0 {
 			found = append(found, foundEntry{position: bytes.Clone(e.position), partition: e.partition, part: e.part})
 		}
-		return len(found) <= index.MaxOversized
+		return len(found) <= ix.layout.MaxOversized()
 	})
 
-	if len(found) > index.MaxOversized {
+	if len(found) > ix.layout.MaxOversized() {
 		return nil, fmt.Errorf("%w: over %d documents exceed the limit, such as %.100q",
-			index.ErrTooManyEntries, index.MaxOversized, found[0].position)
+			index.ErrTooManyEntries, ix.layout.MaxOversized(), found[0].position)
 	}
 	return found, err
 }

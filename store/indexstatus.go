@@ -16,7 +16,7 @@ const (
 	// PausedByDisk and PausedByQuota mean that the entries do not fit there.
 	PausedByDisk
 	PausedByQuota
-	// PausedByOversized means that over [index.MaxOversized] keys have too many entries.
+	// PausedByOversized means that over [index.Layout.MaxOversized] keys have too many entries.
 	PausedByOversized
 )
 
@@ -69,7 +69,7 @@ func (x *Indexes) pauseOf(ix *secondaryIndex) IndexPause {
 	if pause := ix.pause.Load(); pause != nil {
 		return *pause
 	}
-	if x.countMarked(ix, index.Oversized, index.MaxOversized+1) > index.MaxOversized {
+	if limit := int64(ix.layout.MaxOversized()); x.countMarked(ix, index.Oversized, limit+1) > limit {
 		return PausedByOversized
 	}
 	return NotPaused

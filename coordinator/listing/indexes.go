@@ -60,13 +60,13 @@ func (l *Lister) scanIndex(ctx context.Context, req scanRequest, partitions []ui
 func clampRows(n int) uint32 { return uint32(min(n, math.MaxInt32)) }
 
 // inServedLayout calls run with the layout that this node serves, and then with the other one if
-// too few owners are ready. That happens only while the cluster changes its layout.
+// too few owners can serve that. The other exists only while the cluster changes its layout.
 func (l *Lister) inServedLayout(req *QueryRequest, run func() error) error {
 	q := &req.Query
 	q.IsLegacy = l.c.Replica.Indexes().Serving(index.NewConfig(req.Bucket, req.Mode, q.Layout)).IsLegacy
 
 	err := run()
-	if errors.Is(err, store.ErrIndexNotReady) {
+	if errors.Is(err, store.ErrIndexNotReady) || errors.Is(err, index.ErrTooManyEntries) {
 		if q.IsLegacy = !q.IsLegacy; run() == nil {
 			invariant.Rare("listing: a query uses the other layout")
 			return nil

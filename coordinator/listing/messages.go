@@ -141,7 +141,7 @@ func codeScanReply(c *codec.Codec, a *scanReply) {
 	c.Texts(7, &a.Positions, maxScanRows)
 	codec.Packed(c, 8, &a.Counts, ring.MaxPartitions)
 	c.Flag(9, &a.IsEstimated)
-	c.Texts(10, &a.Oversized, index.MaxOversized)
+	c.Texts(10, &a.Oversized, index.Layout{}.MaxOversized())
 	c.Texts(11, &a.Links, maxScanRows)
 	codec.Packed(c, 12, &a.Hashes, ring.MaxPartitions)
 }

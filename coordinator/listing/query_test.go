@@ -573,9 +573,10 @@ func TestCountFromOneOwnerIsAnEstimate(t *testing.T) {
 func TestRangeOverArraysReadsEachDocumentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const docs = 20
-		c := newQueryCluster(t, 3, datatype.LWW, "/prices")
-		for i := range docs {
-			c.store(fmt.Sprint(i), written(1, `{"prices":`+numbers(300)+`}`, false), 0, 1, 2)
+		c := newQueryCluster(t, 3, datatype.LWW, "/prices", "/sizes")
+		for i := range docs { // Half of them have too many combinations.
+			value := `{"prices":` + numbers(300) + `,"sizes":` + numbers(1+i%2*300) + `}`
+			c.store(fmt.Sprint(i), written(1, value, false), 0, 1, 2)
 		}
 
 		entries, reads := c.queryAll(QueryRequest{Limit: 5}, nil), 0.0

@@ -60,6 +60,8 @@ type Use struct {
 	Bytes, MaxBytes, EntryBytes int64
 	// BookkeepingBytes is the size of all else that one replica stores, such as tombstones.
 	BookkeepingBytes, MaxBookkeepingBytes int64
+	// NeededBytes is the lowest quota that admits all planned indexes, or 0 if there is none.
+	NeededBytes int64
 	// IsCounting is true while this node reads the data that is older than the quota. Bytes may
 	// then be too low.
 	IsCounting bool
@@ -132,6 +134,14 @@ func (t *Tracker) use(meters []*store.Meter) Use {
 	u := Use{Bytes: values + entries, MaxBytes: t.limitOf(meters[store.RowBytes]), EntryBytes: entries}
 	u.Bucket, _, _ = bucket.ParseStoredName(meters[store.RowBytes].Bucket())
 	u.IsCounting = slices.ContainsFunc(meters[:store.PlannedBytes], isCounting)
+
+	var planned int64
+	for _, m := range meters[store.PlannedBytes:] {
+		planned += t.estimateOf(m).bytes()
+	}
+	if planned > 0 {
+		u.NeededBytes = int64(math.Ceil(float64(u.Bytes+planned) / maxPlannedShare))
+	}
 
 	// A bucket may have been larger than its quota from the start.
 	if u.MaxBookkeepingBytes = maxBookkeeping(max(u.MaxBytes, values)); !u.IsCounting {

@@ -4,6 +4,7 @@ package patchtext
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -55,6 +56,8 @@ func Parse(words []string) ([]byte, error) {
 				"increment, test, test-that or test-absent", name)
 		case len(words) <= len(want):
 			return nil, fmt.Errorf("the operation %s must be followed by %s", name, strings.Join(want, " "))
+		case name == "test-that" && IsOperation(words[2]):
+			return nil, errors.New("test-that takes three separate words, as in test-that /price '>=' 10")
 		case words[1] != "" && words[1][0] != '/':
 			return nil, fmt.Errorf("invalid path %q after %s: must start with a slash, as in /items/milk",
 				words[1], name)

@@ -569,7 +569,7 @@ paths:
         returns it only if it matches. With siblings, one of them must match and satisfy `where`,
         and all are returned. If too few owners are reachable, the response is 503, unless `partial`
         is true. While too few owners have built the index, it is 503 `index-not-ready`. If a node
-        has over 32 keys whose entries exceed 1 MiB, it can be 413 `too-many-index-entries`.
+        has over 256 keys whose entries exceed 10 MiB, it can be 413 `too-many-index-entries`.
 
         Until `complete` is true, repeat the request with the new `cursor`, at any node. The work
         done for each page is limited, so a page may have fewer keys than `limit`, or none. A
@@ -4791,8 +4791,8 @@ components:
       description: |
         `value-does-not-fit`: the value is not valid for the bucket's `conflicts` mode, and
         `detail` explains why. This includes a put to a counter bucket and an increment in any
-        other bucket. `counter-out-of-range`: the counter would exceed the range of a 64-bit
-        integer. `idempotency-key-reused`: a different write of this map has been applied with
+        other bucket. `counter-out-of-range`: the sum would exceed a 64-bit integer or 400
+        digits. `idempotency-key-reused`: a different write of this map has been applied with
         the same `Idempotency-Key`, or an earlier attempt of this linearizable write has failed.
         `bucket-dropped`: the bucket must be declared or restored first.
         `quota-exceeded`: the write would grow a bucket that has reached its `max_bytes`, or an
@@ -4844,7 +4844,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     TooLarge:
-      description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. `too-many-index-entries`: the index entries of the value would exceed 1 MiB, or too many stored keys do so for a query. Nothing was written.'
+      description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. `too-many-index-entries`: the index entries of the value would exceed 10 MiB, or too many stored keys do so for a query. Nothing was written.'
       headers:
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}

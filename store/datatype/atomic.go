@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"starling/store/datatype/jsontree"
 	"starling/store/datatype/redisvalue"
@@ -315,14 +316,18 @@ func (op *mapOp) fail(kind, format string, args ...any) *FailedCondition {
 	return f
 }
 
-// test checks a condition on the whole value v. As in RFC 6902, section 4.6, the path may lead into
+// test checks a condition on the whole value. As in RFC 6902, section 4.6, the path may lead into
 // arrays, and numbers are compared by value.
-func (op *mapOp) test(v *jsontree.Value) error {
+func (op *mapOp) test(whole *jsontree.Value) error {
 	if op.operator != "" {
-		return op.compare(v)
+		return op.compare(whole)
 	}
 
+	v := whole
 	for _, name := range op.path {
+		if v != nil && v.Kind == jsontree.Array && name != "-" && strings.Trim(name, "0123456789") != "" {
+			return op.testElements(whole)
+		}
 		v = childOf(v, name)
 	}
 
@@ -337,6 +342,18 @@ func (op *mapOp) test(v *jsontree.Value) error {
 	return nil
 }
 
+// testElements checks a test whose path names a field of all elements of an array, as a filter
+// would. By RFC 6902, such a field is always absent.
+func (op mapOp) testElements(whole *jsontree.Value) (err error) {
+	if op.operator = "="; op.verb == opTestAbsent {
+		op.operator, op.operand = "exists", jsontree.Value{Text: "false"}
+	}
+	if op.comparison, err = parseComparison(op.pointerTo(len(op.path)), op.operator, op.operand); err != nil {
+		return op.fail(op.verb, "lies in an array, and cannot be compared: %v", err)
+	}
+	return op.compare(whole)
+}
+
 // compare checks a test with an operator on the whole value v, as a filter would.
 func (op *mapOp) compare(v *jsontree.Value) error {
 	var doc document.Document
@@ -344,10 +361,15 @@ func (op *mapOp) compare(v *jsontree.Value) error {
 		doc = v.Append(nil)
 	}
 
-	if !op.comparison.Holds(doc) {
-		return op.fail(op.verb, "does not satisfy %s %.64s", op.operator, op.operand.Append(nil))
+	switch {
+	case op.comparison.Holds(doc):
+		return nil
+	case !doc.Has(op.comparison.Field):
+		return op.fail(op.verb, "does not exist")
+	case op.operator == "exists":
+		return op.fail(op.verb, "exists")
 	}
-	return nil
+	return op.fail(op.verb, "does not satisfy %s %.64s", op.operator, op.operand.Append(nil))
 }
 
 func childOf(v *jsontree.Value, name string) *jsontree.Value {

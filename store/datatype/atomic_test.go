@@ -78,6 +78,7 @@ func TestApplyPatch(t *testing.T) {
 		{`{"n":2}`, `test /n 2.0 operator >= test /m false operator exists`, `{"n":2}`},
 		{`{"n":2}`, `test /n 2 operator <`, "0 test /n"},
 		{`{"s":[{"a":"tea"}]}`, `test /s/a te operator prefix test /s/a tea operator !=`, "1 test /s/a"},
+		{`{"s":[{"a":"tea"}]}`, `test /s/a tea test-absent /s/b test-absent /s/*/a`, "2 test-absent /s/*/a"},
 		{"", `test /n 1 operator != test /n 1 operator >`, "1 test /n"},
 		{`{}`, `test /n [1] operator =`, "must be a string, a number"},
 		{`{}`, `test /n 1 operator like`, "must be one of"},

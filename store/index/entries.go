@@ -45,17 +45,22 @@ const (
 	// without a term. No query reads this entry. It exists to be counted.
 	Skipped = "\xfe"
 	// Oversized is the only entry of a key whose entries would exceed [Layout.MaxBytes]. Such a key
-	// is a candidate of every query. A client cannot write such a value, but a build can find one,
-	// and siblings can add up to one.
+	// is a candidate of every query. A build can find such a value, siblings can add up to one,
+	// and a client can write one that fits the legacy layout.
 	Oversized = "\xff"
 )
 
-// MaxOversized is the number of [Oversized] keys up to which a replica serves an index. Each page
-// of a query must read them all.
-const MaxOversized = 32
+// MaxOversized returns the number of [Oversized] keys up to which a replica serves an index. Each
+// page of a query must read them all.
+func (l Layout) MaxOversized() int {
+	if l.IsLegacy {
+		return 32
+	}
+	return 256
+}
 
 // ErrTooManyEntries means that a write would exceed [Layout.MaxBytes], and nothing was written.
-// From a query, it means that an index has more than [MaxOversized] such keys.
+// From a query, it means that an index has more than [Layout.MaxOversized] such keys.
 var ErrTooManyEntries = errors.New("index: too many entries")
 
 // MaxBytes limits the entries to which a client's write may bring one value, in all indexes
@@ -169,13 +174,14 @@ func (cols columns) bytes(key string) int64 {
 // An Entry is one entry of a key.
 type Entry struct {
 	Terms string
-	// Links is empty if this is the key's only entry. It is [Inexact] if the key may not match a
-	// query that selects the entry. Otherwise it describes the neighbors of each term in its list,
-	// so that a query can tell whether the key has an earlier position.
+	// Links is empty if this is the key's only entry. It begins with [Inexact] if the key may not
+	// match a query that selects the entry. It then describes the neighbors of each term in its
+	// list, so that a query can tell whether the key has an earlier position.
 	Links string
 }
 
-// Inexact is the [Entry.Links] of a key with siblings, a cut term, or [Any].
+// Inexact marks the entries of a key with siblings, a cut term, or [Any]. In the first two cases,
+// nothing follows it.
 const Inexact = "\xff"
 
 // CompareEntries orders entries by their terms.
@@ -290,12 +296,13 @@ func (l Layout) Entries(key string, v Values) (entries []Entry) {
 		}
 
 		var e Entry
-		if !l.IsLegacy && (v.hasRivals || slices.ContainsFunc(cols, hasInexactTerm)) {
+		hasLinks := !l.IsLegacy && !v.hasRivals && !slices.ContainsFunc(cols, hasCutTerm)
+		if !l.IsLegacy && (!hasLinks || slices.Contains(s.isCollapsed[:], true)) {
 			e.Links = Inexact
 		}
 
 		earlier := len(entries)
-		if entries = cols.appendEntries(entries, e, 0, !l.IsLegacy && e.Links == ""); earlier > 0 {
+		if entries = cols.appendEntries(entries, e, 0, hasLinks); earlier > 0 {
 			slices.SortFunc(entries, CompareEntries)
 			entries = slices.Compact(entries) // Siblings are often alike.
 			if Bytes(key, entries) > l.MaxBytes() {
@@ -310,6 +317,6 @@ func (l Layout) Entries(key string, v Values) (entries []Entry) {
 	return entries
 }
 
-func hasInexactTerm(terms []string) bool {
-	return slices.ContainsFunc(terms, func(t string) bool { return t == Any || len(t) == MaxTermBytes })
+func hasCutTerm(terms []string) bool {
+	return slices.ContainsFunc(terms, func(t string) bool { return len(t) == MaxTermBytes })
 }

@@ -125,7 +125,7 @@ func (q *Query) KeyOf(position string) string {
 // HasEarlierPosition reports whether the links of an entry prove that q selects an earlier entry of
 // the same document.
 func (q *Query) HasEarlierPosition(position, links string) bool {
-	for links != "" && links != Inexact {
+	for links = strings.TrimPrefix(links, Inexact); links != ""; {
 		field := int(links[0])
 		term := q.SkipTerms(position, field-len(q.Equal))
 

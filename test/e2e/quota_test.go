@@ -386,6 +386,10 @@ func TestIndexWaitsUntilItFitsIntoTheQuota(t *testing.T) {
 			return strings.Contains(string(c.do(200, "GET", 2, "/v1/health", "").body), "index by_tag of bucket b")
 		})
 		c.awaitExactUse("b")
+		if q := c.bucketAt(1, "b", "").Quota; q.NeededBytes <= q.MaxBytes {
+			t.Errorf("the paused index needs a quota of %d bytes, and has %d", q.NeededBytes, q.MaxBytes)
+		}
+
 		c.wantSuccess("PUT", 1, keyPath("b", "new"), `{"tags":[1]}`)
 		c.do(200, "POST", 1, fmt.Sprintf(query, "by_n"), "")
 		c.do(503, "POST", 1, fmt.Sprintf(query, "by_tag"), "")

@@ -47,7 +47,8 @@ briefly include a duplicate from a node that was unreachable.`,
 
 		delta, err := strconv.ParseInt(args[2], 10, 64)
 		if err != nil {
-			return cli.Usagef("invalid DELTA %s: must be an integer that fits in 64 bits", args[2])
+			return cli.Usagef("invalid DELTA %s: must be an integer that fits in 64 bits; starling patch adds decimals",
+				args[2])
 		}
 		if err := checkTTLs(cmd, o.TTL, o.InitialTTL); err != nil {
 			return err

@@ -87,17 +87,30 @@ func showIndexedBucket(ctx context.Context, a *cli.App, b *client.Bucket) error 
 	l.Add(cli.Plain, "")
 	l = append(l, t.Lines()...)
 
-	if q := b.Quota; q != nil {
-		l.Add(cli.Plain, "\nThe entries use %s of the quota. That is one replica before compression.",
-			words.Bytes(q.IndexBytes))
-	}
-	for _, s := range statuses {
-		if s.SkippedKeys > 0 {
-			l.Add(cli.Amber, "\n%s omits the values of %d keys, which are no JSON objects or cannot be indexed.",
-				s.Name, s.SkippedKeys)
-		}
+	if notes := indexNotes(b.Quota, statuses); len(notes) > 0 {
+		l.Add(cli.Plain, "")
+		l = append(l, notes...)
 	}
 	return a.PrintJSONOrLines(doc, l)
+}
+
+// indexNotes returns the lines that follow the table of indexes. q may be nil.
+func indexNotes(q *client.BucketQuota, statuses []client.IndexStatus) (l cli.Lines) {
+	if q != nil {
+		l.Add(cli.Plain, "The entries use %s of the quota. That is one replica before compression.",
+			words.Bytes(q.IndexBytes))
+		if q.NeededBytes > q.MaxBytes {
+			l.Add(cli.Amber, "The new indexes need a quota of at least %s.", words.Bytes(q.NeededBytes))
+		}
+	}
+
+	for _, s := range statuses {
+		if s.SkippedKeys > 0 {
+			l.Add(cli.Amber, "%s omits %s whose value is no JSON object, or cannot be indexed.",
+				s.Name, words.Count(int(s.SkippedKeys), "key"))
+		}
+	}
+	return l
 }
 
 func addIndexRow(t *cli.Table, s client.IndexStatus) {

@@ -104,6 +104,7 @@ func (api *API) quotaDocument(r *http.Request, record bucket.Record) *client.Buc
 		MaxBytes:            use.MaxBytes,
 		UsedBytes:           use.Bytes,
 		IndexBytes:          use.EntryBytes,
+		NeededBytes:         use.NeededBytes,
 		BookkeepingBytes:    use.BookkeepingBytes,
 		MaxBookkeepingBytes: use.MaxBookkeepingBytes,
 		Shared:              use.Bucket == "",

@@ -166,7 +166,7 @@ var errorTable = []errorMapping{
 	{
 		datatype.ErrRange,
 		KindCounterRange,
-		"The counter would exceed the range of a 64-bit integer. Nothing was added.",
+		"The sum would exceed the range of a 64-bit integer, or the digits of a decimal. Nothing was added.",
 		showCause,
 	},
 	{
