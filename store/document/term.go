@@ -64,8 +64,7 @@ func ParseTerm(text []byte) (Term, error) {
 func termOf(value []byte) Term {
 	switch {
 	case value[0] == '"':
-		text := strings.ReplaceAll(string(unquote(value)), "\x00", escapedNUL)
-		return Term(typeString) + Term(text) + stringEnd
+		return StringTerm(string(unquote(value)))
 	case string(value) == "null":
 		return Term(typeNull)
 	case string(value) == "false":
@@ -73,7 +72,7 @@ func termOf(value []byte) Term {
 	case string(value) == "true":
 		return Term(typeTrue)
 	case isInteger(value), jsontext.Value(value).Kind() == '0' && jsontext.Value(value).IsValid():
-		return numberTerm(string(value))
+		return NumberTerm(string(value))
 	}
 	return ""
 }
@@ -83,7 +82,13 @@ func isInteger(value []byte) bool {
 	return !slices.ContainsFunc(value, func(c byte) bool { return c < '0' || c > '9' })
 }
 
-func numberTerm(text string) Term {
+// StringTerm returns the term of a string, which need not be UTF-8.
+func StringTerm(text string) Term {
+	return Term(typeString) + Term(strings.ReplaceAll(text, "\x00", escapedNUL)) + stringEnd
+}
+
+// NumberTerm returns the term of a number, or "" if its exponent is too large.
+func NumberTerm(text string) Term {
 	d, ok := jsontree.ParseDecimal(text)
 	if !ok {
 		return ""
