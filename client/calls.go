@@ -131,7 +131,7 @@ type DeleteOptions struct {
 // The maximum lengths of bucket names and keys, in bytes. Nodes enforce these limits. The client
 // checks them too, to fail without a round trip.
 const (
-	MaxBucketBytes = 64
+	MaxBucketBytes = 255
 	MaxKeyBytes    = 1024
 )
 

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"starling/store"
 	"starling/store/datatype"
@@ -98,16 +99,42 @@ func (a *attempt) findRejectedRetry(ctx context.Context, err error) bool {
 	return isApplied
 }
 
-// checkEntriesOfPut applies the limit on index entries to a put. The owner that computes the value
-// of any other write, or of a map, applies the limit to that value.
-func (c *Coordinator) checkEntriesOfPut(req *Write) error {
-	if _, isPut := req.Op.(*datatype.Put); !isPut || !c.Replica.Indexes().Exist(req.Bucket) {
+// checkValueOfPut applies [Coordinator.valueCheck] to a put. The owner that computes the value of
+// any other write, or of a map, applies it to that value.
+func (c *Coordinator) checkValueOfPut(req *Write) error {
+	if put, isPut := req.Op.(*datatype.Put); !isPut || put.IsItem {
 		return nil
 	}
-	if c.Replica.Properties(req.Bucket).Mode.Type().MergesValues() {
+
+	check := c.valueCheck(object.Ref{Bucket: req.Bucket, Key: req.Key})
+	if check == nil || c.Replica.Properties(req.Bucket).Mode.Type().MergesValues() {
 		return nil
 	}
-	return c.Replica.Indexes().CheckWrite(object.Ref{Bucket: req.Bucket, Key: req.Key}, object.Object{}, req.Sibling())
+	return check(object.Sibling{Tombstone: true}, req.Sibling())
+}
+
+// valueCheck returns the function that refuses a value which is no item of its table, or has too
+// many index entries. It returns nil if the bucket has neither rule.
+func (c *Coordinator) valueCheck(ref object.Ref) func(old, next object.Sibling) error {
+	if schema := c.Replica.Schema(ref.Bucket); schema != nil {
+		return func(_, next object.Sibling) error {
+			if next.Tombstone {
+				return nil
+			}
+			if err := schema.CheckStored(ref.Key, next.Value); err != nil {
+				return fmt.Errorf("%w: the bucket is a table, and the value is not one of its items: %v",
+					datatype.ErrModeMismatch, err)
+			}
+			return nil
+		}
+	}
+
+	if !c.Replica.Indexes().Exist(ref.Bucket) {
+		return nil
+	}
+	return func(old, next object.Sibling) error {
+		return c.Replica.Indexes().CheckWrite(ref, object.Object{Siblings: []object.Sibling{old}}, next)
+	}
 }
 
 // growthCheck returns the [register.Call.CheckGrowth] of a call, which is nil below the quota.

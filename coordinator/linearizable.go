@@ -196,11 +196,10 @@ func (c *Coordinator) maxValueBytes(bucket string) int {
 func (c *Coordinator) prepareCall(ctx context.Context, ref object.Ref, k *register.Call) (release func(), _ error) {
 	k.MaxBytes = c.maxValueBytes(ref.Bucket)
 
-	// checkEntriesOfPut has checked a client's put, and the put of a restore must not be refused.
-	if k.Evaluator != nil && c.Replica.Indexes().Exist(ref.Bucket) {
-		k.CheckValue = func(old, next object.Sibling) error {
-			return c.Replica.Indexes().CheckWrite(ref, object.Object{Siblings: []object.Sibling{old}}, next)
-		}
+	// checkValueOfPut has checked a client's put. A restore may exceed the limit on index entries.
+	isRestoredItem := k.IgnoresQuota && k.Step == nil && c.Replica.Schema(ref.Bucket) != nil
+	if k.Evaluator != nil && !datatype.KeepsItemsValid(k.Evaluator) || isRestoredItem {
+		k.CheckValue = c.valueCheck(ref)
 	}
 
 	k.CheckGrowth = c.growthCheck(ref, k)

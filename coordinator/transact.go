@@ -172,7 +172,7 @@ func (c *Coordinator) commit(ctx context.Context, t Transaction) (res Transactio
 
 	res.Results = make([]BatchResult, len(writes))
 	for i, w := range writes {
-		if res.Results[i].Err = c.checkEntriesOfPut(w); res.Results[i].Err != nil {
+		if res.Results[i].Err = c.checkValueOfPut(w); res.Results[i].Err != nil {
 			return res, ErrRefused
 		}
 	}
@@ -249,7 +249,7 @@ func (c *Coordinator) readAndCheck(ctx context.Context, t Transaction) (res Tran
 			d.Rejected = r.Err == register.ErrRejected
 		}
 		if d.Rejected {
-			_, r.Err = putResultOf(w, d)
+			r.Put, r.Err = putResultOf(w, d)
 		}
 		if r.Err != nil {
 			refusal = ErrRefused
@@ -331,7 +331,7 @@ func (c *Coordinator) Rewrite(
 			writes[i] = new(d.Sibling())
 			w := Write{Bucket: keys[i].Bucket, Key: keys[i].Name}
 			w.Op = datatype.Store(*writes[i])
-			if err := c.checkEntriesOfPut(&w); err != nil {
+			if err := c.checkValueOfPut(&w); err != nil {
 				return nil, err
 			}
 		}

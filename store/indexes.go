@@ -197,6 +197,7 @@ var allEntries = gap{[]byte{keys.KindEntry}, []byte{keys.KindEntry + 1}}
 // declaredIndexes holds what determines the indexes of a bucket.
 type declaredIndexes struct {
 	set      index.Set
+	table    string
 	mode     datatype.Mode
 	isLegacy bool
 }
@@ -217,11 +218,11 @@ func (x *Indexes) Configure(g bucket.Registry) {
 
 	for i := range g {
 		props := &g[i].Properties
-		if props.Indexes == "" || !props.Mode.SupportsIndexes() {
+		if props.Indexes == "" && !props.IsTable() || !props.Mode.SupportsIndexes() {
 			continue
 		}
 
-		stored, d := g[i].StoredName(), declaredIndexes{props.Indexes, props.Mode, x.prefersLegacy.Load()}
+		stored, d := g[i].StoredName(), declaredIndexes{props.Indexes, props.Table, props.Mode, x.prefersLegacy.Load()}
 		if declared[stored] = d; d != x.declared[stored] {
 			drop, add := x.compare(stored, d, props.MaxBytes > 0)
 			obsolete, added = append(obsolete, drop...), append(added, add...)
@@ -246,7 +247,7 @@ func (x *Indexes) compare(
 	stored string, d declaredIndexes, hasQuota bool,
 ) (obsolete []*secondaryIndex, added []indexHeader) {
 	obsolete = slices.Clone(x.of(stored))
-	byName := d.set.Indexes()
+	byName := bucket.Properties{Mode: d.mode, Indexes: d.set, Table: d.table}.ActiveIndexes()
 
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		c := index.NewConfig(stored, d.mode, index.Layout{Fields: byName[name], IsLegacy: d.isLegacy})

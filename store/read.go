@@ -26,7 +26,7 @@ const (
 	MaxPartitions = 65536
 	// MaxBucketBytes is the maximum length of a bucket name. A name must not be empty or contain a
 	// zero byte.
-	MaxBucketBytes = 255
+	MaxBucketBytes = 512
 	// MaxKeyBytes is the maximum length of a key. A key must not be empty.
 	MaxKeyBytes = 4096
 )

@@ -24,7 +24,7 @@ func (l *Lister) Handlers() []rpc.Handler {
 }
 
 // maxPositionBytes limits a key, or a position in an index.
-const maxPositionBytes = codec.MaxName + index.MaxFields*index.MaxTermBytes
+const maxPositionBytes = codec.MaxName + index.MaxAttributes*index.MaxTermBytes
 
 // codeScanRequest encodes the partitions and their placement hashes as two lists of equal length.
 func codeScanRequest(c *codec.Codec, q *scanRequest) {
@@ -78,7 +78,7 @@ func codeIndexScan(c *codec.Codec, q *indexScan) {
 	}
 
 	codec.Number(c, 1, &q.Mode, math.MaxUint8)
-	c.Text(2, &fields, index.MaxSetBytes)
+	c.Text(2, &fields, index.MaxFieldsBytes)
 	c.Texts(3, &q.Prefixes, index.MaxPrefixes)
 	c.Flag(4, &q.IsCount)
 	c.Text(5, &q.Floor, maxPositionBytes)
@@ -90,7 +90,7 @@ func codeIndexScan(c *codec.Codec, q *indexScan) {
 }
 
 func codeQuery(c *codec.Codec, q *countedQuery) {
-	codec.List(c, 1, &q.Equal, index.MaxFields, func(c *codec.Codec, terms *[]document.Term) {
+	codec.List(c, 1, &q.Equal, index.MaxAttributes, func(c *codec.Codec, terms *[]document.Term) {
 		codec.List(c, 1, terms, index.MaxValues, func(c *codec.Codec, t *document.Term) {
 			c.Text(1, (*string)(t), math.MaxInt)
 		})
@@ -150,7 +150,7 @@ func codeBucket(c *codec.Codec, bucket *string) { c.Text(1, bucket, codec.MaxNam
 
 func codeIndexStatuses(c *codec.Codec, statuses *[]store.IndexStatus) {
 	codec.List(c, 1, statuses, index.MaxIndexes, func(c *codec.Codec, s *store.IndexStatus) {
-		c.Text(1, &s.Fields, index.MaxSetBytes)
+		c.Text(1, &s.Fields, index.MaxFieldsBytes)
 		c.Flag(2, &s.IsReady)
 		codec.Number(c, 3, &s.Partition, ring.MaxPartitions)
 		codec.Count(c, 4, &s.Keys, math.MaxInt64)

@@ -31,7 +31,7 @@ func (t *Tracker) fits(c index.Config) (fits, isKnown bool) {
 	meters := t.node.Replica.Meters().Of(c.Bucket)
 	if meters == nil { // Unless the quota has been removed, the node is still installing the bucket.
 		props := t.node.Replica.Properties(c.Bucket)
-		return true, props.Indexes != "" && props.MaxBytes == 0
+		return true, (props.Indexes != "" || props.IsTable()) && props.MaxBytes == 0
 	}
 
 	c.IsLegacy = false

@@ -32,7 +32,7 @@ func (reg *Registry) code(c *codec.Codec) {
 // codeRecord describes a record. [Record.Validate] has the limits of its fields.
 func codeRecord(c *codec.Codec, r *Record) {
 	p := &r.Properties
-	c.CutUnknown(&r.extra, func(num protowire.Number) bool { return num <= 27 })
+	c.CutUnknown(&r.extra, func(num protowire.Number) bool { return num <= 30 })
 	c.Text(1, &r.Name, math.MaxInt)
 	codec.Number(c, 2, &r.Incarnation, math.MaxUint64)
 	c.Flag(3, &r.Declared)
@@ -55,11 +55,14 @@ func codeRecord(c *codec.Codec, r *Record) {
 	codec.Number(c, 20, &r.FeedRestart, math.MaxUint64)
 	c.Text(21, &p.PartitionDelimiter, math.MaxInt)
 	c.Flag(22, &r.RefusesWrites)
-	codec.Embedded(c, 23, &r.versions, propertyVersions.append, decodePropertyVersions)
+	codec.Embedded(c, 23, (*firstVersions)(r.versions[:]), firstVersions.append, decodeFirstVersions)
 	c.Flag(24, &r.isFeedForced)
 	c.Text(25, (*string)(&p.Indexes), math.MaxInt)
 	codec.Number(c, 26, &p.MaxBytes, math.MaxUint64)
 	codec.Number(c, 27, &r.DroppedW, math.MaxUint32)
+	c.Text(28, &p.Table, math.MaxInt)
+	codec.Number(c, 29, &r.versions[numFirstVersions].change, math.MaxUint64)
+	codec.Number(c, 30, &r.versions[numFirstVersions].writer, math.MaxUint32)
 	c.AppendUnknown(r.extra)
 }
 
@@ -85,9 +88,12 @@ func codeLink(c *codec.Codec, l *Link) {
 	c.Text(18, &l.Inherited.Seed, math.MaxInt)
 }
 
+// firstVersions holds the versions in field 23.
+type firstVersions [numFirstVersions]propertyVersion
+
 // append appends the change and the writer of each version as varints, unless all are zero.
-func (vs propertyVersions) append(dst []byte) []byte {
-	if vs == (propertyVersions{}) {
+func (vs firstVersions) append(dst []byte) []byte {
+	if vs == (firstVersions{}) {
 		return dst
 	}
 
@@ -98,7 +104,7 @@ func (vs propertyVersions) append(dst []byte) []byte {
 	return dst
 }
 
-func decodePropertyVersions(b []byte) (vs propertyVersions, _ error) {
+func decodeFirstVersions(b []byte) (vs firstVersions, _ error) {
 	in := bytes.NewReader(b)
 	for i := range vs {
 		change, changeErr := binary.ReadUvarint(in)

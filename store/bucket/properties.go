@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/index"
+	"starling/store/table"
 )
 
 // ErrInvalid means that a bucket's name, properties or record are invalid. It is wrapped with the
@@ -74,11 +76,17 @@ type Properties struct {
 	// Indexes holds the definitions of the secondary indexes. Their names follow the rules for the
 	// names of buckets.
 	Indexes index.Set
+	// Table, unless empty, is the encoded [table.Definition] that makes the bucket a table. Whether
+	// a bucket is a table is fixed for an incarnation.
+	Table string
 }
 
 // ActiveIndexes returns the bucket's indexes by name. A concurrent declaration can give a bucket
 // with indexes a mode that supports none. The definitions then have no effect.
 func (p Properties) ActiveIndexes() map[string]index.Fields {
+	if s := p.Schema(); s != nil {
+		return tableIndexes(s)
+	}
 	if p.Indexes == "" || !p.Mode.SupportsIndexes() {
 		return nil
 	}
@@ -88,7 +96,7 @@ func (p Properties) ActiveIndexes() map[string]index.Fields {
 // NeedsNewIncarnation reports whether a change from p to next must start a new, empty incarnation,
 // because nodes that have not learned of the change must not write the bucket's keys.
 func (p Properties) NeedsNewIncarnation(next Properties) bool {
-	return p.PartitionDelimiter != next.PartitionDelimiter ||
+	return p.PartitionDelimiter != next.PartitionDelimiter || p.IsTable() != next.IsTable() ||
 		(p.Mode == datatype.Linearizable) != (next.Mode == datatype.Linearizable)
 }
 
@@ -135,7 +143,7 @@ func (p Properties) Validate() error {
 		return fmt.Errorf("%w: max_bytes %d: must be at most %d", ErrInvalid, p.MaxBytes, uint64(MaxQuotaBytes))
 	}
 
-	return validateIndexes(p.Indexes)
+	return cmp.Or(p.validateTable(), validateIndexes(p.Indexes))
 }
 
 func validateIndexes(s index.Set) error {
@@ -159,7 +167,7 @@ func validateIndexes(s index.Set) error {
 // MaxNameBytes is the maximum length of a bucket name. MaxStoredBytes is the maximum length of the
 // result of [Record.StoredName].
 const (
-	MaxNameBytes   = 64
+	MaxNameBytes   = table.MaxNameBytes
 	MaxStoredBytes = MaxNameBytes + 1 + 13 + 1 + 2*ring.MaxDelimiterBytes // a uint64 has at most 13 digits in base 36
 )
 

@@ -38,7 +38,8 @@ func newProperty[T cmp.Ordered](field func(*Properties) *T) property {
 }
 
 // versionedProperties lists the properties that are merged one by one. Their positions are
-// persisted, and so is their number: an older node rejects a record with more versions in field 23.
+// persisted. An older node rejects a record with more than numFirstVersions in field 23, so later
+// versions have a field of their own.
 // The mode is merged by [modeRank], and the delimiter is fixed for an incarnation.
 var versionedProperties = [...]property{
 	newProperty(func(p *Properties) *string { return &p.Level }),
@@ -55,7 +56,10 @@ var versionedProperties = [...]property{
 	},
 	newProperty(func(p *Properties) *index.Set { return &p.Indexes }),
 	newProperty(func(p *Properties) *uint64 { return &p.MaxBytes }),
+	newProperty(func(p *Properties) *string { return &p.Table }),
 }
+
+const numFirstVersions = 11
 
 // compareBools orders false before true.
 func compareBools(a, b bool) int {

@@ -239,6 +239,12 @@ func (reg Registry) With(r Record) (Registry, error) {
 			ErrInvalid, r.Name)
 	}
 
+	if old := reg.Find(r.Name); r.Incarnation != old.Incarnation {
+		if err := old.CheckDroppable(); err != nil {
+			return reg, err
+		}
+	}
+
 	merged := Merge(reg, Registry{r})
 	if err := reg.checkGrowth(merged); err != nil {
 		return reg, err
@@ -288,7 +294,7 @@ func CheckTransition(from, to Registry) error {
 	if err := to.Validate(); err != nil {
 		return err
 	}
-	if err := from.checkGrowth(to); err != nil {
+	if err := cmp.Or(from.checkGrowth(to), from.checkTables(to)); err != nil {
 		return err
 	}
 

@@ -18,6 +18,8 @@ func (m Mutation) Change(condition register.Condition) register.Change {
 	case *Patch:
 		change.Value.Meta = patchMeta(op.IsExpiryInitial, anyNumber)
 		change.Evaluator = patchEvaluator{}
+	case *ItemChange:
+		change.Evaluator = itemEvaluator{}
 	case *Edit:
 		change.Evaluator = (*register.Edit)(op)
 	case *Program:
@@ -36,7 +38,7 @@ type ChangeKind struct {
 	Code []byte
 }
 
-const patchCode = "\x00patch"
+const patchCode, itemCode = "\x00patch", "\x00item"
 
 // KindOf returns the kind of an evaluator, which is zero for nil.
 func KindOf(e register.Evaluator) ChangeKind {
@@ -49,6 +51,8 @@ func KindOf(e register.Evaluator) ChangeKind {
 		return ChangeKind{Code: e.Code}
 	case patchEvaluator:
 		return ChangeKind{Code: []byte(patchCode)}
+	case itemEvaluator:
+		return ChangeKind{Code: []byte(itemCode)}
 	}
 	panic("datatype: an evaluator has no kind")
 }
@@ -58,6 +62,8 @@ func (k ChangeKind) Evaluator() register.Evaluator {
 	switch {
 	case string(k.Code) == patchCode:
 		return patchEvaluator{}
+	case string(k.Code) == itemCode:
+		return itemEvaluator{}
 	case k.Code != nil:
 		return &register.Program{Code: k.Code}
 	case k.Edit != nil:

@@ -9,8 +9,8 @@ import (
 	"starling/store/version"
 )
 
-// An Op is a write operation on a key: a [*Put], [*Delete], [*Add], [*Edit], [*Program] or
-// [*Patch]. It must not be modified once it has been submitted.
+// An Op is a write operation on a key: a [*Put], [*Delete], [*Add], [*Edit], [*Program],
+// [*Patch] or [*ItemChange]. It must not be modified once it has been submitted.
 type Op interface {
 	// sibling returns a sibling in which only the client-supplied fields are set.
 	sibling() object.Sibling
@@ -27,6 +27,8 @@ type Put struct {
 	ExpiresMS int64
 	// IsExpiryDefault sets [object.Sibling.IsExpiryDefault].
 	IsExpiryDefault bool
+	// IsItem is true if the caller has checked that Value is an item of the bucket's table.
+	IsItem bool
 }
 
 // Delete deletes a key.

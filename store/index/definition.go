@@ -20,6 +20,11 @@ const (
 	// MaxSetBytes limits the text of a [Set], because every node holds and exchanges the sets of
 	// all buckets.
 	MaxSetBytes = 1024
+
+	// MaxAttributes replaces MaxFields in the index of a table, and MaxFieldsBytes limits the text
+	// of any [Fields].
+	MaxAttributes  = 8
+	MaxFieldsBytes = 16 << 10
 )
 
 // Fields lists the fields of an index, in the order by which its entries are sorted.
@@ -29,6 +34,10 @@ type Fields []document.Pointer
 func ParseFields(pointers []string) (Fields, error) {
 	return document.ParsePointers(pointers, MaxFields)
 }
+
+// areAttributes reports whether f belongs to the index of a table. Such an index holds only the
+// items that have all its fields, and no field is a list.
+func (f Fields) areAttributes() bool { return len(f) > 0 && f[0].IsAttribute() }
 
 // Pointers is the inverse of [ParseFields].
 func (f Fields) Pointers() []string {
@@ -127,6 +136,16 @@ func (c Config) Layout() (Layout, error) {
 	var pointers []string
 	if err := strictjson.Unmarshal([]byte(c.Fields), &pointers); err != nil {
 		return Layout{}, err
+	}
+
+	var attributes Fields
+	for _, text := range pointers {
+		if p, ok := document.ParseAttributePointer(text); ok {
+			attributes = append(attributes, p)
+		}
+	}
+	if n := len(attributes); n > 0 && n == len(pointers) && n <= MaxAttributes {
+		return Layout{attributes, c.IsLegacy}, nil
 	}
 
 	fields, err := ParseFields(pointers)

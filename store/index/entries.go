@@ -79,16 +79,20 @@ const entryOverhead = 16
 // A shape says how the fields of one document enter its entries.
 type shape struct {
 	// count is the number of terms of each field, with repetitions.
-	count [MaxFields]int
+	count [MaxAttributes]int
 	// isCollapsed is true for a list that is not expanded.
-	isCollapsed [MaxFields]bool
+	isCollapsed [MaxAttributes]bool
 	// isSkipped is true if the first field holds something without a term.
 	isSkipped bool
 }
 
 // scan calls visit for each term of each field of doc.
 func (l Layout) scan(key string, doc document.Document, visit func(field int, t document.Term)) (s shape) {
-	var isList [MaxFields]bool
+	if l.Fields.areAttributes() {
+		return l.scanAttributes(doc, visit)
+	}
+
+	var isList [MaxAttributes]bool
 	entryBytes, numEntries := float64(len(key)+entryOverhead), 1.0
 
 	for i, p := range l.Fields {
@@ -118,6 +122,21 @@ func (l Layout) scan(key string, doc document.Document, visit func(field int, t 
 	if first := slices.Index(isList[:], true); first >= 0 && (l.IsLegacy || numEntries*entryBytes > maxProductBytes) {
 		s.isCollapsed = isList
 		s.isCollapsed[first] = false
+	}
+	return s
+}
+
+func (l Layout) scanAttributes(doc document.Document, visit func(field int, t document.Term)) (s shape) {
+	var terms [MaxAttributes]document.Term
+	for i, p := range l.Fields {
+		if terms[i] = doc.AttributeTerm(p); terms[i] == "" {
+			return s
+		}
+	}
+
+	for i := range l.Fields {
+		s.count[i] = 1
+		visit(i, terms[i])
 	}
 	return s
 }

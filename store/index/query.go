@@ -66,13 +66,16 @@ func (q *Query) Fingerprint() string {
 	return string(b)
 }
 
+// hasAny reports whether an entry can have [Any] in place of a term.
+func (l Layout) hasAny() bool { return !l.IsLegacy && !l.Fields.areAttributes() }
+
 // Prefixes returns the beginnings of the entries that q can select.
 func (q *Query) Prefixes() []string {
 	prefixes := []string{""}
 	for i, values := range q.Equal {
 		var longer []string
 		for _, prefix := range prefixes {
-			if i > 0 && !q.IsLegacy {
+			if i > 0 && q.hasAny() {
 				longer = append(longer, prefix+Any)
 			}
 			for _, t := range values {
@@ -102,7 +105,7 @@ func (q *Query) Span() (span object.Span, floor string) {
 	if high.IsInclusive || len(high.Term) > q.termBytes() {
 		span.Before = object.PrefixEnd(span.Before)
 	}
-	if len(q.Equal) > 0 && !q.IsLegacy {
+	if len(q.Equal) > 0 && q.hasAny() {
 		floor, span.After = span.After, ""
 	}
 	return span, floor
@@ -170,7 +173,7 @@ func (q *Query) FirstPosition(key string, live []object.Sibling) (first string, 
 }
 
 func (q *Query) positionOf(key string, doc document.Document) (position string, matches bool) {
-	var best [MaxFields]document.Term
+	var best [MaxAttributes]document.Term
 	s := q.scan(key, doc, func(i int, t document.Term) {
 		if (best[i] == "" || t < best[i] != q.Reverse) && q.allows(i, t) {
 			best[i] = t

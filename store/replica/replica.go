@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -14,6 +15,7 @@ import (
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
+	"starling/store/table"
 	"starling/store/version"
 )
 
@@ -95,6 +97,18 @@ func (r *Replica) Properties(stored string) bucket.Properties {
 	}
 	return bucket.Properties{}
 }
+
+// Schema returns the schema of a table, given its stored name, and nil for any other bucket.
+func (r *Replica) Schema(stored string) *table.Schema {
+	if !strings.HasSuffix(stored, tableSuffix) { // This spares most writes the lookup.
+		return nil
+	}
+
+	props := r.Properties(stored)
+	return props.Schema()
+}
+
+var tableSuffix = ring.WithDelimiter("", table.Delimiter)
 
 // SetBuckets installs a new bucket registry, and starts and stops the journals of its change
 // feeds, its indexes and the meters of its quotas. See guarantee 2 in the package comment.
