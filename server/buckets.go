@@ -123,7 +123,8 @@ func (b bucketChanges) checkOneSided(current, next bucket.Registry, missing []ri
 
 	for _, r := range next {
 		old := current.Find(r.Name)
-		if r.Declared && (!old.Declared || r.Properties.Indexes != old.Properties.Indexes) {
+		hasNewIndexes := r.Properties.Indexes != old.Properties.Indexes || r.Properties.Table != old.Properties.Table
+		if r.Declared && (!old.Declared || hasNewIndexes) {
 			return fmt.Errorf(
 				"declaring %s or changing its indexes needs a majority of the members, and %s did not respond",
 				r.Name, b.formatNames(missing))

@@ -39,7 +39,8 @@ import (
 //     partition delimiter. This node commits that incarnation only after all members have seen it
 //     prepared, and no replica or hint holds a key of the bucket. A majority is not enough: a
 //     member that has not seen the change could acknowledge a write with w=1 or a sloppy quorum,
-//     and the new incarnation would discard that write.
+//     and the new incarnation would discard that write. A table needs only that majority, and
+//     checks the members that respond, because no client writes to a table before it exists.
 //  4. All records of one incarnation agree on those two properties.
 //  5. A declaration that starts an incarnation includes every acknowledged change to the bucket's
 //     record. A member that has seen it prepared delays its own changes until it has ended.
@@ -86,13 +87,15 @@ func (b bucketChanges) startIncarnations(
 	if err != nil {
 		return nil, err
 	}
-	if err := b.checkQuorum(prepared, b.exchange(ctx, unresponsive)); err != nil {
+
+	missing := b.exchange(ctx, unresponsive)
+	if err := b.checkQuorum(prepared, missing); err != nil {
 		return nil, err
 	}
 
 	before := g.Map()
 	for _, r := range prepared {
-		if err := b.checkDeclaration(ctx, before, r); err != nil {
+		if err := b.checkDeclaration(ctx, before, r, missing); err != nil {
 			return nil, err
 		}
 		if err := b.finishTransactions(ctx, before, r, unresponsive); err != nil {
@@ -148,8 +151,8 @@ func (b bucketChanges) finishTransactions(
 }
 
 // checkDeclaration returns an error if the prepared record r is a declaration that must not be
-// committed. m is the cluster map after all members have seen r.
-func (b bucketChanges) checkDeclaration(ctx context.Context, m state.Map, r bucket.Record) error {
+// committed. m is the cluster map after all members but the absent ones have seen r.
+func (b bucketChanges) checkDeclaration(ctx context.Context, m state.Map, r bucket.Record, absent []ring.NodeID) error {
 	old := m.Buckets.Find(r.Name)
 	if !isDeclaration(r) || !old.Properties.NeedsNewIncarnation(r.Properties) {
 		return nil
@@ -159,14 +162,19 @@ func (b bucketChanges) checkDeclaration(ctx context.Context, m state.Map, r buck
 	// with a lower number goes first, because r would otherwise replace its properties.
 	isRival := func(o bucket.Record) bool {
 		isEarlier := isDeclaration(o) && old.Incarnation < o.Incarnation && o.Incarnation < r.Incarnation
-		collides := o.Incarnation == r.Incarnation && o.Properties.NeedsNewIncarnation(r.Properties)
-		return o.Name == r.Name && (isEarlier || collides)
-	}
-	if slices.ContainsFunc(m.Prepared(), isRival) {
-		return errSuperseded
+		differs := o.Properties.NeedsNewIncarnation(r.Properties) || o.Properties.Table != r.Properties.Table
+		return o.Name == r.Name && (isEarlier || o.Incarnation == r.Incarnation && differs)
 	}
 
-	return b.checkEmpty(ctx, old)
+	// An absent member's declaration has a lower number than r, and so cannot replace it.
+	for _, member := range m.Members {
+		if member.State != state.Removed && !slices.Contains(absent, member.ID) &&
+			slices.ContainsFunc(member.Prepared, isRival) {
+			return errSuperseded
+		}
+	}
+
+	return b.checkEmpty(ctx, old, absent)
 }
 
 // racesWithDeclaration reports whether next changes a record that a prepared declaration is about
@@ -245,7 +253,8 @@ func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
 // started. A declaration needs all members, and a drop needs a majority of every
 // partition's owners.
 func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeID) error {
-	if len(missing) > 0 && slices.ContainsFunc(started, isDeclaration) {
+	needsAll := func(r bucket.Record) bool { return isDeclaration(r) && !r.Properties.IsTable() }
+	if len(missing) > 0 && slices.ContainsFunc(started, needsAll) {
 		return fmt.Errorf(
 			"%w: changing partition_delimiter or making a bucket linearizable needs every member, "+
 				"and %s did not respond",
@@ -312,13 +321,16 @@ func (b bucketChanges) formatNames(ids []ring.NodeID) string {
 }
 
 // checkEmpty returns an error if any replica or hint holds a key of bucket r. Writes to the bucket
-// must already be suspended.
-func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
+// must already be suspended. It does not ask the absent members.
+func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record, absent []ring.NodeID) error {
 	// Check hints before replicas. In the opposite order, a hint that is delivered between the two
 	// checks would be missed.
 	hinted, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]string, error) {
 		if id == b.n.id {
 			return b.n.hintedBuckets(ctx, struct{}{})
+		}
+		if slices.Contains(absent, id) {
+			return nil, nil
 		}
 		return hintedBucketsMethod.Call(ctx, b.n.transport, id, struct{}{})
 	})
@@ -334,7 +346,12 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 		}
 	}
 
-	switch empty, err := listing.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
+	level := coordinator.LevelAll
+	if len(absent) > 0 {
+		level = coordinator.LevelQuorum
+	}
+
+	switch empty, err := listing.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), level); {
 	case errors.Is(err, replica.ErrGone):
 		return errSuperseded
 	// Do not wrap err. A wrapped timeout would be reported as an unknown outcome, but nothing has

@@ -42,6 +42,7 @@ import (
 	"starling/server/health/top"
 	"starling/server/httpapi"
 	"starling/server/httpapi/adminapi"
+	"starling/server/httpapi/dynamodb"
 	"starling/server/httpapi/gate"
 	"starling/server/legacy"
 	"starling/server/link"
@@ -415,6 +416,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		Batches:          n.coord,
 		Transactions:     n.coord,
 		Queries:          n.lister,
+		DynamoDB:         dynamodb.Options{Items: n.coord, Groups: n.coord, Indexes: n.lister, Catalog: &tableCatalog{n: n}},
 		Draining:         n.draining.Load,
 		MaxValueBytes:    int(n.cfg.MaxValueBytes),
 		MaxObjectBytes:   n.cfg.MaxObjectBytes(),
@@ -662,6 +664,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start(backendCtx, n.expirer.Run)
 		start(backendCtx, n.buildIndexes)
 		start(backendCtx, n.afterFirstView(n.admitIndexes))
+		start(backendCtx, n.afterFirstView(n.expireItems))
 		start(backendCtx, n.afterFirstView(n.retireIndexes))
 		start(backendCtx, n.countMeters)
 		start(backendCtx, n.afterFirstView(n.quotas.Run))

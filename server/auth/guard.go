@@ -156,6 +156,7 @@ const (
 	ByPassword    Method = "password"
 	BySession     Method = "session"
 	ByCertificate Method = "certificate"
+	ByAccessKey   Method = "access key"
 	// ByRelay means that another member has authenticated the user; see [Guard.IdentifyRelayed].
 	ByRelay Method = "relay"
 )
@@ -388,6 +389,12 @@ func (g *Guard) CheckIndexes(c *Caller, bucket string) error {
 		return err
 	}
 	return g.Check(c, admin.RightRead, bucket, "")
+}
+
+// MayList reports whether the caller may list a whole bucket, and so may learn its size.
+func (g *Guard) MayList(c *Caller, bucket string) bool {
+	grants, err := g.Grants(c)
+	return err == nil && grants.Allows(admin.RightList, bucket, "")
 }
 
 // CheckBucket returns nil if the caller has at least one right on some key of the bucket, and a

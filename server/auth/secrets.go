@@ -69,7 +69,11 @@ func (g *Guard) verifySecret(reg *registry.Registry, c *Caller, kind registry.Ki
 		c.credential = &record
 		return nil
 	}
+	return g.rejectSecret(reg, c, record)
+}
 
+// rejectSecret returns the rejection for a caller who has failed to prove the secret of a record.
+func (g *Guard) rejectSecret(reg *registry.Registry, c *Caller, record registry.Record) *Rejection {
 	rejection := badCredential(c.Method)
 	if !g.passwords.bySource.take("secrets " + sourceKey(c.From)) {
 		rejection = rateLimited()
@@ -89,6 +93,9 @@ func badCredential(m Method) *Rejection {
 		return unauthenticated("wrong user or password", "The user name or password is incorrect.")
 	case BySession:
 		return unauthenticated("unknown session", "The session has ended. Sign in again.")
+	case ByAccessKey:
+		return unauthenticated("unknown access key or wrong signature",
+			"The access key is invalid or has been revoked, or the signature does not match the request.")
 	default:
 		return unauthenticated("unknown token", "The token is invalid or has been revoked.")
 	}

@@ -18,6 +18,7 @@ import (
 	"starling/server/auth"
 	"starling/server/health/top"
 	"starling/server/httpapi/adminapi"
+	"starling/server/httpapi/dynamodb"
 	"starling/server/httpapi/gate"
 	"starling/store/object"
 )
@@ -51,6 +52,8 @@ type Queries interface {
 type Options struct {
 	gate.Node
 	Admin adminapi.Options
+	// DynamoDB is required if any bucket is a table.
+	DynamoDB dynamodb.Options
 
 	// HasMixedIDs, if set, reports whether members have recently run a release without
 	// [state.ScopedIDs]. It requires RemembersID, which is [coordinator.Coordinator.RemembersID].

@@ -15,6 +15,7 @@ import (
 	"starling/internal/workers"
 	"starling/server/health/traffic"
 	"starling/server/httpapi/adminapi"
+	"starling/server/httpapi/dynamodb"
 	"starling/server/httpapi/gate"
 	"starling/server/httpapi/internal/conns"
 	"starling/server/httpapi/internal/metrics"
@@ -29,6 +30,7 @@ type Server struct {
 
 	opts    Options
 	router  *chi.Mux
+	tables  *dynamodb.API
 	gate    *gate.Gate
 	conns   *conns.Server
 	metrics *metrics.Metrics
@@ -62,6 +64,7 @@ func New(o Options) (*Server, error) {
 
 	s.gate = &gate.Gate{Node: o.Node, Conns: s.conns, Metrics: s.metrics, MaxConnections: o.MaxConnections}
 	s.Admin = adminapi.New(o.Admin, s.gate, s.router, openAPI)
+	s.tables = dynamodb.New(o.DynamoDB, s.gate, o.Metrics)
 	s.routes()
 	return s, nil
 }
@@ -104,7 +107,15 @@ func (s *Server) routes() {
 // Handler returns the handler for all routes. It must not be wrapped in anything that cleans paths,
 // such as [http.ServeMux], because that would change keys.
 func (s *Server) Handler() http.Handler {
-	return s.gate.WithCORS(s.withClusterID(s.withQuorumWarning(withJoinedParts(s.router))))
+	return s.gate.WithCORS(s.withClusterID(s.withQuorumWarning(withJoinedParts(http.HandlerFunc(s.route)))))
+}
+
+func (s *Server) route(w http.ResponseWriter, r *http.Request) {
+	if dynamodb.Matches(r) {
+		s.tables.ServeHTTP(w, r)
+	} else {
+		s.router.ServeHTTP(w, r)
+	}
 }
 
 // hNoQuorum is set in every response of a node that cannot accept a quorum write. The node lacks

@@ -91,12 +91,7 @@ func (api *API) getBuckets(w http.ResponseWriter, r *http.Request) *problem.Prob
 // no quota, or if the caller may not list the whole bucket.
 func (api *API) quotaDocument(r *http.Request, record bucket.Record) *client.BucketQuota {
 	use, ok := api.opts.Quotas.UseOf(record.StoredName())
-	if !ok || record.RefusesWrites {
-		return nil
-	}
-
-	grants, err := api.node.Guard.Grants(&requestOf(r).Caller)
-	if err != nil || !grants.Allows(admin.RightList, record.Name, "") {
+	if !ok || record.RefusesWrites || !api.node.Guard.MayList(&requestOf(r).Caller, record.Name) {
 		return nil
 	}
 

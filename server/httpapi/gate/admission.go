@@ -73,6 +73,22 @@ func (q *Request) Enter(tenant admit.Tenant, isWatch bool) *problem.Problem {
 	return nil
 }
 
+// Reenter is like [Request.Enter] for a request whose body has named its tenant. It moves the
+// request's reserved bytes to that tenant.
+func (q *Request) Reenter(tenant admit.Tenant) *problem.Problem {
+	reserved := q.reserved
+	q.Release(reserved)
+	q.Ticket.Release()
+
+	if p := q.Enter(tenant, false); p != nil {
+		return p
+	}
+	if !q.reserve(reserved) {
+		return q.BytesOverloaded()
+	}
+	return nil
+}
+
 // enterPools gives a wait or a feed its places, which it holds until it ends or is evicted.
 func (q *Request) enterPools() *problem.Problem {
 	pools := []*admit.Pool{&q.gate.Admission.Feeds, &q.gate.Admission.Waits}

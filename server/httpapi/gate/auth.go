@@ -156,6 +156,15 @@ func (g *Gate) Identify(w http.ResponseWriter, r *http.Request, c *auth.Caller) 
 	return p
 }
 
+// CheckSigned applies the checks of [Gate.Identify] that precede the credentials, for a request
+// whose signature only its body can confirm.
+func (g *Gate) CheckSigned(r *http.Request, c *auth.Caller) *problem.Problem {
+	if p := g.CheckTransport(r, c); p != nil {
+		return p
+	}
+	return g.checkOrigin(r, c)
+}
+
 // credentials extracts the credentials from r. It ignores them if r did not use TLS. ok is false if
 // the Authorization header is malformed.
 func credentials(r *http.Request) (creds auth.Credentials, ok bool) {
