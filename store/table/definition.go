@@ -14,9 +14,10 @@ const (
 
 	maxLocalIndexes, maxGlobalIndexes = 5, 20
 	// maxKeyElements is the number of attributes that each half of a global index's key can have.
-	maxKeyElements         = 4
-	maxProjectedAttributes = 100
-	maxTags                = 50
+	maxKeyElements = 4
+	// maxProjectedAttributes limits the NonKeyAttributes of all indexes together.
+	maxProjectedAttributes, maxProjectedPerIndex = 100, 20
+	maxTags                                      = 50
 )
 
 // A Definition holds the settings of a table. Most fields have their names and their meanings from
@@ -139,6 +140,9 @@ func hasDuplicates(names []string) bool {
 	return len(slices.Compact(slices.Sorted(slices.Values(names)))) < len(names)
 }
 
+// isBadAttributeName reports whether a definition must not mention an attribute with this name.
+func isBadAttributeName(name string) bool { return name == "" || len(name) > MaxNameBytes }
+
 func (d *Definition) validate() error {
 	if len(d.KeySchema) > len(d.AttributeDefinitions) {
 		return Invalidf("Invalid KeySchema: Some index key attribute have no definition")
@@ -153,7 +157,7 @@ func (d *Definition) validate() error {
 	var names []string
 	for _, a := range d.AttributeDefinitions {
 		switch names = append(names, a.AttributeName); {
-		case !a.AttributeType.IsScalar(), a.AttributeName == "", len(a.AttributeName) > MaxNameBytes:
+		case !a.AttributeType.IsScalar(), isBadAttributeName(a.AttributeName):
 			return BadParameterf("The attribute %.300q must have a name of 1 to %d bytes, and the type B, N or S",
 				a.AttributeName, MaxNameBytes)
 		case !d.Uses(a.AttributeName):
@@ -188,7 +192,7 @@ func (d *Definition) validateKey(key []KeyElement, limit int) error {
 	case hasDuplicates(names):
 		return Invalidf("Both the Hash Key and the Range Key element in the KeySchema have the same name")
 	case slices.ContainsFunc(names, func(name string) bool { return d.TypeOf(name) == "" }):
-		return BadParameterf("Some index key attributes are not defined in AttributeDefinitions. Keys: [%s]",
+		return BadParameterf("Some index key attributes are not defined in AttributeDefinitions. Keys: [%.2100s]",
 			strings.Join(names, ", "))
 	}
 	return nil
@@ -257,7 +261,7 @@ func (d *Definition) validateIndex(ix IndexDefinition, isLocal bool) error {
 		return BadParameterf("Index KeySchema does not have a range key for index: %s", ix.IndexName)
 	case isLocal && ix.KeySchema[0] != d.KeySchema[0]:
 		return BadParameterf("Index KeySchema does not have the same leading hash key as table KeySchema for index: "+
-			"%s. index hash key: %s, table hash key: %s",
+			"%s. index hash key: %.300s, table hash key: %.300s",
 			ix.IndexName, ix.KeySchema[0].AttributeName, d.KeySchema[0].AttributeName)
 	case p.ProjectionType != ProjectsAll && p.ProjectionType != ProjectsKeys && p.ProjectionType != ProjectsListed:
 		return BadParameterf("Unknown ProjectionType: %.64q", p.ProjectionType)
@@ -265,6 +269,10 @@ func (d *Definition) validateIndex(ix IndexDefinition, isLocal bool) error {
 		return BadParameterf("ProjectionType is %s, but NonKeyAttributes is specified", p.ProjectionType)
 	case p.ProjectionType == ProjectsListed && len(p.NonKeyAttributes) == 0:
 		return BadParameterf("ProjectionType is INCLUDE, but NonKeyAttributes is not specified")
+	case len(p.NonKeyAttributes) > maxProjectedPerIndex, hasDuplicates(p.NonKeyAttributes),
+		slices.ContainsFunc(p.NonKeyAttributes, isBadAttributeName):
+		return BadParameterf("NonKeyAttributes of the index %s must have at most %d distinct names of 1 to %d bytes",
+			ix.IndexName, maxProjectedPerIndex, MaxNameBytes)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package table
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
@@ -20,7 +21,9 @@ func ParseItem(text []byte) (item Item, _ error) {
 	if len(text) == 0 {
 		return nil, nil
 	}
-	return item, json.Unmarshal(text, &item, JSONOptions)
+
+	err := json.Unmarshal(text, &item, JSONOptions)
+	return item, err
 }
 
 // UnmarshalJSONFrom implements [json.UnmarshalerFrom].
@@ -29,7 +32,7 @@ func (item *Item) UnmarshalJSONFrom(d *jsontext.Decoder) (err error) {
 		return d.SkipValue()
 	}
 
-	*item, err = readMap(d, 1)
+	*item, err = (&reader{Decoder: d}).readMap(1)
 	return err
 }
 
@@ -39,30 +42,45 @@ func (v *Value) UnmarshalJSONFrom(d *jsontext.Decoder) (err error) {
 		return d.SkipValue()
 	}
 
-	*v, err = readValue(d, 1)
+	*v, err = (&reader{Decoder: d}).readValue(1)
 	return err
 }
 
+// A reader decodes one item or value.
+type reader struct {
+	*jsontext.Decoder
+	numElements int
+}
+
+// countElement counts an element that adds at least one byte to [Item.Size]. An element takes far
+// more memory than that, so the reader stops as soon as the input cannot fit into an item.
+func (r *reader) countElement() error {
+	if r.numElements++; r.numElements > MaxItemBytes {
+		return ErrTooLarge
+	}
+	return nil
+}
+
 // readToken reads a token that must be of the given kind. 't' also stands for false.
-func readToken(d *jsontext.Decoder, kind jsontext.Kind) (jsontext.Token, error) {
-	t, err := d.ReadToken()
+func (r *reader) readToken(kind jsontext.Kind) (jsontext.Token, error) {
+	t, err := r.ReadToken()
 	if err == nil && t.Kind() != kind && (kind != 't' || t.Kind() != 'f') {
 		err = Invalidf("Supplied AttributeValue is malformed at %.200s: found %v instead of %v",
-			d.StackPointer(), t.Kind(), kind)
+			r.StackPointer(), t.Kind(), kind)
 	}
 	return t, err
 }
 
 // readMembers calls read for each member of an object, or each element of an array.
-func readMembers(d *jsontext.Decoder, opener jsontext.Kind, read func(name string) error) error {
-	if _, err := readToken(d, opener); err != nil {
+func (r *reader) readMembers(opener jsontext.Kind, read func(name string) error) error {
+	if _, err := r.readToken(opener); err != nil {
 		return err
 	}
 
-	for d.PeekKind() != '}' && d.PeekKind() != ']' {
+	for r.PeekKind() != '}' && r.PeekKind() != ']' {
 		name := ""
 		if opener == '{' {
-			t, err := d.ReadToken()
+			t, err := r.ReadToken()
 			if err != nil {
 				return err
 			}
@@ -74,31 +92,31 @@ func readMembers(d *jsontext.Decoder, opener jsontext.Kind, read func(name strin
 		}
 	}
 
-	_, err := d.ReadToken()
+	_, err := r.ReadToken()
 	return err
 }
 
-func readMap(d *jsontext.Decoder, depth int) (Item, error) {
+func (r *reader) readMap(depth int) (Item, error) {
 	item := Item{}
-	return item, readMembers(d, '{', func(name string) (err error) {
-		item[name], err = readValue(d, depth)
-		return err
+	return item, r.readMembers('{', func(name string) (err error) {
+		item[name], err = r.readValue(depth)
+		return cmp.Or(err, r.countElement())
 	})
 }
 
 // readValue reads a value that depth maps and lists enclose.
-func readValue(d *jsontext.Decoder, depth int) (v Value, _ error) {
+func (r *reader) readValue(depth int) (v Value, _ error) {
 	const advice = "must contain exactly one of the supported datatypes"
 
-	err := readMembers(d, '{', func(name string) (err error) {
+	err := r.readMembers('{', func(name string) (err error) {
 		switch {
-		case d.PeekKind() == 'n': // Some SDKs send the unused types as null.
-			return d.SkipValue()
+		case r.PeekKind() == 'n': // Some SDKs send the unused types as null.
+			return r.SkipValue()
 		case v.Exists():
 			return Invalidf("Supplied AttributeValue has more than one datatypes set, " + advice)
 		}
 
-		v, err = readTyped(d, Type(name), depth)
+		v, err = r.readTyped(Type(name), depth)
 		return err
 	})
 
@@ -108,37 +126,33 @@ func readValue(d *jsontext.Decoder, depth int) (v Value, _ error) {
 	return v, err
 }
 
-func readTyped(d *jsontext.Decoder, t Type, depth int) (v Value, err error) {
+func (r *reader) readTyped(t Type, depth int) (v Value, err error) {
 	switch v.Type = t; {
 	case t.IsScalar():
-		return readScalar(d, t)
+		return r.readScalar(t)
 	case t.IsSet():
-		return readSet(d, t)
+		return r.readSet(t)
 	case t == Bool, t == Null:
-		return readFlag(d, t)
+		return r.readFlag(t)
 	case t != Map && t != List:
 		return v, Invalidf("Supplied AttributeValue has the unknown datatype %.64q", t)
 	case depth >= MaxDepth:
 		return v, errTooDeep
 	case t == Map:
-		v.Map, err = readMap(d, depth+1)
+		v.Map, err = r.readMap(depth + 1)
 		return v, err
 	}
 
-	err = readMembers(d, '[', func(string) error {
-		if len(v.List) > MaxItemBytes/2 { // Fail before the list takes more memory.
-			return ErrTooLarge
-		}
-
-		element, err := readValue(d, depth+1)
+	err = r.readMembers('[', func(string) error {
+		element, err := r.readValue(depth + 1)
 		v.List = append(v.List, element)
-		return err
+		return cmp.Or(err, r.countElement())
 	})
 	return v, err
 }
 
-func readScalar(d *jsontext.Decoder, t Type) (Value, error) {
-	token, err := readToken(d, '"')
+func (r *reader) readScalar(t Type) (Value, error) {
+	token, err := r.readToken('"')
 	switch {
 	case err != nil:
 		return Value{}, err
@@ -155,12 +169,14 @@ func readScalar(d *jsontext.Decoder, t Type) (Value, error) {
 	return Value{Type: t, Text: string(decoded)}, nil
 }
 
-func readSet(d *jsontext.Decoder, t Type) (Value, error) {
+func (r *reader) readSet(t Type) (Value, error) {
 	var members []string
-	err := readMembers(d, '[', func(string) error {
-		member, err := readScalar(d, t.Member())
-		members = append(members, member.Text)
-		return err
+	err := r.readMembers('[', func(string) error {
+		member, err := r.readScalar(t.Member())
+		if members = append(members, member.Text); len(members) == 1 { // One member can be empty.
+			return err
+		}
+		return cmp.Or(err, r.countElement())
 	})
 	if err != nil {
 		return Value{}, err
@@ -168,8 +184,8 @@ func readSet(d *jsontext.Decoder, t Type) (Value, error) {
 	return NewSet(t, members)
 }
 
-func readFlag(d *jsontext.Decoder, t Type) (Value, error) {
-	token, err := readToken(d, 't')
+func (r *reader) readFlag(t Type) (Value, error) {
+	token, err := r.readToken('t')
 	switch {
 	case err != nil:
 		return Value{}, err

@@ -3,6 +3,7 @@ package table
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/json/jsontext"
 	"slices"
 	"strings"
 
@@ -169,9 +170,14 @@ func (s *Schema) CheckStored(key string, value []byte) error {
 		return err
 	}
 
-	own, err := s.KeyOfItem(item)
-	if err == nil && own != key {
+	switch own, err := s.KeyOfItem(item); {
+	case err != nil:
+		return err
+	case own != key:
 		return Invalidf("the item belongs under the key %q", own)
+	case !jsontext.Value(value).IsValid():
+		// The value is stored as it is, and an index would read {"S":"a","S":null} as missing.
+		return Invalidf("an object in the item has two members with the same name")
 	}
-	return err
+	return nil
 }

@@ -2,7 +2,6 @@ package table
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
 	"starling/store/datatype/jsontree"
@@ -14,8 +13,6 @@ const (
 	minPoint, maxPoint = -129, 126
 )
 
-var numberPattern = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,9})?$`)
-
 // ParseNumber returns the number that text spells. Its error is for users.
 func ParseNumber(text string) (Value, error) {
 	if isSmallInteger(text) {
@@ -23,7 +20,7 @@ func ParseNumber(text string) (Value, error) {
 	}
 
 	d, ok := jsontree.ParseDecimal(strings.TrimPrefix(text, "+"))
-	if !ok || !numberPattern.MatchString(text) {
+	if !ok || !hasValidMantissa(text) {
 		return Value{}, Invalidf("The parameter cannot be converted to a numeric value: %.64s", text)
 	}
 	return numberOf(d)
@@ -31,8 +28,24 @@ func ParseNumber(text string) (Value, error) {
 
 // isSmallInteger reports whether text is a positive integer that is already normalized.
 func isSmallInteger(text string) bool {
-	return text != "" && text[0] != '0' && len(text) <= maxDigits && strings.Trim(text, "0123456789") == ""
+	return text != "" && text[0] != '0' && len(text) <= maxDigits && hasOnlyDigits(text)
 }
+
+// hasValidMantissa reports whether text has digits, with an optional sign and decimal point, up to
+// its exponent. [jsontree.ParseDecimal] checks only the exponent.
+func hasValidMantissa(text string) bool {
+	if i := strings.IndexAny(text, "eE"); i >= 0 {
+		text = text[:i]
+	}
+	if strings.HasPrefix(text, "+") || strings.HasPrefix(text, "-") {
+		text = text[1:]
+	}
+
+	whole, fraction, _ := strings.Cut(text, ".")
+	return len(whole)+len(fraction) > 0 && hasOnlyDigits(whole) && hasOnlyDigits(fraction)
+}
+
+func hasOnlyDigits(text string) bool { return strings.TrimLeft(text, "0123456789") == "" }
 
 // decimalOf returns the value of a normalized number.
 func decimalOf(text string) jsontree.Decimal {

@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -13,6 +14,8 @@ const (
 	MaxItemBytes = 400 << 10
 	// MaxDepth limits how many maps and lists can enclose each other, including the item.
 	MaxDepth = 32
+
+	maxAttributeNameBytes = 1<<16 - 1
 )
 
 // A Type is the type of a [Value], as the API names it.
@@ -115,7 +118,7 @@ func (v Value) clone() Value {
 // Size returns the size of an item, as DynamoDB counts it for its limits and capacity units.
 func (item Item) Size() (size int) {
 	for name, v := range item {
-		size += len(name) + v.size()
+		size += len(name) + v.Size()
 	}
 	return size
 }
@@ -123,7 +126,8 @@ func (item Item) Size() (size int) {
 // containerBytes is the size of an empty map or list. Each element adds one byte to its own size.
 const containerBytes = 3
 
-func (v Value) size() (size int) {
+// Size returns the number of bytes that v adds to [Item.Size], without its name.
+func (v Value) Size() (size int) {
 	switch v.Type {
 	case String, Binary:
 		return len(v.Text)
@@ -133,7 +137,7 @@ func (v Value) size() (size int) {
 		return containerBytes + len(v.Map) + v.Map.Size()
 	case List:
 		for _, element := range v.List {
-			size += element.size()
+			size += element.Size()
 		}
 		return containerBytes + len(v.List) + size
 	case Bool, Null:
@@ -141,7 +145,7 @@ func (v Value) size() (size int) {
 	}
 
 	for _, member := range v.Set {
-		size += Value{Type: v.Type.Member(), Text: member}.size()
+		size += Value{Type: v.Type.Member(), Text: member}.Size()
 	}
 	return size
 }
@@ -152,32 +156,43 @@ var ErrTooLarge = Invalidf("Item size has exceeded the maximum allowed size")
 var errTooDeep = Invalidf("Nesting Levels have exceeded supported limits: " +
 	"Attributes in the item have nested levels beyond supported limit")
 
-// CheckLimits returns an error if item is too large or too deep, or has an attribute without a
-// name.
+// CheckLimits returns an error if item is too large or too deep, or if [CheckAttributeName] rejects
+// a name in it.
 func (item Item) CheckLimits() error {
-	switch {
-	case item.Size() > MaxItemBytes:
+	if item.Size() > MaxItemBytes {
 		return ErrTooLarge
-	case item[""].Exists():
-		return BadParameterf("Empty attribute name")
-	case Value{Type: Map, Map: item}.depth() > MaxDepth:
+	}
+	return Value{Type: Map, Map: item}.checkElements(0)
+}
+
+// checkElements checks the names and the nesting of a value that depth maps and lists enclose.
+func (v Value) checkElements(depth int) error {
+	if depth >= MaxDepth && (v.Type == Map || v.Type == List) {
 		return errTooDeep
+	}
+
+	for _, element := range v.List {
+		if err := element.checkElements(depth + 1); err != nil {
+			return err
+		}
+	}
+	for name, element := range v.Map {
+		if err := cmp.Or(CheckAttributeName(name), element.checkElements(depth+1)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-func (v Value) depth() (depth int) {
-	if v.Type != Map && v.Type != List {
-		return 0
+// CheckAttributeName returns an error for users if name is empty or too long.
+func CheckAttributeName(name string) error {
+	switch {
+	case name == "":
+		return BadParameterf("Empty attribute name")
+	case len(name) > maxAttributeNameBytes:
+		return BadParameterf("Attribute name is too large, must be less than %d bytes", maxAttributeNameBytes+1)
 	}
-
-	for _, element := range v.List {
-		depth = max(depth, element.depth())
-	}
-	for _, element := range v.Map {
-		depth = max(depth, element.depth())
-	}
-	return depth + 1
+	return nil
 }
 
 // NewSet returns the set with the given members, which it sorts. Its error is for users.

@@ -81,7 +81,7 @@ func (c *Change) LiteralBytes() (size int) {
 	c.visitNodes(func(n *Node) {
 		if !seen[n.Value] {
 			seen[n.Value] = true
-			size += table.Item{"": *n.Value}.Size()
+			size += n.Value.Size()
 		}
 	})
 	return size
@@ -102,18 +102,27 @@ func (c *Change) Encode() []byte {
 	return append(append(text, '\n'), c.Item...)
 }
 
-// DecodeChange is the inverse of [Change.Encode]. The result shares its Item with b.
+// DecodeChange is the inverse of [Change.Encode]. The result shares its Item with b. A field or an
+// operator of a later release is an error, because to ignore it would change the result.
 func DecodeChange(b []byte) (*Change, error) {
 	text, item, _ := bytes.Cut(b, []byte("\n"))
 	e := encodedChange{Change: &Change{Item: item}}
-	err := json.Unmarshal(text, &e, table.JSONOptions)
+	if err := json.Unmarshal(text, &e, table.JSONOptions, json.RejectUnknownMembers(true)); err != nil {
+		return nil, err
+	}
+	if e.Change == nil {
+		return nil, errMalformedChange
+	}
 
 	e.visitNodes(func(n *Node) {
 		if n.Ref > 0 && n.Ref <= len(e.Values) {
 			n.Value = e.Values[n.Ref-1]
 		}
 	})
-	return e.Change, err
+	if !e.isWellFormed() {
+		return nil, errMalformedChange
+	}
+	return e.Change, nil
 }
 
 // A Status says how a change has ended. The values are stored in the history of a register.
@@ -139,7 +148,7 @@ type Outcome struct {
 	Old, New []byte
 }
 
-// Append appends the encoding of o, in which the fields from the last empty one on take no space.
+// Append appends the encoding of o, in which Old and New take no space if both are empty.
 func (o Outcome) Append(dst []byte) []byte {
 	dst = append(binary.AppendUvarint(append(dst, byte(o.Status)), uint64(len(o.Text))), o.Text...)
 	if len(o.Old)+len(o.New) == 0 {
@@ -148,17 +157,22 @@ func (o Outcome) Append(dst []byte) []byte {
 	return append(append(binary.AppendUvarint(dst, uint64(len(o.Old))), o.Old...), o.New...)
 }
 
-// DecodeOutcome is the inverse of [Outcome.Append]. It returns the zero Outcome for no bytes.
+// DecodeOutcome is the inverse of [Outcome.Append]. It returns the zero Outcome if b is empty or
+// malformed.
 func DecodeOutcome(b []byte) (o Outcome) {
 	if len(b) == 0 {
 		return o
 	}
 
 	r := varint.NewReader(b[1:])
-	field := func() []byte { return r.Bytes(int(min(r.Uvarint(), uint64(len(b))))) }
+	field := func() []byte { return r.Bytes(r.Length(1)) }
 	if o.Status, o.Text = Status(b[0]), field(); len(r.Rest()) > 0 {
 		o.Old = field()
 		o.New = r.Rest()
+	}
+
+	if r.Err() != nil {
+		return Outcome{}
 	}
 	return o
 }
@@ -181,7 +195,7 @@ func (c *Change) Apply(stored []byte) (next []byte, o Outcome, _ error) {
 		return nil, o, nil
 	}
 
-	next, o.Text, o.Status = nil, nil, Applied
+	o.Status = Applied
 	switch c.Kind {
 	case CheckItem:
 		next = stored

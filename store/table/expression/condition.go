@@ -34,7 +34,8 @@ func (n *Node) Holds(item table.Item) bool {
 	case In:
 		return slices.ContainsFunc(n.Args[1:], func(arg *Node) bool { return relates(v, Equal, arg.operandIn(item)) })
 	case Between:
-		return relates(v, GreaterOrEqual, n.Args[1].operandIn(item)) && relates(v, LessOrEqual, n.Args[2].operandIn(item))
+		low, high := n.Args[1].operandIn(item), n.Args[2].operandIn(item)
+		return relates(v, GreaterOrEqual, low) && relates(v, LessOrEqual, high)
 	}
 	return relates(v, n.Op, n.Args[1].operandIn(item))
 }

@@ -159,10 +159,11 @@ func (n *Node) Check() error {
 			"number of operands: %d", n.Op, len(n.Args))
 	}
 
+	allowed := operandTypes[n.Op]
 	for _, arg := range n.Args {
-		if allowed := operandTypes[n.Op]; allowed != nil && arg.Value != nil && !slices.Contains(allowed, arg.Value.Type) {
+		if t := arg.knownType(); allowed != nil && t != "" && !slices.Contains(allowed, t) {
 			return table.Invalidf("Incorrect operand type for operator or function; operator or function: %s, "+
-				"operand type: %s", n.Op, arg.Value.Type)
+				"operand type: %s", n.Op, t)
 		}
 	}
 
@@ -178,6 +179,17 @@ func (n *Node) Check() error {
 		}
 	}
 	return nil
+}
+
+// knownType returns the type of an operand, or "" if it depends on the item.
+func (n *Node) knownType() table.Type {
+	switch {
+	case n.Value != nil:
+		return n.Value.Type
+	case n.Op == Size:
+		return table.Number
+	}
+	return ""
 }
 
 func (n *Node) checkPathFunction() error {

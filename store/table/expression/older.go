@@ -9,6 +9,10 @@ import (
 
 // This file compiles the parameters that preceded expressions, such as Expected and ScanFilter.
 
+// maxOlderOperands limits the names and values of one condition or projection, because a scan
+// evaluates all of them for each item. No expression is long enough to have as many.
+const maxOlderOperands = maxExpressionBytes
+
 // A Comparison is an element of the parameters Expected, KeyConditions, QueryFilter and ScanFilter.
 // Only Expected may have Value and Exists.
 type Comparison struct {
@@ -32,10 +36,20 @@ var comparisonOperators = map[string]struct {
 // It returns nil if there are none.
 func CompileComparisons(comparisons map[string]Comparison, operator string) (*Node, error) {
 	if operator != "" && len(comparisons) == 0 {
-		return nil, table.Invalidf("ConditionalOperator can only be used when Filter or Expected has two or more elements")
+		return nil, table.Invalidf(
+			"ConditionalOperator can only be used when Filter or Expected has two or more elements")
 	}
 	if len(comparisons) == 0 {
 		return nil, nil
+	}
+
+	numOperands := len(comparisons)
+	for _, c := range comparisons {
+		numOperands += len(c.AttributeValueList)
+	}
+	if numOperands > maxOlderOperands {
+		return nil, table.BadParameterf("The conditions have %d attributes and values, but the limit is %d",
+			numOperands, maxOlderOperands)
 	}
 
 	joined := Apply(And)
@@ -54,6 +68,10 @@ func CompileComparisons(comparisons map[string]Comparison, operator string) (*No
 }
 
 func (c Comparison) compile(name string) (*Node, error) {
+	if err := table.CheckAttributeName(name); err != nil {
+		return nil, err
+	}
+
 	wantsAbsence := c.Exists != nil && !*c.Exists
 	switch {
 	case c.Value.Exists() && c.AttributeValueList != nil:
@@ -87,14 +105,18 @@ func (c Comparison) compileOperator(name string) (*Node, error) {
 		return nil, table.BadParameterf("The ComparisonOperator %.64q must be one of %s",
 			c.ComparisonOperator, slices.Sorted(maps.Keys(comparisonOperators)))
 	case len(values) < operator.numValues, len(values) > operator.numValues && operator.op != In:
-		return nil, table.BadParameterf("Invalid number of argument(s) for the %s ComparisonOperator", c.ComparisonOperator)
+		return nil, table.BadParameterf("Invalid number of argument(s) for the %s ComparisonOperator",
+			c.ComparisonOperator)
 	}
 
 	n := Apply(operator.op, Named(name))
 	for _, v := range values {
-		if !v.Exists() || !v.Type.IsScalar() && n.Op != Equal && n.Op != NotEqual && (n.Op != Contains || v.Type.IsSet()) {
+		if !acceptsType(n.Op, v.Type) {
 			return nil, table.BadParameterf("ComparisonOperator %s is not valid for %s AttributeValue type",
 				c.ComparisonOperator, v.Type)
+		}
+		if n.Op == In && v.Type != values[0].Type {
+			return nil, table.BadParameterf("AttributeValues inside AttributeValueList must be of same type")
 		}
 		n.Args = append(n.Args, Literal(v))
 	}
@@ -108,6 +130,17 @@ func (c Comparison) compileOperator(name string) (*Node, error) {
 	return n, nil
 }
 
+// acceptsType reports whether a [Comparison] with the operator op may have a value of type t.
+func acceptsType(op Op, t table.Type) bool {
+	switch op {
+	case Equal, NotEqual:
+		return t != ""
+	case Contains:
+		return t.IsScalar() || t == table.Bool || t == table.Null
+	}
+	return t.IsScalar()
+}
+
 // An AttributeUpdate is an element of the parameter AttributeUpdates.
 type AttributeUpdate struct {
 	Action string
@@ -118,6 +151,10 @@ type AttributeUpdate struct {
 func CompileUpdates(updates map[string]AttributeUpdate) (Update, error) {
 	var actions []Action
 	for _, name := range slices.Sorted(maps.Keys(updates)) {
+		if err := table.CheckAttributeName(name); err != nil {
+			return nil, err
+		}
+
 		u := updates[name]
 		a := Action{Verb: Verb(u.Action), Path: Attribute(name), Operand: Literal(u.Value)}
 
@@ -149,9 +186,16 @@ func CompileAttributes(names []string) (Projection, error) {
 	if names == nil {
 		return nil, nil
 	}
+	if len(names) > maxOlderOperands {
+		return nil, table.BadParameterf("AttributesToGet has %d names, but the limit is %d",
+			len(names), maxOlderOperands)
+	}
 
 	var paths []Path
 	for _, name := range names {
+		if err := table.CheckAttributeName(name); err != nil {
+			return nil, err
+		}
 		paths = append(paths, Attribute(name))
 	}
 

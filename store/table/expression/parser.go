@@ -2,7 +2,6 @@ package expression
 
 import (
 	_ "embed" // the reserved words
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,15 @@ import (
 const (
 	maxExpressionBytes = 4 << 10
 	maxOperators       = 300
+	// maxNamesBytes limits the names that its placeholders stand for, counted once for each use.
+	// An encoded [Change] spells out every use.
+	maxNamesBytes = 256 << 10
+)
+
+// Limits on a [Scope].
+const (
+	maxPlaceholderBytes = 255
+	maxScopeBytes       = 2 << 20
 )
 
 //go:embed reserved.txt
@@ -31,22 +39,36 @@ type Scope struct {
 	used map[string]*table.Value
 }
 
-// CheckUsed returns an error if the scope has a placeholder that no expression has used.
+// CheckUsed returns an error if the scope has a placeholder that no expression has used, or is too
+// large.
 func (s *Scope) CheckUsed() error {
-	if err := checkUsed("ExpressionAttributeNames", s.Names, s.used); err != nil {
+	size := table.Item(s.Values).Size()
+	for placeholder, name := range s.Names {
+		size += len(placeholder) + len(name)
+	}
+	if size > maxScopeBytes {
+		return table.Invalidf("ExpressionAttributeNames and ExpressionAttributeValues have %d bytes together, "+
+			"but the limit is %d", size, maxScopeBytes)
+	}
+
+	if err := checkUsed("ExpressionAttributeNames", "#", s.Names, s.used); err != nil {
 		return err
 	}
-	return checkUsed("ExpressionAttributeValues", s.Values, s.used)
+	return checkUsed("ExpressionAttributeValues", ":", s.Values, s.used)
 }
 
-func checkUsed[T any](parameter string, given map[string]T, used map[string]*table.Value) error {
+func checkUsed[T any](parameter, prefix string, given map[string]T, used map[string]*table.Value) error {
 	if given != nil && len(given) == 0 {
 		return table.Invalidf("%s must not be empty", parameter)
 	}
 
 	var unused []string
-	for placeholder := range maps.Keys(given) {
-		if _, isUsed := used[placeholder]; !isUsed {
+	for placeholder := range given {
+		if len(placeholder) > maxPlaceholderBytes {
+			return table.Invalidf("%s contains invalid key: A placeholder can have at most %d bytes",
+				parameter, maxPlaceholderBytes)
+		}
+		if _, isUsed := used[placeholder]; !isUsed || !strings.HasPrefix(placeholder, prefix) {
 			unused = append(unused, placeholder)
 		}
 	}
@@ -104,10 +126,13 @@ type parser struct {
 	scope        *Scope
 	isUpdate     bool
 	numOperators int
+	namesBytes   int
 	// misuse is the first error other than a syntax error, which takes precedence.
 	misuse error
 	// enclosed is the last node that stood in parentheses.
 	enclosed *Node
+	// groupEnds holds the result of [findGroupEnds] once the parser has needed it.
+	groupEnds map[int]int
 }
 
 func (p *parser) reject(err error) {
@@ -164,25 +189,33 @@ func (p *parser) negation() *Node {
 
 // enclosesOperand reports whether a comparator follows the parentheses that begin here.
 func (p *parser) enclosesOperand() bool {
-	ahead := p.scanner
-	for depth := 0; ahead.token() != ""; {
-		if token := ahead.next(); token == "(" {
-			depth++
-		} else if token == ")" {
-			if depth--; depth == 0 {
-				break
-			}
+	if p.groupEnds == nil {
+		p.groupEnds = findGroupEnds(p.text)
+	}
+
+	groupEnd, isClosed := p.groupEnds[p.start]
+	start, end := p.tokenAt(groupEnd)
+	op := Op(strings.ToUpper(p.text[start:end]))
+	return isClosed && (slices.Contains(Comparators, op) || op == Between || op == In)
+}
+
+// findGroupEnds maps the position of each opening parenthesis to the position after its closing
+// one. A separate search for each parenthesis would take quadratic time.
+func findGroupEnds(text string) map[int]int {
+	ends := map[int]int{}
+	var open []int
+	for i, c := range text {
+		if last := len(open) - 1; c == '(' {
+			open = append(open, i)
+		} else if c == ')' && last >= 0 {
+			ends[open[last]], open = i+1, open[:last]
 		}
 	}
-	return slices.Contains(Comparators, Op(ahead.token())) || ahead.accept("BETWEEN") || ahead.accept("IN")
+	return ends
 }
 
 func (p *parser) parenthesized(rule func() *Node) *Node {
 	p.expect("(")
-	if p.token() == "(" && p.following() == "(" && strings.Count(p.text[:p.start], "(") > maxOperators {
-		p.failf("The expression has redundant parentheses;") // This keeps the lookahead from being quadratic.
-	}
-
 	n := rule()
 	if p.expect(")"); n == p.enclosed {
 		p.rejectf("The expression has redundant parentheses;")
@@ -290,20 +323,34 @@ func (p *parser) name() string {
 	token := p.token()
 	switch _, isReserved := slices.BinarySearch(reservedWords, strings.ToUpper(token)); {
 	case len(token) > 1 && token[0] == '#':
-		name, isDefined := p.scope.Names[token]
-		if p.scope.used[token] = nil; !isDefined {
-			p.rejectf("An expression attribute name used in the document path is not defined; attribute name: %s", token)
-		} else if name == "" {
-			p.rejectf("ExpressionAttributeNames contains invalid value: Empty attribute name for key %s", token)
-		}
-		p.next()
-		return name
+		return p.substituteName(p.next())
 	case !isName(token):
 		p.failSyntax()
 	case isReserved:
 		p.rejectf("Attribute name is a reserved keyword; reserved keyword: %s", token)
 	}
 	return p.next()
+}
+
+// substituteName returns the name that a placeholder stands for.
+func (p *parser) substituteName(placeholder string) string {
+	name, isDefined := p.scope.Names[placeholder]
+	p.scope.used[placeholder] = nil
+
+	switch p.namesBytes += len(name); {
+	case !isDefined:
+		p.rejectf("An expression attribute name used in the document path is not defined; attribute name: %s",
+			placeholder)
+	case name == "":
+		p.rejectf("ExpressionAttributeNames contains invalid value: Empty attribute name for key %s", placeholder)
+	default:
+		p.reject(table.CheckAttributeName(name))
+	}
+
+	if p.misuse == nil && p.namesBytes > maxNamesBytes {
+		p.rejectf("The attribute names in the expression exceed %d bytes together", maxNamesBytes)
+	}
+	return name
 }
 
 func (p *parser) path() Path {
@@ -333,6 +380,9 @@ func (p *parser) projection() Projection {
 	var paths []Path
 	for ok := true; ok; ok = p.accept(",") {
 		paths = append(paths, p.path())
+	}
+	if p.err != nil || p.misuse != nil {
+		return nil
 	}
 
 	projection, err := NewProjection(paths)

@@ -34,12 +34,13 @@ func NewUpdate(actions []Action) (Update, error) {
 			continue
 		}
 		if t := a.Operand.Value.Type; !t.IsSet() && (a.Verb == Delete || t != table.Number) {
-			return nil, table.Invalidf("Incorrect operand type for operator or function; operator: %s, operand type: %s",
-				a.Verb, t)
+			return nil, table.Invalidf(
+				"Incorrect operand type for operator or function; operator: %s, operand type: %s", a.Verb, t)
 		}
 	}
 
-	u := Update(slices.SortedFunc(slices.Values(actions), func(a, b Action) int { return comparePaths(a.Path, b.Path) }))
+	u := Update(slices.Clone(actions))
+	slices.SortFunc(u, func(a, b Action) int { return comparePaths(a.Path, b.Path) })
 	_, err := NewProjection(u.Paths(true))
 	return u, err
 }
@@ -62,40 +63,36 @@ var (
 	errGrownTooLarge  = table.Invalidf("Item size to update has exceeded the maximum allowed size")
 )
 
-// An updater evaluates the actions of one update.
-type updater struct {
-	old table.Item
-	// numCopied counts the elements of the lists and sets that the actions have built, which bounds
-	// their memory.
-	numCopied int
-}
-
 // Apply returns the item that u makes of old. All operands and list indexes refer to old.
 func (u Update) Apply(old table.Item) (table.Item, error) {
-	e := updater{old: old}
 	root := table.Value{Type: table.Map, Map: old.Clone()}
+	var shortened []Path
+	size := 0
 
-	var removed []Path
 	for _, a := range u {
-		v, err := e.resultOf(a)
+		v, err := a.resultIn(old)
 		if err != nil {
 			return nil, err
 		}
 
-		parent, last := a.Path[:len(a.Path)-1].In(old), a.Path[len(a.Path)-1]
-		switch {
+		parentPath, last := a.Path[:len(a.Path)-1], a.Path[len(a.Path)-1]
+		parent := parentPath.In(old)
+
+		// The new item has every result. Without this check, an update that copies a large
+		// attribute hundreds of times would first build and measure all the copies.
+		switch size += v.Size(); {
 		case last.IsIndex && parent.Type != table.List, !last.IsIndex && parent.Type != table.Map:
 			return nil, errInvalidPath
-		case v.Exists():
-			root = with(root, a.Path, v)
-		case last.in(parent).Exists():
-			removed = append(removed, a.Path)
+		case size > table.MaxItemBytes:
+			return nil, errGrownTooLarge
+		case !v.Exists() && !last.in(parent).Exists():
+			continue
+		case !v.Exists() && last.IsIndex:
+			shortened = append(shortened, parentPath)
 		}
+		root = with(root, a.Path, v)
 	}
-
-	for _, p := range slices.Backward(removed) { // A removal moves the later elements of its list.
-		root = with(root, p, table.Value{})
-	}
+	closeGaps(root, shortened)
 
 	if err := root.Map.CheckLimits(); err == table.ErrTooLarge {
 		return nil, errGrownTooLarge
@@ -105,8 +102,8 @@ func (u Update) Apply(old table.Item) (table.Item, error) {
 	return root.Map, nil
 }
 
-// with modifies parent so that it has v at p, and returns it. A zero v removes the value. An index
-// beyond the end of a list appends to it.
+// with modifies parent so that it has v at p, and returns it. A zero v removes an attribute, and
+// leaves a gap in a list. An index beyond the end of a list appends to it.
 func with(parent table.Value, p Path, v table.Value) table.Value {
 	step := p[0]
 	if len(p) > 1 {
@@ -120,26 +117,35 @@ func with(parent table.Value, p Path, v table.Value) table.Value {
 		delete(parent.Map, step.Name)
 	case step.Index >= len(parent.List):
 		parent.List = append(parent.List, v)
-	case v.Exists():
-		parent.List[step.Index] = v
 	default:
-		parent.List = slices.Delete(parent.List, step.Index, step.Index+1)
+		parent.List[step.Index] = v
 	}
 	return parent
 }
 
-// resultOf returns the value that an action leaves at its path, which may be zero.
-func (e *updater) resultOf(a Action) (table.Value, error) {
+// closeGaps removes the zero values from the given lists in root. Inner lists come first, because
+// the path of an inner list no longer leads to it once the elements of the outer list have moved.
+func closeGaps(root table.Value, lists []Path) {
+	slices.SortFunc(lists, comparePaths)
+	for _, p := range slices.Backward(slices.CompactFunc(lists, slices.Equal)) {
+		v := p.In(root.Map)
+		v.List = slices.DeleteFunc(v.List, func(element table.Value) bool { return !element.Exists() })
+		with(root, p, v)
+	}
+}
+
+// resultIn returns the value that a leaves at its path in old, which may be zero.
+func (a Action) resultIn(old table.Item) (table.Value, error) {
 	if a.Verb == Remove {
 		return table.Value{}, nil
 	}
 
-	v, err := e.evaluate(a.Operand)
+	v, err := a.Operand.evaluate(old)
 	if err != nil || a.Verb == Set {
 		return v, err
 	}
 
-	current := a.Path.In(e.old)
+	current := a.Path.In(old)
 	switch {
 	case !current.Exists() && a.Verb == Add:
 		return v, nil
@@ -149,8 +155,6 @@ func (e *updater) resultOf(a Action) (table.Value, error) {
 		return v, errOperandType
 	case v.Type == table.Number:
 		return table.Sum(current, v, false)
-	case !e.mayCopy(len(current.Set) + len(v.Set)):
-		return v, errGrownTooLarge
 	case a.Verb == Add:
 		v.Set = slices.Concat(current.Set, v.Set)
 		slices.Sort(v.Set)
@@ -173,40 +177,63 @@ func without(set table.Value, members []string) table.Value {
 	return set
 }
 
-func (e *updater) mayCopy(elements int) bool {
-	e.numCopied += elements
-	return e.numCopied <= 2*table.MaxItemBytes
+// resolve returns the operand that n stands for in old, which is not a call of if_not_exists.
+func (n *Node) resolve(old table.Item) *Node {
+	for n.Op == IfNotExists {
+		if n.Args[0].Path.In(old).Exists() {
+			return n.Args[0]
+		}
+		n = n.Args[1]
+	}
+	return n
 }
 
-func (e *updater) evaluate(n *Node) (table.Value, error) {
-	switch n.Op {
+// evaluate returns the value of an operand of an update.
+func (n *Node) evaluate(old table.Item) (table.Value, error) {
+	switch n = n.resolve(old); n.Op {
 	case "":
-		if v := n.operandIn(e.old); v.Exists() {
+		if v := n.operandIn(old); v.Exists() {
 			return v, nil
 		}
 		return table.Value{}, errMissingOperand
-	case IfNotExists:
-		if v := n.Args[0].Path.In(e.old); v.Exists() {
-			return v, nil
-		}
-		return e.evaluate(n.Args[1])
+	case ListAppend:
+		list, err := n.appendElements(nil, old)
+		return table.Value{Type: table.List, List: list}, err
 	}
 
-	a, err := e.evaluate(n.Args[0])
+	a, err := n.Args[0].evaluate(old)
 	if err != nil {
 		return a, err
 	}
 
-	b, err := e.evaluate(n.Args[1])
-	switch want := operandTypes[n.Op][0]; {
+	switch b, err := n.Args[1].evaluate(old); {
 	case err != nil:
 		return b, err
-	case a.Type != want || b.Type != want:
+	case a.Type != table.Number || b.Type != table.Number:
 		return b, errOperandType
-	case n.Op != ListAppend:
+	default:
 		return table.Sum(a, b, n.Op == Minus)
-	case !e.mayCopy(len(a.List) + len(b.List)):
-		return b, errGrownTooLarge
 	}
-	return table.Value{Type: table.List, List: slices.Concat(a.List, b.List)}, nil
+}
+
+// appendElements appends the elements of the operand n, which must be a list. Nested calls of
+// list_append share dst, so that none of them copies the result of another.
+func (n *Node) appendElements(dst []table.Value, old table.Item) (_ []table.Value, err error) {
+	if n = n.resolve(old); n.Op == ListAppend {
+		if dst, err = n.Args[0].appendElements(dst, old); err != nil {
+			return nil, err
+		}
+		return n.Args[1].appendElements(dst, old)
+	}
+
+	switch v, err := n.evaluate(old); {
+	case err != nil:
+		return nil, err
+	case v.Type != table.List:
+		return nil, errOperandType
+	case len(dst)+len(v.List) > table.MaxItemBytes:
+		return nil, errGrownTooLarge
+	default:
+		return append(dst, v.List...), nil
+	}
 }

@@ -138,7 +138,7 @@ func (p *parser) sum() *expression.Node {
 	term := func() *expression.Node { return p.term(p.sum, expression.ListAppend, expression.IfNotExists) }
 
 	n := term()
-	for length := 0; p.token == "+" || p.token == "-"; length++ {
+	for length := 1; p.token == "+" || p.token == "-"; length++ {
 		if length == maxNesting {
 			p.failf("A sum can have at most %d terms", maxNesting)
 		}
@@ -159,7 +159,17 @@ func (p *parser) term(rule func() *expression.Node, functions ...expression.Op) 
 	case p.isQuoted('"'), p.isWord() && word != "true" && word != "false" && word != "null":
 		return &expression.Node{Path: p.path()}
 	}
-	return expression.Literal(p.literal())
+	return p.literalOperand()
+}
+
+// literalOperand parses a literal that could be an attribute of an item. The owner of the item
+// could not decode a deeper or larger one.
+func (p *parser) literalOperand() *expression.Node {
+	v := p.literal()
+	if v.Type == table.Map || v.Type == table.List || v.Type.IsSet() {
+		p.fail(table.Item{"v": v}.CheckLimits())
+	}
+	return expression.Literal(v)
 }
 
 func (p *parser) name() string {
@@ -196,6 +206,7 @@ func (p *parser) subscript() expression.Step {
 
 	switch {
 	case v.Type == table.String:
+		p.fail(table.CheckAttributeName(v.Text))
 		return expression.Step{Name: v.Text}
 	case v.Type != table.Number || err != nil:
 		p.failf("A subscript must be a name in single quotes, or an index that is not negative")

@@ -76,7 +76,12 @@ func (s *scanner) unquote() string {
 }
 
 func (s *scanner) isWord() bool {
-	return s.token != "" && (s.token[0] == '_' || s.token[0] == '$' || 'a' <= s.token[0]|0x20 && s.token[0]|0x20 <= 'z')
+	if s.token == "" {
+		return false
+	}
+
+	c := s.token[0]
+	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || c == '_' || c == '$'
 }
 
 func (s *scanner) isNumber() bool {

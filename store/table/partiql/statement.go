@@ -194,7 +194,7 @@ func (p *parser) assignment(a *expression.Action) {
 	p.expect("(")
 	isOwnPath := slices.Equal(p.path(), a.Path)
 	p.expect(",")
-	a.Operand = expression.Literal(p.literal())
+	a.Operand = p.literalOperand()
 
 	if p.expect(")"); !isOwnPath || !a.Operand.Value.Type.IsSet() {
 		p.failf("The function %s takes the attribute that it sets, and a set", function)
