@@ -143,6 +143,9 @@ type BucketProperties struct {
 	// "counter" or "redis". In a declaration, a nil list drops that index, and the indexes that
 	// are not named stay.
 	Indexes map[string][]string
+	// Table, unless nil, is the definition that makes the bucket a table of the DynamoDB API. A
+	// declaration can create a table, but only that API changes one.
+	Table json.RawMessage
 }
 
 // check rejects properties that encoding them as JSON would silently change.
@@ -184,6 +187,7 @@ type propertiesDocument struct {
 	PartitionDelimiter string  `json:"partition_delimiter,omitempty"`
 
 	Indexes map[string][]string `json:"indexes,omitempty"`
+	Table   json.RawMessage     `json:"table,omitempty"`
 }
 
 // UnmarshalJSON decodes a bucket from its representation in the HTTP API.
@@ -216,6 +220,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 
 			PartitionDelimiter: d.PartitionDelimiter,
 			Indexes:            d.Indexes,
+			Table:              d.Table,
 		},
 	}
 
@@ -262,6 +267,7 @@ func (p *BucketProperties) document() propertiesDocument {
 
 		PartitionDelimiter: p.PartitionDelimiter,
 		Indexes:            p.Indexes,
+		Table:              p.Table,
 	}
 
 	if p.TTL != 0 {

@@ -88,7 +88,7 @@ type User struct {
 	Propagation
 }
 
-// Token describes a bearer token.
+// Token describes a bearer token, or an access key.
 type Token struct {
 	// ID identifies the token in listings, revocations and the audit log. It is not secret.
 	ID      string      `json:"id"`
@@ -96,8 +96,10 @@ type Token struct {
 	Note    string      `json:"note,omitempty"`
 	Created client.Time `json:"created"`
 	Expires client.Time `json:"expires"`
-	// Secret is the bearer token itself. It is set only in the response that creates the token,
-	// because the cluster stores only its hash.
+	// IsAccessKey is true if the token signs requests to the DynamoDB API. Its ID is then the access
+	// key ID, and its secret is the secret access key. It is not valid as a bearer token.
+	IsAccessKey bool `json:"access_key,omitempty"`
+	// Secret is the bearer token itself. It is set only in the response that creates the token.
 	Secret string `json:"token,omitempty"`
 	Propagation
 }
@@ -217,6 +219,14 @@ func (c *Client) Tokens(ctx context.Context) (*TokensDocument, error) {
 // is never revealed, and that token expires normally.
 func (c *Client) CreateToken(ctx context.Context, user string, lifetime time.Duration, note string) (*Token, error) {
 	body := map[string]any{"user": user, "seconds": int64(lifetime / time.Second), "note": note}
+	return callJSON[Token](ctx, c, newAccessCall("create-token", http.MethodPost, body, "tokens"))
+}
+
+// CreateAccessKey is like [Client.CreateToken], but creates an access key for the DynamoDB API.
+func (c *Client) CreateAccessKey(
+	ctx context.Context, user string, lifetime time.Duration, note string,
+) (*Token, error) {
+	body := map[string]any{"user": user, "seconds": int64(lifetime / time.Second), "note": note, "access_key": true}
 	return callJSON[Token](ctx, c, newAccessCall("create-token", http.MethodPost, body, "tokens"))
 }
 

@@ -76,17 +76,17 @@ func TestKeysAreDecodedOnce(t *testing.T) {
 // TestBucketNames checks the limits on bucket names.
 func TestBucketNames(t *testing.T) {
 	f := serve(t)
-	for _, bucket := range []string{"b", "A-Z.a_z-09", ".", "..", strings.Repeat("x", 64), "%62"} {
+	for _, bucket := range []string{"b", "A-Z.a_z-09", ".", "..", strings.Repeat("x", 255), "%62"} {
 		f.do("PUT", "/v1/buckets/"+bucket+"/keys/k", "v").want(204)
 	}
 
 	for _, bucket := range []string{
-		"", strings.Repeat("x", 65), "a%2Fb", "a b", "%20", "é", "%C3%A9",
+		"", strings.Repeat("x", 256), "a%2Fb", "a b", "%20", "é", "%C3%A9",
 		"a%00", "a:b", "a+b", "%2e%2e%2f", "b%2Fkeys%2Fé",
 	} {
 		before := f.kv.calls()
 		target := "/v1/buckets/" + strings.ReplaceAll(bucket, " ", "%20") + "/keys/k"
-		f.do("PUT", target, "v").wantProblem(400, "bad-bucket", "1 to 64")
+		f.do("PUT", target, "v").wantProblem(400, "bad-bucket", "1 to 255")
 		f.do("GET", strings.Replace(target, "/keys/", "/keys/é", 1), "").wantProblem(400, "bad-bucket")
 		if f.kv.calls() != before {
 			t.Errorf("bucket %q reached the KV", bucket)

@@ -2057,7 +2057,7 @@ paths:
           description: |
             The bucket to repair. Its keys are spread over all partitions, so all partitions are
             compared.
-          schema: {type: string, pattern: '^[A-Za-z0-9._-]{1,64}$'}
+          schema: {type: string, pattern: '^[A-Za-z0-9._-]{1,255}$'}
           example: carts
         - name: node
           in: query
@@ -2844,6 +2844,7 @@ paths:
                 user: {type: string}
                 seconds: {type: integer, minimum: 1, maximum: 315360000, default: 7776000, description: The token's lifetime.}
                 note: {type: string, maxLength: 128}
+                access_key: {type: boolean, default: false, description: Create an access key for the DynamoDB API instead of a bearer token.}
             example: {user: alice, seconds: 3600, note: nightly export}
       responses:
         '200': {$ref: '#/components/responses/TokenReply'}
@@ -3156,7 +3157,7 @@ components:
       in: path
       required: true
       description: A namespace for keys. It does not have to be created before use.
-      schema: {type: string, pattern: '^[A-Za-z0-9._-]{1,64}$'}
+      schema: {type: string, pattern: '^[A-Za-z0-9._-]{1,255}$'}
       example: carts
     key:
       name: key
@@ -5416,6 +5417,14 @@ components:
             is its own partition key. A change starts a new incarnation of the bucket, which must
             be empty and not linked. Responses omit the property if it is null.
           example: /
+        table:
+          type: [object, 'null']
+          description: |
+            The definition that makes the bucket a table of the DynamoDB API, which `POST /` serves.
+            Its members are named as in `CreateTable`. It needs `conflicts` to be `linearizable`
+            and `partition_delimiter` to be `/`. A declaration can make an empty, undeclared bucket
+            a table, but only the DynamoDB API changes one, and a PUT keeps it. Responses omit the
+            property if it is null.
         indexes:
           type: [object, 'null']
           description: |
@@ -5424,7 +5433,7 @@ components:
             name, and drops those that are null. Each member builds a new or changed index in the
             background; see `getIndexes`. `conflicts` must not be `counter` or `redis`. Responses
             omit the property if the bucket has no index.
-          propertyNames: {pattern: '^[A-Za-z0-9._-]{1,64}$'}
+          propertyNames: {pattern: '^[A-Za-z0-9._-]{1,255}$'}
           additionalProperties:
             type: [array, 'null']
             minItems: 1

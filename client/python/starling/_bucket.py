@@ -870,5 +870,5 @@ class AsyncBucket:
 
 
 def _check_name(kind: str, name: str) -> None:
-    if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", name) or name in (".", ".."):
-        raise ValueError(f"{kind} name {name!r} must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..")
+    if not re.fullmatch(r"[A-Za-z0-9._-]{1,255}", name) or name in (".", ".."):
+        raise ValueError(f"{kind} name {name!r} must have 1 to 255 of A-Z a-z 0-9 . _ - and not be . or ..")

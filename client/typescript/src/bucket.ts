@@ -735,8 +735,8 @@ export class Bucket {
 }
 
 function checkName(kind: string, name: string): void {
-  if (typeof name !== "string" || !/^(?!\.\.?$)[\w.-]{1,64}$/.test(name)) {
-    throw new RangeError(`${kind} name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
+  if (typeof name !== "string" || !/^(?!\.\.?$)[\w.-]{1,255}$/.test(name)) {
+    throw new RangeError(`${kind} name "${name}" must have 1 to 255 of A-Z a-z 0-9 . _ - and not be . or ..`);
   }
 }
 

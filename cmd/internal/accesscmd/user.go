@@ -260,13 +260,17 @@ func printToken(a *cli.App, token *admin.Token) error {
 	_, expires := formatExpiry(token.Expires.Time)
 	defer a.Note("This token for %s is shown only once. Its ID is %s, and it expires on %s.",
 		token.User, token.ID, expires)
+	if token.IsAccessKey {
+		return cmp.Or(a.PrintLine(cli.Plain, "AWS_ACCESS_KEY_ID=%s", token.ID),
+			a.PrintLine(cli.Plain, "AWS_SECRET_ACCESS_KEY=%s", token.Secret))
+	}
 	return a.PrintLine(cli.Plain, "%s", token.Secret)
 }
 
 func newTokenCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Create, list and revoke bearer tokens",
+		Short: "Create, list and revoke bearer tokens and access keys",
 		Long: `A token carries its user's rights until it expires or is revoked. Send it in the header
 "Authorization: Bearer TOKEN", or pass it to this program in $STARLING_TOKEN. To
 rotate a token, create a new one, deploy it, and then revoke the old one.`,
@@ -292,17 +296,22 @@ The exit code is 4 if the revocation is in effect, but has not reached every mem
 
 func newTokenCreateCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "create USER",
-		Short:   "Create a token and print it; it is shown only once",
-		Example: "  (umask 077; starling token create prometheus --note 'scrapes all nodes' >token)",
-		Args:    cli.ExactArgs("USER"),
+		Use:   "create USER",
+		Short: "Create a token and print it; it is shown only once",
+		Example: `  (umask 077; starling token create prometheus --note 'scrapes all nodes' >token)
+  (umask 077; starling token create shop --access-key >shop.env)`,
+		Args: cli.ExactArgs("USER"),
 	}
 
 	validity := lifetimeFlag(cmd, 90*day)
 	note := cmd.Flags().String("note", "", "description of the token's purpose")
+	isAccessKey := cmd.Flags().Bool("access-key", false, "create an access key, with which AWS SDKs sign requests")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		token, err := cli.CallAdmin(cmd.Context(), a,
 			func(c *admin.Client, ctx context.Context) (*admin.Token, error) {
+				if *isAccessKey {
+					return c.CreateAccessKey(ctx, args[0], *validity, *note)
+				}
 				return c.CreateToken(ctx, args[0], *validity, *note)
 			})
 		if err != nil {
@@ -325,6 +334,9 @@ func newTokenListCommand(a *cli.App) *cobra.Command {
 			t := cli.NewTable("ID", "USER", "CREATED", "EXPIRES", "NOTE")
 			for _, token := range doc.Tokens {
 				colour, expires := formatExpiry(token.Expires.Time)
+				if token.IsAccessKey {
+					token.Note = strings.TrimSpace("(access key) " + token.Note)
+				}
 				t.Add(colour, token.ID, token.User, token.Created.UTC().Format(time.DateOnly), expires, token.Note)
 			}
 			return a.PrintJSONOrTable(doc, t)

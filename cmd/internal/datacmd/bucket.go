@@ -3,6 +3,7 @@ package datacmd
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -275,6 +276,7 @@ type propertiesDoc struct {
 	PartitionDelimiter string       `json:"partition_delimiter,omitempty"`
 
 	Indexes map[string][]string `json:"indexes,omitempty"`
+	Table   json.RawMessage     `json:"table,omitempty"`
 }
 
 func newBucketDoc(b *client.Bucket) bucketDoc {
@@ -300,6 +302,7 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 			Multi:              p.Multi,
 			PartitionDelimiter: p.PartitionDelimiter,
 			Indexes:            p.Indexes,
+			Table:              p.Table,
 		},
 	}
 
@@ -326,6 +329,9 @@ var optionalColumns = []struct {
 	{"MULTI", func(b client.Bucket) string { return b.Properties.Multi }},
 	{"DELIMITER", func(b client.Bucket) string { return formatIfSet(b.Properties.PartitionDelimiter, strconv.Quote) }},
 	{"INDEXES", func(b client.Bucket) string { return strings.Join(indexNames(b.Properties), ",") }},
+	{"API", func(b client.Bucket) string {
+		return formatIfSet(len(b.Properties.Table), func(int) string { return "DynamoDB" })
+	}},
 }
 
 func bucketLines(list ...client.Bucket) cli.Lines {

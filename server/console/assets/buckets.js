@@ -79,18 +79,22 @@ function showBuckets(root, grants, signal) {
 const approximate = (usage, text) => (usage?.estimated ? `about ${text}` : text);
 const trimDuration = (text) => text?.replace(/(?<=[hm])(0m)?0s$/, '').replace(/^(\d+)h$/, (all, hours) => (hours % 24 ? all : `${hours / 24}d`));
 
+function countIndexes({ indexes, table }) {
+  return [Object.keys(indexes ?? {}), table?.LocalSecondaryIndexes ?? [], table?.GlobalSecondaryIndexes ?? []].flat().length;
+}
+
 // Each column has a heading, a function from a bucket to its text, and an optional class.
 const columns = [
   ['Keys', ({ usage }) => approximate(usage, formatNumber(usage?.keys)), 'num'],
   ['Size', ({ usage }) => approximate(usage, formatBytes(usage?.bytes)), 'num'],
   ['Live', ({ usage }) => approximate(usage, formatBytes(usage?.live_bytes)), 'num'],
   ['Quota', renderQuota],
-  ['Conflicts', ({ properties: p }) => p?.conflicts],
+  ['Conflicts', ({ properties: p }) => (p?.table ? `${p.conflicts} (DynamoDB table)` : p?.conflicts)],
   ['Consistency', ({ properties: p }) => p && [p.consistency, p.r && `r=${p.r}`, p.w && `w=${p.w}`, !p.sloppy && 'strict', p.multi && `multi=${p.multi}`].filter(Boolean).join(', ')],
   ['Delimiter', ({ properties: p }) => p && (JSON.stringify(p.partition_delimiter) ?? 'none')],
   ['Default TTL', ({ properties: p }) => p && (trimDuration(p.ttl) ?? 'none')],
   ['Change feed', ({ properties: p }) => p && (trimDuration(p.changes) ?? 'off')],
-  ['Indexes', ({ properties: p }) => p && (Object.keys(p.indexes ?? {}).length || 'none')],
+  ['Indexes', ({ properties: p }) => p && (countIndexes(p) || 'none')],
 ];
 
 // renderQuota shows how much of a bucket's quota is used. A user who may not list the whole bucket

@@ -21,7 +21,7 @@ const maxKeyBytes = 1024;
 
 // mount builds the view. Its open function selects the key named in the URL.
 export function mount(root) {
-  const bucket = h('input', { id: 'bucket', name: 'bucket', list: 'bucket-names', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', pattern: '[A-Za-z0-9._\\-]{1,64}', title: '1 to 64 of A-Z a-z 0-9 . _ -', placeholder: 'carts' });
+  const bucket = h('input', { id: 'bucket', name: 'bucket', list: 'bucket-names', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', pattern: '[A-Za-z0-9._\\-]{1,255}', title: '1 to 255 of A-Z a-z 0-9 . _ -', placeholder: 'carts' });
   const key = h('input', { id: 'key', name: 'key', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', placeholder: 'user/17' });
   const form = h('select', { id: 'key-form', 'aria-label': 'Key encoding' }, h('option', { value: 'text' }, 'text'), h('option', { value: 'base64' }, 'base64'));
   const level = h('select', { id: 'level' }, levels.map(([value, name]) => h('option', { value }, name)));
@@ -53,7 +53,7 @@ export function mount(root) {
   // parseKeyForm returns the key entered in the form, or throws a Problem if the input is invalid.
   function parseKeyForm() {
     const name = bucket.value.trim();
-    if (!/^[A-Za-z0-9._-]{1,64}$/.test(name)) throw new Problem('A bucket has 1 to 64 of the characters A-Z a-z 0-9 . _ -');
+    if (!/^[A-Za-z0-9._-]{1,255}$/.test(name)) throw new Problem('A bucket has 1 to 255 of the characters A-Z a-z 0-9 . _ -');
     const bytes = form.value === 'base64' ? fromBase64(key.value) : fromText(key.value);
     if (bytes === null) throw new Problem('The key is not base64.');
     if (bytes.length === 0 || bytes.length > maxKeyBytes) throw new Problem(`A key has 1 to ${maxKeyBytes} bytes; this one has ${formatNumber(bytes.length)}.`);

@@ -14,7 +14,7 @@ const previewLength = 60;
 
 // isBrowsable reports whether name is a valid bucket name that a browser can put in a path.
 export function isBrowsable(name) {
-  return /^[A-Za-z0-9._-]{1,64}$/.test(name) && !isDotSegment(fromText(name));
+  return /^[A-Za-z0-9._-]{1,255}$/.test(name) && !isDotSegment(fromText(name));
 }
 
 // fetchKeys returns the next page of keys, and the cursor of the following page or null at the end.

@@ -1,6 +1,7 @@
 package adminapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	"starling/client"
 	"starling/client/admin"
@@ -24,6 +26,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/index"
 	"starling/store/object"
+	"starling/store/table"
 )
 
 // A declaration is a request to set the properties of a bucket.
@@ -32,6 +35,9 @@ type declaration struct {
 	// keepsOthers is true for a PATCH. A PUT resets the properties that it does not name.
 	keepsOthers bool
 	replicas    uint32
+	// tableID and nowMS identify the table that the declaration creates, if any.
+	tableID string
+	nowMS   int64
 }
 
 // applyTo returns the properties that the bucket old has after the declaration.
@@ -42,8 +48,10 @@ func (d *declaration) applyTo(old bucket.Record) (next bucket.Properties, _ *pro
 			return next, problem.KindDropped.New("The " + bucket.DroppedError(old.Name).Error() + ". Nothing changed.")
 		}
 		next = old.Properties
+	} else if old.Properties.IsTable() {
+		next = bucket.TableProperties(old.Properties.Table)
 	}
-	if p := setProperties(&next, d.values, d.replicas); p != nil {
+	if p := cmp.Or(setProperties(&next, d.values, d.replicas), d.settleTable(old, &next)); p != nil {
 		return next, p
 	}
 
@@ -81,8 +89,9 @@ func (api *API) declareBucket(w http.ResponseWriter, r *http.Request) *problem.P
 
 	cluster := api.node.Cluster.Map()
 	d := declaration{keepsOthers: r.Method == http.MethodPatch, replicas: uint32(cluster.Settings.Replicas)}
+	d.tableID, d.nowMS = uuid.New().String(), api.node.Now().UnixMilli()
 	hint := "Valid properties: " + strings.Join(propertyNames(), ", ") + "."
-	if d.values, p = wire.ReadObject(w, r, wire.MaxFieldsBytes, hint); p != nil {
+	if d.values, p = wire.ReadObject(w, r, wire.MaxFieldsBytes+table.MaxDefinitionBytes, hint); p != nil {
 		return p
 	}
 	if p := api.checkDeclaration(r, &d, cluster.Buckets.Find(name)); p != nil {
@@ -241,6 +250,8 @@ func (api *API) checkEmpty(ctx context.Context, old bucket.Record, next bucket.P
 
 	change := "become linearizable"
 	switch from, to := old.Properties.PartitionDelimiter, next.PartitionDelimiter; {
+	case next.IsTable():
+		change = "become a table"
 	case from != "" && to == "":
 		change = fmt.Sprintf("change its partition_delimiter. To keep %q, name it or use PATCH. "+
 			"Removing it needs a migration", from)
@@ -359,6 +370,9 @@ func bucketDocument(r bucket.Record) client.Bucket {
 		},
 	}
 
+	if p.IsTable() {
+		b.Properties.Table = json.RawMessage(p.Table)
+	}
 	if p.MultiBatch {
 		b.Properties.Multi = multiBatch
 	}

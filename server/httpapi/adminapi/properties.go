@@ -59,6 +59,7 @@ func propertySpecs(p *bucket.Properties, replicas uint32) []propertySpec {
 		property("multi", &p.MultiBatch, parseBucketMulti),
 		property("partition_delimiter", &p.PartitionDelimiter, parsePartitionDelimiter),
 		indexesProperty(&p.Indexes),
+		property("table", &p.Table, parseTable),
 	}
 }
 

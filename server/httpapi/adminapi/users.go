@@ -268,6 +268,8 @@ func tokenDocument(r registry.Record) admin.Token {
 		Note:    r.Text,
 		Created: wire.TimeOf(r.SetMS),
 		Expires: wire.TimeOf(r.ExpiresMS),
+
+		IsAccessKey: auth.IsAccessKey(r),
 	}
 }
 
@@ -284,20 +286,27 @@ func (api *API) getTokens(w http.ResponseWriter, _ *http.Request) *problem.Probl
 func (api *API) createToken(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	const maxSeconds = int64(maxTokenLifetime / time.Second)
 	var user, note string
+	var isAccessKey bool
 	seconds := wire.BoundedField{
 		Value:   int64(defaultTokenLifetime / time.Second),
 		Allowed: fmt.Sprintf("an integer from 1 to %d (3650 days)", maxSeconds),
 		Within:  func(n int64) bool { return n >= 1 && n <= maxSeconds },
 	}
 
-	if _, p := wire.ReadFields(w, r, map[string]any{"user": &user, "note": &note, "seconds": &seconds}); p != nil {
+	fields := map[string]any{"user": &user, "note": &note, "seconds": &seconds, "access_key": &isAccessKey}
+	if _, p := wire.ReadFields(w, r, fields); p != nil {
 		return p
 	}
 	if user == "" {
 		return problem.BadBody(`The field "user" is required. The token has the permissions of that user.`)
 	}
 
-	secret, token := auth.NewSecret(time.Duration(seconds.Value) * time.Second)
+	newSecret := auth.NewSecret
+	if isAccessKey {
+		newSecret = auth.NewAccessKey
+	}
+
+	secret, token := newSecret(time.Duration(seconds.Value) * time.Second)
 	requestOf(r).subject = fmt.Sprintf("token %s for %s", token.ID, user)
 	propagation, p := api.changeResult(api.node.Guard.Change(r.Context(), func(c *registry.Change) {
 		c.AddToken(user, token, note)

@@ -75,8 +75,11 @@ func (c *call) arnOf(t *target) string {
 	if s, ok := parseSignature(c.r); ok && table.HasNameCharacters(s.scope[1]) {
 		region = s.scope[1]
 	}
-	return "arn:aws:dynamodb:" + region + ":000000000000:table/" + t.Name
+	return "arn:aws:dynamodb:" + region + ":" + accountID + ":table/" + t.Name
 }
+
+// accountID is the same in every cluster, so that a table keeps its ARN through a restore.
+const accountID = "123456789012"
 
 // describe asks the members for the sizes and the states of a table and its indexes.
 func (c *call) describe(t *target) *description {

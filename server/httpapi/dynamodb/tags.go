@@ -31,9 +31,14 @@ func addTags(d *table.Definition, tags []tag) error {
 }
 
 // checkARN returns an error unless arn names a table.
-func checkARN(arn string) error {
+func (c *call) checkARN(arn string) error {
 	if name := nameIn(arn); name == arn || !table.IsValidName(name) {
 		return table.Invalidf("Invalid TableArn: Invalid ResourceArn provided as input %.1100s", arn)
+	}
+
+	// DynamoDB does not reveal that a table of another account is missing.
+	if _, err := c.findTable(arn); err == errNoTable && !strings.Contains(arn, ":"+accountID+":") {
+		return newError("AccessDeniedException", "Access is denied")
 	}
 	return nil
 }
@@ -44,7 +49,7 @@ type tagRequest struct {
 }
 
 func (c *call) tagResource(r *tagRequest) (any, error) {
-	if err := checkARN(r.ResourceArn); err != nil {
+	if err := c.checkARN(r.ResourceArn); err != nil {
 		return nil, err
 	}
 	return struct{}{}, c.redefine(r.ResourceArn, func(d *table.Definition) error { return addTags(d, r.Tags) })
@@ -56,7 +61,7 @@ type untagRequest struct {
 }
 
 func (c *call) untagResource(r *untagRequest) (any, error) {
-	if err := checkARN(r.ResourceArn); err != nil {
+	if err := c.checkARN(r.ResourceArn); err != nil {
 		return nil, err
 	}
 
@@ -75,7 +80,7 @@ type listTagsRequest struct {
 }
 
 func (c *call) listTagsOfResource(r *listTagsRequest) (any, error) {
-	if err := checkARN(r.ResourceArn); err != nil {
+	if err := c.checkARN(r.ResourceArn); err != nil {
 		return nil, err
 	}
 

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"net/url"
@@ -88,8 +89,10 @@ func (g *Gate) CheckTransport(r *http.Request, c *auth.Caller) *problem.Problem 
 // It does not search keys. Any user can store a key that looks like a token, or that is one, and
 // other users must still be able to delete that key and to list the keys after it.
 func secretInURL(u *url.URL) (id string, found bool) {
-	if id := auth.FindToken(u.Path); id != "" && !pathWithKey.MatchString(u.Path) {
-		return id, true
+	if auth.FindToken(u.Path) != "" { // This spares most requests the regular expression.
+		if id := auth.FindToken(cmp.Or(pathBeforeKey.FindString(u.Path), u.Path)); id != "" {
+			return id, true
+		}
 	}
 
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
@@ -108,8 +111,8 @@ func secretInURL(u *url.URL) (id string, found bool) {
 }
 
 var (
-	// pathWithKey matches the paths that end in a key. A token is too long to match as a bucket.
-	pathWithKey = regexp.MustCompile(`^/v1/(buckets/[^/]{1,64}/keys|(ring|explain)/[^/]{1,64})/`)
+	// pathBeforeKey matches the beginning of a path that ends in a key.
+	pathBeforeKey = regexp.MustCompile(`^/v1/(buckets/[^/]+/keys|(ring|explain)/[^/]+)/`)
 	// paramsWithKey lists the query parameters that hold a key, or a cursor that encodes one.
 	paramsWithKey = []string{"prefix", "after", "before", "since"}
 )
