@@ -15,7 +15,7 @@
 //  3. A dry run only reads.
 //  4. The conflict mode of a bucket that is declared or contains keys is never changed, and no two
 //     parts of a source share a bucket.
-//  5. An existing index is never changed or dropped.
+//  5. An existing index is never changed or dropped, and an existing table keeps its definition.
 //  6. With KeepValues, a value that a read has returned is never replaced.
 //
 // # Requirements

@@ -16,8 +16,9 @@ import (
 
 // IndexReport describes an index of the source that a bucket has after the import.
 type IndexReport struct {
-	Bucket string   `json:"bucket"`
-	Name   string   `json:"name"`
+	Bucket string `json:"bucket"`
+	Name   string `json:"name"`
+	// Fields holds JSON Pointers or, for a table, the names of the key's attributes.
 	Fields []string `json:"fields"`
 	// Existed reports whether the bucket had the index before the import.
 	Existed bool `json:"existed"`

@@ -25,7 +25,7 @@ func TestPlanIndexes(t *testing.T) {
 	}{
 		"exists":       {[]source.Index{on("old", "/a"), on("new", "/b")}, "new", ""},
 		"other fields": {[]source.Index{on("old", "/b")}, "", `old: its fields are ["/a"]`},
-		"long name":    {[]source.Index{on(strings.Repeat("n", 65), "/b")}, "", "1 to 64 characters"},
+		"long name":    {[]source.Index{on(strings.Repeat("n", 256), "/b")}, "", "1 to 255 characters"},
 		"four fields":  {[]source.Index{on("wide", "/a", "/b", "/c", "/d")}, "", "wide: there must be 1 to 3"},
 		"long field":   {[]source.Index{on("deep", long+long)}, "", "at most 256 bytes"},
 		"too many":     {eight, "0 1 2 3 4 5 6", "7: a bucket can have 8 indexes"},

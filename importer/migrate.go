@@ -53,6 +53,9 @@ type BucketReport struct {
 	Name   string `json:"name"`
 	Origin string `json:"origin"`
 	Mode   string `json:"conflicts"`
+	// TTLAttribute names the attribute that holds the expiry times of a table's items.
+	IsTable      bool   `json:"table,omitempty"`
+	TTLAttribute string `json:"ttl_attribute,omitempty"`
 	// Written counts the keys that were absent or different. Equal counts the keys that needed no
 	// write.
 	Written int64 `json:"written"`
@@ -128,9 +131,12 @@ func (c *copier) addRecord(ctx context.Context, r source.Record) error {
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
+	case r.Bucket.Table != "" && r.Key == "":
+		return c.declareTable(ctx, r)
 	case r.Values == nil && r.Indexes == nil:
 	case !bucket.ValidName(r.Bucket.Name):
-		r.Drop(source.LeftOut, "a bucket name must be 1 to 64 characters from A-Z a-z 0-9 . _ -; use --rename",
+		r.Drop(source.LeftOut, fmt.Sprintf(
+			"a bucket name must be 1 to %d characters from A-Z a-z 0-9 . _ -; use --rename", bucket.MaxNameBytes),
 			r.Bucket.Name)
 	case r.Indexes != nil:
 		return c.declareIndexes(ctx, r)
@@ -238,6 +244,10 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 	if b.RefusesWrites {
 		return nil, bucket.DroppedError(b.Name)
 	}
+	if b.Properties.Table != nil {
+		return nil, fmt.Errorf("bucket %s is a table, which holds only items of DynamoDB: import into another bucket",
+			b.Name)
+	}
 	if !b.Declared && want.Mode != b.Properties.Conflicts {
 		if err := c.declare(ctx, b, want); err != nil {
 			return nil, fmt.Errorf("declare bucket %s with --conflicts %s: %w",
@@ -259,17 +269,21 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 		}
 	}
 
-	t := &target{
-		BucketReport: BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode},
-		properties:   b.Properties,
-		isKnownEmpty: c.DryRun && isBucketEmpty(ctx, c.Client, b.Name, client.BatchOptions{Timeout: c.Batch.Timeout}),
-	}
-	c.targets[b.Name], c.report.Buckets = t, append(c.report.Buckets, &t.BucketReport)
-
+	t := c.addTarget(ctx, b, want.Origin)
 	if notes := missingProperties(want, b.Properties); len(notes) > 0 {
 		return t, c.addToReport(source.Record{Bucket: want, Notes: notes}, nil)
 	}
 	return t, nil
+}
+
+func (c *copier) addTarget(ctx context.Context, b *client.Bucket, origin string) *target {
+	t := &target{
+		BucketReport: BucketReport{Name: b.Name, Origin: origin, Mode: b.Properties.Conflicts},
+		properties:   b.Properties,
+		isKnownEmpty: c.DryRun && isBucketEmpty(ctx, c.Client, b.Name, client.BatchOptions{Timeout: c.Batch.Timeout}),
+	}
+	c.targets[b.Name], c.report.Buckets = t, append(c.report.Buckets, &t.BucketReport)
+	return t
 }
 
 // missingProperties returns a note for each property that the source needs, and that an existing
@@ -290,7 +304,7 @@ func missingProperties(want source.Bucket, have client.BucketProperties) (notes 
 	return notes
 }
 
-// declare sets the conflict mode and partition delimiter of a bucket, unless it contains keys.
+// declare gives a bucket the properties that want needs, unless the bucket contains keys.
 func (c *copier) declare(ctx context.Context, b *client.Bucket, want source.Bucket) error {
 	for _, err := range c.Client.Keys(ctx, b.Name, &client.KeysOptions{Limit: 1}) {
 		return err
@@ -298,6 +312,7 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, want source.Buck
 
 	properties := propertiesFor(want)
 	b.Properties.Conflicts, b.Properties.PartitionDelimiter = properties.Conflicts, properties.PartitionDelimiter
+	b.Properties.Table = properties.Table
 	if c.DryRun {
 		return nil
 	}
@@ -321,7 +336,12 @@ func propertiesFor(want source.Bucket) client.BucketProperties {
 	if want.Mode == "redis" {
 		return client.BucketProperties{Conflicts: "linearizable"}
 	}
-	return client.BucketProperties{Conflicts: want.Mode, PartitionDelimiter: want.PartitionDelimiter}
+
+	p := client.BucketProperties{Conflicts: want.Mode, PartitionDelimiter: want.PartitionDelimiter}
+	if want.Table != "" {
+		p.Table = []byte(want.Table)
+	}
+	return p
 }
 
 // suits reports whether the data of want keeps its meaning in a bucket of the given mode.

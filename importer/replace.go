@@ -59,9 +59,6 @@ func NewReplacer(ctx context.Context, c *client.Client, name string, o client.Ba
 	if err != nil {
 		return nil, err
 	}
-	if b.RefusesWrites {
-		return nil, bucket.DroppedError(name)
-	}
 
 	o.Consistency.Level = cmp.Or(o.Consistency.Level, client.Quorum)
 	o.Consistency.Strict = o.Consistency.Strict || !o.Consistency.Sloppy && o.Consistency.Level != client.Any

@@ -13,7 +13,7 @@ import (
 
 // A Reproduction gives a bucket the properties of an exported bucket. A bucket that is already
 // declared only gains indexes, because an export and its import are the way to change a mode or a
-// delimiter.
+// delimiter. An existing table keeps its definition.
 type Reproduction struct {
 	Client *client.Client
 	// Bucket is the destination, as it was before the import.
@@ -27,6 +27,8 @@ type Reproduction struct {
 func (r *Reproduction) DeclaresBucket(ctx context.Context) (bool, error) {
 	b, mode := r.Bucket, r.Exported.Conflicts
 	switch {
+	case r.Exported.Table != nil:
+		return r.declaresTable(ctx)
 	case b.RefusesWrites:
 		return false, bucket.DroppedError(b.Name)
 	case b.Declared || mode == "":
@@ -41,6 +43,18 @@ func (r *Reproduction) DeclaresBucket(ctx context.Context) (bool, error) {
 		"the export needs a bucket with conflicts=%s, but bucket %s is not declared, and was not found to be empty: "+
 			"import into a new bucket, or choose a mode with starling bucket create %[2]s --conflicts MODE",
 		mode, b.Name)
+}
+
+// declaresTable is DeclaresBucket for the export of a table. Like CreateTable, it accepts the name
+// of a dropped bucket, because nothing else could make that bucket the exported table.
+func (r *Reproduction) declaresTable(ctx context.Context) (bool, error) {
+	b := r.Bucket
+	if !b.Declared && (b.RefusesWrites || isBucketEmpty(ctx, r.Client, b.Name, client.BatchOptions{})) {
+		return true, checkTableName(b.Name)
+	}
+
+	_, err := compareTables(string(r.Exported.Table), b)
+	return false, err
 }
 
 // InitialProperties returns the properties with which the bucket is declared. They lack the TTL and
@@ -81,6 +95,17 @@ func (r *Reproduction) AddIndexes(ctx context.Context, isDryRun bool) ([]source.
 		return nil, nil
 	}
 
+	if want.Table != nil {
+		tables, err := compareTables(string(want.Table), r.Bucket)
+		if err != nil {
+			return nil, err
+		}
+
+		var record source.Record
+		tables.noteDifferences(&record)
+		return record.Notes, nil
+	}
+
 	wanted := source.Bucket{Mode: want.Conflicts, PartitionDelimiter: want.PartitionDelimiter}
 	record := source.Record{Notes: missingProperties(wanted, have)}
 	if want.TTL > 0 && have.TTL == 0 {
@@ -89,7 +114,7 @@ func (r *Reproduction) AddIndexes(ctx context.Context, isDryRun bool) ([]source.
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(want.Indexes)) {
-		if have.Conflicts == "counter" || have.Conflicts == "redis" {
+		if have.Conflicts == "counter" || have.Conflicts == "redis" || have.Table != nil {
 			record.Note(source.LeftOut, "the bucket's mode does not support the index", name)
 		} else {
 			record.Indexes = append(record.Indexes, source.Index{Name: name, Fields: want.Indexes[name]})

@@ -174,7 +174,7 @@ func (t *target) explainFailedRead(err error) error {
 func (t *target) adapt(r *source.Record, now time.Time) {
 	switch {
 	case !r.Expires.IsZero() && !r.Expires.After(now):
-		r.Drop(source.Skipped, "it has expired", "")
+		r.Drop(source.Skipped, source.Expired, "")
 	case r.TTL > maxTTL || r.Expires.After(now.Add(maxTTL)):
 		r.Expires = time.Time{}
 		r.TTL = maxTTL

@@ -57,8 +57,8 @@ func TestImportDeclaresADelimiterForTwoPartKeys(t *testing.T) {
 			}
 		})
 
-		newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--key", key).want(t, cli.ExitDone,
-			"linearizable")
+		newCLI(t, f.URL).run("import", "--from", "dynamodb", "--plain-json", "b", dump, "--key", key).
+			want(t, cli.ExitDone, "linearizable")
 		if len(declared) == 0 {
 			t.Fatalf("--key %s: the bucket was not declared", key)
 		}
@@ -82,8 +82,8 @@ func TestImportWithoutAdminLeavesOutIndexes(t *testing.T) {
 		emptyNode(w, r)
 	})
 
-	newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--description", table, "-o", "json").
-		want(t, cli.ExitPrecondition, "requires the admin permission", `"written": 1`)
+	newCLI(t, f.URL).run("import", "--from", "dynamodb", "--plain-json", "b", dump, "--description", table,
+		"-o", "json").want(t, cli.ExitPrecondition, "requires the admin permission", `"written": 1`)
 }
 
 func TestImportFromAnotherStore(t *testing.T) {
@@ -94,8 +94,8 @@ func TestImportFromAnotherStore(t *testing.T) {
 	wantGolden(t, c, "import-consul", cli.ExitPrecondition, "import",
 		"--from", "consul", "b", dumps+"consul/export.json", "--dry-run")
 
-	c.run("import", "--from", "dynamodb", "b", dumps+"dynamodb/scan.json", "--key", "id,n", "-o", "json").
-		want(t, cli.ExitDone, `"written": 13`)
+	c.run("import", "--from", "dynamodb", "--plain-json", "b", dumps+"dynamodb/scan.json", "--key", "id,n",
+		"-o", "json").want(t, cli.ExitDone, `"written": 13`)
 	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, cli.ExitFailed, "needs linearizable")
 	c.run("import", "--from", "etcd", "b", dumps+"etcd/v3.7.snap", "--rename", "typo=c", "--dry-run").
 		want(t, cli.ExitFailed, "had no effect for typo")
@@ -124,6 +124,8 @@ func TestImportFromAnotherStore(t *testing.T) {
 	} {
 		c.run(strings.Fields("import "+args)...).want(t, cli.ExitUsage, text)
 	}
+	c.run("import", "--from", "dynamodb", "b", "f", "--key", "id,n", "--pad-sort-key", "3").
+		want(t, cli.ExitUsage, "needs --plain-json")
 }
 
 func TestImportDryRun(t *testing.T) {

@@ -26,7 +26,7 @@ import (
 )
 
 // DynamoDB reads a table in DynamoDB JSON: the directory of a full export to S3, one of its data
-// files, or the output of Scan.
+// files, or the output of Scan. Its records are the items of a table, unless PlainJSON is set.
 type DynamoDB struct {
 	Path, Bucket string
 	// Key names the partition key and, if the table has one, the sort key. Dumps do not record the
@@ -34,10 +34,12 @@ type DynamoDB struct {
 	Key []string
 	// TTLAttribute, if set, names the attribute that holds an item's expiry time.
 	TTLAttribute string
+	// PlainJSON converts the items to JSON objects without types, for an ordinary bucket.
+	PlainJSON bool
 	// SortKeyDigits, unless 0, pads a numeric sort key to this many digits, up to
-	// [MaxSortKeyDigits], so that the keys keep their order.
+	// [MaxSortKeyDigits], so that the keys keep their order. It applies only with PlainJSON.
 	SortKeyDigits int
-	// Table, if set, provides the table's secondary indexes.
+	// Table, if set, provides the table's secondary indexes and its other settings.
 	Table DynamoTable
 	// Encoding is the encoding of a file without a byte order mark. Nil means UTF-8.
 	Encoding encoding.Encoding
@@ -55,33 +57,29 @@ func (dd DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 		return err
 	}
 
-	// The indexes come first, so that the nodes need not read the items again to build them.
-	indexes := Record{Bucket: dd.bucket()}
-	if dd.Table.addIndexes(&indexes); indexes.Indexes != nil || indexes.Notes != nil {
-		if err := emit(indexes); err != nil {
-			return err
-		}
+	begin := dd.beginTable
+	if dd.PlainJSON {
+		begin = dd.beginPlainJSON
 	}
 
 	return withKeySet(func(seen *keySet) error {
 		items, sawTTL := 0, false
-		var order orderCheck
-		visit := func(it item) error {
+		var convert itemConverter
+		visit := func(it item) (err error) {
+			if items == 0 {
+				if convert, err = begin(it, emit); err != nil {
+					return err
+				}
+			}
+
 			items, sawTTL = items+1, sawTTL || it[dd.TTLAttribute].N != ""
-			r, err := dd.record(it)
+			r, err := convert(it)
 			if err != nil {
 				return err
 			}
 			if fresh, err := seen.add([]byte(r.Key)); !fresh || err != nil {
 				return cmp.Or(err,
 					fmt.Errorf("two items have the key %q: check that --key includes the table's sort key", r.Key))
-			}
-
-			n := it[dd.Key[len(dd.Key)-1]].N
-			if len(dd.Key) > 1 && n != "" && dd.SortKeyDigits == 0 && !order.keepsOrder(n) {
-				// A second import into the same bucket would store each item under two keys.
-				r.Note(Changed, "its numeric sort key sorts as text, so 10 comes before 9; "+
-					"import into an empty bucket with --pad-sort-key", "")
 			}
 			return emit(r)
 		}
@@ -105,9 +103,15 @@ func (dd DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 			return fmt.Errorf("the export has %d items, but its summary lists %d: download it again",
 				items, summary.ItemCount)
 		}
-		return nil
+		if items == 0 {
+			_, err = begin(nil, emit)
+		}
+		return err
 	})
 }
+
+// An itemConverter returns the record of an item.
+type itemConverter func(item) (Record, error)
 
 // exportSummary is the file manifest-summary.json of an export.
 type exportSummary struct {
@@ -279,6 +283,27 @@ type attribute struct {
 // never produce the same joined key.
 var escapePartition = strings.NewReplacer("%", "%25", "/", "%2F")
 
+// beginPlainJSON is like [DynamoDB.beginTable], for an ordinary bucket.
+func (dd DynamoDB) beginPlainJSON(_ item, emit func(Record) error) (_ itemConverter, err error) {
+	// The indexes come first, so that the nodes need not read the items again to build them.
+	indexes := Record{Bucket: dd.bucket()}
+	if dd.Table.addIndexes(&indexes); indexes.Indexes != nil || indexes.Notes != nil {
+		err = emit(indexes)
+	}
+
+	var order orderCheck
+	return func(it item) (Record, error) {
+		r, err := dd.plainRecord(it)
+		n := it[dd.Key[len(dd.Key)-1]].N
+		if len(dd.Key) > 1 && n != "" && dd.SortKeyDigits == 0 && !order.keepsOrder(n) {
+			// A second import into the same bucket would store each item under two keys.
+			r.Note(Changed, "its numeric sort key sorts as text, so 10 comes before 9; "+
+				"import into an empty bucket with --pad-sort-key", "")
+		}
+		return r, err
+	}, err
+}
+
 func (dd DynamoDB) bucket() Bucket {
 	b := Bucket{Origin: "DynamoDB", Name: dd.Bucket, Mode: "linearizable"}
 	if len(dd.Key) > 1 {
@@ -287,7 +312,7 @@ func (dd DynamoDB) bucket() Bucket {
 	return b
 }
 
-func (dd DynamoDB) record(it item) (Record, error) {
+func (dd DynamoDB) plainRecord(it item) (Record, error) {
 	r := Record{Bucket: dd.bucket()}
 	for i, name := range dd.Key {
 		a := it[name]
@@ -296,9 +321,7 @@ func (dd DynamoDB) record(it item) (Record, error) {
 			part = *a.S
 		}
 		if part == "" {
-			return r, fmt.Errorf(
-				"an item has no string, number or binary named %q: --key must name the attributes of the table's key",
-				name)
+			return r, missingKeyError(name)
 		}
 
 		var err error
@@ -319,15 +342,25 @@ func (dd DynamoDB) record(it item) (Record, error) {
 	}
 
 	r.Values = jsonValue(attribute{M: it}.toJSON(&r))
+	r.Expires = dd.expiry(it)
 	dd.Table.noteIncompleteKeys(&r, it)
+	return r, nil
+}
 
+func missingKeyError(name string) error {
+	return fmt.Errorf(
+		"an item has no string, number or binary named %q: --key must name the attributes of the table's key", name)
+}
+
+// expiry returns the time at which an item expires, or the zero time.
+func (dd DynamoDB) expiry(it item) time.Time {
 	if seconds, err := strconv.ParseFloat(string(it[dd.TTLAttribute].N), 64); err == nil && seconds > 0 {
 		// DynamoDB never expires an item whose time is more than five years ago.
 		if at := time.Unix(int64(min(seconds, 1<<40)), 0); at.After(time.Now().AddDate(-5, 0, 0)) {
-			r.Expires = at
+			return at
 		}
 	}
-	return r, nil
+	return time.Time{}
 }
 
 // toJSON returns the attribute's value without its type tag. It adds a note to r if the conversion

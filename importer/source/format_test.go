@@ -45,7 +45,7 @@ func TestDumpsAsPeopleSaveThem(t *testing.T) {
 
 	pages := temp(t, []byte("[{\"Item\":{\"id\":{\"S\":\"caf\xe9\"}}}]"))
 	got := readAll(t, DynamoDB{Path: pages, Bucket: "b", Key: []string{"id"}, Encoding: charmap.Windows1252})
-	if !hasValue(got["b/café"], `{"id":"café"}`) {
+	if !hasValue(got["b/café"], `{"id":{"S":"café"}}`) {
 		t.Errorf("an array of pages in Windows-1252 has the records\n%s", describe(got))
 	}
 }

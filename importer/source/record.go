@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"slices"
 	"time"
 	"unicode/utf8"
+
+	"starling/client"
 )
 
 // A Source is another store, or a dump of one.
@@ -27,6 +30,9 @@ type Bucket struct {
 	Mode string
 	// PartitionDelimiter separates the parts of a two-part key. It is empty for other keys.
 	PartitionDelimiter string
+	// Table is the encoded table.Definition if the values are the items of a table. The first
+	// record of such a bucket has no key, so that a table without items is imported too.
+	Table string
 }
 
 // Index describes a secondary index of the source, in the terms of the imported values.
@@ -97,8 +103,11 @@ func (r *Record) Drop(outcome Outcome, reason, detail string) {
 // Reasons that are used by both the sources and the importer.
 const (
 	TooLarge = "the value is too large"
-	BadKey   = "a key must have 1 to 1024 bytes"
+	Expired  = "it has expired"
 )
+
+// BadKey is the reason for a key that is empty or too long.
+var BadKey = fmt.Sprintf("a key must have 1 to %d bytes", client.MaxKeyBytes)
 
 // jsonValue encodes v, which must be made of maps, slices, valid numbers and results of jsonText.
 func jsonValue(v any) []Value {

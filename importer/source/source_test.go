@@ -247,7 +247,8 @@ func TestDynamoDB(t *testing.T) {
 	export := exportOfScan(t)
 	key := []string{"id", "n"}
 	for _, path := range []string{"testdata/dynamodb/scan.json", export} {
-		compare(t, DynamoDB{Path: path, Bucket: "b", Key: key, TTLAttribute: "expires"}, "dynamodb/expected.ndjson",
+		plain := DynamoDB{Path: path, Bucket: "b", Key: key, TTLAttribute: "expires", PlainJSON: true}
+		compare(t, plain, "dynamodb/expected.ndjson",
 			func(want expectation, r Record) bool {
 				got := decode[map[string]any](r.Values[0].Data)
 				delete(got, "id")
@@ -262,7 +263,7 @@ func TestDynamoDB(t *testing.T) {
 			})
 	}
 
-	longExpired := DynamoDB{Path: export, Bucket: "b", Key: key, TTLAttribute: "hundred"}
+	longExpired := DynamoDB{Path: export, Bucket: "b", Key: key, TTLAttribute: "hundred", PlainJSON: true}
 	if r := readAll(t, longExpired)["b/numbers/1"]; !r.Expires.IsZero() {
 		t.Error("a time in 1970, which DynamoDB ignores, expires an item")
 	}

@@ -35,8 +35,8 @@ The input may be compressed with gzip. It is UTF-8, unless it has a byte order m
 or you pass --encoding. The whole input is checked before anything is written, so a
 pipe is first copied to $TMPDIR. --dry-run stops there, and prints the same summary.
 
-The import of an export declares a new bucket with the exported mode and properties.
-Values keep their expiry times, and those that have expired are skipped.
+The import of an export declares a new bucket with the exported mode and properties,
+or a new table. Values keep their expiry times, and those that have expired are skipped.
 
 If any key of the input exists, or the same import has finished before, nothing is
 written and the exit code is 5. With --overwrite, the input replaces the current
@@ -57,7 +57,7 @@ Use --from to import from another store:
   etcd      FILE is the output of etcdctl snapshot save
   consul    FILE is the output of consul kv export or consul snapshot save
   dynamodb  FILE is the directory of an export to S3, or the output of a scan;
-            --description also declares the table's secondary indexes
+            BUCKET becomes a table, with the indexes of --description
   riak      the only argument is a list of running nodes, HOST[:8087],...
 
 These imports create the buckets that they need. Verify them afterwards with

@@ -111,7 +111,13 @@ func (r *importReview) add(line importLine, isOlderSibling bool) error {
 	}
 
 	r.end = line.end
-	if line.hasKey() {
+	switch isTable := r.exported.Table != nil || r.bucket.Properties.Table != nil; {
+	case !line.hasKey():
+	case isTable && (line.op.TTL != 0 || !line.op.Expires.IsZero()):
+		return fmt.Errorf("%s %d: an item of a table cannot have ttl or expires_at: "+
+			"put the time into the table's attribute for time to live", r.unit, line.number)
+	case isTable: // Its keys sort correctly, and nodes reject every value that is not an item.
+	default:
 		r.checkProperties(line, isOlderSibling)
 		r.checkOrder(line.op.Key, line.number)
 	}

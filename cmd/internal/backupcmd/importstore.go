@@ -41,7 +41,7 @@ var formatFlags = []struct{ flags, formats []string }{
 	{[]string{"skip-leased"}, []string{"etcd", "consul"}},
 	{[]string{"key"}, []string{"ndjson", "dynamodb"}},
 	{[]string{"encoding"}, []string{"ndjson", "consul", "dynamodb"}},
-	{[]string{"description", "ttl-attribute", "pad-sort-key"}, []string{"dynamodb"}},
+	{[]string{"description", "ttl-attribute", "plain-json", "pad-sort-key"}, []string{"dynamodb"}},
 	{[]string{"riak-bucket", "riak-http"}, []string{"riak"}},
 }
 
@@ -65,15 +65,17 @@ func (s *storeFlags) add(cmd *cobra.Command) {
 	f.StringToStringVar(&s.rename, "rename", nil, "import a bucket under a different name: `OLD=NEW`")
 	f.BoolVar(&s.skipLeased, "skip-leased", false, "etcd, consul: skip keys that have a lease or are locked")
 	f.StringVar(&s.description, "description", "",
-		"dynamodb: `file` with the output of aws dynamodb describe-table, for the table's key and indexes")
+		"dynamodb: `file` with the output of aws dynamodb describe-table, for the key, indexes and settings")
 	f.StringSliceVar(&s.key, "key", nil,
 		"`fields` that hold the key of plain documents, such as id or /user/id; dynamodb: PARTITION[,SORT]")
 	f.Func("encoding", "`name` of the encoding of JSON without a byte order mark, such as windows-1252 (default UTF-8)",
 		s.setEncoding)
 	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "",
 		"dynamodb: `name` of the attribute that holds an item's expiry time")
+	f.BoolVar(&s.dynamoDB.PlainJSON, "plain-json", false,
+		"dynamodb: convert the items to plain JSON in an ordinary bucket, instead of making a table")
 	f.IntVar(&s.dynamoDB.SortKeyDigits, "pad-sort-key", 0,
-		"dynamodb: pad a numeric sort key with zeros to this many `digits`, so that it keeps its order")
+		"dynamodb: with --plain-json, pad a numeric sort key to this many `digits`, so that it keeps its order")
 	f.StringArrayVar(&s.riak.Buckets, "riak-bucket", nil,
 		"riak: bucket type or bucket to import, `TYPE[/BUCKET]`; repeatable")
 	f.StringVar(&s.riak.HTTP, "riak-http", "",
@@ -121,6 +123,8 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
 		return cli.Usagef("--key must name the table's partition key, and its sort key if it has one: " +
 			"pass --key id,created, or --description FILE")
+	case isPadded && !s.dynamoDB.PlainJSON:
+		return cli.Usagef("--pad-sort-key needs --plain-json: a table sorts numbers by value without it")
 	case isPadded && len(s.dynamoDB.Key) != 2:
 		return cli.Usagef("--pad-sort-key needs a sort key: --key PARTITION,SORT")
 	case isPadded && (s.dynamoDB.SortKeyDigits < 1 || s.dynamoDB.SortKeyDigits > source.MaxSortKeyDigits):
@@ -134,7 +138,7 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	return cli.ExactArgs("BUCKET", "FILE")(cmd, args)
 }
 
-// readDescription takes the key and the indexes of a DynamoDB table from the file of --description.
+// readDescription takes the key and the settings of a DynamoDB table from --description.
 func (s *storeFlags) readDescription() error {
 	table, err := source.ReadDynamoTable(s.description, s.encoding)
 	if err != nil {
@@ -421,6 +425,14 @@ func printStoreImport(a *cli.App, d storeImportDoc) error {
 	}
 
 	l := t.Lines()
+	for _, b := range d.Buckets {
+		if b.TTLAttribute != "" {
+			l.Add(cli.Plain, "table %s: time to live is on the attribute %s", b.Name, b.TTLAttribute)
+		} else if b.IsTable {
+			l.Add(cli.Plain, "table %s: time to live is disabled", b.Name)
+		}
+	}
+
 	for _, ix := range d.Indexes {
 		state := "declared"
 		if ix.Existed {
