@@ -37,7 +37,7 @@ SHORT :=
 SUBMODULES := client test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
 
 # These build tags select the tests that `make test` does not run. test/lint checks this list.
-TAGS := clients,console,dashboards,deployment,disks,generators,lab,measure,network,record,redis,s3,search
+TAGS := clients,console,dashboards,deployment,disks,dynamodb,generators,lab,measure,network,record,redis,s3,search
 
 .PHONY: help
 help:

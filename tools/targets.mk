@@ -92,6 +92,8 @@ check.redis-libraries: ## lock, rate-limit and cache libraries, and scripts comp
 	$(E2ETEST) -tags redis -run '^TestRedis(Differential|Libraries)$$' -v $(TESTFLAGS)
 check.redis-locks: ## lock and rate-limit libraries while nodes are killed, paused and partitioned
 	$(E2ETEST) -tags redis -run '^TestRedisLocksDuringFaults$$' -v $(TESTFLAGS)
+check.dynamodb: ## AWS's SDKs and CLI, Vault, OpenTofu and ElectroDB, and counts under faults; needs npm and micromamba
+	$(E2ETEST) -tags dynamodb -run '^TestDynamoDB(Applications|Vault|CountsOnceDuringFaults)$$' -v $(TESTFLAGS)
 check.object-stores: ## backups on real S3 servers; needs minio, weed, garage and rclone
 	$(GOTEST) ./server/backup -tags s3 -run '^TestRealServers$$' -timeout 20m -v $(TESTFLAGS)
 check.month: ## nothing grows in a simulated month, idle or busy; takes two hours

@@ -4,11 +4,9 @@ package e2e
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -72,36 +70,13 @@ func (l library) install(t *testing.T) (dir string, command []string) {
 		command = []string{"env/bin/python", "checks.py"}
 	}
 
-	marker := filepath.Join(dir, "installed")
-	if done, _ := os.ReadFile(marker); string(done) != setup {
-		noError(t, cmp.Or(os.RemoveAll(dir), os.MkdirAll(dir, 0o755)))
-		if err := runIn(t, dir, "", "sh", "-c", setup); err != nil {
-			skiptest.Missing(t, "%s, which could not be installed: %v", l.packages, err)
-		}
-		noError(t, os.WriteFile(marker, []byte(setup), 0o644))
-	}
-
+	installOnce(t, dir, l.packages, setup)
 	for _, name := range sources {
 		text, err := os.ReadFile(filepath.Join("testdata", "libraries", name))
 		noError(t, cmp.Or(err, os.WriteFile(filepath.Join(dir, name), text, 0o644)))
 	}
 
 	return dir, command
-}
-
-func runIn(t *testing.T, dir, redisAddress string, command ...string) error {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-
-	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Dir, cmd.Env, cmd.WaitDelay = dir, append(
-		os.Environ(), "GOWORK=off", "REDIS_ADDRESS="+redisAddress,
-	), time.Second
-
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%w\n%s", err, tail(out, 3000))
-	}
-	return nil
 }
 
 // startLinearizableRedis starts three nodes behind HAProxy, and returns the proxy's address.
@@ -150,7 +125,8 @@ func TestRedisLibraries(t *testing.T) {
 			dir, command := l.install(t)
 			for _, server := range servers {
 				dialEmptyRedis(t, server.address)
-				if err := runIn(t, dir, server.address, append(command, l.name)...); err != nil {
+				env := []string{"REDIS_ADDRESS=" + server.address}
+				if err := runIn(t, dir, env, append(command, l.name)...); err != nil {
 					t.Fatalf("on %s: %v", server.name, err)
 				}
 			}
@@ -166,10 +142,10 @@ func TestRedisLibraries(t *testing.T) {
 	}
 
 	t.Run("phpredis sees refusals", func(t *testing.T) {
-		if err := runIn(t, ".", "", "php", "--ri", "redis"); err != nil {
+		if err := runIn(t, ".", nil, "php", "--ri", "redis"); err != nil {
 			skiptest.Missing(t, "phpredis (Debian: apt-get install php-cli php-redis)")
 		}
-		noError(t, runIn(t, "testdata/libraries", proxy, "php", "refusals.php"))
+		noError(t, runIn(t, "testdata/libraries", []string{"REDIS_ADDRESS=" + proxy}, "php", "refusals.php"))
 	})
 }
 
@@ -203,7 +179,7 @@ func TestRedisLocksDuringFaults(t *testing.T) {
 	for _, l := range libraries {
 		if checks[l.name] != nil {
 			dir, command := l.install(t)
-			outputs[l.name] = daemon(t, dir, []string{"GOWORK=off", "REDIS_ADDRESS=" + proxy},
+			outputs[l.name], _ = daemon(t, dir, []string{"GOWORK=off", "REDIS_ADDRESS=" + proxy},
 				append(command, "contend")...)
 		}
 	}

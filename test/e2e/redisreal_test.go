@@ -18,7 +18,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -203,25 +202,6 @@ func (c *cluster) startRedisProxy(dir string) string {
 	noError(c.t, os.WriteFile(filepath.Join(dir, "haproxy.cfg"), []byte(config), 0o644))
 	daemon(c.t, dir, nil, "haproxy", "-n", "1000", "-f", "haproxy.cfg")
 	return address
-}
-
-// daemon runs a program, with all that it forks, until the test ends. It returns the program's
-// output.
-func daemon(t *testing.T, dir string, env []string, command ...string) *log {
-	var output log
-	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, append(os.Environ(), env...), &output, &output
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	noError(t, cmd.Start())
-	t.Cleanup(func() {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		_ = cmd.Wait()
-		if t.Failed() {
-			t.Logf("%s:\n%s", command[0], tailOf(output.String()))
-		}
-	})
-
-	return &output
 }
 
 const usersPerApp = 8
