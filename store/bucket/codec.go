@@ -32,7 +32,7 @@ func (reg *Registry) code(c *codec.Codec) {
 // codeRecord describes a record. [Record.Validate] has the limits of its fields.
 func codeRecord(c *codec.Codec, r *Record) {
 	p := &r.Properties
-	c.CutUnknown(&r.extra, func(num protowire.Number) bool { return num <= 30 })
+	c.CutUnknown(&r.extra, func(num protowire.Number) bool { return num <= 29 })
 	c.Text(1, &r.Name, math.MaxInt)
 	codec.Number(c, 2, &r.Incarnation, math.MaxUint64)
 	c.Flag(3, &r.Declared)
@@ -61,8 +61,7 @@ func codeRecord(c *codec.Codec, r *Record) {
 	codec.Number(c, 26, &p.MaxBytes, math.MaxUint64)
 	codec.Number(c, 27, &r.DroppedW, math.MaxUint32)
 	c.Text(28, &p.Table, math.MaxInt)
-	codec.Number(c, 29, &r.versions[numFirstVersions].change, math.MaxUint64)
-	codec.Number(c, 30, &r.versions[numFirstVersions].writer, math.MaxUint32)
+	codec.Optional(c, 29, &r.versions[numFirstVersions], codePropertyVersion)
 	c.AppendUnknown(r.extra)
 }
 
@@ -86,6 +85,11 @@ func codeLink(c *codec.Codec, l *Link) {
 	c.Text(16, &l.trusted, math.MaxInt)
 	codec.Number(c, 17, &l.Inherited.To, math.MaxUint64)
 	c.Text(18, &l.Inherited.Seed, math.MaxInt)
+}
+
+func codePropertyVersion(c *codec.Codec, v *propertyVersion) {
+	codec.Number(c, 1, &v.change, math.MaxUint64)
+	codec.Number(c, 2, &v.writer, math.MaxUint32)
 }
 
 // firstVersions holds the versions in field 23.

@@ -19,6 +19,7 @@ func TestPropertiesValidate(t *testing.T) {
 			Properties{
 				datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL,
 				MaxSiblings, MaxValueBytes, MaxQuotaBytes, SloppyFalse, MaxChanges, true, "12345678", `{"a":["/a"]}`,
+				"",
 			},
 			"",
 		},

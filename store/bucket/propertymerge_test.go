@@ -19,7 +19,7 @@ func updated(g Registry, w byte, change func(*Properties)) Registry {
 func TestConcurrentChangesOfDifferentPropertiesBothHold(t *testing.T) {
 	// The literal has no field names, so that a new property must be added to this test.
 	set := Properties{
-		datatype.Redis, "one", 1, 2, time.Hour, 3, 4, 5, SloppyTrue, time.Minute, true, "", `{"a":["/a"]}`,
+		datatype.Redis, "one", 1, 2, time.Hour, 3, 4, 5, SloppyTrue, time.Minute, true, "", `{"a":["/a"]}`, "",
 	}
 	unset := Properties{Mode: datatype.Redis}
 

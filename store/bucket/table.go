@@ -79,7 +79,8 @@ func (reg Registry) checkTables(next Registry) error {
 		if err != nil {
 			return fmt.Errorf("%w: table: %w", ErrInvalid, err)
 		}
-		if before := old.Properties.Schema(); before != nil && old.Incarnation == r.Incarnation && !s.Key.Equal(before.Key) {
+		before := old.Properties.Schema()
+		if before != nil && old.Incarnation == r.Incarnation && !s.Key.Equal(before.Key) {
 			return fmt.Errorf("%w: the key of the table %s cannot change", ErrInvalid, r.Name)
 		}
 		hasGrown = hasGrown || len(r.Properties.Table) > len(old.Properties.Table)
