@@ -408,15 +408,17 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 	}
 
 	n.api, err = httpapi.New(httpapi.Options{
-		Watcher:          n.watcher,
-		Feeds:            httpFeeds{n.feeds},
-		KV:               n.coord,
-		HasMixedIDs:      n.mixedIDs.isActive,
-		RemembersID:      n.coord.RemembersID,
-		Batches:          n.coord,
-		Transactions:     n.coord,
-		Queries:          n.lister,
-		DynamoDB:         dynamodb.Options{Items: n.coord, Groups: n.coord, Indexes: n.lister, Catalog: &tableCatalog{n: n}},
+		Watcher:      n.watcher,
+		Feeds:        httpFeeds{n.feeds},
+		KV:           n.coord,
+		HasMixedIDs:  n.mixedIDs.isActive,
+		RemembersID:  n.coord.RemembersID,
+		Batches:      n.coord,
+		Transactions: n.coord,
+		Queries:      n.lister,
+		DynamoDB: dynamodb.Options{
+			Items: n.coord, Groups: n.coord, Indexes: n.lister, Catalog: &tableCatalog{n: n},
+		},
 		Draining:         n.draining.Load,
 		MaxValueBytes:    int(n.cfg.MaxValueBytes),
 		MaxObjectBytes:   n.cfg.MaxObjectBytes(),

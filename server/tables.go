@@ -22,7 +22,7 @@ type tableCatalog struct {
 	n *Node
 
 	mu sync.Mutex
-	// sizes holds the counts of the tables that have been described since countedAt, by stored name.
+	// sizes holds the counts of the tables that were described since countedAt, by stored name.
 	sizes     map[string]census.BucketCount
 	countedAt time.Time
 }
@@ -67,7 +67,8 @@ func (t *tableCatalog) ChangeTable(
 func (t *tableCatalog) lease(ctx context.Context, key string) (release func(), _ error) {
 	write := func(value object.Sibling, version register.Ballot) (register.Outcome, error) {
 		_, _ = rand.Read(value.Op[:]) // rand.Read never fails.
-		d, err := t.n.coord.Decide(ctx, bucket.Tokens, key, register.Change{Value: value, If: register.Unchanged(version)})
+		change := register.Change{Value: value, If: register.Unchanged(version)}
+		d, err := t.n.coord.Decide(ctx, bucket.Tokens, key, change)
 		return d.Outcome, err
 	}
 

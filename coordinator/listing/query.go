@@ -74,7 +74,9 @@ func (r *QueryRequest) scan(span object.Span, limit, maxRows int) (scanRequest, 
 		Index:    &indexScan{Mode: config.Mode, Fields: config.Fields, IsCurrent: !config.IsLegacy},
 	}
 	scan.Index.Prefixes, scan.Index.Floor = r.Query.Prefixes(), floor
-	return scan, Request{Bucket: r.Bucket, From: r.From, To: r.To, Consistency: r.Consistency, AllowPartial: r.AllowPartial}
+	return scan, Request{
+		Bucket: r.Bucket, From: r.From, To: r.To, Consistency: r.Consistency, AllowPartial: r.AllowPartial,
+	}
 }
 
 // Query returns a page of documents, in the query's order. Its entries have their values, and those

@@ -54,10 +54,11 @@ var (
 	Transactions = DefineFeature(Definition{Number: 3, Name: "transactions", Permanent: true})
 	// FullIndexes gives indexes the layout with long terms, several arrays and exact counts.
 	FullIndexes = DefineFeature(Definition{Number: 4, Name: "full-indexes"})
-	// Tables adds the tables of the DynamoDB API, and the names of over 64 bytes that they can have.
-	Tables = DefineFeature(Definition{Number: 5, Name: "tables", Permanent: true, IsNeededBy: func(r bucket.Record) bool {
-		return r.Properties.IsTable() || len(r.Name) > 64
-	}})
+	// Tables adds the tables of the DynamoDB API, and names of over 64 bytes.
+	Tables = DefineFeature(Definition{
+		Number: 5, Name: "tables", Permanent: true,
+		IsNeededBy: func(r bucket.Record) bool { return r.Properties.IsTable() || len(r.Name) > 64 },
+	})
 )
 
 // DefineFeature adds a feature to this build. It must be called to initialize a package-level

@@ -56,7 +56,8 @@ func (itemEvaluator) Recall(kept, written []byte) (register.Report, error) {
 	case len(kept) > 0:
 		return register.Report{Reply: kept}, nil
 	case len(written) > 0:
-		return register.Report{Reply: expression.Outcome{Status: expression.AppliedEarlier, Text: written}.Append(nil)}, nil
+		outcome := expression.Outcome{Status: expression.AppliedEarlier, Text: written}
+		return register.Report{Reply: outcome.Append(nil)}, nil
 	}
 	return register.Report{}, register.ErrResultLost
 }

@@ -379,6 +379,10 @@ func overview() Dashboard {
 						as("p99 Redis %s").emptyIf(noRedis),
 					query(`max by (op) (cluster:starling_redis_command_duration_seconds:p50_5m{@})`).
 						as("p50 Redis %s").emptyIf(noRedis)),
+				graph("DynamoDB calls", "reqps",
+					"Calls of the DynamoDB API per second, by operation and result. The other panels count "+
+						"them among the HTTP requests.",
+					query(`sum by (operation, result) (rate(starling_dynamodb_requests_total{@}[$r]))`)).stacked(),
 				graph("Failed quorums by reason", "reqps",
 					"Requests that received too few replica responses, by reason. unreachable: owners are down; "+
 						"timeout: owners are slow.",

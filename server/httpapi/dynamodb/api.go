@@ -66,26 +66,19 @@ type Options struct {
 // An API serves the requests of one node. It is safe for concurrent use.
 type API struct {
 	Options
-	gate      *gate.Gate
-	requests  *prometheus.CounterVec
-	durations *prometheus.HistogramVec
+	gate     *gate.Gate
+	requests *prometheus.CounterVec
 }
 
-// New returns an API, and registers its metrics unless reg is nil.
+// New returns an API, and registers its metric unless reg is nil.
 func New(o Options, g *gate.Gate, reg prometheus.Registerer) *API {
 	api := &API{Options: o, gate: g}
 	api.requests = promauto.With(reg).NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_dynamodb_requests_total",
 		Help: "Requests to the DynamoDB API, by operation and by result: ok, or the type of the error.",
 	}, []string{"operation", "result"})
-	api.durations = promauto.With(reg).NewHistogramVec(prometheus.HistogramOpts{
-		Name:    "starling_dynamodb_request_duration_seconds",
-		Help:    "Latency of requests to the DynamoDB API, by operation, without the time for receiving the body.",
-		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
-	}, []string{"operation"})
 
-	api.requests.WithLabelValues("GetItem", "ok") // The metrics exist before the first request.
-	api.durations.WithLabelValues("GetItem")
+	api.requests.WithLabelValues("GetItem", "ok") // The metric exists before the first request.
 	return api
 }
 

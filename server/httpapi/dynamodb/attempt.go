@@ -36,7 +36,8 @@ func (c *call) attempt(number int) datatype.Attempt {
 
 	// With an age, the attempt fails if its item may have forgotten a later attempt. The retries of
 	// a client whose clock is behind get none, or they could all fail in that way.
-	if signedAt, err := time.Parse(dateLayout, c.r.Header.Get(dateHeader)); err == nil && a.Kind == object.AttemptFirst {
+	signedAt, err := time.Parse(dateLayout, c.r.Header.Get(dateHeader))
+	if err == nil && a.Kind == object.AttemptFirst {
 		if age := c.api.gate.Now().Sub(signedAt); age > lateAfter {
 			a.Kind, a.Age = object.AttemptRetry, min(age, maxSignatureAge)
 		}

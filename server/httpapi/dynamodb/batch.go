@@ -158,7 +158,8 @@ func (c *call) batchGetItem(r *batchGetRequest) (any, error) {
 func (c *call) newBatchGets(names []string, byTable map[string]*keysAndAttributes) (gets []get, _ error) {
 	for _, name := range names {
 		k := byTable[name]
-		projection, err := new(selection{k.AttributesToGet, k.ProjectionExpression, k.ExpressionAttributeNames}).compile()
+		selected := selection{k.AttributesToGet, k.ProjectionExpression, k.ExpressionAttributeNames}
+		projection, err := selected.compile()
 		if err != nil {
 			return nil, err
 		}

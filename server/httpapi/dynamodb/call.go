@@ -54,7 +54,7 @@ type call struct {
 	deadline time.Time
 
 	isWrite bool
-	// accesses lists the keys that the call was allowed to access. A query has only a prefix, or none.
+	// accesses lists the keys that the call may access. A query has only a prefix, or none.
 	accesses []access
 	capacity capacity
 }
@@ -245,7 +245,7 @@ func (c *call) respond(response any, err error) (sent *apiError, size int) {
 			c.api.gate.Conns.LimitAnonymous(&c.Exchange, c.r)
 		}
 		c.PrepareRejection()
-		body, _ = json.Marshal(sent, table.JSONOptions, jsontext.AllowInvalidUTF8(true)) // It has only strings and items.
+		body, _ = json.Marshal(sent, table.JSONOptions, jsontext.AllowInvalidUTF8(true)) // It cannot fail.
 	}
 
 	h := c.Header()
@@ -263,7 +263,6 @@ func (c *call) respond(response any, err error) (sent *apiError, size int) {
 func (c *call) record(sent *apiError, bytesOut int, parent trace.Parent) {
 	g, elapsed := c.api.gate, time.Since(c.start)-c.Receiving
 	c.api.requests.WithLabelValues(c.name, cmp.Or(sent.code(), "ok")).Inc()
-	c.api.durations.WithLabelValues(c.name).Observe(elapsed.Seconds())
 	if c.kind == op.Admin {
 		return
 	}

@@ -62,7 +62,9 @@ type warmDescription struct {
 // describeCapacity has all parts but OnDemandThroughput, because tools wait until they appear.
 func describeCapacity(c table.Capacity) capacityDescription {
 	return capacityDescription{
-		&provisionedDescription{ProvisionedThroughput: *cmp.Or(c.ProvisionedThroughput, &table.ProvisionedThroughput{})},
+		&provisionedDescription{
+			ProvisionedThroughput: *cmp.Or(c.ProvisionedThroughput, &table.ProvisionedThroughput{}),
+		},
 		c.OnDemandThroughput,
 		&warmDescription{*cmp.Or(c.WarmThroughput, &table.WarmThroughput{}), active},
 	}

@@ -59,10 +59,13 @@ func (r *pageRequest) check(c *call, v *constraints, older, expressions []parame
 	}
 
 	older = append(older,
-		parameter{"AttributesToGet", r.AttributesToGet != nil}, parameter{"ConditionalOperator", r.ConditionalOperator != ""})
+		parameter{"AttributesToGet", r.AttributesToGet != nil},
+		parameter{"ConditionalOperator", r.ConditionalOperator != ""})
 	expressions = append(expressions,
-		parameter{"ProjectionExpression", r.ProjectionExpression != nil}, parameter{"FilterExpression", r.FilterExpression != nil})
-	return cmp.Or(checkTableName(r.TableName), v.err(), checkStyles(r.Names != nil, r.Values != nil, older, expressions))
+		parameter{"ProjectionExpression", r.ProjectionExpression != nil},
+		parameter{"FilterExpression", r.FilterExpression != nil})
+	return cmp.Or(checkTableName(r.TableName), v.err(),
+		checkStyles(r.Names != nil, r.Values != nil, older, expressions))
 }
 
 // compile returns the filter and the projection. It must follow the request's other expressions.
@@ -85,9 +88,11 @@ func (r *pageRequest) compile(olderFilter map[string]expression.Comparison) (
 
 	switch {
 	case r.Select == selectsListed && projection == nil:
-		err = table.Invalidf("Must specify the AttributesToGet or ProjectionExpression when choosing to get %s", r.Select)
+		err = table.Invalidf(
+			"Must specify the AttributesToGet or ProjectionExpression when choosing to get %s", r.Select)
 	case r.Select != "" && r.Select != selectsListed && projection != nil:
-		err = table.Invalidf("Cannot specify the AttributesToGet or ProjectionExpression when choosing to get %s", r.Select)
+		err = table.Invalidf(
+			"Cannot specify the AttributesToGet or ProjectionExpression when choosing to get %s", r.Select)
 	case r.Select == selectsProjected && r.IndexName == nil:
 		err = table.Invalidf("%s can be used only when Querying using an IndexName", r.Select)
 	}
@@ -182,7 +187,8 @@ func (c *call) query(r *queryRequest) (any, error) {
 		condition, err = expression.CompileComparisons(r.KeyConditions, "")
 	}
 	if condition == nil && err == nil {
-		err = table.Invalidf("Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
+		err = table.Invalidf(
+			"Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
 	}
 	if err != nil {
 		return nil, err
@@ -220,13 +226,16 @@ func (c *call) scan(r *scanRequest) (any, error) {
 		return nil, err
 	case r.Segment != nil && r.TotalSegments == nil:
 		return nil, table.Invalidf(
-			"The TotalSegments parameter is required but was not present in the request when Segment parameter is present")
+			"The TotalSegments parameter is required but was not present in the request " +
+				"when Segment parameter is present")
 	case r.Segment == nil && r.TotalSegments != nil:
 		return nil, table.Invalidf(
-			"The Segment parameter is required but was not present in the request when parameter TotalSegments is present")
+			"The Segment parameter is required but was not present in the request " +
+				"when parameter TotalSegments is present")
 	case r.Segment != nil && *r.Segment >= *r.TotalSegments:
-		return nil, table.Invalidf("The Segment parameter is zero-based and must be less than parameter TotalSegments: "+
-			"Segment: %d is not less than TotalSegments: %d", *r.Segment, *r.TotalSegments)
+		return nil, table.Invalidf(
+			"The Segment parameter is zero-based and must be less than parameter TotalSegments: "+
+				"Segment: %d is not less than TotalSegments: %d", *r.Segment, *r.TotalSegments)
 	}
 
 	p, rd, err := r.prepare(c, r.ScanFilter)

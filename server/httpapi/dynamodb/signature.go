@@ -91,7 +91,8 @@ func (s *signature) isMadeWith(secret string, r *http.Request, body []byte) bool
 		key = sign(key, part)
 	}
 
-	text := []string{algorithm, r.Header.Get(dateHeader), strings.Join(s.scope, "/"), hexHash([]byte(canonical.String()))}
+	digest := hexHash([]byte(canonical.String()))
+	text := []string{algorithm, r.Header.Get(dateHeader), strings.Join(s.scope, "/"), digest}
 	return hmac.Equal(hex.AppendEncode(nil, sign(key, strings.Join(text, "\n"))), []byte(s.value))
 }
 
@@ -161,7 +162,8 @@ func (c *call) finishAuthentication(s *signature) error {
 	}
 
 	g := c.api.gate
-	err := g.Guard.IdentifySigned(&c.caller, s.keyID, func(secret string) bool { return s.isMadeWith(secret, c.r, c.body) })
+	isSignedBy := func(secret string) bool { return s.isMadeWith(secret, c.r, c.body) }
+	err := g.Guard.IdentifySigned(&c.caller, s.keyID, isSignedBy)
 	g.Conns.RecordAuthResult(c, c.r, auth.ByAccessKey, err == nil)
 	return err
 }

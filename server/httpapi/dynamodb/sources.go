@@ -208,7 +208,8 @@ func (c *call) readIndex(r *read, after string) (_ source, err error) {
 
 	if after != "" {
 		var isSelected bool
-		if req.After, isSelected = req.Query.FirstPosition(after, []object.Sibling{{Value: r.after.JSON()}}); !isSelected {
+		req.After, isSelected = req.Query.FirstPosition(after, []object.Sibling{{Value: r.after.JSON()}})
+		if !isSelected {
 			return nil, errStartOutOfRange
 		}
 	}
@@ -254,7 +255,8 @@ func (c *call) sortCollection(r *read, req listing.QueryRequest) source {
 			}
 
 			for _, e := range page.Entries {
-				if position, ok := req.Query.FirstPosition(e.Ref.Key, e.Object.Siblings); ok && span.Contains(position) {
+				position, ok := req.Query.FirstPosition(e.Ref.Key, e.Object.Siblings)
+				if ok && span.Contains(position) {
 					first = append(first, match{position, e})
 				}
 			}

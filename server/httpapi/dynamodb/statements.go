@@ -195,7 +195,8 @@ func (c *call) executeTransaction(r *executeTransactionRequest) (any, error) {
 
 	switch {
 	case gets != nil && writes != nil:
-		return nil, table.Invalidf("ExecuteTransaction API does not support both read and write operations in the same request.")
+		return nil, table.Invalidf(
+			"ExecuteTransaction API does not support both read and write operations in the same request.")
 	case gets != nil:
 		return c.readAtOnce(gets)
 	}

@@ -120,7 +120,8 @@ func (s *settings) checkSupported() error {
 		return table.Invalidf("Starling does not support streams, which StreamSpecification enables. %s", streamsAdvice)
 	}
 	if sse := s.SSESpecification; sse != nil && (sse.Enabled || sse.SSEType != "" || sse.KMSMasterKeyId != "") {
-		return table.Invalidf("Starling does not support KMS, which SSESpecification enables. Encrypt the nodes' disks.")
+		return table.Invalidf(
+			"Starling does not support KMS, which SSESpecification enables. Encrypt the nodes' disks.")
 	}
 	return nil
 }

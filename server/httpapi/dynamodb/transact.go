@@ -34,7 +34,8 @@ func (c *call) canceled(errs []error) error {
 		r := reason{Code: "None"}
 		if err != nil {
 			own := c.convert(err)
-			if r = own.reason(); !slices.Contains([]string{validationError, conditionFailed, duplicateItem}, own.code()) {
+			r = own.reason()
+			if !slices.Contains([]string{validationError, conditionFailed, duplicateItem}, own.code()) {
 				return own
 			}
 		}
@@ -94,7 +95,8 @@ func (c *call) transactGetItems(r *transactGetRequest) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if gets[i], errs[i] = c.newGet(t, item.Get.Key, projection, true); errs[i] != nil && !cancelsTransaction(errs[i]) {
+		gets[i], errs[i] = c.newGet(t, item.Get.Key, projection, true)
+		if errs[i] != nil && !cancelsTransaction(errs[i]) {
 			return nil, errs[i]
 		}
 	}

@@ -28,7 +28,8 @@ func (r *updateTableRequest) check() error {
 	numStructural := 0
 	for _, u := range r.GlobalSecondaryIndexUpdates {
 		const path = "globalSecondaryIndexUpdates"
-		switch given := givenNames([]parameter{{"Create", u.Create != nil}, {"Update", u.Update != nil}, {"Delete", u.Delete != nil}}); {
+		actions := []parameter{{"Create", u.Create != nil}, {"Update", u.Update != nil}, {"Delete", u.Delete != nil}}
+		switch given := givenNames(actions); {
 		case len(given) != 1:
 			return table.BadParameterf("Each GlobalSecondaryIndexUpdate must have one of Create, Update and Delete")
 		case u.Create != nil:
@@ -136,7 +137,8 @@ func (u *indexUpdate) applyTo(d *table.Definition, attributes []table.AttributeD
 
 // addIndex adds a global index, whose key attributes must be among the given ones.
 func addIndex(d *table.Definition, ix table.IndexDefinition, attributes []table.AttributeDefinition) error {
-	if slices.ContainsFunc(d.AllIndexes(), func(other table.IndexDefinition) bool { return other.IndexName == ix.IndexName }) {
+	hasSameName := func(other table.IndexDefinition) bool { return other.IndexName == ix.IndexName }
+	if slices.ContainsFunc(d.AllIndexes(), hasSameName) {
 		return table.BadParameterf("Attempting to create an index which already exists")
 	}
 
@@ -144,7 +146,8 @@ func addIndex(d *table.Definition, ix table.IndexDefinition, attributes []table.
 	for _, e := range ix.KeySchema {
 		switch t, known := given.TypeOf(e.AttributeName), d.TypeOf(e.AttributeName); {
 		case t == "":
-			return table.BadParameterf("Some index key attributes are not defined in AttributeDefinitions. Keys: [%.255s]",
+			return table.BadParameterf(
+				"Some index key attributes are not defined in AttributeDefinitions. Keys: [%.255s]",
 				e.AttributeName)
 		case known == "":
 			d.AttributeDefinitions = append(d.AttributeDefinitions,
@@ -184,7 +187,8 @@ func (c *call) updateTimeToLive(r *updateTimeToLiveRequest) (any, error) {
 	err := c.redefine(*r.TableName, func(d *table.Definition) error {
 		switch current := d.TimeToLiveAttribute; {
 		case current != "" && current != ttl.AttributeName:
-			return table.Invalidf("TimeToLive is active on a different AttributeName: current AttributeName is %s", current)
+			return table.Invalidf(
+				"TimeToLive is active on a different AttributeName: current AttributeName is %s", current)
 		case current != "" && *ttl.Enabled:
 			return table.Invalidf("TimeToLive is already enabled")
 		case current == "" && !*ttl.Enabled:

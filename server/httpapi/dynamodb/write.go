@@ -75,7 +75,8 @@ func (w *write) checkUpdate() error {
 
 	for _, ix := range w.table.Schema.Indexes {
 		for _, a := range ix.Key.Attributes {
-			if slices.ContainsFunc(w.Update, func(action expression.Action) bool { return action.Path[0].Name == a.Name }) {
+			changesKey := func(action expression.Action) bool { return action.Path[0].Name == a.Name }
+			if slices.ContainsFunc(w.Update, changesKey) {
 				w.IndexKeys = append(w.IndexKeys, a)
 			}
 		}
@@ -175,7 +176,7 @@ type collectionMetrics struct {
 	SizeEstimateRangeGB [2]float64
 }
 
-// of returns the metrics for a write, or nil if they are not wanted or its table has no local index.
+// of returns the metrics for a write, or nil if they are unwanted or its table has no local index.
 func (r metricsRequest) of(w *write) *collectionMetrics {
 	if r.ReturnItemCollectionMetrics != "SIZE" || len(w.table.LocalSecondaryIndexes) == 0 {
 		return nil
