@@ -132,7 +132,7 @@ type DeleteOptions struct {
 // checks them too, to fail without a round trip.
 const (
 	MaxBucketBytes = 255
-	MaxKeyBytes    = 1024
+	MaxKeyBytes    = 1280
 )
 
 // call describes one request. Every attempt is built from the same call.

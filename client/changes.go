@@ -94,7 +94,7 @@ type Checkpoint struct {
 // ChangesOptions configures [Client.Changes]. Nil selects all keys, starting with the existing
 // ones.
 type ChangesOptions struct {
-	// Prefix restricts the feed to keys that start with it. It is limited to 1024 bytes.
+	// Prefix restricts the feed to keys that start with it. It is limited to 1280 bytes.
 	Prefix string
 	// Since is the [Checkpoint.Cursor] to resume from, or [SinceNow]. If it is empty, the feed
 	// starts with a snapshot of the existing keys.

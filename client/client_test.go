@@ -132,7 +132,7 @@ func TestBadArgumentsAreNotSent(t *testing.T) {
 	for name, f := range map[string]func() error{
 		"1 to 64":   func() error { _, err := c.Get(ctx, "", "k", nil); return err },
 		"'/'":       func() error { _, err := c.Get(ctx, "a/b", "k", nil); return err },
-		"1 to 1024": func() error { _, err := c.Delete(ctx, "b", strings.Repeat("k", 1025), nil); return err },
+		"1 to 1280": func() error { _, err := c.Delete(ctx, "b", strings.Repeat("k", 1281), nil); return err },
 		"r is -1": func() error {
 			_, err := c.Get(ctx, "b", "k", &GetOptions{Consistency: Consistency{R: -1}})
 			return err

@@ -146,7 +146,7 @@ type BatchDocument[T any] struct {
 // are omitted.
 type OpDocument struct {
 	Op  OpKind  `json:"op"`
-	Key *string `json:"key,omitempty" schema:"minLength: 1, maxLength: 1024"`
+	Key *string `json:"key,omitempty" schema:"minLength: 1, maxLength: 1280"`
 	// KeyBase64 replaces Key for a key that is not valid UTF-8.
 	KeyBase64 *string `json:"key_base64,omitempty"`
 	Value     *string `json:"value,omitempty"`

@@ -225,8 +225,8 @@ func TestKeysRejectsInvalidArguments(t *testing.T) {
 	c := keysClient(t, &fakeKeys{})
 	for name, o := range map[string]*KeysOptions{
 		"limit":   {Limit: -1},
-		"prefix":  {Prefix: string(make([]byte, 1025))},
-		"after":   {After: string(make([]byte, 1025))},
+		"prefix":  {Prefix: string(make([]byte, 1281))},
+		"after":   {After: string(make([]byte, 1281))},
 		"r":       {R: -1},
 		"timeout": {Timeout: -1},
 	} {

@@ -96,8 +96,8 @@ type Token struct {
 	Note    string      `json:"note,omitempty"`
 	Created client.Time `json:"created"`
 	Expires client.Time `json:"expires"`
-	// IsAccessKey is true if the token signs requests to the DynamoDB API. Its ID is then the access
-	// key ID, and its secret is the secret access key. It is not valid as a bearer token.
+	// IsAccessKey is true if the token signs requests to the DynamoDB API. Its ID is then the
+	// access key ID, and its secret is the secret access key. It is not valid as a bearer token.
 	IsAccessKey bool `json:"access_key,omitempty"`
 	// Secret is the bearer token itself. It is set only in the response that creates the token.
 	Secret string `json:"token,omitempty"`

@@ -114,7 +114,7 @@ type BackupRequest struct {
 	// entry of the form NAME=NEW restores a bucket under a new name.
 	Buckets []string `json:"buckets,omitempty"`
 	// Prefix, if set, limits a restore to the keys that start with it. No other key is written or
-	// deleted, and a bucket that is in use keeps its properties. It must be 1 to 1024 bytes of
+	// deleted, and a bucket that is in use keeps its properties. It must be 1 to 1280 bytes of
 	// UTF-8, so that an unset variable cannot select all keys.
 	Prefix *string `json:"prefix,omitempty" schema:"minLength: 1"`
 	// Full creates a backup that reuses no data from earlier backups.

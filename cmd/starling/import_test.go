@@ -373,7 +373,7 @@ func TestImportRejectsInvalidLines(t *testing.T) {
 		"not JSON": "x", "no key": `{"value":"v"}`, "two values": `{"key":"k","value":"v","value_base64":"dg=="}`,
 		"unknown field": `{"key":"k","value":"v","bucket":"b"}`, "two objects": `{"key":"k","value":"v"} {}`,
 		"not UTF-8": "{\"key\":\"\xff\",\"value\":\"v\"}", "ttl": `{"key":"k","value":"v","ttl":"-1s"}`,
-		"long key": `{"key":"` + strings.Repeat("k", 1025) + `","value":"v"}`, "empty key": `{"key":"","value":"v"}`,
+		"long key": `{"key":"` + strings.Repeat("k", 1281) + `","value":"v"}`, "empty key": `{"key":"","value":"v"}`,
 	} {
 		n.values = map[string][]string{}
 		c.in = clitest.LinesOf(2) + line + "\n" + clitest.LinesOf(5)

@@ -464,7 +464,7 @@ func TestMisplacedCredentialsAreRejected(t *testing.T) {
 	}
 }
 
-// A key is any 1 to 1,024 bytes (docs/reference/api.md), so it may even be a valid token.
+// A key is any 1 to 1,280 bytes (docs/reference/api.md), so it may even be a valid token.
 func TestKeysAreNotMistakenForCredentials(t *testing.T) {
 	store := &sortedKeys{listed: func() {}}
 	s := secure(t, certs.Require, func(o *Options) { o.Lists, o.Batches = store, store })

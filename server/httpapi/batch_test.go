@@ -265,7 +265,7 @@ func TestBadOperations(t *testing.T) {
 		},
 		"no key":             {fields{"op": "get"}, 400, "bad-body", "key"},
 		"empty key":          {fields{"op": "get", "key": ""}, 400, "bad-key", "key"},
-		"long key":           {fields{"op": "get", "key": strings.Repeat("k", 1025)}, 400, "bad-key", "key"},
+		"long key":           {fields{"op": "get", "key": strings.Repeat("k", 1281)}, 400, "bad-key", "key"},
 		"two keys":           {fields{"op": "get", "key": "k", "key_base64": "aw=="}, 400, "bad-body", "key"},
 		"bad base64":         {fields{"op": "get", "key_base64": "a"}, 400, "bad-body", "key_base64"},
 		"unpaired surrogate": {json.RawMessage(`{"op":"get","key":"\ud83d"}`), 400, "bad-body", nil},

@@ -180,7 +180,7 @@ func TestPropertiesAreChecked(t *testing.T) {
 		`{"r":1}{}`:                                  {"JSON object"},
 		`{"r":1`:                                     {"JSON object"},
 		`"lww"`:                                      {"JSON object"},
-		`{"r":` + strings.Repeat(" ", 5000):          {"4096 bytes"},
+		`{"r":` + strings.Repeat(" ", 70000):         {"69632 bytes"},
 		`{"` + strings.Repeat("x", 500) + ``:         {"JSON object"},
 	} {
 		f.do("PUT", "/v1/buckets/b", body).wantProblem(400, "bad-body", append(words, "Nothing changed")...)

@@ -121,12 +121,12 @@ func TestInvalidRequests(t *testing.T) {
 	}{
 		{"empty key", "GET", "/v1/buckets/b/keys/", "", nil, 400, "bad-key", []string{"0 bytes"}},
 		{
-			"key of 1025 bytes", "GET", "/v1/buckets/b/keys/" + strings.Repeat("k", 1025),
-			"", nil, 400, "bad-key", []string{"1025 bytes", "between 1 and 1024"},
+			"key of 1281 bytes", "GET", "/v1/buckets/b/keys/" + strings.Repeat("k", 1281),
+			"", nil, 400, "bad-key", []string{"1281 bytes", "between 1 and 1280"},
 		},
 		{
-			"key of 1025 bytes, escaped", "PUT", "/v1/buckets/b/keys/" + strings.Repeat("%00", 1025),
-			"v", nil, 400, "bad-key", []string{"1025"},
+			"key of 1281 bytes, escaped", "PUT", "/v1/buckets/b/keys/" + strings.Repeat("%00", 1281),
+			"v", nil, 400, "bad-key", []string{"1281"},
 		},
 		{"empty key of the ring", "GET", "/v1/ring/b/", "", nil, 400, "bad-key", nil},
 		{"empty bucket of the ring", "GET", "/v1/ring//k", "", nil, 400, "bad-bucket", nil},

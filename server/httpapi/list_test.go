@@ -351,7 +351,7 @@ func TestListErrors(t *testing.T) {
 		"consistency=some":                    {"consistency", "quorum"},
 		"r=4":                                 {"r", "1 to 3"},
 		"timeout=1h":                          {"timeout", "1ms to 1m,"},
-		"prefix=" + strings.Repeat("p", 1025): {"prefix", "1025 bytes"},
+		"prefix=" + strings.Repeat("p", 1281): {"prefix", "1281 bytes"},
 		"after=" + strings.Repeat("p", 1025):  {"after", "1025 bytes"},
 		"sloppy=true": {
 			"sloppy",

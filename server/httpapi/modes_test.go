@@ -149,7 +149,7 @@ func TestInvalidIncrements(t *testing.T) {
 	f.do("POST", addPath, delta(1), "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin")
 	f.do("POST", addPath, delta(1), "Origin: http://elsewhere").wantProblem(403, "cross-origin")
 	f.do("POST", "/v1/buckets/a:b/keys/k/add", delta(1)).wantProblem(400, "bad-bucket")
-	f.do("POST", "/v1/buckets/b/keys/"+strings.Repeat("k", 1025)+"/add", delta(1)).wantProblem(400, "bad-key", "1025")
+	f.do("POST", "/v1/buckets/b/keys/"+strings.Repeat("k", 1281)+"/add", delta(1)).wantProblem(400, "bad-key", "1281")
 
 	for query, words := range map[string]string{
 		"r=1":             "an increment accepts consistency, w, pw, sloppy, timeout, ttl, initial_ttl, conflicts",

@@ -424,9 +424,9 @@ paths:
           in: query
           required: true
           description: |
-            Delete the keys with this prefix, which has 1 to 1024 bytes after percent-decoding.
+            Delete the keys with this prefix, which has 1 to 1280 bytes after percent-decoding.
             End it with your separator, because `user/42` also matches `user/420`.
-          schema: {type: string, minLength: 1, maxLength: 1024}
+          schema: {type: string, minLength: 1, maxLength: 1280}
           example: user/42/
         - name: confirm
           in: query
@@ -439,11 +439,11 @@ paths:
         - name: after
           in: query
           description: Delete only the keys that sort after this whole key, which must start with `prefix`.
-          schema: {type: string, minLength: 1, maxLength: 1024}
+          schema: {type: string, minLength: 1, maxLength: 1280}
         - name: before
           in: query
           description: Delete only the keys that sort before this whole key, which must start with `prefix`.
-          schema: {type: string, minLength: 1, maxLength: 1024}
+          schema: {type: string, minLength: 1, maxLength: 1280}
         - $ref: '#/components/parameters/scanCursor'
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
@@ -1145,9 +1145,9 @@ paths:
       - name: prefix
         in: query
         description: |
-          Follow only keys with this prefix. At most 1024 bytes after percent-decoding. A cursor
+          Follow only keys with this prefix. At most 1280 bytes after percent-decoding. A cursor
           is valid only with the prefix of the stream that it came from.
-        schema: {type: string, maxLength: 1024}
+        schema: {type: string, maxLength: 1280}
         example: user/
       - name: since
         in: query
@@ -3163,32 +3163,32 @@ components:
       name: key
       in: path
       required: true
-      description: 1 to 1024 bytes after percent-decoding, any bytes, slashes included.
-      schema: {type: string, minLength: 1, maxLength: 1024}
+      description: 1 to 1280 bytes after percent-decoding, any bytes, slashes included.
+      schema: {type: string, minLength: 1, maxLength: 1280}
       example: user/42
     listPrefix:
       name: prefix
       in: query
-      description: List only keys with this prefix. At most 1024 bytes after percent-decoding.
-      schema: {type: string, maxLength: 1024}
+      description: List only keys with this prefix. At most 1280 bytes after percent-decoding.
+      schema: {type: string, maxLength: 1280}
       example: user/
     listAfter:
       name: after
       in: query
       description: |
         List only keys that sort after this value in byte order. Pass a key, or the `next` field
-        of a page. At most 1024 bytes after percent-decoding.
-      schema: {type: string, maxLength: 1024}
+        of a page. At most 1280 bytes after percent-decoding.
+      schema: {type: string, maxLength: 1280}
       example: user/42
     listBefore:
       name: before
       in: query
       description: |
-        List only keys that sort before this value in byte order. At most 1024 bytes after
+        List only keys that sort before this value in byte order. At most 1280 bytes after
         percent-decoding. `after` and `before` are whole keys, including the prefix, and keep their
         meaning if the order is reversed. The response is 400 unless both start with `prefix`, and
         `after` is less than `before`.
-      schema: {type: string, maxLength: 1024}
+      schema: {type: string, maxLength: 1280}
       example: user/50
     scanCursor:
       name: cursor
@@ -5020,7 +5020,8 @@ components:
         note: {type: string}
         created: {type: string, format: date-time}
         expires: {type: string, format: date-time}
-        token: {type: string, description: '`token` is the bearer token itself. It is set only in the response that creates the token, because the cluster stores only its hash.'}
+        access_key: {type: boolean, description: '`access_key` is true if the token signs requests to the DynamoDB API. Its `id` is then the access key `id`, and its secret is the secret access key. It is not valid as a bearer token.'}
+        token: {type: string, description: '`token` is the bearer token itself. It is set only in the response that creates the token.'}
         pending: {$ref: '#/components/schemas/PendingMembers', description: '`pending` names the members that have not confirmed the change. Each of them receives it within seconds of reaching another member. All other members already enforce it.'}
     Backups:
       # Generated from admin.Backups.
@@ -5076,7 +5077,7 @@ components:
         backup: {type: string, description: '`backup` is the ID of the backup to restore (default: the latest), verify (default: all) or prune. For `create` it names an interrupted backup to resume, which must exist in the target.'}
         at: {type: string, format: date-time, description: '`at` selects, for a restore, the latest backup that had finished by this time.'}
         buckets: {type: array, description: '`buckets` lists the buckets to back up or restore. If it is omitted, all buckets are included. An entry of the form NAME=NEW restores a bucket under a new name.', items: {type: string}}
-        prefix: {type: string, description: '`prefix`, if set, limits a restore to the keys that start with it. No other key is written or deleted, and a bucket that is in use keeps its properties. It must be 1 to 1024 bytes of UTF-8, so that an unset variable cannot select all keys.', minLength: 1}
+        prefix: {type: string, description: '`prefix`, if set, limits a restore to the keys that start with it. No other key is written or deleted, and a bucket that is in use keeps its properties. It must be 1 to 1280 bytes of UTF-8, so that an unset variable cannot select all keys.', minLength: 1}
         full: {type: boolean, description: '`full` creates a backup that reuses no data from earlier backups.'}
         undelete: {type: boolean, description: 'By default, a restore writes the keys that the cluster has lost. If the backup comes from another bucket or cluster, it writes all keys of which the cluster has no record, and merges counters, maps, sets and hashes. `undelete` also restores deleted keys. `overwrite` replaces the values that differ, instead of keeping or merging them. `rewind` implies both, and additionally deletes keys that are not in the backup.'}
         overwrite: {type: boolean, description: 'By default, a restore writes the keys that the cluster has lost. If the backup comes from another bucket or cluster, it writes all keys of which the cluster has no record, and merges counters, maps, sets and hashes. `undelete` also restores deleted keys. `overwrite` replaces the values that differ, instead of keeping or merging them. `rewind` implies both, and additionally deletes keys that are not in the backup.'}
@@ -6479,7 +6480,7 @@ components:
       additionalProperties: false
       properties:
         op: {type: string, enum: [get, put, delete, add, patch, check], description: '`check` has the conditions of a write, but changes nothing. Only a transaction can have one.'}
-        key: {type: string, maxLength: 1024, minLength: 1}
+        key: {type: string, maxLength: 1280, minLength: 1}
         key_base64: {type: string, description: '`key_base64` replaces `key` for a key that is not valid UTF-8.'}
         value: {type: string}
         value_base64: {type: string, description: '`value_base64` replaces `value` for a value that is not valid UTF-8.'}
@@ -6517,7 +6518,7 @@ components:
       additionalProperties: false
       properties:
         op: {type: string, enum: [get, put, delete, add, patch, check], description: '`check` has the conditions of a write, but changes nothing. Only a transaction can have one.'}
-        key: {type: string, maxLength: 1024, minLength: 1}
+        key: {type: string, maxLength: 1280, minLength: 1}
         key_base64: {type: string, description: '`key_base64` replaces `key` for a key that is not valid UTF-8.'}
         value: {type: string}
         value_base64: {type: string, description: '`value_base64` replaces `value` for a value that is not valid UTF-8.'}

@@ -421,7 +421,7 @@ func (c *conn) checkKeys(args [][]byte) error {
 func checkKey(key []byte) error {
 	if len(key) == 0 || len(key) > client.MaxKeyBytes {
 		return refuse("the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes).
-			remediedBy("No setting allows a key that is empty or longer than 1,024 bytes.")
+			remediedBy("No setting allows a key that is empty or longer than 1,280 bytes.")
 	}
 	return nil
 }

@@ -442,7 +442,7 @@ func TestEachRefusalIsCountedOnce(t *testing.T) {
 		"SET atomic " + large:                                                   "SET",
 		"MULTI;SET atomic " + large + ";EXEC":                                   "SET",
 		"MULTI;SETNX zero v;EXEC":                                               "SETNX",
-		"GET " + strings.Repeat("k", 1025):                                      "GET",
+		"GET " + strings.Repeat("k", 1281):                                      "GET",
 		"SET k v IFEQ old":                                                      "SET IFEQ",
 		"HSCAN k 0 NOVALUES":                                                    "HSCAN NOVALUES",
 		"MULTI;ZCARD k;GET k;EXEC":                                              "ZCARD",

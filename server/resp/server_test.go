@@ -78,7 +78,7 @@ func TestPatternsAreBounded(t *testing.T) {
 		longest := strings.Repeat("*", client.MaxKeyBytes)
 		for _, command := range []string{"KEYS ", "SCAN 0 MATCH ", "SSCAN k 0 MATCH ", "HSCAN k 0 MATCH "} {
 			u.talk(command + longest + " => *…")
-			u.talk(command + longest + "* => -REFUSED the pattern is 1025 bytes long…")
+			u.talk(command + longest + "* => -REFUSED the pattern is 1281 bytes long…")
 		}
 	})
 }

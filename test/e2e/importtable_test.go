@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"starling/client"
 	"starling/importer"
 	"starling/importer/source"
 	"starling/store/table"
@@ -104,9 +103,8 @@ func testImportedIndexIsSparse(t *testing.T, c *cluster, o importer.Options) {
 }
 
 func testImportedKeysCanBeLong(t *testing.T, c *cluster, o importer.Options) {
-	keyBytes := min(table.MaxKeyBytes, client.MaxKeyBytes)
 	item := fmt.Sprintf(`{"p":{"S":%q},"s":{"S":%q}}`, strings.Repeat("p", table.MaxPartitionKeyBytes),
-		strings.Repeat("s", table.MaxSortKeyBytes-(table.MaxKeyBytes-keyBytes)))
+		strings.Repeat("s", table.MaxSortKeyBytes))
 
 	dump := dumpOf(t, "long", item)
 	dump.Key, dump.Table = []string{"p", "s"}, source.DynamoTable{}

@@ -66,7 +66,7 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 			"context of 120 KiB", "PUT", keys + "bad", nil,
 			[]string{"X-Starling-Context", mebibyte[:120<<10]}, 400, "context",
 		},
-		{"key of 1025 bytes", "PUT", keys + strings.Repeat("k", 1025), nil, nil, 400, "1024"},
+		{"key of 1281 bytes", "PUT", keys + strings.Repeat("k", 1281), nil, nil, 400, "1280"},
 		{"no key", "PUT", keys, nil, nil, 400, "key"},
 		{"bad bucket", "PUT", "/v1/buckets/b%20b/keys/bad", nil, nil, 400, "bucket"},
 		{"one byte too many", "PUT", keys + "bad", strings.NewReader(mebibyte + "v"), nil, 413, ""},
@@ -116,7 +116,7 @@ func TestUnusualKeysAndValues(t *testing.T) {
 		{"nul%00nul", "nul%00nul"},
 		{"gr%C3%BC%C3%9Fe/%E6%98%9F", "gr%c3%bc%c3%9fe%2f%e6%98%9f"},
 		{"../up/./here//twice", "..%2Fup%2F.%2Fhere%2F%2Ftwice"},
-		{strings.Repeat("k", 1024), strings.Repeat("%6B", 1024)},
+		{strings.Repeat("k", 1280), strings.Repeat("%6B", 1280)},
 	} {
 		value := fmt.Sprint("value ", i)
 		if a := c.raw("PUT", keys+tt.write, strings.NewReader(value)); a.StatusCode != 204 {

@@ -54,7 +54,7 @@ INDEX_POLL_INTERVAL = 0.2  # In seconds.
 class AsyncBucket:
     """The keys of one bucket. `AsyncClient.bucket` creates it.
 
-    A key has 1 to 1,024 bytes of UTF-8. Other bytes are written as in file names, with the
+    A key has 1 to 1,280 bytes of UTF-8. Other bytes are written as in file names, with the
     "surrogateescape" error handler. A duration is a number of seconds or a timedelta. Every method can
     raise StarlingError. A write that is canceled or interrupted may have been applied.
     """

@@ -31,7 +31,7 @@ from ._values import (
     written_from_headers,
 )
 
-_PLAIN_KEY = re.compile(r"[\w-]{1,1024}", re.ASCII)
+_PLAIN_KEY = re.compile(r"[\w-]{1,1280}", re.ASCII)
 _PORTABLE_NAME = re.compile(r"[A-Za-z0-9-]*")
 
 

@@ -258,8 +258,8 @@ def encode_key(key: str) -> bytes:
         raise TypeError(f"the key or prefix has type {type(key).__name__}; must be a string")
 
     raw = key.encode(errors="surrogateescape")
-    if not 1 <= len(raw) <= 1024:
-        raise ValueError(f"the key or prefix is {len(raw)} bytes long; must be 1 to 1024")
+    if not 1 <= len(raw) <= 1280:
+        raise ValueError(f"the key or prefix is {len(raw)} bytes long; must be 1 to 1280")
     return raw
 
 

@@ -198,7 +198,7 @@ export interface ChangesOptions extends CallOptions {
   since?: string;
 }
 
-/** The keys of one bucket. A key has 1 to 1,024 bytes of UTF-8. Every method can fail with a StarlingError. */
+/** The keys of one bucket. A key has 1 to 1,280 bytes of UTF-8. Every method can fail with a StarlingError. */
 export class Bucket {
   readonly name: string;
   readonly #cluster: Cluster;

@@ -71,8 +71,8 @@ const ESCAPE = 0xdc00;
 /** Returns the bytes of a key as a byte string. */
 export function encodeKey(key: string): string {
   const bytes = encodeText(key);
-  if (!bytes || bytes.length > 1024)
-    throw new RangeError(`the key or prefix is ${bytes.length} bytes long; must be 1 to 1024`);
+  if (!bytes || bytes.length > 1280)
+    throw new RangeError(`the key or prefix is ${bytes.length} bytes long; must be 1 to 1280`);
   return bytes;
 }
 
@@ -93,7 +93,7 @@ export function decodeKey(text?: string, base64?: string): string {
 
 /** Encodes a key or a parameter for a URL. Slashes are escaped, so that "a/../b" is not normalized. */
 export const percentEncode = (text: string, encode = encodeKey): string =>
-  typeof text === "string" && /^[\w.~-]{1,1024}$/.test(text)
+  typeof text === "string" && /^[\w.~-]{1,1280}$/.test(text)
     ? text
     : encode(text).replace(/[^\w.~-]/g, (byte) => "%" + byte.charCodeAt(0).toString(16).padStart(2, "0").toUpperCase());
 

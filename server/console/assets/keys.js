@@ -17,7 +17,7 @@ const levels = [
   ['any', 'any (writes only)'],
 ];
 const maxListedKeys = 1000;
-const maxKeyBytes = 1024;
+const maxKeyBytes = 1280;
 
 // mount builds the view. Its open function selects the key named in the URL.
 export function mount(root) {

@@ -6,13 +6,12 @@ import (
 	"starling/client"
 	"starling/internal/rpc"
 	"starling/store/codec"
-	"starling/store/table"
 )
 
 // The method is interactive, because a flood of listings fills the bulk connection.
 var topMethod = rpc.NewMethod(34, "top", rpc.Interactive, rpc.None, rpc.Message(codeSummary))
 
-const maxNameBytes = client.MaxBucketBytes + len("/") + max(client.MaxKeyBytes, table.MaxKeyBytes)
+const maxNameBytes = client.MaxBucketBytes + len("/") + client.MaxKeyBytes
 
 func codeSummary(c *codec.Codec, s *Summary) {
 	codec.One(c, 1, &s.Total, codeStats)
