@@ -176,8 +176,11 @@ func (c *call) query(r *queryRequest) (any, error) {
 		v.add("", "Limit", "have value greater than or equal to 1")
 	}
 
-	err := r.check(c, &v, []parameter{{"QueryFilter", r.QueryFilter != nil}, {"KeyConditions", r.KeyConditions != nil}},
-		[]parameter{{"KeyConditionExpression", r.KeyConditionExpression != nil}})
+	// KeyConditions conflicts only with its own successor. Vault combines it with a projection.
+	hasExpression := r.KeyConditionExpression != nil
+	err := r.check(c, &v,
+		[]parameter{{"QueryFilter", r.QueryFilter != nil}, {"KeyConditions", r.KeyConditions != nil && hasExpression}},
+		[]parameter{{"KeyConditionExpression", hasExpression}})
 	if err != nil {
 		return nil, err
 	}
