@@ -307,8 +307,8 @@ func TestDynamoDBCountsOnceDuringFaults(t *testing.T) {
 		})
 	}
 
-	// A call that has reached a frozen node waits there, because the SDK has no short timeout. To
-	// keep up their rate, these writes each have their own goroutine, as in a web server.
+	// A call that has reached a frozen node waits until HAProxy closes its connection. To keep up
+	// their rate, these writes each have their own goroutine, as in a web server.
 	start := func(call func() error) { calls.Go(func() { report(call) }) }
 	repeat(time.Second/10, func() {
 		for i := range ledgerCounters {
@@ -346,11 +346,17 @@ func TestDynamoDBCountsOnceDuringFaults(t *testing.T) {
 			c.awaitInSync(4)
 		}
 
-		awaitProgress("increments", &l.increments, 20*ledgerCounters)
+		// A freeze lasts until the counters have forgotten the calls from before it.
+		writes := int64(20)
+		if strings.HasPrefix(command, "pause") {
+			writes = 160
+		}
+
+		awaitProgress("increments", &l.increments, writes*ledgerCounters)
 		awaitProgress("transfers", &l.transfers, 10)
-		if !strings.HasPrefix(command, "pause") { // The readers may be waiting at the frozen node.
-			awaitProgress("audits", &l.audits, 1)
-			awaitProgress("scans", &l.scans, 1)
+		awaitProgress("audits", &l.audits, 1)
+		awaitProgress("scans", &l.scans, 1)
+		if !strings.HasPrefix(command, "pause") {
 			noError(t, slowScan.readPage())
 		}
 	}
