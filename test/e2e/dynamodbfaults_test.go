@@ -316,8 +316,8 @@ func TestDynamoDBCountsOnceDuringFaults(t *testing.T) {
 		}
 	})
 
-	// If this interval were a multiple of the increments' interval, HAProxy's round robin could send
-	// every transfer to the frozen node.
+	// If this interval were a multiple of the increments' interval, HAProxy's round robin could
+	// send every transfer to the frozen node.
 	repeat(170*time.Millisecond, func() { start(l.transfer) })
 
 	repeat(time.Second/10, func() { report(l.churn) })
