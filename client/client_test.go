@@ -130,7 +130,7 @@ func TestBadArgumentsAreNotSent(t *testing.T) {
 
 	ctx := context.Background()
 	for name, f := range map[string]func() error{
-		"1 to 64":   func() error { _, err := c.Get(ctx, "", "k", nil); return err },
+		"1 to 255":  func() error { _, err := c.Get(ctx, "", "k", nil); return err },
 		"'/'":       func() error { _, err := c.Get(ctx, "a/b", "k", nil); return err },
 		"1 to 1280": func() error { _, err := c.Delete(ctx, "b", strings.Repeat("k", 1281), nil); return err },
 		"r is -1": func() error {
