@@ -63,12 +63,18 @@ func replayRiak(t *testing.T, instead func(code byte, req message) []byte, bucke
 	return Riak{Nodes: []string{l.Addr().String()}, HTTP: web.URL, Buckets: buckets, Readers: 3}
 }
 
-func asRecorded(byte, message) []byte { return nil }
-
 func riakErrorFrame(text string) []byte { return frame(riakError, request{}.text(1, text)) }
 
 func TestRiak(t *testing.T) {
-	s := replayRiak(t, asRecorded, "default", "plain", "counters", "sets",
+	// The recording lists a key of 1,025 bytes, but has no request for it.
+	lacksLongKey := func(code byte, req message) []byte {
+		if len(req.bytes(2)) == 1025 {
+			return frame(code+1, nil)
+		}
+		return nil
+	}
+
+	s := replayRiak(t, lacksLongKey, "default", "plain", "counters", "sets",
 		"gsets", "maps", "hlls", "counters", "counters/visits")
 	golden(t, "riak/records.golden", describe(readAll(t, s)))
 	s.Buckets = []string{"nosuch"}
@@ -95,6 +101,11 @@ func TestRiakListingsDiffer(t *testing.T) {
 	got := listings(func(n int) string { return []string{"up", "up", "down", "up", "up"}[n] })
 	if len(got) != 2 || !hasValue(got["counters.visits/down"], "-3") {
 		t.Errorf("a key that one listing has: %s", describe(got))
+	}
+
+	long := strings.Repeat("k", client.MaxKeyBytes+1)
+	if got = listings(func(int) string { return long }); !strings.Contains(describe(got), BadKey) {
+		t.Errorf("a key above the limit is not reported: %s", describe(got))
 	}
 
 	got = listings(func(n int) string { return fmt.Sprint("new", n) })

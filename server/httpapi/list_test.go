@@ -352,7 +352,7 @@ func TestListErrors(t *testing.T) {
 		"r=4":                                 {"r", "1 to 3"},
 		"timeout=1h":                          {"timeout", "1ms to 1m,"},
 		"prefix=" + strings.Repeat("p", 1281): {"prefix", "1281 bytes"},
-		"after=" + strings.Repeat("p", 1025):  {"after", "1025 bytes"},
+		"after=" + strings.Repeat("p", 1281):  {"after", "1281 bytes"},
 		"sloppy=true": {
 			"sloppy",
 			"prefix, after, before, reverse, cursor, limit, values, fields, where, partial, typed, consistency",

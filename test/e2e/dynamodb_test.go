@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -335,20 +336,26 @@ func TestOtherInterfacesKeepATableValid(t *testing.T) {
 		if got := c.do(200, "GET", 3, key, ""); string(got.body) != item {
 			t.Errorf("the key holds %s, want %s", got.body, item)
 		}
-		feed := c.do(200, "GET", 3, bucket+"/changes?since=start", "")
-		if !strings.Contains(string(feed.body), `"ada"`) {
-			t.Errorf("the change feed lacks the item: %s", feed.body)
+
+		feed, err := c.http.Get(c.url(3, bucket+"/changes"))
+		noError(t, err)
+		events := bufio.NewScanner(feed.Body)
+		var snapshot string
+		for events.Scan() && !strings.Contains(events.Text(), "snapshot_end") {
+			snapshot += events.Text()
+		}
+		if noError(t, feed.Body.Close()); !strings.Contains(snapshot, `"ada"`) {
+			t.Errorf("the change feed begins with %s, want the item", snapshot)
 		}
 
 		c.do(200, "PATCH", 1, confirmed, `{"max_bytes":1}`)
-		var err error
 		waittest.Eventually(t, "the quota to refuse an item", func() bool {
 			err = put("id", time.Now().String())
 			return err != nil
 		})
 		wantAWSError(t, err, "QuotaExceededException", "")
 
-		c.do(200, "PUT", 1, "/v1/buckets/carts/keys/ada", "apples")
+		c.do(204, "PUT", 1, "/v1/buckets/carts/keys/ada", "apples")
 		wantAWSError(t, c.ordersTable(1, "carts").create(), "ResourceInUseException", "has keys")
 	})
 }
