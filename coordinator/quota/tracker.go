@@ -60,7 +60,8 @@ type Use struct {
 	Bytes, MaxBytes, EntryBytes int64
 	// BookkeepingBytes is the size of all else that one replica stores, such as tombstones.
 	BookkeepingBytes, MaxBookkeepingBytes int64
-	// NeededBytes is the lowest quota that admits all planned indexes, or 0 if there is none.
+	// NeededBytes is the lowest quota that fits all planned indexes. It is 0 if no index is
+	// planned.
 	NeededBytes int64
 	// IsCounting is true while this node reads the data that is older than the quota. Bytes may
 	// then be too low.

@@ -31,7 +31,7 @@ func (ix *Index) Project(item Item) Item {
 	return item.Select(ix.Projected...)
 }
 
-// Select returns those of the named attributes that item has.
+// Select returns a copy of item that has only the named attributes.
 func (item Item) Select(names ...string) Item {
 	selected := make(Item, len(names))
 	for _, name := range names {

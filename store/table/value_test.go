@@ -143,7 +143,7 @@ func TestItemLimits(t *testing.T) {
 	}
 }
 
-// An update can build this item, which nobody could read or update if the parser rejected it.
+// An update can build this item. If the parser rejected it, every later read and update would fail.
 func TestItemWithTheMostElementsCanBeParsed(t *testing.T) {
 	item := itemOf(t, `{"a":{"L":[`+strings.Repeat(`{"S":""},`, MaxItemBytes-5)+`{"SS":[""]}]}}`)
 	if err := item.CheckLimits(); err != nil || item.Size() != MaxItemBytes {

@@ -24,7 +24,7 @@ func withIdentity(definition, id string, createdMS int64) (string, error) {
 }
 
 // settleTable gives a new table its identity, and rejects a change to the property of a declared
-// bucket. Such a change would not take its turn among those of the DynamoDB API.
+// bucket. Such a change would bypass the lease that serializes the DynamoDB API's changes.
 func (d *declaration) settleTable(old bucket.Record, next *bucket.Properties) *problem.Problem {
 	id, createdMS := d.tableID, d.nowMS
 	if s := old.Properties.Schema(); s != nil {

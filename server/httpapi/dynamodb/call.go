@@ -208,7 +208,7 @@ func (c *call) admit(work admit.Work) (context.Context, context.CancelFunc, erro
 	if p := c.Queue(c.r.Context(), work, time.Until(c.deadline)); p != nil {
 		return nil, nil, errorOf(p)
 	}
-	if c.Ticket.Waited > 0 { // The credential may have been revoked meanwhile.
+	if c.Ticket.Waited > 0 { // The credential may have been revoked during the wait.
 		if err := c.api.gate.Guard.CheckBucket(&c.caller, c.accesses[0].table); err != nil {
 			return nil, nil, err
 		}

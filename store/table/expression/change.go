@@ -177,8 +177,8 @@ func DecodeOutcome(b []byte) (o Outcome) {
 	return o
 }
 
-// Apply evaluates c on the JSON of an item, which is empty if there is none. next is the item to
-// store, in the same form, if the outcome's status is Applied.
+// Apply evaluates c on the JSON of an item, which is empty if the item does not exist. If the
+// outcome's status is Applied, next is the item to store, in the same form.
 func (c *Change) Apply(stored []byte) (next []byte, o Outcome, _ error) {
 	var old table.Item
 	if c.Condition != nil || c.Kind == UpdateItem {
