@@ -5314,7 +5314,8 @@ components:
               type: integer
               format: int64
               minimum: 0
-              description: Like `usage.bytes` without the change feed. It is about a second old.
+              description: The size of the live values and their index entries in one replica. It is about a second old.
+            needed_bytes: {type: integer, format: int64, minimum: 1, description: The lowest quota at which the builds of all paused indexes start. Omitted if no index waits for the quota.}
             shared: {type: boolean, description: True for an undeclared bucket. Both numbers then describe all undeclared buckets together.}
             counting: {type: boolean, description: True while the node reads the data that is older than the quota. `used_bytes` may then be too low.}
         usage:
