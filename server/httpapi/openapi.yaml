@@ -5316,6 +5316,9 @@ components:
               minimum: 0
               description: The size of the live values and their index entries in one replica. It is about a second old.
             needed_bytes: {type: integer, format: int64, minimum: 1, description: The lowest quota at which the builds of all paused indexes start. Omitted if no index waits for the quota.}
+            index_bytes: {type: integer, format: int64, minimum: 0, description: The part of `used_bytes` that the index entries take.}
+            bookkeeping_bytes: {type: integer, format: int64, minimum: 0, description: 'The size of tombstones, expired values and retry records in one replica. It does not count towards the quota.'}
+            max_bookkeeping_bytes: {type: integer, format: int64, minimum: 0, description: The separate limit on `bookkeeping_bytes`.}
             shared: {type: boolean, description: True for an undeclared bucket. Both numbers then describe all undeclared buckets together.}
             counting: {type: boolean, description: True while the node reads the data that is older than the quota. `used_bytes` may then be too low.}
         usage:
