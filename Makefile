@@ -103,13 +103,15 @@ RACE   := -race $(ASSERT),pebblegozstd -toolexec "'$(CURDIR)/test/pebble-without
 RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 GOEXPERIMENT=nosizespecializedmalloc $(GOTEST) -cpu 1 $(RACE)
 
 # Unit and end-to-end tests run concurrently, because the latter spend much of their time waiting.
-# Package internal/skiptest appends to the file SKIPPED_TESTS.
+# The tests with the race detector run afterwards: their clusters share one thread, and cannot form
+# on a fraction of a core. Package internal/skiptest appends to the file SKIPPED_TESTS.
 IS_FULL := $(filter-out 0,$(FULL))
-SUITES  := $(if $(IS_FULL),test-plain test-watched,test-unit test-e2e)
-.PHONY: test test-unit test-e2e test-plain test-watched
+SUITES  := $(if $(IS_FULL),test-plain compile-watched,test-unit test-e2e)
+.PHONY: test test-unit test-e2e test-plain test-watched compile-watched
 test: ## run the quick tests, or all tests with FULL=1
 	@SKIPPED_TESTS=$$(mktemp) && export SKIPPED_TESTS && trap 'rm -f "$$SKIPPED_TESTS"' EXIT || exit; \
 	$(MAKE) --no-print-directory -k -j 2 $(SUITES); status=$$?; \
+	$(if $(IS_FULL),$(MAKE) --no-print-directory test-watched || status=1;) \
 	if [ -s "$$SKIPPED_TESTS" ]; then \
 		echo; echo "Skipped on this machine:"; sort -u "$$SKIPPED_TESTS" | sed 's/^/  /'; \
 	fi; \
@@ -148,6 +150,8 @@ test-watched:
 	else \
 		echo "The race detector needs a C compiler (Debian: apt-get install gcc libc6-dev)" >>"$$SKIPPED_TESTS"; \
 	fi
+compile-watched:
+	@$(MAKE) --no-print-directory test-watched TESTFLAGS='-run none' >/dev/null
 
 # The tests use the packages as a user would, installed from dist/clients into fresh environments.
 # The Python environment takes httptools, mypy and pip from the installation of PYTHON.
