@@ -65,6 +65,9 @@ type round struct {
 	deadRows int
 	// allowsPartial is [Request.AllowPartial].
 	allowsPartial bool
+	// asksAllOwners makes the round also ask the responsive owners beyond its quorum, and wait for
+	// them until they are overdue.
+	asksAllOwners bool
 	// In a round for an index, positions takes the place of rows, and linked holds the positions
 	// that have links. isEstimated is as in [Count].
 	positions   []string
@@ -262,7 +265,8 @@ func (rd *round) run(ctx context.Context) error {
 			return cmp.Or(rd.abortErr, rd.failure(unsatisfiable, rd.timedOut))
 		}
 
-		if rd.firstIncomplete() == nil {
+		incomplete := rd.firstIncomplete()
+		if incomplete == nil && !rd.awaitsMoreOwners() {
 			return nil
 		}
 		if len(rd.inFlight) == 0 {
@@ -275,11 +279,31 @@ func (rd *round) run(ctx context.Context) error {
 		case now := <-slow.C:
 			rd.hedge(ctx, now)
 		case <-callerCtx.Done():
-			return rd.failure(rd.firstIncomplete(), true)
+			return rd.failure(cmp.Or(incomplete, &rd.parts[0]), true)
 		}
 	}
 
 	return rd.abortErr
+}
+
+func (rd *round) awaitsMoreOwners() bool {
+	isTimely := func(call *listCall) bool { return !rd.isOverdue(call, time.Now()) }
+	return rd.asksAllOwners && slices.ContainsFunc(rd.inFlight, isTimely)
+}
+
+// nextOwner returns an owner that the round should ask for p, and records that in its tally.
+func (rd *round) nextOwner(p *listPart) (id ring.NodeID, ok bool) {
+	if id, ok = p.tally.Next(rd.rank); ok || !rd.asksAllOwners {
+		return id, ok
+	}
+
+	for _, id := range p.tally.Unqueried() {
+		if health := rd.l.c.Health; id == rd.l.c.Replica.Self() || health.IsUsable(id) && !health.IsSilent(id) {
+			p.tally.Hedge(id) // The quorum does not rely on it.
+			return id, true
+		}
+	}
+	return id, false
 }
 
 // firstIncomplete returns the first partition that needs more replies, or nil if none does.
@@ -309,7 +333,7 @@ func (rd *round) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 			return p
 		}
 
-		for id, ok := p.tally.Next(rd.rank); ok; id, ok = p.tally.Next(rd.rank) {
+		for id, ok := rd.nextOwner(p); ok; id, ok = rd.nextOwner(p) {
 			if calls[id] == nil {
 				isNearest := len(calls) == 0
 				calls[id] = &listCall{node: id, hashOnly: rd.allowsHashes && !isNearest}

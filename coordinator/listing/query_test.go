@@ -710,6 +710,51 @@ func TestPartialPages(t *testing.T) {
 	}
 }
 
+// One owner has missed the acknowledged write, and another has replaced it with a write that has
+// failed. A read by the other two owners still returns it, so a query must either return it too, or
+// make the failed write take effect.
+func TestUnfinishedWriteHidesNoDocument(t *testing.T) {
+	for at := range 3 {
+		for stale := 1; stale <= 2; stale++ {
+			synctest.Test(t, func(t *testing.T) {
+				c := newQueryCluster(t, 3, datatype.Linearizable, "/n")
+				c.reportAllAlive.Store(true)
+				owners := c.owners("k")
+				put := func(value string) error {
+					req := plainReq("k", value)
+					req.Consistency = agreed
+					_, err := c.put(owners[0], req)
+					synctest.Wait()
+					return err
+				}
+
+				c.Net.SetFault(rpctest.Down, owners[stale])
+				if err := put(`{"n":1}`); err != nil {
+					t.Fatal(err)
+				}
+				c.Net.SetFault(rpctest.Down, owners[1:]...)
+				if err := put(`{"n":2}`); err == nil {
+					t.Fatal("a write succeeded with one owner")
+				}
+
+				c.Net.SetFault(rpctest.Healthy, owners...)
+				c.untilUsable(owners[0])
+				first, err := c.query(owners[at], QueryRequest{Query: equalTo(1)})
+				if err != nil {
+					t.Fatal(err)
+				}
+
+				c.Net.SetFault(rpctest.Down, owners[0])
+				second, err := c.query(owners[1], QueryRequest{Query: equalTo(1)})
+				if err != nil || len(first.Entries) != len(second.Entries) {
+					t.Errorf("owner %d has found %q, but a later query finds %q and %v",
+						at, names(first.Entries), names(second.Entries), err)
+				}
+			})
+		}
+	}
+}
+
 func TestQueryBypassesASilentNode(t *testing.T) {
 	for frozen := 1; frozen < 5; frozen++ {
 		synctest.Test(t, func(t *testing.T) {
