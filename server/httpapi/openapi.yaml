@@ -5301,26 +5301,7 @@ components:
           type: array
           description: The names of the members that have not confirmed the change. Omitted if every member has confirmed it.
           items: {type: string}
-        quota:
-          type: object
-          description: |
-            The use of the quota that applies to the bucket. Present in the responses to GET, if
-            there is a quota and the caller may list the whole bucket. It needs no `count`.
-          required: [max_bytes, used_bytes]
-          additionalProperties: false
-          properties:
-            max_bytes: {type: integer, format: int64, minimum: 1, description: The quota.}
-            used_bytes:
-              type: integer
-              format: int64
-              minimum: 0
-              description: The size of the live values and their index entries in one replica. It is about a second old.
-            needed_bytes: {type: integer, format: int64, minimum: 1, description: The lowest quota at which the builds of all paused indexes start. Omitted if no index waits for the quota.}
-            index_bytes: {type: integer, format: int64, minimum: 0, description: The part of `used_bytes` that the index entries take.}
-            bookkeeping_bytes: {type: integer, format: int64, minimum: 0, description: 'The size of tombstones, expired values and retry records in one replica. It does not count towards the quota.'}
-            max_bookkeeping_bytes: {type: integer, format: int64, minimum: 0, description: The separate limit on `bookkeeping_bytes`.}
-            shared: {type: boolean, description: True for an undeclared bucket. Both numbers then describe all undeclared buckets together.}
-            counting: {type: boolean, description: True while the node reads the data that is older than the quota. `used_bytes` may then be too low.}
+        quota: {$ref: '#/components/schemas/BucketQuota', description: 'Present in the responses to GET, if there is a quota and the caller may list the whole bucket. It needs no `count`.'}
         usage:
           type: object
           description: |
@@ -5359,6 +5340,21 @@ components:
         key_encoding: {type: string, enum: [base64], description: '`key` is the partition key followed by the delimiter, or a whole key that lacks the delimiter. `key_encoding` is "base64" if it is not valid UTF-8.'}
         keys: {type: integer, description: '`keys` is the number of keys that are neither deleted nor expired. `bytes` is what their rows store, without idempotency records and the journal.', minimum: 0}
         bytes: {type: integer, description: '`keys` is the number of keys that are neither deleted nor expired. `bytes` is what their rows store, without idempotency records and the journal.', minimum: 0}
+    BucketQuota:
+      description: The use of the quota that applies to a bucket.
+      # Generated from client.BucketQuota.
+      type: object
+      required: [max_bytes, used_bytes]
+      additionalProperties: false
+      properties:
+        max_bytes: {type: integer, format: int64}
+        used_bytes: {type: integer, format: int64, description: '`used_bytes` is the size of the live keys, their values and their index entries, before compression. It is about a second old.'}
+        index_bytes: {type: integer, format: int64, description: '`index_bytes` is the part of `used_bytes` that the index entries take.'}
+        needed_bytes: {type: integer, format: int64, description: '`needed_bytes` is the lowest quota at which the builds of all paused indexes start. It is omitted if no index waits for the quota.'}
+        bookkeeping_bytes: {type: integer, format: int64, description: '`bookkeeping_bytes` is the size of all else that one replica stores, such as tombstones, expired values and records of retries. It does not count towards the quota.'}
+        max_bookkeeping_bytes: {type: integer, format: int64, description: '`max_bookkeeping_bytes` is the separate limit on `bookkeeping_bytes`.'}
+        shared: {type: boolean, description: '`shared` is true for an undeclared bucket. The numbers then describe all undeclared buckets together.'}
+        counting: {type: boolean, description: '`counting` is true while the node reads the data that is older than the quota. `used_bytes` may then be too low.'}
     BucketProperties:
       type: object
       description: A bucket's properties. Null selects the default.
