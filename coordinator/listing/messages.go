@@ -10,6 +10,7 @@ import (
 	"starling/store/codec"
 	"starling/store/document"
 	"starling/store/index"
+	"starling/store/table"
 )
 
 var (
@@ -148,8 +149,9 @@ func codeScanReply(c *codec.Codec, a *scanReply) {
 
 func codeBucket(c *codec.Codec, bucket *string) { c.Text(1, bucket, codec.MaxName) }
 
+// codeIndexStatuses has room for the indexes of a table, which can have the most.
 func codeIndexStatuses(c *codec.Codec, statuses *[]store.IndexStatus) {
-	codec.List(c, 1, statuses, index.MaxIndexes, func(c *codec.Codec, s *store.IndexStatus) {
+	codec.List(c, 1, statuses, table.MaxIndexes, func(c *codec.Codec, s *store.IndexStatus) {
 		c.Text(1, &s.Fields, index.MaxFieldsBytes)
 		c.Flag(2, &s.IsReady)
 		codec.Number(c, 3, &s.Partition, ring.MaxPartitions)

@@ -2,6 +2,7 @@ package listing
 
 import (
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,6 +51,16 @@ func messages() []rpctest.Message {
 }
 
 func TestMessages(t *testing.T) { rpctest.Check(t, messages()) }
+
+func TestReplyHoldsTheStatusOfAllIndexesOfATable(t *testing.T) {
+	const local, global, timeToLive = 5, 20, 1
+	sent := slices.Repeat([]store.IndexStatus{{IsReady: true}}, local+global+timeToLive)
+
+	got, err := indexStatusMethod.Reply.Decode(indexStatusMethod.Reply.Append(nil, sent))
+	if err != nil || !slices.Equal(got, sent) {
+		t.Errorf("the reply has %d of %d statuses, and the error %v", len(got), len(sent), err)
+	}
+}
 
 func FuzzMessages(f *testing.F) { rpctest.Fuzz(f, messages()) }
 

@@ -13,6 +13,8 @@ const (
 	MaxDefinitionBytes = 64 << 10
 
 	maxLocalIndexes, maxGlobalIndexes = 5, 20
+	// MaxIndexes includes the [ExpiryIndex].
+	MaxIndexes = maxLocalIndexes + maxGlobalIndexes + 1
 	// maxKeyElements is the number of attributes that each half of a global index's key can have.
 	maxKeyElements = 4
 	// maxProjectedAttributes limits the NonKeyAttributes of all indexes together.
