@@ -11,6 +11,7 @@ import (
 	"starling/coordinator/route"
 	"starling/coordinator/settle"
 	"starling/coordinator/transaction"
+	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
@@ -38,8 +39,8 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
-	// EnableTransactions is [transaction.Options.Enable]. The default always returns nil.
-	EnableTransactions func() error
+	// Require returns nil once the cluster map requires the features, as the default always does.
+	Require func(state.Features) error
 	// NewInterpreter returns the interpreter for all evaluations of one [datatype.Program]. The
 	// proposer keeps their replies until it calls release. If NewInterpreter is nil, programs are
 	// rejected.
@@ -69,8 +70,8 @@ func (o Options) withDefaults() Options {
 			return errors.New("coordinator: cannot raise the epoch: Options.NextEpoch is not set")
 		}
 	}
-	if o.EnableTransactions == nil {
-		o.EnableTransactions = func() error { return nil }
+	if o.Require == nil {
+		o.Require = func(state.Features) error { return nil }
 	}
 	if o.MayLackLinkedWrites == nil {
 		o.MayLackLinkedWrites = func(string) bool { return false }
@@ -108,7 +109,10 @@ func New(o Options) (_ *Coordinator, err error) {
 	}
 
 	c.metrics = newMetrics(o.Metrics)
-	c.Transactions = transaction.New(c.Router, transaction.Options{Decide: c.decide, Enable: c.opts.EnableTransactions})
+	c.Transactions = transaction.New(c.Router, transaction.Options{
+		Decide: c.decide,
+		Enable: func() error { return c.opts.Require(state.Transactions) },
+	})
 	c.registers = c.newRegisters()
 	c.batches = newBatches(c)
 	c.Settler = settle.New(c.Router, settle.Options{

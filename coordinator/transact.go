@@ -172,7 +172,7 @@ func (c *Coordinator) commit(ctx context.Context, t Transaction) (res Transactio
 
 	res.Results = make([]BatchResult, len(writes))
 	for i, w := range writes {
-		if res.Results[i].Err = c.checkValueOfPut(w); res.Results[i].Err != nil {
+		if res.Results[i].Err = c.checkWrite(w); res.Results[i].Err != nil {
 			return res, ErrRefused
 		}
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"starling/gossip/state"
@@ -45,6 +46,29 @@ func TestFeaturesWaitForAllMembers(t *testing.T) {
 	// The feature stays required, because the store may still hold its data.
 	p.insist("DELETE", "/v1/buckets/thoughts?confirm=thoughts", "")
 	want(`{"name":"telepathy","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
+}
+
+func TestLongNamesWaitForAllMembers(t *testing.T) {
+	t.Parallel()
+	p := form(t, 1, "STARLING_PARTITIONS=4")[0]
+	put := func(want, bucketBytes, keyBytes int) {
+		t.Helper()
+		path := "/v1/buckets/" + strings.Repeat("b", bucketBytes) + "/keys/" + strings.Repeat("k", keyBytes)
+		if status, text := p.request("PUT", path, "v"); status != want {
+			t.Errorf("names of %d and %d bytes got %d %s, want %d", bucketBytes, keyBytes, status, text, want)
+		}
+	}
+
+	p.announce(state.Supported() &^ state.Tables)
+	put(204, 64, 1024)
+	put(409, 65, 1)
+	put(409, 1, 1025)
+
+	p.announce(state.Supported())
+	put(204, 65, 1025)
+	if !p.knownMap().Required.Has(state.Tables) {
+		t.Error("the cluster still allows a downgrade to a release that cannot address the key")
+	}
 }
 
 func TestOlderReleaseCannotJoin(t *testing.T) {

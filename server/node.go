@@ -372,9 +372,7 @@ func (n *Node) coordinatorOptions() coordinator.Options {
 		Clock:          n.clock,
 		NextEpoch:      n.nextEpoch,
 		NewInterpreter: n.newInterpreter,
-		EnableTransactions: func() error {
-			return n.gossip.Load().Require(state.Transactions)
-		},
+		Require:        func(f state.Features) error { return n.gossip.Load().Require(f) },
 		MaxObjectBytes: n.cfg.MaxObjectBytes(),
 		CheckQuota:     func(stored string) error { return n.quotas.Check(stored) },
 		Admission:      n.admission,

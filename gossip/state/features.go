@@ -54,12 +54,22 @@ var (
 	Transactions = DefineFeature(Definition{Number: 3, Name: "transactions", Permanent: true})
 	// FullIndexes gives indexes the layout with long terms, several arrays and exact counts.
 	FullIndexes = DefineFeature(Definition{Number: 4, Name: "full-indexes"})
-	// Tables adds the tables of the DynamoDB API, and names of over 64 bytes.
+	// Tables adds the tables of the DynamoDB API, and the names for which [IsLongName] is true.
 	Tables = DefineFeature(Definition{
 		Number: 5, Name: "tables", Permanent: true,
-		IsNeededBy: func(r bucket.Record) bool { return r.Properties.IsTable() || len(r.Name) > 64 },
+		IsNeededBy: func(r bucket.Record) bool { return r.Properties.IsTable() || IsLongName(r.Name, "") },
 	})
 )
+
+// IsLongName reports whether only a release with [Tables] can address a key. storedBucket is the
+// name or the stored name of its bucket.
+func IsLongName(storedBucket, key string) bool {
+	const maxBucketBytes, maxKeyBytes = 64, 1024
+	if len(storedBucket) > maxBucketBytes {
+		storedBucket, _, _ = bucket.ParseStoredName(storedBucket)
+	}
+	return len(storedBucket) > maxBucketBytes || len(key) > maxKeyBytes
+}
 
 // DefineFeature adds a feature to this build. It must be called to initialize a package-level
 // variable, and panics if the definition is invalid or its number is taken.
