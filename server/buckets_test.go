@@ -157,6 +157,43 @@ func TestDeclarationFindsAKeyOnAFormerOwner(t *testing.T) {
 	}
 }
 
+// With a member down, the listing that precedes a table asks only a quorum of the owners.
+func TestTableDoesNotReplaceAKeyThatOneLiveOwnerHas(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 4, "STARLING_PARTITIONS=8")
+	nodes[0].insist("PUT", "/v1/buckets/other/keys/k?consistency=all", "v")
+
+	var value object.Object
+	for _, p := range nodes {
+		o, _ := p.store.Get(object.Ref{Partition: uint32(ring.Partition("other", "k", 8)), Bucket: "other", Key: "k"})
+		value = object.Merge(value, o)
+	}
+	nodes[3].shut()
+
+	const table = `{"conflicts":"linearizable","partition_delimiter":"/","table":{"AttributeDefinitions":` +
+		`[{"AttributeName":"id","AttributeType":"S"}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"}]}}`
+	for i, numTried := 0, 0; numTried < 4; i++ {
+		ref := object.Ref{Bucket: fmt.Sprint("table", i), Key: "k"}
+		ref.Partition = uint32(ring.Partition(ref.Bucket, ref.Key, 8))
+		if nodes[0].local.View().Placement(int(ref.Partition)).IsReplica(nodes[3].id) {
+			continue
+		}
+
+		numTried++
+		if _, err := nodes[1+numTried%2].store.Merge(ref, value); err != nil {
+			t.Fatal(err)
+		}
+
+		var text string
+		waittest.Eventually(t, "the declaration to reach a majority", func() bool {
+			var status int
+			status, text = nodes[0].request("PUT", "/v1/buckets/"+ref.Bucket, table)
+			return status < 500
+		})
+		wantAll(t, text, "has keys")
+	}
+}
+
 // Requests succeed during a drop, in either the old or the new incarnation. A value written before
 // an acknowledged drop is never read after it.
 func TestRequestsSucceedDuringBucketDrop(t *testing.T) {

@@ -40,7 +40,8 @@ import (
 //     prepared, and no replica or hint holds a key of the bucket. A majority is not enough: a
 //     member that has not seen the change could acknowledge a write with w=1 or a sloppy quorum,
 //     and the new incarnation would discard that write. A table needs only that majority, and
-//     checks the members that respond, because no client writes to a table before it exists.
+//     checks the members that respond. By invariant 6, they include one that has any write which a
+//     quorum has acknowledged.
 //  4. All records of one incarnation agree on those two properties.
 //  5. A declaration that starts an incarnation includes every acknowledged change to the bucket's
 //     record. A member that has seen it prepared delays its own changes until it has ended.
@@ -341,8 +342,8 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record, absent [
 
 	for id, stored := range hinted {
 		if slices.Contains(stored, r.StoredName()) {
-			return fmt.Errorf("%w: %s holds hints, unreadable keys or moving partitions with writes to %s",
-				bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
+			return fmt.Errorf("%w: %s has keys, hints or unreadable keys at %s",
+				bucket.ErrNotEmpty, r.Name, b.n.peerName(id))
 		}
 	}
 
@@ -366,7 +367,7 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record, absent [
 }
 
 // hintedBucketsMethod returns the stored names of the buckets for which a member holds hints or
-// unreadable keys, and of the suspended buckets for which [Node.hasMovingKeys] is true.
+// unreadable keys, and of the suspended buckets for which [Node.hasUnlistedKeys] is true.
 var hintedBucketsMethod = rpc.NewMethod(85, "hinted_buckets", rpc.Bulk, rpc.None,
 	rpc.Message(func(c *codec.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }))
 
@@ -379,7 +380,7 @@ func (n *Node) hintedBuckets(ctx context.Context, _ struct{}) ([]string, error) 
 	m := n.knownMap()
 	for _, prepared := range m.Prepared() {
 		r := m.Buckets.Find(prepared.Name)
-		switch found, err := n.hasMovingKeys(ctx, r); {
+		switch found, err := n.hasUnlistedKeys(ctx, r, prepared.Properties.IsTable()); {
 		case err != nil:
 			return nil, err
 		case found:
@@ -390,10 +391,11 @@ func (n *Node) hintedBuckets(ctx context.Context, _ struct{}) ([]string, error) 
 	return slices.Collect(maps.Keys(stored)), nil
 }
 
-// hasMovingKeys reports whether this node stores a live key of bucket r in a partition that it does
+// hasUnlistedKeys reports whether this node stores a live key of bucket r in a partition that it does
 // not own, or whose owners are changing. A listing may miss such a key: an owner that was down
-// during a join can return with the only replica of a write that it acknowledged with w=1.
-func (n *Node) hasMovingKeys(ctx context.Context, r bucket.Record) (_ bool, err error) {
+// during a join can return with the only replica of a write that it acknowledged with w=1. Any key
+// counts for a table, because its listing need not ask all owners.
+func (n *Node) hasUnlistedKeys(ctx context.Context, r bucket.Record, isForTable bool) (_ bool, err error) {
 	list, err := n.store.List(r.StoredName(), "")
 	if err != nil {
 		return false, err
@@ -407,7 +409,7 @@ func (n *Node) hasMovingKeys(ctx context.Context, r bucket.Record) (_ bool, err 
 
 	v := n.local.View() // A node that has not been admitted has no view, but may have keys.
 	for p := range int(n.knownMap().Settings.Partitions) {
-		if v != nil && slices.Contains(v.Placement(p).Owners, n.id) && !v.Placement(p).IsMoving() {
+		if !isForTable && v != nil && slices.Contains(v.Placement(p).Owners, n.id) && !v.Placement(p).IsMoving() {
 			continue
 		}
 
