@@ -403,7 +403,7 @@ func (c *copier) predictRejection(t *target, op client.Op) source.Note {
 	if ServesRedis(t.Mode) && redisvalue.IsDocument(op.ContentType) && longest > c.MaxValueBytes {
 		longest = redisvalue.MaxValueSize(op.ContentType, op.Data)
 	}
-	if longest > c.MaxValueBytes || len(op.Data) > min(own, c.MaxObjectBytes) {
+	if longest > c.MaxValueBytes && t.properties.Table == nil || len(op.Data) > min(own, c.MaxObjectBytes) {
 		return tooLarge(op)
 	}
 

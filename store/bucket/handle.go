@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"starling/store/datatype"
+	"starling/store/table"
 )
 
 // A Handle is a bucket as a client's request finds it. Every API resolves the bucket's name to a
@@ -46,8 +47,12 @@ func (h *Handle) CheckWritable() error {
 func (h *Handle) IsLinearizable() bool { return h.Mode == datatype.Linearizable }
 
 // ValueLimit returns the maximum size of a value in bytes, which is the smaller of the node's limit
-// and the bucket's limit.
+// and the bucket's limit. A table has its own limit in place of the node's, so that any item that
+// it exports can be imported.
 func (h *Handle) ValueLimit(nodeLimit int) int {
+	if h.IsTable() {
+		nodeLimit = table.MaxJSONBytes
+	}
 	return min(nodeLimit, cmp.Or(int(h.MaxValueBytes), nodeLimit))
 }
 

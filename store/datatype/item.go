@@ -3,6 +3,7 @@ package datatype
 import (
 	"starling/store/datatype/register"
 	"starling/store/object"
+	"starling/store/table"
 	"starling/store/table/expression"
 )
 
@@ -32,6 +33,9 @@ func (itemEvaluator) Evaluate(input object.Sibling, d register.Draft) (object.Si
 	}
 
 	next, outcome, err := change.Apply(d.Sibling().Value)
+	if tooLarge := table.CheckJSONSize(next, d.MaxBytes); tooLarge != nil && len(next) > len(d.Sibling().Value) {
+		outcome = expression.Outcome{Status: expression.Invalid, Text: []byte(tooLarge.Error())}
+	}
 	report := register.Report{Reply: outcome.Append(nil)}
 
 	switch {

@@ -12,6 +12,9 @@ import (
 // Limits on an item.
 const (
 	MaxItemBytes = 400 << 10
+	// MaxJSONBytes limits the stored form, which can be nine times as large, or more if numbers have
+	// large exponents.
+	MaxJSONBytes = 4 << 20
 	// MaxDepth limits how many maps and lists can enclose each other, including the item.
 	MaxDepth = 32
 
@@ -215,4 +218,14 @@ func NewSet(t Type, members []string) (Value, error) {
 		return Value{}, BadParameterf("Input collection [%.1000s] contains duplicates.", strings.Join(members, ", "))
 	}
 	return Value{}, BadParameterf("Input collection of type %s contains duplicates.", t)
+}
+
+// CheckJSONSize returns an error if the JSON of an item exceeds [MaxJSONBytes], or the limit of its
+// bucket. That limit is 0 if the bucket has none.
+func CheckJSONSize(text []byte, bucketLimit int) error {
+	if limit := min(cmp.Or(bucketLimit, MaxJSONBytes), MaxJSONBytes); len(text) > limit {
+		return Invalidf("The JSON of the item has %d bytes, but the table's bucket accepts at most %d",
+			len(text), limit)
+	}
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"reflect"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ import (
 
 	"starling/client/admin"
 	"starling/internal/waittest"
+	"starling/store/table"
 )
 
 // newDynamoDB returns a client of the AWS SDK with its default settings and dummy credentials.
@@ -357,6 +359,33 @@ func TestOtherInterfacesKeepATableValid(t *testing.T) {
 
 		c.do(204, "PUT", 1, "/v1/buckets/carts/keys/ada", "apples")
 		wantAWSError(t, c.ordersTable(1, "carts").create(), "ResourceInUseException", "has keys")
+	})
+}
+
+func TestSizeOfAnItemsJSON(t *testing.T) {
+	simulate(t, 1, []string{"STARLING_REPLICAS=1"}, func(t *testing.T, c *cluster) {
+		o := c.ordersTable(1, "orders")
+		noError(t, o.create())
+
+		// The JSON escapes each of these characters, and so exceeds the node's max_value_bytes.
+		text := strings.Repeat("\x01", 390<<10)
+		noError(t, o.put("ada", 1, "text", text))
+		sortKey := table.EncodeSortKey(table.Value{Type: table.Number, Text: "1"})
+		key := "/v1/buckets/orders/keys/" + url.PathEscape("ada/"+sortKey)
+		c.do(204, "PUT", 1, key, string(c.do(200, "GET", 1, key, "").body))
+
+		c.do(200, "PATCH", 1, "/v1/buckets/orders?confirm=orders", `{"max_value_bytes":1000}`)
+		wantAWSError(t, o.put("ada", 2, "text", text), "ValidationException", "at most 1000")
+
+		double := func() error {
+			_, err := o.UpdateItem(t.Context(), &dynamodb.UpdateItemInput{
+				TableName: o.name, Key: dynamoItem("user", "ada", "n", 2), UpdateExpression: new("SET b = a"),
+			})
+			return err
+		}
+		noError(t, o.put("ada", 2, "a", text[:100]))
+		wantAWSError(t, double(), "ValidationException", "at most 1000")
+		o.want("ada", 2, "a", text[:100])
 	})
 }
 

@@ -1,6 +1,7 @@
 package dynamodb
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -51,11 +52,7 @@ func (c *call) newWrite(t *target, change expression.Change, item table.Item) (w
 	if w.Kind == expression.PutItem || w.Kind == expression.UpdateItem {
 		w.Item = item.JSON()
 	}
-	if limit := int(t.MaxValueBytes); limit > 0 && len(w.Item) > limit {
-		return nil, table.Invalidf("The JSON of the item has %d bytes, but the table's bucket has max_value_bytes=%d",
-			len(w.Item), limit)
-	}
-	if err := w.checkUpdate(); err != nil {
+	if err := cmp.Or(table.CheckJSONSize(w.Item, int(t.MaxValueBytes)), w.checkUpdate()); err != nil {
 		return nil, err
 	}
 
