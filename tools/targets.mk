@@ -208,6 +208,7 @@ bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.busy-key: ## increments of one linearizable key through all nodes, against many keys and the redis mode
 bench.transactions: ## transfers and sales, against single increments and etcd; needs etcd
+bench.dynamodb: bin/.dynalite ## signed gets, puts, updates and queries, against the own API and Dynalite; needs npm
 bench.failover: ## the longest wait of linearizable writes and transactions while one node in five is frozen
 bench.faults: ## what clients see during each fault of one node in five
 bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
@@ -244,6 +245,11 @@ bench.storage: ## the bytes that a store writes for a put and reads for a cold g
 .PHONY: install-redis-peers
 install-redis-peers: install-clients
 	cd $(CLIENTS)/app && $(NPM) install --ignore-scripts ioredis@6.2.0
+
+bin/.dynalite:
+	rm -rf $@.new && mkdir -p $@.new
+	cd $@.new && $(NPM) install --prefix . --ignore-scripts dynalite@4.0.0
+	mv $@.new $@
 
 .PHONY: bin/bench bin/check
 bin/bench bin/check:

@@ -20,6 +20,7 @@ var scenarios = []harness.Scenario{
 	{Name: "etcd", Define: compareEtcd, Short: shortRounds},
 	{Name: "busy-key", Define: busyKey, Short: shortRounds},
 	{Name: "transactions", Define: transactions, Short: shortRounds},
+	{Name: "dynamodb", Define: dynamoDB, Short: shortRounds},
 	{Name: "failover", Define: failover, Short: "-duration 1s -rate 50"},
 	{
 		Name:   "faults",

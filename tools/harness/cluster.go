@@ -192,8 +192,8 @@ func (b *Bench) Dial(ctx context.Context) *client.Client {
 	return b.Connect(ctx, o)
 }
 
-// dialTCP connects to an address of the cluster, with TLS if the cluster is secure.
-func (b *Bench) dialTCP(ctx context.Context, address string) (net.Conn, error) {
+// DialTCP connects to an address of the cluster, with TLS if the cluster is secure.
+func (b *Bench) DialTCP(ctx context.Context, address string) (net.Conn, error) {
 	if b.Access.TLS != nil {
 		return (&tls.Dialer{Config: b.Access.TLS}).DialContext(ctx, "tcp", address)
 	}
@@ -202,7 +202,7 @@ func (b *Bench) dialTCP(ctx context.Context, address string) (net.Conn, error) {
 
 // DialRedis connects to the Redis port of node i.
 func (b *Bench) DialRedis(ctx context.Context, i int) (*load.RedisConn, error) {
-	conn, err := b.dialTCP(ctx, fmt.Sprint("127.0.0.1:", b.Base+10*i+3))
+	conn, err := b.DialTCP(ctx, fmt.Sprint("127.0.0.1:", b.Base+10*i+3))
 	if err != nil {
 		return nil, err
 	}

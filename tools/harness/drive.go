@@ -203,7 +203,7 @@ func (b *Bench) Drive(ctx context.Context, t Traffic, d time.Duration) (TrialRes
 
 	for i := range callers {
 		_, addr, _ := strings.Cut(b.Endpoints[i%len(b.Endpoints)], "://")
-		conn, err := b.dialTCP(ctx, addr)
+		conn, err := b.DialTCP(ctx, addr)
 		if err != nil {
 			return TrialResult{}, err
 		}
