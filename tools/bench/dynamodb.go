@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/signer"
@@ -102,7 +103,12 @@ type itemComparison struct {
 func (c itemComparison) run(
 	ctx context.Context, rival string, s itemSet, apis [2]itemAPI, goal func(operation string) float64,
 ) error {
-	isFilled := false
+	// A new bucket makes the next write of every key take a second round, so both are created first.
+	fill := sync.OnceValue(func() error {
+		return errors.Join(apis[0].create(ctx, s), apis[1].create(ctx, s),
+			newReplay(apis[0], "PutItem", s).sendAll(ctx), newReplay(apis[1], "PutItem", s).sendAll(ctx))
+	})
+
 	for _, operation := range itemOperations {
 		row := fmt.Sprintf("%s, %s, %d bytes", rival, operation, s.bytes)
 		if !strings.Contains(row, c.only) {
@@ -110,20 +116,17 @@ func (c itemComparison) run(
 		}
 
 		lab.Logf("measuring: %s", row)
+		if err := fill(); err != nil {
+			return err
+		}
+
 		var replays [2]*replay
 		for i, api := range apis {
-			if !isFilled {
-				if err := cmp.Or(api.create(ctx, s), newReplay(api, "PutItem", s).sendAll(ctx)); err != nil {
-					return err
-				}
-			}
-
 			replays[i] = newReplay(api, operation, s)
 			if _, err := replays[i].measure(ctx, c.warmUp/15); err != nil {
 				return err
 			}
 		}
-		isFilled = true
 
 		trials, err := alternate(c.rounds, len(apis), func(i int) (harness.TrialResult, error) {
 			return replays[i].measure(ctx, c.length)
