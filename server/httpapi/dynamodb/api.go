@@ -68,6 +68,7 @@ type API struct {
 	Options
 	gate     *gate.Gate
 	requests *prometheus.CounterVec
+	keys     signingKeys
 }
 
 // New returns an API, and registers its metric unless reg is nil.

@@ -231,8 +231,8 @@ type rawItem = jsontext.Value
 // respond sends the response or the error. It returns the error that it has sent, which for a
 // success has only a status, and the size of the body.
 func (c *call) respond(response any, err error) (sent *apiError, size int) {
-	var body []byte
-	if err == nil {
+	body, isEncoded := response.(jsontext.Value)
+	if err == nil && !isEncoded {
 		body, err = json.Marshal(response, table.JSONOptions)
 	}
 	if err == nil && !c.isWrite && !c.ReserveResponse(int64(len(body))) {

@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"cmp"
+	"slices"
 
 	"starling/client/admin"
 	"starling/coordinator"
@@ -122,6 +123,9 @@ func (c *call) getItem(r *getItemRequest) (any, error) {
 	}
 
 	item, err := c.readItem(&g)
+	if item != nil && !c.capacity.isWanted { // Encoding would check the syntax of the item again.
+		return slices.Concat(rawItem(`{"Item":`), item, rawItem("}")), err
+	}
 	return struct {
 		Item             rawItem           `json:",omitzero"`
 		ConsumedCapacity *consumedCapacity `json:",omitempty"`

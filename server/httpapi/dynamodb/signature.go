@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"starling/server/auth"
@@ -77,48 +78,80 @@ func (s *signature) checkForm(r *http.Request, now time.Time) (fault string) {
 	return ""
 }
 
-// isMadeWith reports whether s is the signature of a request under a secret.
-func (s *signature) isMadeWith(secret string, r *http.Request, body []byte) bool {
-	var canonical strings.Builder
-	canonical.WriteString("POST\n/\n\n")
+// isMadeWith reports whether s is the signature of a request under a signing key.
+func (s *signature) isMadeWith(key []byte, r *http.Request, body []byte) bool {
+	canonical := append(make([]byte, 0, 1024), "POST\n/\n\n"...)
 	for _, name := range s.headers {
-		canonical.WriteString(name + ":" + canonicalValue(r, name) + "\n")
+		canonical = append(appendCanonicalValue(append(append(canonical, name...), ':'), r, name), '\n')
 	}
-	canonical.WriteString("\n" + strings.Join(s.headers, ";") + "\n" + hexHash(body))
+	canonical = appendHash(append(canonical, "\n"+strings.Join(s.headers, ";")+"\n"...), body)
 
-	key := []byte("AWS4" + secret)
-	for _, part := range s.scope {
-		key = sign(key, part)
-	}
-
-	digest := hexHash([]byte(canonical.String()))
-	text := []string{algorithm, r.Header.Get(dateHeader), strings.Join(s.scope, "/"), digest}
-	return hmac.Equal(hex.AppendEncode(nil, sign(key, strings.Join(text, "\n"))), []byte(s.value))
+	text := algorithm + "\n" + r.Header.Get(dateHeader) + "\n" + strings.Join(s.scope, "/") + "\n"
+	return hmac.Equal(hex.AppendEncode(nil, sign(key, appendHash([]byte(text), canonical))), []byte(s.value))
 }
 
-func canonicalValue(r *http.Request, name string) string {
+func appendCanonicalValue(dst []byte, r *http.Request, name string) []byte {
 	switch name {
 	case "host":
-		return r.Host
+		return append(dst, r.Host...)
 	case "content-length": // HTTP/2 and proxies need not keep this header as it was.
-		return strconv.FormatInt(r.ContentLength, 10)
+		return strconv.AppendInt(dst, r.ContentLength, 10)
 	}
 
-	var values []string
-	for _, value := range r.Header.Values(name) {
-		values = append(values, strings.Join(strings.Fields(value), " "))
+	for i, value := range r.Header.Values(name) {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		dst = append(dst, strings.Join(strings.Fields(value), " ")...)
 	}
-	return strings.Join(values, ",")
+	return dst
 }
 
-func hexHash(b []byte) string {
-	sum := sha256.Sum256(b)
-	return hex.EncodeToString(sum[:])
+func appendHash(dst, text []byte) []byte {
+	sum := sha256.Sum256(text)
+	return hex.AppendEncode(dst, sum[:])
 }
 
-func sign(key []byte, text string) []byte {
+// signingKeys caches the keys that are derived from secrets, which takes longer than the rest of a
+// check. The zero value is ready.
+type signingKeys struct {
+	mu   sync.Mutex
+	keys map[keyScope][]byte
+}
+
+type keyScope struct{ secret, day, region string }
+
+const maxSigningKeys, maxCachedRegionBytes = 4096, 64
+
+// of returns the key for a signature that has passed [signature.checkForm].
+func (k *signingKeys) of(secret string, s *signature) []byte {
+	scope := keyScope{secret, s.scope[0], s.scope[1]}
+	k.mu.Lock()
+	key := k.keys[scope]
+	k.mu.Unlock()
+	if key != nil {
+		return key
+	}
+
+	key = []byte("AWS4" + secret)
+	for _, part := range s.scope {
+		key = sign(key, []byte(part))
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.keys == nil || len(k.keys) >= maxSigningKeys {
+		k.keys = map[keyScope][]byte{}
+	}
+	if len(scope.region) <= maxCachedRegionBytes { // The clones do not retain the whole header.
+		k.keys[keyScope{secret, strings.Clone(scope.day), strings.Clone(scope.region)}] = key
+	}
+	return key
+}
+
+func sign(key, text []byte) []byte {
 	mac := hmac.New(sha256.New, key)
-	mac.Write([]byte(text))
+	mac.Write(text)
 	return mac.Sum(nil)
 }
 
@@ -162,7 +195,7 @@ func (c *call) finishAuthentication(s *signature) error {
 	}
 
 	g := c.api.gate
-	isSignedBy := func(secret string) bool { return s.isMadeWith(secret, c.r, c.body) }
+	isSignedBy := func(secret string) bool { return s.isMadeWith(c.api.keys.of(secret, s), c.r, c.body) }
 	err := g.Guard.IdentifySigned(&c.caller, s.keyID, isSignedBy)
 	g.Conns.RecordAuthResult(c, c.r, auth.ByAccessKey, err == nil)
 	return err
