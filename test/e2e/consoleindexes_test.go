@@ -26,13 +26,25 @@ func testConsoleQueriesIndexes(b *browser) {
 	b.inspect("bucket-query")
 
 	b.click("#query-count")
-	b.waitFor("the count", text("#key-page", "56 index entries match"))
+	b.waitFor("the count", text("#key-page", "56 documents match"))
 
-	b.fill("#query-where", "/draft = true\n/likes<7")
+	b.fill("#query-where", "/draft = true\n/likes<7\n/author prefix a\n/deleted exists false")
 	b.click("#query-run")
 	b.waitFor("the filtered documents", listedKeys(2, "a06"))
 	b.click("#query-count")
-	b.waitFor("the rejection of a filter", text("#key-page [role=alert]", "cannot apply a filter"))
+	b.waitFor("the count with a filter", text("#key-page", "2 documents match"))
+
+	orders := c.ordersTable(1, "orders")
+	noError(b.t, orders.create())
+	orders.addIndex()
+	noError(b.t, orders.put("ada", 1, "state", "open", "code", []byte{1}))
+	b.visit(c.url(1, "/#/buckets/orders"))
+	b.click(`#index-links a[href$="by_state"]`)
+	b.fill("#query-equal0", "open")
+	b.click("#query-run")
+	b.waitFor("the item of a table", listedKeys(1, "ada/p5011"))
+	b.visit(c.url(1, "/#/buckets/articles?index=by_author"))
+	b.waitFor("the form of the first bucket", text(".query-form", "/author equals"))
 
 	b.pick("#query-index", "by_id")
 	b.waitFor("the fields of the other index", text(".query-form", "/id equals"))

@@ -5,7 +5,7 @@
 import { fetchJSON } from './api.js';
 import { fromText, percentDecode, percentEncode, toText } from './bytes.js';
 import { h } from './dom.js';
-import { indexURL, showIndexes } from './indexes.js';
+import { indexesOf, indexURL, showIndexes } from './indexes.js';
 import { fetchKeys, fetchPreviousCursor, isBrowsable, renderEmpty, renderFailure, renderKeyList } from './listing.js';
 import { formatBytes, formatCount, formatNumber } from './text.js';
 
@@ -79,10 +79,6 @@ function showBuckets(root, grants, signal) {
 const approximate = (usage, text) => (usage?.estimated ? `about ${text}` : text);
 const trimDuration = (text) => text?.replace(/(?<=[hm])(0m)?0s$/, '').replace(/^(\d+)h$/, (all, hours) => (hours % 24 ? all : `${hours / 24}d`));
 
-function countIndexes({ indexes, table }) {
-  return [Object.keys(indexes ?? {}), table?.LocalSecondaryIndexes ?? [], table?.GlobalSecondaryIndexes ?? []].flat().length;
-}
-
 // Each column has a heading, a function from a bucket to its text, and an optional class.
 const columns = [
   ['Keys', ({ usage }) => approximate(usage, formatNumber(usage?.keys)), 'num'],
@@ -94,7 +90,7 @@ const columns = [
   ['Delimiter', ({ properties: p }) => p && (JSON.stringify(p.partition_delimiter) ?? 'none')],
   ['Default TTL', ({ properties: p }) => p && (trimDuration(p.ttl) ?? 'none')],
   ['Change feed', ({ properties: p }) => p && (trimDuration(p.changes) ?? 'off')],
-  ['Indexes', ({ properties: p }) => p && (countIndexes(p) || 'none')],
+  ['Indexes', ({ properties: p }) => p && (Object.keys(indexesOf(p)).length || 'none')],
 ];
 
 // renderQuota shows how much of a bucket's quota is used. A user who may not list the whole bucket
@@ -126,7 +122,7 @@ function pageURL(bucket, { prefix, cursor = [], after = [], before = [], reverse
 }
 
 // linkIndexes fills in note if the bucket has indexes.
-function linkIndexes(note, bucket, indexes = {}) {
+function linkIndexes(note, bucket, indexes) {
   const links = Object.keys(indexes).map((index) => h('a', { href: indexURL(bucket, { index }) }, index));
   note.append('Query an index, or see its state: ', ...links.flatMap((link, i) => [link, i < links.length - 1 ? ', ' : '.']));
   note.hidden = links.length === 0;
@@ -172,7 +168,7 @@ function showKeys(root, bucket, range, grants, signal) {
   load();
   fetchJSON(`v1/buckets/${bucket}`, { signal }).then(({ properties }) => {
     describeDelimiter(delimiterNote, properties.partition_delimiter, prefix);
-    linkIndexes(indexNote, bucket, properties.indexes);
+    linkIndexes(indexNote, bucket, indexesOf(properties));
   }, () => {}); // The listing reports any error.
 
   function submit(event) {

@@ -17,6 +17,12 @@ export function indexURL(bucket, params) {
   return `#/buckets/${bucket}?${new URLSearchParams(params)}`;
 }
 
+// indexesOf returns the fields of each index in the properties of a bucket or a table.
+export function indexesOf({ indexes, table }) {
+  const defined = [table?.LocalSecondaryIndexes ?? [], table?.GlobalSecondaryIndexes ?? []].flat();
+  return indexes ?? Object.fromEntries(defined.map((index) => [index.IndexName, index.KeySchema.map((key) => key.AttributeName)]));
+}
+
 // showIndexes renders the page below head. params holds the URL's parameters.
 export function showIndexes(root, head, bucket, params, signal) {
   const focusedID = root.contains(document.activeElement) ? document.activeElement.id : '';
@@ -31,7 +37,7 @@ export function showIndexes(root, head, bucket, params, signal) {
   // loadForm reads the bucket's properties, because the status waits for members that are down.
   async function loadForm() {
     try {
-      const { indexes = {} } = (await fetchJSON(`v1/buckets/${bucket}`, { signal })).properties;
+      const indexes = indexesOf((await fetchJSON(`v1/buckets/${bucket}`, { signal })).properties);
       if (!Object.hasOwn(indexes, params.get('index'))) {
         queryCard.replaceChildren(h('p', { class: 'note refusal', role: 'alert' }, `The bucket has no index named "${params.get('index')}".`));
         return;
@@ -79,7 +85,7 @@ function describePage({ keys, complete }, isFirst) {
 }
 
 function renderCount({ count, estimated, partial }) {
-  return renderOutcome(`${estimated ? 'About ' : ''}${formatCount(count, 'index entry matches', 'index entries match')}. A document can have several entries.`, partial);
+  return renderOutcome(`${estimated ? 'About ' : ''}${formatCount(count, 'document matches', 'documents match')}.`, partial);
 }
 
 function renderOutcome(text, isPartial, buttons) {

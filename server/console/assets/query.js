@@ -3,12 +3,13 @@
 
 import { Problem } from './api.js';
 
+// maxFields is the number of fields that the index of a table can have.
+const maxFields = 8;
+
 // encodeQuery returns the body that requests one page. It throws a Problem for invalid input.
 export function encodeQuery(params, limit) {
-  const conditions = (params.get('where') ?? '').split('\n').map((line) => line.trim()).filter(Boolean);
   return encodeObject({
     ...encodeSelection(params),
-    where: conditions.length > 0 && `[${conditions.map(encodeCondition)}]`,
     reverse: params.get('order') === 'descending',
     cursor: params.get('cursor') && JSON.stringify(params.get('cursor')),
     limit,
@@ -17,12 +18,12 @@ export function encodeQuery(params, limit) {
 
 // encodeCount is like encodeQuery for a count.
 export function encodeCount(params) {
-  if (params.get('where')?.trim()) throw invalid('A count reads no documents, so it cannot apply a filter. Remove the filter.');
   return encodeObject(encodeSelection(params));
 }
 
 function encodeSelection(params) {
-  const texts = ['equal0', 'equal1', 'equal2'].map((name) => params.get(name));
+  const conditions = (params.get('where') ?? '').split('\n').map((line) => line.trim()).filter(Boolean);
+  const texts = Array.from({ length: maxFields }, (_, i) => params.get(`equal${i}`));
   const equal = texts.slice(0, texts.findLastIndex(Boolean) + 1);
   if (!equal.every(Boolean)) throw invalid('A field can have a value only if all earlier fields of the index have one.');
 
@@ -31,14 +32,15 @@ function encodeSelection(params) {
     equal: equal.length > 0 && `[${equal.map(encodeValue)}]`,
     [params.get('from-operator') ?? 'gte']: bound('from'),
     [params.get('to-operator') ?? 'lte']: bound('to'),
+    where: conditions.length > 0 && `[${conditions.map(encodeCondition)}]`,
     partial: params.has('partial'),
   };
 }
 
 function encodeCondition(line) {
-  const [, field, operator, value] = /^(\/[^=<>]*?)\s*(!=|<=|>=|=|<|>)\s*([^=<>\s].*)$/.exec(line) ?? [];
-  if (!field) throw invalid(`The condition ${line} must be a field, one of = != < <= > >= and a value, such as /price < 10.`);
-  return `[${JSON.stringify(field)},"${operator}",${encodeValue(value)}]`;
+  const [, field, operator, value] = /^(\/[^=<>]*?)\s*(!=|<=|>=|=|<|>|\sprefix\s|\sexists\s)\s*([^=<>\s].*)$/.exec(line) ?? [];
+  if (!field) throw invalid(`The condition ${line} must be a field, one of = != < <= > >= prefix exists, and a value, such as /price < 10.`);
+  return `[${JSON.stringify(field)},"${operator.trim()}",${encodeValue(value)}]`;
 }
 
 // encodeValue returns text if it is JSON, and otherwise quotes it, as the command line does.
