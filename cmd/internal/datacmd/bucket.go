@@ -104,7 +104,7 @@ of the indexes requires permission to list the whole bucket.`,
 			if err != nil {
 				return err
 			}
-			if len(b.Properties.Indexes) > 0 {
+			if len(indexesOf(b.Properties)) > 0 {
 				return showIndexedBucket(cmd.Context(), a, b)
 			}
 			return printBucket(a, b)

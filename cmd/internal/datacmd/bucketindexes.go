@@ -10,9 +10,25 @@ import (
 	"starling/client"
 	"starling/cmd/internal/cli"
 	"starling/internal/words"
+	"starling/store/index"
+	"starling/store/table"
 )
 
-func indexNames(p client.BucketProperties) []string { return slices.Sorted(maps.Keys(p.Indexes)) }
+// indexesOf returns the fields of each index of a bucket or a table.
+func indexesOf(p client.BucketProperties) map[string][]string {
+	schema, err := table.NewSchema(string(p.Table))
+	if err != nil { // The bucket is no table.
+		return p.Indexes
+	}
+
+	indexes := map[string][]string{}
+	for _, ix := range schema.Indexes {
+		indexes[ix.Name] = index.Fields(ix.Key.Fields()).Pointers()
+	}
+	return indexes
+}
+
+func indexNames(p client.BucketProperties) []string { return slices.Sorted(maps.Keys(indexesOf(p))) }
 
 // parseIndexChanges converts the values of --index and --drop-index to a value for
 // [client.BucketProperties.Indexes].
@@ -79,7 +95,7 @@ func showIndexedBucket(ctx context.Context, a *cli.App, b *client.Bucket) error 
 	}
 	if err != nil {
 		for _, name := range indexNames(b.Properties) {
-			t.Add(cli.Plain, name, cli.FormatFields(b.Properties.Indexes[name]), "unknown", "-", "-", "-")
+			t.Add(cli.Plain, name, cli.FormatFields(indexesOf(b.Properties)[name]), "unknown", "-", "-", "-")
 		}
 	}
 
