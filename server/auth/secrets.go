@@ -82,6 +82,8 @@ func (g *Guard) rejectSecret(reg *registry.Registry, c *Caller, record registry.
 		// The revocation erased the hash, so the secret cannot be verified. The audit log can
 		// record only the ID that the caller claimed.
 		rejection.Reason = fmt.Sprintf("revoked %s %s of %s", c.Method, record.Name, reg.Owner(record))
+	} else if c.Method == ByAccessKey && IsAccessKey(record) {
+		rejection.Reason = fmt.Sprintf("wrong signature for access key %s of %s", record.Name, reg.Owner(record))
 	}
 
 	return rejection
@@ -94,7 +96,7 @@ func badCredential(m Method) *Rejection {
 	case BySession:
 		return unauthenticated("unknown session", "The session has ended. Sign in again.")
 	case ByAccessKey:
-		return unauthenticated("unknown access key or wrong signature",
+		return unauthenticated("unknown access key",
 			"The access key is invalid or has been revoked, or the signature does not match the request.")
 	default:
 		return unauthenticated("unknown token", "The token is invalid or has been revoked.")

@@ -71,7 +71,8 @@ func TestAccessKeyIsACredentialOfItsUser(t *testing.T) {
 
 	s.want(0, "starling token revoke "+id)
 	wantAWSError(t, shop.put("eu-ada", 2), unrecognized, "revoked")
-	s.want(0, "cat audit", `"CreateTable"`, `"access key"`, "revoked access key "+id)
+	s.want(0, "cat audit", `"CreateTable"`, `"access key"`, "revoked access key "+id,
+		"wrong signature for access key "+id)
 
 	_, adminSecret := keyIn("admin.env")
 	s.want(1, "starling token ls --json | cat - log audit | grep -F "+adminSecret)
