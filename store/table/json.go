@@ -151,15 +151,31 @@ func (r *reader) readTyped(t Type, depth int) (v Value, err error) {
 	return v, err
 }
 
+// readString scans a string without escapes only once, as a token would not.
+func (r *reader) readString() (Value, error) {
+	quoted, err := r.ReadValue()
+	switch {
+	case err != nil:
+		return Value{}, err
+	case bytes.IndexByte(quoted, '\\') < 0:
+		return Value{Type: String, Text: string(quoted[1 : len(quoted)-1]), needsNoEscapes: true}, nil
+	}
+
+	text, err := jsontext.AppendUnquote(nil, quoted)
+	return Value{Type: String, Text: string(text)}, err
+}
+
 func (r *reader) readScalar(t Type) (Value, error) {
+	if t == String && r.PeekKind() == '"' {
+		return r.readString()
+	}
+
 	token, err := r.readToken('"')
 	switch {
 	case err != nil:
 		return Value{}, err
 	case t == Number:
 		return ParseNumber(token.String())
-	case t == String:
-		return Value{Type: t, Text: token.String()}, nil
 	}
 
 	decoded, err := base64.StdEncoding.DecodeString(token.String())
@@ -222,6 +238,8 @@ func (v Value) appendJSON(dst []byte) []byte {
 	dst = append(append(append(dst, `{"`...), v.Type...), `":`...)
 
 	switch {
+	case v.needsNoEscapes:
+		dst = append(append(append(slices.Grow(dst, len(v.Text)+64), '"'), v.Text...), '"')
 	case v.Type.IsScalar():
 		dst = appendScalar(dst, v.Type, v.Text)
 	case v.Type == Map:

@@ -12,8 +12,8 @@ import (
 // Limits on an item.
 const (
 	MaxItemBytes = 400 << 10
-	// MaxJSONBytes limits the stored form, which can be nine times as large, or more if numbers have
-	// large exponents.
+	// MaxJSONBytes limits the stored form, which can be nine times as large, or more if numbers
+	// have large exponents.
 	MaxJSONBytes = 4 << 20
 	// MaxDepth limits how many maps and lists can enclose each other, including the item.
 	MaxDepth = 32
@@ -60,6 +60,9 @@ type Value struct {
 	Set  []string
 	List []Value
 	Map  Item
+
+	// needsNoEscapes is true for a string that was read from JSON in which it had none.
+	needsNoEscapes bool
 }
 
 // An Item holds attributes by their names.
@@ -180,7 +183,11 @@ func (v Value) checkElements(depth int) error {
 		}
 	}
 	for name, element := range v.Map {
-		if err := cmp.Or(CheckAttributeName(name), element.checkElements(depth+1)); err != nil {
+		err := element.checkElements(depth + 1)
+		if name != "" || depth == 0 { // The API reference does not forbid an empty key in a map.
+			err = cmp.Or(CheckAttributeName(name), err)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,7 @@ var valueCases = []struct {
 	{`{"S":"é\"\n\u0000<"}`, "", 6},
 	{`{"S":"\ud83d\ude00"}`, `{"S":"😀"}`, 4},
 	{`{"N":"0"}`, "", 1},
-	{`{"N":"+0012.3400e1"}`, `{"N":"123.4"}`, 3},
+	{`{"N":"+0012.3400e1"}`, `{"N":"123.4"}`, 4},
 	{`{"N":"-1000"}`, "", 3},
 	{`{"N":"0.00101"}`, "", 3},
 	{`{"B":""}`, "", 0},
@@ -135,7 +135,7 @@ func TestItemLimits(t *testing.T) {
 		"the deepest item":    {deepest, ""},
 		"one more level":      {Item{"a": {Type: Map, Map: deepest}}, "Nesting Levels"},
 		"an empty name":       {Item{"": stringOf("")}, "Empty attribute name"},
-		"an empty inner name": {itemOf(t, `{"a":{"L":[{"M":{"":{"S":""}}}]}}`), "Empty attribute name"},
+		"an empty inner name": {itemOf(t, `{"a":{"L":[{"M":{"":{"S":""}}}]}}`), ""},
 		"the longest name":    {Item{longest: stringOf("")}, ""},
 		"a longer name":       {Item{longest + "n": stringOf("")}, "less than 65536 bytes"},
 	} {

@@ -30,9 +30,11 @@ func mustParse(t *testing.T, text string, parameters ...table.Value) *Statement 
 	return s
 }
 
+// The strings have escapes, so that their values are deeply equal to those of a statement.
 func newScope(t *testing.T) *expression.Scope {
 	return &expression.Scope{Names: map[string]string{"#odd": `a."b`}, Values: itemOf(t, `{":1":{"N":"1"},
-		":2":{"N":"2"},":a":{"S":"a"},":N":{"S":"N"},":null":{"NULL":true},":set":{"SS":["a"]},":list":{"L":[]}}`)}
+		":2":{"N":"2"},":a":{"S":"\u0061"},":N":{"S":"\u004e"},":null":{"NULL":true},
+		":set":{"SS":["a"]},":list":{"L":[]}}`)}
 }
 
 var statements = map[string]Statement{
